@@ -22,6 +22,7 @@ const (
 	storeDrop
 	storeSweep
 	storeHurry
+	storeFreeMemory
 	storeSkip
 	storeReset
 	storeInstall
@@ -64,6 +65,7 @@ type storeLoop struct {
 	// sweepBytes should be published before the next sweep is asked for, where that is more than a part of the journal.
 	sweepBytes atomic.Int64
 	sweepAsk   atomic.Bool // a sweep was asked for and has not begun
+	memoryAsk  atomic.Bool // a storeFreeMemory is in the inbox
 	hurryAsk   atomic.Bool // it was said that the journal is full, and no sweep has ended since
 
 	device deviceRef
@@ -110,6 +112,13 @@ func (l *storeLoop) journalFull() {
 	l.requestSweep()
 	if l.hurryAsk.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeHurry})
+	}
+}
+
+// freeMemory asks for a write-out that publishers wait for; called by the shard as often as it likes.
+func (l *storeLoop) freeMemory() {
+	if l.memoryAsk.CompareAndSwap(false, true) {
+		l.inbox.Push(storeMessage{kind: storeFreeMemory})
 	}
 }
 
@@ -264,6 +273,9 @@ func (l *storeLoop) take() {
 			l.store.RequestSweep()
 		case storeHurry:
 			l.store.Hurry()
+		case storeFreeMemory:
+			l.memoryAsk.Store(false)
+			l.store.FreeMemory()
 		case storeClose:
 			l.closing = true
 			l.store.StartClose()

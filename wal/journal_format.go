@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -173,14 +174,8 @@ func decodeMark(path string, b []byte, journal int) (m mark, ok bool, err error)
 	}, true, nil
 }
 
-func allZero(b []byte) bool {
-	for _, c := range b {
-		if c != 0 {
-			return false
-		}
-	}
-	return true
-}
+// allZero tells whether b has zeros only: each byte is then like the one before, which is compared by whole vectors.
+func allZero(b []byte) bool { return len(b) == 0 || b[0] == 0 && bytes.Equal(b[1:], b[:len(b)-1]) }
 
 func systemRandom() uint64 {
 	var b [8]byte

@@ -52,12 +52,13 @@ const (
 	// stepBytes is how much is copied to write buffers in one Step, or a little more: a MiB takes about as long as a commit.
 	// Behind it the owner gets to let other threads have the processor.
 	stepBytes = 1 << 20
-	// While nobody is in a hurry as much is written at once as is published in pieceTime, but at least minPiece: each write costs
-	// processor time, a large one holds up the commits of a disk that is slow. paceShare is the part of the time in which a pass's
-	// bytes gathered that it is given to write them.
+	// While nobody is in a hurry about as much is written at once as was published in pieceTime, at least minPiece: each write costs
+	// processor time, a large one holds up the commits of a disk that is slow. A pass is done when paceShare of its bytes have been
+	// published behind them, so that it gains on the publishers a little. Between two pieces it looks again after paceStep at the earliest.
 	minPiece  = 256 << 10
-	pieceTime = 4 * time.Millisecond
-	paceShare = 0.85
+	pieceTime = 10 * time.Millisecond
+	paceShare = 0.9
+	paceStep  = 200 * time.Microsecond
 	// streamBytes is how much should wait for each of many partitions at a write-out, and sweepFileBytes be written to each of many
 	// files between two sweeps: a write and a flush cost about the same however little they are for.
 	streamBytes    = 96 << 10
@@ -201,6 +202,7 @@ type Store struct {
 	durable        RoundNumber
 
 	pending      int64 // bytes in runs
+	taken        int64 // bytes that ever were
 	writeOut     int64 // how much of that is a reason to write it out
 	oldest       time.Duration
 	dirty        int64 // bytes written to files since their last flush
@@ -217,6 +219,7 @@ type Store struct {
 	slice        int
 	copied       int  // bytes copied to write buffers since the last Step began
 	unpaced      bool // recovery and shutdown don't pause
+	memoryWanted bool // publishers wait for the next write-out's end
 	hurry        bool // the journal is full: publishers wait for the next sweep's end
 	recovering   bool // nothing is swept before the whole journal is known to be good
 	// noMetadata: the metadata is quarantined, and what is committed of it is not taken. held: so the checkpoint table stays as
@@ -373,6 +376,9 @@ func (s *Store) Hurry() { s.hurry = true }
 // Hurries tells whether they do.
 func (s *Store) Hurries() bool { return s.hurry }
 
+// FreeMemory has the write-out that is under way go as fast as it can, or one begin so: publishers wait for the memory of its rounds.
+func (s *Store) FreeMemory() { s.memoryWanted = s.pending > 0 }
+
 // Err returns the error that stopped the store, a *FailedError, or nil. Reads go on after it.
 func (s *Store) Err() error { return s.err }
 
@@ -441,7 +447,7 @@ func (s *Store) nextStep() time.Duration {
 		if s.copied >= stepBytes || s.hurried() {
 			return s.now
 		}
-		at(s.pass.pace.next)
+		at(s.pass.pace.next(s.now, s.taken))
 	}
 	if s.pauseUntil > s.now && (s.pass.active || s.sweep.phase != sweepIdle || s.deleting()) {
 		at(s.pauseUntil)

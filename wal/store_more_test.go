@@ -399,7 +399,7 @@ func TestStore_WorksInSmallSteps(t *testing.T) {
 			if err := d.WaitOne(); err != nil {
 				t.Fatal(err)
 			}
-		case next > n.now+DefaultSlicePause:
+		case next > n.now+DefaultWriteOutEvery:
 			t.Fatalf("%d bytes wait for a step that isn't due before %v", n.s.PendingBytes(), next)
 		default:
 			n.now = next
@@ -470,6 +470,50 @@ func TestStore_SpreadsWriteOutsOverTime(t *testing.T) {
 			n.close()
 		})
 	}
+}
+
+// TestStore_WritesOutAsMuchAsIsPublished: publishers become ten times slower as soon as a write-out begins, because of it as it may be. It
+// doesn't go on at the pace that they had before.
+func TestStore_WritesOutAsMuchAsIsPublished(t *testing.T) {
+	d := simdisk.New(simdisk.Options{})
+	o := smallStore(testPool(t))
+	o.Journal.FileBytes, o.Store.SegmentMaxBytes, o.Store.DirectBytes, o.Store.WriteOutBytes = 32<<20, 64<<20, 1<<20, 8<<20
+	n := openNode(t, d, o)
+	const size = 256 << 10
+	work := func() {
+		for n.s.Step(n.now) <= n.now || d.InFlight() > 0 {
+			if d.InFlight() > 0 {
+				if err := d.WaitOne(); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	}
+	for !n.s.pass.active {
+		n.publish(size, p0)
+		n.s.Step(n.now)
+		n.now += 2 * time.Millisecond
+	}
+	work()
+	published := 0
+	for first := n.s.pass.upTo; n.s.pass.active && n.s.pass.upTo == first; published += size {
+		n.publish(size, p0)
+		before := n.s.PendingBytes()
+		work()
+		for range 20 {
+			n.now += time.Millisecond
+			work()
+		}
+		if wrote := before - n.s.PendingBytes(); wrote > 4*size {
+			t.Fatalf("%d bytes were written while %d were published", wrote, size)
+		}
+	}
+	if published < 4<<20 || published > 10<<20 {
+		t.Errorf("%d bytes were published while 8 MiB were written", published)
+	}
+	n.sweep()
+	n.check()
+	n.close()
 }
 
 // until lets the store work, and time pass, until done says so, and returns how long that took.

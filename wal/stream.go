@@ -262,6 +262,7 @@ func (s *Store) addEntry(r *Round, e *Entry) error {
 		s.oldest = s.now
 	}
 	s.pending += int64(len(data))
+	s.taken += int64(len(data))
 	st.pending += int64(len(data))
 	if !st.queued {
 		st.queued = true

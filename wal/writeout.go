@@ -37,36 +37,55 @@ type pass struct {
 	pace pace
 }
 
-// pace spreads what a pass writes over time: a device may take as long for a commit's flush as for all that was written since
-// the last one, so that a write-out as fast as it goes would hold up the commits meanwhile. A pass is given most of the time
-// in which what it writes has gathered, so that it is done when the next one is due.
+// pace spreads what a pass writes over what is published meanwhile: a device may take as long for a commit's flush as for all that
+// was written since the last one, so that a write-out as fast as it goes would hold up the commits. Bytes set the pace, and time only
+// where few are published. With time alone a pass that holds up the commits leaves little to be written by the next one, and goes on
+// as fast; publishing and writing would take turns.
 type pace struct {
-	next   time.Duration // when more may be written
-	end    time.Duration // when all should be
-	lasts  time.Duration // the time until then, from the beginning
-	piece  int           // how many bytes are written at once
-	copied int           // bytes written since next was set
+	began time.Duration
+	taken int64 // s.taken then
+	// all is what is to be written, while span more bytes are published, but within lasts.
+	all, span int64
+	lasts     time.Duration
+	piece     int   // how many bytes are written at once
+	wrote     int64 // bytes, with all pieces
+	copied    int   // of them since the last piece was complete
+	// due is the part of all that was written when the last piece was complete: as much of span or lasts has to go by until the next one.
+	due float64
 }
 
-// wrote counts n bytes, after which left are to be written, and has what follows wait behind each piece. The time that remains is
-// shared by the bytes that remain: a pass that is late, or that more is published to than before, goes faster instead of on
-// for ever.
-func (p *pace) wrote(now time.Duration, n int, left int64) {
-	if p.copied += n; p.copied < p.piece {
-		return
+// pieceFor returns the size of the pieces for bytes that have gathered in so much time: the power of two that takes what came in pieceTime.
+func pieceFor(bytes int64, gathered time.Duration) int {
+	came := float64(bytes) * float64(pieceTime) / float64(max(gathered, pieceTime))
+	piece := minPiece
+	for piece < writeBufferBytes && float64(piece) < came {
+		piece *= 2
 	}
-	if now >= p.end {
-		// What came meanwhile isn't written in a burst either, but in half the time each time.
-		p.lasts /= 2
-		p.end = now + p.lasts
-	}
-	p.next = now + time.Duration(float64(p.end-now)*float64(p.copied)/float64(int64(p.copied)+left))
-	p.copied = 0
+	return piece
 }
 
-// padding estimates how much is written beside records: a header or a pad for each stream that is still to come. With many
-// partitions that may be more than the records.
-func (p *pass) padding() int64 { return int64(len(p.queue)-p.at+p.running) * ring.BlockSize }
+// copies counts n bytes, and has what follows wait behind each piece.
+func (p *pace) copies(n int) {
+	p.wrote += int64(n)
+	if p.copied += n; p.copied >= p.piece {
+		p.copied, p.due = 0, float64(p.wrote)/float64(max(p.all, 1))
+	}
+}
+
+// goesOn tells whether the next piece may be written.
+func (p *pace) goesOn(now time.Duration, taken int64) bool {
+	return float64(taken-p.taken) >= p.due*float64(p.span) || float64(now-p.began) >= p.due*float64(p.lasts)
+}
+
+// next estimates when goesOn becomes true.
+func (p *pace) next(now time.Duration, taken int64) time.Duration {
+	at := p.began + time.Duration(p.due*float64(p.lasts)) + 1
+	if taken -= p.taken; taken > 0 {
+		left := p.due*float64(p.span) - float64(taken)
+		at = min(at, now+max(time.Duration(left*float64(now-p.began)/float64(taken)), paceStep))
+	}
+	return at
+}
 
 // stepPass begins a write-out when it is due, and keeps the present one going.
 func (s *Store) stepPass() {
@@ -85,15 +104,17 @@ func (s *Store) passDue() bool {
 	case s.dirty >= s.maxDirty() && !s.recovering:
 		return false // a sweep is under way and makes room
 	}
-	return s.unpaced || s.pending >= s.writeOut || s.now-s.oldest >= s.o.WriteOutEvery
+	return s.unpaced || s.memoryWanted || s.pending >= s.writeOut || s.now-s.oldest >= s.o.WriteOutEvery
 }
 
 func (s *Store) beginPass(seal bool) {
 	p := &s.pass
 	p.active, p.seal, p.upTo = true, seal, s.added
-	lasts := time.Duration(float64(min(s.now-s.oldest, s.o.WriteOutEvery)) * paceShare)
-	piece := min(writeBufferBytes, int64(float64(s.pending)*float64(pieceTime)/float64(max(lasts, pieceTime))))
-	p.pace = pace{next: s.now, end: s.now + lasts, lasts: lasts, piece: int(max(piece, minPiece))}
+	p.pace = pace{
+		began: s.now, taken: s.taken,
+		span: int64(float64(s.pending) * paceShare), lasts: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
+		piece: pieceFor(s.taken-p.pace.taken, s.now-p.pace.began), // since the pass before began
+	}
 	p.queue, p.at = append(p.queue[:0], s.dirtyStreams...), 0
 	for i, st := range s.dirtyStreams {
 		st.queued, st.inPass = false, true
@@ -102,9 +123,16 @@ func (s *Store) beginPass(seal bool) {
 	}
 	s.dirtyStreams = s.dirtyStreams[:0]
 	s.writeOut = max(s.o.WriteOutBytes, min(int64(len(p.queue))*streamBytes, s.o.WriteOutMost))
-	if !seal {
-		return
+	if seal {
+		s.beginSeal()
 	}
+	// A header or a pad for each stream may be more than the records.
+	p.pace.all = s.pending + int64(len(p.queue))*ring.BlockSize
+}
+
+// beginSeal has the pass end every file that was written since the last sweep.
+func (s *Store) beginSeal() {
+	p := &s.pass
 	for i, st := range s.unsealed {
 		st.unsealed = false
 		if !st.inPass {
@@ -141,7 +169,7 @@ func (s *Store) pumpPass() {
 
 func (s *Store) endPass() {
 	p := &s.pass
-	p.active = false
+	p.active, s.memoryWanted = false, false
 	if s.pending > 0 {
 		s.oldest = s.now
 	}
@@ -253,14 +281,10 @@ func (s *Store) gather(st *stream) bool {
 		// Whole blocks of the file are whole blocks in memory.
 		w.used = min(w.used+int((off-int64(w.used))&(ring.BlockSize-1)), writeBufferBytes)
 	}
-	end := writeBufferBytes
-	if !s.hurried() {
-		end = min(end, w.used+s.pass.pace.piece)
-	}
-	room := w.slab.Bytes()[w.used:end]
+	room := s.roomFor(st, w.slab.Bytes()[w.used:], direct)
 	n := s.fill(st, room, direct)
 	if n == 0 {
-		// Not even a header or pad fits.
+		// The rest of the buffer is too small.
 		s.buffer = nil
 		if w.refs == 0 {
 			w.used = 0
@@ -270,7 +294,7 @@ func (s *Store) gather(st *stream) bool {
 	}
 	w.used += n
 	s.copied += n
-	s.pass.pace.wrote(s.now, n, s.pending+s.pass.padding())
+	s.pass.pace.copies(n)
 	s.submitPieces(st, w, off, room[:n:n], direct)
 	if w.used == writeBufferBytes {
 		s.buffer = nil
@@ -278,12 +302,33 @@ func (s *Store) gather(st *stream) bool {
 	return true
 }
 
-// hurried tells whether a write-out goes as fast as it can: somebody waits for it, or for the memory.
-func (s *Store) hurried() bool { return s.unpaced || s.hurry || s.pending >= 3*s.writeOut/2 }
+// roomFor returns how much of the rest of a write buffer a stream's next write may take; nothing where it needs another buffer.
+//
+// Direct writes of a stream with more than a piece end at multiples of the piece in the file. So no block between two of them goes through
+// the page cache, and they don't straddle the units in which devices allocate: see docs/perf.md for what that is worth.
+func (s *Store) roomFor(st *stream, rest []byte, direct bool) []byte {
+	piece := s.pass.pace.piece
+	if s.hurried() {
+		piece = writeBufferBytes
+	}
+	if !direct || st.pending < int64(piece) || s.padDue(st, direct) { // a pad is never cut, and may reach into the next block
+		return rest[:min(len(rest), piece)]
+	}
+	if n := piece - int(st.off%int64(piece)); n <= len(rest) {
+		return rest[:n]
+	}
+	return nil
+}
+
+// hurried tells whether a write-out goes as fast as it can: somebody waits for it, and adds nothing meanwhile that would set
+// the pace; or it has fallen behind.
+func (s *Store) hurried() bool {
+	return s.unpaced || s.hurry || s.memoryWanted || len(s.restarts) > 0 || s.pending >= 3*s.writeOut/2
+}
 
 // mayCopy tells whether more may be copied to write buffers at this moment.
 func (s *Store) mayCopy() bool {
-	return s.copied < stepBytes && (s.now >= s.pass.pace.next || s.hurried())
+	return s.copied < stepBytes && (s.pass.pace.goesOn(s.now, s.taken) || s.hurried())
 }
 
 // fill copies header, records and pad into room, as much as fits, and moves the stream's end.
