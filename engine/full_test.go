@@ -108,6 +108,19 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 	mustClose(t, e)
 }
 
+// A journal that is full only because the store is a moment behind is no reason to refuse ACKs, however little space there is.
+func TestShard_AFullJournalIsGivenTimeToBeEmptied(t *testing.T) {
+	t.Parallel()
+	clock := &handClock{now: time.Hour}
+	s := &shard{eng: &Engine{opts: Options{Clock: clock}}}
+	for i, want := range []bool{true, true, false, false} {
+		if got := s.makesRoom(); got != want {
+			t.Errorf("after %d halves of the time: %v", i, got)
+		}
+		clock.now += makeRoomIn / 2
+	}
+}
+
 // crashedWithEverythingInTheJournal returns the options of a broker that was killed before it wrote anything to a segment.
 func crashedWithEverythingInTheJournal(t *testing.T, messages int) Options {
 	f, o, e, p, topic := openFaulty(t)

@@ -54,7 +54,7 @@ func (e *Engine) settled() bool {
 	for _, s := range e.shards {
 		g := &s.repl.progress
 		g.mu.Lock()
-		open := g.log.Commit < g.log.Last
+		open := g.log.Commit < g.log.Last || g.gathering
 		g.mu.Unlock()
 		if open || s.queued.Load() > 0 {
 			return false

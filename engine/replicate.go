@@ -133,6 +133,8 @@ type progress struct {
 	published int64 // replication.sealedBytes
 	// stalled is since when the oldest round that is not flushed here is at the device, on the engine's clock; 0: none is.
 	stalled time.Duration
+	// gathering: records were taken that no round of log has yet.
+	gathering bool
 }
 
 // take copies the progress to p, whose slice is used again, and reports whether it has changed since the last call.
@@ -444,6 +446,7 @@ func (r *replication) advance() {
 		}
 		e.repl.emitted = true
 		if r.leading {
+			s.beginDelay(e.repl.r.Records())
 			r.latency.add(s.eng.now() - e.repl.sealed)
 		}
 		s.markCommitted(e.repl.r)
@@ -512,10 +515,11 @@ func (r *replication) report() {
 			stalled = e.sealed
 		}
 	}
+	gathered, _ := r.s.journal.Gathered()
 	g := &r.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.stalled, g.published = stalled, r.sealedBytes
+	g.stalled, g.published, g.gathering = stalled, r.sealedBytes, gathered > 0
 	if same(p, &g.log) {
 		return
 	}

@@ -123,9 +123,11 @@ type shard struct {
 	publishes fifo[*pubBatch] // backlog
 	next      int             // the request of the first batch to take next
 	proposals fifo[*proposal] // backlog; served before publishes
+	fullSince time.Duration   // when the journal had no room for the first of them; 0: it has
 	spare     []message
 
-	gathering roundAnswers       // of the round being filled
+	gathering roundAnswers // of the round being filled
+	delay     commitDelay
 	inFlight  fifo[roundAnswers] // of the sealed rounds
 	nap       nap                // of a stepped engine
 	// crowded: the next publish did not fit the round, and goes first in the next one.
@@ -146,6 +148,7 @@ type shardStats struct {
 func newShard(e *Engine, id int) *shard {
 	s := &shard{id: id, eng: e, log: e.log.With("shard", id), done: make(chan struct{}), journaled: new(atomic.Int64)}
 	s.dedup = newDedup(dedupMaxBytes)
+	s.delay.most = e.opts.CommitDelay
 	s.inbox = mpsc.New[message](s.device.wake)
 	return s
 }
@@ -282,6 +285,7 @@ func (s *shard) turn() (progress bool, next time.Duration) {
 			next = min(next, s.nudgeAt)
 		}
 	}
+	next = s.delay.wake(now, next)
 	progress = s.disk.Poll() > 0
 	if err := s.journal.Err(); err != nil && s.failure.Load() == nil {
 		s.fail(err) // of a write that no round waits for

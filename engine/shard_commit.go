@@ -37,7 +37,7 @@ func (s *shard) submitRounds() {
 		s.repl.turn()
 		return
 	}
-	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() {
+	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.delays(records, s.inFlight.len() > 0) {
 		s.seal()
 	}
 }
@@ -76,10 +76,12 @@ func (s *shard) appendFailed(err error) {
 
 // appendRefused does what helps against an append's refusal.
 func (s *shard) appendRefused(err error) {
+	s.delay.urgent = true
 	switch {
 	case errors.Is(err, wal.ErrJournalFull):
 		s.store.journalFull()
 	case errors.Is(err, wal.ErrNoMemory):
+		s.store.freeMemory()
 		s.eng.coord.FreeMemory(s.id)
 		if s.repl != nil {
 			s.repl.makeRoom()
@@ -106,6 +108,7 @@ func (s *shard) flushed(r *wal.Round, err error) {
 		r.Release()
 		return
 	}
+	s.beginDelay(r.Records())
 	s.submitNext()
 	s.commit(r, &owed)
 }

@@ -33,6 +33,8 @@ const (
 	// nudgeAfter and nudgeBytes bound how long and how much is handed over without a wake-up.
 	nudgeAfter = 50 * time.Millisecond
 	nudgeBytes = 1 << 20
+	// makeRoomIn is how long ledger and metadata wait at most for a full journal of a full disk to be emptied.
+	makeRoomIn = time.Second
 )
 
 var proposals = sync.Pool{New: func() any { return new(proposal) }}
@@ -114,6 +116,7 @@ func (s *shard) encode() {
 		}
 		p.recycle()
 		s.proposals.pop()
+		s.fullSince = 0
 	}
 	s.encodeBacklog(math.MaxInt)
 }
@@ -180,7 +183,7 @@ func (s *shard) propose(p *proposal) bool {
 	}
 	if err := s.journal.Append(p.stream, &s.record); err != nil {
 		s.appendFailed(err)
-		if !errors.Is(err, wal.ErrJournalFull) || !s.spaceLow() {
+		if !errors.Is(err, wal.ErrJournalFull) || !s.spaceLow() || s.makesRoom() {
 			return false
 		}
 		// On a full disk nothing makes room in the journal: clients can't wait for it, and a shutdown not even for the record.
@@ -189,6 +192,15 @@ func (s *shard) propose(p *proposal) bool {
 	}
 	*seq++
 	return true
+}
+
+// makesRoom tells whether the full journal may be emptied yet: the store was asked to, and finds space as long as there is any.
+func (s *shard) makesRoom() bool {
+	now := s.eng.now()
+	if s.fullSince == 0 {
+		s.fullSince = now
+	}
+	return now-s.fullSince < makeRoomIn
 }
 
 // proposeMessage appends a message of the coordinator's; false means that it has to wait for the next round. What would
@@ -222,6 +234,7 @@ func (s *shard) proposeMessage(p *proposal) bool {
 		part.lastMs = ms
 		return true
 	case errors.Is(err, wal.ErrRoundFull):
+		s.appendRefused(err)
 		return false
 	case errors.Is(err, wal.ErrJournalFull), errors.Is(err, wal.ErrNoMemory), errors.Is(err, wal.ErrRecordTooLarge):
 		s.appendRefused(err)
@@ -239,6 +252,9 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		s.refuse(r, protocol.CodeUnknownTopic, deletedText)
 		b.release(r)
 		return true
+	}
+	if s.repl != nil && (r.durability == protocol.DurabilityLocal || r.durability == protocol.DurabilityMemory) {
+		s.delay.urgent = true
 	}
 	part := s.partitionOf(r.topic, r.partition)
 	if part.refusal != "" {
