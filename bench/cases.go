@@ -129,6 +129,9 @@ func (c *Config) cases() []benchCase {
 				l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(n)), system: mortardName, durable: true, size: restartSize, alone: restart(n)})
 			}
 		case "cluster":
+			for _, size := range c.ClusterSizes { // also without raw: the figures of nodes that share a disk can't be read without it
+				l.machine(sharedDiskName, size, sharedDisk)
+			}
 			// Target after target: starting a cluster takes long.
 			for _, t := range c.targets(3) {
 				for _, size := range c.ClusterSizes {

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -77,5 +78,22 @@ func TestDropCache_KeepsTheData(t *testing.T) {
 	}
 	if got, err := os.ReadFile(path); err != nil || string(got) != "data" {
 		t.Errorf("read %q, %v", got, err)
+	}
+}
+
+func TestSharedWrite_JournalsAreOverwrittenAndSegmentsGrow(t *testing.T) {
+	dir := t.TempDir()
+	const journal, round = 2 << 20, 3<<20 + 1
+	l, err := sharedWrite(dir, journal, round, 0) // a single round
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]int64{"journal0": journal, "journal2": journal, "segment0": 3 << 20, "segment2": 3 << 20} {
+		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Size() != want {
+			t.Errorf("%s: %v, %v; want %d bytes", name, info, err, want)
+		}
+	}
+	if got, want := math.Round(l.MBps*1e6/l.PerSec), float64(3*(6<<20+directAlign)); got != want {
+		t.Errorf("a round counts for %.0f bytes, want %.0f", got, want)
 	}
 }

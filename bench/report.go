@@ -418,6 +418,9 @@ func ratios(list []*group) []ratio {
 			if big != nil && g.workload == "publish" {
 				add(g.name()+": MB/s / disk write MB/s", g.spread(mbPerSec).median, big.spread(mbPerSec).median)
 			}
+			if shared := find(list, sharedDiskName, "", machineName, g.size); shared != nil && g.variant == "pipelined" {
+				add(g.name()+": msgs/s / what the disk takes of three nodes", g.spread(msgsPerSec).median, shared.spread(msgsPerSec).median)
+			}
 			if big != nil {
 				most := func(s *Sample) float64 { return max(s.MBPerSec, s.Values["pwritev2_mb_per_s"]) } // fio's memory has ordinary pages
 				add(g.name()+": MB/s written to the disk / disk write MB/s", g.spread(writtenMBPerSec).median, big.spread(most).median)

@@ -26,7 +26,7 @@ func TestRotated_HasOtherSystemsBeginCatchupsAndClusters(t *testing.T) {
 	}
 	cases := cfg.cases()
 	// A cluster is started once in a round, so all its cases follow one another.
-	for _, want := range []string{"mxy m m mmmxxxyyy", "xym m m xxxyyymmm", "ymx m m yyymmmxxx", "mxy m m mmmxxxyyy"} {
+	for _, want := range []string{"mxy m m m m mmmxxxyyy", "xym m m m m xxxyyymmm", "ymx m m m m yyymmmxxx", "mxy m m m m mmmxxxyyy"} {
 		if got := order(cases); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
