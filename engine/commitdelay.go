@@ -6,8 +6,10 @@ const (
 	// usualPart is by which part of the usual a round may be smaller without a wait, and by which the usual shrinks with a smaller one.
 	usualPart = 8
 	// joinEvery is how many rounds go by until one waits for all who are open, whether that is usual or not: those whose rounds go in
-	// turn would never share one otherwise.
+	// turn would never share one otherwise. For a lone producer that is in vain: each time the rounds until the next
+	// try double, maxVain times at most, which keeps the waits out of its 99.9th percentile.
 	joinEvery = 64
+	maxVain   = 5
 )
 
 // commitDelay decides when a shard seals the gathering round, where Options.CommitDelay is set.
@@ -24,8 +26,8 @@ type commitDelay struct {
 	// with what has come meanwhile: the next round has as many if all who got answers send again.
 	committedAt    time.Duration
 	answered, open int
-	// rounds counts to joinEvery.
-	rounds int
+	// rounds counts to the next wait for all who are open, vain the last such waits that brought nobody.
+	rounds, vain int
 	// urgent: the gathering round can't grow, or has a publish that must not wait for a quorum.
 	urgent bool
 	// until is when the gathering round goes at the latest; 0: no clock decides that.
@@ -36,6 +38,7 @@ type commitDelay struct {
 // isn't committed yet.
 func (d *commitDelay) holds(now time.Duration, records int, behind bool) bool {
 	d.until = 0
+	joins := d.rounds >= joinEvery<<d.vain
 	if !d.urgent {
 		if behind {
 			return true
@@ -44,7 +47,7 @@ func (d *commitDelay) holds(now time.Duration, records int, behind bool) bool {
 			d.answered, d.open = 0, d.answered+records
 		}
 		enough := d.usual
-		if d.rounds == joinEvery {
+		if joins {
 			enough = max(enough, d.open)
 		}
 		if end := d.committedAt + d.most; records < enough-enough/usualPart && now < end {
@@ -52,8 +55,16 @@ func (d *commitDelay) holds(now time.Duration, records int, behind bool) bool {
 			return true
 		}
 	}
+	switch {
+	case !joins:
+		d.rounds++
+	case records > d.usual:
+		d.rounds, d.vain = 0, 0
+	default:
+		d.rounds, d.vain = 0, min(d.vain+1, maxVain)
+	}
 	d.usual = max(records, d.usual-max(d.usual/usualPart, 1))
-	d.rounds, d.urgent = d.rounds%joinEvery+1, false
+	d.urgent = false
 	return false
 }
 

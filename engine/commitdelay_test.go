@@ -53,7 +53,7 @@ func TestCommitDelay_HoldsRoundsThatAreSmallerThanUsual(t *testing.T) {
 			t.Fatal("a round doesn't wait for the one before")
 		}
 		now += time.Second
-		d.committedAt = now
+		d.committedAt, d.answered = now, records
 		if d.holds(now, records, false) {
 			if now = d.wake(now, wal.Never); d.holds(now, records, false) {
 				t.Fatal("a round waits beyond its time")
@@ -78,6 +78,15 @@ func TestCommitDelay_HoldsRoundsThatAreSmallerThanUsual(t *testing.T) {
 	}
 	if waited == 0 || waited > 60 {
 		t.Errorf("when only one producer is left, %d rounds wait", waited)
+	}
+	waited = 0
+	for range 20_000 {
+		if round(1) != 0 {
+			waited++
+		}
+	}
+	if waited == 0 || waited >= 20 {
+		t.Errorf("%d of a lone producer's 20 000 rounds wait for others", waited)
 	}
 }
 
