@@ -27,8 +27,6 @@ type Options struct {
 	JournalMaxFiles  int
 	// MaxRoundBytes bounds a journal round of several records; 0 means wal.DefaultMaxRoundBytes.
 	MaxRoundBytes int
-	// CommitDelay is how long a round waits, at most, for those who were just answered, see commitDelay; 0: rounds follow each other at once.
-	CommitDelay time.Duration
 	// MemoryBytes bounds the off-heap memory of one shard: rounds that gather or are not yet in segments, the tail kept
 	// for consumers, cold reads.
 	MemoryBytes int64
@@ -118,8 +116,7 @@ const (
 	minOpenFiles          = 64 // per store: what it uses at once
 	minSegmentMaxBytes    = 64 << 10
 	maxSegmentMaxBytes    = 4<<30 - 17<<20 // offsets in the sparse index are 32 bits
-	maxCommitDelay        = 100 * time.Millisecond
-	maxPartitionsPerTopic = 65534 // 0xFFFF asks for routing
+	maxPartitionsPerTopic = 65534          // 0xFFFF asks for routing
 )
 
 // journalBytes is how large a journal may become.
@@ -140,7 +137,6 @@ func (o *Options) Validate() error {
 	check(o.Shards >= 0 && o.Shards <= maxShards, "shards is %d: use 1 to %d, or 0 for the default", o.Shards, maxShards)
 	check(o.SegmentMaxBytes >= minSegmentMaxBytes && o.SegmentMaxBytes <= maxSegmentMaxBytes,
 		"segment_max_bytes is %d: use %d to %d", o.SegmentMaxBytes, minSegmentMaxBytes, maxSegmentMaxBytes)
-	check(o.CommitDelay >= 0 && o.CommitDelay <= maxCommitDelay, "commit_delay_us is %d: use 0 to %d", o.CommitDelay.Microseconds(), maxCommitDelay.Microseconds())
 	smallest := int64(minJournalFileBytes)
 	if o.Stepped {
 		smallest = minSimulatedFileBytes

@@ -446,7 +446,6 @@ func (r *replication) advance() {
 		}
 		e.repl.emitted = true
 		if r.leading {
-			s.beginDelay(e.repl.r.Records())
 			r.latency.add(s.eng.now() - e.repl.sealed)
 		}
 		s.markCommitted(e.repl.r)

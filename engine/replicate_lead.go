@@ -108,9 +108,6 @@ func (r *replication) seal() {
 	if s.journal.Busy() || s.journal.Err() != nil || records == 0 && !r.opening && !r.probing {
 		return
 	}
-	if !r.opening && !r.probing && r.readOnly.Load() == nil && s.delays(records, r.uncommitted()) {
-		return
-	}
 	prev := r.log.Last()
 	point := replica.Point{Epoch: r.epoch, Index: prev.Index + 1}
 	var flags wal.RoundFlags
@@ -137,12 +134,6 @@ func (r *replication) seal() {
 		s.freeLists = s.freeLists[:n-1]
 	}
 	r.ship()
-}
-
-// uncommitted tells whether a sealed round isn't committed yet.
-func (r *replication) uncommitted() bool {
-	f := &r.s.inFlight
-	return f.len() > 0 && !f.at(f.len()-1).repl.emitted
 }
 
 // slowed tells whether publishes have to wait, so that a follower can catch up.

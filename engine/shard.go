@@ -126,8 +126,7 @@ type shard struct {
 	fullSince time.Duration   // when the journal had no room for the first of them; 0: it has
 	spare     []message
 
-	gathering roundAnswers // of the round being filled
-	delay     commitDelay
+	gathering roundAnswers       // of the round being filled
 	inFlight  fifo[roundAnswers] // of the sealed rounds
 	nap       nap                // of a stepped engine
 	// crowded: the next publish did not fit the round, and goes first in the next one.
@@ -148,7 +147,6 @@ type shardStats struct {
 func newShard(e *Engine, id int) *shard {
 	s := &shard{id: id, eng: e, log: e.log.With("shard", id), done: make(chan struct{}), journaled: new(atomic.Int64)}
 	s.dedup = newDedup(dedupMaxBytes)
-	s.delay.most = e.opts.CommitDelay
 	s.inbox = mpsc.New[message](s.device.wake)
 	return s
 }
@@ -285,7 +283,6 @@ func (s *shard) turn() (progress bool, next time.Duration) {
 			next = min(next, s.nudgeAt)
 		}
 	}
-	next = s.delay.wake(now, next)
 	progress = s.disk.Poll() > 0
 	if err := s.journal.Err(); err != nil && s.failure.Load() == nil {
 		s.fail(err) // of a write that no round waits for

@@ -37,7 +37,7 @@ func (s *shard) submitRounds() {
 		s.repl.turn()
 		return
 	}
-	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.delays(records, s.inFlight.len() > 0) {
+	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() {
 		s.seal()
 	}
 }
@@ -76,7 +76,6 @@ func (s *shard) appendFailed(err error) {
 
 // appendRefused does what helps against an append's refusal.
 func (s *shard) appendRefused(err error) {
-	s.delay.urgent = true
 	switch {
 	case errors.Is(err, wal.ErrJournalFull):
 		s.store.journalFull()
@@ -108,7 +107,6 @@ func (s *shard) flushed(r *wal.Round, err error) {
 		r.Release()
 		return
 	}
-	s.beginDelay(r.Records())
 	s.submitNext()
 	s.commit(r, &owed)
 }

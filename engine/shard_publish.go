@@ -234,7 +234,6 @@ func (s *shard) proposeMessage(p *proposal) bool {
 		part.lastMs = ms
 		return true
 	case errors.Is(err, wal.ErrRoundFull):
-		s.appendRefused(err)
 		return false
 	case errors.Is(err, wal.ErrJournalFull), errors.Is(err, wal.ErrNoMemory), errors.Is(err, wal.ErrRecordTooLarge):
 		s.appendRefused(err)
@@ -252,9 +251,6 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		s.refuse(r, protocol.CodeUnknownTopic, deletedText)
 		b.release(r)
 		return true
-	}
-	if s.repl != nil && (r.durability == protocol.DurabilityLocal || r.durability == protocol.DurabilityMemory) {
-		s.delay.urgent = true
 	}
 	part := s.partitionOf(r.topic, r.partition)
 	if part.refusal != "" {

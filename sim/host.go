@@ -175,7 +175,6 @@ func (h *host) start() {
 	o.MemoryBytes, o.TailBytes = 128<<20, 1<<20
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, 500*time.Millisecond
 	o.SpaceReserve = spaceReserve
-	o.CommitDelay = h.w.commitDelay
 	o.DeliveryLease, o.DeliveryMaxAttempts = 2*time.Second, maxAttempts
 	o.Clock, o.Stepped, o.Heap, o.Seed = h, true, h.heap, max(h.w.rng.Uint64(), 1)
 	o.OpenDevice = func() (engine.Device, error) {

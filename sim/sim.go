@@ -40,8 +40,6 @@ const (
 	// messagesEach bounds what a producer publishes while there are faults.
 	messagesEach = 200
 	topicName    = "orders"
-	// delayRuns: one of so many runs has a commit delay.
-	delayRuns = 5
 )
 
 // Run runs one seed.
@@ -53,9 +51,6 @@ func Run(o Options) Result {
 		o.Settle = 60 * time.Second
 	}
 	w := &world{seed: o.Seed, logs: max(o.Logs, 1), rng: rand.New(rand.NewPCG(o.Seed, 1)), seen: map[string]int{}}
-	if o.Seed%delayRuns == 0 {
-		w.commitDelay = 2 * time.Millisecond
-	}
 	if o.Seed%vouchRuns == 0 {
 		w.vouched = &vouching{}
 	}

@@ -9,18 +9,16 @@ import (
 
 // world is the simulated time, and everything that happens in it.
 type world struct {
-	seed uint64
-	logs int // of each node
-	// commitDelay is that of the engines.
-	commitDelay time.Duration
-	rng         *rand.Rand
-	now         time.Duration
-	events      eventHeap
-	order       uint64
-	hosts       []*host
-	net         *network
-	trace       []string
-	failed      string
+	seed   uint64
+	logs   int // of each node
+	rng    *rand.Rand
+	now    time.Duration
+	events eventHeap
+	order  uint64
+	hosts  []*host
+	net    *network
+	trace  []string
+	failed string
 	// delays: some messages have one, see delayOf. stepped: a wall clock was changed.
 	delays, stepped bool
 	// moments is a checksum of when anything happened.

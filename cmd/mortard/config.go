@@ -68,9 +68,7 @@ type Config struct {
 	IOBackend  string
 	EventLoops int
 	// CPULatencyUs is how long an idle processor may take to wake while the broker is busy; -1: as the system has it.
-	CPULatencyUs int64
-	// CommitDelayUs is how long a round waits at most for producers that were just answered.
-	CommitDelayUs    int64
+	CPULatencyUs     int64
 	JournalFileBytes int64
 	JournalMaxFiles  int
 	// ScrubBytesPerSecond is how fast each shard reads its full segments in the background; 0: not at all.
@@ -139,8 +137,7 @@ type setting struct {
 // settings lists every key. The first 18 are the specification's. Of the others, auth_token_digests and peer_secret_file
 // are there from the start; the lease_, quorum_ and follower_ keys are for networks and disks that are slower or quicker
 // than those that the defaults were chosen for; shards must be chosen before there is data; io_backend rules io_uring out where it misbehaves;
-// event_loops is for machines with more than two cores; cpu_latency_us buys latency with power; commit_delay_us is for disks whose flushes are dear;
-// the last three trade memory and disk space for longer bursts, and
+// event_loops is for machines with more than two cores; cpu_latency_us buys latency with power; the last three trade memory and disk space for longer bursts, and
 // keep tests small.
 var settings = []setting{
 	{"node_id", "this node's number among the peers, 0 to 65535", func(c *Config) any { return &c.NodeID }},
@@ -180,7 +177,6 @@ var settings = []setting{
 	{"io_backend", "auto, uring or pread", func(c *Config) any { return &c.IOBackend }},
 	{"event_loops", "event loops of the client port", func(c *Config) any { return &c.EventLoops }},
 	{"cpu_latency_us", "microseconds that an idle processor may take to wake while the broker is busy, 0: none; -1: as the system has it", func(c *Config) any { return &c.CPULatencyUs }},
-	{"commit_delay_us", "microseconds that a write to the disk waits for publishes of those who were just answered, for disks that several nodes share, or slow ones; 0: none", func(c *Config) any { return &c.CommitDelayUs }},
 	{"journal_file_bytes", "size of a journal file", func(c *Config) any { return &c.JournalFileBytes }},
 	{"journal_max_files", "journal files per shard at most", func(c *Config) any { return &c.JournalMaxFiles }},
 	{"scrub_bytes_per_second", "how fast stored segments are read in the background to find damage, 0: not at all", func(c *Config) any { return &c.ScrubBytesPerSecond }},
@@ -437,8 +433,6 @@ func (c *Config) Validate() error {
 const (
 	maxLeaseMs   = 7 * 24 * 3600 * 1000
 	maxLatencyUs = 1_000_000
-	// maxMicroseconds is as many as a time.Duration holds.
-	maxMicroseconds = math.MaxInt64 / int64(time.Microsecond)
 )
 
 // digests decodes auth_token_digests.
@@ -465,7 +459,6 @@ func (c *Config) engineOptions(log *slog.Logger) engine.Options {
 	o.JournalFileBytes = c.JournalFileBytes
 	o.JournalMaxFiles = c.JournalMaxFiles
 	o.ScrubBytes = c.ScrubBytesPerSecond
-	o.CommitDelay = time.Duration(min(max(c.CommitDelayUs, -maxMicroseconds), maxMicroseconds)) * time.Microsecond
 	o.MemoryBytes = c.MemoryBytes
 	o.TailBytes = min(o.TailBytes, c.MemoryBytes/4)
 	o.MaxOpenFiles = fileShare()
