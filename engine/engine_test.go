@@ -131,6 +131,7 @@ func testOptions(dir string) Options {
 	o.SegmentMaxBytes = 1 << 20
 	o.MemoryBytes = 128 << 20
 	o.TailBytes = 4 << 20
+	o.DeliveryLease = 10 * time.Minute // readers take thousands of messages at once; a test that wants leases to end says so
 	o.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	return o
 }

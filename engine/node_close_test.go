@@ -7,7 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // saying is a log that somebody waits for a line of.
@@ -60,5 +63,41 @@ func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
 		}
 	case <-time.After(time.Minute):
 		t.Fatal("the engine doesn't end although its disk has answered")
+	}
+}
+
+// The followers may have committed every round while publishes gather behind the leader's own write. If it handed over then, they
+// would get an error for nothing.
+func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
+	t.Parallel()
+	c, f := newFaultyTrio(t)
+	topic := c.declare("orders", 1).TopicID
+	c.commitAll(topic, 1, 1, 100)
+	leader := c.leader()
+	n, disk := c.nodes[leader], f[leader]
+	e, p := n.Engine(), newNodePeer(t, n)
+	const large = 2 * wal.DefaultInlineRoundBytes // the shard goes on while such a round is at the disk
+	disk.held.Store(true)
+	defer c.kill(leader)
+	defer disk.held.Store(false)
+	disk.set(func(op *ring.Op) error {
+		if op.Kind == ring.WriteSync && len(op.Buf) > large {
+			return unix.EIO
+		}
+		return nil
+	})
+	_, err := p.publish(numbered(topic, 2, large))
+	// On a busy machine the write may have taken so long by now that the node has given way.
+	gaveWay := func() bool { return err != nil || n.serving.Load() != e || e.shards[0].readOnly() != nil }
+	c.eventually("the followers have committed everything", func() bool { return e.settled() || gaveWay() })
+	next := numbered(topic, 3, 100)
+	p.in.Publish(p.c, p.c.request(), &next)
+	flush(p.in)
+	c.eventually("the publish is taken", func() bool { return e.shards[0].queued.Load() == 0 || gaveWay() })
+	for looks := 0; e.settled() && !gaveWay(); looks++ { // the shard reports at the end of its turn
+		if looks == 100 {
+			t.Fatal("settled while a publish waits for its round")
+		}
+		time.Sleep(10 * time.Millisecond)
 	}
 }
