@@ -49,14 +49,14 @@ func (n *Node) leave() {
 	}
 }
 
-// settled tells whether everything that was taken is committed.
+// settled tells whether everything that was taken is committed. It looks in the order in which a publish moves on: queued, gathering, in the log.
 func (e *Engine) settled() bool {
 	for _, s := range e.shards {
-		g := &s.repl.progress
+		queued, g := s.queued.Load() > 0, &s.repl.progress
 		g.mu.Lock()
-		open := g.log.Commit < g.log.Last || g.gathering
+		open := g.gathering.Load() || g.log.Commit < g.log.Last
 		g.mu.Unlock()
-		if open || s.queued.Load() > 0 {
+		if queued || open {
 			return false
 		}
 	}

@@ -94,8 +94,8 @@ func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 	p.in.Publish(p.c, p.c.request(), &next)
 	flush(p.in)
 	c.eventually("the publish is taken", func() bool { return e.shards[0].queued.Load() == 0 || gaveWay() })
-	for looks := 0; e.settled() && !gaveWay(); looks++ { // the shard reports at the end of its turn
-		if looks == 100 {
+	for range 5 {
+		if e.settled() && !gaveWay() {
 			t.Fatal("settled while a publish waits for its round")
 		}
 		time.Sleep(10 * time.Millisecond)

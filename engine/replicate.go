@@ -133,8 +133,8 @@ type progress struct {
 	published int64 // replication.sealedBytes
 	// stalled is since when the oldest round that is not flushed here is at the device, on the engine's clock; 0: none is.
 	stalled time.Duration
-	// gathering: records were taken that no round of log has yet.
-	gathering bool
+	// gathering: records were taken that no round of log has yet. It is set without mu, and cleared with it.
+	gathering atomic.Bool
 }
 
 // take copies the progress to p, whose slice is used again, and reports whether it has changed since the last call.
@@ -518,7 +518,8 @@ func (r *replication) report() {
 	g := &r.progress
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.stalled, g.published, g.gathering = stalled, r.sealedBytes, gathered > 0
+	g.stalled, g.published = stalled, r.sealedBytes
+	g.gathering.Store(gathered > 0)
 	if same(p, &g.log) {
 		return
 	}

@@ -116,7 +116,6 @@ func (s *shard) encode() {
 		}
 		p.recycle()
 		s.proposals.pop()
-		s.fullSince = 0
 	}
 	s.encodeBacklog(math.MaxInt)
 }
@@ -160,6 +159,9 @@ func (s *shard) encodePublishes(full *refusal, most int) {
 
 // finishBatch drops the first batch, b, whose requests are all taken.
 func (s *shard) finishBatch(b *pubBatch) {
+	if s.repl != nil {
+		s.repl.progress.gathering.Store(true) // before it leaves queued, see settled; the turn's report corrects it
+	}
 	s.queued.Add(-b.bytes)
 	b.recycle()
 	s.publishes.pop()
@@ -190,6 +192,7 @@ func (s *shard) propose(p *proposal) bool {
 		s.eng.coord.NoRoom(s.id, noRoomToAck)
 		return s.closing
 	}
+	s.fullSince = 0
 	*seq++
 	return true
 }
