@@ -31,6 +31,7 @@ const MAX_DELAY = 40 * 24 * 3600 * 1000;
 const CREDIT_BYTES = 64 * 1024 * 1024; // the most that a broker grants
 const UNKNOWN_TOPIC = 0x0008;
 const UNKNOWN_MEMBER = 0x0026;
+const UNKNOWN_GROUP = 0x2005;
 const AUTH_FAILED = 0x0006;
 const BUSY = new Set([0x0027, 0x0031, 0x2003, 0x2006, 0x4001, 0x4002, 0x4003, 0x4004, 0x6001, 0x6002, 0x6003, 0x6006]); // it passes
 
@@ -330,8 +331,8 @@ class Connection {
     try {
       if (!rejoin) await join();
       else await join([8, rejoin.member]).catch((err) => {
-        if (err.code !== UNKNOWN_MEMBER) throw err;
-        return join(); // it was away for too long
+        if (err.code !== UNKNOWN_MEMBER && err.code !== UNKNOWN_GROUP) throw err;
+        return join(); // it was away for too long, or its group was deleted
       });
     } catch (err) {
       if (err.code === UNKNOWN_TOPIC) this.forget(topic, known);
@@ -520,7 +521,7 @@ class Subscription {
     this.leaving = true;
     await soon(Promise.all(this.partitions.values()));
     await this.connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
-      if (!(err instanceof BrokerError)) throw err; // whatever the broker refuses, the member has left
+      if (!(err instanceof BrokerError)) throw err; // it has left already, or is taken for gone when its heartbeats stay away
     });
     const all = this.connection.subscriptions;
     if (all.get(this.id) === this) all.delete(this.id); // the broker gives the number away at once
