@@ -21,13 +21,19 @@ const sharedDiskName = "disk-3"
 
 // sharedDisk measures how many messages a second the device takes from three nodes that share it, without any broker. The other limits
 // overwrite one file; half of what nodes write goes to new blocks, which may cost twice as much.
-func sharedDisk(_ context.Context, r *runner, s *Sample) error {
+func sharedDisk(ctx context.Context, r *runner, s *Sample) error {
 	dir := filepath.Join(r.dir, "limits")
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	l, err := sharedWrite(dir, r.cfg.limitFileBytes, pipelineWindow*wal.RecordSize(0, s.Size), r.cfg.Duration/2)
+	free, err := freeBytes(dir)
+	if err != nil {
+		return err
+	}
+	l, err := sharedWrite(dir, r.cfg.limitFileBytes, pipelineWindow*wal.RecordSize(0, s.Size), func(took time.Duration, stored int64) bool {
+		return took < r.cfg.Duration/2 && stored < free/2 && ctx.Err() == nil
+	})
 	if err != nil {
 		return err
 	}
@@ -36,9 +42,9 @@ func sharedDisk(_ context.Context, r *runner, s *Sample) error {
 	return nil
 }
 
-// sharedWrite writes rounds of so many bytes for d, one write at a time: each to three zeroed journal files in dir, and as much to three
-// growing segments, by whole MiB. The device's cache is flushed once a round, which is less than three processes can do.
-func sharedWrite(dir string, journalBytes int64, round int, d time.Duration) (*diskLimit, error) {
+// sharedWrite writes rounds of so many bytes while more says so, one write at a time: each to three zeroed journal files in dir, and as much
+// to three growing segments, by whole MiB. The device's cache is flushed once a round, which is less than three processes can do.
+func sharedWrite(dir string, journalBytes int64, round int, more func(took time.Duration, stored int64) bool) (*diskLimit, error) {
 	slab := ring.NewPool(ring.MaxSlab).Get(bandwidthBlock)
 	if slab == nil {
 		return nil, errors.New("no memory for the write buffer")
@@ -55,7 +61,7 @@ func sharedWrite(dir string, journalBytes int64, round int, d time.Duration) (*d
 	h := newHist()
 	padded := (round + directAlign - 1) / directAlign * directAlign
 	began, owed := now(), 0
-	for h.TotalCount() == 0 || now()-began < int64(d) {
+	for h.TotalCount() == 0 || more(time.Duration(now()-began), segments.wrote) {
 		t := now()
 		for left := padded; left > 0; left -= len(buf) {
 			journals.write(buf[:min(left, len(buf))])
