@@ -35,7 +35,9 @@ func (a *app) benchCommand() *cobra.Command {
 		Use:   "bench",
 		Short: "Publish and consume for a rough figure: phase, messages, seconds, messages_per_s, mb_per_s",
 		Long: `Publish messages to a topic of its own, read them back, and print the throughput of both. The topic is created, and deleted at
-the end. It is a first look at a running broker; 'make bench' measures properly, with latencies and the limits of the device.`,
+the end. It is a first look at a running broker; 'make bench' measures properly, with latencies and the limits of the device.
+
+Columns: phase, messages, seconds, messages_per_s, mb_per_s.`,
 		Args: cobra.NoArgs,
 	}
 	c.Flags().StringVar(&o.topic, "topic", "", "name of the topic; by default one is made up")

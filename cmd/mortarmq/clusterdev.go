@@ -71,7 +71,9 @@ On a terminal that is a table that stays up to date; otherwise there is a line f
 MORTAR_SERVER and MORTAR_ADMIN for other terminals, so that mortarmq there knows all three nodes.
 
 Kill one (kill -9 PID) or stop it (kill -STOP PID) and watch the others: one that has ended is started again after 5 s.
-Without --dir the data is in a temporary directory that is removed at the end.`,
+Without --dir the data is in a temporary directory that is removed at the end.
+
+Columns: node, pid, client, admin, state.`,
 		Example: `  mortarmq cluster dev
   mortarmq cluster dev --dir ./cluster --port 17188`,
 		Args: cobra.NoArgs,

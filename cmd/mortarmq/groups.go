@@ -41,7 +41,9 @@ func (a *app) groupsCommand() *cobra.Command {
 	list := &cobra.Command{
 		Use:   "list",
 		Short: "List the consumer groups: group, topic, lag, state",
-		Long:  `List the consumer groups. The lag is that of the partition that is furthest behind; 'groups describe' tells those of all.`,
+		Long: `List the consumer groups. The lag is that of the partition that is furthest behind; 'groups describe' tells those of all.
+
+Columns: group, topic, lag, state.`,
 		Example: `  mortarmq groups list
   mortarmq groups list --topic orders --json`,
 		Args: cobra.NoArgs,

@@ -45,7 +45,9 @@ reads; what the group as a whole is like and the table of partitions go to stand
 With --partitions the partitions are the result, a line each, whether the group has members or not:
   partition, ack_floor (everything up to it is done), last_seq (where the partition ends), lag (the distance), member (who has it, or 0)
 
-With --settings it is the group's settings: name, value. With --json they are one object.`,
+With --settings it is the group's settings: name, value. With --json they are one object.
+
+Columns of members: member, assignment_epoch, ownership_epoch, lag.`,
 		Example: `  mortarmq groups describe billing
   mortarmq groups describe billing --partitions --json
   mortarmq groups describe billing --topic orders --settings`,
