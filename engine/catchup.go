@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -123,7 +124,7 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 	c := n.catchingOf(o.Log, n.wanted[o.Log])
 	delete(n.wanted, o.Log)
 	c.out = o
-	n.log.Info("this node's log is too far behind: catching up in bulk", "log", o.Log, "leader", n.nameOf(o.Leader), "epoch", o.Epoch)
+	n.log.Info("this node's log is too far behind: catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log, "leader", n.nameOf(o.Leader), "epoch", o.Epoch)
 	n.ask(o.Log, c)
 }
 
@@ -186,7 +187,7 @@ func (n *Node) tried(log int, c *catching, f fillFrame) {
 		return // somebody else has filled the disk
 	}
 	c.trial, c.little = false, true
-	n.log.Info("this node's disk is nearly full, but it lacks little: it takes that", "log", log, "bytes", c.size)
+	n.log.Info("this node's disk is nearly full, but it lacks little: it takes that", logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.size)
 	if c.stage == catchupFills {
 		n.fillHeld(log, c)
 		return

@@ -17,6 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -458,7 +459,7 @@ func (n *Node) handle(ev *nodeEvent) {
 		n.bulk(ev)
 	case nodeFailed:
 		n.broken = true
-		n.log.Error("this node's disk failed: it neither leads nor votes until it is restarted", "err", ev.err)
+		n.log.Error("this node's disk failed: it neither leads nor votes until it is restarted", logevent.NodeDiskFailed.Attr(), "err", ev.err)
 		n.machine.DiskFailed(now)
 	case nodeDo:
 		ev.do()

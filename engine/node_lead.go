@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -214,6 +215,9 @@ func (n *Node) tell(o replica.Event) {
 	}
 	if o.Code != 0 {
 		attrs = append(attrs, "code", o.Code)
+	}
+	if o.What == replica.EventHandsOver {
+		attrs = append(attrs, logevent.FullLeaderTransfers.Attr())
 	}
 	n.log.Log(context.Background(), level, "cluster: "+o.What.String(), attrs...)
 }

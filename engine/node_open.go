@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -186,7 +187,7 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 // setAside moves the data out of the way.
 func (n *Node) setAside(reason error) error {
 	to := fmt.Sprintf("quarantine-%d", n.wallMs())
-	n.log.Error("this node's data can't be trusted: it is set aside, and made again from the other nodes", "where", to, "err", reason)
+	n.log.Error("this node's data can't be trusted: it is set aside, and made again from the other nodes", logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
 		return wal.SetAside(waiter{d}, n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK"})
 	})

@@ -3,6 +3,8 @@ package engine
 import (
 	"slices"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // What a node does about its own data when that turns out to be damaged.
@@ -10,7 +12,7 @@ import (
 // suspect puts on record that rounds may be missing that this node vouched for, before anything is written. It runs on the
 // goroutine that opens the engine.
 func (n *Node) suspect(reason error) error {
-	n.log.Error("this node's data is damaged: it counts for nothing until it has everything again", "err", reason)
+	n.log.Error("this node's data is damaged: it counts for nothing until it has everything again", logevent.ReplicaSuspect.Attr(), "err", reason)
 	if n.machine == nil || n.opts.Engine.Stepped {
 		// The control loop waits for the engine.
 		if n.machine != nil {
@@ -82,7 +84,7 @@ func (n *Node) giveWay() {
 		}
 		delete(n.hurt, log)
 		n.repairs[log] = true
-		n.log.Error("files of this node are damaged: they are made again from the leader", "log", log)
+		n.log.Error("files of this node are damaged: they are made again from the leader", logevent.RepairStarted.Attr(), "log", log)
 		n.machine.Damaged(n.now())
 		n.machine.GivesUp(log)
 	}

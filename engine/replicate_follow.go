@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -161,7 +162,7 @@ func (r *replication) refused(ev *replicaEvent, v replica.Verdict) {
 func (r *replication) cut(from replica.Index) {
 	f := &r.s.inFlight
 	if f.len() > 0 && f.back().repl.point.Index >= from {
-		r.logger.Debug("rounds that were never committed are cut off", "log", r.s.id, "from", from, "last", f.back().repl.point)
+		r.logger.Debug("rounds that were never committed are cut off", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from, "last", f.back().repl.point)
 	}
 	for f.len() > 0 && f.back().repl.point.Index >= from {
 		f.back().repl.r.Release()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -67,7 +68,7 @@ func (r *replication) lead(ev *replicaEvent) error {
 	r.s.journal.Discard()
 	r.sealing = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {
-		r.logger.Debug("this log has rounds of earlier epochs that may not be committed", "log", r.s.id, "last", last, "committed", commit)
+		r.logger.Debug("this log has rounds of earlier epochs that may not be committed", logevent.UncommittedTail.Attr(), "log", r.s.id, "last", last, "committed", commit)
 	}
 	r.epoch, r.leader, r.leading, r.opening = ev.epoch, 0, true, true
 	opened := ev.fenced
@@ -183,7 +184,7 @@ func (r *replication) ship() {
 			p, _ := round.Log()
 			a.Point = replica.Point{Epoch: replica.Epoch(p.Epoch), Index: replica.Index(p.Index)}
 			if a.Point.Epoch < r.epoch && a.Point.Index > a.Commit {
-				r.logger.Debug("a round of an earlier epoch is sent again")
+				r.logger.Debug("a round of an earlier epoch is sent again", logevent.OldRoundResent.Attr())
 			}
 			round.Retain()
 			if !r.peers.Append(peer, &a, round.Payload(), round) {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -345,7 +346,7 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v verdict, seq wal.Seq
 			return
 		}
 		// The first one is still on its way to the disk; the answers of its round come before these.
-		s.log.Debug("a publish is sent again while the first one is on its way")
+		s.log.Debug("a publish is sent again while the first one is on its way", logevent.DuplicateInFlight.Attr())
 		if records, _ := s.journal.Gathered(); records == 0 && s.inFlight.len() > 0 {
 			last := s.inFlight.back()
 			if s.repl != nil && last.repl.flushed && r.durability == protocol.DurabilityLocal {

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -117,7 +118,7 @@ func (r *replication) waits(ev *replicaEvent) bool {
 		r.heldAt, r.heldFor = now, committed
 	case now-r.heldAt >= neededAfter && i > committed, now-r.heldAt >= neededSurely:
 		r.neededTo = max(i, r.offered)
-		r.logger.Debug("rounds are taken although this node's disk is nearly full: the others don't commit without it",
+		r.logger.Debug("rounds are taken although this node's disk is nearly full: the others don't commit without it", logevent.FullDiskNeededForQuorum.Attr(),
 			"log", r.s.id, "from", i, "to", r.neededTo, "committed", committed)
 		return false
 	}
@@ -130,7 +131,7 @@ func (r *replication) hold(ev *replicaEvent) bool {
 		return false
 	}
 	if !r.held {
-		r.logger.Warn("this node's disk is nearly full: it takes no more messages from the leader until there is room", "log", r.s.id, "from", ev.append.Point)
+		r.logger.Warn("this node's disk is nearly full: it takes no more messages from the leader until there is room", logevent.FollowerDiskFull.Attr(), "log", r.s.id, "from", ev.append.Point)
 		r.held = true
 	}
 	r.log.Doubt() // it lacks what the others commit
@@ -171,7 +172,7 @@ func (n *Node) setRoom(o replica.SetRoom) {
 	shards := n.engine.Load().shards
 	switch was := shards[0].repl.noRoom.Load(); {
 	case f != nil && was == nil:
-		n.log.Warn("publishes are refused: no majority of the nodes has room for them", "full", n.names(o.Full))
+		n.log.Warn("publishes are refused: no majority of the nodes has room for them", logevent.MajorityDiskFull.Attr(), "full", n.names(o.Full))
 	case f == nil && was != nil:
 		n.log.Info("publishes are taken again: a majority of the nodes has room")
 	}

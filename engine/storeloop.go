@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -296,6 +297,6 @@ func (l *storeLoop) fail(err error) {
 		return
 	}
 	l.failed = true
-	l.log.Error("segments can't be written: nothing more is taken until a restart; check the disk", "err", err)
+	l.log.Error("segments can't be written: nothing more is taken until a restart; check the disk", logevent.StoreFailed.Attr(), "err", err)
 	l.eng.shards[l.id].stop(fmt.Errorf("store %d: %w", l.id, err))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -43,48 +44,36 @@ const (
 	visibleCompared    = "visible message looked for on the disks"
 )
 
-// situations says which line of a node's log shows what has occurred.
-var situations = map[string]string{
-	"this log has rounds of earlier epochs that may not be committed":                                tailAtFailover,
-	"a round of an earlier epoch is sent again":                                                      oldEpochSent,
-	"rounds that were never committed are cut off":                                                   tailCut,
-	"this node's data is damaged: it counts for nothing until it has everything again":               suspectEnd,
-	"a publish is sent again while the first one is on its way":                                      duplicateInFlight,
-	"a journal file is free again":                                                                   journalRecycled,
-	"a snapshot from the leader takes the place of a log's past":                                     snapshotInstalled,
-	"this node's log is too far behind: catching up in bulk":                                         bulkCatchup,
-	"this node's data can't be trusted: it is set aside, and made again from the other nodes":        dataSetAside,
-	"files of this node are damaged: they are made again from the leader":                            damagedFiles,
-	"the metadata can't be trusted: it is moved away and not served":                                 metadataQuarantine,
-	"this node's disk is nearly full: it takes no more messages from the leader until there is room": waitsForRoom,
-	"rounds are taken although this node's disk is nearly full: the others don't commit without it":  neededForMajority,
-	"this node's disk is nearly full, but it lacks little: it takes that":                            littleTaken,
-	"publishes are refused: no majority of the nodes has room for them":                              majorityFull,
-	"cluster: this node's disk is nearly full: it hands over to one that has room":                   handedOver,
-	"messages that a topic doesn't keep are removed":                                                 messagesRemoved,
-	letterBegins: deadLetter,
+// situations maps log events to the situations that they show.
+var situations = map[logevent.ID]string{
+	logevent.UncommittedTail:         tailAtFailover,
+	logevent.OldRoundResent:          oldEpochSent,
+	logevent.TailTruncated:           tailCut,
+	logevent.ReplicaSuspect:          suspectEnd,
+	logevent.DuplicateInFlight:       duplicateInFlight,
+	logevent.JournalRecycled:         journalRecycled,
+	logevent.SnapshotInstalled:       snapshotInstalled,
+	logevent.CatchupStarted:          bulkCatchup,
+	logevent.DataSetAside:            dataSetAside,
+	logevent.RepairStarted:           damagedFiles,
+	logevent.MetadataQuarantined:     metadataQuarantine,
+	logevent.FollowerDiskFull:        waitsForRoom,
+	logevent.FullDiskNeededForQuorum: neededForMajority,
+	logevent.FullDiskSmallCatchup:    littleTaken,
+	logevent.MajorityDiskFull:        majorityFull,
+	logevent.FullLeaderTransfers:     handedOver,
+	logevent.RetentionRemoved:        messagesRemoved,
+	logevent.DeadLetterStarted:       deadLetter,
 }
 
-// Lines of the log between which a message is on its way to its dead-letter topic.
-const (
-	letterBegins = "a message moves to its dead-letter topic"
-	letterEnds   = "a message is done with its dead letter"
-)
-
-// diskFailed is said by a process that has given up.
-const diskFailed = "this node's disk failed: it neither leads nor votes until it is restarted"
-
-// storeFailed is also said where a flush fails, but then not of corrupt data.
-const storeFailed = "segments can't be written: nothing more is taken until a restart; check the disk"
-
 // damageFound are what a node says only if its disk holds something else than was written to it, or has lost it.
-var damageFound = map[string]bool{
-	"this node's data is damaged: it counts for nothing until it has everything again":        true,
-	"this node's data can't be trusted: it is set aside, and made again from the other nodes": true,
-	"files of this node are damaged: they are made again from the leader":                     true,
-	"the metadata can't be trusted: it is moved away and not served":                          true,
-	"quarantined: its files aren't served until they are repaired":                            true,
-	storeFailed: true,
+var damageFound = map[logevent.ID]bool{
+	logevent.ReplicaSuspect:      true,
+	logevent.DataSetAside:        true,
+	logevent.RepairStarted:       true,
+	logevent.MetadataQuarantined: true,
+	logevent.Quarantined:         true,
+	logevent.StoreFailed:         true, // only with wal.ErrCorrupt: a failed flush logs it too
 }
 
 // requiredSituations are those of Required.
@@ -106,23 +95,23 @@ func (o *observer) Enabled(context.Context, slog.Level) bool { return true }
 
 // Handle implements slog.Handler.
 func (o *observer) Handle(ctx context.Context, r slog.Record) error {
-	h := o.h
-	if what := situations[r.Message]; what != "" {
+	h, id := o.h, logevent.Of(r)
+	if what := situations[id]; what != "" {
 		h.w.count(what)
 	}
-	if damageFound[r.Message] && !h.victim {
-		if cause := causeOf(r); r.Message != storeFailed || errors.Is(cause, wal.ErrCorrupt) {
+	if damageFound[id] && !h.victim {
+		if cause := causeOf(r); id != logevent.StoreFailed || errors.Is(cause, wal.ErrCorrupt) {
 			h.w.fail("node %d, whose disk keeps what was flushed, says: %s: %v", h.id, r.Message, cause)
 		}
 	}
 	if o.life == h.life {
-		switch r.Message {
-		case letterBegins:
+		switch id {
+		case logevent.DeadLetterStarted:
 			h.letters++
 			h.letterAt = h.w.now
-		case letterEnds:
+		case logevent.DeadLetterFinished:
 			h.letters--
-		case diskFailed:
+		case logevent.NodeDiskFailed:
 			h.broken = true
 		}
 	}

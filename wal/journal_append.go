@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -312,6 +313,6 @@ func (j *Journal) recycle() {
 		j.full = append(j.full[:0], j.full[1:]...)
 		j.free = append(j.free, f)
 		j.freeBytes += f.payload()
-		j.opts.Logger.Debug("a journal file is free again")
+		j.opts.Logger.Debug("a journal file is free again", logevent.JournalRecycled.Attr())
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -568,7 +569,7 @@ func (o *opener) quarantineMetadata(cause error) error {
 	r := newReport(st.id, cause, s.o.Wall())
 	place := filepath.Join(dir, quarantineDir, time.UnixMilli(int64(r.TimeMs)).UTC().Format("20060102T150405.000Z"))
 	r.Report = filepath.Join(place, metadataReport)
-	s.log.Error("the metadata can't be trusted: it is moved away and not served", "to", place, "err", cause)
+	s.log.Error("the metadata can't be trusted: it is moved away and not served", logevent.MetadataQuarantined.Attr(), "to", place, "err", cause)
 	if err := makeDir(o.io, place); err != nil {
 		return err
 	}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 const (
@@ -96,7 +98,7 @@ func (s *Store) quarantine(st *stream, err error) {
 
 // announce tells everybody that a partition is quarantined.
 func (s *Store) announce(st *stream, r QuarantineReport) {
-	s.log.Error("quarantined: its files aren't served until they are repaired", "stream", st.id, "report", r.Report, "err", r.Err)
+	s.log.Error("quarantined: its files aren't served until they are repaired", logevent.Quarantined.Attr(), "stream", st.id, "report", r.Report, "err", r.Err)
 	if st.report == "" {
 		st.report = r.Report
 		s.publish.add(&publication{

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -190,7 +191,7 @@ func (d *delivery) openLetter(l *letter) {
 	if d.office.total++; d.office.total&(d.office.total-1) == 0 { // the operator is to hear of them, not of each
 		level = slog.LevelWarn
 	}
-	d.log.LogAttrs(context.Background(), level, "a message moves to its dead-letter topic", slog.String("letters", l.rd.group.letters.name),
+	d.log.LogAttrs(context.Background(), level, "a message moves to its dead-letter topic", logevent.DeadLetterStarted.Attr(), slog.String("letters", l.rd.group.letters.name),
 		slog.Int("topic", int(l.rd.part.topic)), slog.Int("partition", int(l.rd.part.id)), slog.Uint64("sequence", uint64(l.seq)),
 		slog.Int("failures", l.failures), slog.Uint64("such_messages", d.office.total))
 }
@@ -468,7 +469,7 @@ func (d *delivery) closeLetter(l *letter, code protocol.ErrorCode) {
 	if l.rd.letters[l.seq] == l {
 		delete(l.rd.letters, l.seq)
 		d.office.open--
-		d.log.Debug("a message is done with its dead letter")
+		d.log.Debug("a message is done with its dead letter", logevent.DeadLetterFinished.Attr())
 	}
 	d.answerLetter(l, code, "")
 }

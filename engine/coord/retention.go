@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -149,7 +150,7 @@ func (c *Coordinator) trimmed(m *metadata.TopicTrimmed) {
 	if t == nil {
 		return
 	}
-	c.logger.Debug("messages that a topic doesn't keep are removed", "topic", t.Name, "partitions", len(m.Parts))
+	c.logger.Debug("messages that a topic doesn't keep are removed", logevent.RetentionRemoved.Attr(), "topic", t.Name, "partitions", len(m.Parts))
 	for _, p := range m.Parts {
 		c.delivery.begins(m.Topic, p.Partition, wal.Sequence(p.First))
 		if !c.standby {

@@ -29,6 +29,8 @@ var allowed = map[string][]string{
 	"protocol":          {},
 	"ring":              {},
 	"internal/mutant":   {},
+	"internal/logevent": {},
+	"internal/feature":  {"protocol"},
 	"internal/testca":   {},
 	"wal":               {"ring", "protocol", "internal/mutant"},
 	"wal/simdisk":       {"wal", "ring"},
@@ -47,6 +49,9 @@ var allowed = map[string][]string{
 	"net/admin":         {"protocol", "engine/coord", "engine"},
 	"net/peer":          {"engine/peerwire", "engine/replica"},
 }
+
+// shared packages may be imported from any layer.
+var shared = []string{"internal/logevent", "internal/feature"}
 
 // pure packages do no I/O, have no goroutines, and know no time but what they are given. The Makefile's ALONE has them, too.
 var pure = []string{"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap", "engine/replica", "engine/peerwire"}
@@ -86,7 +91,7 @@ func TestImports_PointDown(t *testing.T) {
 			if !ours {
 				continue
 			}
-			if restricted && !slices.Contains(may, dep) {
+			if restricted && !slices.Contains(may, dep) && !slices.Contains(shared, dep) {
 				t.Errorf("%s imports %s: allowed are %v", name, dep, may)
 			}
 			if strings.HasPrefix(dep, "bench") && !strings.HasPrefix(name, "bench") {
