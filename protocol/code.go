@@ -41,6 +41,7 @@ const (
 	CodeMetadataQuarantined ErrorCode = 0x2004
 	CodeUnknownGroup        ErrorCode = 0x2005
 	CodeMutationFenced      ErrorCode = 0x2006
+	CodeFeatureNotEnabled   ErrorCode = 0x2007
 
 	CodeBackpressure         ErrorCode = 0x4001
 	CodeQuotaExceeded        ErrorCode = 0x4002

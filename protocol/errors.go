@@ -51,6 +51,7 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeMetadataQuarantined: {name: "METADATA_QUARANTINED", text: "the metadata log failed its checks and is in quarantine: an operator must reconcile it, the broker's /healthz says where to look"},
 	CodeUnknownGroup:        {name: "UNKNOWN_GROUP", text: "the group does not exist: subscribe first"},
 	CodeMutationFenced:      {name: "MUTATION_FENCED", retriable: true, text: "a newer change came first: issue the request again"},
+	CodeFeatureNotEnabled:   {name: "FEATURE_NOT_ENABLED", text: "the request needs a higher feature level: upgrade every node, then run mortarmq cluster finalize"},
 
 	CodeBackpressure:         {name: "BACKPRESSURE", retriable: true, text: "the broker has no room for more at the moment: back off and send it again"},
 	CodeQuotaExceeded:        {name: "QUOTA_EXCEEDED", retriable: true, text: "a quota is used up: slow down"},

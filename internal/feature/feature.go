@@ -1,0 +1,47 @@
+// Package feature defines feature levels. A level is a set of storage formats. A broker writes nothing that belongs to a level until that level
+// is finalized, so an upgrade can be rolled back up to that point.
+package feature
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Level is a feature level. Levels only rise.
+type Level uint16
+
+const (
+	// Base holds every format of the first release, delays and retention included.
+	Base Level = 1
+	// Newest is the highest level that this binary reads and writes.
+	Newest Level = 2
+)
+
+// Feature is a capability whose data an older binary could not read.
+type Feature struct {
+	Name  string
+	Level Level
+	// Summary is one line for `mortarmq cluster features`.
+	Summary string
+}
+
+// The features above Base.
+var (
+	IDReuse         = Feature{"id-reuse", 2, "ids of deleted topics are reused when all have been taken"}
+	GroupHandover   = Feature{"group-handover", 2, "group setting handover_ms: a rebalance waits for running handlers"}
+	GroupIdleExpiry = Feature{"group-idle-expiry", 2, "group setting idle_expiry_ms: a group without members is deleted"}
+)
+
+// All returns the features above Base, ordered by level.
+func All() []Feature { return []Feature{IDReuse, GroupHandover, GroupIdleExpiry} }
+
+// Require returns nil if f is available at level l. Otherwise the error names the command that enables f and wraps
+// protocol.CodeFeatureNotEnabled.
+func (l Level) Require(f Feature) error {
+	if l >= f.Level {
+		return nil
+	}
+	return fmt.Errorf("%s needs feature level %d, but the data is at level %d: upgrade every node, then run \"mortarmq cluster finalize\": %w",
+		f.Name, f.Level, l, protocol.CodeFeatureNotEnabled)
+}
