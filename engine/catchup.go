@@ -118,13 +118,13 @@ func (n *Node) catchingOf(log int, floor replica.Point) *catching {
 // startCatchup begins to catch up, or begins again from another leader.
 func (n *Node) startCatchup(o replica.StartCatchup) {
 	if n.deposed {
-		n.log.Warn("this node's log is too far behind: it catches up when it is restarted, which it has to be", "log", o.Log)
+		n.log.Warn("replica is too far behind; restart this node to resync it", logevent.CatchupNeedsRestart.Attr(), "log", o.Log)
 		return
 	}
 	c := n.catchingOf(o.Log, n.wanted[o.Log])
 	delete(n.wanted, o.Log)
 	c.out = o
-	n.log.Info("this node's log is too far behind: catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log, "leader", n.nameOf(o.Leader), "epoch", o.Epoch)
+	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log, "leader", n.nameOf(o.Leader), "epoch", o.Epoch)
 	n.ask(o.Log, c)
 }
 
@@ -187,7 +187,7 @@ func (n *Node) tried(log int, c *catching, f fillFrame) {
 		return // somebody else has filled the disk
 	}
 	c.trial, c.little = false, true
-	n.log.Info("this node's disk is nearly full, but it lacks little: it takes that", logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.size)
+	n.log.Info("disk nearly full; continuing catch-up because the backlog is small", logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.size)
 	if c.stage == catchupFills {
 		n.fillHeld(log, c)
 		return
@@ -199,12 +199,12 @@ func (n *Node) tried(log int, c *catching, f fillFrame) {
 func (n *Node) noteCatchup(log int, c *catching, then func()) {
 	c.note = nil
 	failed := func(err error) {
-		err = fmt.Errorf("noting the progress of a catch-up: %w", err)
+		err = fmt.Errorf("saving catch-up progress: %w", err)
 		if !slices.ContainsFunc([]error{unix.ENOSPC, unix.EDQUOT, unix.EMFILE, unix.ENFILE}, func(e error) bool { return errors.Is(err, e) }) {
 			n.failed(err)
 			return
 		}
-		n.log.Warn("no space, or no file descriptor, to note that this log catches up; trying again until there is", "log", log, "err", err)
+		n.log.Warn("cannot save catch-up progress: out of disk space or file descriptors; retrying", logevent.CatchupSaveRetried.Attr(), "log", log, "err", err)
 		c.note, c.noteAt = then, n.now()+noteRetry
 	}
 	if c.file != nil && c.file.Err() != nil {
@@ -298,16 +298,16 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 	delete(n.catchings, log)
 	delete(n.repairs, log)
 	if err := c.file.Close(waiter{n.disk}); err != nil {
-		n.log.Warn("closing the progress of a catch-up", "log", log, "err", err)
+		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log, "err", err)
 	}
-	n.log.Info("caught up in bulk", "log", log)
+	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
 	if !n.reopening { // as it is when another log was complete a moment ago: this one is, too, on the disk
 		n.reopen(len(n.engine.Load().shards))
 	}
 	n.afterOpen = append(n.afterOpen, func() {
 		// The log ends behind the floor now.
 		if err := wal.RemoveCatchupFile(waiter{n.disk}, n.shardDir(log), log); err != nil {
-			n.log.Warn("removing the progress of a catch-up that has ended", "log", log, "err", err)
+			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(), "log", log, "err", err)
 		}
 		delete(n.unfinished, log)
 		if e := n.engine.Load(); e != nil {
@@ -319,7 +319,7 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 
 // interrupted has the log ask again after a while.
 func (n *Node) interrupted(log int, c *catching, err error) {
-	n.log.Warn("catching up in bulk was interrupted and begins again", "log", log, "err", err)
+	n.log.Warn("bulk catch-up was interrupted; retrying", logevent.CatchupInterrupted.Attr(), "log", log, "err", err)
 	c.again = n.now() + time.Second
 	c.transfer = peerwire.Transfer{} // what comes of it still is nothing to wait for
 }
@@ -364,8 +364,8 @@ func (n *Node) bulkCatchup(ev *nodeEvent) {
 	case *peerwire.CatchupAck:
 		if s := n.supplyOf(ev.from, f.Transfer); s != nil {
 			if err := s.flow.Acked(f.Bytes); err != nil {
-				n.log.Error("a follower acknowledges what it was not sent", "peer", n.nameOf(ev.from), "err", err)
-				s.cancel("the acknowledgements are wrong")
+				n.log.Error("follower acknowledged catch-up data that was not sent", logevent.CatchupInvalidAck.Attr(), "peer", n.nameOf(ev.from), "err", err)
+				s.cancel("invalid acknowledgements")
 				return
 			}
 			s.again = 0

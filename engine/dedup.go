@@ -331,7 +331,7 @@ func (d *dedup) restore(b []byte) error {
 			producer: s.ProducerID,
 		}
 		if d.windows[key] != nil {
-			return fmt.Errorf("producer windows: %v appears twice", s)
+			return fmt.Errorf("producer deduplication state: %v appears twice", s)
 		}
 		w := d.add(key)
 		for _, r := range s.Runs {

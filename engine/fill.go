@@ -46,8 +46,8 @@ type fillFrame struct {
 var (
 	errFillEnded = errors.New("the leader ended the transfer")
 	errFillOrder = errors.New("the leader sent records out of order")
-	errFillLost  = errors.New("a part of what the leader sent was lost on the way")
-	errFillLeads = errors.New("this node leads by now")
+	errFillLost  = errors.New("part of the transfer was lost in transit")
+	errFillLeads = errors.New("this node has become the leader")
 )
 
 // startFill gives up what is pending and begins to catch up, or begins again with another transfer. positions, if there is one,
@@ -88,7 +88,7 @@ func (r *replication) ask(send func([]peerwire.Position)) {
 // fits is an error if what was asked for doesn't go on with what the log has now.
 func (r *replication) fits() error {
 	if r.asked == nil { // some of it may have turned out damaged since
-		return errors.New("the engine was opened anew after the leader was asked")
+		return errors.New("the engine was reopened after the catch-up request")
 	}
 	now := map[peerwire.Stream]uint64{}
 	for _, p := range r.s.positions() {
@@ -96,7 +96,7 @@ func (r *replication) fits() error {
 	}
 	for _, p := range r.asked {
 		if wal.StreamKind(p.Stream.Kind) == wal.Messages && now[p.Stream] < p.Next {
-			return fmt.Errorf("%v turned out damaged after the leader was asked", streamID(p.Stream))
+			return fmt.Errorf("%v was found corrupt after the catch-up request", streamID(p.Stream))
 		}
 	}
 	return nil
@@ -179,7 +179,7 @@ func (f *fill) take(ev *replicaEvent) {
 			}
 			if part.PartNumber() > f.parts {
 				// Nothing else tells: the end would say that the log is complete without a partition or a snapshot.
-				f.fail(fmt.Errorf("%w: part %d comes behind part %d", errFillLost, part.PartNumber(), f.parts))
+				f.fail(fmt.Errorf("%w: received part %d after part %d", errFillLost, part.PartNumber(), f.parts))
 			}
 			return
 		}
@@ -269,7 +269,7 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 	s := f.r.s
 	id := wal.StreamID{Kind: wal.StreamKind(frame.Stream.Kind), Topic: frame.Stream.Topic, Partition: frame.Stream.Partition}
 	if id.Kind != wal.Messages {
-		return false, fmt.Errorf("%w: of %v, which comes as a snapshot", errFillOrder, id)
+		return false, fmt.Errorf("%w: received records of %v, expected a snapshot", errFillOrder, id)
 	}
 	if s.gone.has(id.Topic) {
 		f.gathered += int64(len(b))
@@ -283,7 +283,7 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 		case err != nil:
 			return false, fmt.Errorf("a record of %v from the leader: %w", id, err)
 		case rec.Sequence > p.last+1:
-			return false, fmt.Errorf("%w: sequence %d of %v in the place of %d", errFillOrder, rec.Sequence, id, p.last+1)
+			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d", errFillOrder, rec.Sequence, id, p.last+1)
 		case rec.Sequence == p.last+1:
 			if f.held = !f.little && f.r.crammed(n); f.held || s.store.pending.Load() > s.eng.opts.maxStorePending() {
 				return false, nil
@@ -314,7 +314,7 @@ func (f *fill) quiet() bool {
 func (f *fill) skip(frame *peerwire.Skip) (bool, error) {
 	s := f.r.s
 	if wal.StreamKind(frame.Stream.Kind) != wal.Messages || frame.Next == 0 {
-		return false, fmt.Errorf("%w: a skip of stream kind %d to %d", errFillOrder, frame.Stream.Kind, frame.Next)
+		return false, fmt.Errorf("%w: unexpected skip of stream kind %d to %d", errFillOrder, frame.Stream.Kind, frame.Next)
 	}
 	if s.gone.has(frame.Stream.Topic) {
 		return true, nil
@@ -353,7 +353,7 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 	}
 	have := f.pieces[frame.What]
 	if frame.Total > maxSnapshotBytes || frame.Offset != uint64(len(have)) {
-		return false, fmt.Errorf("%w: a snapshot's bytes from %d on, of %d, behind %d", errFillOrder, frame.Offset, frame.Total, len(have))
+		return false, fmt.Errorf("%w: received snapshot offset %d of %d bytes, expected offset %d", errFillOrder, frame.Offset, frame.Total, len(have))
 	}
 	complete := frame.Offset+uint64(len(b)) == frame.Total
 	if complete && !f.quiet() {
@@ -366,7 +366,7 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 		return true, nil
 	}
 	delete(f.pieces, frame.What)
-	f.r.logger.Debug("a snapshot from the leader takes the place of a log's past", logevent.SnapshotInstalled.Attr(), "log", s.id, "what", frame.What, "position", frame.Position)
+	f.r.logger.Debug("installed a snapshot from the leader", logevent.SnapshotInstalled.Attr(), "log", s.id, "what", frame.What, "position", frame.Position)
 	m := storeMessage{kind: storeInstall, position: frame.Position, epoch: wal.Epoch(frame.Epoch), data: have}
 	switch frame.What {
 	case peerwire.SnapshotMetadata:
@@ -378,7 +378,7 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 	default:
 		windows := s.newWindows()
 		if err := windows.restore(have); err != nil {
-			return false, fmt.Errorf("the producer windows from the leader: %w", err)
+			return false, fmt.Errorf("producer deduplication state from the leader: %w", err)
 		}
 		s.dedup = windows
 		m.snapshotKind, m.position = wal.SnapshotDedup, uint64(f.last)
@@ -394,7 +394,7 @@ func (f *fill) end(frame *peerwire.CatchupDone) (bool, error) {
 		return false, nil
 	}
 	if len(f.pieces) > 0 || frame.Point.Index == 0 {
-		return false, fmt.Errorf("%w: the end comes before a snapshot is complete", errFillOrder)
+		return false, fmt.Errorf("%w: the transfer ended with an incomplete snapshot", errFillOrder)
 	}
 	p := wal.LogPosition{Point: logPoint(frame.Point), Flags: wal.CatchupRound}
 	if !f.seal(p) {

@@ -32,9 +32,9 @@ func openLayout(dir string, want int) (layout, error) {
 	path := filepath.Join(dir, layoutFile)
 	state := filepath.Join(dir, wal.ReplicaStateName)
 	if b, err := os.ReadFile(state); err == nil && wal.InCluster(b) {
-		return layout{}, fmt.Errorf("the data directory belongs to a node of a cluster, as %s says: start it with the peers that it had, or name another directory", state)
+		return layout{}, fmt.Errorf("the data directory belongs to a cluster node (see %s): start it with its original peers setting, or use another directory", state)
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return layout{}, fmt.Errorf("reading whether the data directory belongs to a cluster: %w", err)
+		return layout{}, fmt.Errorf("checking whether the data directory belongs to a cluster: %w", err)
 	}
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -46,16 +46,16 @@ func openLayout(dir string, want int) (layout, error) {
 	}
 	var l layout
 	if err := json.Unmarshal(b, &l); err != nil {
-		return layout{}, fmt.Errorf("%s is damaged (%w): it says how many journals the directory has; restore it from a backup, or write {\"format\":1,\"journals\":N} with N one more than the number of shard-* directories in %s", path, err, dir)
+		return layout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
 	}
 	if l.Format != layoutFormat {
 		return layout{}, fmt.Errorf("%s has format %d, this broker reads format %d: use the version that wrote it", path, l.Format, layoutFormat)
 	}
 	if l.Journals < 1 || l.Journals > maxShards {
-		return layout{}, fmt.Errorf("%s says %d journals, possible are 1 to %d: restore it from a backup", path, l.Journals, maxShards)
+		return layout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)
 	}
 	if want != 0 && want != l.Journals {
-		return layout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number can't change; leave shards out or set it to %d", want, dir, l.Journals, l.Journals)
+		return layout{}, fmt.Errorf("shards is %d but %s was created with %d journals: the number cannot change; omit shards or set it to %d", want, dir, l.Journals, l.Journals)
 	}
 	return l, nil
 }
@@ -67,8 +67,8 @@ func foreignData(d Device, dir string) error {
 	case err != nil:
 		return err
 	case there:
-		return errors.New("the data directory holds the data of a node on its own, which a cluster can't take over: name an empty one; to keep the " +
-			"messages, serve the old one without peers and publish them to the cluster")
+		return errors.New("the data directory belongs to a standalone broker and cannot join a cluster: use an empty directory; to keep the " +
+			"messages, start a standalone broker on the old directory and republish them to the cluster")
 	}
 	state := filepath.Join(dir, wal.ReplicaStateName)
 	if there, err := exists(d, state); there || err != nil {
@@ -76,8 +76,8 @@ func foreignData(d Device, dir string) error {
 	}
 	there, err := exists(d, filepath.Join(dir, journalDir))
 	if there {
-		return fmt.Errorf("%s is missing, which says of which cluster the data there is and what this node has promised: put it back, or move the "+
-			"directory aside, so that the node gets everything from the others", state)
+		return fmt.Errorf("%s is missing; it records this node's cluster and vote: restore it, or move the "+
+			"directory aside so that the node resyncs from its peers", state)
 	}
 	return err
 }
@@ -95,7 +95,7 @@ func exists(d Device, path string) (bool, error) {
 	if op.Err == nil || errors.Is(op.Err, fs.ErrNotExist) {
 		return op.Err == nil, nil
 	}
-	return false, fmt.Errorf("looking whose data %s is: %w", filepath.Dir(path), op.Err)
+	return false, fmt.Errorf("inspecting data directory %s: %w", filepath.Dir(path), op.Err)
 }
 
 // createLayout publishes the file atomically and durably.

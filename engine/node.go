@@ -381,7 +381,7 @@ func (n *Node) look() {
 		}
 		if n.reopening && !n.stalled && n.now()-n.reopenedAt > stallAfter {
 			n.stalled = true
-			n.log.Warn("opening the engine anew takes long: this node does not lead until it is open", "after", stallAfter)
+			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open", logevent.ReopenSlow.Attr(), "after", stallAfter)
 			n.machine.DiskStalled(n.now(), true)
 		}
 		return
@@ -412,7 +412,7 @@ func (n *Node) look() {
 	if stalled != n.stalled {
 		n.stalled = stalled
 		if stalled {
-			n.log.Error("a flush has not completed for long: this node does not lead until its disk answers", "after", stallAfter)
+			n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(), "after", stallAfter)
 		}
 		n.machine.DiskStalled(n.now(), stalled)
 	}
@@ -448,7 +448,7 @@ func (n *Node) handle(ev *nodeEvent) {
 			return // it leads no more
 		}
 		if ev.err != nil {
-			n.log.Error("this node was elected but can't serve what is committed", "epoch", ev.epoch, "err", ev.err)
+			n.log.Error("elected leader cannot serve the committed data", logevent.LeaderCannotServe.Attr(), "epoch", ev.epoch, "err", ev.err)
 			n.machine.DiskFailed(now)
 			return
 		}
@@ -459,7 +459,7 @@ func (n *Node) handle(ev *nodeEvent) {
 		n.bulk(ev)
 	case nodeFailed:
 		n.broken = true
-		n.log.Error("this node's disk failed: it neither leads nor votes until it is restarted", logevent.NodeDiskFailed.Attr(), "err", ev.err)
+		n.log.Error("disk failed; this node neither leads nor votes until it is restarted", logevent.NodeDiskFailed.Attr(), "err", ev.err)
 		n.machine.DiskFailed(now)
 	case nodeDo:
 		ev.do()
@@ -512,13 +512,13 @@ func (n *Node) carry(o replica.Output) {
 	case replica.Persist:
 		n.file.Save(stateOf(o.State), func(err error) {
 			if err != nil {
-				n.failed(fmt.Errorf("saving what this node has promised: %w", err))
+				n.failed(fmt.Errorf("persisting this node's vote: %w", err))
 				return
 			}
 			n.machine.Persisted(n.now(), o.Token)
 		})
 	case replica.FormedCluster:
-		n.log.Info("the cluster is formed", "cluster", fmt.Sprintf("%x", o.Cluster), "logs", o.Logs)
+		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster), "logs", o.Logs)
 		n.reopen(int(o.Logs))
 	case replica.FenceLogs:
 		n.fence(o.Epoch)

@@ -30,7 +30,7 @@ func (s *saying) Write(line []byte) (int, error) {
 
 // The files of an engine whose disk hangs must not be opened by another one: its close may not give up.
 func TestCloseWithPatience_WaitsForAsLongAsTheDiskHangs(t *testing.T) {
-	log := &saying{what: "waits for its disk", said: make(chan struct{})}
+	log := &saying{what: "is waiting for the disk", said: make(chan struct{})}
 	f, o := &faults{}, testOptions(t.TempDir())
 	o.OpenDevice, o.Logger = f.open(t), slog.New(slog.NewTextHandler(log, nil))
 	e := mustOpen(t, o)

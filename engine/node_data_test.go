@@ -40,7 +40,7 @@ func TestNode_DataOfANodeOnItsOwnAndOfAClusterStayApart(t *testing.T) {
 	if e, err := Open(testOptions(c.dirs[2])); err == nil {
 		_ = e.Close(context.Background())
 		t.Error("a node of a cluster was opened as one on its own")
-	} else if !strings.Contains(err.Error(), "belongs to a node of a cluster") {
+	} else if !strings.Contains(err.Error(), "belongs to a cluster node") {
 		t.Errorf("error %v", err)
 	}
 	swapped := &trio{t: t, m: newMesh(), dirs: map[replica.NodeID]string{1: c.dirs[2]}}
@@ -68,7 +68,7 @@ func TestNode_DataOfANodeOnItsOwnAndOfAClusterStayApart(t *testing.T) {
 		if err := e.Close(context.Background()); err != nil {
 			t.Fatal(err)
 		}
-		own.refuses(1, "holds the data of a node on its own")
+		own.refuses(1, "belongs to a standalone broker")
 	}
 }
 
@@ -121,7 +121,7 @@ func TestNode_TheLastOneServesAlone(t *testing.T) {
 
 	// The other two turn up all the same: they are a cluster without it.
 	c.tune = nil
-	c.refuses(3, "gone on alone")
+	c.refuses(3, "became a single-node cluster")
 	c.start(1)
 	c.start(2)
 	if res := c.commit(protocol.Pub{TopicID: topic, ProducerID: 9, ProducerSeq: 301, Value: []byte("other")}); res.Sequence != 301 {
@@ -162,7 +162,7 @@ func TestNode_ANewClusterIsNeverOfOne(t *testing.T) {
 	c := &trio{t: t, m: newMesh(), dirs: map[replica.NodeID]string{1: t.TempDir()}}
 	defer c.m.close()
 	c.tune = func(o *NodeOptions) { o.Nodes = o.Nodes[:1] }
-	c.refuses(1, "peers names this node alone")
+	c.refuses(1, "peers lists only this node")
 }
 
 // What is damaged of a node that is alone can't be had from anybody: it serves the rest, and sets nothing aside.
@@ -225,7 +225,7 @@ func TestNode_TheLastOneServesWhatIsNotDamaged(t *testing.T) {
 			alone := &trio{t: t, m: newMesh(), dirs: map[replica.NodeID]string{3: dir}}
 			defer alone.m.close()
 			alone.tune = func(o *NodeOptions) { o.Nodes, o.Rank = o.Nodes[2:3], 0 }
-			alone.refuses(3, "nobody else has what is damaged")
+			alone.refuses(3, "no peers to resync from")
 			gone("journal")(t, dir)
 		}, false},
 	} {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // An elected node completes its logs from others before it leads. What another node has in memory comes as rounds (FETCH). Where
@@ -35,7 +36,7 @@ const (
 	fetchOpening = time.Minute
 )
 
-var errTooFar = errors.New("what the other node has in memory lies beyond the end of this node's log: that node is to lead")
+var errTooFar = errors.New("this node's log ends before the rounds that the peer has in memory: the peer must lead")
 
 // fetch begins to get the rounds of a log that this node lacks to lead.
 func (n *Node) fetch(o replica.FetchLog) {
@@ -141,7 +142,7 @@ func (n *Node) fetchInBulk(f *fetch, floor replica.Point) {
 	log := f.out.Log
 	c := n.catchingOf(log, floor)
 	c.fetch, c.out = f, replica.StartCatchup{Leader: f.out.From, Epoch: f.out.Epoch, Log: log}
-	n.log.Info("elected, but too far behind to lead: catching up in bulk first", "log", log, "peer", n.nameOf(f.out.From), "epoch", f.out.Epoch)
+	n.log.Info("elected, but too far behind to lead; catching up in bulk first", logevent.CatchupBeforeLeading.Attr(), "log", log, "peer", n.nameOf(f.out.From), "epoch", f.out.Epoch)
 	n.ask(log, c)
 }
 
@@ -155,7 +156,7 @@ func (n *Node) fetched(ev *nodeEvent) {
 
 // failFetch gives the election up.
 func (n *Node) failFetch(f *fetch, err error) {
-	n.log.Warn("the rounds that this node lacks to lead can't be fetched", "peer", n.nameOf(f.out.From), "log", f.out.Log, "err", err)
+	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(), "peer", n.nameOf(f.out.From), "log", f.out.Log, "err", err)
 	n.machine.FetchFailed(n.now(), f.out.Epoch, f.out.Log)
 	n.dropFetch(f)
 }
@@ -195,7 +196,7 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 			next = min(next, now+fetchRetry)
 		case f.again == 0:
 		case now-f.heard >= fetchPatience:
-			n.failFetch(f, fmt.Errorf("nothing was heard for %v", fetchPatience))
+			n.failFetch(f, fmt.Errorf("no response for %v", fetchPatience))
 		case now >= f.again:
 			n.askRounds(f)
 			next = min(next, f.again)

@@ -188,7 +188,7 @@ func TestNode_ACatchUpThatCanNotBeNotedWaits(t *testing.T) {
 				return nil
 			})
 			c.start(away)
-			c.eventually("the catch-up can't be noted", func() bool { return said.has("to note that this log catches up") })
+			c.eventually("the catch-up can't be noted", func() bool { return said.has("cannot save catch-up progress") })
 			if st := c.nodes[away].Status(); st.Failed {
 				t.Errorf("the node has given up: %+v", st)
 			}

@@ -1,10 +1,7 @@
 package engine
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -124,7 +121,7 @@ func (n *Node) follow(o replica.FollowLeader) {
 	}
 	n.postAll(replicaEvent{kind: evFollow, epoch: o.Epoch, peer: o.Leader, instance: o.Instance, voter: o.Voter, done: func(err error) {
 		if err != nil {
-			n.log.Error("a log can't follow the leader", "leader", n.nameOf(o.Leader), "epoch", o.Epoch, "err", err)
+			n.log.Error("log cannot follow the leader", logevent.FollowFailed.Attr(), "leader", n.nameOf(o.Leader), "epoch", o.Epoch, "err", err)
 		}
 	}})
 }
@@ -141,8 +138,8 @@ func (n *Node) serve() {
 
 // What clients are told while nothing can be committed.
 const (
-	noMajority = "no majority of the cluster's nodes is there to commit"
-	sendAgain  = ": send again, with the same producer_seq, when it is"
+	noMajority = "no majority of the cluster's nodes is available to commit"
+	sendAgain  = ": retry later with the same producer_seq"
 )
 
 func (n *Node) stopServing(o replica.StopServing) {
@@ -158,7 +155,7 @@ func (n *Node) stopServing(o replica.StopServing) {
 	}
 	publish, other := noMajority+sendAgain, noMajority+": try again later"
 	if o.Why == replica.SteppedDown {
-		publish, other = "this node does not lead any more: send again, with the same producer_seq", "this node does not lead any more: try again"
+		publish, other = "this node is no longer the leader: retry with the same producer_seq", "this node is no longer the leader: try again"
 	}
 	n.refuseWrites(e, &refusal{protocol.CodeReadOnlyDegraded, publish})
 	e.coord.Freeze(other)
@@ -189,35 +186,4 @@ func (n *Node) probe(epoch replica.Epoch) {
 			n.inbox.Push(nodeEvent{kind: nodeProbed, asked: asked, log: i, end: end})
 		}})
 	}
-}
-
-// tell logs what an operator should know.
-func (n *Node) tell(o replica.Event) {
-	level := slog.LevelInfo
-	switch o.What {
-	case replica.EventForeignCluster, replica.EventLosingElection, replica.EventTwoLeaders, replica.EventLogsDiffer, replica.EventDataLost, replica.EventAllSuspect:
-		level = slog.LevelError
-	case replica.EventFollowerLag, replica.EventDiskFull, replica.EventHandsOver, replica.EventGivesWay, replica.EventOutpaced, replica.EventMuffled, replica.EventQuorumLost, replica.EventSteppedDown, replica.EventFetchFailed:
-		level = slog.LevelWarn
-	case replica.EventElection, replica.EventElectionLost:
-		level = slog.LevelDebug
-	case replica.EventElected, replica.EventFollows, replica.EventFollowerOK, replica.EventDiskRoom, replica.EventQuorumRecovered, replica.EventVoter:
-	}
-	attrs := []any{"epoch", o.Epoch}
-	if o.Peer != 0 {
-		attrs = append(attrs, "peer", n.nameOf(o.Peer))
-	}
-	if o.What == replica.EventDataLost {
-		attrs = append(attrs, "nodes", n.names(slices.DeleteFunc(slices.Clone(n.ids), func(id replica.NodeID) bool { return id == n.opts.Self })))
-	}
-	if o.Log >= 0 {
-		attrs = append(attrs, "log", o.Log)
-	}
-	if o.Code != 0 {
-		attrs = append(attrs, "code", o.Code)
-	}
-	if o.What == replica.EventHandsOver {
-		attrs = append(attrs, logevent.FullLeaderTransfers.Attr())
-	}
-	n.log.Log(context.Background(), level, "cluster: "+o.What.String(), attrs...)
 }

@@ -47,8 +47,8 @@ func (n *Node) open() error {
 	return nil
 }
 
-var errIncompleteAlone = errors.New("this node lacks some of what the cluster has committed, since it was catching up: it can't go on alone; " +
-	"take one that wasn't, or the newest backup")
+var errIncompleteAlone = errors.New("this node was catching up and is missing committed data, so it cannot continue alone: " +
+	"use a node that was up to date, or the newest backup")
 
 // alone tells whether the node is its whole cluster: nobody has what it lacks.
 func (n *Node) alone() bool { return len(n.ids) == 1 }
@@ -62,9 +62,9 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 	case !n.alone() && !s.Alone:
 		return s, nil
 	case !n.alone():
-		return s, errors.New("this node has gone on alone, so the others can't take it back: name an empty data directory, and publish to the new cluster what is in this one")
+		return s, errors.New("this node became a single-node cluster and cannot rejoin its former peers: use an empty data directory, and republish this directory's messages to the new cluster")
 	case s.Cluster == [16]byte{} || s.Forming:
-		return s, errors.New("peers names this node alone, which is for the last node of a cluster whose others are gone for good: name three, or leave peers out")
+		return s, errors.New("peers lists only this node, which is allowed only for the last surviving node of a cluster: list three nodes, or omit peers")
 	case s.Learner:
 		return s, errIncompleteAlone
 	}
@@ -72,12 +72,12 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 		return s, errors.Join(err, errIncompleteAlone)
 	}
 	if s.Suspect {
-		n.log.Error("the end of this node's journal was damaged while the others were there: the newest messages that were acknowledged may be missing")
+		n.log.Error("the last surviving node has a corrupt journal tail; the newest acknowledged messages may be missing", logevent.SurvivorSuspect.Attr())
 		s.Suspect = false
 	}
 	s.Diverged = false // there is nobody left to differ from
 	if !s.Alone {
-		n.log.Warn("this node goes on alone, for good: the others can't take it back")
+		n.log.Warn("continuing permanently as a single-node cluster; this node cannot rejoin its former peers", logevent.ContinuingAlone.Attr())
 		for i := 0; i < len(s.Cluster); i += 8 {
 			binary.BigEndian.PutUint64(s.Cluster[i:], n.opts.Random()|1)
 		}
@@ -147,7 +147,7 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	case err == nil || !untrusted(err):
 		return e, err
 	case n.alone():
-		return nil, fmt.Errorf("%w (this node is alone, so nobody else has what is damaged: put a good copy back, or see \"What to do when\" in docs/operations.md)", err)
+		return nil, fmt.Errorf("%w (this node has no peers to resync from: restore a good copy, or see docs/operating/corruption.md)", err)
 	}
 	if err := n.suspect(err); err != nil {
 		return nil, err
@@ -187,7 +187,7 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 // setAside moves the data out of the way.
 func (n *Node) setAside(reason error) error {
 	to := fmt.Sprintf("quarantine-%d", n.wallMs())
-	n.log.Error("this node's data can't be trusted: it is set aside, and made again from the other nodes", logevent.DataSetAside.Attr(), "where", to, "err", reason)
+	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes", logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
 		return wal.SetAside(waiter{d}, n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK"})
 	})
@@ -253,7 +253,7 @@ const closeEngineFor = 10 * time.Second
 // files that another engine has opened meanwhile. It logs when that takes longer than patience.
 func closeWithPatience(e *Engine, patience time.Duration) error {
 	said := time.AfterFunc(patience, func() {
-		e.log.Error("an engine that has to end waits for its disk: this node takes no part until the disk has answered, or it is restarted",
+		e.log.Error("engine shutdown is waiting for the disk; this node is unavailable until the disk responds or the node is restarted", logevent.CloseStalled.Attr(),
 			"waiting", patience)
 	})
 	defer said.Stop()
@@ -273,7 +273,7 @@ func (n *Node) reopen(logs int) {
 	var scrubbed []wal.ScrubStats // what was found is often the reason
 	n.openAnew(func() (*Engine, error) {
 		if err := n.closeEngine(old); err != nil {
-			n.log.Warn("closing the engine before it is opened anew", "err", err)
+			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
 		}
 		if old != nil {
 			for i := range old.stores {
@@ -300,7 +300,7 @@ func (n *Node) emptied(d Device) error {
 	if there || err != nil {
 		return err
 	}
-	return fmt.Errorf("%s is gone: somebody has removed this node's files while it runs; restart it with an empty data directory, and it gets everything from the others", state)
+	return fmt.Errorf("%s is gone: this node's files were removed while it was running; restart it with an empty data directory to resync from its peers", state)
 }
 
 // openAnew opens the engine with open, on a goroutine of its own.
@@ -331,14 +331,14 @@ const (
 
 func (n *Node) reopened(ev *nodeEvent) {
 	if wal.NoSpace(ev.err) {
-		n.log.Error("the engine can't be opened on a full disk: this node takes no part until there is room in its data directory", "err", ev.err)
+		n.log.Error("cannot open the engine on a full disk; this node is unavailable until its data directory has free space", logevent.ReopenDiskFull.Attr(), "err", ev.err)
 		n.tryIn = min(max(2*n.tryIn, openRetry), openRetryMost)
 		n.tryAgain, n.tryAt = ev.do, n.now()+n.tryIn
 		return
 	}
 	n.reopening, n.tryIn = false, 0
 	if ev.err != nil {
-		n.log.Error("the engine can't be opened: this node takes no part until it is repaired and restarted", "err", ev.err)
+		n.log.Error("cannot open the engine; this node is unavailable until it is repaired and restarted", logevent.ReopenFailed.Attr(), "err", ev.err)
 		n.err = ev.err
 		n.machine.DiskFailed(n.now())
 		return

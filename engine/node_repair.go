@@ -12,7 +12,7 @@ import (
 // suspect puts on record that rounds may be missing that this node vouched for, before anything is written. It runs on the
 // goroutine that opens the engine.
 func (n *Node) suspect(reason error) error {
-	n.log.Error("this node's data is damaged: it counts for nothing until it has everything again", logevent.ReplicaSuspect.Attr(), "err", reason)
+	n.log.Error("data is damaged; this node is non-voting until it has resynced", logevent.ReplicaSuspect.Attr(), "err", reason)
 	if n.machine == nil || n.opts.Engine.Stepped {
 		// The control loop waits for the engine.
 		if n.machine != nil {
@@ -48,7 +48,7 @@ func (n *Node) damaged(log int) {
 }
 
 // givesWayText is the answer to publishes to a damaged partition until another node leads, or this one is found to be needed.
-const givesWayText = "files of the partition are damaged on this node: another one takes over in a moment, send again"
+const givesWayText = "the partition's files are damaged on this node and another node is taking over: retry"
 
 // giveWay has this node count for nothing until logs with damaged files were caught up with them made anew. One that the cluster
 // can't do without waits with that, since its journal is whole: what is damaged of a leader may be damaged on the others, too, or they may
@@ -72,7 +72,7 @@ func (n *Node) giveWay() {
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.hopefulAt > hopeFor {
 			for log := range n.hurt {
 				if !e.shards[log].repl.goesOn.Swap(true) {
-					n.log.Error("files of this node are damaged, and no other node can take over: it goes on leading without them", "log", log)
+					n.log.Error("files are damaged and no other node can take over; continuing to lead without them", logevent.LeadingDamaged.Attr(), "log", log)
 				}
 			}
 		}
@@ -84,7 +84,7 @@ func (n *Node) giveWay() {
 		}
 		delete(n.hurt, log)
 		n.repairs[log] = true
-		n.log.Error("files of this node are damaged: they are made again from the leader", logevent.RepairStarted.Attr(), "log", log)
+		n.log.Error("files are damaged; rebuilding them from the leader", logevent.RepairStarted.Attr(), "log", log)
 		n.machine.Damaged(n.now())
 		n.machine.GivesUp(log)
 	}

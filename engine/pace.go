@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // A disk that is much slower than it was hurts nobody in a cluster, as the others are a majority without it, so nobody would
@@ -127,10 +128,10 @@ func (n *Node) lookAtDisks(e *Engine) {
 			attrs := []any{"slow_node", n.nameOf(ids[i]), "log", log, "takes", paces[i], "nodes", n.names(ids), "take", paces}
 			if slow {
 				n.slowDisks[slowDisk{log, ids[i]}] = true
-				n.log.Warn("a node takes much longer than the others to have rounds on its disk: look at that disk, and at the network to it", attrs...)
+				n.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network", append(attrs, logevent.NodeSlow.Attr())...)
 			} else {
 				delete(n.slowDisks, slowDisk{log, ids[i]})
-				n.log.Info("a node has rounds on its disk as soon as the others again", attrs...)
+				n.log.Info("a slow node persists rounds as fast as its peers again", append(attrs, logevent.NodeSpeedRecovered.Attr())...)
 			}
 		}
 		if n.slowDisks[slowDisk{log, n.opts.Self}] {

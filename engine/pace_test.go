@@ -164,7 +164,7 @@ func TestNode_ASlowDiskIsNamed(t *testing.T) {
 		mu.Lock()
 		took = min(took, time.Since(at)/20)
 		mu.Unlock()
-		return said.has("takes much longer than the others", name)
+		return said.has("much more slowly than its peers", name)
 	})
 	leader := c.nodes[c.leader()].Engine()
 	if list := leader.shards[0].repl.replicas(); len(list) != 3 || list[0].Pace == 0 || list[0].LagBytes != 0 {
@@ -173,6 +173,6 @@ func TestNode_ASlowDiskIsNamed(t *testing.T) {
 	f[int(slow)].set(nil)
 	c.eventually("it is as fast as the others again", func() bool {
 		publish()
-		return said.has("as soon as the others again", name)
+		return said.has("as fast as its peers again", name)
 	})
 }

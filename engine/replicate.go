@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -329,10 +330,10 @@ func (r *replication) distrust(peer replica.NodeID, err error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, replica.ErrDivergent):
-		r.logger.Error("a node's log differs from this one at or below what is committed: it gets nothing more; its data must be made again from the others",
+		r.logger.Error("a peer's committed log differs from this node's; replication to it has stopped and its data must be rebuilt", logevent.PeerDiverged.Attr(),
 			"code", protocol.CodeDivergentCommitted, "peer", r.nameOf(peer), "err", err)
 	default:
-		r.logger.Debug("a peer's log was not joined", "peer", r.nameOf(peer), "err", err)
+		r.logger.Debug("peer's log did not join replication", "peer", r.nameOf(peer), "err", err)
 	}
 }
 
@@ -382,7 +383,7 @@ func (r *replication) turn() {
 // notLeading is the answer to clients of a node that does not lead: it names the leader where it is known.
 func notLeading(h *hint) *refusal {
 	if h == nil || h.addr == "" {
-		return &refusal{protocol.CodeStaleLeaderEpoch, "this node does not lead and knows no leader at the moment: one is being elected, or no majority of the nodes is up; try the others, or again"}
+		return &refusal{protocol.CodeStaleLeaderEpoch, "this node is not the leader and knows no leader: an election is in progress, or no majority of the nodes is up; retry, or try another node"}
 	}
 	return &refusal{protocol.CodeStaleLeaderEpoch, h.String()}
 }

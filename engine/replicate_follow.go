@@ -103,7 +103,7 @@ func (r *replication) take(ev *replicaEvent) bool {
 		switch err := s.journal.AppendPayload(payload); {
 		case err == nil:
 		case errors.Is(err, wal.ErrPayload):
-			r.logger.Error("a round from another node is malformed and was not taken", "peer", r.nameOf(ev.peer), "point", a.Point, "err", err)
+			r.logger.Error("rejected a malformed round from a peer", logevent.RoundMalformed.Attr(), "peer", r.nameOf(ev.peer), "point", a.Point, "err", err)
 			return true
 		default:
 			s.appendFailed(err)
@@ -111,7 +111,7 @@ func (r *replication) take(ev *replicaEvent) bool {
 		}
 		if p := s.journal.GatheredPosition(); p.Point != logPoint(a.Point) || p.Prev != wal.Epoch(a.Prev.Epoch) {
 			s.journal.Discard()
-			r.logger.Error("a round from another node is not the one that it was announced as, and was not taken", "peer", r.nameOf(ev.peer), "announced", a.Point, "is", p.Point)
+			r.logger.Error("rejected a round from a peer: its position differs from the announced one", logevent.RoundMismatched.Attr(), "peer", r.nameOf(ev.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
 		if r.hold(ev) {
@@ -146,7 +146,7 @@ func (r *replication) refused(ev *replicaEvent, v replica.Verdict) {
 	switch v.Kind {
 	case replica.Gap, replica.Stale, replica.Divergent:
 		if v.Kind == replica.Divergent && v.Reject {
-			r.logger.Error("the leader has another round where this node has a committed one: this log takes nothing more; its data must be made again from the others",
+			r.logger.Error("this node's committed log differs from the leader's; replication has stopped and this node's data must be rebuilt", logevent.Diverged.Attr(),
 				"code", protocol.CodeDivergentCommitted, "peer", r.nameOf(ev.peer), "log", r.s.id, "point", ev.append.Point, "committed", r.log.Commit())
 		}
 		if ev.kind == evAppend && (v.Reject || v.Kind != replica.Gap) {
@@ -162,7 +162,7 @@ func (r *replication) refused(ev *replicaEvent, v replica.Verdict) {
 func (r *replication) cut(from replica.Index) {
 	f := &r.s.inFlight
 	if f.len() > 0 && f.back().repl.point.Index >= from {
-		r.logger.Debug("rounds that were never committed are cut off", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from, "last", f.back().repl.point)
+		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from, "last", f.back().repl.point)
 	}
 	for f.len() > 0 && f.back().repl.point.Index >= from {
 		f.back().repl.r.Release()

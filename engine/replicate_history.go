@@ -252,7 +252,7 @@ func (r *replication) serveFetch(ev *replicaEvent) {
 		r.peers.Bulk(ev.peer, &peerwire.FetchEnd{Transfer: ev.transfer, OK: ok, Reason: reason}, nil, nil)
 	}
 	if e, ok := r.log.EpochAt(ev.point.Index); !ok || e != ev.point.Epoch || r.log.FlushedIndex() < ev.point.Index || r.fill != nil {
-		end(false, fmt.Sprintf("node has no round %s that is flushed", ev.point))
+		end(false, fmt.Sprintf("node has not flushed round %s", ev.point))
 		return
 	}
 	if ev.index+1 < r.lowest() {

@@ -68,7 +68,7 @@ func (r *replication) lead(ev *replicaEvent) error {
 	r.s.journal.Discard()
 	r.sealing = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {
-		r.logger.Debug("this log has rounds of earlier epochs that may not be committed", logevent.UncommittedTail.Attr(), "log", r.s.id, "last", last, "committed", commit)
+		r.logger.Debug("log has rounds from earlier epochs that may be uncommitted", logevent.UncommittedTail.Attr(), "log", r.s.id, "last", last, "committed", commit)
 	}
 	r.epoch, r.leader, r.leading, r.opening = ev.epoch, 0, true, true
 	opened := ev.fenced
@@ -121,7 +121,7 @@ func (r *replication) seal() {
 	}
 	stamp, err := r.log.Seal()
 	if err != nil || stamp.Point != point {
-		s.fail(fmt.Errorf("a round at %s of the log was to be %s: %w", stamp.Point, point, errors.Join(err, replica.ErrLogState)))
+		s.fail(fmt.Errorf("round was sealed at %s, expected %s: %w", stamp.Point, point, errors.Join(err, replica.ErrLogState)))
 		return
 	}
 	if r.probing && r.probed != nil {
@@ -147,7 +147,7 @@ func (r *replication) sealed(p replica.Point, ticket uint64, answers []answer) {
 	s := r.s
 	round := s.journal.SealRound()
 	if round == nil {
-		s.fail(errors.New("the journal did not take a round that it had room for"))
+		s.fail(errors.New("the journal rejected a round despite having capacity"))
 		return
 	}
 	round.Retain()
@@ -184,7 +184,7 @@ func (r *replication) ship() {
 			p, _ := round.Log()
 			a.Point = replica.Point{Epoch: replica.Epoch(p.Epoch), Index: replica.Index(p.Index)}
 			if a.Point.Epoch < r.epoch && a.Point.Index > a.Commit {
-				r.logger.Debug("a round of an earlier epoch is sent again", logevent.OldRoundResent.Attr())
+				r.logger.Debug("resending a round from an earlier epoch", logevent.OldRoundResent.Attr())
 			}
 			round.Retain()
 			if !r.peers.Append(peer, &a, round.Payload(), round) {

@@ -87,7 +87,7 @@ func (s *shard) admit() (protocol.ErrorCode, string) {
 	}
 	if s.queued.Load() > maxQueuedBytes {
 		s.stats.Refused.Add(1)
-		return protocol.CodeBackpressure, "the broker's queue is full: back off and send again"
+		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
 	}
 	return 0, ""
 }
@@ -346,7 +346,7 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v verdict, seq wal.Seq
 			return
 		}
 		// The first one is still on its way to the disk; the answers of its round come before these.
-		s.log.Debug("a publish is sent again while the first one is on its way", logevent.DuplicateInFlight.Attr())
+		s.log.Debug("publish resent while the original is in flight", logevent.DuplicateInFlight.Attr())
 		if records, _ := s.journal.Gathered(); records == 0 && s.inFlight.len() > 0 {
 			last := s.inFlight.back()
 			if s.repl != nil && last.repl.flushed && r.durability == protocol.DurabilityLocal {
@@ -360,7 +360,7 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v verdict, seq wal.Seq
 	case gap:
 		s.refuse(r, protocol.CodeSeqGap, "producer_seq is ahead of what was stored: send the missing ones first (an unknown producer starts at 1)")
 	case expired:
-		s.refuse(r, protocol.CodeSeqExpired, "producer_seq was stored before the window of recent ones: it is a duplicate; a producer that starts over takes a new producer_id")
+		s.refuse(r, protocol.CodeSeqExpired, "producer_seq is a duplicate older than the deduplication window: a producer that restarts its sequence needs a new producer_id")
 	}
 }
 

@@ -23,10 +23,10 @@ import (
 const spaceReserve = 64 << 20
 
 // noRoomToAck is the answer to an ACK or NACK where the journal's reserve for them is used up, too.
-const noRoomToAck = "the broker's disk is full, and its journal has no room left for acknowledgements: free space in its data directory, and send it again"
+const noRoomToAck = "the broker's disk is full and its journal has no space for acknowledgements: free space in its data directory, then retry"
 
 // noRoom is the answer to publishes that this node's disk has no room for.
-var noRoom = &refusal{protocol.CodeStorageHighWatermark, "the broker's disk is nearly full: free space in its data directory; publishing resumes by itself"}
+var noRoom = &refusal{protocol.CodeStorageHighWatermark, "the broker's disk is nearly full: free space in its data directory; publishing resumes automatically"}
 
 func (o *Options) spaceReserve() int64 { return cmp.Or(o.SpaceReserve, spaceReserve) }
 
@@ -118,7 +118,7 @@ func (r *replication) waits(ev *replicaEvent) bool {
 		r.heldAt, r.heldFor = now, committed
 	case now-r.heldAt >= neededAfter && i > committed, now-r.heldAt >= neededSurely:
 		r.neededTo = max(i, r.offered)
-		r.logger.Debug("rounds are taken although this node's disk is nearly full: the others don't commit without it", logevent.FullDiskNeededForQuorum.Attr(),
+		r.logger.Debug("disk nearly full; continuing replication because the quorum needs this node", logevent.FullDiskNeededForQuorum.Attr(),
 			"log", r.s.id, "from", i, "to", r.neededTo, "committed", committed)
 		return false
 	}
@@ -131,7 +131,7 @@ func (r *replication) hold(ev *replicaEvent) bool {
 		return false
 	}
 	if !r.held {
-		r.logger.Warn("this node's disk is nearly full: it takes no more messages from the leader until there is room", logevent.FollowerDiskFull.Attr(), "log", r.s.id, "from", ev.append.Point)
+		r.logger.Warn("disk nearly full; pausing replication until space is freed", logevent.FollowerDiskFull.Attr(), "log", r.s.id, "from", ev.append.Point)
 		r.held = true
 	}
 	r.log.Doubt() // it lacks what the others commit
@@ -151,9 +151,9 @@ func (n *Node) lookAtSpace(e *Engine) {
 	}
 	if space.Full != n.space.Full {
 		if space.Full {
-			n.log.Warn("this node's disk is nearly full: free space in its data directory")
+			n.log.Warn("this node's disk is nearly full; free space in its data directory", logevent.NodeDiskFull.Attr())
 		} else {
-			n.log.Info("this node's disk has room again", "bytes", room)
+			n.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", room)
 		}
 	}
 	n.space = space
@@ -166,15 +166,15 @@ func (n *Node) setRoom(o replica.SetRoom) {
 	var f *refusal
 	if !o.Room {
 		f = &refusal{protocol.CodeStorageHighWatermark, fmt.Sprintf(
-			"no majority of the nodes has room: free space in the data directories of these: %s; publishing resumes by itself",
+			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; publishing resumes automatically",
 			strings.Join(n.names(o.Full), ", "))}
 	}
 	shards := n.engine.Load().shards
 	switch was := shards[0].repl.noRoom.Load(); {
 	case f != nil && was == nil:
-		n.log.Warn("publishes are refused: no majority of the nodes has room for them", logevent.MajorityDiskFull.Attr(), "full", n.names(o.Full))
+		n.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(), "full", n.names(o.Full))
 	case f == nil && was != nil:
-		n.log.Info("publishes are taken again: a majority of the nodes has room")
+		n.log.Info("publishes are accepted again: a majority of the nodes has free space", logevent.MajorityDiskRecovered.Attr())
 	}
 	for _, s := range shards {
 		s.repl.noRoom.Store(f)

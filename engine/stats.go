@@ -122,13 +122,13 @@ func (e *Engine) Healthy() (ok bool, state string) {
 	case e.coord.Trouble() != "":
 		return false, e.coord.Trouble()
 	case slices.ContainsFunc(e.shards, (*shard).hangs):
-		return false, "the disk has not completed a write for long: publishes wait for it"
+		return false, "a disk write has stalled: publishes are waiting for it"
 	case len(e.quarantined) > 0:
 		return true, fmt.Sprintf("serving, except %d quarantined partitions", len(e.quarantined))
 	case e.room() < 0:
 		return true, "serving, but publishes are refused: the disk is nearly full"
 	case slices.ContainsFunc(e.shards, func(s *shard) bool { return s.repl != nil && s.repl.noRoom.Load() != nil }):
-		return true, "serving, but publishes are refused: no majority of the nodes has room"
+		return true, "serving, but publishes are refused: no majority of the nodes has free space"
 	}
 	return true, "serving"
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -81,9 +82,9 @@ func (n *Node) supply(from replica.NodeID, c *peerwire.Catchup) {
 		reason := ""
 		switch e := n.engine.Load(); {
 		case e == nil || int(c.Log) >= len(e.shards) || !asked || len(n.supplies) >= maxSupplies:
-			reason = "this node does not lead, nor has it elected the one that asks"
+			reason = "this node is not the leader and did not vote for the requester"
 		case n.unfinished[int(c.Log)]:
-			reason = "this node's own log is incomplete: it was catching up itself"
+			reason = "this node's log is incomplete: its own catch-up has not finished"
 		}
 		if reason != "" {
 			n.dropSupplies(before)
@@ -96,7 +97,7 @@ func (n *Node) supply(from replica.NodeID, c *peerwire.Catchup) {
 		}
 		n.supplies = append(n.supplies, s)
 		n.dropSupplies(before) // it asks anew
-		n.log.Info("a follower catches up in bulk", "peer", n.nameOf(from), "log", s.log)
+		n.log.Info("sending bulk catch-up data to a follower", logevent.CatchupSending.Attr(), "peer", n.nameOf(from), "log", s.log)
 	}
 	for _, p := range c.Positions {
 		s.have[streamID(p.Stream)] = p.Next
@@ -228,9 +229,9 @@ func (n *Node) slowPublishers(log int) {
 		return
 	}
 	if n.limits[log] == 0 {
-		n.log.Warn("a follower can't catch up with what is published: publishers are slowed down until it has", "log", log, "bytes_per_s", limit)
+		n.log.Warn("follower cannot catch up at the current publish rate; throttling publishers", logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
 	} else if limit == 0 {
-		n.log.Info("publishers aren't slowed down for a follower any more", "log", log)
+		n.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(), "log", log)
 	}
 	n.limits[log] = limit
 	if e := n.engine.Load(); e != nil {
@@ -292,7 +293,7 @@ func (s *supply) send(now time.Duration) bool {
 		s.flow.Sent(len(p.payload))
 		if s.out = s.out[1:]; len(s.out) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
-				s.n.log.Info("a follower was sent everything it lacked", "peer", s.n.nameOf(s.key.peer), "log", s.log, "point", s.cut.point)
+				s.n.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(), "peer", s.n.nameOf(s.key.peer), "log", s.log, "point", s.cut.point)
 				s.join()
 				return false
 			}
@@ -361,7 +362,7 @@ func (s *supply) verify() {
 			switch {
 			case errors.Is(err, wal.ErrCorrupt):
 				s.n.spoiled[to] = s.n.now() + spoiledFor
-				s.n.log.Error("another node lacks messages that are damaged on this one: it gets nothing from here, and needs the third node",
+				s.n.log.Error("a peer needs messages that are damaged on this node; it must catch up from the third node", logevent.CatchupSourceDamaged.Attr(),
 					"peer", s.n.nameOf(s.key.peer), "log", s.log, "err", err)
 				s.cut = logCut{}
 			case err != nil:
@@ -427,7 +428,7 @@ func (s *supply) request(id wal.StreamID, from uint64, then func(chunk *wal.Chun
 		})
 	}
 	if e := s.n.engine.Load(); e == nil || !e.stores[s.log].inbox.Push(storeMessage{kind: storeRead, read: req}) {
-		s.cancel("the engine is being opened anew")
+		s.cancel("the engine is being reopened")
 	}
 }
 
@@ -462,7 +463,7 @@ func (s *supply) unread(id wal.StreamID, err error) {
 	if e := s.n.engine.Load(); e != nil && errors.Is(err, wal.ErrNoMemory) {
 		e.coord.FreeMemory(s.log)
 	}
-	s.n.log.Warn("what a follower lacks can't be read", "stream", id, "err", err)
+	s.n.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id, "err", err)
 	s.again = s.n.now() + supplyPause
 	if errors.Is(err, wal.ErrCorrupt) {
 		s.again = s.n.now() + spoiledFor
@@ -520,7 +521,7 @@ func (s *supply) far() bool {
 func (s *supply) snapshots() {
 	e := s.n.engine.Load()
 	if e == nil {
-		s.cancel("the engine is being opened anew")
+		s.cancel("the engine is being reopened")
 		return
 	}
 	s.busy = true

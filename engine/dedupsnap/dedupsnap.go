@@ -66,29 +66,29 @@ func AppendWindow(dst []byte, w *Window) []byte {
 // and AppendWindow can't have written, after the windows before it, and passes an error of visit on.
 func Decode(data []byte, visit func(w *Window) error) error {
 	if len(data) == 0 {
-		return errors.New("producer windows: the snapshot is empty")
+		return errors.New("producer deduplication state: the snapshot is empty")
 	}
 	if data[0] != version {
-		return fmt.Errorf("producer windows: the snapshot has version %d, this build knows %d", data[0], version)
+		return fmt.Errorf("producer deduplication state: the snapshot has version %d, this build supports %d", data[0], version)
 	}
 	data = data[1:]
 	var w Window
 	for len(data) > 0 {
 		if len(data) < windowLen {
-			return errors.New("producer windows: the snapshot ends inside a window's header")
+			return errors.New("producer deduplication state: the snapshot ends inside a window's header")
 		}
 		w.Topic, w.Partition = binary.BigEndian.Uint16(data), binary.BigEndian.Uint16(data[2:])
 		w.ProducerID = binary.BigEndian.Uint64(data[4:])
 		n := uint64(binary.BigEndian.Uint32(data[12:]))
 		data = data[windowLen:]
 		if n == 0 || n > uint64(len(data))/runLen {
-			return fmt.Errorf("producer windows: %d runs of %v don't fit the snapshot", n, &w)
+			return fmt.Errorf("producer deduplication state: %d runs of %v do not fit in the snapshot", n, &w)
 		}
 		w.Runs = w.Runs[:0]
 		for range n {
 			r := Run{binary.BigEndian.Uint64(data), binary.BigEndian.Uint64(data[8:]), binary.BigEndian.Uint64(data[16:])}
 			if !r.follows(w.Runs) {
-				return fmt.Errorf("producer windows: the runs of %v don't go on from one another", &w)
+				return fmt.Errorf("producer deduplication state: the runs of %v are not contiguous", &w)
 			}
 			w.Runs = append(w.Runs, r)
 			data = data[runLen:]

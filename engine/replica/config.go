@@ -85,17 +85,17 @@ func (c *Config) validate() error {
 	case len(c.Nodes) != 1 && len(c.Nodes) != MaxNodes:
 		return fmt.Errorf("%w: %d nodes; a cluster has 1 or %d", ErrConfig, len(c.Nodes), MaxNodes)
 	case !slices.IsSorted(c.Nodes) || len(slices.Compact(slices.Clone(c.Nodes))) != len(c.Nodes) || c.Nodes[0] == 0:
-		return fmt.Errorf("%w: node ids %v; they must ascend from 1 and differ", ErrConfig, c.Nodes)
+		return fmt.Errorf("%w: node ids %v; they must be positive, distinct and ascending", ErrConfig, c.Nodes)
 	case !slices.Contains(c.Nodes, c.Self):
 		return fmt.Errorf("%w: this node's id %d is not among %v", ErrConfig, c.Self, c.Nodes)
 	case c.Rank < 0 || c.Rank >= len(c.Nodes):
 		return fmt.Errorf("%w: rank %d of %d nodes", ErrConfig, c.Rank, len(c.Nodes))
 	case c.Logs < 1 || c.Logs > MaxLogs:
-		return fmt.Errorf("%w: %d logs; 1 to %d are possible", ErrConfig, c.Logs, MaxLogs)
+		return fmt.Errorf("%w: %d logs; the valid range is 1 to %d", ErrConfig, c.Logs, MaxLogs)
 	case c.Heartbeat <= 0 || c.Lease < 4*c.Heartbeat:
-		return fmt.Errorf("%w: lease %v with heartbeat %v; it must be at least four times that", ErrConfig, c.Lease, c.Heartbeat)
+		return fmt.Errorf("%w: lease %v with heartbeat %v; the lease must be at least four heartbeats", ErrConfig, c.Lease, c.Heartbeat)
 	case c.QuorumTimeout <= 0 || c.SoftGap <= 0 || c.HardGap <= 0 || c.FetchTimeout <= 0:
-		return fmt.Errorf("%w: a time is negative", ErrConfig)
+		return fmt.Errorf("%w: a duration is negative", ErrConfig)
 	case c.Rand == nil:
 		return fmt.Errorf("%w: no source of random numbers", ErrConfig)
 	}

@@ -245,18 +245,32 @@ const (
 	EventMuffled
 )
 
-var eventNames = [...]string{"", "peer belongs to another cluster", "standing for election", "election given up", "elected",
-	"election would lose committed records", "stepped down", "following", "follower lags", "follower keeps up again", "quorum lost",
-	"quorum recovered", "counts as voter", "two leaders in one epoch", "fetch of rounds failed", "peer has another number of logs",
-	"the disk of a node is nearly full: free space in its data directory", "the disk of a node has room again",
-	"this node's disk is nearly full: it hands over to one that has room",
-	"all other nodes have lost data, so nobody can tell what was committed, and they never count again by themselves: stop them and put " +
-		"their old data directories back, or see \"Two are gone for good\" in docs/operations.md",
-	"the ends of journals were damaged on so many nodes that none with a whole one could lead: the cluster goes on with what there is, and the newest messages that were acknowledged may be missing",
-	"files of this node are damaged, and another node is away or needs them to catch up: it hands over to one that has them",
-	"this node's disk is much slower than the others': it hands over to one of them",
-	"the other nodes answer, but nothing that this one sends them is committed: it leaves it to them to elect another leader; look at the " +
-		"network between them, large packets may be lost"}
+var eventNames = [...]string{
+	EventForeignCluster:  "peer belongs to another cluster",
+	EventElection:        "starting an election",
+	EventElectionLost:    "election abandoned",
+	EventElected:         "elected",
+	EventLosingElection:  "election would lose committed records",
+	EventSteppedDown:     "stepped down",
+	EventFollows:         "following",
+	EventFollowerLag:     "follower is lagging",
+	EventFollowerOK:      "follower has caught up",
+	EventQuorumLost:      "quorum lost",
+	EventQuorumRecovered: "quorum recovered",
+	EventVoter:           "counts as voter",
+	EventTwoLeaders:      "two leaders in one epoch",
+	EventFetchFailed:     "fetching rounds failed",
+	EventLogsDiffer:      "peer has a different number of logs",
+	EventDiskFull:        "a peer's disk is nearly full; free space in its data directory",
+	EventDiskRoom:        "a peer's disk has free space again",
+	EventHandsOver:       "disk nearly full; transferring leadership to a node with free space",
+	EventDataLost: "all other nodes have lost data and cannot regain voter status automatically; stop them and restore " +
+		"their old data directories, or see docs/operating/replace-node.md",
+	EventAllSuspect: "no node with an intact journal tail could lead; continuing with the remaining data, and the newest acknowledged messages may be missing",
+	EventGivesWay:   "files are damaged and a peer is down or needs them; transferring leadership to a node with intact copies",
+	EventOutpaced:   "disk is much slower than the peers' disks; transferring leadership",
+	EventMuffled:    "peers respond but nothing commits; stepping down (check the network for loss of large packets)",
+}
 
 // String returns the event's text for logs.
 func (k EventKind) String() string {
