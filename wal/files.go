@@ -19,6 +19,8 @@ type segment struct {
 	end int64
 	// createdMs is when the file was begun, in Unix milliseconds, where that is known: the records before it are no younger.
 	createdMs uint64
+	// dueMs is the latest due time among the delayed records seen so far, or 0; see recordAges.
+	dueMs uint64
 
 	fd      int // -1 while closed
 	opening bool

@@ -182,16 +182,17 @@ func (b *indexBuilder) mark(r *Record, off int64, size int) {
 	}
 }
 
-// markRun marks the records of data, which is to stand at off, and returns the last one's timestamp.
-func (b *indexBuilder) markRun(data []byte, off int64) (lastMs uint64) {
+// markRun marks the records of data, which is to stand at off, and returns the last one's timestamp and the latest due time.
+func (b *indexBuilder) markRun(data []byte, off int64) (lastMs, dueMs uint64) {
 	var r Record
 	for len(data) > 0 {
 		n := PeekRecord(data, &r)
 		b.mark(&r, off, n)
+		dueMs = max(dueMs, dueTime(&r))
 		data = data[n:]
 		off += int64(n)
 	}
-	return r.TimestampMs
+	return r.TimestampMs, dueMs
 }
 
 // indexSize returns the length in bytes of the index file.

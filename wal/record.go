@@ -25,7 +25,7 @@ import (
 //	|u64           |u64              |u32         |u8        |u24  |    |      |
 //	+--------------+-----------------+------------+----------+-----+-----------+
 //
-// len counts every byte after itself and the checksum's four bytes less: 52 + key_len + value_len, so the whole record
+// len counts every byte after itself, the checksum included: 52 + key_len + value_len, so the whole record
 // takes len+4 bytes. delay, which is 0 without FlagDelayed, is for how many milliseconds groups don't get the message, as a number of
 // 20 bits shifted left by the 4 bits above it. crc is CRC-32C (Castagnoli) over every byte from offset 8 to the record's end.
 const (

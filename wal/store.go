@@ -249,6 +249,7 @@ type Store struct {
 	indexes   indexCache
 
 	reads   readQueue
+	aging   expiryReads
 	scrub   scrubber
 	publish publisher
 	snaps   snapshots

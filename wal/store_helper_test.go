@@ -71,6 +71,8 @@ type node struct {
 	acked, sealed map[StreamID][]string
 	dedup         bool
 	dropped       map[uint16]bool
+	// edit, if set, changes each record before it is appended.
+	edit func(*Record)
 }
 
 func openNode(t testing.TB, d *simdisk.Disk, o OpenOptions) *node {
@@ -196,6 +198,9 @@ func (n *node) append(id StreamID, size int) {
 	n.t.Helper()
 	seq := Sequence(len(n.sealed[id])) + 1
 	rec := testRecord(id, seq, size)
+	if n.edit != nil {
+		n.edit(&rec)
+	}
 	for err := n.j.Append(id, &rec); err != nil; err = n.j.Append(id, &rec) {
 		switch {
 		case errors.Is(err, ErrRoundFull):

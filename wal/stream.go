@@ -42,6 +42,7 @@ type stream struct {
 	index  indexBuilder
 	// lastMs is the timestamp of the record before wnext.
 	lastMs uint64
+	ages   recordAges
 	// cut says that the active file was found at start: what it holds behind cutAt is of before a crash. The next
 	// record goes to off, the block boundary behind.
 	cut   bool

@@ -370,7 +370,11 @@ func (s *Store) padDue(st *stream, direct bool) bool {
 func (s *Store) fillRun(st *stream, room []byte) int {
 	r := &st.runs[st.head]
 	if r.pos == 0 && st.id.Kind == Messages {
-		st.lastMs = max(st.lastMs, st.index.markRun(r.data, st.off))
+		lastMs, dueMs := st.index.markRun(r.data, st.off)
+		st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
+		if st.ages.writtenFrom == 0 {
+			st.ages.writtenFrom = r.first
+		}
 	}
 	n := copy(room, r.data[r.pos:])
 	if st.id.Kind == Messages {

@@ -88,8 +88,9 @@ func (c *Coordinator) expire(t *metadata.Topic, limits metadata.Retention) {
 	}
 	c.retention.limits[t.ID] = limits
 	for journal := range c.journals {
-		e := &wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, Done: c.expired}
-		if now := c.opts.Ages.Ms(time.Duration(limits.Ms) * time.Millisecond); limits.Ms > 0 && limits.Ms < now {
+		now := c.opts.Ages.Ms(time.Duration(limits.Ms) * time.Millisecond)
+		e := &wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now, KeepDelayed: !limits.Unread, Done: c.expired}
+		if limits.Ms > 0 && limits.Ms < now {
 			e.BeforeMs = now - limits.Ms
 			e.RollMs = now - min(max(limits.Ms/rollShare, uint64(c.opts.RetentionEvery.Milliseconds()/3)), now)
 		}

@@ -1,0 +1,270 @@
+package wal
+
+import (
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/ring"
+)
+
+// Expiry asks how much of a topic's partitions is too old, or too much. It belongs to the store until Done is called.
+type Expiry struct {
+	Topic uint16
+	// BeforeMs: what was stored before that may go. 0: age doesn't matter.
+	BeforeMs uint64
+	// Bytes are kept of each partition, in files. 0: size doesn't matter.
+	Bytes int64
+	// RollMs: a partition's newest segment that began before that is followed by another one, lest it is kept for records that come
+	// now and then. 0: never.
+	RollMs uint64
+	// Needed are, by partition, the records from which on it has to stay; 0: none has to. It is read only.
+	Needed []Sequence
+	// NowMs is the current time on the clock of BeforeMs. If it is set, age follows the records' timestamps, and a partition may begin inside
+	// a segment. If it is 0, age follows only the times at which this store created its segments.
+	NowMs uint64
+	// KeepDelayed counts a delayed record's age from its due time, and exempts it from Bytes until NowMs has passed that time. The record
+	// holds back its whole segment and all later ones.
+	KeepDelayed bool
+	// Done is called on the store's goroutine, possibly at once.
+	Done func(*Expiry)
+
+	// Found are the partitions of this store whose beginning can go.
+	Found []Beginning
+	// Held are the segments that exceed the limits and stay only because of Needed, by partition and then oldest first.
+	Held []HeldSegment
+}
+
+// HeldSegment is a segment that retention keeps for a consumer group.
+type HeldSegment struct {
+	Partition uint16
+	// Next is the first sequence after the segment.
+	Next Sequence
+	// Bytes is the size of its file.
+	Bytes int64
+}
+
+// Beginning says with which record a partition is to begin.
+type Beginning struct {
+	Partition uint16
+	First     Sequence
+}
+
+// expiry is an Expiry under way: one partition after the other.
+type expiry struct {
+	s     *Store
+	req   *Expiry
+	parts []*stream
+	// deadline ends the reading of records; it is 0 until the first read completes.
+	deadline time.Duration
+	// unreadable is the partition whose last read failed. The next Expiry tries it again.
+	unreadable *stream
+}
+
+// Expire answers req.
+func (s *Store) Expire(req *Expiry) {
+	req.Found, req.Held = nil, nil
+	e := &expiry{s: s, req: req}
+	if int(req.Topic) < len(s.streams.messages) {
+		e.parts = slices.DeleteFunc(slices.Clone(s.streams.messages[req.Topic]), func(st *stream) bool { return st == nil })
+	}
+	e.step()
+}
+
+// step goes on until something has to be read.
+func (e *expiry) step() {
+	for ; len(e.parts) > 0; e.parts = e.parts[1:] {
+		st := e.parts[0]
+		if e.s.err != nil || st.dropped || st.restarting || st.bad != nil || len(st.segs) == 0 { // what is damaged is left alone
+			continue
+		}
+		if seg := e.unknown(st); seg != nil {
+			e.learn(seg)
+			return
+		}
+		if !e.look(st) {
+			return
+		}
+	}
+	e.req.Done(e.req)
+}
+
+// unknown returns a segment whose size or age matters and isn't known yet, nil if there is none.
+func (e *expiry) unknown(st *stream) *segment {
+	for i, seg := range st.segs {
+		if e.req.Bytes > 0 && seg != st.active && seg.end == 0 {
+			return seg
+		}
+		if e.req.BeforeMs == 0 || i == 0 || seg == st.active && st.off == 0 {
+			continue
+		}
+		if seg.createdMs == 0 {
+			return seg
+		}
+		if seg.createdMs >= e.req.BeforeMs && e.req.Bytes == 0 {
+			break
+		}
+	}
+	if a := st.active; a != nil && e.req.RollMs > 0 && st.off > 0 && a.createdMs == 0 {
+		return a
+	}
+	return nil
+}
+
+// learn reads how long a segment is and when it was begun, and goes on; where that fails, with the next partition.
+func (e *expiry) learn(seg *segment) {
+	s := e.s
+	failed := func() {
+		e.parts = e.parts[1:]
+		e.step()
+	}
+	s.acquire(seg, func(err error) {
+		if err != nil {
+			failed() // who reads the segment will say so
+			return
+		}
+		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
+			size, slab := op.Size, s.readMemory(segmentHeaderLen)
+			if op.Err != nil || slab == nil || size < segmentHeaderLen {
+				if slab != nil {
+					slab.Release()
+				}
+				s.release(seg)
+				failed()
+				return
+			}
+			s.do(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:segmentHeaderLen]}, func(op *ring.Op) {
+				err := op.Err
+				if err == nil {
+					err = checkHeader(seg, op.Buf[:op.N])
+				}
+				slab.Release()
+				s.release(seg)
+				if err != nil || seg.createdMs == 0 {
+					failed()
+					return
+				}
+				if seg != seg.st.active && seg.end == 0 {
+					seg.end = size
+				}
+				e.step()
+			})
+		})
+	})
+}
+
+// look adds a partition's new beginning to the result. It returns false if it has started a read, after which it is called again.
+func (e *expiry) look(st *stream) bool {
+	if e.boundaryStale(st) && e.mayRead(st) {
+		e.findBoundary(st)
+		return false
+	}
+	bySize := e.sizeLimit(st)
+	limit := max(e.ageLimit(st), bySize)
+	if e.req.KeepDelayed {
+		limit = e.delayLimit(st, limit, bySize)
+	}
+	first := limit
+	if p := int(st.id.Partition); p < len(e.req.Needed) && e.req.Needed[p] != 0 && e.req.Needed[p] < first {
+		first = st.segmentStart(e.req.Needed[p])
+	}
+	held, unsized := st.segmentsBetween(first, limit)
+	if unsized != nil {
+		e.learn(unsized)
+		return false
+	}
+	if e.req.KeepDelayed {
+		if from, ok := st.ages.unscanned(max(st.segs[0].base, e.s.trims[st.id]), first); ok {
+			if e.mayRead(st) {
+				e.scanDelays(st, from)
+				return false
+			}
+			first = st.segmentStart(from)
+		}
+	}
+	e.req.Held = append(e.req.Held, held...)
+	if first > st.first {
+		e.req.Found = append(e.req.Found, Beginning{Partition: st.id.Partition, First: first})
+	}
+	if a := st.active; a != nil && a.createdMs != 0 && a.createdMs < e.req.RollMs && st.wnext > a.base {
+		st.rolls = true
+	}
+	return true
+}
+
+// ageLimit returns the first record that is not known to be older than BeforeMs.
+func (e *expiry) ageLimit(st *stream) Sequence {
+	expired := func(ms uint64) bool { return ms != 0 && ms < e.req.BeforeMs }
+	// A segment's records are no younger than the creation of the next segment.
+	last, old := len(st.segs)-1, 0
+	for old < last && expired(st.segs[old+1].createdMs) {
+		old++
+	}
+	if old == last && st.wnext == st.next && expired(st.lastMs) {
+		return st.next
+	}
+	if b := st.ages.boundary; b.cutoffMs <= e.req.BeforeMs {
+		return max(st.segs[old].base, b.first)
+	}
+	return st.segs[old].base
+}
+
+// sizeLimit returns the first record of the newest segments that together hold at least Bytes.
+func (e *expiry) sizeLimit(st *stream) Sequence {
+	if e.req.Bytes <= 0 {
+		return st.segs[0].base
+	}
+	total, n := st.off, len(st.segs)-1
+	for n > 0 && total < e.req.Bytes {
+		n--
+		total += st.segs[n].end
+	}
+	return st.segs[n].base
+}
+
+// delayLimit lowers first to the oldest segment that a delayed record is known to hold back. Segments before bySize exceed the size limit
+// and are kept until the record is due. The others are kept until the due time is itself older than BeforeMs.
+func (e *expiry) delayLimit(st *stream, first, bySize Sequence) Sequence {
+	for _, seg := range st.segs[max(st.segmentOf(e.s.trims[st.id]), 0):] {
+		if seg.base >= first {
+			break
+		}
+		cutoffMs := e.req.BeforeMs
+		if seg.base < bySize {
+			cutoffMs = e.req.NowMs
+		}
+		if seg.dueMs == 0 || seg.dueMs < cutoffMs {
+			continue
+		}
+		if seg.base < bySize && st.ages.reported != seg.base {
+			st.ages.reported = seg.base
+			e.s.log.Info("partition exceeds its size limit until a delayed message is due", logevent.RetentionHeldByDelay.Attr(),
+				"stream", st.id, "path", st.path(seg), "due", time.UnixMilli(int64(seg.dueMs)).UTC())
+		}
+		return seg.base
+	}
+	return first
+}
+
+// segmentsBetween lists the segments that lie wholly in [from, to), or returns one of them whose size has yet to be read.
+func (st *stream) segmentsBetween(from, to Sequence) (list []HeldSegment, unsized *segment) {
+	for i, seg := range st.segs {
+		h := HeldSegment{Partition: st.id.Partition, Next: st.next, Bytes: seg.end}
+		if i+1 < len(st.segs) {
+			h.Next = st.segs[i+1].base
+		}
+		switch {
+		case seg.base < from || h.Next > to:
+			continue
+		case seg == st.active:
+			h.Bytes = st.off
+		case seg.end == 0:
+			return nil, seg
+		}
+		list = append(list, h)
+	}
+	return list, nil
+}
+
+// segmentStart returns the first record of the segment that holds seq, or of the oldest segment if seq is older.
+func (st *stream) segmentStart(seq Sequence) Sequence { return st.segs[max(st.segmentOf(seq), 0)].base }

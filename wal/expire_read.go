@@ -1,0 +1,143 @@
+package wal
+
+import (
+	"errors"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+// Retention needs two facts that only the records hold, so it reads them as a consumer would:
+//
+//   - Where the expired records end. A segment's creation time is only an upper bound on earlier timestamps: a node that catches up
+//     writes old and new records into the same new segment.
+//   - When delayed records are due. Writeback tracks this in memory. Records written before this process started are read once, when
+//     they are about to be removed.
+
+const (
+	// A partition's age boundary is looked up again after 1/boundaryShare of the retention time, or after boundaryMaxMs if that is sooner.
+	boundaryShare = 8
+	boundaryMaxMs = 5 * 60 * 1000
+	// expiryReadTime limits how long one Expiry reads. It then reports what it has checked, so that a large backlog frees space in steps.
+	expiryReadTime = 20 * time.Second
+)
+
+// recordAges is what retention has learned about a partition's records. It is never stored.
+type recordAges struct {
+	boundary ageBoundary
+	// segment.dueMs covers the records before scannedTo and those from writtenFrom on. writtenFrom is 0 until this process writes one.
+	scannedTo, writtenFrom Sequence
+	// reported is the base of the last segment that was logged as held back by a delay.
+	reported Sequence
+}
+
+// ageBoundary says that every record before first is older than cutoffMs.
+type ageBoundary struct {
+	cutoffMs uint64
+	first    Sequence
+	// firstMs is the timestamp of first, or 0 if that record had not been written.
+	firstMs uint64
+}
+
+// dueTime returns when a delayed record is due, in Unix milliseconds, or 0 for a record without a delay.
+func dueTime(r *Record) uint64 {
+	if r.DelayMs == 0 {
+		return 0
+	}
+	return r.TimestampMs + uint64(r.DelayMs)
+}
+
+// unscanned returns the first record in [from, to) whose delay is unknown.
+func (a *recordAges) unscanned(from, to Sequence) (Sequence, bool) {
+	from = max(from, a.scannedTo)
+	return from, from < to && (a.writtenFrom == 0 || from < a.writtenFrom)
+}
+
+// boundaryStale reports whether the partition's age boundary should be looked up.
+func (e *expiry) boundaryStale(st *stream) bool {
+	b, cutoffMs := st.ages.boundary, e.req.BeforeMs
+	switch {
+	case cutoffMs == 0 || e.req.NowMs < cutoffMs:
+		return false
+	case b.cutoffMs == 0 || cutoffMs < b.cutoffMs: // the retention time was raised, or the clock set back
+		return true
+	}
+	return cutoffMs > b.firstMs && cutoffMs-b.cutoffMs > min((e.req.NowMs-cutoffMs)/boundaryShare, boundaryMaxMs)
+}
+
+// findBoundary looks up the first record that has not expired. Timestamps never decrease within a partition.
+func (e *expiry) findBoundary(st *stream) {
+	b := ageBoundary{cutoffMs: e.req.BeforeMs, first: st.readNext}
+	e.read(st, &ReadRequest{ByTime: true, TimeMs: b.cutoffMs, MaxBytes: 1}, func(c *Chunk) {
+		if c != nil {
+			var r Record
+			PeekRecord(c.Bytes(), &r)
+			b.first, b.firstMs = r.Sequence, r.TimestampMs
+		}
+		st.ages.boundary = b
+	})
+}
+
+// scanDelays reads one chunk and adds its due times to its segment.
+func (e *expiry) scanDelays(st *stream, from Sequence) {
+	e.read(st, &ReadRequest{From: from, MaxBytes: MaxReadBytes}, func(c *Chunk) {
+		if c == nil {
+			e.unreadable = st
+			return
+		}
+		var r Record
+		for b := c.Bytes(); len(b) > 0; {
+			b = b[PeekRecord(b, &r):]
+			c.seg.dueMs = max(c.seg.dueMs, dueTime(&r))
+		}
+		st.ages.scannedTo = max(st.ages.scannedTo, c.Last()+1)
+	})
+}
+
+// mayRead reports whether the Expiry may start another read. After the loss of the checkpoint table a trimmed partition lacks its first
+// segments until Trim is called again, and a read would take that for corruption.
+func (e *expiry) mayRead(st *stream) bool {
+	return e.unreadable != st && st.segs[0].base <= st.first && !e.s.closing.started && (e.deadline == 0 || e.s.now < e.deadline)
+}
+
+// read runs req, lends the chunk (nil if there is no such record) to use unless the read failed, and resumes the Expiry.
+func (e *expiry) read(st *stream, req *ReadRequest, use func(*Chunk)) {
+	s := e.s
+	req.Stream = st.id
+	req.Done = func(*ReadRequest) {
+		if e.deadline == 0 {
+			e.deadline = s.now + expiryReadTime
+		}
+		if req.Err == nil {
+			use(req.Chunk)
+		} else {
+			e.unreadable = st
+			if !st.dropped && !errors.Is(req.Err, ErrNoMemory) {
+				s.log.Warn("retention cannot read a segment; keeping it", logevent.RetentionReadFailed.Attr(), "stream", st.id, "err", req.Err)
+			}
+		}
+		if req.Chunk != nil {
+			req.Chunk.Release()
+		}
+		s.aging.next(s)
+		e.step()
+	}
+	s.aging.add(s, req)
+}
+
+// expiryReads runs retention's reads one at a time, so that they never crowd out consumers. It holds at most one read per Expiry.
+type expiryReads struct{ queue []*ReadRequest }
+
+func (q *expiryReads) add(s *Store, req *ReadRequest) {
+	if q.queue = append(q.queue, req); len(q.queue) == 1 {
+		s.Read(req)
+	}
+}
+
+// next is called when the running read has completed.
+func (q *expiryReads) next(s *Store) {
+	q.queue[0] = nil
+	if q.queue = q.queue[1:]; len(q.queue) > 0 {
+		s.Read(q.queue[0])
+	}
+}
