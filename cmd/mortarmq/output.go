@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"reflect"
 	"strconv"
-	"syscall"
 )
 
 // printRows prints structs: one line each with the fields in order and tabs between them, or a JSON array of objects. The
@@ -73,7 +72,7 @@ func outputError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, syscall.EPIPE):
+	case brokenPipe(err):
 		err = errReaderGone
 	}
 	return &failure{exitLocal, fmt.Errorf("writing the output: %w", err)}

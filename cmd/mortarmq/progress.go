@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 )
 
@@ -34,12 +33,12 @@ func (a *app) progress(status func() string) (stop func()) {
 		for {
 			select {
 			case <-next.C:
-				if inForeground(f) {
+				if canRedraw(f) {
 					errorLines{a}.show(status())
 				}
 				next.Reset(progressEvery)
 			case <-done:
-				if inForeground(f) {
+				if canRedraw(f) {
 					errorLines{a}.clear()
 				}
 				return
@@ -81,12 +80,6 @@ func (e errorLines) clear() {
 		fmt.Fprint(e.a.stderr, clearLine)
 		e.a.lineShown = false
 	}
-}
-
-// inForeground tells whether this program has the terminal, and not a shell that has started it with & and reads the next command.
-func inForeground(terminal *os.File) bool {
-	group, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
-	return err != nil || group == unix.Getpgrp() // an error: it is not the terminal that controls this program
 }
 
 // typed tells whether somebody types what this program reads.

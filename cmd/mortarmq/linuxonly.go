@@ -1,0 +1,18 @@
+//go:build !linux
+
+package main
+
+import (
+	"context"
+	"errors"
+)
+
+// These commands need the broker or its storage code, which only build for Linux.
+
+func (a *app) dump(context.Context, *dumpOptions, []string) error {
+	return errors.New("dump is only available on Linux: run it on the broker's host, or copy the files to a Linux machine")
+}
+
+func (a *app) runDev(context.Context, string, string, int) error {
+	return errors.New("cluster dev is only available on Linux: run it in a Linux virtual machine, a container or WSL")
+}
