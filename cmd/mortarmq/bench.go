@@ -43,6 +43,7 @@ Columns: phase, messages, seconds, messages_per_s, mb_per_s.`,
 	c.Flags().StringVar(&o.topic, "topic", "", "name of the topic; by default one is made up")
 	c.Flags().IntVar(&o.messages, "messages", 200_000, "number of messages")
 	c.Flags().IntVar(&o.size, "size", 100, "bytes per message")
+	acceptSize(c.Flags(), "size")
 	c.RunE = does(func(ctx context.Context, _ []string) error {
 		if o.topic == "" {
 			o.topic = fmt.Sprintf("bench.%d", time.Now().UnixNano())

@@ -8,13 +8,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"strconv"
 	"sync"
 	"text/tabwriter"
 	"time"
-
-	"golang.org/x/term"
 )
 
 const (
@@ -35,7 +32,7 @@ type devRow struct {
 // watch shows the nodes' states, and starts those again that end, until ctx does.
 func (d *devCluster) watch(ctx context.Context) error {
 	show := d.showLines
-	if f, ok := d.app.stdout.(*os.File); ok && !d.app.json && term.IsTerminal(int(f.Fd())) {
+	if d.app.terminal && !d.app.json {
 		show = d.showTable
 	}
 	var shown [devNodes]devRow
@@ -150,7 +147,8 @@ func (d *devCluster) showTable(shown *[devNodes]devRow, first bool) error {
 	b.WriteString("\x1b[?7l") // what does not fit is cut: a wrapped line would be one more to go up
 	b.Write(devTable(shown[:]))
 	b.WriteString("\x1b[?7h")
-	return d.app.write(b.Bytes())
+	_, err := d.app.stdout.Write(b.Bytes()) // app.write would escape the cursor movements
+	return outputError(err)
 }
 
 // devTable is a table with a header, each line of which clears what was to the right of it.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -105,11 +106,11 @@ func (f *letterFilter) flags(fs *pflag.FlagSet) {
 // stateFlag is for those who look at letters: a redrive is about open ones only.
 func (f *letterFilter) stateFlag(a *app, c *cobra.Command) {
 	c.Flags().StringVar(&f.state, "state", "", "only these: open, or redriven (put back by 'dlq redrive')")
-	a.completeFlag(c, "state", choices(stateOpen, stateRedriven))
+	a.keywords(c, "state", stateOpen, stateRedriven)
 }
 
 // parse checks the flags; fs says whether a key was given, for it may be empty.
-func (f *letterFilter) parse(fs *pflag.FlagSet) error {
+func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
 	f.byKey = fs.Changed("key")
 	for _, name := range []string{"reason", "since", "until"} {
 		if fs.Changed(name) && fs.Lookup(name).Value.String() == "" { // a variable that isn't set would choose everything
@@ -121,7 +122,7 @@ func (f *letterFilter) parse(fs *pflag.FlagSet) error {
 	}
 	var err error
 	if f.reason != "" {
-		if f.reasonCode, err = deadletter.ParseReason(f.reason); err != nil {
+		if f.reasonCode, err = deadletter.ParseReason(strings.ToLower(f.reason)); err != nil {
 			return usagef("--%w", err)
 		}
 	}
@@ -132,8 +133,8 @@ func (f *letterFilter) parse(fs *pflag.FlagSet) error {
 		if p.text == "" {
 			continue
 		}
-		if *p.t, err = parseTime(p.text); err != nil {
-			return usagef("--%s is %q: use %w", p.flag, p.text, err)
+		if *p.t, err = a.parseTime(p.flag, p.text); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -184,7 +185,7 @@ The state is open, or redriven once 'mortarmq dlq redrive' has put the message b
 	f.flags(c.Flags())
 	f.stateFlag(a, c)
 	c.RunE = does(func(ctx context.Context, args []string) error {
-		if err := f.parse(c.Flags()); err != nil {
+		if err := f.parse(a, c.Flags()); err != nil {
 			return err
 		}
 		out := newRowWriter[letterRow](a)
@@ -220,7 +221,7 @@ key_base64 and value_base64. The letters stay where they are.`,
 	f.flags(c.Flags())
 	f.stateFlag(a, c)
 	c.RunE = does(func(ctx context.Context, args []string) error {
-		if err := f.parse(c.Flags()); err != nil {
+		if err := f.parse(a, c.Flags()); err != nil {
 			return err
 		}
 		err := a.eachLetter(ctx, args[0], func(l *letter) error {

@@ -59,7 +59,7 @@ code 4).
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would be put back")
 	c.Flags().Uint64Var(&limit, "limit", 0, "put back at most so many; 0 is all")
 	c.RunE = does(func(ctx context.Context, args []string) error {
-		if err := f.parse(c.Flags()); err != nil {
+		if err := f.parse(a, c.Flags()); err != nil {
 			return err
 		}
 		if dryRun {

@@ -17,7 +17,7 @@ import (
 )
 
 func (a *app) dump(ctx context.Context, o *dumpOptions, paths []string) error {
-	d := &dumper{o: o, json: a.json, out: bufio.NewWriterSize(a.stdout, 64<<10)}
+	d := &dumper{o: o, json: a.json, terminal: a.terminal, out: bufio.NewWriterSize(a.stdout, 64<<10)}
 	err := d.paths(ctx, paths)
 	if flushErr := d.out.Flush(); err == nil && flushErr != nil {
 		err = outputError(flushErr)
@@ -30,9 +30,10 @@ func (a *app) dump(ctx context.Context, o *dumpOptions, paths []string) error {
 
 // dumper prints files.
 type dumper struct {
-	o    *dumpOptions
-	json bool
-	out  *bufio.Writer
+	o        *dumpOptions
+	json     bool
+	terminal bool
+	out      *bufio.Writer
 
 	files, damaged int
 	// ours counts the files of a broker; alien tells that the one being printed is none.
@@ -321,7 +322,7 @@ func (d *dumper) print(offset int64, what string, fields fieldList) error {
 func (d *dumper) line(offset int64, what string, fields fieldList) error {
 	all := slices.Concat(fieldList{{"file", d.path}, {"offset", offset}, {"type", what}}, fields)
 	if d.json {
-		return all.writeJSON(d.out)
+		return all.writeJSON(d.out, d.terminal)
 	}
 	return all.writeText(d.out)
 }

@@ -30,6 +30,7 @@ broker is writing may look torn at its end. Nothing is ever written.`,
 	}
 	c.Flags().BoolVar(&o.check, "check", false, "print damage only")
 	c.Flags().IntVar(&o.maxValue, "max-value", 64, "print at most this many bytes of keys and values; -1 prints all")
+	acceptSize(c.Flags(), "max-value")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		return a.dump(ctx, &o, args)
 	})

@@ -98,7 +98,7 @@ func textValue(v any) string {
 	return s
 }
 
-func (l fieldList) writeJSON(w *bufio.Writer) error {
+func (l fieldList) writeJSON(w *bufio.Writer, terminal bool) error {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
@@ -116,7 +116,11 @@ func (l fieldList) writeJSON(w *bufio.Writer) error {
 		b.Truncate(b.Len() - 1) // the newline that Encode adds
 	}
 	b.WriteString("}\n")
-	if _, err := w.Write(b.Bytes()); err != nil {
+	line := b.Bytes()
+	if terminal {
+		line = appendEscaped(nil, line)
+	}
+	if _, err := w.Write(line); err != nil {
 		return outputError(err)
 	}
 	return nil

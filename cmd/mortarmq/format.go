@@ -14,18 +14,26 @@ import (
 // formatter appends the printed form of a message to dst.
 type formatter func(dst []byte, m *client.Message) []byte
 
-// parseFormat reads --format.
-func parseFormat(s string) (formatter, error) {
+// escapedIf returns f with its output escaped if it goes to a terminal.
+func (f formatter) escapedIf(terminal bool) formatter {
+	if !terminal {
+		return f
+	}
+	return func(dst []byte, m *client.Message) []byte { return appendEscaped(dst, f(nil, m)) }
+}
+
+// parseFormat reads --format. For a terminal, message content is escaped; a template's own text never is.
+func parseFormat(s string, terminal bool) (formatter, error) {
 	switch s {
 	case "value":
-		return formatValue, nil
+		return formatter(formatValue).escapedIf(terminal), nil
 	case "json":
-		return formatJSON, nil
+		return formatter(formatJSON).escapedIf(terminal), nil
 	}
 	if !strings.ContainsAny(s, `%\`) {
 		return nil, usagef("--format is %q: use value, json, or a template such as '%%p %%s %%k %%v\\n' (see 'mortarmq sub --help')", s)
 	}
-	return parseTemplate(s)
+	return parseTemplate(s, terminal)
 }
 
 func formatValue(dst []byte, m *client.Message) []byte {
@@ -99,7 +107,7 @@ var fields = map[byte]formatter{
 var backslashes = map[byte]byte{'n': '\n', 't': '\t', 'r': '\r', '0': 0, '\\': '\\'}
 
 // parseTemplate makes a formatter of literal text and escapes.
-func parseTemplate(s string) (formatter, error) {
+func parseTemplate(s string, terminal bool) (formatter, error) {
 	var parts []formatter
 	var text []byte
 	endText := func() {
@@ -128,7 +136,7 @@ func parseTemplate(s string) (formatter, error) {
 			text = append(text, literal)
 		case c == '%' && isField:
 			endText()
-			parts = append(parts, field)
+			parts = append(parts, field.escapedIf(terminal))
 		default:
 			unknown, _ := utf8.DecodeRuneInString(s[i:])
 			return nil, usagef("--format: %c%c is not known in a template (see 'mortarmq sub --help')", c, unknown)

@@ -22,7 +22,7 @@ func TestFormat_ValueAndTemplates(t *testing.T) {
 		{`100%%\t\r\0\\`, "100%\t\r\x00\\"},
 		{`\n`, "\n"},
 	} {
-		f, err := parseFormat(c.format)
+		f, err := parseFormat(c.format, false)
 		if err != nil {
 			t.Errorf("%s: %v", c.format, err)
 			continue
@@ -34,7 +34,7 @@ func TestFormat_ValueAndTemplates(t *testing.T) {
 }
 
 func TestFormat_JSONKeepsEveryByte(t *testing.T) {
-	f, err := parseFormat("json")
+	f, err := parseFormat("json", false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestFormat_JSONKeepsEveryByte(t *testing.T) {
 }
 
 func TestFormat_ValueAllocatesNothing(t *testing.T) {
-	f, err := parseFormat(`%p %s %k=%v\n`)
+	f, err := parseFormat(`%p %s %k=%v\n`, false)
 	if err != nil {
 		t.Fatal(err)
 	}

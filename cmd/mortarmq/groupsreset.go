@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -48,18 +45,18 @@ The move is refused while the group has members, unless --force is given.`,
 	f.BoolVar(&force, "force", false, "also while the group has members")
 	f.BoolVar(&dryRun, "dry-run", false, "only show what would change")
 	a.completeFlag(c, "topic", a.topicNames)
-	a.completeFlag(c, "to", choices("earliest", "latest"))
+	a.keywords(c, "to", "earliest", "latest")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if topic == "" {
 			return usagef("--topic is missing: name the topic that the group reads")
 		}
 		if to == "" {
-			return usagef("--to is missing: use earliest, latest, a sequence, or %w", errTime)
+			return usagef("--to is missing: use earliest, latest, a sequence number or a time")
 		}
 		if f.Changed("partition") && (partition < 0 || partition >= protocol.AnyPartition) {
 			return usagef("--partition is %d: possible are 0 to %d", partition, protocol.AnyPartition-1)
 		}
-		target, err := parseTarget("to", to)
+		target, err := a.parseTarget("to", to)
 		if err != nil {
 			return err
 		}
@@ -74,14 +71,8 @@ The move is refused while the group has members, unless --force is given.`,
 
 func (a *app) resetGroup(ctx context.Context, topic, name string, target client.ResetTarget, opts client.ResetOptions) error {
 	return a.request(ctx, func(ctx context.Context, c *client.Client) error {
-		if seq, ok := target.Sequence(); ok && !opts.DryRun {
-			try := opts
-			try.DryRun = true
-			moves, err := c.ResetGroup(ctx, topic, name, target, try)
-			if err == nil && !slices.ContainsFunc(moves, func(m client.CursorMove) bool { return m.To+1 >= seq }) {
-				return refusedf("no partition goes as far as sequence %d, so that everything unread would be skipped: if that is meant, use --to latest; "+
-					"a time is written like 2026-01-31T12:00:00Z, or how long ago it was, such as 90m", seq)
-			}
+		if err := a.checkSequence(ctx, c, topic, name, "to", target, opts); err != nil {
+			return err
 		}
 		moves, err := c.ResetGroup(ctx, topic, name, target, opts)
 		if err != nil {
@@ -93,40 +84,6 @@ func (a *app) resetGroup(ctx context.Context, topic, name string, target client.
 		}
 		return printRows(a, rows)
 	})
-}
-
-// parseTarget reads a flag that names a position in a topic.
-func parseTarget(flag, s string) (client.ResetTarget, error) {
-	switch s {
-	case "earliest":
-		return client.Earliest(), nil
-	case "latest":
-		return client.Latest(), nil
-	}
-	if seq, err := strconv.ParseUint(s, 10, 63); err == nil {
-		if seq == 0 {
-			return client.ResetTarget{}, usagef("--%s is 0: sequences begin with 1", flag)
-		}
-		return client.AtSequence(seq), nil
-	}
-	t, err := parseTime(s)
-	if err != nil {
-		return client.ResetTarget{}, usagef("--%s is %q: use earliest, latest, a sequence, or %w", flag, s, err)
-	}
-	return client.AtTime(t), nil
-}
-
-var errTime = errors.New("a time such as 2026-01-31T12:00:00Z, or how long ago it was, such as 90m")
-
-// parseTime reads a time in RFC 3339 or how long ago it was.
-func parseTime(s string) (time.Time, error) {
-	if t, err := time.Parse(time.RFC3339Nano, s); err == nil {
-		return t, nil
-	}
-	if d, err := time.ParseDuration(s); err == nil && d >= 0 {
-		return now().Add(-d), nil
-	}
-	return time.Time{}, errTime
 }
 
 func (a *app) groupsDelete() *cobra.Command {

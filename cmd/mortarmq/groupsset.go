@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -36,15 +37,15 @@ func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
 	f.Uint16Var(&s.maxAttempts, "max-attempts", 0, "attempts before a message is a dead letter")
 	f.BoolVar(&s.ordered, "ordered", false, "a partition's next message waits until the one before is done")
 	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or durations separated by commas, as 1s,10s,1m")
-	f.DurationVar(&s.lease, "lease", 0, "how long a delivery may stay unacknowledged")
+	f.Var(durationFlag{value: &s.lease}, "lease", "how long a delivery may stay unacknowledged")
 	f.BoolVar(&s.broadcast, "broadcast", false, "every member gets every partition")
 }
 
 // complete has the shell offer the values that there are.
 func (s *groupSettingsFlags) complete(a *app, c *cobra.Command) {
 	a.completeFlag(c, "topic", a.topicNames)
-	a.completeFlag(c, "strategy", choices(strategies...))
-	a.completeFlag(c, "retry", choices("exponential", "rocketmq"))
+	a.keywords(c, "strategy", strategies...)
+	a.keywords(c, "retry", "exponential", "rocketmq")
 }
 
 // json returns the settings that were given, nil if none was. The broker checks them.
@@ -75,7 +76,7 @@ func (s *groupSettingsFlags) json(f *pflag.FlagSet) ([]byte, error) {
 	default:
 		var delays []int64
 		for _, text := range strings.Split(s.retry, ",") {
-			d, err := time.ParseDuration(strings.TrimSpace(text))
+			d, err := parse.Duration(text)
 			if err != nil {
 				return nil, usagef("--retry is %q: use exponential, rocketmq, or durations separated by commas, as 1s,10s,1m", s.retry)
 			}
@@ -108,7 +109,7 @@ Columns: created|existed|mismatch. A mismatch (the group exists with other setti
 	c.Flags().StringVar(&from, "from", "earliest", "where it starts: earliest or latest")
 	settings.add(c.Flags())
 	settings.complete(a, c)
-	a.completeFlag(c, "from", choices("earliest", "latest"))
+	a.keywords(c, "from", "earliest", "latest")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		start, ok := map[string]protocol.StartPolicy{"earliest": protocol.StartEarliest, "latest": protocol.StartLatest}[from]
 		switch {

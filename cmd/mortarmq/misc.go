@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/internal/version"
 )
 
@@ -44,11 +44,10 @@ Without an argument the token is the first line of standard input; that keeps it
 				return err
 			}
 		default:
-			line, err := bufio.NewReader(io.LimitReader(a.stdin, maxTokenLen+2)).ReadString('\n')
-			if err != nil && !errors.Is(err, io.EOF) {
-				return fmt.Errorf("reading the token: %w", err)
+			var err error
+			if token, err = a.firstLineToken(); err != nil {
+				return err
 			}
-			token = strings.TrimRight(line, "\r\n")
 		}
 		switch {
 		case token == "":
@@ -60,6 +59,31 @@ Without an argument the token is the first line of standard input; that keeps it
 		return printRow(a, digestRow{hex.EncodeToString(sum[:])})
 	})
 	return c
+}
+
+// firstLineToken reads a token from the first line of standard input. Tokens may be binary, so the input is only decoded if it
+// announces an encoding.
+func (a *app) firstLineToken() (string, error) {
+	encoding, r := textio.Sniff(a.stdin)
+	lines := textio.RawLines(r, maxTokenLen+len("\r"))
+	if encoding.BOM {
+		a.note("the input is %s with a byte order mark; hashing the token as UTF-8 without it", encoding.Charset)
+		lines = textio.TextLines(r, encoding, maxTokenLen)
+	}
+	line, err := lines.Next()
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", inputError(err)
+	}
+	token := strings.TrimRight(string(line), "\r")
+	switch {
+	case !encoding.BOM && encoding.Charset != textio.UTF8:
+		a.note("warning: the input looks like %s but is hashed byte for byte; save it as UTF-8", encoding.Charset)
+	case strings.HasPrefix(token, "#"):
+		a.note("warning: the first line looks like a comment but is hashed as the token")
+	case strings.TrimSpace(token) != token:
+		a.note("warning: the white space around the token is hashed as part of it")
+	}
+	return token, nil
 }
 
 // versionRow is the result of version.

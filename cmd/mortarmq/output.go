@@ -60,6 +60,9 @@ func (a *app) printJSON(v any) error {
 }
 
 func (a *app) write(b []byte) error {
+	if a.terminal {
+		b = appendEscaped(nil, b)
+	}
 	_, err := a.stdout.Write(b)
 	return outputError(err)
 }

@@ -84,8 +84,7 @@ func (e errorLines) clear() {
 
 // typed tells whether somebody types what this program reads.
 func (a *app) typed() bool {
-	in, ok := a.stdin.(*os.File)
-	return ok && term.IsTerminal(int(in.Fd()))
+	return isTerminal(a.stdin)
 }
 
 // askSecret has somebody type a line that the terminal doesn't show.
@@ -120,7 +119,7 @@ func (a *app) askSecret(ctx context.Context, prompt string) (string, error) {
 
 // hint tells somebody at a terminal what goes on. Scripts need no such thing.
 func (a *app) hint(format string, args ...any) {
-	if f, ok := a.stderr.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	if isTerminal(a.stderr) {
 		a.note(format, args...)
 	}
 }

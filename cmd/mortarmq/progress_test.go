@@ -3,9 +3,11 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"syscall"
@@ -97,5 +99,17 @@ func TestProgress_MakesRoomForOtherLines(t *testing.T) {
 	errorLines{a}.clear()
 	if want := clearLine + "5 messages" + clearLine + "6 messages" + clearLine + "mortarmq: connection lost\nmortarmq: connected\n"; out.String() != want {
 		t.Errorf("%q, want %q", out.String(), want)
+	}
+}
+
+func TestSub_EscapesControlBytesOnATerminal(t *testing.T) {
+	startBroker(t, 1)
+	mortarmq(t, "", "pub", "t", "--key", "\u009b", "\x1b[31mü\xff")
+	outer, inner := openTerminal(t)
+	if code := run(t.Context(), []string{"sub", "t", "--group", "g", "--count", "1", "--format", "\x1b[1m%k %V %v|"}, nil, inner, io.Discard); code != exitDone {
+		t.Fatalf("exit code %d", code)
+	}
+	if got, err := bufio.NewReader(outer).ReadString('|'); got != "\x1b[1m"+`\u009b 8 \x1b[31mü\xff|` {
+		t.Errorf("the terminal got %q, %v", got, err)
 	}
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -25,7 +25,10 @@ type pubOptions struct {
 	file         string
 	key          string
 	keySeparator string
-	partition    int // -1: the key's
+	format       string
+	text         bool
+	raw          bool // --text=false: never decode and never warn
+	partition    int  // -1: the key's
 	rate         float64
 	durability   string
 	delay        string
@@ -69,13 +72,17 @@ partition. What the broker does not take at present is tried again for 2 minutes
 	f.StringVar(&o.file, "file", "", "publish the lines of this file; - is standard input")
 	f.StringVar(&o.key, "key", "", "key of every message")
 	f.StringVar(&o.keySeparator, "key-separator", "", "what separates key and value of each message: its first occurrence")
+	f.StringVar(&o.format, "format", "value", "what a line holds: value, or json as written by 'sub --json' and 'dlq export'")
+	f.BoolVar(&o.text, "text", false, "decode UTF-16 and drop byte order marks, trailing carriage returns and blank lines")
 	f.IntVar(&o.partition, "partition", -1, "publish to this partition, whatever the key")
 	f.Float64Var(&o.rate, "rate", 0, "messages per second at most; 0 is as fast as possible")
 	f.StringVar(&o.durability, "durability", "", "when a message counts as stored: memory, local or quorum; the topic's setting by default")
 	f.StringVar(&o.delay, "delay", "", "for how long groups don't get the messages, as 90s, 36h or 7d; 40 days at most")
-	a.completeFlag(c, "durability", choices("memory", "local", "quorum"))
+	a.keywords(c, "durability", "memory", "local", "quorum")
+	a.keywords(c, "format", "value", "json")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		o.topic, o.values = args[0], args[1:]
+		o.raw = f.Changed("text") && !o.text
 		if c.Flags().Changed("timeout") {
 			o.patience = a.timeout
 		}
@@ -102,11 +109,15 @@ func parseDurability(s string) (protocol.Durability, error) {
 func (o *pubOptions) check() error {
 	if o.delay != "" {
 		var err error
-		if o.wait, err = parseDays(o.delay); err != nil || o.wait < 0 || o.wait > protocol.MaxDelayMs*time.Millisecond {
+		if o.wait, err = parse.Duration(o.delay); err != nil || o.wait < 0 || o.wait > protocol.MaxDelayMs*time.Millisecond {
 			return usagef("--delay is %q: use a duration up to 40 days, as 90s, 36h or 7d", o.delay)
 		}
 	}
 	switch {
+	case o.format != "value" && o.format != "json":
+		return usagef("--format is %q: use value or json", o.format)
+	case o.format == "json" && (o.key != "" || o.keySeparator != ""):
+		return usagef("--format json takes keys from the input: omit --key and --key-separator")
 	case o.key != "" && o.keySeparator != "":
 		return usagef("--key and --key-separator exclude each other")
 	case len(o.key) > protocol.MaxKeyLen:
@@ -121,20 +132,16 @@ func (o *pubOptions) check() error {
 	return nil
 }
 
-// input returns the lines to publish and what closes their source.
-func (a *app) input(o *pubOptions) (*lineReader, io.Closer, error) {
-	limit := protocol.MaxValueLen
-	if o.keySeparator != "" {
-		limit += protocol.MaxKeyLen + len(o.keySeparator)
+// openInput opens the source of the lines to publish.
+func (a *app) openInput(file string) (io.ReadCloser, error) {
+	if file == "" || file == "-" {
+		return io.NopCloser(a.stdin), nil
 	}
-	if o.file == "" || o.file == "-" {
-		return newLineReader(a.stdin, limit), io.NopCloser(nil), nil
-	}
-	f, err := os.Open(o.file)
+	f, err := os.Open(file)
 	if err != nil {
-		return nil, nil, usagef("--file: %w", err)
+		return nil, usagef("--file: %w", err)
 	}
-	return newLineReader(f, limit), f, nil
+	return f, nil
 }
 
 func (a *app) pub(ctx context.Context, o *pubOptions) error {
@@ -145,7 +152,7 @@ func (a *app) pub(ctx context.Context, o *pubOptions) error {
 	if err != nil {
 		return err
 	}
-	lines, source, err := a.input(o)
+	source, err := a.openInput(o.file)
 	if err != nil {
 		return err
 	}
@@ -170,7 +177,7 @@ func (a *app) pub(ctx context.Context, o *pubOptions) error {
 			a.hint("publishing %q itself; --file publishes the lines of that file", o.values[0])
 		}
 	}
-	return a.publishAll(ctx, p, o, lines)
+	return a.publishAll(ctx, p, o, newPubInput(o, source, a.note))
 }
 
 func (a *app) openProducer(ctx context.Context, c *client.Client, o *pubOptions, d protocol.Durability) (*client.Producer, error) {
@@ -198,22 +205,19 @@ type publishing struct {
 	start    time.Time
 	answered func(client.Result, error)
 	cancel   context.CancelCauseFunc
-
-	key       []byte // of every message
-	separator []byte // or what ends the one that each message has
 }
 
 // publishAll publishes everything, waits for the answers and prints the summary.
-func (a *app) publishAll(ctx context.Context, p *client.Producer, o *pubOptions, lines *lineReader) error {
+func (a *app) publishAll(ctx context.Context, p *client.Producer, o *pubOptions, in *pubInput) error {
 	sendCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	r := &publishing{o: o, key: []byte(o.key), separator: []byte(o.keySeparator), p: p, start: time.Now(), cancel: cancel}
+	r := &publishing{o: o, p: p, start: time.Now(), cancel: cancel}
 	r.answered = r.answer
 	stopProgress := func() {}
 	if !o.quiet {
 		stopProgress = a.progress(func() string { return r.status() })
 	}
-	err := r.sendUntil(sendCtx, lines)
+	err := r.sendUntil(sendCtx, in)
 	if flushErr := a.flush(ctx, p); err == nil {
 		err = flushErr
 	}
@@ -232,9 +236,9 @@ func (a *app) publishAll(ctx context.Context, p *client.Producer, o *pubOptions,
 }
 
 // sendUntil is send that does not wait for input any more when ctx ends: a read of a terminal can't be interrupted.
-func (r *publishing) sendUntil(ctx context.Context, lines *lineReader) error {
+func (r *publishing) sendUntil(ctx context.Context, in *pubInput) error {
 	sent := make(chan error, 1)
-	go func() { sent <- r.send(ctx, lines) }()
+	go func() { sent <- r.send(ctx, in) }()
 	select {
 	case err := <-sent:
 		return err
@@ -278,34 +282,13 @@ func (r *publishing) incomplete(err error) error {
 }
 
 // send publishes the values, without waiting for the answers.
-func (r *publishing) send(ctx context.Context, lines *lineReader) error {
+func (r *publishing) send(ctx context.Context, in *pubInput) error {
 	pace := newPacer(r.o.rate, r.start)
-	for i, v := range r.o.values {
-		key, value, err := r.split([]byte(v), "value", uint64(i+1))
-		if err == nil {
-			err = pace.wait(ctx)
-		}
-		if err == nil {
-			err = r.sendOne(ctx, key, value)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if len(r.o.values) > 0 {
-		return nil
-	}
 	for {
-		line, err := lines.next()
-		switch {
-		case errors.Is(err, io.EOF):
+		key, value, err := in.next()
+		if errors.Is(err, io.EOF) {
 			return nil
-		case errors.Is(err, errLineTooLong):
-			return &failure{exitUsage, err}
-		case err != nil:
-			return &failure{exitLocal, fmt.Errorf("reading the lines: %w", err)}
 		}
-		key, value, err := r.split(line, "line", lines.number)
 		if err != nil {
 			return err
 		}
@@ -316,21 +299,6 @@ func (r *publishing) send(ctx context.Context, lines *lineReader) error {
 			return err
 		}
 	}
-}
-
-// split returns key and value of what is to be published, which is called what and number in an error.
-func (r *publishing) split(text []byte, what string, number uint64) (key, value []byte, err error) {
-	if len(r.separator) == 0 {
-		return r.key, text, nil
-	}
-	key, value, found := bytes.Cut(text, r.separator)
-	switch {
-	case !found:
-		return nil, nil, usagef("%s %d has no key: there is no %q in it", what, number, r.separator)
-	case len(key) > protocol.MaxKeyLen:
-		return nil, nil, usagef("%s %d: the key has %d bytes, at most %d are possible", what, number, len(key), protocol.MaxKeyLen)
-	}
-	return key, value, nil
 }
 
 func (r *publishing) sendOne(ctx context.Context, key, value []byte) error {

@@ -65,7 +65,7 @@ func hostileText() string {
 		b.Write(line)
 		b.WriteByte('\n')
 	}
-	b.WriteString(strings.Repeat("long", lineBuffer))
+	b.WriteString(strings.Repeat("long", 1<<20))
 	b.WriteString("\n\r\n\x00\n\n")
 	return b.String()
 }
@@ -313,7 +313,7 @@ func (w *cancelingWriter) Write(p []byte) (int, error) {
 
 // As in `mortarmq sub ... | less`, which reads on when its user does.
 func TestSub_APausedReaderCostsNoAttempts(t *testing.T) {
-	opts, err := (&subOptions{group: "g", from: "earliest"}).consumerOptions()
+	opts, err := new(app).consumerOptions(&subOptions{group: "g", from: "earliest"})
 	if err != nil || opts.MaxProcessing < 365*24*time.Hour {
 		t.Errorf("messages are given up after %v, %v", opts.MaxProcessing, err)
 	}

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -24,6 +22,7 @@ import (
 type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
+	terminal       bool // stdout is a terminal
 
 	line      sync.Mutex // of stderr
 	lineShown bool       // a progress line stands there
@@ -51,7 +50,7 @@ const (
 
 // run executes one command line and returns the exit code. It ends early, in an orderly way, when ctx does.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	a := &app{stdin: stdin, stdout: stdout, stderr: stderr}
+	a := &app{stdin: stdin, stdout: stdout, stderr: stderr, terminal: isTerminal(stdout)}
 	root := a.root()
 	root.SetArgs(args)
 	root.SetIn(stdin)
@@ -111,69 +110,13 @@ An interrupt ends sub and cluster dev with 0.`,
 	a.tls.add(f)
 	f.BoolVar(&a.json, "json", false, "print JSON")
 	a.timeout = defaultTimeout
-	f.Var((*positiveDuration)(&a.timeout), "timeout", "how long to wait for the broker's answer")
+	f.Var(durationFlag{value: &a.timeout, positive: true}, "timeout", "how long to wait for the broker's answer")
 	root.AddCommand(
 		a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
 		a.pubCommand(), a.subCommand(), a.dlqCommand(), a.benchCommand(), a.clusterCommand(),
 		a.dumpCommand(), a.hashTokenCommand(), a.versionCommand(),
 	)
 	return root
-}
-
-// positiveDuration is the value of a flag that can't be 0 or less.
-type positiveDuration time.Duration
-
-// Set implements pflag.Value, as the methods below do.
-func (d *positiveDuration) Set(s string) error {
-	v, err := time.ParseDuration(s)
-	switch {
-	case err != nil:
-		return errors.New("use a number with its unit, such as 10s or 500ms")
-	case v <= 0:
-		return errors.New("use more than 0, such as 10s or 500ms")
-	}
-	*d = positiveDuration(v)
-	return nil
-}
-
-func (d *positiveDuration) String() string { return time.Duration(*d).String() }
-
-// Type is what the help calls the value.
-func (d *positiveDuration) Type() string { return "duration" }
-
-// flagError says what is wrong with a flag in the user's words: the packages below name the function that failed.
-func flagError(cmd *cobra.Command, err error) error {
-	var value *pflag.InvalidValueError
-	var unknown *pflag.NotExistError
-	switch {
-	case errors.As(err, &value):
-		if n := (*strconv.NumError)(nil); errors.As(err, &n) {
-			if errors.Is(n, strconv.ErrRange) && strings.HasPrefix(value.GetValue(), "-") {
-				return fmt.Errorf("--%s is %q: use a larger number", value.GetFlag().Name, value.GetValue())
-			}
-			if errors.Is(n, strconv.ErrRange) {
-				return fmt.Errorf("--%s is %q: use a smaller number", value.GetFlag().Name, value.GetValue())
-			}
-			wanted := "a number"
-			if kind := value.GetFlag().Value.Type(); strings.Contains(kind, "int") {
-				wanted = "a whole number"
-				if strings.HasPrefix(kind, "uint") {
-					wanted += " from 0"
-				}
-			} else if kind == "bool" {
-				wanted = "true or false"
-			}
-			return fmt.Errorf("--%s is %q: use %s", value.GetFlag().Name, value.GetValue(), wanted)
-		}
-		if _, ours := value.GetFlag().Value.(*positiveDuration); ours {
-			return fmt.Errorf("--%s is %q: %w", value.GetFlag().Name, value.GetValue(), errors.Unwrap(value))
-		}
-	case errors.As(err, &unknown):
-		if near := nearFlags(cmd, unknown.GetSpecifiedName()); len(near) > 0 {
-			return fmt.Errorf("%w (did you mean %s?)", err, strings.Join(near, " or "))
-		}
-	}
-	return err
 }
 
 // names wants exactly n arguments, none of them empty: that is a variable of the shell that was not set.
@@ -206,39 +149,6 @@ func countArgs(cmd *cobra.Command, args []string, least int) error {
 	}
 	missing := strings.Fields(strings.TrimPrefix(cmd.Use, cmd.Name()))
 	return fmt.Errorf("%s is missing: %s", strings.ReplaceAll(missing[min(len(args), len(missing)-1)], "...", ""), cmd.UseLine())
-}
-
-// noEmptyFlags refuses flags that were given without a value where that can't be meant.
-func noEmptyFlags(cmd *cobra.Command, _ []string) (err error) {
-	cmd.Flags().Visit(func(f *pflag.Flag) {
-		switch f.Name {
-		case "server", "admin", "topic", "group", "key-separator", "file", "from", "delay":
-			if err == nil && f.Value.String() == "" {
-				err = fmt.Errorf("--%s is empty: is a variable not set?", f.Name)
-			}
-		}
-	})
-	return err
-}
-
-// nearFlags returns the flags that may have been meant, by the measure that cobra has for commands.
-func nearFlags(cmd *cobra.Command, name string) (near []string) {
-	if len(name) < 3 {
-		return nil
-	}
-	names := &cobra.Command{SuggestionsMinimumDistance: 2}
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		names.AddCommand(&cobra.Command{Use: f.Name, Run: func(*cobra.Command, []string) {}})
-		if strings.HasPrefix(name, f.Name) {
-			near = append(near, "--"+f.Name)
-		}
-	})
-	for _, flag := range names.SuggestionsFor(name) {
-		if !slices.Contains(near, "--"+flag) {
-			near = append(near, "--"+flag)
-		}
-	}
-	return near
 }
 
 func envOr(name, fallback string) string {
@@ -296,72 +206,4 @@ func does(f func(ctx context.Context, args []string) error) func(*cobra.Command,
 	return func(cmd *cobra.Command, args []string) error {
 		return failed(f(cmd.Context(), args))
 	}
-}
-
-// requestContext bounds one request.
-func (a *app) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(ctx, a.timeout)
-}
-
-// dial connects to the broker.
-func (a *app) dial(ctx context.Context) (*client.Client, error) {
-	for addr := range strings.SplitSeq(a.server, ",") {
-		if _, err := client.CompleteAddr(strings.TrimSpace(addr), client.DefaultPort); err != nil {
-			return nil, usagef("--server: %w", err)
-		}
-	}
-	token, err := a.readToken()
-	if err != nil {
-		return nil, err
-	}
-	logger := slog.New(slog.NewTextHandler(errorLines{a}, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: withoutTime}))
-	ctx, cancel := a.requestContext(ctx)
-	defer cancel()
-	opts := []client.Option{client.WithToken(token), client.WithLogger(logger), client.WithDialTimeout(min(a.timeout, 5*time.Second))}
-	if secure, err := a.tls.config(); err != nil {
-		return nil, err
-	} else if secure != nil {
-		opts = append(opts, client.WithTLS(secure))
-	}
-	c, err := client.Dial(ctx, a.server, opts...)
-	if err != nil {
-		return nil, a.brokerError(err)
-	}
-	return c, nil
-}
-
-// request calls do with a connected client and what is left of the time that one request has.
-func (a *app) request(ctx context.Context, do func(ctx context.Context, c *client.Client) error) error {
-	ctx, cancel := a.requestContext(ctx)
-	defer cancel()
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	return do(ctx, c)
-}
-
-func withoutTime(groups []string, attr slog.Attr) slog.Attr {
-	if len(groups) == 0 && attr.Key == slog.TimeKey {
-		return slog.Attr{}
-	}
-	return attr
-}
-
-// readToken returns the token: the flag's, the file's or the environment's, in this order.
-func (a *app) readToken() (string, error) {
-	switch {
-	case a.token != "" && a.tokenFile != "":
-		return "", usagef("--token and --token-file exclude each other")
-	case a.token != "":
-		return a.token, nil
-	case a.tokenFile != "":
-		b, err := os.ReadFile(a.tokenFile)
-		if err != nil {
-			return "", usagef("reading the token: %w", err)
-		}
-		return strings.TrimRight(string(b), "\r\n"), nil
-	}
-	return os.Getenv(envToken), nil
 }

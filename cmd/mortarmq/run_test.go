@@ -113,7 +113,7 @@ func TestRun_BadArgumentsExitWith2(t *testing.T) {
 		{"pub t v --timeout 0s", "--timeout is \"0s\": use more than 0"},
 		{"topics list --timeout 0", "--timeout is \"0\": use more than 0"},
 		{"broker status --timeout -1s", "--timeout is \"-1s\": use more than 0"},
-		{"sub t --group g --timeout 10", "--timeout is \"10\": use a number with its unit"},
+		{"sub t --group g --timeout 10", "--timeout is \"10\": use a number with a unit"},
 		{"pub t v --token a --token-file b", "--token-file"},
 		{"pub t v --token-file /does/not/exist", "/does/not/exist"},
 		{"sub t --broadcast", "--broadcast needs --group"},

@@ -89,8 +89,8 @@ broker's admin interface (--admin) how far that is.`,
 	f.BoolVar(&o.broadcast, "broadcast", false, "get every message, whoever else is in the group: it must be a broadcast group, or new")
 	f.StringVar(&o.format, "format", "value", "value, json or a template")
 	a.completeFlag(c, "group", a.groupNames)
-	a.completeFlag(c, "from", choices("earliest", "latest"))
-	a.completeFlag(c, "format", choices("value", "json"))
+	a.keywords(c, "from", "earliest", "latest")
+	a.keywords(c, "format", "value", "json")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		o.topic, o.formatGiven, o.fromGiven = args[0], f.Changed("format"), f.Changed("from")
 		return a.sub(ctx, &o)
@@ -98,11 +98,11 @@ broker's admin interface (--admin) how far that is.`,
 	return c
 }
 
-func (o *subOptions) consumerOptions() (client.ConsumerOptions, error) {
+func (a *app) consumerOptions(o *subOptions) (client.ConsumerOptions, error) {
 	opts := client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes, Broadcast: o.broadcast,
 		MaxProcessing: math.MaxInt64} // who reads the output, a pager perhaps, may take any time: that is no failed attempt
 	var err error
-	o.start, err = parseTarget("from", o.from)
+	o.start, err = a.parseTarget("from", o.from)
 	switch {
 	case err != nil:
 		return opts, err
@@ -124,7 +124,7 @@ func (o *subOptions) consumerOptions() (client.ConsumerOptions, error) {
 }
 
 func (a *app) sub(ctx context.Context, o *subOptions) error {
-	opts, err := o.consumerOptions()
+	opts, err := a.consumerOptions(o)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (a *app) sub(ctx context.Context, o *subOptions) error {
 		}
 		o.format = "json"
 	}
-	format, err := parseFormat(o.format)
+	format, err := parseFormat(o.format, a.terminal)
 	if err != nil {
 		return err
 	}
@@ -175,8 +175,9 @@ func (a *app) sub(ctx context.Context, o *subOptions) error {
 // joinFrom joins the group, which is made first where more is to be said about it than a SUB can, and tells of a --from that has no effect.
 func (a *app) joinFrom(ctx context.Context, c *client.Client, o *subOptions, opts client.ConsumerOptions, look bool) (*client.Consumer, error) {
 	created := true
-	var err error
+	err := a.checkStart(ctx, c, o.topic, o.group, o.start)
 	switch {
+	case err != nil:
 	case look:
 		_, err = a.beginGroup(ctx, c, o.topic, o.group, o.start, lookSettings)
 	case o.fromGiven && !o.broadcast:

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // tlsFlags say how to speak TLS with the client port.
@@ -54,7 +55,7 @@ func (t *tlsFlags) config() (*tls.Config, error) {
 	}
 	c := new(tls.Config)
 	if t.ca != "" {
-		text, err := os.ReadFile(t.ca)
+		text, err := textio.ReadFile(t.ca)
 		if err != nil {
 			return nil, usagef("--tls-ca: %w", err)
 		}
@@ -69,7 +70,7 @@ func (t *tlsFlags) config() (*tls.Config, error) {
 	if t.cert == "" || t.key == "" {
 		return nil, usagef("--tls-cert and --tls-key go together: give both")
 	}
-	pair, err := tls.LoadX509KeyPair(t.cert, t.key)
+	pair, err := textio.LoadKeyPair(t.cert, t.key)
 	if err != nil {
 		return nil, usagef("--tls-cert, --tls-key: %w", err)
 	}

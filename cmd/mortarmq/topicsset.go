@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"strconv"
 	"strings"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -27,8 +27,9 @@ func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
 	f.StringVar(&s.retention, "retention", "", "for how long messages are kept at least, as 36h or 7d; 0 for good, which is the default, but for dead letters (3 days)")
 	f.Uint64Var(&s.bytes, "retention-bytes", 0, "how many bytes of each partition are kept at least; 0 all of them")
 	f.StringVar(&s.unread, "retention-unread", "", "messages that a group has yet to finish: keep them, or delete them all the same")
-	a.completeFlag(c, "durability", choices("memory", "local", "quorum"))
-	a.completeFlag(c, "retention-unread", choices("keep", "delete"))
+	acceptSize(f, "retention-bytes")
+	a.keywords(c, "durability", "memory", "local", "quorum")
+	a.keywords(c, "retention-unread", "keep", "delete")
 }
 
 // json returns the settings that were given, nil if none was. The broker checks them.
@@ -41,7 +42,7 @@ func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error
 		settings["durability"] = s.durability
 	}
 	if f.Changed("retention") {
-		d, err := parseDays(s.retention)
+		d, err := parse.Duration(s.retention)
 		if err != nil || d < 0 {
 			return nil, usagef("--retention is %q: use a duration, as 36h or 7d, or 0 to keep messages for good", s.retention)
 		}
@@ -70,15 +71,6 @@ func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error
 
 // forGood is the longest retention there is.
 const forGood = 100 * 365 * 24 * time.Hour
-
-// parseDays parses a duration that may also be a number of days, as 7d.
-func parseDays(s string) (time.Duration, error) {
-	if days, ok := strings.CutSuffix(s, "d"); ok {
-		n, err := strconv.ParseUint(days, 10, 16)
-		return time.Duration(n) * 24 * time.Hour, err
-	}
-	return time.ParseDuration(s)
-}
 
 // settingRow is the result of topics set.
 type settingRow struct {

@@ -1,0 +1,113 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// says checks the exit code and that standard error contains text. With an empty text it must be empty.
+func (r result) says(t *testing.T, code int, text string) {
+	t.Helper()
+	if r.code != code || !strings.Contains(r.stderr, text) || text == "" && r.stderr != "" {
+		t.Errorf("exit code %d, want %d; errors %q, want %q", r.code, code, r.stderr, text)
+	}
+}
+
+// utf16File encodes s as Windows PowerShell saves it.
+func utf16File(s string) string {
+	b := []byte{0xff, 0xfe}
+	for _, unit := range utf16.Encode([]rune(s)) {
+		b = append(b, byte(unit), byte(unit>>8))
+	}
+	return string(b)
+}
+
+func TestPub_ReadsFilesAsPeopleSaveThem(t *testing.T) {
+	for _, c := range []struct{ name, flags, input, want, warning string }{
+		{"keyed BOM", "--key-separator :", "\uFEFFk:1\r\nk:2\r\n", "k=1|k=2|", ""},
+		{"keyed UTF-16", "--key-separator :", utf16File("k:ü\r\n"), "k=ü|", ""},
+		{"keyed blank lines", "--key-separator :", "k:1\n\n \r\nk:2\n", "k=1|k=2|", ""},
+		{"keyed CRLF", "--key-separator :", "k:1\r\n", "k=1\r|", "--text"},
+		{"keyed binary", "--key-separator : --text=false", "\xff\xfe:\x80\r\n", "\xff\xfe=\x80\r|", ""},
+		{"tab", `--key-separator \t`, "k\t1\nk\\t2\n", "k=1|k=2|", ""},
+		{"tab and literal", `--key-separator \t`, "k\t1\\t2\n", "k\t1=2|", "real tab"},
+		{"plain BOM", "", "\uFEFFa\n\n", "=\uFEFFa|=|", "byte order mark"},
+		{"plain UTF-16", "", utf16File("a"), "=\xff\xfea\x00|", "UTF-16"},
+		{"plain CRLF", "", "a\nb\r\nc\r\n", "=a|=b\r|=c\r|", "line 2 ends with a carriage return"},
+		{"plain CR", "", "a\rb\r", "=a\rb\r|", "CR line endings"},
+		{"silenced", "--text=false", "\uFEFFa\r\n", "=\uFEFFa\r|", ""},
+		{"text", "--text", utf16File("a \r\n\r\n😀"), "=a |=😀|", ""},
+		{"JSON", "--format JSON", utf16File(`{"partition":7,"key":"a\tb","value":"1\n"}` + "\r\n\r\n" + `{"key_base64":"/w==","value":""}`), "a\tb=1\n|\xff=|", ""},
+		{"JSON escapes", "--format json", `{"value":"\ufffd\ud83d\ude00\\ud800"}`, "=\uFFFD😀\\ud800|", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			startBroker(t, 1)
+			r := mortarmq(t, c.input, strings.Fields("pub t --json "+c.flags)...)
+			r.says(t, exitDone, c.warning)
+			n := uint64(strings.Count(c.want, "|"))
+			if pubRowOf(t, r).Acknowledged != n || strings.Count(r.stderr, "\n") > 1 {
+				t.Fatalf("%+v, want %d messages and at most one warning", r, n)
+			}
+			mortarmq(t, "", "sub", "t", "--group", "g", "--count", fmt.Sprint(n), "--format", "%k=%v|").want(t, exitDone, c.want)
+		})
+	}
+}
+
+func TestPub_BadJSONNamesTheLineAndTheCause(t *testing.T) {
+	startBroker(t, 1)
+	for line, cause := range map[string]string{
+		`{`: "expected one JSON object", `[]`: "expected one JSON object", `{"id":1}`: `the object has no "value"`,
+		`{"value":{}}`: `"value" is a JSON object`, `{"value":"","value_base64":""}`: "the object has both",
+		`{"value_base64":"!"}`: `"value_base64": illegal`, `{"value":"\udc80"}`: "a string is not valid Unicode",
+		"{\"value\":\"\xe9\"}": "not valid UTF-8",
+	} {
+		mortarmq(t, "\n"+line, "pub", "t", "--format", "json").says(t, exitUsage, "line 2: "+cause)
+	}
+}
+
+// The JSON form restores any key and value, even as printed to a terminal, and no control character reaches a terminal.
+func FuzzMessageJSON(f *testing.F) {
+	f.Add([]byte("\x1b]0;\a\u009b\x7f\uFFFD\\ud800"), []byte("\xff\x00\r"))
+	f.Add([]byte(nil), []byte(`{"value":"x"}`))
+	f.Fuzz(func(t *testing.T, key, value []byte) {
+		_, _, _ = decodeMessageJSON(value) // must not panic
+		for _, terminal := range []bool{false, true} {
+			line := formatter(formatJSON).escapedIf(terminal)(nil, &client.Message{Key: key, Value: value})
+			if k, v, err := decodeMessageJSON(line); err != nil || !bytes.Equal(k, key) || !bytes.Equal(v, value) {
+				t.Fatalf("%s decodes as %q, %q, %v", line, k, v, err)
+			}
+		}
+		shown := appendEscaped(nil, value)
+		if !utf8.Valid(shown) || bytes.ContainsFunc(shown, func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' }) {
+			t.Fatalf("a terminal gets %q", shown)
+		}
+	})
+}
+
+func TestToken_UntidyFilesWorkWithEitherDigest(t *testing.T) {
+	create := func(accepted, file string) result {
+		return mortarmq(t, "", "topics", "create", "t", "--server", startTopicBroker(t, accepted).addr, "--token-file", file)
+	}
+	for _, content := range []string{"\uFEFFsecret\n", "secret\n# team a\n", "secret \r\n", utf16File("secret\r\n")} {
+		file := writeFile(t, "token", content)
+		create("secret", file).says(t, exitDone, "")
+		create(strings.TrimRight(content, "\r\n"), file).says(t, exitDone, "")
+	}
+	file := writeFile(t, "token", "old\nsecret\n")
+	create("secret", file).says(t, exitRefused, "has 2 lines")
+	if err := os.Truncate(file, 3<<30); err != nil {
+		t.Fatal(err)
+	}
+	create("secret", file).says(t, exitUsage, "the limit is 1 MiB")
+	mortarmq(t, "", "pub", "t", "x", "--server", harness.LastingAddr(), "--tls-ca", file).says(t, exitUsage, "the limit is 16 MiB")
+	mortarmq(t, utf16File("secret\r\n"), "hash-token").want(t, exitDone, mortarmq(t, "", "hash-token", "secret").stdout)
+}
