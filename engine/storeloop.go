@@ -152,6 +152,9 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) opened {
 	}
 	l.disk = d
 	l.device.set(d)
+	if total := l.eng.opts.MaxOpenFiles; total != 0 {
+		o.Store.FileLimit = max(total/len(l.eng.stores), minOpenFiles)
+	}
 	journal, store, recovery, err := wal.Open(o, waiter{d}, h)
 	if err != nil {
 		l.end()

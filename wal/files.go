@@ -124,7 +124,11 @@ func (s *Store) acquire(seg *segment, then func(error)) {
 }
 
 // openFile opens a segment's file for those who wait for it.
-func (s *Store) openFile(seg *segment) { s.openFileFor(seg, 0) }
+func (s *Store) openFile(seg *segment) {
+	if !s.deferOpen(func() { s.openFile(seg) }) {
+		s.openFileFor(seg, 0)
+	}
+}
 
 func (s *Store) openFileFor(seg *segment, flags ring.OpenFlags) {
 	s.do(ring.Op{Kind: ring.Open, Path: seg.st.path(seg), Flags: flags}, func(op *ring.Op) {
@@ -262,6 +266,9 @@ func (s *Store) syncDirLater(dir string) { s.newDirs[dir] = struct{}{} }
 func (s *Store) chain(st *stream, what string, op ring.Op, then func(*ring.Op)) {
 	if s.err != nil {
 		return // it was to be tried again, and something else has failed since
+	}
+	if op.Kind == ring.Open && s.deferOpen(func() { s.chain(st, what, op, then) }) {
+		return
 	}
 	s.do(op, func(done *ring.Op) {
 		switch {

@@ -56,6 +56,11 @@ func (w *shortage) wait(s *Store, op string, err error, retry func()) {
 	}
 	w.full = w.full || NoSpace(err)
 	w.last = s.now
+	w.enqueue(s, retry)
+}
+
+// enqueue adds something to try again without logging a shortage.
+func (w *shortage) enqueue(s *Store, retry func()) {
 	if len(w.list) == 0 {
 		w.retryAt = s.now + retryEvery
 	}
@@ -112,6 +117,19 @@ func (s *Store) starveFiles(what string, err error, retry func()) bool {
 		return false
 	}
 	s.files.wait(s, what, err, retry)
+	return true
+}
+
+// atFileLimit reports whether another open file would exceed StoreOptions.FileLimit.
+func (s *Store) atFileLimit() bool { return s.o.FileLimit > 0 && s.openFiles >= s.o.FileLimit }
+
+// deferOpen reports whether an open has to wait for other files to close; retry then runs when they have. If every open file is in use it
+// returns false, because their users may be waiting for this open.
+func (s *Store) deferOpen(retry func()) bool {
+	if !s.atFileLimit() || !s.freeFiles() {
+		return false
+	}
+	s.files.enqueue(s, retry)
 	return true
 }
 

@@ -241,3 +241,28 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 		}
 	}
 }
+
+func TestStore_FileLimitBoundsFilesWithUnflushedWrites(t *testing.T) {
+	const limit, inFlight = 64, 64
+	o := smallStore(testPool(t))
+	o.Store.FileLimit, o.Journal.FileBytes = limit, 4<<20 // no checkpoint flushes the files
+	n := openNode(t, simdisk.New(simdisk.Options{}), o)
+	most := 0
+	n.d.OnStep(func(*ring.Op) { most = max(most, n.s.openFiles) })
+	for range 2 { // the files are created, then reopened
+		for p := range uint16(400) {
+			n.publish(10, StreamID{Kind: Messages, Topic: 1, Partition: p})
+		}
+		n.now += DefaultWriteOutEvery
+		n.settle()
+	}
+	n.check()
+	if most > limit+inFlight {
+		t.Errorf("%d files were open at once with a limit of %d", most, limit)
+	}
+	n.kill()
+	n = n.reopen(n.d.Crash(nil), o)
+	n.sweep()
+	n.check()
+	n.close()
+}

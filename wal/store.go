@@ -105,6 +105,9 @@ type StoreOptions struct {
 	SlicePause   time.Duration
 	MaxOpenFiles int
 	LogRollBytes int64
+	// FileLimit bounds the open log files, including those with unflushed writes, which MaxOpenFiles does not close: at the limit they are
+	// flushed early. Files that are being opened, read or written at that moment may exceed it. 0 means no limit.
+	FileLimit int
 	// DirectBytes less than 0 means that nothing goes past the page cache. Reads do from four times as much on, where the records
 	// are not in there.
 	DirectBytes int64
@@ -158,7 +161,7 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 		bad("%d open files are too few, at least %d", o.MaxOpenFiles, maxWriters+maxReads+syncParallel)
 	}
 	if o.SliceFiles < 1 || o.SlicePause < 0 || o.WriteOutEvery < 0 || o.SweepEvery < 0 || o.WriteOutBytes < 0 ||
-		o.MaxDirtyBytes < 0 || o.LogRollBytes < 0 || o.ScrubAfter < 0 || o.ScrubEvery < 0 {
+		o.FileLimit < 0 || o.MaxDirtyBytes < 0 || o.LogRollBytes < 0 || o.ScrubAfter < 0 || o.ScrubEvery < 0 {
 		bad("a threshold is negative")
 	}
 	return o, errors.Join(errs...)

@@ -279,7 +279,7 @@ func blocks(n int64) int { return int((n + ring.BlockSize - 1) &^ (ring.BlockSiz
 // use.
 func (t *readTask) choose(seg *segment, limit int64) {
 	from, to := t.bounds(limit)
-	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect {
+	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || seg.direct < 0 && t.s.atFileLimit() {
 		t.fetch(seg, seg.fd, limit)
 		return
 	}
