@@ -74,10 +74,13 @@ type VersionError struct {
 	Version uint8
 	// Supported is the newest version this build reads.
 	Supported uint8
+	// Intact says that the checksum holds, which proves that a newer build wrote the file. Otherwise the file is damaged in several
+	// places, or the newer format has another checksum.
+	Intact bool
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("%s has format version %d, this build reads versions up to %d: start the newer build that wrote it",
+	return fmt.Sprintf("%s has format version %d, but this release reads versions up to %d: upgrade to the release that wrote it",
 		e.Path, e.Version, e.Supported)
 }
 

@@ -336,6 +336,11 @@ func (s *Store) cutActive(st *stream, then func()) {
 	}
 	st.indexed = false
 	s.loadIndex(seg, func(_ *segIndex, err error) {
+		if intactNewer(err) {
+			s.fail("replace index", st.indexPath(seg.base), err)
+			s.chained(st)
+			return
+		}
 		if err != nil {
 			s.log.Warn("the index of a partition's newest segment can't be used", "path", path, "err", err)
 		}

@@ -3,7 +3,8 @@ package wal
 import "time"
 
 // Handler gets what Open recovers. Its methods run on Open's goroutine. Byte slices and records are borrowed: they are
-// valid until the method returns. An error ends the recovery, except where a method says otherwise.
+// valid until the method returns. An error ends the recovery, except where a method says otherwise; a
+// *VersionError with Intact set always ends it.
 type Handler interface {
 	// Snapshot hands over the newest valid snapshot of a kind, at most one of each, before any record. position is what
 	// SaveSnapshot was called with. An error for a metadata snapshot quarantines the metadata.

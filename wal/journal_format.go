@@ -160,7 +160,7 @@ func decodeMark(path string, b []byte, journal int) (m mark, ok bool, err error)
 		return m, false, nil
 	}
 	if b[4] > markVersion {
-		return m, false, &VersionError{Path: path, Version: b[4], Supported: markVersion}
+		return m, false, &VersionError{Path: path, Version: b[4], Supported: markVersion, Intact: true}
 	}
 	if int(binary.BigEndian.Uint16(b[6:])) != journal {
 		return m, false, nil

@@ -36,7 +36,7 @@ func (e *rejectedError) Unwrap() error { return e.err }
 // untrusted tells whether an error about the metadata quarantines it.
 func untrusted(err error) bool {
 	var rejected *rejectedError
-	return errors.Is(err, ErrCorrupt) || errors.As(err, &rejected)
+	return errors.Is(err, ErrCorrupt) || errors.As(err, &rejected) && !intactNewer(err)
 }
 
 // record gives a record to the handler, if it is above the snapshot.

@@ -147,6 +147,9 @@ func (f format) check(b []byte, sum func(b []byte) error) error {
 // is right with that one in its place, nobody has written a newer file: the byte is damaged.
 func newer(b []byte, at int, supported uint8, sum func(b []byte) error) error {
 	version := b[at]
+	if sum(b) == nil {
+		return &VersionError{Version: version, Supported: supported, Intact: true}
+	}
 	b = slices.Clone(b)
 	b[at] = supported
 	if sum(b) == nil {

@@ -37,14 +37,13 @@ var errStateSlots = errors.New("neither of its slots can be read")
 
 // check tells whether b is a whole slot of the format.
 func (f stateFormat) check(path string, b []byte) (ok bool, err error) {
-	if string(b[:len(f.magic)]) != f.magic || binary.BigEndian.Uint64(b[stateSumOffset:]) != xxhash.Sum64(b[:stateSumOffset]) ||
-		!allZero(b[stateUsed:stateSlotLen]) {
+	if string(b[:len(f.magic)]) != f.magic || binary.BigEndian.Uint64(b[stateSumOffset:]) != xxhash.Sum64(b[:stateSumOffset]) {
 		return false, nil
 	}
 	switch v := b[len(f.magic)]; {
 	case v > f.version:
-		return false, &VersionError{Path: path, Version: v, Supported: f.version}
-	case v == 0:
+		return false, &VersionError{Path: path, Version: v, Supported: f.version, Intact: true}
+	case v == 0 || !allZero(b[stateUsed:stateSlotLen]): // a newer version may use more of the slot
 		return false, nil
 	}
 	return true, nil

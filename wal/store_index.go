@@ -172,8 +172,7 @@ func (l *indexLoad) release(x *segIndex, err error) {
 	l.finish(x, err)
 }
 
-// readFile reads the index file. One that doesn't fit is made again, and so is one of a newer version: what it says can be
-// found in the segment.
+// readFile reads the index file. One that doesn't fit is made again from the segment, unless a newer build wrote it.
 func (l *indexLoad) readFile() {
 	s, st := l.s, l.seg.st
 	path := st.indexPath(l.seg.base)
@@ -185,6 +184,8 @@ func (l *indexLoad) readFile() {
 		switch {
 		case errors.Is(err, ErrNoMemory):
 			l.release(nil, err)
+		case intactNewer(err):
+			l.release(nil, wrapFile(path, st, err))
 		case err != nil || x.covered != l.end:
 			if err != nil && !notExist(err) {
 				s.log.Warn("an index can't be used, it is made again from its segment", "err", wrapFile(path, st, err))

@@ -1,0 +1,110 @@
+package wal
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/ring"
+)
+
+// CheckVersion returns a *VersionError if the file at path is intact and has a newer format than this build reads. It only reads, and for
+// most files only the first block. It returns nil for a damaged, unreadable or foreign file, which is for recovery to judge.
+//
+// Open refuses newer files too, but it does not read every file and may have written by the time it meets one. To leave a directory
+// untouched, check all its files first.
+//
+// The data of a snapshot begins with a version byte of its own; newest returns the highest that the caller reads.
+func CheckVersion(path string, newest func(SnapshotKind) uint8) error {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	if err := (versionProbe{f, info.Size(), newest}).check(filepath.Base(path)); intactNewer(err) {
+		return wrapFile(path, nil, err)
+	}
+	return nil
+}
+
+// intactNewer reports whether err is about a file that a newer build is proven to have written.
+func intactNewer(err error) bool {
+	var v *VersionError
+	return errors.As(err, &v) && v.Intact
+}
+
+// versionProbe passes one file to its decoder. Decoders check the version before the file's identity, so the probe supplies none.
+type versionProbe struct {
+	f      *os.File
+	size   int64
+	newest func(SnapshotKind) uint8
+}
+
+// read returns n bytes from off, with zeros in place of what cannot be read.
+func (p versionProbe) read(off, n int64) []byte {
+	b := make([]byte, n)
+	_, _ = p.f.ReadAt(b, off) // the checksum fails
+	return b
+}
+
+func (p versionProbe) check(name string) (err error) {
+	for _, kind := range []StreamKind{Messages, Ledger, Metadata} {
+		if _, ok := parseLogName(kind, name); ok || kind == Ledger && name == ledgerActive {
+			_, err = decodeSegmentHeader(p.read(0, segmentHeaderLen), kind)
+			return err
+		}
+	}
+	_, isJournal := parseJournalFileName(name)
+	_, isMetadata := parseMetadataSnapshotName(name)
+	switch {
+	case isJournal:
+		_, err = decodeFileHeader("", p.read(0, fileHeaderLen), 0, 0)
+	case strings.HasSuffix(name, indexSuffix) && p.read(4, 1)[0] > indexVersion:
+		_, err = decodeIndex(p.read(0, min(p.size, maxIndexFile)), StreamID{}, 0)
+	case name == checkpointFile:
+		_, err = decodeCheckpoint(p.read(0, min(p.size, ring.BlockSize)))
+	case isMetadata:
+		err = p.snapshot(SnapshotMetadata)
+	case name == cursorFile:
+		err = p.snapshot(SnapshotCursors)
+	case name == dedupFile:
+		err = p.snapshot(SnapshotDedup)
+	case name == tableFile:
+		err = p.slots(min(p.size/2&^(ring.BlockSize-1), ring.MaxSlab), func(b []byte) error { _, _, err := decodeTable(b, 0); return err })
+	case name == markName:
+		err = p.slots(markSlotLen, func(b []byte) error { _, _, err := decodeMark("", b, 0); return err })
+	case name == replicaStateFile:
+		err = p.slots(stateSlotLen, func(b []byte) error { _, err := replicaFormat.check("", b); return err })
+	case name == catchupFile:
+		err = p.slots(stateSlotLen, func(b []byte) error { _, err := catchupFormat.check("", b); return err })
+	}
+	return err
+}
+
+// slots checks a file of two slots. One newer slot is enough to refuse it.
+func (p versionProbe) slots(size int64, decode func([]byte) error) error {
+	if err := decode(p.read(0, size)); intactNewer(err) {
+		return err
+	}
+	return decode(p.read(size, size))
+}
+
+// snapshot checks the versions of a snapshot file and of its data.
+func (p versionProbe) snapshot(kind SnapshotKind) error {
+	head := p.read(0, snapshotHeaderLen+1)
+	version, supported := head[snapshotHeaderLen], p.newest(kind)
+	if head[4] <= snapshotVersion && version <= supported || p.size > MaxSnapshotBytes+snapshotHeaderLen {
+		return nil
+	}
+	b := p.read(0, p.size)
+	h, err := decodeSnapshotHeader(b, kind, p.size)
+	if err != nil {
+		return err
+	}
+	return &VersionError{Version: version, Supported: supported, Intact: h.checkData(b, b[snapshotHeaderLen:]) == nil}
+}
