@@ -263,8 +263,12 @@ func (w *wsStream) Read(b []byte) (int, error) {
 		if errors.Is(err, io.EOF) {
 			w.msg, err = nil, nil
 		}
-		if n > 0 || err != nil {
-			return n, closed(err)
+		if err != nil {
+			// Bytes that the library returns with an error are still masked. Passed on, they could complete a PUB with a corrupt value.
+			return 0, closed(err)
+		}
+		if n > 0 {
+			return n, nil
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -300,4 +301,37 @@ func TestWebSocket_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {
 	_ = first.Close()
 	eventually(t, "there is room again", func() bool { return s.Stats().Connections == 1 })
 	connectWS(t, s, nil)
+}
+
+func TestWebSocket_APublishCutAtAnyByteIsIntactOrAbsent(t *testing.T) {
+	const value = "a value that spans two WebSocket frames"
+	var stored atomic.Int64
+	e := newFakeEngine(1)
+	e.onPub = func(got []byte) {
+		stored.Add(1)
+		if string(got) != value {
+			t.Errorf("stored %q", got)
+		}
+	}
+	s := serveWS(t, e, nil)
+	masked := func(first byte, payload []byte) []byte {
+		key := []byte{1, 2, 3, 4}
+		frame := append([]byte{first, 0x80 | byte(len(payload))}, key...)
+		for i, b := range payload {
+			frame = append(frame, b^key[i%len(key)])
+		}
+		return frame
+	}
+	const binaryFragment, finalFragment = 0x02, 0x80
+	pubs := pubFrame(pubFrame(nil, 1, []byte(value)), 2, []byte(value))
+	split := len(pubs)/2 - 10 // inside the first value
+	wire := append(masked(binaryFragment, pubs[:split]), masked(finalFragment, pubs[split:])...)
+	for n := range len(wire) + 1 {
+		nc := connectWS(t, s, nil).conn.(*wsStream).nc
+		if _, err := nc.Write(wire[:n]); err != nil {
+			t.Fatal(err)
+		}
+		_ = nc.Close()
+	}
+	eventually(t, "the uncut message is stored and all connections are closed", func() bool { return stored.Load() >= 2 && s.Stats().Connections == 0 })
 }
