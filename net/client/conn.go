@@ -383,6 +383,7 @@ func (c *conn) send() (ok, empty, cut bool) {
 		}
 		if sent > 0 {
 			left -= sent
+			l.written += sent
 			c.progress = l.now
 			l.done = c.taken(sent, l.done[:0])
 		}

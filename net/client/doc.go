@@ -15,7 +15,7 @@
 //     A connection has its own queue of bytes, written with writev on the loop; when the socket is full a second epoll
 //     instance waits until it is writable again. gnet's own output buffer stays empty.
 //   - Waking. Instead of one task per connection and flush, connections with something to write gather in a list per
-//     loop, and one wake-up of the loop serves all of them.
+//     loop, and one wake-up of the loop serves all of them. Between write turns the loop polls its sockets (doorbell.go).
 //   - The end of a client's side. gnet closes a connection when it reads the end. A client may shut its side behind its
 //     last request, though, and still wait for the answers: they leave through a duplicate of the descriptor, within
 //     AnswerGrace, and then the connection closes.

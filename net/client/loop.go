@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,8 +18,9 @@ import (
 
 // loop is what belongs to one event loop of gnet.
 type loop struct {
-	srv *Server
-	gl  gnet.EventLoop
+	srv  *Server
+	gl   gnet.EventLoop
+	bell *doorbell
 
 	// Of the loop.
 	ingress   Ingress
@@ -28,6 +30,7 @@ type loop struct {
 	ticked    time.Duration // when the timers were looked at last
 	late      bool          // it was too late then, see tick
 	conns     int
+	written   int              // bytes since the last readable event, which proves a poll
 	pub       protocol.Pub     // the PUB in hand
 	iov       []unix.Iovec     // of one writev
 	done      []coord.Releaser // owners of what it sent
@@ -47,7 +50,7 @@ type loop struct {
 
 func newLoop(s *Server, gl gnet.EventLoop) *loop {
 	l := &loop{
-		srv: s, gl: gl,
+		srv: s, gl: gl, bell: s.bells[gl],
 		ingress: s.opts.Handler.NewIngress(),
 		now:     s.now(),
 		iov:     make([]unix.Iovec, 0, maxIovecs),
@@ -61,6 +64,20 @@ func newLoop(s *Server, gl gnet.EventLoop) *loop {
 func (l *loop) post(c *conn) {
 	l.mu.Lock()
 	l.list = append(l.list, c)
+	l.wakeLocked()
+}
+
+// postFirst returns connections that have not had their turn to the front of the list.
+func (l *loop) postFirst(conns []*conn) {
+	l.mu.Lock()
+	l.list = slices.Insert(l.list, 0, conns...)
+	l.wakeLocked()
+}
+
+// resume continues a Run that rang the doorbell. As a task it runs after the other events of this poll.
+func (l *loop) resume() {
+	l.mu.Lock()
+	l.awake = false
 	l.wakeLocked()
 }
 
@@ -103,8 +120,14 @@ func (l *loop) detach() {
 	}
 }
 
-// Run implements gnet.Runnable: it serves what was posted.
+// Run implements gnet.Runnable: it serves what was posted. After turnBytes of writes it lets gnet poll before it continues.
 func (l *loop) Run(context.Context) error {
+	if l.written >= turnBytes {
+		l.written = 0
+		if l.bell.ring() {
+			return nil // awake stays set, so no task is queued until resume
+		}
+	}
 	l.now = l.srv.now()
 	l.mu.Lock()
 	list, tick, stop, lend := l.list, l.tickDue, l.stopDue, l.lendDue
@@ -113,12 +136,16 @@ func (l *loop) Run(context.Context) error {
 	l.mu.Unlock()
 
 	for i, c := range list {
-		list[i] = nil
+		if l.written >= turnBytes {
+			l.postFirst(list[i:])
+			break
+		}
 		c.queued.Store(false) // before looking: what is queued from now on posts again
 		if c.gc != nil || c.kept {
 			l.settleOrClose(c)
 		}
 	}
+	clear(list)
 	l.spare = list[:0]
 	if stop && !l.stopping {
 		l.stopping = true
@@ -179,14 +206,16 @@ func (l *loop) open(c *conn) {
 func (l *loop) traffic(c *conn, b []byte) gnet.Action {
 	l.now = l.srv.now()
 	l.srv.bytesIn.Add(uint64(len(b)))
-	c.queued.Store(true) // answers that come meanwhile need no wake-up
+	listed := c.queued.Swap(true) // answers that come meanwhile need no wake-up
 	c.intake(b)
 	alive := c.readInto()
 	if l.submitted {
 		l.flush()
 	}
-	c.queued.Store(false)
-	if !alive || !l.settle(c) {
+	c.queued.Store(listed) // a second entry in the list would be a second turn
+	alive = alive && l.settle(c)
+	l.written = 0
+	if !alive {
 		return gnet.Close
 	}
 	return gnet.None

@@ -32,6 +32,7 @@ type Server struct {
 	ws       *wsPort // nil without one
 	engine   *gnet.Client
 	poller   *writePoller
+	bells    doorbells
 	accepts  sync.WaitGroup
 	ticks    sync.WaitGroup
 	stopTick chan struct{}
@@ -84,6 +85,7 @@ func New(opts Options) (*Server, error) {
 		tick:     opts.tick(),
 		epoch:    time.Now(),
 		busyPub:  protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpPub, "the broker has no room for more publishes of this connection: wait for answers, then send it again"),
+		bells:    doorbells{},
 		stopTick: make(chan struct{}),
 	}
 	s.frames.partial.limit, s.frames.stranger.limit, s.frames.owned.limit = opts.PartialBytes, strangerBytes, opts.OwnedBytes
@@ -113,10 +115,14 @@ func (s *Server) Start(ctx context.Context) error {
 		return fmt.Errorf("client port: starting %d event loops: %w", s.opts.Loops, errors.Join(err, listener.Close()))
 	}
 	s.listener, s.engine = listener, engine
-	if s.opts.WSAddr != "" {
-		if err := s.listenWS(ctx); err != nil {
-			return errors.Join(err, listener.Close(), engine.Stop(), s.poller.stop())
-		}
+	if err = s.bells.install(engine, s.opts.Loops); err != nil {
+		err = fmt.Errorf("client port: starting %d event loops: %w", s.opts.Loops, err)
+	} else if s.opts.WSAddr != "" {
+		err = s.listenWS(ctx)
+	}
+	if err != nil {
+		s.bells.close()
+		return errors.Join(err, listener.Close(), engine.Stop(), s.poller.stop())
 	}
 	s.accepts.Add(1)
 	go s.accept()
@@ -179,6 +185,7 @@ func (s *Server) shutdown(ctx context.Context) error {
 	s.eachLoop((*loop).detach)
 	errs = append(errs, s.engine.Stop())
 	s.eachLoop((*loop).destroyKept) // the loops have ended
+	s.bells.close()
 	errs = append(errs, s.poller.stop())
 	return errors.Join(errs...)
 }
@@ -280,6 +287,10 @@ func (s *Server) discount(c *conn) {
 
 // OnOpen implements gnet.EventHandler.
 func (s *Server) OnOpen(g gnet.Conn) ([]byte, gnet.Action) {
+	if d, ok := g.Context().(*doorbell); ok {
+		d.gl = g.EventLoop()
+		return nil, gnet.None
+	}
 	c := g.Context().(*conn)
 	c.gc, c.fd, c.loop = g, g.Fd(), s.loopOf(g.EventLoop())
 	c.loop.open(c)
@@ -303,14 +314,21 @@ func (s *Server) loopOf(gl gnet.EventLoop) *loop {
 
 // OnTraffic implements gnet.EventHandler.
 func (s *Server) OnTraffic(g gnet.Conn) gnet.Action {
-	c := g.Context().(*conn)
 	b, _ := g.Next(-1) // everything: what stayed would be copied again at each event
+	c, ok := g.Context().(*conn)
+	if !ok { // the doorbell
+		s.loopOf(g.EventLoop()).resume()
+		return gnet.None
+	}
 	return c.loop.traffic(c, b)
 }
 
 // OnClose implements gnet.EventHandler.
 func (s *Server) OnClose(g gnet.Conn, err error) gnet.Action {
-	c := g.Context().(*conn)
+	c, ok := g.Context().(*conn)
+	if !ok { // the doorbell
+		return gnet.None
+	}
 	if (errors.Is(err, io.EOF) || c.eof) && c.loop.keepWriting(c) {
 		return gnet.None
 	}
