@@ -11,6 +11,7 @@ import (
 	"github.com/panjf2000/gnet/v2"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -183,7 +184,7 @@ func (c *conn) account() {
 	if copied > c.srv.opts.MaxOutbound || copied > minOutboundShare && c.srv.greedy(copied) {
 		c.srv.slowClosed.Add(1)
 		// The mutex is held, and who writes the log may block.
-		go c.srv.warn("a connection was closed: the client does not read what is sent to it", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))
+		go c.srv.warn(logevent.ClientTooSlow, "slow consumer disconnected: too much unread output", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))
 		c.last(protocol.CodeSlowConsumer, 0, "")
 	}
 }

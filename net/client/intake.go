@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -117,8 +118,8 @@ func (c *conn) room(arriving int) int {
 	}
 	n := c.part.room(&c.srv.frames, from, arriving)
 	if n == 0 {
-		c.srv.warn("a connection was closed: the memory for incomplete frames is used up", slog.Int64("limit_bytes", from.limit))
-		c.refuse(protocol.CodeBackpressure, 0, "the broker's memory for incomplete frames is used up: reconnect later, send smaller messages")
+		c.srv.warn(logevent.ClientFrameMemoryFull, "connection closed: memory limit for incomplete frames reached", slog.Int64("limit_bytes", from.limit))
+		c.refuse(protocol.CodeBackpressure, 0, "the broker's memory limit for incomplete frames is reached: reconnect later or send smaller messages")
 	}
 	return n
 }
@@ -173,7 +174,7 @@ func (c *conn) admits(op protocol.Op, size int) bool {
 		return false
 	case size > maxConnectFrame:
 		c.refuse(protocol.CodeMalformedPayload, op,
-			fmt.Sprintf("a frame of %d bytes before CONNECT has succeeded, at most %d are possible: fix the client", size, maxConnectFrame))
+			fmt.Sprintf("a frame of %d bytes exceeds the limit of %d before CONNECT: fix the client", size, maxConnectFrame))
 		return false
 	default:
 		return true
@@ -284,7 +285,7 @@ func (c *conn) hasRoom(op protocol.Op) bool {
 	if c.pending() < 2*c.srv.opts.MaxPending && (c.phase != phaseConnecting || c.Outstanding() < outboundGrain/2) {
 		return true
 	}
-	c.Shut(protocol.CodeBackpressure, op, "too many requests on this connection wait for their answers: read the answers, send less at a time")
+	c.Shut(protocol.CodeBackpressure, op, "too many requests in flight on this connection: read the responses and send fewer at a time")
 	c.closing(c.loop.now + c.srv.opts.Linger)
 	return false
 }
@@ -303,7 +304,7 @@ func (c *conn) completeBusy(req uint64) {
 // connect checks version and token.
 func (c *conn) connect(payload []byte) {
 	if c.phase != phaseConnecting {
-		c.refuse(protocol.CodeMalformedPayload, protocol.OpConnect, "CONNECT was sent already: send it once")
+		c.refuse(protocol.CodeMalformedPayload, protocol.OpConnect, "duplicate CONNECT: send it only once")
 		return
 	}
 	if len(payload) > 0 && payload[0] != protocol.WireVersion { // another version's payload may look different
@@ -317,7 +318,7 @@ func (c *conn) connect(payload []byte) {
 	}
 	if !c.srv.authentic(m.Token) {
 		c.srv.authFailures.Add(1)
-		c.srv.warn("a client was refused: wrong token", slog.String("remote", c.addr))
+		c.srv.warn(logevent.ClientAuthFailed, "connection refused: wrong token", slog.String("remote", c.addr))
 		c.phase = phaseDenied
 		c.until = c.loop.now + c.srv.opts.AuthDelay
 		return

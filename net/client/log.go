@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // debug logs what happened to one connection.
@@ -17,7 +19,7 @@ func (s *Server) debug(c *conn, msg string, attrs ...slog.Attr) {
 }
 
 // warn logs what clients can provoke: at most once a second, with the number of warnings left out.
-func (s *Server) warn(msg string, attrs ...slog.Attr) {
+func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
 	now, last := int64(s.now())+1, s.lastWarn.Load()
 	if last != 0 && now-last < int64(time.Second) || !s.lastWarn.CompareAndSwap(last, now) {
 		s.suppressed.Add(1)
@@ -26,7 +28,7 @@ func (s *Server) warn(msg string, attrs ...slog.Attr) {
 	if n := s.suppressed.Swap(0); n > 0 {
 		attrs = append(attrs, slog.Uint64("suppressed", n))
 	}
-	s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, attrs...)
+	s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append([]slog.Attr{event.Attr()}, attrs...)...)
 }
 
 // gnetLogger is gnet's logger. What gnet tells at its levels is about single connections at most, so it goes one lower.
@@ -43,6 +45,10 @@ func (g gnetLogger) Fatalf(format string, args ...any) { g.logf(slog.LevelError,
 func (g gnetLogger) logf(level slog.Level, format string, args []any) {
 	ctx := context.Background()
 	if g.log.Enabled(ctx, level) {
-		g.log.LogAttrs(ctx, level, "gnet: "+fmt.Sprintf(format, args...))
+		var attrs []slog.Attr
+		if level > slog.LevelDebug {
+			attrs = append(attrs, logevent.ClientLoopError.Attr())
+		}
+		g.log.LogAttrs(ctx, level, "gnet: "+fmt.Sprintf(format, args...), attrs...)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -259,7 +260,7 @@ func (l *loop) keepWriting(c *conn) bool {
 	}
 	fd, err := unix.FcntlInt(uintptr(c.fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
-		l.srv.warn("a client that has shut its side gets no more answers: its socket can't be duplicated", slog.Any("error", err))
+		l.srv.warn(logevent.ClientResponsesDropped, "dropping responses to a half-closed connection: cannot duplicate its socket", slog.Any("error", err))
 		return false
 	}
 	l.now = l.srv.now()

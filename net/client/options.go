@@ -75,7 +75,7 @@ type Options struct {
 	// the answers to its earlier requests, default 5 s.
 	AnswerGrace time.Duration
 
-	// MaxConnections bounds the connections; further ones are closed as soon as they are accepted. The default leaves
+	// MaxConnections bounds the connections; further ones get an error that says so and are closed. The default leaves
 	// an eighth (at least 64) of the process's file descriptors to the rest of the broker.
 	MaxConnections int
 	// MaxPending is how many unanswered requests a connection may have before its PUBs get 0x4001, default 65 536.
@@ -146,10 +146,7 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.PartialBytes, 512<<20)
 	setDefault(&o.OwnedBytes, 512<<20)
 	if o.MaxConnections == 0 {
-		o.MaxConnections = defaultMaxConnections()
-		if o.TLS != nil || o.WSAddr != "" {
-			o.MaxConnections = max(o.MaxConnections/relayDescriptors, 1)
-		}
+		o.MaxConnections = o.connectionsFor(defaultMaxConnections())
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()
@@ -185,7 +182,7 @@ func (o *Options) validate() error {
 		check(d.value > 0, "%s is %v: use a positive duration", d.name, d.value)
 	}
 	check(o.MaxConnections > 0, "at most %d connections: allow at least 1", o.MaxConnections)
-	check(o.MaxPending > 0 && o.MaxPending <= 1<<24, "%d unanswered requests per connection: use 1 to %d", o.MaxPending, 1<<24)
+	check(o.MaxPending > 0 && o.MaxPending <= 1<<24, "%d in-flight requests per connection: use 1 to %d", o.MaxPending, 1<<24)
 	check(o.MaxOutbound > 0, "%d outbound bytes per connection: use a positive number", o.MaxOutbound)
 	check(o.PartialBytes >= minPartialBytes, "%d bytes for incomplete frames: use at least %d", o.PartialBytes, minPartialBytes)
 	check(o.OwnedBytes >= protocol.MaxFrameSize, "%d bytes for large frames: use at least %d", o.OwnedBytes, protocol.MaxFrameSize)

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // writePoller waits until full sockets can be written again: gnet reports readable sockets only. It is an epoll
@@ -59,7 +61,7 @@ func (p *writePoller) arm(c *conn) {
 	ev := event(unix.EPOLLOUT|unix.EPOLLONESHOT, c.id)
 	if err := unix.EpollCtl(p.epfd, op, c.fd, &ev); err != nil {
 		// Out of kernel memory or of epoll watches. The connection is stuck then: the slow-consumer timer ends it.
-		c.srv.opts.Logger.Error("cannot wait for a full socket to drain; the connection will be closed as a slow consumer", "error", err)
+		c.srv.opts.Logger.Error("cannot wait for a full socket to drain; the connection will be closed as a slow consumer", logevent.ClientPollFailed.Attr(), "error", err)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // Where more than TCP lies between client and broker (TLS, WebSocket), two goroutines per connection, one for each direction, hand the plain bytes on
@@ -110,7 +112,7 @@ func (s *Server) serveRelayed(v *guest, outer stream) {
 	addr := v.nc.RemoteAddr().String()
 	ours, theirs, err := socketPair()
 	if err != nil {
-		s.warn("a connection can't be served", slog.String("remote", addr), slog.Any("error", err))
+		s.warn(logevent.ClientSetupFailed, "connection closed: cannot create its socket pair", slog.String("remote", addr), slog.Any("error", err))
 		_ = outer.Close()
 		return
 	}

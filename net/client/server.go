@@ -14,6 +14,7 @@ import (
 	"github.com/panjf2000/gnet/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -28,6 +29,7 @@ type Server struct {
 	frames  framePool
 
 	guests   guests
+	limit    connLimit
 	listener net.Listener
 	ws       *wsPort // nil without one
 	engine   *gnet.Client
@@ -84,10 +86,11 @@ func New(opts Options) (*Server, error) {
 		opts:     opts,
 		tick:     opts.tick(),
 		epoch:    time.Now(),
-		busyPub:  protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpPub, "the broker has no room for more publishes of this connection: wait for answers, then send it again"),
+		busyPub:  protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpPub, "too many publishes in flight: wait for responses, then retry"),
 		bells:    doorbells{},
 		stopTick: make(chan struct{}),
 	}
+	s.limit.max.Store(int64(opts.MaxConnections))
 	s.frames.partial.limit, s.frames.stranger.limit, s.frames.owned.limit = opts.PartialBytes, strangerBytes, opts.OwnedBytes
 	return s, nil
 }
@@ -177,7 +180,7 @@ func (s *Server) shutdown(ctx context.Context) error {
 		}
 	}
 	if n := s.connections.Load(); n > 0 {
-		errs = append(errs, fmt.Errorf("client port: %d connections were closed before all their answers had left: %w", n, ctx.Err()))
+		errs = append(errs, fmt.Errorf("client port: %d connections were closed before all their responses were sent: %w", n, ctx.Err()))
 	}
 	s.guests.close()
 	close(s.stopTick)
@@ -238,13 +241,14 @@ func (s *Server) accept() {
 				return
 			}
 			// Mostly: out of file descriptors. Those who are connected go on; the others wait in the kernel's queue.
-			s.warn("cannot accept connections; trying again", slog.Any("error", err), slog.Duration("in", pause))
+			s.warn(logevent.ClientAcceptFailed, "cannot accept connections; retrying", slog.Any("error", err), slog.Duration("in", pause))
 			time.Sleep(pause)
 			pause = min(2*pause, longest)
 			continue
 		}
 		pause = shortest
-		if !s.room(nc) {
+		if !s.room() {
+			s.turnAway(nc.(*net.TCPConn))
 			continue
 		}
 		if s.opts.TLS != nil {
@@ -255,26 +259,13 @@ func (s *Server) accept() {
 	}
 }
 
-// room counts a new connection, or closes it where there are too many.
-func (s *Server) room(nc net.Conn) bool {
-	if s.connections.Add(1) > int64(s.opts.MaxConnections) {
-		s.connections.Add(-1)
-		s.rejected.Add(1)
-		s.warn("a connection was refused: there are too many", slog.Int("limit", s.opts.MaxConnections))
-		_ = nc.Close()
-		return false
-	}
-	s.accepted.Add(1)
-	return true
-}
-
 // enroll has an event loop serve c, of which addr and outer are set, through nc; gnet duplicates its descriptor and closes nc.
 func (s *Server) enroll(nc net.Conn, c *conn) {
 	c.id, c.srv = lastConnID.Add(1), s
 	_, err := s.engine.EnrollContext(nc, c)
 	if c.loop == nil { // OnOpen has not seen it, so OnClose will not either
 		s.discount(c)
-		s.warn("an accepted connection could not be served", slog.Any("error", err))
+		s.warn(logevent.ClientSetupFailed, "connection closed: cannot add it to an event loop", slog.Any("error", err))
 	}
 }
 

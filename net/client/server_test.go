@@ -698,6 +698,7 @@ func TestServer_RefusesConnectionsBeyondTheLimit(t *testing.T) {
 	s := serve(t, newFakeEngine(1), func(o *Options) { o.MaxConnections = 2 })
 	a, b := connect(t, s), connect(t, s)
 	c := dial(t, s)
+	c.expectErr(protocol.CodeBackpressure, protocol.OpConnect)
 	c.expectEOF()
 	_ = a.conn.Close()
 	eventually(t, "a place is free", func() bool { return s.Stats().Connections == 1 })

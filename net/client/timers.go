@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -72,7 +73,7 @@ func (c *conn) expire() bool {
 	if stuck && now-c.progress >= o.SlowConsumer {
 		// Whatever the connection's phase, its bytes do not leave; nor may the ERR, but it is tried.
 		c.srv.slowClosed.Add(1)
-		c.srv.warn("a connection was closed: the client has taken no bytes for long", slog.String("remote", c.addr), slog.Duration("for", now-c.progress))
+		c.srv.warn(logevent.ClientTooSlow, "slow consumer disconnected: it stopped reading", slog.String("remote", c.addr), slog.Duration("for", now-c.progress))
 		c.Shut(protocol.CodeSlowConsumer, 0, "")
 		c.closing(now + o.Linger)
 		return true

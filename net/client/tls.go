@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -75,9 +76,9 @@ func peek(nc *net.TCPConn) (first byte, err error) {
 
 // refusePlain tells a client that doesn't speak TLS what to do.
 func (s *Server) refusePlain(nc *net.TCPConn) {
-	s.warn("a client without TLS was refused", slog.String("remote", nc.RemoteAddr().String()))
+	s.warn(logevent.ClientTLSRequired, "connection refused: TLS is required", slog.String("remote", nc.RemoteAddr().String()))
 	_, _ = nc.Write(protocol.AppendErr(nil, protocol.CodeUnsupportedVersion, protocol.OpConnect, // it is refused whether or not it hears of it
-		"this broker wants TLS: connect with it (mortarmq --tls, or client.WithTLS)"))
+		"this broker requires TLS: enable it in the client (mortarmq --tls, or client.WithTLS)"))
 	s.dismiss(nc)
 }
 
@@ -91,7 +92,7 @@ func (s *Server) dismiss(nc *net.TCPConn) {
 
 func (s *Server) handshakeFailed(addr string, err error) {
 	s.tlsFailures.Add(1)
-	s.warn("a TLS handshake has failed", slog.String("remote", addr), slog.Any("error", err))
+	s.warn(logevent.ClientTLSFailed, "TLS handshake failed", slog.String("remote", addr), slog.Any("error", err))
 }
 
 // serveTLS has an event loop serve a connection that begins with a TLS handshake, and returns when it is closed.

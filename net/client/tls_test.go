@@ -167,7 +167,7 @@ func TestTLS_ShutdownClosesWhatItKept(t *testing.T) {
 	cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- s.Shutdown(ctx) }()
-	if err := wait(t, "the end", ended); err == nil || !strings.Contains(err.Error(), "1 connections were closed before all their answers had left") {
+	if err := wait(t, "the end", ended); err == nil || !strings.Contains(err.Error(), "1 connections were closed before all their responses were sent") {
 		t.Errorf("Shutdown: %v", err)
 	}
 }
@@ -201,7 +201,10 @@ func TestTLS_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {
 	s, _ := secured(t, newFakeEngine(1), func(o *Options) { o.MaxConnections, o.TLSOptional, o.AuthTimeout = 2, true, patience })
 	first := connect(t, s)
 	dial(t, s)
-	dial(t, s).expectEOF()
+	refused := dial(t, s)
+	refused.send(connectFrame("t"))
+	refused.expectErr(protocol.CodeBackpressure, protocol.OpConnect)
+	refused.expectEOF()
 	if st := s.Stats(); st.Connections != 2 || st.Rejected != 1 {
 		t.Errorf("%+v", st)
 	}

@@ -20,6 +20,8 @@ import (
 	"unicode"
 
 	"github.com/coder/websocket"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // A WebSocket carries the bytes of the client protocol in binary messages, whose boundaries mean nothing. A loop serves it through relays.
@@ -57,7 +59,7 @@ func (s *Server) listenWS(ctx context.Context) error {
 	go func() {
 		defer close(p.ended)
 		if err := p.http.Serve(wsListener{listener, s}); !errors.Is(err, http.ErrServerClosed) {
-			s.opts.Logger.Error("the WebSocket port has failed: restart the broker", "error", err)
+			s.opts.Logger.Error("WebSocket listener failed; restart the broker", logevent.WebSocketListenerFailed.Attr(), "error", err)
 		}
 	}()
 	return nil
@@ -78,7 +80,7 @@ func (p *wsPort) stop() error {
 	return ignoreClosed(err)
 }
 
-// wsListener counts connections from when they are accepted until they are closed, and closes those that are too many.
+// wsListener counts connections from when they are accepted until they are closed, and marks or closes those over the limit.
 type wsListener struct {
 	net.Listener
 	srv *Server
@@ -90,10 +92,11 @@ func (l wsListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !l.srv.room(nc) {
+		c := &countedConn{TCPConn: nc.(*net.TCPConn), srv: l.srv, refused: !l.srv.room()}
+		if c.refused && !l.srv.limit.beginRefusal() {
+			_ = nc.Close()
 			continue
 		}
-		c := &countedConn{TCPConn: nc.(*net.TCPConn), srv: l.srv}
 		if l.srv.opts.TLS == nil {
 			return c, nil
 		}
@@ -103,9 +106,10 @@ func (l wsListener) Accept() (net.Conn, error) {
 
 type countedConn struct {
 	*net.TCPConn
-	srv   *Server
-	once  sync.Once
-	spoke atomic.Bool // something came from it
+	srv     *Server
+	refused bool // over the limit: it holds a refusal slot, not a place among the connections
+	once    sync.Once
+	spoke   atomic.Bool // something came from it
 }
 
 // Read implements net.Conn.
@@ -119,7 +123,13 @@ func (c *countedConn) Read(b []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *countedConn) Close() error {
-	c.once.Do(func() { c.srv.connections.Add(-1) })
+	c.once.Do(func() {
+		if c.refused {
+			c.srv.limit.endRefusal()
+		} else {
+			c.srv.connections.Add(-1)
+		}
+	})
 	return c.TCPConn.Close()
 }
 
@@ -144,7 +154,7 @@ func (c *securedConn) Read(b []byte) (int, error) {
 type wsLog struct{ srv *Server }
 
 func (l wsLog) Write(text []byte) (int, error) {
-	l.srv.warn("a WebSocket connection has failed", slog.String("error", strings.TrimSpace(string(text))))
+	l.srv.warn(logevent.WebSocketFailed, "WebSocket connection failed", slog.String("error", strings.TrimSpace(string(text))))
 	return len(text), nil
 }
 
@@ -156,13 +166,13 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if origin := r.Header.Get("Origin"); !OriginAllowed(s.opts.WSOrigins, origin) {
-		s.warn("a WebSocket was refused: ws_origins doesn't have its page's origin, or is empty", slog.String("remote", r.RemoteAddr), slog.String("origin", origin))
-		text := fmt.Sprintf("pages of the origin %q may not use this broker: add it to ws_origins", origin)
+		s.warn(logevent.WebSocketOriginRefused, "WebSocket refused: origin is not in ws_origins", slog.String("remote", r.RemoteAddr), slog.String("origin", origin))
+		text := fmt.Sprintf("origin %q is not allowed: add it to ws_origins", origin)
 		switch origin {
 		case "":
-			text = "nobody may open a WebSocket, since ws_origins is empty: add the origins of your pages"
+			text = "all WebSocket connections are refused because ws_origins is empty: add your web application's origin"
 		case "null":
-			text = "a page without an origin, such as a file or a sandboxed frame, may use this broker only if ws_origins has *: serve the page from a web server"
+			text = "the null origin (a local file or a sandboxed frame) is allowed only if ws_origins contains *: serve the page from a web server"
 		}
 		http.Error(w, text, http.StatusForbidden)
 		return
@@ -172,9 +182,10 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 	if t, ok := nc.(*securedConn); ok {
 		nc = t.NetConn()
 	}
-	v := &guest{nc: nc.(*countedConn).TCPConn}
+	socket := nc.(*countedConn)
+	v := &guest{nc: socket.TCPConn}
 	if !s.guests.add(v) {
-		http.Error(w, "the broker is shutting down: connect again", http.StatusServiceUnavailable)
+		http.Error(w, "the broker is shutting down: reconnect later", http.StatusServiceUnavailable)
 		return
 	}
 	defer s.guests.leave(v)
@@ -188,11 +199,16 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		},
 	})
 	if err != nil {
-		s.warn("a WebSocket could not be opened", slog.String("remote", r.RemoteAddr), slog.Any("error", err))
+		s.warn(logevent.WebSocketFailed, "WebSocket handshake failed", slog.String("remote", r.RemoteAddr), slog.Any("error", err))
 		return
 	}
 	stream.ws.SetReadLimit(-1) // messages are read piece by piece, and frames have a limit of their own
 	defer nc.Close()
+	if socket.refused { // browsers show scripts a close reason, but not an HTTP status
+		_ = nc.SetDeadline(time.Now().Add(s.opts.Linger))
+		_ = stream.ws.Close(websocket.StatusTryAgainLater, s.limit.reason())
+		return
+	}
 	s.serveRelayed(v, stream)
 }
 
@@ -242,7 +258,7 @@ func (w *wsStream) Close() error { return w.ws.CloseNow() }
 func (w *wsStream) NetConn() net.Conn { return w.nc }
 
 // errText ends who sends text.
-var errText = errors.New("a text message came: the protocol's frames are carried by binary ones")
+var errText = errors.New("text messages are not supported: send protocol frames in binary messages")
 
 // Read implements io.Reader: how the client went doesn't matter.
 func (w *wsStream) Read(b []byte) (int, error) {
@@ -298,13 +314,13 @@ func CheckOrigin(origin string) error {
 	}
 	u, err := url.Parse(origin)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || origin != u.Scheme+"://"+u.Host || !isPort(u) {
-		return fmt.Errorf("%q is no origin: write it as browsers do, scheme://host[:port], such as https://shop.example.com, or * for every page", origin)
+		return fmt.Errorf("%q is not a valid origin: use scheme://host[:port], such as https://shop.example.com, or * for any origin", origin)
 	}
 	if port := u.Port(); port == "80" && u.Scheme == "http" || port == "443" && u.Scheme == "https" {
-		return fmt.Errorf("%q will not match: browsers leave out the port that is usual, so write %s://%s", origin, u.Scheme, strings.TrimSuffix(u.Host, ":"+port))
+		return fmt.Errorf("%q will not match: browsers omit the default port, so write %s://%s", origin, u.Scheme, strings.TrimSuffix(u.Host, ":"+port))
 	}
 	if i := strings.IndexFunc(u.Host, func(r rune) bool { return r == '*' || r > unicode.MaxASCII }); i >= 0 {
-		return fmt.Errorf("%q will not match: name each host, and as browsers send it (xn--... for letters beyond ASCII)", origin)
+		return fmt.Errorf("%q will not match: list each host without wildcards, in Punycode (xn--...) if it is not ASCII", origin)
 	}
 	return nil
 }

@@ -288,16 +288,11 @@ func TestWebSocket_ConnectionsCountBeforeTheyHaveSaidAnything(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "it counts", func() bool { return s.Stats().Connections == 2 })
-	dial(t, s).expectEOF()
-	second, err := net.Dial("tcp", s.WSAddr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer second.Close()
-	_ = second.SetReadDeadline(time.Now().Add(patience))
-	if _, err := second.Read(make([]byte, 1)); err == nil {
-		t.Error("a connection too many is served")
-	}
+	refused := dial(t, s)
+	refused.send(connectFrame("t"))
+	refused.expectErr(protocol.CodeBackpressure, protocol.OpConnect)
+	refused.expectEOF()
+	dialWS(t, s, nil, "").expectEOF()
 	_ = first.Close()
 	eventually(t, "there is room again", func() bool { return s.Stats().Connections == 1 })
 	connectWS(t, s, nil)

@@ -1,0 +1,101 @@
+package client
+
+import (
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Telling a client that the broker is full takes a descriptor, a goroutine and perhaps a TLS handshake, when the broker can least afford them.
+const (
+	// maxRefusals is how many connections over the limit may be open to be told so. Further ones are closed at once.
+	maxRefusals = 16
+	// refusalRest is how long a refusal's slot stays taken after its connection has closed. It caps handshakes at 160 a second.
+	refusalRest = 100 * time.Millisecond
+)
+
+// connLimit is the connection limit and the slots of the connections that are being refused. Any goroutine.
+type connLimit struct {
+	max      atomic.Int64
+	refusals atomic.Int32
+}
+
+// beginRefusal takes a slot if one is free; endRefusal must follow then.
+func (l *connLimit) beginRefusal() bool {
+	if l.refusals.Add(1) > maxRefusals {
+		l.refusals.Add(-1)
+		return false
+	}
+	return true
+}
+
+func (l *connLimit) endRefusal() { time.AfterFunc(refusalRest, func() { l.refusals.Add(-1) }) }
+
+// reason is what a refused client is told. It must fit the 123 bytes of a WebSocket close reason.
+func (l *connLimit) reason() string {
+	return fmt.Sprintf("connection limit reached (%d connections): close unused clients, raise the broker's open-file limit, or retry later", l.max.Load())
+}
+
+// maxBudget bounds SetDescriptorBudget, for processes without a limit on open files.
+const maxBudget = 1 << 22
+
+// SetDescriptorBudget sets the connection limit to the number of connections that fit into n file descriptors, and returns it. Open
+// connections stay open. Outside the budget the server holds its listeners, 16 descriptors for connections that it is refusing, 4 for
+// each event loop and 2 for full sockets. Any goroutine, before or after Start.
+func (s *Server) SetDescriptorBudget(n int) int {
+	n = s.opts.connectionsFor(min(n, maxBudget))
+	s.limit.max.Store(int64(n))
+	return n
+}
+
+// connectionsFor returns how many connections fit into a number of file descriptors, at least 1.
+func (o *Options) connectionsFor(descriptors int) int {
+	if o.TLS != nil || o.WSAddr != "" {
+		descriptors /= relayDescriptors
+	}
+	return max(descriptors, 1)
+}
+
+// room counts a new connection and reports whether it is within the limit.
+func (s *Server) room() bool {
+	if limit := s.limit.max.Load(); s.connections.Add(1) > limit {
+		s.connections.Add(-1)
+		s.rejected.Add(1)
+		s.warn(logevent.ClientLimitReached, "connection refused: connection limit reached", slog.Int64("limit", limit))
+		return false
+	}
+	s.accepted.Add(1)
+	return true
+}
+
+// turnAway answers the CONNECT of a connection over the limit with a retriable error, and closes it. It does not block.
+func (s *Server) turnAway(nc *net.TCPConn) {
+	frame := protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpConnect, s.limit.reason())
+	_ = nc.SetDeadline(time.Now().Add(s.opts.AuthTimeout))
+	if s.opts.TLS == nil {
+		_, _ = nc.Write(frame) // fits the empty socket buffer, so it needs no slot
+	}
+	v := &guest{nc: nc}
+	if !s.limit.beginRefusal() || !s.guests.add(v) { // add fails only during shutdown, when slots no longer matter
+		_ = nc.Close()
+		return
+	}
+	go func() {
+		defer s.guests.leave(v)
+		defer s.limit.endRefusal()
+		if s.opts.TLS != nil {
+			var out net.Conn = nc
+			if first, _ := peek(nc); first == helloByte {
+				out = tls.Server(nc, s.opts.TLS)
+			}
+			_, _ = out.Write(frame)
+		}
+		s.dismiss(nc)
+	}()
+}
