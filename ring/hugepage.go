@@ -10,6 +10,8 @@ import (
 const (
 	// hugePageSize is what amd64 and arm64 with pages of 4 KiB have.
 	hugePageSize = 2 << 20
+	// hugeClass is the class of slabs of that size.
+	hugeClass = 21 - minSlabShift
 	// minPiece is the smallest slab that is a piece of a huge page. What is smaller has few pages anyway.
 	minPiece = 64 << 10
 
@@ -33,7 +35,7 @@ func (p *Pool) piece(class int) *Slab {
 	if s := p.cutPiece(class, nil); s != nil {
 		return s
 	}
-	whole := p.whole(slabClass(hugePageSize))
+	whole := p.whole(hugeClass)
 	if whole == nil {
 		return nil
 	}

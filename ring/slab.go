@@ -39,6 +39,7 @@ type Pool struct {
 	heap *Heap
 
 	inUse  atomic.Int64
+	misses atomic.Uint64
 	poison atomic.Bool
 
 	mu sync.Mutex
@@ -50,6 +51,8 @@ type Pool struct {
 	free   [slabClasses][]*Slab
 	// cut has the huge pages of which some piece is handed out.
 	cut []*hugePage
+	// reserve is set between Reserve and Retire. Its pages are in free.
+	reserve *reserve
 }
 
 // Slab is one reference-counted buffer of a Pool.
@@ -86,6 +89,9 @@ func (p *Pool) Limit() int64 { return p.limit }
 
 // InUse returns the capacity in bytes of all slabs that are handed out.
 func (p *Pool) InUse() int64 { return p.inUse.Load() }
+
+// Misses returns how many times Get had to map 2 MiB or more of new memory, which its caller then faulted in. See Reserve.
+func (p *Pool) Misses() uint64 { return p.misses.Load() }
 
 // Mapped returns the bytes that the pool has taken from the system, handed out or kept for reuse.
 func (p *Pool) Mapped() int64 {
@@ -125,6 +131,7 @@ func (p *Pool) whole(class int) *Slab {
 		list[len(list)-1] = nil
 		p.free[class] = list[:len(list)-1]
 		p.cached -= size
+		p.wakeReserve()
 		p.mu.Unlock()
 		return s
 	}
@@ -135,6 +142,7 @@ func (p *Pool) whole(class int) *Slab {
 		return nil
 	}
 	p.mapped += size
+	p.wakeReserve()
 	p.mu.Unlock()
 
 	unmapAll(victims)
@@ -144,6 +152,9 @@ func (p *Pool) whole(class int) *Slab {
 		p.mapped -= size
 		p.mu.Unlock()
 		return nil
+	}
+	if class >= hugeClass {
+		p.misses.Add(1)
 	}
 	return &Slab{pool: p, mem: mem, class: class}
 }
@@ -159,6 +170,7 @@ func (p *Pool) allocate(size int) ([]byte, error) {
 // Retire has the pool keep nothing for reuse any more: what it kept goes back to the operating system, and what is still handed out
 // when it is released.
 func (p *Pool) Retire() {
+	p.stopReserve()
 	p.mu.Lock()
 	p.retain = 0
 	p.mu.Unlock()

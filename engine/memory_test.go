@@ -1,0 +1,46 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func TestEngine_PublishesUseMemoryThatIsAlreadyFaultedIn(t *testing.T) {
+	opts := testOptions(t.TempDir())
+	opts.MemoryBytes, opts.TailBytes = 384<<20, 128<<20
+	e := mustOpen(t, opts)
+	defer mustClose(t, e)
+	pool := e.pools[0]
+	if pool.Mapped() < spareBytes {
+		t.Fatalf("%d bytes mapped after Open, want a reserve of %d", pool.Mapped(), spareBytes)
+	}
+	for pool.Mapped() < maxInitialBytes-minSpareBytes {
+		time.Sleep(time.Millisecond)
+	}
+	before := pool.Misses()
+	p := newPeer(t, e)
+	topic := p.declare("orders", 1).TopicID
+	for range 40 {
+		req := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, 500_000)})
+		flush(p.in)
+		if _, err := p.result(req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := pool.Misses() - before; n != 0 {
+		t.Errorf("%d slabs were mapped on demand", n)
+	}
+	if n := pool.Mapped(); n > maxInitialBytes+minSpareBytes {
+		t.Errorf("%d bytes mapped, want about %d", n, maxInitialBytes)
+	}
+}
+
+func TestEngine_SteppedPoolHasNoReserve(t *testing.T) {
+	opts := DefaultOptions("")
+	opts.Stepped = true
+	if n := opts.newPool(1).Mapped(); n != 0 {
+		t.Errorf("%d bytes mapped", n)
+	}
+}
