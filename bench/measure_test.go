@@ -7,10 +7,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/google/pprof/profile"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -49,24 +52,29 @@ func TestReadings_OfThisMachineAreUnderstood(t *testing.T) {
 	}
 }
 
-const tracesText = `File: mortard
-Type: cpu
-Duration: 10s, Total samples = 5s (50%)
------------+-------------------------------------------------------
-      30ms   runtime.futex
-             runtime.futexwakeup
-             engine.(*shard).loop
------------+-------------------------------------------------------
-       key:  value
-        1s   protocol.Decode (inline)
-             engine.(*shard).loop
------------+-------------------------------------------------------
-     500us   engine.(*shard).loop
------------+-------------------------------------------------------
-`
-
-func TestParseTraces_FoldsStacks(t *testing.T) {
-	stacks, err := parseTraces(strings.NewReader(tracesText))
+func TestReadStacks_FoldsStacks(t *testing.T) {
+	p := &profile.Profile{SampleType: []*profile.ValueType{{Type: "samples"}, {Type: "cpu"}}}
+	at := func(names ...string) *profile.Location {
+		loc := &profile.Location{ID: uint64(len(p.Location) + 1)}
+		for _, name := range names {
+			f := &profile.Function{ID: uint64(len(p.Function) + 1), Name: name}
+			p.Function, loc.Line = append(p.Function, f), append(loc.Line, profile.Line{Function: f})
+		}
+		p.Location = append(p.Location, loc)
+		return loc
+	}
+	const loop = "engine.(*shard).loop"
+	p.Sample = []*profile.Sample{
+		{Value: []int64{1, 30e6}, Location: []*profile.Location{at("runtime.futex"), at("runtime.futexwakeup"), at(loop)}},
+		{Value: []int64{1, 1e9}, Location: []*profile.Location{at("protocol.Decode", loop)}}, // inlined
+		{Value: []int64{1, 500e3}, Location: []*profile.Location{at(), at(loop)}},            // no symbol
+		{Value: []int64{1, 7}},
+	}
+	var data bytes.Buffer
+	if err := p.Write(&data); err != nil {
+		t.Fatal(err)
+	}
+	stacks, err := readStacks(data.Bytes(), "cpu")
 	if err != nil || len(stacks) != 3 {
 		t.Fatalf("%+v, %v", stacks, err)
 	}
@@ -83,15 +91,19 @@ func TestParseTraces_FoldsStacks(t *testing.T) {
 			t.Errorf("%q is missing in\n%s", want, b.String())
 		}
 	}
-	if _, err := parseTraces(strings.NewReader("-----------+---\n what is this\n")); err == nil {
+	if _, err := readStacks([]byte("what is this"), "cpu"); err == nil {
 		t.Error("nonsense was accepted")
 	}
 }
 
-func TestParseValue_KnowsUnits(t *testing.T) {
-	for text, want := range map[string]float64{"12": 12, "3ns": 3, "2us": 2e3, "1.5ms": 1.5e6, "2s": 2e9, "1.50mins": 90e9, "1hrs": 3600e9, "512B": 512, "1.50kB": 1536, "2MB": 2 << 20} {
-		if got, err := parseValue(text); err != nil || got != want {
-			t.Errorf("%s is %v, %v, want %v", text, got, err, want)
+func TestReadStacks_ReadsTheRuntimesProfiles(t *testing.T) {
+	for _, kind := range []string{"allocs", "heap", "block", "mutex"} {
+		var data bytes.Buffer
+		if err := pprof.Lookup(kind).WriteTo(&data, 0); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := readStacks(data.Bytes(), sampleTypes[kind]); err != nil {
+			t.Errorf("%s: %v", kind, err)
 		}
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/google/pprof/profile"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -163,25 +163,21 @@ func summarise(binary, out string, list []profiles) error {
 			if !slices.Contains(p.kinds, kind) {
 				continue
 			}
-			err = cmp.Or(err, p.summary(w, binary, kind))
+			err = cmp.Or(err, p.summary(w, kind))
 		}
 	}
 	return errors.Join(err, w.Flush(), f.Close())
 }
 
-func (p *profiles) summary(w io.Writer, binary, kind string) error {
-	args := []string{"-traces"}
-	switch kind {
-	case "allocs":
-		args = append(args, "-sample_index=alloc_objects")
-	case "heap":
-		args = append(args, "-sample_index=inuse_space")
-	}
-	text, err := pprof(append(args, binary, p.path(kind))...)
+// sampleTypes names the value that is summarized for each kind of profile.
+var sampleTypes = map[string]string{"cpu": "cpu", "allocs": "alloc_objects", "heap": "inuse_space", "block": "delay", "mutex": "delay"}
+
+func (p *profiles) summary(w io.Writer, kind string) error {
+	data, err := os.ReadFile(p.path(kind))
 	if err != nil {
 		return err
 	}
-	stacks, err := parseTraces(bytes.NewReader(text))
+	stacks, err := readStacks(data, sampleTypes[kind])
 	if err != nil {
 		return fmt.Errorf("%s: %w", p.path(kind), err)
 	}
@@ -196,85 +192,40 @@ func (p *profiles) summary(w io.Writer, binary, kind string) error {
 	return nil
 }
 
-func pprof(args ...string) ([]byte, error) {
-	cmd := exec.Command("go", append([]string{"tool", "pprof", "-symbolize=none"}, args...)...)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("go tool pprof: %w: %s", err, stderr.Bytes())
-	}
-	return out, nil
-}
-
 // stack is one call stack with its value; the outermost frame comes first.
 type stack struct {
 	frames []string
 	value  float64 // nanoseconds, objects or bytes
 }
 
-// parseTraces reads what `pprof -traces` prints: blocks divided by dashed lines, each a value and the innermost frame, then
-// the callers. Labels may stand before ("key: value").
-func parseTraces(r io.Reader) ([]stack, error) {
+// readStacks returns the stacks of a pprof profile that have a nonzero value of the given sample type.
+func readStacks(data []byte, sampleType string) ([]stack, error) {
+	p, err := profile.ParseData(data)
+	if err != nil {
+		return nil, err
+	}
+	index, err := p.SampleIndexByName(sampleType)
+	if err != nil {
+		return nil, err
+	}
 	var list []stack
-	var cur *stack
-	begun := false // the heading ends with the first divider
-	in := bufio.NewScanner(r)
-	in.Buffer(nil, 1<<20)
-	for in.Scan() {
-		line := in.Text()
-		if strings.HasPrefix(line, "-----------+") {
-			begun, cur = true, nil
-			continue
-		}
-		f := strings.Fields(line)
-		if !begun || len(f) == 0 {
-			continue
-		}
-		if cur != nil {
-			cur.frames = append(cur.frames, frameName(f))
-			continue
-		}
-		v, err := parseValue(f[0])
-		if err != nil {
-			if strings.HasSuffix(f[0], ":") {
-				continue
+	for _, sample := range p.Sample {
+		s := stack{value: float64(sample.Value[index])}
+		// Locations, and the inlined calls within each, are ordered from the innermost frame outward.
+		for _, loc := range sample.Location {
+			if len(loc.Line) == 0 {
+				s.frames = append(s.frames, fmt.Sprintf("%#x", loc.Address))
 			}
-			return nil, fmt.Errorf("pprof's traces have the line %q", line)
+			for _, line := range loc.Line {
+				s.frames = append(s.frames, line.Function.Name)
+			}
 		}
-		if len(f) < 2 {
-			continue // a value without a stack
-		}
-		list = append(list, stack{value: v, frames: []string{frameName(f[1:])}})
-		cur = &list[len(list)-1]
-	}
-	for _, s := range list {
-		slices.Reverse(s.frames)
-	}
-	return list, in.Err()
-}
-
-// frameName joins a function's name, which may have blanks; inlined ones are marked so.
-func frameName(f []string) string {
-	return strings.TrimSuffix(strings.Join(f, " "), " (inline)")
-}
-
-// parseValue reads pprof's values: nanoseconds where there is a unit of time, bytes where there is one of memory, else the
-// bare number.
-func parseValue(s string) (float64, error) {
-	if v, err := strconv.ParseFloat(s, 64); err == nil {
-		return v, nil
-	}
-	for _, u := range []struct {
-		unit   string
-		factor float64
-	}{{"kB", 1 << 10}, {"MB", 1 << 20}, {"GB", 1 << 30}, {"B", 1}, {"mins", 60e9}, {"hrs", 3600e9}, {"ns", 1}, {"us", 1e3}, {"ms", 1e6}, {"s", 1e9}} {
-		if text, ok := strings.CutSuffix(s, u.unit); ok {
-			v, err := strconv.ParseFloat(text, 64)
-			return v * u.factor, err
+		if s.value != 0 && len(s.frames) > 0 {
+			slices.Reverse(s.frames)
+			list = append(list, s)
 		}
 	}
-	return 0, fmt.Errorf("%q is no value", s)
+	return list, nil
 }
 
 // writeTop names the functions that had the most of a profile: by themselves, and with everything that they called.

@@ -22,6 +22,9 @@ func TestRankTest_KnownProbabilities(t *testing.T) {
 		{"apart, 5 and 5", []float64{6, 7, 8, 9, 10}, []float64{1, 2, 3, 4, 5}, 2.0 / 252},
 		{"one step less", []float64{1, 2, 4}, []float64{3, 5, 6}, 4.0 / 20},
 		{"in turn", []float64{1, 3}, []float64{2, 4}, 4.0 / 6},
+		{"apart, with a tie", []float64{1, 2, 2, 3}, []float64{4, 5, 6, 7}, 2.0 / 70},
+		// Three of the 10 ways to choose two of these values take two 1s.
+		{"a tie across the samples", []float64{1, 1}, []float64{1, 2, 3}, 2 * 3.0 / 10},
 		{"all the same", []float64{1, 1, 1}, []float64{1, 1, 1}, 1},
 		{"nothing", nil, []float64{1}, 1},
 	} {
@@ -31,15 +34,6 @@ func TestRankTest_KnownProbabilities(t *testing.T) {
 		if x, y := rankTest(tt.a, tt.b), rankTest(tt.b, tt.a); math.Abs(x-y) > 1e-9 {
 			t.Errorf("%s: %v one way, %v the other", tt.name, x, y)
 		}
-	}
-}
-
-func TestRankTest_TiesUseTheNormalApproximation(t *testing.T) {
-	// Ranks: a has 1, 2.5, 2.5, 4, so U is 0 of 16; one tie of two; variance 16/12*(9-6/56); z = 7.5/sqrt(variance).
-	a, b := []float64{1, 2, 2, 3}, []float64{4, 5, 6, 7}
-	want := math.Erfc(7.5 / math.Sqrt(16.0/12*(9-6.0/56)) / math.Sqrt2)
-	if got := rankTest(a, b); math.Abs(got-want) > 1e-9 {
-		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
