@@ -98,6 +98,8 @@ func (c *Config) cases() []benchCase {
 				l.limitsAgain(size)
 				l.each(single, w, "", size, publish(shape{1, 1, 1}))
 			}
+		case "stalls":
+			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: stallSize, alone: stalls})
 		case "producers":
 			for _, size := range c.OtherSizes {
 				l.each(single, w, "", size, publish(shape{manyProducers, pipelineWindow, manyProducers}))
@@ -365,6 +367,7 @@ func endToEnd(members int) loadFunc {
 		if r.cfg.Profile {
 			d = r.cfg.profileTime()
 		}
+		s.Rate, s.WarmupSeconds = r.cfg.Rate, r.cfg.Warmup.Seconds()
 		warm, count := uint64(r.cfg.Rate*r.cfg.Warmup.Seconds()), uint64(r.cfg.Rate*d.Seconds())
 		c, err := gather(ctx, s, srv, members, maxWindow, NewTally(warm+count, warm))
 		if err != nil {

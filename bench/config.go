@@ -68,17 +68,19 @@ type Config struct {
 	lockPath string
 	// limitFileBytes is the size of the file that the disk limits are measured on: by default that of a journal file.
 	limitFileBytes int64
+	// testStallMessages, if not 0, replaces stallMessages.
+	testStallMessages int
 }
 
 // Workloads are the names that Config.Workloads may hold, in the order in which they run.
-var Workloads = []string{"raw", "publish", "publish-sync", "producers", "end-to-end", "end-to-end-max", "catchup", "partitions", "restart", "cluster", "absence", "mixed"}
+var Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "catchup", "partitions", "restart", "cluster", "absence", "mixed"}
 
 // slowWorkloads run only where they are asked for by name.
 var slowWorkloads = []string{"absence", "mixed"}
 
 // otherJournal are the workloads whose journal may have OtherJournalMaxFiles, by default as many as a broker's: how often the
 // files of many partitions are flushed depends on the journal's size, and so does what a start has to read.
-var otherJournal = []string{"catchup", "partitions", "restart", "absence", "mixed"}
+var otherJournal = []string{"stalls", "catchup", "partitions", "restart", "absence", "mixed"}
 
 // DefaultConfig returns the full run of mortard alone: less than 20 minutes per round on a two-core machine.
 func DefaultConfig() Config {
@@ -110,13 +112,12 @@ func DefaultConfig() Config {
 	}
 }
 
-// Compare shortens a run so that all peers fit into less than half an hour beside mortard: what is compared is the publish
+// Compare shortens a run so that all peers fit into about half an hour beside mortard: what is compared is the publish
 // run at every size and the other workloads at 1 KiB.
 func (c *Config) Compare() {
-	c.Workloads = []string{"raw", "publish", "publish-sync", "producers", "end-to-end", "end-to-end-max", "cluster"}
+	c.Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "cluster"}
 	c.OtherSizes = []int{1 << 10}
 	c.Duration = 1500 * time.Millisecond
-	c.Warmup = 200 * time.Millisecond
 	c.JournalFileBytes = 32 << 20
 	c.JournalMaxFiles, c.OtherJournalMaxFiles = 4, 4
 	c.CatchupMessages = 250_000

@@ -3,7 +3,6 @@ package bench
 import (
 	"fmt"
 	"slices"
-	"strings"
 )
 
 // goal is one thing that the broker is to reach, as a bound of a quotient or of a figure.
@@ -13,6 +12,7 @@ type goal struct {
 	value func(m *medians) (v float64, ok bool)
 	bound float64
 	most  bool // the bound is an upper one
+	count bool // the value is a count and may be 0
 }
 
 // medians looks figures up; one that is missing leaves bad set.
@@ -158,7 +158,7 @@ func goals(list []*group) []goal {
 		{what: "1024 partitions / 1", value: partitionRate(1024), bound: 0.85},
 		{what: "4096 partitions / 1", value: partitionRate(4096), bound: 0.65},
 	}
-	all = append(all, endToEndGoals()...)
+	all = slices.Concat(all, endToEndGoals(), tailGoals())
 	m := &medians{list: list}
 	for _, peer := range m.peers("publish-sync", "", kib, true) {
 		for _, q := range []struct {
@@ -176,6 +176,37 @@ func goals(list []*group) []goal {
 		}})
 	}
 	return slices.Concat(all, restartGoals(list), absenceGoals(list))
+}
+
+// tailGoals are the goals for the tail latency of a broker that has just started.
+func tailGoals() []goal {
+	list := []goal{
+		{what: "stalls in the first 10 000 publishes", most: true, count: true, value: func(m *medians) (float64, bool) {
+			g := find(m.list, "stalls", "", mortardName, stallSize)
+			if g == nil {
+				return 0, false
+			}
+			return g.spread(func(s *Sample) float64 { return float64(len(s.Stalls)) }).median, true
+		}},
+		{what: "idle memory, MB", bound: 100, most: true, value: func(m *medians) (float64, bool) {
+			return m.of("stalls", "", mortardName, stallSize, value(idleRSSKey)), !m.bad
+		}},
+	}
+	// A longer warm-up or a lower rate would hide what this goal is about, so such runs are not judged.
+	earlyP99 := func(s *Sample) float64 {
+		if s.Rate != 5000 || s.WarmupSeconds != 1 {
+			return 0
+		}
+		return p99(s)
+	}
+	for _, n := range []int{1, 4} {
+		v := plural(n, "member")
+		list = append(list, goal{what: "end to end at 5 000/s, 1 s warm-up, " + v + ": p99 / redis-always", bound: 0.8, most: true,
+			value: func(m *medians) (float64, bool) {
+				return m.of("end-to-end", v, mortardName, kib, earlyP99) / m.of("end-to-end", v, "redis-always", kib, earlyP99), !m.bad
+			}})
+	}
+	return list
 }
 
 func endToEndGoals() (list []goal) {
@@ -293,9 +324,29 @@ func (g *goal) spread(list []*group) (spread, bool) {
 	return s, true
 }
 
+var goalColumns = []string{"goal", "measured", "target", "result"}
+
+// row returns a goal's cells under goalColumns.
+func (g *goal) row(v spread) []string {
+	measured, sign, verdict := v.String(), ">=", "missed"
+	if g.count {
+		measured = v.counts()
+	}
+	if g.most {
+		sign = "<="
+	}
+	if g.met(v.median) {
+		verdict = "met"
+	}
+	if g.met(v.low) != g.met(v.median) || g.met(v.high) != g.met(v.median) {
+		verdict += ", not in every round"
+	}
+	return []string{g.what, measured, fmt.Sprint(sign, " ", g.bound), verdict}
+}
+
 // goalSheet says for every goal that was measured whether it is met, and whether every round by itself says the same.
 func goalSheet(list []*group) sheet {
-	s := sheet{title: "Goals", columns: []string{"goal", "measured", "wanted", ""}}
+	s := sheet{title: "Goals", columns: goalColumns}
 	missing := 0
 	for _, g := range goals(list) {
 		v, ok := g.spread(list)
@@ -303,17 +354,7 @@ func goalSheet(list []*group) sheet {
 			missing++
 			continue
 		}
-		sign, verdict := ">=", "missed"
-		if g.most {
-			sign = "<="
-		}
-		if g.met(v.median) {
-			verdict = "met"
-		}
-		if g.met(v.low) != g.met(v.median) || g.met(v.high) != g.met(v.median) {
-			verdict += ", not in every round"
-		}
-		s.rows = append(s.rows, []string{g.what, v.String(), sign + " " + strings.TrimSuffix(strings.TrimSuffix(fmt.Sprintf("%.2f", g.bound), "0"), ".0"), verdict})
+		s.rows = append(s.rows, g.row(v))
 	}
 	if len(s.rows) > 0 && missing > 0 {
 		s.rows = append(s.rows, []string{fmt.Sprintf("%d more need other workloads or brokers", missing), "", "", ""})

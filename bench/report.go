@@ -33,6 +33,14 @@ func (s spread) String() string {
 	return num(s.median) + " (" + num(s.low) + "-" + num(s.high) + ")"
 }
 
+// counts is String for a count, where 0 is a result and not a missing figure.
+func (s spread) counts() string {
+	if s.low == s.high {
+		return fmt.Sprint(s.median)
+	}
+	return fmt.Sprintf("%v (%v-%v)", s.median, s.low, s.high)
+}
+
 // num prints a figure with three to four significant digits and without an exponent.
 func num(v float64) string {
 	switch {
@@ -74,6 +82,9 @@ func (s *Sample) brief() string {
 	}
 	if q := s.DeliverLatency; q != nil {
 		fmt.Fprintf(&b, "  until arrival p50 %s p99 %s us", num(q.P50), num(q.P99))
+	}
+	if s.Workload == "stalls" {
+		fmt.Fprintf(&b, "  stalls %d", len(s.Stalls))
 	}
 	for _, k := range sortedKeys(s.Values) {
 		fmt.Fprintf(&b, "  %s %s", k, num(s.Values[k]))
@@ -195,7 +206,7 @@ type sheet struct {
 // sheets are all tables of a report: medians over the rounds with the range in parentheses.
 func sheets(samples []Sample) []sheet {
 	list := groups(samples)
-	all := []sheet{mainSheet(list), partSheet(list), detailSheet(list), perMessageSheet(list), peerSheet(list), limitSheet(list), goalSheet(list)}
+	all := []sheet{mainSheet(list), partSheet(list), stallSheet(list), detailSheet(list), perMessageSheet(list), peerSheet(list), limitSheet(list), goalSheet(list)}
 	return slices.DeleteFunc(all, func(s sheet) bool { return len(s.rows) == 0 })
 }
 

@@ -35,6 +35,9 @@ type Sample struct {
 	Size    int // bytes
 	Round   int
 	Tool    string `json:",omitempty"` // what measured a limit
+	// Rate, in messages per second, and WarmupSeconds are the settings of a fixed-rate end-to-end run.
+	Rate          float64 `json:",omitempty"`
+	WarmupSeconds float64 `json:",omitempty"`
 
 	Messages     uint64  `json:",omitempty"`
 	Seconds      float64 `json:",omitempty"`
@@ -63,6 +66,8 @@ type Sample struct {
 	PerSecond []float64 `json:",omitempty"`
 	// Timeline is the course of a long run.
 	Timeline []Moment `json:",omitempty"`
+	// Stalls are the indexes, from 0, of the publishes that were slow in every broker of the stalls workload.
+	Stalls []int `json:",omitempty"`
 
 	cpuAtStart time.Duration
 	target     *target

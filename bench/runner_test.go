@@ -89,7 +89,7 @@ func TestRun_MeasuresEveryCaseInEveryRound(t *testing.T) {
 	cfg.Rounds = 2
 	cfg.Duration, cfg.Warmup = 40*time.Millisecond, 5*time.Millisecond
 	cfg.JournalFileBytes, cfg.JournalMaxFiles, cfg.OtherJournalMaxFiles, cfg.JournalMultiple = 64<<10, 64, 128, 1
-	cfg.limitFileBytes = 2 << 20
+	cfg.limitFileBytes, cfg.testStallMessages = 2<<20, 50
 	samples, err := Run(t.Context(), &cfg, t.Output())
 	if err != nil {
 		t.Fatal(err)
@@ -101,6 +101,7 @@ func TestRun_MeasuresEveryCaseInEveryRound(t *testing.T) {
 	}{
 		{"disk", []string{machineName}}, {"echo", []string{machineName}}, {"echo-go", []string{machineName}}, {"publish", both},
 		{"publish-sync", both}, {"producers", both}, {"partitions", []string{mortardName}}, {"end-to-end", both}, {"end-to-end-max", both},
+		{"stalls", []string{mortardName}},
 	} {
 		for _, system := range want.systems {
 			for round := 1; round <= 2; round++ {
@@ -130,6 +131,12 @@ func checkSample(t *testing.T, cfg *Config, s *Sample) {
 		t.Errorf("%s, %s: implausible latencies %+v", s.Workload, s.System, s.Latency)
 	}
 	if s.System == machineName {
+		return
+	}
+	if s.Workload == "stalls" {
+		if s.Values[idleRSSKey] <= 0 {
+			t.Errorf("stalls lacks the idle memory: %v", s.Values)
+		}
 		return
 	}
 	files := map[string]int{"publish": cfg.JournalMaxFiles, "producers": cfg.JournalMaxFiles, "partitions": cfg.OtherJournalMaxFiles}[s.Workload]
