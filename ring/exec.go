@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/nocow"
 )
 
 const (
@@ -163,6 +165,9 @@ func open(path string, flags OpenFlags, refused func(string)) (fd int, direct bo
 		}
 	}
 	fd, err = openRepeat(path, mode|create)
+	if err == nil && flags&InPlace != 0 {
+		_ = nocow.Set(fd) // the broker checks its files at every start, and warns
+	}
 	if err != nil || flags&Direct == 0 {
 		return fd, false, err
 	}

@@ -59,6 +59,9 @@ const (
 	// Direct asks for O_DIRECT. Buf, Off and len(Buf) of every later Read and Write must then be multiples of
 	// BlockSize. Where the file system refuses O_DIRECT the file is opened without it and Op.Direct tells so.
 	Direct
+	// InPlace, with Create, turns copy-on-write off for an empty file where the file system can (btrfs), so that overwriting it needs no
+	// free space. It is a hint and never makes Open fail.
+	InPlace
 )
 
 // BlockSize is the alignment in bytes of direct I/O, of slabs and of journal rounds.
