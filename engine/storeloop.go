@@ -171,7 +171,7 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) opened {
 func (l *storeLoop) end() {
 	l.device.clear()
 	if err := l.disk.Close(); err != nil {
-		l.log.Error("closing the store's ring", "err", err)
+		l.log.Error("closing the store's I/O ring failed", logevent.StorageCloseFailed.Attr(), "err", err)
 	}
 }
 
@@ -300,6 +300,6 @@ func (l *storeLoop) fail(err error) {
 		return
 	}
 	l.failed = true
-	l.log.Error("segments can't be written: nothing more is taken until a restart; check the disk", logevent.StoreFailed.Attr(), "err", err)
+	l.log.Error("segment writeback failed; refusing writes until restart, check the disk", logevent.StoreFailed.Attr(), "err", err)
 	l.eng.shards[l.id].stop(fmt.Errorf("store %d: %w", l.id, err))
 }

@@ -116,7 +116,7 @@ func openCatchupFile(
 	var initial [stateUsed]byte
 	f, err := open(w, pool, path, catchupFormat, initial[:])
 	if err != nil {
-		return nil, fmt.Errorf("open the progress of the catch-up: %w", err)
+		return nil, fmt.Errorf("open catch-up state: %w", err)
 	}
 	state, err := decodeCatchupState(f.current[:])
 	if err != nil {

@@ -97,7 +97,7 @@ type FailedError struct {
 }
 
 func (e *FailedError) Error() string {
-	return fmt.Sprintf("storage failed: %s %s: %v; nothing more is acknowledged until a restart has read it again",
+	return fmt.Sprintf("storage failed: %s %s: %v; writes are refused until restart",
 		e.Op, e.Path, e.Err)
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -217,7 +218,7 @@ func (s *Store) closeFD(seg *segment, fd int) {
 	s.do(ring.Op{Kind: ring.Close, FD: fd}, func(op *ring.Op) {
 		s.closes--
 		if op.Err != nil {
-			s.log.Warn("closing a file", "path", seg.st.path(seg), "err", op.Err)
+			s.log.Warn("closing a file failed", logevent.StorageCloseFailed.Attr(), "path", seg.st.path(seg), "err", op.Err)
 		}
 		s.freed()
 	})
@@ -342,7 +343,7 @@ func (s *Store) cutActive(st *stream, then func()) {
 			return
 		}
 		if err != nil {
-			s.log.Warn("the index of a partition's newest segment can't be used", "path", path, "err", err)
+			s.log.Warn("cannot load the index of the active segment", logevent.IndexUnusable.Attr(), "path", path, "err", err)
 		}
 		s.removeIndex(st, seg.base, resize)
 	})

@@ -29,9 +29,9 @@ type gate struct {
 }
 
 var (
-	errLogCommitted = errors.New("it takes the place of a round that was committed")
+	errLogCommitted = errors.New("it overwrites a committed round")
 	errLogGap       = errors.New("rounds of the log are missing before it")
-	errLogEpoch     = errors.New("it follows a round of another epoch than the one before it")
+	errLogEpoch     = errors.New("its predecessor's epoch does not match the previous round")
 )
 
 // resume makes the gate begin behind a checkpoint.
@@ -59,7 +59,7 @@ func (g *gate) take(r *Round) error {
 		g.resume(LogPoint{Epoch: p.Prev, Index: p.Point.Index - 1}) // what came before was committed, or it would be here
 	}
 	if err := g.place(&p); err != nil {
-		return &CorruptionError{Round: r.Number, Cause: fmt.Errorf("%v of the log: %w; committed is %d, the newest round %d",
+		return &CorruptionError{Round: r.Number, Cause: fmt.Errorf("%v of the log: %w; commit index %d, last index %d",
 			p.Point, err, g.commit, g.last.Index)}
 	}
 	g.drop(p.Point.Index)
@@ -107,7 +107,7 @@ func (g *gate) settle(commit LogIndex) error {
 // producers' windows to where the files are. A checkpoint that includes the round says the same.
 func (g *gate) catchup(r *Round, p *LogPosition) error {
 	if p.Commit > g.last.Index {
-		return &CorruptionError{Round: r.Number, Cause: fmt.Errorf("the round of a catch-up: %w: committed is %d, the newest round %d",
+		return &CorruptionError{Round: r.Number, Cause: fmt.Errorf("catch-up round: %w: commit index %d, last index %d",
 			errLogGap, p.Commit, g.last.Index)}
 	}
 	if err := g.settle(p.Commit); err != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -189,7 +190,7 @@ func (j *Journal) fail(op, path string, err error) {
 		return
 	}
 	j.err = &FailedError{Op: op, Path: path, Err: err}
-	j.opts.Logger.Error("journal failed; nothing more is acknowledged", "journal", j.opts.ID, "error", j.err)
+	j.opts.Logger.Error("journal write failed; refusing writes until restart", logevent.JournalFailed.Attr(), "journal", j.opts.ID, "error", j.err)
 }
 
 // Err returns the sticky error, a *FailedError, or nil.

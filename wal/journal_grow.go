@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -213,7 +214,7 @@ func (j *Journal) grown(now time.Duration) time.Duration {
 	j.grow.maker = nil
 	if m.err != nil {
 		j.grow.retry = now + growRetry
-		j.opts.Logger.Warn("no further journal file could be made; publishers wait for the segments instead",
+		j.opts.Logger.Warn("cannot create another journal file; publishers may wait for checkpoints", logevent.JournalGrowFailed.Attr(),
 			"journal", j.opts.ID, "path", m.file.path, "error", m.err, "retry_in", growRetry)
 		return j.grow.retry
 	}

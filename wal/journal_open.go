@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -88,7 +89,7 @@ func (rc *recoverer) openEpoch() error {
 		err := rc.makeFile()
 		if len(rc.files) > 0 && NoSpace(err) {
 			// The journal makes what it needs when there is space.
-			rc.opts.Logger.Warn("the disk is full: the journal starts with fewer files", "files", len(rc.files), "err", err)
+			rc.opts.Logger.Warn("disk full; starting with fewer journal files", logevent.JournalGrowFailed.Attr(), "files", len(rc.files), "err", err)
 			break
 		}
 		if err != nil {
@@ -157,7 +158,7 @@ func (rc *recoverer) wipe() error {
 		}
 		op := ring.Op{Kind: ring.WriteSync, FD: f.fd, Off: fileHeaderLen, Buf: slab.Bytes()[:ring.BlockSize]}
 		if _, err := rc.io.run(op); err != nil {
-			return &FailedError{Op: "wipe a refused round in", Path: f.path, Err: err}
+			return &FailedError{Op: "erase a discarded round in", Path: f.path, Err: err}
 		}
 		delete(rc.firsts, f)
 	}
@@ -177,7 +178,7 @@ func (rc *recoverer) makeFile() error {
 		}
 	}
 	if m.err != nil {
-		return fmt.Errorf("make journal file %s: %w", m.file.path, m.err)
+		return fmt.Errorf("create journal file %s: %w", m.file.path, m.err)
 	}
 	rc.files = append(rc.files, m.file)
 	rc.j.adopt(m.file)

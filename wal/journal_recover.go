@@ -58,7 +58,7 @@ type replay struct {
 var (
 	errFileShort   = errors.New("the file is shorter than its header says")
 	errNoRounds    = errors.New("no round can be read, though rounds were durable")
-	errJournalGone = errors.New("there is no journal any more: if it is on a device of its own, is that mounted?")
+	errJournalGone = errors.New("the journal is missing: if it has its own device, check that the device is mounted")
 	errRoundDiffer = errors.New("the round contradicts the mark file")
 	errClosed      = errors.New("the journal is closed")
 	// errRoundOld is no damage: a recycled file still holds what it was used for before.
@@ -75,7 +75,7 @@ type lostError struct {
 }
 
 func (e *lostError) Error() string {
-	return fmt.Sprintf("rounds up to %d were durable, as %s says, but this one can't be read: %v", e.known, e.source, e.found)
+	return fmt.Sprintf("rounds up to %d were durable according to %s, but this round is unreadable: %v", e.known, e.source, e.found)
 }
 
 func (e *lostError) Unwrap() error { return e.found }
@@ -361,18 +361,18 @@ func (rc *recoverer) walk() (bad error, err error) {
 func (t *tail) follows(h *roundHeader) error {
 	switch {
 	case h.number <= t.number:
-		return fmt.Errorf("%w: round %d is in the place of round %d", errRoundOld, h.number, t.number+1)
+		return fmt.Errorf("%w: found round %d, expected round %d", errRoundOld, h.number, t.number+1)
 	case h.number != t.number+1:
-		return fmt.Errorf("round %d is in the place of round %d", h.number, t.number+1)
+		return fmt.Errorf("found round %d, expected round %d", h.number, t.number+1)
 	case mutant.Is("chain-ignored"):
 		return nil
 	case h.prev != t.sum:
-		return errors.New("the round doesn't chain to the one before")
+		return errors.New("the round does not carry the previous round's checksum")
 	case t.epoch == 0:
 		// The first round that is read; what it continues was trimmed or never was.
 		return nil
 	case h.start && h.epoch <= t.epoch, !h.start && (h.epoch != t.epoch || h.nonce != t.nonce):
-		return errors.New("the round is of another start than the one before")
+		return errors.New("the round and its predecessor were written by different broker runs")
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -159,8 +160,8 @@ func (o *opener) counted() bool { return o.o.Replicated && !o.o.Alone }
 
 // errNoTable refuses a cluster node's files without a checkpoint table whose journal doesn't go back to its first round.
 // A node on its own reads the files to see how far they go; here they may lack what others count on this one to have.
-var errNoTable = errors.New("there is no readable checkpoint table, and the journal doesn't go back to its first round: " +
-	"how far the files here can be relied on isn't known")
+var errNoTable = errors.New("there is no readable checkpoint table, and the journal no longer holds its first round: " +
+	"cannot determine which records are durable")
 
 // nothingThere refuses files of a cluster node whose journal has not one round.
 func (o *opener) nothingThere() error {
@@ -183,7 +184,7 @@ func (o *opener) anew() (RoundNumber, error) {
 	if o.newest == 0 && !slices.ContainsFunc(o.s.order, (*stream).hasFiles) {
 		return 0, nil
 	}
-	o.s.log.Warn("there is no journal, but files that were behind one: the journal begins anew, and what only the old one had is missing",
+	o.s.log.Warn("journal is missing; starting a new one, and records not yet written to segments are lost", logevent.JournalMissing.Attr(),
 		"epoch", o.newest+1)
 	o.needDedup(1)
 	return 1, nil
@@ -256,8 +257,8 @@ func (o *opener) checkMounts() error {
 	if none, err := o.emptyDir(topics); err != nil || none || !o.exists(topics) {
 		return err
 	}
-	return fmt.Errorf("%s is empty, but there are topics: if a device belongs there, mount it; if the journal is lost, put a file into that "+
-		"directory, and what is left of the messages is served", journal)
+	return fmt.Errorf("%s is empty, but topics exist: if it is a mount point, mount it; if the journal is lost, create any file in that "+
+		"directory to start with the messages that remain", journal)
 }
 
 // emptyDir tells whether a directory is there and has nothing in it.
@@ -362,14 +363,14 @@ func (o *opener) readTable() error {
 			return wrapFile(path, nil, err)
 		case err != nil:
 			o.badSlot = true
-			o.s.log.Warn("a slot of the checkpoint table was torn or is damaged; the other one counts",
+			o.s.log.Warn("checkpoint table slot is torn or corrupt; using the other slot", logevent.CheckpointSlotDamaged.Attr(),
 				"slot", i, "err", wrapFile(path, nil, err))
 		case ok && t.SlotBytes == slot && (!o.found || t.Generation > o.table.Generation):
 			o.table, o.found = t, true
 		}
 	}
 	if !o.found {
-		o.s.log.Error("the checkpoint table can't be read; segments are scanned instead", "path", path)
+		o.s.log.Error("checkpoint table is unreadable; scanning segments instead", logevent.CheckpointTableLost.Attr(), "path", path)
 		return nil
 	}
 	for _, r := range o.table.Rows {

@@ -3,6 +3,8 @@ package wal
 import (
 	"fmt"
 	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // A checkpoint table with a half that can't be read: where that was the older one, or torn by the power cut that ended the
@@ -23,10 +25,10 @@ func (o *opener) fallBack(path string) error {
 	}
 	if o.counted() {
 		return &CorruptionError{Path: path, Round: known + 1, Cause: fmt.Errorf(
-			"the newer half of the checkpoint table is damaged, the older one knows of rounds up to %d, the journal begins with %d: %w",
+			"the latest checkpoint is corrupt, the previous one covers rounds up to %d, and the journal begins at round %d: %w",
 			known, begins, errNoTable)}
 	}
-	o.s.log.Error("the newer half of the checkpoint table is damaged; the files are read to find out where they end",
+	o.s.log.Error("latest checkpoint is corrupt; scanning segments instead", logevent.CheckpointTableLost.Attr(),
 		"path", path, "known_round", known, "journal_begins", begins)
 	o.floors, o.rows = o.rows, map[StreamID]checkpoint{}
 	o.found, o.table = false, table{}

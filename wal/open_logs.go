@@ -51,7 +51,7 @@ func (o *opener) record(id StreamID, r *Record, fromJournal bool) error {
 	var err error
 	if r.Sequence != l.handed+1 {
 		err = &CorruptionError{Path: l.st.dir, Stream: id, Sequence: l.handed + 1,
-			Cause: fmt.Errorf("%w: the log goes on with sequence %d", errGap, r.Sequence)}
+			Cause: fmt.Errorf("%w: the log continues at sequence %d", errGap, r.Sequence)}
 	} else {
 		err = o.h.Record(id, r, fromJournal)
 	}
@@ -93,14 +93,14 @@ func (o *opener) readDedup() error {
 	case notExist(err) || errors.Is(err, ErrCorrupt):
 		if o.table.Point.Round > 0 || !notExist(err) {
 			o.rec.DedupLost = err
-			o.s.log.Error("the producers' windows are lost: what a producer sends again from before may be stored twice", "err", err)
+			o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", err)
 		}
 		return nil
 	case err != nil:
 		return err
 	case RoundNumber(h.Position) < o.table.Point.Round:
-		o.rec.DedupLost = fmt.Errorf("%s is of round %d, the journal begins behind round %d", path, h.Position, o.table.Point.Round)
-		o.s.log.Error("the producers' windows are incomplete: what a producer sends again from before may be stored twice",
+		o.rec.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal begins after round %d", path, h.Position, o.table.Point.Round)
+		o.s.log.Error("producer deduplication state is incomplete; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(),
 			"err", o.rec.DedupLost)
 	}
 	o.s.snaps.dedup = h.Position
@@ -113,8 +113,8 @@ func (o *opener) needDedup(round RoundNumber) {
 	if RoundNumber(o.s.snaps.dedup) >= round || o.rec.DedupLost != nil {
 		return
 	}
-	o.rec.DedupLost = fmt.Errorf("%s is missing or too old, the journal begins behind round %d", o.s.snapshotPath(SnapshotDedup, snapshotID{}), round)
-	o.s.log.Error("the producers' windows are lost: what a producer sends again from before may be stored twice", "err", o.rec.DedupLost)
+	o.rec.DedupLost = fmt.Errorf("%s is missing or too old, and the journal begins after round %d", o.s.snapshotPath(SnapshotDedup, snapshotID{}), round)
+	o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", o.rec.DedupLost)
 }
 
 // checkDedup reports windows that are ahead of the journal: they are not of this data, but of what was set aside here before, or
@@ -122,8 +122,9 @@ func (o *opener) needDedup(round RoundNumber) {
 func (o *opener) checkDedup(j *Journal, found *journalRecovery) {
 	if at := RoundNumber(o.s.snaps.dedup); at > j.Flushed() && found.Suspect == nil && o.rec.DedupLost == nil {
 		path := o.s.snapshotPath(SnapshotDedup, snapshotID{})
-		o.rec.DedupLost = fmt.Errorf("%s is of round %d, the journal ends with round %d: the file is not of this data", path, at, j.Flushed())
-		o.s.log.Error("the producers' windows are not those of this journal: what a producer sends may be taken for what it has sent before",
+		o.rec.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal ends at round %d: the file does not belong to this data", path, at, j.Flushed())
+		o.s.log.Error("producer deduplication state is ahead of the journal; new messages may be mistaken for duplicates",
+			logevent.DedupSnapshotAhead.Attr(),
 			"err", o.rec.DedupLost)
 	}
 }
@@ -140,7 +141,7 @@ func (o *opener) readLedger() error {
 	case errors.Is(err, ErrCorrupt) && o.counted():
 		return err // it may have been installed: then there is nothing before it, and perhaps nothing behind it that shows so
 	case errors.Is(err, ErrCorrupt):
-		o.s.log.Warn("the cursor checkpoint can't be read; the ledger must go back to its start", "err", err)
+		o.s.log.Warn("cursor checkpoint is corrupt; replaying the ledger from its start", logevent.CursorSnapshotDamaged.Attr(), "err", err)
 	case err != nil && !notExist(err):
 		return err
 	case err == nil:
@@ -206,7 +207,7 @@ func (o *opener) metadataSnapshot(l *logState, names []string) error {
 			err = &CorruptionError{Path: o.s.snapshotPath(SnapshotMetadata, id), Cause: errMisplaced}
 		}
 		if errors.Is(err, ErrCorrupt) {
-			o.s.log.Error("a metadata snapshot can't be read; trying the one before", "err", err)
+			o.s.log.Error("metadata snapshot is corrupt; trying the previous one", logevent.MetadataSnapshotDamaged.Attr(), "err", err)
 			if l.unread == nil {
 				l.unread, l.reaches = err, Sequence(id.Position)
 			}
@@ -235,7 +236,7 @@ func (o *opener) readLog(l *logState) error {
 	if !o.o.Replicated || !listed || !errors.Is(err, ErrCorrupt) || Sequence(l.position)+1 < cp.Next {
 		return err
 	}
-	o.s.log.Warn("the files of a log can't be read; its snapshot has what they should hold", "stream", st.id, "err", err)
+	o.s.log.Warn("log files are corrupt; using the snapshot that covers them", logevent.LogCoveredBySnapshot.Attr(), "stream", st.id, "err", err)
 	o.s.closeStream(st)
 	st.forgetFiles()
 	st.off, st.cut, st.next, st.wnext, l.end = 0, false, firstSequence, firstSequence, nil
@@ -492,8 +493,8 @@ func (o *opener) ledgerBase(path string) (Sequence, error) {
 	return h.Base, errors.Join(err, closeErr)
 }
 
-var errUnaccounted = errors.New("neither the checkpoint table nor the journal accounts for what is here, and the next " +
-	"record would take its place: put back the files that belong together, or remove what doesn't belong here")
+var errUnaccounted = errors.New("neither the checkpoint table nor the journal accounts for this file, and the next " +
+	"record would overwrite it: restore a consistent set of files, or remove this one")
 
 // unaccounted returns an error where the journal and the files behind the checkpoint don't lead up to what else there
 // is of a stream: a snapshot, files that no checkpoint knows. They come from elsewhere, or what led up to them is lost.
@@ -569,7 +570,7 @@ func (o *opener) quarantineMetadata(cause error) error {
 	r := newReport(st.id, cause, s.o.Wall())
 	place := filepath.Join(dir, quarantineDir, time.UnixMilli(int64(r.TimeMs)).UTC().Format("20060102T150405.000Z"))
 	r.Report = filepath.Join(place, metadataReport)
-	s.log.Error("the metadata can't be trusted: it is moved away and not served", logevent.MetadataQuarantined.Attr(), "to", place, "err", cause)
+	s.log.Error("metadata is corrupt; moving it to quarantine", logevent.MetadataQuarantined.Attr(), "to", place, "err", cause)
 	if err := makeDir(o.io, place); err != nil {
 		return err
 	}
@@ -643,7 +644,7 @@ func (o *opener) earlierQuarantine(names []string) error {
 			return err
 		}
 		r := decodeReport(path, StreamID{Kind: Metadata}, b)
-		o.s.log.Error("the metadata was quarantined by an earlier start; nothing is served until it is restored", "report", path)
+		o.s.log.Error("metadata is still quarantined; no topic is served until it is restored", logevent.MetadataStillQuarantined.Attr(), "report", path)
 		o.rec.Metadata = &r
 		o.holdMetadata()
 		return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -61,7 +62,7 @@ func (p *partition) read(then func(error)) {
 				p.cp = p.floor
 			}
 			p.quarantine(&CorruptionError{Path: p.st.dir, Sequence: p.cp.Next - 1,
-				Cause: errors.New("the directory is missing, though the checkpoint table knows the partition")})
+				Cause: errors.New("the directory is missing, but the checkpoint table lists the partition")})
 		}
 	})
 }
@@ -90,7 +91,7 @@ func (p *partition) readReport(then func(error)) {
 		}
 		p.st.reported, p.st.endLost = true, p.st.endLost || !r.EndKnown
 		p.o.s.quarantine(p.st, &CorruptionError{Path: path, Stream: p.st.id, Sequence: max(r.Sequence, firstSequence),
-			Cause: fmt.Errorf("the partition isn't served as long as this report is here: %s", r.Cause)})
+			Cause: fmt.Errorf("the partition stays quarantined while this report exists: %s", r.Cause)})
 		then(nil)
 	})
 }
@@ -139,7 +140,7 @@ func (p *partition) readMQC() {
 			p.then(wrapFile(path, p.st, err))
 			return
 		case err != nil:
-			p.o.s.log.Warn("a partition's checkpoint can't be used", "err", wrapFile(path, p.st, err))
+			p.o.s.log.Warn("partition checkpoint is unusable; ignoring it", logevent.PartitionCheckpointUnusable.Attr(), "err", wrapFile(path, p.st, err))
 		default:
 			p.take(c)
 		}
@@ -315,7 +316,7 @@ func (p *partition) scanAll() {
 	for _, base := range p.bases {
 		p.st.segs = append(p.st.segs, newSegment(p.st, base))
 	}
-	p.o.s.log.Warn("a partition has no checkpoint, its segments are read", "stream", p.st.id, "segments", len(p.bases))
+	p.o.s.log.Warn("partition has no checkpoint; scanning its segments", logevent.PartitionScanned.Attr(), "stream", p.st.id, "segments", len(p.bases))
 	p.scan(first)
 }
 
@@ -362,7 +363,7 @@ func (p *partition) end(i int, c *scanner, err error) {
 	if p.floor.Next > 0 && (c == nil || c.next < p.floor.Next) {
 		if err == nil {
 			err = &CorruptionError{Path: st.path(st.segs[i]), Offset: c.off, Sequence: c.next, Cause: fmt.Errorf(
-				"the checkpoint names sequence %d, the segment ends before", p.floor.Next)}
+				"the segment ends before checkpointed sequence %d", p.floor.Next)}
 		}
 		p.cp = p.floor
 		p.quarantine(err)

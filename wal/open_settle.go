@@ -99,7 +99,7 @@ func (o *opener) cutScanned() error {
 		}
 		if !done {
 			// Later would be too late: the file goes on from here.
-			return cmp.Or(s.err, fmt.Errorf("cutting %s: make room and start again: %w", st.path(st.active), syscall.ENOSPC))
+			return cmp.Or(s.err, fmt.Errorf("truncate %s: free some disk space and restart: %w", st.path(st.active), syscall.ENOSPC))
 		}
 	}
 	return s.err

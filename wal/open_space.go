@@ -63,7 +63,7 @@ func (o *opener) spill() error {
 func (o *opener) mayWait() error {
 	pool := o.s.o.Pool
 	if used, limit := pool.InUse(), pool.Limit()/memoryDivisor; used > limit {
-		return fmt.Errorf("the disk is full, and what only the journal has takes more than %d bytes of memory: make room in %s and start again: %w",
+		return fmt.Errorf("the disk is full, and the journal's unwritten records need more than %d bytes of memory: free some space in %s and restart: %w",
 			limit, o.s.o.Dir, syscall.ENOSPC)
 	}
 	return nil

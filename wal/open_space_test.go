@@ -165,7 +165,7 @@ func TestOpen_WithoutSpaceKeepsMemoryToServeWith(t *testing.T) {
 	d := n.d.Crash(nil)
 	fillUp(d)
 	_, err := tryNode(t, d, o)
-	if err == nil || !strings.Contains(err.Error(), "make room") {
+	if err == nil || !strings.Contains(err.Error(), "free some space") {
 		t.Fatalf("a start without memory and space: %v", err)
 	}
 	d = d.Clone()

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -66,7 +67,7 @@ func (o *opener) passDeleted(r *Round) {
 // forgetTopic begins the deletion of a topic that was deleted before a crash. Nothing is changed on the disk before the
 // recovery is over.
 func (o *opener) forgetTopic(topic uint16) {
-	o.s.log.Info("going on with the deletion of a topic", "topic", topic)
+	o.s.log.Info("resuming topic deletion", logevent.TopicDeletionResumed.Attr(), "topic", topic)
 	o.deleted[topic] = struct{}{}
 	delete(o.s.dropped, topic) // of a directory that has its new name already
 	o.s.DropTopic(topic)

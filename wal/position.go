@@ -70,9 +70,9 @@ type LogPosition struct {
 var (
 	errPositionValue = errors.New("the round's position in its log is malformed")
 	errPositionPlace = errors.New("a round has one position in its log at most, as its last entry")
-	errNoPosition    = errors.New("the round has no position in a replicated log: it was written by a node on its own")
-	errPosition      = errors.New("the round has a position in a replicated log: it was written by a node of a cluster, " +
-		"and only as one it can be opened again")
+	errNoPosition    = errors.New("the round has no position in a replicated log: a standalone broker wrote it")
+	errPosition      = errors.New("the round has a position in a replicated log: a cluster node wrote it, " +
+		"and only a cluster node can open it")
 )
 
 // check tells whether a position is one that a node may write.

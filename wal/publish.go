@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -42,7 +43,7 @@ func (p *publisher) init(s *Store) error {
 	for range publishers {
 		slab := s.o.Pool.Get(publishBytes)
 		if slab == nil {
-			return fmt.Errorf("store: the buffer pool has no room for %d buffers of %d bytes: %w",
+			return fmt.Errorf("store: the buffer pool is too small for %d buffers of %d bytes: %w",
 				publishers, publishBytes, ErrNoMemory)
 		}
 		p.all = append(p.all, slab)
@@ -215,7 +216,7 @@ func (p *publisher) failed(pub *publication, slab *ring.Slab, err error) {
 	switch {
 	case pub.st != nil && pub.st.dropped && notExist(err):
 	case pub.hint:
-		s.log.Warn("a file that only speeds things up can't be written", "path", pub.path, "err", err)
+		s.log.Warn("cannot write a segment index; it will be rebuilt when needed", logevent.IndexWriteFailed.Attr(), "path", pub.path, "err", err)
 	case s.lacks("publish "+pub.path, err, func() { p.start(pub, slab) }):
 		return
 	default:

@@ -98,7 +98,8 @@ func (s *Store) quarantine(st *stream, err error) {
 
 // announce tells everybody that a partition is quarantined.
 func (s *Store) announce(st *stream, r QuarantineReport) {
-	s.log.Error("quarantined: its files aren't served until they are repaired", logevent.Quarantined.Attr(), "stream", st.id, "report", r.Report, "err", r.Err)
+	s.log.Error("corrupt data quarantined; it is not served until repaired",
+		logevent.Quarantined.Attr(), "stream", st.id, "report", r.Report, "err", r.Err)
 	if st.report == "" {
 		st.report = r.Report
 		s.publish.add(&publication{

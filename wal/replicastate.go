@@ -55,15 +55,15 @@ type ReplicaState struct {
 
 var (
 	errStateValue = errors.New("the state is impossible")
-	errStateLost  = errors.New("what this node has promised isn't known: move the data directory aside, so that the node " +
-		"joins its cluster anew")
+	errStateLost  = errors.New("this node's votes are lost: move the data directory aside so that the node " +
+		"rejoins its cluster and resyncs")
 )
 
 // OtherNodeError says that a data directory belongs to another node of the cluster, whose promises are in it.
 type OtherNodeError struct{ Node uint16 }
 
 func (e *OtherNodeError) Error() string {
-	return "it belongs to another node: a data directory can't be handed on"
+	return "it belongs to another node: each node needs its own data directory"
 }
 
 func (s *ReplicaState) encode(b *[stateUsed]byte) {

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -278,7 +279,7 @@ func (s *Store) removeOld(r *restart) {
 				return false
 			}
 			if errors.Is(op.Err, unix.ENOTEMPTY) {
-				s.log.Warn("a directory that is not the broker's stays among a partition's files", "path", op.Path)
+				s.log.Warn("leaving an unknown directory inside a partition", logevent.UnknownDirectory.Attr(), "path", op.Path)
 				return false
 			}
 			s.fail("remove a partition's files", op.Path, op.Err)

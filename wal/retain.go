@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -51,7 +52,7 @@ func (s *Store) Raise(id StreamID, first Sequence) (raised bool, err error) {
 		return false, nil
 	}
 	if st.head != len(st.runs) || st.inflight > 0 || slices.ContainsFunc(st.segs, func(seg *segment) bool { return seg.writes > 0 }) {
-		return false, fmt.Errorf("%v can't begin with record %d yet, as those before it are still to be written, and there is no space: make room and start again", id, first)
+		return false, fmt.Errorf("%v cannot advance to record %d because the disk is too full to write earlier records: free some space and restart", id, first)
 	}
 	s.dirtySegs = slices.DeleteFunc(s.dirtySegs, func(seg *segment) bool { return seg.st == st })
 	st.next = first
@@ -134,7 +135,8 @@ func (s *Store) beginFits() bool {
 	case 2*len(s.order) > maxTableRows: // others may come
 		if !t.full {
 			t.full = true
-			s.log.Warn("this shard has too many partitions for retention: nothing more is removed from them", "partitions", len(s.order), "most", maxTableRows/2)
+			s.log.Warn("shard has too many partitions for retention; old segments are kept",
+				logevent.RetentionPartitionLimit.Attr(), "partitions", len(s.order), "most", maxTableRows/2)
 		}
 		return false
 	case !s.space.full:
@@ -253,7 +255,7 @@ func (s *Store) stepDoomed() {
 	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 		s.removing = false
 		if op.Err != nil && !notExist(op.Err) {
-			s.log.Warn("a file that isn't needed any more can't be removed; the next start tries again", "path", path, "err", op.Err)
+			s.log.Warn("cannot remove an expired file; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
 		}
 		s.stepDoomed()
 	})

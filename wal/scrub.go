@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -143,7 +144,7 @@ func (s *Store) nextScrub() {
 		c.todo = c.todo[1:]
 	}
 	if len(c.todo) == 0 {
-		s.log.Info("all full segments were read and compared with their checksums", "bytes", c.read, "took", s.now-c.begun)
+		s.log.Info("scrub finished", logevent.ScrubFinished.Attr(), "bytes", c.read, "took", s.now-c.begun)
 		s.endScrub()
 		return
 	}
@@ -224,13 +225,13 @@ func (s *Store) compare(seg *segment, off, want int64, b []byte) error {
 		return c
 	}
 	if int64(len(b)) < want {
-		return corrupt(off+int64(len(b)), fmt.Errorf("the segment ends here, %d bytes before the end of what was written", want-int64(len(b))))
+		return corrupt(off+int64(len(b)), fmt.Errorf("the segment is truncated: %d bytes are missing", want-int64(len(b))))
 	}
 	for len(b) > 0 {
 		n := min(len(b), indexBlock)
 		if sum := s.scrub.index.sum(off, off+int64(n)); sum != 0 {
 			if got := blockSum(&s.scrub.digest, seg.st.id, seg.base, off, b[:n]); got != sum {
-				return corrupt(off, fmt.Errorf("64 KiB of the segment are not what was written here: %w", &checksumError{sum, got}))
+				return corrupt(off, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &checksumError{sum, got}))
 			}
 		}
 		b = b[n:]
@@ -247,11 +248,11 @@ func (s *Store) scrubFailed(seg *segment, err error) {
 	case errors.Is(err, ErrCorrupt):
 		c.stats.Damaged++
 		seg.foreign = true
-		s.log.Error("reading all segments has found a damaged one", "stream", seg.st.id, "err", err)
+		s.log.Error("scrub found a corrupt segment", logevent.ScrubFoundCorruption.Attr(), "stream", seg.st.id, "err", err)
 		s.quarantine(seg.st, err)
 	default:
 		c.stats.Failed++
-		s.log.Warn("a segment can't be read to compare it with its checksums", "path", seg.st.path(seg), "err", err)
+		s.log.Warn("scrub cannot read a segment", logevent.ScrubReadFailed.Attr(), "path", seg.st.path(seg), "err", err)
 	}
 	s.scrubbed()
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -249,7 +250,7 @@ func (s *Store) pruneLogs() {
 func (s *Store) remove(path string) {
 	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 		if op.Err != nil && !notExist(op.Err) {
-			s.log.Warn("a superfluous file can't be removed", "path", path, "err", op.Err)
+			s.log.Warn("cannot remove an obsolete file", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -35,9 +36,10 @@ func noFiles(err error) bool {
 // shortage is what waits because something has run short, and how long that has been so.
 type shortage struct {
 	// what says in the log what is missing, over that there is enough again.
-	what, over string
-	list       []func()
-	retryAt    time.Duration
+	what, over           string
+	whatEvent, overEvent logevent.ID
+	list                 []func()
+	retryAt              time.Duration
 
 	active      bool
 	full        bool          // it is the disk's space, and nothing says that there is some again
@@ -49,10 +51,10 @@ type shortage struct {
 func (w *shortage) wait(s *Store, op string, err error, retry func()) {
 	if !w.active {
 		w.active, w.since, w.warnAt = true, s.now, s.now+warnAfter
-		s.log.Warn(w.what, "op", op, "err", err)
+		s.log.Warn(w.what, w.whatEvent.Attr(), "op", op, "err", err)
 	} else if s.now >= w.warnAt {
 		w.warnAt = s.now + (s.now - w.since)
-		s.log.Warn(w.what, "op", op, "err", err, "since", s.now-w.since)
+		s.log.Warn(w.what, w.whatEvent.Attr(), "op", op, "err", err, "since", s.now-w.since)
 	}
 	w.full = w.full || NoSpace(err)
 	w.last = s.now
@@ -77,7 +79,7 @@ func (w *shortage) step(s *Store) {
 	}
 	if w.active && len(w.list) == 0 && s.now >= w.last+calmAfter {
 		w.active = false
-		s.log.Info(w.over, "lasted", w.last-w.since)
+		s.log.Info(w.over, w.overEvent.Attr(), "lasted", w.last-w.since)
 	}
 }
 

@@ -64,7 +64,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			req.Chunk.Release()
 			n.now += calmAfter
 			n.sweep()
-			if !strings.Contains(logged.String(), "there are file descriptors again") || n.s.unswept() {
+			if !strings.Contains(logged.String(), "file descriptors are available again") || n.s.unswept() {
 				t.Errorf("it isn't over, unswept %v:\n%s", n.s.unswept(), logged.String())
 			}
 			n.check()

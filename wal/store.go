@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -293,16 +294,16 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 		o: o, disk: disk, log: o.Logger, free: -1, writeOut: o.WriteOutBytes,
 		streams: newStreamTable(), dropped: make(map[uint16]struct{}), topics: make(map[uint16]struct{}),
 		newDirs: make(map[string]struct{}), trims: make(map[StreamID]Sequence), journalDir: journalPath(o.Dir, o.Journal), table: tableWriter{fd: -1},
-		space: shortage{what: "no space to write committed records to their segments; trying again until there is",
-			over: "committed records get to their segments again"},
-		files: shortage{what: "out of file descriptors; closing unused files and trying again: raise LimitNOFILE (ulimit -n)",
-			over: "there are file descriptors again"},
+		space: shortage{what: "no space to write committed records to their segments; retrying",
+			over: "segment writeback resumed", whatEvent: logevent.WritebackDiskFull, overEvent: logevent.WritebackResumed},
+		files: shortage{what: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
+			over: "file descriptors are available again", whatEvent: logevent.StorageOutOfDescriptors, overEvent: logevent.StorageDescriptorsAvailable},
 	}
 	for range writeBuffers {
 		slab := o.Pool.Get(writeBufferBytes)
 		if slab == nil {
 			s.freeBuffers()
-			return nil, fmt.Errorf("store: the buffer pool has no room for %d write buffers of %d bytes: %w",
+			return nil, fmt.Errorf("store: the buffer pool is too small for %d write buffers of %d bytes: %w",
 				writeBuffers, writeBufferBytes, ErrNoMemory)
 		}
 		s.all = append(s.all, &writeBuffer{slab: slab})
@@ -402,7 +403,7 @@ func (s *Store) fail(op, path string, err error) {
 		return
 	}
 	s.err = &FailedError{Op: op, Path: path, Err: err}
-	s.log.Error("segments can't be written any more; the journal keeps what was committed, restart to recover",
+	s.log.Error("storage operation failed; committed records remain in the journal, restart to recover", logevent.StorageOperationFailed.Attr(),
 		"op", op, "path", path, "err", err)
 }
 

@@ -3,6 +3,7 @@ package wal
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -101,7 +102,7 @@ func (s *Store) endWithoutSpace() bool {
 	default:
 		c.givenUp = true
 		s.space.list, s.files.list = nil, nil
-		s.log.Warn("the disk is full: the journal keeps what could not be written to its segments, for the next start")
+		s.log.Warn("disk full at shutdown; unwritten records remain in the journal", logevent.ShutdownDiskFull.Attr())
 	}
 	return c.givenUp
 }

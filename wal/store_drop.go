@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -290,7 +291,7 @@ func (s *Store) removeNext(d *drop) {
 // giveUp leaves the rest of a deleted topic to the next start.
 func (s *Store) giveUp(d *drop, path string, err error) {
 	d.phase = dropDone
-	s.log.Warn("a deleted topic's files can't be removed; the next start tries again", "path", path, "err", err)
+	s.log.Warn("cannot remove a deleted topic's files; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", err)
 }
 
 // removeDir removes an empty directory.

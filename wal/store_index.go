@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -188,7 +189,7 @@ func (l *indexLoad) readFile() {
 			l.release(nil, wrapFile(path, st, err))
 		case err != nil || x.covered != l.end:
 			if err != nil && !notExist(err) {
-				s.log.Warn("an index can't be used, it is made again from its segment", "err", wrapFile(path, st, err))
+				s.log.Warn("segment index is unusable; rebuilding it", logevent.IndexUnusable.Attr(), "err", wrapFile(path, st, err))
 			}
 			l.scan()
 		default:
@@ -338,7 +339,7 @@ func (c *scanner) window() {
 		case op.Err != nil:
 			c.s.failedRead(c.seg, from, to, c.next, begun, op.Err, c.finish)
 		case op.N < len(op.Buf):
-			c.corrupt(from+int64(op.N), errors.New("the file ends before what was written"))
+			c.corrupt(from+int64(op.N), errors.New("the file is truncated"))
 		default:
 			c.seg.hasRead(from, to)
 			c.parse(op.Buf, from)
@@ -383,7 +384,7 @@ func (c *scanner) parse(buf []byte, from int64) {
 			continue
 		}
 		if err == nil && r.Sequence != c.next {
-			err = fmt.Errorf("sequence %d is in the place of %d", r.Sequence, c.next)
+			err = fmt.Errorf("found sequence %d, expected %d", r.Sequence, c.next)
 		}
 		if err != nil {
 			c.hash(buf, from)
@@ -448,5 +449,5 @@ func tooLong(size, limit int64) error {
 	if size <= limit {
 		return nil
 	}
-	return fmt.Errorf("%d bytes are more than the %d that such a file can have", size, limit)
+	return fmt.Errorf("the file has %d bytes; the limit is %d", size, limit)
 }

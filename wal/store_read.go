@@ -372,7 +372,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 		case err != nil:
 			t.s.failedRead(seg, from, to, t.want, begun, err, t.fail)
 		case n < to-from:
-			wrong(from+n, fmt.Errorf("the segment ends here, %d bytes before the end of what was written", limit-from-n))
+			wrong(from+n, fmt.Errorf("the segment is truncated: %d bytes are missing", limit-from-n))
 		default:
 			seg.hasRead(from, to)
 			if t.req.Salvage && t.index() == nil && seg.partial == nil {
@@ -478,7 +478,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 			break
 		}
 		if err == nil && r.Sequence != t.want {
-			err = fmt.Errorf("sequence %d is in the place of %d", r.Sequence, t.want)
+			err = fmt.Errorf("found sequence %d, expected %d", r.Sequence, t.want)
 		}
 		if err != nil {
 			t.corrupt(t.off, t.want, err)
@@ -612,7 +612,7 @@ func (t *readTask) verifySums(buf []byte, from int64) (int64, error) {
 		n := min(len(buf), indexBlock)
 		if want := x.sum(from, from+int64(n)); want != 0 {
 			if got := blockSum(&t.s.reads.digest, t.st.id, t.seg.base, from, buf[:n]); got != want {
-				return from, fmt.Errorf("64 KiB of the segment are not what was written here: %w", &checksumError{want, got})
+				return from, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &checksumError{want, got})
 			}
 		}
 		buf = buf[n:]

@@ -239,7 +239,7 @@ func (s *Store) addEntry(r *Round, e *Entry) error {
 		first = st.next
 	case first > st.next:
 		gap := &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Round: r.Number,
-			Cause: fmt.Errorf("%w: the journal goes on with sequence %d", errGap, first)}
+			Cause: fmt.Errorf("%w: the journal continues at sequence %d", errGap, first)}
 		if !s.recovering {
 			return gap
 		}

@@ -124,7 +124,7 @@ func (s *Store) makeTable(point journalPoint, rows []sealedRow, done func()) {
 		return
 	}
 	if !t.reserve(s.o.Pool, slotBytes) {
-		s.starve("make checkpoint table", ErrNoMemory, func() { s.makeTable(point, rows, done) })
+		s.starve("create checkpoint table", ErrNoMemory, func() { s.makeTable(point, rows, done) })
 		return
 	}
 	t.point = point
@@ -189,8 +189,8 @@ func (s *Store) newTable(path string, slotBytes, used int, point journalPoint, r
 		if op.Kind == ring.SyncDir { // it has taken the name
 			again = func() { s.newTable(path, slotBytes, used, point, rows, done) }
 		}
-		if !s.lacks("make checkpoint table", op.Err, again) {
-			s.fail("make checkpoint table", tmp, op.Err)
+		if !s.lacks("create checkpoint table", op.Err, again) {
+			s.fail("create checkpoint table", tmp, op.Err)
 		}
 		return true
 	}

@@ -52,7 +52,7 @@ func (s *Store) failedRead(seg *segment, off, end int64, seq Sequence, begun uin
 			delete(seg.unread, off)
 		case again && begun >= before.probe:
 			failed = &CorruptionError{Path: path, Offset: off, Stream: seg.st.id, Sequence: seq,
-				Cause: fmt.Errorf("the disk can't read what is here: %w", err)}
+				Cause: fmt.Errorf("the disk cannot read this block: %w", err)}
 		case !again:
 			s.probes++
 			if seg.unread == nil {

@@ -305,7 +305,7 @@ func (s *Store) gather(st *stream) bool {
 // roomFor returns how much of the rest of a write buffer a stream's next write may take; nothing where it needs another buffer.
 //
 // Direct writes of a stream with more than a piece end at multiples of the piece in the file. So no block between two of them goes through
-// the page cache, and they don't straddle the units in which devices allocate: see docs/perf.md for what that is worth.
+// the page cache, and they don't straddle the units in which devices allocate: see docs/internals/perf-decisions.md.
 func (s *Store) roomFor(st *stream, rest []byte, direct bool) []byte {
 	piece := s.pass.pace.piece
 	if s.hurried() {
