@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
-// TestEngine_GoesOnWithoutItsJournal moves a journal away after several starts, as docs/operations.md says: what is in the
+// TestEngine_GoesOnWithoutItsJournal moves a journal away after several starts, as docs/operating/corruption.md says: what is in the
 // files is served, start after start, groups go on where they were, and no sequence is given out twice.
 func TestEngine_GoesOnWithoutItsJournal(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -191,7 +191,7 @@ func TestNode_PublishesNeedAMajorityWithRoom(t *testing.T) {
 		}
 		return code(err) == protocol.CodeStorageHighWatermark
 	})
-	if names := fmt.Sprintf("of these: %d, %d;", min(a, b), max(a, b)); !strings.Contains(refusal, names) {
+	if names := fmt.Sprintf("of these nodes: %d, %d;", min(a, b), max(a, b)); !strings.Contains(refusal, names) {
 		t.Errorf("%q doesn't say %q", refusal, names)
 	}
 	c.eventually("a group acknowledges everything meanwhile", func() bool { return c.acknowledged("g", topic, int(stored)) })

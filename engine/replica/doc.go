@@ -8,7 +8,7 @@
 //
 // The host connects them: it carries out a Node's FenceLogs, FollowLeader, Lead, PeerJoined, PeerLeft and LeaderCommits by
 // calling the Logs' methods on their goroutines, and reports with Node.Fenced and Node.Progress. The protocol and why it is
-// safe are in docs/design.md.
+// safe are in docs/internals/replication.md.
 //
 // # A leadership
 //
