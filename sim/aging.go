@@ -30,7 +30,7 @@ func (s *scenario) beginAging() {
 	ask.ask(d.AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult
 		if err := res.Decode(b); err != nil {
-			w.fail("a malformed answer to DECLARE: %v", err)
+			w.fail("malformed response to DECLARE: %v", err)
 			return
 		}
 		a.topic, a.r = res.TopicID, newRecord(w)

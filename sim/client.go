@@ -142,13 +142,13 @@ func (s *session) ID() uint64 { return s.id }
 func (s *session) Complete(req uint64, frame []byte) {
 	done := s.wait[req]
 	if done == nil {
-		s.w.fail("node %d answers request %d of a connection twice, or one that was never made", s.host.id, req)
+		s.w.fail("node %d responded twice to request %d, or to a request that was never sent", s.host.id, req)
 		return
 	}
 	delete(s.wait, req)
 	op, payload, _, err := protocol.ParseFrame(bytes.Clone(frame))
 	if err != nil {
-		s.w.fail("node %d answers with a malformed frame: %v", s.host.id, err)
+		s.w.fail("node %d responded with a malformed frame: %v", s.host.id, err)
 		return
 	}
 	disks := s.w.sends()
@@ -188,7 +188,7 @@ func (s *session) CompleteRun(req uint64, frames []byte, size int) {
 
 // CompleteLast implements coord.Client.
 func (s *session) CompleteLast(_ uint64, frame []byte) {
-	s.w.fail("node %d takes a request for a malformed one: % x", s.host.id, frame)
+	s.w.fail("node %d rejected a valid request as malformed: % x", s.host.id, frame)
 }
 
 // Push implements coord.Client.
@@ -405,7 +405,7 @@ func (p *producer) pump() {
 			if seq == p.acked+1 {
 				p.acked, p.failed = seq, 0
 			} else if seq > p.acked {
-				p.w.fail("producer %d got the answers out of order: %d behind %d", p.id, seq, p.acked)
+				p.w.fail("producer %d received responses out of order: %d after %d", p.id, seq, p.acked)
 			}
 			p.pumpLater()
 		})

@@ -243,7 +243,7 @@ func (c *consumer) message(m *protocol.Msg, sent sending) {
 	if delay := c.w.delayOf(id); delay > 0 {
 		// The leader that stores a message and the one that delivers it have clocks of their own.
 		if due := c.r.first[id] + delay; sent.at < due && !c.w.stepped {
-			c.w.fail("partition %d delivers message %v at %d after %v, although it was to wait for %v", p.partition, id, p.seq, sent.at-c.r.first[id], delay)
+			c.w.fail("partition %d delivers message %v at %d after %v, although its delay is %v", p.partition, id, p.seq, sent.at-c.r.first[id], delay)
 		}
 		c.w.count(delayedMessage)
 	}

@@ -147,7 +147,7 @@ func (s *scenario) compareDisks() *contents {
 
 func presence(there bool) string {
 	if there {
-		return "both are there"
+		return "both exist"
 	}
 	return "the second one is missing"
 }
@@ -167,9 +167,9 @@ func (s *scenario) checkLetters(c *contents, names map[uint16]string) {
 			case have[l.source]:
 				w.fail("%s was written twice", at)
 			case d == nil:
-				w.fail("%s is of a message that was never delivered", at)
+				w.fail("%s belongs to a message that was never delivered", at)
 			case d.acked:
-				w.fail("%s is of a message that was acknowledged", at)
+				w.fail("%s belongs to a message that was acknowledged", at)
 			case l.header.Reason != deadletter.ReasonRejected && l.header.Attempts != maxAttempts:
 				w.fail("%s came after %d attempts, not %d", at, l.header.Attempts, maxAttempts)
 			}
@@ -183,9 +183,9 @@ func (s *scenario) checkLetters(c *contents, names map[uint16]string) {
 			_, forGood := poisonous(c.messages[p])
 			switch {
 			case d == nil:
-				w.fail("group %s never got %d of partition %d", g.name, p.seq, p.partition)
+				w.fail("group %s never received sequence %d of partition %d", g.name, p.seq, p.partition)
 			case !d.tried:
-				w.fail("group %s: %d of partition %d was neither acknowledged, nor is there a dead letter (refused for good: %t)", g.name, p.seq, p.partition, forGood)
+				w.fail("group %s: sequence %d of partition %d was neither acknowledged nor dead-lettered (permanently failed: %t)", g.name, p.seq, p.partition, forGood)
 			default:
 				// The answer to the acknowledgement was lost.
 			}

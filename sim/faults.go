@@ -163,7 +163,7 @@ func (s *scenario) oneWayPartition(h *host) bool {
 		if o == h || n < 2 && i%2 != n {
 			continue
 		}
-		w.note("node %d doesn't reach node %d", h.id, o.id)
+		w.note("node %d cannot reach node %d", h.id, o.id)
 		w.net.block(h.id, o.id)
 		hit = true
 	}
@@ -193,7 +193,7 @@ func (s *scenario) messageLoss(*host) bool {
 func (s *scenario) slowNetwork(*host) bool {
 	w := s.w
 	w.net.jitter = w.between(time.Millisecond, 80*time.Millisecond)
-	w.note("the network takes up to %v", w.net.jitter)
+	w.note("network latency is up to %v", w.net.jitter)
 	w.after(w.between(500*time.Millisecond, 2*time.Second), func() { w.net.jitter = usualJitter })
 	return true
 }
@@ -249,7 +249,7 @@ func (s *scenario) sizes() {
 	for _, h := range w.hosts {
 		if w.chance(0.6) {
 			room := int64(w.rng.IntN(2 << 20))
-			w.note("the disk of node %d has %d more bytes, until the faults end", h.id, room)
+			w.note("the disk of node %d has %d free bytes until the faults end", h.id, room)
 			h.size = h.disk.Used() + room
 			h.full(h.size)
 			w.count(smallDisk)
@@ -261,10 +261,10 @@ func (s *scenario) sizes() {
 func (s *scenario) fullDisk(h *host) bool {
 	w := s.w
 	room := int64(w.rng.IntN(256 << 10))
-	w.note("the disk of node %d has %d more bytes", h.id, room)
+	w.note("the disk of node %d has %d free bytes", h.id, room)
 	h.full(h.disk.Used() + room)
 	w.after(w.between(500*time.Millisecond, 3*time.Second), func() {
-		w.note("the disk of node %d is as large as before", h.id)
+		w.note("the disk of node %d has its original capacity again", h.id)
 		h.full(h.size)
 	})
 	return true
@@ -345,7 +345,7 @@ func (s *scenario) later(h *host) {
 
 func (s *scenario) healLater() {
 	s.w.after(s.w.between(200*time.Millisecond, 4*time.Second), func() {
-		s.w.note("the network is whole again")
+		s.w.note("the network has healed")
 		s.w.net.heal()
 	})
 }

@@ -73,11 +73,11 @@ func (s *scenario) compareLog(dir string, fold func(snapshot []byte, records []f
 		got, err := fold(l.snapshot, behind)
 		switch {
 		case err != nil:
-			w.fail("node %d: what is in %s can't be folded from record %d on: %v", l.host.id, dir, l.position, err)
+			w.fail("node %d: cannot apply %s from record %d: %v", l.host.id, dir, l.position, err)
 		case first == nil:
 			first, want = l, got
 		case !bytes.Equal(got, want):
-			w.fail("nodes %d and %d have made different things of the records up to %d in %s", first.host.id, l.host.id, end, dir)
+			w.fail("nodes %d and %d derived different states from the records up to %d in %s", first.host.id, l.host.id, end, dir)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func readRecords(h *host, dir string, behind uint64, records map[uint64]foldedRe
 				r.value = bytes.Clone(r.value)
 				records[r.seq] = r
 			} else if was.epoch != r.epoch || !bytes.Equal(was.value, r.value) {
-				h.w.fail("node %d has another record at %d of %s than the nodes before it", h.id, r.seq, dir)
+				h.w.fail("node %d differs from the other nodes at record %d of %s", h.id, r.seq, dir)
 			}
 		})
 	}

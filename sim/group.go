@@ -127,7 +127,7 @@ func (g *group) delivery(member uint64, m *protocol.Msg, p place, id [2]uint64, 
 		// It was the leader, and has no quorum any more: members go on reading what is committed, and it can't know what they
 		// have answered to the leader after it.
 	case d.acked && sent > d.ackedAt:
-		w.fail("group %s gets %d of partition %d again (attempt %d) although its acknowledgement was answered", g.name, p.seq, p.partition, m.Attempt)
+		w.fail("group %s gets %d of partition %d again (attempt %d) although its ACK was confirmed", g.name, p.seq, p.partition, m.Attempt)
 	case d.rejected && sent > d.refusedAt:
 		w.fail("group %s gets %d of partition %d again (attempt %d) although it was rejected", g.name, p.seq, p.partition, m.Attempt)
 	case sent > d.at && m.Attempt < d.attempt:

@@ -70,7 +70,7 @@ func (s *scenario) linearizable(log map[place][2]uint64) {
 	}
 	for part := range uint16(partitions) {
 		if !porcupine.CheckOperations(partitionModel, histories[part]) {
-			w.fail("what clients saw of partition %d is not what a log would have shown them", part)
+			w.fail("the client history of partition %d is not linearizable", part)
 		}
 	}
 }

@@ -333,7 +333,7 @@ func (h *host) step() {
 			return
 		}
 	}
-	h.w.fail("node %d does not come to rest", h.id)
+	h.w.fail("node %d never becomes idle", h.id)
 }
 
 // unhang has the disk answer whatever it was asked. A process that needs the answer sooner than it comes stands still from now on.
@@ -349,13 +349,13 @@ func (h *host) unhang() {
 
 // standStill pauses the process until goOn.
 func (h *host) standStill() {
-	h.w.note("node %d stands still", h.id)
+	h.w.note("node %d is paused", h.id)
 	h.paused = true
 }
 
 // goOn ends a standstill: everything that has arrived is there at once, in its order.
 func (h *host) goOn() {
-	h.w.note("node %d goes on", h.id)
+	h.w.note("node %d resumes", h.id)
 	h.paused = false
 	for _, f := range h.arrived {
 		h.w.after(0, f)

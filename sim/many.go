@@ -156,7 +156,7 @@ func (s *Summary) Missing() []string {
 func (s *Summary) Print(w io.Writer) {
 	fmt.Fprintf(w, "%d seeds, %d failures, %.1f hours of simulated time, %d messages acknowledged, %v\n",
 		s.Seeds, len(s.Failures), s.Simulated.Hours(), s.Acknowledged, s.Took.Round(time.Second))
-	fmt.Fprintf(w, "digest %016x, processor time of a seed: %v in the median, %v on average with garbage collection\n",
+	fmt.Fprintf(w, "digest %016x, CPU time per seed: median %v, mean %v including garbage collection\n",
 		s.Digest, s.Median().Round(time.Millisecond), (s.CPU / time.Duration(max(s.Seeds, 1))).Round(time.Millisecond))
 	required := Required()
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -170,6 +170,6 @@ func (s *Summary) Print(w io.Writer) {
 	}
 	_ = t.Flush()
 	if missing := s.Missing(); len(missing) > 0 {
-		fmt.Fprintf(w, "in less than %d %% of the seeds: %s\n", requiredPercent, strings.Join(missing, ", "))
+		fmt.Fprintf(w, "occurred in fewer than %d %% of the seeds: %s\n", requiredPercent, strings.Join(missing, ", "))
 	}
 }

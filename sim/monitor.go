@@ -80,7 +80,7 @@ func (m *monitor) ask(h *host) {
 
 func (m *monitor) grows(h *host, f figure, n uint64) {
 	if was := m.told[f]; n < was {
-		m.w.fail("node %d says in epoch %d: %s %d, partition %d: %d, before it was %d", h.id, m.epoch, f.what, f.owner, f.partition, n, was)
+		m.w.fail("node %d in epoch %d: %s %d, partition %d, decreased to %d from %d", h.id, m.epoch, f.what, f.owner, f.partition, n, was)
 	}
 	m.told[f] = n
 }
@@ -94,7 +94,7 @@ func (m *monitor) look(h *host) {
 		m.w.count(learner)
 	}
 	if st.Epoch < m.epochs[h.id] && st.LeaderName != "" && !h.wiped {
-		m.w.fail("node %d follows epoch %d, before it was in %d", h.id, st.Epoch, m.epochs[h.id])
+		m.w.fail("node %d went back to epoch %d from epoch %d", h.id, st.Epoch, m.epochs[h.id])
 	}
 	if st.LeaderName != "" {
 		m.epochs[h.id] = max(m.epochs[h.id], st.Epoch)

@@ -22,8 +22,8 @@ const (
 	otherMessage  = `was acknowledged for message|, which was acknowledged as`
 	otherSequence = `^message .* was acknowledged at \d+, now at \d+|has message .* at \d+ and at \d+`
 	otherRecords  = `have different records|has a record at .* has not|has two records`
-	comesAgain    = `although its acknowledgement was answered|although it was rejected|although \d+ failed|before it was attempt`
-	foundDamage   = `whose disk keeps what was flushed, says`
+	comesAgain    = `although its ACK was confirmed|although it was rejected|although \d+ failed|before it was attempt`
+	foundDamage   = `whose disk is intact, reports`
 )
 
 // Mutants are those that whole clusters have to find. Those of the replication protocol that only rare orders of events show are
@@ -31,18 +31,18 @@ const (
 var Mutants = []Mutant{
 	{"commit-on-one-vote", "a leader commits what one node has flushed", otherMessage + "|" + otherSequence + "|" + otherRecords + "|" + comesAgain},
 	{"no-truncation", "a follower keeps rounds that differ from the leader's", otherRecords},
-	{"empty-disk-votes", "a node with an empty disk counts at once", otherMessage + "|" + otherSequence + "|" + comesAgain},
+	{"empty-disk-votes", "a node with an empty disk votes immediately", otherMessage + "|" + otherSequence + "|" + comesAgain},
 	{"candidate-skips-fetch", "an elected node leads without the rounds that it lacks", otherMessage + "|" + otherSequence + "|" + otherRecords},
-	{"answer-before-quorum", "a leader answers publishes before a majority has flushed them", otherMessage + "|" + otherSequence + "|with the commit point at"},
+	{"answer-before-quorum", "a leader acknowledges publishes before a majority has flushed them", otherMessage + "|" + otherSequence + "|with the commit point at"},
 	{"ack-before-flush", "a follower says that it has flushed what it has received", "says that it has flushed"},
-	{"duplicate-answered-early", "a publish that is sent again is answered before the first one is committed", "with the commit point at"},
-	{"ledger-forgotten", "a node that takes over knows nothing of deliveries", comesAgain},
-	{"windows-forgotten", "a node that takes over knows nothing of what producers have sent", otherSequence},
+	{"duplicate-answered-early", "a resent publish is acknowledged before the original is committed", "with the commit point at"},
+	{"ledger-forgotten", "a new leader loses the delivery state", comesAgain},
+	{"windows-forgotten", "a new leader loses the producer deduplication state", otherSequence},
 	{"notice-before-commit", "a member hears of its partition before the assignment is committed", "of which a member heard|was given to member"},
-	{"letter-written-twice", "nobody looks whether a dead letter is there already", "was written twice"},
+	{"letter-written-twice", "a dead letter is written without checking for an existing copy", "was written twice"},
 	{"sequence-reused", "a new leader gives out sequences of rounds that it has not committed yet", otherMessage + "|" + otherRecords},
-	{"failed-flush-ignored", "a failed flush counts as one", foundDamage + "|" + otherMessage},
-	{"unread-removed", "retention removes what a group has yet to get", "may have been removed"},
+	{"failed-flush-ignored", "a failed flush is treated as successful", foundDamage + "|" + otherMessage},
+	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},
 	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|" + otherRecords},
 }
 
@@ -87,7 +87,7 @@ func (m *Mutant) find(o ManyOptions, w io.Writer) bool {
 			return true
 		}
 	}
-	fmt.Fprintf(w, "%-26s NOT FOUND in %d seeds (%d failed without speaking of it)\n", m.Name, o.Count, others)
+	fmt.Fprintf(w, "%-26s NOT FOUND in %d seeds (%d failed for other reasons)\n", m.Name, o.Count, others)
 	return false
 }
 

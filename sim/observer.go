@@ -14,7 +14,7 @@ const (
 	tailAtFailover     = "uncommitted tail at failover"
 	oldEpochSent       = "old-epoch round re-replicated"
 	tailCut            = "uncommitted tail cut"
-	suspectEnd         = "suspect end"
+	suspectEnd         = "suspect journal tail"
 	learner            = "learner"
 	duplicateInFlight  = "duplicate before commit"
 	forcedRevoke       = "forced REVOKE"
@@ -25,7 +25,7 @@ const (
 	bulkCatchup        = "catch-up in bulk"
 	dataSetAside       = "data set aside"
 	operatorSetAside   = "data set aside by an operator"
-	damagedFiles       = "damaged files made anew"
+	damagedFiles       = "damaged files rebuilt"
 	duplicateAnswered  = "duplicate recognised"
 	metadataQuarantine = "metadata quarantined"
 	flushedCompared    = "FLUSHED compared with the disk"
@@ -34,14 +34,14 @@ const (
 	messagesRemoved    = "messages removed by retention"
 	versionChanged     = "node restarts with another version"
 	smallDisk          = "small disk"
-	waitsForRoom       = "rounds wait for room on a follower"
-	neededForMajority  = "full disks make the majority"
-	littleTaken        = "full disk takes the little it lacks"
-	majorityFull       = "no majority with room"
-	handedOver         = "full leader hands over"
+	waitsForRoom       = "follower paused by a full disk"
+	neededForMajority  = "full disk needed for the quorum"
+	littleTaken        = "small catch-up on a full disk"
+	majorityFull       = "no majority with free space"
+	handedOver         = "full leader transfers leadership"
 	tornWrite          = "torn write"
-	figuresCompared    = "figures of leaders compared"
-	visibleCompared    = "visible message looked for on the disks"
+	figuresCompared    = "counters of leaders compared"
+	visibleCompared    = "visible message checked on disk"
 )
 
 // situations maps log events to the situations that they show.
@@ -101,7 +101,7 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 	}
 	if damageFound[id] && !h.victim {
 		if cause := causeOf(r); id != logevent.StoreFailed || errors.Is(cause, wal.ErrCorrupt) {
-			h.w.fail("node %d, whose disk keeps what was flushed, says: %s: %v", h.id, r.Message, cause)
+			h.w.fail("node %d, whose disk is intact, reports: %s: %v", h.id, r.Message, cause)
 		}
 	}
 	if o.life == h.life {

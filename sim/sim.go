@@ -181,7 +181,7 @@ func (s *scenario) declare() bool {
 	try()
 	w.run(w.now+30*time.Second, func() bool { return done })
 	if !done && w.failed == "" {
-		w.fail("no cluster was formed, or it doesn't take a DECLARE")
+		w.fail("the cluster did not form, or does not accept DECLARE")
 	}
 	return done
 }
@@ -251,7 +251,7 @@ func (s *scenario) calm() {
 	})
 	s.endLoad()
 	if w.chance(0.6) {
-		w.note("members that give nothing up on demand are joined by another one")
+		w.note("a member joins a group whose members ignore revocations")
 		g := s.groups[0]
 		for _, c := range g.members {
 			c.mute = true

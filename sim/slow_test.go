@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// slowDiskBound is how long publishes may take longer once a disk has become slow. docs/operations.md names it.
+// slowDiskBound is how long publishes may take longer once a disk has become slow.
 const slowDiskBound = 10 * time.Second
 
 // The disk of any one node becomes 40 times slower. The other two are a majority, so that it doesn't matter whose it is: if it is the

@@ -58,7 +58,7 @@ func (p *passing) declare() {
 	p.ask((&protocol.Declare{Topic: []byte(p.name), Partitions: 1 + uint16(w.rng.IntN(partitions))}).AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult
 		if err := res.Decode(b); err != nil {
-			w.fail("a malformed answer to DECLARE: %v", err)
+			w.fail("malformed response to DECLARE: %v", err)
 			return
 		}
 		p.id = res.TopicID

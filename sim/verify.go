@@ -110,12 +110,12 @@ func (s *scenario) drain(bound time.Duration) {
 	for _, t := range stats.Topics {
 		s.topics[t.ID] = t.Name
 		if s.deleted[t.ID] {
-			w.fail("topic %d, %s, is there, although its deletion was answered", t.ID, t.Name)
+			w.fail("topic %d (%s) exists although its deletion was confirmed", t.ID, t.Name)
 		}
 	}
 	for id, name := range s.created {
 		if s.topics[id] != name {
-			w.fail("topic %d, %s, is not there, although its creation was answered and nobody has deleted it", id, name)
+			w.fail("topic %d (%s) is missing although its creation was confirmed and it was not deleted", id, name)
 		}
 	}
 }
@@ -203,14 +203,14 @@ func (s *scenario) verify(bound time.Duration) {
 			if first == nil {
 				first = got
 			} else if d := difference(first, got); d != "" {
-				w.fail("node %d has other messages than the one before: %s", leader.id, d)
+				w.fail("node %d has different messages than the previous leader: %s", leader.id, d)
 			}
 			switch now := s.figures(leader); {
 			case now == nil:
 			case said == nil:
 				said = now
 			case !maps.Equal(said, now):
-				w.fail("node %d says %v, the one before %v", leader.id, now, said)
+				w.fail("node %d reports %v, the previous leader reported %v", leader.id, now, said)
 			}
 		}
 		leader.stop()

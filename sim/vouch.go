@@ -50,7 +50,7 @@ func (w *world) flushed(h *host, f *peerwire.Flushed) {
 		})
 	})
 	if newest < wal.LogIndex(f.Index) {
-		w.fail("node %d says that it has flushed round %d of log %d, its disk has only those up to %d for sure", h.id, f.Index, f.Log, newest)
+		w.fail("node %d says that it has flushed round %d of log %d, but only rounds up to %d are durable", h.id, f.Index, f.Log, newest)
 	}
 	w.count(flushedCompared)
 }
@@ -87,7 +87,7 @@ func (w *world) visible(p place, id [2]uint64) {
 		}
 	}
 	if on < len(w.hosts)/2+1 {
-		w.fail("clients see %d of topic %d, partition %d, which %d of %d disks have for sure", p.seq, p.topic, p.partition, on, len(w.hosts))
+		w.fail("clients see sequence %d of topic %d, partition %d, which is durable on only %d of %d disks", p.seq, p.topic, p.partition, on, len(w.hosts))
 	}
 	w.count(visibleCompared)
 }

@@ -24,14 +24,14 @@ func main() {
 	o := sim.ManyOptions{}
 	flags := pflag.NewFlagSet("sim", pflag.ExitOnError)
 	flags.Uint64Var(&o.First, "first", 1, "the first seed")
-	flags.Uint64Var(&o.Count, "seeds", 2000, "how many seeds")
-	flags.IntVar(&o.Workers, "workers", 0, "how many run at a time (0: one for each processor)")
-	flags.IntVar(&o.Run.Logs, "logs", 1, "how many journals each node has")
-	trace := flags.Bool("trace", true, "print what a failed run went through")
-	flags.IntVar(&o.MaxFailures, "max-failures", 3, "end after so many failures")
-	mutants := flags.Bool("mutants", false, "have the runs find deliberate faults, those named by the arguments or all (needs the build tag mutants)")
+	flags.Uint64Var(&o.Count, "seeds", 2000, "number of seeds to run")
+	flags.IntVar(&o.Workers, "workers", 0, "number of seeds to run in parallel (0: one per CPU)")
+	flags.IntVar(&o.Run.Logs, "logs", 1, "number of journals per node")
+	trace := flags.Bool("trace", true, "print the event trace of each failed run")
+	flags.IntVar(&o.MaxFailures, "max-failures", 3, "stop after this many failures")
+	mutants := flags.Bool("mutants", false, "check that injected bugs are detected: those named as arguments, or all (requires -tags=mutants)")
 	digests := flags.Bool("digests", false, "print a checksum of what happened in each run, to compare machines or builds")
-	profile := flags.String("cpuprofile", "", "write a profile of the processor time to this file")
+	profile := flags.String("cpuprofile", "", "write a CPU profile to this file")
 	_ = flags.Parse(os.Args[1:])
 
 	if *mutants {
@@ -50,7 +50,7 @@ func main() {
 			err = pprof.StartCPUProfile(f)
 		}
 		if err != nil {
-			fmt.Fprintln(os.Stderr, "sim: no profile:", err)
+			fmt.Fprintln(os.Stderr, "sim: cannot write the CPU profile:", err)
 			os.Exit(2)
 		}
 	}
@@ -72,7 +72,7 @@ func main() {
 	pprof.StopCPUProfile()
 	s.Print(os.Stdout)
 	for _, f := range s.Failures {
-		fmt.Fprintf(os.Stdout, "\nseed %d: %s\n  again: MORTARMQ_SIM_SEED=%d MORTARMQ_SIM_LOGS=%d go test -v -run Lost ./sim\n", f.Seed, f.Failure, f.Seed, max(o.Run.Logs, 1))
+		fmt.Fprintf(os.Stdout, "\nseed %d: %s\n  reproduce: MORTARMQ_SIM_SEED=%d MORTARMQ_SIM_LOGS=%d go test -v -run Lost ./sim\n", f.Seed, f.Failure, f.Seed, max(o.Run.Logs, 1))
 		if *trace {
 			fmt.Fprintln(os.Stdout, f.Trace)
 		}
