@@ -407,7 +407,7 @@ func TestNode_RotOnAFollowerIsFoundAndRepairedBeforeAnybodyReadsThere(t *testing
 	}
 	c.eventually("a scrub has read the segments", func() bool { return scrubbed() > 0 })
 	c.hurtRecord(hurt, topic)
-	c.eventually("the damage is found", func() bool { return said.has("reading all segments has found a damaged one", "topic 1 partition 0") })
+	c.eventually("the damage is found", func() bool { return said.has("scrub found a corrupt segment", "topic 1 partition 0") })
 	c.eventually("it is repaired", func() bool { return said.has("caught up in bulk", fmt.Sprint("node=", hurt)) })
 	c.tellsTheSame("afterwards", hurt)
 	c.takeOver(hurt)

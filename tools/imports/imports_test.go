@@ -27,14 +27,15 @@ type pkg struct {
 // allowed lists, per package, the packages of this module that it may import directly.
 var allowed = map[string][]string{
 	"protocol":          {},
-	"ring":              {},
+	"ring":              {"internal/nocow"},
+	"internal/nocow":    {},
 	"internal/mutant":   {},
 	"internal/logevent": {},
 	"internal/feature":  {"protocol"},
 	"internal/testca":   {},
 	"wal":               {"ring", "protocol", "internal/mutant"},
 	"wal/simdisk":       {"wal", "ring"},
-	"engine":            {"protocol", "ring", "wal", "engine/coord", "engine/dedupsnap", "engine/mpsc", "engine/replica", "engine/peerwire", "internal/mutant"},
+	"engine":            {"protocol", "ring", "wal", "engine/coord", "engine/dedupsnap", "engine/mpsc", "engine/replica", "engine/peerwire", "internal/mutant", "internal/nocow"},
 	"engine/coord":      {"protocol", "wal", "ring", "engine/group", "engine/ledger", "engine/metadata", "engine/mpsc", "engine/deadletter", "internal/mutant"},
 	"engine/group":      {"protocol"},
 	"engine/ledger":     {"protocol"},
