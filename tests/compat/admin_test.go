@@ -1,0 +1,90 @@
+package compat
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// routes covers every route and query parameter of the release's admin server.
+var routes = []string{
+	"/", "/healthz", "/broker", "/leader", "/metrics", "/missing",
+	"/topics", "/topics?leader=required",
+	"/groups", "/groups?topic=jobs", "/groups/workers", "/groups/workers?topic=jobs", "/groups/missing",
+	"/stats", "/stats?topic=jobs", "/stats?group=workers", "/stats?topic=jobs&group=workers&unsettled=listed", "/stats?topic=missing",
+	"/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/symbol", "/debug/pprof/heap",
+}
+
+// samplingRoutes take a second each, so only the standalone broker is asked.
+var samplingRoutes = []string{"/debug/pprof/profile?seconds=1", "/debug/pprof/trace?seconds=1", "/debug/pprof/block?seconds=1", "/debug/pprof/mutex?seconds=1"}
+
+var (
+	metricType   = regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`)
+	metricSample = regexp.MustCompile(`(?m)^\w+(\{.*\})?`)
+	// Which node has which role differs between runs.
+	nodeLabel = regexp.MustCompile(`\b(node|peer|follower)="\d+"`)
+)
+
+func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
+	needRelease(t)
+	for _, top := range []topology{standalone, threeNodes} {
+		t.Run(top.name, func(t *testing.T) {
+			t.Parallel()
+			compare(t, adminSurface(t, top, release), adminSurface(t, top, current), 400)
+		})
+	}
+}
+
+func adminSurface(t *testing.T, top topology, v *version) surface {
+	s, d := surface{}, deploy(t, top, v)
+	defer d.killAll()
+	seedDeadLetters(d)
+	s.addRoutes(t, "leader", d.nodes[d.leader()].AdminAddr, routes)
+	if top == standalone {
+		s.addRoutes(t, "leader", d.admin, samplingRoutes)
+		return s
+	}
+	follower := d.nodes[d.leaderLast()[0]]
+	eventually(t, func() error {
+		n, err := follower.Stored("$dlq.workers")
+		if err == nil && n != 2 {
+			err = fmt.Errorf("the follower has %d of 2 dead letters", n)
+		}
+		return err
+	})
+	s.addRoutes(t, "follower", follower.AdminAddr, routes)
+	return s
+}
+
+// addRoutes records each route's status and content type, the types of its JSON fields, and the types and labels of the metrics.
+func (s surface) addRoutes(t *testing.T, role, addr string, routes []string) {
+	for _, route := range routes {
+		resp, err := (&http.Client{Timeout: patience}).Get("http://" + addr + route)
+		check(t, err)
+		body, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		check(t, err)
+		name := role + " GET " + route
+		contentType, _, _ := strings.Cut(resp.Header.Get("Content-Type"), ";")
+		s[name] = fmt.Sprint(resp.StatusCode, " ", contentType)
+		for header := range resp.Header {
+			if strings.Contains(strings.ToLower(header), "mortar") {
+				s[name+" header "+header] = "present"
+			}
+		}
+		if contentType == "application/json" {
+			s.addJSON(name, string(body), func(string) bool { return true })
+		}
+		if route == "/metrics" {
+			for _, m := range metricType.FindAllStringSubmatch(string(body), -1) {
+				s[role+" metric "+m[1]] = m[2]
+			}
+			for _, series := range metricSample.FindAllString(string(body), -1) {
+				s[role+" series "+nodeLabel.ReplaceAllString(series, "$1")] = "present"
+			}
+		}
+	}
+}

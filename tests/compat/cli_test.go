@@ -1,0 +1,187 @@
+package compat
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A step is a command, the exit code that it has in the release, and the columns of its output (from 0) that differ between runs.
+type step struct {
+	command  string
+	code     int
+	volatile []int
+}
+
+// script runs against a broker prepared by seedDeadLetters.
+var script = []step{
+	{command: "version", volatile: []int{0, 1, 2}},
+	{command: "hash-token example"},
+	{command: "broker status", volatile: []int{1, 2, 3}},
+	{command: "leader get"},
+	{command: "topics create orders --partitions 1 --retention 7d --retention-bytes 1073741824"},
+	{command: "topics create orders --partitions 1"},
+	{command: "topics create orders --partitions 2", code: 4},
+	{command: "topics create keyed --durability local"},
+	{command: "pub orders first second --key k", volatile: []int{2}},
+	{command: "pub orders < \ufeffbom\r\n\n\x1b[0m\xff\nunterminated", volatile: []int{2}},
+	{command: "pub keyed --key-separator : < a:1\nb:2\nc:3:4\nd:5\ne:6\n", volatile: []int{2}},
+	{command: "pub keyed later --partition 3 --delay 7d --durability quorum", volatile: []int{2}},
+	{command: "topics list"},
+	{command: "topics describe keyed"},
+	{command: "groups create billing --topic orders --ordered --retry 1s,10s --max-attempts 7 --lease 90s --strategy circle"},
+	{command: "groups create billing --topic orders --max-attempts 8", code: 4},
+	{command: "groups describe billing --settings"},
+	{command: "sub orders --group billing --exit-empty"},
+	{command: "groups describe billing --partitions"},
+	{command: "groups describe workers", volatile: []int{0}},
+	{command: "groups reset billing --topic orders --to earliest --dry-run"},
+	{command: "groups reset billing --topic orders --to 3"},
+	{command: "groups set billing --topic orders --max-attempts 9"},
+	{command: "groups describe billing --settings"},
+	{command: "groups list"},
+	{command: "topics describe orders"},
+	{command: "topics set orders --retention 36h --retention-unread delete"},
+	{command: "topics describe orders"},
+	{command: `sub orders --from 2 --count 2 --format %p/%s/%k=%v\n`},
+	{command: "sub orders --group everyone --broadcast --count 1"},
+	{command: "dlq list workers"},
+	{command: "dlq show workers 1"},
+	{command: "dlq export workers"},
+	{command: "dlq redrive workers --dry-run"},
+	{command: "dlq redrive workers --limit 1"},
+	{command: "dlq list workers --state redriven"},
+	{command: "groups delete billing --topic orders"},
+	{command: "groups delete billing --topic orders"},
+	{command: "topics delete orders"},
+	{command: "topics delete orders"},
+	{command: "bench --messages 10", volatile: []int{2, 3, 4}},
+	{command: "pub keyed --file testdata/missing", code: 2},
+	{command: "pub", code: 2},
+	{command: "pub keyed x --delay 41d", code: 2},
+	{command: "topics list --unknown", code: 2},
+	{command: "unknown", code: 2},
+	{command: "pub missing x", code: 4},
+	{command: "sub missing --group g", code: 4},
+	{command: "topics describe missing", code: 4},
+	{command: "groups describe missing", code: 4},
+}
+
+// scriptAfterStop runs once the broker has stopped.
+var scriptAfterStop = []step{
+	{command: "topics list --timeout 100ms", code: 3},
+	{command: "pub keyed x --timeout 100ms", code: 3},
+}
+
+var (
+	timestamp  = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)`)
+	producerID = regexp.MustCompile(`(producer_id\W+)\d+`)
+)
+
+func volatileField(name string) bool {
+	return slices.Contains([]string{"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s", "member"}, name)
+}
+
+func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
+	needRelease(t)
+	for _, format := range []string{"text", "json"} {
+		t.Run(format, func(t *testing.T) {
+			t.Parallel()
+			released := runScript(t, release, release, format)
+			for _, pair := range [][2]*version{{current, current}, {release, current}, {current, release}} {
+				t.Run(pair[0].name+" CLI with "+pair[1].name+" broker", func(t *testing.T) {
+					compare(t, released, runScript(t, pair[0], pair[1], format), len(script))
+				})
+			}
+		})
+	}
+}
+
+func runScript(t *testing.T, cli, broker *version, format string) surface {
+	s, d := surface{}, deploy(t, standalone, broker)
+	seedDeadLetters(d)
+	for i, st := range slices.Concat(script, scriptAfterStop) {
+		if i == len(script) {
+			d.stopAll()
+		}
+		if format == "json" && !strings.Contains(st.command, "--format") {
+			st.command = "--json " + st.command
+		}
+		name := "step " + strconv.Itoa(i) + " " + strconv.Quote(st.command)
+		r := d.cli(cli, st.command)
+		if r.code != st.code {
+			t.Errorf("%s: exit code %d, want %d\n%s", name, r.code, st.code, r.stderr)
+		}
+		s.addOutput(name, r.stdout, st.volatile)
+	}
+	return s
+}
+
+// addOutput records piped output. JSON may gain fields; text must stay the same, because scripts count its lines and columns.
+func (s surface) addOutput(name, output string, volatileColumns []int) {
+	output = producerID.ReplaceAllString(timestamp.ReplaceAllString(output, "TIME"), "${1}0")
+	if strings.HasPrefix(output, "{") || strings.HasPrefix(output, "[") {
+		s.addJSON(name, output, volatileField)
+		return
+	}
+	lines := strings.Split(output, "\n")
+	for i, line := range lines {
+		cells := strings.Split(line, "\t")
+		for column, cell := range cells {
+			if cell != "" && slices.Contains(volatileColumns, column) {
+				cells[column] = "TEXT"
+				if _, err := strconv.ParseFloat(cell, 64); err == nil {
+					cells[column] = "NUMBER"
+				}
+			}
+		}
+		lines[i] = strings.Join(cells, "\t")
+	}
+	s[name] = strings.Join(lines, "\n")
+}
+
+// seedDeadLetters creates topic jobs and group workers, which has two dead letters, an acknowledged message and a connected member.
+func seedDeadLetters(d *deployment) {
+	t := d.t
+	d.cli(release, "topics create jobs --partitions 1").output(t)
+	d.cli(release, "pub jobs a b c --key k").output(t)
+	k, err := d.dial().NewConsumer(bounded(t), "jobs", "workers", client.ConsumerOptions{})
+	check(t, err)
+	for i := range uint64(2) {
+		check(t, receive(t, k).Nack(protocol.NackReject))
+		d.awaitGroup("jobs", "workers", 0, i+1)
+	}
+	check(t, receive(t, k).AckSync(bounded(t)))
+}
+
+func TestCLI_DumpPrintsReleasedDataAsTheReleaseDoes(t *testing.T) {
+	needRelease(t)
+	d := deploy(t, standalone, release)
+	seedDeadLetters(d)
+	d.stopAll()
+	dump := func(v *version) surface {
+		s := surface{}
+		for _, flag := range []string{"--max-value=-1", "--json", "--check"} {
+			out := execute(t, nil, "", v.mortarmq, "dump", flag, d.options.DataDir).output(t)
+			for i, line := range strings.Split(out, "\n") {
+				s.addOutput("dump "+flag+", line "+strconv.Itoa(i+1), line, nil)
+			}
+		}
+		return s
+	}
+	compare(t, dump(release), dump(current), 200)
+
+	check(t, os.WriteFile(filepath.Join(d.options.DataDir, "topics/1/0/checkpoint.mqc"), []byte("corrupt"), 0o600))
+	for _, v := range []*version{release, current} {
+		if r := execute(t, nil, "", v.mortarmq, "dump", "--check", d.options.DataDir); r.code != 1 {
+			t.Errorf("%s dump of a corrupt file: exit code %d, want 1", v.name, r.code)
+		}
+	}
+}
