@@ -1,4 +1,4 @@
-# MortarMQ. `make test` is everything CI runs, `make check` the inner loop, `make run` a broker on loopback.
+# MortarMQ. CI runs `make test`, then `make interop`. `make check` is the quick check, and `make help` lists the targets.
 #
 # The io_uring backend is behind a build tag, and the library it uses links only with -checklinkname=0; both travel in
 # GOFLAGS so that every go command below, and those that tests start, build the same thing.
@@ -10,19 +10,21 @@ BIN := bin
 TOOLS := .bin
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI := $(TOOLS)/golangci-lint-$(GOLANGCI_VERSION)
+APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
+APIDIFF := $(TOOLS)/apidiff-$(APIDIFF_VERSION)
 
 FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz integration crash soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race compat docs interop interop-deps interop-go lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
 help: ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
 
-build: ## mortard and mortarmq, with io_uring
+build: ## build mortard and mortarmq with io_uring
 	@mkdir -p $(BIN)
 	go build -o $(BIN)/ ./cmd/...
 
@@ -31,39 +33,46 @@ build-race:
 	@mkdir -p $(BIN)/race
 	go build -race -o $(BIN)/race/ ./cmd/mortard
 
-build-plain: ## everything again as plain `go build` sees it (no io_uring)
+build-plain: ## build and vet every package without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
 	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./...
 
-run: build ## a broker on 127.0.0.1:7188 with its data in ./data
+run: build ## start a broker on 127.0.0.1:7188 with its data in ./data
 	./$(BIN)/mortard $(ARGS)
 
-check: build build-plain lint unit ## build, lint, unit tests
+check: build build-plain lint unit ## build, lint and run the unit tests
 
-test: build build-plain lint unit unit-plain race fuzz sim crash ## everything, as CI runs it
+test: build build-plain lint unit unit-plain race fuzz sim crash compat ## run the main test suite
 	@echo "make test: everything passed"
 
-# It has hundreds of modules to download: one that breaks off is tried again, and what came before it is kept.
-$(GOLANGCI):
-	@mkdir -p $(TOOLS)
-	@for try in 1 2 3 4 5; do \
-		GOFLAGS= GOBIN=$(CURDIR)/$(TOOLS) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION) && exit 0; \
-		echo "golangci-lint could not be installed (try $$try of 5)"; sleep 5; \
-	done; exit 1
-	@mv $(TOOLS)/golangci-lint $@
+# $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
+define install
+@mkdir -p $(TOOLS)
+@for try in 1 2 3 4 5; do \
+	GOFLAGS= GOBIN=$(CURDIR)/$(TOOLS) go install $(1)@$(2) && exit 0; \
+	echo "$(notdir $(1)) could not be installed (try $$try of 5)"; sleep 5; \
+done; exit 1
+@mv $(TOOLS)/$(notdir $(1)) $@
+endef
 
-lint: $(GOLANGCI) ## gofmt, vet, golangci-lint, module tidiness
+$(GOLANGCI):
+	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_VERSION))
+
+$(APIDIFF):
+	$(call install,golang.org/x/exp/cmd/apidiff,$(APIDIFF_VERSION))
+
+lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
-	go vet ./...
+	go vet -tags=uring,interop ./... ./tests/compat/testdata/load
 	go vet -tags=uring,mutants ./engine/replica ./wal ./sim/...
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring ./...
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./...
 	go mod tidy -diff
 
 # Tests that start mortard processes live under tests/ and run in `crash`.
 UNIT = $$(go list ./... | grep -v /tests/)
 
 # Tests that need programs take those that were just built.
-unit race crash: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+unit race crash crash-race docs interop-go: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
 # test keep the default, so this isn't for `crash`.
@@ -73,70 +82,104 @@ unit unit-plain race: export GOGC = 400
 PARALLEL := -parallel 8 -p 3
 unit unit-plain race: PARALLEL := -parallel 16 -p 3
 
-unit: build ## unit tests
+unit: build ## run the unit tests
 	go test $(PARALLEL) -timeout $(TEST_TIMEOUT) $(UNIT)
 
 # The build tag decides about package ring only, and so about those that do their disk operations with its backends.
-unit-plain: ## unit tests of what differs without io_uring
+unit-plain: ## run the disk-related unit tests without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(PARALLEL) ./ring/... ./engine ./cmd/...
 
 # Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
 # minutes.
 ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|protocol|sim|sim/cmd/sim)$$
 
-race: build ## unit tests under the race detector
+race: build ## run the unit tests with the race detector
 	go test $(PARALLEL) -race -short -timeout $(TEST_TIMEOUT) $$(go list ./... | grep -vE '/tests/|$(ALONE)')
 
-fuzz: ## every fuzz target for FUZZTIME (2s)
+fuzz: ## run every fuzz target for FUZZTIME (default 2s)
 	tools/fuzz $(FUZZTIME)
 
-crash: build build-race ## real mortard processes, built with the race detector too: kill -9, restarts, damaged data, frozen members
-	go test $(PARALLEL) -count=1 -timeout 10m ./tests/...
-	go test $(PARALLEL) -race -count=1 -short -timeout 10m ./tests/...
+crash: build ## test real broker processes: kill -9, restarts, corrupt data, the CLI and the manual
+	go test $(PARALLEL) -count=1 -timeout 10m $$(go list ./tests/... | grep -v /tests/compat)
 
-soak: ## leaders killed 30 times (figures in bin/failover.json), crash rounds and groups under stress with ever new seeds: make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
+crash-race: build build-race ## repeat the process tests with the race detector
+	go test $(PARALLEL) -race -count=1 -short -timeout 10m $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
+
+compat interop-go: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+
+# -v shows what was skipped, and why.
+compat: $(APIDIFF) ## check APIs, data, clients and upgrades against the last release: make compat [ARGS='-run Data']
+	set -o pipefail; go test -v -parallel 16 -count=1 -timeout $(TEST_TIMEOUT) ./tests/compat $(ARGS) | grep -v '^=== '
+
+# $(call packages-with,PREFIX) lists the packages that have a test whose name starts with PREFIX.
+packages-with = $(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/)))
+
+docs: build ## regenerate the reference pages from the code
+	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
+
+interop: interop-go lint-js cross crash-race ## run the long tests and those that need system packages (installs them; needs root or sudo)
+	@echo "make interop: everything passed"
+
+interop-deps:
+	tools/interop-deps $(TOOLS)
+
+interop-go: build interop-deps $(APIDIFF)
+	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin" go test -v -tags=uring,interop $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) \
+		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '
+
+lint-js: ## lint and type-check the JavaScript client
+	npm --prefix client/web ci
+	npm --prefix client/web run lint
+	npm --prefix client/web run typecheck
+
+cross: ## build the CLI for macOS and Windows
+	for target in darwin/arm64 windows/amd64; do \
+		GOFLAGS='$(PLAIN_GOFLAGS)' GOOS=$${target%/*} GOARCH=$${target#*/} go build -o $(BIN)/$$target/ ./cmd/mortarmq || exit 1; \
+	done
+
+soak: ## stress-test failover, crashes and groups with random seeds (report in bin/failover.json): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
 	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
 
 SIM := go run ./sim/cmd/sim
 
-sim: ## clusters in simulated time, 2 000 seeds; fails if a fault or situation that matters occurred too rarely
+sim: ## simulate 2000 cluster runs; fail on a violation or insufficient fault coverage
 	$(SIM) --seeds 2000
 
-sim-long: model-long ## model-long, then as many seeds of clusters as wanted: make sim-long SEEDS=200000 [FIRST=n] [ARGS='--workers 4']
+sim-long: model-long ## run model-long, then a long simulation: make sim-long SEEDS=200000 [FIRST=n] [ARGS='--workers 4']
 	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
 
-sim-mutants: ## deliberate faults in the broker, each of which the simulators have to find
+sim-mutants: ## check that the simulators detect injected bugs
 	go test -tags=uring,mutants -count=1 -timeout 0 -v -run Mutants ./engine/replica ./wal
 	go run -tags=uring,mutants ./sim/cmd/sim --mutants --seeds 2000 $(ARGS)
 
-model-long: ## model tests of 10 000 steps a seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
+model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
 	go test -count=1 -timeout 0 -run Model ./engine/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run RandomRuns ./engine/ledger -args -model.steps 10000 -model.seeds $(or $(MODEL_SEEDS),1000) -model.first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/coord -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
-bench: build ## throughput and latency, beside the machine's limits and other brokers: make bench [PEERS=nats,redis] [PROFILE=1] [ARGS='--quick']
+bench: build ## measure throughput and latency against hardware limits and other brokers: make bench [PEERS=nats,redis] [PROFILE=1] [ARGS='--quick']
 	$(BENCH) $(if $(PEERS),--peers $(PEERS)) $(if $(PROFILE),--profile) $(ARGS)
 
-bench-mixed: build ## an hour with slow consumers, retries and failovers, as charts: make bench-mixed [DURATION=10m] [ARGS='--rate 10000']
+bench-mixed: build ## chart an hour of slow consumers, retries and failovers: make bench-mixed [DURATION=10m] [ARGS='--rate 10000']
 	$(BENCH) --workloads mixed --rounds 1 --mixed-duration $(or $(DURATION),1h) $(ARGS)
 
-bench-groups: build ## what a rebalance, members and groups cost: make bench-groups [ARGS='--rounds 5 rebalance']
+bench-groups: build ## measure the cost of rebalances, members and groups: make bench-groups [ARGS='--rounds 5 rebalance']
 	go run ./bench/cmd/groupbench --mortard ./$(BIN)/mortard $(ARGS)
 
-bench-peers: ## install the brokers to compare with: make bench-peers [PEERS='nats redis'] (Debian packages take root)
+bench-peers: ## install the brokers to compare with: make bench-peers [PEERS='nats redis'] (Debian packages need root)
 	bench/peers/install.sh $(PEERS)
 
-bench-peers-test: ## the drivers against the real servers that are installed
+bench-peers-test: ## test the benchmark drivers against the installed brokers
 	MORTARMQ_PEER_TESTS=1 go test -count=1 -timeout 15m -v -run Real ./bench/peers
 
-bench-compare: ## is this tree slower than a commit? make bench-compare [BASE=ref] [ARGS='--count 20']
+bench-compare: ## compare performance with another commit: make bench-compare [BASE=ref] [ARGS='--count 20']
 	go run ./bench/cmd/benchcompare --base $(or $(BASE),HEAD) $(ARGS)
 
 tidy:
 	go mod tidy
 
-clean: ## remove what was built
+clean: ## remove build output and cached tools
 	rm -rf $(BIN) $(TOOLS) bench/.cache
