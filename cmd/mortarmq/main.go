@@ -12,6 +12,7 @@ import (
 )
 
 func main() {
-	signal.Ignore(syscall.SIGPIPE) // a reader that has seen enough ends the command in order, not by a signal
+	// A closed output becomes a write error, so the command can clean up. signal.Ignore would be inherited by sub --exec's commands.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	os.Exit(run(endsignal.Context(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }

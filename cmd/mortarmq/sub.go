@@ -1,12 +1,9 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"math"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,6 +23,7 @@ type subOptions struct {
 	start        client.ResetTarget // from
 	format       string
 	formatGiven  bool
+	exec         execOptions
 }
 
 // How many messages, and bytes, are written before they are acknowledged together, and how long a message waits for more.
@@ -43,38 +41,53 @@ const (
 // move partitions between members that answer.
 var spareAfter = 8 * time.Second
 
+const subHelp = `Read messages as a member of a consumer group until interrupted. Without --group, sub reads through
+a temporary group that it deletes on exit. If sub is killed, that group (mortarmq.look.*) remains;
+remove it with 'groups delete'.
+
+A printed message is acknowledged as soon as it is written to standard output. In 'sub | worker',
+messages still in the pipe when the worker dies are already acknowledged and are not redelivered.
+Use --exec for work that must not be lost.
+
+--exec runs a command with /bin/sh (cmd.exe on Windows) for each message, with the value on standard
+input. Exit status 0 acknowledges the message. Anything else retries it on the group's schedule until
+it is dead-lettered. Message content is never inserted into the command; metadata is in the environment:
+
+  MORTARMQ_TOPIC, MORTARMQ_GROUP, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE, MORTARMQ_ATTEMPT,
+  MORTARMQ_PRODUCER_ID, MORTARMQ_PRODUCER_SEQ, MORTARMQ_REDRIVEN, MORTARMQ_KEY_BASE64
+  MORTARMQ_KEY   unset if it contains NUL or, on Windows, anything but A-Z a-z 0-9 _ . : -
+
+The lease is renewed while a command runs, provided the group's lease is at least 3s. With
+--concurrency, messages with the same key run one at a time. Commands cannot prompt on the terminal.
+A command gets SIGTERM, and SIGKILL 1s later, if it exceeds --exec-timeout or its partition moves to
+another member. Use 'groups update --handover' to make a rebalance wait for long jobs.
+
+On SIGINT or SIGTERM, sub waits for running commands, acknowledges what is finished and exits with 0.
+It exits with 3 or 4 if the broker did not confirm that; the next run may then repeat messages.
+A second signal exits at once and, except on Windows, kills running commands.
+
+--from sets where a new group starts. An existing group resumes from its position; 'groups reset'
+moves it. Members beyond the number of partitions wait as spares. With --broadcast every member gets
+every message, nothing is retried, and no position is kept for the next run.
+
+--format value prints the value and a newline. --format json (or --json) prints one object per line,
+with key_base64 or value_base64 for bytes that are not UTF-8; its time is the time of receipt. Control
+characters are escaped on a terminal only. Any other format is a template, with no newline added:
+
+  %k key           %v value          %n topic         %p partition      %s sequence    %a attempt
+  %K key length    %V value length   %i producer id   %q producer sequence             %% percent
+  %t time received (RFC 3339)        %T time received (Unix milliseconds)
+  \n newline       \t tab            \r carriage return                 \0 NUL         \\ backslash`
+
 func (a *app) subCommand() *cobra.Command {
 	var o subOptions
 	c := &cobra.Command{
 		Use:        "sub TOPIC [--group GROUP]",
 		SuggestFor: []string{"subscribe", "consume", "receive", "read"},
-		Short:      "Read messages as a member of a consumer group, or just look at them",
-		Long: `Read messages as a member of a consumer group and print them, until it is interrupted. Without --group it is a look at the topic: what
-others read is not touched, and nothing is left behind.
-
---from says where a new group starts: earliest, latest, the sequence of the first message to read in each partition, or a time (RFC 3339,
-as 2026-01-31T12:00:00Z, or a duration ago, as 90m). A group that exists goes on where it is; 'mortarmq groups reset' moves it.
-
-A message is acknowledged after it was written out, so what another program was killed over is delivered again. Within one
-run no message is printed twice, unless the group is moved back. SIGINT and SIGTERM write out and acknowledge what is at hand
-and leave the group; the exit code is then 0, or 3 or 4 where the broker has not confirmed all of that: the next run may print some again.
-A second signal ends it at once.
-
-A group has at most as many members at work as the topic has partitions; further ones wait until one leaves, and say so.
-With --broadcast every member gets every message, from where it joined (--from) on; the group keeps nothing for the next run.
-
-Formats: value (the bytes of the value and a newline), json (an object per line; time is when it was received; key_base64 and
-value_base64 where the bytes are not UTF-8), or a template with these in it:
-  %k key             %v value           %p partition       %s sequence        %a attempt
-  %K key's length    %V value's length  %t time received (RFC 3339)           %T the same in Unix milliseconds
-  %i producer id     %q producer seq    %n topic           %% percent
-  \n newline         \t tab             \r carriage return \0 NUL             \\ backslash
-A template is printed as it is: end it with \n for lines. --json is --format json.
-
---exit-empty ends when the group (each member, with --broadcast) has acknowledged everything that was committed in the topic at the start. It asks the
-broker's admin interface (--admin) how far that is.`,
+		Short:      "Print a topic's messages, or run a command for each",
+		Long:       subHelp,
 		Example: `  mortarmq sub orders --from 5m
-  mortarmq sub orders --group billing
+  mortarmq sub jobs --group workers --exec ./process.sh --concurrency 4
   mortarmq sub lines --group copy --exit-empty > words.txt
   mortarmq sub events --from latest --format '%p %s %k=%v\n'
   mortarmq sub prices --group tickers --broadcast --from latest`,
@@ -88,11 +101,15 @@ broker's admin interface (--admin) how far that is.`,
 	f.StringVar(&o.from, "from", "earliest", "where a new group starts: earliest, latest, a sequence or a time; with --broadcast this member: earliest or latest")
 	f.BoolVar(&o.broadcast, "broadcast", false, "get every message, whoever else is in the group: it must be a broadcast group, or new")
 	f.StringVar(&o.format, "format", "value", "value, json or a template")
+	o.exec.add(f)
 	a.completeFlag(c, "group", a.groupNames)
 	a.keywords(c, "from", "earliest", "latest")
 	a.keywords(c, "format", "value", "json")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		o.topic, o.formatGiven, o.fromGiven = args[0], f.Changed("format"), f.Changed("from")
+		if err := o.exec.check(f); err != nil {
+			return err
+		}
 		return a.sub(ctx, &o)
 	})
 	return c
@@ -101,6 +118,9 @@ broker's admin interface (--admin) how far that is.`,
 func (a *app) consumerOptions(o *subOptions) (client.ConsumerOptions, error) {
 	opts := client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes, Broadcast: o.broadcast,
 		MaxProcessing: math.MaxInt64} // who reads the output, a pager perhaps, may take any time: that is no failed attempt
+	if o.exec.command != "" {
+		o.exec.configure(&opts)
+	}
 	var err error
 	o.start, err = a.parseTarget("from", o.from)
 	switch {
@@ -148,8 +168,7 @@ func (a *app) sub(ctx context.Context, o *subOptions) error {
 		o.group = newLookGroup()
 		defer a.endLook(ctx, c, o.topic, o.group, &made)
 	}
-	s := &subscription{app: a, o: o, format: format, out: bufio.NewWriterSize(a.stdout, subBatchBytes), printed: map[uint16]*ranges{},
-		confirmed: make(chan []printedRun)}
+	s := &member{app: a, o: o}
 	if o.exitEmpty {
 		if s.end, err = a.findEnd(ctx, o.topic, o.group); err != nil {
 			return err
@@ -163,7 +182,12 @@ func (a *app) sub(ctx context.Context, o *subOptions) error {
 	if s.end != nil {
 		s.end.begin(ctx) // a broadcast group is as far as its slowest member, of which this one had to be one first
 	}
-	err = s.follow(ctx)
+	s.announce(look)
+	if o.exec.command != "" {
+		err = runWorker(ctx, s)
+	} else {
+		err = newSubscription(s, format).follow(ctx)
+	}
 	bounded, cancelClose := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancelClose()
 	if closeErr := s.consumer.Close(bounded); err == nil && closeErr != nil {
@@ -197,215 +221,38 @@ func (a *app) joinFrom(ctx context.Context, c *client.Client, o *subOptions, opt
 	return k, err
 }
 
-// subscription is a run of sub. It belongs to one goroutine.
-type subscription struct {
+// member is sub's membership of a group, whether it prints the messages or runs a command for them.
+type member struct {
 	*app
 	o        *subOptions
-	format   formatter
 	consumer *client.Consumer
-	out      *bufio.Writer
-	line     []byte            // scratch of the formatter
-	pending  []*client.Message // written to out, not acknowledged
-	bytes    int               // of pending
-	count    uint64
 	end      *endWatch // nil without --exit-empty
-	// printed has, by partition, what was written and may come again because the broker has not confirmed its ACK: it is
-	// acknowledged then, not printed. What comes again later is wanted: the group was moved back.
-	printed   map[uint16]*ranges
-	confirmed chan []printedRun
-	acks      sync.WaitGroup
 }
 
-// printedRun is messages of a partition that follow each other.
-type printedRun struct {
-	partition uint16
-	seqRange
-}
-
-// follow prints messages until there is a reason to stop; what it has printed is then acknowledged.
-func (s *subscription) follow(ctx context.Context) error {
-	if s.end == nil && s.o.count == 0 {
-		if strings.HasPrefix(s.o.group, lookGroup) {
-			s.hint("reading topic %q, which leaves nothing behind; Ctrl-C ends it", s.o.topic)
-		} else {
-			s.hint("reading topic %q as a member of group %q; Ctrl-C ends it", s.o.topic, s.o.group)
-		}
-	}
-	ackCtx, noMoreAcks := context.WithCancel(context.WithoutCancel(ctx))
-	defer s.acks.Wait() // until they are sent, that is: Close sends nothing that comes after it
-	defer noMoreAcks()
-	messages := s.consumer.Messages()
-	flush := time.NewTimer(subBatchDelay)
-	flush.Stop()
-	defer flush.Stop()
-	spare := time.NewTimer(spareAfter)
-	defer spare.Stop()
-	var ended <-chan error
-	if s.end != nil {
-		ended = s.end.done
-	}
-	for {
-		select {
-		case m, ok := <-messages:
-			if !ok {
-				return s.finish(ackCtx, s.brokerError(s.consumer.Err()))
-			}
-			if len(s.pending) == 0 {
-				flush.Reset(subBatchDelay)
-			}
-			if err := s.print(m); err != nil {
-				return err
-			}
-			if s.o.count > 0 && s.count == s.o.count {
-				return s.finish(ackCtx, nil)
-			}
-			if len(s.pending) >= subBatchMessages || s.bytes >= subBatchBytes {
-				if err := s.acknowledge(ackCtx); err != nil {
-					return err
-				}
-			}
-		case <-flush.C:
-			if err := s.acknowledge(ackCtx); err != nil {
-				return err
-			}
-		case runs := <-s.confirmed:
-			for _, r := range runs {
-				s.printed[r.partition].remove(r.seqRange)
-			}
-		case <-spare.C:
-			s.tellSpare()
-		case err := <-ended:
-			return s.finish(ackCtx, err)
-		case <-ctx.Done():
-			return s.finish(ackCtx, nil)
-		}
+// announce tells a person at a terminal that the command runs until it is interrupted.
+func (m *member) announce(temporary bool) {
+	switch {
+	case m.end != nil || m.o.count > 0:
+	case temporary:
+		m.hint("reading topic %q through a temporary group; press Ctrl-C to stop", m.o.topic)
+	default:
+		m.hint("reading topic %q as a member of group %q; press Ctrl-C to stop", m.o.topic, m.o.group)
 	}
 }
 
-// tellSpare says why nothing comes, if it is because others have all partitions.
-func (s *subscription) tellSpare() {
-	if s.count > 0 || len(s.consumer.Partitions()) > 0 {
-		return
-	}
-	s.note("the other members of group %q have all of topic %q (%s): this one waits as a spare until one of them leaves; "+
-		"a group of its own (--group) would get every message", s.o.group, s.o.topic, countOf(int(s.consumer.Topic().Partitions), "partition"))
-}
-
-// finish acknowledges what was printed; err is why it ends.
-func (s *subscription) finish(ctx context.Context, err error) error {
-	if ackErr := s.acknowledge(ctx); err == nil {
-		err = ackErr
-	}
-	return err
-}
-
-func (s *subscription) print(m *client.Message) error {
-	s.pending = append(s.pending, m)
-	s.bytes += len(m.Key) + len(m.Value)
-	seen := s.printed[m.Partition]
-	if seen == nil {
-		seen = &ranges{}
-		s.printed[m.Partition] = seen
-	}
-	if !seen.add(m.Sequence) {
+// ended delivers the result of --exit-empty. Without that flag it blocks forever.
+func (m *member) ended() <-chan error {
+	if m.end == nil {
 		return nil
 	}
-	s.count++
-	s.line = s.format(s.line[:0], m)
-	_, err := s.out.Write(s.line)
-	return outputError(err)
+	return m.end.done
 }
 
-// acknowledge writes out what was printed and then, only then, acknowledges it.
-func (s *subscription) acknowledge(ctx context.Context) error {
-	if err := s.out.Flush(); err != nil {
-		return outputError(err)
+// tellSpare explains why nothing arrives if other members own all partitions.
+func (m *member) tellSpare() {
+	if len(m.consumer.Partitions()) > 0 {
+		return
 	}
-	if len(s.pending) > 0 {
-		s.ack(ctx)
-	}
-	if s.end != nil {
-		s.end.wake()
-	}
-	return nil
-}
-
-// ack acknowledges what is pending. The answers come in order, so the last one's confirms all.
-func (s *subscription) ack(ctx context.Context) {
-	last := s.pending[len(s.pending)-1]
-	var runs []printedRun
-	for i, m := range s.pending {
-		s.pending[i] = nil
-		if m != last && m.Ack() != nil {
-			continue // a delivery that is over comes again, and printed knows it
-		}
-		if n := len(runs) - 1; n >= 0 && runs[n].partition == m.Partition && runs[n].last+1 == m.Sequence {
-			runs[n].last++
-		} else {
-			runs = append(runs, printedRun{m.Partition, seqRange{m.Sequence, m.Sequence}})
-		}
-	}
-	s.pending, s.bytes = s.pending[:0], 0
-	s.acks.Go(func() {
-		if last.AckSync(ctx) != nil {
-			return
-		}
-		select {
-		case s.confirmed <- runs:
-		case <-ctx.Done():
-		}
-	})
-}
-
-// maxRanges bounds the memory of what was printed of a partition. Only redeliveries and other members make gaps.
-const maxRanges = 4096
-
-// ranges is a set of sequences, kept as sorted runs.
-type ranges struct{ runs []seqRange }
-
-type seqRange struct{ first, last uint64 }
-
-// add puts seq into the set and reports whether it is new. Beyond maxRanges the lowest run is forgotten.
-func (r *ranges) add(seq uint64) bool {
-	i := len(r.runs)
-	for i > 0 && r.runs[i-1].first > seq {
-		i--
-	}
-	// runs[i-1] is the last one that starts at or before seq
-	if i > 0 && seq <= r.runs[i-1].last {
-		return false
-	}
-	joinsLower := i > 0 && r.runs[i-1].last+1 == seq
-	joinsUpper := i < len(r.runs) && seq+1 == r.runs[i].first
-	switch {
-	case joinsLower && joinsUpper:
-		r.runs[i-1].last = r.runs[i].last
-		r.runs = append(r.runs[:i], r.runs[i+1:]...)
-	case joinsLower:
-		r.runs[i-1].last = seq
-	case joinsUpper:
-		r.runs[i].first = seq
-	default:
-		r.runs = append(r.runs, seqRange{})
-		copy(r.runs[i+1:], r.runs[i:])
-		r.runs[i] = seqRange{seq, seq}
-		if len(r.runs) > maxRanges {
-			r.runs = append(r.runs[:0], r.runs[1:]...)
-		}
-	}
-	return true
-}
-
-// remove takes gone out of the set.
-func (r *ranges) remove(gone seqRange) {
-	rest := make([]seqRange, 0, len(r.runs)+1)
-	for _, run := range r.runs {
-		if run.first < gone.first {
-			rest = append(rest, seqRange{run.first, min(run.last, gone.first-1)})
-		}
-		if run.last > gone.last {
-			rest = append(rest, seqRange{max(run.first, gone.last+1), run.last})
-		}
-	}
-	r.runs = rest
+	m.note("other members of group %q own all of topic %q (%s); waiting as a spare until one leaves. "+
+		"Use a different --group to receive every message", m.o.group, m.o.topic, countOf(int(m.consumer.Topic().Partitions), "partition"))
 }
