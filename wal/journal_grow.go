@@ -83,7 +83,7 @@ func (m *fileMaker) step(d Disk) {
 	op.FD, op.Off, op.Size, op.Flags, op.Buf, op.Path, op.Path2 = m.file.fd, 0, 0, 0, nil, "", ""
 	switch m.state {
 	case makeOpen:
-		op.Kind, op.Path, op.Flags = ring.Open, m.tmp, ring.Create|ring.Direct
+		op.Kind, op.Path, op.Flags = ring.Open, m.tmp, ring.Create|ring.Direct|ring.InPlace
 	case makeAllocate:
 		op.Kind, op.Size = ring.Allocate, m.file.size
 	case makeZero:

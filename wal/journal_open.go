@@ -57,7 +57,7 @@ func (rc *recoverer) openMark() error {
 func (rc *recoverer) makeMark(b []byte) error {
 	m := &rc.j.mark
 	tmp := m.path + tmpSuffix
-	op, err := rc.io.run(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.Direct})
+	op, err := rc.io.run(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.Direct | ring.InPlace})
 	if err != nil {
 		return err
 	}

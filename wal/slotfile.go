@@ -178,7 +178,7 @@ func (f *slotFile) make(io *blockingDisk, initial []byte) error {
 		copy(b[i*stateSlotLen:], f.current[:])
 	}
 	tmp := f.path + tmpSuffix
-	op, err := io.run(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.Direct})
+	op, err := io.run(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.Direct | ring.InPlace})
 	if err != nil {
 		return err
 	}

@@ -194,7 +194,7 @@ func (s *Store) newTable(path string, slotBytes, used int, point journalPoint, r
 		}
 		return true
 	}
-	s.do(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create}, func(op *ring.Op) {
+	s.do(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.InPlace}, func(op *ring.Op) {
 		if fail(op) {
 			return
 		}
