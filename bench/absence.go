@@ -79,7 +79,7 @@ func (a *absenceRun) run(ctx context.Context) (err error) {
 	}
 	a.away.d = nil
 	if err := a.fill(ctx, absenceFillSize, a.r.cfg.AbsentBytes); err != nil {
-		return fmt.Errorf("publish what the follower misses: %w", err)
+		return fmt.Errorf("publish while the follower is down: %w", err)
 	}
 	a.event = fmt.Sprintf("node %d was stopped and has missed %s", a.away.id, sizeName(int(a.r.cfg.AbsentBytes)))
 	away, err := a.rated(ctx, func() bool { return false })
@@ -122,7 +122,7 @@ func (a *absenceRun) run(ctx context.Context) (err error) {
 		return failed
 	}
 	if stretches == 1 {
-		return errors.New("the follower was hardly behind: more has to be published in its absence")
+		return errors.New("the follower's backlog was too small: raise --absent-bytes")
 	}
 	a.event = fmt.Sprintf("node %d has caught up", a.away.id)
 	after, err := a.rated(ctx, func() bool { return false })

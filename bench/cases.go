@@ -575,7 +575,7 @@ func killWhilePublishing(d *harness.Daemon, s *Sample, after time.Duration) erro
 	timer := time.AfterFunc(after, d.Kill)
 	defer timer.Stop()
 	if err := p.Run(0, nil); err == nil {
-		return errors.New("publishing went on after the broker was killed")
+		return errors.New("publishing continued after the broker was killed")
 	}
 	d.Kill()
 	return nil

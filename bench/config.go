@@ -166,7 +166,7 @@ func (c *Config) Validate() error {
 		check(n >= 1 && n <= maxPartitions, "partitions has %d: use 1 to %d", n, maxPartitions)
 	}
 	for _, n := range c.Members {
-		check(n >= 1 && n <= fewPartitions, "members has %d: use 1 to %d, as many as there are partitions", n, fewPartitions)
+		check(n >= 1 && n <= fewPartitions, "members has %d: use 1 to %d, the partition count", n, fewPartitions)
 	}
 	check(len(c.Workloads) > 0, "no workloads given")
 	for _, w := range c.Workloads {

@@ -193,7 +193,7 @@ func (c *Consumer) frame(op protocol.Op, payload []byte) error {
 		}
 		if f.RequestOp == protocol.OpAck {
 			if c.ackHead == len(c.acks) {
-				return errors.New("an answer to an ACK that was not sent")
+				return errors.New("response to an ACK that was not sent")
 			}
 			if due := c.acks[c.ackHead]; due != 0 {
 				record(c.ackedAt, c.at-due)
@@ -236,11 +236,11 @@ func (c *Consumer) message(payload []byte) error {
 		return err
 	}
 	if int(m.Partition) >= len(c.expect) {
-		return fmt.Errorf("a message of partition %d of a topic with %d", m.Partition, len(c.expect))
+		return fmt.Errorf("received a message from partition %d, but the topic has %d partitions", m.Partition, len(c.expect))
 	}
 	// Nothing is nacked, and partitions are shared before anything is published: each arrives in order without a hole.
 	if want := c.expect[m.Partition]; want != 0 && m.Sequence != want {
-		return fmt.Errorf("partition %d: sequence %d arrived, %d was next", m.Partition, m.Sequence, want)
+		return fmt.Errorf("partition %d: received sequence %d, expected %d", m.Partition, m.Sequence, want)
 	}
 	c.expect[m.Partition] = m.Sequence + 1
 	due := int64(0)

@@ -213,19 +213,19 @@ func endToEndGoals() (list []goal) {
 	for _, n := range []int{1, 4} {
 		v := plural(n, "member")
 		list = append(list,
-			goal{what: "end to end at a rate, " + v + ": p99 until arrival / disk p50", bound: 8, most: true, value: func(m *medians) (float64, bool) {
+			goal{what: "fixed-rate end to end, " + v + ": p99 until arrival / disk p50", bound: 8, most: true, value: func(m *medians) (float64, bool) {
 				return m.of("end-to-end", v, mortardName, kib, deliverP99) / m.of("disk", "", machineName, journalBlock(kib), p50), !m.bad
 			}},
-			goal{what: "end to end at a rate, " + v + ": p99 until the ACK's answer / disk p50", bound: 8, most: true, value: func(m *medians) (float64, bool) {
+			goal{what: "fixed-rate end to end, " + v + ": p99 until ACK confirmed / disk p50", bound: 8, most: true, value: func(m *medians) (float64, bool) {
 				return m.of("end-to-end", v, mortardName, kib, p99) / m.of("disk", "", machineName, journalBlock(kib), p50), !m.bad
 			}},
-			goal{what: "end to end at a rate, " + v + ": p99 until arrival / redis-always", bound: 0.6, most: true, value: func(m *medians) (float64, bool) {
+			goal{what: "fixed-rate end to end, " + v + ": p99 until arrival / redis-always", bound: 0.6, most: true, value: func(m *medians) (float64, bool) {
 				return m.of("end-to-end", v, mortardName, kib, deliverP99) / m.of("end-to-end", v, "redis-always", kib, deliverP99), !m.bad
 			}},
-			goal{what: "end to end at a rate, " + v + ": p99 until the ACK's answer / redis-always", bound: 0.6, most: true, value: func(m *medians) (float64, bool) {
+			goal{what: "fixed-rate end to end, " + v + ": p99 until ACK confirmed / redis-always", bound: 0.6, most: true, value: func(m *medians) (float64, bool) {
 				return m.of("end-to-end", v, mortardName, kib, p99) / m.of("end-to-end", v, "redis-always", kib, p99), !m.bad
 			}},
-			goal{what: "end to end flat out, " + v + " / best durable peer", bound: 3, value: func(m *medians) (float64, bool) {
+			goal{what: "end-to-end throughput, " + v + " / best durable peer", bound: 3, value: func(m *medians) (float64, bool) {
 				return m.of("end-to-end-max", v, mortardName, kib, msgsPerSec) / m.best("end-to-end-max", v, kib, msgsPerSec), !m.bad
 			}})
 	}

@@ -166,12 +166,12 @@ func machineTimes() (busy, idle, stolen float64, err error) {
 	line, _, _ := bytes.Cut(text, []byte("\n"))
 	f := strings.Fields(string(line))
 	if len(f) < 9 || f[0] != "cpu" {
-		return 0, 0, 0, fmt.Errorf("unexpected form of /proc/stat: %q", line)
+		return 0, 0, 0, fmt.Errorf("unexpected format of /proc/stat: %q", line)
 	}
 	for i, text := range f[1:9] {
 		v, err := strconv.ParseFloat(text, 64)
 		if err != nil {
-			return 0, 0, 0, fmt.Errorf("unexpected form of /proc/stat: %q", line)
+			return 0, 0, 0, fmt.Errorf("unexpected format of /proc/stat: %q", line)
 		}
 		switch i {
 		case 3, 4:

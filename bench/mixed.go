@@ -238,7 +238,7 @@ func (m *mixedRun) run(ctx context.Context) error {
 func (m *mixedRun) handler(g *mixedGroup) client.Handler {
 	return func(_ context.Context, msg *client.Message) error {
 		if len(msg.Value) != mixedSize {
-			return fmt.Errorf("a message of %d bytes", len(msg.Value))
+			return fmt.Errorf("unexpected message size %d", len(msg.Value))
 		}
 		index := binary.BigEndian.Uint64(msg.Value[stampBytes:])
 		if index >= m.total {

@@ -155,7 +155,7 @@ func (p *peerPublisher) reap() error {
 	}
 	p.have = copy(p.read, p.read[n:p.have])
 	if p.have == len(p.read) {
-		return fmt.Errorf("an answer of more than %d bytes", len(p.read))
+		return fmt.Errorf("response exceeds %d bytes", len(p.read))
 	}
 	if len(reply) > 0 {
 		_, err = conn.Write(reply)
@@ -167,7 +167,7 @@ func (p *peerPublisher) reap() error {
 func (p *peerPublisher) acknowledged(id uint64, all bool) {
 	low := p.low.Load()
 	if id >= p.next.Load() || (id < low && !all) {
-		p.stray = fmt.Errorf("an answer for message %d, of which none is due", id)
+		p.stray = fmt.Errorf("unexpected response for message %d", id)
 		return
 	}
 	first := id
@@ -246,7 +246,7 @@ func (p *peerPublisher) sendRated(rate float64, total uint64, failed *atomic.Boo
 			p.put(i, due)
 		}
 		if err := p.flush(i); err != nil {
-			return fmt.Errorf("publish at a rate: %w", err)
+			return fmt.Errorf("fixed-rate publish: %w", err)
 		}
 	}
 	return nil
@@ -265,7 +265,7 @@ func (p *peerPublisher) receiveRated() error {
 			if errors.Is(err, net.ErrClosed) {
 				return err
 			}
-			return fmt.Errorf("publish at a rate: %w", err)
+			return fmt.Errorf("fixed-rate publish: %w", err)
 		}
 	}
 	return nil

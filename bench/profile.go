@@ -255,7 +255,7 @@ func writeTop(w io.Writer, kind string, stacks []stack) {
 		return
 	}
 	byFlat, byCum := largest(flat), largest(cum)
-	fmt.Fprint(w, "\n| by itself | | with what it called | |\n|---|---|---|---|\n")
+	fmt.Fprint(w, "\n| flat | | cumulative | |\n|---|---|---|---|\n")
 	for i := range min(summaryLines, len(byCum)) {
 		a, b := "", byCum[i]
 		av := ""

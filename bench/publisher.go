@@ -263,13 +263,13 @@ func (p *Publisher) answer(op protocol.Op, payload []byte, i uint64) (bool, erro
 			return false, err
 		}
 		if f.RequestOp != protocol.OpPub {
-			return false, fmt.Errorf("an answer to %v in place of one to PUB", f.RequestOp)
+			return false, fmt.Errorf("received a response to %v, expected one to PUB", f.RequestOp)
 		}
 		if err := res.Decode(f.Result); err != nil {
 			return false, err
 		}
 		if res.Flags&protocol.ResultFlagDeduplicated != 0 {
-			return false, errors.New("the broker takes a message for one that it has: nothing was written")
+			return false, errors.New("the broker treated a new message as a duplicate: nothing was written")
 		}
 		return true, nil
 	case protocol.OpErr:

@@ -83,7 +83,7 @@ func (r *ratedRun) send(count uint64) error {
 		}
 		r.sent.Store(i)
 		if _, err := r.p.conn.Write(r.p.frames[first*size : (first+n)*size]); err != nil {
-			return fmt.Errorf("publish at a rate: %w", err)
+			return fmt.Errorf("fixed-rate publish: %w", err)
 		}
 	}
 	return nil
@@ -99,7 +99,7 @@ func (r *ratedRun) receive(warm, count uint64) error {
 		}
 		t := now()
 		if i >= r.sent.Load() {
-			return fmt.Errorf("publish at a rate: %v without a request", f.Op)
+			return fmt.Errorf("fixed-rate publish: %v without a request", f.Op)
 		}
 		ok := false
 		if ok, err = r.p.answer(f.Op, f.Payload, i); err != nil {
@@ -116,7 +116,7 @@ func (r *ratedRun) receive(warm, count uint64) error {
 		r.p.completed.Add(1)
 	}
 	if err != nil && !errors.Is(err, net.ErrClosed) {
-		return fmt.Errorf("publish at a rate: %w", err)
+		return fmt.Errorf("fixed-rate publish: %w", err)
 	}
 	return err
 }

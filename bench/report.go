@@ -193,7 +193,7 @@ var parts = []struct {
 }{
 	{"published", func(s *Sample) *Quantiles { return s.PublishLatency }},
 	{"arrived", func(s *Sample) *Quantiles { return s.DeliverLatency }},
-	{"ACK answered", func(s *Sample) *Quantiles { return s.Latency }},
+	{"ACK confirmed", func(s *Sample) *Quantiles { return s.Latency }},
 }
 
 // sheet is one table of a report.
@@ -227,7 +227,7 @@ func mainSheet(list []*group) sheet {
 
 // detailSheet has the figures that only some cases have.
 func detailSheet(list []*group) sheet {
-	s := sheet{title: "Further figures", columns: []string{"case", "system", "what", "value"}}
+	s := sheet{title: "Other measurements", columns: []string{"case", "system", "what", "value"}}
 	for _, g := range list {
 		for _, k := range sortedKeys(g.samples[0].Values) {
 			s.rows = append(s.rows, []string{g.name(), g.system, k, g.spread(func(s *Sample) float64 { return s.Values[k] }).String()})
@@ -430,7 +430,7 @@ func ratios(list []*group) []ratio {
 				add(g.name()+": MB/s / disk write MB/s", g.spread(mbPerSec).median, big.spread(mbPerSec).median)
 			}
 			if shared := find(list, sharedDiskName, "", machineName, g.size); shared != nil && g.variant == "pipelined" {
-				add(g.name()+": msgs/s / what the disk takes of three nodes", g.spread(msgsPerSec).median, shared.spread(msgsPerSec).median)
+				add(g.name()+": msgs/s / disk limit for three nodes", g.spread(msgsPerSec).median, shared.spread(msgsPerSec).median)
 			}
 			if big != nil {
 				most := func(s *Sample) float64 { return max(s.MBPerSec, s.Values["pwritev2_mb_per_s"]) } // fio's memory has ordinary pages

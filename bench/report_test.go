@@ -63,7 +63,7 @@ func TestWriteTable_GivesMediansRangesAndComparisons(t *testing.T) {
 		"1024 partitions / 1 0.90 >= 0.85 met",
 		"3 nodes, 1KiB: 1 000 messages/s 60.0 >= 100 missed",
 		"cluster 1KiB, pipelined: MB/s written to the disk / disk write MB/s 0.65",
-		"end to end at a rate, 1 member: p99 until arrival / disk p50 7.50 <= 8 met",
+		"fixed-rate end to end, 1 member: p99 until arrival / disk p50 7.50 <= 8 met",
 		"restart (killed) with 10GiB / with 1GiB 1.25 <= 1.5 met",
 		"peak memory with 10GiB / with 1GiB 1.40 <= 1.3 missed",
 		"3 nodes: publish p99 while one catches up / while all are healthy 2.50 <= 3 met",

@@ -9,7 +9,7 @@
 //	coordinator  metadata, groups, the delivery ledger, delivery (engine/coord)
 //
 // They share nothing but committed rounds, which are immutable and reference-counted, and a few atomic counters. See
-// docs/design.md for the way of a publish and of a delivery through them.
+// docs/internals/architecture.md for the path of a publish and of a delivery.
 package engine
 
 import (
@@ -29,6 +29,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -159,7 +160,7 @@ func (h recovery) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) 
 	case wal.SnapshotDedup:
 		return h.e.shards[h.journal].dedup.restore(data)
 	default:
-		return fmt.Errorf("snapshot of an unknown kind %d", kind)
+		return fmt.Errorf("unknown snapshot kind %d", kind)
 	}
 }
 
@@ -175,7 +176,7 @@ func (h recovery) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error 
 		}
 		return nil
 	default:
-		return fmt.Errorf("record of an unknown stream kind %d", s.Kind)
+		return fmt.Errorf("record has unknown stream kind %d", s.Kind)
 	}
 }
 
@@ -289,8 +290,8 @@ func (e *Engine) checkMounted(shard int) error {
 	if slices.ContainsFunc(list, func(f os.DirEntry) bool { return f.Name() != "lost+found" }) {
 		return nil
 	}
-	return fmt.Errorf("%s is empty, but there have been topics: if a device belongs there, mount it; if what it had is lost, put a file into "+
-		"that directory, and its partitions begin anew", dir)
+	return fmt.Errorf("%s is empty, but this broker has had topics: if a device belongs there, mount it; if its data is lost, create a file in "+
+		"that directory to start with empty partitions", dir)
 }
 
 // knowDeleted tells shards and stores which topics are deleted already. In a cluster records of them may still come, in rounds from
@@ -339,7 +340,7 @@ func (e *Engine) beyondRepair() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.dedupLost != nil {
-		return fmt.Errorf("%w: the producers' windows: %w", wal.ErrCorrupt, e.dedupLost)
+		return fmt.Errorf("%w: producer deduplication state: %w", wal.ErrCorrupt, e.dedupLost)
 	}
 	i := slices.IndexFunc(e.quarantined, isMetadata)
 	if i < 0 || !slices.ContainsFunc(e.quarantined, func(q wal.QuarantineReport) bool { return !isMetadata(q) }) {
@@ -354,7 +355,7 @@ func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
 		if len(r.Unwritten) == 0 {
 			continue
 		}
-		e.log.Warn("the disk is full: publishes are refused until there is space; everything can be read", "journal", i)
+		e.log.Warn("the disk is full; publishes are refused until space is freed, and reads continue", logevent.StartedWithFullDisk.Attr(), "journal", i)
 		e.shards[i].unwritten = r.Unwritten[len(r.Unwritten)-1].Number
 		for _, round := range r.Unwritten {
 			e.coord.RestoreTail(i, round)
@@ -367,13 +368,14 @@ func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
 // report tells the operator what the recovery of a journal found, and keeps what is not served.
 func (e *Engine) report(journal int, r *wal.Recovery) {
 	log := e.log.With("journal", journal)
-	log.Info("recovered", "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes, "took", r.Duration)
+	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes, "took", r.Duration)
 	if r.Torn != nil {
-		log.Info("an append that never became durable was cut off the journal", "what", r.Torn)
+		log.Info("truncated an incomplete write at the end of the journal", logevent.TornWriteTruncated.Attr(), "what", r.Torn)
 	}
 	if r.DedupLost != nil {
 		e.dedupLost = r.DedupLost
-		log.Warn("the windows of producers are incomplete: a publish from before the crash that is sent again may be stored twice", "err", r.DedupLost)
+		log.Warn("producer deduplication state is incomplete; a resent publish from before the crash may be stored twice",
+			logevent.DedupIncomplete.Attr(), "err", r.DedupLost)
 	}
 	if c := e.opts.cluster; c != nil && (r.Metadata != nil || len(r.Quarantined) > 0) {
 		c.damaged(journal)
@@ -384,7 +386,7 @@ func (e *Engine) report(journal int, r *wal.Recovery) {
 	}
 	e.quarantine(r.Quarantined...)
 	for _, q := range r.Quarantined {
-		log.Error("quarantined: not served until it is repaired", "stream", q.Stream, "path", q.Path, "report", q.Report, "cause", q.Cause)
+		log.Error("quarantined data is unavailable until it is repaired", logevent.StartedWithQuarantine.Attr(), "stream", q.Stream, "path", q.Path, "report", q.Report, "cause", q.Cause)
 		if q.Stream.Kind == wal.Messages {
 			p := e.shards[journal].partitionOf(q.Stream.Topic, q.Stream.Partition)
 			p.refusal, p.endLost = quarantinedText, !q.EndKnown
@@ -501,7 +503,7 @@ func (e *Engine) shareDisks() {
 		var st unix.Stat_t
 		if !e.opts.Stepped { // that is on one disk
 			if err := unix.Stat(e.shardDir(i), &st); err != nil {
-				e.log.Warn("finding out which device a shard is on", "shard", i, "err", err)
+				e.log.Warn("cannot identify the shard's device", logevent.ShardDeviceUnknown.Attr(), "shard", i, "err", err)
 				continue
 			}
 		}
@@ -530,7 +532,7 @@ func (e *Engine) Close(ctx context.Context) error {
 		return err
 	}
 	if err := e.sleeper.Close(); err != nil {
-		e.log.Warn("closing what the coordinator slept on", "err", err)
+		e.log.Warn("failed to close the coordinator's eventfd", logevent.IOCloseFailed.Attr(), "err", err)
 	}
 	for _, s := range e.shards {
 		s.inbox.Push(message{kind: msgClose})

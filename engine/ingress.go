@@ -151,7 +151,7 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		}
 	}
 	if !ok && registry.Deleted(p.TopicID) {
-		return nil, 0, protocol.CodeUnknownTopic, "the topic was deleted; one that was created anew under its name has another id: DECLARE it, or make a new Producer"
+		return nil, 0, protocol.CodeUnknownTopic, "the topic was deleted; a recreated topic has a different id: DECLARE it again, or create a new Producer"
 	}
 	if !ok {
 		return nil, 0, protocol.CodeUnknownTopic, "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
@@ -163,7 +163,7 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		return nil, 0, protocol.CodeReadOnlyDegraded, "a node of the cluster is too old for messages with a delay, or was not seen yet since this one has started: upgrade all nodes; one that is away is waited for at most 5 minutes"
 	}
 	if topic.Name[0] == '$' {
-		return nil, 0, protocol.CodeInvalidTopic, "topics whose names begin with '$' are written by the broker alone: publish to a topic of your own"
+		return nil, 0, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: publish to another topic"
 	}
 	partition = p.Partition
 	if partition == protocol.AnyPartition {
@@ -182,7 +182,7 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		}
 	}
 	if partition >= topic.Partitions {
-		return nil, 0, protocol.CodeUnknownPartition, "the topic has fewer partitions than that: DECLARE tells their number"
+		return nil, 0, protocol.CodeUnknownPartition, "the partition does not exist: DECLARE returns the topic's partition count"
 	}
 	return topic, partition, 0, ""
 }

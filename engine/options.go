@@ -144,23 +144,23 @@ func (o *Options) Validate() error {
 	check(o.JournalFileBytes >= smallest && o.JournalFileBytes <= maxJournalFileBytes && o.JournalFileBytes%4096 == 0,
 		"journal_file_bytes is %d: use a multiple of 4096 from %d to %d", o.JournalFileBytes, smallest, maxJournalFileBytes)
 	check(o.JournalMaxFiles >= 2 && o.JournalMaxFiles <= 1024, "journal_max_files is %d: use 2 to 1024", o.JournalMaxFiles)
-	check(o.JournalMinFiles >= 2 && o.JournalMinFiles <= max(o.JournalMaxFiles, 2), "a journal begins with %d files: use 2 to journal_max_files", o.JournalMinFiles)
+	check(o.JournalMinFiles >= 2 && o.JournalMinFiles <= max(o.JournalMaxFiles, 2), "the initial journal file count is %d: use 2 to journal_max_files", o.JournalMinFiles)
 	check(o.MemoryBytes >= minMemoryBytes, "memory_bytes is %d: use at least %d", o.MemoryBytes, minMemoryBytes)
 	check(o.MemoryBytes < minMemoryBytes || o.TailBytes >= minTailBytes && o.TailBytes <= o.MemoryBytes/2,
 		"tail_bytes is %d: use %d to half of memory_bytes (%d)", o.TailBytes, minTailBytes, o.MemoryBytes)
 	check(o.ScrubBytes == 0 || o.ScrubBytes >= minScrubBytes && o.ScrubBytes <= maxScrubBytes,
-		"scrub_bytes_per_second is %d: use %d to %d, or 0 to read nothing", o.ScrubBytes, minScrubBytes, int64(maxScrubBytes))
-	check(o.ScrubAfter >= 0 && o.ScrubEvery >= 0, "a scrub begins %v after the start and every %v: use no negative times", o.ScrubAfter, o.ScrubEvery)
-	check(o.MaxOpenFiles >= 0, "at most %d open files: allow at least %d", o.MaxOpenFiles, minOpenFiles)
+		"scrub_bytes_per_second is %d: use %d to %d, or 0 to disable scrubbing", o.ScrubBytes, minScrubBytes, int64(maxScrubBytes))
+	check(o.ScrubAfter >= 0 && o.ScrubEvery >= 0, "the scrub delay is %v and the interval %v: neither may be negative", o.ScrubAfter, o.ScrubEvery)
+	check(o.MaxOpenFiles >= 0, "the open file limit is %d: allow at least %d", o.MaxOpenFiles, minOpenFiles)
 	check(o.PartitionDefaultCount >= 1 && o.PartitionDefaultCount <= maxPartitionsPerTopic,
 		"partition_default_count is %d: use 1 to %d", o.PartitionDefaultCount, maxPartitionsPerTopic)
 	check(o.DeliveryMaxAttempts >= 1, "delivery_max_attempts is %d: use at least 1", o.DeliveryMaxAttempts)
 	check(o.DeliveryLease > 0, "delivery_lease_ms is %v: use at least 1", o.DeliveryLease)
 	check(o.PollMaxWait >= time.Millisecond, "poll_max_wait_ms is %v: use at least 1", o.PollMaxWait)
 	check(o.CreditInitialCount >= 1 && o.CreditInitialCount <= 65535, "credit_initial_count is %d: use 1 to 65535", o.CreditInitialCount)
-	check(o.RetentionEvery >= 0, "retention is looked at every %v: use no negative time", o.RetentionEvery)
+	check(o.RetentionEvery >= 0, "the retention check interval is %v: it must not be negative", o.RetentionEvery)
 	check(o.DLQRetention == 0 || o.DLQRetention >= coord.MinRetention && o.DLQRetention <= coord.MaxRetention,
-		"dlq_retention_ms is %d: use %d to %d, or 0 to keep dead letters for good", o.DLQRetention.Milliseconds(),
+		"dlq_retention_ms is %d: use %d to %d, or 0 to keep dead letters forever", o.DLQRetention.Milliseconds(),
 		coord.MinRetention.Milliseconds(), coord.MaxRetention.Milliseconds())
 	check(o.MetadataSnapshotRecords >= 1, "metadata_snapshot_records is %d: use at least 1", o.MetadataSnapshotRecords)
 	switch o.IOBackend {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -206,7 +207,7 @@ func (s *shard) giveBack() {
 	runtime.LockOSThread() // for the ring
 	defer runtime.UnlockOSThread()
 	if err := s.begin(); err != nil {
-		s.log.Error("closing the journal", "err", err)
+		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
 		return
 	}
 	s.end()
@@ -219,11 +220,11 @@ func (s *shard) end() {
 		s.repl.release()
 	}
 	if err := s.journal.Close(waiter{d}); err != nil && s.failure.Load() == nil {
-		s.log.Error("closing the journal", "err", err)
+		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
 	}
 	s.device.clear()
 	if err := d.Close(); err != nil {
-		s.log.Error("closing the shard's ring", "err", err)
+		s.log.Error("failed to close the shard's I/O ring", logevent.IOCloseFailed.Attr(), "err", err)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -278,7 +279,7 @@ func (s *shard) flushClients() {
 
 // stop refuses everything from now on; any goroutine may call it. The first reason is kept.
 func (s *shard) stop(err error) bool {
-	text := "the broker's disk failed and it takes no writes until it is restarted: see its log"
+	text := "the broker's disk failed; writes are refused until it is restarted: see its log"
 	if !s.failure.CompareAndSwap(nil, &refusal{protocol.CodeReadOnlyDegraded, text}) {
 		return false
 	}
@@ -289,7 +290,7 @@ func (s *shard) stop(err error) bool {
 // fail stops the shard for good: nothing more is acknowledged.
 func (s *shard) fail(err error) {
 	if s.stop(fmt.Errorf("shard %d: %w", s.id, err)) {
-		s.log.Error("the journal failed: no more writes until a restart; check the disk", "err", err)
+		s.log.Error("the journal failed; writes are refused until a restart; check the disk", logevent.ShardFailed.Attr(), "err", err)
 	}
 	s.refuseUncommitted(s.failure.Load())
 	if s.journal.Err() != nil {

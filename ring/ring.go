@@ -8,7 +8,8 @@
 //	       └─► data workers ────────┤ Poll / Wait ──► Op.Done
 //	       └─► file workers ────────┘
 //
-// io_uring needs the build tag uring and, because of its library, the linker flag -checklinkname=0 (see README). Without
+// io_uring needs the build tag uring and, because of its library, the linker flag -checklinkname=0 (see
+// docs/operating/install.md). Without
 // them, or where the kernel refuses, New falls back and Reason tells why.
 //
 // # Goroutines
@@ -29,6 +30,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // Backend selects how data operations run.
@@ -144,10 +147,10 @@ func newRing(opts Options, makeUring func(entries int, r *Ring) (backend, error)
 			return r, nil
 		}
 		if opts.Backend == Uring {
-			return nil, fmt.Errorf("ring: io_uring can't be used: %w", err)
+			return nil, fmt.Errorf("ring: io_uring is unavailable: %w", err)
 		}
 		r.reason = err.Error()
-		r.log.Warn("io_uring can't be used, disk operations go through pread and pwrite", "reason", r.reason)
+		r.log.Warn("io_uring is unavailable; falling back to pread and pwrite", logevent.UringUnavailable.Attr(), "reason", r.reason)
 	case Pread:
 		r.reason = "the pread backend was asked for"
 	default:
@@ -382,7 +385,7 @@ func (r *Ring) runFile(op *Op) {
 
 func (r *Ring) logDirectRefused(path string) {
 	r.directRefused.Do(func() {
-		r.log.Warn("the file system refuses O_DIRECT, its files go through the page cache", "path", path)
+		r.log.Warn("the file system does not support O_DIRECT; using the page cache", logevent.DirectIOUnavailable.Attr(), "path", path)
 	})
 }
 

@@ -29,7 +29,7 @@ var wakeUp = [8]byte{1}
 func NewSleeper() (*Sleeper, error) {
 	fd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
-		return nil, fmt.Errorf("eventfd to sleep on: %w (is the limit of open files reached?)", err)
+		return nil, fmt.Errorf("create eventfd: %w (check the open file limit)", err)
 	}
 	return &Sleeper{fd: fd}, nil
 }

@@ -71,12 +71,12 @@ func setup(entries int, choices []uint32) (*giouring.Ring, uint32, error) {
 // check refuses a kernel that lacks what the backend relies on.
 func check(ring *giouring.Ring, params *setupParams) error {
 	if missing := needFeatures &^ params.features; missing != 0 {
-		return fmt.Errorf("kernel %s is too old for it (features %#x are missing): Linux %s or newer is needed",
+		return fmt.Errorf("kernel %s is too old for io_uring (features %#x are missing): Linux %s or newer is needed",
 			kernelRelease(), missing, needKernel)
 	}
 	probe, err := ring.GetProbeRing()
 	if err != nil {
-		return fmt.Errorf("io_uring_register, asking for the supported operations: %w", err)
+		return fmt.Errorf("io_uring_register (probing supported operations): %w", err)
 	}
 	for _, op := range [...]uint8{giouring.OpRead, giouring.OpWrite, giouring.OpFsync, giouring.OpPollAdd} {
 		if !probe.IsSupported(op) {
@@ -85,7 +85,7 @@ func check(ring *giouring.Ring, params *setupParams) error {
 	}
 	// The ring is disabled, which is what the kernel says if a filter lets it.
 	if _, err := ring.Enter(0, 0, 0, nil); !errors.Is(err, unix.EBADFD) {
-		return fmt.Errorf("a security policy forbids io_uring_enter to this process (%w): run with a seccomp profile that allows io_uring_setup, "+
+		return fmt.Errorf("a security policy blocks io_uring_enter for this process (%w): run with a seccomp profile that allows io_uring_setup, "+
 			"io_uring_enter and io_uring_register", err)
 	}
 	return nil
@@ -132,22 +132,22 @@ func explain(err error, env environment) error {
 	case errors.Is(err, unix.ENOSYS):
 		what = "kernel " + env.kernel + " has no io_uring (it needs " + needKernel + " or newer, built with CONFIG_IO_URING)"
 	case errors.Is(err, unix.EPERM) && env.disabled == "2":
-		what = "io_uring is switched off on this machine: sysctl kernel.io_uring_disabled is 2, set it to 0"
+		what = "io_uring is disabled on this machine: sysctl kernel.io_uring_disabled is 2, set it to 0"
 	case errors.Is(err, unix.EPERM) && env.disabled == "1":
-		what = "io_uring is reserved to privileged processes: sysctl kernel.io_uring_disabled is 1, set it to 0 or add this " +
+		what = "io_uring is restricted to privileged processes: sysctl kernel.io_uring_disabled is 1, set it to 0 or add this " +
 			"user's group to kernel.io_uring_group"
 	case (errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES)) && env.seccomp:
-		what = "a seccomp filter forbids io_uring to this process (container runtimes install one): run with a profile that " +
+		what = "a seccomp filter blocks io_uring for this process (container runtimes install one): run with a profile that " +
 			"allows io_uring_setup, io_uring_enter and io_uring_register"
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
-		what = "a security policy of this machine forbids io_uring to this process (SELinux, AppArmor or the like)"
+		what = "a security policy blocks io_uring for this process (SELinux, AppArmor or the like)"
 	case errors.Is(err, unix.ENOMEM):
 		what = "no memory for the rings: RLIMIT_MEMLOCK is " + memlockText(env.memlock) +
 			" (ulimit -l); raise it, lower the number of rings or their entries, or add memory"
 	case errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE):
 		what = "too many open files: raise RLIMIT_NOFILE (ulimit -n)"
 	case errors.Is(err, unix.EINVAL):
-		what = "kernel " + env.kernel + " refuses even the plainest set-up flags: Linux " + needKernel + " or newer is needed"
+		what = "kernel " + env.kernel + " rejects the basic io_uring setup flags: Linux " + needKernel + " or newer is needed"
 	default:
 		return fmt.Errorf("%s: %w", call, err)
 	}

@@ -291,14 +291,14 @@ func TestNew_FallsBackUnderSeccomp(t *testing.T) {
 		reportUnderSeccomp(t)
 		return
 	}
-	for errno, want := range map[string]string{"EPERM": "seccomp filter forbids", "ENOSYS": "seccomp filter hides", "ENOMEM": "RLIMIT_MEMLOCK", "enter": "forbids io_uring_enter"} {
+	for errno, want := range map[string]string{"EPERM": "seccomp filter blocks", "ENOSYS": "seccomp filter hides", "ENOMEM": "RLIMIT_MEMLOCK", "enter": "blocks io_uring_enter"} {
 		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
 		cmd.Env = append(os.Environ(), forbidden+"="+errno)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Errorf("%s: %v\n%s", errno, err, out)
 		}
-		for _, part := range []string{"auto: pread: ", "forced: ring: io_uring can't be used: ", want, "works: true"} {
+		for _, part := range []string{"auto: pread: ", "forced: ring: io_uring is unavailable: ", want, "works: true"} {
 			if !bytes.Contains(out, []byte(part)) {
 				t.Errorf("%s: %q is missing in\n%s", errno, part, out)
 			}

@@ -54,7 +54,7 @@ func (s Set) Parse(prefix string, out io.Reader) error {
 
 // Limits say which differences count as a regression.
 type Limits struct {
-	// Time is by which part a time may grow, Alpha how improbable the difference must be by chance.
+	// Time is allowed slowdown, as a fraction, Alpha how improbable the difference must be by chance.
 	Time, Alpha float64
 	// Allocations is by how many an operation's or a message's may grow: less than one, for they are means.
 	Allocations float64

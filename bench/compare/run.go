@@ -23,7 +23,7 @@ type Options struct {
 	Packages []string
 	// Match selects benchmarks, as go test -bench does.
 	Match string
-	// Count is how often each runs in each tree, Benchtime how long, as go test -benchtime.
+	// Count is number of runs of each benchmark in each tree, Benchtime how long, as go test -benchtime.
 	Count     int
 	Benchtime string
 	// Log gets the progress.

@@ -72,21 +72,21 @@ func amqpNext(b []byte) (f amqpFrame, n int, err error) {
 	}
 	size := int64(binary.BigEndian.Uint32(b[3:]))
 	if size > 64<<20 {
-		return f, 0, fmt.Errorf("amqp: a frame of %d bytes", size)
+		return f, 0, fmt.Errorf("amqp: invalid frame size %d", size)
 	}
 	n = int(size) + amqpFrameOverhead
 	if len(b) < n {
 		return f, 0, nil
 	}
 	if b[n-1] != amqpEnd {
-		return f, 0, errors.New("amqp: a frame without its end")
+		return f, 0, errors.New("amqp: missing frame terminator")
 	}
 	f.kind, f.args = b[0], b[7:n-1]
 	if f.kind != amqpMethod {
 		return f, n, nil
 	}
 	if len(f.args) < 4 {
-		return f, 0, errors.New("amqp: a method without its number")
+		return f, 0, errors.New("amqp: truncated method frame")
 	}
 	f.id, f.args = amqpID(binary.BigEndian.Uint32(f.args)), f.args[4:]
 	if f.id == amqpConnectionClose || f.id == amqpChannelClose {
@@ -149,7 +149,7 @@ func amqpAppendContent(dst, body []byte, frameMax int) []byte {
 // amqpAck reads the arguments of an ack or nack: delivery tag and "multiple".
 func amqpAck(args []byte) (tag uint64, all bool, err error) {
 	if len(args) < 9 {
-		return 0, false, errors.New("amqp: an ack without its arguments")
+		return 0, false, errors.New("amqp: truncated basic.ack")
 	}
 	return binary.BigEndian.Uint64(args), args[8]&1 != 0, nil
 }
@@ -157,7 +157,7 @@ func amqpAck(args []byte) (tag uint64, all bool, err error) {
 // amqpDeliveryTag reads the tag behind basic.deliver's first argument, the consumer's name.
 func amqpDeliveryTag(args []byte) (uint64, error) {
 	if len(args) < 1 || len(args) < 1+int(args[0])+8 {
-		return 0, errors.New("amqp: a delivery without its arguments")
+		return 0, errors.New("amqp: truncated basic.deliver")
 	}
 	return binary.BigEndian.Uint64(args[1+int(args[0]):]), nil
 }
@@ -174,7 +174,7 @@ func amqpExchange(c net.Conn, out []byte, answer amqpID, check func(args []byte)
 			return 0, err
 		}
 		if f.kind != amqpMethod || f.id != answer {
-			return 0, fmt.Errorf("amqp: frame type %d, method %#x in place of %#x", f.kind, f.id, answer)
+			return 0, fmt.Errorf("amqp: frame type %d, method %#x, expected %#x", f.kind, f.id, answer)
 		}
 		if check != nil {
 			err = check(f.args)
@@ -192,7 +192,7 @@ func amqpConnect(c net.Conn) (frameMax int, err error) {
 	err = amqpCall(c, 0, amqpConnectionStartOK, amqpArgs{}.table().str("PLAIN").longStr("\x00guest\x00guest").str("en_US"), amqpConnectionTune,
 		func(args []byte) error {
 			if len(args) < 8 {
-				return errors.New("amqp: a tune without its arguments")
+				return errors.New("amqp: truncated connection.tune")
 			}
 			channels = binary.BigEndian.Uint16(args)
 			frameMax = int(min(binary.BigEndian.Uint32(args[2:]), math.MaxInt32))

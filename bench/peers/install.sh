@@ -56,5 +56,5 @@ for peer in "$@"; do
     ;;
   esac
 done
-command -v fio >/dev/null || debian fio || echo "without fio the harness's own disk probe is all there is" >&2
+command -v fio >/dev/null || debian fio || echo "fio is not installed; using the built-in disk probe only" >&2
 echo "installed: $*"

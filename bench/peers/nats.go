@@ -324,14 +324,14 @@ func (p *natsProducer) Answers(b, out []byte, done func(uint64, bool)) (int, []b
 // natsAckID checks that an answer acknowledges a message and returns its id.
 func natsAckID(m *natsMessage) (uint64, error) {
 	if m.status != "" {
-		return 0, fmt.Errorf("nats: a publish was answered with status %s", m.status)
+		return 0, fmt.Errorf("nats: publish failed with status %s", m.status)
 	}
 	if bytes.Contains(m.body, []byte(`"error"`)) {
 		return 0, fmt.Errorf("nats: a publish was refused: %s", m.body)
 	}
 	id, err := strconv.ParseUint(string(m.subject[bytes.LastIndexByte(m.subject, '.')+1:]), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("nats: an answer to %.100q", m.subject)
+		return 0, fmt.Errorf("nats: unexpected response to %.100q", m.subject)
 	}
 	return id, nil
 }
@@ -405,7 +405,7 @@ func (c *natsMember) Take(b, out []byte, in bench.Inbox) (int, []byte, error) {
 		case natsMsg:
 			if m.status != "" {
 				if m.status != "404" && m.status != "408" {
-					return off, out, fmt.Errorf("nats: a pull was answered with status %s", m.status)
+					return off, out, fmt.Errorf("nats: pull failed with status %s", m.status)
 				}
 				c.asked -= min(c.asked, m.pending)
 				continue
@@ -452,7 +452,7 @@ type natsMessage struct {
 	pending              int    // its Nats-Pending-Messages
 }
 
-var errNATSForm = errors.New("nats: a message of unknown form")
+var errNATSForm = errors.New("nats: malformed message")
 
 // natsNext takes one message off b; n is 0 where it is incomplete.
 func natsNext(b []byte) (m natsMessage, n int, err error) {

@@ -36,7 +36,7 @@ func nsqPeers() []*bench.Peer {
 	}
 	// Neither is durable: even with sync-every 1 the flush follows the answer.
 	return []*bench.Peer{
-		peer("nsq-sync", "nsqd, everything through the disk queue, a flush per message (behind the answer)", "--mem-queue-size=0", "--sync-every=1"),
+		peer("nsq-sync", "nsqd, everything through the disk queue, a flush per message (after the response)", "--mem-queue-size=0", "--sync-every=1"),
 		peer("nsq-default", "nsqd, defaults: 10 000 messages in memory, the rest in the disk queue"),
 	}
 }
@@ -104,7 +104,7 @@ func nsqDial(ctx context.Context, addr string) (net.Conn, error) {
 func nsqOK(b []byte) (int, error) {
 	kind, body, n, err := nsqNext(b)
 	if err == nil && n > 0 && (kind != nsqResponse || string(body) != "OK") {
-		err = fmt.Errorf("nsq: answered with %.200q", body)
+		err = fmt.Errorf("nsq: unexpected response %.200q", body)
 	}
 	return n, err
 }
@@ -165,7 +165,7 @@ func (p *nsqProducer) Answers(b, out []byte, done func(uint64, bool)) (int, []by
 		case kind == nsqResponse && string(body) == nsqBeat:
 			out = append(out, nsqBeatBack...)
 		default:
-			return off, out, fmt.Errorf("nsq: answered with %.200q", body)
+			return off, out, fmt.Errorf("nsq: unexpected response %.200q", body)
 		}
 	}
 	if p.next > answered {
@@ -210,10 +210,10 @@ func (c *nsqConsumer) Take(b, out []byte, in bench.Inbox) (int, []byte, error) {
 			continue
 		}
 		if kind != nsqMessage {
-			return off, out, fmt.Errorf("nsq: answered with %.200q", body)
+			return off, out, fmt.Errorf("nsq: unexpected response %.200q", body)
 		}
 		if len(body) < nsqMessageHead {
-			return off, out, errors.New("nsq: a message without its header")
+			return off, out, errors.New("nsq: truncated message header")
 		}
 		in.Message(body[nsqMessageHead:])
 		out = append(out, "FIN "...)
@@ -230,7 +230,7 @@ func nsqNext(b []byte) (kind uint32, body []byte, n int, err error) {
 	}
 	size := int64(binary.BigEndian.Uint32(b))
 	if size < 4 || size > nsqMaxFrame {
-		return 0, nil, 0, fmt.Errorf("nsq: a frame of %d bytes", size)
+		return 0, nil, 0, fmt.Errorf("nsq: invalid frame size %d", size)
 	}
 	if int64(len(b)) < 4+size {
 		return 0, nil, 0, nil

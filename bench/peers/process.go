@@ -117,13 +117,13 @@ func (p *process) await(ctx context.Context, what string, ready func() error) er
 		}
 		select {
 		case <-p.done:
-			return fmt.Errorf("%s ended before it served: %w", what, errors.Join(p.err, err))
+			return fmt.Errorf("%s exited before it was ready: %w", what, errors.Join(p.err, err))
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(startPoll):
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%s did not serve within %v: %w", what, startTimeout, err)
+			return fmt.Errorf("%s was not ready within %v: %w", what, startTimeout, err)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func exchangeWithin(timeout time.Duration, c net.Conn, request []byte, parse fun
 		}
 		if n > 0 {
 			if n < len(b) {
-				return fmt.Errorf("%d bytes behind an answer", len(b)-n)
+				return fmt.Errorf("%d unexpected bytes after a response", len(b)-n)
 			}
 			return c.SetDeadline(time.Time{})
 		}

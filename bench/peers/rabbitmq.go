@@ -250,7 +250,7 @@ func (p *rabbitProducer) Answers(b, out []byte, done func(uint64, bool)) (int, [
 				return off, out, err
 			}
 			if tag == 0 {
-				return off, out, errors.New("rabbitmq: a confirm of no message")
+				return off, out, errors.New("rabbitmq: confirm for an unknown message")
 			}
 			done(tag-1, all)
 		case f.kind == amqpMethod && f.id == amqpBasicNack:
@@ -329,7 +329,7 @@ func (c *rabbitConsumer) frame(f *amqpFrame, in bench.Inbox) (done bool, err err
 		return false, err
 	case f.kind == amqpHeader && c.open && !c.header:
 		if len(f.args) < 12 {
-			return false, errors.New("rabbitmq: a content header that is too short")
+			return false, errors.New("rabbitmq: truncated content header")
 		}
 		c.header, c.size = true, binary.BigEndian.Uint64(f.args[4:])
 	case f.kind == amqpBody && c.open && c.header && uint64(len(f.args)) <= c.size:

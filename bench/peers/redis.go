@@ -184,7 +184,7 @@ func (c *redisConsumer) Take(b, out []byte, in bench.Inbox) (int, []byte, error)
 		switch reply[0] {
 		case ':': // XACK's
 			if len(c.acks) == 0 {
-				return off, out, errors.New("redis: an answer to an XACK that was not sent")
+				return off, out, errors.New("redis: response to an XACK that was not sent")
 			}
 			in.Acknowledged(c.acks[0])
 			c.acks = append(c.acks[:0], c.acks[1:]...)
@@ -282,7 +282,7 @@ func respLen(b []byte) (int, error) {
 		case '$', '*':
 			n, err := strconv.Atoi(string(text))
 			if err != nil || n > 512<<20 {
-				return 0, fmt.Errorf("redis: a length of %.40q", text)
+				return 0, fmt.Errorf("redis: invalid length %.40q", text)
 			}
 			switch {
 			case n < 0: // null

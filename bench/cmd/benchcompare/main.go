@@ -39,13 +39,13 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	baseRef := fs.String("base", "HEAD", "the commit to compare with")
 	headRef := fs.String("head", "", "the commit to compare (default: the working tree)")
 	packages := fs.String("packages", strings.Join(compare.Packages, ","), "directories with microbenchmarks, separated by commas")
-	brokers := fs.Int("brokers", 3, "how often to count the allocations per message of a whole broker; 0 leaves them out")
+	brokers := fs.Int("brokers", 3, "number of broker runs that count allocations per message; 0 skips them")
 	fs.StringVar(&o.Match, "bench", ".", "which benchmarks to run")
-	fs.IntVar(&o.Count, "count", 10, "how often each runs in each tree")
-	fs.StringVar(&o.Benchtime, "benchtime", "100ms", "how long each runs")
-	fs.Float64Var(&limits.Time, "time", limits.Time, "by which part a time may grow")
-	fs.Float64Var(&limits.Alpha, "alpha", limits.Alpha, "how improbable a difference must be to count")
-	fs.Float64Var(&limits.Allocations, "allocations", limits.Allocations, "by how many allocations per operation or message may grow")
+	fs.IntVar(&o.Count, "count", 10, "number of runs of each benchmark in each tree")
+	fs.StringVar(&o.Benchtime, "benchtime", "100ms", "duration of each run")
+	fs.Float64Var(&limits.Time, "time", limits.Time, "allowed slowdown, as a fraction")
+	fs.Float64Var(&limits.Alpha, "alpha", limits.Alpha, "significance level")
+	fs.Float64Var(&limits.Allocations, "allocations", limits.Allocations, "allowed increase in allocations per operation or message")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return err
 	}
 	if o.Count < 5 {
-		return fmt.Errorf("--count is %d: with fewer than 5 no difference stands out from the noise", o.Count)
+		return fmt.Errorf("--count is %d: use at least 5 runs to detect a significant difference", o.Count)
 	}
 	o.Packages = strings.Split(*packages, ",")
 	root, err := harness.RepoRoot()

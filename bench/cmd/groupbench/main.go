@@ -69,8 +69,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	b := &bencher{out: stdout}
 	flags.StringVar(&b.binary, "mortard", "", "the broker's binary (default: build it)")
 	dir := flags.String("dir", os.TempDir(), "where to put data directories")
-	flags.IntVar(&b.rounds, "rounds", 20, "how often members join and leave in each measurement")
-	flags.DurationVar(&b.quiet, "quiet", 10*time.Second, "how long members are left alone to measure what their heartbeats cost")
+	flags.IntVar(&b.rounds, "rounds", 20, "number of joins and leaves in each measurement")
+	flags.DurationVar(&b.quiet, "quiet", 10*time.Second, "idle time over which the cost of heartbeats is measured")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	names := flags.Args()
 	for _, name := range names {
 		if !slices.ContainsFunc(measurements, func(m measurement) bool { return m.name == name }) {
-			return fmt.Errorf("%q is no measurement: use rebalance, members or groups", name)
+			return fmt.Errorf("unknown measurement %q: use rebalance, members or groups", name)
 		}
 	}
 	var err error
@@ -157,7 +157,7 @@ func cpu(d *harness.Daemon) (time.Duration, error) {
 		sum += time.Duration(ran)
 	}
 	if sum == 0 {
-		return 0, errors.New("the kernel does not tell the CPU time of threads (/proc/<pid>/task/<tid>/schedstat)")
+		return 0, errors.New("the kernel does not report per-thread CPU time (/proc/<pid>/task/<tid>/schedstat)")
 	}
 	return sum, nil
 }

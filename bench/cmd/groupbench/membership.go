@@ -228,7 +228,7 @@ func awaitReceived(members []*harness.CrowdMember, n uint64) error {
 			return nil
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("%d groups have not got message %d", missing, n)
+			return fmt.Errorf("%d groups have not received message %d", missing, n)
 		}
 	}
 }
