@@ -3,6 +3,7 @@ package bench
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -458,4 +459,29 @@ func WriteJSONLines(w io.Writer, env *Environment, samples []Sample) error {
 		}
 	}
 	return nil
+}
+
+// ReadJSONLines reads what WriteJSONLines wrote.
+func ReadJSONLines(r io.Reader) (*Environment, []Sample, error) {
+	dec := json.NewDecoder(r)
+	var header struct{ Environment *Environment }
+	if err := dec.Decode(&header); err != nil {
+		return nil, nil, fmt.Errorf("line 1: %w", err)
+	}
+	if header.Environment == nil {
+		return nil, nil, errors.New("line 1 has no Environment: use the results.jsonl of a run")
+	}
+	var samples []Sample
+	for {
+		var s Sample
+		switch err := dec.Decode(&s); {
+		case errors.Is(err, io.EOF):
+			return header.Environment, samples, nil
+		case err != nil:
+			return nil, nil, fmt.Errorf("line %d: %w", len(samples)+2, err)
+		case s.Workload == "":
+			return nil, nil, fmt.Errorf("line %d is not a sample: use the results.jsonl of a single run", len(samples)+2)
+		}
+		samples = append(samples, s)
+	}
 }

@@ -1,0 +1,159 @@
+package bench
+
+import "slices"
+
+// figure is one value of one case, as the performance page shows it.
+type figure struct {
+	label             string
+	workload, variant string
+	size              int
+	value             func(*Sample) float64
+	better            direction
+}
+
+// direction says which values of a figure are better.
+type direction float64
+
+const (
+	higher direction = 1
+	lower  direction = -1
+)
+
+func thousands(f func(*Sample) float64) func(*Sample) float64 {
+	return func(s *Sample) float64 { return f(s) / 1000 }
+}
+
+var (
+	machineFigures = []figure{
+		{"Flushed 4 KiB write, p50, µs", "disk", "", 4 * kib, p50, lower},
+		{"Flushed 1 MiB writes, MB/s", "disk", "", bandwidthBlock, mbPerSec, higher},
+		{"Loopback echo, p50, µs", "echo", "", kib, p50, lower},
+		{"CPU time lost to pauses during writes, %", "pauses-writing", "", 0, value("percent_of_time"), lower},
+		{"Disk limit for three nodes, k/s", sharedDiskName, "", kib, thousands(msgsPerSec), higher},
+	}
+	throughputFigures = []figure{
+		{"100 B, k/s", "publish", "", 100, thousands(msgsPerSec), higher},
+		{"1 KiB, k/s", "publish", "", kib, thousands(msgsPerSec), higher},
+		{"16 KiB, k/s", "publish", "", 16 * kib, thousands(msgsPerSec), higher},
+		{"16 producers, k/s", "producers", "", kib, thousands(msgsPerSec), higher},
+		{"End to end, k/s", "end-to-end-max", "1 member", kib, thousands(msgsPerSec), higher},
+		{"CPU s per million", "publish", "", kib, cpu, lower},
+		{"Peak memory, MB", "publish", "", kib, rss, lower},
+	}
+	latencyFigures = []figure{
+		{"Publish p50, ms", "publish-sync", "", kib, thousands(p50), lower},
+		{"Publish p99, ms", "publish-sync", "", kib, thousands(p99), lower},
+		{"Delivery p99, ms", "end-to-end", "1 member", kib, thousands(deliverP99), lower},
+		{"End-to-end p50, ms", "end-to-end", "1 member", kib, thousands(p50), lower},
+		{"End-to-end p99, ms", "end-to-end", "1 member", kib, thousands(p99), lower},
+	}
+	clusterFigures = []figure{
+		{"Replicated 100 B, k/s", "cluster", "pipelined", 100, thousands(msgsPerSec), higher},
+		{"Replicated 1 KiB, k/s", "cluster", "pipelined", kib, thousands(msgsPerSec), higher},
+		{"Replicated 16 KiB, k/s", "cluster", "pipelined", 16 * kib, thousands(msgsPerSec), higher},
+		{"Replicated publish p50, ms", "cluster", "one outstanding", kib, thousands(p50), lower},
+		{"Replicated publish p99, ms", "cluster", "one outstanding", kib, thousands(p99), lower},
+	}
+	otherFigures = []figure{
+		{"Backlog read, warm page cache, MB/s", "catchup", "", kib, mbPerSec, higher},
+		{"Backlog read, cold page cache, MB/s", "catchup", "", kib, value("cold_mb_per_s"), higher},
+		{"Publish to 1 partition, k/s", "partitions", "1 partition", kib, thousands(msgsPerSec), higher},
+		{"Publish to 1 024 partitions, k/s", "partitions", "1024 partitions", kib, thousands(msgsPerSec), higher},
+		{"Restart with 1 GiB stored, s", "restart", "1024MiB", 0, value("clean_restart_s"), lower},
+		{"Restart with 1 GiB after `kill -9`, s", "restart", "1024MiB", 0, value("killed_restart_s"), lower},
+	}
+)
+
+// measured returns the groups that have the figure, one per system.
+func (f *figure) measured(list []*group) []*group {
+	return slices.DeleteFunc(slices.Clone(list), func(g *group) bool {
+		return g.workload != f.workload || g.variant != f.variant || f.size != 0 && g.size != f.size || g.spread(f.value).high == 0
+	})
+}
+
+// label names a group's system, with a dagger if it responds before it flushes.
+func (g *group) label() string {
+	if !g.samples[0].Durable && !isMortard(g.system) {
+		return g.system + "†"
+	}
+	return g.system
+}
+
+// figureSheet has a row per system and a column per figure that was measured.
+func figureSheet(list []*group, figures []figure) sheet {
+	figures = slices.DeleteFunc(slices.Clone(figures), func(f figure) bool { return len(f.measured(list)) == 0 })
+	s := sheet{columns: []string{"System"}}
+	for i, f := range figures {
+		s.columns = append(s.columns, f.label)
+		for _, g := range f.measured(list) {
+			at := slices.IndexFunc(s.rows, func(row []string) bool { return row[0] == g.label() })
+			if at < 0 {
+				at = len(s.rows)
+				s.rows = append(s.rows, append([]string{g.label()}, slices.Repeat([]string{"-"}, len(figures))...))
+			}
+			s.rows[at][i+1] = g.spread(f.value).String()
+		}
+	}
+	return s
+}
+
+// figureList has a row per figure of mortard or of the machine.
+func figureList(list []*group, figures []figure) sheet {
+	s := sheet{columns: []string{"Measurement", "Result"}}
+	for _, f := range figures {
+		for _, g := range f.measured(list) {
+			if isMortard(g.system) || g.system == machineName {
+				s.rows = append(s.rows, []string{f.label, g.spread(f.value).String()})
+			}
+		}
+	}
+	return s
+}
+
+// lossSheet has every figure in which some peer's median is better than mortard's.
+func lossSheet(list []*group) sheet {
+	s := sheet{columns: []string{"Measurement", "mortard", "Best durable broker, if ahead", "Best other broker, if ahead"}}
+	for _, f := range slices.Concat(throughputFigures, latencyFigures, clusterFigures, otherFigures) {
+		all := f.measured(list)
+		own := slices.IndexFunc(all, func(g *group) bool { return isMortard(g.system) })
+		if own < 0 {
+			continue
+		}
+		ours := all[own].spread(f.value).median
+		ahead := func(durable bool) string {
+			cell, best := "-", ours
+			for _, g := range all {
+				if v := g.spread(f.value).median; g.samples[0].Durable == durable && (v-best)*float64(f.better) > 0 {
+					cell, best = g.label()+": "+num(v), v
+				}
+			}
+			return cell
+		}
+		if durable, other := ahead(true), ahead(false); durable != "-" || other != "-" {
+			s.rows = append(s.rows, []string{f.label, num(ours), durable, other})
+		}
+	}
+	return s
+}
+
+// tailSheet has the tail latency goals that were measured.
+func tailSheet(list []*group) sheet {
+	s := sheet{columns: goalColumns}
+	for _, g := range tailGoals() {
+		if v, ok := g.spread(list); ok {
+			s.rows = append(s.rows, g.row(v))
+		}
+	}
+	return s
+}
+
+// missedSheet has the goals that were measured and missed.
+func missedSheet(list []*group) sheet {
+	s := sheet{columns: []string{"Missed goal", "Measured", "Target"}}
+	for _, g := range goals(list) {
+		if v, ok := g.spread(list); ok && !g.met(v.median) {
+			s.rows = append(s.rows, g.row(v)[:len(s.columns)])
+		}
+	}
+	return s
+}
