@@ -226,8 +226,8 @@ func (c *Client) checkTopic(l *link, t *Topic) error {
 	if err := r.Decode(result); err != nil {
 		return err
 	}
-	if r.TopicID < t.ID && c.nodes.count() > 1 && l.leads() != nil {
-		// Ids grow in a cluster: this node may have led once, and not know yet that it doesn't.
+	if r.TopicID != t.ID && c.nodes.count() > 1 && l.leads() != nil {
+		// This node may be a former leader with outdated metadata.
 		return fmt.Errorf("topic %q has id %d at %s, and had id %d", t.Name, r.TopicID, l.addr, t.ID)
 	}
 	if r.TopicID != t.ID || r.Partitions != t.Partitions {

@@ -28,10 +28,8 @@ type clusterOptions struct {
 	// damaged hears of files of a log that are damaged; any goroutine calls it.
 	damaged func(log int)
 	logsKnown
-	// knowRetention tells whether all nodes understand the mutations that came with retention; any goroutine calls it.
-	knowRetention func() bool
-	// knowDelays is the same for messages with a delay.
-	knowDelays func() bool
+	// raiseLevel is Node.raiseLevel.
+	raiseLevel func() error
 	// ages is the node's: the engine may be opened several times.
 	ages *coord.AgeClock
 	// history is NodeOptions.HistoryBytes.

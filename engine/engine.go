@@ -50,8 +50,8 @@ type Engine struct {
 	shards []*shard
 	stores []*storeLoop
 	coord  *coord.Coordinator
-	// knowDelays tells whether all nodes know messages with a delay; any goroutine.
-	knowDelays func() bool
+	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
+	layout layout
 	// sleeper is what the coordinator's goroutine sleeps on; nil without one (Options.Stepped).
 	sleeper *ring.Sleeper
 
@@ -82,17 +82,21 @@ func Open(opts Options) (*Engine, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
-	journals := 0
+	e := &Engine{opts: opts, log: opts.Logger, started: time.Now(), coordDone: make(chan struct{})}
+	var journals int
+	var ages *coord.AgeClock
 	if c := opts.cluster; c != nil {
-		journals = c.logs // the cluster has agreed on it
+		journals, ages = c.logs, c.ages // the cluster has agreed on the number
 	} else {
-		layout, err := openLayout(opts.DataDir, opts.Shards)
-		if err != nil {
+		var err error
+		if e.layout, err = openLayout(opts.DataDir, opts.Shards, opts.maxLevel()); err != nil {
 			return nil, err
 		}
-		journals = layout.Journals
+		if err := opts.checkLevel(filepath.Join(opts.DataDir, layoutFile), e.layout.level()); err != nil {
+			return nil, err
+		}
+		journals = e.layout.Journals
 	}
-	e := &Engine{opts: opts, log: opts.Logger, started: time.Now(), coordDone: make(chan struct{})}
 	var sleeper coord.Sleeper
 	if !opts.Stepped {
 		var err error
@@ -101,14 +105,8 @@ func Open(opts Options) (*Engine, error) {
 		}
 		sleeper = e.sleeper
 	}
-	knowRetention, ages := func() bool { return true }, (*coord.AgeClock)(nil)
-	e.knowDelays = knowRetention
-	if c := opts.cluster; c != nil {
-		knowRetention, ages = c.knowRetention, c.ages
-		e.knowDelays = c.knowDelays
-	}
 	e.coord = coord.New(coord.Options{
-		KnowRetention:           knowRetention,
+		RaiseLevel:              e.raiseLevel,
 		Ages:                    ages,
 		Sleeper:                 sleeper,
 		NodeID:                  opts.cluster.node(),
@@ -267,6 +265,9 @@ func (e *Engine) recover() (err error) {
 		}
 		e.restoreTails(recoveries)
 		return nil // the recovery goes on until this node leads
+	}
+	if err := e.persistLevel(e.coord.FeatureLevel()); err != nil {
+		return err
 	}
 	if err := e.coord.Recovered(); err != nil {
 		return err

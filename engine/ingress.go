@@ -159,9 +159,6 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 	if (p.ProducerID == 0) != (p.ProducerSeq == 0) {
 		return nil, 0, protocol.CodeProducerSeqInvalid, "producer_id and producer_seq must both be zero (a plain publish) or both be set (producer_seq counts from 1)"
 	}
-	if p.DelayMs > 0 && !in.eng.knowDelays() {
-		return nil, 0, protocol.CodeReadOnlyDegraded, "a node of the cluster is too old for messages with a delay, or was not seen yet since this one has started: upgrade all nodes; one that is away is waited for at most 5 minutes"
-	}
 	if topic.Name[0] == '$' {
 		return nil, 0, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: publish to another topic"
 	}

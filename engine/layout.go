@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -18,17 +19,28 @@ import (
 type layout struct {
 	Format   int `json:"format"`
 	Journals int `json:"journals"`
+	// Level is the feature level, the only part that changes. Format 1 has none and means the base level.
+	Level uint16 `json:"feature_level,omitempty"`
 }
+
+func newLayout(journals int, level uint16) layout {
+	if level <= uint16(feature.Base) {
+		return layout{Format: 1, Journals: journals}
+	}
+	return layout{Format: layoutFormat, Journals: journals, Level: level}
+}
+
+func (l layout) level() uint16 { return max(l.Level, uint16(feature.Base)) }
 
 const (
 	layoutFile   = "layout.json"
-	layoutFormat = 1
+	layoutFormat = 2
 	journalDir   = "journal"
 )
 
 // openLayout reads the layout of dir, or creates dir and writes it. want is the number of journals asked for, 0 for
-// whatever is there.
-func openLayout(dir string, want int) (layout, error) {
+// whatever is there. A new directory starts at the given feature level.
+func openLayout(dir string, want int, level uint16) (layout, error) {
 	path := filepath.Join(dir, layoutFile)
 	state := filepath.Join(dir, wal.ReplicaStateName)
 	if b, err := os.ReadFile(state); err == nil && wal.InCluster(b) {
@@ -38,8 +50,11 @@ func openLayout(dir string, want int) (layout, error) {
 	}
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		l := layout{Format: layoutFormat, Journals: max(want, 1)}
-		return l, createLayout(dir, path, l)
+		if _, err := os.Stat(filepath.Join(dir, "metadata")); err == nil {
+			level = uint16(feature.Base) // only the layout is missing; the metadata knows the level
+		}
+		l := newLayout(max(want, 1), level)
+		return l, writeLayout(dir, l)
 	}
 	if err != nil {
 		return layout{}, fmt.Errorf("reading the data directory's layout: %w", err)
@@ -48,8 +63,8 @@ func openLayout(dir string, want int) (layout, error) {
 	if err := json.Unmarshal(b, &l); err != nil {
 		return layout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
 	}
-	if l.Format != layoutFormat {
-		return layout{}, fmt.Errorf("%s has format %d, this broker reads format %d: use the version that wrote it", path, l.Format, layoutFormat)
+	if l.Format < 1 || l.Format > layoutFormat {
+		return layout{}, fmt.Errorf("%s has format %d, this broker reads formats up to %d: use the version that wrote it", path, l.Format, layoutFormat)
 	}
 	if l.Journals < 1 || l.Journals > maxShards {
 		return layout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)
@@ -98,8 +113,9 @@ func exists(d Device, path string) (bool, error) {
 	return false, fmt.Errorf("inspecting data directory %s: %w", filepath.Dir(path), op.Err)
 }
 
-// createLayout publishes the file atomically and durably.
-func createLayout(dir, path string, l layout) error {
+// writeLayout publishes the file atomically and durably.
+func writeLayout(dir string, l layout) error {
+	path := filepath.Join(dir, layoutFile)
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("creating the data directory: %w", err)
 	}

@@ -9,16 +9,16 @@ import (
 
 func TestLayout_JournalCountIsFixedAtCreation(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "data")
-	if l, err := openLayout(dir, 3); err != nil || l.Journals != 3 {
+	if l, err := openLayout(dir, 3, 1); err != nil || l.Journals != 3 {
 		t.Fatalf("creating: %+v, %v", l, err)
 	}
-	if l, err := openLayout(dir, 0); err != nil || l.Journals != 3 {
+	if l, err := openLayout(dir, 0, 1); err != nil || l.Journals != 3 {
 		t.Errorf("opening without a wish: %+v, %v", l, err)
 	}
-	if l, err := openLayout(dir, 3); err != nil || l.Journals != 3 {
+	if l, err := openLayout(dir, 3, 1); err != nil || l.Journals != 3 {
 		t.Errorf("opening with the same number: %+v, %v", l, err)
 	}
-	if _, err := openLayout(dir, 2); err == nil || !strings.Contains(err.Error(), "shards") {
+	if _, err := openLayout(dir, 2, 1); err == nil || !strings.Contains(err.Error(), "shards") {
 		t.Errorf("another number was not refused by name: %v", err)
 	}
 }
@@ -32,7 +32,7 @@ func TestLayout_DamageIsNamed(t *testing.T) {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := openLayout(dir, 0); err == nil || !strings.Contains(err.Error(), path) {
+		if _, err := openLayout(dir, 0, 1); err == nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: error does not name the file: %v", name, err)
 		}
 	}

@@ -95,11 +95,8 @@ type Node struct {
 	status  atomic.Pointer[NodeStatus]
 	device  deviceRef
 	turned  atomic.Int64 // when the control loop has run last
-	// began is when the node was made, by now.
-	began time.Duration
-	ages  *coord.AgeClock
-	// versions are those of the peer protocol that other nodes speak, 0 where that isn't known.
-	versions map[replica.NodeID]*atomic.Uint32
+	ages    *coord.AgeClock
+	levels  levelReports
 
 	// The rest is the control loop's.
 	disk    Device
@@ -257,19 +254,15 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	}
 	n := &Node{
 		opts: o, log: o.Engine.Logger, done: make(chan struct{}),
-		nodes: map[replica.NodeID]*hint{}, versions: map[replica.NodeID]*atomic.Uint32{}, fetches: map[int]*fetch{},
+		nodes: map[replica.NodeID]*hint{}, fetches: map[int]*fetch{},
 		catchings: map[int]*catching{}, floors: map[int]replica.Point{}, wanted: map[int]replica.Point{}, unfinished: map[int]bool{}, lacking: map[int]bool{},
 		limits: map[int]uint64{}, whole: map[lacked]span{}, spoiled: map[laggard]time.Duration{},
 		hurt: map[int]bool{}, repairs: map[int]bool{}, lastOf: map[int]replica.Point{}, slowDisks: map[slowDisk]bool{},
 	}
-	n.began = n.now()
 	n.ages = coord.NewAgeClock(n.now, n.opts.Engine.wallMs)
 	for _, info := range o.Nodes {
 		n.ids = append(n.ids, info.ID)
 		n.nodes[info.ID] = &hint{o.Name(info.ID), info.ClientAddr}
-		if info.ID != o.Self {
-			n.versions[info.ID] = new(atomic.Uint32)
-		}
 	}
 	slices.Sort(n.ids)
 	n.log = n.log.With("node", o.Name(o.Self))
@@ -595,6 +588,7 @@ func (n *Node) postAll(ev replicaEvent) {
 
 // publish makes the node's state readable.
 func (n *Node) publish() {
+	n.publishLevels()
 	leader, epoch := n.machine.Leader()
 	st := NodeStatus{
 		Epoch: epoch, Role: n.machine.Role(), Standing: n.machine.Standing(),

@@ -35,6 +35,9 @@ func (n *Node) open() error {
 	}
 	state, err := n.checkAlone()
 	if err == nil {
+		err = n.opts.Engine.checkLevel(filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName), state.Level)
+	}
+	if err == nil {
 		err = n.start(persistentOf(state))
 	}
 	if err == nil && n.alone() && state != n.file.State() {
@@ -118,7 +121,7 @@ func (n *Node) start(state replica.Persistent) error {
 		}
 	}
 	m, err := replica.New(replica.Config{
-		Self: n.opts.Self, Nodes: n.ids, Rank: n.opts.Rank, Logs: max(n.opts.Engine.Shards, 1),
+		Self: n.opts.Self, Nodes: n.ids, Rank: n.opts.Rank, Logs: max(n.opts.Engine.Shards, 1), MaxLevel: n.opts.Engine.maxLevel(),
 		Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease, QuorumTimeout: n.opts.QuorumTimeout, SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap, SoftGapBytes: n.opts.SoftGapBytes,
 		MinRoom: uint64(n.opts.Engine.spaceReserve()),
 		Rand:    n.opts.Random,
@@ -173,7 +176,7 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
 		self: n.opts.Self, nodes: n.ids, logs: logs, peers: n.opts.Peers, name: n.nameOf,
-		suspect: n.suspect, failed: n.failed, random: n.opts.Random, knowRetention: n.knowRetention, knowDelays: n.knowDelays, ages: n.ages,
+		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel, ages: n.ages,
 		damaged: func(log int) { n.do(func() { n.damaged(log) }) },
 		history: n.opts.HistoryBytes, logsKnown: known,
 	}
@@ -371,13 +374,13 @@ func (n *Node) reopened(ev *nodeEvent) {
 func persistentOf(s wal.ReplicaState) replica.Persistent {
 	return replica.Persistent{
 		Cluster: s.Cluster, Forming: s.Forming, Logs: s.Logs, Promised: replica.Epoch(s.Promised),
-		Candidate: replica.NodeID(s.Candidate), Learner: s.Learner, Suspect: s.Suspect, Diverged: s.Diverged,
+		Candidate: replica.NodeID(s.Candidate), Learner: s.Learner, Suspect: s.Suspect, Diverged: s.Diverged, Level: s.Level,
 	}
 }
 
 func stateOf(p replica.Persistent) wal.ReplicaState {
 	return wal.ReplicaState{
 		Cluster: p.Cluster, Forming: p.Forming, Logs: p.Logs, Promised: wal.Epoch(p.Promised),
-		Candidate: uint16(p.Candidate), Learner: p.Learner, Suspect: p.Suspect, Diverged: p.Diverged,
+		Candidate: uint16(p.Candidate), Learner: p.Learner, Suspect: p.Suspect, Diverged: p.Diverged, Level: p.Level,
 	}
 }

@@ -1,42 +1,16 @@
 package engine
 
 import (
-	"time"
-
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
 // What the transport delivers; any goroutine calls these methods.
 
-// Speaks tells which version of the peer protocol is spoken with a node. It comes before Connected; where it doesn't, the node is taken for
-// one of this version.
-func (n *Node) Speaks(from replica.NodeID, version uint8) {
-	if v := n.versions[from]; v != nil {
-		v.Store(uint32(version))
-	}
-}
-
-// unseenFor is how long after this node's start one that hasn't connected may be of an older version. Then it is down, and the others can't
-// wait for it for good.
-const unseenFor = 5 * time.Minute
-
-// knowRetention tells whether none of the other nodes is too old for mutations that came with retention: it could serve no metadata any
-// more. Any goroutine.
-func (n *Node) knowRetention() bool { return n.allSpeak(peerwire.RetentionVersion) }
-
-// knowDelays is the same for messages with a delay, which an older node takes for damaged ones.
-func (n *Node) knowDelays() bool { return n.allSpeak(peerwire.DelayVersion) }
-
-func (n *Node) allSpeak(least uint32) bool {
-	for _, v := range n.versions {
-		version := v.Load()
-		if version == 0 && n.now()-n.began < unseenFor || version != 0 && version < least {
-			return false
-		}
-	}
-	return true
-}
+// Speaks does nothing.
+//
+// Deprecated: what a node writes depends on the cluster's feature level, not on the protocol version of a connection.
+func (n *Node) Speaks(replica.NodeID, uint8) {}
 
 // Connected tells that frames reach a peer on a lane again.
 func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {

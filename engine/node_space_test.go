@@ -251,13 +251,6 @@ func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	c, f := newSpaciousTrio(t, func(o *NodeOptions) {
 		o.Engine.RetentionEvery, o.Engine.SegmentMaxBytes = 200*time.Millisecond, 256<<10
 	})
-	for id, n := range c.nodes {
-		for other := range c.nodes {
-			if other != id {
-				n.Speaks(other, peerwire.MaxVersion)
-			}
-		}
-	}
 	topic := c.declare("clicks", 1).TopicID
 	small, _ := followers(c.leader())
 	stored := func() (bytes int64) {

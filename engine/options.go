@@ -57,6 +57,8 @@ type Options struct {
 	IOBackend string
 	// OpenDevice opens the disk for each goroutine that uses one; nil means a ring.Ring by IOBackend.
 	OpenDevice func() (Device, error)
+	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For tests of upgrades.
+	MaxFeatureLevel uint16
 	// Clock is the time; nil means the machine's.
 	Clock Clock
 	// Stepped has the engine start no goroutines: its owner drives it with Step. For simulations.

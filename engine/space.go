@@ -192,15 +192,7 @@ func (n *Node) tellTrimmed(e *Engine) {
 	}
 	n.toldAt = now
 	_, epoch := n.machine.Leader()
-	var peers []replica.NodeID
-	for _, id := range n.fullPeers {
-		if v := n.versions[id]; v != nil && v.Load() >= peerwire.DelayVersion {
-			peers = append(peers, id)
-		}
-	}
-	if len(peers) == 0 {
-		return
-	}
+	peers := slices.Clone(n.fullPeers)
 	e.coord.Beginnings(func(list []coord.Beginning) {
 		for part := range slices.Chunk(list, peerwire.MaxBeginnings) {
 			f := &peerwire.Trimmed{Epoch: epoch, Parts: make([]peerwire.Beginning, len(part))}

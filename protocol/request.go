@@ -29,7 +29,7 @@ func (m *Connect) Decode(payload []byte) error {
 	return r.end()
 }
 
-const declareFlags = DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
+const declareFlags = DeclareFlagFinalize | DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
 	DeclareFlagReset
 
 // AppendFrame appends the whole DECLARE frame, with Settings if Flags has DeclareFlagSettings, Group and StartPolicy if
@@ -86,6 +86,9 @@ func (m *Declare) Decode(payload []byte) error {
 	}
 	if m.Flags&DeclareFlagReset != 0 && m.Flags != DeclareFlagReset|DeclareFlagGroup {
 		r.fail("flags", r.off-2, "asks for RESET, which goes with GROUP only")
+	}
+	if m.Flags&DeclareFlagFinalize != 0 && (m.Flags != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0) {
+		r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag")
 	}
 	m.Settings, m.Group, m.StartPolicy, m.Reset = nil, nil, 0, Reset{}
 	if m.Flags&DeclareFlagSettings != 0 {

@@ -62,9 +62,10 @@ const (
 	DeclareFlagDelete   uint16 = 1 << 0
 	DeclareFlagLookup   uint16 = 1 << 1
 	DeclareFlagSettings uint16 = 1 << 2
-	DeclareFlagGroup    uint16 = 1 << 3 // it is about a consumer group of the topic
-	DeclareFlagUpdate   uint16 = 1 << 4 // the settings replace those of a topic or group that exists
-	DeclareFlagReset    uint16 = 1 << 5 // the group's cursors are moved
+	DeclareFlagGroup    uint16 = 1 << 3  // it is about a consumer group of the topic
+	DeclareFlagUpdate   uint16 = 1 << 4  // the settings replace those of a topic or group that exists
+	DeclareFlagReset    uint16 = 1 << 5  // the group's cursors are moved
+	DeclareFlagFinalize uint16 = 1 << 15 // finalize the newest feature level; the result is a FinalizeResult
 
 	SubFlagStream    uint16 = 1 << 0
 	SubFlagBroadcast uint16 = 1 << 1

@@ -12,11 +12,13 @@ import (
 // The state of a node of a cluster (MMRS, replica.mmrs in the data directory) is a slot file, see slotfile.go:
 //
 //	0  "MMRS"                               16  16 bytes, the cluster's id, zeros while there is none
-//	4  u8 format version 1                  32  u32 promised epoch
+//	4  u8 format version 1 or 2             32  u32 promised epoch
 //	5  u8 flags: 1 forming, 2 learner,      36  u16 candidate, the node that it was promised to
 //	   4 suspect, 8 alone, 16 diverged      38  u16 number of logs
-//	6  u16 node id                          40  80 zero bytes
+//	6  u16 node id                          40  u16 feature level (version 2), then zeros
 //	8  u64 generation                      120  u64 checksum
+//
+// Version 2 is written only above feature level 1, so the first release opens the file until then and refuses it afterwards.
 const (
 	replicaStateFile = "replica.mmrs"
 
@@ -27,7 +29,7 @@ const (
 	stateDiverged = 1 << 4
 )
 
-var replicaFormat = stateFormat{magic: "MMRS", version: 1}
+var replicaFormat = stateFormat{magic: "MMRS", version: 2}
 
 // ReplicaState is what a node of a cluster must not forget. The zero value is that of a node that has never been in one.
 type ReplicaState struct {
@@ -51,6 +53,8 @@ type ReplicaState struct {
 	// Alone says that the node has gone on as a cluster of one, for good: its log isn't the one of the others any more. Once it
 	// is saved it stays.
 	Alone bool
+	// Level is the feature level. Level 1 is read back as 0.
+	Level uint16
 }
 
 var (
@@ -81,6 +85,11 @@ func (s *ReplicaState) encode(b *[stateUsed]byte) {
 	binary.BigEndian.PutUint32(b[32:], uint32(s.Promised))
 	binary.BigEndian.PutUint16(b[36:], s.Candidate)
 	binary.BigEndian.PutUint16(b[38:], s.Logs)
+	b[4] = 1
+	if s.Level > 1 {
+		b[4] = 2
+		binary.BigEndian.PutUint16(b[40:], s.Level)
+	}
 }
 
 // decodeReplicaState reads the state from a whole slot.
@@ -89,9 +98,10 @@ func decodeReplicaState(b []byte) (s ReplicaState, err error) {
 		Cluster: [16]byte(b[16:32]), Node: binary.BigEndian.Uint16(b[6:]), Logs: binary.BigEndian.Uint16(b[38:]),
 		Promised: Epoch(binary.BigEndian.Uint32(b[32:])), Candidate: binary.BigEndian.Uint16(b[36:]),
 		Forming: b[5]&stateForming != 0, Learner: b[5]&stateLearner != 0, Suspect: b[5]&stateSuspect != 0, Alone: b[5]&stateAlone != 0,
-		Diverged: b[5]&stateDiverged != 0,
+		Diverged: b[5]&stateDiverged != 0, Level: binary.BigEndian.Uint16(b[40:]),
 	}
-	if b[5]&^(stateForming|stateLearner|stateSuspect|stateAlone|stateDiverged) != 0 || !allZero(b[40:stateSumOffset]) || s.Node == 0 {
+	if b[5]&^(stateForming|stateLearner|stateSuspect|stateAlone|stateDiverged) != 0 || !allZero(b[42:stateSumOffset]) || s.Node == 0 ||
+		s.Level == 1 || (s.Level > 1) != (b[4] > 1) {
 		return s, &CorruptionError{Cause: errStateValue}
 	}
 	return s, nil

@@ -52,7 +52,9 @@ func (f stateFormat) check(path string, b []byte) (ok bool, err error) {
 // seal puts what every slot has into b, which holds the state.
 func (f stateFormat) seal(b []byte, generation uint64) {
 	copy(b, f.magic)
-	b[len(f.magic)] = f.version
+	if b[len(f.magic)] == 0 { // a state may have chosen an older version
+		b[len(f.magic)] = f.version
+	}
 	binary.BigEndian.PutUint64(b[stateGenOffset:], generation)
 	binary.BigEndian.PutUint64(b[stateSumOffset:], xxhash.Sum64(b[:stateSumOffset]))
 }

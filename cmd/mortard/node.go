@@ -93,12 +93,12 @@ type inbound struct{ node atomic.Pointer[engine.Node] }
 
 func (in *inbound) identity() peer.Identity {
 	cluster, logs := in.node.Load().Identity()
-	return peer.Identity{Cluster: cluster, Logs: uint16(logs)}
+	own := in.node.Load().FeatureLevels()[0]
+	return peer.Identity{Cluster: cluster, Logs: uint16(logs), Level: uint8(own.Persisted), MaxLevel: uint8(own.Supported)}
 }
 
 // Connected implements peer.Handler, as the methods below do.
-func (in *inbound) Connected(from replica.NodeID, lane peerwire.Lane, p peer.Peer) {
-	in.node.Load().Speaks(from, p.Version)
+func (in *inbound) Connected(from replica.NodeID, lane peerwire.Lane, _ peer.Peer) {
 	in.node.Load().Connected(from, lane)
 }
 

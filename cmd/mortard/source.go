@@ -90,6 +90,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		}
 		snap.Storage = append(snap.Storage, full)
 	}
+	snap.Levels = nodeLevels(n, snap)
 	for i := range st.Shards {
 		snap.Storage = append(snap.Storage, shardCounters(strconv.Itoa(i), &st.Shards[i])...)
 		if n != nil {

@@ -44,6 +44,9 @@ type Options struct {
 	// KnowRetention tells whether all nodes of the cluster understand the mutations that came with retention. Until they do nothing is
 	// removed, and no topic gets one. nil: they do.
 	KnowRetention func() bool
+	// RaiseLevel starts persisting the newest supported feature level on every node and returns that level, also with an error. LevelPersisted
+	// reports the outcome. The error wraps the code to answer with. nil: the level cannot be raised.
+	RaiseLevel func() (level uint16, err error)
 	// Ages is what the age of messages is measured by; nil: by Now and WallMs, as far as they are known since New.
 	Ages *AgeClock
 	// TailBytes is how much of the recently committed rounds delivery may keep in memory once they are written (64 MiB).
@@ -175,6 +178,7 @@ type Coordinator struct {
 	topics    topicChanges
 	groups    groupHosts
 	retention retention
+	finalizer finalizer
 
 	sessions    map[uint64]*session
 	lastSession *session
@@ -388,6 +392,7 @@ func (c *Coordinator) turn() (next time.Duration, due bool) {
 		c.flush()
 		return 0, false
 	}
+	c.proposeLevel()
 	next, due = c.tickGroups()
 	if at := c.delivery.tick(c.now); at != 0 && (!due || at < next) {
 		next, due = at, true

@@ -41,6 +41,10 @@ func (c *Coordinator) handleDeclare(r *Request, payload []byte) {
 		c.refuseErr(r.Client, r.Req, r.Op, err)
 		return
 	}
+	if d.Flags&protocol.DeclareFlagFinalize != 0 {
+		c.handleFinalize(r)
+		return
+	}
 	if d.Flags&protocol.DeclareFlagReset != 0 {
 		c.handleReset(r, &d)
 		return

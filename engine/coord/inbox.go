@@ -43,6 +43,7 @@ const (
 	evExpired
 	evBeginnings
 	evRelieve
+	evWake
 )
 
 // event is one item of the inbox.
@@ -251,6 +252,7 @@ func (c *Coordinator) handle(ev *event) {
 		c.trim(ev.expiry)
 	case evBeginnings:
 		ev.withBeginnings(c.beginnings())
+	case evWake: // the turn does the rest
 	case evRelieve:
 		c.relieve(ev.beginnings)
 	}

@@ -87,6 +87,7 @@ func (c *Coordinator) proposeLeader() {
 	if err != nil && c.quarantined == "" {
 		c.logger.Error("the leader's epoch could not be recorded", "err", err)
 	}
+	c.proposeLevel()
 }
 
 // foldEntry folds an entry of metadata records and tells those who proposed them.
@@ -128,7 +129,7 @@ func (c *Coordinator) fold(rec *wal.Record) error {
 	case metadata.TypeTopicCreated, metadata.TypeTopicDeleted, metadata.TypeTopicChanged:
 		c.publishTopic(m)
 	case metadata.TypeGroupCreated, metadata.TypeGroupDeleted, metadata.TypeMemberJoined, metadata.TypeMemberLeft,
-		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed:
+		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeFeatureLevel:
 	}
 	return nil
 }

@@ -29,6 +29,8 @@ type Stats struct {
 	// Epoch is the leader epoch, MutationID the last metadata mutation folded.
 	Epoch      uint32
 	MutationID uint64
+	// FeatureLevel is the finalized feature level.
+	FeatureLevel uint16
 	// MetadataState is "ok", "read_only" or "quarantined"; MetadataReason says why it is not ok.
 	MetadataState  string
 	MetadataReason string

@@ -9,7 +9,7 @@ import (
 // statistics takes the picture that Stats promises.
 func (c *Coordinator) statistics(q Query) *Stats {
 	s := &Stats{
-		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(),
+		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(), FeatureLevel: c.meta.FeatureLevel(),
 		MetadataState: "ok", Sessions: len(c.sessions), E2E: c.delivery.endToEnd(),
 	}
 	switch {

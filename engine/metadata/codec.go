@@ -154,6 +154,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 			x.Parts[i] = TrimmedPart{Partition: r.u16(), First: r.u64()}
 		}
 		m = x
+	case TypeFeatureLevel:
+		m = &FeatureLevel{Level: r.u16()}
 	default:
 		if r.err == nil {
 			return nil, fmt.Errorf("unknown mutation type %d: %w", t, ErrMalformed)

@@ -76,7 +76,7 @@ func TestDecodeMutation_RefusesHostileBytes(t *testing.T) {
 	for name, s := range map[string]string{
 		"version 2":             "0208 0007",
 		"type 0":                "0100",
-		"type 12":               "010c 0007",
+		"type 99":               "0163 0007",
 		"start policy 2":        "0103 0002 0001 02 0001 67 0002 7b7d",
 		"unknown setting":       "0101 0001 0004 0001 61 0008 7b2278223a20317d",
 		"settings not JSON":     "0101 0001 0004 0001 61 0002 7b7b",

@@ -18,6 +18,7 @@ const (
 	TypeGroupChanged
 	TypeTopicChanged
 	TypeTopicTrimmed
+	TypeFeatureLevel
 )
 
 func (t Type) String() string {
@@ -44,13 +45,15 @@ func (t Type) String() string {
 		return "topic changed"
 	case TypeTopicTrimmed:
 		return "topic trimmed"
+	case TypeFeatureLevel:
+		return "feature level"
 	default:
 		return "unknown"
 	}
 }
 
 // Mutation is one change of the metadata: *TopicCreated, *TopicDeleted, *GroupCreated, *GroupDeleted, *MemberJoined,
-// *MemberLeft, *Assigned, *LeaderChanged, *GroupChanged, *TopicChanged or *TopicTrimmed. It is immutable once proposed or applied.
+// *MemberLeft, *Assigned, *LeaderChanged, *GroupChanged, *TopicChanged, *TopicTrimmed or *FeatureLevel. It is immutable once proposed or applied.
 type Mutation interface {
 	Type() Type
 	appendFields(dst []byte) []byte

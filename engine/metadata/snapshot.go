@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Snapshot, version 1 or 2 (the payload of an MMMS file; integers big-endian, str as in a mutation):
+// Snapshot, version 1, 2 or 3 (the payload of an MMMS file; integers big-endian, str as in a mutation):
 //
 //	u8 version | mutation_id u64 | leader_epoch u32 | leader u16 | last topic u16 | last group u16
 //	topics u32, each: id u16, partitions u16, created epoch u32, name str, settings str
@@ -15,6 +15,7 @@ import (
 //	                  members u32, each: id u64, join epoch u32
 //	                  parts, as many as the topic has: owner u64, ownership epoch u64, target u64
 //	version 2: trimmed u32, each: topic u16, partition u16, first sequence u64
+//	version 3: feature level u16, then the trimmed list of version 2 if anything was trimmed
 //
 // Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
 // Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.
@@ -28,14 +29,19 @@ const (
 
 	// trimmedVersion is that of a snapshot with partitions that don't begin with their first message any more.
 	trimmedVersion = 2
+	// levelVersion is that of a snapshot above the base feature level.
+	levelVersion = 3
 )
 
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
 	trimmed := s.trimmed()
-	if len(trimmed) > 0 {
+	switch {
+	case s.level != 0:
+		dst = append(dst, levelVersion)
+	case len(trimmed) > 0:
 		dst = append(dst, trimmedVersion)
-	} else {
+	default:
 		dst = append(dst, Version)
 	}
 	dst = be.AppendUint64(dst, s.lastID)
@@ -55,6 +61,9 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	dst = be.AppendUint32(dst, uint32(len(groups)))
 	for _, g := range groups {
 		dst = g.appendSnapshot(dst)
+	}
+	if s.level != 0 {
+		dst = be.AppendUint16(dst, s.level)
 	}
 	return append(dst, trimmed...)
 }
@@ -131,8 +140,8 @@ func (g *Group) appendSnapshot(dst []byte) []byte {
 func DecodeSnapshot(b []byte) (*State, error) {
 	r := reader{b: b}
 	v := r.u8()
-	if r.err == nil && v != Version && v != trimmedVersion {
-		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, trimmedVersion, ErrMalformed)
+	if r.err == nil && (v < Version || v > levelVersion) {
+		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, levelVersion, ErrMalformed)
 	}
 	s := NewState()
 	s.lastID, s.epoch, s.leader = r.u64(), r.u32(), r.u16()
@@ -153,7 +162,12 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		}
 		s.addGroup(g)
 	}
-	if v == trimmedVersion && r.err == nil {
+	if v == levelVersion {
+		if s.level = r.u16(); s.level < 2 {
+			r.fail("feature level %d", s.level)
+		}
+	}
+	if r.err == nil && (v == trimmedVersion || v == levelVersion && len(r.b) > 0) {
 		s.readTrimmed(&r)
 	}
 	if err := r.end(); err != nil {

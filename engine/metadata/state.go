@@ -104,6 +104,7 @@ type State struct {
 	lastID      uint64
 	epoch       uint32
 	leader      uint16
+	level       uint16 // 0 until a feature level is finalized
 	lastTopic   uint16
 	lastGroup   uint16
 	partitions  int // of all topics
@@ -213,6 +214,8 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 		err = s.topicChanged(m)
 	case *TopicTrimmed:
 		err = s.topicTrimmed(m)
+	case *FeatureLevel:
+		err = s.featureLevel(m)
 	default:
 		err = invalid("unknown type %T", m)
 	}

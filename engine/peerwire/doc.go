@@ -39,7 +39,7 @@
 //	|            |           |          |          |floor epoch u32, floor index u64  n times |      m times|
 //	+------------+-----------+----------+----------+------------------------------------------+-------------+
 //
-// Version 1 has neither bit2 nor room: the ends begin at 56.
+// Version 1 has neither bit2 nor room: the ends begin at 56. Version 5 adds level u16 and max_level u16 after room: the ends begin at 68.
 //
 // # Lane log
 //

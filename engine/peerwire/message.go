@@ -20,7 +20,11 @@ func fixed(version uint8) (length int, flags byte) {
 	if version < spaceVersion {
 		return messageLen, flagGranted | flagConfirmed
 	}
-	return messageLen + spaceLen, flagGranted | flagConfirmed | flagFull
+	length = messageLen + spaceLen
+	if version >= FeatureVersion {
+		length += levelsLen
+	}
+	return length, flagGranted | flagConfirmed | flagFull
 }
 
 // AppendMessage encodes the body of a MESSAGE behind b, as a version of the protocol has it: what that doesn't know is left out. m
@@ -48,6 +52,10 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	if version >= spaceVersion {
 		b = binary.BigEndian.AppendUint64(b, m.Space.Room)
 	}
+	if version >= FeatureVersion {
+		b = binary.BigEndian.AppendUint16(b, m.Level)
+		b = binary.BigEndian.AppendUint16(b, m.MaxLevel)
+	}
 	for _, e := range m.Ends {
 		b = appendPoint(b, e.Last)
 		b = binary.BigEndian.AppendUint64(b, uint64(e.Commit))
@@ -61,6 +69,7 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 
 const (
 	spaceLen  = 8
+	levelsLen = 4
 	endLen    = 32
 	commitLen = 8
 )
@@ -94,6 +103,9 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	r := reader{b: b[messageLen:]}
 	if version >= spaceVersion {
 		m.Space = replica.Space{Full: b[4]&flagFull != 0, Room: r.u64()}
+	}
+	if version >= FeatureVersion {
+		m.Level, m.MaxLevel = r.u16(), r.u16()
 	}
 	if ends > 0 {
 		m.Ends = make([]replica.End, ends)

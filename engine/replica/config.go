@@ -35,6 +35,8 @@ type Config struct {
 	Rank int
 	// Logs is how many logs a cluster gets that is formed by this node. A formed cluster has its own number.
 	Logs int
+	// MaxLevel is the highest feature level that this node supports; 0 stands for the base level.
+	MaxLevel uint16
 
 	// Heartbeat is the time between two renewals of the lease.
 	Heartbeat time.Duration

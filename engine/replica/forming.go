@@ -102,7 +102,7 @@ func (n *Node) onForm(from NodeID, m Message) {
 	switch {
 	case m.Cluster == ClusterID{} || m.Logs < 1 || m.Logs > MaxLogs || n.saving():
 	case n.stage() == Empty && m.Stage == Forming:
-		n.become(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true})
+		n.become(Persistent{Cluster: m.Cluster, Logs: m.Logs, Forming: true, Level: m.Level})
 		n.form.ackTo, n.form.ackInstance = from, m.Instance
 	case n.state.Cluster != m.Cluster:
 		n.event(EventForeignCluster, from, 0)
@@ -113,8 +113,10 @@ func (n *Node) onForm(from NodeID, m Message) {
 
 // become persists the next stage.
 func (n *Node) become(s Persistent) {
+	s.Level = max(s.Level, n.state.Level)
 	n.state = s
 	n.form.token = n.persist()
+	n.level.token = n.form.token
 }
 
 // considerForming goes as far with forming as what the others said allows.
@@ -152,7 +154,7 @@ func (n *Node) considerForming() {
 			binary.BigEndian.PutUint64(cluster[8:], n.cfg.Rand())
 			logs = uint16(n.cfg.Logs)
 		}
-		n.become(Persistent{Cluster: cluster, Logs: logs, Forming: true})
+		n.become(Persistent{Cluster: cluster, Logs: logs, Forming: true, Level: n.commonLevel()})
 	case acks == len(n.peers):
 		n.become(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
 	}

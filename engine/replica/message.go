@@ -125,4 +125,6 @@ type Message struct {
 	Space   Space
 	Ends    []End
 	Commits []Index
+	// Level is the feature level that the sender has persisted and MaxLevel the highest that it supports; 0 stands for the base level.
+	Level, MaxLevel uint16
 }

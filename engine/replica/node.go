@@ -65,6 +65,7 @@ type Node struct {
 	lead  leadership
 	form  formation
 	cure  cure
+	level levelState
 
 	stalled, failed, resigned bool
 	unfit                     bool          // it can't lead before it has caught up, see Unfit
@@ -92,6 +93,10 @@ type Node struct {
 // peerState is what this node knows of another one.
 type peerState struct {
 	id NodeID
+	// The feature levels in its last message; 0 before the first.
+	level, maxLevel uint16
+	// connected: a message has arrived since the connection was last lost.
+	connected bool
 
 	// As a candidate.
 	answered, granted bool
@@ -130,7 +135,7 @@ func New(cfg Config, state Persistent, now time.Duration) (*Node, error) {
 	if state.Cluster != (ClusterID{}) && (state.Logs < 1 || state.Logs > MaxLogs) {
 		return nil, fmt.Errorf("%w: the persisted state names %d logs", ErrConfig, state.Logs)
 	}
-	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged}
+	n := &Node{cfg: cfg, now: now, state: state, instance: newInstance(cfg.Rand), diverged: state.Diverged, level: levelState{durable: state.Level}}
 	for _, id := range cfg.Nodes {
 		if id != cfg.Self {
 			n.peers = append(n.peers, peerState{id: id})
@@ -182,7 +187,10 @@ func (n *Node) Take() []Output {
 
 func (n *Node) emit(o Output) { n.out = append(n.out, o) }
 
-func (n *Node) send(to NodeID, m Message) { n.emit(SendMessage{To: to, Message: m}) }
+func (n *Node) send(to NodeID, m Message) {
+	m.Level, m.MaxLevel = n.level.durable, n.cfg.MaxLevel
+	n.emit(SendMessage{To: to, Message: m})
+}
 
 func (n *Node) event(e EventKind, peer NodeID, code protocol.ErrorCode) {
 	n.emit(Event{What: e, Peer: peer, Epoch: n.state.Promised, Log: -1, Code: code})
@@ -227,6 +235,7 @@ func (n *Node) persist() uint64 {
 func (n *Node) Persisted(now time.Duration, token uint64) {
 	n.begin(now)
 	n.saved = max(n.saved, min(token, n.token))
+	n.levelSaved()
 	n.formSaved()
 	n.cureSaved()
 	n.settle()
@@ -271,9 +280,9 @@ func (n *Node) promise(e Epoch, to NodeID) {
 	n.emit(FenceLogs{Epoch: e})
 }
 
-// settled reports whether the epoch promised is durable and the logs are fenced at it.
+// settled reports whether the promised epoch and the feature level are durable and the logs are fenced at that epoch.
 func (n *Node) settled() bool {
-	return n.saved >= n.promiseToken && n.fenced == n.state.Promised && n.fenceEnds != nil
+	return n.saved >= max(n.promiseToken, n.level.token) && n.fenced == n.state.Promised && n.fenceEnds != nil
 }
 
 // settle goes on with what waits for the promised epoch to be durable and the logs to be fenced.
@@ -326,10 +335,10 @@ func (n *Node) usable() bool {
 func (n *Node) Receive(now time.Duration, from NodeID, m Message) {
 	n.begin(now)
 	p := n.peer(from)
-	if p == nil || !n.wellFormed(&m) {
+	if p == nil || !n.wellFormed(&m) || !n.hearLevel(p, &m) {
 		return
 	}
-	p.heard = n.now
+	p.heard, p.connected = n.now, true
 	switch m.Kind {
 	case KindProbe, KindProbeAck, KindForm, KindFormAck:
 		n.receiveForming(p, m)
@@ -495,8 +504,11 @@ func (n *Node) Connected(now time.Duration, id NodeID) {
 // Disconnected says that the connection to a peer is lost.
 func (n *Node) Disconnected(now time.Duration, id NodeID) {
 	n.begin(now)
-	if p := n.peer(id); p != nil && n.role == leader {
-		n.unbind(p)
+	if p := n.peer(id); p != nil {
+		p.connected = false
+		if n.role == leader {
+			n.unbind(p)
+		}
 	}
 	n.update()
 }

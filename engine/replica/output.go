@@ -28,6 +28,8 @@ type Persistent struct {
 	Suspect bool
 	// Diverged says that this node and a leader have committed different things. It is out for good: its data has to be made again.
 	Diverged bool
+	// Level is the feature level; 0 stands for the base level.
+	Level uint16
 }
 
 // SendMessage asks to send a message to another node. It may be dropped.

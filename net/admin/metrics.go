@@ -27,11 +27,12 @@ func counter(name, help string, labels ...string) metric {
 
 // The names, types and labels of the specification.
 var (
-	uptime      = gauge("broker_uptime_seconds", "Time since the broker was started.")
-	connections = gauge("connections", "Client connections.")
-	leaderEpoch = gauge("leader_epoch", "Epoch of the leader.")
-	healthy     = gauge("healthy", "1 while /healthz is 200.")
-	quorumState = gauge("quorum_state", "0 healthy, 1 soft, 2 read-only.")
+	uptime       = gauge("broker_uptime_seconds", "Time since the broker was started.")
+	connections  = gauge("connections", "Client connections.")
+	leaderEpoch  = gauge("leader_epoch", "Epoch of the leader.")
+	featureLevel = gauge("feature_level", "Finalized feature level.")
+	healthy      = gauge("healthy", "1 while /healthz is 200.")
+	quorumState  = gauge("quorum_state", "0 healthy, 1 soft, 2 read-only.")
 
 	produced   = counter("topic_messages_produced_total", "Committed publishes, without duplicates.", "topic")
 	delivered  = counter("topic_messages_delivered_total", "Acknowledged messages, over all groups.", "topic")
@@ -131,6 +132,7 @@ func (e *emitter) extra(c *Counter) {
 
 func (e *emitter) coord(s *coord.Stats) {
 	e.emit(leaderEpoch, float64(s.Epoch))
+	e.emit(featureLevel, float64(s.FeatureLevel))
 	for _, q := range []struct {
 		name  string
 		value float64

@@ -91,6 +91,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /stats", s.stats)
 	mux.HandleFunc("GET /broker", s.broker)
 	mux.HandleFunc("GET /leader", s.leader)
+	mux.HandleFunc("GET /features", s.features)
 	mux.HandleFunc("GET /topics", s.topics)
 	mux.HandleFunc("GET /groups", s.groups)
 	mux.HandleFunc("GET /groups/{name...}", s.members)
@@ -115,6 +116,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 /healthz        200 while it serves, otherwise what is wrong
 /broker         this broker
 /leader         who leads
+/features       the feature level and what it enables
 /topics         all topics
 /groups         all consumer groups; /groups/NAME the members of one
 /stats          all about ?topic=NAME or ?group=NAME, as JSON

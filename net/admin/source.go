@@ -33,6 +33,8 @@ type Snapshot struct {
 	Quorum     QuorumState
 	// Nodes is how many the cluster has; 1 for a single node.
 	Nodes int
+	// Levels has the feature levels of every node on the leader, and of this node elsewhere.
+	Levels []NodeLevel
 
 	Connections int64
 	Network     []Counter // what the client port counts

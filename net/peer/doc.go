@@ -46,8 +46,10 @@
 //
 //	 0     1     2     3   4         6       8        10    12               28              60
 //	+-----+-----+-----+---+---------+-------+--------+-----+----------------+---------------+
-//	|min  |max  |lane | 0 |from u16 |to u16 |logs u16| 0 0 |cluster 16 bytes|nonce 32 bytes |
+//	|min  |max  |lane | 0 |from u16 |to u16 |logs u16|level|cluster 16 bytes|nonce 32 bytes |
 //	+-----+-----+-----+---+---------+-------+--------+-----+----------------+---------------+
+//
+// level is two bytes: the feature level that the node has persisted, and the highest that it supports. The first release sends zeros.
 //
 // Behind that HELLO has the client addresses that D's configuration names, which A compares with its own, for a warning only. An older
 // node neither sends them nor reads them. A later version may append further.

@@ -78,13 +78,14 @@ type accepted struct {
 
 // hello is what both sides say about themselves: HELLO and CHALLENGE. The raw bytes are what the proofs are of.
 type hello struct {
-	min, max uint8 // of a CHALLENGE: the chosen version, twice
-	lane     peerwire.Lane
-	from, to replica.NodeID
-	logs     uint16
-	cluster  replica.ClusterID
-	clients  map[replica.NodeID]string // of a HELLO only: who accepts says no more than it must before the other one's proof
-	raw      []byte
+	min, max        uint8 // of a CHALLENGE: the chosen version, twice
+	lane            peerwire.Lane
+	from, to        replica.NodeID
+	logs            uint16
+	level, maxLevel uint8
+	cluster         replica.ClusterID
+	clients         map[replica.NodeID]string // of a HELLO only: who accepts says no more than it must before the other one's proof
+	raw             []byte
 }
 
 // encode fills in raw with a fresh nonce.
@@ -94,7 +95,7 @@ func (h *hello) encode() {
 	b = binary.BigEndian.AppendUint16(b, uint16(h.from))
 	b = binary.BigEndian.AppendUint16(b, uint16(h.to))
 	b = binary.BigEndian.AppendUint16(b, h.logs)
-	b = append(b, 0, 0)
+	b = append(b, h.level, h.maxLevel)
 	b = append(b, h.cluster[:]...)
 	var nonce [nonceLen]byte
 	_, _ = rand.Read(nonce[:]) // never fails
@@ -111,7 +112,7 @@ func (h *hello) decode(k peerwire.Kind, raw []byte) error {
 		return fmt.Errorf("%v: %w", k, err)
 	}
 	*h = hello{
-		min: raw[0], max: raw[1], lane: peerwire.Lane(raw[2]),
+		min: raw[0], max: raw[1], lane: peerwire.Lane(raw[2]), level: raw[10], maxLevel: raw[11],
 		from: replica.NodeID(binary.BigEndian.Uint16(raw[4:])), to: replica.NodeID(binary.BigEndian.Uint16(raw[6:])),
 		logs: binary.BigEndian.Uint16(raw[8:]), cluster: replica.ClusterID(raw[12 : 12+len(h.cluster)]), clients: clients, raw: raw,
 	}
@@ -149,7 +150,7 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 	me, secret := t.opt.Identity(), t.secretOn(conn)
 	h := hello{
 		min: t.opt.minVersion, max: t.opt.maxVersion, lane: lane, from: t.opt.Self, to: to, logs: me.Logs, cluster: me.Cluster,
-		clients: t.opt.ClientAddrs,
+		level: me.Level, maxLevel: me.MaxLevel, clients: t.opt.ClientAddrs,
 	}
 	h.encode()
 	if err := writeHandshake(conn, peerwire.KindHello, h.raw); err != nil {
@@ -191,14 +192,19 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 
 func (h *hello) describe(conn net.Conn, version uint8) Peer {
 	_, withTLS := conn.(*encrypted)
-	return Peer{Identity: Identity{Cluster: h.cluster, Logs: h.logs}, Version: version, TLS: withTLS, Addr: conn.RemoteAddr().String()}
+	return Peer{Identity: Identity{Cluster: h.cluster, Logs: h.logs, Level: h.level, MaxLevel: h.maxLevel}, Version: version, TLS: withTLS, Addr: conn.RemoteAddr().String()}
 }
 
 // compatible refuses a node that can't be of this cluster. Nodes that belong to none yet fit any, and while a node opens its logs
 // their number isn't known.
 func (t *Transport) compatible(me Identity, other *hello) error {
 	var none replica.ClusterID
+	const tooOld = "node %s does not support feature level %d, which the cluster has finalized: upgrade that node"
 	switch {
+	case me.Level > max(other.maxLevel, 1):
+		return refuse(refusedVersion, tooOld, t.name(other.from), me.Level)
+	case other.level > max(me.MaxLevel, 1):
+		return refuse(refusedVersion, tooOld, t.name(t.opt.Self), other.level)
 	case me.Cluster == none || other.cluster == none:
 		return nil
 	case me.Cluster != other.cluster:
@@ -270,7 +276,7 @@ func (t *Transport) answer(conn net.Conn) (*accepted, error) {
 			t.name(h.from), t.name(t.opt.Self), t.name(h.from))
 	}
 	me, secret := t.opt.Identity(), t.secretOn(conn)
-	c := hello{min: version, max: version, lane: h.lane, from: t.opt.Self, to: h.from, logs: me.Logs, cluster: me.Cluster}
+	c := hello{min: version, max: version, lane: h.lane, from: t.opt.Self, to: h.from, logs: me.Logs, cluster: me.Cluster, level: me.Level, maxLevel: me.MaxLevel}
 	c.encode()
 	if err := writeHandshake(conn, peerwire.KindChallenge, c.raw); err != nil {
 		return nil, err

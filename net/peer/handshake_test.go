@@ -210,7 +210,7 @@ func TestHandshake_ANodeIsNotDeceivedByItsOwnProof(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := hello{min: 1, max: 1, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logs: testIdentity.Logs}
+	h := hello{min: 4, max: 4, lane: peerwire.Log, from: 2, to: 1, cluster: testIdentity.Cluster, logs: testIdentity.Logs}
 	h.encode()
 	if err := writeHandshake(theirs, peerwire.KindChallenge, h.raw); err != nil {
 		t.Fatal(err)
@@ -237,7 +237,7 @@ func TestHandshake_StrangersAreClosedWithoutHarm(t *testing.T) {
 	})
 	waitConnected(t, nodes)
 	say := func(change func(h *hello)) []byte {
-		h := hello{min: 1, max: 1, from: 1, to: 2}
+		h := hello{min: 4, max: 4, from: 1, to: 2}
 		change(&h)
 		h.encode()
 		var b bytes.Buffer
@@ -413,7 +413,7 @@ func TestNew_RefusesOptionsThatCannotWork(t *testing.T) {
 
 func FuzzHandshake(f *testing.F) {
 	var b bytes.Buffer
-	h := hello{min: 1, max: 1, from: 1, to: 2}
+	h := hello{min: 4, max: 4, from: 1, to: 2}
 	h.encode()
 	_ = writeHandshake(&bufferConn{Buffer: &b}, peerwire.KindHello, h.raw)
 	f.Add(b.Bytes())

@@ -69,6 +69,8 @@ type Identity struct {
 	Cluster replica.ClusterID
 	// Logs is the number of its logs, 0 while it has none yet.
 	Logs uint16
+	// Level is the feature level that it has persisted and MaxLevel the highest that it supports; 0 stands for the base level.
+	Level, MaxLevel uint8
 }
 
 // Peer is what a node has said about itself.
@@ -143,7 +145,7 @@ func (o *Options) setDefaults() {
 		o.Dial = (&dialer{o.DialTimeout, net.DefaultResolver.LookupIPAddr}).dial
 	}
 	if o.maxVersion == 0 {
-		o.minVersion, o.maxVersion = peerwire.MinVersion, peerwire.MaxVersion
+		o.minVersion, o.maxVersion = peerwire.DelayVersion, peerwire.CurrentVersion // older versions lack formats of the base feature level
 	}
 }
 

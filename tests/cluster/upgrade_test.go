@@ -11,7 +11,7 @@ import (
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
 var nextVersion = []harness.Change{
-	{File: "engine/peerwire/frame.go", Old: "MaxVersion = 4\n", New: "MaxVersion = 5\n"},
+	{File: "engine/peerwire/frame.go", Old: "CurrentVersion = 5\n", New: "CurrentVersion = 6\n"},
 	{File: "wal/checkpoint.go", Old: "checkpointVersion = 1\n", New: "checkpointVersion = 2\n"},
 }
 
@@ -53,7 +53,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	}
 	if next != mortard {
 		first := others(last)[0]
-		for _, version := range []string{"version=4", "version=5"} {
+		for _, version := range []string{"version=5", "version=6"} {
 			if !logged(t, r, first, "a node is connected", version) {
 				t.Errorf("node %d, which was the first, has never spoken the peer protocol's %s", first, version)
 			}

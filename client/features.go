@@ -1,0 +1,29 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Finalize raises the broker or cluster to the newest feature level that it supports and returns that level. It cannot be undone: older
+// binaries refuse the data afterwards. Calling it again is harmless.
+//
+// Every node must be running and upgraded; otherwise the error matches protocol.CodeFeatureNotEnabled.
+func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
+	request := protocol.Declare{Flags: protocol.DeclareFlagFinalize}
+	payload, err := c.call(ctx, protocol.OpDeclare, request.AppendFrame(nil))
+	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag
+		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "the broker supports only feature level 1; upgrade every node, then try again"}
+	}
+	var result protocol.FinalizeResult
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("finalize: %w", err)
+	}
+	return result.Level, nil
+}

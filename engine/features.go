@@ -1,0 +1,97 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A feature level takes effect in two steps. First every node persists it where older binaries look before they touch anything else: layout.json
+// on a standalone broker, replica.mmrs in a cluster (see replica/level.go). Then the coordinator commits it to the metadata log. The mutation alone
+// would not do, because other journals can overtake the one that holds the metadata.
+
+// maxLevel returns the highest feature level that the broker offers.
+func (o *Options) maxLevel() uint16 {
+	return min(cmp.Or(o.MaxFeatureLevel, uint16(feature.Newest)), uint16(feature.Newest))
+}
+
+// checkLevel refuses a data directory whose level, found in the file at path, is too high for this binary.
+func (o *Options) checkLevel(path string, level uint16) error {
+	if level <= o.maxLevel() {
+		return nil
+	}
+	return fmt.Errorf("%s is at feature level %d, but this binary supports levels up to %d: upgrade mortard; the data was not changed", path, level, o.maxLevel())
+}
+
+// raiseLevel implements coord.Options.RaiseLevel.
+func (e *Engine) raiseLevel() (uint16, error) {
+	target := e.opts.maxLevel()
+	if c := e.opts.cluster; c != nil {
+		return target, c.raiseLevel()
+	}
+	if err := e.persistLevel(target); err != nil {
+		return target, fmt.Errorf("cannot finalize: %w: %w", err, protocol.CodeFeatureNotEnabled)
+	}
+	return target, nil
+}
+
+// persistLevel raises a standalone broker's layout to at least level and tells the coordinator.
+func (e *Engine) persistLevel(level uint16) error {
+	if level > e.layout.level() {
+		raised := newLayout(e.layout.Journals, level)
+		if err := writeLayout(e.opts.DataDir, raised); err != nil {
+			return err
+		}
+		e.layout = raised
+	}
+	e.coord.LevelPersisted(e.layout.level())
+	return nil
+}
+
+// levelReports publishes the control loop's view of the nodes' feature levels to other goroutines.
+type levelReports struct {
+	atomic.Pointer[[replica.MaxNodes]replica.LevelReport]
+}
+
+// publishLevels runs on the control loop in every turn.
+func (n *Node) publishLevels() {
+	if now, was := n.machine.Levels(n.now()), n.levels.Load(); was == nil || now != *was {
+		changed := now // now itself stays off the heap
+		n.levels.Store(&changed)
+	}
+	if e := n.engine.Load(); e != nil {
+		e.coord.LevelPersisted(n.machine.ClusterLevel())
+	}
+}
+
+// FeatureLevels returns what each node last reported, this one first. Any goroutine may call it.
+func (n *Node) FeatureLevels() []replica.LevelReport {
+	reports := *n.levels.Load()
+	return reports[:len(n.ids)]
+}
+
+// raiseLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine may call it.
+func (n *Node) raiseLevel() error {
+	target := n.opts.Engine.maxLevel()
+	reports := n.FeatureLevels()
+	for _, r := range reports {
+		switch {
+		case r.Persisted >= target:
+		case !r.Reachable && reports[0].Persisted >= target:
+			return fmt.Errorf("finalizing feature level %d has begun and cannot be undone; it completes when node %s is running with an upgraded binary: %w",
+				target, n.nameOf(r.Node), protocol.CodeFeatureNotEnabled)
+		case !r.Reachable:
+			return fmt.Errorf("cannot finalize feature level %d: node %s is unreachable; start or replace it, then try again: %w",
+				target, n.nameOf(r.Node), protocol.CodeFeatureNotEnabled)
+		case r.Supported < target:
+			return fmt.Errorf("cannot finalize feature level %d: node %s supports only level %d; upgrade it, then try again: %w",
+				target, n.nameOf(r.Node), r.Supported, protocol.CodeFeatureNotEnabled)
+		}
+	}
+	n.do(func() { n.machine.RaiseLevel(n.now()) })
+	return nil
+}

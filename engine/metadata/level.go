@@ -1,0 +1,22 @@
+package metadata
+
+import "github.com/mortarmq/mortarmq/internal/feature"
+
+// FeatureLevel finalizes a feature level. It is proposed only after every node has persisted that level.
+type FeatureLevel struct{ Level uint16 }
+
+// Type returns TypeFeatureLevel.
+func (*FeatureLevel) Type() Type { return TypeFeatureLevel }
+
+func (m *FeatureLevel) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Level) }
+
+// FeatureLevel returns the finalized feature level, at least 1.
+func (s *State) FeatureLevel() uint16 { return max(s.level, uint16(feature.Base)) }
+
+func (s *State) featureLevel(m *FeatureLevel) error {
+	if m.Level <= s.FeatureLevel() {
+		return invalid("feature level %d follows %d", m.Level, s.FeatureLevel())
+	}
+	s.level = m.Level
+	return nil
+}

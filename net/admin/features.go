@@ -1,0 +1,19 @@
+package admin
+
+import (
+	"net/http"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/feature"
+)
+
+// NodeLevel is what one node last reported about feature levels.
+type NodeLevel = feature.NodeStatus
+
+func (s *Server) features(w http.ResponseWriter, r *http.Request) {
+	snap, ok := s.view(w, r, coord.Query{})
+	if !ok {
+		return
+	}
+	reply(w, http.StatusOK, feature.Level(snap.Coord.FeatureLevel).Status(snap.Levels))
+}
