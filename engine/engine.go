@@ -88,11 +88,7 @@ func Open(opts Options) (*Engine, error) {
 	if c := opts.cluster; c != nil {
 		journals, ages = c.logs, c.ages // the cluster has agreed on the number
 	} else {
-		var err error
-		if e.layout, err = openLayout(opts.DataDir, opts.Shards, opts.maxLevel()); err != nil {
-			return nil, err
-		}
-		if err := opts.checkLevel(filepath.Join(opts.DataDir, layoutFile), e.layout.level()); err != nil {
+		if err := e.openStandalone(); err != nil {
 			return nil, err
 		}
 		journals = e.layout.Journals

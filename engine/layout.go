@@ -64,7 +64,7 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 		return layout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
 	}
 	if l.Format < 1 || l.Format > layoutFormat {
-		return layout{}, fmt.Errorf("%s has format %d, this broker reads formats up to %d: use the version that wrote it", path, l.Format, layoutFormat)
+		return layout{}, fmt.Errorf("%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed", path, l.Format, layoutFormat)
 	}
 	if l.Journals < 1 || l.Journals > maxShards {
 		return layout{}, fmt.Errorf("%s specifies %d journals, but the valid range is 1 to %d: restore it from a backup", path, l.Journals, maxShards)

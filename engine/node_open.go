@@ -19,6 +19,9 @@ import (
 
 // open makes the node ready for its first turn.
 func (n *Node) open() error {
+	if err := n.opts.Engine.checkVersions(); err != nil {
+		return err
+	}
 	dev := &Engine{opts: n.opts.Engine, log: n.log}
 	d, err := dev.openDevice()
 	if err != nil {
@@ -29,6 +32,7 @@ func (n *Node) open() error {
 	if err := foreignData(d, n.opts.Engine.DataDir); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
+	n.opts.Engine.removeCopyOnWrite(n.log)
 	n.pool = ring.NewPoolFrom(n.opts.Engine.Heap, statePoolBytes)
 	if n.file, err = wal.OpenReplicaFile(waiter{d}, n.pool, n.opts.Engine.DataDir, uint16(n.opts.Self)); err != nil {
 		return errors.Join(err, n.closeDevice())
@@ -162,12 +166,11 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	return n.tryEngine(logs, *known)
 }
 
-// untrusted tells whether what is on the disk is the reason why an engine can't be opened. A file of the version after this
-// build's is none: a newer build has written it, so the start is refused and the file left alone. As nodes skip no version,
-// any other number is a damaged byte.
+// untrusted reports whether an engine failed to open because its data is damaged. An intact file of any newer version is not damage, and
+// neither is a file of the next version whose checksum fails, since that version may compute it differently.
 func untrusted(err error) bool {
 	if v := (*wal.VersionError)(nil); errors.As(err, &v) {
-		return v.Version != v.Supported+1
+		return !v.Intact && v.Version != v.Supported+1
 	}
 	return errors.Is(err, wal.ErrCorrupt)
 }

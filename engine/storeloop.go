@@ -155,7 +155,7 @@ func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) opened {
 	if total := l.eng.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(l.eng.stores), minOpenFiles)
 	}
-	journal, store, recovery, err := wal.Open(o, waiter{d}, h)
+	journal, store, recovery, err := wal.Open(o, waiter{d}, versionGuard{h})
 	if err != nil {
 		l.end()
 		return opened{err: err}

@@ -239,6 +239,7 @@ func TestReplicaFile_RefusesWhatIsNotItsOwn(t *testing.T) {
 	b := d.ReadFile(testStatePath)
 	newer := stateFormat{magic: replicaFormat.magic, version: replicaFormat.version + 1}
 	for i := range stateSlots {
+		b[i*stateSlotLen+len(newer.magic)] = newer.version
 		newer.seal(b[i*stateSlotLen:][:stateUsed], 9)
 	}
 	d.WriteFile(testStatePath, b)

@@ -62,6 +62,9 @@ func AppendWindow(dst []byte, w *Window) []byte {
 	return dst
 }
 
+// Newest returns the highest snapshot version that Decode reads.
+func Newest() uint8 { return version }
+
 // Decode hands the windows of a snapshot to visit, in order; a window is valid until visit returns. It refuses what Append
 // and AppendWindow can't have written, after the windows before it, and passes an error of visit on.
 func Decode(data []byte, visit func(w *Window) error) error {

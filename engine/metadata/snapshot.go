@@ -258,3 +258,6 @@ func (g *Group) isMemberOrNobody(id uint64) bool {
 	_, ok := g.member(id)
 	return ok
 }
+
+// NewestSnapshot returns the highest snapshot version that DecodeSnapshot reads.
+func NewestSnapshot() uint8 { return levelVersion }

@@ -1,0 +1,23 @@
+package coord
+
+import (
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// NewestSnapshot returns the highest version of a metadata or cursor snapshot that the coordinator reads. The version is the first byte.
+func NewestSnapshot(kind wal.SnapshotKind) uint8 {
+	if kind == wal.SnapshotMetadata {
+		return metadata.NewestSnapshot()
+	}
+	return ledger.SnapshotVersion
+}
+
+// NewestRecord is NewestSnapshot for the value of a metadata or ledger record.
+func NewestRecord(kind wal.StreamKind) uint8 {
+	if kind == wal.Metadata {
+		return metadata.Version
+	}
+	return ledger.RecordVersion
+}

@@ -1,0 +1,111 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/nocow"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Checks of the data directory that run once per process, before recovery.
+
+// openStandalone checks the data directory of a standalone broker, or creates it, and reads its layout.
+func (e *Engine) openStandalone() (err error) {
+	o := &e.opts
+	if err := o.checkVersions(); err != nil {
+		return err
+	}
+	if e.layout, err = openLayout(o.DataDir, o.Shards, o.maxLevel()); err != nil {
+		return err
+	}
+	if err := o.checkLevel(filepath.Join(o.DataDir, layoutFile), e.layout.level()); err != nil {
+		return err
+	}
+	o.removeCopyOnWrite(e.log)
+	return nil
+}
+
+// versionReaders is how many file headers checkVersions reads at once.
+const versionReaders = 16
+
+// dataFiles returns the paths that match any of the patterns in any shard's directory. A simulated engine has none.
+func (o *Options) dataFiles(patterns ...string) (paths []string) {
+	if o.Stepped {
+		return nil
+	}
+	for _, shard := range []string{"", "shard-*/"} {
+		for _, pattern := range patterns {
+			names, _ := fs.Glob(os.DirFS(o.DataDir), shard+pattern) // fails only for a malformed pattern
+			for _, name := range names {
+				paths = append(paths, filepath.Join(o.DataDir, name))
+			}
+		}
+	}
+	return paths
+}
+
+// checkVersions refuses a data directory that holds an intact file of a newer release. It covers all shards before any is recovered,
+// because recovery writes, and because damage in one file must not make a node set a newer file aside.
+func (o *Options) checkVersions() error {
+	paths := o.dataFiles(wal.ReplicaStateName, "journal/*/*", "ledger/*/*", "metadata/*", "topics/[0-9]*/*/*")
+	var errs [versionReaders]error
+	var readers sync.WaitGroup
+	for r := range min(versionReaders, len(paths)) {
+		readers.Go(func() {
+			for i := r; i < len(paths) && errs[r] == nil; i += versionReaders {
+				errs[r] = wal.CheckVersion(paths[i], newestSnapshot)
+			}
+		})
+	}
+	readers.Wait()
+	return cmp.Or(errs[:]...)
+}
+
+// newestSnapshot returns the highest version of a snapshot's data that this build reads.
+func newestSnapshot(kind wal.SnapshotKind) uint8 {
+	if kind == wal.SnapshotDedup {
+		return dedupsnap.Newest()
+	}
+	return coord.NewestSnapshot(kind)
+}
+
+// versionGuard ends a recovery at a metadata or ledger record of a newer release, which would otherwise count as malformed.
+type versionGuard struct{ wal.Handler }
+
+func (g versionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error {
+	if newest := coord.NewestRecord(s.Kind); s.Kind != wal.Messages && len(r.Value) > 0 && r.Value[0] > newest {
+		return &wal.VersionError{Path: fmt.Sprintf("a %v record", s), Version: r.Value[0], Supported: newest, Intact: true}
+	}
+	return g.Handler.Record(s, r, fromJournal)
+}
+
+// removeCopyOnWrite makes sure that journal and state files can be overwritten on a full disk, or warns. New files get this from
+// ring.InPlace; existing ones may predate it, or have been copied or restored.
+func (o *Options) removeCopyOnWrite(log *slog.Logger) {
+	var replaced int
+	var failures []error
+	for _, path := range o.dataFiles(".", wal.ReplicaStateName, "journal/*/mark", "journal/*/*.mmck", "journal/*/*.mmcup", "journal/*/*.mmj") {
+		done, err := nocow.Ensure(path, o.spaceReserve())
+		if err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", path, err))
+		} else if done {
+			replaced++
+		}
+	}
+	if replaced > 0 {
+		log.Info("rewrote journal and state files that were copy-on-write or shared with a copy", logevent.CopyOnWriteRemoved.Attr(), "files", replaced)
+	}
+	if len(failures) > 0 {
+		log.Warn("journal or state files may be copy-on-write; a full disk would stop consumers too: see docs/operating/disk-full.md",
+			logevent.CopyOnWrite.Attr(), "files", len(failures), "err", failures[0])
+	}
+}
