@@ -98,7 +98,22 @@
 //	              10 to 30000, default 1000); the last one repeats
 //	lease_ms      1000 to 43200000; default: the broker's delivery_lease_ms
 //	broadcast     true: every member gets every partition, with a cursor of its own and without retries; goes with
-//	              lease_ms only
+//	              lease_ms and idle_expiry_ms only
+//
+// Two more keys need feature level 2 (CodeFeatureNotEnabled). A request that omits one neither changes it nor is compared with it; 0 clears it:
+//
+//	handover_ms     1000 to 43200000: how long a rebalance waits for running handlers, before the usual 5 s to confirm a REVOKE
+//	idle_expiry_ms  1000 to 315360000000: the group and its cursors are deleted after this long without members
+//
+// A member that had to abandon work confirms the REVOKE with result ERROR, which the broker counts as a handover timeout.
+//
+// # Merging and reading settings
+//
+// DECLARE with UPDATE and flag bit 6 (MERGE) changes only the named settings of a topic or group; null restores a default. The merged
+// settings are validated as a whole and committed atomically.
+//
+// DECLARE with GROUP, LOOKUP and flag bit 7 (DESCRIBE) appends settings_len u16 | settings to the result: the group's settings that
+// differ from the defaults. A broker that predates these two flags responds with CodeMalformedPayload and closes the connection.
 //
 // # Decoding
 //

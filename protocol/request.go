@@ -29,8 +29,8 @@ func (m *Connect) Decode(payload []byte) error {
 	return r.end()
 }
 
-const declareFlags = DeclareFlagFinalize | DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
-	DeclareFlagReset
+const declareFlags = DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
+	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize
 
 // AppendFrame appends the whole DECLARE frame, with Settings if Flags has DeclareFlagSettings, Group and StartPolicy if
 // it has DeclareFlagGroup. Topic and Settings have at most 65 535 bytes each, Group 1 to MaxGroupLen.
@@ -81,8 +81,14 @@ func (m *Declare) Decode(payload []byte) error {
 	if both := DeclareFlagDelete | DeclareFlagLookup; m.Flags&both == both {
 		r.fail("flags", r.off-2, "asks for DELETE and LOOKUP at once")
 	}
-	if m.Flags&DeclareFlagUpdate != 0 && m.Flags&^DeclareFlagGroup != DeclareFlagUpdate|DeclareFlagSettings {
-		r.fail("flags", r.off-2, "asks for UPDATE, which goes with SETTINGS, and GROUP, only")
+	if m.Flags&DeclareFlagUpdate != 0 && m.Flags&^(DeclareFlagGroup|DeclareFlagMerge) != DeclareFlagUpdate|DeclareFlagSettings {
+		r.fail("flags", r.off-2, "sets UPDATE, which requires SETTINGS and allows only GROUP and MERGE besides")
+	}
+	if m.Flags&(DeclareFlagMerge|DeclareFlagUpdate) == DeclareFlagMerge {
+		r.fail("flags", r.off-2, "sets MERGE without UPDATE")
+	}
+	if m.Flags&DeclareFlagDescribe != 0 && m.Flags != DeclareFlagDescribe|DeclareFlagGroup|DeclareFlagLookup {
+		r.fail("flags", r.off-2, "sets DESCRIBE, which requires GROUP and LOOKUP and allows no other flag")
 	}
 	if m.Flags&DeclareFlagReset != 0 && m.Flags != DeclareFlagReset|DeclareFlagGroup {
 		r.fail("flags", r.off-2, "asks for RESET, which goes with GROUP only")

@@ -66,6 +66,12 @@ const (
 	// MinLease and MaxLease bound the time that a delivery may stay unacknowledged.
 	MinLease = time.Second
 	MaxLease = 12 * time.Hour
+	// MinHandover and MaxHandover bound how long a rebalance waits for running handlers.
+	MinHandover = time.Second
+	MaxHandover = 12 * time.Hour
+	// MinIdleExpiry and MaxIdleExpiry bound how long a group that expires may be without members.
+	MinIdleExpiry = time.Second
+	MaxIdleExpiry = 10 * 365 * 24 * time.Hour
 )
 
 // rocketMQDelays are those of RocketMQ's concurrent consumption.
@@ -81,7 +87,7 @@ type GroupSettings struct {
 	// Strategy ("strategy": "sticky", "averagely" or "circle").
 	Strategy Strategy
 	// Broadcast gives every member every partition, with a cursor of its own and without retries ("broadcast": true). It
-	// can't be changed later, and goes with none of the other settings but the lease.
+	// can't be changed later, and goes with none of the other settings but the lease and the idle expiry.
 	Broadcast bool
 	// Ordered holds a partition's next message back until the one before is done ("ordered": true).
 	Ordered bool
@@ -92,6 +98,10 @@ type GroupSettings struct {
 	// Retry and, with RetryList only, Delays ("retry": "exponential", "rocketmq" or a list of milliseconds).
 	Retry  Retry
 	Delays []time.Duration
+	// Handover is how long a rebalance waits for running handlers; 0: only the time to confirm a REVOKE ("handover_ms").
+	Handover time.Duration
+	// IdleExpiry is how long the group may be without members before it is deleted; 0: forever ("idle_expiry_ms").
+	IdleExpiry time.Duration
 }
 
 // Attempts returns how many attempts a message gets, 0 for no maximum. broker is the broker's delivery_max_attempts.
@@ -128,17 +138,21 @@ func (s *GroupSettings) RetryDelays() []time.Duration {
 // Equal reports whether two settings are the same.
 func (s *GroupSettings) Equal(o *GroupSettings) bool {
 	return s.Strategy == o.Strategy && s.Broadcast == o.Broadcast && s.Ordered == o.Ordered && s.MaxAttempts == o.MaxAttempts &&
-		s.Lease == o.Lease && s.Retry == o.Retry && slices.Equal(s.Delays, o.Delays)
+		s.Lease == o.Lease && s.Retry == o.Retry && slices.Equal(s.Delays, o.Delays) && s.Handover == o.Handover && s.IdleExpiry == o.IdleExpiry
 }
 
 type groupSettingsJSON struct {
-	Broadcast   bool            `json:"broadcast"`
-	LeaseMs     *int64          `json:"lease_ms"`
-	MaxAttempts *uint16         `json:"max_attempts"`
-	Ordered     bool            `json:"ordered"`
-	Retry       json.RawMessage `json:"retry"`
-	Strategy    *string         `json:"strategy"`
+	Broadcast    bool            `json:"broadcast"`
+	HandoverMs   int64           `json:"handover_ms"`
+	IdleExpiryMs int64           `json:"idle_expiry_ms"`
+	LeaseMs      *int64          `json:"lease_ms"`
+	MaxAttempts  *uint16         `json:"max_attempts"`
+	Ordered      bool            `json:"ordered"`
+	Retry        json.RawMessage `json:"retry"`
+	Strategy     *string         `json:"strategy"`
 }
+
+var groupKeys = []string{"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_attempts", "ordered", "retry", "strategy"}
 
 // ParseGroupSettings reads the JSON form of group settings. Unknown keys, values out of their bounds and combinations
 // that make no sense are refused. The error wraps protocol.CodeGroupExistsMismatch, the code of settings that a group
@@ -146,7 +160,7 @@ type groupSettingsJSON struct {
 func ParseGroupSettings(b []byte) (GroupSettings, error) {
 	var s GroupSettings
 	var j groupSettingsJSON
-	err := parseObject(b, &j, "broadcast", "lease_ms", "max_attempts", "ordered", "retry", "strategy")
+	err := parseObject(b, &j, groupKeys...)
 	if err == nil {
 		err = s.fill(&j)
 	}
@@ -179,11 +193,29 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 	if err := s.fillRetry(j.Retry); err != nil {
 		return err
 	}
+	var err error
+	if s.Handover, err = optionalDuration("handover_ms", j.HandoverMs, MinHandover, MaxHandover); err != nil {
+		return err
+	}
+	if s.IdleExpiry, err = optionalDuration("idle_expiry_ms", j.IdleExpiryMs, MinIdleExpiry, MaxIdleExpiry); err != nil {
+		return err
+	}
 	return s.combine()
+}
+
+// optionalDuration converts a setting that is either 0 or between lo and hi.
+func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration, error) {
+	if ms != 0 && (ms < lo.Milliseconds() || ms > hi.Milliseconds()) {
+		return 0, fmt.Errorf("%s is %d: use %d to %d, or 0 to clear it", key, ms, lo.Milliseconds(), hi.Milliseconds())
+	}
+	return time.Duration(ms) * time.Millisecond, nil
 }
 
 // combine checks that the settings fit each other.
 func (s *GroupSettings) combine() error {
+	if s.Broadcast && s.Handover != 0 {
+		return errors.New("a broadcast group never hands partitions over: omit handover_ms")
+	}
 	if s.Broadcast && (s.Ordered || s.MaxAttempts != 0 || s.Retry != RetryExponential || s.Strategy != StrategySticky) {
 		return errors.New("a broadcast group has no retries and no strategy: leave out ordered, max_attempts, retry and strategy")
 	}
@@ -246,6 +278,14 @@ func (s *GroupSettings) AppendJSON(dst []byte) []byte {
 	if s.Broadcast {
 		key("broadcast")
 		dst = append(dst, "true"...)
+	}
+	if s.Handover != 0 {
+		key("handover_ms")
+		dst = strconv.AppendInt(dst, s.Handover.Milliseconds(), 10)
+	}
+	if s.IdleExpiry != 0 {
+		key("idle_expiry_ms")
+		dst = strconv.AppendInt(dst, s.IdleExpiry.Milliseconds(), 10)
 	}
 	if s.Lease != 0 {
 		key("lease_ms")

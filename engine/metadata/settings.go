@@ -60,12 +60,14 @@ type topicSettingsJSON struct {
 	RetentionUnread string `json:"retention_unread,omitempty"`
 }
 
+var topicKeys = []string{"durability", "retention_bytes", "retention_ms", "retention_unread"}
+
 // ParseTopicSettings reads the JSON object of a DECLARE's settings tail. Unknown keys are refused. The error wraps
 // protocol.CodeInvalidTopic.
 func ParseTopicSettings(b []byte) (TopicSettings, error) {
 	var s TopicSettings
 	var j topicSettingsJSON
-	if err := parseObject(b, &j, "durability", "retention_bytes", "retention_ms", "retention_unread"); err != nil {
+	if err := parseObject(b, &j, topicKeys...); err != nil {
 		return s, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	switch j.Durability {

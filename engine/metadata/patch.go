@@ -1,0 +1,82 @@
+package metadata
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Patch holds the settings that a request names, by JSON key. A null value stands for the setting's default.
+type Patch map[string]json.RawMessage
+
+// ParseTopicPatch reads a JSON object of topic settings and checks its keys; TopicSettings.Merge checks the values. The error wraps
+// protocol.CodeInvalidTopic.
+func ParseTopicPatch(b []byte) (Patch, error) {
+	var p Patch
+	if err := parseObject(b, &p, topicKeys...); err != nil {
+		return nil, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
+	}
+	return p, nil
+}
+
+// ParseGroupPatch is ParseTopicPatch for a group. The error wraps protocol.CodeGroupExistsMismatch.
+func ParseGroupPatch(b []byte) (Patch, error) {
+	var p Patch
+	if err := parseObject(b, &p, groupKeys...); err != nil {
+		return nil, fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
+	}
+	return p, nil
+}
+
+// NamesRetention reports whether p names one of a topic's retention settings.
+func (p Patch) NamesRetention() bool {
+	return p["retention_ms"] != nil || p["retention_bytes"] != nil || p["retention_unread"] != nil
+}
+
+// Merge returns s with the settings that p names replaced. The result is validated as a whole.
+func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
+	merged, err := p.apply(s.AppendJSON(nil))
+	if err != nil {
+		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
+	}
+	return ParseTopicSettings(merged)
+}
+
+// Merge returns s with the settings that p names replaced. The result is validated as a whole.
+func (s *GroupSettings) Merge(p Patch) (GroupSettings, error) {
+	merged, err := p.apply(s.AppendJSON(nil))
+	if err != nil {
+		return GroupSettings{}, fmt.Errorf("group settings: %w: %w", err, protocol.CodeGroupExistsMismatch)
+	}
+	return ParseGroupSettings(merged)
+}
+
+// Inherit returns s with the settings that are newer than the first release taken from current, unless named has them. A program that
+// predates a setting cannot name it, so its silence must neither reset the setting nor count as a mismatch.
+func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettings {
+	out := *s
+	if named["handover_ms"] == nil {
+		out.Handover = current.Handover
+	}
+	if named["idle_expiry_ms"] == nil {
+		out.IdleExpiry = current.IdleExpiry
+	}
+	return out
+}
+
+// apply merges p into the JSON object base.
+func (p Patch) apply(base []byte) ([]byte, error) {
+	var merged Patch
+	if err := json.Unmarshal(base, &merged); err != nil {
+		return nil, err
+	}
+	for key, value := range p {
+		if string(value) == "null" {
+			delete(merged, key)
+		} else {
+			merged[key] = value
+		}
+	}
+	return json.Marshal(merged)
+}
