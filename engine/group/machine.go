@@ -46,6 +46,7 @@ type Machine struct {
 	// last batch.
 	going  int
 	loose  []*part
+	idle   idleClock
 	closed bool
 }
 
@@ -158,6 +159,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		m.retryAt = max(now, 1)
 	}
 	m.reckon()
+	m.trackIdle(now)
 	return m
 }
 
@@ -242,12 +244,16 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 		m.refused(now, fx)
 	case Configure:
 		m.opts.Strategy, m.reassign = ev.Strategy, true
+		m.opts.Handover, m.opts.IdleExpiry, m.idle.since = ev.Handover, ev.IdleExpiry, now
 		m.prepare(fx)
 	case Close:
 		m.close(ev, fx)
 	case Tick:
 		m.tick(now, fx)
+	case Used:
+		m.idle.since = now
 	}
+	m.trackIdle(now)
 }
 
 // stepClosed answers what still comes for a group that is gone.
@@ -255,7 +261,7 @@ func (m *Machine) stepClosed(ev *Event, fx *Effects) {
 	switch ev.Kind {
 	case Join, Rejoin, Heartbeat, Leave:
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownGroup, Text: "the group was deleted: SUB again"})
-	case Touch, SessionClosed, Confirm, Committed, Refused, Configure, Close, Tick:
+	case Touch, SessionClosed, Confirm, Committed, Refused, Configure, Close, Tick, Used:
 	}
 }
 
@@ -305,6 +311,7 @@ func (m *Machine) tick(now time.Duration, fx *Effects) {
 	if m.retryAt <= now {
 		m.prepare(fx)
 	}
+	m.tickIdle(now, fx)
 	m.reckon()
 }
 

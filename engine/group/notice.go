@@ -18,7 +18,7 @@ func (m *Machine) newNotice(now time.Duration, p *part, kind protocol.NoticeKind
 	m.notices[p.notice.NoticeID] = p
 	p.deadline = now + AssignTimeout
 	if kind == protocol.NoticeRevoke {
-		p.deadline = now + RevokeTimeout
+		p.deadline = now + m.opts.Handover + RevokeTimeout
 	}
 	p.repeatAt = now + NoticeRepeat
 	m.due.set(p)
@@ -92,6 +92,7 @@ func (m *Machine) carryOut(now time.Duration, p *part, fx *Effects) {
 	if mb == nil {
 		return
 	}
+	fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
 	if mb.missed == nil {
 		mb.missed = make(map[uint16]*part)
 	}
@@ -127,6 +128,9 @@ func (m *Machine) confirm(now time.Duration, ev *Event, fx *Effects) {
 	epoch := n.AssignmentEpoch
 	if n.Kind == protocol.NoticeRevoke {
 		// Whatever the result says, the member does not hold on to it, and the ownership epoch moves on.
+		if a.Result == protocol.ControlError && !p.missed {
+			fx.add(Effect{Kind: Overdue, Member: mb.id, Partition: p.partition})
+		}
 		m.raise(mb, epoch, fx)
 		m.release(p, fx)
 		m.prepare(fx)

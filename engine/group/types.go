@@ -9,7 +9,7 @@
 //	free --------- Assigned(owner, new ownership epoch) committed --> assigned: ASSIGN is repeated
 //	assigned ----- CONTROL_ACK -----------------------------------> installed: Install, delivery runs
 //	installed ---- another target committed ----------------------> revoking: Drain, REVOKE is repeated
-//	revoking ----- CONTROL_ACK, or RevokeTimeout ------------------> released: Remove, delivery has stopped
+//	revoking ----- CONTROL_ACK, or Handover + RevokeTimeout -------> released: Remove, delivery has stopped
 //	released ----- Assigned(target, new ownership epoch) committed -> assigned (to the other member)
 //	any ---------- its owner leaves or is removed ----------------> free
 //
@@ -70,6 +70,10 @@ type Options struct {
 	// machine of this group uses make the ids unmistakable.
 	MemberBase uint64
 	NoticeBase uint64
+	// Handover is how long an owner's handlers may keep running after a REVOKE. RevokeTimeout starts after it.
+	Handover time.Duration
+	// IdleExpiry is how long the group may be without members before Expire; 0: forever.
+	IdleExpiry time.Duration
 }
 
 // State is what the metadata log knows of the group; a Machine starts from it.
@@ -119,12 +123,14 @@ const (
 	Committed
 	// Refused tells that the batch in flight was not accepted, none of it.
 	Refused
-	// Configure sets another strategy. Strategy.
+	// Configure changes the settings; a REVOKE in progress keeps its deadline. Strategy, Handover, IdleExpiry.
 	Configure
 	// Close ends the group: it was deleted. Code and Text are what its members are told.
 	Close
 	// Tick lets time pass; see Machine.Deadline.
 	Tick
+	// Used restarts the idle time of a group without members.
+	Used
 )
 
 // Event is one input of a Machine; which fields count depends on Kind.
@@ -143,6 +149,8 @@ type Event struct {
 	Strategy        Strategy
 	Code            protocol.ErrorCode
 	Text            string
+	Handover        time.Duration
+	IdleExpiry      time.Duration
 }
 
 // EffectKind says what the owner has to do.
@@ -169,6 +177,10 @@ const (
 	End
 	// Forget tells that Member of a broadcast group is gone for good, and its cursors with it.
 	Forget
+	// Overdue reports that Partition moves before Member has finished with it: the REVOKE timed out or was confirmed with ERROR.
+	Overdue
+	// Expire asks for the deletion of a group that has been idle for IdleExpiry. It is repeated until the group is closed or used.
+	Expire
 )
 
 // Effect is one output of a Machine; which fields count depends on Kind.

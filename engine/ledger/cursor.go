@@ -113,6 +113,23 @@ func (c *Cursor) Stats() Stats {
 	return s
 }
 
+// NotDue returns how many deferred messages are still ahead of their time. Unlike Stats.Deferred it leaves out those that only lack a
+// consumer. If any message is deferred, it costs a pass over the open ones.
+func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
+	present := now + c.book.behind
+	if !c.book.live {
+		present = time.Duration(wallMs) // until Restore, entries hold the recorded wall-clock time
+	}
+	for pos, left := c.win.head, c.counts[deferred]; left > 0; pos++ {
+		if e := c.win.at(pos); e.state == deferred {
+			if left--; e.at > present {
+				n++
+			}
+		}
+	}
+	return n
+}
+
 // Range is messages that follow each other.
 type Range struct{ First, Last Sequence }
 
