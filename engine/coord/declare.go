@@ -30,6 +30,7 @@ type declaration struct {
 	partitions uint16
 	flags      uint16
 	settings   *metadata.TopicSettings
+	patch      metadata.Patch    // instead of settings, with MERGE
 	group      *groupDeclaration // it is about a group of the topic
 	// system is called with the result instead of an answer to client.
 	system func(topic uint16, err error)
@@ -61,7 +62,13 @@ func (c *Coordinator) handleDeclare(r *Request, payload []byte) {
 		c.declare(decl)
 		return
 	}
-	if d.Flags&protocol.DeclareFlagSettings != 0 {
+	if d.Flags&protocol.DeclareFlagMerge != 0 {
+		var err error
+		if decl.patch, err = metadata.ParseTopicPatch(d.Settings); err != nil {
+			c.declared(&decl, nil, false, err)
+			return
+		}
+	} else if d.Flags&protocol.DeclareFlagSettings != 0 {
 		s, err := metadata.ParseTopicSettings(d.Settings)
 		if err != nil {
 			c.declared(&decl, nil, false, err)
@@ -167,7 +174,10 @@ func (c *Coordinator) changeTopic(d *declaration, t *metadata.Topic) {
 		c.declared(d, nil, false, c.missing(unknownTopic(d.name)))
 		return
 	}
-	err := t.CheckSameTopic(d.partitions, nil)
+	settings, err := c.changedTopicSettings(d, t)
+	if err == nil {
+		err = t.CheckSameTopic(d.partitions, nil)
+	}
 	if err == nil && !c.opts.KnowRetention() { // nor the change itself
 		err = c.checkRetention(&metadata.TopicSettings{Retention: metadata.Retention{Ms: 1}})
 	}
@@ -181,7 +191,7 @@ func (c *Coordinator) changeTopic(d *declaration, t *metadata.Topic) {
 		c.declared(&decl, &was, true, err)
 		c.resume(was.Name)
 	}
-	if err := c.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *d.settings}, func() { done(nil) }, done); err != nil {
+	if err := c.propose(&metadata.TopicChanged{Topic: t.ID, Settings: settings}, func() { done(nil) }, done); err != nil {
 		c.declared(d, nil, false, err)
 		return
 	}
@@ -203,6 +213,7 @@ func (c *Coordinator) deleteTopic(d *declaration, t *metadata.Topic) {
 		delete(c.topics.deleting, was.ID)
 		if err == nil {
 			c.topicDeleted(was.ID)
+			c.recheckHolds(was.Name)
 		}
 		c.declared(&decl, &was, true, err)
 		c.resume(was.Name)

@@ -210,7 +210,7 @@ func (d *delivery) own(s *subscription, partition uint16, ownershipEpoch uint64)
 func (d *delivery) drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
 	if rd := d.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
 		rd.draining = true
-		rd.cur.Drain(d.c.now + drainTime)
+		rd.cur.Drain(d.c.now + rd.group.handover + drainTime)
 		rd.con.unready(rd)
 		d.enqueue(rd.con) // the others may have waited for it
 	}

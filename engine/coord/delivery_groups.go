@@ -5,6 +5,7 @@ import (
 	"iter"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -17,6 +18,7 @@ type groupDelivery struct {
 	broadcast bool
 	looks     bool // see looks
 	opts      *ledger.Options
+	handover  time.Duration
 	// sets is the group's one set of readers; in a broadcast group, one for each member, by member.
 	sets    []*readerSet
 	letters letterBox
@@ -108,7 +110,7 @@ func (d *delivery) openGroup(m *metadata.Group) {
 	}
 	opts := d.ledgerOptions(&m.Settings)
 	g := &groupDelivery{
-		id: m.ID, topic: m.Topic, broadcast: m.Settings.Broadcast, looks: looks(m.Name), opts: &opts,
+		id: m.ID, topic: m.Topic, broadcast: m.Settings.Broadcast, looks: looks(m.Name), opts: &opts, handover: m.Settings.Handover,
 		letters: letterBox{name: protocol.DLQPrefix + m.Name}, owners: make(map[uint64]*consumer),
 	}
 	d.groups[m.ID] = g
@@ -182,7 +184,7 @@ func (d *delivery) groupConfigured(group uint16) {
 	}
 	// The cursors hold on to their options, so these are others.
 	opts := d.ledgerOptions(&m.Settings)
-	g.opts = &opts
+	g.opts, g.handover = &opts, m.Settings.Handover
 	for rd := range g.readers() {
 		rd.cur.Configure(g.opts)
 		d.wake(rd)

@@ -73,6 +73,7 @@ func (d *delivery) groupStats(g *GroupStats) {
 		lag := uint64(0)
 		for i, rd := range set.readers {
 			s := rd.cur.Stats()
+			g.Due += d.due(rd.cur, rd.part, s.Unsettled)
 			lag = max(lag, s.Depth)
 			g.count(i, n == 0, &s)
 		}
@@ -118,10 +119,12 @@ func (d *delivery) standbyStats(g *GroupStats) {
 				continue
 			}
 			s := cur.Stats()
-			if p := d.known(g.TopicID, part); p != nil && sequence(p.last) > s.Last { // nobody tells cursors meanwhile
+			p := d.known(g.TopicID, part)
+			if p != nil && sequence(p.last) > s.Last { // nobody tells cursors meanwhile
 				more := uint64(sequence(p.last) - s.Last)
 				s.Last, s.Depth, s.Unsettled = s.Last+ledger.Sequence(more), s.Depth+more, s.Unsettled+more
 			}
+			g.Due += d.due(cur, p, s.Unsettled)
 			lag = max(lag, s.Depth)
 			g.count(i, n == 0, &s)
 		}

@@ -33,6 +33,7 @@ type partition struct {
 	// going: what comes before it may be removed at any time.
 	going   wal.Sequence
 	runs    deque[tailRun]
+	delays  delayIndex
 	readers []*reader
 	letters bool // it holds dead letters
 	damaged bool // it is quarantined since the start: it may have more than is known
@@ -91,6 +92,7 @@ func (d *delivery) keepRound(journal int, r *wal.Round, fresh bool, added func(*
 			d.tailBytes += int64(r.Bytes())
 		}
 		p.runs.push(run)
+		p.delays.scan(run.data, d.c.wallMs)
 		if p.first == 0 {
 			p.first = run.first
 		}

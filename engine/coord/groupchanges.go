@@ -54,6 +54,8 @@ type groupWish struct {
 	// settings are nil where it names none. broadcast: the group must be a broadcast one, or must not, whatever they are.
 	settings  *metadata.GroupSettings
 	broadcast bool
+	// named are the settings as the request spells them. With MERGE they stand alone, and settings is nil.
+	named metadata.Patch
 }
 
 // afterChange has do called after the change of a group that is in flight; false: there is none.
@@ -106,6 +108,9 @@ func (c *Coordinator) createGroup(key groupKey, w *groupWish, done func(err erro
 	if m.Settings.Broadcast = w.broadcast; w.settings != nil {
 		m.Settings = *w.settings
 	}
+	if err := c.checkGroupFeatures(&m.Settings); err != nil {
+		return err
+	}
 	partitions := int(c.meta.Topic(key.topic).Partitions)
 	if m.Settings.Broadcast {
 		partitions = 0 // it has cursors when it has members
@@ -142,9 +147,14 @@ func (c *Coordinator) changeGroup(key groupKey, g *metadata.Group, settings *met
 	if err := g.CheckSetGroup(settings); err != nil {
 		return err
 	}
+	if err := c.checkGroupFeatures(settings); err != nil {
+		return err
+	}
 	id := g.ID
 	return c.proposeGroup(key, &metadata.GroupChanged{Group: id, Settings: *settings}, func() error {
-		c.step(c.groups.byID[id], &group.Event{Kind: group.Configure, Strategy: strategy(settings.Strategy)})
+		c.step(c.groups.byID[id], &group.Event{
+			Kind: group.Configure, Strategy: strategy(settings.Strategy), Handover: settings.Handover, IdleExpiry: settings.IdleExpiry,
+		})
 		c.delivery.groupConfigured(id)
 		return nil
 	}, done)
@@ -156,6 +166,7 @@ func (c *Coordinator) deleteGroup(key groupKey, g *metadata.Group, done func(err
 	err := c.proposeGroup(key, &metadata.GroupDeleted{Group: id}, func() error {
 		c.groups.remove(c.groups.byID[id])
 		c.delivery.groupDeleted(id)
+		c.recheckHolds(c.meta.Topic(key.topic).Name)
 		return nil
 	}, done)
 	if err == nil {
@@ -207,6 +218,7 @@ func (g *groupHosts) mustStart(id uint16) {
 func (c *Coordinator) groupStarted(id uint16, err error) {
 	waiting := c.groups.starting[id]
 	delete(c.groups.starting, id)
+	c.groupUsed(id) // nobody could join until now
 	for _, f := range waiting {
 		f(err)
 	}
@@ -225,14 +237,14 @@ func decodeGroup(m *protocol.Declare) (*groupDeclaration, error) {
 		return nil, err
 	}
 	g := &groupDeclaration{wish: groupWish{name: string(m.Group), policy: m.StartPolicy}, update: m.Flags&protocol.DeclareFlagUpdate != 0}
-	if m.Flags&protocol.DeclareFlagSettings != 0 {
-		s, err := metadata.ParseGroupSettings(m.Settings)
-		if err != nil {
-			return nil, err
-		}
-		g.wish.settings, g.wish.broadcast = &s, s.Broadcast
+	var err error
+	switch {
+	case m.Flags&protocol.DeclareFlagMerge != 0:
+		g.wish.named, err = metadata.ParseGroupPatch(m.Settings)
+	case m.Flags&protocol.DeclareFlagSettings != 0:
+		err = g.wish.parseSettings(m.Settings)
 	}
-	return g, nil
+	return g, err
 }
 
 // declareGroup handles the DECLARE of a group, now or when the change of the group that is in flight is committed.
@@ -287,9 +299,19 @@ func (c *Coordinator) startDeclareGroup(d *declaration) error {
 			done(err)
 		})
 	case d.group.update:
-		return c.changeGroup(key, g, w.settings, done)
+		settings, err := changedGroupSettings(d, g)
+		if err != nil {
+			return err
+		}
+		return c.changeGroup(key, g, &settings, done)
+	case d.flags&protocol.DeclareFlagDescribe != 0:
+		c.describeGroup(d, t, g)
+		return nil
 	default:
-		done(g.CheckSameGroup(w.settings))
+		if d.flags&protocol.DeclareFlagLookup == 0 {
+			c.groupUsed(g.ID)
+		}
+		done(c.checkSameGroup(w, g))
 		return nil
 	}
 }

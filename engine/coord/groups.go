@@ -8,11 +8,12 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/group"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// drainTime is how long an owner that gives a partition back has for it.
+// drainTime is how long an owner that gives a partition back has for it, after the group's handover time.
 const drainTime = group.RevokeTimeout
 
 // groupHost runs the machine of one group.
@@ -28,6 +29,9 @@ type groupHost struct {
 	index    int
 	// batch numbers the machine's proposals, so that the refusal of one is not taken for that of a later one.
 	batch uint64
+	// handoverTimeouts is GroupStats.HandoverTimeouts; none is logged before quietUntil.
+	handoverTimeouts uint64
+	quietUntil       time.Duration
 }
 
 // groupHosts are all groups.
@@ -96,6 +100,7 @@ func (c *Coordinator) host(g *metadata.Group) {
 	h.m = group.New(c.now, group.Options{
 		Group: g.ID, Topic: g.Topic, MaxMembers: max(c.opts.MaxMembers, 0), Strategy: strategy(g.Settings.Strategy), Broadcast: g.Settings.Broadcast,
 		MemberBase: uint64(g.ID) << memberBaseShift, NoticeBase: uint64(c.epoch) << noticeBaseShift,
+		Handover: g.Settings.Handover, IdleExpiry: g.Settings.IdleExpiry,
 	}, st)
 	c.groups.add(h)
 	c.reschedule(h)
@@ -168,7 +173,24 @@ func (c *Coordinator) effect(h *groupHost, e *group.Effect, fx *group.Effects) {
 		}
 	case group.Forget:
 		c.delivery.memberGone(h.id, e.Member)
+	case group.Overdue:
+		c.handoverTimedOut(h, e)
+	case group.Expire:
+		c.expireGroup(h)
 	}
+}
+
+// handoverLogEvery is the least time between two log records about a group's handovers: one rebalance can move thousands of partitions.
+const handoverLogEvery = time.Minute
+
+func (c *Coordinator) handoverTimedOut(h *groupHost, e *group.Effect) {
+	h.handoverTimeouts++
+	if c.real < h.quietUntil {
+		return
+	}
+	h.quietUntil = c.real + handoverLogEvery
+	c.logger.Warn("partition handover timed out; its unfinished messages are redelivered to the new owner", logevent.HandoverTimedOut.Attr(),
+		"group", c.meta.Group(h.id).Name, "topic", c.meta.Topic(h.topic).Name, "partition", e.Partition, "member", e.Member, "total", h.handoverTimeouts)
 }
 
 // endSub ends a subscription whose member is gone while its connection is not. A code of 0 is a LEAVE.

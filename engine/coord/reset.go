@@ -14,12 +14,18 @@ func (c *Coordinator) handleReset(r *Request, m *protocol.Declare) {
 		c.refuseErr(r.Client, r.Req, r.Op, err)
 		return
 	}
-	client, req := r.Client, r.Req
+	client, req, topic, moves := r.Client, r.Req, t.Name, m.Reset.Options&protocol.ResetDryRun == 0
+	if moves {
+		c.groupUsed(g.ID)
+	}
 	result := protocol.ResetResult{DeclareResult: protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: true}}
 	c.delivery.reset(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
 		if err != nil {
 			c.refuseErr(client, req, protocol.OpDeclare, err)
 			return
+		}
+		if moves {
+			c.recheckHolds(topic)
 		}
 		result.Positions = positions
 		c.frame = result.AppendOK(c.frame[:0])

@@ -38,6 +38,7 @@ type retention struct {
 	proposed map[uint16]int
 	// limits are those that were asked with, by topic.
 	limits map[uint16]metadata.Retention
+	holds  retentionHolds
 }
 
 // retentionOf returns for how long a topic keeps its messages: dead letters have a default.
@@ -61,7 +62,11 @@ func (c *Coordinator) checkRetention(s *metadata.TopicSettings) error {
 // retain looks for what can go, if it is time, and returns when it will be next (false: nothing is limited).
 func (c *Coordinator) retain() (next time.Duration, due bool) {
 	r := &c.retention
-	if c.meta.Limited() == 0 || c.writable() != nil {
+	if c.meta.Limited() == 0 {
+		c.publishHolds()
+		return 0, false
+	}
+	if c.writable() != nil {
 		return 0, false
 	}
 	if !c.opts.KnowRetention() {
@@ -74,6 +79,9 @@ func (c *Coordinator) retain() (next time.Duration, due bool) {
 				if limits := c.retentionOf(t); limits.Limited() && r.proposed[t.ID] == 0 && !c.topics.deleting[t.ID] {
 					c.expire(t, limits)
 				}
+			}
+			if r.asked == 0 {
+				c.publishHolds()
 			}
 		}
 	}
@@ -107,8 +115,10 @@ func (c *Coordinator) trim(e *wal.Expiry) {
 	r := &c.retention
 	r.asked--
 	t, limits := c.meta.Topic(e.Topic), r.limits[e.Topic]
+	c.noteHolds(e)
 	if r.asked == 0 {
 		clear(r.limits)
+		c.publishHolds()
 	}
 	if t == nil || len(e.Found) == 0 || c.standby || c.deposed || c.topics.deleting[t.ID] || !c.opts.KnowRetention() {
 		return

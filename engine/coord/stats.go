@@ -60,6 +60,8 @@ type TopicStats struct {
 	Durability string
 	// Retention is for how long it keeps messages.
 	Retention metadata.Retention
+	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.
+	RetentionHolds []RetentionHold
 	// Produced counts committed publishes without duplicates, ProducedBytes their keys and values; Delivered counts
 	// acknowledged messages over all groups, Dropped those out of attempts or rejected, DLQ those that reached a
 	// dead-letter topic.
@@ -91,6 +93,13 @@ type GroupStats struct {
 	Lag, InFlight, Waiting uint64
 	// Delayed are those of Waiting whose time, set by the publisher, has not come, as far as the group has come to them.
 	Delayed uint64
+	// Due is InFlight + Waiting less the delayed messages that are not due yet. It can be too high but not too low: a delayed message counts as
+	// due if it was stored before this process started and the group has not reached it. See also delayIndex.
+	Due uint64
+	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node began to lead.
+	HandoverTimeouts uint64
+	// Idle is how long the group has been without members and unused, as far as this leader has seen.
+	Idle time.Duration
 	// Published is the number of messages behind the position at which the group began, or was set to; of them,
 	// Acknowledged and Dropped are done, and DLQ of the dropped have a dead letter. All are on record and survive restarts:
 	// Published = Acknowledged + Dropped + InFlight + Waiting at any moment. In a broadcast group they are the sums over its
@@ -131,6 +140,8 @@ type GroupSettings struct {
 	MaxAttempts int
 	RetryDelays []time.Duration
 	Lease       time.Duration
+	// Handover and IdleExpiry are 0 where they are not set.
+	Handover, IdleExpiry time.Duration
 }
 
 // GroupPartitionStats describes one partition for one group. Member is 0 where nobody owns it. In a broadcast group, where

@@ -59,6 +59,7 @@ func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
 	ts := TopicStats{
 		ID: t.ID, Name: t.Name, Partitions: t.Partitions, State: "active", CreatedEpoch: t.CreatedEpoch,
 		Durability: t.Settings.EffectiveDurability().String(), Retention: c.retentionOf(t), Parts: make([]PartitionStats, t.Partitions),
+		RetentionHolds: c.retention.holds.byTopic[t.Name],
 	}
 	if c.topics.deleting[t.ID] {
 		ts.State = "deleting"
@@ -70,7 +71,7 @@ func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
 func (c *Coordinator) groupStats(g *metadata.Group, h *groupHost) GroupStats {
 	gs := GroupStats{
 		ID: g.ID, Name: g.Name, TopicID: g.Topic, Topic: c.meta.Topic(g.Topic).Name,
-		Parts: make([]GroupPartitionStats, len(g.Parts)),
+		Parts: make([]GroupPartitionStats, len(g.Parts)), HandoverTimeouts: h.handoverTimeouts, Idle: h.m.Idle(c.now),
 	}
 	gs.MembershipEpoch, gs.AssignmentEpoch = h.m.Epochs()
 	gs.Settings = c.groupSettings(g)
@@ -127,6 +128,7 @@ func (c *Coordinator) groupSettings(g *metadata.Group) GroupSettings {
 	v := GroupSettings{
 		Strategy: s.Strategy.String(), Broadcast: s.Broadcast, Ordered: s.Ordered, MaxAttempts: s.Attempts(c.opts.DeliveryMaxAttempts),
 		Lease: c.opts.DeliveryLease, Retry: s.Retry.String(), StartLatest: g.Policy == protocol.StartLatest,
+		Handover: s.Handover, IdleExpiry: s.IdleExpiry,
 	}
 	if s.Lease > 0 {
 		v.Lease = s.Lease

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/group"
-	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -98,16 +97,7 @@ func wishOf(m *protocol.Sub) (*groupWish, error) {
 	if m.Flags&protocol.SubFlagSettings == 0 {
 		return w, nil
 	}
-	s, err := metadata.ParseGroupSettings(m.Settings)
-	if err != nil {
-		return nil, err
-	}
-	s.Broadcast = s.Broadcast || w.broadcast
-	if err := s.Validate(); err != nil {
-		return nil, err
-	}
-	w.settings, w.broadcast = &s, s.Broadcast
-	return w, nil
+	return w, w.parseSettings(m.Settings)
 }
 
 // enroll goes on with a SUB: it creates the group if it is new, and joins.
@@ -140,7 +130,7 @@ func (c *Coordinator) enroll(s *subscription, w *groupWish) error {
 	if err := g.CheckSameKind(w.broadcast); err != nil {
 		return err
 	}
-	if err := g.CheckSameGroup(w.settings); err != nil {
+	if err := c.checkSameGroup(w, g); err != nil {
 		return err
 	}
 	if w.broadcast && s.rejoin == 0 {

@@ -1,0 +1,148 @@
+package coord
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sort"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// holdLogEvery is the least time between two log records about one group.
+	holdLogEvery = time.Hour
+	// maxHoldLogs is the most groups that one retention check logs. The others follow with later checks.
+	maxHoldLogs = 10
+)
+
+// RetentionHold says that a group keeps retention from removing messages that are past their topic's limits.
+type RetentionHold struct {
+	Topic, Group string
+	// Messages counts the expired messages from the group's oldest unfinished one onward, Bytes the size of their segments. Several groups
+	// may hold the same segments.
+	Messages, Bytes uint64
+	// Members is the number of the group's members. A forgotten group has none.
+	Members int
+}
+
+func (h RetentionHold) String() string {
+	return fmt.Sprintf("group %q (members: %d) holds back retention of topic %q: %d messages, %.1f MiB",
+		h.Group, h.Members, h.Topic, h.Messages, float64(h.Bytes)/(1<<20))
+}
+
+// retentionHolds tracks the groups that hold retention back.
+type retentionHolds struct {
+	found   map[uint16]RetentionHold   // by group, during a retention check
+	byTopic map[string][]RetentionHold // of the last complete check
+	all     atomic.Pointer[[]RetentionHold]
+	logged  map[[2]string]time.Duration // when, by topic and group
+}
+
+// RetentionHolds returns the groups that held retention back at the last check, most bytes first. Only the leader knows them. Any goroutine
+// may call it; the result is read-only.
+func (c *Coordinator) RetentionHolds() []RetentionHold {
+	if all := c.retention.holds.all.Load(); all != nil && !c.stopping.Load() {
+		return *all
+	}
+	return nil
+}
+
+// noteHolds attributes the segments that a store had to keep to the groups that need them.
+func (c *Coordinator) noteHolds(e *wal.Expiry) {
+	d, ok := c.delivery.(*delivery)
+	if !ok {
+		return
+	}
+	for rest := e.Held; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].Partition == rest[0].Partition {
+			n++
+		}
+		if p := d.known(e.Topic, rest[0].Partition); p != nil {
+			c.retention.holds.attribute(p, rest[:n])
+		}
+		rest = rest[n:]
+	}
+}
+
+// attribute is noteHolds for one partition.
+func (x *retentionHolds) attribute(p *partition, held []wal.HeldSegment) {
+	needed := make(map[uint16]wal.Sequence) // by group: a broadcast group has a reader for each member
+	for _, rd := range p.readers {
+		if from, id := wal.Sequence(rd.cur.Floor())+1, rd.group.id; !rd.group.looks && (needed[id] == 0 || from < needed[id]) {
+			needed[id] = from
+		}
+	}
+	bytesFrom := make([]uint64, len(held)+1)
+	for i, seg := range slices.Backward(held) {
+		bytesFrom[i] = bytesFrom[i+1] + uint64(seg.Bytes)
+	}
+	if x.found == nil {
+		x.found = make(map[uint16]RetentionHold)
+	}
+	for id, from := range needed {
+		if i := sort.Search(len(held), func(i int) bool { return held[i].Next > from }); i < len(held) {
+			h := x.found[id]
+			h.Messages += uint64(held[len(held)-1].Next - from)
+			h.Bytes += bytesFrom[i]
+			x.found[id] = h
+		}
+	}
+}
+
+// publishHolds ends a retention check: what it found replaces the previous result.
+func (c *Coordinator) publishHolds() {
+	x := &c.retention.holds
+	if len(x.found) == 0 && len(x.byTopic) == 0 {
+		return
+	}
+	var all []RetentionHold
+	for id, h := range x.found {
+		if g := c.meta.Group(id); g != nil {
+			h.Topic, h.Group, h.Members = c.meta.Topic(g.Topic).Name, g.Name, len(g.Members)
+			all = append(all, h)
+		}
+	}
+	slices.SortFunc(all, func(a, b RetentionHold) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Group, b.Group))
+	})
+	x.found, x.byTopic = nil, make(map[string][]RetentionHold)
+	for _, h := range all {
+		x.byTopic[h.Topic] = append(x.byTopic[h.Topic], h)
+	}
+	x.all.Store(&all)
+	c.logHolds(all)
+}
+
+func (c *Coordinator) logHolds(all []RetentionHold) {
+	x := &c.retention.holds
+	if x.logged == nil {
+		x.logged = make(map[[2]string]time.Duration)
+	}
+	maps.DeleteFunc(x.logged, func(_ [2]string, at time.Duration) bool { return c.real-at >= holdLogEvery })
+	left := maxHoldLogs
+	for _, h := range all {
+		key := [2]string{h.Topic, h.Group}
+		if _, recent := x.logged[key]; recent {
+			continue
+		}
+		x.logged[key] = c.real
+		c.logger.Warn("a consumer group holds back retention; consume its backlog, or reset or delete the group", logevent.RetentionHeld.Attr(),
+			"topic", h.Topic, "group", h.Group, "messages", h.Messages, "bytes", h.Bytes, "members", h.Members)
+		if left--; left == 0 {
+			return
+		}
+	}
+}
+
+// recheckHolds brings the next retention check forward after a deletion or a reset that may have ended a hold.
+func (c *Coordinator) recheckHolds(topic string) {
+	if len(c.retention.holds.byTopic[topic]) > 0 {
+		c.retention.next = 0
+	}
+}
