@@ -31,6 +31,9 @@ const (
 // finished if that does not take long. If not, return the error of ctx: the message is then given back like those that no
 // handler has begun, which is no failed attempt. ctx also ends when the Consumer does by itself, or when Close has waited long enough:
 // nothing that the handler returns counts any more then.
+//
+// When a rebalance moves the partition, the handler has the group's handover_ms to finish, or 3 to 4 s if that is not set. Then ctx is
+// cancelled with the cause ErrPartitionRevoked and another member gets the message. An error returned after that costs no attempt.
 type Handler func(ctx context.Context, m *Message) error
 
 // Consumer is a member of a group that reads one topic, over a connection of its own. Use either Run or Messages.
@@ -95,6 +98,10 @@ type Consumer struct {
 	tick   uint64 // seconds connected
 	lease  uint64 // in ticks: ConsumerOptions.Lease, or a shorter one that was found out
 
+	stats ConsumerStats
+	// fetchHandover and fetchFloors are running.
+	fetchingHandover, fetchingFloors bool
+
 	credit creditAccount
 	msgs   []Message // what is left of the current blocks
 	bytes  []byte
@@ -141,6 +148,9 @@ type assigned struct {
 	stop     atomic.Bool      // revoke is set: what is not begun must not begin
 	told     bool             // OnAssign was called, or will be, and OnRevoke not since
 	calls    int              // callbacks that are due; meanwhile no message is handed out
+
+	handover handover
+	scopes   []handlerScope
 
 	unsettled unsettled
 	ranOut    map[uint64]uint64 // by sequence: how long deliveries were held that the broker had ended; see learnLease
@@ -266,6 +276,7 @@ func (k *Consumer) handle(ctx, working context.Context, h Handler) {
 			return
 		}
 		part := work.part
+		scope := k.handlerContext(working, part)
 		i, acked := 0, 0
 		for ; i < n && ctx.Err() == nil && !part.stop.Load() && !k.stop.Load(); i++ {
 			m := batch[i]
@@ -274,11 +285,11 @@ func (k *Consumer) handle(ctx, working context.Context, h Handler) {
 			}
 			m.turn.Store(begun)
 			work.at.Store(m)
-			err := k.call(working, h, m)
+			err := k.call(scope, h, m)
 			if err == nil && k.opts.CumulativeAcks {
 				continue
 			}
-			if stopped := ctx.Err(); stopped != nil && errors.Is(err, stopped) {
+			if stopped := ctx.Err(); stopped != nil && errors.Is(err, stopped) || interrupted(scope, err) {
 				m.turn.Store(0)
 				break
 			}

@@ -151,6 +151,7 @@ func (k *Consumer) forgetMember() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.dropMembership()
+	k.cancelOrphans()
 }
 
 // dropMembership is forgetMember under the lock.
@@ -179,6 +180,7 @@ func (k *Consumer) disconnect() {
 		part.rejects, part.ranOut = 0, nil
 	}
 	k.emptyChannel()
+	k.cancelOrphans()
 	for k.answers.len() > 0 {
 		k.retry = append(k.retry, k.answers.pop())
 	}

@@ -108,7 +108,8 @@ func (c *Client) DeclareGroup(ctx context.Context, topic, group string, opts Gro
 }
 
 // SetGroup gives an existing group (else protocol.CodeUnknownGroup) other settings, as in GroupOptions; what settings leave
-// out gets its default. Members go on: the new settings count from the next attempt on, another strategy moves partitions.
+// out gets its default, except handover_ms and idle_expiry_ms, which change only when named. UpdateGroup changes single settings.
+// Members go on: the new settings count from the next attempt on, another strategy moves partitions.
 func (c *Client) SetGroup(ctx context.Context, topic, group string, settings []byte) error {
 	_, err := c.declareGroup(ctx, "set", topic, group, &protocol.Declare{
 		Flags: protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate, Settings: settings,

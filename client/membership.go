@@ -10,7 +10,7 @@ import (
 // Times of the membership, in ticks of a second.
 const (
 	heartbeatTicks = 3
-	revokeTicks    = 4 // the broker takes the partition away after 5 s anyway
+	revokeTicks    = 4 // the broker takes the partition away after 5 s anyway, unless the group has handover_ms
 )
 
 // notice handles ASSIGN and REVOKE.
@@ -45,12 +45,12 @@ func (k *Consumer) notice(n *protocol.Notice) {
 	}
 	revoke := *n
 	part.setRevoke(&revoke)
-	part.revokeBy = k.tick + revokeTicks
 	for i := range part.lanes {
 		for queue := &part.lanes[i].queue; queue.len() > 0; { // nobody has begun these
 			k.end(queue.pop(), false)
 		}
 	}
+	k.beginHandover(part)
 	k.settleRevoke(part)
 }
 
@@ -60,8 +60,8 @@ func (k *Consumer) settleRevoke(part *assigned) {
 	if part.revoke == nil {
 		return
 	}
-	late := k.tick >= part.revokeBy
-	if (part.head != nil || part.atWork()) && !late {
+	late := k.checkHandover(part)
+	if part.unfinished() && !late {
 		return
 	}
 	k.callRevoke(part, late)
@@ -72,8 +72,11 @@ func (k *Consumer) settleRevoke(part *assigned) {
 	k.clear(part)
 	part.setRevoke(nil)
 	part.owned, part.fenced = false, part.epoch
-	k.confirm(n, protocol.ControlOK)
+	k.confirm(n, part.handover.result())
 }
+
+// unfinished reports whether a handover has work to wait for.
+func (part *assigned) unfinished() bool { return part.head != nil || part.atWork() }
 
 // atWork reports whether a handler is at a message of the partition, be it one whose delivery is over: it was lost with a connection, or
 // its lease has run out.
@@ -140,6 +143,7 @@ func (k *Consumer) onTick() (waits bool) {
 		k.renewLeases(part)
 		k.settleRevoke(part)
 	}
+	k.checkUnsettled()
 	if m := k.hung(); m != nil && !k.gone {
 		k.stepAside(m)
 	}
@@ -166,7 +170,7 @@ func (k *Consumer) waits(m *Message) bool {
 // Where a renewal after a third of the lease has found that out, it is taken for the first. What a late ACK has found shows when the message
 // comes again, see message; those of broadcast groups never do.
 func (k *Consumer) expired(a *answer) {
-	k.end(a.m, false)
+	k.end(a.m, k.opts.Broadcast) // a broadcast group never redelivers it
 	if a.flags&protocol.AckFlagProgress != 0 && a.held >= k.lease/3 || k.opts.Broadcast && !a.again {
 		k.learnLease(a.held)
 		return
@@ -215,7 +219,7 @@ func (k *Consumer) renewLeases(part *assigned) {
 				k.client.cfg.logger.Warn("a message took longer than ConsumerOptions.MaxProcessing, the broker delivers it again",
 					"topic", m.Topic, "group", k.group, "partition", m.Partition, "sequence", m.Sequence, "attempt", m.Attempt)
 			}
-			k.end(m, false)
+			k.end(m, k.opts.Broadcast)
 		case idle >= lease/3 && (waits || k.tick-m.born < longest):
 			k.renew(m)
 		}

@@ -1,0 +1,195 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// ErrPartitionRevoked is the context.Cause of a Handler's context that was cancelled because the partition passes to another member: the
+// handler outlasted the group's handover_ms (3 to 4 s where that is not set), or the consumer lost its membership.
+var ErrPartitionRevoked = errors.New("client: the partition was revoked")
+
+// ConsumerStats are counters over the life of a Consumer.
+type ConsumerStats struct {
+	// HandoverTimeouts counts partitions that still had unfinished messages when the time for their handover ran out.
+	HandoverTimeouts uint64
+	// HandlersCancelled counts running handlers whose context was cancelled with ErrPartitionRevoked.
+	HandlersCancelled uint64
+}
+
+// Stats returns the consumer's counters.
+func (k *Consumer) Stats() ConsumerStats {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.stats
+}
+
+// cancelTicks is how long cancelled handlers have to return after handover_ms. The broker allows 5 s.
+const cancelTicks = 2
+
+// handover is the timing of one REVOKE. It outlives a connection, because the broker's deadline does.
+type handover struct {
+	notice   uint64
+	since    time.Time
+	limit    time.Duration // the group's handover_ms; 0: not set, or not known yet
+	expired  bool
+	timedOut bool // messages were unfinished when it expired
+}
+
+// result tells the broker whether the handover timed out. The partition moves either way.
+func (h *handover) result() protocol.ControlResult {
+	if h.timedOut {
+		return protocol.ControlError
+	}
+	return protocol.ControlOK
+}
+
+// beginHandover starts the clock for part.revoke. The setting can change at any time, so it is fetched whenever there is work to wait for.
+func (k *Consumer) beginHandover(part *assigned) {
+	part.revokeBy = k.tick + revokeTicks
+	if id := part.revoke.NoticeID; part.handover.notice != id {
+		part.handover = handover{notice: id, since: time.Now()}
+	}
+	if part.unfinished() && part.handover.limit == 0 && !k.fetchingHandover {
+		k.fetchingHandover = true
+		go k.fetchHandover()
+	}
+}
+
+// fetchHandover applies the group's handover_ms to the handovers in progress. Without a response they keep the default timing, which is
+// within the deadline of every broker.
+func (k *Consumer) fetchHandover() {
+	limit, err := k.client.handoverLimit(k.abandoned, k.topic.Name, k.group)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.fetchingHandover = false
+	if err != nil {
+		if !k.closing && !errors.Is(err, ErrClosed) {
+			k.client.cfg.logger.Warn("cannot read the group's handover_ms; using the default", "topic", k.topic.Name, "group", k.group, "error", err)
+		}
+		return
+	}
+	for _, part := range k.parts {
+		if part.revoke != nil && part.handover.limit == 0 {
+			part.handover.limit = limit
+		}
+	}
+}
+
+// handoverLimit returns a group's handover_ms, 0 if it has none. It uses the control connection: a broker that predates the setting closes
+// the connection that asks, which on the consumer's own would fail every message in flight.
+func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
+	m := protocol.Declare{Topic: []byte(topic), Group: []byte(group),
+		Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
+	result, err := c.call(ctx, protocol.OpDeclare, m.AppendFrame(nil))
+	var r protocol.DescribeResult
+	if err == nil {
+		err = r.Decode(result)
+	}
+	if errors.Is(err, protocol.CodeMalformedPayload) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	var settings struct {
+		HandoverMs uint32 `json:"handover_ms"`
+	}
+	err = json.Unmarshal(r.Settings, &settings)
+	return time.Duration(settings.HandoverMs) * time.Millisecond, err
+}
+
+// checkHandover cancels the partition's handlers once their time is up, and reports whether the REVOKE must be confirmed now.
+func (k *Consumer) checkHandover(part *assigned) (late bool) {
+	switch h := &part.handover; {
+	case h.expired:
+	case h.limit > 0 && time.Since(h.since) < h.limit:
+		return false
+	case h.limit > 0:
+		part.revokeBy = k.tick + cancelTicks
+		k.expireHandover(part)
+	case k.tick >= part.revokeBy:
+		k.expireHandover(part)
+	}
+	return k.tick >= part.revokeBy
+}
+
+func (k *Consumer) expireHandover(part *assigned) {
+	h := &part.handover
+	h.expired, h.timedOut = true, part.unfinished()
+	if !h.timedOut {
+		return
+	}
+	k.stats.HandoverTimeouts++
+	cancelled := k.cancelHandlers(part)
+	k.client.cfg.logger.Warn("partition handover timed out; unfinished messages will be redelivered. Raise the group's handover_ms to wait longer",
+		"topic", k.topic.Name, "group", k.group, "partition", part.id, "waited", time.Since(h.since).Round(time.Millisecond), "handlers_cancelled", cancelled)
+}
+
+// cancelOrphans cancels the handlers of a consumer that is no longer a member: others already have its partitions. In a broadcast group
+// nobody takes over, so the handlers may finish.
+func (k *Consumer) cancelOrphans() {
+	if k.member != 0 || k.opts.Broadcast {
+		return
+	}
+	for _, part := range k.parts {
+		if n := k.cancelHandlers(part); n > 0 {
+			k.client.cfg.logger.Warn("group membership lost; cancelling running handlers",
+				"topic", k.topic.Name, "group", k.group, "partition", part.id, "handlers_cancelled", n)
+		}
+	}
+}
+
+// handlerScope is the context that the handlers of one Run share on one partition, so that none is allocated per message.
+type handlerScope struct {
+	run, ctx context.Context
+	cancel   context.CancelCauseFunc
+}
+
+// handlerContext returns the context for a handler of the partition, derived from run.
+func (k *Consumer) handlerContext(run context.Context, part *assigned) context.Context {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, s := range part.scopes {
+		if s.run == run {
+			return s.ctx
+		}
+	}
+	part.dropEndedScopes()
+	ctx, cancel := context.WithCancelCause(run)
+	part.scopes = append(part.scopes, handlerScope{run, ctx, cancel})
+	return ctx
+}
+
+func (part *assigned) dropEndedScopes() {
+	part.scopes = slices.DeleteFunc(part.scopes, func(s handlerScope) bool { return s.ctx.Err() != nil })
+}
+
+// cancelHandlers cancels the handlers that are running on the partition and returns their number.
+func (k *Consumer) cancelHandlers(part *assigned) (n uint64) {
+	if part.dropEndedScopes(); len(part.scopes) == 0 || !part.atWork() {
+		return 0
+	}
+	for i := range part.lanes {
+		if part.lanes[i].at.Load() != nil {
+			n++
+		}
+	}
+	for _, s := range part.scopes {
+		s.cancel(ErrPartitionRevoked)
+	}
+	part.scopes = nil
+	k.stats.HandlersCancelled += n
+	return n
+}
+
+// interrupted reports whether a handler failed after it was cancelled for a revocation, which is not the message's fault. Any error but
+// ErrReject counts, since drivers and child processes report cancellation in their own ways.
+func interrupted(ctx context.Context, err error) bool {
+	return err != nil && !errors.Is(err, ErrReject) && errors.Is(context.Cause(ctx), ErrPartitionRevoked)
+}

@@ -1,0 +1,48 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// ErrBrokerTooOld reports that the broker predates the request. Nothing was changed.
+var ErrBrokerTooOld = errors.New("the broker is too old for this request")
+
+const mergeFlags = protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate | protocol.DeclareFlagMerge
+
+// UpdateTopic changes the settings that patch names and keeps all others. patch is a JSON object with the keys listed in package protocol,
+// such as {"retention_ms":86400000}; null restores a setting's default. The broker merges atomically, so concurrent updates of different
+// settings all take effect.
+//
+// A missing topic is ErrUnknownTopic, invalid settings are ErrInvalidTopic, and a broker that cannot merge is ErrBrokerTooOld.
+func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) error {
+	err := protocol.ValidateDelete([]byte(name))
+	if err == nil && len(patch) > math.MaxUint16 {
+		err = fmt.Errorf("the settings are %d bytes long; the limit is %d", len(patch), math.MaxUint16)
+	}
+	if err != nil {
+		return fmt.Errorf("update %q: %w", name, err)
+	}
+	_, err = c.declare(ctx, "update", &protocol.Declare{Topic: []byte(name), Flags: mergeFlags, Settings: patch})
+	return explainMerge(err, fmt.Sprintf("topic %q", name), `SetTopic or "mortarmq topics set"`)
+}
+
+// UpdateGroup is UpdateTopic for a consumer group, with a patch such as {"lease_ms":60000}. Members keep running, as with SetGroup.
+//
+// A missing group is ErrUnknownGroup, and invalid settings are protocol.CodeGroupExistsMismatch.
+func (c *Client) UpdateGroup(ctx context.Context, topic, group string, patch []byte) error {
+	_, err := c.declareGroup(ctx, "update", topic, group, &protocol.Declare{Flags: mergeFlags, Settings: patch})
+	return explainMerge(err, fmt.Sprintf("group %q of topic %q", group, topic), `SetGroup or "mortarmq groups set"`)
+}
+
+// explainMerge translates the response of a broker that does not know the MERGE flag. Nothing else makes these requests malformed.
+func explainMerge(err error, what, instead string) error {
+	if !errors.Is(err, protocol.CodeMalformedPayload) {
+		return err
+	}
+	return fmt.Errorf("update %s: %w: upgrade the broker, or give every setting to %s", what, ErrBrokerTooOld, instead)
+}
