@@ -23,6 +23,7 @@ type model struct {
 	state   State // fold of what is committed
 	log     []Change
 	refused bool
+	timers  timerModel
 
 	clients   []*modelClient
 	refs      map[uint64]bool // asked, true once answered
@@ -81,6 +82,7 @@ func newModel(seed uint64) *model {
 		parts, m.opts.MaxMembers, m.crowd = parts*4, 0, 25
 	}
 	m.state.Parts = make([]PartState, parts)
+	m.drawTimers()
 	m.start()
 	return m
 }
@@ -92,6 +94,8 @@ func (m *model) start() {
 	st.Members = slices.Clone(st.Members)
 	st.Parts = slices.Clone(st.Parts)
 	m.m = New(m.now, m.opts, st)
+	m.timers = timerModel{deadlines: make(map[uint64]revocation), used: m.now}
+	m.noteRevocations()
 }
 
 func (m *model) fail(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
@@ -101,6 +105,7 @@ func (m *model) id() uint64 { m.last++; return m.last }
 func (m *model) step(ev Event) {
 	m.fx.Reset()
 	m.m.Step(m.now, &ev, &m.fx)
+	m.checkTimers(&ev)
 	for _, e := range slices.Clone(m.fx.List) {
 		m.effect(&e)
 	}
@@ -200,7 +205,7 @@ func (m *model) effect(e *Effect) {
 		if !m.opts.Broadcast || m.isMember(e.Member) {
 			m.fail("%+v, members are %v", e, m.state.Members)
 		}
-	case Confirmed:
+	case Confirmed, Overdue, Expire:
 	}
 }
 
@@ -427,7 +432,8 @@ func (m *model) random() {
 	case r < 6:
 		if m.rng.IntN(2) == 0 {
 			m.opts.Strategy = Strategy(m.rng.IntN(3))
-			m.step(Event{Kind: Configure, Strategy: m.opts.Strategy})
+			m.drawTimers()
+			m.step(Event{Kind: Configure, Strategy: m.opts.Strategy, Handover: m.opts.Handover, IdleExpiry: m.opts.IdleExpiry})
 		}
 	case r < 10: // come back for somebody whose connection was lost, or is not (yet)
 		if n := len(m.state.Members); n > 0 && m.rng.IntN(2) == 0 {
@@ -676,6 +682,9 @@ func (m *model) checkIndexes() {
 // exactlyDue reports whether nothing is due before at.
 func exactlyDue(m *Machine, at time.Duration, some bool) bool {
 	early := func(t time.Duration) bool { return !some || t < at }
+	if t, expires := m.expiresAt(); expires && early(t) {
+		return false
+	}
 	if m.retryAt != 0 && m.flight.left == 0 && early(m.retryAt) {
 		return false
 	}
