@@ -785,7 +785,7 @@ func TestNew_ReportsEveryProblem(t *testing.T) {
 	if err == nil {
 		t.Fatal("accepted")
 	}
-	for _, part := range []string{"handler", "event loops", "keepalive", "unanswered", "incomplete frames"} {
+	for _, part := range []string{"handler", "event loops", "keepalive", "in-flight", "incomplete frames"} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%q is missing in: %v", part, err)
 		}
