@@ -60,7 +60,8 @@ type DeclareOptions struct {
 
 // Dial connects to a broker and authenticates. addr is host:port, or several of them separated by commas: the nodes of one
 // cluster, best all of them, in any order. Without a port it is DefaultPort. They are tried in turn, once each, and ctx
-// bounds that; from then on the Client finds the node that leads by itself, whenever it changes.
+// bounds that; from then on the Client finds the node that leads by itself, whenever it changes. It prefers the given addresses
+// to the ones that nodes advertise. A single address may be a load balancer in front of the cluster.
 func Dial(ctx context.Context, addr string, opts ...Option) (*Client, error) {
 	c := &Client{cfg: defaultConfig(), control: make(chan *link, 1)}
 	for _, opt := range opts {
@@ -112,7 +113,7 @@ type unreachable struct{ problems []error }
 
 func (u *unreachable) Error() string {
 	var b strings.Builder
-	b.WriteString("none of the nodes could be used")
+	b.WriteString("could not connect to any node")
 	for i, err := range u.problems {
 		b.WriteString([]string{": ", "; "}[min(i, 1)])
 		b.WriteString(err.Error())
@@ -181,6 +182,8 @@ func (c *Client) run(ctx context.Context, s session) {
 			c.scout.links.Delete(l)
 			if progress || time.Since(since) > c.cfg.backoffMax {
 				way.succeeded()
+			} else if time.Since(since) > minAttempt {
+				way.unlisted.since = nil // the node may have led an idle session meanwhile
 			}
 		}
 		if ctx.Err() != nil {
@@ -263,7 +266,7 @@ func (c *Client) Declare(ctx context.Context, name string, opts DeclareOptions) 
 	m := protocol.Declare{Topic: []byte(name), Partitions: opts.Partitions}
 	if len(opts.Settings) > 0 {
 		if len(opts.Settings) > 0xFFFF {
-			return Topic{}, fmt.Errorf("declare %q: settings of %d bytes, at most 65535 are possible", name, len(opts.Settings))
+			return Topic{}, fmt.Errorf("declare %q: settings of %d bytes, the limit is 65535", name, len(opts.Settings))
 		}
 		m.Flags |= protocol.DeclareFlagSettings
 		m.Settings = opts.Settings
@@ -276,7 +279,7 @@ func (c *Client) Declare(ctx context.Context, name string, opts DeclareOptions) 
 func (c *Client) SetTopic(ctx context.Context, name string, settings []byte) error {
 	err := protocol.ValidateDelete([]byte(name))
 	if err == nil && len(settings) > 0xFFFF {
-		err = fmt.Errorf("settings of %d bytes, at most 65535 are possible", len(settings))
+		err = fmt.Errorf("settings of %d bytes, the limit is 65535", len(settings))
 	}
 	if err != nil {
 		return fmt.Errorf("set %q: %w", name, err)
@@ -473,7 +476,7 @@ func (c *Client) tryCall(ctx context.Context, l **link, way *search, op protocol
 		return result, used.addr, nil
 	}
 	var refusal *Error
-	if isRefusal := errors.As(err, &refusal); !isRefusal || c.leaves(refusal) {
+	if isRefusal := errors.As(err, &refusal); !isRefusal || c.leaves(refusal) || withoutQuorum(refusal.Code) {
 		used.close()
 		*l = nil
 	}

@@ -61,7 +61,12 @@
 //
 // When a leader refuses writes for want of a majority, or owes answers for 2.5 s, the other nodes are asked in the background whether one
 // of them leads, and only if so is it left, by all that the Client has there: if they are gone too, consumers still get from it what is
-// committed. A Consumer without messages finds out with an ACK of nothing, sent with each heartbeat where there are several nodes.
+// committed. A Consumer without messages finds out with an ACK of nothing, sent with each heartbeat.
+// A single address is dialed again for this, because it may be a load balancer.
+//
+// A leader's advertised address that Dial was not given may reach an unrelated broker, for example behind forwarded ports. It is tried
+// only when every given address names it, or when nodes have named it for 3 s and no given address leads. With three or more given
+// addresses, a loopback address is tried only in the first case.
 //
 // # How a Producer keeps order without losing or doubling messages
 //

@@ -35,13 +35,13 @@ var (
 	// ErrValueTooLarge refuses a value of more than protocol.MaxValueLen bytes before anything is sent.
 	ErrValueTooLarge = errors.New("client: the value is longer than 16776192 bytes")
 	// ErrNoTLS says that WithTLS was given, and the broker speaks none.
-	ErrNoTLS = errors.New("client: the broker does not speak TLS (its setting is tls_cert_file)")
+	ErrNoTLS = errors.New("client: the broker does not speak TLS (see its tls_cert_file setting)")
 	// ErrDeliveryTimeout ends a publish that got no final answer within ProducerOptions.DeliveryTimeout. The broker may
 	// or may not have stored it. It wraps the last error.
-	ErrDeliveryTimeout = errors.New("client: no final answer in time; the message may or may not be stored")
+	ErrDeliveryTimeout = errors.New("client: delivery timed out; the message may or may not be stored")
 	// ErrDeliveryEnded is returned by Ack, Nack and Progress when the delivery is over already: answered before, its
 	// partition revoked, its lease expired, or its connection lost. The broker redelivers the message if it must.
-	ErrDeliveryEnded = errors.New("client: this delivery is over")
+	ErrDeliveryEnded = errors.New("client: this delivery has already ended")
 	// ErrReject, returned (or wrapped) by a Handler, sends the message straight to the group's dead-letter topic.
 	ErrReject = errors.New("client: message rejected")
 

@@ -281,10 +281,10 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 	case protocol.OpAck:
 		var m protocol.Ack
 		decode(&m)
-		if m.Flags&protocol.AckFlagProgress != 0 {
-			c.b.renewed = append(c.b.renewed, m)
-		} else {
+		if m.Flags&protocol.AckFlagProgress == 0 {
 			c.b.acks = append(c.b.acks, m)
+		} else if m.DeliveryID != 0 { // not inquire's
+			c.b.renewed = append(c.b.renewed, m)
 		}
 		c.out = protocol.AppendOKEmpty(c.out, op)
 	case protocol.OpNack:

@@ -167,13 +167,13 @@ func TestConsumer_AHandlersContextEndsWhenNobodyWaitsForIt(t *testing.T) {
 func TestConsumer_CloseTellsOfAcksThatAreNotOnRecord(t *testing.T) {
 	down := func(_ *fakeConn, _ protocol.Op, _ []byte) ([]byte, bool, bool) { return nil, true, true }
 	onAck := func(reply []byte) func(*fakeConn, protocol.Op, []byte) ([]byte, bool, bool) {
-		return func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-			return reply, op == protocol.OpAck, false
+		return func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+			return reply, op == protocol.OpAck && !isProgress(payload), false
 		}
 	}
 	gone := false
-	downFromAck := func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		gone = gone || op == protocol.OpAck
+	downFromAck := func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
+		gone = gone || op == protocol.OpAck && !isProgress(payload)
 		return nil, gone, gone
 	}
 	for name, c := range map[string]struct {
@@ -234,7 +234,7 @@ func TestConsumer_CloseTellsOfAcksThatWereLostBeforeItReconnected(t *testing.T) 
 			b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
 				var d protocol.Declare
 				switch {
-				case op == protocol.OpAck && !lost:
+				case op == protocol.OpAck && !isProgress(payload) && !lost:
 					lost = true
 					if c.again {
 						topic.partitions[0].next["billing"] = 1

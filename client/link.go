@@ -32,6 +32,7 @@ type link struct {
 	heard      atomic.Int64 // when something was received last, in Unix nanoseconds
 	asked      atomic.Int64 // when something was first sent after that, likewise; older if nothing was
 	left       atomic.Pointer[error]
+	check      leadCheck
 	ready      func() // called by the session when the node serves it, on the goroutine that serve runs on
 }
 
@@ -45,7 +46,7 @@ func openLink(caller context.Context, cfg *config, addr string, timeout time.Dur
 		case caller.Err() != nil:
 			err = caller.Err()
 		case ctx.Err() != nil:
-			err = fmt.Errorf("no answer within %v: %w", timeout, os.ErrDeadlineExceeded)
+			err = fmt.Errorf("no response within %v: %w", timeout, os.ErrDeadlineExceeded)
 		}
 		return fmt.Errorf("connect to %s: %w", addr, err)
 	}
@@ -123,12 +124,15 @@ func (l *link) next() (protocol.Op, []byte, error) {
 		op, payload, n, err := protocol.ParseFrame(l.buf[l.start:l.end])
 		if err != nil {
 			if bytes.HasPrefix(l.buf[l.start:l.end], []byte("HTTP/")) {
-				return 0, nil, fmt.Errorf("%s answers in HTTP: is that a broker's admin port? The client port is %s by default", l.addr, DefaultPort)
+				return 0, nil, fmt.Errorf("%s responded with HTTP: is that a broker's admin port? The client port is %s by default", l.addr, DefaultPort)
 			}
-			return 0, nil, fmt.Errorf("what %s sends is not MortarMQ's protocol: is that a broker's client port? (%s)", l.addr, err.Error())
+			return 0, nil, fmt.Errorf("%s does not use the MortarMQ protocol: is that a broker's client port? (%s)", l.addr, err.Error())
 		}
 		if n > 0 {
 			l.start += n
+			if op == protocol.OpErr && l.check.takes(payload) {
+				return protocol.OpOK, pong, nil // not skipped: after buffered, next must not block
+			}
 			return op, payload, nil
 		}
 		if err := l.fill(); err != nil {
@@ -197,7 +201,7 @@ func (l *link) answer(op protocol.Op) ([]byte, error) {
 }
 
 // errOtherTopic ends a session whose topic is another one now.
-var errOtherTopic = errors.New("the topic is not the one that it was")
+var errOtherTopic = errors.New("the topic was deleted or replaced")
 
 // otherTopic is errOtherTopic and ErrUnknownTopic, whose own text would say that there is no such topic.
 type otherTopic struct{ text string }
@@ -217,7 +221,7 @@ func (c *Client) checkTopic(l *link, t *Topic) error {
 	}
 	result, err := l.answer(protocol.OpDeclare)
 	if errors.Is(err, ErrUnknownTopic) {
-		return fmt.Errorf("topic %q is gone: %w: %w", t.Name, errOtherTopic, err)
+		return fmt.Errorf("topic %q no longer exists: %w: %w", t.Name, errOtherTopic, err)
 	}
 	if err != nil {
 		return fmt.Errorf("look up %q: %w", t.Name, err)
@@ -226,12 +230,12 @@ func (c *Client) checkTopic(l *link, t *Topic) error {
 	if err := r.Decode(result); err != nil {
 		return err
 	}
-	if r.TopicID != t.ID && c.nodes.count() > 1 && l.leads() != nil {
+	if r.TopicID != t.ID && l.leads() != nil {
 		// This node may be a former leader with outdated metadata.
-		return fmt.Errorf("topic %q has id %d at %s, and had id %d", t.Name, r.TopicID, l.addr, t.ID)
+		return fmt.Errorf("topic %q has id %d at %s, expected %d", t.Name, r.TopicID, l.addr, t.ID)
 	}
 	if r.TopicID != t.ID || r.Partitions != t.Partitions {
-		return &otherTopic{fmt.Sprintf("topic %q has been made anew, or the broker's data was exchanged: it has id %d and %d partitions, and had id %d and %d",
+		return &otherTopic{fmt.Sprintf("topic %q was recreated, or the broker's data was replaced: it has id %d and %d partitions, expected id %d and %d partitions",
 			t.Name, r.TopicID, r.Partitions, t.ID, t.Partitions)}
 	}
 	return nil

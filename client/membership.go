@@ -110,7 +110,7 @@ func (k *Consumer) heartbeat(state protocol.MemberState) {
 // inquire sends an ACK that fits no delivery, where no other is on its way. A leader that has lost its majority, and so may not be the
 // leader any more, goes on answering heartbeats and PULLs, but no ACK: a consumer without messages would stay with it for ever.
 func (k *Consumer) inquire() {
-	if k.client.nodes.count() < 2 || k.answers.len() > 0 {
+	if k.answers.len() > 0 {
 		return
 	}
 	m := protocol.Ack{SubscriptionID: k.subID, TopicID: k.topic.ID, Flags: protocol.AckFlagProgress}

@@ -52,7 +52,7 @@ func parseAddrs(list string) ([]string, error) {
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, errors.New("no address to connect to: name a broker as host:port")
+		return nil, errors.New("no address to connect to: specify a broker as host:port")
 	}
 	return addrs, errors.Join(problems...)
 }
@@ -103,6 +103,13 @@ func (n *nodes) all() []string {
 	return list
 }
 
+// knows reports whether addr was given to Dial or is a hint that was followed before.
+func (n *nodes) knows(addr string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Contains(n.all(), addr)
+}
+
 // demote makes the next attempt go elsewhere.
 func (n *nodes) demote(addr string) {
 	n.mu.Lock()
@@ -140,6 +147,8 @@ type search struct {
 	accepted bool  // a node took the client
 	electing bool  // a node said that it does not lead, or not yet
 	refused  error // a node does not take the client, and waiting won't help
+
+	unlisted unlistedHints
 
 	pauses    int // since the last success
 	elections int
@@ -183,13 +192,32 @@ func (s *search) timeout() time.Duration {
 func (s *search) failed(addr string, opened bool, err error) {
 	s.tried = append(s.tried, addr)
 	s.nodes.demote(addr)
+	s.follow(addr, leaderOf(err))
 	if fatal(err) {
 		s.refused = err
 		return
 	}
 	s.accepted = s.accepted || opened
 	s.waitFor(err)
-	if leader := leaderOf(err); leader != "" && s.hints < maxHints && !slices.Contains(s.tried, leader) {
+}
+
+// follow decides where to go after the node at from has failed and named leader, which may be "". A known address is tried next.
+// Any other waits until all known ones have failed; see unlistedHints.
+func (s *search) follow(from, leader string) {
+	if s.hints >= maxHints {
+		return
+	}
+	if leader != "" && !s.nodes.knows(leader) {
+		s.unlisted.round = append(s.unlisted.round, hint{from, leader, time.Now()})
+		leader = ""
+	}
+	if s.next() == "" {
+		var unanimous bool
+		if leader, unanimous = s.unlisted.choose(s.nodes.addrs, s.tried); leader != "" && !unanimous {
+			s.cfg.logger.Warn("no configured address reaches the leader; trying the address that the cluster advertises", "leader", leader)
+		}
+	}
+	if leader != "" && !slices.Contains(s.tried, leader) {
 		s.hints++
 		s.nodes.promote(leader)
 	}
@@ -224,13 +252,14 @@ func (s *search) pause() time.Duration {
 }
 
 func (s *search) round() {
+	s.unlisted.endRound()
 	s.tried, s.hints, s.accepted, s.electing, s.refused = s.tried[:0], 0, false, false, nil
 }
 
 // succeeded makes the next round a first one.
 func (s *search) succeeded() {
 	s.round()
-	s.pauses, s.elections = 0, 0
+	s.pauses, s.elections, s.unlisted = 0, 0, unlistedHints{}
 }
 
 // leaderOf takes the leader's address out of the text of a follower's refusal, "leader=<node_id> <host:port>"; "" if it

@@ -65,7 +65,7 @@ func (c *config) complete(nodes int) {
 func (c *config) validate() error {
 	var problems []error
 	if len(c.token) > 0xFFFF {
-		problems = append(problems, fmt.Errorf("the token has %d bytes, at most 65535 are possible", len(c.token)))
+		problems = append(problems, fmt.Errorf("the token has %d bytes, the limit is 65535", len(c.token)))
 	}
 	if c.dialTimeout <= 0 {
 		problems = append(problems, fmt.Errorf("the dial timeout %v is not positive", c.dialTimeout))
@@ -199,7 +199,8 @@ type ConsumerOptions struct {
 	// gives one up: after its last message has ended and before another member can have it. lost says that others may have
 	// it already: the membership ended, or the messages at hand took longer than the broker waits. Close calls OnRevoke for
 	// what the member has. Calls come one at a time, in order, on a goroutine of their own; the broker waits 5 s for the end
-	// of an OnRevoke. For a partition that comes again after an interruption OnRevoke is called first, late but before
+	// of an OnRevoke. Running handlers get the group's handover_ms first; see Handler.
+	// For a partition that comes again after an interruption OnRevoke is called first, late but before
 	// OnAssign. Either may be nil.
 	OnAssign func(partition uint16)
 	OnRevoke func(partition uint16, lost bool)
@@ -269,10 +270,10 @@ func (o *ConsumerOptions) setDefaults() error {
 		problems = append(problems, errors.New("options ParallelKeys and CumulativeAcks exclude each other"))
 	}
 	if o.Lease < minLease {
-		problems = append(problems, fmt.Errorf("option Lease %v is shorter than %v, which is the least that is renewed in time: give the group a longer one (Client.SetGroup)", o.Lease, minLease))
+		problems = append(problems, fmt.Errorf("option Lease %v is shorter than %v, the shortest that the client can renew in time: give the group a longer lease (Client.SetGroup)", o.Lease, minLease))
 	}
 	if len(o.GroupSettings) > 0xFFFF {
-		problems = append(problems, fmt.Errorf("option GroupSettings has %d bytes, at most 65535 are possible", len(o.GroupSettings)))
+		problems = append(problems, fmt.Errorf("option GroupSettings has %d bytes, the limit is 65535", len(o.GroupSettings)))
 	}
 	if o.MaxProcessing < 0 {
 		problems = append(problems, fmt.Errorf("option MaxProcessing %v is negative", o.MaxProcessing))

@@ -27,7 +27,7 @@ func (o *outage) begins(ctx context.Context, log *slog.Logger, s session, addr s
 	*o = outage{since: time.Now(), told: true, next: tellAfter}
 	text := "connection lost, reconnecting"
 	if elsewhere(err) {
-		text = "the node doesn't lead any more, looking for the one that does"
+		text = "the node is no longer the leader, searching for the new one"
 	}
 	log.WarnContext(ctx, text, append(s.owner(), "node", addr, "error", err)...)
 }
@@ -43,7 +43,7 @@ func (o *outage) goesOn(ctx context.Context, log *slog.Logger, s session, err er
 		return
 	}
 	o.told, o.next = true, lasts+min(lasts, tellEvery)
-	log.WarnContext(ctx, "still no connection, trying on", append(s.owner(), "for", lasts.Round(time.Second), "error", err)...)
+	log.WarnContext(ctx, "still no connection, retrying", append(s.owner(), "for", lasts.Round(time.Second), "error", err)...)
 }
 
 // over notes that addr serves the session.

@@ -166,6 +166,18 @@ func (o *outbox) write(w io.Writer) error {
 func (o *outbox) start(l *link) (written chan struct{}) {
 	o.link = l
 	written = make(chan struct{})
+	l.check.send = func(frame []byte) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		select {
+		case <-written: // the outbox may serve another connection by now
+		default:
+			c, _ := o.reserve(len(frame))
+			c.buf = append(c.buf, frame...)
+			c.refs--
+			o.wake()
+		}
+	}
 	go func() {
 		defer close(written)
 		if err := o.write(l.nc); err != nil {

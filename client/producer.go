@@ -202,7 +202,7 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 		return err
 	}
 	if err := p.awaitRoom(ctx, part, size); err != nil {
-		return fmt.Errorf("publish to %q: no room for more unanswered messages: %w", p.topic.Name, outOfTime(err, p.trouble()))
+		return fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, outOfTime(err, p.trouble()))
 	}
 	if err := ctx.Err(); err != nil { // looked at last: a failure that was told may have ended it
 		return fmt.Errorf("publish to %q: %w before anything was sent", p.topic.Name, err)
@@ -413,7 +413,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 	before := p.unheard // another Flush may end first, and begin anew
 	for p.count+p.calling > 0 {
 		if err := p.wait(ctx); err != nil {
-			return fmt.Errorf("flush %q: %d messages are unanswered: %w", p.topic.Name, p.count+p.calling, outOfTime(err, p.trouble()))
+			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name, p.count+p.calling, outOfTime(err, p.trouble()))
 		}
 	}
 	now := p.unheard

@@ -445,7 +445,7 @@ func (p *Producer) answer(op protocol.Op, payload []byte) (stored bool, err erro
 }
 
 func (p *Producer) unexpected(op protocol.Op) error {
-	return fmt.Errorf("client: %v answers a PUB although none is unanswered", op)
+	return fmt.Errorf("client: unexpected %v for a PUB: none is in flight", op)
 }
 
 func (p *Producer) stored(result []byte) error {
@@ -507,7 +507,7 @@ func (p *Producer) refused(refusal *protocol.Error) error {
 		p.finish(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
 	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.renewals < maxRenewals && !p.opts.Plain:
 		// All earlier ones are answered, so the broker has forgotten this producer.
-		p.warn("registering the producer anew", "topic", p.topic.Name, "partition", part.id, "cause", refusal)
+		p.warn("the broker has no deduplication state for this producer; switching to a new producer id", "topic", p.topic.Name, "partition", part.id, "cause", refusal)
 		part.renewals++
 		part.holding, part.renew = true, true
 		p.hold(e)
@@ -540,7 +540,7 @@ func (p *Producer) fail(part *partition, cause error) {
 	part.last = cause
 	if !p.stuck && time.Since(part.since) > tellAfter {
 		p.stuck = true
-		p.warn("messages are not taken, trying on", "topic", p.topic.Name, "for", time.Since(part.since).Round(time.Second), "cause", cause)
+		p.warn("publishes are failing, retrying", "topic", p.topic.Name, "for", time.Since(part.since).Round(time.Second), "cause", cause)
 	}
 }
 
@@ -552,7 +552,7 @@ func (p *Producer) calm(part *partition) {
 	}
 	if p.stuck && part.last != nil {
 		p.stuck = false
-		p.warn("messages are taken again", "topic", p.topic.Name)
+		p.warn("publishes are succeeding again", "topic", p.topic.Name)
 	}
 	part.failures, part.since, part.last = 0, time.Time{}, nil
 }

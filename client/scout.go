@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,10 +17,17 @@ const (
 	// quietLimit is how long a node may owe answers without a word before the others are asked: a leader answers within its
 	// quorum timeout of 2 s, if only with a refusal.
 	quietLimit = 2500 * time.Millisecond
+	// scoutMemory is the longest gap between two looks that continue one search. It spans the heartbeats of an idle consumer.
+	scoutMemory = 5 * time.Second
 )
 
-// noTopic is a name that no topic can have: only the broker creates those that begin with '$', for dead letters.
-const noTopic = "$none"
+// symptom is the reason to doubt that a node still leads.
+type symptom uint8
+
+const (
+	silent   symptom = iota // it owes responses; it may only be slow
+	noQuorum                // it refused a session's request for lack of a quorum
+)
 
 // scout looks for another leader while the one in use has no quorum, or says nothing. Leaving it on suspicion would be
 // wrong: if the other nodes are gone, consumers still get from it what is committed, and could not come back.
@@ -27,27 +35,28 @@ type scout struct {
 	busy  atomic.Bool
 	last  atomic.Int64 // Unix nanoseconds
 	links sync.Map     // *link: the connections of sessions
+
+	// Owned by the goroutine that set busy.
+	way   *search
+	ended time.Time // of the last look
 }
 
 // refused is called by a session whose broker has refused a request with code.
 func (c *Client) refused(l *link, code protocol.ErrorCode) {
 	if withoutQuorum(code) {
-		c.doubt(l)
+		c.doubt(l, noQuorum)
 	}
 }
 
 // owes is called by a session every now and then while its broker owes it answers.
 func (c *Client) owes(l *link) {
 	if l.quiet() > quietLimit {
-		c.doubt(l)
+		c.doubt(l, silent)
 	}
 }
 
 // doubt has the other nodes asked whether one of them leads by now; l's node is left when it is so. It does not block.
-func (c *Client) doubt(l *link) {
-	if c.nodes.count() < 2 {
-		return
-	}
+func (c *Client) doubt(l *link, why symptom) {
 	now := time.Now().UnixNano()
 	if now-c.scout.last.Load() < int64(scoutEvery) || !c.scout.busy.CompareAndSwap(false, true) {
 		return
@@ -60,9 +69,9 @@ func (c *Client) doubt(l *link) {
 	}
 	c.wg.Go(func() {
 		defer c.scout.busy.Store(false)
-		if leader := c.otherLeader(l); leader != "" {
+		if leader := c.otherLeader(l, why); leader != "" {
 			c.nodes.promote(leader)
-			c.abandon(l, fmt.Errorf("%s does not lead any more, %s does", l.addr, leader))
+			c.abandon(l, fmt.Errorf("the node at %s is no longer the leader; reconnecting to %s", l.addr, leader))
 		}
 	})
 }
@@ -84,9 +93,6 @@ func (c *Client) abandon(l *link, why error) {
 // doubtFrom is doubt again and again, from some time on until it is stopped: while a request is unanswered that no session
 // looks after.
 func (c *Client) doubtFrom(wait time.Duration, l *link) (stop func()) {
-	if c.nodes.count() < 2 {
-		return func() {}
-	}
 	stopped := make(chan struct{})
 	go func() {
 		timer := time.NewTimer(wait)
@@ -94,7 +100,7 @@ func (c *Client) doubtFrom(wait time.Duration, l *link) (stop func()) {
 		for {
 			select {
 			case <-timer.C:
-				c.doubt(l)
+				c.doubt(l, silent)
 				timer.Reset(scoutEvery)
 			case <-stopped:
 				return
@@ -104,13 +110,28 @@ func (c *Client) doubtFrom(wait time.Duration, l *link) (stop func()) {
 	return func() { close(stopped) }
 }
 
-// otherLeader asks the nodes that l does not go to, and those that they name, for one that leads; "" if there is none.
-func (c *Client) otherLeader(l *link) string {
-	way := c.newSearch()
-	way.tried = append(way.tried, l.addr)
+// otherLeader returns the address of a leader that is not l's node, or "" if it finds none.
+func (c *Client) otherLeader(l *link, why symptom) string {
+	if why == noQuorum && l.check.confirms(c.ctx) {
+		return ""
+	}
+	if time.Since(c.scout.ended) > scoutMemory {
+		c.scout.way = c.newSearch()
+	}
+	way := c.scout.way
+	defer func() {
+		way.round()
+		c.scout.ended = time.Now()
+	}()
+	// A lone address may be a load balancer, so a new connection to it may reach another node.
+	if !slices.Equal(c.nodes.addrs, []string{l.addr}) {
+		way.tried = append(way.tried, l.addr)
+	}
 	for addr := way.next(); addr != "" && c.ctx.Err() == nil; addr = way.next() {
 		remote, err := c.ask(addr, way.timeout())
-		if err == nil && remote != l.nc.RemoteAddr().String() { // else it is the same one by another name
+		// A leader at l's own network address is another node only if l's node still does not lead.
+		if err == nil && (remote != l.nc.RemoteAddr().String() || why == noQuorum && !l.check.confirms(c.ctx)) {
+			way.succeeded()
 			return addr
 		}
 		way.failed(addr, false, err)
@@ -130,17 +151,4 @@ func (c *Client) ask(addr string, timeout time.Duration) (remote string, err err
 	defer stop()
 	l.silence = timeout
 	return l.nc.RemoteAddr().String(), l.leads()
-}
-
-// leads returns nil if the node leads and has a majority, on a connection on which nothing else is going on.
-func (l *link) leads() error {
-	question := protocol.Declare{Topic: []byte(noTopic), Flags: protocol.DeclareFlagLookup}
-	_, err := l.nc.Write(question.AppendFrame(nil))
-	if err == nil {
-		_, err = l.answer(protocol.OpDeclare)
-	}
-	if code, refused := protocol.CodeOf(err); refused && code == protocol.CodeUnknownTopic {
-		return nil
-	}
-	return err
 }

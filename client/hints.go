@@ -1,0 +1,75 @@
+package client
+
+import (
+	"net"
+	"slices"
+	"time"
+)
+
+const (
+	// hintGrace is how long nodes must keep naming an unlisted leader before it is tried without the agreement of all given addresses. It is
+	// three default leases, after which followers no longer name a leader that has died.
+	hintGrace = 3 * time.Second
+	// clusterSize is the number of given addresses that is taken to be a whole cluster.
+	clusterSize = 3
+)
+
+// unlistedHints decides when a search may follow a leader hint to an address that Dial was not given.
+//
+// A hint is the leader's address as the cluster knows it. Behind forwarded ports or NAT it may reach an unrelated broker, and protocol
+// version 1 cannot tell the two apart. So a hint is followed only when the leader is not behind one of the given addresses:
+//
+//   - Every given address names it. No node names itself, so none of them is that leader.
+//   - Some given addresses are down or know no leader, and the hint has outlasted hintGrace. Until then one of them may be the
+//     named node, just elected or just dead. This does not apply to a loopback hint when a whole cluster was given: the likely
+//     cause is then a broken port forward, and the hint would reach whatever runs on the client's own machine.
+type unlistedHints struct {
+	round []hint               // heard in this round
+	since map[string]time.Time // by leader: when it was first named, if every round since has named it
+}
+
+// hint is one node's statement of where the leader is.
+type hint struct {
+	from, leader string
+	at           time.Time
+}
+
+// choose returns a leader that may be tried, or "". It is called when every known address has failed in this round.
+func (u *unlistedHints) choose(given, tried []string) (leader string, unanimous bool) {
+	for _, h := range u.round {
+		if slices.Contains(tried, h.leader) {
+			continue
+		}
+		dissents := func(addr string) bool {
+			return !slices.ContainsFunc(u.round, func(o hint) bool { return o.from == addr && o.leader == h.leader })
+		}
+		if !slices.ContainsFunc(given, dissents) {
+			return h.leader, true
+		}
+		since, held := u.since[h.leader]
+		if held && h.at.Sub(since) >= hintGrace && (len(given) < clusterSize || !isLoopback(h.leader)) {
+			return h.leader, false
+		}
+	}
+	return "", false
+}
+
+// endRound starts the grace period of new hints and forgets those that no node repeated.
+func (u *unlistedHints) endRound() {
+	since := make(map[string]time.Time, len(u.round))
+	for _, h := range u.round {
+		first, held := u.since[h.leader]
+		if !held {
+			first = h.at
+		}
+		since[h.leader] = first
+	}
+	*u = unlistedHints{since: since}
+}
+
+// isLoopback reports whether addr reaches the machine that dials it.
+func isLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr) // leaderOf has checked it
+	ip := net.ParseIP(host)
+	return host == "localhost" || ip.IsLoopback() || ip.IsUnspecified()
+}
