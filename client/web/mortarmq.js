@@ -1,6 +1,6 @@
-// MortarMQ for pages, and for Node.js 22 and newer: its client protocol over a WebSocket (listen_ws of the broker). No dependencies.
+// MortarMQ for browsers, and for Node.js 22 and newer: its client protocol over a WebSocket (listen_ws of the broker). No dependencies.
 //
-//   import { connect } from "./mortarmq.js";
+//   import { connect } from "mortarmq";                                 // or from "./mortarmq.js"; the types are in mortarmq.d.ts
 //   const mq = await connect("ws://localhost:7191", { token: "..." });
 //   await mq.publish("orders", "an order", { key: "customer-7" });      // stored durably once this returns
 //   const sub = await mq.subscribe("orders", "billing", async (m) => console.log(m.key, m.text()));
@@ -61,14 +61,14 @@ function bytes(what, v, most) {
   if (typeof v === "string") b = encoder.encode(v);
   else if (v instanceof ArrayBuffer) b = new Uint8Array(v.slice(0));
   else if (ArrayBuffer.isView(v)) b = new Uint8Array(v.buffer, v.byteOffset, v.byteLength).slice();
-  else throw new TypeError(`the ${what} is neither a string nor bytes: make one of it, with JSON.stringify for instance`);
-  if (b.length > most) throw new RangeError(`the ${what} has ${b.length} bytes: ${most} are the most`);
+  else throw new TypeError(`the ${what} must be a string or bytes: serialize it first, for example with JSON.stringify`);
+  if (b.length > most) throw new RangeError(`the ${what} has ${b.length} bytes: the limit is ${most}`);
   return b;
 }
 
 // within returns a whole number that is in its range.
 function within(what, v, least, most) {
-  if (!(Number.isInteger(v) && v >= least && v <= most)) throw new RangeError(`the ${what} is ${v}: whole numbers from ${least} to ${most} are possible`);
+  if (!(Number.isInteger(v) && v >= least && v <= most)) throw new RangeError(`the ${what} is ${v}: use an integer from ${least} to ${most}`);
   return v;
 }
 
@@ -155,8 +155,10 @@ function soon(promise) {
  * where there is no global one.
  */
 export async function connect(urls, { token = "", WebSocket: Socket = globalThis.WebSocket } = {}) {
-  if (!Socket) throw new TypeError("there is no WebSocket here: Node.js has one from version 22 on; give another class as options.WebSocket");
-  if (typeof urls === "string" || urls instanceof URL) return open(urls, token, Socket);
+  if (!Socket) throw new TypeError("WebSocket is not available: use Node.js 22 or newer, or pass a class as options.WebSocket");
+  if (typeof urls === "string" || urls instanceof URL) {
+    return Object.assign(await open(urls, token, Socket), { otherLeader: finder([urls], token, Socket, FIND), oneURL: true });
+  }
   if (urls.length === 0) throw new RangeError("the list of URLs is empty");
   const each = Math.max(FIND / urls.length, BEAT); // a node that hangs leaves time for the others
   let err;
@@ -164,14 +166,8 @@ export async function connect(urls, { token = "", WebSocket: Socket = globalThis
     for (const url of urls) {
       try {
         const c = await open(url, token, Socket, true, each);
-        c.otherLeader = async () => {
-          for (const other of urls) {
-            if (other === url) continue;
-            const o = await open(other, token, Socket, true, each).catch(() => {});
-            o?.close();
-            if (o) return other;
-          }
-        };
+        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), token, Socket, each);
+        c.oneURL = urls.length === 1;
         return c;
       } catch (e) {
         if (e.code === AUTH_FAILED || !(e instanceof BrokerError || e instanceof ConnectionError)) throw e;
@@ -180,6 +176,24 @@ export async function connect(urls, { token = "", WebSocket: Socket = globalThis
     }
   }
   throw err;
+}
+
+/**
+ * finder returns a function that looks for a URL at which a new connection reaches a leader.
+ * @param {ReadonlyArray<string | URL>} urls
+ * @param {string | ArrayBuffer | ArrayBufferView} token
+ * @param {typeof WebSocket} Socket
+ * @param {number} limit milliseconds for each URL
+ * @returns {() => Promise<string | URL | undefined>}
+ */
+function finder(urls, token, Socket, limit) {
+  return async () => {
+    for (const url of urls) {
+      const c = await open(url, token, Socket, true, limit).catch(() => {});
+      c?.close();
+      if (c) return url;
+    }
+  };
 }
 
 // open connects to one node; if it has to lead, others are refused.
@@ -191,9 +205,9 @@ async function open(url, token, Socket, leads = false, limit = FIND) {
   try {
     await new Promise((resolve, reject) => {
       socket.onopen = resolve;
-      socket.onerror = socket.onclose = () => reject(new ConnectionError(`${url} can't be reached, or refuses this page's origin (ws_origins)`));
+      socket.onerror = socket.onclose = () => reject(new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)`));
       late = setTimeout(() => {
-        const err = new ConnectionError(`${url} has not answered for ${Math.round(limit / 1000)} s`);
+        const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1000)} s`);
         if (c) c.giveUp(err);
         reject(err);
       }, limit);
@@ -227,7 +241,7 @@ class Connection {
     this.closed = new Promise((resolve) => (this.ended = resolve));
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
     socket.onerror = null;
-    socket.onclose = (e) => this.end(new ConnectionError(`the connection has ended${e.reason ? ": " + e.reason : ""}`));
+    socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
     this.heard = this.looked = this.beaten = performance.now();
     this.lookEvery(BEAT);
   }
@@ -265,17 +279,22 @@ class Connection {
   async doubt() {
     if (this.doubting) return;
     this.doubting = true;
-    const answer = this.leads().then(() => true, () => false);
-    if (!(await soon(answer)) && !this.over) {
+    const ask = () => this.leads().then(() => true, () => false);
+    const answer = ask();
+    const leads = await soon(answer); // undefined if the node is silent
+    // A lone URL may be a load balancer, or always this node. Only a refusal here, before and after a leader was found there, tells them apart.
+    if ((this.oneURL ? leads === false : !leads) && !this.over) {
       const leader = await this.otherLeader();
       // The answer may have come meanwhile: then this program was too busy to read it, and the other one is this node by another name.
-      if (leader && !(await Promise.race([answer, false]))) this.giveUp(new ConnectionError(`the broker leads no more: ${leader} does`));
+      if (leader && (await (this.oneURL ? soon(ask()) : Promise.race([answer, false]))) === false) {
+        this.giveUp(new ConnectionError(`this node is no longer the leader: reconnect to ${leader}`));
+      }
     }
     this.doubting = false;
   }
 
   async declare(name, partitions, flags) {
-    const n = bytes("topic's name", name, MAX_KEY);
+    const n = bytes("topic name", name, MAX_KEY);
     const r = await this.request(Op.DECLARE, frame(Op.DECLARE, [2, n.length], n, [2, partitions], [2, flags]));
     return { id: r.u16(), partitions: r.u16() };
   }
@@ -309,10 +328,10 @@ class Connection {
    * computes for 10 s without a pause: the broker hears nothing meanwhile, and gives the message to another member.
    */
   async subscribe(topic, group, handler, { credit = 64, latest = false, lease = 30000, rejoin } = {}) {
-    if (typeof handler !== "function") throw new TypeError("the handler is no function");
+    if (typeof handler !== "function") throw new TypeError("the handler must be a function");
     within("credit", credit, 1, 0xffff);
     within("lease in ms", lease, 1000, 0xffffffff);
-    const g = bytes("group's name", group, MAX_KEY);
+    const g = bytes("group name", group, MAX_KEY);
     const known = this.topic(topic);
     const t = await known;
     const sub = new Subscription(this, handler, lease);
@@ -351,13 +370,13 @@ class Connection {
       s.leaving = true;
     }
     this.socket.close(1000);
-    soon(this.closed).then(() => this.end(new ConnectionError("the connection was closed, and the broker has not answered that")));
+    soon(this.closed).then(() => this.end(new ConnectionError("connection closed; the broker did not confirm the close")));
   }
 
   // request sends a frame and returns its answer's result; first is called with it before anything else is looked at.
   request(op, f, first = () => {}) {
     return new Promise((resolve, reject) => {
-      if (this.over) throw new ConnectionError("the connection has ended");
+      if (this.over) throw new ConnectionError("connection closed");
       this.waiting.push({ op, resolve, reject, first });
       this.socket.send(f);
     });
@@ -389,14 +408,13 @@ class Connection {
     if (now - this.looked > 2 * BEAT) this.heard = now; // it was this program that stood still: what has arrived is yet to be read
     this.looked = now;
     if (this.waiting.length > 0 && now - this.heard > SILENCE) {
-      this.giveUp(new ConnectionError(`the broker has not answered for ${SILENCE / 1000} s`));
+      this.giveUp(new ConnectionError(`the broker did not respond within ${SILENCE / 1000} s`));
       return;
     }
     for (const s of this.subscriptions.values()) s.renew(now);
     if (now - this.beaten < BEAT - this.pace / 2) return;
     this.beaten = now;
-    if (this.otherLeader) this.doubt();
-    else if (this.subscriptions.size === 0) this.tell(Op.PING, frame(Op.PING));
+    if (this.otherLeader) this.doubt(); // also the keepalive
     for (const s of this.subscriptions.values()) {
       this.request(Op.HEARTBEAT, s.heartbeat(0)).catch((err) => {
         if (!BUSY.has(err.code) && !s.leaving) this.giveUp(err); // it is no member any more: others have its partitions
@@ -473,7 +491,7 @@ class Connection {
   onerror(err) { console.error(err); }
 
   async notice(r) {
-    const [notice, kind, group, membership, assignment, ownership, topic, partition, member] =
+    const [notice, kind, group, membership, assignment, ownership, /* topic */, partition, member] =
       [r.u64(), r.u8(), r.u16(), r.u32(), r.u32(), r.u64(), r.u16(), r.u16(), r.u64()];
     let sub = [...this.subscriptions.values()].find((s) => s.member === member) ?? this.early.get(member);
     if (!sub && this.joining > 0) this.early.set(member, (sub = { membership: 0, assignment: 0, lost: new Map(), partitions: new Map() }));

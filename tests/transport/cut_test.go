@@ -22,6 +22,7 @@ import (
 var seed = flag.Uint64("seed", 1, "seed of the messages and of the offsets at which connections are cut")
 
 func TestCutConnections_EveryMessageIsStoredOnceAndIntact(t *testing.T) {
+	t.Parallel()
 	cutEveryTransport(t, *seed, 5000)
 }
 

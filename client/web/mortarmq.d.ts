@@ -1,0 +1,100 @@
+/** Text, sent as UTF-8, or bytes. The client copies it before the call returns. */
+export type Data = string | ArrayBuffer | ArrayBufferView;
+
+export interface ConnectOptions {
+  /** The access token, if the broker requires one. */
+  token?: Data | undefined;
+  /** A class that implements the standard WebSocket API. The default is the global one. */
+  WebSocket?: (new (url: string, protocol: string) => object) | undefined;
+}
+
+/**
+ * Connects to a broker's WebSocket port. Given an array, it searches the URLs for the cluster's leader for about 10 seconds. Pass the
+ * URL of a load balancer in an array too.
+ */
+export function connect(urls: string | URL | ReadonlyArray<string | URL>, options?: ConnectOptions): Promise<Connection>;
+
+/** One connection to a broker. It does not reconnect. */
+export interface Connection {
+  /** Resolves with the cause when the connection ends, which includes a change of leader. It never rejects. */
+  readonly closed: Promise<BrokerError | ConnectionError>;
+  /** Called when the broker cannot deliver a subscription's next message. The default logs to the console. */
+  onerror: (error: BrokerError) => void;
+  /** Looks up an existing topic. */
+  topic(name: string): Promise<Topic>;
+  /** Creates a topic unless it exists. Without `partitions` it uses the existing count or the broker's default. */
+  create(name: string, partitions?: number): Promise<Topic>;
+  /**
+   * Resolves when the broker has stored the message. After a ConnectionError, or a BrokerError from 0x6001 to 0x6006, the message may or
+   * may not be stored. A value has at most 16,776,192 bytes.
+   */
+  publish(topic: string, value: Data, options?: PublishOptions): Promise<{ sequence: bigint }>;
+  /**
+   * Joins a consumer group. The handler gets one message at a time per partition. The message is acknowledged when the handler returns
+   * or its promise resolves, and retried when it throws or rejects.
+   */
+  subscribe(topic: string, group: string, handler: (message: Message) => unknown, options?: SubscribeOptions): Promise<Subscription>;
+  /** Closes the connection. Close subscriptions first, or messages whose handlers are still running are redelivered. */
+  close(): void;
+}
+
+export interface Topic {
+  readonly id: number;
+  readonly partitions: number;
+}
+
+export interface PublishOptions {
+  /** Messages with the same key go to the same partition. At most 255 bytes. */
+  key?: Data | undefined;
+  /** The partition, counted from 0. By default the broker chooses. */
+  partition?: number | undefined;
+  /** Milliseconds until the message is delivered, at most 40 days. */
+  delay?: number | undefined;
+}
+
+export interface SubscribeOptions {
+  /** How many messages may be in transit or in handlers: 1 to 65,535, by default 64. */
+  credit?: number | undefined;
+  /** A new group starts with the next message instead of the oldest. */
+  latest?: boolean | undefined;
+  /** The group's lease in milliseconds, so that the client renews in time: at least 1,000, by default 30,000. */
+  lease?: number | undefined;
+  /** The subscription from a lost connection. Its partitions resume at once, without waiting for the old member to expire. */
+  rejoin?: Subscription | undefined;
+}
+
+export interface Subscription {
+  /** The member id that the broker assigned. */
+  readonly member: bigint;
+  /** Waits up to 4 seconds for running handlers, then leaves the group. Do not await it inside a handler. */
+  close(): Promise<void>;
+}
+
+/** A delivered message. The handler may keep or modify it. */
+export interface Message {
+  partition: number;
+  /** The position in the partition. A redelivery has the same one. */
+  sequence: bigint;
+  /** 1 for the first attempt. */
+  attempt: number;
+  /** The key decoded as UTF-8, empty if there is none. */
+  key: string;
+  keyBytes: Uint8Array;
+  value: Uint8Array;
+  /** Returns the value decoded as UTF-8. */
+  text(): string;
+  /** Returns the value parsed as JSON. */
+  json(): unknown;
+}
+
+/** The broker refused a request. */
+export class BrokerError extends Error {
+  constructor(code: number, message?: string);
+  /** The protocol's error code, such as 0x0008 for an unknown topic. */
+  code: number;
+}
+
+/** The connection could not be opened, or ended before the response arrived. */
+export class ConnectionError extends Error {
+  constructor(message: string);
+}
