@@ -109,10 +109,10 @@ const leaderHeader = "Mortarmq-Leader"
 const majorityHeader = "Mortarmq-Majority"
 
 // lostMajority is said of such a node where no other one answers.
-const lostMajority = "has lost the other nodes: what it knows may be old, as another one may lead by now; name all nodes with --admin"
+const lostMajority = "has lost its quorum, so its data may be stale; list all nodes in --admin"
 
 // errNotLeading is of a node that was asked for what only the leader knows.
-var errNotLeading = errors.New("it doesn't lead")
+var errNotLeading = errors.New("not the leader")
 
 // fetch gets a resource of the admin interface, at an escaped path, into v: from the first of the nodes that answers. Unknown
 // members of the answer are ignored: newer brokers say more. The answer of a leader without a majority counts only where nobody else has one.
@@ -162,7 +162,7 @@ func (a *app) fetch(ctx context.Context, path string, query url.Values, v any) e
 			a.lostMajority.Do(func() { a.note("%s %s", r.host, lostMajority) })
 		}
 		if err := json.Unmarshal(r.body, v); err != nil {
-			return refusedf("%s is no MortarMQ admin interface, or one of another version: %w", r.host, err)
+			return refusedf("%s is not a compatible MortarMQ admin port: %w", r.host, err)
 		}
 		return nil
 	}
@@ -242,7 +242,7 @@ func (a *app) soon(ctx context.Context) (context.Context, context.CancelFunc) {
 // noteOlder says of a list that it isn't the leader's, and why.
 func (a *app) noteOlder(why string) {
 	if why != "" {
-		a.note("this is as a node that does not lead knows it, which may lack what is new, or everything if it has lost its data: %s", why)
+		a.note("a follower responded, so this list may be stale or incomplete: %s", why)
 	}
 }
 
@@ -250,18 +250,18 @@ func (a *app) noteOlder(why string) {
 func (a *app) whyNoLeader(err error) string {
 	u := (*unanswered)(nil)
 	if !errors.As(err, &u) || u.leader == "" {
-		return "no leader is known at the moment"
+		return "no leader is known"
 	}
 	id, addr, known := strings.Cut(u.leader, " ")
 	leader := "node " + id
 	if known {
 		leader += " (" + addr + ")"
 	}
-	leader += " leads"
+	leader += " is the leader"
 	if hosts, err := a.adminHosts(); err == nil && len(hosts) > 1 {
-		leader += ", but its admin port can't be reached from here"
+		leader += ", but its admin port is unreachable"
 	}
-	return leader + ": run this on its host, or forward its admin port with ssh -L and name that with --admin or " + envAdmin
+	return leader + ": run this command on its host, or forward its admin port with ssh -L and set --admin or " + envAdmin
 }
 
 // adminAnswer is what a node has answered; see majorityHeader.
@@ -281,27 +281,27 @@ func getAdmin(ctx context.Context, target string) (a adminAnswer, err error) {
 	case errors.Is(err, context.Canceled):
 		return a, errInterrupted
 	case err != nil && strings.Contains(err.Error(), "malformed HTTP"):
-		return a, unreachablef("%s does not answer in HTTP: is that the client port (%s)? --admin or %s wants the admin port, %s by default",
+		return a, unreachablef("%s did not respond with HTTP: is that the client port (%s)? Set --admin or %s to the admin port, %s by default",
 			req.URL.Host, client.DefaultPort, envAdmin, defaultAdminPort)
 	case err != nil:
-		return a, fmt.Errorf("%w: is a broker's admin interface there? --admin or %s names another one", err, envAdmin)
+		return a, fmt.Errorf("%w: is that a broker's admin port? Set the address with --admin or %s", err, envAdmin)
 	}
 	defer resp.Body.Close()
 	a.noMajority = resp.Header.Get(majorityHeader) == "lost"
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAdminBody+1))
 	switch {
 	case err != nil:
-		return a, fmt.Errorf("reading the answer of %s: %w", target, err)
+		return a, fmt.Errorf("reading the response from %s: %w", target, err)
 	case resp.StatusCode == http.StatusNotFound:
 		return a, refusedf("%w: %s", errNotFound, adminMessage(body, resp.Status))
 	case resp.StatusCode == http.StatusMisdirectedRequest:
-		return a, &unanswered{fmt.Sprintf("%s answers %s", target, adminMessage(body, resp.Status)), errNotLeading, resp.Header.Get(leaderHeader)}
+		return a, &unanswered{fmt.Sprintf("%s returned %s", target, adminMessage(body, resp.Status)), errNotLeading, resp.Header.Get(leaderHeader)}
 	case resp.StatusCode == http.StatusServiceUnavailable:
-		return a, fmt.Errorf("%s answers %s", target, adminMessage(body, resp.Status))
+		return a, fmt.Errorf("%s returned %s", target, adminMessage(body, resp.Status))
 	case resp.StatusCode != http.StatusOK:
-		return a, refusedf("%s answers %s", target, adminMessage(body, resp.Status))
+		return a, refusedf("%s returned %s", target, adminMessage(body, resp.Status))
 	case len(body) > maxAdminBody:
-		return a, refusedf("%s answers with more than %d bytes", target, maxAdminBody)
+		return a, refusedf("%s returned more than %d bytes", target, maxAdminBody)
 	}
 	a.body = body
 	return a, nil

@@ -33,16 +33,17 @@ func (a *app) benchCommand() *cobra.Command {
 	o := benchOptions{}
 	c := &cobra.Command{
 		Use:   "bench",
-		Short: "Publish and consume for a rough figure: phase, messages, seconds, messages_per_s, mb_per_s",
-		Long: `Publish messages to a topic of its own, read them back, and print the throughput of both. The topic is created, and deleted at
-the end. It is a first look at a running broker; 'make bench' measures properly, with latencies and the limits of the device.
+		Short: "Measure publish and consume throughput",
+		Long: `Create a temporary topic, publish messages, read them back and delete the topic. This is a quick check
+of a running broker; 'make bench' in the source tree also measures latency.
 
 Columns: phase, messages, seconds, messages_per_s, mb_per_s.`,
-		Args: cobra.NoArgs,
+		Example: `  mortarmq bench --messages 100000 --size 1KiB`,
+		Args:    cobra.NoArgs,
 	}
-	c.Flags().StringVar(&o.topic, "topic", "", "name of the topic; by default one is made up")
+	c.Flags().StringVar(&o.topic, "topic", "", "name of the temporary topic, which must not exist (default: generated)")
 	c.Flags().IntVar(&o.messages, "messages", 200_000, "number of messages")
-	c.Flags().IntVar(&o.size, "size", 100, "bytes per message")
+	c.Flags().IntVar(&o.size, "size", 100, "size of each message")
 	acceptSize(c.Flags(), "size")
 	c.RunE = does(func(ctx context.Context, _ []string) error {
 		if o.topic == "" {
@@ -67,7 +68,7 @@ func (a *app) bench(ctx context.Context, o *benchOptions) error {
 		return a.brokerError(err)
 	}
 	if !t.Created {
-		return usagef("topic %q exists already: bench deletes its topic at the end, so it wants one of its own", o.topic)
+		return usagef("topic %q already exists: choose a new name, because bench deletes its topic afterwards", o.topic)
 	}
 	published, err := a.benchPublish(ctx, c, o)
 	rows := []benchRow{published}
@@ -147,7 +148,7 @@ func (a *app) benchConsume(ctx context.Context, c *client.Client, o *benchOption
 		err = closeErr
 	}
 	if got := n.Load(); err == nil && got < int64(o.messages) {
-		err = fmt.Errorf("%d of %d messages came back: %w", got, o.messages, context.Canceled)
+		err = fmt.Errorf("received %d of %d messages: %w", got, o.messages, context.Canceled)
 	}
 	return newBenchRow("consume", o, took), err
 }

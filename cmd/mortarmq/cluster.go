@@ -15,14 +15,14 @@ func (a *app) clusterDev() *cobra.Command {
 	var port int
 	c := &cobra.Command{
 		Use:   "dev",
-		Short: "Run three nodes on this machine to try things out, until Ctrl-C: node, pid, client, admin, state",
-		Long: `Run a cluster of three mortard processes on loopback, show what state each is in, and end them with Ctrl-C.
+		Short: "Run a local three-node cluster (Linux only)",
+		Long: `Run three mortard processes on loopback until Ctrl-C. Linux only.
 
-On a terminal that is a table that stays up to date; otherwise there is a line for each change. The lines before it set
-MORTAR_SERVER and MORTAR_ADMIN for other terminals, so that mortarmq there knows all three nodes.
+The first two lines set MORTAR_SERVER and MORTAR_ADMIN; paste them into another terminal. The state of
+the nodes follows, as a live table on a terminal and otherwise as one line per change.
 
-Kill one (kill -9 PID) or stop it (kill -STOP PID) and watch the others: one that has ended is started again after 5 s.
-Without --dir the data is in a temporary directory that is removed at the end.
+To see a failover, kill a node (kill -9 PID) or pause it (kill -STOP PID). A node that exits is
+restarted after 5 seconds.
 
 Columns: node, pid, client, admin, state.`,
 		Example: `  mortarmq cluster dev
@@ -30,9 +30,9 @@ Columns: node, pid, client, admin, state.`,
 		Args: cobra.NoArgs,
 	}
 	f := c.Flags()
-	f.StringVar(&dir, "dir", "", "where the nodes keep their data and logs, for the next time too; nothing there is removed")
-	f.IntVar(&port, "port", 7188, "client port of the first node; its peer and admin ports follow, the next nodes' are 10 and 20 higher. 0 takes free ones")
-	f.StringVar(&mortard, "mortard", "", "the broker's program; without it the one beside this program, or in PATH")
+	f.StringVar(&dir, "dir", "", "`directory` that keeps data and logs between runs (default: temporary, removed on exit)")
+	f.IntVar(&port, "port", 7188, "first node's client port; peer and admin are +1 and +2, other nodes +10 and +20; 0 picks free ports")
+	f.StringVar(&mortard, "mortard", "", "`path` of the broker executable (default: next to mortarmq, or in PATH)")
 	c.RunE = does(func(ctx context.Context, _ []string) error { return a.runDev(ctx, dir, mortard, port) })
 	return c
 }

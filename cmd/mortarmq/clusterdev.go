@@ -58,7 +58,7 @@ type devNode struct {
 // runDev runs the cluster until ctx ends.
 func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err error) {
 	if port != 0 && (port < 1 || port+devStep*(devNodes-1)+2 > 65535) {
-		return usagef("--port is %d: use 1 to %d, or 0 for free ones", port, 65535-devStep*(devNodes-1)-2)
+		return usagef("--port is %d: use 1 to %d, or 0 to pick free ports", port, 65535-devStep*(devNodes-1)-2)
 	}
 	d := &devCluster{app: a, ended: make(chan *devNode, devNodes)}
 	if d.mortard, err = findMortard(mortard); err != nil {
@@ -66,7 +66,7 @@ func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err er
 	}
 	temporary := dir == ""
 	if _, err := os.Stat(filepath.Join(dir, "journal")); !temporary && err == nil {
-		return usagef("--dir is %s, the data directory of a broker: name another one, in which each node gets its own", dir)
+		return usagef("--dir %s is the data directory of a broker: choose another directory", dir)
 	}
 	if temporary {
 		dir, err = os.MkdirTemp("", "mortarmq-dev-")
@@ -74,7 +74,7 @@ func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err er
 		err = os.MkdirAll(dir, 0o750)
 	}
 	if err != nil {
-		return fmt.Errorf("the nodes' directory: %w", err)
+		return fmt.Errorf("creating the cluster directory: %w", err)
 	}
 	if temporary {
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
@@ -94,11 +94,11 @@ func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err er
 			return err
 		}
 	}
-	kept := "removed at the end"
+	kept := "removed on exit"
 	if !temporary {
 		kept = "kept"
 	}
-	a.note("three nodes with their data and logs in %s, which is %s; Ctrl-C ends them", d.dir, kept)
+	a.note("started three nodes with data and logs in %s (%s); press Ctrl-C to stop", d.dir, kept)
 	if a.json {
 		fmt.Fprintf(a.stderr, "%s", d.exports())
 	} else if err := a.write(d.exports()); err != nil {
@@ -124,7 +124,7 @@ func findMortard(named string) (string, error) {
 	}
 	path, err := exec.LookPath("mortard")
 	if err != nil {
-		return "", usagef("mortard is neither beside this program nor in PATH: name it with --mortard (make build makes both)")
+		return "", usagef("mortard was not found next to mortarmq or in PATH: give its path with --mortard, or run 'make build'")
 	}
 	return filepath.Abs(path)
 }
@@ -146,7 +146,7 @@ func (d *devCluster) place(port int) error {
 			}
 			l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(number)))
 			if err != nil {
-				return fmt.Errorf("%w: is a broker running there? --port 0 uses free ones", err)
+				return fmt.Errorf("%w: is a broker already running? Use --port 0 to pick free ports", err)
 			}
 			held = append(held, l)
 			*addr = l.Addr().String()

@@ -96,16 +96,16 @@ type letterFilter struct {
 }
 
 func (f *letterFilter) flags(fs *pflag.FlagSet) {
-	fs.StringVar(&f.topic, "topic", "", "only messages of this topic")
+	fs.StringVar(&f.topic, "topic", "", "only messages from this topic")
 	fs.StringVar(&f.key, "key", "", "only messages with this key")
-	fs.StringVar(&f.reason, "reason", "", "only these: nack, expired, connection or rejected")
-	fs.StringVar(&f.since, "since", "", "only those given up then or later: a time (RFC 3339) or a duration ago, as 2h")
-	fs.StringVar(&f.until, "until", "", "only those given up before")
+	fs.StringVar(&f.reason, "reason", "", "only this reason: nack, expired, connection or rejected")
+	fs.StringVar(&f.since, "since", "", "only messages dead-lettered at or after this `time`")
+	fs.StringVar(&f.until, "until", "", "only messages dead-lettered before this `time`")
 }
 
 // stateFlag is for those who look at letters: a redrive is about open ones only.
 func (f *letterFilter) stateFlag(a *app, c *cobra.Command) {
-	c.Flags().StringVar(&f.state, "state", "", "only these: open, or redriven (put back by 'dlq redrive')")
+	c.Flags().StringVar(&f.state, "state", "", "only this state: open or redriven")
 	a.keywords(c, "state", stateOpen, stateRedriven)
 }
 
@@ -114,7 +114,7 @@ func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
 	f.byKey = fs.Changed("key")
 	for _, name := range []string{"reason", "since", "until"} {
 		if fs.Changed(name) && fs.Lookup(name).Value.String() == "" { // a variable that isn't set would choose everything
-			return usagef("--%s is empty: leave it out to choose all", name)
+			return usagef("--%s is empty: omit it to select all messages", name)
 		}
 	}
 	if f.state != "" && f.state != stateOpen && f.state != stateRedriven {
@@ -165,17 +165,18 @@ func (a *app) checkTopic(ctx context.Context, f *letterFilter, group string) err
 }
 
 func (a *app) dlqCommand() *cobra.Command {
-	return group("dlq", "Look at dead letters, put them back, export them", a.dlqList(), a.dlqShow(), a.dlqRedrive(), a.dlqExport())
+	return group("dlq", "Inspect, redrive and export dead letters", a.dlqList(), a.dlqShow(), a.dlqRedrive(), a.dlqExport())
 }
 
 func (a *app) dlqList() *cobra.Command {
 	var f letterFilter
 	c := &cobra.Command{
 		Use:   "list GROUP",
-		Short: "List a group's dead letters: sequence, topic, partition, source_sequence, reason, attempts, ended, key, value_bytes, state",
-		Long: `List a group's dead letters, a line each: sequence, topic, partition, source_sequence, reason, attempts, ended, key, value_bytes, state.
+		Short: "List a group's dead letters",
+		Long: `List the messages in a group's dead-letter topic. The state is open until 'dlq redrive' republishes
+a message, and redriven afterwards.
 
-The state is open, or redriven once 'mortarmq dlq redrive' has put the message back into its topic. Letters stay either way.`,
+Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, key, value_bytes, state.`,
 		Example: `  mortarmq dlq list billing --since 2h
   mortarmq dlq list billing --state open
   mortarmq dlq list billing --topic orders --reason rejected --json`,
@@ -210,9 +211,9 @@ func (a *app) dlqExport() *cobra.Command {
 	var f letterFilter
 	c := &cobra.Command{
 		Use:   "export GROUP",
-		Short: "Write a group's dead letters as JSON, an object per line",
-		Long: `Write a group's dead letters to standard output as JSON, an object per line. Keys and values that are not UTF-8 are
-key_base64 and value_base64. The letters stay where they are.`,
+		Short: "Export a group's dead letters as JSON lines",
+		Long: `Write a group's dead letters to standard output, one JSON object per line, without removing them.
+Bytes that are not UTF-8 appear as key_base64 or value_base64. 'pub --format json' reads this format.`,
 		Example: `  mortarmq dlq export billing > letters.jsonl
   mortarmq dlq export billing --key customer-7 | jq -r .value`,
 		Args:              names(1),
@@ -241,7 +242,10 @@ key_base64 and value_base64. The letters stay where they are.`,
 func (a *app) dlqShow() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show GROUP SEQUENCE",
-		Short: "Show one dead letter, by its own sequence in the dead-letter topic",
+		Short: "Show one dead letter",
+		Long: `Show one dead letter with its key and value. SEQUENCE is the first column of 'dlq list'.
+
+Columns: name, value.`,
 		Example: `  mortarmq dlq show billing 17
   mortarmq dlq show billing 17 --json`,
 		Args:              names(2),
@@ -250,7 +254,7 @@ func (a *app) dlqShow() *cobra.Command {
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		seq, err := strconv.ParseUint(args[1], 10, 63)
 		if err != nil || seq == 0 {
-			return usagef("the sequence is %q: it must be a number from 1", args[1])
+			return usagef("the sequence is %q: use a whole number of at least 1", args[1])
 		}
 		found := false
 		err = a.eachLetterFrom(ctx, args[0], seq, func(l *letter) error {
@@ -264,7 +268,7 @@ func (a *app) dlqShow() *cobra.Command {
 			return errEnough
 		})
 		if err == nil && !found {
-			err = refusedf("group %q has no dead letter with the sequence %d: 'mortarmq dlq list %s' lists them", args[0], seq, args[0])
+			err = refusedf("group %q has no dead letter with sequence %d: see 'mortarmq dlq list %s'", args[0], seq, args[0])
 		}
 		return err
 	})

@@ -34,7 +34,7 @@ func decodeLetter(m *client.Message) (*letter, error) {
 	l := &letter{sequence: m.Sequence, key: m.Key}
 	var err error
 	if l.value, err = l.env.Decode(m.Value); err != nil {
-		return nil, refusedf("letter %d of %s: %w: does another version of mortarmq know it?", m.Sequence, m.Topic, err)
+		return nil, refusedf("cannot decode message %d of %s: %w; a newer mortarmq may be required", m.Sequence, m.Topic, err)
 	}
 	return l, nil
 }
@@ -103,7 +103,7 @@ func (a *app) letters(ctx context.Context, group, topic string) (first, last uin
 	s, err := a.stats(ctx, topic, "")
 	if errors.Is(err, errNotFound) {
 		if _, err = a.stats(ctx, "", group); errors.Is(err, errNotFound) {
-			return 0, 0, refusedf("there is no group %q, nor dead letters of one: 'mortarmq groups list' lists the groups", group)
+			return 0, 0, refusedf("there is no group %q and no dead-letter topic for it: see 'mortarmq groups list'", group)
 		}
 		return 0, 0, err
 	}
@@ -144,7 +144,7 @@ func (a *app) consume(ctx context.Context, c *client.Client, topic, name string,
 }
 
 // errSilence means that a letter was expected and none came.
-var errSilence = errors.New("no dead letter came")
+var errSilence = errors.New("no dead letter arrived")
 
 // eachMessage calls visit with each message until that returns an error; errEnough is a good end.
 func (a *app) eachMessage(ctx context.Context, k *client.Consumer, visit func(*client.Message) error) error {
@@ -167,7 +167,7 @@ func (a *app) eachMessage(ctx context.Context, k *client.Consumer, visit func(*c
 				silence.Reset(a.timeout)
 			}
 		case <-silence.C:
-			return unreachablef("%w for %v: does another run read them? --timeout waits longer", errSilence, a.timeout)
+			return unreachablef("%w for %v: check whether another redrive is running, or raise --timeout", errSilence, a.timeout)
 		case <-ctx.Done():
 			return errInterrupted
 		}

@@ -40,24 +40,24 @@ func (a *app) dlqRedrive() *cobra.Command {
 	var limit uint64
 	c := &cobra.Command{
 		Use:   "redrive GROUP",
-		Short: "Put a group's dead letters back into their topics: redriven, left, failed",
-		Long: `Put a group's dead letters back into the topic and partition that they come from, with the original key and value. They
-are new messages there, marked as redriven, for all groups of the topic. The letters themselves stay in the dead-letter topic.
+		Short: "Republish dead letters to their original topics",
+		Long: `Republish a group's dead letters to their original topic and partition, with the original key and
+value. Every group of that topic receives them as new messages, marked as redriven. The dead letters
+stay in the dead-letter topic.
 
-Each letter is put back once: what a run has done is on record with the broker, so an interrupted run is simply started
-again. One that was killed between messages and their record puts these, at most 256, back a second time, never not at all.
+The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
+rerunning it may duplicate up to 256 messages. None are lost.
 
-Columns: redriven, left (not chosen by the filters, or beyond the limit), failed (the topic is gone or was created anew; exit
-code 4).
---dry-run lists what would be put back, with the columns of dlq list.`,
+Columns: redriven, left (filtered out or over the limit), failed (for example, the topic was deleted
+or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`,
 		Example: `  mortarmq dlq redrive billing --dry-run
   mortarmq dlq redrive billing --reason expired --since 24h --limit 100`,
 		Args:              names(1),
 		ValidArgsFunction: a.completeGroups,
 	}
 	f.flags(c.Flags())
-	c.Flags().BoolVar(&dryRun, "dry-run", false, "only list what would be put back")
-	c.Flags().Uint64Var(&limit, "limit", 0, "put back at most so many; 0 is all")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "list what would be redriven without changing anything")
+	c.Flags().Uint64Var(&limit, "limit", 0, "redrive at most this many messages (default: all)")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if err := f.parse(a, c.Flags()); err != nil {
 			return err
@@ -156,7 +156,7 @@ func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, li
 		return err
 	}
 	if stuck > 0 {
-		a.note("%d more can't be put back, the first since %v", stuck, why)
+		a.note("%d more cannot be redriven; first error: %v", stuck, why)
 	}
 	return out.end()
 }
@@ -184,11 +184,11 @@ func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit 
 		return err
 	}
 	if r.unsure > 0 {
-		return unreachablef("whether %d of the failed ones are back is not known, as the broker has not answered in time: look at their topics before "+
-			"the next run, which would put them back once more; --timeout waits longer: %w", r.unsure, r.problem)
+		return unreachablef("%d of the failed messages timed out and may have been republished; a rerun could duplicate them, "+
+			"so check their topics first and consider a longer --timeout: %w", r.unsure, r.problem)
 	}
 	if r.row.Failed > 0 {
-		return refusedf("%d dead letters could not be put back and stay where they are, the first because of: %w", r.row.Failed, r.problem)
+		return refusedf("%d dead letters could not be redriven and are kept; first error: %w", r.row.Failed, r.problem)
 	}
 	return nil
 }
@@ -279,8 +279,8 @@ func (r *redrive) afterSilence(ctx context.Context, group, topic string, silence
 	case err == nil && open <= left+last-r.last:
 		return nil
 	case left >= maxPassed:
-		return refusedf("%d dead letters were passed over, and the broker hands out no more beyond so many: choose among the first ones, "+
-			"or put all back without a filter; 'mortarmq dlq export %s' has them all", left, group)
+		return refusedf("the filters skipped %d dead letters, the limit for one run: redrive earlier ones first, "+
+			"remove the filters, or use 'mortarmq dlq export %s'", left, group)
 	}
 	return silence
 }
@@ -423,7 +423,7 @@ func (r *redrive) origin(ctx context.Context, l *letter) (redriveTarget, error) 
 	case t.err != nil:
 		return none, t.err
 	case l.env.Partition >= t.topic.Partitions:
-		return none, noOrigin(fmt.Sprintf("topic %q has no partition %d, which the message comes from: 'mortarmq dlq export' has the letters, to be published to another one", name, l.env.Partition))
+		return none, noOrigin(fmt.Sprintf("source topic %q has no partition %d: republish with 'mortarmq dlq export' and 'mortarmq pub --format json'", name, l.env.Partition))
 	}
 	return redriveTarget{name, l.env.Partition}, nil
 }

@@ -78,7 +78,7 @@ func (d *dumper) paths(ctx context.Context, paths []string) error {
 			err = d.checkJournals()
 		}
 		if err == nil && d.ours == ours {
-			err = fmt.Errorf("there is no file of a broker in %s: is that the data directory, and mounted?", path)
+			err = fmt.Errorf("no broker files found in %s: check that it is the data directory and is mounted", path)
 		}
 		if err != nil {
 			return err

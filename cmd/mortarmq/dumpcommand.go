@@ -16,13 +16,14 @@ func (a *app) dumpCommand() *cobra.Command {
 	var o dumpOptions
 	c := &cobra.Command{
 		Use:   "dump FILE...|DIR",
-		Short: "Print what is in the files of a data directory, and what is wrong with them",
-		Long: `Print the content of segments, indexes, checkpoints, journals, marks, ledgers, the metadata log and snapshots, record by
-record, without a broker. Of a directory every file of it is printed.
+		Short: "Inspect and verify data files (Linux only)",
+		Long: `Print segments, indexes, checkpoints, journals, marks, ledgers, the metadata log and snapshots record by
+record. Directories are read recursively. dump needs no broker and never writes. Linux only.
 
-A line has the file, the offset in it, what is there and its fields; with --json it is an object. Damage is reported with
-offset and reason, what lies behind it is printed where that is possible, and the exit code is 1. A file that a running
-broker is writing may look torn at its end. Nothing is ever written.`,
+Damage is reported with its offset and cause, printing continues after it where possible, and the exit
+code is 1. A file that a running broker is writing may appear torn at its end.
+
+Columns: file, offset, type, fields (as name=value). With --json each line is an object.`,
 		Example: `  mortarmq dump data/topics/1/0
   mortarmq dump --check data
   mortarmq dump --json data/metadata | jq 'select(.type == "record")'`,

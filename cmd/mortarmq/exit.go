@@ -20,6 +20,24 @@ const (
 	exitRefused     = 4 // the broker said no
 )
 
+// exitMeanings documents the exit codes, for the help and the reference.
+var exitMeanings = [...]string{
+	exitDone:        "Success. This includes interrupting sub or cluster dev.",
+	exitLocal:       "Local failure: a read or write error, closed output, an interrupt, or damage found by dump.",
+	exitUsage:       "Invalid arguments or input, including a missing file.",
+	exitUnreachable: "The broker is unreachable, is at its connection limit, or did not respond in time.",
+	exitRefused:     "The request was refused.",
+}
+
+func exitCodeHelp() string {
+	var b strings.Builder
+	b.WriteString("\n\nExit codes:\n")
+	for code, meaning := range exitMeanings {
+		fmt.Fprintf(&b, "\n  %d  %s", code, meaning)
+	}
+	return b.String()
+}
+
 // failure is an error with the exit code that it ends the program with.
 type failure struct {
 	code int
@@ -63,21 +81,21 @@ func (a *app) brokerError(err error) error {
 	case errors.As(err, &f):
 		return err
 	case errors.Is(err, protocol.CodeAuthFailed) && a.token == "" && a.tokenFile == "" && os.Getenv(envToken) == "":
-		return refusedf("no token was given, --token-file or %s names one: %w", envToken, err)
+		return refusedf("no token was given (use --token-file or %s): %w", envToken, err)
 	case errors.Is(err, context.Canceled): // also where a refusal was waited out
 		return errInterrupted
 	case refused && errors.Is(err, context.DeadlineExceeded): // nodes answered, but none that could do it
-		return unreachablef("%w: no node could do it within %v: --timeout waits longer", err, a.timeout)
+		return unreachablef("%w: no node could serve the request within %v; raise --timeout to wait longer", err, a.timeout)
 	case refused:
 		return &failure{exitRefused, err}
 	case errors.Is(err, client.ErrKeyTooLarge), errors.Is(err, client.ErrValueTooLarge):
 		return &failure{exitUsage, err}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		return unreachablef("%w: no answer from %s within %v: is it the right address (--server)? --timeout waits longer", err, a.server, a.timeout)
+		return unreachablef("%w: no response from %s within %v; check --server, or raise --timeout", err, a.server, a.timeout)
 	case tlsAdvice(err) != "":
 		return unreachablef("%w: %s", err, tlsAdvice(err))
 	default:
-		return unreachablef("%w: is a broker running there? --server or %s names another one", err, envServer)
+		return unreachablef("%w: is a broker running there? Set the address with --server or %s", err, envServer)
 	}
 }
 

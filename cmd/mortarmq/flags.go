@@ -117,7 +117,7 @@ func flagError(cmd *cobra.Command, err error) error {
 			if kind := value.GetFlag().Value.Type(); strings.Contains(kind, "int") {
 				wanted = "a whole number"
 				if strings.HasPrefix(kind, "uint") {
-					wanted += " from 0"
+					wanted += " that is not negative"
 				}
 			} else if kind == "bool" {
 				wanted = "true or false"
@@ -139,7 +139,7 @@ func noEmptyFlags(cmd *cobra.Command, _ []string) (err error) {
 		switch f.Name {
 		case "server", "admin", "topic", "group", "key-separator", "file", "from", "delay", "exec":
 			if err == nil && f.Value.String() == "" {
-				err = fmt.Errorf("--%s is empty: is a variable not set?", f.Name)
+				err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
 			}
 		}
 	})

@@ -139,7 +139,7 @@ func parseTemplate(s string, terminal bool) (formatter, error) {
 			parts = append(parts, field.escapedIf(terminal))
 		default:
 			unknown, _ := utf8.DecodeRuneInString(s[i:])
-			return nil, usagef("--format: %c%c is not known in a template (see 'mortarmq sub --help')", c, unknown)
+			return nil, usagef("--format: unknown escape %c%c (see 'mortarmq sub --help')", c, unknown)
 		}
 	}
 	endText()

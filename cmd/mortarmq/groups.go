@@ -40,15 +40,15 @@ func (a *app) groupsCommand() *cobra.Command {
 	var topic string
 	list := &cobra.Command{
 		Use:   "list",
-		Short: "List the consumer groups: group, topic, lag, state",
-		Long: `List the consumer groups. The lag is that of the partition that is furthest behind; 'groups describe' tells those of all.
+		Short: "List consumer groups",
+		Long: `List consumer groups. The lag is the largest of any partition; 'groups describe' shows each partition.
 
 Columns: group, topic, lag, state.`,
 		Example: `  mortarmq groups list
   mortarmq groups list --topic orders --json`,
 		Args: cobra.NoArgs,
 	}
-	list.Flags().StringVar(&topic, "topic", "", "only the groups of this topic")
+	list.Flags().StringVar(&topic, "topic", "", "list only the groups of this topic")
 	a.completeFlag(list, "topic", a.topicNames)
 	list.RunE = does(func(ctx context.Context, _ []string) error {
 		rows, older, err := a.adminGroups(ctx, topic)
@@ -61,14 +61,17 @@ Columns: group, topic, lag, state.`,
 		a.noteOlder(older)
 		return printRows(a, rows)
 	})
-	return group("groups", "Look at consumer groups; create, change, move and delete them", list, a.groupsDescribe(),
+	return group("groups", "Manage consumer groups", list, a.groupsDescribe(),
 		a.groupsCreate(), a.groupsSet(), a.groupsReset(), a.groupsDelete())
 }
 
 func (a *app) leaderCommand() *cobra.Command {
 	get := &cobra.Command{
 		Use:   "get",
-		Short: "Tell who leads: leader_id, leader_epoch, quorum_state",
+		Short: "Show the current leader",
+		Long: `Show which node is the leader. JSON output also has nodes, the size of the cluster (1 if standalone).
+
+Columns: leader_id (-1 if no leader is known), leader_epoch, quorum_state.`,
 		Example: `  mortarmq leader get
   mortarmq leader get --admin node-1,node-2,node-3`,
 		Args: cobra.NoArgs,
@@ -79,17 +82,21 @@ func (a *app) leaderCommand() *cobra.Command {
 			return err
 		}
 		if row.Nodes == 1 && !a.json {
-			a.note("this is a single node, not one of a cluster")
+			a.note("this is a standalone broker, not a cluster")
 		}
 		return printRow(a, row)
 	})
-	return group("leader", "Look at the leader", get)
+	return group("leader", "Inspect the cluster's leader", get)
 }
 
 func (a *app) brokerCommand() *cobra.Command {
 	status := &cobra.Command{
 		Use:   "status",
-		Short: "Tell how the broker is: node_id, uptime_s, connections, version; with --json also io_backend, io_reason",
+		Short: "Show a broker's uptime, connections and version",
+		Long: `Show the status of the first node that responds. JSON output also has io_backend and, if io_uring is
+not in use, io_reason.
+
+Columns: node_id, uptime_s, connections, version.`,
 		Example: `  mortarmq broker status
   mortarmq broker status --json`,
 		Args: cobra.NoArgs,
@@ -101,7 +108,7 @@ func (a *app) brokerCommand() *cobra.Command {
 		}
 		return printRow(a, row)
 	})
-	return group("broker", "Look at the broker", status)
+	return group("broker", "Inspect a broker", status)
 }
 
 func (a *app) adminTopics(ctx context.Context) (rows []topicRow, older string, err error) {

@@ -38,29 +38,29 @@ func (a *app) groupsDescribe() *cobra.Command {
 	var partitions, settings bool
 	c := &cobra.Command{
 		Use:   "describe GROUP",
-		Short: "Tell how far a group is, and list its members: member, assignment_epoch, ownership_epoch, lag",
-		Long: `Tell how far a group is in each partition, and list its members, a line each. Standard output has the members only, none while nobody
-reads; what the group as a whole is like and the table of partitions go to standard error, and are left out with --json.
+		Short: "Show a group's members, progress or settings",
+		Long: `List a consumer group's members; a group without members prints none. A summary and a table of the
+partitions go to standard error, except with --json.
 
-With --partitions the partitions are the result, a line each, whether the group has members or not:
-  partition, ack_floor (everything up to it is done), last_seq (where the partition ends), lag (the distance), member (who has it, or 0)
+Columns: member, assignment_epoch, ownership_epoch, lag.
 
-With --settings it is the group's settings: name, value. With --json they are one object.
+Columns with --partitions: partition, ack_floor (all messages up to it are finished), last_seq, lag,
+member (0 if unassigned).
 
-Columns of members: member, assignment_epoch, ownership_epoch, lag.`,
+Columns with --settings: name, value. With --json the settings are one object.`,
 		Example: `  mortarmq groups describe billing
   mortarmq groups describe billing --partitions --json
   mortarmq groups describe billing --topic orders --settings`,
 		Args:              names(1),
 		ValidArgsFunction: a.completeGroups,
 	}
-	c.Flags().StringVar(&topic, "topic", "", "the group that reads this topic, where several have the name")
-	c.Flags().BoolVar(&partitions, "partitions", false, "list the partitions: partition, ack_floor, last_seq, lag, member")
-	c.Flags().BoolVar(&settings, "settings", false, "list the group's settings: name, value")
+	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads; required if several topics have a group of this name")
+	c.Flags().BoolVar(&partitions, "partitions", false, "list the partitions instead of the members")
+	c.Flags().BoolVar(&settings, "settings", false, "list the settings instead of the members")
 	a.completeFlag(c, "topic", a.topicNames)
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if partitions && settings {
-			return usagef("--partitions and --settings exclude each other")
+			return usagef("--partitions and --settings cannot be used together")
 		}
 		g, err := a.findGroup(ctx, args[0], topic)
 		if err != nil {
@@ -93,13 +93,13 @@ func (a *app) findGroup(ctx context.Context, name, topic string) (*groupStats, e
 	s, err := a.look(ctx, topic, name)
 	switch {
 	case (errors.Is(err, errNotFound) || err == nil && len(s.Groups) == 0) && topic != "":
-		return nil, refusedf("there is no group %q of topic %q: 'mortarmq groups list' lists them", name, topic)
+		return nil, refusedf("there is no group %q of topic %q: see 'mortarmq groups list'", name, topic)
 	case errors.Is(err, errNotFound), err == nil && len(s.Groups) == 0:
-		return nil, refusedf("there is no group %q: 'mortarmq groups list' lists them", name)
+		return nil, refusedf("there is no group %q: see 'mortarmq groups list'", name)
 	case err != nil:
 		return nil, err
 	case len(s.Groups) > 1:
-		return nil, usagef("several topics have a group %q: say which with --topic", name)
+		return nil, usagef("several topics have a group %q: choose one with --topic", name)
 	}
 	return &s.Groups[0], nil
 }

@@ -24,14 +24,15 @@ func (a *app) groupsReset() *cobra.Command {
 	var force, dryRun bool
 	c := &cobra.Command{
 		Use:   "reset GROUP --topic TOPIC --to earliest|latest|SEQUENCE|TIME",
-		Short: "Move a group to another position: partition, from, to",
-		Long: `Move a consumer group to another position in its topic. What it had in flight or waiting for a retry is forgotten.
+		Short: "Move a group to another position",
+		Long: `Move a consumer group to another position in its topic, discarding its in-flight and retry state.
+A group with members is only moved with --force.
 
-The position is earliest, latest, the sequence of the message to read next, or a time (RFC 3339, as 2026-01-31T12:00:00Z,
-or a duration ago, as 90m): the first message stored then or later. What a partition does not have means its nearest end.
+The position is earliest, latest, the sequence of the next message to read, or a time, which selects
+the first message stored at or after it. A partition without that position moves to its nearest end.
+A sequence beyond the end of every partition is refused. A future time acts like latest, with a warning.
 
-Columns: partition, from, to: the sequences up to which everything is done, before and after. --dry-run only shows them.
-The move is refused while the group has members, unless --force is given.`,
+Columns: partition, from, to (the sequence up to which all messages are finished, before and after).`,
 		Example: `  mortarmq groups reset billing --topic orders --to earliest --dry-run
   mortarmq groups reset billing --topic orders --to 90m
   mortarmq groups reset billing --topic orders --to 1234 --partition 3 --force`,
@@ -40,10 +41,10 @@ The move is refused while the group has members, unless --force is given.`,
 	}
 	f := c.Flags()
 	f.StringVar(&topic, "topic", "", "topic that the group reads (required)")
-	f.StringVar(&to, "to", "", "new position (required)")
-	f.IntVar(&partition, "partition", -1, "move in this partition only")
-	f.BoolVar(&force, "force", false, "also while the group has members")
-	f.BoolVar(&dryRun, "dry-run", false, "only show what would change")
+	f.StringVar(&to, "to", "", "new position: earliest, latest, a sequence or a time (required)")
+	f.IntVar(&partition, "partition", -1, "move only this partition")
+	f.BoolVar(&force, "force", false, "move the group even if it has members")
+	f.BoolVar(&dryRun, "dry-run", false, "show the result without changing anything")
 	a.completeFlag(c, "topic", a.topicNames)
 	a.keywords(c, "to", "earliest", "latest")
 	c.RunE = does(func(ctx context.Context, args []string) error {
@@ -54,7 +55,7 @@ The move is refused while the group has members, unless --force is given.`,
 			return usagef("--to is missing: use earliest, latest, a sequence number or a time")
 		}
 		if f.Changed("partition") && (partition < 0 || partition >= protocol.AnyPartition) {
-			return usagef("--partition is %d: possible are 0 to %d", partition, protocol.AnyPartition-1)
+			return usagef("--partition is %d: use 0 to %d", partition, protocol.AnyPartition-1)
 		}
 		target, err := a.parseTarget("to", to)
 		if err != nil {
@@ -91,19 +92,18 @@ func (a *app) groupsDelete() *cobra.Command {
 	var force bool
 	c := &cobra.Command{
 		Use:   "delete GROUP --topic TOPIC",
-		Short: "Delete a group with its position; its dead letters stay: deleted or not_found",
-		Long: `Delete a consumer group with its position in the topic and its settings. Its dead letters stay.
+		Short: "Delete a consumer group",
+		Long: `Delete a consumer group with its position and settings. Its dead-letter topic is kept.
 
-While it has members it is refused, unless --force is given: they are ended. Whether there are any is asked of the
-admin interface (--admin).
+A group with members is only deleted with --force. The check for members uses the admin port.
 
-Columns: deleted|not_found; both exit with 0.`,
+Columns: result (deleted or not_found; both exit with 0).`,
 		Example:           `  mortarmq groups delete billing --topic orders`,
 		Args:              names(1),
 		ValidArgsFunction: a.completeGroups,
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
-	c.Flags().BoolVar(&force, "force", false, "also while it has members, which are ended")
+	c.Flags().BoolVar(&force, "force", false, "delete the group even if it has members, ending their subscriptions")
 	a.completeFlag(c, "topic", a.topicNames)
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if topic == "" {
@@ -128,14 +128,14 @@ func (a *app) checkUnused(ctx context.Context, topic, name string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("whether group %q has members can't be found out, --force deletes it without asking: %w", name, err)
+		return fmt.Errorf("cannot check whether group %q has members (--force skips the check): %w", name, err)
 	}
 	g, ok := s.group(topic, name)
 	if !ok || len(g.Members) == 0 {
 		return nil
 	}
 	// Behind a restart or a failover those who are at work may have yet to connect again.
-	return refusedf("group %q of topic %q has %s, %d connected: stop what reads it first (one that has crashed is forgotten after some seconds), or end it with --force",
+	return refusedf("group %q of topic %q has %s, %d connected: stop them first (a crashed member expires within seconds), or use --force",
 		name, topic, countOf(len(g.Members), "member"), g.connected())
 }
 

@@ -33,12 +33,12 @@ type groupSettingsFlags struct {
 }
 
 func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
-	f.StringVar(&s.strategy, "strategy", "", "how partitions are spread over members: sticky, averagely or circle")
-	f.Uint16Var(&s.maxAttempts, "max-attempts", 0, "attempts before a message is a dead letter")
-	f.BoolVar(&s.ordered, "ordered", false, "a partition's next message waits until the one before is done")
-	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or durations separated by commas, as 1s,10s,1m")
-	f.Var(durationFlag{value: &s.lease}, "lease", "how long a delivery may stay unacknowledged")
-	f.BoolVar(&s.broadcast, "broadcast", false, "every member gets every partition")
+	f.StringVar(&s.strategy, "strategy", "", "partition assignment strategy: sticky, averagely or circle")
+	f.Uint16Var(&s.maxAttempts, "max-attempts", 0, "delivery attempts before a message is dead-lettered")
+	f.BoolVar(&s.ordered, "ordered", false, "deliver a partition's next message only after the previous one is finished")
+	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or a list such as 1s,10s,1m")
+	f.Var(durationFlag{value: &s.lease}, "lease", "how long a delivery may stay unacknowledged, 1s to 12h")
+	f.BoolVar(&s.broadcast, "broadcast", false, "deliver every message to every member, without retries")
 }
 
 // complete has the shell offer the values that there are.
@@ -78,7 +78,7 @@ func (s *groupSettingsFlags) json(f *pflag.FlagSet) ([]byte, error) {
 		for _, text := range strings.Split(s.retry, ",") {
 			d, err := parse.Duration(text)
 			if err != nil {
-				return nil, usagef("--retry is %q: use exponential, rocketmq, or durations separated by commas, as 1s,10s,1m", s.retry)
+				return nil, usagef("--retry is %q: use exponential, rocketmq, or a list of durations such as 1s,10s,1m", s.retry)
 			}
 			delays = append(delays, d.Milliseconds())
 		}
@@ -95,18 +95,24 @@ func (a *app) groupsCreate() *cobra.Command {
 	var settings groupSettingsFlags
 	c := &cobra.Command{
 		Use:   "create GROUP --topic TOPIC",
-		Short: "Create a group with settings of its own: created, existed or mismatch",
-		Long: `Create a consumer group with settings of its own, or find out that it exists. Joining a group that does not exist creates
-it too, with the broker's settings.
+		Short: "Create a consumer group",
+		Long: `Create a consumer group if it does not exist. Subscribing also creates a group, with default settings.
 
-Columns: created|existed|mismatch. A mismatch (the group exists with other settings, or began elsewhere than --from says) exits with 4;
-'groups set' changes the settings, 'groups reset' moves the group. Name all its settings or none: a group that exists is compared with all that are named, and the broker's defaults for the rest.`,
+If the group exists with different settings, or was created with a different --from, the result is
+mismatch and the exit code is 4. Settings are compared only if you give at least one; omitted ones
+then count as their defaults. Use 'groups update' to change settings and 'groups reset' to move the group.
+
+A --retry list has up to 64 delays of 10ms to 24h, and the last one repeats. An ordered group allows
+delays up to 30s, which excludes rocketmq. --broadcast cannot be changed later and combines only with
+--lease and --idle-expiry.
+
+Columns: result (created, existed or mismatch).`,
 		Example: `  mortarmq groups create billing --topic orders --from latest
   mortarmq groups create billing --topic orders --ordered --retry 1s,10s,30s --max-attempts 10`,
 		Args: names(1),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
-	c.Flags().StringVar(&from, "from", "earliest", "where it starts: earliest or latest")
+	c.Flags().StringVar(&from, "from", "earliest", "where the group starts: earliest or latest")
 	settings.add(c.Flags())
 	settings.complete(a, c)
 	a.keywords(c, "from", "earliest", "latest")
@@ -142,8 +148,8 @@ func (a *app) createGroup(ctx context.Context, topic, name, from string, opts cl
 			if err := printRow(a, groupResultRow{"mismatch"}); err != nil {
 				return err
 			}
-			return refusedf("group %q of topic %q was created with --from %s, not %s: 'mortarmq groups reset %s --topic %s --to %s' moves it there; "+
-				"leave --from out to take it as it is", name, topic, began, from, name, topic, from)
+			return refusedf("group %q of topic %q was created with --from %s, not %s: omit --from, or move it with "+
+				"'mortarmq groups reset %s --topic %s --to %s'", name, topic, began, from, name, topic, from)
 		}
 	}
 	return a.groupCreated(ctx, topic, name, created, err)
@@ -154,7 +160,7 @@ func (a *app) createGroup(ctx context.Context, topic, name, from string, opts cl
 func (a *app) groupBegan(ctx context.Context, topic, name string) string {
 	var s statsAnswer
 	if _, err := a.fetchNewest(ctx, "/stats", about(topic, name), &s); err != nil {
-		a.note("whether group %q began where --from says can't be found out: %v", name, err)
+		a.note("cannot compare --from with the start of group %q: %v", name, err)
 		return ""
 	}
 	g, ok := s.group(topic, name)
@@ -177,7 +183,7 @@ func (a *app) groupCreated(ctx context.Context, topic, name string, created bool
 			if err := printRow(a, groupResultRow{"mismatch"}); err != nil {
 				return err
 			}
-			return refusedf("%w; 'mortarmq groups describe %s --topic %s --settings' shows the settings, 'mortarmq groups set %s --topic %s ...' replaces all of them",
+			return refusedf("%w; see 'mortarmq groups describe %s --topic %s --settings', and change settings with 'mortarmq groups update %s --topic %s'",
 				err, name, topic, name, topic)
 		}
 		return a.settingsError(err)
@@ -220,12 +226,16 @@ func (a *app) groupsSet() *cobra.Command {
 	var settings groupSettingsFlags
 	c := &cobra.Command{
 		Use:   "set GROUP --topic TOPIC [settings]",
-		Short: "Replace a group's settings; what is left out gets its default: set",
-		Long: `Replace the settings of a consumer group that exists; what is left out gets its default. Members go on: the new settings
-count from the next attempt on, another strategy moves partitions. For a broadcast group
---broadcast has to be given each time.`,
-		Example: `  mortarmq groups set billing --topic orders --max-attempts 10
-  mortarmq groups set billing --topic orders    # the defaults again`,
+		Short: "Replace all of a group's settings",
+		Long: `Replace the settings of a consumer group. Settings that you omit return to their defaults, and each
+such change is reported on standard error. To keep them, use 'groups update'. Only --handover and
+--idle-expiry keep their values when omitted. A broadcast group needs --broadcast every time.
+
+Members stay connected. New settings apply from the next attempt; a new strategy causes a rebalance.
+
+Columns: result (set).`,
+		Example: `  mortarmq groups set billing --topic orders --ordered --max-attempts 10
+  mortarmq groups set billing --topic orders    # restore the defaults`,
 		Args:              names(1),
 		ValidArgsFunction: a.completeGroups,
 	}

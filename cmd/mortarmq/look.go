@@ -25,7 +25,7 @@ func newLookGroup() string { return fmt.Sprintf("%s%016x", lookGroup, rand.Uint6
 func (a *app) endLook(ctx context.Context, c *client.Client, topic, group string, made *bool) {
 	a.tidy(ctx, func(ctx context.Context) {
 		if _, err := c.DeleteGroup(ctx, topic, group); err != nil && *made && !errors.Is(err, protocol.CodeUnknownTopic) {
-			a.note("the group of this run could not be deleted (%v) and does no harm; this does it: mortarmq groups delete %s --topic '%s'", err, group, topic)
+			a.note("could not delete the temporary group (%v); remove it with: mortarmq groups delete %s --topic '%s'", err, group, topic)
 		}
 	})
 }
@@ -44,7 +44,7 @@ func (a *app) beginGroup(ctx context.Context, c *client.Client, topic, group str
 		return created, a.brokerError(err)
 	}
 	if _, err = c.ResetGroup(ctx, topic, group, at, client.ResetOptions{}); err != nil {
-		err = fmt.Errorf("group %q is new and begins with the oldest message, as it could not be moved: %w", group, a.brokerError(err))
+		err = fmt.Errorf("group %q was created but could not be moved, so it starts at the oldest message: %w", group, a.brokerError(err))
 	}
 	return true, err
 }

@@ -27,11 +27,15 @@ type digestRow struct {
 func (a *app) hashTokenCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "hash-token [TOKEN]",
-		Short: "Print a token's SHA-256 digest for the broker's auth_token_digests",
-		Long: `Print the SHA-256 digest of a token in hexadecimal: what goes into the broker's configuration (auth_token_digests).
+		Short: "Print a token's digest for the broker's configuration",
+		Long: `Print the SHA-256 digest of a token, for the broker's auth_token_digests setting.
 
-Without an argument the token is the first line of standard input; that keeps it out of the list of processes.`,
-		Args: cobra.MaximumNArgs(1),
+Without an argument, the token is the first line of standard input, which keeps it out of the process
+list. A byte order mark is not part of the token.
+
+Columns: sha256.`,
+		Example: `  mortarmq hash-token < token.txt`,
+		Args:    cobra.MaximumNArgs(1),
 	}
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		token := ""
@@ -40,7 +44,7 @@ Without an argument the token is the first line of standard input; that keeps it
 			token = args[0]
 		case a.typed():
 			var err error
-			if token, err = a.askSecret(ctx, "token (it isn't shown): "); err != nil {
+			if token, err = a.askSecret(ctx, "token (input is hidden): "); err != nil {
 				return err
 			}
 		default:
@@ -96,8 +100,12 @@ type versionRow struct {
 func (a *app) versionCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "version",
-		Short: "Print the version of this program: version, commit, go",
-		Args:  cobra.NoArgs,
+		Short: "Print the version",
+		Long: `Print the version of mortarmq. 'broker status' shows the broker's.
+
+Columns: version, commit, go.`,
+		Example: `  mortarmq version --json`,
+		Args:    cobra.NoArgs,
 	}
 	c.RunE = does(func(context.Context, []string) error {
 		return printRow(a, versionRow{version.Name(), version.Commit(), runtime.Version()})

@@ -68,7 +68,7 @@ func (a *app) write(b []byte) error {
 }
 
 // errReaderGone means that whoever read the output has seen enough, and knows: nothing is said about it.
-var errReaderGone = errors.New("nobody reads it any more")
+var errReaderGone = errors.New("the reader has closed the pipe")
 
 // outputError is what a failed write of the output means; nil if err is.
 func outputError(err error) error {

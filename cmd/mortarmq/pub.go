@@ -53,31 +53,43 @@ func (a *app) pubCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:        "pub TOPIC [VALUE...]",
 		SuggestFor: []string{"publish", "produce", "send"},
-		Short:      "Publish messages: acknowledged, bytes, seconds",
-		Long: `Publish messages to a topic: the arguments, or else the lines of --file or standard input.
+		Short:      "Publish messages",
+		Long: `Publish each VALUE, or else each line of --file or standard input, as one message. Messages with the
+same key keep their order; messages without a key are spread over the partitions.
 
-A line is everything up to a newline, byte for byte: carriage returns, NULs and empty lines are kept, and the last line
-needs no newline. Messages with the same key keep their order; without a key they are spread over the partitions.
+Lines are published byte for byte, including carriage returns, NULs and empty lines. The last line
+needs no newline. If the input has a byte order mark, UTF-16 or CRLF line endings, pub warns:
+--text converts such input to clean UTF-8 lines, and --text=false silences the warning.
 
-It ends with 0 when the broker has acknowledged every message. Otherwise it says how many were: the first ones of each
-partition. What the broker does not take at present is tried again for 2 minutes, or for --timeout where that is given. Columns: acknowledged, bytes (of keys and values), seconds.`,
+With --key-separator, blank lines are skipped and a byte order mark turns on --text. The separator
+'\t' means a tab on every line that has no literal \t.
+
+--format json reads the output of 'sub --json' or 'dlq export' and restores keys and values exactly.
+It uses the fields key or key_base64 and value or value_base64, and ignores the others.
+
+pub exits with 0 once the broker has acknowledged every message. Temporary failures are retried for
+2 minutes, or for --timeout if given. After an error or an invalid line, pub reports how many
+messages were acknowledged; they are the first ones of each partition.
+
+Columns: acknowledged, bytes (of keys and values), seconds.`,
 		Example: `  mortarmq pub orders '{"id":1}' '{"id":2}' --key customer-7
   mortarmq pub lines --file words.txt
+  mortarmq pub events --file export.tsv --text --key-separator '\t'
   mortarmq pub reminders 'pay the invoice' --delay 7d
-  seq 1000000 | sed 's/^/user:/' | mortarmq pub events --key-separator :`,
+  mortarmq dlq export billing | mortarmq pub repairs --format json`,
 		Args:              atLeastOne,
 		ValidArgsFunction: a.completeTopics,
 	}
 	f := c.Flags()
-	f.StringVar(&o.file, "file", "", "publish the lines of this file; - is standard input")
-	f.StringVar(&o.key, "key", "", "key of every message")
-	f.StringVar(&o.keySeparator, "key-separator", "", "what separates key and value of each message: its first occurrence")
+	f.StringVar(&o.file, "file", "", "publish the lines of this `file`; - is standard input")
+	f.StringVar(&o.key, "key", "", "key for every message")
+	f.StringVar(&o.keySeparator, "key-separator", "", "split each line into key and value at the first occurrence of this string")
 	f.StringVar(&o.format, "format", "value", "what a line holds: value, or json as written by 'sub --json' and 'dlq export'")
 	f.BoolVar(&o.text, "text", false, "decode UTF-16 and drop byte order marks, trailing carriage returns and blank lines")
-	f.IntVar(&o.partition, "partition", -1, "publish to this partition, whatever the key")
-	f.Float64Var(&o.rate, "rate", 0, "messages per second at most; 0 is as fast as possible")
-	f.StringVar(&o.durability, "durability", "", "when a message counts as stored: memory, local or quorum; the topic's setting by default")
-	f.StringVar(&o.delay, "delay", "", "for how long groups don't get the messages, as 90s, 36h or 7d; 40 days at most")
+	f.IntVar(&o.partition, "partition", -1, "publish to this partition regardless of the key")
+	f.Float64Var(&o.rate, "rate", 0, "maximum messages per second (default: no limit)")
+	f.StringVar(&o.durability, "durability", "", "durability required for an acknowledgement: memory, local or quorum (default: the topic's)")
+	f.StringVar(&o.delay, "delay", "", "delay delivery by this `duration`, up to 40d")
 	a.keywords(c, "durability", "memory", "local", "quorum")
 	a.keywords(c, "format", "value", "json")
 	c.RunE = does(func(ctx context.Context, args []string) error {
@@ -110,7 +122,7 @@ func (o *pubOptions) check() error {
 	if o.delay != "" {
 		var err error
 		if o.wait, err = parse.Duration(o.delay); err != nil || o.wait < 0 || o.wait > protocol.MaxDelayMs*time.Millisecond {
-			return usagef("--delay is %q: use a duration up to 40 days, as 90s, 36h or 7d", o.delay)
+			return usagef("--delay is %q: use a duration up to 40 days, such as 90s, 36h or 7d", o.delay)
 		}
 	}
 	switch {
@@ -119,13 +131,13 @@ func (o *pubOptions) check() error {
 	case o.format == "json" && (o.key != "" || o.keySeparator != ""):
 		return usagef("--format json takes keys from the input: omit --key and --key-separator")
 	case o.key != "" && o.keySeparator != "":
-		return usagef("--key and --key-separator exclude each other")
+		return usagef("--key and --key-separator cannot be used together")
 	case len(o.key) > protocol.MaxKeyLen:
-		return usagef("--key has %d bytes, at most %d are possible", len(o.key), protocol.MaxKeyLen)
+		return usagef("--key has %d bytes; the limit is %d", len(o.key), protocol.MaxKeyLen)
 	case len(o.values) > 0 && o.file != "":
-		return usagef("values come from the arguments or from --file, not from both")
+		return usagef("VALUE arguments and --file cannot be used together")
 	case o.partition < -1 || o.partition >= protocol.AnyPartition:
-		return usagef("--partition is %d: possible are 0 to %d", o.partition, protocol.AnyPartition-1)
+		return usagef("--partition is %d: use 0 to %d", o.partition, protocol.AnyPartition-1)
 	case o.rate < 0 || math.IsNaN(o.rate) || math.IsInf(o.rate, 0):
 		return usagef("--rate is %v: use a number of messages per second, or 0 for as fast as possible", o.rate)
 	}
@@ -169,12 +181,12 @@ func (a *app) pub(ctx context.Context, o *pubOptions) error {
 		return err
 	}
 	if len(o.values) == 0 && (o.file == "" || o.file == "-") && a.typed() {
-		a.hint("publishing each line that you type; Ctrl-D ends it")
+		a.hint("publishing each line that you type; press Ctrl-D to finish")
 		o.quiet = true
 	}
 	if len(o.values) == 1 {
 		if info, err := os.Stat(o.values[0]); err == nil && info.Mode().IsRegular() {
-			a.hint("publishing %q itself; --file publishes the lines of that file", o.values[0])
+			a.hint("publishing the text %q; use --file to publish the lines of that file", o.values[0])
 		}
 	}
 	return a.publishAll(ctx, p, o, newPubInput(o, source, a.note))
@@ -190,7 +202,7 @@ func (a *app) openProducer(ctx context.Context, c *client.Client, o *pubOptions,
 		return nil, a.brokerError(err)
 	}
 	if last := int(p.Topic().Partitions) - 1; o.partition > last {
-		return nil, usagef("--partition is %d, but topic %q has the partitions 0 to %d", o.partition, o.topic, last)
+		return nil, usagef("--partition is %d, but topic %q has partitions 0 to %d", o.partition, o.topic, last)
 	}
 	return p, nil
 }

@@ -83,14 +83,27 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "mortarmq",
-		Short: "Command-line client of the MortarMQ message broker",
-		Long: `mortarmq publishes and reads messages, manages topics and tells how a broker is doing.
+		Short: "Command-line client for the MortarMQ message broker",
+		Long: `mortarmq publishes and consumes messages, manages topics and consumer groups, and reports broker status.
 
-Results go to standard output: tab-separated without a header, or JSON with --json. Everything else goes to standard error.
+Results go to standard output, tab-separated without a header, or as JSON with --json. Warnings and
+errors go to standard error.
 
-Exit codes: 0 done, 2 bad arguments, 3 the broker can't be reached, or no node could serve in time, 4 the broker refused,
-1 anything that went wrong on this machine (a file, the output, an interrupt, damage found by dump).
-An interrupt ends sub and cluster dev with 0.`,
+Messages and changes use the client port (--server); status queries use the admin port (--admin).
+For a cluster, list all nodes in both. Set --admin if ports are forwarded or remapped: the default,
+the client port plus 2, may then belong to another broker.
+
+Flag values:
+
+  duration   500ms, 90s, 36h, 7d, 1d12h, 2w (a day is 24 hours)
+  size       1048576, 64MiB (powers of 1024), 1.5GB (powers of 1000)
+  time       2026-01-31T12:00:00Z; an age such as 90m; 2026-01-31 or '2026-01-31 12:00' in local time
+
+Token files (up to 1 MiB) and PEM files (up to 16 MiB) may be UTF-8 or UTF-16. If a token is refused as
+saved, it is tried again without byte order mark, surrounding white space and # comment lines.` + exitCodeHelp(),
+		Example: `  mortarmq topics create orders
+  mortarmq pub orders 'first order'
+  mortarmq sub orders --group billing --exit-empty`,
 		Version:       version.Name(),
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -103,14 +116,14 @@ An interrupt ends sub and cluster dev with 0.`,
 	root.SetFlagErrorFunc(flagError)
 	f := root.PersistentFlags()
 	a.global = f
-	f.StringVar(&a.server, "server", envOr(envServer, defaultServer), "client address of the broker, host[:port]; of a cluster all nodes, separated by commas (env "+envServer+")")
-	f.StringVar(&a.admin, "admin", os.Getenv(envAdmin), "admin address of the broker, host[:port]; of a cluster several, separated by commas (env "+envAdmin+"); default: --server's port plus 2, which is "+defaultAdminPort)
-	f.StringVar(&a.token, "token", "", "token to authenticate with; visible to other users of this machine, prefer --token-file (env "+envToken+")")
-	f.StringVar(&a.tokenFile, "token-file", "", "file that holds the token")
+	f.StringVar(&a.server, "server", envOr(envServer, defaultServer), "broker `address` as host[:port], comma-separated for a cluster (env "+envServer+")")
+	f.StringVar(&a.admin, "admin", os.Getenv(envAdmin), "admin `address` as host[:port], comma-separated for a cluster (env "+envAdmin+"; default: the --server port plus 2, usually "+defaultAdminPort+")")
+	f.StringVar(&a.token, "token", "", "authentication token; prefer --token-file, which other users cannot see (env "+envToken+")")
+	f.StringVar(&a.tokenFile, "token-file", "", "read the token from this `file`")
 	a.tls.add(f)
 	f.BoolVar(&a.json, "json", false, "print JSON")
 	a.timeout = defaultTimeout
-	f.Var(durationFlag{value: &a.timeout, positive: true}, "timeout", "how long to wait for the broker's answer")
+	f.Var(durationFlag{value: &a.timeout, positive: true}, "timeout", "how long to wait for a response")
 	root.AddCommand(
 		a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
 		a.pubCommand(), a.subCommand(), a.dlqCommand(), a.benchCommand(), a.clusterCommand(),
@@ -126,10 +139,10 @@ func names(n int) cobra.PositionalArgs {
 			return err
 		}
 		if len(args) > n {
-			return fmt.Errorf("%q is one argument too many for: %s", args[n], cmd.UseLine())
+			return fmt.Errorf("unexpected argument %q; usage: %s", args[n], cmd.UseLine())
 		}
 		if i := slices.Index(args, ""); i >= 0 {
-			return fmt.Errorf("argument %d of %s is empty: is a variable not set?", i+1, cmd.UseLine())
+			return fmt.Errorf("argument %d of %s is empty: is a shell variable unset?", i+1, cmd.UseLine())
 		}
 		return nil
 	}
@@ -166,7 +179,7 @@ func needsCommand(cmd *cobra.Command, _ []string) error {
 			names = append(names, c.Name())
 		}
 	}
-	return fmt.Errorf("say which: %s", strings.Join(names, ", "))
+	return fmt.Errorf("a command is required: %s", strings.Join(names, ", "))
 }
 
 // knownCommand refuses what is no command below cmd, with those that may have been meant.

@@ -185,7 +185,7 @@ func (a *app) look(ctx context.Context, topic string, group string) (*statsAnswe
 	if a.fetch(ctx, "/stats", query, s) != nil {
 		return nil, err // that of the first attempt says more
 	}
-	a.note("a follower has answered: it knows what is on record, but not which members are connected; %s", a.whyNoLeader(err))
+	a.note("a follower responded, so member connections are not shown; %s", a.whyNoLeader(err))
 	return s, nil
 }
 

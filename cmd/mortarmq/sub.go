@@ -95,12 +95,12 @@ func (a *app) subCommand() *cobra.Command {
 		ValidArgsFunction: a.completeTopics,
 	}
 	f := c.Flags()
-	f.StringVar(&o.group, "group", "", "consumer group; created if it is new. Without one nothing is kept for a next run")
-	f.Uint64Var(&o.count, "count", 0, "end after this many messages; 0 goes on")
-	f.BoolVar(&o.exitEmpty, "exit-empty", false, "end when the group has acknowledged all that was there at the start")
-	f.StringVar(&o.from, "from", "earliest", "where a new group starts: earliest, latest, a sequence or a time; with --broadcast this member: earliest or latest")
-	f.BoolVar(&o.broadcast, "broadcast", false, "get every message, whoever else is in the group: it must be a broadcast group, or new")
-	f.StringVar(&o.format, "format", "value", "value, json or a template")
+	f.StringVar(&o.group, "group", "", "consumer group to join, created if needed (default: a temporary group)")
+	f.Uint64Var(&o.count, "count", 0, "exit after this many messages; with --exec, after this many successes")
+	f.BoolVar(&o.exitEmpty, "exit-empty", false, "exit once the group has finished all messages present at the start (uses the admin port)")
+	f.StringVar(&o.from, "from", "earliest", "where a new group starts: earliest, latest or, without --broadcast, a sequence or a time")
+	f.BoolVar(&o.broadcast, "broadcast", false, "join or create a broadcast group, in which every member gets every message")
+	f.StringVar(&o.format, "format", "value", "output format: value, json or a template")
 	o.exec.add(f)
 	a.completeFlag(c, "group", a.groupNames)
 	a.keywords(c, "from", "earliest", "latest")
@@ -133,7 +133,7 @@ func (a *app) consumerOptions(o *subOptions) (client.ConsumerOptions, error) {
 	}
 	if o.group == "" {
 		if o.broadcast {
-			return opts, usagef("--broadcast needs --group: without one every message is read anyway")
+			return opts, usagef("--broadcast needs --group; without a group, sub already reads every message")
 		}
 		return opts, nil
 	}
@@ -150,7 +150,7 @@ func (a *app) sub(ctx context.Context, o *subOptions) error {
 	}
 	if a.json {
 		if o.formatGiven && o.format != "json" {
-			return usagef("--json and --format %s exclude each other", o.format)
+			return usagef("--json and --format %s cannot be used together", o.format)
 		}
 		o.format = "json"
 	}
@@ -215,7 +215,8 @@ func (a *app) joinFrom(ctx context.Context, c *client.Client, o *subOptions, opt
 	}
 	k, err := a.consume(ctx, c, o.topic, o.group, opts)
 	if err == nil && !created {
-		a.note("group %q exists and goes on where it is: --from has no effect on it; 'mortarmq groups reset %s --topic %s --to %s' moves it while nobody reads",
+		a.note("group %q exists and resumes from its position, so --from has no effect; to move it, stop its members and run: "+
+			"mortarmq groups reset %s --topic %s --to %q",
 			o.group, o.group, o.topic, o.from)
 	}
 	return k, err

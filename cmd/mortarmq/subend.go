@@ -39,7 +39,7 @@ func (a *app) findEnd(ctx context.Context, topic, group string) (*endWatch, erro
 	case errors.Is(err, errNotFound), err == nil && !found:
 		return nil, nothingToRead(topic)
 	case err != nil:
-		return nil, fmt.Errorf("--exit-empty asks the admin interface for the end of the topic: %w", err)
+		return nil, fmt.Errorf("--exit-empty: reading the end of the topic from the admin port: %w", err)
 	}
 	return &endWatch{app: a, topic: topic, group: group, end: end, done: make(chan error, 1), poke: make(chan struct{}, 1), cancel: func() {}}, nil
 }
@@ -91,7 +91,7 @@ func (w *endWatch) watch(ctx context.Context) {
 			failing = asked
 		}
 		if err != nil && (time.Since(failing) >= w.app.timeout || errors.Is(err, errNotFound)) {
-			w.done <- fmt.Errorf("--exit-empty asks the admin interface how far the group is: %w", err)
+			w.done <- fmt.Errorf("--exit-empty: reading the group's progress from the admin port: %w", err)
 			return
 		}
 		select {

@@ -25,10 +25,10 @@ func (t *tlsFlags) off() bool { return t.flags.Changed("tls") && !t.on }
 
 func (t *tlsFlags) add(f *pflag.FlagSet) {
 	t.flags = f
-	f.BoolVar(&t.on, "tls", false, "speak TLS with the broker's client port")
-	f.StringVar(&t.ca, "tls-ca", os.Getenv(envTLSCA), "speak TLS, and trust the authorities in this file, in PEM, instead of the machine's (env "+envTLSCA+")")
-	f.StringVar(&t.cert, "tls-cert", "", "speak TLS, and show the certificate in this file")
-	f.StringVar(&t.key, "tls-key", "", "private key of --tls-cert")
+	f.BoolVar(&t.on, "tls", false, "connect to the client port with TLS")
+	f.StringVar(&t.ca, "tls-ca", os.Getenv(envTLSCA), "use TLS and trust the CAs in this PEM `file` instead of the system's (env "+envTLSCA+")")
+	f.StringVar(&t.cert, "tls-cert", "", "use TLS and present the client certificate in this PEM `file`")
+	f.StringVar(&t.key, "tls-key", "", "PEM `file` with the private key for --tls-cert")
 }
 
 // tlsAdvice says what to do where the two ends don't agree about TLS, and nothing about other errors.
@@ -37,13 +37,13 @@ func tlsAdvice(err error) string {
 	var invalid *tls.CertificateVerificationError
 	switch {
 	case errors.Is(err, client.ErrNoTLS):
-		return "leave out --tls, --tls-ca and " + envTLSCA
+		return "omit --tls, --tls-ca and " + envTLSCA
 	case errors.As(err, &unknown):
-		return "--tls-ca names a file with the authority that has signed the broker's certificate"
+		return "use --tls-ca to trust the CA that signed the broker's certificate"
 	case errors.As(err, &invalid):
-		return "the broker needs another certificate (tls_cert_file), or --server another name of it"
+		return "set --server to a name in the broker's certificate, or replace the certificate (tls_cert_file)"
 	case strings.Contains(err.Error(), "tls: certificate required"): // crypto/tls has no type for what the other side says
-		return "--tls-cert and --tls-key name one that the broker knows"
+		return "use --tls-cert and --tls-key to present a certificate that the broker trusts"
 	}
 	return ""
 }
@@ -61,14 +61,14 @@ func (t *tlsFlags) config() (*tls.Config, error) {
 		}
 		c.RootCAs = x509.NewCertPool()
 		if !c.RootCAs.AppendCertsFromPEM(text) {
-			return nil, usagef("--tls-ca: there is no certificate in PEM in %s", t.ca)
+			return nil, usagef("--tls-ca: no PEM certificate found in %s", t.ca)
 		}
 	}
 	if t.cert == "" && t.key == "" {
 		return c, nil
 	}
 	if t.cert == "" || t.key == "" {
-		return nil, usagef("--tls-cert and --tls-key go together: give both")
+		return nil, usagef("--tls-cert and --tls-key must be used together")
 	}
 	pair, err := textio.LoadKeyPair(t.cert, t.key)
 	if err != nil {

@@ -36,7 +36,7 @@ type topicRow struct {
 }
 
 func (a *app) topicsCommand() *cobra.Command {
-	c := group("topics", "Create, change, delete, list and describe topics", a.topicsCreate(), a.topicsSet(), a.topicsDelete(), a.topicsList(), a.topicsDescribe())
+	c := group("topics", "Manage topics", a.topicsCreate(), a.topicsSet(), a.topicsDelete(), a.topicsList(), a.topicsDescribe())
 	c.SuggestFor = []string{"list", "create", "declare"}
 	return c
 }
@@ -49,17 +49,19 @@ func (a *app) topicsCreate() *cobra.Command {
 	var settings topicSettingsFlags
 	c := &cobra.Command{
 		Use:   "create NAME",
-		Short: "Create a topic: result, topic_id",
-		Long: `Create a topic, or find out that it exists.
+		Short: "Create a topic",
+		Long: `Create a topic if it does not exist. If it exists with a different partition count or different
+settings, the result is mismatch and the exit code is 4. Use 'topics update' to change settings.
 
-Columns: created|existed|mismatch, topic_id. A mismatch (the topic exists with another number of partitions or
-other settings) exits with 4; 'topics set' changes the settings.`,
+By default a topic has quorum durability and keeps its messages forever.
+
+Columns: result (created, existed or mismatch), topic_id.`,
 		Example: `  mortarmq topics create orders --partitions 12
   mortarmq topics create clicks --retention 7d
-  mortarmq topics create metrics --partitions 4 --durability local --retention-bytes 1073741824 --retention-unread delete`,
+  mortarmq topics create metrics --partitions 4 --durability local --retention-bytes 1GiB --retention-unread delete`,
 		Args: names(1),
 	}
-	c.Flags().IntVar(&partitions, "partitions", 0, "number of partitions, fixed for the topic's life; 0 takes what exists, or the broker's default")
+	c.Flags().IntVar(&partitions, "partitions", 0, "number of partitions, which cannot be changed later (default: the broker's setting)")
 	settings.add(a, c)
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if partitions < 0 || partitions > maxPartitions {
@@ -91,9 +93,9 @@ func (a *app) declareTopic(ctx context.Context, c *client.Client, name string, o
 			return err
 		}
 		if opts.Partitions == 0 || opts.Partitions == existing.Partitions {
-			return refusedf("%w; leave the settings out, change them with 'mortarmq topics set', or use another name", err)
+			return refusedf("%w; omit the settings, change them with 'mortarmq topics update', or use another name", err)
 		}
-		return refusedf("topic %q exists with %d partitions, not %d: leave --partitions out, or use another name", name, existing.Partitions, opts.Partitions)
+		return refusedf("topic %q exists with %d partitions, not %d: omit --partitions, or use another name", name, existing.Partitions, opts.Partitions)
 	case err != nil:
 		return a.brokerError(err)
 	case t.Created:
@@ -105,10 +107,11 @@ func (a *app) declareTopic(ctx context.Context, c *client.Client, name string, o
 func (a *app) topicsDelete() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delete NAME",
-		Short: "Delete a topic with everything in it: deleted or not_found",
-		Long: `Delete a topic with its messages and its groups. There is no way back, and no question asked. Its files go in the background.
+		Short: "Delete a topic with its messages and groups",
+		Long: `Permanently delete a topic with its messages and consumer groups, without asking for confirmation.
+Its files are removed in the background.
 
-Columns: deleted|not_found; both exit with 0.`,
+Columns: result (deleted or not_found; both exit with 0).`,
 		Example:           `  mortarmq topics delete orders`,
 		Args:              names(1),
 		ValidArgsFunction: a.completeTopics,
@@ -133,13 +136,16 @@ Columns: deleted|not_found; both exit with 0.`,
 }
 
 func noTopic(name string) error {
-	return refusedf("there is no topic %q: 'mortarmq topics list' lists them", name)
+	return refusedf("there is no topic %q: see 'mortarmq topics list'", name)
 }
 
 func (a *app) topicsList() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "list",
-		Short: "List the topics: name, partitions, state, created_epoch",
+		Short: "List topics",
+		Long: `List all topics.
+
+Columns: name, partitions, state, created_epoch.`,
 		Example: `  mortarmq topics list
   mortarmq topics list --json`,
 		Args: cobra.NoArgs,

@@ -26,15 +26,16 @@ type topicGroup struct {
 func (a *app) topicsDescribe() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "describe NAME",
-		Short: "Tell all about a topic: its settings, partitions and groups",
-		Long: `Tell all about a topic. The first column says what a line is:
+		Short: "Show a topic's settings, partitions and groups",
+		Long: `Show a topic's settings, partitions and consumer groups. The first column names the kind of line:
 
-  name, id, state, partitions, durability, created_epoch: a property and its value
-  retention_ms, retention_bytes, retention_unread: for how long it keeps messages, if not for good
-  partition: number, first_seq, last_seq (0 before its first message), depth (what its slowest group has not acknowledged)
-  group: name, state, lag, connected members
+  name, id, state, partitions, durability, created_epoch   followed by the value
+  retention_ms, retention_bytes, retention_unread          likewise, if retention is limited
+  partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
+  group       name, state, lag, connected members
 
-With --json it is one object.`,
+Groups that keep retention from removing messages are named on standard error. With --json the result
+is one object, which lists them under retention_holds.`,
 		Example: `  mortarmq topics describe orders
   mortarmq topics describe orders | awk '$1 == "partition" {sum += $4} END {print sum}'
   mortarmq topics describe orders --json`,

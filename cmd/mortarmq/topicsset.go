@@ -23,10 +23,10 @@ type topicSettingsFlags struct {
 
 func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&s.durability, "durability", "", "what its publishes get by default: memory, local or quorum")
-	f.StringVar(&s.retention, "retention", "", "for how long messages are kept at least, as 36h or 7d; 0 for good, which is the default, but for dead letters (3 days)")
-	f.Uint64Var(&s.bytes, "retention-bytes", 0, "how many bytes of each partition are kept at least; 0 all of them")
-	f.StringVar(&s.unread, "retention-unread", "", "messages that a group has yet to finish: keep them, or delete them all the same")
+	f.StringVar(&s.durability, "durability", "", "default durability of publishes: memory, local or quorum")
+	f.StringVar(&s.retention, "retention", "", "remove messages older than this `duration`; 0 keeps them forever")
+	f.Uint64Var(&s.bytes, "retention-bytes", 0, "remove the oldest messages of a partition beyond this size; 0 is no limit")
+	f.StringVar(&s.unread, "retention-unread", "", "what retention does with messages that a group has not finished: keep or delete")
 	acceptSize(f, "retention-bytes")
 	a.keywords(c, "durability", "memory", "local", "quorum")
 	a.keywords(c, "retention-unread", "keep", "delete")
@@ -44,7 +44,7 @@ func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
 		if err != nil || d < 0 {
-			return nil, usagef("--retention is %q: use a duration, as 36h or 7d, or 0 to keep messages for good", s.retention)
+			return nil, usagef("--retention is %q: use a duration such as 36h or 7d, or 0 to keep messages forever", s.retention)
 		}
 		if d == 0 && strings.HasPrefix(topic, protocol.DLQPrefix) {
 			d = forGood // 0 is the broker's default there
@@ -59,7 +59,7 @@ func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error
 			return nil, usagef("--retention-unread is %q: use keep or delete", s.unread)
 		}
 		if strings.HasPrefix(topic, protocol.DLQPrefix) && !f.Changed("retention") && !f.Changed("retention-bytes") {
-			return nil, usagef("--retention-unread goes with --retention or --retention-bytes: without them dead letters have the broker's default")
+			return nil, usagef("on a dead-letter topic, --retention-unread requires --retention or --retention-bytes")
 		}
 		settings["retention_unread"] = s.unread
 	}
@@ -81,13 +81,15 @@ func (a *app) topicsSet() *cobra.Command {
 	var settings topicSettingsFlags
 	c := &cobra.Command{
 		Use:   "set NAME [settings]",
-		Short: "Replace a topic's settings; what is left out gets its default: set",
-		Long: `Replace the settings of a topic that exists; what is left out gets its default. A shorter retention removes messages
-within a minute or two, for good. Dead-letter topics can be set, too.`,
-		Example: `  mortarmq topics set orders --retention 7d
-  mortarmq topics set '$dlq.billing' --retention 30d --retention-unread delete
-  mortarmq topics set '$dlq.billing' --retention 0    # for good
-  mortarmq topics set orders    # the defaults again`,
+		Short: "Replace all of a topic's settings",
+		Long: `Replace all settings of a topic or dead-letter topic. Settings that you omit return to their defaults,
+and each such change is reported on standard error. To keep them, use 'topics update'.
+
+A shorter retention permanently removes messages within a minute or two.
+
+Columns: result (set).`,
+		Example: `  mortarmq topics set orders --retention 7d --durability local
+  mortarmq topics set orders    # restore all defaults`,
 		Args:              names(1),
 		ValidArgsFunction: a.completeTopics,
 	}
