@@ -37,7 +37,7 @@ func hedgeFor(ctx context.Context, nodes int) time.Duration {
 // adminHosts returns the addresses of --admin, with the default port where one has none; without --admin those that belong to
 // --server.
 func (a *app) adminHosts() ([]string, error) {
-	if a.admin == "" || a.otherBroker() {
+	if a.adminGuessed() {
 		return a.adminOfServers()
 	}
 	var hosts []string
@@ -57,6 +57,9 @@ func (a *app) adminHosts() ([]string, error) {
 	}
 	return hosts, nil
 }
+
+// adminGuessed reports whether the admin addresses are derived from --server.
+func (a *app) adminGuessed() bool { return a.admin == "" || a.otherBroker() }
 
 // otherBroker tells whether --server names a broker and --admin doesn't: the variable's admin port is that of the other variable's broker.
 func (a *app) otherBroker() bool {

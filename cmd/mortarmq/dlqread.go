@@ -100,6 +100,9 @@ func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, vis
 // letters returns the first and last sequence of a group's dead-letter topic, 0 if it has none. A group that does not exist
 // is an error, unless it has left dead letters.
 func (a *app) letters(ctx context.Context, group, topic string) (first, last uint64, err error) {
+	if err := a.checkAdmin(ctx, topic, ""); err != nil {
+		return 0, 0, err
+	}
 	s, err := a.stats(ctx, topic, "")
 	if errors.Is(err, errNotFound) {
 		if _, err = a.stats(ctx, "", group); errors.Is(err, errNotFound) {

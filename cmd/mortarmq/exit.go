@@ -84,6 +84,8 @@ func (a *app) brokerError(err error) error {
 		return refusedf("no token was given (use --token-file or %s): %w", envToken, err)
 	case errors.Is(err, context.Canceled): // also where a refusal was waited out
 		return errInterrupted
+	case atConnectionLimit(err):
+		return &failure{exitUnreachable, err}
 	case refused && errors.Is(err, context.DeadlineExceeded): // nodes answered, but none that could do it
 		return unreachablef("%w: no node could serve the request within %v; raise --timeout to wait longer", err, a.timeout)
 	case refused:
@@ -97,6 +99,12 @@ func (a *app) brokerError(err error) error {
 	default:
 		return unreachablef("%w: is a broker running there? Set the address with --server or %s", err, envServer)
 	}
+}
+
+// atConnectionLimit reports whether the broker turned the connection away. Its message says what to do.
+func atConnectionLimit(err error) bool {
+	var refusal *client.Error
+	return errors.As(err, &refusal) && refusal.Code == protocol.CodeBackpressure && refusal.RequestOp == protocol.OpConnect
 }
 
 // closeError is brokerError for what a consumer's Close says, which is complete: the broker was there, and --timeout has no part in it.

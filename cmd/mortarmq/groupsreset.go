@@ -123,6 +123,9 @@ func missingTopic() error { return usagef("--topic is missing: name the topic th
 
 // checkUnused is an error if a group has members. One that does not exist has none.
 func (a *app) checkUnused(ctx context.Context, topic, name string) error {
+	if err := a.checkAdmin(ctx, topic, name); err != nil {
+		return err
+	}
 	s, err := a.stats(ctx, topic, name)
 	if errors.Is(err, errNotFound) {
 		return nil

@@ -32,6 +32,15 @@ type topicStats struct {
 	Produced        uint64           `json:"produced"`
 	Bytes           uint64           `json:"bytes"`
 	Partitions      []partitionStats `json:"partition_stats"`
+	RetentionHolds  []retentionHold  `json:"retention_holds,omitempty"`
+}
+
+// retentionHold is data that is past the topic's retention, but kept because a group has not finished it.
+type retentionHold struct {
+	Group    string `json:"group"`
+	Messages uint64 `json:"messages"`
+	Bytes    uint64 `json:"bytes"`
+	Members  int    `json:"members"`
 }
 
 type partitionStats struct {

@@ -29,6 +29,9 @@ type endWatch struct {
 
 // findEnd notes where the topic ends now. The caller has the group watched with begin, and ends that with stop.
 func (a *app) findEnd(ctx context.Context, topic, group string) (*endWatch, error) {
+	if err := a.checkAdmin(ctx, topic, group); err != nil {
+		return nil, err
+	}
 	s, err := a.stats(ctx, topic, group) // not all groups of the topic, which may be many
 	var end []uint64
 	found := false

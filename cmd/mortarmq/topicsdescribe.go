@@ -72,6 +72,10 @@ func (a *app) describeTopic(t topicDetail) error {
 	if a.json {
 		return a.printJSON(t)
 	}
+	for _, h := range t.RetentionHolds {
+		a.note("group %q (%s) keeps retention from removing %s (%s); if it is no longer needed, run: mortarmq groups delete %s --topic '%s'",
+			h.Group, countOf(h.Members, "member"), countOf(int(h.Messages), "message"), byteCount(h.Bytes), h.Group, t.Name)
+	}
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "name\t%s\nid\t%d\nstate\t%s\npartitions\t%d\ndurability\t%s\ncreated_epoch\t%d\n",
 		t.Name, t.ID, t.State, t.PartitionNum, t.Durability, t.CreatedEpoch)
