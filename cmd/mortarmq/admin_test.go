@@ -116,7 +116,7 @@ func TestAdmin_RefusalsSayWhatToDo(t *testing.T) {
 		{"groups describe nobody", exitRefused, "groups list"},
 		{"groups describe billing", exitUsage, "--topic"},
 		{"groups describe mail --topic events", exitRefused, `of topic "events"`},
-		{"groups list --topic other", exitRefused, `there is no topic "other": 'mortarmq topics list'`},
+		{"groups list --topic other", exitRefused, `there is no topic "other": see 'mortarmq topics list'`},
 		{"topics describe other", exitRefused, "topics list"},
 		{"groups delete billing --topic orders", exitRefused, "has 1 member, 1 connected"},
 		{"dlq list nobody", exitRefused, "groups list"},
@@ -282,7 +282,7 @@ func TestStats_GivesUpInTime(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			_, err := a.stats(ctx, "orders", "")
-			if err == nil || !strings.Contains(err.Error(), "no leader is known at the moment") || ctx.Err() != nil {
+			if err == nil || !strings.Contains(err.Error(), "no leader is known") || ctx.Err() != nil {
 				t.Errorf("%s: %v", nodes, err)
 			}
 		})
@@ -316,13 +316,13 @@ func TestAdmin_PrefersALeaderWithAMajority(t *testing.T) {
 		if _, err := a.fetchNewest(t.Context(), "/leader", nil, &row); err != nil || row.LeaderID != want {
 			t.Errorf("%s: node %d leads, %v; want %d", nodes, row.LeaderID, err, want)
 		}
-		if warned := strings.Contains(said.String(), "may be old"); warned != (want == 1) {
+		if warned := strings.Contains(said.String(), "may be stale"); warned != (want == 1) {
 			t.Errorf("%s: node %d is said to lead with %q", nodes, want, said.String())
 		}
 	}
 	// What it doesn't know may exist.
 	a := &app{admin: lacks.URL, timeout: 10 * time.Second}
-	if err := a.fetch(t.Context(), "/leader", nil, new(leaderRow)); !errors.Is(err, errNotFound) || !strings.Contains(err.Error(), "may be old") {
+	if err := a.fetch(t.Context(), "/leader", nil, new(leaderRow)); !errors.Is(err, errNotFound) || !strings.Contains(err.Error(), "may be stale") {
 		t.Errorf("a node without a majority doesn't know it: %v", err)
 	}
 }

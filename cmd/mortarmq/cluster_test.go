@@ -101,7 +101,7 @@ func TestCluster_AnyNodeTellsOfTopicsAndGroups(t *testing.T) {
 		if r.code != exitDone || !strings.HasPrefix(r.stdout, first) {
 			t.Errorf("%s: exit code %d, %q, %s", args, r.code, r.stdout, r.stderr)
 		}
-		if says := strings.Contains(r.stderr, "a follower has answered"); says != strings.Contains(args, "describe") {
+		if says := strings.Contains(r.stderr, "a follower responded"); says != strings.Contains(args, "describe") {
 			t.Errorf("%s: %s", args, r.stderr)
 		}
 	}
@@ -111,9 +111,9 @@ func TestCluster_AnyNodeTellsOfTopicsAndGroups(t *testing.T) {
 func TestCluster_ALeaderOutOfReachIsNamed(t *testing.T) {
 	follower := startFollower(t)
 	for _, c := range []struct{ admin, args, says string }{
-		{harness.LastingAddr() + "," + follower, "topics list", "node 0 (mq0.example:7188) leads, but its admin port can't be reached from here"},
-		{harness.LastingAddr() + "," + follower, "topics describe orders", "node 0 (mq0.example:7188) leads, but its admin port can't be reached from here"},
-		{follower, "topics describe orders", "node 0 (mq0.example:7188) leads: run this on its host"},
+		{harness.LastingAddr() + "," + follower, "topics list", "node 0 (mq0.example:7188) is the leader, but its admin port is unreachable"},
+		{harness.LastingAddr() + "," + follower, "topics describe orders", "node 0 (mq0.example:7188) is the leader, but its admin port is unreachable"},
+		{follower, "topics describe orders", "node 0 (mq0.example:7188) is the leader: run this command on its host"},
 	} {
 		r := mortarmq(t, "", append(strings.Fields(c.args), "--admin", c.admin)...)
 		if r.code != exitDone || !strings.Contains(r.stderr, c.says) {

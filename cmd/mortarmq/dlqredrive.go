@@ -419,7 +419,7 @@ func (r *redrive) origin(ctx context.Context, l *letter) (redriveTarget, error) 
 	}
 	switch {
 	case errors.Is(t.err, client.ErrUnknownTopic), t.err == nil && t.topic.ID != l.env.TopicID:
-		return none, noOrigin(fmt.Sprintf("topic %q, which the message comes from, was deleted: 'mortarmq dlq export' has the letters, to be published to another topic", name))
+		return none, noOrigin(fmt.Sprintf("source topic %q was deleted: republish with 'mortarmq dlq export' and 'mortarmq pub --format json'", name))
 	case t.err != nil:
 		return none, t.err
 	case l.env.Partition >= t.topic.Partitions:

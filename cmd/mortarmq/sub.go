@@ -216,7 +216,7 @@ func (a *app) joinFrom(ctx context.Context, c *client.Client, o *subOptions, opt
 	k, err := a.consume(ctx, c, o.topic, o.group, opts)
 	if err == nil && !created {
 		a.note("group %q exists and resumes from its position, so --from has no effect; to move it, stop its members and run: "+
-			"mortarmq groups reset %s --topic %s --to %q",
+			"mortarmq groups reset %s --topic %s --to '%s'",
 			o.group, o.group, o.topic, o.from)
 	}
 	return k, err

@@ -159,7 +159,7 @@ func TestTopics_CreateWithAnotherDurabilityNamesTheDurability(t *testing.T) {
 	for _, partitions := range []string{"0", "4"} {
 		r := mortarmq(t, "", "topics", "create", "quick", "--partitions", partitions, "--durability", "local")
 		r.want(t, exitRefused, "mismatch\t1\n")
-		if !strings.Contains(r.stderr, "leave the settings out") || strings.Contains(r.stderr, "--partitions") {
+		if !strings.Contains(r.stderr, "omit the settings") || strings.Contains(r.stderr, "--partitions") {
 			t.Errorf("--partitions %s: %s", partitions, r.stderr)
 		}
 	}

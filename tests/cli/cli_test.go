@@ -134,7 +134,7 @@ func TestCLI_FileComesBackByteForByteAfterKill(t *testing.T) {
 	wantOutput(t, run(t, d, 0, "", "sub", "lines", "--group", "g", "--exit-empty"), "")
 	wantOutput(t, run(t, d, 0, "", "groups", "list", "--topic", "lines"), "g\tlines\t0\tempty\n")
 	stdout, stderr := runBoth(t, d, 0, "", "leader", "get")
-	if stdout != "0\t2\thealthy\n" || !strings.Contains(stderr, "single node") {
+	if stdout != "0\t2\thealthy\n" || !strings.Contains(stderr, "standalone") {
 		t.Errorf("leader get prints %q and says %q", stdout, stderr)
 	}
 	if got := run(t, d, 0, "", "broker", "status"); !strings.HasPrefix(got, "0\t") || strings.Count(got, "\t") != 3 {

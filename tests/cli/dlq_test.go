@@ -384,7 +384,7 @@ func TestGroups_CreateAndSet(t *testing.T) {
 	}
 	noAdmin := &harness.Daemon{ClientAddr: d.ClientAddr, AdminAddr: "127.0.0.1:1"}
 	stdout, stderr = runBoth(t, noAdmin, 0, "", "groups", "create", "g", "--topic", "t", "--from", "latest")
-	if stdout != "existed\n" || !strings.Contains(stderr, "can't be found out") {
+	if stdout != "existed\n" || !strings.Contains(stderr, "cannot compare --from") {
 		t.Errorf("where nobody tells the start it prints %q and says %s", stdout, stderr)
 	}
 	for want, all := range map[int][][]string{

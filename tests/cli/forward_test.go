@@ -44,7 +44,7 @@ func forward(ln net.Listener, target string) {
 
 func TestAdmin_GuessedPortOfAnotherBrokerIsNotActedOn(t *testing.T) {
 	t.Parallel()
-	d, other := startQueue(t, "x\n"), start(t, t.TempDir())
+	d, other := startQueue(t, "bad\n"), start(t, t.TempDir())
 	reject(t, d, "t", "w", 1)
 	waitDLQ(t, d, "t", "w", 1)
 	run(t, other, 0, "", "topics", "create", "t", "--partitions", "1")

@@ -35,7 +35,7 @@ func TestCLI_MistakesAreExplained(t *testing.T) {
 		t.Errorf("a group without dead letters has %q", out)
 	}
 	stdout, stderr = runBoth(t, d, 4, "", "groups", "create", "billing", "--topic", "orders", "--ordered")
-	if stdout != "mismatch\n" || !strings.Contains(stderr, "groups set billing --topic orders") {
+	if stdout != "mismatch\n" || !strings.Contains(stderr, "groups update billing --topic orders") {
 		t.Errorf("a mismatch prints %q and says %s", stdout, stderr)
 	}
 }
@@ -219,7 +219,7 @@ func TestSub_FromIsForNewGroups(t *testing.T) {
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	run(t, d, 0, "", "pub", "orders", "a", "b", "c", "d")
 	sub := []string{"sub", "orders", "--group", "billing", "--count", "1", "--from", "2"}
-	for _, c := range []struct{ out, says string }{{"b\n", ""}, {"c\n", "groups reset billing --topic orders --to 2"}} {
+	for _, c := range []struct{ out, says string }{{"b\n", ""}, {"c\n", "groups reset billing --topic orders --to '2'"}} {
 		stdout, stderr := runBoth(t, d, 0, "", sub...)
 		if stdout != c.out || !strings.Contains(stderr, c.says) || (stderr == "") != (c.says == "") {
 			t.Errorf("it prints %q and says %q, want %q and %q", stdout, stderr, c.out, c.says)
@@ -293,7 +293,7 @@ func TestCLI_TopicsSet(t *testing.T) {
 		t.Errorf("another retention: %q, %s", stdout, stderr)
 	}
 	wantError(t, d, 2, "--retention", "topics", "set", "orders", "--retention", "long")
-	wantError(t, d, 2, "goes with --retention", "topics", "set", "$dlq.x", "--retention-unread", "keep")
+	wantError(t, d, 2, "requires --retention", "topics", "set", "$dlq.x", "--retention-unread", "keep")
 	wantError(t, d, 4, "retention_ms is 10", "topics", "set", "orders", "--retention", "10ms")
 	wantError(t, d, 4, "no topic", "topics", "set", "missing", "--retention", "8d")
 	wantOutput(t, run(t, d, 0, "", "topics", "set", "orders", "--retention", "36h", "--retention-bytes", "1000000", "--retention-unread", "delete"), "set\n")

@@ -39,7 +39,7 @@ func TestTLS_ClientsShowCertificatesAndTheBrokersIsRenewed(t *testing.T) {
 		t.Errorf("sub prints %q", out)
 	}
 	wantError(t, d, 4, "--tls", "topics", "create", "x")
-	wantError(t, d, 3, "--tls-ca names a file", "topics", "create", "x", "--tls")
+	wantError(t, d, 3, "use --tls-ca", "topics", "create", "x", "--tls")
 	wantError(t, d, 3, "--tls-cert and --tls-key", "topics", "create", "x", "--tls-ca", ca.File)
 
 	other := testca.New(t)
