@@ -84,6 +84,8 @@ func (a *app) brokerError(err error) error {
 		return refusedf("no token was given (use --token-file or %s): %w", envToken, err)
 	case errors.Is(err, context.Canceled): // also where a refusal was waited out
 		return errInterrupted
+	case errors.Is(err, client.ErrBrokerTooOld):
+		return &failure{exitRefused, err}
 	case atConnectionLimit(err):
 		return &failure{exitUnreachable, err}
 	case refused && errors.Is(err, context.DeadlineExceeded): // nodes answered, but none that could do it

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -16,9 +15,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// groupResultRow is the result of groups create and groups set.
+// groupResultRow is the result of groups create.
 type groupResultRow struct {
-	Result string `json:"result"` // created, existed or mismatch; set
+	Result string `json:"result"` // created, existed or mismatch
 }
 
 // strategies are the ways to spread partitions over members.
@@ -26,19 +25,25 @@ var strategies = []string{"sticky", "averagely", "circle"}
 
 // groupSettingsFlags are a group's settings as flags.
 type groupSettingsFlags struct {
-	strategy, retry    string
-	maxAttempts        uint16
-	ordered, broadcast bool
-	lease              time.Duration
+	strategy, retry             string
+	maxAttempts                 uint16
+	ordered, broadcast          bool
+	lease, handover, idleExpiry time.Duration
 }
 
 func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
+	f.BoolVar(&s.broadcast, "broadcast", false, "deliver every message to every member, without retries")
+	s.addChangeable(f)
+}
+
+func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
 	f.StringVar(&s.strategy, "strategy", "", "partition assignment strategy: sticky, averagely or circle")
 	f.Uint16Var(&s.maxAttempts, "max-attempts", 0, "delivery attempts before a message is dead-lettered")
 	f.BoolVar(&s.ordered, "ordered", false, "deliver a partition's next message only after the previous one is finished")
 	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or a list such as 1s,10s,1m")
 	f.Var(durationFlag{value: &s.lease}, "lease", "how long a delivery may stay unacknowledged, 1s to 12h")
-	f.BoolVar(&s.broadcast, "broadcast", false, "deliver every message to every member, without retries")
+	f.Var(durationFlag{value: &s.handover}, "handover", "how long a rebalance waits for running handlers, 1s to 12h; 0 is 3 to 4 seconds")
+	f.Var(durationFlag{value: &s.idleExpiry}, "idle-expiry", "delete the group and its position after this long without members; 0 is never")
 }
 
 // complete has the shell offer the values that there are.
@@ -48,9 +53,23 @@ func (s *groupSettingsFlags) complete(a *app, c *cobra.Command) {
 	a.keywords(c, "retry", "exponential", "rocketmq")
 }
 
-// json returns the settings that were given, nil if none was. The broker checks them.
+// json returns the settings for create and set, nil if none was given.
 func (s *groupSettingsFlags) json(f *pflag.FlagSet) ([]byte, error) {
-	settings := map[string]any{}
+	settings, err := s.named(f)
+	if err != nil {
+		return nil, err
+	}
+	for key, value := range settings {
+		if on, isBool := value.(bool); isBool && !on {
+			delete(settings, key) // --ordered=false alone must not make create compare settings
+		}
+	}
+	return settings.json()
+}
+
+// named returns the settings that were given. The broker checks them.
+func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
+	settings := namedSettings{}
 	if f.Changed("strategy") {
 		if !slices.Contains(strategies, s.strategy) {
 			return nil, usagef("--strategy is %q: use %s", s.strategy, strings.Join(strategies, ", "))
@@ -60,11 +79,17 @@ func (s *groupSettingsFlags) json(f *pflag.FlagSet) ([]byte, error) {
 	if f.Changed("max-attempts") {
 		settings["max_attempts"] = s.maxAttempts
 	}
-	if s.ordered {
-		settings["ordered"] = true
+	if f.Changed("ordered") {
+		settings["ordered"] = s.ordered
 	}
-	if s.broadcast {
-		settings["broadcast"] = true
+	if f.Changed("broadcast") {
+		settings["broadcast"] = s.broadcast
+	}
+	if f.Changed("handover") {
+		settings["handover_ms"] = s.handover.Milliseconds()
+	}
+	if f.Changed("idle-expiry") {
+		settings["idle_expiry_ms"] = s.idleExpiry.Milliseconds()
 	}
 	if f.Changed("lease") {
 		settings["lease_ms"] = s.lease.Milliseconds()
@@ -84,10 +109,7 @@ func (s *groupSettingsFlags) json(f *pflag.FlagSet) ([]byte, error) {
 		}
 		settings["retry"] = delays
 	}
-	if len(settings) == 0 {
-		return nil, nil
-	}
-	return json.Marshal(settings)
+	return settings, nil
 }
 
 func (a *app) groupsCreate() *cobra.Command {
@@ -253,11 +275,8 @@ Columns: result (set).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
-		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
-			if err := c.SetGroup(ctx, topic, args[0], wish); err != nil {
-				return a.settingsError(err)
-			}
-			return printRow(a, groupResultRow{"set"})
+		return a.replaceSettings(ctx, c.Flags(), groupSettings, topic, args[0], func(ctx context.Context, c *client.Client) error {
+			return a.settingsError(c.SetGroup(ctx, topic, args[0], wish))
 		})
 	})
 	return c

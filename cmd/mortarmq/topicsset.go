@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"strings"
 	"time"
@@ -32,9 +31,9 @@ func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
 	a.keywords(c, "retention-unread", "keep", "delete")
 }
 
-// json returns the settings that were given, nil if none was. The broker checks them.
-func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error) {
-	settings := map[string]any{}
+// named returns the settings that were given. The broker checks them.
+func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSettings, error) {
+	settings := namedSettings{}
 	if s.durability != "" {
 		if _, err := parseDurability(s.durability); err != nil {
 			return nil, err
@@ -43,7 +42,7 @@ func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error
 	}
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
-		if err != nil || d < 0 {
+		if err != nil || d != 0 && d < time.Millisecond { // it would round to "forever"
 			return nil, usagef("--retention is %q: use a duration such as 36h or 7d, or 0 to keep messages forever", s.retention)
 		}
 		if d == 0 && strings.HasPrefix(topic, protocol.DLQPrefix) {
@@ -58,23 +57,32 @@ func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error
 		if s.unread != "keep" && s.unread != "delete" {
 			return nil, usagef("--retention-unread is %q: use keep or delete", s.unread)
 		}
-		if strings.HasPrefix(topic, protocol.DLQPrefix) && !f.Changed("retention") && !f.Changed("retention-bytes") {
-			return nil, usagef("on a dead-letter topic, --retention-unread requires --retention or --retention-bytes")
-		}
 		settings["retention_unread"] = s.unread
 	}
-	if len(settings) == 0 {
-		return nil, nil
+	return settings, nil
+}
+
+// json returns the settings for create and set, nil if none was given.
+func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error) {
+	settings, err := s.named(f, topic)
+	if err != nil {
+		return nil, err
 	}
-	return json.Marshal(settings)
+	if f.Changed("retention-unread") && strings.HasPrefix(topic, protocol.DLQPrefix) && !f.Changed("retention") && !f.Changed("retention-bytes") {
+		return nil, usagef("on a dead-letter topic, --retention-unread requires --retention or --retention-bytes")
+	}
+	return settings.json()
 }
 
 // forGood is the longest retention there is.
 const forGood = 100 * 365 * 24 * time.Hour
 
-// settingRow is the result of topics set.
-type settingRow struct {
-	Result string `json:"result"` // set
+// topicError is brokerError for a change to a topic.
+func (a *app) topicError(topic string, err error) error {
+	if errors.Is(err, client.ErrUnknownTopic) {
+		return noTopic(topic)
+	}
+	return a.brokerError(err)
 }
 
 func (a *app) topicsSet() *cobra.Command {
@@ -102,14 +110,8 @@ Columns: result (set).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
-		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
-			switch err := c.SetTopic(ctx, args[0], wish); {
-			case errors.Is(err, client.ErrUnknownTopic):
-				return noTopic(args[0])
-			case err != nil:
-				return a.brokerError(err)
-			}
-			return printRow(a, settingRow{"set"})
+		return a.replaceSettings(ctx, c.Flags(), topicSettings, args[0], "", func(ctx context.Context, c *client.Client) error {
+			return a.topicError(args[0], c.SetTopic(ctx, args[0], wish))
 		})
 	})
 	return c

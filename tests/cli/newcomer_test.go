@@ -289,7 +289,7 @@ func TestCLI_TopicsSet(t *testing.T) {
 	t.Parallel()
 	d := start(t, t.TempDir())
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1", "--retention", "7d")
-	if stdout, stderr := runBoth(t, d, 4, "", "topics", "create", "orders", "--retention", "8d"); stdout != "mismatch\t1\n" || !strings.Contains(stderr, "topics set") {
+	if stdout, stderr := runBoth(t, d, 4, "", "topics", "create", "orders", "--retention", "8d"); stdout != "mismatch\t1\n" || !strings.Contains(stderr, "topics update") {
 		t.Errorf("another retention: %q, %s", stdout, stderr)
 	}
 	wantError(t, d, 2, "--retention", "topics", "set", "orders", "--retention", "long")

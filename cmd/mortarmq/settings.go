@@ -1,0 +1,153 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// setting is a changeable setting of a topic or a group.
+type setting struct {
+	flag, key string
+	keptBySet bool // set leaves it alone when it is omitted
+}
+
+var (
+	topicSettings = []setting{
+		{flag: "durability", key: "durability"},
+		{flag: "retention", key: "retention_ms"},
+		{flag: "retention-bytes", key: "retention_bytes"},
+		{flag: "retention-unread", key: "retention_unread"},
+	}
+	groupSettings = []setting{
+		{flag: "handover", key: "handover_ms", keptBySet: true},
+		{flag: "idle-expiry", key: "idle_expiry_ms", keptBySet: true},
+		{flag: "lease", key: "lease_ms"},
+		{flag: "max-attempts", key: "max_attempts"},
+		{flag: "ordered", key: "ordered"},
+		{flag: "retry", key: "retry"},
+		{flag: "strategy", key: "strategy"},
+	}
+)
+
+func flagNames(settings []setting) (names []string) {
+	for _, s := range settings {
+		names = append(names, s.flag)
+	}
+	return names
+}
+
+// namedSettings are the settings given on a command line, by key.
+type namedSettings map[string]any
+
+// json returns nil if there are none.
+func (s namedSettings) json() ([]byte, error) {
+	if len(s) == 0 {
+		return nil, nil
+	}
+	return json.Marshal(s)
+}
+
+// settingRow is the result of the set and update commands.
+type settingRow struct {
+	Result string `json:"result"` // set or updated
+}
+
+// replaceSettings runs set, and reports each omitted setting that changed. Defaults depend on the broker's configuration, so it
+// compares the values before and after. group is empty for a topic.
+func (a *app) replaceSettings(ctx context.Context, f *pflag.FlagSet, all []setting, topic, group string, set func(context.Context, *client.Client) error) error {
+	var before, after map[string]string
+	if a.checkAdmin(ctx, topic, group) == nil {
+		before = a.currentSettings(ctx, topic, group)
+	}
+	if err := a.request(ctx, set); err != nil {
+		return err
+	}
+	if before != nil {
+		after = a.currentSettings(ctx, topic, group)
+	}
+	omitted := slices.DeleteFunc(slices.Clone(all), func(s setting) bool { return s.keptBySet || f.Changed(s.flag) })
+	const advice = "use 'update' instead of 'set' to keep omitted settings"
+	if after == nil && len(omitted) > 0 {
+		a.note("reset to their defaults: --%s (previous values unknown; check --admin); %s", strings.Join(flagNames(omitted), ", --"), advice)
+	}
+	for _, s := range omitted {
+		if after != nil && before[s.key] != after[s.key] {
+			a.note("--%s was reset from %s to %s; %s", s.flag, before[s.key], after[s.key], advice)
+		}
+	}
+	return printRow(a, settingRow{"set"})
+}
+
+// currentSettings returns the settings in effect by key, written as flag values, or nil if the admin port does not report them.
+func (a *app) currentSettings(ctx context.Context, topic, group string) map[string]string {
+	ctx, cancel := a.sideContext(ctx)
+	defer cancel()
+	s, err := a.leaderStats(ctx, about(topic, group))
+	if err != nil {
+		return nil
+	}
+	if g, ok := s.group(topic, group); ok {
+		return g.flagValues()
+	}
+	if t, ok := s.topic(topic); ok && group == "" {
+		return t.flagValues()
+	}
+	return nil
+}
+
+func (t *topicStats) flagValues() map[string]string {
+	values := map[string]string{
+		"durability": t.Durability, "retention_unread": cmp.Or(t.RetentionUnread, "keep"),
+		"retention_ms": "0 (forever)", "retention_bytes": "0 (no limit)",
+	}
+	if t.RetentionMs > 0 {
+		values["retention_ms"] = formatMs(t.RetentionMs)
+	}
+	if t.RetentionBytes > 0 {
+		values["retention_bytes"] = strconv.FormatUint(t.RetentionBytes, 10)
+	}
+	return values
+}
+
+func (g *groupStats) flagValues() map[string]string {
+	var durations struct {
+		Lease  uint64   `json:"lease_ms"`
+		Delays []uint64 `json:"retry_delays_ms"`
+	}
+	if json.Unmarshal(g.Settings, &durations) != nil {
+		return nil
+	}
+	values := map[string]string{}
+	for key, raw := range g.settings() {
+		values[key] = plain(raw)
+	}
+	values["lease_ms"] = formatMs(durations.Lease)
+	if values["retry"] != "exponential" && values["retry"] != "rocketmq" {
+		var delays []string
+		for _, ms := range durations.Delays {
+			delays = append(delays, formatMs(ms))
+		}
+		values["retry"] = strings.Join(delays, ",")
+	}
+	return values
+}
+
+// formatMs writes milliseconds as a duration flag accepts them.
+func formatMs(ms uint64) string {
+	const day = 24 * time.Hour
+	d := time.Duration(ms) * time.Millisecond
+	if d%day == 0 {
+		return fmt.Sprintf("%dd", d/day)
+	}
+	return d.String()
+}

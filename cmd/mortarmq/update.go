@@ -1,0 +1,126 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+func (a *app) topicsUpdate() *cobra.Command {
+	var settings topicSettingsFlags
+	c := &cobra.Command{
+		Use:   "update NAME",
+		Short: "Change some of a topic's settings",
+		Long: `Change the named settings of a topic or dead-letter topic and keep all others. A dead-letter topic
+without a retention of its own uses the broker's dlq_retention_ms, 3 days by default.
+
+A shorter retention permanently removes messages within a minute or two.
+
+Columns: result (updated).`,
+		Example: `  mortarmq topics update orders --retention 7d
+  mortarmq topics update orders --unset retention-bytes
+  mortarmq topics update '$dlq.billing' --retention 0    # keep dead letters forever`,
+		Args:              names(1),
+		ValidArgsFunction: a.completeTopics,
+	}
+	settings.add(a, c)
+	unset := a.unsetFlag(c, topicSettings)
+	c.RunE = does(func(ctx context.Context, args []string) error {
+		named, err := settings.named(c.Flags(), args[0])
+		if err != nil {
+			return err
+		}
+		patch, err := named.patch(topicSettings, *unset)
+		if err != nil {
+			return err
+		}
+		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+			return a.updated(a.topicError(args[0], c.UpdateTopic(ctx, args[0], patch)))
+		})
+	})
+	return c
+}
+
+func (a *app) groupsUpdate() *cobra.Command {
+	var topic string
+	var settings groupSettingsFlags
+	c := &cobra.Command{
+		Use:   "update GROUP --topic TOPIC",
+		Short: "Change some of a group's settings",
+		Long: `Change the named settings of a consumer group and keep all others. Members stay connected. New settings
+apply from the next attempt; a new strategy causes a rebalance.
+
+On an upgraded broker, --handover and --idle-expiry require 'cluster finalize'.
+
+Columns: result (updated).`,
+		Example: `  mortarmq groups update billing --topic orders --lease 60s --handover 5m
+  mortarmq groups update billing --topic orders --ordered=false --unset lease,retry
+  mortarmq groups update trial --topic orders --idle-expiry 7d`,
+		Args:              names(1),
+		ValidArgsFunction: a.completeGroups,
+	}
+	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
+	settings.addChangeable(c.Flags())
+	settings.complete(a, c)
+	unset := a.unsetFlag(c, groupSettings)
+	c.RunE = does(func(ctx context.Context, args []string) error {
+		if topic == "" {
+			return missingTopic()
+		}
+		named, err := settings.named(c.Flags())
+		if err != nil {
+			return err
+		}
+		patch, err := named.patch(groupSettings, *unset)
+		if err != nil {
+			return err
+		}
+		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+			return a.updated(a.settingsError(c.UpdateGroup(ctx, topic, args[0], patch)))
+		})
+	})
+	return c
+}
+
+func (a *app) unsetFlag(c *cobra.Command, all []setting) *[]string {
+	unset := c.Flags().StringSlice("unset", nil, "restore the defaults of these settings, given as comma-separated flag `names`")
+	a.completeFlag(c, "unset", choices(flagNames(all)...))
+	return unset
+}
+
+// patch returns the JSON object for an update, in which null restores a default.
+func (s namedSettings) patch(all []setting, unset []string) ([]byte, error) {
+	patch, flags := maps.Clone(s), flagNames(all)
+	for _, name := range unset {
+		i := slices.Index(flags, strings.TrimSpace(name))
+		switch {
+		case i < 0:
+			return nil, usagef("--unset: unknown setting %q: use %s", name, strings.Join(flags, ", "))
+		case s[all[i].key] != nil:
+			return nil, usagef("--%s and --unset %[1]s cannot be used together", flags[i])
+		}
+		patch[all[i].key] = nil
+	}
+	if len(patch) == 0 {
+		return nil, usagef("nothing to update: give --%s or --unset", strings.Join(flags, ", --"))
+	}
+	return patch.json()
+}
+
+// updated reports the result of an update.
+func (a *app) updated(err error) error {
+	switch {
+	case errors.Is(err, client.ErrBrokerTooOld):
+		return fmt.Errorf("%w; until the broker is upgraded, use 'set' and name every setting to keep", err)
+	case err != nil:
+		return err
+	}
+	return printRow(a, settingRow{"updated"})
+}
