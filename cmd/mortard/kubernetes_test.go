@@ -441,7 +441,7 @@ func TestKubernetes_AMajorityStaysWhileOneNodeGoes(t *testing.T) {
 	if key := pod.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution[0].TopologyKey; key != "kubernetes.io/hostname" {
 		t.Errorf("two nodes may be on one %s", key)
 	}
-	if p := mortard.ReadinessProbe.HTTPGet; p == nil || p.Path != "/healthz" || p.Port != "admin" {
+	if p := mortard.ReadinessProbe.HTTPGet; p == nil || p.Path != "/readyz?scope=node" || p.Port != "admin" {
 		t.Errorf("readiness is %+v", mortard.ReadinessProbe)
 	}
 	// /healthz is 503 without a majority: as liveness it would kill what is left of the cluster.

@@ -9,7 +9,8 @@ spec:
   replicas: 3
   # All at once: a cluster forms when all three nodes answer, and none is ready before that.
   podManagementPolicy: Parallel
-  # A node that comes back is waited for before the next one goes: readiness says that it follows again.
+  # Each restarted pod must become ready before the next one stops. Kubernetes does not check before it stops the first pod, so
+  # start a rollout only while /readyz answers 200.
   updateStrategy:
     type: RollingUpdate
   minReadySeconds: 10
@@ -74,15 +75,17 @@ spec:
               containerPort: 7189
             - name: admin
               containerPort: 7190
-          # Takes requests only while it can do what its role asks. A node that can't is not mended by a restart, so liveness
-          # does not look at its health: without a majority, all three would be restarted for ever.
+          # A pod is ready when it is healthy and, unless it is the leader, connected to every running node. A broken link between
+          # the followers therefore holds rollouts and evictions, while the survivors of a node failure stay in service. Do not drop
+          # scope=node: plain /readyz fails on all pods as soon as one is down. An image without /readyz needs /healthz here.
           readinessProbe:
             httpGet:
-              path: /healthz
+              path: /readyz?scope=node
               port: admin
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
+          # Liveness ignores health: a restart does not repair a lost quorum, and all three pods would restart forever.
           livenessProbe:
             tcpSocket:
               port: admin

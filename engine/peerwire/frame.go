@@ -66,6 +66,7 @@ const (
 	KindPong      Kind = 9
 
 	KindMessage Kind = 16 // lane control: a message of replica.Node
+	KindStatus  Kind = 17 // since FeatureVersion
 
 	KindAppend  Kind = 32 // lane log
 	KindFlushed Kind = 33
@@ -91,6 +92,7 @@ var kindNames = map[Kind]string{
 	KindReject: "REJECT", KindFetch: "FETCH", KindFetched: "FETCHED", KindFetchEnd: "FETCH_END", KindCatchup: "CATCHUP",
 	KindRecords: "RECORDS", KindSkip: "SKIP", KindSnapshot: "SNAPSHOT", KindCatchupDone: "CATCHUP_DONE",
 	KindCatchupAck: "CATCHUP_ACK", KindCatchupCancel: "CATCHUP_CANCEL", KindBehind: "BEHIND", KindTrimmed: "TRIMMED",
+	KindStatus: "STATUS",
 }
 
 // String returns the kind's name.
@@ -207,7 +209,7 @@ func (l Lane) Carries(k Kind) bool {
 	case k == KindPing || k == KindPong:
 		return true
 	case l == Control:
-		return k == KindMessage
+		return k == KindMessage || k == KindStatus
 	case l == Log:
 		return k >= KindAppend && k <= KindReject
 	default:

@@ -182,6 +182,12 @@ func decodeAny(k Kind, b []byte) (again []byte, err error) {
 			return nil, err
 		}
 		return AppendMessage(nil, version, &m), nil
+	case KindStatus:
+		s, err := DecodeStatus(b)
+		if err != nil {
+			return nil, err
+		}
+		return AppendStatus(nil, s), nil
 	case KindAppend:
 		var a Append
 		payload, err := DecodeAppend(b, &a)
@@ -208,7 +214,7 @@ func bodies(t testing.TB) map[Kind][]byte {
 	t.Helper()
 	all := map[Kind][]byte{
 		KindMessage: AppendMessage(nil, MaxVersion, &testMessage), kindOldMessage: AppendMessage(nil, 1, &testMessage), KindAppend: putAppend(&testProbe),
-		KindFlushed: putFlushed(&testFlushed), KindReject: putReject(&testReject),
+		KindFlushed: putFlushed(&testFlushed), KindReject: putReject(&testReject), KindStatus: {1, 2, 0, 1, 0, 3},
 	}
 	for _, c := range bulkCases() {
 		all[c.frame.Kind()] = append(c.frame.AppendBody(nil), c.payload...)
@@ -353,7 +359,7 @@ func TestHasher_EveryBitAndTheSeedCount(t *testing.T) {
 }
 
 func TestLane_CarriesItsOwnKindsOnly(t *testing.T) {
-	lanes := map[Kind]Lane{KindMessage: Control, KindAppend: Log, KindFlushed: Log, KindReject: Log}
+	lanes := map[Kind]Lane{KindMessage: Control, KindStatus: Control, KindAppend: Log, KindFlushed: Log, KindReject: Log}
 	for _, c := range bulkCases() {
 		lanes[c.frame.Kind()] = Bulk
 	}

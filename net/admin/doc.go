@@ -1,6 +1,7 @@
 // Package admin serves the admin port: health, metrics, statistics and profiles over HTTP, all of it read-only.
 //
 //	GET /healthz                 200 or 503 with {"healthy": bool, "state": text}
+//	GET /readyz?scope=S          200 or 503 with {"ready": bool, "state": text}; see ReadyScope
 //	GET /metrics                 Prometheus text (404 when metrics are switched off)
 //	GET /stats?topic=T&group=G   statistics as JSON; at least one filter is required (400). With a group, unsettled=listed adds the
 //	                             messages that it has not done, as ranges

@@ -30,9 +30,10 @@ var (
 	uptime       = gauge("broker_uptime_seconds", "Time since the broker was started.")
 	connections  = gauge("connections", "Client connections.")
 	leaderEpoch  = gauge("leader_epoch", "Epoch of the leader.")
-	featureLevel = gauge("feature_level", "Finalized feature level.")
 	healthy      = gauge("healthy", "1 while /healthz is 200.")
+	ready        = gauge("ready", "1 while /readyz is 200: all nodes are healthy and connected.")
 	quorumState  = gauge("quorum_state", "0 healthy, 1 soft, 2 read-only.")
+	featureLevel = gauge("feature_level", "Finalized feature level.")
 
 	produced   = counter("topic_messages_produced_total", "Committed publishes, without duplicates.", "topic")
 	delivered  = counter("topic_messages_delivered_total", "Acknowledged messages, over all groups.", "topic")
@@ -75,17 +76,17 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	e := emitter{ch: ch, seen: make(map[string]bool)}
 	if err != nil && snap == nil {
 		e.emit(healthy, 0)
+		e.emit(ready, 0)
 		ch <- prometheus.NewInvalidMetric(uptime.desc, fmt.Errorf("the broker does not tell its state: %w", err))
 		return
 	}
 	e.emit(uptime, snap.Uptime.Seconds())
 	e.emit(connections, float64(snap.Connections))
 	e.emit(quorumState, float64(snap.Quorum))
-	if ok, _ := c.source.Healthy(); ok {
-		e.emit(healthy, 1)
-	} else {
-		e.emit(healthy, 0)
-	}
+	isHealthy, _ := c.source.Healthy()
+	e.emit(healthy, oneIf(isHealthy))
+	isReady, _ := readiness(c.source, ReadyCluster)
+	e.emit(ready, oneIf(isReady))
 	for _, list := range [][]Counter{snap.Network, snap.Storage, snap.Peers} {
 		for i := range list {
 			e.extra(&list[i])
@@ -94,6 +95,13 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	if snap.Coord != nil {
 		e.coord(snap.Coord)
 	}
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 // emitter sends metrics, each combination of name and labels once: a topic that is being deleted and its successor of
@@ -121,7 +129,7 @@ func (e *emitter) extra(c *Counter) {
 		m.kind = prometheus.GaugeValue
 	}
 	var names, values []string
-	for _, l := range []struct{ name, value string }{{"shard", c.Shard}, {"peer", c.Peer}, {"lane", c.Lane}} {
+	for _, l := range []struct{ name, value string }{{"shard", c.Shard}, {"peer", c.Peer}, {"lane", c.Lane}, {"link", c.Link}} {
 		if l.value != "" {
 			names, values = append(names, l.name), append(values, l.value)
 		}

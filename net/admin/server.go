@@ -88,6 +88,7 @@ func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", s.index)
 	mux.HandleFunc("GET /healthz", s.healthz)
+	mux.HandleFunc("GET /readyz", s.readyz)
 	mux.HandleFunc("GET /stats", s.stats)
 	mux.HandleFunc("GET /broker", s.broker)
 	mux.HandleFunc("GET /leader", s.leader)
@@ -114,6 +115,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 	text := `MortarMQ, the admin port of a broker. docs/operations.md describes it.
 
 /healthz        200 while it serves, otherwise what is wrong
+/readyz         200 while all nodes are healthy and connected; ?scope=node for a readiness probe
 /broker         this broker
 /leader         who leads
 /features       the feature level and what it enables

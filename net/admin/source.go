@@ -56,6 +56,8 @@ type Counter struct {
 	Value float64
 	// Shard, Peer and Lane label the value if they are not empty. All counters of a name have the same ones.
 	Shard, Peer, Lane string
+	// Link is a further label of that kind: a pair of nodes, such as "1-2".
+	Link string
 }
 
 // QuorumState is the value of mortarmq_quorum_state.

@@ -34,6 +34,9 @@ type Options struct {
 	TLS bool
 	// Identity says what this node is at the moment of a handshake. It is called from any goroutine.
 	Identity func() Identity
+	// Healthy is polled every PingInterval, and its result is sent to the peers with this node's connections (see Transport.Neighbors). It must not
+	// block. If it is nil, no reports are sent.
+	Healthy func() bool
 	// Handler takes what arrives.
 	Handler Handler
 	// Logger gets a line when a node comes, goes, or is refused, and one per lane at level debug; default slog.Default().

@@ -93,6 +93,11 @@ func (q *queue) stop() {
 // where the queue is closed or full.
 func (q *queue) reserve(n int64) *outFrame {
 	q.mu.Lock()
+	return q.reserveLocked(n)
+}
+
+// reserveLocked is reserve for a caller that already holds the lock.
+func (q *queue) reserveLocked(n int64) *outFrame {
 	if !q.open || len(q.pending) >= maxQueued || (q.bytes > 0 && q.bytes+n > q.limit) {
 		q.refused = q.open
 		q.mu.Unlock()
@@ -138,6 +143,19 @@ func (q *queue) putMessage(m *replica.Message) bool {
 	f.set(q.version, peerwire.KindMessage, 0, body, nil)
 	q.commit()
 	return true
+}
+
+// putStatus queues a STATUS if the connection's version has that frame. body must not change afterwards.
+func (q *queue) putStatus(body []byte) {
+	q.mu.Lock()
+	if q.version < peerwire.FeatureVersion {
+		q.mu.Unlock()
+		return
+	}
+	if f := q.reserveLocked(int64(peerwire.HeaderLen + len(body))); f != nil {
+		f.set(q.version, peerwire.KindStatus, 0, body, nil)
+		q.commit()
+	}
 }
 
 // putFlushed takes the place of an older FLUSHED of the same log. It is never refused while there is a connection.

@@ -39,6 +39,8 @@ type session struct {
 	sum  struct{ out, in peerwire.Hasher }
 	done chan struct{} // closed with the connection
 
+	status atomic.Pointer[peerwire.Status] // the peer's latest report
+
 	closing atomic.Bool
 	reason  error // why it was closed; set before done is closed
 
@@ -276,6 +278,12 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 			return err
 		}
 		h.Message(from, m)
+	case peerwire.KindStatus:
+		status, err := peerwire.DecodeStatus(body)
+		if err != nil {
+			return err
+		}
+		s.status.Store(status)
 	case peerwire.KindAppend:
 		data, err := peerwire.DecodeAppend(body, &s.append)
 		if err != nil {

@@ -92,6 +92,9 @@ func (t *Transport) Start(ctx context.Context) error {
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.running.Go(t.accept)
+	if t.opt.Healthy != nil {
+		t.running.Go(t.reportStatus)
+	}
 	for _, lanes := range t.links {
 		for _, l := range lanes {
 			t.running.Go(func() { l.run(t.ctx) })

@@ -1,0 +1,38 @@
+package peerwire
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+)
+
+// Status is the body of STATUS: a node's report on itself, for health checks. Replication and elections do not use it.
+type Status struct {
+	// Healthy is the result of the sender's own health check.
+	Healthy bool
+	// Connected lists the peers to which the sender has every lane, at most 255.
+	Connected []replica.NodeID
+}
+
+// AppendStatus appends the encoding of s to b.
+func AppendStatus(b []byte, s *Status) []byte {
+	b = append(appendFlag(b, s.Healthy), uint8(len(s.Connected)))
+	for _, id := range s.Connected {
+		b = binary.BigEndian.AppendUint16(b, uint16(id))
+	}
+	return b
+}
+
+// DecodeStatus decodes the body of a STATUS frame. The result does not refer to b.
+func DecodeStatus(b []byte) (*Status, error) {
+	r := reader{b: b}
+	s := &Status{Healthy: r.flag()}
+	for range r.u8() {
+		s.Connected = append(s.Connected, replica.NodeID(r.u16()))
+	}
+	if r.bad || len(r.b) > 0 {
+		return nil, fmt.Errorf("%w: %v", ErrBody, KindStatus)
+	}
+	return s, nil
+}

@@ -1,0 +1,67 @@
+package peer
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/replica"
+)
+
+// Neighbor is what this node knows about one of its peers.
+type Neighbor struct {
+	ID replica.NodeID
+	// Connected is true while every lane to the peer is connected.
+	Connected bool
+	// Seen is true once the peer has been connected to this process.
+	Seen bool
+	// Legacy is true if the peer's protocol version has no STATUS frame.
+	Legacy bool
+	// Status is the peer's latest report on the current connection, or nil. It is read-only.
+	Status *peerwire.Status
+}
+
+// Neighbors returns the state of every peer, ordered by id.
+func (t *Transport) Neighbors() []Neighbor {
+	var list []Neighbor
+	for _, id := range slices.Sorted(maps.Keys(t.links)) {
+		n := Neighbor{ID: id, Connected: true, Seen: true}
+		for _, l := range t.links[id] {
+			l.mu.Lock()
+			s := l.current
+			l.mu.Unlock()
+			n.Seen = n.Seen && l.stats.connects.Load() > 0
+			if s == nil {
+				n.Connected = false
+			} else if l.lane == peerwire.Control {
+				n.Legacy, n.Status = s.peer.Version < peerwire.FeatureVersion, s.status.Load()
+			}
+		}
+		list = append(list, n)
+	}
+	return list
+}
+
+// reportStatus sends STATUS to the peers every PingInterval until the transport is closed. A report that is lost is replaced by the next.
+func (t *Transport) reportStatus() {
+	tick := time.NewTicker(t.opt.PingInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-t.ctx.Done():
+			return
+		case <-tick.C:
+		}
+		status := peerwire.Status{Healthy: t.opt.Healthy()}
+		for _, n := range t.Neighbors() {
+			if n.Connected {
+				status.Connected = append(status.Connected, n.ID)
+			}
+		}
+		body := peerwire.AppendStatus(nil, &status)
+		for _, lanes := range t.links {
+			lanes[peerwire.Control].queue.putStatus(body)
+		}
+	}
+}

@@ -1,0 +1,86 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// awaitRoute polls a route of a node's admin port until it answers with the status and a body that contains text.
+func (r *rig) awaitRoute(node int, path string, status int, text string) {
+	r.t.Helper()
+	r.do(fmt.Sprintf("node %d: waiting for %s to answer %d %q", node, path, status, text), func(ctx context.Context) error {
+		var last string
+		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			resp, err := (&http.Client{Timeout: patience}).Get("http://" + r.Node(node).AdminAddr + path)
+			if err != nil {
+				last = err.Error()
+				continue
+			}
+			body, _ := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			if resp.StatusCode == status && strings.Contains(string(body), text) {
+				return nil
+			}
+			last = resp.Status + " " + string(body)
+		}
+		return fmt.Errorf("the last answer was %s", last)
+	})
+}
+
+func TestReadiness_WaitsForTheLinkBetweenTheFollowers(t *testing.T) {
+	t.Parallel()
+	const probe = "/readyz?scope=node" // the readiness probe of deploy/kubernetes
+	r, network := connect(t, patient)
+	allReady := func() {
+		t.Helper()
+		for i := range harness.ClusterSize {
+			r.awaitRoute(i, probe, 200, "")
+			r.awaitRoute(i, "/readyz", 200, `"ready": true`)
+		}
+	}
+	allReady()
+	leader := r.leader()
+	a, b := slices.Min(others(leader)), slices.Max(others(leader))
+	text := fmt.Sprintf("link between nodes %d and %d is down", a, b)
+	metric := fmt.Sprintf(`mortarmq_cluster_link_up{link="%d-%d"} `, a, b)
+
+	network.Lose(a, b, true)
+	network.Lose(b, a, true)
+	for i := range harness.ClusterSize {
+		r.awaitRoute(i, "/healthz", 200, text)
+		r.awaitRoute(i, "/readyz", 503, text)
+		r.awaitRoute(i, "/metrics", 200, metric+"0")
+	}
+	r.awaitRoute(leader, probe, 200, text)
+	r.awaitRoute(a, probe, 503, text)
+	r.awaitRoute(b, probe, 503, text)
+
+	// With one node down the survivors stay in service, but no rollout may begin.
+	r.Node(b).Kill()
+	for _, i := range []int{leader, a} {
+		r.awaitRoute(i, "/readyz", 503, fmt.Sprintf("node %d is not connected", b))
+		r.awaitRoute(i, probe, 200, "")
+	}
+
+	// A restarted node holds the rollout until the link is back.
+	r.launch(b)
+	r.healthy(b)
+	r.awaitRoute(b, probe, 503, text)
+	network.Lose(a, b, false)
+	network.Lose(b, a, false)
+	allReady()
+	r.awaitRoute(leader, "/metrics", 200, metric+"1")
+
+	r.stop(leader)
+	c := r.client()
+	r.declare(c, "t")
+	r.publish(c, "t", "after", 1, 100)
+}
