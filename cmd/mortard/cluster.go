@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 const (
@@ -81,21 +82,34 @@ func (c *Config) rank() int {
 	return max(slices.Index(order, c.NodeID), 0)
 }
 
-// secret reads the peers' secret, nil where there is none. White space around it doesn't count, since editors add it.
+// secret reads the peers' secret, nil where there is none. White space around it doesn't count, since editors add it. The file is not
+// decoded: nodes of every version must derive the same secret from it.
 func (c *Config) secret() ([]byte, error) {
 	if c.PeerSecretFile == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(c.PeerSecretFile)
+	file, err := textio.ReadSecret(c.PeerSecretFile)
 	if err != nil {
 		return nil, fmt.Errorf("peer_secret_file: %w", err)
 	}
-	text = bytes.TrimSpace(text)
+	text := bytes.TrimSpace(file.Raw)
 	if len(text) < minSecret || len(text) > maxSecret {
 		return nil, fmt.Errorf("peer_secret_file: %s holds a secret of %d bytes: use %d to %d, the same on all nodes (openssl rand -hex 32)",
 			c.PeerSecretFile, len(text), minSecret, maxSecret)
 	}
 	return text, nil
+}
+
+// secretWarnings names what an editor may have added to the secret, which then differs from a clean copy on another node.
+func (c *Config) secretWarnings() []string {
+	if info, err := os.Stat(c.PeerSecretFile); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	file, err := textio.ReadSecret(c.PeerSecretFile)
+	if err != nil || file.Quirks == "" || file.Text == string(bytes.TrimSpace(file.Raw)) {
+		return nil
+	}
+	return []string{fmt.Sprintf("peer_secret_file %s has %s; all of it is part of the secret, so every node needs a byte-for-byte copy", c.PeerSecretFile, file.Quirks)}
 }
 
 // checkCluster reports every problem with the keys that are for clusters.

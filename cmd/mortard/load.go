@@ -5,9 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // invocation is what the command line and the environment ask for.
@@ -84,9 +86,12 @@ func (inv *invocation) load(fromFlags []override, environ []string) error {
 	errs := inv.checkVariables(environ)
 	c := &inv.config
 	if inv.file != "" {
-		text, err := os.ReadFile(inv.file)
+		text, err := textio.ReadFile(inv.file)
 		if err != nil {
 			return fmt.Errorf("configuration: %w", err)
+		}
+		if !utf8.Valid(text) {
+			inv.warnings = append(inv.warnings, inv.file+" is not valid UTF-8, so paths with non-ASCII characters are misread")
 		}
 		if err := c.parseFile(text); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", inv.file, err))
@@ -114,6 +119,7 @@ func (inv *invocation) load(fromFlags []override, environ []string) error {
 	var broken *brokenFile
 	if err := errors.Join(errs...); !errors.As(err, &broken) {
 		errs = append(errs, c.Validate())
+		inv.warnings = append(inv.warnings, c.secretWarnings()...)
 	}
 	return errors.Join(errs...)
 }
@@ -197,7 +203,7 @@ Usage: mortard [--config FILE] [flags]
 
 Every key of the configuration file is also a flag and a variable: data_dir is --data-dir and MORTAR_DATA_DIR. Flags
 override variables, variables override the file, the file overrides the defaults. Lists are separated by commas; peers is
-JSON, as in the file.
+JSON, as in the file. Durations and sizes take a unit (30s, 7d, 64MiB); a bare number is in the unit that ends the key.
 
 Flags:
 `)
@@ -210,7 +216,7 @@ Flags:
 			if settings[i].key == "listen_client" {
 				value = fmt.Sprintf("%s, or %s with a configuration file or tokens", aloneClient, value)
 			}
-			help = fmt.Sprintf("%s (default %s)", help, value)
+			help = fmt.Sprintf("%s\n        %s (default %s)", help, settings[i].values, value)
 		}
 		if name != "" {
 			name = " " + name

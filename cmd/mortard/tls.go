@@ -9,6 +9,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
 // knowsClients tells whether clients have to show a certificate.
@@ -33,7 +35,7 @@ func (c *Config) tlsConfig(log *slog.Logger) (*tls.Config, error) {
 	if c.TLSClientCAFile == "" {
 		return t, nil
 	}
-	text, err := os.ReadFile(c.TLSClientCAFile)
+	text, err := textio.ReadFile(c.TLSClientCAFile)
 	if err != nil {
 		return nil, fmt.Errorf("tls_client_ca_file: %w", err)
 	}
@@ -79,7 +81,7 @@ func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 // load reads the files.
 func (c *certificate) load() error {
 	times := c.times()
-	pair, err := tls.LoadX509KeyPair(c.certFile, c.keyFile)
+	pair, err := textio.LoadKeyPair(c.certFile, c.keyFile)
 	if err != nil {
 		return fmt.Errorf("tls_cert_file is %s and tls_key_file %s: name a certificate and the private key that belongs to it, both in PEM: %w",
 			c.certFile, c.keyFile, err)

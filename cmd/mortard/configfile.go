@@ -1,0 +1,122 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// commentKey may stand in the file and says nothing.
+const commentKey = "_comment"
+
+// maxProblems bounds the report on a file that is JSON but no configuration.
+const maxProblems = 50
+
+// parseFile applies the UTF-8 text of a configuration file to c. It reports every problem at once.
+func (c *Config) parseFile(text []byte) error {
+	dec := json.NewDecoder(bytes.NewReader(text))
+	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
+		return &brokenFile{errors.Join(errors.New("the file must hold one JSON object"), syntaxCause(text, err))}
+	}
+	var errs []error
+	seen := make(map[string]bool)
+	for dec.More() {
+		if len(errs) >= maxProblems {
+			return &brokenFile{errors.Join(append(errs, errors.New("too many problems: check that this is a mortard configuration"))...)}
+		}
+		t, err := dec.Token()
+		if err != nil {
+			return syntaxError(text, err)
+		}
+		key := shorten(t.(string)) // the decoder allows nothing else here
+		var raw json.RawMessage
+		if err := dec.Decode(&raw); err != nil {
+			return syntaxError(text, err)
+		}
+		if key == commentKey {
+			continue
+		}
+		if seen[key] {
+			errs = append(errs, fmt.Errorf("%s is there twice: keep one", key))
+		}
+		seen[key] = true
+		about := key
+		if i := slices.IndexFunc(settings, func(s setting) bool { return s.key == key }); i < 0 {
+			about = meant(key, settingKeys())
+			err = unknownKey(key, about)
+		} else {
+			err = settings[i].setJSON(c, raw)
+		}
+		if err != nil {
+			errs = append(errs, err)
+			c.accessUnknown = c.accessUnknown || about == "listen_client" || about == "auth_token_digests" || about == "tls_client_ca_file"
+		}
+	}
+	if _, err := dec.Token(); err != nil {
+		return syntaxError(text, err)
+	}
+	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
+		errs = append(errs, errors.New("something follows the JSON object: remove it"))
+	}
+	return errors.Join(errs...)
+}
+
+// syntaxCause is syntaxError for a file that is neither empty nor some other JSON value.
+func syntaxCause(text []byte, err error) error {
+	if err == nil || errors.Is(err, io.EOF) {
+		return nil
+	}
+	return syntaxError(text, err)
+}
+
+// brokenFile is the error of a file of which not every key is known, because it isn't JSON.
+type brokenFile struct{ err error }
+
+func (e *brokenFile) Error() string { return e.err.Error() }
+func (e *brokenFile) Unwrap() error { return e.err }
+
+// syntaxError adds the line to an error of the JSON decoder.
+func syntaxError(text []byte, err error) error {
+	var syntax *json.SyntaxError
+	// The offsets of a streaming decoder leave out the tokens between values, so scan the whole text again.
+	if errors.As(err, &syntax) && errors.As(json.Unmarshal(text, new(json.RawMessage)), &syntax) {
+		at := max(syntax.Offset-1, 0)
+		line := 1 + bytes.Count(text[:at], []byte("\n"))
+		return &brokenFile{fmt.Errorf("line %d: not valid JSON: %w%s", line, syntax, syntaxHint(text[:at], text[at:]))}
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return &brokenFile{errors.New("not valid JSON: the file ends too early")}
+	}
+	return &brokenFile{fmt.Errorf("not valid JSON: %w", err)}
+}
+
+// syntaxHint recognizes the usual mistakes of hand-written JSON from the text on either side of a syntax error.
+func syntaxHint(before, after []byte) string {
+	switch r, _ := utf8.DecodeRune(after); {
+	case r == '/' || r == '#':
+		return `; JSON has no comments: use a "` + commentKey + `" key`
+	case (r == '}' || r == ']') && bytes.HasSuffix(bytes.TrimSpace(before), []byte(",")):
+		return "; remove the comma before it"
+	case strings.ContainsRune("'‘’“”„", r):
+		return "; use straight double quotes"
+	case r >= utf8.RuneSelf:
+		return fmt.Sprintf("; the character is %U", r)
+	case unicode.IsLetter(r):
+		return `; keys, text and values with a unit need double quotes, as in "30s"`
+	}
+	return ""
+}
+
+// unknownKey is the error about a key that doesn't exist; near is the one that was probably meant, if any.
+func unknownKey(key, near string) error {
+	if near != "" {
+		return fmt.Errorf("unknown key: %s (did you mean %s?)", key, near)
+	}
+	return fmt.Errorf("unknown key: %s (the keys are %s)", key, strings.Join(settingKeys(), ", "))
+}

@@ -1,0 +1,99 @@
+package main
+
+import "strings"
+
+// setting is one configuration key. It is also a flag, with dashes, and a MORTAR_ variable, in capitals. The end of the key names its unit.
+type setting struct {
+	key    string
+	values string            // what is accepted; a test checks numeric ranges against Config.Validate
+	field  func(*Config) any // pointer to the field
+	help   string
+}
+
+// settings lists every key. It is the source of --help and of docs/reference/config.md.
+var settings = []setting{
+	{"node_id", "0 to 65535", func(c *Config) any { return &c.NodeID },
+		"this node's id in peers and in reports; at most 65534 in a cluster"},
+	{"peers", "3 objects with node_id, addr and client_addr", func(c *Config) any { return &c.Peers },
+		"all nodes of the cluster, including this one; empty for a standalone broker"},
+	{"leader_priority", "node ids", func(c *Config) any { return &c.LeaderPriority },
+		"preferred leaders first; they start elections sooner. Other nodes follow in the order of peers"},
+	{"listen_client", "host:port", func(c *Config) any { return &c.ListenClient },
+		"address for clients; one that is not loopback requires tokens or client certificates"},
+	{"listen_peer", "host:port", func(c *Config) any { return &c.ListenPeer },
+		"address for the other nodes; unused by a standalone broker"},
+	{"data_dir", "path", func(c *Config) any { return &c.DataDir },
+		"directory for all stored data"},
+	{"segment_max_bytes", "64KiB to 4079MiB", func(c *Config) any { return &c.SegmentMaxBytes },
+		"size at which a partition starts a new segment file"},
+	{"partition_default_count", "1 to 65534", func(c *Config) any { return &c.PartitionDefaultCount },
+		"partitions of a topic that is created without a count"},
+	{"delivery_max_attempts", "1 to 65535", func(c *Config) any { return &c.DeliveryMaxAttempts },
+		"failed deliveries before a message is dead-lettered, unless the group sets a maximum; groups with the rocketmq retry schedule default to 17, ordered groups to no limit"},
+	{"delivery_lease_ms", "1ms to 7d", func(c *Config) any { return &c.DeliveryLeaseMs },
+		"time to acknowledge a message before it is redelivered"},
+	{"poll_max_wait_ms", "1ms to 65535ms", func(c *Config) any { return &c.PollMaxWaitMs },
+		"maximum time that a PULL waits for messages"},
+	{"credit_initial_count", "1 to 65535", func(c *Config) any { return &c.CreditInitialCount },
+		"unacknowledged messages allowed to a consumer that sets no credit; the byte credit is 8 KiB per message"},
+	{"metadata_snapshot_records", "at least 1", func(c *Config) any { return &c.MetadataSnapshotRecords },
+		"metadata changes between snapshots"},
+	{"metrics_enabled", "true or false", func(c *Config) any { return &c.MetricsEnabled },
+		"serve /metrics on the admin port"},
+	{"log_level", "debug, info, warn or error", func(c *Config) any { return &c.LogLevel },
+		"lowest level that is logged to standard error"},
+	{"listen_ws", "host:port or off", func(c *Config) any { return &c.ListenWS },
+		"address for WebSocket clients"},
+	{"listen_admin", "host:port or off", func(c *Config) any { return &c.ListenAdmin },
+		"address for health checks, metrics and profiles; it has no authentication"},
+	{"ws_origins", "scheme://host[:port] or *", func(c *Config) any { return &c.WSOrigins },
+		"browser origins that may open a WebSocket; the defaults match any port, and an empty list refuses every client"},
+	{"auth_token_digests", "SHA-256 in hex", func(c *Config) any { return &c.AuthTokenDigests },
+		"digests of the accepted client tokens (see mortarmq hash-token); if empty, any token is accepted"},
+	{"peer_secret_file", "path", func(c *Config) any { return &c.PeerSecretFile },
+		"file with the nodes' shared secret of 16 to 4096 bytes; required unless all peer addresses are loopback"},
+	{"peer_tls", "true or false", func(c *Config) any { return &c.PeerTLS },
+		"encrypt connections between nodes; needs no certificate"},
+	{"tls_cert_file", "path", func(c *Config) any { return &c.TLSCertFile },
+		"PEM certificate chain; enables TLS on the client and WebSocket ports"},
+	{"tls_key_file", "path", func(c *Config) any { return &c.TLSKeyFile },
+		"PEM private key of the certificate"},
+	{"tls_client_ca_file", "path", func(c *Config) any { return &c.TLSClientCAFile },
+		"PEM CA certificates; clients must present a certificate signed by one of them"},
+	{"tls_optional", "true or false", func(c *Config) any { return &c.TLSOptional },
+		"also accept clients that do not use TLS"},
+	{"lease_heartbeat_ms", "at least 10ms", func(c *Config) any { return &c.LeaseHeartbeatMs },
+		"interval between renewals of the leader's lease; at most a quarter of lease_ms"},
+	{"lease_ms", "four heartbeats to 1h", func(c *Config) any { return &c.LeaseMs },
+		"time without a lease renewal before another node may lead, and so roughly the failover time; stop all nodes before changing it"},
+	{"quorum_timeout_ms", "1ms to 1h", func(c *Config) any { return &c.QuorumTimeoutMs },
+		"how long a publish waits for a quorum before the cluster becomes read-only (0x6002)"},
+	{"follower_soft_gap_ms", "1ms to 1h", func(c *Config) any { return &c.FollowerSoftGapMs },
+		"follower lag, in time, above which the leader warns"},
+	{"follower_soft_gap_bytes", "at least 1", func(c *Config) any { return &c.FollowerSoftGapBytes },
+		"follower lag, in bytes, above which the leader warns"},
+	{"follower_hard_gap_ms", "1ms to 1h", func(c *Config) any { return &c.FollowerHardGapMs },
+		"how long all followers may be unreachable before writes fail with 0x6003 instead of 0x6002"},
+	{"dlq_retention_ms", "1s to 36500d, or 0", func(c *Config) any { return &c.DLQRetentionMs },
+		"retention of dead-letter topics that set none; 0 keeps their messages forever"},
+	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },
+		"number of journals, fixed when the data directory is created; 0 uses the existing number, or 1. In a new cluster the node with the lowest id decides"},
+	{"io_backend", "auto, uring or pread", func(c *Config) any { return &c.IOBackend },
+		"disk I/O interface; auto falls back to pread where io_uring is unavailable, while uring refuses to start"},
+	{"event_loops", "1 to 256", func(c *Config) any { return &c.EventLoops },
+		"event loops of the client port; more than one helps only above two cores"},
+	{"cpu_latency_us", "-1 to 1s", func(c *Config) any { return &c.CPULatencyUs },
+		"maximum CPU wake-up latency while the broker is busy; 0 keeps CPUs from sleeping, -1 keeps the system's setting"},
+	{"journal_file_bytes", "2MiB to 1GiB, in multiples of 4KiB", func(c *Config) any { return &c.JournalFileBytes },
+		"size of a new journal file; a larger message waits for a file of its own"},
+	{"journal_max_files", "2 to 1024", func(c *Config) any { return &c.JournalMaxFiles },
+		"maximum journal files per shard; two are created at first, the rest on demand"},
+	{"scrub_bytes_per_second", "64KiB to 16GiB, or 0", func(c *Config) any { return &c.ScrubBytesPerSecond },
+		"rate at which each shard reads full segments in the background to detect corruption; 0 disables scrubbing"},
+	{"memory_bytes", "at least 96MiB", func(c *Config) any { return &c.MemoryBytes },
+		"maximum off-heap memory per shard"},
+}
+
+func flagOf(key string) string      { return strings.ReplaceAll(key, "_", "-") }
+func (s *setting) flag() string     { return flagOf(s.key) }
+func (s *setting) variable() string { return variablePrefix + strings.ToUpper(s.key) }
