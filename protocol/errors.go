@@ -9,7 +9,7 @@ import (
 // codeInfo is what there is to know about a code.
 type codeInfo struct {
 	name      string
-	text      string // the default text of ERR: what the user does about it
+	text      string // the default text of ERR, as "meaning: remedy"; docs/reference/errors.md is generated from it
 	closes    bool
 	retriable bool
 }
@@ -20,58 +20,58 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeUnknownOp:          {name: "UNKNOWN_OP", closes: true, text: "the operation is not part of protocol version 1: upgrade the broker or fix the client"},
 	CodeMalformedPayload:   {name: "MALFORMED_PAYLOAD", closes: true, text: "the payload does not have the format of its operation: fix or upgrade the client"},
 	CodeUnsupportedVersion: {name: "UNSUPPORTED_VERSION", closes: true, text: "this broker speaks protocol version 1 only: use a matching client"},
-	CodeNotAuthenticated:   {name: "NOT_AUTHENTICATED", closes: true, text: "send CONNECT first"},
+	CodeNotAuthenticated:   {name: "NOT_AUTHENTICATED", closes: true, text: "the connection is not authenticated: send CONNECT first"},
 	CodeAuthFailed:         {name: "AUTH_FAILED", closes: true, text: "authentication failed: check the token"},
 	CodeAuthTimeout:        {name: "AUTH_TIMEOUT", closes: true, text: "no valid CONNECT in time: send CONNECT right after connecting"},
 	CodeUnknownTopic:       {name: "UNKNOWN_TOPIC", text: "the topic does not exist: create it with 'mortarmq topics create NAME' (DECLARE)"},
 	CodeUnknownPartition:   {name: "UNKNOWN_PARTITION", text: "the topic has no such partition: use the count that DECLARE returned"},
 	CodeInternal:           {name: "INTERNAL", text: "internal error: report it with the broker's log"},
-	CodeInvalidTopic:       {name: "INVALID_TOPIC", text: "the topic name is not allowed: 1-255 bytes of UTF-8, tokens separated by '.', no leading '$', none of '*', '>', '#', spaces or control characters"},
+	CodeInvalidTopic:       {name: "INVALID_TOPIC", text: "the topic name is not allowed: use 1-255 bytes of UTF-8, tokens separated by '.', no leading '$', none of '*', '>', '#', spaces or control characters"},
 
-	CodeSeqGap:             {name: "SEQ_GAP", text: "producer_seq jumps ahead: send the missing ones first, or start again at 1 with a new producer_id"},
-	CodeSeqExpired:         {name: "SEQ_EXPIRED", text: "producer_seq is older than the window: the message was stored; start again at 1 with a new producer_id if it was new"},
-	CodeProducerEpochStale: {name: "PRODUCER_EPOCH_STALE", text: "the producer's view of the leader is old: find the leader and register again"},
+	CodeSeqGap:             {name: "SEQ_GAP", text: "producer_seq skips ahead: send the missing messages first, or restart at 1 with a new producer_id"},
+	CodeSeqExpired:         {name: "SEQ_EXPIRED", text: "producer_seq is older than the deduplication window, so a message with it was already stored: if this message is new, restart at 1 with a new producer_id"},
+	CodeProducerEpochStale: {name: "PRODUCER_EPOCH_STALE", text: "the producer's leader epoch is stale: find the leader and register again"},
 	CodeProducerSeqInvalid: {name: "PRODUCER_SEQ_INVALID", text: "producer_seq without producer_id: set both, or neither"},
 
-	CodeStaleGeneration:      {name: "STALE_GENERATION", text: "the group has moved on: wait for NOTICE and use its epochs"},
+	CodeStaleGeneration:      {name: "STALE_GENERATION", text: "the group has rebalanced: wait for NOTICE and use its epochs"},
 	CodeNotOwner:             {name: "NOT_OWNER", text: "the partition belongs to another member: stop working on it"},
-	CodeStaleOwner:           {name: "STALE_OWNER", text: "the ownership epoch is old: subscribe again"},
-	CodeUnknownDelivery:      {name: "UNKNOWN_DELIVERY", text: "the delivery is unknown or already finished: nothing was changed"},
-	CodeGroupMemberLimit:     {name: "GROUP_MEMBER_LIMIT", text: "the group has as many members as it may have: run fewer consumers"},
-	CodeGroupAssignmentLimit: {name: "GROUP_ASSIGNMENT_LIMIT", text: "the group has as many assignments as it may have: run fewer consumers or use fewer partitions"},
+	CodeStaleOwner:           {name: "STALE_OWNER", text: "the ownership epoch is stale: subscribe again"},
+	CodeUnknownDelivery:      {name: "UNKNOWN_DELIVERY", text: "the delivery is unknown or already settled, and nothing was changed: if its lease expired, expect a redelivery"},
+	CodeGroupMemberLimit:     {name: "GROUP_MEMBER_LIMIT", text: "the group has reached its member limit: run fewer consumers"},
+	CodeGroupAssignmentLimit: {name: "GROUP_ASSIGNMENT_LIMIT", text: "the group has reached its assignment limit: run fewer consumers or use fewer partitions"},
 	CodeUnknownMember:        {name: "UNKNOWN_MEMBER", text: "the member was removed from the group: subscribe again"},
-	CodeMaxWaitingPulls:      {name: "MAX_WAITING_PULLS", retriable: true, text: "two PULLs are waiting already: wait for one of them"},
+	CodeMaxWaitingPulls:      {name: "MAX_WAITING_PULLS", retriable: true, text: "two PULLs are already waiting: wait for one to complete"},
 
-	CodeDLQPathOverflow: {name: "DLQ_PATH_OVERFLOW", text: "a message of a dead-letter topic ran out of attempts: it stays in its topic; look with 'mortarmq dlq list'"},
-	CodeDLQUnavailable:  {name: "DLQ_UNAVAILABLE", retriable: true, text: "the dead-letter topic cannot be written: the source message is kept; back off"},
+	CodeDLQPathOverflow: {name: "DLQ_PATH_OVERFLOW", text: "a message in a dead-letter topic used up its attempts and stays in that topic: inspect it with 'mortarmq dlq list'"},
+	CodeDLQUnavailable:  {name: "DLQ_UNAVAILABLE", retriable: true, text: "the dead-letter topic cannot be written, so the source message is kept: back off and retry"},
 
-	CodeTopicExistsMismatch: {name: "TOPIC_EXISTS_MISMATCH", text: "the topic exists with another partition count: use that one, or another name"},
-	CodeGroupExistsMismatch: {name: "GROUP_EXISTS_MISMATCH", text: "the group exists with other properties: use those, or another name"},
+	CodeTopicExistsMismatch: {name: "TOPIC_EXISTS_MISMATCH", text: "the topic exists with a different partition count: use that count or another name"},
+	CodeGroupExistsMismatch: {name: "GROUP_EXISTS_MISMATCH", text: "the group exists with different settings: use those settings or another name"},
 	CodeMetadataReadOnly:    {name: "METADATA_READ_ONLY", retriable: true, text: "topics and groups cannot be changed at the moment: try again later"},
-	CodeMetadataQuarantined: {name: "METADATA_QUARANTINED", text: "the metadata log failed its checks and is in quarantine: an operator must reconcile it, the broker's /healthz says where to look"},
+	CodeMetadataQuarantined: {name: "METADATA_QUARANTINED", text: "the metadata log is corrupt and in quarantine: an operator must repair it; see the broker's /healthz and docs/operating/corruption.md"},
 	CodeUnknownGroup:        {name: "UNKNOWN_GROUP", text: "the group does not exist: subscribe first"},
-	CodeMutationFenced:      {name: "MUTATION_FENCED", retriable: true, text: "a newer change came first: issue the request again"},
+	CodeMutationFenced:      {name: "MUTATION_FENCED", retriable: true, text: "a newer change superseded the request: retry it"},
 	CodeFeatureNotEnabled:   {name: "FEATURE_NOT_ENABLED", text: "the request needs a higher feature level: upgrade every node, then run mortarmq cluster finalize"},
 
-	CodeBackpressure:         {name: "BACKPRESSURE", retriable: true, text: "the broker has no room for more at the moment: back off and send it again"},
-	CodeQuotaExceeded:        {name: "QUOTA_EXCEEDED", retriable: true, text: "a quota is used up: slow down"},
+	CodeBackpressure:         {name: "BACKPRESSURE", retriable: true, text: "the broker is at a queue, memory or connection limit: back off and retry"},
+	CodeQuotaExceeded:        {name: "QUOTA_EXCEEDED", retriable: true, text: "a quota is exceeded: slow down"},
 	CodeRateLimited:          {name: "RATE_LIMITED", retriable: true, text: "too many requests: back off"},
 	CodeStorageHighWatermark: {name: "STORAGE_HIGH_WATERMARK", retriable: true, text: "the broker's disk is nearly full: free some space; try again later"},
 	CodeMessageExceedsCredit: {name: "MESSAGE_EXCEEDS_CREDIT", text: "the next message is larger than the whole credit window: raise credit_bytes"},
 	CodeNoCredit:             {name: "NO_CREDIT", text: "no credit is left: send CREDIT"},
-	CodeSlowConsumer:         {name: "SLOW_CONSUMER", closes: true, text: "the consumer read nothing for too long: reconnect and read faster"},
+	CodeSlowConsumer:         {name: "SLOW_CONSUMER", closes: true, text: "the consumer stopped reading from its connection: reconnect and read faster"},
 
-	CodeQuorumLost:              {name: "QUORUM_LOST", retriable: true, text: "a majority of the nodes is out of reach: check the followers; try again later"},
-	CodeReadOnlyDegraded:        {name: "READ_ONLY_DEGRADED", retriable: true, text: "no quorum in time, the broker is read-only: try again with the same producer_seq"},
-	CodeInSyncReplicasNotEnough: {name: "IN_SYNC_REPLICAS_NOT_ENOUGH", retriable: true, text: "no follower is near enough: repair a follower; writes resume by themselves"},
-	CodeFollowerLag:             {name: "FOLLOWER_LAG", text: "a follower lags behind: watch its catch-up"},
+	CodeQuorumLost:              {name: "QUORUM_LOST", retriable: true, text: "a majority of the nodes is unreachable: check the followers; try again later"},
+	CodeReadOnlyDegraded:        {name: "READ_ONLY_DEGRADED", retriable: true, text: "no quorum within quorum_timeout_ms, so the broker is read-only: retry with the same producer_seq"},
+	CodeInSyncReplicasNotEnough: {name: "IN_SYNC_REPLICAS_NOT_ENOUGH", retriable: true, text: "no follower has been in sync for follower_hard_gap_ms: restart or repair a follower; writes then resume automatically"},
+	CodeFollowerLag:             {name: "FOLLOWER_LAG", text: "a follower is lagging: monitor its catch-up"},
 	CodeStaleLeaderEpoch:        {name: "STALE_LEADER_EPOCH", text: "this node is not the leader: connect to the leader"},
-	CodeLeaseExpired:            {name: "LEASE_EXPIRED", retriable: true, text: "the leader's lease ran out: try again when there is a leader"},
+	CodeLeaseExpired:            {name: "LEASE_EXPIRED", retriable: true, text: "the leader's lease expired: retry once a leader is elected"},
 	CodeCatchupRequired:         {name: "CATCHUP_REQUIRED", text: "the node must catch up first: wait for it"},
-	CodeLogGap:                  {name: "LOG_GAP", text: "the log has a gap: the node must catch up"},
-	CodeDivergentCommitted:      {name: "DIVERGENT_COMMITTED", text: "logs differ below the commit point, the partition is not served: an operator must reconcile it"},
-	CodeQuorumRecovered:         {name: "QUORUM_RECOVERED", text: "the quorum is back"},
-	CodeUncleanElectionRejected: {name: "UNCLEAN_ELECTION_REJECTED", text: "the election would lose committed records and was refused: bring a node with the data back"},
+	CodeLogGap:                  {name: "LOG_GAP", text: "the node's log has a gap: wait for it to catch up"},
+	CodeDivergentCommitted:      {name: "DIVERGENT_COMMITTED", text: "replicas have conflicting committed records, so the partition is not served: an operator must reconcile them; see docs/operating/corruption.md"},
+	CodeQuorumRecovered:         {name: "QUORUM_RECOVERED", text: "the quorum is restored: no action is needed"},
+	CodeUncleanElectionRejected: {name: "UNCLEAN_ELECTION_REJECTED", text: "the election was refused because it would lose committed records: restart a node that has the data"},
 }
 
 // Known reports whether c is a published code.

@@ -117,13 +117,13 @@ func (c *Config) checkCluster() []error {
 	errs := c.checkTimeouts()
 	if !c.clustered() {
 		if len(c.LeaderPriority) > 0 {
-			errs = append(errs, errors.New("leader_priority is set, but peers is not: a node on its own always leads, leave it out"))
+			errs = append(errs, errors.New("leader_priority is set, but peers is not: remove it for a standalone broker"))
 		}
 		if c.PeerSecretFile != "" {
-			errs = append(errs, errors.New("peer_secret_file is set, but peers is not: leave it out, or name all nodes in peers"))
+			errs = append(errs, errors.New("peer_secret_file is set, but peers is not: leave it out, or list all nodes in peers"))
 		}
 		if c.PeerTLS {
-			errs = append(errs, errors.New("peer_tls is set, but peers is not: leave it out, or name all nodes in peers (clients have tls_cert_file)"))
+			errs = append(errs, errors.New("peer_tls is set, but peers is not: leave it out, or list all nodes in peers (for client TLS, use tls_cert_file)"))
 		}
 		return errs
 	}
@@ -156,7 +156,7 @@ func (c *Config) checkCluster() []error {
 		}
 		if len(open) > 0 {
 			errs = append(errs, fmt.Errorf("%s, which others can reach, and there is no peer_secret_file, so anybody could join the cluster: "+
-				"name a file with a secret that all nodes share (openssl rand -hex 32), or use 127.0.0.1", open[0]))
+				"set it to a file with a secret that all nodes share (openssl rand -hex 32), or use 127.0.0.1", open[0]))
 		}
 	}
 	return errs
@@ -175,7 +175,7 @@ func (c *Config) checkPeers() []error {
 	once := func(i int, key, value string) {
 		at := fmt.Sprintf("peers[%d].%s", i, key)
 		if other, ok := seen[value]; ok {
-			errs = append(errs, fmt.Errorf("%s and %s are both %s: each node has its own", other, at, value))
+			errs = append(errs, fmt.Errorf("%s and %s are both %s: they must be unique", other, at, value))
 			return
 		}
 		seen[value] = at
@@ -194,7 +194,7 @@ func (c *Config) checkPeers() []error {
 		}
 	}
 	if _, port, err := net.SplitHostPort(c.ListenPeer); err == nil && port == "0" {
-		errs = append(errs, fmt.Errorf("listen_peer is %q: the others must know the port, so choose one", c.ListenPeer))
+		errs = append(errs, fmt.Errorf("listen_peer is %q: the other nodes must know the port, so choose one", c.ListenPeer))
 	}
 	return errs
 }
@@ -206,10 +206,10 @@ func checkRemoteAddr(addr string) error {
 	}
 	host, port, _ := net.SplitHostPort(addr) // checked
 	if ip, err := netip.ParseAddr(host); host == "" || (err == nil && ip.IsUnspecified()) {
-		return errors.New("the others can't connect to that: name the host by which they reach it")
+		return errors.New("a wildcard address is not reachable: use the node's host name or IP address")
 	}
 	if port == "0" {
-		return errors.New("the others must know the port: choose one")
+		return errors.New("the other nodes must know the port: choose one")
 	}
 	return nil
 }

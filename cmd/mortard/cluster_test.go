@@ -80,10 +80,10 @@ func TestCheckCluster_SaysWhatIsWrong(t *testing.T) {
 		"one address for two things": {func(c *Config) { c.Peers[1].ClientAddr = c.Peers[1].Addr }, "peers[1].addr and peers[1].client_addr are both"},
 		"no address":                 {func(c *Config) { c.Peers[1].Addr = "" }, `peers[1].addr is "": use host:port`},
 		"no client address":          {func(c *Config) { c.Peers[1].ClientAddr = "" }, `peers[1].client_addr is "": use host:port`},
-		"an address of all":          {func(c *Config) { c.Peers[1].Addr = "0.0.0.0:7189" }, "name the host by which they reach it"},
-		"an address of nobody":       {func(c *Config) { c.Peers[1].ClientAddr = ":7188" }, "name the host by which they reach it"},
-		"port 0":                     {func(c *Config) { c.Peers[1].Addr = "127.0.0.1:0" }, "peers[1].addr is \"127.0.0.1:0\": the others must know the port"},
-		"any port to listen on":      {func(c *Config) { c.ListenPeer = "127.0.0.1:0" }, "listen_peer is \"127.0.0.1:0\": the others must know the port"},
+		"an address of all":          {func(c *Config) { c.Peers[1].Addr = "0.0.0.0:7189" }, "a wildcard address is not reachable"},
+		"an address of nobody":       {func(c *Config) { c.Peers[1].ClientAddr = ":7188" }, "a wildcard address is not reachable"},
+		"port 0":                     {func(c *Config) { c.Peers[1].Addr = "127.0.0.1:0" }, "peers[1].addr is \"127.0.0.1:0\": the other nodes must know the port"},
+		"any port to listen on":      {func(c *Config) { c.ListenPeer = "127.0.0.1:0" }, "listen_peer is \"127.0.0.1:0\": the other nodes must know the port"},
 		"the clients' port":          {func(c *Config) { c.ListenPeer = c.ListenClient }, "listen_client \"127.0.0.1:7188\": use two ports"},
 		"the admin port":             {func(c *Config) { c.ListenPeer = c.ListenAdmin }, "listen_admin \"127.0.0.1:7190\": use two ports"},
 		"a leader that isn't":        {func(c *Config) { c.LeaderPriority = []int{0, 3} }, "leader_priority[1] is 3, which is not the node_id"},
@@ -212,7 +212,7 @@ func TestPeerCounters_NameNodesAsPeopleKnowThem(t *testing.T) {
 	for _, c := range list {
 		key := c.Name + " " + c.Peer + " " + c.Lane
 		if _, twice := got[key]; twice {
-			t.Errorf("%s is there twice", key)
+			t.Errorf("%s appears twice", key)
 		}
 		got[key] = c.Value
 	}

@@ -167,7 +167,7 @@ func (c *Config) Validate() error {
 	for _, l := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_ws", c.ListenWS}} {
 		check(c.accessUnknown || len(c.AuthTokenDigests) > 0 || c.knowsClients() || isLoopback(l.addr) || checkAddr(l.addr) != nil,
 			"%s is %q, which others can reach, and auth_token_digests is empty, so anybody could use the broker: "+
-				"add a digest (mortarmq hash-token prints it), have clients show certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1", l.key, l.addr)
+				"add a digest (mortarmq hash-token prints it), require client certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1", l.key, l.addr)
 	}
 	errs = append(errs, c.checkCluster()...)
 	options := c.engineOptions(nil)

@@ -111,7 +111,7 @@ func TestParse_ConfigFileFromTheEnvironment(t *testing.T) {
 // What was meant to protect the broker, and is wrong, isn't said to be missing, too.
 func TestParse_AWrongKeyOrValueIsOneProblem(t *testing.T) {
 	for text, want := range map[string]string{
-		`{"auth_token_digests": "` + strings.Repeat("ab", 32) + `"}`:                      "auth_token_digests is no such list",
+		`{"auth_token_digests": "` + strings.Repeat("ab", 32) + `"}`:                      "auth_token_digests has the wrong type",
 		`{"auth_token_digest": ["` + strings.Repeat("ab", 32) + `"]}`:                     "did you mean auth_token_digests?",
 		`{"listen_client": 7188}`:                                                         "listen_client is 7188",
 		`{"listen": "127.0.0.1:7188"}`:                                                    "did you mean listen_client?",
@@ -150,7 +150,7 @@ func TestParse_ReportsEveryProblemOfTheFileAtOnce(t *testing.T) {
 	for _, part := range []string{
 		"unknown key: listen_https (did you mean listen_", "unknown key: NODE_ID (did you mean node_id?)",
 		`delivery_max_attempts is "five": use a whole number`, "credit_initial_count is 1.5", "metrics_enabled is null",
-		"unknown key: zzzzzzzzzzzzzzzzzzzz (the keys are node_id,", "peers: unknown key: address (did you mean addr?)", "data_dir is there twice", path,
+		"unknown key: zzzzzzzzzzzzzzzzzzzz (the keys are node_id,", "peers: unknown key: address (did you mean addr?)", "data_dir appears twice", path,
 		"shards is 65", "log_level is \"loud\"", "event_loops is 0", "--poll-max-wait-ms",
 	} {
 		if !strings.Contains(err.Error(), part) {
@@ -194,8 +194,8 @@ func TestParse_BrokenFiles(t *testing.T) {
 		"[]":                                  "one JSON object",
 		"{\n\n\"node_id\": 1,,":               "line 3",
 		`{"node_id": 1`:                       "ends too early",
-		`{"listen_client": "127.0.0.1:1"} x`:  "something follows",
-		`{"listen_client": "127.0.0.1:1"} {}`: "something follows",
+		`{"listen_client": "127.0.0.1:1"} x`:  "unexpected text after",
+		`{"listen_client": "127.0.0.1:1"} {}`: "unexpected text after",
 	} {
 		_, err := parse([]string{"--config", configFile(t, text)}, env(), os.Stderr)
 		if err == nil || !strings.Contains(err.Error(), part) || strings.Contains(err.Error(), "auth_token_digests") {

@@ -43,7 +43,7 @@ func (c *Config) parseFile(text []byte) error {
 			continue
 		}
 		if seen[key] {
-			errs = append(errs, fmt.Errorf("%s is there twice: keep one", key))
+			errs = append(errs, fmt.Errorf("%s appears twice: keep one", key))
 		}
 		seen[key] = true
 		about := key
@@ -62,7 +62,7 @@ func (c *Config) parseFile(text []byte) error {
 		return syntaxError(text, err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		errs = append(errs, errors.New("something follows the JSON object: remove it"))
+		errs = append(errs, errors.New("unexpected text after the JSON object: remove it"))
 	}
 	return errors.Join(errs...)
 }

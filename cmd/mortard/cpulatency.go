@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // systemLatency as cpu_latency_us leaves idle processors to the system's settings.
@@ -48,7 +50,7 @@ func keepLatency(ctx context.Context, micros int64, log *slog.Logger) {
 	}
 	k := &latencyKeeper{open: openLatency, micros: int32(micros), log: log}
 	if err := k.hold(); err != nil {
-		log.Warn("cpu_latency_us has no effect: see docs/operations.md for how to give the broker's user access", "error", err)
+		log.Warn("cpu_latency_us has no effect; see docs/operating/sizing.md for the access that it needs", logevent.BrokerCPULatencyFailed.Attr(), "error", err)
 		return
 	}
 	go k.run(ctx)
@@ -84,7 +86,7 @@ func (k *latencyKeeper) tick(switches int64) {
 		}
 	case k.held == nil:
 		if err := k.hold(); err != nil {
-			k.log.Warn("idle processors may sleep deeply again", "error", err)
+			k.log.Warn("cannot apply cpu_latency_us; idle CPUs may enter deep sleep", logevent.BrokerCPULatencyFailed.Attr(), "error", err)
 		}
 		fallthrough
 	default:

@@ -86,13 +86,13 @@ func clusterHealth(st *engine.NodeStatus, serving string) (ok bool, state string
 func roleHealth(st *engine.NodeStatus, serving string) (ok bool, state string) {
 	switch {
 	case st.Frozen:
-		return false, "this node has not run for a while: it was suspended, or its disk hangs"
+		return false, "this node is unresponsive: the process was suspended or its disk hangs"
 	case st.Failed:
 		return false, "this node's disk has failed, or data on it can't be served: it neither leads nor votes until it is restarted; see its log"
 	case st.Stalled:
-		return false, "this node's disk has not completed a write for long"
+		return false, "this node's disk is stalled: a write has not completed"
 	case st.Diverged:
-		return false, "this node and its leader have committed different things (0x6009): see docs/operations.md"
+		return false, "this node and its leader have conflicting committed records (0x6009): see docs/operating/corruption.md"
 	case st.Serving:
 		return true, fmt.Sprintf("leader of epoch %d, quorum %s, %s", st.Epoch, quorum(st.Quorum), serving)
 	case st.Role == "leader":

@@ -161,7 +161,7 @@ func (inv *invocation) checkVariables(environ []string) []error {
 			errs = append(errs, fmt.Errorf("unknown variable: %s (did you mean %s%s?)", name, variablePrefix, strings.ToUpper(near)))
 			continue
 		}
-		inv.warnings = append(inv.warnings, fmt.Sprintf("nothing reads the variable %s: mortard --help lists the settings", name))
+		inv.warnings = append(inv.warnings, fmt.Sprintf("ignoring unknown variable %s: mortard --help lists the settings", name))
 	}
 	return errs
 }

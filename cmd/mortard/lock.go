@@ -33,7 +33,7 @@ func lockDir(dir string) (*dirLock, error) {
 	path := filepath.Join(dir, lockName)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("data_dir: %w: user %d, who runs the broker, must be able to write to that directory and all that is in it", err, os.Geteuid())
+		return nil, fmt.Errorf("data_dir: %w: the broker's user (uid %d) needs write access to the directory and its contents", err, os.Geteuid())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("data_dir: %w", err)
@@ -82,8 +82,8 @@ func (l *dirLock) gone() error {
 	if there, err := os.Stat(l.path); err == nil && os.SameFile(ours, there) || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return fmt.Errorf("data_dir: %s was removed or moved away while the broker ran: it has ended at once, and what was published since is lost; "+
-		"start it again when the directory is as it should be", filepath.Dir(l.path))
+	return fmt.Errorf("data_dir: %s was removed or moved away while in use: the broker has exited, and messages published since then are lost; "+
+		"restore the directory before you restart it", filepath.Dir(l.path))
 }
 
 // watch cancels, with the reason, when the directory is gone: at once where inotify tells, otherwise within a second.

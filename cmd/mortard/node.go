@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/net/peer"
@@ -37,7 +38,7 @@ func openNode(ctx context.Context, c *Config, healthy func() bool, log *slog.Log
 		return nil, err
 	}
 	if info, err := os.Stat(c.PeerSecretFile); err == nil && info.Mode()&0o004 != 0 {
-		log.Warn("every user of this machine can read the peers' secret: chmod o-r", "peer_secret_file", c.PeerSecretFile)
+		log.Warn("the peer secret is world-readable; run chmod o-r on it", logevent.ConfigSecretReadable.Attr(), "peer_secret_file", c.PeerSecretFile)
 	}
 	in := new(inbound)
 	t, err := peer.New(peer.Options{
@@ -77,8 +78,8 @@ func (c *Config) openError(err error) error {
 		return fmt.Errorf("opening %s: %w", c.DataDir, err)
 	}
 	owner := nodeName(replica.NodeID(other.Node))
-	return fmt.Errorf("data_dir: %s is that of node %s, and this is node %d: a data directory can't be handed on; "+
-		"name this node's own, or an empty one, or set node_id to %s if that is who this node is", c.DataDir, owner, c.NodeID, owner)
+	return fmt.Errorf("data_dir: %s belongs to node %s, and this is node %d: nodes cannot exchange data directories; "+
+		"use this node's directory or an empty one, or set node_id to %s if the id is wrong", c.DataDir, owner, c.NodeID, owner)
 }
 
 func ms(n int64) time.Duration { return time.Duration(n) * time.Millisecond }

@@ -33,11 +33,11 @@ func TestHealth_OnlyANodeThatCountsIsHealthy(t *testing.T) {
 		{"follower that was away", engine.NodeStatus{Role: "follower", Epoch: 7, Behind: true, LeaderName: "2", LeaderAddr: "a:1"},
 			false, "catching up as a voter: follows node 2 in epoch 7"},
 		{"node that was suspended", engine.NodeStatus{Role: "leader", Serving: true, Frozen: true, Epoch: 7, LeaderName: "0", LeaderAddr: "a:1"},
-			false, "this node has not run for a while: it was suspended, or its disk hangs"},
+			false, "this node is unresponsive: the process was suspended or its disk hangs"},
 		{"follower whose disk hangs", engine.NodeStatus{Role: "follower", Epoch: 7, Stalled: true, LeaderName: "2", LeaderAddr: "a:1"},
-			false, "this node's disk has not completed a write for long"},
+			false, "this node's disk is stalled: a write has not completed"},
 		{"follower that has committed something else", engine.NodeStatus{Role: "follower", Epoch: 7, Diverged: true, LeaderName: "2", LeaderAddr: "a:1"},
-			false, "this node and its leader have committed different things (0x6009): see docs/operations.md"},
+			false, "this node and its leader have conflicting committed records (0x6009): see docs/operating/corruption.md"},
 		{"leader that knows of full disks", engine.NodeStatus{Role: "leader", Serving: true, Epoch: 7, LeaderAddr: "a:1", FullDisks: engine.FullDisks{1, 3}},
 			true, "leader of epoch 7, quorum healthy, serving; disks nearly full: 0, 2"},
 		{"follower with a full disk", engine.NodeStatus{Role: "follower", Epoch: 7, Behind: true, LeaderName: "2", LeaderAddr: "a:1", FullDisks: engine.FullDisks{1}},
@@ -79,7 +79,7 @@ func TestOpenNode_AnotherNodesDirectoryIsNamed(t *testing.T) {
 		}
 		c.NodeID, c.Peers[1].NodeID = 1, 1
 		_, err = openNode(t.Context(), &c, nil, log)
-		if want := fmt.Sprintf("is that of node %d, and this is node 1", owner); err == nil || !strings.Contains(err.Error(), want) {
+		if want := fmt.Sprintf("belongs to node %d, and this is node 1", owner); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}

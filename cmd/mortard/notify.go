@@ -23,12 +23,12 @@ func notify(state string) error {
 	}
 	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Net: "unixgram", Name: name}) // a leading @ is an abstract name
 	if err != nil {
-		return fmt.Errorf("telling systemd %s: %w", state, err)
+		return fmt.Errorf("sending %s to systemd: %w", state, err)
 	}
 	_, err = conn.Write([]byte(state))
 	_ = conn.Close() // a datagram is on its way or not
 	if err != nil {
-		return fmt.Errorf("telling systemd %s: %w", state, err)
+		return fmt.Errorf("sending %s to systemd: %w", state, err)
 	}
 	return nil
 }

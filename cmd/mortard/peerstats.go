@@ -20,15 +20,15 @@ func peerCounters(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 			connected = 1
 		}
 		for _, c := range []admin.Counter{
-			{Name: "mortarmq_peer_connected", Help: "1 while there is a connection.", Gauge: true, Value: connected},
-			{Name: "mortarmq_peer_connections_total", Help: "Connections that were made.", Value: float64(s.Connects)},
+			{Name: "mortarmq_peer_connected", Help: "1 while the lane (control, log or bulk) to the peer is connected.", Gauge: true, Value: connected},
+			{Name: "mortarmq_peer_connections_total", Help: "Connections established. A steady rise indicates an unstable network.", Value: float64(s.Connects)},
 			{Name: "mortarmq_peer_sent_bytes_total", Help: "Bytes sent to the node.", Value: float64(s.SentBytes)},
 			{Name: "mortarmq_peer_received_bytes_total", Help: "Bytes received from the node.", Value: float64(s.ReceivedBytes)},
 			{Name: "mortarmq_peer_sent_frames_total", Help: "Frames sent to the node.", Value: float64(s.SentFrames)},
 			{Name: "mortarmq_peer_received_frames_total", Help: "Frames received from the node.", Value: float64(s.ReceivedFrames)},
 			{Name: "mortarmq_peer_queued_bytes", Help: "Bytes waiting to be sent to the node.", Gauge: true, Value: float64(s.QueuedBytes)},
-			{Name: "mortarmq_peer_refused_total", Help: "Frames that were not queued, for lack of a connection or of room.", Value: float64(s.Refused)},
-			{Name: "mortarmq_peer_round_trip_seconds", Help: "Last round trip that was measured.", Gauge: true, Value: s.RoundTrip.Seconds()},
+			{Name: "mortarmq_peer_refused_total", Help: "Frames not queued because the lane was disconnected or full. Replication resends them.", Value: float64(s.Refused)},
+			{Name: "mortarmq_peer_round_trip_seconds", Help: "Latest round-trip time, measured while the lane is idle.", Gauge: true, Value: s.RoundTrip.Seconds()},
 		} {
 			c.Peer, c.Lane = nodeName(s.Peer), s.Lane.String()
 			list = append(list, c)
@@ -42,8 +42,8 @@ func peerCounters(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 func replicaCounters(shard int, list []engine.ReplicaStats) (counters []admin.Counter) {
 	for i := range list {
 		for _, c := range []admin.Counter{
-			{Name: "mortarmq_replica_flush_seconds", Help: "About how long rounds take until the node has them on its disk.", Gauge: true, Value: list[i].Pace.Seconds()},
-			{Name: "mortarmq_replica_lag_bytes", Help: "Bytes of rounds that the node has not on its disk yet.", Gauge: true, Value: float64(list[i].LagBytes)},
+			{Name: "mortarmq_replica_flush_seconds", Help: "Running median of the time until a round is durable on the node. The leader reports all nodes, a follower only itself.", Gauge: true, Value: list[i].Pace.Seconds()},
+			{Name: "mortarmq_replica_lag_bytes", Help: "Journal bytes not yet durable on the node. The leader reports all nodes, a follower only itself.", Gauge: true, Value: float64(list[i].LagBytes)},
 		} {
 			c.Shard, c.Peer = strconv.Itoa(shard), nodeName(list[i].Node)
 			counters = append(counters, c)
@@ -52,7 +52,7 @@ func replicaCounters(shard int, list []engine.ReplicaStats) (counters []admin.Co
 	return counters
 }
 
-const diskFullHelp = "1 while the node's disk has no room for messages."
+const diskFullHelp = "1 while the node's disk is too full to accept messages. The leader reports all nodes; a standalone broker omits the peer label."
 
 // diskCounters tells /metrics whose disks are nearly full.
 func diskCounters(disks []engine.DiskStats) (counters []admin.Counter) {

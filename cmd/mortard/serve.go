@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
@@ -26,7 +27,7 @@ const timerSlack = time.Nanosecond
 
 // How long the steps of an orderly end may take. Acknowledged data is safe however they end.
 const (
-	drainTimeout = 10 * time.Second // answering and closing the clients
+	drainTimeout = 10 * time.Second // answering and client connections did not close cleanly
 	closeTimeout = 60 * time.Second // writing out and checkpointing
 	adminTimeout = 2 * time.Second  // requests of the admin port in progress
 )
@@ -51,7 +52,7 @@ func serve(ctx context.Context, inv *invocation, stdout, stderr io.Writer) error
 	}
 	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level}))
 	for _, text := range inv.warnings {
-		log.Warn(text)
+		log.Warn(text, logevent.ConfigWarning.Attr())
 	}
 	b := &broker{config: &inv.config, log: log, source: newSource(&inv.config)}
 	err = b.start(ctx)
@@ -64,10 +65,10 @@ func serve(ctx context.Context, inv *invocation, stdout, stderr io.Writer) error
 		go b.lock.watch(there, cancel)
 		<-there.Done()
 		if err := b.lock.gone(); err != nil {
-			log.Error("the data directory is gone", "error", err)
+			log.Error("the data directory is gone", logevent.BrokerDataDirGone.Attr(), "error", err)
 			return err // an orderly end would write to it
 		}
-		log.Info("stopping", "reason", context.Cause(ctx))
+		log.Info("stopping", logevent.BrokerStopping.Attr(), "reason", context.Cause(ctx))
 		b.notify(stateStopping)
 	}
 	return errors.Join(err, b.stop())
@@ -92,22 +93,22 @@ func (b *broker) start(ctx context.Context) error {
 		return err
 	}
 	if err := ring.SetTimerSlack(timerSlack); err != nil {
-		b.log.Debug("timers stay as precise as they are", "error", err)
+		b.log.Debug("cannot reduce the timer slack", "error", err)
 	}
 	setProcs(c.Shards)
 	keepLatency(ctx, c.CPULatencyUs, b.log)
-	b.log.Info("starting", "version", version.Name(), "commit", version.Commit(), "data_dir", c.DataDir, "pid", os.Getpid())
+	b.log.Info("starting", logevent.BrokerStarting.Attr(), "version", version.Name(), "commit", version.Commit(), "data_dir", c.DataDir, "pid", os.Getpid())
 	if b.lock.holdsNothing() {
-		b.log.Info("nothing was ever stored in the data directory: if there should be something, is its device mounted?", "data_dir", c.DataDir)
+		b.log.Info("the data directory is empty; if it should hold data, check that its volume is mounted", logevent.BrokerDataDirEmpty.Attr(), "data_dir", c.DataDir)
 	}
 	if q, ok := quota(os.DirFS("/")); ok {
-		b.log.Warn("processor time is limited: once a period's share is used up the broker stands still until the next one, "+
-			"which producers and consumers see as latency; remove the limit, or raise it well above what the broker uses",
+		b.log.Warn("a CPU limit throttles the broker whenever it uses up its quota, "+
+			"which adds latency; remove the limit or raise it well above normal use", logevent.BrokerCPUQuota.Attr(),
 			"processors", q.processors(), "period", q.period, "cgroup", q.group)
 	}
 	if c.ListenAdmin != off {
 		if !isLoopback(c.ListenAdmin) {
-			b.log.Warn("the admin port has no authentication and others can reach it", "listen_admin", c.ListenAdmin)
+			b.log.Warn("the admin port has no authentication and is reachable from the network", logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
 		}
 		a := admin.New(admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log})
 		if err := a.Start(ctx); err != nil {
@@ -146,13 +147,13 @@ func (b *broker) start(ctx context.Context) error {
 	b.client = srv
 	b.source.client.Store(srv)
 	if len(digests) == 0 && !c.knowsClients() {
-		b.log.Warn("no tokens are configured: any client on this machine may do anything", "key", "auth_token_digests")
+		b.log.Warn("no tokens are configured: any local client has full access", logevent.ConfigNoTokens.Attr(), "key", "auth_token_digests")
 	}
 	attrs := []any{"client", srv.Addr().String(), "admin", b.adminAddr(), "took", time.Since(began).Round(time.Millisecond)}
 	if ws := srv.WSAddr(); ws != nil {
 		attrs = append(attrs, "ws", ws.String())
 	}
-	b.log.Info("ready", attrs...)
+	b.log.Info("ready", append(attrs, logevent.BrokerReady.Attr())...)
 	if b.node == nil { // one of a cluster tells by itself
 		go tellState(ctx, b.log, b.source.Healthy)
 	}
@@ -190,7 +191,7 @@ func tellState(ctx context.Context, log *slog.Logger, healthy func() (ok bool, s
 		if ok && strings.HasSuffix(state, ", serving") {
 			level = slog.LevelInfo
 		}
-		log.Log(ctx, level, "the broker's state has changed", "state", state)
+		log.Log(ctx, level, "broker state changed", logevent.BrokerStateChanged.Attr(), "state", state)
 	}
 }
 
@@ -266,7 +267,7 @@ func (b *broker) announce(stdout io.Writer, path string) error {
 // notify is notify whose failure does not matter to the broker.
 func (b *broker) notify(state string) {
 	if err := notify(state); err != nil {
-		b.log.Warn("the service manager can't be told", "error", err)
+		b.log.Warn("cannot notify the service manager", logevent.BrokerNotifyFailed.Attr(), "error", err)
 	}
 }
 
@@ -284,7 +285,7 @@ func (b *broker) stop() error {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 		if err := b.client.Shutdown(ctx); err != nil {
-			b.log.Warn("closing the clients", "error", err) // theirs, not ours: they reconnect
+			b.log.Warn("client connections did not close cleanly", logevent.BrokerDrainFailed.Attr(), "error", err) // theirs, not ours: they reconnect
 		}
 		cancel()
 	}
@@ -310,7 +311,7 @@ func (b *broker) stop() error {
 	}
 	err := errors.Join(errs...)
 	if err == nil && b.client != nil {
-		b.log.Info("stopped", "took", time.Since(began).Round(time.Millisecond))
+		b.log.Info("stopped", logevent.BrokerStopped.Attr(), "took", time.Since(began).Round(time.Millisecond))
 	}
 	return err
 }

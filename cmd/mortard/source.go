@@ -103,34 +103,34 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 func networkCounters(n *client.Stats) []admin.Counter {
 	return []admin.Counter{
 		{Name: "mortarmq_network_accepted_total", Help: "Connections accepted.", Value: float64(n.Accepted)},
-		{Name: "mortarmq_network_rejected_total", Help: "Connections closed because there were too many.", Value: float64(n.Rejected)},
+		{Name: "mortarmq_network_rejected_total", Help: "Connections refused at the connection limit.", Value: float64(n.Rejected)},
 		{Name: "mortarmq_network_auth_failures_total", Help: "CONNECTs with a wrong token.", Value: float64(n.AuthFailures)},
-		{Name: "mortarmq_network_tls_failures_total", Help: "TLS handshakes that have failed.", Value: float64(n.TLSFailures)},
-		{Name: "mortarmq_network_slow_closed_total", Help: "Connections closed because they did not read.", Value: float64(n.SlowClosed)},
-		{Name: "mortarmq_network_busy_total", Help: "Publishes refused because the connection had too many unanswered ones.", Value: float64(n.Busy)},
+		{Name: "mortarmq_network_tls_failures_total", Help: "Failed TLS handshakes.", Value: float64(n.TLSFailures)},
+		{Name: "mortarmq_network_slow_closed_total", Help: "Connections closed because the client stopped reading (0x4007).", Value: float64(n.SlowClosed)},
+		{Name: "mortarmq_network_busy_total", Help: "Publishes refused because the connection had too many in flight (0x4001).", Value: float64(n.Busy)},
 		{Name: "mortarmq_network_received_bytes_total", Help: "Bytes received from clients.", Value: float64(n.BytesIn)},
 		{Name: "mortarmq_network_sent_bytes_total", Help: "Bytes sent to clients.", Value: float64(n.BytesOut)},
-		{Name: "mortarmq_network_partial_frame_bytes", Help: "Memory of incomplete frames.", Gauge: true, Value: float64(n.PartialBytes)},
-		{Name: "mortarmq_network_large_frame_bytes", Help: "Memory of large frames on their way to the journal.", Gauge: true, Value: float64(n.OwnedBytes)},
+		{Name: "mortarmq_network_partial_frame_bytes", Help: "Memory held by incomplete frames: at most 512 MiB, plus 32 MiB for unauthenticated connections.", Gauge: true, Value: float64(n.PartialBytes)},
+		{Name: "mortarmq_network_large_frame_bytes", Help: "Memory held by large frames that await the journal: at most 512 MiB.", Gauge: true, Value: float64(n.OwnedBytes)},
 	}
 }
 
 func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 	list := []admin.Counter{
-		{Name: "mortarmq_shard_rounds_total", Help: "Journal rounds committed.", Value: float64(s.Rounds)},
-		{Name: "mortarmq_shard_records_total", Help: "Records committed.", Value: float64(s.Records)},
+		{Name: "mortarmq_shard_rounds_total", Help: "Rounds (group-commit batches) committed to the journal.", Value: float64(s.Rounds)},
+		{Name: "mortarmq_shard_records_total", Help: "Records committed, including ledger and metadata records. Divide by rounds for the batch size.", Value: float64(s.Records)},
 		{Name: "mortarmq_shard_round_bytes_total", Help: "Bytes of committed rounds, padding included.", Value: float64(s.RoundBytes)},
-		{Name: "mortarmq_shard_duplicates_total", Help: "Publishes recognised as sent before.", Value: float64(s.Duplicates)},
-		{Name: "mortarmq_shard_producers_evicted_total", Help: "Windows of producers that were dropped for want of memory.", Value: float64(s.Evicted)},
-		{Name: "mortarmq_shard_refused_total", Help: "Publishes answered with an error.", Value: float64(s.Refused)},
-		{Name: "mortarmq_shard_queued_bytes", Help: "Publishes waiting for the shard.", Gauge: true, Value: float64(s.QueuedBytes)},
-		{Name: "mortarmq_shard_pending_bytes", Help: "Committed bytes waiting for their segments.", Gauge: true, Value: float64(s.PendingBytes)},
-		{Name: "mortarmq_shard_memory_bytes", Help: "Off-heap memory in use.", Gauge: true, Value: float64(s.MemoryBytes)},
+		{Name: "mortarmq_shard_duplicates_total", Help: "Resent publishes that were deduplicated.", Value: float64(s.Duplicates)},
+		{Name: "mortarmq_shard_producers_evicted_total", Help: "Producer deduplication windows evicted at the 32 MiB limit. A resend by such a producer may be stored twice.", Value: float64(s.Evicted)},
+		{Name: "mortarmq_shard_refused_total", Help: "Publishes refused with an error.", Value: float64(s.Refused)},
+		{Name: "mortarmq_shard_queued_bytes", Help: "Bytes of publishes queued for the shard. Above 64 MiB, publishes fail with 0x4001.", Gauge: true, Value: float64(s.QueuedBytes)},
+		{Name: "mortarmq_shard_pending_bytes", Help: "Committed bytes that await segment writeback. Publishers wait above half of memory_bytes.", Gauge: true, Value: float64(s.PendingBytes)},
+		{Name: "mortarmq_shard_memory_bytes", Help: "Off-heap memory in use: at most memory_bytes.", Gauge: true, Value: float64(s.MemoryBytes)},
 	}
 	list = append(list, []admin.Counter{
-		{Name: "mortarmq_scrub_bytes_total", Help: "Bytes of full segments that were read in the background and are what was written.", Value: float64(s.Scrub.Bytes)},
-		{Name: "mortarmq_scrub_damaged_total", Help: "Damaged segments that were found so.", Value: float64(s.Scrub.Damaged)},
-		{Name: "mortarmq_scrub_failed_total", Help: "Segments that could not be read so.", Value: float64(s.Scrub.Failed)},
+		{Name: "mortarmq_scrub_bytes_total", Help: "Segment bytes verified by the background scrubber.", Value: float64(s.Scrub.Bytes)},
+		{Name: "mortarmq_scrub_damaged_total", Help: "Corrupt segments found by the scrubber.", Value: float64(s.Scrub.Damaged)},
+		{Name: "mortarmq_scrub_failed_total", Help: "Segments that the scrubber could not read.", Value: float64(s.Scrub.Failed)},
 	}...)
 	if s.FreeBytes >= 0 {
 		list = append(list, admin.Counter{Name: "mortarmq_shard_free_bytes", Help: "Free bytes of the file system.", Gauge: true, Value: float64(s.FreeBytes)})
@@ -146,8 +146,8 @@ func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 func ringCounters(name string, r *ring.Stats) []admin.Counter {
 	prefix := "mortarmq_" + name + "_ring_"
 	return []admin.Counter{
-		{Name: prefix + "syscalls_total", Help: "System calls of disk operations.", Value: float64(r.Syscalls)},
-		{Name: prefix + "sqes_total", Help: "Entries handed to io_uring.", Value: float64(r.SQEs)},
+		{Name: prefix + "syscalls_total", Help: "System calls for disk I/O.", Value: float64(r.Syscalls)},
+		{Name: prefix + "sqes_total", Help: "Entries submitted to io_uring.", Value: float64(r.SQEs)},
 		{Name: prefix + "flushes_total", Help: "Successful flushes.", Value: float64(r.Flushes)},
 		{Name: prefix + "read_bytes_total", Help: "Bytes read.", Value: float64(r.BytesRead)},
 		{Name: prefix + "written_bytes_total", Help: "Bytes written.", Value: float64(r.BytesWritten)},

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
@@ -25,7 +26,7 @@ func (c *Config) tlsConfig(log *slog.Logger) (*tls.Config, error) {
 		return nil, nil
 	}
 	if c.TLSCertFile == "" || c.TLSKeyFile == "" {
-		return nil, errors.New("tls_cert_file and tls_key_file go together: name both")
+		return nil, errors.New("tls_cert_file and tls_key_file go together: set both")
 	}
 	own := &certificate{certFile: c.TLSCertFile, keyFile: c.TLSKeyFile, log: log}
 	if err := own.load(); err != nil {
@@ -41,7 +42,7 @@ func (c *Config) tlsConfig(log *slog.Logger) (*tls.Config, error) {
 	}
 	t.ClientCAs, t.ClientAuth = x509.NewCertPool(), tls.RequireAndVerifyClientCert
 	if !t.ClientCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("tls_client_ca_file: there is no certificate in PEM in %s", c.TLSClientCAFile)
+		return nil, fmt.Errorf("tls_client_ca_file: no PEM certificate found in %s", c.TLSClientCAFile)
 	}
 	return t, nil
 }
@@ -70,9 +71,9 @@ func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.looked = time.Now()
 	if c.times() != c.changed {
 		if err := c.load(); err != nil {
-			c.log.Error("the new certificate can't be used; the one from before is", "error", err)
+			c.log.Error("TLS certificate reload failed; keeping the previous certificate", logevent.CertificateReloadFailed.Attr(), "error", err)
 		} else {
-			c.log.Info("the certificate was read again", "tls_cert_file", c.certFile)
+			c.log.Info("TLS certificate reloaded", logevent.CertificateReloaded.Attr(), "tls_cert_file", c.certFile)
 		}
 	}
 	return c.current, nil
@@ -83,7 +84,7 @@ func (c *certificate) load() error {
 	times := c.times()
 	pair, err := textio.LoadKeyPair(c.certFile, c.keyFile)
 	if err != nil {
-		return fmt.Errorf("tls_cert_file is %s and tls_key_file %s: name a certificate and the private key that belongs to it, both in PEM: %w",
+		return fmt.Errorf("tls_cert_file is %s and tls_key_file %s: expected a PEM certificate and its matching private key: %w",
 			c.certFile, c.keyFile, err)
 	}
 	c.current, c.changed, c.looked = &pair, times, time.Now()

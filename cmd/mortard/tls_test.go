@@ -21,11 +21,11 @@ func TestTLSConfig_SaysWhatIsWrong(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, c := range map[string]Config{
-		"go together":                                {TLSCertFile: cert},
-		"need tls_cert_file":                         {TLSOptional: true},
-		"tls_key_file " + otherKey:                   {TLSCertFile: cert, TLSKeyFile: otherKey},
-		"tls_cert_file is /none":                     {TLSCertFile: "/none", TLSKeyFile: key},
-		"there is no certificate in PEM in " + empty: {TLSCertFile: cert, TLSKeyFile: key, TLSClientCAFile: empty},
+		"go together":                          {TLSCertFile: cert},
+		"need tls_cert_file":                   {TLSOptional: true},
+		"tls_key_file " + otherKey:             {TLSCertFile: cert, TLSKeyFile: otherKey},
+		"tls_cert_file is /none":               {TLSCertFile: "/none", TLSKeyFile: key},
+		"no PEM certificate found in " + empty: {TLSCertFile: cert, TLSKeyFile: key, TLSClientCAFile: empty},
 	} {
 		if _, err := c.tlsConfig(nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
@@ -59,7 +59,7 @@ func TestCertificate_HalfARenewalChangesNothing(t *testing.T) {
 			t.Errorf("after %d files: %v, the one from before: %v", i+1, err, got == first)
 		}
 	}
-	if !strings.Contains(logs.String(), "can't be used") || !strings.Contains(logs.String(), "was read again") {
+	if !strings.Contains(logs.String(), "reload failed") || !strings.Contains(logs.String(), "certificate reloaded") {
 		t.Errorf("the log says\n%s", logs.String())
 	}
 }

@@ -76,7 +76,7 @@ func (s *setting) setJSON(c *Config, raw json.RawMessage) error {
 			return fmt.Errorf("%s: unknown key: %s%s: %s", s.key, key, hint, s.wants(c))
 		}
 		if s.key == "auth_token_digests" { // it may be a token that was put there by mistake
-			return fmt.Errorf("%s is no such list: %s", s.key, s.wants(c))
+			return fmt.Errorf("%s has the wrong type: %s", s.key, s.wants(c))
 		}
 		return fmt.Errorf("%s is %s: %s", s.key, shorten(string(raw)), s.wants(c))
 	}

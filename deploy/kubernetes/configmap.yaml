@@ -1,6 +1,5 @@
-# One configuration per pod, by the pod's name: mortard reads the one with its own. They differ in node_id only. In another
-# namespace than mortarmq, replace ".mortarmq.svc". Clients outside of the cluster need other client_addrs, which reach each
-# pod from where they are.
+# One configuration per pod, selected by pod name. They differ only in node_id. In another namespace, replace ".mortarmq.svc".
+# Clients outside Kubernetes need a client_addr for each pod that they can reach.
 apiVersion: v1
 kind: ConfigMap
 metadata:

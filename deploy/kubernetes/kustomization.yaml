@@ -1,5 +1,5 @@
 # kubectl apply -k deploy/kubernetes
-# docs/operations.md says what has to be filled in first: the secret, the digest of the clients' token, the image.
+# First fill in the peer secret, the token digest and the image: see docs/operating/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: mortarmq

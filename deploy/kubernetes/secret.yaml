@@ -1,6 +1,6 @@
-# The secret that the nodes share. Better than to write it here:
+# The nodes' shared secret. The placeholder is too short and is refused. Rather than store a secret here, remove this file from
+# kustomization.yaml and run:
 #   kubectl -n mortarmq create secret generic mortarmq-peers --from-literal=secret="$(openssl rand -hex 32)"
-# and to take this file out of kustomization.yaml. As it stands the nodes refuse it: it is too short.
 apiVersion: v1
 kind: Secret
 metadata:

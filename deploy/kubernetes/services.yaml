@@ -1,4 +1,4 @@
-# Gives each pod a name of its own, ready or not: nodes must find each other before any of them can serve.
+# Gives each pod its own DNS name, ready or not: nodes must find each other before any of them can serve.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,7 +18,7 @@ spec:
       port: 7189
       targetPort: peer
 ---
-# Where clients begin. Any node will do: a follower tells them the leader's client_addr.
+# The bootstrap address for clients. A follower redirects them to the leader's client_addr.
 apiVersion: v1
 kind: Service
 metadata:

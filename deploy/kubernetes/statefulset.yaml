@@ -29,7 +29,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "7190"
     spec:
-      # Draining clients and closing in order may take 72 s (10 + 60 + 2).
+      # A graceful shutdown takes up to 72 s (10 + 60 + 2).
       terminationGracePeriodSeconds: 90
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -92,7 +92,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Nobody is killed before the admin port is there, which comes before the recovery.
+          # The admin port opens before recovery starts, so a long recovery does not fail this probe.
           startupProbe:
             tcpSocket:
               port: admin

@@ -230,7 +230,7 @@ func DecodeBulk(k Kind, b []byte) (f BulkFrame, payload []byte, err error) {
 	case r.bad:
 		return nil, nil, malformed(k, "its fields are out of range or it is too short")
 	case !HasPayload(k) && len(r.b) > 0:
-		return nil, nil, malformed(k, fmt.Sprintf("there are %d bytes behind its fields", len(r.b)))
+		return nil, nil, malformed(k, fmt.Sprintf("it has %d trailing bytes", len(r.b)))
 	case !HasPayload(k):
 		return f, nil, nil
 	case len(r.b) == 0 && !(snapshot && s.Total == 0):

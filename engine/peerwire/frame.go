@@ -146,9 +146,9 @@ type Header struct {
 
 // What a header can have wrong.
 var (
-	ErrMagic    = errors.New("this is no frame of a MortarMQ peer")
+	ErrMagic    = errors.New("not a MortarMQ peer frame")
 	ErrFlags    = errors.New("the frame has unknown flags")
-	ErrLen      = errors.New("the frame is longer than any may be")
+	ErrLen      = errors.New("the frame exceeds the maximum length")
 	ErrChecksum = errors.New("the frame's checksum does not match")
 	// ErrBody says that a body contradicts its kind's layout.
 	ErrBody = errors.New("the frame's body is malformed")

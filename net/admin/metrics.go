@@ -29,35 +29,35 @@ func counter(name, help string, labels ...string) metric {
 var (
 	uptime       = gauge("broker_uptime_seconds", "Time since the broker was started.")
 	connections  = gauge("connections", "Client connections.")
-	leaderEpoch  = gauge("leader_epoch", "Epoch of the leader.")
+	leaderEpoch  = gauge("leader_epoch", "Leader epoch. It increases with each election, and with each start of a standalone broker.")
 	healthy      = gauge("healthy", "1 while /healthz is 200.")
 	ready        = gauge("ready", "1 while /readyz is 200: all nodes are healthy and connected.")
-	quorumState  = gauge("quorum_state", "0 healthy, 1 soft, 2 read-only.")
+	quorumState  = gauge("quorum_state", "Quorum state: 0 healthy, 1 soft (a follower is down or lagging), 2 read-only.")
 	featureLevel = gauge("feature_level", "Finalized feature level.")
 
 	produced   = counter("topic_messages_produced_total", "Committed publishes, without duplicates.", "topic")
-	delivered  = counter("topic_messages_delivered_total", "Acknowledged messages, over all groups.", "topic")
-	dropped    = counter("topic_messages_dropped_total", "Messages out of attempts or rejected.", "topic")
+	delivered  = counter("topic_messages_delivered_total", "Acknowledged messages, summed over all groups, including the temporary group of a groupless mortarmq sub.", "topic")
+	dropped    = counter("topic_messages_dropped_total", "Messages that were rejected or used up their attempts.", "topic")
 	dlq        = counter("topic_messages_dlq_total", "Messages that reached a dead-letter topic.", "topic")
 	topicBytes = counter("topic_bytes_total", "Keys and values of committed publishes, in bytes.", "topic")
 
 	partitionDepth = gauge("partition_depth", "Messages above the ack floor of the group that is furthest behind.", "topic", "partition")
-	partitionFirst = gauge("partition_first_seq", "Oldest sequence that retention has left; one more than the last where it has left none.", "topic", "partition")
+	partitionFirst = gauge("partition_first_seq", "Oldest retained sequence: 0 before the first message, and the last sequence plus 1 if retention has removed all.", "topic", "partition")
 	partitionLast  = gauge("partition_last_seq", "Last committed sequence.", "topic", "partition")
 
-	groupLag      = gauge("group_lag", "Largest depth of the group's partitions.", "topic", "group")
-	groupInFlight = gauge("group_in_flight", "Messages under a lease.", "topic", "group")
-	groupWaiting  = gauge("group_waiting", "Messages not delivered yet, waiting for their next attempt or for their dead letter.", "topic", "group")
-	groupDelayed  = gauge("group_delayed", "Of the waiting messages, those whose publishers have set a time that has not come.", "topic", "group")
+	groupLag      = gauge("group_lag", "Largest distance from ack floor to last sequence among the group's partitions. One delayed message holds the floor, so alert on mortarmq_group_due.", "topic", "group")
+	groupInFlight = gauge("group_in_flight", "Messages that are delivered and await acknowledgement.", "topic", "group")
+	groupWaiting  = gauge("group_waiting", "Messages that await their first delivery, a retry or dead-lettering.", "topic", "group")
+	groupDelayed  = gauge("group_delayed", "Waiting messages whose delay has not expired.", "topic", "group")
 	// These four and the two above make a sum: published = acknowledged + dropped + in flight + waiting. They are on record
 	// and survive restarts; they start anew where the group is set to another position.
-	groupPublished = counter("group_published_total", "Messages behind the position at which the group began.", "topic", "group")
-	groupAcked     = counter("group_acknowledged_total", "Of the published messages, those acknowledged.", "topic", "group")
-	groupDropped   = counter("group_dropped_total", "Of the published messages, those out of attempts or rejected.", "topic", "group")
-	groupDLQ       = counter("group_dlq_total", "Of the dropped messages, those in the dead-letter topic.", "topic", "group")
+	groupPublished = counter("group_published_total", "Messages after the position where the group started or was last reset.", "topic", "group")
+	groupAcked     = counter("group_acknowledged_total", "Messages that the group has acknowledged.", "topic", "group")
+	groupDropped   = counter("group_dropped_total", "Messages that the group rejected or that used up their attempts.", "topic", "group")
+	groupDLQ       = counter("group_dlq_total", "Dropped messages that were written to the dead-letter topic.", "topic", "group")
 	groupRetries   = counter("group_retries_total", "Redeliveries.", "topic", "group")
 
-	e2eLatency = gauge("e2e_latency_ms", "Time from PUB received to ACK durable, over the last 60 s, in milliseconds.", "quantile")
+	e2eLatency = gauge("e2e_latency_ms", "Sampled milliseconds from publish to durable acknowledgement over the last 60 s (p50, p90, p99); NaN without samples. Reading a backlog raises it.", "quantile")
 )
 
 // collector turns snapshots into metrics. It describes nothing beforehand, for the source may bring names of its own.
@@ -77,7 +77,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	if err != nil && snap == nil {
 		e.emit(healthy, 0)
 		e.emit(ready, 0)
-		ch <- prometheus.NewInvalidMetric(uptime.desc, fmt.Errorf("the broker does not tell its state: %w", err))
+		ch <- prometheus.NewInvalidMetric(uptime.desc, fmt.Errorf("broker state unavailable: %w", err))
 		return
 	}
 	e.emit(uptime, snap.Uptime.Seconds())

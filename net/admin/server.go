@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // snapshotTimeout bounds how long a request waits for the broker's state.
@@ -76,7 +77,7 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 func (s *Server) Shutdown(ctx context.Context) error {
 	err := s.http.Shutdown(ctx)
 	if err != nil {
-		err = fmt.Errorf("admin port: requests were cut: %w", errors.Join(err, s.http.Close()))
+		err = fmt.Errorf("admin port: requests were aborted: %w", errors.Join(err, s.http.Close()))
 	}
 	if serveErr := <-s.served; !errors.Is(serveErr, http.ErrServerClosed) {
 		err = errors.Join(err, fmt.Errorf("admin port: %w", serveErr))
@@ -112,16 +113,16 @@ func (s *Server) routes() http.Handler {
 
 // index tells somebody with a browser what there is.
 func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
-	text := `MortarMQ, the admin port of a broker. docs/operations.md describes it.
+	text := `MortarMQ admin API. See docs/reference/admin-api.md.
 
-/healthz        200 while it serves, otherwise what is wrong
+/healthz        200 while the broker serves, otherwise 503 with the reason
 /readyz         200 while all nodes are healthy and connected; ?scope=node for a readiness probe
 /broker         this broker
-/leader         who leads
+/leader         the current leader
 /features       the feature level and what it enables
 /topics         all topics
-/groups         all consumer groups; /groups/NAME the members of one
-/stats          all about ?topic=NAME or ?group=NAME, as JSON
+/groups         all consumer groups; /groups/NAME lists a group's members
+/stats          details of ?topic=NAME or ?group=NAME, as JSON
 /debug/pprof/   profiles
 `
 	if s.opts.Metrics {
@@ -148,7 +149,9 @@ func (s *Server) metrics() http.Handler {
 
 type promLogger struct{ log *slog.Logger }
 
-func (l promLogger) Println(v ...any) { l.log.Warn("collecting metrics", "error", fmt.Sprint(v...)) }
+func (l promLogger) Println(v ...any) {
+	l.log.Warn("metrics collection failed", logevent.MetricsFailed.Attr(), "error", fmt.Sprint(v...))
+}
 
 // snapshot asks the source, or answers the request with the reason why there is none.
 func (s *Server) snapshot(w http.ResponseWriter, r *http.Request, q coord.Query) (*Snapshot, bool) {
@@ -156,7 +159,7 @@ func (s *Server) snapshot(w http.ResponseWriter, r *http.Request, q coord.Query)
 	defer cancel()
 	snap, err := s.opts.Source.Snapshot(ctx, q)
 	if err != nil {
-		http.Error(w, "the broker does not tell its state: "+err.Error(), http.StatusServiceUnavailable)
+		http.Error(w, "broker state unavailable: "+err.Error(), http.StatusServiceUnavailable)
 		return nil, false
 	}
 	return snap, true

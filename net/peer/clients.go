@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // clientLen is the length of a client address in HELLO without its text.
@@ -73,7 +74,7 @@ func (l *link) compareClients(theirs map[replica.NodeID]string) {
 	text := strings.Join(differ, "; ")
 	if text != "" && text != l.differ {
 		l.t.log.Warn("two nodes have different peers, so clients may be sent to a wrong address: write the same peers on all nodes, "+
-			"and restart those that had others", "peer", l.t.name(l.id), "difference", text)
+			"and restart the nodes that change", logevent.PeerConfigMismatch.Attr(), "peer", l.t.name(l.id), "difference", text)
 	}
 	l.differ = text
 }

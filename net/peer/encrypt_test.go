@@ -196,7 +196,7 @@ func TestTLS_OlderNodesAreNamedAsTheReason(t *testing.T) {
 	})
 	before := calls.Load()
 	eventually(t, "further calls", func() bool { return calls.Load() > before+10*int64(peerwire.Lanes) })
-	if lines := strings.Count(n.logs.String(), "can't be reached"); lines > 2 {
+	if lines := strings.Count(n.logs.String(), "peer unreachable"); lines > 2 {
 		t.Errorf("%d lines were logged:\n%s", lines, n.logs.String())
 	}
 }

@@ -40,11 +40,11 @@ const (
 // Why nodes don't connect, for errors.Is. Both ends see the same one.
 var (
 	ErrVersion = errors.New("the nodes have no version of the peer protocol in common")
-	ErrNode    = errors.New("the node is not one of this cluster's")
+	ErrNode    = errors.New("the node is not a member of this cluster")
 	ErrSecret  = errors.New("the nodes do not share a secret")
 	ErrCluster = errors.New("the nodes belong to different clusters")
 	ErrLogs    = errors.New("the nodes have different numbers of logs")
-	ErrPlain   = errors.New("the node takes connections with TLS only")
+	ErrPlain   = errors.New("the node accepts only TLS connections")
 )
 
 var refusals = map[uint16]error{
@@ -105,7 +105,7 @@ func (h *hello) encode() {
 // decode takes over raw.
 func (h *hello) decode(k peerwire.Kind, raw []byte) error {
 	if len(raw) < helloLen {
-		return fmt.Errorf("%v has %d bytes, not %d at least", k, len(raw), helloLen)
+		return fmt.Errorf("%v has %d bytes, expected at least %d", k, len(raw), helloLen)
 	}
 	clients, err := decodeClients(raw[helloLen:])
 	if err != nil {
@@ -179,7 +179,7 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 		return nil, err
 	}
 	if want := prove(secret, labelAcceptor, h.raw, c.raw); !hmac.Equal(answer, want[:]) {
-		return nil, refuse(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes", t.name(to))
+		return nil, refuse(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes, which must match byte for byte", t.name(to))
 	}
 	if err := t.compatible(me, &c); err != nil {
 		return nil, err
@@ -263,16 +263,16 @@ func (t *Transport) answer(conn net.Conn) (*accepted, error) {
 	}
 	switch _, known := t.opt.Peers[h.from]; {
 	case h.to != t.opt.Self:
-		return nil, refuse(refusedNode, "node %s was called, but this is node %s: check the peers' addresses", t.name(h.to), t.name(t.opt.Self))
+		return nil, refuse(refusedNode, "node %s was dialed, but this is node %s: check the peers' addresses", t.name(h.to), t.name(t.opt.Self))
 	case !known:
-		return nil, refuse(refusedNode, "node %s called, but the peers of node %s don't name it: give all nodes the same peers", t.name(h.from), t.name(t.opt.Self))
+		return nil, refuse(refusedNode, "node %s connected, but the peers of node %s don't name it: give all nodes the same peers", t.name(h.from), t.name(t.opt.Self))
 	case h.from > t.opt.Self:
-		return nil, refuse(refusedNode, "node %s calls node %s, but the lower number calls the higher", t.name(h.from), t.name(t.opt.Self))
+		return nil, refuse(refusedNode, "node %s dialed node %s, but only the node with the lower id dials", t.name(h.from), t.name(t.opt.Self))
 	case h.lane >= peerwire.Lanes:
-		return nil, fmt.Errorf("node %s calls for %v, which does not exist", t.name(h.from), h.lane)
+		return nil, fmt.Errorf("node %s requested %v, which does not exist", t.name(h.from), h.lane)
 	}
 	if _, ok := conn.(*encrypted); !ok && t.opt.TLS {
-		return nil, refuse(refusedPlain, "node %s called without TLS, and node %s has peer_tls set: it is called with TLS next, unless node %s is of an older version",
+		return nil, refuse(refusedPlain, "node %s connected without TLS, but node %s has peer_tls set: node %s will retry with TLS unless it runs an older version",
 			t.name(h.from), t.name(t.opt.Self), t.name(h.from))
 	}
 	me, secret := t.opt.Identity(), t.secretOn(conn)
@@ -286,7 +286,7 @@ func (t *Transport) answer(conn net.Conn) (*accepted, error) {
 		return nil, err
 	}
 	if want := prove(secret, labelDialer, h.raw, c.raw); !hmac.Equal(proof, want[:]) {
-		return nil, refuse(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes", t.name(h.from))
+		return nil, refuse(refusedSecret, "node %s does not know the secret: check peer_secret_file on both nodes, which must match byte for byte", t.name(h.from))
 	}
 	if err := t.compatible(me, &h); err != nil {
 		return nil, err

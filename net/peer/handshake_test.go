@@ -31,8 +31,8 @@ func TestHandshake_RefusesNodesThatDoNotBelongTogether(t *testing.T) {
 		"other logs":          {identity(Identity{Cluster: testIdentity.Cluster, Logs: 3}), ErrLogs, "node 2 has 3"},
 		"a later version":     {func(o *Options) { o.minVersion, o.maxVersion = 3, 4 }, ErrVersion, "node 2 speaks 3 to 4"},
 		"an earlier version":  {func(o *Options) { o.minVersion, o.maxVersion = 1, 1 }, ErrVersion, "node 2 speaks 1 to 1"},
-		"it expects others":   {func(o *Options) { o.Peers = map[replica.NodeID]string{7: "127.0.0.1:1"} }, ErrNode, "node 1 called, but the peers of node 2 don't name it"},
-		"it is somebody else": {func(o *Options) { o.Self = 5 }, ErrNode, "node 2 was called, but this is node 5"},
+		"it expects others":   {func(o *Options) { o.Peers = map[replica.NodeID]string{7: "127.0.0.1:1"} }, ErrNode, "node 1 connected, but the peers of node 2 don't name it"},
+		"it is somebody else": {func(o *Options) { o.Self = 5 }, ErrNode, "node 2 was dialed, but this is node 5"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := newNodes(t, 2, func(o *Options) {
@@ -387,8 +387,8 @@ func TestNew_RefusesOptionsThatCannotWork(t *testing.T) {
 		"no handler":               {func(o *Options) { o.Handler = nil }, "Handler"},
 		"no identity":              {func(o *Options) { o.Identity = nil }, "Identity"},
 		"itself":                   {func(o *Options) { o.Peers[1] = "127.0.0.1:2" }, "this node itself"},
-		"open without a secret":    {func(o *Options) { o.Addr = "0.0.0.0:0" }, "others than this machine can reach 0.0.0.0:0"},
-		"far off without a secret": {func(o *Options) { o.Peers[2] = "mq2.example:1" }, "others than this machine can reach mq2.example:1"},
+		"open without a secret":    {func(o *Options) { o.Addr = "0.0.0.0:0" }, "0.0.0.0:0 is reachable from the network"},
+		"far off without a secret": {func(o *Options) { o.Peers[2] = "mq2.example:1" }, "mq2.example:1 is reachable from the network"},
 		"too many": {func(o *Options) {
 			for i := range 20 {
 				o.Peers[replica.NodeID(i+2)] = "127.0.0.1:1"

@@ -18,6 +18,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // link is one lane to one peer, over all its connections. A goroutine of its own makes or awaits a connection, serves it
@@ -86,7 +87,7 @@ func (l *link) run(ctx context.Context) {
 			if text := reason(err); text != last && l.lane == peerwire.Control { // the others fail alike
 				last, level = text, slog.LevelWarn
 			}
-			l.t.log.Log(ctx, level, "a node can't be reached; trying on", "peer", l.t.name(l.id), "lane", l.lane.String(),
+			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.name(l.id), "lane", l.lane.String(),
 				"addr", l.addr, "error", err)
 			l.t.pause(backoff/2 + rand.N(backoff/2+1))
 			backoff = min(2*backoff, l.t.opt.BackoffMax)
@@ -136,7 +137,7 @@ func (l *link) call(ctx context.Context) (*accepted, error) {
 		c, err := l.t.encrypt(tls.Client(conn, l.t.tls))
 		if err != nil {
 			l.withTLS = l.t.opt.TLS // it may be another version that answers now
-			return nil, fmt.Errorf("a node of an older version does not speak TLS, which peer_tls wants: %w", err)
+			return nil, fmt.Errorf("a node of an older version does not speak TLS, which peer_tls requires: %w", err)
 		}
 		return l.t.dialHandshake(c, l.id, l.lane)
 	})
@@ -219,7 +220,7 @@ func (h *health) up(l *link, p *Peer) {
 	h.connected++
 	l.t.log.Debug("a lane is connected", "peer", l.t.name(l.id), "lane", l.lane.String(), "addr", p.Addr, "version", p.Version, "tls", p.TLS)
 	if h.connected == peerwire.Lanes {
-		l.t.log.Info("a node is connected", "peer", l.t.name(l.id), "addr", l.addr, "version", p.Version, "tls", p.TLS)
+		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr, "version", p.Version, "tls", p.TLS)
 	}
 }
 
@@ -228,7 +229,7 @@ func (h *health) down(l *link, err error) {
 	defer h.mu.Unlock()
 	l.t.log.Debug("a lane's connection ended", "peer", l.t.name(l.id), "lane", l.lane.String(), "error", err)
 	if h.connected == peerwire.Lanes && !errors.Is(err, errClosed) {
-		l.t.log.Warn("a node's connection ended", "peer", l.t.name(l.id), "addr", l.addr, "error", err)
+		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr, "error", err)
 	}
 	h.connected--
 }

@@ -177,7 +177,7 @@ func (o *Options) validate() error {
 		}
 		for _, a := range addrs {
 			if !Loopback(a) {
-				errs = append(errs, fmt.Errorf("there is no secret, and others than this machine can reach %s", a))
+				errs = append(errs, fmt.Errorf("there is no secret, and %s is reachable from the network", a))
 			}
 		}
 	}

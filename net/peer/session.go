@@ -26,7 +26,7 @@ const (
 )
 
 var (
-	errIdle   = errors.New("nothing was heard from the other node for too long")
+	errIdle   = errors.New("idle timeout: no data from the other node")
 	errClosed = errors.New("the transport was closed")
 )
 
@@ -143,11 +143,11 @@ func (s *session) readLoop() error {
 		case err != nil:
 			return err
 		case h.Version != s.peer.Version:
-			return fmt.Errorf("a frame has version %d, agreed was %d", h.Version, s.peer.Version)
+			return fmt.Errorf("a frame has version %d, but version %d was negotiated", h.Version, s.peer.Version)
 		case !s.link.lane.Carries(h.Kind):
 			return fmt.Errorf("%v does not belong on the lane %v", h.Kind, s.link.lane)
 		case h.Flags&peerwire.FlagS2 != 0 && s.link.lane != peerwire.Bulk:
-			return fmt.Errorf("%v is compressed, which it may not be", h.Kind)
+			return fmt.Errorf("%v is compressed, which this lane does not allow", h.Kind)
 		}
 		if peerwire.HasPayload(h.Kind) || h.Flags&peerwire.FlagS2 != 0 || peerwire.HeaderLen+h.Len > len(s.buf) {
 			err = s.readOwned(&h)

@@ -70,13 +70,13 @@ func TestSession_RefusesFramesThatDoNotBelongThere(t *testing.T) {
 		said []byte
 		want string
 	}{
-		"another version":         {peerwire.Log, frame(2, peerwire.KindFlushed, 0, flushed), "has version 2, agreed was 1"},
+		"another version":         {peerwire.Log, frame(2, peerwire.KindFlushed, 0, flushed), "has version 2, but version 1 was negotiated"},
 		"another lane":            {peerwire.Bulk, frame(1, peerwire.KindFlushed, 0, flushed), "FLUSHED does not belong on the lane bulk"},
 		"a handshake":             {peerwire.Log, frame(1, peerwire.KindHello, 0, flushed), "HELLO does not belong"},
 		"a kind that isn't":       {peerwire.Log, frame(1, 77, 0, flushed), "kind 77 does not belong"},
 		"a bad checksum":          {peerwire.Log, badSum, "checksum"},
-		"no frame":                {peerwire.Log, []byte("GET / HTTP/1.1\r\n"), "no frame of a MortarMQ peer"},
-		"a length beyond any":     {peerwire.Bulk, tooLong, "longer than any may be"},
+		"no frame":                {peerwire.Log, []byte("GET / HTTP/1.1\r\n"), "not a MortarMQ peer frame"},
+		"a length beyond any":     {peerwire.Bulk, tooLong, "exceeds the maximum length"},
 		"a body too short":        {peerwire.Log, frame(1, peerwire.KindFlushed, 0, flushed[:5]), "FLUSHED: it has 5 bytes"},
 		"a PING too long":         {peerwire.Log, frame(1, peerwire.KindPing, 0, flushed), "PING has 24 bytes"},
 		"a round of nothing":      {peerwire.Log, frame(1, peerwire.KindAppend, 0, flushed), "APPEND: it is too short"},
@@ -84,9 +84,9 @@ func TestSession_RefusesFramesThatDoNotBelongThere(t *testing.T) {
 		"a message of nothing":    {peerwire.Control, frame(1, peerwire.KindMessage, 0, nil), "MESSAGE: it is too short"},
 		"compressed where it can": {peerwire.Bulk, frame(1, peerwire.KindRecords, peerwire.FlagS2, []byte("no S2 at all")), "compressed frame"},
 		"compressed where it can't": {
-			peerwire.Log, frame(1, peerwire.KindFlushed, peerwire.FlagS2, s2.Encode(nil, flushed)), "compressed, which it may not be",
+			peerwire.Log, frame(1, peerwire.KindFlushed, peerwire.FlagS2, s2.Encode(nil, flushed)), "compressed, which this lane does not allow",
 		},
-		"compressed far too much": {peerwire.Bulk, frame(1, peerwire.KindRecords, peerwire.FlagS2, bomb), "longer than any may be"},
+		"compressed far too much": {peerwire.Bulk, frame(1, peerwire.KindRecords, peerwire.FlagS2, bomb), "exceeds the maximum length"},
 		"cut in the header":       {peerwire.Log, frame(1, peerwire.KindFlushed, 0, flushed)[:9], "EOF"},
 		"cut in the body":         {peerwire.Log, frame(1, peerwire.KindFlushed, 0, flushed)[:30], "EOF"},
 		"cut in a large body":     {peerwire.Log, frame(1, peerwire.KindAppend, 0, make([]byte, 3<<20))[:2<<20], "EOF"},

@@ -17,6 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 const (
@@ -64,7 +65,7 @@ func New(o Options) (*Transport, error) {
 	}
 	config, err := tlsConfig()
 	if err != nil {
-		return nil, fmt.Errorf("peer transport: a certificate can't be made: %w", err)
+		return nil, fmt.Errorf("peer transport: cannot generate a certificate: %w", err)
 	}
 	t := &Transport{
 		opt: o, tls: config, log: o.Logger, links: make(map[replica.NodeID]*[peerwire.Lanes]*link, len(o.Peers)), began: time.Now(),
@@ -138,7 +139,7 @@ func (t *Transport) Reconnect() {
 	}
 }
 
-var errIdentity = errors.New("this node has a new identity to tell")
+var errIdentity = errors.New("reconnecting because this node's cluster id changed")
 
 // name is how people know a node.
 func (t *Transport) name(id replica.NodeID) string {
@@ -172,7 +173,7 @@ func (t *Transport) accept() {
 			}
 			if time.Since(told) > time.Minute {
 				told = time.Now()
-				t.log.Warn("peers' connections can't be accepted; trying on", "error", err)
+				t.log.Warn("cannot accept peer connections; retrying", logevent.PeerAcceptFailed.Attr(), "error", err)
 			}
 			t.pause(acceptPause)
 			continue
@@ -234,7 +235,7 @@ func (t *Transport) exit(conn net.Conn) bool {
 func (t *Transport) welcome(conn net.Conn) {
 	a, err := t.handshake(conn, func() (*accepted, error) { return t.acceptHandshake(conn) })
 	if !t.exit(conn) {
-		err = errors.New("too many connections are in their handshake, and this one's address has the most")
+		err = errors.New("too many handshakes in progress; closed the oldest from the busiest address")
 	}
 	if err != nil {
 		_ = conn.Close() // the handshake's error counts
@@ -268,7 +269,7 @@ func (t *Transport) noteRefusal(conn net.Conn, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := time.Now(); now.Sub(r.logged) >= refusalLogEvery {
-		t.log.Warn("a connection to the peer port was refused", "addr", conn.RemoteAddr().String(), "error", err,
+		t.log.Warn("a connection to the peer port was refused", logevent.PeerRefused.Attr(), "addr", conn.RemoteAddr().String(), "error", err,
 			"not_logged", r.suppressed)
 		r.logged, r.suppressed = now, 0
 	} else {
@@ -385,7 +386,7 @@ func (t *Transport) Missing() (list []string) {
 		case l.dials():
 			list = append(list, fmt.Sprintf("node %s (%s): connecting", t.name(id), l.addr))
 		default:
-			list = append(list, fmt.Sprintf("node %s (%s) has not connected to this one: is it up? Its log says why it doesn't", t.name(id), l.addr))
+			list = append(list, fmt.Sprintf("node %s (%s) has not connected to this one: check that it is running, and its log", t.name(id), l.addr))
 		}
 	}
 	return list

@@ -15,7 +15,7 @@ func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
 	nodes := newNodes(t, 3, nil)
 	waitConnected(t, nodes)
 	for _, n := range nodes {
-		if logs := n.logs.String(); strings.Count(logs, "a node is connected") < 2 || strings.Contains(logs, "a lane is connected") {
+		if logs := n.logs.String(); strings.Count(logs, "peer connected") < 2 || strings.Contains(logs, "a lane is connected") {
 			t.Errorf("node %d has logged\n%s", n.id, logs)
 		}
 		for _, other := range nodes {
