@@ -209,7 +209,7 @@ func (c *Config) engineOptions(log *slog.Logger) engine.Options {
 	o.ScrubBytes = c.ScrubBytesPerSecond
 	o.MemoryBytes = c.MemoryBytes
 	o.TailBytes = min(o.TailBytes, c.MemoryBytes/4)
-	o.MaxOpenFiles = fileShare()
+	o.MaxOpenFiles = segmentShare(fileLimit())
 	o.PartitionDefaultCount = c.PartitionDefaultCount
 	o.DeliveryMaxAttempts = c.DeliveryMaxAttempts
 	o.DeliveryLease = time.Duration(min(c.DeliveryLeaseMs, maxLeaseMs)) * time.Millisecond

@@ -2,10 +2,24 @@ package main
 
 import "testing"
 
-func TestShareOf_LeavesTheConnectionsTheirs(t *testing.T) {
-	for limit, want := range map[uint64]int{100: 64, 1024: 128, 65536: 8192, 1 << 63: 1 << 17} {
-		if got := shareOf(limit); got != want {
-			t.Errorf("of %d descriptors: %d for files, want %d", limit, got, want)
+func TestFileBudget_AddsUp(t *testing.T) {
+	for _, c := range []struct {
+		config        Config
+		limit, shards int
+		want          fileBudget
+	}{
+		{Default(), 1024, 1, fileBudget{148, 128, 748}},
+		{Default(), 1024, 4, fileBudget{436, 256, 332}},
+		{Default(), 65536, 1, fileBudget{148, 8192, 57196}},
+		{clusterConfig(), 65536, 1, fileBudget{228, 8192, 57116}},
+		{Default(), maxFileLimit, 1, fileBudget{148, 1 << 17, 4063084}},
+	} {
+		if got := c.config.fileBudget(c.limit, c.shards); got != c.want || got.total() != c.limit {
+			t.Errorf("limit %d, %d shards: got %+v, want %+v", c.limit, c.shards, got, c.want)
 		}
+	}
+	c := Default()
+	if got, want := c.fileBudget(100, 1), (fileBudget{148, 64, minClientFiles}); got != want {
+		t.Errorf("under a limit that is too low: got %+v, want %+v", got, want)
 	}
 }

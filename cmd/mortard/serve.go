@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -74,16 +73,6 @@ func serve(ctx context.Context, inv *invocation, stdout, stderr io.Writer) error
 	return errors.Join(err, b.stop())
 }
 
-// setProcs gives the scheduler a processor for each goroutine that spends its life in a system call: a shard, its store,
-// and the coordinator. With as many processors as cores they compete for them each time a call returns, and the scheduler's monitor
-// has to take processors away from blocked threads; measured on 2 cores, that is a third of the CPU time of a lone
-// publish. A GOMAXPROCS in the environment is left as it is.
-func setProcs(shards int) {
-	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 2*max(shards, 1) + 1)
-	}
-}
-
 // start brings the parts up, the admin port first: a long recovery can be watched there.
 func (b *broker) start(ctx context.Context) error {
 	began := time.Now()
@@ -95,7 +84,7 @@ func (b *broker) start(ctx context.Context) error {
 	if err := ring.SetTimerSlack(timerSlack); err != nil {
 		b.log.Debug("cannot reduce the timer slack", "error", err)
 	}
-	setProcs(c.Shards)
+	setProcs(c.Shards) // for recovery; fitResources corrects it
 	keepLatency(ctx, c.CPULatencyUs, b.log)
 	b.log.Info("starting", logevent.BrokerStarting.Attr(), "version", version.Name(), "commit", version.Commit(), "data_dir", c.DataDir, "pid", os.Getpid())
 	if b.lock.holdsNothing() {
@@ -138,6 +127,7 @@ func (b *broker) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	b.fitResources(ctx, srv)
 	if err := srv.Start(ctx); err != nil {
 		if o.WSAddr != "" {
 			return fmt.Errorf("%w (%sthe addresses are listen_client, --listen-client, and listen_ws, --listen-ws)", err, taken(err))
