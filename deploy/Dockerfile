@@ -1,5 +1,7 @@
-# An image with the two programs and nothing else. From the root of the repository:
+# An image with mortard, mortarmq and a CA bundle. From the root of the repository:
 #   docker build -f deploy/Dockerfile -t mortarmq:v0.9.0 --build-arg VERSION=v0.9.0 .
+#   docker run -v mortarmq:/data mortarmq:v0.9.0
+# Without a token the broker listens only on the container's loopback. To publish port 7188, set MORTAR_AUTH_TOKEN_DIGESTS.
 FROM golang:1.26 AS build
 ARG VERSION=devel
 WORKDIR /src
@@ -9,9 +11,15 @@ COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -tags=uring \
     -ldflags="-checklinkname=0 -s -w -X github.com/mortarmq/mortarmq/internal/version.release=${VERSION}" \
     -o /out/ ./cmd/mortard ./cmd/mortarmq
+RUN mkdir /out/empty
 
 FROM scratch
 COPY --from=build /out/mortard /out/mortarmq /usr/local/bin/
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+# /data is the default data directory, /var/lib/mortarmq the one in the sample configurations. A new named volume inherits the owner.
+COPY --from=build --chown=10001:10001 /out/empty /data
+COPY --from=build --chown=10001:10001 /out/empty /var/lib/mortarmq
+COPY --from=build --chown=10001:10001 /out/empty /tmp
 USER 10001:10001
 EXPOSE 7188 7189 7190
 ENTRYPOINT ["/usr/local/bin/mortard"]
