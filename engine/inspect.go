@@ -1,4 +1,9 @@
 package engine
 
+import "github.com/mortarmq/mortarmq/engine/coord"
+
 // Shards returns the number of shards that the data directory has. Any goroutine.
 func (e *Engine) Shards() int { return len(e.shards) }
+
+// RetentionHolds returns the groups that keep retention from removing messages, largest first. It never blocks. Any goroutine.
+func (e *Engine) RetentionHolds() []coord.RetentionHold { return e.coord.RetentionHolds() }

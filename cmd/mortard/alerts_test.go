@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"regexp"
 	"strings"
@@ -13,7 +14,7 @@ func TestAlerts_NameMetricsThatAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../../docs/operations.md")
+	doc, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,6 +25,19 @@ func TestAlerts_NameMetricsThatAreDocumented(t *testing.T) {
 	for _, name := range names {
 		if !strings.Contains(string(doc), "`"+name+"`") && !strings.Contains(string(doc), "`"+name+"`,") {
 			t.Errorf("%s isn't in the table of metrics", name)
+		}
+	}
+}
+
+func TestAlerts_EachHasARuleTest(t *testing.T) {
+	rules, err1 := os.ReadFile("../../deploy/prometheus/alerts.yml")
+	tests, err2 := os.ReadFile("../../deploy/prometheus/alerts.test.yaml")
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(string(rules), -1) {
+		if !strings.Contains(string(tests), "alertname: "+m[1]+"\n") {
+			t.Errorf("%s has no case in alerts.test.yaml", m[1])
 		}
 	}
 }

@@ -2,9 +2,11 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
@@ -28,6 +30,21 @@ func withRemarks(state string, remarks []string) string {
 	return strings.Join(append([]string{state}, remarks...), "; ")
 }
 
+// maxNamedHolds bounds the groups that the health text names.
+const maxNamedHolds = 3
+
+// holdRemarks names the groups that hold back the most data. It leaves out the amounts, because every change of the text is logged.
+func holdRemarks(holds []coord.RetentionHold) (remarks []string) {
+	for _, h := range holds[:min(len(holds), maxNamedHolds)] {
+		remarks = append(remarks, fmt.Sprintf("group %q blocks retention on topic %q", h.Group, h.Topic))
+	}
+	slices.Sort(remarks)
+	if more := len(holds) - len(remarks); more > 0 {
+		remarks = append(remarks, fmt.Sprintf("%d more in /topics", more))
+	}
+	return remarks
+}
+
 func (n *node) mesh() *mesh { return newMesh(n.id, n.transport.Neighbors()) }
 
 // health is what /healthz says of a node of a cluster.
@@ -39,7 +56,7 @@ func (n *node) health() (ok bool, state string) {
 		}
 		ok, state = clusterHealth(&st, state)
 		if ok {
-			state = withRemarks(state, n.mesh().cuts())
+			state = withRemarks(state, append(n.mesh().cuts(), holdRemarks(e.RetentionHolds())...))
 		}
 		return ok, state + alone(&st, ok, n.transport.Missing())
 	}

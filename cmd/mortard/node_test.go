@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
@@ -82,5 +83,13 @@ func TestOpenNode_AnotherNodesDirectoryIsNamed(t *testing.T) {
 		if want := fmt.Sprintf("belongs to node %d, and this is node 1", owner); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
+	}
+}
+
+func TestHealth_NamesTheLargestRetentionHolds(t *testing.T) {
+	holds := []coord.RetentionHold{{Topic: "t", Group: "z"}, {Topic: "t", Group: "a\nb"}, {Topic: "u", Group: "m"}, {Topic: "t", Group: "small"}}
+	want := `serving; group "a\nb" blocks retention on topic "t"; group "m" blocks retention on topic "u"; group "z" blocks retention on topic "t"; 1 more in /topics`
+	if got := withRemarks("serving", holdRemarks(holds)); got != want {
+		t.Errorf("got %s", got)
 	}
 }

@@ -46,6 +46,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	}
 	if ok, state = e.Healthy(); ok {
 		state = "single node, " + state // who has set up three must see that they are none
+		state = withRemarks(state, holdRemarks(e.RetentionHolds()))
 	}
 	return ok, state
 }

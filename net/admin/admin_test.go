@@ -53,7 +53,8 @@ func (f *fakeSource) Snapshot(_ context.Context, q coord.Query) (*Snapshot, erro
 				{ID: 1, Name: "orders", Partitions: 1, State: "deleting", Produced: 999, Parts: make([]coord.PartitionStats, 1)},
 				{ID: 2, Name: "orders", Partitions: 2, State: "active", CreatedEpoch: 8, Durability: "quorum",
 					Produced: 10, ProducedBytes: 1000, Delivered: 8, Dropped: 2, DLQ: 1,
-					Parts: []coord.PartitionStats{{FirstSeq: 1, LastSeq: 6, Depth: 2}, {FirstSeq: 1, LastSeq: 4}}},
+					RetentionHolds: []coord.RetentionHold{{Topic: "orders", Group: "twice", Messages: 6, Bytes: 600}},
+					Parts:          []coord.PartitionStats{{FirstSeq: 1, LastSeq: 6, Depth: 2}, {FirstSeq: 1, LastSeq: 4}}},
 				{ID: 3, Name: "audit", Partitions: 1, State: "active", Parts: []coord.PartitionStats{{}}},
 			},
 			Groups: []coord.GroupStats{
@@ -64,7 +65,8 @@ func (f *fakeSource) Snapshot(_ context.Context, q coord.Query) (*Snapshot, erro
 					Parts: []coord.GroupPartitionStats{{Member: 77, OwnershipEpoch: 6, Installed: true, AckFloor: 4, LastSeq: 6, Lag: 2,
 						Unsettled: []ledger.Range{{First: 5, Last: 5}}}, {}}},
 				{ID: 2, Name: "audit", TopicID: 3, Topic: "audit", State: "empty"},
-				{ID: 3, Name: "twice", TopicID: 2, Topic: "orders", State: "empty"},
+				{ID: 3, Name: "twice", TopicID: 2, Topic: "orders", State: "empty", Due: 10, HandoverTimeouts: 2, Idle: time.Minute,
+					Settings: coord.GroupSettings{Handover: time.Second, IdleExpiry: time.Hour}},
 				{ID: 4, Name: "twice", TopicID: 3, Topic: "audit", State: "empty"},
 			},
 		},
@@ -274,5 +276,25 @@ func TestServer_ReportsAddressInUse(t *testing.T) {
 	other := New(Options{Addr: s.Addr().String(), Source: new(fakeSource)})
 	if err := other.Start(context.Background()); err == nil || !strings.Contains(err.Error(), "admin port") {
 		t.Errorf("Start: %v", err)
+	}
+}
+
+func TestAdmin_ReportsDueMessagesHandoversAndRetentionHolds(t *testing.T) {
+	s := start(t, new(fakeSource), true)
+	const labels = `{group="twice",topic="orders"}`
+	for path, parts := range map[string][]string{
+		"/topics":             {`"retention_holds":[{"group":"twice","messages":6,"bytes":600,"members":0}]`},
+		"/stats?topic=orders": {`"due":10,"handover_timeouts":2,"idle_ms":60000`, `"handover_ms":1000,"idle_expiry_ms":3600000`},
+		"/metrics": {
+			"_due" + labels + "10", "_idle_seconds" + labels + "60", "_handover_timeouts_total" + labels + "2",
+			"_held_bytes" + labels + "600", `_held_bytes{group="billing",topic="orders"}0`,
+		},
+	} {
+		_, body := get(t, s, path)
+		for _, part := range parts {
+			if !strings.Contains(strings.Join(strings.Fields(body), ""), part) {
+				t.Errorf("%s lacks %s", path, part)
+			}
+		}
 	}
 }

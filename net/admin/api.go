@@ -50,6 +50,17 @@ type Topic struct {
 	DLQ             uint64 `json:"dlq"`
 
 	PartitionStats []Partition `json:"partition_stats,omitempty"` // /stats only
+
+	// RetentionHolds is ordered by size, largest first. Only the leader reports it.
+	RetentionHolds []RetentionHold `json:"retention_holds,omitempty"`
+}
+
+// RetentionHold is a group whose unacknowledged messages keep retention from removing part of a Topic.
+type RetentionHold struct {
+	Group    string `json:"group"`
+	Messages uint64 `json:"messages"`
+	Bytes    uint64 `json:"bytes"`
+	Members  int    `json:"members"`
 }
 
 // Partition is a partition of a Topic.
@@ -78,6 +89,12 @@ type Group struct {
 	MembershipEpoch uint32 `json:"membership_epoch"`
 	AssignmentEpoch uint32 `json:"assignment_epoch"`
 
+	// Due counts the messages that are due and unacknowledged, including those in flight.
+	Due uint64 `json:"due"`
+	// HandoverTimeouts and IdleMs, the time without members, count from when this node became the leader.
+	HandoverTimeouts uint64 `json:"handover_timeouts"`
+	IdleMs           int64  `json:"idle_ms"`
+
 	Settings   *GroupSettings   `json:"settings,omitempty"`
 	Members    []Member         `json:"members,omitempty"`
 	Partitions []GroupPartition `json:"partitions,omitempty"`
@@ -95,6 +112,8 @@ type GroupSettings struct {
 	RetryDelaysMs []int64 `json:"retry_delays_ms,omitempty"`
 	Start         string  `json:"start"`
 	Strategy      string  `json:"strategy,omitempty"`
+	HandoverMs    int64   `json:"handover_ms,omitempty"`
+	IdleExpiryMs  int64   `json:"idle_expiry_ms,omitempty"`
 }
 
 // Member is a member of a Group, and an element of /groups/NAME.
@@ -135,6 +154,9 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		Delivered: t.Delivered, Dropped: t.Dropped, DLQ: t.DLQ,
 		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(),
 	}
+	for _, h := range t.RetentionHolds {
+		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{h.Group, h.Messages, h.Bytes, h.Members})
+	}
 	if parts {
 		for i, p := range t.Parts {
 			v.PartitionStats = append(v.PartitionStats, Partition{i, p.FirstSeq, p.LastSeq, p.Depth})
@@ -148,6 +170,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		Group: g.Name, Topic: g.Topic, Lag: g.Lag, State: g.State, InFlight: g.InFlight, Waiting: g.Waiting, Delayed: g.Delayed,
 		Published: g.Published, Acknowledged: g.Acknowledged, Dropped: g.Dropped, DLQ: g.DLQ, Retries: g.Retries,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
+		Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
 	}
 	if !detail {
 		return v
@@ -172,7 +195,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 func settingsOf(s *coord.GroupSettings) *GroupSettings {
 	v := &GroupSettings{
 		Broadcast: s.Broadcast, LeaseMs: s.Lease.Milliseconds(), MaxAttempts: s.MaxAttempts, Ordered: s.Ordered, Retry: s.Retry,
-		Start: "earliest", Strategy: s.Strategy,
+		Start: "earliest", Strategy: s.Strategy, HandoverMs: s.Handover.Milliseconds(), IdleExpiryMs: s.IdleExpiry.Milliseconds(),
 	}
 	if s.StartLatest {
 		v.Start = "latest"

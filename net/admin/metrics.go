@@ -57,6 +57,11 @@ var (
 	groupDLQ       = counter("group_dlq_total", "Dropped messages that were written to the dead-letter topic.", "topic", "group")
 	groupRetries   = counter("group_retries_total", "Redeliveries.", "topic", "group")
 
+	groupDue       = gauge("group_due", "Messages that are due and unacknowledged, including those in flight, summed over partitions.", "topic", "group")
+	groupIdle      = gauge("group_idle_seconds", "Time for which the current leader has seen the group without members.", "topic", "group")
+	groupHeld      = gauge("group_retention_held_bytes", "Bytes past the topic's retention limit that are kept for this group. Always 0 on a follower.", "topic", "group")
+	groupHandovers = counter("group_handover_timeouts_total", "Partition handovers that timed out waiting for the previous owner.", "topic", "group")
+
 	e2eLatency = gauge("e2e_latency_ms", "Sampled milliseconds from publish to durable acknowledgement over the last 60 s (p50, p90, p99); NaN without samples. Reading a backlog raises it.", "quantile")
 )
 
@@ -165,6 +170,10 @@ func (e *emitter) coord(s *coord.Stats) {
 		e.emit(groupAcked, float64(g.Acknowledged), g.Topic, g.Name)
 		e.emit(groupDropped, float64(g.Dropped), g.Topic, g.Name)
 		e.emit(groupDLQ, float64(g.DLQ), g.Topic, g.Name)
+		e.emit(groupDue, float64(g.Due), g.Topic, g.Name)
+		e.emit(groupIdle, g.Idle.Seconds(), g.Topic, g.Name)
+		e.emit(groupHandovers, float64(g.HandoverTimeouts), g.Topic, g.Name)
+		e.emit(groupHeld, 0, g.Topic, g.Name) // ignored if the topic has reported a hold
 	}
 }
 
@@ -174,6 +183,9 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	e.emit(dropped, float64(t.Dropped), t.Name)
 	e.emit(dlq, float64(t.DLQ), t.Name)
 	e.emit(topicBytes, float64(t.ProducedBytes), t.Name)
+	for _, h := range t.RetentionHolds {
+		e.emit(groupHeld, float64(h.Bytes), t.Name, h.Group)
+	}
 	for i, p := range t.Parts {
 		n := strconv.Itoa(i)
 		e.emit(partitionDepth, float64(p.Depth), t.Name, n)
