@@ -63,7 +63,7 @@ var codeTable = map[ErrorCode]codeInfo{
 
 	CodeQuorumLost:              {name: "QUORUM_LOST", retriable: true, text: "a majority of the nodes is unreachable: check the followers; try again later"},
 	CodeReadOnlyDegraded:        {name: "READ_ONLY_DEGRADED", retriable: true, text: "no quorum within quorum_timeout_ms, so the broker is read-only: retry with the same producer_seq"},
-	CodeInSyncReplicasNotEnough: {name: "IN_SYNC_REPLICAS_NOT_ENOUGH", retriable: true, text: "no follower has been in sync for follower_hard_gap_ms: restart or repair a follower; writes then resume automatically"},
+	CodeInSyncReplicasNotEnough: {name: "IN_SYNC_REPLICAS_NOT_ENOUGH", retriable: true, text: "no follower has responded for follower_hard_gap_ms: restart or repair a follower; writes then resume automatically"},
 	CodeFollowerLag:             {name: "FOLLOWER_LAG", text: "a follower is lagging: monitor its catch-up"},
 	CodeStaleLeaderEpoch:        {name: "STALE_LEADER_EPOCH", text: "this node is not the leader: connect to the leader"},
 	CodeLeaseExpired:            {name: "LEASE_EXPIRED", retriable: true, text: "the leader's lease expired: retry once a leader is elected"},

@@ -13,11 +13,10 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// awaitRoute polls a route of a node's admin port until it answers with the status and a body that contains text.
-func (r *rig) awaitRoute(node int, path string, status int, text string) {
+// awaitRoute polls a route of a node's admin port until it answers with the status and a body that contains text, and returns that answer.
+func (r *rig) awaitRoute(node int, path string, status int, text string) (last string) {
 	r.t.Helper()
 	r.do(fmt.Sprintf("node %d: waiting for %s to answer %d %q", node, path, status, text), func(ctx context.Context) error {
-		var last string
 		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
 			resp, err := (&http.Client{Timeout: patience}).Get("http://" + r.Node(node).AdminAddr + path)
 			if err != nil {
@@ -26,13 +25,14 @@ func (r *rig) awaitRoute(node int, path string, status int, text string) {
 			}
 			body, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
+			last = resp.Status + "\n" + string(body)
 			if resp.StatusCode == status && strings.Contains(string(body), text) {
 				return nil
 			}
-			last = resp.Status + " " + string(body)
 		}
 		return fmt.Errorf("the last answer was %s", last)
 	})
+	return last
 }
 
 func TestReadiness_WaitsForTheLinkBetweenTheFollowers(t *testing.T) {
