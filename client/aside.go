@@ -9,7 +9,7 @@ import (
 )
 
 // errAside ends a connection on which the member has left its group because a handler hangs.
-var errAside = errors.New("client: the group was left because a handler hangs")
+var errAside = errors.New("client: left the group because a handler is stuck")
 
 // hung returns a message whose handler counts as hung, nil if there is none. Its delivery is long over then, but the partition waits
 // for the handler, with everything in it. In a broadcast group nobody else could take that over, and the member's position would be
@@ -31,7 +31,7 @@ func (k *Consumer) hung() *Message {
 
 // stepAside leaves the group, so that other members get the partitions.
 func (k *Consumer) stepAside(m *Message) {
-	k.client.cfg.logger.Error("a handler hangs, leaving the group until it returns", "topic", m.Topic, "group", k.group,
+	k.client.cfg.logger.Error("a handler is stuck; leaving the group until it returns", "topic", m.Topic, "group", k.group,
 		"partition", m.Partition, "sequence", m.Sequence, "attempt", m.Attempt, "for", time.Duration(k.tick-m.born)*time.Second)
 	k.heartbeat(protocol.MemberLeave)
 	k.gone, k.aside = true, true
@@ -41,7 +41,7 @@ func (k *Consumer) stepAside(m *Message) {
 func (k *Consumer) awaitHandlers(ctx context.Context) {
 	for sleep(ctx, k.client.cfg.tick) == nil {
 		if k.idle() {
-			k.client.cfg.logger.Warn("the handler has returned, joining the group again", "topic", k.topic.Name, "group", k.group)
+			k.client.cfg.logger.Warn("the stuck handler returned; rejoining the group", "topic", k.topic.Name, "group", k.group)
 			return
 		}
 	}

@@ -78,7 +78,7 @@ func leavesWhileAHandlerHangs(t *testing.T, pull bool) {
 	if err := k.Close(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	for _, text := range []string{"longer than ConsumerOptions.MaxProcessing", "a handler hangs, leaving the group", "joining the group again"} {
+	for _, text := range []string{"exceeded ConsumerOptions.MaxProcessing", "a handler is stuck; leaving the group", "rejoining the group"} {
 		if !strings.Contains(logged.String(), text) {
 			t.Errorf("%q was not logged:\n%s", text, logged.String())
 		}

@@ -442,12 +442,12 @@ func (k *Consumer) Close(ctx context.Context) error {
 	}
 	switch {
 	case err != nil && early:
-		return fmt.Errorf("close consumer of %q in group %q: the context had ended before, so that no handler was waited for: "+
-			"use another one, such as context.WithoutCancel: %w", k.topic.Name, k.group, err)
+		return fmt.Errorf("close consumer of %q in group %q: the context was already done, so Close did not wait for handlers: "+
+			"pass a live context, such as context.WithoutCancel(ctx): %w", k.topic.Name, k.group, err)
 	case err != nil:
-		return fmt.Errorf("close consumer of %q in group %q: a handler is still at work: %w", k.topic.Name, k.group, err)
+		return fmt.Errorf("close consumer of %q in group %q: a handler is still running: %w", k.topic.Name, k.group, err)
 	case revoking:
-		return fmt.Errorf("close consumer of %q in group %q: OnAssign or OnRevoke is still at work: %w", k.topic.Name, k.group, ctx.Err())
+		return fmt.Errorf("close consumer of %q in group %q: OnAssign or OnRevoke is still running: %w", k.topic.Name, k.group, ctx.Err())
 	case unsure != nil:
 		return fmt.Errorf("close consumer of %q in group %q: %w", k.topic.Name, k.group, unsure)
 	}
@@ -544,7 +544,7 @@ func (k *Consumer) leave(ctx context.Context) error {
 func (k *Consumer) unconfirmed() error {
 	n, cause := len(k.lost), ErrConnectionLost
 	if k.answers.len() > 0 {
-		cause = fmt.Errorf("no answer in time: %w", context.DeadlineExceeded)
+		cause = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)
 	}
 	count := func(a *answer) {
 		if a.final() && !k.isLost(a.m) {

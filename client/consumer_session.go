@@ -72,14 +72,14 @@ func (k *Consumer) subscribe(l *link) error {
 		if err != nil {
 			if m.Flags&protocol.SubFlagRejoin != 0 && errors.Is(err, protocol.CodeUnknownMember) {
 				if k.opts.Broadcast {
-					k.client.cfg.logger.Warn("the broker has forgotten this member of a broadcast group: it begins anew, where ConsumerOptions.Start says",
+					k.client.cfg.logger.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start",
 						"topic", k.topic.Name, "group", k.group)
 				}
 				k.forgetMember() // too late: join as a new member
 				continue
 			}
 			if m.Flags&protocol.SubFlagSettings != 0 && k.hasJoined() && errors.Is(err, protocol.CodeGroupExistsMismatch) {
-				k.client.cfg.logger.Warn("the group's settings were changed since it was joined, taking it as it is",
+				k.client.cfg.logger.Warn("the group's settings have changed; rejoining with its current settings",
 					"topic", k.topic.Name, "group", k.group, "refusal", err)
 				settings = nil
 				continue

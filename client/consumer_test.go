@@ -933,7 +933,7 @@ func TestConsumer_SaysThatARefusedAckMayHaveCounted(t *testing.T) {
 		codes = codes[1:]
 		return protocol.AppendErr(nil, code, op, ""), true, false
 	})
-	if err := m.AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) || !strings.Contains(err.Error(), "may have counted") {
+	if err := m.AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) || !strings.Contains(err.Error(), "may still have been committed") {
 		t.Error(err)
 	}
 }

@@ -74,7 +74,7 @@ func (a *creditAccount) spend(bytes int) error {
 	a.leftCount--
 	a.leftBytes -= bytes
 	if a.leftCount < -a.moreCount || a.leftBytes < -a.moreBytes-largestMessage {
-		return fmt.Errorf("client: the broker sends more than the window of %d messages, %d bytes", a.windowCount, a.windowBytes)
+		return fmt.Errorf("client: the broker exceeded the credit window of %d messages, %d bytes", a.windowCount, a.windowBytes)
 	}
 	return nil
 }

@@ -135,7 +135,7 @@ func (k *Consumer) renew(m *Message) {
 
 func (k *Consumer) acknowledged(op protocol.Op, refusal *protocol.Error) error {
 	if k.answers.len() == 0 || k.answers.at(0).op != op {
-		return fmt.Errorf("client: an answer to %v although none is unanswered", op)
+		return fmt.Errorf("client: unexpected response to %v: no such request is in flight", op)
 	}
 	a := k.answers.pop()
 	k.credit.answered()
@@ -149,7 +149,7 @@ func (k *Consumer) acknowledged(op protocol.Op, refusal *protocol.Error) error {
 		a.tell(nil)
 	case refusal.Code == protocol.CodeDLQUnavailable:
 		// The message is given up, which is on record; the broker itself goes on trying to write its dead letter.
-		k.client.cfg.logger.Warn("a dead letter can't be written yet", "topic", k.topic.Name, "partition", a.m.Partition,
+		k.client.cfg.logger.Warn("dead-letter write failed; the broker will retry", "topic", k.topic.Name, "partition", a.m.Partition,
 			"sequence", a.m.Sequence, "error", refusal)
 		a.tell(refusal)
 	case refusal.Code.Retriable() && a.flags&protocol.AckFlagProgress == 0:
@@ -164,7 +164,7 @@ func (k *Consumer) acknowledged(op protocol.Op, refusal *protocol.Error) error {
 		k.client.cfg.logger.Debug("delivery not ended", "topic", k.topic.Name, "partition", a.m.Partition,
 			"sequence", a.m.Sequence, "error", refusal)
 		if a.again { // a cluster that has lost its majority may still commit what it refuses
-			a.tell(fmt.Errorf("it was sent before, was refused for the moment, and may have counted all the same: %w", refusal))
+			a.tell(fmt.Errorf("an earlier attempt got a temporary error and may still have been committed: %w", refusal))
 		} else {
 			a.tell(refusal)
 		}

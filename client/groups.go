@@ -128,7 +128,7 @@ func (c *Client) DeleteGroup(ctx context.Context, topic, group string) (existed 
 func (c *Client) declareGroup(ctx context.Context, what, topic, group string, m *protocol.Declare) (Topic, error) {
 	err := validateGroup(topic, group)
 	if err == nil && len(m.Settings) > 0xFFFF {
-		err = fmt.Errorf("settings of %d bytes, at most 65535 are possible", len(m.Settings))
+		err = fmt.Errorf("the settings are %d bytes long; the limit is 65535", len(m.Settings))
 	}
 	if err == nil && m.StartPolicy > protocol.StartLatest {
 		err = fmt.Errorf("unknown start policy %d", m.StartPolicy)

@@ -117,7 +117,7 @@ func TestConsumer_LeavesAlthoughAHandlerIsAtWork(t *testing.T) {
 	defer release()
 	ctx, cancel := context.WithTimeout(testContext(t), 20*time.Millisecond)
 	defer cancel()
-	if err := k.Close(ctx); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "a handler is still at work") {
+	if err := k.Close(ctx); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "a handler is still running") {
 		t.Errorf("%v", err)
 	}
 	b.inspect(func() {

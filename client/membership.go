@@ -195,9 +195,9 @@ func (k *Consumer) learnLease(held uint64) {
 	if shorter >= k.lease {
 		return
 	}
-	text := "a lease ran out too soon, renewing them more often: ConsumerOptions.Lease should be the group's"
+	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"
 	if held < shorter {
-		text = "the group's lease is too short to be renewed in time, and messages may come again while they are worked on: give it one of 3 s or more"
+		text = "the group's lease is too short to be renewed in time, so messages may be redelivered during processing; set it to 3 s or more"
 	}
 	k.client.cfg.logger.Warn(text,
 		"topic", k.topic.Name, "group", k.group, "expected", time.Duration(k.lease)*time.Second, "now", time.Duration(shorter)*time.Second)
@@ -216,7 +216,7 @@ func (k *Consumer) renewLeases(part *assigned) {
 		switch idle := k.tick - m.renewed; {
 		case idle >= lease:
 			if !waits {
-				k.client.cfg.logger.Warn("a message took longer than ConsumerOptions.MaxProcessing, the broker delivers it again",
+				k.client.cfg.logger.Warn("processing exceeded ConsumerOptions.MaxProcessing; the broker will redeliver the message",
 					"topic", m.Topic, "group", k.group, "partition", m.Partition, "sequence", m.Sequence, "attempt", m.Attempt)
 			}
 			k.end(m, k.opts.Broadcast)

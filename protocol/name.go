@@ -105,7 +105,7 @@ func nameProblem(name []byte, limit int) string {
 	case !utf8.Valid(name):
 		return "is not valid UTF-8"
 	case name[0] == '.', name[len(name)-1] == '.', bytes.Contains(name, []byte("..")):
-		return "has an empty token: '.' stands between tokens only"
+		return "has an empty token: '.' is allowed only between tokens"
 	}
 	for at, c := range string(name) {
 		switch {

@@ -79,7 +79,7 @@ func (m *Declare) Decode(payload []byte) error {
 	m.Partitions = r.u16("partition_count")
 	m.Flags = r.flags("flags", declareFlags)
 	if both := DeclareFlagDelete | DeclareFlagLookup; m.Flags&both == both {
-		r.fail("flags", r.off-2, "asks for DELETE and LOOKUP at once")
+		r.fail("flags", r.off-2, "sets both DELETE and LOOKUP")
 	}
 	if m.Flags&DeclareFlagUpdate != 0 && m.Flags&^(DeclareFlagGroup|DeclareFlagMerge) != DeclareFlagUpdate|DeclareFlagSettings {
 		r.fail("flags", r.off-2, "sets UPDATE, which requires SETTINGS and allows only GROUP and MERGE besides")
@@ -91,7 +91,7 @@ func (m *Declare) Decode(payload []byte) error {
 		r.fail("flags", r.off-2, "sets DESCRIBE, which requires GROUP and LOOKUP and allows no other flag")
 	}
 	if m.Flags&DeclareFlagReset != 0 && m.Flags != DeclareFlagReset|DeclareFlagGroup {
-		r.fail("flags", r.off-2, "asks for RESET, which goes with GROUP only")
+		r.fail("flags", r.off-2, "sets RESET, which requires GROUP and allows no other flag")
 	}
 	if m.Flags&DeclareFlagFinalize != 0 && (m.Flags != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0) {
 		r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag")

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -366,7 +367,8 @@ func (c *Coordinator) readClocks() {
 	real, before := c.opts.Now(), c.now
 	step := real - c.real
 	if c.resting && step > MaxRest+maxLate {
-		c.logger.Warn("the process did not run for a while: leases, sessions and retries have waited for it", "time", step-MaxRest)
+		c.logger.Warn("the process was paused; lease, session and retry timers were extended",
+			logevent.ProcessPaused.Attr(), "time", step-MaxRest)
 		step = MaxRest
 	}
 	if c.frozen == "" {

@@ -205,7 +205,7 @@ func (c *Coordinator) deleteTopic(d *declaration, t *metadata.Topic) {
 		return
 	}
 	if isLetterTopic(t.Name) && !c.delivery.letGo(t) {
-		c.declared(d, nil, false, fmt.Errorf("messages are on their way to topic %.64q: delete it when they are there: %w", t.Name, protocol.CodeBackpressure))
+		c.declared(d, nil, false, fmt.Errorf("dead-letter messages are being written to topic %.64q: retry the deletion shortly: %w", t.Name, protocol.CodeBackpressure))
 		return
 	}
 	decl, was := *d, *t

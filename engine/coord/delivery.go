@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -148,10 +149,12 @@ func (d *delivery) checkEnd(rd *reader) {
 	log := d.log.With(slog.Int("group", int(rd.group.id)), slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
 		slog.Uint64("cursor", uint64(cursor)), slog.Uint64("last", uint64(last)))
 	if rd.part.damaged || d.c.opts.Standby && !d.c.opts.Alone {
-		log.Error("a group's cursor is beyond the end of its partition: messages are missing there; what is published from now on is delivered from the cursor on")
+		log.Error("group cursor is beyond the end of its partition: messages are missing; delivery resumes at the cursor",
+			logevent.CursorBeyondEnd.Attr())
 		return
 	}
-	log.Error("a group's cursor was beyond the end of its partition: messages are missing there; the group gets what is left behind its floor again")
+	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
+		logevent.CursorRewound.Attr())
 	d.abandon(rd)
 	rd.cur.Truncate(last)
 }

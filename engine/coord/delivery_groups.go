@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -105,7 +106,7 @@ func (d *delivery) groupCreated(group, topic uint16, policy protocol.StartPolicy
 // openGroup makes a group's readers: a broadcast group's are those of its members.
 func (d *delivery) openGroup(m *metadata.Group) {
 	if _, ok := d.c.Registry().Topic(m.Topic); !ok {
-		d.log.Error("a group's topic is missing, it is not served", slog.Int("group", int(m.ID)), slog.Int("topic", int(m.Topic)))
+		d.log.Error("the group's topic is missing; not serving the group", logevent.GroupTopicMissing.Attr(), slog.Int("group", int(m.ID)), slog.Int("topic", int(m.Topic)))
 		return
 	}
 	opts := d.ledgerOptions(&m.Settings)

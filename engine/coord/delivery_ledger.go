@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -103,7 +104,7 @@ func (d *delivery) propose(l *ledgerLog) {
 		if err := d.c.log.ProposeLedger(l.journal, l.proposal+1, l.buf); err != nil {
 			// The events are in the record now, so it is kept. A journal that has failed for good ends the broker.
 			if !l.refused {
-				d.log.Warn("the journal does not take a ledger record, it is tried again", slog.Int("journal", l.journal), slog.Any("err", err))
+				d.log.Warn("the journal refused a ledger record; retrying", logevent.LedgerWriteRefused.Attr(), slog.Int("journal", l.journal), slog.Any("err", err))
 			}
 			l.held, l.refused, l.again = true, true, d.c.now+proposePause
 			return
@@ -180,8 +181,9 @@ func (d *delivery) foldRecord(l *ledgerLog, rec *wal.Record) {
 // distrust stops the deliveries of a journal's partitions: going on could acknowledge what is not on record.
 func (d *delivery) distrust(l *ledgerLog, err error) {
 	l.err = err
-	d.c.troubled("the delivery ledger can't be trusted, and partitions are not delivered any more: see the log, and restart the broker")
-	d.log.Error("the delivery ledger can't be trusted, its partitions are not delivered any more: keep the files, restart the broker, and report this", slog.Any("err", err))
+	d.c.troubled("the delivery ledger is inconsistent and delivery has stopped on its partitions: see the log and restart the broker")
+	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
+		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
 	d.settle(l, l.answers.len(), protocol.CodeInternal)
 	l.gathered, l.lazyUntil = 0, 0
 }

@@ -40,8 +40,8 @@ const (
 
 // Texts of the answers to a NACK that ended a message. They keep to what a client may know.
 const (
-	textNoLetters = "the group's dead-letter topic can't be written at the moment: the message is kept and is not delivered again, its letter is tried again"
-	textLoop      = "the message is a dead letter already: it is counted as dropped and stays where it is"
+	textNoLetters = "the group's dead-letter topic is temporarily unwritable: the message is kept and not redelivered, and the broker retries the write"
+	textLoop      = "the message is already in a dead-letter topic: it stays there and is counted as dropped"
 )
 
 type letterState uint8
@@ -139,7 +139,7 @@ func (d *delivery) exhausted(e *ledger.Exhausted) {
 		// A dead letter that nobody wants either: another letter of it would only go round in circles.
 		if e.Cursor.Drop(e.Sequence) {
 			if d.office.loops++; d.office.loops&(d.office.loops-1) == 0 {
-				d.log.Warn("a dead letter was given up again; it stays in its topic", slog.Int("group", int(rd.group.id)),
+				d.log.Warn("a dead-letter message failed again; it stays in its topic", logevent.DeadLetterFailedAgain.Attr(), slog.Int("group", int(rd.group.id)),
 					slog.Int("topic", int(rd.part.topic)), slog.Uint64("sequence", uint64(e.Sequence)), slog.Uint64("such_messages", d.office.loops))
 			}
 		}
@@ -191,7 +191,7 @@ func (d *delivery) openLetter(l *letter) {
 	if d.office.total++; d.office.total&(d.office.total-1) == 0 { // the operator is to hear of them, not of each
 		level = slog.LevelWarn
 	}
-	d.log.LogAttrs(context.Background(), level, "a message moves to its dead-letter topic", logevent.DeadLetterStarted.Attr(), slog.String("letters", l.rd.group.letters.name),
+	d.log.LogAttrs(context.Background(), level, "moving a message to its dead-letter topic", logevent.DeadLetterStarted.Attr(), slog.String("letters", l.rd.group.letters.name),
 		slog.Int("topic", int(l.rd.part.topic)), slog.Int("partition", int(l.rd.part.id)), slog.Uint64("sequence", uint64(l.seq)),
 		slog.Int("failures", l.failures), slog.Uint64("such_messages", d.office.total))
 }
@@ -283,7 +283,7 @@ func (d *delivery) openBox(g *groupDelivery) {
 		b.opening = false
 		if err == nil {
 			if b.part = d.partition(topic, 0); b.part == nil {
-				err = errors.New("its topic is gone")
+				err = errors.New("its topic was deleted")
 			}
 		}
 		if err != nil {
@@ -343,7 +343,8 @@ func (d *delivery) letterRead(l *letter, chunk *wal.Chunk, err error) {
 	switch {
 	case l.state == letterOver:
 	case err == nil && (chunk == nil && wal.Sequence(l.seq) < l.rd.part.first || chunk != nil && chunk.First > wal.Sequence(l.seq)):
-		d.log.Warn("a message that is out of attempts was removed by retention before its dead letter could be written",
+		d.log.Warn("retention removed a message before it could be dead-lettered",
+			logevent.DeadLetterSourceRemoved.Attr(),
 			slog.Int("topic", int(l.rd.part.topic)), slog.Int("partition", int(l.rd.part.id)), slog.Uint64("sequence", uint64(l.seq)))
 		l.rd.cur.Drop(l.seq)
 		d.closeLetter(l, 0)
@@ -353,7 +354,8 @@ func (d *delivery) letterRead(l *letter, chunk *wal.Chunk, err error) {
 		pause := readPause
 		if err != nil && !errors.Is(err, wal.ErrNoMemory) {
 			pause = maxLetterPause
-			d.log.Error("a message that is out of attempts can't be read for its dead letter: it is kept",
+			d.log.Error("cannot read a message to dead-letter it; keeping the message",
+				logevent.DeadLetterReadFailed.Attr(),
 				slog.Int("topic", int(l.rd.part.topic)), slog.Int("partition", int(l.rd.part.id)), slog.Uint64("sequence", uint64(l.seq)), slog.Any("err", err))
 			d.answerLetter(l, protocol.CodeDLQUnavailable, textNoLetters)
 		}
@@ -450,7 +452,7 @@ func (d *delivery) rest(g *groupDelivery, reason string) {
 		d.answerLetter(*b.queue.at(i), protocol.CodeDLQUnavailable, textNoLetters)
 	}
 	if b.refusals++; b.refusals&(b.refusals-1) == 0 {
-		d.log.Error("a dead letter can't be written: its message is kept, the writing is tried again", slog.String("topic", b.name),
+		d.log.Error("dead-letter write failed; keeping the message and retrying", logevent.DeadLetterWriteFailed.Attr(), slog.String("topic", b.name),
 			slog.String("reason", reason), slog.Duration("again_in", b.backoff), slog.Int("waiting", b.queue.len()), slog.Uint64("refusals", b.refusals))
 	}
 }
@@ -469,7 +471,7 @@ func (d *delivery) closeLetter(l *letter, code protocol.ErrorCode) {
 	if l.rd.letters[l.seq] == l {
 		delete(l.rd.letters, l.seq)
 		d.office.open--
-		d.log.Debug("a message is done with its dead letter", logevent.DeadLetterFinished.Attr())
+		d.log.Debug("finished dead-lettering a message", logevent.DeadLetterFinished.Attr())
 	}
 	d.answerLetter(l, code, "")
 }

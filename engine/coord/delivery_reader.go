@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -293,7 +294,7 @@ func (d *delivery) readDone(req *wal.ReadRequest) {
 	case err != nil && place == &rd.old && !errors.Is(err, wal.ErrNoMemory) && !errors.Is(err, wal.ErrCorrupt) &&
 		rd.cur.Postpone(ledger.Sequence(from), d.c.now+retryFault, d.c.now):
 		// A sector may be bad for good, and the others need not wait for this message.
-		d.log.Error("a message can't be read for another attempt, and is tried again later", slog.Int("topic", int(rd.part.topic)),
+		d.log.Error("cannot read a message for redelivery; retrying later", logevent.RedeliveryReadFailed.Attr(), slog.Int("topic", int(rd.part.topic)),
 			slog.Int("partition", int(rd.part.id)), slog.Uint64("sequence", uint64(from)), slog.Duration("in", retryFault), slog.Any("err", err))
 		d.stall(rd, readPause)
 	case err != nil:
@@ -302,7 +303,7 @@ func (d *delivery) readDone(req *wal.ReadRequest) {
 			pause = readPause
 		} else {
 			if rd.fault == "" {
-				d.log.Error("a partition can't be read: its consumers wait", slog.Int("topic", int(rd.part.topic)),
+				d.log.Error("cannot read a partition; its consumers are waiting", logevent.PartitionReadFailed.Attr(), slog.Int("topic", int(rd.part.topic)),
 					slog.Int("partition", int(rd.part.id)), slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
 			}
 			rd.setFault(faultText(rd.part, from, err))
@@ -330,9 +331,9 @@ func (d *delivery) readDone(req *wal.ReadRequest) {
 
 // faultText says to a consumer why nothing of a partition comes.
 func faultText(p *partition, from wal.Sequence, err error) string {
-	why := "the broker's disk fails; it goes on trying"
+	why := "disk read failed; the broker is retrying"
 	if errors.Is(err, wal.ErrCorrupt) {
-		why = "its files are damaged, and not served until they are repaired; the broker's log names them"
+		why = "its files are damaged and are not served until repaired; the broker's log names them"
 	}
 	return fmt.Sprintf("topic %d partition %d can't be read from sequence %d on: %s", p.topic, p.id, from, why)
 }

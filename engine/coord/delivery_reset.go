@@ -36,19 +36,19 @@ func (d *delivery) reset(group uint16, to protocol.Reset, done func([]protocol.R
 		done(nil, fmt.Errorf("the group is not served, see the broker's log: %w", protocol.CodeInternal))
 		return
 	case g.broadcast:
-		done(nil, fmt.Errorf("a broadcast group has no positions of its own: each member begins where its SUB says: %w", protocol.CodeGroupExistsMismatch))
+		done(nil, fmt.Errorf("a broadcast group has no shared cursor to reset: each member chooses its start when it subscribes: %w", protocol.CodeGroupExistsMismatch))
 		return
 	}
 	readers := g.sets[0].readers
 	if to.Partition != protocol.AnyPartition {
 		if int(to.Partition) >= len(readers) {
-			done(nil, fmt.Errorf("the topic has %d partitions, none is number %d: %w", len(readers), to.Partition, protocol.CodeUnknownPartition))
+			done(nil, fmt.Errorf("the topic has %d partitions; partition %d does not exist: %w", len(readers), to.Partition, protocol.CodeUnknownPartition))
 			return
 		}
 		readers = readers[to.Partition : to.Partition+1]
 	}
 	if d.resetting >= maxResets {
-		done(nil, fmt.Errorf("%d resets are under way: try again later: %w", maxResets, protocol.CodeBackpressure))
+		done(nil, fmt.Errorf("%d resets are in progress: try again later: %w", maxResets, protocol.CodeBackpressure))
 		return
 	}
 	d.resetting++
@@ -59,7 +59,7 @@ func (d *delivery) reset(group uint16, to protocol.Reset, done func([]protocol.R
 	rs.positions = make([]protocol.ResetPosition, len(rs.readers))
 	for i, rd := range rs.readers {
 		if rd.ledger.err != nil {
-			rs.done(nil, fmt.Errorf("the ledger of partition %d can't be trusted, see the broker's log: %w", rd.part.id, protocol.CodeInternal))
+			rs.done(nil, fmt.Errorf("the ledger of partition %d is inconsistent; see the broker's log: %w", rd.part.id, protocol.CodeInternal))
 			return
 		}
 		rs.positions[i] = protocol.ResetPosition{Partition: rd.part.id, From: uint64(rd.cur.Floor())}
@@ -116,7 +116,7 @@ func (d *delivery) findFloors(rs *reset) {
 	}
 }
 
-var errGroupGone = fmt.Errorf("the group was deleted meanwhile: %w", protocol.CodeUnknownGroup)
+var errGroupGone = fmt.Errorf("the group was deleted during the reset: %w", protocol.CodeUnknownGroup)
 
 // timeFound takes the answer of the disk to where a time begins in a partition.
 func (d *delivery) timeFound(rs *reset, i int, chunk *wal.Chunk, err error) {

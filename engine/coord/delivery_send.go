@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -271,7 +272,8 @@ func (d *delivery) warnOfDelays(rd *reader) {
 		return
 	}
 	rd.warned = d.c.real
-	d.log.Warn("a group gets nothing new of a partition until delayed messages are due: as many wait as there may be, of this partition or of all together",
+	d.log.Warn("delayed-message limit reached; the group gets no new messages from this partition until some are due",
+		logevent.DelayLimitReached.Attr(),
 		slog.Int("group", int(rd.cur.Key().Group)), slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)), slog.Uint64("delayed", rd.cur.Stats().Deferred))
 }
 

@@ -794,7 +794,7 @@ func TestDelivery_AFaultIsToldToConsumers(t *testing.T) {
 		want string
 	}{
 		{&wal.CorruptionError{Path: "topics/1/0/1.mqs", Cause: errors.New("a secret")}, "partition 0 can't be read from sequence 1 on: its files are damaged"},
-		{errors.New("a secret"), "partition 0 can't be read from sequence 1 on: the broker's disk fails"},
+		{errors.New("a secret"), "partition 0 can't be read from sequence 1 on: disk read failed"},
 	} {
 		for _, stream := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%v/stream=%v", fault.err, stream), func(t *testing.T) {

@@ -36,7 +36,7 @@ func (c *Coordinator) newGroupID() (uint16, error) {
 		return changes.reused[id] || c.delivery.knowsGroup(id)
 	})
 	if id == 0 {
-		return 0, fmt.Errorf("all group ids are used, and those of deleted groups are still being tidied up: try again: %w", protocol.CodeBackpressure)
+		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w", protocol.CodeBackpressure)
 	}
 	return id, nil
 }
@@ -170,7 +170,7 @@ func (c *Coordinator) deleteGroup(key groupKey, g *metadata.Group, done func(err
 		return nil
 	}, done)
 	if err == nil {
-		c.closeGroup(id, fmt.Errorf("group %.64q was deleted: SUB again to create it anew: %w", g.Name, protocol.CodeUnknownGroup))
+		c.closeGroup(id, fmt.Errorf("group %.64q was deleted: SUB again to recreate it: %w", g.Name, protocol.CodeUnknownGroup))
 	}
 	return err
 }

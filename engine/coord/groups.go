@@ -233,7 +233,7 @@ func (c *Coordinator) proposeChanges(h *groupHost, changes []group.Change) bool 
 			h.batch++ // what is proposed of the batch speaks to nobody
 			if i > 0 {
 				// Half a batch is in the log, which the machine has no state for.
-				c.logHasFailed("it took only part of a change of group membership: " + err.Error())
+				c.logHasFailed("it accepted only part of a group membership change: " + err.Error())
 			}
 			return false
 		}

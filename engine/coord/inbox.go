@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -326,14 +327,14 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 
 func (c *Coordinator) misrouted(r *Request) {
 	c.answerErr(r.Client, r.Req, r.Op, protocol.CodeInternal, "diagnostic: coord-op")
-	c.logger.Error("the coordinator got an operation that is not its own", "op", r.Op)
+	c.logger.Error("the coordinator received an unexpected operation", logevent.UnexpectedOperation.Attr(), "op", r.Op)
 }
 
 // refuseErr answers with the code that err wraps (0x000A if none); a code that closes the connection does so behind it.
 func (c *Coordinator) refuseErr(client Client, req uint64, op protocol.Op, err error) {
 	code, ok := protocol.CodeOf(err)
 	if !ok {
-		c.logger.Error("a request failed without a code", "op", op, "err", err)
+		c.logger.Error("a request failed without an error code", logevent.MissingErrorCode.Attr(), "op", op, "err", err)
 		c.answerErr(client, req, op, protocol.CodeInternal, "diagnostic: coord-code")
 		return
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/group"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -36,10 +37,10 @@ func (c *Coordinator) propose(m metadata.Mutation, committed func(), refused fun
 	c.proposed = true
 	if err := c.log.ProposeMetadata(p.last+1, p.value); err != nil {
 		if c.readOnly == "" {
-			c.logger.Error("the metadata log does not take changes", "mutation", m.Type(), "err", err)
+			c.logger.Error("the metadata log refused a write", logevent.MetadataWriteRefused.Attr(), "mutation", m.Type(), "err", err)
 		}
 		c.readOnly = err.Error()
-		return fmt.Errorf("the metadata log takes no changes at the moment: %w", protocol.CodeMetadataReadOnly)
+		return fmt.Errorf("the metadata log is temporarily read-only: %w", protocol.CodeMetadataReadOnly)
 	}
 	c.readOnly = ""
 	p.last++
@@ -50,7 +51,7 @@ func (c *Coordinator) propose(m metadata.Mutation, committed func(), refused fun
 // servable says whether metadata may be read.
 func (c *Coordinator) servable() error {
 	if c.quarantined != "" {
-		return fmt.Errorf("the metadata log failed its checks and is in quarantine: an operator has to look at the broker's /healthz: %w", protocol.CodeMetadataQuarantined)
+		return fmt.Errorf("the metadata log is corrupt and in quarantine: see the broker's /healthz: %w", protocol.CodeMetadataQuarantined)
 	}
 	return nil
 }
@@ -85,7 +86,7 @@ func (c *Coordinator) missing(err error) error {
 func (c *Coordinator) proposeLeader() {
 	err := c.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func() {}, func(error) {})
 	if err != nil && c.quarantined == "" {
-		c.logger.Error("the leader's epoch could not be recorded", "err", err)
+		c.logger.Error("failed to record the leader epoch", logevent.EpochWriteFailed.Attr(), "err", err)
 	}
 	c.proposeLevel()
 }
@@ -179,7 +180,7 @@ func (c *Coordinator) Quarantine(reason string) {
 		return
 	}
 	c.quarantined = reason
-	c.logger.Error("metadata is quarantined and not served any more", "reason", reason)
+	c.logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(), "reason", reason)
 	c.registry.Store(&Registry{quarantined: reason})
 }
 
@@ -276,8 +277,8 @@ func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 		return nil
 	}
 	if lastTopic > c.meta.LastTopic() {
-		return fmt.Errorf("%w: there are messages of topic id %d, but the metadata has only given out ids up to %d: it is older than the data; "+
-			"restore the newest metadata, or the whole data directory from one backup; to begin with nothing, move the directory away", wal.ErrCorrupt, lastTopic, c.meta.LastTopic())
+		return fmt.Errorf("%w: messages exist for topic id %d, but the metadata has assigned ids only up to %d: it is older than the data; "+
+			"restore the newest metadata, or the whole data directory from one backup; to start empty, move the directory away", wal.ErrCorrupt, lastTopic, c.meta.LastTopic())
 	}
 	d, ok := c.delivery.(*delivery)
 	if !ok {
@@ -286,7 +287,7 @@ func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 	for _, l := range d.ledgers {
 		for _, cur := range l.book.Cursors() {
 			if k := cur.Key(); k.Group > c.meta.LastGroup() || k.Topic > c.meta.LastTopic() {
-				return fmt.Errorf("%w: the ledger has a cursor of %v, but the metadata has only given out group ids up to %d and topic ids up to %d: "+
+				return fmt.Errorf("%w: the ledger has a cursor of %v, but the metadata has assigned only group ids up to %d and topic ids up to %d: "+
 					"it is older than the ledger; restore the newest metadata, or the whole data directory from one backup",
 					wal.ErrCorrupt, k, c.meta.LastGroup(), c.meta.LastTopic())
 			}

@@ -60,7 +60,7 @@ func (c *Coordinator) groupOf(m *protocol.Declare) (*metadata.Topic, *metadata.G
 		return nil, nil, c.missing(fmt.Errorf("topic %.64q has no group %.64q: 'mortarmq groups list' lists them: %w", m.Topic, m.Group, protocol.CodeUnknownGroup))
 	}
 	if n := len(h.m.Members()); n > 0 && !dry && m.Reset.Options&protocol.ResetForce == 0 {
-		return nil, nil, fmt.Errorf("the group has members (%d), which would get other messages than they expect: stop them first, or move it all the same with --force: %w", n, protocol.CodeGroupExistsMismatch)
+		return nil, nil, fmt.Errorf("the group has members (%d): stop them first, or use --force to reset it while they run: %w", n, protocol.CodeGroupExistsMismatch)
 	}
 	return t, g, nil
 }

@@ -55,8 +55,8 @@ func (c *Coordinator) checkRetention(s *metadata.TopicSettings) error {
 	if s == nil || s.Retention == (metadata.Retention{}) || c.opts.KnowRetention() {
 		return nil
 	}
-	return fmt.Errorf("a node of the cluster has an older version, which knows no retention, or has not been seen since this one has started: "+
-		"upgrade all nodes first, or try again in some minutes: %w", protocol.CodeMetadataReadOnly)
+	return fmt.Errorf("a node of the cluster has an older version without retention, or has not been seen since this node started: "+
+		"upgrade all nodes first, or try again in a few minutes: %w", protocol.CodeMetadataReadOnly)
 }
 
 // retain looks for what can go, if it is time, and returns when it will be next (false: nothing is limited).
@@ -161,7 +161,7 @@ func (c *Coordinator) trimmed(m *metadata.TopicTrimmed) {
 	if t == nil {
 		return
 	}
-	c.logger.Debug("messages that a topic doesn't keep are removed", logevent.RetentionRemoved.Attr(), "topic", t.Name, "partitions", len(m.Parts))
+	c.logger.Debug("retention removed messages", logevent.RetentionRemoved.Attr(), "topic", t.Name, "partitions", len(m.Parts))
 	for _, p := range m.Parts {
 		c.delivery.begins(m.Topic, p.Partition, wal.Sequence(p.First))
 		if !c.standby {

@@ -14,7 +14,7 @@ type Snapshots struct {
 }
 
 // errNoSnapshots is returned where the state can't be trusted.
-var errNoSnapshots = errors.New("the metadata or the ledger are not served here, so they can't be handed on")
+var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the ledger is unavailable on this node")
 
 // Snapshot has done called, on the coordinator's goroutine, with the state that everything committed so far, of the rounds
 // handed to CommitRound, has made.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -36,12 +37,12 @@ func (c *Coordinator) Silence(journal int) {
 }
 
 // errSilenced is why a coordinator whose journals are being filled can't lead.
-var errSilenced = errors.New("a log of this node is being filled from another node")
+var errSilenced = errors.New("this node is resyncing a log from another node")
 
 // lead ends standing by.
 func (c *Coordinator) lead(e wal.Epoch, served func(error)) {
 	if !c.standby {
-		served(fmt.Errorf("the coordinator leads in epoch %d already", c.epoch))
+		served(fmt.Errorf("the coordinator is already the leader in epoch %d", c.epoch))
 		return
 	}
 	c.epoch = e
@@ -105,8 +106,9 @@ func (c *Coordinator) follow(journal int, r *wal.Round) {
 			}
 			if err != nil {
 				c.standbyErr = err
-				c.troubled("what the leader has committed can't be folded here, so that this node can't lead: see its log")
-				c.logger.Error("what the leader has committed can't be folded here: this node can't lead before its data is made again from the others", "journal", journal, "err", err)
+				c.troubled("this node failed to apply committed records and cannot become leader: see its log")
+				c.logger.Error("failed to apply committed records; this node cannot become leader until it is resynced",
+					logevent.FollowerApplyFailed.Attr(), "journal", journal, "err", err)
 				return
 			}
 		}

@@ -58,7 +58,7 @@ func (c *Coordinator) subscribe(r *Request, m *protocol.Sub) error {
 	}
 	s := c.newSub(r, m)
 	if !c.open(r.Client).addSub(s) {
-		return fmt.Errorf("the connection has %d subscriptions, more are not allowed: %w", maxSubscriptions, protocol.CodeQuotaExceeded)
+		return fmt.Errorf("the connection has reached the limit of %d subscriptions: %w", maxSubscriptions, protocol.CodeQuotaExceeded)
 	}
 	c.byHandle[s.handle] = s
 	if err := c.enroll(s, w); err != nil {
@@ -71,7 +71,7 @@ func (c *Coordinator) subscribe(r *Request, m *protocol.Sub) error {
 var (
 	errNobodyToRejoin = fmt.Errorf("REJOIN needs a member's id: SUB without REJOIN: %w", protocol.CodeUnknownMember)
 	// A member whose group was deleted while it had no connection is told so like all others, lest it make the group anew.
-	errNoGroupToRejoin = fmt.Errorf("the group was deleted: SUB without REJOIN makes a new one: %w", protocol.CodeUnknownGroup)
+	errNoGroupToRejoin = fmt.Errorf("the group was deleted: SUB without REJOIN creates a new one: %w", protocol.CodeUnknownGroup)
 )
 
 // liveTopic checks that a topic is there to subscribe to.
@@ -278,7 +278,7 @@ func (c *Coordinator) handleHeartbeat(r *Request, payload []byte) {
 		c.answerErr(r.Client, r.Req, r.Op, s.ended, s.endedText)
 		return
 	case m.MemberID != s.member:
-		c.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, fmt.Sprintf("subscription %d is not that of member %d", m.SubscriptionID, m.MemberID))
+		c.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, fmt.Sprintf("subscription %d does not belong to member %d", m.SubscriptionID, m.MemberID))
 		return
 	}
 	ev := group.Event{Kind: group.Heartbeat, Session: s.handle, Member: s.member, MembershipEpoch: m.MembershipEpoch, AssignmentEpoch: m.AssignmentEpoch}

@@ -108,7 +108,7 @@ func (e *Envelope) Decode(b []byte) (value []byte, err error) {
 	case string(b[:4]) != magic:
 		return nil, fmt.Errorf("%w: it does not begin with %s", ErrFormat, magic)
 	case b[4] != Version:
-		return nil, fmt.Errorf("%w: format version %d, this program knows %d", ErrFormat, b[4], Version)
+		return nil, fmt.Errorf("%w: format version %d, but this program supports %d", ErrFormat, b[4], Version)
 	}
 	header := int(binary.BigEndian.Uint16(b[8:]))
 	if header < fixedLen || header > MaxHeaderLen || header > len(b) {

@@ -82,7 +82,7 @@ func (m *Machine) heartbeat(now time.Duration, ev *Event, fx *Effects) {
 	switch {
 	case ev.MembershipEpoch < mb.joinEpoch, ev.AssignmentEpoch < mb.installed:
 		answer.Code = protocol.CodeStaleGeneration
-		answer.Text = fmt.Sprintf("epochs %d/%d are older than the member's own %d/%d: take them from SUB's answer and the last NOTICE", ev.MembershipEpoch, ev.AssignmentEpoch, mb.joinEpoch, mb.installed)
+		answer.Text = fmt.Sprintf("epochs %d/%d are older than the member's own %d/%d: use those of the SUB response and the last NOTICE", ev.MembershipEpoch, ev.AssignmentEpoch, mb.joinEpoch, mb.installed)
 	case ev.MembershipEpoch > m.membershipEpoch, ev.AssignmentEpoch > m.assignmentEpoch:
 		answer.Code = protocol.CodeStaleGeneration
 		answer.Text = fmt.Sprintf("epochs %d/%d are newer than the group's %d/%d: SUB again", ev.MembershipEpoch, ev.AssignmentEpoch, m.membershipEpoch, m.assignmentEpoch)

@@ -92,12 +92,12 @@ func (m *Machine) admit(f *flight, fx *Effects) {
 		members := m.staying + len(f.joins)
 		if m.opts.Broadcast && (members+1)*m.partitions > MaxBroadcastAssignments {
 			fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeGroupAssignmentLimit,
-				Text: fmt.Sprintf("%d members with all of %d partitions each are as many as a broadcast group may have: stop one first", members, m.partitions)})
+				Text: fmt.Sprintf("the broadcast group is at its assignment limit with %d members of %d partitions each: stop a member first", members, m.partitions)})
 			continue
 		}
 		if members >= m.limit() {
 			fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeGroupMemberLimit,
-				Text: fmt.Sprintf("the group has %d members and can't have more: stop one first", m.limit())})
+				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one first", m.limit())})
 			continue
 		}
 		f.joins = append(f.joins, j)

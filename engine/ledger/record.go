@@ -137,7 +137,7 @@ func NewDecoder(value []byte) Decoder {
 	case len(value) == 0:
 		return Decoder{err: fmt.Errorf("%w: empty", ErrRecord)}
 	case value[0] < recordVersion1 || value[0] > RecordVersion:
-		return Decoder{err: fmt.Errorf("%w: format version %d, this program knows up to %d", ErrRecord, value[0], RecordVersion)}
+		return Decoder{err: fmt.Errorf("%w: format version %d, but this program supports up to %d", ErrRecord, value[0], RecordVersion)}
 	case len(value) == 1:
 		return Decoder{err: fmt.Errorf("%w: no items", ErrRecord)}
 	}

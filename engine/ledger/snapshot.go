@@ -143,7 +143,7 @@ func (b *Book) Load(data []byte) error {
 		size -= 8
 	case 3, SnapshotVersion:
 	default:
-		return fmt.Errorf("%w: snapshot of format version %d, this program knows up to %d", ErrRecord, version, SnapshotVersion)
+		return fmt.Errorf("%w: snapshot of format version %d, but this program supports up to %d", ErrRecord, version, SnapshotVersion)
 	}
 	n := binary.BigEndian.Uint32(data[1:])
 	data = data[5:]
@@ -163,7 +163,7 @@ func (b *Book) Load(data []byte) error {
 		}
 		prev = k
 		if b.cursors[k] != nil {
-			return fmt.Errorf("%w: snapshot has %s, which the book has already", ErrRecord, k)
+			return fmt.Errorf("%w: snapshot has a duplicate cursor for %s", ErrRecord, k)
 		}
 		c := b.insert(k)
 		var err error
@@ -172,7 +172,7 @@ func (b *Book) Load(data []byte) error {
 		}
 	}
 	if len(data) > 0 {
-		return fmt.Errorf("%w: %d bytes behind the snapshot", ErrRecord, len(data))
+		return fmt.Errorf("%w: %d trailing bytes after the snapshot", ErrRecord, len(data))
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
 	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntry:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
 	case n.Acked > uint64(c.next) || n.Dropped > uint64(c.next) || n.Acked+n.Dropped+uint64(open) != uint64(c.next-c.start-1):
-		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d open do not make %d", n.Acked, n.Dropped, open, c.next-c.start-1)
+		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d", n.Acked, n.Dropped, open, c.next-c.start-1)
 	case n.Buried > n.Dropped:
 		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.Buried, n.Dropped)
 	}
@@ -240,7 +240,7 @@ func decodeEntry(b []byte, version byte) (e entry, letters uint64, err error) {
 	case e.failures > 0 && (e.reason < ReasonNack || e.reason > ReasonRejected):
 		return e, 0, fmt.Errorf("sequence %d: unknown reason", e.seq)
 	case letters != 0 && b[11] == 0:
-		return e, 0, fmt.Errorf("sequence %d: a dead letter's place, but it is not parked", e.seq)
+		return e, 0, fmt.Errorf("sequence %d: has a dead-letter position but is not parked", e.seq)
 	}
 	if b[11] == 1 {
 		e.state = parked

@@ -63,7 +63,7 @@ func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error
 		return fmt.Errorf("topic %q has durability %v, not %v: declare it without settings: %w", t.Name, t.Settings.EffectiveDurability(), settings.EffectiveDurability(), protocol.CodeTopicExistsMismatch)
 	}
 	if settings != nil && settings.Retention != (Retention{}) && settings.Retention != t.Settings.Retention {
-		return fmt.Errorf("topic %q has the settings %s, not %s: declare it without settings, or change them (mortarmq topics set): %w", t.Name, t.Settings.AppendJSON(nil), settings.AppendJSON(nil), protocol.CodeTopicExistsMismatch)
+		return fmt.Errorf("topic %q has the settings %s, not %s: declare it without settings, or change them (mortarmq topics update): %w", t.Name, t.Settings.AppendJSON(nil), settings.AppendJSON(nil), protocol.CodeTopicExistsMismatch)
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (s *State) CheckCreateGroup(name string, topic uint16, pending, pendingAssi
 		return fmt.Errorf("group %q exists on topic %d: %w", name, topic, protocol.CodeGroupExistsMismatch)
 	}
 	if len(s.groups)+pending >= MaxGroupID {
-		return fmt.Errorf("there are %d groups, and can't be more: delete some: %w", MaxGroupID, protocol.CodeQuotaExceeded)
+		return fmt.Errorf("the limit of %d groups is reached: delete unused groups: %w", MaxGroupID, protocol.CodeQuotaExceeded)
 	}
 	return s.CheckCursors(int(s.topics[topic].Partitions), pendingAssignments)
 }
@@ -114,7 +114,7 @@ func (s *State) CheckCursors(n, pending int) error {
 // CheckSetGroup checks new settings for a group that exists. The error wraps the code to answer with.
 func (g *Group) CheckSetGroup(settings *GroupSettings) error {
 	if settings.Broadcast != g.Settings.Broadcast {
-		return fmt.Errorf("group %q can't change between broadcast and shared: its cursors are other ones: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
+		return fmt.Errorf("group %q can't change between broadcast and shared, because their cursors differ: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func (g *Group) CheckSameKind(broadcast bool) error {
 // protocol.CodeGroupExistsMismatch.
 func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 	if settings != nil && !settings.Equal(&g.Settings) {
-		return fmt.Errorf("group %q exists with %s, not with %s: name the same ones, or none; Client.SetGroup changes them: %w", g.Name, settingsText(&g.Settings), settingsText(settings), protocol.CodeGroupExistsMismatch)
+		return fmt.Errorf("group %q exists with %s, not with %s: give the same settings or none, or change them (mortarmq groups update): %w", g.Name, settingsText(&g.Settings), settingsText(settings), protocol.CodeGroupExistsMismatch)
 	}
 	return nil
 }

@@ -237,7 +237,7 @@ func (s *GroupSettings) fillRetry(raw json.RawMessage) error {
 		return nil
 	case bytes.Equal(raw, []byte(`"rocketmq"`)):
 		if s.Ordered {
-			return fmt.Errorf("retry is rocketmq in an ordered group, whose partitions would stand still for hours: use a list of at most %d ms", MaxOrderedDelay.Milliseconds())
+			return fmt.Errorf("retry is rocketmq in an ordered group, which would block partitions for hours: use a list of delays of at most %d ms", MaxOrderedDelay.Milliseconds())
 		}
 		s.Retry = RetryRocketMQ
 		return nil
@@ -251,7 +251,7 @@ func (s *GroupSettings) fillRetry(raw json.RawMessage) error {
 	}
 	longest, whose := MaxRetryDelay, ""
 	if s.Ordered {
-		longest, whose = MaxOrderedDelay, " in an ordered group, whose partitions stand still meanwhile"
+		longest, whose = MaxOrderedDelay, " in an ordered group, where a retry blocks its partition"
 	}
 	s.Retry = RetryList
 	for _, ms := range list {

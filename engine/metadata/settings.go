@@ -140,7 +140,7 @@ func parseObject(b []byte, v any, known ...string) error {
 		return fmt.Errorf("not a JSON object: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return errors.New("something follows the JSON object")
+		return errors.New("unexpected data after the JSON object")
 	}
 	if raw == nil {
 		return errors.New("not a JSON object: null")
