@@ -20,7 +20,6 @@ var pageSections = []struct {
 	{"latency", func(_ *Environment, list []*group) string { return figureSheet(list, latencyFigures).markdown() }},
 	{"cluster", func(_ *Environment, list []*group) string { return figureSheet(list, clusterFigures).markdown() }},
 	{"tail", func(_ *Environment, list []*group) string { return tailSheet(list).markdown() }},
-	{"other", func(_ *Environment, list []*group) string { return figureList(list, otherFigures).markdown() }},
 	{"losses", func(_ *Environment, list []*group) string { return lossSheet(list).markdown() }},
 	{"missed", func(_ *Environment, list []*group) string { return missedSheet(list).markdown() }},
 }
@@ -73,7 +72,7 @@ func machineSection(env *Environment, list []*group) string {
 		fmt.Fprintf(&b, "Other brokers: %s.\n", strings.Join(peers, ", "))
 	}
 	fmt.Fprintf(&b, "\n```text\nmake bench ARGS='%s'\n```\n\n", strings.TrimSpace(localPaths.ReplaceAllString(env.Command, "")))
-	return b.String() + figureList(list, machineFigures).markdown()
+	return b.String() + machineSheet(list).markdown()
 }
 
 func (s sheet) markdown() string {

@@ -54,20 +54,12 @@ var (
 		{"Replicated publish p50, ms", "cluster", "one outstanding", kib, thousands(p50), lower},
 		{"Replicated publish p99, ms", "cluster", "one outstanding", kib, thousands(p99), lower},
 	}
-	otherFigures = []figure{
-		{"Backlog read, warm page cache, MB/s", "catchup", "", kib, mbPerSec, higher},
-		{"Backlog read, cold page cache, MB/s", "catchup", "", kib, value("cold_mb_per_s"), higher},
-		{"Publish to 1 partition, k/s", "partitions", "1 partition", kib, thousands(msgsPerSec), higher},
-		{"Publish to 1 024 partitions, k/s", "partitions", "1024 partitions", kib, thousands(msgsPerSec), higher},
-		{"Restart with 1 GiB stored, s", "restart", "1024MiB", 0, value("clean_restart_s"), lower},
-		{"Restart with 1 GiB after `kill -9`, s", "restart", "1024MiB", 0, value("killed_restart_s"), lower},
-	}
 )
 
 // measured returns the groups that have the figure, one per system.
 func (f *figure) measured(list []*group) []*group {
 	return slices.DeleteFunc(slices.Clone(list), func(g *group) bool {
-		return g.workload != f.workload || g.variant != f.variant || f.size != 0 && g.size != f.size || g.spread(f.value).high == 0
+		return g.workload != f.workload || g.variant != f.variant || g.size != f.size || g.spread(f.value).high == 0
 	})
 }
 
@@ -97,14 +89,12 @@ func figureSheet(list []*group, figures []figure) sheet {
 	return s
 }
 
-// figureList has a row per figure of mortard or of the machine.
-func figureList(list []*group, figures []figure) sheet {
+// machineSheet has a row per limit of the machine.
+func machineSheet(list []*group) sheet {
 	s := sheet{columns: []string{"Measurement", "Result"}}
-	for _, f := range figures {
+	for _, f := range machineFigures {
 		for _, g := range f.measured(list) {
-			if isMortard(g.system) || g.system == machineName {
-				s.rows = append(s.rows, []string{f.label, g.spread(f.value).String()})
-			}
+			s.rows = append(s.rows, []string{f.label, g.spread(f.value).String()})
 		}
 	}
 	return s
@@ -113,7 +103,7 @@ func figureList(list []*group, figures []figure) sheet {
 // lossSheet has every figure in which some peer's median is better than mortard's.
 func lossSheet(list []*group) sheet {
 	s := sheet{columns: []string{"Measurement", "mortard", "Best durable broker, if ahead", "Best other broker, if ahead"}}
-	for _, f := range slices.Concat(throughputFigures, latencyFigures, clusterFigures, otherFigures) {
+	for _, f := range slices.Concat(throughputFigures, latencyFigures, clusterFigures) {
 		all := f.measured(list)
 		own := slices.IndexFunc(all, func(g *group) bool { return isMortard(g.system) })
 		if own < 0 {
