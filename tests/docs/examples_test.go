@@ -1,0 +1,150 @@
+package docs
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func TestExamples_RunAsWritten(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a broker for each page")
+	}
+	bin, pages := binaries(t), manual(t)
+
+	var tour, failover []block
+	for _, b := range pages["README.md"].blocks {
+		if b.section == "survive-a-failover" {
+			failover = append(failover, b)
+		} else {
+			tour = append(tour, b)
+		}
+	}
+	t.Run("tour", func(t *testing.T) {
+		t.Parallel()
+		replace(t, tour, `"$(go env GOROOT)/src" "$(go env GOROOT)/test"`, `"$(go env GOROOT)/src/net"`)
+		s := withBroker(t, bin)
+		s.run(t, tour)
+		if info, err := os.Stat(filepath.Join(s.dir, "copy.txt")); err != nil || info.Size() < 1<<20 {
+			t.Errorf("the tour copied less than 1 MiB: %v", err)
+		}
+	})
+	t.Run("failover", func(t *testing.T) {
+		t.Parallel()
+		s, leaderPID := withCluster(t, bin)
+		replace(t, failover, "seq 1000000", "seq 50000")
+		replace(t, failover, "kill -9 LEADER_PID", "mortarmq sub payments --group started --count 1; kill -9 "+leaderPID)
+		s.run(t, failover)
+	})
+
+	for name, p := range pages {
+		if path.Dir(name) != "docs/guides" {
+			continue
+		}
+		t.Run(path.Base(name), func(t *testing.T) {
+			t.Parallel()
+			s := withBroker(t, bin)
+			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
+				if _, err := exec.LookPath("npm"); err != nil {
+					t.Skip("needs Node.js and npm")
+				}
+				// Node.js 20 has a WebSocket only behind this flag.
+				replace(t, p.blocks, "\nnode ", "\nnode --experimental-websocket ")
+				s.env = append(s.env, "npm_config_cache="+t.TempDir())
+			}
+			s.run(t, p.blocks)
+		})
+	}
+}
+
+// replace edits the blocks in place. It fails if none contains old.
+func replace(t *testing.T, blocks []block, old, with string) {
+	t.Helper()
+	if !slices.ContainsFunc(blocks, func(b block) bool { return strings.Contains(b.code, old) }) {
+		t.Fatalf("the example no longer contains %q; update this test", old)
+	}
+	for i := range blocks {
+		blocks[i].code = strings.ReplaceAll(blocks[i].code, old, with)
+	}
+}
+
+// binaries returns a directory with mortard and mortarmq.
+func binaries(t *testing.T) string {
+	t.Helper()
+	if dir := os.Getenv(harness.BinariesVariable); dir != "" {
+		return dir
+	}
+	dir := t.TempDir()
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-C", root, "-o", dir, "./cmd/...").CombinedOutput(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, out)
+	}
+	return dir
+}
+
+// withBroker stands in for `make run`.
+func withBroker(t *testing.T, bin string) *shell {
+	t.Helper()
+	s, ws := newShell(t, bin), harness.LastingAddr()
+	d, err := harness.Start(t.Context(), harness.Options{
+		Binary:  filepath.Join(bin, "mortard"),
+		DataDir: filepath.Join(s.dir, "data"),
+		Config:  map[string]any{"listen_ws": ws, "journal_file_bytes": 8 << 20},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { d.EndScenario(t) })
+	s.env = append(s.env, "MORTAR_SERVER="+d.ClientAddr, "MORTAR_ADMIN="+d.AdminAddr)
+	s.addrs = map[string]string{"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": ws}
+	return s
+}
+
+// withCluster stands in for `mortarmq cluster dev --port 17188`. It returns once there are a leader and two voters.
+func withCluster(t *testing.T, bin string) (s *shell, leaderPID string) {
+	t.Helper()
+	s = newShell(t, bin)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
+	t.Cleanup(cancel)
+	cmd := exec.CommandContext(ctx, filepath.Join(bin, "mortarmq"), "cluster", "dev", "--port", "0", "--dir", t.TempDir())
+	cmd.Env, cmd.Stderr = s.env, t.Output()
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context is cancelled by now
+
+	var states [3]string
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		columns := strings.Split(lines.Text(), "\t") // node, pid, client, admin, state
+		node := slices.Index([]string{"0", "1", "2"}, columns[0])
+		if node < 0 {
+			continue
+		}
+		s.addrs[fmt.Sprintf("127.0.0.1:%d", 17188+10*node)] = columns[2]
+		s.addrs[fmt.Sprintf("127.0.0.1:%d", 17190+10*node)] = columns[3]
+		states[node] = columns[4]
+		if strings.HasPrefix(states[node], "leader of epoch") {
+			leaderPID = columns[1]
+		}
+		if all := strings.Join(states[:], "\n"); strings.Count(all, "follows node") == 2 && strings.Contains(all, "serving") {
+			return s, leaderPID
+		}
+	}
+	t.Fatalf("the cluster did not form: %q", states)
+	return nil, ""
+}

@@ -1,0 +1,94 @@
+package docs
+
+import (
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"unicode"
+)
+
+var link = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+
+// localLinks returns the targets of a page's links within the repository, as path#anchor from its root.
+func localLinks(name string, p page) (targets []string) {
+	for _, m := range link.FindAllStringSubmatch(p.prose, -1) {
+		if strings.HasPrefix(m[1], "#") {
+			targets = append(targets, name+m[1])
+		} else if !strings.Contains(m[1], "://") {
+			targets = append(targets, path.Join(path.Dir(name), m[1]))
+		}
+	}
+	return targets
+}
+
+func resolve(pages map[string]page, target string) error {
+	file, anchor, _ := strings.Cut(target, "#")
+	if _, err := fs.Stat(repo, file); err != nil {
+		return err
+	}
+	if anchor != "" && !slices.Contains(pages[file].anchors, anchor) {
+		return fmt.Errorf("%s has no heading #%s", file, anchor)
+	}
+	return nil
+}
+
+func TestManual_LinksResolve(t *testing.T) {
+	pages := manual(t)
+	for name, p := range pages {
+		for _, target := range localLinks(name, p) {
+			if err := resolve(pages, target); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+	}
+}
+
+func TestManual_EveryPageIsTwoClicksFromTheReadme(t *testing.T) {
+	const index = "docs/README.md"
+	pages := manual(t)
+	if !slices.Contains(localLinks("README.md", pages["README.md"]), index) {
+		t.Errorf("README.md does not link to %s", index)
+	}
+	listed := localLinks(index, pages[index])
+	for name := range pages {
+		if path.Base(name) != "README.md" && !slices.Contains(listed, name) {
+			t.Errorf("%s does not link to %s", index, name)
+		}
+	}
+}
+
+func TestManual_PagesAreShort(t *testing.T) {
+	generated := regexp.MustCompile(`^docs/reference/(cli|config|errors|events|metrics)\.md$`)
+	for name, p := range manual(t) {
+		limit := 2000
+		if name == "README.md" {
+			limit = 950
+		}
+		words := 0
+		for field := range strings.FieldsSeq(p.text) {
+			if strings.ContainsFunc(field, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }) {
+				words++
+			}
+		}
+		if words > limit && !generated.MatchString(name) {
+			t.Errorf("%s has %d words; shorten or split it to at most %d", name, words, limit)
+		}
+	}
+}
+
+func TestSource_PointsToPagesThatExist(t *testing.T) {
+	pages := manual(t)
+	pointer := regexp.MustCompile(`\bdocs/[\w/-]+\.md(#[\w-]+)?`)
+	sources := regexp.MustCompile(`^deploy/|^Makefile$|^client/web/|\.(go|mjs|sh|tmpl)$`)
+	for name, text := range readFiles(t, ".", sources.MatchString) {
+		for _, target := range pointer.FindAllString(text, -1) {
+			if err := resolve(pages, target); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+	}
+}
