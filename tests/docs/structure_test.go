@@ -85,6 +85,9 @@ func TestSource_PointsToPagesThatExist(t *testing.T) {
 	pointer := regexp.MustCompile(`\bdocs/[\w/-]+\.md(#[\w-]+)?`)
 	sources := regexp.MustCompile(`^deploy/|^Makefile$|^client/web/|\.(go|mjs|sh|tmpl)$`)
 	for name, text := range readFiles(t, ".", sources.MatchString) {
+		if name == "internal/doctest/doctest_test.go" {
+			continue // its pages are fixtures
+		}
 		for _, target := range pointer.FindAllString(text, -1) {
 			if err := resolve(pages, target); err != nil {
 				t.Errorf("%s: %v", name, err)
