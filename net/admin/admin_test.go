@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 )
@@ -296,5 +298,23 @@ func TestAdmin_ReportsDueMessagesHandoversAndRetentionHolds(t *testing.T) {
 				t.Errorf("%s lacks %s", path, part)
 			}
 		}
+	}
+}
+
+func TestMetrics_ARecreatedTopicWinsEvenWithALowerID(t *testing.T) {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
+		(&emitter{ch: ch, seen: map[string]bool{}}).coord(&coord.Stats{
+			Topics: []coord.TopicStats{{ID: 1, Name: "t", State: "active", Produced: 1}, {ID: 9, Name: "t", State: "deleting", Produced: 9}},
+			Groups: []coord.GroupStats{{Name: "g", Topic: "t", TopicID: 1, Retries: 1}, {Name: "g", Topic: "t", TopicID: 9, Retries: 9}},
+		})
+	}))
+	families, err := registry.Gather()
+	got := map[string]float64{}
+	for _, f := range families {
+		got[f.GetName()] = f.GetMetric()[0].GetCounter().GetValue()
+	}
+	if err != nil || got["mortarmq_topic_messages_produced_total"] != 1 || got["mortarmq_group_retries_total"] != 1 {
+		t.Errorf("%v, %v", got, err)
 	}
 }

@@ -155,26 +155,39 @@ func (e *emitter) coord(s *coord.Stats) {
 		}
 		e.emit(e2eLatency, q.value, q.name)
 	}
-	// The youngest of a name comes first: ids only grow.
-	for i := len(s.Topics) - 1; i >= 0; i-- {
-		e.topic(&s.Topics[i])
+	// A topic that is being deleted may share its name with a successor, whose id can be lower. Active topics go first, so that they win.
+	active := make(map[uint16]bool)
+	for i := range s.Topics {
+		active[s.Topics[i].ID] = s.Topics[i].State == "active"
 	}
-	for i := len(s.Groups) - 1; i >= 0; i-- {
-		g := &s.Groups[i]
-		e.emit(groupLag, float64(g.Lag), g.Topic, g.Name)
-		e.emit(groupInFlight, float64(g.InFlight), g.Topic, g.Name)
-		e.emit(groupRetries, float64(g.Retries), g.Topic, g.Name)
-		e.emit(groupWaiting, float64(g.Waiting), g.Topic, g.Name)
-		e.emit(groupDelayed, float64(g.Delayed), g.Topic, g.Name)
-		e.emit(groupPublished, float64(g.Published), g.Topic, g.Name)
-		e.emit(groupAcked, float64(g.Acknowledged), g.Topic, g.Name)
-		e.emit(groupDropped, float64(g.Dropped), g.Topic, g.Name)
-		e.emit(groupDLQ, float64(g.DLQ), g.Topic, g.Name)
-		e.emit(groupDue, float64(g.Due), g.Topic, g.Name)
-		e.emit(groupIdle, g.Idle.Seconds(), g.Topic, g.Name)
-		e.emit(groupHandovers, float64(g.HandoverTimeouts), g.Topic, g.Name)
-		e.emit(groupHeld, 0, g.Topic, g.Name) // ignored if the topic has reported a hold
+	for _, wanted := range []bool{true, false} {
+		for i := range s.Topics {
+			if t := &s.Topics[i]; active[t.ID] == wanted {
+				e.topic(t)
+			}
+		}
+		for i := range s.Groups {
+			if g := &s.Groups[i]; active[g.TopicID] == wanted {
+				e.group(g)
+			}
+		}
 	}
+}
+
+func (e *emitter) group(g *coord.GroupStats) {
+	e.emit(groupLag, float64(g.Lag), g.Topic, g.Name)
+	e.emit(groupInFlight, float64(g.InFlight), g.Topic, g.Name)
+	e.emit(groupRetries, float64(g.Retries), g.Topic, g.Name)
+	e.emit(groupWaiting, float64(g.Waiting), g.Topic, g.Name)
+	e.emit(groupDelayed, float64(g.Delayed), g.Topic, g.Name)
+	e.emit(groupPublished, float64(g.Published), g.Topic, g.Name)
+	e.emit(groupAcked, float64(g.Acknowledged), g.Topic, g.Name)
+	e.emit(groupDropped, float64(g.Dropped), g.Topic, g.Name)
+	e.emit(groupDLQ, float64(g.DLQ), g.Topic, g.Name)
+	e.emit(groupDue, float64(g.Due), g.Topic, g.Name)
+	e.emit(groupIdle, g.Idle.Seconds(), g.Topic, g.Name)
+	e.emit(groupHandovers, float64(g.HandoverTimeouts), g.Topic, g.Name)
+	e.emit(groupHeld, 0, g.Topic, g.Name) // ignored if the topic has reported a hold
 }
 
 func (e *emitter) topic(t *coord.TopicStats) {
