@@ -79,13 +79,13 @@ func newestSnapshot(kind wal.SnapshotKind) uint8 {
 }
 
 // versionGuard ends a recovery at a metadata or ledger record of a newer release, which would otherwise count as malformed.
-type versionGuard struct{ wal.Handler }
+type versionGuard struct{ recovery }
 
 func (g versionGuard) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error {
 	if newest := coord.NewestRecord(s.Kind); s.Kind != wal.Messages && len(r.Value) > 0 && r.Value[0] > newest {
 		return &wal.VersionError{Path: fmt.Sprintf("a %v record", s), Version: r.Value[0], Supported: newest, Intact: true}
 	}
-	return g.Handler.Record(s, r, fromJournal)
+	return g.recovery.Record(s, r, fromJournal)
 }
 
 // removeCopyOnWrite makes sure that journal and state files can be overwritten on a full disk, or warns. New files get this from

@@ -103,6 +103,7 @@ func Open(opts Options) (*Engine, error) {
 	}
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseLevel,
+		TopicIDs:                int(opts.TopicIDs),
 		Ages:                    ages,
 		Sleeper:                 sleeper,
 		NodeID:                  opts.cluster.node(),
@@ -152,7 +153,7 @@ func (h recovery) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) 
 	case wal.SnapshotCursors:
 		return h.e.coord.RestoreLedger(h.journal, position, data)
 	case wal.SnapshotDedup:
-		return h.e.shards[h.journal].dedup.restore(data)
+		return h.e.shards[h.journal].restoreDedup(data)
 	default:
 		return fmt.Errorf("unknown snapshot kind %d", kind)
 	}
@@ -238,6 +239,7 @@ func (e *Engine) recover() (err error) {
 			}
 		}
 		s.recovered()
+		s.recycler.recovered()
 		for _, topic := range r.Dropped {
 			s.dropped.add(topic)
 		}
@@ -295,9 +297,9 @@ func (e *Engine) checkMounted(shard int) error {
 // before the deletion, behind the snapshot that says so.
 func (e *Engine) knowDeleted() {
 	for i, s := range e.shards {
-		s.dedup.dropTopics(e.coord.TopicDeleted)
+		s.dedup.dropTopics(s.recycler.deleted)
 		for topic := range int(e.coord.LastTopic()) {
-			if id := uint16(topic + 1); e.coord.TopicDeleted(id) {
+			if id := uint16(topic + 1); s.recycler.deleted(id) {
 				s.gone.add(id)
 				s.dropped.add(id)
 				e.stores[i].store.KnowDeleted(id)
@@ -445,7 +447,7 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs, MaxOpenFiles: e.openFiles(),
 			ScrubBytes: e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
 		},
-		Deleted: e.coord.TopicDeleted,
+		Deleted: e.shards[i].recycler.deleted,
 		Now:     e.now,
 	}
 	if o.Store.ScrubBytes == 0 {
@@ -682,7 +684,7 @@ func (l engineLog) ProposeLedger(journal int, id uint64, value []byte) error {
 
 func (l engineLog) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {
 	stream := wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}
-	return l.e.shardOf(topic, partition).submitMessage(stream, id, key, head, value)
+	return l.e.shardOf(topic, partition).submitMessage(stream, id, l.e.coord.SourceIncarnation(head), key, head, value)
 }
 
 // Flush runs on the coordinator's thread; one that was lent to it sees to the shards by itself.
@@ -713,18 +715,16 @@ func (s engineStore) Expire(journal int, e *wal.Expiry) {
 }
 
 func (s engineStore) Trim(topic, partition uint16, first wal.Sequence) {
-	s.e.stores[s.e.place(topic, partition)].inbox.Push(storeMessage{kind: storeTrim, stream: partitionStream(topic, partition), position: uint64(first)})
+	l, inc := s.e.stores[s.e.place(topic, partition)], s.e.coord.Incarnation(topic)
+	l.do(func() {
+		if inc == l.incarnations.Of(topic) {
+			l.store.Trim(partitionStream(topic, partition), first)
+		}
+	})
 }
 
 func (s engineStore) DropTopic(topic uint16) {
-	s.e.mu.Lock()
-	s.e.quarantined = slices.DeleteFunc(s.e.quarantined, func(q wal.QuarantineReport) bool {
-		return q.Stream.Kind == wal.Messages && q.Stream.Topic == topic
-	})
-	s.e.noteUnserved()
-	s.e.mu.Unlock()
-	for i, l := range s.e.stores {
-		s.e.shards[i].inbox.Push(message{kind: msgDrop, topic: topic})
-		l.inbox.Push(storeMessage{kind: storeDrop, topic: topic})
+	for journal := range s.e.stores {
+		s.DropIncarnation(journal, topic, s.e.coord.Incarnation(topic))
 	}
 }

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -34,8 +36,10 @@ type fill struct {
 	ended  replica.Index
 	held   bool // the next record waits for room on this node's disk
 	little bool // none has to
-	err    error
-	done   func(error)
+	// agreed: the journal has the source's incarnations; purged: it had to drop topics for that.
+	agreed, purged bool
+	err            error
+	done           func(error)
 }
 
 type fillFrame struct {
@@ -44,10 +48,11 @@ type fillFrame struct {
 }
 
 var (
-	errFillEnded = errors.New("the leader ended the transfer")
-	errFillOrder = errors.New("the leader sent records out of order")
-	errFillLost  = errors.New("part of the transfer was lost in transit")
-	errFillLeads = errors.New("this node has become the leader")
+	errFillEnded  = errors.New("the leader ended the transfer")
+	errFillOrder  = errors.New("the leader sent records out of order")
+	errFillLost   = errors.New("part of the transfer was lost in transit")
+	errFillPurged = errors.New("topic ids were reused while this node was behind; it has removed the old topics")
+	errFillLeads  = errors.New("this node has become the leader")
 )
 
 // startFill gives up what is pending and begins to catch up, or begins again with another transfer. positions, if there is one,
@@ -69,6 +74,7 @@ func (r *replication) startFill(ev *replicaEvent) {
 	f.drop()
 	f.peer, f.transfer, f.done, f.pieces = ev.peer, ev.transfer, ev.done, map[uint8][]byte{}
 	f.parts, f.durable, f.gathered, f.ending, f.held, f.little, f.err = 0, 0, 0, false, false, ev.little, nil
+	f.agreed, f.purged = false, false
 	for i := range f.sealed.len() {
 		*f.sealed.at(i) = 0 // of the transfer before
 	}
@@ -248,6 +254,9 @@ func (f *fill) stalled() bool {
 
 // frame handles the first frame; false means that it has to wait.
 func (f *fill) frame(fr *fillFrame) (bool, error) {
+	if ok, err := f.agree(fr); !ok {
+		return false, err
+	}
 	switch frame := fr.frame.(type) {
 	case *peerwire.Records:
 		return f.records(frame, fr.payload.Bytes())
@@ -262,6 +271,31 @@ func (f *fill) frame(fr *fillFrame) (bool, error) {
 	default:
 		return true, nil
 	}
+}
+
+// agree adopts the source's incarnations before the first frame is handled; false without an error means that the frame has to wait.
+func (f *fill) agree(first *fillFrame) (ok bool, err error) {
+	if _, cancel := first.frame.(*peerwire.CatchupCancel); cancel || f.agreed {
+		return true, nil
+	}
+	var table incarnation.Table
+	if sn, is := first.frame.(*peerwire.Snapshot); is && sn.What == peerwire.SnapshotIncarnations && first.payload != nil {
+		if table, _, err = incarnation.Decode(first.payload.Bytes()); err != nil {
+			return false, err
+		}
+	}
+	r := &f.r.s.recycler
+	if (r.adopting || !r.saved.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
+		f.purged = true
+		if !f.quiet() || f.r.s.inFlight.len() > 0 || !r.adopt(table) {
+			return false, nil
+		}
+	}
+	if f.purged {
+		return false, errFillPurged // the positions in the request may have been those of the old topics
+	}
+	f.agreed = true
+	return true, nil
 }
 
 // records appends the records of a frame.
@@ -366,6 +400,9 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 		return true, nil
 	}
 	delete(f.pieces, frame.What)
+	if frame.What == peerwire.SnapshotIncarnations {
+		return true, nil // see agree
+	}
 	f.r.logger.Debug("installed a snapshot from the leader", logevent.SnapshotInstalled.Attr(), "log", s.id, "what", frame.What, "position", frame.Position)
 	m := storeMessage{kind: storeInstall, position: frame.Position, epoch: wal.Epoch(frame.Epoch), data: have}
 	switch frame.What {
@@ -381,7 +418,7 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 			return false, fmt.Errorf("producer deduplication state from the leader: %w", err)
 		}
 		s.dedup = windows
-		m.snapshotKind, m.position = wal.SnapshotDedup, uint64(f.last)
+		m.snapshotKind, m.position, m.data = wal.SnapshotDedup, uint64(f.last), s.recycler.saved.Wrap(have)
 	}
 	f.store(m)
 	return true, nil

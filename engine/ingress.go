@@ -25,6 +25,7 @@ type pubRequest struct {
 	req         uint64
 	producerID  uint64
 	producerSeq uint64
+	incarnation uint64 // of the topic
 	off         uint32 // of the key in data; the value follows it
 	valueLen    uint32
 	keyLen      uint16
@@ -99,8 +100,10 @@ func (in *Ingress) publish(c coord.Client, req uint64, p *protocol.Pub, own coor
 		sh = in.eng.shardOf(p.TopicID, partition)
 		code, text = sh.admit()
 	}
-	if code != 0 {
-		in.refuse(c, req, code, text)
+	if stale := topic != nil && topic.RefuseStale(c, req, protocol.OpPub); stale || code != 0 {
+		if !stale {
+			in.refuse(c, req, code, text)
+		}
 		if own != nil {
 			own.Release()
 		}
@@ -119,7 +122,7 @@ func (in *Ingress) publish(c coord.Client, req uint64, p *protocol.Pub, own coor
 		client: c, req: req,
 		producerID: p.ProducerID, producerSeq: p.ProducerSeq,
 		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)),
-		topic: p.TopicID, partition: partition,
+		topic: p.TopicID, incarnation: topic.Incarnation, partition: partition,
 		durability: d, redriven: p.Flags&protocol.PubFlagRedriven != 0, delayMs: p.DelayMs, owned: -1,
 	}
 	if own != nil {
@@ -160,7 +163,7 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		return nil, 0, protocol.CodeProducerSeqInvalid, "producer_id and producer_seq must both be zero (a plain publish) or both be set (producer_seq counts from 1)"
 	}
 	if topic.Name[0] == '$' {
-		return nil, 0, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: publish to another topic"
+		return topic, 0, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: publish to another topic"
 	}
 	partition = p.Partition
 	if partition == protocol.AnyPartition {
@@ -179,7 +182,7 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		}
 	}
 	if partition >= topic.Partitions {
-		return nil, 0, protocol.CodeUnknownPartition, "the partition does not exist: DECLARE returns the topic's partition count"
+		return topic, 0, protocol.CodeUnknownPartition, "the partition does not exist: DECLARE returns the topic's partition count"
 	}
 	return topic, partition, 0, ""
 }

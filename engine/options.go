@@ -59,6 +59,8 @@ type Options struct {
 	OpenDevice func() (Device, error)
 	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For tests of upgrades.
 	MaxFeatureLevel uint16
+	// TopicIDs is how many topic ids are given out before any is reused; 0 means all. For tests of id reuse.
+	TopicIDs uint16
 	// Clock is the time; nil means the machine's.
 	Clock Clock
 	// Stepped has the engine start no goroutines: its owner drives it with Step. For simulations.

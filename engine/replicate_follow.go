@@ -114,7 +114,7 @@ func (r *replication) take(ev *replicaEvent) bool {
 			r.logger.Error("rejected a round from a peer: its position differs from the announced one", logevent.RoundMismatched.Attr(), "peer", r.nameOf(ev.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
-		if r.hold(ev) {
+		if r.hold(ev) || s.recycler.holdsBack(a.Prev) {
 			s.journal.Discard()
 			return false
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/wal"
@@ -65,6 +66,8 @@ type logCut struct {
 	// damaged are those of partitions whose files are damaged here: what another node lacks of them may be missing.
 	damaged []wal.StreamID
 	windows []byte
+	// incarnations are those of the partitions.
+	incarnations incarnation.Table
 }
 
 // Rounds behind a cut are kept for pinFor for the follower that catches up to it, up to pinTimes as many as usually.
@@ -88,7 +91,7 @@ func (s *shard) lostEnds() bool {
 // cutOf returns a cut at index at, or with 0 the newest there is, and keeps what lies behind it for a while.
 func (r *replication) cutOf(at replica.Index) logCut {
 	s := r.s
-	if r.fill != nil || s.lostEnds() {
+	if r.fill != nil || s.recycler.adopting || s.lostEnds() {
 		return logCut{} // not all that is committed is here
 	}
 	again := at > 0
@@ -130,7 +133,7 @@ func (r *replication) cutOf(at replica.Index) logCut {
 			return logCut{}
 		}
 	}
-	c.windows = s.dedup.snapshot(s.committed)
+	c.windows, c.incarnations = s.dedup.snapshot(s.committed), s.recycler.saved.Incarnations
 	return c
 }
 

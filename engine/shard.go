@@ -23,7 +23,7 @@ const (
 	msgPropose                       // one record for the ledger, the metadata log or a system topic
 	msgTrim                          // the store made everything up to round durable
 	msgSnapshot                      // the store begins a sweep up to round and needs the producer windows
-	msgDrop                          // topic was deleted
+	msgDo                            // run do
 	msgQuarantine                    // the files of a partition turned out to be damaged
 	msgReplica                       // from the other nodes, or about the shard's role among them
 	msgClose                         // finish what is queued and stop
@@ -38,6 +38,7 @@ type message struct {
 	proposal *proposal
 	round    wal.RoundNumber
 	replica  *replicaEvent
+	do       func()
 }
 
 // partition is a shard's state of one partition.
@@ -103,6 +104,7 @@ type shard struct {
 	disk      Device
 	journal   *wal.Journal
 	dedup     *dedup
+	recycler  recycler
 	topics    [][]*partition // by topic id, by partition
 	gone      topicSet       // deleted topics, whose publishes and records may still be on their way
 	dropped   topicSet       // topics without files: those, and such whose deletion is not known to be committed any more
@@ -147,10 +149,14 @@ type shardStats struct {
 
 func newShard(e *Engine, id int) *shard {
 	s := &shard{id: id, eng: e, log: e.log.With("shard", id), done: make(chan struct{}), journaled: new(atomic.Int64)}
-	s.dedup = newDedup(dedupMaxBytes)
+	s.dedup, s.recycler.s = newDedup(dedupMaxBytes), s
+	s.gone.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[message](s.device.wake)
 	return s
 }
+
+// do runs f on the shard's goroutine.
+func (s *shard) do(f func()) { s.inbox.Push(message{kind: msgDo, do: f}) }
 
 // partitionOf returns the state of a partition, created on first use.
 func (s *shard) partitionOf(topic, index uint16) *partition {
@@ -271,6 +277,7 @@ func (s *shard) loop() {
 // more to do at once, and otherwise when there will be. After the last turn, ended is set.
 func (s *shard) turn() (progress bool, next time.Duration) {
 	s.take()
+	s.recycler.step()
 	s.encode()
 	s.submitRounds()
 	s.flushClients() // of publishes that do not wait for the disk: Poll may be the write
@@ -320,7 +327,7 @@ const retryRefused = 2 * time.Millisecond
 
 // timeoutShort tells whether something waits that no message announces.
 func (s *shard) timeoutShort() bool {
-	return s.closing || s.publishes.len() > 0 || s.proposals.len() > 0 || s.repl != nil && s.repl.waiting()
+	return s.closing || s.recycler.phase != announceIdle || s.publishes.len() > 0 || s.proposals.len() > 0 || s.repl != nil && s.repl.waiting()
 }
 
 func (s *shard) idle() bool {
@@ -342,8 +349,8 @@ func (s *shard) take() {
 			s.journal.Trim(m.round)
 		case msgSnapshot:
 			s.snapshot(m.round)
-		case msgDrop:
-			s.forget(m.topic)
+		case msgDo:
+			m.do()
 		case msgQuarantine:
 			if !s.gone.has(m.topic) {
 				s.partitionOf(m.topic, m.index).refusal = quarantinedText
@@ -357,18 +364,21 @@ func (s *shard) take() {
 	s.spare = items
 }
 
-// forget drops what is kept of a deleted topic; its id is never used again. Records of it that are still on their way to
+// forget drops what is kept of deleted topics. Their records that are still on their way to
 // the disk are committed and dropped with the files, publishes that come from now on are refused.
-func (s *shard) forget(topic uint16) {
-	s.gone.add(topic)
-	s.dropped.add(topic)
+func (s *shard) forget(topics ...uint16) {
+	for _, topic := range topics {
+		s.gone.add(topic)
+		s.dropped.add(topic)
+		if int(topic) < len(s.topics) {
+			s.topics[topic] = nil
+		}
+	}
 	if s.repl != nil {
 		s.repl.forgot()
 	}
-	s.dedup.dropTopics(func(id uint16) bool { return id == topic })
-	if int(topic) < len(s.topics) {
-		s.topics[topic] = nil
-	}
+	s.dedup.dropTopics(s.gone.has)
+	s.eng.liftQuarantine(s.id, s.gone.has)
 }
 
 // forgetUncommitted takes the producer windows back to what is committed: other messages may get the sequences behind it.
@@ -398,5 +408,5 @@ func (s *shard) committed(id wal.StreamID) wal.Sequence {
 // snapshot gives the store the producer windows as of the last committed round, which is at least round: a sweep covers
 // committed rounds only.
 func (s *shard) snapshot(round wal.RoundNumber) {
-	s.store.saveDedup(round, s.dedup.snapshot(s.committed))
+	s.store.saveDedup(round, s.recycler.saved.Wrap(s.dedup.snapshot(s.committed)))
 }

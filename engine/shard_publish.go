@@ -23,6 +23,7 @@ type proposal struct {
 	// value holds the key of a message, keyLen bytes, in front of its value.
 	value  []byte
 	keyLen int
+	source uint64 // of a dead letter: the incarnation of its source topic
 }
 
 const (
@@ -51,12 +52,12 @@ func (s *shard) submit(stream wal.StreamID, id uint64, value []byte) error {
 }
 
 // submitMessage queues a message for a partition of a system topic, without waking the shard. Key, head and value are copied.
-func (s *shard) submitMessage(stream wal.StreamID, id uint64, key, head, value []byte) error {
+func (s *shard) submitMessage(stream wal.StreamID, id, source uint64, key, head, value []byte) error {
 	if f := s.failure.Load(); f != nil {
 		return f.err()
 	}
 	p := proposals.Get().(*proposal)
-	p.stream, p.id, p.keyLen = stream, id, len(key)
+	p.stream, p.id, p.source, p.keyLen = stream, id, source, len(key)
 	p.value = slices.Grow(p.value[:0], len(key)+len(head)+len(value))
 	p.value = append(append(append(p.value, key...), head...), value...)
 	return s.queue(p)
@@ -225,7 +226,7 @@ func (s *shard) proposeMessage(p *proposal) bool {
 	}
 	ms := max(s.nowMs, part.lastMs)
 	s.record = wal.Record{
-		Sequence: part.last + 1, TimestampMs: ms, LeaderEpoch: s.epoch,
+		Sequence: part.last + 1, ProducerSeq: p.source, TimestampMs: ms, LeaderEpoch: s.epoch,
 		Key: p.value[:p.keyLen], Value: p.value[p.keyLen:],
 	}
 	if p.keyLen > 0 {
@@ -251,7 +252,7 @@ func (s *shard) proposeMessage(p *proposal) bool {
 
 // publish handles one PUB; false means that it has to wait for the next round. With full set only what is stored already is answered with OK.
 func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
-	if s.gone.has(r.topic) {
+	if s.gone.has(r.topic) || r.incarnation != s.recycler.of(r.topic) {
 		s.refuse(r, protocol.CodeUnknownTopic, deletedText)
 		b.release(r)
 		return true

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
@@ -20,7 +21,7 @@ const (
 	storeAdd storeKind = iota
 	storeRead
 	storeSnapshot
-	storeDrop
+	storeDo // run done
 	storeSweep
 	storeHurry
 	storeFreeMemory
@@ -29,13 +30,11 @@ const (
 	storeInstall
 	storeGiveUp
 	storeExpire
-	storeTrim
 	storeClose
 )
 
 type storeMessage struct {
 	kind         storeKind
-	topic        uint16
 	snapshotKind wal.SnapshotKind
 	round        *wal.Round
 	read         *wal.ReadRequest
@@ -74,6 +73,8 @@ type storeLoop struct {
 	store  *wal.Store
 	spare  []storeMessage
 	failed bool
+	// incarnations are those of the topics in the store, see recycler.
+	incarnations incarnation.Table
 	// installed are the positions of snapshots from another node, by kind.
 	installed map[wal.SnapshotKind]uint64
 	// closing: write out and checkpoint; ended: that is done.
@@ -88,6 +89,9 @@ func newStoreLoop(e *Engine, id int) *storeLoop {
 	l.inbox = mpsc.New[storeMessage](l.device.wake)
 	return l
 }
+
+// do runs f on the store's goroutine.
+func (l *storeLoop) do(f func()) { l.inbox.Push(storeMessage{kind: storeDo, done: f}) }
 
 // add hands over a committed round with one reference. The store is not woken: see shard.handOver.
 func (l *storeLoop) add(r *wal.Round) {
@@ -131,7 +135,7 @@ type opened struct {
 }
 
 // run recovers the journal with its store, reports, waits for the start, and serves until it is closed.
-func (l *storeLoop) run(o wal.OpenOptions, h wal.Handler, report chan<- opened) {
+func (l *storeLoop) run(o wal.OpenOptions, h recovery, report chan<- opened) {
 	runtime.LockOSThread()
 	defer close(l.done)
 	found := l.open(o, h)
@@ -145,7 +149,7 @@ func (l *storeLoop) run(o wal.OpenOptions, h wal.Handler, report chan<- opened) 
 }
 
 // open recovers the journal with its store, on a ring that stays the store's.
-func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) opened {
+func (l *storeLoop) open(o wal.OpenOptions, h recovery) opened {
 	d, err := l.eng.openDevice()
 	if err != nil {
 		return opened{err: err}
@@ -258,8 +262,8 @@ func (l *storeLoop) take() {
 				continue // of a coordinator that does not know of the catch-up
 			}
 			l.store.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
-		case storeDrop:
-			l.store.DropTopic(m.topic)
+		case storeDo:
+			m.done()
 		case storeSkip:
 			l.store.Skip(m.stream, wal.Sequence(m.position), m.done)
 		case storeReset:
@@ -271,8 +275,6 @@ func (l *storeLoop) take() {
 			l.store.GiveUpMetadata()
 		case storeExpire:
 			l.store.Expire(m.expiry)
-		case storeTrim:
-			l.store.Trim(m.stream, wal.Sequence(m.position))
 		case storeSweep:
 			l.store.RequestSweep()
 		case storeHurry:

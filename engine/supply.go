@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -33,7 +34,9 @@ type supply struct {
 	cut  logCut
 	// sure: what the follower lacks of damaged partitions was found whole, or some of it was sent already.
 	sure bool
-	flow peerwire.Flow
+	// incarnations is the table that the transfer began with; nil before it is sent.
+	incarnations *incarnation.Table
+	flow         peerwire.Flow
 	// busy: an answer of a shard, a store or the coordinator is to come. chunk and out wait to be sent.
 	busy  bool
 	chunk *wal.Chunk
@@ -163,6 +166,10 @@ func (s *supply) takeCut() {
 				s.again = s.n.now() + supplyPause // the store writes out soon
 				return
 			}
+			if s.incarnations != nil && !s.incarnations.Equal(c.incarnations) {
+				s.cancel("topic ids were reused during the transfer")
+				return
+			}
 			s.cut, s.plan, s.next = c, c.partitions, 0
 		})
 	}})
@@ -197,6 +204,8 @@ func (s *supply) step(now time.Duration) (next time.Duration) {
 			s.takeCut()
 		case !s.sure:
 			s.verify()
+		case s.incarnations == nil:
+			s.sendIncarnations()
 		case s.next < len(s.plan):
 			s.read()
 		default:
@@ -397,6 +406,14 @@ type lacked struct {
 // span are the records from from up to next, without it.
 type span struct{ from, next uint64 }
 
+// sendIncarnations opens the transfer with the table that its records belong to. An empty table is not sent.
+func (s *supply) sendIncarnations() {
+	s.incarnations = new(s.cut.incarnations)
+	if !s.incarnations.Empty() {
+		s.piece(peerwire.SnapshotIncarnations, 0, s.incarnations.Append(nil))
+	}
+}
+
 // read reads the next records of the plan.
 func (s *supply) read() {
 	p := s.plan[s.next]
@@ -490,7 +507,7 @@ func (s *supply) finish() {
 	point := s.cut.point
 	s.n.post(s.log, &replicaEvent{kind: evCut, index: point.Index, cut: func(c logCut) {
 		s.then(func() {
-			if !c.ok || c.point != point || s.far() {
+			if !c.ok || c.point != point || !s.incarnations.Equal(c.incarnations) || s.far() {
 				s.cut = logCut{}
 				return
 			}

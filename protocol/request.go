@@ -29,7 +29,7 @@ func (m *Connect) Decode(payload []byte) error {
 	return r.end()
 }
 
-const declareFlags = DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
+const declareFlags = DeclareFlagIncarnation | DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
 	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize
 
 // AppendFrame appends the whole DECLARE frame, with Settings if Flags has DeclareFlagSettings, Group and StartPolicy if
@@ -92,6 +92,9 @@ func (m *Declare) Decode(payload []byte) error {
 	}
 	if m.Flags&DeclareFlagReset != 0 && m.Flags != DeclareFlagReset|DeclareFlagGroup {
 		r.fail("flags", r.off-2, "sets RESET, which requires GROUP and allows no other flag")
+	}
+	if m.Flags&DeclareFlagIncarnation != 0 && m.Flags != DeclareFlagIncarnation {
+		r.fail("flags", r.off-2, "asks for INCARNATION, which takes no other flag")
 	}
 	if m.Flags&DeclareFlagFinalize != 0 && (m.Flags != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0) {
 		r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag")

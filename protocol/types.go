@@ -59,15 +59,16 @@ const (
 	// PubFlagDelay says that a delay_ms follows: groups get the message no sooner than that after it was stored.
 	PubFlagDelay uint16 = 1 << 3
 
-	DeclareFlagDelete   uint16 = 1 << 0
-	DeclareFlagLookup   uint16 = 1 << 1
-	DeclareFlagSettings uint16 = 1 << 2
-	DeclareFlagGroup    uint16 = 1 << 3  // it is about a consumer group of the topic
-	DeclareFlagUpdate   uint16 = 1 << 4  // the settings replace those of a topic or group that exists
-	DeclareFlagReset    uint16 = 1 << 5  // the group's cursors are moved
-	DeclareFlagMerge    uint16 = 1 << 6  // with UPDATE: only the named settings change
-	DeclareFlagDescribe uint16 = 1 << 7  // with GROUP and LOOKUP: the result is a DescribeResult
-	DeclareFlagFinalize uint16 = 1 << 15 // finalize the newest feature level; the result is a FinalizeResult
+	DeclareFlagDelete      uint16 = 1 << 0
+	DeclareFlagLookup      uint16 = 1 << 1
+	DeclareFlagSettings    uint16 = 1 << 2
+	DeclareFlagGroup       uint16 = 1 << 3  // it is about a consumer group of the topic
+	DeclareFlagUpdate      uint16 = 1 << 4  // the settings replace those of a topic or group that exists
+	DeclareFlagReset       uint16 = 1 << 5  // the group's cursors are moved
+	DeclareFlagMerge       uint16 = 1 << 6  // with UPDATE: only the named settings change
+	DeclareFlagDescribe    uint16 = 1 << 7  // with GROUP and LOOKUP: the result is a DescribeResult
+	DeclareFlagIncarnation uint16 = 1 << 14 // look up the topic's incarnation; the result is an IncarnationResult
+	DeclareFlagFinalize    uint16 = 1 << 15 // finalize the newest feature level; the result is a FinalizeResult
 
 	SubFlagStream    uint16 = 1 << 0
 	SubFlagBroadcast uint16 = 1 << 1

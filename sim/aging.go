@@ -25,9 +25,8 @@ const (
 // group nothing is kept for it.
 func (s *scenario) beginAging() {
 	w, a := s.w, &s.short
-	ask := &passing{s: s}
 	d := protocol.Declare{Topic: []byte(agingTopic), Partitions: 1, Flags: protocol.DeclareFlagSettings, Settings: []byte(agingSettings)}
-	ask.ask(d.AppendFrame(nil), func(b []byte) {
+	s.insist(d.AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult
 		if err := res.Decode(b); err != nil {
 			w.fail("malformed response to DECLARE: %v", err)

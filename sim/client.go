@@ -13,6 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -26,13 +27,14 @@ type intake interface {
 // session is a connection of a client to a node; the network between them takes time, and loses everything when either end
 // goes.
 type session struct {
-	w    *world
-	id   uint64
-	host *host
-	life int
-	in   intake
-	next uint64
-	wait map[uint64]func(payload []byte, err error)
+	w      *world
+	id     uint64
+	serial uint64
+	host   *host
+	life   int
+	in     intake
+	next   uint64
+	wait   map[uint64]func(payload []byte, err error)
 	// push gets what the node sends by itself, and when it did.
 	push  func(op protocol.Op, payload []byte, sent sending)
 	ended bool
@@ -58,7 +60,7 @@ func (w *world) dial(h *host) *session {
 		return nil
 	}
 	w.order++
-	s := &session{w: w, id: w.order, host: h, life: h.life, wait: map[uint64]func([]byte, error){}, ready: map[uint64]func(){}}
+	s := &session{w: w, id: w.order, serial: serial.Next(), host: h, life: h.life, wait: map[uint64]func([]byte, error){}, ready: map[uint64]func(){}}
 	s.in = h.node.NewIngress()
 	return s
 }
@@ -186,8 +188,16 @@ func (s *session) CompleteRun(req uint64, frames []byte, size int) {
 	}
 }
 
+// Serial orders the connection among topic deletions.
+func (s *session) Serial() uint64 { return s.serial }
+
 // CompleteLast implements coord.Client.
 func (s *session) CompleteLast(_ uint64, frame []byte) {
+	if code := protocol.ErrorCode(binary.BigEndian.Uint16(frame[protocol.HeaderSize:])); code == protocol.CodeMutationFenced {
+		s.w.count(staleTopicID)
+		s.Shut(code, 0, "")
+		return
+	}
 	s.w.fail("node %d rejected a valid request as malformed: % x", s.host.id, frame)
 }
 

@@ -21,6 +21,7 @@ type contents struct {
 	sums     map[place]uint64
 	messages map[place][2]uint64
 	letters  []letter
+	churned  map[place]uint64
 	// damaged: a file could not be read whole.
 	damaged bool
 }
@@ -36,7 +37,7 @@ var errFull = errors.New("seen enough")
 
 // contents reads a disk. The node is down.
 func (s *scenario) contents(h *host) *contents {
-	c := &contents{host: h, sums: map[place]uint64{}, messages: map[place][2]uint64{}}
+	c := &contents{host: h, churned: map[place]uint64{}, sums: map[place]uint64{}, messages: map[place][2]uint64{}}
 	var b []byte
 	for _, p := range h.disk.Paths() {
 		if path.Ext(p) != ".mqs" || quarantined(p) {
@@ -90,6 +91,9 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 		return
 	}
 	c.sums[at] = sum
+	if t := s.churned[name]; t != nil {
+		t.record(c, at, f.Record.Value)
+	}
 	if at.topic == s.topic {
 		if len(f.Record.Value) >= 16 {
 			c.messages[at] = [2]uint64{binary.BigEndian.Uint64(f.Record.Value), binary.BigEndian.Uint64(f.Record.Value[8:])}

@@ -111,11 +111,11 @@ func (s *scenario) rollingRestart(*host) bool {
 		return false
 	}
 	at := time.Duration(0)
-	another, older := s.w.chance(0.5) && !s.w.delays, s.w.chance(0.5)
+	another, older := s.w.chance(0.5), s.w.chance(0.5)
 	for _, h := range s.w.hosts {
 		s.w.after(at, func() {
 			h.stop()
-			if another && h.old != older {
+			if another && s.upgrade.reversible && h.old != older {
 				h.old = older
 				s.w.count(versionChanged)
 			}

@@ -46,7 +46,7 @@ type host struct {
 	arrived []func()
 	// victim: its disk may be damaged.
 	victim bool
-	// old: it doesn't tell, nor hear, how much room disks have.
+	// old: it runs the first release, which supports only feature level 1.
 	old bool
 	// broken: the process says that its disk has failed.
 	broken bool
@@ -174,7 +174,10 @@ func (h *host) start() {
 	o.SegmentMaxBytes, o.Shards = 64<<10, h.w.logs
 	o.MemoryBytes, o.TailBytes = 128<<20, 1<<20
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, 500*time.Millisecond
-	o.SpaceReserve = spaceReserve
+	o.SpaceReserve, o.TopicIDs = spaceReserve, h.w.topicIDs
+	if h.old {
+		o.MaxFeatureLevel = 1
+	}
 	o.DeliveryLease, o.DeliveryMaxAttempts = 2*time.Second, maxAttempts
 	o.Clock, o.Stepped, o.Heap, o.Seed = h, true, h.heap, max(h.w.rng.Uint64(), 1)
 	o.OpenDevice = func() (engine.Device, error) {

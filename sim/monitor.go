@@ -22,6 +22,7 @@ type monitor struct {
 type figure struct {
 	what             string
 	owner, partition uint16 // of a topic's or a group's
+	incarnation      uint64 // of a topic
 }
 
 // lookEvery is how often the monitor looks, askEvery at how many looks it asks the leaders for their figures.
@@ -60,20 +61,20 @@ func (m *monitor) ask(h *host) {
 	for i := range s.Topics {
 		t := &s.Topics[i]
 		for p := range t.Parts {
-			m.grows(h, figure{"last sequence of topic", t.ID, uint16(p)}, t.Parts[p].LastSeq)
-			m.grows(h, figure{"first sequence of topic", t.ID, uint16(p)}, t.Parts[p].FirstSeq)
+			m.grows(h, figure{"last sequence of topic", t.ID, uint16(p), t.Incarnation}, t.Parts[p].LastSeq)
+			m.grows(h, figure{"first sequence of topic", t.ID, uint16(p), t.Incarnation}, t.Parts[p].FirstSeq)
 		}
 	}
 	m.grows(h, figure{what: "groups"}, uint64(len(s.Groups)))
 	m.w.addUp(s)
 	for i := range s.Groups {
 		g := &s.Groups[i]
-		m.grows(h, figure{"membership epoch of group", g.ID, 0}, uint64(g.MembershipEpoch))
-		m.grows(h, figure{"assignment epoch of group", g.ID, 0}, uint64(g.AssignmentEpoch))
-		m.grows(h, figure{"messages published to group", g.ID, 0}, g.Published)
-		m.grows(h, figure{"messages acknowledged by group", g.ID, 0}, g.Acknowledged)
-		m.grows(h, figure{"messages dropped by group", g.ID, 0}, g.Dropped)
-		m.grows(h, figure{"dead letters of group", g.ID, 0}, g.DLQ)
+		m.grows(h, figure{"membership epoch of group", g.ID, 0, 0}, uint64(g.MembershipEpoch))
+		m.grows(h, figure{"assignment epoch of group", g.ID, 0, 0}, uint64(g.AssignmentEpoch))
+		m.grows(h, figure{"messages published to group", g.ID, 0, 0}, g.Published)
+		m.grows(h, figure{"messages acknowledged by group", g.ID, 0, 0}, g.Acknowledged)
+		m.grows(h, figure{"messages dropped by group", g.ID, 0, 0}, g.Dropped)
+		m.grows(h, figure{"dead letters of group", g.ID, 0, 0}, g.DLQ)
 	}
 	m.w.count(figuresCompared)
 }

@@ -22,6 +22,7 @@ const (
 	otherMessage  = `was acknowledged for message|, which was acknowledged as`
 	otherSequence = `^message .* was acknowledged at \d+, now at \d+|has message .* at \d+ and at \d+`
 	otherRecords  = `have different records|has a record at .* has not|has two records`
+	wrongTopic    = `a message of another topic|has lost the acknowledged message`
 	comesAgain    = `although its ACK was confirmed|although it was rejected|although \d+ failed|before it was attempt`
 	foundDamage   = `whose disk is intact, reports`
 )
@@ -43,6 +44,9 @@ var Mutants = []Mutant{
 	{"sequence-reused", "a new leader gives out sequences of rounds that it has not committed yet", otherMessage + "|" + otherRecords},
 	{"failed-flush-ignored", "a failed flush is treated as successful", foundDamage + "|" + otherMessage},
 	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},
+	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
+	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
+	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},
 	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|" + otherRecords},
 }
 

@@ -95,11 +95,6 @@ func (n *network) connectAll() {
 					c := n.conn(d[0].id, d[1].id, lane)
 					c.up = true
 					c.life++
-					version := uint8(peerwire.MaxVersion)
-					if a.old || b.old {
-						version = olderVersion
-					}
-					d[0].node.Speaks(d[1].id, version)
 					d[0].node.Connected(d[1].id, lane)
 					d[0].wake()
 				}
@@ -107,9 +102,6 @@ func (n *network) connectAll() {
 		}
 	}
 }
-
-// olderVersion is the one that old hosts speak.
-const olderVersion = 1
 
 // block cuts a direction off, or both; frames vanish, and after a while the connection ends.
 func (n *network) block(from, to replica.NodeID) {
@@ -209,7 +201,7 @@ func (l link) Message(to replica.NodeID, m *replica.Message) bool {
 		c := *m
 		c.Ends, c.Commits = slices.Clone(m.Ends), slices.Clone(m.Commits)
 		if l.h.old || h.old {
-			c.Space = replica.Space{} // as between nodes of which one speaks the version without it
+			c.Level, c.MaxLevel = 0, 0 // the first release's protocol has neither
 		}
 		h.node.Message(l.h.id, &c)
 	})

@@ -33,6 +33,9 @@ const (
 	delayedMessage     = "delayed message"
 	messagesRemoved    = "messages removed by retention"
 	versionChanged     = "node restarts with another version"
+	upgradeFinalized   = "upgrade finalized"
+	idsRecycled        = "topic ids recycled"
+	staleTopicID       = "stale topic id refused"
 	smallDisk          = "small disk"
 	waitsForRoom       = "follower paused by a full disk"
 	neededForMajority  = "full disk needed for the quorum"
@@ -62,6 +65,7 @@ var situations = map[logevent.ID]string{
 	logevent.FullDiskSmallCatchup:    littleTaken,
 	logevent.MajorityDiskFull:        majorityFull,
 	logevent.FullLeaderTransfers:     handedOver,
+	logevent.IDsRecycled:             idsRecycled,
 	logevent.RetentionRemoved:        messagesRemoved,
 	logevent.DeadLetterStarted:       deadLetter,
 }
@@ -81,6 +85,7 @@ var requiredSituations = []string{
 	tailAtFailover, oldEpochSent, suspectEnd, learner, duplicateInFlight, forcedRevoke, crashAroundLetter, journalRecycled, snapshotInstalled,
 	smallDisk, waitsForRoom, neededForMajority, majorityFull, handedOver, messageDoubled, messageOvertakes, tornWrite,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
+	upgradeFinalized, idsRecycled, staleTopicID,
 }
 
 // observer reads what a node logs.
@@ -111,6 +116,8 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 			h.letterAt = h.w.now
 		case logevent.DeadLetterFinished:
 			h.letters--
+		case logevent.LevelFinalized:
+			h.w.checkLevelPersisted()
 		case logevent.NodeDiskFailed:
 			h.broken = true
 		}

@@ -58,7 +58,7 @@ func Run(o Options) Result {
 		w.hosts = append(w.hosts, newHost(w, id, o.Log))
 	}
 	w.net = newNetwork(w)
-	s := &scenario{w: w, r: newRecord(w), created: map[uint16]string{}, deleted: map[uint16]bool{}}
+	s := &scenario{w: w, r: newRecord(w), created: map[uint16]string{}, deleted: map[uint16]bool{}, churned: map[string]*churned{}}
 	s.guarded(o)
 	for _, h := range w.hosts {
 		if h.node != nil {
@@ -86,6 +86,9 @@ type scenario struct {
 	topics map[uint16]string
 	// short is the topic whose messages are removed, see aging.go.
 	short aging
+	// churned are the topics of reuse.go, by name.
+	churned map[string]*churned
+	upgrade upgrade
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -105,6 +108,12 @@ func (s *scenario) guarded(o Options) {
 
 func (s *scenario) run(o Options) {
 	w := s.w
+	switch w.rng.IntN(5) {
+	case 0:
+		s.beginAtBaseLevel()
+	case 1:
+		w.topicIDs = fewTopicIDs
+	}
 	for _, h := range w.hosts {
 		h.start()
 	}
@@ -134,9 +143,14 @@ func (s *scenario) run(o Options) {
 	if w.chance(0.3) {
 		s.sizes()
 	}
-	w.hosts[w.rng.IntN(3)].old = w.chance(0.1) && !w.delays
 	w.after(w.between(0, time.Second), s.comeAndGo)
-	w.after(w.between(0, 2*time.Second), s.topicsComeAndGo)
+	if w.topicIDs == 0 {
+		w.after(w.between(0, 2*time.Second), s.topicsComeAndGo)
+	} else {
+		for range churners {
+			s.churn()
+		}
+	}
 	if w.chance(0.3) {
 		s.beginAging()
 	}

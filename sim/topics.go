@@ -31,15 +31,19 @@ func (s *scenario) topicsComeAndGo() {
 	s.w.after(s.w.between(500*time.Millisecond, 4*time.Second), s.topicsComeAndGo)
 }
 
-// ask sends a request to any node, again and again until one has carried it out or the faults end.
-func (p *passing) ask(frame []byte, then func(result []byte)) {
-	w, done := p.s.w, false
+// insist sends a request to any node, again and again until one has carried it out or the faults end.
+func (s *scenario) insist(frame []byte, then func(result []byte)) {
+	w, done := s.w, false
 	var try func()
 	try = func() {
-		if done || p.s.quiet {
+		if done || s.quiet {
 			return
 		}
-		if c := w.dial(w.hosts[w.rng.IntN(len(w.hosts))]); c != nil {
+		h := s.serving()
+		if h == nil || w.chance(0.2) {
+			h = w.hosts[w.rng.IntN(len(w.hosts))]
+		}
+		if c := w.dial(h); c != nil {
 			c.ask(protocol.OpDeclare, frame, func(b []byte, err error) {
 				c.close()
 				if err == nil && !done {
@@ -55,7 +59,7 @@ func (p *passing) ask(frame []byte, then func(result []byte)) {
 
 func (p *passing) declare() {
 	w := p.s.w
-	p.ask((&protocol.Declare{Topic: []byte(p.name), Partitions: 1 + uint16(w.rng.IntN(partitions))}).AppendFrame(nil), func(b []byte) {
+	p.s.insist((&protocol.Declare{Topic: []byte(p.name), Partitions: 1 + uint16(w.rng.IntN(partitions))}).AppendFrame(nil), func(b []byte) {
 		var res protocol.DeclareResult
 		if err := res.Decode(b); err != nil {
 			w.fail("malformed response to DECLARE: %v", err)
@@ -91,7 +95,7 @@ func (p *passing) remove() {
 		return
 	}
 	delete(p.s.created, p.id)
-	p.ask((&protocol.Declare{Topic: []byte(p.name), Flags: protocol.DeclareFlagDelete}).AppendFrame(nil), func(b []byte) {
+	p.s.insist((&protocol.Declare{Topic: []byte(p.name), Flags: protocol.DeclareFlagDelete}).AppendFrame(nil), func(b []byte) {
 		p.s.deleted[p.id] = true
 		p.s.w.count(topicDeleted)
 	})

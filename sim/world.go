@@ -9,16 +9,18 @@ import (
 
 // world is the simulated time, and everything that happens in it.
 type world struct {
-	seed   uint64
-	logs   int // of each node
-	rng    *rand.Rand
-	now    time.Duration
-	events eventHeap
-	order  uint64
-	hosts  []*host
-	net    *network
-	trace  []string
-	failed string
+	// topicIDs limits the nodes' topic ids; 0 means all.
+	topicIDs uint16
+	seed     uint64
+	logs     int // of each node
+	rng      *rand.Rand
+	now      time.Duration
+	events   eventHeap
+	order    uint64
+	hosts    []*host
+	net      *network
+	trace    []string
+	failed   string
 	// delays: some messages have one, see delayOf. stepped: a wall clock was changed.
 	delays, stepped bool
 	// moments is a checksum of when anything happened.

@@ -229,6 +229,19 @@ func (j *Journal) Gathered() (records, bytes int) {
 	return j.gather.records, j.gather.size
 }
 
+// GatheredRecords returns the first run of a stream's records in the gathering round, or nil. It is valid until the round is sealed or discarded.
+func (j *Journal) GatheredRecords(s StreamID) []byte {
+	if j.gather == nil {
+		return nil
+	}
+	for i := range j.gather.Entries {
+		if e := &j.gather.Entries[i]; e.Stream == s {
+			return j.gather.Data(e)
+		}
+	}
+	return nil
+}
+
 // GatheredMessages tells whether the gathering round has messages, not only ledger and metadata.
 func (j *Journal) GatheredMessages() bool {
 	return j.gather != nil && slices.ContainsFunc(j.gather.Entries, func(e Entry) bool { return e.Stream.Kind == Messages })

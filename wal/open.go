@@ -104,7 +104,7 @@ type scannedStream struct {
 func (o *opener) open() (*Journal, error) {
 	s := o.s
 	s.recovering, s.unpaced = true, true
-	for _, step := range []func() error{o.makeLayout, o.readTable, o.readTopics, o.readDedup} {
+	for _, step := range []func() error{o.makeLayout, o.readTable, o.readDedup, o.readTopics} {
 		if err := step(); err != nil {
 			return nil, err
 		}
@@ -187,7 +187,7 @@ func (o *opener) anew() (RoundNumber, error) {
 	o.s.log.Warn("journal is missing; starting a new one, and records not yet written to segments are lost", logevent.JournalMissing.Attr(),
 		"epoch", o.newest+1)
 	o.needDedup(1)
-	return 1, nil
+	return max(1, o.purgedRound()), nil // skipPurged must not apply to the new rounds
 }
 
 // anewCounted is anew for a node that others count on: it refuses files without a journal. That comes before anything is written: behind a
@@ -408,7 +408,7 @@ func (o *opener) round(r *Round) error {
 func (o *opener) committed(r *Round) error {
 	o.given = r.Number
 	if !o.read {
-		o.scan = r.Number > 1
+		o.scan = r.Number > 1 || o.purgedRound() > 0
 		if o.scan && o.counted() {
 			return &CorruptionError{Path: filepath.Join(o.s.journalDir, tableFile), Round: r.Number, Cause: errNoTable}
 		}
@@ -417,6 +417,7 @@ func (o *opener) committed(r *Round) error {
 		}
 		o.needDedup(r.Number - 1)
 	}
+	o.skipPurged(r)
 	if err := o.handOver(r); err != nil {
 		return err
 	}
@@ -442,7 +443,7 @@ func (o *opener) handOver(r *Round) error {
 	var rec Record
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		if e.Stream.Kind == Replica {
+		if e.Stream.Kind == Replica || e.Stream == ControlStream() {
 			continue
 		}
 		if e.Stream.Kind == Messages {

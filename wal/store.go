@@ -258,6 +258,7 @@ type Store struct {
 	publish publisher
 	snaps   snapshots
 	drops   []*drop
+	purger  purger
 	dropSeq int
 	// restarts are the partitions that begin anew.
 	restarts []*restart
@@ -425,6 +426,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.stepSweep()
 		s.stepDrops()
 		s.stepRestarts()
+		s.stepPurge()
 		s.stepDoomed()
 		s.unlistTable()
 		s.publish.step()

@@ -55,13 +55,14 @@ type drop struct {
 }
 
 // DropTopic deletes the files of a topic, in the background. Records of the topic that are added from now on are
-// discarded and reads find nothing. The topic's number must not be used again while the journal holds records of it.
+// discarded and reads find nothing. The topic's number can be used again after Purge and Revive.
 func (s *Store) DropTopic(topic uint16) {
 	if _, gone := s.dropped[topic]; gone || s.err != nil {
 		return
 	}
 	s.dropped[topic] = struct{}{}
 	maps.DeleteFunc(s.trims, func(id StreamID, _ Sequence) bool { return id.Topic == topic })
+	s.purger.touch(topic)
 	d := &drop{topic: topic}
 	kept := s.order[:0]
 	for _, st := range s.order {
@@ -291,6 +292,7 @@ func (s *Store) removeNext(d *drop) {
 // giveUp leaves the rest of a deleted topic to the next start.
 func (s *Store) giveUp(d *drop, path string, err error) {
 	d.phase = dropDone
+	s.purger.leave(d.topic, d.path)
 	s.log.Warn("cannot remove a deleted topic's files; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", err)
 }
 

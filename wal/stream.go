@@ -218,6 +218,10 @@ func (s *Store) addEntry(r *Round, e *Entry) error {
 	st := s.streams.get(e.Stream)
 	if st == nil {
 		if _, gone := s.dropped[e.Stream.Topic]; gone && e.Stream.Kind == Messages {
+			s.purger.touch(e.Stream.Topic)
+			return nil
+		}
+		if e.Stream == ControlStream() {
 			return nil
 		}
 		st = newStream(s, e.Stream)

@@ -268,6 +268,7 @@ func (s *Store) endSweep(point journalPoint) {
 	clear(w.rows)
 	moved := point.Round > s.durable
 	s.durable = point.Round
+	s.purger.checkpoints++
 	s.sweptDrops()
 	s.sweptRestarts()
 	s.pruneLogs()

@@ -17,10 +17,11 @@ const cleanupTimeout = 5 * time.Second
 
 // letter is one dead letter.
 type letter struct {
-	sequence   uint64 // in the dead-letter topic
-	env        deadletter.Envelope
-	key, value []byte
-	redriven   bool // when the reading began
+	sequence    uint64 // in the dead-letter topic
+	env         deadletter.Envelope
+	incarnation uint64 // of the source topic
+	key, value  []byte
+	redriven    bool // when the reading began
 }
 
 // errEnough, returned by a visitor, ends the reading without an error. errRepeated says that the message was no news: it doesn't count
@@ -31,7 +32,7 @@ var (
 )
 
 func decodeLetter(m *client.Message) (*letter, error) {
-	l := &letter{sequence: m.Sequence, key: m.Key}
+	l := &letter{sequence: m.Sequence, incarnation: m.ProducerSeq, key: m.Key}
 	var err error
 	if l.value, err = l.env.Decode(m.Value); err != nil {
 		return nil, refusedf("cannot decode message %d of %s: %w; a newer mortarmq may be required", m.Sequence, m.Topic, err)

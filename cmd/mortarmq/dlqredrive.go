@@ -114,8 +114,9 @@ type redriveTarget struct {
 }
 
 type redriveTopic struct {
-	topic client.Topic
-	err   error
+	topic       client.Topic
+	incarnation uint64
+	err         error
 }
 
 // listRedrive lists what a redrive would put back.
@@ -415,10 +416,13 @@ func (r *redrive) origin(ctx context.Context, l *letter) (redriveTarget, error) 
 	none := redriveTarget{}
 	if !known {
 		t.topic, t.err = r.client.Lookup(ctx, name)
+		if t.err == nil {
+			t.incarnation, t.err = r.client.TopicIncarnation(ctx, name)
+		}
 		r.topics[name] = t
 	}
 	switch {
-	case errors.Is(t.err, client.ErrUnknownTopic), t.err == nil && t.topic.ID != l.env.TopicID:
+	case errors.Is(t.err, client.ErrUnknownTopic), t.err == nil && (t.topic.ID != l.env.TopicID || t.incarnation != l.incarnation):
 		return none, noOrigin(fmt.Sprintf("source topic %q was deleted: republish with 'mortarmq dlq export' and 'mortarmq pub --format json'", name))
 	case t.err != nil:
 		return none, t.err

@@ -154,6 +154,8 @@ func mutation(m metadata.Mutation) fieldList {
 		return l.with("group_id", m.Group, "settings", object(m.Settings.AppendJSON(nil)))
 	case *metadata.TopicChanged:
 		return l.with("topic_id", m.Topic, "settings", object(m.Settings.AppendJSON(nil)))
+	case *metadata.TopicIDsReleased:
+		return l.with("count", m.Count)
 	case *metadata.FeatureLevel:
 		return l.with("feature_level", m.Level)
 	case *metadata.TopicTrimmed:

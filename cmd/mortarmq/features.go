@@ -74,8 +74,10 @@ Columns: feature_level.`,
 				Level uint16 `json:"feature_level"`
 			}
 			err := a.request(ctx, func(ctx context.Context, c *client.Client) (err error) {
-				row.Level, err = c.Finalize(ctx)
-				return err
+				if row.Level, err = c.Finalize(ctx); err != nil {
+					return a.brokerError(err)
+				}
+				return nil
 			})
 			if err != nil {
 				return err

@@ -21,6 +21,8 @@ type Options struct {
 	NodeID uint16
 	// PartitionDefaultCount is the partition count of a DECLARE that leaves it open (4).
 	PartitionDefaultCount int
+	// TopicIDs is how many topic ids are given out before any is reused (metadata.MaxTopicID).
+	TopicIDs int
 	// MaxMembers is the most members of a group (the specification's max(10, partition count)).
 	MaxMembers int
 	// DeliveryMaxAttempts is how many counted attempts a message gets (5).
@@ -68,6 +70,7 @@ type Options struct {
 }
 
 func (o *Options) setDefaults() {
+	setDefault(&o.TopicIDs, metadata.MaxTopicID)
 	setDefault(&o.PartitionDefaultCount, 4)
 	setDefault(&o.DeliveryMaxAttempts, 5)
 	setDefault(&o.DeliveryLease, 30*time.Second)
@@ -180,6 +183,7 @@ type Coordinator struct {
 	groups    groupHosts
 	retention retention
 	finalizer finalizer
+	ids       idAllocator
 
 	sessions    map[uint64]*session
 	lastSession *session
@@ -202,6 +206,7 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 		standby: opts.Standby,
 		meta:    metadata.NewState(),
 		topics:  newTopicChanges(),
+		ids:     newIDAllocator(store, journals),
 		groups:  newGroupHosts(),
 
 		retention: retention{proposed: make(map[uint16]int), limits: make(map[uint16]metadata.Retention)},
@@ -395,6 +400,7 @@ func (c *Coordinator) turn() (next time.Duration, due bool) {
 		return 0, false
 	}
 	c.proposeLevel()
+	c.recycleIDs()
 	next, due = c.tickGroups()
 	if at := c.delivery.tick(c.now); at != 0 && (!due || at < next) {
 		next, due = at, true

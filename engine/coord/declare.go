@@ -46,6 +46,10 @@ func (c *Coordinator) handleDeclare(r *Request, payload []byte) {
 		c.handleFinalize(r)
 		return
 	}
+	if d.Flags&protocol.DeclareFlagIncarnation != 0 {
+		c.handleIncarnation(r, string(d.Topic))
+		return
+	}
 	if d.Flags&protocol.DeclareFlagReset != 0 {
 		c.handleReset(r, &d)
 		return
@@ -144,17 +148,22 @@ func (c *Coordinator) createTopic(d *declaration) {
 	if err == nil {
 		err = c.checkRetention(d.settings)
 	}
+	var id uint16
+	if err == nil {
+		id, err = c.allocateTopicID(d.name)
+	}
 	if err != nil {
 		c.declared(d, nil, false, err)
 		return
 	}
-	m := &metadata.TopicCreated{Topic: c.meta.LastTopic() + uint16(c.topics.creating) + 1, Partitions: d.partitions, Name: d.name}
+	m := &metadata.TopicCreated{Topic: id, Partitions: d.partitions, Name: d.name}
 	if d.settings != nil {
 		m.Settings = *d.settings
 	}
 	decl := *d
 	done := func(err error) {
 		c.topics.creating--
+		delete(c.ids.proposed, id)
 		c.topics.partitions -= int(m.Partitions)
 		c.declared(&decl, c.meta.Topic(m.Topic), false, err)
 		c.resume(m.Name)
@@ -164,6 +173,7 @@ func (c *Coordinator) createTopic(d *declaration) {
 		return
 	}
 	c.topics.creating++
+	c.ids.proposed[id] = true
 	c.topics.partitions += int(m.Partitions)
 	c.topics.waiting[m.Name] = nil
 }
@@ -235,6 +245,7 @@ func (c *Coordinator) topicDeleted(topic uint16) {
 		c.delivery.groupDeleted(h.id)
 	}
 	c.delivery.topicDeleted(topic)
+	delete(c.retention.limits, topic) // a search in progress must not trim the next topic with this id
 	c.store.DropTopic(topic)
 }
 

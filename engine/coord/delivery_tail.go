@@ -74,7 +74,7 @@ func (d *delivery) keepRound(journal int, r *wal.Round, fresh bool, added func(*
 	kept := false
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		if e.Stream.Kind != wal.Messages {
+		if e.Stream.Kind != wal.Messages || e.Stream == wal.ControlStream() {
 			continue
 		}
 		p := d.partition(e.Stream.Topic, e.Stream.Partition)

@@ -25,7 +25,7 @@ func (c *Coordinator) FeatureLevel() uint16 { return c.meta.FeatureLevel() }
 // LevelPersisted reports that every node has persisted a feature level, so that a leader may finalize it. Any goroutine may call it.
 func (c *Coordinator) LevelPersisted(level uint16) {
 	if c.finalizer.persisted.Swap(uint32(level)) < uint32(level) {
-		c.inbox.Push(event{kind: evWake})
+		c.do(func() {}) // every turn calls proposeLevel
 	}
 }
 

@@ -44,7 +44,7 @@ const (
 	evExpired
 	evBeginnings
 	evRelieve
-	evWake
+	evDo
 )
 
 // event is one item of the inbox.
@@ -61,6 +61,7 @@ type event struct {
 	id      uint64
 	epoch   wal.Epoch
 	served  func(error)
+	do      func()
 
 	snapshot func(Snapshots, error)
 	expiry   *wal.Expiry
@@ -127,6 +128,9 @@ func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
 	}
 	return urgent
 }
+
+// do runs f on the coordinator's goroutine.
+func (c *Coordinator) do(f func()) { c.inbox.Push(event{kind: evDo, do: f}) }
 
 // Nudge has the coordinator look at the rounds that it was not told of.
 func (c *Coordinator) Nudge() { c.inbox.Nudge() }
@@ -253,7 +257,8 @@ func (c *Coordinator) handle(ev *event) {
 		c.trim(ev.expiry)
 	case evBeginnings:
 		ev.withBeginnings(c.beginnings())
-	case evWake: // the turn does the rest
+	case evDo:
+		ev.do()
 	case evRelieve:
 		c.relieve(ev.beginnings)
 	}

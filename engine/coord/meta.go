@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/group"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -130,7 +131,7 @@ func (c *Coordinator) fold(rec *wal.Record) error {
 	case metadata.TypeTopicCreated, metadata.TypeTopicDeleted, metadata.TypeTopicChanged:
 		c.publishTopic(m)
 	case metadata.TypeGroupCreated, metadata.TypeGroupDeleted, metadata.TypeMemberJoined, metadata.TypeMemberLeft,
-		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeFeatureLevel:
+		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeFeatureLevel, metadata.TypeTopicIDsReleased:
 	}
 	return nil
 }
@@ -192,7 +193,7 @@ func (c *Coordinator) publishRegistry() {
 		if *page == nil {
 			*page = new([registryPage]*Topic)
 		}
-		(*page)[t.ID%registryPage] = topicOf(t)
+		(*page)[t.ID%registryPage] = c.topicOf(t)
 	}
 	c.registry.Store(r)
 }
@@ -201,16 +202,20 @@ func (c *Coordinator) publishRegistry() {
 func (c *Coordinator) publishTopic(m metadata.Mutation) {
 	switch m := m.(type) {
 	case *metadata.TopicCreated:
-		c.registry.Store(c.registry.Load().with(m.Topic, topicOf(c.meta.Topic(m.Topic))))
+		c.registry.Store(c.registry.Load().with(m.Topic, c.topicOf(c.meta.Topic(m.Topic))))
 	case *metadata.TopicDeleted:
+		c.ids.deletedAt[m.Topic] = serial.Next()
 		c.registry.Store(c.registry.Load().with(m.Topic, nil))
 	case *metadata.TopicChanged:
-		c.registry.Store(c.registry.Load().with(m.Topic, topicOf(c.meta.Topic(m.Topic))))
+		c.registry.Store(c.registry.Load().with(m.Topic, c.topicOf(c.meta.Topic(m.Topic))))
 	}
 }
 
-func topicOf(t *metadata.Topic) *Topic {
-	return &Topic{ID: t.ID, Name: t.Name, Partitions: t.Partitions, Durability: t.Settings.EffectiveDurability()}
+func (c *Coordinator) topicOf(t *metadata.Topic) *Topic {
+	return &Topic{
+		ID: t.ID, Name: t.Name, Partitions: t.Partitions, Durability: t.Settings.EffectiveDurability(),
+		Incarnation: c.Incarnation(t.ID), idFreedAt: max(c.ids.deletedAt[t.ID], c.ids.startedAt),
+	}
 }
 
 // RestoreMetadata starts from a snapshot of the metadata that includes the mutations up to position. snapshot is borrowed.
@@ -275,6 +280,12 @@ func (c *Coordinator) SetDamaged(topic, partition uint16) {
 func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 	if c.quarantined != "" {
 		return nil
+	}
+	for journal, table := range c.ids.adopted {
+		if !c.standby && table.Newest() > c.meta.MutationID() {
+			return fmt.Errorf("%w: journal %d has reused topic ids that the metadata has not released, so the metadata is older than the data; "+
+				"restore the newest metadata, or the whole data directory from one backup", wal.ErrCorrupt, journal)
+		}
 	}
 	if lastTopic > c.meta.LastTopic() {
 		return fmt.Errorf("%w: messages exist for topic id %d, but the metadata has assigned ids only up to %d: it is older than the data; "+

@@ -9,6 +9,9 @@ type Topic struct {
 	Partitions uint16
 	// Durability applies to a publish that does not ask for one; never DurabilityTopic.
 	Durability protocol.Durability
+	// Incarnation is 0 unless an earlier topic had the same id. idFreedAt orders that one's deletion among the connections.
+	Incarnation uint64
+	idFreedAt   uint64
 }
 
 // registryPage is how many topics a page of the registry has.

@@ -123,7 +123,7 @@ func (c *Coordinator) trim(e *wal.Expiry) {
 	if t == nil || len(e.Found) == 0 || c.standby || c.deposed || c.topics.deleting[t.ID] || !c.opts.KnowRetention() {
 		return
 	}
-	if _, changing := c.topics.waiting[t.Name]; changing || c.retentionOf(t) != limits {
+	if _, changing := c.topics.waiting[t.Name]; changing || !limits.Limited() || c.retentionOf(t) != limits {
 		return // they may be kept for longer by now
 	}
 	needed := c.delivery.needed(t, limits.Unread) // a group may have gone back meanwhile, or be new
@@ -163,6 +163,9 @@ func (c *Coordinator) trimmed(m *metadata.TopicTrimmed) {
 	}
 	c.logger.Debug("retention removed messages", logevent.RetentionRemoved.Attr(), "topic", t.Name, "partitions", len(m.Parts))
 	for _, p := range m.Parts {
+		if !c.journalAgrees(m.Topic, p.Partition) {
+			continue
+		}
 		c.delivery.begins(m.Topic, p.Partition, wal.Sequence(p.First))
 		if !c.standby {
 			c.delivery.expire(m.Topic, p.Partition)
@@ -189,7 +192,7 @@ func (c *Coordinator) eachTrimmed(do func(t *metadata.Topic, partition uint16)) 
 			continue
 		}
 		for i := range t.Partitions {
-			if t.First(i) > 1 {
+			if t.First(i) > 1 && c.journalAgrees(t.ID, i) {
 				do(t, i)
 			}
 		}
@@ -201,7 +204,8 @@ func (c *Coordinator) EachTrimmed(do func(topic, partition uint16, first wal.Seq
 	c.eachTrimmed(func(t *metadata.Topic, partition uint16) { do(t.ID, partition, wal.Sequence(t.First(partition))) })
 }
 
-// Beginning says with which message a partition begins.
+// Beginning says with which message a partition begins. Where the topic's id was reused, it is preceded by an entry with
+// protocol.AnyPartition whose First is the incarnation.
 type Beginning struct {
 	Topic, Partition uint16
 	First            wal.Sequence
@@ -218,6 +222,9 @@ func (c *Coordinator) beginnings() (list []Beginning) {
 		return nil
 	}
 	c.eachTrimmed(func(t *metadata.Topic, partition uint16) {
+		if inc := c.Incarnation(t.ID); inc != 0 {
+			list = append(list, Beginning{t.ID, protocol.AnyPartition, wal.Sequence(inc)})
+		}
 		list = append(list, Beginning{t.ID, partition, wal.Sequence(t.First(partition))})
 	})
 	return list
@@ -233,8 +240,12 @@ func (c *Coordinator) relieve(list []Beginning) {
 	if !c.standby || c.quarantined != "" {
 		return
 	}
-	for _, b := range list {
-		if t := c.meta.Topic(b.Topic); t != nil && b.Partition < t.Partitions {
+	for i, b := range list {
+		inc := uint64(0)
+		if i > 0 && list[i-1].Partition == protocol.AnyPartition {
+			inc = uint64(list[i-1].First)
+		}
+		if t := c.meta.Topic(b.Topic); t != nil && b.Partition < t.Partitions && inc == c.Incarnation(b.Topic) {
 			c.store.Trim(b.Topic, b.Partition, b.First)
 		}
 	}

@@ -130,8 +130,7 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 	if m, err := metadata.DecodeMutation(rec.Value); err == nil {
 		switch m := m.(type) {
 		case *metadata.TopicDeleted:
-			c.delivery.topicDeleted(m.Topic)
-			c.store.DropTopic(m.Topic)
+			c.followDeletion(m.Topic)
 		case *metadata.TopicTrimmed:
 			c.trimmed(m)
 		}

@@ -69,6 +69,8 @@ type TopicStats struct {
 	Delivered, Dropped, DLQ uint64
 	// Parts has one element per partition, in order.
 	Parts []PartitionStats
+	// Incarnation is 0 unless an earlier topic had the same id.
+	Incarnation uint64
 }
 
 // PartitionStats describes one partition of a topic: its messages are FirstSeq to LastSeq, 0 where it never had any. Depth is the largest one of its groups.

@@ -57,7 +57,7 @@ func (c *Coordinator) wanted(g *metadata.Group, q *Query) bool {
 
 func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
 	ts := TopicStats{
-		ID: t.ID, Name: t.Name, Partitions: t.Partitions, State: "active", CreatedEpoch: t.CreatedEpoch,
+		ID: t.ID, Incarnation: c.Incarnation(t.ID), Name: t.Name, Partitions: t.Partitions, State: "active", CreatedEpoch: t.CreatedEpoch,
 		Durability: t.Settings.EffectiveDurability().String(), Retention: c.retentionOf(t), Parts: make([]PartitionStats, t.Partitions),
 		RetentionHolds: c.retention.holds.byTopic[t.Name],
 	}

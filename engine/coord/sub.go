@@ -36,6 +36,9 @@ func (c *Coordinator) handleSub(r *Request, payload []byte) {
 	if err == nil {
 		err = protocol.ValidateGroup(m.Group)
 	}
+	if t, ok := c.Registry().Topic(m.TopicID); err == nil && ok && t.RefuseStale(r.Client, r.Req, r.Op) {
+		return
+	}
 	if err == nil {
 		err = c.subscribe(r, &m)
 	}

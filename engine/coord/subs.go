@@ -82,6 +82,8 @@ type deliverer interface {
 	// knowsGroup tells whether a ledger has cursors of a group, be it a deleted one.
 	knowsGroup(group uint16) bool
 	topicDeleted(topic uint16)
+	// topicDropped forgets the partitions that a topic without groups has in one journal.
+	topicDropped(journal int, topic uint16)
 	// letGo has groups make their dead-letter topic t anew when they need it next, because it is about to be deleted. It is
 	// false where a message is on its way there: t must stay then.
 	letGo(t *metadata.Topic) bool

@@ -2,7 +2,8 @@
 // the group's dead-letter topic, $dlq.<group>.
 //
 // A letter is a record of that topic. The record's key is the message's own key, its value an envelope header with the
-// message's value behind it, and its timestamp the time when the letter was stored. The package is pure.
+// message's value behind it, and its timestamp the time when the letter was stored. Its producer id is 0 and its
+// producer sequence is the source topic's incarnation, which is 0 unless that topic's id was reused. The package is pure.
 //
 // # MMDL, format version 1
 //

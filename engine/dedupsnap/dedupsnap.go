@@ -63,18 +63,15 @@ func AppendWindow(dst []byte, w *Window) []byte {
 }
 
 // Newest returns the highest snapshot version that Decode reads.
-func Newest() uint8 { return version }
+func Newest() uint8 { return reuseVersion }
 
 // Decode hands the windows of a snapshot to visit, in order; a window is valid until visit returns. It refuses what Append
 // and AppendWindow can't have written, after the windows before it, and passes an error of visit on.
 func Decode(data []byte, visit func(w *Window) error) error {
-	if len(data) == 0 {
-		return errors.New("producer deduplication state: the snapshot is empty")
+	_, data, err := split(data)
+	if err != nil {
+		return err
 	}
-	if data[0] != version {
-		return fmt.Errorf("producer deduplication state: the snapshot has version %d, this build supports %d", data[0], version)
-	}
-	data = data[1:]
 	var w Window
 	for len(data) > 0 {
 		if len(data) < windowLen {

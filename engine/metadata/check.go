@@ -8,8 +8,8 @@ import (
 
 // Limits of one broker's metadata.
 const (
-	// MaxTopicID and MaxGroupID are the last ids there are. Those of deleted topics are not used again, those of deleted groups when all
-	// others have been, see FreeGroup.
+	// MaxTopicID and MaxGroupID are the last ids there are. Ids are reused when all others have been taken, see
+	// ReusableTopicID and FreeGroup.
 	MaxTopicID = 65535
 	MaxGroupID = 65535
 	// MaxPartitionsPerTopic leaves out the number that means "any" on the wire.
@@ -44,8 +44,8 @@ func (s *State) checkRoom(name string, partitions uint16, pendingTopics, pending
 		return fmt.Errorf("topic %q exists: %w", name, protocol.CodeTopicExistsMismatch)
 	case partitions == 0 || partitions > MaxPartitionsPerTopic:
 		return fmt.Errorf("topic %q can't have %d partitions, use 1 to %d: %w", name, partitions, MaxPartitionsPerTopic, protocol.CodeQuotaExceeded)
-	case int(s.lastTopic)+pendingTopics >= MaxTopicID:
-		return fmt.Errorf("all %d topic ids are used, they are not given twice: %w", MaxTopicID, protocol.CodeQuotaExceeded)
+	case !s.reusesIDs() && int(s.lastTopic)+pendingTopics >= MaxTopicID:
+		return fmt.Errorf("all %d topic ids have been used; to reuse those of deleted topics, upgrade every node and run \"mortarmq cluster finalize\": %w", MaxTopicID, protocol.CodeQuotaExceeded)
 	case s.partitions+pendingPartitions+int(partitions) > MaxPartitions:
 		return fmt.Errorf("the broker has %d partitions and holds at most %d: use fewer or delete topics: %w", s.partitions+pendingPartitions, MaxPartitions, protocol.CodeQuotaExceeded)
 	}

@@ -156,6 +156,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 		m = x
 	case TypeFeatureLevel:
 		m = &FeatureLevel{Level: r.u16()}
+	case TypeTopicIDsReleased:
+		m = &TopicIDsReleased{Count: r.u16()}
 	default:
 		if r.err == nil {
 			return nil, fmt.Errorf("unknown mutation type %d: %w", t, ErrMalformed)

@@ -24,6 +24,7 @@
 //	10 topic changed   topic u16, settings str (canonical JSON)
 //	11 topic trimmed   topic u16, count u32, count x (partition u16, first sequence u64)
 //	12 feature level   level u16
+//	13 topic ids released  count u16
 //
 // mutation_id and leader_epoch are not in the mutation: they are the sequence and the leader_epoch of the record that
 // carries it. Decoding is strict: what it accepts re-encodes to the same bytes.

@@ -17,6 +17,9 @@ func (s *State) featureLevel(m *FeatureLevel) error {
 	if m.Level <= s.FeatureLevel() {
 		return invalid("feature level %d follows %d", m.Level, s.FeatureLevel())
 	}
+	if !s.reusesIDs() {
+		s.collectTombstones()
+	}
 	s.level = m.Level
 	return nil
 }

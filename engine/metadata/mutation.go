@@ -19,6 +19,7 @@ const (
 	TypeTopicChanged
 	TypeTopicTrimmed
 	TypeFeatureLevel
+	TypeTopicIDsReleased
 )
 
 func (t Type) String() string {
@@ -47,19 +48,21 @@ func (t Type) String() string {
 		return "topic trimmed"
 	case TypeFeatureLevel:
 		return "feature level"
+	case TypeTopicIDsReleased:
+		return "topic ids released"
 	default:
 		return "unknown"
 	}
 }
 
 // Mutation is one change of the metadata: *TopicCreated, *TopicDeleted, *GroupCreated, *GroupDeleted, *MemberJoined,
-// *MemberLeft, *Assigned, *LeaderChanged, *GroupChanged, *TopicChanged, *TopicTrimmed or *FeatureLevel. It is immutable once proposed or applied.
+// *MemberLeft, *Assigned, *LeaderChanged, *GroupChanged, *TopicChanged, *TopicTrimmed, *FeatureLevel or *TopicIDsReleased. It is immutable once proposed or applied.
 type Mutation interface {
 	Type() Type
 	appendFields(dst []byte) []byte
 }
 
-// TopicCreated adds a topic. IDs are given in ascending order and never twice.
+// TopicCreated adds a topic. Its id is above all earlier ones, or was released by TopicIDsReleased.
 type TopicCreated struct {
 	Topic      uint16
 	Partitions uint16
@@ -67,8 +70,7 @@ type TopicCreated struct {
 	Settings   TopicSettings
 }
 
-// TopicDeleted removes a topic and the groups that read it. It is the tombstone: the id is never used again, the name may
-// be, for a topic with a new id.
+// TopicDeleted removes a topic and the groups that read it. The name is free at once, the id after TopicIDsReleased.
 type TopicDeleted struct{ Topic uint16 }
 
 // GroupCreated adds a consumer group: the cursor of one group name on one topic. The same name on another topic is

@@ -15,7 +15,8 @@ import (
 //	                  members u32, each: id u64, join epoch u32
 //	                  parts, as many as the topic has: owner u64, ownership epoch u64, target u64
 //	version 2: trimmed u32, each: topic u16, partition u16, first sequence u64
-//	version 3: feature level u16, then the trimmed list of version 2 if anything was trimmed
+//	version 3: feature level u16; released and then deleted ids, each list a u32 count of (id u16, name hash u32);
+//	           the table of incarnations; then the trimmed list of version 2 if anything was trimmed
 //
 // Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
 // Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.
@@ -63,7 +64,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 		dst = g.appendSnapshot(dst)
 	}
 	if s.level != 0 {
-		dst = be.AppendUint16(dst, s.level)
+		dst = s.ids.appendSnapshot(be.AppendUint16(dst, s.level))
 	}
 	return append(dst, trimmed...)
 }
@@ -166,6 +167,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		if s.level = r.u16(); s.level < 2 {
 			r.fail("feature level %d", s.level)
 		}
+		s.readTopicIDs(&r)
 	}
 	if r.err == nil && (v == trimmedVersion || v == levelVersion && len(r.b) > 0) {
 		s.readTrimmed(&r)

@@ -114,6 +114,7 @@ type State struct {
 	topics     map[uint16]*Topic
 	topicNames map[string]*Topic
 	topicOrder order[*Topic] // by id
+	ids        topicIDs
 
 	groups     map[uint16]*Group
 	groupNames map[groupKey]*Group
@@ -128,6 +129,7 @@ type groupKey struct {
 // NewState returns the state before the first mutation.
 func NewState() *State {
 	return &State{
+		ids:        topicIDs{isReleased: make(map[uint16]bool)},
 		topics:     make(map[uint16]*Topic),
 		topicNames: make(map[string]*Topic),
 		groups:     make(map[uint16]*Group),
@@ -216,6 +218,8 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 		err = s.topicTrimmed(m)
 	case *FeatureLevel:
 		err = s.featureLevel(m)
+	case *TopicIDsReleased:
+		err = s.ids.release(id, int(m.Count))
 	default:
 		err = invalid("unknown type %T", m)
 	}
@@ -232,7 +236,7 @@ func invalid(format string, args ...any) error {
 
 func (s *State) topicCreated(epoch uint32, m *TopicCreated) error {
 	switch {
-	case m.Topic <= s.lastTopic:
+	case m.Topic <= s.lastTopic && !s.ids.isReleased[m.Topic]:
 		return invalid("topic id %d, but ids up to %d are used", m.Topic, s.lastTopic)
 	case m.Partitions == 0 || m.Partitions == protocol.AnyPartition:
 		return invalid("topic %q with %d partitions", m.Name, m.Partitions)
@@ -243,14 +247,15 @@ func (s *State) topicCreated(epoch uint32, m *TopicCreated) error {
 		return invalid("%v", err)
 	}
 	s.addTopic(&Topic{ID: m.Topic, Partitions: m.Partitions, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings})
-	s.lastTopic = m.Topic
+	s.lastTopic = max(s.lastTopic, m.Topic)
+	s.ids.take(m.Topic)
 	return nil
 }
 
 func (s *State) addTopic(t *Topic) {
 	s.topics[t.ID] = t
 	s.topicNames[t.Name] = t
-	s.topicOrder.add(t)
+	s.topicOrder.insert(t, func(a, b *Topic) int { return cmp.Compare(a.ID, b.ID) })
 	s.partitions += int(t.Partitions)
 	s.countLimited(t, 1)
 }
@@ -273,6 +278,9 @@ func (s *State) topicDeleted(m *TopicDeleted) error {
 	delete(s.topics, t.ID)
 	delete(s.topicNames, t.Name)
 	s.topicOrder.removed()
+	if s.reusesIDs() {
+		s.ids.deleted = append(s.ids.deleted, tombstone{t.ID, nameHash(t.Name)})
+	}
 	s.partitions -= int(t.Partitions)
 	s.countLimited(t, -1)
 	return nil

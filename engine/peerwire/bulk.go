@@ -116,6 +116,8 @@ const (
 	SnapshotMetadata = 1
 	SnapshotCursors  = 2
 	SnapshotWindows  = 3
+	// SnapshotIncarnations is the first frame of a transfer once topic ids have been reused. It fits in one piece.
+	SnapshotIncarnations = 4
 )
 
 // Snapshot carries a piece of a snapshot, the bytes from Offset on of Total, in its payload.
@@ -384,7 +386,7 @@ func (f *Snapshot) decode(r *reader) {
 	f.What = r.u8()
 	r.zeros(1)
 	f.Epoch, f.Position, f.Offset, f.Total = replica.Epoch(r.u32()), r.u64(), r.u64(), r.u64()
-	r.bad = r.bad || f.What < SnapshotMetadata || f.What > SnapshotWindows ||
+	r.bad = r.bad || f.What < SnapshotMetadata || f.What > SnapshotIncarnations ||
 		f.Offset > f.Total || uint64(len(r.b)) > f.Total-f.Offset
 }
 

@@ -96,6 +96,17 @@ func (l *Log) Adopt(prev, point Point) Verdict {
 	return v
 }
 
+// LearnCommit applies the commit index stamped in the round after prev without taking that round. The stamp holds whoever sent it, because a
+// log that has prev agrees with the sealing leader's up to there. It reports false, and does nothing, if this log cannot take the round.
+func (l *Log) LearnCommit(prev Point, commit Index) bool {
+	matches := l.Has(prev) || prev.Epoch == 0 && prev.Index <= max(l.commit, l.matchedInEpoch())
+	if !matches || prev.Index > l.runs.last || l.leading || l.suspended {
+		return false
+	}
+	l.setCommit(min(commit, prev.Index, l.flushed))
+	return true
+}
+
 // take is log matching: a round fits where its predecessor is the one that is there, and then everything below agrees too.
 func (l *Log) take(prev, point Point, probe bool) Verdict {
 	if prev.Index > l.runs.last {

@@ -91,10 +91,11 @@ type conn struct {
 
 var _ coord.Client = (*conn)(nil)
 
-var lastConnID atomic.Uint64
-
 // ID implements coord.Client.
 func (c *conn) ID() uint64 { return c.id }
+
+// Serial orders the opening of the connection among topic deletions, see coord.Topic.RefuseStale.
+func (c *conn) Serial() uint64 { return c.id }
 
 // Addr implements coord.Client.
 func (c *conn) Addr() string { return c.addr }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -261,7 +262,7 @@ func (s *Server) accept() {
 
 // enroll has an event loop serve c, of which addr and outer are set, through nc; gnet duplicates its descriptor and closes nc.
 func (s *Server) enroll(nc net.Conn, c *conn) {
-	c.id, c.srv = lastConnID.Add(1), s
+	c.id, c.srv = serial.Next(), s
 	_, err := s.engine.EnrollContext(nc, c)
 	if c.loop == nil { // OnOpen has not seen it, so OnClose will not either
 		s.discount(c)

@@ -1,0 +1,215 @@
+package engine
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// recycler lets a shard reuse the ids of deleted topics. It belongs to the shard's goroutine.
+//
+// Records carry only a topic's id, so each journal keeps a table of the incarnations that its records belong to, in its dedup snapshot. To adopt
+// another table, it purges the ids that differ, saves the table, and only then accepts records under those ids. That happens in three places:
+//
+//   - The leader adopts the metadata's table and appends it to the log as a control record. The coordinator gives out the ids once that record
+//     is committed in every journal.
+//   - A follower adopts the table in a control record before it writes that round.
+//   - A follower that catches up in bulk adopts its source's table before it takes anything else.
+//
+// Each journal therefore switches at one place in its own log, however far the metadata is ahead of it or behind it.
+type recycler struct {
+	s     *shard
+	saved dedupsnap.TopicIDs
+	// adopting: the store is purging or saving.
+	adopting bool
+
+	// On the leader: the table to announce, how far that has come, and the round that the present phase waits for.
+	target incarnation.Table
+	phase  announcePhase
+	round  wal.RoundNumber
+}
+
+type announcePhase uint8
+
+const (
+	announceIdle       announcePhase = iota
+	announceDraining                 // rounds that may hold records of the old topics are in flight
+	announceAdopting                 // until the control record is appended
+	announceCommitting               // until it is committed
+)
+
+// of returns the incarnation that the journal's records under an id belong to.
+func (r *recycler) of(topic uint16) uint64 { return r.saved.Incarnations.Of(topic) }
+
+// adopt moves the journal to a table and reports whether it is there; call it again until it is. The store must have every record of the old
+// topics by then.
+func (r *recycler) adopt(table incarnation.Table) bool {
+	if r.adopting || r.saved.Incarnations.Equal(table) {
+		return !r.adopting
+	}
+	s, ids := r.s, r.saved.Incarnations.Diff(table)
+	r.adopting = true
+	s.forget(ids...)
+	s.store.do(func() {
+		s.store.store.Purge(ids, func(round wal.RoundNumber) {
+			s.do(func() { r.save(table, ids, round) })
+		})
+	})
+	return false
+}
+
+// save makes the table durable once its ids are purged, and then opens them to new records.
+func (r *recycler) save(table incarnation.Table, ids []uint16, purged wal.RoundNumber) {
+	s := r.s
+	r.saved = dedupsnap.TopicIDs{Incarnations: table, PurgedRound: uint64(purged)}
+	s.snapshot(max(s.published, purged))
+	s.store.do(func() {
+		s.store.store.Revive(func() {
+			s.store.incarnations = table
+			s.do(func() { r.revive(ids) })
+		})
+	})
+}
+
+func (r *recycler) revive(ids []uint16) {
+	s := r.s
+	for _, id := range ids {
+		s.gone.remove(id)
+		s.dropped.remove(id)
+	}
+	r.adopting = false
+	s.eng.coord.IncarnationsAdopted(s.id, r.saved.Incarnations)
+	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
+}
+
+// announce starts the leader's part. The shard has already been told of the deletions, so later rounds hold no record of the old topics.
+func (r *recycler) announce(table incarnation.Table) {
+	r.target, r.phase, r.round = table, announceDraining, r.lastRound()
+}
+
+func (r *recycler) step() {
+	s := r.s
+	if r.phase == announceIdle || s.failure.Load() != nil || s.repl != nil && !s.repl.leading {
+		r.phase = announceIdle
+		return
+	}
+	if r.phase == announceDraining && r.committed() {
+		r.phase = announceAdopting
+	}
+	if r.phase == announceAdopting && r.adopt(r.target) {
+		record := wal.Record{Sequence: 1, TimestampMs: s.eng.wallMs(), LeaderEpoch: s.epoch, Value: r.target.Append(nil)}
+		if err := s.journal.Append(wal.ControlStream(), &record); err != nil {
+			s.appendFailed(err)
+			return
+		}
+		r.phase, r.round = announceCommitting, r.lastRound()
+	}
+	if r.phase == announceCommitting && r.committed() {
+		r.phase = announceIdle
+		s.eng.coord.IncarnationsCommitted()
+	}
+}
+
+// lastRound returns the number of the newest round, counting the one that is gathering.
+func (r *recycler) lastRound() wal.RoundNumber {
+	if records, _ := r.s.journal.Gathered(); records > 0 {
+		return r.s.journal.NextRound()
+	}
+	return r.s.journal.NextRound() - 1
+}
+
+// committed reports whether the rounds up to r.round have gone to the store.
+func (r *recycler) committed() bool {
+	s := r.s
+	return s.journal.NextRound() > r.round && (s.inFlight.len() == 0 || s.inFlight.front().round > r.round)
+}
+
+// holdsBack reports whether the gathered round, which another node sealed after prev, announces a table that this journal has yet to adopt.
+func (r *recycler) holdsBack(prev replica.Point) bool {
+	s := r.s
+	data := s.journal.GatheredRecords(wal.ControlStream())
+	if data == nil || mutant.Is("announcement-ignored") {
+		return false
+	}
+	var record wal.Record
+	wal.PeekRecord(data, &record)
+	table, _, err := incarnation.Decode(record.Value)
+	if err != nil {
+		s.fail(err)
+		return true
+	}
+	if r.adopting || table.Newest() <= r.saved.Incarnations.Newest() {
+		return r.adopting
+	}
+	// The old topics' records were all committed when the round was sealed.
+	commit := replica.Index(s.journal.GatheredPosition().Commit)
+	if !s.repl.log.LearnCommit(prev, commit) {
+		return false // the log will refuse the round
+	}
+	s.repl.advance()
+	return s.inFlight.len() > 0 && s.inFlight.front().repl.point.Index <= commit || !r.adopt(table)
+}
+
+// PurgedRound implements wal.PurgeHistory.
+func (h recovery) PurgedRound() wal.RoundNumber {
+	return wal.RoundNumber(h.e.shards[h.journal].recycler.saved.PurgedRound)
+}
+
+// Purged implements wal.PurgeHistory.
+func (h recovery) Purged(topic uint16) bool { return h.e.shards[h.journal].recycler.of(topic) != 0 }
+
+// restoreDedup loads a dedup snapshot during recovery.
+func (s *shard) restoreDedup(data []byte) (err error) {
+	if s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data); err != nil {
+		return err
+	}
+	return s.dedup.restore(data)
+}
+
+// deleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.
+func (r *recycler) deleted(topic uint16) bool {
+	return r.s.eng.coord.IncarnationDeleted(topic, r.of(topic))
+}
+
+// recovered hands the journal's table to the coordinator and the store at the end of recovery.
+func (r *recycler) recovered() {
+	r.saved.Incarnations = r.s.eng.coord.RestoreIncarnations(r.s.id, r.saved.Incarnations)
+	r.s.store.incarnations = r.saved.Incarnations
+}
+
+// Announce implements coord.Recycler.
+func (s engineStore) Announce(table incarnation.Table) {
+	for _, sh := range s.e.shards {
+		sh.do(func() { sh.recycler.announce(table) })
+	}
+}
+
+// DropIncarnation implements coord.Recycler. The shard and the store each compare the incarnation, since either may adopt a newer one first.
+func (s engineStore) DropIncarnation(journal int, topic uint16, inc uint64) {
+	sh, l := s.e.shards[journal], s.e.stores[journal]
+	sh.do(func() {
+		if inc >= sh.recycler.of(topic) {
+			sh.forget(topic)
+		}
+	})
+	l.do(func() {
+		if inc >= l.incarnations.Of(topic) {
+			l.store.DropTopic(topic)
+		}
+	})
+}
+
+// liftQuarantine forgets the damaged partitions of deleted topics in one journal.
+func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.quarantined = slices.DeleteFunc(e.quarantined, func(q wal.QuarantineReport) bool {
+		return q.Stream.Kind == wal.Messages && deleted(q.Stream.Topic) && e.place(q.Stream.Topic, q.Stream.Partition) == journal
+	})
+	e.noteUnserved()
+}

@@ -1,0 +1,170 @@
+package wal
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/ring"
+)
+
+// Reusing a topic id takes two steps in a store. Purge removes every trace of the old topic that a later Open could find. The owner then records
+// the change in a dedup snapshot, and Revive accepts records under the id again once that snapshot is durable.
+
+// purgeCheckpoints is how many checkpoints must complete after the last trace of a topic: one may already have begun, and Open may use either
+// slot of the table.
+const purgeCheckpoints = 3
+
+// purger holds the state of Purge and Revive. At most one of them runs at a time.
+type purger struct {
+	// checkpoints counts those completed since Open; touched has its value when each deleted topic was last seen.
+	checkpoints uint64
+	touched     map[uint16]uint64
+	// leftovers are the directories of deleted topics that could not be removed.
+	leftovers map[uint16]string
+
+	topics  []uint16 // ascending
+	due     uint64   // the value of checkpoints to wait for
+	busy    bool
+	purged  func(RoundNumber)
+	revived func()
+}
+
+func (p *purger) touch(topic uint16) {
+	if p.touched == nil {
+		p.touched = map[uint16]uint64{}
+	}
+	p.touched[topic] = p.checkpoints
+}
+
+func (p *purger) leave(topic uint16, dir string) {
+	if p.leftovers == nil {
+		p.leftovers = map[uint16]string{}
+	}
+	p.leftovers[topic] = dir
+}
+
+func (p *purger) has(topic uint16) bool {
+	_, found := slices.BinarySearch(p.topics, topic)
+	return found
+}
+
+// Purge deletes the topics, whose ids ascend, and calls done when neither a file nor a checkpoint table names them. All their records must have
+// been added before; they lie in rounds up to the one that done receives, which is checkpointed. For topics deleted long ago this costs one
+// directory flush. done is not called after a failure or StartClose.
+func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
+	p := &s.purger
+	p.topics, p.purged, p.due = topics, done, 0
+	hasStream := map[uint16]bool{}
+	for _, st := range s.order {
+		hasStream[st.id.Topic] = true
+	}
+	for _, topic := range topics {
+		if _, hasDir := s.topics[topic]; hasDir || hasStream[topic] {
+			s.DropTopic(topic)
+		}
+		s.KnowDeleted(topic)
+		p.due = max(p.due, p.touched[topic]+purgeCheckpoints)
+	}
+	for _, d := range s.drops {
+		if p.has(d.topic) && d.last > s.added.Round { // it waits for uncommitted rounds, which were given up
+			d.last, s.sweepWanted = s.added.Round, true
+		}
+	}
+}
+
+// Revive makes the store accept records under the ids of the last Purge again, and then calls done. It first waits for the dedup snapshots
+// that were saved before.
+func (s *Store) Revive(done func()) { s.purger.revived = done }
+
+func (s *Store) stepPurge() {
+	switch p := &s.purger; {
+	case p.busy || s.closing.started:
+	case p.revived != nil && !s.snaps.busy[SnapshotDedup]:
+		s.revive()
+	case p.purged == nil:
+	case p.checkpoints < p.due:
+		s.sweepWanted = s.sweepWanted || s.sweep.phase == sweepIdle && !s.held
+	case slices.ContainsFunc(s.drops, func(d *drop) bool { return p.has(d.topic) }):
+	default:
+		s.doomed = slices.DeleteFunc(s.doomed, s.dropping) // the next topic's files will have the same names
+		if !s.removing {
+			s.finishPurge()
+		}
+	}
+}
+
+// finishPurge makes the removal durable. A directory that came back after a power cut would make Open delete the next topic with its id.
+func (s *Store) finishPurge() {
+	p, dir := &s.purger, filepath.Join(s.o.Dir, topicsDir)
+	var steps []ring.Op
+	for _, topic := range p.topics {
+		if path, ok := p.leftovers[topic]; ok {
+			steps = append(steps, ring.Op{Kind: ring.Rename, Path: path, Path2: filepath.Join(dir, fmt.Sprintf(".abandoned-%d-%d", topic, s.durable))})
+		}
+	}
+	p.busy = true
+	failed := func(op *ring.Op) bool {
+		switch {
+		case op.Err == nil || op.Kind == ring.Rename && notExist(op.Err):
+			return false
+		case op.Kind == ring.Rename:
+			s.log.Error("cannot reuse topic ids while a deleted topic's directory exists; remove it and restart the broker",
+				logevent.IDReuseBlocked.Attr(), "path", op.Path, "err", op.Err)
+		default:
+			s.fail("flush directory", dir, op.Err)
+		}
+		return true
+	}
+	s.sequence(append(steps, ring.Op{Kind: ring.SyncDir, Path: dir}), failed, func() {
+		done := p.purged
+		p.busy, p.purged = false, nil
+		done(s.durable)
+	})
+}
+
+func (s *Store) revive() {
+	p := &s.purger
+	for _, topic := range p.topics {
+		delete(s.dropped, topic)
+		delete(s.topics, topic)
+		delete(p.touched, topic)
+		delete(p.leftovers, topic)
+	}
+	for id := range s.trims {
+		if p.has(id.Topic) {
+			delete(s.trims, id)
+		}
+	}
+	done := p.revived
+	p.topics, p.revived = nil, nil
+	done()
+}
+
+// PurgeHistory is an optional interface of a Handler whose owner calls Purge. Open uses it after handing over the dedup snapshot.
+type PurgeHistory interface {
+	// PurgedRound returns the round that the last Purge reported, 0 if there was none.
+	PurgedRound() RoundNumber
+	// Purged reports whether a topic id was ever purged.
+	Purged(topic uint16) bool
+}
+
+func (o *opener) purgedRound() RoundNumber {
+	if h, ok := o.h.(PurgeHistory); ok {
+		return h.PurgedRound()
+	}
+	return 0
+}
+
+// skipPurged removes the entries that may belong to an earlier topic with the same id. Such rounds are replayed only when the checkpoint
+// table is lost; whatever they hold of the current topic is in its files.
+func (o *opener) skipPurged(r *Round) {
+	if h, ok := o.h.(PurgeHistory); ok && !o.found && r.Number <= h.PurgedRound() {
+		r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool { return e.Stream.Kind == Messages && h.Purged(e.Stream.Topic) })
+	}
+}
+
+// ControlStream returns the stream of records that are addressed to the replicas of a journal. They travel in rounds but are neither stored in
+// segments nor handed to a Handler. No partition has its id.
+func ControlStream() StreamID { return StreamID{Kind: Messages, Partition: 0xFFFF} }
