@@ -47,15 +47,9 @@ func adminSurface(t *testing.T, top topology, v *version) surface {
 		s.addRoutes(t, "leader", d.admin, samplingRoutes)
 		return s
 	}
-	follower := d.nodes[d.leaderLast()[0]]
-	eventually(t, func() error {
-		n, err := follower.Stored("$dlq.workers")
-		if err == nil && n != 2 {
-			err = fmt.Errorf("the follower has %d of 2 dead letters", n)
-		}
-		return err
-	})
-	s.addRoutes(t, "follower", follower.AdminAddr, routes)
+	follower := d.leaderLast()[0]
+	d.awaitStored(follower, "$dlq.workers", 2)
+	s.addRoutes(t, "follower", d.nodes[follower].AdminAddr, routes)
 	return s
 }
 

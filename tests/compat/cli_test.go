@@ -150,7 +150,7 @@ func (s surface) addOutput(name, output string, volatileColumns []int) {
 // seedDeadLetters creates topic jobs and group workers, which has two dead letters, an acknowledged message and a connected member.
 func seedDeadLetters(d *deployment) {
 	t := d.t
-	d.cli(release, "topics create jobs --partitions 1").output(t)
+	d.cli(release, "topics create jobs --partitions 1 --retention 7d --retention-bytes 1073741824").output(t)
 	d.cli(release, "pub jobs a b c --key k").output(t)
 	k, err := d.dial().NewConsumer(bounded(t), "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)

@@ -241,3 +241,15 @@ func (d *deployment) awaitGroup(topic, group string, acknowledged, dead uint64) 
 		return err
 	})
 }
+
+// awaitStored waits until node i has exactly this number of messages of a topic.
+func (d *deployment) awaitStored(i int, topic string, want uint64) {
+	d.t.Helper()
+	eventually(d.t, func() error {
+		n, err := d.nodes[i].Stored(topic)
+		if err == nil && n != want {
+			err = fmt.Errorf("node %d has %d messages of %s, want %d", i, n, topic, want)
+		}
+		return err
+	})
+}

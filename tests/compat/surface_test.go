@@ -33,7 +33,6 @@ func compare(t *testing.T, released, next surface, minFacts int) {
 	for _, b := range released.brokenBy(next) {
 		t.Error(b)
 	}
-	t.Logf("compared %d facts", len(released))
 }
 
 // addJSON records every value in a stream of JSON documents. For fields that are volatile, it records only the type.

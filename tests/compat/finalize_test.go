@@ -1,0 +1,198 @@
+package compat
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
+	needRelease(t)
+	for _, top := range []topology{threeNodes, standalone} {
+		t.Run(top.name, func(t *testing.T) {
+			t.Parallel()
+			d := deploy(t, top, release)
+			ds := writeDataset(d, "before")
+			d.wantFinalizeRefused("upgrade")
+			d.stopAll()
+
+			d.startAll(current)
+			d.awaitLevel(feature.Base)
+			for _, err := range d.useNewFeatures(ds.topic) {
+				if !errors.Is(err, protocol.CodeFeatureNotEnabled) || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
+					t.Fatalf("a new feature before finalize: got %v, want an error that names the command", err)
+				}
+			}
+			l := startLoad(d, release)
+			for range 2 { // repeating it is harmless
+				d.cli(current, "cluster finalize").output(t)
+			}
+			l.awaitProgress()
+			l.finish()
+			check(t, errors.Join(d.useNewFeatures(ds.topic)...))
+			d.killAll()
+			for i := range d.nodes {
+				d.wantReleaseRefused(i)
+			}
+
+			d.startAll(current)
+			d.awaitLevel(feature.Newest)
+			ds.verify()
+		})
+	}
+}
+
+func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
+	needRelease(t)
+	d := deploy(t, threeNodes, release)
+	d.stopAll()
+	d.startAll(current)
+	follower := d.leaderLast()[0]
+	d.stop(follower)
+	d.wantFinalizeRefused(fmt.Sprintf("node %d is unreachable", follower))
+	d.launch(follower, release)
+	d.awaitHealthy()
+	d.wantFinalizeRefused(fmt.Sprintf("node %d supports only level 1", follower))
+
+	// A refused finalize leaves rollback possible.
+	d.stopAll()
+	d.startAll(release)
+}
+
+func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
+	needRelease(t)
+	for _, top := range []topology{threeNodes, standalone} {
+		t.Run(top.name, func(t *testing.T) {
+			d := deploy(t, top, current)
+			d.cli(current, "topics create jobs").output(t)
+			check(t, errors.Join(d.useNewFeatures("jobs")...))
+			d.awaitLevel(feature.Newest)
+			d.stopAll()
+			for i := range d.nodes {
+				d.wantReleaseRefused(i)
+			}
+		})
+	}
+}
+
+func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
+	needRelease(t)
+	d := deploy(t, threeNodes, release)
+	ds := writeDataset(d, "before")
+	d.stopAll()
+	d.startAll(current)
+	i := d.leaderLast()[0]
+	replaceWith := func(v *version) {
+		d.nodes[i].Kill()
+		check(t, os.RemoveAll(d.nodes[i].DataDir))
+		d.launch(i, v)
+	}
+	awaitResync := func() {
+		d.awaitHealthy()
+		d.awaitStored(i, ds.topic, partitions*perPartition)
+	}
+
+	// At the base level, the release can replace a node, and opens what this version wrote as a replacement.
+	replaceWith(release)
+	awaitResync()
+	replaceWith(current)
+	awaitResync()
+	d.awaitLevel(feature.Base)
+	d.restart(i, release)
+	awaitResync()
+	d.restart(i, current)
+
+	d.cli(current, "cluster finalize").output(t)
+	replaceWith(release)
+	eventually(t, func() error {
+		if !strings.Contains(d.nodes[d.leader()].Log()+d.nodes[i].Log(), "does not support feature level") {
+			return errors.New("no node has logged that the release was refused")
+		}
+		return nil
+	})
+	if healthy, state, _ := d.nodes[i].Health(); healthy {
+		t.Errorf("the release joined a finalized cluster: %s", state)
+	}
+	if _, err := os.Stat(d.nodes[i].DataDir + "/journal"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the refused node has a journal (stat: %v)", err)
+	}
+
+	replaceWith(current)
+	awaitResync()
+	d.awaitLevel(feature.Newest)
+	d.stop(i)
+	d.wantReleaseRefused(i)
+}
+
+// useNewFeatures creates a group with each setting that needs level 2.
+func (d *deployment) useNewFeatures(topic string) (errs []error) {
+	c := d.dial()
+	for _, setting := range []string{"handover_ms", "idle_expiry_ms"} {
+		_, err := c.DeclareGroup(bounded(d.t), topic, setting, client.GroupOptions{Settings: fmt.Appendf(nil, `{%q:600000}`, setting)})
+		errs = append(errs, err)
+	}
+	return errs
+}
+
+// awaitLevel waits until `cluster features` shows the level as finalized, and as persisted on every node.
+func (d *deployment) awaitLevel(want feature.Level) {
+	d.t.Helper()
+	eventually(d.t, func() error {
+		var status feature.Status
+		check(d.t, json.Unmarshal([]byte(d.cli(current, "cluster features --json").output(d.t)), &status))
+		persisted := 0
+		for _, n := range status.Nodes {
+			if feature.Level(n.Persisted) == want {
+				persisted++
+			}
+		}
+		if status.Level != want || persisted != len(d.nodes) {
+			return fmt.Errorf("got %+v, want level %d everywhere", status, want)
+		}
+		return nil
+	})
+}
+
+func (d *deployment) wantFinalizeRefused(reason string) {
+	d.t.Helper()
+	if r := d.cli(current, "cluster finalize"); r.code != 4 || !strings.Contains(r.stderr, reason) {
+		d.t.Fatalf("cluster finalize: got %+v, want exit code 4 and %q", r, reason)
+	}
+}
+
+// wantReleaseRefused checks that the release refuses the directory of stopped node i because of its format, and leaves it untouched.
+func (d *deployment) wantReleaseRefused(i int) {
+	t := d.t
+	t.Helper()
+	before := checksums(t, d.nodes[i].DataDir)
+	d.launch(i, release)
+	check(t, d.nodes[i].AwaitExit(patience))
+	if log := d.nodes[i].Log(); !strings.Contains(log, "layout.json has format 2") && !strings.Contains(log, "replica.mmrs has format version 2") {
+		t.Errorf("the release did not name the newer format:\n%s", log)
+	}
+	compare(t, before, checksums(t, d.nodes[i].DataDir), 3)
+}
+
+// checksums describes a data directory, except for the content of LOCK, which is a process id.
+func checksums(t *testing.T, dir string) surface {
+	s, files := surface{}, os.DirFS(dir)
+	check(t, fs.WalkDir(files, ".", func(path string, entry fs.DirEntry, err error) error {
+		s["directory listing"] += path + " "
+		if err != nil || entry.IsDir() || path == "LOCK" {
+			return err
+		}
+		content, err := fs.ReadFile(files, path)
+		s[path] = fmt.Sprintf("%x", sha256.Sum256(content))
+		return err
+	}))
+	return s
+}

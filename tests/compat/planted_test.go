@@ -1,0 +1,95 @@
+//go:build interop
+
+package compat
+
+import (
+	"cmp"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// A plant replaces text in the source of a package. The guard's output must then match report.
+type plant struct{ pkg, old, new, report string }
+
+// plantings groups the breaks that can share a build without masking each other.
+var plantings = []struct {
+	name, tests string
+	plants      []plant
+}{
+	{"surfaces", "GoAPI|Flags|Settings_|Admin/standalone|CLI_Output/text/current_CLI_with_current|CLI_Dump", []plant{
+		{"client", `DefaultPort = "7188"`, `DefaultPort = "7187"`, `incompatible change .*client.DefaultPort`},
+		{"cmd/mortarmq", `"force"`, `"forced"`, `mortarmq groups reset --force: missing`},
+		{"cmd/mortarmq", `&failure{exitUsage,`, `&failure{exitLocal,`, `exit code 1, want 2`},
+		{"cmd/mortarmq", "type topicRow struct {", "type topicRow struct {\nID int `json:\"id\"`", `"topics list": is`},
+		{"cmd/mortarmq", `"next_sequence"`, `"next"`, `dump --json.*next_sequence: missing`},
+		{"cmd/mortard", `"poll_max_wait_ms"`, `"poll_wait_ms"`, `exit code with key poll_max_wait_ms: is "2"`},
+		{"cmd/mortard", `"./data"`, `"./store"`, `data-dir: is "./store"`},
+		{"cmd/mortard", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
+		{"net/admin", `"GET /leader"`, `"GET /primary"`, `GET /leader: is "404`},
+		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
+	}},
+	{"storage", "TestData/standalone_stopped|Rolling/cluster|Finalize_Enables/standalone", []plant{
+		{"engine", "producer: s.ProducerID,", "producer: s.ProducerID + 1,", `want deduplicated = true`},
+		{"wal", "checkpointVersion = 1", "checkpointVersion = 2", `checkpoint.mqc has format version 2`},
+		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
+	}},
+	{"wire", "Clients_Work/Go", []plant{
+		{"net/client", "payload[0] != protocol.WireVersion", "payload[0] != 2", `the release client's load failed`},
+		{"client", "Version: protocol.WireVersion", "Version: 2", `the current client's load failed`},
+	}},
+}
+
+// The guard runs in a child process, whose go commands see the planted breaks through an overlay. The working tree is not changed.
+func TestInteropGuard_ReportsPlantedBreaks(t *testing.T) {
+	needRelease(t)
+	for _, p := range plantings {
+		t.Run(p.name, func(t *testing.T) {
+			guard := exec.CommandContext(t.Context(), os.Args[0], "-test.parallel=8", "-test.run="+p.tests)
+			guard.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+writeOverlay(t, p.plants))
+			out, err := guard.CombinedOutput()
+			if err == nil {
+				t.Error("the guard passed")
+			}
+			for _, plant := range p.plants {
+				if !regexp.MustCompile(plant.report).Match(out) {
+					t.Errorf("%s with %q: the guard did not report %q", plant.pkg, plant.new, plant.report)
+				}
+			}
+			if t.Failed() {
+				t.Logf("the guard's output:\n%s", out)
+			}
+		})
+	}
+}
+
+func writeOverlay(t *testing.T, plants []plant) string {
+	dir, replace := t.TempDir(), map[string]string{}
+	for _, p := range plants {
+		files, err := filepath.Glob(filepath.Join(root, p.pkg, "*.go"))
+		check(t, err)
+		planted := false
+		for _, file := range files {
+			source, err := os.ReadFile(cmp.Or(replace[file], file))
+			check(t, err)
+			if strings.HasSuffix(file, "_test.go") || !strings.Contains(string(source), p.old) {
+				continue
+			}
+			planted, replace[file] = true, cmp.Or(replace[file], filepath.Join(dir, strconv.Itoa(len(replace))+".go"))
+			check(t, os.WriteFile(replace[file], []byte(strings.ReplaceAll(string(source), p.old, p.new)), 0o600))
+		}
+		if !planted {
+			t.Fatalf("%s no longer contains %q; update the plant", p.pkg, p.old)
+		}
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": replace})
+	check(t, err)
+	path := filepath.Join(dir, "overlay.json")
+	check(t, os.WriteFile(path, overlay, 0o600))
+	return path
+}
