@@ -88,7 +88,11 @@ func (a *app) dialWithToken(ctx context.Context, token textio.Secret, opts []cli
 	if errors.Is(err, protocol.CodeAuthFailed) && token.Text != "" && token.Text != string(token.Raw) {
 		c, err = client.Dial(ctx, a.server, append(opts, client.WithToken(token.Text))...)
 	}
-	if errors.Is(err, protocol.CodeAuthFailed) && token.Quirks != "" {
+	switch {
+	case !errors.Is(err, protocol.CodeAuthFailed):
+	case len(token.Raw) == 0 && a.tokenFile != "":
+		err = fmt.Errorf("%w; %s is empty", err, a.tokenFile)
+	case token.Quirks != "":
 		err = fmt.Errorf("%w; %s has %s: it should be one line of UTF-8 with only the token", err, cmp.Or(a.tokenFile, "the value given"), token.Quirks)
 	}
 	return c, a.brokerError(err)

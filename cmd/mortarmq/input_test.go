@@ -102,6 +102,7 @@ func TestToken_UntidyFilesWorkWithEitherDigest(t *testing.T) {
 		create("secret", file).says(t, exitDone, "")
 		create(strings.TrimRight(content, "\r\n"), file).says(t, exitDone, "")
 	}
+	create("secret", writeFile(t, "token", "")).says(t, exitRefused, "is empty")
 	file := writeFile(t, "token", "old\nsecret\n")
 	create("secret", file).says(t, exitRefused, "has 2 lines")
 	if err := os.Truncate(file, 3<<30); err != nil {
