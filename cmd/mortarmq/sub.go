@@ -254,6 +254,6 @@ func (m *member) tellSpare() {
 	if len(m.consumer.Partitions()) > 0 {
 		return
 	}
-	m.note("other members of group %q own all of topic %q (%s); waiting as a spare until one leaves. "+
+	m.note("other members of group %q own all of topic %q (%s); waiting as a spare until one leaves or hands a partition over. "+
 		"Use a different --group to receive every message", m.o.group, m.o.topic, countOf(int(m.consumer.Topic().Partitions), "partition"))
 }

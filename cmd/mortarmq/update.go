@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -116,10 +114,7 @@ func (s namedSettings) patch(all []setting, unset []string) ([]byte, error) {
 
 // updated reports the result of an update.
 func (a *app) updated(err error) error {
-	switch {
-	case errors.Is(err, client.ErrBrokerTooOld):
-		return fmt.Errorf("%w; until the broker is upgraded, use 'set' and name every setting to keep", err)
-	case err != nil:
+	if err != nil {
 		return err
 	}
 	return printRow(a, settingRow{"updated"})
