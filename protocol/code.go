@@ -22,6 +22,9 @@ const (
 	CodeSeqExpired         ErrorCode = 0x0011
 	CodeProducerEpochStale ErrorCode = 0x0012
 	CodeProducerSeqInvalid ErrorCode = 0x0013
+	CodeBatchOverlap       ErrorCode = 0x0014
+	CodeBadBatch           ErrorCode = 0x0015
+	CodeBatchTooLarge      ErrorCode = 0x0016
 
 	CodeStaleGeneration      ErrorCode = 0x0020
 	CodeNotOwner             ErrorCode = 0x0021

@@ -17,9 +17,9 @@ type codeInfo struct {
 // codeTable holds every published code. A test compares it with the constants.
 var codeTable = map[ErrorCode]codeInfo{
 	CodeBadLength:          {name: "BAD_LENGTH", closes: true, text: "the frame length is outside 1..16777216: fix the client"},
-	CodeUnknownOp:          {name: "UNKNOWN_OP", closes: true, text: "the operation is not part of protocol version 1: upgrade the broker or fix the client"},
+	CodeUnknownOp:          {name: "UNKNOWN_OP", closes: true, text: "the operation is not part of this connection's protocol version: upgrade the broker or fix the client"},
 	CodeMalformedPayload:   {name: "MALFORMED_PAYLOAD", closes: true, text: "the payload does not have the format of its operation: fix or upgrade the client"},
-	CodeUnsupportedVersion: {name: "UNSUPPORTED_VERSION", closes: true, text: "this broker speaks protocol version 1 only: use a matching client"},
+	CodeUnsupportedVersion: {name: "UNSUPPORTED_VERSION", closes: true, text: "the broker does not support this protocol version: use a matching client"},
 	CodeNotAuthenticated:   {name: "NOT_AUTHENTICATED", closes: true, text: "the connection is not authenticated: send CONNECT first"},
 	CodeAuthFailed:         {name: "AUTH_FAILED", closes: true, text: "authentication failed: check the token"},
 	CodeAuthTimeout:        {name: "AUTH_TIMEOUT", closes: true, text: "no valid CONNECT in time: send CONNECT right after connecting"},
@@ -32,6 +32,9 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeSeqExpired:         {name: "SEQ_EXPIRED", text: "producer_seq is older than the deduplication window, so a message with it was already stored: if this message is new, restart at 1 with a new producer_id"},
 	CodeProducerEpochStale: {name: "PRODUCER_EPOCH_STALE", text: "the producer's leader epoch is stale: find the leader and register again"},
 	CodeProducerSeqInvalid: {name: "PRODUCER_SEQ_INVALID", text: "producer_seq without producer_id: set both, or neither"},
+	CodeBatchOverlap:       {name: "BATCH_OVERLAP", text: "the batch repeats only part of what this producer already stored, so none of it was stored again: resend batches with their original boundaries"},
+	CodeBadBatch:           {name: "BAD_BATCH", text: "the batch has a wrong checksum, count, length or encoding, and nothing was stored: check the client and its host's memory"},
+	CodeBatchTooLarge:      {name: "BATCH_TOO_LARGE", text: "the batch or one of its messages exceeds a limit, and nothing was stored: send less at a time; see docs/reference/limits.md"},
 
 	CodeStaleGeneration:      {name: "STALE_GENERATION", text: "the group has rebalanced: wait for NOTICE and use its epochs"},
 	CodeNotOwner:             {name: "NOT_OWNER", text: "the partition belongs to another member: stop working on it"},
@@ -119,7 +122,7 @@ func (e *Error) Error() string {
 	if text == "" {
 		text = e.Code.Text()
 	}
-	if !e.RequestOp.Valid() {
+	if !e.RequestOp.ValidV2() {
 		return fmt.Sprintf("%s (0x%04X): %s", e.Code.Name(), uint16(e.Code), text)
 	}
 	return fmt.Sprintf("%v: %s (0x%04X): %s", e.RequestOp, e.Code.Name(), uint16(e.Code), text)

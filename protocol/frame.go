@@ -32,7 +32,9 @@ func FrameLen(b []byte) (total int, ok bool, err error) {
 // ParseFrame takes the first frame of b apart. n is its size in bytes, the length field included; n == 0 without an
 // error means that b holds only a part of it. payload excludes the op byte and aliases b. Errors wrap CodeBadLength, or
 // CodeUnknownOp as soon as the op byte is there; after either the connection must be closed.
-func ParseFrame(b []byte) (op Op, payload []byte, n int, err error) {
+func ParseFrame(b []byte) (op Op, payload []byte, n int, err error) { return parseFrame(b, OpCredit) }
+
+func parseFrame(b []byte, last Op) (op Op, payload []byte, n int, err error) {
 	if len(b) < HeaderSize {
 		_, _, err = FrameLen(b)
 		return 0, nil, 0, err
@@ -42,8 +44,8 @@ func ParseFrame(b []byte) (op Op, payload []byte, n int, err error) {
 		return 0, nil, 0, badLength(length)
 	}
 	op = Op(b[LengthSize])
-	if !op.Valid() {
-		return 0, nil, 0, unknownOp(op)
+	if op < OpConnect || op > last {
+		return 0, nil, 0, unknownOp(op, last)
 	}
 	total := LengthSize + int(length)
 	if len(b) < total {
@@ -56,8 +58,8 @@ func badLength(length uint32) error {
 	return fmt.Errorf("frame length %d is outside 1..%d: %w", length, MaxFrameLen, CodeBadLength)
 }
 
-func unknownOp(op Op) error {
-	return fmt.Errorf("op 0x%02X is not one of 0x01..0x%02X: %w", uint8(op), uint8(OpCredit), CodeUnknownOp)
+func unknownOp(op, last Op) error {
+	return fmt.Errorf("op 0x%02X is not one of 0x01..0x%02X: %w", uint8(op), uint8(last), CodeUnknownOp)
 }
 
 // appendHeader starts a frame whose payload will have exactly payloadLen bytes.
@@ -195,6 +197,13 @@ func (r *reader) bytes(field string, n, lo, hi, lengthSize int) []byte {
 	}
 	v := r.b[r.off : r.off+n : r.off+n]
 	r.off += n
+	return v
+}
+
+// rest takes all remaining bytes, aliasing the payload.
+func (r *reader) rest() []byte {
+	v := r.b[r.off:len(r.b):len(r.b)]
+	r.off = len(r.b)
 	return v
 }
 

@@ -18,14 +18,19 @@ var opNames = [...]string{
 	OpNotice:     "NOTICE",
 	OpControlAck: "CONTROL_ACK",
 	OpCredit:     "CREDIT",
+	OpPubBatch:   "PUB_BATCH",
+	OpMsgBatch:   "MSG_BATCH",
+	OpAckRanges:  "ACK_RANGES",
+	OpFetch:      "FETCH",
+	OpRecords:    "RECORDS",
 }
 
-// Valid reports whether op is one of the fifteen operations.
+// Valid reports whether op is one of the fifteen operations of version 1.
 func (op Op) Valid() bool { return op >= OpConnect && op <= OpCredit }
 
 // String returns the name of the operation, "op 0x.." for an undefined one.
 func (op Op) String() string {
-	if op.Valid() {
+	if op.ValidV2() {
 		return opNames[op]
 	}
 	return fmt.Sprintf("op 0x%02X", uint8(op))

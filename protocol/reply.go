@@ -174,8 +174,10 @@ func (m *DeclareResult) decode(r *reader) {
 }
 
 // AppendOK appends the whole OK frame that answers PUB.
-func (m *PubResult) AppendOK(dst []byte) []byte {
-	dst = appendOKHeader(dst, OpPub, pubResultLen)
+func (m *PubResult) AppendOK(dst []byte) []byte { return m.appendOK(dst, OpPub) }
+
+func (m *PubResult) appendOK(dst []byte, op Op) []byte {
+	dst = appendOKHeader(dst, op, pubResultLen)
 	dst = be.AppendUint64(dst, m.Sequence)
 	dst = append(dst, byte(m.Durability))
 	dst = be.AppendUint64(dst, m.LeaderEpoch)

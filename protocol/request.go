@@ -178,7 +178,7 @@ func (m *Pub) Decode(payload []byte) error {
 func (m *Pub) Durability() Durability { return Durability(m.Flags & PubFlagDurability) }
 
 // SubFlagFollower is reserved: its meaning is not defined yet, so it is refused like any reserved field.
-const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings
+const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain
 
 // AppendFrame appends the whole SUB frame, with MemberID if Flags has SubFlagRejoin and Settings if it has
 // SubFlagSettings. Group has 1 to MaxGroupLen bytes, Settings at most 65 535.
@@ -224,6 +224,9 @@ func (m *Sub) Decode(payload []byte) error {
 	m.CreditCount = r.u16("credit_count")
 	m.CreditBytes = r.u32("credit_bytes")
 	m.Flags = r.flags("flags", subFlags)
+	if m.Flags&(SubFlagBatches|SubFlagPlain) == SubFlagPlain {
+		r.fail("flags", r.off-2, "sets PLAIN without BATCHES")
+	}
 	m.MemberID, m.Settings = 0, nil
 	if m.Flags&SubFlagRejoin != 0 {
 		m.MemberID = r.u64("member_id")

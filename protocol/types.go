@@ -75,6 +75,8 @@ const (
 	SubFlagFollower  uint16 = 1 << 2
 	SubFlagRejoin    uint16 = 1 << 3
 	SubFlagSettings  uint16 = 1 << 4
+	SubFlagBatches   uint16 = 1 << 5 // deliver with MSG_BATCH; needs FeatureDeliver
+	SubFlagPlain     uint16 = 1 << 6 // with BATCHES: the broker decompresses batches before delivery
 
 	AckFlagProgress   uint16 = 1 << 0
 	AckFlagCumulative uint16 = 1 << 1

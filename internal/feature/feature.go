@@ -31,10 +31,11 @@ var (
 	IDReuse         = Feature{"id-reuse", 2, "ids of deleted topics are reused when all have been taken"}
 	GroupHandover   = Feature{"group-handover", 2, "group setting handover_ms: a rebalance waits for running handlers"}
 	GroupIdleExpiry = Feature{"group-idle-expiry", 2, "group setting idle_expiry_ms: a group without members is deleted"}
+	Batches         = Feature{"batches", 2, "batches, compression and message properties (headers, tag, id, producer time)"}
 )
 
 // All returns the features above Base, ordered by level.
-func All() []Feature { return []Feature{IDReuse, GroupHandover, GroupIdleExpiry} }
+func All() []Feature { return []Feature{IDReuse, GroupHandover, GroupIdleExpiry, Batches} }
 
 // Require returns nil if f is available at level l. Otherwise the error names the command that enables f and wraps
 // protocol.CodeFeatureNotEnabled.

@@ -1,0 +1,79 @@
+package batch
+
+import "encoding/binary"
+
+// Builder encodes a batch. The zero value is an empty Builder.
+type Builder struct {
+	header Header
+	tags   tagWriter
+	body   []byte
+}
+
+// Reset empties b and keeps its buffers.
+func (b *Builder) Reset() {
+	*b = Builder{tags: tagWriter{b.tags.index[:0], b.tags.entries[:0]}, body: b.body[:0]}
+}
+
+// Count returns the number of messages added.
+func (b *Builder) Count() int { return b.header.Count }
+
+// Len returns the length of the batch without compression.
+func (b *Builder) Len() int { return HeaderLen + b.tags.len() + len(b.body) }
+
+// Add copies m into the batch and sets m.Size. It returns false, adding nothing, if the batch would exceed MaxCount, MaxLen or MaxTags.
+// The caller has checked m (Message.Check); such a message always fits in an empty batch.
+func (b *Builder) Add(m *Message) bool {
+	h := &b.header
+	if h.Count == 0 {
+		h.BaseTimeMs, h.MaxTimeMs = m.TimeMs, m.TimeMs
+	}
+	delta, index := m.TimeMs-h.BaseTimeMs, int64(h.Count)
+	length := 1 + varintLen(delta) + varintLen(index) + bytesLen(m.Key) + bytesLen(m.Value) + max(len(m.Headers), 1)
+	size := varintLen(int64(length)) + length
+	var tag []byte
+	if len(m.Headers) > 0 {
+		tag = m.Headers.Get(TagHeader)
+	}
+	if h.Count == MaxCount || !b.tags.add(tag, MaxRawLen-len(b.body)-size) {
+		return false
+	}
+	body := append(binary.AppendVarint(b.body, int64(length)), 0)
+	body = binary.AppendVarint(binary.AppendVarint(body, delta), index)
+	body = appendBytes(appendBytes(body, m.Key), m.Value)
+	if len(m.Headers) == 0 {
+		b.body = append(body, 0)
+	} else {
+		b.body = append(body, m.Headers...)
+	}
+	m.Size = size
+	h.Count++
+	h.PayloadLen += len(m.Key) + len(m.Value)
+	h.MaxTimeMs = max(h.MaxTimeMs, m.TimeMs)
+	return true
+}
+
+// Finish appends the batch, which must hold a message, to dst. A body that codec does not shrink is left uncompressed. b is unchanged.
+func (b *Builder) Finish(dst []byte, codec Codec) []byte {
+	h, start := b.header, len(dst)
+	h.Codec, h.RawLen, h.TagsLen = codec, len(b.body), b.tags.len()
+	var blank [HeaderLen]byte
+	dst = append(dst, blank[:]...)
+	if h.TagsLen > 0 {
+		dst = append(append(dst, b.tags.index...), b.tags.entries...)
+	}
+	bodyStart := len(dst)
+	if dst = codec.compress(dst, b.body); codec != None && len(dst)-bodyStart >= len(b.body) {
+		dst, h.Codec = append(dst[:bodyStart], b.body...), None
+	}
+	h.seal(dst[start:])
+	return dst
+}
+
+// AppendPlain appends value, a valid batch whose decompressed body is body, to dst as an uncompressed batch.
+func AppendPlain(dst, value []byte, h Header, body []byte) []byte {
+	start := len(dst)
+	dst = append(append(dst, value[:HeaderLen+h.TagsLen]...), body...)
+	h.Codec = None
+	h.seal(dst[start:])
+	return dst
+}

@@ -1,0 +1,92 @@
+package batch
+
+import (
+	"encoding/binary"
+	"iter"
+	"unicode/utf8"
+)
+
+// The reserved header names. Each may appear once in a message, with a value that is not empty.
+const (
+	TagHeader = "mortarmq-tag"
+	IDHeader  = "mortarmq-id"
+)
+
+// Headers is a message's encoded header list, beginning with its count. It is empty if the message has no headers.
+type Headers []byte
+
+// AppendHeaderCount starts a list of n headers, n > 0. The caller appends that many.
+func AppendHeaderCount(dst []byte, n int) []byte { return binary.AppendVarint(dst, int64(n)) }
+
+// AppendHeader appends one header. A nil value is null.
+func AppendHeader(dst []byte, name string, value []byte) []byte {
+	return appendBytes(append(binary.AppendVarint(dst, int64(len(name))), name...), value)
+}
+
+// All yields names and values in order, the reserved ones included. It stops at a malformed header.
+func (h Headers) All() iter.Seq2[[]byte, []byte] {
+	return func(yield func(name, value []byte) bool) {
+		for n, off := readVarint(h, 0); n > 0; n-- {
+			var name, value []byte
+			name, off = readBytes(h, off)
+			if value, off = readBytes(h, off); off < 0 || !yield(name, value) {
+				return
+			}
+		}
+	}
+}
+
+// Get returns the value of the first header called name, or nil.
+func (h Headers) Get(name string) []byte {
+	for n, value := range h.All() {
+		if string(n) == name {
+			return value
+		}
+	}
+	return nil
+}
+
+// check verifies a list that is not empty and returns its tag.
+func (h Headers) check() (tag []byte, err error) {
+	count, off := readVarint(h, 0)
+	if len(h) > MaxHeadersLen {
+		return nil, overLimit("the headers' size in bytes", len(h), MaxHeadersLen)
+	}
+	if count > MaxHeaders {
+		return nil, overLimit("the header count", count, MaxHeaders)
+	}
+	var name, value, id []byte
+	for i := range count {
+		name, off = readBytes(h, off)
+		value, off = readBytes(h, off)
+		switch {
+		case off < 0 || name == nil:
+			err = invalid("header %d is malformed", i)
+		case string(name) == TagHeader:
+			tag, err = value, checkReserved("tag", tag, value, MaxTagLen)
+		case string(name) == IDHeader:
+			id, err = value, checkReserved("id", id, value, MaxIDLen)
+		case !utf8.Valid(name):
+			err = invalid("the name of header %d is not UTF-8", i)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if count <= 0 || off != len(h) {
+		return nil, invalid("the header count %d does not match the headers", count)
+	}
+	return tag, nil
+}
+
+func checkReserved(what string, previous, value []byte, limit int) error {
+	switch {
+	case len(value) > limit:
+		return overLimit("the "+what+"'s size in bytes", len(value), limit)
+	case previous != nil:
+		return invalid("the message has more than one %s", what)
+	case len(value) == 0 || !utf8.Valid(value):
+		return invalid("the %s is empty or not UTF-8", what)
+	}
+	return nil
+}

@@ -1,0 +1,104 @@
+package batch
+
+import (
+	"fmt"
+	"hash/crc32"
+	"math"
+)
+
+// The parts of package wal's record format that clients need. They cannot import wal, which builds only on Linux.
+const (
+	recordHeaderLen = 56
+	delayBits       = 20
+
+	flagRedriven = 1 << 2
+	flagBatch    = 1 << 4
+)
+
+// Stored is a message together with what its stored record says about it.
+type Stored struct {
+	// Message has, for a record that is not a batch, TimeMs 0, no headers, a nil Key if that is empty, and the Size of key and value.
+	Message
+	Sequence                uint64
+	ProducerID, ProducerSeq uint64
+	// StoredAtMs is the broker's time in Unix milliseconds. Groups receive the message DelayMs after it.
+	StoredAtMs int64
+	DelayMs    uint32
+	Redriven   bool
+	// Batched reports whether the record is a batch.
+	Batched bool
+}
+
+// Scanner reads the messages of the stored records in a MSG_BATCH or RECORDS frame, and verifies the checksums of records and batches.
+// A message aliases the records or, if it was compressed, a buffer that is never reused.
+type Scanner struct {
+	// Stored is the current message.
+	Stored
+
+	records []byte
+	header  Header
+	body    []byte
+	left    int // messages in body
+	err     error
+}
+
+// Reset starts reading records, which it borrows.
+func (s *Scanner) Reset(records []byte) { *s = Scanner{records: records} }
+
+// Err returns the error that stopped Next, if any.
+func (s *Scanner) Err() error { return s.err }
+
+// Next advances to the next message. It returns false at the end or on an error.
+func (s *Scanner) Next() bool {
+	switch {
+	case s.err != nil, s.left == 0 && len(s.records) == 0:
+		return false
+	case s.left > 0:
+		s.Sequence++
+		if s.ProducerSeq != 0 {
+			s.ProducerSeq++
+		}
+	default:
+		if s.err = s.nextRecord(); s.err != nil || !s.Batched {
+			return s.err == nil
+		}
+	}
+	n := NextMessage(s.body, &s.header, &s.Message)
+	s.body, s.left = s.body[n:], s.left-1
+	if n == 0 || (s.left == 0) != (len(s.body) == 0) {
+		s.err = invalid("the message at sequence %d is malformed", s.Sequence)
+	}
+	return s.err == nil
+}
+
+func (s *Scanner) nextRecord() (err error) {
+	b := s.records
+	if len(b) < recordHeaderLen {
+		return invalid("a record is truncated to %d bytes", len(b))
+	}
+	size, keyEnd, sequence := int64(be.Uint32(b))+4, recordHeaderLen+int(be.Uint16(b[10:])), be.Uint64(b[16:])
+	if size > int64(len(b)) || size != int64(keyEnd)+int64(be.Uint32(b[12:])) {
+		return invalid("the record at sequence %d has the wrong length", sequence)
+	}
+	b, s.records = b[:size:size], b[size:]
+	if be.Uint32(b[4:]) != crc32.Checksum(b[8:], castagnoli) {
+		return invalid("checksum mismatch in the record at sequence %d", sequence)
+	}
+	flags, delay := be.Uint16(b[8:]), uint64(be.Uint32(b[52:])&(1<<24-1))
+	s.Stored = Stored{
+		Message:  Message{Value: b[keyEnd:], Size: len(b) - recordHeaderLen},
+		Sequence: sequence, ProducerID: be.Uint64(b[24:]), ProducerSeq: be.Uint64(b[32:]), StoredAtMs: int64(be.Uint64(b[40:])),
+		DelayMs:  uint32(min((delay&(1<<delayBits-1))<<(delay>>delayBits), math.MaxUint32)),
+		Redriven: flags&flagRedriven != 0, Batched: flags&flagBatch != 0,
+	}
+	if keyEnd > recordHeaderLen {
+		s.Key = b[recordHeaderLen:keyEnd:keyEnd]
+	}
+	if s.Batched {
+		if s.header, s.body, err = open(s.Value, nil); err != nil {
+			return fmt.Errorf("record at sequence %d: %w", sequence, err)
+		}
+		s.left = s.header.Count
+	}
+	return nil
+}

@@ -1,0 +1,63 @@
+package protocol
+
+// WireVersion2 is the protocol version that adds batches and FETCH to version 1.
+const WireVersion2 = 2
+
+// The operations of version 2.
+const (
+	OpPubBatch Op = iota + 0x10
+	OpMsgBatch
+	OpAckRanges
+	OpFetch
+	OpRecords
+)
+
+// ValidV2 reports whether op is an operation of version 1 or 2.
+func (op Op) ValidV2() bool { return op >= OpConnect && op <= OpRecords }
+
+// ParseFrameV2 is ParseFrame for a connection that uses version 2.
+func ParseFrameV2(b []byte) (op Op, payload []byte, n int, err error) {
+	return parseFrame(b, OpRecords)
+}
+
+// Features is the set of capabilities that a broker offers on one connection. Clients ignore bits that they do not know.
+type Features uint32
+
+// The feature bits.
+const (
+	FeaturePublishBatch Features = 1 << iota // PUB_BATCH
+	FeatureDeliver                           // SubFlagBatches, SubFlagPlain, MSG_BATCH and ACK_RANGES
+	FeatureFetch                             // FETCH and RECORDS
+)
+
+// Has reports whether f includes all of want.
+func (f Features) Has(want Features) bool { return f&want == want }
+
+// UnknownIncarnation takes the place of a topic's incarnation when the client has not looked it up.
+const UnknownIncarnation = ^uint64(0)
+
+// ConnectResult is the OK result of a CONNECT with version 2.
+type ConnectResult struct {
+	Features     Features
+	FeatureLevel uint16
+	// ClusterID is zero if the broker has none yet.
+	ClusterID [16]byte
+}
+
+// AppendOK appends the whole OK frame.
+func (m *ConnectResult) AppendOK(dst []byte) []byte {
+	dst = appendOKHeader(dst, OpConnect, 4+2+len(m.ClusterID))
+	dst = be.AppendUint32(dst, uint32(m.Features))
+	dst = be.AppendUint16(dst, m.FeatureLevel)
+	return append(dst, m.ClusterID[:]...)
+}
+
+// Decode reads the result. It ignores trailing bytes, so that a later broker can add fields.
+func (m *ConnectResult) Decode(result []byte) error {
+	r := reader{b: result, op: OpConnect, result: true}
+	m.Features = Features(r.u32("features"))
+	m.FeatureLevel = r.u16("feature_level")
+	copy(m.ClusterID[:], r.bytes("cluster_id", len(m.ClusterID), 0, len(m.ClusterID), 0))
+	r.rest()
+	return r.end()
+}
