@@ -14,6 +14,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
+// maxFileRanges bounds a shard's descriptors that are out for sendfile. Further readers get buffers.
+const maxFileRanges = 16
+
 // storeKind says what a message to the store's goroutine asks for.
 type storeKind uint8
 
@@ -158,6 +161,9 @@ func (l *storeLoop) open(o wal.OpenOptions, h recovery) opened {
 	l.device.set(d)
 	if total := l.eng.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(l.eng.stores), minOpenFiles)
+	}
+	if l.eng.opts.OpenDevice == nil {
+		o.Store.MaxFileRanges = maxFileRanges
 	}
 	journal, store, recovery, err := wal.Open(o, waiter{d}, versionGuard{h})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 type ReadRequest struct {
 	Stream StreamID
 	// From is the first sequence wanted; below the oldest retained record the chunk starts at that one. Ignored with
-	// ByTime.
+	// ByTime. If it lies inside a batch, the chunk begins with that whole batch.
 	From Sequence
 	// MaxBytes bounds the chunk, except that one record larger than it is returned whole. 0 means DefaultReadBytes,
 	// more than MaxReadBytes means MaxReadBytes.
@@ -28,6 +28,8 @@ type ReadRequest struct {
 	// ByTime asks for the first record whose timestamp is at or after TimeMs (Unix milliseconds) instead.
 	ByTime bool
 	TimeMs uint64
+	// AllowFile lets the store answer with File instead of Chunk.
+	AllowFile bool
 	// Done runs on the store's goroutine, never from within Store.Read. It may call Store.Read again.
 	Done func(*ReadRequest)
 	// Tag is the owner's and left alone by the store.
@@ -36,6 +38,8 @@ type ReadRequest struct {
 	// Chunk is the result; the owner of the request owns its one reference. nil without an error means that the segments
 	// hold no such record (yet): what is newer is in memory, see Store.OnWritten.
 	Chunk *Chunk
+	// File, if set, is the result and Chunk is nil. It has at most MaxBytes. The owner of the request releases it.
+	File *FileRange
 	// Oldest is the oldest record that the partition has, or will have; 0 where the store knows nothing of it. Those before are gone for good.
 	Oldest Sequence
 	// Err is a *CorruptionError where the partition is quarantined (and then stays so), or with Salvage where a record asked for is damaged;
@@ -58,7 +62,7 @@ type Chunk struct {
 	Stream StreamID
 	// First is the sequence of the first record.
 	First Sequence
-	// Count is the number of records, at least 1.
+	// Count is the number of sequences, at least 1; a batch record covers several.
 	Count int
 
 	slab *ring.Slab
@@ -71,7 +75,7 @@ type Chunk struct {
 	rest []byte
 }
 
-// Last returns the sequence of the last record.
+// Last returns the last sequence of the last record.
 func (c *Chunk) Last() Sequence { return c.First + Sequence(c.Count) - 1 }
 
 // String names the chunk without its contents.
@@ -82,7 +86,7 @@ func (c *Chunk) String() string {
 	return fmt.Sprintf("%v, sequences %d to %d", c.Stream, c.First, c.Last())
 }
 
-// Bytes returns the encoded records back to back; PeekRecord reads them. The slice is off-heap and valid while the
+// Bytes returns the encoded records back to back; Records walks them. The slice is off-heap and valid while the
 // caller holds a reference.
 func (c *Chunk) Bytes() []byte { return c.data }
 

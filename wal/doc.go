@@ -22,7 +22,7 @@
 //	 5  u8  0                                 1  u8  0
 //	 6  u16 journal id                        2  u16 topic id, 4 u16 partition; 0 but for messages
 //	 8  u32 file number                       6  u16 0
-//	12  u32 0                                 8  u32 number of records
+//	12  u32 0                                 8  u32 number of sequences
 //	16  u64 file size                        12  u32 their length in bytes
 //	24  u64 the file's key, random           16  u64 sequence of the first
 //	32  u64 0                                24  records back to back, numbered without gaps

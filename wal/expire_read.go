@@ -86,8 +86,7 @@ func (e *expiry) scanDelays(st *stream, from Sequence) {
 			return
 		}
 		var r Record
-		for b := c.Bytes(); len(b) > 0; {
-			b = b[PeekRecord(b, &r):]
+		for it := Records(c.Bytes()); it.Next(&r); {
 			c.seg.dueMs = max(c.seg.dueMs, dueTime(&r))
 		}
 		st.ages.scannedTo = max(st.ages.scannedTo, c.Last()+1)

@@ -30,10 +30,12 @@ type segment struct {
 	noDirect      bool
 	openingDirect bool // for a read
 	// passed has a bit for each readGrain that was read past the page cache since the file was opened.
-	passed  []uint64
-	users   int
-	writes  int // at the disk, or waiting for space
-	waiters []func(error)
+	passed []uint64
+	// verified are the records that were checked in the page cache since the file was opened; see FileRange.
+	verified verifiedSpans
+	users    int
+	writes   int // at the disk, or waiting for space
+	waiters  []func(error)
 	// prev and next link the open files that nobody uses, in Store.idle.
 	prev, next *segment
 	idle       bool
@@ -201,7 +203,7 @@ func (s *Store) limitOpen() {
 // closeFile closes the file of a segment that nobody uses and that isn't in the idle list.
 func (s *Store) closeFile(seg *segment) {
 	fd := seg.fd
-	seg.fd, seg.passed = -1, nil
+	seg.fd, seg.passed, seg.verified = -1, nil, nil
 	s.openFiles--
 	s.dirty -= seg.dirty() // of a topic that is deleted
 	seg.written, seg.flushed, seg.sweeping = 0, 0, 0

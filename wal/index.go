@@ -185,12 +185,9 @@ func (b *indexBuilder) mark(r *Record, off int64, size int) {
 // markRun marks the records of data, which is to stand at off, and returns the last one's timestamp and the latest due time.
 func (b *indexBuilder) markRun(data []byte, off int64) (lastMs, dueMs uint64) {
 	var r Record
-	for len(data) > 0 {
-		n := PeekRecord(data, &r)
-		b.mark(&r, off, n)
+	for it := Records(data); it.Next(&r); {
+		b.mark(&r, off+int64(it.Offset()), len(it.Bytes()))
 		dueMs = max(dueMs, dueTime(&r))
-		data = data[n:]
-		off += int64(n)
 	}
 	return r.TimestampMs, dueMs
 }

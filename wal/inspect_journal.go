@@ -220,14 +220,11 @@ func (s *roundScan) records(r *Round, at int64) error {
 		if e.Stream.Kind == Replica {
 			continue // RoundFound has it
 		}
-		off := at + int64(e.Off)
-		for data := r.Data(e); len(data) > 0; {
-			n := PeekRecord(data, &rec)
+		for it := Records(r.Data(e)); it.Next(&rec); {
+			off, n := at+int64(e.Off)+int64(it.Offset()), len(it.Bytes())
 			if err := s.visit(&RecordFound{Offset: off, Length: int64(n), Stream: e.Stream, Record: &rec}); err != nil {
 				return err
 			}
-			data = data[n:]
-			off += int64(n)
 		}
 	}
 	return nil

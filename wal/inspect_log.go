@@ -144,7 +144,7 @@ func (s *logScan) found(rec *Record, n int64) error {
 	if err := s.visit(&RecordFound{Offset: s.off, Length: n, Stream: s.stream, Record: rec}); err != nil {
 		return err
 	}
-	s.next = rec.Sequence + 1
+	s.next = rec.Last() + 1
 	s.off += n
 	return nil
 }

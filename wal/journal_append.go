@@ -30,7 +30,8 @@ func (j *Journal) Append(s StreamID, rec *Record) error {
 	if len(rec.Key) > MaxKeyLen || len(rec.Value) > MaxValueLen {
 		return ErrRecordTooLarge
 	}
-	if rec.Sequence == 0 || rec.Flags&^knownFlags != 0 || rec.ReplFlags > MaxReplFlags || !s.valid() || s.Kind == Replica {
+	if rec.Sequence == 0 || rec.Flags&^knownFlags != 0 || rec.ReplFlags > MaxReplFlags || !s.valid() || s.Kind == Replica ||
+		rec.Flags&FlagBatch != 0 && (s.Kind != Messages || !validBatch(len(rec.Key), rec.Value)) {
 		panic(fmt.Sprintf("wal: append to %v of a record that can't be read back: sequence %d, flags %#x, replication flags %d",
 			s, rec.Sequence, rec.Flags, rec.ReplFlags))
 	}

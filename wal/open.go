@@ -451,9 +451,7 @@ func (o *opener) handOver(r *Round) error {
 				continue
 			}
 		}
-		data := r.Data(e)
-		for len(data) > 0 {
-			data = data[PeekRecord(data, &rec):]
+		for it := Records(r.Data(e)); it.Next(&rec); {
 			err := o.record(e.Stream, &rec, true)
 			if err != nil && e.Stream.Kind == Metadata && untrusted(err) {
 				err = o.quarantineMetadata(err)

@@ -53,8 +53,10 @@ const (
 	FlagRedriven uint16 = 1 << 2
 	// FlagDelayed says that the record has a delay. It is derived from that: PutRecord sets it.
 	FlagDelayed uint16 = 1 << 3
+	// FlagBatch says that the value is a batch of messages; see Record.Count.
+	FlagBatch uint16 = 1 << 4
 
-	knownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed
+	knownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch
 
 	// delayBits are those of the number in a delay.
 	delayBits = 20
@@ -65,9 +67,9 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Record is one message, ledger event or metadata mutation as it stands in a log.
+// Record is one message, batch of messages, ledger event or metadata mutation as it stands in a log.
 type Record struct {
-	// Flags holds FlagTombstone and FlagRedriven; FlagKey follows from Key.
+	// Flags holds FlagTombstone, FlagRedriven and FlagBatch; FlagKey follows from Key.
 	Flags       uint16
 	Sequence    Sequence
 	ProducerID  uint64
@@ -231,6 +233,8 @@ func checkRecord(b []byte) error {
 		return errRecordDelay
 	case last>>24 > MaxReplFlags:
 		return errRecordRepl
+	case flags&FlagBatch != 0 && !validBatch(keyLen, b[RecordHeaderLen:]):
+		return errRecordBatch
 	}
 	return nil
 }

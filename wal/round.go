@@ -57,7 +57,7 @@ func (r *Round) Data(e *Entry) []byte {
 // which is freed with the last of them.
 func (r *Round) Bytes() int { return r.padded }
 
-// Records returns the number of records in all entries, without the position's.
+// Records returns the number of sequences in all entries, without the position's.
 func (r *Round) Records() int { return r.records }
 
 // Retain adds a reference. The caller must hold one already.

@@ -59,7 +59,7 @@ func (r *Round) extends(s StreamID, seq Sequence) bool {
 		return false
 	}
 	e := &r.Entries[len(r.Entries)-1]
-	return e.Stream == s && e.Last()+1 == seq
+	return e.Stream == s && e.Last()+1 == seq && e.Count < maxEntryCount
 }
 
 // append encodes one record; the caller has checked that buf has room for it and, where it doesn't extend the last
@@ -71,10 +71,10 @@ func (r *Round) append(s StreamID, rec *Record) {
 	}
 	n := PutRecord(r.buf[r.size:], rec)
 	e := &r.Entries[len(r.Entries)-1]
-	e.Count++
+	e.Count += uint32(rec.Count())
 	e.Len += uint32(n)
 	r.size += n
-	r.records++
+	r.records += rec.Count()
 }
 
 // seal writes the headers and the padding. The round is immutable from here on.
@@ -276,20 +276,21 @@ func decodeEntry(b []byte) (Entry, error) {
 	return e, nil
 }
 
-// checkEntry decodes the records of an entry: as many as it says, numbered without gaps, filling its length.
+// checkEntry decodes the records of an entry: covering as many sequences as it says, numbered without gaps, filling its length.
 func checkEntry(b []byte, e *Entry) error {
 	var rec Record
-	for i := range e.Count {
+	next := e.First
+	for next-e.First < Sequence(e.Count) {
 		n, err := DecodeRecord(b, &rec)
 		if err != nil {
 			return err
 		}
-		if rec.Sequence != e.First+Sequence(i) {
+		if rec.Sequence != next || rec.Flags&FlagBatch != 0 && e.Stream.Kind != Messages {
 			return errRoundEntries
 		}
-		b = b[n:]
+		b, next = b[n:], rec.Last()+1
 	}
-	if len(b) != 0 {
+	if len(b) != 0 || next != e.Last()+1 {
 		return errRoundEntries
 	}
 	return nil

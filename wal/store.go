@@ -109,6 +109,9 @@ type StoreOptions struct {
 	// FileLimit bounds the open log files, including those with unflushed writes, which MaxOpenFiles does not close: at the limit they are
 	// flushed early. Files that are being opened, read or written at that moment may exceed it. 0 means no limit.
 	FileLimit int
+	// MaxFileRanges bounds the unreleased FileRanges, each of which holds a descriptor. It must be 0 unless the disk's descriptors are the
+	// operating system's.
+	MaxFileRanges int
 	// DirectBytes less than 0 means that nothing goes past the page cache. Reads do from four times as much on, where the records
 	// are not in there.
 	DirectBytes int64

@@ -400,7 +400,7 @@ func (c *scanner) parse(buf []byte, from int64) {
 		c.index.mark(&r, c.off, n)
 		c.lastMs, c.epoch = r.TimestampMs, max(c.epoch, r.LeaderEpoch)
 		c.off += int64(n)
-		c.next++
+		c.next = r.Last() + 1
 	}
 	c.hash(buf, from)
 	c.window()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sort"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -26,6 +27,8 @@ type readQueue struct {
 	active     int
 	starting   bool
 	digest     xxhash.Digest
+	// lent counts the file ranges that have not been released.
+	lent atomic.Int32
 }
 
 // readTask is a cold read under way.
@@ -56,11 +59,16 @@ type readTask struct {
 	count      int
 	start, end int
 	rest       []byte
+	// stop, unless 0, is the sequence before which the chunk ends.
+	stop Sequence
+	// verified are the records found since the last padding. buffered says that they came through the page cache.
+	verified span
+	buffered bool
 }
 
 // Read answers req from the files, possibly much later; see ReadRequest. Only Messages streams can be read.
 func (s *Store) Read(req *ReadRequest) {
-	req.Chunk, req.Err, req.next, req.Oldest = nil, nil, nil, 0
+	req.Chunk, req.File, req.Err, req.next, req.Oldest = nil, nil, nil, nil, 0
 	if s.reads.tail != nil {
 		s.reads.tail.next = req
 	} else {
@@ -103,6 +111,7 @@ func (t *readTask) finish(err error) {
 	case err != nil:
 		req.Err = err
 	case t.count > 0:
+		t.keepVerified()
 		req.Chunk = &Chunk{
 			Stream: req.Stream, First: t.first, Count: t.count, slab: t.slab, data: t.buf[t.start:t.end:t.end],
 			seg: t.seg, next: t.off, rest: t.rest,
@@ -212,6 +221,9 @@ func (t *readTask) locate(seg *segment) {
 		}
 		if err != nil {
 			t.fail(err)
+			return
+		}
+		if t.tryFile(x) {
 			return
 		}
 		if c := t.req.After; c != nil && !t.back && c.seg == seg && c.Last()+1 == t.from && !t.req.ByTime {
@@ -337,6 +349,7 @@ func (s *Store) readMemory(bytes int) *ring.Slab {
 // window is left alone.
 func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 	t.drop()
+	t.buffered = fd == seg.fd
 	from, to := t.bounds(limit)
 	room := blocks(int64(len(t.lead)))
 	if t.slab = t.s.readMemory(room + blocks(to-from)); t.slab == nil {
@@ -488,7 +501,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 			break
 		}
 		t.off += int64(n)
-		t.want++
+		t.want = r.Last() + 1
 	}
 	if t.count > 0 {
 		if left := to - t.off; left > 0 && left <= indexBlock && to%indexBlock == 0 {
@@ -508,6 +521,10 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 func (t *readTask) stepOver(b []byte, err error, last bool) bool {
 	if !t.req.Salvage || t.req.ByTime || t.want >= t.from || errors.Is(err, ErrShort) && !last || !mendRecord(b) {
 		return false
+	}
+	var r Record
+	if _, bad := DecodeRecord(b, &r); bad != nil || r.Last() >= t.from {
+		return false // a batch that begins before the first message asked for may still hold it
 	}
 	t.s.mended(t.seg, t.off, t.want, err)
 	return true
@@ -577,12 +594,12 @@ func (t *readTask) proves(off, end, limit int64) bool {
 // full.
 func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 	if t.count == 0 {
-		if before := r.Sequence < t.from; !t.req.ByTime && before || t.req.ByTime && r.TimestampMs < t.req.TimeMs {
+		if before := r.Last() < t.from; !t.req.ByTime && before || t.req.ByTime && r.TimestampMs < t.req.TimeMs {
 			return true
 		}
 		t.first, t.start, t.end = r.Sequence, at, at
 	}
-	if t.count > 0 && t.end-t.start+n > t.max {
+	if t.count > 0 && (t.end-t.start+n > t.max || r.Sequence == t.stop) {
 		return false
 	}
 	if t.end != at {
@@ -590,7 +607,8 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 		copy(buf[t.end:], buf[at:at+n])
 	}
 	t.end += n
-	t.count++
+	t.count += r.Count()
+	t.noteVerified(r, n)
 	return true
 }
 

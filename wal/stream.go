@@ -239,8 +239,12 @@ func (s *Store) addEntry(r *Round, e *Entry) error {
 	case e.Last() < st.next:
 		return nil
 	case first < st.next:
-		data = skipRecords(data, int(st.next-first))
-		first = st.next
+		var rec Record
+		it := Records(data)
+		if !it.SkipTo(st.next, &rec) || rec.Sequence != st.next {
+			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Round: r.Number, Cause: errInsideBatch}
+		}
+		data, first = data[it.Offset():], st.next
 	case first > st.next:
 		gap := &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Round: r.Number,
 			Cause: fmt.Errorf("%w: the journal continues at sequence %d", errGap, first)}
@@ -281,15 +285,6 @@ func (st *stream) abandonActive() {
 	if st.cut {
 		st.active, st.cut, st.off = nil, false, 0
 	}
-}
-
-// skipRecords returns data without its first n records.
-func skipRecords(data []byte, n int) []byte {
-	var r Record
-	for range n {
-		data = data[PeekRecord(data, &r):]
-	}
-	return data
 }
 
 // discard forgets what waits to be written.

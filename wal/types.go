@@ -71,7 +71,8 @@ type Waiter interface {
 type Entry struct {
 	Stream StreamID
 	First  Sequence
-	Count  uint32
+	// Count is the number of sequences; a batch record covers several.
+	Count uint32
 	// Off and Len locate the encoded records, back to back, in the round's bytes.
 	Off, Len uint32
 }
