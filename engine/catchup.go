@@ -78,7 +78,7 @@ const (
 func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 	leader, epoch := n.machine.Leader()
 	e := n.engine.Load()
-	if from != leader || b.Epoch != epoch || e == nil || int(b.Log) >= len(e.shards) || n.catchings[int(b.Log)] != nil {
+	if from != leader || b.Epoch != epoch || e == nil || int(b.Log) >= len(e.shards) || n.logs.peek(b.Log).catchup != nil {
 		return
 	}
 	log := int(b.Log)
@@ -88,7 +88,7 @@ func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 				if n.machine.State().Promised != epoch {
 					return // the log was resumed
 				}
-				n.wanted[log] = b.Committed
+				n.logs.at(log).wanted = b.Committed
 				n.machine.Behind(n.now(), log)
 			})
 		}
@@ -97,17 +97,17 @@ func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 
 // raiseFloor notes a point that the log must not end before.
 func (n *Node) raiseFloor(log int, p replica.Point) {
-	if n.floors[log].Less(p) {
-		n.floors[log] = p
+	if n.logs.at(log).floor.Less(p) {
+		n.logs.at(log).floor = p
 	}
 }
 
 // catchingOf returns the catch-up of a log, a new one if there is none, which must not end before floor.
 func (n *Node) catchingOf(log int, floor replica.Point) *catching {
-	c := n.catchings[log]
+	c := n.logs.at(log).catchup
 	if c == nil {
 		c = &catching{}
-		n.catchings[log] = c
+		n.logs.at(log).catchup = c
 	}
 	if c.floor.Less(floor) {
 		c.floor = floor
@@ -121,8 +121,8 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 		n.log.Warn("replica is too far behind; restart this node to resync it", logevent.CatchupNeedsRestart.Attr(), "log", o.Log)
 		return
 	}
-	c := n.catchingOf(o.Log, n.wanted[o.Log])
-	delete(n.wanted, o.Log)
+	c := n.catchingOf(o.Log, n.logs.at(o.Log).wanted)
+	n.logs.at(o.Log).wanted = replica.Point{}
 	c.out = o
 	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log, "leader", n.nameOf(o.Leader), "epoch", o.Epoch)
 	n.ask(o.Log, c)
@@ -131,14 +131,14 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 // callOff ends what has given up nothing and isn't wanted any more: a new epoch has begun, or the engine is another one. The log
 // goes on as it is.
 func (n *Node) callOff(log int) {
-	c := n.catchings[log]
+	c := n.logs.at(log).catchup
 	if c == nil || c.stage != catchupAsks {
 		return
 	}
 	n.machine.CallOff(log)
 	if !n.machine.Catching(log) { // nothing was given up before, either
 		c.drop()
-		delete(n.catchings, log)
+		n.logs.at(log).catchup = nil
 	}
 }
 
@@ -218,7 +218,7 @@ func (n *Node) noteCatchup(log int, c *catching, then func()) {
 			return
 		}
 	}
-	floor := n.floors[log]
+	floor := n.logs.at(log).floor
 	c.file.Save(wal.CatchupState{
 		Leader: uint16(c.out.Leader), Epoch: wal.Epoch(c.out.Epoch), Target: logPoint(floor), BegunMs: n.wallMs(),
 	}, func(err error) {
@@ -226,7 +226,7 @@ func (n *Node) noteCatchup(log int, c *catching, then func()) {
 			failed(err)
 			return
 		}
-		n.unfinished[log] = true
+		n.logs.at(log).unfinished = true
 		then()
 	})
 }
@@ -247,7 +247,7 @@ func (n *Node) ask(log int, c *catching) {
 		c.transfer = peerwire.Transfer{}
 		c.drop()
 	}
-	c.trial, c.little, c.size = n.space.Full && (c.stage == catchupFills || !n.repairs[log]), false, 0 // a repair frees space first
+	c.trial, c.little, c.size = n.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing), false, 0 // a repair frees space first
 	if c.trial && n.now() < c.trialAt {
 		c.trial = false
 		c.again = n.now() + catchupRetry
@@ -280,14 +280,14 @@ func (n *Node) ask(log int, c *catching) {
 // beginFill has the shard give up what it has, if it has not yet, and take the transfer. positions gets what it has then.
 func (n *Node) beginFill(log int, c *catching, positions func([]peerwire.Position)) {
 	transfer := c.transfer
-	n.post(log, &replicaEvent{kind: evFill, peer: c.out.Leader, transfer: transfer, little: c.little, point: n.floors[log], positions: positions,
+	n.post(log, &replicaEvent{kind: evFill, peer: c.out.Leader, transfer: transfer, little: c.little, point: n.logs.at(log).floor, positions: positions,
 		done: func(err error) { n.do(func() { n.filled(log, transfer, err) }) },
 	})
 }
 
 // filled ends a transfer.
 func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
-	c := n.catchings[log]
+	c := n.logs.at(log).catchup
 	if c == nil || c.transfer != transfer {
 		return
 	}
@@ -295,8 +295,8 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		n.interrupted(log, c, err)
 		return
 	}
-	delete(n.catchings, log)
-	delete(n.repairs, log)
+	n.logs.at(log).catchup = nil
+	n.logs.at(log).repairing = false
 	if err := c.file.Close(waiter{n.disk}); err != nil {
 		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log, "err", err)
 	}
@@ -309,7 +309,7 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		if err := wal.RemoveCatchupFile(waiter{n.disk}, n.shardDir(log), log); err != nil {
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(), "log", log, "err", err)
 		}
-		delete(n.unfinished, log)
+		n.logs.at(log).unfinished = false
 		if e := n.engine.Load(); e != nil {
 			n.post(log, &replicaEvent{kind: evStored, step: func() { e.shards[log].repl.log.Resume() }})
 		}
@@ -327,8 +327,8 @@ func (n *Node) interrupted(log int, c *catching, err error) {
 // stepCatchups repeats requests that nobody answers, and returns when to look again.
 func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
-	for log := range n.logs() {
-		c := n.catchings[log]
+	for log := range n.logCount() {
+		c := n.logs.at(log).catchup
 		if c != nil && c.note != nil {
 			if now >= c.noteAt {
 				n.noteCatchup(log, c, c.note)
@@ -349,7 +349,7 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	return next
 }
 
-func (n *Node) logs() int {
+func (n *Node) logCount() int {
 	if e := n.engine.Load(); e != nil {
 		return len(e.shards)
 	}
@@ -379,7 +379,7 @@ func (n *Node) bulkCatchup(ev *nodeEvent) {
 // fillFrame hands a frame of a transfer to the log that catches up.
 func (n *Node) fillFrame(ev *nodeEvent) {
 	t := ev.frame.Of()
-	c := n.catchings[int(t.Log)]
+	c := n.logs.peek(t.Log).catchup
 	if c == nil || c.transfer != t || c.out.Leader != ev.from || n.engine.Load() == nil {
 		return
 	}

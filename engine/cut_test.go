@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/wal"
@@ -16,7 +17,7 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: newDedup(dedupMaxBytes)}
+	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: producer.NewDedup(producer.MaxBytes)}
 	r := &replication{s: s, self: 1, others: []replica.NodeID{2, 3}, log: log}
 	for _, tt := range []struct {
 		name               string
@@ -49,7 +50,7 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 	if err := log.Lead(3); err != nil {
 		t.Fatal(err)
 	}
-	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: newDedup(dedupMaxBytes)}
+	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: producer.NewDedup(producer.MaxBytes)}
 	r := &replication{s: s, self: 1, others: []replica.NodeID{2, 3}, log: log, oldest: 39}
 	entry := func(topic, partition uint16, first wal.Sequence) wal.Entry {
 		return wal.Entry{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}, First: first, Count: 5}

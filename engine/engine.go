@@ -167,7 +167,7 @@ func (h recovery) Record(s wal.StreamID, r *wal.Record, fromJournal bool) error 
 		return h.e.coord.ReplayLedger(h.journal, r)
 	case wal.Messages:
 		if fromJournal {
-			h.e.shards[h.journal].dedup.replay(s, r)
+			h.e.shards[h.journal].dedup.Replay(s, r)
 		}
 		return nil
 	default:
@@ -297,7 +297,7 @@ func (e *Engine) checkMounted(shard int) error {
 // before the deletion, behind the snapshot that says so.
 func (e *Engine) knowDeleted() {
 	for i, s := range e.shards {
-		s.dedup.dropTopics(s.recycler.deleted)
+		s.dedup.DropTopics(s.recycler.deleted)
 		for topic := range int(e.coord.LastTopic()) {
 			if id := uint16(topic + 1); s.recycler.deleted(id) {
 				s.gone.add(id)

@@ -330,7 +330,7 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 				return false, nil
 			}
 			p.last, p.committed, p.lastMs = rec.Sequence, rec.Sequence, max(p.lastMs, rec.TimestampMs)
-			s.dedup.replay(id, &rec)
+			s.dedup.Replay(id, &rec)
 		}
 		f.off += n
 	}
@@ -414,7 +414,7 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 		s.ledgerSeq = max(s.ledgerSeq, wal.Sequence(frame.Position))
 	default:
 		windows := s.newWindows()
-		if err := windows.restore(have); err != nil {
+		if err := windows.Restore(have); err != nil {
 			return false, fmt.Errorf("producer deduplication state from the leader: %w", err)
 		}
 		s.dedup = windows

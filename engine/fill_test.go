@@ -3,6 +3,7 @@ package engine
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/wal"
@@ -29,7 +30,7 @@ func (p bytesPayload) Release()      {}
 func TestFill_AcknowledgesSnapshots(t *testing.T) {
 	const piece, pieces = 1 << 20, 3 * peerwire.FlowWindow >> 20
 	flow := &peerwire.Flow{}
-	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: newDedup(dedupMaxBytes), journal: &wal.Journal{}}
+	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: producer.NewDedup(producer.MaxBytes), journal: &wal.Journal{}}
 	f := &fill{r: &replication{s: s, peers: ackedPeers{flow: flow}}, pieces: map[uint8][]byte{}}
 	for i := range uint64(pieces) {
 		if flow.Unacknowledged() >= peerwire.FlowWindow {

@@ -119,34 +119,19 @@ type Node struct {
 	fencing gather
 	opened  gather
 	probing gather
-	fetches map[int]*fetch // by log
-	// catchings are the logs that catch up in bulk, supplies the followers' that this node leads; floors are the points that
-	// the logs must not end before.
-	catchings map[int]*catching
-	supplies  []*supply
-	floors    map[int]replica.Point
-	// limits are the bytes per second that may be published to logs, for the sake of followers that catch up; 0: as many as there are.
-	limits map[int]uint64
+	logs    logStates
+	// supplies are the bulk transfers to followers.
+	supplies []*supply
 	// whole is what was read of damaged partitions without finding damage; spoiled says until when nobody looks again whether a node that
 	// catches up lacks something that is damaged here.
 	whole   map[lacked]span
 	spoiled map[laggard]time.Duration
-	// wanted are the floors that catch-ups are to have once they give something up.
-	wanted map[int]replica.Point
-	// unfinished are the logs for which a catch-up is on record that has not ended: they may lack anything.
-	unfinished map[int]bool
-	// lacking are the logs that are not replica.Progress.Complete.
-	lacking map[int]bool
 	// heardAt is when the leader's last heartbeat was taken; until doubtUntil none is believed to be recent. thawedAt is when the
 	// control loop has run again after it was frozen.
 	heardAt, doubtUntil, thawedAt time.Duration
 	// diverged: a log of this node and the leader's differ where they are committed.
-	diverged bool
-	// hurt are the logs with damaged files, repairs those of which they are made again; lastOf is where the logs ended when the machine last heard of them.
-	hurt      map[int]bool
-	hopefulAt time.Duration // when another node could last be expected to take over for them
-	repairs   map[int]bool
-	lastOf    map[int]replica.Point
+	diverged  bool
+	hopefulAt time.Duration // when another node could last be expected to take over for damaged logs
 	afterOpen []func()
 	lastFetch uint32
 	stalled   bool
@@ -254,10 +239,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	}
 	n := &Node{
 		opts: o, log: o.Engine.Logger, done: make(chan struct{}),
-		nodes: map[replica.NodeID]*hint{}, fetches: map[int]*fetch{},
-		catchings: map[int]*catching{}, floors: map[int]replica.Point{}, wanted: map[int]replica.Point{}, unfinished: map[int]bool{}, lacking: map[int]bool{},
-		limits: map[int]uint64{}, whole: map[lacked]span{}, spoiled: map[laggard]time.Duration{},
-		hurt: map[int]bool{}, repairs: map[int]bool{}, lastOf: map[int]replica.Point{}, slowDisks: map[slowDisk]bool{},
+		nodes: map[replica.NodeID]*hint{}, whole: map[lacked]span{}, spoiled: map[laggard]time.Duration{}, slowDisks: map[slowDisk]bool{},
 	}
 	n.ages = coord.NewAgeClock(n.now, n.opts.Engine.wallMs)
 	for _, info := range o.Nodes {
@@ -385,18 +367,14 @@ func (n *Node) look() {
 		if changed {
 			n.machine.Progress(n.now(), i, &n.progress)
 			n.diverged = n.diverged || n.progress.Diverged
-			if n.progress.Complete {
-				delete(n.lacking, i)
-			} else {
-				n.lacking[i] = true
-			}
+			n.logs.at(i).lacking = !n.progress.Complete
 		}
 		stalled = stalled || since != 0 && e.now()-since > stallAfter && n.now()-n.thawedAt > stallAfter // it may be the process that stood still
 	}
-	if len(n.hurt) > 0 {
+	if n.logs.any((*logState).isDamaged) {
 		n.giveWay()
 	}
-	if len(n.repairs) > 0 {
+	if n.logs.any((*logState).isRepairing) {
 		n.repair(e)
 	}
 	n.lookAtDisks(e)
@@ -592,7 +570,7 @@ func (n *Node) publish() {
 	leader, epoch := n.machine.Leader()
 	st := NodeStatus{
 		Epoch: epoch, Role: n.machine.Role(), Standing: n.machine.Standing(),
-		Cluster: n.machine.State().Cluster, Serving: n.serving.Load() != nil && n.machine.Serving(n.now()), Reopening: n.reopening, Behind: n.reopening || len(n.lacking) > 0 || n.now() < n.doubtUntil, Diverged: n.diverged, Failed: n.broken || n.err != nil || n.machine.Failed(), Stalled: n.stalled,
+		Cluster: n.machine.State().Cluster, Serving: n.serving.Load() != nil && n.machine.Serving(n.now()), Reopening: n.reopening, Behind: n.reopening || n.logs.any((*logState).isLacking) || n.now() < n.doubtUntil, Diverged: n.diverged, Failed: n.broken || n.err != nil || n.machine.Failed(), Stalled: n.stalled,
 		Quorum: n.status.Load().Quorum, FullDisks: n.fullDisks(),
 	}
 	if h := n.nodes[leader]; h != nil {

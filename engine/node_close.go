@@ -67,8 +67,10 @@ func (e *Engine) settled() bool {
 func (n *Node) end() {
 	n.serving.Store(nil)
 	e := n.engine.Swap(nil)
-	for _, c := range n.catchings {
-		c.drop()
+	for _, l := range n.logs {
+		if l.catchup != nil {
+			l.catchup.drop()
+		}
 	}
 	n.dropSupplies(func(*supply) bool { return true })
 	n.inbox.Close()

@@ -41,7 +41,7 @@ var errTooFar = errors.New("this node's log ends before the rounds that the peer
 // fetch begins to get the rounds of a log that this node lacks to lead.
 func (n *Node) fetch(o replica.FetchLog) {
 	f := &fetch{out: o, heard: n.now(), first: n.lastFetch + 1}
-	n.fetches[o.Log] = f
+	n.logs.at(o.Log).fetch = f
 	n.askRounds(f)
 }
 
@@ -71,7 +71,7 @@ func (n *Node) adopted(o replica.FetchLog, id uint32) *replicaEvent {
 
 // fetchOf returns the fetch that a frame belongs to, nil if it isn't wanted any more.
 func (n *Node) fetchOf(from replica.NodeID, t peerwire.Transfer) *fetch {
-	f := n.fetches[int(t.Log)]
+	f := n.logs.peek(t.Log).fetch
 	if f == nil || f.id != t.ID || f.out.From != from || !n.machine.Fetches(f.out.Epoch) {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (n *Node) rounds(ev *nodeEvent) {
 	t := ev.frame.Of()
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
 		// A large round may take longer than until it is asked for again; the log knows whether it needs it.
-		if f := n.fetches[int(t.Log)]; f != nil && f.first <= t.ID && t.ID < f.id {
+		if f := n.logs.peek(t.Log).fetch; f != nil && f.first <= t.ID && t.ID < f.id {
 			t.ID = f.id
 		}
 	}
@@ -125,10 +125,10 @@ func (n *Node) fetchBehind(f *fetch, base, committed replica.Point) {
 		}
 		n.do(func() {
 			switch {
-			case n.fetches[log] != f || f.id != id || !n.machine.Fetches(f.out.Epoch):
+			case n.logs.at(log).fetch != f || f.id != id || !n.machine.Fetches(f.out.Epoch):
 			case has:
 				n.askRounds(f)
-			case n.logs() == 1, n.space.Full:
+			case n.logCount() == 1, n.space.Full:
 				n.failFetch(f, errTooFar)
 			default:
 				n.fetchInBulk(f, committed)
@@ -148,8 +148,8 @@ func (n *Node) fetchInBulk(f *fetch, floor replica.Point) {
 
 // fetched tells the machine that everything is here.
 func (n *Node) fetched(ev *nodeEvent) {
-	if f := n.fetches[ev.log]; f != nil && f.id == ev.id {
-		delete(n.fetches, ev.log)
+	if f := n.logs.at(ev.log).fetch; f != nil && f.id == ev.id {
+		n.logs.at(ev.log).fetch = nil
 		n.machine.Fetched(n.now(), f.out.Epoch, ev.log, ev.end)
 	}
 }
@@ -165,8 +165,8 @@ func (n *Node) failFetch(f *fetch, err error) {
 // leader if there is one.
 func (n *Node) dropFetch(f *fetch) {
 	log := f.out.Log
-	delete(n.fetches, log)
-	if c := n.catchings[log]; c != nil && c.fetch == f {
+	n.logs.at(log).fetch = nil
+	if c := n.logs.at(log).catchup; c != nil && c.fetch == f {
 		if c.stage == catchupAsks {
 			n.callOff(log)
 			return
@@ -181,7 +181,7 @@ func (n *Node) dropFetch(f *fetch) {
 func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 	next = now + fetchPatience
 	for log := range int(n.machine.State().Logs) {
-		f := n.fetches[log]
+		f := n.logs.at(log).fetch
 		switch {
 		case f == nil:
 		case !n.machine.Fetches(f.out.Epoch):
@@ -210,10 +210,10 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 // resumeTransfers goes on with what the logs were getting when the engine was closed.
 func (n *Node) resumeTransfers() {
 	now := n.now()
-	for log := range n.logs() {
-		if c := n.catchings[log]; c != nil && c.again != 0 {
+	for log := range n.logCount() {
+		if c := n.logs.at(log).catchup; c != nil && c.again != 0 {
 			c.again = now
-		} else if f := n.fetches[log]; f != nil && (c == nil || c.fetch != f) {
+		} else if f := n.logs.at(log).fetch; f != nil && (c == nil || c.fetch != f) {
 			f.heard = now
 			n.askRounds(f)
 		}

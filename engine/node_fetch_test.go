@@ -155,7 +155,7 @@ func (c *trio) publishMany(topic uint16, from, behind uint64) {
 func TestNode_ACancelledTransferIsTheOneThatWasAskedFor(t *testing.T) {
 	const peer = replica.NodeID(2)
 	transfer := peerwire.Transfer{Log: 0, ID: 7}
-	n := &Node{limits: map[int]uint64{}, catchings: map[int]*catching{0: {transfer: transfer, out: replica.StartCatchup{Leader: peer}}}}
+	n := &Node{logs: logStates{{catchup: &catching{transfer: transfer, out: replica.StartCatchup{Leader: peer}}}}}
 	n.supplies = []*supply{{n: n, key: supplyKey{peer, transfer}}}
 	n.bulkCatchup(&nodeEvent{from: peer, frame: &peerwire.CatchupCancel{Transfer: transfer, Reason: "it leads no more"}})
 	if len(n.supplies) != 1 || n.supplies[0].done {

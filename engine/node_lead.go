@@ -41,11 +41,11 @@ func (n *Node) fence(epoch replica.Epoch) {
 	e := n.engine.Load()
 	asked := n.fencing.begin(epoch, len(e.shards))
 	for i := range e.shards {
-		c := n.catchings[i]
-		if c != nil && c.out.Epoch < epoch {
+		l := n.logs.at(i)
+		if l.catchup != nil && l.catchup.out.Epoch < epoch {
 			n.callOff(i)
 		}
-		resume := n.catchings[i] == nil && !n.unfinished[i] && !n.repairs[i]
+		resume := l.catchup == nil && !l.unfinished && !l.repairing
 		n.post(i, &replicaEvent{kind: evFence, epoch: epoch, resume: resume, refusal: notLeading(n.leader.Load()), fenced: func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeFenced, asked: asked, log: i, end: end})
 		}})
@@ -65,7 +65,7 @@ func (n *Node) knownLeader() *hint {
 
 func (n *Node) fencedAll() {
 	for log, end := range n.fencing.ends {
-		n.lastOf[log] = end.Last
+		n.logs.at(log).last = end.Last
 	}
 	n.machine.Fenced(n.now(), n.fencing.epoch, n.fencing.ends)
 	if n.led != 0 && n.fencing.epoch > n.led {

@@ -75,7 +75,7 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 	case s.Learner:
 		return s, errIncompleteAlone
 	}
-	if err := n.readFloors(int(s.Logs)); err != nil || len(n.unfinished) > 0 {
+	if err := n.readFloors(int(s.Logs)); err != nil || n.logs.any((*logState).isUnfinished) {
 		return s, errors.Join(err, errIncompleteAlone)
 	}
 	if s.Suspect {
@@ -137,9 +137,12 @@ func (n *Node) start(state replica.Persistent) error {
 	if e := n.engine.Load(); e != nil {
 		n.lookAtSpace(e)
 	}
-	for log := range n.unfinished {
+	for log, l := range n.logs {
+		if !l.unfinished {
+			continue
+		}
 		// Where the log ends doesn't tell what is missing: partitions may have begun anew to be made again.
-		n.repairs[log] = true
+		l.repairing = true
 		m.GivesUp(log)
 	}
 	n.publish()
@@ -219,7 +222,8 @@ func (n *Node) readFloors(logs int) error {
 		}
 		damaged = errors.Join(damaged, err)
 		if found {
-			n.floors[log], n.unfinished[log] = replicaPoint(st.Target), true
+			l := n.logs.at(log)
+			l.floor, l.unfinished = replicaPoint(st.Target), true
 		}
 	}
 	return damaged
@@ -229,7 +233,8 @@ func (n *Node) readFloors(logs int) error {
 func (n *Node) logsKnown(logs int, made bool) logsKnown {
 	k := logsKnown{make([]replica.Point, logs), make([]bool, logs), made}
 	for log := range logs {
-		k.floors[log], k.unfinished[log] = n.floors[log], n.unfinished[log]
+		l := n.logs.at(log)
+		k.floors[log], k.unfinished[log] = l.floor, l.unfinished
 	}
 	return k
 }
@@ -237,7 +242,7 @@ func (n *Node) logsKnown(logs int, made bool) logsKnown {
 // lacksAll is said of every log that is opened: the leader tells what was committed meanwhile.
 func (n *Node) lacksAll(logs int) {
 	for log := range logs {
-		n.lacking[log] = true
+		n.logs.at(log).lacking = true
 	}
 }
 

@@ -40,10 +40,11 @@ func (n *Node) suspect(reason error) error {
 
 // damaged takes note of files of a log that turned out to be damaged. What is damaged of it isn't served any more.
 func (n *Node) damaged(log int) {
-	if n.repairs[log] || n.hurt[log] {
+	l := n.logs.at(log)
+	if l.repairing || l.damaged {
 		return
 	}
-	n.hurt[log], n.hopefulAt = true, n.now()
+	l.damaged, n.hopefulAt = true, n.now()
 	n.giveWay()
 }
 
@@ -70,20 +71,19 @@ func (n *Node) giveWay() {
 			n.hopefulAt = n.now()
 		}
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.hopefulAt > hopeFor {
-			for log := range n.hurt {
-				if !e.shards[log].repl.goesOn.Swap(true) {
+			for log, l := range n.logs {
+				if l.damaged && !e.shards[log].repl.goesOn.Swap(true) {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them", logevent.LeadingDamaged.Attr(), "log", log)
 				}
 			}
 		}
 		return
 	}
-	for log := range int(n.machine.State().Logs) {
-		if !n.hurt[log] {
+	for log, l := range n.logs {
+		if !l.damaged {
 			continue
 		}
-		delete(n.hurt, log)
-		n.repairs[log] = true
+		l.damaged, l.repairing = false, true
 		n.log.Error("files are damaged; rebuilding them from the leader", logevent.RepairStarted.Attr(), "log", log)
 		n.machine.Damaged(n.now())
 		n.machine.GivesUp(log)
@@ -119,8 +119,8 @@ func (n *Node) repair(e *Engine) {
 		return
 	}
 	for log := range e.shards {
-		if n.repairs[log] && n.catchings[log] == nil {
-			n.wanted[log] = n.lastOf[log]
+		if l := n.logs.at(log); l.repairing && l.catchup == nil {
+			l.wanted = l.last
 			n.machine.Behind(n.now(), log)
 		}
 	}

@@ -91,7 +91,7 @@ func TestNode_AFollowerLeavesFreeWhatItNeedsItself(t *testing.T) {
 	c.knows(small, small)
 	c.eventually("it hears that it is far behind", func() bool {
 		behind := make(chan bool, 1)
-		c.nodes[small].do(func() { behind <- c.nodes[small].catchings[0] != nil })
+		c.nodes[small].do(func() { behind <- c.nodes[small].logs.at(0).catchup != nil })
 		return <-behind
 	})
 	time.Sleep(300 * time.Millisecond) // for what it may do about that
@@ -133,7 +133,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	c.commitAll(other, 1, 10, 1000)
 	tries := func() {
 		c.nodes[small].do(func() {
-			if catching := c.nodes[small].catchings[0]; catching != nil {
+			if catching := c.nodes[small].logs.at(0).catchup; catching != nil {
 				catching.trialAt, catching.again = 0, 1 // not only once a minute
 			}
 		})
@@ -141,7 +141,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	c.eventually("it finds out that it lacks more than it has room for", func() bool {
 		tried := make(chan bool, 1)
 		c.nodes[small].do(func() {
-			catching := c.nodes[small].catchings[0]
+			catching := c.nodes[small].logs.at(0).catchup
 			tried <- catching != nil && catching.size > peerwire.FlowWindow/2
 		})
 		return <-tried

@@ -589,8 +589,10 @@ func (n *Node) catchingNow() []int {
 	answer := make(chan []int, 1)
 	n.do(func() {
 		var logs []int
-		for log := range n.catchings {
-			logs = append(logs, log)
+		for log, l := range n.logs {
+			if l.catchup != nil {
+				logs = append(logs, log)
+			}
 		}
 		answer <- logs
 	})

@@ -168,7 +168,7 @@ func (s *shard) restoreDedup(data []byte) (err error) {
 	if s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data); err != nil {
 		return err
 	}
-	return s.dedup.restore(data)
+	return s.dedup.Restore(data)
 }
 
 // deleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.

@@ -225,7 +225,7 @@ func (s *shard) fold(r *wal.Round) {
 			for data := r.Data(e); len(data) > 0; {
 				data = data[wal.PeekRecord(data, &rec):]
 				if !mutant.Is("windows-forgotten") {
-					s.dedup.replay(e.Stream, &rec)
+					s.dedup.Replay(e.Stream, &rec)
 				}
 				p.lastMs = max(p.lastMs, rec.TimestampMs)
 			}

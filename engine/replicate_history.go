@@ -133,7 +133,7 @@ func (r *replication) cutOf(at replica.Index) logCut {
 			return logCut{}
 		}
 	}
-	c.windows, c.incarnations = s.dedup.snapshot(s.committed), s.recycler.saved.Incarnations
+	c.windows, c.incarnations = s.dedup.Snapshot(s.committed), s.recycler.saved.Incarnations
 	return c
 }
 

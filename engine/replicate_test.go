@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -95,19 +96,19 @@ func TestReplication_SendsARoundOnceAfterSilence(t *testing.T) {
 // A message that was not committed when its leader was deposed may never be, and another one gets its sequence. A node whose disk has
 // failed goes on with the windows that it has, and saves them.
 func TestReplication_ADeposedLeaderForgetsWhatIsNotCommitted(t *testing.T) {
-	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: newDedup(dedupMaxBytes), journal: &wal.Journal{}}
+	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: producer.NewDedup(producer.MaxBytes), journal: &wal.Journal{}}
 	r := &replication{s: s, leading: true}
-	key := windowKey{stream: streamOf(1, 0), producer: 7}
-	var w *window
+	key := producer.Key{Stream: partitionStream(1, 0), Producer: 7}
+	var w *producer.Window
 	for pseq := uint64(1); pseq <= 10; pseq++ {
-		w = s.dedup.record(w, key, pseq, wal.Sequence(90+pseq))
+		w = s.dedup.Record(w, key, pseq, wal.Sequence(90+pseq))
 	}
 	s.partitionOf(1, 0).committed = 99
 	r.depose(&refusal{})
-	if _, v, seq := s.dedup.check(nil, key, 9); v != duplicate || seq != 99 {
+	if _, v, seq := s.dedup.Check(nil, key, 9); v != producer.Duplicate || seq != 99 {
 		t.Errorf("the last committed message again: verdict %d, sequence %d", v, seq)
 	}
-	if _, v, seq := s.dedup.check(nil, key, 10); v != accept {
+	if _, v, seq := s.dedup.Check(nil, key, 10); v != producer.Accept {
 		t.Errorf("the message that was not committed: verdict %d, sequence %d", v, seq)
 	}
 }

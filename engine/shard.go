@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -49,7 +50,7 @@ type partition struct {
 	// lastMs is the timestamp of the last record; timestamps never decrease.
 	lastMs uint64
 	// window is the producer window last used: mostly the next publish is of the same producer.
-	window *window
+	window *producer.Window
 	// refusal is the answer to every publish where the partition's files are quarantined, otherwise empty: its
 	// sequences can't be continued without knowing where they end.
 	refusal string
@@ -103,7 +104,7 @@ type shard struct {
 
 	disk      Device
 	journal   *wal.Journal
-	dedup     *dedup
+	dedup     *producer.Dedup
 	recycler  recycler
 	topics    [][]*partition // by topic id, by partition
 	gone      topicSet       // deleted topics, whose publishes and records may still be on their way
@@ -149,7 +150,7 @@ type shardStats struct {
 
 func newShard(e *Engine, id int) *shard {
 	s := &shard{id: id, eng: e, log: e.log.With("shard", id), done: make(chan struct{}), journaled: new(atomic.Int64)}
-	s.dedup, s.recycler.s = newDedup(dedupMaxBytes), s
+	s.dedup, s.recycler.s = producer.NewDedup(producer.MaxBytes), s
 	s.gone.add(wal.ControlStream().Topic) // it has no partitions
 	s.inbox = mpsc.New[message](s.device.wake)
 	return s
@@ -377,28 +378,28 @@ func (s *shard) forget(topics ...uint16) {
 	if s.repl != nil {
 		s.repl.forgot()
 	}
-	s.dedup.dropTopics(s.gone.has)
+	s.dedup.DropTopics(s.gone.has)
 	s.eng.liftQuarantine(s.id, s.gone.has)
 }
 
 // forgetUncommitted takes the producer windows back to what is committed: other messages may get the sequences behind it.
 func (s *shard) forgetUncommitted() {
 	windows := s.newWindows()
-	if err := windows.restore(s.dedup.snapshot(s.committed)); err != nil {
+	if err := windows.Restore(s.dedup.Snapshot(s.committed)); err != nil {
 		s.fail(err)
 		return
 	}
 	s.dedup = windows
 }
 
-func (s *shard) newWindows() *dedup {
-	d := newDedup(dedupMaxBytes)
-	d.committed = s.committed
+func (s *shard) newWindows() *producer.Dedup {
+	d := producer.NewDedup(producer.MaxBytes)
+	d.Committed = s.committed
 	return d
 }
 
 // recovered takes over where the partitions end. Until then all that the windows were told is committed.
-func (s *shard) recovered() { s.dedup.committed = s.committed }
+func (s *shard) recovered() { s.dedup.Committed = s.committed }
 
 // committed returns a partition's commit point.
 func (s *shard) committed(id wal.StreamID) wal.Sequence {
@@ -408,5 +409,5 @@ func (s *shard) committed(id wal.StreamID) wal.Sequence {
 // snapshot gives the store the producer windows as of the last committed round, which is at least round: a sweep covers
 // committed rounds only.
 func (s *shard) snapshot(round wal.RoundNumber) {
-	s.store.saveDedup(round, s.recycler.saved.Wrap(s.dedup.snapshot(s.committed)))
+	s.store.saveDedup(round, s.recycler.saved.Wrap(s.dedup.Snapshot(s.committed)))
 }

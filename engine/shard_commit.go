@@ -153,7 +153,7 @@ func (s *shard) storeRound(r *wal.Round) {
 	s.stats.Rounds.Add(1)
 	s.stats.Records.Add(uint64(r.Records()))
 	s.stats.RoundBytes.Add(uint64(r.Bytes()))
-	s.stats.Evicted.Store(s.dedup.evicted)
+	s.stats.Evicted.Store(s.dedup.Evicted)
 	s.journal.SetCommitted(r.Number)
 	s.published = r.Number
 	s.sweepBytes += int64(r.Bytes())

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -267,14 +268,14 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		b.release(r)
 		return true
 	}
-	var key windowKey
-	var w *window
+	var key producer.Key
+	var w *producer.Window
 	if r.producerID != 0 {
-		key = windowKey{stream: part.stream, producer: r.producerID}
-		var v verdict
+		key = producer.Key{Stream: part.stream, Producer: r.producerID}
+		var v producer.Verdict
 		var seq wal.Sequence
-		w, v, seq = s.dedup.check(part.window, key, r.producerSeq)
-		if v == duplicate || v == expired || v == gap && full == nil {
+		w, v, seq = s.dedup.Check(part.window, key, r.producerSeq)
+		if v == producer.Duplicate || v == producer.Expired || v == producer.Gap && full == nil {
 			s.answerOld(part, r, v, seq)
 			b.release(r)
 			return true
@@ -310,7 +311,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 	part.last++
 	part.lastMs = ms
 	if r.producerID != 0 {
-		part.window = s.dedup.record(w, key, r.producerSeq, part.last)
+		part.window = s.dedup.Record(w, key, r.producerSeq, part.last)
 	}
 	b.release(r)
 	a := answer{client: r.client, part: part, req: r.req, seq: part.last, n: 1, durability: r.durability}
@@ -336,10 +337,10 @@ func (s *shard) owe(a answer) {
 }
 
 // answerOld answers a publish that is not the producer's next one.
-func (s *shard) answerOld(part *partition, r *pubRequest, v verdict, seq wal.Sequence) {
+func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
 	switch v {
-	case accept:
-	case duplicate:
+	case producer.Accept:
+	case producer.Duplicate:
 		s.stats.Duplicates.Add(1)
 		a := answer{client: r.client, part: part, req: r.req, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
 		if seq <= part.committed || r.durability == protocol.DurabilityMemory || mutant.Is("duplicate-answered-early") {
@@ -358,9 +359,9 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v verdict, seq wal.Seq
 			return
 		}
 		s.owe(a)
-	case gap:
+	case producer.Gap:
 		s.refuse(r, protocol.CodeSeqGap, "producer_seq is ahead of what was stored: send the missing ones first (an unknown producer starts at 1)")
-	case expired:
+	case producer.Expired:
 		s.refuse(r, protocol.CodeSeqExpired, "producer_seq is a duplicate older than the deduplication window: a producer that restarts its sequence needs a new producer_id")
 	}
 }

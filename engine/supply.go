@@ -86,7 +86,7 @@ func (n *Node) supply(from replica.NodeID, c *peerwire.Catchup) {
 		switch e := n.engine.Load(); {
 		case e == nil || int(c.Log) >= len(e.shards) || !asked || len(n.supplies) >= maxSupplies:
 			reason = "this node is not the leader and did not vote for the requester"
-		case n.unfinished[int(c.Log)]:
+		case n.logs.peek(c.Log).unfinished:
 			reason = "this node's log is incomplete: its own catch-up has not finished"
 		}
 		if reason != "" {
@@ -234,15 +234,15 @@ func (n *Node) slowPublishers(log int) {
 			limit = l
 		}
 	}
-	if limit == n.limits[log] {
+	if limit == n.logs.at(log).limit {
 		return
 	}
-	if n.limits[log] == 0 {
+	if n.logs.at(log).limit == 0 {
 		n.log.Warn("follower cannot catch up at the current publish rate; throttling publishers", logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
 	} else if limit == 0 {
 		n.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(), "log", log)
 	}
-	n.limits[log] = limit
+	n.logs.at(log).limit = limit
 	if e := n.engine.Load(); e != nil {
 		n.post(log, &replicaEvent{kind: evStored, step: func() { e.shards[log].repl.limit = limit }})
 	}

@@ -35,7 +35,7 @@ var plantings = []struct {
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},
 	{"storage", "TestData/standalone_stopped|Rolling/cluster|Finalize_Enables/standalone", []plant{
-		{"engine", "producer: s.ProducerID,", "producer: s.ProducerID + 1,", `want deduplicated = true`},
+		{"engine/internal/producer", "Producer: s.ProducerID,", "Producer: s.ProducerID + 1,", `want deduplicated = true`},
 		{"wal", "checkpointVersion = 1", "checkpointVersion = 2", `checkpoint.mqc has format version 2`},
 		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
 	}},

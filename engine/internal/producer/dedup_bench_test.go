@@ -1,4 +1,4 @@
-package engine
+package producer
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 func BenchmarkDedup_Publish(b *testing.B) {
 	for _, producers := range []int{1, 16, 1000} {
 		b.Run(fmt.Sprint(producers, " producers"), func(b *testing.B) {
-			d := newDedup(dedupMaxBytes)
+			d := NewDedup(MaxBytes)
 			stream := wal.StreamID{Topic: 1}
 			next := make([]uint64, producers)
 			seq, at := wal.Sequence(0), 0
@@ -20,12 +20,12 @@ func BenchmarkDedup_Publish(b *testing.B) {
 			for b.Loop() {
 				seq++
 				next[at]++
-				key := windowKey{stream, uint64(at) + 1}
-				w, v, _ := d.check(nil, key, next[at])
-				if v != accept {
+				key := Key{stream, uint64(at) + 1}
+				w, v, _ := d.Check(nil, key, next[at])
+				if v != Accept {
 					b.Fatalf("verdict %d", v)
 				}
-				d.record(w, key, next[at], seq)
+				d.Record(w, key, next[at], seq)
 				if at++; at == producers {
 					at = 0
 				}
@@ -36,16 +36,16 @@ func BenchmarkDedup_Publish(b *testing.B) {
 
 // BenchmarkDedup_Duplicate looks up a publish in the middle of a full window of single runs: the most that a lookup costs.
 func BenchmarkDedup_Duplicate(b *testing.B) {
-	d := newDedup(dedupMaxBytes)
-	key := windowKey{wal.StreamID{Topic: 1}, 1}
-	var w *window
+	d := NewDedup(MaxBytes)
+	key := Key{wal.StreamID{Topic: 1}, 1}
+	var w *Window
 	const sent = 2000
 	for i := uint64(1); i <= sent; i++ {
-		w = d.record(w, key, i, wal.Sequence(2*i)) // every second sequence is somebody else's
+		w = d.Record(w, key, i, wal.Sequence(2*i)) // every second sequence is somebody else's
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, v, seq := d.check(nil, key, sent-500); v != duplicate || seq != 2*(sent-500) {
+		if _, v, seq := d.Check(nil, key, sent-500); v != Duplicate || seq != 2*(sent-500) {
 			b.Fatalf("verdict %d, sequence %d", v, seq)
 		}
 	}

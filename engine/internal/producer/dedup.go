@@ -1,4 +1,5 @@
-package engine
+// Package producer holds what a shard remembers about producers, so that it stores a resent publish only once.
+package producer
 
 import (
 	"fmt"
@@ -25,116 +26,119 @@ type run struct {
 // last is the highest producer_seq of the run.
 func (r *run) last() uint64 { return r.pseq + r.n - 1 }
 
-type windowKey struct {
-	stream   wal.StreamID
-	producer uint64
+// Key names one producer of one partition.
+type Key struct {
+	Stream   wal.StreamID
+	Producer uint64
 }
 
-type window struct {
+// Window remembers where the recent publishes of one Key were stored.
+type Window struct {
 	// owner is where the window is in use, nil where it isn't any more.
-	owner *dedup
+	owner *Dedup
 
-	key  windowKey
+	key  Key
 	last uint64 // highest producer_seq accepted
 	runs []run  // oldest first
 
 	// position in the least-recently-used list
-	prev, next *window
+	prev, next *Window
 }
 
-// verdict is a window's answer to a producer_seq.
-type verdict uint8
+// Verdict is a window's answer to a producer_seq.
+type Verdict uint8
 
 const (
-	accept    verdict = iota // the next one: store it
-	duplicate                // stored before, at the sequence returned
-	gap                      // ahead of what was stored
-	expired                  // stored, but too long ago to know where
+	Accept    Verdict = iota // the next one: store it
+	Duplicate                // stored before, at the sequence returned
+	Gap                      // ahead of what was stored
+	Expired                  // stored, but too long ago to know where
 )
 
 // Memory that a window and a run are taken to cost, in bytes, for the bound below.
 const (
-	windowCost    = 160
-	runCost       = 24
-	dedupMaxBytes = 32 << 20
+	windowCost = 160
+	runCost    = 24
+	MaxBytes   = 32 << 20
 	// smallRuns is a capacity for runs that isn't worth giving back: what is counted is their number, so where they become
 	// fewer their array may be a few times as large, but not as large as it ever was.
 	smallRuns = 16
 )
 
-// dedup holds the producer windows of one shard. It belongs to the shard's goroutine.
-type dedup struct {
-	windows map[windowKey]*window
+// Dedup holds the producer windows of one shard. It belongs to the shard's goroutine.
+type Dedup struct {
+	windows map[Key]*Window
 	// lru.next is the most recently used window, lru.prev the least.
-	lru window
+	lru Window
 	// cut is the most recently used of the windows that a lack of memory has cut down: all behind it are such, too. It is &lru where there is
 	// none.
-	cut   *window
+	cut   *Window
 	bytes int64
 	limit int64
-	// committed returns a partition's commit point; nil: all is committed.
-	committed func(wal.StreamID) wal.Sequence
-	// evicted counts windows dropped to stay within the limit.
-	evicted uint64
+	// Committed returns a partition's commit point; nil: all is committed.
+	Committed func(wal.StreamID) wal.Sequence
+	// Evicted counts windows dropped to stay within the limit.
+	Evicted uint64
 	// spare holds windows of dropped producers for reuse.
-	spare *window
+	spare *Window
 }
 
-func newDedup(limit int64) *dedup {
-	d := &dedup{windows: make(map[windowKey]*window), limit: limit}
+// NewDedup returns an empty Dedup that uses about limit bytes at most.
+func NewDedup(limit int64) *Dedup {
+	d := &Dedup{windows: make(map[Key]*Window), limit: limit}
 	d.lru.prev, d.lru.next, d.cut = &d.lru, &d.lru, &d.lru
 	return d
 }
 
-// check says what to do with pseq of the producer of key, without changing anything but the order of use. The window is
+// Check says what to do with pseq of the producer of key, without changing anything but the order of use. The window is
 // nil for an unknown producer. hint is a window that may be the one, or nil.
-func (d *dedup) check(hint *window, key windowKey, pseq uint64) (*window, verdict, wal.Sequence) {
+func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal.Sequence) {
 	w := hint
 	if w == nil || w.owner != d || w.key != key {
 		w = d.windows[key]
 	}
 	if w == nil {
 		if pseq == 1 {
-			return nil, accept, 0
+			return nil, Accept, 0
 		}
-		return nil, gap, 0
+		return nil, Gap, 0
 	}
 	d.touch(w)
 	v, seq := w.check(pseq)
 	return w, v, seq
 }
 
-func (w *window) check(pseq uint64) (verdict, wal.Sequence) {
+func (w *Window) check(pseq uint64) (Verdict, wal.Sequence) {
 	switch {
 	case pseq == w.last+1:
-		return accept, 0
+		return Accept, 0
 	case pseq > w.last:
-		return gap, 0
+		return Gap, 0
 	case w.last-pseq >= protocol.ProducerWindow:
-		return expired, 0
+		return Expired, 0
 	}
 	for i := len(w.runs) - 1; i >= 0; i-- {
 		r := &w.runs[i]
 		if pseq >= r.pseq {
 			if off := pseq - r.pseq; off < r.n {
-				return duplicate, r.seq + wal.Sequence(off)
+				return Duplicate, r.seq + wal.Sequence(off)
 			}
 			break
 		}
 	}
-	return expired, 0
+	return Expired, 0
 }
 
-// record notes that pseq (the next one of its producer) is going to be stored at seq, and returns the window.
-func (d *dedup) record(w *window, key windowKey, pseq uint64, seq wal.Sequence) *window {
+// Record notes that pseq (the next one of its producer) is going to be stored at seq, and returns the window.
+func (d *Dedup) Record(w *Window, key Key, pseq uint64, seq wal.Sequence) *Window {
 	w = d.note(w, key, pseq, seq)
 	if d.bytes > d.limit {
-		d.evict(w, d.committed)
+		d.evict(w, d.Committed)
 	}
 	return w
 }
 
-func (d *dedup) note(w *window, key windowKey, pseq uint64, seq wal.Sequence) *window {
+func (d *Dedup) note(w *Window, key Key, pseq uint64, seq wal.Sequence) *Window {
 	if w == nil {
 		w = d.add(key)
 	}
@@ -154,7 +158,7 @@ func (d *dedup) note(w *window, key windowKey, pseq uint64, seq wal.Sequence) *w
 }
 
 // trim forgets what lies before the window. Dropped runs are shifted out in batches so that the copy is amortised.
-func (d *dedup) trim(w *window) {
+func (d *Dedup) trim(w *Window) {
 	if w.last < protocol.ProducerWindow {
 		return
 	}
@@ -168,9 +172,9 @@ func (d *dedup) trim(w *window) {
 	for drop < len(w.runs)-1 && w.runs[drop].last() <= floor {
 		drop++
 	}
-	if d.committed != nil {
+	if d.Committed != nil {
 		// The newest run that is committed stays: without one a snapshot would not know the producer.
-		for limit := d.committed(w.key.stream); drop > 0 && w.runs[drop].seq > limit; drop-- {
+		for limit := d.Committed(w.key.Stream); drop > 0 && w.runs[drop].seq > limit; drop-- {
 		}
 	}
 	w.runs = w.runs[:copy(w.runs, w.runs[drop:])]
@@ -180,13 +184,13 @@ func (d *dedup) trim(w *window) {
 	}
 }
 
-func (d *dedup) add(key windowKey) *window {
+func (d *Dedup) add(key Key) *Window {
 	w := d.spare
 	if w != nil {
 		d.spare = w.next
-		*w = window{runs: w.runs[:0]}
+		*w = Window{runs: w.runs[:0]}
 	} else {
-		w = &window{}
+		w = &Window{}
 	}
 	w.owner, w.key = d, key
 	d.windows[key] = w
@@ -195,12 +199,12 @@ func (d *dedup) add(key windowKey) *window {
 	return w
 }
 
-func (d *dedup) pushFront(w *window) {
+func (d *Dedup) pushFront(w *Window) {
 	w.prev, w.next = &d.lru, d.lru.next
 	w.prev.next, w.next.prev = w, w
 }
 
-func (d *dedup) unlink(w *window) {
+func (d *Dedup) unlink(w *Window) {
 	if d.cut == w {
 		d.cut = w.next
 	}
@@ -208,7 +212,7 @@ func (d *dedup) unlink(w *window) {
 	w.prev, w.next = nil, nil
 }
 
-func (d *dedup) touch(w *window) {
+func (d *Dedup) touch(w *Window) {
 	if d.lru.next == w {
 		if d.cut == w {
 			d.cut = w.next
@@ -219,7 +223,7 @@ func (d *dedup) touch(w *window) {
 	d.pushFront(w)
 }
 
-func (d *dedup) drop(w *window) {
+func (d *Dedup) drop(w *Window) {
 	d.unlink(w)
 	w.owner = nil
 	delete(d.windows, w.key)
@@ -232,7 +236,7 @@ func (d *dedup) drop(w *window) {
 }
 
 // evict cuts the least recently used windows down, and then drops them, until the limit holds; never keep. committed is as in dedup.
-func (d *dedup) evict(keep *window, committed func(wal.StreamID) wal.Sequence) {
+func (d *Dedup) evict(keep *Window, committed func(wal.StreamID) wal.Sequence) {
 	for d.bytes > d.limit {
 		if w := d.cut.prev; w != &d.lru && w != keep {
 			d.cut = w
@@ -244,16 +248,16 @@ func (d *dedup) evict(keep *window, committed func(wal.StreamID) wal.Sequence) {
 			return
 		}
 		d.drop(w)
-		d.evicted++
+		d.Evicted++
 	}
 }
 
 // shorten leaves the newest run of w that is committed, and those behind it. With that the producer can go on, and what it sends again
 // from before is known to be old, and may be taken as stored.
-func (d *dedup) shorten(w *window, committed func(wal.StreamID) wal.Sequence) {
+func (d *Dedup) shorten(w *Window, committed func(wal.StreamID) wal.Sequence) {
 	i := len(w.runs) - 1
 	if committed != nil {
-		for limit := committed(w.key.stream); i > 0 && w.runs[i].seq > limit; i-- {
+		for limit := committed(w.key.Stream); i > 0 && w.runs[i].seq > limit; i-- {
 		}
 	}
 	if i <= 0 {
@@ -267,23 +271,23 @@ func (d *dedup) shorten(w *window, committed func(wal.StreamID) wal.Sequence) {
 	d.bytes -= int64(i) * runCost
 }
 
-// dropTopics forgets every producer of the topics that were deleted.
-func (d *dedup) dropTopics(deleted func(topic uint16) bool) {
+// DropTopics forgets every producer of the topics that were deleted.
+func (d *Dedup) DropTopics(deleted func(topic uint16) bool) {
 	for w := d.lru.next; w != &d.lru; {
 		next := w.next
-		if deleted(w.key.stream.Topic) {
+		if deleted(w.key.Stream.Topic) {
 			d.drop(w)
 		}
 		w = next
 	}
 }
 
-// replay folds a committed record read back from the journal. Records that the snapshot already covers are skipped.
-func (d *dedup) replay(stream wal.StreamID, r *wal.Record) {
+// Replay folds a committed record read back from the journal. Records that the snapshot already covers are skipped.
+func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	if r.ProducerID == 0 {
 		return
 	}
-	key := windowKey{stream: stream, producer: r.ProducerID}
+	key := Key{Stream: stream, Producer: r.ProducerID}
 	w := d.windows[key]
 	if w != nil {
 		d.touch(w)
@@ -302,14 +306,14 @@ func (d *dedup) replay(stream wal.StreamID, r *wal.Record) {
 	}
 }
 
-// snapshot encodes what is committed: committed(stream) is the partition's commit point. The windows come least recently
+// Snapshot encodes what is committed: committed(stream) is the partition's commit point. The windows come least recently
 // used first, so that restoring them in order restores the order of use.
-func (d *dedup) snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
+func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	out := dedupsnap.Append(make([]byte, 0, d.bytes)) // about what it takes
 	var s dedupsnap.Window
 	for w := d.lru.prev; w != &d.lru; w = w.prev {
-		limit := committed(w.key.stream)
-		s.Topic, s.Partition, s.ProducerID, s.Runs = w.key.stream.Topic, w.key.stream.Partition, w.key.producer, s.Runs[:0]
+		limit := committed(w.key.Stream)
+		s.Topic, s.Partition, s.ProducerID, s.Runs = w.key.Stream.Topic, w.key.Stream.Partition, w.key.Producer, s.Runs[:0]
 		for _, r := range w.runs {
 			if r.seq > limit {
 				break
@@ -323,12 +327,12 @@ func (d *dedup) snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	return out
 }
 
-// restore replaces the windows by those of a snapshot. It refuses anything that snapshot cannot have written.
-func (d *dedup) restore(b []byte) error {
+// Restore replaces the windows by those of a snapshot. It refuses anything that snapshot cannot have written.
+func (d *Dedup) Restore(b []byte) error {
 	return dedupsnap.Decode(b, func(s *dedupsnap.Window) error {
-		key := windowKey{
-			stream:   wal.StreamID{Kind: wal.Messages, Topic: s.Topic, Partition: s.Partition},
-			producer: s.ProducerID,
+		key := Key{
+			Stream:   wal.StreamID{Kind: wal.Messages, Topic: s.Topic, Partition: s.Partition},
+			Producer: s.ProducerID,
 		}
 		if d.windows[key] != nil {
 			return fmt.Errorf("producer deduplication state: %v appears twice", s)

@@ -1,4 +1,4 @@
-package engine
+package producer
 
 import (
 	"bytes"
@@ -19,9 +19,9 @@ func streamOf(topic, partition uint16) wal.StreamID {
 func TestDedup_AgreesWithAMap(t *testing.T) {
 	for seed := range uint64(50) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		d := newDedup(dedupMaxBytes)
+		d := NewDedup(MaxBytes)
 		type producer struct {
-			key    windowKey
+			key    Key
 			last   uint64
 			stored map[uint64]wal.Sequence
 		}
@@ -29,11 +29,11 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 		next := map[wal.StreamID]wal.Sequence{}
 		for i := range 4 {
 			producers = append(producers, &producer{
-				key:    windowKey{stream: streamOf(1, uint16(i%2)), producer: uint64(100 + i)},
+				key:    Key{Stream: streamOf(1, uint16(i%2)), Producer: uint64(100 + i)},
 				stored: map[uint64]wal.Sequence{},
 			})
 		}
-		var hints []*window // right and wrong ones, and of windows that are dropped
+		var hints []*Window // right and wrong ones, and of windows that are dropped
 		for step := range 6000 {
 			p := producers[rnd.IntN(len(producers))]
 			pseq := p.last + 1
@@ -43,32 +43,32 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 			case 1, 2:
 				pseq = 1 + rnd.Uint64N(p.last+1)
 			}
-			var hint *window
+			var hint *Window
 			if n := len(hints); n > 0 {
 				hint = hints[rnd.IntN(n)]
 			}
-			w, v, seq := d.check(hint, p.key, pseq)
-			var want verdict
+			w, v, seq := d.Check(hint, p.key, pseq)
+			var want Verdict
 			switch {
 			case pseq == p.last+1:
-				want = accept
+				want = Accept
 			case pseq > p.last:
-				want = gap
+				want = Gap
 			case p.last-pseq >= protocol.ProducerWindow:
-				want = expired
+				want = Expired
 			default:
-				want = duplicate
+				want = Duplicate
 			}
-			if v != want || (v == duplicate && seq != p.stored[pseq]) {
+			if v != want || (v == Duplicate && seq != p.stored[pseq]) {
 				t.Fatalf("seed %d step %d: producer_seq %d after %d: verdict %d sequence %d, want %d %d", seed, step, pseq, p.last, v, seq, want, p.stored[pseq])
 			}
-			if v == accept {
-				next[p.key.stream]++
-				hints = append(hints, d.record(w, p.key, pseq, next[p.key.stream]))
+			if v == Accept {
+				next[p.key.Stream]++
+				hints = append(hints, d.Record(w, p.key, pseq, next[p.key.Stream]))
 				if len(hints) > 8 {
 					hints = hints[4:]
 				}
-				p.last, p.stored[pseq] = pseq, next[p.key.stream]
+				p.last, p.stored[pseq] = pseq, next[p.key.Stream]
 			}
 			if rnd.IntN(500) == 0 { // the producer is forgotten, and begins anew
 				if w := d.windows[p.key]; w != nil {
@@ -82,17 +82,17 @@ func TestDedup_AgreesWithAMap(t *testing.T) {
 }
 
 func TestDedup_RunsAreMergedAndTrimmed(t *testing.T) {
-	d := newDedup(dedupMaxBytes)
-	key := windowKey{stream: streamOf(1, 0), producer: 7}
-	var w *window
+	d := NewDedup(MaxBytes)
+	key := Key{Stream: streamOf(1, 0), Producer: 7}
+	var w *Window
 	for i := uint64(1); i <= 10_000; i++ {
-		w = d.record(w, key, i, wal.Sequence(i))
+		w = d.Record(w, key, i, wal.Sequence(i))
 	}
 	if len(w.runs) != 1 {
 		t.Errorf("a producer alone on a partition costs %d runs, want 1", len(w.runs))
 	}
 	for i := uint64(10_001); i <= 30_000; i++ {
-		w = d.record(w, key, i, wal.Sequence(2*i))
+		w = d.Record(w, key, i, wal.Sequence(2*i))
 	}
 	if len(w.runs) > 2*protocol.ProducerWindow+2 {
 		t.Errorf("an interleaved producer costs %d runs, want at most about %d", len(w.runs), 2*protocol.ProducerWindow)
@@ -101,43 +101,43 @@ func TestDedup_RunsAreMergedAndTrimmed(t *testing.T) {
 
 // A whole window is sent at once, behind a message of somebody else's, and nothing of it is committed when a snapshot is taken.
 func TestDedup_ASnapshotKnowsEachProducerThatHasStoredSomething(t *testing.T) {
-	d := newDedup(dedupMaxBytes)
-	d.committed = func(wal.StreamID) wal.Sequence { return 10 }
-	key := windowKey{stream: streamOf(1, 0), producer: 7}
-	var w *window
+	d := NewDedup(MaxBytes)
+	d.Committed = func(wal.StreamID) wal.Sequence { return 10 }
+	key := Key{Stream: streamOf(1, 0), Producer: 7}
+	var w *Window
 	for i := uint64(1); i <= 10; i++ {
-		w = d.record(w, key, i, wal.Sequence(i))
+		w = d.Record(w, key, i, wal.Sequence(i))
 	}
 	for i := uint64(11); i <= 10+protocol.ProducerWindow; i++ {
-		w = d.record(w, key, i, wal.Sequence(i+1))
+		w = d.Record(w, key, i, wal.Sequence(i+1))
 	}
-	left := newDedup(dedupMaxBytes)
-	if err := left.restore(d.snapshot(d.committed)); err != nil {
+	left := NewDedup(MaxBytes)
+	if err := left.Restore(d.Snapshot(d.Committed)); err != nil {
 		t.Fatal(err)
 	}
-	if _, v, _ := left.check(nil, key, 11); v != accept {
+	if _, v, _ := left.Check(nil, key, 11); v != Accept {
 		t.Errorf("what comes behind the committed messages: verdict %d", v)
 	}
 }
 
 func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
-	d := newDedup(10 * (windowCost + runCost))
+	d := NewDedup(10 * (windowCost + runCost))
 	for i := uint64(1); i <= 11; i++ {
-		key := windowKey{stream: streamOf(1, 0), producer: i}
-		w, v, _ := d.check(nil, key, 1)
-		if v != accept {
+		key := Key{Stream: streamOf(1, 0), Producer: i}
+		w, v, _ := d.Check(nil, key, 1)
+		if v != Accept {
 			t.Fatalf("producer %d: %d", i, v)
 		}
-		d.record(w, key, 1, wal.Sequence(i))
-		d.check(nil, windowKey{stream: streamOf(1, 0), producer: 1}, 1) // keeps the first one in use
+		d.Record(w, key, 1, wal.Sequence(i))
+		d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 1}, 1) // keeps the first one in use
 	}
 	if d.bytes > d.limit {
 		t.Errorf("windows hold %d bytes, the limit is %d", d.bytes, d.limit)
 	}
-	if _, v, _ := d.check(nil, windowKey{stream: streamOf(1, 0), producer: 2}, 1); v != accept {
+	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 2}, 1); v != Accept {
 		t.Errorf("the least recently used producer is still known: verdict %d", v)
 	}
-	if _, v, seq := d.check(nil, windowKey{stream: streamOf(1, 0), producer: 1}, 1); v != duplicate || seq != 1 {
+	if _, v, seq := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 1}, 1); v != Duplicate || seq != 1 {
 		t.Errorf("the producer in use was dropped: verdict %d", v)
 	}
 }
@@ -145,24 +145,24 @@ func TestDedup_EvictsTheLeastRecentlyUsed(t *testing.T) {
 // TestDedup_CutsWindowsDownBeforeItDropsThem: a producer whose messages lie among others' costs a run for each of them.
 func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 	const producers, messages = 20, 50
-	d := newDedup(producers*(windowCost+runCost) + 2*messages*runCost)
-	key := func(producer uint64) windowKey { return windowKey{stream: streamOf(1, 0), producer: producer} }
+	d := NewDedup(producers*(windowCost+runCost) + 2*messages*runCost)
+	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), Producer: producer} }
 	seq := wal.Sequence(0)
 	for pseq := uint64(1); pseq <= messages; pseq++ {
 		for producer := uint64(1); producer <= producers; producer++ {
-			w, v, _ := d.check(nil, key(producer), pseq)
-			if v != accept {
+			w, v, _ := d.Check(nil, key(producer), pseq)
+			if v != Accept {
 				t.Fatalf("message %d of producer %d: verdict %d", pseq, producer, v)
 			}
 			seq++
-			d.record(w, key(producer), pseq, seq)
+			d.Record(w, key(producer), pseq, seq)
 		}
 		if d.bytes > d.limit {
 			t.Fatalf("windows hold %d bytes, the limit is %d", d.bytes, d.limit)
 		}
 	}
-	if d.evicted > 0 {
-		t.Errorf("%d windows were dropped", d.evicted)
+	if d.Evicted > 0 {
+		t.Errorf("%d windows were dropped", d.Evicted)
 	}
 	held := int64(0)
 	for w := d.lru.next; w != &d.lru; w = w.next {
@@ -171,50 +171,50 @@ func TestDedup_CutsWindowsDownBeforeItDropsThem(t *testing.T) {
 	if held != d.bytes {
 		t.Errorf("windows hold %d bytes, counted are %d", held, d.bytes)
 	}
-	if _, v, got := d.check(nil, key(1), messages); v != duplicate || got != seq-producers+1 {
+	if _, v, got := d.Check(nil, key(1), messages); v != Duplicate || got != seq-producers+1 {
 		t.Errorf("the last message again: verdict %d, sequence %d", v, got)
 	}
-	if _, v, _ := d.check(nil, key(1), 1); v != expired {
+	if _, v, _ := d.Check(nil, key(1), 1); v != Expired {
 		t.Errorf("the first message again: verdict %d", v)
 	}
 }
 
 // What is cut off a window is answered as stored before, so it has to be committed; and a snapshot has to say what was.
 func TestDedup_CutsNothingThatIsNotCommitted(t *testing.T) {
-	d := newDedup(3 * (windowCost + 12*runCost))
-	d.committed = func(wal.StreamID) wal.Sequence { return 140 }
-	key := func(producer uint64) windowKey { return windowKey{stream: streamOf(1, 0), producer: producer} }
-	var w *window
+	d := NewDedup(3 * (windowCost + 12*runCost))
+	d.Committed = func(wal.StreamID) wal.Sequence { return 140 }
+	key := func(producer uint64) Key { return Key{Stream: streamOf(1, 0), Producer: producer} }
+	var w *Window
 	for pseq := uint64(1); pseq <= 10; pseq++ { // 1 to 4 are committed
-		w = d.record(w, key(1), pseq, wal.Sequence(100+10*pseq))
+		w = d.Record(w, key(1), pseq, wal.Sequence(100+10*pseq))
 	}
 	w = nil
 	for pseq := uint64(1); d.cut == &d.lru; pseq++ {
-		w = d.record(w, key(2), pseq, wal.Sequence(1000+10*pseq))
+		w = d.Record(w, key(2), pseq, wal.Sequence(1000+10*pseq))
 	}
 	for pseq := uint64(1); pseq <= 10; pseq++ {
-		want := duplicate
+		want := Duplicate
 		if pseq < 4 {
-			want = expired
+			want = Expired
 		}
-		if _, v, _ := d.check(nil, key(1), pseq); v != want {
+		if _, v, _ := d.Check(nil, key(1), pseq); v != want {
 			t.Errorf("message %d again: verdict %d, want %d", pseq, v, want)
 		}
 	}
-	restored := newDedup(dedupMaxBytes)
-	if err := restored.restore(d.snapshot(d.committed)); err != nil {
+	restored := NewDedup(MaxBytes)
+	if err := restored.Restore(d.Snapshot(d.Committed)); err != nil {
 		t.Fatal(err)
 	}
-	if _, v, _ := restored.check(nil, key(1), 5); v != accept {
+	if _, v, _ := restored.Check(nil, key(1), 5); v != Accept {
 		t.Errorf("the first message that was not committed, after a failover: verdict %d", v)
 	}
 }
 
 // TestDedup_ReplayCountsAsUse: a follower knows what is in use from the records only.
 func TestDedup_ReplayCountsAsUse(t *testing.T) {
-	d := newDedup(10 * (windowCost + runCost))
+	d := NewDedup(10 * (windowCost + runCost))
 	replay := func(producer, pseq uint64) {
-		d.replay(streamOf(1, 0), &wal.Record{ProducerID: producer, ProducerSeq: pseq, Sequence: wal.Sequence(100*pseq + producer)})
+		d.Replay(streamOf(1, 0), &wal.Record{ProducerID: producer, ProducerSeq: pseq, Sequence: wal.Sequence(100*pseq + producer)})
 	}
 	for producer := uint64(1); producer <= 8; producer++ {
 		replay(producer, 1)
@@ -223,38 +223,38 @@ func TestDedup_ReplayCountsAsUse(t *testing.T) {
 	for producer := uint64(9); producer <= 15; producer++ {
 		replay(producer, 1)
 	}
-	if _, v, _ := d.check(nil, windowKey{stream: streamOf(1, 0), producer: 1}, 3); v != accept {
+	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 1}, 3); v != Accept {
 		t.Errorf("the next message of the producer in use: verdict %d", v)
 	}
-	if _, v, _ := d.check(nil, windowKey{stream: streamOf(1, 0), producer: 2}, 2); v != gap {
+	if _, v, _ := d.Check(nil, Key{Stream: streamOf(1, 0), Producer: 2}, 2); v != Gap {
 		t.Errorf("the next message of the one used least recently: verdict %d", v)
 	}
 }
 
 // TestDedup_SnapshotLeavesOutWhatIsNotCommitted guards against a window that vouches for a message lost in a crash.
 func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
-	d := newDedup(dedupMaxBytes)
-	a := windowKey{stream: streamOf(1, 0), producer: 1}
-	b := windowKey{stream: streamOf(1, 1), producer: 2}
-	var wa, wb *window
+	d := NewDedup(MaxBytes)
+	a := Key{Stream: streamOf(1, 0), Producer: 1}
+	b := Key{Stream: streamOf(1, 1), Producer: 2}
+	var wa, wb *Window
 	for i := uint64(1); i <= 10; i++ {
-		wa = d.record(wa, a, i, wal.Sequence(i))
+		wa = d.Record(wa, a, i, wal.Sequence(i))
 	}
-	wb = d.record(wb, b, 1, 1)
-	snap := d.snapshot(func(s wal.StreamID) wal.Sequence {
-		if s == a.stream {
+	wb = d.Record(wb, b, 1, 1)
+	snap := d.Snapshot(func(s wal.StreamID) wal.Sequence {
+		if s == a.Stream {
 			return 6
 		}
 		return 0
 	})
-	r := newDedup(dedupMaxBytes)
-	if err := r.restore(snap); err != nil {
+	r := NewDedup(MaxBytes)
+	if err := r.Restore(snap); err != nil {
 		t.Fatal(err)
 	}
 	if w := r.windows[a]; w == nil || w.last != 6 {
 		t.Fatalf("restored window: %+v, want last 6", w)
 	}
-	if _, v, _ := r.check(nil, a, 7); v != accept {
+	if _, v, _ := r.Check(nil, a, 7); v != Accept {
 		t.Errorf("producer_seq 7 was not committed and must be accepted again: verdict %d", v)
 	}
 	if r.windows[b] != nil {
@@ -268,7 +268,7 @@ func TestDedup_SnapshotLeavesOutWhatIsNotCommitted(t *testing.T) {
 func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
-		d := newDedup(dedupMaxBytes)
+		d := NewDedup(MaxBytes)
 		stream := streamOf(3, 0)
 		var log []wal.Record
 		var snap []byte
@@ -276,28 +276,28 @@ func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 		for i := 1; i <= 5000; i++ {
 			id := 1 + rnd.Uint64N(5)
 			last[id]++
-			key := windowKey{stream: stream, producer: id}
-			w, v, _ := d.check(nil, key, last[id])
-			if v != accept {
+			key := Key{Stream: stream, Producer: id}
+			w, v, _ := d.Check(nil, key, last[id])
+			if v != Accept {
 				t.Fatalf("verdict %d", v)
 			}
-			d.record(w, key, last[id], wal.Sequence(i))
+			d.Record(w, key, last[id], wal.Sequence(i))
 			log = append(log, wal.Record{ProducerID: id, ProducerSeq: last[id], Sequence: wal.Sequence(i)})
 			if i == 3000 {
-				snap = d.snapshot(func(wal.StreamID) wal.Sequence { return wal.Sequence(i) })
+				snap = d.Snapshot(func(wal.StreamID) wal.Sequence { return wal.Sequence(i) })
 			}
 		}
-		r := newDedup(dedupMaxBytes)
-		if err := r.restore(snap); err != nil {
+		r := NewDedup(MaxBytes)
+		if err := r.Restore(snap); err != nil {
 			t.Fatal(err)
 		}
 		for i := 2000; i < len(log); i++ { // overlapping the snapshot
-			r.replay(stream, &log[i])
+			r.Replay(stream, &log[i])
 		}
 		for i := range log {
-			key := windowKey{stream: stream, producer: log[i].ProducerID}
-			_, v1, s1 := d.check(nil, key, log[i].ProducerSeq)
-			_, v2, s2 := r.check(nil, key, log[i].ProducerSeq)
+			key := Key{Stream: stream, Producer: log[i].ProducerID}
+			_, v1, s1 := d.Check(nil, key, log[i].ProducerSeq)
+			_, v2, s2 := r.Check(nil, key, log[i].ProducerSeq)
 			if v1 != v2 || s1 != s2 {
 				t.Fatalf("seed %d record %d: %d/%d after recovery, %d/%d before", seed, i, v2, s2, v1, s1)
 			}
@@ -306,51 +306,51 @@ func TestDedup_RestorePlusReplayEqualsTheOriginal(t *testing.T) {
 }
 
 func FuzzDedupRestore(f *testing.F) {
-	d := newDedup(dedupMaxBytes)
-	key := windowKey{stream: streamOf(1, 0), producer: 1}
-	d.record(nil, key, 1, 1)
+	d := NewDedup(MaxBytes)
+	key := Key{Stream: streamOf(1, 0), Producer: 1}
+	d.Record(nil, key, 1, 1)
 	all := func(wal.StreamID) wal.Sequence { return 1 << 62 }
-	f.Add(d.snapshot(all))
+	f.Add(d.Snapshot(all))
 	f.Add([]byte{})
 	f.Add([]byte{1, 0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := newDedup(dedupMaxBytes)
-		if r.restore(b) != nil {
+		r := NewDedup(MaxBytes)
+		if r.Restore(b) != nil {
 			return
 		}
-		if again := newDedup(dedupMaxBytes); again.restore(r.snapshot(func(wal.StreamID) wal.Sequence { return ^wal.Sequence(0) })) != nil {
+		if again := NewDedup(MaxBytes); again.Restore(r.Snapshot(func(wal.StreamID) wal.Sequence { return ^wal.Sequence(0) })) != nil {
 			t.Fatal("a restored snapshot does not restore again")
 		}
 	})
 }
 
 func TestDedup_SnapshotIsStable(t *testing.T) {
-	d := newDedup(dedupMaxBytes)
+	d := NewDedup(MaxBytes)
 	for i := uint64(1); i <= 100; i++ {
-		d.record(nil, windowKey{stream: streamOf(1, 0), producer: i}, 1, wal.Sequence(i))
+		d.Record(nil, Key{Stream: streamOf(1, 0), Producer: i}, 1, wal.Sequence(i))
 	}
 	all := func(wal.StreamID) wal.Sequence { return 1 << 62 }
-	r := newDedup(dedupMaxBytes)
-	if err := r.restore(d.snapshot(all)); err != nil {
+	r := NewDedup(MaxBytes)
+	if err := r.Restore(d.Snapshot(all)); err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(d.snapshot(all), r.snapshot(all)) {
+	if !bytes.Equal(d.Snapshot(all), r.Snapshot(all)) {
 		t.Error("snapshot, restore, snapshot changed the bytes")
 	}
 }
 
 func TestDedup_SteadyStateDoesNotAllocate(t *testing.T) {
-	d := newDedup(dedupMaxBytes)
-	key := windowKey{stream: streamOf(1, 0), producer: 1}
+	d := NewDedup(MaxBytes)
+	key := Key{Stream: streamOf(1, 0), Producer: 1}
 	pseq := uint64(0)
 	step := func() {
 		for range 100 {
 			pseq++
-			w, v, _ := d.check(nil, key, pseq)
-			if v != accept {
+			w, v, _ := d.Check(nil, key, pseq)
+			if v != Accept {
 				t.Fatal(fmt.Sprint("verdict ", v))
 			}
-			d.record(w, key, pseq, wal.Sequence(2*pseq))
+			d.Record(w, key, pseq, wal.Sequence(2*pseq))
 		}
 	}
 	for range 100 {
@@ -364,16 +364,16 @@ func TestDedup_SteadyStateDoesNotAllocate(t *testing.T) {
 // TestDedupMemory: what a window is counted with is about what it holds, also once its runs have become fewer.
 func TestDedupMemory(t *testing.T) {
 	t.Parallel()
-	d := newDedup(1 << 20)
+	d := NewDedup(1 << 20)
 	seq := wal.Sequence(0)
 	fill := func(topic uint16, producer uint64) {
-		key := windowKey{stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, producer: producer}
-		var w *window
+		key := Key{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic}, Producer: producer}
+		var w *Window
 		for pseq := uint64(1); pseq <= 3*protocol.ProducerWindow; pseq++ {
 			if seq++; pseq <= protocol.ProducerWindow {
 				seq++ // another producer's message lies between, so each is a run
 			}
-			w = d.record(w, key, pseq, seq)
+			w = d.Record(w, key, pseq, seq)
 		}
 	}
 	for producer := range uint64(1000) {
@@ -391,7 +391,7 @@ func TestDedupMemory(t *testing.T) {
 	if got := held(); got > 4*d.limit {
 		t.Errorf("windows hold %d bytes, the limit is %d (counted: %d)", got, d.limit, d.bytes)
 	}
-	d.dropTopics(func(topic uint16) bool { return topic == 1 })
+	d.DropTopics(func(topic uint16) bool { return topic == 1 })
 	if got := held(); got > d.limit {
 		t.Errorf("dropped windows hold %d bytes, the limit is %d", got, d.limit)
 	}

@@ -1,0 +1,54 @@
+package engine
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+)
+
+// logState is what a node's control loop knows about one log. It outlives a reopening of the engine.
+type logState struct {
+	// last is where the log ended when it was last fenced.
+	last replica.Point
+	// lacking: the log is not replica.Progress.Complete.
+	lacking bool
+	// fetch is set while a newly elected node fetches missing rounds.
+	fetch *fetch
+	// limit throttles publishers, in bytes per second, while a follower catches up; 0 is unlimited.
+	limit uint64
+
+	// catchup is set while the log catches up in bulk.
+	catchup *catching
+	// floor is the point that the log must not end before. wanted becomes the floor once the next catch-up discards anything.
+	floor, wanted replica.Point
+	// unfinished: a catch-up was persisted and has not ended, so the log may lack anything.
+	unfinished bool
+
+	// damaged: the log has corrupt files whose repair has not begun. repairing: they are being rebuilt from the leader.
+	damaged, repairing bool
+}
+
+func (l *logState) isLacking() bool    { return l.lacking }
+func (l *logState) isUnfinished() bool { return l.unfinished }
+func (l *logState) isDamaged() bool    { return l.damaged }
+func (l *logState) isRepairing() bool  { return l.repairing }
+
+// logStates is indexed by log. It grows on demand, because a new node learns the number of logs from its cluster.
+type logStates []*logState
+
+func (s *logStates) at(log int) *logState {
+	for len(*s) <= log {
+		*s = append(*s, new(logState))
+	}
+	return (*s)[log]
+}
+
+// peek returns a copy of the state of a log that a peer has named, and that may not exist.
+func (s logStates) peek(log uint16) logState {
+	if int(log) >= len(s) {
+		return logState{}
+	}
+	return *s[log]
+}
+
+func (s logStates) any(is func(*logState) bool) bool { return slices.ContainsFunc(s, is) }
