@@ -27,7 +27,7 @@ func (j *Journal) Append(s StreamID, rec *Record) error {
 	if j.err != nil {
 		return j.err
 	}
-	if len(rec.Key) > MaxKeyLen || len(rec.Value) > MaxValueLen {
+	if len(rec.Key) > MaxKeyLen || len(rec.Value) > maxValueLen(rec.Flags) {
 		return ErrRecordTooLarge
 	}
 	if rec.Sequence == 0 || rec.Flags&^knownFlags != 0 || rec.ReplFlags > MaxReplFlags || !s.valid() || s.Kind == Replica ||

@@ -34,6 +34,7 @@ const (
 	// MaxKeyLen is the largest key in bytes that a record can carry; the protocol allows less.
 	MaxKeyLen = math.MaxUint16
 	// MaxValueLen is the largest value in bytes: a message's, and the envelope that a dead letter has in front of it.
+	// A batch, which has no key, may have protocol.MaxBatchLen.
 	MaxValueLen = protocol.MaxMsgValueLen
 	// MaxRecordLen is the length in bytes of the largest record.
 	MaxRecordLen = RecordHeaderLen + MaxKeyLen + MaxValueLen
@@ -221,7 +222,7 @@ func checkRecord(b []byte) error {
 	valueLen := int64(binary.BigEndian.Uint32(b[12:]))
 	last := binary.BigEndian.Uint32(b[52:])
 	switch {
-	case valueLen > MaxValueLen || int64(len(b)) != RecordHeaderLen+int64(keyLen)+valueLen:
+	case valueLen > int64(maxValueLen(flags)) || int64(len(b)) != RecordHeaderLen+int64(keyLen)+valueLen:
 		return errRecordLengths
 	case flags&^knownFlags != 0:
 		return errRecordFlags

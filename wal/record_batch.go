@@ -3,6 +3,8 @@ package wal
 import (
 	"encoding/binary"
 	"errors"
+
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // A record with FlagBatch holds several messages of one partition. It has no key, and covers consecutive sequences and producer sequences
@@ -32,6 +34,14 @@ func (r *Record) Count() int {
 
 // Last returns the last sequence that the record covers.
 func (r *Record) Last() Sequence { return r.Sequence + Sequence(r.Count()) - 1 }
+
+// maxValueLen returns the largest value of a record with these flags. Either kind fits in MaxRecordLen.
+func maxValueLen(flags uint16) int {
+	if flags&FlagBatch != 0 {
+		return protocol.MaxBatchLen
+	}
+	return MaxValueLen
+}
 
 func validBatch(keyLen int, value []byte) bool {
 	if keyLen != 0 || len(value) < batchCountOffset+4 {

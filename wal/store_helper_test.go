@@ -51,7 +51,9 @@ func (m *memory) Record(s StreamID, r *Record, _ bool) error {
 		}
 	}
 	if s.Kind == Messages {
-		m.replayed[s] = append(m.replayed[s], r.Sequence)
+		for seq := r.Sequence; seq <= r.Last(); seq++ {
+			m.replayed[s] = append(m.replayed[s], seq)
+		}
 		return nil
 	}
 	m.records[s] = append(m.records[s], string(r.Value))
@@ -73,6 +75,8 @@ type node struct {
 	dropped       map[uint16]bool
 	// edit, if set, changes each record before it is appended.
 	edit func(*Record)
+	// batches makes two of three message records batches. acked and sealed hold a batch's value once for each of its sequences.
+	batches bool
 }
 
 func openNode(t testing.TB, d *simdisk.Disk, o OpenOptions) *node {
@@ -133,7 +137,7 @@ func (n *node) remember(r *Round) {
 		e := &r.Entries[i]
 		for b := r.Data(e); len(b) > 0; {
 			b = b[PeekRecord(b, &rec):]
-			n.acked[e.Stream] = append(n.acked[e.Stream], string(rec.Value))
+			n.acked[e.Stream] = append(n.acked[e.Stream], valuesOf(&rec)...)
 		}
 	}
 }
@@ -198,6 +202,9 @@ func (n *node) append(id StreamID, size int) {
 	n.t.Helper()
 	seq := Sequence(len(n.sealed[id])) + 1
 	rec := testRecord(id, seq, size)
+	if n.batches && id.Kind == Messages && seq%3 != 0 {
+		rec = testBatch(id, seq, 1+3*int(seq%5), size)
+	}
 	if n.edit != nil {
 		n.edit(&rec)
 	}
@@ -223,7 +230,7 @@ func (n *node) append(id StreamID, size int) {
 			n.t.Fatalf("append: %v, and nothing is under way; store: %v", err, n.s.Err())
 		}
 	}
-	n.sealed[id] = append(n.sealed[id], string(rec.Value))
+	n.sealed[id] = append(n.sealed[id], valuesOf(&rec)...)
 }
 
 // testRecord returns the record that tests store at a sequence.
@@ -287,15 +294,15 @@ func (n *node) readOn(req ReadRequest) ([]string, error) {
 			n.t.Fatalf("asked for sequence %d, the chunk begins with %d", from, c.First)
 		}
 		records := 0
-		for b := c.Bytes(); len(b) > 0; records++ {
+		for b := c.Bytes(); len(b) > 0; {
 			var r Record
 			k, err := DecodeRecord(b, &r)
 			if err != nil || r.Sequence != from {
 				n.t.Fatalf("record %d of a chunk, expected sequence %d, is %d: %v", records, from, r.Sequence, err)
 			}
-			values = append(values, string(r.Value))
+			values = append(values, valuesOf(&r)...)
 			b = b[k:]
-			from++
+			from, records = r.Last()+1, records+r.Count()
 		}
 		if records != c.Count || c.Last() != from-1 {
 			n.t.Fatalf("chunk says %d records to %d, has %d to %d", c.Count, c.Last(), records, from-1)

@@ -229,7 +229,7 @@ func (p *storePower) open(d *simdisk.Disk) {
 		}
 		m.dropped = p.earlier.dropped
 	}
-	p.n = m
+	p.n, m.batches = m, true
 }
 
 // leave ends a start.
@@ -274,7 +274,7 @@ func (p *storePower) life(drop bool) {
 	n.publish(100, p1, le, md)
 }
 
-// TestStore_SurvivesPowerCutsAtEveryStep covers write-out, roll of segments and logs, sweeps, checkpoints, snapshots,
+// TestStore_SurvivesPowerCutsAtEveryStep covers single and batch records, write-out, roll of segments and logs, sweeps, checkpoints, snapshots,
 // the deletion of a topic, a clean shutdown, a kill and a power cut, each followed by a restart.
 func TestStore_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()

@@ -497,11 +497,12 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 			t.corrupt(t.off, t.want, err)
 			return
 		}
+		next := r.Last() + 1 // collect may move the bytes that r points to
 		if !t.collect(buf, &r, int(t.off-from), n) {
 			break
 		}
 		t.off += int64(n)
-		t.want = r.Last() + 1
+		t.want = next
 	}
 	if t.count > 0 {
 		if left := to - t.off; left > 0 && left <= indexBlock && to%indexBlock == 0 {
@@ -602,13 +603,13 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 	if t.count > 0 && (t.end-t.start+n > t.max || r.Sequence == t.stop) {
 		return false
 	}
+	t.count += r.Count()
+	t.noteVerified(r, n)
 	if t.end != at {
 		// A pad lies between: records of a chunk stand back to back.
 		copy(buf[t.end:], buf[at:at+n])
 	}
 	t.end += n
-	t.count += r.Count()
-	t.noteVerified(r, n)
 	return true
 }
 

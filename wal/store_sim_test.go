@@ -39,7 +39,7 @@ func randomLives(t *testing.T, seed uint64, lives int) {
 			values := sealed[id][:m.rec.LastSequences[id]]
 			m.acked[id], m.sealed[id] = slices.Clone(values), slices.Clone(values)
 		}
-		p.n = m
+		p.n, m.batches = m, life%3 > 0
 		m.randomWork(rng, streams)
 		switch rng.IntN(4) {
 		case 0:
@@ -113,12 +113,12 @@ func (n *node) randomRead(rng *rand.Rand, id StreamID) {
 		return // still in memory
 	}
 	defer c.Release()
-	if c.First != from {
+	var r Record
+	if PeekRecord(c.Bytes(), &r); from < c.First || from > r.Last() {
 		n.t.Fatalf("read %v from %d: begins with %d", id, from, c.First)
 	}
-	for b := c.Bytes(); len(b) > 0; from++ {
-		var r Record
-		b = b[PeekRecord(b, &r):]
+	from = c.First
+	for it := Records(c.Bytes()); it.Next(&r); from = r.Last() + 1 {
 		if r.Sequence != from || string(r.Value) != all[from-1] {
 			n.t.Fatalf("read %v: sequence %d is %d, %.40q", id, from, r.Sequence, r.Value)
 		}
