@@ -130,8 +130,10 @@ func (c *Coordinator) fold(rec *wal.Record) error {
 	switch m.Type() {
 	case metadata.TypeTopicCreated, metadata.TypeTopicDeleted, metadata.TypeTopicChanged:
 		c.publishTopic(m)
+	case metadata.TypeFeatureLevel:
+		c.publishRegistry()
 	case metadata.TypeGroupCreated, metadata.TypeGroupDeleted, metadata.TypeMemberJoined, metadata.TypeMemberLeft,
-		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeFeatureLevel, metadata.TypeTopicIDsReleased:
+		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeTopicIDsReleased:
 	}
 	return nil
 }
@@ -187,7 +189,7 @@ func (c *Coordinator) Quarantine(reason string) {
 
 // publishRegistry gives the event loops the present topics.
 func (c *Coordinator) publishRegistry() {
-	r := &Registry{last: c.meta.LastTopic()}
+	r := &Registry{last: c.meta.LastTopic(), level: c.meta.FeatureLevel()}
 	for _, t := range c.meta.Topics() {
 		page := &r.pages[t.ID/registryPage]
 		if *page == nil {

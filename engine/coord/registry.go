@@ -24,7 +24,11 @@ type Registry struct {
 	// quarantined says why no topic is known, where the metadata can't be trusted; otherwise it is empty.
 	quarantined string
 	last        uint16 // the highest id that a topic has had
+	level       uint16
 }
+
+// FeatureLevel returns the finalized feature level.
+func (r *Registry) FeatureLevel() uint16 { return max(r.level, 1) }
 
 // Topic finds a topic by its id.
 func (r *Registry) Topic(id uint16) (*Topic, bool) {
