@@ -673,7 +673,7 @@ func (m *model) checkIndexes() {
 		m.fail("%d owned partitions too many, %d notices of %d in the heap, %d to be found", owned, noticed, len(x.due), len(x.notices))
 	}
 	for i := 1; i < len(x.due); i++ {
-		if x.due.before(i, (i-1)/2) {
+		if x.due[i].Before(x.due[(i-1)/2]) {
 			m.fail("the notices are no heap")
 		}
 	}

@@ -57,7 +57,7 @@ func (c *Cursor) applyDeliver(first Sequence, count uint32) error {
 	for ; c.next <= last; c.next++ {
 		c.push(entry{seq: c.next, state: waiting})
 		if c.book.live {
-			c.retry.push(retry{0, c.next})
+			c.retry.Push(retry{0, c.next})
 		}
 	}
 	return nil

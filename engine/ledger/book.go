@@ -254,12 +254,12 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 // a negative one if there is none.
 func (b *Book) Tick(now time.Duration, fx *Effects) time.Duration {
 	for b.timers.first() <= now {
-		c := b.timers.list[0]
+		c := b.timers.list[0].cursor
 		c.expire(now)
 		c.offerRetries(now, fx)
 	}
 	for b.nextDelay() <= now {
-		b.delays.list[0].offerRetries(now, fx)
+		b.delays.list[0].cursor.offerRetries(now, fx)
 	}
 	// Those that were offered room before may have left it: nobody reads them at present, say.
 	b.room.offer(fx)

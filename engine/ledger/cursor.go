@@ -272,7 +272,7 @@ func (c *Cursor) nextRetry() *entry {
 // firstRetry returns the entry whose retry comes first, nil if none waits or only suspects behind the one on trial.
 func (c *Cursor) firstRetry() *entry {
 	e, l := c.firstFailed(), c.firstOf(&c.late)
-	if e == nil || l != nil && (retry{c.due(l), l.seq}).before(retry{c.due(e), e.seq}) {
+	if e == nil || l != nil && (retry{c.due(l), l.seq}).Before(retry{c.due(e), e.seq}) {
 		return l
 	}
 	return e
@@ -289,11 +289,11 @@ func (c *Cursor) due(e *entry) time.Duration {
 func (c *Cursor) firstFailed() *entry {
 	e := c.firstOf(&c.retry)
 	for ; e != nil && c.suspect(e); e = c.firstOf(&c.retry) {
-		c.aside.push(c.retry[0])
-		c.retry.pop()
+		c.aside.Push(c.retry[0])
+		c.retry.Pop()
 	}
 	if len(c.aside) > 0 && !c.onTrial() {
-		if s := c.firstOf(&c.aside); s != nil && (e == nil || c.aside[0].before(c.retry[0])) {
+		if s := c.firstOf(&c.aside); s != nil && (e == nil || c.aside[0].Before(c.retry[0])) {
 			return s
 		}
 	}
@@ -307,7 +307,7 @@ func (c *Cursor) firstOf(h *retryHeap) *entry {
 		if e := c.win.get(r.seq); e != nil && e.state.waits() && e.at == r.at && (e.state == deferred) == (h == &c.late) {
 			return e
 		}
-		h.pop()
+		h.Pop()
 	}
 	return nil
 }
@@ -322,7 +322,7 @@ func (c *Cursor) awaitAs(pos uint64, s state) {
 	if s == deferred {
 		h = &c.late
 	}
-	if h.push(retry{e.at, e.seq}); len(c.retry)+len(c.aside)+len(c.late) >= 2*int(c.counts[waiting]+c.counts[deferred])+markPlaces {
+	if h.Push(retry{e.at, e.seq}); len(c.retry)+len(c.aside)+len(c.late) >= 2*int(c.counts[waiting]+c.counts[deferred])+markPlaces {
 		c.sweep(&c.retry)
 		c.sweep(&c.aside)
 		c.sweep(&c.late)
@@ -385,7 +385,7 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		}
 		for _, h := range [3]*retryHeap{&c.retry, &c.aside, &c.late} {
 			if len(*h) > 0 && (*h)[0].seq == seq {
-				h.pop()
+				h.Pop()
 			}
 		}
 		e := c.win.at(pos)

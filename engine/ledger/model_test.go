@@ -637,7 +637,7 @@ func (w *world) checkWindow(s *subject) {
 	retries := map[retry]bool{}
 	for _, h := range []retryHeap{c.retry, c.aside, c.late} {
 		for i, r := range h {
-			if retries[r] = true; i > 0 && r.before(h[(i-1)/2]) {
+			if retries[r] = true; i > 0 && r.Before(h[(i-1)/2]) {
 				w.fatalf("%v: the retries are no heap: %v", s.key, h)
 			}
 		}
@@ -673,7 +673,7 @@ func (w *world) checkWindow(s *subject) {
 		w.fatalf("%v: counts %v, found %v, %d in the heap", s.key, c.counts, counts, len(c.retry))
 	}
 	for _, o := range []*order{&w.book.timers, &w.book.delays, &w.room.handed.waiting, &w.room.deferred.waiting} {
-		if p := c.places[o.of]; p.index > 0 && (o.list[p.index-1] != c || p.index > 1 && o.less(p.index-1, p.index/2-1)) {
+		if p := c.places[o.of]; p.index > 0 && (o.list[p.index-1].cursor != c || p.index > 1 && o.list[p.index-1].Before(o.list[p.index/2-1])) {
 			w.fatalf("%v: the order %d is none at %d", s.key, o.of, p.index)
 		}
 	}

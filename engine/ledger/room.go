@@ -58,7 +58,7 @@ func (q *quota) wanted() bool { return int(q.waiting.first()) < max(openShare, q
 // offer reports as many of the waiting cursors as there is room for if each takes one message. Who has fewest comes first.
 func (q *quota) offer(fx *Effects) {
 	for left := q.most - q.open; int(q.waiting.first()) < max(openShare, left); left-- {
-		c := q.waiting.list[0]
+		c := q.waiting.list[0].cursor
 		q.waiting.set(c, never)
 		fx.ready(c)
 	}
