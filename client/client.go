@@ -91,7 +91,7 @@ func (c *Client) dialAny(ctx context.Context) (*link, error) {
 	var problems []error
 	s := c.newSearch()
 	for addr := s.next(); addr != "" && ctx.Err() == nil; addr = s.next() {
-		l, err := openLink(ctx, &c.cfg, addr, s.timeout())
+		l, err := c.openLink(ctx, addr, s.timeout())
 		if err == nil {
 			return l, nil
 		}
@@ -163,7 +163,7 @@ func (c *Client) run(ctx context.Context, s session) {
 	var out outage
 	for {
 		addr := way.begin()
-		l, err := openLink(ctx, &c.cfg, addr, way.timeout())
+		l, err := c.openLink(ctx, addr, way.timeout())
 		opened, worked := err == nil, false
 		if opened {
 			since := time.Now()
@@ -455,7 +455,7 @@ func outOfTime(ctxErr, last error) error {
 func (c *Client) tryCall(ctx context.Context, l **link, way *search, op protocol.Op, frame []byte) (result []byte, addr string, err error) {
 	if *l == nil {
 		addr = way.begin()
-		opened, err := openLink(ctx, &c.cfg, addr, way.timeout())
+		opened, err := c.openLink(ctx, addr, way.timeout())
 		if err != nil {
 			return nil, addr, err
 		}

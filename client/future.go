@@ -24,6 +24,8 @@ type Record struct {
 	Delay time.Duration
 	// Tag is not sent; it comes back in Result.Tag.
 	Tag uint64
+	// Properties are optional. Like Key and Value, they are copied by the call.
+	Properties Properties
 }
 
 // Result tells where a message was stored.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -28,4 +29,47 @@ func (c *Client) TopicIncarnation(ctx context.Context, name string) (uint64, err
 		return 0, fmt.Errorf("look up %q: %w", name, err)
 	}
 	return result.Incarnation, nil
+}
+
+// topicBinding ties a session to one topic across its connections, although the topic's id may be reused.
+type topicBinding struct {
+	known  bool
+	number uint64
+}
+
+// incarnation returns the value for PUB_BATCH and FETCH.
+func (b *topicBinding) incarnation() uint64 {
+	if !b.known {
+		return protocol.UnknownIncarnation
+	}
+	return b.number
+}
+
+// bindTopic is checkTopic that also learns the topic's incarnation or, once b has it, compares it. On a session's first connection there
+// is nothing to check unless the broker reuses ids.
+func (c *Client) bindTopic(l *link, t *Topic, b *topicBinding, first bool) error {
+	reusesIDs := feature.Level(l.broker.FeatureLevel) >= feature.IDReuse.Level
+	if first && !reusesIDs {
+		return nil
+	}
+	if err := c.checkTopic(l, t); err != nil || !reusesIDs {
+		return err
+	}
+	result, err := c.lookUpOn(l, t, protocol.DeclareFlagIncarnation)
+	if err != nil {
+		return err
+	}
+	var r protocol.IncarnationResult
+	if err := r.Decode(result); err != nil {
+		return err
+	}
+	switch {
+	case !b.known || r.Incarnation == b.number:
+		*b = topicBinding{true, r.Incarnation}
+		return nil
+	case l.leads() != nil: // this node may be a former leader with outdated metadata
+		return fmt.Errorf("topic %q has incarnation %d at %s, expected %d", t.Name, r.Incarnation, l.addr, b.number)
+	default:
+		return &otherTopic{fmt.Sprintf("topic %q was deleted and recreated", t.Name)}
+	}
 }

@@ -26,6 +26,8 @@ const (
 type link struct {
 	nc         net.Conn
 	addr       string
+	v2         bool                   // the connection uses protocol version 2
+	broker     protocol.ConnectResult // zero on version 1
 	silence    time.Duration
 	buf        []byte
 	start, end int          // the received bytes not yet taken
@@ -34,45 +36,6 @@ type link struct {
 	left       atomic.Pointer[error]
 	check      leadCheck
 	ready      func() // called by the session when the node serves it, on the goroutine that serve runs on
-}
-
-// openLink connects to addr and authenticates, within timeout.
-func openLink(caller context.Context, cfg *config, addr string, timeout time.Duration) (*link, error) {
-	ctx, cancel := context.WithTimeout(caller, timeout)
-	defer cancel()
-	// Only the end of the caller's context is to look like one.
-	explain := func(err error) error {
-		switch {
-		case caller.Err() != nil:
-			err = caller.Err()
-		case ctx.Err() != nil:
-			err = fmt.Errorf("no response within %v: %w", timeout, os.ErrDeadlineExceeded)
-		}
-		return fmt.Errorf("connect to %s: %w", addr, err)
-	}
-	nc, err := cfg.dial(ctx, "tcp", addr)
-	if err != nil {
-		return nil, explain(err)
-	}
-	if cfg.tls != nil {
-		if nc, err = secure(ctx, cfg.tls, nc, addr); err != nil {
-			return nil, explain(err)
-		}
-	}
-	l := &link{nc: nc, addr: addr, silence: timeout, buf: make([]byte, readBuffer)}
-	stop := context.AfterFunc(ctx, l.close)
-	defer stop()
-	connect := protocol.Connect{Version: protocol.WireVersion, Token: cfg.token}
-	if _, err := nc.Write(connect.AppendFrame(nil)); err != nil {
-		l.close()
-		return nil, fmt.Errorf("connect to %s: %w", addr, err)
-	}
-	if _, err := l.answer(protocol.OpConnect); err != nil {
-		l.close()
-		return nil, explain(err)
-	}
-	l.silence = cfg.silence
-	return l, nil
 }
 
 // secure begins to speak TLS on a connection, which is closed if that fails.
@@ -121,7 +84,7 @@ func (l *link) quiet() time.Duration {
 // next returns the next frame. payload is valid until the next call of next.
 func (l *link) next() (protocol.Op, []byte, error) {
 	for {
-		op, payload, n, err := protocol.ParseFrame(l.buf[l.start:l.end])
+		op, payload, n, err := protocol.ParseFrameV2(l.buf[l.start:l.end])
 		if err != nil {
 			if bytes.HasPrefix(l.buf[l.start:l.end], []byte("HTTP/")) {
 				return 0, nil, fmt.Errorf("%s responded with HTTP: is that a broker's admin port? The client port is %s by default", l.addr, DefaultPort)
@@ -185,6 +148,14 @@ func (l *link) fill() error {
 	return fmt.Errorf("read from %s: %w", l.addr, err)
 }
 
+// roundTrip sends a request and reads its result, as answer does.
+func (l *link) roundTrip(op protocol.Op, frame []byte) ([]byte, error) {
+	if _, err := l.nc.Write(frame); err != nil {
+		return nil, err
+	}
+	return l.answer(op)
+}
+
 // answer reads frames up to the answer to op, for connections on which nothing else is going on. The result is valid
 // until the next read.
 func (l *link) answer(op protocol.Op) ([]byte, error) {
@@ -212,19 +183,9 @@ func (*otherTopic) Unwrap() []error { return []error{errOtherTopic, ErrUnknownTo
 // checkTopic asks, on a connection on which nothing else is going on yet, whether a topic has the id by which it is known here. Messages
 // carry nothing else. On a broker that was restored from a backup, or was made anew, another topic may have it.
 func (c *Client) checkTopic(l *link, t *Topic) error {
-	defer func(was time.Duration) { l.silence = was }(l.silence)
-	l.silence = min(l.silence, c.cfg.dialTimeout)
-	defer c.doubtFrom(quietLimit, l)()
-	m := protocol.Declare{Topic: []byte(t.Name), Flags: protocol.DeclareFlagLookup}
-	if _, err := l.nc.Write(m.AppendFrame(nil)); err != nil {
-		return fmt.Errorf("look up %q: %w", t.Name, err)
-	}
-	result, err := l.answer(protocol.OpDeclare)
-	if errors.Is(err, ErrUnknownTopic) {
-		return fmt.Errorf("topic %q no longer exists: %w: %w", t.Name, errOtherTopic, err)
-	}
+	result, err := c.lookUpOn(l, t, protocol.DeclareFlagLookup)
 	if err != nil {
-		return fmt.Errorf("look up %q: %w", t.Name, err)
+		return err
 	}
 	var r protocol.DeclareResult
 	if err := r.Decode(result); err != nil {
@@ -239,6 +200,22 @@ func (c *Client) checkTopic(l *link, t *Topic) error {
 			t.Name, r.TopicID, r.Partitions, t.ID, t.Partitions)}
 	}
 	return nil
+}
+
+// lookUpOn sends a DECLARE with flags for a session's topic and returns the result.
+func (c *Client) lookUpOn(l *link, t *Topic, flags uint16) ([]byte, error) {
+	defer func(was time.Duration) { l.silence = was }(l.silence)
+	l.silence = min(l.silence, c.cfg.dialTimeout)
+	defer c.doubtFrom(quietLimit, l)()
+	m := protocol.Declare{Topic: []byte(t.Name), Flags: flags}
+	result, err := l.roundTrip(protocol.OpDeclare, m.AppendFrame(nil))
+	if errors.Is(err, ErrUnknownTopic) {
+		return nil, fmt.Errorf("topic %q no longer exists: %w: %w", t.Name, errOtherTopic, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look up %q: %w", t.Name, err)
+	}
+	return result, nil
 }
 
 // answerTo looks whether a frame is the answer to op. An ERR that answers something else is an error too if it closes the
@@ -256,7 +233,7 @@ func answerTo(op, got protocol.Op, payload []byte) (result []byte, answered bool
 		if err := refusal.Decode(payload); err != nil {
 			return nil, false, err
 		}
-		if refusal.RequestOp == op || !refusal.RequestOp.Valid() || refusal.Code.Closes() {
+		if refusal.RequestOp == op || !refusal.RequestOp.ValidV2() || refusal.Code.Closes() {
 			return nil, false, refusal.Err()
 		}
 	default: // a push that nobody waits for

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -28,6 +29,9 @@ type Message struct {
 	// failed.
 	Redriven bool
 
+	properties rawProperties
+	storedAtMs int64
+
 	consumer       *Consumer
 	part           *assigned
 	deliveryID     uint64
@@ -40,6 +44,12 @@ type Message struct {
 	cut            bool     // it was the end of the connection that ended it, and no ACK has come since
 	prev, next     *Message // in part's list of unfinished messages
 }
+
+// Properties decodes the message's headers, tag, id and producer time. Header values belong to the application, like Key and Value.
+func (m *Message) Properties() Properties { return m.properties.decode() }
+
+// StoredAt returns when the broker stored the message. It is zero if the broker supports only protocol version 1.
+func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 
 // Ack says that the message is done. It is sent with others soon after, without waiting for the broker's answer: should
 // the connection break before, the broker delivers the message again. ErrDeliveryEnded means that it does so anyway, or

@@ -33,6 +33,8 @@ type nodes struct {
 	at     int      // the one in addrs to try first
 	leader string   // named by a node that does not lead; tried before all others
 	former string   // a leader that could not be used and is not in addrs; tried after all others
+
+	cluster [16]byte // the id last reported at one of addrs; zero if none
 }
 
 // parseAddrs reads Dial's address.

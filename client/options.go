@@ -9,6 +9,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -145,6 +146,12 @@ type ProducerOptions struct {
 	// Plain publishes without producer id and sequence: a retry, after a lost connection or a refusal, may then store a message twice, or
 	// behind later ones.
 	Plain bool
+	// Compression compresses each batch; one that would not shrink is sent uncompressed. It needs feature level 2: below that, publishes
+	// fail with protocol.CodeFeatureNotEnabled.
+	Compression Compression
+	// BatchWindow replaces MaxInFlight while the broker accepts batches. It is at least MaxInFlight, which is the default, and at most
+	// 32 768. Raise it to publish small messages faster to a topic with few partitions.
+	BatchWindow int
 }
 
 func (o *ProducerOptions) setDefaults() error {
@@ -163,6 +170,14 @@ func (o *ProducerOptions) setDefaults() error {
 	}
 	if o.MaxInFlight < 1 || o.MaxInFlight > protocol.ProducerWindow {
 		problems = append(problems, fmt.Errorf("option MaxInFlight %d is outside 1..%d", o.MaxInFlight, protocol.ProducerWindow))
+	}
+	if o.BatchWindow == 0 {
+		o.BatchWindow = o.MaxInFlight
+	} else if o.BatchWindow < o.MaxInFlight || o.BatchWindow > maxPublishes {
+		problems = append(problems, fmt.Errorf("option BatchWindow %d is outside %d (MaxInFlight)..%d", o.BatchWindow, o.MaxInFlight, maxPublishes))
+	}
+	if !batch.Codec(o.Compression).Valid() {
+		problems = append(problems, fmt.Errorf("unknown compression %d", o.Compression))
 	}
 	if o.MaxBufferedBytes < 1 {
 		problems = append(problems, fmt.Errorf("option MaxBufferedBytes %d is not positive", o.MaxBufferedBytes))

@@ -142,7 +142,7 @@ func (c *Client) otherLeader(l *link, why symptom) string {
 // ask finds out whether a node leads: it then says of a topic that it doesn't exist. One that has lost its majority, and may have been
 // replaced, does not know that. remote is the node's address as the network knows it.
 func (c *Client) ask(addr string, timeout time.Duration) (remote string, err error) {
-	l, err := openLink(c.ctx, &c.cfg, addr, timeout)
+	l, err := c.openLink(c.ctx, addr, timeout)
 	if err != nil {
 		return "", err
 	}
