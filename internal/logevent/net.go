@@ -11,6 +11,7 @@ var (
 	ClientTooSlow           = define("client.slow_consumer", "A connection was closed because the client did not read what the broker sent. Its unacknowledged messages are redelivered.")
 	ClientFrameMemoryFull   = define("client.frame_memory_full", "A connection was closed because partly received frames reached their memory limit. Send fewer large messages at once.")
 	ClientResponsesDropped  = define("client.responses_dropped", "A half-closed connection did not get its last responses, for lack of file descriptors. Its requests may have succeeded.")
+	ClientSendfileFailed    = define("client.sendfile_failed", "A backlog could not be sent from its file, and the connection was closed. If sendfile is unsupported, the broker stops using it; otherwise check the disk.")
 	ClientPollFailed        = define("client.poll_failed", "The broker could not watch a full socket, so that connection will time out. Check kernel memory and fs.epoll.max_user_watches.")
 	ClientLoopError         = define("client.event_loop_error", "The event loop library reported an error, usually about one connection.")
 	WebSocketOriginRefused  = define("client.websocket_origin_refused", "A WebSocket request came from an origin that is not in ws_origins. Add the origin if you trust it.")

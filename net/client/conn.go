@@ -47,7 +47,9 @@ type conn struct {
 	next        uint64 // number of the next request
 	pull        uint64 // number of the last PULL
 	interrupted uint64 // 1 + number of the last PULL that was interrupted
+	v2          bool   // CONNECT has succeeded with protocol version 2
 	part        partial
+	held        heldQueue
 	wheel       wheelEntry
 	kernelQueue int // bytes that the kernel held for the client
 
@@ -378,16 +380,26 @@ func (c *conn) send() (ok, empty, cut bool) {
 			c.later()
 			return true, false, cut
 		}
-		sent, err := writev(c.fd, l.iov)
-		clear(l.iov)
+		var sent int
+		var err error
+		uncopied := &c.srv.sent.borrowed
+		if n > 0 {
+			sent, err = writev(c.fd, l.iov)
+			clear(l.iov)
+			left -= sent
+			l.written += sent
+		} else {
+			uncopied = &c.srv.sent.file
+			if n, sent, err = c.sendFile(); n == 0 {
+				return true, false, cut // the worker posts the connection again
+			}
+		}
 		if err != nil && !wouldBlock(err) {
 			return false, false, cut
 		}
 		if sent > 0 {
-			left -= sent
-			l.written += sent
 			c.progress = l.now
-			l.done = c.taken(sent, l.done[:0])
+			l.done = c.taken(sent, uncopied, l.done[:0])
 		}
 		if sent < n { // the socket is full
 			c.blocked = true
@@ -438,6 +450,7 @@ func (c *conn) copyBorrowed() {
 // release gives back everything when gnet has closed the connection.
 func (c *conn) release() {
 	c.part.drop()
+	c.held.drop()
 	c.writing.Lock() // nobody writes to the descriptor once it may be another file's
 	defer c.writing.Unlock()
 	c.mu.Lock()

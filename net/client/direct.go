@@ -1,6 +1,8 @@
 package client
 
 import (
+	"sync/atomic"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -43,16 +45,18 @@ func (c *conn) tryWrite() bool {
 		return false // the loop meets it again, and does what is to be done
 	}
 	var owners [directIovecs]coord.Releaser
-	c.taken(sent, owners[:0])
+	c.taken(sent, &c.srv.sent.borrowed, owners[:0])
 	return sent == n
 }
 
 // taken takes sent bytes off the queue. The writing mutex is held; done is memory for the owners to release.
-func (c *conn) taken(sent int, done []coord.Releaser) []coord.Releaser {
-	c.srv.bytesOut.Add(uint64(sent))
+// Bytes that were not copied into the queue are counted in uncopied.
+func (c *conn) taken(sent int, uncopied *atomic.Uint64, done []coord.Releaser) []coord.Releaser {
 	writable := false
 	c.mu.Lock()
+	copied := c.out.copied
 	done = c.out.consume(sent, done)
+	copied -= c.out.copied
 	c.count(outboundGrain)
 	left, _ := c.toSend()
 	c.outstanding.Store(int64(left))
@@ -60,6 +64,10 @@ func (c *conn) taken(sent int, done []coord.Releaser) []coord.Releaser {
 		c.above, writable = false, true
 	}
 	c.mu.Unlock()
+	c.srv.sent.copied.Add(uint64(copied))
+	if sent > copied {
+		uncopied.Add(uint64(sent - copied))
+	}
 	for i, owner := range done {
 		owner.Release()
 		done[i] = nil

@@ -20,6 +20,8 @@
 //     last request, though, and still wait for the answers: they leave through a duplicate of the descriptor, within
 //     AnswerGrace, and then the connection closes.
 //
+// Two small pools of workers do what would stall a loop: validating compressed or large batches (held.go) and sendfile (sendfile.go).
+//
 // TLS and WebSocket are not the loops' matter: two goroutines per connection hand the plain bytes on (relay.go, tls.go, websocket.go).
 //
 // # Requests and answers

@@ -36,7 +36,10 @@ func (c *conn) passed(req uint64) {
 
 // queueOf returns the queue for pushed frames, which are of one subscription if they are messages.
 func (c *conn) queueOf(frames []byte) *outQueue {
-	if len(c.early) == 0 || len(frames) < protocol.HeaderSize+2 || frames[protocol.LengthSize] != byte(protocol.OpMsg) {
+	if len(c.early) == 0 || len(frames) < protocol.HeaderSize+2 {
+		return &c.out
+	}
+	if op := protocol.Op(frames[protocol.LengthSize]); op != protocol.OpMsg && op != protocol.OpMsgBatch {
 		return &c.out
 	}
 	id := binary.BigEndian.Uint16(frames[protocol.HeaderSize:])

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -21,7 +22,7 @@ func (c *conn) intake(b []byte) {
 			b = c.resume(b)
 			continue
 		}
-		op, payload, n, err := protocol.ParseFrame(b)
+		op, payload, n, err := c.parseFrame(b)
 		switch {
 		case err != nil:
 			c.refuseFrame(b, err)
@@ -74,7 +75,7 @@ func (c *conn) resume(b []byte) []byte {
 		n := copy(p.head[p.n:], b)
 		p.n += n
 		b = b[n:]
-		op, _, n, err := protocol.ParseFrame(p.head[:p.n])
+		op, _, n, err := c.parseFrame(p.head[:p.n])
 		switch {
 		case err != nil:
 			c.refuseFrame(p.head[:p.n], err)
@@ -190,6 +191,10 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 	switch op {
 	case protocol.OpPub:
 		return c.publish(payload, buf)
+	case protocol.OpPubBatch:
+		return c.publishBatch(payload, buf)
+	case protocol.OpSub:
+		c.subscribe(payload)
 	case protocol.OpConnect:
 		c.connect(payload)
 	case protocol.OpPing:
@@ -203,10 +208,10 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 		}
 	case protocol.OpErr:
 		c.logErr(payload)
-	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice:
+	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords:
 		c.refuse(protocol.CodeMalformedPayload, op, "only the broker sends "+op.String()+": fix the client")
-	case protocol.OpDeclare, protocol.OpSub, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
-		protocol.OpControlAck, protocol.OpCredit:
+	case protocol.OpDeclare, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
+		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch:
 		c.control(op, payload)
 	}
 	return false
@@ -229,19 +234,39 @@ func (c *conn) publish(payload []byte, buf *frameBuf) (kept bool) {
 		return false
 	}
 	req := c.request()
-	large := buf != nil && len(buf.b) >= ownedFrameMin
-	if c.pending() > c.srv.opts.MaxPending || large && !buf.own() {
+	own, ok := c.admitPublish(buf)
+	switch {
+	case !ok:
 		c.completeBusy(req)
-		return false
+	case c.held.active():
+		c.hold(req, protocol.OpPub, payload, own, false)
+	default:
+		c.announce()
+		l.submitted = true
+		c.submitPub(req, own)
 	}
-	c.announce()
-	l.submitted = true
-	if large {
-		l.ingress.PublishOwned(c, req, &l.pub, buf)
-		return true
+	return own != nil
+}
+
+// admitPublish reports whether the connection may have another publish in flight. own is buf if that is large enough to be handed over.
+func (c *conn) admitPublish(buf *frameBuf) (own coord.Releaser, ok bool) {
+	ok = c.pending() <= c.srv.opts.MaxPending
+	if !ok || buf == nil || len(buf.b) < ownedFrameMin {
+		return nil, ok
 	}
-	l.ingress.Publish(c, req, &l.pub)
-	return false
+	if !buf.own() {
+		return nil, false
+	}
+	return buf, true
+}
+
+// submitPub gives the engine the PUB that the loop has decoded.
+func (c *conn) submitPub(req uint64, own coord.Releaser) {
+	if l := c.loop; own != nil {
+		l.ingress.PublishOwned(c, req, &l.pub, own)
+	} else {
+		l.ingress.Publish(c, req, &l.pub)
+	}
 }
 
 // control hands any other request on.
@@ -255,6 +280,10 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	req := c.request()
 	if op == protocol.OpPull {
 		c.pulled, c.pull = true, req
+	}
+	if c.held.active() {
+		c.hold(req, op, payload, nil, false)
+		return
 	}
 	c.announce()
 	c.loop.submitted = true
@@ -275,6 +304,10 @@ func (c *conn) interruptPulls() {
 		return
 	}
 	c.interrupted = c.pull + 1
+	if c.held.active() {
+		c.held.last.interrupt = true
+		return
+	}
 	c.loop.submitted = true
 	c.loop.ingress.Interrupt(c)
 }
@@ -307,7 +340,7 @@ func (c *conn) connect(payload []byte) {
 		c.refuse(protocol.CodeMalformedPayload, protocol.OpConnect, "duplicate CONNECT: send it only once")
 		return
 	}
-	if len(payload) > 0 && payload[0] != protocol.WireVersion { // another version's payload may look different
+	if len(payload) > 0 && !c.srv.speaks(payload[0]) { // another version's payload may look different
 		c.refuse(protocol.CodeUnsupportedVersion, protocol.OpConnect, "")
 		return
 	}
@@ -323,9 +356,9 @@ func (c *conn) connect(payload []byte) {
 		c.until = c.loop.now + c.srv.opts.AuthDelay
 		return
 	}
-	c.phase = phaseOpen
+	c.phase, c.v2 = phaseOpen, m.Version == protocol.WireVersion2
 	c.direct.Store(true)
-	c.Complete(c.request(), connected)
+	c.Complete(c.request(), c.greeting())
 }
 
 // authentic compares the token's digest with all configured ones, in time that depends on their number only.

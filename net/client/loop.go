@@ -25,16 +25,18 @@ type loop struct {
 
 	// Of the loop.
 	ingress   Ingress
-	submitted bool // ingress holds something
+	batches   BatchIngress // ingress, if it takes batches
+	submitted bool         // ingress holds something
 	now       time.Duration
 	wheel     wheel
 	ticked    time.Duration // when the timers were looked at last
 	late      bool          // it was too late then, see tick
 	conns     int
-	written   int              // bytes since the last readable event, which proves a poll
-	pub       protocol.Pub     // the PUB in hand
-	iov       []unix.Iovec     // of one writev
-	done      []coord.Releaser // owners of what it sent
+	written   int               // bytes since the last readable event, which proves a poll
+	pub       protocol.Pub      // the PUB in hand
+	pubBatch  protocol.PubBatch // the PUB_BATCH in hand
+	iov       []unix.Iovec      // of one writev
+	done      []coord.Releaser  // owners of what it sent
 	spare     []*conn
 	stopping  bool
 
@@ -56,6 +58,7 @@ func newLoop(s *Server, gl gnet.EventLoop) *loop {
 		now:     s.now(),
 		iov:     make([]unix.Iovec, 0, maxIovecs),
 	}
+	l.batches, _ = l.ingress.(BatchIngress)
 	l.wheel.tick = s.tick
 	l.wheel.current, l.ticked = int64(l.now/s.tick), l.now
 	return l
@@ -222,8 +225,13 @@ func (l *loop) traffic(c *conn, b []byte) gnet.Action {
 	return gnet.None
 }
 
-// settle writes what c has to send and sees to its timers. False: c is to be destroyed.
+// settle submits what the validators have finished, writes what c has to send and sees to its timers. False: c is to be destroyed.
 func (l *loop) settle(c *conn) bool {
+	if c.held.active() {
+		if c.submitHeld(); l.submitted {
+			l.flush()
+		}
+	}
 	if !c.write() {
 		return false
 	}

@@ -91,7 +91,7 @@ type Options struct {
 	// that would exceed it is closed with 0x4001.
 	PartialBytes int64
 	// OwnedBytes bounds the memory of large frames that the engine has not released yet, default 512 MiB. A PUB that
-	// would exceed it gets 0x4001.
+	// would exceed it gets 0x4001. Requests that wait for the validation of a batch count too.
 	OwnedBytes int64
 
 	// Logger defaults to slog.Default().

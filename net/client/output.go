@@ -35,11 +35,12 @@ func (b *block) free() {
 	}
 }
 
-// segment is a run of bytes to send: copied into a block, or lying in memory of an owner.
+// segment is a run of bytes to send: copied into a block, lying in memory of an owner, or in a file.
 type segment struct {
-	b     []byte // what is left of it
-	block *block
-	owner coord.Releaser
+	b      []byte // what is left of it
+	block  *block
+	owner  coord.Releaser
+	inFile int // what is left of a file range; b is then empty and owner a *fileSend
 }
 
 // outQueue is what a connection has to send, in order. The connection's mutex guards it, but the bytes that gather
@@ -86,6 +87,21 @@ func (q *outQueue) own(b []byte, owner coord.Releaser) {
 	q.push(segment{b: b, owner: owner})
 }
 
+// file appends n bytes that f sends.
+func (q *outQueue) file(f *fileSend, n int) {
+	q.bytes += n
+	q.push(segment{owner: f, inFile: n})
+}
+
+// frontFile returns the first file range, which must exist, and how much is left of it.
+func (q *outQueue) frontFile() (*fileSend, int) {
+	i := q.head
+	for q.segs[i].inFile == 0 {
+		i++
+	}
+	return q.segs[i].owner.(*fileSend), q.segs[i].inFile
+}
+
 func (q *outQueue) push(s segment) {
 	if q.head > 0 && len(q.segs) == cap(q.segs) {
 		n := copy(q.segs, q.segs[q.head:])
@@ -96,11 +112,11 @@ func (q *outQueue) push(s segment) {
 }
 
 // gather fills iov with the first segments of the queue, up to the one that reaches limit bytes, and returns what it
-// filled and its bytes.
+// filled and its bytes. It stops at a file range.
 func (q *outQueue) gather(iov []unix.Iovec, limit int) ([]unix.Iovec, int) {
 	iov = iov[:0]
 	total := 0
-	for i := q.head; i < len(q.segs) && len(iov) < cap(iov) && total < limit; i++ {
+	for i := q.head; i < len(q.segs) && len(iov) < cap(iov) && total < limit && q.segs[i].inFile == 0; i++ {
 		b := q.segs[i].b
 		if len(b) == 0 {
 			continue
@@ -120,6 +136,10 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 	q.passed += uint64(n)
 	for q.head < len(q.segs) {
 		s := &q.segs[q.head]
+		if n < s.inFile {
+			s.inFile -= n
+			break
+		}
 		if n < len(s.b) {
 			s.b = s.b[n:]
 			if s.block != nil {
@@ -127,7 +147,7 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 			}
 			break
 		}
-		n -= len(s.b)
+		n -= len(s.b) + s.inFile
 		if s.block != nil {
 			q.copied -= len(s.b)
 			s.block.free()
@@ -156,7 +176,7 @@ func (q *outQueue) borrowedUpTo(limit int, list []borrowed) []borrowed {
 	room := limit - q.copied
 	for i := q.head; i < len(q.segs); i++ {
 		s := &q.segs[i]
-		if s.owner == nil {
+		if s.owner == nil || s.inFile > 0 {
 			continue
 		}
 		if room -= len(s.b); room < 0 {

@@ -43,6 +43,9 @@ type Server struct {
 	stopOnce sync.Once
 	stopErr  error
 
+	validators, fileSenders workers
+	noSendfile              atomic.Bool
+
 	mu    sync.Mutex
 	loops []*loop
 
@@ -54,9 +57,10 @@ type Server struct {
 	tlsFailures  atomic.Uint64
 	slowClosed   atomic.Uint64
 	busy         atomic.Uint64
+	badBatches   atomic.Uint64
 	bytesIn      atomic.Uint64
-	bytesOut     atomic.Uint64
-	outbound     atomic.Int64 // copied bytes that connections have not taken yet
+	sent         struct{ copied, borrowed, file atomic.Uint64 } // bytes
+	outbound     atomic.Int64                                   // copied bytes that connections have not taken yet
 
 	lastWarn   atomic.Int64 // time of the last warning about a client, on the server's clock
 	suppressed atomic.Uint64
@@ -75,6 +79,11 @@ type Stats struct {
 	BytesOut     uint64
 	PartialBytes int64 // memory of incomplete frames
 	OwnedBytes   int64 // memory of large frames in the engine's hands
+
+	// BytesOut is the sum of these: bytes copied into a connection's queue, sent from the engine's memory, and sent from a file.
+	CopiedBytes, BorrowedBytes, SendfileBytes uint64
+	// BadBatches failed validation.
+	BadBatches uint64
 }
 
 // New checks the options and returns a server that does not listen yet.
@@ -128,6 +137,8 @@ func (s *Server) Start(ctx context.Context) error {
 		s.bells.close()
 		return errors.Join(err, listener.Close(), engine.Stop(), s.poller.stop())
 	}
+	s.validators.start(validators*s.opts.Loops, "validate")
+	s.fileSenders.start(fileSenders*s.opts.Loops, "sendfile")
 	s.accepts.Add(1)
 	go s.accept()
 	s.ticks.Add(1)
@@ -140,6 +151,7 @@ func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
 // Stats returns the current counters. Any goroutine.
 func (s *Server) Stats() Stats {
+	copied, borrowed, file := s.sent.copied.Load(), s.sent.borrowed.Load(), s.sent.file.Load()
 	return Stats{
 		Connections:  s.connections.Load(),
 		Accepted:     s.accepted.Load(),
@@ -149,9 +161,11 @@ func (s *Server) Stats() Stats {
 		SlowClosed:   s.slowClosed.Load(),
 		Busy:         s.busy.Load(),
 		BytesIn:      s.bytesIn.Load(),
-		BytesOut:     s.bytesOut.Load(),
+		BytesOut:     copied + borrowed + file,
 		PartialBytes: s.frames.partial.used.Load() + s.frames.stranger.used.Load(),
 		OwnedBytes:   s.frames.owned.used.Load(),
+
+		CopiedBytes: copied, BorrowedBytes: borrowed, SendfileBytes: file, BadBatches: s.badBatches.Load(),
 	}
 }
 
@@ -189,6 +203,8 @@ func (s *Server) shutdown(ctx context.Context) error {
 	s.eachLoop((*loop).detach)
 	errs = append(errs, s.engine.Stop())
 	s.eachLoop((*loop).destroyKept) // the loops have ended
+	s.validators.stop()
+	s.fileSenders.stop()
 	s.bells.close()
 	errs = append(errs, s.poller.stop())
 	return errors.Join(errs...)

@@ -1,0 +1,177 @@
+package client
+
+import (
+	"cmp"
+	"sync"
+	"sync/atomic"
+
+	"github.com/valyala/bytebufferpool"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// validators is the number of batch validation workers per event loop.
+	validators = 2
+	// maxValidating bounds one connection's batches at the validators, so that a deep pipeline cannot starve other connections.
+	maxValidating = 8
+	// heldCost is what a held request counts against Options.OwnedBytes besides its payload.
+	heldCost = 128
+)
+
+// heldQueue keeps a connection's requests in order while workers validate its batches: whatever follows such a batch waits here, and the
+// engine gets it all in the order of arrival. It belongs to the loop.
+type heldQueue struct {
+	first, last *heldRequest
+	unstarted   *heldRequest // the first one that startValidation has not passed
+	validating  int
+}
+
+func (q *heldQueue) active() bool { return q.first != nil }
+
+// heldRequest is a request that has its number but has not reached the engine.
+type heldRequest struct {
+	next      *heldRequest
+	conn      *conn
+	req       uint64
+	op        protocol.Op
+	unchecked bool // a batch for the validators
+	interrupt bool // the connection's PULLs are to be interrupted after this request
+
+	// payload lies in frame if the request arrived in a large buffer of its own, and otherwise in clone.
+	payload []byte
+	frame   coord.Releaser
+	clone   *bytebufferpool.ByteBuffer
+
+	// refs counts the queue, or the engine after it, and a validator. The validator sets err, then checked.
+	refs    atomic.Int32
+	err     error
+	checked atomic.Bool
+}
+
+var (
+	heldRequests = sync.Pool{New: func() any { return new(heldRequest) }}
+	// Small requests have their own pool, or each might pin a buffer that was sized for a batch.
+	smallClones, largeClones bytebufferpool.Pool
+)
+
+func clonePool(size int) *bytebufferpool.Pool {
+	if size <= smallBlock {
+		return &smallClones
+	}
+	return &largeClones
+}
+
+// hold queues a request. frame, which owns payload, is handed over; if it is nil, payload is copied.
+func (c *conn) hold(req uint64, op protocol.Op, payload []byte, frame coord.Releaser, unchecked bool) {
+	var clone *bytebufferpool.ByteBuffer
+	if frame == nil {
+		clone = clonePool(len(payload)).Get()
+		clone.Set(payload)
+		if payload = clone.B; !c.srv.frames.owned.take(int64(cap(payload)) + heldCost) {
+			clonePool(len(payload)).Put(clone)
+			c.completeOverloaded(req, op)
+			return
+		}
+	}
+	h := heldRequests.Get().(*heldRequest)
+	h.conn, h.req, h.op, h.unchecked, h.payload, h.frame, h.clone = c, req, op, unchecked, payload, frame, clone
+	h.refs.Store(1)
+	q := &c.held
+	if q.active() {
+		q.last.next = h
+	} else {
+		q.first = h
+	}
+	q.last, q.unstarted = h, cmp.Or(q.unstarted, h)
+	c.startValidation()
+}
+
+func (c *conn) startValidation() {
+	for q := &c.held; q.unstarted != nil && q.validating < maxValidating; q.unstarted = q.unstarted.next {
+		if h := q.unstarted; h.unchecked {
+			q.validating++
+			h.refs.Add(1)
+			c.srv.validators.submit(h)
+		}
+	}
+}
+
+// run implements task.
+func (h *heldRequest) run() {
+	if h.refs.Load() > 1 { // otherwise the connection has closed
+		h.err = validateBatch(h.payload)
+		h.checked.Store(true)
+		h.conn.later()
+	}
+	h.Release()
+}
+
+// Release implements coord.Releaser.
+func (h *heldRequest) Release() {
+	if h.refs.Add(-1) > 0 {
+		return
+	}
+	if h.frame != nil {
+		h.frame.Release()
+	} else {
+		h.conn.srv.frames.owned.used.Add(-int64(cap(h.payload)) - heldCost)
+		clonePool(len(h.payload)).Put(h.clone)
+	}
+	*h = heldRequest{}
+	heldRequests.Put(h)
+}
+
+// submitHeld hands the engine every request before the first batch that is still being validated.
+func (c *conn) submitHeld() {
+	q := &c.held
+	for h := q.first; h != nil && (!h.unchecked || h.checked.Load()); h = q.first {
+		if q.first = h.next; h.unchecked {
+			q.validating--
+			c.startValidation()
+		}
+		interrupt := h.interrupt
+		c.announce()
+		c.loop.submitted = true
+		if !h.submit() {
+			h.Release()
+		}
+		if interrupt {
+			c.loop.ingress.Interrupt(c)
+		}
+	}
+}
+
+// submit reports whether it handed h over to the engine. The payload of a publish was decoded on arrival, so decoding cannot fail here.
+func (h *heldRequest) submit() (kept bool) {
+	c, l := h.conn, h.conn.loop
+	var own coord.Releaser
+	if len(h.payload) >= ownedFrameMin {
+		own = h
+	}
+	switch {
+	case h.err != nil:
+		c.rejectBatch(h.req, h.err)
+		return false
+	case h.op == protocol.OpPubBatch:
+		_ = l.pubBatch.Decode(h.payload)
+		l.batches.PublishBatch(c, h.req, &l.pubBatch, own)
+	case h.op == protocol.OpPub:
+		_ = l.pub.Decode(h.payload)
+		c.submitPub(h.req, own)
+	default:
+		l.ingress.Request(c, h.req, h.op, h.payload)
+		return false
+	}
+	return own != nil
+}
+
+// drop discards the requests of a closed connection.
+func (q *heldQueue) drop() {
+	for h := q.first; h != nil; h = q.first {
+		q.first = h.next
+		h.Release()
+	}
+	*q = heldQueue{}
+}

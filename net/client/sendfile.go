@@ -1,0 +1,125 @@
+package client
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+const (
+	// fileSenders is the number of sendfile workers per event loop. Each holds one descriptor while it sends.
+	fileSenders = 2
+	// fileTurnBytes is how much a worker sends to one connection before it turns to the next.
+	fileTurnBytes = 4 << 20
+)
+
+// fileSend is a range of a file in a connection's output. sendfile blocks when the page cache misses, so a worker sends it, one turn at a time,
+// and the loop accounts for each turn as it does for a writev.
+type fileSend struct {
+	conn  *conn
+	fd    int
+	end   int64 // offset after the range
+	owner coord.Releaser
+	// refs counts the queue and a turn in progress. The connection may close during a turn, and fd must outlive that.
+	refs atomic.Int32
+
+	// The loop sets asked to start a turn. The worker sets sent and err, then finished.
+	offset      int64
+	asked, sent int
+	err         error
+	finished    atomic.Bool
+}
+
+// SendsFiles reports whether PushFile saves a copy: TLS and WebSocket need the bytes in user space.
+func (c *conn) SendsFiles() bool { return c.outer == nil && !c.srv.noSendfile.Load() }
+
+// PushFile queues a copy of head, followed by n bytes of file fd from offset off. fd must stay open until owner is released.
+func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser) {
+	f := &fileSend{conn: c, fd: fd, end: off + n, owner: owner}
+	f.refs.Store(1)
+	c.mu.Lock()
+	gone := c.closed || c.cut
+	if !gone {
+		q := c.queueOf(head)
+		q.copyIn(head)
+		q.file(f, int(n))
+		c.account()
+	}
+	c.mu.Unlock()
+	if gone {
+		f.Release()
+	}
+}
+
+// Release implements coord.Releaser.
+func (f *fileSend) Release() {
+	if f.refs.Add(-1) == 0 {
+		f.owner.Release()
+	}
+}
+
+// sendFile advances the file at the front of the output. It returns the result of a finished turn, or asked == 0 while a turn is in progress.
+// It runs on the loop.
+func (c *conn) sendFile() (asked, sent int, err error) {
+	c.mu.Lock()
+	f, left := c.out.frontFile()
+	c.mu.Unlock()
+	switch {
+	case f.asked == 0:
+		f.offset, f.asked = f.end-int64(left), min(left, fileTurnBytes)
+		f.refs.Add(1)
+		c.srv.fileSenders.submit(f)
+	case f.finished.Swap(false):
+		asked, f.asked = f.asked, 0
+		return asked, f.sent, f.err
+	}
+	return 0, 0, nil
+}
+
+// run implements task.
+func (f *fileSend) run() {
+	sent, err := f.turn()
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
+		f.conn.srv.noSendfile.Store(true) // the file system or a sandbox rules it out; the client's retry is served from memory
+	}
+	if err != nil && !wouldBlock(err) && !errors.Is(err, unix.EPIPE) && !errors.Is(err, unix.ECONNRESET) {
+		f.conn.srv.warn(logevent.ClientSendfileFailed, "connection closed: sendfile failed", slog.String("remote", f.conn.addr), slog.Any("error", err))
+	}
+	f.sent, f.err = max(sent, 0), err
+	f.finished.Store(true)
+	f.conn.later()
+	f.Release()
+}
+
+func (f *fileSend) turn() (int, error) {
+	socket, err := f.conn.duplicate()
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(socket) //nolint:errcheck // the connection's own descriptor reports its errors
+	for {
+		n, err := unix.Sendfile(socket, f.fd, &f.offset, f.asked)
+		if n == 0 && err == nil {
+			return 0, io.ErrUnexpectedEOF
+		}
+		if !errors.Is(err, unix.EINTR) {
+			return n, err
+		}
+	}
+}
+
+// duplicate returns a second descriptor of the socket, so that the loop can close the first without waiting for the disk.
+func (c *conn) duplicate() (int, error) {
+	c.writing.Lock() // release and keepWriting hold it when they change closed and fd
+	defer c.writing.Unlock()
+	if c.closed {
+		return -1, unix.EPIPE
+	}
+	return unix.FcntlInt(uintptr(c.fd), unix.F_DUPFD_CLOEXEC, 0)
+}

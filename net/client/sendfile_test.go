@@ -1,0 +1,92 @@
+package client
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"os"
+	"sync/atomic"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// fileRig is a connection and a file of random bytes. It counts the ranges that are released.
+type fileRig struct {
+	*peer
+	server   *Server
+	out      *conn
+	fd       int
+	data     []byte
+	released atomic.Int64
+}
+
+func (r *fileRig) Release() { r.released.Add(1) }
+
+func newFileRig(t *testing.T, size int) *fileRig {
+	r := &fileRig{data: make([]byte, size)}
+	rand.NewChaCha8([32]byte{}).Read(r.data)
+	f, err := os.CreateTemp(t.TempDir(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	f.Write(r.data)
+	e := holdHeartbeats(newFakeEngine(1))
+	r.server = serve(t, e, nil)
+	p, c := subscriber(t, r.server, e)
+	r.peer, r.out, r.fd = p, c.(*conn), int(f.Fd())
+	return r
+}
+
+func (r *fileRig) push(off, n int) {
+	r.out.PushFile(new(protocol.Records).AppendHeader(nil, n), r.fd, int64(off), int64(n), r)
+	r.out.Flush()
+}
+
+func TestSendfile_RangesArriveInOrderAmongOtherFrames(t *testing.T) {
+	r := newFileRig(t, 10<<20)
+	between := msgFrame(1, 100)
+	sizes := []int{1, 9 << 20, 0, 70_000} // the second fills the socket and takes several turns
+	for off, n := range sizes {
+		r.push(off, n)
+		r.out.PushOwned(between, r)
+	}
+	r.out.Flush()
+	for off, n := range sizes {
+		if frame, err := r.next(); err != nil || !bytes.Equal(frame[protocol.RecordsHeaderLen:], r.data[off:off+n]) {
+			t.Fatalf("the range of %d bytes differs (%v)", n, err)
+		}
+		r.expect(between)
+	}
+	eventually(t, "all owners are released", func() bool { return r.released.Load() == 8 })
+	if st := r.server.Stats(); st.SendfileBytes != 1+9<<20+70_000 || st.BorrowedBytes != uint64(4*len(between)) || r.out.Outstanding() != 0 {
+		t.Errorf("%+v, %d bytes outstanding", st, r.out.Outstanding())
+	}
+}
+
+func TestSendfile_TheFileOutlivesAConnectionThatClosesDuringATurn(t *testing.T) {
+	r := newFileRig(t, 1000)
+	resume := occupy(t, &r.server.fileSenders, fileSenders)
+	r.push(0, 1000)
+	r.r.Peek(protocol.RecordsHeaderLen)
+	r.tcp().SetLinger(0)
+	r.conn.Close()
+	eventually(t, "the loop closes the connection without the worker", func() bool { return r.server.Stats().Connections == 0 })
+	if r.released.Load() != 0 {
+		t.Error("the file was released while a worker had it")
+	}
+	resume()
+	r.push(0, 1000)
+	eventually(t, "both ranges are released", func() bool { return r.released.Load() == 2 })
+}
+
+func TestSendfile_ATruncatedFileEndsTheConnection(t *testing.T) {
+	r := newFileRig(t, 1000)
+	r.push(500, 1000)
+	if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("got %v", err)
+	}
+	eventually(t, "the range is released", func() bool { return r.released.Load() == 1 })
+}

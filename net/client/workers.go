@@ -1,0 +1,64 @@
+package client
+
+import (
+	"context"
+	"runtime/pprof"
+	"sync"
+)
+
+// task is work that is too slow for an event loop.
+type task interface{ run() }
+
+// workers runs tasks in order of arrival on a fixed number of goroutines. Each connection limits how many tasks it queues, so submit never
+// blocks or refuses.
+type workers struct {
+	mu      sync.Mutex
+	changed sync.Cond
+	queue   []task
+	stopped bool
+	running sync.WaitGroup
+}
+
+// start starts n goroutines. role labels them in profiles.
+func (w *workers) start(n int, role string) {
+	w.changed.L = &w.mu
+	for range n {
+		w.running.Go(func() {
+			pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
+			for t := w.next(); t != nil; t = w.next() {
+				t.run()
+			}
+		})
+	}
+}
+
+func (w *workers) submit(t task) {
+	w.mu.Lock()
+	w.queue = append(w.queue, t)
+	w.mu.Unlock()
+	w.changed.Signal()
+}
+
+// next waits for a task. It returns nil when the workers are stopped and none is left.
+func (w *workers) next() task {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for len(w.queue) == 0 {
+		if w.stopped {
+			return nil
+		}
+		w.changed.Wait()
+	}
+	t := w.queue[0]
+	w.queue[0], w.queue = nil, w.queue[1:]
+	return t
+}
+
+// stop returns when all submitted tasks have run.
+func (w *workers) stop() {
+	w.mu.Lock()
+	w.stopped = true
+	w.mu.Unlock()
+	w.changed.Broadcast()
+	w.running.Wait()
+}
