@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -70,6 +71,7 @@ type Config struct {
 	// ScrubBytesPerSecond is how fast each shard reads its full segments in the background; 0: not at all.
 	ScrubBytesPerSecond int64
 	MemoryBytes         int64
+	TailBytes           int64
 
 	// accessUnknown: what the file says about who may reach the client port was not understood.
 	accessUnknown bool
@@ -115,7 +117,7 @@ func Default() Config {
 		FollowerSoftGapBytes:    replica.DefaultSoftGapBytes,
 		FollowerHardGapMs:       replica.DefaultHardGap.Milliseconds(),
 		IOBackend:               e.IOBackend,
-		EventLoops:              1,
+		EventLoops:              thisHost.eventLoops(),
 		CPULatencyUs:            systemLatency,
 		JournalFileBytes:        e.JournalFileBytes,
 		JournalMaxFiles:         e.JournalMaxFiles,
@@ -208,7 +210,7 @@ func (c *Config) engineOptions(log *slog.Logger) engine.Options {
 	o.JournalMaxFiles = c.JournalMaxFiles
 	o.ScrubBytes = c.ScrubBytesPerSecond
 	o.MemoryBytes = c.MemoryBytes
-	o.TailBytes = min(o.TailBytes, c.MemoryBytes/4)
+	o.TailBytes = cmp.Or(c.TailBytes, thisHost.tailBytes(c))
 	o.MaxOpenFiles = segmentShare(fileLimit())
 	o.PartitionDefaultCount = c.PartitionDefaultCount
 	o.DeliveryMaxAttempts = c.DeliveryMaxAttempts

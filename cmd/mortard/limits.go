@@ -17,10 +17,10 @@ const (
 	// processFiles covers the standard streams, the runtime, the directory lock, listeners, the 16 connections that may be in the middle of a
 	// refusal, and an allowance of 16 for admin requests.
 	processFiles = 48
-	// loopFiles covers an event loop's poller and wake-up descriptors.
-	loopFiles = 4
-	// shardFiles covers, besides the journal files, a shard's rings, its checkpoint, and the files that its reads and writes are opening.
-	shardFiles = 64
+	// loopFiles covers an event loop's poller and wake-up descriptors, and its sendfile workers.
+	loopFiles = 6
+	// shardFiles covers, besides the journal files, a shard's rings, its checkpoint, 16 sendfile ranges, and the files that its reads and writes are opening.
+	shardFiles = 80
 	// peerFiles covers the node's state files, six lanes and 64 handshakes in progress.
 	peerFiles = 80
 )
@@ -63,16 +63,13 @@ func fileLimit() int {
 	return int(min(limit.Cur, maxFileLimit))
 }
 
-// cores is the runtime's own choice of GOMAXPROCS.
-var cores = runtime.GOMAXPROCS(0)
-
 // setProcs gives the scheduler a processor for each goroutine that spends its life in a system call: a shard, its store,
 // and the coordinator. With as many processors as cores they compete for them each time a call returns, and the scheduler's monitor
 // has to take processors away from blocked threads; measured on 2 cores, that is a third of the CPU time of a lone
 // publish. A GOMAXPROCS in the environment is left as it is.
 func setProcs(shards int) {
 	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(cores + 2*max(shards, 1) + 1)
+		runtime.GOMAXPROCS(thisHost.cores + 2*max(shards, 1) + 1)
 	}
 }
 
@@ -107,7 +104,7 @@ func (b *broker) tryFit(srv *client.Server) bool {
 	setProcs(shards)
 	budget := b.config.fileBudget(limit, shards)
 	connections := srv.SetDescriptorBudget(budget.clients)
-	b.log.Info("resources assigned", logevent.BrokerResources.Attr(), "shards", shards, "gomaxprocs", runtime.GOMAXPROCS(0),
+	b.log.Info("resources assigned", logevent.BrokerResources.Attr(), "shards", shards, "event_loops", b.config.EventLoops, "gomaxprocs", runtime.GOMAXPROCS(0),
 		"file_limit", limit, "reserved_files", budget.reserved, "segment_files", budget.segments, "max_connections", connections)
 	if budget.total() > limit {
 		b.log.Warn("the open-file limit is too low; raise it with ulimit -n or LimitNOFILE", logevent.BrokerFileLimitLow.Attr(),

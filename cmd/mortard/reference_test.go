@@ -33,7 +33,9 @@ func TestReferenceConfig(t *testing.T) {
 	table := doctest.Header("Key", "Default", "Values", "Meaning")
 	for _, s := range settings {
 		value := display(s.field(&defaults))
-		if value != "none" {
+		if s.key == "event_loops" {
+			value = "by cores"
+		} else if value != "none" {
 			value = code(strings.ReplaceAll(value, ",", ", "))
 		}
 		table += doctest.Row(code(s.key), value, s.values, sentence(s.help))

@@ -196,7 +196,11 @@ func (b *broker) open(ctx context.Context) (client.Handler, error) {
 		b.source.node.Store(b.node)
 		return *b.node, nil
 	}
-	if b.engine, err = engine.Open(b.config.engineOptions(b.log)); err != nil {
+	o := b.config.engineOptions(b.log)
+	if o.Shards == 0 && b.lock.holdsNothing() {
+		o.Shards = thisHost.newShards(b.config, freeDisk(o.DataDir))
+	}
+	if b.engine, err = engine.Open(o); err != nil {
 		return nil, fmt.Errorf("opening %s: %w", b.config.DataDir, err)
 	}
 	b.source.engine.Store(b.engine)

@@ -77,11 +77,11 @@ var settings = []setting{
 	{"dlq_retention_ms", "1s to 36500d, or 0", func(c *Config) any { return &c.DLQRetentionMs },
 		"retention of dead-letter topics that set none; 0 keeps their messages forever"},
 	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },
-		"number of journals, fixed when the data directory is created; 0 uses the existing number, or 1. In a new cluster the node with the lowest id decides"},
+		"number of journals, fixed when the data directory is created; 0 keeps the existing number, and gives a new standalone broker one for every four cores, as far as memory, disk and descriptors allow. A new cluster takes the setting of its lowest node id, or 1"},
 	{"io_backend", "auto, uring or pread", func(c *Config) any { return &c.IOBackend },
 		"disk I/O interface; auto falls back to pread where io_uring is unavailable, while uring refuses to start"},
 	{"event_loops", "1 to 256", func(c *Config) any { return &c.EventLoops },
-		"event loops of the client port; more than one helps only above two cores"},
+		"event loops of the client port; by default one for every three cores, at most 16"},
 	{"cpu_latency_us", "-1 to 1s", func(c *Config) any { return &c.CPULatencyUs },
 		"maximum CPU wake-up latency while the broker is busy; 0 keeps CPUs from sleeping, -1 keeps the system's setting"},
 	{"journal_file_bytes", "2MiB to 1GiB, in multiples of 4KiB", func(c *Config) any { return &c.JournalFileBytes },
@@ -92,6 +92,8 @@ var settings = []setting{
 		"rate at which each shard reads full segments in the background to detect corruption; 0 disables scrubbing"},
 	{"memory_bytes", "at least 96MiB", func(c *Config) any { return &c.MemoryBytes },
 		"maximum off-heap memory per shard"},
+	{"tail_bytes", "at least 1MiB and at most half of memory_bytes, or 0", func(c *Config) any { return &c.TailBytes },
+		"cache of recent messages for consumers; 0 uses 1/32 of the host's or cgroup's memory, up to a quarter of memory_bytes"},
 }
 
 func flagOf(key string) string      { return strings.ReplaceAll(key, "_", "-") }

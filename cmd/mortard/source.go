@@ -102,7 +102,15 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 }
 
 func networkCounters(n *client.Stats) []admin.Counter {
+	sent := func(path string, bytes uint64) admin.Counter {
+		return admin.Counter{
+			Name: "mortarmq_network_path_bytes_total", Path: path, Value: float64(bytes),
+			Help: "Bytes sent to clients, by path: copied (into the connection's queue), borrowed (from the engine's memory) or sendfile. TLS and WebSocket copy once more.",
+		}
+	}
 	return []admin.Counter{
+		sent("copied", n.CopiedBytes), sent("borrowed", n.BorrowedBytes), sent("sendfile", n.SendfileBytes),
+		{Name: "mortarmq_network_bad_batches_total", Help: "Batches refused because they were corrupt, inconsistent or over a limit.", Value: float64(n.BadBatches)},
 		{Name: "mortarmq_network_accepted_total", Help: "Connections accepted.", Value: float64(n.Accepted)},
 		{Name: "mortarmq_network_rejected_total", Help: "Connections refused at the connection limit.", Value: float64(n.Rejected)},
 		{Name: "mortarmq_network_auth_failures_total", Help: "CONNECTs with a wrong token.", Value: float64(n.AuthFailures)},

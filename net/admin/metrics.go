@@ -134,7 +134,7 @@ func (e *emitter) extra(c *Counter) {
 		m.kind = prometheus.GaugeValue
 	}
 	var names, values []string
-	for _, l := range []struct{ name, value string }{{"shard", c.Shard}, {"peer", c.Peer}, {"lane", c.Lane}, {"link", c.Link}} {
+	for _, l := range []struct{ name, value string }{{"shard", c.Shard}, {"peer", c.Peer}, {"lane", c.Lane}, {"link", c.Link}, {"path", c.Path}} {
 		if l.value != "" {
 			names, values = append(names, l.name), append(values, l.value)
 		}

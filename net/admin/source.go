@@ -58,6 +58,8 @@ type Counter struct {
 	Shard, Peer, Lane string
 	// Link is a further label of that kind: a pair of nodes, such as "1-2".
 	Link string
+	// Path is another: the way that bytes took to a socket.
+	Path string
 }
 
 // QuorumState is the value of mortarmq_quorum_state.

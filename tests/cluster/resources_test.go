@@ -41,7 +41,7 @@ func standalone(t *testing.T, binary, dir string, config map[string]any) *harnes
 func TestResources_FollowTheShardsOnDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	one := standalone(t, mortard, t.TempDir(), small)
+	one := standalone(t, mortard, t.TempDir(), with(map[string]any{"shards": 1}))
 	standalone(t, mortard, dir, with(map[string]any{"shards": 4})).Kill()
 	four := standalone(t, mortard, dir, small)
 	if got, want := resource(t, four, "gomaxprocs"), resource(t, one, "gomaxprocs")+6; got != want {
@@ -77,7 +77,7 @@ func TestResources_SegmentFilesLeaveClientsTheirDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Parallel() // not before: a concurrent fork would keep the script open for writing
-	d := standalone(t, limited, dir, small)
+	d := standalone(t, limited, dir, with(map[string]any{"event_loops": 1}))
 	allowed := resource(t, d, "max_connections")
 	r := &rig{t: t}
 	var topic uint16

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"io/fs"
+	"math"
+	"os"
+	"path"
+	"runtime"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// host is what the process may use of its machine. The defaults that depend on size are derived from it.
+type host struct {
+	cores  int
+	memory int64 // bytes
+	files  int
+}
+
+// thisHost is read before the broker changes GOMAXPROCS, whose default follows the CPU affinity and the cgroup's CPU limit.
+var thisHost = host{cores: runtime.GOMAXPROCS(0), memory: min(installedMemory(), memoryLimit(os.DirFS("/"))), files: fileLimit()}
+
+// eventLoops gives the client port a third of the cores; shards and delivery need the rest.
+func (h host) eventLoops() int { return min((h.cores+2)/3, 16) }
+
+// newShards chooses the shards of a new standalone data directory: one for every four cores. Fully grown, they must fit into half of the memory and
+// a quarter of the free disk space, and leave most descriptors to clients.
+func (h host) newShards(c *Config, freeDisk int64) int {
+	byMemory := h.memory / 2 / c.MemoryBytes
+	byDisk := freeDisk / 4 / (c.JournalFileBytes * int64(c.JournalMaxFiles))
+	return max(min((h.cores+3)/4, h.files/1024, int(min(byMemory, byDisk, 16))), 1)
+}
+
+// tailBytes sizes the cache of recent messages, which is part of memory_bytes.
+func (h host) tailBytes(c *Config) int64 { return min(max(h.memory/32, 8<<20), c.MemoryBytes/4) }
+
+func installedMemory() int64 {
+	var info unix.Sysinfo_t
+	if unix.Sysinfo(&info) != nil {
+		return math.MaxInt64
+	}
+	return int64(info.Totalram) * int64(info.Unit)
+}
+
+// freeDisk returns the available bytes of dir's file system, or 0 if they are unknown.
+func freeDisk(dir string) int64 {
+	var st unix.Statfs_t
+	if unix.Statfs(dir, &st) != nil {
+		return 0
+	}
+	return int64(st.Bavail) * st.Bsize
+}
+
+// memoryLimit returns the lowest limit of the process's cgroup (v1 or v2) and its ancestors, or math.MaxInt64. root is the file system.
+func memoryLimit(root fs.FS) int64 {
+	limit := int64(math.MaxInt64)
+	own, _ := fs.ReadFile(root, "proc/self/cgroup")
+	for line := range strings.Lines(string(own)) {
+		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
+		controller, group, _ := strings.Cut(line, ":")
+		file, ok := map[string]string{"": "memory.max", "memory": "memory.limit_in_bytes"}[controller]
+		for group = path.Clean("/" + group); ok; group, ok = path.Dir(group), group != "/" {
+			text, _ := fs.ReadFile(root, path.Join("sys/fs/cgroup", controller, group, file))
+			if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil { // "max" is no limit
+				limit = min(limit, n)
+			}
+		}
+	}
+	return limit
+}

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"math"
+	"testing"
+	"testing/fstest"
+)
+
+func TestHost_DefaultsFollowItsSize(t *testing.T) {
+	const mib, gib = 1 << 20, 1 << 30
+	c := Default()
+	for _, tt := range []struct {
+		host          host
+		disk          int64
+		loops, shards int
+		tail          int64
+	}{
+		{host{1, 128 * mib, 256}, 0, 1, 1, 8 * mib},
+		{host{2, 2 * gib, 65536}, 500 * gib, 1, 1, 64 * mib},
+		{host{4, 16 * gib, 65536}, 500 * gib, 2, 1, 96 * mib},
+		{host{32, 128 * gib, 65536}, 500 * gib, 11, 8, 96 * mib},
+		{host{32, 2 * gib, 65536}, 500 * gib, 11, 2, 64 * mib},
+		{host{32, 128 * gib, 1024}, 500 * gib, 11, 1, 96 * mib},
+		{host{32, 128 * gib, 65536}, 25 * gib, 11, 3, 96 * mib},
+		{host{256, 1024 * gib, 65536}, 500 * gib, 16, 16, 96 * mib},
+	} {
+		h := tt.host
+		if loops, shards, tail := h.eventLoops(), h.newShards(&c, tt.disk), h.tailBytes(&c); loops != tt.loops || shards != tt.shards || tail != tt.tail {
+			t.Errorf("%+v: got %d loops, %d shards, a tail of %d", tt, loops, shards, tail)
+		}
+	}
+}
+
+func TestMemoryLimit_IsTheLowestOfTheCgroups(t *testing.T) {
+	root := fstest.MapFS{
+		"sys/fs/cgroup/pods/memory.max":              {Data: []byte("1000\n")},
+		"sys/fs/cgroup/pods/a/memory.max":            {Data: []byte("max\n")},
+		"sys/fs/cgroup/pods/b/memory.max":            {Data: []byte("500\n")},
+		"sys/fs/cgroup/memory/memory.limit_in_bytes": {Data: []byte("700\n")},
+	}
+	for own, want := range map[string]int64{
+		"": math.MaxInt64, "0::/other\n": math.MaxInt64, "0::/pods/a\n": 1000, "0::/pods/b\n": 500, "5:cpu:/pods/b\n4:memory:/docker/c\n": 700,
+	} {
+		root["proc/self/cgroup"] = &fstest.MapFile{Data: []byte(own)}
+		if got := memoryLimit(root); got != want {
+			t.Errorf("%q: got %d, want %d", own, got, want)
+		}
+	}
+}
