@@ -45,13 +45,18 @@ func (f *Frame) Err() error {
 }
 
 // Dial connects to a broker and sends CONNECT with token.
-func Dial(addr, token string) (*Conn, error) {
+func Dial(addr, token string) (*Conn, error) { return dial(addr, token, protocol.WireVersion) }
+
+// DialV2 is Dial with protocol version 2.
+func DialV2(addr, token string) (*Conn, error) { return dial(addr, token, protocol.WireVersion2) }
+
+func dial(addr, token string, version uint8) (*Conn, error) {
 	nc, err := net.DialTimeout("tcp", addr, dialTimeout)
 	if err != nil {
 		return nil, err
 	}
 	c := NewConn(nc)
-	connect := protocol.Connect{Version: protocol.WireVersion, Token: []byte(token)}
+	connect := protocol.Connect{Version: version, Token: []byte(token)}
 	if _, err := c.Request(protocol.OpConnect, connect.AppendFrame(nil)); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
@@ -112,7 +117,7 @@ func (c *Conn) read() (Frame, error) {
 		}
 		return Frame{}, err
 	}
-	op, payload, _, err := protocol.ParseFrame(c.frame)
+	op, payload, _, err := protocol.ParseFrameV2(c.frame)
 	return Frame{Op: op, Payload: payload}, err
 }
 
@@ -132,7 +137,7 @@ func (c *Conn) Request(op protocol.Op, frame []byte) (result []byte, err error) 
 			return nil, err
 		}
 		switch f.Op {
-		case protocol.OpMsg, protocol.OpNotice:
+		case protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords:
 			c.pushes = append(c.pushes, Frame{Op: f.Op, Payload: append([]byte(nil), f.Payload...)})
 		case protocol.OpOK:
 			var ok protocol.OKFrame
