@@ -684,7 +684,11 @@ func (l engineLog) ProposeLedger(journal int, id uint64, value []byte) error {
 
 func (l engineLog) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {
 	stream := wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}
-	return l.e.shardOf(topic, partition).submitMessage(stream, id, l.e.coord.SourceIncarnation(head), key, head, value)
+	return l.e.shardOf(topic, partition).submitMessage(stream, id, head, &wal.Record{Key: key, Value: value})
+}
+
+func (l engineLog) ProposeRecord(topic, partition uint16, id uint64, rec *wal.Record) error {
+	return l.e.shardOf(topic, partition).submitMessage(partitionStream(topic, partition), id, nil, rec)
 }
 
 // Flush runs on the coordinator's thread; one that was lent to it sees to the shards by itself.

@@ -25,6 +25,7 @@ type proposal struct {
 	value  []byte
 	keyLen int
 	source uint64 // of a dead letter: the incarnation of its source topic
+	flags  uint16 // of a dead letter's record
 }
 
 const (
@@ -53,12 +54,13 @@ func (s *shard) submit(stream wal.StreamID, id uint64, value []byte) error {
 }
 
 // submitMessage queues a message for a partition of a system topic, without waking the shard. Key, head and value are copied.
-func (s *shard) submitMessage(stream wal.StreamID, id, source uint64, key, head, value []byte) error {
+func (s *shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
 	if f := s.failure.Load(); f != nil {
 		return f.err()
 	}
 	p := proposals.Get().(*proposal)
-	p.stream, p.id, p.source, p.keyLen = stream, id, source, len(key)
+	key, value := rec.Key, rec.Value
+	p.stream, p.id, p.source, p.flags, p.keyLen = stream, id, rec.ProducerSeq, rec.Flags, len(key)
 	p.value = slices.Grow(p.value[:0], len(key)+len(head)+len(value))
 	p.value = append(append(append(p.value, key...), head...), value...)
 	return s.queue(p)
@@ -227,7 +229,7 @@ func (s *shard) proposeMessage(p *proposal) bool {
 	}
 	ms := max(s.nowMs, part.lastMs)
 	s.record = wal.Record{
-		Sequence: part.last + 1, ProducerSeq: p.source, TimestampMs: ms, LeaderEpoch: s.epoch,
+		Sequence: part.last + 1, Flags: p.flags, ProducerSeq: p.source, TimestampMs: ms, LeaderEpoch: s.epoch,
 		Key: p.value[:p.keyLen], Value: p.value[p.keyLen:],
 	}
 	if p.keyLen > 0 {

@@ -1,22 +1,25 @@
 package coord
 
-import "time"
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+)
 
 // agenda is a binary heap of things that are due at a time, the earliest first. What does not matter any more stays until
 // its time has come.
-type agenda[T any] []appointment[T]
+type agenda[T any] container.Heap[appointment[T]]
 
 type appointment[T any] struct {
 	at   time.Duration
 	what T
 }
 
+func (a appointment[T]) Before(o appointment[T]) bool { return a.at < o.at }
+func (appointment[T]) Moved(int)                      {}
+
 func (a *agenda[T]) add(at time.Duration, what T) {
-	*a = append(*a, appointment[T]{at, what})
-	s := *a
-	for i := len(s) - 1; i > 0 && s[i].at < s[(i-1)/2].at; i = (i - 1) / 2 {
-		s[i], s[(i-1)/2] = s[(i-1)/2], s[i]
-	}
+	(*container.Heap[appointment[T]])(a).Push(appointment[T]{at, what})
 }
 
 // due takes out the first thing if its time has come.
@@ -25,24 +28,7 @@ func (a *agenda[T]) due(now time.Duration) (what T, ok bool) {
 	if len(s) == 0 || s[0].at > now {
 		return what, false
 	}
-	what = s[0].what
-	last := len(s) - 1
-	s[0], s[last] = s[last], appointment[T]{}
-	s = s[:last]
-	*a = s
-	for i := 0; ; {
-		least := i
-		for _, kid := range [2]int{2*i + 1, 2*i + 2} {
-			if kid < last && s[kid].at < s[least].at {
-				least = kid
-			}
-		}
-		if least == i {
-			return what, true
-		}
-		s[i], s[least] = s[least], s[i]
-		i = least
-	}
+	return (*container.Heap[appointment[T]])(a).Pop().what, true
 }
 
 // next is when the first thing is due, 0 if there is none.

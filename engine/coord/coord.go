@@ -412,7 +412,7 @@ func (c *Coordinator) turn() (next time.Duration, due bool) {
 		next, due = c.delivery.dueFrozen()
 	}
 	c.flush()
-	c.watching.Store(len(c.byHandle) > 0)
+	c.watching.Store(len(c.byHandle) > 0 || c.delivery.fetching())
 	if streaming := c.real < c.streamingUntil; streaming != c.streaming.Load() {
 		c.streaming.Store(streaming)
 	}

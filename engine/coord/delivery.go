@@ -5,8 +5,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -26,8 +29,7 @@ type delivery struct {
 	groups  map[uint16]*groupDelivery
 
 	parts      partitionTable
-	tails      []tail // by journal
-	tailBytes  int64
+	tails      []logread.Tail // by journal
 	tailBudget int64
 	refuseAt   time.Duration // when refuseACKs may walk through all groups again
 
@@ -37,16 +39,21 @@ type delivery struct {
 	stalled    agenda[*reader]
 	saving     agenda[*consumer] // see consumer.saves
 	coldBytes  int64
+	expander   logread.Expander
+	fetcher    logread.Fetcher
 
-	turn       deque[*consumer] // those that may be sent something
-	waiting    pullHeap
+	turn       container.Deque[*consumer] // those that may be sent something
+	waiting    container.Heap[*pull]
 	sparePulls []*pull
 	deliveries uint64 // counts delivery ids
 
 	out     *sendBuffer
 	head    []byte
 	msg     protocol.Msg
-	rec     wal.Record
+	hit     logread.Hit     // the record of the message that is being sent
+	one     logread.Message // and that message, where it is sent by itself
+	builder batch.Builder
+	ranges  protocol.AckRanges
 	ack     protocol.Ack
 	nack    protocol.Nack
 	pullMsg protocol.Pull
@@ -80,8 +87,9 @@ func newDelivery(c *Coordinator, deps deliveryDeps) *delivery {
 	d := &delivery{
 		c: c, deps: deps, log: c.logger,
 		groups: make(map[uint16]*groupDelivery), reads: make(map[uint64]*coldRead),
-		tails: make([]tail, c.journals), tailBudget: deps.tailBytes, office: newLetterOffice(),
+		tails: make([]logread.Tail, c.journals), tailBudget: deps.tailBytes, office: newLetterOffice(),
 	}
+	d.fetcher.Read = d.readForFetch
 	room := ledger.NewRoom(c.opts.MaxOpen)
 	for j := range c.journals {
 		d.ledgers = append(d.ledgers, newLedgerLog(j, c.opts.Seed, room))
@@ -92,7 +100,7 @@ func newDelivery(c *Coordinator, deps deliveryDeps) *delivery {
 // bounds implements deliverer.
 func (d *delivery) bounds(topic, id uint16, first, last wal.Sequence) {
 	// The registry is not there yet; recovered drops the partitions whose topics are gone.
-	d.parts.add(&partition{topic: topic, id: id, journal: d.c.placement(topic, id), first: first, last: last})
+	d.parts.add(&partition{topic: topic, id: id, journal: d.c.placement(topic, id), Partition: logread.Partition{First: first, Last: last}})
 }
 
 // recovered implements deliverer.
@@ -131,7 +139,7 @@ func (d *delivery) recovered() error {
 	for _, g := range d.groups {
 		for rd := range g.readers() {
 			d.checkEnd(rd)
-			rd.cur.Committed(sequence(rd.part.last))
+			rd.cur.Committed(sequence(rd.part.Last))
 		}
 	}
 	return nil
@@ -141,7 +149,7 @@ func (d *delivery) recovered() error {
 // again: so the cursor goes back to the end, or to its floor, or the group would never get what has them then. Not where the files are only
 // unreadable and may be restored; nor where what is missing comes from other nodes.
 func (d *delivery) checkEnd(rd *reader) {
-	last := sequence(rd.part.last)
+	last := sequence(rd.part.Last)
 	cursor := rd.cur.Stats().Last
 	if cursor <= last {
 		return
@@ -268,7 +276,7 @@ func (d *delivery) wake(rd *reader) {
 func (d *delivery) enqueue(con *consumer) {
 	if !con.queued && con.wants() {
 		con.queued = true
-		d.turn.push(con)
+		d.turn.Push(con)
 	}
 }
 
@@ -283,7 +291,7 @@ func (d *delivery) round(journal int, r *wal.Round) {
 
 // written implements deliverer.
 func (d *delivery) written(journal int, n wal.RoundNumber) {
-	d.tails[journal].written = max(d.tails[journal].written, n)
+	d.tails[journal].Written = max(d.tails[journal].Written, n)
 	d.trimTail()
 }
 
@@ -337,9 +345,7 @@ func (d *delivery) close() {
 		}
 	}
 	for j := range d.tails {
-		for d.tails[j].rounds.len() > 0 {
-			d.dropRound(d.tails[j].rounds.pop())
-		}
+		d.tails[j].Close()
 	}
 }
 
@@ -353,7 +359,7 @@ func (d *delivery) leftOut(missed time.Duration) {
 // dueFrozen returns when something is due while the clock of leases, sessions and retries stands still, so that nothing comes
 // due by that.
 func (d *delivery) dueFrozen() (next time.Duration, due bool) {
-	if d.turn.len() > 0 {
+	if d.turn.Len() > 0 {
 		return d.c.now, true
 	}
 	next = d.dueReal()
@@ -368,7 +374,7 @@ func (d *delivery) dueFrozen() (next time.Duration, due bool) {
 // dueReal returns when something is due by real time, which never stands still, 0 if nothing is: that goes for PULLs that wait
 // and for readers that can't read at the moment.
 func (d *delivery) dueReal() time.Duration {
-	at := earliest(d.stalled.next(), d.saving.next())
+	at := earliest(earliest(d.stalled.next(), d.saving.next()), d.fetcher.Next())
 	if len(d.waiting) > 0 {
 		at = earliest(at, d.waiting[0].deadline)
 	}
@@ -390,13 +396,13 @@ func (d *delivery) tick(now time.Duration) (next time.Duration) {
 	d.resume()
 	d.spend()
 	for len(d.waiting) > 0 && d.waiting[0].deadline <= d.c.real {
-		p := d.waiting[0]
-		d.waiting.remove(p)
+		p := d.waiting.Pop()
 		p.expired = true
 		p.con.paused = false
 		d.enqueue(p.con)
 	}
 	d.serveTurn()
+	d.fetcher.Step(d.c.real, d.c.wallMs)
 	next = earliest(next, d.serveLetters(now))
 	next = earliest(next, d.dueReal())
 	for _, l := range d.ledgers {
@@ -412,7 +418,7 @@ func (d *delivery) tick(now time.Duration) (next time.Duration) {
 		}
 	}
 	d.latency.rotate(now)
-	if d.turn.len() > 0 {
+	if d.turn.Len() > 0 {
 		return max(now, 1) // 0 would mean that nothing is due
 	}
 	return next

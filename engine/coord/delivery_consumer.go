@@ -58,10 +58,11 @@ type pull struct {
 }
 
 // credit is what a subscription may still receive (rule 5 of the protocol): it counts down with every MSG and rises only
-// by CREDIT. It is never negative and never above the window.
+// by CREDIT. It is never above the window. A batch may overdraw it; the debt is repaid first.
 type credit struct {
 	windowCount, count uint32
 	windowBytes, bytes uint64
+	debt               amount
 	epoch              uint64 // SETs so far
 }
 
@@ -77,23 +78,27 @@ func newCredit(count uint32, bytes uint64) credit {
 func (k *credit) set(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
 	k.windowCount, k.windowBytes = uint32(count), min(uint64(bytes), maxCreditBytes)
 	k.count, k.bytes = k.windowCount, k.windowBytes
+	k.debt = amount{}
 	k.epoch++
 	return count, uint32(k.windowBytes)
 }
 
 // add returns credit, up to the window, and tells how much of it fitted.
 func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBytes uint32) {
-	n := min(uint32(count), k.windowCount-k.count)
-	b := min(uint64(bytes), k.windowBytes-k.bytes)
+	n := min(uint32(count), k.windowCount-k.count+k.debt.count)
+	b := min(uint64(bytes), k.windowBytes-k.bytes+k.debt.bytes)
 	k.count += n
 	k.bytes += b
+	k.take(amount{})
 	return uint16(n), uint32(b)
 }
 
-// take pays for a message of size bytes, which the caller has checked against what is available.
-func (k *credit) take(size uint64) {
-	k.count--
-	k.bytes -= size
+// take pays for messages, and for earlier debt, as far as the credit goes.
+func (k *credit) take(cost amount) {
+	owed := amount{k.debt.count + cost.count, k.debt.bytes + cost.bytes}
+	paid := amount{min(owed.count, k.count), min(owed.bytes, k.bytes)}
+	k.count, k.bytes = k.count-paid.count, k.bytes-paid.bytes
+	k.debt = amount{owed.count - paid.count, owed.bytes - paid.bytes}
 }
 
 // result describes the credit after a CREDIT.
@@ -105,94 +110,5 @@ func (k *credit) result(grantedCount uint16, grantedBytes uint32) protocol.Credi
 	}
 }
 
-// deque is a queue whose elements keep a number for as long as they are in it.
-type deque[T any] struct {
-	ring []T    // its length is a power of two
-	head uint64 // number of the first element
-	tail uint64 // number of the next one
-}
-
-func (q *deque[T]) len() int { return int(q.tail - q.head) }
-
-// at returns element number n, which is head <= n < tail.
-func (q *deque[T]) at(n uint64) *T { return &q.ring[n&uint64(len(q.ring)-1)] }
-
-func (q *deque[T]) front() *T { return q.at(q.head) }
-
-func (q *deque[T]) push(v T) {
-	if q.tail-q.head == uint64(len(q.ring)) {
-		q.resize(max(8, 2*len(q.ring)))
-	}
-	*q.at(q.tail) = v
-	q.tail++
-}
-
-func (q *deque[T]) pop() T {
-	var zero T
-	p := q.at(q.head)
-	v := *p
-	*p = zero
-	q.head++
-	if len(q.ring) > 64 && q.len() < len(q.ring)/4 {
-		q.resize(len(q.ring) / 2)
-	}
-	return v
-}
-
-// resize moves the elements to a ring of n places, a power of two.
-func (q *deque[T]) resize(n int) {
-	ring := make([]T, n)
-	for i := q.head; i != q.tail; i++ {
-		ring[i&uint64(n-1)] = *q.at(i)
-	}
-	q.ring = ring
-}
-
-// pullHeap holds the waiting PULLs, the earliest deadline first.
-type pullHeap []*pull
-
-func (h *pullHeap) push(p *pull) {
-	*h = append(*h, p)
-	p.at = len(*h)
-	h.fix(p.at - 1)
-}
-
-func (h *pullHeap) remove(p *pull) {
-	if p.at == 0 {
-		return
-	}
-	i, n := p.at-1, len(*h)-1
-	h.swap(i, n)
-	(*h)[n] = nil
-	*h = (*h)[:n]
-	p.at = 0
-	h.fix(i)
-}
-
-func (h pullHeap) swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].at, h[j].at = i+1, j+1
-}
-
-func (h pullHeap) fix(i int) {
-	if i >= len(h) {
-		return
-	}
-	for i > 0 && h[i].deadline < h[(i-1)/2].deadline {
-		h.swap(i, (i-1)/2)
-		i = (i - 1) / 2
-	}
-	for {
-		least := i
-		for _, kid := range [2]int{2*i + 1, 2*i + 2} {
-			if kid < len(h) && h[kid].deadline < h[least].deadline {
-				least = kid
-			}
-		}
-		if least == i {
-			return
-		}
-		h.swap(i, least)
-		i = least
-	}
-}
+func (p *pull) Before(o *pull) bool { return p.deadline < o.deadline }
+func (p *pull) Moved(place int)     { p.at = place }

@@ -25,16 +25,6 @@ type delaySpan struct {
 	count, dueMs uint64
 }
 
-// scan adds the delayed ones of the encoded records.
-func (x *delayIndex) scan(data []byte, wallMs uint64) {
-	var rec wal.Record
-	for len(data) > 0 {
-		if data = data[wal.PeekRecord(data, &rec):]; rec.DelayMs > 0 {
-			x.add(rec.Sequence, rec.TimestampMs+uint64(rec.DelayMs), wallMs)
-		}
-	}
-}
-
 func (x *delayIndex) add(seq wal.Sequence, dueMs, wallMs uint64) {
 	if n := len(*x); n > 0 {
 		if s := &(*x)[n-1]; s.last+1 == seq && s.dueMs <= dueMs && dueMs < s.dueMs+delayGrainMs {

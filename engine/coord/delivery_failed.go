@@ -16,14 +16,15 @@ func (d *delivery) failed(code protocol.ErrorCode, text string) {
 	d.refuseWaiting(code, text)
 	for _, l := range d.ledgers {
 		l.held, l.again, l.lazyUntil = true, math.MaxInt64, 0 // the next record is never due
-		for l.proposed.len() > 0 {
-			l.proposed.pop()
+		for l.proposed.Len() > 0 {
+			l.proposed.Pop()
 		}
 	}
 }
 
 // refuseWaiting implements deliverer. The records on their way stay, without anybody who waits for them.
 func (d *delivery) refuseWaiting(code protocol.ErrorCode, text string) {
+	d.fetcher.Refuse(code, text)
 	for _, l := range d.ledgers {
 		d.refuseLedger(l, code, text)
 	}
@@ -40,13 +41,13 @@ func (d *delivery) refuseACKs(journal int, code protocol.ErrorCode, text string)
 }
 
 func (d *delivery) refuseLedger(l *ledgerLog, code protocol.ErrorCode, text string) {
-	for l.answers.len() > 0 {
-		a := l.answers.pop()
+	for l.answers.Len() > 0 {
+		a := l.answers.Pop()
 		d.answerNow(&a, code, text)
 	}
 	l.gathered = 0
-	for i := l.proposed.head; i != l.proposed.tail; i++ {
-		l.proposed.at(i).answers = 0
+	for i := range l.proposed.Len() {
+		l.proposed.At(i).answers = 0
 	}
 }
 

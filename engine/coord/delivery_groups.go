@@ -141,10 +141,10 @@ func (d *delivery) openSet(g *groupDelivery, member uint64, policy protocol.Star
 		} else {
 			floor := p.begin() - 1
 			if policy == protocol.StartLatest {
-				floor = p.last
+				floor = p.Last
 			}
 			rd.cur = rd.ledger.book.Open(k, g.opts, sequence(floor))
-			rd.cur.Committed(sequence(p.last))
+			rd.cur.Committed(sequence(p.Last))
 		}
 		s.readers = append(s.readers, rd)
 		p.addReader(rd)

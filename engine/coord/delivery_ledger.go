@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -47,8 +48,8 @@ type ledgerLog struct {
 	lazyUntil time.Duration
 	// answers wait for their records, in the order of the events: first those of the records in proposed, each with its
 	// number of answers, then gathered ones that have no record yet.
-	answers  deque[answer]
-	proposed deque[proposed]
+	answers  container.Deque[answer]
+	proposed container.Deque[proposed]
 	gathered int
 
 	position     wal.Sequence // the last record folded
@@ -65,9 +66,10 @@ type proposed struct {
 
 // answer is an ACK or NACK that is answered when its record has committed.
 type answer struct {
-	client Client
-	req    uint64
-	op     protocol.Op
+	client  Client
+	req     uint64
+	op      protocol.Op
+	unknown uint32 // of ACK_RANGES: the messages that were not in flight
 	// since is, for an ACK, a sample: when the message was published, in Unix milliseconds; 0 = none. For a NACK of nacked's
 	// partition it is the sequence.
 	since  uint64
@@ -80,13 +82,13 @@ func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
 
 // later has the client answered when everything that is queued now has committed.
 func (l *ledgerLog) later(a answer) {
-	l.answers.push(a)
+	l.answers.Push(a)
 	l.gathered++
 }
 
 // propose sends what has gathered to the journal.
 func (d *delivery) propose(l *ledgerLog) {
-	for l.err == nil && l.proposed.len() < maxProposals {
+	for l.err == nil && l.proposed.Len() < maxProposals {
 		if !l.held {
 			if l.putOff(d.c.now) {
 				return
@@ -115,14 +117,14 @@ func (d *delivery) propose(l *ledgerLog) {
 		if !l.book.Pending() {
 			p.answers, l.gathered = l.gathered, 0
 		}
-		l.proposed.push(p)
+		l.proposed.Push(p)
 	}
 }
 
 // withdrawn answers those whose events were withdrawn by a move of the cursor, behind those who wait for records on their way.
 func (d *delivery) withdrawn(l *ledgerLog) {
-	if l.proposed.len() > 0 {
-		l.proposed.at(l.proposed.tail - 1).answers += l.gathered
+	if l.proposed.Len() > 0 {
+		l.proposed.Back().answers += l.gathered
 	} else {
 		d.settle(l, l.gathered, 0)
 	}
@@ -173,8 +175,8 @@ func (d *delivery) foldRecord(l *ledgerLog, rec *wal.Record) {
 		return
 	}
 	d.effects(l)
-	if l.proposed.len() > 0 && l.proposed.front().id == rec.ProducerSeq {
-		d.settle(l, l.proposed.pop().answers, 0)
+	if l.proposed.Len() > 0 && l.proposed.Front().id == rec.ProducerSeq {
+		d.settle(l, l.proposed.Pop().answers, 0)
 	}
 }
 
@@ -184,14 +186,14 @@ func (d *delivery) distrust(l *ledgerLog, err error) {
 	d.c.troubled("the delivery ledger is inconsistent and delivery has stopped on its partitions: see the log and restart the broker")
 	d.log.Error("the delivery ledger is inconsistent; delivery has stopped on its partitions. Keep the files, restart the broker and report a bug",
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
-	d.settle(l, l.answers.len(), protocol.CodeInternal)
+	d.settle(l, l.answers.Len(), protocol.CodeInternal)
 	l.gathered, l.lazyUntil = 0, 0
 }
 
 // settle answers the n oldest: with OK, or with code.
 func (d *delivery) settle(l *ledgerLog, n int, code protocol.ErrorCode) {
 	for range n {
-		a := l.answers.pop()
+		a := l.answers.Pop()
 		if a.nacked == nil || code != 0 {
 			d.answerNow(&a, code, "")
 			if a.nacked == nil && a.since != 0 && code == 0 {
@@ -209,6 +211,12 @@ func (d *delivery) settle(l *ledgerLog, n int, code protocol.ErrorCode) {
 func (d *delivery) answerNow(a *answer, code protocol.ErrorCode, text string) {
 	if code != 0 {
 		d.c.answerErr(a.client, a.req, a.op, code, text)
+		return
+	}
+	if a.op == protocol.OpAckRanges {
+		d.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(d.frame[:0])
+		a.client.Complete(a.req, d.frame)
+		d.c.flushLater(a.client)
 		return
 	}
 	d.c.answerOK(a.client, a.req, a.op)

@@ -7,8 +7,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/valyala/bytebufferpool"
+
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -87,7 +92,7 @@ type letterBox struct {
 	name    string
 	part    *partition // nil until the topic is known to exist
 	opening bool       // its creation is under way
-	queue   deque[*letter]
+	queue   container.Deque[*letter]
 	listed  bool // in delivery.lettering
 	// pause is when the next letter may be tried, backoff how long the last rest was. down says that the last try failed.
 	pause, backoff time.Duration
@@ -199,7 +204,7 @@ func (d *delivery) openLetter(l *letter) {
 func (d *delivery) queueLetter(l *letter) {
 	l.state = letterQueued
 	g := l.rd.group
-	g.letters.queue.push(l)
+	g.letters.queue.Push(l)
 	if !g.letters.listed {
 		g.letters.listed = true
 		d.office.lettering = append(d.office.lettering, g)
@@ -226,7 +231,7 @@ func (d *delivery) serveBoxes(now time.Duration) (next time.Duration) {
 		active := o.active
 		next = earliest(next, d.serveBox(g, now))
 		switch {
-		case g.letters.queue.len() == 0:
+		case g.letters.queue.Len() == 0:
 			g.letters.listed = false
 		case o.active > active:
 			o.served = append(o.served, g)
@@ -245,8 +250,8 @@ func (d *delivery) serveBoxes(now time.Duration) (next time.Duration) {
 func (d *delivery) serveBox(g *groupDelivery, now time.Duration) (next time.Duration) {
 	b := &g.letters
 	if d.groups[g.id] != g { // it was deleted
-		for b.queue.len() > 0 {
-			d.closeLetter(b.queue.pop(), 0)
+		for b.queue.Len() > 0 {
+			d.closeLetter(b.queue.Pop(), 0)
 		}
 		return 0
 	}
@@ -256,7 +261,7 @@ func (d *delivery) serveBox(g *groupDelivery, now time.Duration) (next time.Dura
 	if b.part == nil {
 		d.openBox(g)
 	}
-	for b.part != nil && !b.searching && b.queue.len() > 0 && b.pause <= now && d.office.active < maxActiveLetters {
+	for b.part != nil && !b.searching && b.queue.Len() > 0 && b.pause <= now && d.office.active < maxActiveLetters {
 		if len(b.searches) > 0 {
 			d.search(g)
 			continue
@@ -264,7 +269,7 @@ func (d *delivery) serveBox(g *groupDelivery, now time.Duration) (next time.Dura
 		if d.office.bytes >= letterBudget {
 			return 0
 		}
-		d.advance(b.queue.pop())
+		d.advance(b.queue.Pop())
 	}
 	if b.pause > now {
 		return b.pause
@@ -303,7 +308,7 @@ func (d *delivery) advance(l *letter) {
 	case cur.Parked(l.seq):
 		d.office.active++
 		d.writeLetter(l)
-	case cur.Park(l.seq, sequence(l.rd.group.letters.part.last)):
+	case cur.Park(l.seq, sequence(l.rd.group.letters.part.Last)):
 		d.office.active++
 		l.state = letterParking
 	default:
@@ -313,11 +318,9 @@ func (d *delivery) advance(l *letter) {
 
 // writeLetter proposes the letter of a message whose EXHAUSTED is on record, once it has the message. The letter is active.
 func (d *delivery) writeLetter(l *letter) {
-	var rec wal.Record
-	if p := l.rd.part; p.inTail(wal.Sequence(l.seq)) {
-		r := p.runs.at(p.findRun(wal.Sequence(l.seq)))
-		wal.PeekRecord(r.data[r.index.seek(r.data, int(wal.Sequence(l.seq)-r.first)):], &rec)
-		d.proposeLetter(l, &rec)
+	if p := l.rd.part; p.InTail(wal.Sequence(l.seq)) {
+		p.Find(&l.rd.hot, wal.Sequence(l.seq), &d.hit)
+		d.proposeLetter(l, &d.hit.Record)
 		return
 	}
 	l.state = letterReading
@@ -342,7 +345,7 @@ func (d *delivery) letterRead(l *letter, chunk *wal.Chunk, err error) {
 	}
 	switch {
 	case l.state == letterOver:
-	case err == nil && (chunk == nil && wal.Sequence(l.seq) < l.rd.part.first || chunk != nil && chunk.First > wal.Sequence(l.seq)):
+	case err == nil && (chunk == nil && wal.Sequence(l.seq) < l.rd.part.First || chunk != nil && chunk.First > wal.Sequence(l.seq)):
 		d.log.Warn("retention removed a message before it could be dead-lettered",
 			logevent.DeadLetterSourceRemoved.Attr(),
 			slog.Int("topic", int(l.rd.part.topic)), slog.Int("partition", int(l.rd.part.id)), slog.Uint64("sequence", uint64(l.seq)))
@@ -361,11 +364,9 @@ func (d *delivery) letterRead(l *letter, chunk *wal.Chunk, err error) {
 		}
 		d.office.stuck.add(d.c.now+pause, l)
 	default:
-		var rec wal.Record
-		for data := chunk.Bytes(); rec.Sequence != wal.Sequence(l.seq); {
-			data = data[wal.PeekRecord(data, &rec):]
-		}
-		d.proposeLetter(l, &rec)
+		cold := logread.NewCold(chunk)
+		cold.Find(wal.Sequence(l.seq), &d.hit)
+		d.proposeLetter(l, &d.hit.Record)
 	}
 }
 
@@ -376,32 +377,70 @@ func (d *delivery) proposeLetter(l *letter, rec *wal.Record) {
 		d.closeLetter(l, 0) // the topic was deleted, or the cursor moved
 		return
 	}
+	m := &d.one
+	if err := d.expander.Read(&l.rd.part.Partition, rec, wal.Sequence(l.seq), m); err != nil {
+		d.letterRead(l, nil, err)
+		return
+	}
 	e := deadletter.Envelope{
 		TopicID: l.rd.part.topic, Partition: l.rd.part.id, Sequence: uint64(l.seq), Topic: []byte(topic.Name),
-		ProducerID: rec.ProducerID, ProducerSeq: rec.ProducerSeq,
+		ProducerID: rec.ProducerID, ProducerSeq: m.ProducerSeq,
 		Attempts: uint16(min(l.failures, 1<<16-1)), Reason: deadletter.Reason(l.reason), Flags: rec.Flags & wal.FlagTombstone,
 		PublishedMs: rec.TimestampMs, EndedMs: l.endedMs,
+	}
+	if rec.Flags&wal.FlagBatch != 0 && m.Value == nil {
+		e.Flags |= deadletter.FlagTombstone
 	}
 	d.head = e.AppendHeader(d.head[:0])
 	o := &d.office
 	o.proposal++
 	l.state, l.proposal = letterWritten, o.proposal
-	l.bytes = int64(wal.RecordSize(len(rec.Key), len(d.head)+len(rec.Value)))
+	l.bytes = int64(wal.RecordSize(len(m.Key), len(d.head)+len(m.Value)+len(m.Headers)))
 	o.bytes += l.bytes
 	if old := o.written[l.place()]; old != nil && old != l {
 		d.closeLetter(old, 0) // of a group of the same name that was deleted: which one of the two comes back doesn't matter
 	}
 	o.written[l.place()] = l
 	d.c.proposed = true
-	if err := d.c.log.ProposeMessage(l.rd.group.letters.part.topic, 0, l.proposal, rec.Key, d.head, rec.Value); err != nil {
+	if err := d.appendLetter(l, topic, m.Message, rec.Flags&wal.FlagBatch); err != nil {
 		d.letterRefused(l, err.Error())
 	}
+}
+
+// appendLetter proposes m behind the envelope in d.head. A message from a batch stays one, so that it keeps its properties.
+func (d *delivery) appendLetter(l *letter, source *Topic, m batch.Message, flags uint16) error {
+	topic := l.rd.group.letters.part.topic
+	log, ok := d.c.log.(RecordLog)
+	if !ok {
+		return d.c.log.ProposeMessage(topic, 0, l.proposal, m.Key, d.head, m.Value)
+	}
+	buf := bytebufferpool.Get()
+	defer bytebufferpool.Put(buf)
+	buf.B = append(append(buf.B, d.head...), m.Value...)
+	if flags&wal.FlagBatch != 0 {
+		m.Value = buf.B
+		d.builder.Reset()
+		if !d.builder.Add(&m) {
+			return wal.ErrRecordTooLarge
+		}
+		m.Key, buf.B = nil, d.builder.Finish(buf.B[:0], batch.None)
+	}
+	return log.ProposeRecord(topic, 0, l.proposal, &wal.Record{Flags: flags, ProducerSeq: source.Incarnation, Key: m.Key, Value: buf.B})
+}
+
+// envelopeOf decodes the envelope in a record of the dead-letter topic p.
+func (d *delivery) envelopeOf(p *partition, rec *wal.Record, e *deadletter.Envelope) error {
+	if err := d.expander.Read(&p.Partition, rec, rec.Sequence, &d.one); err != nil {
+		return err
+	}
+	_, err := e.Decode(d.one.Value)
+	return err
 }
 
 // letterCommitted looks at a record of a dead-letter topic that is committed: the message is there, so it is done.
 func (d *delivery) letterCommitted(p *partition, rec *wal.Record) {
 	var e deadletter.Envelope
-	if _, err := e.Decode(rec.Value); err != nil {
+	if err := d.envelopeOf(p, rec, &e); err != nil {
 		return
 	}
 	place := letterPlace{p.topic, e.TopicID, e.Partition, e.Sequence}
@@ -448,12 +487,12 @@ func (d *delivery) rest(g *groupDelivery, reason string) {
 	}
 	b.backoff = min(max(2*b.backoff, letterPause), maxLetterPause)
 	b.pause, b.down = d.c.now+b.backoff, true
-	for i := b.queue.head; i != b.queue.tail; i++ {
-		d.answerLetter(*b.queue.at(i), protocol.CodeDLQUnavailable, textNoLetters)
+	for i := range b.queue.Len() {
+		d.answerLetter(*b.queue.At(i), protocol.CodeDLQUnavailable, textNoLetters)
 	}
 	if b.refusals++; b.refusals&(b.refusals-1) == 0 {
 		d.log.Error("dead-letter write failed; keeping the message and retrying", logevent.DeadLetterWriteFailed.Attr(), slog.String("topic", b.name),
-			slog.String("reason", reason), slog.Duration("again_in", b.backoff), slog.Int("waiting", b.queue.len()), slog.Uint64("refusals", b.refusals))
+			slog.String("reason", reason), slog.Duration("again_in", b.backoff), slog.Int("waiting", b.queue.Len()), slog.Uint64("refusals", b.refusals))
 	}
 }
 

@@ -387,14 +387,14 @@ func TestLetters_TopicMayGoWhileNothingIsOnItsWay(t *testing.T) {
 	if anew == nil || anew.ID == old.ID {
 		t.Fatalf("the topic after a deletion: %+v", anew)
 	}
-	if p := r.d.partition(anew.ID, 0); p == nil || p.last != 1 {
+	if p := r.d.partition(anew.ID, 0); p == nil || p.Last != 1 {
 		t.Fatalf("%+v", p)
 	}
 	r.restart()
 	r.turn()
 	r.commit()
-	if p := r.d.partition(anew.ID, 0); p.last != 1 {
-		t.Fatalf("%d letters of one message", p.last)
+	if p := r.d.partition(anew.ID, 0); p.Last != 1 {
+		t.Fatalf("%d letters of one message", p.Last)
 	}
 	r.wantSums()
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -48,11 +49,11 @@ type reader struct {
 	shortSince uint64 // consumer.shorts when credit was too small for that first; 0: it was not
 	awaited    bool   // its next message comes from the disk, as far as is known
 
-	hot    hotPlace
-	cold   coldPlace // of the fresh messages
-	ahead  coldPlace // what follows cold
-	old    coldPlace // of retries
-	read   *coldRead // the one read under way
+	hot    logread.Position
+	cold   logread.Cold // of the fresh messages
+	ahead  logread.Cold // what follows cold
+	old    logread.Cold // of retries
+	read   *coldRead    // the one read under way
 	noMore wal.Sequence
 	paused bool // in delivery.stalled: no read for a while
 	// blocked is when to look again, in real time, at its next message, which there is no room to defer; 0, or over: there is none.
@@ -69,21 +70,6 @@ type reader struct {
 	warned time.Duration
 }
 
-// hotPlace is where the record of seq begins in memory.
-type hotPlace struct {
-	run uint64
-	off int
-	seq wal.Sequence
-}
-
-// coldPlace is where the record of seq begins in a chunk; it owns a reference of the chunk.
-type coldPlace struct {
-	chunk *wal.Chunk
-	off   int
-	seq   wal.Sequence
-	index runIndex
-}
-
 // sample is a delivery whose way from PUB to ACK is measured; one at a time per reader.
 type sample struct {
 	seq   ledger.Sequence
@@ -94,7 +80,7 @@ type sample struct {
 type coldRead struct {
 	req   wal.ReadRequest
 	rd    *reader // nil: nobody waits any more
-	place *coldPlace
+	place *logread.Cold
 	// letter and search are set where the read is for a dead letter, reset where it finds a time in partition index.
 	letter *letter
 	search *groupDelivery
@@ -103,89 +89,49 @@ type coldRead struct {
 	size   int64 // that it counts with in coldBytes
 }
 
-// source is where a record lies: a reference on it keeps the record's bytes.
-type source interface {
-	Releaser
-	Retain()
-}
-
 func sequence(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
-// find reads the record of seq into rec, if it is in memory. Its bytes are valid as long as src is not released, at least
-// until the next call.
-func (d *delivery) find(rd *reader, seq wal.Sequence, rec *wal.Record) (src source, ok bool) {
-	p := rd.part
-	if rd.hot.seq == seq && rd.hot.run >= p.runs.head && rd.hot.run < p.runs.tail {
-		return rd.readHot(rec), true
-	}
-	if p.inTail(seq) {
+// find sets d.hit to the record of seq and reports whether that is in memory.
+func (d *delivery) find(rd *reader, seq wal.Sequence) bool {
+	if rd.part.InTail(seq) {
 		d.dropBelow(&rd.cold, seq)
 		d.dropBelow(&rd.ahead, seq)
-		run := p.findRun(seq)
-		r := p.runs.at(run)
-		rd.hot = hotPlace{run: run, seq: seq, off: r.index.seek(r.data, int(seq-r.first))}
-		return rd.readHot(rec), true
+		rd.part.Find(&rd.hot, seq, &d.hit)
+		return true
 	}
-	if rd.ahead.has(seq) {
+	if rd.ahead.Has(seq) {
 		d.dropPlace(&rd.cold)
-		rd.cold, rd.ahead = rd.ahead, coldPlace{}
+		rd.cold, rd.ahead = rd.ahead, logread.Cold{}
 	}
 	switch {
-	case rd.cold.has(seq):
-		rd.cold.readTo(seq, rec)
+	case rd.cold.Has(seq):
+		rd.cold.Find(seq, &d.hit)
 		d.readAhead(rd)
-		return rd.cold.chunk, true
-	case rd.old.has(seq):
-		rd.old.readTo(seq, rec)
-		return rd.old.chunk, true
+	case rd.old.Has(seq):
+		rd.old.Find(seq, &d.hit)
 	default:
-		return nil, false
+		return false
 	}
+	return true
 }
 
-// readHot reads the record at rd.hot and moves on to the next one.
-func (rd *reader) readHot(rec *wal.Record) source {
-	r := rd.part.runs.at(rd.hot.run)
-	rd.hot.off += wal.PeekRecord(r.data[rd.hot.off:], rec)
-	rd.hot.seq++
-	if rd.hot.off == len(r.data) {
-		rd.hot.run++
-		rd.hot.off = 0
-	}
-	return r.round
-}
-
-func (p *coldPlace) has(seq wal.Sequence) bool {
-	return p.chunk != nil && p.chunk.First <= seq && seq <= p.chunk.Last()
-}
-
-// readTo reads the record of seq, which is in the chunk, and moves on to the next one.
-func (p *coldPlace) readTo(seq wal.Sequence, rec *wal.Record) {
-	data := p.chunk.Bytes()
-	if seq != p.seq {
-		p.off, p.seq = p.index.seek(data, int(seq-p.chunk.First)), seq
-	}
-	p.off += wal.PeekRecord(data[p.off:], rec)
-	p.seq++
-}
-
-func (d *delivery) setPlace(p *coldPlace, c *wal.Chunk) {
+func (d *delivery) setPlace(p *logread.Cold, c *wal.Chunk) {
 	d.dropPlace(p)
-	*p = coldPlace{chunk: c, seq: c.First}
+	*p = logread.NewCold(c)
 	d.coldBytes += int64(c.Size())
 }
 
-func (d *delivery) dropPlace(p *coldPlace) {
-	if p.chunk != nil {
-		d.coldBytes -= int64(p.chunk.Size())
-		p.chunk.Release()
-		*p = coldPlace{}
+func (d *delivery) dropPlace(p *logread.Cold) {
+	if p.Chunk != nil {
+		d.coldBytes -= int64(p.Chunk.Size())
+		p.Chunk.Release()
+		*p = logread.Cold{}
 	}
 }
 
 // dropBelow gives back a chunk that ends before seq.
-func (d *delivery) dropBelow(p *coldPlace, seq wal.Sequence) {
-	if p.chunk != nil && p.chunk.Last() < seq {
+func (d *delivery) dropBelow(p *logread.Cold, seq wal.Sequence) {
+	if p.Chunk != nil && p.Chunk.Last() < seq {
 		d.dropPlace(p)
 	}
 }
@@ -204,9 +150,9 @@ func (d *delivery) dropCold(rd *reader) {
 
 // readAhead starts to read what follows the chunk that is being delivered.
 func (d *delivery) readAhead(rd *reader) {
-	next := rd.cold.chunk.Last() + 1
-	if rd.read == nil && rd.ahead.chunk == nil && next <= rd.part.last && next != rd.noMore &&
-		!rd.part.inTail(next) && d.coldBytes < coldBudget {
+	next := rd.cold.Chunk.Last() + 1
+	if rd.read == nil && rd.ahead.Chunk == nil && next <= rd.part.Last && next != rd.noMore &&
+		!rd.part.InTail(next) && d.coldBytes < coldBudget {
 		d.startRead(rd, next, &rd.ahead, wal.DefaultReadBytes)
 	}
 }
@@ -227,7 +173,7 @@ func (d *delivery) demand(rd *reader, seq wal.Sequence, fresh bool) {
 	d.dropPlace(place)
 }
 
-func (d *delivery) startRead(rd *reader, seq wal.Sequence, place *coldPlace, size int) {
+func (d *delivery) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size int) {
 	var r *coldRead
 	if n := len(d.spareReads); n > 0 {
 		r, d.spareReads = d.spareReads[n-1], d.spareReads[:n-1]
@@ -243,7 +189,7 @@ func (d *delivery) startRead(rd *reader, seq wal.Sequence, place *coldPlace, siz
 	if size == wal.DefaultReadBytes && d.coldBytes < coldBudget/2 {
 		r.req.DiskBytes = wal.MaxReadBytes
 	}
-	if c := rd.cold.chunk; size == wal.DefaultReadBytes && c != nil && c.Last()+1 == seq { // a small read is to hold little memory
+	if c := rd.cold.Chunk; size == wal.DefaultReadBytes && c != nil && c.Last()+1 == seq { // a small read is to hold little memory
 		c.Retain()
 		r.req.After = c
 	}
@@ -260,15 +206,18 @@ func (d *delivery) readDone(req *wal.ReadRequest) {
 		req.After.Release()
 		req.After = nil
 	}
+	if errors.Is(req.Err, wal.ErrNoMemory) {
+		d.freeMemory(d.c.placement(req.Stream.Topic, req.Stream.Partition))
+	}
+	if d.fetcher.ReadDone(req, d.c.real, d.c.wallMs) {
+		return
+	}
 	r := d.reads[req.Tag]
 	if r == nil || &r.req != req {
 		return
 	}
 	delete(d.reads, req.Tag)
 	d.coldBytes -= r.size
-	if errors.Is(req.Err, wal.ErrNoMemory) {
-		d.freeMemory(d.c.placement(req.Stream.Topic, req.Stream.Partition))
-	}
 	switch {
 	case r.letter != nil:
 		d.letterRead(r.letter, req.Chunk, req.Err)
@@ -297,21 +246,12 @@ func (d *delivery) readDone(req *wal.ReadRequest) {
 		d.log.Error("cannot read a message for redelivery; retrying later", logevent.RedeliveryReadFailed.Attr(), slog.Int("topic", int(rd.part.topic)),
 			slog.Int("partition", int(rd.part.id)), slog.Uint64("sequence", uint64(from)), slog.Duration("in", retryFault), slog.Any("err", err))
 		d.stall(rd, readPause)
+	case errors.Is(err, wal.ErrNoMemory):
+		d.stall(rd, readPause)
 	case err != nil:
-		pause := readFault
-		if errors.Is(err, wal.ErrNoMemory) {
-			pause = readPause
-		} else {
-			if rd.fault == "" {
-				d.log.Error("cannot read a partition; its consumers are waiting", logevent.PartitionReadFailed.Attr(), slog.Int("topic", int(rd.part.topic)),
-					slog.Int("partition", int(rd.part.id)), slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
-			}
-			rd.setFault(faultText(rd.part, from, err))
-			d.pushFault(rd)
-		}
-		d.stall(rd, pause)
-	case chunk == nil && place != &rd.ahead && from < rd.part.first:
-		d.gone(rd, place, from, rd.part.first)
+		d.unreadable(rd, from, err)
+	case chunk == nil && place != &rd.ahead && from < rd.part.First:
+		d.gone(rd, place, from, rd.part.First)
 		d.wake(rd)
 	case chunk == nil && place == &rd.ahead:
 		rd.noMore = from // it is still in memory, or was dropped from there a moment ago
@@ -327,6 +267,17 @@ func (d *delivery) readDone(req *wal.ReadRequest) {
 		}
 		d.wake(rd)
 	}
+}
+
+// unreadable reports that a partition cannot be read from a sequence on, and has its reader try again later.
+func (d *delivery) unreadable(rd *reader, from wal.Sequence, err error) {
+	if rd.fault == "" {
+		d.log.Error("cannot read a partition; its consumers are waiting", logevent.PartitionReadFailed.Attr(), slog.Int("topic", int(rd.part.topic)),
+			slog.Int("partition", int(rd.part.id)), slog.Uint64("sequence", uint64(from)), slog.Any("err", err))
+	}
+	rd.setFault(faultText(rd.part, from, err))
+	d.pushFault(rd)
+	d.stall(rd, readFault)
 }
 
 // faultText says to a consumer why nothing of a partition comes.
@@ -372,8 +323,8 @@ func (con *consumer) fault() string {
 }
 
 // gone ends messages that are not stored any more: retention has removed them.
-func (d *delivery) gone(rd *reader, place *coldPlace, from, first wal.Sequence) {
-	rd.part.first = max(rd.part.first, first)
+func (d *delivery) gone(rd *reader, place *logread.Cold, from, first wal.Sequence) {
+	rd.part.First = max(rd.part.First, first)
 	if place == &rd.old {
 		rd.cur.Discard(sequence(from))
 		return

@@ -1,6 +1,10 @@
 package coord
 
-import "time"
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+)
 
 // readyList holds the readers of a consumer that may have something to deliver, the next one first. A reader is in at most
 // one; it is taken out wherever it stands, since a member may lose any of its partitions.
@@ -55,51 +59,10 @@ func (l *readyList) remove(rd *reader) {
 
 // shortHeap holds the readers of a consumer whose next messages are larger than its credit, the smallest first, so that
 // neither a PULL nor a CREDIT has to try them all.
-type shortHeap []*reader
+type shortHeap = container.Heap[*reader]
 
-func (h *shortHeap) push(rd *reader, need uint64) {
-	rd.need = need
-	*h = append(*h, rd)
-	rd.short = len(*h)
-	h.fix(rd.short - 1)
-}
-
-func (h *shortHeap) remove(rd *reader) {
-	i, last := rd.short-1, len(*h)-1
-	h.swap(i, last)
-	(*h)[last] = nil
-	*h = (*h)[:last]
-	rd.short = 0
-	h.fix(i)
-}
-
-func (h shortHeap) swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].short, h[j].short = i+1, j+1
-}
-
-func (h shortHeap) fix(i int) {
-	if i >= len(h) {
-		return
-	}
-	for i > 0 && h[i].need < h[(i-1)/2].need {
-		h.swap(i, (i-1)/2)
-		i = (i - 1) / 2
-	}
-	for {
-		least := i
-		for _, kid := range [2]int{2*i + 1, 2*i + 2} {
-			if kid < len(h) && h[kid].need < h[least].need {
-				least = kid
-			}
-		}
-		if least == i {
-			return
-		}
-		h.swap(i, least)
-		i = least
-	}
-}
+func (rd *reader) Before(o *reader) bool { return rd.need < o.need }
+func (rd *reader) Moved(place int)       { rd.short = place }
 
 // ready puts a reader among those that may have something to deliver.
 func (con *consumer) makeReady(rd *reader) {
@@ -107,7 +70,7 @@ func (con *consumer) makeReady(rd *reader) {
 	case rd.listed:
 		return
 	case rd.short > 0:
-		con.short.remove(rd) // its next message may be another one
+		con.short.Remove(rd.short - 1) // its next message may be another one
 	}
 	con.await(rd, false)
 	con.list(rd)
@@ -128,7 +91,8 @@ func (con *consumer) tooShort(rd *reader, need uint64) {
 		con.shorts++
 		rd.shortSince = con.shorts
 	}
-	con.short.push(rd, need)
+	rd.need = need
+	con.short.Push(rd)
 }
 
 // fed notes that a reader has delivered bytes, or has nothing to deliver.
@@ -212,7 +176,7 @@ func (con *consumer) unready(rd *reader) {
 	case rd.listed:
 		con.ready.remove(rd)
 	case rd.short > 0:
-		con.short.remove(rd)
+		con.short.Remove(rd.short - 1)
 	}
 	con.fed(rd, 0)
 	con.await(rd, false)
@@ -233,7 +197,7 @@ func (con *consumer) await(rd *reader, is bool) {
 func (con *consumer) credited() {
 	for len(con.short) > 0 && con.short[0].need <= con.credit.bytes {
 		rd := con.short[0]
-		con.short.remove(rd)
+		con.short.Remove(rd.short - 1)
 		con.list(rd)
 	}
 }

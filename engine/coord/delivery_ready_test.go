@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 // Partitions whose next messages the credit does not allow are not tried again by each PULL: this test ends soon, or takes
@@ -170,7 +169,7 @@ func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 	r.publish(0, make([]byte, 500))
 	for name, credit := range map[string]struct{ window, used uint64 }{"beyond the window": {100, 0}, "beyond the credit": {600, 200}} {
 		cl, s := r.subscribe(rigGroup, false, func(s *subscription) { s.windowBytes = credit.window })
-		s.consumer.credit.take(credit.used)
+		s.consumer.credit.take(amount{1, credit.used})
 		req := cl.pull(s, nil)
 		r.turn()
 		if err := cl.answer(req); !errors.Is(err, errNoAnswer) {
@@ -183,32 +182,6 @@ func TestDelivery_PullWaitsForSmallMessagesOnDiskBesideALargeOne(t *testing.T) {
 		r.d.closeSub(s, true)
 		r.turn()
 		r.commit()
-	}
-}
-
-// Redeliveries out of order do not walk through all of a round's, or a chunk's, records.
-func TestRunIndex_FindsEveryRecord(t *testing.T) {
-	rnd := rand.New(rand.NewPCG(1, 2))
-	for range 50 {
-		n := 1 + rnd.IntN(500)
-		var data []byte
-		var offsets []int
-		for i := range n {
-			rec := wal.Record{Sequence: wal.Sequence(i + 1), Value: make([]byte, rnd.IntN(20))}
-			offsets = append(offsets, len(data))
-			data = append(data, make([]byte, wal.RecordSize(0, len(rec.Value)))...)
-			wal.PutRecord(data[offsets[i]:], &rec)
-		}
-		var x runIndex
-		for range 200 {
-			i := rnd.IntN(n)
-			if got := x.seek(data, i); got != offsets[i] {
-				t.Fatalf("record %d of %d is at %d, found at %d", i, n, offsets[i], got)
-			}
-		}
-		if len(x) > (n-1)/indexStride+1 {
-			t.Fatalf("%d marks for %d records", len(x), n)
-		}
 	}
 }
 

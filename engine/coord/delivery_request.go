@@ -15,6 +15,15 @@ func (d *delivery) request(r *Request, payload []byte) {
 		if err = d.ack.Decode(payload); err == nil {
 			d.onAck(r)
 		}
+	case protocol.OpAckRanges:
+		if err = d.ranges.Decode(payload); err == nil {
+			d.onAckRanges(r)
+		}
+	case protocol.OpFetch:
+		var m protocol.Fetch
+		if err = m.Decode(payload); err == nil {
+			d.onFetch(r, &m)
+		}
 	case protocol.OpNack:
 		if err = d.nack.Decode(payload); err == nil {
 			d.onNack(r)
@@ -52,8 +61,8 @@ func (d *delivery) consumerOf(r *Request, id uint16) *consumer {
 }
 
 // readerFor finds the partition that an ACK or NACK names, or answers the request.
-func (d *delivery) readerFor(r *Request, con *consumer, topic, partition uint16) *reader {
-	if topic != con.sub.topic {
+func (d *delivery) readerFor(r *Request, con *consumer, topic uint32, partition uint16) *reader {
+	if topic != uint32(con.sub.topic) {
 		d.c.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "the subscription is for another topic: nothing was changed")
 		return nil
 	}
@@ -75,7 +84,7 @@ func (d *delivery) onAck(r *Request) {
 	if con == nil {
 		return
 	}
-	rd := d.readerFor(r, con, m.TopicID, m.Partition)
+	rd := d.readerFor(r, con, uint32(m.TopicID), m.Partition)
 	if rd == nil {
 		return
 	}
@@ -99,7 +108,7 @@ func (d *delivery) onNack(r *Request) {
 	if con == nil {
 		return
 	}
-	rd := d.readerFor(r, con, m.TopicID, m.Partition)
+	rd := d.readerFor(r, con, uint32(m.TopicID), m.Partition)
 	if rd == nil {
 		return
 	}
@@ -180,7 +189,7 @@ func (d *delivery) onPull(r *Request) {
 		con.pulls[1] = p
 	}
 	if p.deadline > d.c.real {
-		d.waiting.push(p)
+		d.waiting.Push(p)
 	} else {
 		p.expired = true
 	}
@@ -240,7 +249,9 @@ func (d *delivery) finish(p *pull, code protocol.ErrorCode, text string) {
 		d.c.answerErr(client, p.req, protocol.OpPull, code, text)
 	}
 	client.Pulls().Add(-1)
-	d.waiting.remove(p)
+	if p.at > 0 {
+		d.waiting.Remove(p.at - 1)
+	}
 	con.pulls[0], con.pulls[1] = con.pulls[1], nil
 	*p = pull{}
 	d.sparePulls = append(d.sparePulls, p)

@@ -81,9 +81,9 @@ func (d *delivery) findFloors(rs *reset) {
 		switch rs.to.To {
 		case protocol.ResetEarliest:
 		case protocol.ResetLatest:
-			floor = p.last
+			floor = p.Last
 		case protocol.ResetSequence:
-			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.last)
+			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.Last)
 		case protocol.ResetTime:
 			rs.reading++
 			d.readTag++
@@ -129,22 +129,9 @@ func (d *delivery) timeFound(rs *reset, i int, chunk *wal.Chunk, err error) {
 		rs.positions[i].To = uint64(chunk.First - 1)
 		chunk.Release()
 	default:
-		rs.positions[i].To = uint64(p.lastBefore(rs.to.Value))
+		rs.positions[i].To = uint64(p.FirstSince(rs.to.Value) - 1)
 	}
 	d.findFloors(rs)
-}
-
-// lastBefore returns the sequence before the first message in memory that was stored at or after ms, else the last one.
-func (p *partition) lastBefore(ms uint64) wal.Sequence {
-	var rec wal.Record
-	for n := p.runs.head; n != p.runs.tail; n++ {
-		for data := p.runs.at(n).data; len(data) > 0; {
-			if data = data[wal.PeekRecord(data, &rec):]; rec.TimestampMs >= ms {
-				return rec.Sequence - 1
-			}
-		}
-	}
-	return p.last
 }
 
 // move queues the moves of all cursors.

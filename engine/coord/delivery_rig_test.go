@@ -154,7 +154,7 @@ func (r *rig) start() {
 func (r *rig) publishTopics() {
 	reg := &Registry{}
 	for _, t := range r.meta.Topics() {
-		reg = reg.with(t.ID, topicOf(t))
+		reg = reg.with(t.ID, r.c.topicOf(t))
 	}
 	r.c.registry.Store(reg)
 }
@@ -194,8 +194,8 @@ func (r *rig) restart() {
 	}
 	for _, parts := range old.parts {
 		for _, p := range parts {
-			if p != nil && p.last > 0 {
-				r.d.bounds(p.topic, p.id, max(p.first, 1), p.last)
+			if p != nil && p.Last > 0 {
+				r.d.bounds(p.topic, p.id, max(p.First, 1), p.Last)
 			}
 		}
 	}

@@ -14,12 +14,12 @@ import (
 func (d *delivery) search(g *groupDelivery) {
 	b := &g.letters
 	if b.next == 0 {
-		b.next, b.last = b.searches[0].after+1, b.part.last
+		b.next, b.last = b.searches[0].after+1, b.part.Last
 		for _, l := range b.searches {
 			b.next = min(b.next, l.after+1)
 		}
 	}
-	b.next = max(b.next, b.part.first) // what retention has removed isn't found
+	b.next = max(b.next, b.part.First) // what retention has removed isn't found
 	if b.next > b.last {
 		for _, l := range b.searches {
 			l.search = false
@@ -27,11 +27,11 @@ func (d *delivery) search(g *groupDelivery) {
 		b.searches, b.next = nil, 0
 		return
 	}
-	if p := b.part; p.inTail(b.next) {
-		for n := p.findRun(b.next); n != p.runs.tail; n++ {
-			d.findLetters(g, p.runs.at(n).data)
+	if p := b.part; p.InTail(b.next) {
+		for data := range p.Runs(b.next) {
+			d.findLetters(g, data)
 		}
-		b.next = p.last + 1
+		b.next = p.Last + 1
 		return
 	}
 	b.searching = true
@@ -63,7 +63,7 @@ func (d *delivery) findLetters(g *groupDelivery, data []byte) {
 	for len(data) > 0 {
 		data = data[wal.PeekRecord(data, &rec):]
 		var e deadletter.Envelope
-		if _, err := e.Decode(rec.Value); err != nil {
+		if err := d.envelopeOf(g.letters.part, &rec, &e); err != nil {
 			continue
 		}
 		rd := d.reader(g.id, 0, e.Partition)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -34,7 +35,7 @@ var sendBuffers = sync.Pool{New: func() any { return &sendBuffer{make([]byte, 0,
 
 // Release gives the buffer back to the pool.
 func (s *sendBuffer) Release() {
-	if cap(s.b) == sendBufferBytes {
+	if cap(s.b) <= 2*frameBytes {
 		s.b = s.b[:0]
 		sendBuffers.Put(s)
 	}
@@ -58,8 +59,8 @@ const (
 // serveTurn sends to every consumer in turn, each at most once.
 func (d *delivery) serveTurn() {
 	sent := 0
-	for n := d.turn.len(); n > 0 && sent < loopBytes; n-- {
-		con := d.turn.pop()
+	for n := d.turn.Len(); n > 0 && sent < loopBytes; n-- {
+		con := d.turn.Pop()
 		con.queued = false
 		if con.wants() {
 			sent += d.serve(con)
@@ -133,7 +134,7 @@ func (d *delivery) answerPull(p *pull, why stop, big *reader) bool {
 			// would never get any.
 			if p.latest > d.c.real {
 				p.expired, p.overdue, p.deadline = false, true, p.latest
-				d.waiting.push(p)
+				d.waiting.Push(p)
 				return false
 			}
 		}
@@ -172,7 +173,7 @@ func (d *delivery) fill(con *consumer, p *pull, budget *int) (why stop, big *rea
 			}
 			con.await(rd, rd.fault == "")
 		case stopShort:
-			con.tooShort(rd, uint64(len(d.rec.Key)+len(d.rec.Value)))
+			con.tooShort(rd, uint64(d.one.Size))
 		case stopCredit, stopLimit, stopTurn:
 			con.list(rd)
 			return why, nil
@@ -207,8 +208,7 @@ func (d *delivery) sendFrom(con *consumer, rd *reader, p *pull, budget *int) sto
 		if con.credit.count == 0 {
 			return stopCredit
 		}
-		src, ok := d.find(rd, wal.Sequence(seq), &d.rec)
-		if !ok {
+		if !d.find(rd, wal.Sequence(seq)) {
 			d.demand(rd, wal.Sequence(seq), seq == rd.cur.Next())
 			return stopReading
 		}
@@ -233,20 +233,16 @@ func (d *delivery) sendFrom(con *consumer, rd *reader, p *pull, budget *int) sto
 			}
 			continue
 		}
-		size := uint64(len(d.rec.Key) + len(d.rec.Value))
-		switch {
-		case size > con.credit.bytes:
-			return stopShort
-		case p != nil && p.msgs > 0 && p.maxBytes > 0 && p.bytes+size > p.maxBytes:
-			return stopLimit
+		sent, why := d.sendNext(con, rd, p, seq, attempt)
+		if why != stopNone {
+			return why
 		}
-		d.deliver(con, rd, seq, attempt, src)
-		con.credit.take(size)
-		con.fed(rd, size)
-		*budget -= protocol.MsgFrameLen(len(d.rec.Key), len(d.rec.Value))
+		con.credit.take(sent)
+		con.fed(rd, sent.bytes)
+		*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
 		if p != nil {
-			p.msgs++
-			p.bytes += size
+			p.msgs += sent.count
+			p.bytes += sent.bytes
 			if p.msgs == p.maxMsgs {
 				return stopLimit
 			}
@@ -288,57 +284,98 @@ func (d *delivery) deliveryID() uint64 {
 // delayedWarning is how long it takes until the log says again that a group has too many delayed messages.
 const delayedWarning = time.Minute
 
-// leftOfDelay returns for how long the message seq, which is d.rec, is still to be kept from the group. The wall clock may have been changed
+// leftOfDelay returns for how long the message seq, which is d.hit.Record, is still to be kept from the group. The wall clock may have been changed
 // since it was stored, so that it is at most the whole delay, and the millisecond that was cut off the time at which it was.
 func (d *delivery) leftOfDelay(rd *reader, seq ledger.Sequence) time.Duration {
-	if d.rec.DelayMs == 0 || !rd.cur.Deferrable(seq) {
+	if d.hit.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) {
 		return 0
 	}
-	delay := uint64(d.rec.DelayMs) + 1
-	due := d.rec.TimestampMs + delay
+	delay := uint64(d.hit.Record.DelayMs) + 1
+	due := d.hit.Record.TimestampMs + delay
 	if due <= d.c.wallMs {
 		return 0
 	}
 	return time.Duration(min(due-d.c.wallMs, delay)) * time.Millisecond
 }
 
-// deliver sends one message, d.rec, and puts it under a lease.
-func (d *delivery) deliver(con *consumer, rd *reader, seq ledger.Sequence, attempt uint16, src source) {
+// sendNext sends one frame that begins with message seq, whose record is d.hit, or says why it cannot.
+func (d *delivery) sendNext(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) (amount, stop) {
+	var o offer
+	if con.sub.batches {
+		o = newOffer(con, rd, p, seq, attempt)
+		if sent := d.sendStored(con, rd, &o); sent.count > 0 {
+			return sent, stopNone
+		}
+		if o.overdraft > 0 && o.credit.bytes == 0 && d.hit.Record.Count() > 1 {
+			d.one.Size = 1 // any credit will do, so there is no need to decompress the batch to find out
+			return amount{}, stopShort
+		}
+	}
+	if err := d.expander.Read(&rd.part.Partition, &d.hit.Record, wal.Sequence(seq), &d.one); err != nil {
+		d.unreadable(rd, wal.Sequence(seq), err)
+		return amount{}, stopReading
+	}
+	if !con.sub.batches {
+		d.one.Size = len(d.one.Key) + len(d.one.Value)
+	}
+	switch size := uint64(d.one.Size); {
+	case size > con.credit.bytes:
+		return amount{}, stopShort
+	case p != nil && p.msgs > 0 && p.maxBytes > 0 && p.bytes+size > p.maxBytes:
+		return amount{}, stopLimit
+	case con.sub.batches:
+		return d.sendPart(con, rd, &o), stopNone
+	default:
+		d.sendMsg(con, rd, seq, attempt)
+		return amount{1, size}, stopNone
+	}
+}
+
+// lease puts count messages under a lease and returns the first one's delivery id. since is when that one became deliverable.
+func (d *delivery) lease(rd *reader, first ledger.Sequence, count uint32, attempt uint16, since uint64) uint64 {
 	d.deliveries++
 	id := d.deliveryID()
-	rd.cur.Take(seq, ledger.DeliveryID(id), d.c.now)
+	d.deliveries += uint64(count) - 1
+	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.c.now)
 	if rd.sample.seq == 0 && attempt == 1 {
-		rd.sample = sample{seq: seq, since: d.rec.TimestampMs + uint64(d.rec.DelayMs)}
+		rd.sample = sample{seq: first, since: since}
 	}
-	m := &d.msg
+	return id
+}
+
+// sendMsg sends d.one as a version 1 MSG, which has no properties.
+func (d *delivery) sendMsg(con *consumer, rd *reader, seq ledger.Sequence, attempt uint16) {
+	m, rec, owner := &d.msg, &d.hit.Record, d.hit.Owner
 	m.SubscriptionID, m.TopicID, m.Partition = con.sub.id, rd.part.topic, rd.part.id
-	m.Sequence, m.DeliveryID, m.Attempt, m.OwnershipEpoch = uint64(seq), id, attempt, rd.epoch
-	m.ProducerID, m.ProducerSeq, m.Key, m.Value = d.rec.ProducerID, d.rec.ProducerSeq, d.rec.Key, d.rec.Value
+	m.Sequence, m.DeliveryID, m.Attempt, m.OwnershipEpoch = uint64(seq), d.lease(rd, seq, 1, attempt, dueMs(rec)), attempt, rd.epoch
+	m.ProducerID, m.ProducerSeq, m.Key = rec.ProducerID, d.one.ProducerSeq, d.one.Key
 	m.Flags = 0
-	if d.rec.Flags&wal.FlagRedriven != 0 {
+	if rec.Flags&wal.FlagRedriven != 0 {
 		m.Flags = protocol.MsgFlagRedriven
 	}
-	if len(m.Value) >= ZeroCopyMin {
-		d.sendLarge(con, m, src)
+	if !d.one.InRecord {
+		owner = nil
+	}
+	d.head = m.AppendHeader(d.head[:0], len(d.one.Value))
+	d.sendFrame(con, d.head, d.one.Value, owner)
+}
+
+// sendFrame queues a frame in two pieces. A large body with an owner is sent from where it lies; everything else is copied.
+func (d *delivery) sendFrame(con *consumer, head, body []byte, owner logread.Owner) {
+	if owner != nil && len(body) >= ZeroCopyMin {
+		d.flushOut(con)
+		owner.Retain()
+		con.sub.client.PushValue(head, body, owner)
+		d.c.flushLater(con.sub.client)
 		return
 	}
-	if need := protocol.MsgFrameLen(len(m.Key), len(m.Value)); d.out != nil && len(d.out.b)+need > sendBufferBytes {
+	if d.out != nil && len(d.out.b)+len(head)+len(body) > sendBufferBytes {
 		d.flushOut(con)
 	}
 	if d.out == nil {
 		d.out = sendBuffers.Get().(*sendBuffer)
 	}
-	d.out.b = m.AppendFrame(d.out.b)
-}
-
-// sendLarge sends a message without copying its value.
-func (d *delivery) sendLarge(con *consumer, m *protocol.Msg, src source) {
-	d.flushOut(con)
-	client := con.sub.client
-	d.head = m.AppendHeader(d.head[:0], len(m.Value))
-	src.Retain()
-	client.PushValue(d.head, m.Value, src)
-	d.c.flushLater(client)
+	d.out.b = append(append(d.out.b, head...), body...)
 }
 
 // full tells whether the consumer's connection has enough to send. What was gathered is pushed before the question is

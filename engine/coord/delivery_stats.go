@@ -85,7 +85,7 @@ func (d *delivery) groupStats(g *GroupStats) {
 func (d *delivery) ends(g *GroupStats) {
 	for i := range g.Parts {
 		if p := d.known(g.TopicID, uint16(i)); p != nil {
-			g.Parts[i].LastSeq = uint64(p.last)
+			g.Parts[i].LastSeq = uint64(p.Last)
 		}
 	}
 }
@@ -120,8 +120,8 @@ func (d *delivery) standbyStats(g *GroupStats) {
 			}
 			s := cur.Stats()
 			p := d.known(g.TopicID, part)
-			if p != nil && sequence(p.last) > s.Last { // nobody tells cursors meanwhile
-				more := uint64(sequence(p.last) - s.Last)
+			if p != nil && sequence(p.Last) > s.Last { // nobody tells cursors meanwhile
+				more := uint64(sequence(p.Last) - s.Last)
 				s.Last, s.Depth, s.Unsettled = s.Last+ledger.Sequence(more), s.Depth+more, s.Unsettled+more
 			}
 			g.Due += d.due(cur, p, s.Unsettled)
@@ -166,7 +166,7 @@ func (d *delivery) topicStats(t *TopicStats) {
 		if p == nil {
 			continue
 		}
-		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.first), uint64(p.last)
+		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
 		t.Produced += p.produced
 		t.ProducedBytes += p.producedBytes
 		n := p.settled

@@ -1,38 +1,18 @@
 package coord
 
 import (
-	"sort"
-
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/wal"
 )
-
-// tailRun is a run of consecutive records of a partition in a round that is still in memory. The runs of a partition
-// follow each other without a gap.
-type tailRun struct {
-	round *wal.Round
-	first wal.Sequence
-	count uint32
-	data  []byte
-	index runIndex
-}
-
-// tail is what is in memory of one journal: its latest committed rounds, those with messages. It holds one reference on
-// each.
-type tail struct {
-	rounds  deque[*wal.Round]
-	written wal.RoundNumber
-}
 
 // partition is what delivery knows of a partition, whatever group reads it.
 type partition struct {
 	topic, id uint16
 	journal   int
-	// first is the oldest sequence that is stored, last the last committed one.
-	first, last wal.Sequence
+	logread.Partition
 	// going: what comes before it may be removed at any time.
 	going   wal.Sequence
-	runs    deque[tailRun]
 	delays  delayIndex
 	readers []*reader
 	letters bool // it holds dead letters
@@ -44,18 +24,10 @@ type partition struct {
 
 // addTail takes in the messages of a committed round and wakes who waits for them.
 func (d *delivery) addTail(journal int, r *wal.Round) {
-	d.keepRound(journal, r, true, func(p *partition, run tailRun) {
-		p.produced += uint64(run.count)
-		p.producedBytes += uint64(len(run.data)) - uint64(run.count)*wal.RecordHeaderLen
-		if p.letters && len(d.office.written) > 0 {
-			var rec wal.Record
-			for data := run.data; len(data) > 0; {
-				data = data[wal.PeekRecord(data, &rec):]
-				d.letterCommitted(p, &rec)
-			}
-		}
+	d.keepRound(journal, r, true, func(p *partition) {
+		d.fetcher.Committed(&p.Partition)
 		for _, rd := range p.readers {
-			if rd.cur.Committed(sequence(p.last)) {
+			if rd.cur.Committed(sequence(p.Last)) {
 				d.wake(rd)
 			}
 		}
@@ -65,13 +37,12 @@ func (d *delivery) addTail(journal int, r *wal.Round) {
 
 // restoreTail takes in the messages of a round that was committed before this start and isn't written out.
 func (d *delivery) restoreTail(journal int, r *wal.Round) {
-	d.keepRound(journal, r, false, func(*partition, tailRun) {})
+	d.keepRound(journal, r, false, func(*partition) {})
 }
 
 // keepRound makes the messages of a round the newest that are in memory, and calls added behind each of its entries. With
 // fresh those that the partition has already are left out: a catch-up may have brought what the live stream brings again.
-func (d *delivery) keepRound(journal int, r *wal.Round, fresh bool, added func(*partition, tailRun)) {
-	kept := false
+func (d *delivery) keepRound(journal int, r *wal.Round, fresh bool, added func(*partition)) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		if e.Stream.Kind != wal.Messages || e.Stream == wal.ControlStream() {
@@ -81,42 +52,40 @@ func (d *delivery) keepRound(journal int, r *wal.Round, fresh bool, added func(*
 		if p == nil {
 			continue // the topic was deleted meanwhile
 		}
-		run := tailRun{round: r, first: e.First, count: e.Count, data: r.Data(e)}
-		if fresh && !run.skipTo(p.last+1) {
+		from := wal.Sequence(0)
+		if fresh {
+			from = p.Last + 1
+		}
+		if data := d.tails[journal].Add(&p.Partition, r, e, from); data != nil {
+			d.account(p, data, fresh)
+			added(p)
+		}
+	}
+}
+
+// account notes the delays of records that were added to the tail. If they are fresh it also counts them and settles dead letters.
+func (d *delivery) account(p *partition, data []byte, fresh bool) {
+	var rec wal.Record
+	for len(data) > 0 {
+		if data = data[wal.PeekRecord(data, &rec):]; rec.DelayMs > 0 {
+			for seq := rec.Sequence; seq <= rec.Last(); seq++ {
+				p.delays.add(seq, dueMs(&rec), d.c.wallMs)
+			}
+		}
+		if !fresh {
 			continue
 		}
-		if !kept {
-			kept = true
-			r.Retain()
-			d.tails[journal].rounds.push(r)
-			d.tailBytes += int64(r.Bytes())
+		h := logread.Describe(&rec)
+		p.produced += uint64(h.Count)
+		p.producedBytes += uint64(h.PayloadLen)
+		if p.letters && len(d.office.written) > 0 {
+			d.letterCommitted(p, &rec)
 		}
-		p.runs.push(run)
-		p.delays.scan(run.data, d.c.wallMs)
-		if p.first == 0 {
-			p.first = run.first
-		}
-		p.last = e.Last()
-		added(p, run)
 	}
 }
 
 // begin returns the sequence with which those begin that want everything.
-func (p *partition) begin() wal.Sequence { return max(p.first, p.going, 1) }
-
-// skipTo drops the records before next, and reports whether any is left.
-func (t *tailRun) skipTo(next wal.Sequence) bool {
-	if t.first+wal.Sequence(t.count) <= next {
-		return false
-	}
-	var rec wal.Record
-	for t.first < next {
-		t.data = t.data[wal.PeekRecord(t.data, &rec):]
-		t.first++
-		t.count--
-	}
-	return true
-}
+func (p *partition) begin() wal.Sequence { return max(p.First, p.going, 1) }
 
 // follow implements deliverer.
 func (d *delivery) follow(journal int, r *wal.Round) { d.addTail(journal, r) }
@@ -124,19 +93,12 @@ func (d *delivery) follow(journal int, r *wal.Round) { d.addTail(journal, r) }
 // trimTail drops the oldest rounds that are written out while more is kept than the budget (Options.TailBytes) allows.
 // Others are kept beyond it: they are nowhere else to be read.
 func (d *delivery) trimTail() {
-	for d.tailBytes > d.tailBudget {
-		oldest := -1
-		for j := range d.tails {
-			t := &d.tails[j]
-			if t.rounds.len() > 0 && (*t.rounds.front()).Number <= t.written &&
-				(oldest < 0 || t.rounds.len() > d.tails[oldest].rounds.len()) {
-				oldest = j
+	for j := range d.tails {
+		for t := &d.tails[j]; t.Bytes() > d.tailBudget/int64(len(d.tails)); {
+			if !t.Evict() {
+				break
 			}
 		}
-		if oldest < 0 {
-			return
-		}
-		d.dropRound(d.tails[oldest].rounds.pop())
 	}
 }
 
@@ -145,8 +107,7 @@ func (d *delivery) trimTail() {
 // read again.
 func (d *delivery) freeMemory(journal int) {
 	t, dropped := &d.tails[journal], false
-	for n := t.rounds.len()/8 + 1; n > 0 && t.rounds.len() > 0 && (*t.rounds.front()).Number <= t.written; n-- {
-		d.dropRound(t.rounds.pop())
+	for n := t.Rounds()/8 + 1; n > 0 && t.Evict(); n-- {
 		dropped = true
 	}
 	if dropped || d.coldBytes == 0 {
@@ -166,33 +127,6 @@ func (d *delivery) freeMemory(journal int) {
 			}
 		}
 	}
-}
-
-func (d *delivery) dropRound(r *wal.Round) {
-	d.tailBytes -= int64(r.Bytes())
-	for i := range r.Entries {
-		e := &r.Entries[i]
-		if e.Stream.Kind != wal.Messages {
-			continue
-		}
-		// A partition's runs are in the order of the rounds, so its first one is this round's, if it has any of it.
-		p := d.known(e.Stream.Topic, e.Stream.Partition)
-		if p != nil && p.runs.len() > 0 && p.runs.front().round == r && p.runs.front().first <= e.Last() {
-			p.runs.pop()
-		}
-	}
-	r.Release()
-}
-
-// inTail tells whether the message is in memory.
-func (p *partition) inTail(seq wal.Sequence) bool {
-	return p.runs.len() > 0 && p.runs.front().first <= seq && seq <= p.last
-}
-
-// findRun returns the number of the run that holds seq, which is in memory.
-func (p *partition) findRun(seq wal.Sequence) uint64 {
-	n := sort.Search(p.runs.len(), func(i int) bool { return p.runs.at(p.runs.head+uint64(i)).first > seq })
-	return p.runs.head + uint64(n) - 1
 }
 
 // partitionTable has partitions by topic and number; nil where nothing is known of one. It is looked at for each entry of each
@@ -219,7 +153,7 @@ func (t partitionTable) forget(topic uint16) {
 	}
 	for _, p := range t[topic] {
 		if p != nil {
-			p.runs = deque[tailRun]{}
+			p.Drop()
 		}
 	}
 	t[topic] = nil

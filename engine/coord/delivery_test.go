@@ -206,7 +206,7 @@ func TestDelivery_KeepsMessagesOfTopicsThatItHasNotHeardOfWhileStandingBy(t *tes
 	if err := r.d.recovered(); err != nil {
 		t.Fatal(err)
 	}
-	if p := r.d.known(later, 0); p == nil || p.first != 1 || p.last != 1 || p.letters {
+	if p := r.d.known(later, 0); p == nil || p.First != 1 || p.Last != 1 || p.letters {
 		t.Errorf("the partition of a topic that was heard of later is %+v", p)
 	}
 	if r.d.known(deleted, 0) != nil {
@@ -435,8 +435,8 @@ func TestDelivery_LargeValuesAreNotCopiedAndKeepTheirRound(t *testing.T) {
 	big := bytes.Repeat([]byte("x"), ZeroCopyMin)
 	rd := r.publish(0, big)
 	r.d.written(0, rd.Number)
-	if r.d.tailBytes != 0 {
-		t.Fatalf("the tail keeps %d bytes", r.d.tailBytes)
+	if r.d.tails[0].Bytes() != 0 {
+		t.Fatalf("the tail keeps %d bytes", r.d.tails[0].Bytes())
 	}
 	if cl.values != 1 || r.pool.InUse() <= before {
 		t.Fatal("the value is not held by its round")
@@ -643,19 +643,19 @@ func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
 	for range 100 {
 		last = r.publish(0, make([]byte, 3000))
 	}
-	if n := r.d.tails[0].rounds.len(); n != 100 {
+	if n := r.d.tails[0].Rounds(); n != 100 {
 		t.Fatalf("%d rounds are kept, want all 100", n)
 	}
 	r.d.written(0, last.Number-50)
-	if n := r.d.tails[0].rounds.len(); n != 50 {
+	if n := r.d.tails[0].Rounds(); n != 50 {
 		t.Fatalf("%d rounds are kept, want 50", n)
 	}
 	r.d.written(0, last.Number)
-	if r.d.tailBytes > 64<<10 || r.d.tailBytes < 32<<10 {
-		t.Fatalf("%d bytes are kept", r.d.tailBytes)
+	if r.d.tails[0].Bytes() > 64<<10 || r.d.tails[0].Bytes() < 32<<10 {
+		t.Fatalf("%d bytes are kept", r.d.tails[0].Bytes())
 	}
 	p := r.d.known(rigTopic, 0)
-	if p.runs.len() != r.d.tails[0].rounds.len() || p.inTail(1) || !p.inTail(100) {
+	if len(slices.Collect(p.Runs(0))) != r.d.tails[0].Rounds() || p.InTail(1) || !p.InTail(100) {
 		t.Fatal("the partition's runs are not those of the rounds")
 	}
 }
@@ -672,7 +672,7 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	r := newRig(t, 1, func(o *Options) { o.TailBytes = 32 << 10 })
 	const n = 2000
 	r.toDisk(0, n, 1000)
-	tail := r.d.tailBytes
+	tail := r.d.tails[0].Bytes()
 	cl, _ := r.subscribe(rigGroup, true, func(s *subscription) { s.windowCount, s.windowBytes = 65535, maxCreditBytes })
 	for r.reads() > 0 {
 		if len(r.store.reads) > 1 {
@@ -688,7 +688,7 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if r.store.done > 6 {
 		t.Fatalf("%d reads for 2 MB", r.store.done)
 	}
-	if r.d.tailBytes != tail {
+	if r.d.tails[0].Bytes() != tail {
 		t.Fatal("the reader far behind has changed the tail")
 	}
 	if r.d.coldBytes != 0 {
@@ -974,8 +974,8 @@ func TestDelivery_DeletedGroupAndTopicLeaveNothingBehind(t *testing.T) {
 	tailEnd := r.journal.number
 	r.d.tailBudget = 0
 	r.d.written(0, tailEnd)
-	if r.d.tailBytes != 0 {
-		t.Fatalf("%d bytes are kept", r.d.tailBytes)
+	if r.d.tails[0].Bytes() != 0 {
+		t.Fatalf("%d bytes are kept", r.d.tails[0].Bytes())
 	}
 }
 

@@ -163,6 +163,9 @@ func (c *Coordinator) ReadDone(req *wal.ReadRequest) {
 	if req.Chunk != nil {
 		req.Chunk.Release()
 	}
+	if req.File != nil {
+		req.File.Release()
+	}
 	if req.After != nil {
 		req.After.Release()
 	}
@@ -311,7 +314,7 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 		c.handleHeartbeat(r, payload)
 	case protocol.OpControlAck:
 		c.handleControlAck(r, payload)
-	case protocol.OpAck, protocol.OpNack:
+	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
 		if c.logFailed != "" {
 			c.answerErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, journalFailed)
 			return
@@ -321,7 +324,7 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 			return
 		}
 		c.delivery.request(r, payload)
-	case protocol.OpPull, protocol.OpCredit:
+	case protocol.OpPull, protocol.OpCredit, protocol.OpFetch:
 		c.delivery.request(r, payload)
 	case protocol.OpConnect, protocol.OpPub, protocol.OpPing, protocol.OpErr, protocol.OpOK, protocol.OpMsg, protocol.OpNotice:
 		c.misrouted(r)

@@ -281,7 +281,7 @@ func (d *delivery) needed(t *metadata.Topic, unread bool) []wal.Sequence {
 // begins implements deliverer.
 func (d *delivery) begins(topic, partition uint16, first wal.Sequence) {
 	if p := d.partition(topic, partition); p != nil {
-		p.first = max(p.first, first)
+		p.First = max(p.First, first)
 	}
 }
 
@@ -299,6 +299,6 @@ func (d *delivery) expire(topic, partition uint16) {
 		return
 	}
 	for _, rd := range p.readers {
-		rd.cur.Expire(sequence(p.first))
+		rd.cur.Expire(sequence(p.First))
 	}
 }

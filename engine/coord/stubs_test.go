@@ -219,6 +219,7 @@ func (d *stubDelivery) groupStarted(uint16) bool          { return !d.starting }
 func (d *stubDelivery) groupDeleted(g uint16)             { d.say("group- g%d", g) }
 func (d *stubDelivery) letGo(t *metadata.Topic) bool      { return true }
 func (d *stubDelivery) topicDropped(_ int, t uint16)      { d.topicDeleted(t) }
+func (d *stubDelivery) fetching() bool                    { return false }
 func (d *stubDelivery) topicDeleted(t uint16)             { d.say("topic- t%d", t) }
 func (d *stubDelivery) groupConfigured(g uint16)          { d.say("group= g%d", g) }
 func (d *stubDelivery) reset(g uint16, _ protocol.Reset, done func([]protocol.ResetPosition, error)) {

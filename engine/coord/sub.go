@@ -187,7 +187,8 @@ func (c *Coordinator) newSub(r *Request, m *protocol.Sub) *subscription {
 	s := &subscription{
 		client: r.Client, handle: c.lastHandle, topic: m.TopicID, req: r.Req, lastOp: c.now,
 		rejoin: m.MemberID, policy: m.StartPolicy,
-		stream:      m.Flags&protocol.SubFlagStream != 0,
+		stream:  m.Flags&protocol.SubFlagStream != 0,
+		batches: m.Flags&protocol.SubFlagBatches != 0, plain: m.Flags&protocol.SubFlagPlain != 0,
 		windowCount: uint32(m.CreditCount), windowBytes: min(uint64(m.CreditBytes), maxWindowBytes),
 	}
 	if s.windowCount == 0 {

@@ -24,6 +24,8 @@ type subscription struct {
 	member uint64
 	// stream: MSG is sent whenever there is credit, without PULL.
 	stream bool
+	// batches: it takes MSG_BATCH. plain: but no compressed batches.
+	batches, plain bool
 	// policy is where a member of a broadcast group begins.
 	policy protocol.StartPolicy
 	// cursors are those that it will have in a broadcast group, until it is counted as a member.
@@ -161,6 +163,8 @@ type deliverer interface {
 	// unsettled adds the messages that are not done to what either of them has filled in.
 	unsettled(g *GroupStats)
 	topicStats(t *TopicStats)
+	// fetching reports whether a FETCH is in progress.
+	fetching() bool
 	// endToEnd is Stats.E2E.
 	endToEnd() Quantiles
 }

@@ -3,7 +3,6 @@ package coord
 import (
 	"fmt"
 
-	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -156,15 +155,6 @@ func (c *Coordinator) IncarnationDeleted(id uint16, inc uint64) bool {
 // Incarnation returns the current incarnation of a topic id. Call it during recovery, or from a method of Log or Store.
 func (c *Coordinator) Incarnation(topic uint16) uint64 { return c.meta.Incarnations().Of(topic) }
 
-// SourceIncarnation is Incarnation for the topic that a dead letter's envelope names.
-func (c *Coordinator) SourceIncarnation(envelope []byte) uint64 {
-	var e deadletter.Envelope
-	if _, err := e.Decode(envelope); err != nil {
-		return 0
-	}
-	return c.Incarnation(e.TopicID)
-}
-
 // journalAgrees reports whether the metadata and a partition's journal mean the same topic by an id. On a leader they always do.
 func (c *Coordinator) journalAgrees(topic, partition uint16) bool {
 	return c.ids.adopted[c.placement(topic, partition)].Of(topic) == c.Incarnation(topic)
@@ -187,7 +177,8 @@ func (d *delivery) topicDropped(journal int, topic uint16) {
 	}
 	for i, p := range d.parts[topic] {
 		if p != nil && p.journal == journal {
-			d.parts[topic][i] = nil // its rounds leave the tail in their turn
+			p.Drop()
+			d.parts[topic][i] = nil
 		}
 	}
 }

@@ -70,6 +70,12 @@ type Log interface {
 	Flush()
 }
 
+// RecordLog is an optional interface of a Log. Without it, dead letters keep only their key and value.
+type RecordLog interface {
+	// ProposeRecord is ProposeMessage for one message with the flags, producer sequence, key and value of rec, which is borrowed.
+	ProposeRecord(topic, partition uint16, proposal uint64, rec *wal.Record) error
+}
+
 // Store is the cold side: reads of what is no longer in memory and snapshots of the folded state. Calls may come from
 // the coordinator's goroutine only, or whoever lends it a thread; results come back through Coordinator.ReadDone.
 type Store interface {

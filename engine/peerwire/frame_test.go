@@ -301,7 +301,7 @@ func TestDecode_RefusesWhatNobodyEncodes(t *testing.T) {
 		"RECORDS: sequence 0":                {KindRecords, bulk(&Records{testPart, Stream{}, 0, 1}, "x")},
 		"RECORDS: none":                      {KindRecords, bulk(&Records{testPart, Stream{}, 1, 0}, "x")},
 		"RECORDS: past the last sequence":    {KindRecords, bulk(&Records{testPart, Stream{}, 1<<64 - 2, 3}, "x")},
-		"SNAPSHOT: of what":                  {KindSnapshot, bulk(&Snapshot{testPart, 4, 1, 1, 0, 1}, "x")},
+		"SNAPSHOT: of what":                  {KindSnapshot, bulk(&Snapshot{testPart, 5, 1, 1, 0, 1}, "x")},
 		"SNAPSHOT: longer than all of it":    {KindSnapshot, bulk(&Snapshot{testPart, 1, 1, 1, 1, 2}, "xy")},
 		"SNAPSHOT: behind its end":           {KindSnapshot, bulk(&Snapshot{testPart, 1, 1, 1, 3, 2}, "x")},
 		"CATCHUP_CANCEL: a text too long":    {KindCatchupCancel, append(testTransfer.appendTo(nil), append([]byte{2, 1}, make([]byte, 513)...)...)},

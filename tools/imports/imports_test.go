@@ -36,7 +36,8 @@ var allowed = map[string][]string{
 	"wal":                      {"ring", "protocol", "internal/mutant"},
 	"wal/simdisk":              {"wal", "ring"},
 	"engine":                   {"protocol", "ring", "wal", "engine/coord", "engine/internal/producer", "engine/dedupsnap", "engine/mpsc", "engine/replica", "engine/peerwire", "internal/mutant", "internal/nocow"},
-	"engine/coord":             {"protocol", "wal", "ring", "engine/group", "engine/ledger", "engine/metadata", "engine/mpsc", "engine/deadletter", "internal/mutant"},
+	"engine/internal/logread":  {"protocol", "wal"},
+	"engine/coord":             {"engine/internal/logread", "protocol", "wal", "ring", "engine/group", "engine/ledger", "engine/metadata", "engine/mpsc", "engine/deadletter", "internal/mutant"},
 	"engine/group":             {"protocol"},
 	"engine/ledger":            {"protocol"},
 	"engine/metadata":          {"protocol"},
@@ -53,7 +54,7 @@ var allowed = map[string][]string{
 }
 
 // shared packages may be imported from any layer.
-var shared = []string{"internal/logevent", "internal/feature", "internal/serial", "internal/container", "engine/internal/incarnation"}
+var shared = []string{"internal/logevent", "internal/feature", "internal/serial", "internal/batch", "internal/container", "engine/internal/incarnation"}
 
 // pure packages do no I/O, have no goroutines, and know no time but what they are given. The Makefile's ALONE has them, too.
 var pure = []string{"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap", "engine/replica", "engine/peerwire"}

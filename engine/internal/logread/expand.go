@@ -1,0 +1,152 @@
+package logread
+
+import (
+	"fmt"
+
+	"github.com/valyala/bytebufferpool"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Bounds of an Expander's cache. The newest batch is kept whatever its size.
+const (
+	maxExpandedBytes   = 16 << 20
+	maxExpandedBatches = 1024
+)
+
+// Message is one message of a record. Its bytes are valid until the Expander's next call, and no longer than the record.
+type Message struct {
+	batch.Message
+	ProducerSeq uint64
+	// InRecord reports whether the bytes lie in the record itself rather than in a decompressed copy.
+	InRecord bool
+}
+
+// Expander reads single messages out of records, for consumers that cannot take a whole batch. It caches recently indexed and
+// decompressed batches. The zero value is ready to use.
+type Expander struct {
+	cache  map[batchKey]*expanded
+	order  container.Deque[*expanded]
+	recent *expanded
+	spare  *expanded
+	bytes  int
+}
+
+type batchKey struct {
+	part  *Partition
+	first wal.Sequence
+}
+
+type expanded struct {
+	key     batchKey
+	header  batch.Header
+	offsets []uint32                   // of the messages in the body
+	body    *bytebufferpool.ByteBuffer // nil if the batch is not compressed
+}
+
+var bodies bytebufferpool.Pool
+
+func (e *expanded) size() int {
+	if e.body == nil {
+		return 4 * cap(e.offsets)
+	}
+	return 4*cap(e.offsets) + cap(e.body.B)
+}
+
+// Read sets m to message seq of rec, a record of p. An error matches wal.ErrCorrupt.
+func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Message) error {
+	m.ProducerSeq, m.InRecord = rec.ProducerSeq, true
+	if rec.Flags&wal.FlagBatch == 0 {
+		m.Message = batch.Message{Key: rec.Key, Value: rec.Value, Size: len(rec.Key) + len(rec.Value)}
+		return nil
+	}
+	e, err := x.expand(batchKey{p, rec.Sequence}, rec.Value)
+	if err != nil {
+		return fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
+	}
+	body, index := rec.Value[batch.HeaderLen+e.header.TagsLen:], seq-rec.Sequence
+	if e.body != nil {
+		body, m.InRecord = e.body.B, false
+	}
+	if rec.ProducerID != 0 {
+		m.ProducerSeq += uint64(index)
+	}
+	batch.NextMessage(body[e.offsets[index]:], &e.header, &m.Message)
+	return nil
+}
+
+func (x *Expander) expand(key batchKey, value []byte) (*expanded, error) {
+	if x.recent == nil || x.recent.key != key {
+		x.recent = x.cache[key]
+	}
+	if x.recent != nil {
+		return x.recent, nil
+	}
+	for x.bytes > maxExpandedBytes || x.order.Len() >= maxExpandedBatches {
+		x.evict()
+	}
+	e := x.spare
+	if x.spare = nil; e == nil {
+		e = new(expanded)
+	}
+	if err := e.load(value); err != nil {
+		return nil, err
+	}
+	if x.cache == nil {
+		x.cache = map[batchKey]*expanded{}
+	}
+	e.key, x.cache[key], x.recent = key, e, e
+	x.order.Push(e)
+	x.bytes += e.size()
+	return e, nil
+}
+
+func (x *Expander) evict() {
+	e := x.order.Pop()
+	x.bytes -= e.size()
+	delete(x.cache, e.key)
+	if e.body != nil {
+		bodies.Put(e.body)
+	}
+	*e = expanded{offsets: e.offsets[:0]}
+	x.spare = e
+}
+
+func (e *expanded) load(value []byte) (err error) {
+	if e.header, err = batch.ParseHeader(value); err != nil {
+		return err
+	}
+	body := value[batch.HeaderLen+e.header.TagsLen:]
+	if e.header.Codec != batch.None {
+		e.body = bodies.Get()
+		if body, err = batch.Inflate(value, &e.body.B); err != nil {
+			return err
+		}
+		e.body.B = body
+	}
+	var m batch.Message
+	for off := 0; len(e.offsets) < e.header.Count; {
+		n := batch.NextMessage(body[off:], &e.header, &m)
+		if n == 0 {
+			return fmt.Errorf("message %d is malformed", len(e.offsets))
+		}
+		e.offsets = append(e.offsets, uint32(off))
+		off += n
+	}
+	return nil
+}
+
+// Describe returns the header of a batch record, or the equivalent for a single message. A batch whose header is unreadable has Count 0.
+func Describe(rec *wal.Record) batch.Header {
+	if rec.Flags&wal.FlagBatch == 0 {
+		n := len(rec.Key) + len(rec.Value)
+		return batch.Header{Count: 1, RawLen: n, PayloadLen: n}
+	}
+	h, err := batch.ParseHeader(rec.Value)
+	if err != nil {
+		return batch.Header{}
+	}
+	return h
+}

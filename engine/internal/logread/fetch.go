@@ -1,0 +1,273 @@
+package logread
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/valyala/bytebufferpool"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Limits of a Fetcher. Requests beyond the first two are refused with 0x4001; those beyond maxFetchReads wait.
+const (
+	maxFetches          = 1 << 16
+	maxPartitionFetches = 1024
+	maxFetchReads       = 32
+	// gatherBelow is the size below which records from several rounds are copied into one frame instead of being sent from where they lie.
+	gatherBelow = 16 << 10
+	// fetchPause is how long a fetch waits for a read slot, for memory or for its connection to drain. After fetchGrace beyond its deadline
+	// it is answered without records.
+	fetchPause = time.Millisecond
+	fetchGrace = time.Second
+)
+
+// Conn is the client connection of a FETCH. Values must be comparable.
+type Conn interface {
+	// Respond completes a request and has the connection flushed. The frame is copied.
+	Respond(req uint64, frame []byte)
+	// Send queues head, which is copied, and records, which stay valid until owner is released.
+	Send(head, records []byte, owner interface{ Release() })
+	// SendFile is Send for a range of a file. It is called only if SendsFiles is true.
+	SendFile(head []byte, file *wal.FileRange)
+	SendsFiles() bool
+	// Congested reports whether the connection already has enough to send.
+	Congested() bool
+}
+
+// Fetcher serves FETCH requests: reads without a group, with long polling. It writes nothing to any log.
+type Fetcher struct {
+	// Read starts a read in the store. The owner sets ReadRequest.Done and brings the result to ReadDone.
+	Read func(*wal.ReadRequest)
+
+	open    int
+	timers  container.Heap[*fetch] // every open fetch that has no read in progress
+	reading map[*wal.ReadRequest]*fetch
+	now     time.Duration
+	wallMs  uint64
+	frame   []byte
+}
+
+type fetch struct {
+	conn     Conn
+	req      uint64
+	part     *Partition
+	read     wal.ReadRequest // Stream, MaxBytes and the position, whether or not the store is asked
+	deadline time.Duration
+	wakeAt   time.Duration
+	place    int
+}
+
+func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
+func (f *fetch) Moved(place int)      { f.place = place }
+
+// Open returns the number of fetches in progress.
+func (x *Fetcher) Open() int { return x.open }
+
+// Start takes a request for p. It is served by the next Step, or waits for records until deadline.
+func (x *Fetcher) Start(conn Conn, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
+	refusal := ""
+	switch {
+	case x.open >= maxFetches || len(p.fetches) >= maxPartitionFetches:
+		refusal = "too many FETCH requests are waiting; retry later"
+	case slices.ContainsFunc(p.fetches, func(f *fetch) bool { return f.conn == conn }):
+		refusal = "this connection already has a FETCH for the partition; wait for its response"
+	}
+	if refusal != "" {
+		x.frame = protocol.AppendErr(x.frame[:0], protocol.CodeBackpressure, protocol.OpFetch, refusal)
+		conn.Respond(req, x.frame)
+		return
+	}
+	f := &fetch{conn: conn, req: req, part: p, deadline: deadline, read: wal.ReadRequest{
+		Stream:   wal.StreamID{Kind: wal.Messages, Topic: uint16(m.TopicID), Partition: m.Partition},
+		MaxBytes: int(min(max(m.MaxBytes, 1), wal.MaxReadBytes)),
+	}}
+	switch m.Start {
+	case protocol.FetchFromSequence:
+		f.read.From = wal.Sequence(m.Position)
+	case protocol.FetchFromTime:
+		f.read.ByTime, f.read.TimeMs = true, m.Position
+	case protocol.FetchFromEnd:
+		f.read.From = p.Last + 1
+	}
+	x.open++
+	p.fetches = append(p.fetches, f)
+	x.timers.Push(f)
+}
+
+// Committed wakes the fetches that wait for new records of p.
+func (x *Fetcher) Committed(p *Partition) {
+	for _, f := range p.fetches {
+		if f.place > 0 && f.wakeAt > 0 && f.read.From <= p.Last {
+			f.wakeAt = 0
+			x.timers.Fix(f.place - 1)
+		}
+	}
+}
+
+// Step serves the fetches that are due.
+func (x *Fetcher) Step(now time.Duration, wallMs uint64) {
+	x.now, x.wallMs = now, wallMs
+	for len(x.timers) > 0 && x.timers[0].wakeAt <= now {
+		x.serve(x.timers.Pop())
+	}
+}
+
+// Next returns when Step is due, or 0 if no fetch is waiting.
+func (x *Fetcher) Next() time.Duration {
+	if len(x.timers) == 0 {
+		return 0
+	}
+	return max(x.timers[0].wakeAt, 1)
+}
+
+// Refuse answers the waiting fetches with an error.
+func (x *Fetcher) Refuse(code protocol.ErrorCode, text string) {
+	for len(x.timers) > 0 {
+		x.fail(x.timers.Pop(), code, text)
+	}
+}
+
+func (x *Fetcher) serve(f *fetch) {
+	p, r := f.part, &f.read
+	if p.dropped {
+		x.fail(f, protocol.CodeUnknownTopic, "the topic was deleted")
+		return
+	}
+	if r.From = max(r.From, p.First, 1); r.From > p.Last {
+		r.ByTime = false
+	}
+	switch {
+	case r.From > p.Last && x.now < f.deadline:
+		x.sleep(f, f.deadline)
+	case r.From > p.Last:
+		x.finish(f, r.From)
+	case f.conn.Congested():
+		x.retry(f)
+	case !r.ByTime && p.InTail(r.From):
+		x.sendTail(f)
+	case len(x.reading) >= maxFetchReads:
+		x.retry(f)
+	default:
+		if x.reading == nil {
+			x.reading = map[*wal.ReadRequest]*fetch{}
+		}
+		r.AllowFile = !r.ByTime && f.conn.SendsFiles()
+		x.reading[r] = f
+		x.Read(r)
+	}
+}
+
+func (x *Fetcher) sleep(f *fetch, until time.Duration) {
+	f.wakeAt = until
+	x.timers.Push(f)
+}
+
+func (x *Fetcher) retry(f *fetch) {
+	switch {
+	case x.now < f.deadline+fetchGrace:
+		x.sleep(f, x.now+fetchPause)
+	case f.read.ByTime: // there is no sequence to report
+		x.fail(f, protocol.CodeBackpressure, "the broker is too busy to look up the time; retry")
+	default:
+		x.finish(f, f.read.From)
+	}
+}
+
+// ReadDone takes a finished read and reports whether it was the Fetcher's.
+func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64) bool {
+	f := x.reading[r]
+	if f == nil {
+		return false
+	}
+	delete(x.reading, r)
+	x.now, x.wallMs = now, wallMs
+	chunk, file, err := r.Chunk, r.File, r.Err
+	r.Chunk, r.File, r.Err = nil, nil, nil
+	switch {
+	case errors.Is(err, wal.ErrCorrupt):
+		x.fail(f, protocol.CodeInternal, "the partition's files are damaged and are not served until repaired; see the broker's log")
+	case errors.Is(err, wal.ErrNoMemory):
+		x.retry(f)
+	case err != nil:
+		x.fail(f, protocol.CodeInternal, "the broker could not read the partition from disk")
+	case file != nil:
+		r.From = max(r.From, file.First)
+		next := file.Last + 1
+		f.conn.SendFile(x.head(f, int(file.Length)), file)
+		x.finish(f, next)
+	case chunk != nil && chunk.Last() < r.From: // a time before what retention has left
+		chunk.Release()
+		r.ByTime = false
+		x.serve(f)
+	case chunk != nil:
+		r.From = max(r.From, chunk.First)
+		next := chunk.Last() + 1
+		f.conn.Send(x.head(f, len(chunk.Bytes())), chunk.Bytes(), chunk)
+		x.finish(f, next)
+	case r.ByTime: // later than everything in the segments
+		r.ByTime, r.From = false, f.part.FirstSince(r.TimeMs)
+		x.serve(f)
+	default:
+		r.From = max(r.From, r.Oldest)
+		x.retry(f)
+	}
+	return true
+}
+
+// gathered is a pooled copy of records.
+type gathered bytebufferpool.ByteBuffer
+
+var gatherBuffers bytebufferpool.Pool
+
+func (g *gathered) Release() { gatherBuffers.Put((*bytebufferpool.ByteBuffer)(g)) }
+
+// sendTail answers from memory.
+func (x *Fetcher) sendTail(f *fetch) {
+	var pos Position
+	var hit Hit
+	p, limit := f.part, f.read.MaxBytes
+	p.Find(&pos, f.read.From, &hit)
+	records, next := hit.take(max(limit, hit.Size))
+	if len(records) >= gatherBelow {
+		hit.Owner.Retain()
+		f.conn.Send(x.head(f, len(records)), records, hit.Owner)
+		x.finish(f, next)
+		return
+	}
+	buf := gatherBuffers.Get()
+	for buf.B = append(buf.B, records...); len(records) > 0 && next <= p.Last; buf.B = append(buf.B, records...) {
+		p.Find(&pos, next, &hit)
+		records, next = hit.take(limit - len(buf.B))
+	}
+	f.conn.Send(x.head(f, len(buf.B)), buf.B, (*gathered)(buf))
+	x.finish(f, next)
+}
+
+func (x *Fetcher) head(f *fetch, length int) []byte {
+	m := protocol.Records{TopicID: uint32(f.read.Stream.Topic), Partition: f.read.Stream.Partition}
+	x.frame = m.AppendHeader(x.frame[:0], length)
+	return x.frame
+}
+
+func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
+	result := protocol.FetchResult{
+		Start: uint64(f.read.From), Next: uint64(next), Oldest: uint64(min(max(f.part.First, 1), f.read.From)), Last: uint64(f.part.Last), NowMs: x.wallMs,
+	}
+	x.respond(f, result.AppendOK(x.frame[:0]))
+}
+
+func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
+	x.respond(f, protocol.AppendErr(x.frame[:0], code, protocol.OpFetch, text))
+}
+
+func (x *Fetcher) respond(f *fetch, frame []byte) {
+	x.frame = frame
+	x.open--
+	i := slices.Index(f.part.fetches, f)
+	f.part.fetches = slices.Delete(f.part.fetches, i, i+1)
+	f.conn.Respond(f.req, frame)
+}

@@ -1,0 +1,128 @@
+// Package logread reads committed messages by topic, partition and sequence, with no knowledge of groups. Recent rounds are read from memory
+// (Tail) and older records from the store. Everything here belongs to one goroutine, the delivery loop of a journal.
+package logread
+
+import (
+	"sort"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Owner holds the memory of records: a round or a chunk.
+type Owner interface {
+	Retain()
+	Release()
+}
+
+// Hit is a record that was looked up. It is valid until its Owner is released.
+type Hit struct {
+	// Record covers the sequence that was asked for. A batch may begin before it.
+	Record wal.Record
+	// Data is the encoded record followed by the records that lie next to it in memory.
+	Data []byte
+	// Size is the length of the encoded record.
+	Size  int
+	Owner Owner
+
+	at *mark // the reader's position
+}
+
+// Advance moves to the next record in Data and reports whether there is one.
+func (h *Hit) Advance() bool {
+	if len(h.Data) == h.Size {
+		return false
+	}
+	*h.at = mark{h.at.off + h.Size, h.Record.Last() + 1}
+	h.Data = h.Data[h.Size:]
+	h.Size = wal.PeekRecord(h.Data, &h.Record)
+	return true
+}
+
+// take advances over at most limit bytes of whole records, and returns them and the sequence that follows.
+func (h *Hit) take(limit int) (records []byte, next wal.Sequence) {
+	records, next = h.Data[:0], h.Record.Sequence
+	for more := true; more && len(records)+h.Size <= limit; more = h.Advance() {
+		records, next = records[:len(records)+h.Size], h.Record.Last()+1
+	}
+	return records, next
+}
+
+// run is consecutive encoded records of one partition.
+type run struct {
+	owner       Owner
+	data        []byte
+	first, last wal.Sequence
+	// marks locate every markStride-th record, as far as a lookup has gone. Sequential reads do not need them; retries do.
+	marks []mark
+}
+
+const markStride = 64
+
+// mark is where a record begins.
+type mark struct {
+	off int
+	seq wal.Sequence
+}
+
+func (r *run) has(seq wal.Sequence) bool { return r.owner != nil && r.first <= seq && seq <= r.last }
+
+// find looks up seq, which the run has. It first tries the record at at and the next one, and leaves at on the record found.
+func (r *run) find(at *mark, seq wal.Sequence, hit *Hit) {
+	if at.seq != 0 && at.seq <= seq {
+		if r.load(at, hit); hit.Record.Last() >= seq || hit.Advance() && hit.Record.Last() >= seq {
+			return
+		}
+	}
+	*at = r.markBefore(seq)
+	for r.load(at, hit); hit.Record.Last() < seq; {
+		if !hit.Advance() {
+			panic("logread: a run ends before its last sequence")
+		}
+	}
+}
+
+func (r *run) load(at *mark, hit *Hit) {
+	hit.Data, hit.Owner, hit.at = r.data[at.off:], r.owner, at
+	hit.Size = wal.PeekRecord(hit.Data, &hit.Record)
+}
+
+// markBefore returns a mark fewer than markStride records before seq.
+func (r *run) markBefore(seq wal.Sequence) mark {
+	m := mark{0, r.first}
+	i := sort.Search(len(r.marks), func(i int) bool { return r.marks[i].seq > seq })
+	if i > 0 {
+		m = r.marks[i-1]
+	}
+	if i < len(r.marks) {
+		return m
+	}
+	var rec wal.Record
+	for walked := 1; m.seq < seq; walked++ {
+		n := wal.PeekRecord(r.data[m.off:], &rec)
+		if rec.Last() >= seq {
+			break
+		}
+		if m = (mark{m.off + n, rec.Last() + 1}); walked%markStride == 0 {
+			r.marks = append(r.marks, m)
+		}
+	}
+	return m
+}
+
+// Cold is a read position in a chunk from the store. The zero value has no chunk.
+type Cold struct {
+	Chunk *wal.Chunk
+	run   run
+	at    mark
+}
+
+// NewCold borrows a chunk.
+func NewCold(c *wal.Chunk) Cold {
+	return Cold{Chunk: c, run: run{owner: c, data: c.Bytes(), first: c.First, last: c.Last()}}
+}
+
+// Has reports whether the chunk holds seq.
+func (c *Cold) Has(seq wal.Sequence) bool { return c.run.has(seq) }
+
+// Find looks up a sequence that the chunk holds.
+func (c *Cold) Find(seq wal.Sequence, hit *Hit) { c.run.find(&c.at, seq, hit) }

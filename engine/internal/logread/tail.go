@@ -1,0 +1,156 @@
+package logread
+
+import (
+	"iter"
+	"sort"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Partition is the readable extent of a partition and the part of it that is in memory.
+type Partition struct {
+	// First is the oldest stored sequence, 0 if there never was one. Last is the newest committed one.
+	First, Last wal.Sequence
+
+	runs    container.Deque[run] // without gaps, up to Last
+	fetches []*fetch
+	dropped bool
+}
+
+// Drop marks the partition of a deleted topic. Its rounds leave the tail in their turn.
+func (p *Partition) Drop() { p.runs, p.dropped = container.Deque[run]{}, true }
+
+// InTail reports whether a message is in memory.
+func (p *Partition) InTail(seq wal.Sequence) bool {
+	return p.runs.Len() > 0 && p.runs.Front().first <= seq && seq <= p.Last
+}
+
+// Position speeds up a reader's next lookup in the tail. The zero value is valid.
+type Position struct {
+	run uint64
+	at  mark
+}
+
+// Find looks up a message that is in memory.
+func (p *Partition) Find(pos *Position, seq wal.Sequence, hit *Hit) {
+	i := int(pos.run - p.runs.Popped())
+	if !p.runHas(i, seq) {
+		if i++; !p.runHas(i, seq) {
+			i = p.search(seq)
+		}
+		*pos = Position{run: p.runs.Popped() + uint64(i)}
+	}
+	p.runs.At(i).find(&pos.at, seq, hit)
+}
+
+func (p *Partition) runHas(i int, seq wal.Sequence) bool {
+	return i >= 0 && i < p.runs.Len() && p.runs.At(i).has(seq)
+}
+
+// search returns the index of the first run that reaches seq.
+func (p *Partition) search(seq wal.Sequence) int {
+	return sort.Search(p.runs.Len(), func(i int) bool { return p.runs.At(i).last >= seq })
+}
+
+// Runs yields the encoded records in memory, beginning with the run that holds from.
+func (p *Partition) Runs(from wal.Sequence) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for i := p.search(from); i < p.runs.Len(); i++ {
+			if !yield(p.runs.At(i).data) {
+				return
+			}
+		}
+	}
+}
+
+// FirstSince returns the first message in memory that was stored at or after a Unix time in milliseconds, or Last+1.
+func (p *Partition) FirstSince(ms uint64) wal.Sequence {
+	var rec wal.Record
+	later := sort.Search(p.runs.Len(), func(i int) bool { // broker time never decreases in a partition
+		wal.PeekRecord(p.runs.At(i).data, &rec)
+		return rec.TimestampMs >= ms
+	})
+	for i := max(later-1, 0); i < p.runs.Len(); i++ {
+		for data := p.runs.At(i).data; len(data) > 0; {
+			if data = data[wal.PeekRecord(data, &rec):]; rec.TimestampMs >= ms {
+				return rec.Sequence
+			}
+		}
+	}
+	return p.Last + 1
+}
+
+// Tail keeps a journal's newest committed rounds in memory, with one reference on each.
+type Tail struct {
+	// Written is the newest round that is in the segments. Later ones cannot be evicted, because they cannot be read from anywhere else.
+	Written wal.RoundNumber
+
+	rounds container.Deque[tailRound]
+	parts  container.Deque[*Partition] // of every run, in the order of the rounds
+	bytes  int64
+}
+
+type tailRound struct {
+	round *wal.Round
+	runs  int
+}
+
+// Bytes returns the size of the rounds in memory.
+func (t *Tail) Bytes() int64 { return t.bytes }
+
+// Rounds returns the number of rounds in memory.
+func (t *Tail) Rounds() int { return t.rounds.Len() }
+
+// Add appends an entry of the newest round to its partition, without the records before from. It returns the records that it added.
+func (t *Tail) Add(p *Partition, r *wal.Round, e *wal.Entry, from wal.Sequence) []byte {
+	if e.Last() < from {
+		return nil
+	}
+	added := run{owner: r, data: r.Data(e), first: e.First, last: e.Last()}
+	if e.First < from {
+		var hit Hit
+		added.find(new(mark), from, &hit)
+		added.data, added.first, added.marks = hit.Data, hit.Record.Sequence, nil
+	}
+	if t.rounds.Len() == 0 || t.rounds.Back().round != r {
+		r.Retain()
+		t.rounds.Push(tailRound{round: r})
+		t.bytes += int64(r.Bytes())
+	}
+	t.rounds.Back().runs++
+	t.parts.Push(p)
+	p.runs.Push(added)
+	if p.First == 0 {
+		p.First = added.first
+	}
+	p.Last = added.last
+	return added.data
+}
+
+// Evict releases the oldest round if it is in the segments, and reports whether it did.
+func (t *Tail) Evict() bool {
+	if t.rounds.Len() == 0 || t.rounds.Front().round.Number > t.Written {
+		return false
+	}
+	t.pop()
+	return true
+}
+
+// Close releases every round.
+func (t *Tail) Close() {
+	for t.rounds.Len() > 0 {
+		t.pop()
+	}
+}
+
+func (t *Tail) pop() {
+	oldest := t.rounds.Pop()
+	for range oldest.runs {
+		if p := t.parts.Pop(); !p.dropped {
+			p.runs.Pop()
+		}
+	}
+	t.bytes -= int64(oldest.round.Bytes())
+	oldest.round.Release()
+}
