@@ -51,7 +51,8 @@ type Engine struct {
 	stores []*storeLoop
 	coord  *coord.Coordinator
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
-	layout layout
+	layout   layout
+	identity identity
 	// sleeper is what the coordinator's goroutine sleeps on; nil without one (Options.Stepped).
 	sleeper *ring.Sleeper
 

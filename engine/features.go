@@ -43,11 +43,13 @@ func (e *Engine) raiseLevel() (uint16, error) {
 func (e *Engine) persistLevel(level uint16) error {
 	if level > e.layout.level() {
 		raised := newLayout(e.layout.Journals, level)
+		copy(raised.ClusterID, e.layout.ClusterID)
 		if err := writeLayout(e.opts.DataDir, raised); err != nil {
 			return err
 		}
 		e.layout = raised
 	}
+	e.identity.update(e.layout.level(), e.layout.clusterID())
 	e.coord.LevelPersisted(e.layout.level())
 	return nil
 }
@@ -63,9 +65,13 @@ func (n *Node) publishLevels() {
 		changed := now // now itself stays off the heap
 		n.levels.Store(&changed)
 	}
+	level, cluster := n.machine.ClusterLevel(), n.machine.State().Cluster
 	if e := n.engine.Load(); e != nil {
-		e.coord.LevelPersisted(n.machine.ClusterLevel())
+		e.coord.LevelPersisted(level)
+		level = max(level, e.coord.Registry().FeatureLevel())
+		e.identity.update(level, cluster)
 	}
+	n.identity.update(level, cluster)
 }
 
 // FeatureLevels returns what each node last reported, this one first. Any goroutine may call it.

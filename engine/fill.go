@@ -316,7 +316,7 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 		switch {
 		case err != nil:
 			return false, fmt.Errorf("a record of %v from the leader: %w", id, err)
-		case rec.Sequence > p.last+1:
+		case rec.Sequence != p.last+1 && rec.Last() > p.last: // a gap, or a batch that straddles the end
 			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d", errFillOrder, rec.Sequence, id, p.last+1)
 		case rec.Sequence == p.last+1:
 			if f.held = !f.little && f.r.crammed(n); f.held || s.store.pending.Load() > s.eng.opts.maxStorePending() {
@@ -329,7 +329,7 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 				s.appendFailed(err)
 				return false, nil
 			}
-			p.last, p.committed, p.lastMs = rec.Sequence, rec.Sequence, max(p.lastMs, rec.TimestampMs)
+			p.last, p.committed, p.lastMs = rec.Last(), rec.Last(), max(p.lastMs, rec.TimestampMs)
 			s.dedup.Replay(id, &rec)
 		}
 		f.off += n

@@ -33,6 +33,8 @@ type pubRequest struct {
 	partition   uint16
 	durability  protocol.Durability
 	redriven    bool
+	op          protocol.Op // OpPub, or OpPubBatch with the batch as the value
+	count       uint32      // of messages
 	delayMs     uint32
 	owned       int32 // index in pubBatch.owned, or -1
 }
@@ -85,28 +87,34 @@ func (e *Engine) NewIngress() *Ingress {
 // Publish takes a PUB. p and what it points to are borrowed: key and value are copied before it returns. The answer
 // comes through c.Complete(req, ...), possibly before Publish returns.
 func (in *Ingress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
-	in.publish(c, req, p, nil)
+	in.PublishOwned(c, req, p, nil)
 }
 
 // PublishOwned is Publish without the copy: p's key and value stay valid until own.Release is called, exactly once.
 func (in *Ingress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
-	in.publish(c, req, p, own)
+	in.publish(&pubRequest{client: c, req: req, op: protocol.OpPub, count: 1, incarnation: protocol.UnknownIncarnation}, p, own)
 }
 
-func (in *Ingress) publish(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
+// publish completes r from p and queues it for its shard.
+func (in *Ingress) publish(r *pubRequest, p *protocol.Pub, own coord.Releaser) {
 	topic, partition, code, text := in.route(p)
 	var sh *shard
 	if code == 0 {
 		sh = in.eng.shardOf(p.TopicID, partition)
 		code, text = sh.admit()
 	}
-	if stale := topic != nil && topic.RefuseStale(c, req, protocol.OpPub); stale || code != 0 {
-		if !stale {
-			in.refuse(c, req, code, text)
-		}
+	switch named := r.incarnation != protocol.UnknownIncarnation; {
+	case topic == nil:
+	case named && r.incarnation != topic.Incarnation:
+		code, text = protocol.CodeUnknownTopic, deletedText
+	case !named && topic.RefuseStale(r.client, r.req, r.op):
 		if own != nil {
 			own.Release()
 		}
+		return
+	}
+	if code != 0 {
+		in.refuse(r, own, code, text)
 		return
 	}
 	b := in.batches[sh.id]
@@ -118,13 +126,10 @@ func (in *Ingress) publish(c coord.Client, req uint64, p *protocol.Pub, own coor
 	if d == protocol.DurabilityTopic {
 		d = topic.Durability
 	}
-	r := pubRequest{
-		client: c, req: req,
-		producerID: p.ProducerID, producerSeq: p.ProducerSeq,
-		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)),
-		topic: p.TopicID, incarnation: topic.Incarnation, partition: partition,
-		durability: d, redriven: p.Flags&protocol.PubFlagRedriven != 0, delayMs: p.DelayMs, owned: -1,
-	}
+	r.producerID, r.producerSeq = p.ProducerID, p.ProducerSeq
+	r.keyLen, r.valueLen, r.owned = uint16(len(p.Key)), uint32(len(p.Value)), -1
+	r.topic, r.incarnation, r.partition = p.TopicID, topic.Incarnation, partition
+	r.durability, r.redriven, r.delayMs = d, p.Flags&protocol.PubFlagRedriven != 0, p.DelayMs
 	if own != nil {
 		r.owned = int32(len(b.owned))
 		b.owned = append(b.owned, ownedPub{key: p.Key, value: p.Value, owner: own})
@@ -133,12 +138,14 @@ func (in *Ingress) publish(c coord.Client, req uint64, p *protocol.Pub, own coor
 		b.data = append(b.data, p.Key...)
 		b.data = append(b.data, p.Value...)
 	}
-	b.requests = append(b.requests, r)
+	b.requests = append(b.requests, *r)
 	b.bytes += requestCost + int64(len(p.Key)) + int64(len(p.Value))
 	if b.bytes >= batchBytes || len(b.requests) >= batchRequests {
 		in.handOver(sh, b)
 	}
 }
+
+const unknownIDText = "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
 
 // route finds the topic and the partition of p, or says why there is none.
 func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16, code protocol.ErrorCode, text string) {
@@ -157,7 +164,7 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		return nil, 0, protocol.CodeUnknownTopic, "the topic was deleted; a recreated topic has a different id: DECLARE it again, or create a new Producer"
 	}
 	if !ok {
-		return nil, 0, protocol.CodeUnknownTopic, "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
+		return nil, 0, protocol.CodeUnknownTopic, unknownIDText
 	}
 	if (p.ProducerID == 0) != (p.ProducerSeq == 0) {
 		return nil, 0, protocol.CodeProducerSeqInvalid, "producer_id and producer_seq must both be zero (a plain publish) or both be set (producer_seq counts from 1)"
@@ -187,9 +194,13 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 	return topic, partition, 0, ""
 }
 
-func (in *Ingress) refuse(c coord.Client, req uint64, code protocol.ErrorCode, text string) {
-	in.scratch = protocol.AppendErr(in.scratch[:0], code, protocol.OpPub, text)
-	c.Complete(req, in.scratch)
+// refuse responds with an error and releases own, which may be nil.
+func (in *Ingress) refuse(r *pubRequest, own coord.Releaser, code protocol.ErrorCode, text string) {
+	in.scratch = protocol.AppendErr(in.scratch[:0], code, r.op, text)
+	r.client.Complete(r.req, in.scratch)
+	if own != nil {
+		own.Release()
+	}
 }
 
 // Request takes any request that is the coordinator's: DECLARE, SUB, ACK, NACK, PULL, HEARTBEAT, CONTROL_ACK, CREDIT.

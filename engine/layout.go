@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,13 +22,22 @@ type layout struct {
 	Journals int `json:"journals"`
 	// Level is the feature level, the only part that changes. Format 1 has none and means the base level.
 	Level uint16 `json:"feature_level,omitempty"`
+	// ClusterID identifies the broker to clients. It is 16 random bytes, chosen when the directory leaves the base level.
+	ClusterID []byte `json:"cluster_id,omitempty"`
 }
 
 func newLayout(journals int, level uint16) layout {
 	if level <= uint16(feature.Base) {
 		return layout{Format: 1, Journals: journals}
 	}
-	return layout{Format: layoutFormat, Journals: journals, Level: level}
+	id := make([]byte, 16)
+	rand.Read(id)
+	return layout{Format: layoutFormat, Journals: journals, Level: level, ClusterID: id}
+}
+
+func (l layout) clusterID() (id [16]byte) {
+	copy(id[:], l.ClusterID)
+	return id
 }
 
 func (l layout) level() uint16 { return max(l.Level, uint16(feature.Base)) }

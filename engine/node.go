@@ -89,14 +89,15 @@ type Node struct {
 	done  chan struct{}
 
 	// Read by other goroutines.
-	engine  atomic.Pointer[Engine] // open
-	serving atomic.Pointer[Engine] // takes clients' requests
-	leader  atomic.Pointer[hint]   // nil if unknown
-	status  atomic.Pointer[NodeStatus]
-	device  deviceRef
-	turned  atomic.Int64 // when the control loop has run last
-	ages    *coord.AgeClock
-	levels  levelReports
+	engine   atomic.Pointer[Engine] // open
+	serving  atomic.Pointer[Engine] // takes clients' requests
+	leader   atomic.Pointer[hint]   // nil if unknown
+	status   atomic.Pointer[NodeStatus]
+	device   deviceRef
+	identity identity
+	turned   atomic.Int64 // when the control loop has run last
+	ages     *coord.AgeClock
+	levels   levelReports
 
 	// The rest is the control loop's.
 	disk    Device

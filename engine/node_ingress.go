@@ -64,6 +64,18 @@ func (i *nodeIngress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, 
 	own.Release()
 }
 
+// PublishBatch takes a PUB_BATCH, see Ingress.PublishBatch.
+func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
+	if in := i.current(); in != nil {
+		in.PublishBatch(c, req, p, own)
+		return
+	}
+	i.refuse(c, req, protocol.OpPubBatch)
+	if own != nil {
+		own.Release()
+	}
+}
+
 // Request takes any other request, see Ingress.Request.
 func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
 	if in := i.current(); in != nil {

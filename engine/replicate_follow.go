@@ -222,8 +222,7 @@ func (s *shard) fold(r *wal.Round) {
 		case wal.Messages:
 			p := s.partitionOf(e.Stream.Topic, e.Stream.Partition)
 			p.last = max(p.last, e.Last())
-			for data := r.Data(e); len(data) > 0; {
-				data = data[wal.PeekRecord(data, &rec):]
+			for records := wal.Records(r.Data(e)); records.Next(&rec); {
 				if !mutant.Is("windows-forgotten") {
 					s.dedup.Replay(e.Stream, &rec)
 				}

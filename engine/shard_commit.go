@@ -14,13 +14,14 @@ import (
 
 // The way of a round from its seal to the answers, the coordinator and the store.
 
-// answer is the OK owed to n consecutive requests of one client whose messages got consecutive sequences.
+// answer is the OK owed to n consecutive requests of one client whose first messages got consecutive sequences.
 type answer struct {
 	client     coord.Client
 	part       *partition
 	req        uint64
 	seq        wal.Sequence
 	n          uint32
+	op         protocol.Op
 	flags      uint8
 	durability protocol.Durability
 }
@@ -235,7 +236,11 @@ func (s *shard) emit(a *answer) {
 			r.client, r.first, r.end = a.client, a.req+i, a.req+i
 		}
 		res.Sequence = uint64(a.seq) + i
-		r.frames = res.AppendOK(r.frames)
+		if a.op == protocol.OpPubBatch {
+			r.frames = res.AppendBatchOK(r.frames)
+		} else {
+			r.frames = res.AppendOK(r.frames)
+		}
 		r.end++
 	}
 }
@@ -309,7 +314,7 @@ func (s *shard) refuseUncommitted(f *refusal) {
 func (s *shard) refuseOwed(owed *roundAnswers, f *refusal) {
 	for i := range owed.answers {
 		a := &owed.answers[i]
-		s.frame = protocol.AppendErr(s.frame[:0], f.code, protocol.OpPub, f.text)
+		s.frame = protocol.AppendErr(s.frame[:0], f.code, a.op, f.text)
 		for j := uint32(0); j < a.n; j++ {
 			a.client.Complete(a.req+uint64(j), s.frame)
 		}

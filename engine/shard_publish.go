@@ -253,7 +253,7 @@ func (s *shard) proposeMessage(p *proposal) bool {
 	}
 }
 
-// publish handles one PUB; false means that it has to wait for the next round. With full set only what is stored already is answered with OK.
+// publish handles one PUB or PUB_BATCH; false means that it has to wait for the next round. With full set only what is stored already is answered with OK.
 func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 	if s.gone.has(r.topic) || r.incarnation != s.recycler.of(r.topic) {
 		s.refuse(r, protocol.CodeUnknownTopic, deletedText)
@@ -276,8 +276,15 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		key = producer.Key{Stream: part.stream, Producer: r.producerID}
 		var v producer.Verdict
 		var seq wal.Sequence
-		w, v, seq = s.dedup.Check(part.window, key, r.producerSeq)
-		if v == producer.Duplicate || v == producer.Expired || v == producer.Gap && full == nil {
+		if r.op == protocol.OpPubBatch {
+			w, v, seq = s.dedup.CheckBatch(part.window, key, r.producerSeq, uint64(r.count))
+		} else {
+			w, v, seq = s.dedup.Check(part.window, key, r.producerSeq)
+		}
+		if v == producer.Duplicate && r.count > 1 && mutant.Is("batch-not-deduplicated") {
+			v, w, key.Producer = producer.Accept, nil, ^uint64(part.last)
+		}
+		if v != producer.Accept && (v != producer.Gap || full == nil) {
 			s.answerOld(part, r, v, seq)
 			b.release(r)
 			return true
@@ -297,6 +304,9 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 	if len(keyBytes) > 0 {
 		s.record.Flags = wal.FlagKey
 	}
+	if r.op == protocol.OpPubBatch {
+		s.record.Flags = wal.FlagBatch
+	}
 	if r.redriven {
 		s.record.Flags |= wal.FlagRedriven
 	}
@@ -310,13 +320,18 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		s.appendFailed(err)
 		return false
 	}
-	part.last++
+	first := part.last + 1
+	part.last += wal.Sequence(r.count)
 	part.lastMs = ms
-	if r.producerID != 0 {
-		part.window = s.dedup.Record(w, key, r.producerSeq, part.last)
+	switch {
+	case r.producerID == 0:
+	case r.op == protocol.OpPubBatch:
+		part.window = s.dedup.RecordBatch(w, key, r.producerSeq, uint64(r.count), first)
+	default:
+		part.window = s.dedup.Record(w, key, r.producerSeq, first)
 	}
 	b.release(r)
-	a := answer{client: r.client, part: part, req: r.req, seq: part.last, n: 1, durability: r.durability}
+	a := answer{client: r.client, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability}
 	if r.durability == protocol.DurabilityMemory {
 		s.emit(&a)
 	} else {
@@ -329,7 +344,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 func (s *shard) owe(a answer) {
 	if n := len(s.gathering.answers); n > 0 {
 		l := &s.gathering.answers[n-1]
-		if l.client == a.client && l.part == a.part && l.durability == a.durability && l.flags == a.flags &&
+		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability && l.flags == a.flags &&
 			l.req+uint64(l.n) == a.req && l.seq+wal.Sequence(l.n) == a.seq {
 			l.n += a.n
 			return
@@ -344,8 +359,8 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 	case producer.Accept:
 	case producer.Duplicate:
 		s.stats.Duplicates.Add(1)
-		a := answer{client: r.client, part: part, req: r.req, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
-		if seq <= part.committed || r.durability == protocol.DurabilityMemory || mutant.Is("duplicate-answered-early") {
+		a := answer{client: r.client, part: part, req: r.req, op: r.op, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
+		if seq+wal.Sequence(r.count)-1 <= part.committed || r.durability == protocol.DurabilityMemory || mutant.Is("duplicate-answered-early") {
 			s.emit(&a)
 			return
 		}
@@ -361,6 +376,8 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 			return
 		}
 		s.owe(a)
+	case producer.Overlap:
+		s.refuse(r, protocol.CodeBatchOverlap, protocol.CodeBatchOverlap.Text())
 	case producer.Gap:
 		s.refuse(r, protocol.CodeSeqGap, "producer_seq is ahead of what was stored: send the missing ones first (an unknown producer starts at 1)")
 	case producer.Expired:
@@ -370,16 +387,17 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 
 func (s *shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
 	s.stats.Refused.Add(1)
-	s.frame = protocol.AppendErr(s.frame[:0], code, protocol.OpPub, text)
+	s.frame = protocol.AppendErr(s.frame[:0], code, r.op, text)
 	r.client.Complete(r.req, s.frame)
 	s.touch(r.client)
 }
 
 // refuseBatch answers every request of b with an error; called by whoever holds b.
 func (s *shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
-	frame := protocol.AppendErr(nil, code, protocol.OpPub, text)
+	var frame []byte
 	for i := range b.requests {
 		r := &b.requests[i]
+		frame = protocol.AppendErr(frame[:0], code, r.op, text)
 		r.client.Complete(r.req, frame)
 		r.client.Flush()
 		b.release(r)

@@ -265,7 +265,7 @@ func (s *supply) gap() uint64 {
 			records += p.Next - have
 		}
 	}
-	return records * (s.takenBytes / s.taken)
+	return uint64(float64(records) * float64(s.takenBytes) / float64(s.taken)) // a compressed message may take less than a byte
 }
 
 // send sends what waits; false means that it has to wait on, and again says for how long (wal.Never: for the follower).

@@ -49,7 +49,7 @@ var allowed = map[string][]string{
 	"client":                   {"protocol"},
 	"net/client":               {"protocol", "engine/coord"},
 	"net/admin":                {"protocol", "engine/coord", "engine"},
-	"engine/internal/producer": {"protocol", "wal", "engine/dedupsnap"},
+	"engine/internal/producer": {"protocol", "wal", "engine/dedupsnap", "internal/mutant"},
 	"net/peer":                 {"engine/peerwire", "engine/replica"},
 }
 

@@ -3,8 +3,10 @@ package producer
 
 import (
 	"fmt"
+	"sort"
 
 	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -26,6 +28,10 @@ type run struct {
 // last is the highest producer_seq of the run.
 func (r *run) last() uint64 { return r.pseq + r.n - 1 }
 
+func (r *run) continuesWith(next run) bool {
+	return r.pseq+r.n == next.pseq && r.seq+wal.Sequence(r.n) == next.seq
+}
+
 // Key names one producer of one partition.
 type Key struct {
 	Stream   wal.StreamID
@@ -40,6 +46,8 @@ type Window struct {
 	key  Key
 	last uint64 // highest producer_seq accepted
 	runs []run  // oldest first
+	// batches: the producer may send batches, so the window spans protocol.ProducerWindow runs instead of messages.
+	batches bool
 
 	// position in the least-recently-used list
 	prev, next *Window
@@ -53,6 +61,7 @@ const (
 	Duplicate                // stored before, at the sequence returned
 	Gap                      // ahead of what was stored
 	Expired                  // stored, but too long ago to know where
+	Overlap                  // a batch of which a part was stored, or that was stored in separate pieces
 )
 
 // Memory that a window and a run are taken to cost, in bytes, for the bound below.
@@ -90,9 +99,19 @@ func NewDedup(limit int64) *Dedup {
 	return d
 }
 
-// Check says what to do with pseq of the producer of key, without changing anything but the order of use. The window is
-// nil for an unknown producer. hint is a window that may be the one, or nil.
+// Check says what to do with a single publish, without changing anything but the order of use. The window is nil for an unknown
+// producer. hint is a window that may be the one, or nil.
 func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal.Sequence) {
+	w, v, seq := d.CheckBatch(hint, key, pseq, 1)
+	// Clients take Expired to mean stored, and one large batch can push a message out of the window before it is committed.
+	if v == Duplicate && w.last-pseq >= protocol.ProducerWindow && (d.Committed == nil || seq <= d.Committed(key.Stream)) {
+		return w, Expired, 0
+	}
+	return w, v, seq
+}
+
+// CheckBatch is Check for a batch of count messages that starts at pseq. A duplicate's sequence is that of its first message.
+func (d *Dedup) CheckBatch(hint *Window, key Key, pseq, count uint64) (*Window, Verdict, wal.Sequence) {
 	w := hint
 	if w == nil || w.owner != d || w.key != key {
 		w = d.windows[key]
@@ -104,56 +123,51 @@ func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal
 		return nil, Gap, 0
 	}
 	d.touch(w)
-	v, seq := w.check(pseq)
+	v, seq := w.check(pseq, pseq+count-1)
 	return w, v, seq
 }
 
-func (w *Window) check(pseq uint64) (Verdict, wal.Sequence) {
+func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
 	switch {
-	case pseq == w.last+1:
+	case first == w.last+1:
 		return Accept, 0
-	case pseq > w.last:
+	case first > w.last:
 		return Gap, 0
-	case w.last-pseq >= protocol.ProducerWindow:
+	case last < w.runs[0].pseq:
 		return Expired, 0
 	}
-	for i := len(w.runs) - 1; i >= 0; i-- {
-		r := &w.runs[i]
-		if pseq >= r.pseq {
-			if off := pseq - r.pseq; off < r.n {
-				return Duplicate, r.seq + wal.Sequence(off)
-			}
-			break
-		}
+	r := &w.runs[sort.Search(len(w.runs), func(i int) bool { return w.runs[i].last() >= first })]
+	if first < r.pseq || last > r.last() {
+		return Overlap, 0
 	}
-	return Expired, 0
+	return Duplicate, r.seq + wal.Sequence(first-r.pseq)
 }
 
 // Record notes that pseq (the next one of its producer) is going to be stored at seq, and returns the window.
 func (d *Dedup) Record(w *Window, key Key, pseq uint64, seq wal.Sequence) *Window {
-	w = d.note(w, key, pseq, seq)
-	if d.bytes > d.limit {
-		d.evict(w, d.Committed)
-	}
-	return w
+	return d.note(w, key, run{pseq, seq, 1}, false, d.Committed)
 }
 
-func (d *Dedup) note(w *Window, key Key, pseq uint64, seq wal.Sequence) *Window {
+// RecordBatch is Record for a batch of count messages.
+func (d *Dedup) RecordBatch(w *Window, key Key, pseq, count uint64, seq wal.Sequence) *Window {
+	return d.note(w, key, run{pseq, seq, count}, true, d.Committed)
+}
+
+func (d *Dedup) note(w *Window, key Key, next run, batch bool, committed func(wal.StreamID) wal.Sequence) *Window {
 	if w == nil {
 		w = d.add(key)
 	}
-	if n := len(w.runs); n > 0 {
-		if r := &w.runs[n-1]; r.pseq+r.n == pseq && r.seq+wal.Sequence(r.n) == seq {
-			r.n++
-			w.last = pseq
-			d.trim(w)
-			return w
-		}
+	w.last, w.batches = next.last(), w.batches || batch
+	if n := len(w.runs); n > 0 && w.runs[n-1].continuesWith(next) {
+		w.runs[n-1].n += next.n
+	} else {
+		w.runs = append(w.runs, next)
+		d.bytes += runCost
 	}
-	w.last = pseq
-	w.runs = append(w.runs, run{pseq: pseq, seq: seq, n: 1})
-	d.bytes += runCost
 	d.trim(w)
+	if d.bytes > d.limit {
+		d.evict(w, committed)
+	}
 	return w
 }
 
@@ -163,6 +177,9 @@ func (d *Dedup) trim(w *Window) {
 		return
 	}
 	floor := w.last - protocol.ProducerWindow // producer_seqs up to floor are out of the window
+	if w.batches {
+		floor = w.runs[max(len(w.runs)-protocol.ProducerWindow, 0)].pseq - 1
+	}
 	// Only a half or more is dropped: the run in the middle says whether there is.
 	half := max(len(w.runs)/2, 1)
 	if half >= len(w.runs) || w.runs[half-1].last() > floor {
@@ -300,10 +317,11 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 		d.drop(w)
 		w = nil
 	}
-	w = d.note(w, key, r.ProducerSeq, r.Sequence)
-	if d.bytes > d.limit {
-		d.evict(w, nil)
+	count := uint64(r.Count())
+	if mutant.Is("batch-replayed-as-one") {
+		count = 1
 	}
+	d.note(w, key, run{r.ProducerSeq, r.Sequence, count}, r.Flags&wal.FlagBatch != 0, nil)
 }
 
 // Snapshot encodes what is committed: committed(stream) is the partition's commit point. The windows come least recently
@@ -338,6 +356,7 @@ func (d *Dedup) Restore(b []byte) error {
 			return fmt.Errorf("producer deduplication state: %v appears twice", s)
 		}
 		w := d.add(key)
+		w.batches = true // the snapshot does not say
 		for _, r := range s.Runs {
 			w.runs = append(w.runs, run{pseq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), n: r.Count})
 			w.last = r.Last()

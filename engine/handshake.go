@@ -1,0 +1,44 @@
+package engine
+
+import (
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// servedFeatures are the capabilities of protocol version 2 that the engine implements.
+const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch
+
+// identity is what a broker tells clients when they connect. One goroutine updates it, and any may read it.
+//
+// Its level counts as soon as every node has persisted it, a moment before it is committed. Otherwise the first clients of a new broker would
+// negotiate the base level for the life of their connections.
+type identity struct {
+	current atomic.Pointer[protocol.ConnectResult]
+}
+
+// update never lowers the level.
+func (i *identity) update(level uint16, cluster [16]byte) {
+	if was := i.handshake(); level > was.FeatureLevel || cluster != was.ClusterID {
+		i.current.Store(&protocol.ConnectResult{FeatureLevel: max(level, was.FeatureLevel), ClusterID: cluster})
+	}
+}
+
+func (i *identity) handshake() protocol.ConnectResult {
+	r := protocol.ConnectResult{FeatureLevel: uint16(feature.Base)}
+	if current := i.current.Load(); current != nil {
+		r = *current
+	}
+	r.Features = servedFeatures
+	if feature.Level(r.FeatureLevel) < feature.Batches.Level {
+		r.Features &^= protocol.FeaturePublishBatch
+	}
+	return r
+}
+
+// Handshake returns the response to a CONNECT of protocol version 2. Any goroutine may call it.
+func (e *Engine) Handshake() protocol.ConnectResult { return e.identity.handshake() }
+
+// Handshake is Engine.Handshake for a cluster node, whatever its role.
+func (n *Node) Handshake() protocol.ConnectResult { return n.identity.handshake() }

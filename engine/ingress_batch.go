@@ -1,0 +1,42 @@
+package engine
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// PublishBatch takes a PUB_BATCH whose batch the caller has validated. The batch is stored as one record, whole or not at all, and gets one
+// response. If own is nil, p.Batch is copied before PublishBatch returns. Otherwise it stays valid until own.Release is called, exactly once.
+func (in *Ingress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
+	r := pubRequest{client: c, req: req, op: protocol.OpPubBatch, count: uint32(batch.Count(p.Batch)), incarnation: p.Incarnation}
+	if code, text := in.checkBatch(p); code != 0 {
+		in.refuse(&r, own, code, text)
+		return
+	}
+	in.publish(&r, &protocol.Pub{
+		TopicID: uint16(p.TopicID), Partition: p.Partition, ProducerID: p.ProducerID, ProducerSeq: p.ProducerSeq,
+		Flags: p.Flags, DelayMs: p.DelayMs, Value: p.Batch,
+	}, own)
+}
+
+// checkBatch applies the rules that a single publish does not have.
+func (in *Ingress) checkBatch(p *protocol.PubBatch) (protocol.ErrorCode, string) {
+	registry := in.eng.coord.Registry()
+	switch err := feature.Level(registry.FeatureLevel()).Require(feature.Batches); {
+	case registry.Quarantined():
+		return protocol.CodeMetadataQuarantined, protocol.CodeMetadataQuarantined.Text()
+	case err != nil && feature.Level(in.eng.Handshake().FeatureLevel) >= feature.Batches.Level:
+		return protocol.CodeBackpressure, "the feature level is still being committed: retry"
+	case err != nil:
+		return protocol.CodeFeatureNotEnabled, err.Error()
+	case p.TopicID > math.MaxUint16:
+		return protocol.CodeUnknownTopic, unknownIDText
+	case p.Partition == protocol.AnyPartition:
+		return protocol.CodeUnknownPartition, "a batch must name its partition"
+	}
+	return 0, ""
+}

@@ -1,0 +1,56 @@
+package producer
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+func TestDedup_RemembersAWindowOfBatchesWhateverTheirSize(t *testing.T) {
+	rnd := rand.New(rand.NewPCG(1, 2))
+	d, key := NewDedup(MaxBytes), Key{streamOf(1, 0), 7}
+	var sent []run
+	next := run{pseq: 1, seq: 1}
+	for i := range 5 * protocol.ProducerWindow {
+		next.n = 1 + rnd.Uint64N(5000)
+		w, v, _ := d.CheckBatch(nil, key, next.pseq, next.n)
+		if v != Accept {
+			t.Fatalf("batch %d: verdict %d", i, v)
+		}
+		if w = d.RecordBatch(w, key, next.pseq, next.n, next.seq); len(w.runs) > 2*protocol.ProducerWindow {
+			t.Fatalf("the window has %d runs", len(w.runs))
+		}
+		sent = append(sent, next)
+		next.pseq, next.seq = next.last()+1, next.seq+wal.Sequence(next.n)+1 // another producer's message comes between
+		if i%1500 == 0 {
+			snapshot := d.Snapshot(func(wal.StreamID) wal.Sequence { return next.seq })
+			d = NewDedup(MaxBytes)
+			if err := d.Restore(snapshot); err != nil {
+				t.Fatal(err)
+			}
+		}
+		oldest := sent[max(len(sent)-protocol.ProducerWindow, 0)]
+		if _, v, seq := d.CheckBatch(nil, key, oldest.pseq, oldest.n); v != Duplicate || seq != oldest.seq {
+			t.Fatalf("resending %+v after batch %d: verdict %d, sequence %d", oldest, i, v, seq)
+		}
+		if _, v, _ := d.CheckBatch(nil, key, oldest.pseq, oldest.n+1); v != Overlap {
+			t.Fatalf("resending %+v with one more message: verdict %d", oldest, v)
+		}
+	}
+	if _, v, _ := d.CheckBatch(nil, key, 1, sent[0].n); v != Expired {
+		t.Errorf("resending the first batch: verdict %d", v)
+	}
+}
+
+func TestDedup_ALargeBatchDoesNotExpireAnUncommittedMessage(t *testing.T) {
+	d, key := NewDedup(MaxBytes), Key{streamOf(1, 0), 7}
+	d.RecordBatch(d.Record(nil, key, 1, 1), key, 2, 5000, 2)
+	for committed, want := range []Verdict{Duplicate, Expired} {
+		d.Committed = func(wal.StreamID) wal.Sequence { return wal.Sequence(committed) }
+		if _, v, _ := d.Check(nil, key, 1); v != want {
+			t.Errorf("commit point %d: verdict %d, want %d", committed, v, want)
+		}
+	}
+}
