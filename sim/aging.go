@@ -49,7 +49,7 @@ func (s *scenario) publishAging() {
 		w.after(100*time.Millisecond, s.publishAging)
 	default:
 		a.producer = &producer{
-			w: w, r: a.r, id: agingProducer, topic: a.topic, limit: messagesEach, pipeline: 4, pace: w.between(0, 300*time.Millisecond),
+			w: w, r: a.r, id: agingProducer, topic: a.topic, limit: messagesEach, pipeline: 4, v2: w.chance(0.5), pace: w.between(0, 300*time.Millisecond),
 		}
 		s.producers = append(s.producers, a.producer)
 		a.producer.begin(0)

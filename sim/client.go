@@ -20,6 +20,7 @@ import (
 // intake is what an event loop of a node's client port is.
 type intake interface {
 	Publish(c coord.Client, req uint64, p *protocol.Pub)
+	PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser)
 	Request(c coord.Client, req uint64, op protocol.Op, payload []byte)
 	Flush() (lend bool)
 }
@@ -35,6 +36,8 @@ type session struct {
 	in     intake
 	next   uint64
 	wait   map[uint64]func(payload []byte, err error)
+	// features are what the node offered when the connection was made.
+	features protocol.Features
 	// push gets what the node sends by itself, and when it did.
 	push  func(op protocol.Op, payload []byte, sent sending)
 	ended bool
@@ -62,6 +65,9 @@ func (w *world) dial(h *host) *session {
 	w.order++
 	s := &session{w: w, id: w.order, serial: serial.Next(), host: h, life: h.life, wait: map[uint64]func([]byte, error){}, ready: map[uint64]func(){}}
 	s.in = h.node.NewIngress()
+	if !h.old {
+		s.features = h.node.Handshake().Features
+	}
 	return s
 }
 
@@ -114,15 +120,21 @@ func (s *session) close() {
 
 // publish sends a PUB; done gets its outcome unless the connection ends before.
 func (s *session) publish(p protocol.Pub, done func(protocol.PubResult, error)) {
-	s.toNode(func() {
-		req := s.request(func(b []byte, err error) {
-			var r protocol.PubResult
-			if err == nil {
-				err = r.Decode(b)
-			}
-			done(r, err)
-		})
-		s.in.Publish(s, req, &p)
+	s.toNode(func() { s.in.Publish(s, s.publishRequest(done), &p) })
+}
+
+// publishBatch is publish for a PUB_BATCH.
+func (s *session) publishBatch(p *protocol.PubBatch, done func(protocol.PubResult, error)) {
+	s.toNode(func() { s.in.PublishBatch(s, s.publishRequest(done), p, nil) })
+}
+
+func (s *session) publishRequest(done func(protocol.PubResult, error)) uint64 {
+	return s.request(func(b []byte, err error) {
+		var r protocol.PubResult
+		if err == nil {
+			err = r.Decode(b)
+		}
+		done(r, err)
 	})
 }
 
@@ -148,7 +160,7 @@ func (s *session) Complete(req uint64, frame []byte) {
 		return
 	}
 	delete(s.wait, req)
-	op, payload, _, err := protocol.ParseFrame(bytes.Clone(frame))
+	op, payload, _, err := protocol.ParseFrameV2(bytes.Clone(frame))
 	if err != nil {
 		s.w.fail("node %d responded with a malformed frame: %v", s.host.id, err)
 		return
@@ -209,7 +221,7 @@ func (s *session) Push(frames []byte) {
 		s.w.heard = disks
 		defer func() { s.w.heard = nil }()
 		for len(frames) > 0 {
-			op, payload, n, err := protocol.ParseFrame(frames)
+			op, payload, n, err := protocol.ParseFrameV2(frames)
 			if err != nil || n == 0 {
 				s.w.fail("node %d pushes a malformed frame: %v", s.host.id, err)
 				return
@@ -275,149 +287,4 @@ func leaderOf(err error) replica.NodeID {
 		return 0 // it knows none
 	}
 	return replica.NodeID(id)
-}
-
-// producer publishes numbered messages to one partition, several at a time, and sends again whatever it got no answer to.
-type producer struct {
-	w         *world
-	r         *record
-	id        uint64
-	topic     uint16
-	partition uint16
-	s         *session
-	at        replica.NodeID
-	acked     uint64 // everything up to here
-	limit     uint64
-	pipeline  uint64
-	pace      time.Duration
-	pumping   bool
-	broken    bool            // an answer to it was an error
-	sent      map[uint64]bool // since it connected
-	timer     int
-	failed    int // how often it has connected in vain, since a message was acknowledged
-}
-
-// valueOf is the content of a message: it tells everything about it.
-func valueOf(producer, seq uint64) []byte {
-	b := make([]byte, 16+int(producer*7+seq*13)%200)
-	binary.BigEndian.PutUint64(b, producer)
-	binary.BigEndian.PutUint64(b[8:], seq)
-	return b
-}
-
-// isValueOf tells whether b is valueOf(producer, seq).
-func isValueOf(b []byte, producer, seq uint64) bool {
-	return len(b) == 16+int(producer*7+seq*13)%200 &&
-		binary.BigEndian.Uint64(b) == producer && binary.BigEndian.Uint64(b[8:]) == seq && bytes.Count(b[16:], []byte{0}) == len(b)-16
-}
-
-// begin connects, to the node named or any.
-func (p *producer) begin(to replica.NodeID) {
-	if p.s != nil {
-		p.s.close()
-	}
-	if to == 0 {
-		to = replica.NodeID(p.w.rng.IntN(3) + 1)
-	}
-	p.at = to
-	p.s = p.w.dial(p.w.hosts[to-1])
-	p.sent, p.broken = map[uint64]bool{}, false
-	p.timer++
-	if p.s == nil {
-		p.again(0)
-		return
-	}
-	p.s.onEnd = func() { p.again(0) }
-	p.pump()
-	p.watch()
-}
-
-// maxDoublings is how often a producer waits twice as long as before, like the client library does.
-const maxDoublings = 3
-
-// again connects anew after a moment, and after a longer one where that has not helped. To a leader that was named it goes soon.
-func (p *producer) again(to replica.NodeID) {
-	p.timer++
-	mine := p.timer
-	pause := p.w.between(5*time.Millisecond, 60*time.Millisecond)
-	if to == 0 {
-		pause <<= min(p.failed, maxDoublings)
-		p.failed++
-	}
-	p.w.after(pause, func() {
-		if p.timer == mine {
-			p.begin(to)
-		}
-	})
-}
-
-// watch gives up a connection on which nothing happens.
-func (p *producer) watch() {
-	mine, acked := p.timer, p.acked
-	p.w.after(time.Second, func() {
-		switch {
-		case p.timer != mine || p.done():
-		case p.acked == acked:
-			p.begin(0)
-		default:
-			p.watch()
-		}
-	})
-}
-
-func (p *producer) done() bool { return p.acked >= p.limit }
-
-// pumpLater pumps after a moment, once for all answers that come until then.
-func (p *producer) pumpLater() {
-	if p.pumping {
-		return
-	}
-	p.pumping = true
-	p.w.after(p.w.between(0, p.pace), func() {
-		p.pumping = false
-		if p.s != nil {
-			p.pump()
-		}
-	})
-}
-
-// pump sends what may be sent.
-func (p *producer) pump() {
-	s := p.s
-	for seq := p.acked + 1; seq <= min(p.acked+p.pipeline, p.limit); seq++ {
-		if p.sent[seq] {
-			continue
-		}
-		p.sent[seq] = true
-		p.r.published(p.id, seq)
-		committed := p.r.commits[p.partition]
-		m := protocol.Pub{
-			TopicID: p.topic, Partition: p.partition, ProducerID: p.id, ProducerSeq: seq, Value: valueOf(p.id, seq),
-			Flags: uint16(protocol.DurabilityQuorum),
-		}
-		if delay := p.w.delayOf([2]uint64{p.id, seq}); delay > 0 {
-			m.Flags |= protocol.PubFlagDelay
-			m.DelayMs = uint32(delay.Milliseconds())
-		}
-		s.publish(m, func(res protocol.PubResult, err error) {
-			if s != p.s {
-				return
-			}
-			if err != nil {
-				p.broken = true
-				p.again(leaderOf(err))
-				return
-			}
-			p.r.acknowledged(p.topic, p.partition, p.id, seq, committed, res)
-			if p.broken {
-				return // what got an error may have been stored: it is sent again
-			}
-			if seq == p.acked+1 {
-				p.acked, p.failed = seq, 0
-			} else if seq > p.acked {
-				p.w.fail("producer %d received responses out of order: %d after %d", p.id, seq, p.acked)
-			}
-			p.pumpLater()
-		})
-	}
 }

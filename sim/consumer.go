@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/binary"
 	"slices"
 	"time"
 
@@ -86,6 +85,12 @@ func (c *consumer) begin(to replica.NodeID) {
 		sub.Flags, sub.MemberID = protocol.SubFlagRejoin, c.sub.MemberID // it keeps what it owns
 	} else {
 		c.owns, c.unconfirmed = map[uint16]uint64{}, map[uint16]bool{}
+	}
+	if c.s.features.Has(protocol.FeatureDeliver) && c.w.chance(0.5) {
+		sub.Flags |= protocol.SubFlagBatches
+		if c.w.chance(0.25) {
+			sub.Flags |= protocol.SubFlagPlain
+		}
 	}
 	answered := false
 	c.s.ask(protocol.OpSub, sub.AppendFrame(nil), func(b []byte, err error) {
@@ -189,7 +194,14 @@ func (c *consumer) pushed(op protocol.Op, payload []byte, sent sending) {
 			c.w.fail("a malformed MSG: %v", err)
 			return
 		}
-		c.message(&m, sent)
+		c.message(&m, sent, c.acknowledge)
+	case protocol.OpMsgBatch:
+		var b protocol.MsgBatch
+		if err := b.Decode(payload); err != nil {
+			c.w.fail("a malformed MSG_BATCH: %v", err)
+			return
+		}
+		c.batchDelivered(&b, sent)
 	default:
 	}
 }
@@ -226,13 +238,13 @@ func (c *consumer) notice(n *protocol.Notice, sent sending) {
 }
 
 // message checks a delivery that was sent at a time, and answers it.
-func (c *consumer) message(m *protocol.Msg, sent sending) {
+func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*protocol.Msg, *delivered)) {
 	p := place{m.TopicID, m.Partition, m.Sequence}
 	if len(m.Value) < 16 {
 		c.w.fail("partition %d delivers %d bytes at %d that nobody has published", p.partition, len(m.Value), p.seq)
 		return
 	}
-	id := [2]uint64{binary.BigEndian.Uint64(m.Value), binary.BigEndian.Uint64(m.Value[8:])}
+	id := idOf(m.Value)
 	if !c.r.sent(id) || !isValueOf(m.Value, id[0], id[1]) || m.ProducerID != id[0] || m.ProducerSeq != id[1] {
 		c.w.fail("partition %d delivers message %v at %d, which was not published like that", p.partition, id, p.seq)
 		return
@@ -273,7 +285,7 @@ func (c *consumer) message(m *protocol.Msg, sent sending) {
 	case c.w.chance(0.01):
 		c.refuse(m, d, protocol.NackRetryNow)
 	default:
-		c.acknowledge(m, d)
+		acknowledge(m, d)
 	}
 }
 
@@ -282,29 +294,32 @@ func (c *consumer) acknowledge(m *protocol.Msg, d *delivered) {
 	c.ask(protocol.OpAck, (&protocol.Ack{
 		SubscriptionID: c.sub.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition, Sequence: m.Sequence,
 		DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch,
-	}).AppendFrame(nil), func() {
-		if !d.acked {
-			d.acked, d.ackedAt = true, c.w.now
-		}
-	})
+	}).AppendFrame(nil), func([]byte) { d.confirm(c.w.now) })
+}
+
+// confirm notes that the broker has confirmed the message's acknowledgement.
+func (d *delivered) confirm(now time.Duration) {
+	if !d.acked {
+		d.acked, d.ackedAt = true, now
+	}
 }
 
 func (c *consumer) refuse(m *protocol.Msg, d *delivered, reason protocol.NackReason) {
 	c.ask(protocol.OpNack, (&protocol.Nack{
 		SubscriptionID: c.sub.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition, Sequence: m.Sequence,
 		DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch, Reason: reason,
-	}).AppendFrame(nil), func() {
+	}).AppendFrame(nil), func([]byte) {
 		d.refusals, d.refusedAt = max(d.refusals, int(m.Attempt)), c.w.now
 		d.rejected = d.rejected || reason == protocol.NackReject
 	})
 }
 
 // ask sends an answer to a delivery; done is called if it is taken.
-func (c *consumer) ask(op protocol.Op, frame []byte, done func()) {
+func (c *consumer) ask(op protocol.Op, frame []byte, done func(result []byte)) {
 	mine := c.timer
-	c.s.ask(op, frame, func(_ []byte, err error) {
+	c.s.ask(op, frame, func(result []byte, err error) {
 		if err == nil {
-			done()
+			done(result)
 			return
 		}
 		if c.timer == mine {

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"path"
@@ -10,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -94,9 +94,19 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 	if t := s.churned[name]; t != nil {
 		t.record(c, at, f.Record.Value)
 	}
+	messages := messagesOf(f.Record)
+	if len(messages) == 0 {
+		s.w.fail("node %d has a corrupt batch at %d of topic %d", c.host.id, at.seq, at.topic)
+		return
+	}
 	if at.topic == s.topic {
-		if len(f.Record.Value) >= 16 {
-			c.messages[at] = [2]uint64{binary.BigEndian.Uint64(f.Record.Value), binary.BigEndian.Uint64(f.Record.Value[8:])}
+		s.r.checkWhole(c.host, idOf(messages[0].Value), len(messages))
+		if h, err := batch.ParseHeader(f.Record.Value); err == nil && h.Codec != batch.None {
+			s.w.count(compressedBatch)
+		}
+		for i := range messages {
+			c.messages[at] = idOf(messages[i].Value)
+			at.seq++
 		}
 		return
 	}
@@ -104,10 +114,12 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 		return
 	}
 	var e deadletter.Envelope
-	if _, err := e.Decode(f.Record.Value); err != nil {
+	value, err := e.Decode(messages[0].Value)
+	if err != nil {
 		s.w.fail("node %d has no dead letter at %d of topic %d: %v", c.host.id, at.seq, at.topic, err)
 		return
 	}
+	s.r.checkProperties(idOf(value), &messages[0])
 	e.Topic = nil
 	c.letters = append(c.letters, letter{topic: at.topic, source: place{e.TopicID, e.Partition, e.Sequence}, header: e})
 }

@@ -43,11 +43,13 @@ var Mutants = []Mutant{
 	{"letter-written-twice", "a dead letter is written without checking for an existing copy", "was written twice"},
 	{"sequence-reused", "a new leader gives out sequences of rounds that it has not committed yet", otherMessage + "|" + otherRecords},
 	{"failed-flush-ignored", "a failed flush is treated as successful", foundDamage + "|" + otherMessage},
+	{"batch-replayed-as-one", "recovery and followers count a batch as one message of its producer", "refused as overlapping"},
+	{"batch-not-deduplicated", "a resent batch is stored again", otherSequence},
 	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
 	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},
-	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|" + otherRecords},
+	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|" + otherRecords},
 }
 
 // mutantBatch is how many seeds run between two looks at what they have found.

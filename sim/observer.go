@@ -42,6 +42,10 @@ const (
 	littleTaken        = "small catch-up on a full disk"
 	majorityFull       = "no majority with free space"
 	handedOver         = "full leader transfers leadership"
+	duplicateBatch     = "resent batch recognised"
+	compressedBatch    = "compressed batch stored"
+	rangesAcked        = "ACK_RANGES confirmed"
+	fetchInsideBatch   = "FETCH from inside a batch"
 	tornWrite          = "torn write"
 	figuresCompared    = "counters of leaders compared"
 	visibleCompared    = "visible message checked on disk"
@@ -84,6 +88,7 @@ var damageFound = map[logevent.ID]bool{
 var requiredSituations = []string{
 	tailAtFailover, oldEpochSent, suspectEnd, learner, duplicateInFlight, forcedRevoke, crashAroundLetter, journalRecycled, snapshotInstalled,
 	smallDisk, waitsForRoom, neededForMajority, majorityFull, handedOver, messageDoubled, messageOvertakes, tornWrite,
+	duplicateBatch, compressedBatch, rangesAcked, fetchInsideBatch,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID,
 }

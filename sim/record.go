@@ -10,7 +10,8 @@ import (
 type record struct {
 	w *world
 	// first is when each message was sent for the first time.
-	first map[[2]uint64]time.Duration
+	first    map[[2]uint64]time.Duration
+	framings map[[2]uint64]framing
 	// at is where each message was acknowledged, who which message has a sequence.
 	at  map[[2]uint64]uint64
 	who map[place][2]uint64
@@ -42,7 +43,7 @@ type read struct{ sent, at time.Duration }
 func newRecord(w *world) *record {
 	return &record{
 		w: w, first: map[[2]uint64]time.Duration{}, at: map[[2]uint64]uint64{}, who: map[place][2]uint64{},
-		commits: map[uint16]uint64{}, reads: map[place]read{},
+		commits: map[uint16]uint64{}, reads: map[place]read{}, framings: map[[2]uint64]framing{},
 	}
 }
 

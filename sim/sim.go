@@ -14,6 +14,7 @@ import (
 type Options struct {
 	Seed uint64
 	// Logs is how many journals each node has, which are logs of their own, with the metadata in the first; 0 means 1.
+	// If it is negative, the seed decides.
 	Logs int
 	// Log gets what the nodes log; nil: nothing.
 	Log io.Writer
@@ -42,6 +43,9 @@ const (
 	topicName    = "orders"
 )
 
+// logsBySeed favors one journal, which is the cheapest to simulate.
+var logsBySeed = [...]int{1, 1, 2, 1, 1, 2, 3}
+
 // Run runs one seed.
 func Run(o Options) Result {
 	if o.Faults == 0 {
@@ -49,6 +53,9 @@ func Run(o Options) Result {
 	}
 	if o.Settle == 0 {
 		o.Settle = 60 * time.Second
+	}
+	if o.Logs < 0 {
+		o.Logs = logsBySeed[o.Seed%uint64(len(logsBySeed))]
 	}
 	w := &world{seed: o.Seed, logs: max(o.Logs, 1), rng: rand.New(rand.NewPCG(o.Seed, 1)), seen: map[string]int{}}
 	if o.Seed%vouchRuns == 0 {
@@ -89,6 +96,7 @@ type scenario struct {
 	// churned are the topics of reuse.go, by name.
 	churned map[string]*churned
 	upgrade upgrade
+	fetched []fetched
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -128,7 +136,7 @@ func (s *scenario) run(o Options) {
 	for i := range uint64(4) {
 		s.producers = append(s.producers, &producer{
 			w: w, r: s.r, id: i + 1, topic: s.topic, partition: uint16(i % partitions), limit: messagesEach, pipeline: 1 + uint64(w.rng.IntN(8)),
-			pace: w.between(0, 500*time.Millisecond),
+			pace: w.between(0, 500*time.Millisecond), v2: w.chance(0.5),
 		})
 	}
 	for _, p := range s.producers {
@@ -154,6 +162,7 @@ func (s *scenario) run(o Options) {
 	if w.chance(0.3) {
 		s.beginAging()
 	}
+	s.fetch()
 	newMonitor(w).run()
 	w.after(w.between(0, time.Second), s.fault)
 	w.run(w.now+o.Faults, nil)

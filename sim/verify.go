@@ -161,6 +161,7 @@ func (s *scenario) finish() {
 	}
 	s.check(c.host, c.messages)
 	s.checkLetters(c, s.topics)
+	s.checkFetched(c.messages)
 	s.checkChurned(c)
 	s.short.check(w)
 	s.compareFolded()

@@ -99,7 +99,10 @@ func (v *vouching) onDisk(d *simdisk.Disk, at place, value []byte) (found bool) 
 	v.each(d, records, func(p string, b []byte) {
 		_ = wal.InspectBytes(p, b, func(f wal.Finding) error {
 			r, ok := f.(*wal.RecordFound)
-			if ok && r.Stream == stream && uint64(r.Record.Sequence) == at.seq && bytes.Equal(r.Record.Value, value) {
+			if !ok || r.Stream != stream || at.seq < uint64(r.Record.Sequence) || at.seq > uint64(r.Record.Last()) {
+				return nil
+			}
+			if m := messagesOf(r.Record); m != nil && bytes.Equal(m[at.seq-uint64(r.Record.Sequence)].Value, value) {
 				found = true
 				return errFull
 			}

@@ -26,7 +26,7 @@ func main() {
 	flags.Uint64Var(&o.First, "first", 1, "the first seed")
 	flags.Uint64Var(&o.Count, "seeds", 2000, "number of seeds to run")
 	flags.IntVar(&o.Workers, "workers", 0, "number of seeds to run in parallel (0: one per CPU)")
-	flags.IntVar(&o.Run.Logs, "logs", 1, "number of journals per node")
+	flags.IntVar(&o.Run.Logs, "logs", -1, "number of journals per node (-1: one to three, depending on the seed)")
 	trace := flags.Bool("trace", true, "print the event trace of each failed run")
 	flags.IntVar(&o.MaxFailures, "max-failures", 3, "stop after this many failures")
 	mutants := flags.Bool("mutants", false, "check that injected bugs are detected: those named as arguments, or all (requires -tags=mutants)")
@@ -72,7 +72,7 @@ func main() {
 	pprof.StopCPUProfile()
 	s.Print(os.Stdout)
 	for _, f := range s.Failures {
-		fmt.Fprintf(os.Stdout, "\nseed %d: %s\n  reproduce: MORTARMQ_SIM_SEED=%d MORTARMQ_SIM_LOGS=%d go test -v -run Lost ./sim\n", f.Seed, f.Failure, f.Seed, max(o.Run.Logs, 1))
+		fmt.Fprintf(os.Stdout, "\nseed %d: %s\n  reproduce: MORTARMQ_SIM_SEED=%d MORTARMQ_SIM_LOGS=%d go test -v -run Lost ./sim\n", f.Seed, f.Failure, f.Seed, o.Run.Logs)
 		if *trace {
 			fmt.Fprintln(os.Stdout, f.Trace)
 		}
