@@ -69,7 +69,7 @@ func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
 			d := deploy(t, standalone, broker)
 			d.cli(release, "topics create events --partitions 1").output(t)
 			d.cli(release, "groups create web --topic events --retry 10ms").output(t)
-			execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient, d.wsURL).output(t)
+			execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient, "ws://"+d.ws[0]).output(t)
 			d.awaitGroup("events", "web", 3, 0)
 		})
 	}

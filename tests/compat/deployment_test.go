@@ -83,26 +83,29 @@ var (
 
 // A deployment is a standalone broker or a cluster. Its nodes keep their addresses and data when they restart as another version.
 type deployment struct {
-	t                    *testing.T
-	dir                  string
-	server, admin, wsURL string // wsURL is empty in a cluster
-	nodes                []*harness.Daemon
-	cluster              *harness.Cluster // nil if standalone
-	options              harness.Options  // of a standalone broker
+	t             *testing.T
+	dir           string
+	server, admin string
+	ws            []string // each node's WebSocket address
+	config        map[string]any
+	nodes         []*harness.Daemon
+	cluster       *harness.Cluster // nil if standalone
+	options       harness.Options  // of a standalone broker
 }
 
 func deploy(t *testing.T, top topology, v *version) *deployment {
 	t.Helper()
 	d := &deployment{t: t, dir: t.TempDir(), nodes: make([]*harness.Daemon, top.nodes)}
 	// Small files roll over during a test. The long lease prevents unplanned elections on a busy machine.
-	config := map[string]any{"shards": top.shards, "journal_file_bytes": 4 << 20, "segment_max_bytes": 1 << 20, "lease_ms": 5000, "quorum_timeout_ms": 10_000}
+	d.config = map[string]any{"shards": top.shards, "journal_file_bytes": 4 << 20, "segment_max_bytes": 1 << 20, "lease_ms": 5000, "quorum_timeout_ms": 10_000}
+	for range top.nodes {
+		d.ws = append(d.ws, harness.LastingAddr())
+	}
 	if top.nodes == 1 {
-		ws := harness.LastingAddr()
-		config["listen_ws"] = ws
-		d.server, d.admin, d.wsURL = harness.LastingAddr(), harness.LastingAddr(), "ws://"+ws
-		d.options = harness.Options{DataDir: filepath.Join(d.dir, "data"), Config: config, ClientAddr: d.server, AdminAddr: d.admin}
+		d.server, d.admin = harness.LastingAddr(), harness.LastingAddr()
+		d.options = harness.Options{DataDir: filepath.Join(d.dir, "data"), Config: d.config, ClientAddr: d.server, AdminAddr: d.admin}
 	} else {
-		c, err := harness.NewCluster(harness.ClusterOptions{Dir: d.dir, Config: config})
+		c, err := harness.NewCluster(harness.ClusterOptions{Dir: d.dir, Config: d.config})
 		check(t, err)
 		d.cluster, d.server, d.admin = c, c.Addrs(), c.AdminAddrs()
 	}
@@ -128,6 +131,7 @@ func (d *deployment) close() {
 // launch starts node i without waiting for it.
 func (d *deployment) launch(i int, v *version) {
 	d.t.Helper()
+	d.config["listen_ws"] = d.ws[i]
 	if d.cluster != nil {
 		d.cluster.Install(i, v.mortard)
 		check(d.t, d.cluster.Launch(i))
