@@ -93,7 +93,7 @@ func (c *clusterOptions) join(s *shard, rec *wal.Recovery) error {
 	r.heard, r.paces = make([]followerState, len(r.others)), make([]pace, len(c.nodes))
 	for i, round := range rec.Pending {
 		r.sealedBytes += int64(round.Bytes())
-		s.inFlight.push(roundAnswers{round: round.Number, repl: replicaRound{
+		s.inFlight.Push(roundAnswers{round: round.Number, repl: replicaRound{
 			r: round, point: points[i], upTo: r.sealedBytes, flushed: true,
 		}})
 	}

@@ -62,7 +62,7 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 		if _, err := log.Seal(); err != nil {
 			t.Fatal(err)
 		}
-		r.history.push(keptRound{r: &wal.Round{Entries: entries}})
+		r.history.Push(keptRound{r: &wal.Round{Entries: entries}})
 	}
 	if c := r.cutOf(39); !c.ok || len(c.dropped) > 0 {
 		t.Errorf("before anything is deleted the cut is %+v", c)

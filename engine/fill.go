@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -19,7 +20,7 @@ type fill struct {
 	r        *replication
 	peer     replica.NodeID
 	transfer peerwire.Transfer
-	frames   fifo[fillFrame]
+	frames   container.Deque[fillFrame]
 	parts    uint32 // of the transfer that have come
 	off      int    // bytes taken of the first frame's payload
 	// waiting: the store is busy with a Skip, a Reset or an Install; resets are the partitions that begin anew first.
@@ -27,7 +28,7 @@ type fill struct {
 	resets  int
 	// gathered are the bytes of payloads whose last record is in the gathering round; sealed those of the rounds at the disk.
 	gathered int64
-	sealed   fifo[int64]
+	sealed   container.Deque[int64]
 	durable  int64
 	pieces   map[uint8][]byte
 	last     wal.RoundNumber // newest round that the store was given
@@ -75,8 +76,8 @@ func (r *replication) startFill(ev *replicaEvent) {
 	f.peer, f.transfer, f.done, f.pieces = ev.peer, ev.transfer, ev.done, map[uint8][]byte{}
 	f.parts, f.durable, f.gathered, f.ending, f.held, f.little, f.err = 0, 0, 0, false, false, ev.little, nil
 	f.agreed, f.purged = false, false
-	for i := range f.sealed.len() {
-		*f.sealed.at(i) = 0 // of the transfer before
+	for i := range f.sealed.Len() {
+		*f.sealed.At(i) = 0 // of the transfer before
 	}
 	if ev.positions != nil {
 		ev.positions(r.s.positions())
@@ -191,14 +192,14 @@ func (f *fill) take(ev *replicaEvent) {
 		}
 		f.parts++
 	}
-	f.frames.push(fillFrame{ev.frame, ev.payload})
+	f.frames.Push(fillFrame{ev.frame, ev.payload})
 }
 
 // drop forgets what is queued. Records that are in the gathering round stay there: they are counted in their partitions
 // already, and committed whoever has sent them.
 func (f *fill) drop() {
-	for ; f.frames.len() > 0; f.frames.pop() {
-		if p := f.frames.front().payload; p != nil {
+	for ; f.frames.Len() > 0; f.frames.Pop() {
+		if p := f.frames.Front().payload; p != nil {
 			p.Release()
 		}
 	}
@@ -216,8 +217,8 @@ func (f *fill) fail(err error) {
 // step does what can be done now.
 func (f *fill) step() {
 	s := f.r.s
-	for !f.waiting && f.resets == 0 && f.frames.len() > 0 && f.err == nil && s.journal.Err() == nil && !f.ending {
-		fr := f.frames.front()
+	for !f.waiting && f.resets == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil && !f.ending {
+		fr := f.frames.Front()
 		ok, err := f.frame(fr)
 		if err != nil {
 			f.fail(err)
@@ -229,7 +230,7 @@ func (f *fill) step() {
 		if fr.payload != nil {
 			fr.payload.Release()
 		}
-		f.frames.pop()
+		f.frames.Pop()
 		f.off = 0
 	}
 	f.seal(wal.LogPosition{Flags: wal.CatchupRound})
@@ -249,7 +250,7 @@ func (f *fill) acknowledge(bytes int64) {
 
 // stalled tells whether something waits for room that no message announces.
 func (f *fill) stalled() bool {
-	return f.frames.len() > 0 && !f.waiting && f.resets == 0 && !f.held
+	return f.frames.Len() > 0 && !f.waiting && f.resets == 0 && !f.held
 }
 
 // frame handles the first frame; false means that it has to wait.
@@ -287,7 +288,7 @@ func (f *fill) agree(first *fillFrame) (ok bool, err error) {
 	r := &f.r.s.recycler
 	if (r.adopting || !r.saved.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
 		f.purged = true
-		if !f.quiet() || f.r.s.inFlight.len() > 0 || !r.adopt(table) {
+		if !f.quiet() || f.r.s.inFlight.Len() > 0 || !r.adopt(table) {
 			return false, nil
 		}
 	}
@@ -341,7 +342,7 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 // quiet tells whether all records taken are at the store.
 func (f *fill) quiet() bool {
 	records, _ := f.r.s.journal.Gathered()
-	return records == 0 && f.sealed.len() == 0
+	return records == 0 && f.sealed.Len() == 0
 }
 
 // skip has a partition go on behind what the leader doesn't keep any more.
@@ -459,8 +460,8 @@ func (f *fill) seal(p wal.LogPosition) bool {
 	if s.journal.SealRound() == nil {
 		return false
 	}
-	f.r.flight.push(0)
-	f.sealed.push(f.gathered)
+	f.r.flight.Push(0)
+	f.sealed.Push(f.gathered)
 	f.gathered = 0
 	return true
 }
@@ -468,13 +469,13 @@ func (f *fill) seal(p wal.LogPosition) bool {
 // flushed takes a round of the catch-up that reached the disk, borrowed.
 func (f *fill) flushed(round *wal.Round) {
 	s := f.r.s
-	bytes := *f.sealed.front()
-	f.sealed.pop()
+	bytes := *f.sealed.Front()
+	f.sealed.Pop()
 	f.last = round.Number
 	round.Retain()
 	s.storeRound(round)
 	s.store.inbox.Nudge()
-	if f.ending && f.sealed.len() == 0 {
+	if f.ending && f.sealed.Len() == 0 {
 		f.err = errors.New("the catch-up has ended")
 		f.done(nil)
 		return

@@ -37,31 +37,3 @@ func TestLayout_DamageIsNamed(t *testing.T) {
 		}
 	}
 }
-
-func TestFifo_KeepsOrderAndReusesItsSlice(t *testing.T) {
-	var q fifo[int]
-	next, want := 0, 0
-	for round := range 1000 {
-		for range round % 7 {
-			q.push(next)
-			next++
-		}
-		for q.len() > 0 && (round%3 == 0 || q.len() > 5) {
-			if got := *q.front(); got != want {
-				t.Fatalf("got %d, want %d", got, want)
-			}
-			q.pop()
-			want++
-		}
-	}
-	if n := testing.AllocsPerRun(100, func() {
-		for i := range 50 {
-			q.push(i)
-		}
-		for q.len() > 0 {
-			q.pop()
-		}
-	}); n > 0 {
-		t.Errorf("%v allocations", n)
-	}
-}

@@ -218,13 +218,13 @@ func (r *replication) measure(peer replica.NodeID, epoch replica.Epoch, index re
 
 // sealedAt returns when the round at an index was sealed, 0 if that is not known any more.
 func (r *replication) sealedAt(i replica.Index) time.Duration {
-	if f := &r.s.inFlight; f.len() > 0 {
-		if first := f.front().repl.point.Index; i >= first && i < first+replica.Index(f.len()) {
-			return f.at(int(i - first)).repl.sealed
+	if f := &r.s.inFlight; f.Len() > 0 {
+		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
+			return f.At(int(i - first)).repl.sealed
 		}
 	}
-	if n := r.history.len(); n > 0 && i >= r.oldest && i < r.oldest+replica.Index(n) {
-		return r.history.at(int(i - r.oldest)).sealed
+	if n := r.history.Len(); n > 0 && i >= r.oldest && i < r.oldest+replica.Index(n) {
+		return r.history.At(int(i - r.oldest)).sealed
 	}
 	return 0
 }

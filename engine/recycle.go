@@ -126,7 +126,7 @@ func (r *recycler) lastRound() wal.RoundNumber {
 // committed reports whether the rounds up to r.round have gone to the store.
 func (r *recycler) committed() bool {
 	s := r.s
-	return s.journal.NextRound() > r.round && (s.inFlight.len() == 0 || s.inFlight.front().round > r.round)
+	return s.journal.NextRound() > r.round && (s.inFlight.Len() == 0 || s.inFlight.Front().round > r.round)
 }
 
 // holdsBack reports whether the gathered round, which another node sealed after prev, announces a table that this journal has yet to adopt.
@@ -152,7 +152,7 @@ func (r *recycler) holdsBack(prev replica.Point) bool {
 		return false // the log will refuse the round
 	}
 	s.repl.advance()
-	return s.inFlight.len() > 0 && s.inFlight.front().repl.point.Index <= commit || !r.adopt(table)
+	return s.inFlight.Len() > 0 && s.inFlight.Front().repl.point.Index <= commit || !r.adopt(table)
 }
 
 // PurgedRound implements wal.PurgeHistory.

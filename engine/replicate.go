@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -213,8 +214,8 @@ type replication struct {
 	// unserved is what is left of an evFetch until there is room for it on the way to the other node.
 	unserved *replicaEvent
 
-	flight  fifo[uint64] // tickets of the rounds at the device, 0 where there is none
-	history fifo[keptRound]
+	flight  container.Deque[uint64] // tickets of the rounds at the device, 0 where there is none
+	history container.Deque[keptRound]
 	// keepBytes bounds history.
 	keepBytes int64
 	oldest    replica.Index // of history's front, if it has one
@@ -229,7 +230,7 @@ type replication struct {
 	// limit is how many bytes per second may be published, 0: as many as there are; allowed is what that leaves for now.
 	limit    uint64
 	allowed  peerwire.Bucket
-	incoming fifo[*replicaEvent]
+	incoming container.Deque[*replicaEvent]
 	// held: the first of incoming waits for room on this node's disk; the leader has committed nothing since heldAt, when that was up to
 	// heldFor. Those up to neededTo don't wait, see waits. offered is the newest one that has come from the leader.
 	held     bool
@@ -358,7 +359,7 @@ func (r *replication) fence(ev *replicaEvent) {
 
 // waiting tells whether something waits for room in the journal, which no message announces.
 func (r *replication) waiting() bool {
-	return r.incoming.len() > 0 && !r.held || r.opening || r.probing || r.fill != nil && r.fill.stalled()
+	return r.incoming.Len() > 0 && !r.held || r.opening || r.probing || r.fill != nil && r.fill.stalled()
 }
 
 // calm tells that nothing goes on but rounds of the leader.
@@ -400,15 +401,15 @@ func (h *hint) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.ad
 // flushed runs when a round has reached this node's disk. The reference to round is the shard's.
 func (r *replication) flushed(round *wal.Round, err error) {
 	defer round.Release()
-	ticket := *r.flight.front()
-	r.flight.pop()
+	ticket := *r.flight.Front()
+	r.flight.Pop()
 	if err != nil {
 		r.s.fail(err)
 		return
 	}
 	f, at := &r.s.inFlight, -1
-	for i := range f.len() {
-		if e := f.at(i); e.repl.ticket == ticket {
+	for i := range f.Len() {
+		if e := f.At(i); e.repl.ticket == ticket {
 			e.repl.flushed, at = true, i
 			r.paces[0].add(r.s.eng.now() - e.repl.sealed)
 			break
@@ -423,8 +424,8 @@ func (r *replication) flushed(round *wal.Round, err error) {
 	if r.leading {
 		r.s.submitNext() // which appends to f
 		// Where nothing can be committed another node may lead by now, without this round.
-		if at >= 0 && !f.at(at).repl.emitted && r.readOnly.Load() == nil {
-			r.s.emitLocal(f.at(at))
+		if at >= 0 && !f.At(at).repl.emitted && r.readOnly.Load() == nil {
+			r.s.emitLocal(f.At(at))
 		}
 	}
 	r.advance()
@@ -437,8 +438,8 @@ func (r *replication) advance() {
 	if mutant.Is("answer-before-quorum") && r.leading {
 		commit = r.log.Last().Index
 	}
-	for i := range s.inFlight.len() {
-		e := s.inFlight.at(i)
+	for i := range s.inFlight.Len() {
+		e := s.inFlight.At(i)
 		if e.repl.point.Index > commit {
 			break
 		}
@@ -456,8 +457,8 @@ func (r *replication) advance() {
 		s.keep(e)
 	}
 	bytes, urgent := 0, false
-	for s.inFlight.len() > 0 {
-		e := s.inFlight.front()
+	for s.inFlight.Len() > 0 {
+		e := s.inFlight.Front()
 		if !e.repl.emitted || !e.repl.flushed {
 			break
 		}
@@ -469,7 +470,7 @@ func (r *replication) advance() {
 		round.Retain() // publishRound takes one, history keeps the other
 		urgent = s.publishRound(round) || urgent
 		r.keep(e.repl.point.Index, keptRound{round, e.repl.upTo, e.repl.sealed})
-		s.inFlight.pop()
+		s.inFlight.Pop()
 	}
 	if bytes > 0 {
 		s.flushClients()
@@ -510,8 +511,8 @@ func (r *replication) report() {
 		q.LagBytes = r.lagOf(q.Flushed)
 	}
 	stalled := time.Duration(0)
-	for f, i := &r.s.inFlight, 0; i < f.len() && stalled == 0; i++ {
-		if e := &f.at(i).repl; !e.flushed {
+	for f, i := &r.s.inFlight, 0; i < f.Len() && stalled == 0; i++ {
+		if e := &f.At(i).repl; !e.flushed {
 			stalled = e.sealed
 		}
 	}
@@ -544,10 +545,10 @@ func (r *replication) release() {
 	if r.fill != nil {
 		r.fill.drop()
 	}
-	for f := &r.s.inFlight; f.len() > 0; f.pop() {
-		f.front().repl.r.Release()
+	for f := &r.s.inFlight; f.Len() > 0; f.Pop() {
+		f.Front().repl.r.Release()
 	}
-	for ; r.history.len() > 0; r.history.pop() {
-		r.history.front().r.Release()
+	for ; r.history.Len() > 0; r.history.Pop() {
+		r.history.Front().r.Release()
 	}
 }

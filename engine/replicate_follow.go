@@ -34,11 +34,11 @@ func (r *replication) queue(ev *replicaEvent) {
 	}
 	// Nothing takes it while this node leads, nor during a fill, behind which the engine is opened anew. While a round waits for room on the disk, many behind it would
 	// hold up the other logs' rounds.
-	if r.incoming.len() >= maxIncoming || r.leading || r.fill != nil || r.held && r.incoming.len() >= maxHeld {
+	if r.incoming.Len() >= maxIncoming || r.leading || r.fill != nil || r.held && r.incoming.Len() >= maxHeld {
 		r.drop(ev)
 		return
 	}
-	r.incoming.push(ev)
+	r.incoming.Push(ev)
 }
 
 // drop lets go of a round that is not taken; its sender sends it again.
@@ -51,9 +51,9 @@ func (r *replication) drop(ev *replicaEvent) {
 
 // dropIncoming forgets what waits for the journal.
 func (r *replication) dropIncoming() {
-	for r.incoming.len() > 0 {
-		ev := *r.incoming.front()
-		r.incoming.pop()
+	for r.incoming.Len() > 0 {
+		ev := *r.incoming.Front()
+		r.incoming.Pop()
 		r.drop(ev)
 	}
 	r.held, r.neededTo = false, 0
@@ -67,8 +67,8 @@ func (r *replication) receive() {
 	}
 	s.journal.Couple() // what has gathered while the disk was busy
 	defer s.journal.Uncouple()
-	for r.incoming.len() > 0 && s.journal.Err() == nil {
-		ev := *r.incoming.front()
+	for r.incoming.Len() > 0 && s.journal.Err() == nil {
+		ev := *r.incoming.Front()
 		if len(evPayload(ev)) > 0 && s.journal.Busy() {
 			return
 		}
@@ -79,7 +79,7 @@ func (r *replication) receive() {
 		if !r.take(ev) {
 			return
 		}
-		r.incoming.pop()
+		r.incoming.Pop()
 		r.held = false
 		if ev.payload != nil {
 			ev.payload.Release()
@@ -161,12 +161,12 @@ func (r *replication) refused(ev *replicaEvent, v replica.Verdict) {
 // cut forgets the pending rounds from index on: another leader has others in their place.
 func (r *replication) cut(from replica.Index) {
 	f := &r.s.inFlight
-	if f.len() > 0 && f.back().repl.point.Index >= from {
-		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from, "last", f.back().repl.point)
+	if f.Len() > 0 && f.Back().repl.point.Index >= from {
+		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from, "last", f.Back().repl.point)
 	}
-	for f.len() > 0 && f.back().repl.point.Index >= from {
-		f.back().repl.r.Release()
-		f.dropBack()
+	for f.Len() > 0 && f.Back().repl.point.Index >= from {
+		f.Back().repl.r.Release()
+		f.PopBack()
 	}
 }
 
@@ -197,7 +197,7 @@ func (r *replication) fetchAfter(upto replica.Point) replica.Index {
 // adopted reports, once everything that a candidate fetched is flushed here or can't be any more: then another one is to lead.
 func (r *replication) adopted() {
 	ev := r.adopting
-	if r.s.journal.Err() == nil && !r.held && (r.incoming.len() > 0 || r.log.FlushedIndex() < min(ev.point.Index, r.log.Last().Index)) {
+	if r.s.journal.Err() == nil && !r.held && (r.incoming.Len() > 0 || r.log.FlushedIndex() < min(ev.point.Index, r.log.Last().Index)) {
 		return
 	}
 	r.adopting = nil

@@ -21,12 +21,12 @@ type keptRound struct {
 
 // round returns the round at an index, if it is in memory.
 func (r *replication) round(i replica.Index) *wal.Round {
-	if n := r.history.len(); n > 0 && i >= r.oldest && i < r.oldest+replica.Index(n) {
-		return r.history.at(int(i - r.oldest)).r
+	if n := r.history.Len(); n > 0 && i >= r.oldest && i < r.oldest+replica.Index(n) {
+		return r.history.At(int(i - r.oldest)).r
 	}
-	if f := &r.s.inFlight; f.len() > 0 {
-		if first := f.front().repl.point.Index; i >= first && i < first+replica.Index(f.len()) {
-			return f.at(int(i - first)).repl.r
+	if f := &r.s.inFlight; f.Len() > 0 {
+		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
+			return f.At(int(i - first)).repl.r
 		}
 	}
 	return nil
@@ -35,10 +35,10 @@ func (r *replication) round(i replica.Index) *wal.Round {
 // lowest returns the lowest index that is in memory; the next one to come if there is none.
 func (r *replication) lowest() replica.Index {
 	switch {
-	case r.history.len() > 0:
+	case r.history.Len() > 0:
 		return r.oldest
-	case r.s.inFlight.len() > 0:
-		return r.s.inFlight.front().repl.point.Index
+	case r.s.inFlight.Len() > 0:
+		return r.s.inFlight.Front().repl.point.Index
 	}
 	return r.log.Last().Index + 1
 }
@@ -97,17 +97,17 @@ func (r *replication) cutOf(at replica.Index) logCut {
 	again := at > 0
 	if !again {
 		written := wal.RoundNumber(s.store.written.Load())
-		for i := r.history.len() - 1; i >= 0; i-- {
-			if r.history.at(i).r.Number <= written {
+		for i := r.history.Len() - 1; i >= 0; i-- {
+			if r.history.At(i).r.Number <= written {
 				at = r.oldest + replica.Index(i)
 				break
 			}
 		}
-		if at == 0 && r.history.len() == 0 && written >= s.unwritten {
+		if at == 0 && r.history.Len() == 0 && written >= s.unwritten {
 			at = r.lowest() - 1 // all of it was there at the start, and recovery writes everything out that the disk has room for
 		}
 	}
-	if now, n := s.eng.now(), r.history.len(); at == 0 && n > 0 && (r.pin < r.oldest || now >= r.pinUntil) {
+	if now, n := s.eng.now(), r.history.Len(); at == 0 && n > 0 && (r.pin < r.oldest || now >= r.pinUntil) {
 		r.pin, r.pinUntil = r.oldest+replica.Index(n)-1, now+pinFor // it is a cut when it is written
 	}
 	e, ok := r.log.EpochAt(at)
@@ -176,20 +176,20 @@ func (r *replication) forgot() {
 
 // keep adds a committed round, with its reference, to those kept for followers.
 func (r *replication) keep(i replica.Index, round keptRound) {
-	if r.history.len() == 0 {
+	if r.history.Len() == 0 {
 		r.oldest = i
 	}
-	r.history.push(round)
+	r.history.Push(round)
 	r.kept += int64(round.r.Bytes())
-	for r.kept > r.keepBytes && r.history.len() > 1 && !r.pinned() {
+	for r.kept > r.keepBytes && r.history.Len() > 1 && !r.pinned() {
 		r.forget()
 	}
 }
 
 // forget lets go of the oldest round that is kept.
 func (r *replication) forget() {
-	old := r.history.front().r
-	r.history.pop()
+	old := r.history.Front().r
+	r.history.Pop()
 	r.kept -= int64(old.Bytes())
 	old.Release()
 	r.oldest++
@@ -200,7 +200,7 @@ func (r *replication) forget() {
 func (r *replication) makeRoom() {
 	written := wal.RoundNumber(r.s.store.written.Load())
 	least := r.kept - r.keepBytes/8
-	for r.history.len() > 1 && r.kept > least && r.history.front().r.Number <= written {
+	for r.history.Len() > 1 && r.kept > least && r.history.Front().r.Number <= written {
 		r.forget()
 	}
 }
@@ -222,27 +222,27 @@ func (r *replication) keepFor(peer replica.NodeID) {
 // bytesUpTo returns sealedBytes as it was behind the round at an index; of one no longer in memory, that behind the last
 // one before those.
 func (r *replication) bytesUpTo(i replica.Index) int64 {
-	if f := &r.s.inFlight; f.len() > 0 {
-		if first := f.front().repl.point.Index; i >= first && i < first+replica.Index(f.len()) {
-			return f.at(int(i - first)).repl.upTo
+	if f := &r.s.inFlight; f.Len() > 0 {
+		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
+			return f.At(int(i - first)).repl.upTo
 		}
 	}
-	n := r.history.len()
+	n := r.history.Len()
 	switch {
 	case n == 0:
 		return r.sealedBytes
 	case i < r.oldest:
-		return r.history.front().upTo - int64(r.history.front().r.Bytes())
+		return r.history.Front().upTo - int64(r.history.Front().r.Bytes())
 	}
-	return r.history.at(min(int(i-r.oldest), n-1)).upTo
+	return r.history.At(min(int(i-r.oldest), n-1)).upTo
 }
 
 // lagOf returns how many bytes of rounds follow the one at an index: for those that are no longer in memory as many as those that are have on
 // average.
 func (r *replication) lagOf(i replica.Index) uint64 {
 	lag := r.sealedBytes - r.bytesUpTo(i)
-	if n := r.history.len(); n > 0 && i > 0 && i < r.oldest { // of 0 nothing is known yet
-		kept := r.history.back().upTo - r.history.front().upTo + int64(r.history.front().r.Bytes())
+	if n := r.history.Len(); n > 0 && i > 0 && i < r.oldest { // of 0 nothing is known yet
+		kept := r.history.Back().upTo - r.history.Front().upTo + int64(r.history.Front().r.Bytes())
 		lag += kept / int64(n) * int64(r.oldest-1-i)
 	}
 	return uint64(lag)

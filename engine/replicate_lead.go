@@ -74,11 +74,11 @@ func (r *replication) lead(ev *replicaEvent) error {
 	opened := ev.fenced
 	r.opened = func() { opened(r.log.End()) }
 	r.s.epoch = wal.Epoch(ev.epoch)
-	for i := range r.s.inFlight.len() {
+	for i := range r.s.inFlight.Len() {
 		if mutant.Is("sequence-reused") {
 			break
 		}
-		r.s.fold(r.s.inFlight.at(i).repl.r)
+		r.s.fold(r.s.inFlight.At(i).repl.r)
 	}
 	for i := range r.heard {
 		r.heard[i] = followerState{at: r.s.eng.now()}
@@ -151,9 +151,9 @@ func (r *replication) sealed(p replica.Point, ticket uint64, answers []answer) {
 		return
 	}
 	round.Retain()
-	r.flight.push(ticket)
+	r.flight.Push(ticket)
 	r.sealedBytes += int64(round.Bytes())
-	s.inFlight.push(roundAnswers{round: round.Number, answers: answers, repl: replicaRound{
+	s.inFlight.Push(roundAnswers{round: round.Number, answers: answers, repl: replicaRound{
 		r: round, point: p, ticket: ticket, upTo: r.sealedBytes, sealed: s.eng.now(),
 	}})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -124,15 +125,15 @@ type shard struct {
 	quietBytes int
 	nudgeAt    time.Duration
 
-	publishes fifo[*pubBatch] // backlog
-	next      int             // the request of the first batch to take next
-	proposals fifo[*proposal] // backlog; served before publishes
-	fullSince time.Duration   // when the journal had no room for the first of them; 0: it has
+	publishes container.Deque[*pubBatch] // backlog
+	next      int                        // the request of the first batch to take next
+	proposals container.Deque[*proposal] // backlog; served before publishes
+	fullSince time.Duration              // when the journal had no room for the first of them; 0: it has
 	spare     []message
 
-	gathering roundAnswers       // of the round being filled
-	inFlight  fifo[roundAnswers] // of the sealed rounds
-	nap       nap                // of a stepped engine
+	gathering roundAnswers                  // of the round being filled
+	inFlight  container.Deque[roundAnswers] // of the sealed rounds
+	nap       nap                           // of a stepped engine
 	// crowded: the next publish did not fit the round, and goes first in the next one.
 	crowded   bool
 	freeLists [][]answer     // emptied answer slices for reuse
@@ -328,12 +329,12 @@ const retryRefused = 2 * time.Millisecond
 
 // timeoutShort tells whether something waits that no message announces.
 func (s *shard) timeoutShort() bool {
-	return s.closing || s.recycler.phase != announceIdle || s.publishes.len() > 0 || s.proposals.len() > 0 || s.repl != nil && s.repl.waiting()
+	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 || s.repl != nil && s.repl.waiting()
 }
 
 func (s *shard) idle() bool {
 	records, _ := s.journal.Gathered()
-	return s.publishes.len() == 0 && s.proposals.len() == 0 && records == 0 && s.journal.InFlight() == 0
+	return s.publishes.Len() == 0 && s.proposals.Len() == 0 && records == 0 && s.journal.InFlight() == 0
 }
 
 // take moves the inbox into the backlogs.
@@ -343,9 +344,9 @@ func (s *shard) take() {
 		m := &items[i]
 		switch m.kind {
 		case msgPublish:
-			s.publishes.push(m.batch)
+			s.publishes.Push(m.batch)
 		case msgPropose:
-			s.proposals.push(m.proposal)
+			s.proposals.Push(m.proposal)
 		case msgTrim:
 			s.journal.Trim(m.round)
 		case msgSnapshot:

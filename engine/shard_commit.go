@@ -55,11 +55,11 @@ func (s *shard) submitNext() {
 
 // seal submits the gathering round.
 func (s *shard) seal() {
-	if s.inFlight.len() == 0 {
+	if s.inFlight.Len() == 0 {
 		s.flushing.Store(int64(s.eng.now()))
 	}
 	s.gathering.round = s.journal.Seal()
-	s.inFlight.push(s.gathering)
+	s.inFlight.Push(s.gathering)
 	s.gathering = roundAnswers{}
 	if n := len(s.freeLists); n > 0 {
 		s.gathering.answers = s.freeLists[n-1]
@@ -96,10 +96,10 @@ func (s *shard) flushed(r *wal.Round, err error) {
 		s.repl.flushed(r, err)
 		return
 	}
-	owed := *s.inFlight.front()
-	s.inFlight.pop()
+	owed := *s.inFlight.Front()
+	s.inFlight.Pop()
 	since := time.Duration(0)
-	if s.inFlight.len() > 0 {
+	if s.inFlight.Len() > 0 {
 		since = s.eng.now()
 	}
 	s.flushing.Store(int64(since))
@@ -306,8 +306,8 @@ func (s *shard) fail(err error) {
 // refuseUncommitted answers everyone who waits for a commit with f. What they sent may be committed nevertheless.
 func (s *shard) refuseUncommitted(f *refusal) {
 	s.refuseOwed(&s.gathering, f)
-	for i := range s.inFlight.len() {
-		s.refuseOwed(s.inFlight.at(i), f)
+	for i := range s.inFlight.Len() {
+		s.refuseOwed(s.inFlight.At(i), f)
 	}
 }
 

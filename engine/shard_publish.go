@@ -111,8 +111,8 @@ func (s *shard) encode() {
 		s.crowded = false
 		s.encodeBacklog(1) // or rounds that begin with proposals would keep a large message out for ever
 	}
-	for s.proposals.len() > 0 {
-		p := *s.proposals.front()
+	for s.proposals.Len() > 0 {
+		p := *s.proposals.Front()
 		if !s.propose(p) {
 			if full := s.lacksRoom(); full != nil {
 				s.encodePublishes(full, math.MaxInt) // it may take until somebody makes room
@@ -120,14 +120,14 @@ func (s *shard) encode() {
 			return
 		}
 		p.recycle()
-		s.proposals.pop()
+		s.proposals.Pop()
 	}
 	s.encodeBacklog(math.MaxInt)
 }
 
 // encodeBacklog appends up to most publishes, as far as they are taken now, or refuses them.
 func (s *shard) encodeBacklog(most int) {
-	if s.publishes.len() == 0 {
+	if s.publishes.Len() == 0 {
 		return
 	}
 	if f := s.refusal(); f != nil {
@@ -148,8 +148,8 @@ func (s *shard) encodeBacklog(most int) {
 
 // encodePublishes appends up to most publishes until there are none or the round is full; with full set it refuses new ones.
 func (s *shard) encodePublishes(full *refusal, most int) {
-	for s.publishes.len() > 0 {
-		b := *s.publishes.front()
+	for s.publishes.Len() > 0 {
+		b := *s.publishes.Front()
 		for ; s.next < len(b.requests); s.next++ {
 			if most--; most < 0 {
 				return
@@ -169,7 +169,7 @@ func (s *shard) finishBatch(b *pubBatch) {
 	}
 	s.queued.Add(-b.bytes)
 	b.recycle()
-	s.publishes.pop()
+	s.publishes.Pop()
 	s.next = 0
 }
 
@@ -366,8 +366,8 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 		}
 		// The first one is still on its way to the disk; the answers of its round come before these.
 		s.log.Debug("publish resent while the original is in flight", logevent.DuplicateInFlight.Attr())
-		if records, _ := s.journal.Gathered(); records == 0 && s.inFlight.len() > 0 {
-			last := s.inFlight.back()
+		if records, _ := s.journal.Gathered(); records == 0 && s.inFlight.Len() > 0 {
+			last := s.inFlight.Back()
 			if s.repl != nil && last.repl.flushed && r.durability == protocol.DurabilityLocal {
 				s.emit(&a) // it has reached this node's disk, and waits for others
 				return
@@ -416,8 +416,8 @@ func (s *shard) refusal() *refusal {
 
 // refuseAll answers what waits with f.
 func (s *shard) refuseAll(f *refusal) {
-	for s.publishes.len() > 0 {
-		b := *s.publishes.front()
+	for s.publishes.Len() > 0 {
+		b := *s.publishes.Front()
 		for ; s.next < len(b.requests); s.next++ {
 			s.refuse(&b.requests[s.next], f.code, f.text)
 			b.release(&b.requests[s.next])

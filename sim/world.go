@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/container"
 )
 
 // world is the simulated time, and everything that happens in it.
@@ -15,7 +17,7 @@ type world struct {
 	logs     int // of each node
 	rng      *rand.Rand
 	now      time.Duration
-	events   eventHeap
+	events   container.Heap[event]
 	order    uint64
 	hosts    []*host
 	net      *network
@@ -40,52 +42,16 @@ type event struct {
 	do    func()
 }
 
-// eventHeap has the events with the next one first.
-type eventHeap []event
+// Before implements container.HeapItem.
+func (e event) Before(o event) bool { return e.at < o.at || e.at == o.at && e.order < o.order }
 
-func (e *event) before(o *event) bool {
-	if e.at != o.at {
-		return e.at < o.at
-	}
-	return e.order < o.order
-}
-
-func (h *eventHeap) push(e event) {
-	list := append(*h, e)
-	*h = list
-	for i := len(list) - 1; i > 0; {
-		up := (i - 1) / 2
-		if !list[i].before(&list[up]) {
-			return
-		}
-		list[i], list[up] = list[up], list[i]
-		i = up
-	}
-}
-
-func (h *eventHeap) pop() event {
-	list := *h
-	first, end := list[0], len(list)-1
-	list[0], list[end] = list[end], event{}
-	list = list[:end]
-	*h = list
-	for i := 0; ; {
-		next := 2*i + 1
-		if next+1 < end && list[next+1].before(&list[next]) {
-			next++
-		}
-		if next >= end || !list[next].before(&list[i]) {
-			return first
-		}
-		list[i], list[next] = list[next], list[i]
-		i = next
-	}
-}
+// Moved implements container.HeapItem. Events leave only from the top, so they need no index.
+func (event) Moved(int) {}
 
 // after has do called once that time has passed.
 func (w *world) after(d time.Duration, do func()) {
 	w.order++
-	w.events.push(event{w.now + max(d, 0), w.order, do})
+	w.events.Push(event{w.now + max(d, 0), w.order, do})
 }
 
 // maxTrace bounds the lines that are kept for a failure.
@@ -136,7 +102,7 @@ func (w *world) run(until time.Duration, stop func() bool) {
 		w.now = max(w.now, next)
 		w.moment()
 		for len(w.events) > 0 && w.events[0].at <= w.now && w.failed == "" {
-			w.events.pop().do()
+			w.events.Pop().do()
 		}
 		for _, h := range w.hosts {
 			if min(h.wakes, h.next) <= w.now {
