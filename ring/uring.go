@@ -13,6 +13,8 @@ import (
 
 	"github.com/pawelgaczynski/giouring"
 	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 const (
@@ -205,7 +207,7 @@ func (b *uringBackend) completed(data uint64, res int32, flags uint32) int {
 	if int64(index) >= int64(len(b.slots)) || b.slots[index].op == nil || b.slots[index].gen != gen {
 		b.r.stats.stale.Add(1)
 		b.r.log.LogAttrs(context.Background(), slog.LevelError, "io_uring completed an operation that is not in flight",
-			slog.Uint64("user_data", data), slog.Int("result", int(res)))
+			logevent.StaleCompletion.Attr(), slog.Uint64("user_data", data), slog.Int("result", int(res)))
 		return 0
 	}
 	s := &b.slots[index]

@@ -12,4 +12,5 @@ var (
 	ShardDeviceUnknown    = define("engine.device_unknown", "The broker could not identify a shard's device and accounts for its free space separately. Check the shard's directory.")
 	ShardFailed           = define("engine.shard_failed", "A shard's journal failed, and the broker refuses writes until it is restarted. Check the disk.")
 	IOCloseFailed         = define("io.close_failed", "A journal, I/O ring or eventfd could not be closed during shutdown. Committed data is unaffected.")
+	StaleCompletion       = define("io.stale_completion", "io_uring completed an operation that was not in flight, and the completion was ignored. Report it with the log.")
 )

@@ -12,7 +12,7 @@ func TestRun_RefusesNonsense(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"--rounds 0", "must be more than 0"},
 		{"--quiet 0s", "must be more than 0"},
-		{"everything", `"everything" is no measurement`},
+		{"everything", `unknown measurement "everything"`},
 	} {
 		if err := run(t.Context(), strings.Fields(tt.args), io.Discard, io.Discard); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", tt.args, err)
