@@ -27,6 +27,10 @@ type Options struct {
 	JournalMaxFiles  int
 	// MaxRoundBytes bounds a journal round of several records; 0 means wal.DefaultMaxRoundBytes.
 	MaxRoundBytes int
+	// JournalQueueDepth is how many writes each journal may have at the device, up to wal.MaxRoundsInFlight; 0 means 1.
+	JournalQueueDepth int
+	// PinShards binds each shard's thread to one of the CPUs that the process may use, in turn.
+	PinShards bool
 	// MemoryBytes bounds the off-heap memory of one shard: rounds that gather or are not yet in segments, the tail kept
 	// for consumers, cold reads.
 	MemoryBytes int64
@@ -149,6 +153,8 @@ func (o *Options) Validate() error {
 		"journal_file_bytes is %d: use a multiple of 4096 from %d to %d", o.JournalFileBytes, smallest, maxJournalFileBytes)
 	check(o.JournalMaxFiles >= 2 && o.JournalMaxFiles <= 1024, "journal_max_files is %d: use 2 to 1024", o.JournalMaxFiles)
 	check(o.JournalMinFiles >= 2 && o.JournalMinFiles <= max(o.JournalMaxFiles, 2), "the initial journal file count is %d: use 2 to journal_max_files", o.JournalMinFiles)
+	check(o.JournalQueueDepth >= 0 && o.JournalQueueDepth <= wal.MaxRoundsInFlight,
+		"journal_queue_depth is %d: use 1 to %d, or 0 for the default", o.JournalQueueDepth, wal.MaxRoundsInFlight)
 	check(o.MemoryBytes >= minMemoryBytes, "memory_bytes is %d: use at least %d", o.MemoryBytes, minMemoryBytes)
 	check(o.MemoryBytes < minMemoryBytes || o.TailBytes >= minTailBytes && o.TailBytes <= o.MemoryBytes/2,
 		"tail_bytes is %d: use %d to half of memory_bytes (%d)", o.TailBytes, minTailBytes, o.MemoryBytes)
