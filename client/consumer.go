@@ -50,6 +50,7 @@ type Consumer struct {
 	done      chan struct{} // the session has ended
 	joined    chan struct{} // closed with the first successful SUB, or at the end
 	link      *link         // belongs to the session's goroutine
+	binding   topicBinding  // likewise
 	joinOnce  sync.Once
 	abandoned context.Context // ends when nothing that handlers return counts any more
 	abandon   context.CancelFunc
@@ -71,6 +72,7 @@ type Consumer struct {
 	live    bool
 	pulling bool // a PULL is unanswered
 	out     outbox
+	acks    ackGatherer
 	answers ring[answer]         // ACKs and NACKs without an answer, in the order sent
 	retry   []answer             // refused for the moment, sent again at the next tick
 	stuck   int                  // ACKs and NACKs that were refused for the moment and have not succeeded since
@@ -113,6 +115,7 @@ type answer struct {
 	op      protocol.Op
 	reason  protocol.NackReason
 	flags   uint16
+	ranged  uint16          // how many messages share its ACK_RANGES; 0 if it has a frame of its own
 	again   bool            // it was refused for the moment; counted in stuck
 	refusal *protocol.Error // the last one, if so
 	held    uint64          // ticks since the lease was renewed
@@ -175,7 +178,7 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 		lost: map[lostAck]struct{}{}, lease: uint64(opts.Lease / time.Second)}
 	k.takers.L, k.called.L = &k.mu, &k.mu
 	k.abandoned, k.abandon = context.WithCancel(context.Background())
-	k.out.init(&k.mu)
+	k.out.init(&k.mu, k.fill)
 	k.credit.init(k)
 	if k.cancel, k.done, err = c.start(k); err != nil {
 		return nil, err
@@ -498,7 +501,7 @@ func (k *Consumer) awaitAnswers(ctx context.Context) {
 	defer k.wakeAtEnd(ctx, &k.takers)()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for k.live && (k.answers.len() > 0 || len(k.retry) > 0) && ctx.Err() == nil {
+	for k.live && k.answers.len()+len(k.acks.pending)+len(k.retry) > 0 && ctx.Err() == nil {
 		k.takers.Wait()
 	}
 }
@@ -542,6 +545,7 @@ func (k *Consumer) leave(ctx context.Context) error {
 
 // unconfirmed says how many ACKs may not be on record, and why; nil if all are, or the consumer has ended by itself, see Err.
 func (k *Consumer) unconfirmed() error {
+	k.flushAcks()
 	n, cause := len(k.lost), ErrConnectionLost
 	if k.answers.len() > 0 {
 		cause = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)

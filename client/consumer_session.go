@@ -17,6 +17,7 @@ func (k *Consumer) send(encode func(dst []byte) []byte) {
 	if k.gone {
 		return
 	}
+	k.flushAcks()
 	c, _ := k.out.reserve(maxFrame)
 	c.buf = encode(c.buf)
 	c.refs-- // nothing is repeated on another connection
@@ -25,10 +26,8 @@ func (k *Consumer) send(encode func(dst []byte) []byte) {
 
 // serve is one connection's life: join or rejoin, then handle what the broker sends.
 func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error) {
-	if k.hasJoined() {
-		if err := k.client.checkTopic(l, &k.topic); err != nil {
-			return false, err
-		}
+	if err := k.client.bindTopic(l, &k.topic, &k.binding, !k.hasJoined()); err != nil {
+		return false, err
 	}
 	if err := k.subscribe(l); err != nil {
 		if errors.Is(err, errLeft) {
@@ -60,10 +59,14 @@ func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error
 // subscribe sends SUB and installs its answer.
 func (k *Consumer) subscribe(l *link) error {
 	settings := k.opts.GroupSettings
+	batched := l.broker.Features.Has(protocol.FeatureDeliver)
 	for {
 		m := k.subRequest(settings)
 		if m == nil {
 			return errLeft
+		}
+		if batched {
+			m.Flags |= protocol.SubFlagBatches
 		}
 		if _, err := l.nc.Write(m.AppendFrame(nil)); err != nil {
 			return fmt.Errorf("subscribe: %w", err)
@@ -93,6 +96,7 @@ func (k *Consumer) subscribe(l *link) error {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.out.reset()
+		k.acks.enabled = batched
 		k.credit.reset()
 		k.subID, k.member, k.joinEp, k.assEp = r.SubscriptionID, r.MemberID, r.MembershipEpoch, r.AssignmentEpoch
 		k.live, k.gone, k.aside, k.pulling, k.beats = true, false, false, false, 0
@@ -169,6 +173,7 @@ func (k *Consumer) dropMembership() {
 func (k *Consumer) disconnect() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.flushAcks() // into answers, where they count as lost
 	k.live = false
 	k.out.halt()
 	for _, part := range k.parts {
@@ -226,6 +231,12 @@ func (k *Consumer) frame(op protocol.Op, payload []byte) error {
 			return err
 		}
 		return k.message(&m)
+	case protocol.OpMsgBatch:
+		var b protocol.MsgBatch
+		if err := b.Decode(payload); err != nil {
+			return err
+		}
+		return k.messageBatch(&b)
 	case protocol.OpNotice:
 		var n protocol.Notice
 		if err := n.Decode(payload); err != nil {
@@ -237,6 +248,9 @@ func (k *Consumer) frame(op protocol.Op, payload []byte) error {
 		var ok protocol.OKFrame
 		if err := ok.Decode(payload); err != nil {
 			return err
+		}
+		if ok.RequestOp == protocol.OpAckRanges {
+			return k.rangesAcknowledged(ok.Result)
 		}
 		return k.answered(ok.RequestOp, nil)
 	case protocol.OpErr:
@@ -270,9 +284,9 @@ func (k *Consumer) answered(op protocol.Op, refusal *protocol.Error) error {
 		k.client.refused(k.link, refusal.Code)
 	}
 	switch op {
-	case protocol.OpAck, protocol.OpNack:
+	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
 		return k.acknowledged(op, refusal)
-	case protocol.OpMsg:
+	case protocol.OpMsg, protocol.OpMsgBatch:
 		switch {
 		case refusal == nil:
 		case refusal.Code == protocol.CodeMessageExceedsCredit:

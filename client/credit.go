@@ -32,6 +32,7 @@ type creditAccount struct {
 	bytes       int
 	timer       *time.Timer
 	armed       bool
+	due         bool // the writer is to flush
 	held        bool // credit waits for answers, see answered
 	sent        ring[creditSent]
 	again       bool // a whole window was refused, for the moment
@@ -65,15 +66,19 @@ func (a *creditAccount) reset() {
 func (a *creditAccount) refill() {
 	a.leftCount, a.leftBytes = a.windowCount, a.windowBytes
 	a.count, a.bytes = 0, 0
-	a.held, a.again = false, false
+	a.held, a.again, a.due = false, false, false
 }
 
 // spend accounts for a message of the given cost. It fails if the broker sends more than it may: the window is what
-// bounds the consumer's memory. The last message may exceed what is left of the bytes.
+// bounds the consumer's memory. The last message may exceed what is left of the bytes, and the last batch a large window.
 func (a *creditAccount) spend(bytes int) error {
 	a.leftCount--
 	a.leftBytes -= bytes
-	if a.leftCount < -a.moreCount || a.leftBytes < -a.moreBytes-largestMessage {
+	overdraft := 0
+	if a.k.acks.enabled && !a.k.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
+		overdraft = protocol.MaxBatchCount
+	}
+	if a.leftCount < -a.moreCount-overdraft || a.leftBytes < -a.moreBytes-largestMessage {
 		return fmt.Errorf("client: the broker exceeded the credit window of %d messages, %d bytes", a.windowCount, a.windowBytes)
 	}
 	return nil
@@ -85,7 +90,11 @@ func (a *creditAccount) add(bytes int) {
 	a.bytes += bytes
 	switch {
 	case a.count >= creditBatchCount, a.bytes >= creditBatchBytes, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
-		a.flush()
+		if a.due = a.k.acks.enabled; a.due { // a CREDIT now would cut the gathered ACKs short
+			a.k.out.requestFill()
+		} else {
+			a.flush()
+		}
 	case !a.armed:
 		a.armed = true
 		a.timer.Reset(creditDelay)
@@ -102,6 +111,7 @@ func (a *creditAccount) answered() {
 // flush returns what is owed, unless a whole window of ACKs waits for the broker to accept them, or very many for their
 // answers, until half of those have come: more messages would only make that queue longer.
 func (a *creditAccount) flush() {
+	a.due = false
 	if a.k.stuck >= a.windowCount {
 		return
 	}

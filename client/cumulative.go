@@ -110,11 +110,11 @@ func (k *Consumer) ackTogether(part *assigned, batch []*Message) {
 			k.late(m)
 		}
 	}
-	if part.unsettled.any() || part.rejects > 0 {
+	if part.unsettled.any() || part.rejects > 0 || k.gathers(batch[0]) {
 		part.unsettled.recheck = true
 		for _, m := range batch {
 			if m.Active() {
-				k.request(answer{m: m, op: protocol.OpAck})
+				k.ack(m)
 				k.end(m, true)
 			}
 		}

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"bytes"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -63,7 +65,11 @@ func (k *Consumer) finish(m *Message, op protocol.Op, reason protocol.NackReason
 	if reason == protocol.NackReject {
 		m.part.rejects++
 	}
-	k.request(answer{m: m, op: op, reason: reason, waiter: waiter})
+	if op == protocol.OpAck && waiter == nil {
+		k.ack(m)
+	} else {
+		k.request(answer{m: m, op: op, reason: reason, waiter: waiter})
+	}
 	k.end(m, op == protocol.OpAck || reason == protocol.NackReject || k.opts.Broadcast)
 	k.settleRevoke(m.part)
 	return nil
@@ -100,6 +106,7 @@ func (k *Consumer) request(a answer) {
 		a.tell(ErrConnectionLost) // as for what is still in hand when it is closed
 		return
 	}
+	k.flushAcks()
 	m := a.m
 	c, _ := k.out.reserve(maxFrame)
 	if a.op == protocol.OpAck {
@@ -113,7 +120,7 @@ func (k *Consumer) request(a answer) {
 	}
 	c.refs--
 	k.out.wake()
-	a.held = k.tick - m.renewed
+	a.held, a.ranged = k.tick-m.renewed, 0
 	k.answers.push(a)
 }
 
@@ -134,11 +141,25 @@ func (k *Consumer) renew(m *Message) {
 }
 
 func (k *Consumer) acknowledged(op protocol.Op, refusal *protocol.Error) error {
-	if k.answers.len() == 0 || k.answers.at(0).op != op {
+	if k.answers.len() == 0 || k.answers.at(0).requestOp() != op {
 		return fmt.Errorf("client: unexpected response to %v: no such request is in flight", op)
 	}
-	a := k.answers.pop()
+	for range max(k.answers.at(0).ranged, 1) {
+		k.settleAnswer(k.answers.pop(), refusal)
+	}
 	k.credit.answered()
+	return nil
+}
+
+func (a *answer) requestOp() protocol.Op {
+	if a.ranged > 0 {
+		return protocol.OpAckRanges
+	}
+	return a.op
+}
+
+// settleAnswer applies the broker's response to one message.
+func (k *Consumer) settleAnswer(a answer, refusal *protocol.Error) {
 	if len(k.lost) > 0 && a.m != nil && a.flags&protocol.AckFlagProgress == 0 && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
 		delete(k.lost, lostAck{a.m.Partition, a.m.Sequence})
 	}
@@ -159,7 +180,7 @@ func (k *Consumer) acknowledged(op protocol.Op, refusal *protocol.Error) error {
 		}
 		a.refusal = refusal
 		k.retry = append(k.retry, a) // the credit account bounds it
-		return nil
+		return
 	default:
 		k.client.cfg.logger.Debug("delivery not ended", "topic", k.topic.Name, "partition", a.m.Partition,
 			"sequence", a.m.Sequence, "error", refusal)
@@ -181,26 +202,39 @@ func (k *Consumer) acknowledged(op protocol.Op, refusal *protocol.Error) error {
 	if k.closing && k.answers.len() == 0 {
 		k.takers.Broadcast()
 	}
-	return nil
 }
 
-// message takes in a delivery.
+// delivery is what a MSG or MSG_BATCH adds to a stored message.
+type delivery struct {
+	partition, attempt uint16
+	id, ownershipEpoch uint64
+}
+
+// message takes in a MSG.
 func (k *Consumer) message(m *protocol.Msg) error {
-	cost := len(m.Key) + len(m.Value)
+	return k.deliver(&delivery{m.Partition, m.Attempt, m.DeliveryID, m.OwnershipEpoch}, &batch.Stored{
+		Message:  batch.Message{Key: k.keep(m.Key), Value: k.keep(m.Value), Size: len(m.Key) + len(m.Value)},
+		Sequence: m.Sequence, ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Redriven: m.Flags&protocol.MsgFlagRedriven != 0,
+	})
+}
+
+// deliver queues a message for the application, which keeps the memory that m refers to.
+func (k *Consumer) deliver(d *delivery, m *batch.Stored) error {
+	cost := m.Size
 	if err := k.credit.spend(cost); err != nil {
 		return err
 	}
-	part := k.part(m.Partition)
-	if !part.owned && m.OwnershipEpoch > part.fenced {
-		part.owned, part.epoch = true, m.OwnershipEpoch // a member that rejoined gets no notice for what it keeps
+	part := k.part(d.partition)
+	if !part.owned && d.ownershipEpoch > part.fenced {
+		part.owned, part.epoch = true, d.ownershipEpoch // a member that rejoined gets no notice for what it keeps
 		k.callAssign(part)
 	}
-	if !part.owned || m.OwnershipEpoch < part.epoch || part.revoke != nil {
+	if !part.owned || d.ownershipEpoch < part.epoch || part.revoke != nil {
 		k.credit.add(cost) // sent before the broker knew; it delivers the message to the new owner
 		return nil
 	}
 	// While closing it is not handed out any more, but kept: its lease must last until LEAVE, and its credit brings no others.
-	if m.Attempt > 1 {
+	if d.attempt > 1 {
 		k.supersede(part, m.Sequence)
 		if held, ranOut := part.ranOut[m.Sequence]; ranOut {
 			delete(part.ranOut, m.Sequence)
@@ -208,12 +242,20 @@ func (k *Consumer) message(m *protocol.Msg) error {
 		}
 	}
 	msg := k.newMessage() // zeroed; set field by field, which spares the write barriers of copying the whole
-	msg.Topic, msg.Partition, msg.Sequence = k.topic.Name, m.Partition, m.Sequence
-	msg.Key, msg.Value = k.keep(m.Key), k.keep(m.Value)
-	msg.Attempt, msg.ProducerID, msg.ProducerSeq = m.Attempt, m.ProducerID, m.ProducerSeq
-	msg.Redriven = m.Flags&protocol.MsgFlagRedriven != 0
+	msg.Topic, msg.Partition, msg.Sequence = k.topic.Name, d.partition, m.Sequence
+	if len(m.Key) > 0 {
+		msg.Key = m.Key
+	}
+	if len(m.Value) > 0 {
+		msg.Value = m.Value
+	}
+	msg.Attempt, msg.ProducerID, msg.ProducerSeq = d.attempt, m.ProducerID, m.ProducerSeq
+	msg.Redriven = m.Redriven
+	if msg.storedAtMs = m.StoredAtMs; m.Batched {
+		msg.properties = rawPropertiesOf(&m.Message)
+	}
 	msg.consumer, msg.part = k, part
-	msg.deliveryID, msg.ownershipEpoch = m.DeliveryID, m.OwnershipEpoch
+	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
 	msg.cost, msg.born, msg.renewed = uint32(cost), k.tick, k.tick
 	if part.tail == nil {
 		part.head = msg
@@ -269,7 +311,7 @@ func (k *Consumer) keep(b []byte) []byte {
 		return nil
 	}
 	if len(b) > valueBlock/4 {
-		return append(make([]byte, 0, len(b)), b...)
+		return bytes.Clone(b)[:len(b):len(b)]
 	}
 	if len(k.bytes) < len(b) {
 		k.bytes = make([]byte, valueBlock)

@@ -12,7 +12,7 @@ import (
 // Message is a delivered message. Exactly one of Ack, Nack and their variants should end it; Run does that by itself.
 //
 // Key and Value belong to the application: they stay valid and are never reused. Small messages that arrived together
-// share one block of memory, so keeping one of them keeps some 64 KiB; copy what is to be kept for long.
+// share one block of memory, so keeping one of them keeps some 64 KiB, or its whole batch; copy what is to be kept for long.
 type Message struct {
 	Topic     string
 	Partition uint16

@@ -196,6 +196,7 @@ type ConsumerOptions struct {
 	// may have sent that the application has not finished. The defaults are 256 and 2 MiB, the most 65 535 and 64 MiB.
 	// They bound the consumer's memory. A message larger than CreditBytes raises the window once to 17 MiB. A consumer that dies
 	// uses up an attempt of all that it had been sent, begun or not; the broker delivers those one at a time before the last one.
+	// Without Pull, a window of 256 or more messages may be exceeded by one batch. A message from a batch counts with its headers and framing.
 	CreditCount int
 	CreditBytes int
 	// Pull asks for messages with PULL requests, one at a time, instead of having the broker send them as long as there is

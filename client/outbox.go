@@ -34,10 +34,14 @@ type outbox struct {
 	free   []*chunk
 	sent   uint64 // frames or parts taken by the writer; for the keepalive
 	buffer net.Buffers
+
+	// fill appends the frames that the owner has been gathering. The writer calls it with the lock held, after requestFill.
+	fill    func()
+	fillDue bool
 }
 
-func (o *outbox) init(mu *sync.Mutex) {
-	o.mu = mu
+func (o *outbox) init(mu *sync.Mutex, fill func()) {
+	o.mu, o.fill = mu, fill
 	o.cond.L = mu
 }
 
@@ -96,6 +100,12 @@ func (o *outbox) wake() {
 	}
 }
 
+// requestFill makes the writer call fill before its next write.
+func (o *outbox) requestFill() {
+	o.fillDue = true
+	o.wake()
+}
+
 // reset forgets everything unwritten, for a new connection. Chunks that are still referred to live on with their
 // owners; there must be no writer.
 func (o *outbox) reset() {
@@ -115,10 +125,10 @@ func (o *outbox) write(w io.Writer) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for {
-		for len(o.queue) == 0 && !o.stop {
+		for len(o.queue) == 0 && !o.fillDue && !o.stop {
 			o.idle = true
 			o.cond.Wait()
-			if len(o.queue) > 0 && !o.stop { // let those who are about to send do so: one write for all
+			if !o.stop { // let those who are about to send do so: one write for all
 				o.mu.Unlock()
 				runtime.Gosched()
 				o.mu.Lock()
@@ -128,7 +138,14 @@ func (o *outbox) write(w io.Writer) error {
 		if o.stop {
 			return nil
 		}
+		if o.fillDue {
+			o.fillDue = false
+			o.fill()
+		}
 		n := min(len(o.queue), maxWritev)
+		if n == 0 {
+			continue
+		}
 		o.buffer = o.buffer[:0]
 		for i, c := range o.queue[:n] {
 			taken[i] = c

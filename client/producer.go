@@ -28,10 +28,11 @@ type Producer struct {
 	topic  Topic
 	flags  uint16
 
-	cancel context.CancelFunc
-	done   chan struct{} // the session has ended
-	link   *link         // belongs to the session's goroutine, like served: there was a connection before
-	served bool
+	cancel  context.CancelFunc
+	done    chan struct{} // the session has ended
+	link    *link         // belongs to the session's goroutine, like served: there was a connection before
+	served  bool
+	binding topicBinding // changes only while there is no writer
 
 	mu       sync.Mutex
 	closed   bool  // no more Sends
@@ -45,6 +46,7 @@ type Producer struct {
 	stuck    bool // it was logged that messages are not taken
 	room     chan struct{}
 	out      outbox
+	batcher  batcher
 	finished []completion // delivered by unlock
 	unheard  *unheard     // since the last Flush
 
@@ -76,7 +78,8 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 		client: c, opts: opts, topic: t, flags: uint16(opts.Durability), room: make(chan struct{}), unheard: new(unheard),
 		parts: make([]*partition, t.Partitions),
 	}
-	p.out.init(&p.mu)
+	p.out.init(&p.mu, p.sendDrafts)
+	p.batcher.window = opts.MaxInFlight
 	p.spread = mathrand.IntN(len(p.parts)) // many short-lived producers spread as well as one that lives long
 	id := p.newProducerID()
 	for i := range p.parts {
@@ -179,7 +182,7 @@ func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, err
 	return p.enqueue(ctx, &m, nil, done)
 }
 
-// enqueue encodes a message behind the others, once there is room for it.
+// enqueue checks a message and queues it behind the others.
 func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f func(Result, error)) error {
 	if len(m.Key) > protocol.MaxKeyLen {
 		return fmt.Errorf("publish to %q: %w: %d bytes", p.topic.Name, ErrKeyTooLarge, len(m.Key))
@@ -187,21 +190,48 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 	if len(m.Value) > protocol.MaxValueLen {
 		return fmt.Errorf("publish to %q: %w: %d bytes", p.topic.Name, ErrValueTooLarge, len(m.Value))
 	}
-	size := protocol.PubFrameLen(len(m.Key), len(m.Value))
 	delay := (m.Delay + time.Millisecond - 1) / time.Millisecond
 	if delay < 0 || delay > protocol.MaxDelayMs {
 		return fmt.Errorf("publish to %q: %w: %v", p.topic.Name, ErrDelay, m.Delay)
 	}
-	if delay > 0 {
-		size += protocol.PubDelayLen
+	out := outgoing{
+		pubOptions: pubOptions{p.flags, uint32(delay)}, needsBatch: p.opts.Compression != CompressionNone,
+		sender: sender{future, f, m.Tag, protocol.PubFrameLen(len(m.Key), len(m.Value))},
 	}
+	if len(m.Key) > 0 {
+		out.Key = m.Key
+	}
+	if out.Value = m.Value; m.Value == nil {
+		out.Value = []byte{}
+	}
+	if m.Redriven {
+		out.flags |= protocol.PubFlagRedriven
+	}
+	if delay > 0 {
+		out.flags |= protocol.PubFlagDelay
+		out.size += protocol.PubDelayLen
+	}
+	if m.Properties.any() {
+		buf := headerBuffers.Get().(*[]byte)
+		defer headerBuffers.Put(buf)
+		if err := m.Properties.encode(&out.Message, buf); err != nil {
+			return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
+		}
+		out.needsBatch = true
+		out.size += len(out.Headers)
+	}
+	return p.admit(ctx, m.Key, &out)
+}
+
+// admit routes a message by key and accepts it once there is room.
+func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	part, err := p.route(m.Key)
+	part, err := p.route(key)
 	if err != nil {
 		return err
 	}
-	if err := p.awaitRoom(ctx, part, size); err != nil {
+	if err := p.awaitRoom(ctx, part, m.size); err != nil {
 		return fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, outOfTime(err, p.trouble()))
 	}
 	if err := ctx.Err(); err != nil { // looked at last: a failure that was told may have ended it
@@ -210,42 +240,20 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 	if p.closed {
 		return p.closedError()
 	}
-	e := entry{part: part, future: future, f: f, tag: m.Tag, size: size}
-	pub := protocol.Pub{TopicID: p.topic.ID, Partition: part.id, ProducerID: part.producerID, Flags: p.flags,
-		Key: m.Key, Value: m.Value}
-	if m.Redriven {
-		pub.Flags |= protocol.PubFlagRedriven
-	}
-	if delay > 0 {
-		pub.Flags |= protocol.PubFlagDelay
-		pub.DelayMs = uint32(delay)
+	if m.needsBatch && p.batcher.framing == singlesOnly {
+		return fmt.Errorf("publish to %q: %w", p.topic.Name, errNeedsBatches)
 	}
 	part.unanswered++
 	p.count++
-	p.bytes += size
-	if p.failing {
-		e.chunk = &chunk{buf: pub.AppendFrame(make([]byte, 0, size)), refs: 1}
-		if future != nil {
-			ctx = context.WithoutCancel(ctx) // the caller may end it now
-		}
-		p.delayed.push(delayed{e, ctx})
+	p.bytes += m.size
+	if !p.failing {
+		p.accept(part, m)
 		return nil
 	}
-	e.seq = part.next
-	part.next++
-	if part.producerID != 0 {
-		pub.ProducerSeq = e.seq
+	if m.future != nil {
+		ctx = context.WithoutCancel(ctx) // the caller may end it now
 	}
-	if p.defers(part) {
-		e.chunk = &chunk{buf: pub.AppendFrame(make([]byte, 0, size)), refs: 1}
-		part.fresh.push(e)
-		return nil
-	}
-	e.chunk, e.off = p.out.reserve(size)
-	e.chunk.buf = pub.AppendFrame(e.chunk.buf)
-	p.inflight.push(e)
-	part.inflight++
-	p.out.wake()
+	p.delayed.push(delayed{m.clone(), part, ctx})
 	return nil
 }
 
@@ -311,7 +319,7 @@ func (p *Producer) told() {
 // full reports whether a message of size bytes has to wait for answers to others.
 func (p *Producer) full(part *partition, size int) bool {
 	times := 1 << min(p.widened, 16)
-	return part.unanswered >= times*p.opts.MaxInFlight || p.count >= times*maxPublishes ||
+	return part.unanswered >= times*p.batcher.window || p.count >= times*maxPublishes ||
 		(p.count > 0 && p.bytes+size > (1+p.widened)*p.opts.MaxBufferedBytes)
 }
 
@@ -349,7 +357,7 @@ func (p *Producer) route(key []byte) (*partition, error) {
 	for part, n := first, 1; n <= len(p.parts); part, n = p.turn(), n+1 {
 		switch {
 		case part.holding || !part.shunned.IsZero() && time.Since(part.shunned) <= shunFor:
-		case part.unanswered < p.opts.MaxInFlight:
+		case part.unanswered < p.batcher.window:
 			return part, nil
 		case full == nil:
 			full = part

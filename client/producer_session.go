@@ -14,15 +14,15 @@ import (
 // publish fails: a broker that sees a gap before sequence 1 is not going to change its mind.
 const maxRenewals = 3
 
-// The producer id and sequence in a PUB frame: behind length, op, topic_id and partition.
+// The offset of producer_id, which producer_seq follows, in a PUB and in a PUB_BATCH frame.
 const (
-	frameProducerID  = protocol.HeaderSize + 2 + 2
-	frameProducerSeq = frameProducerID + 8
+	pubProducerID      = protocol.HeaderSize + 2 + 2
+	pubBatchProducerID = protocol.HeaderSize + 4 + 8 + 2
 )
 
 // partition is a producer's side of a partition.
 //
-// It is open as long as all goes well: messages go straight to the connection. When one is refused in a way that asks
+// It is open as long as all goes well: messages wait in fresh only for the writer. When one is refused in a way that asks
 // for a retry, or fails for good and so leaves a hole in the sequence, the partition is holding: the messages behind
 // the refused one, which the broker refuses as well, gather in held, and new ones behind them in fresh. When nothing of
 // the partition is in flight any more and the pause is over, both are sent in order and the partition is open.
@@ -31,9 +31,11 @@ type partition struct {
 	producerID uint64
 	next       uint64 // the next message's sequence
 	unanswered int    // in flight, held and fresh
-	inflight   int
+	inflight   int    // messages
+	frames     int    // that carry them
 	held       ring[entry]
-	fresh      ring[entry]
+	fresh      ring[*draft]
+	scheduled  bool // in batcher.ready
 	holding    bool
 	renew      bool // number what is held anew, under a new producer id
 	pause      bool // wait before it is sent again
@@ -46,26 +48,46 @@ type partition struct {
 	last       error
 }
 
-// entry is an unanswered message.
+// entry is an unanswered PUB or PUB_BATCH.
 type entry struct {
 	part   *partition
 	chunk  *chunk // holds its frame at off
 	off    int
 	size   int
-	seq    uint64
-	tag    uint64
-	future *Future
-	f      func(Result, error)
-	again  bool // it was sent before: the broker may have it
+	seq    uint64    // of its first message
+	single sender    // of a PUB
+	batch  *[]sender // of a PUB_BATCH; nil for a PUB
+	again  bool      // it was sent before: the broker may have it
 }
 
 // delayed is a message that was accepted while a failure was being told. It has no sequence yet.
 type delayed struct {
-	entry
-	ctx context.Context
+	outgoing
+	part *partition
+	ctx  context.Context
 }
 
 func (e *entry) frame() []byte { return e.chunk.buf[e.off : e.off+e.size] }
+
+func (e *entry) count() int {
+	if e.batch == nil {
+		return 1
+	}
+	return len(*e.batch)
+}
+
+func (p *Producer) pushInflight(e entry) {
+	p.inflight.push(e)
+	e.part.inflight += e.count()
+	e.part.frames++
+}
+
+func (p *Producer) popInflight() entry {
+	e := p.inflight.pop()
+	e.part.inflight -= e.count()
+	e.part.frames--
+	return e
+}
 
 // hold puts e into its partition's queue, with its frame in memory of its own: a chunk is shared with messages that are
 // answered long before.
@@ -87,8 +109,7 @@ func (p *Producer) transmit(e entry) {
 	e.chunk, e.off = p.out.reserve(e.size)
 	e.chunk.buf = append(e.chunk.buf, frame...)
 	p.out.release(old)
-	p.inflight.push(e)
-	e.part.inflight++
+	p.pushInflight(e)
 }
 
 // resend sends what a partition holds. A broker that has refused it twice is asked with the first message alone: it may take none for hours.
@@ -103,27 +124,13 @@ func (p *Producer) resend(part *partition) {
 		part.producerID = p.newProducerID()
 		part.next = 1
 		p.renumber(&part.held)
-		p.renumber(&part.fresh)
 	}
 	part.renew, part.pause, part.holding = false, false, false
 	for part.held.len() > 0 {
 		p.transmit(part.held.pop())
 	}
-	p.refill(part)
+	p.schedule(part)
 	p.out.wake()
-}
-
-// refill sends what a partition has accepted and not sent yet, as far as MaxInFlight allows: the broker knows no older messages of a
-// producer than that many again.
-func (p *Producer) refill(part *partition) {
-	for part.fresh.len() > 0 && part.inflight < p.opts.MaxInFlight {
-		p.transmit(part.fresh.pop())
-	}
-}
-
-// defers reports whether a partition's next message has to wait behind others before it is sent.
-func (p *Producer) defers(part *partition) bool {
-	return part.holding || part.fresh.len() > 0 || part.inflight >= p.opts.MaxInFlight
 }
 
 // renumber gives what is in queue new sequences.
@@ -139,11 +146,16 @@ func (p *Producer) renumber(queue *ring[entry]) {
 func (e *entry) number() {
 	part := e.part
 	e.seq = part.next
-	part.next++
-	if part.producerID != 0 {
-		binary.BigEndian.PutUint64(e.frame()[frameProducerID:], part.producerID)
-		binary.BigEndian.PutUint64(e.frame()[frameProducerSeq:], e.seq)
+	part.next += uint64(e.count())
+	if part.producerID == 0 {
+		return
 	}
+	at := pubProducerID
+	if e.batch != nil {
+		at = pubBatchProducerID
+	}
+	binary.BigEndian.PutUint64(e.frame()[at:], part.producerID)
+	binary.BigEndian.PutUint64(e.frame()[at+8:], e.seq)
 }
 
 // sendDelayed sends what was accepted while failures were told, in order, but for that whose context has ended since: those are failures as
@@ -152,31 +164,23 @@ func (p *Producer) sendDelayed() {
 	for n := p.delayed.len(); n > 0; n-- {
 		d := p.delayed.pop()
 		if err := d.ctx.Err(); err != nil {
-			p.finish(&d.entry, Result{}, fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
+			p.complete(d.part, &d.sender, Result{}, fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
 			continue
 		}
 		p.delayed.push(d)
 	}
 	p.failing = false
 	for p.delayed.len() > 0 {
-		e := p.delayed.pop().entry
-		e.number()
-		if p.defers(e.part) {
-			e.part.fresh.push(e)
-		} else {
-			p.transmit(e)
-			p.out.wake()
-		}
+		d := p.delayed.pop()
+		p.accept(d.part, &d.outgoing)
 	}
 }
 
 // settle sends a holding partition's messages again as soon as that is possible: when all that is in flight is answered
 // and, if the broker asked for patience, after a pause.
 func (p *Producer) settle(part *partition) {
-	if !part.holding && part.fresh.len() > 0 {
-		p.refill(part)
-		p.out.wake()
-	}
+	p.failUnsendable(part)
+	p.schedule(part)
 	if !part.holding || part.inflight > 0 || part.resending {
 		return
 	}
@@ -213,35 +217,51 @@ func (p *Producer) giveUp(part *partition, cause error) {
 
 // failAll fails what a partition holds.
 func (p *Producer) failAll(part *partition, err error) {
-	for _, queue := range []*ring[entry]{&part.held, &part.fresh} {
-		for queue.len() > 0 {
-			e := queue.pop()
-			p.finish(&e, Result{}, err)
-		}
+	for part.held.len() > 0 {
+		e := part.held.pop()
+		p.finish(&e, Result{}, err)
+	}
+	for part.fresh.len() > 0 {
+		p.failDraft(part, err)
 	}
 }
 
-// finish ends e; the completion is delivered by whoever unlocks.
+// finish ends the messages of e. r is the result of the first.
 func (p *Producer) finish(e *entry, r Result, err error) {
-	r.Partition, r.Tag = e.part.id, e.tag
 	p.out.release(e.chunk)
-	e.part.unanswered--
-	p.count--
-	p.bytes -= e.size
-	p.failing = p.failing || err != nil
-	if err != nil && e.future != nil {
-		p.unheard.fails(e.future, err)
+	if e.batch == nil {
+		p.complete(e.part, &e.single, r, err)
+		return
 	}
-	p.finished = append(p.finished, completion{future: e.future, f: e.f, result: r, err: err})
+	for i := range *e.batch {
+		p.complete(e.part, &(*e.batch)[i], r, err)
+		if r.Sequence != 0 {
+			r.Sequence++
+		}
+	}
+	recycleSenders(e.batch)
+}
+
+// complete ends one message; the completion is delivered by whoever unlocks.
+func (p *Producer) complete(part *partition, s *sender, r Result, err error) {
+	r.Partition, r.Tag = part.id, s.tag
+	part.unanswered--
+	p.count--
+	p.bytes -= s.size
+	p.failing = p.failing || err != nil
+	if err != nil && s.future != nil {
+		p.unheard.fails(s.future, err)
+	}
+	p.finished = append(p.finished, completion{future: s.future, f: s.f, result: r, err: err})
 }
 
 // serve is one connection's life: everything unanswered is sent again, then answers are read.
 func (p *Producer) serve(_ context.Context, l *link) (progress bool, err error) {
+	// Quarantined metadata may be restored: until then each publish is refused.
+	if err := p.client.bindTopic(l, &p.topic, &p.binding, !p.served); err != nil && !errors.Is(err, protocol.CodeMetadataQuarantined) {
+		return false, err
+	}
 	if p.served {
-		// Quarantined metadata may be restored: until then each publish is refused.
-		if err := p.client.checkTopic(l, &p.topic); err != nil && !errors.Is(err, protocol.CodeMetadataQuarantined) {
-			return false, err
-		}
 		l.ready()
 	}
 	p.served = true
@@ -252,6 +272,7 @@ func (p *Producer) serve(_ context.Context, l *link) (progress bool, err error) 
 		}
 	}
 	p.out.reset()
+	p.adopt(l)
 	p.repeat()
 	p.broadcast()
 	p.unlock(nil)
@@ -282,6 +303,7 @@ func (p *Producer) serve(_ context.Context, l *link) (progress bool, err error) 
 	l.close()
 	p.mu.Lock()
 	p.out.halt()
+	p.batcher.framing = disconnected
 	p.mu.Unlock()
 	<-written
 	return progress, err
@@ -331,8 +353,7 @@ func (p *Producer) outwaited(oldest *patience, addr string) error {
 // partition is the order of its sequences.
 func (p *Producer) repeat() {
 	for n := p.inflight.len(); n > 0; n-- {
-		e := p.inflight.pop()
-		e.part.inflight--
+		e := p.popInflight()
 		e.part.probing = false
 		if e.part.holding { // behind a refused one: it must not overtake
 			p.hold(e)
@@ -429,7 +450,7 @@ func (p *Producer) answer(op protocol.Op, payload []byte) (stored bool, err erro
 		if err := ok.Decode(payload); err != nil {
 			return false, err
 		}
-		if ok.RequestOp != protocol.OpPub {
+		if !publishes(ok.RequestOp) {
 			return false, nil // PING's
 		}
 		return true, p.stored(ok.Result)
@@ -444,6 +465,8 @@ func (p *Producer) answer(op protocol.Op, payload []byte) (stored bool, err erro
 	}
 }
 
+func publishes(op protocol.Op) bool { return op == protocol.OpPub || op == protocol.OpPubBatch }
+
 func (p *Producer) unexpected(op protocol.Op) error {
 	return fmt.Errorf("client: unexpected %v for a PUB: none is in flight", op)
 }
@@ -456,9 +479,8 @@ func (p *Producer) stored(result []byte) error {
 	if err := r.Decode(result); err != nil {
 		return err
 	}
-	e := p.inflight.pop()
+	e := p.popInflight()
 	part := e.part
-	part.inflight--
 	if part.failures != 0 || part.renewals != 0 || part.last != nil {
 		p.calm(part)
 		part.renewals = 0
@@ -478,7 +500,7 @@ func (p *Producer) refused(refusal *protocol.Error) error {
 		return refusal // everything unanswered goes to the leader
 	}
 	p.client.refused(p.link, code)
-	if refusal.RequestOp != protocol.OpPub {
+	if !publishes(refusal.RequestOp) {
 		if code.Closes() {
 			return refusal
 		}
@@ -490,9 +512,8 @@ func (p *Producer) refused(refusal *protocol.Error) error {
 	if code.Closes() && code != protocol.CodeMalformedPayload {
 		return refusal
 	}
-	e := p.inflight.pop()
+	e := p.popInflight()
 	part := e.part
-	part.inflight--
 	behind := part.holding && !part.probing // another one was refused before it
 	part.probing = false
 	switch {
@@ -505,6 +526,9 @@ func (p *Producer) refused(refusal *protocol.Error) error {
 	case code == protocol.CodeSeqExpired && e.again:
 		p.calm(part)
 		p.finish(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
+	case code == protocol.CodeBatchOverlap: // renumbering could store messages twice
+		p.calm(part)
+		p.finish(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, refusal))
 	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.renewals < maxRenewals && !p.opts.Plain:
 		// All earlier ones are answered, so the broker has forgotten this producer.
 		p.warn("the broker has no deduplication state for this producer; switching to a new producer id", "topic", p.topic.Name, "partition", part.id, "cause", refusal)
@@ -588,12 +612,11 @@ func (p *Producer) abandon(cause error) {
 	p.out.reset() // there is no writer, and the next connection begins with a new stream
 	now := time.Now()
 	for n := p.inflight.len(); n > 0; n-- {
-		e := p.inflight.pop()
+		e := p.popInflight()
 		if now.Sub(e.part.since) <= p.opts.DeliveryTimeout {
-			p.inflight.push(e)
+			p.pushInflight(e)
 			continue
 		}
-		e.part.inflight--
 		p.hold(e)
 	}
 	for _, part := range p.parts {
@@ -613,8 +636,7 @@ func (p *Producer) ended(err error) {
 	}
 	err = fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, err)
 	for p.inflight.len() > 0 {
-		e := p.inflight.pop()
-		e.part.inflight--
+		e := p.popInflight()
 		p.hold(e) // behind what is held of its partition: they are told in order
 	}
 	for _, part := range p.parts {

@@ -152,10 +152,13 @@ type AckRanges struct {
 	Runs []AckRun
 }
 
+// FrameLen returns the size of the whole frame.
+func (m *AckRanges) FrameLen() int { return HeaderSize + 2 + 4 + 2 + 8 + 2 + ackRunLen*len(m.Runs) }
+
 // AppendFrame appends the whole ACK_RANGES frame.
 func (m *AckRanges) AppendFrame(dst []byte) []byte {
 	must(OpAckRanges, "runs", len(m.Runs), MaxAckRuns)
-	dst = appendHeader(dst, OpAckRanges, 2+4+2+8+2+ackRunLen*len(m.Runs))
+	dst = appendHeader(dst, OpAckRanges, m.FrameLen()-HeaderSize)
 	dst = be.AppendUint16(dst, m.SubscriptionID)
 	dst = be.AppendUint32(dst, m.TopicID)
 	dst = be.AppendUint16(dst, m.Partition)

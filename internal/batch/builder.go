@@ -1,6 +1,9 @@
 package batch
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"iter"
+)
 
 // Builder encodes a batch. The zero value is an empty Builder.
 type Builder struct {
@@ -50,6 +53,18 @@ func (b *Builder) Add(m *Message) bool {
 	h.PayloadLen += len(m.Key) + len(m.Value)
 	h.MaxTimeMs = max(h.MaxTimeMs, m.TimeMs)
 	return true
+}
+
+// Messages yields the messages added so far, with their indexes. They alias b.
+func (b *Builder) Messages() iter.Seq2[int, Message] {
+	return func(yield func(int, Message) bool) {
+		var m Message
+		for i, body := 0, b.body; i < b.header.Count; i++ {
+			if body = body[NextMessage(body, &b.header, &m):]; !yield(i, m) {
+				return
+			}
+		}
+	}
 }
 
 // Finish appends the batch, which must hold a message, to dst. A body that codec does not shrink is left uncompressed. b is unchanged.

@@ -17,7 +17,7 @@ const (
 type Message struct {
 	// Key and Value are nil for null, which differs from empty.
 	Key, Value []byte
-	// TimeMs is the producer's time in Unix milliseconds.
+	// TimeMs is the producer's time in Unix milliseconds; 0 or less if it set none.
 	TimeMs  int64
 	Headers Headers
 	// Size is the encoded length, which is what the message costs in credit. Decoding and Builder.Add set it.

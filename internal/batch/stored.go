@@ -34,6 +34,8 @@ type Stored struct {
 type Scanner struct {
 	// Stored is the current message.
 	Stored
+	// Keep, if set, copies each uncompressed record, so that messages alias the copy instead.
+	Keep func([]byte) []byte
 
 	records []byte
 	header  Header
@@ -43,7 +45,7 @@ type Scanner struct {
 }
 
 // Reset starts reading records, which it borrows.
-func (s *Scanner) Reset(records []byte) { *s = Scanner{records: records} }
+func (s *Scanner) Reset(records []byte) { *s = Scanner{Keep: s.Keep, records: records} }
 
 // Err returns the error that stopped Next, if any.
 func (s *Scanner) Err() error { return s.err }
@@ -85,6 +87,9 @@ func (s *Scanner) nextRecord() (err error) {
 		return invalid("checksum mismatch in the record at sequence %d", sequence)
 	}
 	flags, delay := be.Uint16(b[8:]), uint64(be.Uint32(b[52:])&(1<<24-1))
+	if compressed := flags&flagBatch != 0 && len(b) > keyEnd+1 && Codec(b[keyEnd+1]) != None; s.Keep != nil && !compressed {
+		b = s.Keep(b)[:size:size]
+	}
 	s.Stored = Stored{
 		Message:  Message{Value: b[keyEnd:], Size: len(b) - recordHeaderLen},
 		Sequence: sequence, ProducerID: be.Uint64(b[24:]), ProducerSeq: be.Uint64(b[32:]), StoredAtMs: int64(be.Uint64(b[40:])),
