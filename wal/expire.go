@@ -118,7 +118,7 @@ func (e *expiry) learn(seg *segment) {
 		e.parts = e.parts[1:]
 		e.step()
 	}
-	s.acquire(seg, func(err error) {
+	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			failed() // who reads the segment will say so
 			return
@@ -129,7 +129,7 @@ func (e *expiry) learn(seg *segment) {
 				if slab != nil {
 					slab.Release()
 				}
-				s.release(seg)
+				s.files.release(seg)
 				failed()
 				return
 			}
@@ -139,7 +139,7 @@ func (e *expiry) learn(seg *segment) {
 					err = checkHeader(seg, op.Buf[:op.N])
 				}
 				slab.Release()
-				s.release(seg)
+				s.files.release(seg)
 				if err != nil || seg.createdMs == 0 {
 					failed()
 					return
@@ -174,7 +174,7 @@ func (e *expiry) look(st *stream) bool {
 		return false
 	}
 	if e.req.KeepDelayed {
-		if from, ok := st.ages.unscanned(max(st.segs[0].base, e.s.trims[st.id]), first); ok {
+		if from, ok := st.ages.unscanned(max(st.segs[0].base, e.s.trims.firsts[st.id]), first); ok {
 			if e.mayRead(st) {
 				e.scanDelays(st, from)
 				return false
@@ -225,7 +225,7 @@ func (e *expiry) sizeLimit(st *stream) Sequence {
 // delayLimit lowers first to the oldest segment that a delayed record is known to hold back. Segments before bySize exceed the size limit
 // and are kept until the record is due. The others are kept until the due time is itself older than BeforeMs.
 func (e *expiry) delayLimit(st *stream, first, bySize Sequence) Sequence {
-	for _, seg := range st.segs[max(st.segmentOf(e.s.trims[st.id]), 0):] {
+	for _, seg := range st.segs[max(st.segmentOf(e.s.trims.firsts[st.id]), 0):] {
 		if seg.base >= first {
 			break
 		}

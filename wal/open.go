@@ -145,7 +145,7 @@ func (o *opener) open() (*Journal, error) {
 	if err != nil {
 		return nil, errors.Join(err, j.Close(o.disk))
 	}
-	for _, d := range s.drops {
+	for _, d := range s.drops.list {
 		d.last = s.added.Round
 		if n := len(o.rec.Pending); n > 0 {
 			d.last = o.rec.Pending[n-1].Number
@@ -425,14 +425,14 @@ func (o *opener) committed(r *Round) error {
 	o.rec.Bytes += int64(r.Bytes())
 	o.passDeleted(r)
 	r.Retain()
-	before := o.s.pending
+	before := o.s.writer.pending
 	if err := o.s.Add(r); err != nil {
 		return err
 	}
-	if o.s.pending > before {
+	if o.s.writer.pending > before {
 		o.keep(r)
 	}
-	if o.s.pending >= spillBytes {
+	if o.s.writer.pending >= spillBytes {
 		return o.spill()
 	}
 	return nil

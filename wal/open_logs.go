@@ -237,7 +237,7 @@ func (o *opener) readLog(l *logState) error {
 		return err
 	}
 	o.s.log.Warn("log files are corrupt; using the snapshot that covers them", logevent.LogCoveredBySnapshot.Attr(), "stream", st.id, "err", err)
-	o.s.closeStream(st)
+	o.s.files.closeStream(st)
 	st.forgetFiles()
 	st.off, st.cut, st.next, st.wnext, l.end = 0, false, firstSequence, firstSequence, nil
 	st.sealed, st.saved = checkpoint{}, checkpoint{}
@@ -331,12 +331,12 @@ func (o *opener) resumeLog(l *logState, seg *segment, c *scanner, err error) {
 // are durable isn't known.
 func (s *Store) distrust(st *stream) {
 	for _, seg := range st.segs {
-		s.markDirty(seg, 1)
+		s.files.markDirty(seg, 1)
 	}
-	s.syncDirLater(st.dir)
+	s.sweep.syncDirLater(st.dir)
 	if st.id.Kind == Messages {
-		s.syncDirLater(filepath.Dir(st.dir))
-		s.syncDirLater(filepath.Join(s.o.Dir, topicsDir))
+		s.sweep.syncDirLater(filepath.Dir(st.dir))
+		s.sweep.syncDirLater(filepath.Join(s.o.Dir, topicsDir))
 	}
 }
 
@@ -348,7 +348,7 @@ func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
 	done := false
 	c := &scanner{s: s, seg: seg, end: end}
 	c.record = func(r *Record) error { return o.record(seg.st.id, r, false) }
-	s.acquire(seg, func(err error) {
+	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			if notExist(err) {
 				err = &CorruptionError{Path: seg.st.path(seg), Stream: seg.st.id, Sequence: seg.base, Cause: errNoFile}
@@ -358,7 +358,7 @@ func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
 		}
 		run := func() {
 			c.run(func(err error) {
-				s.release(seg)
+				s.files.release(seg)
 				o.newest = max(o.newest, c.epoch)
 				result, done = err, true
 			})
@@ -606,12 +606,12 @@ func (o *opener) holdMetadata() {
 	s, st := o.s, o.logs[Metadata].st
 	o.logs[Metadata] = nil
 	s.noMetadata, s.held = true, true
-	s.discard(st)
+	s.writer.discard(st)
 	st.dropped = true // its files are closed with their last user
-	s.closeStream(st)
+	s.files.closeStream(st)
 	s.streams.remove(st.id)
 	s.order = slices.DeleteFunc(s.order, func(x *stream) bool { return x == st })
-	s.dirtyStreams = slices.DeleteFunc(s.dirtyStreams, func(x *stream) bool { return x == st })
+	s.writer.dirtyStreams = slices.DeleteFunc(s.writer.dirtyStreams, func(x *stream) bool { return x == st })
 }
 
 // earlierQuarantine finds metadata that an earlier start has quarantined: as long as nothing has been put in its place the

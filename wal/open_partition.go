@@ -67,7 +67,7 @@ func (p *partition) read(then func(error)) {
 	})
 }
 
-// empty goes on with a directory that has nothing in it. It may have had a report (see Store.removeOld), whose removal a process
+// empty goes on with a directory that has nothing in it. It may have had a report (see restarter.removeOld), whose removal a process
 // that was killed did not live to make durable: were it back after a power cut, what comes into the partition meanwhile would not
 // be served.
 func (p *partition) empty() {
@@ -209,7 +209,7 @@ func (p *partition) locate() {
 // openSegment opens a segment's file, which stays open, and checks its header.
 func (p *partition) openSegment(seg *segment, then func(size int64, err error)) {
 	s := p.o.s
-	s.acquire(seg, func(err error) {
+	s.files.acquire(seg, func(err error) {
 		if err != nil {
 			then(0, err)
 			return
@@ -221,7 +221,7 @@ func (p *partition) openSegment(seg *segment, then func(size int64, err error)) 
 				err = ErrNoMemory
 			}
 			if err != nil {
-				s.release(seg)
+				s.files.release(seg)
 				then(0, err)
 				return
 			}
@@ -231,7 +231,7 @@ func (p *partition) openSegment(seg *segment, then func(size int64, err error)) 
 					err = checkHeader(seg, op.Buf[:op.N])
 				}
 				slab.Release()
-				s.release(seg)
+				s.files.release(seg)
 				then(size, err)
 			})
 		})
@@ -333,14 +333,14 @@ func (p *partition) scan(i int) {
 			return
 		}
 		s := p.o.s
-		s.acquire(seg, func(err error) {
+		s.files.acquire(seg, func(err error) {
 			if err != nil {
 				p.then(err)
 				return
 			}
 			c := &scanner{s: s, seg: seg, end: size}
 			c.run(func(err error) {
-				s.release(seg)
+				s.files.release(seg)
 				p.o.newest = max(p.o.newest, c.epoch)
 				switch {
 				case err != nil && !errors.Is(err, ErrCorrupt):

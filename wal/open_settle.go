@@ -71,7 +71,7 @@ func (o *opener) settle(found *journalRecovery) error {
 	}
 	s.recovering, s.unpaced = false, false
 	// What was found by scanning gets its checkpoints at once: a further start could take it for what the journal has.
-	s.sweepWanted = o.rec.Bytes > 0 || len(s.drops) > 0 || o.scan && s.dirty > 0 ||
+	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || o.scan && s.files.dirty > 0 ||
 		found.Suspect != nil // the windows may be ahead of what is left of the journal
 	return nil
 }
@@ -84,13 +84,13 @@ func (o *opener) cutScanned() error {
 			continue
 		}
 		done := false
-		s.acquire(st.active, func(err error) {
+		s.files.acquire(st.active, func(err error) {
 			if err != nil {
 				s.fail("open segment", st.path(st.active), err)
 				return
 			}
-			s.cutActive(st, func() {
-				s.release(st.active)
+			s.writer.cutActive(st, func() {
+				s.files.release(st.active)
 				done = true
 			})
 		})
@@ -125,12 +125,12 @@ func (o *opener) removeStale() error {
 			}
 			if st.bad == nil && base < st.first { // the older half of the table may name it still, see cutting
 				kept = append(kept, base)
-				o.s.leftovers = true
+				o.s.trims.leftovers = true
 				continue
 			}
 			paths = append(paths, filepath.Join(st.dir, logName(st.id.Kind, base, false)))
 			if st.id.Kind == Messages {
-				paths = append(paths, st.indexPath(base))
+				paths = append(paths, st.sidePaths(base)...)
 			}
 		}
 		if len(paths) == 0 {

@@ -38,7 +38,7 @@ func (o *opener) forgetWritten() {
 func (o *opener) spill() error {
 	s := o.s
 	retried := false
-	for s.Step(0); s.pending > 0 || s.pass.active; s.Step(0) {
+	for s.Step(0); s.writer.pending > 0 || s.writer.pass.active; s.Step(0) {
 		switch {
 		case s.err != nil:
 			return s.err
@@ -72,7 +72,7 @@ func (o *opener) mayWait() error {
 // lookUpSpace finds out how much space is free before anybody publishes.
 func (o *opener) lookUpSpace() error {
 	s := o.s
-	s.freeBusy = true
-	s.do(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.spaceFound)
-	return o.io.waitFor(func() bool { return !s.freeBusy })
+	s.free.busy = true
+	s.do(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.free.found)
+	return o.io.waitFor(func() bool { return !s.free.busy })
 }

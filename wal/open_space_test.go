@@ -321,7 +321,7 @@ func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 				n.now += retryEvery
 			}
 			if freed := before - n.d.Used(); freed < large || n.s.Err() != nil {
-				t.Errorf("%d bytes are free, %d deletions are under way, %v", freed, len(n.s.drops), n.s.Err())
+				t.Errorf("%d bytes are free, %d deletions are under way, %v", freed, len(n.s.drops.list), n.s.Err())
 			}
 			n.sweep()
 			n.check()

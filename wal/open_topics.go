@@ -30,11 +30,11 @@ func (o *opener) readTopics() error {
 		o.deleted[topic] = struct{}{}
 		o.s.dropped[topic] = struct{}{}
 		if journal == o.s.o.Journal {
-			o.s.dropSeq = max(o.s.dropSeq, n)
-			o.s.drops = append(o.s.drops, &drop{topic: topic, phase: dropSweeping, path: filepath.Join(dir, name)})
+			o.s.drops.seq = max(o.s.drops.seq, n)
+			o.s.drops.list = append(o.s.drops.list, &drop{topic: topic, phase: dropSweeping, path: filepath.Join(dir, name)})
 		}
 	}
-	if len(o.s.drops) > 0 {
+	if len(o.s.drops.list) > 0 {
 		// The renaming may not have been durable yet.
 		if _, err := o.io.run(ring.Op{Kind: ring.SyncDir, Path: dir}); err != nil {
 			return err

@@ -224,37 +224,3 @@ func (p *publisher) failed(pub *publication, slab *ring.Slab, err error) {
 	}
 	p.end(pub, slab, false)
 }
-
-// publishCheckpoint refreshes the MMQC of a partition.
-func (s *Store) publishCheckpoint(st *stream) {
-	if st.id.Kind != Messages || st.mqc == st.saved.Next || st.bad != nil {
-		return
-	}
-	st.mqc = st.saved.Next
-	c := st.saved
-	s.publish.add(&publication{
-		path: filepath.Join(st.dir, checkpointFile), st: st,
-		build: func() [][]byte {
-			b := make([]byte, checkpointLen)
-			putCheckpoint(b, c)
-			return [][]byte{b}
-		},
-	})
-}
-
-// publishIndex writes the index file of a segment.
-func (s *Store) publishIndex(seg *segment, x *segIndex) {
-	s.publish.add(&publication{
-		path: seg.st.indexPath(seg.base), hint: true, st: seg.st,
-		build: func() [][]byte {
-			b := make([]byte, indexSize(x))
-			putIndex(b, seg.st.id, seg.base, x)
-			return [][]byte{b}
-		},
-	})
-}
-
-// indexPath returns the path of the index file of one of the stream's segments.
-func (st *stream) indexPath(base Sequence) string {
-	return filepath.Join(st.dir, sequenceName(base)+indexSuffix)
-}

@@ -94,6 +94,12 @@ func (n *snapshots) newest(kind StreamKind) uint64 {
 	}
 }
 
+// restarter empties partitions for Skip and Reset.
+type restarter struct {
+	s    *Store
+	list []*restart
+}
+
 // restartPhase is where a partition stands that begins anew.
 type restartPhase uint8
 
@@ -152,26 +158,27 @@ func (s *Store) Reset(id StreamID, first Sequence, done func()) {
 	if r.old != nil {
 		r.old.restarting = true
 	}
-	s.restarts = append(s.restarts, r)
-	s.stepRestarts()
+	s.restarts.list = append(s.restarts.list, r)
+	s.restarts.step()
 }
 
-// stepRestarts keeps the partitions going that begin anew.
-func (s *Store) stepRestarts() {
-	for i := 0; i < len(s.restarts) && s.err == nil && !s.closing.started; i++ {
+// step keeps the partitions going that begin anew.
+func (rs *restarter) step() {
+	s := rs.s
+	for i := 0; i < len(rs.list) && s.err == nil && !s.closing.started; i++ {
 		// A table on its way speaks for fewer rounds than those that hold records of the old files.
-		if r := s.restarts[i]; r.phase == restartWaiting && r.idle() && s.sweep.phase == sweepIdle && !s.table.unlisting {
-			s.detach(r)
+		if r := rs.list[i]; r.phase == restartWaiting && r.idle() && s.sweep.phase == sweepIdle && !s.table.unlisting {
+			rs.detach(r)
 		}
 	}
-	kept := s.restarts[:0]
-	for _, r := range s.restarts {
+	kept := rs.list[:0]
+	for _, r := range rs.list {
 		if r.phase != restartDone {
 			kept = append(kept, r)
 		}
 	}
-	clear(s.restarts[len(kept):])
-	s.restarts = kept
+	clear(rs.list[len(kept):])
+	rs.list = kept
 }
 
 // idle tells whether nothing is under way with the old files but reads, which end by themselves.
@@ -181,11 +188,12 @@ func (r *restart) idle() bool {
 }
 
 // detach takes the old files out of the store and asks for a table without them.
-func (s *Store) detach(r *restart) {
+func (rs *restarter) detach(r *restart) {
+	s := rs.s
 	if r.old != nil && r.old.dropped {
 		// The topic was deleted meanwhile, or the partition was begun anew once more.
 		if r.old = s.streams.get(r.id); r.old == nil {
-			s.restarted(r)
+			rs.finish(r)
 			return
 		}
 		r.old.restarting = true
@@ -193,20 +201,20 @@ func (s *Store) detach(r *restart) {
 			return
 		}
 	}
-	s.forgetCuttings(streamDir(s.o.Dir, s.o.Journal, r.id))
+	s.trims.forgetCuttings(streamDir(s.o.Dir, s.o.Journal, r.id))
 	dirMade := false
 	if old := r.old; old != nil {
 		dirMade = old.dirMade
 		old.dropped = true
-		s.discard(old)
+		s.writer.discard(old)
 		s.forget(old)
-		s.closeStream(old)
+		s.files.closeStream(old)
 	}
 	st := newStream(s, r.id)
 	st.first, st.next, st.wnext, st.dirMade = r.first, r.first, r.first, dirMade
 	st.anew, st.restarting = true, true
 	r.st, r.phase = st, restartSweeping
-	s.sweepWanted = true
+	s.sweep.wanted = true
 }
 
 // forget takes a stream out of the store's lists. Its files are closed with their last user.
@@ -220,37 +228,38 @@ func (s *Store) forget(st *stream) {
 	}
 }
 
-// sweptRestarts is called when a sweep's checkpoint table is durable. Every sweep that began since a partition was detached
+// swept is called when a sweep's checkpoint table is durable. Every sweep that began since a partition was detached
 // includes all rounds with records of the old files, but for those that came since.
-func (s *Store) sweptRestarts() {
-	for _, r := range s.restarts {
+func (rs *restarter) swept() {
+	for _, r := range rs.list {
 		switch {
 		case r.phase != restartSweeping:
-		case r.st.passed > s.durable:
-			s.sweepWanted = true // a start would go through that round again
+		case r.st.passed > rs.s.durable:
+			rs.s.sweep.wanted = true // a start would go through that round again
 		default:
 			r.phase = restartRemoving
-			s.removeOld(r)
+			rs.removeOld(r)
 		}
 	}
-	s.stepRestarts()
+	rs.step()
 }
 
 // unsettled tells whether a partition waits for the next sweep's table. One that belongs to no sweep must not be written then.
-func (s *Store) unsettled() bool {
-	return slices.ContainsFunc(s.restarts, func(r *restart) bool { return r.phase == restartSweeping })
+func (rs *restarter) unsettled() bool {
+	return slices.ContainsFunc(rs.list, func(r *restart) bool { return r.phase == restartSweeping })
 }
 
 // removeOld removes everything in the partition's directory. Its checkpoint goes first, since it would have a start go back
 // to the files; a report goes last, since as long as it is there the partition isn't served.
-func (s *Store) removeOld(r *restart) {
+func (rs *restarter) removeOld(r *restart) {
+	s := rs.s
 	dir := r.st.dir
 	s.do(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
 		if notExist(op.Err) {
-			s.restarted(r)
+			rs.finish(r)
 			return
 		}
-		if noFiles(op.Err) && s.starveFiles("list partition", op.Err, func() { s.removeOld(r) }) {
+		if noFiles(op.Err) && s.files.starve("list partition", op.Err, func() { rs.removeOld(r) }) {
 			return
 		}
 		if op.Err != nil {
@@ -285,12 +294,12 @@ func (s *Store) removeOld(r *restart) {
 			s.fail("remove a partition's files", op.Path, op.Err)
 			return true
 		}
-		s.sequence(steps, fail, func() { s.restarted(r) })
+		s.sequence(steps, fail, func() { rs.finish(r) })
 	})
 }
 
-// restarted ends a restart.
-func (s *Store) restarted(r *restart) {
+// finish ends a restart.
+func (rs *restarter) finish(r *restart) {
 	r.phase = restartDone
 	if r.st != nil {
 		r.st.restarting, r.st.anew = false, r.first > firstSequence
@@ -298,5 +307,5 @@ func (s *Store) restarted(r *restart) {
 	if r.done != nil {
 		r.done()
 	}
-	s.stepRestarts()
+	rs.step()
 }

@@ -527,7 +527,7 @@ func TestStore_AResetThatHadToWaitGoesOnByItself(t *testing.T) {
 	p.prepare()
 	p.f.sweep()
 	s, done := p.f.s, false
-	s.closeIdle() // or the end of that would be another reason to go on
+	s.files.closeIdle() // or the end of that would be another reason to go on
 	p.f.settle()
 	s.publish.add(&publication{
 		path: streamDir(testDataDir, 0, p0) + "/report", hint: true, st: s.streams.get(p0),

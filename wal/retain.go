@@ -13,6 +13,20 @@ import (
 // partitions are beyond its limits; it is asked where the decision is made. Trim removes what was decided on, everywhere. Trim deals in
 // whole files: a segment goes when none of its records is needed.
 
+// trimmer takes expired segments out of their partitions and removes their files.
+type trimmer struct {
+	s *Store
+	// firsts says with which record each partition is to begin. blocked says that a segment was in use and has to be tried again.
+	firsts  map[StreamID]Sequence
+	blocked bool
+	// cuttings wait for checkpoints. Their files then go to doomed, and are removed one at a time.
+	cuttings []*cutting
+	doomed   []string
+	removing bool
+	// leftovers says that recovery found trimmed segments that were not removed.
+	leftovers bool
+}
+
 // cutting is a segment that was taken out of its partition. Its files go when both slots of the checkpoint table say that the partition
 // begins behind it: a start that finds the newer slot damaged goes back to the older one.
 type cutting struct {
@@ -28,15 +42,15 @@ func (s *Store) Trim(id StreamID, first Sequence) {
 	if id.Kind != Messages {
 		panic("wal: only partitions are trimmed")
 	}
-	if _, gone := s.dropped[id.Topic]; gone || first <= s.trims[id] {
+	if _, gone := s.dropped[id.Topic]; gone || first <= s.trims.firsts[id] {
 		return
 	}
-	s.trims[id] = first
+	s.trims.firsts[id] = first
 	if st := s.streams.get(id); st != nil && s.err == nil {
 		if a := st.active; a != nil && first > a.base && st.wnext > a.base {
 			st.rolls = true // as in look, where that is another node
 		}
-		s.trim(st, first)
+		s.trims.trim(st, first)
 	}
 }
 
@@ -54,21 +68,21 @@ func (s *Store) Raise(id StreamID, first Sequence) (raised bool, err error) {
 	if st.head != len(st.runs) || st.inflight > 0 || slices.ContainsFunc(st.segs, func(seg *segment) bool { return seg.writes > 0 }) {
 		return false, fmt.Errorf("%v cannot advance to record %d because the disk is too full to write earlier records: free some space and restart", id, first)
 	}
-	s.dirtySegs = slices.DeleteFunc(s.dirtySegs, func(seg *segment) bool { return seg.st == st })
+	s.files.dirtySegs = slices.DeleteFunc(s.files.dirtySegs, func(seg *segment) bool { return seg.st == st })
 	st.next = first
-	s.empty(st)
-	s.table.rows = 0     // it was not counted yet
-	s.sweepWanted = true // a start that finds records from first on, and no table, would miss what comes before
+	s.trims.empty(st)
+	s.table.rows = 0      // it was not counted yet
+	s.sweep.wanted = true // a start that finds records from first on, and no table, would miss what comes before
 	return true, nil
 }
 
 // empty takes all files out of a partition of which no record is needed, nor still to be written.
-func (s *Store) empty(st *stream) {
+func (tr *trimmer) empty(st *stream) {
 	if len(st.segs) > 0 {
-		s.cuttings = append(s.cuttings, &cutting{paths: []string{filepath.Join(st.dir, checkpointFile)}}) // without a table it would be looked for
+		tr.cuttings = append(tr.cuttings, &cutting{paths: []string{filepath.Join(st.dir, checkpointFile)}}) // without a table it would be looked for
 	}
 	for len(st.segs) > 0 {
-		s.cut(st)
+		tr.cut(st)
 	}
 	st.mqc = 0
 	st.active, st.off, st.cut, st.indexed, st.rolls = nil, 0, false, false, false
@@ -76,60 +90,62 @@ func (s *Store) empty(st *stream) {
 	st.sealed, st.saved = checkpoint{}, checkpoint{}
 	st.wnext = st.next
 	st.readSeg, st.readOff, st.readNext = nil, 0, st.next
-	s.beginAt(st, st.next)
+	tr.beginAt(st, st.next)
 }
 
-// stepTrims is called behind each sweep, and while something waits for space.
-func (s *Store) stepTrims() {
-	s.untrimmed = false
-	if len(s.trims) > 0 {
-		for _, st := range s.order {
-			if first := s.trims[st.id]; st.first < first {
-				s.trim(st, first)
+// step is called behind each sweep, and while something waits for space.
+func (tr *trimmer) step() {
+	tr.blocked = false
+	if len(tr.firsts) > 0 {
+		for _, st := range tr.s.order {
+			if first := tr.firsts[st.id]; st.first < first {
+				tr.trim(st, first)
 			}
 		}
 	}
 }
 
 // trim takes the segments out of a partition that it needs no more.
-func (s *Store) trim(st *stream, first Sequence) {
+func (tr *trimmer) trim(st *stream, first Sequence) {
+	s := tr.s
 	if st.dropped || st.restarting || st.bad != nil || s.recovering || s.closing.started || len(st.segs) == 0 {
 		return
 	}
-	if !st.anew && !s.beginFits() {
+	if !st.anew && !tr.beginFits() {
 		return
 	}
 	if oldest := st.segs[0].base; oldest > st.first && oldest <= first {
-		s.beginAt(st, oldest) // no checkpoint table was left to say so
+		tr.beginAt(st, oldest) // no checkpoint table was left to say so
 	}
 	for len(st.segs) > 1 && st.segs[1].base <= first && st.segs[0].base < st.saved.Base {
 		if !st.segs[0].atRest() {
-			s.untrimmed = true
+			tr.blocked = true
 			return
 		}
-		s.cut(st)
-		s.beginAt(st, st.segs[0].base)
+		tr.cut(st)
+		tr.beginAt(st, st.segs[0].base)
 	}
 	if first < st.next || len(st.segs) != 1 {
 		return
 	}
 	if s.sweep.phase != sweepIdle || s.table.unlisting || !st.settled() { // a sweep has a row for the file
-		s.untrimmed = true
+		tr.blocked = true
 		return
 	}
-	s.empty(st)
+	tr.empty(st)
 }
 
 // beginAt has the checkpoint table say from now on with what a partition begins.
-func (s *Store) beginAt(st *stream, first Sequence) {
-	if !st.anew && s.table.rows > 0 {
-		s.table.rows++
+func (tr *trimmer) beginAt(st *stream, first Sequence) {
+	if !st.anew && tr.s.table.rows > 0 {
+		tr.s.table.rows++
 	}
 	st.first, st.anew = first, true
 }
 
 // beginFits tells whether the table has room for another row of that kind. On a full disk it can't grow.
-func (s *Store) beginFits() bool {
+func (tr *trimmer) beginFits() bool {
+	s := tr.s
 	t := &s.table
 	switch {
 	case 2*len(s.order) > maxTableRows: // others may come
@@ -166,39 +182,30 @@ func (st *stream) settled() bool {
 }
 
 // cut takes a partition's oldest segment out of it.
-func (s *Store) cut(st *stream) {
+func (tr *trimmer) cut(st *stream) {
 	seg := st.segs[0]
-	s.cuttings = append(s.cuttings, &cutting{paths: []string{st.indexPath(seg.base), st.path(seg)}})
+	tr.cuttings = append(tr.cuttings, &cutting{paths: append(st.sidePaths(seg.base), st.path(seg))})
 	if seg.fd >= 0 {
 		if seg.idle {
-			s.idle.remove(seg)
+			tr.s.files.idle.remove(seg)
 		}
-		s.closeFile(seg)
+		tr.s.files.closeFile(seg)
 	}
-	s.indexes.drop(seg)
+	tr.s.side.forget(seg)
 	st.segs = slices.Delete(st.segs, 0, 1)
 }
 
-// drop forgets the index of a segment.
-func (c *indexCache) drop(seg *segment) {
-	if i := slices.Index(c.segs, seg); i >= 0 {
-		c.segs = slices.Delete(c.segs, i, i+1)
-		c.bytes -= seg.index.memory()
-		seg.index = nil
-	}
-}
-
 // tellCuttings is called when a checkpoint table is made.
-func (s *Store) tellCuttings() {
-	for _, c := range s.cuttings {
+func (tr *trimmer) tellCuttings() {
+	for _, c := range tr.cuttings {
 		c.told = true
 	}
 }
 
 // toldCuttings is called when that table is durable.
-func (s *Store) toldCuttings() {
-	kept := s.cuttings[:0]
-	for _, c := range s.cuttings {
+func (tr *trimmer) toldCuttings() {
+	kept := tr.cuttings[:0]
+	for _, c := range tr.cuttings {
 		if c.told {
 			c.told = false
 			c.tables++
@@ -207,27 +214,27 @@ func (s *Store) toldCuttings() {
 			kept = append(kept, c)
 			continue
 		}
-		s.doomed = append(s.doomed, c.paths...)
+		tr.doomed = append(tr.doomed, c.paths...)
 	}
-	clear(s.cuttings[len(kept):])
-	s.cuttings = kept
+	clear(tr.cuttings[len(kept):])
+	tr.cuttings = kept
 }
 
 // forgetCuttings leaves the files of a partition to who removes all of them: others of the same names may follow.
-func (s *Store) forgetCuttings(dir string) {
+func (tr *trimmer) forgetCuttings(dir string) {
 	in := func(path string) bool { return filepath.Dir(path) == dir }
-	s.cuttings = slices.DeleteFunc(s.cuttings, func(c *cutting) bool { return in(c.paths[0]) })
-	s.doomed = slices.DeleteFunc(s.doomed, in)
+	tr.cuttings = slices.DeleteFunc(tr.cuttings, func(c *cutting) bool { return in(c.paths[0]) })
+	tr.doomed = slices.DeleteFunc(tr.doomed, in)
 }
 
 // removeLeftovers dooms what a start has found of segments that were cut off and not removed before the process ended. It is called behind
 // the first table of this start, when both slots know where the partitions begin.
-func (s *Store) removeLeftovers() {
-	if !s.leftovers || s.recovering {
+func (tr *trimmer) removeLeftovers() {
+	if !tr.leftovers || tr.s.recovering {
 		return
 	}
-	s.leftovers = false
-	for _, st := range s.order {
+	tr.leftovers = false
+	for _, st := range tr.s.order {
 		if st.id.Kind != Messages || st.bad != nil || st.restarting || len(st.stale) == 0 {
 			continue
 		}
@@ -235,28 +242,29 @@ func (s *Store) removeLeftovers() {
 			if base >= st.first {
 				return false
 			}
-			s.doomed = append(s.doomed, st.indexPath(base), st.path(newSegment(st, base)))
+			tr.doomed = append(append(tr.doomed, st.sidePaths(base)...), st.path(newSegment(st, base)))
 			return true
 		})
 	}
 }
 
 // stepDoomed removes files, one at a time. What a shutdown leaves the next start finds.
-func (s *Store) stepDoomed() {
-	if len(s.doomed) == 0 || s.removing || s.closing.started || s.paused() {
+func (tr *trimmer) stepDoomed() {
+	s := tr.s
+	if len(tr.doomed) == 0 || tr.removing || s.closing.started || s.paused() {
 		return
 	}
-	path := s.doomed[0]
-	if s.doomed = s.doomed[1:]; len(s.doomed) == 0 {
-		s.doomed = nil
+	path := tr.doomed[0]
+	if tr.doomed = tr.doomed[1:]; len(tr.doomed) == 0 {
+		tr.doomed = nil
 	}
 	s.slice++
-	s.removing = true
+	tr.removing = true
 	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
-		s.removing = false
+		tr.removing = false
 		if op.Err != nil && !notExist(op.Err) {
 			s.log.Warn("cannot remove an expired file; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
 		}
-		s.stepDoomed()
+		tr.stepDoomed()
 	})
 }

@@ -38,6 +38,7 @@ type ScrubStats struct {
 
 // scrubber is a store's scrub.
 type scrubber struct {
+	s      *Store
 	stats  ScrubStats
 	digest xxhash.Digest
 	slab   *ring.Slab
@@ -60,9 +61,9 @@ type scrubber struct {
 // Scrubbed returns what scrubs have done.
 func (s *Store) Scrubbed() ScrubStats { return s.scrub.stats }
 
-// stepScrub goes on where that is due.
-func (s *Store) stepScrub() {
-	c := &s.scrub
+// step goes on where that is due.
+func (c *scrubber) step() {
+	s := c.s
 	if !c.scheduled {
 		c.scheduled, c.fd, c.at = true, -1, s.now+s.o.ScrubAfter
 		if s.o.ScrubBytes < 0 {
@@ -83,21 +84,21 @@ func (s *Store) stepScrub() {
 	}
 	c.since = 0
 	switch {
-	case c.seg != nil && !s.readable(c.seg):
-		s.scrubbed()
+	case c.seg != nil && !c.readable(c.seg):
+		c.endSegment()
 	case c.seg != nil:
-		s.scrubPiece()
+		c.readPiece()
 	case c.slab == nil:
-		s.beginScrub()
+		c.begin()
 	default:
-		s.nextScrub()
+		c.next()
 	}
 }
 
 // occupied tells whether the store has something to do that clients wait for, or the journal.
 func (s *Store) occupied() bool {
-	return s.reads.active > 0 || s.reads.head != nil || s.pass.active || s.sweep.phase != sweepIdle || s.deleting() || len(s.restarts) > 0 ||
-		s.space.full || s.files.full
+	return s.reads.active > 0 || s.reads.head != nil || s.writer.pass.active || s.sweep.phase != sweepIdle || s.deleting() || len(s.restarts.list) > 0 ||
+		s.space.full || s.files.short.full
 }
 
 // closed tells whether a segment is full and on the disk, and its partition served.
@@ -107,13 +108,13 @@ func (seg *segment) closed() bool {
 }
 
 // readable tells whether a segment that was closed still is one of its partition's.
-func (s *Store) readable(seg *segment) bool {
-	return seg.closed() && s.streams.get(seg.st.id) == seg.st && slices.Contains(seg.st.segs, seg)
+func (c *scrubber) readable(seg *segment) bool {
+	return seg.closed() && c.s.streams.get(seg.st.id) == seg.st && slices.Contains(seg.st.segs, seg)
 }
 
-// beginScrub begins a pass.
-func (s *Store) beginScrub() {
-	c := &s.scrub
+// begin begins a pass.
+func (c *scrubber) begin() {
+	s := c.s
 	for _, st := range s.order {
 		if st.id.Kind != Messages {
 			continue
@@ -137,24 +138,24 @@ func (s *Store) beginScrub() {
 	c.at = s.now
 }
 
-// nextScrub opens the next segment, or ends the pass.
-func (s *Store) nextScrub() {
-	c := &s.scrub
-	for len(c.todo) > 0 && !s.readable(c.todo[0]) {
+// next opens the next segment, or ends the pass.
+func (c *scrubber) next() {
+	s := c.s
+	for len(c.todo) > 0 && !c.readable(c.todo[0]) {
 		c.todo = c.todo[1:]
 	}
 	if len(c.todo) == 0 {
 		s.log.Info("scrub finished", logevent.ScrubFinished.Attr(), "bytes", c.read, "took", s.now-c.begun)
-		s.endScrub()
+		c.end()
 		return
 	}
 	seg := c.todo[0]
 	c.todo = c.todo[1:]
 	c.busy = true
-	s.loadIndex(seg, func(x *segIndex, err error) {
+	s.side.loadIndex(seg, func(x *segIndex, err error) {
 		if err != nil {
 			c.busy = false
-			s.scrubFailed(seg, err)
+			c.failed(seg, err)
 			return
 		}
 		s.do(ring.Op{Kind: ring.Open, Path: seg.st.path(seg), Flags: ring.Direct}, func(op *ring.Op) {
@@ -164,21 +165,21 @@ func (s *Store) nextScrub() {
 				// The cache may let go of the index, of which nothing changes any more.
 				c.seg, c.index, c.off, c.fd, c.at = seg, x, 0, op.FD, s.now
 			case notExist(op.Err):
-				s.scrubFailed(seg, &CorruptionError{Path: seg.st.path(seg), Stream: seg.st.id, Sequence: seg.base, Cause: errNoFile})
+				c.failed(seg, &CorruptionError{Path: seg.st.path(seg), Stream: seg.st.id, Sequence: seg.base, Cause: errNoFile})
 			default:
-				s.scrubFailed(seg, op.Err)
+				c.failed(seg, op.Err)
 			}
 		})
 	})
 }
 
-// scrubPiece reads the next piece of the segment.
-func (s *Store) scrubPiece() {
-	c := &s.scrub
+// readPiece reads the next piece of the segment.
+func (c *scrubber) readPiece() {
+	s := c.s
 	seg, off := c.seg, c.off
 	want := min(c.index.covered-off, scrubPiece)
 	if want <= 0 {
-		s.scrubbed()
+		c.endSegment()
 		return
 	}
 	buf := c.slab.Bytes()[:(want+ring.BlockSize-1)&^(ring.BlockSize-1)]
@@ -192,18 +193,18 @@ func (s *Store) scrubPiece() {
 					c.at = s.now + scrubPatience // it is read again, which decides
 					return
 				}
-				s.scrubFailed(seg, err)
+				c.failed(seg, err)
 			})
 			return
 		}
 		c.busy = false
 		seg.hasRead(off, off+want)
-		if !s.readable(seg) {
-			s.scrubbed()
+		if !c.readable(seg) {
+			c.endSegment()
 			return
 		}
-		if err := s.compare(seg, off, want, buf[:min(int64(op.N), want)]); err != nil {
-			s.scrubFailed(seg, err)
+		if err := c.compare(seg, off, want, buf[:min(int64(op.N), want)]); err != nil {
+			c.failed(seg, err)
 			return
 		}
 		c.off += want
@@ -214,23 +215,23 @@ func (s *Store) scrubPiece() {
 }
 
 // compare compares a piece of a segment, which begins with a block, with the sums.
-func (s *Store) compare(seg *segment, off, want int64, b []byte) error {
+func (c *scrubber) compare(seg *segment, off, want int64, b []byte) error {
 	corrupt := func(at int64, err error) error {
-		c := &CorruptionError{Path: seg.st.path(seg), Offset: at, Stream: seg.st.id, Cause: err}
-		for _, e := range s.scrub.index.entries { // where readers of the place would begin
+		bad := &CorruptionError{Path: seg.st.path(seg), Offset: at, Stream: seg.st.id, Cause: err}
+		for _, e := range c.index.entries { // where readers of the place would begin
 			if int64(e.Offset) <= at {
-				c.Sequence = e.Sequence
+				bad.Sequence = e.Sequence
 			}
 		}
-		return c
+		return bad
 	}
 	if int64(len(b)) < want {
 		return corrupt(off+int64(len(b)), fmt.Errorf("the segment is truncated: %d bytes are missing", want-int64(len(b))))
 	}
 	for len(b) > 0 {
 		n := min(len(b), indexBlock)
-		if sum := s.scrub.index.sum(off, off+int64(n)); sum != 0 {
-			if got := blockSum(&s.scrub.digest, seg.st.id, seg.base, off, b[:n]); got != sum {
+		if sum := c.index.sum(off, off+int64(n)); sum != 0 {
+			if got := blockSum(&c.digest, seg.st.id, seg.base, off, b[:n]); got != sum {
 				return corrupt(off, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &checksumError{sum, got}))
 			}
 		}
@@ -240,44 +241,41 @@ func (s *Store) compare(seg *segment, off, want int64, b []byte) error {
 	return nil
 }
 
-// scrubFailed notes a segment that is damaged or can't be read, and goes on with the next one.
-func (s *Store) scrubFailed(seg *segment, err error) {
-	c := &s.scrub
+// failed notes a segment that is damaged or can't be read, and goes on with the next one.
+func (c *scrubber) failed(seg *segment, err error) {
 	switch {
 	case seg.st.dropped || !slices.Contains(seg.st.segs, seg): // its file is gone
 	case errors.Is(err, ErrCorrupt):
 		c.stats.Damaged++
 		seg.foreign = true
-		s.log.Error("scrub found a corrupt segment", logevent.ScrubFoundCorruption.Attr(), "stream", seg.st.id, "err", err)
-		s.quarantine(seg.st, err)
+		c.s.log.Error("scrub found a corrupt segment", logevent.ScrubFoundCorruption.Attr(), "stream", seg.st.id, "err", err)
+		c.s.quarantine(seg.st, err)
 	default:
 		c.stats.Failed++
-		s.log.Warn("scrub cannot read a segment", logevent.ScrubReadFailed.Attr(), "path", seg.st.path(seg), "err", err)
+		c.s.log.Warn("scrub cannot read a segment", logevent.ScrubReadFailed.Attr(), "path", seg.st.path(seg), "err", err)
 	}
-	s.scrubbed()
+	c.endSegment()
 }
 
-// scrubbed is done with the segment; the next one comes after a piece's time.
-func (s *Store) scrubbed() {
-	c := &s.scrub
+// endSegment is done with the segment; the next one comes after a piece's time.
+func (c *scrubber) endSegment() {
 	if c.fd >= 0 {
 		fd := c.fd
 		c.fd = -1
-		s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
+		c.s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {})
 	}
 	c.seg, c.index = nil, nil
-	c.at = s.now + time.Duration(scrubPiece)*time.Second/time.Duration(s.o.ScrubBytes)
+	c.at = c.s.now + time.Duration(scrubPiece)*time.Second/time.Duration(c.s.o.ScrubBytes)
 }
 
-// endScrub gives back what the scrub holds. Nothing of it is at the disk.
-func (s *Store) endScrub() {
-	c := &s.scrub
+// end gives back what the scrub holds. Nothing of it is at the disk.
+func (c *scrubber) end() {
 	if c.seg != nil {
-		s.scrubbed()
+		c.endSegment()
 	}
 	c.free()
 	c.todo = nil
-	c.at = max(c.begun+s.o.ScrubEvery, s.now+scrubPause)
+	c.at = max(c.begun+c.s.o.ScrubEvery, c.s.now+scrubPause)
 }
 
 // free gives the memory back. Nothing is at the disk.

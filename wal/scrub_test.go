@@ -156,10 +156,10 @@ func TestScrub_FindsDamageBeforeAReader(t *testing.T) {
 
 // closeFiles closes the files that nobody uses.
 func (n *node) closeFiles() {
-	for n.s.idle.head != nil {
-		seg := n.s.idle.head
-		n.s.idle.remove(seg)
-		n.s.closeFile(seg)
+	for n.s.files.idle.head != nil {
+		seg := n.s.files.idle.head
+		n.s.files.idle.remove(seg)
+		n.s.files.closeFile(seg)
 	}
 	n.settle()
 }

@@ -210,7 +210,7 @@ func (s *Store) snapshotPublished(kind SnapshotKind, id snapshotID) {
 		w.done()
 	}
 	s.pruneLogs()
-	s.stepSweep()
+	s.sweep.step()
 }
 
 // addMetadata adds a snapshot to the list unless it is there.
@@ -237,8 +237,8 @@ func (s *Store) pruneLogs() {
 			}
 			path := st.path(seg)
 			if seg.fd >= 0 {
-				s.idle.remove(seg)
-				s.closeFile(seg)
+				s.files.idle.remove(seg)
+				s.files.closeFile(seg)
 			}
 			st.segs = st.segs[1:]
 			s.remove(path)

@@ -111,43 +111,19 @@ func (s *Store) starve(what string, err error, retry func()) {
 	s.space.wait(s, what, err, retry)
 }
 
-// starveFiles lets retry run when there may be descriptors again, and sees to it. It returns false where that is hopeless:
-// a recovery isn't held up for descriptors that others have.
-func (s *Store) starveFiles(what string, err error, retry func()) bool {
-	freeing := s.freeFiles()
-	if s.recovering && !freeing {
-		return false
-	}
-	s.files.wait(s, what, err, retry)
-	return true
-}
-
-// atFileLimit reports whether another open file would exceed StoreOptions.FileLimit.
-func (s *Store) atFileLimit() bool { return s.o.FileLimit > 0 && s.openFiles >= s.o.FileLimit }
-
-// deferOpen reports whether an open has to wait for other files to close; retry then runs when they have. If every open file is in use it
-// returns false, because their users may be waiting for this open.
-func (s *Store) deferOpen(retry func()) bool {
-	if !s.atFileLimit() || !s.freeFiles() {
-		return false
-	}
-	s.files.enqueue(s, retry)
-	return true
-}
-
 // lacks tells whether an operation has failed for lack of space or of descriptors; then retry runs when there may be some again.
 func (s *Store) lacks(what string, err error, retry func()) bool {
 	if NoSpace(err) {
 		s.starve(what, err, retry)
 		return true
 	}
-	return noFiles(err) && s.starveFiles(what, err, retry)
+	return noFiles(err) && s.files.starve(what, err, retry)
 }
 
 // syncDir flushes a directory. It takes a descriptor: where there is none, nothing was flushed, and it is done when there is.
 func (s *Store) syncDir(dir string, then func(*ring.Op)) {
 	s.do(ring.Op{Kind: ring.SyncDir, Path: dir}, func(op *ring.Op) {
-		if !noFiles(op.Err) || !s.starveFiles("flush directory", op.Err, func() {
+		if !noFiles(op.Err) || !s.files.starve("flush directory", op.Err, func() {
 			if s.err == nil { // as in chain
 				s.syncDir(dir, then)
 			}
@@ -157,46 +133,37 @@ func (s *Store) syncDir(dir string, then func(*ring.Op)) {
 	})
 }
 
-// freeFiles closes the files that nobody uses. Where there are none it flushes some of those that were written, which
-// keeps them open otherwise. It returns whether descriptors are on their way.
-func (s *Store) freeFiles() bool {
-	s.closeIdle()
-	for _, seg := range s.dirtySegs {
-		if s.closes+s.flushes >= earlyFlushes || s.err != nil {
-			break
-		}
-		if seg.fd >= 0 && seg.users == 0 && !seg.opening && seg.dirty() > 0 && seg.sweeping == 0 {
-			s.flushEarly(seg)
-		}
+// freeSpace tracks the space left on the file system.
+type freeSpace struct {
+	s     *Store
+	bytes int64         // -1 until it is known
+	spent int64         // written since the last lookup, and already subtracted
+	at    time.Duration // of the next lookup
+	busy  bool
+}
+
+// spend counts bytes that are about to be written to files.
+func (f *freeSpace) spend(n int) {
+	f.spent += int64(n)
+	if f.bytes > 0 {
+		f.bytes = max(f.bytes-int64(n), 0)
 	}
-	return s.closes+s.flushes > 0
 }
 
-// flushEarly flushes a file that nobody uses, ahead of its sweep, and closes it.
-func (s *Store) flushEarly(seg *segment) {
-	s.use(seg)
-	s.flushes++
-	upTo := seg.written
-	s.do(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
-		s.flushes--
-		switch {
-		case op.Err == nil:
-			s.flushedUpTo(seg, upTo)
-			s.uncache(seg)
-		case !seg.st.dropped:
-			s.fail("flush segment", seg.st.path(seg), op.Err)
-		}
-		s.release(seg)
-		if len(s.files.list) > 0 {
-			s.closeIdle()
-		}
-		s.freed()
-	})
+// step looks the free space up. A shutdown doesn't want to know, and would wait for it.
+func (f *freeSpace) step() {
+	s := f.s
+	if s.closing.started || f.busy || s.now < f.at && f.spent < statBytes {
+		return
+	}
+	f.busy = true
+	s.do(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, f.found)
 }
 
-// freed is called when a file was closed, or flushed early: what waits for a descriptor goes on behind the last one.
-func (s *Store) freed() {
-	if s.closes+s.flushes == 0 && len(s.files.list) > 0 {
-		s.files.run()
+func (f *freeSpace) found(op *ring.Op) {
+	f.busy = false
+	f.at, f.spent = f.s.now+statEvery, 0
+	if op.Err == nil {
+		f.bytes = op.Size
 	}
 }

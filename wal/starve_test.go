@@ -26,7 +26,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			n.publish(3000, p0, p1) // written, and so kept open
 			n.now += DefaultWriteOutEvery
 			n.settle()
-			if n.s.openFiles == 0 {
+			if n.s.files.open == 0 {
 				t.Fatal("the test needs open files")
 			}
 
@@ -48,8 +48,8 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			if n.s.Err() != nil || done {
 				t.Fatalf("failed with %v, the read with %v", n.s.Err(), req.Err)
 			}
-			if n.s.openFiles > 0 {
-				t.Errorf("%d files are kept open", n.s.openFiles)
+			if n.s.files.open > 0 {
+				t.Errorf("%d files are kept open", n.s.files.open)
 			}
 			if got := strings.Count(logged.String(), "out of file descriptors"); got != 1 {
 				t.Errorf("logged %d times:\n%s", got, logged.String())
@@ -64,8 +64,8 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 			req.Chunk.Release()
 			n.now += calmAfter
 			n.sweep()
-			if !strings.Contains(logged.String(), "file descriptors are available again") || n.s.unswept() {
-				t.Errorf("it isn't over, unswept %v:\n%s", n.s.unswept(), logged.String())
+			if !strings.Contains(logged.String(), "file descriptors are available again") || n.s.sweep.unswept() {
+				t.Errorf("it isn't over, unswept %v:\n%s", n.s.sweep.unswept(), logged.String())
 			}
 			n.check()
 			n.close()
@@ -83,7 +83,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 func TestStore_OutOfDescriptorsWhileFailed(t *testing.T) {
 	o := smallStore(testPool(t))
 	n := lived(t, o)
-	n.s.closeIdle()
+	n.s.files.closeIdle()
 	n.settle()
 	remove := n.d.Inject(simdisk.Fault{Kind: ring.Open, Err: syscall.EMFILE})
 	done := false
@@ -168,9 +168,9 @@ func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
 		}
 		return op == early
 	})
-	n.s.freeFiles()
-	if n.s.flushes != 1 {
-		t.Fatalf("%d files are flushed early", n.s.flushes)
+	n.s.files.reclaim()
+	if n.s.files.flushes != 1 {
+		t.Fatalf("%d files are flushed early", n.s.files.flushes)
 	}
 	n.s.RequestSweep()
 	for before := n.s.Durable(); n.s.Durable() == before; n.now += time.Millisecond {
@@ -179,8 +179,8 @@ func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
 	}
 	n.d.Hold(nil)
 	n.settle()
-	if n.s.dirty != 0 {
-		t.Errorf("%d bytes count as written and not flushed, although all are flushed", n.s.dirty)
+	if n.s.files.dirty != 0 {
+		t.Errorf("%d bytes count as written and not flushed, although all are flushed", n.s.files.dirty)
 	}
 	n.publish(3000, p0)
 	n.sweep()
@@ -228,9 +228,9 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 				}
 				n.settle()
 				n.sweep()
-				if n.s.Durable() != n.j.Flushed() || len(n.s.drops)+len(n.s.restarts) > 0 {
+				if n.s.Durable() != n.j.Flushed() || len(n.s.drops.list)+len(n.s.restarts.list) > 0 {
 					t.Errorf("durable up to %d of %d, %d deletions and %d restarts are under way", n.s.Durable(), n.j.Flushed(),
-						len(n.s.drops), len(n.s.restarts))
+						len(n.s.drops.list), len(n.s.restarts.list))
 				}
 				if slices.ContainsFunc(n.d.Paths(), func(p string) bool { return strings.Contains(p, deletedPrefix) }) {
 					t.Error("files of the deleted topic are left")
@@ -248,7 +248,7 @@ func TestStore_FileLimitBoundsFilesWithUnflushedWrites(t *testing.T) {
 	o.Store.FileLimit, o.Journal.FileBytes = limit, 4<<20 // no checkpoint flushes the files
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	most := 0
-	n.d.OnStep(func(*ring.Op) { most = max(most, n.s.openFiles) })
+	n.d.OnStep(func(*ring.Op) { most = max(most, n.s.files.open) })
 	for range 2 { // the files are created, then reopened
 		for p := range uint16(400) {
 			n.publish(10, StreamID{Kind: Messages, Topic: 1, Partition: p})

@@ -208,27 +208,11 @@ type Store struct {
 	added, written journalPoint
 	durable        RoundNumber
 
-	pending      int64 // bytes in runs
-	taken        int64 // bytes that ever were
-	writeOut     int64 // how much of that is a reason to write it out
-	oldest       time.Duration
-	dirty        int64 // bytes written to files since their last flush
-	dirtyStreams []*stream
-	unsealed     []*stream
-	dirtySegs    []*segment
-	newDirs      map[string]struct{}
-	pass         pass
-	sweep        sweep
-	table        tableWriter
-	sweepWanted  bool
-	lastSweep    time.Duration
-	pauseUntil   time.Duration
-	slice        int
-	copied       int  // bytes copied to write buffers since the last Step began
-	unpaced      bool // recovery and shutdown don't pause
-	memoryWanted bool // publishers wait for the next write-out's end
-	hurry        bool // the journal is full: publishers wait for the next sweep's end
-	recovering   bool // nothing is swept before the whole journal is known to be good
+	// slice counts the files handled since the last pause, which lasts until pauseUntil.
+	slice      int
+	pauseUntil time.Duration
+	unpaced    bool // recovery and shutdown don't pause
+	recovering bool // nothing is swept before the whole journal is known to be good
 	// noMetadata: the metadata is quarantined, and what is committed of it is not taken. held: so the checkpoint table stays as
 	// it is, with its row for the metadata, and the journal keeps what is above: once good files are back, a start goes on
 	// from them as if nothing had happened. A node that gets another one's metadata doesn't wait for that, see GiveUpMetadata.
@@ -239,45 +223,25 @@ type Store struct {
 	copies bool
 	probes uint64
 
-	// all are the write buffers; buffers of them are free, buffer is being filled.
-	all     []*writeBuffer
-	buffers []*writeBuffer
-	buffer  *writeBuffer
-	// space and files have what waits for disk space and for descriptors; closes and flushes count the files that are being
-	// closed, and flushed ahead of a sweep to be closed.
-	space, files    shortage
-	closes, flushes int
-
-	pieces  []*piece
-	waiting []*stream // streams that wait for a write buffer
-
-	openFiles int
-	idle      fileList
-	indexes   indexCache
-
-	reads   readQueue
-	aging   expiryReads
-	scrub   scrubber
+	// Resources that the tasks share. space holds what waits for disk space.
+	files   fileCache
+	side    sideFiles
 	publish publisher
-	snaps   snapshots
-	drops   []*drop
-	purger  purger
-	dropSeq int
-	// restarts are the partitions that begin anew.
-	restarts []*restart
-	// trims says with which record partitions are to begin, cuttings are segments that were taken out of them, doomed the paths of
-	// files to remove, of which removing says that one is being removed. leftovers: a start has found some that weren't removed in time.
-	trims               map[StreamID]Sequence
-	cuttings            []*cutting
-	doomed              []string
-	removing, leftovers bool
-	// untrimmed: something was in the way of a trim.
-	untrimmed bool
+	free    freeSpace
+	space   shortage
 
-	free     int64
-	spent    int64 // written since free was looked up, which it counts already
-	freeAt   time.Duration
-	freeBusy bool
+	// The tasks, which Step drives.
+	writer   writeback
+	sweep    sweep
+	table    tableWriter
+	snaps    snapshots
+	reads    readQueue
+	aging    expiryReads
+	trims    trimmer
+	drops    dropper
+	purger   purger
+	restarts restarter
+	scrub    scrubber
 
 	reports []QuarantineReport // found by the recovery and not announced yet
 	closing closeState
@@ -295,14 +259,19 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		o: o, disk: disk, log: o.Logger, free: -1, writeOut: o.WriteOutBytes,
+		o: o, disk: disk, log: o.Logger, journalDir: journalPath(o.Dir, o.Journal),
 		streams: newStreamTable(), dropped: make(map[uint16]struct{}), topics: make(map[uint16]struct{}),
-		newDirs: make(map[string]struct{}), trims: make(map[StreamID]Sequence), journalDir: journalPath(o.Dir, o.Journal), table: tableWriter{fd: -1},
 		space: shortage{what: "no space to write committed records to their segments; retrying",
 			over: "segment writeback resumed", whatEvent: logevent.WritebackDiskFull, overEvent: logevent.WritebackResumed},
-		files: shortage{what: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
-			over: "file descriptors are available again", whatEvent: logevent.StorageOutOfDescriptors, overEvent: logevent.StorageDescriptorsAvailable},
 	}
+	s.files = fileCache{s: s, short: shortage{what: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
+		over: "file descriptors are available again", whatEvent: logevent.StorageOutOfDescriptors, overEvent: logevent.StorageDescriptorsAvailable}}
+	s.free = freeSpace{s: s, bytes: -1}
+	s.writer = writeback{s: s, threshold: o.WriteOutBytes}
+	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
+	s.table = tableWriter{s: s, fd: -1}
+	s.trims = trimmer{s: s, firsts: make(map[StreamID]Sequence)}
+	s.side.s, s.drops.s, s.purger.s, s.restarts.s, s.scrub.s = s, s, s, s, s
 	for range writeBuffers {
 		slab := o.Pool.Get(writeBufferBytes)
 		if slab == nil {
@@ -310,9 +279,9 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 			return nil, fmt.Errorf("store: the buffer pool is too small for %d write buffers of %d bytes: %w",
 				writeBuffers, writeBufferBytes, ErrNoMemory)
 		}
-		s.all = append(s.all, &writeBuffer{slab: slab})
+		s.writer.all = append(s.writer.all, &writeBuffer{slab: slab})
 	}
-	s.buffers = append(s.buffers, s.all...)
+	s.writer.buffers = append(s.writer.buffers, s.writer.all...)
 	if err := s.publish.init(s); err != nil {
 		s.freeBuffers()
 		return nil, err
@@ -322,10 +291,10 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 
 // freeBuffers gives the store's memory back. Nothing may be in flight.
 func (s *Store) freeBuffers() {
-	for _, w := range s.all {
+	for _, w := range s.writer.all {
 		w.slab.Release()
 	}
-	s.all, s.buffers, s.buffer = nil, nil, nil
+	s.writer.all, s.writer.buffers, s.writer.buffer = nil, nil, nil
 	s.publish.free()
 	s.table.free()
 	s.scrub.free()
@@ -353,15 +322,7 @@ func (s *Store) Durable() RoundNumber { return s.durable }
 
 // PendingBytes returns the bytes of committed records that wait in memory to be written to files. The engine slows its
 // producers down where they are too many.
-func (s *Store) PendingBytes() int64 { return s.pending }
-
-// spend counts bytes that are about to be written to files.
-func (s *Store) spend(n int) {
-	s.spent += int64(n)
-	if s.free > 0 {
-		s.free = max(s.free-int64(n), 0)
-	}
-}
+func (s *Store) PendingBytes() int64 { return s.writer.pending }
 
 // FreeBytes returns the space in bytes left on the file system, as of about a second ago less what was written to segments
 // since: 0 while something waits for space, whatever the file system says (a quota may be what it has run into); -1 before
@@ -370,23 +331,23 @@ func (s *Store) FreeBytes() int64 {
 	if s.space.full {
 		return 0
 	}
-	return s.free
+	return s.free.bytes
 }
 
 // Sweeping tells whether a sweep is under way.
 func (s *Store) Sweeping() bool { return s.sweep.phase != sweepIdle }
 
 // RequestSweep asks for a sweep as soon as possible; one that is under way doesn't count.
-func (s *Store) RequestSweep() { s.sweepWanted = true }
+func (s *Store) RequestSweep() { s.sweep.wanted = true }
 
 // Hurry has write-outs go as fast as they can until a sweep has ended: the journal is full.
-func (s *Store) Hurry() { s.hurry = true }
+func (s *Store) Hurry() { s.writer.hurry = true }
 
 // Hurries tells whether they do.
-func (s *Store) Hurries() bool { return s.hurry }
+func (s *Store) Hurries() bool { return s.writer.hurry }
 
 // FreeMemory has the write-out that is under way go as fast as it can, or one begin so: publishers wait for the memory of its rounds.
-func (s *Store) FreeMemory() { s.memoryWanted = s.pending > 0 }
+func (s *Store) FreeMemory() { s.writer.memoryWanted = s.writer.pending > 0 }
 
 // Err returns the error that stopped the store, a *FailedError, or nil. Reads go on after it.
 func (s *Store) Err() error { return s.err }
@@ -415,66 +376,66 @@ func (s *Store) fail(op, path string, err error) {
 // again at the latest, or Never.
 func (s *Store) Step(now time.Duration) (next time.Duration) {
 	s.now = now
-	s.copied = 0
-	s.files.step(s)
+	s.writer.copied = 0
+	s.files.short.step(s)
 	if s.err == nil && !s.closing.givenUp {
 		s.space.step(s)
-		if s.untrimmed && s.space.full {
-			s.stepTrims() // no sweep may end before something has gone
+		if s.trims.blocked && s.space.full {
+			s.trims.step() // no sweep may end before something has gone
 		}
-		s.stepSpace()
-		s.stepSweepClock()
-		s.resumeWaiting()
-		s.stepPass()
-		s.stepSweep()
-		s.stepDrops()
-		s.stepRestarts()
-		s.stepPurge()
-		s.stepDoomed()
-		s.unlistTable()
+		s.free.step()
+		s.sweep.stepClock()
+		s.writer.resumeWaiting()
+		s.writer.step()
+		s.sweep.step()
+		s.drops.step()
+		s.restarts.step()
+		s.purger.step()
+		s.trims.stepDoomed()
+		s.table.unlist()
 		s.publish.step()
 	} else {
-		s.failLoads()
+		s.side.failLoads()
 	}
 	s.stepReads()
 	if s.err == nil {
-		s.stepScrub()
+		s.scrub.step()
 	}
 	s.stepClose()
 	return s.nextStep()
 }
 
 func (s *Store) nextStep() time.Duration {
-	next := s.files.next()
+	next := s.files.short.next()
 	if s.err != nil {
 		return max(next, s.now)
 	}
 	at := func(t time.Duration) { next = min(next, t) }
-	if s.sweepDue() && !s.pass.active && !s.closing.givenUp {
+	if s.sweep.due() && !s.writer.pass.active && !s.closing.givenUp {
 		return s.now // wanted by what came behind the passes in this step
 	}
-	if len(s.waiting) > 0 && s.hasBuffer() {
-		if s.copied >= stepBytes || s.hurried() {
+	if len(s.writer.waiting) > 0 && s.writer.hasBuffer() {
+		if s.writer.copied >= stepBytes || s.writer.hurried() {
 			return s.now
 		}
-		at(s.pass.pace.next(s.now, s.taken))
+		at(s.writer.pass.pace.next(s.now, s.writer.taken))
 	}
-	if s.pauseUntil > s.now && (s.pass.active || s.sweep.phase != sweepIdle || s.deleting()) {
+	if s.pauseUntil > s.now && (s.writer.pass.active || s.sweep.phase != sweepIdle || s.deleting()) {
 		at(s.pauseUntil)
 	}
 	// What is due already waits for something at the disk: a pass for its writes, a sweep for the pass before it.
-	if s.pending > 0 && !s.pass.active && s.dirty < s.maxDirty() {
-		at(s.oldest + s.o.WriteOutEvery)
+	if s.writer.pending > 0 && !s.writer.pass.active && s.files.dirty < s.sweep.maxDirty() {
+		at(s.writer.oldest + s.o.WriteOutEvery)
 	}
-	if s.sweepable() && !s.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
-		at(s.lastSweep + s.o.SweepEvery)
+	if s.sweep.hasWork() && !s.writer.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
+		at(s.sweep.began + s.o.SweepEvery)
 	}
 	at(s.space.next())
 	if !s.scrub.busy && !s.closing.started {
 		at(s.scrub.at)
 	}
-	if !s.freeBusy && !s.closing.started && (s.free < plentyBytes || s.pending > 0) {
-		at(s.freeAt)
+	if !s.free.busy && !s.closing.started && (s.free.bytes < plentyBytes || s.writer.pending > 0) {
+		at(s.free.at)
 	}
 	if s.closing.published && len(s.publish.queue) > 0 {
 		at(s.closing.since + closeRedundant)
@@ -492,23 +453,6 @@ func (s *Store) paused() bool {
 		s.pauseUntil = s.now + s.o.SlicePause
 	}
 	return s.now < s.pauseUntil
-}
-
-// stepSpace looks the free space up. A shutdown doesn't want to know, and would wait for it.
-func (s *Store) stepSpace() {
-	if s.closing.started || s.freeBusy || s.now < s.freeAt && s.spent < statBytes {
-		return
-	}
-	s.freeBusy = true
-	s.do(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.spaceFound)
-}
-
-func (s *Store) spaceFound(op *ring.Op) {
-	s.freeBusy = false
-	s.freeAt, s.spent = s.now+statEvery, 0
-	if op.Err == nil {
-		s.free = op.Size
-	}
 }
 
 // task is one operation with what follows it.

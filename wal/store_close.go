@@ -35,7 +35,7 @@ func (s *Store) StartClose() {
 	c.started, c.since = true, s.now
 	s.unpaced = true
 	s.publish.widen(closeParallel)
-	s.sweepWanted = s.unswept() || s.dirty > 0
+	s.sweep.wanted = s.sweep.unswept() || s.files.dirty > 0
 }
 
 // Closed tells whether the shutdown is over and no operation is at the disk. After a failure it becomes true once
@@ -51,10 +51,10 @@ func (s *Store) stepClose() {
 		return
 	}
 	if s.err == nil && !s.endWithoutSpace() {
-		if s.sweepWanted || s.pass.active || s.sweep.phase != sweepIdle || s.publish.busy() || len(s.space.list) > 0 || len(s.files.list) > 0 {
+		if s.sweep.wanted || s.writer.pass.active || s.sweep.phase != sweepIdle || s.publish.busy() || len(s.space.list) > 0 || len(s.files.short.list) > 0 {
 			return
 		}
-		for _, d := range s.drops {
+		for _, d := range s.drops.list {
 			if d.phase < dropSweeping {
 				return
 			}
@@ -66,10 +66,10 @@ func (s *Store) stepClose() {
 			}
 		}
 	}
-	if s.endScrub(); s.inflight > 0 {
+	if s.scrub.end(); s.inflight > 0 {
 		return
 	}
-	if s.openFiles > 0 || s.table.fd >= 0 {
+	if s.files.open > 0 || s.table.fd >= 0 {
 		if s.closeAll(); s.inflight > 0 {
 			return
 		}
@@ -82,11 +82,11 @@ func (s *Store) stepClose() {
 // discardAll forgets what waits to be written.
 func (s *Store) discardAll() {
 	for _, st := range s.order {
-		s.discard(st)
+		s.writer.discard(st)
 	}
-	for _, d := range s.drops {
+	for _, d := range s.drops.list {
 		for _, st := range d.streams {
-			s.discard(st) // of a write-out that did not get that far
+			s.writer.discard(st) // of a write-out that did not get that far
 		}
 	}
 }
@@ -101,7 +101,7 @@ func (s *Store) endWithoutSpace() bool {
 		s.space.run()
 	default:
 		c.givenUp = true
-		s.space.list, s.files.list = nil, nil
+		s.space.list, s.files.short.list = nil, nil
 		s.log.Warn("disk full at shutdown; unwritten records remain in the journal", logevent.ShutdownDiskFull.Attr())
 	}
 	return c.givenUp
@@ -110,17 +110,7 @@ func (s *Store) endWithoutSpace() bool {
 // publishAll writes the checkpoints of all partitions, and the indexes of their newest segments, as they are at the end.
 func (s *Store) publishAll() {
 	for _, st := range s.order {
-		if st.id.Kind != Messages || st.saved.Next == 0 {
-			continue
-		}
-		s.publishCheckpoint(st) // not of a quarantined partition
-		if st.active != nil && st.index.from == segmentHeaderLen && st.index.covered == int64(st.saved.Offset) {
-			x := st.index.segIndex
-			if st.index.off%indexBlock != 0 {
-				x.sums = append(x.sums, st.index.blockSum())
-			}
-			s.publishIndex(st.active, &x)
-		}
+		s.side.closing(st)
 	}
 }
 
@@ -134,14 +124,14 @@ func (s *Store) closeAll() {
 				}
 			}
 			st.held = nil
-			s.closeStream(st)
+			s.files.closeStream(st)
 		}
 	}
 	closeAll(s.order)
-	for _, d := range s.drops {
+	for _, d := range s.drops.list {
 		closeAll(d.streams)
 	}
-	s.closeIdle()
+	s.files.closeIdle()
 	if s.table.fd >= 0 {
 		fd := s.table.fd
 		s.table.fd = -1

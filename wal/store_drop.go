@@ -15,6 +15,14 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
+// dropper deletes the files of topics.
+type dropper struct {
+	s    *Store
+	list []*drop
+	// seq is the highest number used in the name of a deleted topic's directory.
+	seq int
+}
+
 // dropPhase is where the deletion of a topic stands.
 type dropPhase uint8
 
@@ -61,7 +69,7 @@ func (s *Store) DropTopic(topic uint16) {
 		return
 	}
 	s.dropped[topic] = struct{}{}
-	maps.DeleteFunc(s.trims, func(id StreamID, _ Sequence) bool { return id.Topic == topic })
+	maps.DeleteFunc(s.trims.firsts, func(id StreamID, _ Sequence) bool { return id.Topic == topic })
 	s.purger.touch(topic)
 	d := &drop{topic: topic}
 	kept := s.order[:0]
@@ -74,41 +82,14 @@ func (s *Store) DropTopic(topic uint16) {
 		s.streams.remove(st.id)
 		d.streams = append(d.streams, st)
 		if !st.inPass {
-			s.discard(st)
+			s.writer.discard(st)
 		}
 	}
 	clear(s.order[len(kept):])
 	s.order = kept
-	s.drops = append(s.drops, d)
-	s.withdrawDropped()
-	s.stepDrops()
-}
-
-// withdrawDropped takes the streams of deleted topics out of what they wait for: their turn in a write-out or a publication, or a
-// write buffer. On a full disk that may be for ever, and their deletion is what makes room.
-func (s *Store) withdrawDropped() {
-	dropped := func(st *stream) bool { return st.dropped }
-	s.dirtyStreams = slices.DeleteFunc(s.dirtyStreams, dropped)
-	s.unsealed = slices.DeleteFunc(s.unsealed, dropped)
-	p := &s.pass
-	p.queue = p.queue[:p.at+len(slices.DeleteFunc(p.queue[p.at:], func(st *stream) bool {
-		if st.dropped {
-			s.discard(st)
-			st.inPass = false
-		}
-		return st.dropped
-	}))]
-	for {
-		i := slices.IndexFunc(s.waiting, dropped)
-		if i < 0 {
-			break
-		}
-		st := s.waiting[i]
-		s.waiting = slices.Delete(s.waiting, i, i+1)
-		s.advance(st)
-	}
-	s.publish.cancel(func(pub *publication) bool { return pub.st != nil && pub.st.dropped })
-	s.pumpPass()
+	s.drops.list = append(s.drops.list, d)
+	s.writer.withdrawDropped()
+	s.drops.step()
 }
 
 // KnowDeleted notes that a topic was deleted, for one of which there are no files here any more, or never were: records of it that
@@ -128,28 +109,28 @@ func (s *Store) dropping(dir string) bool {
 
 // deleting tells whether files are still being deleted.
 func (s *Store) deleting() bool {
-	return len(s.doomed) > 0 || slices.ContainsFunc(s.drops, func(d *drop) bool { return d.phase != dropMarking })
+	return len(s.trims.doomed) > 0 || slices.ContainsFunc(s.drops.list, func(d *drop) bool { return d.phase != dropMarking })
 }
 
-// stepDrops keeps the deletions going.
-func (s *Store) stepDrops() {
-	kept := s.drops[:0]
-	for _, d := range s.drops {
-		if !d.busy && s.err == nil {
-			s.stepDrop(d)
+// step keeps the deletions going.
+func (dr *dropper) step() {
+	kept := dr.list[:0]
+	for _, d := range dr.list {
+		if !d.busy && dr.s.err == nil {
+			dr.stepDrop(d)
 		}
 		if d.phase != dropDone {
 			kept = append(kept, d)
 		}
 	}
-	clear(s.drops[len(kept):])
-	s.drops = kept
+	clear(dr.list[len(kept):])
+	dr.list = kept
 }
 
-func (s *Store) stepDrop(d *drop) {
+func (dr *dropper) stepDrop(d *drop) {
 	switch d.phase {
 	case dropWaiting:
-		if s.recovering {
+		if dr.s.recovering {
 			return // nothing is moved before the recovery is known to succeed
 		}
 		for _, st := range d.streams {
@@ -158,27 +139,28 @@ func (s *Store) stepDrop(d *drop) {
 			}
 		}
 		d.phase = dropRenaming
-		s.renameTopic(d)
+		dr.renameTopic(d)
 	case dropRemoving:
-		if !s.paused() && !s.closing.started {
-			s.removeNext(d)
+		if !dr.s.paused() && !dr.s.closing.started {
+			dr.removeNext(d)
 		}
 	case dropRenaming, dropSweeping, dropMarking, dropDone:
 	}
 }
 
 // renameTopic moves the topic's directory aside.
-func (s *Store) renameTopic(d *drop) {
+func (dr *dropper) renameTopic(d *drop) {
+	s := dr.s
 	d.busy = true
-	s.dropSeq++
-	d.path = filepath.Join(s.o.Dir, topicsDir, deletedName(d.topic, s.o.Journal, s.dropSeq))
+	dr.seq++
+	d.path = filepath.Join(s.o.Dir, topicsDir, deletedName(d.topic, s.o.Journal, dr.seq))
 	from := topicDir(s.o.Dir, d.topic)
 	s.do(ring.Op{Kind: ring.Rename, Path: from, Path2: d.path}, func(op *ring.Op) {
 		switch {
 		case immovable(op.Err):
 			d.path = from // it is removed where it is, and should that be interrupted the next start goes on
 		case op.Err != nil && !notExist(op.Err):
-			if !s.lacks("move deleted topic aside", op.Err, func() { s.renameTopic(d) }) {
+			if !s.lacks("move deleted topic aside", op.Err, func() { dr.renameTopic(d) }) {
 				s.fail("move deleted topic aside", from, op.Err)
 			}
 			return
@@ -191,9 +173,9 @@ func (s *Store) renameTopic(d *drop) {
 			}
 			d.busy = false
 			d.phase, d.last = dropSweeping, s.added.Round
-			s.sweepWanted = true
+			s.sweep.wanted = true
 			for _, st := range d.streams {
-				s.closeStream(st)
+				s.files.closeStream(st)
 			}
 		})
 	})
@@ -203,40 +185,29 @@ func (s *Store) renameTopic(d *drop) {
 // new parent has another project quota.
 func immovable(err error) bool { return errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV) }
 
-// closeStream closes the files of a stream; those in use close with their last user.
-func (s *Store) closeStream(st *stream) {
-	for _, seg := range st.segs {
-		if seg.fd >= 0 && seg.users == 0 && !seg.opening {
-			if seg.idle {
-				s.idle.remove(seg)
-			}
-			s.closeFile(seg)
-		}
-	}
-}
-
-// unlistDrops is called when a checkpoint table is made.
-func (s *Store) unlistDrops() {
-	for _, d := range s.drops {
+// unlist is called when a checkpoint table is made.
+func (dr *dropper) unlist() {
+	for _, d := range dr.list {
 		d.unlisted = d.phase == dropSweeping
 	}
 }
 
-// sweptDrops is called when that table is durable.
-func (s *Store) sweptDrops() {
-	for _, d := range s.drops {
+// swept is called when that table is durable.
+func (dr *dropper) swept() {
+	for _, d := range dr.list {
 		switch {
 		case d.phase == dropSweeping && d.unlisted:
 			d.phase = dropRemoving
 			d.dirs = append(d.dirs, d.path)
-		case d.phase == dropMarking && s.durable >= d.last:
+		case d.phase == dropMarking && dr.s.durable >= d.last:
 			d.phase = dropRemoving
 		}
 	}
 }
 
 // removeNext removes one file, or a directory whose files are gone. Directories are listed when they come up.
-func (s *Store) removeNext(d *drop) {
+func (dr *dropper) removeNext(d *drop) {
+	s := dr.s
 	s.slice++
 	d.busy = true
 	if n := len(d.files); n > 0 {
@@ -248,15 +219,15 @@ func (s *Store) removeNext(d *drop) {
 			case errors.Is(op.Err, unix.ENOTEMPTY): // somebody else's directory
 				d.foreign = append(d.foreign, path)
 			case op.Err != nil && !notExist(op.Err):
-				s.giveUp(d, path, op.Err)
+				dr.giveUp(d, path, op.Err)
 			}
-			s.stepDrops()
+			dr.step()
 		})
 		return
 	}
 	dir := d.dirs[len(d.dirs)-1]
 	s.do(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
-		if noFiles(op.Err) && s.starveFiles("list deleted topic", op.Err, func() { s.removeNext(d) }) {
+		if noFiles(op.Err) && s.files.starve("list deleted topic", op.Err, func() { dr.removeNext(d) }) {
 			return
 		}
 		dirs := len(d.dirs)
@@ -276,38 +247,38 @@ func (s *Store) removeNext(d *drop) {
 		case slices.ContainsFunc(d.foreign, func(path string) bool { return filepath.Dir(path) == dir }):
 			d.foreign = append(d.foreign, dir)
 			if d.dirs = d.dirs[:len(d.dirs)-1]; len(d.dirs) == 0 {
-				s.giveUp(d, d.foreign[0], unix.ENOTEMPTY)
+				dr.giveUp(d, d.foreign[0], unix.ENOTEMPTY)
 			}
 		case dir == d.path && s.durable < d.last:
 			d.phase = dropMarking
 		default:
-			s.removeDir(d, dir)
+			dr.removeDir(d, dir)
 			return
 		}
 		d.busy = false
-		s.stepDrops()
+		dr.step()
 	})
 }
 
 // giveUp leaves the rest of a deleted topic to the next start.
-func (s *Store) giveUp(d *drop, path string, err error) {
+func (dr *dropper) giveUp(d *drop, path string, err error) {
 	d.phase = dropDone
-	s.purger.leave(d.topic, d.path)
-	s.log.Warn("cannot remove a deleted topic's files; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", err)
+	dr.s.purger.leave(d.topic, d.path)
+	dr.s.log.Warn("cannot remove a deleted topic's files; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", err)
 }
 
 // removeDir removes an empty directory.
-func (s *Store) removeDir(d *drop, dir string) {
-	s.do(ring.Op{Kind: ring.Remove, Path: dir}, func(op *ring.Op) {
+func (dr *dropper) removeDir(d *drop, dir string) {
+	dr.s.do(ring.Op{Kind: ring.Remove, Path: dir}, func(op *ring.Op) {
 		d.busy = false
 		if op.Err != nil && !notExist(op.Err) {
-			s.giveUp(d, dir, op.Err)
+			dr.giveUp(d, dir, op.Err)
 			return
 		}
 		if d.dirs = d.dirs[:len(d.dirs)-1]; len(d.dirs) == 0 {
 			d.phase = dropDone
 		}
-		s.stepDrops()
+		dr.step()
 	})
 }
 

@@ -118,10 +118,10 @@ func (t *readTask) tryFile(x *segIndex) bool {
 		t.stop = r.first // a short chunk brings a sequential reader to the boundary
 		return false
 	}
-	s.use(seg) // a segment has verified spans only while it is open
+	s.files.use(seg) // a segment has verified spans only while it is open
 	start := r.off &^ (ring.BlockSize - 1)
 	s.do(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: start, Size: r.end - start}, func(op *ring.Op) {
-		defer s.release(seg)
+		defer s.files.release(seg)
 		if op.Err == nil && op.Size >= r.end-start && t.st.bad == nil {
 			if !s.mayLendFile() {
 				t.locate(seg)

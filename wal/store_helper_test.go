@@ -163,7 +163,7 @@ func (n *node) settle() {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.waiting) > 0 && !n.s.pass.pace.goesOn(n.now, n.s.taken)) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.goesOn(n.now, n.s.writer.taken)) {
 			n.now = next
 			continue
 		}
@@ -224,7 +224,7 @@ func (n *node) append(id StreamID, size int) {
 		if n.step() {
 			continue
 		}
-		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.waiting) > 0 && !n.s.pass.pace.goesOn(n.now, n.s.taken)) {
+		if next := n.s.Step(n.now); next > n.now && (next <= n.now+DefaultSlicePause || len(n.s.writer.waiting) > 0 && !n.s.writer.pass.pace.goesOn(n.now, n.s.writer.taken)) {
 			n.now = next
 		} else if n.d.InFlight() == 0 {
 			n.t.Fatalf("append: %v, and nothing is under way; store: %v", err, n.s.Err())

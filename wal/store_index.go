@@ -19,62 +19,7 @@ const (
 	maxIndexFile = indexHeaderLen + (indexEntryLen+8)*(1<<32/indexBlock+1)
 )
 
-// indexCache bounds the memory of the indexes of full segments; the one loaded first goes first.
-type indexCache struct {
-	segs  []*segment
-	bytes int
-}
-
 func (x *segIndex) memory() int { return cap(x.entries)*24 + cap(x.sums)*8 }
-
-// keepIndex keeps the index of a full segment in memory.
-func (s *Store) keepIndex(seg *segment, x *segIndex) {
-	c := &s.indexes
-	if seg.index == nil {
-		c.segs = append(c.segs, seg)
-	} else {
-		c.bytes -= seg.index.memory()
-	}
-	seg.index = x
-	c.bytes += x.memory()
-	for c.bytes > maxIndexBytes && len(c.segs) > 1 {
-		old := c.segs[0]
-		c.segs[0] = nil
-		c.segs = c.segs[1:]
-		c.bytes -= old.index.memory()
-		old.index = nil
-	}
-}
-
-// loadIndex calls then, possibly at once, with the index of a segment: from memory, from its file, or made again from the
-// segment. The index is the store's; then must not keep it.
-func (s *Store) loadIndex(seg *segment, then func(*segIndex, error)) {
-	st := seg.st
-	switch {
-	case seg == st.active && st.index.from == segmentHeaderLen:
-		then(&st.index.segIndex, nil)
-		return
-	case seg != st.active && seg.index != nil:
-		then(seg.index, nil)
-		return
-	case seg.partial != nil:
-		then(seg.partial, nil)
-		return
-	}
-	seg.loading = append(seg.loading, then)
-	if len(seg.loading) > 1 {
-		return
-	}
-	l := &indexLoad{s: s, seg: seg, active: seg == st.active}
-	if seg.writes > 0 && seg != st.active {
-		// It was filled just now, and writes to it are still on their way. Where the disk is full that may be for long.
-		if l.partial = s.space.full; !l.partial {
-			st.settling = append(st.settling, l)
-			return
-		}
-	}
-	l.open()
-}
 
 // openLoads goes on with the loads that waited for the writes to a segment, which have ended or wait for space.
 func (st *stream) openLoads(seg *segment) {
@@ -100,23 +45,6 @@ type indexLoad struct {
 	end     int64
 }
 
-// failLoads ends the loads that wait for writes of a store that has failed.
-func (s *Store) failLoads() {
-	fail := func(streams []*stream) {
-		for _, st := range streams {
-			loads := st.settling
-			st.settling = nil
-			for _, l := range loads {
-				l.finish(nil, s.err)
-			}
-		}
-	}
-	fail(s.order)
-	for _, d := range s.drops {
-		fail(d.streams)
-	}
-}
-
 // finish lets those who wait go on.
 func (l *indexLoad) finish(x *segIndex, err error) {
 	seg := l.seg
@@ -129,7 +57,7 @@ func (l *indexLoad) finish(x *segIndex, err error) {
 
 // open finds out how long the segment is.
 func (l *indexLoad) open() {
-	l.s.acquire(l.seg, func(err error) {
+	l.s.files.acquire(l.seg, func(err error) {
 		if err != nil {
 			l.finish(nil, l.openError(err))
 			return
@@ -169,7 +97,7 @@ func (l *indexLoad) openError(err error) error {
 
 // release ends the load.
 func (l *indexLoad) release(x *segIndex, err error) {
-	l.s.release(l.seg)
+	l.s.files.release(l.seg)
 	l.finish(x, err)
 }
 
@@ -211,11 +139,11 @@ func (l *indexLoad) done(x *segIndex, made bool) {
 	if l.active {
 		if seg != seg.st.active {
 			// It was filled meanwhile, and is a full one now.
-			s.release(seg)
+			s.files.release(seg)
 			waiters := seg.loading
 			seg.loading = nil
 			for _, then := range waiters {
-				s.loadIndex(seg, then)
+				s.side.loadIndex(seg, then)
 			}
 			return
 		}
@@ -224,9 +152,9 @@ func (l *indexLoad) done(x *segIndex, made bool) {
 		return
 	}
 	seg.end = x.covered
-	s.keepIndex(seg, x)
+	s.side.keepIndex(seg, x)
 	if made && s.err == nil && !slices.Contains(x.sums, 0) {
-		s.publishIndex(seg, x)
+		s.side.publishIndex(seg, x)
 	}
 	l.release(x, nil)
 }

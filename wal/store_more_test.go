@@ -158,8 +158,8 @@ func TestStore_BoundsDirtyBytes(t *testing.T) {
 		n.publish(9000, p0, p1)
 		for n.s.Step(n.now); n.d.Poll() > 0; n.s.Step(n.now) {
 		}
-		if n.s.dirty > o.Store.MaxDirtyBytes+2*o.Store.WriteOutBytes {
-			t.Fatalf("%d dirty bytes", n.s.dirty)
+		if n.s.files.dirty > o.Store.MaxDirtyBytes+2*o.Store.WriteOutBytes {
+			t.Fatalf("%d dirty bytes", n.s.files.dirty)
 		}
 	}
 	if n.s.PendingBytes() == 0 {
@@ -311,8 +311,8 @@ func TestStore_KeepsFewFilesOpen(t *testing.T) {
 		n.publish(100, ids...)
 		n.sweep()
 	}
-	if n.s.openFiles > o.Store.MaxOpenFiles {
-		t.Errorf("%d files are open", n.s.openFiles)
+	if n.s.files.open > o.Store.MaxOpenFiles {
+		t.Errorf("%d files are open", n.s.files.open)
 	}
 	n.check()
 	n.close()
@@ -489,14 +489,14 @@ func TestStore_WritesOutAsMuchAsIsPublished(t *testing.T) {
 			}
 		}
 	}
-	for !n.s.pass.active {
+	for !n.s.writer.pass.active {
 		n.publish(size, p0)
 		n.s.Step(n.now)
 		n.now += 2 * time.Millisecond
 	}
 	work()
 	published := 0
-	for first := n.s.pass.upTo; n.s.pass.active && n.s.pass.upTo == first; published += size {
+	for first := n.s.writer.pass.upTo; n.s.writer.pass.active && n.s.writer.pass.upTo == first; published += size {
 		n.publish(size, p0)
 		before := n.s.PendingBytes()
 		work()

@@ -18,6 +18,7 @@ const purgeCheckpoints = 3
 
 // purger holds the state of Purge and Revive. At most one of them runs at a time.
 type purger struct {
+	s *Store
 	// checkpoints counts those completed since Open; touched has its value when each deleted topic was last seen.
 	checkpoints uint64
 	touched     map[uint16]uint64
@@ -67,9 +68,9 @@ func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 		s.KnowDeleted(topic)
 		p.due = max(p.due, p.touched[topic]+purgeCheckpoints)
 	}
-	for _, d := range s.drops {
+	for _, d := range s.drops.list {
 		if p.has(d.topic) && d.last > s.added.Round { // it waits for uncommitted rounds, which were given up
-			d.last, s.sweepWanted = s.added.Round, true
+			d.last, s.sweep.wanted = s.added.Round, true
 		}
 	}
 }
@@ -78,26 +79,28 @@ func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 // that were saved before.
 func (s *Store) Revive(done func()) { s.purger.revived = done }
 
-func (s *Store) stepPurge() {
-	switch p := &s.purger; {
+func (p *purger) step() {
+	s := p.s
+	switch {
 	case p.busy || s.closing.started:
 	case p.revived != nil && !s.snaps.busy[SnapshotDedup]:
-		s.revive()
+		p.revive()
 	case p.purged == nil:
 	case p.checkpoints < p.due:
-		s.sweepWanted = s.sweepWanted || s.sweep.phase == sweepIdle && !s.held
-	case slices.ContainsFunc(s.drops, func(d *drop) bool { return p.has(d.topic) }):
+		s.sweep.wanted = s.sweep.wanted || s.sweep.phase == sweepIdle && !s.held
+	case slices.ContainsFunc(s.drops.list, func(d *drop) bool { return p.has(d.topic) }):
 	default:
-		s.doomed = slices.DeleteFunc(s.doomed, s.dropping) // the next topic's files will have the same names
-		if !s.removing {
-			s.finishPurge()
+		s.trims.doomed = slices.DeleteFunc(s.trims.doomed, s.dropping) // the next topic's files will have the same names
+		if !s.trims.removing {
+			p.finish()
 		}
 	}
 }
 
-// finishPurge makes the removal durable. A directory that came back after a power cut would make Open delete the next topic with its id.
-func (s *Store) finishPurge() {
-	p, dir := &s.purger, filepath.Join(s.o.Dir, topicsDir)
+// finish makes the removal durable. A directory that came back after a power cut would make Open delete the next topic with its id.
+func (p *purger) finish() {
+	s := p.s
+	dir := filepath.Join(s.o.Dir, topicsDir)
 	var steps []ring.Op
 	for _, topic := range p.topics {
 		if path, ok := p.leftovers[topic]; ok {
@@ -124,17 +127,17 @@ func (s *Store) finishPurge() {
 	})
 }
 
-func (s *Store) revive() {
-	p := &s.purger
+func (p *purger) revive() {
+	s := p.s
 	for _, topic := range p.topics {
 		delete(s.dropped, topic)
 		delete(s.topics, topic)
 		delete(p.touched, topic)
 		delete(p.leftovers, topic)
 	}
-	for id := range s.trims {
+	for id := range s.trims.firsts {
 		if p.has(id.Topic) {
-			delete(s.trims, id)
+			delete(s.trims.firsts, id)
 		}
 	}
 	done := p.revived

@@ -198,7 +198,7 @@ func (t *readTask) locateTime(lo, hi int) {
 	}
 	mid := (lo + hi) / 2
 	oldest, seg := t.st.segs[0], t.st.segs[mid]
-	t.s.loadIndex(seg, func(x *segIndex, err error) {
+	t.s.side.loadIndex(seg, func(x *segIndex, err error) {
 		switch {
 		case err != nil:
 			t.fail(err)
@@ -215,7 +215,7 @@ func (t *readTask) locateTime(lo, hi int) {
 // locate finds in a segment where to start.
 func (t *readTask) locate(seg *segment) {
 	t.seg = seg
-	t.s.loadIndex(seg, func(x *segIndex, err error) {
+	t.s.side.loadIndex(seg, func(x *segIndex, err error) {
 		if err == nil && !t.req.Salvage {
 			err = t.st.bad // it may have been found just now
 		}
@@ -257,7 +257,7 @@ func (t *readTask) window() {
 		return
 	}
 	seg := t.seg
-	t.s.acquire(seg, func(err error) {
+	t.s.files.acquire(seg, func(err error) {
 		if err != nil {
 			t.finish(t.openError(err))
 			return
@@ -291,7 +291,7 @@ func blocks(n int64) int { return int((n + ring.BlockSize - 1) &^ (ring.BlockSiz
 // use.
 func (t *readTask) choose(seg *segment, limit int64) {
 	from, to := t.bounds(limit)
-	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || seg.direct < 0 && t.s.atFileLimit() {
+	if t.s.o.DirectBytes < 0 || to-from < 4*t.s.o.DirectBytes || seg.noDirect || seg.openingDirect || seg.direct < 0 && t.s.files.atLimit() {
 		t.fetch(seg, seg.fd, limit)
 		return
 	}
@@ -306,7 +306,7 @@ func (t *readTask) choose(seg *segment, limit int64) {
 			t.s.do(ring.Op{Kind: ring.Open, Path: seg.st.path(seg), Flags: ring.Direct}, func(op *ring.Op) {
 				seg.openingDirect = false
 				if op.Err == nil {
-					t.s.openedDirect(seg, op)
+					t.s.files.openedDirect(seg, op)
 				}
 				if seg.direct < 0 {
 					t.fetch(seg, seg.fd, limit)
@@ -353,7 +353,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 	from, to := t.bounds(limit)
 	room := blocks(int64(len(t.lead)))
 	if t.slab = t.s.readMemory(room + blocks(to-from)); t.slab == nil {
-		t.s.release(seg)
+		t.s.files.release(seg)
 		t.finish(ErrNoMemory)
 		return
 	}
@@ -377,7 +377,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 	}
 	t.s.do(ring.Op{Kind: ring.Read, FD: fd, Off: from, Buf: buf}, func(op *ring.Op) {
 		n, err := int64(op.N), op.Err
-		t.s.release(seg)
+		t.s.files.release(seg)
 		switch {
 		case mediaError(err) && !t.tight && to-from > indexBlock:
 			t.tight, t.lead = true, nil // there may be good records before the bad sector
@@ -425,7 +425,7 @@ var errNoFile = errors.New("the file is missing")
 // been wrong once.
 func (t *readTask) doubt(seg *segment, from, limit int64) {
 	t.doubted = true
-	t.s.acquire(seg, func(err error) {
+	t.s.files.acquire(seg, func(err error) {
 		if err != nil {
 			t.finish(t.openError(err))
 			return

@@ -57,11 +57,11 @@ type stream struct {
 	staleActive bool
 	staleMQC    bool
 
-	queued   bool // in Store.dirtyStreams
-	unsealed bool // in Store.unsealed
+	queued   bool // in writeback.dirtyStreams
+	unsealed bool // in writeback.unsealed
 	inPass   bool
 	busy     bool // opening, rolling
-	// advancing says that Store.advance is at work on the stream.
+	// advancing says that writeback.advance is at work on the stream.
 	advancing bool
 	// held is the active file while it is kept open for the pass.
 	held     *segment
@@ -267,15 +267,15 @@ func (s *Store) addEntry(r *Round, e *Entry) error {
 	st.rolls = false
 	st.runs = append(st.runs, run{round: r, data: data, first: first, last: e.Last(), roll: roll})
 	st.next = e.Last() + 1
-	if s.pending == 0 {
-		s.oldest = s.now
+	if s.writer.pending == 0 {
+		s.writer.oldest = s.now
 	}
-	s.pending += int64(len(data))
-	s.taken += int64(len(data))
+	s.writer.pending += int64(len(data))
+	s.writer.taken += int64(len(data))
 	st.pending += int64(len(data))
 	if !st.queued {
 		st.queued = true
-		s.dirtyStreams = append(s.dirtyStreams, st)
+		s.writer.dirtyStreams = append(s.writer.dirtyStreams, st)
 	}
 	return nil
 }
@@ -285,15 +285,4 @@ func (st *stream) abandonActive() {
 	if st.cut {
 		st.active, st.cut, st.off = nil, false, 0
 	}
-}
-
-// discard forgets what waits to be written.
-func (s *Store) discard(st *stream) {
-	for i := st.head; i < len(st.runs); i++ {
-		r := &st.runs[i]
-		s.pending -= int64(len(r.data) - r.pos)
-		r.round.Release()
-		*r = run{}
-	}
-	st.runs, st.head, st.due, st.pending = st.runs[:0], 0, 0, 0
 }

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -24,6 +25,12 @@ const (
 
 // sweep makes what was written durable and says so in the checkpoint table.
 type sweep struct {
+	s *Store
+	// wanted asks for another sweep, which flushes newDirs too. began is when the last one began.
+	wanted  bool
+	newDirs map[string]struct{}
+	began   time.Duration
+
 	phase    sweepPhase
 	upTo     journalPoint
 	files    []*segment
@@ -41,26 +48,28 @@ type sealedRow struct {
 
 // unswept tells whether there is something to sweep: the checkpoint table is behind what was taken, or, where it is
 // held, files were written.
-func (s *Store) unswept() bool {
+func (w *sweep) unswept() bool {
+	s := w.s
 	if s.held {
-		return s.dirty > 0
+		return s.files.dirty > 0
 	}
 	return s.added.Round > s.durable
 }
 
-// sweepable tells whether a sweep has something to do.
-func (s *Store) sweepable() bool {
-	return s.unswept() || len(s.cuttings) > 0 || s.untrimmed || s.leftovers
+// hasWork tells whether a sweep has something to do.
+func (w *sweep) hasWork() bool {
+	return w.unswept() || len(w.s.trims.cuttings) > 0 || w.s.trims.blocked || w.s.trims.leftovers
 }
 
-func (s *Store) sweepDue() bool { return s.sweepWanted && s.sweep.phase == sweepIdle && !s.recovering }
+func (w *sweep) due() bool { return w.wanted && w.phase == sweepIdle && !w.s.recovering }
 
-func (s *Store) stepSweepClock() {
-	if s.sweep.phase != sweepIdle || s.closing.started {
+func (w *sweep) stepClock() {
+	s := w.s
+	if w.phase != sweepIdle || s.closing.started {
 		return // StartClose has asked for the last one
 	}
-	if s.dirty >= s.maxDirty()/2 || s.sweepable() && s.now-s.lastSweep >= s.o.SweepEvery {
-		s.sweepWanted = true
+	if s.files.dirty >= w.maxDirty()/2 || w.hasWork() && s.now-w.began >= s.o.SweepEvery {
+		w.wanted = true
 	}
 }
 
@@ -68,98 +77,98 @@ func (s *Store) stepSweepClock() {
 func (s *Store) SweepBytes() int64 { return min(int64(s.sweep.flushes)*sweepFileBytes, s.o.SweepMost) }
 
 // maxDirty returns how much may be written to files and not be flushed.
-func (s *Store) maxDirty() int64 { return max(s.o.MaxDirtyBytes, 2*s.SweepBytes()) }
+func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBytes()) }
 
-// beginSweep is called at the start of the write-out that seals the files.
-func (s *Store) beginSweep(upTo journalPoint) {
-	s.sweepWanted = false
-	s.sweep.phase, s.sweep.upTo = sweepWriting, upTo
-	s.lastSweep = s.now
+// begin is called at the start of the write-out that seals the files.
+func (w *sweep) begin(upTo journalPoint) {
+	s := w.s
+	w.wanted = false
+	w.phase, w.upTo = sweepWriting, upTo
+	w.began = s.now
 	if s.onSweepStart != nil && !s.closing.started && !s.held {
 		s.onSweepStart(upTo.Round)
 	}
 }
 
-// syncSweep is called when everything up to the sweep's round is written. What later write-outs add belongs to the next
+// sync is called when everything up to the sweep's round is written. What later write-outs add belongs to the next
 // sweep.
-func (s *Store) syncSweep() {
-	w := &s.sweep
+func (w *sweep) sync() {
+	s := w.s
 	w.phase = sweepFiles
-	w.files = append(w.files[:0], s.dirtySegs...)
+	w.files = append(w.files[:0], s.files.dirtySegs...)
 	w.flushes = len(w.files)
-	for i, seg := range s.dirtySegs {
+	for i, seg := range s.files.dirtySegs {
 		seg.queued = false
 		seg.sweeping = seg.written
-		s.dirtySegs[i] = nil
+		s.files.dirtySegs[i] = nil
 	}
-	s.dirtySegs = s.dirtySegs[:0]
+	s.files.dirtySegs = s.files.dirtySegs[:0]
 	w.dirs = w.dirs[:0]
-	for dir := range s.newDirs {
+	for dir := range w.newDirs {
 		w.dirs = append(w.dirs, dir)
 	}
 	slices.Sort(w.dirs)
-	clear(s.newDirs)
+	clear(w.newDirs)
 	w.rows = w.rows[:0]
 	for _, st := range s.order {
 		if st.sealed.Next > 0 {
 			w.rows = append(w.rows, sealedRow{st, st.sealed})
 		}
 	}
-	s.stepSweep()
+	w.step()
 }
 
-// stepSweep keeps the present sweep going.
-func (s *Store) stepSweep() {
-	w := &s.sweep
+// step keeps the present sweep going.
+func (w *sweep) step() {
+	s := w.s
 	for s.err == nil {
 		switch w.phase {
 		case sweepIdle, sweepWriting, sweepTable:
 			return
 		case sweepFiles:
-			if !s.syncFiles() {
+			if !w.syncFiles() {
 				return
 			}
 			w.phase = sweepDirs
 		case sweepDirs:
-			if !s.syncDirs() {
+			if !w.syncDirs() {
 				return
 			}
 			w.phase = sweepSnapshot
 		case sweepSnapshot:
 			if s.held {
-				s.skipTable()
+				w.skipTable()
 				return
 			}
 			if !s.snaps.dedupReady(s, w.upTo.Round) {
 				return
 			}
-			if s.replicated && s.tableRound() < w.upTo.Round {
+			if s.replicated && w.tableRound() < w.upTo.Round {
 				// A table of an earlier round would name a later one's point in the log.
-				s.skipTable()
+				w.skipTable()
 				return
 			}
 			if s.table.unlisting {
 				return
 			}
 			w.phase = sweepTable
-			s.writeTable()
+			s.table.write()
 			return
 		}
 	}
 }
 
 // parallel returns how many flushes may be at the device at once.
-func (s *Store) parallel() int {
-	if s.closing.started {
+func (w *sweep) parallel() int {
+	if w.s.closing.started {
 		return closeParallel
 	}
 	return syncParallel
 }
 
 // syncFiles flushes the sweep's files and tells whether all are flushed.
-func (s *Store) syncFiles() bool {
-	w := &s.sweep
-	for len(w.files) > 0 && w.inflight < s.parallel() && !s.paused() {
+func (w *sweep) syncFiles() bool {
+	for len(w.files) > 0 && w.inflight < w.parallel() && !w.s.paused() {
 		n := len(w.files) - 1
 		seg := w.files[n]
 		w.files[n] = nil
@@ -168,66 +177,49 @@ func (s *Store) syncFiles() bool {
 			seg.sweeping = 0
 			continue // it was flushed early
 		}
-		s.slice++
+		w.s.slice++
 		w.inflight++
-		s.syncFile(seg)
+		w.syncFile(seg)
 	}
 	return len(w.files) == 0 && w.inflight == 0
 }
 
 // syncFile flushes a file. After a failure it is never tried again: the kernel may have dropped what it could not write.
-func (s *Store) syncFile(seg *segment) {
-	s.acquire(seg, func(err error) {
+func (w *sweep) syncFile(seg *segment) {
+	s := w.s
+	s.files.acquire(seg, func(err error) {
 		if err != nil {
-			s.syncDone(seg, err)
+			w.syncDone(seg, err)
 			return
 		}
 		s.do(ring.Op{Kind: ring.Sync, FD: seg.fd}, func(op *ring.Op) {
 			if op.Err == nil {
 				// Writes that were still on their way when the flush began are not among these.
-				s.flushedUpTo(seg, seg.sweeping)
+				s.files.flushedUpTo(seg, seg.sweeping)
 			}
 			seg.sweeping = 0
 			err := op.Err
 			if err == nil { // else the cache has the only good copy
-				s.uncache(seg)
+				s.files.uncache(seg)
 			}
-			s.release(seg)
-			s.syncDone(seg, err)
+			s.files.release(seg)
+			w.syncDone(seg, err)
 		})
 	})
 }
 
-// uncache takes a file that was flushed out of the page cache, unless somebody reads behind what is in memory: what is read
-// soon is read from memory, and what isn't would grow the cache until the kernel has to search it for pages to free, in the
-// middle of somebody's write. On a virtual machine that returns free memory to its host, a page that is not used again but
-// taken anew costs twelve times the write itself. The file is in use.
-func (s *Store) uncache(seg *segment) {
-	st := seg.st
-	if !seg.buffered || s.closing.started || st.id.Kind != Messages || st.wasRead && s.now-st.readAt < keepCached {
-		return
-	}
-	seg.buffered = seg.dirty() > 0
-	from := seg.uncached
-	if st.sealed.Base == seg.base {
-		seg.uncached = int64(st.sealed.Offset) &^ (ring.BlockSize - 1) // what lies behind may have been written since
-	}
-	s.use(seg)
-	s.do(ring.Op{Kind: ring.Uncache, FD: seg.fd, Off: from}, func(*ring.Op) { s.release(seg) })
-}
-
-func (s *Store) syncDone(seg *segment, err error) {
-	s.sweep.inflight--
+func (w *sweep) syncDone(seg *segment, err error) {
+	w.inflight--
 	if err != nil && !(seg.st.dropped && notExist(err)) {
-		s.fail("flush segment", seg.st.path(seg), err)
+		w.s.fail("flush segment", seg.st.path(seg), err)
 	}
-	s.stepSweep()
+	w.step()
 }
 
 // syncDirs flushes the directories in which the sweep's files were made, and tells whether all are flushed.
-func (s *Store) syncDirs() bool {
-	w := &s.sweep
-	for len(w.dirs) > 0 && w.inflight < s.parallel() && !s.paused() {
+func (w *sweep) syncDirs() bool {
+	s := w.s
+	for len(w.dirs) > 0 && w.inflight < w.parallel() && !s.paused() {
 		n := len(w.dirs) - 1
 		dir := w.dirs[n]
 		w.dirs = w.dirs[:n]
@@ -239,17 +231,17 @@ func (s *Store) syncDirs() bool {
 			if op.Err != nil && !(notExist(op.Err) && s.dropping(dir)) {
 				s.fail("flush directory", dir, op.Err)
 			}
-			s.stepSweep()
+			w.step()
 		})
 	}
 	return len(w.dirs) == 0 && w.inflight == 0
 }
 
-// endSweep is called when the table is durable.
-func (s *Store) endSweep(point journalPoint) {
-	w := &s.sweep
+// end is called when the table is durable.
+func (w *sweep) end(point journalPoint) {
+	s := w.s
 	w.phase = sweepIdle
-	s.hurry = false
+	s.writer.hurry = false
 	s.table.rebuilt = true
 	rolled := w.rows[:0]
 	for _, row := range w.rows {
@@ -258,37 +250,38 @@ func (s *Store) endSweep(point journalPoint) {
 		}
 		row.st.saved = row.c
 	}
-	s.stepTrims() // before anything is published: that keeps a partition's files from going
-	s.removeLeftovers()
+	s.trims.step() // before anything is published: that keeps a partition's files from going
+	s.trims.removeLeftovers()
 	for _, row := range rolled {
 		if row.st.saved.Base > row.st.first {
-			s.publishCheckpoint(row.st)
+			s.side.publishCheckpoint(row.st)
 		}
 	}
 	clear(w.rows)
 	moved := point.Round > s.durable
 	s.durable = point.Round
 	s.purger.checkpoints++
-	s.sweptDrops()
-	s.sweptRestarts()
+	s.drops.swept()
+	s.restarts.swept()
 	s.pruneLogs()
 	if moved && s.onDurable != nil {
 		s.onDurable(s.durable)
 	}
-	s.stepPass()
+	s.writer.step()
 }
 
 // skipTable ends a sweep without a checkpoint table: the journal keeps what the last one doesn't name.
-func (s *Store) skipTable() {
-	s.sweep.phase = sweepIdle
-	s.hurry = false
-	clear(s.sweep.rows)
-	s.stepPass()
+func (w *sweep) skipTable() {
+	w.phase = sweepIdle
+	w.s.writer.hurry = false
+	clear(w.rows)
+	w.s.writer.step()
 }
 
 // tableRound returns the round that the sweep's table names: none that the dedup snapshot doesn't include.
-func (s *Store) tableRound() RoundNumber {
-	round := s.sweep.upTo.Round
+func (w *sweep) tableRound() RoundNumber {
+	s := w.s
+	round := w.upTo.Round
 	if s.onSweepStart != nil || s.snaps.dedup > 0 {
 		round = min(round, RoundNumber(s.snaps.dedup))
 	}
@@ -312,3 +305,6 @@ func (s *Store) sequence(steps []ring.Op, fail func(*ring.Op) bool, done func())
 	}
 	s.do(steps[0], next)
 }
+
+// syncDirLater makes the next sweep flush a directory.
+func (w *sweep) syncDirLater(dir string) { w.newDirs[dir] = struct{}{} }

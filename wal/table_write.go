@@ -10,6 +10,7 @@ import (
 
 // tableWriter writes the checkpoint table.
 type tableWriter struct {
+	s          *Store
 	fd         int
 	generation uint64
 	slotBytes  int
@@ -19,7 +20,7 @@ type tableWriter struct {
 	// rebuilt says that the newest table names all files that are durable; it doesn't where a start found it damaged, until
 	// the first sweep.
 	rebuilt bool
-	// unlisting: a table is being written that belongs to no sweep, see unlistTable.
+	// unlisting: a table is being written that belongs to no sweep, see tableWriter.unlist.
 	unlisting bool
 	full      bool // it was said that there are too many partitions for retention
 	// rows are no fewer than a table needs that is written in the step of that time, see beginFits.
@@ -51,20 +52,21 @@ func (t *tableWriter) reserve(pool *ring.Pool, slotBytes int) bool {
 // fits tells whether a table of n rows needs no new file.
 func (t *tableWriter) fits(n int) bool { return t.fd >= 0 && tableSlotBytes(n) <= t.slotBytes }
 
-// writeTable writes the sweep's rows.
-func (s *Store) writeTable() {
+// write writes the sweep's rows.
+func (t *tableWriter) write() {
+	s := t.s
 	point := s.sweep.upTo
-	point.Round = s.tableRound()
-	s.makeTable(point, s.sweep.rows, func() { s.endSweep(point) })
+	point.Round = s.sweep.tableRound()
+	t.build(point, s.sweep.rows, func() { s.sweep.end(point) })
 }
 
-// unlistTable writes the last table once more without the topics that were deleted since, and the segments that were trimmed. While something waits for space (the
+// unlist writes the last table once more without the topics that were deleted since, and the segments that were trimmed. While something waits for space (the
 // records of a write-out, or the snapshot that a sweep needs) no sweep gets to its end, and deleting topics is what makes some.
-func (s *Store) unlistTable() {
-	t := &s.table
-	waits := s.pass.active && s.sweep.phase <= sweepWriting || s.sweep.phase == sweepSnapshot
-	if !s.space.full || !waits || s.held || t.unlisting || !t.rebuilt || s.unsettled() ||
-		len(s.cuttings) == 0 && !s.leftovers && !slices.ContainsFunc(s.drops, func(d *drop) bool { return d.phase == dropSweeping && !d.unlisted }) {
+func (t *tableWriter) unlist() {
+	s := t.s
+	waits := s.writer.pass.active && s.sweep.phase <= sweepWriting || s.sweep.phase == sweepSnapshot
+	if !s.space.full || !waits || s.held || t.unlisting || !t.rebuilt || s.restarts.unsettled() ||
+		len(s.trims.cuttings) == 0 && !s.trims.leftovers && !slices.ContainsFunc(s.drops.list, func(d *drop) bool { return d.phase == dropSweeping && !d.unlisted }) {
 		return
 	}
 	var rows []sealedRow
@@ -73,27 +75,27 @@ func (s *Store) unlistTable() {
 			rows = append(rows, sealedRow{st, st.saved})
 		}
 	}
-	if !t.fits(s.tableRows(rows)) {
+	if !t.fits(t.countRows(rows)) {
 		return
 	}
 	t.unlisting = true
-	s.makeTable(t.point, rows, func() {
+	t.build(t.point, rows, func() {
 		t.unlisting = false
-		s.removeLeftovers()
-		s.sweptDrops()
-		s.stepRestarts()
-		s.stepSweep()
+		s.trims.removeLeftovers()
+		s.drops.swept()
+		s.restarts.step()
+		s.sweep.step()
 	})
 }
 
-// tableRows counts the rows of a table.
-func (s *Store) tableRows(rows []sealedRow) (n int) {
+// countRows counts the rows of a table.
+func (t *tableWriter) countRows(rows []sealedRow) (n int) {
 	for i := range rows {
 		if !rows[i].st.dropped {
 			n++
 		}
 	}
-	for _, st := range s.order {
+	for _, st := range t.s.order {
 		if st.anew {
 			n++
 		}
@@ -101,16 +103,16 @@ func (s *Store) tableRows(rows []sealedRow) (n int) {
 	return n
 }
 
-// makeTable writes a table into the older slot of the file, or a new file where it doesn't fit, and calls done when it is
+// build writes a table into the older slot of the file, or a new file where it doesn't fit, and calls done when it is
 // durable.
-func (s *Store) makeTable(point journalPoint, rows []sealedRow, done func()) {
-	t := &s.table
+func (t *tableWriter) build(point journalPoint, rows []sealedRow, done func()) {
+	s := t.s
 	if s.err != nil {
 		return // as in chain
 	}
-	s.unlistDrops()
-	s.tellCuttings()
-	n := s.tableRows(rows)
+	s.drops.unlist()
+	s.trims.tellCuttings()
+	n := t.countRows(rows)
 	path := filepath.Join(s.journalDir, tableFile)
 	// Partitions that are trimmed have a second row. That is to be there when the disk is full, and they have to make space.
 	grow := !t.fits(n) || !s.space.full && !t.fits(min(2*len(s.order), maxTableRows))
@@ -124,7 +126,7 @@ func (s *Store) makeTable(point journalPoint, rows []sealedRow, done func()) {
 		return
 	}
 	if !t.reserve(s.o.Pool, slotBytes) {
-		s.starve("create checkpoint table", ErrNoMemory, func() { s.makeTable(point, rows, done) })
+		s.starve("create checkpoint table", ErrNoMemory, func() { t.build(point, rows, done) })
 		return
 	}
 	t.point = point
@@ -147,27 +149,27 @@ func (s *Store) makeTable(point journalPoint, rows []sealedRow, done func()) {
 	}
 	sealTable(b[:end])
 	if grow {
-		s.newTable(path, slotBytes, end, point, rows, done)
+		t.create(path, slotBytes, end, point, rows, done)
 		return
 	}
 	off := int64(t.generation%2) * int64(slotBytes)
-	s.do(ring.Op{Kind: ring.WriteSync, FD: t.fd, Off: off, Buf: b}, func(op *ring.Op) { s.tableWritten(path, op.Err, done) })
+	s.do(ring.Op{Kind: ring.WriteSync, FD: t.fd, Off: off, Buf: b}, func(op *ring.Op) { t.written(path, op.Err, done) })
 }
 
-func (s *Store) tableWritten(path string, err error, done func()) {
+func (t *tableWriter) written(path string, err error, done func()) {
 	if err != nil {
-		s.fail("write checkpoint table", path, err)
+		t.s.fail("write checkpoint table", path, err)
 		return
 	}
-	s.toldCuttings()
+	t.s.trims.toldCuttings()
 	done()
 }
 
-// newTable writes a table complete and flushed before it gets the name. The content goes into both slots, so that both
+// create writes a table complete and flushed before it gets the name. The content goes into both slots, so that both
 // are written; the next generation replaces the older one as always. Where there is no space the table is made again, without what was
 // deleted meanwhile: it may fit the old file.
-func (s *Store) newTable(path string, slotBytes, used int, point journalPoint, rows []sealedRow, done func()) {
-	t := &s.table
+func (t *tableWriter) create(path string, slotBytes, used int, point journalPoint, rows []sealedRow, done func()) {
+	s := t.s
 	if s.err != nil {
 		return // as in chain
 	}
@@ -184,10 +186,10 @@ func (s *Store) newTable(path string, slotBytes, used int, point journalPoint, r
 		}
 		again := func() {
 			t.generation-- // it was not written
-			s.makeTable(point, rows, done)
+			t.build(point, rows, done)
 		}
 		if op.Kind == ring.SyncDir { // it has taken the name
-			again = func() { s.newTable(path, slotBytes, used, point, rows, done) }
+			again = func() { t.create(path, slotBytes, used, point, rows, done) }
 		}
 		if !s.lacks("create checkpoint table", op.Err, again) {
 			s.fail("create checkpoint table", tmp, op.Err)
@@ -212,7 +214,7 @@ func (s *Store) newTable(path string, slotBytes, used int, point journalPoint, r
 		}
 		s.sequence(steps, fail, func() {
 			t.fd, t.slotBytes = fd, slotBytes
-			s.tableWritten(path, nil, done)
+			t.written(path, nil, done)
 		})
 	})
 }

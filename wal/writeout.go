@@ -1,10 +1,32 @@
 package wal
 
 import (
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
 )
+
+// writeback moves committed records from their rounds to the log files, in passes that are paced against the commits. files.go has the
+// part that creates and rolls the files.
+type writeback struct {
+	s *Store
+	// pending counts the bytes that wait, since oldest; taken those that were ever added. At threshold pending bytes a pass begins.
+	pending, taken, threshold int64
+	oldest                    time.Duration
+	// dirtyStreams have records for the next pass; unsealed were written since the last sweep; waiting wait for a buffer.
+	dirtyStreams, unsealed, waiting []*stream
+
+	pass         pass
+	copied       int  // bytes copied to write buffers since the last Step began
+	memoryWanted bool // publishers wait for the next write-out's end
+	hurry        bool // the journal is full: publishers wait for the next sweep's end
+
+	// all are the write buffers; buffers of them are free, buffer is being filled. pieces are unused.
+	all, buffers []*writeBuffer
+	buffer       *writeBuffer
+	pieces       []*piece
+}
 
 // writeBuffer gathers the pieces of several streams. It is free again when the last of their writes has ended.
 type writeBuffer struct {
@@ -43,7 +65,7 @@ type pass struct {
 // as fast; publishing and writing would take turns.
 type pace struct {
 	began time.Duration
-	taken int64 // s.taken then
+	taken int64 // writeback.taken then
 	// all is what is to be written, while span more bytes are published, but within lasts.
 	all, span int64
 	lasts     time.Duration
@@ -87,91 +109,95 @@ func (p *pace) next(now time.Duration, taken int64) time.Duration {
 	return at
 }
 
-// stepPass begins a write-out when it is due, and keeps the present one going.
-func (s *Store) stepPass() {
-	if !s.pass.active && s.passDue() {
-		s.beginPass(s.sweepDue())
+// step begins a write-out when it is due, and keeps the present one going.
+func (wb *writeback) step() {
+	if !wb.pass.active && wb.passDue() {
+		wb.beginPass(wb.s.sweep.due())
 	}
-	s.pumpPass()
+	wb.pumpPass()
 }
 
-func (s *Store) passDue() bool {
+func (wb *writeback) passDue() bool {
+	s := wb.s
 	switch {
-	case s.sweepDue():
+	case s.sweep.due():
 		return true
-	case s.pending == 0:
+	case wb.pending == 0:
 		return s.written.Round < s.added.Round
-	case s.dirty >= s.maxDirty() && !s.recovering:
+	case s.files.dirty >= s.sweep.maxDirty() && !s.recovering:
 		return false // a sweep is under way and makes room
 	}
-	return s.unpaced || s.memoryWanted || s.pending >= s.writeOut || s.now-s.oldest >= s.o.WriteOutEvery
+	return s.unpaced || wb.memoryWanted || wb.pending >= wb.threshold || s.now-wb.oldest >= s.o.WriteOutEvery
 }
 
-func (s *Store) beginPass(seal bool) {
-	p := &s.pass
+func (wb *writeback) beginPass(seal bool) {
+	s := wb.s
+	p := &wb.pass
 	p.active, p.seal, p.upTo = true, seal, s.added
 	p.pace = pace{
-		began: s.now, taken: s.taken,
-		span: int64(float64(s.pending) * paceShare), lasts: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
-		piece: pieceFor(s.taken-p.pace.taken, s.now-p.pace.began), // since the pass before began
+		began: s.now, taken: wb.taken,
+		span: int64(float64(wb.pending) * paceShare), lasts: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
+		piece: pieceFor(wb.taken-p.pace.taken, s.now-p.pace.began), // since the pass before began
 	}
-	p.queue, p.at = append(p.queue[:0], s.dirtyStreams...), 0
-	for i, st := range s.dirtyStreams {
+	p.queue, p.at = append(p.queue[:0], wb.dirtyStreams...), 0
+	for i, st := range wb.dirtyStreams {
 		st.queued, st.inPass = false, true
 		st.due = len(st.runs) - st.head
-		s.dirtyStreams[i] = nil
+		wb.dirtyStreams[i] = nil
 	}
-	s.dirtyStreams = s.dirtyStreams[:0]
-	s.writeOut = max(s.o.WriteOutBytes, min(int64(len(p.queue))*streamBytes, s.o.WriteOutMost))
+	wb.dirtyStreams = wb.dirtyStreams[:0]
+	wb.threshold = max(s.o.WriteOutBytes, min(int64(len(p.queue))*streamBytes, s.o.WriteOutMost))
 	if seal {
-		s.beginSeal()
+		wb.beginSeal()
 	}
 	// A header or a pad for each stream may be more than the records.
-	p.pace.all = s.pending + int64(len(p.queue))*ring.BlockSize
+	p.pace.all = wb.pending + int64(len(p.queue))*ring.BlockSize
 }
 
 // beginSeal has the pass end every file that was written since the last sweep.
-func (s *Store) beginSeal() {
-	p := &s.pass
-	for i, st := range s.unsealed {
+func (wb *writeback) beginSeal() {
+	p := &wb.pass
+	for i, st := range wb.unsealed {
 		st.unsealed = false
 		if !st.inPass {
 			st.inPass = true
 			p.queue = append(p.queue, st)
 		}
-		s.unsealed[i] = nil
+		wb.unsealed[i] = nil
 	}
-	s.unsealed = s.unsealed[:0]
-	s.beginSweep(p.upTo)
+	wb.unsealed = wb.unsealed[:0]
+	wb.s.sweep.begin(p.upTo)
 }
 
 // pumpPass starts streams of the pass, up to the limits, and ends the pass behind the last write. What a stream does may
 // call it again; the outermost call does the work.
-func (s *Store) pumpPass() {
-	p := &s.pass
+func (wb *writeback) pumpPass() {
+	s := wb.s
+	p := &wb.pass
 	if !p.active || p.pumping || s.err != nil {
 		return
 	}
 	p.pumping = true
-	for p.at < len(p.queue) && p.running < maxWriters && len(s.waiting) == 0 && s.err == nil && !s.paused() {
+	for p.at < len(p.queue) && p.running < maxWriters && len(wb.waiting) == 0 && s.err == nil && !s.paused() {
 		st := p.queue[p.at]
 		p.queue[p.at] = nil
 		p.at++
 		s.slice++
 		p.running++
-		s.advance(st)
+		wb.advance(st)
 	}
 	p.pumping = false
 	if p.at == len(p.queue) && p.running == 0 && p.writes == 0 && s.err == nil {
-		s.endPass()
+		wb.endPass()
 	}
 }
 
-func (s *Store) endPass() {
-	p := &s.pass
-	p.active, s.memoryWanted = false, false
-	if s.pending > 0 {
-		s.oldest = s.now
+func (wb *writeback) endPass() {
+	s := wb.s
+	p := &wb.pass
+	p.active, wb.memoryWanted = false, false
+	if wb.pending > 0 {
+		wb.oldest = s.now
 	}
 	moved := p.upTo.Round > s.written.Round
 	s.written = p.upTo
@@ -179,9 +205,9 @@ func (s *Store) endPass() {
 		s.onWritten(s.written.Round)
 	}
 	if p.seal {
-		s.syncSweep()
+		s.sweep.sync()
 	}
-	s.stepPass()
+	wb.step()
 }
 
 // advance does what can be done for a stream of the pass: it writes what waits, opening and beginning files as needed.
@@ -189,74 +215,74 @@ func (s *Store) endPass() {
 //
 // The pass goes on behind that work, not within it: the stream may be the last one of its pass and at once part of the
 // next, which has to find it at rest.
-func (s *Store) advance(st *stream) {
+func (wb *writeback) advance(st *stream) {
 	if st.advancing {
 		return
 	}
 	st.advancing = true
-	for s.err == nil && !st.busy && s.advanceOnce(st) {
+	for wb.s.err == nil && !st.busy && wb.advanceOnce(st) {
 	}
 	st.advancing = false
-	s.pumpPass()
+	wb.pumpPass()
 }
 
 // advanceOnce does the next thing for a stream. It returns false where the stream has to wait or has left the pass.
-func (s *Store) advanceOnce(st *stream) bool {
+func (wb *writeback) advanceOnce(st *stream) bool {
 	switch {
 	case st.dropped:
-		s.discard(st)
-		s.leavePass(st)
+		wb.discard(st)
+		wb.leavePass(st)
 		return false
-	case st.due == 0 && !(s.pass.seal && st.active != nil && padLen(st.off) > 0):
-		s.leavePass(st)
+	case st.due == 0 && !(wb.pass.seal && st.active != nil && padLen(st.off) > 0):
+		wb.leavePass(st)
 		return false
 	case st.active != nil && (st.held == nil || st.cut):
-		s.openActive(st)
+		wb.openActive(st)
 		return true
-	case st.active == nil, s.rollDue(st) && padLen(st.off) == 0:
-		s.startFile(st, st.runs[st.head].first)
-		return true
-	}
-	if s.large(st) && st.active.direct < 0 && !st.active.noDirect {
-		s.openDirect(st)
+	case st.active == nil, wb.rollDue(st) && padLen(st.off) == 0:
+		wb.startFile(st, st.runs[st.head].first)
 		return true
 	}
-	if !s.gather(st) {
-		s.waiting = append(s.waiting, st)
+	if wb.large(st) && st.active.direct < 0 && !st.active.noDirect {
+		wb.openDirect(st)
+		return true
+	}
+	if !wb.gather(st) {
+		wb.waiting = append(wb.waiting, st)
 		return false
 	}
 	return true
 }
 
 // rollDue tells whether the next run begins a new file.
-func (s *Store) rollDue(st *stream) bool {
+func (wb *writeback) rollDue(st *stream) bool {
 	if st.head == len(st.runs) || st.runs[st.head].pos > 0 || st.off <= segmentHeaderLen {
 		return false
 	}
 	r := &st.runs[st.head]
-	limit := s.o.SegmentMaxBytes
+	limit := wb.s.o.SegmentMaxBytes
 	if st.id.Kind != Messages {
 		limit = MaxSegmentBytes
-		if s.snaps.covers(st.id.Kind, st.active.base) {
-			limit = s.o.LogRollBytes
+		if wb.s.snaps.covers(st.id.Kind, st.active.base) {
+			limit = wb.s.o.LogRollBytes
 		}
 	}
 	return r.roll || st.off+int64(len(r.data)) > limit
 }
 
 // leavePass ends a stream's part in the pass; its writes may still be under way. Only advanceOnce calls it.
-func (s *Store) leavePass(st *stream) {
+func (wb *writeback) leavePass(st *stream) {
 	st.inPass = false
-	s.letGo(st)
-	s.pass.running--
-	if s.pass.seal && !st.dropped && st.active != nil && st.wnext > 1 {
+	wb.letGo(st)
+	wb.pass.running--
+	if wb.pass.seal && !st.dropped && st.active != nil && st.wnext > 1 {
 		st.sealed = checkpoint{Next: st.wnext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
 	}
-	s.settle(st)
+	wb.settle(st)
 }
 
 // settle moves what can be read behind the stream's last completed write.
-func (s *Store) settle(st *stream) {
+func (wb *writeback) settle(st *stream) {
 	if st.inflight > 0 || st.inPass {
 		return
 	}
@@ -267,37 +293,37 @@ func (s *Store) settle(st *stream) {
 
 // gather copies what waits for a stream into the write buffer and submits it as one write. It returns false where no
 // buffer is free, or enough was copied in this step.
-func (s *Store) gather(st *stream) bool {
-	if !s.mayCopy() {
+func (wb *writeback) gather(st *stream) bool {
+	if !wb.mayCopy() {
 		return false
 	}
-	w := s.takeBuffer()
+	w := wb.takeBuffer()
 	if w == nil {
 		return false
 	}
 	off := st.off
-	direct := s.large(st) && st.active.direct >= 0
+	direct := wb.large(st) && st.active.direct >= 0
 	if direct {
 		// Whole blocks of the file are whole blocks in memory.
 		w.used = min(w.used+int((off-int64(w.used))&(ring.BlockSize-1)), writeBufferBytes)
 	}
-	room := s.roomFor(st, w.slab.Bytes()[w.used:], direct)
-	n := s.fill(st, room, direct)
+	room := wb.roomFor(st, w.slab.Bytes()[w.used:], direct)
+	n := wb.fill(st, room, direct)
 	if n == 0 {
 		// The rest of the buffer is too small.
-		s.buffer = nil
+		wb.buffer = nil
 		if w.refs == 0 {
 			w.used = 0
-			s.buffers = append(s.buffers, w)
+			wb.buffers = append(wb.buffers, w)
 		}
 		return true
 	}
 	w.used += n
-	s.copied += n
-	s.pass.pace.copies(n)
-	s.submitPieces(st, w, off, room[:n:n], direct)
+	wb.copied += n
+	wb.pass.pace.copies(n)
+	wb.submitPieces(st, w, off, room[:n:n], direct)
 	if w.used == writeBufferBytes {
-		s.buffer = nil
+		wb.buffer = nil
 	}
 	return true
 }
@@ -306,12 +332,12 @@ func (s *Store) gather(st *stream) bool {
 //
 // Direct writes of a stream with more than a piece end at multiples of the piece in the file. So no block between two of them goes through
 // the page cache, and they don't straddle the units in which devices allocate: see docs/internals/perf-decisions.md.
-func (s *Store) roomFor(st *stream, rest []byte, direct bool) []byte {
-	piece := s.pass.pace.piece
-	if s.hurried() {
+func (wb *writeback) roomFor(st *stream, rest []byte, direct bool) []byte {
+	piece := wb.pass.pace.piece
+	if wb.hurried() {
 		piece = writeBufferBytes
 	}
-	if !direct || st.pending < int64(piece) || s.padDue(st, direct) { // a pad is never cut, and may reach into the next block
+	if !direct || st.pending < int64(piece) || wb.padDue(st, direct) { // a pad is never cut, and may reach into the next block
 		return rest[:min(len(rest), piece)]
 	}
 	if n := piece - int(st.off%int64(piece)); n <= len(rest) {
@@ -322,34 +348,34 @@ func (s *Store) roomFor(st *stream, rest []byte, direct bool) []byte {
 
 // hurried tells whether a write-out goes as fast as it can: somebody waits for it, and adds nothing meanwhile that would set
 // the pace; or it has fallen behind.
-func (s *Store) hurried() bool {
-	return s.unpaced || s.hurry || s.memoryWanted || len(s.restarts) > 0 || s.pending >= 3*s.writeOut/2
+func (wb *writeback) hurried() bool {
+	return wb.s.unpaced || wb.hurry || wb.memoryWanted || len(wb.s.restarts.list) > 0 || wb.pending >= 3*wb.threshold/2
 }
 
 // mayCopy tells whether more may be copied to write buffers at this moment.
-func (s *Store) mayCopy() bool {
-	return s.copied < stepBytes && (s.pass.pace.goesOn(s.now, s.taken) || s.hurried())
+func (wb *writeback) mayCopy() bool {
+	return wb.copied < stepBytes && (wb.pass.pace.goesOn(wb.s.now, wb.taken) || wb.hurried())
 }
 
 // fill copies header, records and pad into room, as much as fits, and moves the stream's end.
-func (s *Store) fill(st *stream, room []byte, direct bool) int {
+func (wb *writeback) fill(st *stream, room []byte, direct bool) int {
 	n := 0
 	if st.off == 0 {
 		if len(room) < segmentHeaderLen {
 			return 0
 		}
-		st.active.createdMs = max(s.o.Wall(), st.lastMs) // a clock that was set back doesn't make the records before older
+		st.active.createdMs = max(wb.s.o.Wall(), st.lastMs) // a clock that was set back doesn't make the records before older
 		putSegmentHeader(room, &segmentHeader{
-			Stream: st.id, Journal: s.o.Journal, Base: st.active.base, CreatedMs: st.active.createdMs,
+			Stream: st.id, Journal: wb.s.o.Journal, Base: st.active.base, CreatedMs: st.active.createdMs,
 		})
 		n = segmentHeaderLen
 		st.off = segmentHeaderLen
 		st.index.write(room[:n])
 	}
-	for st.due > 0 && n < len(room) && !s.rollDue(st) {
-		n += s.fillRun(st, room[n:])
+	for st.due > 0 && n < len(room) && !wb.rollDue(st) {
+		n += wb.fillRun(st, room[n:])
 	}
-	if pad := padLen(st.off); pad > 0 && pad <= len(room)-n && s.padDue(st, direct) {
+	if pad := padLen(st.off); pad > 0 && pad <= len(room)-n && wb.padDue(st, direct) {
 		clear(room[n : n+pad])
 		st.index.write(room[n : n+pad])
 		n += pad
@@ -359,15 +385,15 @@ func (s *Store) fill(st *stream, room []byte, direct bool) int {
 }
 
 // padDue tells whether the stream's file ends here on a block boundary.
-func (s *Store) padDue(st *stream, direct bool) bool {
+func (wb *writeback) padDue(st *stream, direct bool) bool {
 	if st.due == 0 {
-		return s.pass.seal || direct
+		return wb.pass.seal || direct
 	}
-	return s.rollDue(st)
+	return wb.rollDue(st)
 }
 
 // fillRun copies the next run, or a part of it.
-func (s *Store) fillRun(st *stream, room []byte) int {
+func (wb *writeback) fillRun(st *stream, room []byte) int {
 	r := &st.runs[st.head]
 	if r.pos == 0 && st.id.Kind == Messages {
 		lastMs, dueMs := st.index.markRun(r.data, st.off)
@@ -381,7 +407,7 @@ func (s *Store) fillRun(st *stream, room []byte) int {
 		st.index.write(room[:n])
 	}
 	st.off += int64(n)
-	s.pending -= int64(n)
+	wb.pending -= int64(n)
 	st.pending -= int64(n)
 	if r.pos += n; r.pos == len(r.data) {
 		st.wnext = r.last + 1
@@ -397,65 +423,66 @@ func (s *Store) fillRun(st *stream, room []byte) int {
 }
 
 // hasBuffer tells whether a write buffer has room.
-func (s *Store) hasBuffer() bool { return s.buffer != nil || len(s.buffers) > 0 }
+func (wb *writeback) hasBuffer() bool { return wb.buffer != nil || len(wb.buffers) > 0 }
 
 // takeBuffer returns the write buffer with room, or nil.
-func (s *Store) takeBuffer() *writeBuffer {
-	if s.buffer == nil {
-		if len(s.buffers) == 0 {
+func (wb *writeback) takeBuffer() *writeBuffer {
+	if wb.buffer == nil {
+		if len(wb.buffers) == 0 {
 			return nil
 		}
-		s.buffer = s.buffers[len(s.buffers)-1]
-		s.buffers = s.buffers[:len(s.buffers)-1]
+		wb.buffer = wb.buffers[len(wb.buffers)-1]
+		wb.buffers = wb.buffers[:len(wb.buffers)-1]
 	}
-	return s.buffer
+	return wb.buffer
 }
 
 // large tells whether enough waits for a stream to write it past the page cache.
-func (s *Store) large(st *stream) bool {
-	return s.o.DirectBytes >= 0 && st.pending >= s.o.DirectBytes && st.id.Kind == Messages
+func (wb *writeback) large(st *stream) bool {
+	return wb.s.o.DirectBytes >= 0 && st.pending >= wb.s.o.DirectBytes && st.id.Kind == Messages
 }
 
 // submitPieces writes buf at off: its whole blocks directly, if so asked and if they are worth it, the rest through the
 // page cache. A block is never written both ways.
-func (s *Store) submitPieces(st *stream, w *writeBuffer, off int64, buf []byte, direct bool) {
+func (wb *writeback) submitPieces(st *stream, w *writeBuffer, off int64, buf []byte, direct bool) {
 	seg := st.active
 	head := int(-off & (ring.BlockSize - 1))
 	body := (len(buf) - head) &^ (ring.BlockSize - 1)
-	if !direct || int64(body) < s.o.DirectBytes/2 {
-		s.submitPiece(st, w, seg.fd, off, buf)
+	if !direct || int64(body) < wb.s.o.DirectBytes/2 {
+		wb.submitPiece(st, w, seg.fd, off, buf)
 		return
 	}
 	if head > 0 {
-		s.submitPiece(st, w, seg.fd, off, buf[:head])
+		wb.submitPiece(st, w, seg.fd, off, buf[:head])
 	}
-	s.submitPiece(st, w, seg.direct, off+int64(head), buf[head:head+body])
+	wb.submitPiece(st, w, seg.direct, off+int64(head), buf[head:head+body])
 	if head+body < len(buf) {
-		s.submitPiece(st, w, seg.fd, off+int64(head+body), buf[head+body:])
+		wb.submitPiece(st, w, seg.fd, off+int64(head+body), buf[head+body:])
 	}
 }
 
-func (s *Store) submitPiece(st *stream, w *writeBuffer, fd int, off int64, buf []byte) {
+func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, buf []byte) {
+	s := wb.s
 	var p *piece
-	if n := len(s.pieces); n > 0 {
-		p = s.pieces[n-1]
-		s.pieces = s.pieces[:n-1]
+	if n := len(wb.pieces); n > 0 {
+		p = wb.pieces[n-1]
+		wb.pieces = wb.pieces[:n-1]
 	} else {
 		p = &piece{s: s}
 		p.op.Done = p.done
 	}
 	seg := st.active
-	s.use(seg)
-	s.markDirty(seg, len(buf))
-	s.spend(len(buf))
-	if !st.unsealed && !s.pass.seal {
+	s.files.use(seg)
+	s.files.markDirty(seg, len(buf))
+	s.free.spend(len(buf))
+	if !st.unsealed && !wb.pass.seal {
 		st.unsealed = true
-		s.unsealed = append(s.unsealed, st)
+		wb.unsealed = append(wb.unsealed, st)
 	}
 	w.refs++
 	seg.writes++
 	st.inflight++
-	s.pass.writes++
+	wb.pass.writes++
 	s.inflight++
 	p.seg, p.buf = seg, w
 	p.op.Kind, p.op.FD, p.op.Off, p.op.Buf = ring.Write, fd, off, buf
@@ -464,19 +491,6 @@ func (s *Store) submitPiece(st *stream, w *writeBuffer, fd int, off int64, buf [
 	p.op.Inline = fd == seg.fd
 	seg.buffered = seg.buffered || p.op.Inline
 	s.disk.Submit(&p.op)
-}
-
-// markDirty makes the next sweep flush a file. Until then it stays open, see release.
-func (s *Store) markDirty(seg *segment, n int) {
-	if seg.idle {
-		s.idle.remove(seg)
-	}
-	seg.written += int64(n)
-	s.dirty += int64(n)
-	if !seg.queued {
-		seg.queued = true
-		s.dirtySegs = append(s.dirtySegs, seg)
-	}
 }
 
 // done ends a write.
@@ -496,33 +510,71 @@ func (p *piece) done(op *ring.Op) {
 		s.fail("write segment", seg.st.path(seg), op.Err)
 	}
 	p.seg, p.buf, p.op.Buf = nil, nil, nil
-	s.pieces = append(s.pieces, p)
-	s.pass.writes--
+	s.writer.pieces = append(s.writer.pieces, p)
+	s.writer.pass.writes--
 	if w.refs--; w.refs == 0 {
 		w.used = 0
-		if w != s.buffer {
-			s.buffers = append(s.buffers, w)
+		if w != s.writer.buffer {
+			s.writer.buffers = append(s.writer.buffers, w)
 		}
 	}
 	st := seg.st
 	st.inflight--
 	seg.writes--
-	s.release(seg)
-	s.settle(st)
+	s.files.release(seg)
+	s.writer.settle(st)
 	if seg.writes == 0 && s.err == nil {
 		seg.partial = nil
 		st.openLoads(seg)
 	}
-	s.resumeWaiting()
-	s.pumpPass()
+	s.writer.resumeWaiting()
+	s.writer.pumpPass()
 }
 
 // resumeWaiting goes on with the streams that wait for a buffer, or for the next step.
-func (s *Store) resumeWaiting() {
-	for len(s.waiting) > 0 && s.mayCopy() && s.hasBuffer() && s.err == nil {
-		st := s.waiting[0]
-		copy(s.waiting, s.waiting[1:])
-		s.waiting = s.waiting[:len(s.waiting)-1]
-		s.advance(st)
+func (wb *writeback) resumeWaiting() {
+	for len(wb.waiting) > 0 && wb.mayCopy() && wb.hasBuffer() && wb.s.err == nil {
+		st := wb.waiting[0]
+		copy(wb.waiting, wb.waiting[1:])
+		wb.waiting = wb.waiting[:len(wb.waiting)-1]
+		wb.advance(st)
 	}
+}
+
+// withdrawDropped takes the streams of deleted topics out of what they wait for: their turn in a write-out or a publication, or a
+// write buffer. On a full disk that may be for ever, and their deletion is what makes room.
+func (wb *writeback) withdrawDropped() {
+	dropped := func(st *stream) bool { return st.dropped }
+	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, dropped)
+	wb.unsealed = slices.DeleteFunc(wb.unsealed, dropped)
+	p := &wb.pass
+	p.queue = p.queue[:p.at+len(slices.DeleteFunc(p.queue[p.at:], func(st *stream) bool {
+		if st.dropped {
+			wb.discard(st)
+			st.inPass = false
+		}
+		return st.dropped
+	}))]
+	for {
+		i := slices.IndexFunc(wb.waiting, dropped)
+		if i < 0 {
+			break
+		}
+		st := wb.waiting[i]
+		wb.waiting = slices.Delete(wb.waiting, i, i+1)
+		wb.advance(st)
+	}
+	wb.s.publish.cancel(func(pub *publication) bool { return pub.st != nil && pub.st.dropped })
+	wb.pumpPass()
+}
+
+// discard forgets what waits to be written.
+func (wb *writeback) discard(st *stream) {
+	for i := st.head; i < len(st.runs); i++ {
+		r := &st.runs[i]
+		wb.pending -= int64(len(r.data) - r.pos)
+		r.round.Release()
+		*r = run{}
+	}
+	st.runs, st.head, st.due, st.pending = st.runs[:0], 0, 0, 0
 }

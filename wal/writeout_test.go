@@ -79,7 +79,7 @@ func TestStore_AWriteOutThatSomebodyWaitsForIsNotPaced(t *testing.T) {
 				t.Errorf("it took %v of simulated time", took)
 			}
 			n.sweep()
-			if n.s.hurried() {
+			if n.s.writer.hurried() {
 				t.Error("the next ones aren't paced either")
 			}
 			n.close()

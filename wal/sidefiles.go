@@ -1,0 +1,185 @@
+package wal
+
+import (
+	"path/filepath"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/ring"
+)
+
+// sideFiles owns the redundant files beside a partition's segments: an index for each, and the partition's checkpoint. They can all be
+// rebuilt from the segments. A new kind of side file takes part in these events:
+//
+//	a segment is sealed                     sealed
+//	the store shuts down                    closing
+//	recovery continues or rewrites a file   removeIndex
+//	a segment is trimmed or found stale     forget, stream.sidePaths
+//
+// Deleting a topic and resetting a partition remove whatever is in its directory.
+type sideFiles struct {
+	s       *Store
+	indexes indexCache
+}
+
+// sealed is called when the partition's active segment seg has received its last record.
+func (sf *sideFiles) sealed(seg *segment) {
+	b := &seg.st.index
+	if b.finish(); b.complete() && b.covered == seg.end {
+		x := b.segIndex
+		b.segIndex = segIndex{}
+		sf.keepIndex(seg, &x)
+		sf.publishIndex(seg, &x)
+	}
+}
+
+// closing writes a partition's checkpoint and the index of its active segment at a clean shutdown.
+func (sf *sideFiles) closing(st *stream) {
+	if st.id.Kind != Messages || st.saved.Next == 0 {
+		return
+	}
+	sf.publishCheckpoint(st) // not of a quarantined partition
+	if st.active != nil && st.index.from == segmentHeaderLen && st.index.covered == int64(st.saved.Offset) {
+		x := st.index.segIndex
+		if st.index.off%indexBlock != 0 {
+			x.sums = append(x.sums, st.index.blockSum())
+		}
+		sf.publishIndex(st.active, &x)
+	}
+}
+
+// forget frees the memory of a segment that has left its partition.
+func (sf *sideFiles) forget(seg *segment) { sf.indexes.drop(seg) }
+
+// sidePaths returns the files that are removed with the segment that begins at base.
+func (st *stream) sidePaths(base Sequence) []string { return []string{st.indexPath(base)} }
+
+// removeIndex removes the index file of a segment that goes on otherwise. It is gone for good before the next checkpoint
+// can name the segment.
+func (sf *sideFiles) removeIndex(st *stream, base Sequence, then func()) {
+	s := sf.s
+	path := st.indexPath(base)
+	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+		if op.Err != nil && !notExist(op.Err) {
+			s.fail("remove index", path, op.Err)
+			s.writer.chained(st)
+			return
+		}
+		s.sweep.syncDirLater(st.dir)
+		then()
+	})
+}
+
+// publishCheckpoint refreshes the MMQC of a partition.
+func (sf *sideFiles) publishCheckpoint(st *stream) {
+	if st.id.Kind != Messages || st.mqc == st.saved.Next || st.bad != nil {
+		return
+	}
+	st.mqc = st.saved.Next
+	c := st.saved
+	sf.s.publish.add(&publication{
+		path: filepath.Join(st.dir, checkpointFile), st: st,
+		build: func() [][]byte {
+			b := make([]byte, checkpointLen)
+			putCheckpoint(b, c)
+			return [][]byte{b}
+		},
+	})
+}
+
+// publishIndex writes the index file of a segment.
+func (sf *sideFiles) publishIndex(seg *segment, x *segIndex) {
+	sf.s.publish.add(&publication{
+		path: seg.st.indexPath(seg.base), hint: true, st: seg.st,
+		build: func() [][]byte {
+			b := make([]byte, indexSize(x))
+			putIndex(b, seg.st.id, seg.base, x)
+			return [][]byte{b}
+		},
+	})
+}
+
+// indexPath returns the path of the index file of one of the stream's segments.
+func (st *stream) indexPath(base Sequence) string {
+	return filepath.Join(st.dir, sequenceName(base)+indexSuffix)
+}
+
+// drop forgets the index of a segment.
+func (c *indexCache) drop(seg *segment) {
+	if i := slices.Index(c.segs, seg); i >= 0 {
+		c.segs = slices.Delete(c.segs, i, i+1)
+		c.bytes -= seg.index.memory()
+		seg.index = nil
+	}
+}
+
+// indexCache bounds the memory of the indexes of full segments; the one loaded first goes first.
+type indexCache struct {
+	segs  []*segment
+	bytes int
+}
+
+// keepIndex keeps the index of a full segment in memory.
+func (sf *sideFiles) keepIndex(seg *segment, x *segIndex) {
+	c := &sf.indexes
+	if seg.index == nil {
+		c.segs = append(c.segs, seg)
+	} else {
+		c.bytes -= seg.index.memory()
+	}
+	seg.index = x
+	c.bytes += x.memory()
+	for c.bytes > maxIndexBytes && len(c.segs) > 1 {
+		old := c.segs[0]
+		c.segs[0] = nil
+		c.segs = c.segs[1:]
+		c.bytes -= old.index.memory()
+		old.index = nil
+	}
+}
+
+// loadIndex calls then, possibly at once, with the index of a segment: from memory, from its file, or made again from the
+// segment. The index is the store's; then must not keep it.
+func (sf *sideFiles) loadIndex(seg *segment, then func(*segIndex, error)) {
+	st := seg.st
+	switch {
+	case seg == st.active && st.index.from == segmentHeaderLen:
+		then(&st.index.segIndex, nil)
+		return
+	case seg != st.active && seg.index != nil:
+		then(seg.index, nil)
+		return
+	case seg.partial != nil:
+		then(seg.partial, nil)
+		return
+	}
+	seg.loading = append(seg.loading, then)
+	if len(seg.loading) > 1 {
+		return
+	}
+	l := &indexLoad{s: sf.s, seg: seg, active: seg == st.active}
+	if seg.writes > 0 && seg != st.active {
+		// It was filled just now, and writes to it are still on their way. Where the disk is full that may be for long.
+		if l.partial = sf.s.space.full; !l.partial {
+			st.settling = append(st.settling, l)
+			return
+		}
+	}
+	l.open()
+}
+
+// failLoads ends the loads that wait for writes of a store that has failed.
+func (sf *sideFiles) failLoads() {
+	fail := func(streams []*stream) {
+		for _, st := range streams {
+			loads := st.settling
+			st.settling = nil
+			for _, l := range loads {
+				l.finish(nil, sf.s.err)
+			}
+		}
+	}
+	fail(sf.s.order)
+	for _, d := range sf.s.drops.list {
+		fail(d.streams)
+	}
+}
