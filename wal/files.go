@@ -29,8 +29,9 @@ type segment struct {
 	openingDirect bool // for a read
 	// passed has a bit for each readGrain that was read past the page cache since the file was opened.
 	passed []uint64
-	// verified are the records that were checked in the page cache since the file was opened; see FileRange.
+	// verified are the records that were written or checked since the file was opened, without the span still being written; see FileRange.
 	verified verifiedSpans
+	writing  span
 	users    int
 	writes   int // at the disk, or waiting for space
 	waiters  []func(error)
@@ -203,6 +204,7 @@ func (wb *writeback) endFile(st *stream) {
 		return
 	}
 	st.active = nil
+	old.keepVerified(old.writing)
 	wb.letGo(st)
 	old.end = st.off
 	if st.id.Kind == Messages {

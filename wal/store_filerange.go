@@ -10,9 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// A read with AllowFile is answered without touching the records if they are in a sealed segment, an earlier read has verified them through
-// the page cache, and they are still there. Without reading, the store knows record boundaries only at index entries and at the ends of
-// verified spans, so ranges begin and end at those.
+// A read with AllowFile is answered without touching the records if they are in a sealed segment, this process has written or verified
+// them, and they are in the page cache. The receiver must still check their checksums: the kernel may have reloaded them from the disk.
+// Without reading, the store knows record boundaries only at index entries and at the ends of spans, so ranges begin and end at those.
 
 const (
 	// minFileRange is the smallest range that is worth a descriptor and a system call of its own.
@@ -88,45 +88,42 @@ func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *segIndex) (s span, 
 	return s, s.end-s.off >= minFileRange
 }
 
-// noteVerified extends the read's current span by the record at t.off, which has n bytes.
-func (t *readTask) noteVerified(r *Record, n int) {
-	if t.verified.end != t.off {
-		t.keepVerified()
-		t.verified = span{off: t.off, first: r.Sequence}
+// extend appends next to the span that a reader or the writer is collecting. After padding it first hands that span to seg.
+func (s *span) extend(seg *segment, next span) {
+	if s.end != next.off {
+		seg.keepVerified(*s)
+		*s = next
 	}
-	t.verified.end, t.verified.next = t.off+int64(n), r.Last()+1
+	s.end, s.next = next.end, next.next
 }
 
-// keepVerified hands the read's current span to its segment.
-func (t *readTask) keepVerified() {
-	if seg := t.seg; t.s.o.MaxFileRanges > 0 && t.buffered && !t.req.Salvage && seg != t.st.active && seg.writes == 0 && seg.fd >= 0 {
-		seg.verified.add(t.verified)
+// keepVerified remembers a span for as long as the file stays open, which bounds the memory of all spans.
+func (seg *segment) keepVerified(s span) {
+	if seg.fd >= 0 {
+		seg.verified.add(s)
 	}
 }
 
-// tryFile reports whether it has taken over the read to answer it with a FileRange.
+// tryFile reports whether it has taken over the read. It then answers with a FileRange, or resumes the read as an ordinary one.
 func (t *readTask) tryFile(x *segIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
-	if !req.AllowFile || req.ByTime || req.Salvage || !s.mayLendFile() {
+	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !seg.followed() || seg == t.st.readSeg || !s.mayLendFile() {
 		return false
 	}
 	r, ok := seg.verified.from(t.from, int64(t.max), x)
 	if !ok {
 		return false
 	}
-	if r.first > t.from {
-		t.stop = r.first // a short chunk brings a sequential reader to the boundary
-		return false
-	}
-	s.files.use(seg) // a segment has verified spans only while it is open
+	t.triedFile = true
+	s.files.use(seg)
 	start := r.off &^ (ring.BlockSize - 1)
 	s.do(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: start, Size: r.end - start}, func(op *ring.Op) {
 		defer s.files.release(seg)
-		if op.Err == nil && op.Size >= r.end-start && t.st.bad == nil {
-			if !s.mayLendFile() {
-				t.locate(seg)
-				return
-			}
+		switch {
+		case op.Err != nil || op.Size < r.end-start || t.st.bad != nil || !s.mayLendFile():
+		case r.first > t.from:
+			t.stop = r.first // a short chunk brings a sequential reader to the boundary
+		default:
 			if fd, err := unix.FcntlInt(uintptr(seg.fd), unix.F_DUPFD_CLOEXEC, 0); err == nil {
 				s.reads.lent.Add(1)
 				req.File = &FileRange{FD: fd, Offset: r.off, Length: r.end - r.off, First: r.first, Last: r.next - 1, lent: &s.reads.lent}
@@ -134,7 +131,6 @@ func (t *readTask) tryFile(x *segIndex) bool {
 				return
 			}
 		}
-		seg.verified = nil // what comes from the disk again is verified again
 		t.locate(seg)
 	})
 	return true

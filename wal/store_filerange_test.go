@@ -129,10 +129,14 @@ func (r *rangeStore) readAll(from Sequence) (byFile Sequence) {
 
 func TestFileRange_CoversOnlyVerifiedCachedRecords(t *testing.T) {
 	r := newRangeStore(t)
+	sealed := r.s.streams.get(p0).active.base
+	if n := r.readAll(1); n < sealed*8/10 {
+		t.Errorf("only %d of %d messages that the store wrote itself came as ranges", n, sealed)
+	}
+	r.s.files.closeIdle() // the store forgets them, as in a restart
 	if n := r.readAll(1); n > 0 {
 		t.Errorf("%d unverified messages came as ranges", n)
 	}
-	sealed := r.s.streams.get(p0).active.base
 	for _, from := range []Sequence{1, 25, 1795} {
 		if n := r.readAll(from); n < (sealed-from)*8/10 {
 			t.Errorf("from %d: only %d of %d sealed messages came as ranges", from, n, sealed-from)

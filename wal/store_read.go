@@ -61,9 +61,9 @@ type readTask struct {
 	rest       []byte
 	// stop, unless 0, is the sequence before which the chunk ends.
 	stop Sequence
-	// verified are the records found since the last padding. buffered says that they came through the page cache.
-	verified span
-	buffered bool
+	// verified are the records found since the last padding.
+	verified  span
+	triedFile bool
 }
 
 // Read answers req from the files, possibly much later; see ReadRequest. Only Messages streams can be read.
@@ -111,7 +111,7 @@ func (t *readTask) finish(err error) {
 	case err != nil:
 		req.Err = err
 	case t.count > 0:
-		t.keepVerified()
+		t.seg.keepVerified(t.verified)
 		req.Chunk = &Chunk{
 			Stream: req.Stream, First: t.first, Count: t.count, slab: t.slab, data: t.buf[t.start:t.end:t.end],
 			seg: t.seg, next: t.off, rest: t.rest,
@@ -349,7 +349,6 @@ func (s *Store) readMemory(bytes int) *ring.Slab {
 // window is left alone.
 func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 	t.drop()
-	t.buffered = fd == seg.fd
 	from, to := t.bounds(limit)
 	room := blocks(int64(len(t.lead)))
 	if t.slab = t.s.readMemory(room + blocks(to-from)); t.slab == nil {
@@ -604,7 +603,9 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 		return false
 	}
 	t.count += r.Count()
-	t.noteVerified(r, n)
+	if !t.req.Salvage {
+		t.verified.extend(t.seg, span{t.off, t.off + int64(n), r.Sequence, r.Last() + 1})
+	}
 	if t.end != at {
 		// A pad lies between: records of a chunk stand back to back.
 		copy(buf[t.end:], buf[at:at+n])

@@ -398,6 +398,7 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 	if r.pos == 0 && st.id.Kind == Messages {
 		lastMs, dueMs := st.index.markRun(r.data, st.off)
 		st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
+		st.active.writing.extend(st.active, span{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
 		if st.ages.writtenFrom == 0 {
 			st.ages.writtenFrom = r.first
 		}
