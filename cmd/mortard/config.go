@@ -64,6 +64,7 @@ type Config struct {
 	Shards     int
 	IOBackend  string
 	EventLoops int
+	Sendfile   bool
 	// CPULatencyUs is how long an idle processor may take to wake while the broker is busy; -1: as the system has it.
 	CPULatencyUs     int64
 	JournalFileBytes int64
@@ -118,6 +119,7 @@ func Default() Config {
 		FollowerHardGapMs:       replica.DefaultHardGap.Milliseconds(),
 		IOBackend:               e.IOBackend,
 		EventLoops:              thisHost.eventLoops(),
+		Sendfile:                true,
 		CPULatencyUs:            systemLatency,
 		JournalFileBytes:        e.JournalFileBytes,
 		JournalMaxFiles:         e.JournalMaxFiles,

@@ -119,6 +119,7 @@ func (b *broker) start(ctx context.Context) error {
 	}
 	o := client.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, TokenDigests: digests, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
+		NoSendfile: !c.Sendfile,
 	}
 	if c.ListenWS != off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

@@ -82,6 +82,8 @@ var settings = []setting{
 		"disk I/O interface; auto falls back to pread where io_uring is unavailable, while uring refuses to start"},
 	{"event_loops", "1 to 256", func(c *Config) any { return &c.EventLoops },
 		"event loops of the client port; by default one for every three cores, at most 16"},
+	{"sendfile", "true or false", func(c *Config) any { return &c.Sendfile },
+		"send cached backlogs to readers straight from their files; not used with TLS or WebSocket"},
 	{"cpu_latency_us", "-1 to 1s", func(c *Config) any { return &c.CPULatencyUs },
 		"maximum CPU wake-up latency while the broker is busy; 0 keeps CPUs from sleeping, -1 keeps the system's setting"},
 	{"journal_file_bytes", "2MiB to 1GiB, in multiples of 4KiB", func(c *Config) any { return &c.JournalFileBytes },

@@ -94,6 +94,9 @@ type Options struct {
 	// would exceed it gets 0x4001. Requests that wait for the validation of a batch count too.
 	OwnedBytes int64
 
+	// NoSendfile makes every connection decline file ranges, so that the engine sends backlogs from memory.
+	NoSendfile bool
+
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
 	// Handler is the engine; required.

@@ -90,3 +90,14 @@ func TestSendfile_ATruncatedFileEndsTheConnection(t *testing.T) {
 	}
 	eventually(t, "the range is released", func() bool { return r.released.Load() == 1 })
 }
+
+func TestSendfile_IsOfferedOnlyOnPlainConnections(t *testing.T) {
+	for _, off := range []bool{false, true} {
+		e := holdHeartbeats(newFakeEngine(1))
+		s, secure := secured(t, e, func(o *Options) { o.TLSOptional, o.NoSendfile = true, off })
+		plain, encrypted := subscribed(t, connect(t, s), e).(*conn), subscribed(t, connectTLS(t, s, secure), e).(*conn)
+		if plain.SendsFiles() == off || encrypted.SendsFiles() {
+			t.Errorf("NoSendfile %v: plain %v, TLS %v", off, plain.SendsFiles(), encrypted.SendsFiles())
+		}
+	}
+}

@@ -100,6 +100,7 @@ func New(opts Options) (*Server, error) {
 		bells:    doorbells{},
 		stopTick: make(chan struct{}),
 	}
+	s.noSendfile.Store(opts.NoSendfile)
 	s.limit.max.Store(int64(opts.MaxConnections))
 	s.frames.partial.limit, s.frames.stranger.limit, s.frames.owned.limit = opts.PartialBytes, strangerBytes, opts.OwnedBytes
 	return s, nil
@@ -296,6 +297,7 @@ func (s *Server) discount(c *conn) {
 // OnOpen implements gnet.EventHandler.
 func (s *Server) OnOpen(g gnet.Conn) ([]byte, gnet.Action) {
 	if d, ok := g.Context().(*doorbell); ok {
+		setRole("network") // this runs once on each loop
 		d.gl = g.EventLoop()
 		return nil, gnet.None
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"runtime/pprof"
 	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/container"
 )
 
 // task is work that is too slow for an event loop.
@@ -14,7 +16,7 @@ type task interface{ run() }
 type workers struct {
 	mu      sync.Mutex
 	changed sync.Cond
-	queue   []task
+	queue   container.Deque[task]
 	stopped bool
 	running sync.WaitGroup
 }
@@ -24,7 +26,7 @@ func (w *workers) start(n int, role string) {
 	w.changed.L = &w.mu
 	for range n {
 		w.running.Go(func() {
-			pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
+			setRole(role)
 			for t := w.next(); t != nil; t = w.next() {
 				t.run()
 			}
@@ -34,7 +36,7 @@ func (w *workers) start(n int, role string) {
 
 func (w *workers) submit(t task) {
 	w.mu.Lock()
-	w.queue = append(w.queue, t)
+	w.queue.Push(t)
 	w.mu.Unlock()
 	w.changed.Signal()
 }
@@ -43,15 +45,13 @@ func (w *workers) submit(t task) {
 func (w *workers) next() task {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for len(w.queue) == 0 {
+	for w.queue.Len() == 0 {
 		if w.stopped {
 			return nil
 		}
 		w.changed.Wait()
 	}
-	t := w.queue[0]
-	w.queue[0], w.queue = nil, w.queue[1:]
-	return t
+	return w.queue.Pop()
 }
 
 // stop returns when all submitted tasks have run.
@@ -61,4 +61,9 @@ func (w *workers) stop() {
 	w.mu.Unlock()
 	w.changed.Broadcast()
 	w.running.Wait()
+}
+
+// setRole labels the calling goroutine in profiles.
+func setRole(role string) {
+	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
 }
