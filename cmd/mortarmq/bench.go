@@ -95,7 +95,7 @@ func newBenchRow(phase string, o *benchOptions, took time.Duration) benchRow {
 }
 
 func (a *app) benchPublish(ctx context.Context, c *client.Client, o *benchOptions) (benchRow, error) {
-	p, err := c.NewProducer(ctx, o.topic, client.ProducerOptions{})
+	p, err := c.NewProducer(ctx, o.topic, client.ProducerOptions{BatchWindow: pubWindow})
 	if err != nil {
 		return benchRow{}, err
 	}

@@ -60,7 +60,7 @@ func (l *letter) object() letterObject {
 	return letterObject{
 		Sequence: l.sequence, Topic: string(l.env.Topic), TopicID: l.env.TopicID, Partition: l.env.Partition, Source: l.env.Sequence,
 		Reason: l.env.Reason.String(), Attempts: l.env.Attempts, Published: utc(l.env.PublishedMs), Ended: utc(l.env.EndedMs),
-		ProducerID: l.env.ProducerID, ProducerSeq: l.env.ProducerSeq, State: l.state(), contentJSON: contentOf(l.key, l.value),
+		ProducerID: l.env.ProducerID, ProducerSeq: l.env.ProducerSeq, State: l.state(), contentJSON: contentOf(l.key, l.value, l.properties),
 	}
 }
 
@@ -243,7 +243,7 @@ func (a *app) dlqShow() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show GROUP SEQUENCE",
 		Short: "Show one dead letter",
-		Long: `Show one dead letter with its key and value. SEQUENCE is the first column of 'dlq list'.
+		Long: `Show one dead letter with its key, value and properties. SEQUENCE is the first column of 'dlq list'.
 
 Columns: name, value.`,
 		Example: `  mortarmq dlq show billing 17
@@ -288,6 +288,9 @@ func (a *app) show(l *letter) error {
 		{"key", payload{bytes: l.key}}, {"value", payload{bytes: l.value}},
 	} {
 		fmt.Fprintf(&b, "%v\t%v\n", line[0], line[1])
+	}
+	for _, f := range propertyFields(l.properties) {
+		fmt.Fprintf(&b, "%s\t%v\n", f.name, f.value)
 	}
 	return a.write(b.Bytes())
 }

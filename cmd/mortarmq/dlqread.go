@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"reflect"
 	"time"
 
@@ -20,6 +21,7 @@ type letter struct {
 	sequence    uint64 // in the dead-letter topic
 	env         deadletter.Envelope
 	incarnation uint64 // of the source topic
+	properties  client.Properties
 	key, value  []byte
 	redriven    bool // when the reading began
 }
@@ -31,16 +33,17 @@ var (
 	errRepeated = errors.New("seen before")
 )
 
-func decodeLetter(m *client.Message) (*letter, error) {
-	l := &letter{sequence: m.Sequence, incarnation: m.ProducerSeq, key: m.Key}
+func decodeLetter(topic string, m client.StoredMessage) (*letter, error) {
+	l := &letter{sequence: m.Sequence, incarnation: m.ProducerSeq, key: m.Key, properties: m.Properties}
 	var err error
 	if l.value, err = l.env.Decode(m.Value); err != nil {
-		return nil, refusedf("cannot decode message %d of %s: %w; a newer mortarmq may be required", m.Sequence, m.Topic, err)
+		return nil, refusedf("cannot decode message %d of %s: %w; a newer mortarmq may be required", m.Sequence, topic, err)
 	}
+	l.properties.NullValue = l.env.Flags&deadletter.FlagTombstone != 0 && len(l.value) == 0
 	return l, nil
 }
 
-// eachLetter calls visit once with every dead letter that a group has now, in order as long as no connection is lost.
+// eachLetter calls visit once with every dead letter that a group has now.
 func (a *app) eachLetter(ctx context.Context, group string, visit func(*letter) error) error {
 	return a.eachLetterFrom(ctx, group, 1, visit)
 }
@@ -64,8 +67,48 @@ func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, vis
 		return err
 	}
 	defer c.Close()
-	look := newLookGroup()
-	made := false
+	each := func(m client.StoredMessage) error {
+		l, err := decodeLetter(topic, m)
+		if err != nil {
+			return err
+		}
+		l.redriven = redriven(l.sequence)
+		return visit(l)
+	}
+	opening, cancel := a.requestContext(ctx)
+	defer cancel()
+	r, err := c.NewReader(opening, topic, client.ReaderOptions{From: client.AtSequence(from), StopAtEnd: true})
+	switch {
+	case errors.Is(err, client.ErrBrokerTooOld):
+		return a.readThroughGroup(ctx, c, topic, from, last, each)
+	case err != nil:
+		return a.brokerError(err)
+	}
+	defer r.Close()
+	return a.readToEnd(ctx, r, each)
+}
+
+// readToEnd calls visit with each message, waiting at most --timeout for one.
+func (a *app) readToEnd(ctx context.Context, r *client.Reader, visit func(client.StoredMessage) error) error {
+	for {
+		one, cancel := a.requestContext(ctx)
+		m, err := r.Next(one)
+		cancel()
+		if err == nil {
+			err = failed(visit(m))
+		}
+		switch {
+		case errors.Is(err, io.EOF), errors.Is(err, errEnough):
+			return nil
+		case err != nil:
+			return a.brokerError(err)
+		}
+	}
+}
+
+// readThroughGroup reads a range of a one-partition topic on a broker without FETCH, in order unless a connection is lost.
+func (a *app) readThroughGroup(ctx context.Context, c *client.Client, topic string, from, last uint64, visit func(client.StoredMessage) error) error {
+	look, made := newLookGroup(), false
 	defer a.endLook(ctx, c, topic, look, &made)
 	at := client.Earliest()
 	if from > 1 {
@@ -86,11 +129,7 @@ func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, vis
 		if m.Sequence > last || !seen.add(m.Sequence) {
 			return errRepeated
 		}
-		l, err := decodeLetter(m)
-		if err == nil {
-			l.redriven = redriven(l.sequence)
-			err = visit(l)
-		}
+		err := visit(stored(m))
 		if err == nil && len(seen.runs) == 1 && seen.runs[0].last == last {
 			err = errEnough
 		}

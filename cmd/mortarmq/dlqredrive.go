@@ -41,9 +41,9 @@ func (a *app) dlqRedrive() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "redrive GROUP",
 		Short: "Republish dead letters to their original topics",
-		Long: `Republish a group's dead letters to their original topic and partition, with the original key and
-value. Every group of that topic receives them as new messages, marked as redriven. The dead letters
-stay in the dead-letter topic.
+		Long: `Republish a group's dead letters to their original topic and partition, with the original key,
+value and properties. Every group of that topic receives them as new messages, marked as redriven.
+The dead letters stay in the dead-letter topic.
 
 The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
 rerunning it may duplicate up to 256 messages. None are lost.
@@ -295,7 +295,7 @@ func (r *redrive) take(ctx context.Context, m *client.Message) error {
 		r.leave(m)
 		return errRepeated
 	}
-	l, err := decodeLetter(m)
+	l, err := decodeLetter(m.Topic, stored(m))
 	if err != nil {
 		return err
 	}
@@ -347,7 +347,7 @@ func (r *redrive) put(ctx context.Context, m *client.Message, l *letter) error {
 		r.leave(m)
 		return nil
 	}
-	future := p.SendAsync(ctx, client.Record{Key: l.key, Value: l.value, Redriven: true})
+	future := p.SendAsync(ctx, client.Record{Key: l.key, Value: l.value, Properties: l.properties, Redriven: true})
 	r.pending.Go(func() {
 		if _, err := future.Wait(context.WithoutCancel(ctx)); err != nil { // the producer gives up after the timeout
 			r.fail(err)

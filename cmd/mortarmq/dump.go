@@ -35,6 +35,8 @@ type dumper struct {
 	terminal bool
 	out      *bufio.Writer
 
+	inflated []byte // scratch for compressed batches
+
 	files, damaged int
 	// ours counts the files of a broker; alien tells that the one being printed is none.
 	ours  int
@@ -254,12 +256,9 @@ func (d *dumper) round(f *wal.RoundFound) error {
 	return d.print(f.Offset, what, fields)
 }
 
-func (d *dumper) record(f *wal.RecordFound) error {
-	if d.o.check && f.Stream.Kind == wal.Messages {
-		return nil // whole, and its value is the producer's
-	}
-	r := f.Record
-	fields := stream(f.Stream).with("sequence", r.Sequence, "epoch", r.LeaderEpoch, "time", unixMs(r.TimestampMs))
+// recordFields describes a record's header.
+func recordFields(id wal.StreamID, r *wal.Record) fieldList {
+	fields := stream(id).with("sequence", r.Sequence, "epoch", r.LeaderEpoch, "time", unixMs(r.TimestampMs))
 	if r.ProducerID != 0 || r.ProducerSeq != 0 {
 		fields = fields.with("producer_id", r.ProducerID, "producer_seq", r.ProducerSeq)
 	}
@@ -275,12 +274,24 @@ func (d *dumper) record(f *wal.RecordFound) error {
 	if r.ReplFlags != 0 {
 		fields = fields.with("replication_flags", r.ReplFlags)
 	}
+	return fields
+}
+
+func (d *dumper) record(f *wal.RecordFound) error {
+	if d.o.check && f.Stream.Kind == wal.Messages && f.Record.Flags&wal.FlagBatch == 0 {
+		return nil // whole, and its value is the producer's
+	}
+	r := f.Record
+	fields := recordFields(f.Stream, r)
 	switch f.Stream.Kind {
 	case wal.Ledger:
 		return d.ledgerRecord(f, fields)
 	case wal.Metadata:
 		return d.metadataRecord(f, fields)
 	case wal.Messages, wal.Replica:
+	}
+	if r.Flags&wal.FlagBatch != 0 {
+		return d.batch(f, fields)
 	}
 	if len(r.Key) > 0 {
 		fields = fields.with("key", d.clip(r.Key))

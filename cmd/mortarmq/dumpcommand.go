@@ -20,6 +20,8 @@ func (a *app) dumpCommand() *cobra.Command {
 		Long: `Print segments, indexes, checkpoints, journals, marks, ledgers, the metadata log and snapshots record by
 record. Directories are read recursively. dump needs no broker and never writes. Linux only.
 
+A batch is verified and printed as a batch line, followed by a record line for each of its messages.
+
 Damage is reported with its offset and cause, printing continues after it where possible, and the exit
 code is 1. A file that a running broker is writing may appear torn at its end.
 

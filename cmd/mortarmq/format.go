@@ -1,8 +1,9 @@
 package main
 
 import (
-	"encoding/base64"
+	"bufio"
 	"encoding/json"
+	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -11,15 +12,50 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
+// received is a message to print, from a group or from a Reader.
+type received struct {
+	client.StoredMessage
+	Topic   string
+	Attempt uint16
+}
+
+// stored converts a group's message.
+func stored(m *client.Message) client.StoredMessage {
+	return client.StoredMessage{Partition: m.Partition, Sequence: m.Sequence, Key: m.Key, Value: m.Value, Properties: m.Properties(),
+		StoredAt: m.StoredAt(), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Redriven: m.Redriven}
+}
+
 // formatter appends the printed form of a message to dst.
-type formatter func(dst []byte, m *client.Message) []byte
+type formatter func(dst []byte, m *received) []byte
+
+// printer writes formatted messages through a buffer.
+type printer struct {
+	format formatter
+	out    *bufio.Writer
+	// Reused, so that printing does not allocate.
+	message received
+	line    []byte
+}
+
+func newPrinter(w io.Writer, format formatter) *printer {
+	return &printer{format: format, out: bufio.NewWriterSize(w, subBatchBytes)}
+}
+
+func (p *printer) print(m received) error {
+	p.message = m
+	p.line = p.format(p.line[:0], &p.message)
+	_, err := p.out.Write(p.line)
+	return outputError(err)
+}
+
+func (p *printer) flush() error { return outputError(p.out.Flush()) }
 
 // escapedIf returns f with its output escaped if it goes to a terminal.
 func (f formatter) escapedIf(terminal bool) formatter {
 	if !terminal {
 		return f
 	}
-	return func(dst []byte, m *client.Message) []byte { return appendEscaped(dst, f(nil, m)) }
+	return func(dst []byte, m *received) []byte { return appendEscaped(dst, f(nil, m)) }
 }
 
 // parseFormat reads --format. For a terminal, message content is escaped; a template's own text never is.
@@ -36,7 +72,7 @@ func parseFormat(s string, terminal bool) (formatter, error) {
 	return parseTemplate(s, terminal)
 }
 
-func formatValue(dst []byte, m *client.Message) []byte {
+func formatValue(dst []byte, m *received) []byte {
 	return append(append(dst, m.Value...), '\n')
 }
 
@@ -50,25 +86,13 @@ type messageJSON struct {
 	ProducerID  uint64 `json:"producer_id"`
 	ProducerSeq uint64 `json:"producer_seq"`
 	contentJSON
+	StoredAt string `json:"stored_at,omitempty"`
 }
 
-// contentJSON is a message's content as JSON. Bytes that are no UTF-8 come in base64 under another name.
-type contentJSON struct {
-	Key         *string `json:"key,omitempty"`
-	KeyBase64   *string `json:"key_base64,omitempty"`
-	Value       *string `json:"value,omitempty"`
-	ValueBase64 *string `json:"value_base64,omitempty"`
-}
-
-func contentOf(key, value []byte) (c contentJSON) {
-	c.Key, c.KeyBase64 = textOrBase64(key)
-	c.Value, c.ValueBase64 = textOrBase64(value)
-	return c
-}
-
-func formatJSON(dst []byte, m *client.Message) []byte {
+func formatJSON(dst []byte, m *received) []byte {
 	j := messageJSON{Topic: m.Topic, Partition: m.Partition, Sequence: m.Sequence, Attempt: m.Attempt,
-		Time: now().Format(time.RFC3339Nano), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, contentJSON: contentOf(m.Key, m.Value)}
+		Time: now().Format(time.RFC3339Nano), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, contentJSON: contentOf(m.Key, m.Value, m.Properties)}
+	j.StoredAt = optionalUTC(m.StoredAt)
 	b, err := json.Marshal(&j)
 	if err != nil { // a struct of strings and numbers always has a JSON form
 		panic(err)
@@ -76,32 +100,23 @@ func formatJSON(dst []byte, m *client.Message) []byte {
 	return append(append(dst, b...), '\n')
 }
 
-func textOrBase64(b []byte) (text, encoded *string) {
-	if utf8.Valid(b) {
-		s := string(b)
-		return &s, nil
-	}
-	s := base64.StdEncoding.EncodeToString(b)
-	return nil, &s
-}
-
 // now is the time that messages are said to be received at; tests replace it.
 var now = time.Now
 
 // fields are the escapes of a template.
 var fields = map[byte]formatter{
-	'k': func(dst []byte, m *client.Message) []byte { return append(dst, m.Key...) },
-	'K': func(dst []byte, m *client.Message) []byte { return strconv.AppendInt(dst, int64(len(m.Key)), 10) },
-	'v': func(dst []byte, m *client.Message) []byte { return append(dst, m.Value...) },
-	'V': func(dst []byte, m *client.Message) []byte { return strconv.AppendInt(dst, int64(len(m.Value)), 10) },
-	'n': func(dst []byte, m *client.Message) []byte { return append(dst, m.Topic...) },
-	'p': func(dst []byte, m *client.Message) []byte { return strconv.AppendUint(dst, uint64(m.Partition), 10) },
-	's': func(dst []byte, m *client.Message) []byte { return strconv.AppendUint(dst, m.Sequence, 10) },
-	'a': func(dst []byte, m *client.Message) []byte { return strconv.AppendUint(dst, uint64(m.Attempt), 10) },
-	'i': func(dst []byte, m *client.Message) []byte { return strconv.AppendUint(dst, m.ProducerID, 10) },
-	'q': func(dst []byte, m *client.Message) []byte { return strconv.AppendUint(dst, m.ProducerSeq, 10) },
-	't': func(dst []byte, _ *client.Message) []byte { return now().AppendFormat(dst, time.RFC3339Nano) },
-	'T': func(dst []byte, _ *client.Message) []byte { return strconv.AppendInt(dst, now().UnixMilli(), 10) },
+	'k': func(dst []byte, m *received) []byte { return append(dst, m.Key...) },
+	'K': func(dst []byte, m *received) []byte { return strconv.AppendInt(dst, int64(len(m.Key)), 10) },
+	'v': func(dst []byte, m *received) []byte { return append(dst, m.Value...) },
+	'V': func(dst []byte, m *received) []byte { return strconv.AppendInt(dst, int64(len(m.Value)), 10) },
+	'n': func(dst []byte, m *received) []byte { return append(dst, m.Topic...) },
+	'p': func(dst []byte, m *received) []byte { return strconv.AppendUint(dst, uint64(m.Partition), 10) },
+	's': func(dst []byte, m *received) []byte { return strconv.AppendUint(dst, m.Sequence, 10) },
+	'a': func(dst []byte, m *received) []byte { return strconv.AppendUint(dst, uint64(m.Attempt), 10) },
+	'i': func(dst []byte, m *received) []byte { return strconv.AppendUint(dst, m.ProducerID, 10) },
+	'q': func(dst []byte, m *received) []byte { return strconv.AppendUint(dst, m.ProducerSeq, 10) },
+	't': func(dst []byte, _ *received) []byte { return now().AppendFormat(dst, time.RFC3339Nano) },
+	'T': func(dst []byte, _ *received) []byte { return strconv.AppendInt(dst, now().UnixMilli(), 10) },
 }
 
 var backslashes = map[byte]byte{'n': '\n', 't': '\t', 'r': '\r', '0': 0, '\\': '\\'}
@@ -113,7 +128,7 @@ func parseTemplate(s string, terminal bool) (formatter, error) {
 	endText := func() {
 		if len(text) > 0 {
 			literal := string(text)
-			parts = append(parts, func(dst []byte, _ *client.Message) []byte { return append(dst, literal...) })
+			parts = append(parts, func(dst []byte, _ *received) []byte { return append(dst, literal...) })
 			text = text[:0]
 		}
 	}
@@ -143,7 +158,7 @@ func parseTemplate(s string, terminal bool) (formatter, error) {
 		}
 	}
 	endText()
-	return func(dst []byte, m *client.Message) []byte {
+	return func(dst []byte, m *received) []byte {
 		for _, p := range parts {
 			dst = p(dst, m)
 		}

@@ -12,7 +12,7 @@ import (
 func TestFormat_ValueAndTemplates(t *testing.T) {
 	defer func(real func() time.Time) { now = real }(now)
 	now = func() time.Time { return time.Date(2026, 2, 3, 4, 5, 6, 7_000_000, time.UTC) }
-	m := &client.Message{Topic: "t", Partition: 3, Sequence: 42, Key: []byte("key"), Value: []byte("v\x00\xff"), Attempt: 2, ProducerID: 9, ProducerSeq: 8}
+	m := &received{Topic: "t", Attempt: 2, StoredMessage: client.StoredMessage{Partition: 3, Sequence: 42, Key: []byte("key"), Value: []byte("v\x00\xff"), ProducerID: 9, ProducerSeq: 8}}
 	for _, c := range []struct{ format, want string }{
 		{"value", "v\x00\xff\n"},
 		{"%v", "v\x00\xff"},
@@ -38,7 +38,7 @@ func TestFormat_JSONKeepsEveryByte(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	line := f(nil, &client.Message{Topic: "t", Partition: 1, Sequence: 2, Key: []byte("k"), Value: []byte{0xff, 0}})
+	line := f(nil, &received{Topic: "t", StoredMessage: client.StoredMessage{Partition: 1, Sequence: 2, Key: []byte("k"), Value: []byte{0xff, 0}}})
 	var j map[string]any
 	if err := json.Unmarshal(line, &j); err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestFormat_ValueAllocatesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &client.Message{Key: []byte("key"), Value: []byte("value")}
+	m := &received{StoredMessage: client.StoredMessage{Key: []byte("key"), Value: []byte("value")}}
 	line := make([]byte, 0, 100)
 	if n := testing.AllocsPerRun(100, func() { line = f(line[:0], m) }); n != 0 {
 		t.Errorf("%v allocations per message", n)

@@ -66,6 +66,7 @@ func TestPub_BadJSONNamesTheLineAndTheCause(t *testing.T) {
 	startBroker(t, 1)
 	for line, cause := range map[string]string{
 		`{`: "expected one JSON object", `[]`: "expected one JSON object", `{"id":1}`: `the object has no "value"`,
+		`{"value":"","headers":{}}`: `"headers" is a JSON object`, `{"value":"","headers":[{"a":"b"}]}`: `header 1 has no "name"`,
 		`{"value":{}}`: `"value" is a JSON object`, `{"value":"","value_base64":""}`: "the object has both",
 		`{"value_base64":"!"}`: `"value_base64": illegal`, `{"value":"\udc80"}`: "a string is not valid Unicode",
 		"{\"value\":\"\xe9\"}": "not valid UTF-8",
@@ -79,11 +80,11 @@ func FuzzMessageJSON(f *testing.F) {
 	f.Add([]byte("\x1b]0;\a\u009b\x7f\uFFFD\\ud800"), []byte("\xff\x00\r"))
 	f.Add([]byte(nil), []byte(`{"value":"x"}`))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		_, _, _ = decodeMessageJSON(value) // must not panic
+		_, _ = decodeMessageJSON(value) // must not panic
 		for _, terminal := range []bool{false, true} {
-			line := formatter(formatJSON).escapedIf(terminal)(nil, &client.Message{Key: key, Value: value})
-			if k, v, err := decodeMessageJSON(line); err != nil || !bytes.Equal(k, key) || !bytes.Equal(v, value) {
-				t.Fatalf("%s decodes as %q, %q, %v", line, k, v, err)
+			line := formatter(formatJSON).escapedIf(terminal)(nil, &received{StoredMessage: client.StoredMessage{Key: key, Value: value}})
+			if r, err := decodeMessageJSON(line); err != nil || !bytes.Equal(r.Key, key) || !bytes.Equal(r.Value, value) {
+				t.Fatalf("%s decodes as %q, %q, %v", line, r.Key, r.Value, err)
 			}
 		}
 		shown := appendEscaped(nil, value)

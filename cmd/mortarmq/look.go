@@ -11,7 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// lookGroup is how the groups begin that are there for one run only: those of dlq list, show and export, and of sub without a group. It is
+// lookGroup is how the groups begin that are there for one run only: those of sub and dlq where a Reader cannot serve. It is
 // deleted at the end; a run that was killed leaves one behind, which does no harm and can be deleted ('mortarmq groups delete').
 const lookGroup = protocol.LookPrefix
 

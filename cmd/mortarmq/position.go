@@ -48,6 +48,10 @@ func (a *app) checkSequence(ctx context.Context, c *client.Client, topic, group,
 	if err != nil || slices.ContainsFunc(moves, func(m client.CursorMove) bool { return m.To+1 >= seq }) {
 		return a.brokerError(err)
 	}
+	return beyondEnd(flag, seq)
+}
+
+func beyondEnd(flag string, seq uint64) error {
 	return refusedf("sequence %d is beyond the end of every partition and would skip all unread messages: use --%s latest to do that, "+
 		"or write a time as 2026-01-31T12:00:00Z or 90m", seq, flag)
 }

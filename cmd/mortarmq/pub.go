@@ -25,6 +25,8 @@ type pubOptions struct {
 	file         string
 	key          string
 	keySeparator string
+	properties   propertyFlags
+	compression  client.Compression
 	format       string
 	text         bool
 	raw          bool // --text=false: never decode and never warn
@@ -45,6 +47,9 @@ type pubRow struct {
 	Seconds      json.Number `json:"seconds"`
 }
 
+// pubWindow is how many messages may be in flight per partition when the broker accepts batches.
+const pubWindow = 32 << 10
+
 // closeTimeout bounds the orderly end of a producer or consumer.
 const closeTimeout = 5 * time.Second
 
@@ -64,8 +69,15 @@ needs no newline. If the input has a byte order mark, UTF-16 or CRLF line ending
 With --key-separator, blank lines are skipped and a byte order mark turns on --text. The separator
 '\t' means a tab on every line that has no literal \t.
 
---format json reads the output of 'sub --json' or 'dlq export' and restores keys and values exactly.
-It uses the fields key or key_base64 and value or value_base64, and ignores the others.
+--format json reads the output of 'sub --json' or 'dlq export' and restores keys, values and
+properties exactly. It needs a value, uses these fields and ignores all others:
+
+  key or key_base64, value or value_base64, tag, id, produced_at (RFC 3339)    strings
+  headers                 a list such as [{"name":"trace","value":"7f"}]; a header without a value is null
+  null_value, empty_key   true to tell a null value from an empty one, and an empty key from none
+
+--header adds to a line's own headers; --tag and --id replace its own. A message may have 1024 headers
+of 64 KiB in all. On an upgraded broker, properties and --compression require 'cluster finalize'.
 
 pub exits with 0 once the broker has acknowledged every message. Temporary failures are retried for
 2 minutes, or for --timeout if given. After an error or an invalid line, pub reports how many
@@ -73,7 +85,8 @@ messages were acknowledged; they are the first ones of each partition.
 
 Columns: acknowledged, bytes (of keys and values), seconds.`,
 		Example: `  mortarmq pub orders '{"id":1}' '{"id":2}' --key customer-7
-  mortarmq pub lines --file words.txt
+  mortarmq pub lines --file words.txt --compression zstd
+  mortarmq pub orders paid --header trace=7f --tag payment --id order-17
   mortarmq pub events --file export.tsv --text --key-separator '\t'
   mortarmq pub reminders 'pay the invoice' --delay 7d
   mortarmq dlq export billing | mortarmq pub repairs --format json`,
@@ -90,6 +103,12 @@ Columns: acknowledged, bytes (of keys and values), seconds.`,
 	f.Float64Var(&o.rate, "rate", 0, "maximum messages per second (default: no limit)")
 	f.StringVar(&o.durability, "durability", "", "durability required for an acknowledgement: memory, local or quorum (default: the topic's)")
 	f.StringVar(&o.delay, "delay", "", "delay delivery by this `duration`, up to 40d")
+	o.properties.add(f)
+	f.Func("compression", "compress batches with this `codec`: none, zstd or snappy (default: none)", func(s string) (err error) {
+		o.compression, err = client.ParseCompression(s)
+		return err
+	})
+	a.keywords(c, "compression", "none", "zstd", "snappy")
 	a.keywords(c, "durability", "memory", "local", "quorum")
 	a.keywords(c, "format", "value", "json")
 	c.RunE = does(func(ctx context.Context, args []string) error {
@@ -193,7 +212,7 @@ func (a *app) pub(ctx context.Context, o *pubOptions) error {
 }
 
 func (a *app) openProducer(ctx context.Context, c *client.Client, o *pubOptions, d protocol.Durability) (*client.Producer, error) {
-	opts := client.ProducerOptions{Durability: d, DeliveryTimeout: o.patience}
+	opts := client.ProducerOptions{Durability: d, DeliveryTimeout: o.patience, Compression: o.compression, BatchWindow: pubWindow}
 	if o.partition >= 0 {
 		opts.Route = func([]byte, uint16) uint16 { return uint16(o.partition) }
 	}
@@ -297,7 +316,7 @@ func (r *publishing) incomplete(err error) error {
 func (r *publishing) send(ctx context.Context, in *pubInput) error {
 	pace := newPacer(r.o.rate, r.start)
 	for {
-		key, value, err := in.next()
+		m, err := in.next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
@@ -307,17 +326,19 @@ func (r *publishing) send(ctx context.Context, in *pubInput) error {
 		if err := pace.wait(ctx); err != nil {
 			return err
 		}
-		if err := r.sendOne(ctx, key, value); err != nil {
+		if err := r.sendOne(ctx, m); errors.Is(err, client.ErrInvalidProperties) {
+			return usagef("%s: %w", in.position(), err)
+		} else if err != nil {
 			return err
 		}
 	}
 }
 
-func (r *publishing) sendOne(ctx context.Context, key, value []byte) error {
+func (r *publishing) sendOne(ctx context.Context, m client.Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	m := client.Record{Key: key, Value: value, Delay: r.o.wait, Tag: uint64(len(key) + len(value))}
+	m.Delay, m.Tag = r.o.wait, uint64(len(m.Key)+len(m.Value))
 	if err := r.p.SendFunc(ctx, m, r.answered); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"unicode/utf8"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -28,27 +29,28 @@ func newPubInput(o *pubOptions, source io.Reader, note func(string, ...any)) *pu
 }
 
 // next returns the next message, valid until the next call, and io.EOF after the last one.
-func (in *pubInput) next() (key, value []byte, err error) {
+func (in *pubInput) next() (r client.Record, err error) {
 	text, err := in.read()
 	switch {
 	case err != nil:
-		return nil, nil, err
+		return r, err
 	case in.o.format == "json":
-		key, value, err = decodeMessageJSON(text)
+		r, err = decodeMessageJSON(text)
 	case len(in.separator) > 0:
-		key, value, err = in.split(text)
+		r.Key, r.Value, err = in.split(text)
 	default:
-		key, value = in.key, text
+		r.Key, r.Value = in.key, text
 	}
 	switch {
 	case err != nil:
-		return nil, nil, usagef("%s: %w", in.position(), err)
-	case len(key) > protocol.MaxKeyLen:
-		return nil, nil, usagef("%s: the key has %d bytes; the limit is %d", in.position(), len(key), protocol.MaxKeyLen)
-	case len(value) > protocol.MaxValueLen:
-		return nil, nil, usagef("%s: the value has %d bytes; the limit is %d", in.position(), len(value), protocol.MaxValueLen)
+		return r, usagef("%s: %w", in.position(), err)
+	case len(r.Key) > protocol.MaxKeyLen:
+		return r, usagef("%s: the key has %d bytes; the limit is %d", in.position(), len(r.Key), protocol.MaxKeyLen)
+	case len(r.Value) > protocol.MaxValueLen:
+		return r, usagef("%s: the value has %d bytes; the limit is %d", in.position(), len(r.Value), protocol.MaxValueLen)
 	}
-	return key, value, nil
+	in.o.properties.apply(&r.Properties)
+	return r, nil
 }
 
 // position names the argument or line that was read last.

@@ -16,6 +16,7 @@ import (
 type subOptions struct {
 	topic, group string
 	count        uint64
+	partition    int // -1: all
 	exitEmpty    bool
 	broadcast    bool
 	from         string
@@ -41,11 +42,13 @@ const (
 // move partitions between members that answer.
 var spareAfter = 8 * time.Second
 
-const subHelp = `Read messages as a member of a consumer group until interrupted. Without --group, sub reads through
-a temporary group that it deletes on exit. If sub is killed, that group (mortarmq.look.*) remains;
-remove it with 'groups delete'.
+const subHelp = `Read messages until interrupted, as a member of a consumer group or without one.
 
-A printed message is acknowledged as soon as it is written to standard output. In 'sub | worker',
+Without --group, sub changes nothing on the broker. It holds delayed messages in memory until they are
+due, and pauses when they take 256 MiB. With --exec, or on a broker too old for that, it uses a temporary
+group. If sub is killed, that group (mortarmq.look.*) remains; remove it with 'groups delete'.
+
+In a group, a message is acknowledged as soon as it is written to standard output. In 'sub | worker',
 messages still in the pipe when the worker dies are already acknowledged and are not redelivered.
 Use --exec for work that must not be lost.
 
@@ -55,7 +58,10 @@ it is dead-lettered. Message content is never inserted into the command; metadat
 
   MORTARMQ_TOPIC, MORTARMQ_GROUP, MORTARMQ_PARTITION, MORTARMQ_SEQUENCE, MORTARMQ_ATTEMPT,
   MORTARMQ_PRODUCER_ID, MORTARMQ_PRODUCER_SEQ, MORTARMQ_REDRIVEN, MORTARMQ_KEY_BASE64
-  MORTARMQ_KEY   unset if it contains NUL or, on Windows, anything but A-Z a-z 0-9 _ . : -
+  MORTARMQ_STORED_AT, MORTARMQ_KEY, MORTARMQ_TAG, MORTARMQ_ID, MORTARMQ_HEADERS (a JSON list)
+
+Each of the last four is unset if it exceeds 100 KiB or contains NUL or, on Windows, anything but
+A-Z a-z 0-9 _ . : -
 
 The lease is renewed while a command runs, provided the group's lease is at least 3s. With
 --concurrency, messages with the same key run one at a time. Commands cannot prompt on the terminal.
@@ -71,7 +77,8 @@ moves it. Members beyond the number of partitions wait as spares. With --broadca
 every message, nothing is retried, and no position is kept for the next run.
 
 --format value prints the value and a newline. --format json (or --json) prints one object per line,
-with key_base64 or value_base64 for bytes that are not UTF-8; its time is the time of receipt. Control
+with key_base64 or value_base64 for bytes that are not UTF-8; time is the time of receipt and stored_at
+that of the publish. headers, tag, id and produced_at appear if the message has them. Control
 characters are escaped on a terminal only. Any other format is a template, with no newline added:
 
   %k key           %v value          %n topic         %p partition      %s sequence    %a attempt
@@ -87,6 +94,7 @@ func (a *app) subCommand() *cobra.Command {
 		Short:      "Print a topic's messages, or run a command for each",
 		Long:       subHelp,
 		Example: `  mortarmq sub orders --from 5m
+  mortarmq sub orders --partition 3 --from 1200 --count 1 --json
   mortarmq sub jobs --group workers --exec ./process.sh --concurrency 4
   mortarmq sub lines --group copy --exit-empty > words.txt
   mortarmq sub events --from latest --format '%p %s %k=%v\n'
@@ -95,18 +103,26 @@ func (a *app) subCommand() *cobra.Command {
 		ValidArgsFunction: a.completeTopics,
 	}
 	f := c.Flags()
-	f.StringVar(&o.group, "group", "", "consumer group to join, created if needed (default: a temporary group)")
+	f.StringVar(&o.group, "group", "", "consumer group to join, created if needed")
 	f.Uint64Var(&o.count, "count", 0, "exit after this many messages; with --exec, after this many successes")
-	f.BoolVar(&o.exitEmpty, "exit-empty", false, "exit once the group has finished all messages present at the start (uses the admin port)")
-	f.StringVar(&o.from, "from", "earliest", "where a new group starts: earliest, latest or, without --broadcast, a sequence or a time")
+	f.BoolVar(&o.exitEmpty, "exit-empty", false, "exit after the messages present at the start; with a group, this uses the admin port")
+	f.StringVar(&o.from, "from", "earliest", "where to start, unless the group exists: earliest, latest or, without --broadcast, a sequence or a time")
 	f.BoolVar(&o.broadcast, "broadcast", false, "join or create a broadcast group, in which every member gets every message")
 	f.StringVar(&o.format, "format", "value", "output format: value, json or a template")
+	f.IntVar(&o.partition, "partition", -1, "read only this partition; not with --group or --exec")
 	o.exec.add(f)
 	a.completeFlag(c, "group", a.groupNames)
 	a.keywords(c, "from", "earliest", "latest")
 	a.keywords(c, "format", "value", "json")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		o.topic, o.formatGiven, o.fromGiven = args[0], f.Changed("format"), f.Changed("from")
+		switch {
+		case !f.Changed("partition"):
+		case o.partition < 0 || o.partition >= protocol.AnyPartition:
+			return usagef("--partition is %d: use 0 to %d", o.partition, protocol.AnyPartition-1)
+		case o.group != "" || o.exec.command != "":
+			return usagef("--partition cannot be used with --group or --exec, where the broker assigns partitions")
+		}
 		if err := o.exec.check(f); err != nil {
 			return err
 		}
@@ -163,6 +179,20 @@ func (a *app) sub(ctx context.Context, o *subOptions) error {
 		return err
 	}
 	defer c.Close()
+	if o.group == "" && o.exec.command == "" {
+		switch r, err := a.openReader(ctx, c, o); {
+		case err == nil:
+			defer r.Close()
+			return a.peek(ctx, r, o, newPrinter(a.stdout, format))
+		case !errors.Is(err, client.ErrBrokerTooOld):
+			return err
+		}
+	}
+	return a.subAsMember(ctx, c, o, opts, format)
+}
+
+// subAsMember reads through the named group, or through a temporary one.
+func (a *app) subAsMember(ctx context.Context, c *client.Client, o *subOptions, opts client.ConsumerOptions, format formatter) (err error) {
 	look, made := o.group == "", false
 	if look {
 		o.group = newLookGroup()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -20,6 +21,8 @@ import (
 
 const (
 	maxConcurrency = 256
+	// maxVariable stays below the 128 KiB per variable at which Linux refuses to start a process.
+	maxVariable = 100 << 10
 	// prefetchPerJob is small because a worker that dies uses up an attempt of every message it has fetched.
 	prefetchPerJob = 4
 	// shortestLease is the least that the client library accepts. It then renews every second, which suits any group's lease.
@@ -162,13 +165,23 @@ const killDelay = time.Second
 
 // jobEnvironment adds a message's metadata to this process's environment. The prefix differs from MORTAR_, which is for settings.
 func jobEnvironment(group string, m *client.Message) []string {
-	const key = "MORTARMQ_KEY="
-	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, key) })
-	if safeInEnvironment(m.Key) {
-		env = append(env, key+string(m.Key))
+	p := propertiesOf(m.Properties())
+	headers := []byte("[]")
+	if len(p.Headers) > 0 {
+		headers, _ = json.Marshal(p.Headers) // strings always have a JSON form
+	}
+	env := os.Environ()
+	for prefix, value := range map[string][]byte{
+		"MORTARMQ_KEY=": m.Key, "MORTARMQ_TAG=": []byte(p.Tag), "MORTARMQ_ID=": []byte(p.ID), "MORTARMQ_HEADERS=": headers,
+	} {
+		env = slices.DeleteFunc(env, func(v string) bool { return strings.HasPrefix(v, prefix) })
+		if len(value) <= maxVariable && safeInEnvironment(value) {
+			env = append(env, prefix+string(value))
+		}
 	}
 	return append(env,
 		"MORTARMQ_KEY_BASE64="+base64.StdEncoding.EncodeToString(m.Key),
+		"MORTARMQ_STORED_AT="+optionalUTC(m.StoredAt()),
 		"MORTARMQ_TOPIC="+m.Topic,
 		"MORTARMQ_GROUP="+group,
 		fmt.Sprint("MORTARMQ_PARTITION=", m.Partition),

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"sync"
 	"time"
@@ -12,9 +11,7 @@ import (
 // subscription is a run of sub that prints. It belongs to one goroutine.
 type subscription struct {
 	*member
-	format  formatter
-	out     *bufio.Writer
-	line    []byte            // scratch of the formatter
+	out     *printer
 	pending []*client.Message // written to out, not acknowledged
 	bytes   int               // of pending
 	count   uint64
@@ -26,7 +23,7 @@ type subscription struct {
 }
 
 func newSubscription(m *member, format formatter) *subscription {
-	return &subscription{member: m, format: format, out: bufio.NewWriterSize(m.stdout, subBatchBytes), printed: map[uint16]*ranges{},
+	return &subscription{member: m, out: newPrinter(m.stdout, format), printed: map[uint16]*ranges{},
 		confirmed: make(chan []printedRun)}
 }
 
@@ -103,19 +100,17 @@ func (s *subscription) print(m *client.Message) error {
 		seen = &ranges{}
 		s.printed[m.Partition] = seen
 	}
-	if !seen.add(m.Sequence) {
+	if s.o.partition >= 0 && int(m.Partition) != s.o.partition || !seen.add(m.Sequence) {
 		return nil
 	}
 	s.count++
-	s.line = s.format(s.line[:0], m)
-	_, err := s.out.Write(s.line)
-	return outputError(err)
+	return s.out.print(received{stored(m), m.Topic, m.Attempt})
 }
 
 // acknowledge writes out what was printed and then, only then, acknowledges it.
 func (s *subscription) acknowledge(ctx context.Context) error {
-	if err := s.out.Flush(); err != nil {
-		return outputError(err)
+	if err := s.out.flush(); err != nil {
+		return err
 	}
 	if len(s.pending) > 0 {
 		s.ack(ctx)

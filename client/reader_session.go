@@ -1,0 +1,200 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// maxFetches bounds a Reader's requests in flight plus its unread responses, and readAhead their bytes.
+	maxFetches    = 256
+	readAhead     = 16 << 20
+	maxFetchBytes = 1 << 20
+)
+
+// readCursor is a Reader's position in a partition. It passes from idle to a request to a page and back, and belongs to
+// the goroutine that took it last.
+type readCursor struct {
+	PartitionRange
+	next uint64
+}
+
+// page is a response that holds the messages from next up to, but not including, end.
+type page struct {
+	cursor    *readCursor
+	records   []byte
+	next, end uint64
+}
+
+// fetcher is a Reader's session. It only requests what it has room for, so it keeps reading its connection however slow the
+// application is, and no send on its channels blocks except the one that takes a slot.
+type fetcher struct {
+	client  *Client
+	topic   Topic
+	binding topicBinding
+	opts    ReaderOptions
+
+	positioned chan struct{} // closed when ranges is complete
+	ranges     []PartitionRange
+	skew       atomic.Int64 // the broker's clock minus ours
+
+	idle  chan *readCursor
+	pages chan page
+	slots chan struct{} // one element for each cursor that is in flight or in pages
+
+	// Why the last attempt failed and why the session ended. Others read them only after its end.
+	trouble, err error
+}
+
+func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
+	n := min(len(opts.Partitions), maxFetches)
+	return &fetcher{client: c, topic: t, opts: opts, positioned: make(chan struct{}),
+		idle: make(chan *readCursor, len(opts.Partitions)), pages: make(chan page, n), slots: make(chan struct{}, n)}
+}
+
+// end returns the first sequence of a partition that is not to be read.
+func (f *fetcher) end(p PartitionRange) uint64 {
+	if f.opts.StopAtEnd {
+		return p.Last + 1
+	}
+	return math.MaxUint64
+}
+
+// schedule queues c for its next request, and reports false if it has reached its end instead.
+func (f *fetcher) schedule(c *readCursor) bool {
+	more := c.next < f.end(c.PartitionRange)
+	if more {
+		f.idle <- c
+	}
+	return more
+}
+
+// acquire waits for a slot and an idle cursor. It returns nil when ctx ends.
+func (f *fetcher) acquire(ctx context.Context) *readCursor {
+	select {
+	case f.slots <- struct{}{}:
+	case <-ctx.Done():
+		return nil
+	}
+	select {
+	case c := <-f.idle:
+		return c
+	case <-ctx.Done():
+		<-f.slots
+		return nil
+	}
+}
+
+// release frees c's slot and schedules it.
+func (f *fetcher) release(c *readCursor) bool {
+	<-f.slots
+	return f.schedule(c)
+}
+
+func (f *fetcher) serve(ctx context.Context, l *link) (progress bool, err error) {
+	if !l.broker.Features.Has(protocol.FeatureFetch) {
+		if err := l.leads(); err != nil {
+			return false, err // during an upgrade the leader may be newer
+		}
+		return false, fmt.Errorf("%w: %s cannot read without a group", ErrBrokerTooOld, l.addr)
+	}
+	if err := f.prepare(l); err != nil {
+		return false, err
+	}
+	return newFetchStream(f, l).run(ctx)
+}
+
+// prepare checks that the topic is still the same and, the first time, resolves the start positions.
+func (f *fetcher) prepare(l *link) (err error) {
+	if err := f.client.bindTopic(l, &f.topic, &f.binding, false); err != nil || f.ranges != nil {
+		return err
+	}
+	var ranges []PartitionRange
+	for partitions := range slices.Chunk(f.opts.Partitions, maxFetches) {
+		if ranges, err = f.locate(l, ranges, partitions); err != nil {
+			return err
+		}
+	}
+	for _, p := range ranges {
+		f.schedule(&readCursor{p, p.Start})
+	}
+	f.ranges = ranges
+	close(f.positioned)
+	return nil
+}
+
+// locate appends the ranges of some partitions. Only a time makes the broker read a record for that.
+func (f *fetcher) locate(l *link, ranges []PartitionRange, partitions []uint16) ([]PartitionRange, error) {
+	from := f.opts.From
+	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromEnd, MaxBytes: 1}
+	if from.to == protocol.ResetTime {
+		m.Start, m.Position = protocol.FetchFromTime, from.value
+	}
+	var frames []byte
+	for _, m.Partition = range partitions {
+		frames = m.AppendFrame(frames)
+	}
+	if _, err := l.nc.Write(frames); err != nil {
+		return nil, err
+	}
+	for _, partition := range partitions {
+		result, err := l.answer(protocol.OpFetch)
+		if err != nil {
+			return nil, err
+		}
+		r, err := f.decodeResult(result)
+		if err != nil {
+			return nil, err
+		}
+		if from.to == protocol.ResetEarliest || from.to == protocol.ResetSequence {
+			r.Start = min(max(from.value, r.Oldest, 1), r.Last+1)
+		}
+		ranges = append(ranges, PartitionRange{partition, r.Start, r.Last})
+	}
+	return ranges, nil
+}
+
+func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error) {
+	if err = r.Decode(result); err == nil {
+		f.skew.Store(int64(time.Until(time.UnixMilli(int64(r.NowMs)))))
+	}
+	return r, err
+}
+
+// advance moves c past a response that covers first up to next, and hands the page to the application.
+func (f *fetcher) advance(c *readCursor, records []byte, first, next uint64) {
+	if next <= c.next {
+		f.release(c)
+		return
+	}
+	if first > c.next {
+		f.client.cfg.logger.Warn("retention removed messages before they were read", "topic", f.topic.Name, "partition", c.Partition,
+			"from", c.next, "count", first-c.next)
+	}
+	p := page{cursor: c, records: records, next: max(first, c.next), end: min(next, f.end(c.PartitionRange))}
+	c.next = next
+	f.pages <- p
+}
+
+func (f *fetcher) down(err error) error {
+	f.trouble = telling(f.trouble, err)
+	var refusal *Error
+	switch {
+	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld):
+		return err
+	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() && !f.client.leaves(refusal):
+		return err
+	}
+	return nil
+}
+
+func (f *fetcher) ended(err error) { f.err = err }
+func (f *fetcher) owner() []any    { return []any{"reader", f.topic.Name} }
+func (f *fetcher) urgent() bool    { return false }

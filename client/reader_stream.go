@@ -1,0 +1,163 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// fetchWait is the long poll. It is short because the results of later requests queue behind it, up to maxFetchResults.
+	fetchWait       = 250 * time.Millisecond
+	maxFetchResults = 8192
+	// rotatingFetchWait replaces it when more than maxFetches partitions have to take turns.
+	rotatingFetchWait = 50 * time.Millisecond
+)
+
+var errUnrequested = errors.New("client: the broker responded to a FETCH that was not sent")
+
+// fetchStream is the life of one connection of a fetcher. Results come in request order, so they wait behind the long poll of
+// a quiet partition. RECORDS frames do not, so a request counts as complete when its records arrive.
+type fetchStream struct {
+	*fetcher
+	link    *link
+	results chan *fetchRequest // the requests whose result is due, oldest first
+
+	mu   sync.Mutex
+	open map[uint16]*fetchRequest // the incomplete requests, by partition
+}
+
+type fetchRequest struct{ cursor *readCursor }
+
+func newFetchStream(f *fetcher, l *link) *fetchStream {
+	return &fetchStream{fetcher: f, link: l, results: make(chan *fetchRequest, maxFetchResults), open: map[uint16]*fetchRequest{}}
+}
+
+// run fetches until the connection fails, and then returns the cursors of incomplete requests to the fetcher.
+func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var writer sync.WaitGroup
+	writer.Go(func() { s.request(ctx) })
+	watch := newTicker(s.client.cfg.tick, s.keepAlive)
+	for err = s.receive(); err == nil; err = s.receive() {
+		progress = true
+		s.link.ready()
+	}
+	cancel()
+	s.link.close()
+	watch.stop()
+	writer.Wait()
+	for _, r := range s.open {
+		s.release(r.cursor)
+	}
+	return progress, err
+}
+
+// request sends a FETCH for every cursor that becomes idle, until ctx ends.
+func (s *fetchStream) request(ctx context.Context) {
+	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(),
+		MaxBytes: uint32(min(readAhead/cap(s.slots), maxFetchBytes)), WaitMs: uint16(fetchWait.Milliseconds())}
+	if len(s.ranges) > maxFetches {
+		m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
+	}
+	var frames []byte
+	for c := s.acquire(ctx); c != nil; c = s.acquire(ctx) {
+		m.Partition, m.Position = c.Partition, c.next
+		r := &fetchRequest{c}
+		s.mu.Lock()
+		s.open[c.Partition] = r
+		s.mu.Unlock()
+		select {
+		case s.results <- r:
+		case <-ctx.Done():
+			return
+		}
+		frames = m.AppendFrame(frames)
+		if len(s.idle) == 0 || len(s.slots) == cap(s.slots) || len(s.results) == cap(s.results) { // the next turn may block
+			s.write(frames)
+			frames = frames[:0]
+		}
+	}
+}
+
+func (s *fetchStream) write(frames []byte) {
+	s.link.asks()
+	if _, err := s.link.nc.Write(frames); err != nil {
+		s.link.leave(err)
+	}
+}
+
+// keepAlive watches a broker that owes responses, and pings one that gets no requests because the application is not reading.
+func (s *fetchStream) keepAlive() {
+	switch {
+	case len(s.results) > 0:
+		s.client.owes(s.link)
+	case s.link.quiet() >= s.client.cfg.keepalive:
+		s.write(protocol.AppendPing(nil))
+	}
+}
+
+// receive handles one frame.
+func (s *fetchStream) receive() error {
+	op, payload, err := s.link.next()
+	if err != nil {
+		return err
+	}
+	if op == protocol.OpRecords {
+		return s.onRecords(payload)
+	}
+	result, answered, err := answerTo(protocol.OpFetch, op, payload)
+	if err != nil || !answered {
+		return err
+	}
+	return s.onResult(result)
+}
+
+func (s *fetchStream) onRecords(payload []byte) error {
+	var m protocol.Records
+	if err := m.Decode(bytes.Clone(payload)); err != nil {
+		return err
+	}
+	first, next, err := batch.Span(m.Records)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.open[m.Partition]
+	if r == nil {
+		return errUnrequested
+	}
+	if first > r.cursor.next { // skip messages only on the word of a verified record
+		var check batch.Scanner
+		if check.Reset(m.Records); !check.Next() {
+			return check.Err()
+		}
+	}
+	delete(s.open, m.Partition)
+	s.advance(r.cursor, m.Records, first, next)
+	return nil
+}
+
+func (s *fetchStream) onResult(payload []byte) error {
+	result, err := s.decodeResult(payload)
+	if err != nil {
+		return err
+	}
+	if len(s.results) == 0 {
+		return errUnrequested
+	}
+	r := <-s.results
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.open[r.cursor.Partition] == r { // it had no records
+		delete(s.open, r.cursor.Partition)
+		s.advance(r.cursor, nil, result.Start, result.Start)
+	}
+	return nil
+}
