@@ -39,12 +39,16 @@ type consumer struct {
 type sentAck struct {
 	op   protocol.Op
 	part uint16
-	seq  uint64
+	seqs []uint64
 }
 
 // subscribe joins a group on a connection of its own; with a member it comes back as that one, if the broker still knows it.
 func subscribe(addr string, topic uint16, group string, flags uint16, member uint64) (*harness.Conn, protocol.SubResult, error) {
-	conn, err := harness.Dial(addr, "")
+	dial := harness.Dial
+	if flags&protocol.SubFlagBatches != 0 {
+		dial = harness.DialV2
+	}
+	conn, err := dial(addr, "")
 	if err != nil {
 		return nil, protocol.SubResult{}, err
 	}
@@ -66,8 +70,12 @@ func subscribe(addr string, topic uint16, group string, flags uint16, member uin
 }
 
 // newConsumer subscribes with STREAM, as the member that it was in the round before.
-func newConsumer(m *model, addr string, topic uint16, rng *rand.Rand, member uint64) (*consumer, error) {
-	conn, sub, err := subscribe(addr, topic, groupName, protocol.SubFlagStream, member)
+func newConsumer(m *model, addr string, topic uint16, rng *rand.Rand, member uint64, batches bool) (*consumer, error) {
+	flags := protocol.SubFlagStream
+	if batches {
+		flags |= protocol.SubFlagBatches
+	}
+	conn, sub, err := subscribe(addr, topic, groupName, flags, member)
 	if err != nil {
 		return nil, err
 	}
@@ -113,8 +121,14 @@ func (c *consumer) frame(f *harness.Frame) error {
 		c.m.delivered(&msg)
 		c.used++
 		c.usedBytes += len(msg.Key) + len(msg.Value)
-		c.answer(&msg)
+		if c.handle(&msg) {
+			c.sent = append(c.sent, sentAck{protocol.OpAck, msg.Partition, []uint64{msg.Sequence}})
+			ack := ackOf(&msg)
+			c.out = ack.AppendFrame(c.out)
+		}
 		return nil
+	case protocol.OpMsgBatch:
+		return c.batch(f.Payload)
 	case protocol.OpOK:
 		var ok protocol.OKFrame
 		if err := ok.Decode(f.Payload); err != nil {
@@ -133,27 +147,26 @@ func (c *consumer) frame(f *harness.Frame) error {
 	}
 }
 
-// answer acknowledges a message, or refuses it, or leaves it.
-func (c *consumer) answer(msg *protocol.Msg) {
+// handle leaves a message, refuses it, or reports that the caller has to acknowledge it.
+func (c *consumer) handle(msg *protocol.Msg) (ack bool) {
 	switch {
 	case c.rng.IntN(leaveOneIn) == 0:
 	case msg.Attempt == 1 && c.rng.IntN(nackOneIn) == 0:
 		c.m.nackSent(msg.Partition, msg.Sequence)
-		c.sent = append(c.sent, sentAck{protocol.OpNack, msg.Partition, msg.Sequence})
+		c.sent = append(c.sent, sentAck{protocol.OpNack, msg.Partition, []uint64{msg.Sequence}})
 		nack := protocol.Nack{SubscriptionID: msg.SubscriptionID, TopicID: msg.TopicID, Partition: msg.Partition, Sequence: msg.Sequence,
 			DeliveryID: msg.DeliveryID, OwnershipEpoch: msg.OwnershipEpoch, Reason: protocol.NackRetryNow}
 		c.out = nack.AppendFrame(c.out)
 	default:
 		c.m.ackSent(msg.Partition, msg.Sequence)
-		c.sent = append(c.sent, sentAck{protocol.OpAck, msg.Partition, msg.Sequence})
-		ack := ackOf(msg)
-		c.out = ack.AppendFrame(c.out)
+		return true
 	}
+	return false
 }
 
 // answered takes the answer to the oldest ACK or NACK.
 func (c *consumer) answered(op protocol.Op) error {
-	if op != protocol.OpAck && op != protocol.OpNack {
+	if op != protocol.OpAck && op != protocol.OpAckRanges && op != protocol.OpNack {
 		return nil // CREDIT, CONTROL_ACK
 	}
 	if len(c.sent) == 0 || c.sent[0].op != op {
@@ -161,10 +174,12 @@ func (c *consumer) answered(op protocol.Op) error {
 	}
 	s := c.sent[0]
 	c.sent = c.sent[1:]
-	if op == protocol.OpAck {
-		c.m.ackAnswered(s.part, s.seq)
-	} else {
-		c.m.nackAnswered(s.part, s.seq)
+	for _, seq := range s.seqs {
+		if op == protocol.OpNack {
+			c.m.nackAnswered(s.part, seq)
+		} else {
+			c.m.ackAnswered(s.part, seq)
+		}
 	}
 	return nil
 }

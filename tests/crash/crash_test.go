@@ -63,7 +63,7 @@ func newTarget(t *testing.T, config map[string]any) *DaemonTarget {
 	return target
 }
 
-// The tests here kill ten brokers in all, once for each thing that a kill may meet; make soak kills as many as there is time for.
+// The tests here kill only a few brokers, once for each thing that a kill may meet; make soak kills as many as there is time for.
 
 // io_backend auto is io_uring where it was built in and the kernel has it.
 func TestCrash_NothingAcknowledgedIsLost(t *testing.T) {
@@ -86,6 +86,15 @@ func TestCrash_NothingAcknowledgedIsLost(t *testing.T) {
 				t.Fatal(err)
 			}
 		})
+	}
+}
+
+func TestCrash_BatchesAndSingleMessagesOnSeveralShards(t *testing.T) {
+	t.Parallel()
+	s := DefaultScenario(seedOf(t, 7))
+	s.Batches, s.Rounds, s.Logf = true, 4, t.Logf
+	if err := s.Run(t.Context(), newTarget(t, map[string]any{"shards": 3})); err != nil {
+		t.Fatal(err)
 	}
 }
 

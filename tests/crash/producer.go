@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,11 +31,30 @@ type producer struct {
 	conn  *harness.Conn
 	// patience bounds how long the producer keeps trying when the broker refuses it for the moment.
 	patience time.Duration
+	// batchSize, unless 0, is the number of messages in each PUB_BATCH. It never changes, so a resend has the same boundaries, and the broker
+	// would refuse it as an overlap if a crash had left part of the batch.
+	batchSize int
 }
 
 func (p *producer) plain() bool { return p.id&plainBit != 0 }
 
+// perPublish returns the number of messages in one frame.
+func (p *producer) perPublish() int { return max(p.batchSize, 1) }
+
+// next notes the messages of a new publish and returns the first.
+func (p *producer) next(part uint16) origin {
+	first := p.m.send(p.id, part)
+	for range p.perPublish() - 1 {
+		p.m.send(p.id, part)
+	}
+	return first
+}
+
+// frame appends the publish that begins with message o.
 func (p *producer) frame(dst []byte, part uint16, o origin) []byte {
+	if p.batchSize > 0 {
+		return p.batchFrame(dst, part, o)
+	}
 	key, value := p.m.content(part, o)
 	id, seq := o.wire()
 	pub := protocol.Pub{TopicID: p.topic, Partition: part, ProducerID: id, ProducerSeq: seq, Key: key, Value: value}
@@ -63,7 +83,11 @@ func (p *producer) answer(s sent) error {
 	if err := errors.Join(ok.Decode(f.Payload), res.Decode(ok.Result)); err != nil {
 		return err
 	}
-	p.m.acknowledged(s.part, s.o, &res)
+	for range p.perPublish() {
+		p.m.acknowledged(s.part, s.o, &res)
+		s.o.n++
+		res.Sequence++
+	}
 	return nil
 }
 
@@ -76,8 +100,8 @@ func (p *producer) resume() error {
 	for {
 		var list []sent
 		for _, part := range p.rng.Perm(p.parts) {
-			for _, o := range p.m.unanswered(p.id, uint16(part), answeredAgain) {
-				list = append(list, sent{uint16(part), o})
+			for messages := range slices.Chunk(p.m.unanswered(p.id, uint16(part), answeredAgain*p.perPublish()), p.perPublish()) {
+				list = append(list, sent{uint16(part), messages[0]})
 			}
 		}
 		refused, err := p.exchange(list)
@@ -131,7 +155,7 @@ func passing(err error) bool {
 // mark publishes one more message to every partition and waits for the answers: the log reaches at least that far.
 func (p *producer) mark() error {
 	for part := range p.parts {
-		p.m.send(p.id, uint16(part))
+		p.next(uint16(part))
 	}
 	return p.resume()
 }
@@ -168,7 +192,7 @@ func (p *producer) stream(stop <-chan struct{}) (refused, err error) {
 			var batch []sent
 			for range n {
 				part := uint16(p.rng.IntN(p.parts))
-				s := sent{part, p.m.send(p.id, part)}
+				s := sent{part, p.next(part)}
 				frames = p.frame(frames, part, s.o)
 				batch = append(batch, s)
 			}

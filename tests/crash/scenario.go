@@ -32,6 +32,8 @@ type Scenario struct {
 	Partitions int
 	// Producers with an identity; one plain one joins them.
 	Producers int
+	// Batches makes every other producer publish batches, and the consumer speak protocol version 2 in every other round.
+	Batches bool
 	// LoadMin and LoadMax bound the time from the start of the load until the kill.
 	LoadMin, LoadMax time.Duration
 	// FullCheckEvery is the number of rounds after which the whole log is read; it is in the last round in any case.
@@ -92,7 +94,7 @@ func (s *Scenario) round(ctx context.Context, t Target, m *model, rng *rand.Rand
 	if err != nil {
 		return err
 	}
-	c, err := newConsumer(m, addr, topic, rand.New(rand.NewPCG(s.Seed, uint64(round)<<8|1)), s.member)
+	c, err := newConsumer(m, addr, topic, rand.New(rand.NewPCG(s.Seed, uint64(round)<<8|1)), s.member, s.Batches && round%2 == 0)
 	if err != nil {
 		return err
 	}
@@ -177,11 +179,15 @@ func (s *Scenario) connect(m *model, addr string, topic uint16, round int) ([]*p
 		if i == s.Producers {
 			id = plainBit | uint64(round)
 		}
-		conn, err := harness.Dial(addr, "")
+		dial, batchSize := harness.Dial, 0
+		if s.Batches && i%2 == 0 {
+			dial, batchSize = harness.DialV2, 3+4*i
+		}
+		conn, err := dial(addr, "")
 		if err != nil {
 			return list, err
 		}
-		list = append(list, &producer{m: m, id: id, topic: topic, parts: s.Partitions, conn: conn, patience: s.patience,
+		list = append(list, &producer{m: m, id: id, topic: topic, parts: s.Partitions, conn: conn, patience: s.patience, batchSize: batchSize,
 			rng: rand.New(rand.NewPCG(s.Seed, uint64(round)<<8|uint64(i)+2))})
 	}
 	return list, nil

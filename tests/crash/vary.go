@@ -6,7 +6,7 @@ import (
 )
 
 // Varied returns a scenario and broker settings that differ from seed to seed: many or few partitions, short or long
-// lives, small segments, small journals, both disk backends.
+// lives, small segments, small journals, both disk backends, one or more shards, with or without batches.
 func Varied(seed uint64) (Scenario, map[string]any) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := DefaultScenario(seed)
@@ -19,7 +19,9 @@ func Varied(seed uint64) (Scenario, map[string]any) {
 		"journal_max_files":         pick(rng, 2, 3, 4, 8),
 		"segment_max_bytes":         pick(rng, 64<<10, 256<<10, 1<<20, 64<<20),
 		"metadata_snapshot_records": pick(rng, 1, 16, 8192),
+		"shards":                    pick(rng, 1, 2, 4),
 	}
+	s.Batches = pick(rng, false, true, true)
 	return s, config
 }
 
