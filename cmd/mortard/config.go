@@ -66,9 +66,11 @@ type Config struct {
 	EventLoops int
 	Sendfile   bool
 	// CPULatencyUs is how long an idle processor may take to wake while the broker is busy; -1: as the system has it.
-	CPULatencyUs     int64
-	JournalFileBytes int64
-	JournalMaxFiles  int
+	CPULatencyUs      int64
+	JournalFileBytes  int64
+	JournalMaxFiles   int
+	JournalQueueDepth int
+	PinShards         bool
 	// ScrubBytesPerSecond is how fast each shard reads its full segments in the background; 0: not at all.
 	ScrubBytesPerSecond int64
 	MemoryBytes         int64
@@ -123,6 +125,7 @@ func Default() Config {
 		CPULatencyUs:            systemLatency,
 		JournalFileBytes:        e.JournalFileBytes,
 		JournalMaxFiles:         e.JournalMaxFiles,
+		JournalQueueDepth:       max(e.JournalQueueDepth, 1),
 		ScrubBytesPerSecond:     e.ScrubBytes,
 		MemoryBytes:             e.MemoryBytes,
 	}
@@ -210,6 +213,8 @@ func (c *Config) engineOptions(log *slog.Logger) engine.Options {
 	o.SegmentMaxBytes = c.SegmentMaxBytes
 	o.JournalFileBytes = c.JournalFileBytes
 	o.JournalMaxFiles = c.JournalMaxFiles
+	o.JournalQueueDepth = c.JournalQueueDepth
+	o.PinShards = c.PinShards
 	o.ScrubBytes = c.ScrubBytesPerSecond
 	o.MemoryBytes = c.MemoryBytes
 	o.TailBytes = cmp.Or(c.TailBytes, thisHost.tailBytes(c))

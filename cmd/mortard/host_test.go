@@ -1,7 +1,9 @@
 package main
 
 import (
+	"io"
 	"math"
+	"strings"
 	"testing"
 	"testing/fstest"
 )
@@ -45,5 +47,15 @@ func TestMemoryLimit_IsTheLowestOfTheCgroups(t *testing.T) {
 		if got := memoryLimit(root); got != want {
 			t.Errorf("%q: got %d, want %d", own, got, want)
 		}
+	}
+}
+
+func TestHost_SettingsOverrideTheDefaults(t *testing.T) {
+	inv, err := parse(strings.Fields("--tail-bytes 5MiB --journal-queue-depth 2 --pin-shards"), nil, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if o := inv.config.engineOptions(nil); o.TailBytes != 5<<20 || o.JournalQueueDepth != 2 || !o.PinShards {
+		t.Errorf("%+v", o)
 	}
 }
