@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"strconv"
 	"testing"
 	"time"
 
@@ -57,7 +58,10 @@ func cutEveryTransport(t *testing.T, seed uint64, count int) {
 				writer = dial(t, d.ClientAddr, append(direct, quick, client.WithDialer(wire.dial))...)
 			}
 			wire.armed.Store(true) // not earlier: Dial makes only one attempt
-			deduplicated := publishAll(t, writer, records)
+			deduplicated := 0
+			for i, compression := range []client.Compression{client.CompressionNone, client.CompressionNone, client.CompressionSnappy, client.CompressionZstd} {
+				deduplicated += publishAll(t, writer, records[i*count/4:(i+1)*count/4], compression)
+			}
 			t.Logf("%d cuts, %d resends deduplicated", wire.cuts.Load(), deduplicated)
 			if deduplicated == 0 {
 				t.Error("no stored message was resent, so deduplication was not tested")
@@ -91,20 +95,25 @@ func randomRecords(seed uint64, count int) []client.Record {
 			limit = 200 << 10
 		}
 		value := make([]byte, rnd.IntN(limit))
-		for j := range value {
+		for j := range len(value) * 3 / 4 { // the rest compresses
 			value[j] = byte(rnd.Uint32())
 		}
 		records[i] = client.Record{Key: fmt.Append(nil, i), Value: value}
+		if i < count/4 {
+			records[i].Redriven = i%2 == 0 // a batch has one set of flags, so these travel as single PUBs
+		} else {
+			records[i].Properties.ID = strconv.Itoa(i)
+		}
 	}
 	return records
 }
 
 // publishAll pipelines the records to topic t and returns how many the broker recognized as resends.
-func publishAll(t *testing.T, c *client.Client, records []client.Record) (deduplicated int) {
+func publishAll(t *testing.T, c *client.Client, records []client.Record, compression client.Compression) (deduplicated int) {
 	t.Helper()
 	ctx := testContext(t)
 	// The window is smaller than what most connections carry, so responses arrive between cuts.
-	p, err := c.NewProducer(ctx, "t", client.ProducerOptions{MaxBufferedBytes: 128 << 10})
+	p, err := c.NewProducer(ctx, "t", client.ProducerOptions{MaxBufferedBytes: 128 << 10, Compression: compression})
 	check(t, err)
 	futures := make([]*client.Future, len(records))
 	for i, r := range records {
@@ -133,7 +142,7 @@ func requireStored(t *testing.T, c *client.Client, records []client.Record) {
 	for i, want := range records {
 		select {
 		case m := <-k.Messages():
-			if !bytes.Equal(m.Key, want.Key) || !bytes.Equal(m.Value, want.Value) {
+			if !bytes.Equal(m.Key, want.Key) || !bytes.Equal(m.Value, want.Value) || m.Properties().ID != want.Properties.ID {
 				wrong = append(wrong, i)
 			}
 			check(t, m.Ack())
