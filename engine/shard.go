@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -184,6 +185,12 @@ func (s *shard) run(ready chan<- error) {
 	defer close(s.done)
 	s.driving.Lock()
 	defer s.driving.Unlock()
+	if s.eng.opts.PinShards {
+		if err := ring.PinThread(s.id); err != nil {
+			ready <- fmt.Errorf("shard %d: %w; turn pin_shards off", s.id, err)
+			return
+		}
+	}
 	err := s.begin()
 	ready <- err
 	if err != nil {
