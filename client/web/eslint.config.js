@@ -4,6 +4,7 @@ import globals from "globals";
 import ts from "typescript-eslint";
 
 export default defineConfig(
+  { ignores: ["mortarmq.js"] },
   js.configs.recommended,
   { languageOptions: { globals: globals.browser } },
   { files: ["**/*.ts", "**/*.mts"], extends: [ts.configs.strict] },

@@ -6,6 +6,13 @@ export interface ConnectOptions {
   token?: Data | undefined;
   /** A class that implements the standard WebSocket API. The default is the global one. */
   WebSocket?: (new (url: string, protocol: string) => object) | undefined;
+  /**
+   * Reconnect automatically after the first connection has succeeded. Subscriptions rejoin their groups. Each publish gets an explicit
+   * partition and a producer sequence, so the broker stores a resend once. At most 32,768 publishes or 64 MiB may be pending per topic.
+   */
+  reconnect?: boolean | undefined;
+  /** With `reconnect`, the milliseconds for which a call is retried. The default is 120,000. */
+  retryTimeout?: number | undefined;
 }
 
 /**
@@ -14,21 +21,29 @@ export interface ConnectOptions {
  */
 export function connect(urls: string | URL | ReadonlyArray<string | URL>, options?: ConnectOptions): Promise<Connection>;
 
-/** One connection to a broker. It does not reconnect. */
+/** A connection to a broker. */
 export interface Connection {
-  /** Resolves with the cause when the connection ends, which includes a change of leader. It never rejects. */
+  /**
+   * Resolves with the cause when the connection ends, which includes a change of leader. With `reconnect`, it ends only on `close`, a refused
+   * token or a subscription that cannot rejoin, such as one whose group was deleted. It never rejects.
+   */
   readonly closed: Promise<BrokerError | ConnectionError>;
   /** Called when the broker cannot deliver a subscription's next message. The default logs to the console. */
   onerror: (error: BrokerError) => void;
+  /** With `reconnect`, called when the connection is lost. */
+  ondisconnect?: ((cause: BrokerError | ConnectionError) => void) | undefined;
+  /** With `reconnect`, called when there is a connection again. */
+  onreconnect?: (() => void) | undefined;
   /** Looks up an existing topic. */
   topic(name: string): Promise<Topic>;
   /** Creates a topic unless it exists. Without `partitions` it uses the existing count or the broker's default. */
   create(name: string, partitions?: number): Promise<Topic>;
   /**
    * Resolves when the broker has stored the message. After a ConnectionError, or a BrokerError from 0x6001 to 0x6006, the message may or
-   * may not be stored. A value has at most 16,776,192 bytes.
+   * may not be stored. Value and headers have at most 16,776,192 bytes. A null value, headers, tag, id and time need feature level 2;
+   * otherwise the publish fails with 0x2007.
    */
-  publish(topic: string, value: Data, options?: PublishOptions): Promise<{ sequence: bigint }>;
+  publish(topic: string, value: Data | null, options?: PublishOptions): Promise<{ sequence: bigint }>;
   /**
    * Joins a consumer group. The handler gets one message at a time per partition. The message is acknowledged when the handler returns
    * or its promise resolves, and retried when it throws or rejects.
@@ -46,14 +61,22 @@ export interface Topic {
 export interface PublishOptions {
   /** Messages with the same key go to the same partition. At most 255 bytes. */
   key?: Data | undefined;
-  /** The partition, counted from 0. By default the broker chooses. */
+  /** The partition, counted from 0. By default the key decides, and messages without one are spread. */
   partition?: number | undefined;
   /** Milliseconds until the message is delivered, at most 40 days. */
   delay?: number | undefined;
+  /** At most 1,024 headers and 64 KiB. A list of pairs keeps its order and may repeat a name. */
+  headers?: Readonly<Record<string, Data | null>> | Iterable<readonly [string, Data | null]> | undefined;
+  /** A category, at most 255 bytes. */
+  tag?: string | undefined;
+  /** The application's id for the message, at most 255 bytes. The broker does not deduplicate by it. */
+  id?: string | undefined;
+  /** When the event happened. Retention and delays use the broker's time instead. */
+  time?: Date | undefined;
 }
 
 export interface SubscribeOptions {
-  /** How many messages may be in transit or in handlers: 1 to 65,535, by default 64. */
+  /** How many messages may be in transit or in handlers: 1 to 65,535, by default 64. From 256 on, one batch may exceed it. */
   credit?: number | undefined;
   /** A new group starts with the next message instead of the oldest. */
   latest?: boolean | undefined;
@@ -81,6 +104,20 @@ export interface Message {
   key: string;
   keyBytes: Uint8Array;
   value: Uint8Array;
+  /** These tell a null key or value from an empty one. */
+  nullKey: boolean;
+  nullValue: boolean;
+  /** In the producer's order. */
+  headers: [name: string, value: Uint8Array | null][];
+  /** Empty if the message has none. */
+  tag: string;
+  id: string;
+  /** The producer's time, if it sent one. */
+  time: Date | undefined;
+  /** The broker's time. A broker of the first release does not send it. */
+  storedAt: Date | undefined;
+  /** Returns the last header of that name decoded as UTF-8, or undefined if there is none. */
+  header(name: string): string | null | undefined;
   /** Returns the value decoded as UTF-8. */
   text(): string;
   /** Returns the value parsed as JSON. */

@@ -1,61 +1,70 @@
-// MortarMQ for browsers, and for Node.js 22 and newer: its client protocol over a WebSocket (listen_ws of the broker). No dependencies.
-//
-//   import { connect } from "mortarmq";                                 // or from "./mortarmq.js"; the types are in mortarmq.d.ts
-//   const mq = await connect("ws://localhost:7191", { token: "..." });
-//   await mq.publish("orders", "an order", { key: "customer-7" });      // stored durably once this returns
-//   const sub = await mq.subscribe("orders", "billing", async (m) => console.log(m.key, m.text()));
-//   await mq.closed;                                                    // connect again, and subscribe with { rejoin: sub }: the group goes on
-//
-// A cluster's nodes are given as a list of URLs. There is no reconnecting: mq.closed settles when the connection has ended, also when another node
-// leads by now. A publish that fails with a ConnectionError, or a BrokerError from 0x6001 to 0x6006, may be stored or not.
-//
-// Frames and their fields are those of package protocol (protocol/doc.go). 64-bit numbers are BigInts.
+// The MortarMQ client. Code generated from src/ by npm run build. DO NOT EDIT.
 
-const Op = { CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15 };
-const ANY_PARTITION = 0xffff;
-const LOOKUP = 2; // flag of DECLARE: create nothing
-const NO_TOPIC = "$none"; // no topic can have that name, and only a leader with a majority knows that there is none
-const DELAY = 8; // flag of PUB: a delay follows
-const STREAM = 1; // flag of SUB: messages come without being asked for
-const REJOIN = 8; // flag of SUB: it is for a member that has lost its connection
-const REVOKE = 1; // kind of NOTICE
-const BEAT = 3000; // ms after which a member says again that it is there
-const GIVE_UP = 4000; // ms that a partition's messages may take to finish when it moves to another member; the broker waits for 5 s
-const FIND = 10000; // ms for finding a cluster's leader, and for a node to answer that is the only one
-const SILENCE = 30000; // ms without a word from the broker, which owes one, after which the connection is given up
-const RETRY = 200; // ms until what the broker had no room for is sent again
-const PROGRESS = 1; // flag of ACK: the message is being worked on
-const MAX_KEY = 255;
-const MAX_VALUE = 16 * 1024 * 1024 - 1024;
-const MAX_DELAY = 40 * 24 * 3600 * 1000;
-const CREDIT_BYTES = 64 * 1024 * 1024; // the most that a broker grants
-const UNKNOWN_TOPIC = 0x0008;
-const UNKNOWN_MEMBER = 0x0026;
-const UNKNOWN_GROUP = 0x2005;
-const AUTH_FAILED = 0x0006;
-const BUSY = new Set([0x0027, 0x0031, 0x2003, 0x2006, 0x4001, 0x4002, 0x4003, 0x4004, 0x6001, 0x6002, 0x6003, 0x6006]); // it passes
-
-const encoder = new TextEncoder();
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // which means that it is kept
-
-/** BrokerError is a refusal; code is one of the protocol's error codes, such as 0x0008 for an unknown topic. */
-export class BrokerError extends Error {
+// src/wire.js
+var Op = {
+  CONNECT: 1,
+  DECLARE: 2,
+  PUB: 3,
+  SUB: 4,
+  ACK: 5,
+  NACK: 6,
+  PING: 7,
+  ERR: 8,
+  OK: 9,
+  MSG: 10,
+  HEARTBEAT: 12,
+  NOTICE: 13,
+  CONTROL_ACK: 14,
+  CREDIT: 15,
+  PUB_BATCH: 16,
+  MSG_BATCH: 17
+};
+var DELIVERS_BATCHES = 2;
+var ANY_PARTITION = 65535;
+var LOOKUP = 2;
+var NO_TOPIC = "$none";
+var DELAY = 8;
+var STREAM = 1;
+var REJOIN = 8;
+var PLAIN_BATCHES = 32 | 64;
+var REVOKE = 1;
+var PROGRESS = 1;
+var MAX_KEY = 255;
+var MAX_VALUE = 16 * 1024 * 1024 - 1024;
+var MAX_DELAY = 40 * 24 * 3600 * 1e3;
+var CREDIT_BYTES = 64 * 1024 * 1024;
+var UNKNOWN_TOPIC = 8;
+var UNKNOWN_MEMBER = 38;
+var UNKNOWN_GROUP = 8197;
+var AUTH_FAILED = 6;
+var UNSUPPORTED_VERSION = 4;
+var SEQ_GAP = 16;
+var FEATURE_NOT_ENABLED = 8199;
+var NOT_LEADER = 24581;
+var BUSY = /* @__PURE__ */ new Set([39, 49, 8195, 8198, 16385, 16386, 16387, 16388, 24577, 24578, 24579, 24582]);
+var encoder = new TextEncoder();
+var decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+var BrokerError = class extends Error {
+  /**
+   * @param {number} code
+   * @param {string} message
+   */
   constructor(code, message) {
     super(`${message || "refused"} (0x${code.toString(16).padStart(4, "0")})`);
     this.name = "BrokerError";
     this.code = code;
   }
-}
-
-/** ConnectionError says that the connection has ended before there was an answer. */
-export class ConnectionError extends Error {
+};
+var ConnectionError = class extends Error {
+  /** @param {string} message */
   constructor(message) {
     super(message);
     this.name = "ConnectionError";
   }
+};
+function codeOf(err) {
+  return err instanceof BrokerError ? err.code : 0;
 }
-
-// bytes returns a copy of a string's or a buffer's content, of at most so many bytes.
 function bytes(what, v, most) {
   let b;
   if (typeof v === "string") b = encoder.encode(v);
@@ -65,66 +74,318 @@ function bytes(what, v, most) {
   if (b.length > most) throw new RangeError(`the ${what} has ${b.length} bytes: the limit is ${most}`);
   return b;
 }
-
-// within returns a whole number that is in its range.
 function within(what, v, least, most) {
   if (!(Number.isInteger(v) && v >= least && v <= most)) throw new RangeError(`the ${what} is ${v}: use an integer from ${least} to ${most}`);
   return v;
 }
-
-// frame builds a frame of fields: [size in bytes, number] or bytes that go in as they are.
 function frame(op, ...fields) {
-  const length = fields.reduce((n, f) => n + (f instanceof Uint8Array ? f.length : f[0]), 1);
-  const out = new Uint8Array(4 + length);
+  const out = pack([[4, 0], [1, op], ...fields]);
+  new DataView(out.buffer).setUint32(0, out.length - 4);
+  return out;
+}
+function pack(fields) {
+  const out = new Uint8Array(fields.reduce((n, f) => n + (f instanceof Uint8Array ? f.length : f[0]), 0));
   const view = new DataView(out.buffer);
-  view.setUint32(0, length);
-  view.setUint8(4, op);
-  let at = 5;
+  let at = 0;
   for (const f of fields) {
     if (f instanceof Uint8Array) out.set(f, at);
-    else if (f[0] === 1) view.setUint8(at, f[1]);
-    else if (f[0] === 2) view.setUint16(at, f[1]);
-    else if (f[0] === 4) view.setUint32(at, f[1]);
+    else if (f[0] === 1) view.setUint8(at, Number(f[1]));
+    else if (f[0] === 2) view.setUint16(at, Number(f[1]));
+    else if (f[0] === 4) view.setUint32(at, Number(f[1]));
     else view.setBigUint64(at, BigInt(f[1]));
     at += f instanceof Uint8Array ? f.length : f[0];
   }
   return out;
 }
-
-// Reader takes a payload apart.
-class Reader {
+var Reader = class {
+  /** @param {Uint8Array} b */
   constructor(b) {
     this.b = b;
     this.view = new DataView(b.buffer, b.byteOffset, b.length);
     this.at = 0;
   }
-  u8() { return this.view.getUint8((this.at += 1) - 1); }
-  u16() { return this.view.getUint16((this.at += 2) - 2); }
-  u32() { return this.view.getUint32((this.at += 4) - 4); }
-  u64() { return this.view.getBigUint64((this.at += 8) - 8); }
-  take(n) { return this.b.subarray(this.at, (this.at += n)); }
+  u8() {
+    return this.view.getUint8((this.at += 1) - 1);
+  }
+  u16() {
+    return this.view.getUint16((this.at += 2) - 2);
+  }
+  u32() {
+    return this.view.getUint32((this.at += 4) - 4);
+  }
+  u64() {
+    return this.view.getBigUint64((this.at += 8) - 8);
+  }
+  i64() {
+    return this.view.getBigInt64((this.at += 8) - 8);
+  }
+  get left() {
+    return this.b.length - this.at;
+  }
+  /** @param {number} n */
+  take(n) {
+    if (!(n >= 0 && n <= this.left)) throw new RangeError(`a field has length ${n}, but ${this.left} bytes remain`);
+    return this.b.subarray(this.at, this.at += n);
+  }
+};
+
+// src/batch.js
+var TAG_HEADER = "mortarmq-tag";
+var ID_HEADER = "mortarmq-id";
+var VERSION = 1;
+var CRC_OFFSET = 34;
+var MAX_HEADERS = 1024;
+var MAX_HEADER_BYTES = 64 * 1024;
+var crcTable = Int32Array.from({ length: 256 }, (_, n) => {
+  for (let bit = 0; bit < 8; bit++) n = n & 1 ? 2197175160 ^ n >>> 1 : n >>> 1;
+  return n;
+});
+function crc32c(...parts) {
+  let crc = -1;
+  for (const b of parts) {
+    for (let i = 0; i < b.length; i++) crc = crcTable[(crc ^ b[i]) & 255] ^ crc >>> 8;
+  }
+  return ~crc >>> 0;
+}
+function checksum(batch) {
+  return crc32c(batch.subarray(0, CRC_OFFSET), batch.subarray(CRC_OFFSET + 4));
+}
+function varint(n) {
+  const out = [];
+  for (n = (n << 1 ^ n >> 31) >>> 0; n >= 128; n >>>= 7) out.push(n | 128);
+  return Uint8Array.of(...out, n);
+}
+function readVarint(r) {
+  let b = r.u8(), n = (b & 127) >> 1;
+  const negative = b & 1;
+  for (let scale = 64; b >= 128; scale *= 128) n += ((b = r.u8()) & 127) * scale;
+  return negative ? -n - 1 : n;
+}
+function nullable(b) {
+  return b ? [varint(b.length), b] : [varint(-1)];
+}
+function readNullable(r) {
+  const length = readVarint(r);
+  return length === -1 ? null : r.take(length);
+}
+function text(what, v, limit) {
+  if (typeof v !== "string") throw new TypeError(`the ${what} must be a string`);
+  return bytes(what, v, limit);
+}
+function listHeaders(headers) {
+  const shape = "the headers must be an object or a list of [name, value] pairs";
+  if (typeof headers !== "object" || headers === null) throw new TypeError(shape);
+  return Array.from(Symbol.iterator in headers ? headers : Object.entries(headers), (pair) => {
+    if (!Array.isArray(pair) || pair.length !== 2) throw new TypeError(shape);
+    const [name, value] = pair;
+    if (name === TAG_HEADER || name === ID_HEADER) throw new RangeError(`the header name ${name} is reserved: use the tag or id option`);
+    return [name, value === null ? null : bytes(`header ${JSON.stringify(name)}`, value, MAX_HEADER_BYTES)];
+  });
+}
+function encodeBatch(key, value, { headers = [], tag = "", id = "", time }) {
+  const [list, tagBytes, idBytes] = [listHeaders(headers), text("tag", tag, 255), text("id", id, 255)];
+  if (id) list.unshift([ID_HEADER, idBytes]);
+  if (tag) list.unshift([TAG_HEADER, tagBytes]);
+  if (list.length === 0 && time === void 0 && value) return void 0;
+  if (time !== void 0 && !(time instanceof Date && time.getTime() > 0)) throw new TypeError("the time must be a Date after the Unix epoch");
+  within("number of headers", list.length, 0, MAX_HEADERS);
+  const encoded = pack([varint(list.length), ...list.flatMap(([name, v]) => [...nullable(text("header name", name, MAX_HEADER_BYTES)), ...nullable(v)])]);
+  within("size of the headers in bytes", encoded.length, 0, MAX_HEADER_BYTES);
+  within("size of value and headers in bytes", (value?.length ?? 0) + (list.length > 0 ? encoded.length : 0) + tagBytes.length, 0, MAX_VALUE);
+  const message = pack([new Uint8Array(3), ...nullable(key), ...nullable(value), encoded]);
+  const length = varint(message.length);
+  const tags = pack(tag ? [[1, 1], [1, tagBytes.length], tagBytes] : []);
+  const ms = time?.getTime() ?? 0;
+  const batch = pack([
+    [1, VERSION],
+    [1, 0],
+    [4, 1],
+    [4, length.length + message.length],
+    [4, (key?.length ?? 0) + (value?.length ?? 0)],
+    [8, ms],
+    [8, ms],
+    [4, tags.length],
+    [4, 0],
+    tags,
+    length,
+    message
+  ]);
+  new DataView(batch.buffer).setUint32(CRC_OFFSET, checksum(batch));
+  return batch;
+}
+function decodeBatch(batch) {
+  const r = new Reader(batch);
+  const [
+    version,
+    codec,
+    count,
+    /* raw_len, payload_len */
+    ,
+    baseTime,
+    /* max_time */
+    ,
+    tagsLength,
+    crc
+  ] = [r.u8(), r.u8(), r.u32(), r.take(8), Number(r.i64()), r.take(8), r.u32(), r.u32()];
+  if (crc !== checksum(batch)) throw new Error("batch checksum mismatch");
+  if (version !== VERSION || codec !== 0) throw new Error(`batch version ${version} with codec ${codec} is not supported`);
+  r.take(tagsLength);
+  const contents = [];
+  while (contents.length < count) {
+    const start = r.at;
+    const m = new Reader(r.take(readVarint(r)));
+    const [
+      /* attributes */
+      ,
+      delta,
+      /* index */
+      ,
+      key,
+      value
+    ] = [m.u8(), readVarint(m), readVarint(m), readNullable(m), readNullable(m)];
+    const headers = [];
+    for (let n = readVarint(m); n > 0; n--) headers.push([decoder.decode(m.take(readVarint(m))), readNullable(m)]);
+    contents.push({ key, value, headers, time: baseTime + delta, size: r.at - start });
+  }
+  if (r.left > 0) throw new Error(`${r.left} bytes follow the batch's ${count} messages`);
+  return contents;
 }
 
-// Queue gives things back in their order. (An array's shift moves all that are behind.)
-class Queue {
-  constructor() {
-    this.items = [];
-    this.gone = 0;
+// src/incoming.js
+var RECORD_IS_BATCH = 16;
+var Message = class {
+  /**
+   * @param {number} partition
+   * @param {bigint} sequence
+   * @param {number} attempt
+   * @param {Content} content
+   * @param {number} [storedAt]
+   */
+  constructor(partition, sequence, attempt, { key, value, headers = [], time = 0 }, storedAt) {
+    this.partition = partition;
+    this.sequence = sequence;
+    this.attempt = attempt;
+    this.keyBytes = key?.slice() ?? new Uint8Array();
+    this.key = decoder.decode(this.keyBytes);
+    this.value = value?.slice() ?? new Uint8Array();
+    this.nullKey = key === null;
+    this.nullValue = value === null;
+    this.headers = headers.filter(([name]) => name !== TAG_HEADER && name !== ID_HEADER).map(([name, v]) => [name, v && v.slice()]);
+    this.tag = headerText(headers, TAG_HEADER) ?? "";
+    this.id = headerText(headers, ID_HEADER) ?? "";
+    this.time = time > 0 ? new Date(time) : void 0;
+    this.storedAt = storedAt === void 0 ? void 0 : new Date(storedAt);
   }
-  get length() { return this.items.length - this.gone; }
-  get first() { return this.items[this.gone]; }
-  push(item) { this.items.push(item); }
-  shift() {
-    const item = this.items[this.gone];
-    this.items[this.gone++] = undefined;
-    if (this.gone > 1000 && this.gone > this.length) [this.items, this.gone] = [this.items.slice(this.gone), 0];
-    return item;
+  text() {
+    return decoder.decode(this.value);
   }
+  json() {
+    return JSON.parse(this.text());
+  }
+  /** @param {string} name */
+  header(name) {
+    return headerText(this.headers, name);
+  }
+};
+function headerText(headers, name) {
+  const value = headers.filter((h) => h[0] === name).pop()?.[1];
+  return value && decoder.decode(value);
+}
+function single(key, value) {
+  return { key: key.length > 0 ? key : null, value, size: key.length + value.length };
+}
+function readMsg(r) {
+  const [topic, partition, sequence, delivery, attempt, ownership] = [r.u16(), r.u16(), r.u64(), r.u64(), r.u16(), r.u64()];
+  r.take(8 + 8 + 2);
+  const content = single(r.take(r.u16()), r.take(r.u32()));
+  return [{ topic, delivery, ownership, size: content.size, message: new Message(partition, sequence, attempt, content) }];
+}
+function readMsgBatch(r) {
+  const [topic, partition, first, count, firstDelivery, attempt, ownership] = [r.u32(), r.u16(), r.u64(), r.u32(), r.u64(), r.u16(), r.u64()];
+  const deliveries = [];
+  let index = 0n;
+  while (r.left > 0) {
+    const record = new Reader(r.take(r.u32()));
+    if (record.u32() !== crc32c(record.b.subarray(4))) throw new Error(`checksum mismatch at partition ${partition}, sequence ${first + index}`);
+    const [
+      flags,
+      keyLength,
+      valueLength,
+      sequence,
+      /* producer */
+      ,
+      storedAt
+    ] = [record.u16(), record.u16(), record.u32(), record.u64(), record.take(16), Number(record.i64())];
+    if (sequence !== first + index) throw new Error(`partition ${partition} has sequence ${sequence} in place of ${first + index}`);
+    record.take(8);
+    const [key, value] = [record.take(keyLength), record.take(valueLength)];
+    for (const content of flags & RECORD_IS_BATCH ? decodeBatch(value) : [single(key, value)]) {
+      const message = new Message(partition, first + index, attempt, content, storedAt);
+      deliveries.push({ topic, delivery: firstDelivery + index++, ownership, size: content.size, message });
+    }
+  }
+  if (deliveries.length !== count) throw new Error(`the frame announces ${count} messages but holds ${deliveries.length}`);
+  return deliveries;
 }
 
-// every calls f again and again, and returns what ends that. The timers of a page that nobody looks at run once a minute, but not those of its workers.
+// src/outgoing.js
+var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
+var Outgoing = class {
+  /**
+   * @param {Data | null} value
+   * @param {PublishOptions} options
+   */
+  constructor(value, options = {}) {
+    const { key = "", partition = ANY_PARTITION, delay = 0 } = options;
+    this.key = bytes("key", key, MAX_KEY);
+    const v = bytes("value", value === null ? "" : value, MAX_VALUE);
+    this.partition = within("partition", partition, 0, ANY_PARTITION);
+    this.delay = within("delay in ms", Math.ceil(delay), 0, MAX_DELAY);
+    this.batch = encodeBatch(options.key === void 0 ? null : this.key, value === null ? null : v, options);
+    this.op = this.batch ? Op.PUB_BATCH : Op.PUB;
+    this.payload = this.batch ?? v;
+    this.producerId = 0n;
+    this.producerSeq = 0;
+  }
+  /**
+   * Fixes the partition. A key is hashed as by protocol.Route.
+   * @param {Topic} topic
+   */
+  route({ partitions }) {
+    if (this.partition === ANY_PARTITION) {
+      const hash = this.key.reduce((h, b) => Math.imul(h ^ b, 16777619) >>> 0, 2166136261);
+      this.partition = this.key.length > 0 ? hash % partitions : Math.floor(Math.random() * partitions);
+    }
+    return this.partition;
+  }
+  /** @param {Topic} topic */
+  frame(topic) {
+    const common = [[8, this.producerId], [8, this.producerSeq], [2, this.delay > 0 ? DELAY : 0]];
+    const delay = [4, this.delay];
+    if (this.batch) return frame(this.op, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, this.route(topic)], ...common, delay, this.payload);
+    return frame(
+      this.op,
+      [2, topic.id],
+      [2, this.partition],
+      ...common,
+      [2, this.key.length],
+      this.key,
+      [4, this.payload.length],
+      this.payload,
+      ...this.delay > 0 ? [delay] : []
+    );
+  }
+};
+
+// src/timers.js
+var BEAT = 3e3;
+var GIVE_UP = 4e3;
+var FIND = 1e4;
+var SILENCE = 3e4;
+var RETRY = 200;
 function every(ms, f) {
-  let timer, worker, url, ended = false;
+  let worker;
+  let timer = 0, url = "", ended = false;
   const begin = () => {
     if (!ended) timer = setInterval(f, ms);
   };
@@ -132,215 +393,305 @@ function every(ms, f) {
     url = URL.createObjectURL(new Blob([`setInterval(() => postMessage(0), ${ms})`], { type: "text/javascript" }));
     worker = new Worker(url);
     worker.onmessage = f;
-    worker.onerror = begin; // the page's policy has no workers
+    worker.onerror = begin;
   } catch {
-    begin(); // there are none, as in Node.js
+    begin();
   }
   return () => {
     ended = true;
     worker?.terminate();
     clearInterval(timer);
-    if (url) URL.revokeObjectURL(url); // a service worker has neither
+    if (url) URL.revokeObjectURL(url);
   };
 }
-
-// soon waits for a promise, but not for long.
 function soon(promise) {
-  let timer;
-  return Promise.race([promise, new Promise((done) => (timer = setTimeout(done, GIVE_UP)))]).finally(() => clearTimeout(timer));
+  let timer = 0;
+  return Promise.race([promise, new Promise((done) => timer = setTimeout(done, GIVE_UP))]).finally(() => clearTimeout(timer));
+}
+function sleep(ms) {
+  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/**
- * connect opens a connection to the broker, or to the leader of a cluster whose nodes' URLs are in a list, each node once. options: token; WebSocket, the class to use
- * where there is no global one.
- */
-export async function connect(urls, { token = "", WebSocket: Socket = globalThis.WebSocket } = {}) {
-  if (!Socket) throw new TypeError("WebSocket is not available: use Node.js 22 or newer, or pass a class as options.WebSocket");
-  if (typeof urls === "string" || urls instanceof URL) {
-    return Object.assign(await open(urls, token, Socket), { otherLeader: finder([urls], token, Socket, FIND), oneURL: true });
+// src/subscription.js
+var Subscription = class {
+  /**
+   * @param {Connection} connection
+   * @param {string} topic
+   * @param {string} group
+   * @param {(message: Message) => unknown} handler
+   * @param {SubscribeOptions} options
+   */
+  constructor(connection, topic, group, handler, options) {
+    const { credit = 64, latest = false, lease = 3e4 } = options;
+    if (typeof handler !== "function") throw new TypeError("the handler must be a function");
+    this.connection = connection;
+    this.handler = handler;
+    this.credit = within("credit", credit, 1, 65535);
+    this.lease = within("lease in ms", lease, 1e3, 4294967295);
+    this.topic = topic;
+    this.group = bytes("group name", group, MAX_KEY);
+    this.latest = latest;
+    this.reconnects = false;
+    this.leaving = false;
+    this.id = 0;
+    this.member = 0n;
+    this.membership = 0;
+    this.assignment = 0;
+    this.begin = () => {
+    };
+    this.partitions = /* @__PURE__ */ new Map();
+    this.lost = /* @__PURE__ */ new Map();
+    this.open = /* @__PURE__ */ new Set();
+    this.begun = new Promise((resolve) => this.begin = resolve);
   }
-  if (urls.length === 0) throw new RangeError("the list of URLs is empty");
-  const each = Math.max(FIND / urls.length, BEAT); // a node that hangs leaves time for the others
-  let err;
-  for (const until = performance.now() + FIND; performance.now() < until; await new Promise((r) => setTimeout(r, 200))) {
-    for (const url of urls) {
-      try {
-        const c = await open(url, token, Socket, true, each);
-        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), token, Socket, each);
-        c.oneURL = urls.length === 1;
-        return c;
-      } catch (e) {
-        if (e.code === AUTH_FAILED || !(e instanceof BrokerError || e instanceof ConnectionError)) throw e;
-        err = e;
-      }
-    }
+  /**
+   * Takes the result of SUB. Handlers of an earlier connection finish before their partitions continue.
+   * @param {Connection} connection
+   * @param {Reader} r
+   */
+  joined(connection, r) {
+    [this.connection, this.lost, this.open] = [connection, /* @__PURE__ */ new Map(), /* @__PURE__ */ new Set()];
+    [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
   }
-  throw err;
-}
-
-/**
- * finder returns a function that looks for a URL at which a new connection reaches a leader.
- * @param {ReadonlyArray<string | URL>} urls
- * @param {string | ArrayBuffer | ArrayBufferView} token
- * @param {typeof WebSocket} Socket
- * @param {number} limit milliseconds for each URL
- * @returns {() => Promise<string | URL | undefined>}
- */
-function finder(urls, token, Socket, limit) {
-  return async () => {
-    for (const url of urls) {
-      const c = await open(url, token, Socket, true, limit).catch(() => {});
-      c?.close();
-      if (c) return url;
-    }
-  };
-}
-
-// open connects to one node; if it has to lead, others are refused.
-async function open(url, token, Socket, leads = false, limit = FIND) {
-  const t = bytes("token", token, 0xffff);
-  const socket = new Socket(url, "mortarmq");
-  socket.binaryType = "arraybuffer";
-  let c, late;
-  try {
-    await new Promise((resolve, reject) => {
-      socket.onopen = resolve;
-      socket.onerror = socket.onclose = () => reject(new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)`));
-      late = setTimeout(() => {
-        const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1000)} s`);
-        if (c) c.giveUp(err);
-        reject(err);
-      }, limit);
+  /** Lets handlers run, once the caller of subscribe has its result. */
+  start() {
+    queueMicrotask(() => queueMicrotask(this.begin));
+    return this;
+  }
+  /** close leaves the group when the handlers have ended, or after 4 s, so that others take over at once. A handler that waits for it waits for itself. */
+  async close() {
+    this.leaving = true;
+    await soon(Promise.all(this.partitions.values()));
+    await this.connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
+      if (!(err instanceof BrokerError || this.reconnects)) throw err;
     });
-    c = new Connection(socket);
-    await c.request(Op.CONNECT, frame(Op.CONNECT, [1, 1], [2, 0], [2, t.length], t, [4, 0]));
-    if (leads) await c.leads();
-    return c;
-  } catch (e) {
-    socket.close();
-    c?.end(e);
-    throw e;
-  } finally {
-    clearTimeout(late);
+    const all = this.connection.subscriptions;
+    if (all.get(this.id) === this) all.delete(this.id);
   }
-}
+  /** @param {number} state */
+  heartbeat(state) {
+    return frame(Op.HEARTBEAT, [2, this.id], [8, this.member], [4, this.membership], [4, this.assignment], [1, state]);
+  }
+  /**
+   * renew has the broker wait on for what isn't done yet.
+   * @param {number} now
+   */
+  renew(now) {
+    for (const o of this.open) {
+      if (now - o.renewed < this.lease / 4) continue;
+      o.renewed = now;
+      this.connection.request(Op.ACK, frame(Op.ACK, ...o.ids, [2, PROGRESS])).catch(() => {
+      });
+    }
+  }
+  /** @param {Delivery[]} deliveries */
+  deliver(deliveries) {
+    for (const d of deliveries) this.handle(d);
+  }
+  /** @param {Delivery} d */
+  handle(d) {
+    const { topic, delivery, ownership, size, message: m } = d;
+    const { partition, sequence, attempt } = m;
+    const ids = [[2, this.id], [2, topic], [2, partition], [8, sequence], [8, delivery], [8, ownership]];
+    const o = { ids, renewed: performance.now() };
+    this.open.add(o);
+    const mq = this.connection;
+    const before = this.partitions.get(partition) ?? this.begun;
+    this.partitions.set(partition, before.then(async () => {
+      if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
+        this.open.delete(o);
+      } else {
+        let end;
+        try {
+          await this.handler(m);
+          end = mq.tell(Op.ACK, frame(Op.ACK, ...ids, [2, 0]));
+        } catch (err) {
+          queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err));
+          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, 0]));
+        }
+        end.then(() => this.open.delete(o));
+      }
+      if (!this.leaving) mq.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 1], [2, 1], [4, size], [4, 0]));
+    }));
+  }
+};
 
-class Connection {
+// src/connection.js
+var Queue = class {
+  constructor() {
+    this.items = [];
+    this.gone = 0;
+  }
+  get length() {
+    return this.items.length - this.gone;
+  }
+  get first() {
+    return this.items[this.gone];
+  }
+  /** @param {Request} item */
+  push(item) {
+    this.items.push(item);
+  }
+  shift() {
+    const item = (
+      /** @type {Request} */
+      this.items[this.gone]
+    );
+    this.items[this.gone++] = void 0;
+    if (this.gone > 1e3 && this.gone > this.length) [this.items, this.gone] = [this.items.slice(this.gone), 0];
+    return item;
+  }
+};
+var Connection = class {
+  /** @param {WebSocket} socket */
   constructor(socket) {
     this.socket = socket;
     this.over = false;
-    this.pieces = []; // of a frame that is not complete
-    this.had = 0; // their bytes
-    this.wants = 4; // how many there have to be before it is looked at again
-    this.waiting = new Queue(); // requests without an answer
-    this.topics = new Map();
-    this.subscriptions = new Map();
-    this.joining = 0; // SUBs without an answer, which may wait behind another request's
-    this.early = new Map(); // what notices say to their members meanwhile
-    /** closed settles with a ConnectionError, or the broker's last error, when the connection has ended. */
-    this.closed = new Promise((resolve) => (this.ended = resolve));
+    this.cause = void 0;
+    this.version = 1;
+    this.features = 0;
+    this.otherLeader = void 0;
+    this.oneURL = false;
+    this.pace = BEAT;
+    this.ended = () => {
+    };
+    this.pieces = [];
+    this.had = 0;
+    this.wants = 4;
+    this.waiting = new Queue();
+    this.topics = /* @__PURE__ */ new Map();
+    this.subscriptions = /* @__PURE__ */ new Map();
+    this.joining = 0;
+    this.early = /* @__PURE__ */ new Map();
+    this.closed = new Promise((resolve) => this.ended = resolve);
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
     socket.onerror = null;
     socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
     this.heard = this.looked = this.beaten = performance.now();
     this.lookEvery(BEAT);
   }
-
-  /** topic returns { id, partitions } of a topic that exists. */
+  /**
+   * topic returns { id, partitions } of a topic that exists.
+   * @param {string} name
+   */
   topic(name) {
     let t = this.topics.get(name);
-    if (!t) { // all who ask before there is an answer get the same one, and go on in their order
+    if (!t) {
       t = this.declare(name, 0, LOOKUP);
       this.topics.set(name, t);
       t.catch(() => this.forget(name, t));
     }
     return t;
   }
-
+  /**
+   * @param {string} name
+   * @param {Promise<Topic> | undefined} t
+   */
   forget(name, t) {
     if (this.topics.get(name) === t) this.topics.delete(name);
   }
-
-  /** create makes a topic; one that exists with as many partitions is left as it is. 0: as many as it has, or the broker's default. */
+  /**
+   * create makes a topic; one that exists with as many partitions is left as it is. 0: as many as it has, or the broker's default.
+   * @param {string} name
+   */
   async create(name, partitions = 0) {
-    const t = await this.declare(name, within("number of partitions", partitions, 0, 0xffff), 0);
+    const t = await this.declare(name, within("number of partitions", partitions, 0, 65535), 0);
     this.topics.set(name, Promise.resolve(t));
     return t;
   }
-
   // leads throws what the broker answers unless it leads and has a majority.
   async leads() {
     await this.declare(NO_TOPIC, 0, LOOKUP).catch((err) => {
       if (err.code !== UNKNOWN_TOPIC) throw err;
     });
   }
-
   // doubt ends the connection if its node leads no more, but another one does. If none does, what is stored can still be read here.
   async doubt() {
     if (this.doubting) return;
     this.doubting = true;
     const ask = () => this.leads().then(() => true, () => false);
     const answer = ask();
-    const leads = await soon(answer); // undefined if the node is silent
-    // A lone URL may be a load balancer, or always this node. Only a refusal here, before and after a leader was found there, tells them apart.
+    const leads = await soon(answer);
     if ((this.oneURL ? leads === false : !leads) && !this.over) {
-      const leader = await this.otherLeader();
-      // The answer may have come meanwhile: then this program was too busy to read it, and the other one is this node by another name.
-      if (leader && (await (this.oneURL ? soon(ask()) : Promise.race([answer, false]))) === false) {
+      const leader = await this.otherLeader?.();
+      if (leader && await (this.oneURL ? soon(ask()) : Promise.race([answer, false])) === false) {
         this.giveUp(new ConnectionError(`this node is no longer the leader: reconnect to ${leader}`));
       }
     }
     this.doubting = false;
   }
-
+  /**
+   * @param {string} name
+   * @param {number} partitions
+   * @param {number} flags
+   */
   async declare(name, partitions, flags) {
     const n = bytes("topic name", name, MAX_KEY);
     const r = await this.request(Op.DECLARE, frame(Op.DECLARE, [2, n.length], n, [2, partitions], [2, flags]));
     return { id: r.u16(), partitions: r.u16() };
   }
-
   /**
-   * publish stores a message (a string or bytes) and returns its { sequence }. options: key, which decides the partition; partition; delay, the
-   * milliseconds, up to 40 days, for which groups don't get it.
+   * @param {string} topic
+   * @param {Data | null} value
+   * @param {PublishOptions} [options]
    */
-  async publish(topic, value, { key = "", partition = ANY_PARTITION, delay = 0 } = {}) {
-    const [k, v] = [bytes("key", key, MAX_KEY), bytes("value", value, MAX_VALUE)];
-    within("partition", partition, 0, ANY_PARTITION);
-    const wait = within("delay in ms", Math.ceil(delay), 0, MAX_DELAY);
+  async publish(topic, value, options) {
+    return this.send(topic, new Outgoing(value, options));
+  }
+  /**
+   * @param {string} topic
+   * @param {Outgoing} message
+   */
+  async send(topic, message) {
+    if (message.batch && this.version < 2) {
+      throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
+    }
     const known = this.topic(topic);
     const t = await known;
-    const f = frame(Op.PUB, [2, t.id], [2, partition], [8, 0], [8, 0], [2, wait > 0 ? DELAY : 0], [2, k.length], k, [4, v.length], v, ...(wait > 0 ? [[4, wait]] : []));
     try {
-      return { sequence: (await this.request(Op.PUB, f)).u64() };
+      return { sequence: (await this.request(message.op, message.frame(t))).u64() };
     } catch (err) {
-      if (err.code === UNKNOWN_TOPIC) this.forget(topic, known); // one that was made anew has another id
+      if (codeOf(err) === UNKNOWN_TOPIC) this.forget(topic, known);
       throw err;
     }
   }
-
   /**
-   * subscribe joins a group, which begins at the oldest message if it is new. handler is called for each message, one after the other in each
-   * partition. When it returns, or its promise is fulfilled, the message is acknowledged; when it throws, it comes again later. options: credit, how
-   * many messages may be on their way or in handlers; latest: a new group begins with what is published from now on; lease, the group's in
-   * milliseconds, if it isn't 30 s: what waits or is worked on is renewed in time; rejoin, the subscription that this program had on a connection that
-   * has ended: its partitions come back at once, where they would wait some seconds for the member that was lost. A broker that ends the
-   * subscription, since its topic or group was deleted for instance, ends the connection, and mq.closed says why. So it does where a handler
-   * computes for 10 s without a pause: the broker hears nothing meanwhile, and gives the message to another member.
+   * @param {string} topic
+   * @param {string} group
+   * @param {(message: Message) => unknown} handler
+   * @param {SubscribeOptions} options
    */
-  async subscribe(topic, group, handler, { credit = 64, latest = false, lease = 30000, rejoin } = {}) {
-    if (typeof handler !== "function") throw new TypeError("the handler must be a function");
-    within("credit", credit, 1, 0xffff);
-    within("lease in ms", lease, 1000, 0xffffffff);
-    const g = bytes("group name", group, MAX_KEY);
-    const known = this.topic(topic);
+  async subscribe(topic, group, handler, options = {}) {
+    const sub = new Subscription(this, topic, group, handler, options);
+    await this.join(sub, options.rejoin?.member);
+    return sub.start();
+  }
+  /**
+   * Binds sub to this connection.
+   * @param {Subscription} sub
+   * @param {bigint} [member] the member to rejoin as, if the broker still knows it
+   * @param {boolean} recreate whether a rejoin may recreate a deleted group
+   */
+  async join(sub, member, recreate = true) {
+    const known = this.topic(sub.topic);
     const t = await known;
-    const sub = new Subscription(this, handler, lease);
-    if (lease / 4 < this.pace) this.lookEvery(lease / 4);
-    const join = (...member) => {
-      const flags = STREAM | (member.length > 0 ? REJOIN : 0);
-      const f = frame(Op.SUB, [2, g.length], g, [2, t.id], [2, ANY_PARTITION], [1, latest ? 1 : 0], [2, credit], [4, CREDIT_BYTES], [2, flags], ...member);
-      return this.request(Op.SUB, f, (r) => { // at once: messages may follow in the same piece
-        [sub.id, sub.member, sub.membership, sub.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
+    if (sub.lease / 4 < this.pace) this.lookEvery(sub.lease / 4);
+    const ask = (...tail) => {
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0);
+      const f = frame(
+        Op.SUB,
+        [2, sub.group.length],
+        sub.group,
+        [2, t.id],
+        [2, ANY_PARTITION],
+        [1, sub.latest ? 1 : 0],
+        [2, sub.credit],
+        [4, CREDIT_BYTES],
+        [2, flags],
+        ...tail
+      );
+      return this.request(Op.SUB, f, (r) => {
+        sub.joined(this, r);
         const early = this.early.get(sub.member);
         if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
         this.subscriptions.set(sub.id, sub);
@@ -348,85 +699,91 @@ class Connection {
     };
     this.joining++;
     try {
-      if (!rejoin) await join();
-      else await join([8, rejoin.member]).catch((err) => {
-        if (err.code !== UNKNOWN_MEMBER && err.code !== UNKNOWN_GROUP) throw err;
-        return join(); // it was away for too long, or its group was deleted
+      if (member === void 0) await ask();
+      else await ask([8, member]).catch((err) => {
+        if (err.code === UNKNOWN_MEMBER || err.code === UNKNOWN_GROUP && recreate) return ask();
+        throw err;
       });
     } catch (err) {
-      if (err.code === UNKNOWN_TOPIC) this.forget(topic, known);
+      if (codeOf(err) === UNKNOWN_TOPIC) this.forget(sub.topic, known);
       throw err;
     } finally {
       if (--this.joining === 0) this.early.clear();
     }
-    queueMicrotask(() => queueMicrotask(sub.begin)); // behind whoever waits for sub
-    return sub;
   }
-
   /** close ends the connection. Subscriptions should be closed before: messages whose handlers have not ended come again. */
   close() {
-    for (const s of this.subscriptions.values()) { // what no handler has begun is for others, and has used up no attempt
-      if (!s.leaving) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {});
+    for (const s of this.subscriptions.values()) {
+      if (!s.leaving) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {
+      });
       s.leaving = true;
     }
-    this.socket.close(1000);
+    this.socket.close(1e3);
     soon(this.closed).then(() => this.end(new ConnectionError("connection closed; the broker did not confirm the close")));
   }
-
-  // request sends a frame and returns its answer's result; first is called with it before anything else is looked at.
-  request(op, f, first = () => {}) {
+  /**
+   * request sends a frame and returns its answer's result; first is called with it before anything else is looked at.
+   * @param {number} op
+   * @param {Uint8Array} f
+   * @param {(result: Reader) => void} first
+   * @returns {Promise<Reader>}
+   */
+  request(op, f, first = () => {
+  }) {
     return new Promise((resolve, reject) => {
       if (this.over) throw new ConnectionError("connection closed");
       this.waiting.push({ op, resolve, reject, first });
       this.socket.send(f);
     });
   }
-
-  // tell is request without anybody who needs the answer. What the broker has no room for is sent again. It settles when that is over.
+  /**
+   * tell is request without anybody who needs the answer. What the broker has no room for is sent again. It settles when that is over.
+   * @param {number} op
+   * @param {Uint8Array} f
+   */
   async tell(op, f) {
-    for (;;) {
+    for (; ; ) {
       try {
         await this.request(op, f);
         return;
       } catch (err) {
-        if (!BUSY.has(err.code)) return;
+        if (!BUSY.has(codeOf(err))) return;
       }
-      await new Promise((r) => setTimeout(r, RETRY));
+      await sleep(RETRY);
     }
   }
-
+  /** @param {number} ms */
   lookEvery(ms) {
     if (this.over) return;
     this.stopLooking?.();
     this.pace = ms;
     this.stopLooking = every(ms, () => this.look());
   }
-
   // look does what has to be done in time: renew leases, show the broker that somebody is there, and see whether it is.
   look() {
     const now = performance.now();
-    if (now - this.looked > 2 * BEAT) this.heard = now; // it was this program that stood still: what has arrived is yet to be read
+    if (now - this.looked > 2 * BEAT) this.heard = now;
     this.looked = now;
     if (this.waiting.length > 0 && now - this.heard > SILENCE) {
-      this.giveUp(new ConnectionError(`the broker did not respond within ${SILENCE / 1000} s`));
+      this.giveUp(new ConnectionError(`the broker did not respond within ${SILENCE / 1e3} s`));
       return;
     }
     for (const s of this.subscriptions.values()) s.renew(now);
     if (now - this.beaten < BEAT - this.pace / 2) return;
     this.beaten = now;
-    if (this.otherLeader) this.doubt(); // also the keepalive
+    if (this.otherLeader) this.doubt();
     for (const s of this.subscriptions.values()) {
       this.request(Op.HEARTBEAT, s.heartbeat(0)).catch((err) => {
-        if (!BUSY.has(err.code) && !s.leaving) this.giveUp(err); // it is no member any more: others have its partitions
+        if (!BUSY.has(err.code) && !s.leaving) this.giveUp(err);
       });
     }
   }
-
+  /** @param {Error} err */
   giveUp(err) {
     this.socket.close();
     this.end(err);
   }
-
+  /** @param {Uint8Array} piece */
   receive(piece) {
     this.heard = performance.now();
     this.pieces.push(piece);
@@ -435,10 +792,10 @@ class Connection {
     let b = this.pieces[0];
     if (this.pieces.length > 1) {
       b = new Uint8Array(this.had);
-      let at = 0;
+      let at2 = 0;
       for (const p of this.pieces) {
-        b.set(p, at);
-        at += p.length;
+        b.set(p, at2);
+        at2 += p.length;
       }
     }
     const frames = [];
@@ -457,7 +814,10 @@ class Connection {
     this.had = b.length - at;
     for (const f of frames) this.frame(f[0], new Reader(f.subarray(1)));
   }
-
+  /**
+   * @param {number} op
+   * @param {Reader} r
+   */
   frame(op, r) {
     if (this.over) return;
     switch (op) {
@@ -472,30 +832,49 @@ class Connection {
       case Op.ERR: {
         const [code, about] = [r.u16(), r.u8()];
         const err = new BrokerError(code, decoder.decode(r.take(r.u16())));
-        if (about === Op.MSG) queueMicrotask(() => this.onerror(err)); // a subscription gets no further for now; it is no answer
+        if (about === Op.MSG) queueMicrotask(() => this.onerror(err));
         else if (this.waiting.first?.op === about) this.waiting.shift().reject(err);
-        else this.last = err; // nobody has asked for it: the broker closes the connection
-        if (code <= 0x0007 || code === 0x4007) this.last = err; // the broker closes behind these
+        else this.last = err;
+        if (code <= 7 || code === 16391) this.last = err;
         break;
       }
       case Op.MSG:
-        this.subscriptions.get(r.u16())?.message(r);
+      case Op.MSG_BATCH:
+        try {
+          this.subscriptions.get(r.u16())?.deliver(op === Op.MSG ? readMsg(r) : readMsgBatch(r));
+        } catch (err) {
+          this.giveUp(new ConnectionError(`a delivery is corrupt and was not acknowledged: ${err}`));
+        }
         break;
       case Op.NOTICE:
         this.notice(r);
         break;
     }
   }
-
-  /** onerror is called with what keeps a subscription from getting its next message; replace it. */
-  onerror(err) { console.error(err); }
-
+  /**
+   * onerror is called with what keeps a subscription from getting its next message; replace it.
+   * @param {BrokerError} err
+   */
+  onerror(err) {
+    console.error(err);
+  }
+  /** @param {Reader} r */
   async notice(r) {
-    const [notice, kind, group, membership, assignment, ownership, /* topic */, partition, member] =
-      [r.u64(), r.u8(), r.u16(), r.u32(), r.u32(), r.u64(), r.u16(), r.u16(), r.u64()];
+    const [
+      notice,
+      kind,
+      group,
+      membership,
+      assignment,
+      ownership,
+      /* topic */
+      ,
+      partition,
+      member
+    ] = [r.u64(), r.u8(), r.u16(), r.u32(), r.u32(), r.u64(), r.u16(), r.u16(), r.u64()];
     let sub = [...this.subscriptions.values()].find((s) => s.member === member) ?? this.early.get(member);
-    if (!sub && this.joining > 0) this.early.set(member, (sub = { membership: 0, assignment: 0, lost: new Map(), partitions: new Map() }));
-    if (sub) { // a notice that comes again has the epochs of its time
+    if (!sub && this.joining > 0) this.early.set(member, sub = { membership: 0, assignment: 0, lost: /* @__PURE__ */ new Map(), partitions: /* @__PURE__ */ new Map() });
+    if (sub) {
       [sub.membership, sub.assignment] = [Math.max(sub.membership, membership), Math.max(sub.assignment, assignment)];
     }
     if (kind === REVOKE && sub) {
@@ -504,88 +883,366 @@ class Connection {
     }
     this.tell(Op.CONTROL_ACK, frame(Op.CONTROL_ACK, [8, notice], [1, kind], [2, group], [4, membership], [4, assignment], [8, ownership], [1, 0]));
   }
-
+  /** @param {Error} err */
   end(err) {
     if (this.over) return;
     this.over = true;
-    this.stopLooking();
+    this.cause = err;
+    this.stopLooking?.();
     while (this.waiting.length > 0) this.waiting.shift().reject(err);
     this.ended(this.last ?? err);
   }
-}
+};
 
-/** Message is what a handler gets, and may keep or change; attempt is 1 for the first one, value the bytes, keyBytes those of a key that is no text. */
-class Message {
-  constructor(partition, sequence, attempt, keyBytes, value) {
-    Object.assign(this, { partition, sequence, attempt, key: decoder.decode(keyBytes), keyBytes, value });
+// src/dial.js
+async function dial(urls, token, Socket, patience = FIND) {
+  if (typeof urls === "string" || urls instanceof URL) {
+    return Object.assign(await open(urls, token, Socket), { otherLeader: finder([urls], token, Socket, FIND), oneURL: true });
   }
-  text() { return decoder.decode(this.value); }
-  json() { return JSON.parse(this.text()); }
-}
-
-class Subscription {
-  constructor(connection, handler, lease) {
-    this.connection = connection;
-    this.handler = handler;
-    this.lease = lease;
-    this.partitions = new Map(); // the end of what is being handled, of each partition
-    this.lost = new Map(); // the ownership epochs up to which partitions went to others
-    this.open = new Set(); // messages whose end the broker doesn't know yet
-    this.begun = new Promise((resolve) => (this.begin = resolve)); // handlers may use what subscribe returns
+  if (urls.length === 0) throw new RangeError("the list of URLs is empty");
+  const each = Math.max(FIND / urls.length, BEAT);
+  let err;
+  for (const until = performance.now() + patience; ; await sleep(RETRY)) {
+    for (const url of urls) {
+      try {
+        const c = await open(url, token, Socket, true, each);
+        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), token, Socket, each);
+        c.oneURL = urls.length === 1;
+        return c;
+      } catch (e) {
+        if (codeOf(e) === AUTH_FAILED || !(e instanceof BrokerError || e instanceof ConnectionError)) throw e;
+        err = e;
+      }
+    }
+    if (performance.now() + RETRY >= until) throw err;
   }
-
-  /** close leaves the group when the handlers have ended, or after 4 s, so that others take over at once. A handler that waits for it waits for itself. */
-  async close() {
-    this.leaving = true;
-    await soon(Promise.all(this.partitions.values()));
-    await this.connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
-      if (!(err instanceof BrokerError)) throw err; // it has left already, or is taken for gone when its heartbeats stay away
+}
+function finder(urls, token, Socket, limit) {
+  return async () => {
+    for (const url of urls) {
+      const c = await open(url, token, Socket, true, limit).catch(() => {
+      });
+      c?.close();
+      if (c) return url;
+    }
+  };
+}
+async function open(url, token, Socket, leads = false, limit = FIND, version = 2) {
+  const t = bytes("token", token, 65535);
+  const socket = new Socket(url, "mortarmq");
+  socket.binaryType = "arraybuffer";
+  let c;
+  let late;
+  try {
+    await new Promise((resolve, reject) => {
+      socket.onopen = resolve;
+      socket.onerror = socket.onclose = () => reject(new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)`));
+      late = setTimeout(() => {
+        const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1e3)} s`);
+        if (c) c.giveUp(err);
+        reject(err);
+      }, limit);
     });
-    const all = this.connection.subscriptions;
-    if (all.get(this.id) === this) all.delete(this.id); // the broker gives the number away at once
+    c = new Connection(socket);
+    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, t.length], t, [4, 0]));
+    if (version > 1) [c.version, c.features] = [version, result.u32()];
+    if (leads) await c.leads();
+    return c;
+  } catch (e) {
+    socket.close();
+    c?.end(
+      /** @type {Error} */
+      e
+    );
+    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, token, Socket, leads, limit, 1);
+    throw e;
+  } finally {
+    clearTimeout(late);
   }
+}
 
-  heartbeat(state) {
-    return frame(Op.HEARTBEAT, [2, this.id], [8, this.member], [4, this.membership], [4, this.assignment], [1, state]);
+// src/producer.js
+var WINDOW = 1024;
+var MAX_PENDING = 32768;
+var MAX_PENDING_BYTES = 64 * 1024 * 1024;
+var Producer = class {
+  /**
+   * @param {Session} session
+   * @param {string} name
+   */
+  constructor(session, name) {
+    this.session = session;
+    this.name = name;
+    this.topic = void 0;
+    this.numbering = /* @__PURE__ */ new Map();
+    this.pending = /* @__PURE__ */ new Set();
+    this.pendingBytes = 0;
+    this.running = false;
+    this.lastError = void 0;
   }
+  /**
+   * @param {Outgoing} message
+   * @returns {Promise<{ sequence: bigint }>}
+   */
+  publish(message) {
+    if (this.pending.size >= MAX_PENDING || this.pendingBytes + message.payload.length > MAX_PENDING_BYTES) {
+      throw new RangeError(`too much is waiting to be published to ${this.name}: the limit is ${MAX_PENDING} messages or 64 MiB; await earlier publishes`);
+    }
+    return new Promise((resolve, reject) => {
+      const { timeout } = this.session;
+      const expire = () => this.fail(p, new ConnectionError(`the publish was not confirmed within ${timeout} ms: ${this.lastError ?? "no response"}`));
+      const p = { message, resolve, reject, timer: setTimeout(expire, timeout), maybeStored: false };
+      this.pending.add(p);
+      this.pendingBytes += message.payload.length;
+      if (!this.running) this.run();
+    });
+  }
+  async run() {
+    this.running = true;
+    await void 0;
+    while (this.pending.size > 0) {
+      let flight = [...this.pending].slice(0, WINDOW);
+      this.lastError = void 0;
+      while ((flight = await this.attempt(flight)).length > 0) await sleep(RETRY);
+    }
+    this.running = false;
+  }
+  /**
+   * Sends a flight once and returns what is still unsettled.
+   * @param {Pending[]} flight
+   */
+  async attempt(flight) {
+    const { connection } = this.session;
+    const unsettled = () => flight.filter((p) => this.pending.has(p));
+    let topic;
+    try {
+      topic = await connection.topic(this.name);
+      if (connection.over) throw connection.cause;
+    } catch (err) {
+      this.lastError = err;
+      if (!this.session.recovers(connection, err)) flight.forEach((p) => this.fail(p, err));
+      return unsettled();
+    }
+    if (topic.id !== this.topic?.id || topic.partitions !== this.topic.partitions) {
+      for (const p of flight) {
+        if (p.message.producerSeq > 0) this.fail(p, new BrokerError(UNKNOWN_TOPIC, `the topic ${this.name} was deleted and recreated`));
+      }
+      this.topic = topic;
+      this.numbering.clear();
+    }
+    flight = unsettled();
+    const results = await Promise.allSettled(flight.map((p) => connection.send(this.name, this.number(p.message, topic))));
+    const blocked = /* @__PURE__ */ new Set();
+    for (const [i, result] of results.entries()) {
+      const p = flight[i];
+      if (result.status === "fulfilled") {
+        if (this.remove(p)) p.resolve(result.value);
+        continue;
+      }
+      const code = codeOf(result.reason);
+      if (code === SEQ_GAP && blocked.has(p.message.partition)) continue;
+      this.lastError = result.reason;
+      if (this.session.recovers(connection, result.reason)) {
+        p.maybeStored ||= result.reason === connection.cause || code >> 12 === 6;
+        blocked.add(p.message.partition);
+      } else if (code === SEQ_GAP && !p.maybeStored) {
+        this.retire(p.message);
+      } else {
+        this.fail(p, result.reason);
+      }
+    }
+    return unsettled();
+  }
+  /**
+   * Gives a message its partition, producer id and sequence, unless it has them.
+   * @param {Outgoing} message
+   * @param {Topic} topic
+   */
+  number(message, topic) {
+    if (message.producerId === 0n) {
+      const partition = message.route(topic);
+      const n = this.numbering.get(partition) ?? { id: crypto.getRandomValues(new BigUint64Array(1))[0] || 1n, last: 0 };
+      this.numbering.set(partition, n);
+      [message.producerId, message.producerSeq] = [n.id, ++n.last];
+    }
+    return message;
+  }
+  /**
+   * Stops using a message's producer id, whose sequence has a gap from here on.
+   * @param {Outgoing} message
+   */
+  retire(message) {
+    if (this.numbering.get(message.partition)?.id === message.producerId) this.numbering.delete(message.partition);
+    message.producerId = 0n;
+  }
+  /**
+   * @param {Pending} p
+   * @param {unknown} err
+   */
+  fail(p, err) {
+    if (!this.remove(p)) return;
+    this.retire(p.message);
+    p.reject(p.maybeStored && err instanceof BrokerError ? new ConnectionError(`the message may be stored, and its resend was refused: ${err.message}`) : err);
+  }
+  /** @param {Pending} p */
+  remove(p) {
+    if (!this.pending.delete(p)) return false;
+    clearTimeout(p.timer);
+    this.pendingBytes -= p.message.payload.length;
+    return true;
+  }
+  /** @param {Error} cause */
+  close(cause) {
+    for (const p of this.pending) this.fail(p, new ConnectionError(`the publish was not confirmed: ${cause.message}`));
+  }
+};
 
-  // renew has the broker wait on for what isn't done yet.
-  renew(now) {
-    for (const o of this.open) {
-      if (now - o.renewed < this.lease / 4) continue;
-      o.renewed = now;
-      this.connection.request(Op.ACK, frame(Op.ACK, ...o.ids, [2, PROGRESS])).catch(() => {}); // the next one comes anyway
+// src/session.js
+var FIRST_BACKOFF = 100;
+var MAX_BACKOFF = 2e3;
+var Session = class {
+  /**
+   * @param {Connection} connection
+   * @param {() => Promise<Connection>} redial
+   * @param {number} timeout milliseconds for which a call is retried
+   */
+  constructor(connection, redial, timeout) {
+    this.connection = connection;
+    this.redial = redial;
+    this.timeout = timeout;
+    this.producers = /* @__PURE__ */ new Map();
+    this.cause = void 0;
+    this.onerror = connection.onerror;
+    this.ondisconnect = void 0;
+    this.onreconnect = void 0;
+    this.closed = this.run();
+  }
+  /** @param {string} name */
+  topic(name) {
+    return this.retry((c) => c.topic(name));
+  }
+  /**
+   * @param {string} name
+   * @param {number} [partitions]
+   */
+  create(name, partitions) {
+    return this.retry((c) => c.create(name, partitions));
+  }
+  /**
+   * @param {string} topic
+   * @param {Data | null} value
+   * @param {PublishOptions} [options]
+   */
+  async publish(topic, value, options) {
+    if (this.cause) throw new ConnectionError("connection closed");
+    const producer = this.producers.get(topic) ?? new Producer(this, topic);
+    this.producers.set(topic, producer);
+    return producer.publish(new Outgoing(value, options));
+  }
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {(message: Message) => unknown} handler
+   * @param {SubscribeOptions} options
+   */
+  async subscribe(topic, group, handler, options = {}) {
+    const sub = new Subscription(this.connection, topic, group, handler, options);
+    sub.reconnects = true;
+    await this.retry((c) => c.join(sub, options.rejoin?.member));
+    return sub.start();
+  }
+  close() {
+    this.end(new ConnectionError("connection closed"));
+  }
+  /** @param {Error} cause */
+  end(cause) {
+    if (this.cause) return;
+    this.cause = cause;
+    for (const producer of this.producers.values()) producer.close(cause);
+    this.connection.close();
+  }
+  /** Replaces each connection that ends, and returns the cause once the session is over. */
+  async run() {
+    while (!this.cause) {
+      const old = this.connection;
+      old.onerror = (err) => this.onerror(err);
+      const cause = await old.closed;
+      if (this.cause) break;
+      queueMicrotask(() => this.ondisconnect?.(cause));
+      await this.reconnect();
+      for (const sub of old.subscriptions.values()) this.resume(sub).catch((err) => this.end(err));
+    }
+    return this.cause;
+  }
+  async reconnect() {
+    for (let backoff = FIRST_BACKOFF; !this.cause; backoff = Math.min(2 * backoff, MAX_BACKOFF)) {
+      await sleep(backoff * (1 + Math.random()) / 2);
+      if (this.cause) return;
+      try {
+        this.connection = await this.redial();
+        if (this.cause) this.connection.close();
+        else queueMicrotask(() => this.onreconnect?.());
+        return;
+      } catch (err) {
+        if (codeOf(err) === AUTH_FAILED) this.end(
+          /** @type {BrokerError} */
+          err
+        );
+      }
     }
   }
-
-  message(r) {
-    const [topic, partition, sequence, delivery, attempt, ownership] = [r.u16(), r.u16(), r.u64(), r.u64(), r.u16(), r.u64()];
-    r.take(8 + 8 + 2); // producer, its sequence, flags
-    const key = r.take(r.u16());
-    const value = r.take(r.u32());
-    const size = key.length + value.length; // the message is the handler's, which may change it or transfer its bytes
-    const m = new Message(partition, sequence, attempt, key.slice(), value.slice());
-    const ids = [[2, this.id], [2, topic], [2, partition], [8, sequence], [8, delivery], [8, ownership]];
-    const o = { ids, renewed: performance.now() };
-    this.open.add(o);
-    const mq = this.connection;
-    const before = this.partitions.get(partition) ?? this.begun;
-    this.partitions.set(partition, before.then(async () => {
-      // What is skipped comes to another member, or to whoever connects next.
-      if (this.leaving || mq.over || this.lost.get(partition) >= ownership) {
-        this.open.delete(o);
-      } else {
-        let end;
-        try {
-          await this.handler(m);
-          end = mq.tell(Op.ACK, frame(Op.ACK, ...ids, [2, 0]));
-        } catch (err) {
-          queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err)); // which may throw, too
-          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, 0]));
-        }
-        end.then(() => this.open.delete(o));
-      }
-      if (!this.leaving) mq.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 1], [2, 1], [4, size], [4, 0]));
-    }));
+  /**
+   * A deleted group is not recreated, because that would replay its topic.
+   * @param {Subscription} sub
+   */
+  resume(sub) {
+    return this.retry(async (c) => {
+      if (sub.leaving) return;
+      await c.join(sub, sub.member, false);
+      if (sub.leaving) await sub.close();
+    }, Infinity);
   }
+  /**
+   * @template T
+   * @param {(connection: Connection) => Promise<T>} call
+   */
+  async retry(call, timeout = this.timeout) {
+    for (const deadline = performance.now() + timeout; !this.cause; await sleep(RETRY)) {
+      const { connection } = this;
+      try {
+        return await call(connection);
+      } catch (err) {
+        if (!this.recovers(connection, err) || performance.now() >= deadline) throw err;
+      }
+    }
+    throw new ConnectionError("connection closed");
+  }
+  /**
+   * Reports whether a failed request is worth repeating, and leaves a node that no longer leads.
+   * @param {Connection} connection
+   * @param {unknown} err
+   */
+  recovers(connection, err) {
+    if (err instanceof BrokerError && err.code === NOT_LEADER) connection.giveUp(err);
+    return err === connection.cause || err instanceof ConnectionError || codeOf(err) === NOT_LEADER || BUSY.has(codeOf(err));
+  }
+};
+
+// src/index.js
+async function connect(urls, { token = "", WebSocket: socketClass = globalThis.WebSocket, reconnect = false, retryTimeout = 12e4 } = {}) {
+  if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22 or newer, or pass a class as options.WebSocket");
+  const Socket = (
+    /** @type {typeof WebSocket} */
+    socketClass
+  );
+  if (!reconnect) return dial(urls, token, Socket);
+  within("retryTimeout in ms", retryTimeout, 1, 2 ** 31 - 1);
+  const list = typeof urls === "string" || urls instanceof URL ? [urls] : [...urls];
+  const secret = bytes("token", token, 65535);
+  return new Session(await dial(list, secret, Socket), () => dial(list, secret, Socket, 0), retryTimeout);
 }
+export {
+  BrokerError,
+  ConnectionError,
+  connect
+};

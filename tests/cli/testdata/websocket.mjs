@@ -93,7 +93,7 @@ const give = ending.frame.bind(ending);
 let answers = [];
 ending.frame = (op, r) => {
   if (op === 9 && (answers.length > 0 || r.b[0] === 4)) return void answers.push(r); // OK of SUB, and what follows
-  if (op === 10) {
+  if (op === 10 || op === 17) { // MSG, MSG_BATCH
     for (const a of answers) give(9, a);
     answers = [];
     ending.frame = give;

@@ -1,4 +1,4 @@
-// node follow.mjs MODULE URLS VALUE: consumes topic t as docs/guides/browser-client.md advises until a message is VALUE.
+// node follow.mjs MODULE URLS VALUE: consumes topic t, reconnecting by itself, until a message is VALUE.
 const [module, urls, wanted] = process.argv.slice(2);
 const { connect } = await import(module);
 

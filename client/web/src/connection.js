@@ -1,0 +1,390 @@
+// One WebSocket: framing, requests in order, keepalives.
+
+import { readMsg, readMsgBatch } from "./incoming.js";
+import { Outgoing } from "./outgoing.js";
+import { Subscription } from "./subscription.js";
+import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
+import {
+  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, LOOKUP, MAX_KEY, NO_TOPIC, Op,
+  PLAIN_BATCHES, REJOIN, REVOKE, Reader, STREAM, UNKNOWN_GROUP, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+} from "./wire.js";
+/** @import { Data, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
+/** @import { Field } from "./wire.js" */
+
+/** @typedef {{ op: number, resolve: (r: Reader) => void, reject: (err: Error) => void, first: (r: Reader) => void }} Request */
+
+// Queue gives things back in their order. (An array's shift moves all that are behind.)
+class Queue {
+  constructor() {
+    /** @type {(Request | undefined)[]} */
+    this.items = [];
+    this.gone = 0;
+  }
+  get length() { return this.items.length - this.gone; }
+  get first() { return this.items[this.gone]; }
+  /** @param {Request} item */
+  push(item) { this.items.push(item); }
+  shift() {
+    const item = /** @type {Request} */ (this.items[this.gone]);
+    this.items[this.gone++] = undefined;
+    if (this.gone > 1000 && this.gone > this.length) [this.items, this.gone] = [this.items.slice(this.gone), 0];
+    return item;
+  }
+}
+
+export class Connection {
+  /** @param {WebSocket} socket */
+  constructor(socket) {
+    this.socket = socket;
+    this.over = false;
+    /** @type {Error | undefined} */
+    this.cause = undefined; // what the requests in flight were rejected with when the connection ended
+    this.version = 1;
+    this.features = 0;
+    /** @type {(() => Promise<string | URL | undefined>) | undefined} */
+    this.otherLeader = undefined;
+    this.oneURL = false;
+    this.pace = BEAT;
+    /** @type {(cause: Error) => void} */
+    this.ended = () => {};
+    /** @type {Uint8Array[]} */
+    this.pieces = []; // of a frame that is not complete
+    this.had = 0; // their bytes
+    this.wants = 4; // how many there have to be before it is looked at again
+    this.waiting = new Queue(); // requests without an answer
+    /** @type {Map<string, Promise<Topic>>} */
+    this.topics = new Map();
+    /** @type {Map<number, Subscription>} */
+    this.subscriptions = new Map();
+    this.joining = 0; // SUBs without an answer, which may wait behind another request's
+    /** @type {Map<bigint, Pick<Subscription, "membership" | "assignment" | "lost" | "partitions">>} */
+    this.early = new Map(); // what notices say to their members meanwhile
+    /** closed settles with a ConnectionError, or the broker's last error, when the connection has ended. */
+    this.closed = new Promise((resolve) => (this.ended = resolve));
+    socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
+    socket.onerror = null;
+    socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
+    this.heard = this.looked = this.beaten = performance.now();
+    this.lookEvery(BEAT);
+  }
+
+  /**
+   * topic returns { id, partitions } of a topic that exists.
+   * @param {string} name
+   */
+  topic(name) {
+    let t = this.topics.get(name);
+    if (!t) { // all who ask before there is an answer get the same one, and go on in their order
+      t = this.declare(name, 0, LOOKUP);
+      this.topics.set(name, t);
+      t.catch(() => this.forget(name, t));
+    }
+    return t;
+  }
+
+  /**
+   * @param {string} name
+   * @param {Promise<Topic> | undefined} t
+   */
+  forget(name, t) {
+    if (this.topics.get(name) === t) this.topics.delete(name);
+  }
+
+  /**
+   * create makes a topic; one that exists with as many partitions is left as it is. 0: as many as it has, or the broker's default.
+   * @param {string} name
+   */
+  async create(name, partitions = 0) {
+    const t = await this.declare(name, within("number of partitions", partitions, 0, 0xffff), 0);
+    this.topics.set(name, Promise.resolve(t));
+    return t;
+  }
+
+  // leads throws what the broker answers unless it leads and has a majority.
+  async leads() {
+    await this.declare(NO_TOPIC, 0, LOOKUP).catch((err) => {
+      if (err.code !== UNKNOWN_TOPIC) throw err;
+    });
+  }
+
+  // doubt ends the connection if its node leads no more, but another one does. If none does, what is stored can still be read here.
+  async doubt() {
+    if (this.doubting) return;
+    this.doubting = true;
+    const ask = () => this.leads().then(() => true, () => false);
+    const answer = ask();
+    const leads = await soon(answer); // undefined if the node is silent
+    // A lone URL may be a load balancer, or always this node. Only a refusal here, before and after a leader was found there, tells them apart.
+    if ((this.oneURL ? leads === false : !leads) && !this.over) {
+      const leader = await this.otherLeader?.();
+      // The answer may have come meanwhile: then this program was too busy to read it, and the other one is this node by another name.
+      if (leader && (await (this.oneURL ? soon(ask()) : Promise.race([answer, false]))) === false) {
+        this.giveUp(new ConnectionError(`this node is no longer the leader: reconnect to ${leader}`));
+      }
+    }
+    this.doubting = false;
+  }
+
+  /**
+   * @param {string} name
+   * @param {number} partitions
+   * @param {number} flags
+   */
+  async declare(name, partitions, flags) {
+    const n = bytes("topic name", name, MAX_KEY);
+    const r = await this.request(Op.DECLARE, frame(Op.DECLARE, [2, n.length], n, [2, partitions], [2, flags]));
+    return { id: r.u16(), partitions: r.u16() };
+  }
+
+  /**
+   * @param {string} topic
+   * @param {Data | null} value
+   * @param {PublishOptions} [options]
+   */
+  async publish(topic, value, options) { return this.send(topic, new Outgoing(value, options)); }
+
+  /**
+   * @param {string} topic
+   * @param {Outgoing} message
+   */
+  async send(topic, message) {
+    if (message.batch && this.version < 2) {
+      throw new BrokerError(FEATURE_NOT_ENABLED, 'message properties need feature level 2: upgrade the broker, then run "mortarmq cluster finalize"');
+    }
+    const known = this.topic(topic);
+    const t = await known;
+    try {
+      return { sequence: (await this.request(message.op, message.frame(t))).u64() };
+    } catch (err) {
+      if (codeOf(err) === UNKNOWN_TOPIC) this.forget(topic, known); // a recreated topic has another id
+      throw err;
+    }
+  }
+
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {(message: Message) => unknown} handler
+   * @param {SubscribeOptions} options
+   */
+  async subscribe(topic, group, handler, options = {}) {
+    const sub = new Subscription(this, topic, group, handler, options);
+    await this.join(sub, options.rejoin?.member);
+    return sub.start();
+  }
+
+  /**
+   * Binds sub to this connection.
+   * @param {Subscription} sub
+   * @param {bigint} [member] the member to rejoin as, if the broker still knows it
+   * @param {boolean} recreate whether a rejoin may recreate a deleted group
+   */
+  async join(sub, member, recreate = true) {
+    const known = this.topic(sub.topic);
+    const t = await known;
+    if (sub.lease / 4 < this.pace) this.lookEvery(sub.lease / 4);
+    /** @param {...Field} tail */
+    const ask = (...tail) => {
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0);
+      const f = frame(Op.SUB, [2, sub.group.length], sub.group, [2, t.id], [2, ANY_PARTITION], [1, sub.latest ? 1 : 0],
+        [2, sub.credit], [4, CREDIT_BYTES], [2, flags], ...tail);
+      return this.request(Op.SUB, f, (r) => { // at once: messages may follow in the same piece
+        sub.joined(this, r);
+        const early = this.early.get(sub.member);
+        if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
+        this.subscriptions.set(sub.id, sub);
+      });
+    };
+    this.joining++;
+    try {
+      if (member === undefined) await ask();
+      else await ask([8, member]).catch((err) => {
+        if (err.code === UNKNOWN_MEMBER || (err.code === UNKNOWN_GROUP && recreate)) return ask();
+        throw err;
+      });
+    } catch (err) {
+      if (codeOf(err) === UNKNOWN_TOPIC) this.forget(sub.topic, known);
+      throw err;
+    } finally {
+      if (--this.joining === 0) this.early.clear();
+    }
+  }
+
+  /** close ends the connection. Subscriptions should be closed before: messages whose handlers have not ended come again. */
+  close() {
+    for (const s of this.subscriptions.values()) { // what no handler has begun is for others, and has used up no attempt
+      if (!s.leaving) this.request(Op.HEARTBEAT, s.heartbeat(1)).catch(() => {});
+      s.leaving = true;
+    }
+    this.socket.close(1000);
+    soon(this.closed).then(() => this.end(new ConnectionError("connection closed; the broker did not confirm the close")));
+  }
+
+  /**
+   * request sends a frame and returns its answer's result; first is called with it before anything else is looked at.
+   * @param {number} op
+   * @param {Uint8Array} f
+   * @param {(result: Reader) => void} first
+   * @returns {Promise<Reader>}
+   */
+  request(op, f, first = () => {}) {
+    return new Promise((resolve, reject) => {
+      if (this.over) throw new ConnectionError("connection closed");
+      this.waiting.push({ op, resolve, reject, first });
+      this.socket.send(f);
+    });
+  }
+
+  /**
+   * tell is request without anybody who needs the answer. What the broker has no room for is sent again. It settles when that is over.
+   * @param {number} op
+   * @param {Uint8Array} f
+   */
+  async tell(op, f) {
+    for (;;) {
+      try {
+        await this.request(op, f);
+        return;
+      } catch (err) {
+        if (!BUSY.has(codeOf(err))) return;
+      }
+      await sleep(RETRY);
+    }
+  }
+
+  /** @param {number} ms */
+  lookEvery(ms) {
+    if (this.over) return;
+    this.stopLooking?.();
+    this.pace = ms;
+    this.stopLooking = every(ms, () => this.look());
+  }
+
+  // look does what has to be done in time: renew leases, show the broker that somebody is there, and see whether it is.
+  look() {
+    const now = performance.now();
+    if (now - this.looked > 2 * BEAT) this.heard = now; // it was this program that stood still: what has arrived is yet to be read
+    this.looked = now;
+    if (this.waiting.length > 0 && now - this.heard > SILENCE) {
+      this.giveUp(new ConnectionError(`the broker did not respond within ${SILENCE / 1000} s`));
+      return;
+    }
+    for (const s of this.subscriptions.values()) s.renew(now);
+    if (now - this.beaten < BEAT - this.pace / 2) return;
+    this.beaten = now;
+    if (this.otherLeader) this.doubt(); // also the keepalive
+    for (const s of this.subscriptions.values()) {
+      this.request(Op.HEARTBEAT, s.heartbeat(0)).catch((err) => {
+        if (!BUSY.has(err.code) && !s.leaving) this.giveUp(err); // it is no member any more: others have its partitions
+      });
+    }
+  }
+
+  /** @param {Error} err */
+  giveUp(err) {
+    this.socket.close();
+    this.end(err);
+  }
+
+  /** @param {Uint8Array} piece */
+  receive(piece) {
+    this.heard = performance.now();
+    this.pieces.push(piece);
+    this.had += piece.length;
+    if (this.had < this.wants) return;
+    let b = this.pieces[0];
+    if (this.pieces.length > 1) {
+      b = new Uint8Array(this.had);
+      let at = 0;
+      for (const p of this.pieces) {
+        b.set(p, at);
+        at += p.length;
+      }
+    }
+    const frames = [];
+    let at = 0;
+    this.wants = 4;
+    while (b.length - at >= 4) {
+      const length = new DataView(b.buffer, b.byteOffset + at).getUint32(0);
+      if (b.length - at < 4 + length) {
+        this.wants = 4 + length;
+        break;
+      }
+      frames.push(b.subarray(at + 4, at + 4 + length));
+      at += 4 + length;
+    }
+    this.pieces = at < b.length ? [b.subarray(at)] : [];
+    this.had = b.length - at;
+    for (const f of frames) this.frame(f[0], new Reader(f.subarray(1)));
+  }
+
+  /**
+   * @param {number} op
+   * @param {Reader} r
+   */
+  frame(op, r) {
+    if (this.over) return;
+    switch (op) {
+      case Op.OK: {
+        r.u8();
+        const w = this.waiting.shift();
+        const result = new Reader(r.take(r.u32()));
+        w.first(result);
+        w.resolve(result);
+        break;
+      }
+      case Op.ERR: {
+        const [code, about] = [r.u16(), r.u8()];
+        const err = new BrokerError(code, decoder.decode(r.take(r.u16())));
+        if (about === Op.MSG) queueMicrotask(() => this.onerror(err)); // a subscription gets no further for now; it is no answer
+        else if (this.waiting.first?.op === about) this.waiting.shift().reject(err);
+        else this.last = err; // nobody has asked for it: the broker closes the connection
+        if (code <= 0x0007 || code === 0x4007) this.last = err; // the broker closes behind these
+        break;
+      }
+      case Op.MSG:
+      case Op.MSG_BATCH:
+        try {
+          this.subscriptions.get(r.u16())?.deliver(op === Op.MSG ? readMsg(r) : readMsgBatch(r));
+        } catch (err) {
+          this.giveUp(new ConnectionError(`a delivery is corrupt and was not acknowledged: ${err}`));
+        }
+        break;
+      case Op.NOTICE:
+        this.notice(r);
+        break;
+    }
+  }
+
+  /**
+   * onerror is called with what keeps a subscription from getting its next message; replace it.
+   * @param {BrokerError} err
+   */
+  onerror(err) { console.error(err); }
+
+  /** @param {Reader} r */
+  async notice(r) {
+    const [notice, kind, group, membership, assignment, ownership, /* topic */, partition, member] =
+      [r.u64(), r.u8(), r.u16(), r.u32(), r.u32(), r.u64(), r.u16(), r.u16(), r.u64()];
+    let sub = [...this.subscriptions.values()].find((s) => s.member === member) ?? this.early.get(member);
+    if (!sub && this.joining > 0) this.early.set(member, (sub = { membership: 0, assignment: 0, lost: new Map(), partitions: new Map() }));
+    if (sub) { // a notice that comes again has the epochs of its time
+      [sub.membership, sub.assignment] = [Math.max(sub.membership, membership), Math.max(sub.assignment, assignment)];
+    }
+    if (kind === REVOKE && sub) {
+      sub.lost.set(partition, ownership);
+      await soon(sub.partitions.get(partition));
+    }
+    this.tell(Op.CONTROL_ACK, frame(Op.CONTROL_ACK, [8, notice], [1, kind], [2, group], [4, membership], [4, assignment], [8, ownership], [1, 0]));
+  }
+
+  /** @param {Error} err */
+  end(err) {
+    if (this.over) return;
+    this.over = true;
+    this.cause = err;
+    this.stopLooking?.();
+    while (this.waiting.length > 0) this.waiting.shift().reject(err);
+    this.ended(this.last ?? err);
+  }
+}

@@ -1,0 +1,96 @@
+// Finds the leader and negotiates the protocol version.
+
+import { Connection } from "./connection.js";
+import { BEAT, FIND, RETRY, sleep } from "./timers.js";
+import { AUTH_FAILED, BrokerError, ConnectionError, Op, UNSUPPORTED_VERSION, bytes, codeOf, frame } from "./wire.js";
+/** @import { Data } from "../mortarmq.js" */
+
+/**
+ * Connects to one URL, or to the leader among a list of them.
+ * @param {string | URL | ReadonlyArray<string | URL>} urls
+ * @param {Data} token
+ * @param {typeof WebSocket} Socket
+ * @param {number} patience milliseconds after which no further pass over the list begins
+ */
+export async function dial(urls, token, Socket, patience = FIND) {
+  if (typeof urls === "string" || urls instanceof URL) {
+    return Object.assign(await open(urls, token, Socket), { otherLeader: finder([urls], token, Socket, FIND), oneURL: true });
+  }
+  if (urls.length === 0) throw new RangeError("the list of URLs is empty");
+  const each = Math.max(FIND / urls.length, BEAT); // a node that hangs leaves time for the others
+  let err;
+  for (const until = performance.now() + patience; ; await sleep(RETRY)) {
+    for (const url of urls) {
+      try {
+        const c = await open(url, token, Socket, true, each);
+        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), token, Socket, each);
+        c.oneURL = urls.length === 1;
+        return c;
+      } catch (e) {
+        if (codeOf(e) === AUTH_FAILED || !(e instanceof BrokerError || e instanceof ConnectionError)) throw e;
+        err = e;
+      }
+    }
+    if (performance.now() + RETRY >= until) throw err;
+  }
+}
+
+/**
+ * finder returns a function that looks for a URL at which a new connection reaches a leader.
+ * @param {ReadonlyArray<string | URL>} urls
+ * @param {string | ArrayBuffer | ArrayBufferView} token
+ * @param {typeof WebSocket} Socket
+ * @param {number} limit milliseconds for each URL
+ * @returns {() => Promise<string | URL | undefined>}
+ */
+function finder(urls, token, Socket, limit) {
+  return async () => {
+    for (const url of urls) {
+      const c = await open(url, token, Socket, true, limit).catch(() => {});
+      c?.close();
+      if (c) return url;
+    }
+  };
+}
+
+/**
+ * open connects to one node; if it has to lead, others are refused.
+ * @param {string | URL} url
+ * @param {Data} token
+ * @param {typeof WebSocket} Socket
+ * @param {boolean} leads
+ * @param {number} limit
+ * @param {number} version
+ * @returns {Promise<Connection>}
+ */
+async function open(url, token, Socket, leads = false, limit = FIND, version = 2) {
+  const t = bytes("token", token, 0xffff);
+  const socket = new Socket(url, "mortarmq");
+  socket.binaryType = "arraybuffer";
+  /** @type {Connection | undefined} */
+  let c;
+  let late;
+  try {
+    await new Promise((resolve, reject) => {
+      socket.onopen = resolve;
+      socket.onerror = socket.onclose = () => reject(new ConnectionError(`${url} is unreachable or does not allow this origin (ws_origins)`));
+      late = setTimeout(() => {
+        const err = new ConnectionError(`${url} did not respond within ${Math.round(limit / 1000)} s`);
+        if (c) c.giveUp(err);
+        reject(err);
+      }, limit);
+    });
+    c = new Connection(socket);
+    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, t.length], t, [4, 0]));
+    if (version > 1) [c.version, c.features] = [version, result.u32()];
+    if (leads) await c.leads();
+    return c;
+  } catch (e) {
+    socket.close();
+    c?.end(/** @type {Error} */ (e));
+    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, token, Socket, leads, limit, 1);
+    throw e;
+  } finally {
+    clearTimeout(late);
+  }
+}

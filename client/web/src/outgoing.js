@@ -1,0 +1,51 @@
+// Validates, routes and encodes a message to publish.
+
+import { encodeBatch } from "./batch.js";
+import { ANY_PARTITION, DELAY, MAX_DELAY, MAX_KEY, MAX_VALUE, Op, bytes, frame, within } from "./wire.js";
+/** @import { Data, PublishOptions, Topic } from "../mortarmq.js" */
+/** @import { Field } from "./wire.js" */
+
+// Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
+const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
+
+export class Outgoing {
+  /**
+   * @param {Data | null} value
+   * @param {PublishOptions} options
+   */
+  constructor(value, options = {}) {
+    const { key = "", partition = ANY_PARTITION, delay = 0 } = options;
+    this.key = bytes("key", key, MAX_KEY);
+    const v = bytes("value", value === null ? "" : value, MAX_VALUE);
+    this.partition = within("partition", partition, 0, ANY_PARTITION);
+    this.delay = within("delay in ms", Math.ceil(delay), 0, MAX_DELAY);
+    this.batch = encodeBatch(options.key === undefined ? null : this.key, value === null ? null : v, options);
+    this.op = this.batch ? Op.PUB_BATCH : Op.PUB;
+    this.payload = this.batch ?? v;
+    this.producerId = 0n;
+    this.producerSeq = 0;
+  }
+
+  /**
+   * Fixes the partition. A key is hashed as by protocol.Route.
+   * @param {Topic} topic
+   */
+  route({ partitions }) {
+    if (this.partition === ANY_PARTITION) {
+      const hash = this.key.reduce((h, b) => Math.imul(h ^ b, 16777619) >>> 0, 2166136261);
+      this.partition = this.key.length > 0 ? hash % partitions : Math.floor(Math.random() * partitions);
+    }
+    return this.partition;
+  }
+
+  /** @param {Topic} topic */
+  frame(topic) {
+    /** @type {Field[]} */
+    const common = [[8, this.producerId], [8, this.producerSeq], [2, this.delay > 0 ? DELAY : 0]];
+    /** @type {Field} */
+    const delay = [4, this.delay];
+    if (this.batch) return frame(this.op, [4, topic.id], [8, UNKNOWN_INCARNATION], [2, this.route(topic)], ...common, delay, this.payload);
+    return frame(this.op, [2, topic.id], [2, this.partition], ...common, [2, this.key.length], this.key, [4, this.payload.length], this.payload,
+      ...(this.delay > 0 ? [delay] : []));
+  }
+}

@@ -1,0 +1,147 @@
+// The client with the reconnect option: the interface of a connection, over a series of them.
+
+import { Outgoing } from "./outgoing.js";
+import { Producer } from "./producer.js";
+import { Subscription } from "./subscription.js";
+import { RETRY, sleep } from "./timers.js";
+import { AUTH_FAILED, BUSY, BrokerError, ConnectionError, NOT_LEADER, codeOf } from "./wire.js";
+/** @import { Data, Message, PublishOptions, SubscribeOptions } from "../mortarmq.js" */
+/** @import { Connection } from "./connection.js" */
+
+const FIRST_BACKOFF = 100;
+const MAX_BACKOFF = 2000; // below the 3 s for which the broker keeps a disconnected member
+
+export class Session {
+  /**
+   * @param {Connection} connection
+   * @param {() => Promise<Connection>} redial
+   * @param {number} timeout milliseconds for which a call is retried
+   */
+  constructor(connection, redial, timeout) {
+    this.connection = connection;
+    this.redial = redial;
+    this.timeout = timeout;
+    /** @type {Map<string, Producer>} */
+    this.producers = new Map();
+    /** @type {Error | undefined} why the session ended */
+    this.cause = undefined;
+    /** @type {(err: BrokerError) => void} */
+    this.onerror = connection.onerror;
+    /** @type {((cause: Error) => void) | undefined} */
+    this.ondisconnect = undefined;
+    /** @type {(() => void) | undefined} */
+    this.onreconnect = undefined;
+    this.closed = this.run();
+  }
+
+  /** @param {string} name */
+  topic(name) { return this.retry((c) => c.topic(name)); }
+
+  /**
+   * @param {string} name
+   * @param {number} [partitions]
+   */
+  create(name, partitions) { return this.retry((c) => c.create(name, partitions)); }
+
+  /**
+   * @param {string} topic
+   * @param {Data | null} value
+   * @param {PublishOptions} [options]
+   */
+  async publish(topic, value, options) {
+    if (this.cause) throw new ConnectionError("connection closed");
+    const producer = this.producers.get(topic) ?? new Producer(this, topic);
+    this.producers.set(topic, producer);
+    return producer.publish(new Outgoing(value, options));
+  }
+
+  /**
+   * @param {string} topic
+   * @param {string} group
+   * @param {(message: Message) => unknown} handler
+   * @param {SubscribeOptions} options
+   */
+  async subscribe(topic, group, handler, options = {}) {
+    const sub = new Subscription(this.connection, topic, group, handler, options);
+    sub.reconnects = true;
+    await this.retry((c) => c.join(sub, options.rejoin?.member));
+    return sub.start();
+  }
+
+  close() { this.end(new ConnectionError("connection closed")); }
+
+  /** @param {Error} cause */
+  end(cause) {
+    if (this.cause) return;
+    this.cause = cause;
+    for (const producer of this.producers.values()) producer.close(cause);
+    this.connection.close();
+  }
+
+  /** Replaces each connection that ends, and returns the cause once the session is over. */
+  async run() {
+    while (!this.cause) {
+      const old = this.connection;
+      old.onerror = (err) => this.onerror(err);
+      const cause = await old.closed;
+      if (this.cause) break;
+      queueMicrotask(() => this.ondisconnect?.(cause));
+      await this.reconnect();
+      for (const sub of old.subscriptions.values()) this.resume(sub).catch((err) => this.end(err));
+    }
+    return this.cause;
+  }
+
+  async reconnect() {
+    for (let backoff = FIRST_BACKOFF; !this.cause; backoff = Math.min(2 * backoff, MAX_BACKOFF)) {
+      await sleep(backoff * (1 + Math.random()) / 2);
+      if (this.cause) return;
+      try {
+        this.connection = await this.redial();
+        if (this.cause) this.connection.close();
+        else queueMicrotask(() => this.onreconnect?.());
+        return;
+      } catch (err) {
+        if (codeOf(err) === AUTH_FAILED) this.end(/** @type {BrokerError} */ (err));
+      }
+    }
+  }
+
+  /**
+   * A deleted group is not recreated, because that would replay its topic.
+   * @param {Subscription} sub
+   */
+  resume(sub) {
+    return this.retry(async (c) => {
+      if (sub.leaving) return;
+      await c.join(sub, sub.member, false);
+      if (sub.leaving) await sub.close(); // it was closed during the join
+    }, Infinity);
+  }
+
+  /**
+   * @template T
+   * @param {(connection: Connection) => Promise<T>} call
+   */
+  async retry(call, timeout = this.timeout) {
+    for (const deadline = performance.now() + timeout; !this.cause; await sleep(RETRY)) {
+      const { connection } = this;
+      try {
+        return await call(connection);
+      } catch (err) {
+        if (!this.recovers(connection, err) || performance.now() >= deadline) throw err;
+      }
+    }
+    throw new ConnectionError("connection closed");
+  }
+
+  /**
+   * Reports whether a failed request is worth repeating, and leaves a node that no longer leads.
+   * @param {Connection} connection
+   * @param {unknown} err
+   */
+  recovers(connection, err) {
+    if (err instanceof BrokerError && err.code === NOT_LEADER) connection.giveUp(err);
+    return err === connection.cause || err instanceof ConnectionError || codeOf(err) === NOT_LEADER || BUSY.has(codeOf(err));
+  }
+}

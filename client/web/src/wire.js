@@ -1,0 +1,137 @@
+// Constants, errors and field encoding of the client protocol (protocol/doc.go). 64-bit numbers are BigInts.
+
+export const Op = {
+  CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15,
+  PUB_BATCH: 16, MSG_BATCH: 17,
+};
+export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
+export const ANY_PARTITION = 0xffff;
+export const LOOKUP = 2; // flag of DECLARE: create nothing
+export const NO_TOPIC = "$none"; // no topic can have that name, and only a leader with a majority knows that there is none
+export const DELAY = 8; // flag of PUB: a delay follows
+export const STREAM = 1; // flag of SUB: messages come without being asked for
+export const REJOIN = 8; // flag of SUB: it is for a member that has lost its connection
+export const PLAIN_BATCHES = 32 | 64; // flags of SUB: deliver stored records, decompressed by the broker
+export const REVOKE = 1; // kind of NOTICE
+export const PROGRESS = 1; // flag of ACK: the message is being worked on
+export const MAX_KEY = 255;
+export const MAX_VALUE = 16 * 1024 * 1024 - 1024;
+export const MAX_DELAY = 40 * 24 * 3600 * 1000;
+export const CREDIT_BYTES = 64 * 1024 * 1024; // the most that a broker grants
+export const UNKNOWN_TOPIC = 0x0008;
+export const UNKNOWN_MEMBER = 0x0026;
+export const UNKNOWN_GROUP = 0x2005;
+export const AUTH_FAILED = 0x0006;
+export const UNSUPPORTED_VERSION = 0x0004;
+export const SEQ_GAP = 0x0010;
+export const FEATURE_NOT_ENABLED = 0x2007;
+export const NOT_LEADER = 0x6005;
+export const BUSY = new Set([0x0027, 0x0031, 0x2003, 0x2006, 0x4001, 0x4002, 0x4003, 0x4004, 0x6001, 0x6002, 0x6003, 0x6006]); // it passes
+
+const encoder = new TextEncoder();
+export const decoder = new TextDecoder("utf-8", { ignoreBOM: true }); // which means that it is kept
+
+/** BrokerError is a refusal; code is one of the protocol's error codes, such as 0x0008 for an unknown topic. */
+export class BrokerError extends Error {
+  /**
+   * @param {number} code
+   * @param {string} message
+   */
+  constructor(code, message) {
+    super(`${message || "refused"} (0x${code.toString(16).padStart(4, "0")})`);
+    this.name = "BrokerError";
+    this.code = code;
+  }
+}
+
+/** ConnectionError says that the connection has ended before there was an answer. */
+export class ConnectionError extends Error {
+  /** @param {string} message */
+  constructor(message) {
+    super(message);
+    this.name = "ConnectionError";
+  }
+}
+
+/**
+ * Returns the protocol's code of a BrokerError, and 0 for anything else.
+ * @param {unknown} err
+ */
+export function codeOf(err) { return err instanceof BrokerError ? err.code : 0; }
+
+/**
+ * bytes returns a copy of a string's or a buffer's content, of at most so many bytes.
+ * @param {string} what
+ * @param {unknown} v
+ * @param {number} most
+ */
+export function bytes(what, v, most) {
+  let b;
+  if (typeof v === "string") b = encoder.encode(v);
+  else if (v instanceof ArrayBuffer) b = new Uint8Array(v.slice(0));
+  else if (ArrayBuffer.isView(v)) b = new Uint8Array(v.buffer, v.byteOffset, v.byteLength).slice();
+  else throw new TypeError(`the ${what} must be a string or bytes: serialize it first, for example with JSON.stringify`);
+  if (b.length > most) throw new RangeError(`the ${what} has ${b.length} bytes: the limit is ${most}`);
+  return b;
+}
+
+/**
+ * within returns a whole number that is in its range.
+ * @param {string} what
+ * @param {number} v
+ * @param {number} least
+ * @param {number} most
+ */
+export function within(what, v, least, most) {
+  if (!(Number.isInteger(v) && v >= least && v <= most)) throw new RangeError(`the ${what} is ${v}: use an integer from ${least} to ${most}`);
+  return v;
+}
+
+/** @typedef {[size: number, value: number | bigint] | Uint8Array} Field A big-endian integer, or bytes that are copied as they are. */
+
+/**
+ * @param {number} op
+ * @param {...Field} fields
+ */
+export function frame(op, ...fields) {
+  const out = pack([[4, 0], [1, op], ...fields]);
+  new DataView(out.buffer).setUint32(0, out.length - 4);
+  return out;
+}
+
+/** @param {Field[]} fields */
+export function pack(fields) {
+  const out = new Uint8Array(fields.reduce((n, f) => n + (f instanceof Uint8Array ? f.length : f[0]), 0));
+  const view = new DataView(out.buffer);
+  let at = 0;
+  for (const f of fields) {
+    if (f instanceof Uint8Array) out.set(f, at);
+    else if (f[0] === 1) view.setUint8(at, Number(f[1]));
+    else if (f[0] === 2) view.setUint16(at, Number(f[1]));
+    else if (f[0] === 4) view.setUint32(at, Number(f[1]));
+    else view.setBigUint64(at, BigInt(f[1]));
+    at += f instanceof Uint8Array ? f.length : f[0];
+  }
+  return out;
+}
+
+// Reader takes a payload apart.
+export class Reader {
+  /** @param {Uint8Array} b */
+  constructor(b) {
+    this.b = b;
+    this.view = new DataView(b.buffer, b.byteOffset, b.length);
+    this.at = 0;
+  }
+  u8() { return this.view.getUint8((this.at += 1) - 1); }
+  u16() { return this.view.getUint16((this.at += 2) - 2); }
+  u32() { return this.view.getUint32((this.at += 4) - 4); }
+  u64() { return this.view.getBigUint64((this.at += 8) - 8); }
+  i64() { return this.view.getBigInt64((this.at += 8) - 8); }
+  get left() { return this.b.length - this.at; }
+  /** @param {number} n */
+  take(n) {
+    if (!(n >= 0 && n <= this.left)) throw new RangeError(`a field has length ${n}, but ${this.left} bytes remain`);
+    return this.b.subarray(this.at, (this.at += n));
+  }
+}
