@@ -30,6 +30,15 @@
 //
 // Close a Consumer and a Producer with their own Close to end in an orderly way, then the Client.
 //
+// # Batches and properties
+//
+// At feature level 2 a Producer batches by itself and never waits to do so: the messages of a partition that arrive while the connection is
+// busy leave together, up to 1,024 messages and 64 KiB (128 KiB before Compression). A Consumer gathers its ACKs the same way. Results,
+// leases, retries and dead letters remain per message. A Producer that was connected when the level rose batches from its next connection.
+//
+// Record.Properties adds headers, a tag, an id and a time, and Message.Properties returns them. With an older broker everything else works
+// as before, and only publishes with properties or compression fail.
+//
 // # Errors
 //
 // A refusal of the broker is an *Error, matched by its code: errors.Is(err, client.ErrUnknownTopic), or any other code
@@ -66,13 +75,14 @@
 //
 // A leader's advertised address that Dial was not given may reach an unrelated broker, for example behind forwarded ports. It is tried
 // only when every given address names it, or when nodes have named it for 3 s and no given address leads. With three or more given
-// addresses, a loopback address is tried only in the first case.
+// addresses, a loopback address is tried only in the first case. It is refused if it reports another cluster id than the given addresses.
 //
 // # How a Producer keeps order without losing or doubling messages
 //
-// Messages are encoded once into 64 KiB buffers, where they stay until they are answered. Each has a producer id and,
+// Messages are encoded into 64 KiB buffers, where they stay until they are answered. Each has a producer id and,
 // per partition, the next producer_seq from 1; the broker drops what it has stored already. Answers come in the order of
 // the requests. At most 1 024 messages per partition are unanswered, which is what the broker can recognise, and 32 768 in all.
+// A batch is resent unchanged and recognized as one unit, so ProducerOptions.BatchWindow can allow more per partition.
 //
 //	             +--- OK: done
 //	in flight ---+--- lost connection: sent again first of all, in order, with the same sequence

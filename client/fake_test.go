@@ -23,6 +23,7 @@ type fakeBroker struct {
 	groups map[string]*fakeGroup
 	nextID uint64
 
+	v2    *fakeV2 // nil: protocol version 1
 	token string
 	// onFrame may take a request over: it returns frames to send in answer, and whether to close the connection then.
 	// It is called with mu held. nil, false, false leaves the request to the broker.
@@ -205,7 +206,7 @@ func (c *fakeConn) serve() {
 		c.b.mu.Lock()
 		hangUp := false
 		for !hangUp {
-			op, payload, n, err := protocol.ParseFrame(buf)
+			op, payload, n, err := protocol.ParseFrameV2(buf)
 			if err != nil {
 				c.b.tb.Errorf("fake broker: %v", err)
 				hangUp = true
@@ -249,6 +250,9 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 			c.out = append(c.out, reply...)
 			return hangUp
 		}
+	}
+	if c.requestV2(op, payload) {
+		return false
 	}
 	decode := func(m interface{ Decode([]byte) error }) {
 		if err := m.Decode(payload); err != nil {
@@ -334,7 +338,7 @@ func (c *fakeConn) request(op protocol.Op, payload []byte) (hangUp bool) {
 		case done:
 			c.out = protocol.AppendOKEmpty(c.out, op)
 		}
-	case protocol.OpErr, protocol.OpOK, protocol.OpMsg, protocol.OpNotice:
+	default:
 		c.b.tb.Errorf("fake broker: unexpected %v", op)
 		return true
 	}
@@ -491,7 +495,7 @@ func (c *fakeConn) deliverUpTo(n int) bool {
 			s.count--
 			s.bytes -= cost
 			p.next[s.groupName]++
-			c.out = c.message(m, uint16(i), uint64(p.next[s.groupName]), 1).AppendFrame(c.out)
+			c.out = c.appendDelivery(c.out, c.message(m, uint16(i), uint64(p.next[s.groupName]), 1))
 		}
 	}
 	return true

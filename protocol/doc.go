@@ -1,4 +1,4 @@
-// Package protocol is the client wire protocol of MortarMQ, version 1: frames, operations, error codes, names and
+// Package protocol is the client wire protocol of MortarMQ, versions 1 and 2: frames, operations, error codes, names and
 // routing. Broker and client library share it; it does no I/O and keeps no state.
 //
 // # Frame
@@ -114,6 +114,40 @@
 //
 // DECLARE with GROUP, LOOKUP and flag bit 7 (DESCRIBE) appends settings_len u16 | settings to the result: the group's settings that
 // differ from the defaults. A broker that predates these two flags responds with CodeMalformedPayload and closes the connection.
+//
+// # Incarnations and feature levels
+//
+// DECLARE with only flag bit 14 (INCARNATION) returns incarnation u64, which tells apart the topics that have held one id and is 0 for the
+// first. DECLARE with only flag bit 15 (FINALIZE), an empty topic and partition_count 0 finalizes the newest feature level and returns
+// feature_level u16. A broker that predates these flags responds with CodeMalformedPayload and closes the connection.
+//
+// # Version 2
+//
+// Version 2 keeps every frame of version 1 and adds five; ParseFrameV2 accepts them. A broker without it refuses the CONNECT with
+// CodeUnsupportedVersion, and the client dials again with version 1. batch and records extend to the end of the frame.
+//
+//	0x10 PUB_BATCH   topic_id u32 | incarnation u64 | partition u16 | producer_id u64 | producer_seq u64 | flags u16
+//	                 | delay_ms u32 | batch
+//	0x11 MSG_BATCH   subscription_id u16 | topic_id u32 | partition u16 | sequence u64 | count u32 | delivery_id u64
+//	                 | attempt u16 | ownership_epoch u64 | records
+//	0x12 ACK_RANGES  subscription_id u16 | topic_id u32 | partition u16 | ownership_epoch u64
+//	                 | runs_len u16 (elements) | (sequence u64 | count u32 | delivery_id u64)[]
+//	0x13 FETCH       topic_id u32 | incarnation u64 | partition u16 | start u8 | position u64 | max_bytes u32 | wait_ms u16
+//	0x14 RECORDS     topic_id u32 | partition u16 | records
+//
+// The results inside an OK:
+//
+//	CONNECT     features u32 | feature_level u16 | cluster_id [16]u8; a client ignores what follows
+//	PUB_BATCH   as for PUB, with the first message's sequence
+//	ACK_RANGES  unknown u32
+//	FETCH       start u64 | next u64 | oldest u64 | last u64 | now_ms u64
+//
+// A batch is stored whole or not at all, and takes one sequence and one producer_seq per message. A resend must have the same boundaries
+// (CodeBatchOverlap). docs/reference/protocol.md has the layout of batches and records.
+//
+// A SUB with flag bit 5 (BATCHES) receives MSG_BATCH, uncompressed if it also sets bit 6 (PLAIN). Each message costs one credit and, in
+// bytes, its uncompressed encoding in a batch or else its key and value. A STREAM subscription with a window of at least
+// MinOverdraftWindow messages may be overdrawn by one batch; CREDIT ADD repays that first. Leases, ACK and NACK remain per message.
 //
 // # Decoding
 //

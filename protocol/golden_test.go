@@ -76,8 +76,9 @@ func newCodec(op Op) codec {
 		return new(ControlAck)
 	case OpCredit:
 		return new(Credit)
+	default:
+		return nil
 	}
-	return nil
 }
 
 // newResult returns an empty struct for the result of op, nil where the result is empty.
@@ -91,10 +92,9 @@ func newResult(op Op) resultCodec {
 		return new(SubResult)
 	case OpCredit:
 		return new(CreditResult)
-	case OpConnect, OpAck, OpNack, OpPing, OpErr, OpOK, OpMsg, OpPull, OpHeartbeat, OpNotice, OpControlAck:
+	default:
 		return nil
 	}
-	return nil
 }
 
 const (

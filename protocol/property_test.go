@@ -48,6 +48,9 @@ func randomCodec(rng *rand.Rand, op Op) codec {
 	case OpSub:
 		m := &Sub{Group: randomBytes(rng, 1, MaxGroupLen), TopicID: u16(), Partition: AnyPartition,
 			StartPolicy: StartPolicy(rng.IntN(2)), CreditCount: u16(), CreditBytes: u32(), Flags: u16() & subFlags}
+		if m.Flags&SubFlagPlain != 0 {
+			m.Flags |= SubFlagBatches
+		}
 		if m.Flags&SubFlagRejoin != 0 {
 			m.MemberID = u64()
 		}
@@ -88,10 +91,9 @@ func randomCodec(rng *rand.Rand, op Op) codec {
 	case OpCredit:
 		return &Credit{SubscriptionID: u16(), MembershipEpoch: u32(), OwnershipEpoch: u64(), Mode: CreditMode(rng.IntN(2)),
 			Count: u16(), Bytes: u32()}
-	case OpPing:
+	default:
 		return nil
 	}
-	return nil
 }
 
 // equal compares payload structs; an absent list and an empty one are the same on the wire.
