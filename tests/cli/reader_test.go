@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func openReader(t *testing.T, addr string, opts client.ReaderOptions) *client.Reader {
+	t.Helper()
+	c, err := client.Dial(t.Context(), addr, client.WithLogger(slog.New(slog.DiscardHandler)), client.WithBackoff(time.Millisecond, time.Second))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	r, err := c.NewReader(t.Context(), "t", opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func wantNext(t *testing.T, r *client.Reader, value string, wantErr error) client.StoredMessage {
+	t.Helper()
+	m, err := r.Next(t.Context())
+	if string(m.Value) != value || !errors.Is(err, wantErr) {
+		t.Fatalf("Next = %q, %v; want %q, %v", m.Value, err, value, wantErr)
+	}
+	return m
+}
+
+func numberedLines(n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, "%d\n", i+1)
+	}
+	return b.String()
+}
+
+func TestReader_StartsAndEndsWhereItIsTold(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, numberedLines(1000))
+	inside := openReader(t, d.ClientAddr, client.ReaderOptions{From: client.AtSequence(999), StopAtEnd: true})
+	latest := openReader(t, d.ClientAddr, client.ReaderOptions{From: client.Latest()})
+	brief, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	if _, err := latest.Next(brief); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatal(err)
+	}
+	run(t, d, 0, "", "pub", "t", "new", "--delay", "10m")
+	wantNext(t, inside, "999", nil)
+	wantNext(t, inside, "1000", nil)
+	wantNext(t, inside, "", io.EOF)
+	m := wantNext(t, latest, "new", nil)
+	if m.Delay != 10*time.Minute || m.Sequence != 1001 {
+		t.Errorf("%+v", m)
+	}
+	wantNext(t, openReader(t, d.ClientAddr, client.ReaderOptions{From: client.AtTime(m.StoredAt)}), "new", nil)
+	go latest.Close()
+	wantNext(t, latest, "", client.ErrClosed)
+}
+
+// The topic has more partitions than a Reader fetches at once.
+func TestReader_CutConnectionsCauseNoGapsOrRepeats(t *testing.T) {
+	t.Parallel()
+	const n = 20_000
+	d := start(t, t.TempDir())
+	run(t, d, 0, "", "topics", "create", "t", "--partitions", "260")
+	run(t, d, 0, strings.ReplaceAll(numberedLines(n), "\n", ":value\n"), "pub", "t", "--key-separator", ":", "--compression", "snappy")
+	r := openReader(t, lossy(t, d.ClientAddr, 8, 30_011), client.ReaderOptions{StopAtEnd: true})
+	last, keys := map[uint16]uint64{}, map[string]bool{}
+	for range n {
+		m := wantNext(t, r, "value", nil)
+		if last[m.Partition]++; m.Sequence != last[m.Partition] || keys[string(m.Key)] {
+			t.Fatalf("%+v, want sequence %d and a new key", m, last[m.Partition])
+		}
+		keys[string(m.Key)] = true
+	}
+	wantNext(t, r, "", io.EOF)
+}
+
+func TestReader_FollowsAFailover(t *testing.T) {
+	t.Parallel()
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	if err := c.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	all := &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}
+	run(t, all, 0, "", "topics", "create", "t", "--partitions", "3", "--timeout", "1m")
+	r := openReader(t, c.Addrs(), client.ReaderOptions{})
+	run(t, all, 0, "", "pub", "t", "before", "--partition", "2", "--timeout", "1m")
+	wantNext(t, r, "before", nil)
+	leader, err := c.Leader(t.Context(), 0, 1, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Node(leader).Kill()
+	run(t, all, 0, "", "pub", "t", "after", "--partition", "2", "--timeout", "1m")
+	wantNext(t, r, "after", nil)
+}
