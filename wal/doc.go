@@ -3,6 +3,13 @@
 // records mean is not its business. It starts no goroutine and reads no clock: the disk is an interface that operations
 // are submitted to, and everything that happens beside the commits is a state machine that its owner steps.
 //
+// This package holds the Store and recovery. The layers below it, whose public parts the api_*.go files expose, are:
+//
+//	internal/format   ids, errors, file names and codecs; no I/O
+//	internal/diskio   the Disk interface, blocking I/O, two-slot files
+//	internal/journal  the write-ahead log and its rounds
+//	internal/inspect  offline inspection of any file
+//
 // # The journal
 //
 // A journal belongs to one shard and takes the records of all its streams. Records are gathered into a round, and a round
@@ -18,7 +25,7 @@
 //
 //	file header                              entry header (24 bytes)
 //	 0  "MMJL"                                0  u8  stream kind: 1 messages, 2 ledger, 3 metadata,
-//	 4  u8  format version 1                         4 log position (position.go)
+//	 4  u8  format version 1                         4 log position (internal/journal)
 //	 5  u8  0                                 1  u8  0
 //	 6  u16 journal id                        2  u16 topic id, 4 u16 partition; 0 but for messages
 //	 8  u32 file number                       6  u16 0
@@ -100,7 +107,8 @@
 //	               mmms-<position>-<epoch>.bin  MMMS, what replaces its start           checkpoint.go
 //	               quarantine/<time>/         metadata that can't be trusted            open_logs.go
 //
-// The formats are drawn in the files named. Three kinds of statement hold them together. The table says up to which
+// The formats are drawn in the files named, those with a magic in internal/format.
+// Three kinds of statement hold them together. The table says up to which
 // record and offset each file is durable, and from which round on the journal is needed; it is written when the files and
 // their directory entries are flushed, and the journal is trimmed when it is. So a record is always in a file below the
 // table's offset or in a round above the table's, or in both, and whatever a file holds behind that offset, and whatever

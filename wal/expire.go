@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // Expiry asks how much of a topic's partitions is too old, or too much. It belongs to the store until Done is called.
@@ -124,8 +125,8 @@ func (e *expiry) learn(seg *segment) {
 			return
 		}
 		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
-			size, slab := op.Size, s.readMemory(segmentHeaderLen)
-			if op.Err != nil || slab == nil || size < segmentHeaderLen {
+			size, slab := op.Size, s.readMemory(format.SegmentHeaderLen)
+			if op.Err != nil || slab == nil || size < format.SegmentHeaderLen {
 				if slab != nil {
 					slab.Release()
 				}
@@ -133,7 +134,7 @@ func (e *expiry) learn(seg *segment) {
 				failed()
 				return
 			}
-			s.do(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:segmentHeaderLen]}, func(op *ring.Op) {
+			s.do(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:format.SegmentHeaderLen]}, func(op *ring.Op) {
 				err := op.Err
 				if err == nil {
 					err = checkHeader(seg, op.Buf[:op.N])

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // Retention needs two facts that only the records hold, so it reads them as a consumer would:
@@ -37,14 +38,6 @@ type ageBoundary struct {
 	first    Sequence
 	// firstMs is the timestamp of first, or 0 if that record had not been written.
 	firstMs uint64
-}
-
-// dueTime returns when a delayed record is due, in Unix milliseconds, or 0 for a record without a delay.
-func dueTime(r *Record) uint64 {
-	if r.DelayMs == 0 {
-		return 0
-	}
-	return r.TimestampMs + uint64(r.DelayMs)
 }
 
 // unscanned returns the first record in [from, to) whose delay is unknown.
@@ -87,7 +80,7 @@ func (e *expiry) scanDelays(st *stream, from Sequence) {
 		}
 		var r Record
 		for it := Records(c.Bytes()); it.Next(&r); {
-			c.seg.dueMs = max(c.seg.dueMs, dueTime(&r))
+			c.seg.dueMs = max(c.seg.dueMs, format.DueTime(&r))
 		}
 		st.ages.scannedTo = max(st.ages.scannedTo, c.Last()+1)
 	})

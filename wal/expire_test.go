@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -106,7 +107,7 @@ func TestExpire_KeepsWhatItCannotReadAndReadsTheRestOnce(t *testing.T) {
 	s.fillHourly(0)
 	s.again(true)
 	bases := s.files(p0)
-	heal := s.d.Inject(simdisk.Fault{Kind: ring.Read, Path: segmentPath(p0, bases[2]), At: segmentHeaderLen, End: 1 << 20, Err: unix.EIO})
+	heal := s.d.Inject(simdisk.Fault{Kind: ring.Read, Path: segmentPath(p0, bases[2]), At: format.SegmentHeaderLen, End: 1 << 20, Err: unix.EIO})
 	s.wantFirst("third segment unreadable", tenHours(60), bases[2])
 	heal()
 	s.wantFirst("readable again", tenHours(60), 41)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
 
 // fileCache owns the descriptors of a store's log files. It opens them on demand, keeps those with unflushed writes open, and closes idle ones.
@@ -93,7 +94,7 @@ func (fc *fileCache) openFile(seg *segment) {
 
 func (fc *fileCache) openFileFor(seg *segment, flags ring.OpenFlags) {
 	fc.s.do(ring.Op{Kind: ring.Open, Path: seg.st.path(seg), Flags: flags}, func(op *ring.Op) {
-		if noFiles(op.Err) && fc.starve("open segment", op.Err, func() { fc.openFile(seg) }) {
+		if diskio.NoFiles(op.Err) && fc.starve("open segment", op.Err, func() { fc.openFile(seg) }) {
 			return
 		}
 		if flags == 0 && seg.followed() && (errors.Is(op.Err, unix.EROFS) || errors.Is(op.Err, unix.EACCES)) {

@@ -2,12 +2,12 @@ package wal
 
 import (
 	"errors"
-	"fmt"
-	"io/fs"
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // segment is one log file of a stream.
@@ -52,9 +52,9 @@ type segment struct {
 	// foreign: a sum has failed, so what is there may be good records of another place.
 	foreign bool
 
-	index   *segIndex // of a full segment, if it is in memory
-	partial *segIndex // of what can be read of one whose last writes wait for space
-	loading []func(*segIndex, error)
+	index   *format.SegIndex // of a full segment, if it is in memory
+	partial *format.SegIndex // of what can be read of one whose last writes wait for space
+	loading []func(*format.SegIndex, error)
 }
 
 func newSegment(st *stream, base Sequence) *segment {
@@ -95,7 +95,7 @@ func (wb *writeback) chain(st *stream, what string, op ring.Op, then func(*ring.
 		switch {
 		case done.Err == nil:
 			then(done)
-		case st.dropped && (notExist(done.Err) || NoSpace(done.Err)):
+		case st.dropped && (diskio.NotExist(done.Err) || NoSpace(done.Err)):
 			wb.chained(st)
 		case s.lacks(what, done.Err, func() { wb.chain(st, what, op, then) }):
 		default:
@@ -157,7 +157,7 @@ func (wb *writeback) cutActive(st *stream, then func()) {
 		return
 	}
 	st.indexed = false
-	s.side.loadIndex(seg, func(_ *segIndex, err error) {
+	s.side.loadIndex(seg, func(_ *format.SegIndex, err error) {
 		if intactNewer(err) {
 			s.fail("replace index", st.indexPath(seg.base), err)
 			wb.chained(st)
@@ -183,7 +183,7 @@ func (wb *writeback) startFile(st *stream, base Sequence) {
 	if old := st.active; st.id.Kind == Ledger && old != nil {
 		// The old file is open and stays so across the renaming. Its new name must be durable before the next file takes
 		// the old one, or the two could be mistaken for each other.
-		from, to := st.path(old), filepath.Join(st.dir, logName(st.id.Kind, old.base, false))
+		from, to := st.path(old), filepath.Join(st.dir, format.LogName(st.id.Kind, old.base, false))
 		wb.chain(st, "rename ledger", ring.Op{Kind: ring.Rename, Path: from, Path2: to}, func(*ring.Op) {
 			wb.chain(st, "sync directory", ring.Op{Kind: ring.SyncDir, Path: st.dir}, func(*ring.Op) {
 				st.takeStale(old.base) // it has taken that one's place
@@ -225,7 +225,7 @@ func (wb *writeback) makeStreamDir(st *stream, then func()) {
 			s.sweep.syncDirLater(filepath.Dir(st.dir))
 			if _, known := s.topics[st.id.Topic]; !known {
 				s.topics[st.id.Topic] = struct{}{}
-				s.sweep.syncDirLater(filepath.Join(s.o.Dir, topicsDir))
+				s.sweep.syncDirLater(filepath.Join(s.o.Dir, format.TopicsDir))
 			}
 		}
 		then()
@@ -236,7 +236,7 @@ func (wb *writeback) makeStreamDir(st *stream, then func()) {
 // behind the checkpoint.
 func (wb *writeback) createFile(st *stream, base Sequence) {
 	seg := newSegment(st, base)
-	path := filepath.Join(st.dir, logName(st.id.Kind, base, true))
+	path := filepath.Join(st.dir, format.LogName(st.id.Kind, base, true))
 	flags := ring.Create | ring.Exclusive
 	if st.id.Kind != Ledger && st.takeStale(base) || st.staleActive { // the newest ledger file has no base in its name
 		st.staleActive = false
@@ -258,7 +258,7 @@ func (wb *writeback) openNew(st *stream, seg *segment, path string, flags ring.O
 			wb.s.sweep.syncDirLater(st.dir)
 			st.segs = append(st.segs, seg)
 			st.active, st.off = seg, 0
-			st.index.start(st.id, seg.base, 0)
+			st.index.Start(st.id, seg.base, 0)
 			wb.chained(st)
 		}
 		if flags&ring.Exclusive != 0 {
@@ -280,25 +280,12 @@ func (st *stream) takeStale(base Sequence) bool {
 	return false
 }
 
-// notExist tells whether an operation failed because the file isn't there.
-func notExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
-
-// wrapFile adds the path to what a decoder found.
-func wrapFile(path string, st *stream, err error) error {
+// fileError adds the path and the stream to what a decoder found.
+func (st *stream) fileError(path string, err error) error {
+	err = format.WithPath(path, err) // a copy
 	var c *CorruptionError
-	if errors.As(err, &c) {
-		d := *c
-		d.Path = path
-		if st != nil && d.Stream.Kind == 0 {
-			d.Stream = st.id
-		}
-		return &d
+	if errors.As(err, &c) && c.Stream.Kind == 0 {
+		c.Stream = st.id
 	}
-	var v *VersionError
-	if errors.As(err, &v) {
-		d := *v
-		d.Path = path
-		return &d
-	}
-	return fmt.Errorf("%s: %w", path, err)
+	return err
 }

@@ -7,6 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -23,7 +26,7 @@ func (n *node) below(dir string) (paths []string) {
 // run has the disk do something on its own.
 func (n *node) run(op ring.Op) *ring.Op {
 	n.t.Helper()
-	done, err := newBlockingDisk(n.d).run(op)
+	done, err := diskio.NewBlocking(n.d).Run(op)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -38,12 +41,12 @@ func (n *node) create(path string) {
 }
 
 func TestStore_DropTopicRemovesWhatCannotBeMoved(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	for _, errno := range []unix.Errno{unix.EXDEV, unix.EBUSY} {
 		n := openNode(t, simdisk.New(simdisk.Options{}), o)
 		n.publish(2000, p0, p1, p2)
 		n.sweep()
-		dir := topicDir(testDataDir, p0.Topic)
+		dir := format.TopicDir(testDataDir, p0.Topic)
 		n.d.Inject(simdisk.Fault{Kind: ring.Rename, Path: dir, Err: errno})
 		n.drop(p0.Topic)
 		n.sweep()
@@ -58,19 +61,19 @@ func TestStore_DropTopicRemovesWhatCannotBeMoved(t *testing.T) {
 }
 
 func TestStore_DropTopicLeavesForeignDirectories(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.publish(2000, p0, p1, p2)
 	n.sweep()
-	n.run(ring.Op{Kind: ring.Mkdir, Path: topicDir(testDataDir, p0.Topic) + "/0/save"})
-	n.create(topicDir(testDataDir, p0.Topic) + "/0/save/notes.txt")
+	n.run(ring.Op{Kind: ring.Mkdir, Path: format.TopicDir(testDataDir, p0.Topic) + "/0/save"})
+	n.create(format.TopicDir(testDataDir, p0.Topic) + "/0/save/notes.txt")
 	n.drop(p0.Topic)
 	n.sweep()
 	n.publish(2000, p2)
 	n.sweep()
 	left := 0
-	for _, p := range n.below(testDataDir + "/" + topicsDir) {
-		if strings.Contains(p, deletedPrefix) {
+	for _, p := range n.below(testDataDir + "/" + format.TopicsDir) {
+		if strings.Contains(p, format.DeletedPrefix) {
 			left++
 			if !strings.HasSuffix(p, "/save/notes.txt") {
 				t.Errorf("%s is still there", p)
@@ -86,10 +89,10 @@ func TestStore_DropTopicLeavesForeignDirectories(t *testing.T) {
 
 // A device that isn't mounted leaves its mount point, an empty directory.
 func TestOpen_RefusesAnEmptyJournalDirectoryBesideTopics(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	n.close()
-	journal := testDataDir + "/" + journalDir
+	journal := testDataDir + "/" + format.JournalDir
 	n.removeFiles(journal + "/")
 	n.run(ring.Op{Kind: ring.Remove, Path: journal + "/0"})
 	d := n.d

@@ -3,6 +3,8 @@ package wal
 import (
 	"errors"
 	"fmt"
+
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
 // LogEnd is where a node's replicated log ends.
@@ -49,7 +51,7 @@ func (g *gate) take(r *Round) error {
 		}
 		return g.give(r)
 	case !ok:
-		return &CorruptionError{Round: r.Number, Cause: errNoPosition}
+		return &CorruptionError{Round: r.Number, Cause: journal.ErrNoPosition}
 	case p.Flags&CatchupRound != 0:
 		g.anywhere = false
 		return g.catchup(r, &p)
@@ -78,7 +80,7 @@ func (g *gate) place(p *LogPosition) error {
 	case i > g.last.Index+1:
 		return errLogGap
 	case i > g.handed.Index+1:
-		before = g.pending[i-g.handed.Index-2].position.Point
+		before = pointOf(g.pending[i-g.handed.Index-2])
 	}
 	if p.Prev != before.Epoch {
 		return errLogEpoch
@@ -91,10 +93,10 @@ func (g *gate) settle(commit LogIndex) error {
 	g.commit = max(g.commit, commit)
 	n := 0
 	var err error
-	for err == nil && n < len(g.pending) && g.pending[n].position.Point.Index <= g.commit {
+	for err == nil && n < len(g.pending) && pointOf(g.pending[n]).Index <= g.commit {
 		r := g.pending[n]
 		n++
-		g.handed = r.position.Point
+		g.handed = pointOf(r)
 		err = g.give(r)
 		r.Release()
 	}
@@ -123,9 +125,15 @@ func (g *gate) catchup(r *Round, p *LogPosition) error {
 
 // drop forgets the pending rounds from an index on.
 func (g *gate) drop(from LogIndex) {
-	for n := len(g.pending); n > 0 && g.pending[n-1].position.Point.Index >= from; n-- {
+	for n := len(g.pending); n > 0 && pointOf(g.pending[n-1]).Index >= from; n-- {
 		g.pending[n-1].Release()
 		g.pending[n-1] = nil
 		g.pending = g.pending[:n-1]
 	}
+}
+
+// pointOf returns a round's point in the replicated log, or the zero point if it has none.
+func pointOf(r *Round) LogPoint {
+	p, _ := r.Log()
+	return p
 }

@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // A disk that gives one read of a start other bytes than those that are there takes nothing away unsaid: another place's, or those of
 // before.
 func TestOpen_OneWrongReadLosesNothing(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	faults := []simdisk.Fault{{Misdirect: ring.BlockSize}, {Misdirect: 16 * ring.BlockSize}}
 	for stage := range 3 {

@@ -11,6 +11,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
 const (
@@ -30,7 +33,7 @@ const (
 func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, error) {
 	begin := o.now()
 	if o.Journal.Dir == "" {
-		o.Journal.Dir = journalPath(o.Store.Dir, o.Journal.ID)
+		o.Journal.Dir = format.JournalPath(o.Store.Dir, o.Journal.ID)
 	}
 	if o.Journal.ID != o.Store.Journal {
 		return nil, nil, nil, fmt.Errorf("open: the store is for journal %d, not %d", o.Store.Journal, o.Journal.ID)
@@ -41,7 +44,7 @@ func Open(o OpenOptions, disk Waiter, h Handler) (*Journal, *Store, *Recovery, e
 	}
 	s.journalDir = o.Journal.Dir
 	o.Journal.Stamped, s.replicated, s.copies = o.Replicated, o.Replicated, o.Replicated && !o.Alone
-	op := &opener{o: o, disk: disk, io: newBlockingDisk(disk), s: s, h: h, rec: &Recovery{
+	op := &opener{o: o, disk: disk, io: diskio.NewBlocking(disk), s: s, h: h, rec: &Recovery{
 		FirstSequences: map[StreamID]Sequence{}, LastSequences: map[StreamID]Sequence{}, LastTimes: map[StreamID]uint64{},
 	}}
 	j, err := op.open()
@@ -64,12 +67,12 @@ func (o *OpenOptions) now() time.Duration {
 type opener struct {
 	o    OpenOptions
 	disk Waiter
-	io   *blockingDisk
+	io   *diskio.Blocking
 	s    *Store
 	h    Handler
 	rec  *Recovery
 
-	table table
+	table format.Table
 	// found says that there is a table. Then whatever it doesn't name came after it and is in the journal. Without one it
 	// is so if the journal goes back to its first round; otherwise the files must be scanned to know where they end.
 	found bool
@@ -79,9 +82,9 @@ type opener struct {
 	newest Epoch
 	// badSlot says that one of the table's slots can't be read: torn by a power cut, or damaged since.
 	badSlot bool
-	rows    map[StreamID]checkpoint
+	rows    map[StreamID]format.Checkpoint
 	// floors are the rows of the older slot where the newer one is lost: streams go further than that.
-	floors  map[StreamID]checkpoint
+	floors  map[StreamID]format.Checkpoint
 	begins  map[StreamID]Sequence // partitions that began anew
 	deleted map[uint16]struct{}
 	scanned []scannedStream
@@ -115,19 +118,19 @@ func (o *opener) open() (*Journal, error) {
 		}
 	}
 	// Files that somebody has put back may know of later starts than the journal.
-	r := replay{from: o.table.Point.Round, round: o.round, anew: o.anew, above: func() Epoch { return o.newest }}
+	r := journal.Replay{From: o.table.Point.Round, Round: o.round, Anew: o.anew, Above: func() Epoch { return o.newest }}
 	if o.counted() {
-		r.anew = o.anewCounted
+		r.Anew = o.anewCounted
 	}
 	if o.o.Replicated {
-		r.above = nil // epochs are the cluster's
+		r.Above = nil // epochs are the cluster's
 		o.gate.give = o.committed
 		o.gate.resume(o.table.Point.Log)
 		o.gate.anywhere = o.o.Alone && !o.found
 		o.given = o.table.Point.Round
-		r.round, r.committed, r.suspect, r.made = o.gate.take, func() RoundNumber { return o.given }, o.o.Suspect, o.o.Made
+		r.Round, r.Committed, r.Suspect, r.Made = o.gate.take, func() RoundNumber { return o.given }, o.o.Suspect, o.o.Made
 	}
-	j, found, err := recoverJournal(o.disk, o.o.Journal, r)
+	j, found, err := journal.Recover(o.disk, o.o.Journal, r)
 	if err != nil {
 		return nil, err
 	}
@@ -166,8 +169,8 @@ var errNoTable = errors.New("there is no readable checkpoint table, and the jour
 // nothingThere refuses files of a cluster node whose journal has not one round.
 func (o *opener) nothingThere() error {
 	for _, st := range o.s.order {
-		if st.next > firstSequence || st.bad != nil {
-			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Cause: errNoRounds}
+		if st.next > format.FirstSequence || st.bad != nil {
+			return &CorruptionError{Path: st.dir, Stream: st.id, Sequence: st.next, Cause: journal.ErrNoRounds}
 		}
 	}
 	return nil
@@ -202,7 +205,7 @@ func (o *opener) anewCounted() (RoundNumber, error) {
 
 // hasFiles tells whether recovery has found anything of a stream.
 func (st *stream) hasFiles() bool {
-	return st.next > firstSequence || st.bad != nil || st.staleActive || len(st.stale) > 0
+	return st.next > format.FirstSequence || st.bad != nil || st.staleActive || len(st.stale) > 0
 }
 
 // readFiles finds out where every stream's files end.
@@ -224,19 +227,19 @@ func (o *opener) makeLayout() error {
 		return err
 	}
 	dirs := []string{
-		o.s.o.Dir, o.s.journalDir, filepath.Join(o.s.o.Dir, topicsDir),
-		filepath.Join(o.s.o.Dir, ledgerDir, strconv.Itoa(o.s.o.Journal)),
+		o.s.o.Dir, o.s.journalDir, filepath.Join(o.s.o.Dir, format.TopicsDir),
+		filepath.Join(o.s.o.Dir, format.LedgerDir, strconv.Itoa(o.s.o.Journal)),
 	}
 	if o.s.o.Journal == 0 {
-		dirs = append(dirs, filepath.Join(o.s.o.Dir, metadataDir))
+		dirs = append(dirs, filepath.Join(o.s.o.Dir, format.MetadataDir))
 	}
 	for _, dir := range dirs {
-		if err := makeDir(o.io, dir); err != nil {
+		if err := diskio.MakeDir(o.io, dir); err != nil {
 			return err
 		}
 		// What is found under its name counts, and what it replaces may be gone by then: a start that was killed may have
 		// left the name undurable.
-		if _, err := o.io.run(ring.Op{Kind: ring.SyncDir, Path: dir}); err != nil {
+		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: dir}); err != nil {
 			return err
 		}
 	}
@@ -249,7 +252,7 @@ func (o *opener) checkMounts() error {
 	if o.counted() {
 		return nil // others have what is missing: see errJournalGone
 	}
-	journal, topics := filepath.Dir(o.s.journalDir), filepath.Join(o.s.o.Dir, topicsDir)
+	journal, topics := filepath.Dir(o.s.journalDir), filepath.Join(o.s.o.Dir, format.TopicsDir)
 	empty, err := o.emptyDir(journal)
 	if err != nil || !empty {
 		return err
@@ -263,15 +266,15 @@ func (o *opener) checkMounts() error {
 
 // emptyDir tells whether a directory is there and has nothing in it.
 func (o *opener) emptyDir(dir string) (bool, error) {
-	op, err := o.io.run(ring.Op{Kind: ring.ReadDir, Path: dir})
-	if notExist(err) {
+	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
+	if diskio.NotExist(err) {
 		return false, nil
 	}
 	return err == nil && !slices.ContainsFunc(op.Names, func(name string) bool { return name != lostFound }), err
 }
 
 func (o *opener) exists(path string) bool {
-	_, err := o.io.run(ring.Op{Kind: ring.Stat, Path: path})
+	_, err := o.io.Run(ring.Op{Kind: ring.Stat, Path: path})
 	return err == nil
 }
 
@@ -300,18 +303,18 @@ func (o *opener) readSure(path string, limit int64) (b []byte, err error) {
 // readFile returns a whole file in Go's memory. With flags ring.Direct it is what the disk has: behind a flush that failed the page
 // cache has what no later flush writes.
 func (o *opener) readFile(path string, limit int64, flags ring.OpenFlags) ([]byte, error) {
-	op, err := o.io.run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly | flags})
+	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly | flags})
 	if err != nil {
 		return nil, err
 	}
 	fd := op.FD
 	b, err := o.readFD(path, fd, limit)
-	_, closeErr := o.io.run(ring.Op{Kind: ring.Close, FD: fd})
+	_, closeErr := o.io.Run(ring.Op{Kind: ring.Close, FD: fd})
 	return b, errors.Join(err, closeErr)
 }
 
 func (o *opener) readFD(path string, fd int, limit int64) ([]byte, error) {
-	op, err := o.io.run(ring.Op{Kind: ring.Stat, FD: fd})
+	op, err := o.io.Run(ring.Op{Kind: ring.Stat, FD: fd})
 	if err != nil {
 		return nil, err
 	}
@@ -327,7 +330,7 @@ func (o *opener) readFD(path string, fd int, limit int64) ([]byte, error) {
 	b := make([]byte, 0, size)
 	for int64(len(b)) < size {
 		part := slab.Bytes()[:blocks(min(size-int64(len(b)), scanBytes))]
-		op, err := o.io.run(ring.Op{Kind: ring.Read, FD: fd, Off: int64(len(b)), Buf: part})
+		op, err := o.io.Run(ring.Op{Kind: ring.Read, FD: fd, Off: int64(len(b)), Buf: part})
 		if err != nil {
 			return nil, err
 		}
@@ -345,10 +348,10 @@ func (o *opener) readFD(path string, fd int, limit int64) ([]byte, error) {
 // readTable reads the checkpoint table. A table without a valid slot is no table: everything is found by scanning, and
 // what the journal doesn't have any more is missed there.
 func (o *opener) readTable() error {
-	o.rows, o.begins = map[StreamID]checkpoint{}, map[StreamID]Sequence{}
-	path := filepath.Join(o.s.journalDir, tableFile)
-	b, err := o.readSure(path, 2*int64(tableSlotBytes(maxTableRows)))
-	if notExist(err) {
+	o.rows, o.begins = map[StreamID]format.Checkpoint{}, map[StreamID]Sequence{}
+	path := filepath.Join(o.s.journalDir, format.TableFile)
+	b, err := o.readSure(path, 2*int64(format.TableSlotBytes(format.MaxTableRows)))
+	if diskio.NotExist(err) {
 		return nil
 	}
 	if err != nil {
@@ -356,15 +359,15 @@ func (o *opener) readTable() error {
 	}
 	slot := len(b) / 2 &^ (ring.BlockSize - 1)
 	for i := range 2 {
-		t, ok, err := decodeTable(b[i*slot:(i+1)*slot], o.s.o.Journal)
+		t, ok, err := format.DecodeTable(b[i*slot:(i+1)*slot], o.s.o.Journal)
 		var version *VersionError
 		switch {
 		case errors.As(err, &version):
-			return wrapFile(path, nil, err)
+			return format.WithPath(path, err)
 		case err != nil:
 			o.badSlot = true
 			o.s.log.Warn("checkpoint table slot is torn or corrupt; using the other slot", logevent.CheckpointSlotDamaged.Attr(),
-				"slot", i, "err", wrapFile(path, nil, err))
+				"slot", i, "err", format.WithPath(path, err))
 		case ok && t.SlotBytes == slot && (!o.found || t.Generation > o.table.Generation):
 			o.table, o.found = t, true
 		}
@@ -374,19 +377,19 @@ func (o *opener) readTable() error {
 		return nil
 	}
 	for _, r := range o.table.Rows {
-		o.rows[r.Stream] = r.checkpoint
+		o.rows[r.Stream] = r.Checkpoint
 	}
 	for _, b := range o.table.Begins {
 		o.begins[b.Stream] = b.First
 	}
-	op, err := o.io.run(ring.Op{Kind: ring.Open, Path: path})
+	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path})
 	if err != nil {
 		return err
 	}
 	w := &o.s.table
 	// What it says counts from now on: a broker that was killed may not have lived to make it durable.
-	if _, err := o.io.run(ring.Op{Kind: ring.Sync, FD: op.FD}); err != nil {
-		_, _ = o.io.run(ring.Op{Kind: ring.Close, FD: op.FD}) // the first error counts
+	if _, err := o.io.Run(ring.Op{Kind: ring.Sync, FD: op.FD}); err != nil {
+		_, _ = o.io.Run(ring.Op{Kind: ring.Close, FD: op.FD}) // the first error counts
 		return fmt.Errorf("flush checkpoint table %s: %w", path, err)
 	}
 	w.fd, w.slotBytes, w.generation, w.point, w.rebuilt = op.FD, slot, o.table.Generation, o.table.Point, true
@@ -398,8 +401,8 @@ func (o *opener) readTable() error {
 
 // round takes a round of the journal of a node on its own.
 func (o *opener) round(r *Round) error {
-	if r.stamped {
-		return &CorruptionError{Path: o.s.journalDir, Round: r.Number, Cause: errPosition}
+	if _, stamped := r.Position(); stamped {
+		return &CorruptionError{Path: o.s.journalDir, Round: r.Number, Cause: journal.ErrPosition}
 	}
 	return o.committed(r)
 }
@@ -410,7 +413,7 @@ func (o *opener) committed(r *Round) error {
 	if !o.read {
 		o.scan = r.Number > 1 || o.purgedRound() > 0
 		if o.scan && o.counted() {
-			return &CorruptionError{Path: filepath.Join(o.s.journalDir, tableFile), Round: r.Number, Cause: errNoTable}
+			return &CorruptionError{Path: filepath.Join(o.s.journalDir, format.TableFile), Round: r.Number, Cause: errNoTable}
 		}
 		if err := o.readFiles(); err != nil {
 			return err

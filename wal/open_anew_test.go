@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -27,7 +29,7 @@ func withoutJournal(t *testing.T, o OpenOptions) (*node, Epoch) {
 		n.publish(100, p1)
 	}
 	n.close()
-	n.removeFiles(testDataDir + "/" + journalDir + "/")
+	n.removeFiles(testDataDir + "/" + format.JournalDir + "/")
 	return n, last
 }
 
@@ -36,12 +38,12 @@ func withoutJournal(t *testing.T, o OpenOptions) (*node, Epoch) {
 func TestOpen_AnewJournalGoesOnWithTheEpoch(t *testing.T) {
 	for name, gone := range map[string][]string{
 		"all files":     nil,
-		"metadata only": {topicsDir, ledgerDir},
-		"ledger only":   {topicsDir, metadataDir},
-		"messages only": {ledgerDir, metadataDir},
+		"metadata only": {format.TopicsDir, format.LedgerDir},
+		"ledger only":   {format.TopicsDir, format.MetadataDir},
+		"messages only": {format.LedgerDir, format.MetadataDir},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n, last := withoutJournal(t, o)
 			for _, dir := range gone {
 				n.removeFiles(testDataDir + "/" + dir + "/")
@@ -66,7 +68,7 @@ func TestOpen_AnewJournalGoesOnWithTheEpoch(t *testing.T) {
 // TestOpen_AnewJournalPowerCuts ends the start that finds no journal, and what it takes from publishers then, at any time:
 // nothing of the files is missing, and nothing that was acknowledged since.
 func TestOpen_AnewJournalPowerCuts(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n, last := withoutJournal(t, o)
 	d := n.d
 	var live *node
@@ -132,7 +134,7 @@ func TestOpen_ScansLargeRecordsAnywhere(t *testing.T) {
 	}
 	want := n.mustReadAll(p0, "before")
 	n.close()
-	n.removeFiles(testDataDir + "/" + journalDir + "/")
+	n.removeFiles(testDataDir + "/" + format.JournalDir + "/")
 	m := openNode(t, n.d, o)
 	if got := m.mustReadAll(p0, "without the journal"); !slices.Equal(got, want) {
 		t.Errorf("%d of %d messages are there", len(got), len(want))

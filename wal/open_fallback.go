@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
 // A checkpoint table with a half that can't be read: where that was the older one, or torn by the power cut that ended the
@@ -15,7 +17,7 @@ import (
 
 // fallBack looks whether the newer half of the table is lost, and goes on with the files then.
 func (o *opener) fallBack(path string) error {
-	begins, err := journalBegins(o.disk, o.o.Journal)
+	begins, err := journal.OldestRound(o.disk, o.o.Journal)
 	if err != nil {
 		return err
 	}
@@ -30,31 +32,10 @@ func (o *opener) fallBack(path string) error {
 	}
 	o.s.log.Error("latest checkpoint is corrupt; scanning segments instead", logevent.CheckpointTableLost.Attr(),
 		"path", path, "known_round", known, "journal_begins", begins)
-	o.floors, o.rows = o.rows, map[StreamID]checkpoint{}
-	o.found, o.table = false, table{}
+	o.floors, o.rows = o.rows, map[StreamID]format.Checkpoint{}
+	o.found, o.table = false, format.Table{}
 	o.s.table.rebuilt = false
 	return nil
-}
-
-// journalBegins returns the oldest round of a journal, 0 where it has none.
-func journalBegins(disk Waiter, opts JournalOptions) (oldest RoundNumber, err error) {
-	opts, err = opts.withDefaults()
-	if err != nil {
-		return 0, err
-	}
-	rc := &recoverer{opts: opts, disk: disk, io: newBlockingDisk(disk), j: &Journal{opts: opts, mark: markWriter{fd: -1}}}
-	rc.rd = &roundReader{io: rc.io, pool: opts.Pool, journal: opts.ID}
-	if err = rc.openFiles(); err == nil {
-		err = rc.readFirsts()
-	}
-	rc.rd.close()
-	rc.abandon()
-	for _, h := range rc.firsts {
-		if oldest == 0 || h.number < oldest {
-			oldest = h.number
-		}
-	}
-	return oldest, err
 }
 
 // reaches checks that a log's files, which were read because the newer half of the table is lost, reach as far as the older
@@ -64,6 +45,6 @@ func (o *opener) reaches(st *stream) error {
 	if !ok || st.next >= floor.Next {
 		return nil
 	}
-	return &CorruptionError{Path: filepath.Join(st.dir, logName(st.id.Kind, floor.Base, true)), Stream: st.id, Sequence: st.next,
+	return &CorruptionError{Path: filepath.Join(st.dir, format.LogName(st.id.Kind, floor.Base, true)), Stream: st.id, Sequence: st.next,
 		Cause: fmt.Errorf("the file ends here, the checkpoint table names sequence %d", floor.Next)}
 }

@@ -7,6 +7,10 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -14,7 +18,7 @@ import (
 // would need, with options for it, and damages the newer half.
 func recycled(t *testing.T) (*node, OpenOptions) {
 	t.Helper()
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Journal.MaxFiles = 32<<10, 3
 	n := lived(t, o)
 	o.Deleted = func(topic uint16) bool { return n.dropped[topic] }
@@ -28,7 +32,7 @@ func recycled(t *testing.T) (*node, OpenOptions) {
 		for newer := n.s.Durable(); begins <= older+1 && newer == n.s.Durable(); {
 			n.publish(3000, p0, le)
 			var err error
-			if begins, err = journalBegins(n.d.Clone(), o.Journal); err != nil {
+			if begins, err = journal.OldestRound(n.d.Clone(), o.Journal); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -46,7 +50,7 @@ func (n *node) tableBefore() RoundNumber {
 	b := n.d.ReadFile(tableTestPath)
 	slot := len(b) / 2 &^ (ring.BlockSize - 1)
 	for i := range 2 {
-		if t, ok, err := decodeTable(b[i*slot:(i+1)*slot], 0); ok && err == nil {
+		if t, ok, err := format.DecodeTable(b[i*slot:(i+1)*slot], 0); ok && err == nil {
 			older = min(older, t.Point.Round)
 		}
 	}
@@ -60,7 +64,7 @@ func (n *node) damageTable(before uint64) {
 	slot := len(b) / 2 &^ (ring.BlockSize - 1)
 	newest := uint64(0)
 	for i := range 2 {
-		if t, ok, err := decodeTable(b[i*slot:(i+1)*slot], 0); ok && err == nil {
+		if t, ok, err := format.DecodeTable(b[i*slot:(i+1)*slot], 0); ok && err == nil {
 			newest = max(newest, t.Generation)
 		}
 	}
@@ -97,15 +101,15 @@ func TestOpen_WithoutTheNewerHalfOfTheTable(t *testing.T) {
 // The power went just after the ledger had begun a new file, of which only a part of the header is there.
 func TestOpen_WithoutTheNewerHalfATornLedgerFile(t *testing.T) {
 	n, o := recycled(t)
-	dir := filepath.Join(testDataDir, ledgerDir, "0")
-	active := filepath.Join(dir, ledgerActive)
+	dir := filepath.Join(testDataDir, format.LedgerDir, "0")
+	active := filepath.Join(dir, format.LedgerActive)
 	whole := n.d.ReadFile(active)
-	io := newBlockingDisk(n.d)
+	io := diskio.NewBlocking(n.d)
 	for _, op := range []ring.Op{
-		{Kind: ring.Rename, Path: active, Path2: filepath.Join(dir, logName(Ledger, n.s.streams.get(le).active.base, false))},
+		{Kind: ring.Rename, Path: active, Path2: filepath.Join(dir, format.LogName(Ledger, n.s.streams.get(le).active.base, false))},
 		{Kind: ring.Open, Path: active, Flags: ring.Create},
 	} {
-		if _, err := io.run(op); err != nil {
+		if _, err := io.Run(op); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -193,25 +197,25 @@ func TestOpen_WithoutTheNewerHalfOtherDamageShows(t *testing.T) {
 	}{
 		{"a segment is short", func(d *simdisk.Disk) {
 			path := segmentPath(p1, newestSegment(d, p1))
-			d.WriteFile(path, d.ReadFile(path)[:segmentHeaderLen])
+			d.WriteFile(path, d.ReadFile(path)[:format.SegmentHeaderLen])
 		}, "topic 1 partition 1"},
 		{"a segment is missing", func(d *simdisk.Disk) { d.RemoveFile(segmentPath(p1, newestSegment(d, p1))) }, "topic 1 partition 1"},
 		{"a directory is missing", func(d *simdisk.Disk) {
 			for _, p := range d.Paths() {
-				if strings.HasPrefix(p, streamDir(testDataDir, 0, p1)+"/") {
+				if strings.HasPrefix(p, format.StreamDir(testDataDir, 0, p1)+"/") {
 					d.RemoveFile(p)
 				}
 			}
-			d.RemoveFile(streamDir(testDataDir, 0, p1))
+			d.RemoveFile(format.StreamDir(testDataDir, 0, p1))
 		}, "topic 1 partition 1"},
-		{"a record is damaged", func(d *simdisk.Disk) { d.Damage(segmentPath(p1, newestSegment(d, p1)), segmentHeaderLen+60, 1) }, "topic 1 partition 1"},
+		{"a record is damaged", func(d *simdisk.Disk) { d.Damage(segmentPath(p1, newestSegment(d, p1)), format.SegmentHeaderLen+60, 1) }, "topic 1 partition 1"},
 		{"the ledger is short", func(d *simdisk.Disk) {
-			path := testDataDir + "/ledger/0/" + ledgerActive
-			d.WriteFile(path, d.ReadFile(path)[:segmentHeaderLen])
+			path := testDataDir + "/ledger/0/" + format.LedgerActive
+			d.WriteFile(path, d.ReadFile(path)[:format.SegmentHeaderLen])
 		}, "ledger"},
 		{"the metadata is short", func(d *simdisk.Disk) {
 			path := segmentPath(md, newestSegment(d, md))
-			d.WriteFile(path, d.ReadFile(path)[:segmentHeaderLen])
+			d.WriteFile(path, d.ReadFile(path)[:format.SegmentHeaderLen])
 		}, "metadata"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

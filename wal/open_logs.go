@@ -11,6 +11,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
 // logState is the recovery of the ledger or the metadata log.
@@ -66,32 +69,32 @@ func (o *opener) record(id StreamID, r *Record, fromJournal bool) error {
 }
 
 // readSnapshot reads a snapshot file.
-func (o *opener) readSnapshot(path string, kind SnapshotKind) (snapshotHeader, []byte, error) {
-	b, err := o.readSure(path, MaxSnapshotBytes+snapshotHeaderLen)
+func (o *opener) readSnapshot(path string, kind SnapshotKind) (format.SnapshotHeader, []byte, error) {
+	b, err := o.readSure(path, MaxSnapshotBytes+format.SnapshotHeaderLen)
 	if err != nil {
-		return snapshotHeader{}, nil, err
+		return format.SnapshotHeader{}, nil, err
 	}
-	h, err := decodeSnapshotHeader(b, kind, int64(len(b)))
+	h, err := format.DecodeSnapshotHeader(b, kind, int64(len(b)))
 	if err == nil {
-		err = h.checkData(b, b[snapshotHeaderLen:])
+		err = h.CheckData(b, b[format.SnapshotHeaderLen:])
 	}
 	if err != nil {
-		return h, nil, wrapFile(path, nil, err)
+		return h, nil, format.WithPath(path, err)
 	}
 	o.newest = max(o.newest, h.Epoch)
-	return h, b[snapshotHeaderLen:], nil
+	return h, b[format.SnapshotHeaderLen:], nil
 }
 
 // readDedup hands the producers' windows over. Without them the broker works, but it says so.
 func (o *opener) readDedup() error {
-	path := o.s.snapshotPath(SnapshotDedup, snapshotID{})
+	path := o.s.snapshotPath(SnapshotDedup, format.SnapshotID{})
 	h, data, err := o.readSnapshot(path, SnapshotDedup)
 	var version *VersionError
 	switch {
 	case errors.As(err, &version):
 		return err
-	case notExist(err) || errors.Is(err, ErrCorrupt):
-		if o.table.Point.Round > 0 || !notExist(err) {
+	case diskio.NotExist(err) || errors.Is(err, ErrCorrupt):
+		if o.table.Point.Round > 0 || !diskio.NotExist(err) {
 			o.rec.DedupLost = err
 			o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", err)
 		}
@@ -113,15 +116,15 @@ func (o *opener) needDedup(round RoundNumber) {
 	if RoundNumber(o.s.snaps.dedup) >= round || o.rec.DedupLost != nil {
 		return
 	}
-	o.rec.DedupLost = fmt.Errorf("%s is missing or too old, and the journal begins after round %d", o.s.snapshotPath(SnapshotDedup, snapshotID{}), round)
+	o.rec.DedupLost = fmt.Errorf("%s is missing or too old, and the journal begins after round %d", o.s.snapshotPath(SnapshotDedup, format.SnapshotID{}), round)
 	o.s.log.Error("producer deduplication state is lost; resent messages may be stored twice", logevent.DedupSnapshotLost.Attr(), "err", o.rec.DedupLost)
 }
 
 // checkDedup reports windows that are ahead of the journal: they are not of this data, but of what was set aside here before, or
 // the disk has given the content of another time. A journal whose end is lost says so itself.
-func (o *opener) checkDedup(j *Journal, found *journalRecovery) {
+func (o *opener) checkDedup(j *Journal, found *journal.Recovery) {
 	if at := RoundNumber(o.s.snaps.dedup); at > j.Flushed() && found.Suspect == nil && o.rec.DedupLost == nil {
-		path := o.s.snapshotPath(SnapshotDedup, snapshotID{})
+		path := o.s.snapshotPath(SnapshotDedup, format.SnapshotID{})
 		o.rec.DedupLost = fmt.Errorf("%s covers rounds up to %d, but the journal ends at round %d: the file does not belong to this data", path, at, j.Flushed())
 		o.s.log.Error("producer deduplication state is ahead of the journal; new messages may be mistaken for duplicates",
 			logevent.DedupSnapshotAhead.Attr(),
@@ -135,14 +138,14 @@ func (o *opener) readLedger() error {
 	l := &logState{st: newStream(o.s, StreamID{Kind: Ledger})}
 	o.logs[Ledger] = l
 	l.st.dirMade = true
-	path := o.s.snapshotPath(SnapshotCursors, snapshotID{})
+	path := o.s.snapshotPath(SnapshotCursors, format.SnapshotID{})
 	h, data, err := o.readSnapshot(path, SnapshotCursors)
 	switch {
 	case errors.Is(err, ErrCorrupt) && o.counted():
 		return err // it may have been installed: then there is nothing before it, and perhaps nothing behind it that shows so
 	case errors.Is(err, ErrCorrupt):
 		o.s.log.Warn("cursor checkpoint is corrupt; replaying the ledger from its start", logevent.CursorSnapshotDamaged.Attr(), "err", err)
-	case err != nil && !notExist(err):
+	case err != nil && !diskio.NotExist(err):
 		return err
 	case err == nil:
 		l.position = h.Position
@@ -168,7 +171,7 @@ func (o *opener) readMetadata() error {
 	l := &logState{st: newStream(o.s, StreamID{Kind: Metadata})}
 	o.logs[Metadata] = l
 	l.st.dirMade = true
-	op, err := o.io.run(ring.Op{Kind: ring.ReadDir, Path: l.st.dir})
+	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: l.st.dir})
 	if err != nil {
 		return err
 	}
@@ -189,14 +192,14 @@ func (o *opener) readMetadata() error {
 // metadataSnapshot hands the newest valid snapshot over. One that can't be read is passed over: the one before and the
 // log give the same state, or a gap shows, or the log ends before that snapshot (logState.reaches).
 func (o *opener) metadataSnapshot(l *logState, names []string) error {
-	var ids []snapshotID
+	var ids []format.SnapshotID
 	for _, name := range names {
-		if id, ok := parseMetadataSnapshotName(name); ok {
+		if id, ok := format.ParseMetadataSnapshotName(name); ok {
 			ids = append(ids, id)
 		}
 	}
-	slices.SortFunc(ids, func(a, b snapshotID) int {
-		if a.less(b) {
+	slices.SortFunc(ids, func(a, b format.SnapshotID) int {
+		if a.Less(b) {
 			return -1
 		}
 		return 1
@@ -204,7 +207,7 @@ func (o *opener) metadataSnapshot(l *logState, names []string) error {
 	for i, id := range slices.Backward(ids) {
 		h, data, err := o.readSnapshot(o.s.snapshotPath(SnapshotMetadata, id), SnapshotMetadata)
 		if err == nil && h.Position != id.Position {
-			err = &CorruptionError{Path: o.s.snapshotPath(SnapshotMetadata, id), Cause: errMisplaced}
+			err = &CorruptionError{Path: o.s.snapshotPath(SnapshotMetadata, id), Cause: format.ErrMisplaced}
 		}
 		if errors.Is(err, ErrCorrupt) {
 			o.s.log.Error("metadata snapshot is corrupt; trying the previous one", logevent.MetadataSnapshotDamaged.Attr(), "err", err)
@@ -239,8 +242,8 @@ func (o *opener) readLog(l *logState) error {
 	o.s.log.Warn("log files are corrupt; using the snapshot that covers them", logevent.LogCoveredBySnapshot.Attr(), "stream", st.id, "err", err)
 	o.s.files.closeStream(st)
 	st.forgetFiles()
-	st.off, st.cut, st.next, st.wnext, l.end = 0, false, firstSequence, firstSequence, nil
-	st.sealed, st.saved = checkpoint{}, checkpoint{}
+	st.off, st.cut, st.next, st.wnext, l.end = 0, false, format.FirstSequence, format.FirstSequence, nil
+	st.sealed, st.saved = format.Checkpoint{}, format.Checkpoint{}
 	return nil
 }
 
@@ -322,9 +325,9 @@ func (o *opener) resumeLog(l *logState, seg *segment, c *scanner, err error) {
 		return
 	}
 	st.active, st.next, st.wnext = seg, c.next, c.next
-	st.off = c.off + int64(padLen(c.off))
+	st.off = c.off + int64(format.PadLen(c.off))
 	st.cut, st.cutAt = true, c.off
-	st.sealed = checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off)}
+	st.sealed = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off)}
 }
 
 // distrust makes the next sweep flush the files of a stream that had no checkpoint: they can be read, but whether they
@@ -336,7 +339,7 @@ func (s *Store) distrust(st *stream) {
 	s.sweep.syncDirLater(st.dir)
 	if st.id.Kind == Messages {
 		s.sweep.syncDirLater(filepath.Dir(st.dir))
-		s.sweep.syncDirLater(filepath.Join(s.o.Dir, topicsDir))
+		s.sweep.syncDirLater(filepath.Join(s.o.Dir, format.TopicsDir))
 	}
 }
 
@@ -350,7 +353,7 @@ func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
 	c.record = func(r *Record) error { return o.record(seg.st.id, r, false) }
 	s.files.acquire(seg, func(err error) {
 		if err != nil {
-			if notExist(err) {
+			if diskio.NotExist(err) {
 				err = &CorruptionError{Path: seg.st.path(seg), Stream: seg.st.id, Sequence: seg.base, Cause: errNoFile}
 			}
 			result, done = err, true
@@ -372,25 +375,25 @@ func (o *opener) scanLog(seg *segment, end int64) (*scanner, error) {
 			run()
 		})
 	})
-	if err := o.io.waitFor(func() bool { return done }); err != nil {
+	if err := o.io.WaitFor(func() bool { return done }); err != nil {
 		return c, err
 	}
 	return c, result
 }
 
 // listLog finds the files of a log. Those behind the checkpoint are stale.
-func (o *opener) listLog(st *stream, cp checkpoint, listed bool) error {
-	op, err := o.io.run(ring.Op{Kind: ring.ReadDir, Path: st.dir})
+func (o *opener) listLog(st *stream, cp format.Checkpoint, listed bool) error {
+	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: st.dir})
 	if err != nil {
 		return err
 	}
 	var bases []Sequence
 	active := false
 	for _, name := range op.Names {
-		if base, ok := parseLogName(st.id.Kind, name); ok {
+		if base, ok := format.ParseLogName(st.id.Kind, name); ok {
 			bases = append(bases, base)
 		}
-		active = active || st.id.Kind == Ledger && name == ledgerActive
+		active = active || st.id.Kind == Ledger && name == format.LedgerActive
 	}
 	slices.Sort(bases)
 	if st.id.Kind == Ledger {
@@ -411,7 +414,7 @@ func (o *opener) listLog(st *stream, cp checkpoint, listed bool) error {
 		st.active = st.segs[n-1]
 	}
 	if listed && (st.active == nil || st.active.base != cp.Base) {
-		return &CorruptionError{Path: filepath.Join(st.dir, logName(st.id.Kind, cp.Base, true)), Stream: st.id,
+		return &CorruptionError{Path: filepath.Join(st.dir, format.LogName(st.id.Kind, cp.Base, true)), Stream: st.id,
 			Sequence: cp.Base, Cause: errNoFile}
 	}
 	return nil
@@ -419,8 +422,8 @@ func (o *opener) listLog(st *stream, cp checkpoint, listed bool) error {
 
 // activeLedger adds the base of delivery.mql, which its name doesn't tell, to those of the older files. A file that the
 // checkpoint names but that was already renamed gets its name back: what followed it is in the journal.
-func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp checkpoint, listed bool) ([]Sequence, error) {
-	path := filepath.Join(st.dir, ledgerActive)
+func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp format.Checkpoint, listed bool) ([]Sequence, error) {
+	path := filepath.Join(st.dir, format.LedgerActive)
 	renamed := Sequence(0)
 	switch {
 	case listed && slices.Contains(bases, cp.Base):
@@ -431,7 +434,7 @@ func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp chec
 		return bases, nil
 	}
 	if renamed > 0 {
-		return bases, o.rename(st.dir, logName(Ledger, renamed, false), ledgerActive)
+		return bases, o.rename(st.dir, format.LogName(Ledger, renamed, false), format.LedgerActive)
 	}
 	base, err := o.ledgerBase(path)
 	if errors.Is(err, ErrCorrupt) && !listed {
@@ -441,10 +444,10 @@ func (o *opener) activeLedger(st *stream, bases []Sequence, active bool, cp chec
 			return bases, nil
 		}
 		// The one before it is the newest, then.
-		if err := o.rename(st.dir, ledgerActive, ledgerTorn); err != nil {
+		if err := o.rename(st.dir, format.LedgerActive, format.LedgerTorn); err != nil {
 			return nil, err
 		}
-		return bases, o.rename(st.dir, logName(Ledger, bases[len(bases)-1], false), ledgerActive)
+		return bases, o.rename(st.dir, format.LogName(Ledger, bases[len(bases)-1], false), format.LedgerActive)
 	}
 	if err != nil {
 		return nil, err
@@ -462,7 +465,7 @@ func (o *opener) rename(dir, from, to string) error {
 		{Kind: ring.Rename, Path: filepath.Join(dir, from), Path2: filepath.Join(dir, to)},
 		{Kind: ring.SyncDir, Path: dir},
 	} {
-		if _, err := o.io.run(op); err != nil {
+		if _, err := o.io.Run(op); err != nil {
 			return err
 		}
 	}
@@ -471,25 +474,25 @@ func (o *opener) rename(dir, from, to string) error {
 
 // ledgerBase reads the base sequence of delivery.mql.
 func (o *opener) ledgerBase(path string) (Sequence, error) {
-	slab := o.s.o.Pool.Get(segmentHeaderLen)
+	slab := o.s.o.Pool.Get(format.SegmentHeaderLen)
 	if slab == nil {
 		return 0, ErrNoMemory
 	}
 	defer slab.Release()
-	op, err := o.io.run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly})
+	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.ReadOnly})
 	if err != nil {
 		return 0, err
 	}
 	fd := op.FD
-	op, err = o.io.run(ring.Op{Kind: ring.Read, FD: fd, Buf: slab.Bytes()[:segmentHeaderLen]})
-	var h segmentHeader
+	op, err = o.io.Run(ring.Op{Kind: ring.Read, FD: fd, Buf: slab.Bytes()[:format.SegmentHeaderLen]})
+	var h format.SegmentHeader
 	if err == nil {
-		h, err = decodeSegmentHeader(op.Buf[:op.N], Ledger)
+		h, err = format.DecodeSegmentHeader(op.Buf[:op.N], Ledger)
 	}
 	if err != nil {
-		err = wrapFile(path, nil, err)
+		err = format.WithPath(path, err)
 	}
-	_, closeErr := o.io.run(ring.Op{Kind: ring.Close, FD: fd})
+	_, closeErr := o.io.Run(ring.Op{Kind: ring.Close, FD: fd})
 	return h.Base, errors.Join(err, closeErr)
 }
 
@@ -503,7 +506,7 @@ func (o *opener) unaccounted(st *stream, position uint64) error {
 	path := ""
 	switch {
 	case uint64(st.next) <= position && st.id.Kind == Ledger:
-		path = o.s.snapshotPath(SnapshotCursors, snapshotID{})
+		path = o.s.snapshotPath(SnapshotCursors, format.SnapshotID{})
 	case uint64(st.next) <= position:
 		path = o.s.snapshotPath(SnapshotMetadata, o.s.snaps.metadata[len(o.s.snaps.metadata)-1])
 	case o.scan:
@@ -512,14 +515,14 @@ func (o *opener) unaccounted(st *stream, position uint64) error {
 		// What was committed when a file was made need not be known to be now, and a partition may have begun anew. That
 		// nothing is missing the positions in the replicated log show.
 		return nil
-	case st.staleActive && st.next == firstSequence:
-		path = filepath.Join(st.dir, ledgerActive)
+	case st.staleActive && st.next == format.FirstSequence:
+		path = filepath.Join(st.dir, format.LedgerActive)
 	default:
 		i := slices.IndexFunc(st.stale, func(base Sequence) bool { return base >= st.next })
 		if i < 0 {
 			return nil
 		}
-		path = filepath.Join(st.dir, logName(st.id.Kind, st.stale[i], false))
+		path = filepath.Join(st.dir, format.LogName(st.id.Kind, st.stale[i], false))
 	}
 	return &CorruptionError{Path: path, Stream: st.id, Sequence: st.next, Cause: errUnaccounted}
 }
@@ -566,19 +569,19 @@ func (o *opener) checkLogs() error {
 func (o *opener) quarantineMetadata(cause error) error {
 	st := o.logs[Metadata].st
 	s := o.s
-	dir := filepath.Join(s.o.Dir, metadataDir)
+	dir := filepath.Join(s.o.Dir, format.MetadataDir)
 	r := newReport(st.id, cause, s.o.Wall())
 	place := filepath.Join(dir, quarantineDir, time.UnixMilli(int64(r.TimeMs)).UTC().Format("20060102T150405.000Z"))
 	r.Report = filepath.Join(place, metadataReport)
 	s.log.Error("metadata is corrupt; moving it to quarantine", logevent.MetadataQuarantined.Attr(), "to", place, "err", cause)
-	if err := makeDir(o.io, place); err != nil {
+	if err := diskio.MakeDir(o.io, place); err != nil {
 		return err
 	}
 	// The report comes first: without metadata files it is what tells the next start that there should be some.
 	if err := o.writeReport(&r); err != nil {
 		return err
 	}
-	op, err := o.io.run(ring.Op{Kind: ring.ReadDir, Path: dir})
+	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
 	if err != nil {
 		return err
 	}
@@ -587,12 +590,12 @@ func (o *opener) quarantineMetadata(cause error) error {
 			continue
 		}
 		op := ring.Op{Kind: ring.Rename, Path: filepath.Join(dir, name), Path2: filepath.Join(place, name)}
-		if _, err := o.io.run(op); err != nil {
+		if _, err := o.io.Run(op); err != nil {
 			return err
 		}
 	}
 	for _, d := range []string{place, dir} {
-		if _, err := o.io.run(ring.Op{Kind: ring.SyncDir, Path: d}); err != nil {
+		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: d}); err != nil {
 			return err
 		}
 	}
@@ -619,8 +622,8 @@ func (o *opener) holdMetadata() {
 func (o *opener) earlierQuarantine(names []string) error {
 	quarantined := false
 	for _, name := range names {
-		_, snapshot := parseMetadataSnapshotName(name)
-		_, log := parseLogName(Metadata, name)
+		_, snapshot := format.ParseMetadataSnapshotName(name)
+		_, log := format.ParseLogName(Metadata, name)
 		if snapshot || log {
 			return nil
 		}
@@ -629,15 +632,15 @@ func (o *opener) earlierQuarantine(names []string) error {
 	if !quarantined {
 		return nil
 	}
-	dir := filepath.Join(o.s.o.Dir, metadataDir, quarantineDir)
-	op, err := o.io.run(ring.Op{Kind: ring.ReadDir, Path: dir})
+	dir := filepath.Join(o.s.o.Dir, format.MetadataDir, quarantineDir)
+	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
 	if err != nil {
 		return err
 	}
 	for _, name := range slices.Backward(slices.Clone(op.Names)) {
 		path := filepath.Join(dir, name, metadataReport)
 		b, err := o.readFile(path, maxReportBytes, 0)
-		if notExist(err) || errors.Is(err, unix.ENOTDIR) { // not the broker's
+		if diskio.NotExist(err) || errors.Is(err, unix.ENOTDIR) { // not the broker's
 			continue
 		}
 		if err != nil {
@@ -661,7 +664,7 @@ func (o *opener) writeReport(r *QuarantineReport) error {
 	}
 	defer slab.Release()
 	n := copy(slab.Bytes(), b)
-	op, err := o.io.run(ring.Op{Kind: ring.Open, Path: r.Report, Flags: ring.Create})
+	op, err := o.io.Run(ring.Op{Kind: ring.Open, Path: r.Report, Flags: ring.Create})
 	if err != nil {
 		return err
 	}
@@ -672,7 +675,7 @@ func (o *opener) writeReport(r *QuarantineReport) error {
 		{Kind: ring.Close, FD: fd},
 		{Kind: ring.SyncDir, Path: filepath.Dir(r.Report)},
 	} {
-		if _, err := o.io.run(op); err != nil {
+		if _, err := o.io.Run(op); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // partition is the recovery of one partition's files.
@@ -22,16 +24,16 @@ type partition struct {
 	hasMQC bool
 	listed bool // the checkpoint table has a row
 	anew   bool // it has one that says where the partition begins
-	cp     checkpoint
+	cp     format.Checkpoint
 	// floor is where a scan may begin, from an MMQC or the older half of the table: everything before it was durable.
-	floor checkpoint
+	floor format.Checkpoint
 }
 
 func (o *opener) newPartition(id StreamID) *partition {
 	cp, listed := o.rows[id]
 	p := &partition{o: o, st: newStream(o.s, id), cp: cp, listed: listed, floor: o.floors[id], index: map[Sequence]struct{}{}}
 	if first, ok := o.begins[id]; ok {
-		p.anew, p.st.anew = true, first > firstSequence
+		p.anew, p.st.anew = true, first > format.FirstSequence
 		p.st.first, p.st.next, p.st.wnext = first, first, first
 	}
 	return p
@@ -53,7 +55,7 @@ func (p *partition) read(then func(error)) {
 		case op.Err == nil:
 			p.list(op.Names)
 			p.readMQC()
-		case !notExist(op.Err):
+		case !diskio.NotExist(op.Err):
 			p.then(op.Err)
 		case !p.listed && p.floor.Next == 0:
 			p.then(nil) // it begins with what the journal has
@@ -90,7 +92,7 @@ func (p *partition) readReport(then func(error)) {
 			r.Cause = err.Error()
 		}
 		p.st.reported, p.st.endLost = true, p.st.endLost || !r.EndKnown
-		p.o.s.quarantine(p.st, &CorruptionError{Path: path, Stream: p.st.id, Sequence: max(r.Sequence, firstSequence),
+		p.o.s.quarantine(p.st, &CorruptionError{Path: path, Stream: p.st.id, Sequence: max(r.Sequence, format.FirstSequence),
 			Cause: fmt.Errorf("the partition stays quarantined while this report exists: %s", r.Cause)})
 		then(nil)
 	})
@@ -104,13 +106,13 @@ func (p *partition) list(names []string) {
 		delete(p.o.s.topics, p.st.id.Topic)
 	}
 	for _, name := range names {
-		if base, ok := parseLogName(Messages, name); ok {
+		if base, ok := format.ParseLogName(Messages, name); ok {
 			p.bases = append(p.bases, base)
-		} else if digits, ok := strings.CutSuffix(name, indexSuffix); ok {
-			if base, ok := parseLogName(Messages, digits+segmentSuffix); ok {
+		} else if digits, ok := strings.CutSuffix(name, format.IndexSuffix); ok {
+			if base, ok := format.ParseLogName(Messages, digits+format.SegmentSuffix); ok {
 				p.index[base] = struct{}{}
 			}
-		} else if name == checkpointFile {
+		} else if name == format.CheckpointFile {
 			p.hasMQC = true
 		} else if isReport(name) {
 			p.st.report = max(p.st.report, filepath.Join(p.st.dir, name))
@@ -128,19 +130,19 @@ func (p *partition) readMQC() {
 		p.locate()
 		return
 	}
-	path := filepath.Join(p.st.dir, checkpointFile)
-	p.o.s.readSmall(path, checkpointLen, func(b []byte, err error) {
-		var c checkpoint
+	path := filepath.Join(p.st.dir, format.CheckpointFile)
+	p.o.s.readSmall(path, format.CheckpointLen, func(b []byte, err error) {
+		var c format.Checkpoint
 		if err == nil {
-			c, err = decodeCheckpoint(b)
+			c, err = format.DecodeCheckpoint(b)
 		}
 		var version *VersionError
 		switch {
 		case errors.As(err, &version) || errors.Is(err, ErrNoMemory):
-			p.then(wrapFile(path, p.st, err))
+			p.then(p.st.fileError(path, err))
 			return
 		case err != nil:
-			p.o.s.log.Warn("partition checkpoint is unusable; ignoring it", logevent.PartitionCheckpointUnusable.Attr(), "err", wrapFile(path, p.st, err))
+			p.o.s.log.Warn("partition checkpoint is unusable; ignoring it", logevent.PartitionCheckpointUnusable.Attr(), "err", p.st.fileError(path, err))
 		default:
 			p.take(c)
 		}
@@ -149,13 +151,13 @@ func (p *partition) readMQC() {
 }
 
 // take uses an MMQC: where it is newer than the table it counts, and without a table it says where to begin the scan.
-func (p *partition) take(c checkpoint) {
+func (p *partition) take(c format.Checkpoint) {
 	i, _ := slices.BinarySearch(p.bases, c.Next)
 	if i > 0 {
 		c.Base = p.bases[i-1]
 	}
 	switch {
-	case c.Next <= p.st.first, p.anew && !p.listed && p.st.first == firstSequence, p.o.scan && len(p.bases) > 0 && c.Next <= p.bases[0]:
+	case c.Next <= p.st.first, p.anew && !p.listed && p.st.first == format.FirstSequence, p.o.scan && len(p.bases) > 0 && c.Next <= p.bases[0]:
 		p.st.staleMQC = true // of before the partition began anew, or was trimmed
 	case p.o.scan && c.Next > p.floor.Next:
 		p.floor = c
@@ -184,7 +186,7 @@ func (p *partition) locate() {
 	i, ok := slices.BinarySearch(p.bases, p.cp.Base)
 	if !ok {
 		p.quarantine(&CorruptionError{
-			Path: filepath.Join(p.st.dir, logName(Messages, p.cp.Base, true)), Sequence: p.cp.Base, Cause: errNoFile,
+			Path: filepath.Join(p.st.dir, format.LogName(Messages, p.cp.Base, true)), Sequence: p.cp.Base, Cause: errNoFile,
 		})
 		return
 	}
@@ -216,7 +218,7 @@ func (p *partition) openSegment(seg *segment, then func(size int64, err error)) 
 		}
 		s.do(ring.Op{Kind: ring.Stat, FD: seg.fd}, func(op *ring.Op) {
 			size, err := op.Size, op.Err
-			slab := s.o.Pool.Get(segmentHeaderLen)
+			slab := s.o.Pool.Get(format.SegmentHeaderLen)
 			if slab == nil {
 				err = ErrNoMemory
 			}
@@ -225,7 +227,7 @@ func (p *partition) openSegment(seg *segment, then func(size int64, err error)) 
 				then(0, err)
 				return
 			}
-			s.do(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:segmentHeaderLen]}, func(op *ring.Op) {
+			s.do(ring.Op{Kind: ring.Read, FD: seg.fd, Buf: slab.Bytes()[:format.SegmentHeaderLen]}, func(op *ring.Op) {
 				err := op.Err
 				if err == nil {
 					err = checkHeader(seg, op.Buf[:op.N])
@@ -240,12 +242,12 @@ func (p *partition) openSegment(seg *segment, then func(size int64, err error)) 
 
 // checkHeader checks that a file begins as its name says.
 func checkHeader(seg *segment, b []byte) error {
-	h, err := decodeSegmentHeader(b, seg.st.id.Kind)
+	h, err := format.DecodeSegmentHeader(b, seg.st.id.Kind)
 	if err == nil && (h.Stream != seg.st.id || h.Base != seg.base) {
-		err = &CorruptionError{Sequence: seg.base, Cause: errMisplaced}
+		err = &CorruptionError{Sequence: seg.base, Cause: format.ErrMisplaced}
 	}
 	if err != nil {
-		return wrapFile(seg.st.path(seg), seg.st, err)
+		return seg.st.fileError(seg.st.path(seg), err)
 	}
 	seg.createdMs = h.CreatedMs
 	return nil
@@ -259,7 +261,7 @@ func (p *partition) resume(seg *segment, size int64) {
 	st.cut, st.cutAt = size != off, off
 	_, st.indexed = p.index[seg.base]
 	st.cut = st.cut || st.indexed
-	st.index.start(st.id, seg.base, off)
+	st.index.Start(st.id, seg.base, off)
 	st.sealed, st.saved = p.cp, p.cp
 	st.readSeg, st.readOff, st.readNext, st.readFrom = seg, off, p.cp.Next, off
 	p.then(nil)
@@ -396,12 +398,12 @@ func (p *partition) end(i int, c *scanner, err error) {
 	seg := st.segs[i]
 	st.segs = st.segs[:i+1]
 	st.active, st.wnext, st.next, st.lastMs = seg, c.next, c.next, c.lastMs
-	st.off = c.off + int64(padLen(c.off))
+	st.off = c.off + int64(format.PadLen(c.off))
 	st.cut, st.cutAt = true, c.off
 	_, st.indexed = p.index[seg.base]
-	st.index.start(st.id, seg.base, st.off)
+	st.index.Start(st.id, seg.base, st.off)
 	st.readSeg, st.readOff, st.readNext, st.readFrom = seg, c.off, c.next, st.off
-	st.sealed = checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off), LastMs: c.lastMs}
+	st.sealed = format.Checkpoint{Next: c.next, Base: seg.base, Offset: uint32(st.off), LastMs: c.lastMs}
 	p.o.s.distrust(st)
 	p.o.scanned = append(p.o.scanned, scannedStream{st, c.next, err})
 	p.then(nil)

@@ -9,10 +9,13 @@ import (
 	"syscall"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
 // settle ends the recovery once the journal is known to be good.
-func (o *opener) settle(found *journalRecovery) error {
+func (o *opener) settle(found *journal.Recovery) error {
 	s := o.s
 	if err := o.checkLogs(); err != nil {
 		return err
@@ -94,7 +97,7 @@ func (o *opener) cutScanned() error {
 				done = true
 			})
 		})
-		if err := o.io.waitFor(func() bool { return done || s.inflight == 0 }); err != nil {
+		if err := o.io.WaitFor(func() bool { return done || s.inflight == 0 }); err != nil {
 			return err
 		}
 		if !done {
@@ -112,10 +115,10 @@ func (o *opener) removeStale() error {
 	for _, st := range o.s.order {
 		var paths []string
 		if st.staleMQC {
-			paths = append(paths, filepath.Join(st.dir, checkpointFile))
+			paths = append(paths, filepath.Join(st.dir, format.CheckpointFile))
 		}
 		if st.staleActive {
-			paths = append(paths, filepath.Join(st.dir, ledgerActive))
+			paths = append(paths, filepath.Join(st.dir, format.LedgerActive))
 		}
 		var kept []Sequence
 		for _, base := range st.stale {
@@ -128,7 +131,7 @@ func (o *opener) removeStale() error {
 				o.s.trims.leftovers = true
 				continue
 			}
-			paths = append(paths, filepath.Join(st.dir, logName(st.id.Kind, base, false)))
+			paths = append(paths, filepath.Join(st.dir, format.LogName(st.id.Kind, base, false)))
 			if st.id.Kind == Messages {
 				paths = append(paths, st.sidePaths(base)...)
 			}
@@ -137,12 +140,12 @@ func (o *opener) removeStale() error {
 			continue
 		}
 		for _, path := range paths {
-			if _, err := o.io.run(ring.Op{Kind: ring.Remove, Path: path}); err != nil && !notExist(err) {
+			if _, err := o.io.Run(ring.Op{Kind: ring.Remove, Path: path}); err != nil && !diskio.NotExist(err) {
 				return err
 			}
 		}
 		st.stale, st.staleActive, st.staleMQC = kept, false, false
-		if _, err := o.io.run(ring.Op{Kind: ring.SyncDir, Path: st.dir}); err != nil {
+		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: st.dir}); err != nil {
 			return err
 		}
 	}

@@ -74,5 +74,5 @@ func (o *opener) lookUpSpace() error {
 	s := o.s
 	s.free.busy = true
 	s.do(ring.Op{Kind: ring.StatFS, Path: s.o.Dir}, s.free.found)
-	return o.io.waitFor(func() bool { return !s.free.busy })
+	return o.io.WaitFor(func() bool { return !s.free.busy })
 }

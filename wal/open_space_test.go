@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -38,7 +40,7 @@ func (n *node) release() {
 // TestOpen_NeedsNoSpace starts on a disk that something else has filled: everything is there, in files or in the rounds
 // that wait for space, nothing is deleted, and it is written when there is space again.
 func TestOpen_NeedsNoSpace(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.DirectBytes = -1
 	n := crashedWithMuchInTheJournal(t, o)
 	d := n.d.Clone()
@@ -119,7 +121,7 @@ func (n *node) checkWithUnwritten() {
 
 // TestOpen_SpaceRunsOutAtAnyMoment fails everything of a kind that could need space, from each moment of a start on.
 func TestOpen_SpaceRunsOutAtAnyMoment(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := crashedWithMuchInTheJournal(t, o)
 	for _, f := range []simdisk.Fault{
 		{Kind: ring.Write, Path: "*.mqs"}, {Kind: ring.Write, Path: "*.mql"}, {Kind: ring.Write, Path: "*.log"},
@@ -181,7 +183,7 @@ func TestOpen_WithoutSpaceKeepsMemoryToServeWith(t *testing.T) {
 // TestStore_DeletingATopicMakesSpace: something has filled the disk, and committed records wait for space. Deleting a topic
 // frees some, though no sweep can get to its end before; a power cut at any moment of it brings nothing back.
 func TestStore_DeletingATopicMakesSpace(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.DirectBytes = -1
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	for range 10 {
@@ -224,7 +226,7 @@ func TestStore_DeletingATopicMakesSpace(t *testing.T) {
 // TestStore_DeletedWithoutSpaceStaysDeleted: that a topic was deleted is in the journal only, as its metadata waits for space too, and
 // so are records of the topic before. A kill at any moment must not have a start miss the files that went.
 func TestStore_DeletedWithoutSpaceStaysDeleted(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.DirectBytes = -1
 	o.Deleted = func(uint16) bool { return false }
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -254,7 +256,7 @@ func TestStore_DeletedWithoutSpaceStaysDeleted(t *testing.T) {
 	n.sweep()
 	n.d.OnStep(nil)
 	for _, p := range n.d.Paths() {
-		if strings.Contains(p, deletedPrefix) {
+		if strings.Contains(p, format.DeletedPrefix) {
 			t.Errorf("%s is left", p)
 		}
 	}
@@ -293,7 +295,7 @@ func TestStore_DeletingATopicFreesAFullDisk(t *testing.T) {
 		{"its directory's new name", func(n *node) { n.publish(100, p2) }, simdisk.Fault{Kind: ring.Rename, Count: 2, Err: syscall.EDQUOT}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			o.Journal.FileBytes, o.Store.SegmentMaxBytes, o.Store.DirectBytes = 16<<20, 6*large, -1
 			n := openNode(t, simdisk.New(simdisk.Options{}), o)
 			n.publish(100, p0, p2)

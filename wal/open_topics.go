@@ -8,22 +8,23 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // readTopics lists the topics' directories and goes on with deletions that a crash has interrupted.
 func (o *opener) readTopics() error {
 	o.deleted = map[uint16]struct{}{}
-	dir := filepath.Join(o.s.o.Dir, topicsDir)
-	op, err := o.io.run(ring.Op{Kind: ring.ReadDir, Path: dir})
+	dir := filepath.Join(o.s.o.Dir, format.TopicsDir)
+	op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
 	if err != nil {
 		return err
 	}
 	for _, name := range op.Names {
-		if topic, ok := parseID(name); ok {
+		if topic, ok := format.ParseID(name); ok {
 			o.s.topics[topic] = struct{}{}
 			continue
 		}
-		topic, journal, n, ok := parseDeletedName(name)
+		topic, journal, n, ok := format.ParseDeletedName(name)
 		if !ok {
 			continue
 		}
@@ -36,7 +37,7 @@ func (o *opener) readTopics() error {
 	}
 	if len(o.s.drops.list) > 0 {
 		// The renaming may not have been durable yet.
-		if _, err := o.io.run(ring.Op{Kind: ring.SyncDir, Path: dir}); err != nil {
+		if _, err := o.io.Run(ring.Op{Kind: ring.SyncDir, Path: dir}); err != nil {
 			return err
 		}
 	}
@@ -107,17 +108,17 @@ func (o *opener) readPartitions() error {
 		if _, gone := o.deleted[topic]; gone {
 			continue
 		}
-		op, err := o.io.run(ring.Op{Kind: ring.ReadDir, Path: topicDir(o.s.o.Dir, topic)})
+		op, err := o.io.Run(ring.Op{Kind: ring.ReadDir, Path: format.TopicDir(o.s.o.Dir, topic)})
 		if err != nil {
 			return err
 		}
 		for _, name := range op.Names {
-			if p, ok := parseID(name); ok {
+			if p, ok := format.ParseID(name); ok {
 				ids = append(ids, StreamID{Kind: Messages, Topic: topic, Partition: p})
 			}
 		}
 	}
-	for _, rows := range []map[StreamID]checkpoint{o.rows, o.floors} {
+	for _, rows := range []map[StreamID]format.Checkpoint{o.rows, o.floors} {
 		for id := range rows {
 			if _, gone := o.deleted[id.Topic]; id.Kind == Messages && !gone {
 				ids = append(ids, id)

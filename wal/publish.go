@@ -7,6 +7,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 const (
@@ -144,7 +146,7 @@ func (p *publisher) start(pub *publication, slab *ring.Slab) {
 		p.end(pub, slab, false)
 		return
 	}
-	tmp := pub.path + tmpSuffix
+	tmp := pub.path + format.TmpSuffix
 	fd := -1
 	fail := func(op *ring.Op) bool {
 		if op.Err == nil {
@@ -203,7 +205,7 @@ func (p *publisher) rename(pub *publication, slab *ring.Slab, fd int, fail func(
 	// before, which may be well-formed.
 	steps := []ring.Op{
 		{Kind: ring.Sync, FD: fd}, {Kind: ring.Close, FD: fd},
-		{Kind: ring.Rename, Path: pub.path + tmpSuffix, Path2: pub.path},
+		{Kind: ring.Rename, Path: pub.path + format.TmpSuffix, Path2: pub.path},
 	}
 	if !pub.hint {
 		steps = append(steps, ring.Op{Kind: ring.SyncDir, Path: filepath.Dir(pub.path)})
@@ -214,7 +216,7 @@ func (p *publisher) rename(pub *publication, slab *ring.Slab, fd int, fail func(
 func (p *publisher) failed(pub *publication, slab *ring.Slab, err error) {
 	s := p.s
 	switch {
-	case pub.st != nil && pub.st.dropped && notExist(err):
+	case pub.st != nil && pub.st.dropped && diskio.NotExist(err):
 	case pub.hint:
 		s.log.Warn("cannot write a segment index; it will be rebuilt when needed", logevent.IndexWriteFailed.Attr(), "path", pub.path, "err", err)
 	case s.lacks("publish "+pub.path, err, func() { p.start(pub, slab) }):

@@ -10,6 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -41,25 +43,8 @@ func TestBatch_CountAgreesWithThePackageThatBuildsIt(t *testing.T) {
 	}
 }
 
-func TestBatch_MalformedRecordsAndEntriesAreRefused(t *testing.T) {
-	for name, r := range map[string]Record{
-		"no messages": testBatch(p0, 1, 0, 10),
-		"too many":    testBatch(p0, 1, maxBatchCount+1, 10),
-		"no count":    {Flags: FlagBatch, Sequence: 1, Value: []byte{1, 0, 0}},
-	} {
-		if _, err := DecodeRecord(encodeRecord(r), &r); !errors.Is(err, errRecordBatch) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-	for _, e := range []Entry{{Stream: p0, First: 1, Count: 4}, {Stream: p0, First: 1, Count: 6}, {Stream: le, First: 1, Count: 5}} {
-		if checkEntry(encodeRecord(testBatch(p0, 1, 5, 10)), &e) == nil {
-			t.Errorf("entry %+v was accepted for a batch of 5 messages", e)
-		}
-	}
-}
-
 func TestBatch_TheLargestOneSurvivesACrash(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes = 20 << 20
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.batches = true
@@ -113,7 +98,7 @@ func TestBatch_AddSkipsWholeDuplicatesAndRefusesAPartialOne(t *testing.T) {
 	number := s.j.Flushed()
 	add := func(records ...Record) error {
 		number++
-		return s.s.Add(NewTestRound(s.o.Store.Pool, 1, number, TestRun{p0, records}))
+		return s.s.Add(NewTestRound(s.o.Store.Pool, 1, number, TestRun{Stream: p0, Records: records}))
 	}
 	a, b := testBatch(p0, 1, 5, 10), testBatch(p0, 6, 5, 10)
 	if err := errors.Join(add(a), add(a, b)); err != nil {
@@ -135,7 +120,7 @@ func TestBatch_SalvageDoesNotServeAGuess(t *testing.T) {
 	n.batches = true
 	n.publish(100, p0, p0) // sequences 1 to 4, and 5
 	n.sweep()
-	n.d.Damage(segmentPath(p0, 1), segmentHeaderLen+100, 1)
+	n.d.Damage(segmentPath(p0, 1), format.SegmentHeaderLen+100, 1)
 	if c, err := n.read(ReadRequest{Stream: p0, From: 3, Salvage: true}); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("from inside the damaged batch: %v, %v", c, err)
 	}

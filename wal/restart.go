@@ -9,6 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // What a node that catches up does to its files beside adding records: the logs jump to a snapshot (Install), and
@@ -31,7 +33,7 @@ func (s *Store) Install(kind SnapshotKind, position uint64, epoch Epoch, data []
 	if done == nil {
 		done = func() {}
 	}
-	id, isLog := kind.log()
+	id, isLog := logOf(kind)
 	if newest := s.snaps.newest(id.Kind); isLog && newest > 0 && newest >= position {
 		done()
 		return
@@ -70,8 +72,8 @@ func (st *stream) jump(position uint64) {
 	}
 }
 
-// log returns the log that a snapshot of this kind replaces.
-func (k SnapshotKind) log() (id StreamID, ok bool) {
+// logOf returns the log that a snapshot of this kind replaces.
+func logOf(k SnapshotKind) (id StreamID, ok bool) {
 	switch k {
 	case SnapshotMetadata:
 		return StreamID{Kind: Metadata}, true
@@ -132,7 +134,7 @@ type restart struct {
 // Add passes over records of the partition: they are of before. Interrupted, the partition is what it was or begins at next.
 func (s *Store) Skip(id StreamID, next Sequence, done func()) {
 	st := s.streams.get(id)
-	if st != nil && st.bad == nil && st.next >= next || st == nil && next <= firstSequence {
+	if st != nil && st.bad == nil && st.next >= next || st == nil && next <= format.FirstSequence {
 		if done != nil {
 			done()
 		}
@@ -201,7 +203,7 @@ func (rs *restarter) detach(r *restart) {
 			return
 		}
 	}
-	s.trims.forgetCuttings(streamDir(s.o.Dir, s.o.Journal, r.id))
+	s.trims.forgetCuttings(format.StreamDir(s.o.Dir, s.o.Journal, r.id))
 	dirMade := false
 	if old := r.old; old != nil {
 		dirMade = old.dirMade
@@ -255,11 +257,11 @@ func (rs *restarter) removeOld(r *restart) {
 	s := rs.s
 	dir := r.st.dir
 	s.do(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
-		if notExist(op.Err) {
+		if diskio.NotExist(op.Err) {
 			rs.finish(r)
 			return
 		}
-		if noFiles(op.Err) && s.files.starve("list partition", op.Err, func() { rs.removeOld(r) }) {
+		if diskio.NoFiles(op.Err) && s.files.starve("list partition", op.Err, func() { rs.removeOld(r) }) {
 			return
 		}
 		if op.Err != nil {
@@ -272,7 +274,7 @@ func (rs *restarter) removeOld(r *restart) {
 			switch {
 			case isReport(name):
 				reports = append(reports, remove)
-			case name == checkpointFile:
+			case name == format.CheckpointFile:
 				steps = append([]ring.Op{remove, {Kind: ring.SyncDir, Path: dir}}, steps...)
 			default:
 				steps = append(steps, remove)
@@ -284,7 +286,7 @@ func (rs *restarter) removeOld(r *restart) {
 			steps = append(append(steps, reports...), flush)
 		}
 		fail := func(op *ring.Op) bool {
-			if op.Err == nil || notExist(op.Err) { // a deleted topic's directory has another name
+			if op.Err == nil || diskio.NotExist(op.Err) { // a deleted topic's directory has another name
 				return false
 			}
 			if errors.Is(op.Err, unix.ENOTEMPTY) {
@@ -302,7 +304,7 @@ func (rs *restarter) removeOld(r *restart) {
 func (rs *restarter) finish(r *restart) {
 	r.phase = restartDone
 	if r.st != nil {
-		r.st.restarting, r.st.anew = false, r.first > firstSequence
+		r.st.restarting, r.st.anew = false, r.first > format.FirstSequence
 	}
 	if r.done != nil {
 		r.done()

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -384,7 +385,7 @@ func resetPowerCuts(t *testing.T, swept int) {
 		p.fill(100, p0)
 	}
 	old := p.now(p0)
-	p.d.Damage(segmentPath(p0, 1), segmentHeaderLen+60, 1)
+	p.d.Damage(segmentPath(p0, 1), format.SegmentHeaderLen+60, 1)
 	if _, err := p.f.readAll(p0, 1, 0); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("read of a damaged segment: %v", err)
 	}
@@ -482,7 +483,7 @@ func TestStore_InstallBringsMetadataBack(t *testing.T) {
 	p.prepare()
 	p.f.sweep()
 	p.f.close()
-	p.d.Damage(testDataDir+"/metadata/"+logName(Metadata, 1, false), segmentHeaderLen+60, 1)
+	p.d.Damage(testDataDir+"/metadata/"+format.LogName(Metadata, 1, false), format.SegmentHeaderLen+60, 1)
 	p.open(p.d)
 	if p.f.rec.Metadata == nil {
 		t.Fatal("the metadata was not quarantined")
@@ -530,7 +531,7 @@ func TestStore_AResetThatHadToWaitGoesOnByItself(t *testing.T) {
 	s.files.closeIdle() // or the end of that would be another reason to go on
 	p.f.settle()
 	s.publish.add(&publication{
-		path: streamDir(testDataDir, 0, p0) + "/report", hint: true, st: s.streams.get(p0),
+		path: format.StreamDir(testDataDir, 0, p0) + "/report", hint: true, st: s.streams.get(p0),
 		build: func() [][]byte { return [][]byte{[]byte("why")} },
 	})
 	s.Reset(p0, 1, func() { done = true })
@@ -604,7 +605,7 @@ func TestStore_ADamagedLedgerGoesOnBehindItsSnapshot(t *testing.T) {
 	p.f.s.SaveSnapshot(SnapshotCursors, last, 1, []byte("all"))
 	p.f.sweep()
 	p.f.kill()
-	active := filepath.Join(testDataDir, "ledger/0", ledgerActive)
+	active := filepath.Join(testDataDir, "ledger/0", format.LedgerActive)
 	b := p.d.ReadFile(active)
 	b[20] ^= 1
 	p.d.WriteFile(active, b)
@@ -630,7 +631,7 @@ func TestStore_GapsAreRefused(t *testing.T) {
 	s := p.f.s
 	before := s.added
 	for _, id := range []StreamID{p0, p2, le, md} {
-		next := firstSequence
+		next := format.FirstSequence
 		if st := s.streams.get(id); st != nil {
 			next = st.next
 		}

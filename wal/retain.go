@@ -7,6 +7,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // Retention takes two steps, since all nodes are to keep the same records. Expire finds out which ones at the beginning of a topic's
@@ -79,15 +81,15 @@ func (s *Store) Raise(id StreamID, first Sequence) (raised bool, err error) {
 // empty takes all files out of a partition of which no record is needed, nor still to be written.
 func (tr *trimmer) empty(st *stream) {
 	if len(st.segs) > 0 {
-		tr.cuttings = append(tr.cuttings, &cutting{paths: []string{filepath.Join(st.dir, checkpointFile)}}) // without a table it would be looked for
+		tr.cuttings = append(tr.cuttings, &cutting{paths: []string{filepath.Join(st.dir, format.CheckpointFile)}}) // without a table it would be looked for
 	}
 	for len(st.segs) > 0 {
 		tr.cut(st)
 	}
 	st.mqc = 0
 	st.active, st.off, st.cut, st.indexed, st.rolls = nil, 0, false, false, false
-	st.index = indexBuilder{}
-	st.sealed, st.saved = checkpoint{}, checkpoint{}
+	st.index = format.IndexBuilder{}
+	st.sealed, st.saved = format.Checkpoint{}, format.Checkpoint{}
 	st.wnext = st.next
 	st.readSeg, st.readOff, st.readNext = nil, 0, st.next
 	tr.beginAt(st, st.next)
@@ -148,11 +150,11 @@ func (tr *trimmer) beginFits() bool {
 	s := tr.s
 	t := &s.table
 	switch {
-	case 2*len(s.order) > maxTableRows: // others may come
+	case 2*len(s.order) > format.MaxTableRows: // others may come
 		if !t.full {
 			t.full = true
 			s.log.Warn("shard has too many partitions for retention; old segments are kept",
-				logevent.RetentionPartitionLimit.Attr(), "partitions", len(s.order), "most", maxTableRows/2)
+				logevent.RetentionPartitionLimit.Attr(), "partitions", len(s.order), "most", format.MaxTableRows/2)
 		}
 		return false
 	case !s.space.full:
@@ -262,7 +264,7 @@ func (tr *trimmer) stepDoomed() {
 	tr.removing = true
 	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
 		tr.removing = false
-		if op.Err != nil && !notExist(op.Err) {
+		if op.Err != nil && !diskio.NotExist(op.Err) {
 			s.log.Warn("cannot remove an expired file; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
 		}
 		tr.stepDoomed()

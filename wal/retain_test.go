@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -51,8 +52,8 @@ func (s *shelf) clean() {
 // files returns with which records the files of a partition begin.
 func (s *shelf) files(id StreamID) (bases []Sequence) {
 	for _, path := range s.d.Paths() {
-		if name, ok := strings.CutPrefix(path, streamDir(testDataDir, 0, id)+"/"); ok {
-			if base, ok := parseLogName(Messages, name); ok {
+		if name, ok := strings.CutPrefix(path, format.StreamDir(testDataDir, 0, id)+"/"); ok {
+			if base, ok := format.ParseLogName(Messages, name); ok {
 				bases = append(bases, base)
 			}
 		}

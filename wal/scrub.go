@@ -10,6 +10,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // A scrub reads full segments, one after the other and slowly, past the page cache, and compares their blocks with the sums
@@ -50,7 +52,7 @@ type scrubber struct {
 	todo  []*segment
 	// seg is being read, from off on, and compared with index.
 	seg   *segment
-	index *segIndex
+	index *format.SegIndex
 	off   int64
 	fd    int
 	busy  bool // an operation is at the disk
@@ -152,7 +154,7 @@ func (c *scrubber) next() {
 	seg := c.todo[0]
 	c.todo = c.todo[1:]
 	c.busy = true
-	s.side.loadIndex(seg, func(x *segIndex, err error) {
+	s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
 		if err != nil {
 			c.busy = false
 			c.failed(seg, err)
@@ -164,7 +166,7 @@ func (c *scrubber) next() {
 			case op.Err == nil:
 				// The cache may let go of the index, of which nothing changes any more.
 				c.seg, c.index, c.off, c.fd, c.at = seg, x, 0, op.FD, s.now
-			case notExist(op.Err):
+			case diskio.NotExist(op.Err):
 				c.failed(seg, &CorruptionError{Path: seg.st.path(seg), Stream: seg.st.id, Sequence: seg.base, Cause: errNoFile})
 			default:
 				c.failed(seg, op.Err)
@@ -177,7 +179,7 @@ func (c *scrubber) next() {
 func (c *scrubber) readPiece() {
 	s := c.s
 	seg, off := c.seg, c.off
-	want := min(c.index.covered-off, scrubPiece)
+	want := min(c.index.Covered-off, scrubPiece)
 	if want <= 0 {
 		c.endSegment()
 		return
@@ -218,7 +220,7 @@ func (c *scrubber) readPiece() {
 func (c *scrubber) compare(seg *segment, off, want int64, b []byte) error {
 	corrupt := func(at int64, err error) error {
 		bad := &CorruptionError{Path: seg.st.path(seg), Offset: at, Stream: seg.st.id, Cause: err}
-		for _, e := range c.index.entries { // where readers of the place would begin
+		for _, e := range c.index.Entries { // where readers of the place would begin
 			if int64(e.Offset) <= at {
 				bad.Sequence = e.Sequence
 			}
@@ -229,10 +231,10 @@ func (c *scrubber) compare(seg *segment, off, want int64, b []byte) error {
 		return corrupt(off+int64(len(b)), fmt.Errorf("the segment is truncated: %d bytes are missing", want-int64(len(b))))
 	}
 	for len(b) > 0 {
-		n := min(len(b), indexBlock)
-		if sum := c.index.sum(off, off+int64(n)); sum != 0 {
-			if got := blockSum(&c.digest, seg.st.id, seg.base, off, b[:n]); got != sum {
-				return corrupt(off, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &checksumError{sum, got}))
+		n := min(len(b), format.IndexBlock)
+		if sum := c.index.Sum(off, off+int64(n)); sum != 0 {
+			if got := format.BlockSum(&c.digest, seg.st.id, seg.base, off, b[:n]); got != sum {
+				return corrupt(off, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &format.ChecksumError{Want: sum, Got: got}))
 			}
 		}
 		b = b[n:]

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -26,7 +28,7 @@ func (n *node) runFor(d time.Duration) {
 // these segments.
 func scrubbed(t *testing.T, change func(o *StoreOptions)) (n *node, bytes uint64) {
 	t.Helper()
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.SegmentMaxBytes, o.Store.ScrubAfter, o.Store.ScrubEvery = 192<<10, time.Minute, time.Hour
 	o.Journal.FileBytes = 1 << 20
 	if change != nil {
@@ -116,7 +118,7 @@ func TestScrub_FindsDamageBeforeAReader(t *testing.T) {
 		{"a bit of the last byte", func(n *node) { n.d.Damage(first, int64(len(n.d.ReadFile(first)))-1, 1) }, ScrubStats{Damaged: 1}, true},
 		{"a missing file", func(n *node) { n.d.RemoveFile(first); n.closeFiles() }, ScrubStats{Damaged: 1}, true},
 		{"another block's content", func(n *node) {
-			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: path.Base(first), Misdirect: indexBlock, Count: 1})
+			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: path.Base(first), Misdirect: format.IndexBlock, Count: 1})
 		}, ScrubStats{Damaged: 1}, true},
 		{"a sector that can't be read", func(n *node) {
 			n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: path.Base(first), Err: syscall.EIO, Count: 1})

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // lostFound is in the root directory of ext4 file systems, and nobody's but root's.
@@ -15,12 +17,12 @@ const lostFound = "lost+found"
 // wants to look. What is mounted in dir keeps its content, in a directory of the same name there. Interrupted, it can be done again with
 // the same or another name. It drives w.
 func SetAside(w Waiter, dir, to string, keep []string) error {
-	io := newBlockingDisk(w)
+	io := diskio.NewBlocking(w)
 	target := filepath.Join(dir, to)
-	if err := makeDir(io, target); err != nil {
+	if err := diskio.MakeDir(io, target); err != nil {
 		return err
 	}
-	op, err := io.run(ring.Op{Kind: ring.ReadDir, Path: dir})
+	op, err := io.Run(ring.Op{Kind: ring.ReadDir, Path: dir})
 	if err != nil {
 		return err
 	}
@@ -29,7 +31,7 @@ func SetAside(w Waiter, dir, to string, keep []string) error {
 		if name == to || name == lostFound || slices.Contains(keep, name) {
 			continue
 		}
-		_, err := io.run(ring.Op{Kind: ring.Rename, Path: filepath.Join(dir, name), Path2: filepath.Join(target, name)})
+		_, err := io.Run(ring.Op{Kind: ring.Rename, Path: filepath.Join(dir, name), Path2: filepath.Join(target, name)})
 		if immovable(err) {
 			err = SetAside(w, filepath.Join(dir, name), to, nil)
 		}
@@ -38,7 +40,7 @@ func SetAside(w Waiter, dir, to string, keep []string) error {
 		}
 	}
 	for _, d := range []string{target, dir} {
-		if _, err := io.run(ring.Op{Kind: ring.SyncDir, Path: d}); err != nil {
+		if _, err := io.Run(ring.Op{Kind: ring.SyncDir, Path: d}); err != nil {
 			return err
 		}
 	}
@@ -46,4 +48,4 @@ func SetAside(w Waiter, dir, to string, keep []string) error {
 }
 
 // ReplicaStateName is the name of a node's state file in its data directory.
-const ReplicaStateName = replicaStateFile
+const ReplicaStateName = format.ReplicaStateFile

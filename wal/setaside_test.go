@@ -7,20 +7,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // A shard may have a device of its own, which is mounted at its directory.
 func TestSetAside_LeavesMountPointsInPlace(t *testing.T) {
 	d := simdisk.New(simdisk.Options{})
-	io := newBlockingDisk(d)
+	io := diskio.NewBlocking(d)
 	for _, dir := range []string{"/data/journal", "/data/shard-1/journal", "/data/shard-1/lost+found"} {
-		if _, err := io.run(ring.Op{Kind: ring.Mkdir, Path: dir}); err != nil {
+		if _, err := io.Run(ring.Op{Kind: ring.Mkdir, Path: dir}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, path := range []string{"/data/LOCK", "/data/journal/a", "/data/shard-1/journal/b", "/data/shard-1/lost+found/c"} {
-		if _, err := io.run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}); err != nil {
+		if _, err := io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // sideFiles owns the redundant files beside a partition's segments: an index for each, and the partition's checkpoint. They can all be
@@ -24,9 +26,9 @@ type sideFiles struct {
 // sealed is called when the partition's active segment seg has received its last record.
 func (sf *sideFiles) sealed(seg *segment) {
 	b := &seg.st.index
-	if b.finish(); b.complete() && b.covered == seg.end {
-		x := b.segIndex
-		b.segIndex = segIndex{}
+	if b.Finish(); b.Complete() && b.Covered == seg.end {
+		x := b.SegIndex
+		b.SegIndex = format.SegIndex{}
 		sf.keepIndex(seg, &x)
 		sf.publishIndex(seg, &x)
 	}
@@ -38,10 +40,10 @@ func (sf *sideFiles) closing(st *stream) {
 		return
 	}
 	sf.publishCheckpoint(st) // not of a quarantined partition
-	if st.active != nil && st.index.from == segmentHeaderLen && st.index.covered == int64(st.saved.Offset) {
-		x := st.index.segIndex
-		if st.index.off%indexBlock != 0 {
-			x.sums = append(x.sums, st.index.blockSum())
+	if st.active != nil && st.index.From == format.SegmentHeaderLen && st.index.Covered == int64(st.saved.Offset) {
+		x := st.index.SegIndex
+		if st.index.Off%format.IndexBlock != 0 {
+			x.Sums = append(x.Sums, st.index.BlockSum())
 		}
 		sf.publishIndex(st.active, &x)
 	}
@@ -59,7 +61,7 @@ func (sf *sideFiles) removeIndex(st *stream, base Sequence, then func()) {
 	s := sf.s
 	path := st.indexPath(base)
 	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
-		if op.Err != nil && !notExist(op.Err) {
+		if op.Err != nil && !diskio.NotExist(op.Err) {
 			s.fail("remove index", path, op.Err)
 			s.writer.chained(st)
 			return
@@ -77,22 +79,22 @@ func (sf *sideFiles) publishCheckpoint(st *stream) {
 	st.mqc = st.saved.Next
 	c := st.saved
 	sf.s.publish.add(&publication{
-		path: filepath.Join(st.dir, checkpointFile), st: st,
+		path: filepath.Join(st.dir, format.CheckpointFile), st: st,
 		build: func() [][]byte {
-			b := make([]byte, checkpointLen)
-			putCheckpoint(b, c)
+			b := make([]byte, format.CheckpointLen)
+			format.PutCheckpoint(b, c)
 			return [][]byte{b}
 		},
 	})
 }
 
 // publishIndex writes the index file of a segment.
-func (sf *sideFiles) publishIndex(seg *segment, x *segIndex) {
+func (sf *sideFiles) publishIndex(seg *segment, x *format.SegIndex) {
 	sf.s.publish.add(&publication{
 		path: seg.st.indexPath(seg.base), hint: true, st: seg.st,
 		build: func() [][]byte {
-			b := make([]byte, indexSize(x))
-			putIndex(b, seg.st.id, seg.base, x)
+			b := make([]byte, format.IndexSize(x))
+			format.PutIndex(b, seg.st.id, seg.base, x)
 			return [][]byte{b}
 		},
 	})
@@ -100,14 +102,14 @@ func (sf *sideFiles) publishIndex(seg *segment, x *segIndex) {
 
 // indexPath returns the path of the index file of one of the stream's segments.
 func (st *stream) indexPath(base Sequence) string {
-	return filepath.Join(st.dir, sequenceName(base)+indexSuffix)
+	return filepath.Join(st.dir, format.SequenceName(base)+format.IndexSuffix)
 }
 
 // drop forgets the index of a segment.
 func (c *indexCache) drop(seg *segment) {
 	if i := slices.Index(c.segs, seg); i >= 0 {
 		c.segs = slices.Delete(c.segs, i, i+1)
-		c.bytes -= seg.index.memory()
+		c.bytes -= seg.index.Memory()
 		seg.index = nil
 	}
 }
@@ -119,31 +121,31 @@ type indexCache struct {
 }
 
 // keepIndex keeps the index of a full segment in memory.
-func (sf *sideFiles) keepIndex(seg *segment, x *segIndex) {
+func (sf *sideFiles) keepIndex(seg *segment, x *format.SegIndex) {
 	c := &sf.indexes
 	if seg.index == nil {
 		c.segs = append(c.segs, seg)
 	} else {
-		c.bytes -= seg.index.memory()
+		c.bytes -= seg.index.Memory()
 	}
 	seg.index = x
-	c.bytes += x.memory()
+	c.bytes += x.Memory()
 	for c.bytes > maxIndexBytes && len(c.segs) > 1 {
 		old := c.segs[0]
 		c.segs[0] = nil
 		c.segs = c.segs[1:]
-		c.bytes -= old.index.memory()
+		c.bytes -= old.index.Memory()
 		old.index = nil
 	}
 }
 
 // loadIndex calls then, possibly at once, with the index of a segment: from memory, from its file, or made again from the
 // segment. The index is the store's; then must not keep it.
-func (sf *sideFiles) loadIndex(seg *segment, then func(*segIndex, error)) {
+func (sf *sideFiles) loadIndex(seg *segment, then func(*format.SegIndex, error)) {
 	st := seg.st
 	switch {
-	case seg == st.active && st.index.from == segmentHeaderLen:
-		then(&st.index.segIndex, nil)
+	case seg == st.active && st.index.From == format.SegmentHeaderLen:
+		then(&st.index.SegIndex, nil)
 		return
 	case seg != st.active && seg.index != nil:
 		then(seg.index, nil)

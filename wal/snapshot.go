@@ -4,93 +4,23 @@ import (
 	"fmt"
 	"path/filepath"
 	"strconv"
-	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
-
-// SnapshotKind names one of the three states that a journal's owner keeps outside of the log.
-type SnapshotKind uint8
-
-const (
-	// SnapshotMetadata is the folded metadata log. Its position is the Sequence (mutation id) it includes.
-	SnapshotMetadata SnapshotKind = iota + 1
-	// SnapshotCursors is the folded delivery ledger. Its position is the ledger Sequence it includes.
-	SnapshotCursors
-	// SnapshotDedup holds the producers' windows. Its position is the RoundNumber it includes.
-	SnapshotDedup
-
-	snapshotKinds = int(SnapshotDedup) + 1
-)
-
-// String returns the kind's name as it stands in errors.
-func (k SnapshotKind) String() string {
-	switch k {
-	case SnapshotMetadata:
-		return "metadata snapshot"
-	case SnapshotCursors:
-		return "cursor checkpoint"
-	case SnapshotDedup:
-		return "dedup snapshot"
-	default:
-		return fmt.Sprintf("snapshot kind %d", uint8(k))
-	}
-}
-
-const (
-	cursorFile     = "cursor.mqc"
-	dedupFile      = "dedup.mmdd"
-	snapshotPrefix = "mmms-"
-	snapshotSuffix = ".bin"
-)
-
-// snapshotID tells metadata snapshots apart.
-type snapshotID struct {
-	Position uint64
-	Epoch    Epoch
-}
-
-func (a snapshotID) less(b snapshotID) bool {
-	return a.Position < b.Position || a.Position == b.Position && a.Epoch < b.Epoch
-}
-
-func metadataSnapshotName(id snapshotID) string {
-	return fmt.Sprintf("%s%020d-%010d%s", snapshotPrefix, id.Position, uint32(id.Epoch), snapshotSuffix)
-}
-
-// parseMetadataSnapshotName is the reverse of metadataSnapshotName.
-func parseMetadataSnapshotName(name string) (id snapshotID, ok bool) {
-	middle, ok := strings.CutPrefix(name, snapshotPrefix)
-	if !ok {
-		return id, false
-	}
-	if middle, ok = strings.CutSuffix(middle, snapshotSuffix); !ok {
-		return id, false
-	}
-	offset, epoch, ok := strings.Cut(middle, "-")
-	if !ok {
-		return id, false
-	}
-	var err error
-	if id.Position, err = strconv.ParseUint(offset, 10, 64); err != nil {
-		return id, false
-	}
-	e, err := strconv.ParseUint(epoch, 10, 32)
-	id.Epoch = Epoch(e)
-	return id, err == nil && metadataSnapshotName(id) == name
-}
 
 // snapshotPath returns the path of a snapshot.
-func (s *Store) snapshotPath(kind SnapshotKind, id snapshotID) string {
+func (s *Store) snapshotPath(kind SnapshotKind, id format.SnapshotID) string {
 	switch kind {
 	case SnapshotCursors:
-		return filepath.Join(s.o.Dir, ledgerDir, strconv.Itoa(s.o.Journal), cursorFile)
+		return filepath.Join(s.o.Dir, format.LedgerDir, strconv.Itoa(s.o.Journal), format.CursorFile)
 	case SnapshotDedup:
-		return filepath.Join(s.journalDir, dedupFile)
+		return filepath.Join(s.journalDir, format.DedupFile)
 	case SnapshotMetadata:
 	}
-	return filepath.Join(s.o.Dir, metadataDir, metadataSnapshotName(id))
+	return filepath.Join(s.o.Dir, format.MetadataDir, format.MetadataSnapshotName(id))
 }
 
 // snapshots knows what is published.
@@ -99,11 +29,11 @@ type snapshots struct {
 	dedup, cursors uint64
 	// metadata holds the published metadata snapshots, oldest first. Two are kept: should the newest prove unreadable,
 	// the one before and the log still give the same state.
-	metadata []snapshotID
-	busy     [snapshotKinds]bool
-	next     [snapshotKinds]*publication
+	metadata []format.SnapshotID
+	busy     [format.SnapshotKinds]bool
+	next     [format.SnapshotKinds]*publication
 	// installs wait until a snapshot of their position or a later one is published.
-	installs [snapshotKinds][]install
+	installs [format.SnapshotKinds][]install
 }
 
 // install is somebody who waits for a snapshot to be published.
@@ -154,7 +84,7 @@ func (s *Store) saveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, da
 	if s.err != nil {
 		return
 	}
-	id := snapshotID{Position: position, Epoch: epoch}
+	id := format.SnapshotID{Position: position, Epoch: epoch}
 	path := s.snapshotPath(kind, id)
 	if len(data) > MaxSnapshotBytes {
 		s.fail("publish", path, fmt.Errorf("%v of %d bytes is larger than %d", kind, len(data), MaxSnapshotBytes))
@@ -163,8 +93,8 @@ func (s *Store) saveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, da
 	pub := &publication{
 		path: path,
 		build: func() [][]byte {
-			head := make([]byte, snapshotHeaderLen)
-			putSnapshotHeader(head, &snapshotHeader{Kind: kind, Epoch: epoch, Position: position}, data)
+			head := make([]byte, format.SnapshotHeaderLen)
+			format.PutSnapshotHeader(head, &format.SnapshotHeader{Kind: kind, Epoch: epoch, Position: position}, data)
 			return [][]byte{head, data}
 		},
 		done: func() { s.snapshotPublished(kind, id) },
@@ -180,7 +110,7 @@ func (s *Store) saveSnapshot(kind SnapshotKind, position uint64, epoch Epoch, da
 	s.publish.add(pub)
 }
 
-func (s *Store) snapshotPublished(kind SnapshotKind, id snapshotID) {
+func (s *Store) snapshotPublished(kind SnapshotKind, id format.SnapshotID) {
 	n := &s.snaps
 	n.busy[kind] = false
 	switch kind {
@@ -214,8 +144,8 @@ func (s *Store) snapshotPublished(kind SnapshotKind, id snapshotID) {
 }
 
 // addMetadata adds a snapshot to the list unless it is there.
-func (n *snapshots) addMetadata(id snapshotID) {
-	if k := len(n.metadata); k > 0 && !n.metadata[k-1].less(id) {
+func (n *snapshots) addMetadata(id format.SnapshotID) {
+	if k := len(n.metadata); k > 0 && !n.metadata[k-1].Less(id) {
 		return
 	}
 	n.metadata = append(n.metadata, id)
@@ -249,7 +179,7 @@ func (s *Store) pruneLogs() {
 // remove unlinks a file that isn't needed any more.
 func (s *Store) remove(path string) {
 	s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
-		if op.Err != nil && !notExist(op.Err) {
+		if op.Err != nil && !diskio.NotExist(op.Err) {
 			s.log.Warn("cannot remove an obsolete file", logevent.FileRemoveFailed.Attr(), "path", path, "err", op.Err)
 		}
 	})

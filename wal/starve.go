@@ -1,12 +1,11 @@
 package wal
 
 import (
-	"errors"
-	"syscall"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 )
 
 const (
@@ -22,16 +21,6 @@ const (
 	// earlyFlushes bounds the files that are flushed at once to get their descriptors back.
 	earlyFlushes = 64
 )
-
-// NoSpace tells whether an operation failed for lack of space, noFiles for lack of file descriptors: failures that leave
-// everything as it was.
-func NoSpace(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
-
-func noFiles(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-}
 
 // shortage is what waits because something has run short, and how long that has been so.
 type shortage struct {
@@ -117,13 +106,13 @@ func (s *Store) lacks(what string, err error, retry func()) bool {
 		s.starve(what, err, retry)
 		return true
 	}
-	return noFiles(err) && s.files.starve(what, err, retry)
+	return diskio.NoFiles(err) && s.files.starve(what, err, retry)
 }
 
 // syncDir flushes a directory. It takes a descriptor: where there is none, nothing was flushed, and it is done when there is.
 func (s *Store) syncDir(dir string, then func(*ring.Op)) {
 	s.do(ring.Op{Kind: ring.SyncDir, Path: dir}, func(op *ring.Op) {
-		if !noFiles(op.Err) || !s.files.starve("flush directory", op.Err, func() {
+		if !diskio.NoFiles(op.Err) || !s.files.starve("flush directory", op.Err, func() {
 			if s.err == nil { // as in chain
 				s.syncDir(dir, then)
 			}

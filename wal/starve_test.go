@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -19,7 +21,7 @@ import (
 func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 	for _, err := range []error{syscall.EMFILE, syscall.ENFILE} {
 		t.Run(err.Error(), func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			var logged bytes.Buffer
 			o.Store.Logger = slog.New(slog.NewTextHandler(&logged, nil))
 			n := lived(t, o)
@@ -81,7 +83,7 @@ func TestStore_OutOfDescriptorsWaitsAndGoesOn(t *testing.T) {
 
 // TestStore_OutOfDescriptorsWhileFailed has a read wait for a descriptor when the store fails: reads go on, so does this one.
 func TestStore_OutOfDescriptorsWhileFailed(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	n.s.files.closeIdle()
 	n.settle()
@@ -109,11 +111,11 @@ func TestStore_OutOfDescriptorsWhileFailed(t *testing.T) {
 
 // TestOpen_OutOfDescriptorsIsAnError gives the descriptors of a start to others: it says so, and works once they are back.
 func TestOpen_OutOfDescriptorsIsAnError(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	n.kill()
 	d := n.d.Crash(nil)
-	remove := d.Inject(simdisk.Fault{Kind: ring.Open, Path: "*" + segmentSuffix, Err: syscall.EMFILE})
+	remove := d.Inject(simdisk.Fault{Kind: ring.Open, Path: "*" + format.SegmentSuffix, Err: syscall.EMFILE})
 	if _, err := tryNode(t, d, o); !errors.Is(err, syscall.EMFILE) {
 		t.Fatalf("opened with %v", err)
 	}
@@ -157,7 +159,7 @@ func TestShortage_IsLoggedRarely(t *testing.T) {
 
 // TestStore_FlushesOfOneFileMayEndInAnyOrder has a file flushed early, for its descriptor, and by a sweep that is done first.
 func TestStore_FlushesOfOneFileMayEndInAnyOrder(t *testing.T) {
-	n := lived(t, smallStore(testPool(t)))
+	n := lived(t, smallStore(waltest.Pool(t)))
 	n.publish(3000, p0)
 	n.now += DefaultWriteOutEvery
 	n.settle()
@@ -203,7 +205,7 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 		}},
 		{"a larger checkpoint table", func(n *node) {
 			var many []StreamID
-			for i := range minTableRows {
+			for i := range format.MinTableRows {
 				many = append(many, StreamID{Kind: Messages, Topic: 3, Partition: uint16(i)})
 			}
 			n.publish(1, many...)
@@ -211,7 +213,7 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 	} {
 		for _, kind := range []ring.Kind{ring.SyncDir, ring.ReadDir} {
 			t.Run(c.name, func(t *testing.T) {
-				n := lived(t, smallStore(testPool(t)))
+				n := lived(t, smallStore(waltest.Pool(t)))
 				for skip := range 6 {
 					remove := n.d.Inject(simdisk.Fault{Kind: kind, Skip: skip, Err: syscall.EMFILE})
 					if skip == 0 {
@@ -232,7 +234,7 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 					t.Errorf("durable up to %d of %d, %d deletions and %d restarts are under way", n.s.Durable(), n.j.Flushed(),
 						len(n.s.drops.list), len(n.s.restarts.list))
 				}
-				if slices.ContainsFunc(n.d.Paths(), func(p string) bool { return strings.Contains(p, deletedPrefix) }) {
+				if slices.ContainsFunc(n.d.Paths(), func(p string) bool { return strings.Contains(p, format.DeletedPrefix) }) {
 					t.Error("files of the deleted topic are left")
 				}
 				n.check()
@@ -244,7 +246,7 @@ func TestStore_OutOfDescriptorsForADirectory(t *testing.T) {
 
 func TestStore_FileLimitBoundsFilesWithUnflushedWrites(t *testing.T) {
 	const limit, inFlight = 64, 64
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.FileLimit, o.Journal.FileBytes = limit, 4<<20 // no checkpoint flushes the files
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	most := 0

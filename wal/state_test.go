@@ -11,10 +11,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
-const testStatePath = testDataDir + "/" + replicaStateFile
+const testStatePath = testDataDir + "/" + format.ReplicaStateFile
 
 var frozenReplicaState = ReplicaState{
 	Cluster: [16]byte{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}, Node: 0x0102, Logs: 0x0304,
@@ -28,11 +31,11 @@ var frozenCatchupState = CatchupState{
 
 // TestState_BytesNeverChange holds both slot files against bytes that were frozen when the formats were.
 func TestState_BytesNeverChange(t *testing.T) {
-	var replica, catchup [stateUsed]byte
-	frozenReplicaState.encode(&replica)
-	replicaFormat.seal(replica[:], 17)
-	frozenCatchupState.encode(&catchup)
-	catchupFormat.seal(catchup[:], 18)
+	var replica, catchup [format.StateUsed]byte
+	format.EncodeReplicaState(frozenReplicaState, &replica)
+	format.ReplicaFormat.Seal(replica[:], 17)
+	format.EncodeCatchupState(frozenCatchupState, &catchup)
+	format.CatchupFormat.Seal(catchup[:], 18)
 	for name, c := range map[string]struct {
 		got  []byte
 		want string
@@ -47,10 +50,10 @@ func TestState_BytesNeverChange(t *testing.T) {
 			t.Errorf("%s is\n%s, frozen\n%s", name, got, c.want)
 		}
 	}
-	if s, err := decodeReplicaState(replica[:]); err != nil || s != frozenReplicaState {
+	if s, err := format.DecodeReplicaState(replica[:]); err != nil || s != frozenReplicaState {
 		t.Errorf("%+v, %v", s, err)
 	}
-	if s, err := decodeCatchupState(catchup[:]); err != nil || s != frozenCatchupState {
+	if s, err := format.DecodeCatchupState(catchup[:]); err != nil || s != frozenCatchupState {
 		t.Errorf("%+v, %v", s, err)
 	}
 }
@@ -68,7 +71,7 @@ func openState(t testing.TB, d *simdisk.Disk, pool *ring.Pool) *ReplicaFile {
 // recovers from every disk that a power cut may leave at any moment: never anything older than what was acknowledged, never
 // anything that wasn't asked for.
 func TestReplicaFile_SurvivesPowerCutsAtEveryStep(t *testing.T) {
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
 	asked, acked, cuts := Epoch(0), Epoch(0), 0
 	check := func(left *simdisk.Disk, what string) {
@@ -103,7 +106,7 @@ func TestReplicaFile_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 			t.Fatalf("%s: what was saved after it is %+v, not %+v", what, last.State(), next)
 		}
 		for _, file := range []*ReplicaFile{f, again, torn, last} {
-			if err := file.Close(file.f.disk.(*simdisk.Disk)); err != nil {
+			if err := file.Close(file.f.Disk.(*simdisk.Disk)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -156,7 +159,7 @@ func TestReplicaFile_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 
 // TestReplicaFile_EitherSlotIsEnough damages one slot at a time: what was acknowledged is in the other one.
 func TestReplicaFile_EitherSlotIsEnough(t *testing.T) {
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
 	f := openState(t, d, pool)
 	want := frozenReplicaState
@@ -167,10 +170,10 @@ func TestReplicaFile_EitherSlotIsEnough(t *testing.T) {
 	if err := f.Close(d); err != nil {
 		t.Fatal(err)
 	}
-	for slot := range int64(stateSlots) {
-		for _, at := range []int64{0, 4, 5, 8, 33, 119, 127, 128, stateSlotLen - 1} {
+	for slot := range int64(format.StateSlots) {
+		for _, at := range []int64{0, 4, 5, 8, 33, 119, 127, 128, format.StateSlotLen - 1} {
 			left := d.Clone()
-			left.Damage(testStatePath, slot*stateSlotLen+at, 0x41)
+			left.Damage(testStatePath, slot*format.StateSlotLen+at, 0x41)
 			f := openState(t, left, pool)
 			if f.State() != want {
 				t.Errorf("slot %d damaged at %d: %+v", slot, at, f.State())
@@ -182,7 +185,7 @@ func TestReplicaFile_EitherSlotIsEnough(t *testing.T) {
 				t.Errorf("slot %d damaged at %d: it was not written again", slot, at)
 			}
 			left.Damage(testStatePath, 20, 1)
-			left.Damage(testStatePath, stateSlotLen+20, 1)
+			left.Damage(testStatePath, format.StateSlotLen+20, 1)
 			if _, err := OpenReplicaFile(left, pool, testDataDir, 3); !errors.Is(err, ErrCorrupt) || !errors.Is(err, errStateLost) {
 				t.Errorf("both slots damaged: %v", err)
 			}
@@ -193,7 +196,7 @@ func TestReplicaFile_EitherSlotIsEnough(t *testing.T) {
 // TestReplicaFile_ALyingReadTakesNothingBack has one read return what the disk held earlier, or nothing: what this node has
 // promised counts.
 func TestReplicaFile_ALyingReadTakesNothingBack(t *testing.T) {
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
 	f := openState(t, d, pool)
 	early := d.Clone()
@@ -205,10 +208,10 @@ func TestReplicaFile_ALyingReadTakesNothingBack(t *testing.T) {
 	if err := f.Close(d); err != nil {
 		t.Fatal(err)
 	}
-	for skip := range stateSlots {
+	for skip := range format.StateSlots {
 		for name, fault := range map[string]simdisk.Fault{
 			"older content":     {Stale: early},
-			"the other's place": {Misdirect: int64(1-2*skip) * stateSlotLen},
+			"the other's place": {Misdirect: int64(1-2*skip) * format.StateSlotLen},
 			"nothing":           {Mutate: func(_ int64, b []byte) { clear(b) }},
 		} {
 			fault.Kind, fault.Path, fault.Skip, fault.Count = ring.Read, "*.mmrs", skip, 1
@@ -226,21 +229,21 @@ func TestReplicaFile_ALyingReadTakesNothingBack(t *testing.T) {
 }
 
 func TestReplicaFile_RefusesWhatIsNotItsOwn(t *testing.T) {
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
 	f := openState(t, d, pool)
 	if err := f.Close(d); err != nil {
 		t.Fatal(err)
 	}
 	var other *OtherNodeError
-	if _, err := OpenReplicaFile(d, pool, testDataDir, 4); !errors.As(err, &other) || other.Node != 3 || !strings.Contains(err.Error(), replicaStateFile) {
+	if _, err := OpenReplicaFile(d, pool, testDataDir, 4); !errors.As(err, &other) || other.Node != 3 || !strings.Contains(err.Error(), format.ReplicaStateFile) {
 		t.Errorf("as another node: %v", err)
 	}
 	b := d.ReadFile(testStatePath)
-	newer := stateFormat{magic: replicaFormat.magic, version: replicaFormat.version + 1}
-	for i := range stateSlots {
-		b[i*stateSlotLen+len(newer.magic)] = newer.version
-		newer.seal(b[i*stateSlotLen:][:stateUsed], 9)
+	newer := format.StateFormat{Magic: format.ReplicaFormat.Magic, Version: format.ReplicaFormat.Version + 1}
+	for i := range format.StateSlots {
+		b[i*format.StateSlotLen+len(newer.Magic)] = newer.Version
+		newer.Seal(b[i*format.StateSlotLen:][:format.StateUsed], 9)
 	}
 	d.WriteFile(testStatePath, b)
 	var version *VersionError
@@ -251,8 +254,8 @@ func TestReplicaFile_RefusesWhatIsNotItsOwn(t *testing.T) {
 
 // TestReplicaFile_AFailureIsFinal makes a write fail: everyone who waits hears of it and nothing is written after it.
 func TestReplicaFile_AFailureIsFinal(t *testing.T) {
-	pool := testPool(t)
-	for slot := range stateSlots {
+	pool := waltest.Pool(t)
+	for slot := range format.StateSlots {
 		d := simdisk.New(simdisk.Options{})
 		f := openState(t, d, pool)
 		d.Inject(simdisk.Fault{Kind: ring.WriteSync, Skip: slot, Count: 1, Err: syscall.EIO})
@@ -279,9 +282,9 @@ func TestReplicaFile_AFailureIsFinal(t *testing.T) {
 }
 
 func TestCatchupFile_IsMadeAnewWhereItIsDamaged(t *testing.T) {
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	d := simdisk.New(simdisk.Options{})
-	if err := makeDir(newBlockingDisk(d), testJournalDir); err != nil {
+	if err := diskio.MakeDir(diskio.NewBlocking(d), testJournalDir); err != nil {
 		t.Fatal(err)
 	}
 	open := func() *CatchupFile {
@@ -308,9 +311,9 @@ func TestCatchupFile_IsMadeAnewWhereItIsDamaged(t *testing.T) {
 	if err := c.Close(d); err != nil {
 		t.Fatal(err)
 	}
-	path := testJournalDir + "/" + catchupFile
-	for slot := range int64(stateSlots) {
-		d.Damage(path, slot*stateSlotLen+30, 1)
+	path := testJournalDir + "/" + format.CatchupFile
+	for slot := range int64(format.StateSlots) {
+		d.Damage(path, slot*format.StateSlotLen+30, 1)
 	}
 	damaged := d.Clone()
 	if _, found, err := ReadCatchupState(d, pool, testDataDir, 0); !found || !errors.Is(err, ErrCorrupt) || !d.Equal(damaged) {
@@ -342,31 +345,31 @@ func TestCatchupFile_IsMadeAnewWhereItIsDamaged(t *testing.T) {
 }
 
 func FuzzDecodeStates(f *testing.F) {
-	var b [stateUsed]byte
-	frozenReplicaState.encode(&b)
+	var b [format.StateUsed]byte
+	format.EncodeReplicaState(frozenReplicaState, &b)
 	f.Add(slices.Clone(b[:]))
-	frozenCatchupState.encode(&b)
+	format.EncodeCatchupState(frozenCatchupState, &b)
 	f.Add(slices.Clone(b[:]))
 	f.Fuzz(func(t *testing.T, in []byte) {
-		if len(in) != stateUsed {
+		if len(in) != format.StateUsed {
 			return
 		}
-		var again [stateUsed]byte
-		same := func(format stateFormat) {
+		var again [format.StateUsed]byte
+		same := func(layout format.StateFormat) {
 			b := slices.Clone(in)
-			format.seal(b, 5)
-			format.seal(again[:], 5)
+			layout.Seal(b, 5)
+			layout.Seal(again[:], 5)
 			if !bytes.Equal(again[:], b) {
 				t.Error("decoded and encoded again it differs")
 			}
 		}
-		if s, err := decodeReplicaState(in); err == nil {
-			s.encode(&again)
-			same(replicaFormat)
+		if s, err := format.DecodeReplicaState(in); err == nil {
+			format.EncodeReplicaState(s, &again)
+			same(format.ReplicaFormat)
 		}
-		if s, err := decodeCatchupState(in); err == nil {
-			s.encode(&again)
-			same(catchupFormat)
+		if s, err := format.DecodeCatchupState(in); err == nil {
+			format.EncodeCatchupState(s, &again)
+			same(format.CatchupFormat)
 		}
 	})
 }
@@ -374,13 +377,13 @@ func FuzzDecodeStates(f *testing.F) {
 // A directory whose state file can't be read may belong to a cluster, which counts on what it says.
 func TestInCluster(t *testing.T) {
 	slot := func(s ReplicaState) []byte {
-		var b [stateUsed]byte
-		s.encode(&b)
-		replicaFormat.seal(b[:], 1)
-		return append(b[:], make([]byte, stateSlotLen-stateUsed)...)
+		var b [format.StateUsed]byte
+		format.EncodeReplicaState(s, &b)
+		format.ReplicaFormat.Seal(b[:], 1)
+		return append(b[:], make([]byte, format.StateSlotLen-format.StateUsed)...)
 	}
 	none, formed := slot(ReplicaState{Node: 1}), slot(ReplicaState{Node: 1, Cluster: [16]byte{15: 1}})
-	garbage := make([]byte, stateSlotLen)
+	garbage := make([]byte, format.StateSlotLen)
 	for _, c := range []struct {
 		what    string
 		content []byte

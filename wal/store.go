@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 const (
@@ -158,8 +159,8 @@ func (o StoreOptions) withDefaults() (StoreOptions, error) {
 	if o.Journal < 0 || o.Journal > math.MaxUint16 {
 		bad("journal %d is not between 0 and %d", o.Journal, math.MaxUint16)
 	}
-	if o.SegmentMaxBytes < 2*segmentHeaderLen || o.SegmentMaxBytes > MaxSegmentBytes {
-		bad("segment size of %d bytes is not between %d and %d", o.SegmentMaxBytes, 2*segmentHeaderLen, int64(MaxSegmentBytes))
+	if o.SegmentMaxBytes < 2*format.SegmentHeaderLen || o.SegmentMaxBytes > MaxSegmentBytes {
+		bad("segment size of %d bytes is not between %d and %d", o.SegmentMaxBytes, 2*format.SegmentHeaderLen, int64(MaxSegmentBytes))
 	}
 	if o.MaxOpenFiles < maxWriters+maxReads+syncParallel {
 		bad("%d open files are too few, at least %d", o.MaxOpenFiles, maxWriters+maxReads+syncParallel)
@@ -205,7 +206,7 @@ type Store struct {
 
 	// added is the last round taken, written the last whose records are all in files, durable up to where the journal
 	// isn't needed any more.
-	added, written journalPoint
+	added, written format.JournalPoint
 	durable        RoundNumber
 
 	// slice counts the files handled since the last pause, which lasts until pauseUntil.
@@ -259,7 +260,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		o: o, disk: disk, log: o.Logger, journalDir: journalPath(o.Dir, o.Journal),
+		o: o, disk: disk, log: o.Logger, journalDir: format.JournalPath(o.Dir, o.Journal),
 		streams: newStreamTable(), dropped: make(map[uint16]struct{}), topics: make(map[uint16]struct{}),
 		space: shortage{what: "no space to write committed records to their segments; retrying",
 			over: "segment writeback resumed", whatEvent: logevent.WritebackDiskFull, overEvent: logevent.WritebackResumed},
@@ -356,7 +357,7 @@ func (s *Store) Err() error { return s.err }
 // stream has none. Of a partition that began anew and has none since, last is the one before first.
 func (s *Store) Bounds(id StreamID) (first, last Sequence, ok bool) {
 	st := s.streams.get(id)
-	if st == nil || st.next <= firstSequence {
+	if st == nil || st.next <= format.FirstSequence {
 		return 0, 0, false
 	}
 	return st.oldest(), st.next - 1, true
@@ -488,4 +489,10 @@ func (t *task) done(op *ring.Op) {
 	then(op)
 	op.Buf, op.Names = nil, nil
 	s.tasks = append(s.tasks, t)
+}
+
+func setDefault[T int | int64](v *T, def T) {
+	if *v == 0 {
+		*v = def
+	}
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -23,7 +25,7 @@ func TestStore_ClosesFromEveryState(t *testing.T) {
 		drop bool
 	}{{"close", false}, {"delete a topic and close", true}} {
 		t.Run(c.name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			o.Store.SliceFiles = 2
 			for k := 0; ; k++ {
 				n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -110,7 +112,7 @@ func (n *node) drop(topic uint16) {
 // finishRounds waits until everything appended is committed, as a shard does before its store is closed.
 func (n *node) finishRounds() {
 	n.t.Helper()
-	for n.j.gather != nil || n.j.InFlight() > 0 {
+	for n.j.CanSeal() || n.j.InFlight() > 0 {
 		n.j.Seal()
 		if err := n.d.WaitOne(); err != nil {
 			n.t.Fatal(err)
@@ -134,7 +136,7 @@ func (n *node) reopenAfterClose(o OpenOptions, what string) {
 	m.check()
 	m.settle()
 	for _, p := range m.d.Paths() {
-		if strings.Contains(p, deletedPrefix) {
+		if strings.Contains(p, format.DeletedPrefix) {
 			n.t.Fatalf("%s: %s is left of a deleted topic", what, p)
 		}
 	}
@@ -144,10 +146,10 @@ func (n *node) reopenAfterClose(o OpenOptions, what string) {
 // TestStore_ClosesAfterRandomWork does the same with random work, topics that come and go, reads on their way and
 // completions in random order.
 func TestStore_ClosesAfterRandomWork(t *testing.T) {
-	for seed := range seeds(60) {
+	for seed := range waltest.Seeds(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 99))
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			o.Store.SegmentMaxBytes = int64(8<<10 + rng.IntN(40<<10))
 			o.Store.SliceFiles = 1 + rng.IntN(4)
 			o.Store.WriteOutBytes = int64(rng.IntN(60 << 10))
@@ -221,7 +223,7 @@ func (w *topicsThatComeAndGo) act(n *node) {
 // TestStore_DeletionOfATopicWhoseFileIsBeingMade: the topic's partition is the last one of its write-out, waits for its
 // file, has more to write already, and a sweep is wanted: the next write-out begins where the partition leaves this one.
 func TestStore_DeletionOfATopicWhoseFileIsBeingMade(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.settle()
 	n.publish(100, p2)
@@ -242,17 +244,17 @@ func TestStore_DeletionOfATopicWhoseFileIsBeingMade(t *testing.T) {
 // TestStore_ReadsAPartitionWithoutANewestFile: a scan found a newest file without a record, and goes on without it. What is
 // in the others can be read, though nothing is written to the partition that could make the next file.
 func TestStore_ReadsAPartitionWithoutANewestFile(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := filled(t, o, 12, 5000)
 	for range 40 { // until the journal has nothing of the partition any more
 		n.publish(9000, p1)
 	}
 	n.close()
 	d := n.d.Clone()
-	d.RemoveFile(testJournalDir + "/" + tableFile)
-	d.RemoveFile(streamDir(testDataDir, 0, p0) + "/" + checkpointFile)
+	d.RemoveFile(testJournalDir + "/" + format.TableFile)
+	d.RemoveFile(format.StreamDir(testDataDir, 0, p0) + "/" + format.CheckpointFile)
 	base := newestSegment(d, p0)
-	d.WriteFile(segmentPath(p0, base), d.ReadFile(segmentPath(p0, base))[:segmentHeaderLen])
+	d.WriteFile(segmentPath(p0, base), d.ReadFile(segmentPath(p0, base))[:format.SegmentHeaderLen])
 	n.acked[p0] = n.acked[p0][:base-1]
 	n = n.reopen(d, o)
 	n.check()
@@ -262,8 +264,8 @@ func TestStore_ReadsAPartitionWithoutANewestFile(t *testing.T) {
 // newestSegment returns the base of a stream's newest file.
 func newestSegment(d *simdisk.Disk, id StreamID) (base Sequence) {
 	for _, p := range d.Paths() {
-		if dir, name := path.Split(p); path.Clean(dir) == streamDir(testDataDir, 0, id) {
-			if b, ok := parseLogName(id.Kind, name); ok {
+		if dir, name := path.Split(p); path.Clean(dir) == format.StreamDir(testDataDir, 0, id) {
+			if b, ok := format.ParseLogName(id.Kind, name); ok {
 				base = max(base, b)
 			}
 		}
@@ -274,9 +276,9 @@ func newestSegment(d *simdisk.Disk, id StreamID) (base Sequence) {
 // TestStore_FlushesEveryFileFoundByScanning: a killed process has left more partitions than files may be open, written out
 // and not flushed, and the checkpoint table is lost. The next one must flush all of them before it says that they are durable.
 func TestStore_FlushesEveryFileFoundByScanning(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.MaxOpenFiles = maxWriters + maxReads + syncParallel
-	o.Store.SegmentMaxBytes = 2 * segmentHeaderLen
+	o.Store.SegmentMaxBytes = 2 * format.SegmentHeaderLen
 	o.Journal.FileBytes, o.Journal.MinFiles = 1<<20, 4
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	var many []StreamID
@@ -295,7 +297,7 @@ func TestStore_FlushesEveryFileFoundByScanning(t *testing.T) {
 	n.settle()
 	n.kill()
 	d := n.d.Clone()
-	d.RemoveFile(testJournalDir + "/" + tableFile)
+	d.RemoveFile(testJournalDir + "/" + format.TableFile)
 	n = n.reopen(d, o)
 	n.sweep()
 	n.kill()
@@ -311,7 +313,7 @@ func TestStore_FlushesEveryFileFoundByScanning(t *testing.T) {
 // does, and flushes overlap.
 func TestStore_CloseTakesTimeInProportion(t *testing.T) {
 	cost := func(partitions int) (ops, overlap int) {
-		o := smallStore(testPool(t))
+		o := smallStore(waltest.Pool(t))
 		o.Journal.FileBytes = 1 << 20
 		n := openNode(t, simdisk.New(simdisk.Options{}), o)
 		for i := range partitions {
@@ -344,7 +346,7 @@ func TestStore_CloseTakesTimeInProportion(t *testing.T) {
 
 // TestStore_CloseLeavesOutWhatIsRedundantWhereItTakesLong: every operation takes a second.
 func TestStore_CloseLeavesOutWhatIsRedundantWhereItTakesLong(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	for i := range 100 {
 		n.publish(10, StreamID{Kind: Messages, Topic: 3, Partition: uint16(i)})
@@ -352,7 +354,7 @@ func TestStore_CloseLeavesOutWhatIsRedundantWhereItTakesLong(t *testing.T) {
 	published := 0
 	n.d.OnStep(func(op *ring.Op) {
 		n.now += time.Second
-		if op.Kind == ring.Rename && strings.HasSuffix(op.Path2, checkpointFile) {
+		if op.Kind == ring.Rename && strings.HasSuffix(op.Path2, format.CheckpointFile) {
 			published++
 		}
 	})
@@ -373,10 +375,10 @@ func TestStore_CloseLeavesOutWhatIsRedundantWhereItTakesLong(t *testing.T) {
 // TestStore_ShortagesAmidRandomWorkPass lets space and descriptors run short for a while, anywhere in random work with
 // topics that come and go, also during a shutdown. Afterwards everything is written, and nothing is missing.
 func TestStore_ShortagesAmidRandomWorkPass(t *testing.T) {
-	for seed := range seeds(30) {
+	for seed := range waltest.Seeds(30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 101))
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			o.Journal.FileBytes, o.Journal.MinFiles = 2<<20, 4 // publishes don't wait
 			o.Store.SegmentMaxBytes = int64(8<<10 + rng.IntN(40<<10))
 			o.Store.DirectBytes = int64(rng.IntN(30<<10)) - 1

@@ -10,14 +10,17 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 const (
-	tableTestPath  = testJournalDir + "/" + tableFile
-	dedupTestPath  = testJournalDir + "/" + dedupFile
-	cursorTestPath = testDataDir + "/ledger/0/" + cursorFile
-	ledgerTestPath = testDataDir + "/ledger/0/" + ledgerActive
+	tableTestPath  = testJournalDir + "/" + format.TableFile
+	dedupTestPath  = testJournalDir + "/" + format.DedupFile
+	cursorTestPath = testDataDir + "/ledger/0/" + format.CursorFile
+	ledgerTestPath = testDataDir + "/ledger/0/" + format.LedgerActive
 )
 
 // lived returns a node that has been through everything, with a journal that has been recycled; what it published is in
@@ -43,7 +46,7 @@ func lived(t *testing.T, o OpenOptions) *node {
 // killedWithMetadata returns one like it that was killed with metadata that only the journal has, and its options.
 func killedWithMetadata(t *testing.T) (*node, OpenOptions) {
 	t.Helper()
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	for range 3 {
 		n.publish(100, md, p0)
@@ -75,13 +78,13 @@ func find(t *testing.T, d *simdisk.Disk, part string) string {
 
 // TestOpen_NewerFormatIsRefusedByName raises the version of every file in turn.
 func TestOpen_NewerFormatIsRefusedByName(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	active, _ := n.activePath(p0)
 	n.close()
 	for _, path := range []string{
 		active, tableTestPath, dedupTestPath, cursorTestPath, ledgerTestPath,
-		streamDir(testDataDir, 0, p0) + "/" + checkpointFile, find(t, n.d, snapshotPrefix), find(t, n.d, metadataPrefix),
+		format.StreamDir(testDataDir, 0, p0) + "/" + format.CheckpointFile, find(t, n.d, format.SnapshotPrefix), find(t, n.d, format.MetadataPrefix),
 	} {
 		t.Run(path, func(t *testing.T) {
 			d := n.d.Clone()
@@ -108,7 +111,7 @@ func TestOpen_NewerFormatIsRefusedByName(t *testing.T) {
 // damageIndexes changes a byte of every index.
 func damageIndexes(d *simdisk.Disk, off int64, mask byte) {
 	for _, p := range d.Paths() {
-		if strings.HasSuffix(p, indexSuffix) {
+		if strings.HasSuffix(p, format.IndexSuffix) {
 			d.Damage(p, off, mask)
 		}
 	}
@@ -116,7 +119,7 @@ func damageIndexes(d *simdisk.Disk, off int64, mask byte) {
 
 // TestOpen_RedundantFilesMayBeLost takes away or damages what is there twice, or can be found otherwise.
 func TestOpen_RedundantFilesMayBeLost(t *testing.T) {
-	mqc := func(id StreamID) string { return streamDir(testDataDir, 0, id) + "/" + checkpointFile }
+	mqc := func(id StreamID) string { return format.StreamDir(testDataDir, 0, id) + "/" + format.CheckpointFile }
 	for name, damage := range map[string]func(d *simdisk.Disk){
 		"partition checkpoint missing":   func(d *simdisk.Disk) { d.RemoveFile(mqc(p0)) },
 		"partition checkpoint damaged":   func(d *simdisk.Disk) { d.Damage(mqc(p0), 12, 1) },
@@ -128,13 +131,13 @@ func TestOpen_RedundantFilesMayBeLost(t *testing.T) {
 		"partition checkpoint's version": func(d *simdisk.Disk) { d.Damage(mqc(p0), 4, 4) },
 		"indexes damaged":                func(d *simdisk.Disk) { damageIndexes(d, 70, 1) },
 		"indexes' version":               func(d *simdisk.Disk) { damageIndexes(d, 4, 64) },
-		"newest metadata snapshot":       func(d *simdisk.Disk) { d.Damage(find(t, d, snapshotPrefix), 33, 1) },
-		"newest metadata snapshot short": func(d *simdisk.Disk) { d.WriteFile(find(t, d, snapshotPrefix), []byte("MMMS\x01")) },
+		"newest metadata snapshot":       func(d *simdisk.Disk) { d.Damage(find(t, d, format.SnapshotPrefix), 33, 1) },
+		"newest metadata snapshot short": func(d *simdisk.Disk) { d.WriteFile(find(t, d, format.SnapshotPrefix), []byte("MMMS\x01")) },
 		"bytes behind the checkpoint": func(d *simdisk.Disk) {
-			for _, part := range []string{"topics/1/0/0", "topics/1/1/0", ledgerActive, metadataPrefix} {
+			for _, part := range []string{"topics/1/0/0", "topics/1/1/0", format.LedgerActive, format.MetadataPrefix} {
 				path := find(t, d, part)
-				if strings.HasSuffix(path, indexSuffix) {
-					path = strings.TrimSuffix(path, indexSuffix) + segmentSuffix
+				if strings.HasSuffix(path, format.IndexSuffix) {
+					path = strings.TrimSuffix(path, format.IndexSuffix) + format.SegmentSuffix
 				}
 				d.WriteFile(path, append(d.ReadFile(path), "torn by a power cut, never acknowledged"...))
 			}
@@ -142,7 +145,7 @@ func TestOpen_RedundantFilesMayBeLost(t *testing.T) {
 	} {
 		for _, clean := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, clean %v", name, clean), func(t *testing.T) {
-				o := smallStore(testPool(t))
+				o := smallStore(waltest.Pool(t))
 				n := lived(t, o)
 				if clean {
 					n.close()
@@ -185,15 +188,15 @@ func TestOpen_DamagedPartitionIsQuarantined(t *testing.T) {
 		"another segment": func(d *simdisk.Disk, active string, _ int64) { d.WriteFile(active, d.ReadFile(segmentPath(p0, 1))) },
 		"directory missing": func(d *simdisk.Disk, active string, _ int64) {
 			for _, p := range d.Paths() {
-				if strings.HasPrefix(p, streamDir(testDataDir, 0, p0)+"/") {
+				if strings.HasPrefix(p, format.StreamDir(testDataDir, 0, p0)+"/") {
 					d.RemoveFile(p)
 				}
 			}
-			d.RemoveFile(streamDir(testDataDir, 0, p0))
+			d.RemoveFile(format.StreamDir(testDataDir, 0, p0))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := lived(t, o)
 			active, durable := n.activePath(p0)
 			n.close()
@@ -273,7 +276,7 @@ func TestOpen_DamagedPartitionOpensAgainAndAgain(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := lived(t, o)
 			active, _ := n.activePath(p0)
 			n.close()
@@ -304,15 +307,15 @@ func TestOpen_DamagedPartitionOpensAgainAndAgain(t *testing.T) {
 func TestOpen_DamageWithoutATableDeletesNothing(t *testing.T) {
 	for _, goesOn := range []bool{true, false} {
 		t.Run(fmt.Sprintf("the journal has the newest records %v", goesOn), func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := lived(t, o)
 			for i := 0; !goesOn && i < 40; i++ {
 				n.publish(9000, p1)
 			}
 			n.close()
 			n.d.RemoveFile(tableTestPath)
-			n.d.RemoveFile(streamDir(testDataDir, 0, p0) + "/" + checkpointFile)
-			n.d.Damage(segmentPath(p0, 12), segmentHeaderLen+100, 1)
+			n.d.RemoveFile(format.StreamDir(testDataDir, 0, p0) + "/" + format.CheckpointFile)
+			n.d.Damage(segmentPath(p0, 12), format.SegmentHeaderLen+100, 1)
 			before := n.d.Clone()
 			for range 3 {
 				n = n.reopen(n.d, o)
@@ -335,15 +338,15 @@ func TestOpen_DamageWithoutATableDeletesNothing(t *testing.T) {
 func TestOpen_UntrustedMetadataIsMovedAway(t *testing.T) {
 	for name, damage := range map[string]func(d *simdisk.Disk) func(StreamID, *Record) error{
 		"bit in the log": func(d *simdisk.Disk) func(StreamID, *Record) error {
-			d.Damage(find(t, d, metadataPrefix), 4096+60, 1)
+			d.Damage(find(t, d, format.MetadataPrefix), 4096+60, 1)
 			return nil
 		},
 		"truncated log": func(d *simdisk.Disk) func(StreamID, *Record) error {
-			d.WriteFile(find(t, d, metadataPrefix), d.ReadFile(find(t, d, metadataPrefix))[:5000])
+			d.WriteFile(find(t, d, format.MetadataPrefix), d.ReadFile(find(t, d, format.MetadataPrefix))[:5000])
 			return nil
 		},
 		"log missing": func(d *simdisk.Disk) func(StreamID, *Record) error {
-			d.RemoveFile(find(t, d, metadataPrefix))
+			d.RemoveFile(find(t, d, format.MetadataPrefix))
 			return nil
 		},
 		"a record that isn't understood": func(*simdisk.Disk) func(StreamID, *Record) error {
@@ -377,7 +380,7 @@ func TestOpen_UntrustedMetadataIsMovedAway(t *testing.T) {
 				t.Fatalf("metadata: %+v", rec.Metadata)
 			}
 			for _, p := range d.Paths() {
-				if strings.HasPrefix(p, testDataDir+"/"+metadataDir+"/mm") {
+				if strings.HasPrefix(p, testDataDir+"/"+format.MetadataDir+"/mm") {
 					t.Errorf("%s is still there", p)
 				}
 			}
@@ -434,7 +437,7 @@ func TestOpen_LostDedupSnapshotIsReported(t *testing.T) {
 		"short":   func(d *simdisk.Disk) { d.WriteFile(dedupTestPath, d.ReadFile(dedupTestPath)[:34]) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := lived(t, o)
 			n.close()
 			damage(n.d)
@@ -449,7 +452,7 @@ func TestOpen_LostDedupSnapshotIsReported(t *testing.T) {
 }
 
 func TestOpen_DedupSnapshotOfOtherDataIsReported(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	old := lived(t, o)
 	old.close()
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -475,11 +478,11 @@ func TestOpen_DedupSnapshotOfOtherDataIsReported(t *testing.T) {
 func TestStore_FlushErrorIsForEver(t *testing.T) {
 	for _, f := range []simdisk.Fault{
 		{Kind: ring.Sync, Path: "*.mqs"}, {Kind: ring.Write, Path: "*.mqs"}, {Kind: ring.SyncDir, Path: "0"},
-		{Kind: ring.WriteSync, Path: tableFile}, {Kind: ring.Sync, Path: ledgerActive}, {Kind: ring.Open, Path: "*.mqs"},
-		{Kind: ring.Sync, Path: dedupFile + ".tmp"}, {Kind: ring.Rename, Path: dedupFile + ".tmp"},
+		{Kind: ring.WriteSync, Path: format.TableFile}, {Kind: ring.Sync, Path: format.LedgerActive}, {Kind: ring.Open, Path: "*.mqs"},
+		{Kind: ring.Sync, Path: format.DedupFile + ".tmp"}, {Kind: ring.Rename, Path: format.DedupFile + ".tmp"},
 	} {
 		t.Run(fmt.Sprintf("%v %s", f.Kind, f.Path), func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := openNode(t, simdisk.New(simdisk.Options{}), o)
 			n.publish(100, p0, le, md)
 			n.sweep()
@@ -510,7 +513,7 @@ func TestStore_FlushErrorIsForEver(t *testing.T) {
 			if !n.s.Closed() {
 				t.Error("a failed store doesn't close")
 			}
-			n.j.releaseMemory()
+			journal.Kill(n.j)
 			n = n.reopen(n.d.Crash(nil), o)
 			n.settle()
 			n.check()
@@ -521,7 +524,7 @@ func TestStore_FlushErrorIsForEver(t *testing.T) {
 
 // TestStore_FullDiskHoldsWriteOutUntilThereIsRoom fills the disk under the store.
 func TestStore_FullDiskHoldsWriteOutUntilThereIsRoom(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.publish(100, p0, le, md)
 	n.sweep()
@@ -562,7 +565,7 @@ func TestStore_FullDiskHoldsWriteOutUntilThereIsRoom(t *testing.T) {
 // TestOpen_ATableWhoseFlushFailedDoesNotCount: the page cache has it, and says that it is on the disk, where it never gets. A start
 // that believed it would give away the part of the journal that the table on the disk needs.
 func TestOpen_ATableWhoseFlushFailedDoesNotCount(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	remove := n.d.Inject(simdisk.Fault{Kind: ring.WriteSync, Path: tableTestPath, Err: syscall.EIO})
 	for range 10 {

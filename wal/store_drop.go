@@ -2,17 +2,17 @@ package wal
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // dropper deletes the files of topics.
@@ -98,11 +98,11 @@ func (s *Store) KnowDeleted(topic uint16) { s.dropped[topic] = struct{}{} }
 
 // dropping tells whether a directory belongs to a topic that is being deleted.
 func (s *Store) dropping(dir string) bool {
-	rel, err := filepath.Rel(filepath.Join(s.o.Dir, topicsDir), dir)
+	rel, err := filepath.Rel(filepath.Join(s.o.Dir, format.TopicsDir), dir)
 	if err != nil {
 		return false
 	}
-	topic, ok := parseID(strings.Split(rel, string(filepath.Separator))[0])
+	topic, ok := format.ParseID(strings.Split(rel, string(filepath.Separator))[0])
 	_, gone := s.dropped[topic]
 	return ok && gone
 }
@@ -153,13 +153,13 @@ func (dr *dropper) renameTopic(d *drop) {
 	s := dr.s
 	d.busy = true
 	dr.seq++
-	d.path = filepath.Join(s.o.Dir, topicsDir, deletedName(d.topic, s.o.Journal, dr.seq))
-	from := topicDir(s.o.Dir, d.topic)
+	d.path = filepath.Join(s.o.Dir, format.TopicsDir, format.DeletedName(d.topic, s.o.Journal, dr.seq))
+	from := format.TopicDir(s.o.Dir, d.topic)
 	s.do(ring.Op{Kind: ring.Rename, Path: from, Path2: d.path}, func(op *ring.Op) {
 		switch {
 		case immovable(op.Err):
 			d.path = from // it is removed where it is, and should that be interrupted the next start goes on
-		case op.Err != nil && !notExist(op.Err):
+		case op.Err != nil && !diskio.NotExist(op.Err):
 			if !s.lacks("move deleted topic aside", op.Err, func() { dr.renameTopic(d) }) {
 				s.fail("move deleted topic aside", from, op.Err)
 			}
@@ -218,7 +218,7 @@ func (dr *dropper) removeNext(d *drop) {
 			switch {
 			case errors.Is(op.Err, unix.ENOTEMPTY): // somebody else's directory
 				d.foreign = append(d.foreign, path)
-			case op.Err != nil && !notExist(op.Err):
+			case op.Err != nil && !diskio.NotExist(op.Err):
 				dr.giveUp(d, path, op.Err)
 			}
 			dr.step()
@@ -227,7 +227,7 @@ func (dr *dropper) removeNext(d *drop) {
 	}
 	dir := d.dirs[len(d.dirs)-1]
 	s.do(ring.Op{Kind: ring.ReadDir, Path: dir}, func(op *ring.Op) {
-		if noFiles(op.Err) && s.files.starve("list deleted topic", op.Err, func() { dr.removeNext(d) }) {
+		if diskio.NoFiles(op.Err) && s.files.starve("list deleted topic", op.Err, func() { dr.removeNext(d) }) {
 			return
 		}
 		dirs := len(d.dirs)
@@ -236,7 +236,7 @@ func (dr *dropper) removeNext(d *drop) {
 			if slices.Contains(d.foreign, path) {
 				continue
 			}
-			if _, partition := parseID(name); partition && dir == d.path {
+			if _, partition := format.ParseID(name); partition && dir == d.path {
 				d.dirs = append(d.dirs, path)
 			} else {
 				d.files = append(d.files, path)
@@ -271,7 +271,7 @@ func (dr *dropper) giveUp(d *drop, path string, err error) {
 func (dr *dropper) removeDir(d *drop, dir string) {
 	dr.s.do(ring.Op{Kind: ring.Remove, Path: dir}, func(op *ring.Op) {
 		d.busy = false
-		if op.Err != nil && !notExist(op.Err) {
+		if op.Err != nil && !diskio.NotExist(op.Err) {
 			dr.giveUp(d, dir, op.Err)
 			return
 		}
@@ -280,24 +280,4 @@ func (dr *dropper) removeDir(d *drop, dir string) {
 		}
 		dr.step()
 	})
-}
-
-func deletedName(topic uint16, journal, n int) string {
-	return fmt.Sprintf("%s%d-%d-%d", deletedPrefix, topic, journal, n)
-}
-
-// parseDeletedName is the reverse of deletedName.
-func parseDeletedName(name string) (topic uint16, journal, n int, ok bool) {
-	rest, ok := strings.CutPrefix(name, deletedPrefix)
-	if !ok {
-		return 0, 0, 0, false
-	}
-	parts := strings.Split(rest, "-")
-	if len(parts) != 3 {
-		return 0, 0, 0, false
-	}
-	topic, ok = parseID(parts[0])
-	j, err1 := strconv.ParseUint(parts[1], 10, 16)
-	k, err2 := strconv.ParseUint(parts[2], 10, 31)
-	return topic, int(j), int(k), ok && err1 == nil && err2 == nil && deletedName(topic, int(j), int(k)) == name
 }

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // A read with AllowFile is answered without touching the records if they are in a sealed segment, this process has written or verified
@@ -16,7 +17,7 @@ import (
 
 const (
 	// minFileRange is the smallest range that is worth a descriptor and a system call of its own.
-	minFileRange = indexBlock
+	minFileRange = format.IndexBlock
 	// maxVerifiedSpans bounds the spans remembered for one open segment.
 	maxVerifiedSpans = 256
 )
@@ -65,12 +66,12 @@ func (v *verifiedSpans) add(s span) {
 }
 
 // from returns at most maxBytes of the span that holds seq, beginning at the first known boundary at or after seq.
-func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *segIndex) (s span, ok bool) {
+func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s span, ok bool) {
 	i := sort.Search(len(v), func(i int) bool { return v[i].next > seq })
 	if i == len(v) || v[i].first > seq {
 		return s, false
 	}
-	entries := x.entries
+	entries := x.Entries
 	if s = v[i]; s.first < seq {
 		k := sort.Search(len(entries), func(k int) bool { return entries[k].Sequence >= seq })
 		if k == len(entries) {
@@ -105,7 +106,7 @@ func (seg *segment) keepVerified(s span) {
 }
 
 // tryFile reports whether it has taken over the read. It then answers with a FileRange, or resumes the read as an ordinary one.
-func (t *readTask) tryFile(x *segIndex) bool {
+func (t *readTask) tryFile(x *format.SegIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
 	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !seg.followed() || seg == t.st.readSeg || !s.mayLendFile() {
 		return false

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 )
 
 // rangeStore is a store on a real file system whose partition p0 has several segments of batches, with padding inside each.
@@ -43,7 +45,7 @@ func newRangeStore(t *testing.T) *rangeStore {
 		t.Fatal(err)
 	}
 	r := &rangeStore{realDisk: realDisk{disk}, t: t}
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.Dir, o.Journal.Dir, o.Store.SegmentMaxBytes, o.Store.MaxFileRanges = t.TempDir(), "", 2<<20, 2
 	j, s, _, err := Open(o, r, newMemory())
 	if err != nil {
@@ -160,7 +162,7 @@ func TestFileRange_IsLimitedAndOutlivesRetentionAndTheStore(t *testing.T) {
 	st := r.s.streams.get(p0)
 	path := st.path(st.segs[0])
 	r.s.Trim(p0, st.active.base)
-	r.until(func() bool { _, err := os.Stat(path); return notExist(err) })
+	r.until(func() bool { _, err := os.Stat(path); return diskio.NotExist(err) })
 	r.close()
 	r.checkRange(a)
 	a.Release()

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -21,7 +23,7 @@ func TestOpen_AnyDamageIsHarmless(t *testing.T) {
 	n.kill()
 	killed := n.d.Clone()
 	opened, refused := 0, 0
-	for seed := range seeds(400) {
+	for seed := range waltest.Seeds(400) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		d := clean.Clone()
 		if rng.IntN(2) == 0 {
@@ -125,7 +127,7 @@ func TestStoreRead_SalvagesWhatABitHasFlippedIn(t *testing.T) {
 	n.closeJournal()
 	closed, all := n.d, n.acked[p0]
 	given, refused := map[string]int{}, map[string]int{}
-	for seed := range seeds(300) {
+	for seed := range waltest.Seeds(300) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		name, d := "closed", closed.Clone()
 		if seed%2 == 0 {
@@ -133,12 +135,12 @@ func TestStoreRead_SalvagesWhatABitHasFlippedIn(t *testing.T) {
 		}
 		var segments []string
 		for _, p := range d.Paths() {
-			if strings.Contains(p, "topics/1/0/") && strings.HasSuffix(p, segmentSuffix) {
+			if strings.Contains(p, "topics/1/0/") && strings.HasSuffix(p, format.SegmentSuffix) {
 				segments = append(segments, p)
 			}
 		}
 		path := segments[rng.IntN(len(segments))]
-		b, at := d.ReadFile(path), segmentHeaderLen
+		b, at := d.ReadFile(path), format.SegmentHeaderLen
 		var r Record
 		for range rng.IntN(5) {
 			if k, err := DecodeRecord(b[at:], &r); err == nil {
@@ -201,11 +203,11 @@ func TestStoreRead_SalvagesRecordsOfAnySize(t *testing.T) {
 	n.closeStore()
 	n.closeJournal()
 	path := find(t, n.d, "topics/1/0/00000000000000000001.mqs")
-	b, ends := n.d.ReadFile(path), []int{segmentHeaderLen}
+	b, ends := n.d.ReadFile(path), []int{format.SegmentHeaderLen}
 	var r Record
-	for at := segmentHeaderLen; at < len(b); {
+	for at := format.SegmentHeaderLen; at < len(b); {
 		if b[at] == 0 && b[at+1] == 0 && b[at+2] == 0 && b[at+3] == 0 {
-			at = int(nextBlock(int64(at)))
+			at = int(format.NextBlock(int64(at)))
 			continue
 		}
 		k, err := DecodeRecord(b[at:], &r)
@@ -215,7 +217,7 @@ func TestStoreRead_SalvagesRecordsOfAnySize(t *testing.T) {
 		at += k
 		ends = append(ends, at)
 	}
-	for seed := range seeds(60) {
+	for seed := range waltest.Seeds(60) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		d := n.d.Clone()
 		i := rng.IntN(len(ends) - 1)
@@ -249,7 +251,7 @@ func TestStoreRead_SalvagesRecordsOfAnySize(t *testing.T) {
 func TestStoreRead_SalvagesNothingThatBelongsElsewhere(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		given := 0
-		o := smallStore(testPool(t))
+		o := smallStore(waltest.Pool(t))
 		o.Store.SegmentMaxBytes, o.Journal.FileBytes = 1<<20, 1<<20
 		n := openNode(t, simdisk.New(simdisk.Options{}), o)
 		for range 200 { // three blocks
@@ -259,11 +261,11 @@ func TestStoreRead_SalvagesNothingThatBelongsElsewhere(t *testing.T) {
 		path, other := segmentPath(p0, 1), segmentPath(p1, 1)
 		b, wrong := n.d.ReadFile(path), n.d.ReadFile(other)
 		var r Record
-		k, err := DecodeRecord(b[segmentHeaderLen:], &r)
+		k, err := DecodeRecord(b[format.SegmentHeaderLen:], &r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		from := segmentHeaderLen + 3*k
+		from := format.SegmentHeaderLen + 3*k
 		copy(b[from:from+2*k], wrong[from:])
 		n.d.WriteFile(path, b)
 		if _, err := n.readAll(p0, 1, 0); !errors.Is(err, ErrCorrupt) {

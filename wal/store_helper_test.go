@@ -3,11 +3,15 @@ package wal
 import (
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -236,7 +240,7 @@ func (n *node) append(id StreamID, size int) {
 // testRecord returns the record that tests store at a sequence.
 func testRecord(id StreamID, seq Sequence, size int) Record {
 	return Record{
-		Sequence: seq, Key: []byte("k"), Value: testValue(1, id, seq, size), TimestampMs: testTime(seq),
+		Sequence: seq, Key: []byte("k"), Value: waltest.Value(1, id, seq, size), TimestampMs: testTime(seq),
 		ProducerID: 7, ProducerSeq: uint64(seq), LeaderEpoch: 1,
 	}
 }
@@ -361,7 +365,7 @@ func (n *node) closeJournal() {
 
 // kill forgets the node as if its process had died, giving its memory back.
 func (n *node) kill() {
-	n.j.releaseMemory()
+	journal.Kill(n.j)
 	n.s.discardAll()
 	n.s.freeBuffers()
 }
@@ -381,7 +385,7 @@ func (n *node) reopen(d *simdisk.Disk, o OpenOptions) *node {
 }
 
 func segmentPath(id StreamID, base Sequence) string {
-	return streamDir(testDataDir, 0, id) + "/" + logName(id.Kind, base, false)
+	return format.StreamDir(testDataDir, 0, id) + "/" + format.LogName(id.Kind, base, false)
 }
 
 var (
@@ -391,3 +395,54 @@ var (
 	le = StreamID{Kind: Ledger}
 	md = StreamID{Kind: Metadata}
 )
+
+// place is where a round lies.
+type place struct {
+	number RoundNumber
+	path   string
+	off    int64
+	size   int64
+}
+
+const testJournalDir = "data/journal/0"
+
+var quietLog = slog.New(slog.DiscardHandler)
+
+// smallJournal returns options for a journal of 64 KiB files, so that a few rounds rotate.
+func smallJournal(pool *ring.Pool) JournalOptions {
+	n := uint64(0)
+	return JournalOptions{
+		Dir: testJournalDir, FileBytes: 64 << 10, MinFiles: 2, MaxFiles: 4, MaxRoundBytes: 16 << 10,
+		ZeroBytesPerSec: 1 << 40, Pool: pool, Logger: quietLog,
+		Random: func() uint64 { n++; return n * 0x9E3779B97F4A7C15 },
+	}
+}
+
+// got is a record as a test remembers it.
+type got struct {
+	round  RoundNumber
+	stream StreamID
+	seq    Sequence
+	value  string
+}
+
+// roundRecords returns the records of a round.
+func roundRecords(r *Round) []got {
+	var list []got
+	var rec Record
+	for i := range r.Entries {
+		e := &r.Entries[i]
+		b := r.Data(e)
+		for k := range e.Count {
+			b = b[PeekRecord(b, &rec):]
+			if rec.Sequence != e.First+Sequence(k) {
+				panic("sequence of a record disagrees with its entry")
+			}
+			list = append(list, got{r.Number, e.Stream, rec.Sequence, string(rec.Value)})
+		}
+		if len(b) != 0 {
+			panic("an entry has more bytes than its records")
+		}
+	}
+	return list
+}

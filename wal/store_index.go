@@ -8,6 +8,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 const (
@@ -16,10 +18,8 @@ const (
 	// scanBytes is how much of a segment is read at once where its index must be made again.
 	scanBytes = 1 << 20
 	// maxIndexFile bounds an index file: one entry and one sum per block of the largest segment.
-	maxIndexFile = indexHeaderLen + (indexEntryLen+8)*(1<<32/indexBlock+1)
+	maxIndexFile = format.IndexHeaderLen + (format.IndexEntryLen+8)*(1<<32/format.IndexBlock+1)
 )
-
-func (x *segIndex) memory() int { return cap(x.entries)*24 + cap(x.sums)*8 }
 
 // openLoads goes on with the loads that waited for the writes to a segment, which have ended or wait for space.
 func (st *stream) openLoads(seg *segment) {
@@ -46,7 +46,7 @@ type indexLoad struct {
 }
 
 // finish lets those who wait go on.
-func (l *indexLoad) finish(x *segIndex, err error) {
+func (l *indexLoad) finish(x *format.SegIndex, err error) {
 	seg := l.seg
 	waiters := seg.loading
 	seg.loading = nil
@@ -89,14 +89,14 @@ func (l *indexLoad) open() {
 func (l *indexLoad) path() string { return l.seg.st.path(l.seg) }
 
 func (l *indexLoad) openError(err error) error {
-	if !notExist(err) || l.seg.st.dropped {
+	if !diskio.NotExist(err) || l.seg.st.dropped {
 		return err
 	}
 	return &CorruptionError{Path: l.path(), Stream: l.seg.st.id, Sequence: l.seg.base, Cause: errNoFile}
 }
 
 // release ends the load.
-func (l *indexLoad) release(x *segIndex, err error) {
+func (l *indexLoad) release(x *format.SegIndex, err error) {
 	l.s.files.release(l.seg)
 	l.finish(x, err)
 }
@@ -106,18 +106,18 @@ func (l *indexLoad) readFile() {
 	s, st := l.s, l.seg.st
 	path := st.indexPath(l.seg.base)
 	s.readSmall(path, maxIndexFile, func(b []byte, err error) {
-		var x *segIndex
+		var x *format.SegIndex
 		if err == nil {
-			x, err = decodeIndex(b, st.id, l.seg.base)
+			x, err = format.DecodeIndex(b, st.id, l.seg.base)
 		}
 		switch {
 		case errors.Is(err, ErrNoMemory):
 			l.release(nil, err)
 		case intactNewer(err):
-			l.release(nil, wrapFile(path, st, err))
-		case err != nil || x.covered != l.end:
-			if err != nil && !notExist(err) {
-				s.log.Warn("segment index is unusable; rebuilding it", logevent.IndexUnusable.Attr(), "err", wrapFile(path, st, err))
+			l.release(nil, st.fileError(path, err))
+		case err != nil || x.Covered != l.end:
+			if err != nil && !diskio.NotExist(err) {
+				s.log.Warn("segment index is unusable; rebuilding it", logevent.IndexUnusable.Attr(), "err", st.fileError(path, err))
 			}
 			l.scan()
 		default:
@@ -127,7 +127,7 @@ func (l *indexLoad) readFile() {
 }
 
 // done takes over the index of the segment up to l.end.
-func (l *indexLoad) done(x *segIndex, made bool) {
+func (l *indexLoad) done(x *format.SegIndex, made bool) {
 	s, seg := l.s, l.seg
 	if l.partial {
 		if seg.writes > 0 {
@@ -147,25 +147,16 @@ func (l *indexLoad) done(x *segIndex, made bool) {
 			}
 			return
 		}
-		seg.st.index.prepend(x)
-		l.release(&seg.st.index.segIndex, nil)
+		seg.st.index.Prepend(x)
+		l.release(&seg.st.index.SegIndex, nil)
 		return
 	}
-	seg.end = x.covered
+	seg.end = x.Covered
 	s.side.keepIndex(seg, x)
-	if made && s.err == nil && !slices.Contains(x.sums, 0) {
+	if made && s.err == nil && !slices.Contains(x.Sums, 0) {
 		s.side.publishIndex(seg, x)
 	}
 	l.release(x, nil)
-}
-
-// prepend adds what is known of the segment before the place where this start went on. The sum of the block in which
-// that is stays unknown.
-func (b *indexBuilder) prepend(x *segIndex) {
-	entries := make([]indexEntry, 0, len(x.entries)+len(b.entries)+64)
-	b.entries = append(append(entries, x.entries...), b.entries...)
-	copy(b.sums[:min(int(b.from/indexBlock), len(b.sums))], x.sums)
-	b.from = segmentHeaderLen
 }
 
 func (l *indexLoad) scan() {
@@ -180,9 +171,9 @@ func (l *indexLoad) scan() {
 			l.release(nil, err)
 			return
 		}
-		x := c.index.segIndex
+		x := c.index.SegIndex
 		for _, block := range c.mended {
-			x.sums[block] = 0 // it would prove what was only guessed
+			x.Sums[block] = 0 // it would prove what was only guessed
 		}
 		l.done(&x, true)
 	})
@@ -194,7 +185,7 @@ type scanner struct {
 	seg *segment
 	// end is how far to read.
 	end   int64
-	index indexBuilder
+	index format.IndexBuilder
 	// off and next are the place and sequence of the next record.
 	off  int64
 	next Sequence
@@ -214,7 +205,7 @@ type scanner struct {
 // good.
 func (c *scanner) run(then func(error)) {
 	c.then = then
-	c.index.start(c.seg.st.id, c.seg.base, 0)
+	c.index.Start(c.seg.st.id, c.seg.base, 0)
 	c.next = c.seg.base
 	c.window()
 }
@@ -225,7 +216,7 @@ func (c *scanner) finish(err error) {
 		c.slab = nil
 	}
 	if err == nil {
-		c.index.finish()
+		c.index.Finish()
 	}
 	c.then(err)
 }
@@ -246,9 +237,9 @@ func (c *scanner) window() {
 	}
 	from := c.off &^ (ring.BlockSize - 1)
 	// Whole blocks, so that what is passed over to the next one is in the sums, too.
-	to := min(from+max(scanBytes, int64(blockAlign(int(c.size)))+ring.BlockSize), c.end)
-	if to < segmentHeaderLen {
-		c.corrupt(to, errHeaderShort)
+	to := min(from+max(scanBytes, int64(format.BlockAlign(int(c.size)))+ring.BlockSize), c.end)
+	if to < format.SegmentHeaderLen {
+		c.corrupt(to, format.ErrHeaderShort)
 		return
 	}
 	if c.slab != nil && int64(len(c.slab.Bytes())) < to-from {
@@ -279,34 +270,34 @@ func (c *scanner) window() {
 func (c *scanner) parse(buf []byte, from int64) {
 	to := from + int64(len(buf))
 	if c.off == 0 {
-		h, err := decodeSegmentHeader(buf, c.seg.st.id.Kind)
+		h, err := format.DecodeSegmentHeader(buf, c.seg.st.id.Kind)
 		if err == nil && (h.Stream != c.seg.st.id || h.Base != c.seg.base) {
-			err = &CorruptionError{Cause: errMisplaced}
+			err = &CorruptionError{Cause: format.ErrMisplaced}
 		}
 		if err != nil {
-			c.finish(wrapFile(c.seg.st.path(c.seg), c.seg.st, err))
+			c.finish(c.seg.st.fileError(c.seg.st.path(c.seg), err))
 			return
 		}
-		c.off = segmentHeaderLen
+		c.off = format.SegmentHeaderLen
 	}
 	var r Record
 	for c.off < to {
 		b := buf[c.off-from:]
 		if len(b) >= 4 && binary.BigEndian.Uint32(b) == 0 {
-			c.off = nextBlock(c.off)
+			c.off = format.NextBlock(c.off)
 			continue
 		}
 		n, err := DecodeRecord(b, &r)
 		if errors.Is(err, ErrShort) && to < c.end {
 			if len(b) >= 4 {
-				c.size = int64(binary.BigEndian.Uint32(b)) + recordLenBias
+				c.size = int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			}
 			break
 		}
-		if err != nil && c.mends && mendRecord(b) {
+		if err != nil && c.mends && format.MendRecord(b) {
 			c.s.mended(c.seg, c.off, c.next, err)
-			n = int(binary.BigEndian.Uint32(b)) + recordLenBias
-			for block := c.off / indexBlock; block*indexBlock < c.off+int64(n); block++ {
+			n = int(binary.BigEndian.Uint32(b)) + format.RecordLenBias
+			for block := c.off / format.IndexBlock; block*format.IndexBlock < c.off+int64(n); block++ {
 				c.mended = append(c.mended, int(block))
 			}
 			continue
@@ -325,7 +316,7 @@ func (c *scanner) parse(buf []byte, from int64) {
 				return
 			}
 		}
-		c.index.mark(&r, c.off, n)
+		c.index.Mark(&r, c.off, n)
 		c.lastMs, c.epoch = r.TimestampMs, max(c.epoch, r.LeaderEpoch)
 		c.off += int64(n)
 		c.next = r.Last() + 1
@@ -337,8 +328,8 @@ func (c *scanner) parse(buf []byte, from int64) {
 // hash adds what is new in buf to the sums, up to the next record.
 func (c *scanner) hash(buf []byte, from int64) {
 	to := min(c.off, from+int64(len(buf)))
-	if c.index.off < to {
-		c.index.write(buf[c.index.off-from : to-from])
+	if c.index.Off < to {
+		c.index.Write(buf[c.index.Off-from : to-from])
 	}
 }
 

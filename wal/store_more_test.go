@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 func TestStore_DropTopicRemovesItsFilesAndNothingElse(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.SliceFiles = 2
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	other := StreamID{Kind: Messages, Topic: 2, Partition: 9}
@@ -34,7 +36,7 @@ func TestStore_DropTopicRemovesItsFilesAndNothingElse(t *testing.T) {
 	}
 	n.settle()
 	for _, p := range n.d.Paths() {
-		if strings.Contains(p, "topics/2/") || strings.Contains(p, deletedPrefix) {
+		if strings.Contains(p, "topics/2/") || strings.Contains(p, format.DeletedPrefix) {
 			t.Errorf("%s is still there", p)
 		}
 	}
@@ -54,7 +56,7 @@ func TestStore_DropTopicRemovesItsFilesAndNothingElse(t *testing.T) {
 // TestStore_KnowsATopicThatWasDeletedElsewhere: records from before a deletion come behind the snapshot that tells of it. They
 // leave no file behind.
 func TestStore_KnowsATopicThatWasDeletedElsewhere(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.s.KnowDeleted(2)
 	n.dropped[2] = true
@@ -75,7 +77,7 @@ func TestStore_KnowsATopicThatWasDeletedElsewhere(t *testing.T) {
 
 // TestStore_DeletionGoesOnAfterARestart cuts the power between the renaming and the removal.
 func TestStore_DeletionGoesOnAfterARestart(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	for range 6 {
 		n.publish(5000, p0, p2)
@@ -101,7 +103,7 @@ func TestStore_DeletionGoesOnAfterARestart(t *testing.T) {
 	}
 	n.settle()
 	for _, p := range n.d.Paths() {
-		if strings.Contains(p, "topics/2/") || strings.Contains(p, deletedPrefix) {
+		if strings.Contains(p, "topics/2/") || strings.Contains(p, format.DeletedPrefix) {
 			t.Errorf("%s is still there", p)
 		}
 	}
@@ -111,7 +113,7 @@ func TestStore_DeletionGoesOnAfterARestart(t *testing.T) {
 
 // TestStore_WritesOutAndSweepsOnItsOwn lets only time pass.
 func TestStore_WritesOutAndSweepsOnItsOwn(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.settle()
 	written, durable := RoundNumber(0), RoundNumber(0)
@@ -149,7 +151,7 @@ func TestStore_WritesOutAndSweepsOnItsOwn(t *testing.T) {
 
 // TestStore_BoundsDirtyBytesAndMemory publishes a lot without ever letting the store's flushes through at once.
 func TestStore_BoundsDirtyBytes(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.MaxDirtyBytes, o.Store.WriteOutBytes = 200<<10, 20<<10
 	o.Journal.FileBytes, o.Journal.MinFiles, o.Journal.MaxFiles = 1<<20, 8, 8
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -176,7 +178,7 @@ func TestStore_BoundsDirtyBytes(t *testing.T) {
 // checkpoint.
 func TestOpen_CostDoesNotGrowWithWhatIsStored(t *testing.T) {
 	cost := func(records int) (ops, bytes int) {
-		o := smallStore(testPool(t))
+		o := smallStore(waltest.Pool(t))
 		n := filled(t, o, records, 3000)
 		n.publish(100, p0, le)
 		n.kill()
@@ -299,7 +301,7 @@ func TestStoreOptions_EveryProblemIsReported(t *testing.T) {
 
 // TestStore_KeepsFewFilesOpen has more partitions than descriptors.
 func TestStore_KeepsFewFilesOpen(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.MaxOpenFiles = maxWriters + maxReads + syncParallel
 	o.Journal.FileBytes, o.Journal.MaxRoundBytes = 1<<20, 512<<10
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -323,7 +325,7 @@ func TestStore_KeepsFewFilesOpen(t *testing.T) {
 
 // TestStore_SnapshotsSupersedeEachOther saves faster than the disk publishes.
 func TestStore_SnapshotsSupersedeEachOther(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.settle()
 	for i := range 20 {
@@ -334,7 +336,7 @@ func TestStore_SnapshotsSupersedeEachOther(t *testing.T) {
 	n.settle()
 	snapshots := 0
 	for _, p := range n.d.Paths() {
-		if strings.Contains(p, snapshotPrefix) && strings.HasSuffix(p, snapshotSuffix) {
+		if strings.Contains(p, format.SnapshotPrefix) && strings.HasSuffix(p, format.SnapshotSuffix) {
 			snapshots++
 		}
 	}
@@ -355,7 +357,7 @@ func TestStore_SnapshotsSupersedeEachOther(t *testing.T) {
 // TestStore_LargeWritesGoPastThePageCache mixes small and large write-outs, whose blocks meet at every offset.
 func TestStore_LargeWritesGoPastThePageCache(t *testing.T) {
 	for _, limit := range []int64{16 << 10, -1} {
-		o := smallStore(testPool(t))
+		o := smallStore(waltest.Pool(t))
 		o.Store.DirectBytes, o.Store.SegmentMaxBytes = limit, 4<<20
 		o.Journal.FileBytes, o.Journal.MinFiles, o.Journal.MaxRoundBytes = 1<<20, 4, 512<<10
 		n := openNode(t, simdisk.New(simdisk.Options{Seed: 3}), o)
@@ -382,7 +384,7 @@ func TestStore_LargeWritesGoPastThePageCache(t *testing.T) {
 // However much waits, one step copies no more than a write buffer's worth or two: the commit path wants the processor, too.
 func TestStore_WorksInSmallSteps(t *testing.T) {
 	d := simdisk.New(simdisk.Options{})
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Store.SegmentMaxBytes = 16<<20, 64<<20
 	n := openNode(t, d, o)
 	const messages, size = 24, 256 << 10
@@ -431,7 +433,7 @@ func TestStore_SpreadsWriteOutsOverTime(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := simdisk.New(simdisk.Options{})
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			o.Journal.FileBytes, o.Store.SegmentMaxBytes, o.Store.DirectBytes = 32<<20, 64<<20, 1<<20
 			n := openNode(t, d, o)
 			const messages, size = 64, 256 << 10
@@ -476,7 +478,7 @@ func TestStore_SpreadsWriteOutsOverTime(t *testing.T) {
 // doesn't go on at the pace that they had before.
 func TestStore_WritesOutAsMuchAsIsPublished(t *testing.T) {
 	d := simdisk.New(simdisk.Options{})
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Store.SegmentMaxBytes, o.Store.DirectBytes, o.Store.WriteOutBytes = 32<<20, 64<<20, 1<<20, 8<<20
 	n := openNode(t, d, o)
 	const size = 256 << 10
@@ -533,7 +535,7 @@ func (n *node) until(done func() bool) time.Duration {
 
 // TestStore_ManyPartitionsAreWrittenInTime: what is written is mostly headers and pads, which are no reason to take longer.
 func TestStore_ManyPartitionsAreWrittenInTime(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes = 16 << 20
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.settle()
@@ -559,7 +561,7 @@ func TestStore_ManyPartitionsAreWrittenInTime(t *testing.T) {
 // TestStore_AWriteOutEndsWhateverIsPublishedMeanwhile has a partition get more than before from a write-out's begin on: what isn't
 // known to be written stays in memory and in the journal.
 func TestStore_AWriteOutEndsWhateverIsPublishedMeanwhile(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Journal.MinFiles, o.Journal.MaxFiles = 16<<20, 4, 4
 	o.Store.SegmentMaxBytes, o.Store.DirectBytes = 64<<20, 1<<20
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -593,7 +595,7 @@ func TestStore_AWriteOutEndsWhateverIsPublishedMeanwhile(t *testing.T) {
 
 // TestStore_AWriteOutEndsHoweverMuchComes has a partition that is published to faster than it is written out.
 func TestStore_AWriteOutEndsHoweverMuchComes(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Store.SegmentMaxBytes = 32<<20, 64<<20
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	const size = 300 << 10

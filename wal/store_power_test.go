@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -155,7 +156,7 @@ func (p *storePower) compare(m *node, what string, acked, sealed map[StreamID][]
 		p.t.Fatalf("%s: %v", what, err)
 	}
 	for _, path := range m.d.Paths() {
-		if dropped[2] && strings.HasPrefix(path, topicDir(testDataDir, 2)) || strings.Contains(path, deletedPrefix) {
+		if dropped[2] && strings.HasPrefix(path, format.TopicDir(testDataDir, 2)) || strings.Contains(path, format.DeletedPrefix) {
 			p.t.Fatalf("%s: %s is left of a deleted topic", what, path)
 		}
 	}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // Reusing a topic id takes two steps in a store. Purge removes every trace of the old topic that a later Open could find. The owner then records
@@ -100,7 +102,7 @@ func (p *purger) step() {
 // finish makes the removal durable. A directory that came back after a power cut would make Open delete the next topic with its id.
 func (p *purger) finish() {
 	s := p.s
-	dir := filepath.Join(s.o.Dir, topicsDir)
+	dir := filepath.Join(s.o.Dir, format.TopicsDir)
 	var steps []ring.Op
 	for _, topic := range p.topics {
 		if path, ok := p.leftovers[topic]; ok {
@@ -110,7 +112,7 @@ func (p *purger) finish() {
 	p.busy = true
 	failed := func(op *ring.Op) bool {
 		switch {
-		case op.Err == nil || op.Kind == ring.Rename && notExist(op.Err):
+		case op.Err == nil || op.Kind == ring.Rename && diskio.NotExist(op.Err):
 			return false
 		case op.Kind == ring.Rename:
 			s.log.Error("cannot reuse topic ids while a deleted topic's directory exists; remove it and restart the broker",

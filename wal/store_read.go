@@ -11,11 +11,13 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 const (
 	// minWindow is the least that is read at once: a small read seldom needs a second one.
-	minWindow = 2 * indexBlock
+	minWindow = 2 * format.IndexBlock
 	// readGrain is the unit in which it is remembered what was read past the page cache: a second reader goes through the
 	// cache, and fills it for the next ones.
 	readGrain = 512 << 10
@@ -198,13 +200,13 @@ func (t *readTask) locateTime(lo, hi int) {
 	}
 	mid := (lo + hi) / 2
 	oldest, seg := t.st.segs[0], t.st.segs[mid]
-	t.s.side.loadIndex(seg, func(x *segIndex, err error) {
+	t.s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
 		switch {
 		case err != nil:
 			t.fail(err)
 		case t.st.segs[0] != oldest: // the partition was trimmed, and the numbers are others
 			t.locateTime(0, t.readable())
-		case len(x.entries) > 0 && x.entries[0].TimestampMs < t.req.TimeMs:
+		case len(x.Entries) > 0 && x.Entries[0].TimestampMs < t.req.TimeMs:
 			t.locateTime(mid, hi)
 		default:
 			t.locateTime(lo, mid)
@@ -215,7 +217,7 @@ func (t *readTask) locateTime(lo, hi int) {
 // locate finds in a segment where to start.
 func (t *readTask) locate(seg *segment) {
 	t.seg = seg
-	t.s.side.loadIndex(seg, func(x *segIndex, err error) {
+	t.s.side.loadIndex(seg, func(x *format.SegIndex, err error) {
 		if err == nil && !t.req.Salvage {
 			err = t.st.bad // it may have been found just now
 		}
@@ -231,18 +233,18 @@ func (t *readTask) locate(seg *segment) {
 			t.window()
 			return
 		}
-		var e indexEntry
+		var e format.IndexEntry
 		ok := false
 		if t.req.ByTime {
-			e, ok = x.findTime(t.req.TimeMs)
+			e, ok = x.FindTime(t.req.TimeMs)
 		} else {
-			e, ok = x.find(t.from)
+			e, ok = x.Find(t.from)
 			if ok && t.back {
-				e, ok = x.find(e.Sequence - 1)
+				e, ok = x.Find(e.Sequence - 1)
 			}
 		}
 		if !ok {
-			e = indexEntry{Sequence: seg.base, Offset: segmentHeaderLen}
+			e = format.IndexEntry{Sequence: seg.base, Offset: format.SegmentHeaderLen}
 		}
 		t.want, t.off, t.size, t.lead = e.Sequence, int64(e.Offset), 0, nil
 		t.window()
@@ -268,19 +270,19 @@ func (t *readTask) window() {
 
 // bounds returns where the window begins and ends that has max bytes of records. The lead lies before it.
 func (t *readTask) bounds(limit int64) (from, to int64) {
-	from = (t.off + int64(len(t.lead))) &^ (indexBlock - 1)
+	from = (t.off + int64(len(t.lead))) &^ (format.IndexBlock - 1)
 	if from >= limit {
-		from, t.lead = t.off&^(indexBlock-1), nil
+		from, t.lead = t.off&^(format.IndexBlock-1), nil
 	}
 	size := max(int64(t.max), minWindow)
 	if t.tight {
-		size = indexBlock
+		size = format.IndexBlock
 	}
 	if len(t.lead) > 0 {
-		size -= indexBlock // the lead takes memory, too
+		size -= format.IndexBlock // the lead takes memory, too
 	}
 	to = max(from+size, t.off+t.size)
-	return from, min((to+indexBlock-1)&^(indexBlock-1), limit)
+	return from, min((to+format.IndexBlock-1)&^(format.IndexBlock-1), limit)
 }
 
 // blocks rounds n bytes up to whole blocks.
@@ -367,7 +369,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 		if t.doubted {
 			seq := t.want
 			if x := t.index(); x != nil {
-				seq = max(seq, x.first(off)) // where the damage is, not where the read began
+				seq = max(seq, x.First(off)) // where the damage is, not where the read began
 			}
 			t.corrupt(off, seq, err)
 		} else {
@@ -378,7 +380,7 @@ func (t *readTask) fetch(seg *segment, fd int, limit int64) {
 		n, err := int64(op.N), op.Err
 		t.s.files.release(seg)
 		switch {
-		case mediaError(err) && !t.tight && to-from > indexBlock:
+		case mediaError(err) && !t.tight && to-from > format.IndexBlock:
 			t.tight, t.lead = true, nil // there may be good records before the bad sector
 			t.window()
 		case err != nil:
@@ -435,7 +437,7 @@ func (t *readTask) doubt(seg *segment, from, limit int64) {
 
 // openError tells a lost segment from a disk that fails.
 func (t *readTask) openError(err error) error {
-	if !notExist(err) || t.st.dropped {
+	if !diskio.NotExist(err) || t.st.dropped {
 		return err
 	}
 	c := &CorruptionError{Path: t.st.path(t.seg), Stream: t.st.id, Sequence: t.seg.base, Cause: errNoFile}
@@ -471,7 +473,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 	for t.off < to {
 		b := buf[t.off-from:]
 		if len(b) >= 4 && binary.BigEndian.Uint32(b) == 0 {
-			t.off = nextBlock(t.off)
+			t.off = format.NextBlock(t.off)
 			continue
 		}
 		n, err := DecodeRecord(b, &r)
@@ -485,7 +487,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 			}
 			t.size = 4
 			if len(b) >= 4 {
-				t.size = int64(binary.BigEndian.Uint32(b)) + recordLenBias
+				t.size = int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
 			}
 			break
 		}
@@ -504,13 +506,13 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 		t.want = next
 	}
 	if t.count > 0 {
-		if left := to - t.off; left > 0 && left <= indexBlock && to%indexBlock == 0 {
+		if left := to - t.off; left > 0 && left <= format.IndexBlock && to%format.IndexBlock == 0 {
 			t.rest = buf[t.off-from:]
 		}
 		t.finish(nil)
 		return
 	}
-	if t.req.Salvage && to%indexBlock == 0 {
+	if t.req.Salvage && to%format.IndexBlock == 0 {
 		t.lead = bytes.Clone(buf[t.off-from:]) // bits of it may have been flipped back
 	}
 	t.window()
@@ -519,7 +521,7 @@ func (t *readTask) parse(buf []byte, from, limit int64) {
 // stepOver mends the damaged record at the start of b where that isn't asked for. It has no other checksum that would prove it right, and
 // other damage than a flipped bit isn't passed over: it may be a sector that belongs elsewhere, whose further records look good.
 func (t *readTask) stepOver(b []byte, err error, last bool) bool {
-	if !t.req.Salvage || t.req.ByTime || t.want >= t.from || errors.Is(err, ErrShort) && !last || !mendRecord(b) {
+	if !t.req.Salvage || t.req.ByTime || t.want >= t.from || errors.Is(err, ErrShort) && !last || !format.MendRecord(b) {
 		return false
 	}
 	var r Record
@@ -549,10 +551,10 @@ func (t *readTask) mend(buf []byte, from, bad, limit int64) (ok, more bool) {
 	}
 	var r Record
 	first := int64(-1)
-	for off := t.off; off < start+int64(len(buf)) && off < bad+indexBlock; {
+	for off := t.off; off < start+int64(len(buf)) && off < bad+format.IndexBlock; {
 		b := buf[off-start:]
 		if len(b) >= 4 && binary.BigEndian.Uint32(b) == 0 {
-			off = nextBlock(off)
+			off = format.NextBlock(off)
 			continue
 		}
 		n, err := DecodeRecord(b, &r)
@@ -564,16 +566,16 @@ func (t *readTask) mend(buf []byte, from, bad, limit int64) (ok, more bool) {
 			if first >= 0 {
 				t.lead = nil // it may have been guessed
 			}
-			t.size = off - t.off + int64(binary.BigEndian.Uint32(b)) + recordLenBias
-			return false, t.size <= MaxRecordLen+2*indexBlock
-		case !mendRecord(b):
+			t.size = off - t.off + int64(binary.BigEndian.Uint32(b)) + format.RecordLenBias
+			return false, t.size <= MaxRecordLen+2*format.IndexBlock
+		case !format.MendRecord(b):
 			return false, false
 		}
 		if first < 0 {
 			first = off
 		}
 		if bad, err = t.verifySums(buf[lead:], from); err == nil {
-			return t.proves(first, off+int64(binary.BigEndian.Uint32(b))+recordLenBias, start+int64(len(buf))), false
+			return t.proves(first, off+int64(binary.BigEndian.Uint32(b))+format.RecordLenBias, start+int64(len(buf))), false
 		}
 	}
 	return false, false
@@ -582,8 +584,8 @@ func (t *readTask) mend(buf []byte, from, bad, limit int64) (ok, more bool) {
 // proves tells whether all blocks from off to end have a sum, in a window that ends at limit.
 func (t *readTask) proves(off, end, limit int64) bool {
 	x := t.index()
-	for off &^= indexBlock - 1; off < end; off += indexBlock {
-		if x == nil || x.sum(off, min(off+indexBlock, limit)) == 0 {
+	for off &^= format.IndexBlock - 1; off < end; off += format.IndexBlock {
+		if x == nil || x.Sum(off, min(off+format.IndexBlock, limit)) == 0 {
 			return false
 		}
 	}
@@ -615,9 +617,9 @@ func (t *readTask) collect(buf []byte, r *Record, at, n int) bool {
 }
 
 // index returns the segment's index, nil if it isn't in memory any more.
-func (t *readTask) index() *segIndex {
+func (t *readTask) index() *format.SegIndex {
 	if t.seg == t.st.active {
-		return &t.st.index.segIndex
+		return &t.st.index.SegIndex
 	}
 	return t.seg.index
 }
@@ -629,21 +631,14 @@ func (t *readTask) verifySums(buf []byte, from int64) (int64, error) {
 		return 0, nil
 	}
 	for len(buf) > 0 {
-		n := min(len(buf), indexBlock)
-		if want := x.sum(from, from+int64(n)); want != 0 {
-			if got := blockSum(&t.s.reads.digest, t.st.id, t.seg.base, from, buf[:n]); got != want {
-				return from, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &checksumError{want, got})
+		n := min(len(buf), format.IndexBlock)
+		if want := x.Sum(from, from+int64(n)); want != 0 {
+			if got := format.BlockSum(&t.s.reads.digest, t.st.id, t.seg.base, from, buf[:n]); got != want {
+				return from, fmt.Errorf("a 64 KiB block of the segment fails its checksum: %w", &format.ChecksumError{Want: want, Got: got})
 			}
 		}
 		buf = buf[n:]
 		from += int64(n)
 	}
 	return 0, nil
-}
-
-// blockSum returns the sum of a block of a segment.
-func blockSum(d *xxhash.Digest, id StreamID, base Sequence, off int64, b []byte) uint64 {
-	d.ResetWithSeed(blockSeed(id, base, off))
-	_, _ = d.Write(b)
-	return max(d.Sum64(), 1)
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -38,7 +40,7 @@ func filledOn(t *testing.T, d simdisk.Options, o OpenOptions, records, size int)
 }
 
 func TestStoreRead_ChunksOfAnySizeGiveTheSameRecords(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := filled(t, o, 120, 900)
 	for _, max := range []int{1, 100, 957, 5000, 40 << 10, MaxReadBytes, 1 << 30} {
 		got, err := n.readAll(p0, 1, max)
@@ -58,7 +60,7 @@ func TestStoreRead_ChunksOfAnySizeGiveTheSameRecords(t *testing.T) {
 
 // What was flushed leaves the page cache, but for partitions whose files somebody reads.
 func TestStore_FlushedFilesLeaveThePageCache(t *testing.T) {
-	n := openNode(t, simdisk.New(simdisk.Options{}), smallStore(testPool(t)))
+	n := openNode(t, simdisk.New(simdisk.Options{}), smallStore(waltest.Pool(t)))
 	uncached := map[StreamID]bool{}
 	n.d.OnStep(func(op *ring.Op) {
 		for _, st := range n.s.order {
@@ -101,7 +103,7 @@ func TestStore_FlushedFilesLeaveThePageCache(t *testing.T) {
 
 // What is not in the page cache is read past it, once; a second reader fills the cache.
 func TestStoreRead_PastThePageCache(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.DirectBytes = 1 << 10
 	n := filledOn(t, simdisk.Options{Uncached: true}, o, 120, 900)
 	var direct, buffered int
@@ -130,7 +132,7 @@ func TestStoreRead_PastThePageCache(t *testing.T) {
 
 	// A larger bound counts where the disk is read only.
 	for _, uncached := range []bool{false, true} {
-		o := smallStore(testPool(t))
+		o := smallStore(waltest.Pool(t))
 		o.Store.SegmentMaxBytes = 1 << 20
 		n := filledOn(t, simdisk.Options{Uncached: uncached}, o, 120, 900)
 		c, err := n.read(ReadRequest{Stream: p0, From: 1, MaxBytes: 8 << 10, DiskBytes: 64 << 10})
@@ -151,7 +153,7 @@ func TestStoreRead_GoesOnWhereTheOneBeforeEnds(t *testing.T) {
 		uncached bool
 		size     int
 	}{{true, 0}, {false, 0}, {false, 100 << 10}} {
-		o := smallStore(testPool(t))
+		o := smallStore(waltest.Pool(t))
 		o.Store.SegmentMaxBytes = 8 << 20
 		const records, size = 300, 9000
 		n := filledOn(t, simdisk.Options{Uncached: c.uncached}, o, records, size)
@@ -172,7 +174,7 @@ func TestStoreRead_GoesOnWhereTheOneBeforeEnds(t *testing.T) {
 			for b := next.Bytes(); len(b) > 0; from++ {
 				var r Record
 				k, err := DecodeRecord(b, &r)
-				if err != nil || r.Sequence != from || !bytes.Equal(r.Value, testValue(1, p0, from, size)) {
+				if err != nil || r.Sequence != from || !bytes.Equal(r.Value, waltest.Value(1, p0, from, size)) {
 					t.Fatalf("%+v: record %d is %d: %v", c, from, r.Sequence, err)
 				}
 				b = b[k:]
@@ -183,7 +185,7 @@ func TestStoreRead_GoesOnWhereTheOneBeforeEnds(t *testing.T) {
 			before = next
 		}
 		before.Release()
-		if stored := int(n.s.streams.get(p0).readOff); read > stored+indexBlock {
+		if stored := int(n.s.streams.get(p0).readOff); read > stored+format.IndexBlock {
 			t.Errorf("%+v: %d bytes are stored, %d were read", c, stored, read)
 		}
 		n.close()
@@ -191,7 +193,7 @@ func TestStoreRead_GoesOnWhereTheOneBeforeEnds(t *testing.T) {
 }
 
 func TestStoreRead_TellsWhatIsNotThere(t *testing.T) {
-	n := filled(t, smallStore(testPool(t)), 10, 100)
+	n := filled(t, smallStore(waltest.Pool(t)), 10, 100)
 	for _, req := range []ReadRequest{
 		{Stream: p0, From: 11}, {Stream: p0, From: 1 << 60}, {Stream: p1, From: 1}, {Stream: le, From: 1}, {Stream: StreamID{}},
 		{Stream: p0, ByTime: true, TimeMs: testTime(10) + 1},
@@ -217,7 +219,7 @@ func TestStoreRead_TellsWhatIsNotThere(t *testing.T) {
 }
 
 func TestStoreRead_ByTimeFindsTheFirstRecordAtOrAfter(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := filled(t, o, 120, 900)
 	check := func() {
 		t.Helper()
@@ -248,7 +250,7 @@ func TestStoreRead_ByTimeFindsTheFirstRecordAtOrAfter(t *testing.T) {
 }
 
 func TestStoreRead_LargeRecordsComeWhole(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Journal.MaxRoundBytes = 8<<20, 1<<20
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	for _, size := range []int{100, 3 << 20, 100, 70 << 10, 100} {
@@ -272,20 +274,20 @@ func TestStoreRead_MakesIndexesAgain(t *testing.T) {
 		"bit":       func(d *simdisk.Disk, path string) { d.Damage(path, 70, 1) },
 		"truncated": func(d *simdisk.Disk, path string) { d.WriteFile(path, d.ReadFile(path)[:90]) },
 		"other's": func(d *simdisk.Disk, path string) {
-			other := d.ReadFile(streamDir(testDataDir, 0, p0) + "/" + sequenceName(1) + indexSuffix)
-			if path == streamDir(testDataDir, 0, p0)+"/"+sequenceName(1)+indexSuffix {
+			other := d.ReadFile(format.StreamDir(testDataDir, 0, p0) + "/" + format.SequenceName(1) + format.IndexSuffix)
+			if path == format.StreamDir(testDataDir, 0, p0)+"/"+format.SequenceName(1)+format.IndexSuffix {
 				other = []byte("MMIX")
 			}
 			d.WriteFile(path, other)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := filled(t, o, 120, 900)
 			n.close()
 			indexes := 0
 			for _, path := range n.d.Paths() {
-				if len(path) > 4 && path[len(path)-4:] == indexSuffix {
+				if len(path) > 4 && path[len(path)-4:] == format.IndexSuffix {
 					damage(n.d, path)
 					indexes++
 				}
@@ -299,7 +301,7 @@ func TestStoreRead_MakesIndexesAgain(t *testing.T) {
 			n.close()
 			again := 0
 			for _, path := range n.d.Paths() {
-				if len(path) > 4 && path[len(path)-4:] == indexSuffix {
+				if len(path) > 4 && path[len(path)-4:] == format.IndexSuffix {
 					again++
 				}
 			}
@@ -313,11 +315,11 @@ func TestStoreRead_MakesIndexesAgain(t *testing.T) {
 // TestStoreRead_CatchesBytesOfAnotherPlace gives a read well-formed bytes of the wrong place, which only the sums of the
 // blocks can tell apart.
 func TestStoreRead_CatchesBytesOfAnotherPlace(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.SegmentMaxBytes = 1 << 20
 	o.Journal.FileBytes = 1 << 20
 	n := filled(t, o, 400, 900)
-	remove := n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: "*.mqs", Misdirect: indexBlock})
+	remove := n.d.Inject(simdisk.Fault{Kind: ring.Read, Path: "*.mqs", Misdirect: format.IndexBlock})
 	_, err := n.readAll(p0, 1, 0)
 	var c *CorruptionError
 	if !errors.As(err, &c) || c.Stream != p0 || c.Path != segmentPath(p0, 1) {
@@ -357,7 +359,7 @@ func TestStoreRead_CatchesBytesOfAnotherPlace(t *testing.T) {
 func TestStoreRead_CatchesAnOlderTail(t *testing.T) {
 	for _, before := range []int{1, 7} {
 		t.Run(fmt.Sprint(before), func(t *testing.T) {
-			n := filled(t, smallStore(testPool(t)), before, 100)
+			n := filled(t, smallStore(waltest.Pool(t)), before, 100)
 			old := n.d.Clone()
 			for range 5 {
 				n.publish(100, p0)
@@ -388,7 +390,7 @@ func (n *node) removeReports(id StreamID, want int) {
 	n.t.Helper()
 	found := 0
 	for _, p := range n.d.Paths() {
-		if strings.HasPrefix(p, streamDir(testDataDir, 0, id)+"/"+reportPrefix) {
+		if strings.HasPrefix(p, format.StreamDir(testDataDir, 0, id)+"/"+reportPrefix) {
 			n.d.RemoveFile(p)
 			found++
 		}
@@ -402,7 +404,7 @@ func (n *node) removeReports(id StreamID, want int) {
 func TestStoreRead_OneDamagedPartitionLeavesTheOthers(t *testing.T) {
 	for _, where := range []int64{0, 4, 20, 4096, 4100, 4096 + 60, 20000} {
 		t.Run(fmt.Sprint(where), func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := filled(t, o, 120, 900)
 			n.publish(100, p1)
 			n.sweep()
@@ -434,16 +436,16 @@ func TestStoreRead_OneDamagedPartitionLeavesTheOthers(t *testing.T) {
 
 // The error names a message where the damage is, not where the read began.
 func TestStoreRead_DamageIsReportedWhereItIs(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Store.SegmentMaxBytes = 1 << 20
 	n := filled(t, o, 300, 900)
-	n.d.Damage(segmentPath(p0, 1), 2*indexBlock+10_000, 0x10)
+	n.d.Damage(segmentPath(p0, 1), 2*format.IndexBlock+10_000, 0x10)
 	_, err := n.readAll(p0, 1, 0)
 	var c *CorruptionError
 	if !errors.As(err, &c) {
 		t.Fatalf("%v", err)
 	}
-	if c.Offset != 2*indexBlock || c.Sequence < 120 || c.Sequence > 135 {
+	if c.Offset != 2*format.IndexBlock || c.Sequence < 120 || c.Sequence > 135 {
 		t.Errorf("%v, at sequence %d", err, c.Sequence)
 	}
 	n.close()

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 )
 
 // realDisk lets tests block on a ring.
@@ -28,7 +30,7 @@ func TestStore_OnARealDisk(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	dir := t.TempDir()
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	want := map[StreamID][]string{}
 	ids := []StreamID{p0, p1, p2, le, md}
 	for life := range 4 {
@@ -121,7 +123,7 @@ func TestStore_OnARealDisk(t *testing.T) {
 			for s.inflight > 0 {
 				step()
 			}
-			j.releaseMemory()
+			journal.Kill(j)
 			s.closeAll()
 			s.freeBuffers()
 		}

@@ -9,16 +9,19 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // copyFiles copies the files of one disk whose paths begin with prefix to another one, durably.
 func copyFiles(t *testing.T, from, to *simdisk.Disk, prefix string) {
 	t.Helper()
-	io := newBlockingDisk(to)
+	io := diskio.NewBlocking(to)
 	run := func(op ring.Op) *ring.Op {
 		t.Helper()
-		done, err := io.run(op)
+		done, err := io.Run(op)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +33,7 @@ func copyFiles(t *testing.T, from, to *simdisk.Disk, prefix string) {
 			continue
 		}
 		dir := path.Dir(p)
-		if err := errors.Join(makeDir(io, path.Dir(dir)), makeDir(io, dir)); err != nil {
+		if err := errors.Join(diskio.MakeDir(io, path.Dir(dir)), diskio.MakeDir(io, dir)); err != nil {
 			t.Fatal(err)
 		}
 		fd := run(ring.Op{Kind: ring.Open, Path: p, Flags: ring.Create}).FD
@@ -47,8 +50,8 @@ func copyFiles(t *testing.T, from, to *simdisk.Disk, prefix string) {
 // the journal has.
 func TestOpen_RestoredMetadataGoesOnAfterAnyNumberOfStarts(t *testing.T) {
 	for name, damage := range map[string]func(d *simdisk.Disk){
-		"bit in the log": func(d *simdisk.Disk) { d.Damage(find(t, d, metadataPrefix), 4096+60, 1) },
-		"log missing":    func(d *simdisk.Disk) { d.RemoveFile(find(t, d, metadataPrefix)) },
+		"bit in the log": func(d *simdisk.Disk) { d.Damage(find(t, d, format.MetadataPrefix), 4096+60, 1) },
+		"log missing":    func(d *simdisk.Disk) { d.RemoveFile(find(t, d, format.MetadataPrefix)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, o := killedWithMetadata(t)
@@ -76,7 +79,7 @@ func TestOpen_RestoredMetadataGoesOnAfterAnyNumberOfStarts(t *testing.T) {
 				last = m
 			}
 
-			copyFiles(t, n.d, d, testDataDir+"/"+metadataDir+"/")
+			copyFiles(t, n.d, d, testDataDir+"/"+format.MetadataDir+"/")
 			m := last.reopen(d, o)
 			if m.rec.Metadata != nil || len(m.rec.Quarantined) > 0 {
 				t.Fatalf("still quarantined: %+v %+v", m.rec.Metadata, m.rec.Quarantined)
@@ -105,16 +108,16 @@ func TestOpen_UnaccountedFilesAreNeverStale(t *testing.T) {
 		stream StreamID
 		prefix string
 	}{
-		"metadata":  {md, testDataDir + "/" + metadataDir + "/"},
-		"snapshot":  {md, testDataDir + "/" + metadataDir + "/" + snapshotPrefix},
-		"log":       {md, testDataDir + "/" + metadataDir + "/" + metadataPrefix},
-		"ledger":    {le, testDataDir + "/" + ledgerDir + "/"},
+		"metadata":  {md, testDataDir + "/" + format.MetadataDir + "/"},
+		"snapshot":  {md, testDataDir + "/" + format.MetadataDir + "/" + format.SnapshotPrefix},
+		"log":       {md, testDataDir + "/" + format.MetadataDir + "/" + format.MetadataPrefix},
+		"ledger":    {le, testDataDir + "/" + format.LedgerDir + "/"},
 		"cursors":   {le, cursorTestPath},
 		"delivery":  {le, ledgerTestPath},
-		"partition": {p1, streamDir(testDataDir, 0, p1) + "/"},
+		"partition": {p1, format.StreamDir(testDataDir, 0, p1) + "/"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := smallStore(testPool(t))
+			o := smallStore(waltest.Pool(t))
 			n := lived(t, o)
 			n.close()
 			// Another broker, which has swept twice and never had the stream.
@@ -126,7 +129,7 @@ func TestOpen_UnaccountedFilesAreNeverStale(t *testing.T) {
 			other.close()
 			copyFiles(t, n.d, other.d, c.prefix)
 			if c.stream.Kind == Messages {
-				other.d.RemoveFile(c.prefix + checkpointFile) // it would account for them
+				other.d.RemoveFile(c.prefix + format.CheckpointFile) // it would account for them
 			}
 			before := other.d.Clone()
 
@@ -156,10 +159,10 @@ func TestOpen_UnaccountedFilesAreNeverStale(t *testing.T) {
 // TestOpen_ScannedFilesGetCheckpointsAtOnce takes the journal away, so that all files are read, and ends the start that
 // did so by a crash as soon as it is at rest: the next one knows the files by their checkpoints.
 func TestOpen_ScannedFilesGetCheckpointsAtOnce(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	n.close()
-	n.removeFiles(testDataDir + "/" + journalDir + "/")
+	n.removeFiles(testDataDir + "/" + format.JournalDir + "/")
 	m := n.reopen(n.d, o)
 	m.settle()
 	m.kill()
@@ -183,19 +186,19 @@ func (n *node) removeFiles(prefix string) {
 // TestOpen_ReportedPartitionIsNotCutWhereItCantBeRead has a report beside files that must be read to know where they end,
 // and that can't be.
 func TestOpen_ReportedPartitionIsNotCutWhereItCantBeRead(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	active, durable := n.activePath(p0)
 	n.close()
-	n.removeFiles(testDataDir + "/" + journalDir + "/")
-	n.removeFiles(streamDir(testDataDir, 0, p0) + "/" + checkpointFile)
+	n.removeFiles(testDataDir + "/" + format.JournalDir + "/")
+	n.removeFiles(format.StreamDir(testDataDir, 0, p0) + "/" + format.CheckpointFile)
 	report := simdisk.New(simdisk.Options{})
-	io := newBlockingDisk(report)
-	path := streamDir(testDataDir, 0, p0) + "/" + reportPrefix + "1" + reportSuffix
-	if err := makeDir(io, streamDir(testDataDir, 0, p0)); err != nil {
+	io := diskio.NewBlocking(report)
+	path := format.StreamDir(testDataDir, 0, p0) + "/" + reportPrefix + "1" + reportSuffix
+	if err := diskio.MakeDir(io, format.StreamDir(testDataDir, 0, p0)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}); err != nil {
+	if _, err := io.Run(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}); err != nil {
 		t.Fatal(err)
 	}
 	report.WriteFile(path, []byte("looked odd"))
@@ -216,7 +219,7 @@ func TestOpen_ReportedPartitionIsNotCutWhereItCantBeRead(t *testing.T) {
 
 // TestOpen_TakesTimeFromItsOptions has clocks that stand, go, and aren't there.
 func TestOpen_TakesTimeFromItsOptions(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	n.close()
 	for want, clock := range map[time.Duration]func() time.Duration{

@@ -7,13 +7,14 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // TestStore_SurvivesRandomLives runs random work with random completion order and random ends, and checks after each
 // start that nothing acknowledged is lost and everything can be read.
 func TestStore_SurvivesRandomLives(t *testing.T) {
-	for seed := range seeds(40) {
+	for seed := range waltest.Seeds(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { randomLives(t, seed, 6) })
 	}
 }
@@ -128,7 +129,7 @@ func (n *node) randomRead(rng *rand.Rand, id StreamID) {
 // TestStore_DirectoriesOfAKilledStartAreFlushed is what a seed has found: a killed start made the directories, the next
 // one wrote to them and published a checkpoint, then the power went.
 func TestStore_DirectoriesOfAKilledStartAreFlushed(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	n.publish(100, p0, p1)
 	n.now += DefaultWriteOutEvery

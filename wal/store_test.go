@@ -3,12 +3,13 @@ package wal
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // TestStore_ReadsBackWhatWasCommitted covers write-out, roll, sweep, clean restart and restart after a kill.
 func TestStore_ReadsBackWhatWasCommitted(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := openNode(t, simdisk.New(simdisk.Options{}), o)
 	for i := range 40 {
 		n.publish([]int{10, 700, 3000, 9000}[i%4], p0, p1, p2, le, md)

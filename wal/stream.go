@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"sort"
 	"time"
+
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // run is a stretch of committed records that waits to be written. It holds a reference to its round.
@@ -39,7 +41,7 @@ type stream struct {
 	active *segment
 	off    int64
 	wnext  Sequence
-	index  indexBuilder
+	index  format.IndexBuilder
 	// lastMs is the timestamp of the record before wnext.
 	lastMs uint64
 	ages   recordAges
@@ -81,7 +83,7 @@ type stream struct {
 	settling []*indexLoad
 
 	// sealed is what the next checkpoint table says, saved what the last one that is durable said.
-	sealed, saved checkpoint
+	sealed, saved format.Checkpoint
 	// mqc is the Next of the last MMQC published or queued.
 	mqc Sequence
 
@@ -156,15 +158,11 @@ func (t *streamTable) remove(id StreamID) {
 }
 
 func newStream(s *Store, id StreamID) *stream {
-	st := &stream{id: id, dir: streamDir(s.o.Dir, s.o.Journal, id), next: firstSequence, first: firstSequence}
+	st := &stream{id: id, dir: format.StreamDir(s.o.Dir, s.o.Journal, id), next: format.FirstSequence, first: format.FirstSequence}
 	s.streams.put(st)
 	s.order = append(s.order, st)
 	return st
 }
-
-// firstSequence is that of a stream's first record, which is the oldest one of a partition, too, but for those that were trimmed or
-// began anew; a partition that has lost it says so when it is read.
-const firstSequence Sequence = 1
 
 // oldest returns the sequence of the oldest record that there is, or should be.
 func (st *stream) oldest() Sequence {
@@ -185,7 +183,7 @@ func (st *stream) segmentOf(seq Sequence) int {
 
 // path returns the path of one of the stream's files.
 func (st *stream) path(seg *segment) string {
-	return filepath.Join(st.dir, logName(st.id.Kind, seg.base, seg == st.active))
+	return filepath.Join(st.dir, format.LogName(st.id.Kind, seg.base, seg == st.active))
 }
 
 var errGap = errors.New("records before this one are missing")
@@ -204,10 +202,10 @@ func (s *Store) Add(r *Round) error {
 		}
 	}
 	log := s.added.Log
-	if r.position.Point.Index > 0 {
-		log = r.position.Point
+	if p := pointOf(r); p.Index > 0 {
+		log = p
 	}
-	s.added = journalPoint{Epoch: r.Epoch, Round: r.Number, Commit: max(s.added.Commit, r.Number), Log: log}
+	s.added = format.JournalPoint{Epoch: r.Epoch, Round: r.Number, Commit: max(s.added.Commit, r.Number), Log: log}
 	return nil
 }
 
@@ -286,3 +284,5 @@ func (st *stream) abandonActive() {
 		st.active, st.cut, st.off = nil, false, 0
 	}
 }
+
+var errInsideBatch = errors.New("the partition would continue in the middle of a batch")

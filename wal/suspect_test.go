@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
@@ -38,7 +40,8 @@ func vouch(t *testing.T, pool *ring.Pool, swept LogIndex) *vouched {
 		}
 		f.write(p, []int{100, 3000, 6000}[i%3], false, p0, le)
 		r := f.rounds[f.numbers[i-1]]
-		v.places = append(v.places, place{r.Number, r.file.path, r.op.Off, int64(r.size)})
+		path, off, size := journal.LocateRound(r)
+		v.places = append(v.places, place{r.Number, path, off, size})
 		f.commitTo(min(i, swept))
 		if i == swept {
 			f.sweep()
@@ -78,7 +81,7 @@ func (v *vouched) open(t *testing.T, d *simdisk.Disk, what string, suspect func(
 // TestOpen_SuspectEnd damages each round in turn: a node on its own would refuse to start; one of a cluster starts with what
 // lies before, says so before it writes anything, and goes on behind. The next start is an ordinary one.
 func TestOpen_SuspectEnd(t *testing.T) {
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	for _, swept := range []LogIndex{0, 1, 4, 7, 8} {
 		v := vouch(t, pool, swept)
 		for i, at := range v.places {
@@ -150,7 +153,7 @@ func (v *vouched) suspect(t *testing.T, d *simdisk.Disk, what string, damaged in
 // TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep cuts the power while a node with a damaged end starts: the next start is
 // told of it once more, or finds what this one has made of it.
 func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
-	pool := testPool(t)
+	pool := waltest.Pool(t)
 	tried := 0
 	defer func() {
 		if tried < 4 && !t.Failed() {

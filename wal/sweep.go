@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // sweepPhase is where a sweep stands.
@@ -32,7 +34,7 @@ type sweep struct {
 	began   time.Duration
 
 	phase    sweepPhase
-	upTo     journalPoint
+	upTo     format.JournalPoint
 	files    []*segment
 	flushes  int // how many files there were
 	dirs     []string
@@ -43,7 +45,7 @@ type sweep struct {
 // sealedRow is what a stream's checkpoint becomes when the table is durable.
 type sealedRow struct {
 	st *stream
-	c  checkpoint
+	c  format.Checkpoint
 }
 
 // unswept tells whether there is something to sweep: the checkpoint table is behind what was taken, or, where it is
@@ -80,7 +82,7 @@ func (s *Store) SweepBytes() int64 { return min(int64(s.sweep.flushes)*sweepFile
 func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBytes()) }
 
 // begin is called at the start of the write-out that seals the files.
-func (w *sweep) begin(upTo journalPoint) {
+func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
 	w.phase, w.upTo = sweepWriting, upTo
@@ -210,7 +212,7 @@ func (w *sweep) syncFile(seg *segment) {
 
 func (w *sweep) syncDone(seg *segment, err error) {
 	w.inflight--
-	if err != nil && !(seg.st.dropped && notExist(err)) {
+	if err != nil && !(seg.st.dropped && diskio.NotExist(err)) {
 		w.s.fail("flush segment", seg.st.path(seg), err)
 	}
 	w.step()
@@ -228,7 +230,7 @@ func (w *sweep) syncDirs() bool {
 		s.syncDir(dir, func(op *ring.Op) {
 			w.inflight--
 			// A topic that is dropped meanwhile has its directory no more.
-			if op.Err != nil && !(notExist(op.Err) && s.dropping(dir)) {
+			if op.Err != nil && !(diskio.NotExist(op.Err) && s.dropping(dir)) {
 				s.fail("flush directory", dir, op.Err)
 			}
 			w.step()
@@ -238,7 +240,7 @@ func (w *sweep) syncDirs() bool {
 }
 
 // end is called when the table is durable.
-func (w *sweep) end(point journalPoint) {
+func (w *sweep) end(point format.JournalPoint) {
 	s := w.s
 	w.phase = sweepIdle
 	s.writer.hurry = false

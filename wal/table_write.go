@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // tableWriter writes the checkpoint table.
@@ -16,7 +17,7 @@ type tableWriter struct {
 	slotBytes  int
 	slab       *ring.Slab
 	// point is what the newest table says, or the one that is being written.
-	point journalPoint
+	point format.JournalPoint
 	// rebuilt says that the newest table names all files that are durable; it doesn't where a start found it damaged, until
 	// the first sweep.
 	rebuilt bool
@@ -50,7 +51,7 @@ func (t *tableWriter) reserve(pool *ring.Pool, slotBytes int) bool {
 }
 
 // fits tells whether a table of n rows needs no new file.
-func (t *tableWriter) fits(n int) bool { return t.fd >= 0 && tableSlotBytes(n) <= t.slotBytes }
+func (t *tableWriter) fits(n int) bool { return t.fd >= 0 && format.TableSlotBytes(n) <= t.slotBytes }
 
 // write writes the sweep's rows.
 func (t *tableWriter) write() {
@@ -105,7 +106,7 @@ func (t *tableWriter) countRows(rows []sealedRow) (n int) {
 
 // build writes a table into the older slot of the file, or a new file where it doesn't fit, and calls done when it is
 // durable.
-func (t *tableWriter) build(point journalPoint, rows []sealedRow, done func()) {
+func (t *tableWriter) build(point format.JournalPoint, rows []sealedRow, done func()) {
 	s := t.s
 	if s.err != nil {
 		return // as in chain
@@ -113,16 +114,16 @@ func (t *tableWriter) build(point journalPoint, rows []sealedRow, done func()) {
 	s.drops.unlist()
 	s.trims.tellCuttings()
 	n := t.countRows(rows)
-	path := filepath.Join(s.journalDir, tableFile)
+	path := filepath.Join(s.journalDir, format.TableFile)
 	// Partitions that are trimmed have a second row. That is to be there when the disk is full, and they have to make space.
-	grow := !t.fits(n) || !s.space.full && !t.fits(min(2*len(s.order), maxTableRows))
+	grow := !t.fits(n) || !s.space.full && !t.fits(min(2*len(s.order), format.MaxTableRows))
 	slotBytes := t.slotBytes
 	if grow {
-		slotBytes = max(tableSlotBytes(minTableRows), tableSlotBytes(3*len(s.order)), tableSlotBytes(n+n/2), slotBytes)
-		slotBytes = min(slotBytes, tableSlotBytes(maxTableRows))
+		slotBytes = max(format.TableSlotBytes(format.MinTableRows), format.TableSlotBytes(3*len(s.order)), format.TableSlotBytes(n+n/2), slotBytes)
+		slotBytes = min(slotBytes, format.TableSlotBytes(format.MaxTableRows))
 	}
-	if n > maxTableRows {
-		s.fail("write checkpoint table", path, errTableRows)
+	if n > format.MaxTableRows {
+		s.fail("write checkpoint table", path, format.ErrTableRows)
 		return
 	}
 	if !t.reserve(s.o.Pool, slotBytes) {
@@ -131,23 +132,23 @@ func (t *tableWriter) build(point journalPoint, rows []sealedRow, done func()) {
 	}
 	t.point = point
 	t.generation++
-	b := t.slab.Bytes()[:blockAlign(tableHeaderLen+n*tableRowLen)]
+	b := t.slab.Bytes()[:format.BlockAlign(format.TableHeaderLen+n*format.TableRowLen)]
 	clear(b)
-	putTableHeader(b, &table{Journal: s.o.Journal, Generation: t.generation, SlotBytes: slotBytes, Point: point}, n)
-	end := tableHeaderLen
+	format.PutTableHeader(b, &format.Table{Journal: s.o.Journal, Generation: t.generation, SlotBytes: slotBytes, Point: point}, n)
+	end := format.TableHeaderLen
 	for i := range rows {
 		if row := &rows[i]; !row.st.dropped {
-			putTableRow(b[end:], row.st.id, row.c)
-			end += tableRowLen
+			format.PutTableRow(b[end:], row.st.id, row.c)
+			end += format.TableRowLen
 		}
 	}
 	for _, st := range s.order {
 		if st.anew {
-			putTableBegin(b[end:], tableBegin{Stream: st.id, First: st.first})
-			end += tableRowLen
+			format.PutTableBegin(b[end:], format.TableBegin{Stream: st.id, First: st.first})
+			end += format.TableRowLen
 		}
 	}
-	sealTable(b[:end])
+	format.SealTable(b[:end])
 	if grow {
 		t.create(path, slotBytes, end, point, rows, done)
 		return
@@ -168,14 +169,14 @@ func (t *tableWriter) written(path string, err error, done func()) {
 // create writes a table complete and flushed before it gets the name. The content goes into both slots, so that both
 // are written; the next generation replaces the older one as always. Where there is no space the table is made again, without what was
 // deleted meanwhile: it may fit the old file.
-func (t *tableWriter) create(path string, slotBytes, used int, point journalPoint, rows []sealedRow, done func()) {
+func (t *tableWriter) create(path string, slotBytes, used int, point format.JournalPoint, rows []sealedRow, done func()) {
 	s := t.s
 	if s.err != nil {
 		return // as in chain
 	}
 	b := t.slab.Bytes()[:slotBytes]
 	clear(b[used:])
-	tmp := path + tmpSuffix
+	tmp := path + format.TmpSuffix
 	fd := -1
 	fail := func(op *ring.Op) bool {
 		if op.Err == nil {

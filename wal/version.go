@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
 // CheckVersion returns a *VersionError if the file at path is intact and has a newer format than this build reads. It only reads, and for
@@ -27,7 +29,7 @@ func CheckVersion(path string, newest func(SnapshotKind) uint8) error {
 	}
 	defer f.Close()
 	if err := (versionProbe{f, info.Size(), newest}).check(filepath.Base(path)); intactNewer(err) {
-		return wrapFile(path, nil, err)
+		return format.WithPath(path, err)
 	}
 	return nil
 }
@@ -54,34 +56,34 @@ func (p versionProbe) read(off, n int64) []byte {
 
 func (p versionProbe) check(name string) (err error) {
 	for _, kind := range []StreamKind{Messages, Ledger, Metadata} {
-		if _, ok := parseLogName(kind, name); ok || kind == Ledger && name == ledgerActive {
-			_, err = decodeSegmentHeader(p.read(0, segmentHeaderLen), kind)
+		if _, ok := format.ParseLogName(kind, name); ok || kind == Ledger && name == format.LedgerActive {
+			_, err = format.DecodeSegmentHeader(p.read(0, format.SegmentHeaderLen), kind)
 			return err
 		}
 	}
-	_, isJournal := parseJournalFileName(name)
-	_, isMetadata := parseMetadataSnapshotName(name)
+	_, isJournal := journal.ParseFileName(name)
+	_, isMetadata := format.ParseMetadataSnapshotName(name)
 	switch {
 	case isJournal:
-		_, err = decodeFileHeader("", p.read(0, fileHeaderLen), 0, 0)
-	case strings.HasSuffix(name, indexSuffix) && p.read(4, 1)[0] > indexVersion:
-		_, err = decodeIndex(p.read(0, min(p.size, maxIndexFile)), StreamID{}, 0)
-	case name == checkpointFile:
-		_, err = decodeCheckpoint(p.read(0, min(p.size, ring.BlockSize)))
+		_, err = journal.DecodeFileHeader("", p.read(0, journal.FileHeaderLen), 0, 0)
+	case strings.HasSuffix(name, format.IndexSuffix) && p.read(4, 1)[0] > format.IndexVersion:
+		_, err = format.DecodeIndex(p.read(0, min(p.size, maxIndexFile)), StreamID{}, 0)
+	case name == format.CheckpointFile:
+		_, err = format.DecodeCheckpoint(p.read(0, min(p.size, ring.BlockSize)))
 	case isMetadata:
 		err = p.snapshot(SnapshotMetadata)
-	case name == cursorFile:
+	case name == format.CursorFile:
 		err = p.snapshot(SnapshotCursors)
-	case name == dedupFile:
+	case name == format.DedupFile:
 		err = p.snapshot(SnapshotDedup)
-	case name == tableFile:
-		err = p.slots(min(p.size/2&^(ring.BlockSize-1), ring.MaxSlab), func(b []byte) error { _, _, err := decodeTable(b, 0); return err })
-	case name == markName:
-		err = p.slots(markSlotLen, func(b []byte) error { _, _, err := decodeMark("", b, 0); return err })
-	case name == replicaStateFile:
-		err = p.slots(stateSlotLen, func(b []byte) error { _, err := replicaFormat.check("", b); return err })
-	case name == catchupFile:
-		err = p.slots(stateSlotLen, func(b []byte) error { _, err := catchupFormat.check("", b); return err })
+	case name == format.TableFile:
+		err = p.slots(min(p.size/2&^(ring.BlockSize-1), ring.MaxSlab), func(b []byte) error { _, _, err := format.DecodeTable(b, 0); return err })
+	case name == journal.MarkName:
+		err = p.slots(journal.MarkSlotLen, func(b []byte) error { _, _, err := journal.DecodeMark("", b, 0); return err })
+	case name == format.ReplicaStateFile:
+		err = p.slots(format.StateSlotLen, func(b []byte) error { _, err := format.ReplicaFormat.Check("", b); return err })
+	case name == format.CatchupFile:
+		err = p.slots(format.StateSlotLen, func(b []byte) error { _, err := format.CatchupFormat.Check("", b); return err })
 	}
 	return err
 }
@@ -96,15 +98,15 @@ func (p versionProbe) slots(size int64, decode func([]byte) error) error {
 
 // snapshot checks the versions of a snapshot file and of its data.
 func (p versionProbe) snapshot(kind SnapshotKind) error {
-	head := p.read(0, snapshotHeaderLen+1)
-	version, supported := head[snapshotHeaderLen], p.newest(kind)
-	if head[4] <= snapshotVersion && version <= supported || p.size > MaxSnapshotBytes+snapshotHeaderLen {
+	head := p.read(0, format.SnapshotHeaderLen+1)
+	version, supported := head[format.SnapshotHeaderLen], p.newest(kind)
+	if head[4] <= format.SnapshotVersion && version <= supported || p.size > MaxSnapshotBytes+format.SnapshotHeaderLen {
 		return nil
 	}
 	b := p.read(0, p.size)
-	h, err := decodeSnapshotHeader(b, kind, p.size)
+	h, err := format.DecodeSnapshotHeader(b, kind, p.size)
 	if err != nil {
 		return err
 	}
-	return &VersionError{Version: version, Supported: supported, Intact: h.checkData(b, b[snapshotHeaderLen:]) == nil}
+	return &VersionError{Version: version, Supported: supported, Intact: h.CheckData(b, b[format.SnapshotHeaderLen:]) == nil}
 }

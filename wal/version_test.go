@@ -12,10 +12,13 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 )
 
 func sealCRC(off int) func([]byte) {
-	return func(b []byte) { binary.BigEndian.PutUint32(b[off:], crcWithout(b, off)) }
+	return func(b []byte) { binary.BigEndian.PutUint32(b[off:], format.CRCWithout(b, off)) }
 }
 
 func sealXXH(off int) func([]byte) {
@@ -23,7 +26,7 @@ func sealXXH(off int) func([]byte) {
 }
 
 func TestCheckVersion_TellsNewerFilesFromDamagedOnes(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	n.close()
 	n = n.reopen(n.d, o) // writes the second slot of the mark file
@@ -37,34 +40,36 @@ func TestCheckVersion_TellsNewerFilesFromDamagedOnes(t *testing.T) {
 		t.Fatal(err)
 	}
 	const newestData = 200 // above the first byte of the test snapshots
-	header := func(b []byte) { sealCRC(segmentCRCOffset)(b[:segmentHeaderLen]) }
-	table := func(b []byte) { sealTable(b[:tableHeaderLen+tableRowLen*binary.BigEndian.Uint32(b[20:])]) }
-	longerState := func(b []byte) { b[stateUsed] = 1; sealXXH(stateSumOffset)(b) }
-	snapshot := sealCRC(snapshotCRCOffset)
+	header := func(b []byte) { sealCRC(format.SegmentCRCOffset)(b[:format.SegmentHeaderLen]) }
+	table := func(b []byte) {
+		format.SealTable(b[:format.TableHeaderLen+format.TableRowLen*binary.BigEndian.Uint32(b[20:])])
+	}
+	longerState := func(b []byte) { b[format.StateUsed] = 1; sealXXH(format.StateSumOffset)(b) }
+	snapshot := sealCRC(format.SnapshotCRCOffset)
 	for name, c := range map[string]struct {
 		file      string
 		at, slots int
 		supported uint8
 		seal      func([]byte)
 	}{
-		"journal":              {journalSuffix, 4, 1, journalVersion, sealXXH(40)},
-		"mark":                 {markName, 4, 2, markVersion, sealXXH(56)},
-		"checkpoint table":     {tableFile, 4, 2, tableVersion, table},
-		"segment":              {segmentSuffix, 4, 1, segmentFormatVersion, header},
-		"segment header":       {segmentSuffix, 5, 1, segmentHeaderVersion, header},
-		"index":                {indexSuffix, 4, 1, indexVersion, sealCRC(indexCRCOffset)},
-		"partition checkpoint": {checkpointFile, 4, 1, checkpointVersion, sealCRC(5)},
-		"ledger":               {ledgerActive, 4, 1, segmentFormatVersion, header},
-		"metadata log":         {metadataPrefix, 4, 1, segmentFormatVersion, header},
-		"metadata snapshot":    {snapshotPrefix, 4, 1, snapshotVersion, snapshot},
-		"cursor snapshot":      {cursorFile, 4, 1, snapshotVersion, snapshot},
-		"dedup snapshot":       {dedupFile, 4, 1, snapshotVersion, snapshot},
-		"metadata data":        {snapshotPrefix, snapshotHeaderLen, 1, newestData, snapshot},
-		"cursor data":          {cursorFile, snapshotHeaderLen, 1, newestData, snapshot},
-		"dedup data":           {dedupFile, snapshotHeaderLen, 1, newestData, snapshot},
-		"replica state":        {replicaStateFile, 4, 2, replicaFormat.version, sealXXH(stateSumOffset)},
-		"longer replica state": {replicaStateFile, 4, 2, replicaFormat.version, longerState},
-		"catch-up state":       {catchupFile, 5, 2, catchupFormat.version, sealXXH(stateSumOffset)},
+		"journal":              {journal.Suffix, 4, 1, journal.Version, sealXXH(40)},
+		"mark":                 {journal.MarkName, 4, 2, journal.MarkVersion, sealXXH(56)},
+		"checkpoint table":     {format.TableFile, 4, 2, format.TableVersion, table},
+		"segment":              {format.SegmentSuffix, 4, 1, format.SegmentFormatVersion, header},
+		"segment header":       {format.SegmentSuffix, 5, 1, format.SegmentHeaderVersion, header},
+		"index":                {format.IndexSuffix, 4, 1, format.IndexVersion, sealCRC(format.IndexCRCOffset)},
+		"partition checkpoint": {format.CheckpointFile, 4, 1, format.CheckpointVersion, sealCRC(5)},
+		"ledger":               {format.LedgerActive, 4, 1, format.SegmentFormatVersion, header},
+		"metadata log":         {format.MetadataPrefix, 4, 1, format.SegmentFormatVersion, header},
+		"metadata snapshot":    {format.SnapshotPrefix, 4, 1, format.SnapshotVersion, snapshot},
+		"cursor snapshot":      {format.CursorFile, 4, 1, format.SnapshotVersion, snapshot},
+		"dedup snapshot":       {format.DedupFile, 4, 1, format.SnapshotVersion, snapshot},
+		"metadata data":        {format.SnapshotPrefix, format.SnapshotHeaderLen, 1, newestData, snapshot},
+		"cursor data":          {format.CursorFile, format.SnapshotHeaderLen, 1, newestData, snapshot},
+		"dedup data":           {format.DedupFile, format.SnapshotHeaderLen, 1, newestData, snapshot},
+		"replica state":        {format.ReplicaStateFile, 4, 2, format.ReplicaFormat.Version, sealXXH(format.StateSumOffset)},
+		"longer replica state": {format.ReplicaStateFile, 4, 2, format.ReplicaFormat.Version, longerState},
+		"catch-up state":       {format.CatchupFile, 5, 2, format.CatchupFormat.Version, sealXXH(format.StateSumOffset)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			source := find(t, n.d, c.file)
@@ -99,13 +104,13 @@ func TestCheckVersion_TellsNewerFilesFromDamagedOnes(t *testing.T) {
 }
 
 func TestStore_NewerIndexIsNotRebuilt(t *testing.T) {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	n := lived(t, o)
 	path := n.s.streams.get(p0).indexPath(1)
 	n.close()
 	b := n.d.ReadFile(path)
 	b[4] += 2
-	sealCRC(indexCRCOffset)(b)
+	sealCRC(format.IndexCRCOffset)(b)
 	n.d.WriteFile(path, b)
 	n = n.reopen(n.d, o)
 	if _, err := n.readAll(p0, 1, 0); !intactNewer(err) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
 // writeback moves committed records from their rounds to the log files, in passes that are paced against the commits. files.go has the
@@ -49,7 +50,7 @@ type pass struct {
 	// seal ends every file that was written since the last sweep on a block boundary.
 	seal bool
 	// upTo is the last round that was complete when the pass began.
-	upTo    journalPoint
+	upTo    format.JournalPoint
 	queue   []*stream
 	at      int
 	running int
@@ -233,13 +234,13 @@ func (wb *writeback) advanceOnce(st *stream) bool {
 		wb.discard(st)
 		wb.leavePass(st)
 		return false
-	case st.due == 0 && !(wb.pass.seal && st.active != nil && padLen(st.off) > 0):
+	case st.due == 0 && !(wb.pass.seal && st.active != nil && format.PadLen(st.off) > 0):
 		wb.leavePass(st)
 		return false
 	case st.active != nil && (st.held == nil || st.cut):
 		wb.openActive(st)
 		return true
-	case st.active == nil, wb.rollDue(st) && padLen(st.off) == 0:
+	case st.active == nil, wb.rollDue(st) && format.PadLen(st.off) == 0:
 		wb.startFile(st, st.runs[st.head].first)
 		return true
 	}
@@ -256,7 +257,7 @@ func (wb *writeback) advanceOnce(st *stream) bool {
 
 // rollDue tells whether the next run begins a new file.
 func (wb *writeback) rollDue(st *stream) bool {
-	if st.head == len(st.runs) || st.runs[st.head].pos > 0 || st.off <= segmentHeaderLen {
+	if st.head == len(st.runs) || st.runs[st.head].pos > 0 || st.off <= format.SegmentHeaderLen {
 		return false
 	}
 	r := &st.runs[st.head]
@@ -276,7 +277,7 @@ func (wb *writeback) leavePass(st *stream) {
 	wb.letGo(st)
 	wb.pass.running--
 	if wb.pass.seal && !st.dropped && st.active != nil && st.wnext > 1 {
-		st.sealed = checkpoint{Next: st.wnext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
+		st.sealed = format.Checkpoint{Next: st.wnext, Base: st.active.base, Offset: uint32(st.off), LastMs: st.lastMs}
 	}
 	wb.settle(st)
 }
@@ -361,23 +362,23 @@ func (wb *writeback) mayCopy() bool {
 func (wb *writeback) fill(st *stream, room []byte, direct bool) int {
 	n := 0
 	if st.off == 0 {
-		if len(room) < segmentHeaderLen {
+		if len(room) < format.SegmentHeaderLen {
 			return 0
 		}
 		st.active.createdMs = max(wb.s.o.Wall(), st.lastMs) // a clock that was set back doesn't make the records before older
-		putSegmentHeader(room, &segmentHeader{
+		format.PutSegmentHeader(room, &format.SegmentHeader{
 			Stream: st.id, Journal: wb.s.o.Journal, Base: st.active.base, CreatedMs: st.active.createdMs,
 		})
-		n = segmentHeaderLen
-		st.off = segmentHeaderLen
-		st.index.write(room[:n])
+		n = format.SegmentHeaderLen
+		st.off = format.SegmentHeaderLen
+		st.index.Write(room[:n])
 	}
 	for st.due > 0 && n < len(room) && !wb.rollDue(st) {
 		n += wb.fillRun(st, room[n:])
 	}
-	if pad := padLen(st.off); pad > 0 && pad <= len(room)-n && wb.padDue(st, direct) {
+	if pad := format.PadLen(st.off); pad > 0 && pad <= len(room)-n && wb.padDue(st, direct) {
 		clear(room[n : n+pad])
-		st.index.write(room[n : n+pad])
+		st.index.Write(room[n : n+pad])
 		n += pad
 		st.off += int64(pad)
 	}
@@ -396,7 +397,7 @@ func (wb *writeback) padDue(st *stream, direct bool) bool {
 func (wb *writeback) fillRun(st *stream, room []byte) int {
 	r := &st.runs[st.head]
 	if r.pos == 0 && st.id.Kind == Messages {
-		lastMs, dueMs := st.index.markRun(r.data, st.off)
+		lastMs, dueMs := st.index.MarkRun(r.data, st.off)
 		st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
 		st.active.writing.extend(st.active, span{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
 		if st.ages.writtenFrom == 0 {
@@ -405,7 +406,7 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 	}
 	n := copy(room, r.data[r.pos:])
 	if st.id.Kind == Messages {
-		st.index.write(room[:n])
+		st.index.Write(room[:n])
 	}
 	st.off += int64(n)
 	wb.pending -= int64(n)

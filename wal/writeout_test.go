@@ -5,12 +5,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/waltest"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
 
 // directNode has a store that writes past the page cache, as one with the defaults does.
 func directNode(t *testing.T, segmentBytes int64) *node {
-	o := smallStore(testPool(t))
+	o := smallStore(waltest.Pool(t))
 	o.Journal.FileBytes, o.Store.SegmentMaxBytes = 16<<20, segmentBytes
 	o.Store.DirectBytes, o.Store.WriteOutBytes = DefaultDirectBytes, DefaultWriteOutBytes
 	return openNode(t, simdisk.New(simdisk.Options{}), o)
@@ -22,8 +24,8 @@ func TestStore_ASegmentMayEndAnywhereBeforeTheEndOfAPiece(t *testing.T) {
 		n := directNode(t, writeBufferBytes)
 		n.publish(1000, p0)
 		first := int(n.s.PendingBytes())
-		n.publish(writeBufferBytes-short-segmentHeaderLen-first-(first-1000), p0)
-		if end := segmentHeaderLen + int(n.s.PendingBytes()); end != writeBufferBytes-short {
+		n.publish(writeBufferBytes-short-format.SegmentHeaderLen-first-(first-1000), p0)
+		if end := format.SegmentHeaderLen + int(n.s.PendingBytes()); end != writeBufferBytes-short {
 			t.Fatalf("the first segment ends at %d", end)
 		}
 		for range 6 {

@@ -1,0 +1,15 @@
+package wal
+
+import "github.com/mortarmq/mortarmq/wal/internal/diskio"
+
+// The public API that is implemented in internal/diskio. Fields and methods are documented there.
+
+// NoSpace tells whether an operation failed for lack of space, which leaves everything as it was.
+func NoSpace(err error) bool { return diskio.NoSpace(err) }
+
+// Disk is all that this package needs of a disk. Operations complete on the goroutine that calls Wait (or its owner's
+// Poll); *ring.Ring is one, the simulated disk another.
+type Disk = diskio.Disk
+
+// Waiter is a Disk whose owner may block for completions; recovery and clean shutdown need it.
+type Waiter = diskio.Waiter

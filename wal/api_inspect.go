@@ -1,0 +1,89 @@
+package wal
+
+import (
+	"io"
+
+	"github.com/mortarmq/mortarmq/wal/internal/inspect"
+)
+
+// The public API that is implemented in internal/inspect. Fields and methods are documented there.
+
+// Finding is one thing that Inspect found in a file: *LogFound, *RecordFound, *PaddingFound, *IndexFound,
+// *CheckpointFound, *TableFound, *MarkFound, *ReplicaFound, *CatchupFound, *SnapshotFound, *JournalFound, *RoundFound,
+// *UnusedFound or *Damage.
+// Findings come in the order of the file.
+type Finding = inspect.Finding
+
+// LogFound is the header of a log file: a partition's segment (MMQS), the delivery ledger (MMLQ) or the metadata
+// mutation log (MMML), as Stream.Kind tells.
+type LogFound = inspect.LogFound
+
+// RecordFound is a whole record whose checksum is right.
+type RecordFound = inspect.RecordFound
+
+// PaddingFound is a run of zeros where records could stand: the end of a sweep, or space not used yet.
+type PaddingFound = inspect.PaddingFound
+
+// IndexFound is a whole segment index (MMIX).
+type IndexFound = inspect.IndexFound
+
+// IndexEntry locates one record of a segment.
+type IndexEntry = inspect.IndexEntry
+
+// CheckpointFound is a partition's checkpoint (MMQC).
+type CheckpointFound = inspect.CheckpointFound
+
+// TableFound is one slot of a journal's checkpoint table (MMCK).
+type TableFound = inspect.TableFound
+
+// TableBegin says with which record a partition begins that began anew.
+type TableBegin = inspect.TableBegin
+
+// TableRow is how far one log file is durable.
+type TableRow = inspect.TableRow
+
+// MarkFound is one slot of a journal's mark (MMJM): the journal was durable up to that round.
+type MarkFound = inspect.MarkFound
+
+// ReplicaFound is one slot of the state of a node of a cluster (MMRS).
+type ReplicaFound = inspect.ReplicaFound
+
+// CatchupFound is one slot of the progress of a catch-up (MMCUP).
+type CatchupFound = inspect.CatchupFound
+
+// SnapshotFound is a snapshot: the metadata (MMMS), the delivery cursors (MMCU) or the producers' windows (MMDD).
+type SnapshotFound = inspect.SnapshotFound
+
+// Damage is something wrong in the file.
+type Damage = inspect.Damage
+
+// MaxInspectSnapshot is the largest snapshot whose data Inspect hands over, in bytes. Larger ones are only checked.
+const MaxInspectSnapshot = inspect.MaxInspectSnapshot
+
+// ErrUnknownFormat is the cause of the Damage where neither a file's name nor its content is one of this package's.
+var ErrUnknownFormat = inspect.ErrUnknownFormat
+
+// Inspect reads one file of a data directory, tells visit what is in it and what is wrong with it, and goes on behind
+// damage where that is possible. The file is only read, never held in memory whole, and may be in use by a broker: then
+// its end may look torn. Errors are those of visit, which end the inspection, and of reading; damage is a Finding.
+func Inspect(path string, visit func(Finding) error) error { return inspect.Inspect(path, visit) }
+
+// InspectReader is Inspect for size bytes of r. path is used in errors, and where it looks like the path of a file in a
+// data directory the file's own statements are compared with it.
+func InspectReader(path string, r io.ReaderAt, size int64, visit func(Finding) error) error {
+	return inspect.InspectReader(path, r, size, visit)
+}
+
+// InspectBytes is InspectReader for a file that is in memory as a whole.
+func InspectBytes(path string, b []byte, visit func(Finding) error) error {
+	return inspect.InspectBytes(path, b, visit)
+}
+
+// JournalFound is the header of a journal file (MMJL).
+type JournalFound = inspect.JournalFound
+
+// RoundFound is a whole round of a journal file. Its records follow as RecordFound.
+type RoundFound = inspect.RoundFound
+
+// UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have overwritten.
+type UnusedFound = inspect.UnusedFound

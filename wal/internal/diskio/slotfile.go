@@ -1,0 +1,239 @@
+package diskio
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+var ErrStateSlots = errors.New("neither of its slots can be read")
+
+// SlotFile is an open slot file. It belongs to the goroutine of its disk.
+type SlotFile struct {
+	format     format.StateFormat
+	path       string
+	Disk       Disk
+	fd         int
+	slab       *ring.Slab
+	generation uint64
+	Err        error
+
+	// Current is the state that was saved last, or is being saved; next, if set, the one to save after it.
+	Current, next [format.StateUsed]byte
+	queued        bool
+	Busy          bool
+	slot          int // the one being written
+	op            ring.Op
+	// waiting are told when current is durable, later when next is.
+	waiting, later []func(error)
+}
+
+// OpenSlotFile opens the file at path, or makes it with the state in initial, and leaves what it holds in current. Both
+// slots are whole when it returns.
+func OpenSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateFormat, initial []byte) (*SlotFile, error) {
+	return newSlotFile(w, pool, path, layout, func(f *SlotFile, io *Blocking) error {
+		err := f.load(io)
+		if NotExist(err) {
+			return f.make(io, initial)
+		}
+		return err
+	})
+}
+
+// ReplaceSlotFile makes the file, also where there is one: that stays until the new one takes its place.
+func ReplaceSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateFormat, initial []byte) (*SlotFile, error) {
+	return newSlotFile(w, pool, path, layout, func(f *SlotFile, io *Blocking) error { return f.make(io, initial) })
+}
+
+func newSlotFile(w Waiter, pool *ring.Pool, path string, layout format.StateFormat, begin func(*SlotFile, *Blocking) error) (*SlotFile, error) {
+	f := &SlotFile{format: layout, path: path, Disk: w, fd: -1}
+	f.op.Done = f.written
+	if f.slab = pool.Get(format.StateSlots * format.StateSlotLen); f.slab == nil {
+		return nil, format.ErrNoMemory
+	}
+	io := NewBlocking(w)
+	if err := begin(f, io); err != nil {
+		if f.fd >= 0 {
+			_, _ = io.Run(ring.Op{Kind: ring.Close, FD: f.fd})
+		}
+		f.slab.Release()
+		return nil, err
+	}
+	return f, nil
+}
+
+// load reads the file. A slot that isn't whole, or behind the other one, is written again before anything is built on the
+// other: a save that writes over that one must not leave none.
+func (f *SlotFile) load(io *Blocking) error {
+	op, err := io.Run(ring.Op{Kind: ring.Open, Path: f.path, Flags: ring.Direct})
+	if err != nil {
+		return err
+	}
+	f.fd = op.FD
+	b := f.slab.Bytes()[:format.StateSlots*format.StateSlotLen]
+	clear(b)
+	// Each on its own: both have every state, so that a disk that returns older content for a read takes none back.
+	for i := range format.StateSlots {
+		op := ring.Op{Kind: ring.Read, FD: f.fd, Off: int64(i) * format.StateSlotLen, Buf: b[i*format.StateSlotLen:][:format.StateSlotLen]}
+		if _, err = io.Run(op); err != nil {
+			return err
+		}
+	}
+	var generations [format.StateSlots]uint64
+	best := -1
+	for i := range format.StateSlots {
+		slot := b[i*format.StateSlotLen:][:format.StateSlotLen]
+		ok, err := f.format.Check(f.path, slot)
+		if err != nil {
+			return err
+		}
+		if !ok {
+			continue
+		}
+		generations[i] = binary.BigEndian.Uint64(slot[format.StateGenOffset:])
+		if best < 0 || generations[i] > generations[best] {
+			best = i
+		}
+	}
+	if best < 0 {
+		return &format.CorruptionError{Path: f.path, Cause: ErrStateSlots}
+	}
+	copy(f.Current[:], b[best*format.StateSlotLen:])
+	f.generation = generations[best]
+	// What was read, and the name that it was found under, may be in a cache only.
+	for _, op := range []ring.Op{{Kind: ring.Sync, FD: f.fd}, {Kind: ring.SyncDir, Path: filepath.Dir(f.path)}} {
+		if _, err := io.Run(op); err != nil {
+			return &format.FailedError{Op: "flush", Path: f.path, Err: err}
+		}
+	}
+	for i, g := range generations {
+		if g == f.generation {
+			continue
+		}
+		op := ring.Op{Kind: ring.WriteSync, FD: f.fd, Off: int64(i) * format.StateSlotLen, Buf: b[best*format.StateSlotLen:][:format.StateSlotLen]}
+		if _, err := io.Run(op); err != nil {
+			return &format.FailedError{Op: "write", Path: f.path, Err: err}
+		}
+	}
+	return nil
+}
+
+// make makes the file: complete and flushed before it gets its name.
+func (f *SlotFile) make(io *Blocking, initial []byte) error {
+	copy(f.Current[:], initial)
+	f.generation = 1
+	f.format.Seal(f.Current[:], f.generation)
+	b := f.slab.Bytes()[:format.StateSlots*format.StateSlotLen]
+	clear(b)
+	for i := range format.StateSlots {
+		copy(b[i*format.StateSlotLen:], f.Current[:])
+	}
+	tmp := f.path + format.TmpSuffix
+	op, err := io.Run(ring.Op{Kind: ring.Open, Path: tmp, Flags: ring.Create | ring.Direct | ring.InPlace})
+	if err != nil {
+		return err
+	}
+	f.fd = op.FD
+	for _, op := range []ring.Op{
+		{Kind: ring.Truncate, FD: f.fd},
+		{Kind: ring.Write, FD: f.fd, Buf: b},
+		{Kind: ring.Sync, FD: f.fd},
+		{Kind: ring.Rename, Path: tmp, Path2: f.path},
+		{Kind: ring.SyncDir, Path: filepath.Dir(f.path)},
+	} {
+		if _, err := io.Run(op); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Save writes a state; done hears when it, or a later one, is durable in both slots, or of the sticky error. A state that
+// waits behind the one being written is replaced by the next. done may be nil.
+func (f *SlotFile) Save(state *[format.StateUsed]byte, done func(error)) {
+	if done == nil {
+		done = func(error) {}
+	}
+	switch {
+	case f.Err != nil:
+		done(f.Err)
+	case f.Busy:
+		f.next, f.queued = *state, true
+		f.later = append(f.later, done)
+	default:
+		f.waiting = append(f.waiting, done)
+		f.begin(state)
+	}
+}
+
+func (f *SlotFile) begin(state *[format.StateUsed]byte) {
+	f.Current, f.Busy, f.slot = *state, true, 0
+	f.generation++
+	f.format.Seal(f.Current[:], f.generation)
+	b := f.slab.Bytes()[:format.StateSlotLen]
+	clear(b)
+	copy(b, f.Current[:])
+	f.write()
+}
+
+func (f *SlotFile) write() {
+	f.op.Kind, f.op.FD, f.op.Off, f.op.Buf = ring.WriteSync, f.fd, int64(f.slot)*format.StateSlotLen, f.slab.Bytes()[:format.StateSlotLen]
+	f.Disk.Submit(&f.op)
+}
+
+// written ends the write of a slot.
+func (f *SlotFile) written(op *ring.Op) {
+	if op.Err != nil {
+		f.Err = &format.FailedError{Op: "write", Path: f.path, Err: op.Err}
+		f.waiting = append(f.waiting, f.later...)
+		f.later, f.queued = nil, false
+	} else if f.slot++; f.slot < format.StateSlots {
+		f.write()
+		return
+	}
+	f.Busy = false
+	told := f.waiting
+	f.waiting, f.later = f.later, nil
+	if f.queued {
+		f.queued = false
+		next := f.next
+		f.begin(&next)
+	}
+	for _, done := range told {
+		done(f.Err)
+	}
+}
+
+// Close waits for what is being written and closes the file.
+func (f *SlotFile) Close(w Waiter) error {
+	io := NewBlocking(w)
+	if err := io.WaitFor(func() bool { return !f.Busy }); err != nil {
+		return err
+	}
+	err := f.Err
+	if _, cerr := io.Run(ring.Op{Kind: ring.Close, FD: f.fd}); err == nil {
+		err = cerr
+	}
+	f.slab.Release()
+	if f.Err == nil {
+		f.Err = &format.FailedError{Op: "use", Path: f.path, Err: errStateClosed}
+	}
+	return err
+}
+
+var errStateClosed = errors.New("the file is closed")
+
+// Wait drives the disk until the state is durable.
+func (f *SlotFile) Wait(w Waiter, state *[format.StateUsed]byte) error {
+	var result error
+	done := false
+	f.Save(state, func(err error) { result, done = err, true })
+	if err := NewBlocking(w).WaitFor(func() bool { return done }); err != nil {
+		return fmt.Errorf("wait for %s: %w", f.path, err)
+	}
+	return result
+}

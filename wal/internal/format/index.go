@@ -1,0 +1,310 @@
+package format
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"sort"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// An index file (MMIX) stands beside each segment that is full, and beside the newest one after a clean shutdown. It is
+// redundant: where it is missing or damaged the segment is read once and the index made again.
+//
+//	 0      4   5    6     8         10   12         16       24      32       36   40       64
+//	+------+---+----+-----+---------+----+----------+--------+-------+--------+----+--------+--------+------+
+//	|MMIX  |ver|zero|topic|partition|zero|entries n |base_seq|covered|blocks m|crc |zero    |n entries|m sums|
+//	|      |u8 |u8  |u16  |u16      |u16 |u32       |u64     |u64    |u32     |u32 |24 bytes|        |u64   |
+//	+------+---+----+-----+---------+----+----------+--------+-------+--------+----+--------+--------+------+
+//
+//	entry: sequence u64, timestamp_unix_ms u64, file_offset u32, record_len u32, 8 zero bytes
+//
+// covered is the length in bytes of the segment that the index describes, crc is CRC-32C over the whole file without
+// itself. There is one entry for the first record that starts in each 64 KiB of the segment, and one sum for each 64 KiB,
+// the last one possibly shorter: XXH64 over the bytes, with a seed made of topic, partition, base sequence and offset, so
+// that well-formed bytes of another place or segment don't pass. A sum of 0 means that it is not known.
+const (
+	IndexVersion   = 1
+	IndexHeaderLen = 64
+	IndexEntryLen  = 32
+	IndexCRCOffset = 36
+
+	// IndexBlock is the distance in bytes of index entries and the unit of the segment's sums.
+	IndexBlock = 64 << 10
+)
+
+var MagicIndex = [4]byte{'M', 'M', 'I', 'X'}
+
+// IndexEntry locates one record.
+type IndexEntry struct {
+	Sequence    Sequence
+	TimestampMs uint64
+	Offset      uint32
+	RecordLen   uint32
+}
+
+// SegIndex is the index of a segment in memory.
+type SegIndex struct {
+	Entries []IndexEntry
+	// Sums holds one sum per complete IndexBlock, and one for the rest at the end of a segment that is full. 0: unknown.
+	Sums []uint64
+	// Covered is the length of the segment that entries and sums describe.
+	Covered int64
+	// From is where entries begin to be known: SegmentHeaderLen, or more where the segment was continued after a
+	// restart and its older part hasn't been looked at.
+	From int64
+}
+
+// Find returns the entry to start from to reach seq: the last one at or before it. ok is false where there is none.
+func (x *SegIndex) Find(seq Sequence) (IndexEntry, bool) {
+	i := sort.Search(len(x.Entries), func(i int) bool { return x.Entries[i].Sequence > seq })
+	if i == 0 {
+		return IndexEntry{}, false
+	}
+	return x.Entries[i-1], true
+}
+
+// First returns the sequence of the first record that begins at off or behind, 0 if that isn't known.
+func (x *SegIndex) First(off int64) Sequence {
+	i := sort.Search(len(x.Entries), func(i int) bool { return int64(x.Entries[i].Offset) >= off })
+	if i == len(x.Entries) || off < x.From {
+		return 0
+	}
+	return x.Entries[i].Sequence
+}
+
+// FindTime returns the entry to start from to reach the first record at or after ms: the last one before it, or the
+// first of all.
+func (x *SegIndex) FindTime(ms uint64) (IndexEntry, bool) {
+	if len(x.Entries) == 0 {
+		return IndexEntry{}, false
+	}
+	i := sort.Search(len(x.Entries), func(i int) bool { return x.Entries[i].TimestampMs >= ms })
+	return x.Entries[max(i-1, 0)], true
+}
+
+// Sum returns the sum of the block that starts at off and ends at end, or 0 where it is not known.
+func (x *SegIndex) Sum(off, end int64) uint64 {
+	i := int(off / IndexBlock)
+	if i >= len(x.Sums) || (end-off < IndexBlock && end != x.Covered) {
+		return 0
+	}
+	return x.Sums[i]
+}
+
+// BlockSeed returns the seed of the sum of the block at off.
+func BlockSeed(id StreamID, base Sequence, off int64) uint64 {
+	var b [20]byte
+	binary.BigEndian.PutUint16(b[0:], id.Topic)
+	binary.BigEndian.PutUint16(b[2:], id.Partition)
+	binary.BigEndian.PutUint64(b[4:], uint64(base))
+	binary.BigEndian.PutUint64(b[12:], uint64(off))
+	return xxhash.Sum64(b[:])
+}
+
+// IndexBuilder makes a segment's index from its bytes in order.
+type IndexBuilder struct {
+	SegIndex
+	id   StreamID
+	base Sequence
+	// Off is how far the segment's bytes have been hashed.
+	Off    int64
+	digest xxhash.Digest
+	// marked is the first block without an entry yet.
+	marked int64
+	// blind says that the hash of the block at off is not known, since its start was not seen.
+	blind bool
+}
+
+// Start prepares the builder for the segment's bytes from off on. Entries and sums of what lies before are not known.
+func (b *IndexBuilder) Start(id StreamID, base Sequence, off int64) {
+	b.id, b.base, b.Off = id, base, off
+	b.Entries, b.Sums = b.Entries[:0], b.Sums[:0]
+	b.Covered = off
+	b.From = max(off, SegmentHeaderLen)
+	b.marked = off / IndexBlock
+	for range off / IndexBlock {
+		b.Sums = append(b.Sums, 0)
+	}
+	b.blind = off%IndexBlock != 0
+	b.digest.ResetWithSeed(BlockSeed(id, base, off))
+}
+
+// Write hashes the segment's next bytes.
+func (b *IndexBuilder) Write(p []byte) {
+	for len(p) > 0 {
+		n := min(int(IndexBlock-b.Off%IndexBlock), len(p))
+		if !b.blind {
+			_, _ = b.digest.Write(p[:n])
+		}
+		b.Off += int64(n)
+		p = p[n:]
+		if b.Off%IndexBlock == 0 {
+			b.endBlock()
+		}
+	}
+	b.Covered = b.Off
+}
+
+func (b *IndexBuilder) endBlock() {
+	b.Sums = append(b.Sums, b.BlockSum())
+	b.blind = false
+	b.digest.ResetWithSeed(BlockSeed(b.id, b.base, b.Off))
+}
+
+// BlockSum returns the checksum of the current block so far, or 0 if it is unknown.
+func (b *IndexBuilder) BlockSum() uint64 {
+	if b.blind {
+		return 0
+	}
+	return max(b.digest.Sum64(), 1)
+}
+
+// Finish ends the segment: the block at its end gets its sum.
+func (b *IndexBuilder) Finish() {
+	if b.Off%IndexBlock != 0 {
+		b.Sums = append(b.Sums, b.BlockSum())
+	}
+}
+
+// Complete tells whether the index describes the segment from its first record to covered.
+func (b *IndexBuilder) Complete() bool {
+	return b.From == SegmentHeaderLen && !slices.Contains(b.Sums, 0)
+}
+
+// Mark gives the record at off an entry if it is the first of its block.
+func (b *IndexBuilder) Mark(r *Record, off int64, size int) {
+	if block := off / IndexBlock; block >= b.marked {
+		b.marked = block + 1
+		b.Entries = append(b.Entries, IndexEntry{
+			Sequence: r.Sequence, TimestampMs: r.TimestampMs, Offset: uint32(off), RecordLen: uint32(size - RecordLenBias),
+		})
+	}
+}
+
+// MarkRun marks the records of data, which is to stand at off, and returns the last one's timestamp and the latest due time.
+func (b *IndexBuilder) MarkRun(data []byte, off int64) (lastMs, dueMs uint64) {
+	var r Record
+	for it := Records(data); it.Next(&r); {
+		b.Mark(&r, off+int64(it.Offset()), len(it.Bytes()))
+		dueMs = max(dueMs, DueTime(&r))
+	}
+	return r.TimestampMs, dueMs
+}
+
+// IndexSize returns the length in bytes of the index file.
+func IndexSize(x *SegIndex) int { return IndexHeaderLen + IndexEntryLen*len(x.Entries) + 8*len(x.Sums) }
+
+// PutIndex encodes an index into dst, which has IndexSize bytes.
+func PutIndex(dst []byte, id StreamID, base Sequence, x *SegIndex) {
+	dst = dst[:IndexSize(x)]
+	clear(dst[:IndexHeaderLen])
+	copy(dst, MagicIndex[:])
+	dst[4] = IndexVersion
+	binary.BigEndian.PutUint16(dst[6:], id.Topic)
+	binary.BigEndian.PutUint16(dst[8:], id.Partition)
+	binary.BigEndian.PutUint32(dst[12:], uint32(len(x.Entries)))
+	binary.BigEndian.PutUint64(dst[16:], uint64(base))
+	binary.BigEndian.PutUint64(dst[24:], uint64(x.Covered))
+	binary.BigEndian.PutUint32(dst[32:], uint32(len(x.Sums)))
+	b := dst[IndexHeaderLen:]
+	for i := range x.Entries {
+		e := &x.Entries[i]
+		binary.BigEndian.PutUint64(b[0:], uint64(e.Sequence))
+		binary.BigEndian.PutUint64(b[8:], e.TimestampMs)
+		binary.BigEndian.PutUint32(b[16:], e.Offset)
+		binary.BigEndian.PutUint32(b[20:], e.RecordLen)
+		binary.BigEndian.PutUint64(b[24:], 0)
+		b = b[IndexEntryLen:]
+	}
+	for _, sum := range x.Sums {
+		binary.BigEndian.PutUint64(b, sum)
+		b = b[8:]
+	}
+	binary.BigEndian.PutUint32(dst[IndexCRCOffset:], CRCWithout(dst, IndexCRCOffset))
+}
+
+var (
+	errIndexLen    = errors.New("the index's length disagrees with its counts")
+	errIndexOther  = errors.New("the index belongs to another segment")
+	errIndexOrder  = errors.New("index entries are not in order or out of bounds")
+	errIndexBlocks = errors.New("the index's sums don't cover the segment")
+)
+
+// DecodeIndex decodes the index file of the segment (id, base). Errors are a *VersionError or a *CorruptionError without
+// path.
+func DecodeIndex(b []byte, id StreamID, base Sequence) (*SegIndex, error) {
+	if len(b) < IndexHeaderLen {
+		return nil, &CorruptionError{Offset: int64(len(b)), Cause: ErrHeaderShort}
+	}
+	sum := func(b []byte) error { return checkCRC(b, IndexCRCOffset) }
+	if err := (fileFormat{MagicIndex, IndexVersion}).check(b, sum); err != nil {
+		return nil, err
+	}
+	if err := sum(b); err != nil {
+		return nil, err
+	}
+	n, m := int64(binary.BigEndian.Uint32(b[12:])), int64(binary.BigEndian.Uint32(b[32:]))
+	covered := binary.BigEndian.Uint64(b[24:])
+	switch {
+	case int64(len(b)) != IndexHeaderLen+n*IndexEntryLen+m*8:
+		return nil, &CorruptionError{Cause: errIndexLen}
+	case binary.BigEndian.Uint16(b[6:]) != id.Topic || binary.BigEndian.Uint16(b[8:]) != id.Partition ||
+		Sequence(binary.BigEndian.Uint64(b[16:])) != base:
+		return nil, &CorruptionError{Cause: errIndexOther}
+	case covered > 1<<32 || m != (int64(covered)+IndexBlock-1)/IndexBlock:
+		return nil, &CorruptionError{Cause: errIndexBlocks}
+	case b[5] != 0 || binary.BigEndian.Uint16(b[10:]) != 0 || !AllZero(b[40:IndexHeaderLen]):
+		return nil, &CorruptionError{Cause: errHeaderZero}
+	}
+	x := &SegIndex{Covered: int64(covered), From: SegmentHeaderLen,
+		Entries: make([]IndexEntry, n), Sums: make([]uint64, m)}
+	if err := x.decodeEntries(b[IndexHeaderLen:], base); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// decodeEntries fills the entries and sums, whose slices have their lengths.
+func (x *SegIndex) decodeEntries(b []byte, base Sequence) error {
+	next, from := base, int64(SegmentHeaderLen)
+	for i := range x.Entries {
+		e := IndexEntry{
+			Sequence: Sequence(binary.BigEndian.Uint64(b[0:])), TimestampMs: binary.BigEndian.Uint64(b[8:]),
+			Offset: binary.BigEndian.Uint32(b[16:]), RecordLen: binary.BigEndian.Uint32(b[20:]),
+		}
+		end := int64(e.Offset) + int64(e.RecordLen) + RecordLenBias
+		if e.Sequence < next || int64(e.Offset) < from || e.RecordLen < minRecordLen || end > x.Covered ||
+			binary.BigEndian.Uint64(b[24:]) != 0 {
+			return &CorruptionError{Cause: errIndexOrder}
+		}
+		x.Entries[i] = e
+		next, from = e.Sequence+1, end
+		b = b[IndexEntryLen:]
+	}
+	for i := range x.Sums {
+		x.Sums[i] = binary.BigEndian.Uint64(b)
+		b = b[8:]
+	}
+	return nil
+}
+
+// Memory returns the index's size in memory, in bytes.
+func (x *SegIndex) Memory() int { return cap(x.Entries)*24 + cap(x.Sums)*8 }
+
+// Prepend adds what is known of the segment before the place where this start went on. The sum of the block in which
+// that is stays unknown.
+func (b *IndexBuilder) Prepend(x *SegIndex) {
+	entries := make([]IndexEntry, 0, len(x.Entries)+len(b.Entries)+64)
+	b.Entries = append(append(entries, x.Entries...), b.Entries...)
+	copy(b.Sums[:min(int(b.From/IndexBlock), len(b.Sums))], x.Sums)
+	b.From = SegmentHeaderLen
+}
+
+// BlockSum returns the sum of a block of a segment.
+func BlockSum(d *xxhash.Digest, id StreamID, base Sequence, off int64, b []byte) uint64 {
+	d.ResetWithSeed(BlockSeed(id, base, off))
+	_, _ = d.Write(b)
+	return max(d.Sum64(), 1)
+}

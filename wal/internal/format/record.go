@@ -1,0 +1,270 @@
+package format
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"math/bits"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A record is a 56-byte header followed by key and value, all integers big-endian:
+//
+//	 0        4        8     10      12        16         24           32
+//	+--------+--------+-----+-------+---------+----------+------------+
+//	|len u32 |crc u32 |flags|key_len|value_len|sequence  |producer_id |
+//	|        |        |u16  |u16    |u32      |u64       |u64         |
+//	+--------+--------+-----+-------+---------+----------+------------+
+//	 32             40                48           52         53    56
+//	+--------------+-----------------+------------+----------+-----+-----------+
+//	|producer_seq  |timestamp_unix_ms|leader_epoch|repl_flags|delay|key | value|
+//	|u64           |u64              |u32         |u8        |u24  |    |      |
+//	+--------------+-----------------+------------+----------+-----+-----------+
+//
+// len counts every byte after itself, the checksum included: 52 + key_len + value_len, so the whole record
+// takes len+4 bytes. delay, which is 0 without FlagDelayed, is for how many milliseconds groups don't get the message, as a number of
+// 20 bits shifted left by the 4 bits above it. crc is CRC-32C (Castagnoli) over every byte from offset 8 to the record's end.
+const (
+	// RecordHeaderLen is the length in bytes of a record's header.
+	RecordHeaderLen = 56
+	// MaxKeyLen is the largest key in bytes that a record can carry; the protocol allows less.
+	MaxKeyLen = math.MaxUint16
+	// MaxValueLen is the largest value in bytes: a message's, and the envelope that a dead letter has in front of it.
+	// A batch, which has no key, may have protocol.MaxBatchLen.
+	MaxValueLen = protocol.MaxMsgValueLen
+	// MaxRecordLen is the length in bytes of the largest record.
+	MaxRecordLen = RecordHeaderLen + MaxKeyLen + MaxValueLen
+
+	RecordLenBias = 4 // the record's length in bytes minus its record_len field
+	minRecordLen  = RecordHeaderLen - RecordLenBias
+	crcFrom       = 8
+)
+
+// Flags of a record.
+const (
+	// FlagKey says that the record has a key. It is derived from the key: PutRecord sets it.
+	FlagKey uint16 = 1 << 0
+	// FlagTombstone marks a deletion of the key.
+	FlagTombstone uint16 = 1 << 1
+	// FlagRedriven marks a message that was put back from a dead-letter topic.
+	FlagRedriven uint16 = 1 << 2
+	// FlagDelayed says that the record has a delay. It is derived from that: PutRecord sets it.
+	FlagDelayed uint16 = 1 << 3
+	// FlagBatch says that the value is a batch of messages; see Record.Count.
+	FlagBatch uint16 = 1 << 4
+
+	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch
+
+	// delayBits are those of the number in a delay.
+	delayBits = 20
+
+	// MaxReplFlags is the largest value of replication_flags.
+	MaxReplFlags = 3
+)
+
+var Castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Record is one message, batch of messages, ledger event or metadata mutation as it stands in a log.
+type Record struct {
+	// Flags holds FlagTombstone, FlagRedriven and FlagBatch; FlagKey follows from Key.
+	Flags       uint16
+	Sequence    Sequence
+	ProducerID  uint64
+	ProducerSeq uint64
+	TimestampMs uint64
+	LeaderEpoch Epoch
+	ReplFlags   uint8
+	// DelayMs is for how long after TimestampMs the message is kept from groups. A record has it rounded up, by less than two millionths.
+	DelayMs uint32
+	// Key and Value are borrowed by PutRecord and alias the source after a decode.
+	Key, Value []byte
+}
+
+// What a damaged record can have wrong, as Cause of a *CorruptionError.
+var (
+	ErrRecordLen      = errors.New("record_len is out of range")
+	errRecordLengths  = errors.New("record_len disagrees with key_len and value_len")
+	errRecordFlags    = errors.New("unknown flag bits are set")
+	errRecordKeyFlag  = errors.New("the key flag disagrees with key_len")
+	errRecordReserved = errors.New("reserved bytes are not zero")
+	errRecordDelay    = errors.New("the delay flag disagrees with the delay")
+	errRecordRepl     = errors.New("replication_flags is out of range")
+)
+
+// ChecksumError is the cause of a CorruptionError where a checksum fails.
+type ChecksumError struct{ Want, Got uint64 }
+
+func (e *ChecksumError) Error() string {
+	return fmt.Sprintf("checksum is %#x, the bytes give %#x", e.Want, e.Got)
+}
+
+// RecordSize returns the length in bytes of a record with a key and a value of these lengths.
+func RecordSize(keyLen, valueLen int) int { return RecordHeaderLen + keyLen + valueLen }
+
+// PutRecord encodes r at the start of dst and returns the number of bytes. Key and value are copied. dst must have room
+// for RecordSize(len(r.Key), len(r.Value)) bytes, and key and value must not be longer than MaxKeyLen and MaxValueLen.
+func PutRecord(dst []byte, r *Record) int {
+	n := RecordSize(len(r.Key), len(r.Value))
+	dst = dst[:n]
+	flags := r.Flags &^ (FlagKey | FlagDelayed)
+	if len(r.Key) > 0 {
+		flags |= FlagKey
+	}
+	if r.DelayMs > 0 {
+		flags |= FlagDelayed
+	}
+	binary.BigEndian.PutUint32(dst[0:], uint32(n-RecordLenBias))
+	binary.BigEndian.PutUint16(dst[8:], flags)
+	binary.BigEndian.PutUint16(dst[10:], uint16(len(r.Key)))
+	binary.BigEndian.PutUint32(dst[12:], uint32(len(r.Value)))
+	binary.BigEndian.PutUint64(dst[16:], uint64(r.Sequence))
+	binary.BigEndian.PutUint64(dst[24:], r.ProducerID)
+	binary.BigEndian.PutUint64(dst[32:], r.ProducerSeq)
+	binary.BigEndian.PutUint64(dst[40:], r.TimestampMs)
+	binary.BigEndian.PutUint32(dst[48:], uint32(r.LeaderEpoch))
+	binary.BigEndian.PutUint32(dst[52:], uint32(r.ReplFlags)<<24|packDelay(r.DelayMs))
+	copy(dst[RecordHeaderLen:], r.Key)
+	copy(dst[RecordHeaderLen+len(r.Key):], r.Value)
+	binary.BigEndian.PutUint32(dst[4:], crc32.Checksum(dst[crcFrom:], Castagnoli))
+	return n
+}
+
+// packDelay returns the 24 bits that stand for a delay, or for the next longer one that has some.
+func packDelay(ms uint32) uint32 {
+	shift := max(bits.Len32(ms)-delayBits, 0)
+	number := (uint64(ms) + 1<<shift - 1) >> shift
+	if number == 1<<delayBits { // rounded up to one more bit
+		number, shift = number>>1, shift+1
+	}
+	return uint32(shift)<<delayBits | uint32(number)
+}
+
+// unpackDelay is the opposite of packDelay.
+func unpackDelay(b uint32) uint32 {
+	return uint32(min(uint64(b&(1<<delayBits-1))<<(b>>delayBits), math.MaxUint32))
+}
+
+// DecodeRecord reads the record at the start of b, checks everything the format promises and returns the record's
+// length in bytes. r.Key and r.Value alias b. The error is ErrShort where b ends before the record does and a
+// *CorruptionError (with Offset 0 and no Path) where the record is there but wrong; r is then undefined.
+//
+// A record_len of 0 is corruption here: where a format gives it a meaning (the end of a block in a segment) its reader
+// looks for it first.
+func DecodeRecord(b []byte, r *Record) (n int, err error) {
+	if len(b) < 4 {
+		return 0, ErrShort
+	}
+	recordLen := binary.BigEndian.Uint32(b)
+	if recordLen < minRecordLen || recordLen > MaxRecordLen-RecordLenBias {
+		return 0, &CorruptionError{Cause: ErrRecordLen}
+	}
+	n = int(recordLen) + RecordLenBias
+	if len(b) < n {
+		return 0, ErrShort
+	}
+	b = b[:n]
+	if want, got := binary.BigEndian.Uint32(b[4:]), crc32.Checksum(b[crcFrom:], Castagnoli); want != got && !mutant.Is("record-checksum-ignored") {
+		return 0, &CorruptionError{Cause: &ChecksumError{Want: uint64(want), Got: uint64(got)}}
+	}
+	if err := checkRecord(b); err != nil {
+		return 0, &CorruptionError{Sequence: Sequence(binary.BigEndian.Uint64(b[16:])), Cause: err}
+	}
+	return PeekRecord(b, r), nil
+}
+
+// MendRecord flips a bit of the record at the start of b back if that alone explains what is wrong with it. Of two messages of up to 2^31
+// bits with the same CRC-32C at least four bits differ (Koopman, "32-Bit Cyclic Redundancy Codes for Internet Applications", DSN 2002), so
+// that the checksum tells which bit it is. Of bytes that have nothing to do with the record it may be wrong, once in 2^32 for each bit.
+func MendRecord(b []byte) bool {
+	if len(b) < RecordHeaderLen {
+		return false
+	}
+	recordLen, sum := binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])
+	// record_len isn't under the checksum, but follows from the other lengths.
+	n := RecordHeaderLen + int(binary.BigEndian.Uint16(b[10:])) + int(binary.BigEndian.Uint32(b[12:]))
+	if n <= len(b) && crc32.Checksum(b[crcFrom:n], Castagnoli) == sum {
+		right := uint32(n - RecordLenBias)
+		if bits.OnesCount32(recordLen^right) != 1 {
+			return false
+		}
+		binary.BigEndian.PutUint32(b, right)
+		return true
+	}
+	n = int(recordLen) + RecordLenBias
+	if recordLen < minRecordLen || n > len(b) {
+		return false
+	}
+	got := crc32.Checksum(b[crcFrom:n], Castagnoli)
+	if bits.OnesCount32(got^sum) == 1 {
+		binary.BigEndian.PutUint32(b[4:], got)
+		return true
+	}
+	// What the last bit does to the checksum, then the one before it, and so on.
+	differs := uint32(crc32.Castagnoli)
+	for i := range (n - crcFrom) * 8 {
+		if differs == got^sum {
+			b[n-1-i/8] ^= 0x80 >> (i % 8)
+			return true
+		}
+		differs = differs>>1 ^ crc32.Castagnoli&-(differs&1)
+	}
+	return false
+}
+
+// checkRecord checks the header of a record of len(b) bytes.
+func checkRecord(b []byte) error {
+	flags := binary.BigEndian.Uint16(b[8:])
+	keyLen := int(binary.BigEndian.Uint16(b[10:]))
+	valueLen := int64(binary.BigEndian.Uint32(b[12:]))
+	last := binary.BigEndian.Uint32(b[52:])
+	switch {
+	case valueLen > int64(ValueLimit(flags)) || int64(len(b)) != RecordHeaderLen+int64(keyLen)+valueLen:
+		return errRecordLengths
+	case flags&^KnownFlags != 0:
+		return errRecordFlags
+	case (flags&FlagKey != 0) != (keyLen > 0):
+		return errRecordKeyFlag
+	case flags&FlagDelayed == 0 && last&0xFFFFFF != 0:
+		return errRecordReserved
+	case flags&FlagDelayed != 0 && last&(1<<delayBits-1) == 0:
+		return errRecordDelay
+	case last>>24 > MaxReplFlags:
+		return errRecordRepl
+	case flags&FlagBatch != 0 && !ValidBatch(keyLen, b[RecordHeaderLen:]):
+		return ErrRecordBatch
+	}
+	return nil
+}
+
+// PeekRecord is DecodeRecord without any check, for memory that this process encoded or has checked before: the data of
+// a Round for one. It panics where b is no whole record.
+func PeekRecord(b []byte, r *Record) (n int) {
+	keyLen := int(binary.BigEndian.Uint16(b[10:]))
+	n = RecordHeaderLen + keyLen + int(binary.BigEndian.Uint32(b[12:]))
+	b = b[:n:n]
+	r.Flags = binary.BigEndian.Uint16(b[8:])
+	r.Sequence = Sequence(binary.BigEndian.Uint64(b[16:]))
+	r.ProducerID = binary.BigEndian.Uint64(b[24:])
+	r.ProducerSeq = binary.BigEndian.Uint64(b[32:])
+	r.TimestampMs = binary.BigEndian.Uint64(b[40:])
+	r.LeaderEpoch = Epoch(binary.BigEndian.Uint32(b[48:]))
+	r.ReplFlags = b[52]
+	if r.DelayMs = 0; r.Flags&FlagDelayed != 0 {
+		r.DelayMs = unpackDelay(binary.BigEndian.Uint32(b[52:]) & 0xFFFFFF)
+	}
+	r.Key = b[RecordHeaderLen : RecordHeaderLen+keyLen : RecordHeaderLen+keyLen]
+	r.Value = b[RecordHeaderLen+keyLen:]
+	return n
+}
+
+// DueTime returns when a delayed record is due, in Unix milliseconds, or 0 for a record without a delay.
+func DueTime(r *Record) uint64 {
+	if r.DelayMs == 0 {
+		return 0
+	}
+	return r.TimestampMs + uint64(r.DelayMs)
+}

@@ -1,0 +1,297 @@
+package format
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/ring"
+)
+
+// A log file holds committed records of one stream: a partition's segment (MMQS), the delivery ledger (MMLQ) or the
+// metadata mutation log (MMML). The three differ in magic and name only.
+//
+//	 0                                                    4096
+//	+----------------------------------------------------+--------+--------+------+-----+--------+---
+//	| header                                             | record | record |  ... | pad | record | ...
+//	+----------------------------------------------------+--------+--------+------+-----+--------+---
+//	 0      4   5   6     8         10      12         16       24         32    36
+//	+------+---+---+-----+---------+-------+----------+--------+----------+-----+------------------+
+//	|magic |ver|hdr|topic|partition|journal|header_len|base_seq|created_ms|crc  |zero to header_len|
+//	|      |u8 |u8 |u16  |u16      |u16    |u32       |u64     |u64       |u32  |                  |
+//	+------+---+---+-----+---------+-------+----------+--------+----------+-----+------------------+
+//
+// ver and hdr are 1. crc is CRC-32C over the header without itself. Topic and partition are 0 outside MMQS. base_seq is
+// the sequence of the first record. Records stand back to back; where a record_len would stand, 0 says that the next
+// record starts at the next 4 KiB boundary of the file. Every sweep ends a file that way, so that a block that was made
+// durable is never written again. A pad is never shorter than the 4 bytes of a record_len: where less is left of the
+// block, the pad takes the whole next block too, whose zeros say the same once more.
+const (
+	SegmentHeaderLen     = ring.BlockSize
+	SegmentFormatVersion = 1
+	SegmentHeaderVersion = 1
+	SegmentCRCOffset     = 32
+
+	// MaxSegmentBytes bounds StoreOptions.SegmentMaxBytes: offsets are 32 bits wide and a segment may exceed its limit
+	// by one round.
+	MaxSegmentBytes = 4<<30 - 17<<20
+)
+
+var (
+	MagicSegment  = [4]byte{'M', 'M', 'Q', 'S'}
+	MagicLedger   = [4]byte{'M', 'M', 'L', 'Q'}
+	MagicMetadata = [4]byte{'M', 'M', 'M', 'L'}
+)
+
+var (
+	ErrMagic       = errors.New("the file doesn't start with the magic of its format")
+	ErrHeaderShort = errors.New("the file ends inside its header")
+	errHeaderLen   = errors.New("the header's length is wrong")
+	errHeaderZero  = errors.New("reserved bytes of the header are not zero")
+	ErrMisplaced   = errors.New("the header names another stream or base sequence than the file's path")
+)
+
+// SegmentHeader is the decoded first block of a log file.
+type SegmentHeader struct {
+	Stream    StreamID
+	Journal   int
+	Base      Sequence
+	CreatedMs uint64
+}
+
+func segmentMagic(k StreamKind) [4]byte {
+	switch k {
+	case Ledger:
+		return MagicLedger
+	case Metadata:
+		return MagicMetadata
+	case Messages, Replica:
+	}
+	return MagicSegment
+}
+
+// PutSegmentHeader encodes h into the first SegmentHeaderLen bytes of dst.
+func PutSegmentHeader(dst []byte, h *SegmentHeader) {
+	dst = dst[:SegmentHeaderLen]
+	clear(dst)
+	magic := segmentMagic(h.Stream.Kind)
+	copy(dst, magic[:])
+	dst[4] = SegmentFormatVersion
+	dst[5] = SegmentHeaderVersion
+	binary.BigEndian.PutUint16(dst[6:], h.Stream.Topic)
+	binary.BigEndian.PutUint16(dst[8:], h.Stream.Partition)
+	binary.BigEndian.PutUint16(dst[10:], uint16(h.Journal))
+	binary.BigEndian.PutUint32(dst[12:], SegmentHeaderLen)
+	binary.BigEndian.PutUint64(dst[16:], uint64(h.Base))
+	binary.BigEndian.PutUint64(dst[24:], h.CreatedMs)
+	binary.BigEndian.PutUint32(dst[SegmentCRCOffset:], CRCWithout(dst, SegmentCRCOffset))
+}
+
+// DecodeSegmentHeader checks and decodes the header of a log file of the given kind. Errors are a *VersionError or a
+// *CorruptionError, without path.
+func DecodeSegmentHeader(b []byte, kind StreamKind) (h SegmentHeader, err error) {
+	if len(b) < SegmentHeaderLen {
+		return h, &CorruptionError{Offset: int64(len(b)), Cause: ErrHeaderShort}
+	}
+	b = b[:SegmentHeaderLen]
+	sum := func(b []byte) error { return checkCRC(b, SegmentCRCOffset) }
+	if err := (fileFormat{segmentMagic(kind), SegmentFormatVersion}).check(b, sum); err != nil {
+		return h, err
+	}
+	if b[5] > SegmentHeaderVersion {
+		return h, NewerVersion(b, 5, SegmentHeaderVersion, sum)
+	}
+	if err := sum(b); err != nil {
+		return h, err
+	}
+	if binary.BigEndian.Uint32(b[12:]) != SegmentHeaderLen {
+		return h, &CorruptionError{Cause: errHeaderLen}
+	}
+	if b[5] == 0 || !AllZero(b[SegmentCRCOffset+4:]) {
+		return h, &CorruptionError{Cause: errHeaderZero}
+	}
+	h.Stream = StreamID{Kind: kind, Topic: binary.BigEndian.Uint16(b[6:]), Partition: binary.BigEndian.Uint16(b[8:])}
+	h.Journal = int(binary.BigEndian.Uint16(b[10:]))
+	h.Base = Sequence(binary.BigEndian.Uint64(b[16:]))
+	h.CreatedMs = binary.BigEndian.Uint64(b[24:])
+	return h, nil
+}
+
+// fileFormat is how a file begins: with its magic and a version, of which version is the newest that this build reads.
+type fileFormat struct {
+	magic   [4]byte
+	version uint8
+}
+
+// check checks the first 5 bytes of a file. The version comes before any checksum, which sum checks as this build knows it:
+// a newer format may have another one.
+func (f fileFormat) check(b []byte, sum func(b []byte) error) error {
+	if [4]byte(b[:4]) != f.magic {
+		return &CorruptionError{Cause: ErrMagic}
+	}
+	switch {
+	case b[4] > f.version:
+		return NewerVersion(b, 4, f.version, sum)
+	case b[4] == 0:
+		return &CorruptionError{Offset: 4, Cause: errors.New("format version 0 doesn't exist")}
+	}
+	return nil
+}
+
+// NewerVersion returns the error for the version in b[at], of which supported is the newest that this build reads. Where the checksum
+// is right with that one in its place, nobody has written a newer file: the byte is damaged.
+func NewerVersion(b []byte, at int, supported uint8, sum func(b []byte) error) error {
+	version := b[at]
+	if sum(b) == nil {
+		return &VersionError{Version: version, Supported: supported, Intact: true}
+	}
+	b = slices.Clone(b)
+	b[at] = supported
+	if sum(b) == nil {
+		return &CorruptionError{Cause: fmt.Errorf("%w: it is %d, and the checksum that of version %d",
+			errVersionByte, version, supported)}
+	}
+	return &VersionError{Version: version, Supported: supported}
+}
+
+var errVersionByte = errors.New("the format version is damaged")
+
+// CRCWithout returns the CRC-32C of b without the 4 bytes at off, where the checksum itself stands.
+func CRCWithout(b []byte, off int) uint32 {
+	return crc32.Update(crc32.Checksum(b[:off], Castagnoli), Castagnoli, b[off+4:])
+}
+
+func checkCRC(b []byte, off int) error {
+	if want, got := binary.BigEndian.Uint32(b[off:]), CRCWithout(b, off); want != got {
+		return &CorruptionError{Cause: &ChecksumError{Want: uint64(want), Got: uint64(got)}}
+	}
+	return nil
+}
+
+// PadLen returns how many zero bytes end a log file at off on a block boundary: 0 at a boundary, otherwise at least 4.
+func PadLen(off int64) int {
+	n := int(-off & (ring.BlockSize - 1))
+	if n > 0 && n < 4 {
+		n += ring.BlockSize
+	}
+	return n
+}
+
+// NextBlock returns the first block boundary behind off.
+func NextBlock(off int64) int64 { return off&^(ring.BlockSize-1) + ring.BlockSize }
+
+// Names and places. Numbers in names are decimal; sequences have 20 digits so that names sort like them.
+const (
+	TopicsDir      = "topics"
+	LedgerDir      = "ledger"
+	MetadataDir    = "metadata"
+	JournalDir     = "journal"
+	SegmentSuffix  = ".mqs"
+	IndexSuffix    = ".mqi"
+	LedgerActive   = "delivery.mql"
+	LedgerTorn     = "delivery.mql.torn" // left for who wants to look at it
+	ledgerPrefix   = "delivery-"
+	ledgerSuffix   = ".mql"
+	MetadataPrefix = "mmml-"
+	metadataSuffix = ".log"
+	CheckpointFile = "checkpoint.mqc"
+	DeletedPrefix  = ".deleted-"
+)
+
+// TopicDir returns a topic's directory in the data directory dir.
+func TopicDir(dir string, topic uint16) string {
+	return filepath.Join(dir, TopicsDir, strconv.Itoa(int(topic)))
+}
+
+// StreamDir returns the directory of a stream's log files.
+func StreamDir(dir string, journal int, id StreamID) string {
+	switch id.Kind {
+	case Ledger:
+		return filepath.Join(dir, LedgerDir, strconv.Itoa(journal))
+	case Metadata:
+		return filepath.Join(dir, MetadataDir)
+	case Messages, Replica:
+	}
+	return filepath.Join(TopicDir(dir, id.Topic), strconv.Itoa(int(id.Partition)))
+}
+
+// SequenceName formats a sequence for a file name.
+func SequenceName(base Sequence) string { return fmt.Sprintf("%020d", uint64(base)) }
+
+// LogName returns the name of a log file. The newest ledger file has a name of its own; it is renamed when another
+// follows it.
+func LogName(kind StreamKind, base Sequence, active bool) string {
+	switch {
+	case kind == Ledger && active:
+		return LedgerActive
+	case kind == Ledger:
+		return ledgerPrefix + SequenceName(base) + ledgerSuffix
+	case kind == Metadata:
+		return MetadataPrefix + SequenceName(base) + metadataSuffix
+	default:
+		return SequenceName(base) + SegmentSuffix
+	}
+}
+
+// ParseLogName is the reverse of LogName for all but the newest ledger file, which doesn't tell its base.
+func ParseLogName(kind StreamKind, name string) (base Sequence, ok bool) {
+	prefix, suffix := "", SegmentSuffix
+	switch kind {
+	case Ledger:
+		prefix, suffix = ledgerPrefix, ledgerSuffix
+	case Metadata:
+		prefix, suffix = MetadataPrefix, metadataSuffix
+	case Messages, Replica:
+	}
+	digits, ok := strings.CutPrefix(name, prefix)
+	if !ok {
+		return 0, false
+	}
+	if digits, ok = strings.CutSuffix(digits, suffix); !ok || len(digits) != 20 {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(digits, 10, 64)
+	return Sequence(n), err == nil && n > 0
+}
+
+// ParseID parses a directory name that is a topic or partition number, in the one form that is written.
+func ParseID(name string) (uint16, bool) {
+	n, err := strconv.ParseUint(name, 10, 16)
+	return uint16(n), err == nil && strconv.FormatUint(n, 10) == name
+}
+
+// TmpSuffix ends the name of a file until it is complete and renamed.
+const TmpSuffix = ".tmp"
+
+// AllZero tells whether b has zeros only: each byte is then like the one before, which is compared by whole vectors.
+func AllZero(b []byte) bool { return len(b) == 0 || b[0] == 0 && bytes.Equal(b[1:], b[:len(b)-1]) }
+
+// BlockAlign rounds n up to whole blocks.
+func BlockAlign(n int) int { return (n + ring.BlockSize - 1) &^ (ring.BlockSize - 1) }
+
+// DeletedName returns the name of a deleted topic's directory while its files are being removed.
+func DeletedName(topic uint16, journal, n int) string {
+	return fmt.Sprintf("%s%d-%d-%d", DeletedPrefix, topic, journal, n)
+}
+
+// ParseDeletedName is the reverse of DeletedName.
+func ParseDeletedName(name string) (topic uint16, journal, n int, ok bool) {
+	rest, ok := strings.CutPrefix(name, DeletedPrefix)
+	if !ok {
+		return 0, 0, 0, false
+	}
+	parts := strings.Split(rest, "-")
+	if len(parts) != 3 {
+		return 0, 0, 0, false
+	}
+	topic, ok = ParseID(parts[0])
+	j, err1 := strconv.ParseUint(parts[1], 10, 16)
+	k, err2 := strconv.ParseUint(parts[2], 10, 31)
+	return topic, int(j), int(k), ok && err1 == nil && err2 == nil && DeletedName(topic, int(j), int(k)) == name
+}

@@ -1,0 +1,306 @@
+package journal
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// Layout of a round and of its entries; drawn in the documentation of package wal.
+const (
+	roundMarker    = 0x4D52_4E44 // "MRND"
+	RoundHeaderLen = 80
+	entryHeaderLen = 24
+
+	roundTypeData  = 1
+	roundTypeStart = 2
+
+	// Offsets in a round's header.
+	offRoundMarker    = 0
+	offRoundType      = 4
+	offRoundJournal   = 6
+	offRoundLen       = 8
+	offRoundEntries   = 12
+	offRoundNumber    = 16
+	offRoundSum       = 24
+	offRoundPrev      = 32
+	offRoundNonce     = 40
+	offRoundEpoch     = 48
+	offRoundReserved  = 52
+	offRoundFlushed   = 56
+	offRoundCommitted = 64
+	offRoundHeadSum   = 72
+)
+
+// RoundSeal is what a round's header says besides what its entries say.
+type RoundSeal struct {
+	Journal            int
+	Number             format.RoundNumber
+	Epoch              format.Epoch
+	Start              bool
+	Nonce, Prev        uint64
+	Flushed, Committed format.RoundNumber
+	// Key is the key of the file that the round goes to.
+	Key uint64
+}
+
+// open starts gathering into buf.
+func (r *Round) open() { r.size = RoundHeaderLen }
+
+// extends tells whether a record would continue the last entry.
+func (r *Round) extends(s format.StreamID, seq format.Sequence) bool {
+	if len(r.Entries) == 0 {
+		return false
+	}
+	e := &r.Entries[len(r.Entries)-1]
+	return e.Stream == s && e.Last()+1 == seq && e.Count < format.MaxEntryCount
+}
+
+// append encodes one record; the caller has checked that buf has room for it and, where it doesn't extend the last
+// entry, for an entry header.
+func (r *Round) append(s format.StreamID, rec *format.Record) {
+	if !r.extends(s, rec.Sequence) {
+		r.size += entryHeaderLen
+		r.Entries = append(r.Entries, format.Entry{Stream: s, First: rec.Sequence, Off: uint32(r.size)})
+	}
+	n := format.PutRecord(r.buf[r.size:], rec)
+	e := &r.Entries[len(r.Entries)-1]
+	e.Count += uint32(rec.Count())
+	e.Len += uint32(n)
+	r.size += n
+	r.records += rec.Count()
+}
+
+// seal writes the headers and the padding. The round is immutable from here on.
+func (r *Round) seal(s RoundSeal) {
+	for i := range r.Entries {
+		putEntry(r.buf[r.Entries[i].Off-entryHeaderLen:], &r.Entries[i])
+	}
+	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = s.Number, s.Epoch, s.Start, s.Flushed, s.Committed
+	r.prev = s.Prev
+	r.padded = format.BlockAlign(r.size)
+	clear(r.buf[r.size:r.padded])
+
+	h := r.buf[:r.size]
+	binary.BigEndian.PutUint32(h[offRoundMarker:], roundMarker)
+	h[offRoundType], h[offRoundType+1] = roundTypeData, 0
+	if s.Start {
+		h[offRoundType] = roundTypeStart
+	}
+	binary.BigEndian.PutUint16(h[offRoundJournal:], uint16(s.Journal))
+	binary.BigEndian.PutUint32(h[offRoundLen:], uint32(r.size))
+	binary.BigEndian.PutUint32(h[offRoundEntries:], uint32(len(r.Entries)))
+	binary.BigEndian.PutUint64(h[offRoundNumber:], uint64(s.Number))
+	binary.BigEndian.PutUint64(h[offRoundPrev:], s.Prev)
+	binary.BigEndian.PutUint64(h[offRoundNonce:], s.Nonce)
+	binary.BigEndian.PutUint32(h[offRoundEpoch:], uint32(s.Epoch))
+	binary.BigEndian.PutUint32(h[offRoundReserved:], 0)
+	binary.BigEndian.PutUint64(h[offRoundFlushed:], uint64(s.Flushed))
+	binary.BigEndian.PutUint64(h[offRoundCommitted:], uint64(s.Committed))
+	binary.BigEndian.PutUint64(h[offRoundHeadSum:], roundHeadChecksum(h, s.Key))
+	r.sum = roundChecksum(h, s.Key)
+	binary.BigEndian.PutUint64(h[offRoundSum:], r.sum)
+}
+
+// roundChecksum computes the checksum of an encoded round. While it is computed the file's key stands in the place of
+// the checksum: only who knows the key can make a round that passes, which no producer of a value does. The checksum's
+// field holds the key afterwards.
+func roundChecksum(b []byte, key uint64) uint64 {
+	binary.BigEndian.PutUint64(b[offRoundSum:], key)
+	return xxhash.Sum64(b)
+}
+
+// roundHeadChecksum computes the checksum of a round's header alone, with the file's key in the place of the round's
+// checksum. It lets a scan refuse what only looks like a header without reading the length that it claims.
+func roundHeadChecksum(b []byte, key uint64) uint64 {
+	var h [offRoundHeadSum]byte
+	copy(h[:], b)
+	binary.BigEndian.PutUint64(h[offRoundSum:], key)
+	return xxhash.Sum64(h[:])
+}
+
+func putEntry(b []byte, e *format.Entry) {
+	b[0], b[1] = byte(e.Stream.Kind), 0
+	binary.BigEndian.PutUint16(b[2:], e.Stream.Topic)
+	binary.BigEndian.PutUint16(b[4:], e.Stream.Partition)
+	binary.BigEndian.PutUint16(b[6:], 0)
+	binary.BigEndian.PutUint32(b[8:], e.Count)
+	binary.BigEndian.PutUint32(b[12:], e.Len)
+	binary.BigEndian.PutUint64(b[16:], uint64(e.First))
+}
+
+// Reasons why bytes are no round of a journal.
+var (
+	ErrRoundMarker  = errors.New("no round starts here")
+	errRoundHeader  = errors.New("the round's header contradicts itself")
+	errRoundLength  = errors.New("the round's length is out of range")
+	errRoundJournal = errors.New("the round belongs to another journal")
+	errRoundEntries = errors.New("the round's entries contradict its header")
+	errRoundShort   = errors.New("the file ends inside the round")
+)
+
+// RoundHeader is a decoded header, not yet backed by the checksum.
+type RoundHeader struct {
+	Start              bool
+	Size, Entries      int
+	Number             format.RoundNumber
+	Sum, Prev, Nonce   uint64
+	Epoch              format.Epoch
+	Flushed, Committed format.RoundNumber
+}
+
+// PeekRoundHeader reads the header at the start of b, which has at least RoundHeaderLen bytes and comes from a file with
+// this key, and checks everything but the payload.
+func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
+	if binary.BigEndian.Uint32(b[offRoundMarker:]) != roundMarker {
+		return RoundHeader{}, ErrRoundMarker
+	}
+	if want, got := binary.BigEndian.Uint64(b[offRoundHeadSum:]), roundHeadChecksum(b, key); want != got {
+		return RoundHeader{}, &format.ChecksumError{Want: want, Got: got}
+	}
+	h := RoundHeader{
+		Start:     b[offRoundType] == roundTypeStart,
+		Size:      int(binary.BigEndian.Uint32(b[offRoundLen:])),
+		Entries:   int(binary.BigEndian.Uint32(b[offRoundEntries:])),
+		Number:    format.RoundNumber(binary.BigEndian.Uint64(b[offRoundNumber:])),
+		Sum:       binary.BigEndian.Uint64(b[offRoundSum:]),
+		Prev:      binary.BigEndian.Uint64(b[offRoundPrev:]),
+		Nonce:     binary.BigEndian.Uint64(b[offRoundNonce:]),
+		Epoch:     format.Epoch(binary.BigEndian.Uint32(b[offRoundEpoch:])),
+		Flushed:   format.RoundNumber(binary.BigEndian.Uint64(b[offRoundFlushed:])),
+		Committed: format.RoundNumber(binary.BigEndian.Uint64(b[offRoundCommitted:])),
+	}
+	switch {
+	case int(binary.BigEndian.Uint16(b[offRoundJournal:])) != journal:
+		return h, errRoundJournal
+	case h.Size < RoundHeaderLen || h.Size > maxRoundLen:
+		return h, errRoundLength
+	case b[offRoundType] != roundTypeData && !h.Start, b[offRoundType+1] != 0,
+		binary.BigEndian.Uint32(b[offRoundReserved:]) != 0,
+		h.Number == 0, h.Epoch == 0, h.Flushed >= h.Number, h.Committed >= h.Number,
+		h.Start && h.Entries != 0, h.Entries > (h.Size-RoundHeaderLen)/(entryHeaderLen+format.RecordHeaderLen):
+		return h, errRoundHeader
+	}
+	return h, nil
+}
+
+// verifyRound checks the checksum of the whole round b, whose header is h.
+func verifyRound(b []byte, h *RoundHeader, key uint64) error {
+	got := roundChecksum(b[:h.Size], key)
+	binary.BigEndian.PutUint64(b[offRoundSum:], h.Sum)
+	if got != h.Sum {
+		return &format.ChecksumError{Want: h.Sum, Got: got}
+	}
+	return nil
+}
+
+// load fills in a round from verified bytes: r.buf holds them, padded.
+func (r *Round) load(h *RoundHeader) error {
+	r.Number, r.Epoch, r.Start, r.Flushed, r.Committed = h.Number, h.Epoch, h.Start, h.Flushed, h.Committed
+	r.prev, r.sum, r.size, r.padded = h.Prev, h.Sum, h.Size, format.BlockAlign(h.Size)
+	if err := r.loadEntries(); err != nil {
+		return err
+	}
+	if len(r.Entries) != h.Entries {
+		return errRoundEntries
+	}
+	return nil
+}
+
+// loadEntries finds the entries in r.buf[:r.size]. Each record is decoded once, strictly, so that later readers can peek.
+func (r *Round) loadEntries() error {
+	for off := RoundHeaderLen; off < r.size; {
+		if r.size-off < entryHeaderLen {
+			return errRoundEntries
+		}
+		if r.stamped {
+			return errPositionPlace
+		}
+		e, err := decodeEntry(r.buf[off:])
+		if err != nil {
+			return err
+		}
+		off += entryHeaderLen
+		e.Off = uint32(off)
+		if int64(e.Len) > int64(r.size-off) {
+			return errRoundEntries
+		}
+		if err := checkEntry(r.buf[off:off+int(e.Len)], &e); err != nil {
+			return err
+		}
+		off += int(e.Len)
+		r.Entries = append(r.Entries, e)
+		if e.Stream.Kind != format.Replica {
+			r.records += int(e.Count)
+		} else if err := r.loadPosition(&e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// validStream tells whether there can be such a stream.
+func validStream(s format.StreamID) bool {
+	switch s.Kind {
+	case format.Messages:
+		return true
+	case format.Ledger, format.Metadata, format.Replica:
+		return s.Topic == 0 && s.Partition == 0
+	default:
+		return false
+	}
+}
+
+func decodeEntry(b []byte) (format.Entry, error) {
+	e := format.Entry{
+		Stream: format.StreamID{
+			Kind:      format.StreamKind(b[0]),
+			Topic:     binary.BigEndian.Uint16(b[2:]),
+			Partition: binary.BigEndian.Uint16(b[4:]),
+		},
+		Count: binary.BigEndian.Uint32(b[8:]),
+		Len:   binary.BigEndian.Uint32(b[12:]),
+		First: format.Sequence(binary.BigEndian.Uint64(b[16:])),
+	}
+	switch {
+	case !validStream(e.Stream), b[1] != 0 || b[6] != 0 || b[7] != 0, e.Count == 0,
+		e.First == 0 && e.Stream.Kind != format.Replica:
+		return e, errRoundEntries
+	}
+	return e, nil
+}
+
+// checkEntry decodes the records of an entry: covering as many sequences as it says, numbered without gaps, filling its length.
+func checkEntry(b []byte, e *format.Entry) error {
+	var rec format.Record
+	next := e.First
+	for next-e.First < format.Sequence(e.Count) {
+		n, err := format.DecodeRecord(b, &rec)
+		if err != nil {
+			return err
+		}
+		if rec.Sequence != next || rec.Flags&format.FlagBatch != 0 && e.Stream.Kind != format.Messages {
+			return errRoundEntries
+		}
+		b, next = b[n:], rec.Last()+1
+	}
+	if len(b) != 0 || next != e.Last()+1 {
+		return errRoundEntries
+	}
+	return nil
+}
+
+// DecodeRound verifies and decodes the round in b, whose header is h. The round borrows b and is not reference-counted.
+func DecodeRound(b []byte, h *RoundHeader, key uint64) (*Round, error) {
+	if len(b) < h.Size {
+		return nil, errRoundShort
+	}
+	if err := verifyRound(b, h, key); err != nil {
+		return nil, err
+	}
+	r := &Round{buf: b}
+	return r, r.load(h)
+}

@@ -1,0 +1,78 @@
+package journal
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// TestRun is one run of records of NewTestRound.
+type TestRun struct {
+	Stream format.StreamID
+	// Records have consecutive sequences.
+	Records []format.Record
+}
+
+// NewTestRound returns a sealed round as a journal would deliver it, with memory from pool and one reference, for the
+// tests of what consumes rounds. It panics where the pool has no memory.
+func NewTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber, runs ...TestRun) *Round {
+	return newTestRound(pool, epoch, number, nil, runs)
+}
+
+// NewStampedTestRound is NewTestRound for a round of a replicated log. It panics for a position that can't be.
+func NewStampedTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber, position LogPosition, runs ...TestRun) *Round {
+	if err := position.check(); err != nil {
+		panic(fmt.Sprintf("wal: a test's position %+v: %v", position, err))
+	}
+	return newTestRound(pool, epoch, number, &position, runs)
+}
+
+func newTestRound(pool *ring.Pool, epoch format.Epoch, number format.RoundNumber, position *LogPosition, runs []TestRun) *Round {
+	size := RoundHeaderLen + stampLen
+	for _, run := range runs {
+		size += entryHeaderLen
+		for i := range run.Records {
+			size += format.RecordSize(len(run.Records[i].Key), len(run.Records[i].Value))
+		}
+	}
+	r := (&roundPool{}).get()
+	r.slab = pool.Get(format.BlockAlign(size))
+	if r.slab == nil {
+		panic("wal: the test's pool has no memory for the round")
+	}
+	r.buf = r.slab.Bytes()[:format.BlockAlign(size)]
+	r.open()
+	for _, run := range runs {
+		for i := range run.Records {
+			r.append(run.Stream, &run.Records[i])
+		}
+	}
+	if position != nil {
+		r.stamp(position)
+	}
+	r.seal(RoundSeal{Number: number, Epoch: epoch, Flushed: number - 1, Committed: number - 1})
+	return r
+}
+
+// The helpers below serve the tests of other packages. They are functions because methods would become public through package wal's aliases.
+
+// PutTestRound encodes a round of one record into b and returns its checksum. position may be nil.
+func PutTestRound(b []byte, seal RoundSeal, position *LogPosition, stream format.StreamID, rec *format.Record) uint64 {
+	r := &Round{buf: b}
+	r.open()
+	r.append(stream, rec)
+	if position != nil {
+		r.stamp(position)
+	}
+	r.seal(seal)
+	return r.sum
+}
+
+// LocateRound returns where a round was written.
+func LocateRound(r *Round) (path string, off, size int64) {
+	return r.file.path, r.op.Off, int64(r.size)
+}
+
+// Kill frees a journal's memory without writing anything, as if its process had died.
+func Kill(j *Journal) { j.releaseMemory() }

@@ -1,0 +1,2 @@
+// Package waltest holds helpers for the tests of the storage packages.
+package waltest
