@@ -98,7 +98,7 @@ func withBroker(t *testing.T, bin string) *shell {
 	d, err := harness.Start(t.Context(), harness.Options{
 		Binary:  filepath.Join(bin, "mortard"),
 		DataDir: filepath.Join(s.dir, "data"),
-		Config:  map[string]any{"listen_ws": ws, "journal_file_bytes": 8 << 20},
+		Config:  map[string]any{"listen_ws": ws, "journal_file_bytes": 8 << 20, "shards": 2}, // examples must not assume one shard
 	})
 	if err != nil {
 		t.Fatal(err)
