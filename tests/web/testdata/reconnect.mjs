@@ -53,6 +53,18 @@ test("a refused message does not take later ones with it", async (t) => {
   await assert.rejects(mq.publish("missing", "x"), { code: 0x0008 });
 });
 
+test("nothing overtakes a message that met backpressure", async (t) => {
+  const { net, publish } = await open(t, "busy");
+  let refusals = 2;
+  // The broker refuses a corrupted batch, and the client is shown BACKPRESSURE as the reason.
+  net.sending = (f) => f[4] === Op.PUB_BATCH && refusals-- > 0 && f[f.length - 1]++;
+  net.receiving = (data) => {
+    const at = data.indexOf(Buffer.of(Op.ERR, 0x00, 0x15, Op.PUB_BATCH));
+    if (at >= 0) data.writeUInt16BE(0x4001, at + 1);
+  };
+  assert.deepEqual(await Promise.all([publish("a"), publish("b", { id: "x" }), publish("c")]), [1n, 2n, 3n]);
+});
+
 test("a resend does not go to a recreated topic", async (t) => {
   const { net, admin, publish, loseResponse } = await open(t, "recreated");
   const refused = assert.rejects(publish("old"), /deleted and recreated/);
