@@ -77,6 +77,13 @@ func (l *caseList) each(targets []*target, workload, variant string, size int, l
 	}
 }
 
+// restarting adds a case at 1 KiB per mortard target, which starts its brokers itself.
+func (l *caseList) restarting(targets []*target, workload, variant string, run func(context.Context, *runner, *Sample) error) {
+	for _, t := range targets {
+		l.list = append(l.list, benchCase{workload: workload, variant: variant, system: t.name, durable: true, size: kib, target: t, alone: run})
+	}
+}
+
 // cases lists what a round measures, in order.
 func (c *Config) cases() []benchCase {
 	l := &caseList{cfg: c}
@@ -125,7 +132,7 @@ func (c *Config) cases() []benchCase {
 			}
 		case "catchup":
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: catchupSize, alone: catchup})
-			l.each(single[1:], w, "", catchupSize, peerCatchup)
+			l.each(slices.DeleteFunc(slices.Clone(single), func(t *target) bool { return !isPeer(t.name) }), w, "", catchupSize, peerCatchup)
 		case "restart":
 			for _, n := range slices.Sorted(slices.Values(c.RestartBytes)) {
 				l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(n)), system: mortardName, durable: true, size: restartSize, alone: restart(n)})
@@ -145,6 +152,8 @@ func (c *Config) cases() []benchCase {
 			l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(c.AbsentBytes)), system: mortardName, durable: true, size: absenceSize, alone: absence})
 		case "mixed":
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: mixedSize, alone: mixed})
+		default:
+			l.batchCases(w)
 		}
 	}
 	return l.list
@@ -193,7 +202,7 @@ type stopRule struct {
 }
 
 // runAll runs publishers side by side until they end by the rule; each publishes at least something.
-func runAll(pubs []publisher, rule stopRule) error {
+func runAll[S sender](pubs []S, rule stopRule) error {
 	end := now() + int64(rule.limit)
 	errs := make([]error, len(pubs))
 	var wg sync.WaitGroup
@@ -249,35 +258,40 @@ func publish(sh shape) loadFunc {
 		defer closeAll(pubs)
 		stop := context.AfterFunc(ctx, func() { closeAll(pubs) })
 		defer stop()
-		warm := r.cfg.Warmup
-		if _, kept := r.kept[s.target]; kept && warm > 0 && s.StartSeconds > 0 {
-			warm += slowWarmup // it has just started, and will be measured in other cases, too
-		}
-		if warm > 0 {
-			if err := runAll(pubs, stopRule{limit: warm}); err != nil {
-				return err
-			}
-		}
-		for _, p := range pubs {
-			p.Latency().Reset()
-		}
-		completed := func() (n uint64) {
-			for _, p := range pubs {
-				n += p.Completed()
-			}
-			return n
-		}
-		if err := r.measure(srv, s, completed, func() error { return runAll(pubs, r.rule(srv, sh, s.Size)) }); err != nil {
+		return measurePublishes(r, s, srv, sh, pubs)
+	}
+}
+
+// measurePublishes warms the producers up and measures them at full speed.
+func measurePublishes[S sender](r *runner, s *Sample, srv server, sh shape, pubs []S) error {
+	warm := r.cfg.Warmup
+	if _, kept := r.kept[s.target]; kept && warm > 0 && s.StartSeconds > 0 {
+		warm += slowWarmup // it has just started, and will be measured in other cases, too
+	}
+	if warm > 0 {
+		if err := runAll(pubs, stopRule{limit: warm}); err != nil {
 			return err
 		}
-		h := newHist()
-		for _, p := range pubs {
-			h.Merge(p.Latency())
-			s.Retried += p.Retries()
-		}
-		s.Latency = quantiles(h)
-		return nil
 	}
+	for _, p := range pubs {
+		p.Latency().Reset()
+	}
+	completed := func() (n uint64) {
+		for _, p := range pubs {
+			n += p.Completed()
+		}
+		return n
+	}
+	if err := r.measure(srv, s, completed, func() error { return runAll(pubs, r.rule(srv, sh, s.Size)) }); err != nil {
+		return err
+	}
+	h := newHist()
+	for _, p := range pubs {
+		h.Merge(p.Latency())
+		s.Retried += p.Retries()
+	}
+	s.Latency = quantiles(h)
+	return nil
 }
 
 func declare(addr string, partitions int) (topic uint16, err error) {
@@ -363,23 +377,23 @@ func (c *crowd) run(ctx context.Context, r *runner, s *Sample, srv server, load 
 // PublishLatency until the publish was answered.
 func endToEnd(members int) loadFunc {
 	return func(ctx context.Context, r *runner, s *Sample, srv server) error {
-		d := r.cfg.Duration
-		if r.cfg.Profile {
-			d = r.cfg.profileTime()
-		}
-		s.Rate, s.WarmupSeconds = r.cfg.Rate, r.cfg.Warmup.Seconds()
-		warm, count := uint64(r.cfg.Rate*r.cfg.Warmup.Seconds()), uint64(r.cfg.Rate*d.Seconds())
-		c, err := gather(ctx, s, srv, members, maxWindow, NewTally(warm+count, warm))
-		if err != nil {
-			return err
-		}
-		defer c.close()
-		return c.run(ctx, r, s, srv, func(ctx context.Context) error {
-			err := c.pub.RunRated(ctx, r.cfg.Rate, warm, count)
-			c.total.want.Store(c.pub.Completed())
-			return err
-		})
+		return endToEndAt(ctx, r, s, srv, members, r.cfg.Rate)
 	}
+}
+
+func endToEndAt(ctx context.Context, r *runner, s *Sample, srv server, members int, rate float64) error {
+	s.Rate, s.WarmupSeconds = rate, r.cfg.Warmup.Seconds()
+	warm, count := uint64(rate*s.WarmupSeconds), uint64(rate*r.cfg.loadTime().Seconds())
+	c, err := gather(ctx, s, srv, members, maxWindow, NewTally(warm+count, warm))
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	return c.run(ctx, r, s, srv, func(ctx context.Context) error {
+		err := c.pub.RunRated(ctx, rate, warm, count)
+		c.total.want.Store(c.pub.Completed())
+		return err
+	})
 }
 
 // endToEndMax publishes with a full window to a group that acknowledges every message. It ends when everything was

@@ -49,7 +49,7 @@ func (r *runner) startNode(ctx context.Context, n *node, all []*node, timeout ti
 		}
 		config["node_id"], config["listen_peer"], config["peers"] = n.id, n.peer, peers
 	}
-	d, err := harness.Start(ctx, harness.Options{Binary: r.cfg.Mortard, DataDir: n.dir, Config: config, LogPath: r.mortardLog(),
+	d, err := harness.Start(ctx, harness.Options{Binary: r.binary(), DataDir: n.dir, Config: config, LogPath: r.mortardLog(),
 		ReadyTimeout: timeout})
 	var refused *harness.StartError
 	if errors.As(err, &refused) && refused.ExitCode == wrongConfiguration && len(all) > 1 && strings.Contains(refused.Log, "single nodes only") {

@@ -15,6 +15,8 @@ import (
 type Config struct {
 	// Mortard is the broker's binary.
 	Mortard string
+	// Release, if set, is the binary of an earlier mortard to compare with.
+	Release string
 	// Dir is the directory under which data directories are made; it decides which device is measured.
 	Dir string
 	// Out is the directory for results, profiles and broker logs.
@@ -73,7 +75,8 @@ type Config struct {
 }
 
 // Workloads are the names that Config.Workloads may hold, in the order in which they run.
-var Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "catchup", "partitions", "restart", "cluster", "absence", "mixed"}
+var Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "catchup", "partitions", "restart", "cluster", "absence", "mixed",
+	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster"}
 
 // slowWorkloads run only where they are asked for by name.
 var slowWorkloads = []string{"absence", "mixed"}
@@ -115,7 +118,7 @@ func DefaultConfig() Config {
 // Compare shortens a run so that all peers fit into about half an hour beside mortard: what is compared is the publish
 // run at every size and the other workloads at 1 KiB.
 func (c *Config) Compare() {
-	c.Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "cluster"}
+	c.Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "cluster", "batch", "batch-cluster"}
 	c.OtherSizes = []int{1 << 10}
 	c.Duration = 1500 * time.Millisecond
 	c.JournalFileBytes = 32 << 20
@@ -190,6 +193,14 @@ func (c *Config) profileTime() time.Duration {
 		return c.profileLoad
 	}
 	return profileTime(c.Duration)
+}
+
+// loadTime is the length of a run that is measured by time.
+func (c *Config) loadTime() time.Duration {
+	if c.Profile {
+		return c.profileTime()
+	}
+	return c.Duration
 }
 
 // journalFiles returns how many files the journal may have in the runs of a workload.

@@ -40,6 +40,9 @@ func ReadEnvironment(cfg *Config) *Environment {
 		FileSystem: fileSystem(cfg.Dir),
 		Command:    strings.Join(os.Args, " "),
 	}
+	if cfg.Release != "" {
+		e.Peers = append(e.Peers, releaseName+": "+strings.ReplaceAll(output(cfg.Release, "--version"), "\n", "; "))
+	}
 	for _, p := range cfg.Peers {
 		e.Peers = append(e.Peers, fmt.Sprintf("%s: %s; %s", p.Name, p.Version(&PeerOptions{Cache: cfg.Cache}), p.About))
 	}

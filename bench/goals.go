@@ -12,7 +12,7 @@ type goal struct {
 	value func(m *medians) (v float64, ok bool)
 	bound float64
 	most  bool // the bound is an upper one
-	count bool // the value is a count and may be 0
+	count bool // 0 is a result and not a missing figure
 }
 
 // medians looks figures up; one that is missing leaves bad set.
@@ -38,7 +38,7 @@ func (m *medians) of(workload, variant, system string, size int, f func(*Sample)
 func (m *medians) best(workload, variant string, size int, f func(*Sample) float64) float64 {
 	top := 0.0
 	for _, g := range m.list {
-		if g.workload == workload && g.variant == variant && g.size == size && !isMortard(g.system) && g.samples[0].Durable {
+		if g.workload == workload && g.variant == variant && g.size == size && isPeer(g.system) && g.samples[0].Durable {
 			top = max(top, g.spread(f).median)
 		}
 	}
@@ -52,7 +52,7 @@ func (m *medians) best(workload, variant string, size int, f func(*Sample) float
 func (m *medians) quickest(workload, variant string, size int, f func(*Sample) float64) float64 {
 	least := 0.0
 	for _, g := range m.list {
-		if g.workload == workload && g.variant == variant && g.size == size && !isMortard(g.system) && g.samples[0].Durable {
+		if g.workload == workload && g.variant == variant && g.size == size && isPeer(g.system) && g.samples[0].Durable {
 			if v := g.spread(f).median; least == 0 || v < least {
 				least = v
 			}
@@ -63,7 +63,7 @@ func (m *medians) quickest(workload, variant string, size int, f func(*Sample) f
 
 func (m *medians) peers(workload, variant string, size int, durable bool) (names []string) {
 	for _, g := range m.list {
-		if g.workload == workload && g.variant == variant && g.size == size && !isMortard(g.system) && (g.samples[0].Durable || !durable) {
+		if g.workload == workload && g.variant == variant && g.size == size && isPeer(g.system) && (g.samples[0].Durable || !durable) {
 			names = append(names, g.system)
 		}
 	}
@@ -111,6 +111,11 @@ var deliverP99 = orZero(func(s *Sample) *Quantiles { return s.DeliverLatency }, 
 
 // goals are those of the project. Sizes are of values; quotients are those of the medians over all rounds.
 func goals(list []*group) []goal {
+	return slices.Concat(generalGoals(list), tailGoals(), dataPathGoals())
+}
+
+// generalGoals are those for unbatched traffic, restarts and catch-up.
+func generalGoals(list []*group) []goal {
 	all := []goal{
 		{what: "publish 100B / redis-always", value: publishRate(100, "redis-always"), bound: 2.5},
 		{what: "publish 100B / nats-always", value: publishRate(100, "nats-always"), bound: 100},
@@ -158,7 +163,7 @@ func goals(list []*group) []goal {
 		{what: "1024 partitions / 1", value: partitionRate(1024), bound: 0.85},
 		{what: "4096 partitions / 1", value: partitionRate(4096), bound: 0.65},
 	}
-	all = slices.Concat(all, endToEndGoals(), tailGoals())
+	all = append(all, endToEndGoals()...)
 	m := &medians{list: list}
 	for _, peer := range m.peers("publish-sync", "", kib, true) {
 		for _, q := range []struct {

@@ -43,15 +43,17 @@ var counted = []struct{ name, metric string }{
 	{"store SQEs", "mortarmq_store_ring_sqes_total"},
 	{"store flushes", "mortarmq_store_ring_flushes_total"},
 	{segmentBytesName, "mortarmq_store_ring_written_bytes_total"},
+	{sendfileBytesName, `mortarmq_network_path_bytes_total{path="sendfile"}`},
 	{allocationsName, "go_memstats_mallocs_total"},
 	{"bytes allocated", "go_memstats_alloc_bytes_total"},
 	{"garbage collections", "go_gc_duration_seconds_count"},
 }
 
 const (
-	allocationsName  = "allocations"
-	journalBytesName = "commit bytes written"
-	segmentBytesName = "store bytes written"
+	allocationsName   = "allocations"
+	sendfileBytesName = "sendfile bytes"
+	journalBytesName  = "commit bytes written"
+	segmentBytesName  = "store bytes written"
 )
 
 // Names of the two counters that the kernel keeps (proc(5), status): threads that went to sleep, threads that were made to
@@ -112,7 +114,7 @@ func (c *reading) addCounters(d *harness.Daemon) error {
 	return nil
 }
 
-// sumMetrics adds up the samples of each metric of a Prometheus text over its labels.
+// sumMetrics adds up the samples of each metric of a Prometheus text over its labels, except for the label path.
 func sumMetrics(text []byte) map[string]float64 {
 	sums := map[string]float64{}
 	for line := range bytes.Lines(text) {
@@ -127,7 +129,10 @@ func sumMetrics(text []byte) map[string]float64 {
 		if err != nil {
 			continue
 		}
-		name, _, _ := bytes.Cut(line[:at], []byte("{"))
+		name, labels, _ := bytes.Cut(line[:at], []byte("{"))
+		if bytes.HasPrefix(labels, []byte("path=")) {
+			name = line[:at]
+		}
 		sums[string(name)] += v
 	}
 	return sums

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"reflect"
 	"time"
@@ -22,6 +23,7 @@ func mortardTarget(nodes int) *target {
 
 const (
 	mortardName = "mortard"
+	releaseName = "release"
 	groupName   = "g"
 )
 
@@ -157,7 +159,18 @@ func (r *runner) config() map[string]any {
 	for k, v := range r.cfg.Broker {
 		config[k] = v
 	}
+	if r.target != nil {
+		maps.Copy(config, r.target.settings)
+	}
 	return config
+}
+
+// binary returns the mortard of the present case.
+func (r *runner) binary() string {
+	if r.target != nil && r.target.release {
+		return r.cfg.Release
+	}
+	return r.cfg.Mortard
 }
 
 // journalBytes returns the most that the journals of a broker with this configuration may take; each shard has one.
@@ -173,7 +186,7 @@ func (r *runner) journalBytes() int64 {
 
 // startMortard starts a broker on the data directory, as it is.
 func (r *runner) startMortard(ctx context.Context, s *Sample) (*harness.Daemon, error) {
-	d, err := harness.Start(ctx, harness.Options{Binary: r.cfg.Mortard, DataDir: r.dataDir(), Config: r.config(), LogPath: r.mortardLog()})
+	d, err := harness.Start(ctx, harness.Options{Binary: r.binary(), DataDir: r.dataDir(), Config: r.config(), LogPath: r.mortardLog()})
 	if err != nil {
 		return nil, err
 	}

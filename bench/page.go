@@ -16,12 +16,20 @@ var pageSections = []struct {
 	render func(env *Environment, list []*group) string
 }{
 	{"machine", machineSection},
-	{"throughput", func(_ *Environment, list []*group) string { return figureSheet(list, throughputFigures).markdown() }},
-	{"latency", func(_ *Environment, list []*group) string { return figureSheet(list, latencyFigures).markdown() }},
-	{"cluster", func(_ *Environment, list []*group) string { return figureSheet(list, clusterFigures).markdown() }},
-	{"tail", func(_ *Environment, list []*group) string { return tailSheet(list).markdown() }},
+	{"batches", figureSection(batchFigures)},
+	{"delivery", figureSection(deliveryFigures)},
+	{"reader", figureSection(readerFigures)},
+	{"throughput", figureSection(throughputFigures)},
+	{"latency", figureSection(latencyFigures)},
+	{"cluster", figureSection(clusterFigures)},
+	{"tail", func(_ *Environment, list []*group) string { return measuredGoals(list, tailGoals()).markdown() }},
+	{"goals", func(_ *Environment, list []*group) string { return measuredGoals(list, dataPathGoals()).markdown() }},
 	{"losses", func(_ *Environment, list []*group) string { return lossSheet(list).markdown() }},
 	{"missed", func(_ *Environment, list []*group) string { return missedSheet(list).markdown() }},
+}
+
+func figureSection(figures []figure) func(*Environment, []*group) string {
+	return func(_ *Environment, list []*group) string { return figureSheet(list, figures).markdown() }
 }
 
 // UpdatePage rewrites the generated sections of the Markdown page at path, and the chart NAME-latency.svg next to it, from one run.
@@ -65,8 +73,9 @@ func machineSection(env *Environment, list []*group) string {
 		env.Time.Format(time.DateOnly), env.CPUs, env.CPU, float64(env.MemoryMiB)/1024, fileSystem, env.Kernel, env.Go)
 	var peers []string
 	for _, p := range env.Peers {
-		name, about, _ := strings.Cut(p, ": ")
-		peers = append(peers, strings.TrimSpace(name+" "+versionNumber.FindString(about)))
+		if name, about, _ := strings.Cut(p, ": "); isPeer(name) {
+			peers = append(peers, strings.TrimSpace(name+" "+versionNumber.FindString(about)))
+		}
 	}
 	if len(peers) > 0 {
 		fmt.Fprintf(&b, "Other brokers: %s.\n", strings.Join(peers, ", "))

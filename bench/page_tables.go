@@ -23,12 +23,15 @@ func thousands(f func(*Sample) float64) func(*Sample) float64 {
 	return func(s *Sample) float64 { return f(s) / 1000 }
 }
 
+func cpuPerGB(s *Sample) float64 { return cpu(s) * 1000 / float64(s.Size) }
+
 var (
 	machineFigures = []figure{
 		{"Flushed 4 KiB write, p50, µs", "disk", "", 4 * kib, p50, lower},
 		{"Flushed 1 MiB writes, MB/s", "disk", "", bandwidthBlock, mbPerSec, higher},
 		{"Loopback echo, p50, µs", "echo", "", kib, p50, lower},
 		{"CPU time lost to pauses during writes, %", "pauses-writing", "", 0, value("percent_of_time"), lower},
+		{"Disk limit for three nodes with batches, k/s", "batch-disk-3", "", kib, thousands(msgsPerSec), higher},
 		{"Disk limit for three nodes, k/s", sharedDiskName, "", kib, thousands(msgsPerSec), higher},
 	}
 	throughputFigures = []figure{
@@ -47,7 +50,27 @@ var (
 		{"End-to-end p50, ms", "end-to-end", "1 member", kib, thousands(p50), lower},
 		{"End-to-end p99, ms", "end-to-end", "1 member", kib, thousands(p99), lower},
 	}
+	batchFigures = []figure{
+		{"Batched 100 B, k/s", "batch", "", 100, thousands(msgsPerSec), higher},
+		{"Batched 1 KiB, k/s", "batch", "", kib, thousands(msgsPerSec), higher},
+		{"Text, k/s", "text", "uncompressed", kib, thousands(msgsPerSec), higher},
+		{"Text with zstd, k/s", "text", "zstd", kib, thousands(msgsPerSec), higher},
+	}
+	deliveryFigures = []figure{
+		{"Delivered 100 B, k/s", "batch-end-to-end", "", 100, thousands(msgsPerSec), higher},
+		{"Delivered 1 KiB, k/s", "batch-end-to-end", "", kib, thousands(msgsPerSec), higher},
+		{"Fan-out to 8 groups, k/s", "fan-out", "", kib, thousands(msgsPerSec), higher},
+		{"Backlog, MB/s", "backlog", "group", kib, mbPerSec, higher},
+		{"Quiet topic p99, ms", "quiet-topic", "", kib, thousands(p99), lower},
+	}
+	readerFigures = []figure{
+		{"sendfile, MB/s", "backlog", "sendfile", kib, mbPerSec, higher},
+		{"sendfile, CPU s per GB", "backlog", "sendfile", kib, cpuPerGB, lower},
+		{"Buffered, MB/s", "backlog", "buffered", kib, mbPerSec, higher},
+		{"Buffered, CPU s per GB", "backlog", "buffered", kib, cpuPerGB, lower},
+	}
 	clusterFigures = []figure{
+		{"Replicated batches, k/s", "batch-cluster", "", kib, thousands(msgsPerSec), higher},
 		{"Replicated 100 B, k/s", "cluster", "pipelined", 100, thousands(msgsPerSec), higher},
 		{"Replicated 1 KiB, k/s", "cluster", "pipelined", kib, thousands(msgsPerSec), higher},
 		{"Replicated 16 KiB, k/s", "cluster", "pipelined", 16 * kib, thousands(msgsPerSec), higher},
@@ -103,7 +126,7 @@ func machineSheet(list []*group) sheet {
 // lossSheet has every figure in which some peer's median is better than mortard's.
 func lossSheet(list []*group) sheet {
 	s := sheet{columns: []string{"Measurement", "mortard", "Best durable broker, if ahead", "Best other broker, if ahead"}}
-	for _, f := range slices.Concat(throughputFigures, latencyFigures, clusterFigures) {
+	for _, f := range slices.Concat(throughputFigures, latencyFigures, clusterFigures, batchFigures, deliveryFigures) {
 		all := f.measured(list)
 		own := slices.IndexFunc(all, func(g *group) bool { return isMortard(g.system) })
 		if own < 0 {
@@ -126,10 +149,10 @@ func lossSheet(list []*group) sheet {
 	return s
 }
 
-// tailSheet has the tail latency goals that were measured.
-func tailSheet(list []*group) sheet {
+// measuredGoals has those of the goals that were measured.
+func measuredGoals(list []*group, goals []goal) sheet {
 	s := sheet{columns: goalColumns}
-	for _, g := range tailGoals() {
+	for _, g := range goals {
 		if v, ok := g.spread(list); ok {
 			s.rows = append(s.rows, g.row(v))
 		}
@@ -137,10 +160,10 @@ func tailSheet(list []*group) sheet {
 	return s
 }
 
-// missedSheet has the goals that were measured and missed.
+// missedSheet has the general goals that were measured and missed.
 func missedSheet(list []*group) sheet {
 	s := sheet{columns: []string{"Missed goal", "Measured", "Target"}}
-	for _, g := range goals(list) {
+	for _, g := range generalGoals(list) {
 		if v, ok := g.spread(list); ok && !g.met(v.median) {
 			s.rows = append(s.rows, g.row(v)[:len(s.columns)])
 		}

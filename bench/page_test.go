@@ -74,10 +74,10 @@ func TestUpdatePage_FillsTheManualFromSavedResults(t *testing.T) {
 }
 
 func TestUpdatePage_LeavesAPageWithoutMarkersUnchanged(t *testing.T) {
-	const text = "<!-- begin machine -->\n<!-- end machine -->\n<!-- begin throughput -->\nprose"
+	const text = "<!-- begin machine -->\n<!-- end machine -->\n<!-- begin batches -->\nprose"
 	path := tempPage(t, text)
 	err := UpdatePage(path, &Environment{}, testSamples())
-	if err == nil || !strings.Contains(err.Error(), "<!-- end throughput -->") || readText(t, path) != text {
+	if err == nil || !strings.Contains(err.Error(), "<!-- end batches -->") || readText(t, path) != text {
 		t.Errorf("got %v and the page %q", err, readText(t, path))
 	}
 }

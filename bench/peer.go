@@ -66,6 +66,14 @@ type ProducerConn interface {
 	Answers(b, out []byte, done func(id uint64, all bool)) (n int, reply []byte, err error)
 }
 
+// BatchProducerConn is a ProducerConn of a system that can publish several messages at once.
+type BatchProducerConn interface {
+	ProducerConn
+	// AppendBatch appends a batch of n copies of value, at most 1 000, with ids from first. It runs on the goroutine that calls Answers.
+	// Append is not called afterwards, and no message from Append is in flight.
+	AppendBatch(dst []byte, first uint64, n int, value []byte) []byte
+}
+
 // ConsumerConn speaks a peer's protocol for one consumer that acknowledges every message.
 type ConsumerConn interface {
 	// Conn is the connection; the caller reads, writes and closes it.

@@ -19,6 +19,8 @@ import (
 const (
 	// peerSlots bounds how far a peer's acknowledgements may be out of order, in messages.
 	peerSlots = 4 * maxWindow
+	// peerBatch is the size of a peer's batches: the most that JetStream accepts by default.
+	peerBatch = 1000
 	// peerSilence is how long a peer may say nothing while an answer is due.
 	peerSilence = 60 * time.Second
 	// ratedPatience is how much longer than planned a run at a fixed rate may take.
@@ -96,7 +98,26 @@ func (p *peerPublisher) room(next uint64) bool {
 	return next-p.count.Load() < p.window && next-p.low.Load() < peerSlots
 }
 
+// fillBatches sends as many whole batches as the window allows.
+func (p *peerPublisher) fillBatches(w BatchProducerConn, stop uint64) error {
+	for next := p.next.Load(); next < stop && p.room(next+peerBatch-1); {
+		n, t := min(peerBatch, stop-next), now()
+		p.out = w.AppendBatch(p.out, next, int(n), p.value)
+		for range n {
+			p.sentAt[next%peerSlots] = t
+			next++
+		}
+		if err := p.flush(next); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (p *peerPublisher) fill(stop uint64) error {
+	if w, ok := p.w.(BatchProducerConn); ok && p.window >= batchWindow {
+		return p.fillBatches(w, stop)
+	}
 	next := p.next.Load()
 	t := now()
 	for next < stop && p.room(next) {
@@ -413,7 +434,7 @@ func (t *Tally) String() string {
 	return fmt.Sprintf("%d messages", t.received.Load())
 }
 
-// TryPeer starts a peer, publishes messages one by one and pipelined, reads all of them through a group of several members,
+// TryPeer starts a peer, publishes messages one by one, pipelined and in batches, reads all of them through a group of several members,
 // and stops it: for tests of drivers.
 func TryPeer(ctx context.Context, p *Peer, o *PeerOptions, messages uint64, members int) (err error) {
 	srv, err := p.Start(ctx, o)
@@ -443,13 +464,13 @@ func TryPeer(ctx context.Context, p *Peer, o *PeerOptions, messages uint64, memb
 		group.start(func() error { return c.Run(ctx) })
 	}
 	few := min(messages, 10)
-	pub.window = 1
-	if err := pub.Run(few, nil); err != nil {
-		return err
-	}
-	pub.window = pipelineWindow
-	if err := pub.Run(messages-few, nil); err != nil {
-		return err
+	half := (messages - few) / 2
+	for _, step := range []struct{ window, count uint64 }{{1, few}, {pipelineWindow, half}, {batchWindow, messages - few - half}} {
+		if pub.window = step.window; step.count > 0 {
+			if err := pub.Run(step.count, nil); err != nil {
+				return err
+			}
+		}
 	}
 	if err := group.wait(); err != nil {
 		return err

@@ -84,7 +84,7 @@ func TestDropCache_KeepsTheData(t *testing.T) {
 func TestSharedWrite_JournalsAreOverwrittenAndSegmentsGrow(t *testing.T) {
 	dir := t.TempDir()
 	const journal, round = 2 << 20, 3<<20 + 1
-	l, err := sharedWrite(dir, journal, round, func(time.Duration, int64) bool { return false }) // a single round
+	l, err := sharedWrite(dir, 3, journal, round, func(time.Duration, int64) bool { return false }) // a single round
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,9 +37,9 @@ func (s spread) String() string {
 // counts is String for a count, where 0 is a result and not a missing figure.
 func (s spread) counts() string {
 	if s.low == s.high {
-		return fmt.Sprint(s.median)
+		return fmt.Sprintf("%.3g", s.median)
 	}
-	return fmt.Sprintf("%v (%v-%v)", s.median, s.low, s.high)
+	return fmt.Sprintf("%.3g (%.3g-%.3g)", s.median, s.low, s.high)
 }
 
 // num prints a figure with three to four significant digits and without an exponent.
@@ -345,6 +345,9 @@ func latencyOf(a, b *group, percentile float64) func(*Sample) float64 {
 }
 
 func isMortard(system string) bool { return strings.HasPrefix(system, mortardName) }
+
+// isPeer reports whether a broker is neither mortard nor its release.
+func isPeer(system string) bool { return !isMortard(system) && !strings.HasPrefix(system, releaseName) }
 
 func quotient(a, b float64) string {
 	if a == 0 || b == 0 {

@@ -110,8 +110,9 @@ type runner struct {
 	dir  string
 	log  io.Writer
 	kept map[*target]server // slow starters of this round
-	// workload is that of the present case.
+	// workload and target, which may be nil, are those of the present case.
 	workload string
+	target   *target
 	// profiles of all cases so far.
 	profiles []profiles
 }
@@ -198,10 +199,10 @@ func (c *benchCase) comparedWith(other *benchCase) bool {
 }
 
 func (r *runner) runCase(ctx context.Context, c *benchCase, s *Sample) error {
-	r.workload = c.workload
+	r.workload, r.target = c.workload, c.target
 	err := os.RemoveAll(r.dataDir())
 	if err == nil {
-		if c.target == nil {
+		if c.alone != nil {
 			err = c.alone(ctx, r, s)
 		} else {
 			err = r.runOn(ctx, c, s)

@@ -82,7 +82,7 @@ func TestRun_MeasuresEveryCaseInEveryRound(t *testing.T) {
 	}
 	cfg := DefaultConfig()
 	cfg.Mortard, cfg.Dir, cfg.Out, cfg.lockPath = self, t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "lock")
-	cfg.Workloads = slices.DeleteFunc(cfg.Workloads, func(w string) bool { return w == "catchup" || w == "restart" || w == "cluster" }) // the fake keeps nothing
+	cfg.Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "partitions"} // the fake keeps nothing
 	cfg.Sizes, cfg.OtherSizes = []int{100}, []int{1024}
 	cfg.Partitions, cfg.Members = []int{1, 16}, []int{1}
 	cfg.Peers = []*Peer{fakePeer(false), fakePeer(true)}

@@ -22,6 +22,17 @@ const sharedDiskName = "disk-3"
 // sharedDisk measures how many messages a second the device takes from three nodes that share it, without any broker. The other limits
 // overwrite one file; half of what nodes write goes to new blocks, which may cost twice as much.
 func sharedDisk(ctx context.Context, r *runner, s *Sample) error {
+	return nodesDisk(ctx, r, s, 3, pipelineWindow, wal.RecordSize(0, s.Size))
+}
+
+// batchDisk is the disk's limit for the batch workloads: the bare payload, with one flush per window.
+func batchDisk(nodes int) func(context.Context, *runner, *Sample) error {
+	return func(ctx context.Context, r *runner, s *Sample) error {
+		return nodesDisk(ctx, r, s, nodes, batchWindow, s.Size)
+	}
+}
+
+func nodesDisk(ctx context.Context, r *runner, s *Sample, nodes, window, messageBytes int) error {
 	dir := filepath.Join(r.dir, "limits")
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		return err
@@ -31,20 +42,20 @@ func sharedDisk(ctx context.Context, r *runner, s *Sample) error {
 	if err != nil {
 		return err
 	}
-	l, err := sharedWrite(dir, r.cfg.limitFileBytes, pipelineWindow*wal.RecordSize(0, s.Size), func(took time.Duration, stored int64) bool {
+	l, err := sharedWrite(dir, nodes, r.cfg.limitFileBytes, window*messageBytes, func(took time.Duration, stored int64) bool {
 		return took < r.cfg.Duration/2 && stored < free/2 && ctx.Err() == nil
 	})
 	if err != nil {
 		return err
 	}
 	s.setLimit(l)
-	s.MsgsPerSec *= pipelineWindow
+	s.MsgsPerSec *= float64(window)
 	return nil
 }
 
-// sharedWrite writes rounds of so many bytes while more says so, one write at a time: each to three zeroed journal files in dir, and as much
-// to three growing segments, by whole MiB. The device's cache is flushed once a round, which is less than three processes can do.
-func sharedWrite(dir string, journalBytes int64, round int, more func(took time.Duration, stored int64) bool) (*diskLimit, error) {
+// sharedWrite writes rounds of so many bytes while more says so, one write at a time: each to a zeroed journal file per node in dir, and as much
+// to a growing segment per node, by whole MiB. The device's cache is flushed once a round, which is less than three processes can do.
+func sharedWrite(dir string, nodes int, journalBytes int64, round int, more func(took time.Duration, stored int64) bool) (*diskLimit, error) {
 	slab := ring.NewPool(ring.MaxSlab).Get(bandwidthBlock)
 	if slab == nil {
 		return nil, errors.New("no memory for the write buffer")
@@ -55,7 +66,7 @@ func sharedWrite(dir string, journalBytes int64, round int, more func(took time.
 	var journals, segments replicas
 	defer journals.close()
 	defer segments.close()
-	if err := errors.Join(journals.open(dir, "journal", journalBytes), segments.open(dir, "segment", 0)); err != nil {
+	if err := errors.Join(journals.open(dir, "journal", nodes, journalBytes), segments.open(dir, "segment", nodes, 0)); err != nil {
 		return nil, err
 	}
 	h := newHist()
@@ -81,7 +92,7 @@ func sharedWrite(dir string, journalBytes int64, round int, more func(took time.
 	}, nil
 }
 
-// replicas are three files that get the same direct writes. The first error is kept.
+// replicas are files that get the same direct writes. The first error is kept.
 type replicas struct {
 	fds []int
 	// size is where writes begin anew; 0: the files grow.
@@ -89,9 +100,9 @@ type replicas struct {
 	err              error
 }
 
-func (r *replicas) open(dir, name string, size int64) error {
+func (r *replicas) open(dir, name string, nodes int, size int64) error {
 	r.size = size
-	for node := range 3 {
+	for node := range nodes {
 		path := filepath.Join(dir, fmt.Sprint(name, node))
 		if size > 0 {
 			if err := prepareZeroed(path, size); err != nil {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -23,6 +24,16 @@ type target struct {
 	// slow says that starting takes so long that a started server is kept, and paused, for the other cases of the round.
 	slow bool
 	open func(ctx context.Context, r *runner, s *Sample) (server, error)
+	// release selects Config.Release as mortard's binary, and settings are added to its configuration.
+	release  bool
+	settings map[string]any
+}
+
+// with returns a copy of a mortard target with additional settings.
+func (t *target) with(settings map[string]any) *target {
+	c := *t
+	c.settings = settings
+	return &c
 }
 
 // server is a started target. Methods are for one goroutine.
@@ -57,19 +68,24 @@ type shape struct {
 	partitions int
 }
 
-// publisher is one producer on a connection of its own.
-type publisher interface {
+// sender is one producer on a connection of its own.
+type sender interface {
 	// Run publishes until count messages were acknowledged (0: no limit) or more was given and returned false.
 	Run(count uint64, more func() bool) error
-	// RunRated publishes at a fixed rate, once; latencies count from when a message was due.
-	RunRated(ctx context.Context, rate float64, warm, count uint64) error
 	Completed() uint64
 	// Latency is not for use while a run goes on.
 	Latency() *hdrhistogram.Histogram
 	Retries() uint64
+	Close() error
+}
+
+// publisher is a sender that can also keep a fixed rate.
+type publisher interface {
+	sender
+	// RunRated publishes at a fixed rate, once; latencies count from when a message was due.
+	RunRated(ctx context.Context, rate float64, warm, count uint64) error
 	// Unsent are the latencies, so far, of messages that a rated run has given up sending; nil if there are none.
 	Unsent() *hdrhistogram.Histogram
-	Close() error
 }
 
 // member is one consumer.
@@ -84,6 +100,11 @@ type member interface {
 // targets returns what the settings select, of so many nodes.
 func (c *Config) targets(nodes int) []*target {
 	list := []*target{mortardTarget(nodes)}
+	if c.Release != "" {
+		t := mortardTarget(nodes)
+		t.name, t.release = releaseName+strings.TrimPrefix(t.name, mortardName), true
+		list = append(list, t)
+	}
 	for _, p := range c.Peers {
 		if p.Nodes == nodes {
 			list = append(list, peerTarget(p))

@@ -201,7 +201,7 @@ func (s *natsServer) Create(ctx context.Context, first, n int) error {
 	for i := first; i < first+n; i++ {
 		stream := natsStream(i)
 		config := map[string]any{"name": stream, "subjects": []string{natsSubject(i)}, "storage": "file", "num_replicas": len(s.nodes),
-			"retention": "limits", "discard": "old", "max_msgs": -1, "max_bytes": -1, "max_age": 0}
+			"retention": "limits", "discard": "old", "max_msgs": -1, "max_bytes": -1, "max_age": 0, "allow_atomic": true}
 		// A cluster that has just formed may refuse for a moment.
 		if err := s.retry(ctx, "$JS.API.STREAM.CREATE."+stream, config); err != nil {
 			return err
@@ -283,6 +283,8 @@ func (s *natsServer) Producer(ctx context.Context, queue int) (bench.ProducerCon
 type natsProducer struct {
 	conn net.Conn
 	head []byte
+	// batched: a response also covers the messages before it.
+	batched bool
 }
 
 func (p *natsProducer) Conn() net.Conn { return p.conn }
@@ -311,7 +313,7 @@ func (p *natsProducer) Answers(b, out []byte, done func(uint64, bool)) (int, []b
 			if err != nil {
 				return off, out, err
 			}
-			done(id, false)
+			done(id, p.batched)
 		case natsPing:
 			out = append(out, "PONG\r\n"...)
 		case natsErr:

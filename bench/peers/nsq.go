@@ -138,6 +138,8 @@ type nsqProducer struct {
 	conn net.Conn
 	head []byte
 	next uint64
+	// batches are the sizes of the MPUBs in flight.
+	batches []int
 }
 
 func (p *nsqProducer) Conn() net.Conn { return p.conn }
@@ -160,6 +162,8 @@ func (p *nsqProducer) Answers(b, out []byte, done func(uint64, bool)) (int, []by
 		}
 		off += n
 		switch {
+		case kind == nsqResponse && string(body) == "OK" && len(p.batches) > 0:
+			p.next, p.batches = p.next+uint64(p.batches[0]), p.batches[1:]
 		case kind == nsqResponse && string(body) == "OK":
 			p.next++
 		case kind == nsqResponse && string(body) == nsqBeat:

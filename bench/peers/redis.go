@@ -131,11 +131,15 @@ func (p *redisProducer) Answers(b, out []byte, done func(uint64, bool)) (int, []
 		if n == 0 {
 			break
 		}
-		if b[off] != '$' {
-			return off, out, respError(b[off : off+n])
+		switch reply := b[off : off+n]; {
+		case reply[0] == '$':
+			p.next++
+		case reply[0] == '*' && !bytes.Contains(reply, []byte("\n-")): // EXEC's list of ids, with no error among them
+			p.next += uint64(bytes.Count(reply, []byte("$")))
+		case reply[0] != '+': // MULTI's OK, or QUEUED
+			return off, out, respError(reply)
 		}
 		off += n
-		p.next++
 	}
 	if p.next > answered {
 		done(p.next-1, true)

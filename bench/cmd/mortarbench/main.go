@@ -115,6 +115,7 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 	numbers(fs, "members", &cfg.Members, "group sizes of the end-to-end runs")
 	numbers(fs, "restart-bytes", &cfg.RestartBytes, "bytes stored before restarts, a run for each")
 	fs.StringVar(&cfg.Mortard, "mortard", "", "the broker's binary (default: build it)")
+	fs.StringVar(&cfg.Release, "release", "", "binary of an earlier mortard to compare with")
 	fs.StringVar(&cfg.Dir, "dir", os.TempDir(), "parent of the data directories; selects the device to measure")
 	fs.BoolVar(&cfg.InMemory, "in-memory", false, "allow a --dir on tmpfs, to measure without a disk")
 	fs.StringVar(&cfg.Out, "out", "", "directory for results (default: bench-results/<time>)")
@@ -130,7 +131,7 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 		"number of journal files in the stalls, catchup, partitions, restart, absence and mixed runs")
 	fs.Float64Var(&cfg.JournalMultiple, "journal-multiple", cfg.JournalMultiple, "minimum data volume of a pipelined run, as a multiple of the journal's capacity")
 	fs.Float64Var(&cfg.Rate, "rate", cfg.Rate, "messages per second of the end-to-end, absence and mixed runs")
-	fs.IntVar(&cfg.CatchupMessages, "catchup-messages", cfg.CatchupMessages, "messages that the catch-up runs read")
+	fs.IntVar(&cfg.CatchupMessages, "catchup-messages", cfg.CatchupMessages, "messages that the catchup, backlog and quiet-topic runs read")
 	fs.BoolVar(&cfg.Profile, "profile", os.Getenv("PROFILE") == "1", "take profiles of the broker (also: PROFILE=1)")
 	if err := fs.Parse(args); err != nil {
 		return nil, err
