@@ -64,7 +64,7 @@ $(APIDIFF):
 lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
 	go vet -tags=uring,interop ./... ./tests/compat/testdata/load
-	go vet -tags=uring,mutants ./engine/replica ./wal ./sim/...
+	go vet -tags=uring,mutants ./engine/replica ./wal/... ./sim/...
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./...
 	go mod tidy -diff
 
@@ -150,7 +150,7 @@ sim-long: model-long ## run model-long, then a long simulation: make sim-long SE
 	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
 
 sim-mutants: ## check that the simulators detect injected bugs
-	go test -tags=uring,mutants -count=1 -timeout 0 -v -run Mutants ./engine/replica ./wal
+	go test -tags=uring,mutants -count=1 -timeout 0 -v -run Mutants ./engine/replica ./wal/...
 	go run -tags=uring,mutants ./sim/cmd/sim --mutants --seeds 2000 $(ARGS)
 
 model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]

@@ -36,7 +36,7 @@ var plantings = []struct {
 	}},
 	{"storage", "TestData/standalone_stopped|Rolling/cluster|Finalize_Enables/standalone", []plant{
 		{"engine/internal/producer", "Producer: s.ProducerID,", "Producer: s.ProducerID + 1,", `want deduplicated = true`},
-		{"wal", "checkpointVersion = 1", "checkpointVersion = 2", `checkpoint.mqc has format version 2`},
+		{"wal/internal/format", "CheckpointVersion = 1", "CheckpointVersion = 2", `checkpoint.mqc has format version 2`},
 		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
 	}},
 	{"wire", "Clients_Work/Go", []plant{
