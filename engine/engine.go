@@ -6,7 +6,8 @@
 //	event loop   an Ingress; checks requests and hands them over in batches
 //	shard        a wal.Journal and a ring: appends, grouped flushes, producer windows, answers to PUB
 //	store        a wal.Store and a ring: segments, sweeps, checkpoints, cold reads; one behind each shard
-//	coordinator  metadata, groups, the delivery ledger, delivery (engine/coord)
+//	delivery     a ledger, a tail cache and the sending of messages; one beside each shard (engine/internal/delivery)
+//	coordinator  metadata and group membership (engine/coord)
 //
 // They share nothing but committed rounds, which are immutable and reference-counted, and a few atomic counters. See
 // docs/internals/architecture.md for the path of a publish and of a delivery.
@@ -20,7 +21,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -53,8 +53,8 @@ type Engine struct {
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
 	layout   layout
 	identity identity
-	// sleeper is what the coordinator's goroutine sleeps on; nil without one (Options.Stepped).
-	sleeper *ring.Sleeper
+	// sleepers are what the coordinator's goroutine, and then each delivery loop's, sleeps on; nil with Options.Stepped.
+	sleepers []*ring.Sleeper
 
 	stopCoord  context.CancelFunc
 	coordBegun bool // of a stepped engine
@@ -94,19 +94,17 @@ func Open(opts Options) (*Engine, error) {
 		}
 		journals = e.layout.Journals
 	}
-	var sleeper coord.Sleeper
-	if !opts.Stepped {
-		var err error
-		if e.sleeper, err = ring.NewSleeper(); err != nil {
-			return nil, err
-		}
-		sleeper = e.sleeper
+	sleeper, loopSleepers, err := e.openSleepers(journals)
+	if err != nil {
+		return nil, err
 	}
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseLevel,
 		TopicIDs:                int(opts.TopicIDs),
 		Ages:                    ages,
 		Sleeper:                 sleeper,
+		LoopSleepers:            loopSleepers,
+		LoopStarted:             func(int) { dedicate("delivery") },
 		NodeID:                  opts.cluster.node(),
 		Standby:                 opts.cluster != nil,
 		Alone:                   opts.cluster != nil && opts.cluster.alone,
@@ -437,8 +435,8 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 	o := wal.OpenOptions{
 		Journal: wal.JournalOptions{
 			Dir: filepath.Join(dir, journalDir, fmt.Sprint(i)), ID: i,
-			MaxRoundBytes: e.opts.MaxRoundBytes,
-			FileBytes:     e.opts.JournalFileBytes, MinFiles: e.opts.JournalMinFiles, MaxFiles: e.opts.JournalMaxFiles,
+			MaxRoundBytes: e.opts.MaxRoundBytes, MaxInFlight: e.opts.JournalQueueDepth,
+			FileBytes: e.opts.JournalFileBytes, MinFiles: e.opts.JournalMinFiles, MaxFiles: e.opts.JournalMaxFiles,
 			Pool: e.pools[i], Logger: e.log.With("journal", i),
 		},
 		Store: wal.StoreOptions{
@@ -487,7 +485,7 @@ func (e *Engine) start() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	e.stopCoord = cancel
 	go func() {
-		runtime.LockOSThread() // it sleeps in the kernel
+		dedicate("coordinator")
 		defer close(e.coordDone)
 		if err := e.coord.Run(ctx); err != nil && !errors.Is(err, context.Canceled) {
 			e.failed(fmt.Errorf("coordinator: %w", err))
@@ -531,7 +529,7 @@ func (e *Engine) Close(ctx context.Context) error {
 	if err := await(ctx, e.coordDone, "the coordinator"); err != nil {
 		return err
 	}
-	if err := e.sleeper.Close(); err != nil {
+	if err := e.closeSleepers(); err != nil {
 		e.log.Warn("failed to close the coordinator's eventfd", logevent.IOCloseFailed.Attr(), "err", err)
 	}
 	for _, s := range e.shards {
@@ -599,7 +597,7 @@ func (e *Engine) abandon() {
 		l.inbox.Push(storeMessage{kind: storeClose})
 		<-l.done
 	}
-	_ = e.sleeper.Close() // nothing was slept on
+	_ = e.closeSleepers() // nothing was slept on
 	e.retirePools()
 }
 
@@ -692,15 +690,19 @@ func (l engineLog) ProposeRecord(topic, partition uint16, id uint64, rec *wal.Re
 	return l.e.shardOf(topic, partition).submitMessage(partitionStream(topic, partition), id, nil, rec)
 }
 
-// Flush runs on the coordinator's thread; one that was lent to it sees to the shards by itself.
+// Flush runs on the thread of the coordinator or of a delivery loop; one that was lent to them sees to the shards by itself.
 func (l engineLog) Flush() {
-	streaming := l.e.coord.Streaming()
-	for _, s := range l.e.shards {
-		if streaming {
-			s.inbox.Nudge()
-		} else {
-			s.lend()
-		}
+	for journal := range l.e.shards {
+		l.FlushJournal(journal)
+	}
+}
+
+// FlushJournal implements coord.JournalLog.
+func (l engineLog) FlushJournal(journal int) {
+	if s := l.e.shards[journal]; l.e.coord.Streaming() {
+		s.inbox.Nudge()
+	} else if s.lend() {
+		l.e.coord.NudgeJournal(journal)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 
 // A lone publish costs a write to the disk and the wake-ups of the threads that it passes, and on idle processors these take
 // as long as the write. So an event loop that has taken in little, and finds the shard asleep, runs the shard's turn itself,
-// on its own thread: gathering, write, commit, answer, and the delivery to who waits for the message. The coordinator does
+// on its own thread: gathering, write, commit, answer, and the delivery to who waits for the message. A delivery loop does
 // the same for its ledger records. What arrives meanwhile waits in the sockets and makes the next round, as it does for a
 // shard on its own thread. Under load shards do not sleep, and nothing is lent.
 
@@ -19,7 +19,7 @@ const (
 	lentRequests = 32
 	lentBytes    = 32 << 10
 	// lentTurns is how many turns in a row a thread is lent for, and lentPasses how often shards and coordinator are looked
-	// at in turn: an ACK takes coordinator, shard, coordinator. What is left then they see to themselves.
+	// at in turn: an ACK takes delivery, shard, delivery. What is left then they see to themselves.
 	lentTurns  = 4
 	lentPasses = 3
 	// slowWrite is how long writes may take on average to be made on a lent thread; where they take longer none is used for

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -265,7 +264,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 
 // run is the control loop's goroutine.
 func (n *Node) run(ready chan<- error) {
-	runtime.LockOSThread()
+	dedicate("node")
 	defer close(n.done)
 	if err := n.open(); err != nil {
 		ready <- err

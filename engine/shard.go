@@ -181,7 +181,7 @@ func (s *shard) partitionOf(topic, index uint16) *partition {
 
 // run is the shard's goroutine. ready is closed, or sent an error, when it can take requests.
 func (s *shard) run(ready chan<- error) {
-	runtime.LockOSThread()
+	dedicate("shard")
 	defer close(s.done)
 	s.driving.Lock()
 	defer s.driving.Unlock()

@@ -171,7 +171,7 @@ func (s *shard) announce(bytes int, urgent bool) {
 	case urgent && s.lent.active.Load():
 		s.lent.urgent = true
 	case urgent:
-		s.eng.coord.Nudge()
+		s.eng.coord.NudgeJournal(s.id)
 	}
 	s.quietBytes += bytes
 	if s.quietBytes >= nudgeBytes {
@@ -184,7 +184,7 @@ func (s *shard) announce(bytes int, urgent bool) {
 // nudge wakes the coordinator and the store for the rounds that were handed over quietly.
 func (s *shard) nudge() {
 	s.quietBytes, s.nudgeAt = 0, 0
-	s.eng.coord.Nudge()
+	s.eng.coord.NudgeJournal(s.id)
 	s.store.inbox.Nudge()
 }
 

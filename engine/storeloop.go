@@ -3,7 +3,6 @@ package engine
 import (
 	"fmt"
 	"log/slog"
-	"runtime"
 	"sync/atomic"
 	"time"
 
@@ -139,7 +138,7 @@ type opened struct {
 
 // run recovers the journal with its store, reports, waits for the start, and serves until it is closed.
 func (l *storeLoop) run(o wal.OpenOptions, h recovery, report chan<- opened) {
-	runtime.LockOSThread()
+	dedicate("store")
 	defer close(l.done)
 	found := l.open(o, h)
 	report <- found

@@ -21,7 +21,7 @@ func BenchmarkGroup_HeartbeatsOfManyGroups(b *testing.B) {
 				x.do(c, sub(fmt.Sprint("g", i), 1))
 				x.confirm(c)
 				s := x.c.lookup(c).subs[0]
-				beats[i] = heartbeat(s.id, s.member, s.membershipEpoch, s.assignmentEpoch, protocol.MemberActive)
+				beats[i] = heartbeat(s.ID, s.Member, s.MembershipEpoch, s.AssignmentEpoch, protocol.MemberActive)
 			}
 			x.records = nil
 			for i := 0; b.Loop(); i++ {

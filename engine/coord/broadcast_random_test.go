@@ -221,8 +221,8 @@ func (r *radio) end() {
 			}
 		}
 	}
-	d := r.c.delivery.(*delivery)
-	if n := len(d.ledgers[0].book.Cursors()); n != 2*members || r.c.groups.changes.assignments != 0 || len(r.c.groups.arrivals) != 0 {
+	d := r.c.loops
+	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.groups.changes.assignments != 0 || len(r.c.groups.arrivals) != 0 {
 		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.groups.changes.assignments)
 	}
 	for _, g := range r.c.statistics(Everything).Groups {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -51,12 +50,12 @@ func TestBroadcast_MemberIsLetInWhenItsCursorsAreOnRecord(t *testing.T) {
 	b.commit()
 	b.want("delivery", b.d.take(), "member+ g1 m1000000000001 policy=1")
 	second := b.send(c, broadcastSub("all", protocol.StartEarliest, 0))
-	b.emptyRound()
+	b.ledgerCommitted()
 	if c.answers[first] != "" || len(c.pushed) != 0 {
 		t.Fatalf("answered %q, noticed %v", c.answers[first], c.pushed)
 	}
 	b.d.starting = false
-	b.emptyRound()
+	b.ledgerCommitted()
 	b.commit()
 	b.want("first", c.answers[first], "OK SUB sub=1")
 	b.want("second", c.answers[second], "OK SUB sub=2")
@@ -106,7 +105,7 @@ type airwave struct {
 
 func newAirwave(t *testing.T) *airwave {
 	a := &airwave{bench: newBench(t)}
-	a.c.store = (*airStore)(a)
+	a.anyStore.Store = (*airStore)(a)
 	a.deliver()
 	a.do(a.client(), declare("t", 2, 0))
 	return a
@@ -159,24 +158,18 @@ func (a *airwave) reopen() {
 	ledger := a.ledger
 	a.log.ledger = nil
 	a.bench.start()
-	a.c.store = (*airStore)(a)
-	d := newDelivery(a.c, deliveryDeps{
-		meta: func() *metadata.State { return a.c.meta }, epoch: func() wal.Epoch { return a.epoch }, readDone: a.c.ReadDone,
-	})
-	a.c.delivery = d
+	a.anyStore.Store = (*airStore)(a)
 	for i := range ledger {
-		if err := d.replay(0, &ledger[i]); err != nil {
+		if err := a.c.ReplayLedger(0, &ledger[i]); err != nil {
 			a.t.Fatal(err)
 		}
 	}
 	for p := range uint16(2) {
 		if n := len(a.stored[p]); n > 0 {
-			d.bounds(1, p, 1, wal.Sequence(n))
+			a.c.SetBounds(1, p, 1, wal.Sequence(n))
 		}
 	}
-	if err := d.recovered(); err != nil {
-		a.t.Fatal(err)
-	}
+	a.deliver()
 	a.c.turn()
 }
 
@@ -279,11 +272,9 @@ func TestBroadcast_CursorBelongsToTheMemberAcrossConnectionsAndRestarts(t *testi
 	one, two = a.listen(0, one.member), a.listen(protocol.StartLatest, two.member)
 	one.want("after the restart", one.hear(acked), "p0.4#1 p1.4#1")
 	two.want("after the restart", two.hear(nil), "p0.3#1 p0.4#1 p1.3#1 p1.4#1")
-	for _, s := range a.c.delivery.(*delivery).groups[1].sets {
-		for _, rd := range s.readers {
-			if want := map[uint64]uint64{one.member: 4, two.member: 2}[s.member]; uint64(rd.cur.Floor()) != want {
-				t.Errorf("the cursor of member %x on partition %d is at %d, want %d", s.member, rd.part.id, rd.cur.Floor(), want)
-			}
+	for cur := range a.c.paused().Cursors() {
+		if want := map[uint64]uint64{one.member: 4, two.member: 2}[cur.Key().Member]; uint64(cur.Floor()) != want {
+			t.Errorf("the cursor of %v is at %d, want %d", cur.Key(), cur.Floor(), want)
 		}
 	}
 }
@@ -318,8 +309,8 @@ func TestBroadcast_NoMessageIsTriedTwiceOrBuried(t *testing.T) {
 
 func TestBroadcast_CursorsGoWithTheirMember(t *testing.T) {
 	a := newAirwave(t)
-	d := a.c.delivery.(*delivery)
-	cursors := func() int { return len(d.ledgers[0].book.Cursors()) }
+	d := a.c.loops
+	cursors := func() int { return len(slices.Collect(d.Cursors())) }
 	one, two := a.listen(0, 0), a.listen(0, 0)
 	three := a.listen(0, 0)
 	if n := cursors(); n != 6 {
@@ -340,7 +331,7 @@ func TestBroadcast_CursorsGoWithTheirMember(t *testing.T) {
 	a.want("rejoin", a.do(late, broadcastSub("all", 0, two.member)), "ERR 0x0026")
 	three.want("undisturbed", three.hear(acked), "p0.1#1 p1.1#1")
 	a.want("delete", a.do(late, declareGroup("t", "all", "", protocol.DeclareFlagDelete)), "OK DECLARE")
-	if n := cursors() + len(d.groups) + len(d.known(1, 0).readers); n != 0 {
+	if n := cursors() + len(d.Holders(1, 0)); n != 0 || d.KnowsGroup(1) {
 		t.Errorf("%d things are left after the group's end", n)
 	}
 }
@@ -356,9 +347,9 @@ func TestBroadcast_StartForgetsCursorsWithoutMemberAndMakesMissingOnes(t *testin
 	two := a.listen(0, 0)
 	a.ledger = ledger // neither the end of the first member's cursors nor the start of the second's is on record
 	a.restart()
-	d := a.c.delivery.(*delivery)
+	d := a.c.loops
 	var of []uint64
-	for _, cur := range d.ledgers[0].book.Cursors() {
+	for _, cur := range slices.Collect(d.Cursors()) {
 		of = append(of, cur.Key().Member)
 	}
 	if want := []uint64{two.member, two.member}; !slices.Equal(of, want) {

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
-	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -65,6 +65,11 @@ type Options struct {
 	WallMs func() uint64
 	// Sleeper is what Run's goroutine sleeps on; nil means a channel. Its owner closes it after Run.
 	Sleeper Sleeper
+	// LoopSleepers, one for each journal, have Run give every delivery loop a goroutine. Log and Store must then be safe for concurrent use.
+	// Without them the loops take their turns on the coordinator's goroutine.
+	LoopSleepers []Sleeper
+	// LoopStarted, if set, is called first on each of those goroutines.
+	LoopStarted func(journal int)
 	// Logger receives what an operator should know (nothing is logged).
 	Logger *slog.Logger
 }
@@ -110,7 +115,7 @@ func setDefault[T comparable](v *T, def T) {
 	}
 }
 
-// Coordinator owns the metadata, the groups and the delivery of messages. Create it with New, recover it (Restore*,
+// Coordinator owns the metadata and the groups, and directs the delivery loops. Create it with New, recover it (Restore*,
 // Replay*, SetBounds, Epoch, Recovered), then Run it, or step it: Begin, Turn as often as there is something to do, End. The inputs (Submit, CommitRound, Closed and so on) may be called
 // from any goroutine; everything unexported belongs to Run's.
 type Coordinator struct {
@@ -124,11 +129,6 @@ type Coordinator struct {
 	registry atomic.Pointer[Registry]
 	// trouble is why some of what it should do is not done before a restart; nil: there is nothing.
 	trouble atomic.Pointer[string]
-	// watching: there are subscriptions, so new messages matter at once.
-	watching atomic.Bool
-	// streaming: much is being delivered, see Streaming; until streamingUntil at least.
-	streaming      atomic.Bool
-	streamingUntil time.Duration
 
 	inbox *mpsc.Queue[event]
 	// driving is held by whoever runs a turn: Run's goroutine, which lets go of it while it sleeps, or who lends it a thread.
@@ -147,17 +147,16 @@ type Coordinator struct {
 	queuedRequests atomic.Int64
 	queuedBytes    atomic.Int64
 
-	// real, now and wallMs are set at the start of each turn of the loop. now is the clock of leases, sessions and retries:
+	// real and now are set at the start of each turn of the loop. now is the clock of leases, sessions and retries:
 	// real less the time for which it was frozen, see Freeze, or the process did not run.
 	real, now time.Duration
 	// resting says that Run has the next turn follow within MaxRest.
 	resting bool
-	wallMs  uint64
 	// frozen is why nothing can be committed for the time being; empty: it can.
 	frozen string
 	epoch  wal.Epoch
 
-	delivery deliverer
+	loopControl
 	// stopping: a connection that ends now does so because the broker does.
 	stopping atomic.Bool
 
@@ -173,10 +172,8 @@ type Coordinator struct {
 	// standby: another node leads; standbyErr is why this one can't. deposed: it led once.
 	standby, deposed bool
 	// silenced are the journals of which nothing is folded or written down any more.
-	silenced []bool
-	// freeing: FreeMemory was called for the journal and not seen to.
-	freeing    []atomic.Bool
-	noRoom     []atomic.Bool // likewise NoRoom
+	silenced   []bool
+	noRoom     []atomic.Bool // NoRoom was called for the journal and not seen to
 	standbyErr error
 
 	topics    topicChanges
@@ -200,7 +197,6 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 	opts.setDefaults()
 	c := &Coordinator{
 		opts: opts, log: log, store: store, placement: place, journals: journals, logger: opts.Logger, silenced: make([]bool, journals),
-		freeing: make([]atomic.Bool, journals),
 		noRoom:  make([]atomic.Bool, journals),
 		sleeper: opts.Sleeper,
 		standby: opts.Standby,
@@ -217,14 +213,8 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 	}
 	c.inbox = mpsc.New[event](c.sleeper.Wake)
 	c.registry.Store(&Registry{})
-	c.delivery = newDelivery(c, deliveryDeps{
-		meta:      func() *metadata.State { return c.meta },
-		epoch:     func() wal.Epoch { return c.epoch },
-		readDone:  c.ReadDone,
-		tailBytes: opts.TailBytes,
-
-		ensureTopic: c.ensureSystemTopic,
-	})
+	c.clock = &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Logger: opts.Logger}
+	c.newLoops()
 	return c
 }
 
@@ -256,15 +246,20 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	c.driving.Lock()
 	defer c.driving.Unlock()
 	c.Begin()
+	stopLoops, inbox := c.runLoops(ctx), c.inboxes
+	if c.concurrent {
+		inbox = inbox[:1]
+	}
 	for {
 		next, due := c.turn()
-		c.resting = due
+		c.clock.Rest(&c.resting, due)
 		c.tellJournals()
 		if ctx.Err() != nil {
+			stopLoops()
 			c.End()
 			return nil
 		}
-		if due && next <= c.now || !c.inbox.Sleep() {
+		if due && next <= c.now || !inbox.Sleep() {
 			continue
 		}
 		timeout := time.Duration(-1)
@@ -278,14 +273,24 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		c.sleeper.Sleep(timeout)
 		c.driving.Lock()
 		c.lendable = false
-		c.inbox.Awake()
+		inbox.Awake()
 	}
 }
 
 // Lend runs a turn on the caller's thread if Run's goroutine sleeps: waking it takes longer than what a few requests or a
 // small round take to handle. The journals are not told of what is proposed, that is left to the caller. If the goroutine
-// is awake Lend does nothing, and what is queued is handled there. Any goroutine.
+// is awake Lend does nothing, and what is queued is handled there. The same goes for each delivery loop. Any goroutine.
 func (c *Coordinator) Lend() {
+	if !c.inbox.Empty() {
+		c.lend()
+	}
+	for _, l := range c.loops.Loops() {
+		l.Lend()
+	}
+}
+
+// lend is Lend for the coordinator's own inbox.
+func (c *Coordinator) lend() {
 	if !c.driving.TryLock() {
 		c.inbox.Nudge()
 		return
@@ -316,12 +321,13 @@ func (c *Coordinator) tellJournals() {
 
 // End handles what is queued once more and refuses what comes later. It comes after the last Turn.
 func (c *Coordinator) End() {
-	c.inbox.Close()
+	for _, in := range c.inboxes {
+		in.Close()
+	}
 	c.turn()
 	c.tellJournals()
-	if d, ok := c.delivery.(*delivery); ok {
-		d.close()
-	}
+	c.paused().Close()
+	c.resumeLoops()
 }
 
 // Turn handles everything that is queued and due, and returns after how long something will be due next; negative: nothing
@@ -336,7 +342,7 @@ func (c *Coordinator) Turn() (next time.Duration) {
 }
 
 // Queued reports whether something waits for the next turn.
-func (c *Coordinator) Queued() bool { return !c.inbox.Empty() }
+func (c *Coordinator) Queued() bool { return !c.inboxes.all(delivery.Inbox.Empty) }
 
 // Inbox is what wakes a coordinator that is driven by Turn.
 func (c *Coordinator) Inbox() interface {
@@ -344,7 +350,7 @@ func (c *Coordinator) Inbox() interface {
 	Asleep() bool
 	Awake()
 } {
-	return c.inbox
+	return &c.inboxes
 }
 
 // Begin comes before the first turn.
@@ -358,76 +364,71 @@ func (c *Coordinator) Begin() {
 	c.proposeLeader()
 }
 
-// Bounds of the time between two turns.
-const (
-	// MaxRest is how long Run sleeps while something is due later.
-	MaxRest = time.Second
-	// maxLate is how much longer it may take. Beyond that the process did not run: it, or the whole machine, was stopped.
-	maxLate = time.Second
-)
+// MaxRest is how long Run sleeps while something is due later.
+const MaxRest = delivery.MaxRest
 
-// readClocks sets what a turn takes for the time. Time for which the process did not run is left out of the clock of leases,
-// sessions and retries: what members have sent meanwhile is still to be read.
-func (c *Coordinator) readClocks() {
-	real, before := c.opts.Now(), c.now
-	step := real - c.real
-	if c.resting && step > MaxRest+maxLate {
-		c.logger.Warn("the process was paused; lease, session and retry timers were extended",
-			logevent.ProcessPaused.Attr(), "time", step-MaxRest)
-		step = MaxRest
+// readClocks sets what a turn takes for the time.
+func (c *Coordinator) readClocks() { c.real, c.now, _ = c.clock.Read() }
+
+// maxPasses bounds how often one turn goes back for what was queued meanwhile.
+const maxPasses = 8
+
+// turn handles everything that is queued and due, and returns when something will be due next (false: nothing will). Delivery loops without
+// goroutines take their turns here, in the order of their journals.
+func (c *Coordinator) turn() (next time.Duration, due bool) {
+	for range maxPasses {
+		if next, due = c.ownTurn(); c.concurrent {
+			break
+		}
+		for _, l := range c.loops.Loops() {
+			if at := l.Step(); at != wal.Never && (!due || at-c.real+c.now < next) {
+				next, due = at-c.real+c.now, true
+			}
+		}
+		if !c.Queued() {
+			break
+		}
 	}
-	if c.frozen == "" {
-		c.now += step
-	}
-	missed := real - c.real - (c.now - before)
-	c.real, c.wallMs = real, c.opts.WallMs()
-	if missed > 0 && !c.standby { // a leader begins with what the wall clock says
-		c.delivery.leftOut(missed)
-	}
+	return next, due
 }
 
-// turn handles everything that is queued and due, and returns when something will be due next (false: nothing will).
-func (c *Coordinator) turn() (next time.Duration, due bool) {
+// ownTurn is turn for metadata and membership.
+func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
+	defer c.flush()
+	defer c.resumeLoops()
 	c.readClocks()
-	events := c.inbox.Drain(c.spare)
-	for i := range events {
-		c.handle(&events[i])
-	}
-	c.spare = events
+	c.receive()
 	if c.standby || c.deposed {
-		c.delivery.compact()
-		c.flush()
 		return 0, false
 	}
 	c.proposeLevel()
 	c.recycleIDs()
 	next, due = c.tickGroups()
-	if at := c.delivery.tick(c.now); at != 0 && (!due || at < next) {
-		next, due = at, true
-	}
 	if at, limited := c.retain(); limited && (!due || at < next) {
 		next, due = at, true
 	}
-	if c.frozen != "" {
-		next, due = c.delivery.dueFrozen()
-	}
-	c.flush()
-	c.watching.Store(len(c.byHandle) > 0 || c.delivery.fetching())
-	if streaming := c.real < c.streamingUntil; streaming != c.streaming.Load() {
-		c.streaming.Store(streaming)
-	}
-	return next, due
+	return next, due && c.frozen == ""
 }
 
-const (
-	// streamBytes is how much has to be sent in one turn for a stream, and streamRest how long it counts for one afterwards.
-	streamBytes = 64 << 10
-	streamRest  = 10 * time.Millisecond
-)
+// receive handles the queued events. It goes back for the input that took a detour while it waited for a pause: left for the next turn, that
+// would cause another pause, and so on for as long as the load lasts.
+func (c *Coordinator) receive() {
+	for range maxPasses {
+		c.spare, c.caughtUp = c.inbox.Drain(c.spare), false
+		for i := range c.spare {
+			if c.handle(&c.spare[i]); c.spare[i].barrier {
+				c.barriers.Add(-1)
+			}
+		}
+		if !c.loops.Paused() || !c.detouring() {
+			return
+		}
+	}
+}
 
-// Streaming reports whether consumers are being sent much at the moment, which waits while this coordinator's thread, or the event
+// Streaming reports whether consumers are being sent much at the moment, which waits while a delivery loop's thread, or the event
 // loop's, writes to the disk: neither is to be lent then. Any goroutine.
-func (c *Coordinator) Streaming() bool { return c.streaming.Load() }
+func (c *Coordinator) Streaming() bool { return c.loops.Streaming() }
 
 // flush hands the frames of this turn to the sockets, once per connection.
 func (c *Coordinator) flush() {

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -214,7 +215,7 @@ func (c *Coordinator) deleteTopic(d *declaration, t *metadata.Topic) {
 		c.declared(d, nil, false, c.missing(nil))
 		return
 	}
-	if isLetterTopic(t.Name) && !c.delivery.letGo(t) {
+	if isLetterTopic(t.Name) && !c.paused().LetGo(t) {
 		c.declared(d, nil, false, fmt.Errorf("dead-letter messages are being written to topic %.64q: retry the deletion shortly: %w", t.Name, protocol.CodeBackpressure))
 		return
 	}
@@ -242,9 +243,9 @@ func (c *Coordinator) deleteTopic(d *declaration, t *metadata.Topic) {
 func (c *Coordinator) topicDeleted(topic uint16) {
 	for _, h := range c.groups.ofTopic(topic) {
 		c.groups.remove(h)
-		c.delivery.groupDeleted(h.id)
+		c.control().GroupDeleted(h.id)
 	}
-	c.delivery.topicDeleted(topic)
+	c.control().TopicDeleted(topic)
 	delete(c.retention.limits, topic) // a search in progress must not trim the next topic with this id
 	c.store.DropTopic(topic)
 }
@@ -296,3 +297,6 @@ func (c *Coordinator) declared(d *declaration, t *metadata.Topic, existed bool, 
 		c.flushLater(p.client)
 	}
 }
+
+// isLetterTopic tells whether a topic of this name holds dead letters.
+func isLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }

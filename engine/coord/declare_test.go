@@ -170,8 +170,7 @@ func TestLogFailed_AnswersEverybodyWhoWaits(t *testing.T) {
 	b.want("delivery", b.d.take(), "failed 0x6002")
 	b.want("ACK", b.do(c, (&protocol.Ack{}).AppendFrame(nil)), "ERR 0x6002")
 	b.want("NACK", b.do(c, (&protocol.Nack{}).AppendFrame(nil)), "ERR 0x6002")
-	b.do(c, (&protocol.Pull{}).AppendFrame(nil))
-	b.want("PULL goes on", b.d.take(), "request PULL")
+	b.want("PULL goes on", b.do(c, (&protocol.Pull{}).AppendFrame(nil)), "ERR 0x0026")
 }
 
 func TestMetadata_BadRecordQuarantinesInsteadOfGuessing(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -72,13 +71,8 @@ func FuzzRequests(f *testing.F) {
 
 // deliver puts the real delivery in the stub's place.
 func (b *bench) deliver() {
-	b.t.Helper()
-	b.c.delivery = newDelivery(b.c, deliveryDeps{
-		meta: func() *metadata.State { return b.c.meta }, epoch: func() wal.Epoch { return b.epoch }, readDone: b.c.ReadDone,
-	})
-	if err := b.c.delivery.recovered(); err != nil {
-		b.t.Fatal(err)
-	}
+	b.c.delivery = b.c.loops
+	b.c.control().Recovered()
 }
 
 // publish commits n messages to partition 0 of a topic, as a shard would.
@@ -92,14 +86,13 @@ func (b *bench) publish(topic uint16, n int) {
 	b.c.turn()
 }
 
-// quietDelivery ignores everything, so that the coordinator's own allocations show.
-type quietDelivery struct{ stubDelivery }
+// quietClient ignores responses, so that the broker's own allocations show.
+type quietClient struct{ stubClient }
 
-func (d *quietDelivery) request(r *Request, _ []byte) {}
+func (*quietClient) Complete(uint64, []byte) {}
 
 func TestSubmit_AllocatesNothingPerRequest(t *testing.T) {
-	b, c := withTopic(t, 1)
-	b.c.delivery = &quietDelivery{}
+	b, c := newBench(t), &quietClient{}
 	ack := (&protocol.Ack{SubscriptionID: 1}).AppendFrame(nil)[protocol.HeaderSize:]
 	perRun := testing.AllocsPerRun(200, func() {
 		batch := GetBatch()
@@ -125,7 +118,7 @@ func TestCoordinator_StreamsAcknowledgesAndEndsWithTheTopic(t *testing.T) {
 		t.Fatalf("sent %q", c.order)
 	}
 	ack := func(seq uint64) []byte {
-		return (&protocol.Ack{SubscriptionID: 1, TopicID: 1, Sequence: seq, DeliveryID: uint64(b.epoch)<<(64-deliveryIDEpochBits) | seq, OwnershipEpoch: 1}).AppendFrame(nil)
+		return (&protocol.Ack{SubscriptionID: 1, TopicID: 1, Sequence: seq, DeliveryID: uint64(b.epoch)<<40 | seq, OwnershipEpoch: 1}).AppendFrame(nil)
 	}
 	req := b.send(c, ack(1))
 	if _, early := c.answers[req]; early {

@@ -12,22 +12,23 @@ import (
 // get 0x6002, what would change metadata 0x2003, both with the text; PULL goes on up to what is committed. The clock of
 // leases, sessions and retries stands still: nobody is punished for what could not be put on record.
 func (c *Coordinator) Freeze(text string) {
-	c.inbox.Push(event{kind: evFreeze, text: text})
+	c.post(event{kind: evFreeze, text: text})
 }
 
 // freeze answers, too, whoever waits for a commit: a connection's later answers wait behind that one. What they asked for may
 // still be committed, and is carried out then.
 func (c *Coordinator) freeze(text string) {
-	if c.frozen = text; text == "" {
+	c.frozen = text
+	if c.shareState(); text == "" {
 		return
 	}
-	c.delivery.refuseWaiting(protocol.CodeReadOnlyDegraded, text)
+	c.control().RefuseWaiting(protocol.CodeReadOnlyDegraded, text)
 	c.refuseChanges(c.writable())
 }
 
 // crowded answers who waits for a journal that has no room left, see NoRoom.
 func (c *Coordinator) crowded(journal int, text string) {
-	c.delivery.refuseACKs(journal, protocol.CodeStorageHighWatermark, text)
+	c.paused().RefuseACKs(journal, protocol.CodeStorageHighWatermark, text)
 	if journal == 0 || len(c.groups.starting) > 0 { // the metadata is in the first one, the start of a group in that of each partition
 		c.refuseChanges(fmt.Errorf("%s: %w", text, protocol.CodeStorageHighWatermark))
 	}
@@ -59,7 +60,7 @@ func (c *Coordinator) refuseJoiner(handle uint64, err error) {
 		return
 	}
 	s.gone = true
-	if h := c.groups.byID[s.group]; h != nil {
+	if h := c.groups.byID[s.Group]; h != nil {
 		c.step(h, groupSessionClosed(handle))
 	}
 	c.dropSub(s)

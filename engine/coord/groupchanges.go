@@ -33,7 +33,7 @@ func (c *Coordinator) newGroupID() (uint16, error) {
 		changes.lastReused = uint16(c.meta.MutationID()) // not always the same ones behind a restart: members carry them in their ids
 	}
 	id := c.meta.FreeGroup(changes.creating-len(changes.reused), changes.lastReused, func(id uint16) bool {
-		return changes.reused[id] || c.delivery.knowsGroup(id)
+		return changes.reused[id] || c.control().KnowsGroup(id)
 	})
 	if id == 0 {
 		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w", protocol.CodeBackpressure)
@@ -120,7 +120,7 @@ func (c *Coordinator) createGroup(key groupKey, w *groupWish, done func(err erro
 			return deletedTopic(m.Topic) // the group is gone with it in a moment
 		}
 		c.host(c.meta.Group(m.Group))
-		c.delivery.groupCreated(m.Group, m.Topic, m.Policy)
+		c.control().GroupCreated(m.Group, m.Topic, m.Policy)
 		c.groups.mustStart(m.Group)
 		return nil
 	}
@@ -155,7 +155,7 @@ func (c *Coordinator) changeGroup(key groupKey, g *metadata.Group, settings *met
 		c.step(c.groups.byID[id], &group.Event{
 			Kind: group.Configure, Strategy: strategy(settings.Strategy), Handover: settings.Handover, IdleExpiry: settings.IdleExpiry,
 		})
-		c.delivery.groupConfigured(id)
+		c.control().GroupConfigured(id)
 		return nil
 	}, done)
 }
@@ -165,7 +165,7 @@ func (c *Coordinator) deleteGroup(key groupKey, g *metadata.Group, done func(err
 	id := g.ID
 	err := c.proposeGroup(key, &metadata.GroupDeleted{Group: id}, func() error {
 		c.groups.remove(c.groups.byID[id])
-		c.delivery.groupDeleted(id)
+		c.control().GroupDeleted(id)
 		c.recheckHolds(c.meta.Topic(key.topic).Name)
 		return nil
 	}, done)
@@ -199,7 +199,7 @@ func (c *Coordinator) startGroups() {
 	for _, id := range order {
 		switch _, waiting := c.groups.starting[id]; {
 		case !waiting:
-		case c.delivery.groupStarted(id):
+		case c.control().GroupStarted(id):
 			c.groupStarted(id, nil)
 		default:
 			kept = append(kept, id)

@@ -13,9 +13,6 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// drainTime is how long an owner that gives a partition back has for it, after the group's handover time.
-const drainTime = group.RevokeTimeout
-
 // groupHost runs the machine of one group.
 type groupHost struct {
 	id        uint16
@@ -157,22 +154,23 @@ func (c *Coordinator) effect(h *groupHost, e *group.Effect, fx *group.Effects) {
 		}
 	case group.Confirmed:
 		if s != nil {
-			s.assignmentEpoch = e.AssignmentEpoch
+			c.paused()
+			s.AssignmentEpoch = e.AssignmentEpoch
 		}
 	case group.Install:
 		if s != nil {
-			c.delivery.own(s, e.Partition, e.OwnershipEpoch)
+			c.control().Own(&s.Subscription, e.Partition, e.OwnershipEpoch)
 		}
 	case group.Drain:
-		c.delivery.drain(h.id, e.Member, e.Partition, e.OwnershipEpoch)
+		c.control().Drain(h.id, e.Member, e.Partition, e.OwnershipEpoch)
 	case group.Remove:
-		c.delivery.disown(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
+		c.control().Disown(h.id, e.Member, e.Partition, e.OwnershipEpoch, e.Graceful)
 	case group.End:
 		if s != nil {
 			c.endSub(s, e.Code, e.Text, e.Graceful)
 		}
 	case group.Forget:
-		c.delivery.memberGone(h.id, e.Member)
+		c.control().MemberGone(h.id, e.Member)
 	case group.Overdue:
 		c.handoverTimedOut(h, e)
 	case group.Expire:
@@ -195,12 +193,13 @@ func (c *Coordinator) handoverTimedOut(h *groupHost, e *group.Effect) {
 
 // endSub ends a subscription whose member is gone while its connection is not. A code of 0 is a LEAVE.
 func (c *Coordinator) endSub(s *subscription, code protocol.ErrorCode, text string, graceful bool) {
-	s.ended, s.endedText = code, text
+	c.paused()
+	s.Ended, s.EndedText = code, text
 	if code == 0 {
-		s.ended, s.endedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
+		s.Ended, s.EndedText = protocol.CodeUnknownMember, "the member has left the group: SUB again"
 	}
 	if s.open {
-		c.delivery.closeSub(s, graceful)
+		c.control().CloseSub(&s.Subscription, graceful)
 	}
 	if code == 0 {
 		c.dropSub(s)
@@ -266,7 +265,7 @@ func (c *Coordinator) arrive(h *groupHost, ch *group.Change, batch uint64) {
 		if s := c.byHandle[ch.Session]; s != nil {
 			policy = s.policy
 		}
-		c.delivery.memberJoined(h.id, ch.Member, policy)
+		c.control().MemberJoined(h.id, ch.Member, policy)
 	}
 	c.groups.arrivals = append(c.groups.arrivals, arrival{h, ch.Member, batch})
 }
@@ -278,7 +277,7 @@ func (c *Coordinator) letIn() {
 	for _, a := range all {
 		switch {
 		case a.h.batch != a.batch:
-		case c.delivery.memberStarted(a.h.id, a.member):
+		case c.control().MemberStarted(a.h.id, a.member):
 			c.step(a.h, &group.Event{Kind: group.Committed})
 		default:
 			c.groups.arrivals = append(c.groups.arrivals, a)
@@ -312,8 +311,8 @@ func (c *Coordinator) tickGroups() (next time.Duration, due bool) {
 	for len(c.groups.due) > 0 && c.groups.due[0].deadline <= c.now {
 		h := c.groups.due[0]
 		for _, s := range h.subs {
-			if s.member != 0 {
-				h.m.Step(c.now, &group.Event{Kind: group.Touch, Member: s.member, At: s.lastOp}, nil)
+			if s.Member != 0 {
+				h.m.Step(c.now, &group.Event{Kind: group.Touch, Member: s.Member, At: s.LastOp()}, nil)
 			}
 		}
 		c.step(h, &group.Event{Kind: group.Tick})

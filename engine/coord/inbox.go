@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -26,12 +26,10 @@ type eventKind uint8
 const (
 	evBatch eventKind = iota
 	evRound
-	evWritten
-	evFreeMemory
+	evSummon
 	evNoRoom
 	evRead
 	evClosed
-	evWritable
 	evInterrupt
 	evStats
 	evLogFailed
@@ -50,10 +48,10 @@ const (
 // event is one item of the inbox.
 type event struct {
 	kind    eventKind
+	barrier bool // it is counted in Coordinator.barriers
 	journal int
 	batch   *Batch
 	round   *wal.Round
-	number  wal.RoundNumber
 	read    *wal.ReadRequest
 	client  Client
 	stats   *question
@@ -76,35 +74,6 @@ type question struct {
 	answer chan<- *Stats
 }
 
-// Bounds of a batch that who submits it may handle in the coordinator's place, see Lend.
-const (
-	lentRequests = 32
-	lentBytes    = 8 << 10
-)
-
-// Submit hands over a batch of requests; the batch belongs to the coordinator afterwards. If it reports lend, the batch is
-// small and the coordinator sleeps on: the caller calls Lend soon.
-func (c *Coordinator) Submit(b *Batch) (lend bool) {
-	requests, bytes := int64(len(b.Requests)), int64(len(b.Data))
-	n, size := c.queuedRequests.Add(requests), c.queuedBytes.Add(bytes)
-	if n > maxQueuedRequests || size > maxQueuedBytes {
-		c.queuedRequests.Add(-requests)
-		c.queuedBytes.Add(-bytes)
-		refuse(b, protocol.CodeBackpressure, "")
-		return false
-	}
-	ok := false
-	if requests <= lentRequests && bytes <= lentBytes {
-		ok, lend = c.inbox.Offer(event{kind: evBatch, batch: b})
-	} else {
-		ok = c.inbox.Push(event{kind: evBatch, batch: b})
-	}
-	if !ok {
-		refuse(b, protocol.CodeReadOnlyDegraded, "the broker is shutting down: reconnect and send again")
-	}
-	return lend
-}
-
 // refuse answers every request of a batch with an error, on the caller's goroutine.
 func refuse(b *Batch, code protocol.ErrorCode, text string) {
 	var frame []byte
@@ -117,57 +86,21 @@ func refuse(b *Batch, code protocol.ErrorCode, text string) {
 	PutBatch(b)
 }
 
-// CommitRound queues a committed round of a journal, with one reference, without waking the coordinator. Rounds of a
-// journal come in order. It reports whether somebody waits for what is in it: Nudge has to follow at once then, and
-// otherwise within a few milliseconds. Waking another thread for every round would cost publishers more than it is worth.
-func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
-	urgent = c.watching.Load() ||
-		slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind != wal.Messages })
-	if !c.inbox.PushQuietly(event{kind: evRound, journal: journal, round: r}) {
-		r.Release()
-	}
-	return urgent
-}
-
 // do runs f on the coordinator's goroutine.
-func (c *Coordinator) do(f func()) { c.inbox.Push(event{kind: evDo, do: f}) }
-
-// Nudge has the coordinator look at the rounds that it was not told of.
-func (c *Coordinator) Nudge() { c.inbox.Nudge() }
-
-// Written tells that a journal's rounds up to n are in their segments.
-func (c *Coordinator) Written(journal int, n wal.RoundNumber) {
-	c.inbox.Push(event{kind: evWritten, journal: journal, number: n})
-}
-
-// FreeMemory has the coordinator give back memory of a journal's, as an append found none.
-func (c *Coordinator) FreeMemory(journal int) {
-	if !c.freeing[journal].Swap(true) {
-		c.inbox.Push(event{kind: evFreeMemory, journal: journal})
-	}
-}
+func (c *Coordinator) do(f func()) { c.post(event{kind: evDo, do: f}) }
 
 // NoRoom tells that a journal has no room for a record of the coordinator's, and none will be made before there is space on the disk. ACKs and
 // NACKs that wait are refused with 0x4004 and the text, since a connection's later answers wait behind them; they may count all the same.
 func (c *Coordinator) NoRoom(journal int, text string) {
 	if !c.noRoom[journal].Swap(true) {
-		c.inbox.Push(event{kind: evNoRoom, journal: journal, text: text})
+		c.post(event{kind: evNoRoom, journal: journal, text: text})
 	}
 }
 
 // ReadDone brings back a finished cold read.
 func (c *Coordinator) ReadDone(req *wal.ReadRequest) {
-	if c.inbox.Push(event{kind: evRead, read: req}) {
-		return
-	}
-	if req.Chunk != nil {
-		req.Chunk.Release()
-	}
-	if req.File != nil {
-		req.File.Release()
-	}
-	if req.After != nil {
-		req.After.Release()
+	if !c.post(event{kind: evRead, read: req}) {
+		delivery.Discard(req)
 	}
 }
 
@@ -176,25 +109,20 @@ func (c *Coordinator) Closed(client Client) { c.inbox.Push(event{kind: evClosed,
 
 // Stopping tells that the broker is about to close all connections: what is in flight on them returns as after a restart,
 // without using up an attempt. Call it before the first of them is closed. Any goroutine.
-func (c *Coordinator) Stopping() { c.stopping.Store(true) }
-
-// Writable tells that a client's outstanding bytes fell below OutboundPause.
-func (c *Coordinator) Writable(client Client) { c.inbox.Push(event{kind: evWritable, client: client}) }
-
-// Interrupt ends a client's waiting PULLs: another request arrived behind them. Submit what came before first.
-func (c *Coordinator) Interrupt(client Client) {
-	c.inbox.Push(event{kind: evInterrupt, client: client})
+func (c *Coordinator) Stopping() {
+	c.stopping.Store(true)
+	c.loops.Stopping()
 }
 
 // LogFailed tells that a journal has failed: nothing that is proposed will be committed any more. Who waits for a
 // commit gets 0x2003.
 func (c *Coordinator) LogFailed(reason string) {
-	c.inbox.Push(event{kind: evLogFailed, text: reason})
+	c.post(event{kind: evLogFailed, text: reason})
 }
 
 // Refused tells that a proposed message was not stored and won't be.
 func (c *Coordinator) Refused(proposal uint64, reason string) {
-	c.inbox.Push(event{kind: evRefused, id: proposal, text: reason})
+	c.post(event{kind: evRefused, id: proposal, text: reason})
 }
 
 // Stats returns a picture of the present state, with what q asks for.
@@ -224,34 +152,30 @@ func (c *Coordinator) handle(ev *event) {
 		default:
 			c.round(ev.journal, ev.round)
 		}
-	case evWritten:
-		c.delivery.written(ev.journal, ev.number)
-	case evFreeMemory:
-		c.freeing[ev.journal].Store(false)
-		c.delivery.freeMemory(ev.journal)
+	case evSummon:
+		c.attend()
 	case evNoRoom:
 		c.noRoom[ev.journal].Store(false)
 		c.crowded(ev.journal, ev.text)
 	case evRead:
-		c.delivery.readDone(ev.read)
+		c.paused().ReadDone(ev.read)
 	case evClosed:
 		c.closed(ev.client)
-	case evWritable:
-		c.delivery.writable(ev.client)
 	case evInterrupt:
-		c.delivery.interrupt(ev.client)
+		c.paused().Interrupt(ev.client)
 	case evStats:
 		ev.stats.answer <- c.statistics(ev.stats.query)
 	case evLogFailed:
 		c.logHasFailed(ev.text)
 	case evRefused:
-		c.delivery.refused(ev.id, ev.text)
+		c.paused().Refused(ev.id, ev.text)
 	case evLead:
 		c.lead(ev.epoch, ev.served)
 	case evDepose:
 		c.depose(ev.text)
 	case evSilence:
 		c.silenced[ev.journal] = true
+		c.paused().Silence(ev.journal)
 	case evSnapshot:
 		ev.snapshot(c.snapshots(ev.journal))
 	case evFreeze:
@@ -287,18 +211,13 @@ func (c *Coordinator) batch(b *Batch) {
 
 // round feeds a committed round to delivery first: a topic's deletion in the same round comes after its messages.
 func (c *Coordinator) round(journal int, r *wal.Round) {
-	c.delivery.round(journal, r)
+	c.paused().Round(journal, r)
 	for i := range r.Entries {
 		if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
 			c.foldEntry(r, e)
 		}
 	}
-	if len(c.groups.starting) > 0 {
-		c.startGroups()
-	}
-	if len(c.groups.arrivals) > 0 {
-		c.letIn()
-	}
+	c.attend()
 	r.Release()
 }
 
@@ -314,18 +233,8 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 		c.handleHeartbeat(r, payload)
 	case protocol.OpControlAck:
 		c.handleControlAck(r, payload)
-	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
-		if c.logFailed != "" {
-			c.answerErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, journalFailed)
-			return
-		}
-		if c.frozen != "" {
-			c.answerErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, c.frozen)
-			return
-		}
-		c.delivery.request(r, payload)
-	case protocol.OpPull, protocol.OpCredit, protocol.OpFetch:
-		c.delivery.request(r, payload)
+	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges, protocol.OpPull, protocol.OpCredit, protocol.OpFetch:
+		c.paused().Request(&delivery.Request{Client: r.Client, Req: r.Req, Op: r.Op}, payload)
 	case protocol.OpConnect, protocol.OpPub, protocol.OpPing, protocol.OpErr, protocol.OpOK, protocol.OpMsg, protocol.OpNotice:
 		c.misrouted(r)
 	default:

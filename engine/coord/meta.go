@@ -153,8 +153,9 @@ func (c *Coordinator) logHasFailed(reason string) {
 		return
 	}
 	c.logFailed = reason
+	c.shareState()
 	c.refuseProposals(c.writable())
-	c.delivery.failed(protocol.CodeReadOnlyDegraded, journalFailed)
+	c.control().Failed(protocol.CodeReadOnlyDegraded, journalFailed)
 	for id := range c.groups.starting {
 		c.groupStarted(id, c.writable())
 	}
@@ -183,6 +184,7 @@ func (c *Coordinator) Quarantine(reason string) {
 		return
 	}
 	c.quarantined = reason
+	c.shareState()
 	c.logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(), "reason", reason)
 	c.registry.Store(&Registry{quarantined: reason})
 }
@@ -251,30 +253,21 @@ func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
 // RestoreLedger starts a journal's delivery ledger from a cursor checkpoint that includes the events up to position.
 // snapshot is borrowed.
 func (c *Coordinator) RestoreLedger(journal int, position uint64, snapshot []byte) error {
-	return c.delivery.restore(journal, position, snapshot)
+	return c.paused().Restore(journal, position, snapshot)
 }
 
 // ReplayLedger folds one record of a journal's ledger. r is borrowed.
 func (c *Coordinator) ReplayLedger(journal int, r *wal.Record) error {
-	return c.delivery.replay(journal, r)
+	return c.paused().Replay(journal, r)
 }
 
 // SetBounds tells which committed records of a partition recovery found.
 func (c *Coordinator) SetBounds(topic, partition uint16, first, last wal.Sequence) {
-	c.delivery.bounds(topic, partition, first, last)
+	c.paused().Bounds(topic, partition, first, last)
 }
 
 // SetDamaged tells that a partition is quarantined: where it ends is not known for sure. Behind the partition's SetBounds.
-func (c *Coordinator) SetDamaged(topic, partition uint16) {
-	d, ok := c.delivery.(*delivery)
-	if !ok {
-		return
-	}
-	if d.known(topic, partition) == nil {
-		d.bounds(topic, partition, 0, 0)
-	}
-	d.known(topic, partition).damaged = true
-}
+func (c *Coordinator) SetDamaged(topic, partition uint16) { c.paused().Damaged(topic, partition) }
 
 // CheckIDs tells, after the last replay and before Recovered, whether the metadata has given out every topic id that the
 // data directory has messages of (up to lastTopic) and every group id that the ledgers have cursors of. Where it has not it
@@ -293,17 +286,11 @@ func (c *Coordinator) CheckIDs(lastTopic uint16) error {
 		return fmt.Errorf("%w: messages exist for topic id %d, but the metadata has assigned ids only up to %d: it is older than the data; "+
 			"restore the newest metadata, or the whole data directory from one backup; to start empty, move the directory away", wal.ErrCorrupt, lastTopic, c.meta.LastTopic())
 	}
-	d, ok := c.delivery.(*delivery)
-	if !ok {
-		return nil
-	}
-	for _, l := range d.ledgers {
-		for _, cur := range l.book.Cursors() {
-			if k := cur.Key(); k.Group > c.meta.LastGroup() || k.Topic > c.meta.LastTopic() {
-				return fmt.Errorf("%w: the ledger has a cursor of %v, but the metadata has assigned only group ids up to %d and topic ids up to %d: "+
-					"it is older than the ledger; restore the newest metadata, or the whole data directory from one backup",
-					wal.ErrCorrupt, k, c.meta.LastGroup(), c.meta.LastTopic())
-			}
+	for cur := range c.paused().Cursors() {
+		if k := cur.Key(); k.Group > c.meta.LastGroup() || k.Topic > c.meta.LastTopic() {
+			return fmt.Errorf("%w: the ledger has a cursor of %v, but the metadata has assigned only group ids up to %d and topic ids up to %d: "+
+				"it is older than the ledger; restore the newest metadata, or the whole data directory from one backup",
+				wal.ErrCorrupt, k, c.meta.LastGroup(), c.meta.LastTopic())
 		}
 	}
 	return nil
@@ -319,14 +306,15 @@ func (c *Coordinator) TopicDeleted(id uint16) bool {
 }
 
 // Epoch sets the leader epoch that this start has opened.
-func (c *Coordinator) Epoch(e wal.Epoch) { c.epoch = e }
+func (c *Coordinator) Epoch(e wal.Epoch) {
+	c.epoch = e
+	c.shareState()
+}
 
 // RestoreTail takes over a reference to a round that recovery found committed but could not write to its segments, since
 // the disk is full: consumers get its messages from memory. Behind Recovered and before Run, in the order of the journal.
 func (c *Coordinator) RestoreTail(journal int, r *wal.Round) {
-	if d, ok := c.delivery.(*delivery); ok {
-		d.restoreTail(journal, r)
-	}
+	c.paused().RestoreTail(journal, r)
 	r.Release()
 }
 
@@ -340,17 +328,15 @@ func (c *Coordinator) Recovered() error {
 	}
 	c.publishRegistry()
 	c.eachTrimmed(func(t *metadata.Topic, partition uint16) {
-		c.delivery.begins(t.ID, partition, wal.Sequence(t.First(partition)))
+		c.paused().Begins(t.ID, partition, wal.Sequence(t.First(partition)))
 	})
 	for _, g := range c.meta.Groups() {
 		c.host(g)
 	}
-	if err := c.delivery.recovered(); err != nil {
-		return err
-	}
-	c.eachTrimmed(func(t *metadata.Topic, partition uint16) { c.delivery.expire(t.ID, partition) })
+	c.control().Recovered()
+	c.eachTrimmed(func(t *metadata.Topic, partition uint16) { c.paused().Expire(t.ID, partition) })
 	for _, g := range c.meta.Groups() {
-		if !c.delivery.groupStarted(g.ID) {
+		if !c.control().GroupStarted(g.ID) {
 			c.groups.mustStart(g.ID)
 		}
 	}

@@ -67,7 +67,7 @@ func (x *traffic) heartbeat(c *trafficClient) {
 	if x.rng.IntN(4) == 0 {
 		state = protocol.MemberLeave
 	}
-	x.ask(c, heartbeat(id, s.member, s.membershipEpoch, s.assignmentEpoch, state))
+	x.ask(c, heartbeat(id, s.Member, s.MembershipEpoch, s.AssignmentEpoch, state))
 }
 
 func (x *traffic) controlAck(c *trafficClient) {

@@ -3,12 +3,10 @@ package coord
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -90,7 +88,7 @@ func (c *Coordinator) retain() (next time.Duration, due bool) {
 
 // expire asks the stores what is beyond a topic's limits.
 func (c *Coordinator) expire(t *metadata.Topic, limits metadata.Retention) {
-	needed := c.delivery.needed(t, limits.Unread)
+	needed := c.paused().Needed(t, limits.Unread)
 	if needed == nil {
 		return
 	}
@@ -108,7 +106,7 @@ func (c *Coordinator) expire(t *metadata.Topic, limits metadata.Retention) {
 }
 
 // expired brings a store's answer back, on any goroutine.
-func (c *Coordinator) expired(e *wal.Expiry) { c.inbox.Push(event{kind: evExpired, expiry: e}) }
+func (c *Coordinator) expired(e *wal.Expiry) { c.post(event{kind: evExpired, expiry: e}) }
 
 // trim proposes that partitions begin with later messages, as a store has found.
 func (c *Coordinator) trim(e *wal.Expiry) {
@@ -126,7 +124,7 @@ func (c *Coordinator) trim(e *wal.Expiry) {
 	if _, changing := c.topics.waiting[t.Name]; changing || !limits.Limited() || c.retentionOf(t) != limits {
 		return // they may be kept for longer by now
 	}
-	needed := c.delivery.needed(t, limits.Unread) // a group may have gone back meanwhile, or be new
+	needed := c.paused().Needed(t, limits.Unread) // a group may have gone back meanwhile, or be new
 	if needed == nil {
 		return
 	}
@@ -151,7 +149,7 @@ func (c *Coordinator) trim(e *wal.Expiry) {
 	}
 	r.proposed[t.ID]++
 	for _, p := range m.Parts { // new groups begin behind what goes
-		c.delivery.goes(t.ID, p.Partition, wal.Sequence(p.First))
+		c.paused().Goes(t.ID, p.Partition, wal.Sequence(p.First))
 	}
 }
 
@@ -166,9 +164,9 @@ func (c *Coordinator) trimmed(m *metadata.TopicTrimmed) {
 		if !c.journalAgrees(m.Topic, p.Partition) {
 			continue
 		}
-		c.delivery.begins(m.Topic, p.Partition, wal.Sequence(p.First))
+		c.paused().Begins(m.Topic, p.Partition, wal.Sequence(p.First))
 		if !c.standby {
-			c.delivery.expire(m.Topic, p.Partition)
+			c.paused().Expire(m.Topic, p.Partition)
 		}
 		c.store.Trim(m.Topic, p.Partition, wal.Sequence(p.First))
 	}
@@ -177,7 +175,7 @@ func (c *Coordinator) trimmed(m *metadata.TopicTrimmed) {
 // trimAll tells the stores with what partitions begin: they may have been stopped before all of it was gone.
 func (c *Coordinator) trimAll() {
 	c.eachTrimmed(func(t *metadata.Topic, partition uint16) {
-		c.delivery.begins(t.ID, partition, wal.Sequence(t.First(partition)))
+		c.paused().Begins(t.ID, partition, wal.Sequence(t.First(partition)))
 		c.store.Trim(t.ID, partition, wal.Sequence(t.First(partition)))
 	})
 }
@@ -214,7 +212,7 @@ type Beginning struct {
 // Beginnings has do called with those of the partitions that don't begin with their first message, as far as that is committed. do gets the list for
 // good, and runs on the coordinator's goroutine.
 func (c *Coordinator) Beginnings(do func([]Beginning)) {
-	c.inbox.Push(event{kind: evBeginnings, withBeginnings: do})
+	c.post(event{kind: evBeginnings, withBeginnings: do})
 }
 
 func (c *Coordinator) beginnings() (list []Beginning) {
@@ -233,7 +231,7 @@ func (c *Coordinator) beginnings() (list []Beginning) {
 // Relieve has a follower remove what the leader says is trimmed, before the log says so here: that may come behind messages which there is no
 // room for. The list, of Beginnings, is handed over.
 func (c *Coordinator) Relieve(list []Beginning) {
-	c.inbox.Push(event{kind: evRelieve, beginnings: list})
+	c.post(event{kind: evRelieve, beginnings: list})
 }
 
 func (c *Coordinator) relieve(list []Beginning) {
@@ -248,57 +246,5 @@ func (c *Coordinator) relieve(list []Beginning) {
 		if t := c.meta.Topic(b.Topic); t != nil && b.Partition < t.Partitions && inc == c.Incarnation(b.Topic) {
 			c.store.Trim(b.Topic, b.Partition, b.First)
 		}
-	}
-}
-
-// looks tells whether a group is one of those that a tool reads with and leaves behind: nothing is kept for it.
-func looks(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
-
-// needed implements deliverer.
-func (d *delivery) needed(t *metadata.Topic, unread bool) []wal.Sequence {
-	list := make([]wal.Sequence, t.Partitions)
-	if unread || mutant.Is("unread-removed") {
-		return list
-	}
-	for i := range list {
-		p := d.known(t.ID, uint16(i))
-		if p == nil {
-			continue
-		}
-		for _, rd := range p.readers {
-			switch {
-			case rd.group.looks:
-			case !rd.cur.Recorded(): // it may be on its way back
-				return nil
-			case list[i] == 0 || wal.Sequence(rd.cur.Floor())+1 < list[i]:
-				list[i] = wal.Sequence(rd.cur.Floor()) + 1
-			}
-		}
-	}
-	return list
-}
-
-// begins implements deliverer.
-func (d *delivery) begins(topic, partition uint16, first wal.Sequence) {
-	if p := d.partition(topic, partition); p != nil {
-		p.First = max(p.First, first)
-	}
-}
-
-// goes implements deliverer.
-func (d *delivery) goes(topic, partition uint16, first wal.Sequence) {
-	if p := d.partition(topic, partition); p != nil {
-		p.going = max(p.going, first)
-	}
-}
-
-// expire implements deliverer.
-func (d *delivery) expire(topic, partition uint16) {
-	p := d.known(topic, partition)
-	if p == nil {
-		return
-	}
-	for _, rd := range p.readers {
-		rd.cur.Expire(sequence(p.First))
 	}
 }

@@ -54,30 +54,18 @@ func (c *Coordinator) RetentionHolds() []RetentionHold {
 
 // noteHolds attributes the segments that a store had to keep to the groups that need them.
 func (c *Coordinator) noteHolds(e *wal.Expiry) {
-	d, ok := c.delivery.(*delivery)
-	if !ok {
-		return
-	}
 	for rest := e.Held; len(rest) > 0; {
 		n := 1
 		for n < len(rest) && rest[n].Partition == rest[0].Partition {
 			n++
 		}
-		if p := d.known(e.Topic, rest[0].Partition); p != nil {
-			c.retention.holds.attribute(p, rest[:n])
-		}
+		c.retention.holds.attribute(c.paused().Holders(e.Topic, rest[0].Partition), rest[:n])
 		rest = rest[n:]
 	}
 }
 
 // attribute is noteHolds for one partition.
-func (x *retentionHolds) attribute(p *partition, held []wal.HeldSegment) {
-	needed := make(map[uint16]wal.Sequence) // by group: a broadcast group has a reader for each member
-	for _, rd := range p.readers {
-		if from, id := wal.Sequence(rd.cur.Floor())+1, rd.group.id; !rd.group.looks && (needed[id] == 0 || from < needed[id]) {
-			needed[id] = from
-		}
-	}
+func (x *retentionHolds) attribute(needed map[uint16]wal.Sequence, held []wal.HeldSegment) {
 	bytesFrom := make([]uint64, len(held)+1)
 	for i, seg := range slices.Backward(held) {
 		bytesFrom[i] = bytesFrom[i+1] + uint64(seg.Bytes)

@@ -40,7 +40,7 @@ func (s atticStore) Read(_ int, req *wal.ReadRequest) {
 
 func newAttic(t *testing.T, unread string) *attic {
 	a := &attic{airwave: newAirwave(t)}
-	a.c.store = atticStore{(*airStore)(a.airwave), a}
+	a.anyStore.Store = atticStore{(*airStore)(a.airwave), a}
 	a.c.opts.TailBytes = 1
 	a.set(t, fmt.Sprintf(`{"retention_ms":60000,"retention_unread":%q}`, unread))
 	a.answer()
@@ -127,7 +127,7 @@ func TestRetention_WaitsForWhatGroupsHaveToFinish(t *testing.T) {
 	// A restart tells the store again.
 	a.trimmed = nil
 	a.reopen()
-	a.c.store = atticStore{(*airStore)(a.airwave), a}
+	a.anyStore.Store = atticStore{(*airStore)(a.airwave), a}
 	a.c.Begin()
 	if a.removed() != "1/0 from 4" {
 		t.Errorf("after a restart: %q", a.removed())

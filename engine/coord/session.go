@@ -23,17 +23,20 @@ func (c *Coordinator) closed(client Client) {
 	if ss == nil {
 		return
 	}
+	if len(ss.subs) > 0 {
+		c.paused().ForgetClient(client)
+	}
 	for _, s := range ss.subs {
-		if s == nil || s.ended != 0 {
+		if s == nil || s.Ended != 0 {
 			continue
 		}
 		s.gone = true
-		s.ended, s.endedText = protocol.CodeUnknownMember, "the connection closed"
+		s.Ended, s.EndedText = protocol.CodeUnknownMember, "the connection closed"
 		if s.open {
-			c.delivery.closeSub(s, false)
+			c.control().CloseSub(&s.Subscription, false)
 		}
 		c.detach(s)
-		if h := c.groups.byID[s.group]; h != nil {
+		if h := c.groups.byID[s.Group]; h != nil {
 			c.step(h, groupSessionClosed(s.handle))
 		}
 	}
@@ -53,7 +56,7 @@ func (ss *session) addSub(s *subscription) bool {
 	if free < 0 && len(ss.subs) >= maxSubscriptions {
 		// One that has ended has told so or never will be asked again.
 		for i, old := range ss.subs {
-			if old.ended != 0 {
+			if old.Ended != 0 {
 				free = i
 				break
 			}
@@ -67,22 +70,25 @@ func (ss *session) addSub(s *subscription) bool {
 		ss.subs = append(ss.subs, nil)
 	}
 	ss.subs[free] = s
-	s.id = uint16(free + 1)
+	s.ID = uint16(free + 1)
 	return true
 }
 
 // dropSub frees a subscription's id.
 func (c *Coordinator) dropSub(s *subscription) {
 	c.detach(s)
-	if ss := c.lookup(s.client); ss != nil && int(s.id) <= len(ss.subs) && ss.subs[s.id-1] == s {
-		ss.subs[s.id-1] = nil
+	if s.open {
+		c.paused().ForgetSub(&s.Subscription)
+	}
+	if ss := c.lookup(s.client); ss != nil && int(s.ID) <= len(ss.subs) && ss.subs[s.ID-1] == s {
+		ss.subs[s.ID-1] = nil
 	}
 }
 
 // detach makes a subscription unknown to its group; the connection may still name it.
 func (c *Coordinator) detach(s *subscription) {
 	delete(c.byHandle, s.handle)
-	if h := c.groups.byID[s.group]; h != nil {
+	if h := c.groups.byID[s.Group]; h != nil {
 		delete(h.subs, s.handle)
 	}
 }

@@ -142,7 +142,9 @@ func TestHandover_WaitsForTheSettingAndCostsNoAttempts(t *testing.T) {
 	}
 	a.advance(time.Millisecond)
 	a.confirm(second)
-	wantValues(t, second.msgs, "p1.1", "p1.2")
+	if ms := second.msgs; len(ms) != 2 || ms[0].Attempt != 1 || ms[1].Attempt != 1 {
+		t.Errorf("the new owner got %+v", ms)
+	}
 	if g := a.c.statistics(Everything).Groups[0]; g.HandoverTimeouts != 1 || g.Settings.Handover != 3*time.Second {
 		t.Errorf("stats: %+v", g)
 	}

@@ -19,19 +19,15 @@ var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the led
 // Snapshot has done called, on the coordinator's goroutine, with the state that everything committed so far, of the rounds
 // handed to CommitRound, has made.
 func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
-	if !c.inbox.Push(event{kind: evSnapshot, journal: journal, snapshot: done}) {
+	if !c.post(event{kind: evSnapshot, journal: journal, snapshot: done}) {
 		done(Snapshots{}, ErrClosed)
 	}
 }
 
 func (c *Coordinator) snapshots(journal int) (Snapshots, error) {
-	d, ok := c.delivery.(*delivery)
-	if !ok || c.silenced[journal] || c.quarantined != "" || c.standbyErr != nil || d.ledgers[journal].err != nil {
+	cursors, position, ok := c.paused().Snapshot(journal)
+	if !ok || c.quarantined != "" || c.standbyErr != nil {
 		return Snapshots{}, errNoSnapshots
 	}
-	l := d.ledgers[journal]
-	return Snapshots{
-		Cursors: l.book.AppendSnapshot(nil, c.now, c.wallMs), LedgerPosition: uint64(l.position),
-		Metadata: c.meta.AppendSnapshot(nil), MutationID: c.meta.MutationID(),
-	}, nil
+	return Snapshots{Cursors: cursors, LedgerPosition: position, Metadata: c.meta.AppendSnapshot(nil), MutationID: c.meta.MutationID()}, nil
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -19,21 +18,21 @@ import (
 // in the epoch e. served is called on the coordinator's goroutine when requests can be handled, with the error that keeps
 // them from it otherwise.
 func (c *Coordinator) Lead(e wal.Epoch, served func(error)) {
-	c.inbox.Push(event{kind: evLead, epoch: e, served: served})
+	c.post(event{kind: evLead, epoch: e, served: served})
 }
 
 // Depose tells that this node leads no more: whoever waits for a commit is answered, all connections with a session are
 // closed with 0x6005 and the text, which names the leader where it is known. Nothing is served afterwards; what is
 // committed is not folded any more either, since what was proposed here may never be. The engine is opened anew.
 func (c *Coordinator) Depose(text string) {
-	c.inbox.Push(event{kind: evDepose, text: text})
+	c.post(event{kind: evDepose, text: text})
 }
 
 // Silence tells that a journal is being filled from another node: what is folded here of it is of no use any more, and nothing
 // is written down. Of other journals the coordinator goes on knowing everything, so that it can hand that on. The engine is opened
 // anew when the journal is full.
 func (c *Coordinator) Silence(journal int) {
-	c.inbox.Push(event{kind: evSilence, journal: journal})
+	c.post(event{kind: evSilence, journal: journal})
 }
 
 // errSilenced is why a coordinator whose journals are being filled can't lead.
@@ -50,11 +49,12 @@ func (c *Coordinator) lead(e wal.Epoch, served func(error)) {
 		served(errSilenced)
 		return
 	}
-	if err := c.standbyErr; err != nil {
+	if err := errors.Join(c.standbyErr, c.paused().Err()); err != nil {
 		served(err)
 		return
 	}
 	c.standby = false
+	c.shareState()
 	if err := c.Recovered(); err != nil {
 		served(err)
 		return
@@ -69,7 +69,8 @@ func (c *Coordinator) depose(text string) {
 		return
 	}
 	c.deposed = true
-	c.stopping.Store(true)
+	c.Stopping()
+	c.shareState()
 	c.logHasFailed(text)
 	ids := make([]uint64, 0, len(c.sessions))
 	for id := range c.sessions {
@@ -81,7 +82,7 @@ func (c *Coordinator) depose(text string) {
 	}
 }
 
-// follow folds a committed round while standing by. What can't be folded is kept as the reason why this node can't lead.
+// follow applies a committed round while standing by. What can't be applied is kept as the reason why this node can't lead.
 func (c *Coordinator) follow(journal int, r *wal.Round) {
 	defer r.Release()
 	if c.standbyErr != nil || c.silenced[journal] {
@@ -90,31 +91,27 @@ func (c *Coordinator) follow(journal int, r *wal.Round) {
 	var rec wal.Record
 	for i := range r.Entries {
 		e := &r.Entries[i]
-		if e.Stream.Kind != wal.Ledger && e.Stream.Kind != wal.Metadata {
+		if e.Stream.Kind != wal.Metadata {
 			continue
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			var err error
-			if e.Stream.Kind == wal.Ledger && mutant.Is("ledger-forgotten") {
-				continue
-			}
-			if e.Stream.Kind == wal.Ledger {
-				err = c.delivery.replay(journal, &rec)
-			} else {
-				err = c.followMetadata(&rec)
-			}
-			if err != nil {
-				c.standbyErr = err
-				c.troubled("this node failed to apply committed records and cannot become leader: see its log")
-				c.logger.Error("failed to apply committed records; this node cannot become leader until it is resynced",
-					logevent.FollowerApplyFailed.Attr(), "journal", journal, "err", err)
+			if c.standbyErr = c.followMetadata(&rec); c.standbyErr != nil {
+				c.shareState()
+				c.cannotFollow(journal, c.standbyErr)
 				return
 			}
 		}
 	}
-	c.delivery.follow(journal, r)
+	c.paused().Round(journal, r)
 	c.saveMetadata()
+}
+
+// cannotFollow reports a committed record that could not be applied. Any goroutine may call it.
+func (c *Coordinator) cannotFollow(journal int, err error) {
+	c.troubled("this node failed to apply committed records and cannot become leader: see its log")
+	c.logger.Error("failed to apply committed records; this node cannot become leader until it is resynced",
+		logevent.FollowerApplyFailed.Attr(), "journal", journal, "err", err)
 }
 
 // followMetadata folds a record of the metadata log and carries out what it means for the files.
@@ -151,7 +148,7 @@ func (c *Coordinator) standbyGroups(s *Stats, q *Query) {
 			continue
 		}
 		gs := c.standbyGroup(g)
-		c.delivery.standbyStats(&gs)
+		c.countGroup(&gs, q)
 		gs.ownedLag()
 		if t != nil {
 			for i := range min(len(t.Parts), len(gs.Parts)) {

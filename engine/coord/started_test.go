@@ -3,16 +3,12 @@ package coord
 import (
 	"testing"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
-// emptyRound commits a round without records: what every group's start waits for looks at each of them.
-func (b *bench) emptyRound() {
-	b.round++
-	b.c.CommitRound(0, wal.NewTestRound(b.pool, b.epoch, b.round))
-	b.c.Nudge()
+// ledgerCommitted is what a loop reports when a ledger record commits while the coordinator waits for one.
+func (b *bench) ledgerCommitted() {
+	loopHost{b.c}.Summon()
 	b.c.turn()
 }
 
@@ -22,12 +18,12 @@ func TestSub_IsAnsweredWhenTheGroupsStartIsOnRecord(t *testing.T) {
 	first := b.send(c, sub("g", 1))
 	b.commit()
 	second := b.send(c, sub("g", 1))
-	b.emptyRound()
+	b.ledgerCommitted()
 	if c.answers[first] != "" || c.answers[second] != "" {
 		t.Fatalf("answered before the start: %q, %q", c.answers[first], c.answers[second])
 	}
 	b.d.starting = false
-	b.emptyRound()
+	b.ledgerCommitted()
 	b.commit()
 	b.want("first", c.answers[first], "OK SUB sub=1")
 	b.want("second", c.answers[second], "OK SUB sub=2")
@@ -50,19 +46,5 @@ func TestSub_ThatWaitsForAStartIsAnsweredIfThereIsNone(t *testing.T) {
 		if len(b.c.groups.starting)+len(b.c.byHandle)+len(b.c.refs) != 0 {
 			t.Errorf("%s: something is left over", name)
 		}
-	}
-}
-
-func TestDelivery_GroupHasStartedWithItsRecord(t *testing.T) {
-	r := newRig(t, 2, nil)
-	r.apply(&metadata.GroupCreated{Group: 9, Topic: rigTopic, Policy: protocol.StartLatest, Name: "g9"})
-	r.d.groupCreated(9, rigTopic, protocol.StartLatest)
-	r.turn()
-	if r.d.groupStarted(9) {
-		t.Fatal("started before the record is committed")
-	}
-	r.commit()
-	if !r.d.groupStarted(9) {
-		t.Fatal("not started")
 	}
 }

@@ -96,7 +96,7 @@ type GroupStats struct {
 	// Delayed are those of Waiting whose time, set by the publisher, has not come, as far as the group has come to them.
 	Delayed uint64
 	// Due is InFlight + Waiting less the delayed messages that are not due yet. It can be too high but not too low: a delayed message counts as
-	// due if it was stored before this process started and the group has not reached it. See also delayIndex.
+	// due if it was stored before this process started and the group has not reached it.
 	Due uint64
 	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node began to lead.
 	HandoverTimeouts uint64

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -10,7 +11,7 @@ import (
 func (c *Coordinator) statistics(q Query) *Stats {
 	s := &Stats{
 		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(), FeatureLevel: c.meta.FeatureLevel(),
-		MetadataState: "ok", Sessions: len(c.sessions), E2E: c.delivery.endToEnd(),
+		MetadataState: "ok", Sessions: len(c.sessions), E2E: Quantiles(c.paused().EndToEnd()),
 	}
 	switch {
 	case c.quarantined != "":
@@ -28,25 +29,41 @@ func (c *Coordinator) statistics(q Query) *Stats {
 	}
 	if c.standby {
 		c.standbyGroups(s, &q)
-		c.unsettled(s, &q)
 		return s
 	}
 	for _, g := range c.meta.Groups() {
 		if h := c.groups.byID[g.ID]; h != nil && c.wanted(g, &q) {
-			s.Groups = append(s.Groups, c.groupStats(g, h))
+			s.Groups = append(s.Groups, c.groupStats(g, h, &q))
 		}
 	}
-	c.unsettled(s, &q)
 	return s
 }
 
-// unsettled adds what a picture is to have only if it is asked for.
-func (c *Coordinator) unsettled(s *Stats, q *Query) {
-	if !q.Unsettled {
-		return
+// countGroup fills in what delivery knows of a group.
+func (c *Coordinator) countGroup(g *GroupStats, q *Query) {
+	n := delivery.GroupStats{
+		ID: g.ID, TopicID: g.TopicID, Broadcast: g.Settings.Broadcast,
+		Members: make([]delivery.MemberStats, len(g.Members)), Parts: make([]delivery.GroupPartitionStats, len(g.Parts)),
 	}
-	for i := range s.Groups {
-		c.delivery.unsettled(&s.Groups[i])
+	for i := range g.Members {
+		n.Members[i].ID = g.Members[i].ID
+	}
+	if c.standby {
+		c.paused().StandbyStats(&n)
+	} else {
+		c.control().GroupStats(&n)
+	}
+	if q.Unsettled {
+		c.paused().Unsettled(&n)
+	}
+	g.Lag, g.InFlight, g.Waiting, g.Delayed, g.Due = n.Lag, n.InFlight, n.Waiting, n.Delayed, n.Due
+	g.Published, g.Acknowledged, g.Dropped, g.DLQ, g.Retries = n.Published, n.Acknowledged, n.Dropped, n.DLQ, n.Retries
+	for i, m := range n.Members {
+		g.Members[i].Lag = m.Lag
+	}
+	for i, from := range n.Parts {
+		p := &g.Parts[i]
+		p.AckFloor, p.LastSeq, p.Lag, p.InFlight, p.Unsettled = from.AckFloor, from.LastSeq, from.Lag, from.InFlight, from.Unsettled
 	}
 }
 
@@ -64,11 +81,16 @@ func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
 	if c.topics.deleting[t.ID] {
 		ts.State = "deleting"
 	}
-	c.delivery.topicStats(&ts)
+	n := delivery.TopicStats{ID: t.ID, Parts: make([]delivery.PartitionStats, t.Partitions)}
+	c.paused().TopicStats(&n)
+	ts.Produced, ts.ProducedBytes, ts.Delivered, ts.Dropped, ts.DLQ = n.Produced, n.ProducedBytes, n.Delivered, n.Dropped, n.DLQ
+	for i, p := range n.Parts {
+		ts.Parts[i] = PartitionStats(p)
+	}
 	return ts
 }
 
-func (c *Coordinator) groupStats(g *metadata.Group, h *groupHost) GroupStats {
+func (c *Coordinator) groupStats(g *metadata.Group, h *groupHost, q *Query) GroupStats {
 	gs := GroupStats{
 		ID: g.ID, Name: g.Name, TopicID: g.Topic, Topic: c.meta.Topic(g.Topic).Name,
 		Parts: make([]GroupPartitionStats, len(g.Parts)), HandoverTimeouts: h.handoverTimeouts, Idle: h.m.Idle(c.now),
@@ -91,7 +113,7 @@ func (c *Coordinator) groupStats(g *metadata.Group, h *groupHost) GroupStats {
 	}
 	addrs := make(map[uint64]string, len(h.subs))
 	for _, s := range h.subs {
-		addrs[s.member] = s.client.Addr()
+		addrs[s.Member] = s.client.Addr()
 	}
 	for _, m := range members {
 		ms := MemberStats{ID: m.ID, Connected: m.Connected, AssignmentEpoch: gs.AssignmentEpoch, InstalledEpoch: m.InstalledEpoch}
@@ -103,7 +125,7 @@ func (c *Coordinator) groupStats(g *metadata.Group, h *groupHost) GroupStats {
 		}
 		gs.Members = append(gs.Members, ms)
 	}
-	c.delivery.groupStats(&gs)
+	c.countGroup(&gs, q)
 	gs.ownedLag()
 	return gs
 }

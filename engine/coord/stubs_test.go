@@ -4,13 +4,15 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+	"unsafe"
 
-	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -43,7 +45,7 @@ func (c *stubClient) Complete(req uint64, frame []byte) {
 
 func (c *stubClient) Push(frames []byte) {
 	for len(frames) > 0 {
-		op, payload, n, err := protocol.ParseFrame(frames)
+		op, payload, n, err := protocol.ParseFrameV2(frames)
 		if err != nil {
 			panic(err)
 		}
@@ -86,7 +88,7 @@ func (c *stubClient) Shut(code protocol.ErrorCode, _ protocol.Op, _ string) { c.
 
 // render makes an answer frame readable.
 func render(frame []byte) string {
-	op, payload, n, err := protocol.ParseFrame(frame)
+	op, payload, n, err := protocol.ParseFrameV2(frame)
 	if err != nil || n != len(frame) {
 		panic(fmt.Sprintf("bad frame %x: %v", frame, err))
 	}
@@ -172,87 +174,61 @@ func (s *stubStore) Trim(topic, partition uint16, first wal.Sequence) {
 	s.trimmed = append(s.trimmed, fmt.Sprintf("%d/%d from %d", topic, partition, first))
 }
 
+// swappedStore lets a test replace the store of a running coordinator.
+type swappedStore struct{ Store }
+
 // stubDelivery records the calls of the coordinator.
 type stubDelivery struct {
 	calls    []string
-	next     time.Duration
 	starting bool     // groups have not started yet
 	groups   []uint16 // ids that a ledger has cursors of
 }
 
-func (d *stubDelivery) needed(t *metadata.Topic, _ bool) []wal.Sequence {
-	return make([]wal.Sequence, t.Partitions)
-}
-func (d *stubDelivery) leftOut(time.Duration)                      {}
-func (d *stubDelivery) begins(uint16, uint16, wal.Sequence)        {}
-func (d *stubDelivery) goes(uint16, uint16, wal.Sequence)          {}
-func (d *stubDelivery) expire(uint16, uint16)                      {}
-func (d *stubDelivery) refuseACKs(int, protocol.ErrorCode, string) {}
-func (d *stubDelivery) knowsGroup(group uint16) bool               { return slices.Contains(d.groups, group) }
+func (d *stubDelivery) KnowsGroup(group uint16) bool { return slices.Contains(d.groups, group) }
 
 func (d *stubDelivery) say(format string, args ...any) {
 	d.calls = append(d.calls, fmt.Sprintf(format, args...))
 }
 
-func (d *stubDelivery) openSub(s *subscription) {
-	d.say("open %d g%d t%d stream=%t window=%d/%d", s.id, s.group, s.topic, s.stream, s.windowCount, s.windowBytes)
+func (d *stubDelivery) OpenSub(s *delivery.Subscription) {
+	d.say("open %d g%d t%d stream=%t window=%d/%d", s.ID, s.Group, s.Topic, s.Stream, s.WindowCount, s.WindowBytes)
 }
-func (d *stubDelivery) closeSub(s *subscription, graceful bool) {
-	d.say("close %d graceful=%t ended=0x%04X", s.id, graceful, uint16(s.ended))
+func (d *stubDelivery) CloseSub(s *delivery.Subscription, graceful bool) {
+	d.say("close %d graceful=%t ended=0x%04X", s.ID, graceful, uint16(s.Ended))
 }
-func (d *stubDelivery) own(s *subscription, p uint16, e uint64) { d.say("own %d p%d e%d", s.id, p, e) }
-func (d *stubDelivery) drain(g uint16, _ uint64, p uint16, e uint64) {
+func (d *stubDelivery) Own(s *delivery.Subscription, p uint16, e uint64) {
+	d.say("own %d p%d e%d", s.ID, p, e)
+}
+func (d *stubDelivery) Drain(g uint16, _ uint64, p uint16, e uint64) {
 	d.say("drain g%d p%d e%d", g, p, e)
 }
-func (d *stubDelivery) disown(g uint16, _ uint64, p uint16, e uint64, graceful bool) {
+func (d *stubDelivery) Disown(g uint16, _ uint64, p uint16, e uint64, graceful bool) {
 	d.say("disown g%d p%d e%d graceful=%t", g, p, e, graceful)
 }
-func (d *stubDelivery) groupCreated(g, t uint16, p protocol.StartPolicy) {
+func (d *stubDelivery) GroupCreated(g, t uint16, p protocol.StartPolicy) {
 	d.say("group+ g%d t%d policy=%d", g, t, p)
 }
-func (d *stubDelivery) memberJoined(g uint16, m uint64, p protocol.StartPolicy) {
+func (d *stubDelivery) MemberJoined(g uint16, m uint64, p protocol.StartPolicy) {
 	d.say("member+ g%d m%x policy=%d", g, m, p)
 }
-func (d *stubDelivery) memberStarted(uint16, uint64) bool { return !d.starting }
-func (d *stubDelivery) memberGone(g uint16, m uint64)     { d.say("member- g%d m%x", g, m) }
-func (d *stubDelivery) groupStarted(uint16) bool          { return !d.starting }
-func (d *stubDelivery) groupDeleted(g uint16)             { d.say("group- g%d", g) }
-func (d *stubDelivery) letGo(t *metadata.Topic) bool      { return true }
-func (d *stubDelivery) topicDropped(_ int, t uint16)      { d.topicDeleted(t) }
-func (d *stubDelivery) fetching() bool                    { return false }
-func (d *stubDelivery) topicDeleted(t uint16)             { d.say("topic- t%d", t) }
-func (d *stubDelivery) groupConfigured(g uint16)          { d.say("group= g%d", g) }
-func (d *stubDelivery) reset(g uint16, _ protocol.Reset, done func([]protocol.ResetPosition, error)) {
+func (d *stubDelivery) MemberStarted(uint16, uint64) bool { return !d.starting }
+func (d *stubDelivery) MemberGone(g uint16, m uint64)     { d.say("member- g%d m%x", g, m) }
+func (d *stubDelivery) GroupStarted(uint16) bool          { return !d.starting }
+func (d *stubDelivery) GroupDeleted(g uint16)             { d.say("group- g%d", g) }
+func (d *stubDelivery) TopicDeleted(t uint16)             { d.say("topic- t%d", t) }
+func (d *stubDelivery) GroupConfigured(g uint16)          { d.say("group= g%d", g) }
+func (d *stubDelivery) Reset(g uint16, _ protocol.Reset, done func([]protocol.ResetPosition, error)) {
 	d.say("reset g%d", g)
 	done([]protocol.ResetPosition{{Partition: 0, From: 1, To: 2}}, nil)
 }
-func (d *stubDelivery) refused(uint64, string)       {}
-func (d *stubDelivery) request(r *Request, _ []byte) { d.say("request %v", r.Op) }
-func (d *stubDelivery) round(j int, r *wal.Round)    {}
-func (d *stubDelivery) refuseWaiting(code protocol.ErrorCode, _ string) {
+func (d *stubDelivery) RefuseWaiting(code protocol.ErrorCode, _ string) {
 	d.say("refuse 0x%04X", uint16(code))
 }
-func (d *stubDelivery) failed(code protocol.ErrorCode, _ string) {
+func (d *stubDelivery) Failed(code protocol.ErrorCode, _ string) {
 	d.say("failed 0x%04X", uint16(code))
 }
-func (d *stubDelivery) written(j int, n wal.RoundNumber)      { d.say("written %d %d", j, n) }
-func (d *stubDelivery) freeMemory(j int)                      { d.say("free memory %d", j) }
-func (d *stubDelivery) readDone(*wal.ReadRequest)             { d.say("read") }
-func (d *stubDelivery) writable(c Client)                     { d.say("writable %d", c.ID()) }
-func (d *stubDelivery) interrupt(c Client)                    { d.say("interrupt %d", c.ID()) }
-func (d *stubDelivery) tick(time.Duration) time.Duration      { return d.next }
-func (d *stubDelivery) dueFrozen() (time.Duration, bool)      { return d.next, d.next != 0 }
-func (d *stubDelivery) restore(int, uint64, []byte) error     { return nil }
-func (d *stubDelivery) replay(int, *wal.Record) error         { return nil }
-func (d *stubDelivery) follow(int, *wal.Round)                {}
-func (d *stubDelivery) compact()                              {}
-func (d *stubDelivery) bounds(_, _ uint16, _, _ wal.Sequence) {}
-func (d *stubDelivery) recovered() error                      { d.say("recovered"); return nil }
-func (d *stubDelivery) groupStats(g *GroupStats)              { g.Parts[0].Lag, g.Lag = 7, 7 }
-func (d *stubDelivery) standbyStats(*GroupStats)              {}
-func (d *stubDelivery) unsettled(*GroupStats)                 {}
-func (d *stubDelivery) topicStats(*TopicStats)                {}
-func (d *stubDelivery) endToEnd() Quantiles                   { return Quantiles{} }
+func (d *stubDelivery) Recovered()                        { d.say("recovered") }
+func (d *stubDelivery) GroupStats(g *delivery.GroupStats) { g.Parts[0].Lag, g.Lag = 7, 7 }
 func (d *stubDelivery) take() (calls string) {
 	calls, d.calls = strings.Join(d.calls, "; "), nil
 	return
@@ -260,17 +236,18 @@ func (d *stubDelivery) take() (calls string) {
 
 // bench is a coordinator whose log, time and clients are in the test's hands.
 type bench struct {
-	t     testing.TB
-	c     *Coordinator
-	log   *stubLog
-	store *stubStore
-	d     *stubDelivery
-	now   time.Duration
-	seq   wal.Sequence // of the metadata log
-	epoch wal.Epoch
-	round wal.RoundNumber
-	pool  *ring.Pool
-	ids   uint64
+	t        testing.TB
+	c        *Coordinator
+	log      *stubLog
+	store    *stubStore
+	d        *stubDelivery
+	anyStore *swappedStore
+	now      time.Duration
+	seq      wal.Sequence // of the metadata log
+	epoch    wal.Epoch
+	round    wal.RoundNumber
+	pool     *ring.Pool
+	ids      uint64
 
 	ledgerSeq wal.Sequence
 	// records are all that was committed, for a restart, ledger what was of the ledger.
@@ -291,8 +268,9 @@ func (b *bench) start(change ...func(*Options)) {
 		f(&opts)
 	}
 	b.epoch++
+	b.anyStore = &swappedStore{b.store}
 	b.log.pending, b.log.fail = nil, nil
-	b.c = New(opts, b.log, b.store, func(uint16, uint16) int { return 0 }, 1)
+	b.c = New(opts, b.log, b.anyStore, func(uint16, uint16) int { return 0 }, 1)
 	b.d = &stubDelivery{}
 	b.c.delivery = b.d
 	for i := range b.records {
@@ -317,7 +295,7 @@ func (b *bench) client() *stubClient {
 // send submits one frame without committing anything, and returns the request's number.
 func (b *bench) send(c *stubClient, frame []byte) uint64 {
 	b.t.Helper()
-	op, payload, _, err := protocol.ParseFrame(frame)
+	op, payload, _, err := protocol.ParseFrameV2(frame)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -417,4 +395,26 @@ func (b *bench) want(what, got, prefix string) {
 	if !strings.HasPrefix(got, prefix) {
 		b.t.Errorf("%s: got %q, want %q", what, got, prefix)
 	}
+}
+
+// newChunk makes a chunk as the store does; its memory is a private matter of package wal.
+func newChunk(t testing.TB, pool *ring.Pool, stream wal.StreamID, records []wal.Record) *wal.Chunk {
+	size := 0
+	for i := range records {
+		size += wal.RecordSize(len(records[i].Key), len(records[i].Value))
+	}
+	slab := pool.Get(size)
+	if slab == nil {
+		t.Fatal("no memory for a chunk")
+	}
+	data := slab.Bytes()[:size]
+	off := 0
+	for i := range records {
+		off += wal.PutRecord(data[off:], &records[i])
+	}
+	c := &wal.Chunk{Stream: stream, First: records[0].Sequence, Count: len(records)}
+	v := reflect.ValueOf(c).Elem()
+	*(**ring.Slab)(unsafe.Pointer(v.FieldByName("slab").UnsafeAddr())) = slab
+	*(*[]byte)(unsafe.Pointer(v.FieldByName("data").UnsafeAddr())) = data
+	return c
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/group"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -105,10 +106,10 @@ func wishOf(m *protocol.Sub) (*groupWish, error) {
 
 // enroll goes on with a SUB: it creates the group if it is new, and joins.
 func (c *Coordinator) enroll(s *subscription, w *groupWish) error {
-	if err := c.liveTopic(s.topic); err != nil {
+	if err := c.liveTopic(s.Topic); err != nil {
 		return err
 	}
-	key := groupKey{w.name, s.topic}
+	key := groupKey{w.name, s.Topic}
 	again := func(err error) {
 		if s.gone {
 			return
@@ -185,17 +186,18 @@ func deletedTopic(id uint16) error {
 func (c *Coordinator) newSub(r *Request, m *protocol.Sub) *subscription {
 	c.lastHandle++
 	s := &subscription{
-		client: r.Client, handle: c.lastHandle, topic: m.TopicID, req: r.Req, lastOp: c.now,
-		rejoin: m.MemberID, policy: m.StartPolicy,
-		stream:  m.Flags&protocol.SubFlagStream != 0,
-		batches: m.Flags&protocol.SubFlagBatches != 0, plain: m.Flags&protocol.SubFlagPlain != 0,
-		windowCount: uint32(m.CreditCount), windowBytes: min(uint64(m.CreditBytes), maxWindowBytes),
+		client: r.Client, handle: c.lastHandle, req: r.Req, rejoin: m.MemberID, policy: m.StartPolicy,
+		Subscription: delivery.Subscription{
+			Client: r.Client, Topic: m.TopicID, Stream: m.Flags&protocol.SubFlagStream != 0,
+			Batches: m.Flags&protocol.SubFlagBatches != 0, Plain: m.Flags&protocol.SubFlagPlain != 0,
+			WindowCount: uint32(m.CreditCount), WindowBytes: min(uint64(m.CreditBytes), maxWindowBytes),
+		},
 	}
-	if s.windowCount == 0 {
-		s.windowCount = uint32(c.opts.CreditInitialCount)
+	if s.WindowCount == 0 {
+		s.WindowCount = uint32(c.opts.CreditInitialCount)
 	}
-	if s.windowBytes == 0 {
-		s.windowBytes = min(uint64(c.opts.CreditInitialCount)*bytesPerMessage, maxWindowBytes)
+	if s.WindowBytes == 0 {
+		s.WindowBytes = min(uint64(c.opts.CreditInitialCount)*bytesPerMessage, maxWindowBytes)
 	}
 	return s
 }
@@ -215,10 +217,10 @@ func (c *Coordinator) whenStarted(id uint16, f func(error)) {
 func (c *Coordinator) join(s *subscription, id uint16) {
 	h := c.groups.byID[id]
 	if h == nil { // its topic was to be deleted when it was made, which the journal's failure has prevented
-		c.refuseSub(s, deletedTopic(s.topic))
+		c.refuseSub(s, deletedTopic(s.Topic))
 		return
 	}
-	s.group = id
+	s.Group = id
 	h.subs[s.handle] = s
 	ev := group.Event{Kind: group.Join, Session: s.handle}
 	if s.rejoin != 0 {
@@ -255,10 +257,11 @@ func (c *Coordinator) answered(e *group.Effect) {
 		}
 		c.answerErr(p.client, p.req, p.op, e.Code, e.Text)
 	case s != nil:
-		s.member, s.membershipEpoch, s.assignmentEpoch = e.Member, e.MembershipEpoch, e.AssignmentEpoch
-		s.open, s.lastOp = true, c.now
-		c.delivery.openSub(s)
-		result := protocol.SubResult{SubscriptionID: s.id, MemberID: s.member, MembershipEpoch: s.membershipEpoch, AssignmentEpoch: s.assignmentEpoch}
+		s.Member, s.MembershipEpoch, s.AssignmentEpoch = e.Member, e.MembershipEpoch, e.AssignmentEpoch
+		s.open = true
+		s.Touch(c.now)
+		c.control().OpenSub(&s.Subscription)
+		result := protocol.SubResult{SubscriptionID: s.ID, MemberID: s.Member, MembershipEpoch: s.MembershipEpoch, AssignmentEpoch: s.AssignmentEpoch}
 		c.frame = result.AppendOK(c.frame[:0])
 		p.client.Complete(p.req, c.frame)
 		c.flushLater(p.client)
@@ -278,19 +281,19 @@ func (c *Coordinator) handleHeartbeat(r *Request, payload []byte) {
 	case s == nil:
 		c.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, fmt.Sprintf("the connection has no subscription %d: SUB first", m.SubscriptionID))
 		return
-	case s.ended != 0:
-		c.answerErr(r.Client, r.Req, r.Op, s.ended, s.endedText)
+	case s.Ended != 0:
+		c.answerErr(r.Client, r.Req, r.Op, s.Ended, s.EndedText)
 		return
-	case m.MemberID != s.member:
+	case m.MemberID != s.Member:
 		c.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, fmt.Sprintf("subscription %d does not belong to member %d", m.SubscriptionID, m.MemberID))
 		return
 	}
-	ev := group.Event{Kind: group.Heartbeat, Session: s.handle, Member: s.member, MembershipEpoch: m.MembershipEpoch, AssignmentEpoch: m.AssignmentEpoch}
+	ev := group.Event{Kind: group.Heartbeat, Session: s.handle, Member: s.Member, MembershipEpoch: m.MembershipEpoch, AssignmentEpoch: m.AssignmentEpoch}
 	if m.State == protocol.MemberLeave {
 		ev.Kind = group.Leave
 	}
 	ev.Ref = c.reference(pendingRequest{client: r.Client, req: r.Req, op: r.Op})
-	c.step(c.groups.byID[s.group], &ev)
+	c.step(c.groups.byID[s.Group], &ev)
 }
 
 // handleControlAck confirms a notice. One that fits none (repeated, overtaken, of a group that is gone) is harmless, so
@@ -308,7 +311,7 @@ func (c *Coordinator) handleControlAck(r *Request, payload []byte) {
 	}
 	// The notice went to one of the connection's members of that group; to the others it means nothing.
 	if s := c.byHandle[h.m.Noticed(m.NoticeID)]; s != nil && s.client == r.Client {
-		s.lastOp = c.now
+		s.Touch(c.now)
 		c.step(h, &group.Event{Kind: group.Confirm, Session: s.handle, Ack: m})
 	}
 }

@@ -37,7 +37,7 @@ func TestSub_JoinsAndReceivesItsPartitions(t *testing.T) {
 	b.want("delivery", b.d.take(), "own 1 p0 e1; own 1 p1 e2")
 	b.want("heartbeat", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "OK HEARTBEAT")
 	s := b.c.subscription(c, 1)
-	if s.member != firstMember || s.membershipEpoch != 1 || s.assignmentEpoch != 1 {
+	if s.Member != firstMember || s.MembershipEpoch != 1 || s.AssignmentEpoch != 1 {
 		t.Fatalf("subscription %+v", s)
 	}
 }
@@ -197,7 +197,7 @@ func TestSub_AConnectionHasAMaximum(t *testing.T) {
 		b.c.open(c).addSub(&subscription{client: c})
 	}
 	b.want("one more", b.do(c, sub("g", 1)), "ERR 0x4002")
-	b.c.open(c).subs[7].ended = protocol.CodeUnknownMember
+	b.c.open(c).subs[7].Ended = protocol.CodeUnknownMember
 	b.want("in place of an ended one", b.do(c, sub("g", 1)), "OK SUB sub=8")
 }
 
@@ -272,7 +272,7 @@ func TestSession_SilentMemberIsRemovedAnyOperationKeepsIt(t *testing.T) {
 	b.advance(2 * time.Second)
 	b.want("delivery", b.d.take(), "disown g1 p0 e1 graceful=false; close 1 graceful=false ended=0x0026")
 	b.want("next op", b.do(c, heartbeat(1, firstMember, 1, 1, protocol.MemberActive)), "ERR 0x0026 the member sent nothing")
-	if s := b.c.subscription(c, 1); s == nil || s.ended != protocol.CodeUnknownMember {
+	if s := b.c.subscription(c, 1); s == nil || s.Ended != protocol.CodeUnknownMember {
 		t.Errorf("delivery finds %+v", s)
 	}
 }
@@ -371,17 +371,6 @@ func TestGroup_HalfAcceptedBatchStopsMetadata(t *testing.T) {
 	b.want("refused", b.do(d, sub("g", 1)), "ERR 0x2003")
 	b.log.fail = nil
 	b.want("afterwards", b.do(d, declare("x", 1, 0)), "ERR 0x2003")
-}
-
-func TestDispatch_PassesDeliverysInputsOn(t *testing.T) {
-	b, c := withTopic(t, 1)
-	b.c.Written(0, 5)
-	b.c.Writable(c)
-	b.c.Interrupt(c)
-	b.c.ReadDone(nil)
-	b.send(c, (&protocol.Ack{}).AppendFrame(nil))
-	b.send(c, (&protocol.Pull{}).AppendFrame(nil))
-	b.want("delivery", b.d.take(), "written 0 5; writable 1; interrupt 1; read; request ACK; request PULL")
 }
 
 func TestSubmit_BeyondTheBoundGetsBackpressure(t *testing.T) {

@@ -113,7 +113,7 @@ func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) 
 		changed := c.ids.adopted[journal].Diff(table)
 		c.ids.adopted[journal] = table
 		for _, id := range changed {
-			c.delivery.topicDropped(journal, id)
+			c.paused().TopicDropped(journal, id)
 			// On a follower the metadata may be ahead: apply what it already knows of the new topics.
 			if inc := table.Of(id); c.IncarnationDeleted(id, inc) {
 				c.ids.recycler.DropIncarnation(journal, id, inc)
@@ -164,23 +164,10 @@ func (c *Coordinator) journalAgrees(topic, partition uint16) bool {
 func (c *Coordinator) followDeletion(topic uint16) {
 	for journal, table := range c.ids.adopted {
 		if table.Of(topic) <= c.Incarnation(topic) {
-			c.delivery.topicDropped(journal, topic)
+			c.paused().TopicDropped(journal, topic)
 		}
 	}
 	c.store.DropTopic(topic)
-}
-
-// topicDropped implements deliverer.
-func (d *delivery) topicDropped(journal int, topic uint16) {
-	if int(topic) >= len(d.parts) {
-		return
-	}
-	for i, p := range d.parts[topic] {
-		if p != nil && p.journal == journal {
-			p.Drop()
-			d.parts[topic][i] = nil
-		}
-	}
 }
 
 // RefuseStale guards against a client that still means an earlier topic by t's id. If the connection is older than that topic's deletion, it

@@ -1,11 +1,12 @@
-// Package coord is the goroutine beside the hot path: it folds the metadata log, runs the consumer groups and the
-// delivery ledger, and sends messages to consumers. The decisions are made by the pure packages engine/metadata,
-// engine/group and engine/ledger; this one gives them events and carries out their effects.
+// Package coord is the goroutine beside the hot path: it applies the metadata log and runs the consumer groups. The decisions are made
+// by the pure packages engine/metadata and engine/group; this one gives them events and carries out their effects. Messages and
+// acknowledgements pass through its entry points to one delivery loop per journal (engine/internal/delivery) without waking it.
 package coord
 
 import (
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -50,10 +51,10 @@ type Client interface {
 type Releaser interface{ Release() }
 
 // OutboundPause is the number of outstanding pushed bytes of a connection above which delivery to it pauses.
-const OutboundPause = 1 << 20
+const OutboundPause = delivery.OutboundPause
 
 // ZeroCopyMin is the size in bytes from which a message's value is sent from where it lies instead of being copied.
-const ZeroCopyMin = 16 << 10
+const ZeroCopyMin = delivery.ZeroCopyMin
 
 // Log takes records for the journal; the engine implements it over its shards. A proposed record rides in the next round
 // of its journal and comes back, committed, as an entry of a Round, in the order of the proposals of its stream, or not at
@@ -77,7 +78,8 @@ type RecordLog interface {
 }
 
 // Store is the cold side: reads of what is no longer in memory and snapshots of the folded state. Calls may come from
-// the coordinator's goroutine only, or whoever lends it a thread; results come back through Coordinator.ReadDone.
+// the coordinator's goroutine only, or whoever lends it a thread, unless Options.LoopSleepers is set; results come back through
+// ReadRequest.Done or Coordinator.ReadDone.
 type Store interface {
 	Read(journal int, req *wal.ReadRequest)
 	SaveSnapshot(journal int, kind wal.SnapshotKind, position uint64, data []byte)
@@ -89,3 +91,17 @@ type Store interface {
 
 // Placement says which journal a partition lives in.
 type Placement func(topic, partition uint16) int
+
+// FileSender is an optional interface of a Client that can send from a file without copying it to user space.
+type FileSender interface {
+	// SendsFiles reports whether PushFile may be called. It is false for TLS and WebSocket connections.
+	SendsFiles() bool
+	// PushFile is Client.PushValue for n bytes of a file.
+	PushFile(head []byte, fd int, off, n int64, owner Releaser)
+}
+
+// JournalLog is an optional interface of a Log. Without it, a delivery loop flushes every journal.
+type JournalLog interface {
+	// FlushJournal is Flush for one journal.
+	FlushJournal(journal int)
+}

@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// stage is a broker process with a topic of two partitions and a group. Unlike a world it has only the messages that the test publishes.
+// stage is a broker process with four shards, a topic of two partitions and a group. Unlike a world it has only the messages that the test publishes.
 type stage struct {
 	*world
 	c *client.Client
@@ -25,7 +25,7 @@ type stage struct {
 func newStage(t *testing.T, settings string) *stage {
 	t.Helper()
 	s := &stage{world: &world{t: t, addr: harness.LastingAddr()}}
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": s.addr}})
+	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": s.addr, "shards": 4}})
 	s.must(err)
 	t.Cleanup(func() { d.EndScenario(t) })
 	s.d, s.c = d, s.dial()

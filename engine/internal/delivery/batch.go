@@ -1,0 +1,158 @@
+package delivery
+
+import (
+	"math"
+	"slices"
+
+	"github.com/valyala/bytebufferpool"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// A subscription with SubFlagBatches gets stored records as they lie in memory. Only where it cannot take a whole batch (a retry, an ordered
+// group, a small window) are some of the batch's messages encoded again. Leases are per message either way.
+
+// frameBytes is the size at which a MSG_BATCH takes no further record.
+const frameBytes = 256 << 10
+
+// amount is a number of messages and their cost in credit bytes.
+type amount struct {
+	count uint32
+	bytes uint64
+}
+
+func (a amount) plus(count, bytes int) amount {
+	return amount{a.count + uint32(count), a.bytes + uint64(bytes)}
+}
+
+func (a amount) within(limit amount) bool { return a.count <= limit.count && a.bytes <= limit.bytes }
+
+// offer is the next message of a partition, whose record is Loop.hit, and the limits on the frame that begins with it.
+type offer struct {
+	seq     ledger.Sequence
+	attempt uint16
+	// most is what the ledger and a PULL allow, credit what the subscription can pay for.
+	most, credit amount
+	// overdraft is the size in bytes of the largest batch that may exceed the credit.
+	overdraft uint64
+}
+
+func newOffer(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) offer {
+	k := &con.credit
+	o := offer{seq: seq, attempt: attempt, most: amount{1, math.MaxUint64}, credit: amount{k.count, k.bytes}}
+	if seq == rd.cur.Next() {
+		o.most.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
+	}
+	if p != nil && p.maxMsgs > 0 {
+		o.most.count = min(o.most.count, p.maxMsgs-p.msgs)
+	}
+	if p != nil && p.maxBytes > 0 {
+		o.most.bytes = p.maxBytes - min(p.bytes, p.maxBytes)
+	}
+	if con.sub.Stream && k.windowCount >= protocol.MinOverdraftWindow {
+		o.overdraft = k.windowBytes
+	}
+	return o
+}
+
+// sendStored sends whole records, beginning with d.hit, as far as the offer allows. It sends nothing if the first does not qualify.
+func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
+	hit := &d.hit
+	if sequence(hit.Record.Sequence) != o.seq {
+		return amount{}
+	}
+	records, length, since := hit.Data, 0, dueMs(&hit.Record)
+	for {
+		h := logread.Describe(&hit.Record)
+		total := sent.plus(h.Count, h.RawLen)
+		overdraws := h.Count > 1 && uint64(h.RawLen) <= o.overdraft && sent.plus(1, 1).within(o.credit)
+		if h.Count == 0 || con.sub.Plain && h.Codec != batch.None || !total.within(o.most) || !total.within(o.credit) && !overdraws {
+			break
+		}
+		sent, length = total, length+hit.Size
+		if !hit.Advance() || hit.Record.DelayMs > 0 || length+hit.Size > frameBytes {
+			break
+		}
+	}
+	if sent.count > 0 {
+		d.sendRecords(con, rd, o, sent.count, since, records[:length], hit.Owner)
+	}
+	return sent
+}
+
+// sendPart sends d.one, a message of d.hit, and as many following messages of the same batch as the offer allows.
+func (d *Loop) sendPart(con *consumer, rd *reader, o *offer) (sent amount) {
+	stored := &d.hit.Record
+	if stored.Flags&wal.FlagBatch == 0 {
+		d.sendRecords(con, rd, o, 1, dueMs(stored), d.hit.Data[:d.hit.Size], d.hit.Owner)
+		return sent.plus(1, d.one.Size)
+	}
+	rec := *stored
+	rec.Sequence, rec.ProducerSeq = wal.Sequence(o.seq), d.one.ProducerSeq
+	d.builder.Reset()
+	for next := rec.Sequence; d.builder.Add(&d.one.Message); {
+		sent = sent.plus(1, d.one.Size)
+		if next++; next > stored.Last() || sent.bytes >= frameBytes || d.expander.Read(&rd.part.Partition, stored, next, &d.one) != nil {
+			break
+		}
+		if total := sent.plus(1, d.one.Size); !total.within(o.most) || !total.within(o.credit) {
+			break
+		}
+	}
+	buf := bytebufferpool.Get()
+	defer bytebufferpool.Put(buf)
+	// The batch is built where the record's value belongs, so PutRecord only adds the header.
+	buf.B = d.builder.Finish(slices.Grow(buf.B, wal.RecordHeaderLen)[:wal.RecordHeaderLen], batch.None)
+	rec.Value = buf.B[wal.RecordHeaderLen:]
+	wal.PutRecord(buf.B, &rec)
+	d.sendRecords(con, rd, o, sent.count, dueMs(stored), buf.B, nil)
+	return sent
+}
+
+// sendRecords leases count messages and sends their records in one MSG_BATCH.
+func (d *Loop) sendRecords(con *consumer, rd *reader, o *offer, count uint32, since uint64, records []byte, owner logread.Owner) {
+	m := protocol.MsgBatch{
+		SubscriptionID: con.sub.ID, TopicID: uint32(rd.part.topic), Partition: rd.part.id, Sequence: uint64(o.seq), Count: count,
+		DeliveryID: d.lease(rd, o.seq, count, o.attempt, since), Attempt: o.attempt, OwnershipEpoch: rd.epoch,
+	}
+	d.head = m.AppendHeader(d.head[:0], len(records))
+	d.sendFrame(con, d.head, records, owner)
+}
+
+// dueMs returns when a record's messages become deliverable, in Unix milliseconds.
+func dueMs(rec *wal.Record) uint64 { return rec.TimestampMs + uint64(rec.DelayMs) }
+
+func (d *Loop) onAckRanges(r *Request) {
+	m := &d.ranges
+	con := d.consumerOf(r, m.SubscriptionID)
+	if con == nil {
+		return
+	}
+	rd := d.readerFor(r, con, m.TopicID, m.Partition)
+	if rd == nil {
+		return
+	}
+	if rd.con != con || rd.epoch != m.OwnershipEpoch {
+		d.answerVerdict(r, rd, ledger.StaleOwner, answer{})
+		return
+	}
+	a, settling := answer{client: r.Client, req: r.Req, op: r.Op}, false
+	for _, run := range m.Runs {
+		first := ledger.Sequence(run.Sequence)
+		acked := rd.cur.AckRun(first, int(run.Count), ledger.DeliveryID(run.DeliveryID), m.OwnershipEpoch)
+		a.unknown += run.Count - uint32(acked)
+		settling = settling || acked > 0
+		if s := &rd.sample; acked > 0 && s.seq >= first && s.seq-first < ledger.Sequence(run.Count) {
+			a.since, *s = s.since, sample{}
+		}
+	}
+	if settling {
+		rd.loop.ledger.later(a)
+	} else {
+		d.answerNow(&a, 0, "")
+	}
+}

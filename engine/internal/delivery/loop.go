@@ -1,0 +1,250 @@
+package delivery
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Loop delivers the partitions of one journal. Drive it with Run or with Step.
+//
+// Events only change state and queue consumers. Messages are sent, and ledger records proposed, at the end of a turn, so everything that
+// arrived together shares one record and one flush per connection.
+type Loop struct {
+	s       *Service
+	host    Host
+	log     *slog.Logger
+	journal int
+	intake
+	responder
+	driver
+
+	// real, now and wallMs are the Clock's at the start of the turn.
+	real, now time.Duration
+	wallMs    uint64
+	summoned  bool // see exclusive
+
+	ledger  *ledgerLog
+	office  letterOffice
+	latency latency
+
+	parts      partitionTable
+	tail       logread.Tail
+	tailBudget int64
+	fetcher    logread.Fetcher
+	coldReads
+
+	turn    container.Deque[*consumer] // those that may be sent something
+	saving  agenda[*consumer]          // see consumer.saves
+	waiting pullTimers
+	// deliveries is the number of the last delivery, deliveriesEnd the last one of the loop's block.
+	deliveries, deliveriesEnd uint64
+
+	scratch
+}
+
+// coldReads is the state of a loop's reads from the store.
+type coldReads struct {
+	reads      map[uint64]*coldRead
+	readTag    uint64
+	spareReads []*coldRead
+	stalled    agenda[*reader]
+	// coldBytes is the memory of chunks that wait to be delivered. Above coldLimit nothing is read ahead and reads are small.
+	coldBytes, coldLimit int64
+	postRead             func(*wal.ReadRequest) // bound once, so that a read allocates nothing
+}
+
+// scratch is memory that is reused from message to message.
+type scratch struct {
+	expander logread.Expander
+	builder  batch.Builder
+	out      *sendBuffer
+	head     []byte
+	hit      logread.Hit     // the record of the message that is being sent
+	one      logread.Message // and that message, where it is sent by itself
+	msg      protocol.Msg
+	ranges   protocol.AckRanges
+	ack      protocol.Ack
+	nack     protocol.Nack
+	pullMsg  protocol.Pull
+	creditM  protocol.Credit
+}
+
+// driver decides which thread runs a loop's turns.
+type driver struct {
+	// driving is held by Run's goroutine unless it sleeps, and by a caller of Lend.
+	driving sync.Mutex
+	// lendable: Run's goroutine sleeps, until wakeAt unless it is woken.
+	lendable bool
+	wakeAt   time.Duration
+	// watching: there are subscriptions or fetches, so new messages matter at once.
+	watching  atomic.Bool
+	unflushed unflushed
+}
+
+// unflushed says which journals have proposals that they were not told of.
+type unflushed struct{ own, others bool }
+
+func newLoop(s *Service, journal int) *Loop {
+	cfg, n := &s.cfg, len(s.cfg.Sleepers)
+	// However many loops there are, one partition can still reach ledger.MaxDeferred.
+	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
+	d := &Loop{
+		s: s, host: cfg.Host, log: cfg.Logger, journal: journal, tailBudget: cfg.TailBytes / int64(n),
+		ledger: newLedgerLog(journal, cfg.Seed, room), office: newLetterOffice(),
+	}
+	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
+	d.coldReads = coldReads{reads: make(map[uint64]*coldRead), coldLimit: int64(max(coldBudget/n, minColdBudget)), postRead: d.queueRead}
+	d.office.proposal = uint64(journal) // and then in steps of n, so that no two loops use the same
+	d.fetcher.Read = d.readForFetch
+	return d
+}
+
+// Run is the loop's goroutine, until ctx is done.
+func (d *Loop) Run(ctx context.Context) {
+	sleeper, clock, resting := d.s.cfg.Sleepers[d.journal], d.s.cfg.Clock, false
+	defer context.AfterFunc(ctx, sleeper.Wake)()
+	defer clock.Rest(&resting, false)
+	d.driving.Lock()
+	defer d.driving.Unlock()
+	for ctx.Err() == nil {
+		d.wakeAt = d.Step()
+		clock.Rest(&resting, d.wakeAt != wal.Never)
+		timeout := time.Duration(-1)
+		if resting {
+			timeout = min(max(d.wakeAt-clock.Monotonic(), 0), MaxRest)
+		}
+		if timeout == 0 || !d.inbox.Sleep() {
+			continue
+		}
+		d.lendable = true
+		d.driving.Unlock()
+		sleeper.Sleep(timeout)
+		d.driving.Lock()
+		d.lendable = false
+		d.inbox.Awake()
+	}
+}
+
+// Step runs one turn, outside a pause, and returns the monotonic time at which the next one is due, or wal.Never.
+func (d *Loop) Step() time.Duration {
+	d.s.gate.RLock()
+	next, proposed := d.takeTurn()
+	d.s.gate.RUnlock()
+	// A flush may write to the disk on this thread, which a pause must not wait for.
+	if one, ok := d.s.cfg.Log.(journalLog); ok && proposed == (unflushed{own: true}) {
+		one.FlushJournal(d.journal)
+	} else if proposed != (unflushed{}) {
+		d.s.cfg.Log.Flush()
+	}
+	return next
+}
+
+// Lend runs a turn on the caller's thread if something is queued and Run's goroutine sleeps: waking it takes longer than a few requests
+// do. Flushing the journals is left to the caller. Any goroutine may call it.
+func (d *Loop) Lend() {
+	if d.inbox.Empty() {
+		return
+	}
+	early := false
+	if d.driving.TryLock() {
+		if d.lendable && d.s.gate.TryRLock() {
+			next, _ := d.takeTurn()
+			d.s.gate.RUnlock()
+			early = next < d.wakeAt
+		}
+		d.driving.Unlock()
+	}
+	if early {
+		d.inbox.Rouse() // to sleep less long
+	} else {
+		d.inbox.Nudge()
+	}
+}
+
+// takeTurn handles everything that is queued and due.
+func (d *Loop) takeTurn() (next time.Duration, proposed unflushed) {
+	d.receive()
+	at, due := time.Duration(0), false
+	if d.s.state.serving() {
+		at = d.tick(d.now)
+		if due = at != 0 && at != wal.Never; d.s.state.Frozen != "" {
+			at, due = d.dueFrozen()
+		}
+	} else if d.ledger.checkpointDue() {
+		d.checkpoint(d.ledger)
+	}
+	d.flush()
+	d.watching.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)
+	proposed, d.unflushed = d.unflushed, unflushed{}
+	if !due {
+		return wal.Never, proposed
+	}
+	return at - d.now + d.real, proposed
+}
+
+func (d *Loop) readClock() {
+	behind := d.real - d.now
+	d.real, d.now, d.wallMs = d.s.cfg.Clock.Read()
+	if missed := d.real - d.now - behind; missed > 0 && !d.s.state.Standby { // a leader begins with what the wall clock says
+		d.ledger.book.LeftOut(missed)
+	}
+}
+
+// tick does what is due and returns when it wants to be called next: now if there is more to do at once, 0 if never.
+func (d *Loop) tick(now time.Duration) (next time.Duration) {
+	l := d.ledger
+	next = max(l.book.Tick(now, &l.fx), 0)
+	d.effects(l)
+	d.resume()
+	d.spend()
+	d.expirePulls()
+	d.serveTurn()
+	d.fetcher.Step(d.real, d.wallMs)
+	next = earliest(next, d.serveLetters(now))
+	next = earliest(next, d.dueReal())
+	d.propose(l)
+	if l.checkpointDue() {
+		d.checkpoint(l)
+	}
+	if l.held {
+		next = earliest(next, max(l.again, now+1))
+	}
+	d.latency.rotate(now)
+	if d.turn.Len() > 0 {
+		return max(now, 1)
+	}
+	return earliest(next, l.lazyUntil)
+}
+
+// dueFrozen returns when something is due while the clock of leases and retries stands still.
+func (d *Loop) dueFrozen() (next time.Duration, due bool) {
+	if d.turn.Len() > 0 {
+		return d.now, true
+	}
+	next = d.dueReal()
+	if at, ok := d.ledger.book.NextReal(d.now); ok { // delays go on
+		next = earliest(next, at)
+	}
+	return next, next != 0
+}
+
+// dueReal returns when something is due by real time, which never stands still, or 0: waiting PULLs, fetches and stalled readers.
+func (d *Loop) dueReal() time.Duration {
+	_, pull := d.waiting.first()
+	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
+	if at == 0 {
+		return 0
+	}
+	return max(at-d.real+d.now, d.now, 1)
+}

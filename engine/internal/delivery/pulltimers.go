@@ -1,0 +1,56 @@
+package delivery
+
+import (
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+)
+
+// pullTimers holds the deadlines of the PULLs that a loop has put to wait. It has a lock because any loop may complete them.
+type pullTimers struct {
+	mu   sync.Mutex
+	heap container.Heap[*pull]
+}
+
+// add starts p's timer. The caller holds the lock of p's consumer, as for stopTimer.
+func (t *pullTimers) add(p *pull) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p.timers = t
+	t.heap.Push(p)
+}
+
+func (p *pull) stopTimer() {
+	if t := p.timers; t != nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.heap.Remove(p.at - 1)
+		p.timers = nil
+	}
+}
+
+// first returns the earliest deadline and its consumer, or zero values.
+func (t *pullTimers) first() (*consumer, time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.heap) == 0 {
+		return nil, 0
+	}
+	return t.heap[0].con, t.heap[0].deadline
+}
+
+// expirePulls has the PULLs whose time is up served with what there is.
+func (d *Loop) expirePulls() {
+	for con, at := d.waiting.first(); con != nil && at <= d.real; con, at = d.waiting.first() {
+		con.mu.Lock()
+		for _, p := range con.pulls {
+			if p != nil && p.timers != nil && p.deadline <= d.real {
+				p.stopTimer()
+				p.expired, con.paused = true, false
+			}
+		}
+		d.enqueue(con)
+		con.mu.Unlock()
+	}
+}

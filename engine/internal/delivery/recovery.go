@@ -1,0 +1,200 @@
+package delivery
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Recovery comes before the first turn, in this order: Restore for each journal that has a checkpoint, Replay in log order, Bounds for each
+// partition with records, and Recovered. Until Recovered the ledger may name groups and topics that the metadata does not have. On a
+// follower recovery continues with every round until the node leads.
+
+// Restore loads a journal's cursor checkpoint, which is borrowed.
+func (s *Service) Restore(journal int, position uint64, snapshot []byte) error {
+	l := s.loops[journal].ledger
+	if err := l.book.Load(snapshot); err != nil {
+		return fmt.Errorf("cursor checkpoint of journal %d at ledger record %d: %w", journal, position, err)
+	}
+	l.position = wal.Sequence(position)
+	l.snapshotSize = len(snapshot)
+	return nil
+}
+
+// Replay applies one record of a journal's ledger, which is borrowed. A loop may call it for its own journal.
+func (s *Service) Replay(journal int, r *wal.Record) error {
+	l := s.loops[journal].ledger
+	if r.Sequence <= l.position {
+		return nil
+	}
+	if err := l.book.Apply(r.Value, 0, &l.fx); err != nil {
+		return fmt.Errorf("ledger record %d of journal %d: %w", r.Sequence, journal, err)
+	}
+	l.fx.Reset()
+	l.position = r.Sequence
+	l.sinceRecords++
+	l.sinceBytes += len(r.Value)
+	return nil
+}
+
+// Bounds reports the committed records that recovery found in a partition.
+func (s *Service) Bounds(topic, id uint16, first, last wal.Sequence) {
+	d := s.loopOf(topic, id)
+	d.parts.add(&partition{topic: topic, id: id, journal: d.journal, Partition: logread.Partition{First: first, Last: last}})
+}
+
+// Damaged reports, after Bounds, that a partition is quarantined.
+func (s *Service) Damaged(topic, id uint16) {
+	if s.known(topic, id) == nil {
+		s.Bounds(topic, id, 0, 0)
+	}
+	s.known(topic, id).damaged = true
+}
+
+// Cursors yields every cursor of every journal.
+func (s *Service) Cursors() iter.Seq[*ledger.Cursor] {
+	return func(yield func(*ledger.Cursor) bool) {
+		for _, d := range s.loops {
+			for _, cur := range d.ledger.book.Cursors() {
+				if !yield(cur) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Recovered ends recovery. The metadata is complete: what it does not have is forgotten, and groups without cursors start by their policy.
+func (s *Service) Recovered() {
+	if s.state.Quarantined {
+		return // nobody knows which groups there are: the cursors stay as they are
+	}
+	for _, d := range s.loops {
+		d.readClock()
+		d.matchTopics()
+	}
+	for _, g := range s.cfg.Host.Meta().Groups() {
+		s.openGroup(g)
+	}
+	for _, d := range s.loops {
+		l := d.ledger
+		for _, cur := range slices.Clone(l.book.Cursors()) {
+			if s.readerOf(cur.Key()) == nil {
+				l.book.Forget(cur) // its group or member is gone, and the broker died before the ledger knew
+			}
+		}
+		l.book.Restore(d.now, d.wallMs, &l.fx)
+		d.effects(l)
+	}
+	for _, g := range s.groups {
+		for rd := range g.readers() {
+			rd.loop.checkEnd(rd)
+			rd.cur.Committed(sequence(rd.part.Last))
+		}
+	}
+}
+
+// matchTopics drops the recovered partitions of deleted topics and marks those of dead-letter topics.
+func (d *Loop) matchTopics() {
+	for id, parts := range d.parts {
+		t, ok := d.host.Topic(uint16(id))
+		if !ok {
+			d.parts.forget(uint16(id))
+			continue
+		}
+		for _, p := range parts {
+			if p != nil {
+				p.letters = isLetterTopic(t.Name)
+			}
+		}
+	}
+}
+
+// checkEnd looks for a cursor beyond the end of its partition. Messages are missing there, and their sequences will be given out
+// again: so the cursor goes back to the end, or to its floor, or the group would never get what has them then. Not where the files are only
+// unreadable and may be restored; nor where what is missing comes from other nodes.
+func (d *Loop) checkEnd(rd *reader) {
+	last := sequence(rd.part.Last)
+	cursor := rd.cur.Stats().Last
+	if cursor <= last {
+		return
+	}
+	log := d.log.With(slog.Int("group", int(rd.group.id)), slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)),
+		slog.Uint64("cursor", uint64(cursor)), slog.Uint64("last", uint64(last)))
+	if rd.part.damaged || d.s.cfg.Replicated {
+		log.Error("group cursor is beyond the end of its partition: messages are missing; delivery resumes at the cursor",
+			logevent.CursorBeyondEnd.Attr())
+		return
+	}
+	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
+		logevent.CursorRewound.Attr())
+	d.abandon(rd)
+	rd.cur.Truncate(last)
+}
+
+// follow applies a round while another node leads.
+func (d *Loop) follow(r *wal.Round) {
+	l := d.ledger
+	if l.silenced || l.err != nil {
+		return
+	}
+	var rec wal.Record
+	for i := range r.Entries {
+		e := &r.Entries[i]
+		if e.Stream.Kind != wal.Ledger || mutant.Is("ledger-forgotten") {
+			continue
+		}
+		for data := r.Data(e); len(data) > 0; {
+			data = data[wal.PeekRecord(data, &rec):]
+			if l.err = d.s.Replay(d.journal, &rec); l.err != nil {
+				d.host.CannotFollow(d.journal, l.err)
+				return
+			}
+		}
+	}
+	d.addTail(r)
+}
+
+// Err returns why ledgers cannot be trusted, or nil.
+func (s *Service) Err() (err error) {
+	for _, d := range s.loops {
+		err = errors.Join(err, d.ledger.err)
+	}
+	return err
+}
+
+// Silence reports that a journal is being copied from another node: its rounds are ignored and its cursors are not saved.
+func (s *Service) Silence(journal int) { s.loops[journal].ledger.silenced = true }
+
+// Snapshot returns a journal's cursors and the last ledger record that they include. ok is false if they cannot be trusted.
+func (s *Service) Snapshot(journal int) (cursors []byte, position uint64, ok bool) {
+	d := s.loops[journal]
+	if d.ledger.silenced || d.ledger.err != nil {
+		return nil, 0, false
+	}
+	return d.ledger.book.AppendSnapshot(nil, d.now, d.wallMs), uint64(d.ledger.position), true
+}
+
+// Close follows the last turn. It releases all memory and saves the cursors, so that the next start has little to read. Ledger records that
+// are not committed are lost, as in a crash; their requests got no response.
+func (s *Service) Close() {
+	for _, g := range s.groups {
+		for rd := range g.readers() {
+			rd.loop.dropCold(rd)
+		}
+	}
+	for _, d := range s.loops {
+		if d.ledger.sinceRecords > 0 {
+			d.checkpoint(d.ledger)
+		}
+		d.tail.Close()
+	}
+}

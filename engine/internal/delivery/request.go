@@ -1,0 +1,259 @@
+package delivery
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// request handles a request for which Handles is true. payload is borrowed.
+func (d *Loop) request(r *Request, payload []byte) {
+	if st := &d.s.state; (st.Failed != "" || st.Frozen != "") && settles(r.Op) {
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.Failed, st.Frozen))
+		return
+	}
+	var err error
+	switch r.Op {
+	case protocol.OpAck:
+		if err = d.ack.Decode(payload); err == nil {
+			d.onAck(r)
+		}
+	case protocol.OpAckRanges:
+		if err = d.ranges.Decode(payload); err == nil {
+			d.onAckRanges(r)
+		}
+	case protocol.OpFetch:
+		var m protocol.Fetch
+		if err = m.Decode(payload); err == nil {
+			d.onFetch(r, &m)
+		}
+	case protocol.OpNack:
+		if err = d.nack.Decode(payload); err == nil {
+			d.onNack(r)
+		}
+	case protocol.OpPull:
+		if err = d.pullMsg.Decode(payload); err == nil {
+			d.onPull(r)
+		}
+	case protocol.OpCredit:
+		if err = d.creditM.Decode(payload); err == nil {
+			d.onCredit(r)
+		}
+	default:
+		err = protocol.CodeUnknownOp
+	}
+	if err != nil {
+		d.refuseMalformed(r, err)
+	}
+}
+
+// consumerOf finds the subscription that a request names, or answers the request.
+func (d *Loop) consumerOf(r *Request, id uint16) *consumer {
+	s := d.s.subscription(r.Client, id)
+	switch {
+	case s == nil:
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
+	case s.Ended != 0:
+		d.answerErr(r.Client, r.Req, r.Op, s.Ended, s.EndedText)
+	case s.consumer == nil || s.consumer.sub == nil:
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownMember, "")
+	default:
+		s.Touch(d.now)
+		return s.consumer
+	}
+	return nil
+}
+
+// readerFor finds the partition that an ACK or NACK names, or answers the request.
+func (d *Loop) readerFor(r *Request, con *consumer, topic uint32, partition uint16) *reader {
+	if topic != uint32(con.sub.Topic) {
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "the subscription is for another topic: nothing was changed")
+		return nil
+	}
+	if con.set == nil || int(partition) >= len(con.set.readers) {
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownPartition, "")
+		return nil
+	}
+	rd := con.set.readers[partition]
+	if rd.loop.ledger.err != nil {
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeInternal, "")
+		return nil
+	}
+	return rd
+}
+
+func (d *Loop) onAck(r *Request) {
+	m := &d.ack
+	con := d.consumerOf(r, m.SubscriptionID)
+	if con == nil {
+		return
+	}
+	rd := d.readerFor(r, con, uint32(m.TopicID), m.Partition)
+	if rd == nil {
+		return
+	}
+	verdict := ledger.StaleOwner
+	progress, cumulative := m.Flags&protocol.AckFlagProgress != 0, m.Flags&protocol.AckFlagCumulative != 0
+	if rd.con == con {
+		verdict = rd.cur.Ack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, progress, cumulative, d.now)
+	}
+	since := uint64(0)
+	if s := &rd.sample; verdict == ledger.Settling && s.seq != 0 &&
+		(s.seq == ledger.Sequence(m.Sequence) || cumulative && s.seq < ledger.Sequence(m.Sequence)) {
+		since = s.since
+		*s = sample{}
+	}
+	d.answerVerdict(r, rd, verdict, answer{since: since})
+}
+
+func (d *Loop) onNack(r *Request) {
+	m := &d.nack
+	con := d.consumerOf(r, m.SubscriptionID)
+	if con == nil {
+		return
+	}
+	rd := d.readerFor(r, con, uint32(m.TopicID), m.Partition)
+	if rd == nil {
+		return
+	}
+	verdict := ledger.StaleOwner
+	if rd.con == con {
+		verdict = rd.cur.Nack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch,
+			m.Reason == protocol.NackReject, m.Reason == protocol.NackRetryNow, d.now)
+	}
+	if rd.sample.seq == ledger.Sequence(m.Sequence) {
+		rd.sample = sample{}
+	}
+	d.answerVerdict(r, rd, verdict, answer{since: m.Sequence, nacked: rd})
+}
+
+// answerVerdict answers an ACK or NACK. a says what belongs to the answer where it has to wait for its record.
+func (d *Loop) answerVerdict(r *Request, rd *reader, v ledger.Verdict, a answer) {
+	switch v {
+	case ledger.Settling:
+		a.client, a.req, a.op = r.Client, r.Req, r.Op
+		rd.loop.ledger.later(a)
+	case ledger.Renewed:
+		d.answerOK(r.Client, r.Req, r.Op)
+	case ledger.StaleOwner:
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleOwner, "")
+	case ledger.UnknownDelivery:
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "")
+	}
+}
+
+func (d *Loop) onCredit(r *Request) {
+	m := &d.creditM
+	con := d.consumerOf(r, m.SubscriptionID)
+	if con == nil {
+		return
+	}
+	if m.MembershipEpoch < con.sub.MembershipEpoch {
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleGeneration, "")
+		return
+	}
+	con.mu.Lock()
+	defer con.mu.Unlock()
+	var count uint16
+	var bytes uint32
+	if m.Mode == protocol.CreditSet {
+		count, bytes = con.credit.set(m.Count, m.Bytes)
+	} else {
+		count, bytes = con.credit.add(m.Count, m.Bytes)
+	}
+	res := con.credit.result(count, bytes)
+	d.frame = res.AppendOK(d.frame[:0])
+	r.Client.Complete(r.Req, d.frame)
+	d.flushLater(r.Client)
+	con.creditAt = d.real
+	con.credited()
+	if con.ready.n > 0 || m.Mode == protocol.CreditSet { // another window may have another answer to what is too large for it
+		d.enqueue(con)
+	}
+}
+
+func (d *Loop) onPull(r *Request) {
+	m := &d.pullMsg
+	con := d.consumerOf(r, m.SubscriptionID)
+	if con == nil {
+		return
+	}
+	con.mu.Lock()
+	defer con.mu.Unlock()
+	if code := d.checkPull(con, m); code != 0 {
+		d.answerErr(r.Client, r.Req, r.Op, code, "")
+		return
+	}
+	maxWait := d.s.cfg.PollMaxWait
+	p := &con.pullSlots[0]
+	if p == con.pulls[0] {
+		p = &con.pullSlots[1]
+	}
+	*p = pull{
+		con: con, req: r.Req, maxMsgs: uint32(m.MaxMsgs), maxBytes: uint64(m.MaxBytes), minBytes: uint64(m.MinBytes),
+		deadline: d.real + min(time.Duration(m.WaitMs)*time.Millisecond, maxWait), latest: d.real + maxWait,
+	}
+	r.Client.Pulls().Add(1)
+	if con.pulls[0] == nil {
+		con.pulls[0] = p
+	} else {
+		con.pulls[1] = p
+	}
+	if p.deadline > d.real {
+		d.waiting.add(p)
+	} else {
+		p.expired = true
+	}
+	d.enqueue(con)
+}
+
+// checkPull returns the code that a PULL is refused with, 0 if it is in order.
+func (d *Loop) checkPull(con *consumer, m *protocol.Pull) protocol.ErrorCode {
+	s := con.sub
+	switch {
+	case m.MemberID != s.Member:
+		return protocol.CodeUnknownMember
+	case m.MembershipEpoch < s.MembershipEpoch || m.AssignmentEpoch < s.AssignmentEpoch:
+		return protocol.CodeStaleGeneration
+	case con.pulls[maxWaitingPulls-1] != nil:
+		return protocol.CodeMaxWaitingPulls
+	}
+	for _, epoch := range m.OwnershipEpochs {
+		switch owner := con.owner(epoch); {
+		case owner == nil:
+			return protocol.CodeStaleGeneration
+		case owner != con:
+			return protocol.CodeNotOwner
+		}
+	}
+	if con.credit.count == 0 {
+		return protocol.CodeNoCredit
+	}
+	return 0
+}
+
+// owner returns who of the consumer's group has a partition under an ownership epoch, nil if nobody does.
+func (con *consumer) owner(epoch uint64) *consumer {
+	if con.group == nil {
+		return nil
+	}
+	return con.group.owners[epoch]
+}
+
+// finish answers the consumer's oldest PULL: with OK, or with code.
+func (d *Loop) finish(p *pull, code protocol.ErrorCode, text string) {
+	con := p.con
+	client := con.sub.Client
+	d.flushOut(con)
+	if code == 0 {
+		d.answerOK(client, p.req, protocol.OpPull)
+	} else {
+		d.answerErr(client, p.req, protocol.OpPull, code, text)
+	}
+	client.Pulls().Add(-1)
+	p.stopTimer()
+	con.pulls[0], con.pulls[1] = con.pulls[1], nil
+	*p = pull{}
+}

@@ -1,0 +1,51 @@
+package delivery
+
+import "github.com/mortarmq/mortarmq/protocol"
+
+// responder completes requests and flushes each connection once per turn.
+type responder struct {
+	dirty  []Client
+	listed map[uint64]bool // the ids in dirty
+	frame  []byte          // scratch for one response
+}
+
+// flushLater has client flushed at the end of the turn. It follows every Complete and Push.
+func (x *responder) flushLater(client Client) {
+	if n := len(x.dirty); n > 0 && x.dirty[n-1] == client || x.listed[client.ID()] {
+		return
+	}
+	if x.listed == nil {
+		x.listed = make(map[uint64]bool)
+	}
+	x.dirty, x.listed[client.ID()] = append(x.dirty, client), true
+}
+
+func (x *responder) flush() {
+	for _, client := range x.dirty {
+		delete(x.listed, client.ID())
+		client.Flush()
+	}
+	clear(x.dirty)
+	x.dirty = x.dirty[:0]
+}
+
+func (x *responder) answerOK(client Client, req uint64, op protocol.Op) {
+	x.frame = protocol.AppendOKEmpty(x.frame[:0], op)
+	client.Complete(req, x.frame)
+	x.flushLater(client)
+}
+
+// answerErr responds with an ERR. An empty text stands for the code's default.
+func (x *responder) answerErr(client Client, req uint64, op protocol.Op, code protocol.ErrorCode, text string) {
+	x.frame = protocol.AppendErr(x.frame[:0], code, op, text)
+	client.Complete(req, x.frame)
+	x.flushLater(client)
+}
+
+// refuseMalformed responds to a request that could not be decoded, and closes its connection.
+func (x *responder) refuseMalformed(r *Request, err error) {
+	code, _ := protocol.CodeOf(err)
+	x.frame = protocol.AppendErr(x.frame[:0], code, r.Op, err.Error())
+	r.Client.CompleteLast(r.Req, x.frame)
+	x.flushLater(r.Client)
+}

@@ -1,0 +1,76 @@
+package delivery
+
+import (
+	"strings"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// looks tells whether a group is one of those that a tool reads with and leaves behind: nothing is kept for it.
+func looks(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
+
+// Needed returns, by partition, the oldest message that a group needs, or 0. It returns nil if that is not known at the moment. With
+// unread, nothing is needed.
+func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
+	list := make([]wal.Sequence, t.Partitions)
+	if unread || mutant.Is("unread-removed") {
+		return list
+	}
+	for i := range list {
+		p := s.known(t.ID, uint16(i))
+		if p == nil {
+			continue
+		}
+		for _, rd := range p.readers {
+			switch {
+			case rd.group.looks:
+			case !rd.cur.Recorded(): // it may be on its way back
+				return nil
+			case list[i] == 0 || wal.Sequence(rd.cur.Floor())+1 < list[i]:
+				list[i] = wal.Sequence(rd.cur.Floor()) + 1
+			}
+		}
+	}
+	return list
+}
+
+// Begins reports that a partition has nothing before first.
+func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
+	if p := s.partition(topic, partition); p != nil {
+		p.First = max(p.First, first)
+	}
+}
+
+// Goes reports that the messages before first are about to be removed, so no group may start there.
+func (s *Service) Goes(topic, partition uint16, first wal.Sequence) {
+	if p := s.partition(topic, partition); p != nil {
+		p.going = max(p.going, first)
+	}
+}
+
+// Expire drops what groups have yet to finish of the messages that a partition no longer has.
+func (s *Service) Expire(topic, partition uint16) {
+	p := s.known(topic, partition)
+	if p == nil {
+		return
+	}
+	for _, rd := range p.readers {
+		rd.cur.Expire(sequence(p.First))
+	}
+}
+
+// Holders returns, by group, the oldest message of a partition that the group needs.
+func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
+	needed := make(map[uint16]wal.Sequence)
+	if p := s.known(topic, partition); p != nil {
+		for _, rd := range p.readers { // a broadcast group has one for each member
+			if from, id := wal.Sequence(rd.cur.Floor())+1, rd.group.id; !rd.group.looks && (needed[id] == 0 || from < needed[id]) {
+				needed[id] = from
+			}
+		}
+	}
+	return needed
+}

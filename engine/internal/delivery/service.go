@@ -1,0 +1,167 @@
+// Package delivery sends messages to consumers and keeps the delivery ledger, with one Loop for each journal. A loop owns the journal's
+// cursors, tail cache, cold reads and fetches. It takes committed rounds, ACK, NACK, ACK_RANGES, FETCH, CREDIT and PULL through its own inbox,
+// so the message path does not involve the coordinator.
+//
+// State is guarded in one of three ways:
+//
+//   - Partitions, readers and dead-letter work belong to their loop.
+//   - A consumer's credit, PULLs and ready partitions span loops and are guarded by consumer.mu. The loop of its next ready partition serves
+//     it and then passes it on, so partitions share credit in strict rotation and a PULL's OK follows the messages of all loops.
+//   - Groups, subscriptions, ownership and State change only while the coordinator has paused all loops. Pause first handles what the loops
+//     have queued, so a LEAVE, a CONTROL_ACK or a disconnect never overtakes an earlier ACK.
+//
+// Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.driving, Service.gate, consumer.mu,
+// pullTimers.mu.
+package delivery
+
+import (
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Config configures a Service. Every field is required.
+type Config struct {
+	Host   Host
+	Log    Log
+	Store  Store
+	Clock  *Clock
+	Logger *slog.Logger
+	// Place returns the journal of a partition.
+	Place func(topic, partition uint16) int
+	// Sleepers has an element for each journal. Loops that are driven by Step may share one.
+	Sleepers []Sleeper
+
+	// Lease and MaxAttempts apply to groups without settings of their own.
+	Lease       time.Duration
+	MaxAttempts int
+	// DrainTime is how long leases are kept alive after a group's handover time, while their partition is being revoked.
+	DrainTime   time.Duration
+	PollMaxWait time.Duration
+	// MaxOpen and TailBytes are divided among the loops.
+	MaxOpen   int
+	TailBytes int64
+	Seed      uint64
+	// Replicated: other nodes have the messages that are missing here.
+	Replicated bool
+}
+
+// State is what the loops need to know about the node.
+type State struct {
+	Epoch wal.Epoch
+	// Standby: another node leads, and rounds are only applied. Detached: not even that.
+	Standby, Detached bool
+	// Quarantined: the metadata cannot be trusted.
+	Quarantined bool
+	// Frozen and Failed say why nothing can be committed, temporarily or permanently.
+	Frozen, Failed string
+}
+
+func (st *State) serving() bool { return !st.Standby && !st.Detached }
+
+// Service is the delivery loops of a broker and what they share.
+type Service struct {
+	cfg   Config
+	loops []*Loop
+
+	// gate is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
+	gate    sync.RWMutex
+	paused  bool
+	state   State
+	groups  map[uint16]*groupDelivery
+	clients map[uint64][]*Subscription // by client id, then by subscription id - 1
+	// awaited: the coordinator waits for a ledger record.
+	awaited bool
+	// resets are those whose moves are not committed; resetting counts all that are in progress.
+	resets    []*reset
+	resetting int
+	refuseAt  time.Duration // when RefuseACKs may walk through all groups again
+
+	deliveryIDs    atomic.Uint64 // the end of the last block, see Loop.takeIDs
+	stopping       atomic.Bool
+	streamingUntil atomic.Int64
+}
+
+// New returns a service before recovery.
+func New(cfg Config) *Service {
+	s := &Service{cfg: cfg, groups: make(map[uint16]*groupDelivery), clients: make(map[uint64][]*Subscription)}
+	for journal := range cfg.Sleepers {
+		s.loops = append(s.loops, newLoop(s, journal))
+	}
+	return s
+}
+
+// Loops returns the loops, by journal. Any goroutine may call it.
+func (s *Service) Loops() []*Loop { return s.loops }
+
+func (s *Service) loopOf(topic, partition uint16) *Loop {
+	return s.loops[s.cfg.Place(topic, partition)]
+}
+
+// Pause waits for the turns in progress, keeps the loops from starting others and handles what they have queued. It does not wait for a
+// disk. Only the coordinator calls it, and may repeat it before Resume.
+func (s *Service) Pause() {
+	if !s.paused {
+		s.gate.Lock()
+		s.paused = true
+	}
+	for _, d := range s.loops {
+		d.receive()
+	}
+}
+
+// Paused reports whether Resume is still to be called. Only the coordinator calls it, at any time.
+func (s *Service) Paused() bool { return s.paused }
+
+// Attend does the work for which loops have called Host.Summon.
+func (s *Service) Attend() {
+	s.finishResets()
+	for _, d := range s.loops {
+		if d.summoned {
+			d.summoned = false
+			d.serveLetters(d.now)
+		}
+	}
+}
+
+// Resume ends a pause. With awaited, the loops call Host.Summon after each ledger record until the next pause.
+func (s *Service) Resume(awaited bool) {
+	s.paused, s.awaited = false, awaited || len(s.resets) > 0
+	s.gate.Unlock()
+	for _, d := range s.loops {
+		d.inbox.Push(event{kind: evWake})
+	}
+}
+
+// exclusive reports whether the loop may touch the metadata and other loops' state. If not, it asks for a pause in which to try again.
+func (d *Loop) exclusive() bool {
+	if !d.s.paused && !d.summoned {
+		d.summoned = true
+		d.host.Summon()
+	}
+	return d.s.paused
+}
+
+// SetState replaces the state.
+func (s *Service) SetState(st State) {
+	s.state = st
+	s.cfg.Clock.freeze(st.Frozen != "")
+}
+
+// Stopping reports that connections are about to close because the broker stops, which costs their messages no attempt. Any goroutine may
+// call it.
+func (s *Service) Stopping() { s.stopping.Store(true) }
+
+const (
+	// streamBytes is how much has to be sent in one turn for a stream, and streamRest how long it counts for one afterwards.
+	streamBytes = 64 << 10
+	streamRest  = 10 * time.Millisecond
+)
+
+// Streaming reports whether consumers are being sent much at the moment. Any goroutine may call it.
+func (s *Service) Streaming() bool {
+	return s.cfg.Clock.Monotonic() < time.Duration(s.streamingUntil.Load())
+}

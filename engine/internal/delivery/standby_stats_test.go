@@ -1,0 +1,72 @@
+package delivery
+
+import (
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// What a coordinator that stands by tells of a group is what the leader tells, as far as it is on record.
+func TestStandbyStats_TellWhatTheLeaderTells(t *testing.T) {
+	r := newRig(t, 2, nil)
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 6 })
+	r.publish(0, values(5)...)
+	r.publish(1, values(5)...)
+	ms := cl.want(6)
+	r.commit()
+	for i := range 3 {
+		cl.ack(&ms[i], 0)
+	}
+	cl.nack(&ms[3], protocol.NackReject)
+	r.turn()
+	r.commit()
+	picture := func(take func(*GroupStats)) GroupStats {
+		g := GroupStats{ID: rigGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 2)}
+		take(&g)
+		return g
+	}
+	led, stoodBy := picture(r.s.GroupStats), picture(r.s.StandbyStats)
+	if led.Acknowledged != 3 || led.Published != 10 || led.InFlight == 0 {
+		t.Fatalf("%+v", led)
+	}
+	if !reflect.DeepEqual(led, stoodBy) {
+		t.Errorf("leading:     %+v\nstanding by: %+v", led, stoodBy)
+	}
+	// Nobody tells the cursors of what comes while standing by.
+	r.d.known(rigTopic, 0).Last += 7
+	late := picture(r.s.StandbyStats)
+	if late.Published != led.Published+7 || late.Waiting != led.Waiting+7 || late.Parts[0].Lag != led.Parts[0].Lag+7 {
+		t.Errorf("with seven messages more: %+v, before: %+v", late, stoodBy)
+	}
+	if late.Published != late.Acknowledged+late.Dropped+late.InFlight+late.Waiting {
+		t.Errorf("it does not add up: %+v", late)
+	}
+}
+
+// A redrive acknowledges letters in any order: which ones, only the ranges tell.
+func TestStats_NameTheMessagesThatAreNotDone(t *testing.T) {
+	r := newRig(t, 2, nil)
+	cl, _ := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 5 })
+	r.publish(0, values(8)...)
+	ms := cl.want(5)
+	r.commit()
+	for _, i := range []int{0, 2, 3} {
+		cl.ack(&ms[i], 0)
+	}
+	r.turn()
+	r.commit()
+	for name, take := range map[string]func(*GroupStats){"leading": r.s.GroupStats, "standing by": r.s.StandbyStats} {
+		g := GroupStats{ID: rigGroup, TopicID: rigTopic, Parts: make([]GroupPartitionStats, 2)}
+		take(&g)
+		r.s.Unsettled(&g)
+		if p := g.Parts[0]; p.AckFloor != 1 || p.LastSeq != 8 || !slices.Equal(p.Unsettled, []ledger.Range{{First: 2, Last: 2}, {First: 5, Last: 8}}) {
+			t.Errorf("%s: %+v", name, p)
+		}
+		if p := g.Parts[1]; p.LastSeq != 0 || p.Unsettled != nil {
+			t.Errorf("%s, of a partition without messages: %+v", name, p)
+		}
+	}
+}

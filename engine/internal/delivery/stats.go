@@ -1,0 +1,219 @@
+package delivery
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+)
+
+// These types are delivery's part of those with the same names in package coord, which documents the fields. The caller sets the ids and
+// Broadcast and makes the slices.
+type (
+	GroupStats struct {
+		ID, TopicID                                    uint16
+		Broadcast                                      bool
+		Lag, InFlight, Waiting, Delayed, Due           uint64
+		Published, Acknowledged, Dropped, DLQ, Retries uint64
+		Members                                        []MemberStats
+		Parts                                          []GroupPartitionStats
+	}
+	MemberStats         struct{ ID, Lag uint64 }
+	GroupPartitionStats struct {
+		AckFloor, LastSeq, Lag, InFlight uint64
+		Unsettled                        []ledger.Range
+	}
+	TopicStats struct {
+		ID                                               uint16
+		Produced, ProducedBytes, Delivered, Dropped, DLQ uint64
+		Parts                                            []PartitionStats
+	}
+	PartitionStats struct{ FirstSeq, LastSeq, Depth uint64 }
+	Quantiles      struct {
+		P50Ms, P90Ms, P99Ms float64
+		Count               uint64
+	}
+)
+
+// latency holds the time from PUB to a durable ACK, sampled, over the last minute.
+type latency struct {
+	// window is nil before the first sample: it takes a hundred KiB, and most coordinators of a cluster stand by.
+	window *hdrhistogram.WindowedHistogram
+	next   time.Duration // when the oldest part of the window goes
+}
+
+const (
+	latencyParts    = 6
+	latencyInterval = 10 * time.Second
+	maxLatencyMs    = 3_600_000
+)
+
+// record takes a sample: the wall clock now and at the publish, in milliseconds. The clock may have stepped in between.
+func (l *latency) record(nowMs, sinceMs uint64) {
+	ms := int64(1)
+	if nowMs > sinceMs {
+		ms = min(int64(nowMs-sinceMs), maxLatencyMs)
+	}
+	if l.window == nil {
+		l.window = hdrhistogram.NewWindowed(latencyParts, 1, maxLatencyMs, 2)
+	}
+	_ = l.window.Current.RecordValue(ms) // it is within the histogram's range
+}
+
+func (l *latency) rotate(now time.Duration) {
+	for l.next <= now {
+		if l.next == 0 {
+			l.next = now
+		} else if l.window != nil {
+			l.window.Rotate()
+		}
+		l.next += latencyInterval
+	}
+}
+
+// EndToEnd returns the time from a publish to its durable ACK over the last minute.
+func (s *Service) EndToEnd() Quantiles {
+	var h *hdrhistogram.Histogram
+	for _, d := range s.loops {
+		switch d.latency.rotate(d.now); {
+		case d.latency.window == nil:
+		case h == nil:
+			h = d.latency.window.Merge() // scratch memory, which the next Merge resets
+		default:
+			h.Merge(d.latency.window.Merge())
+		}
+	}
+	if h == nil {
+		return Quantiles{}
+	}
+	return Quantiles{
+		P50Ms: float64(h.ValueAtQuantile(50)), P90Ms: float64(h.ValueAtQuantile(90)), P99Ms: float64(h.ValueAtQuantile(99)),
+		Count: uint64(h.TotalCount()),
+	}
+}
+
+func add(a, b ledger.Counts) ledger.Counts {
+	return ledger.Counts{Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped, Buried: a.Buried + b.Buried}
+}
+
+// GroupStats fills in the counters of g.
+func (s *Service) GroupStats(g *GroupStats) {
+	s.ends(g)
+	gd := s.groups[g.ID]
+	if gd == nil {
+		return
+	}
+	for n, set := range gd.sets {
+		lag := uint64(0)
+		for i, rd := range set.readers {
+			cs := rd.cur.Stats()
+			g.Due += rd.loop.due(rd.cur, rd.part, cs.Unsettled)
+			lag = max(lag, cs.Depth)
+			g.count(i, n == 0, &cs)
+		}
+		g.memberLag(set.member, lag)
+	}
+}
+
+// ends notes where the partitions end, also for a group that has no cursor on them: a broadcast group without members.
+func (s *Service) ends(g *GroupStats) {
+	for i := range g.Parts {
+		if p := s.known(g.TopicID, uint16(i)); p != nil {
+			g.Parts[i].LastSeq = uint64(p.Last)
+		}
+	}
+}
+
+// Unsettled adds the unfinished messages to what GroupStats or StandbyStats has filled in.
+func (s *Service) Unsettled(g *GroupStats) {
+	for i := range g.Parts {
+		part := uint16(i)
+		if cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID, Partition: part}); cur != nil {
+			g.Parts[i].Unsettled = cur.Unsettled(ledger.Sequence(g.Parts[i].LastSeq))
+		}
+	}
+}
+
+// StandbyStats is GroupStats on a follower: while standing by there are no readers, but the ledgers have the cursors.
+func (s *Service) StandbyStats(g *GroupStats) {
+	s.ends(g)
+	members := []uint64{0}
+	if g.Broadcast {
+		members = members[:0]
+		for i := range g.Members {
+			members = append(members, g.Members[i].ID)
+		}
+	}
+	for n, member := range members {
+		lag := uint64(0)
+		for i := range g.Parts {
+			part := uint16(i)
+			cur := s.loopOf(g.TopicID, part).ledger.book.Cursor(ledger.Key{Group: g.ID, Topic: g.TopicID, Partition: part, Member: member})
+			if cur == nil {
+				continue
+			}
+			cs := cur.Stats()
+			p := s.known(g.TopicID, part)
+			if p != nil && sequence(p.Last) > cs.Last { // nobody tells cursors meanwhile
+				more := uint64(sequence(p.Last) - cs.Last)
+				cs.Last, cs.Depth, cs.Unsettled = cs.Last+ledger.Sequence(more), cs.Depth+more, cs.Unsettled+more
+			}
+			g.Due += s.loopOf(g.TopicID, part).due(cur, p, cs.Unsettled)
+			lag = max(lag, cs.Depth)
+			g.count(i, n == 0, &cs)
+		}
+		g.memberLag(member, lag)
+	}
+}
+
+// count adds what a cursor of partition i knows; first: it is the partition's first one.
+func (g *GroupStats) count(i int, first bool, s *ledger.Stats) {
+	g.Lag = max(g.Lag, s.Depth)
+	g.InFlight += s.InFlight
+	g.Waiting += s.Unsettled - s.InFlight
+	g.Delayed += s.Deferred
+	g.Retries += s.Retried
+	g.Published += uint64(s.Last - s.Start)
+	g.Acknowledged += s.Acked
+	g.Dropped += s.Dropped
+	g.DLQ += s.Buried
+	if i < len(g.Parts) {
+		p := &g.Parts[i]
+		if p.Lag, p.InFlight = max(p.Lag, s.Depth), p.InFlight+s.InFlight; first || uint64(s.Floor) < p.AckFloor {
+			p.AckFloor = uint64(s.Floor)
+		}
+	}
+}
+
+// memberLag notes the lag of a member of a broadcast group; 0 is none.
+func (g *GroupStats) memberLag(member, lag uint64) {
+	at, ok := slices.BinarySearchFunc(g.Members, member, func(m MemberStats, id uint64) int { return cmp.Compare(m.ID, id) })
+	if ok {
+		g.Members[at].Lag = lag
+	}
+}
+
+// TopicStats fills in the counters of t.
+func (s *Service) TopicStats(t *TopicStats) {
+	for i := range t.Parts {
+		p := s.known(t.ID, uint16(i))
+		if p == nil {
+			continue
+		}
+		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
+		t.Produced += p.produced
+		t.ProducedBytes += p.producedBytes
+		n := p.settled
+		for _, rd := range p.readers {
+			cs := rd.cur.Stats()
+			n = add(n, cs.Run)
+			t.Parts[i].Depth = max(t.Parts[i].Depth, cs.Depth)
+		}
+		t.Delivered += n.Acked
+		t.Dropped += n.Dropped
+		t.DLQ += n.Buried
+	}
+}

@@ -1,0 +1,40 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"runtime/pprof"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/ring"
+)
+
+// dedicate locks the calling goroutine to its thread, since it sleeps in the kernel or owns a ring, and labels it with its role for profiles.
+func dedicate(role string) {
+	runtime.LockOSThread()
+	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
+}
+
+// openSleepers returns what the coordinator and the delivery loops sleep on. A stepped engine has none.
+func (e *Engine) openSleepers(journals int) (own coord.Sleeper, loops []coord.Sleeper, err error) {
+	if e.opts.Stepped {
+		return nil, nil, nil
+	}
+	all := make([]coord.Sleeper, 1+journals)
+	for i := range all {
+		s, err := ring.NewSleeper()
+		if err != nil {
+			return nil, nil, errors.Join(err, e.closeSleepers())
+		}
+		all[i], e.sleepers = s, append(e.sleepers, s)
+	}
+	return all[0], all[1:], nil
+}
+
+func (e *Engine) closeSleepers() (err error) {
+	for _, s := range e.sleepers {
+		err = errors.Join(err, s.Close())
+	}
+	return err
+}
