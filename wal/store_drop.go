@@ -89,7 +89,7 @@ func (s *Store) DropTopic(topic uint16) {
 	s.order = kept
 	s.drops.list = append(s.drops.list, d)
 	s.writer.withdrawDropped()
-	s.drops.step()
+	s.drops.stepDrop(d)
 }
 
 // KnowDeleted notes that a topic was deleted, for one of which there are no files here any more, or never were: records of it that
@@ -116,9 +116,7 @@ func (s *Store) deleting() bool {
 func (dr *dropper) step() {
 	kept := dr.list[:0]
 	for _, d := range dr.list {
-		if !d.busy && dr.s.err == nil {
-			dr.stepDrop(d)
-		}
+		dr.stepDrop(d)
 		if d.phase != dropDone {
 			kept = append(kept, d)
 		}
@@ -127,7 +125,11 @@ func (dr *dropper) step() {
 	dr.list = kept
 }
 
+// stepDrop advances one deletion. Completions call it rather than step, so that a burst of deletions does not walk the list for each.
 func (dr *dropper) stepDrop(d *drop) {
+	if d.busy || dr.s.err != nil {
+		return
+	}
 	switch d.phase {
 	case dropWaiting:
 		if dr.s.recovering {
@@ -221,7 +223,7 @@ func (dr *dropper) removeNext(d *drop) {
 			case op.Err != nil && !diskio.NotExist(op.Err):
 				dr.giveUp(d, path, op.Err)
 			}
-			dr.step()
+			dr.stepDrop(d)
 		})
 		return
 	}
@@ -256,7 +258,7 @@ func (dr *dropper) removeNext(d *drop) {
 			return
 		}
 		d.busy = false
-		dr.step()
+		dr.stepDrop(d)
 	})
 }
 
@@ -278,6 +280,6 @@ func (dr *dropper) removeDir(d *drop, dir string) {
 		if d.dirs = d.dirs[:len(d.dirs)-1]; len(d.dirs) == 0 {
 			d.phase = dropDone
 		}
-		dr.step()
+		dr.stepDrop(d)
 	})
 }
