@@ -40,8 +40,8 @@ var plantings = []struct {
 		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
 	}},
 	{"wire", "Clients_Work/Go", []plant{
-		{"net/client", "payload[0] != protocol.WireVersion", "payload[0] != 2", `the release client's load failed`},
-		{"client", "Version: protocol.WireVersion", "Version: 2", `the current client's load failed`},
+		{"net/client", "version == protocol.WireVersion ||", "false ||", `the release client's load failed`},
+		{"client", "protocol.WireVersion)", "protocol.WireVersion2)", `the current client's load failed`},
 	}},
 }
 
