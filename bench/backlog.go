@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,6 +58,20 @@ func (b *backlog) consume(ctx context.Context) error {
 	return b.topic.consume(ctx, fmt.Sprint(groupName, b.groups.Add(1)), true, &b.received, func(own uint64) bool { return own >= b.count })
 }
 
+// drain is consume without the Go client, whose copies and garbage collection would take CPU time from what is measured.
+func (b *backlog) drain(ctx context.Context) error {
+	total := NewTally(b.count, 0)
+	c, err := NewConsumer(ConsumerOptions{Addr: b.topic.addr, TopicID: b.topic.id, Partitions: 1, Group: fmt.Sprint(groupName, b.groups.Add(1)),
+		CreditCount: largeCreditCount, CreditBytes: largeCreditBytes, Ack: AckBatch, Total: total, Batches: true})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	err = c.Run(ctx)
+	b.received.Add(total.received.Load())
+	return err
+}
+
 // fetch reads the backlog once, without a group.
 func (b *backlog) fetch(ctx context.Context) error {
 	rd, err := b.topic.c.NewReader(ctx, backlogTopic, client.ReaderOptions{StopAtEnd: true})
@@ -94,13 +109,13 @@ func readBacklog(pass func(*backlog, context.Context) error) func(context.Contex
 // quietTopic measures end-to-end latency on one topic while several groups read another one's backlog at full speed.
 func quietTopic(ctx context.Context, r *runner, s *Sample) error {
 	// With spare processors, the measuring goroutines do not queue behind the readers in this process's scheduler.
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + 4*backlogReaders))
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + backlogReaders))
 	return withBacklog(ctx, r, s, func(m *mortardServer, b *backlog) error {
 		readers, reading := newTeam(ctx)
 		for range backlogReaders {
 			readers.start(func() error {
 				for {
-					if err := b.consume(reading); err != nil {
+					if err := cmp.Or(b.drain(reading), reading.Err()); err != nil {
 						return err
 					}
 				}
@@ -108,12 +123,12 @@ func quietTopic(ctx context.Context, r *runner, s *Sample) error {
 		}
 		began := now()
 		err := endToEndAt(ctx, r, s, m, 1, quietRate)
-		s.Values = map[string]float64{"backlog_mb_per_s": float64(b.received.Load()) * float64(s.Size) * 1e3 / float64(now()-began)}
 		endedEarly := reading.Err() != nil
 		readers.cancel()
 		if readErr := readers.wait(); endedEarly {
 			return errors.Join(err, readErr)
 		}
+		s.Values = map[string]float64{"backlog_mb_per_s": float64(b.received.Load()) * float64(s.Size) * 1e3 / float64(now()-began)}
 		return err
 	})
 }

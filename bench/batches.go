@@ -53,7 +53,8 @@ func (l *caseList) batchCases(w string) {
 	case "shards":
 		l.each([]*target{ours[0].with(map[string]any{"shards": manyShards, "event_loops": manyShards})}, w, "", kib, serialShare)
 	case "backlog":
-		l.restarting(ours, w, "group", readBacklog((*backlog).consume))
+		l.restarting(ours, w, "group", readBacklog((*backlog).drain))
+		l.restarting(ours, w, "Go client", readBacklog((*backlog).consume))
 		l.restarting(ours[:1], w, "sendfile", readBacklog((*backlog).fetch))
 		l.restarting([]*target{ours[0].with(map[string]any{"sendfile": false})}, w, "buffered", readBacklog((*backlog).fetch))
 	case "quiet-topic":

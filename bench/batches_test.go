@@ -24,8 +24,8 @@ func TestRun_GoClientWorkloadsOnARealBroker(t *testing.T) {
 	cfg.Rounds, cfg.Duration, cfg.Warmup, cfg.CatchupMessages = 1, 20*time.Millisecond, 0, 1000
 	cfg.JournalFileBytes, cfg.JournalMultiple = 4<<20, 0.1
 	samples, err := Run(t.Context(), &cfg, io.Discard)
-	if err != nil || len(samples) != 7 {
-		t.Fatalf("%d samples, want 7: %v", len(samples), err)
+	if err != nil || len(samples) != 8 {
+		t.Fatalf("%d samples, want 8: %v", len(samples), err)
 	}
 	for _, s := range samples {
 		unit := map[string]uint64{"text": 1, "fan-out": fanOutGroups, "backlog": 1000, "quiet-topic": 20}[s.Workload]
@@ -45,7 +45,7 @@ func TestRunner_TargetsSelectBinaryAndSettings(t *testing.T) {
 		r := &runner{cfg: cfg, target: c.target}
 		got = append(got, fmt.Sprintf("%s %s %v", c.system, r.binary(), r.config()["sendfile"]))
 	}
-	if want := "mortard new <nil>, release old <nil>, mortard new <nil>, mortard new false"; strings.Join(got, ", ") != want {
+	if want := strings.Repeat("mortard new <nil>, release old <nil>, ", 2) + "mortard new <nil>, mortard new false"; strings.Join(got, ", ") != want {
 		t.Errorf("got %q, want %s", got, want)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -49,6 +50,8 @@ type ConsumerOptions struct {
 	Stamped bool
 	// Total is what all members of the group are to receive together.
 	Total *Tally
+	// Batches asks for stored batches if the broker speaks protocol version 2.
+	Batches bool
 }
 
 // Consumer is a subscription with STREAM: it acknowledges what arrives and returns the credit.
@@ -78,12 +81,12 @@ type Consumer struct {
 
 // NewConsumer connects and subscribes; delivery starts with Run.
 func NewConsumer(o ConsumerOptions) (*Consumer, error) {
-	c, err := harness.Dial(o.Addr, "")
+	c, flags, err := dialConsumer(&o)
 	if err != nil {
 		return nil, err
 	}
 	sub, err := c.Subscribe(&protocol.Sub{Group: []byte(o.Group), TopicID: o.TopicID, Partition: protocol.AnyPartition,
-		StartPolicy: protocol.StartEarliest, CreditCount: o.CreditCount, CreditBytes: o.CreditBytes, Flags: protocol.SubFlagStream})
+		StartPolicy: protocol.StartEarliest, CreditCount: o.CreditCount, CreditBytes: o.CreditBytes, Flags: flags})
 	if err != nil {
 		c.Close()
 		return nil, err
@@ -91,6 +94,17 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	return &Consumer{opts: o, conn: c, sub: sub, read: make([]byte, 1<<20),
 		batchLast: make([]protocol.Msg, o.Partitions), expect: make([]uint64, o.Partitions),
 		delivered: newHist(), ackedAt: newHist(), lastSent: now()}, nil
+}
+
+// dialConsumer connects and returns the flags to subscribe with.
+func dialConsumer(o *ConsumerOptions) (c *harness.Conn, flags uint16, err error) {
+	if o.Batches {
+		if c, err = harness.DialV2(o.Addr, ""); !errors.Is(err, protocol.CodeUnsupportedVersion) {
+			return c, protocol.SubFlagStream | protocol.SubFlagBatches, err
+		}
+	}
+	c, err = harness.Dial(o.Addr, "")
+	return c, protocol.SubFlagStream, err
 }
 
 // Close closes the connection.
@@ -123,7 +137,7 @@ func (c *Consumer) turn() error {
 	}
 	off := 0
 	for {
-		op, payload, n, err := protocol.ParseFrame(c.read[off:c.have])
+		op, payload, n, err := protocol.ParseFrameV2(c.read[off:c.have])
 		if err != nil {
 			return err
 		}
@@ -186,6 +200,8 @@ func (c *Consumer) frame(op protocol.Op, payload []byte) error {
 	switch op {
 	case protocol.OpMsg:
 		return c.message(payload)
+	case protocol.OpMsgBatch:
+		return c.messageBatch(payload)
 	case protocol.OpOK:
 		var f protocol.OKFrame
 		if err := f.Decode(payload); err != nil {
@@ -235,6 +251,29 @@ func (c *Consumer) message(payload []byte) error {
 	if err := m.Decode(payload); err != nil {
 		return err
 	}
+	return c.receive(&m, len(m.Key)+len(m.Value))
+}
+
+// messageBatch verifies the checksums of a MSG_BATCH and receives each of its messages.
+func (c *Consumer) messageBatch(payload []byte) error {
+	var b protocol.MsgBatch
+	if err := b.Decode(payload); err != nil {
+		return err
+	}
+	m := protocol.Msg{SubscriptionID: b.SubscriptionID, TopicID: c.opts.TopicID, Partition: b.Partition, DeliveryID: b.DeliveryID,
+		OwnershipEpoch: b.OwnershipEpoch}
+	var s batch.Scanner
+	for s.Reset(b.Records); s.Next(); m.DeliveryID++ {
+		m.Sequence, m.Value = s.Sequence, s.Value
+		if err := c.receive(&m, s.Size); err != nil {
+			return err
+		}
+	}
+	return s.Err()
+}
+
+// receive counts and acknowledges a message that cost the given bytes of credit.
+func (c *Consumer) receive(m *protocol.Msg, cost int) error {
 	if int(m.Partition) >= len(c.expect) {
 		return fmt.Errorf("received a message from partition %d, but the topic has %d partitions", m.Partition, len(c.expect))
 	}
@@ -249,18 +288,18 @@ func (c *Consumer) message(payload []byte) error {
 		record(c.delivered, c.at-due)
 	}
 	if c.opts.Ack == AckEach {
-		c.ack(&m, 0, due)
+		c.ack(m, 0, due)
 	} else {
 		if c.batchLast[m.Partition].Sequence == 0 {
 			c.touched = append(c.touched, m.Partition)
 		}
-		c.batchLast[m.Partition] = m
+		c.batchLast[m.Partition] = *m
 	}
 	if c.creditCount == 0 {
 		c.creditSince = c.at
 	}
 	c.creditCount++
-	c.creditBytes += len(m.Key) + len(m.Value)
+	c.creditBytes += cost
 	c.opts.Total.add(c.at, 1, len(m.Value))
 	return nil
 }

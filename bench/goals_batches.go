@@ -32,6 +32,7 @@ func dataPathGoals() []goal {
 		{what: "end-to-end CPU 100B / release", bound: 0.35, most: true, value: overRelease("batch-end-to-end", "", 100, cpu)},
 		{what: "end-to-end CPU 1KiB / release", bound: 0.7, most: true, value: overRelease("batch-end-to-end", "", kib, cpu)},
 		{what: "backlog MB/s / release", bound: 2, value: overRelease("backlog", "group", kib, mbPerSec)},
+		{what: "backlog MB/s, Go client / release", bound: 2, value: overRelease("backlog", "Go client", kib, mbPerSec)},
 		{what: "backlog CPU / release", bound: 0.5, most: true, value: overRelease("backlog", "group", kib, cpu)},
 		{what: "either: 3 nodes, batch 1KiB / release", bound: 1.5, value: rateOver("batch-cluster", cluster, kib, "batch-cluster", releaseName+"-3")},
 		{what: "or: 3 nodes, batch 1KiB / disk limit", bound: 0.75, value: rateOver("batch-cluster", cluster, kib, "batch-disk-3", machineName)},

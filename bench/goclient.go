@@ -21,8 +21,9 @@ const (
 
 // goTopic is a topic that is used through the public Go client.
 type goTopic struct {
-	c    *client.Client
-	name string
+	c          *client.Client
+	addr, name string
+	id         uint16
 }
 
 func openGoTopic(ctx context.Context, addr, name string, partitions uint16) (*goTopic, error) {
@@ -30,11 +31,13 @@ func openGoTopic(ctx context.Context, addr, name string, partitions uint16) (*go
 	if err != nil {
 		return nil, err
 	}
-	t := &goTopic{c: c, name: name}
-	if _, err := c.Declare(ctx, name, client.DeclareOptions{Partitions: partitions}); err != nil {
+	t := &goTopic{c: c, addr: addr, name: name}
+	topic, err := c.Declare(ctx, name, client.DeclareOptions{Partitions: partitions})
+	if err != nil {
 		t.close()
 		return nil, err
 	}
+	t.id = topic.ID
 	return t, nil
 }
 

@@ -43,6 +43,7 @@ var counted = []struct{ name, metric string }{
 	{"store SQEs", "mortarmq_store_ring_sqes_total"},
 	{"store flushes", "mortarmq_store_ring_flushes_total"},
 	{segmentBytesName, "mortarmq_store_ring_written_bytes_total"},
+	{"store bytes read", "mortarmq_store_ring_read_bytes_total"},
 	{sendfileBytesName, `mortarmq_network_path_bytes_total{path="sendfile"}`},
 	{allocationsName, "go_memstats_mallocs_total"},
 	{"bytes allocated", "go_memstats_alloc_bytes_total"},

@@ -61,6 +61,7 @@ var (
 		{"Delivered 1 KiB, k/s", "batch-end-to-end", "", kib, thousands(msgsPerSec), higher},
 		{"Fan-out to 8 groups, k/s", "fan-out", "", kib, thousands(msgsPerSec), higher},
 		{"Backlog, MB/s", "backlog", "group", kib, mbPerSec, higher},
+		{"Backlog, Go client, MB/s", "backlog", "Go client", kib, mbPerSec, higher},
 		{"Quiet topic p99, ms", "quiet-topic", "", kib, thousands(p99), lower},
 	}
 	readerFigures = []figure{

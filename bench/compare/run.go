@@ -15,7 +15,7 @@ import (
 
 // Packages have the microbenchmarks that guard the hot path: codec, records and segments' reading, producer windows, ledger,
 // assignment, a durable write through the ring.
-var Packages = []string{"protocol", "wal", "engine", "engine/ledger", "engine/group", "ring"}
+var Packages = []string{"protocol", "wal", "wal/internal/format", "engine", "engine/internal/producer", "engine/ledger", "engine/group", "ring"}
 
 // Options say how to run microbenchmarks.
 type Options struct {
@@ -23,7 +23,7 @@ type Options struct {
 	Packages []string
 	// Match selects benchmarks, as go test -bench does.
 	Match string
-	// Count is number of runs of each benchmark in each tree, Benchtime how long, as go test -benchtime.
+	// Count is the number of runs of each benchmark in each tree, Benchtime how long, as go test -benchtime.
 	Count     int
 	Benchtime string
 	// Log gets the progress.
@@ -120,7 +120,8 @@ func Micro(ctx context.Context, base, head string, o *Options) (b, h Set, err er
 				if err != nil {
 					return nil, nil, fmt.Errorf("benchmarks of %s in %s: %w\n%s", pkg, tree, err, out)
 				}
-				if err := sets[i].Parse(pkg+".", bytes.NewReader(out)); err != nil {
+				owner, _, _ := strings.Cut(pkg, "/internal/") // a benchmark keeps its name when it moves into an internal package
+				if err := sets[i].Parse(owner+".", bytes.NewReader(out)); err != nil {
 					return nil, nil, err
 				}
 			}
