@@ -104,9 +104,10 @@ type Consumer struct {
 	// fetchHandover and fetchFloors are running.
 	fetchingHandover, fetchingFloors bool
 
-	credit creditAccount
-	msgs   []Message // what is left of the current blocks
-	bytes  []byte
+	credit     creditAccount
+	msgs       []Message // what is left of the current blocks
+	properties []rawProperties
+	bytes      []byte
 }
 
 // answer is an ACK or NACK on its way.
@@ -155,6 +156,7 @@ type assigned struct {
 	handover handover
 	scopes   []handlerScope
 
+	acks      []*Message // gathered; see ackGatherer
 	unsettled unsettled
 	ranOut    map[uint64]uint64 // by sequence: how long deliveries were held that the broker had ended; see learnLease
 	rejects   int               // NACKs with REJECT that have no final answer: the broker may still wait for their messages
@@ -501,7 +503,7 @@ func (k *Consumer) awaitAnswers(ctx context.Context) {
 	defer k.wakeAtEnd(ctx, &k.takers)()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for k.live && k.answers.len()+len(k.acks.pending)+len(k.retry) > 0 && ctx.Err() == nil {
+	for k.live && k.answers.len()+len(k.acks.parts)+len(k.retry) > 0 && ctx.Err() == nil {
 		k.takers.Wait()
 	}
 }

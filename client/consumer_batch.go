@@ -34,8 +34,8 @@ func (k *Consumer) messageBatch(b *protocol.MsgBatch) error {
 
 // ackGatherer collects ACKs until the connection's writer is free or another request must follow them. It is guarded by the consumer's lock.
 type ackGatherer struct {
-	enabled bool // the connection has protocol.FeatureDeliver
-	pending []*Message
+	enabled bool              // the connection has protocol.FeatureDeliver
+	parts   []*assigned       // those with gathered ACKs
 	runs    []protocol.AckRun // reused
 }
 
@@ -52,8 +52,11 @@ func (k *Consumer) ack(m *Message) {
 		k.request(answer{m: m, op: protocol.OpAck})
 		return
 	}
-	k.acks.pending = append(k.acks.pending, m)
-	k.out.requestFill()
+	if len(m.part.acks) == 0 {
+		k.acks.parts = append(k.acks.parts, m.part)
+		k.out.requestFill()
+	}
+	m.part.acks = append(m.part.acks, m)
 }
 
 // fill is the outbox's fill function.
@@ -66,29 +69,27 @@ func (k *Consumer) fill() {
 
 // flushAcks sends the gathered ACKs. Every other request calls it first, so none overtakes them.
 func (k *Consumer) flushAcks() {
-	pending := k.acks.pending
-	if len(pending) == 0 {
+	parts := k.acks.parts
+	if len(parts) == 0 {
 		return
 	}
-	k.acks.pending = pending[:0]
-	slices.SortFunc(pending, func(a, b *Message) int {
-		if a.part != b.part {
-			return cmp.Compare(a.part.id, b.part.id)
+	k.acks.parts = parts[:0]
+	for _, part := range parts {
+		slices.SortFunc(part.acks, func(a, b *Message) int { return cmp.Compare(a.deliveryID, b.deliveryID) })
+		for rest := part.acks; len(rest) > 0; {
+			rest = rest[k.sendRanges(rest):]
 		}
-		return cmp.Compare(a.deliveryID, b.deliveryID)
-	})
-	for rest := pending; len(rest) > 0; {
-		rest = rest[k.sendRanges(rest):]
+		clear(part.acks)
+		part.acks = part.acks[:0]
 	}
-	clear(pending)
 }
 
-// sendRanges acknowledges as many leading messages as one frame can, and returns their number.
+// sendRanges acknowledges as many leading messages of a partition as one frame can, and returns their number.
 func (k *Consumer) sendRanges(messages []*Message) (n int) {
 	first, runs := messages[0], k.acks.runs[:0]
 	for ; n < min(len(messages), protocol.MaxBatchCount); n++ {
 		m := messages[n]
-		if m.part != first.part || m.ownershipEpoch != first.ownershipEpoch {
+		if m.ownershipEpoch != first.ownershipEpoch {
 			break
 		}
 		if n > 0 && m.Sequence == messages[n-1].Sequence+1 && m.deliveryID == messages[n-1].deliveryID+1 {

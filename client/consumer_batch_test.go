@@ -65,22 +65,8 @@ func TestAckRanges_SkipANackAndRepayTheOverdraft(t *testing.T) {
 		return count == 1000 && size == h.RawLen
 	})
 	b.inspect(func() {
-		var acked []uint64
-		for _, a := range b.acks {
-			acked = append(acked, a.Sequence)
-		}
-		for _, r := range b.v2.ranges {
-			for _, run := range r.Runs {
-				for i := range uint64(run.Count) {
-					acked = append(acked, run.Sequence+i)
-				}
-				if run.DeliveryID != run.Sequence+5000 {
-					t.Errorf("run %+v has the wrong delivery id", run)
-				}
-			}
-		}
-		slices.Sort(acked)
-		if len(slices.Compact(acked)) != 999 || slices.Contains(acked, 401) || len(b.v2.ranges) == 0 {
+		want := []protocol.AckRun{{Sequence: 1, Count: 400, DeliveryID: 5001}, {Sequence: 402, Count: 599, DeliveryID: 5402}}
+		if len(b.v2.ranges) != 1 || !slices.Equal(b.v2.ranges[0].Runs, want) || len(b.acks) > 0 {
 			t.Errorf("ranges %+v, single ACKs %+v", b.v2.ranges, b.acks)
 		}
 	})

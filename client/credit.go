@@ -52,7 +52,7 @@ func (a *creditAccount) init(k *Consumer) {
 		defer k.mu.Unlock()
 		a.armed = false
 		if k.live && a.count > 0 {
-			a.flush()
+			a.flushSoon()
 		}
 	})
 }
@@ -90,14 +90,19 @@ func (a *creditAccount) add(bytes int) {
 	a.bytes += bytes
 	switch {
 	case a.count >= creditBatchCount, a.bytes >= creditBatchBytes, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
-		if a.due = a.k.acks.enabled; a.due { // a CREDIT now would cut the gathered ACKs short
-			a.k.out.requestFill()
-		} else {
-			a.flush()
-		}
+		a.flushSoon()
 	case !a.armed:
 		a.armed = true
 		a.timer.Reset(creditDelay)
+	}
+}
+
+// flushSoon leaves the flush to the writer where ACKs are gathered, because a CREDIT now would cut their ranges short.
+func (a *creditAccount) flushSoon() {
+	if a.due = a.k.acks.enabled; a.due {
+		a.k.out.requestFill()
+	} else {
+		a.flush()
 	}
 }
 

@@ -241,7 +241,7 @@ func (k *Consumer) deliver(d *delivery, m *batch.Stored) error {
 			k.learnLease(held)
 		}
 	}
-	msg := k.newMessage() // zeroed; set field by field, which spares the write barriers of copying the whole
+	msg := carve(&k.msgs) // zeroed; set field by field, which spares the write barriers of copying the whole
 	msg.Topic, msg.Partition, msg.Sequence = k.topic.Name, d.partition, m.Sequence
 	if len(m.Key) > 0 {
 		msg.Key = m.Key
@@ -251,8 +251,10 @@ func (k *Consumer) deliver(d *delivery, m *batch.Stored) error {
 	}
 	msg.Attempt, msg.ProducerID, msg.ProducerSeq = d.attempt, m.ProducerID, m.ProducerSeq
 	msg.Redriven = m.Redriven
-	if msg.storedAtMs = m.StoredAtMs; m.Batched {
-		msg.properties = rawPropertiesOf(&m.Message)
+	msg.storedAtMs = m.StoredAtMs
+	if raw := rawPropertiesOf(&m.Message); m.Batched && raw.any() {
+		msg.properties = carve(&k.properties)
+		*msg.properties = raw
 	}
 	msg.consumer, msg.part = k, part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
@@ -296,13 +298,14 @@ func (k *Consumer) part(id uint16) *assigned {
 	return part
 }
 
-func (k *Consumer) newMessage() *Message {
-	if len(k.msgs) == 0 {
-		k.msgs = make([]Message, messageBlock)
+// carve returns a zeroed element of *block, and allocates a new block when that is used up.
+func carve[T any](block *[]T) *T {
+	if len(*block) == 0 {
+		*block = make([]T, messageBlock)
 	}
-	m := &k.msgs[0]
-	k.msgs = k.msgs[1:]
-	return m
+	v := &(*block)[0]
+	*block = (*block)[1:]
+	return v
 }
 
 // keep copies b out of the receive buffer.

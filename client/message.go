@@ -29,7 +29,7 @@ type Message struct {
 	// failed.
 	Redriven bool
 
-	properties rawProperties
+	properties *rawProperties // nil if there are none
 	storedAtMs int64
 
 	consumer       *Consumer
@@ -46,7 +46,12 @@ type Message struct {
 }
 
 // Properties decodes the message's headers, tag, id and producer time. Header values belong to the application, like Key and Value.
-func (m *Message) Properties() Properties { return m.properties.decode() }
+func (m *Message) Properties() Properties {
+	if m.properties == nil {
+		return Properties{}
+	}
+	return m.properties.decode()
+}
 
 // StoredAt returns when the broker stored the message. It is zero if the broker supports only protocol version 1.
 func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }

@@ -108,6 +108,10 @@ func rawPropertiesOf(m *batch.Message) rawProperties {
 	return rawProperties{m.Headers, m.TimeMs, m.Value == nil, m.Key != nil && len(m.Key) == 0}
 }
 
+func (r *rawProperties) any() bool {
+	return len(r.headers) > 0 || r.timeMs > 0 || r.nullValue || r.emptyKey
+}
+
 // decode returns properties whose header values alias the message.
 func (r rawProperties) decode() Properties {
 	p := Properties{Time: optionalTime(r.timeMs), NullValue: r.nullValue, EmptyKey: r.emptyKey}
