@@ -311,7 +311,7 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 }
 
 func (c *Client) declare(ctx context.Context, what string, m *protocol.Declare) (Topic, error) {
-	result, err := c.call(ctx, protocol.OpDeclare, m.AppendFrame(nil))
+	result, err := c.call(ctx, m.AppendFrame(nil))
 	if err != nil {
 		return Topic{}, fmt.Errorf("%s %q: %w", what, m.Topic, err)
 	}
@@ -322,10 +322,10 @@ func (c *Client) declare(ctx context.Context, what string, m *protocol.Declare) 
 	return Topic{ID: r.TopicID, Name: string(m.Topic), Partitions: r.Partitions, Created: !r.Existed}, nil
 }
 
-// call sends one idempotent request over the control connection and waits for the answer. Broken connections, nodes that
+// call sends one idempotent DECLARE over the control connection and waits for the answer. Broken connections, nodes that
 // do not lead and retriable refusals are dealt with by trying again until ctx or callPatience ends. Others have their turn
 // between two attempts.
-func (c *Client) call(ctx context.Context, op protocol.Op, frame []byte) ([]byte, error) {
+func (c *Client) call(ctx context.Context, frame []byte) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx) // ends with the Client, too, whose Close waits for the connection
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
@@ -341,7 +341,7 @@ func (c *Client) call(ctx context.Context, op protocol.Op, frame []byte) ([]byte
 			return nil, outOfTime(err, last)
 		}
 		reused := l != nil
-		result, addr, err := c.tryCall(ctx, &l, way, op, frame)
+		result, addr, err := c.tryCall(ctx, &l, way, frame)
 		result = bytes.Clone(result) // it lies in the buffer of the connection, which is given back here
 		closed := l == nil
 		c.giveControl(l)
@@ -452,7 +452,7 @@ func outOfTime(ctxErr, last error) error {
 
 // tryCall makes one attempt on *l, which it opens if it is nil, and closes and clears when it is of no use any more. addr
 // is the node that was tried.
-func (c *Client) tryCall(ctx context.Context, l **link, way *search, op protocol.Op, frame []byte) (result []byte, addr string, err error) {
+func (c *Client) tryCall(ctx context.Context, l **link, way *search, frame []byte) (result []byte, addr string, err error) {
 	if *l == nil {
 		addr = way.begin()
 		opened, err := c.openLink(ctx, addr, way.timeout())
@@ -466,7 +466,7 @@ func (c *Client) tryCall(ctx context.Context, l **link, way *search, op protocol
 	stopDoubting := c.doubtFrom(quietLimit, used)
 	_, err = used.nc.Write(frame)
 	if err == nil {
-		result, err = used.answer(op)
+		result, err = used.answer(protocol.OpDeclare)
 	}
 	stopDoubting()
 	if !stop() {

@@ -71,7 +71,7 @@ func (c *Client) ResetGroup(ctx context.Context, topic, group string, target Res
 	if opts.DryRun {
 		m.Reset.Options |= protocol.ResetDryRun
 	}
-	result, err := c.call(ctx, protocol.OpDeclare, m.AppendFrame(nil))
+	result, err := c.call(ctx, m.AppendFrame(nil))
 	var r protocol.ResetResult
 	if err == nil {
 		err = r.Decode(result)

@@ -86,7 +86,7 @@ func (k *Consumer) fetchHandover() {
 func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
 	m := protocol.Declare{Topic: []byte(topic), Group: []byte(group),
 		Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
-	result, err := c.call(ctx, protocol.OpDeclare, m.AppendFrame(nil))
+	result, err := c.call(ctx, m.AppendFrame(nil))
 	var r protocol.DescribeResult
 	if err == nil {
 		err = r.Decode(result)

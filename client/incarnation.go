@@ -16,7 +16,7 @@ func (c *Client) TopicIncarnation(ctx context.Context, name string) (uint64, err
 		return 0, fmt.Errorf("look up: %w", err)
 	}
 	request := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagIncarnation}
-	payload, err := c.call(ctx, protocol.OpDeclare, request.AppendFrame(nil))
+	payload, err := c.call(ctx, request.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag, and never reuses an id
 		_, err = c.Lookup(ctx, name)
 		return 0, err

@@ -39,7 +39,7 @@ func (c *crew) step(ev Event) {
 			}
 		case Send:
 			c.step(Event{Kind: Confirm, Session: e.Session, Ack: echo(e.Notice, protocol.ControlOK)})
-		case Confirmed, Install, Drain, Remove, End, Forget:
+		case Confirmed, Install, Drain, Remove, End, Forget, Overdue, Expire:
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
 var nextVersion = []harness.Change{
 	{File: "engine/peerwire/frame.go", Old: "CurrentVersion = 5\n", New: "CurrentVersion = 6\n"},
-	{File: "wal/checkpoint.go", Old: "checkpointVersion = 1\n", New: "checkpointVersion = 2\n"},
+	{File: "wal/internal/format/checkpoint.go", Old: "CheckpointVersion = 1\n", New: "CheckpointVersion = 2\n"},
 }
 
 // All nodes restart under load, one by one, with the next version of the broker: old and new ones speak the older version of the
