@@ -60,7 +60,7 @@ func (s *Service) refuseLong(code protocol.ErrorCode, text string) {
 	resets := s.resets
 	s.resets = nil
 	for _, rs := range resets {
-		rs.done(nil, fmt.Errorf("%set: %w", text, code))
+		rs.done(nil, fmt.Errorf("%s: %w", text, code))
 	}
 	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.office.open > 0 }) {
 		return

@@ -96,7 +96,8 @@ func (s *Service) findFloors(rs *reset) {
 			}
 			d.reads[r.req.Tag] = r
 			s.cfg.Store.Read(p.journal, &r.req)
-			continue
+			// This stands if the segments have nothing so late. By the time they say so, these rounds may have left the tail.
+			floor = p.FirstSince(rs.to.Value) - 1
 		}
 		rs.positions[i].To = uint64(floor)
 	}
@@ -130,8 +131,6 @@ func (s *Service) timeFound(rs *reset, i int, chunk *wal.Chunk, err error) {
 	case chunk != nil:
 		rs.positions[i].To = uint64(chunk.First - 1)
 		chunk.Release()
-	default:
-		rs.positions[i].To = uint64(p.FirstSince(rs.to.Value) - 1)
 	}
 	s.findFloors(rs)
 }

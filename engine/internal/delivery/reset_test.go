@@ -213,3 +213,19 @@ func TestReset_BetweenTheStepsOfALetter(t *testing.T) {
 		}
 	}
 }
+
+func TestReset_FindsATimeWhoseRoundLeavesTheTailDuringTheRead(t *testing.T) {
+	r := newRig(t, 1, nil)
+	r.publish(0, values(2)...)
+	r.pass(time.Minute)
+	r.publish(0, values(2)...)
+	r.store.until = 2 // when the store looks
+	var got []protocol.ResetPosition
+	r.s.Reset(rigGroup, protocol.Reset{To: protocol.ResetTime, Value: r.wallMs, Options: protocol.ResetDryRun}, func(p []protocol.ResetPosition, _ error) { got = p })
+	r.d.tailBudget = 0
+	r.d.written(r.journal.number)
+	r.reads()
+	if len(got) != 1 || got[0].To != 2 {
+		t.Errorf("positions %+v, want the floor at 2", got)
+	}
+}

@@ -181,7 +181,9 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 			}
 			con.await(rd, rd.fault == "")
 		case stopShort:
-			con.tooShort(rd, uint64(d.one.Size))
+			if con.tooShort(rd, uint64(d.one.Size)); *budget <= 0 {
+				return stopTurn, nil
+			}
 		case stopCredit, stopLimit, stopTurn:
 			con.list(rd)
 			return why, nil
@@ -247,6 +249,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			continue
 		}
 		sent, why := d.sendNext(con, rd, p, seq, attempt)
+		*budget -= d.expander.TakeWork()
 		if why != stopNone {
 			return why
 		}

@@ -32,6 +32,13 @@ type Expander struct {
 	recent *expanded
 	spare  *expanded
 	bytes  int
+	work   int
+}
+
+// TakeWork returns how many bytes were decompressed or indexed since the last call, so that the caller can bound its turn.
+func (x *Expander) TakeWork() (bytes int) {
+	bytes, x.work = x.work, 0
+	return bytes
 }
 
 type batchKey struct {
@@ -100,6 +107,7 @@ func (x *Expander) expand(key batchKey, value []byte) (*expanded, error) {
 	e.key, x.cache[key], x.recent = key, e, e
 	x.order.Push(e)
 	x.bytes += e.size()
+	x.work += e.header.RawLen
 	return e, nil
 }
 

@@ -45,7 +45,7 @@ type Fetcher struct {
 
 	open    int
 	timers  container.Heap[*fetch] // every open fetch that has no read in progress
-	reading map[*wal.ReadRequest]*fetch
+	reading []*fetch
 	now     time.Duration
 	wallMs  uint64
 	frame   []byte
@@ -59,6 +59,7 @@ type fetch struct {
 	deadline time.Duration
 	wakeAt   time.Duration
 	place    int
+	answered bool
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
@@ -124,10 +125,15 @@ func (x *Fetcher) Next() time.Duration {
 	return max(x.timers[0].wakeAt, 1)
 }
 
-// Refuse answers the waiting fetches with an error.
+// Refuse answers every open fetch with an error.
 func (x *Fetcher) Refuse(code protocol.ErrorCode, text string) {
 	for len(x.timers) > 0 {
 		x.fail(x.timers.Pop(), code, text)
+	}
+	for _, f := range x.reading {
+		if !f.answered {
+			x.fail(f, code, text)
+		}
 	}
 }
 
@@ -152,11 +158,8 @@ func (x *Fetcher) serve(f *fetch) {
 	case len(x.reading) >= maxFetchReads:
 		x.retry(f)
 	default:
-		if x.reading == nil {
-			x.reading = map[*wal.ReadRequest]*fetch{}
-		}
 		r.AllowFile = !r.ByTime && f.conn.SendsFiles()
-		x.reading[r] = f
+		x.reading = append(x.reading, f)
 		x.Read(r)
 	}
 }
@@ -179,15 +182,21 @@ func (x *Fetcher) retry(f *fetch) {
 
 // ReadDone takes a finished read and reports whether it was the Fetcher's.
 func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64) bool {
-	f := x.reading[r]
-	if f == nil {
+	i := slices.IndexFunc(x.reading, func(f *fetch) bool { return &f.read == r })
+	if i < 0 {
 		return false
 	}
-	delete(x.reading, r)
+	f := x.reading[i]
+	x.reading = slices.Delete(x.reading, i, i+1)
 	x.now, x.wallMs = now, wallMs
 	chunk, file, err := r.Chunk, r.File, r.Err
 	r.Chunk, r.File, r.Err = nil, nil, nil
 	switch {
+	case f.answered && chunk != nil:
+		chunk.Release()
+	case f.answered && file != nil:
+		file.Release()
+	case f.answered:
 	case errors.Is(err, wal.ErrCorrupt):
 		x.fail(f, protocol.CodeInternal, "the partition's files are damaged and are not served until repaired; see the broker's log")
 	case errors.Is(err, wal.ErrNoMemory):
@@ -265,7 +274,7 @@ func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
 }
 
 func (x *Fetcher) respond(f *fetch, frame []byte) {
-	x.frame = frame
+	x.frame, f.answered = frame, true
 	x.open--
 	i := slices.Index(f.part.fetches, f)
 	f.part.fetches = slices.Delete(f.part.fetches, i, i+1)

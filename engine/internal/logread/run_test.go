@@ -57,6 +57,9 @@ func TestExpander_StaysWithinItsBounds(t *testing.T) {
 		if err := x.Read(&p, &rec, first+7, &m); err != nil || m.TimeMs != int64(first+7) || m.InRecord {
 			t.Fatalf("message %d: time %d, %v", first+7, m.TimeMs, err)
 		}
+		if work := x.TakeWork(); work != x.recent.header.RawLen {
+			t.Fatalf("%d bytes of work for one batch", work)
+		}
 		if x.bytes > maxExpandedBytes+x.recent.size() || len(x.cache) != x.order.Len() {
 			t.Fatalf("%d bytes in %d batches", x.bytes, len(x.cache))
 		}

@@ -1,0 +1,45 @@
+package logread
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// refusals is a connection that expects only errors.
+type refusals struct {
+	Conn
+	codes []protocol.ErrorCode
+}
+
+func (c *refusals) SendsFiles() bool { return false }
+func (c *refusals) Congested() bool  { return false }
+
+func (c *refusals) Respond(_ uint64, frame []byte) {
+	var e protocol.ErrFrame
+	e.Decode(frame[protocol.HeaderSize:])
+	c.codes = append(c.codes, e.Code)
+}
+
+// Responses are ordered, so a FETCH that a deposed leader left unanswered would block its connection.
+func TestFetcher_RefuseAnswersEveryFetchOnce(t *testing.T) {
+	var reads []*wal.ReadRequest
+	x := Fetcher{Read: func(r *wal.ReadRequest) { reads = append(reads, r) }}
+	conn, onDisk, empty := new(refusals), &Partition{First: 1, Last: 9}, new(Partition)
+	for req, p := range []*Partition{onDisk, empty, empty} {
+		x.Start(conn, uint64(req), &protocol.Fetch{Position: 1}, p, time.Minute)
+	}
+	x.Step(1, 0)
+	x.Refuse(protocol.CodeReadOnlyDegraded, "")
+	x.Refuse(protocol.CodeReadOnlyDegraded, "")
+	if len(reads) != 1 || !x.ReadDone(reads[0], 2, 0) {
+		t.Fatalf("%d reads", len(reads))
+	}
+	want := []protocol.ErrorCode{protocol.CodeBackpressure, protocol.CodeReadOnlyDegraded, protocol.CodeReadOnlyDegraded}
+	if !slices.Equal(conn.codes, want) || x.Open() != 0 || x.Next() != 0 {
+		t.Errorf("responses %v, %d still open", conn.codes, x.Open())
+	}
+}
