@@ -67,7 +67,7 @@ export function readMsg(r) {
 }
 
 /**
- * Verifies every stored record (wal/record.go) before it returns any message.
+ * Verifies every stored record (wal/internal/format/record.go) before it returns any message.
  * @param {Reader} r a MSG_BATCH after its subscription id
  * @returns {Delivery[]}
  */
