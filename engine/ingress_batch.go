@@ -32,7 +32,7 @@ func (in *Ingress) checkBatch(p *protocol.PubBatch) (protocol.ErrorCode, string)
 	case err != nil && feature.Level(in.eng.Handshake().FeatureLevel) >= feature.Batches.Level:
 		return protocol.CodeBackpressure, "the feature level is still being committed: retry"
 	case err != nil:
-		return protocol.CodeFeatureNotEnabled, err.Error()
+		return protocol.CodeFeatureNotEnabled, `batches, properties and compression need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`
 	case p.TopicID > math.MaxUint16:
 		return protocol.CodeUnknownTopic, unknownIDText
 	case p.Partition == protocol.AnyPartition:

@@ -144,6 +144,10 @@ func (b *broker) start(ctx context.Context) error {
 	if ws := srv.WSAddr(); ws != nil {
 		attrs = append(attrs, "ws", ws.String())
 	}
+	if e := b.source.engine.Load(); e != nil {
+		backend, _ := e.Backend()
+		attrs = append(attrs, "io_backend", backend)
+	}
 	b.log.Info("ready", append(attrs, logevent.BrokerReady.Attr())...)
 	if b.node == nil { // one of a cluster tells by itself
 		go tellState(ctx, b.log, b.source.Healthy)

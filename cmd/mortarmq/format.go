@@ -87,12 +87,13 @@ type messageJSON struct {
 	ProducerSeq uint64 `json:"producer_seq"`
 	contentJSON
 	StoredAt string `json:"stored_at,omitempty"`
+	Redriven bool   `json:"redriven,omitempty"`
 }
 
 func formatJSON(dst []byte, m *received) []byte {
 	j := messageJSON{Topic: m.Topic, Partition: m.Partition, Sequence: m.Sequence, Attempt: m.Attempt,
 		Time: now().Format(time.RFC3339Nano), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, contentJSON: contentOf(m.Key, m.Value, m.Properties)}
-	j.StoredAt = optionalUTC(m.StoredAt)
+	j.StoredAt, j.Redriven = optionalUTC(m.StoredAt), m.Redriven
 	b, err := json.Marshal(&j)
 	if err != nil { // a struct of strings and numbers always has a JSON form
 		panic(err)

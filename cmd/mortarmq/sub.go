@@ -45,7 +45,7 @@ var spareAfter = 8 * time.Second
 const subHelp = `Read messages until interrupted, as a member of a consumer group or without one.
 
 Without --group, sub changes nothing on the broker. It holds delayed messages in memory until they are
-due, and pauses when they take 256 MiB. With --exec, or on a broker too old for that, it uses a temporary
+due, and pauses when they take 256 MiB. With --exec, or on a broker of the first release, it uses a temporary
 group. If sub is killed, that group (mortarmq.look.*) remains; remove it with 'groups delete'.
 
 In a group, a message is acknowledged as soon as it is written to standard output. In 'sub | worker',
@@ -78,7 +78,7 @@ every message, nothing is retried, and no position is kept for the next run.
 
 --format value prints the value and a newline. --format json (or --json) prints one object per line,
 with key_base64 or value_base64 for bytes that are not UTF-8; time is the time of receipt and stored_at
-that of the publish. headers, tag, id and produced_at appear if the message has them. Control
+that of the publish. headers, tag, id, produced_at and redriven appear if the message has them. Control
 characters are escaped on a terminal only. Any other format is a template, with no newline added:
 
   %k key           %v value          %n topic         %p partition      %s sequence    %a attempt

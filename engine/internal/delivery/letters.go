@@ -151,7 +151,7 @@ func (d *Loop) exhausted(e *ledger.Exhausted) {
 		if e.Cursor.Drop(e.Sequence) {
 			if d.office.loops++; d.office.loops&(d.office.loops-1) == 0 {
 				d.log.Warn("a dead-letter message failed again; it stays in its topic", logevent.DeadLetterFailedAgain.Attr(), slog.Int("group", int(rd.group.id)),
-					slog.Int("topic", int(rd.part.topic)), slog.Uint64("sequence", uint64(e.Sequence)), slog.Uint64("such_messages", d.office.loops))
+					slog.Int("topic", int(rd.part.topic)), slog.Uint64("sequence", uint64(e.Sequence)), slog.Uint64("count", d.office.loops))
 			}
 		}
 		return
@@ -204,7 +204,7 @@ func (d *Loop) openLetter(l *letter) {
 	}
 	d.log.LogAttrs(context.Background(), level, "moving a message to its dead-letter topic", logevent.DeadLetterStarted.Attr(), slog.String("letters", l.rd.group.letterTopic),
 		slog.Int("topic", int(l.rd.part.topic)), slog.Int("partition", int(l.rd.part.id)), slog.Uint64("sequence", uint64(l.seq)),
-		slog.Int("failures", l.failures), slog.Uint64("such_messages", d.office.total))
+		slog.Int("failures", l.failures), slog.Uint64("count", d.office.total))
 }
 
 func (d *Loop) queueLetter(l *letter) {
