@@ -18,7 +18,7 @@ import (
 
 func TestExamples_RunAsWritten(t *testing.T) {
 	if testing.Short() {
-		t.Skip("starts a broker for each page")
+		t.Skip("starts brokers")
 	}
 	bin, pages := binaries(t), manual(t)
 
@@ -47,13 +47,15 @@ func TestExamples_RunAsWritten(t *testing.T) {
 		s.run(t, failover)
 	})
 
+	// The guides share a broker, as they do for a reader.
+	shared := withBroker(t, bin)
 	for name, p := range pages {
 		if path.Dir(name) != "docs/guides" {
 			continue
 		}
 		t.Run(path.Base(name), func(t *testing.T) {
 			t.Parallel()
-			s := withBroker(t, bin)
+			s := &shell{dir: t.TempDir(), env: slices.Clone(shared.env), addrs: shared.addrs}
 			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
 				if _, err := exec.LookPath("npm"); err != nil {
 					t.Skip("needs Node.js and npm")
