@@ -151,7 +151,7 @@ type ackWatcher struct {
 
 func (w *ackWatcher) Write(b []byte) (int, error) {
 	for w.pending = append(w.pending, b...); ; {
-		op, payload, n, _ := protocol.ParseFrame(w.pending)
+		op, payload, n, _ := protocol.ParseFrameV2(w.pending)
 		if n == 0 {
 			return w.Conn.Write(b)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -30,8 +31,8 @@ type delivery struct{ sequence, id uint64 }
 // request is one that is not answered.
 type request struct {
 	op protocol.Op
-	// ack is set for an ACK that ends its delivery.
-	ack *protocol.Ack
+	// acks are the deliveries that an ACK or ACK_RANGES ends.
+	acks []event
 }
 
 // tapped is a dialer for client.WithDialer.
@@ -85,7 +86,7 @@ func (t *tap) Write(b []byte) (int, error) {
 // frames calls do for each whole frame in b and returns what is behind them.
 func frames(b []byte, do func(op protocol.Op, payload []byte) error) (rest []byte, err error) {
 	for {
-		op, payload, n, err := protocol.ParseFrame(b)
+		op, payload, n, err := protocol.ParseFrameV2(b)
 		if err != nil || n == 0 {
 			return append([]byte(nil), b...), err
 		}
@@ -108,8 +109,8 @@ func (t *tap) sending(op protocol.Op, payload []byte, list *[]event) error {
 			break
 		}
 		cumulative := a.Flags&protocol.AckFlagCumulative != 0
-		if !cumulative {
-			r.ack = &a // of one for many the answer does not tell which of them it has ended
+		if !cumulative { // of one for many the answer does not tell which of them it has ended
+			r.acks = []event{{Partition: a.Partition, Sequence: a.Sequence, Delivery: a.DeliveryID, Epoch: a.OwnershipEpoch}}
 		}
 		t.open[a.Partition] = slices.DeleteFunc(t.open[a.Partition], func(d delivery) bool {
 			meant := d.id == a.DeliveryID || cumulative && d.sequence <= a.Sequence && d.id < a.DeliveryID
@@ -118,6 +119,18 @@ func (t *tap) sending(op protocol.Op, payload []byte, list *[]event) error {
 			}
 			return meant
 		})
+	case protocol.OpAckRanges:
+		var a protocol.AckRanges
+		if err := a.Decode(payload); err != nil {
+			return err
+		}
+		for _, run := range a.Runs {
+			for i := range uint64(run.Count) {
+				r.acks = append(r.acks, event{Kind: eventAcking, Partition: a.Partition, Sequence: run.Sequence + i, Delivery: run.DeliveryID + i, Epoch: a.OwnershipEpoch})
+			}
+			t.open[a.Partition] = slices.DeleteFunc(t.open[a.Partition], func(d delivery) bool { return d.id-run.DeliveryID < uint64(run.Count) })
+		}
+		*list = append(*list, r.acks...)
 	case protocol.OpNack:
 		var a protocol.Nack
 		if err := a.Decode(payload); err != nil {
@@ -138,14 +151,9 @@ func (t *tap) received(op protocol.Op, payload []byte, list *[]event) error {
 		if err := m.Decode(payload); err != nil {
 			return err
 		}
-		n, c, ok := parseValue(m.Value)
-		if !ok {
-			return fmt.Errorf("sequence %d of partition %d has a value that nobody has published: %x", m.Sequence, m.Partition, m.Value)
-		}
-		t.open[m.Partition] = append(t.open[m.Partition], delivery{m.Sequence, m.DeliveryID})
-		*list = append(*list, event{Kind: eventDelivered, Cause: c, Number: n, Partition: m.Partition, Attempt: m.Attempt, Sequence: m.Sequence,
-			Delivery: m.DeliveryID, Epoch: m.OwnershipEpoch})
-		return nil
+		return t.delivered(&m, list)
+	case protocol.OpMsgBatch:
+		return t.deliveredBatch(payload, list)
 	case protocol.OpNotice:
 		return nil
 	case protocol.OpOK:
@@ -168,6 +176,33 @@ func (t *tap) received(op protocol.Op, payload []byte, list *[]event) error {
 	}
 }
 
+func (t *tap) delivered(m *protocol.Msg, list *[]event) error {
+	n, c, ok := parseValue(m.Value)
+	if !ok {
+		return fmt.Errorf("sequence %d of partition %d has a value that nobody has published: %x", m.Sequence, m.Partition, m.Value)
+	}
+	t.open[m.Partition] = append(t.open[m.Partition], delivery{m.Sequence, m.DeliveryID})
+	*list = append(*list, event{Kind: eventDelivered, Cause: c, Number: n, Partition: m.Partition, Attempt: m.Attempt, Sequence: m.Sequence,
+		Delivery: m.DeliveryID, Epoch: m.OwnershipEpoch})
+	return nil
+}
+
+func (t *tap) deliveredBatch(payload []byte, list *[]event) error {
+	var b protocol.MsgBatch
+	if err := b.Decode(payload); err != nil {
+		return err
+	}
+	var s batch.Scanner
+	for s.Reset(b.Records); s.Next(); {
+		m := protocol.Msg{Partition: b.Partition, Sequence: s.Sequence, DeliveryID: b.DeliveryID + s.Sequence - b.Sequence, Attempt: b.Attempt,
+			OwnershipEpoch: b.OwnershipEpoch, Value: s.Value}
+		if err := t.delivered(&m, list); err != nil {
+			return err
+		}
+	}
+	return s.Err()
+}
+
 // answered takes the answer to the oldest request.
 func (t *tap) answered(op protocol.Op, result []byte, code protocol.ErrorCode, list *[]event) error {
 	if len(t.asked) == 0 || t.asked[0].op != op {
@@ -182,9 +217,19 @@ func (t *tap) answered(op protocol.Op, result []byte, code protocol.ErrorCode, l
 			return err
 		}
 		*list = append(*list, event{Kind: eventJoined, Member: s.MemberID})
-	case r.ack != nil:
-		e := event{Kind: eventAcked, Partition: r.ack.Partition, Sequence: r.ack.Sequence, Delivery: r.ack.DeliveryID, Epoch: r.ack.OwnershipEpoch}
-		if code != 0 {
+	case op == protocol.OpAckRanges && code == 0:
+		var a protocol.AckRangesResult
+		if err := a.Decode(result); err != nil {
+			return err
+		}
+		if int(a.Unknown) == len(r.acks) {
+			code = protocol.CodeUnknownDelivery
+		} else if a.Unknown > 0 {
+			return nil // the result does not tell which of them counted
+		}
+	}
+	for _, e := range r.acks {
+		if e.Kind = eventAcked; code != 0 {
 			e.Kind, e.Code = eventRefused, uint16(code)
 		}
 		*list = append(*list, e)
