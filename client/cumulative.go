@@ -69,9 +69,9 @@ func (u *unsettled) settle(floor uint64) {
 }
 
 // checkUnsettled runs every tick and requests the ack floors while cumulative ACKs are suspended on a partition that is in use. The
-// broker reports no floors for a broadcast group, which has no retries to wait for.
+// broker reports no floors for a broadcast group, which has no retries to wait for, and ACK_RANGES needs none.
 func (k *Consumer) checkUnsettled() {
-	if !k.opts.CumulativeAcks || k.opts.Broadcast || k.fetchingFloors || k.closing {
+	if !k.opts.CumulativeAcks || k.opts.Broadcast || k.acks.enabled || k.fetchingFloors || k.closing {
 		return
 	}
 	for _, part := range k.parts {

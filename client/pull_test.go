@@ -112,3 +112,22 @@ func TestConsumer_SaysWhatCantBeDeliveredAndGoesOn(t *testing.T) {
 		})
 	}
 }
+
+func TestPull_IsRepeatedWhenCreditCrossesItsRefusal(t *testing.T) {
+	b := newFakeBroker(t)
+	b.addTopic("orders", 1)
+	pulls := 0
+	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+		if op == protocol.OpPull {
+			pulls++
+			return nil, true, false
+		}
+		return protocol.AppendErr(nil, protocol.CodeNoCredit, protocol.OpPull, ""), op == protocol.OpCredit, false
+	})
+	k := newTestConsumer(t, dialFake(t, b, quick(time.Hour)), ConsumerOptions{Pull: true})
+	eventually(t, b, "a PULL waits", func() bool { return pulls == 1 && len(b.control) == 1 })
+	k.mu.Lock()
+	k.credit.add(1)
+	k.mu.Unlock()
+	eventually(t, b, "the PULL is repeated without a tick", func() bool { return pulls == 2 })
+}

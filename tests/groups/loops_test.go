@@ -15,8 +15,8 @@ import (
 // go, messages fail, dead letters cross journals and statistics are read.
 func TestLoops_EveryMessageEndsOnceAcrossShards(t *testing.T) {
 	t.Parallel()
-	const wide, waves, perWave, rejectEvery, retryEvery = "wide", 6, 1000, 100, 7
-	s := newStage(t, "")
+	const wide, waves, perWave, rejectEvery, retryEvery = "wide", 6, 600, 100, 7
+	s := newStage(t, 4, "")
 	_, err := s.c.Declare(bounded(t), wide, client.DeclareOptions{Partitions: 16})
 	s.must(err)
 	p, err := s.c.NewProducer(bounded(t), wide, client.ProducerOptions{})

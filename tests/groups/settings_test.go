@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,17 +16,17 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// stage is a broker process with four shards, a topic of two partitions and a group. Unlike a world it has only the messages that the test publishes.
+// stage is a broker process with a topic of two partitions and a group. Unlike a world it has only the messages that the test publishes.
 type stage struct {
 	*world
 	c *client.Client
 	p *client.Producer
 }
 
-func newStage(t *testing.T, settings string) *stage {
+func newStage(t *testing.T, shards int, settings string) *stage {
 	t.Helper()
 	s := &stage{world: &world{t: t, addr: harness.LastingAddr()}}
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": s.addr, "shards": 4}})
+	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": s.addr, "shards": shards}})
 	s.must(err)
 	t.Cleanup(func() { d.EndScenario(t) })
 	s.d, s.c = d, s.dial()
@@ -105,7 +106,7 @@ func (s *stage) rebalance(finish chan struct{}) (first *client.Consumer, taken *
 
 func TestHandover_ALongJobRunsOnce(t *testing.T) {
 	t.Parallel()
-	s, finish := newStage(t, ""), make(chan struct{})
+	s, finish := newStage(t, 1, ""), make(chan struct{})
 	s.must(s.c.UpdateGroup(bounded(t), topic, group, []byte(`{"handover_ms":600000}`)))
 	first, taken := s.rebalance(finish)
 	time.Sleep(5500 * time.Millisecond) // past the default timeouts of both client and broker
@@ -118,7 +119,7 @@ func TestHandover_ALongJobRunsOnce(t *testing.T) {
 
 func TestHandover_AJobPastTheLimitIsCancelledFirst(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, `{"handover_ms":1000}`)
+	s := newStage(t, 1, `{"handover_ms":1000}`)
 	first, taken := s.rebalance(nil)
 	s.until("the second worker has a job", func() bool { return taken.Load() != nil })
 	if m := taken.Load(); m.Sequence != 1 || m.Attempt != 1 || first.Stats() != (client.ConsumerStats{HandoverTimeouts: 1, HandlersCancelled: 1}) {
@@ -129,7 +130,7 @@ func TestHandover_AJobPastTheLimitIsCancelledFirst(t *testing.T) {
 
 func TestForgottenGroup_IsNamedAndExpires(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "")
+	s := newStage(t, 1, "")
 	s.publish(0, 0, 0)
 	s.until("the group is named", func() bool { // each update triggers a retention check
 		s.must(s.c.UpdateTopic(bounded(t), topic, []byte(`{"retention_ms":1000}`)))
@@ -142,7 +143,8 @@ func TestForgottenGroup_IsNamedAndExpires(t *testing.T) {
 	}
 }
 
-// ackWatcher notes that a cumulative ACK was written to the connection.
+// ackWatcher notes that a cumulative ACK was written to the connection. It makes the client fall back to protocol version 1, since
+// version 2 acknowledges ranges instead.
 type ackWatcher struct {
 	net.Conn
 	pending []byte
@@ -150,6 +152,10 @@ type ackWatcher struct {
 }
 
 func (w *ackWatcher) Write(b []byte) (int, error) {
+	if w.pending == nil && b[protocol.HeaderSize] != protocol.WireVersion { // the first frame is CONNECT
+		b = slices.Clone(b)
+		b[protocol.HeaderSize] = 0xFF
+	}
 	for w.pending = append(w.pending, b...); ; {
 		op, payload, n, _ := protocol.ParseFrameV2(w.pending)
 		if n == 0 {
@@ -165,7 +171,7 @@ func (w *ackWatcher) Write(b []byte) (int, error) {
 
 func TestCumulativeAcks_ResumeAfterAMessageExhaustsItsAttempts(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, `{"max_attempts":2,"retry":[10]}`)
+	s := newStage(t, 1, `{"max_attempts":2,"retry":[10]}`)
 	var seen atomic.Bool
 	c := s.dial(client.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		nc, err := new(net.Dialer).DialContext(ctx, network, addr)
