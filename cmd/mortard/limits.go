@@ -63,13 +63,13 @@ func fileLimit() int {
 	return int(min(limit.Cur, maxFileLimit))
 }
 
-// setProcs gives the scheduler a processor for each goroutine that spends its life in a system call: a shard, its store,
+// setProcs gives the scheduler a processor for each goroutine that spends its life in a system call: a shard, its store, its delivery loop,
 // and the coordinator. With as many processors as cores they compete for them each time a call returns, and the scheduler's monitor
 // has to take processors away from blocked threads; measured on 2 cores, that is a third of the CPU time of a lone
 // publish. A GOMAXPROCS in the environment is left as it is.
 func setProcs(shards int) {
 	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(thisHost.cores + 2*max(shards, 1) + 1)
+		runtime.GOMAXPROCS(thisHost.cores + 3*max(shards, 1) + 1)
 	}
 }
 

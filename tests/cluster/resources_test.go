@@ -44,8 +44,8 @@ func TestResources_FollowTheShardsOnDisk(t *testing.T) {
 	one := standalone(t, mortard, t.TempDir(), with(map[string]any{"shards": 1}))
 	standalone(t, mortard, dir, with(map[string]any{"shards": 4})).Kill()
 	four := standalone(t, mortard, dir, small)
-	if got, want := resource(t, four, "gomaxprocs"), resource(t, one, "gomaxprocs")+6; got != want {
-		t.Errorf("GOMAXPROCS is %d, want %d: two more for each further shard", got, want)
+	if got, want := resource(t, four, "gomaxprocs"), resource(t, one, "gomaxprocs")+9; got != want {
+		t.Errorf("GOMAXPROCS is %d, want %d: three more for each further shard", got, want)
 	}
 	if resource(t, four, "max_connections") >= resource(t, one, "max_connections") {
 		t.Error("no descriptors are reserved for the further shards")
