@@ -42,10 +42,13 @@ func propertiesOf(p client.Properties) propertiesJSON {
 	return j
 }
 
-// optionalUTC is empty for the zero time.
+// optionalUTC is empty for the zero time. A year that RFC 3339 cannot express is given as Unix milliseconds.
 func optionalUTC(t time.Time) string {
 	if t.IsZero() {
 		return ""
+	}
+	if year := t.UTC().Year(); year < 0 || year > 9999 {
+		return strconv.FormatInt(t.UnixMilli(), 10)
 	}
 	return utc(uint64(t.UnixMilli()))
 }
@@ -53,7 +56,9 @@ func optionalUTC(t time.Time) string {
 // properties is the inverse of propertiesOf.
 func (j *propertiesJSON) properties() (p client.Properties, err error) {
 	p = client.Properties{Tag: j.Tag, ID: j.ID, NullValue: j.NullValue, EmptyKey: j.EmptyKey}
-	if j.ProducedAt != "" {
+	if ms, notNumber := strconv.ParseInt(j.ProducedAt, 10, 64); notNumber == nil && optionalUTC(time.UnixMilli(ms)) == j.ProducedAt {
+		p.Time = time.UnixMilli(ms)
+	} else if j.ProducedAt != "" {
 		if p.Time, err = time.Parse(time.RFC3339Nano, j.ProducedAt); err != nil {
 			return p, fmt.Errorf(`"produced_at" is %.64q: use a time such as 2026-01-31T12:00:00Z`, j.ProducedAt)
 		}
