@@ -81,7 +81,7 @@ func (r *rig) goBack(i int, next string) {
 	if err := r.Node(i).AwaitExit(patience); err != nil {
 		r.t.Fatalf("the older version on the newer one's data: %v", err)
 	}
-	if log := r.Node(i).Log(); !strings.Contains(log, "checkpoint.mqc has format version 2, this build reads versions up to 1") {
+	if log := r.Node(i).Log(); !strings.Contains(log, "checkpoint.mqc has format version 2, but this release reads versions up to 1") {
 		r.t.Errorf("the older version doesn't say which file is too new for it:\n%s", log)
 	}
 	r.Install(i, next)
