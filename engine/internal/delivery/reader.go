@@ -191,6 +191,10 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 	if size == wal.DefaultReadBytes && d.coldBytes < d.coldLimit/2 {
 		r.req.DiskBytes = wal.MaxReadBytes
 	}
+	// A lone reader is limited by the thread wake-ups of each read. With several, smaller reads delay other traffic less.
+	if size == wal.DefaultReadBytes && place == &rd.ahead && d.coldBytes <= wal.MaxReadBytes {
+		r.req.MaxBytes, r.req.DiskBytes = wal.MaxReadBytes, wal.MaxReadBytes
+	}
 	if c := rd.cold.Chunk; size == wal.DefaultReadBytes && c != nil && c.Last()+1 == seq { // a small read is to hold little memory
 		c.Retain()
 		r.req.After = c
