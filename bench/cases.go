@@ -118,16 +118,16 @@ func (c *Config) cases() []benchCase {
 				}
 			}
 		case "end-to-end", "end-to-end-max":
-			load := endToEnd
+			load, targets := endToEnd, append(slices.Clone(single), pacedTarget())
 			if w == "end-to-end-max" {
-				load = endToEndMax
+				load, targets = endToEndMax, single
 			}
 			for _, size := range c.OtherSizes {
 				if w == "end-to-end" {
 					l.limitsAgain(size)
 				}
 				for _, n := range c.Members {
-					l.each(single, w, plural(n, "member"), size, load(n))
+					l.each(targets, w, plural(n, "member"), size, load(n))
 				}
 			}
 		case "catchup":

@@ -72,7 +72,6 @@ func (g *goSender) Close() error                     { return g.p.Close(g.ctx) }
 
 // Run implements sender.
 func (g *goSender) Run(count uint64, more func() bool) error {
-	var pending sync.WaitGroup
 	done := func(_ client.Result, err error) {
 		if err == nil {
 			g.completed.Add(1)
@@ -81,7 +80,6 @@ func (g *goSender) Run(count uint64, more func() bool) error {
 			g.err = err
 			g.mu.Unlock()
 		}
-		pending.Done()
 	}
 	for i := uint64(0); count == 0 || i < count; i++ {
 		callback := done
@@ -94,7 +92,6 @@ func (g *goSender) Run(count uint64, more func() bool) error {
 		if g.off += g.size; g.off+g.size > len(g.data) {
 			g.off = 0
 		}
-		pending.Add(1)
 		if err := g.p.SendFunc(g.ctx, client.Record{Value: g.data[g.off : g.off+g.size]}, callback); err != nil {
 			return err
 		}
@@ -102,7 +99,6 @@ func (g *goSender) Run(count uint64, more func() bool) error {
 	if err := g.p.Flush(g.ctx); err != nil {
 		return err
 	}
-	pending.Wait()
 	return g.failure()
 }
 

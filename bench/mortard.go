@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -19,6 +20,13 @@ func mortardTarget(nodes int) *target {
 	}
 	return &target{name: fmt.Sprintf("%s-%d", mortardName, nodes), nodes: nodes, durable: true,
 		open: func(ctx context.Context, r *runner, s *Sample) (server, error) { return openCluster(ctx, r, s, nodes) }}
+}
+
+// pacedTarget is a standalone mortard with a commit interval. No goal is judged on it.
+func pacedTarget() *target {
+	t := mortardTarget(1).with(map[string]any{"commit_interval_us": 500})
+	t.name += "-paced"
+	return t
 }
 
 const (
@@ -187,6 +195,14 @@ func (r *runner) journalBytes() int64 {
 // startMortard starts a broker on the data directory, as it is.
 func (r *runner) startMortard(ctx context.Context, s *Sample) (*harness.Daemon, error) {
 	d, err := harness.Start(ctx, harness.Options{Binary: r.binary(), DataDir: r.dataDir(), Config: r.config(), LogPath: r.mortardLog()})
+	var refused *harness.StartError
+	if errors.As(err, &refused) && refused.ExitCode == wrongConfiguration && r.target != nil {
+		for key := range r.target.settings {
+			if strings.Contains(refused.Log, key) {
+				return nil, fmt.Errorf("%w: this mortard does not accept %s", errSkipped, key)
+			}
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -137,7 +137,7 @@ func lossSheet(list []*group) sheet {
 		ahead := func(durable bool) string {
 			cell, best := "-", ours
 			for _, g := range all {
-				if v := g.spread(f.value).median; g.samples[0].Durable == durable && (v-best)*float64(f.better) > 0 {
+				if v := g.spread(f.value).median; !isMortard(g.system) && g.samples[0].Durable == durable && (v-best)*float64(f.better) > 0 {
 					cell, best = g.label()+": "+num(v), v
 				}
 			}

@@ -240,7 +240,7 @@ func (in *Ingress) Lend() {
 	}
 	control := in.lentControl
 	in.lent, in.lentControl = false, false
-	in.eng.lend(control)
+	in.eng.lendPaced(control)
 }
 
 func (in *Ingress) handOver(sh *shard, b *pubBatch) {

@@ -29,6 +29,9 @@ type Options struct {
 	MaxRoundBytes int
 	// JournalQueueDepth is how many writes each journal may have at the device, up to wal.MaxRoundsInFlight; 0 means 1.
 	JournalQueueDepth int
+	// CommitInterval, at most 1 ms, is the least time between the small group commits that an event loop runs inline; 0 means none.
+	// It trades median latency for fewer flushes.
+	CommitInterval time.Duration
 	// PinShards binds each shard's thread to one of the CPUs that the process may use, in turn.
 	PinShards bool
 	// MemoryBytes bounds the off-heap memory of one shard: rounds that gather or are not yet in segments, the tail kept
@@ -155,6 +158,8 @@ func (o *Options) Validate() error {
 	check(o.JournalMinFiles >= 2 && o.JournalMinFiles <= max(o.JournalMaxFiles, 2), "the initial journal file count is %d: use 2 to journal_max_files", o.JournalMinFiles)
 	check(o.JournalQueueDepth >= 0 && o.JournalQueueDepth <= wal.MaxRoundsInFlight,
 		"journal_queue_depth is %d: use 1 to %d, or 0 for the default", o.JournalQueueDepth, wal.MaxRoundsInFlight)
+	check(o.CommitInterval >= 0 && o.CommitInterval <= maxCommitInterval,
+		"commit_interval_us is %d: use 0 to %d", o.CommitInterval.Microseconds(), maxCommitInterval.Microseconds())
 	check(o.MemoryBytes >= minMemoryBytes, "memory_bytes is %d: use at least %d", o.MemoryBytes, minMemoryBytes)
 	check(o.MemoryBytes < minMemoryBytes || o.TailBytes >= minTailBytes && o.TailBytes <= o.MemoryBytes/2,
 		"tail_bytes is %d: use %d to half of memory_bytes (%d)", o.TailBytes, minTailBytes, o.MemoryBytes)

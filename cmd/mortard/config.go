@@ -70,6 +70,7 @@ type Config struct {
 	JournalFileBytes  int64
 	JournalMaxFiles   int
 	JournalQueueDepth int
+	CommitIntervalUs  int64
 	PinShards         bool
 	// ScrubBytesPerSecond is how fast each shard reads its full segments in the background; 0: not at all.
 	ScrubBytesPerSecond int64
@@ -214,6 +215,7 @@ func (c *Config) engineOptions(log *slog.Logger) engine.Options {
 	o.JournalFileBytes = c.JournalFileBytes
 	o.JournalMaxFiles = c.JournalMaxFiles
 	o.JournalQueueDepth = c.JournalQueueDepth
+	o.CommitInterval = time.Duration(min(max(c.CommitIntervalUs, math.MinInt32), math.MaxInt32)) * time.Microsecond // no overflow
 	o.PinShards = c.PinShards
 	o.ScrubBytes = c.ScrubBytesPerSecond
 	o.MemoryBytes = c.MemoryBytes

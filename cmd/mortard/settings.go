@@ -90,6 +90,8 @@ var settings = []setting{
 		"size of a new journal file; a larger message waits for a file of its own"},
 	{"journal_max_files", "2 to 1024", func(c *Config) any { return &c.JournalMaxFiles },
 		"maximum journal files per shard; two are created at first, the rest on demand"},
+	{"commit_interval_us", "0 to 1ms", func(c *Config) any { return &c.CommitIntervalUs },
+		"minimum time between small group commits of a standalone broker; fewer flushes for a host that throttles them, at a higher median latency"},
 	{"journal_queue_depth", "0 to 64", func(c *Config) any { return &c.JournalQueueDepth },
 		"journal writes that a shard may have in flight; 0 means the default. More than one makes group commits smaller, so measure first"},
 	{"pin_shards", "true or false", func(c *Config) any { return &c.PinShards },

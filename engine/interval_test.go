@@ -1,0 +1,39 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+// The test checks only a lower bound, which a slow machine cannot break.
+func TestCommitInterval_SpacesInlineCommits(t *testing.T) {
+	o, executed, _ := lendingOptions(t.TempDir())
+	o.CommitInterval = maxCommitInterval
+	e := mustOpen(t, o)
+	defer mustClose(t, e)
+	p := newPeer(t, e)
+	topic := p.declare("orders", 1).TopicID
+	seq, inline := uint64(0), 0
+	eventually(t, "inline commits", func() bool {
+		seq++
+		began, before := time.Now(), executed.Load()
+		p.publishOne(topic, 1, seq)
+		if executed.Load() > before && time.Since(began) >= o.CommitInterval {
+			inline++
+		} else if executed.Load() > before {
+			inline = 0 // another goroutine may have taken the turn
+		}
+		return inline == 30
+	})
+}
+
+func TestOptions_CommitIntervalIsBounded(t *testing.T) {
+	for _, d := range []time.Duration{-time.Microsecond, maxCommitInterval + time.Microsecond} {
+		o := DefaultOptions("data")
+		o.CommitInterval = d
+		if err := o.Validate(); err == nil || !strings.Contains(err.Error(), "use 0 to 1000") {
+			t.Errorf("%v: got %v", d, err)
+		}
+	}
+}
