@@ -135,6 +135,7 @@ func (s *scenario) refused(h *host, k uint64, within time.Duration) (code protoc
 	w := s.w
 	c := w.dial(h)
 	defer c.close()
+	s.r.framings[[2]uint64{prober, k}] = framing{first: k, count: 1}
 	s.r.published(prober, k)
 	c.publish(protocol.Pub{TopicID: s.topic, ProducerID: prober, ProducerSeq: k, Value: valueOf(prober, k)}, func(_ protocol.PubResult, err error) {
 		code, _ = protocol.CodeOf(err)
