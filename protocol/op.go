@@ -23,6 +23,14 @@ var opNames = [...]string{
 	OpAckRanges:  "ACK_RANGES",
 	OpFetch:      "FETCH",
 	OpRecords:    "RECORDS",
+	OpQuery:      "QUERY",
+	OpTrace:      "TRACE",
+	OpTxPrepare:  "TX_PREPARE",
+	OpTxEnd:      "TX_END",
+	OpTxList:     "TX_LIST",
+	OpTxListen:   "TX_LISTEN",
+	OpTxCheck:    "TX_CHECK",
+	OpMsgRef:     "MSG_REF",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

@@ -10,14 +10,24 @@ const (
 	OpAckRanges
 	OpFetch
 	OpRecords
+	OpQuery
+	OpTrace
+	OpTxPrepare
+	OpTxEnd
+	OpTxList
+	OpTxListen
+	OpTxCheck
+	OpMsgRef
+
+	lastOpV2 = OpMsgRef
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
-func (op Op) ValidV2() bool { return op >= OpConnect && op <= OpRecords }
+func (op Op) ValidV2() bool { return op >= OpConnect && op <= lastOpV2 }
 
 // ParseFrameV2 is ParseFrame for a connection that uses version 2.
 func ParseFrameV2(b []byte) (op Op, payload []byte, n int, err error) {
-	return parseFrame(b, OpRecords)
+	return parseFrame(b, lastOpV2)
 }
 
 // Features is the set of capabilities that a broker offers on one connection. Clients ignore bits that they do not know.
@@ -25,9 +35,13 @@ type Features uint32
 
 // The feature bits.
 const (
-	FeaturePublishBatch Features = 1 << iota // PUB_BATCH
-	FeatureDeliver                           // SubFlagBatches, SubFlagPlain, MSG_BATCH and ACK_RANGES
-	FeatureFetch                             // FETCH and RECORDS
+	FeaturePublishBatch  Features = 1 << iota // PUB_BATCH
+	FeatureDeliver                            // SubFlagBatches, SubFlagPlain, MSG_BATCH and ACK_RANGES
+	FeatureFetch                              // FETCH and RECORDS
+	FeatureQuery                              // QUERY and TRACE
+	FeatureTransactions                       // TX_PREPARE, TX_END, TX_LIST, TX_LISTEN and TX_CHECK
+	FeatureFollowerReads                      // FETCH and QUERY on followers, and MSG_REF
+	FeatureSharedGroups                       // shared groups, tag filters and pausing
 )
 
 // Has reports whether f includes all of want.

@@ -32,10 +32,19 @@ var (
 	GroupHandover   = Feature{"group-handover", 2, "group setting handover_ms: a rebalance waits for running handlers"}
 	GroupIdleExpiry = Feature{"group-idle-expiry", 2, "group setting idle_expiry_ms: a group without members is deleted"}
 	Batches         = Feature{"batches", 2, "batches, compression and message properties (headers, tag, id, producer time)"}
+	KeyIndex        = Feature{"key-index", 2, "topic setting index: find messages by key or id without a scan"}
+	Transactions    = Feature{"transactions", 2, "transactional messages: prepare, then commit or roll back"}
+	SharedGroups    = Feature{"shared-groups", 2, "group settings shared and max_members"}
+	TagFilters      = Feature{"tag-filters", 2, "group setting tags: the broker skips messages with other tags"}
+	GroupPause      = Feature{"group-pause", 2, "group setting paused: deliveries stop until the group is resumed"}
+	TimerStore      = Feature{"timer-store", 2, "delayed messages wait on disk, once per partition"}
+	Kafka           = Feature{"kafka", 2, "Kafka listener: its topic settings, groups and offsets"}
 )
 
 // All returns the features above Base, ordered by level.
-func All() []Feature { return []Feature{IDReuse, GroupHandover, GroupIdleExpiry, Batches} }
+func All() []Feature {
+	return []Feature{IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka}
+}
 
 // Require returns nil if f is available at level l. Otherwise the error names the command that enables f and wraps
 // protocol.CodeFeatureNotEnabled.

@@ -137,7 +137,7 @@ func (c *Conn) Request(op protocol.Op, frame []byte) (result []byte, err error) 
 			return nil, err
 		}
 		switch f.Op {
-		case protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords:
+		case protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef:
 			c.pushes = append(c.pushes, Frame{Op: f.Op, Payload: append([]byte(nil), f.Payload...)})
 		case protocol.OpOK:
 			var ok protocol.OKFrame
