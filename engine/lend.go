@@ -124,7 +124,7 @@ func (s *shard) lentTurn() (rouse bool) {
 	l.active.Store(true)
 	defer l.active.Store(false)
 	s.take()
-	s.encode()
+	s.gather()
 	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes || s.repl != nil && !s.repl.calm() {
 		return true
 	}

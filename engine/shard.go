@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -24,6 +25,7 @@ type messageKind uint8
 const (
 	msgPublish    messageKind = iota // batch of publishes from an event loop
 	msgPropose                       // one record for the ledger, the metadata log or a system topic
+	msgWrite                         // a ledger record and messages for one round
 	msgTrim                          // the store made everything up to round durable
 	msgSnapshot                      // the store begins a sweep up to round and needs the producer windows
 	msgDo                            // run do
@@ -39,6 +41,7 @@ type message struct {
 	index    uint16 // of the partition
 	batch    *pubBatch
 	proposal *proposal
+	write    *delivery.Write
 	round    wal.RoundNumber
 	replica  *replicaEvent
 	do       func()
@@ -130,6 +133,7 @@ type shard struct {
 	next      int                        // the request of the first batch to take next
 	proposals container.Deque[*proposal] // backlog; served before publishes
 	fullSince time.Duration              // when the journal had no room for the first of them; 0: it has
+	writes    writeQueue                 // backlog
 	spare     []message
 
 	gathering roundAnswers                  // of the round being filled
@@ -287,7 +291,7 @@ func (s *shard) loop() {
 func (s *shard) turn() (progress bool, next time.Duration) {
 	s.take()
 	s.recycler.step()
-	s.encode()
+	s.gather()
 	s.submitRounds()
 	s.flushClients() // of publishes that do not wait for the disk: Poll may be the write
 	now := s.eng.now()
@@ -336,12 +340,13 @@ const retryRefused = 2 * time.Millisecond
 
 // timeoutShort tells whether something waits that no message announces.
 func (s *shard) timeoutShort() bool {
-	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 || s.repl != nil && s.repl.waiting()
+	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 || s.writes.Len() > 0 ||
+		s.repl != nil && s.repl.waiting()
 }
 
 func (s *shard) idle() bool {
 	records, _ := s.journal.Gathered()
-	return s.publishes.Len() == 0 && s.proposals.Len() == 0 && records == 0 && s.journal.InFlight() == 0
+	return s.publishes.Len() == 0 && s.proposals.Len() == 0 && s.writes.Len() == 0 && records == 0 && s.journal.InFlight() == 0
 }
 
 // take moves the inbox into the backlogs.
@@ -354,6 +359,8 @@ func (s *shard) take() {
 			s.publishes.Push(m.batch)
 		case msgPropose:
 			s.proposals.Push(m.proposal)
+		case msgWrite:
+			s.writes.Push(m.write)
 		case msgTrim:
 			s.journal.Trim(m.round)
 		case msgSnapshot:

@@ -44,6 +44,9 @@ type JournalOptions = journal.JournalOptions
 // order, exactly once.
 type Journal = journal.Journal
 
+// Append is one record of Journal.AppendAll.
+type Append = journal.Append
+
 // RoundFlags tell what a round of a replicated log is for.
 type RoundFlags = journal.RoundFlags
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -45,8 +46,17 @@ func cursorFields(k ledger.Key) fieldList {
 }
 
 func ledgerItem(it *ledger.Item) fieldList {
-	fields := append(fieldList{}.with("item", it.Kind.String()), cursorFields(it.Key)...)
+	fields := fieldList{}.with("item", it.Kind.String())
+	if !it.Kind.OfTable() {
+		fields = append(fields, cursorFields(it.Key)...)
+	}
 	switch it.Kind {
+	case ledger.KindPut:
+		return fields.with("table", it.Row.Table, "key", hex.EncodeToString(it.Row.Key), "value_bytes", len(it.Row.Value))
+	case ledger.KindDelete:
+		return fields.with("table", it.Row.Table, "key", hex.EncodeToString(it.Row.Key))
+	case ledger.KindTrim:
+		return fields.with("table", it.Row.Table, "keep", it.Row.Keep)
 	case ledger.KindStart:
 		return fields.with("floor", it.Floor)
 	case ledger.KindDeliver:
@@ -257,6 +267,13 @@ func (d *dumper) cursors(data []byte) error {
 			"ack_floor", s.Floor, "delivered_up_to", c.Next()-1, "acknowledged", s.Acked, "dropped", s.Dropped, "retrying", s.Retrying))
 		if err != nil {
 			return err
+		}
+	}
+	for id := ledger.TableID(1); id <= ledger.MaxTableID; id++ {
+		if t := book.Table(id); t.Len() > 0 {
+			if err := d.print(0, "table", fieldList{}.with("table", id, "rows", t.Len(), "bytes", t.Bytes())); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

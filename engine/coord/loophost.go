@@ -4,6 +4,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -18,6 +19,8 @@ func (h loopHost) Topic(id uint16) (delivery.Topic, bool) {
 	}
 	return delivery.Topic{ID: t.ID, Partitions: t.Partitions, Name: t.Name, Incarnation: t.Incarnation}, true
 }
+
+func (h loopHost) FeatureLevel() feature.Level { return feature.Level(h.c.Registry().FeatureLevel()) }
 
 func (h loopHost) RefuseStale(topic uint16, c delivery.Client, req uint64, op protocol.Op) bool {
 	t, ok := h.c.Registry().Topic(topic)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Book holds the cursors of the partitions of one journal.
+// Book holds the cursors of the partitions of one journal, and its keyed tables.
 type Book struct {
 	cursors map[Key]*Cursor
 	groups  map[uint16]int // how many there are of each group
@@ -22,6 +22,9 @@ type Book struct {
 	dirty   []*queue      // with events for the next record, in the order in which they became so
 	spare   []*queue
 	def     Options
+	tables  [MaxTableID]Table
+	// sectionBytes is the expected size of the next snapshot's sections.
+	sectionBytes int
 }
 
 // NewBook makes an empty book, to be filled by Load and Apply and brought to life by Restore. The books of one goroutine
@@ -191,6 +194,10 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 }
 
 func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
+	if it.Kind.OfTable() {
+		b.Table(it.Row.Table).apply(it.Kind, &it.Row)
+		return nil
+	}
 	c := b.cursors[it.Key]
 	if it.Kind == KindStart {
 		if c == nil {
@@ -245,7 +252,7 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 	case KindForget:
 		b.remove(c)
 		fx.Forgotten = append(fx.Forgotten, it.Key)
-	case KindStart: // above
+	case KindStart, KindPut, KindDelete, KindTrim: // above
 	}
 	return nil
 }

@@ -29,7 +29,12 @@
 // Whatever a client asks for costs what it changes, beside a search among the open messages (window.find) and, where it is
 // about all leases, a look at one mark for each 64 open messages (leases).
 //
-// # Record, format version 3
+// # Keyed tables
+//
+// A Book also has tables of keys and values for features that need durable, replicated state. A Changes record alters them when it is
+// applied, so they reach followers, snapshots and recovery in the same way as cursors.
+//
+// # Record, format version 4
 //
 // A ledger record's value is a version byte and one or more items, all integers big-endian. Items of one record are
 // applied in order.
@@ -45,7 +50,12 @@
 //	FORGET    7                                                the cursor is gone
 //	DEFER     8  n u32, n x (seq u64, delay_ms u32, due_ms u64)    ascending: delivered to nobody, they wait for their time
 //
+//	item      kind u8 | table u8 | body                        of a keyed table
+//	PUT       11 key_len u16, key, value_len u32, value
+//	DELETE    12 key_len u16, key
+//	TRIM      13 keep u32                                      the oldest rows beyond keep are deleted
+//
 // The delivery ids of a DELIVER run count up from delivery_id. Failures is the total with this one, so that applying a FAIL
-// twice does no harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the failures on record. Version 2 has no DEFER,
-// and version 1 no items of members either; the lowest that will do is written.
+// twice does no harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the failures on record. Version 3 has no
+// tables, version 2 no DEFER, and version 1 no items of members either; the lowest that will do is written.
 package ledger

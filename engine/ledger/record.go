@@ -8,10 +8,11 @@ import (
 	"slices"
 )
 
-// RecordVersion is the newest format version of a ledger record's value. It is written where there are DEFER items, the one before where
-// there are items of members, and recordVersion1 elsewhere.
+// RecordVersion is the newest format version of a ledger record's value. A record has the lowest version that has all its items.
 const (
-	RecordVersion  = 3
+	RecordVersion  = recordVersion4
+	recordVersion4 = 4
+	recordVersion3 = 3
 	recordVersion2 = 2
 	recordVersion1 = 1
 )
@@ -50,6 +51,7 @@ func (k Kind) String() string {
 var kindNames = [...]string{
 	KindStart: "START", KindDeliver: "DELIVER", KindAck: "ACK", KindFail: "FAIL",
 	KindExhausted: "EXHAUSTED", KindDrop: "DROP", KindForget: "FORGET", KindDefer: "DEFER",
+	KindPut: "PUT", KindDelete: "DELETE", KindTrim: "TRIM",
 }
 
 const (
@@ -69,7 +71,8 @@ type Item struct {
 	Owner Owner    // DELIVER
 	// LeaseUntilMs is DELIVER's wall-clock deadline.
 	LeaseUntilMs uint64
-	Seq, Letters Sequence // EXHAUSTED
+	Seq, Letters Sequence  // EXHAUSTED
+	Row          RowChange // PUT, DELETE and TRIM, which have no Key
 	// Len is the number of elements of DELIVER, ACK, DROP, FAIL and DEFER.
 	Len      int
 	elements []byte
@@ -157,6 +160,9 @@ func (d *Decoder) Next(it *Item) bool {
 	if d.err != nil || len(d.rest) == 0 {
 		return false
 	}
+	if d.version >= recordVersion4 && Kind(d.rest[0]).OfTable() {
+		return d.rowChange(it)
+	}
 	if len(d.rest) < itemHeader {
 		d.err = fmt.Errorf("%w: ends within an item's header", ErrRecord)
 		return false
@@ -215,7 +221,7 @@ func (d *Decoder) body(it *Item, b []byte) bool {
 		d.rest = b
 		return true
 	case KindDefer:
-		if d.version < RecordVersion {
+		if d.version < recordVersion3 {
 			return d.fail(it, "is of a newer format version than its record")
 		}
 		return d.elements(it, b, deferBytes)
@@ -246,7 +252,7 @@ func (d *Decoder) elements(it *Item, b []byte, size int) bool {
 		return d.checkFailures(it)
 	case KindDefer:
 		return d.checkDeferrals(it)
-	case KindStart, KindDeliver, KindAck, KindExhausted, KindDrop, KindForget:
+	default:
 	}
 	prev := Sequence(0)
 	for i := range it.Len {
@@ -452,7 +458,7 @@ func (w *writer) deferrals(c *Cursor, list *[]deferral) bool {
 	}
 	slices.SortFunc(*list, func(a, b deferral) int { return cmp.Compare(a.seq, b.seq) })
 	w.header(KindDefer, c.key)
-	w.buf[w.start] = RecordVersion
+	w.buf[w.start] = max(w.buf[w.start], recordVersion3)
 	w.u32(uint32(n))
 	for _, f := range (*list)[:n] {
 		w.u64(uint64(f.seq))

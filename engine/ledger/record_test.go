@@ -107,8 +107,13 @@ func encodeItems(t *testing.T, value []byte) []byte {
 	var it Item
 	d := NewDecoder(value)
 	for d.Next(&it) {
+		if it.Kind.OfTable() {
+			w.buf = append(w.buf, encodeRowChange(&it)...)
+			continue
+		}
 		w.header(it.Kind, it.Key)
 		switch it.Kind {
+		case KindPut, KindDelete, KindTrim: // above
 		case KindStart:
 			w.u64(uint64(it.Floor))
 		case KindExhausted:
@@ -116,7 +121,7 @@ func encodeItems(t *testing.T, value []byte) []byte {
 			w.u64(uint64(it.Letters))
 		case KindForget:
 		case KindDefer:
-			w.buf[w.start] = RecordVersion
+			w.buf[w.start] = max(w.buf[w.start], recordVersion3)
 			w.u32(uint32(it.Len))
 			for i := range it.Len {
 				f := it.Deferral(i)
@@ -201,7 +206,7 @@ func TestRecord_HostileOnesAreRefused(t *testing.T) {
 	for name, h := range map[string]string{
 		"DEFER in version 2":    "02" + "0800010002000300000001000000000000000a0000000100000000000000ff",
 		"DEFER without a delay": "03" + "0800010002000300000001000000000000000a0000000000000000000000ff",
-		"newer version":         "04" + "07000100020003",
+		"newer version":         "05" + "07000100020003",
 		"unknown kind":          strings.Replace(head, "%k", "09", 1),
 		"kind 0":                strings.Replace(head, "%k", "00", 1),
 		"no elements":           strings.Replace(head, "%k", "03", 1) + "00000000",
@@ -230,6 +235,7 @@ func FuzzRecord(f *testing.F) {
 	f.Add(everyKind(0).AppendRecord(nil, 1_700_000_000_000))
 	f.Add(everyKind(9).AppendRecord(nil, 1_700_000_000_000))
 	f.Add([]byte{RecordVersion})
+	f.Add(everyRowChange().Bytes())
 	f.Fuzz(func(t *testing.T, value []byte) {
 		// Invariants: no panic, and a record that decodes is encoded to the same bytes. Applying it is safe on any book.
 		b := newBench(t, nil)
@@ -262,6 +268,7 @@ func FuzzSnapshot(f *testing.F) {
 	b.commit()
 	f.Add(b.book.AppendSnapshot(nil, b.now, b.wallMs))
 	f.Add([]byte{SnapshotVersion, 0, 0, 0, 0})
+	f.Add(bookWith(f, everyRowChange()).AppendSnapshot(nil, 0, 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		b := NewBook(rand.NewPCG(0, 0), nil)
 		if b.Load(data) != nil {

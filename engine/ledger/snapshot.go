@@ -13,16 +13,19 @@ import (
 //	  group u16 | topic u16 | partition u16 | member u64 | start u64 | next u64 | acked u64 | dropped u64 | buried u64 | open u32,
 //	  then by sequence
 //	    seq u64 | failures u16 | reason u8 | parked u8 | delay_ms u32 | due_ms u64 | letters_last u64
+//	then one or more sections by tag: tag u8 | length u32 | body
 //
+// Version 4 has no sections; it is written where all of them are empty.
 // A message without a failure that has a delay_ms was deferred; due_ms is 0 if it was handed out since.
 // In version 3 open messages without a failure have delay_ms and due_ms 0: it is written where none is deferred. Version 2 does not have
 // member, which is 0; it is written where no cursor belongs to a member either. Version 1 does not have
 // buried either, the number of the dropped that have a dead letter; it is only read.
 //
 // Open messages without a failure have reason 0. Everything below next that is not listed is done.
-const SnapshotVersion = 4
+const SnapshotVersion = 5
 
 const (
+	snapshotDefers = 4 // the first version with deferred messages
 	snapshotCursor = 6 + 6*8 + 4
 	snapshotEntry  = 8 + 2 + 1 + 1 + 4 + 8 + 8
 )
@@ -36,6 +39,10 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		version = 3
 	}
 	if slices.ContainsFunc(all, (*Cursor).defers) {
+		version = snapshotDefers
+	}
+	extra := b.appendSections(make([]byte, 0, b.sectionBytes))
+	if b.sectionBytes = len(extra) + len(extra)/8; len(extra) > 0 {
 		version = SnapshotVersion
 	}
 	dst = append(dst, version)
@@ -72,7 +79,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 		binary.BigEndian.PutUint32(dst[open:], uint32((len(dst)-open-4)/snapshotEntry))
 	}
 	binary.BigEndian.PutUint32(dst[count:], n)
-	return dst
+	return append(dst, extra...)
 }
 
 // recorded is the lowest sequence whose delivery isn't on record.
@@ -141,7 +148,7 @@ func (b *Book) Load(data []byte) error {
 		size -= 16
 	case 2:
 		size -= 8
-	case 3, SnapshotVersion:
+	case 3, snapshotDefers, SnapshotVersion:
 	default:
 		return fmt.Errorf("%w: snapshot of format version %d, but this program supports up to %d", ErrRecord, version, SnapshotVersion)
 	}
@@ -171,6 +178,12 @@ func (b *Book) Load(data []byte) error {
 			return fmt.Errorf("%w: snapshot of %s: %w", ErrRecord, k, err)
 		}
 	}
+	if version == SnapshotVersion {
+		var err error
+		if data, err = b.loadSections(data); err != nil {
+			return err
+		}
+	}
 	if len(data) > 0 {
 		return fmt.Errorf("%w: %d trailing bytes after the snapshot", ErrRecord, len(data))
 	}
@@ -192,7 +205,7 @@ func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
 	open := binary.BigEndian.Uint32(data)
 	data = data[4:]
 	c.last = c.next - 1
-	c.delays = version == SnapshotVersion
+	c.delays = version >= snapshotDefers
 	switch {
 	case c.next == 0 || c.next > maxSequence || c.start >= c.next:
 		return nil, fmt.Errorf("positions %d and %d out of range", c.start, c.next)
@@ -235,7 +248,7 @@ func decodeEntry(b []byte, version byte) (e entry, letters uint64, err error) {
 	switch {
 	case b[11] > 1 || e.failures > maxFailures || due > maxSequence:
 		return e, 0, fmt.Errorf("sequence %d: field out of range", e.seq)
-	case e.failures == 0 && (e.reason != 0 || b[11] != 0 || (e.delayMs != 0 || due != 0) && (version < SnapshotVersion || e.delayMs == 0)):
+	case e.failures == 0 && (e.reason != 0 || b[11] != 0 || (e.delayMs != 0 || due != 0) && (version < snapshotDefers || e.delayMs == 0)):
 		return e, 0, fmt.Errorf("sequence %d: details of a failure that did not happen", e.seq)
 	case e.failures > 0 && (e.reason < ReasonNack || e.reason > ReasonRejected):
 		return e, 0, fmt.Errorf("sequence %d: unknown reason", e.seq)

@@ -40,7 +40,7 @@ var allowed = map[string][]string{
 	"wal/internal/inspect":     {"ring", "wal/internal/format", "wal/internal/journal"},
 	"wal/internal/waltest":     {"ring", "wal/internal/format"},
 	"wal/simdisk":              {"wal", "ring"},
-	"engine":                   {"protocol", "ring", "wal", "engine/coord", "engine/internal/producer", "engine/dedupsnap", "engine/mpsc", "engine/replica", "engine/peerwire", "internal/mutant", "internal/nocow"},
+	"engine":                   {"protocol", "ring", "wal", "engine/coord", "engine/internal/delivery", "engine/internal/producer", "engine/dedupsnap", "engine/mpsc", "engine/replica", "engine/peerwire", "internal/mutant", "internal/nocow"},
 	"engine/internal/logread":  {"protocol", "wal"},
 	"engine/coord":             {"engine/internal/logread", "protocol", "wal", "ring", "engine/group", "engine/ledger", "engine/metadata", "engine/mpsc", "engine/internal/delivery", "internal/mutant"},
 	"engine/group":             {"protocol"},

@@ -50,6 +50,7 @@ func (d *Loop) refuseLedger(l *ledgerLog, code protocol.ErrorCode, text string) 
 		d.answerNow(&a, code, text)
 	}
 	l.gathered = 0
+	d.stallWrites(code, text)
 	for i := range l.proposed.Len() {
 		l.proposed.At(i).answers = 0
 	}

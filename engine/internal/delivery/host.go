@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -42,6 +43,8 @@ type Host interface {
 	// Any loop may call these at any time.
 
 	Topic(id uint16) (Topic, bool)
+	// FeatureLevel returns the finalized feature level.
+	FeatureLevel() feature.Level
 	// RefuseStale refuses a request, and returns true, if its connection may mean an earlier topic by the id.
 	RefuseStale(topic uint16, c Client, req uint64, op protocol.Op) bool
 	PushOwned(c Client, frames []byte, owner Releaser)

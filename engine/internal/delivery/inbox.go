@@ -31,6 +31,7 @@ const (
 	evInterrupt
 	evServe
 	evLetterStored
+	evDo
 )
 
 type event struct {
@@ -42,6 +43,7 @@ type event struct {
 	client   Client
 	con      *consumer
 	letter   letterPlace
+	do       func()
 }
 
 // Inbox is how the driver of a loop waits for it and wakes it; see mpsc.Queue.
@@ -65,6 +67,9 @@ func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	}
 	return urgent || d.watching.Load() // after the push: a loop that starts to watch later finds the round
 }
+
+// Do runs f in the loop's next turn, or in a pause before that. It reports false if the loop has stopped.
+func (d *Loop) Do(f func()) bool { return d.inbox.Push(event{kind: evDo, do: f}) }
 
 // Written reports that the rounds up to n are in their segments.
 func (d *Loop) Written(n wal.RoundNumber) { d.inbox.Push(event{kind: evWritten, number: n}) }
@@ -128,6 +133,8 @@ func (d *Loop) receive() {
 			d.turn.Push(ev.con)
 		case evLetterStored:
 			d.letterStored(ev.letter)
+		case evDo:
+			ev.do()
 		}
 	}
 }

@@ -28,6 +28,22 @@ func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
 	if j.err != nil {
 		return j.err
 	}
+	if err := checkRecord(s, rec); err != nil {
+		return err
+	}
+	size := format.RecordSize(len(rec.Key), len(rec.Value)) + j.stampRoom
+	if j.gather == nil || !j.gather.extends(s, rec.Sequence) {
+		size += entryHeaderLen
+	}
+	if err := j.makeRoom(s.Kind, size); err != nil {
+		return err
+	}
+	j.gather.append(s, rec)
+	return nil
+}
+
+// checkRecord refuses a record that is too large, and panics for one that recovery would refuse.
+func checkRecord(s format.StreamID, rec *format.Record) error {
 	if len(rec.Key) > format.MaxKeyLen || len(rec.Value) > format.ValueLimit(rec.Flags) {
 		return ErrRecordTooLarge
 	}
@@ -36,46 +52,39 @@ func (j *Journal) Append(s format.StreamID, rec *format.Record) error {
 		panic(fmt.Sprintf("wal: append to %v of a record that can't be read back: sequence %d, flags %#x, replication flags %d",
 			s, rec.Sequence, rec.Flags, rec.ReplFlags))
 	}
-	size := format.RecordSize(len(rec.Key), len(rec.Value))
+	return nil
+}
+
+// makeRoom leaves a gathering round that can grow by size bytes.
+func (j *Journal) makeRoom(kind format.StreamKind, size int) error {
 	r := j.gather
 	if r == nil {
-		return j.appendFirst(s, rec, RoundHeaderLen+entryHeaderLen+size+j.stampRoom)
+		return j.openGather(kind, RoundHeaderLen+size)
 	}
-	if r.stamped {
+	if size += r.size; r.stamped || size > j.opts.MaxRoundBytes {
 		return format.ErrRoundFull
 	}
-	size += r.size + j.stampRoom
-	if !r.extends(s, rec.Sequence) {
-		size += entryHeaderLen
-	}
-	if size > j.opts.MaxRoundBytes {
-		return format.ErrRoundFull
-	}
-	if err := j.room(s.Kind, size); err != nil {
+	if err := j.room(kind, size); err != nil {
 		return err
 	}
 	if size > len(r.buf) && !j.moveGather() {
 		return format.ErrRoundFull
 	}
-	r.append(s, rec)
 	return nil
 }
 
-// appendFirst opens a round with a record that makes it size bytes long, with the position that is still to come. One that fits no file
-// has to wait for a file of its own: see cramped.
-func (j *Journal) appendFirst(s format.StreamID, rec *format.Record, size int) error {
+// openGather opens a round that will be size bytes long, with the position that is still to come. One that fits no file has to wait for a
+// file of its own: see cramped.
+func (j *Journal) openGather(kind format.StreamKind, size int) error {
 	if size > maxRoundLen {
 		return ErrRecordTooLarge
 	}
-	if err := j.room(s.Kind, size); err != nil {
+	if err := j.room(kind, size); err != nil {
 		return err
 	}
-	r := j.newRound(size)
-	if r == nil {
+	if j.gather = j.newRound(size); j.gather == nil {
 		return format.ErrNoMemory
 	}
-	r.append(s, rec)
-	j.gather = r
 	return nil
 }
 

@@ -1,0 +1,90 @@
+package delivery
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+func (r *rig) FeatureLevel() feature.Level { return tablesLevel }
+
+// writeJournal is a fakeJournal that takes writes. It accepts or refuses them when the test says so.
+type writeJournal struct {
+	*fakeJournal
+	queued   []*Write
+	messages []WriteMessage // of the accepted writes
+}
+
+func newWriteRig(t testing.TB) (*rig, *writeJournal) {
+	j := new(writeJournal)
+	r := newRig(t, 1, func(c *Config) { j.fakeJournal, c.Log = c.Log.(*fakeJournal), j })
+	return r, j
+}
+
+func (j *writeJournal) ProposeWrite(_ int, w *Write) bool {
+	j.queued = append(j.queued, w)
+	return true
+}
+
+// accept proposes the ledger records of the queued writes. Messages are numbered in the order of their acceptance.
+func (j *writeJournal) accept() {
+	for _, w := range j.queued {
+		for _, m := range w.Messages {
+			if j.messages = append(j.messages, m); m.SequenceAt != 0 {
+				binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(len(j.messages)))
+			}
+		}
+		j.proposals = append(j.proposals, wal.Record{ProducerSeq: w.Proposal(), Value: slices.Clone(w.Changes.Bytes())})
+	}
+	j.queued = nil
+}
+
+func (j *writeJournal) refuseFirst(r *Refusal) {
+	j.queued[0].Refuse(r)
+	j.queued = j.queued[1:]
+}
+
+func TestWrite_EndsOnceAndSurvivesARestart(t *testing.T) {
+	r, j := newWriteRig(t)
+	var events []string
+	put := func(key string) error {
+		w := &Write{Stalled: func(protocol.ErrorCode, string) { events = append(events, key+" stalled") }}
+		w.Done = func(refusal *Refusal) {
+			if _, stored := r.d.Table(3).Get([]byte(key)); stored != (refusal == nil) {
+				t.Errorf("%s: stored is %t, refusal is %v", key, stored, refusal)
+			}
+			events = append(events, key+" done")
+		}
+		w.Changes.Put(3, []byte(key), []byte("v"))
+		return r.d.Write(w)
+	}
+	if err := errors.Join(put("refused"), put("kept")); err != nil {
+		t.Fatal(err)
+	}
+	r.s.SetState(State{Frozen: "no quorum"})
+	r.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, "no quorum")
+	if err := put("frozen"); !errors.Is(err, protocol.CodeReadOnlyDegraded) {
+		t.Errorf("a write without a quorum: error %v", err)
+	}
+	r.s.SetState(State{})
+	j.refuseFirst(&Refusal{protocol.CodeStorageHighWatermark, "", -1})
+	j.accept()
+	r.commit() // the round overtakes the refusal
+	if want := []string{"refused stalled", "kept stalled", "kept done", "refused done"}; !slices.Equal(events, want) {
+		t.Errorf("events %q, want %q", events, want)
+	}
+	for _, checkpoint := range []bool{false, true} {
+		if checkpoint {
+			r.d.checkpoint(r.d.ledger)
+		}
+		r.restart()
+		if _, ok := r.d.Table(3).Get([]byte("kept")); !ok || r.d.Table(3).Len() != 1 {
+			t.Errorf("after a restart (checkpoint: %t) the table has %d rows", checkpoint, r.d.Table(3).Len())
+		}
+	}
+}

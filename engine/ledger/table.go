@@ -1,0 +1,156 @@
+package ledger
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"iter"
+)
+
+// TableID names one of a book's keyed tables, from 1 to MaxTableID. The feature that owns a table declares its id.
+type TableID uint8
+
+// Bounds of the keyed tables. Rows and bytes are counted per table and book; bytes are those of keys and values.
+const (
+	MaxTableID    = 15
+	MaxRowKey     = 1024
+	MaxTableRows  = 1 << 20
+	MaxTableBytes = 128 << 20
+)
+
+// ErrTableFull is matched by the error of Book.Reserve.
+var ErrTableFull = errors.New("ledger table is full")
+
+// Table maps keys to values. It holds committed state only: the items of a Changes record alter it in Book.Apply. Rows keep the order in
+// which their keys were inserted, which is the same on every node.
+type Table struct {
+	rows           map[string]*row
+	oldest, newest *row
+	bytes          int
+	reserved       growth
+}
+
+type row struct {
+	key          string
+	value        []byte
+	older, newer *row
+}
+
+// growth is an upper bound of what uncommitted changes add to a table.
+type growth struct{ rows, bytes int }
+
+// Table returns a table of the book. It is empty until something is put into it.
+func (b *Book) Table(id TableID) *Table { return &b.tables[id-1] }
+
+// Len returns the number of rows.
+func (t *Table) Len() int { return len(t.rows) }
+
+// Bytes returns the size of all keys and values.
+func (t *Table) Bytes() int { return t.bytes }
+
+// Get returns the value of a key. Values are never modified, so the caller may keep it.
+func (t *Table) Get(key []byte) (value []byte, ok bool) {
+	if r := t.rows[string(key)]; r != nil {
+		return r.value, true
+	}
+	return nil, false
+}
+
+// All yields the rows, oldest first. Replacing a value does not move its row.
+func (t *Table) All() iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for r := t.oldest; r != nil && yield(r.key, r.value); {
+			r = r.newer
+		}
+	}
+}
+
+// put copies key and value.
+func (t *Table) put(key, value []byte) {
+	r := t.rows[string(key)]
+	if r == nil {
+		if t.rows == nil {
+			t.rows = make(map[string]*row)
+		}
+		r = &row{key: string(key), older: t.newest}
+		if t.newest == nil {
+			t.oldest = r
+		} else {
+			t.newest.newer = r
+		}
+		t.rows[r.key], t.newest = r, r
+		t.bytes += len(key)
+	}
+	t.bytes += len(value) - len(r.value)
+	r.value = bytes.Clone(value)
+}
+
+func (t *Table) remove(r *row) {
+	if r.older == nil {
+		t.oldest = r.newer
+	} else {
+		r.older.newer = r.newer
+	}
+	if r.newer == nil {
+		t.newest = r.older
+	} else {
+		r.newer.older = r.older
+	}
+	delete(t.rows, r.key)
+	t.bytes -= len(r.key) + len(r.value)
+}
+
+func (t *Table) apply(kind Kind, c *RowChange) {
+	switch kind {
+	case KindPut:
+		t.put(c.Key, c.Value)
+	case KindDelete:
+		if r := t.rows[string(c.Key)]; r != nil {
+			t.remove(r)
+		}
+	default:
+		for len(t.rows) > c.Keep {
+			t.remove(t.oldest)
+		}
+	}
+}
+
+// Reserve sets aside room for c before it is proposed, or reports which table it could take beyond its bounds. Deletions make room only
+// once they are applied. Call Release when c has been applied or refused.
+func (b *Book) Reserve(c *Changes) error {
+	var it Item
+	for d := NewDecoder(c.buf); d.Next(&it); {
+		if it.Kind != KindPut {
+			continue
+		}
+		g := &c.reserved[it.Row.Table-1]
+		if old, ok := b.Table(it.Row.Table).Get(it.Row.Key); ok {
+			g.bytes += max(len(it.Row.Value)-len(old), 0)
+		} else {
+			g.rows++
+			g.bytes += len(it.Row.Key) + len(it.Row.Value)
+		}
+	}
+	var err error
+	for i, g := range c.reserved {
+		t := &b.tables[i]
+		t.reserved.rows += g.rows
+		t.reserved.bytes += g.bytes
+		if g != (growth{}) && (t.Len()+t.reserved.rows > MaxTableRows || t.bytes+t.reserved.bytes > MaxTableBytes) {
+			err = fmt.Errorf("%w: table %d is limited to %d rows and %d bytes", ErrTableFull, i+1, MaxTableRows, MaxTableBytes)
+		}
+	}
+	if err != nil {
+		b.Release(c)
+	}
+	return err
+}
+
+// Release undoes Reserve.
+func (b *Book) Release(c *Changes) {
+	for i, g := range c.reserved {
+		b.tables[i].reserved.rows -= g.rows
+		b.tables[i].reserved.bytes -= g.bytes
+	}
+	clear(c.reserved[:])
+}

@@ -1,0 +1,140 @@
+package engine
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// writeQueue is a shard's backlog of atomic writes: a ledger record and messages that share a round. They wait and are refused like
+// publishes, so they never hold up acknowledgements.
+type writeQueue struct {
+	container.Deque[*delivery.Write]
+	// missed: the first write did not fit the last round, and opens the next one.
+	missed  bool
+	appends []wal.Append // scratch
+}
+
+// ProposeWrite queues a write without waking the shard. It reports false if the shard has stopped.
+func (l engineLog) ProposeWrite(journal int, w *delivery.Write) bool {
+	return l.e.shards[journal].inbox.PushQuietly(message{kind: msgWrite, write: w})
+}
+
+// gather fills the gathering round from all backlogs.
+func (s *shard) gather() {
+	if s.writes.missed {
+		if records, _ := s.journal.Gathered(); records == 0 {
+			s.writes.missed = false
+			s.encodeWrites()
+		}
+	}
+	s.encode()
+	s.encodeWrites()
+}
+
+// encodeWrites appends or refuses writes until one has to wait.
+func (s *shard) encodeWrites() {
+	for s.writes.Len() > 0 {
+		w := *s.writes.Front()
+		refusal, wait := s.appendWrite(w)
+		if wait {
+			return
+		}
+		s.writes.Pop()
+		if refusal != nil {
+			w.Refuse(refusal)
+		}
+	}
+}
+
+// appendWrite returns neither a refusal nor wait if w is in the gathering round.
+func (s *shard) appendWrite(w *delivery.Write) (_ *delivery.Refusal, wait bool) {
+	if r := s.checkWrite(w); r != nil {
+		return r, false
+	}
+	full := s.lacksRoom()
+	switch {
+	case w.Essential:
+	case full != nil:
+		return full.ofWrite(), false
+	case s.store.pending.Load() > s.eng.opts.maxStorePending(), s.repl != nil && s.repl.slowed():
+		return nil, true
+	}
+	_, before := s.journal.Gathered()
+	err := s.appendAll(w)
+	switch {
+	case err == nil:
+		if _, after := s.journal.Gathered(); s.repl != nil && s.repl.limit > 0 {
+			s.repl.allowed.Take(after - before)
+		}
+		return nil, false
+	case errors.Is(err, wal.ErrRecordTooLarge):
+		return &delivery.Refusal{Code: protocol.CodeInternal, Text: err.Error(), Message: -1}, false
+	}
+	s.writes.missed = errors.Is(err, wal.ErrRoundFull)
+	s.appendFailed(err)
+	if full != nil && errors.Is(err, wal.ErrJournalFull) {
+		return full.ofWrite(), false
+	}
+	return nil, true
+}
+
+// checkWrite returns why the shard or one of w's partitions takes no records, or nil.
+func (s *shard) checkWrite(w *delivery.Write) *delivery.Refusal {
+	if f := s.refusal(); f != nil {
+		return f.ofWrite()
+	}
+	for i := range w.Messages {
+		m := &w.Messages[i]
+		if s.gone.has(m.Topic) || m.Incarnation != s.recycler.of(m.Topic) {
+			return &delivery.Refusal{Code: protocol.CodeUnknownTopic, Text: deletedText, Message: i}
+		}
+		switch text := s.partitionOf(m.Topic, m.Partition).refusal; {
+		case text == "":
+		case s.repl != nil && !s.repl.goesOn.Load():
+			return &delivery.Refusal{Code: protocol.CodeReadOnlyDegraded, Text: givesWayText, Message: i}
+		default:
+			return &delivery.Refusal{Code: protocol.CodeInternal, Text: text, Message: i}
+		}
+	}
+	return nil
+}
+
+// appendAll assigns sequences to the records of w and appends them. On an error it takes the sequences back.
+func (s *shard) appendAll(w *delivery.Write) error {
+	list, value, nowMs := s.writes.appends[:0], w.Changes.Bytes(), s.eng.wallMs()
+	for i := range w.Messages {
+		m := &w.Messages[i]
+		part, rec := s.partitionOf(m.Topic, m.Partition), m.Record
+		part.lastMs = max(part.lastMs, nowMs)
+		rec.Sequence, rec.TimestampMs, rec.LeaderEpoch = part.last+1, part.lastMs, s.epoch
+		part.last = rec.Last()
+		if m.SequenceAt != 0 {
+			binary.BigEndian.PutUint64(value[m.SequenceAt:], uint64(rec.Sequence))
+		}
+		list = append(list, wal.Append{Stream: part.stream, Record: rec})
+	}
+	list = append(list, wal.Append{Stream: wal.StreamID{Kind: wal.Ledger}, Record: wal.Record{
+		Sequence: s.ledgerSeq + 1, ProducerSeq: w.Proposal(), TimestampMs: nowMs, LeaderEpoch: s.epoch, Value: value,
+	}})
+	err := s.journal.AppendAll(list, w.Essential)
+	if err == nil {
+		s.ledgerSeq++
+	} else {
+		for i := range w.Messages {
+			m := &w.Messages[i]
+			s.partitionOf(m.Topic, m.Partition).last -= wal.Sequence(m.Record.Count())
+		}
+	}
+	clear(list)
+	s.writes.appends = list
+	return err
+}
+
+func (r *refusal) ofWrite() *delivery.Refusal {
+	return &delivery.Refusal{Code: r.code, Text: r.text, Message: -1}
+}
