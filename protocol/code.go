@@ -38,6 +38,8 @@ const (
 	CodeDLQPathOverflow ErrorCode = 0x0030
 	CodeDLQUnavailable  ErrorCode = 0x0031
 
+	CodeAccessDenied ErrorCode = 0x0060
+
 	CodeTopicExistsMismatch ErrorCode = 0x2001
 	CodeGroupExistsMismatch ErrorCode = 0x2002
 	CodeMetadataReadOnly    ErrorCode = 0x2003

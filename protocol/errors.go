@@ -48,6 +48,8 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeDLQPathOverflow: {name: "DLQ_PATH_OVERFLOW", text: "a message in a dead-letter topic used up its attempts and stays in that topic: inspect it with 'mortarmq dlq list'"},
 	CodeDLQUnavailable:  {name: "DLQ_UNAVAILABLE", retriable: true, text: "the dead-letter topic cannot be written, so the source message is kept: back off and retry"},
 
+	CodeAccessDenied: {name: "ACCESS_DENIED", text: "the token's user has no grant for this request: add one to the broker's auth_file, or use another token"},
+
 	CodeTopicExistsMismatch: {name: "TOPIC_EXISTS_MISMATCH", text: "the topic exists with a different partition count: use that count or another name"},
 	CodeGroupExistsMismatch: {name: "GROUP_EXISTS_MISMATCH", text: "the group exists with different settings: use those settings or another name"},
 	CodeMetadataReadOnly:    {name: "METADATA_READ_ONLY", retriable: true, text: "topics and groups cannot be changed at the moment: try again later"},

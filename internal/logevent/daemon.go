@@ -16,7 +16,7 @@ var (
 	BrokerCPUQuota          = define("broker.cpu_quota", "A cgroup CPU limit can pause the broker and add latency. Remove the limit or raise it well above normal use.")
 	BrokerCPULatencyFailed  = define("broker.cpu_latency_failed", "cpu_latency_us could not be applied. Give the broker's user write access to /dev/cpu_dma_latency.")
 	ConfigWarning           = define("config.warning", "The configuration is valid but may not mean what was intended. The message names the variable or file.")
-	ConfigNoTokens          = define("config.no_tokens", "Any local client has full access. Set auth_token_digests to require a token.")
+	ConfigNoTokens          = define("config.no_tokens", "Any local client has full access. Set auth_file or auth_token_digests to require a token.")
 	ConfigAdminExposed      = define("config.admin_exposed", "The admin port has no authentication and is not on loopback. Restrict it with a firewall or network policy.")
 	ConfigSecretReadable    = define("config.secret_readable", "Every local user can read peer_secret_file. Run chmod o-r on it.")
 	CertificateReloaded     = define("tls.certificate_reloaded", "The certificate files changed, and new connections use the new certificate.")

@@ -1,0 +1,133 @@
+package access
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Session is an authenticated client. It always applies the current rules, and is safe for concurrent use.
+type Session struct {
+	c      *Controller
+	from   Origin
+	name   string
+	digest Digest
+	fixed  bool
+	bound  atomic.Pointer[binding]
+	ended  atomic.Bool // the revocation is logged
+}
+
+// binding caches a token's user in one generation of the rules. principal is nil if the token is revoked.
+type binding struct {
+	rules     *snapshot
+	principal *principal
+}
+
+// nobody stands in for the user of a revoked token.
+var nobody = &principal{new(User), new(account)}
+
+func (s *Session) principal() *principal {
+	if s.fixed {
+		return s.c.unlisted
+	}
+	b := s.bound.Load()
+	if rules := s.c.current.Load(); b.rules != rules {
+		b = &binding{rules, rules.byDigest[s.digest]}
+		if b.principal != nil && b.principal.Name != s.name { // the audit log would name the wrong user
+			b.principal = nil
+		}
+		s.bound.Store(b)
+	}
+	if b.principal == nil {
+		return nobody
+	}
+	return b.principal
+}
+
+// User returns the user's name.
+func (s *Session) User() string { return s.name }
+
+// Fixed reports whether the session has full rights and no quota for good, so that a listener may skip its checks.
+func (s *Session) Fixed() bool { return s.fixed }
+
+// Revoked reports whether the token no longer belongs to the user. The listener must then close the connection.
+func (s *Session) Revoked() bool {
+	if s.principal() != nobody {
+		return false
+	}
+	if !s.ended.Swap(true) {
+		s.logRevoked()
+	}
+	return true
+}
+
+// Allowed reports whether the user may do n. It logs nothing, so it suits filtering a list.
+func (s *Session) Allowed(n Need) bool { return s.principal().Allows(n) }
+
+// Check returns nil if the user may do n, and otherwise Deny(op, n).
+func (s *Session) Check(op string, n Need) error {
+	if s.Allowed(n) {
+		return nil
+	}
+	return s.Deny(op, n)
+}
+
+// Deny logs that the request op was refused for lack of n, and returns the error for the client. It wraps protocol.CodeAccessDenied.
+func (s *Session) Deny(op string, n Need) error {
+	return s.deny(op, n, fmt.Sprintf("topic %.64q", n.Topic))
+}
+
+// DenyByID is Deny for a request that gave only a topic id. The error does not reveal the name of a topic that the user cannot look up.
+func (s *Session) DenyByID(op string, n Need) error {
+	if s.Allowed(Need{Action: Describe, Topic: n.Topic}) {
+		return s.Deny(op, n)
+	}
+	return s.deny(op, n, "this topic")
+}
+
+func (s *Session) deny(op string, n Need, topic string) error {
+	s.c.denied.Add(1)
+	p := s.principal()
+	s.logDenied(p, op, n)
+	return denial(fmt.Sprintf("user %q needs %s in the broker's auth_file", s.name, p.lacks(n, topic)))
+}
+
+type denial string
+
+func (d denial) Error() string { return string(d) }
+func (denial) Unwrap() error   { return protocol.CodeAccessDenied }
+
+// AdmitPublish charges n bytes to the user's publish quota and returns 0. If the quota is used up, it charges nothing and returns how long
+// that will last. One request may overdraw the quota, so a message of any size passes eventually.
+func (s *Session) AdmitPublish(n int) (wait time.Duration) {
+	p := s.principal()
+	if p.PublishRate == 0 {
+		return 0
+	}
+	now := s.c.now()
+	if wait = p.published.wait(now, quotaBurst); wait > 0 {
+		s.c.throttled.Add(1)
+		s.logThrottled(p)
+		return wait
+	}
+	p.published.charge(now, cost(n, p.PublishRate))
+	return 0
+}
+
+// ChargeConsume charges n bytes that were sent to the user's consume quota.
+func (s *Session) ChargeConsume(n int) {
+	if p := s.principal(); p.ConsumeRate != 0 {
+		p.consumed.charge(s.c.now(), cost(n, p.ConsumeRate))
+	}
+}
+
+// ConsumeDelay returns how long the user must wait for more messages, 0 within the quota.
+func (s *Session) ConsumeDelay() time.Duration {
+	p := s.principal()
+	if p.ConsumeRate == 0 {
+		return 0
+	}
+	return p.consumed.wait(s.c.now(), quotaBurst)
+}

@@ -1,0 +1,14 @@
+package logevent
+
+// Events of the auth file, and the audit log.
+var (
+	AccessReloaded         = define("access.reloaded", "The auth file was reloaded. The record lists the users that were added, changed or removed.")
+	AccessReloadFailed     = define("access.reload_failed", "The auth file is unreadable or invalid. The previous rules still apply, but the broker would not start with it. Fix the file; mortarmq auth check tests it.")
+	AccessTokenShadowed    = define("access.token_shadowed", "A token is in both the auth file and auth_token_digests, so it has full rights. Remove it from auth_token_digests and restart.")
+	AuditChange            = define("audit.change", "A user created, changed, reset or deleted a topic or group, or finalized a feature level.")
+	AuditChangeUnconfirmed = define("audit.change_unconfirmed", "A user requested an administrative change, but the connection closed or the cluster could not confirm it. It may have taken effect.")
+	AuditDenied            = define("audit.denied", "A request was refused, or a subscription ended, because the user lacks a grant. The record says which.")
+	AuditRevoked           = define("audit.revoked", "A connection was closed because its token was removed from the auth file.")
+	AuditThrottled         = define("audit.throttled", "Publishes were refused because the user exceeded publish_bytes_per_second. Clients retry them.")
+	AuditSuppressed        = define("audit.suppressed", "Audit records exceeded their rate limit and were only counted. Look for a misconfigured client of that user; an empty user means unknown or revoked tokens.")
+)
