@@ -11,6 +11,7 @@ import (
 	"github.com/panjf2000/gnet/v2"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -28,14 +29,19 @@ const (
 
 // conn is one client connection. It implements coord.Client.
 type conn struct {
-	id   uint64
-	addr string // the client's
+	id        uint64
+	addr      string // the client's
+	transport string
 	// outer is the client's socket where relays stand between it and fd, nil where fd is that socket.
 	outer *net.TCPConn
 	srv   *Server
 	loop  *loop
 	gc    gnet.Conn // nil once gnet has closed it
 	fd    int       // of gc, or a duplicate, see keepWriting; changed with the writing mutex held
+
+	// Set by CONNECT, before the engine learns of the connection. grants is nil if the session needs no checks.
+	session *access.Session
+	grants  *grants
 
 	// Of the loop.
 	eof         bool // the client has shut its side; seen by readInto
@@ -70,6 +76,10 @@ type conn struct {
 	outstanding atomic.Int64  // copy of out.bytes
 	pulls       atomic.Int32
 	refused     atomic.Bool // final is set: the loop takes no more in
+	login       atomic.Pointer[login]
+	bytesIn     atomic.Uint64
+	bytesOut    atomic.Uint64
+	observers   observers
 
 	// direct: the connection is open, so that whoever flushes it may write to the socket, see tryWrite. writing is held
 	// by whoever takes bytes off the queue; it is locked before mu. It guards blocked, which only the loop changes: the
@@ -105,11 +115,18 @@ func (c *conn) Addr() string { return c.addr }
 // Pulls implements coord.Client.
 func (c *conn) Pulls() *atomic.Int32 { return &c.pulls }
 
-// Outstanding implements coord.Client. It counts answers too: they share the socket.
-func (c *conn) Outstanding() int { return int(c.outstanding.Load()) }
+// Outstanding implements coord.Client. It counts answers too: they share the socket. A connection over its quota appears full.
+func (c *conn) Outstanding() int {
+	n := int(c.outstanding.Load())
+	if c.overConsumeQuota() {
+		return max(n, coord.OutboundPause+1)
+	}
+	return n
+}
 
 // Complete implements coord.Client.
 func (c *conn) Complete(req uint64, frame []byte) {
+	frame = c.observers.filter(req, frame)
 	c.mu.Lock()
 	if c.closed || c.cut {
 		c.mu.Unlock()
@@ -137,6 +154,7 @@ func (c *conn) CompleteRun(req uint64, frames []byte, size int) {
 
 // CompleteLast implements coord.Client.
 func (c *conn) CompleteLast(req uint64, frame []byte) {
+	frame = c.observers.filter(req, frame)
 	c.mu.Lock()
 	if !c.closed && !c.cut {
 		if c.final == nil || req < c.finalReq {
@@ -211,6 +229,7 @@ func (s *Server) greedy(copied int) bool {
 
 // Push implements coord.Client.
 func (c *conn) Push(frames []byte) {
+	c.chargeConsume(len(frames))
 	c.mu.Lock()
 	if !c.closed && !c.cut {
 		c.queueOf(frames).copyIn(frames)
@@ -221,6 +240,7 @@ func (c *conn) Push(frames []byte) {
 
 // PushOwned implements coord.Client.
 func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
+	c.chargeConsume(len(frames))
 	c.mu.Lock()
 	gone := c.closed || c.cut
 	if !gone {
@@ -235,6 +255,7 @@ func (c *conn) PushOwned(frames []byte, owner coord.Releaser) {
 
 // PushValue implements coord.Client: head is copied and value sent from where it lies, with nothing in between.
 func (c *conn) PushValue(head, value []byte, owner coord.Releaser) {
+	c.chargeConsume(len(head) + len(value))
 	c.mu.Lock()
 	gone := c.closed || c.cut
 	if !gone {
@@ -451,6 +472,7 @@ func (c *conn) copyBorrowed() {
 func (c *conn) release() {
 	c.part.drop()
 	c.held.drop()
+	c.observers.abandon()
 	c.writing.Lock() // nobody writes to the descriptor once it may be another file's
 	defer c.writing.Unlock()
 	c.mu.Lock()

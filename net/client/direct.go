@@ -64,6 +64,7 @@ func (c *conn) taken(sent int, uncopied *atomic.Uint64, done []coord.Releaser) [
 		c.above, writable = false, true
 	}
 	c.mu.Unlock()
+	c.bytesOut.Add(uint64(sent))
 	c.srv.sent.copied.Add(uint64(copied))
 	if sent > copied {
 		uncopied.Add(uint64(sent - copied))

@@ -30,6 +30,11 @@
 // bytes; one that overtakes waits in a ring of slots, small frames inline, until its turn comes. Pushes (MSG, NOTICE) go
 // to the queue at once; only the messages of a subscription whose SUB is not answered yet wait for that (early.go).
 //
+// # Access
+//
+// Every request passes the connection's grants on the loop, before the engine sees it (grants.go; the rules are in requirements.go). A
+// refusal is the request's response and leaves the connection open. Administrative changes are logged when their response passes (audit.go).
+//
 // # What a client does wrong
 //
 // A frame that breaks the protocol is answered, in its turn, with an ERR; the connection closes when that has left.

@@ -1,8 +1,6 @@
 package client
 
 import (
-	"crypto/sha256"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -159,6 +157,7 @@ func (c *conn) readInto() bool {
 		p.buf.b = p.buf.b[:have+n]
 		left -= n
 		c.srv.bytesIn.Add(uint64(n))
+		c.bytesIn.Add(uint64(n))
 		c.complete()
 	}
 	return true
@@ -235,6 +234,16 @@ func (c *conn) publish(payload []byte, buf *frameBuf) (kept bool) {
 		return false
 	}
 	req := c.request()
+	if c.grants != nil {
+		ok, known := c.mayPublish(req, protocol.OpPub, uint32(l.pub.TopicID), protocol.UnknownIncarnation, len(payload))
+		if !ok {
+			return false
+		}
+		if !known {
+			topicRef{field: payload[:2]}.invalidate()
+			_ = l.pub.Decode(payload)
+		}
+	}
 	own, ok := c.admitPublish(buf)
 	switch {
 	case !ok:
@@ -279,6 +288,12 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 		return
 	}
 	req := c.request()
+	if c.grants != nil && !c.mayRequest(req, op, payload) {
+		return
+	}
+	if op == protocol.OpDeclare {
+		c.auditDeclare(req, payload)
+	}
 	if op == protocol.OpPull {
 		c.pulled, c.pull = true, req
 	}
@@ -350,9 +365,8 @@ func (c *conn) connect(payload []byte) {
 		c.refuse(protocol.CodeMalformedPayload, protocol.OpConnect, errorText(err, protocol.CodeMalformedPayload))
 		return
 	}
-	if !c.srv.authentic(m.Token) {
+	if !c.authenticate(m.Token, m.Version) {
 		c.srv.authFailures.Add(1)
-		c.srv.warn(logevent.ClientAuthFailed, "connection refused: wrong token", slog.String("remote", c.addr))
 		c.phase = phaseDenied
 		c.until = c.loop.now + c.srv.opts.AuthDelay
 		return
@@ -360,19 +374,6 @@ func (c *conn) connect(payload []byte) {
 	c.phase, c.v2 = phaseOpen, m.Version == protocol.WireVersion2
 	c.direct.Store(true)
 	c.Complete(c.request(), c.greeting())
-}
-
-// authentic compares the token's digest with all configured ones, in time that depends on their number only.
-func (s *Server) authentic(token []byte) bool {
-	if len(s.opts.TokenDigests) == 0 {
-		return true
-	}
-	digest := sha256.Sum256(token)
-	match := 0
-	for i := range s.opts.TokenDigests {
-		match |= subtle.ConstantTimeCompare(digest[:], s.opts.TokenDigests[i][:])
-	}
-	return match == 1
 }
 
 // logErr notes what a client complains about; nothing answers an ERR.

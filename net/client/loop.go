@@ -24,21 +24,22 @@ type loop struct {
 	bell *doorbell
 
 	// Of the loop.
-	ingress   Ingress
-	batches   BatchIngress // ingress, if it takes batches
-	submitted bool         // ingress holds something
-	now       time.Duration
-	wheel     wheel
-	ticked    time.Duration // when the timers were looked at last
-	late      bool          // it was too late then, see tick
-	conns     int
-	written   int               // bytes since the last readable event, which proves a poll
-	pub       protocol.Pub      // the PUB in hand
-	pubBatch  protocol.PubBatch // the PUB_BATCH in hand
-	iov       []unix.Iovec      // of one writev
-	done      []coord.Releaser  // owners of what it sent
-	spare     []*conn
-	stopping  bool
+	ingress    Ingress
+	batches    BatchIngress // ingress, if it takes batches
+	submitted  bool         // ingress holds something
+	now        time.Duration
+	wheel      wheel
+	ticked     time.Duration // when the timers were looked at last
+	late       bool          // it was too late then, see tick
+	conns      int
+	written    int               // bytes since the last readable event, which proves a poll
+	pub        protocol.Pub      // the PUB in hand
+	pubBatch   protocol.PubBatch // the PUB_BATCH in hand
+	iov        []unix.Iovec      // of one writev
+	done       []coord.Releaser  // owners of what it sent
+	spare      []*conn
+	stopping   bool
+	generation uint64 // of the access rules that all connections were last checked against
 
 	// Of any goroutine.
 	waking   atomic.Int32 // calls of wake in progress
@@ -175,6 +176,7 @@ const awayTicks = 20
 func (l *loop) tick() {
 	l.late = !l.late && l.now-l.ticked > awayTicks*l.wheel.tick
 	l.ticked = l.now
+	l.followRules()
 	if !l.late {
 		l.wheel.advance(l.now, l.look)
 	}
@@ -200,6 +202,7 @@ func (l *loop) open(c *conn) {
 	l.conns++
 	l.srv.served.Add(1)
 	c.opened, c.heard, c.progress = l.now, l.now, l.now
+	l.srv.roster.add(c)
 	l.wheel.schedule(c, c.due())
 	if l.stopping {
 		l.beginStop(c)
@@ -211,6 +214,8 @@ func (l *loop) traffic(c *conn, b []byte) gnet.Action {
 	l.now = l.srv.now()
 	l.srv.bytesIn.Add(uint64(len(b)))
 	listed := c.queued.Swap(true) // answers that come meanwhile need no wake-up
+	c.bytesIn.Add(uint64(len(b)))
+	c.followRules()
 	c.intake(b)
 	alive := c.readInto()
 	if l.submitted {
@@ -298,6 +303,7 @@ func (l *loop) destroyKept() {
 func (l *loop) closed(c *conn) {
 	l.conns--
 	l.srv.served.Add(-1)
+	l.srv.roster.remove(c)
 	l.wheel.remove(c)
 	l.srv.poller.forget(c)
 	c.release()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -58,6 +59,8 @@ type Options struct {
 	WSOrigins []string
 	// TokenDigests are the SHA-256 digests of the tokens that CONNECT may bring. Empty: any token is accepted.
 	TokenDigests [][sha256.Size]byte
+	// Access authenticates clients and checks their requests, in place of TokenDigests. The Handler should be a TopicResolver.
+	Access *access.Controller
 
 	// Keepalive is how long a connection may go without a complete frame, default 45 s.
 	Keepalive time.Duration
@@ -173,6 +176,7 @@ func (o *Options) validate() error {
 		}
 	}
 	check(o.Handler != nil, "no handler: the server needs an engine")
+	check(o.Access == nil || len(o.TokenDigests) == 0, "both Access and TokenDigests are set: give the digests to the controller")
 	check(o.Loops >= 1 && o.Loops <= maxLoops, "%d event loops: use 1 to %d", o.Loops, maxLoops)
 	for _, d := range []struct {
 		name  string

@@ -108,7 +108,7 @@ func (g *guests) close() {
 }
 
 // serveRelayed has an event loop serve a connection whose bytes go through outer, and returns when it is closed.
-func (s *Server) serveRelayed(v *guest, outer stream) {
+func (s *Server) serveRelayed(v *guest, outer stream, transport string) {
 	addr := v.nc.RemoteAddr().String()
 	ours, theirs, err := socketPair()
 	if err != nil {
@@ -120,7 +120,7 @@ func (s *Server) serveRelayed(v *guest, outer stream) {
 		_, _, _ = ours.Close(), theirs.Close(), outer.Close()
 		return
 	}
-	s.enroll(theirs, &conn{addr: addr, outer: v.nc})
+	s.enroll(theirs, &conn{addr: addr, transport: transport, outer: v.nc})
 	s.relay(outer, ours)
 }
 

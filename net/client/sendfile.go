@@ -41,6 +41,7 @@ func (c *conn) SendsFiles() bool { return c.outer == nil && !c.srv.noSendfile.Lo
 
 // PushFile queues a copy of head, followed by n bytes of file fd from offset off. fd must stay open until owner is released.
 func (c *conn) PushFile(head []byte, fd int, off, n int64, owner coord.Releaser) {
+	c.chargeConsume(len(head) + int(n))
 	f := &fileSend{conn: c, fd: fd, end: off + n, owner: owner}
 	f.refs.Store(1)
 	c.mu.Lock()

@@ -14,6 +14,7 @@ import (
 	"github.com/panjf2000/gnet/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -28,6 +29,11 @@ type Server struct {
 	epoch   time.Time
 	busyPub []byte // "0x4001 to PUB"
 	frames  framePool
+
+	access  *access.Controller
+	topics  TopicResolver // the handler, if it is one
+	roster  roster
+	dialing sync.RWMutex // read-locked while LocalDialer adds a connection
 
 	guests   guests
 	limit    connLimit
@@ -84,6 +90,8 @@ type Stats struct {
 	CopiedBytes, BorrowedBytes, SendfileBytes uint64
 	// BadBatches failed validation.
 	BadBatches uint64
+	// Access counts for all listeners that share the controller.
+	Access access.Stats
 }
 
 // New checks the options and returns a server that does not listen yet.
@@ -100,6 +108,10 @@ func New(opts Options) (*Server, error) {
 		bells:    doorbells{},
 		stopTick: make(chan struct{}),
 	}
+	if s.access = opts.Access; s.access == nil {
+		s.access = access.New(access.Options{TokenDigests: opts.TokenDigests, Logger: opts.Logger})
+	}
+	s.topics, _ = opts.Handler.(TopicResolver)
 	s.noSendfile.Store(opts.NoSendfile)
 	s.limit.max.Store(int64(opts.MaxConnections))
 	s.frames.partial.limit, s.frames.stranger.limit, s.frames.owned.limit = opts.PartialBytes, strangerBytes, opts.OwnedBytes
@@ -167,6 +179,7 @@ func (s *Server) Stats() Stats {
 		OwnedBytes:   s.frames.owned.used.Load(),
 
 		CopiedBytes: copied, BorrowedBytes: borrowed, SendfileBytes: file, BadBatches: s.badBatches.Load(),
+		Access: s.access.Stats(),
 	}
 }
 
@@ -179,7 +192,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 }
 
 func (s *Server) shutdown(ctx context.Context) error {
+	s.dialing.Lock()
 	s.stopping.Store(true)
+	s.dialing.Unlock()
 	errs := []error{ignoreClosed(s.listener.Close())}
 	s.accepts.Wait()
 	s.guests.stop()
@@ -273,11 +288,11 @@ func (s *Server) accept() {
 			s.welcome(nc.(*net.TCPConn))
 			continue
 		}
-		s.enroll(nc, &conn{addr: nc.RemoteAddr().String()})
+		s.enroll(nc, &conn{addr: nc.RemoteAddr().String(), transport: transportTCP})
 	}
 }
 
-// enroll has an event loop serve c, of which addr and outer are set, through nc; gnet duplicates its descriptor and closes nc.
+// enroll has an event loop serve c, of which addr, transport and outer are set, through nc; gnet duplicates its descriptor and closes nc.
 func (s *Server) enroll(nc net.Conn, c *conn) {
 	c.id, c.srv = serial.Next(), s
 	_, err := s.engine.EnrollContext(nc, c)

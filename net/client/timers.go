@@ -36,6 +36,9 @@ func (c *conn) due() time.Duration {
 	if c.blocked {
 		due = min(due, c.unpin)
 	}
+	if c.pausedByQuota() {
+		due = min(due, c.loop.now)
+	}
 	return due
 }
 
@@ -63,6 +66,7 @@ func (c *conn) unsent() int {
 // expire does what is due. False: the connection is to be destroyed.
 func (c *conn) expire() bool {
 	o, now := &c.srv.opts, c.loop.now
+	c.resumeDeliveries()
 	stuck := c.blocked && c.phase < phaseClosing
 	if stuck {
 		c.sample()

@@ -47,7 +47,7 @@ func (s *Server) receive(v *guest) bool {
 		s.refusePlain(v.nc)
 	case s.guests.admit(v, nil):
 		_ = v.nc.SetDeadline(time.Time{})
-		s.enroll(v.nc, &conn{addr: v.nc.RemoteAddr().String()})
+		s.enroll(v.nc, &conn{addr: v.nc.RemoteAddr().String(), transport: transportTCP})
 		return true
 	default: // the server stops
 		_ = v.nc.Close()
@@ -105,5 +105,5 @@ func (s *Server) serveTLS(v *guest) {
 		return
 	}
 	_ = v.nc.SetDeadline(time.Time{})
-	s.serveRelayed(v, outer)
+	s.serveRelayed(v, outer, transportTLS)
 }

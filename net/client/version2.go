@@ -77,6 +77,16 @@ func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeFeatureNotEnabled, op, "this broker does not accept batches: send single messages"))
 		return false
 	}
+	if c.grants != nil {
+		ok, known := c.mayPublish(req, op, l.pubBatch.TopicID, l.pubBatch.Incarnation, len(payload))
+		if !ok {
+			return false
+		}
+		if !known {
+			leadingTopic(payload).invalidate()
+			_ = l.pubBatch.Decode(payload)
+		}
+	}
 	header, err := batch.ParseHeader(l.pubBatch.Batch)
 	inline := header.Codec == batch.None && len(l.pubBatch.Batch) <= inlineBatchBytes
 	if err == nil && inline {

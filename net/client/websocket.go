@@ -209,7 +209,11 @@ func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
 		_ = stream.ws.Close(websocket.StatusTryAgainLater, s.limit.reason())
 		return
 	}
-	s.serveRelayed(v, stream)
+	transport := transportWS
+	if outer != nc {
+		transport = transportWSS
+	}
+	s.serveRelayed(v, stream, transport)
 }
 
 // wsStream is a WebSocket as a stream of bytes.

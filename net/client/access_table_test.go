@@ -1,0 +1,204 @@
+package client
+
+import (
+	"bytes"
+	"encoding/binary"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// tableUsers has a user for each grant, and users whose grants just miss.
+var tableUsers = map[string]string{
+	"nothing":    `"admin": []`,
+	"elsewhere":  `"publish": ["payroll", "*.billing"], "consume": ["payroll", "*.billing"], "admin": ["payroll", "*.billing"]`,
+	"publisher":  `"publish": ["orders.*"]`,
+	"consumer":   `"consume": ["orders.*"]`,
+	"member":     `"publish": ["orders.*"], "consume": ["orders.*"], "groups": ["bill*"]`,
+	"outsider":   `"publish": ["orders.*"], "consume": ["orders.*"], "groups": ["shipping"]`,
+	"admin":      `"admin": ["orders.*"]`,
+	"letters":    `"consume": ["$dlq.billing"]`,
+	"operator":   `"admin": ["*"]`,
+	"almostRoot": `"publish": ["*"], "consume": ["*"], "admin": ["*"], "groups": ["bill*"]`,
+	"root":       `"publish": ["*"], "consume": ["*"], "admin": ["*"]`,
+}
+
+// Who may do what on the topic orders.eu and its group billing. The users root and static may do everything.
+const (
+	anybody    = "nothing elsewhere letters " + anyGrant
+	anyGrant   = "publisher consumer member outsider " + admins
+	publishers = "publisher member outsider almostRoot"
+	readers    = "consumer member outsider almostRoot"
+	members    = "consumer member almostRoot"
+	admins     = "admin operator almostRoot"
+	fullRights = ""
+)
+
+type framer interface{ AppendFrame(dst []byte) []byte }
+
+func wire(m framer) []byte { return m.AppendFrame(nil) }
+
+func declareFrame(topic string, flags uint16) []byte {
+	return wire(&protocol.Declare{Topic: []byte(topic), Flags: flags, Settings: []byte("{}")})
+}
+
+func groupFrame(group string, flags uint16) []byte {
+	return wire(&protocol.Declare{Topic: []byte("orders.eu"), Group: []byte(group), Flags: flags | protocol.DeclareFlagGroup, Settings: []byte("{}"),
+		Reset: protocol.Reset{Partition: protocol.AnyPartition}})
+}
+
+func subFrame(topic uint16, group string) []byte {
+	return wire(&protocol.Sub{TopicID: topic, Group: []byte(group), Partition: protocol.AnyPartition})
+}
+
+func fetchFrame(topic uint32) []byte {
+	return wire(&protocol.Fetch{TopicID: topic, Incarnation: protocol.UnknownIncarnation})
+}
+
+func oneMessage(codec batch.Codec) []byte {
+	var b batch.Builder
+	b.Add(&batch.Message{Value: make([]byte, 1000)})
+	return b.Finish(nil, codec)
+}
+
+func pubBatchFrame(topic uint32, incarnation uint64, codec batch.Codec) []byte {
+	return wire(&protocol.PubBatch{TopicID: topic, Incarnation: incarnation, Batch: oneMessage(codec)})
+}
+
+// bareFrame has no payload.
+func bareFrame(op protocol.Op) []byte { return append(binary.BigEndian.AppendUint32(nil, 1), byte(op)) }
+
+const updateFlags = protocol.DeclareFlagUpdate | protocol.DeclareFlagSettings
+
+// operations lists every request with the users who may make it.
+var operations = []struct {
+	name    string
+	frame   []byte
+	allowed string
+}{
+	{"publish", wire(&protocol.Pub{TopicID: ordersID}), publishers},
+	{"publish a large message", wire(&protocol.Pub{TopicID: ordersID, Value: make([]byte, 2*readBufferBytes)}), publishers},
+	{"publish a batch", pubBatchFrame(ordersID, 0, batch.None), publishers},
+	{"publish a compressed batch", pubBatchFrame(ordersID, protocol.UnknownIncarnation, batch.Zstd), publishers},
+
+	{"subscribe", subFrame(ordersID, "billing"), members},
+	{"subscribe in a temporary group", subFrame(ordersID, protocol.LookPrefix+"1"), readers},
+	{"subscribe to dead letters", subFrame(lettersID, "mortarmq.redrive"), "letters"},
+	{"fetch", fetchFrame(ordersID), readers},
+	{"fetch dead letters", fetchFrame(lettersID), "letters almostRoot"},
+
+	// The engine applies these to the connection's own subscriptions only.
+	{"ack", wire(&protocol.Ack{}), anybody},
+	{"ack ranges", wire(&protocol.AckRanges{Runs: []protocol.AckRun{{Count: 1}}}), anybody},
+	{"nack", wire(&protocol.Nack{}), anybody},
+	{"pull", wire(&protocol.Pull{}), anybody},
+	{"credit", wire(&protocol.Credit{}), anybody},
+	{"heartbeat", wire(&protocol.Heartbeat{}), anybody},
+	{"confirm a notice", wire(&protocol.ControlAck{}), anybody},
+
+	{"probe for the leader", declareFrame(leadProbe, protocol.DeclareFlagLookup), anybody},
+	{"look a topic up", declareFrame("orders.eu", protocol.DeclareFlagLookup), anyGrant},
+	{"look up a topic that does not exist", declareFrame("orders.none", protocol.DeclareFlagLookup), anyGrant},
+	{"look up an incarnation", declareFrame("orders.eu", protocol.DeclareFlagIncarnation), anyGrant},
+	{"create a topic", declareFrame("orders.new", 0), admins},
+	{"create a topic with settings", declareFrame("orders.new", protocol.DeclareFlagSettings), admins},
+	{"change a topic", declareFrame("orders.eu", updateFlags), admins},
+	{"change some of a topic's settings", declareFrame("orders.eu", updateFlags|protocol.DeclareFlagMerge), admins},
+	{"delete a topic", declareFrame("orders.eu", protocol.DeclareFlagDelete), admins},
+	{"delete dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagDelete), "operator almostRoot"},
+	{"finalize", declareFrame("", protocol.DeclareFlagFinalize), "operator almostRoot"},
+
+	{"look a group up", groupFrame("billing", protocol.DeclareFlagLookup), members + " " + admins},
+	{"describe a group", groupFrame("billing", protocol.DeclareFlagLookup|protocol.DeclareFlagDescribe), members + " " + admins},
+	{"create a group", groupFrame("billing", protocol.DeclareFlagSettings), members + " " + admins},
+	{"change a group", groupFrame("billing", updateFlags), admins},
+	{"reset a group", groupFrame("reset.billing", protocol.DeclareFlagReset), admins},
+	{"preview a reset", wire(&protocol.Declare{Topic: []byte("orders.eu"), Group: []byte("billing"), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
+		Reset: protocol.Reset{Options: protocol.ResetDryRun}}), members + " " + admins},
+	{"delete a group", groupFrame("billing", protocol.DeclareFlagDelete), admins},
+	{"delete a temporary group", groupFrame(protocol.LookPrefix+"1", protocol.DeclareFlagDelete), readers + " " + admins},
+
+	// These have no rule of their own.
+	{"find", bareFrame(protocol.OpQuery), fullRights},
+	{"trace", bareFrame(protocol.OpTrace), fullRights},
+	{"prepare a transaction", bareFrame(protocol.OpTxPrepare), fullRights},
+	{"end a transaction", bareFrame(protocol.OpTxEnd), fullRights},
+	{"list transactions", bareFrame(protocol.OpTxList), fullRights},
+	{"answer transaction checks", bareFrame(protocol.OpTxListen), fullRights},
+}
+
+func TestAccess_EveryOperationWithEveryGrantOnEveryTransport(t *testing.T) {
+	for transport, withTLS := range map[string]bool{transportTCP: false, transportTLS: true, transportWS: false, transportWSS: true, transportHTTP: false} {
+		t.Run(transport, func(t *testing.T) {
+			r := newAccessRig(t, tableUsers, withTLS)
+			for _, user := range append(slices.Sorted(maps.Keys(tableUsers)), "static") {
+				p := r.login(transport, user)
+				for _, o := range operations {
+					allowed := slices.Contains(strings.Fields(o.allowed+" root static"), user)
+					code, reached := r.ask(p, o.frame)
+					switch {
+					case allowed && (code != 0 || len(reached) != 1 || altered(o.frame, reached[0])):
+						t.Errorf("%s may %s, but got %s and the engine got %v", user, o.name, code.Name(), reached)
+					case allowed:
+					case len(reached) == 1 && becameLookup(o.frame, reached[0]) && slices.Contains(strings.Fields(anyGrant), user):
+					case code != protocol.CodeAccessDenied || len(reached) != 0:
+						t.Errorf("%s may not %s, but got %s and the engine got %v", user, o.name, code.Name(), reached)
+					}
+				}
+				if log := r.takeLog(); user != "root" && user != "static" && !strings.Contains(log, "event=audit.denied user="+user+" remote=") ||
+					!strings.Contains(log, "transport="+transport+" ") {
+					t.Errorf("the audit log of %s is:\n%s", user, log)
+				}
+			}
+		})
+	}
+}
+
+func altered(frame []byte, got job) bool {
+	return !bytes.HasPrefix(frame[protocol.HeaderSize:], got.payload)
+}
+
+// becameLookup reports whether a request to create a topic reached the engine as a lookup.
+func becameLookup(frame []byte, got job) bool {
+	var sent, seen protocol.Declare
+	return got.op == protocol.OpDeclare && sent.Decode(frame[protocol.HeaderSize:]) == nil && seen.Decode(got.payload) == nil &&
+		sent.Flags&^protocol.DeclareFlagSettings == 0 && seen.Flags == sent.Flags|protocol.DeclareFlagLookup
+}
+
+// An operation that is not in the table must never reach the engine, even with full rights.
+func TestAccess_TheTableListsEveryOperation(t *testing.T) {
+	listed := map[protocol.Op]bool{}
+	var listedFlags uint16
+	for _, o := range operations {
+		op := protocol.Op(o.frame[protocol.LengthSize])
+		listed[op] = true
+		if m := new(protocol.Declare); op == protocol.OpDeclare && m.Decode(o.frame[protocol.HeaderSize:]) == nil {
+			listedFlags |= m.Flags
+		}
+	}
+	r := newAccessRig(t, nil, false)
+	for op := protocol.OpConnect; op.ValidV2(); op++ {
+		if listed[op] {
+			continue
+		}
+		p := r.login(transportTCP, "static")
+		code, reached := r.ask(p, bareFrame(op))
+		if len(reached) > 0 || code != protocol.CodeMalformedPayload && op != protocol.OpPing {
+			t.Errorf("%v is a request: give it a rule in requirementOf and a row in operations", op)
+		}
+	}
+	for flags := range 1 << 16 {
+		if unlisted := uint16(flags) &^ listedFlags; unlisted != 0 {
+			for _, topic := range []string{"", "t"} {
+				frame := wire(&protocol.Declare{Topic: []byte(topic), Group: []byte("g"), Flags: uint16(flags)})
+				if new(protocol.Declare).Decode(frame[protocol.HeaderSize:]) == nil {
+					t.Fatalf("DECLARE accepts flags %#x: give them a rule in classifyDeclare and a row in operations", unlisted)
+				}
+			}
+		}
+	}
+}

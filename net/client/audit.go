@@ -1,0 +1,155 @@
+package client
+
+import (
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// observer sees the response to a request before the client does, and returns the frame to send. It gets nil if the connection closes first.
+type observer func(response []byte) []byte
+
+// observers holds a connection's observers by request. Any goroutine.
+type observers struct {
+	count atomic.Int32 // so that other responses need no lock
+	mu    sync.Mutex
+	byReq map[uint64]observer
+}
+
+func (o *observers) add(req uint64, f observer) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.byReq == nil {
+		o.byReq = map[uint64]observer{}
+	}
+	o.byReq[req] = f
+	o.count.Store(int32(len(o.byReq)))
+}
+
+// filter passes a response through its observer, if it has one.
+func (o *observers) filter(req uint64, response []byte) []byte {
+	if o.count.Load() == 0 {
+		return response
+	}
+	o.mu.Lock()
+	f := o.byReq[req]
+	delete(o.byReq, req)
+	o.count.Store(int32(len(o.byReq)))
+	o.mu.Unlock()
+	if f == nil {
+		return response
+	}
+	return f(response)
+}
+
+// abandon tells the remaining observers that the connection has closed.
+func (o *observers) abandon() {
+	o.mu.Lock()
+	left := o.byReq
+	o.byReq = nil
+	o.count.Store(0)
+	o.mu.Unlock()
+	for _, f := range left {
+		f(nil)
+	}
+}
+
+// errorCode returns the code of an ERR frame, and 0 for anything else.
+func errorCode(frame []byte) protocol.ErrorCode {
+	if len(frame) < protocol.HeaderSize+2 || protocol.Op(frame[protocol.LengthSize]) != protocol.OpErr {
+		return 0
+	}
+	return protocol.ErrorCode(binary.BigEndian.Uint16(frame[protocol.HeaderSize:]))
+}
+
+// auditDeclare arranges for the change that a DECLARE makes to be logged once its outcome is known.
+func (c *conn) auditDeclare(req uint64, payload []byte) {
+	var m protocol.Declare
+	if m.Decode(payload) != nil {
+		return
+	}
+	need, op := classifyDeclare(&m)
+	if op == "" {
+		return
+	}
+	change := access.Change{Op: op, Topic: need.Topic, Group: need.Group, Detail: describeDeclare(&m, op)}
+	c.observers.add(req, func(response []byte) []byte {
+		switch code := errorCode(response); {
+		case response == nil:
+			change.Unconfirmed = "the connection closed before the response"
+		case mayHaveCommitted(op, code):
+			change.Unconfirmed = code.Name()
+		case code != 0 || !changed(op, response):
+			return response
+		case op == createGroup && c.grants != nil:
+			c.grants.created.Store(&need)
+		}
+		c.session.Changed(change)
+		return response
+	})
+}
+
+// mayHaveCommitted reports whether a change that was refused with this code can still take effect, because the node lost its quorum or the
+// lead while the change was in flight.
+func mayHaveCommitted(op string, code protocol.ErrorCode) bool {
+	if code == protocol.CodeStaleLeaderEpoch && (op == createTopic || op == createGroup) {
+		return false // followers answer every application's startup like this
+	}
+	return code == protocol.CodeMetadataReadOnly || code >= protocol.CodeQuorumLost
+}
+
+// changed reports whether a successful DECLARE did anything. Creating what exists and deleting what does not both succeed.
+func changed(op string, response []byte) bool {
+	var ok protocol.OKFrame
+	var result protocol.DeclareResult
+	if ok.Decode(response[protocol.HeaderSize:]) != nil || result.Decode(ok.Result) != nil {
+		return true
+	}
+	switch op {
+	case createTopic, createGroup:
+		return !result.Existed
+	case deleteTopic, deleteGroup:
+		return result.Existed
+	default:
+		return true
+	}
+}
+
+// describeDeclare returns the arguments of a change.
+func describeDeclare(m *protocol.Declare, op string) string {
+	var words []string
+	if op == createTopic && m.Partitions != 0 {
+		words = append(words, fmt.Sprintf("partitions=%d", m.Partitions))
+	}
+	if op == resetGroup {
+		words = append(words, "to="+describeTarget(m.Reset))
+		if m.Reset.Partition != protocol.AnyPartition {
+			words = append(words, fmt.Sprintf("partition=%d", m.Reset.Partition))
+		}
+		if m.Reset.Options&protocol.ResetForce != 0 {
+			words = append(words, "force")
+		}
+	}
+	if len(m.Settings) > 0 {
+		words = append(words, fmt.Sprintf("settings=%.1024s", m.Settings))
+	}
+	return strings.Join(words, " ")
+}
+
+func describeTarget(r protocol.Reset) string {
+	switch r.To {
+	case protocol.ResetEarliest:
+		return "earliest"
+	case protocol.ResetLatest:
+		return "latest"
+	case protocol.ResetSequence:
+		return fmt.Sprintf("sequence:%d", r.Value)
+	default:
+		return fmt.Sprintf("unix_ms:%d", r.Value)
+	}
+}

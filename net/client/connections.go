@@ -1,0 +1,116 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// The values of Connection.Transport.
+const (
+	transportTCP  = "tcp"
+	transportTLS  = "tls"
+	transportWS   = "ws"
+	transportWSS  = "wss"
+	transportHTTP = "http"
+)
+
+// Connection describes an open connection.
+type Connection struct {
+	ID   uint64
+	Addr string
+	// User is empty and Version 0 until CONNECT has succeeded.
+	User    string
+	Version uint8
+	// Transport is "tcp", "tls", "ws", "wss", or "http" for a connection from LocalDialer.
+	Transport string
+	Age       time.Duration
+	// BytesIn and BytesOut count protocol frames, without TLS or WebSocket overhead.
+	BytesIn, BytesOut uint64
+}
+
+// login is what CONNECT has established.
+type login struct {
+	user    string
+	version uint8
+}
+
+// roster is the set of connections that the loops serve. Any goroutine.
+type roster struct {
+	mu  sync.Mutex
+	all map[*conn]struct{}
+}
+
+func (r *roster) add(c *conn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.all == nil {
+		r.all = map[*conn]struct{}{}
+	}
+	r.all[c] = struct{}{}
+}
+
+func (r *roster) remove(c *conn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.all, c)
+}
+
+func (r *roster) list() []*conn {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.AppendSeq(make([]*conn, 0, len(r.all)), maps.Keys(r.all))
+}
+
+// Connections lists the open connections, oldest first. It does not involve the event loops. Any goroutine.
+func (s *Server) Connections() []Connection {
+	conns, now := s.roster.list(), s.now()
+	list := make([]Connection, len(conns))
+	for i, c := range conns {
+		list[i] = Connection{ID: c.id, Addr: c.addr, Transport: c.transport, Age: now - c.opened, BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load()}
+		if l := c.login.Load(); l != nil {
+			list[i].User, list[i].Version = l.user, l.version
+		}
+	}
+	slices.SortFunc(list, func(a, b Connection) int { return cmp.Compare(a.ID, b.ID) })
+	return list
+}
+
+// LocalDialer returns a function for the Go client's WithDialer that connects to this server within the process, whatever address it is
+// given. Such a connection is checked and counted like any other, and the logs attribute it to remote, the address of an HTTP caller.
+//
+// It uses no TLS, so it also bypasses a required client certificate: where that is the only authentication, the caller must enforce it. The
+// server must have been started.
+func (s *Server) LocalDialer(remote string) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	return func(ctx context.Context, _, _ string) (net.Conn, error) {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		s.dialing.RLock()
+		defer s.dialing.RUnlock()
+		if s.stopping.Load() {
+			return nil, fmt.Errorf("the broker is shutting down: %w", net.ErrClosed)
+		}
+		if !s.room() {
+			return nil, &protocol.Error{Code: protocol.CodeBackpressure, RequestOp: protocol.OpConnect, Message: s.limit.reason()}
+		}
+		ours, theirs, err := socketPair()
+		if err != nil {
+			s.connections.Add(-1)
+			return nil, err
+		}
+		c := &conn{addr: remote, transport: transportHTTP}
+		if s.enroll(theirs, c); c.loop == nil {
+			return nil, errors.Join(errors.New("cannot add the connection to an event loop"), ours.Close())
+		}
+		return ours, nil
+	}
+}

@@ -1,0 +1,219 @@
+package client
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// TopicResolver is a Handler that can name the topic of an id. Users of an auth file need it: without it, every topic id is unknown.
+type TopicResolver interface {
+	// TopicByID must not block. It returns a new Topic whenever the id gets a new meaning.
+	TopicByID(id uint16) (*coord.Topic, bool)
+}
+
+const (
+	// publishCacheSize is the number of topics whose publish grant a connection remembers. A miss costs a pass over the user's patterns.
+	publishCacheSize = 32
+	// maxStanding bounds the standing requests that a connection remembers. Beyond it, any reload closes the connection.
+	maxStanding = 4096
+)
+
+// grants applies the auth file to one connection. Connections with unconditional full rights have none. It belongs to the loop, except where noted.
+type grants struct {
+	session    *access.Session // any goroutine
+	generation uint64          // of the rules that the next two fields were checked against
+	// publishable holds topics that the user may publish to, indexed by id modulo the size.
+	publishable [publishCacheSize]*coord.Topic
+	// standing holds the grants that the connection's subscriptions and long polls were given under. Entries stay until the connection closes.
+	standing map[access.Need]protocol.Op
+	overflow bool
+
+	// created is the group that the connection last created; see mayResetOwn. Any goroutine.
+	created atomic.Pointer[access.Need]
+	// paused says that the engine has stopped sending because of the consume quota. Any goroutine.
+	paused atomic.Bool
+}
+
+// authenticate reports whether a token is valid, and makes the connection its user's.
+func (c *conn) authenticate(token []byte, version uint8) bool {
+	generation := c.srv.access.Generation()
+	session, ok := c.srv.access.Authenticate(token, access.Origin{Addr: c.addr, Transport: c.transport})
+	if !ok {
+		return false
+	}
+	c.session = session
+	c.login.Store(&login{session.User(), version})
+	if !session.Fixed() {
+		c.grants = &grants{session: session, generation: generation}
+	}
+	return true
+}
+
+// topicOf resolves a topic id; nil means that this node has no such topic.
+func (s *Server) topicOf(id uint32, incarnation uint64) *coord.Topic {
+	if s.topics == nil || id > math.MaxUint16 {
+		return nil
+	}
+	t, ok := s.topics.TopicByID(uint16(id))
+	if !ok || incarnation != protocol.UnknownIncarnation && incarnation != t.Incarnation {
+		return nil
+	}
+	return t
+}
+
+// mayPublish checks the grant and the quota of a PUB or PUB_BATCH, and answers the request if it returns false. If known is false, the caller
+// must pass the request on with an invalid topic id, as topicRef.invalidate explains.
+func (c *conn) mayPublish(req uint64, op protocol.Op, id uint32, incarnation uint64, size int) (ok, known bool) {
+	g, t := c.grants, c.srv.topicOf(id, incarnation)
+	if t == nil {
+		return true, false
+	}
+	if cached := &g.publishable[id%publishCacheSize]; *cached != t {
+		if need := (access.Need{Action: access.Publish, Topic: t.Name}); !g.session.Allowed(need) {
+			c.Complete(req, deniedFrame(op, g.session.DenyByID(op.String(), need)))
+			return false, true
+		}
+		*cached = t
+	}
+	return c.withinPublishQuota(req, op, size), true
+}
+
+// mayRequest checks any other request, and answers it if it returns false. It may modify the payload.
+func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
+	g := c.grants
+	r, err := requirementOf(op, payload)
+	switch {
+	case err != nil:
+		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, op, errorText(err, protocol.CodeMalformedPayload)))
+		c.closing(c.loop.now + c.srv.opts.AnswerGrace)
+		return false
+	case r.open:
+		return true
+	case r.topic.field != nil:
+		t := c.srv.topicOf(r.topic.id, r.topic.incarnation)
+		if t == nil {
+			r.topic.invalidate()
+			return true
+		}
+		r.Topic = t.Name
+	}
+	switch {
+	case g.session.Allowed(r.Need):
+		if r.standing {
+			g.remember(r.Need, op)
+		}
+		return true
+	case op == protocol.OpDeclare:
+		return c.mayDeclareAnyway(req, payload)
+	default:
+		c.Complete(req, deniedFrame(op, g.session.DenyByID(op.String(), r.Need)))
+		return false
+	}
+}
+
+// mayDeclareAnyway handles a DECLARE that the user's grants do not cover. Two cases pass all the same.
+func (c *conn) mayDeclareAnyway(req uint64, payload []byte) bool {
+	var m protocol.Declare
+	_ = m.Decode(payload) // requirementOf has succeeded
+	g := c.grants
+	need, change := classifyDeclare(&m)
+	deny := func() []byte {
+		return deniedFrame(protocol.OpDeclare, g.session.Deny(cmp.Or(change, protocol.OpDeclare.String()), need))
+	}
+	switch {
+	case change == createTopic && g.session.Allowed(access.Need{Action: access.Describe, Topic: need.Topic}):
+		// Applications declare their topics at startup. That works without "admin" as long as the topic exists.
+		binary.BigEndian.PutUint16(payload[2+len(m.Topic)+2:], m.Flags|protocol.DeclareFlagLookup)
+		c.observers.add(req, func(response []byte) []byte {
+			if errorCode(response) == protocol.CodeUnknownTopic {
+				return deny()
+			}
+			return response
+		})
+		return true
+	case change == resetGroup && g.mayResetOwn(need):
+		return true
+	default:
+		c.Complete(req, deny())
+		return false
+	}
+}
+
+// mayResetOwn lets a consumer choose where a group that it has just created starts, which takes one reset.
+func (g *grants) mayResetOwn(need access.Need) bool {
+	created := g.created.Swap(nil)
+	return created != nil && created.Topic == need.Topic && created.Group == need.Group && g.session.Allowed(*created)
+}
+
+func deniedFrame(op protocol.Op, err error) []byte {
+	return protocol.AppendErr(nil, protocol.CodeAccessDenied, op, err.Error())
+}
+
+func (g *grants) remember(need access.Need, op protocol.Op) {
+	switch _, known := g.standing[need]; {
+	case known:
+	case len(g.standing) == maxStanding:
+		g.overflow = true
+	case g.standing == nil:
+		g.standing = map[access.Need]protocol.Op{need: op}
+	default:
+		g.standing[need] = op
+	}
+}
+
+// followRules closes the connection if a reload has revoked its token or withdrawn a grant that it depends on. It reports whether it did.
+func (c *conn) followRules() (closed bool) {
+	g := c.grants
+	if g == nil {
+		return false
+	}
+	generation := c.srv.access.Generation()
+	if generation == g.generation {
+		return false
+	}
+	g.generation = generation
+	clear(g.publishable[:])
+	code, op, text := g.recheck()
+	if code == 0 {
+		return false
+	}
+	c.Shut(code, op, text)
+	c.closing(c.loop.now + c.srv.opts.Linger)
+	return true
+}
+
+// recheck returns the error that must end the connection, code 0 if none.
+func (g *grants) recheck() (code protocol.ErrorCode, op protocol.Op, text string) {
+	if g.session.Revoked() {
+		return protocol.CodeAuthFailed, 0, "the token was revoked: use a current one"
+	}
+	for need, op := range g.standing {
+		if err := g.session.Check(op.String(), need); err != nil {
+			return protocol.CodeAccessDenied, op, "a grant was withdrawn: " + err.Error()
+		}
+	}
+	if g.overflow {
+		return protocol.CodeBackpressure, 0, "the access rules changed and this connection has used too many subscriptions to recheck: reconnect"
+	}
+	return 0, 0, ""
+}
+
+// followRules applies a reload to the loop's idle connections. The others notice it before their next request.
+func (l *loop) followRules() {
+	generation := l.srv.access.Generation()
+	if generation == l.generation {
+		return
+	}
+	l.generation = generation
+	l.wheel.each(func(c *conn) {
+		if c.followRules() {
+			l.settleOrClose(c)
+		}
+	})
+}

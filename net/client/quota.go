@@ -1,0 +1,46 @@
+package client
+
+import "github.com/mortarmq/mortarmq/protocol"
+
+// A publish over quota is refused with a retriable error. Deliveries over quota are paused the way that a full socket pauses them, before
+// messages are leased, so heartbeats and acknowledgements still get their responses in time.
+
+const overQuotaText = "the user's publish_bytes_per_second quota is used up: slow down and retry"
+
+// withinPublishQuota charges a publish, or answers it and returns false.
+func (c *conn) withinPublishQuota(req uint64, op protocol.Op, size int) bool {
+	if c.grants.session.AdmitPublish(size) == 0 {
+		return true
+	}
+	var frame [128]byte
+	c.Complete(req, protocol.AppendErr(frame[:0], protocol.CodeQuotaExceeded, op, overQuotaText))
+	return false
+}
+
+// chargeConsume counts pushed bytes. Any goroutine.
+func (c *conn) chargeConsume(n int) {
+	if c.grants != nil {
+		c.grants.session.ChargeConsume(n)
+	}
+}
+
+// overConsumeQuota reports whether the engine must stop sending. If so, resumeDeliveries tells it when to go on. Any goroutine.
+func (c *conn) overConsumeQuota() bool {
+	if c.grants == nil || c.grants.session.ConsumeDelay() == 0 {
+		return false
+	}
+	if c.grants.paused.CompareAndSwap(false, true) {
+		c.later() // to set the timer
+	}
+	return true
+}
+
+// pausedByQuota reports whether the loop must call resumeDeliveries at each tick.
+func (c *conn) pausedByQuota() bool { return c.grants != nil && c.grants.paused.Load() }
+
+func (c *conn) resumeDeliveries() {
+	if c.pausedByQuota() && c.grants.session.ConsumeDelay() == 0 {
+		c.grants.paused.Store(false)
+		c.srv.opts.Handler.ClientWritable(c)
+	}
+}

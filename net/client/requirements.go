@@ -1,0 +1,117 @@
+package client
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// requirement is what a request needs, as read from its payload. The zero value needs full rights.
+type requirement struct {
+	access.Need
+	// open requests need no grant.
+	open bool
+	// topic is set if the request gives a topic id in place of Need.Topic.
+	topic topicRef
+	// standing requests keep sending data, so withdrawing the grant closes the connection.
+	standing bool
+}
+
+// topicRef is a topic id within a payload.
+type topicRef struct {
+	field       []byte // 2 or 4 bytes
+	id          uint32
+	incarnation uint64
+}
+
+// leadProbe is the topic that clients look up to learn whether a node leads. It cannot exist.
+const leadProbe = "$none"
+
+// requirementOf holds the access rule of every request but PUB and PUB_BATCH, which conn.mayPublish checks. To add an operation, add a case
+// here and a row to the table in access_table_test.go. An error means that the payload is malformed.
+func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
+	switch op {
+	case protocol.OpAck, protocol.OpAckRanges, protocol.OpNack, protocol.OpPull, protocol.OpCredit, protocol.OpHeartbeat, protocol.OpControlAck:
+		return requirement{open: true}, nil // they act only on this connection's subscriptions, which SUB has checked
+	case protocol.OpDeclare:
+		var m protocol.Declare
+		err := m.Decode(payload)
+		need, _ := classifyDeclare(&m)
+		return requirement{Need: need, open: m.Flags == protocol.DeclareFlagLookup && need.Topic == leadProbe}, err
+	case protocol.OpSub:
+		var m protocol.Sub
+		if err := m.Decode(payload); err != nil {
+			return requirement{}, err
+		}
+		topic := topicRef{field: payload[2+len(m.Group):][:2], id: uint32(m.TopicID), incarnation: protocol.UnknownIncarnation}
+		return requirement{Need: access.Need{Action: access.Join, Group: string(m.Group)}, topic: topic, standing: true}, nil
+	case protocol.OpFetch:
+		var m protocol.Fetch
+		if err := m.Decode(payload); err != nil {
+			return requirement{}, err
+		}
+		return requirement{Need: access.Need{Action: access.Read}, topic: leadingTopic(payload), standing: true}, nil
+	default:
+		return requirement{}, nil
+	}
+}
+
+// leadingTopic reads the topic_id and incarnation that version 2 requests start with.
+func leadingTopic(payload []byte) topicRef {
+	return topicRef{field: payload[:4], id: binary.BigEndian.Uint32(payload), incarnation: binary.BigEndian.Uint64(payload[4:])}
+}
+
+// invalidate overwrites the id with 0, which no topic has. A request for an unknown topic goes to the engine like that: the engine knows
+// which error applies on this node, and a topic that gets the id in the meantime is not reached unchecked.
+func (t topicRef) invalidate() { clear(t.field) }
+
+// The audit log's names for what a DECLARE changes.
+const (
+	createTopic = "topic.create"
+	updateTopic = "topic.update"
+	deleteTopic = "topic.delete"
+	createGroup = "group.create"
+	updateGroup = "group.update"
+	resetGroup  = "group.reset"
+	deleteGroup = "group.delete"
+	finalize    = "cluster.finalize"
+)
+
+// classifyDeclare returns what a DECLARE needs and what it may change, "" if nothing.
+func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
+	const (
+		group     = protocol.DeclareFlagGroup
+		modifiers = protocol.DeclareFlagSettings | protocol.DeclareFlagMerge | protocol.DeclareFlagDescribe
+	)
+	need = access.Need{Topic: string(m.Topic), Group: string(m.Group)}
+	switch m.Flags &^ modifiers {
+	case protocol.DeclareFlagLookup, protocol.DeclareFlagIncarnation:
+		need.Action = access.Describe
+	case 0:
+		need.Action, change = access.ManageTopic, createTopic
+	case protocol.DeclareFlagUpdate:
+		need.Action, change = access.ManageTopic, updateTopic
+	case protocol.DeclareFlagDelete:
+		need.Action, change = access.ManageTopic, deleteTopic
+	case group | protocol.DeclareFlagLookup:
+		need.Action = access.DescribeGroup
+	case group:
+		need.Action, change = access.CreateGroup, createGroup
+	case group | protocol.DeclareFlagUpdate:
+		need.Action, change = access.ManageGroup, updateGroup
+	case group | protocol.DeclareFlagDelete:
+		need.Action, change = access.ManageGroup, deleteGroup
+	case group | protocol.DeclareFlagReset:
+		need.Action, change = access.ManageGroup, resetGroup
+		if m.Reset.Options&protocol.ResetDryRun != 0 {
+			need.Action, change = access.DescribeGroup, ""
+		}
+	case protocol.DeclareFlagFinalize:
+		need.Action, change = access.ManageCluster, finalize
+	default:
+		need.Action, change = access.Unrestricted, fmt.Sprintf("declare.0x%04x", m.Flags)
+	}
+	return need, change
+}
