@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -75,6 +76,8 @@ type storeLoop struct {
 	store  *wal.Store
 	spare  []storeMessage
 	failed bool
+	// registry is the one that the store's key indexes were last reviewed against.
+	registry *coord.Registry
 	// incarnations are those of the topics in the store, see recycler.
 	incarnations incarnation.Table
 	// installed are the positions of snapshots from another node, by kind.
@@ -164,6 +167,7 @@ func (l *storeLoop) open(o wal.OpenOptions, h recovery) opened {
 	if l.eng.opts.OpenDevice == nil {
 		o.Store.MaxFileRanges = maxFileRanges
 	}
+	o.Store.Keys = l.keyOptions()
 	journal, store, recovery, err := wal.Open(o, waiter{d}, versionGuard{h})
 	if err != nil {
 		l.end()
@@ -174,6 +178,18 @@ func (l *storeLoop) open(o wal.OpenOptions, h recovery) opened {
 	l.free.Store(store.FreeBytes())
 	l.hook()
 	return opened{journal: journal, recovery: recovery}
+}
+
+// keyOptions lets the store index the topics that ask for it, in the disk space that messages could use.
+func (l *storeLoop) keyOptions() wal.KeyOptions {
+	sh := l.eng.shards[l.id]
+	return wal.KeyOptions{
+		Indexed: func(topic uint16) (indexed, known bool) {
+			t, ok := l.eng.coord.Registry().Topic(topic)
+			return ok && t.Index, ok
+		},
+		Room: func() int64 { return sh.roomBeside(sh.used.Load()) },
+	}
 }
 
 // end gives the ring back.
@@ -230,6 +246,10 @@ func (l *storeLoop) loop() {
 // turn does everything that can be done without blocking, see shard.turn.
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.take()
+	if r := l.eng.coord.Registry(); r != l.registry {
+		l.registry = r
+		l.store.ReviewKeys()
+	}
 	next = l.store.Step(l.eng.now())
 	l.pending.Store(l.store.PendingBytes())
 	l.free.Store(l.store.FreeBytes())

@@ -8,7 +8,7 @@ import (
 
 // The public API that is implemented in internal/inspect. Fields and methods are documented there.
 
-// Finding is one thing that Inspect found in a file: *LogFound, *RecordFound, *PaddingFound, *IndexFound,
+// Finding is one thing that Inspect found in a file: *LogFound, *RecordFound, *PaddingFound, *IndexFound, *KeyRunFound,
 // *CheckpointFound, *TableFound, *MarkFound, *ReplicaFound, *CatchupFound, *SnapshotFound, *JournalFound, *RoundFound,
 // *UnusedFound or *Damage.
 // Findings come in the order of the file.
@@ -29,6 +29,9 @@ type IndexFound = inspect.IndexFound
 
 // IndexEntry locates one record of a segment.
 type IndexEntry = inspect.IndexEntry
+
+// KeyRunFound is one run of a key index (MMKX).
+type KeyRunFound = inspect.KeyRunFound
 
 // CheckpointFound is a partition's checkpoint (MMQC).
 type CheckpointFound = inspect.CheckpointFound

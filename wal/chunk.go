@@ -30,6 +30,8 @@ type ReadRequest struct {
 	TimeMs uint64
 	// AllowFile lets the store answer with File instead of Chunk.
 	AllowFile bool
+	// Keys, if set, asks the key index instead of the segments, and receives the result.
+	Keys *KeyLookup
 	// Done runs on the store's goroutine, never from within Store.Read. It may call Store.Read again.
 	Done func(*ReadRequest)
 	// Tag is the owner's and left alone by the store.

@@ -97,6 +97,7 @@
 //	  topics/<topic>/<partition>/
 //	               <sequence>.mqs             MMQS, a segment; records from <sequence>  segment.go
 //	               <sequence>.mqi             MMIX, its index and block sums            index.go
+//	               <sequence>.mqk             MMKX, its keys and message ids            keyindex.go
 //	               checkpoint.mqc             MMQC, a lower bound of the table's row    checkpoint.go
 //	               quarantine-<time>.json     why the partition isn't served            quarantine.go
 //	  topics/.deleted-<topic>-<journal>-<n>   a deleted topic on its way out            store_drop.go

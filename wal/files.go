@@ -55,6 +55,7 @@ type segment struct {
 	index   *format.SegIndex // of a full segment, if it is in memory
 	partial *format.SegIndex // of what can be read of one whose last writes wait for space
 	loading []func(*format.SegIndex, error)
+	keys    *keyIndex // nil unless the topic is indexed
 }
 
 func newSegment(st *stream, base Sequence) *segment {

@@ -112,6 +112,8 @@ func (p *partition) list(names []string) {
 			if base, ok := format.ParseLogName(Messages, digits+format.SegmentSuffix); ok {
 				p.index[base] = struct{}{}
 			}
+		} else if strings.HasSuffix(name, format.KeyIndexSuffix) {
+			p.st.keyFiles = true
 		} else if name == format.CheckpointFile {
 			p.hasMQC = true
 		} else if isReport(name) {

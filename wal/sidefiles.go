@@ -9,8 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
 
-// sideFiles owns the redundant files beside a partition's segments: an index for each, and the partition's checkpoint. They can all be
-// rebuilt from the segments. A new kind of side file takes part in these events:
+// sideFiles owns the redundant files beside a partition's segments: an index and perhaps a key index for each, and the partition's checkpoint.
+// They can all be rebuilt from the segments. A new kind of side file takes part in these events:
 //
 //	a segment is sealed                     sealed
 //	the store shuts down                    closing
@@ -21,10 +21,12 @@ import (
 type sideFiles struct {
 	s       *Store
 	indexes indexCache
+	keys    keyIndexer
 }
 
 // sealed is called when the partition's active segment seg has received its last record.
 func (sf *sideFiles) sealed(seg *segment) {
+	sf.keys.closeTable(seg.keys)
 	b := &seg.st.index
 	if b.Finish(); b.Complete() && b.Covered == seg.end {
 		x := b.SegIndex
@@ -34,10 +36,14 @@ func (sf *sideFiles) sealed(seg *segment) {
 	}
 }
 
-// closing writes a partition's checkpoint and the index of its active segment at a clean shutdown.
+// closing writes a partition's checkpoint and the indexes of its active segment at a clean shutdown.
 func (sf *sideFiles) closing(st *stream) {
 	if st.id.Kind != Messages || st.saved.Next == 0 {
 		return
+	}
+	if st.active != nil {
+		sf.keys.closeTable(st.active.keys)
+		sf.keys.step()
 	}
 	sf.publishCheckpoint(st) // not of a quarantined partition
 	if st.active != nil && st.index.From == format.SegmentHeaderLen && st.index.Covered == int64(st.saved.Offset) {
@@ -50,10 +56,15 @@ func (sf *sideFiles) closing(st *stream) {
 }
 
 // forget frees the memory of a segment that has left its partition.
-func (sf *sideFiles) forget(seg *segment) { sf.indexes.drop(seg) }
+func (sf *sideFiles) forget(seg *segment) {
+	sf.indexes.drop(seg)
+	sf.keys.forget(seg)
+}
 
 // sidePaths returns the files that are removed with the segment that begins at base.
-func (st *stream) sidePaths(base Sequence) []string { return []string{st.indexPath(base)} }
+func (st *stream) sidePaths(base Sequence) []string {
+	return []string{st.indexPath(base), st.keyPath(base)}
+}
 
 // removeIndex removes the index file of a segment that goes on otherwise. It is gone for good before the next checkpoint
 // can name the segment.

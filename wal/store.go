@@ -120,6 +120,8 @@ type StoreOptions struct {
 	// begins ScrubAfter after the start, and ScrubEvery after the last one began.
 	ScrubBytes             int64
 	ScrubAfter, ScrubEvery time.Duration
+	// Keys configures the index by key and message id.
+	Keys KeyOptions
 }
 
 // withDefaults returns o with its zero values replaced, or every problem with it.
@@ -272,7 +274,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
 	s.table = tableWriter{s: s, fd: -1}
 	s.trims = trimmer{s: s, firsts: make(map[StreamID]Sequence)}
-	s.side.s, s.drops.s, s.purger.s, s.restarts.s, s.scrub.s = s, s, s, s, s
+	s.side.s, s.side.keys.s, s.drops.s, s.purger.s, s.restarts.s, s.scrub.s = s, s, s, s, s, s
 	for range writeBuffers {
 		slab := o.Pool.Get(writeBufferBytes)
 		if slab == nil {
@@ -399,6 +401,7 @@ func (s *Store) Step(now time.Duration) (next time.Duration) {
 		s.side.failLoads()
 	}
 	s.stepReads()
+	s.side.keys.step()
 	if s.err == nil {
 		s.scrub.step()
 	}
@@ -432,6 +435,7 @@ func (s *Store) nextStep() time.Duration {
 		at(s.sweep.began + s.o.SweepEvery)
 	}
 	at(s.space.next())
+	at(s.side.keys.next())
 	if !s.scrub.busy && !s.closing.started {
 		at(s.scrub.at)
 	}

@@ -71,6 +71,10 @@ type readTask struct {
 // Read answers req from the files, possibly much later; see ReadRequest. Only Messages streams can be read.
 func (s *Store) Read(req *ReadRequest) {
 	req.Chunk, req.File, req.Err, req.next, req.Oldest = nil, nil, nil, nil, 0
+	if req.Keys != nil {
+		s.side.keys.lookups = append(s.side.keys.lookups, req)
+		return
+	}
 	if s.reads.tail != nil {
 		s.reads.tail.next = req
 	} else {

@@ -51,6 +51,8 @@ type stream struct {
 	cutAt int64
 	// indexed says that there is an index file for the active file as it was found.
 	indexed bool
+	// keyFiles says that its segments may have key index files.
+	keyFiles bool
 	// stale are files found at start that no checkpoint knows; the journal has what they hold.
 	stale []Sequence
 	// resumed is the record that the journal goes on with where those before it are missing, see Add.

@@ -400,6 +400,7 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 		lastMs, dueMs := st.index.MarkRun(r.data, st.off)
 		st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
 		st.active.writing.extend(st.active, span{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
+		wb.copied += wb.s.side.keys.observe(st, r)
 		if st.ages.writtenFrom == 0 {
 			st.ages.writtenFrom = r.first
 		}

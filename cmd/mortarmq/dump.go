@@ -129,6 +129,9 @@ func (d *dumper) finding(f wal.Finding) error {
 		return d.print(f.Offset, "padding", fieldList{}.with("length", f.Length))
 	case *wal.IndexFound:
 		return d.index(f)
+	case *wal.KeyRunFound:
+		return d.print(f.Offset, "key_run", stream(f.Stream).with("first_sequence", f.First, "last_sequence", f.Last, "time", unixMs(f.FirstMs),
+			"entries", f.Entries, "buckets", f.Buckets, "length", f.Length))
 	case *wal.CheckpointFound:
 		return d.print(0, "checkpoint", fieldList{}.with("next_sequence", f.Next, "durable_offset", f.Offset))
 	case *wal.TableFound:

@@ -24,6 +24,7 @@ type setting struct {
 var (
 	topicSettings = []setting{
 		{flag: "durability", key: "durability"},
+		{flag: "index", key: "index", keptBySet: true},
 		{flag: "retention", key: "retention_ms"},
 		{flag: "retention-bytes", key: "retention_bytes"},
 		{flag: "retention-unread", key: "retention_unread"},

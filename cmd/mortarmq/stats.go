@@ -28,6 +28,7 @@ type topicStats struct {
 	RetentionMs     uint64           `json:"retention_ms,omitempty"`
 	RetentionBytes  uint64           `json:"retention_bytes,omitempty"`
 	RetentionUnread string           `json:"retention_unread,omitempty"`
+	Index           bool             `json:"index,omitempty"`
 	CreatedEpoch    uint32           `json:"created_epoch"`
 	Produced        uint64           `json:"produced"`
 	Bytes           uint64           `json:"bytes"`

@@ -31,6 +31,7 @@ func (a *app) topicsDescribe() *cobra.Command {
 
   name, id, state, partitions, durability, created_epoch   followed by the value
   retention_ms, retention_bytes, retention_unread          likewise, if retention is limited
+  index                                                    true, if the topic is indexed
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
   group       name, state, lag, connected members
 
@@ -87,6 +88,9 @@ func (a *app) describeTopic(t topicDetail) error {
 	}
 	if t.RetentionUnread != "" {
 		fmt.Fprintf(&b, "retention_unread\t%s\n", t.RetentionUnread)
+	}
+	if t.Index {
+		b.WriteString("index\ttrue\n")
 	}
 	for _, p := range t.Partitions {
 		fmt.Fprintf(&b, "partition\t%d\t%d\t%d\t%d\n", p.Partition, p.FirstSeq, p.LastSeq, p.Depth)

@@ -18,11 +18,13 @@ import (
 type topicSettingsFlags struct {
 	durability, retention, unread string
 	bytes                         uint64
+	index                         bool
 }
 
 func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&s.durability, "durability", "", "default durability of publishes: memory, local or quorum")
+	f.BoolVar(&s.index, "index", false, "index messages by key and id, for 'mortarmq find'")
 	f.StringVar(&s.retention, "retention", "", "remove messages older than this `duration`; 0 keeps them forever")
 	f.Uint64Var(&s.bytes, "retention-bytes", 0, "remove the oldest messages of a partition beyond this size; 0 is no limit")
 	f.StringVar(&s.unread, "retention-unread", "", "what retention does with messages that a group has not finished: keep or delete")
@@ -39,6 +41,9 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 			return nil, err
 		}
 		settings["durability"] = s.durability
+	}
+	if f.Changed("index") {
+		settings["index"] = s.index
 	}
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
@@ -92,6 +97,7 @@ func (a *app) topicsSet() *cobra.Command {
 		Short: "Replace all of a topic's settings",
 		Long: `Replace all settings of a topic or dead-letter topic. Settings that you omit return to their defaults,
 and each such change is reported on standard error. To keep them, use 'topics update'.
+--index changes only if you give it.
 
 A shorter retention permanently removes messages within a minute or two.
 

@@ -23,6 +23,7 @@ A shorter retention permanently removes messages within a minute or two.
 
 Columns: result (updated).`,
 		Example: `  mortarmq topics update orders --retention 7d
+  mortarmq topics update orders --index
   mortarmq topics update orders --unset retention-bytes
   mortarmq topics update '$dlq.billing' --retention 0    # keep dead letters forever`,
 		Args:              names(1),

@@ -31,7 +31,7 @@ type declaration struct {
 	partitions uint16
 	flags      uint16
 	settings   *metadata.TopicSettings
-	patch      metadata.Patch    // instead of settings, with MERGE
+	patch      metadata.Patch    // the settings that were named; with MERGE, settings is nil
 	group      *groupDeclaration // it is about a group of the topic
 	// system is called with the result instead of an answer to client.
 	system func(topic uint16, err error)
@@ -67,13 +67,14 @@ func (c *Coordinator) handleDeclare(r *Request, payload []byte) {
 		c.declare(decl)
 		return
 	}
-	if d.Flags&protocol.DeclareFlagMerge != 0 {
+	if d.Flags&(protocol.DeclareFlagMerge|protocol.DeclareFlagSettings) != 0 {
 		var err error
 		if decl.patch, err = metadata.ParseTopicPatch(d.Settings); err != nil {
 			c.declared(&decl, nil, false, err)
 			return
 		}
-	} else if d.Flags&protocol.DeclareFlagSettings != 0 {
+	}
+	if d.Flags&(protocol.DeclareFlagMerge|protocol.DeclareFlagSettings) == protocol.DeclareFlagSettings {
 		s, err := metadata.ParseTopicSettings(d.Settings)
 		if err != nil {
 			c.declared(&decl, nil, false, err)
@@ -149,6 +150,9 @@ func (c *Coordinator) createTopic(d *declaration) {
 	if err == nil {
 		err = c.checkRetention(d.settings)
 	}
+	if err == nil {
+		err = c.checkTopicFeatures(d.settings)
+	}
 	var id uint16
 	if err == nil {
 		id, err = c.allocateTopicID(d.name)
@@ -188,6 +192,9 @@ func (c *Coordinator) changeTopic(d *declaration, t *metadata.Topic) {
 	settings, err := c.changedTopicSettings(d, t)
 	if err == nil {
 		err = t.CheckSameTopic(d.partitions, nil)
+	}
+	if err == nil {
+		err = c.checkTopicFeatures(&settings)
 	}
 	if err == nil && !c.opts.KnowRetention() { // nor the change itself
 		err = c.checkRetention(&metadata.TopicSettings{Retention: metadata.Retention{Ms: 1}})

@@ -217,7 +217,7 @@ func (c *Coordinator) publishTopic(m metadata.Mutation) {
 
 func (c *Coordinator) topicOf(t *metadata.Topic) *Topic {
 	return &Topic{
-		ID: t.ID, Name: t.Name, Partitions: t.Partitions, Durability: t.Settings.EffectiveDurability(),
+		ID: t.ID, Name: t.Name, Partitions: t.Partitions, Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index,
 		Incarnation: c.Incarnation(t.ID), idFreedAt: max(c.ids.deletedAt[t.ID], c.ids.startedAt),
 	}
 }

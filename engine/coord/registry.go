@@ -9,6 +9,8 @@ type Topic struct {
 	Partitions uint16
 	// Durability applies to a publish that does not ask for one; never DurabilityTopic.
 	Durability protocol.Durability
+	// Index: the topic has an index by key and message id.
+	Index bool
 	// Incarnation is 0 unless an earlier topic had the same id. idFreedAt orders that one's deletion among the connections.
 	Incarnation uint64
 	idFreedAt   uint64

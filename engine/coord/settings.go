@@ -14,7 +14,7 @@ import (
 // changedTopicSettings returns the settings that t has after the UPDATE d.
 func (c *Coordinator) changedTopicSettings(d *declaration, t *metadata.Topic) (metadata.TopicSettings, error) {
 	if d.flags&protocol.DeclareFlagMerge == 0 {
-		return *d.settings, nil
+		return d.settings.Inherit(t.Settings, d.patch), nil
 	}
 	if !d.patch.NamesRetention() {
 		return t.Settings.Merge(d.patch)
@@ -63,6 +63,14 @@ func (c *Coordinator) checkSameGroup(w *groupWish, g *metadata.Group) error {
 	}
 	s := w.settings.Inherit(&g.Settings, w.named)
 	return g.CheckSameGroup(&s)
+}
+
+// checkTopicFeatures is checkGroupFeatures for a topic.
+func (c *Coordinator) checkTopicFeatures(s *metadata.TopicSettings) error {
+	if s != nil && s.Index {
+		return c.featureLevel().Require(feature.KeyIndex)
+	}
+	return nil
 }
 
 // checkGroupFeatures refuses settings that a binary of the current feature level could not read.

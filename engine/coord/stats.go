@@ -60,6 +60,8 @@ type TopicStats struct {
 	Durability string
 	// Retention is for how long it keeps messages.
 	Retention metadata.Retention
+	// Index: it has an index by key and message id.
+	Index bool
 	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.
 	RetentionHolds []RetentionHold
 	// Produced counts committed publishes without duplicates, ProducedBytes their keys and values; Delivered counts

@@ -17,6 +17,8 @@ type TopicSettings struct {
 	// Durability is what a publish gets that does not ask for one; DurabilityTopic (0) means quorum.
 	Durability protocol.Durability
 	Retention  Retention
+	// Index keeps an index by key and message id.
+	Index bool
 }
 
 // Retention says for how long a topic's messages are kept. The zero value keeps all of them for good.
@@ -55,12 +57,13 @@ const (
 // topicSettingsJSON is the JSON form; keys are sorted, defaults left out, so that the encoding is canonical.
 type topicSettingsJSON struct {
 	Durability      string `json:"durability,omitempty"`
+	Index           bool   `json:"index,omitempty"`
 	RetentionBytes  uint64 `json:"retention_bytes,omitempty"`
 	RetentionMs     uint64 `json:"retention_ms,omitempty"`
 	RetentionUnread string `json:"retention_unread,omitempty"`
 }
 
-var topicKeys = []string{"durability", "retention_bytes", "retention_ms", "retention_unread"}
+var topicKeys = []string{"durability", "index", "retention_bytes", "retention_ms", "retention_unread"}
 
 // ParseTopicSettings reads the JSON object of a DECLARE's settings tail. Unknown keys are refused. The error wraps
 // protocol.CodeInvalidTopic.
@@ -81,11 +84,20 @@ func ParseTopicSettings(b []byte) (TopicSettings, error) {
 	default:
 		return s, fmt.Errorf("topic settings: durability is %q: use memory, local or quorum: %w", j.Durability, protocol.CodeInvalidTopic)
 	}
+	s.Index = j.Index
 	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == unreadDelete}
 	if err := j.checkRetention(); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return s, nil
+}
+
+// Inherit is GroupSettings.Inherit for a topic.
+func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings {
+	if named["index"] == nil {
+		s.Index = current.Index
+	}
+	return s
 }
 
 // The values of retention_unread.
@@ -118,7 +130,7 @@ func (s TopicSettings) EffectiveDurability() protocol.Durability {
 
 // AppendJSON appends the canonical JSON form.
 func (s TopicSettings) AppendJSON(dst []byte) []byte {
-	j := topicSettingsJSON{RetentionBytes: s.Retention.Bytes, RetentionMs: s.Retention.Ms}
+	j := topicSettingsJSON{Index: s.Index, RetentionBytes: s.Retention.Bytes, RetentionMs: s.Retention.Ms}
 	if d := s.Durability; d == protocol.DurabilityMemory || d == protocol.DurabilityLocal {
 		j.Durability = d.String()
 	}

@@ -43,6 +43,7 @@ type Topic struct {
 	RetentionMs     uint64 `json:"retention_ms,omitempty"`
 	RetentionBytes  uint64 `json:"retention_bytes,omitempty"`
 	RetentionUnread string `json:"retention_unread,omitempty"` // keep or delete, where there is a limit
+	Index           bool   `json:"index,omitempty"`
 	Produced        uint64 `json:"produced"`
 	Bytes           uint64 `json:"bytes"`
 	Delivered       uint64 `json:"delivered"`
@@ -152,7 +153,7 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		Name: t.Name, Partitions: t.Partitions, State: t.State, CreatedEpoch: t.CreatedEpoch, ID: t.ID,
 		Durability: t.Durability, Produced: t.Produced, Bytes: t.ProducedBytes,
 		Delivered: t.Delivered, Dropped: t.Dropped, DLQ: t.DLQ,
-		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(),
+		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(), Index: t.Index,
 	}
 	for _, h := range t.RetentionHolds {
 		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{h.Group, h.Messages, h.Bytes, h.Members})

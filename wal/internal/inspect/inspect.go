@@ -17,7 +17,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
-// Finding is one thing that Inspect found in a file: *LogFound, *RecordFound, *PaddingFound, *IndexFound,
+// Finding is one thing that Inspect found in a file: *LogFound, *RecordFound, *PaddingFound, *IndexFound, *KeyRunFound,
 // *CheckpointFound, *TableFound, *MarkFound, *ReplicaFound, *CatchupFound, *SnapshotFound, *JournalFound, *RoundFound,
 // *UnusedFound or *Damage.
 // Findings come in the order of the file.
@@ -231,6 +231,8 @@ func (in *inspector) run() error {
 		return in.log(format.Metadata)
 	case m == string(format.MagicIndex[:]):
 		return in.index()
+	case m == format.KeyIndexMagic:
+		return in.keyIndex()
 	case m == string(format.MagicCheckpoint[:]):
 		return in.checkpoint()
 	case m == string(format.MagicMetadataSnapshot[:]):
@@ -322,7 +324,7 @@ func (in *inspector) other() error {
 	_, isLedger := format.ParseLogName(format.Ledger, name)
 	_, isMetadata := format.ParseLogName(format.Metadata, name)
 	isSnapshot := name == format.CursorFile || name == format.DedupFile || strings.HasPrefix(name, format.SnapshotPrefix)
-	isIndex := strings.HasSuffix(name, format.IndexSuffix)
+	isIndex := strings.HasSuffix(name, format.IndexSuffix) || strings.HasSuffix(name, format.KeyIndexSuffix)
 	cause := format.ErrMagic
 	switch {
 	case in.size == 0 && isSegment:

@@ -1,0 +1,73 @@
+package inspect
+
+import (
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// KeyRunFound is one run of a key index (MMKX) whose header is intact. Damage to its buckets follows it.
+type KeyRunFound struct {
+	// Offset and Length locate it in the file, in bytes.
+	Offset, Length int64
+	Stream         format.StreamID
+	// First and Last are the sequences that it covers, and FirstMs is the first one's timestamp.
+	First, Last      format.Sequence
+	FirstMs          uint64
+	Entries, Buckets int
+}
+
+func (*KeyRunFound) finding() {}
+
+// keyIndex is an MMKX file.
+func (in *inspector) keyIndex() error {
+	var previous format.KeyRun
+	for off := int64(0); off < in.size; off = previous.End() {
+		b, err := in.at(off, format.KeyRunHeaderLen)
+		if err != nil {
+			return err
+		}
+		r, err := format.DecodeKeyRun(b, off)
+		if err == nil && off == 0 {
+			previous = format.KeyChainStart(r.Stream, r.First)
+		}
+		if err == nil {
+			err = r.CheckAfter(&previous, in.size)
+		}
+		if err != nil {
+			return in.damage(0, in.size-off, err)
+		}
+		if err := in.keyRun(&r); err != nil {
+			return err
+		}
+		previous = r
+	}
+	return nil
+}
+
+// keyRun reports a run and verifies its buckets, up to the first that is damaged.
+func (in *inspector) keyRun(r *format.KeyRun) error {
+	length := r.End() - r.Offset
+	err := in.visit(&KeyRunFound{r.Offset, length, r.Stream, r.First, r.Next - 1, r.FirstMs, r.Entries, r.Buckets()})
+	if err == nil && r.Offset == 0 {
+		err = in.checkPlace(r.Stream, r.First, format.KeyIndexSuffix)
+	}
+	if err != nil {
+		return err
+	}
+	b, err := in.at(r.Offset, int(length))
+	if err != nil {
+		return err
+	}
+	if int64(len(b)) < length { // a running broker has truncated the file
+		return in.damage(r.Offset, length, format.ErrShort)
+	}
+	for number := range r.Buckets() {
+		bucket, err := r.DecodeSlot(number, b[r.SlotOffset(number)-r.Offset:])
+		if err == nil {
+			err = r.Verify(bucket, b[bucket.Offset-r.Offset:][:bucket.Length])
+		}
+		if err != nil {
+			return in.damage(0, 0, err)
+		}
+	}
+	return nil
+}

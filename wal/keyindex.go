@@ -1,0 +1,447 @@
+package wal
+
+import (
+	"cmp"
+	"math"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// A segment's key index covers a prefix of its records: first the runs of its file, then tables in memory. Records are added as
+// writeback copies them. Whatever that misses, such as older segments or the rest of a damaged file, is read back at a limited rate.
+// Nothing waits for the index: a lookup reports what is not covered, and the caller scans that.
+//
+//	keyindex.go         state and scheduling
+//	keyindex_file.go    loading, extending and removing files
+//	keyindex_lookup.go  lookups
+
+const (
+	// DefaultKeyMemoryBytes is how much memory tables may take before the largest are written. At twice that nothing is added.
+	DefaultKeyMemoryBytes = 32 << 20
+
+	// inlineInflateBytes bounds what writeback decompresses for one stretch of records, and backfillInflateBytes one step of a backfill.
+	inlineInflateBytes   = 8 << 20
+	backfillInflateBytes = 2 << 20
+	// Bytes a second that a backfill reads, while the store has other work and while it has none.
+	busyBackfillRate = 64 << 20
+	idleBackfillRate = 512 << 20
+	// keyPause separates two surveys, and two attempts at something that has to wait. keyFaultPause follows an I/O error.
+	keyPause      = 200 * time.Millisecond
+	keyFaultPause = 10 * time.Second
+
+	noSequence = Sequence(math.MaxUint64)
+)
+
+// KeyOptions configures the index by key and message id. The zero value indexes nothing.
+type KeyOptions struct {
+	// Indexed reports whether a topic is indexed. While it is not known, its files are neither extended nor removed. Call
+	// Store.ReviewKeys after the answer has changed.
+	Indexed func(topic uint16) (indexed, known bool)
+	// Room returns how many bytes of the disk index files may still take. nil means all that is free.
+	Room func() int64
+	// MemoryBytes is DefaultKeyMemoryBytes if 0.
+	MemoryBytes int
+}
+
+// KeyStats describes the key indexes of a store. The counters run from its start.
+type KeyStats struct {
+	// Entries were added, and WrittenBytes written to files. Rebuilds counts the files that were found damaged, stale or removed.
+	Entries, WrittenBytes, Rebuilds uint64
+	// PendingSegments have records that are not indexed, or a file that has not been checked since the start.
+	PendingSegments int
+	MemoryBytes     int
+}
+
+// keyIndex is the index of one segment.
+type keyIndex struct {
+	seg *segment
+	// loaded: the file was read, or is known to be of no use. Until then the index covers nothing.
+	loaded bool
+	runs   []format.KeyRun
+	// tables follow the runs. The first closed of them take no more records and wait to be written.
+	tables []*format.KeyTable
+	closed int
+	// next is the first sequence that is not covered.
+	next Sequence
+	// stuck: the record at next cannot be decoded.
+	stuck bool
+	// Membership in the indexer's lists.
+	behind, resident, writing bool
+}
+
+// keyIndexer maintains a store's key indexes. It has at most one task at the disk.
+type keyIndexer struct {
+	s    *Store
+	busy bool
+
+	lookups  []*ReadRequest
+	behind   []*keyIndex // to be loaded or backfilled; the last goes first
+	resident []*keyIndex // have tables
+	writes   []*keyIndex // have closed tables
+	removals []*segment
+	// lookupsFirst alternates, so that lookups and writes cannot starve each other.
+	lookupsFirst bool
+
+	surveyWanted                  bool
+	surveyAt, backfillAt, writeAt time.Duration
+	writeFailed                   bool
+	scratch                       []byte
+
+	entries, written, rebuilds atomic.Uint64
+	pending, memory            atomic.Int64
+}
+
+// ReviewKeys makes the store ask KeyOptions.Indexed about all topics again.
+func (s *Store) ReviewKeys() { s.side.keys.surveyWanted = s.o.Keys.Indexed != nil }
+
+// KeyStats returns the figures of the key indexes. Any goroutine may call it.
+func (s *Store) KeyStats() KeyStats {
+	x := &s.side.keys
+	return KeyStats{
+		Entries: x.entries.Load(), WrittenBytes: x.written.Load(), Rebuilds: x.rebuilds.Load(),
+		PendingSegments: int(x.pending.Load()), MemoryBytes: int(x.memory.Load()),
+	}
+}
+
+func (st *stream) keyPath(base Sequence) string {
+	return filepath.Join(st.dir, format.SequenceName(base)+format.KeyIndexSuffix)
+}
+
+// served reports whether the stream's files may be read and added to.
+func (st *stream) served() bool { return !st.dropped && !st.restarting && st.bad == nil }
+
+// current reports whether k is still the index of a segment that is served.
+func (k *keyIndex) current() bool { return k.seg.keys == k && k.seg.st.served() }
+
+// limit returns the first sequence of the next segment, or noSequence if there is none yet.
+func (k *keyIndex) limit() Sequence {
+	st := k.seg.st
+	if i := st.segmentOf(k.seg.base) + 1; i < len(st.segs) {
+		return st.segs[i].base
+	}
+	return noSequence
+}
+
+// complete reports whether k covers every record that was written to its segment.
+func (k *keyIndex) complete() bool { return k.loaded && k.next >= min(k.limit(), k.seg.st.wnext) }
+
+// lastRun returns the end of the file's chain.
+func (k *keyIndex) lastRun() format.KeyRun {
+	if len(k.runs) == 0 {
+		return format.KeyChainStart(k.seg.st.id, k.seg.base)
+	}
+	return k.runs[len(k.runs)-1]
+}
+
+func (x *keyIndexer) indexes(st *stream) bool {
+	if x.s.o.Keys.Indexed == nil || x.s.recovering || !st.served() {
+		return false
+	}
+	indexed, _ := x.s.o.Keys.Indexed(st.id.Topic)
+	return indexed
+}
+
+// of returns the index of a segment of an indexed topic.
+func (x *keyIndexer) of(seg *segment) *keyIndex {
+	if seg.keys == nil {
+		seg.keys, seg.st.keyFiles = &keyIndex{seg: seg, next: seg.base}, true
+	}
+	return seg.keys
+}
+
+func (x *keyIndexer) budget() int64 {
+	return int64(cmp.Or(x.s.o.Keys.MemoryBytes, DefaultKeyMemoryBytes))
+}
+
+// observe indexes records that writeback begins to copy to the stream's active segment. It returns how many bytes it decompressed, which
+// it leaves to the backfill when writeback is in a hurry.
+func (x *keyIndexer) observe(st *stream, r *run) (inflated int) {
+	if !x.indexes(st) {
+		return 0
+	}
+	k := x.of(st.active)
+	if r.first == st.active.base {
+		k.loaded = true // a file of that name is of an earlier segment
+	}
+	if mutant.Is("key-index-gap") && k.loaded && k.next < r.first {
+		k.next = r.first
+	}
+	if k.loaded && k.next == r.first {
+		allowance := inlineInflateBytes
+		if x.s.writer.hurried() {
+			allowance = 0
+		}
+		_, inflated = x.add(k, r.data, allowance)
+	}
+	if k.next <= r.last {
+		x.queue(k)
+	}
+	return inflated
+}
+
+// add indexes records that begin at k.next. It stops at a compressed batch once it has decompressed allowance bytes, and when memory is
+// exhausted. It returns the bytes that it took from data and those that it decompressed.
+func (x *keyIndexer) add(k *keyIndex, data []byte, allowance int) (taken, inflated int) {
+	if k.stuck || x.memory.Load() >= 2*x.budget() {
+		return 0, 0
+	}
+	for stopped := false; !stopped && taken < len(data); {
+		t := &format.KeyTable{}
+		if k.closed < len(k.tables) {
+			t = k.tables[k.closed]
+		}
+		fresh, entries, memory := t.First == t.Next, t.Len(), t.Memory()
+		n, raw, err := x.fill(t, data[taken:], allowance-inflated)
+		taken, inflated, stopped = taken+n, inflated+raw, !t.Full()
+		if err != nil {
+			k.stuck = true
+			x.s.log.Warn("cannot index a record; the rest of its segment is scanned instead", logevent.KeyIndexStopped.Attr(),
+				"path", k.seg.st.path(k.seg), "sequence", max(k.next, t.Next), "err", err)
+		}
+		if fresh && n == 0 {
+			break
+		}
+		if fresh {
+			k.tables = append(k.tables, t)
+		}
+		k.next = t.Next
+		x.entries.Add(uint64(t.Len() - entries))
+		x.memory.Add(int64(t.Memory() - memory))
+		if t.Full() {
+			x.closeTable(k)
+		}
+	}
+	if len(k.tables) > 0 && !k.resident {
+		k.resident, x.resident = true, append(x.resident, k)
+	}
+	return taken, inflated
+}
+
+// fill adds records to one table until it is full.
+func (x *keyIndexer) fill(t *format.KeyTable, data []byte, allowance int) (taken, inflated int, err error) {
+	var rec Record
+	for it := Records(data); !t.Full() && it.Next(&rec); taken += len(it.Bytes()) {
+		if inflated >= allowance && rec.Flags&FlagBatch != 0 && batch.Codec(rec.Value[1]) != batch.None {
+			break
+		}
+		n, err := t.Add(&rec, it.Bytes(), &x.scratch)
+		if err != nil {
+			return taken, inflated, err
+		}
+		inflated += n
+	}
+	if cap(x.scratch) > backfillInflateBytes {
+		x.scratch = nil
+	}
+	return taken, inflated, nil
+}
+
+// closeTable has all of k's tables written. k may be nil.
+func (x *keyIndexer) closeTable(k *keyIndex) {
+	if k == nil || len(k.tables) == 0 {
+		return
+	}
+	if k.closed = len(k.tables); !k.writing {
+		k.writing, x.writes = true, append(x.writes, k)
+	}
+}
+
+// queue has k loaded and backfilled.
+func (x *keyIndexer) queue(k *keyIndex) {
+	if !k.behind && !k.stuck {
+		k.behind, x.behind = true, append(x.behind, k)
+	}
+}
+
+// reset makes k cover nothing.
+func (x *keyIndexer) reset(k *keyIndex) {
+	for _, t := range k.tables {
+		x.memory.Add(-int64(t.Memory()))
+	}
+	k.runs, k.tables, k.closed, k.next, k.stuck = nil, nil, 0, k.seg.base, false
+}
+
+// forget frees the index of a segment. A task that still has it finds that it is not current.
+func (x *keyIndexer) forget(seg *segment) {
+	if seg.keys != nil {
+		x.reset(seg.keys)
+		seg.keys = nil
+	}
+}
+
+// step starts the next task, if none is running.
+func (x *keyIndexer) step() {
+	for !x.busy && x.startTask() {
+	}
+	x.pending.Store(int64(len(x.behind)))
+}
+
+// startTask reports whether there was something to do. A task clears busy when it ends, possibly at once.
+func (x *keyIndexer) startTask() bool {
+	s := x.s
+	if x.surveyWanted && s.now >= x.surveyAt && x.maintains() {
+		x.survey()
+	}
+	if len(x.writes) == 0 && x.memory.Load() > x.budget() {
+		x.evict()
+	}
+	write := len(x.writes) > 0 && s.now >= x.writeAt && s.err == nil && !s.closing.givenUp && !s.closing.closed &&
+		(!s.closing.started || s.now < s.closing.since+closeRedundant)
+	switch {
+	case len(x.lookups) > 0 && (x.lookupsFirst || !write):
+		req := x.lookups[0]
+		x.lookups, x.lookupsFirst = slices.Delete(x.lookups, 0, 1), false
+		x.lookUp(req)
+	case write:
+		x.lookupsFirst = true
+		x.write()
+	case len(x.removals) > 0 && x.maintains():
+		x.remove()
+	case len(x.behind) > 0 && s.now >= x.backfillAt && x.maintains():
+		x.backfill()
+	default:
+		return false
+	}
+	return true
+}
+
+// maintains reports whether background work may start.
+func (x *keyIndexer) maintains() bool {
+	return x.s.err == nil && !x.s.recovering && !x.s.closing.started
+}
+
+// next returns when step is due.
+func (x *keyIndexer) next() time.Duration {
+	next := Never
+	if x.busy || !x.maintains() {
+		return next
+	}
+	if x.surveyWanted {
+		next = x.surveyAt
+	}
+	if len(x.writes) > 0 {
+		next = min(next, x.writeAt)
+	}
+	if len(x.behind) > 0 {
+		next = min(next, x.backfillAt)
+	}
+	return next
+}
+
+// survey queues the segments of indexed topics that are not complete, and the removal of other topics' files.
+func (x *keyIndexer) survey() {
+	x.surveyWanted, x.surveyAt = false, x.s.now+keyPause
+	x.prune()
+	for _, st := range x.s.order {
+		if st.id.Kind != Messages || !st.served() {
+			continue
+		}
+		switch indexed, known := x.s.o.Keys.Indexed(st.id.Topic); {
+		case indexed:
+			for _, seg := range st.segs {
+				if k := x.of(seg); !k.complete() {
+					x.queue(k)
+				}
+			}
+		case known && st.keyFiles:
+			for _, seg := range st.segs {
+				x.forget(seg)
+			}
+			st.keyFiles, x.removals = false, append(x.removals, st.segs...)
+		}
+	}
+}
+
+// prune takes the indexes without tables out of resident, and frees those of partitions that are gone.
+func (x *keyIndexer) prune() {
+	x.resident = slices.DeleteFunc(x.resident, func(k *keyIndex) bool {
+		if !k.current() {
+			x.reset(k)
+		}
+		k.resident = len(k.tables) > 0
+		return !k.resident
+	})
+}
+
+// evict has the largest tables written, until half of the budget will be free.
+func (x *keyIndexer) evict() {
+	x.prune()
+	slices.SortStableFunc(x.resident, func(a, b *keyIndex) int { return cmp.Compare(b.tables[0].Memory(), a.tables[0].Memory()) })
+	excess := x.memory.Load() - x.budget()/2
+	for i := 0; excess > 0 && i < len(x.resident); i++ {
+		excess -= int64(x.resident[i].tables[0].Memory())
+		x.closeTable(x.resident[i])
+	}
+}
+
+// backfill takes one step with the index that was queued last.
+func (x *keyIndexer) backfill() {
+	s, k := x.s, x.behind[len(x.behind)-1]
+	switch {
+	case !k.current() || k.stuck || k.complete():
+		k.behind, x.behind[len(x.behind)-1] = false, nil
+		if x.behind = x.behind[:len(x.behind)-1]; k.seg != k.seg.st.active {
+			x.closeTable(k)
+		}
+	case !k.loaded:
+		x.busy = true
+		x.load(k, func(err error) { x.backfilled(k, minWindow, err) })
+	case x.memory.Load() >= 2*x.budget():
+		x.backfillAt = s.now + keyPause
+	case k.next >= k.seg.st.readNext: // its writes are in flight
+		x.postpone(k, keyPause)
+	default:
+		x.busy = true
+		x.readRecords(k.seg.st, k.next, MaxReadBytes, func(c *Chunk, err error) {
+			taken, inflated := 0, 0
+			if c != nil && k.current() && c.First == k.next {
+				taken, inflated = x.add(k, c.Bytes(), backfillInflateBytes)
+			}
+			x.backfilled(k, taken+inflated, err)
+		})
+	}
+}
+
+// backfilled ends a step that has processed so many bytes, and paces the next.
+func (x *keyIndexer) backfilled(k *keyIndex, bytes int, err error) {
+	s, rate := x.s, time.Duration(idleBackfillRate)
+	switch x.busy = false; {
+	case err != nil && !temporary(err) && k.current():
+		s.log.Warn("cannot read a segment to index its keys; retrying", logevent.KeyIndexReadFailed.Attr(), "path", k.seg.st.path(k.seg), "err", err)
+		x.postpone(k, keyFaultPause)
+	case err != nil || bytes == 0:
+		x.postpone(k, keyPause)
+	default:
+		if s.writer.pending > 0 || s.occupied() {
+			rate = busyBackfillRate
+		}
+		x.backfillAt = s.now + time.Duration(bytes)*time.Second/rate
+	}
+}
+
+// postpone pauses the backfill and lets the other indexes go before k.
+func (x *keyIndexer) postpone(k *keyIndex, pause time.Duration) {
+	x.backfillAt = x.s.now + pause
+	if i := slices.Index(x.behind, k); i > 0 {
+		copy(x.behind[1:i+1], x.behind[:i])
+		x.behind[0] = k
+	}
+}
+
+// readRecords reads from a stream's segments. The chunk, which may be nil, is valid until then returns.
+func (x *keyIndexer) readRecords(st *stream, from Sequence, maxBytes int, then func(*Chunk, error)) {
+	x.s.Read(&ReadRequest{Stream: st.id, From: from, MaxBytes: maxBytes, Done: func(r *ReadRequest) {
+		if r.Chunk != nil {
+			defer r.Chunk.Release()
+		}
+		then(r.Chunk, r.Err)
+	}})
+	x.s.stepReads()
+}

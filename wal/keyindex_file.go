@@ -1,0 +1,224 @@
+package wal
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// Key index files are never flushed, and recovery does not look at them. Checksums catch what a crash has torn, and the anchor catches
+// a file that has outlived its records.
+
+var errKeyAnchor = errors.New("the key index was written for other records")
+
+// temporary reports whether an error is a shortage of memory or descriptors, which says nothing about a file.
+func temporary(err error) bool { return errors.Is(err, ErrNoMemory) || diskio.NoFiles(err) }
+
+// readAt reads up to n bytes of a file. They are valid until then returns.
+func (x *keyIndexer) readAt(fd int, off int64, n int, then func([]byte, error)) {
+	if n == 0 {
+		then(nil, nil)
+		return
+	}
+	slab := x.s.readMemory(n)
+	if slab == nil {
+		then(nil, ErrNoMemory)
+		return
+	}
+	x.s.do(ring.Op{Kind: ring.Read, FD: fd, Off: off, Buf: slab.Bytes()[:n]}, func(op *ring.Op) {
+		defer slab.Release()
+		if op.Err != nil {
+			then(nil, op.Err)
+			return
+		}
+		then(op.Buf[:op.N], nil)
+	})
+}
+
+func (x *keyIndexer) closeFile(fd int) { x.s.do(ring.Op{Kind: ring.Close, FD: fd}, func(*ring.Op) {}) }
+
+// rebuild reports that k's file is of no use from k.next on. The next write replaces that part.
+func (x *keyIndexer) rebuild(k *keyIndex, cause error) {
+	x.rebuilds.Add(1)
+	x.s.log.Warn("key index is unusable; rebuilding it", logevent.KeyIndexUnusable.Attr(),
+		"path", k.seg.st.keyPath(k.seg.base), "from_sequence", k.next, "err", cause)
+	x.queue(k)
+}
+
+// load reads the run headers of k's file and keeps those that are intact. After an error k is still not loaded.
+func (x *keyIndexer) load(k *keyIndex, then func(error)) {
+	x.s.do(ring.Op{Kind: ring.Open, Path: k.seg.st.keyPath(k.seg.base), Flags: ring.ReadOnly}, func(op *ring.Op) {
+		if diskio.NotExist(op.Err) {
+			x.adopt(k, nil, nil, then)
+			return
+		} else if op.Err != nil {
+			x.adopt(k, nil, op.Err, then)
+			return
+		}
+		fd := op.FD
+		end := func(runs []format.KeyRun, err error) {
+			x.closeFile(fd)
+			x.adopt(k, runs, err, then)
+		}
+		x.s.do(ring.Op{Kind: ring.Stat, FD: fd}, func(op *ring.Op) {
+			if op.Err != nil {
+				end(nil, op.Err)
+				return
+			}
+			x.readChain(fd, op.Size, format.KeyChainStart(k.seg.st.id, k.seg.base), nil, end)
+		})
+	})
+}
+
+// readChain appends the runs after previous, up to the end of the file or the first error.
+func (x *keyIndexer) readChain(fd int, size int64, previous format.KeyRun, runs []format.KeyRun, then func([]format.KeyRun, error)) {
+	if previous.End() == size {
+		then(runs, nil)
+		return
+	}
+	x.readAt(fd, previous.End(), format.KeyRunHeaderLen, func(b []byte, err error) {
+		var r format.KeyRun
+		if err == nil {
+			r, err = format.DecodeKeyRun(b, previous.End())
+		}
+		if err == nil {
+			err = r.CheckAfter(&previous, size)
+		}
+		if err != nil {
+			then(runs, err)
+			return
+		}
+		x.readChain(fd, size, r, append(runs, r), then)
+	})
+}
+
+// adopt gives k the runs if the last one's anchor matches the segment. fault is why the rest of the file could not be read, if any.
+func (x *keyIndexer) adopt(k *keyIndex, runs []format.KeyRun, fault error, then func(error)) {
+	finish := func(runs []format.KeyRun, fault error) {
+		if k.current() && !k.loaded {
+			k.loaded, k.runs = true, runs
+			if k.next = k.lastRun().Next; fault != nil {
+				x.rebuild(k, fault)
+			}
+		}
+		then(nil)
+	}
+	if temporary(fault) {
+		then(fault)
+		return
+	}
+	if len(runs) == 0 {
+		finish(nil, fault)
+		return
+	}
+	last := runs[len(runs)-1]
+	x.readRecords(k.seg.st, last.Next-1, 1, func(c *Chunk, err error) {
+		switch {
+		case err != nil:
+			then(err)
+		case c == nil || c.Last()+1 != last.Next || last.Next > k.limit() || format.KeyAnchor(c.Bytes()) != last.Anchor:
+			finish(nil, errKeyAnchor)
+		default:
+			finish(runs, fault)
+		}
+	})
+}
+
+// write appends a closed table of the first index in writes to its file.
+func (x *keyIndexer) write() {
+	s, k := x.s, x.writes[0]
+	if !k.current() {
+		x.reset(k)
+	}
+	if k.closed == 0 {
+		k.writing, x.writes[0] = false, nil
+		if x.writes = x.writes[1:]; len(x.writes) == 0 {
+			x.prune()
+		}
+		return
+	}
+	t, last := k.tables[0], k.lastRun()
+	r := last.Follow(t)
+	size := int(r.End() - r.Offset)
+	var slab *ring.Slab
+	if room := s.o.Keys.Room; !s.space.full && (room == nil || room() >= int64(size)) {
+		slab = s.readMemory(size)
+	}
+	if slab == nil {
+		x.writeAt = s.now + keyPause
+		return
+	}
+	r.Put(slab.Bytes(), t)
+	s.free.spend(size)
+	x.busy = true
+	k.seg.st.jobs++ // nobody removes the partition's files meanwhile
+	x.writeFile(k.seg.st.keyPath(k.seg.base), r.Offset, slab.Bytes()[:size], func(err error) {
+		slab.Release()
+		k.seg.st.jobs--
+		if x.busy = false; err != nil {
+			x.postponeWrite(k, err)
+			return
+		}
+		x.writeFailed = false
+		x.written.Add(uint64(size))
+		if k.current() {
+			k.runs, k.tables, k.closed = append(k.runs, r), slices.Delete(k.tables, 0, 1), k.closed-1
+			x.memory.Add(-int64(t.Memory()))
+		}
+	})
+}
+
+// postponeWrite keeps k's tables in memory and lets the other indexes go first.
+func (x *keyIndexer) postponeWrite(k *keyIndex, err error) {
+	x.writes, x.writeAt = append(x.writes[1:], k), x.s.now+keyPause
+	if temporary(err) || !k.current() {
+		return
+	}
+	if !x.writeFailed {
+		x.s.log.Warn("cannot write a key index; retrying", logevent.KeyIndexWriteFailed.Attr(), "path", k.seg.st.keyPath(k.seg.base), "err", err)
+	}
+	x.writeFailed, x.writeAt = true, x.s.now+keyFaultPause
+}
+
+// writeFile replaces everything from off on with b.
+func (x *keyIndexer) writeFile(path string, off int64, b []byte, then func(error)) {
+	x.s.do(ring.Op{Kind: ring.Open, Path: path, Flags: ring.Create}, func(op *ring.Op) {
+		if op.Err != nil {
+			then(op.Err)
+			return
+		}
+		fd := op.FD
+		end := func(op *ring.Op) {
+			err := op.Err
+			x.s.do(ring.Op{Kind: ring.Close, FD: fd}, func(op *ring.Op) { then(errors.Join(err, op.Err)) })
+		}
+		x.s.do(ring.Op{Kind: ring.Truncate, FD: fd, Size: off}, func(op *ring.Op) {
+			if op.Err != nil {
+				end(op)
+				return
+			}
+			x.s.do(ring.Op{Kind: ring.Write, FD: fd, Off: off, Buf: b}, end)
+		})
+	})
+}
+
+// remove deletes one file of a topic that is no longer indexed.
+func (x *keyIndexer) remove() {
+	seg := x.removals[0]
+	if x.removals[0], x.removals = nil, x.removals[1:]; seg.keys != nil || !seg.st.served() {
+		return // it is indexed again, or its directory is someone else's to empty
+	}
+	x.busy = true
+	seg.st.jobs++
+	x.s.do(ring.Op{Kind: ring.Remove, Path: seg.st.keyPath(seg.base)}, func(op *ring.Op) {
+		x.busy = false
+		seg.st.jobs--
+		if op.Err != nil && !diskio.NotExist(op.Err) {
+			x.s.log.Warn("cannot remove a key index; retrying at the next start", logevent.FileRemoveFailed.Attr(), "path", op.Path, "err", op.Err)
+		}
+	})
+}
