@@ -29,6 +29,8 @@ type ClusterOptions struct {
 	Binaries []string
 	// Via returns the address at which node from finds the peer port of node to, which listens at addr; nil is addr itself.
 	Via func(from, to int, addr string) string
+	// Kafka turns the Kafka listeners on.
+	Kafka bool
 }
 
 // Cluster is three mortard processes that form a cluster. Each keeps its addresses and its data directory over any number
@@ -38,6 +40,7 @@ type Cluster struct {
 	client [ClusterSize]string
 	admin  [ClusterSize]string
 	peer   [ClusterSize]string
+	kafka  [ClusterSize]string
 	nodes  [ClusterSize]*Daemon // the newest life of each
 }
 
@@ -53,6 +56,7 @@ func NewCluster(o ClusterOptions) (*Cluster, error) {
 	if len(o.Hosts) > 0 {
 		for i, host := range o.Hosts {
 			c.client[i], c.admin[i], c.peer[i] = net.JoinHostPort(host, "7188"), net.JoinHostPort(host, "7190"), net.JoinHostPort(host, "7189")
+			c.kafka[i] = net.JoinHostPort(host, "9092")
 		}
 		return c, nil
 	}
@@ -71,21 +75,22 @@ func (c *Cluster) draw() error {
 	if err != nil {
 		return err
 	}
-	first := firstPort + rand.N(ports-3*ClusterSize)
+	kinds := []*[ClusterSize]string{&c.client, &c.peer, &c.admin, &c.kafka}
+	first := firstPort + rand.N(ports-len(kinds)*ClusterSize)
 	var free []net.Listener
 	defer func() {
 		for _, l := range free {
 			l.Close()
 		}
 	}()
-	for i := range 3 * ClusterSize {
+	for i := range len(kinds) * ClusterSize {
 		addr := net.JoinHostPort(host, strconv.Itoa(first+i))
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
 			return err
 		}
 		free = append(free, l)
-		[]*[ClusterSize]string{&c.client, &c.peer, &c.admin}[i%3][i/3] = addr
+		kinds[i%len(kinds)][i/len(kinds)] = addr
 	}
 	return nil
 }
@@ -105,6 +110,7 @@ func (c *Cluster) Launch(i int) error {
 		NodeID     int    `json:"node_id"`
 		Addr       string `json:"addr"`
 		ClientAddr string `json:"client_addr"`
+		KafkaAddr  string `json:"kafka_addr,omitempty"`
 	}
 	var peers []peer
 	for to := range ClusterSize {
@@ -112,7 +118,10 @@ func (c *Cluster) Launch(i int) error {
 		if c.opts.Via != nil && to != i {
 			addr = c.opts.Via(i, to, addr)
 		}
-		peers = append(peers, peer{to, addr, c.client[to]})
+		peers = append(peers, peer{NodeID: to, Addr: addr, ClientAddr: c.client[to]})
+		if c.opts.Kafka {
+			peers[to].KafkaAddr = c.kafka[to]
+		}
 	}
 	config := map[string]any{"node_id": i, "peers": peers, "listen_peer": c.peer[i]}
 	maps.Copy(config, c.opts.Config)
@@ -120,7 +129,9 @@ func (c *Cluster) Launch(i int) error {
 	if len(c.opts.Binaries) > 0 {
 		binary = c.opts.Binaries[i]
 	}
-	d, err := Launch(Options{Binary: binary, DataDir: dir, Config: config, ClientAddr: c.client[i], AdminAddr: c.admin[i]})
+	d, err := Launch(Options{
+		Binary: binary, DataDir: dir, Config: config, ClientAddr: c.client[i], AdminAddr: c.admin[i], Kafka: c.opts.Kafka, KafkaAddr: c.kafka[i],
+	})
 	if err == nil {
 		c.nodes[i] = d
 	}
@@ -167,6 +178,9 @@ func (c *Cluster) ClientAddr(i int) string { return c.client[i] }
 
 // Addrs returns the client addresses of all nodes, separated by commas. Any goroutine.
 func (c *Cluster) Addrs() string { return strings.Join(c.client[:], ",") }
+
+// KafkaAddrs returns the Kafka addresses of all nodes, separated by commas. Any goroutine.
+func (c *Cluster) KafkaAddrs() string { return strings.Join(c.kafka[:], ",") }
 
 // AdminAddrs returns the admin addresses of all nodes, separated by commas. Any goroutine.
 func (c *Cluster) AdminAddrs() string { return strings.Join(c.admin[:], ",") }

@@ -49,6 +49,9 @@ type Options struct {
 	ReadyTimeout time.Duration
 	// ClientAddr and AdminAddr are where to listen; free ports of the loopback interface if they are empty.
 	ClientAddr, AdminAddr string
+	// Kafka turns the Kafka listener on, at KafkaAddr or else at a free port.
+	Kafka     bool
+	KafkaAddr string
 }
 
 // Daemon is a running mortard process. Its methods may be called from any goroutine.
@@ -56,6 +59,8 @@ type Daemon struct {
 	// ClientAddr and AdminAddr are host:port of the client listener and of the admin HTTP listener.
 	ClientAddr string
 	AdminAddr  string
+	// KafkaAddr is that of the Kafka listener, if Options.Kafka is set.
+	KafkaAddr string
 	// DataDir is the broker's data directory.
 	DataDir string
 	// ReadyIn is the time from the start of the process until it could serve.
@@ -132,11 +137,14 @@ func start(ctx context.Context, o Options) (*Daemon, error) {
 
 // Launch is Start without waiting: the process may not serve yet, or end at once. The data directory must exist.
 func Launch(o Options) (*Daemon, error) {
-	addrs, err := freeAddrs(2)
+	addrs, err := freeAddrs(3)
 	if err != nil {
 		return nil, err
 	}
 	d := &Daemon{ClientAddr: cmp.Or(o.ClientAddr, addrs[0]), AdminAddr: cmp.Or(o.AdminAddr, addrs[1]), DataDir: o.DataDir, exited: make(chan struct{})}
+	if o.Kafka {
+		d.KafkaAddr = cmp.Or(o.KafkaAddr, addrs[2])
+	}
 	config, err := d.writeConfig(&o)
 	if err != nil {
 		return nil, err
@@ -172,6 +180,9 @@ func (d *Daemon) writeConfig(o *Options) (path string, err error) {
 		"listen_client": d.ClientAddr,
 		"listen_admin":  d.AdminAddr,
 		"data_dir":      o.DataDir,
+	}
+	if o.Kafka {
+		keys["listen_kafka"] = d.KafkaAddr
 	}
 	// Tests name the files of a data directory, so its layout must not depend on the host's cores. Benchmarks keep the broker's default.
 	if testing.Testing() && !exists(filepath.Join(o.DataDir, "layout.json")) && o.Config["peers"] == nil {
