@@ -1,0 +1,171 @@
+package membership
+
+import (
+	"bytes"
+	"slices"
+	"time"
+)
+
+// memberOverhead and topicOverhead estimate the memory of a member and of a subscribed topic, apart from their strings.
+const (
+	memberOverhead = 1024
+	topicOverhead  = 16
+)
+
+func (j *Join) size() int {
+	n := memberOverhead + len(j.InstanceID) + len(j.ClientID) + len(j.ProtocolType)
+	for _, p := range j.Protocols {
+		n += len(p.Name) + len(p.Metadata)
+	}
+	for _, t := range j.Topics {
+		n += topicOverhead + len(t)
+	}
+	return n
+}
+
+func (j *Join) metadata(protocol string) (metadata []byte, supported bool) {
+	for _, p := range j.Protocols {
+		if p.Name == protocol {
+			return p.Metadata, true
+		}
+	}
+	return nil, false
+}
+
+// Join adds a member or takes a member into the next generation. A refused request changes nothing.
+func (g *Group) Join(now time.Duration, j Join) {
+	j.RebalanceTimeout = min(max(j.RebalanceTimeout, MinSessionTimeout), MaxRebalanceTimeout)
+	m, code := g.admit(&j)
+	switch {
+	case code != OK:
+		g.refuse(j.Ticket, j.MemberID, code)
+	case m != nil && j.MemberID == "":
+		g.restart(now, m, j)
+	case m != nil:
+		g.rejoin(now, m, j)
+	case j.Identity == Identity{} && j.RequireID:
+		g.issued[j.NewID] = now + j.SessionTimeout
+		g.wake(now + j.SessionTimeout)
+		g.charge(memberOverhead)
+		g.refuse(j.Ticket, j.NewID, MemberIDRequired)
+	default:
+		g.add(now, j)
+	}
+}
+
+// admit checks a request and returns the member that it continues, or nil for a new one.
+func (g *Group) admit(j *Join) (m *member, code Code) {
+	if j.SessionTimeout < MinSessionTimeout || j.SessionTimeout > MaxSessionTimeout {
+		return nil, InvalidSessionTimeout
+	}
+	growth := j.size()
+	switch _, issued := g.issued[j.MemberID]; {
+	case j.MemberID == "":
+		if m = g.byInstance[j.InstanceID]; m == nil && len(g.members)+len(g.issued) >= MaxMembers {
+			return nil, GroupFull
+		}
+	case issued && j.InstanceID == "":
+		growth -= memberOverhead
+	default:
+		if m, code = g.find(j.Identity); code != OK {
+			return nil, code
+		}
+	}
+	if m != nil {
+		j.InstanceID = m.InstanceID // a request may omit it
+		growth = j.size() - m.size()
+	}
+	switch {
+	case !g.compatible(j, m):
+		return nil, InconsistentProtocol
+	case !g.fits(growth):
+		return nil, GroupFull
+	}
+	return m, OK
+}
+
+// compatible reports whether j shares a protocol with all members other than self.
+func (g *Group) compatible(j *Join, self *member) bool {
+	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || len(g.members) > 0 && j.ProtocolType != g.protocolType {
+		return false
+	}
+	return slices.ContainsFunc(j.Protocols, func(p Protocol) bool { return g.supported(p.Name, self) })
+}
+
+func (g *Group) supported(protocol string, except *member) bool {
+	return !slices.ContainsFunc(g.members, func(m *member) bool {
+		_, ok := m.metadata(protocol)
+		return !ok && m != except
+	})
+}
+
+func (g *Group) add(now time.Duration, j Join) {
+	m := &member{Join: j, joining: j.Ticket}
+	if !g.withdraw(j.MemberID) {
+		m.MemberID = j.NewID
+	}
+	g.members, g.byID[m.MemberID] = append(g.members, m), m
+	if m.InstanceID != "" {
+		g.byInstance[m.InstanceID] = m
+	}
+	g.charge(m.size())
+	g.protocolType = j.ProtocolType
+	if g.state == Empty || g.holdUntil != 0 {
+		g.holdUntil = now + InitialDelay
+		g.wake(g.holdUntil)
+	}
+	g.rebalance(now)
+}
+
+// rejoin handles a Join under a member's current id.
+func (g *Group) rejoin(now time.Duration, m *member, j Join) {
+	same := slices.EqualFunc(m.Protocols, j.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
+	g.dismiss(m, RebalanceInProgress)
+	g.update(m, j)
+	// An unchanged request is a retry, except from the leader of a stable group, which rejoins when it sees new partitions.
+	if same && (g.state == CompletingRebalance || g.state == Stable && m != g.leader) {
+		g.replies = append(g.replies, g.welcome(now, m))
+		return
+	}
+	g.rebalance(now)
+}
+
+// restart gives a static member's place and assignment to its new process.
+func (g *Group) restart(now time.Duration, m *member, j Join) {
+	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
+	g.dismiss(m, FencedInstance)
+	delete(g.byID, oldID)
+	j.MemberID, g.byID[j.NewID] = j.NewID, m
+	g.update(m, j)
+	// In CompletingRebalance the leader is assigning to the old id.
+	if g.state != Stable || !sameTopics || g.vote() != g.protocol {
+		g.rebalance(now)
+		return
+	}
+	r := g.welcome(now, m)
+	if m == g.leader {
+		if r.SkipAssignment = j.CanSkipAssignment; !r.SkipAssignment {
+			r.Leader, r.Members = oldID, nil // an older client must think that it follows, or it would assign
+		}
+	}
+	g.replies = append(g.replies, r)
+}
+
+func (g *Group) update(m *member, j Join) {
+	g.charge(j.size() - m.size())
+	m.Join, m.joining = j, j.Ticket
+}
+
+// welcome ends m's waiting Join with the current generation.
+func (g *Group) welcome(now time.Duration, m *member) Reply {
+	r := Reply{
+		Ticket: m.joining, ProtocolType: g.protocolType, Protocol: g.protocol,
+		MemberID: m.MemberID, Leader: g.leader.MemberID, Generation: g.generation,
+	}
+	if m == g.leader {
+		r.Members = g.Members()
+	}
+	m.joining = 0
+	g.touch(now, m)
+	return r
+}

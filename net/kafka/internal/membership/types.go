@@ -1,0 +1,141 @@
+// Package membership is the state machine of one group under Kafka's classic group protocol.
+//
+// It is pure: time and member ids come from the caller, and responses to JoinGroup and SyncGroup, which may have to wait for other members,
+// are collected with Group.Replies. Members compute the assignment themselves, so eager and cooperative rebalancing look the same here.
+//
+//	Empty, Stable or CompletingRebalance -- a member joins, leaves, expires or changes its metadata --> PreparingRebalance
+//	PreparingRebalance -- all have joined, or the rebalance timeout ends; the generation rises --> CompletingRebalance, or Empty
+//	CompletingRebalance -- the leader's SyncGroup --> Stable
+//
+// A static member, one with an instance id, can restart within its session timeout without a rebalance. It gets a new member id, and the old
+// one is fenced.
+package membership
+
+import (
+	"math"
+	"time"
+)
+
+// Limits of a group.
+const (
+	// MaxMembers includes the member ids that were issued and not yet used.
+	MaxMembers = 1000
+	// MaxProtocols is how many protocols (assignors) a member may offer.
+	MaxProtocols = 32
+	// MaxBytes bounds the names, metadata and assignments of a group's members.
+	MaxBytes = 32 << 20
+
+	MinSessionTimeout = time.Second
+	MaxSessionTimeout = 30 * time.Minute
+	// MaxRebalanceTimeout replaces any longer timeout.
+	MaxRebalanceTimeout = 24 * time.Hour
+)
+
+// InitialDelay is how long the first rebalance of an empty group waits after each arrival, so that members that start together share it.
+const InitialDelay = 500 * time.Millisecond
+
+// Never is the deadline of a group that waits for nothing.
+const Never = time.Duration(math.MaxInt64)
+
+// Code is a Kafka error code.
+type Code int16
+
+// The codes that a group responds with.
+const (
+	OK                    Code = 0
+	UnknownServerError    Code = -1
+	IllegalGeneration     Code = 22
+	InconsistentProtocol  Code = 23
+	UnknownMember         Code = 25
+	InvalidSessionTimeout Code = 26
+	RebalanceInProgress   Code = 27
+	MemberIDRequired      Code = 79
+	GroupFull             Code = 81
+	FencedInstance        Code = 82
+)
+
+// State is the phase of a group.
+type State uint8
+
+// The states; see the package comment.
+const (
+	Empty State = iota
+	PreparingRebalance
+	CompletingRebalance
+	Stable
+)
+
+// String returns Kafka's name of the state.
+func (s State) String() string {
+	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable"}[s]
+}
+
+// Budget is the memory that several groups share, in bytes.
+type Budget struct{ Used, Limit int }
+
+// Ticket pairs a Join or Sync with its Reply. It is not 0.
+type Ticket uint64
+
+// Identity names a member. InstanceID is empty unless the member is static.
+type Identity struct{ MemberID, InstanceID string }
+
+// Protocol is an assignor that a member supports, with the member's opaque input to it.
+type Protocol struct {
+	Name     string
+	Metadata []byte
+}
+
+// Join is a JoinGroup request. The group keeps its slices.
+type Join struct {
+	Ticket Ticket
+	Identity
+	// NewID is a unique id for the member, used if MemberID is empty.
+	NewID string
+	// RequireID has a new dynamic member join again with its id (version 4), so that its retries do not add members.
+	RequireID bool
+	// CanSkipAssignment says that the client understands Reply.SkipAssignment (version 9).
+	CanSkipAssignment bool
+
+	ClientID, Host string
+	ProtocolType   string
+	// Protocols are in the member's order of preference.
+	Protocols []Protocol
+	// Topics is the sorted subscription, or nil if the metadata does not reveal it.
+	Topics []string
+
+	SessionTimeout, RebalanceTimeout time.Duration
+}
+
+// Sync is a SyncGroup request. The group keeps the assignments.
+type Sync struct {
+	Ticket Ticket
+	Identity
+	Generation int32
+	// ProtocolType and Protocol are checked unless they are empty.
+	ProtocolType, Protocol string
+	// Assignments, by member id, count only if the leader sends them.
+	Assignments map[string][]byte
+}
+
+// Reply responds to a Join or a Sync. Its byte slices are shared and never modified.
+type Reply struct {
+	Ticket                 Ticket
+	Code                   Code
+	ProtocolType, Protocol string
+
+	// For a Join. Only the leader gets Members.
+	MemberID, Leader string
+	Generation       int32
+	Members          []Member
+	SkipAssignment   bool
+
+	// For a Sync.
+	Assignment []byte
+}
+
+// Member describes a member. Metadata is that of the group's protocol.
+type Member struct {
+	Identity
+	ClientID, Host       string
+	Metadata, Assignment []byte
+}
