@@ -42,6 +42,7 @@ func (a *app) groupsCommand() *cobra.Command {
 		Use:   "list",
 		Short: "List consumer groups",
 		Long: `List consumer groups. The lag is the largest of any partition; 'groups describe' shows each partition.
+A Kafka group has a line for each of its topics, and a state that begins with "kafka:".
 
 Columns: group, topic, lag, state.`,
 		Example: `  mortarmq groups list

@@ -35,7 +35,7 @@ type groupPartition struct {
 
 func (a *app) groupsDescribe() *cobra.Command {
 	var topic string
-	var partitions, settings bool
+	var partitions, settings, kafka bool
 	c := &cobra.Command{
 		Use:   "describe GROUP",
 		Short: "Show a group's members, progress or settings",
@@ -47,7 +47,9 @@ Columns: member, assignment_epoch, ownership_epoch, lag.
 Columns with --partitions: partition, ack_floor (all messages up to it are finished), last_seq, lag,
 member (0 if unassigned).
 
-Columns with --settings: name, value. With --json the settings are one object.`,
+Columns with --settings: name, value. With --json the settings are one object.
+
+Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, member, host.`,
 		Example: `  mortarmq groups describe billing
   mortarmq groups describe billing --partitions --json
   mortarmq groups describe billing --topic orders --settings`,
@@ -57,12 +59,22 @@ Columns with --settings: name, value. With --json the settings are one object.`,
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads; required if several topics have a group of this name")
 	c.Flags().BoolVar(&partitions, "partitions", false, "list the partitions instead of the members")
 	c.Flags().BoolVar(&settings, "settings", false, "list the settings instead of the members")
+	c.Flags().BoolVar(&kafka, "kafka", false, "describe the Kafka group of this name, even if there is also a native one")
 	a.completeFlag(c, "topic", a.topicNames)
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if partitions && settings {
 			return usagef("--partitions and --settings cannot be used together")
 		}
+		if kafka && settings {
+			return usagef("--kafka and --settings cannot be used together: a Kafka group has no settings")
+		}
+		if kafka {
+			return a.describeKafkaGroup(ctx, args[0], topic)
+		}
 		g, err := a.findGroup(ctx, args[0], topic)
+		if only := (*kafkaOnly)(nil); errors.As(err, &only) && !settings {
+			return a.printKafkaGroup(only.group)
+		}
 		if err != nil {
 			return err
 		}
@@ -92,6 +104,8 @@ Columns with --settings: name, value. With --json the settings are one object.`,
 func (a *app) findGroup(ctx context.Context, name, topic string) (*groupStats, error) {
 	s, err := a.look(ctx, topic, name)
 	switch {
+	case err == nil && len(s.Groups) == 0 && len(s.KafkaGroups) > 0:
+		return nil, refusedf("%w", &kafkaOnly{&s.KafkaGroups[0]})
 	case (errors.Is(err, errNotFound) || err == nil && len(s.Groups) == 0) && topic != "":
 		return nil, refusedf("there is no group %q of topic %q: see 'mortarmq groups list'", name, topic)
 	case errors.Is(err, errNotFound), err == nil && len(s.Groups) == 0:

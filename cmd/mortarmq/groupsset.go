@@ -236,7 +236,7 @@ func (a *app) settingsError(err error) error {
 func (a *app) groupExists(ctx context.Context, topic, name string) (bool, error) {
 	rows, _, err := a.adminGroups(ctx, topic)
 	for _, r := range rows {
-		if r.Group == name {
+		if r.Group == name && !r.isKafka() {
 			return true, nil
 		}
 	}

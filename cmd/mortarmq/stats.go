@@ -9,12 +9,15 @@ import (
 	"net/url"
 	"slices"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/kafkastat"
 )
 
 // statsAnswer is what commands need of the admin interface's /stats.
 type statsAnswer struct {
-	Topics []topicStats `json:"topics"`
-	Groups []groupStats `json:"groups"`
+	Topics      []topicStats      `json:"topics"`
+	Groups      []groupStats      `json:"groups"`
+	KafkaGroups []kafkastat.Group `json:"kafka_groups"`
 }
 
 // topicStats is a topic in detail. With those of its groups it is what topics describe --json prints.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/kafkastat"
 )
 
 // Broker is the answer of /broker.
@@ -270,16 +271,17 @@ func (s *Server) stats(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answer := struct {
-		Topics []Topic `json:"topics"`
-		Groups []Group `json:"groups"`
-	}{[]Topic{}, groupsOf(snap.Coord, topic, group, true)}
+		Topics []Topic           `json:"topics"`
+		Groups []Group           `json:"groups"`
+		Kafka  []kafkastat.Group `json:"kafka_groups,omitempty"`
+	}{[]Topic{}, groupsOf(snap.Coord, topic, group, true), snap.Kafka}
 	if topic != "" {
 		answer.Topics = topicsOf(snap.Coord, topic, true)
 		if len(answer.Topics) == 0 {
 			noTopic(w)
 			return
 		}
-	} else if len(answer.Groups) == 0 {
+	} else if len(answer.Groups)+len(answer.Kafka) == 0 {
 		http.Error(w, "there is no group of this name; /groups lists them", http.StatusNotFound)
 		return
 	}
@@ -355,7 +357,7 @@ func (s *Server) groups(w http.ResponseWriter, r *http.Request) {
 	case topic != "" && len(topicsOf(snap.Coord, topic, false)) == 0:
 		noTopic(w)
 	default:
-		reply(w, http.StatusOK, groupsOf(snap.Coord, topic, "", false))
+		reply(w, http.StatusOK, withKafkaGroups(groupsOf(snap.Coord, topic, "", false), snap.Kafka))
 	}
 }
 

@@ -100,6 +100,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	if snap.Coord != nil {
 		e.coord(snap.Coord)
 	}
+	e.kafkaGroups(snap.Kafka)
 }
 
 func oneIf(b bool) float64 {

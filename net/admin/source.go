@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/kafkastat"
 )
 
 // Source is what the admin port reports on. Its methods may be called from any goroutine.
@@ -41,6 +42,8 @@ type Snapshot struct {
 
 	// Coord holds topics, groups and the leader epoch.
 	Coord *coord.Stats
+	// Kafka holds the Kafka groups, if groups were asked for and the Kafka listener is on.
+	Kafka []kafkastat.Group
 	// Storage counts what the shards and their stores do.
 	Storage []Counter
 	// Peers counts what the connections to the other nodes do.

@@ -55,7 +55,7 @@ var allowed = map[string][]string{
 	"engine/peerwire":          {"engine/replica"},
 	"client":                   {"protocol"},
 	"net/client":               {"protocol", "engine/coord"},
-	"net/admin":                {"protocol", "engine/coord", "engine"},
+	"net/admin":                {"protocol", "internal/kafkastat", "engine/coord", "engine"},
 	"engine/internal/producer": {"protocol", "wal", "engine/dedupsnap", "internal/mutant"},
 	"net/peer":                 {"engine/peerwire", "engine/replica"},
 }

@@ -1,0 +1,45 @@
+package admin
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/kafkastat"
+)
+
+var (
+	kafkaLag = gauge("kafka_group_lag", "Retained messages after a Kafka group's committed offsets, summed over the partitions that have one.", "topic", "group")
+	// A follower does not know the members, so only the leader reports these two.
+	kafkaMembers    = gauge("kafka_group_members", "Members of a Kafka group. Only the leader reports it.", "group")
+	kafkaRebalances = counter("kafka_group_rebalances_total", "Rebalances of a Kafka group. Only the leader reports it.", "group")
+)
+
+func (e *emitter) kafkaGroups(groups []kafkastat.Group) {
+	for _, g := range groups {
+		if g.State != kafkastat.StateUnknown {
+			e.emit(kafkaMembers, float64(len(g.Members)), g.Group)
+			e.emit(kafkaRebalances, float64(g.Generation), g.Group)
+		}
+		for _, t := range g.Topics {
+			total, _ := t.Lag()
+			e.emit(kafkaLag, float64(total), t.Topic, g.Group)
+		}
+	}
+}
+
+// withKafkaGroups adds an element for each Kafka group and topic to the list of /groups. The state tells them from native groups.
+func withKafkaGroups(list []Group, groups []kafkastat.Group) []Group {
+	for _, g := range groups {
+		row := Group{Group: g.Group, State: kafkastat.StatePrefix + g.State}
+		if len(g.Topics) == 0 {
+			list = append(list, row)
+		}
+		for _, t := range g.Topics {
+			row.Topic = t.Topic
+			_, row.Lag = t.Lag()
+			list = append(list, row)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })
+	return list
+}
