@@ -8,8 +8,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errAside ends a connection on which the member has left its group because a handler hangs.
-var errAside = errors.New("client: left the group because a handler is stuck")
+// errAside ends a connection that the session gives up by itself: the member has left its group because a handler hangs, or a read moves to
+// another node. That is no failure of the node, and the session connects again at once.
+var errAside = errors.New("client: the session gave up its connection")
 
 // hung returns a message whose handler counts as hung, nil if there is none. Its delivery is long over then, but the partition waits
 // for the handler, with everything in it. In a broadcast group nobody else could take that over, and the member's position would be

@@ -25,6 +25,7 @@ type config struct {
 	backoffMax  time.Duration
 	dial        func(ctx context.Context, network, addr string) (net.Conn, error)
 	tls         *tls.Config // nil: none
+	reads       ReadPreference
 }
 
 // Times of a connection. It counts as dead after silences keepalives without a frame from the broker, but not sooner than
@@ -67,6 +68,9 @@ func (c *config) validate() error {
 	var problems []error
 	if len(c.token) > 0xFFFF {
 		problems = append(problems, fmt.Errorf("the token has %d bytes, the limit is 65535", len(c.token)))
+	}
+	if c.reads > ReadFollower {
+		problems = append(problems, fmt.Errorf("unknown read preference %d", c.reads))
 	}
 	if c.dialTimeout <= 0 {
 		problems = append(problems, fmt.Errorf("the dial timeout %v is not positive", c.dialTimeout))

@@ -52,8 +52,9 @@ type StoredMessage struct {
 // Reader reads the committed messages of a topic without a consumer group, in order within each partition. The broker stores
 // nothing for it, and retention does not wait for it: messages that are removed first are skipped with a warning in the log.
 //
-// A Reader has its own connection, follows the leader, and resumes after a reconnect without gaps or repeats. It reads ahead by
-// one response per partition: 16 MiB at most in all, unless single stored batches are larger than their share.
+// A Reader has its own connection and resumes after a reconnect without gaps or repeats. It reads ahead by one response per
+// partition: 16 MiB at most in all, unless single stored batches are larger than their share. In a cluster it uses the node that the
+// Client's ReadPreference selects, and keeps working while any one node is healthy.
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
@@ -78,7 +79,8 @@ func (c *Client) NewReader(ctx context.Context, topic string, opts ReaderOptions
 }
 
 func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions) (*Reader, error) {
-	t, err := c.Lookup(ctx, topic)
+	route := c.newReadRoute(topic)
+	t, err := route.lookup(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -91,6 +93,7 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 		return nil, fmt.Errorf("partition %d is outside 0..%d: %w", p, t.Partitions-1, protocol.CodeUnknownPartition)
 	}
 	f := newFetcher(c, t, opts)
+	f.route = route
 	r := &Reader{fetcher: f}
 	if r.cancel, r.done, err = c.start(f); err != nil {
 		return nil, err
@@ -116,6 +119,9 @@ func (r *Reader) Topic() Topic { return r.fetcher.topic }
 
 // Ranges returns the Reader's partitions in order, as NewReader found them.
 func (r *Reader) Ranges() []PartitionRange { return slices.Clone(r.fetcher.ranges) }
+
+// Stale reports that no leader was reachable when NewReader fixed the positions, so Ranges and StopAtEnd may miss the newest messages.
+func (r *Reader) Stale() bool { return r.fetcher.stale }
 
 // BrokerTime estimates the broker's clock from its latest response, for comparison with StoredAt.
 func (r *Reader) BrokerTime() time.Time { return time.Now().Add(time.Duration(r.fetcher.skew.Load())) }

@@ -40,9 +40,11 @@ type fetcher struct {
 	topic   Topic
 	binding topicBinding
 	opts    ReaderOptions
+	route   *readRoute
 
 	positioned chan struct{} // closed when ranges is complete
 	ranges     []PartitionRange
+	stale      bool         // ranges did not come from a leader
 	skew       atomic.Int64 // the broker's clock minus ours
 
 	idle  chan *readCursor
@@ -105,15 +107,44 @@ func (f *fetcher) serve(ctx context.Context, l *link) (progress bool, err error)
 		}
 		return false, fmt.Errorf("%w: %s cannot read without a group", ErrBrokerTooOld, l.addr)
 	}
-	if err := f.prepare(l); err != nil {
+	at := &readLink{link: l}
+	if l.broker.Features.Has(protocol.FeatureFollowerReads) {
+		if at, err = f.route.admit(l); err != nil {
+			return false, err
+		}
+	}
+	if err := f.prepare(at); err != nil {
 		return false, err
 	}
-	return newFetchStream(f, l).run(ctx)
+	if at.role != protocol.NodeLeading {
+		_, stop := f.client.untilLeader(ctx, at)
+		defer stop(nil)
+	}
+	err = f.route.divert(ctx, at, func(from *readLink) (err error) {
+		from.ready = l.ready
+		s := newFetchStream(f, from.link)
+		s.accept = from.role
+		progress, err = s.run(ctx)
+		return err
+	})
+	return progress, err
 }
 
-// prepare checks that the topic is still the same and, the first time, resolves the start positions.
-func (f *fetcher) prepare(l *link) (err error) {
-	if err := f.client.bindTopic(l, &f.topic, &f.binding, false); err != nil || f.ranges != nil {
+// bind checks that the topic is still the same. Only a leader knows for sure that it is not.
+func (f *fetcher) bind(l *readLink) error {
+	if l.role == protocol.NodeLeading {
+		return f.client.bindTopic(l.link, &f.topic, &f.binding, false)
+	}
+	if !l.holds(&f.topic, &f.binding) {
+		return fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.addr, f.topic.Name)
+	}
+	f.binding = l.binding
+	return nil
+}
+
+// prepare binds the topic and, the first time, resolves the start positions.
+func (f *fetcher) prepare(l *readLink) (err error) {
+	if err := f.bind(l); err != nil || f.ranges != nil {
 		return err
 	}
 	var ranges []PartitionRange
@@ -125,15 +156,15 @@ func (f *fetcher) prepare(l *link) (err error) {
 	for _, p := range ranges {
 		f.schedule(&readCursor{p, p.Start})
 	}
-	f.ranges = ranges
+	f.ranges, f.stale = ranges, l.role != protocol.NodeLeading
 	close(f.positioned)
 	return nil
 }
 
 // locate appends the ranges of some partitions. Only a time makes the broker read a record for that.
-func (f *fetcher) locate(l *link, ranges []PartitionRange, partitions []uint16) ([]PartitionRange, error) {
+func (f *fetcher) locate(l *readLink, ranges []PartitionRange, partitions []uint16) ([]PartitionRange, error) {
 	from := f.opts.From
-	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromEnd, MaxBytes: 1}
+	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromEnd, MaxBytes: 1, Accept: l.role}
 	if from.to == protocol.ResetTime {
 		m.Start, m.Position = protocol.FetchFromTime, from.value
 	}
@@ -154,7 +185,10 @@ func (f *fetcher) locate(l *link, ranges []PartitionRange, partitions []uint16) 
 			return nil, err
 		}
 		if from.to == protocol.ResetEarliest || from.to == protocol.ResetSequence {
-			r.Start = min(max(from.value, r.Oldest, 1), r.Last+1)
+			if r.Start = max(from.value, r.Oldest, 1); l.role == protocol.NodeLeading { // elsewhere the sequence may be yet to come
+				r.Start = min(r.Start, r.Last+1)
+			}
+			r.Last = max(r.Last, r.Start-1)
 		}
 		ranges = append(ranges, PartitionRange{partition, r.Start, r.Last})
 	}

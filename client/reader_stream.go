@@ -26,6 +26,7 @@ var errUnrequested = errors.New("client: the broker responded to a FETCH that wa
 type fetchStream struct {
 	*fetcher
 	link    *link
+	accept  protocol.NodeRole
 	results chan *fetchRequest // the requests whose result is due, oldest first
 
 	mu   sync.Mutex
@@ -60,7 +61,7 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 
 // request sends a FETCH for every cursor that becomes idle, until ctx ends.
 func (s *fetchStream) request(ctx context.Context) {
-	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(),
+	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.accept,
 		MaxBytes: uint32(min(readAhead/cap(s.slots), maxFetchBytes)), WaitMs: uint16(fetchWait.Milliseconds())}
 	if len(s.ranges) > maxFetches {
 		m.WaitMs = uint16(rotatingFetchWait.Milliseconds())

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -32,6 +33,8 @@ type clusterOptions struct {
 	raiseLevel func() error
 	// ages is the node's: the engine may be opened several times.
 	ages *coord.AgeClock
+	// reads is the node's, like ages.
+	reads *delivery.Replica
 	// history is NodeOptions.HistoryBytes.
 	history int64
 }

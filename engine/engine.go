@@ -29,6 +29,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -86,8 +87,9 @@ func Open(opts Options) (*Engine, error) {
 	e := &Engine{opts: opts, log: opts.Logger, started: time.Now(), coordDone: make(chan struct{})}
 	var journals int
 	var ages *coord.AgeClock
+	var reads *delivery.Replica
 	if c := opts.cluster; c != nil {
-		journals, ages = c.logs, c.ages // the cluster has agreed on the number
+		journals, ages, reads = c.logs, c.ages, c.reads // the cluster has agreed on the number
 	} else {
 		if err := e.openStandalone(); err != nil {
 			return nil, err
@@ -102,6 +104,7 @@ func Open(opts Options) (*Engine, error) {
 		RaiseLevel:              e.raiseLevel,
 		TopicIDs:                int(opts.TopicIDs),
 		Ages:                    ages,
+		Replica:                 reads,
 		Sleeper:                 sleeper,
 		LoopSleepers:            loopSleepers,
 		LoopStarted:             func(int) { dedicate("delivery") },

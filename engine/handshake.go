@@ -41,4 +41,8 @@ func (i *identity) handshake() protocol.ConnectResult {
 func (e *Engine) Handshake() protocol.ConnectResult { return e.identity.handshake() }
 
 // Handshake is Engine.Handshake for a cluster node, whatever its role.
-func (n *Node) Handshake() protocol.ConnectResult { return n.identity.handshake() }
+func (n *Node) Handshake() protocol.ConnectResult {
+	r := n.identity.handshake()
+	r.Features |= protocol.FeatureFollowerReads
+	return r
+}

@@ -47,6 +47,9 @@ type NodeOptions struct {
 	// HistoryBytes is how many bytes of committed rounds each log keeps in memory for followers that lag; one that lacks
 	// more catches up in bulk. 0 means 48 MiB, an eighth of Engine.MemoryBytes at most.
 	HistoryBytes int64
+	// OffloadBytes is the traffic per second and shard, committed or read from disk, from which the leader refers consumers with a backlog
+	// to a follower; 0 means never.
+	OffloadBytes int64
 	// Rejoin is called when what this node tells the others about itself (Identity) has changed; nil: nobody is told.
 	Rejoin func()
 	// Random is a source of random numbers that differs between nodes and starts; nil means the system's.
@@ -97,6 +100,7 @@ type Node struct {
 	turned   atomic.Int64 // when the control loop has run last
 	ages     *coord.AgeClock
 	levels   levelReports
+	reads    nodeReads
 
 	// The rest is the control loop's.
 	disk    Device
@@ -247,6 +251,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 		n.nodes[info.ID] = &hint{o.Name(info.ID), info.ClientAddr}
 	}
 	slices.Sort(n.ids)
+	n.reads.init(&o, n.now())
 	n.log = n.log.With("node", o.Name(o.Self))
 	n.inbox = mpsc.New[nodeEvent](n.device.wake)
 	n.status.Store(&NodeStatus{Role: "starting"})
@@ -576,6 +581,7 @@ func (n *Node) publish() {
 	if h := n.nodes[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
+	n.publishReads(&st)
 	was := n.status.Load()
 	if st == *was {
 		return

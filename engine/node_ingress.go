@@ -2,10 +2,12 @@ package engine
 
 import (
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// nodeIngress is the intake of one event loop: it hands requests to the engine that serves, or says who leads.
+// nodeIngress is the intake of one event loop: it hands requests to the engine that serves, or says who leads. A healthy node that does not
+// lead takes reads.
 type nodeIngress struct {
 	n       *Node
 	eng     *Engine
@@ -21,12 +23,13 @@ type NodeIngress = *nodeIngress
 func (n *Node) NewIngress() *nodeIngress { return &nodeIngress{n: n} }
 
 // current returns the intake of the engine that serves, nil if none does.
-func (i *nodeIngress) current() *Ingress {
-	if e := i.n.serving.Load(); e != i.eng {
-		if i.in != nil {
-			if i.in.Flush() { // the old engine answers, or refuses
-				i.in.Lend()
-			}
+func (i *nodeIngress) current() *Ingress { return i.of(i.n.serving.Load()) }
+
+// of returns the intake of e, nil if e is.
+func (i *nodeIngress) of(e *Engine) *Ingress {
+	if e != i.eng {
+		if i.in != nil && i.in.Flush() { // the old engine answers, or refuses
+			i.in.Lend()
 		}
 		i.eng, i.in = e, nil
 		if e != nil {
@@ -78,7 +81,11 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 
 // Request takes any other request, see Ingress.Request.
 func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
-	if in := i.current(); in != nil {
+	e := i.n.serving.Load()
+	if e == nil && delivery.IsRead(op, payload) {
+		e = i.n.readEngine()
+	}
+	if in := i.of(e); in != nil {
 		in.Request(c, req, op, payload)
 		return
 	}

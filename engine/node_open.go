@@ -182,7 +182,7 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
 		self: n.opts.Self, nodes: n.ids, logs: logs, peers: n.opts.Peers, name: n.nameOf,
-		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel, ages: n.ages,
+		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel, ages: n.ages, reads: &n.reads.shared,
 		damaged: func(log int) { n.do(func() { n.damaged(log) }) },
 		history: n.opts.HistoryBytes, logsKnown: known,
 	}

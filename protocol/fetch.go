@@ -22,6 +22,8 @@ type Fetch struct {
 	Position    uint64
 	MaxBytes    uint32 // of stored records; the first record is sent whatever its size
 	WaitMs      uint16 // how long to wait if there is no record yet
+	// Accept is the least current role in which a node may answer. It travels in the high four bits of the start byte.
+	Accept NodeRole
 }
 
 // AppendFrame appends the whole FETCH frame.
@@ -30,7 +32,7 @@ func (m *Fetch) AppendFrame(dst []byte) []byte {
 	dst = be.AppendUint32(dst, m.TopicID)
 	dst = be.AppendUint64(dst, m.Incarnation)
 	dst = be.AppendUint16(dst, m.Partition)
-	dst = append(dst, byte(m.Start))
+	dst = append(dst, byte(m.Accept)<<4|byte(m.Start))
 	dst = be.AppendUint64(dst, m.Position)
 	dst = be.AppendUint32(dst, m.MaxBytes)
 	return be.AppendUint16(dst, m.WaitMs)
@@ -42,7 +44,10 @@ func (m *Fetch) Decode(payload []byte) error {
 	m.TopicID = r.u32("topic_id")
 	m.Incarnation = r.u64("incarnation")
 	m.Partition = r.u16("partition")
-	m.Start = FetchStart(r.atMost("start", uint8(FetchFromEnd)))
+	start := r.u8("start")
+	if m.Start, m.Accept = FetchStart(start&0x0F), NodeRole(start>>4); m.Start > FetchFromEnd || m.Accept > NodeIsolated {
+		r.fail("start", r.off-1, "has a start or a role outside 0..2")
+	}
 	m.Position = r.u64("position")
 	m.MaxBytes = r.u32("max_bytes")
 	m.WaitMs = r.u16("wait_ms")

@@ -31,6 +31,7 @@ var opNames = [...]string{
 	OpTxListen:   "TX_LISTEN",
 	OpTxCheck:    "TX_CHECK",
 	OpMsgRef:     "MSG_REF",
+	OpPrefetched: "PREFETCHED",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

@@ -30,7 +30,7 @@ func (m *Connect) Decode(payload []byte) error {
 }
 
 const declareFlags = DeclareFlagIncarnation | DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
-	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize
+	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize | DeclareFlagLocate
 
 // AppendFrame appends the whole DECLARE frame, with Settings if Flags has DeclareFlagSettings, Group and StartPolicy if
 // it has DeclareFlagGroup. Topic and Settings have at most 65 535 bytes each, Group 1 to MaxGroupLen.
@@ -95,6 +95,9 @@ func (m *Declare) Decode(payload []byte) error {
 	}
 	if m.Flags&DeclareFlagIncarnation != 0 && m.Flags != DeclareFlagIncarnation {
 		r.fail("flags", r.off-2, "asks for INCARNATION, which takes no other flag")
+	}
+	if m.Flags&DeclareFlagLocate != 0 && m.Flags != DeclareFlagLocate {
+		r.fail("flags", r.off-2, "asks for LOCATE, which takes no other flag")
 	}
 	if m.Flags&DeclareFlagFinalize != 0 && (m.Flags != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0) {
 		r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag")
@@ -177,8 +180,7 @@ func (m *Pub) Decode(payload []byte) error {
 // Durability returns what the publisher asked for.
 func (m *Pub) Durability() Durability { return Durability(m.Flags & PubFlagDurability) }
 
-// SubFlagFollower is reserved: its meaning is not defined yet, so it is refused like any reserved field.
-const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain
+const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain | SubFlagFollower | SubFlagRefs
 
 // AppendFrame appends the whole SUB frame, with MemberID if Flags has SubFlagRejoin and Settings if it has
 // SubFlagSettings. Group has 1 to MaxGroupLen bytes, Settings at most 65 535.
@@ -226,6 +228,9 @@ func (m *Sub) Decode(payload []byte) error {
 	m.Flags = r.flags("flags", subFlags)
 	if m.Flags&(SubFlagBatches|SubFlagPlain) == SubFlagPlain {
 		r.fail("flags", r.off-2, "sets PLAIN without BATCHES")
+	}
+	if m.Flags&SubFlagBatches == 0 {
+		r.checkFlags(m.Flags, subFlags&^(SubFlagFollower|SubFlagRefs), "flags", r.off-2)
 	}
 	m.MemberID, m.Settings = 0, nil
 	if m.Flags&SubFlagRejoin != 0 {

@@ -67,16 +67,18 @@ const (
 	DeclareFlagReset       uint16 = 1 << 5  // the group's cursors are moved
 	DeclareFlagMerge       uint16 = 1 << 6  // with UPDATE: only the named settings change
 	DeclareFlagDescribe    uint16 = 1 << 7  // with GROUP and LOOKUP: the result is a DescribeResult
+	DeclareFlagLocate      uint16 = 1 << 13 // look the topic up on any node; the result is a LocateResult
 	DeclareFlagIncarnation uint16 = 1 << 14 // look up the topic's incarnation; the result is an IncarnationResult
 	DeclareFlagFinalize    uint16 = 1 << 15 // finalize the newest feature level; the result is a FinalizeResult
 
 	SubFlagStream    uint16 = 1 << 0
 	SubFlagBroadcast uint16 = 1 << 1
-	SubFlagFollower  uint16 = 1 << 2
+	SubFlagFollower  uint16 = 1 << 2 // with BATCHES: do not join; the result is an UnsettledResult
 	SubFlagRejoin    uint16 = 1 << 3
 	SubFlagSettings  uint16 = 1 << 4
 	SubFlagBatches   uint16 = 1 << 5 // deliver with MSG_BATCH; needs FeatureDeliver
 	SubFlagPlain     uint16 = 1 << 6 // with BATCHES: the broker decompresses batches before delivery
+	SubFlagRefs      uint16 = 1 << 7 // with BATCHES: the leader may refer a backlog to a follower with MSG_REF
 
 	AckFlagProgress   uint16 = 1 << 0
 	AckFlagCumulative uint16 = 1 << 1

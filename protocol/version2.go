@@ -18,8 +18,9 @@ const (
 	OpTxListen
 	OpTxCheck
 	OpMsgRef
+	OpPrefetched
 
-	lastOpV2 = OpMsgRef
+	lastOpV2 = OpPrefetched
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
@@ -40,7 +41,7 @@ const (
 	FeatureFetch                              // FETCH and RECORDS
 	FeatureQuery                              // QUERY and TRACE
 	FeatureTransactions                       // TX_PREPARE, TX_END, TX_LIST, TX_LISTEN and TX_CHECK
-	FeatureFollowerReads                      // FETCH and QUERY on followers, and MSG_REF
+	FeatureFollowerReads                      // LOCATE, reads on followers, SubFlagFollower, SubFlagRefs, MSG_REF and PREFETCHED
 	FeatureSharedGroups                       // shared groups, tag filters and pausing
 )
 

@@ -232,6 +232,9 @@ func (c *Config) checkTimeouts() []error {
 			errs = append(errs, fmt.Errorf("%s is %d: use %d to %d", ms.key, ms.value, ms.least, maxClusterMs))
 		}
 	}
+	if c.FollowerOffloadBytes < 0 {
+		errs = append(errs, fmt.Errorf("follower_offload_bytes is %d: use 0 or more", c.FollowerOffloadBytes))
+	}
 	if c.FollowerSoftGapBytes < 1 {
 		errs = append(errs, fmt.Errorf("follower_soft_gap_bytes is %d: use 1 or more", c.FollowerSoftGapBytes))
 	}

@@ -60,6 +60,7 @@ type Config struct {
 	FollowerSoftGapMs    int64
 	FollowerSoftGapBytes int64
 	FollowerHardGapMs    int64
+	FollowerOffloadBytes int64
 
 	Shards     int
 	IOBackend  string
@@ -120,6 +121,7 @@ func Default() Config {
 		FollowerSoftGapMs:       replica.DefaultSoftGap.Milliseconds(),
 		FollowerSoftGapBytes:    replica.DefaultSoftGapBytes,
 		FollowerHardGapMs:       replica.DefaultHardGap.Milliseconds(),
+		FollowerOffloadBytes:    engine.DefaultOffloadBytes,
 		IOBackend:               e.IOBackend,
 		EventLoops:              thisHost.eventLoops(),
 		Sendfile:                true,

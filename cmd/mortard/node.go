@@ -52,7 +52,7 @@ func openNode(ctx context.Context, c *Config, healthy func() bool, log *slog.Log
 		Engine: c.engineOptions(log), Self: replicaID(c.NodeID), Name: nodeName, Rank: c.rank(), Peers: t,
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
-		Rejoin: t.Reconnect,
+		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect,
 	}
 	for _, p := range c.Peers {
 		o.Nodes = append(o.Nodes, engine.NodeInfo{ID: replicaID(p.NodeID), ClientAddr: p.ClientAddr})
@@ -136,7 +136,7 @@ func quorum(q replica.QuorumState) admin.QuorumState { return admin.QuorumState(
 // count adds the figures that are there without an engine, too.
 func (n *node) count(snap *admin.Snapshot) {
 	lanes, refused := n.transport.Stats()
-	snap.Peers = slices.Concat(peerCounters(lanes, refused), diskCounters(n.Disks()), n.mesh().counters())
+	snap.Peers = slices.Concat(peerCounters(lanes, refused), diskCounters(n.Disks()), n.mesh().counters(), readCounters(n.ReadStats()))
 }
 
 // complete adds what only a cluster has to the picture.

@@ -74,6 +74,8 @@ var settings = []setting{
 		"follower lag, in bytes, above which the leader warns"},
 	{"follower_hard_gap_ms", "1ms to 1h", func(c *Config) any { return &c.FollowerHardGapMs },
 		"how long all followers may be unreachable before writes fail with 0x6003 instead of 0x6002"},
+	{"follower_offload_bytes", "0 or more", func(c *Config) any { return &c.FollowerOffloadBytes },
+		"bytes per second, committed or read from disk in one shard, above which the leader moves backlog consumers to a follower; 0 never moves them"},
 	{"dlq_retention_ms", "1s to 36500d, or 0", func(c *Config) any { return &c.DLQRetentionMs },
 		"retention of dead-letter topics that set none; 0 keeps their messages forever"},
 	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },

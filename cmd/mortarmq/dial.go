@@ -35,7 +35,7 @@ func (a *app) dial(ctx context.Context) (*client.Client, error) {
 	logger := slog.New(slog.NewTextHandler(errorLines{a}, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: withoutTime}))
 	ctx, cancel := a.requestContext(ctx)
 	defer cancel()
-	opts := []client.Option{client.WithLogger(logger), client.WithDialTimeout(min(a.timeout, 5*time.Second))}
+	opts := []client.Option{client.WithLogger(logger), client.WithDialTimeout(min(a.timeout, 5*time.Second)), client.WithReadPreference(a.readFrom.value)}
 	if secure, err := a.tls.config(); err != nil {
 		return nil, err
 	} else if secure != nil {

@@ -30,6 +30,7 @@ type app struct {
 	server, admin    string
 	token, tokenFile string
 	tls              tlsFlags
+	readFrom         readFromFlag // of the commands that have it
 	json             bool
 	timeout          time.Duration
 	global           *pflag.FlagSet // of all commands

@@ -111,6 +111,7 @@ func (a *app) subCommand() *cobra.Command {
 	f.StringVar(&o.format, "format", "value", "output format: value, json or a template")
 	f.IntVar(&o.partition, "partition", -1, "read only this partition; not with --group or --exec")
 	o.exec.add(f)
+	a.addReadFrom(c)
 	a.completeFlag(c, "group", a.groupNames)
 	a.keywords(c, "from", "earliest", "latest")
 	a.keywords(c, "format", "value", "json")

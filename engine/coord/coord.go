@@ -58,6 +58,8 @@ type Options struct {
 	Standby bool
 	// Alone says, with Standby, that no other node has what is missing here.
 	Alone bool
+	// Replica lets a cluster node serve reads in every role; nil on a standalone broker.
+	Replica *delivery.Replica
 	// Seed feeds the jitter of retries; 0 takes one from the clock.
 	Seed uint64
 	// Now is the monotonic time (since New) and WallMs the wall clock in Unix milliseconds (the machine's).

@@ -61,7 +61,7 @@ func affectsDelivery(op protocol.Op, payload []byte) bool {
 		return m.Decode(payload) != nil || m.State != protocol.MemberActive
 	case protocol.OpDeclare:
 		var m protocol.Declare
-		return m.Decode(payload) != nil || m.Flags&protocol.DeclareFlagLookup == 0
+		return m.Decode(payload) != nil || m.Flags&(protocol.DeclareFlagLookup|protocol.DeclareFlagLocate) == 0
 	default:
 		return true
 	}

@@ -194,12 +194,15 @@ func (c *Coordinator) handle(ev *event) {
 func (c *Coordinator) batch(b *Batch) {
 	c.queuedRequests.Add(-int64(len(b.Requests)))
 	c.queuedBytes.Add(-int64(len(b.Data)))
-	if c.standby || c.deposed {
-		refuse(b, protocol.CodeStaleLeaderEpoch, "this node does not lead the cluster")
-		return
-	}
 	for i := range b.Requests {
 		r := &b.Requests[i]
+		if c.read(r, b.Payload(r)) {
+			continue
+		}
+		if c.standby || c.deposed {
+			c.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, "this node does not lead the cluster")
+			continue
+		}
 		c.request(r, b.Payload(r))
 		if c.frozen != "" {
 			c.refuseWaiter(c.lastRef, c.writable())

@@ -21,6 +21,9 @@ func (h loopHost) Topic(id uint16) (delivery.Topic, bool) {
 }
 
 func (h loopHost) FeatureLevel() feature.Level { return feature.Level(h.c.Registry().FeatureLevel()) }
+func (h loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
+	return h.c.ids.adopted[journal].Of(topic)
+}
 
 func (h loopHost) RefuseStale(topic uint16, c delivery.Client, req uint64, op protocol.Op) bool {
 	t, ok := h.c.Registry().Topic(topic)

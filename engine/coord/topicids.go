@@ -110,6 +110,7 @@ func (c *Coordinator) IncarnationsCommitted() {
 // IncarnationsAdopted reports, in order with CommitRound, that a journal's rounds from now on belong to the incarnations in table.
 func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) {
 	c.do(func() {
+		c.paused() // the loops read the table
 		changed := c.ids.adopted[journal].Diff(table)
 		c.ids.adopted[journal] = table
 		for _, id := range changed {
@@ -173,16 +174,23 @@ func (c *Coordinator) followDeletion(topic uint16) {
 // RefuseStale guards against a client that still means an earlier topic by t's id. If the connection is older than that topic's deletion, it
 // answers the request with an error, closes the connection and returns true. Clients look their topics up again when they reconnect.
 func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
+	if !t.stale(c) {
+		return false
+	}
+	c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMutationFenced, op, staleIDText))
+	c.Flush()
+	return true
+}
+
+const staleIDText = "this topic id was reused after the connection was opened: reconnect and look the topic up again"
+
+// stale reports whether the connection is older than the deletion of an earlier topic with t's id.
+func (t *Topic) stale(c Client) bool {
 	if t.Incarnation == 0 {
 		return false
 	}
-	if conn, ok := c.(interface{ Serial() uint64 }); !ok || conn.Serial() > t.idFreedAt {
-		return false
-	}
-	c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMutationFenced, op,
-		"this topic id was reused after the connection was opened: reconnect and look the topic up again"))
-	c.Flush()
-	return true
+	conn, ok := c.(interface{ Serial() uint64 })
+	return ok && conn.Serial() <= t.idFreedAt
 }
 
 // handleIncarnation answers a DECLARE with the INCARNATION flag.

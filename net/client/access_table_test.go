@@ -97,6 +97,7 @@ var operations = []struct {
 	{"nack", wire(&protocol.Nack{}), anybody},
 	{"pull", wire(&protocol.Pull{}), anybody},
 	{"credit", wire(&protocol.Credit{}), anybody},
+	{"report prefetched messages", bareFrame(protocol.OpPrefetched), anybody},
 	{"heartbeat", wire(&protocol.Heartbeat{}), anybody},
 	{"confirm a notice", wire(&protocol.ControlAck{}), anybody},
 
@@ -104,6 +105,7 @@ var operations = []struct {
 	{"look a topic up", declareFrame("orders.eu", protocol.DeclareFlagLookup), anyGrant},
 	{"look up a topic that does not exist", declareFrame("orders.none", protocol.DeclareFlagLookup), anyGrant},
 	{"look up an incarnation", declareFrame("orders.eu", protocol.DeclareFlagIncarnation), anyGrant},
+	{"locate a topic", declareFrame("orders.eu", protocol.DeclareFlagLocate), anyGrant},
 	{"create a topic", declareFrame("orders.new", 0), admins},
 	{"create a topic with settings", declareFrame("orders.new", protocol.DeclareFlagSettings), admins},
 	{"change a topic", declareFrame("orders.eu", updateFlags), admins},

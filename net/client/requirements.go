@@ -33,7 +33,8 @@ const leadProbe = "$none"
 // here and a row to the table in access_table_test.go. An error means that the payload is malformed.
 func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 	switch op {
-	case protocol.OpAck, protocol.OpAckRanges, protocol.OpNack, protocol.OpPull, protocol.OpCredit, protocol.OpHeartbeat, protocol.OpControlAck:
+	case protocol.OpAck, protocol.OpAckRanges, protocol.OpNack, protocol.OpPull, protocol.OpCredit, protocol.OpHeartbeat, protocol.OpControlAck,
+		protocol.OpPrefetched:
 		return requirement{open: true}, nil // they act only on this connection's subscriptions, which SUB has checked
 	case protocol.OpDeclare:
 		var m protocol.Declare
@@ -87,7 +88,7 @@ func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 	)
 	need = access.Need{Topic: string(m.Topic), Group: string(m.Group)}
 	switch m.Flags &^ modifiers {
-	case protocol.DeclareFlagLookup, protocol.DeclareFlagIncarnation:
+	case protocol.DeclareFlagLookup, protocol.DeclareFlagIncarnation, protocol.DeclareFlagLocate:
 		need.Action = access.Describe
 	case 0:
 		need.Action, change = access.ManageTopic, createTopic

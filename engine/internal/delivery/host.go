@@ -45,6 +45,8 @@ type Host interface {
 	Topic(id uint16) (Topic, bool)
 	// FeatureLevel returns the finalized feature level.
 	FeatureLevel() feature.Level
+	// JournalIncarnation returns the incarnation of a topic id that a journal's records belong to. It changes only during a pause.
+	JournalIncarnation(journal int, topic uint16) uint64
 	// RefuseStale refuses a request, and returns true, if its connection may mean an earlier topic by the id.
 	RefuseStale(topic uint16, c Client, req uint64, op protocol.Op) bool
 	PushOwned(c Client, frames []byte, owner Releaser)

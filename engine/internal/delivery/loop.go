@@ -181,8 +181,11 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushed) {
 		if due = at != 0 && at != wal.Never; d.s.state.Frozen != "" {
 			at, due = d.dueFrozen()
 		}
-	} else if d.ledger.checkpointDue() {
-		d.checkpoint(d.ledger)
+	} else {
+		if d.ledger.checkpointDue() {
+			d.checkpoint(d.ledger)
+		}
+		at, due = d.standbyReads()
 	}
 	d.flush()
 	d.watching.Store(len(d.s.clients) > 0 || d.fetcher.Open() > 0)

@@ -195,6 +195,7 @@ func (s *Service) Close() {
 		if d.ledger.sinceRecords > 0 {
 			d.checkpoint(d.ledger)
 		}
+		d.refuseReads()
 		d.tail.Close()
 	}
 }

@@ -159,7 +159,9 @@ func (r *rig) publishTopics() {
 
 // The rig is the service's Host and Sleeper.
 
-func (r *rig) Topic(id uint16) (Topic, bool)                        { t, ok := r.topics[id]; return t, ok }
+func (r *rig) Topic(id uint16) (Topic, bool)       { t, ok := r.topics[id]; return t, ok }
+func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
+
 func (r *rig) RefuseStale(uint16, Client, uint64, protocol.Op) bool { return false }
 func (r *rig) PushOwned(c Client, frames []byte, owner Releaser) {
 	c.(*fakeClient).PushOwned(frames, owner)

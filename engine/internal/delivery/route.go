@@ -135,14 +135,14 @@ func (d *Loop) submit(b *requestBatch) (lend bool) {
 
 // requests handles a batch from the inbox.
 func (d *Loop) requests(b *requestBatch) {
-	if !d.s.state.serving() {
-		d.refuseBatch(b, protocol.CodeStaleLeaderEpoch, "this node does not lead the cluster")
-		return
-	}
 	data := b.data
 	for i := range b.list {
 		r := &b.list[i]
-		d.request(r, data[:r.size:r.size])
+		if payload := data[:r.size:r.size]; d.s.state.serving() || IsRead(r.Op, payload) {
+			d.request(r, payload)
+		} else {
+			d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, "this node does not lead the cluster")
+		}
 		data = data[r.size:]
 	}
 	d.retire(b)

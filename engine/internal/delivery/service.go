@@ -23,7 +23,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Config configures a Service. Every field is required.
+// Config configures a Service. Every field but Replica is required.
 type Config struct {
 	Host   Host
 	Log    Log
@@ -47,6 +47,8 @@ type Config struct {
 	Seed      uint64
 	// Replicated: other nodes have the messages that are missing here.
 	Replicated bool
+	// Replica is nil on a standalone broker.
+	Replica *Replica
 }
 
 // State is what the loops need to know about the node.
@@ -148,6 +150,9 @@ func (d *Loop) exclusive() bool {
 // SetState replaces the state.
 func (s *Service) SetState(st State) {
 	s.state = st
+	for _, d := range s.loops {
+		d.configureFetcher()
+	}
 	s.cfg.Clock.freeze(st.Frozen != "")
 }
 

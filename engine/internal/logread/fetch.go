@@ -1,8 +1,10 @@
 package logread
 
 import (
+	"cmp"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/valyala/bytebufferpool"
@@ -42,6 +44,10 @@ type Conn interface {
 type Fetcher struct {
 	// Read starts a read in the store. The owner sets ReadRequest.Done and brings the result to ReadDone.
 	Read func(*wal.ReadRequest)
+	// MaxReads bounds the reads in progress; 0 means maxFetchReads.
+	MaxReads int
+	// Sent, if set, counts the bytes of the records sent.
+	Sent *atomic.Uint64
 
 	open    int
 	timers  container.Heap[*fetch] // every open fetch that has no read in progress
@@ -155,7 +161,7 @@ func (x *Fetcher) serve(f *fetch) {
 		x.retry(f)
 	case !r.ByTime && p.InTail(r.From):
 		x.sendTail(f)
-	case len(x.reading) >= maxFetchReads:
+	case len(x.reading) >= cmp.Or(x.MaxReads, maxFetchReads):
 		x.retry(f)
 	default:
 		r.AllowFile = !r.ByTime && f.conn.SendsFiles()
@@ -257,6 +263,9 @@ func (x *Fetcher) sendTail(f *fetch) {
 }
 
 func (x *Fetcher) head(f *fetch, length int) []byte {
+	if x.Sent != nil {
+		x.Sent.Add(uint64(length))
+	}
 	m := protocol.Records{TopicID: uint32(f.read.Stream.Topic), Partition: f.read.Stream.Partition}
 	x.frame = m.AppendHeader(x.frame[:0], length)
 	return x.frame

@@ -1,0 +1,90 @@
+package client
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// maxDecodedBytes ends a fetched run that decompresses to much more than was asked for.
+	maxDecodedBytes = 4 * maxFetchBytes
+	// decodedOverhead is about the size of a batch.Stored.
+	decodedOverhead = 128
+)
+
+// fetched is the response to one FETCH, verified and decoded.
+type fetched struct {
+	protocol.FetchResult
+	// messages are consecutive. They begin at the requested sequence, unless retention has removed it.
+	messages []batch.Stored
+	memory   int
+}
+
+// fetch reads messages from a sequence on, without waiting for new ones, on a connection on which nothing else is going on.
+func (l *readLink) fetch(partition uint16, from uint64, maxBytes int) (f fetched, err error) {
+	m := protocol.Fetch{
+		TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition, Position: from, MaxBytes: uint32(maxBytes), Accept: l.role,
+	}
+	if _, err := l.nc.Write(m.AppendFrame(nil)); err != nil {
+		return f, err
+	}
+	for {
+		op, payload, err := l.next()
+		if err == nil && op == protocol.OpRecords {
+			err = f.decode(payload, from)
+		}
+		if err != nil {
+			return f, err
+		}
+		result, answered, err := answerTo(protocol.OpFetch, op, payload)
+		if err == nil && answered {
+			err = f.FetchResult.Decode(result)
+		}
+		if err != nil || answered {
+			return f, err
+		}
+	}
+}
+
+// decode copies the messages of a RECORDS frame, which is borrowed.
+func (f *fetched) decode(payload []byte, from uint64) error {
+	var m protocol.Records
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	first, next, err := batch.Span(m.Records)
+	if err != nil {
+		return err
+	}
+	from = max(from, first)
+	f.messages = make([]batch.Stored, 0, min(next-min(from, next), maxDecodedBytes/decodedOverhead))
+	var blocks blockCopier
+	s := batch.Scanner{Keep: blocks.keep}
+	for s.Reset(m.Records); f.memory < maxDecodedBytes && s.Next(); {
+		switch want := from + uint64(len(f.messages)); {
+		case s.Sequence == want:
+			f.messages, f.memory = append(f.messages, s.Stored), f.memory+s.Size+decodedOverhead
+		case s.Sequence > want || len(f.messages) > 0:
+			return fmt.Errorf("client: partition %d: sequence %d: %w", m.Partition, want, errMissingRecord)
+		}
+	}
+	return s.Err()
+}
+
+// blockCopier copies small slices into shared blocks, so that keeping one message keeps little else alive.
+type blockCopier struct{ free []byte }
+
+func (c *blockCopier) keep(b []byte) []byte {
+	if len(b) > valueBlock/4 {
+		return bytes.Clone(b)[:len(b):len(b)]
+	}
+	if len(c.free) < len(b) {
+		c.free = make([]byte, valueBlock)
+	}
+	own := c.free[:len(b):len(b)]
+	c.free = c.free[copy(own, b):]
+	return own
+}

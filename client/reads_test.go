@@ -1,0 +1,51 @@
+package client
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func TestFollowerAddrs_UseAdvertisedOnesOnlyWhereTheLeadersOwnWorks(t *testing.T) {
+	advertised := []string{"a:1", "b:1", "c:1"}
+	for _, c := range []struct {
+		name           string
+		given          []string
+		dialed, remote string
+		want           []string
+	}{
+		{"the whole cluster", []string{"x:1", "y:1", "z:1"}, "x:1", "a:1", []string{"y:1", "z:1"}},
+		{"one node", []string{"a:1"}, "a:1", "10.0.0.1:1", []string{"b:1", "c:1"}},
+		{"one node by another name", []string{"x:1"}, "x:1", "a:1", []string{"b:1", "c:1"}},
+		{"a follower", []string{"b:1"}, "a:1", "a:1", []string{"b:1", "c:1"}},
+		{"a forwarded port", []string{"x:9"}, "x:9", "x:9", []string{"x:9", "x:9"}},
+	} {
+		if got := slices.Sorted(slices.Values(followerAddrs(c.given, c.dialed, c.remote, advertised))); !slices.Equal(got, c.want) {
+			t.Errorf("%s: %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestReadRoute_SettlesOnlyAfterLookingForTheLeader(t *testing.T) {
+	passed, soon, long := []string{"a:1"}, time.Now().Add(time.Hour), time.Now().Add(-leaderGrace)
+	for _, c := range []struct {
+		name  string
+		route readRoute
+		role  protocol.NodeRole
+		want  bool
+	}{
+		{"first contact", readRoute{pref: ReadFollower}, protocol.NodeIsolated, false},
+		{"the last node", readRoute{passed: passed, since: soon}, protocol.NodeIsolated, true},
+		{"during an election", readRoute{passed: passed, since: soon}, protocol.NodeFollowing, false},
+		{"an unreachable leader", readRoute{passed: passed, since: long}, protocol.NodeFollowing, true},
+		{"a follower is preferred", readRoute{passed: passed, since: soon, pref: ReadFollower}, protocol.NodeFollowing, true},
+		{"only the leader", readRoute{passed: passed, since: long, pref: ReadLeader}, protocol.NodeIsolated, false},
+		{"a consumer while there is a leader", readRoute{passed: passed, since: long, isolatedOnly: true}, protocol.NodeFollowing, false},
+	} {
+		if got := c.route.settlesFor(&readLink{link: &link{addr: "a:1"}, role: c.role}); got != c.want {
+			t.Errorf("%s: %v", c.name, got)
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package engine
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// DefaultOffloadBytes is the suggested value of NodeOptions.OffloadBytes.
+const DefaultOffloadBytes = 8 << 20
+
+// isolatedLeases is after how many leases without a working leader a node counts as isolated. An election takes less.
+const isolatedLeases = 3
+
+// nodeReads decides whether a node serves reads while it does not lead, and in which role.
+type nodeReads struct {
+	shared delivery.Replica
+	// ledAt is when this node last led with a majority, or started. The control loop's.
+	ledAt time.Duration
+}
+
+func (r *nodeReads) init(o *NodeOptions, now time.Duration) {
+	r.ledAt, r.shared.Addrs = now, []string{""}
+	for _, info := range o.Nodes {
+		if info.ID == o.Self {
+			r.shared.Addrs[0] = info.ClientAddr
+		} else {
+			r.shared.Addrs, r.shared.OffloadBytes = append(r.shared.Addrs, info.ClientAddr), o.OffloadBytes
+		}
+	}
+}
+
+// publishReads derives the node's role for reads from its status.
+func (n *Node) publishReads(st *NodeStatus) {
+	role, now := protocol.NodeFollowing, n.now()
+	switch {
+	case st.Serving:
+		role, n.reads.ledAt = protocol.NodeLeading, now
+	case now-max(n.reads.ledAt, n.heardAt) > isolatedLeases*cmp.Or(n.opts.Lease, replica.DefaultLease):
+		role = protocol.NodeIsolated
+	}
+	intact := st.Standing == replica.Voter && !st.Diverged && !st.Failed && !st.Stalled && !n.deposed && !n.logs.any((*logState).isInFlux)
+	// An isolated node cannot catch up, and what it has is the best there is.
+	current := !st.Behind || role == protocol.NodeIsolated
+	n.reads.shared.SetRole(role, n.engine.Load() != nil && (st.Serving || intact && current))
+}
+
+// isInFlux reports whether the log's partitions may have holes or are about to be replaced.
+func (l *logState) isInFlux() bool { return l.catchup != nil || l.unfinished || l.repairing }
+
+// readEngine returns the engine if reads may be passed to it, or nil. Any goroutine.
+func (n *Node) readEngine() *Engine {
+	if _, readable := n.reads.shared.Role(); !readable {
+		return nil
+	}
+	return n.engine.Load()
+}
+
+// ReadStats describes a node's part in follower reads. The counters begin with the process.
+type ReadStats struct {
+	// Readable: the node serves readers and searches at the moment.
+	Readable bool
+	// FollowerBytes is the size of the records that it has sent for FETCH as a follower.
+	FollowerBytes uint64
+	// Detached counts how often it has let a consumer continue without a leader.
+	Detached uint64
+	// Offloaded counts the messages that it delivered as the leader while their data came from a follower. OffloadTimeouts counts how often it
+	// waited for that in vain.
+	Offloaded, OffloadTimeouts uint64
+}
+
+// ReadStats returns the node's figures for follower reads. Any goroutine.
+func (n *Node) ReadStats() ReadStats {
+	r := &n.reads.shared
+	return ReadStats{
+		Readable: n.readEngine() != nil, FollowerBytes: r.FetchedBytes.Load(), Detached: r.Detached.Load(),
+		Offloaded: r.Referred.Load(), OffloadTimeouts: r.Timeouts.Load(),
+	}
+}
