@@ -13,7 +13,7 @@ import (
 // unbatched one, so scripts see the same lines however the producer grouped its messages.
 func (d *dumper) batch(f *wal.RecordFound, fields fieldList) error {
 	value := f.Record.Value
-	h, err := batch.Validate(value, &d.inflated)
+	h, err := batch.ValidateStored(value, &d.inflated)
 	var body []byte
 	if err == nil && !d.o.check {
 		body, err = batch.Inflate(value, &d.inflated)

@@ -35,8 +35,10 @@ const (
 	// MaxHeaders and MaxHeadersLen bound the headers of one message as encoded, tag and id included.
 	MaxHeaders    = 1024
 	MaxHeadersLen = 64 << 10
-	MaxTagLen     = 255
-	MaxIDLen      = 255
+	// MaxKeyLen is the longest key of any topic. Native producers are limited to protocol.MaxKeyLen.
+	MaxKeyLen = 65535
+	MaxTagLen = 255
+	MaxIDLen  = 255
 	// MaxTags bounds the distinct tags of one batch.
 	MaxTags = 255
 
@@ -75,6 +77,8 @@ func invalid(format string, args ...any) error {
 	return &Error{protocol.CodeBadBatch, "invalid batch: " + fmt.Sprintf(format, args...)}
 }
 
+func unsupported(c Codec) error { return invalid("%v is not supported; use none, snappy or zstd", c) }
+
 func overLimit[N int | int64](what string, n N, limit int) error {
 	return &Error{protocol.CodeBatchTooLarge, fmt.Sprintf("%s is %d, the limit is %d", what, n, limit)}
 }
@@ -91,8 +95,8 @@ func ParseHeader(value []byte) (Header, error) {
 	switch {
 	case value[0] != Version:
 		err = invalid("version %d is not supported", value[0])
-	case !codec.Valid():
-		err = invalid("%v is not supported; use none, snappy or zstd", codec)
+	case !codec.Readable():
+		err = unsupported(codec)
 	case len(value) > MaxLen:
 		err = overLimit("the batch's size in bytes", len(value), MaxLen)
 	case count > MaxCount:
@@ -155,6 +159,18 @@ func open(value []byte, scratch *[]byte) (Header, []byte, error) {
 
 // Validate checks everything about a batch that is being published, and returns its header. scratch is used as by Inflate.
 func Validate(value []byte, scratch *[]byte) (Header, error) {
+	if len(value) >= HeaderLen && value[0] == Version && !Codec(value[1]).Valid() {
+		return Header{}, unsupported(Codec(value[1]))
+	}
+	return validate(value, protocol.MaxKeyLen, scratch)
+}
+
+// ValidateStored is Validate for a batch that a Kafka producer may have written.
+func ValidateStored(value []byte, scratch *[]byte) (Header, error) {
+	return validate(value, MaxKeyLen, scratch)
+}
+
+func validate(value []byte, maxKey int, scratch *[]byte) (Header, error) {
 	h, body, err := open(value, scratch)
 	if err != nil {
 		return h, err
@@ -176,7 +192,7 @@ func Validate(value []byte, scratch *[]byte) (Header, error) {
 		if n == 0 || index != int64(i) {
 			return h, invalid("message %d, at byte %d of the body, is malformed", i, h.RawLen-len(body))
 		}
-		tag, err := m.check()
+		tag, err := m.check(maxKey)
 		if err != nil {
 			return h, fmt.Errorf("message %d: %w", i, err)
 		}

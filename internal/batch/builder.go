@@ -55,6 +55,9 @@ func (b *Builder) Add(m *Message) bool {
 	return true
 }
 
+// Body returns the header and the uncompressed body of the messages added so far. The body aliases b.
+func (b *Builder) Body() (Header, []byte) { return b.header, b.body }
+
 // Messages yields the messages added so far, with their indexes. They alias b.
 func (b *Builder) Messages() iter.Seq2[int, Message] {
 	return func(yield func(int, Message) bool) {

@@ -6,17 +6,18 @@ import (
 	"sync"
 
 	"github.com/klauspost/compress/s2"
-	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
 )
 
 // Codec is a compression format, numbered as in Kafka.
 type Codec uint8
 
-// The supported codecs. Snappy is the block format, without framing.
+// The codecs. Snappy is the block format. Only Kafka producers write Gzip, LZ4 (frames), and Snappy with xerial's framing.
 const (
 	None   Codec = 0
+	Gzip   Codec = 1
 	Snappy Codec = 2
+	LZ4    Codec = 3
 	Zstd   Codec = 4
 )
 
@@ -26,16 +27,23 @@ const (
 	decodeSlack = 32
 )
 
-// Valid reports whether c is supported.
+// Valid reports whether native producers may use c.
 func (c Codec) Valid() bool { return c == None || c == Snappy || c == Zstd }
+
+// Readable reports whether stored batches may use c.
+func (c Codec) Readable() bool { return c <= Zstd }
 
 // String returns the codec's name.
 func (c Codec) String() string {
 	switch c {
 	case None:
 		return "none"
+	case Gzip:
+		return "gzip"
 	case Snappy:
 		return "snappy"
+	case LZ4:
+		return "lz4"
 	case Zstd:
 		return "zstd"
 	}
@@ -70,6 +78,7 @@ func (c Codec) compress(dst, raw []byte) []byte {
 		return dst[:len(dst)+len(s2.EncodeSnappy(dst[len(dst):cap(dst)], raw))]
 	case Zstd:
 		return zstdEncoder().EncodeAll(raw, dst)
+	case Gzip, LZ4:
 	}
 	panic("batch: unsupported " + c.String())
 }
@@ -85,8 +94,8 @@ func (c Codec) decompress(src []byte, rawLen int, scratch *[]byte) (raw []byte, 
 	*scratch = slices.Grow((*scratch)[:0], rawLen+decodeSlack)
 	if c == Zstd {
 		raw, err = zstdDecoder().DecodeAll(src, (*scratch)[:0:rawLen+decodeSlack])
-	} else if n, lenErr := snappy.DecodedLen(src); lenErr == nil && n == rawLen {
-		raw, err = snappy.DecodeStrict((*scratch)[:rawLen], src) // Decode accepts S2 extensions, which other consumers cannot read
+	} else {
+		raw, err = c.inflate((*scratch)[:0], src, rawLen)
 	}
 	if err != nil {
 		return nil, invalid("the %v body does not decompress to raw_len, %d bytes: %v", c, rawLen, err)

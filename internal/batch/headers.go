@@ -12,6 +12,14 @@ const (
 	IDHeader  = "mortarmq-id"
 )
 
+// Headers that the broker adds.
+const (
+	// KeyHeader holds, in a dead letter, a key that is longer than protocol.MaxKeyLen.
+	KeyHeader = "mortarmq-key"
+	// DueHeader tells Kafka consumers when a delayed message is due, in decimal Unix milliseconds.
+	DueHeader = "mortarmq-due-ms"
+)
+
 // Headers is a message's encoded header list, beginning with its count. It is empty if the message has no headers.
 type Headers []byte
 
@@ -21,6 +29,13 @@ func AppendHeaderCount(dst []byte, n int) []byte { return binary.AppendVarint(ds
 // AppendHeader appends one header. A nil value is null.
 func AppendHeader(dst []byte, name string, value []byte) []byte {
 	return appendBytes(append(binary.AppendVarint(dst, int64(len(name))), name...), value)
+}
+
+// With returns the list with one more header at its end. It is built in buf, which must not overlap h.
+func (h Headers) With(buf []byte, name string, value []byte) Headers {
+	count, off := readVarint(h, 0)
+	buf = AppendHeaderCount(buf[:0], int(count)+1)
+	return AppendHeader(append(buf, h[max(off, 0):]...), name, value)
 }
 
 // All yields names and values in order, the reserved ones included. It stops at a malformed header.

@@ -27,21 +27,21 @@ type Message struct {
 // Check returns an error if m may not be published. A message that passes still fits in a batch of one after a dead-letter envelope has been
 // added to its value.
 func (m *Message) Check() error {
-	_, err := m.check()
+	_, err := m.check(protocol.MaxKeyLen)
 	return err
 }
 
-func (m *Message) check() (tag []byte, err error) {
-	if len(m.Key) > protocol.MaxKeyLen {
-		return nil, overLimit("the key's size in bytes", len(m.Key), protocol.MaxKeyLen)
+func (m *Message) check(maxKey int) (tag []byte, err error) {
+	if len(m.Key) > maxKey {
+		return nil, overLimit("the key's size in bytes", len(m.Key), maxKey)
 	}
 	if len(m.Headers) > 0 {
 		if tag, err = m.Headers.check(); err != nil {
 			return nil, err
 		}
 	}
-	// The tag counts twice because the tags section repeats it.
-	if n := len(m.Value) + len(m.Headers) + len(tag); n > protocol.MaxValueLen {
+	// The tag counts twice because the tags section repeats it. A long key counts as the header that it becomes in a dead letter.
+	if n := len(m.Value) + len(m.Headers) + len(tag) + max(len(m.Key)-protocol.MaxKeyLen, 0); n > protocol.MaxValueLen {
 		return nil, overLimit("the size in bytes of value and headers", n, protocol.MaxValueLen)
 	}
 	return tag, nil

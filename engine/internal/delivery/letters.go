@@ -430,6 +430,9 @@ func (d *Loop) appendLetter(l *letter, source Topic, m batch.Message, flags uint
 	buf.B = append(append(buf.B, d.head...), m.Value...)
 	if flags&wal.FlagBatch != 0 {
 		m.Value = buf.B
+		if len(m.Key) > protocol.MaxKeyLen { // version 1 consumers must be able to read dead letters
+			m.Key, m.Headers = nil, m.Headers.With(nil, batch.KeyHeader, m.Key)
+		}
 		d.builder.Reset()
 		if !d.builder.Add(&m) {
 			return wal.ErrRecordTooLarge
