@@ -156,6 +156,8 @@ type ProducerOptions struct {
 	// BatchWindow replaces MaxInFlight while the broker accepts batches. It is at least MaxInFlight, which is the default, and at most
 	// 32 768. Raise it to publish small messages faster to a topic with few partitions.
 	BatchWindow int
+	// Murmur2 routes keys as Kafka's Java client and franz-go do, for topics whose keys are also written by Kafka producers. Route overrides it.
+	Murmur2 bool
 }
 
 func (o *ProducerOptions) setDefaults() error {

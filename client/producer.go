@@ -349,6 +349,9 @@ func (p *Producer) route(key []byte) (*partition, error) {
 		}
 		return p.parts[id], nil
 	}
+	if len(key) > 0 && p.opts.Murmur2 {
+		return p.parts[murmur2Partition(key, uint16(len(p.parts)))], nil
+	}
 	if len(key) > 0 {
 		return p.parts[protocol.Route(key, uint16(len(p.parts)))], nil
 	}

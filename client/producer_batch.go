@@ -76,13 +76,15 @@ func (p *Producer) accept(part *partition, m *outgoing) {
 	p.schedule(part)
 }
 
-// joins reports whether m may share d. Where a batch might be refused, plain messages stay out of it.
+// joins reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages with and without a
+// producer time stay apart, so that the Kafka listener can fill in the broker's time without decoding the batch.
 func (p *Producer) joins(d *draft, m *outgoing) bool {
 	limit := maxDraftLen
 	if p.opts.Compression != CompressionNone {
 		limit = maxCompressedDraftLen
 	}
-	return !d.sealed && d.pubOptions == m.pubOptions && (d.needsBatch == m.needsBatch || p.batcher.framing == batches) &&
+	h, _ := d.builder.Body()
+	return !d.sealed && d.pubOptions == m.pubOptions && (h.BaseTimeMs > 0) == (m.TimeMs > 0) && (d.needsBatch == m.needsBatch || p.batcher.framing == batches) &&
 		d.builder.Count() < min(maxDraftCount, p.batcher.window) && d.builder.Len()+m.size <= limit
 }
 
