@@ -22,6 +22,7 @@ const (
 // pubRequest is one publish on its way to its shard. Key and value lie in the batch's data, or in memory of their own.
 type pubRequest struct {
 	client      coord.Client
+	typed       *Append // instead of client, key and value
 	req         uint64
 	producerID  uint64
 	producerSeq uint64
@@ -117,11 +118,7 @@ func (in *Ingress) publish(r *pubRequest, p *protocol.Pub, own coord.Releaser) {
 		in.refuse(r, own, code, text)
 		return
 	}
-	b := in.batches[sh.id]
-	if b == nil {
-		b = pubBatches.Get().(*pubBatch)
-		in.batches[sh.id] = b
-	}
+	b := in.batchFor(sh)
 	d := protocol.Durability(p.Flags & protocol.PubFlagDurability)
 	if d == protocol.DurabilityTopic {
 		d = topic.Durability
@@ -138,8 +135,21 @@ func (in *Ingress) publish(r *pubRequest, p *protocol.Pub, own coord.Releaser) {
 		b.data = append(b.data, p.Key...)
 		b.data = append(b.data, p.Value...)
 	}
+	in.enqueue(sh, r, len(p.Key)+len(p.Value))
+}
+
+func (in *Ingress) batchFor(sh *shard) *pubBatch {
+	if in.batches[sh.id] == nil {
+		in.batches[sh.id] = pubBatches.Get().(*pubBatch)
+	}
+	return in.batches[sh.id]
+}
+
+// enqueue adds r, whose key and value have size bytes, to the shard's batch.
+func (in *Ingress) enqueue(sh *shard, r *pubRequest, size int) {
+	b := in.batchFor(sh)
 	b.requests = append(b.requests, *r)
-	b.bytes += requestCost + int64(len(p.Key)) + int64(len(p.Value))
+	b.bytes += requestCost + int64(size)
 	if b.bytes >= batchBytes || len(b.requests) >= batchRequests {
 		in.handOver(sh, b)
 	}

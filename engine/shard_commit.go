@@ -17,6 +17,7 @@ import (
 // answer is the OK owed to n consecutive requests of one client whose first messages got consecutive sequences.
 type answer struct {
 	client     coord.Client
+	typed      *Append // instead of client
 	part       *partition
 	req        uint64
 	seq        wal.Sequence
@@ -226,6 +227,10 @@ func (s *shard) emitLocal(e *roundAnswers) {
 
 // emit sends the OKs of a, at the latest with the next flushClients.
 func (s *shard) emit(a *answer) {
+	if a.typed != nil {
+		a.typed.finish(a.part, uint64(a.seq))
+		return
+	}
 	r := &s.oks
 	res := protocol.PubResult{
 		Durability: reached(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed), Flags: a.flags,
@@ -314,6 +319,10 @@ func (s *shard) refuseUncommitted(f *refusal) {
 func (s *shard) refuseOwed(owed *roundAnswers, f *refusal) {
 	for i := range owed.answers {
 		a := &owed.answers[i]
+		if a.typed != nil {
+			a.typed.refuse(f.code, f.text, true)
+			continue
+		}
 		s.frame = protocol.AppendErr(s.frame[:0], f.code, a.op, f.text)
 		for j := uint32(0); j < a.n; j++ {
 			a.client.Complete(a.req+uint64(j), s.frame)

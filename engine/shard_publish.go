@@ -81,6 +81,16 @@ func (p *proposal) recycle() {
 
 // admit says whether a publish may queue: called by event loops.
 func (s *shard) admit() (protocol.ErrorCode, string) {
+	code, text := s.writable()
+	if code == 0 && s.queued.Load() > maxQueuedBytes {
+		s.stats.Refused.Add(1)
+		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
+	}
+	return code, text
+}
+
+// writable is admit without the bound on the queue.
+func (s *shard) writable() (protocol.ErrorCode, string) {
 	f := s.failure.Load()
 	if f == nil {
 		f = s.readOnly()
@@ -88,10 +98,6 @@ func (s *shard) admit() (protocol.ErrorCode, string) {
 	if f != nil {
 		s.stats.Refused.Add(1)
 		return f.code, f.text
-	}
-	if s.queued.Load() > maxQueuedBytes {
-		s.stats.Refused.Add(1)
-		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
 	}
 	return 0, ""
 }
@@ -270,15 +276,22 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		b.release(r)
 		return true
 	}
+	if r.typed != nil && r.count == 0 {
+		r.typed.finish(part, 0)
+		return true
+	}
 	var key producer.Key
 	var w *producer.Window
 	if r.producerID != 0 {
 		key = producer.Key{Stream: part.stream, Producer: r.producerID}
 		var v producer.Verdict
 		var seq wal.Sequence
-		if r.op == protocol.OpPubBatch {
+		switch {
+		case r.typed != nil:
+			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.window, key, r.typed.Producer.position(), uint64(r.count))
+		case r.op == protocol.OpPubBatch:
 			w, v, seq = s.dedup.CheckBatch(part.window, key, r.producerSeq, uint64(r.count))
-		} else {
+		default:
 			w, v, seq = s.dedup.Check(part.window, key, r.producerSeq)
 		}
 		if v == producer.Duplicate && r.count > 1 && mutant.Is("batch-not-deduplicated") {
@@ -331,7 +344,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		part.window = s.dedup.Record(w, key, r.producerSeq, first)
 	}
 	b.release(r)
-	a := answer{client: r.client, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability}
+	a := answer{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability}
 	if r.durability == protocol.DurabilityMemory {
 		s.emit(&a)
 	} else {
@@ -342,7 +355,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 
 // owe notes an answer that is due when the gathering round commits, joined to the one before where they are consecutive.
 func (s *shard) owe(a answer) {
-	if n := len(s.gathering.answers); n > 0 {
+	if n := len(s.gathering.answers); n > 0 && a.typed == nil {
 		l := &s.gathering.answers[n-1]
 		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability && l.flags == a.flags &&
 			l.req+uint64(l.n) == a.req && l.seq+wal.Sequence(l.n) == a.seq {
@@ -359,7 +372,7 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 	case producer.Accept:
 	case producer.Duplicate:
 		s.stats.Duplicates.Add(1)
-		a := answer{client: r.client, part: part, req: r.req, op: r.op, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
+		a := answer{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
 		if seq+wal.Sequence(r.count)-1 <= part.committed || r.durability == protocol.DurabilityMemory || mutant.Is("duplicate-answered-early") {
 			s.emit(&a)
 			return
@@ -378,6 +391,8 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 		s.owe(a)
 	case producer.Overlap:
 		s.refuse(r, protocol.CodeBatchOverlap, protocol.CodeBatchOverlap.Text())
+	case producer.Fenced:
+		s.refuse(r, protocol.CodeProducerEpochStale, "the producer has written with a newer epoch")
 	case producer.Gap:
 		s.refuse(r, protocol.CodeSeqGap, "producer_seq is ahead of what was stored: send the missing ones first (an unknown producer starts at 1)")
 	case producer.Expired:
@@ -387,6 +402,10 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 
 func (s *shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
 	s.stats.Refused.Add(1)
+	if r.typed != nil {
+		r.typed.refuse(code, text, false)
+		return
+	}
 	s.frame = protocol.AppendErr(s.frame[:0], code, r.op, text)
 	r.client.Complete(r.req, s.frame)
 	s.touch(r.client)
@@ -397,6 +416,10 @@ func (s *shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 	var frame []byte
 	for i := range b.requests {
 		r := &b.requests[i]
+		if r.typed != nil {
+			r.typed.refuse(code, text, false)
+			continue
+		}
 		frame = protocol.AppendErr(frame[:0], code, r.op, text)
 		r.client.Complete(r.req, frame)
 		r.client.Flush()
@@ -428,6 +451,9 @@ func (s *shard) refuseAll(f *refusal) {
 
 // payload returns the key and the value of r. They stay valid until release or recycle.
 func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
+	if r.typed != nil {
+		return nil, r.typed.Batch
+	}
 	if r.owned >= 0 {
 		o := &b.owned[r.owned]
 		return o.key, o.value

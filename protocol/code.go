@@ -40,6 +40,8 @@ const (
 
 	CodeAccessDenied ErrorCode = 0x0060
 
+	CodeKeysTooLong ErrorCode = 0x0070
+
 	CodeTopicExistsMismatch ErrorCode = 0x2001
 	CodeGroupExistsMismatch ErrorCode = 0x2002
 	CodeMetadataReadOnly    ErrorCode = 0x2003

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -191,7 +192,7 @@ func (c *Coordinator) changeTopic(d *declaration, t *metadata.Topic) {
 	}
 	settings, err := c.changedTopicSettings(d, t)
 	if err == nil {
-		err = t.CheckSameTopic(d.partitions, nil)
+		err = cmp.Or(t.CheckSameTopic(d.partitions, nil), t.CheckChange(settings))
 	}
 	if err == nil {
 		err = c.checkTopicFeatures(&settings)
@@ -206,6 +207,7 @@ func (c *Coordinator) changeTopic(d *declaration, t *metadata.Topic) {
 	decl, was := *d, *t
 	done := func(err error) {
 		c.retention.next = 0
+		c.enforceKeyLimit(t)
 		c.declared(&decl, &was, true, err)
 		c.resume(was.Name)
 	}

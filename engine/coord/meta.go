@@ -198,6 +198,7 @@ func (c *Coordinator) publishRegistry() {
 			*page = new([registryPage]*Topic)
 		}
 		(*page)[t.ID%registryPage] = c.topicOf(t)
+		r.setName(t.Name, (*page)[t.ID%registryPage])
 	}
 	c.registry.Store(r)
 }
@@ -218,7 +219,7 @@ func (c *Coordinator) publishTopic(m metadata.Mutation) {
 func (c *Coordinator) topicOf(t *metadata.Topic) *Topic {
 	return &Topic{
 		ID: t.ID, Name: t.Name, Partitions: t.Partitions, Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index,
-		Incarnation: c.Incarnation(t.ID), idFreedAt: max(c.ids.deletedAt[t.ID], c.ids.startedAt),
+		Incarnation: c.Incarnation(t.ID), idFreedAt: max(c.ids.deletedAt[t.ID], c.ids.startedAt), Settings: t.Settings,
 	}
 }
 

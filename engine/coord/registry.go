@@ -1,6 +1,13 @@
 package coord
 
-import "github.com/mortarmq/mortarmq/protocol"
+import (
+	"hash/maphash"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
 
 // Topic is what a publish needs to know of a topic. Immutable.
 type Topic struct {
@@ -14,15 +21,22 @@ type Topic struct {
 	// Incarnation is 0 unless an earlier topic had the same id. idFreedAt orders that one's deletion among the connections.
 	Incarnation uint64
 	idFreedAt   uint64
+	Settings    metadata.TopicSettings
 }
 
 // registryPage is how many topics a page of the registry has.
 const registryPage = 256
 
+const nameBuckets = 256
+
+var nameSeed = maphash.MakeSeed()
+
 // Registry is an immutable picture of the topics, for the event loops. Two pictures share the pages that are the same in
 // both, so that a new topic costs the same whatever the number of topics.
 type Registry struct {
 	pages [1 << 16 / registryPage]*[registryPage]*Topic // by id; nil where there is none
+	// names holds the same topics by the hash of their name, each bucket sorted by name.
+	names [nameBuckets]*[]*Topic
 	// quarantined says why no topic is known, where the metadata can't be trusted; otherwise it is empty.
 	quarantined string
 	last        uint16 // the highest id that a topic has had
@@ -40,6 +54,38 @@ func (r *Registry) Topic(id uint16) (*Topic, bool) {
 	}
 	t := page[id%registryPage]
 	return t, t != nil
+}
+
+// ByName finds a topic by its name.
+func (r *Registry) ByName(name string) (*Topic, bool) {
+	_, topics, i, ok := r.search(name)
+	if !ok {
+		return nil, false
+	}
+	return topics[i], true
+}
+
+// search returns the bucket of a name, its topics, and the name's place among them.
+func (r *Registry) search(name string) (bucket uint64, topics []*Topic, i int, found bool) {
+	if bucket = maphash.String(nameSeed, name) % nameBuckets; r.names[bucket] != nil {
+		topics = *r.names[bucket]
+	}
+	i, found = slices.BinarySearchFunc(topics, name, func(t *Topic, name string) int { return strings.Compare(t.Name, name) })
+	return bucket, topics, i, found
+}
+
+// setName makes name mean t, or nothing if t is nil, in a registry that is not published yet. It copies the bucket.
+func (r *Registry) setName(name string, t *Topic) {
+	bucket, topics, i, found := r.search(name)
+	next := append(make([]*Topic, 0, len(topics)+1), topics[:i]...)
+	if t != nil {
+		next = append(next, t)
+	}
+	if found {
+		i++
+	}
+	next = append(next, topics[i:]...)
+	r.names[bucket] = &next
 }
 
 // Deleted reports whether the id belonged to a topic that is no more.
@@ -76,6 +122,11 @@ func (r *Registry) with(id uint16, t *Topic) *Registry {
 	next.last = max(next.last, id)
 	if old := r.pages[id/registryPage]; old != nil {
 		*page = *old
+	}
+	if t != nil {
+		next.setName(t.Name, t)
+	} else if old := page[id%registryPage]; old != nil {
+		next.setName(old.Name, nil)
 	}
 	page[id%registryPage] = t
 	next.pages[id/registryPage] = page

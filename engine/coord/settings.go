@@ -67,6 +67,9 @@ func (c *Coordinator) checkSameGroup(w *groupWish, g *metadata.Group) error {
 
 // checkTopicFeatures is checkGroupFeatures for a topic.
 func (c *Coordinator) checkTopicFeatures(s *metadata.TopicSettings) error {
+	if s != nil && (s.MaxKeyBytes != 0 || s.Kafka != "") {
+		return c.featureLevel().Require(feature.Kafka)
+	}
 	if s != nil && s.Index {
 		return c.featureLevel().Require(feature.KeyIndex)
 	}

@@ -109,6 +109,9 @@ func (c *Coordinator) enroll(s *subscription, w *groupWish) error {
 	if err := c.liveTopic(s.Topic); err != nil {
 		return err
 	}
+	if err := checkKeyLimit(c.meta.Topic(s.Topic), s); err != nil {
+		return err
+	}
 	key := groupKey{w.name, s.Topic}
 	again := func(err error) {
 		if s.gone {

@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,9 @@ type TopicSettings struct {
 	Retention  Retention
 	// Index keeps an index by key and message id.
 	Index bool
+	// MaxKeyBytes is 0 unless the topic allows keys above protocol.MaxKeyLen; see KeyLimit.
+	MaxKeyBytes uint16
+	Kafka       KafkaConfigs
 }
 
 // Retention says for how long a topic's messages are kept. The zero value keeps all of them for good.
@@ -56,14 +60,16 @@ const (
 
 // topicSettingsJSON is the JSON form; keys are sorted, defaults left out, so that the encoding is canonical.
 type topicSettingsJSON struct {
-	Durability      string `json:"durability,omitempty"`
-	Index           bool   `json:"index,omitempty"`
-	RetentionBytes  uint64 `json:"retention_bytes,omitempty"`
-	RetentionMs     uint64 `json:"retention_ms,omitempty"`
-	RetentionUnread string `json:"retention_unread,omitempty"`
+	Durability      string            `json:"durability,omitempty"`
+	Index           bool              `json:"index,omitempty"`
+	Kafka           map[string]string `json:"kafka,omitempty"`
+	MaxKeyBytes     int               `json:"max_key_bytes,omitempty"`
+	RetentionBytes  uint64            `json:"retention_bytes,omitempty"`
+	RetentionMs     uint64            `json:"retention_ms,omitempty"`
+	RetentionUnread string            `json:"retention_unread,omitempty"`
 }
 
-var topicKeys = []string{"durability", "index", "retention_bytes", "retention_ms", "retention_unread"}
+var topicKeys = []string{"durability", "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread"}
 
 // ParseTopicSettings reads the JSON object of a DECLARE's settings tail. Unknown keys are refused. The error wraps
 // protocol.CodeInvalidTopic.
@@ -86,7 +92,7 @@ func ParseTopicSettings(b []byte) (TopicSettings, error) {
 	}
 	s.Index = j.Index
 	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == unreadDelete}
-	if err := j.checkRetention(); err != nil {
+	if err := cmp.Or(j.checkRetention(), s.readKafka(&j)); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return s, nil
@@ -97,7 +103,7 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 	if named["index"] == nil {
 		s.Index = current.Index
 	}
-	return s
+	return s.inheritKafka(current, named)
 }
 
 // The values of retention_unread.
@@ -134,6 +140,7 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 	if d := s.Durability; d == protocol.DurabilityMemory || d == protocol.DurabilityLocal {
 		j.Durability = d.String()
 	}
+	j.Kafka, j.MaxKeyBytes = s.Kafka.Map(), int(s.MaxKeyBytes)
 	if s.Retention.Unread {
 		j.RetentionUnread = unreadDelete
 	}

@@ -48,6 +48,8 @@ type Window struct {
 	runs []run  // oldest first
 	// batches: the producer may send batches, so the window spans protocol.ProducerWindow runs instead of messages.
 	batches bool
+	// epochs: the producer was seen by CheckEpoch.
+	epochs bool
 
 	// position in the least-recently-used list
 	prev, next *Window
@@ -62,6 +64,7 @@ const (
 	Gap                      // ahead of what was stored
 	Expired                  // stored, but too long ago to know where
 	Overlap                  // a batch of which a part was stored, or that was stored in separate pieces
+	Fenced                   // from an older epoch of the producer
 )
 
 // Memory that a window and a run are taken to cost, in bytes, for the bound below.
@@ -112,19 +115,27 @@ func (d *Dedup) Check(hint *Window, key Key, pseq uint64) (*Window, Verdict, wal
 
 // CheckBatch is Check for a batch of count messages that starts at pseq. A duplicate's sequence is that of its first message.
 func (d *Dedup) CheckBatch(hint *Window, key Key, pseq, count uint64) (*Window, Verdict, wal.Sequence) {
-	w := hint
-	if w == nil || w.owner != d || w.key != key {
-		w = d.windows[key]
-	}
+	w := d.find(hint, key)
 	if w == nil {
 		if pseq == 1 {
 			return nil, Accept, 0
 		}
 		return nil, Gap, 0
 	}
-	d.touch(w)
 	v, seq := w.check(pseq, pseq+count-1)
 	return w, v, seq
+}
+
+// find returns the window of key, or nil, and marks it as used.
+func (d *Dedup) find(hint *Window, key Key) *Window {
+	w := hint
+	if w == nil || w.owner != d || w.key != key {
+		w = d.windows[key]
+	}
+	if w != nil {
+		d.touch(w)
+	}
+	return w
 }
 
 func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
@@ -154,6 +165,11 @@ func (d *Dedup) RecordBatch(w *Window, key Key, pseq, count uint64, seq wal.Sequ
 }
 
 func (d *Dedup) note(w *Window, key Key, next run, batch bool, committed func(wal.StreamID) wal.Sequence) *Window {
+	if w != nil && next.pseq != w.last+1 {
+		// A new epoch, or in a replay a window that was dropped and begun again after the snapshot.
+		d.drop(w)
+		w = nil
+	}
 	if w == nil {
 		w = d.add(key)
 	}
@@ -277,6 +293,9 @@ func (d *Dedup) shorten(w *Window, committed func(wal.StreamID) wal.Sequence) {
 		for limit := committed(w.key.Stream); i > 0 && w.runs[i].seq > limit; i-- {
 		}
 	}
+	if w.epochs {
+		i = min(i, len(w.runs)-epochRuns)
+	}
 	if i <= 0 {
 		return
 	}
@@ -311,11 +330,6 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	}
 	if w != nil && r.ProducerSeq <= w.last {
 		return
-	}
-	if w != nil && r.ProducerSeq != w.last+1 {
-		// The window was dropped and begun again between the snapshot and this record.
-		d.drop(w)
-		w = nil
 	}
 	count := uint64(r.Count())
 	if mutant.Is("batch-replayed-as-one") {

@@ -1,0 +1,86 @@
+package metadata
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxKafkaConfigsLen bounds the names and values of a topic's Kafka configs together, in bytes.
+const maxKafkaConfigsLen = 2048
+
+// KafkaConfigs are the Kafka topic configs that have no native setting, as sorted lines of name=value. A string keeps TopicSettings comparable.
+type KafkaConfigs string
+
+// NewKafkaConfigs checks the size and the characters of configs. Their meaning is the Kafka listener's business.
+func NewKafkaConfigs(configs map[string]string) (KafkaConfigs, error) {
+	var b strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(configs)) {
+		line := name + "=" + configs[name]
+		if name == "" || strings.Contains(name, "=") || strings.ContainsFunc(line, func(r rune) bool { return r < ' ' || r > '~' }) {
+			return "", fmt.Errorf("the Kafka config %.80q needs a name without '=' and a value, both in printable ASCII", name)
+		}
+		b.WriteString(line + "\n")
+	}
+	if b.Len() > maxKafkaConfigsLen {
+		return "", fmt.Errorf("the Kafka configs have %d bytes, and the limit is %d", b.Len(), maxKafkaConfigsLen)
+	}
+	return KafkaConfigs(b.String()), nil
+}
+
+// Get returns the value of a config, or "". It does not allocate.
+func (k KafkaConfigs) Get(name string) string {
+	for line := range strings.Lines(string(k)) {
+		if n, value, _ := strings.Cut(line[:len(line)-1], "="); n == name {
+			return value
+		}
+	}
+	return ""
+}
+
+// Map returns the configs in a new map.
+func (k KafkaConfigs) Map() map[string]string {
+	configs := map[string]string{}
+	for line := range strings.Lines(string(k)) {
+		name, value, _ := strings.Cut(line[:len(line)-1], "=")
+		configs[name] = value
+	}
+	return configs
+}
+
+// KeyLimit returns the length in bytes of the longest key that the topic may hold.
+func (s TopicSettings) KeyLimit() int { return max(int(s.MaxKeyBytes), protocol.MaxKeyLen) }
+
+// readKafka takes the settings that came with the Kafka listener from j.
+func (s *TopicSettings) readKafka(j *topicSettingsJSON) (err error) {
+	if n := j.MaxKeyBytes; n != 0 && (n < protocol.MaxKeyLen || n > math.MaxUint16) {
+		return fmt.Errorf("max_key_bytes is %d: use %d to %d", n, protocol.MaxKeyLen, math.MaxUint16)
+	} else if n > protocol.MaxKeyLen { // the default has only one representation
+		s.MaxKeyBytes = uint16(n)
+	}
+	s.Kafka, err = NewKafkaConfigs(j.Kafka)
+	return err
+}
+
+// inheritKafka returns s with the settings of this file taken from current, unless named has them.
+func (s TopicSettings) inheritKafka(current TopicSettings, named Patch) TopicSettings {
+	if named["max_key_bytes"] == nil {
+		s.MaxKeyBytes = current.MaxKeyBytes
+	}
+	if named["kafka"] == nil {
+		s.Kafka = current.Kafka
+	}
+	return s
+}
+
+// CheckChange checks that the topic's messages stay valid under new settings. The error wraps protocol.CodeInvalidTopic.
+func (t *Topic) CheckChange(s TopicSettings) error {
+	if was := t.Settings.KeyLimit(); s.KeyLimit() < was {
+		return fmt.Errorf("max_key_bytes of topic %q is %d and cannot be lowered, because such keys may be stored: %w", t.Name, was, protocol.CodeInvalidTopic)
+	}
+	return nil
+}

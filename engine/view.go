@@ -1,0 +1,63 @@
+package engine
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// View is the state of a broker at one moment, for listeners that answer some requests themselves.
+type View struct {
+	// Engine is nil unless this node leads.
+	Engine *Engine
+	// Writable reports that it also holds its lease. Only then is it certain that a topic or offset that is missing here does not exist.
+	Writable bool
+	// Registry is nil while the node has no open data. On a follower it may be behind.
+	Registry *coord.Registry
+	// Leader is the leader's node_id, which is one less than its replica.NodeID, or -1 if none is known. It is 0 on a standalone broker.
+	Leader    int
+	Epoch     uint32
+	ClusterID [16]byte
+}
+
+// View returns the current state. Any goroutine may call it.
+func (e *Engine) View() View {
+	id, registry := e.Handshake(), e.coord.Registry()
+	return View{Engine: e, Writable: registry.FeatureLevel() >= id.FeatureLevel, Registry: registry, Epoch: e.epoch.Load(), ClusterID: id.ClusterID}
+}
+
+// View is Engine.View for a cluster node, whatever its role.
+func (n *Node) View() View {
+	st, id := n.Status(), n.Handshake()
+	v := View{Engine: n.serving.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
+	if v.Engine != nil {
+		v.Registry = v.Engine.coord.Registry()
+		v.Writable = st.Serving && !st.Frozen && v.Registry.FeatureLevel() >= id.FeatureLevel
+	} else if e := n.engine.Load(); e != nil {
+		v.Registry = e.coord.Registry()
+	}
+	for node, h := range n.nodes {
+		if h.name == st.LeaderName && (node != n.opts.Self || v.Writable) {
+			v.Leader = int(node) - 1
+		}
+	}
+	return v
+}
+
+// PartitionBytes returns the size of a partition's files. Messages that are only in the journal so far do not count.
+func (e *Engine) PartitionBytes(topic, partition uint16) (n int64, err error) {
+	journal := e.shardOf(topic, partition).id
+	files, err := os.ReadDir(wal.StreamDir(e.shardDir(journal), journal, wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}))
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	for _, f := range files {
+		if info, err := f.Info(); err == nil { // retention may have removed it
+			n += info.Size()
+		}
+	}
+	return n, err
+}
