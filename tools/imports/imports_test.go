@@ -58,6 +58,10 @@ var allowed = map[string][]string{
 	"net/admin":                {"protocol", "internal/kafkastat", "engine/coord", "engine"},
 	"engine/internal/producer": {"protocol", "wal", "engine/dedupsnap", "internal/mutant"},
 	"net/peer":                 {"engine/peerwire", "engine/replica"},
+
+	"net/kafka":                 {"protocol", "engine", "engine/coord", "engine/metadata", "internal/access", "net/kafka/internal/api", "net/kafka/internal/record"},
+	"net/kafka/internal/api":    {"engine", "engine/coord", "internal/access"},
+	"net/kafka/internal/record": {"wal"},
 }
 
 // shared packages may be imported from any layer.

@@ -1,0 +1,259 @@
+package kafka
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// errBadRequest marks what closes a connection because Kafka has no response for it.
+var errBadRequest = errors.New("bad request")
+
+func badRequest(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", errBadRequest, fmt.Sprintf(format, args...))
+}
+
+// conn is a client connection. Its fields belong to the goroutine that reads requests, unless their types say otherwise.
+type conn struct {
+	api.Call
+	s   *Server
+	tcp *net.TCPConn
+	// nc is tcp, or TLS on top of it.
+	nc net.Conn
+	in *bufio.Reader
+
+	login    login
+	pipeline pipeline
+	fetcher  fetcher
+
+	// ingress leads to engine. unflushed is set while it holds requests.
+	engine    *engine.Engine
+	ingress   *engine.Ingress
+	unflushed bool
+}
+
+func newConn(s *Server, tcp *net.TCPConn) *conn {
+	c := &conn{s: s, tcp: tcp, nc: tcp}
+	c.Call = api.Call{Context: s.ctx, Host: tcp.RemoteAddr().(*net.TCPAddr).IP.String(), Broker: s.opts.Broker}
+	c.login.deadline = time.Now().Add(s.opts.LoginTimeout)
+	return c
+}
+
+func (c *conn) serve() {
+	err := c.startTLS()
+	for err == nil && c.Context.Err() == nil {
+		err = c.next()
+	}
+	c.flush()
+	c.pipeline.close()
+	if errors.Is(err, errBadRequest) {
+		c.s.counters.badRequests.Add(1)
+		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remote(), slog.Any("error", err))
+	}
+	_ = c.nc.Close()
+}
+
+func (c *conn) remote() slog.Attr { return slog.String("remote", c.tcp.RemoteAddr().String()) }
+
+// next reads and handles one request.
+func (c *conn) next() error {
+	size, err := c.nextSize()
+	if err != nil {
+		return err
+	}
+	if c.login.step == awaitingRawToken {
+		return c.readRawToken(size)
+	}
+	h, r, err := c.peekHeader(size)
+	if err != nil {
+		return err
+	}
+	c.s.counters.requests.Add(1)
+	if kmsg.Key(h.key) == kmsg.Produce {
+		return c.readProduce(h, size)
+	}
+	c.flush()
+	c.pipeline.wait()
+	held, err := c.reserve(size, charge{c.s.memory.decoded, int64(size) * decodedFactor})
+	if err != nil {
+		return err
+	}
+	c.Release = held.release
+	defer held.release()
+	frame := make([]byte, size) // not pooled, so that handlers may keep parts of it
+	if _, err := io.ReadFull(c.in, frame); err != nil {
+		return err
+	}
+	return c.handle(h, r, frame)
+}
+
+// nextSize waits for a request and consumes its size.
+func (c *conn) nextSize() (int, error) {
+	// Publishes are handed over together for as long as whole requests keep arriving in one read.
+	if b, _ := c.in.Peek(min(c.in.Buffered(), sizeLen)); len(b) < sizeLen || int64(be.Uint32(b)) > int64(c.in.Buffered()-sizeLen) {
+		c.flush()
+	}
+	c.readWithin(idleTimeout)
+	b, err := c.in.Peek(sizeLen)
+	if err != nil {
+		return 0, err
+	}
+	size := int(int32(be.Uint32(b)))
+	if _, err = c.in.Discard(sizeLen); size > c.in.Buffered() {
+		c.readWithin(transferTimeout)
+	}
+	return size, err
+}
+
+func (c *conn) readWithin(d time.Duration) {
+	deadline := c.login.deadline
+	if !c.mustLogIn() {
+		deadline = time.Now().Add(d)
+	}
+	_ = c.nc.SetReadDeadline(deadline) // a closed connection fails the read
+}
+
+// peekHeader decides from a request's first bytes whether it is read at all.
+func (c *conn) peekHeader(size int) (h header, r route, err error) {
+	if size < minRequestLen || size > maxProduceBytes {
+		return h, r, badRequest("its size is %d bytes; check that the client speaks Kafka, and TLS only if the broker does", size)
+	}
+	b, err := c.in.Peek(minRequestLen)
+	if err != nil {
+		return h, r, err
+	}
+	h = header{int16(be.Uint16(b)), int16(be.Uint16(b[2:])), int32(be.Uint32(b[4:]))}
+	r, served := c.s.routes[h.key]
+	if key := kmsg.Key(h.key); !served || h.version < r.min || h.version > r.max && key != kmsg.ApiVersions {
+		return h, r, badRequest("%s (key %d) version %d is not served", key.Name(), h.key, h.version)
+	}
+	if err := c.admit(h, r); err != nil {
+		return h, r, err
+	}
+	limit := maxRequestBytes
+	if c.Session == nil {
+		limit = maxLoginBytes
+	} else if kmsg.Key(h.key) == kmsg.Produce {
+		limit = maxProduceBytes
+	}
+	if size > limit {
+		return h, r, badRequest("%s has %d bytes, and the limit is %d", kmsg.NameForKey(h.key), size, limit)
+	}
+	return h, r, nil
+}
+
+// reserve waits for the memory of a request. large is what it costs unless it is small.
+func (c *conn) reserve(size int, large charge) (charge, error) {
+	held := large
+	switch {
+	case c.Session == nil:
+		if held = (charge{c.s.memory.login, int64(size)}); size <= smallRequestBytes {
+			return charge{}, nil
+		} else if !held.budget.TryAcquire(held.bytes) {
+			return charge{}, badRequest("too many large requests before login are in progress")
+		}
+		return held, nil
+	case size <= smallRequestBytes:
+		if _, err := c.in.Peek(size); err != nil {
+			return charge{}, err
+		}
+		held = charge{c.s.memory.small, int64(size)}
+	}
+	if !held.budget.TryAcquire(held.bytes) {
+		c.flush()
+		if err := held.budget.Acquire(c.Context, held.bytes); err != nil {
+			return charge{}, err
+		}
+		c.readWithin(transferTimeout)
+	}
+	return held, nil
+}
+
+// begin sets up c.Call for a request and returns a cursor at its body.
+func (c *conn) begin(h header, frame []byte, flexible bool) cursor {
+	body := cursor{rest: frame[minRequestLen:]}
+	if id := body.string(); string(id) != c.ClientID { // never compact
+		c.ClientID = string(id)
+	}
+	body.flexible = flexible
+	body.skipTags()
+	c.Key = h.key
+	c.Refresh()
+	return body
+}
+
+// handle serves any request but Produce.
+func (c *conn) handle(h header, r route, frame []byte) error {
+	if kmsg.Key(h.key) == kmsg.ApiVersions {
+		return c.respond(c.s.apiVersions(h)) // nothing in its body matters
+	}
+	req := kmsg.RequestForKey(h.key)
+	req.SetVersion(h.version)
+	if body := c.begin(h, frame, req.IsFlexible()); body.bad || req.ReadFrom(body.rest) != nil {
+		return badRequest("%s version %d is malformed", kmsg.NameForKey(h.key), h.version)
+	}
+	defer c.fetcher.release()
+	resp := r.serve(c, req)
+	if resp == nil {
+		if err := c.Context.Err(); err != nil {
+			return err
+		}
+		return badRequest("%s exceeds a limit; see docs/reference/limits.md", kmsg.NameForKey(h.key))
+	}
+	if err := c.respond(h, resp); err != nil || c.login.step != rejected {
+		return err
+	}
+	return errLoginFailed
+}
+
+func (c *conn) respond(h header, resp kmsg.Response) error {
+	buf := getBuffer(c.fetcher.bytes + 4096)
+	defer putBuffer(buf)
+	*buf = appendResponse(*buf, h, resp)
+	return c.write(*buf)
+}
+
+func (c *conn) write(b []byte) error {
+	deadline := time.Now().Add(transferTimeout)
+	if c.mustLogIn() {
+		deadline = c.login.deadline
+	}
+	_ = c.nc.SetWriteDeadline(deadline)
+	_, err := c.nc.Write(b)
+	return err
+}
+
+// intake returns the way into c.View.Engine, which is not nil. Call flush before waiting for what it is given.
+func (c *conn) intake() *engine.Ingress {
+	if c.engine != c.View.Engine {
+		c.flush()
+		c.engine, c.ingress = c.View.Engine, c.View.Engine.NewIngress()
+	}
+	c.unflushed = true
+	return c.ingress
+}
+
+// flush hands the queued requests to the engine. On an idle broker the engine runs them on this goroutine, which then writes the responses
+// too: a lone publish wakes no other thread.
+func (c *conn) flush() {
+	if !c.unflushed {
+		return
+	}
+	c.unflushed = false
+	if c.ingress.Flush() {
+		c.pipeline.inline.Store(true)
+		c.ingress.Lend()
+		c.pipeline.inline.Store(false)
+		c.writeFinished()
+	}
+}

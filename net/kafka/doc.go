@@ -1,0 +1,6 @@
+// Package kafka serves the Kafka wire protocol on the broker's own topics. docs/internals/kafka.md describes the design.
+//
+// Each connection has a goroutine that reads requests. Produce requests are pipelined: they go to the shards at once, and their responses
+// are written in order as the shards report. Any other request waits for those and is then handled on that goroutine, one at a time, as in
+// Kafka.
+package kafka

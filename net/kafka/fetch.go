@@ -1,0 +1,315 @@
+package kafka
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+)
+
+const (
+	// watchFor is how long a watch waits before it has to be renewed.
+	watchFor = 5 * time.Second
+	// pollEvery paces a Fetch that got no memory or no watch.
+	pollEvery = 10 * time.Millisecond
+	// maxReadBytes bounds one read from the engine, apart from its first record.
+	maxReadBytes = 1 << 20
+)
+
+var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
+
+// fetcher is a connection's state for Fetch.
+//
+// Reads never wait. When a partition has nothing more, a watch is left on it: a waiting read that only signals. Watches outlast requests, so
+// an idle partition costs the engine nothing however often the consumer asks about it.
+type fetcher struct {
+	watches map[partitionKey]*watch
+	wake    chan struct{}
+
+	// The rest is about the current request.
+	parts []fetchPart
+	reads readGroup
+	// bytes counts the records gathered, limit is the most, and held is their share of the budget.
+	bytes, limit int
+	held         charge
+	failed       bool
+}
+
+// fetchPart is one partition of a Fetch.
+type fetchPart struct {
+	out  *kmsg.FetchResponseTopicPartition
+	read engine.Read // From is the next sequence wanted
+	buf  *[]byte
+	// room is how many more bytes it may get. It is 0 when the partition is finished.
+	room  int
+	atEnd bool
+}
+
+// watch waits in the engine for the next message of a partition.
+type watch struct {
+	read engine.Read
+	wake chan struct{}
+	// from, highWatermark and logStart are as of when it was armed.
+	from                    uint64
+	highWatermark, logStart int64
+	armed, refused          atomic.Bool
+}
+
+// ReadDone implements engine.ReadSink.
+func (w *watch) ReadDone(r *engine.Read) {
+	r.Release()
+	w.refused.Store(r.Code != 0)
+	w.armed.Store(false)
+	signal(w.wake)
+}
+
+// readGroup waits for reads and probes.
+type readGroup struct{ sync.WaitGroup }
+
+func (g *readGroup) ReadDone(*engine.Read)   { g.Done() }
+func (g *readGroup) Appended(*engine.Append) { g.Done() }
+
+func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
+	f, resp := &c.fetcher, kmsg.NewPtrFetchResponse()
+	if req.SessionID != 0 && req.SessionEpoch > 0 { // no session is ever offered
+		resp.ErrorCode = api.ErrFetchSessionIDNotFound
+		return resp
+	}
+	c.planFetch(req, resp)
+	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
+	for {
+		throttle := c.Session.ConsumeDelay()
+		stalled := throttle > 0 || !c.readAvailable()
+		if f.failed || f.bytes >= int(req.MinBytes) || f.bytes > 0 && (stalled || f.full()) || !c.awaitRecords(deadline, stalled) {
+			break
+		}
+	}
+	c.Session.ChargeConsume(f.bytes)
+	c.s.counters.fetchedBytes.Add(uint64(f.bytes))
+	return resp
+}
+
+// planFetch lays out the response and lists the partitions to read.
+func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
+	f := &c.fetcher
+	if f.watches == nil {
+		f.watches, f.wake = map[partitionKey]*watch{}, make(chan struct{}, 1)
+	}
+	f.limit, f.held.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
+	// A watch may not have fired yet for a message that is already acknowledged. Only a request that waits can rely on it.
+	waits := req.MaxWaitMillis > 0 && req.MinBytes > 0
+	resp.Topics = make([]kmsg.FetchResponseTopic, len(req.Topics))
+	for i, asked := range req.Topics {
+		t, code := c.ledTopic(asked.Topic, access.Read)
+		resp.Topics[i].Topic, resp.Topics[i].Partitions = asked.Topic, make([]kmsg.FetchResponseTopicPartition, len(asked.Partitions))
+		for k, p := range asked.Partitions {
+			out := &resp.Topics[i].Partitions[k]
+			out.Default()
+			out.Partition, out.HighWatermark, out.RecordBatches = p.Partition, -1, []byte{}
+			if out.ErrorCode = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch); out.ErrorCode == 0 && p.FetchOffset < 0 {
+				out.ErrorCode = api.ErrOffsetOutOfRange
+			}
+			if out.ErrorCode != 0 {
+				f.failed = true
+				continue
+			}
+			part := fetchPart{out: out, room: max(int(p.PartitionMaxBytes), 1)}
+			part.read = engine.Read{Topic: t, Partition: uint16(p.Partition), From: uint64(p.FetchOffset) + 1, Sink: &f.reads}
+			if w := f.watches[part.key()]; waits && w != nil && w.from == part.read.From && w.armed.Load() {
+				part.atEnd = true
+				out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.highWatermark, w.logStart
+			}
+			f.parts = append(f.parts, part)
+		}
+	}
+	if len(f.watches) > 2*len(f.parts) {
+		maps.DeleteFunc(f.watches, func(_ partitionKey, w *watch) bool { return !w.armed.Load() })
+	}
+}
+
+func (p *fetchPart) key() partitionKey { return keyOf(p.read.Topic, p.read.Partition) }
+
+// full reports whether waiting could not add anything.
+func (f *fetcher) full() bool {
+	for i := range f.parts {
+		if f.parts[i].room > 0 {
+			return f.bytes >= f.limit
+		}
+	}
+	return true
+}
+
+// readAvailable reads until every partition is full or at its end. It returns false if the broker has no memory or no time for that now.
+func (c *conn) readAvailable() bool {
+	f := &c.fetcher
+	for f.bytes < f.limit {
+		// A wave has as many reads as could fit in the response.
+		var wave []*fetchPart
+		left := f.limit - f.bytes
+		for i := 0; i < len(f.parts) && left > 0; i++ {
+			if p := &f.parts[i]; p.room > 0 && !p.atEnd {
+				p.read.MaxBytes = min(p.room, left, maxReadBytes)
+				wave, left = append(wave, p), left-p.read.MaxBytes
+			}
+		}
+		if len(wave) == 0 {
+			break
+		}
+		if !f.hold(f.limit-left) || !c.readWave(wave) {
+			return false
+		}
+	}
+	return true
+}
+
+// hold adjusts the request's share of the budget to n bytes, and reports whether it could.
+func (f *fetcher) hold(n int) bool {
+	if more := int64(n) - f.held.bytes; more < 0 {
+		f.held.budget.Release(-more)
+	} else if more > 0 && !f.held.budget.TryAcquire(more) {
+		return false
+	}
+	f.held.bytes = int64(n)
+	return true
+}
+
+// readWave reads some partitions at once, and reports whether it got anywhere.
+func (c *conn) readWave(wave []*fetchPart) (progress bool) {
+	f := &c.fetcher
+	f.reads.Add(len(wave))
+	for _, p := range wave {
+		c.intake().Read(&p.read)
+	}
+	c.flush()
+	f.reads.Wait()
+	encoder := encoders.Get().(*record.Encoder)
+	defer encoders.Put(encoder)
+	for _, p := range wave {
+		from := p.read.From
+		if code := c.takeRecords(p, encoder); code != 0 {
+			if p.room = 0; p.buf == nil { // otherwise the next request gets the error
+				p.out.ErrorCode, f.failed = code, true
+			}
+		}
+		p.read.Release()
+		progress = progress || p.room == 0 || p.atEnd || p.read.From > from
+	}
+	f.hold(f.bytes)
+	return progress
+}
+
+// takeRecords adds the result of p's read to the response, or returns an error code.
+func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
+	f, r := &c.fetcher, &p.read
+	if r.Code != 0 {
+		return readError(r.Code)
+	}
+	p.out.HighWatermark, p.out.LastStableOffset, p.out.LogStartOffset = int64(r.Result.Last), int64(r.Result.Last), int64(r.Result.Oldest)-1
+	if r.Result.Start > r.From || r.From > r.Result.Last+1 && c.beyondEnd(r.Topic, r.Partition, r.From) {
+		if !c.stillLeads() {
+			return api.ErrNotLeaderOrFollower
+		}
+		return api.ErrOffsetOutOfRange
+	}
+	if len(r.Records) > 0 {
+		if p.buf == nil {
+			p.buf = getBuffer(len(r.Records))
+		}
+		before := len(*p.buf)
+		out, next, err := encoder.Append(*p.buf, r.Records, r.From, before+min(p.room, f.limit-f.bytes), f.bytes == 0)
+		if err != nil {
+			return api.ErrKafkaStorageError
+		}
+		*p.buf, p.out.RecordBatches, r.From = out, out, next
+		added := len(out) - before
+		f.bytes += added
+		// Another read for the small remainder would probably return a record that does not fit.
+		if p.room -= added; next < r.Result.Next || p.room < added {
+			p.room = 0
+		}
+	}
+	p.atEnd = r.From > r.Result.Last
+	return 0
+}
+
+// beyondEnd reports whether a sequence lies past the next one to be assigned. A producer can know of offsets that readers do not have yet.
+func (c *conn) beyondEnd(t *coord.Topic, partition uint16, sequence uint64) bool {
+	probe := []engine.Append{{Topic: t, Partition: partition}}
+	c.probe(probe)
+	return probe[0].Code != 0 || sequence > probe[0].Last+1
+}
+
+// awaitRecords returns true when reading again may be worthwhile, and false when it is time to respond.
+func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
+	f := &c.fetcher
+	wait := time.Until(deadline)
+	if wait <= 0 {
+		return false
+	}
+	for i := range f.parts {
+		if p := &f.parts[i]; p.atEnd && p.room > 0 && !c.arm(p) {
+			poll = true
+		}
+	}
+	c.flush()
+	if poll {
+		wait = min(wait, pollEvery)
+	}
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	select {
+	case <-f.wake:
+	case <-timer.C:
+	case <-c.Context.Done():
+		return false
+	}
+	for i := range f.parts {
+		if p := &f.parts[i]; p.atEnd && p.room > 0 && !f.watches[p.key()].armed.Load() {
+			// A grant may have been withdrawn during the wait. The next request reports it.
+			if !c.Session.Allowed(access.Need{Action: access.Read, Topic: p.read.Topic.Name}) {
+				return false
+			}
+			p.atEnd = false
+		}
+	}
+	return true
+}
+
+// arm makes sure that p has a watch. It returns false, once, after the engine has refused one.
+func (c *conn) arm(p *fetchPart) bool {
+	w := c.fetcher.watches[p.key()]
+	switch {
+	case w == nil || w.armed.Load() && w.from > p.read.From:
+		w = &watch{wake: c.fetcher.wake}
+		c.fetcher.watches[p.key()] = w
+	case w.armed.Load():
+		return true
+	case w.refused.Swap(false):
+		return false
+	}
+	w.from, w.highWatermark, w.logStart = p.read.From, p.out.HighWatermark, p.out.LogStartOffset
+	w.read = engine.Read{Topic: p.read.Topic, Partition: p.read.Partition, From: w.from, MaxBytes: 1, Wait: watchFor, Sink: w}
+	w.armed.Store(true)
+	c.intake().Read(&w.read)
+	return true
+}
+
+// release frees the memory of a response that has been written.
+func (f *fetcher) release() {
+	for i := range f.parts {
+		if buf := f.parts[i].buf; buf != nil {
+			putBuffer(buf)
+		}
+	}
+	clear(f.parts)
+	f.held.release()
+	f.parts, f.bytes, f.failed = f.parts[:0], 0, false
+}

@@ -1,0 +1,117 @@
+// Package api is what the handlers of Kafka requests share: routes, the caller's context and error codes.
+package api
+
+import (
+	"context"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/feature"
+)
+
+// Route serves a range of versions of one API key.
+type Route struct {
+	Key, Min, Max int16
+	// Serve runs on the connection's goroutine, one request at a time, and may block. A nil response closes the connection.
+	Serve func(*Call, kmsg.Request) kmsg.Response
+}
+
+// Handle returns the route for a request type.
+func Handle[R kmsg.Request](minVersion, maxVersion int16, serve func(*Call, R) kmsg.Response) Route {
+	var none R
+	return Route{none.Key(), minVersion, maxVersion, func(c *Call, req kmsg.Request) kmsg.Response { return serve(c, req.(R)) }}
+}
+
+// Broker is an *engine.Engine or an *engine.Node.
+type Broker interface{ View() engine.View }
+
+// Call is the context of one request. It is valid until the handler returns.
+type Call struct {
+	// Context ends when the listener stops.
+	Context context.Context
+	Key     int16
+	// ClientID is the client's own text. Host is its IP address.
+	ClientID, Host string
+	Session        *access.Session
+	Broker         Broker
+	// View is taken when the request arrives.
+	View engine.View
+	// Release gives back the request's share of the memory budget. A handler calls it before it waits for other clients' requests.
+	Release func()
+}
+
+// Refresh takes the view again.
+func (c *Call) Refresh() { c.View = c.Broker.View() }
+
+// MaxTopicLen is the longest topic name that Kafka allows.
+const MaxTopicLen = 249
+
+// ValidTopic reports whether both Kafka and MortarMQ allow a topic name. Topics with other names are hidden from Kafka clients.
+func ValidTopic(name string) bool {
+	for _, c := range []byte(name) {
+		if letter := c | 0x20; (letter < 'a' || letter > 'z') && (c < '0' || c > '9') && c != '.' && c != '_' && c != '-' {
+			return false
+		}
+	}
+	return name != "" && len(name) <= MaxTopicLen && name[0] != '.' && name[len(name)-1] != '.' && !strings.Contains(name, "..")
+}
+
+// Topic finds a topic, or returns the error code. It does not check authorization. Only a leader with its lease calls a topic unknown,
+// because that makes consumers give up their position.
+func (c *Call) Topic(name string) (*coord.Topic, int16) {
+	r := c.View.Registry
+	switch {
+	case !ValidTopic(name):
+		return nil, ErrUnknownTopicOrPartition
+	case r == nil:
+		return nil, ErrLeaderNotAvailable
+	case r.Quarantined():
+		return nil, ErrKafkaStorageError
+	}
+	if t, ok := r.ByName(name); ok {
+		return t, 0
+	}
+	if !c.View.Writable {
+		return nil, ErrLeaderNotAvailable
+	}
+	return nil, ErrUnknownTopicOrPartition
+}
+
+// Enabled returns an error unless the feature level allows Kafka clients to write.
+func (c *Call) Enabled() error {
+	level := feature.Base
+	if c.View.Registry != nil {
+		level = feature.Level(c.View.Registry.FeatureLevel())
+	}
+	return level.Require(feature.Kafka)
+}
+
+// Coordinator returns 0 if this node can serve a group request, and otherwise the error code.
+func (c *Call) Coordinator() int16 {
+	switch {
+	case !c.View.Writable:
+		return ErrNotCoordinator
+	case c.Enabled() != nil:
+		return ErrCoordinatorNotAvailable
+	}
+	return 0
+}
+
+// May reports whether the caller has a right. A refusal is audited.
+func (c *Call) May(need access.Need) bool {
+	return c.Session.Allowed(need) || c.Session.Check(kmsg.NameForKey(c.Key), need) == nil
+}
+
+// MayDescribe reports whether the caller has any right on a topic.
+func (c *Call) MayDescribe(topic string) bool {
+	return c.May(access.Need{Action: access.Describe, Topic: topic})
+}
+
+// SeesTopic is MayDescribe without the audit record, for filtering lists.
+func (c *Call) SeesTopic(topic string) bool {
+	return c.Session.Allowed(access.Need{Action: access.Describe, Topic: topic})
+}

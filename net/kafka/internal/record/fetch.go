@@ -1,0 +1,109 @@
+package record
+
+import (
+	"hash/crc32"
+	"math"
+	"strconv"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Encoder turns stored records into Kafka batches. The zero value is ready to use.
+type Encoder struct {
+	decoder
+	// builder collects messages that have to be encoded again. They begin at sequence first, which was stored in epoch.
+	builder batch.Builder
+	first   wal.Sequence
+	epoch   wal.Epoch
+	headers []byte
+}
+
+// Append appends the records from sequence from on, as far as dst stays within limit bytes. With force, the first record is appended
+// whatever its size. It returns the sequence after the last message appended. A batch is appended whole even if it begins before from.
+func (e *Encoder) Append(dst, records []byte, from uint64, limit int, force bool) (_ []byte, next uint64, err error) {
+	var rec wal.Record
+	e.builder.Reset()
+	for next = from; len(records) > 0; force = force && next == from {
+		records = records[wal.PeekRecord(records, &rec):]
+		if uint64(rec.Last()) < from {
+			continue
+		}
+		h, err := headerOf(&rec)
+		if err != nil {
+			return dst, from, err
+		}
+		verbatim := rec.Flags&wal.FlagBatch != 0 && rec.DelayMs == 0 && !mixedTimes(&h)
+		if !force && len(dst)+e.pending()+sizeOf(&rec, &h, verbatim) > limit {
+			break
+		}
+		if verbatim {
+			if h.MaxTimeMs <= 0 {
+				h.BaseTimeMs, h.MaxTimeMs = int64(rec.TimestampMs), int64(rec.TimestampMs)
+			}
+			dst = appendBatch(e.flush(dst), rec.Sequence, rec.LeaderEpoch, &h, rec.Value[batch.HeaderLen+h.TagsLen:])
+		} else if dst, err = e.rebuild(dst, &rec, &h); err != nil {
+			return dst, from, err
+		}
+		next = uint64(rec.Last()) + 1
+	}
+	return e.flush(dst), next, nil
+}
+
+// sizeOf returns the most that a record adds to the output.
+func sizeOf(rec *wal.Record, h *batch.Header, verbatim bool) int {
+	if verbatim {
+		return headerLen + len(rec.Value) - batch.HeaderLen - h.TagsLen
+	}
+	const perMessage = batch.MaxMessageOverhead + len(batch.DueHeader) + 24
+	return headerLen + h.RawLen + h.Count*perMessage
+}
+
+func (e *Encoder) pending() int {
+	if _, body := e.builder.Body(); len(body) > 0 {
+		return headerLen + len(body)
+	}
+	return 0
+}
+
+// rebuild adds the messages of rec to the builder.
+func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header) ([]byte, error) {
+	var digits [20]byte
+	var due []byte
+	if rec.DelayMs > 0 {
+		due = strconv.AppendUint(digits[:0], rec.TimestampMs+uint64(rec.DelayMs), 10)
+	}
+	err := e.each(rec, h, func(seq wal.Sequence, m batch.Message) {
+		if due != nil {
+			m.Headers = m.Headers.With(e.headers, batch.DueHeader, due)
+			e.headers = m.Headers
+		}
+		// Retention leaves gaps around delayed messages, and a batch cannot have any.
+		if n := e.builder.Count(); n == 0 || seq != e.first+wal.Sequence(n) || rec.LeaderEpoch != e.epoch || !e.builder.Add(&m) {
+			dst, e.first, e.epoch = e.flush(dst), seq, rec.LeaderEpoch
+			e.builder.Add(&m) // an empty builder has room for any stored message and one small header
+		}
+	})
+	return dst, err
+}
+
+func (e *Encoder) flush(dst []byte) []byte {
+	if h, body := e.builder.Body(); h.Count > 0 {
+		dst = appendBatch(dst, e.first, e.epoch, &h, body)
+		e.builder.Reset()
+	}
+	return dst
+}
+
+func appendBatch(dst []byte, first wal.Sequence, epoch wal.Epoch, h *batch.Header, body []byte) []byte {
+	start := len(dst)
+	dst = be.AppendUint64(dst, uint64(first)-1)
+	dst = be.AppendUint32(dst, uint32(headerLen-lengthEnd+len(body)))
+	dst = append(be.AppendUint32(dst, uint32(epoch)), magic, 0, 0, 0, 0)
+	dst = be.AppendUint32(be.AppendUint16(dst, uint16(h.Codec)), uint32(h.Count-1))
+	dst = be.AppendUint64(be.AppendUint64(dst, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))
+	dst = be.AppendUint32(be.AppendUint16(be.AppendUint64(dst, math.MaxUint64), math.MaxUint16), math.MaxUint32) // no producer
+	dst = append(be.AppendUint32(dst, uint32(h.Count)), body...)
+	be.PutUint32(dst[start+magicAt+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
+	return dst
+}

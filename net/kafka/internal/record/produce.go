@@ -1,0 +1,101 @@
+// Package record converts between Kafka's record batches (magic 2) and stored records. Both encode messages in the same way, so only the
+// header changes and a compressed body stays compressed. Kafka's header is, in big-endian integers:
+//
+//	 0 base_offset i64 |  8 length i32 | 12 leader_epoch i32 | 16 magic i8 | 17 crc32c u32 | 21 attributes i16 | 23 last_offset_delta i32
+//	27 base_time i64   | 35 max_time i64 | 43 producer_id i64 | 51 producer_epoch i16 | 53 base_sequence i32 | 57 count i32
+//
+// length counts the bytes after it, and so does the checksum.
+package record
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
+
+const (
+	headerLen = 61
+	lengthEnd = 12
+	magicAt   = 16
+	crcEnd    = 21
+	magic     = 2
+
+	codecMask     = 0x07
+	transactional = 0x10
+	control       = 0x20
+)
+
+var (
+	be         = binary.BigEndian
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+)
+
+// Reasons for refusing a batch, besides those of batch.Adopt.
+var (
+	// ErrCorrupt means that the bytes are not what the producer encoded.
+	ErrCorrupt = errors.New("corrupt record batch")
+	// ErrUnsupported means an intact batch that the broker does not take.
+	ErrUnsupported = errors.New("unsupported record batch")
+)
+
+// Producer is what a batch says about its producer. ID is negative if that is not idempotent.
+type Producer struct {
+	ID       int64
+	Epoch    int16
+	Sequence int32
+}
+
+// ProducerOf reads the header of records that have not been verified.
+func ProducerOf(records []byte) Producer {
+	if len(records) < headerLen {
+		return Producer{ID: -1}
+	}
+	return Producer{int64(be.Uint64(records[43:])), int16(be.Uint16(records[51:])), int32(be.Uint32(records[53:]))}
+}
+
+// Produced is a batch from a Produce request.
+type Produced struct {
+	// Batch is in the stored format.
+	Batch []byte
+	batch.Header
+}
+
+// Compressed reports whether Adopt may have to decompress records.
+func Compressed(records []byte) bool {
+	return len(records) >= headerLen && be.Uint16(records[crcEnd:])&codecMask != 0
+}
+
+// Adopt verifies the records of one partition and converts them, overwriting their header. See batch.Adopt for limits and scratch.
+func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (err error) {
+	*p = Produced{}
+	if len(records) > magicAt && records[magicAt] != magic {
+		return fmt.Errorf("%w: it has format %d; use a client for Kafka 0.11 or later", ErrUnsupported, records[magicAt])
+	}
+	if len(records) < headerLen {
+		return fmt.Errorf("%w: %d bytes are too few for its header", ErrCorrupt, len(records))
+	}
+	switch size := lengthEnd + int64(int32(be.Uint32(records[8:]))); {
+	case size < headerLen || size > int64(len(records)):
+		return fmt.Errorf("%w: its length says %d bytes, but there are %d", ErrCorrupt, size, len(records))
+	case size < int64(len(records)):
+		return fmt.Errorf("%w: a request may have only one batch for each partition", ErrUnsupported)
+	case be.Uint32(records[magicAt+1:]) != crc32.Checksum(records[crcEnd:], castagnoli):
+		return fmt.Errorf("%w: checksum mismatch", ErrCorrupt)
+	}
+	attributes, lastDelta, count := be.Uint16(records[crcEnd:]), int32(be.Uint32(records[23:])), int32(be.Uint32(records[57:]))
+	switch from := ProducerOf(records); {
+	case attributes&(transactional|control) != 0:
+		return fmt.Errorf("%w: Kafka transactions are not offered", ErrUnsupported)
+	case lastDelta != count-1:
+		return fmt.Errorf("%w: it has %d records, but its last offset delta is %d", ErrUnsupported, count, lastDelta)
+	case from.ID >= 0 && (from.Epoch < 0 || from.Sequence < 0):
+		return fmt.Errorf("%w: it has a producer id, but no epoch or sequence", ErrUnsupported)
+	}
+	// The producer's max_time is not used: some clients leave it unset.
+	p.Header = batch.Header{Codec: batch.Codec(attributes & codecMask), Count: int(count), BaseTimeMs: int64(be.Uint64(records[27:]))}
+	p.Batch, err = batch.Adopt(records[headerLen-batch.HeaderLen:], &p.Header, limits, scratch)
+	return err
+}

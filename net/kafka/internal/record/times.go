@@ -1,0 +1,90 @@
+package record
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// A message's Kafka timestamp is its producer time or, if it has none, the time at which it was stored.
+
+// headerOf returns the header of a batch record, or the equivalent for a single message.
+func headerOf(rec *wal.Record) (batch.Header, error) {
+	if rec.Flags&wal.FlagBatch == 0 {
+		return batch.Header{Count: 1, RawLen: len(rec.Key) + len(rec.Value)}, nil
+	}
+	return batch.ParseHeader(rec.Value)
+}
+
+// mixedTimes reports whether the header shows that only some messages have a producer time.
+func mixedTimes(h *batch.Header) bool { return h.BaseTimeMs <= 0 && h.BaseTimeMs != h.MaxTimeMs }
+
+type decoder struct{ inflated []byte }
+
+// each visits the messages of rec, with their Kafka timestamps.
+func (d *decoder) each(rec *wal.Record, h *batch.Header, visit func(wal.Sequence, batch.Message)) error {
+	m := batch.Message{Value: rec.Value, TimeMs: int64(rec.TimestampMs)}
+	if rec.Flags&wal.FlagBatch == 0 {
+		if len(rec.Key) > 0 {
+			m.Key = rec.Key
+		}
+		if m.Value == nil {
+			m.Value = []byte{} // a single message has no null
+		}
+		visit(rec.Sequence, m)
+		return nil
+	}
+	body, err := batch.Inflate(rec.Value, &d.inflated)
+	for seq := rec.Sequence; err == nil && seq <= rec.Last(); seq++ {
+		n := batch.NextMessage(body, h, &m)
+		if n == 0 {
+			return fmt.Errorf("%w: the message at sequence %d is malformed", ErrCorrupt, seq)
+		}
+		if body = body[n:]; m.TimeMs <= 0 {
+			m.TimeMs = int64(rec.TimestampMs)
+		}
+		visit(seq, m)
+	}
+	return err
+}
+
+// Match is a message that was found by its timestamp. Sequence is 0 if there was none.
+type Match struct {
+	Sequence uint64
+	TimeMs   int64
+	Epoch    uint32
+}
+
+// Search finds the first message from sequence from on whose timestamp is at least timeMs, and the latest timestamp of all messages from
+// there on. It decompresses only batches whose header does not tell.
+func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match, latest int64, err error) {
+	var rec wal.Record
+	for latest = math.MinInt64; len(records) > 0; {
+		records = records[wal.PeekRecord(records, &rec):]
+		h, err := headerOf(&rec)
+		if err != nil {
+			return found, latest, err
+		}
+		newest := h.MaxTimeMs
+		if newest <= 0 {
+			newest = int64(rec.TimestampMs)
+		}
+		if uint64(rec.Sequence) >= from && !mixedTimes(&h) && (newest < timeMs || found.Sequence != 0) {
+			latest = max(latest, newest)
+			continue
+		}
+		err = d.each(&rec, &h, func(seq wal.Sequence, m batch.Message) {
+			if uint64(seq) >= from {
+				if latest = max(latest, m.TimeMs); m.TimeMs >= timeMs && found.Sequence == 0 {
+					found = Match{uint64(seq), m.TimeMs, uint32(rec.LeaderEpoch)}
+				}
+			}
+		})
+		if err != nil {
+			return found, latest, err
+		}
+	}
+	return found, latest, nil
+}

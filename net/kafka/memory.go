@@ -1,0 +1,75 @@
+package kafka
+
+import (
+	"math/bits"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// Memory budgets of the whole listener, in bytes.
+const (
+	// Requests up to smallRequestBytes are charged once they have arrived, and to their own budget. Connections that stall in the middle of a
+	// large request therefore cannot hold them up.
+	smallRequestBytes = 16 << 10
+	smallBudget       = 32 << 20
+	produceBudget     = 256 << 20
+	// Larger requests other than Produce are charged decodedFactor times their size, because kmsg's structs are that much larger than their
+	// encoding at worst.
+	decodedBudget = 256 << 20
+	decodedFactor = 64
+	// loginBudget is for larger requests before login. Nobody waits for it.
+	loginBudget = 32 << 20
+	fetchBudget = 256 << 20
+)
+
+type memory struct {
+	small, produce, decoded, login, fetch *semaphore.Weighted
+	// inflating has a token for each batch that is being decompressed.
+	inflating chan struct{}
+}
+
+func newMemory() *memory {
+	return &memory{
+		small: semaphore.NewWeighted(smallBudget), produce: semaphore.NewWeighted(produceBudget), decoded: semaphore.NewWeighted(decodedBudget),
+		login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget), inflating: make(chan struct{}, inflateSlots),
+	}
+}
+
+// charge is a share of a budget.
+type charge struct {
+	budget *semaphore.Weighted
+	bytes  int64
+}
+
+func (c *charge) release() {
+	if c.bytes > 0 {
+		c.budget.Release(c.bytes)
+		c.bytes = 0
+	}
+}
+
+// inflateBuffers holds the scratch memory for decompression, which grows to the size of a batch.
+var inflateBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// buffers[i] holds buffers with a capacity of at least 1<<i. Larger ones are left to the garbage collector.
+var buffers [26]sync.Pool
+
+// getBuffer returns an empty buffer with room for n bytes.
+func getBuffer(n int) *[]byte {
+	if class := bits.Len(uint(max(n, 512) - 1)); class < len(buffers) {
+		if b, ok := buffers[class].Get().(*[]byte); ok {
+			return b
+		}
+		n = 1 << class
+	}
+	b := make([]byte, 0, n)
+	return &b
+}
+
+func putBuffer(b *[]byte) {
+	if class := bits.Len(uint(cap(*b))) - 1; class < len(buffers) {
+		*b = (*b)[:0]
+		buffers[class].Put(b)
+	}
+}

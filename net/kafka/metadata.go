@@ -1,0 +1,218 @@
+package kafka
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"net"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// Every node answers the requests in this file. The leader is the controller, and leads every partition and group.
+
+func (c *conn) endpoints() []endpoint {
+	if n := c.s.nodes[0]; n.host == "" {
+		local := c.tcp.LocalAddr().(*net.TCPAddr)
+		return []endpoint{{id: n.id, host: local.IP.String(), port: int32(local.Port)}}
+	}
+	return c.s.nodes
+}
+
+// leader returns an id of -1 if there is none.
+func (c *conn) leader() endpoint {
+	nodes := c.endpoints()
+	for _, n := range nodes {
+		if c.View.Leader >= 0 && (len(nodes) == 1 || int(n.id) == c.View.Leader) {
+			return n
+		}
+	}
+	return endpoint{id: -1, port: -1}
+}
+
+func (c *conn) clusterID() string { return base64.RawURLEncoding.EncodeToString(c.View.ClusterID[:]) }
+
+// topicUUID differs between a topic and any later one with its name or id. It is zero, which means none, until the cluster has an id.
+func (c *conn) topicUUID(t *coord.Topic) (id [16]byte) {
+	if cluster := c.View.ClusterID; cluster != id {
+		sum := sha256.Sum256(be.AppendUint64(be.AppendUint16(cluster[:], t.ID), t.Incarnation))
+		copy(id[:], sum[:])
+	}
+	return id
+}
+
+// visibleTopics returns the topics that the caller may know of.
+func (c *conn) visibleTopics() []*coord.Topic {
+	if c.View.Registry == nil {
+		return nil
+	}
+	return slices.DeleteFunc(c.View.Registry.Topics(), func(t *coord.Topic) bool { return !api.ValidTopic(t.Name) || !c.SeesTopic(t.Name) })
+}
+
+// namesByUUID returns the names of the visible topics.
+func (c *conn) namesByUUID() map[[16]byte]string {
+	names := map[[16]byte]string{}
+	for _, t := range c.visibleTopics() {
+		names[c.topicUUID(t)] = t.Name
+	}
+	delete(names, [16]byte{})
+	return names
+}
+
+func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
+	if len(req.Topics) > maxRequestTopics {
+		return nil
+	}
+	resp := kmsg.NewPtrMetadataResponse()
+	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leader().id
+	for _, n := range c.endpoints() {
+		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.host, Port: n.port})
+	}
+	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+		for _, t := range c.visibleTopics() {
+			resp.Topics = append(resp.Topics, c.describeTopic(t))
+		}
+		return resp
+	}
+	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	defer cancel()
+	create := c.s.opts.AutoCreate && (req.AllowAutoTopicCreation || req.Version < 4)
+	var byUUID map[[16]byte]string
+	seen := map[string]bool{}
+	for _, asked := range req.Topics {
+		if asked.TopicID != [16]byte{} && (asked.Topic == nil || *asked.Topic == "") {
+			if byUUID == nil {
+				byUUID = c.namesByUUID()
+			}
+			if asked.Topic = new(byUUID[asked.TopicID]); *asked.Topic == "" {
+				out := kmsg.NewMetadataResponseTopic()
+				out.Topic, out.TopicID, out.ErrorCode = asked.Topic, asked.TopicID, c.ifLeading(api.ErrUnknownTopicID, api.ErrLeaderNotAvailable)
+				resp.Topics = append(resp.Topics, out)
+				continue
+			}
+		}
+		if asked.Topic != nil && !seen[*asked.Topic] {
+			seen[*asked.Topic] = true
+			resp.Topics = append(resp.Topics, c.describeName(ctx, *asked.Topic, create))
+		}
+	}
+	return resp
+}
+
+func (c *conn) ifLeading(code, otherwise int16) int16 {
+	if c.View.Writable {
+		return code
+	}
+	return otherwise
+}
+
+func (c *conn) describeName(ctx context.Context, name string, create bool) kmsg.MetadataResponseTopic {
+	out := kmsg.NewMetadataResponseTopic()
+	out.Topic = &name
+	t, code := c.Topic(name)
+	switch {
+	case !c.MayDescribe(name):
+		code = api.ErrTopicAuthorizationFailed
+	case !api.ValidTopic(name):
+		code = api.ErrInvalidTopic
+	case code == api.ErrUnknownTopicOrPartition && create && c.May(access.Need{Action: access.ManageTopic, Topic: name}):
+		t, code = c.autoCreate(ctx, name)
+	}
+	if out.ErrorCode = code; code != 0 {
+		return out
+	}
+	return c.describeTopic(t)
+}
+
+// describeTopic lists every node as an in-sync replica: a write needs a majority of them, and any majority elects a leader that has it.
+func (c *conn) describeTopic(t *coord.Topic) kmsg.MetadataResponseTopic {
+	out := kmsg.NewMetadataResponseTopic()
+	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
+	p := kmsg.MetadataResponseTopicPartition{Leader: c.leader().id, LeaderEpoch: int32(c.View.Epoch)}
+	for _, n := range c.s.nodes {
+		p.Replicas = append(p.Replicas, n.id)
+	}
+	if p.ISR = p.Replicas; p.Leader < 0 {
+		p.ErrorCode, p.LeaderEpoch = api.ErrLeaderNotAvailable, noEpoch
+	}
+	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.Partitions)
+	for i := range out.Partitions {
+		p.Partition = int32(i)
+		out.Partitions[i] = p
+	}
+	return out
+}
+
+// findCoordinator needs no grant: it names the leader whatever the group, and the group's own requests are checked.
+func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
+	if len(req.CoordinatorKeys) > maxRequestTopics {
+		return nil
+	}
+	resp := kmsg.NewPtrFindCoordinatorResponse()
+	if req.Version < 4 {
+		n := c.coordinator(req.CoordinatorType, req.CoordinatorKey)
+		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = n.ErrorCode, n.ErrorMessage, n.NodeID, n.Host, n.Port
+	}
+	for _, key := range req.CoordinatorKeys {
+		resp.Coordinators = append(resp.Coordinators, c.coordinator(req.CoordinatorType, key))
+	}
+	return resp
+}
+
+func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+	const group, transaction = 0, 1
+	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
+	switch n := c.leader(); {
+	case kind == transaction:
+		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(noTransactions)
+	case kind != group:
+		out.ErrorCode = api.ErrInvalidRequest
+	case n.id < 0:
+		out.ErrorCode = api.ErrCoordinatorNotAvailable
+	default:
+		out.NodeID, out.Host, out.Port = n.id, n.host, n.port
+	}
+	return out
+}
+
+func (c *conn) describeCluster(*kmsg.DescribeClusterRequest) kmsg.Response {
+	resp := kmsg.NewPtrDescribeClusterResponse()
+	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leader().id
+	for _, n := range c.endpoints() {
+		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: n.id, Host: n.host, Port: n.port})
+	}
+	return resp
+}
+
+// describeLogDirs reports the data directory under a fixed name. Only the leader lists partitions, so that tools which add up the nodes'
+// answers get the size of one copy.
+func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest) kmsg.Response {
+	dir := kmsg.NewDescribeLogDirsResponseDir()
+	dir.Dir = "data_dir"
+	asked := map[string][]int32{}
+	for _, t := range req.Topics {
+		asked[t.Topic] = slices.Sorted(slices.Values(t.Partitions))
+	}
+	for _, t := range c.visibleTopics() {
+		out := kmsg.DescribeLogDirsResponseDirTopic{Topic: t.Name}
+		for p := uint16(0); p < t.Partitions && c.View.Engine != nil; p++ {
+			if _, named := slices.BinarySearch(asked[t.Name], int32(p)); !named && req.Topics != nil {
+				continue
+			}
+			size, err := c.View.Engine.PartitionBytes(t.ID, p)
+			if err != nil {
+				dir.ErrorCode = api.ErrKafkaStorageError
+			}
+			out.Partitions = append(out.Partitions, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: int32(p), Size: size})
+		}
+		if len(out.Partitions) > 0 {
+			dir.Topics = append(dir.Topics, out)
+		}
+	}
+	return &kmsg.DescribeLogDirsResponse{Dirs: []kmsg.DescribeLogDirsResponseDir{dir}}
+}

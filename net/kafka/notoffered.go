@@ -1,0 +1,44 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// notOffered answers the requests that tools send routinely for things that MortarMQ does not have. The responses reveal nothing, so they need
+// no grant.
+var notOffered = []api.Route{
+	api.Handle(0, 0, func(*api.Call, *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
+		return kmsg.NewPtrListPartitionReassignmentsResponse() // every node has every partition
+	}),
+	api.Handle(0, 3, func(*api.Call, *kmsg.DescribeACLsRequest) kmsg.Response {
+		return &kmsg.DescribeACLsResponse{ErrorCode: api.ErrSecurityDisabled, ErrorMessage: new("MortarMQ has no Kafka ACLs; the grants of tokens apply")}
+	}),
+	api.Handle(0, 3, func(_ *api.Call, req *kmsg.CreatePartitionsRequest) kmsg.Response {
+		if len(req.Topics) > maxAdminEntries {
+			return nil
+		}
+		resp := kmsg.NewPtrCreatePartitionsResponse()
+		for _, t := range req.Topics {
+			resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{
+				Topic: t.Topic, ErrorCode: api.ErrPolicyViolation, ErrorMessage: new("a topic's partition count is fixed; create a new topic"),
+			})
+		}
+		return resp
+	}),
+	api.Handle(0, 2, func(_ *api.Call, req *kmsg.DeleteRecordsRequest) kmsg.Response {
+		if len(req.Topics) > maxAdminEntries {
+			return nil
+		}
+		resp := kmsg.NewPtrDeleteRecordsResponse()
+		for _, t := range req.Topics {
+			out := kmsg.DeleteRecordsResponseTopic{Topic: t.Topic}
+			for _, p := range t.Partitions {
+				out.Partitions = append(out.Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1, ErrorCode: api.ErrPolicyViolation})
+			}
+			resp.Topics = append(resp.Topics, out)
+		}
+		return resp
+	}),
+}

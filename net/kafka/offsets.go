@@ -1,0 +1,140 @@
+package kafka
+
+import (
+	"context"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+)
+
+// The timestamps of ListOffsets that are not times.
+const (
+	latestOffset   = -1
+	earliestOffset = -2
+	maxTimestamp   = -3
+)
+
+// extent is the range of a partition's committed sequences.
+type extent struct {
+	topic        *coord.Topic
+	partition    uint16
+	oldest, last uint64
+	code         int16
+}
+
+// read performs one read and waits for it.
+func (c *conn) read(r *engine.Read) {
+	var g readGroup
+	g.Add(1)
+	r.Sink = &g
+	c.intake().Read(r)
+	c.flush()
+	g.Wait()
+}
+
+// probe asks the shards where partitions end, and waits for them.
+func (c *conn) probe(probes []engine.Append) {
+	var g readGroup
+	g.Add(len(probes))
+	for i := range probes {
+		probes[i].Sink = &g
+		c.intake().Append(&probes[i])
+	}
+	c.flush()
+	g.Wait()
+}
+
+// measure fills in the extents that have no error yet. It asks the shards as well as the delivery loops, because a leader may acknowledge a
+// round that its followers have stored before its own disk has, and readers get the round only then.
+func (c *conn) measure(extents []extent) {
+	var probes []engine.Append
+	var probed []*extent
+	for i := range extents {
+		if e := &extents[i]; e.code == 0 {
+			r := engine.Read{Topic: e.topic, Partition: e.partition, From: math.MaxInt64}
+			c.read(&r)
+			e.oldest, e.last, e.code = r.Result.Oldest, r.Result.Last, readError(r.Code)
+			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
+		}
+	}
+	c.probe(probes)
+	leads := c.stillLeads()
+	for i, e := range probed {
+		if e.last = max(e.last, probes[i].Committed); !leads {
+			e.code = api.ErrNotLeaderOrFollower
+		}
+	}
+}
+
+func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
+	var extents []extent
+	for _, asked := range req.Topics {
+		t, code := c.ledTopic(asked.Topic, access.Describe)
+		for _, p := range asked.Partitions {
+			extents = append(extents, extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)})
+		}
+	}
+	c.measure(extents)
+	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	defer cancel()
+	resp := kmsg.NewPtrListOffsetsResponse()
+	for _, asked := range req.Topics {
+		out := kmsg.ListOffsetsResponseTopic{Topic: asked.Topic}
+		for _, p := range asked.Partitions {
+			found, code := c.findOffset(ctx, &extents[0], p.Timestamp)
+			part := kmsg.NewListOffsetsResponseTopicPartition()
+			if part.Partition, part.ErrorCode = p.Partition, code; code == 0 && found.Sequence > 0 {
+				part.Offset, part.Timestamp, part.LeaderEpoch = int64(found.Sequence)-1, found.TimeMs, int32(found.Epoch)
+				part.OldStyleOffsets = []int64{part.Offset}
+			}
+			out.Partitions, extents = append(out.Partitions, part), extents[1:]
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp
+}
+
+func (c *conn) findOffset(ctx context.Context, e *extent, timestamp int64) (record.Match, int16) {
+	switch {
+	case e.code != 0:
+		return record.Match{}, e.code
+	case timestamp == latestOffset:
+		return record.Match{Sequence: e.last + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
+	case timestamp == earliestOffset:
+		return record.Match{Sequence: e.oldest, TimeMs: -1, Epoch: c.View.Epoch}, 0
+	case timestamp < maxTimestamp:
+		return record.Match{}, api.ErrUnsupportedVersion
+	}
+	return c.findTime(ctx, e, timestamp)
+}
+
+// offsetForLeaderEpoch tells consumers that nothing they have read was truncated. That always holds, because only committed records are read.
+func (c *conn) offsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
+	var extents []extent
+	for _, asked := range req.Topics {
+		t, code := c.ledTopic(asked.Topic, access.Describe)
+		for _, p := range asked.Partitions {
+			extents = append(extents, extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)})
+		}
+	}
+	c.measure(extents)
+	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
+	for _, asked := range req.Topics {
+		out := kmsg.OffsetForLeaderEpochResponseTopic{Topic: asked.Topic}
+		for _, p := range asked.Partitions {
+			part := kmsg.OffsetForLeaderEpochResponseTopicPartition{Partition: p.Partition, ErrorCode: extents[0].code, LeaderEpoch: -1, EndOffset: -1}
+			if part.ErrorCode == 0 && p.LeaderEpoch >= 0 && uint32(p.LeaderEpoch) <= c.View.Epoch {
+				part.LeaderEpoch, part.EndOffset = p.LeaderEpoch, int64(extents[0].last)
+			}
+			out.Partitions, extents = append(out.Partitions, part), extents[1:]
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp
+}

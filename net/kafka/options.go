@@ -1,0 +1,111 @@
+package kafka
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/access"
+)
+
+// Broker is an *engine.Engine or an *engine.Node.
+type Broker interface{ View() engine.View }
+
+// Node is a broker as Kafka clients see it.
+type Node struct {
+	ID int
+	// Addr is the host:port that clients are told to connect to. For a standalone broker it may be empty, which means the address at which
+	// the client reached it.
+	Addr string
+}
+
+// Options configures a Server.
+type Options struct {
+	// Addr is the TCP address to listen on; port 0 picks a free one.
+	Addr   string
+	Broker Broker
+	// Access authenticates and authorizes every request. It is required.
+	Access *access.Controller
+	// Nodes lists all nodes, this one included. Empty means a standalone broker with id 0.
+	Nodes []Node
+	// TLS, if set, is required of clients unless TLSOptional is set too.
+	TLS         *tls.Config
+	TLSOptional bool
+	// AutoCreate lets a Metadata request create the topics that it names.
+	AutoCreate bool
+	// DefaultPartitions is for topics that are created without a count. The default is 4.
+	DefaultPartitions int
+	// LoginTimeout is the time for the TLS and SASL handshakes. The default is 5 s.
+	LoginTimeout time.Duration
+	// Logger defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+// Limits, in bytes where they are sizes. docs/reference/limits.md lists them.
+const (
+	// maxProduceBytes is Kafka's own default, up to which stock clients fill a request.
+	maxProduceBytes = 100 << 20
+	maxRequestBytes = 1 << 20
+	// maxLoginBytes bounds a request before login: it has room for the longest token.
+	maxLoginBytes = 68 << 10
+	// These bound the entries of one request, and with them its response. maxAdminEntries is for changes of topics.
+	maxProduceBatches     = 1 << 14
+	maxRequestTopics      = 1 << 16
+	maxDescribedResources = 1 << 13
+	maxAdminEntries       = 1024
+	// maxPipelined is how many Produce requests a connection may have in progress before it is no longer read.
+	maxPipelined = 64
+
+	// maxInflatedBytes bounds the decompressed records of one request, and inflateSlots the batches being decompressed at once.
+	maxInflatedBytes = 128 << 20
+	inflateSlots     = 8
+
+	// maxFetchBytes bounds the records of one Fetch response, apart from an oversized first batch.
+	maxFetchBytes = 16 << 20
+	maxFetchWait  = time.Minute
+
+	defaultMaxConnections = 1024
+
+	// idleTimeout is longer than any rebalance that clients wait for by default.
+	idleTimeout = 10 * time.Minute
+	// transferTimeout is the time to receive the rest of a request, or to send a response.
+	transferTimeout = 30 * time.Second
+	// workTimeout bounds topic changes and lookups by time. It is below the clients' usual request timeout.
+	workTimeout = 25 * time.Second
+	// loginDelay precedes the response to a wrong token.
+	loginDelay = 100 * time.Millisecond
+)
+
+// endpoint is a parsed Node. An empty host stands for the connection's local address.
+type endpoint struct {
+	id, port int32
+	host     string
+}
+
+// prepare fills in the defaults, checks the options and parses Nodes.
+func (o *Options) prepare() ([]endpoint, error) {
+	if o.Broker == nil || o.Access == nil {
+		return nil, errors.New("kafka: Broker and Access are required")
+	}
+	o.DefaultPartitions, o.LoginTimeout = cmp.Or(o.DefaultPartitions, 4), cmp.Or(o.LoginTimeout, 5*time.Second)
+	o.Logger = cmp.Or(o.Logger, slog.Default())
+	nodes := make([]endpoint, max(len(o.Nodes), 1))
+	for i, n := range o.Nodes {
+		if nodes[i].id = int32(n.ID); n.Addr == "" && len(o.Nodes) == 1 {
+			break
+		}
+		host, text, _ := net.SplitHostPort(n.Addr)
+		port, err := strconv.ParseUint(text, 10, 16)
+		if err != nil || host == "" {
+			return nil, fmt.Errorf("kafka: the address of node %d is %q: use host:port", n.ID, n.Addr)
+		}
+		nodes[i].host, nodes[i].port = host, int32(port)
+	}
+	return nodes, nil
+}

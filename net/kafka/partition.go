@@ -1,0 +1,67 @@
+package kafka
+
+import (
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// noEpoch is the leader epoch of a request that names none.
+const noEpoch = -1
+
+// partitionKey names a partition across deletions of topics.
+type partitionKey struct {
+	incarnation      uint64
+	topic, partition uint16
+}
+
+func keyOf(t *coord.Topic, partition uint16) partitionKey {
+	return partitionKey{t.Incarnation, t.ID, partition}
+}
+
+// ledTopic finds a topic for a request that only the leader serves. Authorization comes first, so that a refusal does not tell whether the
+// topic exists.
+func (c *conn) ledTopic(name string, action access.Action) (*coord.Topic, int16) {
+	switch {
+	case !c.May(access.Need{Action: action, Topic: name}):
+		return nil, api.ErrTopicAuthorizationFailed
+	case !c.View.Writable:
+		return nil, api.ErrNotLeaderOrFollower
+	}
+	return c.Topic(name)
+}
+
+// checkPartition continues from the result of ledTopic.
+func (c *conn) checkPartition(t *coord.Topic, code int16, partition, leaderEpoch int32) int16 {
+	switch {
+	case code != 0:
+		return code
+	case partition < 0 || partition >= int32(t.Partitions):
+		return api.ErrUnknownTopicOrPartition
+	case leaderEpoch < 0 || uint32(leaderEpoch) == c.View.Epoch:
+		return 0
+	case uint32(leaderEpoch) < c.View.Epoch:
+		return api.ErrFencedLeaderEpoch
+	}
+	return api.ErrUnknownLeaderEpoch
+}
+
+// stillLeads reports whether the node has kept its lease since the request arrived.
+func (c *conn) stillLeads() bool {
+	now := c.Broker.View()
+	return now.Writable && now.Engine == c.View.Engine
+}
+
+// readError translates the engine's refusal of a read.
+func readError(code protocol.ErrorCode) int16 {
+	switch code { //nolint:exhaustive // anything else passes, and the client should look for the leader and retry
+	case 0:
+		return 0
+	case protocol.CodeUnknownTopic, protocol.CodeUnknownPartition:
+		return api.ErrUnknownTopicOrPartition
+	case protocol.CodeInternal, protocol.CodeMetadataQuarantined:
+		return api.ErrKafkaStorageError
+	}
+	return api.ErrNotLeaderOrFollower
+}

@@ -1,0 +1,308 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	flexibleProduce = 9
+	acksAll         = -1
+	// congestionPause is how often a connection that waits for a shard's queue looks at it again.
+	congestionPause = time.Millisecond
+	noTransactions  = "Kafka transactions are not offered: remove transactional.id"
+)
+
+// produce is a Produce request in progress.
+type produce struct {
+	header
+	c             *conn
+	acks          int16
+	transactional bool
+	batches       []producedBatch
+
+	frame *[]byte
+	held  charge
+	// pending counts the batches that the engine has, and one more while they are being submitted.
+	pending  atomic.Int32
+	finished atomic.Bool
+}
+
+// producedBatch is the part of a request for one partition.
+type producedBatch struct {
+	engine.Append
+	topic     string
+	partition int32
+	records   []byte // in the frame
+	size      int
+	count     int
+	// code and text are set if the batch was refused before it reached the engine.
+	code int16
+	text string
+}
+
+func (c *conn) readProduce(h header, size int) (err error) {
+	r := &produce{header: h, c: c}
+	c.takeSlot()
+	c.pipeline.push(r)
+	r.pending.Store(1)
+	defer r.Appended(nil)
+	if r.held, err = c.reserve(size, charge{c.s.memory.produce, int64(size)}); err != nil {
+		return err
+	}
+	r.frame = getBuffer(size)
+	frame := (*r.frame)[:size]
+	if _, err := io.ReadFull(c.in, frame); err != nil {
+		return err
+	}
+	if err := r.decode(c.begin(h, frame, h.version >= flexibleProduce)); err != nil {
+		r.acks, r.batches = 0, nil
+		return err
+	}
+	for wait := c.Session.AdmitPublish(size); wait > 0; wait = c.Session.AdmitPublish(size) {
+		if err := c.pause(min(wait, time.Second)); err != nil {
+			r.acks, r.batches = 0, nil
+			return err
+		}
+		c.Refresh()
+	}
+	r.submit()
+	return nil
+}
+
+// pause stops reading the connection for a while, which is how producers are slowed down.
+func (c *conn) pause(d time.Duration) error {
+	c.flush()
+	return sleep(c.Context, d)
+}
+
+// decode reads the request's body. kmsg is not used because it allocates for array lengths before it has seen the elements, which at this
+// request's size limit would be gigabytes.
+func (r *produce) decode(body cursor) error {
+	if r.version >= 3 {
+		r.transactional = len(body.string()) > 0
+	}
+	r.acks = body.int16()
+	body.int32() // the timeout; quorum_timeout_ms applies instead
+	for topics := body.length(); topics > 0 && !body.bad; topics-- {
+		topic := string(body.string())
+		if len(topic) > protocol.MaxTopicLen {
+			return badRequest("Produce names a topic of %d bytes", len(topic))
+		}
+		for n := body.length(); n > 0 && !body.bad; n-- {
+			if len(r.batches) == maxProduceBatches {
+				return badRequest("Produce has more than %d partitions", maxProduceBatches)
+			}
+			r.batches = append(r.batches, producedBatch{topic: topic, partition: body.int32(), records: body.bytes()})
+			body.skipTags()
+		}
+		body.skipTags()
+	}
+	if body.skipTags(); body.bad {
+		return badRequest("Produce version %d is malformed", r.version)
+	}
+	return nil
+}
+
+// submit checks each batch and hands it to its shard.
+func (r *produce) submit() {
+	c, inflatable := r.c, maxInflatedBytes
+	var topic *coord.Topic
+	var code int16
+	var text string
+	for i := range r.batches {
+		b := &r.batches[i]
+		if i == 0 || b.topic != r.batches[i-1].topic {
+			topic, code, text = r.checkTopic(b.topic)
+		}
+		c.identify(b)
+		if b.code, b.text = c.checkPartition(topic, code, b.partition, noEpoch), text; b.code != 0 {
+			continue
+		}
+		if err := c.adopt(b, topic, &inflatable); err != nil {
+			b.code, b.text = batchError(err), err.Error()
+			continue
+		}
+		if r.acks == acksAll {
+			b.Durability = protocol.DurabilityQuorum
+		}
+		for c.intake().Congested(topic.ID, b.Partition) && c.pause(congestionPause) == nil {
+		}
+		b.Sink = r
+		r.pending.Add(1)
+		c.intake().Append(&b.Append)
+	}
+}
+
+func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
+	switch t, code = r.c.ledTopic(name, access.Publish); {
+	case r.transactional:
+		return nil, api.ErrTransactionalIDAuthorizationFailed, noTransactions
+	case r.acks < acksAll || r.acks > 1:
+		return nil, api.ErrInvalidRequiredAcks, "acks must be -1, 0 or 1"
+	case code != 0:
+		return nil, code, ""
+	}
+	if err := r.c.Enabled(); err != nil {
+		return nil, api.ErrPolicyViolation, err.Error()
+	}
+	return t, 0, ""
+}
+
+// adopt verifies b.records and fills in b.Append. *inflatable is how many more bytes the request may decompress to.
+func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
+	records := b.records
+	b.size, b.records = len(records), nil
+	if text := t.Settings.Kafka.Get(maxMessageBytes); text != "" {
+		if limit, err := strconv.Atoi(text); err == nil && b.size > limit {
+			return tooLarge("the batch has %d bytes, and the topic's %s is %d", b.size, maxMessageBytes, limit)
+		}
+	}
+	var scratch *[]byte
+	if record.Compressed(records) {
+		if *inflatable <= 0 {
+			return tooLarge("the request exceeds %d bytes when decompressed", maxInflatedBytes)
+		}
+		c.s.memory.inflating <- struct{}{}
+		defer func() { <-c.s.memory.inflating }()
+		scratch = inflateBuffers.Get().(*[]byte)
+		defer inflateBuffers.Put(scratch)
+	}
+	var p record.Produced
+	err := p.Adopt(records, batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable}, scratch)
+	if *inflatable -= p.RawLen; err != nil {
+		return err
+	}
+	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
+	return nil
+}
+
+// identify sets b.Producer. It comes before any check, so that every refusal holds back the producer's later batches.
+func (c *conn) identify(b *producedBatch) {
+	if p := record.ProducerOf(b.records); p.ID >= 0 {
+		// The high bit keeps id 0, which is valid in Kafka, apart from "no producer".
+		b.Producer = engine.EpochProducer{ID: uint64(p.ID) | 1<<63, Epoch: uint16(p.Epoch), Sequence: uint32(p.Sequence)}
+		b.Producer.Resume = c.pipeline.mayResume(b.producerKey(), producerPosition{b.Producer.Epoch, b.Producer.Sequence})
+	}
+}
+
+func (b *producedBatch) producerKey() producerKey {
+	return producerKey{b.Producer.ID, xxhash.Sum64String(b.topic), b.partition}
+}
+
+// Appended implements engine.AppendSink.
+func (r *produce) Appended(a *engine.Append) {
+	if a != nil {
+		a.Batch = nil
+	}
+	if r.pending.Add(-1) > 0 {
+		return
+	}
+	// The memory does not wait for a client that is slow to read the response.
+	if r.held.release(); r.frame != nil {
+		putBuffer(r.frame)
+		r.frame = nil
+	}
+	r.finished.Store(true)
+	if p := &r.c.pipeline; !p.inline.Load() {
+		signal(p.wake)
+	}
+}
+
+// response accounts for a finished request, and reports whether every batch was stored.
+func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
+	resp, ok = kmsg.NewPtrProduceResponse(), true
+	counters := &r.c.s.counters
+	for i := range r.batches {
+		b := &r.batches[i]
+		out := kmsg.NewProduceResponseTopicPartition()
+		out.Partition, out.BaseOffset = b.partition, -1
+		if b.code == 0 {
+			b.code, b.text = appendError(&b.Append), b.Text
+		}
+		if out.ErrorCode = b.code; b.code == 0 {
+			out.BaseOffset = int64(b.First) - 1
+			counters.producedMessages.Add(uint64(b.count))
+			counters.producedBytes.Add(uint64(b.size))
+			if b.Producer.ID != 0 {
+				r.c.pipeline.confirm(b.producerKey())
+			}
+		} else {
+			ok = false
+			counters.refusedBatches.Add(1)
+			if b.text != "" {
+				out.ErrorMessage = &b.text
+			}
+		}
+		if i == 0 || b.topic != r.batches[i-1].topic {
+			resp.Topics = append(resp.Topics, kmsg.ProduceResponseTopic{Topic: b.topic})
+		}
+		t := &resp.Topics[len(resp.Topics)-1]
+		t.Partitions = append(t.Partitions, out)
+	}
+	return resp, ok
+}
+
+func tooLarge(format string, args ...any) error {
+	return &batch.Error{Code: protocol.CodeBatchTooLarge, Reason: fmt.Sprintf(format, args...)}
+}
+
+func batchError(err error) int16 {
+	switch {
+	case errors.Is(err, record.ErrCorrupt), errors.Is(err, batch.ErrCompression):
+		return api.ErrCorruptMessage
+	case errors.Is(err, protocol.CodeBatchTooLarge):
+		return api.ErrMessageTooLarge
+	}
+	return api.ErrInvalidRecord
+}
+
+func appendError(a *engine.Append) int16 {
+	if a.Uncertain {
+		return api.ErrRequestTimedOut
+	}
+	switch a.Code { //nolint:exhaustive // the rest are the ways of having no quorum
+	case 0:
+		return 0
+	case protocol.CodeUnknownTopic:
+		return api.ErrUnknownTopicOrPartition
+	case protocol.CodeStaleLeaderEpoch:
+		return api.ErrNotLeaderOrFollower
+	case protocol.CodeStorageHighWatermark, protocol.CodeInternal:
+		return api.ErrKafkaStorageError
+	case protocol.CodeSeqGap, protocol.CodeBatchOverlap:
+		return api.ErrOutOfOrderSequenceNumber
+	case protocol.CodeSeqExpired:
+		return api.ErrDuplicateSequenceNumber
+	case protocol.CodeProducerEpochStale:
+		return api.ErrInvalidProducerEpoch
+	}
+	return api.ErrNotEnoughReplicas
+}
+
+// initProducerID needs no state: ids are random, and a producer that asks for a new epoch gets a new id, as from Kafka.
+func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest) kmsg.Response {
+	resp := kmsg.NewPtrInitProducerIDResponse()
+	if req.TransactionalID != nil && *req.TransactionalID != "" {
+		resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = api.ErrTransactionalIDAuthorizationFailed, -1, -1
+	} else {
+		resp.ProducerID = rand.Int64()
+	}
+	return resp
+}

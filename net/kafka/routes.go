@@ -1,0 +1,70 @@
+package kafka
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// route is an api.Route whose handler has the whole connection.
+type route struct {
+	min, max    int16
+	beforeLogin bool
+	// serve is nil for Produce and ApiVersions, which are not decoded by kmsg.
+	serve func(*conn, kmsg.Request) kmsg.Response
+}
+
+func serve[R kmsg.Request](s *Server, minVersion, maxVersion int16, handler func(*conn, R) kmsg.Response) {
+	var none R
+	key := kmsg.Key(none.Key())
+	s.routes[int16(key)] = route{
+		min: minVersion, max: maxVersion, beforeLogin: key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate,
+		serve: func(c *conn, req kmsg.Request) kmsg.Response { return handler(c, req.(R)) },
+	}
+}
+
+// mount adds the routes of another package.
+func (s *Server) mount(routes []api.Route) {
+	for _, r := range routes {
+		s.routes[r.Key] = route{min: r.Min, max: r.Max, serve: func(c *conn, req kmsg.Request) kmsg.Response { return r.Serve(&c.Call, req) }}
+	}
+}
+
+func (s *Server) addRoutes() {
+	s.routes = map[int16]route{
+		int16(kmsg.ApiVersions): {min: 0, max: 4, beforeLogin: true},
+		// Versions 0 to 2 carry message formats that are refused. Unless they are advertised, older librdkafka does not compress.
+		int16(kmsg.Produce): {min: 0, max: 9},
+	}
+	serve(s, 0, 1, (*conn).saslHandshake)
+	serve(s, 0, 2, (*conn).saslAuthenticate)
+	serve(s, 0, 4, (*conn).initProducerID)
+	serve(s, 4, 12, (*conn).fetch)
+	serve(s, 0, 7, (*conn).listOffsets)
+	serve(s, 0, 4, (*conn).offsetForLeaderEpoch)
+	serve(s, 0, 12, (*conn).metadata)
+	serve(s, 0, 4, (*conn).findCoordinator)
+	serve(s, 0, 1, (*conn).describeCluster)
+	serve(s, 0, 7, (*conn).createTopics)
+	serve(s, 0, 6, (*conn).deleteTopics)
+	serve(s, 0, 4, (*conn).describeConfigs)
+	serve(s, 0, 2, (*conn).alterConfigs)
+	serve(s, 0, 1, (*conn).incrementalAlterConfigs)
+	serve(s, 0, 4, (*conn).describeLogDirs)
+	s.mount(notOffered)
+}
+
+// apiVersions answers a version that is too new in version 0, from which the client learns what to ask for.
+func (s *Server) apiVersions(h header) (header, kmsg.Response) {
+	resp := kmsg.NewPtrApiVersionsResponse()
+	if h.version > s.routes[h.key].max {
+		h.version, resp.ErrorCode = 0, api.ErrUnsupportedVersion
+	}
+	for _, key := range slices.Sorted(maps.Keys(s.routes)) {
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MinVersion: s.routes[key].min, MaxVersion: s.routes[key].max})
+	}
+	return h, resp
+}

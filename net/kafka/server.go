@@ -1,0 +1,176 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+// Server is the Kafka listener. Its methods may be called from any goroutine.
+type Server struct {
+	opts     Options
+	nodes    []endpoint
+	routes   map[int16]route
+	listener *net.TCPListener
+	ctx      context.Context
+	cancel   context.CancelFunc
+	running  sync.WaitGroup
+
+	mu       sync.Mutex
+	conns    map[*conn]struct{}
+	maxConns int
+
+	memory   *memory
+	times    timeIndexes
+	counters counters
+	// altering serializes changes of topic configs, which read the current ones first.
+	altering sync.Mutex
+	lastWarn atomic.Int64
+}
+
+// Listen opens the port and serves it until Shutdown.
+func Listen(o Options) (*Server, error) {
+	nodes, err := o.prepare()
+	if err != nil {
+		return nil, err
+	}
+	l, err := net.Listen("tcp", o.Addr)
+	if err != nil {
+		return nil, fmt.Errorf("opening the Kafka port: %w", err)
+	}
+	s := &Server{opts: o, nodes: nodes, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{}, maxConns: defaultMaxConnections, memory: newMemory()}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.addRoutes()
+	s.running.Go(s.accept)
+	s.running.Go(s.watchTokens)
+	return s, nil
+}
+
+// Addr returns the address that the server listens on.
+func (s *Server) Addr() net.Addr { return s.listener.Addr() }
+
+// SetMaxConnections replaces the connection limit, which is 1024 at first. Open connections stay open.
+func (s *Server) SetMaxConnections(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.maxConns = n
+}
+
+// Shutdown stops reading requests and waits until the publishes in progress have their responses. When ctx ends, it closes the connections
+// regardless.
+func (s *Server) Shutdown(ctx context.Context) error {
+	s.cancel()
+	_ = s.listener.Close()
+	s.eachConn(func(c *conn) { _ = c.tcp.CloseRead() })
+	done := make(chan struct{})
+	go func() {
+		s.running.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		s.eachConn(func(c *conn) { _ = c.tcp.Close() })
+		return fmt.Errorf("closing Kafka connections: %w", ctx.Err())
+	}
+}
+
+func (s *Server) eachConn(f func(*conn)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		f(c)
+	}
+}
+
+func (s *Server) accept() {
+	for {
+		tcp, err := s.listener.AcceptTCP()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil {
+			s.warn(logevent.ClientAcceptFailed, "accepting a Kafka connection failed", slog.Any("error", err))
+			_ = sleep(s.ctx, 50*time.Millisecond)
+			continue
+		}
+		c := newConn(s, tcp)
+		if !s.admit(c) {
+			_ = tcp.Close() // the protocol has no way to say why
+			continue
+		}
+		s.running.Go(func() {
+			c.serve()
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			delete(s.conns, c)
+		})
+	}
+}
+
+func (s *Server) admit(c *conn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return false
+	}
+	if len(s.conns) >= s.maxConns {
+		s.counters.rejected.Add(1)
+		s.warn(logevent.ClientLimitReached, "Kafka connection refused: connection limit reached", slog.Int("limit", s.maxConns))
+		return false
+	}
+	s.counters.accepted.Add(1)
+	s.conns[c] = struct{}{}
+	return true
+}
+
+// watchTokens closes the connections whose token a reload has removed.
+func (s *Server) watchTokens() {
+	for {
+		reloaded := s.opts.Access.Reloaded()
+		s.eachConn(func(c *conn) {
+			if session := c.login.session.Load(); session != nil && session.Revoked() {
+				_ = c.tcp.Close()
+			}
+		})
+		select {
+		case <-reloaded:
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+// warn logs what clients can provoke, at most once a second.
+func (s *Server) warn(event logevent.ID, msg string, attrs ...slog.Attr) {
+	if now := time.Now().Unix(); s.lastWarn.Swap(now) != now {
+		s.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn, msg, append(attrs, event.Attr())...)
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// signal wakes the receiver of a channel with a capacity of one.
+func signal(wake chan struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}

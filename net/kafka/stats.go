@@ -1,0 +1,34 @@
+package kafka
+
+import "sync/atomic"
+
+// Stats counts what the listener has done since it started.
+type Stats struct {
+	// Connections are open now. Rejected ones came at the connection limit.
+	Connections, Accepted, Rejected uint64
+	// Requests counts all requests, and BadRequests those that closed their connection.
+	Requests, BadRequests     uint64
+	AuthFailures, TLSFailures uint64
+	// ProducedMessages and ProducedBytes count acknowledged batches, resends included. Sizes are as sent.
+	ProducedMessages, ProducedBytes uint64
+	RefusedBatches                  uint64
+	FetchedBytes                    uint64
+}
+
+type counters struct {
+	accepted, rejected, requests, badRequests, authFailures, tlsFailures atomic.Uint64
+	producedMessages, producedBytes, refusedBatches, fetchedBytes        atomic.Uint64
+}
+
+// Stats returns the current counts.
+func (s *Server) Stats() Stats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := &s.counters
+	return Stats{
+		Connections: uint64(len(s.conns)), Accepted: n.accepted.Load(), Rejected: n.rejected.Load(),
+		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
+		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
+		FetchedBytes: n.fetchedBytes.Load(),
+	}
+}
