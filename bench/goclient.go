@@ -51,6 +51,8 @@ type goSender struct {
 	data      []byte
 	size, off int
 	completed atomic.Uint64
+	// key, if set, appends the key of the nth message of a run.
+	key func(dst []byte, n uint64) []byte
 
 	mu      sync.Mutex
 	latency *hdrhistogram.Histogram
@@ -81,6 +83,7 @@ func (g *goSender) Run(count uint64, more func() bool) error {
 			g.mu.Unlock()
 		}
 	}
+	var key []byte
 	for i := uint64(0); count == 0 || i < count; i++ {
 		callback := done
 		if i%sendChunk == 0 {
@@ -92,7 +95,10 @@ func (g *goSender) Run(count uint64, more func() bool) error {
 		if g.off += g.size; g.off+g.size > len(g.data) {
 			g.off = 0
 		}
-		if err := g.p.SendFunc(g.ctx, client.Record{Value: g.data[g.off : g.off+g.size]}, callback); err != nil {
+		if g.key != nil {
+			key = g.key(key[:0], i)
+		}
+		if err := g.p.SendFunc(g.ctx, client.Record{Key: key, Value: g.data[g.off : g.off+g.size]}, callback); err != nil {
 			return err
 		}
 	}

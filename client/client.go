@@ -322,7 +322,7 @@ func (c *Client) declare(ctx context.Context, what string, m *protocol.Declare) 
 	return Topic{ID: r.TopicID, Name: string(m.Topic), Partitions: r.Partitions, Created: !r.Existed}, nil
 }
 
-// call sends one idempotent DECLARE over the control connection and waits for the answer. Broken connections, nodes that
+// call sends one idempotent request over the control connection and waits for the answer. Broken connections, nodes that
 // do not lead and retriable refusals are dealt with by trying again until ctx or callPatience ends. Others have their turn
 // between two attempts.
 func (c *Client) call(ctx context.Context, frame []byte) ([]byte, error) {
@@ -466,7 +466,7 @@ func (c *Client) tryCall(ctx context.Context, l **link, way *search, frame []byt
 	stopDoubting := c.doubtFrom(quietLimit, used)
 	_, err = used.nc.Write(frame)
 	if err == nil {
-		result, err = used.answer(protocol.OpDeclare)
+		result, err = used.answer(protocol.Op(frame[protocol.LengthSize]))
 	}
 	stopDoubting()
 	if !stop() {

@@ -147,11 +147,16 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 		return StoredMessage{}, r.err
 	}
 	r.page.next++
+	return scanned(partition, s), nil
+}
+
+// scanned returns the current message of a scanner.
+func scanned(partition uint16, s *batch.Scanner) StoredMessage {
 	return StoredMessage{
 		Partition: partition, Sequence: s.Sequence, Key: s.Key, Value: s.Value, Properties: rawPropertiesOf(&s.Message).decode(),
 		StoredAt: time.UnixMilli(s.StoredAtMs), Delay: time.Duration(s.DelayMs) * time.Millisecond,
 		ProducerID: s.ProducerID, ProducerSeq: s.ProducerSeq, Redriven: s.Redriven,
-	}, nil
+	}
 }
 
 var errMissingRecord = errors.New("missing from the broker's response")

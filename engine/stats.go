@@ -40,6 +40,9 @@ type ShardStats struct {
 	CommitRing, StoreRing ring.Stats
 	// Scrub counts what was read of full segments to find rot.
 	Scrub wal.ScrubStats
+	// Keys describes the key indexes, and Searches counts their use.
+	Keys     wal.KeyStats
+	Searches coord.SearchStats
 	// Replicas are the nodes' copies of the log, in a cluster only: on the leader those of all nodes, elsewhere this one's.
 	Replicas []ReplicaStats
 }
@@ -61,7 +64,7 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 			Rounds: sh.stats.Rounds.Load(), Records: sh.stats.Records.Load(), RoundBytes: sh.stats.RoundBytes.Load(),
 			Duplicates: sh.stats.Duplicates.Load(), Refused: sh.stats.Refused.Load(), Evicted: sh.stats.Evicted.Load(),
 			QueuedBytes: sh.queued.Load(), PendingBytes: sh.store.pending.Load(), FreeBytes: sh.store.free.Load(),
-			MemoryBytes: e.pools[i].InUse(), Scrub: e.scrubbed(i),
+			MemoryBytes: e.pools[i].InUse(), Scrub: e.scrubbed(i), Keys: sh.store.store.KeyStats(), Searches: e.coord.SearchStats(i),
 			CommitRing: sh.device.stats(), StoreRing: sh.store.device.stats(),
 		}
 		if sh.repl != nil {

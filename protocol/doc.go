@@ -66,6 +66,7 @@
 // what is left out gets its default. Each key may be left out:
 //
 //	durability        what a PUB gets that asks for none: "memory", "local" or "quorum" (default)
+//	index             true keeps an index by key and message id, for QUERY; an update that omits it leaves it as it is
 //	retention_ms      after how many milliseconds messages may be removed, 1000 and more; default 0: never
 //	retention_bytes   how many bytes of each partition are kept; default 0: all
 //	retention_unread  "keep" (default): not before each group has finished them; "delete": also what a group has yet to get
@@ -134,6 +135,9 @@
 //	                 | runs_len u16 (elements) | (sequence u64 | count u32 | delivery_id u64)[]
 //	0x13 FETCH       topic_id u32 | incarnation u64 | partition u16 | start u8 | position u64 | max_bytes u32 | wait_ms u16
 //	0x14 RECORDS     topic_id u32 | partition u16 | records
+//	0x15 QUERY       topic_id u32 | incarnation u64 | partition u16 | by u8 | from u64 | to u64 | since_ms u64 | until_ms u64
+//	                 | limit u16 | term_len u16 | term
+//	0x16 TRACE       topic_id u32 | incarnation u64 | partition u16 | sequence u64 | group_len u8 | group
 //
 // The results inside an OK:
 //
@@ -141,6 +145,9 @@
 //	PUB_BATCH   as for PUB, with the first message's sequence
 //	ACK_RANGES  unknown u32
 //	FETCH       start u64 | next u64 | oldest u64 | last u64 | now_ms u64
+//	QUERY       flags u16 | next u64 | to u64 | scanned u64
+//	TRACE       last u64 | stored_at_ms u64 | delay_ms u32 | omitted u32 | count u16 | (name_len u8 | name | state u8 | flags u8
+//	            | member u64 | addr_len u8 | addr | failures u16 | last_failure u8 | at_ms u64 | dead_letter u64)[]
 //
 // A batch is stored whole or not at all, and takes one sequence and one producer_seq per message. A resend must have the same boundaries
 // (CodeBatchOverlap). docs/reference/protocol.md has the layout of batches and records.

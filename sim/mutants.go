@@ -46,6 +46,7 @@ var Mutants = []Mutant{
 	{"batch-replayed-as-one", "recovery and followers count a batch as one message of its producer", "refused as overlapping"},
 	{"batch-not-deduplicated", "a resent batch is stored again", otherSequence},
 	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},
+	{"key-index-gap", "a key index skips the records that were written before it was loaded", "missed the message"},
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
 	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},

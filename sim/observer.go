@@ -69,6 +69,7 @@ var situations = map[logevent.ID]string{
 	logevent.FullDiskSmallCatchup:    littleTaken,
 	logevent.MajorityDiskFull:        majorityFull,
 	logevent.FullLeaderTransfers:     handedOver,
+	logevent.KeyIndexUnusable:        keyIndexRebuilt,
 	logevent.IDsRecycled:             idsRecycled,
 	logevent.RetentionRemoved:        messagesRemoved,
 	logevent.DeadLetterStarted:       deadLetter,
@@ -89,6 +90,7 @@ var requiredSituations = []string{
 	tailAtFailover, oldEpochSent, suspectEnd, learner, duplicateInFlight, forcedRevoke, crashAroundLetter, journalRecycled, snapshotInstalled,
 	smallDisk, waitsForRoom, neededForMajority, majorityFull, handedOver, messageDoubled, messageOvertakes, tornWrite,
 	duplicateBatch, compressedBatch, rangesAcked, fetchInsideBatch,
+	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID,
 }

@@ -97,6 +97,7 @@ type scenario struct {
 	churned map[string]*churned
 	upgrade upgrade
 	fetched []fetched
+	search  searches
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -161,6 +162,9 @@ func (s *scenario) run(o Options) {
 	}
 	if w.chance(0.3) {
 		s.beginAging()
+	}
+	if w.topicIDs == 0 && w.chance(0.4) {
+		s.search.begin(s)
 	}
 	s.fetch()
 	newMonitor(w).run()

@@ -162,6 +162,7 @@ func (s *scenario) finish() {
 	s.check(c.host, c.messages)
 	s.checkLetters(c, s.topics)
 	s.checkFetched(c.messages)
+	s.search.check()
 	s.checkChurned(c)
 	s.short.check(w)
 	s.compareFolded()

@@ -144,6 +144,7 @@ func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 	if s.FreeBytes >= 0 {
 		list = append(list, admin.Counter{Name: "mortarmq_shard_free_bytes", Help: "Free bytes of the file system.", Gauge: true, Value: float64(s.FreeBytes)})
 	}
+	list = append(list, searchCounters(s)...)
 	list = append(list, ringCounters("commit", &s.CommitRing)...)
 	list = append(list, ringCounters("store", &s.StoreRing)...)
 	for i := range list {

@@ -234,9 +234,11 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 		c.handleSub(r, payload)
 	case protocol.OpHeartbeat:
 		c.handleHeartbeat(r, payload)
+	case protocol.OpTrace:
+		c.handleTrace(r, payload)
 	case protocol.OpControlAck:
 		c.handleControlAck(r, payload)
-	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges, protocol.OpPull, protocol.OpCredit, protocol.OpFetch:
+	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges, protocol.OpPull, protocol.OpCredit, protocol.OpFetch, protocol.OpQuery:
 		c.paused().Request(&delivery.Request{Client: r.Client, Req: r.Req, Op: r.Op}, payload)
 	case protocol.OpConnect, protocol.OpPub, protocol.OpPing, protocol.OpErr, protocol.OpOK, protocol.OpMsg, protocol.OpNotice:
 		c.misrouted(r)

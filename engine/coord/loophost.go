@@ -17,7 +17,7 @@ func (h loopHost) Topic(id uint16) (delivery.Topic, bool) {
 	if !ok {
 		return delivery.Topic{}, false
 	}
-	return delivery.Topic{ID: t.ID, Partitions: t.Partitions, Name: t.Name, Incarnation: t.Incarnation}, true
+	return delivery.Topic{ID: t.ID, Partitions: t.Partitions, Name: t.Name, Incarnation: t.Incarnation, Index: t.Index}, true
 }
 
 func (h loopHost) FeatureLevel() feature.Level { return feature.Level(h.c.Registry().FeatureLevel()) }

@@ -91,6 +91,11 @@ var operations = []struct {
 	{"fetch", fetchFrame(ordersID), readers},
 	{"fetch dead letters", fetchFrame(lettersID), "letters almostRoot"},
 
+	{"find", wire(&protocol.Query{TopicID: ordersID, Term: []byte("k")}), readers},
+	{"find dead letters", wire(&protocol.Query{TopicID: lettersID, Term: []byte("k")}), "letters almostRoot"},
+	{"trace in one group", wire(&protocol.Trace{TopicID: ordersID, Sequence: 1, Group: []byte("billing")}), members + " " + admins},
+	{"trace in all groups", wire(&protocol.Trace{TopicID: ordersID, Sequence: 1}), "consumer " + admins},
+
 	// The engine applies these to the connection's own subscriptions only.
 	{"ack", wire(&protocol.Ack{}), anybody},
 	{"ack ranges", wire(&protocol.AckRanges{Runs: []protocol.AckRun{{Count: 1}}}), anybody},
@@ -125,8 +130,6 @@ var operations = []struct {
 	{"delete a temporary group", groupFrame(protocol.LookPrefix+"1", protocol.DeclareFlagDelete), readers + " " + admins},
 
 	// These have no rule of their own.
-	{"find", bareFrame(protocol.OpQuery), fullRights},
-	{"trace", bareFrame(protocol.OpTrace), fullRights},
 	{"prepare a transaction", bareFrame(protocol.OpTxPrepare), fullRights},
 	{"end a transaction", bareFrame(protocol.OpTxEnd), fullRights},
 	{"list transactions", bareFrame(protocol.OpTxList), fullRights},

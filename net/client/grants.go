@@ -108,6 +108,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		if r.standing {
 			g.remember(r.Need, op)
 		}
+		if r.consumes {
+			return c.withinConsumeQuota(req, op)
+		}
 		return true
 	case op == protocol.OpDeclare:
 		return c.mayDeclareAnyway(req, payload)

@@ -17,6 +17,19 @@ func (c *conn) withinPublishQuota(req uint64, op protocol.Op, size int) bool {
 	return false
 }
 
+// withinConsumeQuota arranges to charge a response that carries messages, or answers the request and returns false.
+func (c *conn) withinConsumeQuota(req uint64, op protocol.Op) bool {
+	if c.grants.session.ConsumeDelay() > 0 {
+		c.Complete(req, protocol.AppendErr(nil, protocol.CodeQuotaExceeded, op, "the user's consume_bytes_per_second quota is used up: retry later"))
+		return false
+	}
+	c.observers.add(req, func(response []byte) []byte {
+		c.chargeConsume(len(response))
+		return response
+	})
+	return true
+}
+
 // chargeConsume counts pushed bytes. Any goroutine.
 func (c *conn) chargeConsume(n int) {
 	if c.grants != nil {

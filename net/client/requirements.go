@@ -17,6 +17,8 @@ type requirement struct {
 	topic topicRef
 	// standing requests keep sending data, so withdrawing the grant closes the connection.
 	standing bool
+	// consumes says that the response counts against the consume quota.
+	consumes bool
 }
 
 // topicRef is a topic id within a payload.
@@ -54,6 +56,18 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 			return requirement{}, err
 		}
 		return requirement{Need: access.Need{Action: access.Read}, topic: leadingTopic(payload), standing: true}, nil
+	case protocol.OpQuery:
+		var m protocol.Query
+		if err := m.Decode(payload); err != nil {
+			return requirement{}, err
+		}
+		return requirement{Need: access.Need{Action: access.Read}, topic: leadingTopic(payload), consumes: true}, nil
+	case protocol.OpTrace:
+		var m protocol.Trace
+		if err := m.Decode(payload); err != nil {
+			return requirement{}, err
+		}
+		return requirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: leadingTopic(payload)}, nil
 	default:
 		return requirement{}, nil
 	}

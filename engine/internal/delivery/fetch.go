@@ -85,7 +85,11 @@ func (d *Loop) standbyReads() (next time.Duration, due bool) {
 }
 
 // refuseReads ends the reads in progress. Their connections outlive the engine, and would wait for ever.
-func (d *Loop) refuseReads() { d.fetcher.Refuse(protocol.CodeCatchupRequired, NotReadableText) }
+func (d *Loop) refuseReads() {
+	d.fetcher.Refuse(protocol.CodeCatchupRequired, NotReadableText)
+	d.searches.Refuse()
+	d.flush()
+}
 
 // standbyFetchReads bounds a follower's disk reads for FETCH per journal, because commits wait for the same disk.
 const standbyFetchReads = 4

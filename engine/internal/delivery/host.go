@@ -36,6 +36,7 @@ type Topic struct {
 	ID, Partitions uint16
 	Name           string
 	Incarnation    uint64
+	Index          bool
 }
 
 // Host is the coordinator as the loops see it.

@@ -27,6 +27,7 @@ const (
 	evWritten
 	evFreeMemory
 	evRead
+	evSearch
 	evWritable
 	evInterrupt
 	evServe
@@ -40,6 +41,7 @@ type event struct {
 	round    *wal.Round
 	number   wal.RoundNumber
 	read     *wal.ReadRequest
+	resume   func() // of a search
 	client   Client
 	con      *consumer
 	letter   letterPlace
@@ -125,6 +127,8 @@ func (d *Loop) receive() {
 			d.freeMemory()
 		case evRead:
 			d.readDone(ev.read)
+		case evSearch:
+			ev.resume()
 		case evWritable:
 			d.writable(ev.client)
 		case evInterrupt:

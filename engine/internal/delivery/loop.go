@@ -42,6 +42,7 @@ type Loop struct {
 	tail       logread.Tail
 	tailBudget int64
 	fetcher    logread.Fetcher
+	searches   searches
 	coldReads
 
 	turn    container.Deque[*consumer] // those that may be sent something
@@ -107,6 +108,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.coldReads = coldReads{reads: make(map[uint64]*coldRead), coldLimit: int64(max(coldBudget/n, minColdBudget)), postRead: d.queueRead}
 	d.office.proposal = uint64(journal) // and then in steps of n, so that no two loops use the same
 	d.fetcher.Read = d.readForFetch
+	d.searches.init(d)
 	return d
 }
 

@@ -29,6 +29,8 @@ func (d *Loop) request(r *Request, payload []byte) {
 		if err = m.Decode(payload); err == nil {
 			d.onFetch(r, &m)
 		}
+	case protocol.OpQuery:
+		err = d.onQuery(r, payload)
 	case protocol.OpNack:
 		if err = d.nack.Decode(payload); err == nil {
 			d.onNack(r)

@@ -29,7 +29,7 @@ type Request struct {
 
 // Handles reports whether requests with op belong to the loops.
 func Handles(op protocol.Op) bool {
-	return settles(op) || op == protocol.OpCredit || op == protocol.OpPull || op == protocol.OpFetch
+	return settles(op) || op == protocol.OpCredit || op == protocol.OpPull || op == protocol.OpFetch || op == protocol.OpQuery
 }
 
 // settles reports whether requests with op need a commit.
@@ -48,7 +48,7 @@ func (s *Service) route(r *Request, payload []byte) *Loop {
 		topic, partition = 2, 4
 	case protocol.OpAckRanges:
 		topic, partition = 4, 6
-	case protocol.OpFetch:
+	case protocol.OpFetch, protocol.OpQuery:
 		topic, partition = 2, 12
 	default:
 		return s.Home(r.Client)

@@ -1,0 +1,229 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Limits of one call of Find.
+const (
+	DefaultFindLimit = 100
+	MaxFindLimit     = 10_000
+	// maxFindBytes ends a call once its messages are this large.
+	maxFindBytes = 16 << 20
+)
+
+// ErrInvalidSearch reports that the arguments of Find or Trace are not valid.
+var ErrInvalidSearch = errors.New("invalid search")
+
+// FindOptions says what Find looks for. Set either Key or ID.
+type FindOptions struct {
+	Key []byte
+	// ID is compared with Properties.ID.
+	ID string
+	// Since and Until, if set, select the messages that the broker stored at or after the one and before the other.
+	Since, Until time.Time
+	// Partitions are the partitions to search. Empty means all, because a producer may have chosen any partition for a key.
+	Partitions []uint16
+	// Limit is the most messages to return: DefaultFindLimit if 0, and at most MaxFindLimit. A call also ends after about 16 MiB.
+	Limit int
+	// MaxTime, if set, ends the call early, with Continue set, at the first response that arrives after this time.
+	MaxTime time.Duration
+	// Continue is FindResult.Continue of an earlier call with the same topic, key or id, times and partitions.
+	Continue string
+}
+
+// FindResult is a page of the matching messages.
+type FindResult struct {
+	// Messages are ordered by partition, then by sequence.
+	Messages []StoredMessage
+	// Continue is empty if the search is complete. Otherwise more messages may match, even if this page has none: pass it in
+	// FindOptions.Continue, to any Client of the same broker or cluster. It is safe in a URL.
+	Continue string
+	// Indexed reports that the topic has an index. Scanned counts the messages that the broker read because no index covered them.
+	Indexed bool
+	Scanned uint64
+	// Stale reports that a node other than a leader with a majority answered, so the newest messages may be missing.
+	Stale bool
+}
+
+// Find returns the stored messages of a topic that have a key or id. With the topic setting "index" the broker reads little more than those;
+// otherwise it scans. The result is the same either way, and includes messages that are delayed or already acknowledged.
+//
+// In a cluster, Find works as long as one node is healthy; see WithReadPreference. The error is ErrUnknownTopic if the topic does not
+// exist, and ErrBrokerTooOld if the broker cannot search.
+func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (FindResult, error) {
+	f, err := newFinder(topic, opts)
+	if err == nil {
+		err = c.readFrom(ctx, topic, f.run)
+	}
+	if f.invalid != nil {
+		err = f.invalid
+	}
+	if err != nil {
+		return FindResult{}, fmt.Errorf("find in %q: %w", topic, err)
+	}
+	return f.result, nil
+}
+
+// findPosition is where a search stands. Its encoding is the continuation token.
+type findPosition struct {
+	Incarnation        uint64
+	TopicID, Partition uint16
+	// From and To are what is left of the partition; both are 0 before its first response.
+	From, To uint64
+}
+
+// finder is one call of Find. It keeps its progress when it moves to another connection.
+type finder struct {
+	opts   FindOptions
+	query  protocol.Query
+	at     findPosition // TopicID is 0 until the topic is known
+	began  time.Time
+	bytes  int
+	result FindResult
+	// invalid is a fault of the arguments that only showed once the topic was known.
+	invalid error
+}
+
+func invalidSearch(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrInvalidSearch, fmt.Sprintf(format, args...))
+}
+
+func newFinder(topic string, opts FindOptions) (*finder, error) {
+	opts.Partitions, opts.Limit = slices.Compact(slices.Sorted(slices.Values(opts.Partitions))), cmp.Or(opts.Limit, DefaultFindLimit)
+	f := &finder{opts: opts, query: protocol.Query{Term: opts.Key, SinceMs: ceilMs(opts.Since), UntilMs: ceilMs(opts.Until)}}
+	if opts.ID != "" {
+		f.query.By, f.query.Term = protocol.QueryByID, []byte(opts.ID)
+	}
+	switch {
+	case (len(opts.Key) > 0) == (opts.ID != ""):
+		return f, invalidSearch("give either a key or an id")
+	case len(f.query.Term) > protocol.MaxQueryTermLen:
+		return f, invalidSearch("the key or id has %d bytes; the limit is %d", len(f.query.Term), protocol.MaxQueryTermLen)
+	case opts.Limit < 0 || opts.Limit > MaxFindLimit:
+		return f, invalidSearch("the limit is %d: use 1 to %d", opts.Limit, MaxFindLimit)
+	case !opts.Until.IsZero() && !opts.Since.Before(opts.Until):
+		return f, invalidSearch("the time range is empty: since must be before until")
+	}
+	if opts.Continue != "" {
+		token, err := base64.RawURLEncoding.DecodeString(opts.Continue)
+		if n, _ := binary.Decode(token, binary.BigEndian, &f.at); err != nil || n == 0 || n != len(token) || f.at.TopicID == 0 {
+			return f, invalidSearch("the continuation token is malformed")
+		}
+	}
+	return f, protocol.ValidateLookup([]byte(topic))
+}
+
+// ceilMs returns the first Unix millisecond that is not before t, at least 1, or 0 for the zero time.
+func ceilMs(t time.Time) uint64 {
+	if t.IsZero() {
+		return 0
+	}
+	return uint64(max(t.Add(time.Millisecond-1).UnixMilli(), 1))
+}
+
+// run continues the search on a connection.
+func (f *finder) run(l *readLink) error {
+	if !l.broker.Features.Has(protocol.FeatureQuery) {
+		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.addr)
+	}
+	if f.invalid = f.bind(l); f.invalid != nil {
+		return nil // another node would not help
+	}
+	if f.began.IsZero() {
+		f.began = time.Now()
+	}
+	for more := f.seek(l, f.at.Partition); more; {
+		r, err := f.ask(l)
+		if err != nil {
+			return err
+		}
+		if f.at.From, f.at.To = r.Next, r.To; r.Next > r.To {
+			more = f.seek(l, f.at.Partition+1)
+		}
+		if more && (len(f.result.Messages) >= f.opts.Limit || f.bytes >= maxFindBytes || f.opts.MaxTime > 0 && time.Since(f.began) >= f.opts.MaxTime) {
+			token, _ := binary.Append(nil, binary.BigEndian, f.at) // it has a fixed size
+			f.result.Continue = base64.RawURLEncoding.EncodeToString(token)
+			break
+		}
+	}
+	return nil
+}
+
+// bind ties the search to the topic that the node knows by its name.
+func (f *finder) bind(l *readLink) error {
+	if f.at.TopicID == 0 {
+		f.at.TopicID, f.at.Incarnation = l.topic.ID, l.binding.number
+	}
+	if f.at.TopicID != l.topic.ID || f.at.Incarnation != l.binding.number {
+		return invalidSearch("the search began in another topic, or this one was recreated since")
+	}
+	if n := len(f.opts.Partitions); n > 0 && f.opts.Partitions[n-1] >= l.topic.Partitions {
+		return fmt.Errorf("partition %d is outside 0..%d: %w", f.opts.Partitions[n-1], l.topic.Partitions-1, protocol.CodeUnknownPartition)
+	}
+	f.query.TopicID, f.query.Incarnation = uint32(l.topic.ID), l.binding.incarnation()
+	return nil
+}
+
+// seek moves to the first partition to search from p on, and reports whether there is one.
+func (f *finder) seek(l *readLink, p uint16) bool {
+	if wanted := f.opts.Partitions; len(wanted) > 0 {
+		i, _ := slices.BinarySearch(wanted, p)
+		if i == len(wanted) {
+			return false
+		}
+		p = wanted[i]
+	}
+	if p != f.at.Partition {
+		f.at.Partition, f.at.From, f.at.To = p, 0, 0
+	}
+	return p < l.topic.Partitions
+}
+
+// ask sends one QUERY. Its messages are added to the result only when the whole response has arrived.
+func (f *finder) ask(l *readLink) (r protocol.QueryResult, err error) {
+	q := &f.query
+	q.Partition, q.From, q.To, q.Limit = f.at.Partition, f.at.From, f.at.To, uint16(f.opts.Limit-len(f.result.Messages))
+	if _, err := l.nc.Write(q.AppendFrame(nil)); err != nil {
+		return r, err
+	}
+	var frame protocol.Records
+	var result []byte
+	for answered := false; !answered; {
+		op, payload, err := l.next()
+		if err == nil && op == protocol.OpRecords {
+			err = frame.Decode(bytes.Clone(payload))
+		} else if err == nil {
+			result, answered, err = answerTo(protocol.OpQuery, op, payload)
+		}
+		if err != nil {
+			return r, err
+		}
+	}
+	if err := r.Decode(result); err != nil {
+		return r, err
+	}
+	var s batch.Scanner
+	messages := f.result.Messages
+	for s.Reset(frame.Records); s.Next(); {
+		messages = append(messages, scanned(q.Partition, &s))
+	}
+	if s.Err() != nil {
+		return r, fmt.Errorf("partition %d: %w", q.Partition, s.Err())
+	}
+	f.bytes += len(frame.Records)
+	f.result.Messages, f.result.Scanned = messages, f.result.Scanned+r.Scanned
+	f.result.Indexed, f.result.Stale = r.Flags&protocol.QueryFlagIndexed != 0, f.result.Stale || r.Flags&protocol.QueryFlagStale != 0
+	return r, nil
+}

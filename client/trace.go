@@ -1,0 +1,105 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// TraceState is where a message stands in a group: one of protocol.TraceWaiting, protocol.TraceInFlight and so on.
+type TraceState = protocol.TraceState
+
+// ErrNoSuchMessage reports that a partition has never had a message with the sequence.
+var ErrNoSuchMessage = errors.New("no such message")
+
+// TraceOptions are Trace's.
+type TraceOptions struct {
+	// Group is the only group to report. Empty means all groups of the topic.
+	Group string
+}
+
+// MessageTrace says what the consumer groups have done with a message.
+type MessageTrace struct {
+	// StoredAt is the broker's time of the publish, and DueAt when its delay expires, if it has one. Both are zero if Removed.
+	StoredAt, DueAt time.Time
+	// Removed reports that retention has removed the message from its partition.
+	Removed bool
+	// Groups is ordered by name. A broadcast group has an element for each member. Omitted counts those beyond protocol.MaxTraceGroups.
+	Groups  []GroupTrace
+	Omitted int
+}
+
+// GroupTrace is the state of a message in one group.
+type GroupTrace struct {
+	Group string
+	State TraceState
+	// Member holds the message, or is the member of a broadcast group; otherwise it is 0. Addr is where it is connected from.
+	Member uint64
+	Addr   string
+	// Failures counts the failed attempts, and LastFailure is nack, expired, connection or rejected. The broker forgets both when the
+	// message is finished, unless it has a dead letter.
+	Failures    int
+	LastFailure string
+	// At is when the delay or the lease expires, the retry is due, or the dead letter was written. It is zero if none applies.
+	At time.Time
+	// DeadLetter is the message's sequence in the group's dead-letter topic, or 0 if it was not found there.
+	DeadLetter uint64
+	// Paused reports that the group is paused, and Excluded that its current tag filter does not match the message.
+	Paused, Excluded bool
+	// Inferred reports that State is right only if the group had its current tag filter when it reached the message.
+	Inferred bool
+}
+
+// Trace reports the state of one message in each consumer group of its topic, all at the same moment. In a cluster it needs the leader.
+//
+// The error is ErrNoSuchMessage for a sequence beyond the end of the partition, ErrUnknownGroup if the group does not exist, and
+// ErrBrokerTooOld if the broker cannot trace.
+func (c *Client) Trace(ctx context.Context, topic string, partition uint16, sequence uint64, opts TraceOptions) (MessageTrace, error) {
+	r, err := c.trace(ctx, topic, &protocol.Trace{Incarnation: protocol.UnknownIncarnation, Partition: partition, Sequence: sequence, Group: []byte(opts.Group)})
+	if err != nil {
+		return MessageTrace{}, fmt.Errorf("trace in %q: %w", topic, err)
+	}
+	t := MessageTrace{StoredAt: optionalTime(int64(r.StoredAtMs)), Removed: r.StoredAtMs == 0, Omitted: int(r.Omitted)}
+	if r.DelayMs > 0 {
+		t.DueAt = t.StoredAt.Add(time.Duration(r.DelayMs) * time.Millisecond)
+	}
+	for _, g := range r.Groups {
+		t.Groups = append(t.Groups, GroupTrace{
+			Group: string(g.Name), State: g.State, Member: g.Member, Addr: string(g.Addr),
+			Failures: int(g.Failures), LastFailure: g.LastFailure.String(), At: optionalTime(int64(g.AtMs)), DeadLetter: g.DeadLetter,
+			Paused: g.Flags&protocol.TraceFlagPaused != 0, Excluded: g.Flags&protocol.TraceFlagExcluded != 0, Inferred: g.Flags&protocol.TraceFlagInferred != 0,
+		})
+	}
+	return t, nil
+}
+
+func (c *Client) trace(ctx context.Context, topic string, m *protocol.Trace) (r protocol.TraceResult, err error) {
+	switch {
+	case m.Sequence == 0:
+		return r, invalidSearch("sequences begin with 1")
+	case len(m.Group) > protocol.MaxGroupLen:
+		return r, invalidSearch("the group's name has %d bytes; the limit is %d", len(m.Group), protocol.MaxGroupLen)
+	}
+	t, err := c.Lookup(ctx, topic)
+	if err != nil {
+		return r, err
+	}
+	if m.Partition >= t.Partitions {
+		return r, fmt.Errorf("partition %d is outside 0..%d: %w", m.Partition, t.Partitions-1, protocol.CodeUnknownPartition)
+	}
+	m.TopicID = uint32(t.ID)
+	result, err := c.call(ctx, m.AppendFrame(nil))
+	if errors.Is(err, protocol.CodeUnknownOp) {
+		return r, fmt.Errorf("%w: it cannot trace messages", ErrBrokerTooOld)
+	}
+	if err == nil {
+		err = r.Decode(result)
+	}
+	if err == nil && m.Sequence > r.Last {
+		err = fmt.Errorf("%w: partition %d ends at sequence %d", ErrNoSuchMessage, m.Partition, r.Last)
+	}
+	return r, err
+}

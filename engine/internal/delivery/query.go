@@ -1,0 +1,172 @@
+package delivery
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// queryBudget is how many bytes one QUERY reads or decompresses before it is answered with a place to continue.
+const queryBudget = 64 << 20
+
+// searches is a loop's state for QUERY and TRACE.
+type searches struct {
+	logread.Searcher
+	queries, traces, scanned atomic.Uint64
+}
+
+// SearchStats is documented in package coord.
+type SearchStats struct{ Queries, Traces, ScannedMessages, ExaminedBytes uint64 }
+
+// SearchStats returns the loop's counters. Any goroutine may call it.
+func (d *Loop) SearchStats() SearchStats {
+	x := &d.searches
+	return SearchStats{x.queries.Load(), x.traces.Load(), x.scanned.Load(), x.Examined.Load()}
+}
+
+func (x *searches) init(d *Loop) {
+	x.Read = func(r *wal.ReadRequest) { d.s.cfg.Store.Read(d.journal, r) }
+	x.Post = func(f func()) bool { return d.inbox.Push(event{kind: evSearch, resume: f}) }
+}
+
+func (p *partition) stream() wal.StreamID {
+	return wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id}
+}
+
+// query is a QUERY in progress.
+type query struct {
+	d       *Loop
+	request Request
+	protocol.Query
+	search logread.Search
+	flags  uint16
+	// records holds the count messages found so far.
+	records []byte
+	count   int
+}
+
+// onQuery starts a QUERY. payload is borrowed.
+func (d *Loop) onQuery(r *Request, payload []byte) error {
+	q := &query{d: d, request: *r}
+	if err := q.Decode(bytes.Clone(payload)); err != nil {
+		return err
+	}
+	p := q.partition()
+	if p == nil {
+		return nil
+	}
+	d.searches.queries.Add(1)
+	if q.Limit == 0 || q.Limit > protocol.MaxQueryMessages {
+		q.Limit = protocol.MaxQueryMessages
+	}
+	q.search = logread.Search{
+		Partition: &p.Partition, Stream: p.stream(), From: wal.Sequence(q.From), To: p.Last, SinceMs: q.SinceMs, UntilMs: q.UntilMs,
+		Budget: queryBudget, Visit: q.visit, Done: q.respond,
+	}
+	if q.To != 0 {
+		q.search.To = min(p.Last, wal.Sequence(q.To))
+	}
+	if t, _ := d.host.Topic(p.topic); t.Index {
+		q.flags |= protocol.QueryFlagIndexed
+		if q.search.Keys = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)}); q.By == protocol.QueryByID {
+			q.search.Keys.Hash = wal.HashID(q.Term)
+		}
+	}
+	d.searches.Start(&q.search)
+	return nil
+}
+
+// partition returns the partition to search, or responds with an error and returns nil.
+func (q *query) partition() *partition {
+	d, r := q.d, &q.request
+	if r.Client.Outstanding() > OutboundPause {
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeBackpressure, "the connection has unread data; read it before the next QUERY")
+		return nil
+	}
+	if st := &d.s.state; st.Standby || st.Frozen != "" {
+		q.flags |= protocol.QueryFlagStale
+	}
+	return d.readable(r, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
+}
+
+// visit compares a message itself: the index only has hashes.
+func (q *query) visit(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool {
+	property := m.Key
+	if q.By == protocol.QueryByID {
+		property = m.Headers.Get(batch.IDHeader)
+	}
+	if !bytes.Equal(property, q.Term) {
+		return true
+	}
+	if q.count == int(q.Limit) {
+		return false
+	}
+	one := *rec
+	if rec.Flags&wal.FlagBatch != 0 { // it becomes an uncompressed batch of one
+		var b batch.Builder
+		b.Add(m)
+		if one.Sequence, one.Value = seq, b.Finish(nil, batch.None); one.ProducerSeq != 0 {
+			one.ProducerSeq += uint64(seq - rec.Sequence)
+		}
+	}
+	at, size := len(q.records), wal.RecordSize(len(one.Key), len(one.Value))
+	if at > 0 && at+size > protocol.MaxQueryBytes {
+		return false
+	}
+	q.records = slices.Grow(q.records, size)[:at+size]
+	wal.PutRecord(q.records[at:], &one)
+	q.count++
+	return true
+}
+
+// respond ends the query. The node or the topic may have changed meanwhile, so the request is checked again.
+func (q *query) respond(err error) {
+	d, r, s := q.d, &q.request, &q.search
+	d.searches.scanned.Add(s.Scanned)
+	if errors.Is(err, wal.ErrNoMemory) {
+		d.freeMemory()
+	}
+	if err != nil {
+		code, text := searchRefusal(err)
+		d.answerErr(r.Client, r.Req, r.Op, code, text)
+		return
+	}
+	if q.partition() == nil {
+		return
+	}
+	if q.count > 0 {
+		m := protocol.Records{TopicID: q.TopicID, Partition: q.Partition}
+		d.frame = m.AppendHeader(d.frame[:0], len(q.records))
+		d.host.PushValue(r.Client, d.frame, q.records, collected{})
+	}
+	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.Scanned}
+	d.frame = result.AppendOK(d.frame[:0])
+	r.Client.Complete(r.Req, d.frame)
+	d.flushLater(r.Client)
+}
+
+// collected owns memory that the garbage collector frees.
+type collected struct{}
+
+func (collected) Release() {}
+
+// searchRefusal returns the response to a request whose search has failed.
+func searchRefusal(err error) (protocol.ErrorCode, string) {
+	switch {
+	case errors.Is(err, logread.ErrTopicGone):
+		return protocol.CodeUnknownTopic, err.Error()
+	case errors.Is(err, logread.ErrSearchEnded):
+		return protocol.CodeReadOnlyDegraded, err.Error()
+	case errors.Is(err, logread.ErrSearchBusy), errors.Is(err, wal.ErrNoMemory):
+		return protocol.CodeBackpressure, "the broker is too busy to search; retry later"
+	case errors.Is(err, wal.ErrCorrupt):
+		return protocol.CodeInternal, "the partition's files are damaged and are not served until repaired; see the broker's log"
+	}
+	return protocol.CodeInternal, "the broker could not read the partition from disk"
+}

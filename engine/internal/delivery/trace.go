@@ -1,0 +1,265 @@
+package delivery
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// A TRACE reads the message, then all cursors of its partition at one moment. A cursor knows every open message, but only totals of the
+// finished ones. The outcome of a finished message is therefore found by elimination: from those totals, the group's dead-letter topic and
+// its tag filter. If several outcomes remain, the state is "finished".
+
+const (
+	// traceBudget is how many bytes of dead-letter topics one TRACE reads.
+	traceBudget = 256 << 20
+	// letterSkewMs is how much older than its message a dead letter may look, because a clock was set back or differs between leaders.
+	letterSkewMs = 10 * 60 * 1000
+)
+
+// trace is a TRACE in progress. It passes between pauses and the loops that run its searches, one at a time.
+type trace struct {
+	s       *Service
+	request Request
+	protocol.Trace
+	// later runs a function during a later pause.
+	later  func(func())
+	part   *partition
+	tag    []byte
+	budget int
+	result protocol.TraceResult
+	rows   []traceRow
+}
+
+// traceRow is the state of the message for one cursor.
+type traceRow struct {
+	protocol.TraceGroup
+	// outcomes are the final states that have not been ruled out; nil unless the message is finished.
+	outcomes []protocol.TraceState
+	// buried is how many dead letters the cursor has written.
+	buried uint64
+}
+
+// Trace starts a TRACE. later must run its argument during a later pause; any goroutine calls it. payload is borrowed.
+func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
+	t := &trace{s: s, request: *r, later: later, budget: traceBudget}
+	if err := t.Decode(bytes.Clone(payload)); err != nil {
+		s.loops[0].refuseMalformed(r, err)
+		return
+	}
+	if !t.check() {
+		return
+	}
+	d, seq := s.loops[t.part.journal], wal.Sequence(t.Sequence)
+	d.searches.traces.Add(1)
+	if t.result.Last = uint64(t.part.Last); seq == 0 || seq > t.part.Last {
+		t.respond()
+		return
+	}
+	d.searches.Start(&logread.Search{
+		Partition: &t.part.Partition, Stream: t.part.stream(), From: seq, To: seq, Budget: traceBudget,
+		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
+			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
+			return true
+		},
+		Done: func(err error) { later(func() { t.messageRead(err) }) },
+	})
+}
+
+// check finds the partition, or responds with an error and returns false.
+func (t *trace) check() bool {
+	switch st := &t.s.state; {
+	case !st.serving():
+		t.refuse(protocol.CodeStaleLeaderEpoch, "this node does not lead the cluster")
+	case st.Frozen != "": // another leader may have moved on
+		t.refuse(protocol.CodeReadOnlyDegraded, st.Frozen)
+	default:
+		t.part = t.s.loopOf(uint16(t.TopicID), t.Partition).readable(&t.request, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
+		return t.part != nil
+	}
+	return false
+}
+
+func (t *trace) refuse(code protocol.ErrorCode, text string) {
+	t.s.loops[0].answerErr(t.request.Client, t.request.Req, t.request.Op, code, text)
+}
+
+// messageRead reads the cursors.
+func (t *trace) messageRead(err error) {
+	if err != nil {
+		t.refuse(searchRefusal(err))
+		return
+	}
+	if !t.check() {
+		return
+	}
+	for _, rd := range t.part.readers {
+		g := t.s.cfg.Host.Meta().Group(rd.group.id)
+		if g != nil && (g.Name == string(t.Group) || len(t.Group) == 0 && !rd.group.looks) {
+			t.rows = append(t.rows, t.rowOf(rd, g.Name))
+		}
+	}
+	if len(t.rows) == 0 && len(t.Group) > 0 && t.s.cfg.Host.Meta().GroupByName(string(t.Group), t.part.topic) == nil {
+		t.refuse(protocol.CodeUnknownGroup, "the topic has no such group")
+		return
+	}
+	slices.SortFunc(t.rows, func(a, b traceRow) int { return cmp.Or(bytes.Compare(a.Name, b.Name), cmp.Compare(a.Member, b.Member)) })
+	if extra := len(t.rows) - protocol.MaxTraceGroups; extra > 0 {
+		t.rows, t.result.Omitted = t.rows[:protocol.MaxTraceGroups], uint32(extra)
+	}
+	t.addAddresses()
+	t.findLetters(0)
+}
+
+func (t *trace) rowOf(rd *reader, name string) traceRow {
+	d, seq := rd.loop, ledger.Sequence(t.Sequence)
+	p := rd.cur.Progress(seq)
+	row := traceRow{TraceGroup: protocol.TraceGroup{
+		Name: []byte(name), Member: rd.cur.Key().Member, Failures: uint16(p.Failures), LastFailure: protocol.TraceFailure(p.Reason),
+	}}
+	if p.At > d.now {
+		row.AtMs = d.wallMs + uint64((p.At - d.now).Milliseconds())
+	}
+	switch p.Stage {
+	case ledger.StageBefore:
+		row.State = protocol.TraceSkipped
+	case ledger.StagePending:
+		if due := t.result.StoredAtMs + uint64(t.result.DelayMs); t.result.DelayMs > 0 && due > d.wallMs {
+			row.State, row.AtMs = protocol.TraceDelayed, due
+		}
+	case ledger.StageLeased:
+		row.State, row.Member = protocol.TraceInFlight, rd.cur.Owner().Member
+	case ledger.StageRetrying:
+		row.State = protocol.TraceRetrying
+	case ledger.StageExhausted:
+		row.State = protocol.TraceDeadLettering
+	case ledger.StageDropping:
+		row.State = protocol.TraceDropped
+	case ledger.StageDone:
+		t.listOutcomes(rd, &row)
+	}
+	return row
+}
+
+// listOutcomes notes which outcomes the cursor's totals allow.
+func (t *trace) listOutcomes(rd *reader, row *traceRow) {
+	n := rd.cur.Stats()
+	allow := func(s protocol.TraceState, possible bool) {
+		if possible {
+			row.outcomes = append(row.outcomes, s)
+		}
+	}
+	row.State, row.buried = protocol.TraceFinished, n.Buried
+	allow(protocol.TraceAcknowledged, n.Acked > 0)
+	allow(protocol.TraceDeadLettered, n.Buried > 0)
+	// Other groups give up a message without a dead letter only when it is no longer stored.
+	allow(protocol.TraceDropped, n.Dropped > n.Buried && (rd.group.broadcast || t.part.letters || t.result.StoredAtMs == 0))
+}
+
+// addAddresses says where the rows' members are connected from.
+func (t *trace) addAddresses() {
+	type member struct {
+		group string
+		id    uint64
+	}
+	addrs := map[member]string{}
+	for _, subs := range t.s.clients {
+		for _, sub := range subs {
+			if sub == nil || sub.Ended != 0 || sub.Topic != t.part.topic {
+				continue
+			}
+			client, ok := sub.Client.(interface{ Addr() string })
+			if g := t.s.cfg.Host.Meta().Group(sub.Group); ok && g != nil {
+				addrs[member{g.Name, sub.Member}] = client.Addr()
+			}
+		}
+	}
+	for i := range t.rows {
+		addr := addrs[member{string(t.rows[i].Name), t.rows[i].Member}]
+		t.rows[i].Addr = []byte(addr[:min(len(addr), protocol.MaxGroupLen)])
+	}
+}
+
+// findLetters searches the dead-letter topics for the rows from i on, one after the other, and then responds.
+func (t *trace) findLetters(i int) {
+	for ; i < len(t.rows) && t.budget > 0; i++ {
+		row := &t.rows[i]
+		if !slices.Contains(row.outcomes, protocol.TraceDeadLettered) {
+			continue
+		}
+		topic := t.s.cfg.Host.Meta().TopicByName(protocol.DLQPrefix + string(row.Name))
+		if topic == nil {
+			continue
+		}
+		if p := t.s.known(topic.ID, 0); p != nil {
+			t.searchLetters(row, p, func() { t.findLetters(i + 1) })
+			return
+		}
+	}
+	t.respond()
+}
+
+// searchLetters looks for the message's dead letter in p. Not finding it proves that there is none only if p has lost no letter since the
+// message was stored: it still has an older letter, or as many of this partition as the cursor has written.
+func (t *trace) searchLetters(row *traceRow, p *partition, then func()) {
+	var letters uint64
+	source, _ := t.s.cfg.Host.Topic(t.part.topic)
+	s := &logread.Search{Partition: &p.Partition, Stream: p.stream(), To: p.Last, Budget: t.budget}
+	if at := t.result.StoredAtMs; at > letterSkewMs {
+		s.SinceMs = at - letterSkewMs
+	}
+	s.Visit = func(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool {
+		var e deadletter.Envelope
+		if _, err := e.Decode(m.Value); err != nil || e.TopicID != source.ID || rec.ProducerSeq != source.Incarnation || e.Partition != t.Partition {
+			return true
+		}
+		if letters++; e.Sequence != t.Sequence {
+			return true
+		}
+		row.DeadLetter, row.AtMs, row.Failures, row.LastFailure = uint64(seq), rec.TimestampMs, e.Attempts, protocol.TraceFailure(e.Reason)
+		return false
+	}
+	s.Done = func(err error) {
+		switch t.budget = s.Budget; {
+		case row.DeadLetter != 0:
+			row.outcomes = []protocol.TraceState{protocol.TraceDeadLettered}
+		case err == nil && s.Complete() && (s.Older || letters >= row.buried):
+			row.ruleOut(protocol.TraceDeadLettered)
+		}
+		t.later(then)
+	}
+	t.s.loops[p.journal].searches.Start(s)
+}
+
+func (row *traceRow) ruleOut(outcome protocol.TraceState) {
+	row.outcomes = slices.DeleteFunc(row.outcomes, func(s protocol.TraceState) bool { return s == outcome })
+}
+
+// conclude sets the state of a finished message. The tag filter is the weakest evidence, since it may have changed.
+func (t *trace) conclude(row *traceRow) {
+	if len(row.outcomes) > 1 && slices.Contains(row.outcomes, protocol.TraceFiltered) && t.result.StoredAtMs != 0 {
+		row.Flags |= protocol.TraceFlagInferred
+		if row.ruleOut(protocol.TraceFiltered); row.Flags&protocol.TraceFlagExcluded != 0 {
+			row.outcomes = []protocol.TraceState{protocol.TraceFiltered}
+		}
+	}
+	if len(row.outcomes) == 1 {
+		row.State = row.outcomes[0]
+	}
+}
+
+func (t *trace) respond() {
+	for i := range t.rows {
+		t.conclude(&t.rows[i])
+		t.result.Groups = append(t.result.Groups, t.rows[i].TraceGroup)
+	}
+	t.request.Client.Complete(t.request.Req, t.result.AppendOK(nil))
+	t.s.loops[0].flushLater(t.request.Client)
+}

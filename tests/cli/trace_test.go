@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// traced is a line of trace --json.
+type traced struct {
+	Group, State, Detail, Addr, At string
+	Member                         uint64
+	Failures                       int
+	LastFailure                    string `json:"last_failure"`
+	DeadLetter                     uint64 `json:"dead_letter"`
+	Paused, Excluded, Inferred     bool
+}
+
+func traceOf(t *testing.T, d *harness.Daemon, group string, sequence int) traced {
+	t.Helper()
+	var rows []traced
+	out := run(t, d, 0, "", "trace", "t", "0", strconv.Itoa(sequence), "--group", group, "--json")
+	if err := json.Unmarshal([]byte(out), &rows); err != nil || len(rows) != 1 {
+		t.Fatalf("trace prints %q: %v", out, err)
+	}
+	return rows[0]
+}
+
+// wantStates checks the states of the messages from sequence 1 on.
+func wantStates(t *testing.T, d *harness.Daemon, group string, states ...string) {
+	t.Helper()
+	for i, want := range states {
+		if got := traceOf(t, d, group, i+1); got.State != want {
+			t.Errorf("group %s, message %d: %+v, want %s", group, i+1, got, want)
+		}
+	}
+}
+
+// take joins a group and returns its next n messages.
+func take(t *testing.T, c *client.Client, group string, opts client.ConsumerOptions, n int) (messages []*client.Message) {
+	t.Helper()
+	k, err := c.NewConsumer(t.Context(), "t", group, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range n {
+		messages = append(messages, <-k.Messages())
+	}
+	return messages
+}
+
+// settle ends each message: a acknowledges, n asks for a retry, r rejects, and anything else keeps it. The last ACK confirms all before it.
+func settle(t *testing.T, messages []*client.Message, actions string) {
+	t.Helper()
+	for i, action := range actions {
+		var err error
+		switch action {
+		case 'a':
+			err = messages[i].AckSync(t.Context())
+		case 'n':
+			err = messages[i].Nack(protocol.NackRetryLater)
+		case 'r':
+			err = messages[i].Nack(protocol.NackReject)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestTrace_TellsEachStateAlsoAfterAKill(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	d := start(t, dir)
+	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
+	run(t, d, 0, "", "groups", "create", "work", "--topic", "t", "--retry", "1h", "--lease", "10m")
+	run(t, d, 0, "", "groups", "create", "idle", "--topic", "t")
+	run(t, d, 0, numberedLines(4), "pub", "t")
+	run(t, d, 0, "", "pub", "t", "later", "--delay", "1h")
+	run(t, d, 0, "", "groups", "create", "late", "--topic", "t", "--from", "latest")
+	settle(t, take(t, dialForSearch(t, d.ClientAddr), "work", client.ConsumerOptions{}, 4), "-nra")
+	pollUntil(func() bool { return traceOf(t, d, "work", 3).State != "dead-lettering" })
+
+	wantStates(t, d, "work", "in-flight", "retrying", "dead-lettered", "acknowledged", "delayed")
+	if got := traceOf(t, d, "work", 1); got.Member == 0 || !strings.HasPrefix(got.Addr, "127.0.0.1:") || !strings.Contains(got.Detail, "lease until") {
+		t.Errorf("in flight: %+v", got)
+	}
+	if got := traceOf(t, d, "work", 2); got.Failures != 1 || got.LastFailure != "nack" || got.At == "" {
+		t.Errorf("retrying: %+v", got)
+	}
+	if got := traceOf(t, d, "work", 3); got.DeadLetter != 1 || got.LastFailure != "rejected" {
+		t.Errorf("dead-lettered: %+v", got)
+	}
+	wantOutput(t, run(t, d, 0, "", "trace", "t", "0", "4"), "idle\twaiting\t-\nlate\tskipped\t-\nwork\tacknowledged\t-\n")
+	wantStates(t, d, "idle", "waiting", "waiting", "waiting", "waiting", "delayed")
+
+	d.Kill()
+	d = start(t, dir)
+	wantStates(t, d, "work", "waiting", "retrying", "dead-lettered", "acknowledged", "delayed")
+	// Without its dead letters, the broker cannot tell the two finished messages apart, and must not guess.
+	run(t, d, 0, "", "topics", "delete", "$dlq.work")
+	wantStates(t, d, "work", "waiting", "retrying", "finished", "finished")
+
+	wantError(t, d, 4, "ends at sequence 5", "trace", "t", "0", "6")
+	wantError(t, d, 4, "partition 1", "trace", "t", "1", "1")
+	wantError(t, d, 4, "no such group", "trace", "t", "0", "1", "--group", "absent")
+	wantError(t, d, 2, "SEQUENCE", "trace", "t", "0", "0")
+}
