@@ -41,6 +41,7 @@ const (
 	CodeAccessDenied ErrorCode = 0x0060
 
 	CodeKeysTooLong ErrorCode = 0x0070
+	CodeSharedGroup ErrorCode = 0x0058
 
 	CodeTopicExistsMismatch ErrorCode = 0x2001
 	CodeGroupExistsMismatch ErrorCode = 0x2002

@@ -99,12 +99,16 @@
 //	              10 to 30000, default 1000); the last one repeats
 //	lease_ms      1000 to 43200000; default: the broker's delivery_lease_ms
 //	broadcast     true: every member gets every partition, with a cursor of its own and without retries; goes with
-//	              lease_ms and idle_expiry_ms only
+//	              lease_ms, idle_expiry_ms, max_members, tags and paused only
 //
-// Two more keys need feature level 2 (CodeFeatureNotEnabled). A request that omits one neither changes it nor is compared with it; 0 clears it:
+// More keys need feature level 2 (CodeFeatureNotEnabled). A request that omits one neither changes it nor is compared with it; 0, false or [] clears it:
 //
 //	handover_ms     1000 to 43200000: how long a rebalance waits for running handlers, before the usual 5 s to confirm a REVOKE
 //	idle_expiry_ms  1000 to 315360000000: the group and its cursors are deleted after this long without members
+//	shared          true: members lease single messages of all partitions; permanent, and excludes broadcast, ordered, strategy and handover_ms
+//	max_members     1 to 65535; default: the partition count but at least 10; 1000 with broadcast; 10000 with shared
+//	tags            up to 64 strings: messages without one of these tags are skipped
+//	paused          true: nothing is delivered; what is in flight can still be settled
 //
 // A member that had to abandon work confirms the REVOKE with result ERROR, which the broker counts as a handover timeout.
 //
@@ -155,6 +159,10 @@
 // A SUB with flag bit 5 (BATCHES) receives MSG_BATCH, uncompressed if it also sets bit 6 (PLAIN). Each message costs one credit and, in
 // bytes, its uncompressed encoding in a batch or else its key and value. A STREAM subscription with a window of at least
 // MinOverdraftWindow messages may be overdrawn by one batch; CREDIT ADD repays that first. Leases, ACK and NACK remain per message.
+//
+// SUB flag bit 8 (SHARED) needs BATCHES and must fit the group; without it a shared group responds with CodeSharedGroup. A member of a shared
+// group gets no NOTICE, and no messages until it sends CREDIT SET. Its ownership epoch is the membership epoch in the SUB's result. Its window
+// is never overdrawn, except by one message of any size while nothing is outstanding. A CUMULATIVE ACK gets CodeUnknownDelivery.
 //
 // # Decoding
 //

@@ -51,6 +51,7 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeAccessDenied: {name: "ACCESS_DENIED", text: "the token's user has no grant for this request: add one to the broker's auth_file, or use another token"},
 
 	CodeKeysTooLong: {name: "KEYS_TOO_LONG", text: "the topic allows keys above 255 bytes (max_key_bytes), which protocol version 1 cannot deliver: upgrade the client"},
+	CodeSharedGroup: {name: "SHARED_GROUP", text: "the group is a shared group, and the SUB lacks the SHARED flag: upgrade the client or use another group"},
 
 	CodeTopicExistsMismatch: {name: "TOPIC_EXISTS_MISMATCH", text: "the topic exists with a different partition count: use that count or another name"},
 	CodeGroupExistsMismatch: {name: "GROUP_EXISTS_MISMATCH", text: "the group exists with different settings: use those settings or another name"},

@@ -180,7 +180,8 @@ func (m *Pub) Decode(payload []byte) error {
 // Durability returns what the publisher asked for.
 func (m *Pub) Durability() Durability { return Durability(m.Flags & PubFlagDurability) }
 
-const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain | SubFlagFollower | SubFlagRefs
+const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain | SubFlagFollower | SubFlagRefs |
+	SubFlagShared
 
 // AppendFrame appends the whole SUB frame, with MemberID if Flags has SubFlagRejoin and Settings if it has
 // SubFlagSettings. Group has 1 to MaxGroupLen bytes, Settings at most 65 535.
@@ -230,7 +231,7 @@ func (m *Sub) Decode(payload []byte) error {
 		r.fail("flags", r.off-2, "sets PLAIN without BATCHES")
 	}
 	if m.Flags&SubFlagBatches == 0 {
-		r.checkFlags(m.Flags, subFlags&^(SubFlagFollower|SubFlagRefs), "flags", r.off-2)
+		r.checkFlags(m.Flags, subFlags&^(SubFlagFollower|SubFlagRefs|SubFlagShared), "flags", r.off-2)
 	}
 	m.MemberID, m.Settings = 0, nil
 	if m.Flags&SubFlagRejoin != 0 {

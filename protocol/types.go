@@ -79,6 +79,7 @@ const (
 	SubFlagBatches   uint16 = 1 << 5 // deliver with MSG_BATCH; needs FeatureDeliver
 	SubFlagPlain     uint16 = 1 << 6 // with BATCHES: the broker decompresses batches before delivery
 	SubFlagRefs      uint16 = 1 << 7 // with BATCHES: the leader may refer a backlog to a follower with MSG_REF
+	SubFlagShared    uint16 = 1 << 8 // with BATCHES: the group is a shared one
 
 	AckFlagProgress   uint16 = 1 << 0
 	AckFlagCumulative uint16 = 1 << 1

@@ -42,7 +42,6 @@ const (
 	FeatureQuery                              // QUERY and TRACE
 	FeatureTransactions                       // TX_PREPARE, TX_END, TX_LIST, TX_LISTEN and TX_CHECK
 	FeatureFollowerReads                      // LOCATE, reads on followers, SubFlagFollower, SubFlagRefs, MSG_REF and PREFETCHED
-	FeatureSharedGroups                       // shared groups, tag filters and pausing
 )
 
 // Has reports whether f includes all of want.

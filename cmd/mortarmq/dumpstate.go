@@ -61,7 +61,7 @@ func ledgerItem(it *ledger.Item) fieldList {
 		return fields.with("floor", it.Floor)
 	case ledger.KindDeliver:
 		return fields.with("member", it.Owner.Member, "ownership_epoch", it.Owner.Epoch, "lease_until", unixMs(it.LeaseUntilMs), "runs", deliveries(it))
-	case ledger.KindAck, ledger.KindDrop:
+	case ledger.KindAck, ledger.KindDrop, ledger.KindFilter:
 		return fields.with("runs", runs(it))
 	case ledger.KindFail:
 		return fields.with("failures", failures(it))

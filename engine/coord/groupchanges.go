@@ -54,6 +54,8 @@ type groupWish struct {
 	// settings are nil where it names none. broadcast: the group must be a broadcast one, or must not, whatever they are.
 	settings  *metadata.GroupSettings
 	broadcast bool
+	// shared: the SUB has the SHARED flag.
+	shared bool
 	// named are the settings as the request spells them. With MERGE they stand alone, and settings is nil.
 	named metadata.Patch
 }
@@ -105,7 +107,7 @@ func (c *Coordinator) createGroup(key groupKey, w *groupWish, done func(err erro
 		return err
 	}
 	m := &metadata.GroupCreated{Group: id, Topic: key.topic, Policy: w.policy, Name: key.name}
-	if m.Settings.Broadcast = w.broadcast; w.settings != nil {
+	if m.Settings.Broadcast, m.Settings.Shared = w.broadcast, w.shared; w.settings != nil {
 		m.Settings = *w.settings
 	}
 	if err := c.checkGroupFeatures(&m.Settings); err != nil {
@@ -153,7 +155,8 @@ func (c *Coordinator) changeGroup(key groupKey, g *metadata.Group, settings *met
 	id := g.ID
 	return c.proposeGroup(key, &metadata.GroupChanged{Group: id, Settings: *settings}, func() error {
 		c.step(c.groups.byID[id], &group.Event{
-			Kind: group.Configure, Strategy: strategy(settings.Strategy), Handover: settings.Handover, IdleExpiry: settings.IdleExpiry,
+			Kind: group.Configure, Strategy: strategy(settings.Strategy), MaxMembers: c.maxMembers(settings),
+			Handover: settings.Handover, IdleExpiry: idleExpiry(settings),
 		})
 		c.control().GroupConfigured(id)
 		return nil

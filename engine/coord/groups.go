@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"container/heap"
 	"maps"
 	"slices"
@@ -95,12 +96,25 @@ func (c *Coordinator) host(g *metadata.Group) {
 	}
 	h := &groupHost{id: g.ID, topic: g.Topic, broadcast: g.Settings.Broadcast, subs: make(map[uint64]*subscription), index: -1}
 	h.m = group.New(c.now, group.Options{
-		Group: g.ID, Topic: g.Topic, MaxMembers: max(c.opts.MaxMembers, 0), Strategy: strategy(g.Settings.Strategy), Broadcast: g.Settings.Broadcast,
+		Group: g.ID, Topic: g.Topic, MaxMembers: c.maxMembers(&g.Settings), Strategy: strategy(g.Settings.Strategy),
+		Broadcast: g.Settings.Broadcast, Shared: g.Settings.Shared,
 		MemberBase: uint64(g.ID) << memberBaseShift, NoticeBase: uint64(c.epoch) << noticeBaseShift,
-		Handover: g.Settings.Handover, IdleExpiry: g.Settings.IdleExpiry,
+		Handover: g.Settings.Handover, IdleExpiry: idleExpiry(&g.Settings),
 	}, st)
 	c.groups.add(h)
 	c.reschedule(h)
+}
+
+func (c *Coordinator) maxMembers(s *metadata.GroupSettings) int {
+	return cmp.Or(int(s.MaxMembers), max(c.opts.MaxMembers, 0))
+}
+
+// idleExpiry keeps a paused group from expiring: whoever paused it means to resume it.
+func idleExpiry(s *metadata.GroupSettings) time.Duration {
+	if s.Paused {
+		return 0
+	}
+	return s.IdleExpiry
 }
 
 func strategy(s metadata.Strategy) group.Strategy {

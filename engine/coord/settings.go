@@ -48,7 +48,7 @@ func (w *groupWish) parseSettings(b []byte) error {
 	if w.named, err = metadata.ParseGroupPatch(b); err != nil {
 		return err
 	}
-	s.Broadcast = s.Broadcast || w.broadcast
+	s.Broadcast, s.Shared = s.Broadcast || w.broadcast, s.Shared || w.shared
 	w.settings, w.broadcast = &s, s.Broadcast
 	return s.Validate()
 }
@@ -78,13 +78,22 @@ func (c *Coordinator) checkTopicFeatures(s *metadata.TopicSettings) error {
 
 // checkGroupFeatures refuses settings that a binary of the current feature level could not read.
 func (c *Coordinator) checkGroupFeatures(s *metadata.GroupSettings) error {
-	if s.Handover != 0 {
-		if err := c.featureLevel().Require(feature.GroupHandover); err != nil {
+	for _, need := range []struct {
+		used    bool
+		feature feature.Feature
+	}{
+		{s.Handover != 0, feature.GroupHandover},
+		{s.IdleExpiry != 0, feature.GroupIdleExpiry},
+		{s.Shared || s.MaxMembers != 0, feature.SharedGroups},
+		{len(s.Tags) > 0, feature.TagFilters},
+		{s.Paused, feature.GroupPause},
+	} {
+		if !need.used {
+			continue
+		}
+		if err := c.featureLevel().Require(need.feature); err != nil {
 			return err
 		}
-	}
-	if s.IdleExpiry != 0 {
-		return c.featureLevel().Require(feature.GroupIdleExpiry)
 	}
 	return nil
 }

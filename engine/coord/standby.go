@@ -179,7 +179,7 @@ func (c *Coordinator) standbyGroup(g *metadata.Group) GroupStats {
 	}
 	for _, m := range g.Members {
 		ms := MemberStats{ID: m.ID, AssignmentEpoch: g.AssignmentEpoch, InstalledEpoch: g.AssignmentEpoch}
-		if g.Settings.Broadcast {
+		if g.Settings.Broadcast || g.Settings.Shared {
 			ms.OwnershipEpoch = uint64(m.JoinEpoch)
 		}
 		gs.Members = append(gs.Members, ms)

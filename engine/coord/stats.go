@@ -87,7 +87,7 @@ type GroupStats struct {
 	Name    string
 	TopicID uint16
 	Topic   string
-	// State is "empty" (no members), "rebalancing" (an assignment is not fully installed), "stable" or "deleting".
+	// State is "empty" (no members), "rebalancing" (an assignment is not fully installed), "stable", "paused" or "deleting".
 	State           string
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
@@ -106,9 +106,11 @@ type GroupStats struct {
 	Idle time.Duration
 	// Published is the number of messages behind the position at which the group began, or was set to; of them,
 	// Acknowledged and Dropped are done, and DLQ of the dropped have a dead letter. All are on record and survive restarts:
-	// Published = Acknowledged + Dropped + InFlight + Waiting at any moment. In a broadcast group they are the sums over its
+	// Published = Acknowledged + Dropped + Skipped + InFlight + Waiting at any moment. In a broadcast group they are the sums over its
 	// present members, each of which has every message for itself.
 	Published, Acknowledged, Dropped, DLQ uint64
+	// Skipped counts the messages that did not match the group's tags. It is on record, too.
+	Skipped uint64
 	// Retries counts redeliveries since the broker's start.
 	Retries uint64
 	Members []MemberStats
@@ -129,6 +131,8 @@ type MemberStats struct {
 	// broadcast group owns all of them.
 	OwnershipEpoch uint64
 	Lag            uint64
+	// InFlight is how many messages the member holds, in a shared group and on the leader only.
+	InFlight uint64
 }
 
 // GroupSettings are the settings that apply to a group, its own or the broker's.
@@ -146,6 +150,10 @@ type GroupSettings struct {
 	Lease       time.Duration
 	// Handover and IdleExpiry are 0 where they are not set.
 	Handover, IdleExpiry time.Duration
+	// A shared group has no Strategy. MaxMembers is 0 where it is not set, and Tags empty without a filter.
+	Shared, Paused bool
+	MaxMembers     int
+	Tags           []string
 }
 
 // GroupPartitionStats describes one partition for one group. Member is 0 where nobody owns it. In a broadcast group, where

@@ -59,7 +59,10 @@ func (c *Coordinator) countGroup(g *GroupStats, q *Query) {
 	g.Lag, g.InFlight, g.Waiting, g.Delayed, g.Due = n.Lag, n.InFlight, n.Waiting, n.Delayed, n.Due
 	g.Published, g.Acknowledged, g.Dropped, g.DLQ, g.Retries = n.Published, n.Acknowledged, n.Dropped, n.DLQ, n.Retries
 	for i, m := range n.Members {
-		g.Members[i].Lag = m.Lag
+		g.Members[i].Lag, g.Members[i].InFlight = m.Lag, m.InFlight
+	}
+	if g.Skipped = n.Skipped; g.Settings.Paused && g.State != "deleting" {
+		g.State = "paused"
 	}
 	for i, from := range n.Parts {
 		p := &g.Parts[i]
@@ -117,7 +120,7 @@ func (c *Coordinator) groupStats(g *metadata.Group, h *groupHost, q *Query) Grou
 	}
 	for _, m := range members {
 		ms := MemberStats{ID: m.ID, Connected: m.Connected, AssignmentEpoch: gs.AssignmentEpoch, InstalledEpoch: m.InstalledEpoch}
-		if h.broadcast {
+		if h.broadcast || g.Settings.Shared {
 			ms.OwnershipEpoch = uint64(m.JoinEpoch)
 		}
 		if m.Connected {
@@ -150,7 +153,10 @@ func (c *Coordinator) groupSettings(g *metadata.Group) GroupSettings {
 	v := GroupSettings{
 		Strategy: s.Strategy.String(), Broadcast: s.Broadcast, Ordered: s.Ordered, MaxAttempts: s.Attempts(c.opts.DeliveryMaxAttempts),
 		Lease: c.opts.DeliveryLease, Retry: s.Retry.String(), StartLatest: g.Policy == protocol.StartLatest,
-		Handover: s.Handover, IdleExpiry: s.IdleExpiry,
+		Handover: s.Handover, IdleExpiry: s.IdleExpiry, Shared: s.Shared, Paused: s.Paused, MaxMembers: int(s.MaxMembers), Tags: s.Tags,
+	}
+	if s.Shared {
+		v.Strategy = ""
 	}
 	if s.Lease > 0 {
 		v.Lease = s.Lease

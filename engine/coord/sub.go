@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/group"
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -95,13 +96,32 @@ func (c *Coordinator) liveTopic(id uint16) error {
 	}
 }
 
-// wishOf reads what a SUB says about its group. BROADCAST is a setting like the others, with a flag of its own.
+// wishOf reads what a SUB says about its group. BROADCAST and SHARED are settings like the others, with flags of their own.
 func wishOf(m *protocol.Sub) (*groupWish, error) {
-	w := &groupWish{name: string(m.Group), policy: m.StartPolicy, broadcast: m.Flags&protocol.SubFlagBroadcast != 0}
+	w := &groupWish{
+		name: string(m.Group), policy: m.StartPolicy, broadcast: m.Flags&protocol.SubFlagBroadcast != 0, shared: m.Flags&protocol.SubFlagShared != 0,
+	}
 	if m.Flags&protocol.SubFlagSettings == 0 {
-		return w, nil
+		return w, (&metadata.GroupSettings{Broadcast: w.broadcast, Shared: w.shared}).Validate()
 	}
 	return w, w.parseSettings(m.Settings)
+}
+
+// checkShared checks that a SUB has the SHARED flag exactly if its group is shared, or would be created so. g is nil for a new group.
+func (w *groupWish) checkShared(g *metadata.Group) error {
+	shared := w.shared || w.settings != nil && w.settings.Shared
+	if g != nil {
+		shared = g.Settings.Shared
+	}
+	switch {
+	case shared == w.shared:
+		return nil
+	case shared:
+		return fmt.Errorf("group %.64q is a shared group, which needs protocol version 2 and the SHARED flag: upgrade the client or use another group: %w",
+			w.name, protocol.CodeSharedGroup)
+	default:
+		return fmt.Errorf("group %.64q is not a shared group: subscribe without SHARED, or as another group: %w", w.name, protocol.CodeGroupExistsMismatch)
+	}
 }
 
 // enroll goes on with a SUB: it creates the group if it is new, and joins.
@@ -128,14 +148,19 @@ func (c *Coordinator) enroll(s *subscription, w *groupWish) error {
 		return nil
 	}
 	g := c.meta.GroupByName(key.name, key.topic)
+	if g != nil {
+		if err := g.CheckSameKind(w.broadcast); err != nil {
+			return err
+		}
+	}
+	if err := w.checkShared(g); err != nil {
+		return err
+	}
 	switch {
 	case g == nil && s.rejoin != 0:
 		return c.missing(errNoGroupToRejoin)
 	case g == nil:
 		return c.createGroup(key, w, again)
-	}
-	if err := g.CheckSameKind(w.broadcast); err != nil {
-		return err
 	}
 	if err := c.checkSameGroup(w, g); err != nil {
 		return err

@@ -24,7 +24,7 @@ type Machine struct {
 	bySession map[uint64]*member
 	// staying counts the members that are not leaving, lost those of them that have no connection.
 	staying, lost int
-	// parts are the partitions, in order; in a broadcast group there are none and each member has parts of its own.
+	// parts are the partitions, in order; in a broadcast group there are none and each member has parts of its own. A shared group has none at all.
 	parts      []*part
 	partitions int
 	// notices finds the part that an unconfirmed notice is about; due has the parts in the order in which something is to be
@@ -136,7 +136,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 		for _, mb := range m.members {
 			m.giveAll(mb)
 		}
-	} else {
+	} else if !opts.Shared {
 		for i, s := range st.Parts {
 			p := &part{partition: uint16(i), epoch: s.OwnershipEpoch, target: s.Target}
 			m.parts = append(m.parts, p)
@@ -243,7 +243,7 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 	case Refused:
 		m.refused(now, fx)
 	case Configure:
-		m.opts.Strategy, m.reassign = ev.Strategy, true
+		m.opts.Strategy, m.opts.MaxMembers, m.reassign = ev.Strategy, ev.MaxMembers, true
 		m.opts.Handover, m.opts.IdleExpiry, m.idle.since = ev.Handover, ev.IdleExpiry, now
 		m.prepare(fx)
 	case Close:
@@ -340,10 +340,16 @@ func (m *Machine) member(id uint64) *member {
 
 // limit is the most members that the group may have.
 func (m *Machine) limit() int {
-	if m.opts.MaxMembers > 0 {
+	switch {
+	case m.opts.MaxMembers > 0:
 		return m.opts.MaxMembers
+	case m.opts.Shared:
+		return sharedMemberLimit
+	case m.opts.Broadcast:
+		return max(broadcastMemberLimit, m.partitions)
+	default:
+		return max(minMemberLimit, m.partitions)
 	}
-	return max(minMemberLimit, m.partitions)
 }
 
 // room is how many members fit into the group, by all of its limits.

@@ -42,7 +42,7 @@ type model struct {
 // place is where one member at a time may receive: a partition; in a broadcast group, a partition and a member.
 type place struct {
 	partition uint16
-	member    uint64 // 0 in a shared group
+	member    uint64 // 0 unless the group is a broadcast one
 }
 
 func (m *model) place(partition uint16, member uint64) place {
@@ -433,7 +433,7 @@ func (m *model) random() {
 		if m.rng.IntN(2) == 0 {
 			m.opts.Strategy = Strategy(m.rng.IntN(3))
 			m.drawTimers()
-			m.step(Event{Kind: Configure, Strategy: m.opts.Strategy, Handover: m.opts.Handover, IdleExpiry: m.opts.IdleExpiry})
+			m.step(Event{Kind: Configure, Strategy: m.opts.Strategy, MaxMembers: m.opts.MaxMembers, Handover: m.opts.Handover, IdleExpiry: m.opts.IdleExpiry})
 		}
 	case r < 10: // come back for somebody whose connection was lost, or is not (yet)
 		if n := len(m.state.Members); n > 0 && m.rng.IntN(2) == 0 {
@@ -627,7 +627,9 @@ func (m *model) checkMachine() {
 		m.fail("the machine wants a tick at %v (%t), but something is due earlier", at, ok)
 	}
 	limit := m.opts.MaxMembers
-	if limit == 0 {
+	if limit == 0 && m.opts.Broadcast {
+		limit = 1000
+	} else if limit == 0 {
 		limit = max(10, len(m.state.Parts))
 	}
 	if n := len(m.state.Members); len(m.log) == 0 && n > limit {

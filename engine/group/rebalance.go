@@ -97,7 +97,7 @@ func (m *Machine) admit(f *flight, fx *Effects) {
 		}
 		if members >= m.limit() {
 			fx.add(Effect{Kind: Answer, Ref: j.ref, Session: j.session, Code: protocol.CodeGroupMemberLimit,
-				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one first", m.limit())})
+				Text: fmt.Sprintf("the group has reached its limit of %d members: stop one, or raise max_members (mortarmq groups update)", m.limit())})
 			continue
 		}
 		f.joins = append(f.joins, j)
@@ -123,6 +123,9 @@ func (m *Machine) giveWay(fx *Effects) {
 // Who joins gets partitions with the batch behind, when the joining is committed and its answer on the way: the leader may change before, and
 // the next one would know a member that nobody is. One from the log that has nothing gets nothing before it has come back, for the same reason.
 func (m *Machine) assignment(f *flight, membersChange bool) {
+	if len(m.parts) == 0 {
+		return
+	}
 	promised := make(map[uint64]bool, len(m.members))
 	for _, p := range m.parts {
 		promised[p.target] = true

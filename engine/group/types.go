@@ -20,6 +20,8 @@
 // In a broadcast group every member owns every partition by being a member: there is no target and no REVOKE, and the
 // ownership epoch of all that a member owns is the membership epoch of its joining.
 //
+// In a shared group nobody owns a partition, so there are members but no assignments and no notices.
+//
 // At most one batch of changes (leaves, joins, one assignment) is in flight; what happens meanwhile waits for it. So the
 // machine's state is always the committed one, and no answer or notice can tell of an epoch that is not (invariant 9).
 //
@@ -54,8 +56,12 @@ const MaxWaiting = 1024
 // MaxBroadcastAssignments is the most members times partitions of a broadcast group; more get 0x0025.
 const MaxBroadcastAssignments = 1 << 16
 
-// minMemberLimit is what every group may have, however few partitions its topic has.
-const minMemberLimit = 10
+// The default member limits. A group that assigns partitions may have a member for each, and at least minMemberLimit.
+const (
+	minMemberLimit       = 10
+	broadcastMemberLimit = 1000
+	sharedMemberLimit    = 10000
+)
 
 // Options configures a Machine.
 type Options struct {
@@ -64,7 +70,9 @@ type Options struct {
 	Strategy Strategy
 	// Broadcast gives every member every partition.
 	Broadcast bool
-	// MaxMembers is the most members; 0 means max(10, partition count).
+	// Shared assigns no partitions.
+	Shared bool
+	// MaxMembers is the most members; 0 means the default for the kind of group.
 	MaxMembers int
 	// MemberBase and NoticeBase are where ids of members and notices start: bases that no other group and no earlier
 	// machine of this group uses make the ids unmistakable.
@@ -123,7 +131,8 @@ const (
 	Committed
 	// Refused tells that the batch in flight was not accepted, none of it.
 	Refused
-	// Configure changes the settings; a REVOKE in progress keeps its deadline. Strategy, Handover, IdleExpiry.
+	// Configure changes the settings; a REVOKE in progress keeps its deadline. Strategy, MaxMembers, Handover, IdleExpiry.
+	// A lower MaxMembers removes nobody.
 	Configure
 	// Close ends the group: it was deleted. Code and Text are what its members are told.
 	Close
@@ -147,6 +156,7 @@ type Event struct {
 	Ack             protocol.ControlAck
 	At              time.Duration
 	Strategy        Strategy
+	MaxMembers      int
 	Code            protocol.ErrorCode
 	Text            string
 	Handover        time.Duration

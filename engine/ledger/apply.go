@@ -63,11 +63,11 @@ func (c *Cursor) applyDeliver(first Sequence, count uint32) error {
 	return nil
 }
 
-// applyDone ends the messages of a run of an ACK or DROP.
+// applyDone ends the messages of a run of an ACK, FILTER or DROP.
 func (c *Cursor) applyDone(it *Item, i int) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
-	if last >= c.next && (it.Kind == KindAck || first > c.next) {
+	if last >= c.next && (it.Kind != KindDrop || first > c.next) {
 		return errUnknown
 	}
 	var n Counts
@@ -83,6 +83,8 @@ func (c *Cursor) applyDone(it *Item, i int) error {
 		switch {
 		case it.Kind == KindAck:
 			n.Acked++
+		case it.Kind == KindFilter:
+			n.Skipped++
 		case e.state == parked || e.state == burying:
 			n.Buried++
 			n.Dropped++

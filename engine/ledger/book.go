@@ -134,12 +134,12 @@ func (b *Book) takeQueue(c *Cursor) *queue {
 // Pending tells whether events are queued that no record has taken yet.
 func (b *Book) Pending() bool { return len(b.dirty) > 0 }
 
-// OnlyDelivers tells whether nothing but deliveries is queued, in fewer than limit runs: nobody waits for their record, so
+// OnlyDelivers tells whether nothing but deliveries and skips is queued, in fewer than limit runs: nobody waits for their record, so
 // it may be put off until something else is queued.
 func (b *Book) OnlyDelivers(limit int) bool {
 	runs := 0
 	for _, q := range b.dirty {
-		if q.seek || q.forget || len(q.acks)+len(q.drops)+len(q.fails)+len(q.parks) > 0 {
+		if q.awaited() {
 			return false
 		}
 		if runs += len(q.delivers); runs >= limit {
@@ -220,7 +220,7 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 				return err
 			}
 		}
-	case KindAck, KindDrop:
+	case KindAck, KindDrop, KindFilter:
 		for i := range it.Len {
 			if err := c.applyDone(it, i); err != nil {
 				return err

@@ -50,15 +50,17 @@ type Counts struct {
 	Acked   uint64
 	Dropped uint64 // done without having been acknowledged
 	Buried  uint64 // of Dropped, those whose EXHAUSTED was on record: they have a dead letter
+	Skipped uint64 // did not match the group's filter
 }
 
 func (n *Counts) add(m Counts) {
 	n.Acked += m.Acked
 	n.Dropped += m.Dropped
 	n.Buried += m.Buried
+	n.Skipped += m.Skipped
 }
 
-// Stats are a cursor's numbers. Acked + Dropped + Unsettled = Last - Start at any moment, whatever happened in between:
+// Stats are a cursor's numbers. Acked + Dropped + Skipped + Unsettled = Last - Start at any moment, whatever happened in between:
 // both sides are on record. A move of the cursor (Seek) starts anew.
 type Stats struct {
 	Start, Floor, Last Sequence
@@ -374,20 +376,14 @@ func (c *Cursor) Defer(seq Sequence, delivery DeliveryID, left, now time.Duratio
 // Take delivers seq, which Peek has just returned: the message is under a lease from now on, and its DELIVER is queued.
 func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	until := roundUp(now + c.opts.Lease)
+	var pos uint64
 	if seq == c.next {
 		c.next++
 		c.push(entry{seq: seq, delivery: delivery, at: until, state: leased})
-		c.win.lease(c.win.tail - 1)
+		pos = c.win.tail - 1
+		c.win.lease(pos)
 	} else {
-		pos, ok := c.win.open(seq)
-		if !ok || !c.win.at(pos).state.waits() {
-			panic("ledger: Take of a message that Peek did not return") // a bug of the host, whatever clients send
-		}
-		for _, h := range [3]*retryHeap{&c.retry, &c.aside, &c.late} {
-			if len(*h) > 0 && (*h)[0].seq == seq {
-				h.Pop()
-			}
-		}
+		pos = c.claim(seq)
 		e := c.win.at(pos)
 		if e.failures > 0 {
 			c.retried++
@@ -401,6 +397,9 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 		c.set(pos, leased)
 		c.rearm(now)
 	}
+	if c.opts.Shared {
+		c.win.hold(pos, c.owner.Member)
+	}
 	c.delivered++
 	if until < c.lease {
 		c.lease = until
@@ -409,11 +408,28 @@ func (c *Cursor) Take(seq Sequence, delivery DeliveryID, now time.Duration) {
 	c.events().deliver(seq, delivery, c.owner)
 }
 
+// claim takes a waiting message, which Peek has just returned, off its heap and returns its position.
+func (c *Cursor) claim(seq Sequence) uint64 {
+	pos, ok := c.win.open(seq)
+	if !ok || !c.win.at(pos).state.waits() {
+		panic("ledger: Take of a message that Peek did not return") // a bug of the host, whatever clients send
+	}
+	for _, h := range [3]*retryHeap{&c.retry, &c.aside, &c.late} {
+		if len(*h) > 0 && (*h)[0].seq == seq {
+			h.Pop()
+		}
+	}
+	return pos
+}
+
 // Ack takes an acknowledgement. With progress it renews the lease instead; with cumulative it means every delivery to the
-// present owner up to seq, of those made no later than delivery.
+// present owner up to seq, of those made no later than delivery. A shared cursor takes no cumulative ones.
 func (c *Cursor) Ack(seq Sequence, delivery DeliveryID, epoch uint64, progress, cumulative bool, now time.Duration) Verdict {
 	if v := c.fence(epoch); v != Settling {
 		return v
+	}
+	if cumulative && c.opts.Shared {
+		return UnknownDelivery
 	}
 	if cumulative {
 		return c.ackUpTo(seq, delivery, progress, now)
@@ -432,11 +448,11 @@ func (c *Cursor) Ack(seq Sequence, delivery DeliveryID, epoch uint64, progress, 
 	return Settling
 }
 
-// leasedAt returns the position of seq if that delivery of it is under a lease.
+// leasedAt returns the position of seq if that delivery of it is under a lease of the owner's.
 func (c *Cursor) leasedAt(seq Sequence, delivery DeliveryID) (pos uint64, ok bool) {
 	if pos, ok = c.win.find(seq); ok {
 		e := c.win.at(pos)
-		ok = e.state == leased && e.delivery == delivery
+		ok = e.state == leased && e.delivery == delivery && c.holds(pos)
 	}
 	return pos, ok
 }
@@ -502,26 +518,30 @@ func (c *Cursor) fence(epoch uint64) Verdict {
 // returns without having used up an attempt.
 func (c *Cursor) Drain(until time.Duration) { c.grace = until }
 
-// Lost ends every lease as a failed attempt: the connection was lost with the messages in flight.
+// Lost ends every lease of the owner as a failed attempt: the connection was lost with the messages in flight.
 func (c *Cursor) Lost(now time.Duration) {
 	if c.counts[leased] == 0 || !c.Recorded() {
 		return
 	}
 	l := c.win.allLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		c.fail(pos, ReasonConnection, c.backoff(pos), now)
+		if c.holds(pos) {
+			c.fail(pos, ReasonConnection, c.backoff(pos), now)
+		}
 	}
 }
 
-// Return ends every lease without using up an attempt: the member left or gave the partition back.
+// Return ends every lease of the owner without using up an attempt: the member left or gave the partition back.
 func (c *Cursor) Return() {
 	if c.counts[leased] == 0 {
 		return
 	}
 	l := c.win.allLeases()
 	for pos, ok := l.next(); ok; pos, ok = l.next() {
-		c.win.at(pos).at = 0
-		c.await(pos)
+		if c.holds(pos) {
+			c.win.at(pos).at = 0
+			c.await(pos)
+		}
 	}
 }
 

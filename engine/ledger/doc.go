@@ -49,6 +49,7 @@
 //	DROP      6  n u32, n x (first u64, count u32)             as ACK: done without having been acknowledged
 //	FORGET    7                                                the cursor is gone
 //	DEFER     8  n u32, n x (seq u64, delay_ms u32, due_ms u64)    ascending: delivered to nobody, they wait for their time
+//	FILTER    9  n u32, n x (first u64, count u32)             as ACK: delivered to nobody, since they do not match the group's tags
 //
 //	item      kind u8 | table u8 | body                        of a keyed table
 //	PUT       11 key_len u16, key, value_len u32, value
@@ -57,5 +58,5 @@
 //
 // The delivery ids of a DELIVER run count up from delivery_id. Failures is the total with this one, so that applying a FAIL
 // twice does no harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the failures on record. Version 3 has no
-// tables, version 2 no DEFER, and version 1 no items of members either; the lowest that will do is written.
+// FILTER and no tables, version 2 no DEFER, and version 1 no items of members either; the lowest that will do is written.
 package ledger

@@ -113,6 +113,8 @@ type Options struct {
 	MaxDelay      time.Duration
 	// Ordered holds a message back until the one before it is done.
 	Ordered bool
+	// Shared lets several members hold leases at once; see Cursor.Select.
+	Shared bool
 	// MaxOpen bounds the messages per partition that are in flight, settling or waiting for a retry; at the bound fresh
 	// ones wait. Each needs about 50 bytes of memory. Room bounds those of all partitions together.
 	MaxOpen int

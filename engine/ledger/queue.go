@@ -44,6 +44,7 @@ type queue struct {
 	delivers []deliverRun
 	defers   []deferral // of what is in delivers, here or on record
 	acks     []run
+	skips    []run
 	drops    []run
 	fails    []failure
 	parks    []park
@@ -52,6 +53,13 @@ type queue struct {
 func (q *queue) reset() {
 	q.seek, q.forget, q.floor = false, false, 0
 	q.delivers, q.defers, q.acks, q.drops, q.fails, q.parks = q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.parks[:0]
+	q.skips = q.skips[:0]
+}
+
+// awaited reports whether a client or the cursor waits for the commit of a queued event.
+func (q *queue) awaited() bool {
+	return q.seek || q.forget || len(q.acks)+len(q.drops)+len(q.fails)+len(q.parks) > 0 ||
+		len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held)
 }
 
 func (q *queue) deliver(seq Sequence, delivery DeliveryID, owner Owner) {

@@ -39,6 +39,7 @@ const (
 	KindDrop
 	KindForget
 	KindDefer
+	KindFilter
 )
 
 func (k Kind) String() string {
@@ -50,7 +51,7 @@ func (k Kind) String() string {
 
 var kindNames = [...]string{
 	KindStart: "START", KindDeliver: "DELIVER", KindAck: "ACK", KindFail: "FAIL",
-	KindExhausted: "EXHAUSTED", KindDrop: "DROP", KindForget: "FORGET", KindDefer: "DEFER",
+	KindExhausted: "EXHAUSTED", KindDrop: "DROP", KindForget: "FORGET", KindDefer: "DEFER", KindFilter: "FILTER",
 	KindPut: "PUT", KindDelete: "DELETE", KindTrim: "TRIM",
 }
 
@@ -73,12 +74,12 @@ type Item struct {
 	LeaseUntilMs uint64
 	Seq, Letters Sequence  // EXHAUSTED
 	Row          RowChange // PUT, DELETE and TRIM, which have no Key
-	// Len is the number of elements of DELIVER, ACK, DROP, FAIL and DEFER.
+	// Len is the number of elements of DELIVER, ACK, DROP, FILTER, FAIL and DEFER.
 	Len      int
 	elements []byte
 }
 
-// Run returns element i of an ACK, DROP or DELIVER.
+// Run returns element i of an ACK, DROP, FILTER or DELIVER.
 func (it *Item) Run(i int) (first Sequence, count uint32) {
 	size := runBytes
 	if it.Kind == KindDeliver {
@@ -206,6 +207,11 @@ func (d *Decoder) body(it *Item, b []byte) bool {
 		it.LeaseUntilMs = binary.BigEndian.Uint64(b[16:])
 		return d.elements(it, b[24:], deliverBytes)
 	case KindAck, KindDrop:
+		return d.elements(it, b, runBytes)
+	case KindFilter:
+		if d.version < recordVersion4 {
+			return d.fail(it, "is of a newer format version than its record")
+		}
 		return d.elements(it, b, runBytes)
 	case KindFail:
 		return d.elements(it, b, failBytes)
@@ -364,6 +370,9 @@ func (w *writer) take(q *queue) bool {
 	if q.acks = merge(q.acks); !w.runs(KindAck, k, &q.acks) {
 		return false
 	}
+	if q.skips = merge(q.skips); !w.runs(KindFilter, k, &q.skips) {
+		return false
+	}
 	if !w.failures(k, &q.fails) {
 		return false
 	}
@@ -417,6 +426,9 @@ func (w *writer) runs(kind Kind, k Key, list *[]run) bool {
 		return false
 	}
 	w.header(kind, k)
+	if kind == KindFilter {
+		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
+	}
 	w.u32(uint32(n))
 	for _, r := range (*list)[:n] {
 		w.u64(uint64(r.first))

@@ -7,6 +7,10 @@ func (c *Cursor) FreshRoom() int {
 	if c.opts.Ordered {
 		return 1
 	}
+	return c.roomInRow()
+}
+
+func (c *Cursor) roomInRow() int {
 	// Each message taken also shrinks the shared room that is left, hence the half.
 	handed, q := c.handedOut(), &c.book.room.handed
 	room := min(c.opts.MaxOpen-handed, max(openShare-handed, (q.most-q.open-handed)/2))

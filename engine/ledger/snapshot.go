@@ -183,6 +183,9 @@ func (b *Book) Load(data []byte) error {
 		if data, err = b.loadSections(data); err != nil {
 			return err
 		}
+		if err = b.checkTotals(); err != nil {
+			return err
+		}
 	}
 	if len(data) > 0 {
 		return fmt.Errorf("%w: %d trailing bytes after the snapshot", ErrRecord, len(data))
@@ -211,7 +214,8 @@ func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
 		return nil, fmt.Errorf("positions %d and %d out of range", c.start, c.next)
 	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntry:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
-	case n.Acked > uint64(c.next) || n.Dropped > uint64(c.next) || n.Acked+n.Dropped+uint64(open) != uint64(c.next-c.start-1):
+	case n.Acked > uint64(c.next) || n.Dropped > uint64(c.next) ||
+		version < SnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(c.next-c.start-1): // with sections, see checkTotals
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d", n.Acked, n.Dropped, open, c.next-c.start-1)
 	case n.Buried > n.Dropped:
 		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.Buried, n.Dropped)

@@ -16,6 +16,7 @@ type section struct {
 // sections are ordered by tag. Tags are never reused.
 var sections = []section{
 	{1, (*Book).appendTables, (*Book).loadTables},
+	{2, (*Book).appendSkipped, (*Book).loadSkipped},
 }
 
 const sectionHeader = 1 + 4

@@ -36,11 +36,12 @@ type entry struct {
 
 // window is the ring of open messages, sorted by sequence, with holes for those that finished out of order.
 type window struct {
-	ring       []entry // its length is a power of two
-	marks      []mark  // one for each markPlaces of the ring
-	head, tail uint64  // positions count up; position p lies at p % len(ring)
-	live       int     // entries that are not done
-	first      uint64  // nothing before this position is leased
+	ring       []entry  // its length is a power of two
+	marks      []mark   // one for each markPlaces of the ring
+	holders    []uint64 // by place of the ring, the member of a lease; nil unless the cursor is shared
+	head, tail uint64   // positions count up; position p lies at p % len(ring)
+	live       int      // entries that are not done
+	first      uint64   // nothing before this position is leased
 }
 
 func (w *window) at(pos uint64) *entry { return &w.ring[pos&uint64(len(w.ring)-1)] }
@@ -115,8 +116,8 @@ func (w *window) trim() {
 		clear(w.marks)
 		to := w.head
 		for p := w.head; p != w.tail; p++ {
-			if e := w.at(p); e.state != done {
-				w.put(to, e)
+			if w.at(p).state != done {
+				w.put(to, w, p)
 				to++
 			}
 		}
@@ -128,7 +129,7 @@ func (w *window) trim() {
 func (w *window) shrink() {
 	switch n := int(w.tail - w.head); {
 	case n == 0:
-		w.ring, w.marks = nil, nil
+		w.ring, w.marks, w.holders = nil, nil, nil
 	case len(w.ring) > 256 && n < len(w.ring)/8:
 		w.resize(len(w.ring) / 4)
 	}
@@ -137,17 +138,21 @@ func (w *window) shrink() {
 // resize moves the entries to a ring of n, a power of two that holds them.
 func (w *window) resize(n int) {
 	old := *w
-	w.ring, w.marks = make([]entry, n), make([]mark, max(1, n/markPlaces))
+	w.ring, w.marks, w.holders = make([]entry, n), make([]mark, max(1, n/markPlaces)), nil
 	w.head, w.tail, w.first = 0, 0, 0
 	for p := old.head; p != old.tail; p++ {
-		w.put(w.tail, old.at(p))
+		w.put(w.tail, &old, p)
 		w.tail++
 	}
 }
 
-// put copies an entry to a place of the ring.
-func (w *window) put(pos uint64, e *entry) {
+// put copies the entry at position from of src to a place of the ring.
+func (w *window) put(pos uint64, src *window, from uint64) {
+	e := src.at(from)
 	*w.at(pos) = *e
+	if src.holders != nil {
+		w.hold(pos, src.holder(from))
+	}
 	if e.state == leased {
 		w.lease(pos)
 	}

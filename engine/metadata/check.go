@@ -117,9 +117,12 @@ func (s *State) CheckCursors(n, pending int) error {
 // CheckSetGroup checks new settings for a group that exists. The error wraps the code to answer with.
 func (g *Group) CheckSetGroup(settings *GroupSettings) error {
 	if settings.Broadcast != g.Settings.Broadcast {
-		return fmt.Errorf("group %q can't change between broadcast and shared, because their cursors differ: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
+		return fmt.Errorf("group %q can't change its broadcast setting, because the cursors differ: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
 	}
-	return nil
+	if settings.Shared != g.Settings.Shared {
+		return fmt.Errorf("group %q can't change its shared setting: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
+	}
+	return settings.Validate() // inherited settings may conflict with named ones
 }
 
 // CheckSameKind checks that a client that wants to join a group takes it for the kind that it is. The error wraps

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -87,7 +88,7 @@ type GroupSettings struct {
 	// Strategy ("strategy": "sticky", "averagely" or "circle").
 	Strategy Strategy
 	// Broadcast gives every member every partition, with a cursor of its own and without retries ("broadcast": true). It
-	// can't be changed later, and goes with none of the other settings but the lease and the idle expiry.
+	// can't be changed later, and excludes the settings for retries and assignment.
 	Broadcast bool
 	// Ordered holds a partition's next message back until the one before is done ("ordered": true).
 	Ordered bool
@@ -102,6 +103,14 @@ type GroupSettings struct {
 	Handover time.Duration
 	// IdleExpiry is how long the group may be without members before it is deleted; 0: forever ("idle_expiry_ms").
 	IdleExpiry time.Duration
+	// Shared has all members lease single messages of all partitions ("shared": true). It cannot be changed later.
+	Shared bool
+	// MaxMembers limits the members; 0: the default for the kind of group ("max_members").
+	MaxMembers uint16
+	// Tags are sorted and distinct. If there are any, messages without one of them are skipped ("tags").
+	Tags []string
+	// Paused stops new deliveries ("paused": true).
+	Paused bool
 }
 
 // Attempts returns how many attempts a message gets, 0 for no maximum. broker is the broker's delivery_max_attempts.
@@ -138,7 +147,8 @@ func (s *GroupSettings) RetryDelays() []time.Duration {
 // Equal reports whether two settings are the same.
 func (s *GroupSettings) Equal(o *GroupSettings) bool {
 	return s.Strategy == o.Strategy && s.Broadcast == o.Broadcast && s.Ordered == o.Ordered && s.MaxAttempts == o.MaxAttempts &&
-		s.Lease == o.Lease && s.Retry == o.Retry && slices.Equal(s.Delays, o.Delays) && s.Handover == o.Handover && s.IdleExpiry == o.IdleExpiry
+		s.Lease == o.Lease && s.Retry == o.Retry && slices.Equal(s.Delays, o.Delays) && s.Handover == o.Handover && s.IdleExpiry == o.IdleExpiry &&
+		s.Shared == o.Shared && s.MaxMembers == o.MaxMembers && slices.Equal(s.Tags, o.Tags) && s.Paused == o.Paused
 }
 
 type groupSettingsJSON struct {
@@ -147,12 +157,18 @@ type groupSettingsJSON struct {
 	IdleExpiryMs int64           `json:"idle_expiry_ms"`
 	LeaseMs      *int64          `json:"lease_ms"`
 	MaxAttempts  *uint16         `json:"max_attempts"`
+	MaxMembers   int64           `json:"max_members"`
 	Ordered      bool            `json:"ordered"`
+	Paused       bool            `json:"paused"`
 	Retry        json.RawMessage `json:"retry"`
+	Shared       bool            `json:"shared"`
 	Strategy     *string         `json:"strategy"`
+	Tags         []string        `json:"tags"`
 }
 
-var groupKeys = []string{"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_attempts", "ordered", "retry", "strategy"}
+var groupKeys = []string{
+	"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_attempts", "max_members", "ordered", "paused", "retry", "shared", "strategy", "tags",
+}
 
 // ParseGroupSettings reads the JSON form of group settings. Unknown keys, values out of their bounds and combinations
 // that make no sense are refused. The error wraps protocol.CodeGroupExistsMismatch, the code of settings that a group
@@ -171,7 +187,11 @@ func ParseGroupSettings(b []byte) (GroupSettings, error) {
 }
 
 func (s *GroupSettings) fill(j *groupSettingsJSON) error {
-	s.Broadcast, s.Ordered = j.Broadcast, j.Ordered
+	s.Broadcast, s.Ordered, s.Shared, s.Paused = j.Broadcast, j.Ordered, j.Shared, j.Paused
+	if j.MaxMembers < 0 || j.MaxMembers > math.MaxUint16 {
+		return fmt.Errorf("max_members is %d: use 1 to %d, or 0 for the default", j.MaxMembers, math.MaxUint16)
+	}
+	s.MaxMembers = uint16(j.MaxMembers)
 	if j.Strategy != nil {
 		at := slices.Index(strategyNames[:], *j.Strategy)
 		if at < 0 {
@@ -194,6 +214,9 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 		return err
 	}
 	var err error
+	if s.Tags, err = filterTags(j.Tags); err != nil {
+		return err
+	}
 	if s.Handover, err = optionalDuration("handover_ms", j.HandoverMs, MinHandover, MaxHandover); err != nil {
 		return err
 	}
@@ -213,6 +236,9 @@ func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration
 
 // combine checks that the settings fit each other.
 func (s *GroupSettings) combine() error {
+	if s.Shared && (s.Broadcast || s.Ordered || s.Strategy != StrategySticky || s.Handover != 0) {
+		return errors.New("a shared group has no order and assigns no partitions: omit broadcast, ordered, strategy and handover_ms")
+	}
 	if s.Broadcast && s.Handover != 0 {
 		return errors.New("a broadcast group never hands partitions over: omit handover_ms")
 	}
@@ -275,10 +301,13 @@ func (s *GroupSettings) AppendJSON(dst []byte) []byte {
 		dst = append(dst, name...)
 		dst = append(dst, '"', ':')
 	}
-	if s.Broadcast {
-		key("broadcast")
-		dst = append(dst, "true"...)
+	flag := func(name string, on bool) {
+		if on {
+			key(name)
+			dst = append(dst, "true"...)
+		}
 	}
+	flag("broadcast", s.Broadcast)
 	if s.Handover != 0 {
 		key("handover_ms")
 		dst = strconv.AppendInt(dst, s.Handover.Milliseconds(), 10)
@@ -295,10 +324,12 @@ func (s *GroupSettings) AppendJSON(dst []byte) []byte {
 		key("max_attempts")
 		dst = strconv.AppendUint(dst, uint64(s.MaxAttempts), 10)
 	}
-	if s.Ordered {
-		key("ordered")
-		dst = append(dst, "true"...)
+	if s.MaxMembers != 0 {
+		key("max_members")
+		dst = strconv.AppendUint(dst, uint64(s.MaxMembers), 10)
 	}
+	flag("ordered", s.Ordered)
+	flag("paused", s.Paused)
 	switch s.Retry {
 	case RetryExponential:
 	case RetryRocketMQ:
@@ -312,11 +343,16 @@ func (s *GroupSettings) AppendJSON(dst []byte) []byte {
 		}
 		dst = append(dst, ']')
 	}
+	flag("shared", s.Shared)
 	if s.Strategy != StrategySticky {
 		key("strategy")
 		dst = append(dst, '"')
 		dst = append(dst, s.Strategy.String()...)
 		dst = append(dst, '"')
+	}
+	if len(s.Tags) > 0 {
+		key("tags")
+		dst = appendTags(dst, s.Tags)
 	}
 	return append(dst, '}')
 }

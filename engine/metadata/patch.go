@@ -62,6 +62,18 @@ func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettin
 	if named["idle_expiry_ms"] == nil {
 		out.IdleExpiry = current.IdleExpiry
 	}
+	if named["shared"] == nil {
+		out.Shared = current.Shared
+	}
+	if named["max_members"] == nil {
+		out.MaxMembers = current.MaxMembers
+	}
+	if named["tags"] == nil {
+		out.Tags = current.Tags
+	}
+	if named["paused"] == nil {
+		out.Paused = current.Paused
+	}
 	return out
 }
 

@@ -378,8 +378,8 @@ func (s *State) groupChanged(m *GroupChanged) error {
 	switch {
 	case g == nil:
 		return invalid("group %d does not exist", m.Group)
-	case g.Settings.Broadcast != m.Settings.Broadcast:
-		return invalid("group %d changes between broadcast and shared", m.Group)
+	case g.Settings.Broadcast != m.Settings.Broadcast || g.Settings.Shared != m.Settings.Shared:
+		return invalid("group %d changes its broadcast or shared setting", m.Group)
 	}
 	g.Settings = m.Settings
 	return nil
@@ -437,8 +437,8 @@ func (s *State) assigned(m *Assigned) error {
 		return invalid("group %d does not exist", m.Group)
 	case m.MembershipEpoch != g.MembershipEpoch:
 		return invalid("assignment of group %d for membership epoch %d, it is at %d", m.Group, m.MembershipEpoch, g.MembershipEpoch)
-	case g.Settings.Broadcast:
-		return invalid("assignment of group %d, which is a broadcast one", m.Group)
+	case g.Settings.Broadcast || g.Settings.Shared:
+		return invalid("assignment of group %d, which is a broadcast or shared one", m.Group)
 	case m.AssignmentEpoch != g.AssignmentEpoch && m.AssignmentEpoch != g.AssignmentEpoch+1:
 		return invalid("assignment epoch %d of group %d follows %d", m.AssignmentEpoch, m.Group, g.AssignmentEpoch)
 	case len(m.Parts) == 0:

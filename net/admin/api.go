@@ -74,7 +74,7 @@ type Partition struct {
 }
 
 // Group is an element of /groups and of /stats; only the latter has settings, members and partitions. At any moment published =
-// acknowledged + dropped + in_flight + waiting; these are on record and survive restarts, retries counts from the start.
+// acknowledged + dropped + skipped + in_flight + waiting; these are on record and survive restarts, retries counts from the start.
 type Group struct {
 	Group           string `json:"group"`
 	Topic           string `json:"topic"`
@@ -86,6 +86,7 @@ type Group struct {
 	Published       uint64 `json:"published"`
 	Acknowledged    uint64 `json:"acknowledged"`
 	Dropped         uint64 `json:"dropped"`
+	Skipped         uint64 `json:"skipped"` // by the tag filter
 	DLQ             uint64 `json:"dlq"`
 	Retries         uint64 `json:"retries"`
 	MembershipEpoch uint32 `json:"membership_epoch"`
@@ -116,6 +117,11 @@ type GroupSettings struct {
 	Strategy      string  `json:"strategy,omitempty"`
 	HandoverMs    int64   `json:"handover_ms,omitempty"`
 	IdleExpiryMs  int64   `json:"idle_expiry_ms,omitempty"`
+
+	Shared     bool     `json:"shared,omitempty"`
+	MaxMembers int      `json:"max_members,omitempty"`
+	Tags       []string `json:"tags,omitempty"`
+	Paused     bool     `json:"paused,omitempty"`
 }
 
 // Member is a member of a Group, and an element of /groups/NAME.
@@ -126,7 +132,8 @@ type Member struct {
 	Lag             uint64 `json:"lag"`
 	InstalledEpoch  uint32 `json:"installed_epoch"`
 	Connected       bool   `json:"connected"`
-	Addr            string `json:"addr,omitempty"` // of the client's connection
+	Addr            string `json:"addr,omitempty"`      // of the client's connection
+	InFlight        uint64 `json:"in_flight,omitempty"` // in a shared group
 }
 
 // GroupPartition is a partition as a Group sees it. Member is 0 where nobody owns it.
@@ -172,14 +179,14 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		Group: g.Name, Topic: g.Topic, Lag: g.Lag, State: g.State, InFlight: g.InFlight, Waiting: g.Waiting, Delayed: g.Delayed,
 		Published: g.Published, Acknowledged: g.Acknowledged, Dropped: g.Dropped, DLQ: g.DLQ, Retries: g.Retries,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
-		Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
+		Skipped: g.Skipped, Due: g.Due, HandoverTimeouts: g.HandoverTimeouts, IdleMs: g.Idle.Milliseconds(),
 	}
 	if !detail {
 		return v
 	}
 	v.Settings = settingsOf(&g.Settings)
 	for _, m := range g.Members {
-		v.Members = append(v.Members, Member{m.ID, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.InstalledEpoch, m.Connected, m.Addr})
+		v.Members = append(v.Members, Member{m.ID, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.InstalledEpoch, m.Connected, m.Addr, m.InFlight})
 	}
 	for i, p := range g.Parts {
 		part := GroupPartition{
@@ -198,6 +205,7 @@ func settingsOf(s *coord.GroupSettings) *GroupSettings {
 	v := &GroupSettings{
 		Broadcast: s.Broadcast, LeaseMs: s.Lease.Milliseconds(), MaxAttempts: s.MaxAttempts, Ordered: s.Ordered, Retry: s.Retry,
 		Start: "earliest", Strategy: s.Strategy, HandoverMs: s.Handover.Milliseconds(), IdleExpiryMs: s.IdleExpiry.Milliseconds(),
+		Shared: s.Shared, MaxMembers: s.MaxMembers, Tags: s.Tags, Paused: s.Paused,
 	}
 	if s.StartLatest {
 		v.Start = "latest"

@@ -49,15 +49,18 @@ var (
 	groupInFlight = gauge("group_in_flight", "Messages that are delivered and await acknowledgement.", "topic", "group")
 	groupWaiting  = gauge("group_waiting", "Messages that await their first delivery, a retry or dead-lettering.", "topic", "group")
 	groupDelayed  = gauge("group_delayed", "Waiting messages whose delay has not expired.", "topic", "group")
-	// These four and the two above make a sum: published = acknowledged + dropped + in flight + waiting. They are on record
+	// These and the two above make a sum: published = acknowledged + dropped + skipped + in flight + waiting. They are on record
 	// and survive restarts; they start anew where the group is set to another position.
 	groupPublished = counter("group_published_total", "Messages after the position where the group started or was last reset.", "topic", "group")
 	groupAcked     = counter("group_acknowledged_total", "Messages that the group has acknowledged.", "topic", "group")
 	groupDropped   = counter("group_dropped_total", "Messages that the group rejected or that used up their attempts.", "topic", "group")
+	groupSkipped   = counter("group_skipped_total", "Messages that did not match the group's tag filter.", "topic", "group")
 	groupDLQ       = counter("group_dlq_total", "Dropped messages that were written to the dead-letter topic.", "topic", "group")
 	groupRetries   = counter("group_retries_total", "Redeliveries.", "topic", "group")
 
 	groupDue       = gauge("group_due", "Messages that are due and unacknowledged, including those in flight, summed over partitions.", "topic", "group")
+	groupMembers   = gauge("group_members", "Members of the group, including those that are reconnecting.", "topic", "group")
+	groupPaused    = gauge("group_paused", "1 while the group is paused.", "topic", "group")
 	groupIdle      = gauge("group_idle_seconds", "Time for which the current leader has seen the group without members.", "topic", "group")
 	groupHeld      = gauge("group_retention_held_bytes", "Bytes past the topic's retention limit that are kept for this group. Always 0 on a follower.", "topic", "group")
 	groupHandovers = counter("group_handover_timeouts_total", "Partition handovers that timed out waiting for the previous owner.", "topic", "group")
@@ -184,6 +187,9 @@ func (e *emitter) group(g *coord.GroupStats) {
 	e.emit(groupPublished, float64(g.Published), g.Topic, g.Name)
 	e.emit(groupAcked, float64(g.Acknowledged), g.Topic, g.Name)
 	e.emit(groupDropped, float64(g.Dropped), g.Topic, g.Name)
+	e.emit(groupSkipped, float64(g.Skipped), g.Topic, g.Name)
+	e.emit(groupMembers, float64(len(g.Members)), g.Topic, g.Name)
+	e.emit(groupPaused, oneIf(g.Settings.Paused), g.Topic, g.Name)
 	e.emit(groupDLQ, float64(g.DLQ), g.Topic, g.Name)
 	e.emit(groupDue, float64(g.Due), g.Topic, g.Name)
 	e.emit(groupIdle, g.Idle.Seconds(), g.Topic, g.Name)

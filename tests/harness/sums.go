@@ -19,6 +19,7 @@ type GroupSums struct {
 	Published    uint64 `json:"published"`
 	Acknowledged uint64 `json:"acknowledged"`
 	Dropped      uint64 `json:"dropped"`
+	Skipped      uint64 `json:"skipped"`
 	DLQ          uint64 `json:"dlq"`
 	InFlight     uint64 `json:"in_flight"`
 	Waiting      uint64 `json:"waiting"`
@@ -27,9 +28,9 @@ type GroupSums struct {
 
 // check tells what does not add up, nil if all does.
 func (g *GroupSums) check(source string) error {
-	if g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting {
-		return fmt.Errorf("%s, group %s of topic %s: published %d is not acknowledged %d + dropped %d + in flight %d + waiting %d",
-			source, g.Group, g.Topic, g.Published, g.Acknowledged, g.Dropped, g.InFlight, g.Waiting)
+	if g.Published != g.Acknowledged+g.Dropped+g.Skipped+g.InFlight+g.Waiting {
+		return fmt.Errorf("%s, group %s of topic %s: published %d is not acknowledged %d + dropped %d + skipped %d + in flight %d + waiting %d",
+			source, g.Group, g.Topic, g.Published, g.Acknowledged, g.Dropped, g.Skipped, g.InFlight, g.Waiting)
 	}
 	if g.DLQ > g.Dropped {
 		return fmt.Errorf("%s, group %s of topic %s: %d dead letters of %d dropped messages", source, g.Group, g.Topic, g.DLQ, g.Dropped)
@@ -38,7 +39,7 @@ func (g *GroupSums) check(source string) error {
 }
 
 // CheckSums reads the numbers of every group, from /metrics and from /stats, and returns what does not add up: what was
-// published since the group's start is acknowledged, dropped, in flight or waiting at any moment, and no more letters are
+// published since the group's start is acknowledged, dropped, skipped, in flight or waiting at any moment, and no more letters are
 // in a dead-letter topic than messages were dropped. The groups come back as /stats gives them, sorted by topic and name.
 func (d *Daemon) CheckSums() ([]GroupSums, error) {
 	fromMetrics, err := d.metricSums()
@@ -133,6 +134,8 @@ func (d *Daemon) metricSums() ([]GroupSums, error) {
 			g.Acknowledged = value
 		case "dropped_total":
 			g.Dropped = value
+		case "skipped_total":
+			g.Skipped = value
 		case "dlq_total":
 			g.DLQ = value
 		case "in_flight":

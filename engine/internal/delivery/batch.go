@@ -53,7 +53,7 @@ func newOffer(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt u
 	if p != nil && p.maxBytes > 0 {
 		o.most.bytes = p.maxBytes - min(p.bytes, p.maxBytes)
 	}
-	if con.sub.Stream && k.windowCount >= protocol.MinOverdraftWindow {
+	if con.sub.Stream && con.pool == nil && k.windowCount >= protocol.MinOverdraftWindow {
 		o.overdraft = k.windowBytes
 	}
 	return o
@@ -136,7 +136,7 @@ func (d *Loop) onAckRanges(r *Request) {
 	if rd == nil {
 		return
 	}
-	if rd.con != con || rd.epoch != m.OwnershipEpoch {
+	if !rd.serves(con) || rd.epoch != m.OwnershipEpoch {
 		d.answerVerdict(r, rd, ledger.StaleOwner, answer{})
 		return
 	}

@@ -15,6 +15,8 @@ type consumer struct {
 	sub   *Subscription // nil once it is closed
 	group *groupDelivery
 	set   *readerSet // those that its member may own
+	pool  *pool      // nil unless the group is shared; the member then owns no partition
+	seat  seat
 
 	// mu guards the rest, and the fields of its readers that say where they wait.
 	mu     sync.Mutex

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -20,6 +21,9 @@ type groupDelivery struct {
 	looks     bool // see looks
 	opts      *ledger.Options
 	handover  time.Duration
+	paused    bool
+	filter    *tagFilter // nil if the group gets every message
+	pool      *pool      // nil unless the group is shared
 	// sets is the group's one set of readers; in a broadcast group, one for each member, by member.
 	sets []*readerSet
 	// letterTopic names its dead-letter topic. boxes are by journal; each belongs to that loop and is nil until it is needed.
@@ -111,10 +115,16 @@ func (s *Service) openGroup(m *metadata.Group) {
 		s.cfg.Logger.Error("the group's topic is missing; not serving the group", logevent.GroupTopicMissing.Attr(), slog.Int("group", int(m.ID)), slog.Int("topic", int(m.Topic)))
 		return
 	}
-	opts := s.ledgerOptions(&m.Settings)
 	g := &groupDelivery{
-		id: m.ID, topic: m.Topic, broadcast: m.Settings.Broadcast, looks: looks(m.Name), opts: &opts, handover: m.Settings.Handover,
+		id: m.ID, topic: m.Topic, broadcast: m.Settings.Broadcast, looks: looks(m.Name),
 		letterTopic: protocol.DLQPrefix + m.Name, boxes: make([]*letterBox, len(s.loops)), owners: make(map[uint64]*consumer),
+	}
+	s.configure(g, &m.Settings)
+	if mutant.Is("pause-forgotten") {
+		g.paused = false
+	}
+	if m.Settings.Shared {
+		g.pool = &pool{ready: make([]readyList, len(s.loops))}
 	}
 	s.groups[m.ID] = g
 	if !g.broadcast {
@@ -170,6 +180,7 @@ func (s *Service) closeSet(set *readerSet) {
 func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 	o := ledger.DefaultOptions()
 	o.Lease, o.Ordered, o.MaxAttempts = s.cfg.Lease, gs.Ordered, min(gs.Attempts(s.cfg.MaxAttempts), ledger.MaxAttempts)
+	o.Shared = gs.Shared
 	if gs.Lease > 0 {
 		o.Lease = gs.Lease
 	}
@@ -185,13 +196,20 @@ func (s *Service) GroupConfigured(group uint16) {
 	if g == nil || m == nil {
 		return
 	}
-	// The cursors hold on to their options, so these are others.
-	opts := s.ledgerOptions(&m.Settings)
-	g.opts, g.handover = &opts, m.Settings.Handover
+	s.configure(g, &m.Settings)
 	for rd := range g.readers() {
+		if g.paused {
+			rd.loop.dropCold(rd)
+		}
 		rd.cur.Configure(g.opts)
 		rd.loop.wake(rd)
 	}
+}
+
+// configure takes the settings that can change.
+func (s *Service) configure(g *groupDelivery, gs *metadata.GroupSettings) {
+	opts := s.ledgerOptions(gs) // new ones, because the cursors keep theirs
+	g.opts, g.handover, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
 }
 
 // GroupStarted reports whether it is committed where the group starts in each partition. The members of a broadcast group start one by one.

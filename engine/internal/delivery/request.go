@@ -98,7 +98,11 @@ func (d *Loop) onAck(r *Request) {
 	}
 	verdict := ledger.StaleOwner
 	progress, cumulative := m.Flags&protocol.AckFlagProgress != 0, m.Flags&protocol.AckFlagCumulative != 0
-	if rd.con == con {
+	if cumulative && con.pool != nil {
+		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeUnknownDelivery, "a shared group takes no cumulative ACK, and nothing was changed: use ACK_RANGES")
+		return
+	}
+	if rd.serves(con) {
 		verdict = rd.cur.Ack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch, progress, cumulative, d.now)
 	}
 	since := uint64(0)
@@ -121,7 +125,7 @@ func (d *Loop) onNack(r *Request) {
 		return
 	}
 	verdict := ledger.StaleOwner
-	if rd.con == con {
+	if rd.serves(con) {
 		verdict = rd.cur.Nack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch,
 			m.Reason == protocol.NackReject, m.Reason == protocol.NackRetryNow, d.now)
 	}
@@ -171,7 +175,7 @@ func (d *Loop) onCredit(r *Request) {
 	d.flushLater(r.Client)
 	con.creditAt = d.real
 	con.credited()
-	if con.ready.n > 0 || m.Mode == protocol.CreditSet { // another window may have another answer to what is too large for it
+	if con.ready.n > 0 || con.pool != nil || m.Mode == protocol.CreditSet { // another window may have another answer to what is too large for it
 		d.enqueue(con)
 	}
 }

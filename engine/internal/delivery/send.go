@@ -70,6 +70,9 @@ func (d *Loop) serveTurn() {
 			sent += d.serve(con)
 		}
 		con.mu.Unlock()
+		if con.pool != nil {
+			d.rouse(con.pool)
+		}
 	}
 	if sent >= streamBytes {
 		d.s.streamingUntil.Store(int64(d.real + streamRest))
@@ -161,6 +164,9 @@ func (d *Loop) answerPull(p *pull, why stop, big *reader) bool {
 // fill sends messages of the consumer's partitions, one after the other, until something stops it. With stopOversize it
 // returns the partition whose next message is larger than the window.
 func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader) {
+	if con.pool != nil {
+		return d.fillShared(con, p, budget), nil
+	}
 	for con.ready.n > 0 {
 		if d.full(con) {
 			return stopPaused, nil
@@ -208,14 +214,20 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 
 // sendFrom sends messages of one partition, until something stops it or the next partition's turn has come (stopNone).
 func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
-	if rd.draining || rd.loop.ledger.err != nil {
+	if rd.draining || rd.group.paused || rd.loop.ledger.err != nil {
 		return stopEmpty
 	}
 	floor := *budget - partitionBytes
 	if next := con.ready.head; next != nil && next.loop != d {
 		floor = *budget - handoffBytes
 	}
-	for {
+	for share := rd.share(); ; {
+		switch {
+		case *budget <= 0:
+			return stopTurn
+		case *budget <= floor:
+			return stopNone
+		}
 		seq, attempt, ok := rd.cur.Peek(d.now)
 		if !ok {
 			d.drained(rd)
@@ -224,35 +236,32 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		if con.credit.count == 0 {
 			return stopCredit
 		}
+		if share == 0 {
+			return stopNone
+		}
 		if !d.find(rd, wal.Sequence(seq)) {
 			d.demand(rd, wal.Sequence(seq), seq == rd.cur.Next())
 			return stopReading
 		}
+		if rd.group.filter != nil {
+			if n := d.skipUnmatched(rd, seq); n > 0 {
+				*budget -= n * skipCost
+				continue
+			}
+		}
 		if left := d.leftOfDelay(rd, seq); left > 0 {
-			if !rd.cur.MayDefer(seq) {
-				d.warnOfDelays(rd)
-				// Its own time may come before there is room. The reader may be gone long before, and is not to be kept until then.
-				if at := d.real + min(left, time.Hour); rd.blocked <= d.real || at < rd.blocked {
-					rd.blocked = at
-					d.stalled.add(at, rd)
-				}
-				d.drained(rd)
+			if !d.deferMessage(rd, seq, left) {
 				return stopEmpty
 			}
-			rd.cur.Defer(seq, ledger.DeliveryID(d.takeIDs(1)), left, d.now, d.wallMs)
-			if *budget -= deferCost; *budget <= 0 {
-				return stopTurn
-			}
-			if *budget <= floor {
-				return stopNone
-			}
+			*budget -= deferCost
 			continue
 		}
-		sent, why := d.sendNext(con, rd, p, seq, attempt)
+		sent, why := d.sendNext(con, rd, p, seq, attempt, share)
 		*budget -= d.expander.TakeWork()
 		if why != stopNone {
 			return why
 		}
+		share -= sent.count
 		con.credit.take(sent)
 		con.fed(rd, sent.bytes)
 		*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
@@ -263,13 +272,23 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 				return stopLimit
 			}
 		}
-		if *budget <= 0 {
-			return stopTurn
-		}
-		if *budget <= floor {
-			return stopNone
-		}
 	}
+}
+
+// deferMessage has seq wait for left. It reports false if there is no room for that, which stops the partition for now.
+func (d *Loop) deferMessage(rd *reader, seq ledger.Sequence, left time.Duration) bool {
+	if rd.cur.MayDefer(seq) {
+		rd.cur.Defer(seq, ledger.DeliveryID(d.takeIDs(1)), left, d.now, d.wallMs)
+		return true
+	}
+	d.warnOfDelays(rd)
+	// Its own time may come before there is room. The reader may be gone long before, and is not to be kept until then.
+	if at := d.real + min(left, time.Hour); rd.blocked <= d.real || at < rd.blocked {
+		rd.blocked = at
+		d.stalled.add(at, rd)
+	}
+	d.drained(rd)
+	return false
 }
 
 // drained gives back what a reader needs only while it has something to deliver.
@@ -324,11 +343,14 @@ func (d *Loop) leftOfDelay(rd *reader, seq ledger.Sequence) time.Duration {
 	return time.Duration(min(due-d.wallMs, delay)) * time.Millisecond
 }
 
-// sendNext sends one frame that begins with message seq, whose record is d.hit, or says why it cannot.
-func (d *Loop) sendNext(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) (amount, stop) {
+// sendNext sends one frame of at most most messages that begins with message seq, whose record is d.hit, or says why it cannot.
+func (d *Loop) sendNext(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16, most uint32) (amount, stop) {
 	var o offer
 	if con.sub.Batches {
 		o = newOffer(con, rd, p, seq, attempt)
+		if o.most.count = min(o.most.count, most); rd.group.filter != nil {
+			d.keepMatching(rd, &o)
+		}
 		if sent := d.sendStored(con, rd, &o); sent.count > 0 {
 			return sent, stopNone
 		}
@@ -345,7 +367,7 @@ func (d *Loop) sendNext(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 		d.one.Size = len(d.one.Key) + len(d.one.Value)
 	}
 	switch size := uint64(d.one.Size); {
-	case size > con.credit.bytes:
+	case size > con.credit.bytes && !con.takesAnySize():
 		return amount{}, stopShort
 	case p != nil && p.msgs > 0 && p.maxBytes > 0 && p.bytes+size > p.maxBytes:
 		return amount{}, stopLimit

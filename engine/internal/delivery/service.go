@@ -11,7 +11,7 @@
 //     have queued, so a LEAVE, a CONTROL_ACK or a disconnect never overtakes an earlier ACK.
 //
 // Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.driving, Service.gate, consumer.mu,
-// pullTimers.mu.
+// and then either pool.mu or pullTimers.mu.
 package delivery
 
 import (

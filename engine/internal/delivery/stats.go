@@ -18,10 +18,11 @@ type (
 		Broadcast                                      bool
 		Lag, InFlight, Waiting, Delayed, Due           uint64
 		Published, Acknowledged, Dropped, DLQ, Retries uint64
+		Skipped                                        uint64
 		Members                                        []MemberStats
 		Parts                                          []GroupPartitionStats
 	}
-	MemberStats         struct{ ID, Lag uint64 }
+	MemberStats         struct{ ID, Lag, InFlight uint64 }
 	GroupPartitionStats struct {
 		AckFloor, LastSeq, Lag, InFlight uint64
 		Unsettled                        []ledger.Range
@@ -96,7 +97,7 @@ func (s *Service) EndToEnd() Quantiles {
 }
 
 func add(a, b ledger.Counts) ledger.Counts {
-	return ledger.Counts{Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped, Buried: a.Buried + b.Buried}
+	return ledger.Counts{Acked: a.Acked + b.Acked, Dropped: a.Dropped + b.Dropped, Buried: a.Buried + b.Buried, Skipped: a.Skipped + b.Skipped}
 }
 
 // GroupStats fills in the counters of g.
@@ -113,6 +114,9 @@ func (s *Service) GroupStats(g *GroupStats) {
 			g.Due += rd.loop.due(rd.cur, rd.part, cs.Unsettled)
 			lag = max(lag, cs.Depth)
 			g.count(i, n == 0, &cs)
+			if gd.pool != nil {
+				g.countLeases(rd.cur)
+			}
 		}
 		g.memberLag(set.member, lag)
 	}
@@ -179,6 +183,7 @@ func (g *GroupStats) count(i int, first bool, s *ledger.Stats) {
 	g.Published += uint64(s.Last - s.Start)
 	g.Acknowledged += s.Acked
 	g.Dropped += s.Dropped
+	g.Skipped += s.Skipped
 	g.DLQ += s.Buried
 	if i < len(g.Parts) {
 		p := &g.Parts[i]
@@ -190,10 +195,22 @@ func (g *GroupStats) count(i int, first bool, s *ledger.Stats) {
 
 // memberLag notes the lag of a member of a broadcast group; 0 is none.
 func (g *GroupStats) memberLag(member, lag uint64) {
-	at, ok := slices.BinarySearchFunc(g.Members, member, func(m MemberStats, id uint64) int { return cmp.Compare(m.ID, id) })
-	if ok {
+	if at, ok := g.find(member); ok {
 		g.Members[at].Lag = lag
 	}
+}
+
+// countLeases adds the leases of a shared cursor to their members.
+func (g *GroupStats) countLeases(cur *ledger.Cursor) {
+	for member := range cur.Holders() {
+		if at, ok := g.find(member); ok {
+			g.Members[at].InFlight++
+		}
+	}
+}
+
+func (g *GroupStats) find(member uint64) (at int, ok bool) {
+	return slices.BinarySearchFunc(g.Members, member, func(m MemberStats, id uint64) int { return cmp.Compare(m.ID, id) })
 }
 
 // TopicStats fills in the counters of t.

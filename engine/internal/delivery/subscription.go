@@ -64,8 +64,11 @@ func (s *Service) OpenSub(sub *Subscription) {
 	subs[sub.ID-1], s.clients[sub.Client.ID()] = sub, subs
 	g := s.groups[sub.Group]
 	sub.consumer = &consumer{sub: sub, group: g, credit: newCredit(sub.WindowCount, sub.WindowBytes), windows: 1}
-	if g != nil {
-		sub.consumer.set = g.set(sub.Member)
+	if g == nil {
+		return
+	}
+	if sub.consumer.set = g.set(sub.Member); g.pool != nil {
+		s.joinPool(sub.consumer)
 	}
 }
 
@@ -81,6 +84,9 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 	for len(con.readers) > 0 {
 		rd := con.readers[len(con.readers)-1]
 		rd.loop.detach(rd, graceful)
+	}
+	if con.pool != nil {
+		s.leavePool(con, graceful)
 	}
 	con.sub = nil
 }
@@ -154,6 +160,9 @@ func (d *Loop) detach(rd *reader, graceful bool) {
 
 // wake notes that a partition may have something to deliver.
 func (d *Loop) wake(rd *reader) {
+	if p := rd.group.pool; p != nil && p.add(rd) {
+		d.rouse(p)
+	}
 	if rd.con == nil || rd.draining {
 		return
 	}
@@ -168,14 +177,20 @@ func (d *Loop) enqueue(con *consumer) {
 	if con.queued || !con.wants() {
 		return
 	}
+	to := d
 	switch next := con.nextReader(); {
+	case con.pool != nil:
+		to = con.pool.loopFor(d, con)
 	case next == nil || next.loop == d:
-		con.queued = true
-		d.turn.Push(con)
-	case next.listed && con.credit.count == 0 && con.pulls[0] == nil: // not worth waking a thread: CREDIT queues it again
+	case next.listed && con.credit.count == 0 && con.pulls[0] == nil:
+		return // not worth waking a thread: CREDIT queues it again
 	default:
-		con.queued = true
-		next.loop.inbox.Push(event{kind: evServe, con: con})
+		to = next.loop
+	}
+	if con.queued = true; to == d {
+		d.turn.Push(con)
+	} else {
+		to.inbox.Push(event{kind: evServe, con: con})
 	}
 }
 

@@ -120,7 +120,7 @@ func (d *Loop) freeMemory() {
 			}
 			for _, rd := range p.readers {
 				rd.withOwner(func() {
-					if rd.short != 0 || rd.con != nil && (!rd.con.wants() || rd.con.credit.count == 0) {
+					if rd.short != 0 || rd.listed && rd.group.pool != nil || rd.con != nil && (!rd.con.wants() || rd.con.credit.count == 0) {
 						d.dropPlace(&rd.cold)
 						d.dropPlace(&rd.ahead)
 						d.dropPlace(&rd.old)

@@ -1,0 +1,83 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+// FilterRoom returns how many messages in a row Filter may take, after Peek has returned seq.
+func (c *Cursor) FilterRoom(seq Sequence) int {
+	if seq != c.next {
+		return 1
+	}
+	return c.roomInRow() // in an ordered group too, since none of them is delivered
+}
+
+// Filter skips count messages that do not match the group's filter, beginning with the one that Peek has just returned. On record, fresh ones
+// are delivered under ids that nobody gets, and then filtered. The cursor therefore goes on without waiting for the commit, and a crash
+// between the two items only has the messages examined again.
+func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {
+	q := c.events()
+	q.skips = extend(q.skips, run{first, uint32(count)})
+	if first != c.next {
+		c.set(c.claim(first), dropping)
+		c.book.timers.set(c, 0) // the next retry may need a timer
+		return
+	}
+	for i := range DeliveryID(count) {
+		c.push(entry{seq: c.next, state: dropping})
+		q.deliver(c.next, delivery+i, c.owner)
+		c.next++
+	}
+}
+
+const snapshotSkipped = 3*2 + 8 + 8
+
+// appendSkipped writes, by key, the cursors that have skipped messages:
+//
+//	group u16 | topic u16 | partition u16 | member u64 | skipped u64
+func (b *Book) appendSkipped(dst []byte) []byte {
+	for _, c := range b.Cursors() {
+		if c.total.Skipped == 0 {
+			continue
+		}
+		for _, field := range [...]uint16{c.key.Group, c.key.Topic, c.key.Partition} {
+			dst = binary.BigEndian.AppendUint16(dst, field)
+		}
+		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, c.key.Member), c.total.Skipped)
+	}
+	return dst
+}
+
+func (b *Book) loadSkipped(data []byte) error {
+	if len(data)%snapshotSkipped != 0 {
+		return errors.New("a count of skipped messages is truncated")
+	}
+	be := binary.BigEndian
+	for previous := (*Cursor)(nil); len(data) > 0; data = data[snapshotSkipped:] {
+		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
+		c, skipped := b.cursors[k], be.Uint64(data[14:])
+		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || skipped == 0 || skipped > uint64(c.next) {
+			return fmt.Errorf("the count of skipped messages of %s has no cursor, or is out of order or range", k)
+		}
+		c.total.Skipped, previous = skipped, c
+	}
+	return nil
+}
+
+// checkTotals checks, once a snapshot's sections are loaded, that each cursor accounts for every message that it has passed.
+func (b *Book) checkTotals() error {
+	for _, c := range b.Cursors() {
+		s := c.Stats()
+		left, ok := uint64(s.Last-s.Start), true
+		for _, n := range [...]uint64{s.Acked, s.Dropped, s.Skipped, s.Unsettled} {
+			left, ok = left-n, ok && n <= left
+		}
+		if !ok || left != 0 {
+			return fmt.Errorf("%w: snapshot of %s: %d acknowledged, %d dropped, %d skipped and %d unacknowledged do not add up to %d",
+				ErrRecord, c.key, s.Acked, s.Dropped, s.Skipped, s.Unsettled, s.Last-s.Start)
+		}
+	}
+	return nil
+}

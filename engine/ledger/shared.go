@@ -1,0 +1,50 @@
+package ledger
+
+import "iter"
+
+// A shared cursor has no fixed owner. Each lease belongs to the member that was selected when it was taken. Holders are soft state like the
+// leases themselves, so a shared cursor has the same records and snapshots as any other.
+
+// Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it ends no lease.
+func (c *Cursor) Select(o Owner) { c.owner = o }
+
+// holds reports whether the lease at pos belongs to the present owner.
+func (c *Cursor) holds(pos uint64) bool { return !c.opts.Shared || c.win.holder(pos) == c.owner.Member }
+
+// Holder returns the member that has a message in flight.
+func (c *Cursor) Holder(seq Sequence) (member uint64, ok bool) {
+	pos, ok := c.win.find(seq)
+	switch {
+	case !ok || c.win.at(pos).state != leased && c.win.at(pos).state != acking:
+		return 0, false
+	case c.opts.Shared:
+		return c.win.holder(pos), true
+	default:
+		return c.owner.Member, true
+	}
+}
+
+// Holders yields the member of each lease of a shared cursor, which must not change meanwhile.
+func (c *Cursor) Holders() iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		l := c.win.allLeases()
+		for pos, ok := l.next(); ok && yield(c.win.holder(pos)); {
+			pos, ok = l.next()
+		}
+	}
+}
+
+// hold records the member that the entry at pos is leased to.
+func (w *window) hold(pos, member uint64) {
+	if w.holders == nil {
+		w.holders = make([]uint64, len(w.ring))
+	}
+	w.holders[pos&uint64(len(w.ring)-1)] = member
+}
+
+func (w *window) holder(pos uint64) uint64 {
+	if w.holders == nil {
+		return 0
+	}
+	return w.holders[pos&uint64(len(w.ring)-1)]
+}

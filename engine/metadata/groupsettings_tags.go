@@ -1,0 +1,53 @@
+package metadata
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
+
+// Bounds of a tag filter. Even with every byte escaped, the settings stay within maxSettingsLen.
+const (
+	MaxFilterTags  = 64
+	MaxFilterBytes = 1024
+)
+
+// filterTags validates the tags of a filter and returns them sorted and distinct.
+func filterTags(tags []string) ([]string, error) {
+	tags = slices.Compact(slices.Sorted(slices.Values(tags)))
+	size := 0
+	for _, tag := range tags {
+		size += len(tag)
+		switch {
+		case tag == "" || len(tag) > batch.MaxTagLen:
+			return nil, fmt.Errorf("tags has a tag of %d bytes: use 1 to %d", len(tag), batch.MaxTagLen)
+		case strings.ContainsFunc(tag, unfitForFilter):
+			return nil, fmt.Errorf("tags has %.64q: use valid UTF-8 without control characters", tag)
+		}
+	}
+	if len(tags) > MaxFilterTags || size > MaxFilterBytes {
+		return nil, fmt.Errorf("tags has %d tags with %d bytes: the limit is %d tags and %d bytes", len(tags), size, MaxFilterTags, MaxFilterBytes)
+	}
+	return tags, nil
+}
+
+// unfitForFilter includes U+FFFD because JSON decoding turns invalid UTF-8 into it, and such a filter would skip what it was meant to match.
+func unfitForFilter(r rune) bool { return unicode.IsControl(r) || r == unicode.ReplacementChar }
+
+// appendTags writes the JSON list itself, because the stored form must not depend on the Go version.
+func appendTags(dst []byte, tags []string) []byte {
+	for i, tag := range tags {
+		dst = append(dst, "[,"[min(i, 1)], '"')
+		for _, b := range []byte(tag) {
+			if b == '"' || b == '\\' {
+				dst = append(dst, '\\')
+			}
+			dst = append(dst, b)
+		}
+		dst = append(dst, '"')
+	}
+	return append(dst, ']')
+}
