@@ -38,8 +38,8 @@ type Handler func(ctx context.Context, m *Message) error
 
 // Consumer is a member of a group that reads one topic, over a connection of its own. Use either Run or Messages.
 //
-// The broker assigns partitions to the members. Messages of a partition are handed out in order. Everything about the
-// membership (notices, heartbeats, credit, leases, reconnecting) happens in the background.
+// The broker assigns partitions to the members. Messages of a partition are handed out in order, unless the group is
+// Shared. Everything about the membership (notices, heartbeats, credit, leases, reconnecting) happens in the background.
 type Consumer struct {
 	client *Client
 	opts   ConsumerOptions
@@ -95,6 +95,7 @@ type Consumer struct {
 	parts  map[uint16]*assigned
 	recent *assigned // the one looked up last
 	lanes  int       // of each partition
+	shared bool      // see Shared
 	seed   maphash.Seed
 	ready  ring[*lane]
 	tick   uint64 // seconds connected
@@ -144,7 +145,8 @@ type assigned struct {
 	owned    bool
 	epoch    uint64   // ownership_epoch
 	fenced   uint64   // the last one that was revoked
-	lanes    []lane   // what is handed out, in the order of delivery within a lane
+	lanes    []*lane  // what is handed out, in the order of delivery within a lane
+	spare    []*lane  // see spareLane
 	head     *Message // the unfinished messages, in the order of delivery
 	tail     *Message
 	revoke   *protocol.Notice // to be confirmed when the messages at hand are finished
@@ -207,11 +209,17 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 // Topic returns what the broker said about the topic.
 func (k *Consumer) Topic() Topic { return k.topic }
 
-// Partitions returns the partitions that are assigned to this member now, in order.
+// Partitions returns the partitions that are assigned to this member now, in order; in a shared group, all of them.
 func (k *Consumer) Partitions() []uint16 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var ids []uint16
+	if k.shared && k.member != 0 {
+		for id := range k.topic.Partitions {
+			ids = append(ids, id)
+		}
+		return ids
+	}
 	for id, part := range k.parts {
 		if part.owned && part.revoke == nil {
 			ids = append(ids, id)
@@ -230,7 +238,7 @@ func (k *Consumer) Err() error {
 }
 
 // Run calls h for every message, up to ConsumerOptions.Concurrency at a time and one at a time per partition (per key
-// with ConsumerOptions.ParallelKeys), until ctx ends (it then waits for the handlers and returns nil) or the consumer does (its Err).
+// with ConsumerOptions.ParallelKeys; in any order in a shared group), until ctx ends (it then waits for the handlers and returns nil) or the consumer does (its Err).
 func (k *Consumer) Run(ctx context.Context, h Handler) error {
 	defer k.wakeAtEnd(ctx, &k.takers)()
 	working, cancel := context.WithCancel(ctx)

@@ -73,6 +73,9 @@ func (k *Consumer) subscribe(l *link) error {
 		}
 		result, err := l.answer(protocol.OpSub)
 		if err != nil {
+			if k.becomeShared(err) {
+				continue
+			}
 			if m.Flags&protocol.SubFlagRejoin != 0 && errors.Is(err, protocol.CodeUnknownMember) {
 				if k.opts.Broadcast {
 					k.client.cfg.logger.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start",
@@ -103,6 +106,9 @@ func (k *Consumer) subscribe(l *link) error {
 		k.takers.Broadcast() // Close may wait for a connection
 		if k.opts.Broadcast && !k.closing {
 			clear(k.lost) // the broker does not tell the position of a member: they would count as lost for ever
+		}
+		if k.shared && !k.closing {
+			k.credit.sendWindow() // a shared group sends nothing before
 		}
 		k.pull() // after a rejoin there is something to pull at once
 		return nil
@@ -138,6 +144,9 @@ func (k *Consumer) subRequest(settings []byte) *protocol.Sub {
 	}
 	if k.opts.Broadcast {
 		m.Flags |= protocol.SubFlagBroadcast
+	}
+	if k.shared {
+		m.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
 	}
 	switch {
 	case k.member != 0:
@@ -340,7 +349,7 @@ func (k *Consumer) down(err error) error {
 		return err
 	}
 	switch code {
-	case protocol.CodeUnknownTopic, protocol.CodeMalformedPayload, protocol.CodeGroupExistsMismatch, protocol.CodeUnknownGroup:
+	case protocol.CodeUnknownTopic, protocol.CodeMalformedPayload, protocol.CodeGroupExistsMismatch, protocol.CodeUnknownGroup, protocol.CodeSharedGroup:
 		return err
 	default:
 		return nil

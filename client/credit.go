@@ -8,7 +8,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Credit goes back to the broker in batches: whichever of these comes first, or half of the window.
+// Credit goes back to the broker in batches: whichever of these comes first, or half of the window. In a shared group, where a
+// handler may be idle for want of it, it goes back at once.
 const (
 	creditBatchCount = 32
 	creditBatchBytes = 1 << 20
@@ -89,7 +90,7 @@ func (a *creditAccount) add(bytes int) {
 	a.count++
 	a.bytes += bytes
 	switch {
-	case a.count >= creditBatchCount, a.bytes >= creditBatchBytes, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
+	case a.k.shared, a.count >= creditBatchCount, a.bytes >= creditBatchBytes, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
 		a.flushSoon()
 	case !a.armed:
 		a.armed = true
@@ -117,7 +118,7 @@ func (a *creditAccount) answered() {
 // answers, until half of those have come: more messages would only make that queue longer.
 func (a *creditAccount) flush() {
 	a.due = false
-	if a.k.stuck >= a.windowCount {
+	if a.k.stuck >= a.windowCount || a.k.shared && a.k.closing { // what came now would be kept from the other members until LEAVE
 		return
 	}
 	limit := maxUnanswered

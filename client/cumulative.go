@@ -110,7 +110,7 @@ func (k *Consumer) ackTogether(part *assigned, batch []*Message) {
 			k.late(m)
 		}
 	}
-	if part.unsettled.any() || part.rejects > 0 || k.gathers(batch[0]) {
+	if k.shared || part.unsettled.any() || part.rejects > 0 || k.gathers(batch[0]) {
 		part.unsettled.recheck = true
 		for _, m := range batch {
 			if m.Active() {

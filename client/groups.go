@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -93,6 +95,44 @@ type GroupOptions struct {
 	// Settings is a JSON object, such as {"strategy":"circle","ordered":true}; see package protocol. Empty: the defaults for
 	// a new group, any for one that exists.
 	Settings []byte
+
+	// These fields add to Settings, and need feature level 2. Their zero values match any group that exists.
+
+	// Shared makes the group a work queue: any number of members take single messages from all partitions, in no order. It cannot be
+	// changed later.
+	Shared bool
+	// MaxMembers limits the members, up to 65 535. The default is the partition count but at least 10; 1 000 in a broadcast group; and
+	// 10 000 in a shared group.
+	MaxMembers int
+	// Tags has the broker skip every message whose Properties.Tag is not one of them, including those without a tag.
+	Tags []string
+}
+
+// settings returns the JSON object that o stands for, nil if it names nothing.
+func (o *GroupOptions) settings() ([]byte, error) {
+	if !o.Shared && o.MaxMembers == 0 && len(o.Tags) == 0 {
+		return o.Settings, nil
+	}
+	var base map[string]json.RawMessage
+	if len(o.Settings) > 0 {
+		if err := json.Unmarshal(o.Settings, &base); err != nil {
+			return nil, fmt.Errorf("option Settings is not a JSON object: %w", err)
+		}
+	}
+	all := map[string]any{}
+	for key, value := range base {
+		all[key] = value
+	}
+	if o.Shared {
+		all["shared"] = true
+	}
+	if o.MaxMembers != 0 {
+		all["max_members"] = o.MaxMembers
+	}
+	if len(o.Tags) > 0 {
+		all["tags"] = o.Tags
+	}
+	return json.Marshal(all)
 }
 
 // DeclareGroup creates a consumer group on a topic, or finds it if it exists, and reports whether it created it. It is not
@@ -100,20 +140,43 @@ type GroupOptions struct {
 // protocol.CodeGroupExistsMismatch.
 func (c *Client) DeclareGroup(ctx context.Context, topic, group string, opts GroupOptions) (created bool, err error) {
 	m := protocol.Declare{StartPolicy: opts.Start}
-	if len(opts.Settings) > 0 {
-		m.Flags, m.Settings = protocol.DeclareFlagSettings, opts.Settings
+	if m.Settings, err = opts.settings(); err != nil {
+		return false, fmt.Errorf("declare group %q of topic %q: %w", group, topic, err)
+	}
+	if len(m.Settings) > 0 {
+		m.Flags = protocol.DeclareFlagSettings
 	}
 	t, err := c.declareGroup(ctx, "declare", topic, group, &m)
 	return err == nil && t.Created, err
 }
 
 // SetGroup gives an existing group (else protocol.CodeUnknownGroup) other settings, as in GroupOptions; what settings leave
-// out gets its default, except handover_ms and idle_expiry_ms, which change only when named. UpdateGroup changes single settings.
+// out gets its default, except those of feature level 2 (such as tags and paused), which change only when named.
+// UpdateGroup changes single settings.
 // Members go on: the new settings count from the next attempt on, another strategy moves partitions.
 func (c *Client) SetGroup(ctx context.Context, topic, group string, settings []byte) error {
 	_, err := c.declareGroup(ctx, "set", topic, group, &protocol.Declare{
 		Flags: protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate, Settings: settings,
 	})
+	return err
+}
+
+// PauseGroup stops deliveries to a group until ResumeGroup, across restarts and failovers. Members stay connected and can finish the messages
+// that they have been sent. Pausing a paused group is harmless. It needs feature level 2.
+func (c *Client) PauseGroup(ctx context.Context, topic, group string) error {
+	return c.setPaused(ctx, "pause", topic, group, true)
+}
+
+// ResumeGroup ends a PauseGroup. Resuming a group that is not paused is harmless.
+func (c *Client) ResumeGroup(ctx context.Context, topic, group string) error {
+	return c.setPaused(ctx, "resume", topic, group, false)
+}
+
+func (c *Client) setPaused(ctx context.Context, what, topic, group string, paused bool) error {
+	_, err := c.declareGroup(ctx, what, topic, group, &protocol.Declare{Flags: mergeFlags, Settings: fmt.Appendf(nil, `{"paused":%t}`, paused)})
+	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know MERGE
+		return fmt.Errorf("%s group %q of topic %q: %w: upgrade the broker", what, group, topic, ErrBrokerTooOld)
+	}
 	return err
 }
 

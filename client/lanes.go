@@ -34,19 +34,19 @@ func (o *ConsumerOptions) lanes() int {
 // lane returns where a message belongs. Those without key have no order to keep.
 func (k *Consumer) lane(part *assigned, m *Message) *lane {
 	switch {
-	case len(part.lanes) == 1:
-		return &part.lanes[0]
+	case k.lanes == 1:
+		return part.lanes[0]
 	case len(m.Key) == 0:
-		return &part.lanes[m.Sequence%uint64(len(part.lanes))]
+		return part.lanes[m.Sequence%uint64(len(part.lanes))]
 	default: // not the hash that partitions are chosen by: within one of them it takes few values
-		return &part.lanes[maphash.Bytes(k.seed, m.Key)%uint64(len(part.lanes))]
+		return part.lanes[maphash.Bytes(k.seed, m.Key)%uint64(len(part.lanes))]
 	}
 }
 
 func (k *Consumer) newAssigned(id uint16) *assigned {
-	part := &assigned{id: id, lanes: make([]lane, k.lanes)}
+	part := &assigned{id: id, lanes: make([]*lane, k.lanes)}
 	for i := range part.lanes {
-		part.lanes[i].part = part
+		part.lanes[i] = &lane{part: part}
 	}
 	return part
 }
@@ -66,16 +66,21 @@ func (k *Consumer) take(ctx context.Context, batch []*Message) (*lane, int) {
 				continue // offered again when they are done
 			}
 			n := 0
-			for n < len(batch) && l.queue.len() > 0 {
+			for n < k.takeLimit(len(batch)) && l.queue.len() > 0 {
 				if m := l.queue.pop(); m.Active() {
 					batch[n] = m
 					n++
 				}
 			}
-			if n > 0 {
-				l.busy = true
-				return l, n
+			if n == 0 {
+				continue
 			}
+			if k.shared {
+				k.offer(l)
+				l = l.part.spareLane()
+			}
+			l.busy = true
+			return l, n
 		}
 		k.takers.Wait()
 	}
@@ -85,6 +90,12 @@ func (k *Consumer) take(ctx context.Context, batch []*Message) (*lane, int) {
 func (k *Consumer) giveBack(l *lane, rest []*Message) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	l.busy = false
+	l.at.Store(nil)
+	if k.shared {
+		l.part.spare = append(l.part.spare, l)
+		l = l.part.lanes[0]
+	}
 	for _, m := range slices.Backward(rest) {
 		switch {
 		case !m.Active():
@@ -94,8 +105,6 @@ func (k *Consumer) giveBack(l *lane, rest []*Message) {
 			l.queue.pushFront(m)
 		}
 	}
-	l.busy = false
-	l.at.Store(nil)
 	k.settleRevoke(l.part)
 	k.offer(l)
 }
@@ -113,6 +122,6 @@ func (k *Consumer) offer(l *lane) {
 // offerAll is offer for all of a partition.
 func (k *Consumer) offerAll(part *assigned) {
 	for i := range part.lanes {
-		k.offer(&part.lanes[i])
+		k.offer(part.lanes[i])
 	}
 }

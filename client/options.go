@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -205,6 +206,10 @@ type ConsumerOptions struct {
 	// Without Pull, a window of 256 or more messages may be exceeded by one batch. A message from a batch counts with its headers and framing.
 	CreditCount int
 	CreditBytes int
+	// SharedCreditCount replaces CreditCount in a shared group, where a message that waits in this consumer is kept from the other members.
+	// The default is CreditCount if that is set, and otherwise Concurrency. Raise it for handlers that take less than a round trip, and to
+	// hold several messages from Messages at once. See Consumer.Shared.
+	SharedCreditCount int
 	// Pull asks for messages with PULL requests, one at a time, instead of having the broker send them as long as there is
 	// credit. It costs a round trip for each batch, and is for brokers or networks that do not take kindly to pushes.
 	Pull bool
@@ -226,7 +231,7 @@ type ConsumerOptions struct {
 	// OnAssign. Either may be nil.
 	OnAssign func(partition uint16)
 	OnRevoke func(partition uint16, lost bool)
-	// Concurrency is how many handlers Run may have at work, each on another partition. The default is 1, the most 1 024.
+	// Concurrency is how many handlers Run may have at work, each on another partition unless the group is shared. The default is 1, the most 1 024.
 	Concurrency int
 	// ParallelKeys has handlers work on different keys of one partition at the same time: messages are in order per key then,
 	// not per partition, and those without key in no order. It excludes CumulativeAcks.
@@ -260,6 +265,7 @@ const (
 )
 
 func (o *ConsumerOptions) setDefaults() error {
+	o.SharedCreditCount = cmp.Or(o.SharedCreditCount, o.CreditCount, max(o.Concurrency, 1))
 	if o.CreditCount == 0 {
 		o.CreditCount = defaultCredit
 	}
@@ -281,6 +287,9 @@ func (o *ConsumerOptions) setDefaults() error {
 	}
 	if o.CreditCount < 1 || o.CreditCount > maxCreditCount {
 		problems = append(problems, fmt.Errorf("option CreditCount %d is outside 1..%d", o.CreditCount, maxCreditCount))
+	}
+	if o.SharedCreditCount != o.CreditCount && (o.SharedCreditCount < 1 || o.SharedCreditCount > maxCreditCount) {
+		problems = append(problems, fmt.Errorf("option SharedCreditCount %d is outside 1..%d", o.SharedCreditCount, maxCreditCount))
 	}
 	if o.CreditBytes < 1 || o.CreditBytes > maxCreditBytes {
 		problems = append(problems, fmt.Errorf("option CreditBytes %d is outside 1..%d", o.CreditBytes, maxCreditBytes))

@@ -76,7 +76,10 @@ export interface PublishOptions {
 }
 
 export interface SubscribeOptions {
-  /** How many messages may be in transit or in handlers: 1 to 65,535, by default 64. From 256 on, one batch may exceed it. */
+  /**
+   * How many messages may be in transit or in handlers: 1 to 65,535, by default 64. From 256 on, one batch may exceed it.
+   * In a shared group it is how many handlers run at once, by default 1.
+   */
   credit?: number | undefined;
   /** A new group starts with the next message instead of the oldest. */
   latest?: boolean | undefined;

@@ -27,6 +27,7 @@ var DELAY = 8;
 var STREAM = 1;
 var REJOIN = 8;
 var PLAIN_BATCHES = 32 | 64;
+var SHARED = 256;
 var REVOKE = 1;
 var PROGRESS = 1;
 var MAX_KEY = 255;
@@ -35,6 +36,7 @@ var MAX_DELAY = 40 * 24 * 3600 * 1e3;
 var CREDIT_BYTES = 64 * 1024 * 1024;
 var UNKNOWN_TOPIC = 8;
 var UNKNOWN_MEMBER = 38;
+var SHARED_GROUP = 88;
 var UNKNOWN_GROUP = 8197;
 var AUTH_FAILED = 6;
 var UNSUPPORTED_VERSION = 4;
@@ -427,6 +429,8 @@ var Subscription = class {
     this.connection = connection;
     this.handler = handler;
     this.credit = within("credit", credit, 1, 65535);
+    this.shared = false;
+    this.sharedCredit = options.credit ?? 1;
     this.lease = within("lease in ms", lease, 1e3, 4294967295);
     this.topic = topic;
     this.group = bytes("group name", group, MAX_KEY);
@@ -452,6 +456,10 @@ var Subscription = class {
   joined(connection, r) {
     [this.connection, this.lost, this.open] = [connection, /* @__PURE__ */ new Map(), /* @__PURE__ */ new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
+  }
+  /** Grants the credit, before which a shared group sends nothing. */
+  openWindow() {
+    this.connection.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 0], [2, this.sharedCredit], [4, CREDIT_BYTES], [4, 0]));
   }
   /** Lets handlers run, once the caller of subscribe has its result. */
   start() {
@@ -496,8 +504,9 @@ var Subscription = class {
     const o = { ids, renewed: performance.now() };
     this.open.add(o);
     const mq = this.connection;
-    const before = this.partitions.get(partition) ?? this.begun;
-    this.partitions.set(partition, before.then(async () => {
+    const lane = this.shared ? o : partition;
+    const before = this.partitions.get(lane) ?? this.begun;
+    this.partitions.set(lane, before.then(async () => {
       if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
         this.open.delete(o);
       } else {
@@ -511,6 +520,7 @@ var Subscription = class {
         }
         end.then(() => this.open.delete(o));
       }
+      this.partitions.delete(o);
       if (!this.leaving) mq.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 1], [2, 1], [4, size], [4, 0]));
     }));
   }
@@ -677,7 +687,7 @@ var Connection = class {
     const t = await known;
     if (sub.lease / 4 < this.pace) this.lookEvery(sub.lease / 4);
     const ask = (...tail) => {
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0);
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0);
       const f = frame(
         Op.SUB,
         [2, sub.group.length],
@@ -695,6 +705,10 @@ var Connection = class {
         const early = this.early.get(sub.member);
         if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
         this.subscriptions.set(sub.id, sub);
+      }).catch((err) => {
+        if (err.code !== SHARED_GROUP || sub.shared) throw err;
+        sub.shared = true;
+        return ask(...tail);
       });
     };
     this.joining++;
@@ -704,6 +718,7 @@ var Connection = class {
         if (err.code === UNKNOWN_MEMBER || err.code === UNKNOWN_GROUP && recreate) return ask();
         throw err;
       });
+      if (sub.shared) sub.openWindow();
     } catch (err) {
       if (codeOf(err) === UNKNOWN_TOPIC) this.forget(sub.topic, known);
       throw err;

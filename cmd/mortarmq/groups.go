@@ -63,7 +63,7 @@ Columns: group, topic, lag, state.`,
 		return printRows(a, rows)
 	})
 	return group("groups", "Manage consumer groups", list, a.groupsDescribe(),
-		a.groupsCreate(), a.groupsUpdate(), a.groupsSet(), a.groupsReset(), a.groupsDelete())
+		a.groupsCreate(), a.groupsUpdate(), a.groupsSet(), a.groupsPause(), a.groupsResume(), a.groupsReset(), a.groupsDelete())
 }
 
 func (a *app) leaderCommand() *cobra.Command {

@@ -45,7 +45,7 @@ partitions go to standard error, except with --json.
 Columns: member, assignment_epoch, ownership_epoch, lag.
 
 Columns with --partitions: partition, ack_floor (all messages up to it are finished), last_seq, lag,
-member (0 if unassigned).
+member (0 if unassigned, as always in a shared group).
 
 Columns with --settings: name, value. With --json the settings are one object.
 
@@ -82,12 +82,15 @@ Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, m
 			return a.printSettings(g)
 		}
 		if !a.json {
-			delayed := ""
+			more := ""
 			if g.Delayed > 0 {
-				delayed = fmt.Sprintf(", %d of them delayed", g.Delayed)
+				more = fmt.Sprintf(", %d of them delayed", g.Delayed)
+			}
+			if g.Skipped > 0 {
+				more += fmt.Sprintf(", %d skipped by the tag filter", g.Skipped)
 			}
 			a.note("group %q of topic %q is %s: %s, total lag %d, at most %d in a partition, %d in flight, %d waiting%s%s", g.Group, g.Topic, g.State,
-				countOf(g.connected(), "connected member"), g.totalLag(), g.Lag, g.InFlight, g.Waiting, delayed, g.settingsText())
+				countOf(g.connected(), "connected member"), g.totalLag(), g.Lag, g.InFlight, g.Waiting, more, g.settingsText())
 		}
 		if partitions {
 			return printRows(a, g.partitionRows())
@@ -124,10 +127,14 @@ func (a *app) showPartitions(g *groupStats) {
 	for _, m := range g.Members {
 		addrs[m.Member] = m.Addr
 	}
+	nobody := "-"
+	if plain(g.settings()["shared"]) == "true" {
+		nobody = "shared"
+	}
 	w := tabwriter.NewWriter(a.stderr, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM")
 	for _, p := range g.Partitions {
-		member := "-"
+		member := nobody
 		if p.Member != 0 {
 			member = strconv.FormatUint(p.Member, 10)
 		}

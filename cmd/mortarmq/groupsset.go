@@ -26,19 +26,23 @@ var strategies = []string{"sticky", "averagely", "circle"}
 // groupSettingsFlags are a group's settings as flags.
 type groupSettingsFlags struct {
 	strategy, retry             string
-	maxAttempts                 uint16
-	ordered, broadcast          bool
+	maxAttempts, maxMembers     uint16
+	ordered, broadcast, shared  bool
+	tags                        []string
 	lease, handover, idleExpiry time.Duration
 }
 
 func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&s.broadcast, "broadcast", false, "deliver every message to every member, without retries")
+	f.BoolVar(&s.shared, "shared", false, "let any number of members take single messages from all partitions, in no order")
 	s.addChangeable(f)
 }
 
 func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
 	f.StringVar(&s.strategy, "strategy", "", "partition assignment strategy: sticky, averagely or circle")
 	f.Uint16Var(&s.maxAttempts, "max-attempts", 0, "delivery attempts before a message is dead-lettered")
+	f.Uint16Var(&s.maxMembers, "max-members", 0, "member limit; 0 is the partition count but at least 10, or 1000 with --broadcast and 10000 with --shared")
+	f.StringSliceVar(&s.tags, "tags", nil, "deliver only messages with one of these comma-separated `tags`, and skip all others")
 	f.BoolVar(&s.ordered, "ordered", false, "deliver a partition's next message only after the previous one is finished")
 	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or a list such as 1s,10s,1m")
 	f.Var(durationFlag{value: &s.lease}, "lease", "how long a delivery may stay unacknowledged, 1s to 12h")
@@ -85,6 +89,23 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 	if f.Changed("broadcast") {
 		settings["broadcast"] = s.broadcast
 	}
+	if f.Changed("shared") {
+		settings["shared"] = s.shared
+	}
+	if f.Changed("max-members") {
+		settings["max_members"] = s.maxMembers
+	}
+	if f.Changed("tags") {
+		if len(s.tags) == 0 {
+			return nil, usagef("--tags is empty: is a shell variable unset? To remove a filter, use 'groups update --unset tags'")
+		}
+		for _, tag := range s.tags {
+			if strings.TrimSpace(tag) != tag {
+				return nil, usagef("--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
+			}
+		}
+		settings["tags"] = s.tags
+	}
 	if f.Changed("handover") {
 		settings["handover_ms"] = s.handover.Milliseconds()
 	}
@@ -125,12 +146,16 @@ mismatch and the exit code is 4. Settings are compared only if you give at least
 then count as their defaults. Use 'groups update' to change settings and 'groups reset' to move the group.
 
 A --retry list has up to 64 delays of 10ms to 24h, and the last one repeats. An ordered group allows
-delays up to 30s, which excludes rocketmq. --broadcast cannot be changed later and combines only with
---lease and --idle-expiry.
+delays up to 30s, which excludes rocketmq. --broadcast and --shared cannot be changed later. Both
+exclude --ordered, --strategy and --handover; --broadcast also excludes --retry and --max-attempts.
+
+--tags takes up to 64 tags, which must match exactly. Messages without a tag are skipped.
 
 Columns: result (created, existed or mismatch).`,
 		Example: `  mortarmq groups create billing --topic orders --from latest
-  mortarmq groups create billing --topic orders --ordered --retry 1s,10s,30s --max-attempts 10`,
+  mortarmq groups create billing --topic orders --ordered --retry 1s,10s,30s --max-attempts 10
+  mortarmq groups create workers --topic jobs --shared
+  mortarmq groups create refunds --topic orders --tags returned,cancelled`,
 		Args: names(1),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
@@ -250,8 +275,9 @@ func (a *app) groupsSet() *cobra.Command {
 		Use:   "set GROUP --topic TOPIC [settings]",
 		Short: "Replace all of a group's settings",
 		Long: `Replace the settings of a consumer group. Settings that you omit return to their defaults, and each
-such change is reported on standard error. To keep them, use 'groups update'. Only --handover and
---idle-expiry keep their values when omitted. A broadcast group needs --broadcast every time.
+such change is reported on standard error. To keep them, use 'groups update'. Only --handover,
+--idle-expiry, --max-members, --shared and --tags keep their values when omitted, and a paused group
+stays paused. A broadcast group needs --broadcast every time.
 
 Members stay connected. New settings apply from the next attempt; a new strategy causes a rebalance.
 

@@ -34,9 +34,11 @@ var (
 		{flag: "idle-expiry", key: "idle_expiry_ms", keptBySet: true},
 		{flag: "lease", key: "lease_ms"},
 		{flag: "max-attempts", key: "max_attempts"},
+		{flag: "max-members", key: "max_members", keptBySet: true},
 		{flag: "ordered", key: "ordered"},
 		{flag: "retry", key: "retry"},
 		{flag: "strategy", key: "strategy"},
+		{flag: "tags", key: "tags", keptBySet: true},
 	}
 )
 

@@ -62,6 +62,7 @@ type groupStats struct {
 	InFlight   uint64           `json:"in_flight"`
 	Waiting    uint64           `json:"waiting"`
 	Delayed    uint64           `json:"delayed"` // of Waiting
+	Skipped    uint64           `json:"skipped"`
 	Settings   json.RawMessage  `json:"settings"`
 	Members    []memberStats    `json:"members"`
 	Partitions []groupPartStats `json:"partitions"`

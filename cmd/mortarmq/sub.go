@@ -36,6 +36,8 @@ const (
 	// The credit window: several batches, so that the broker goes on sending while one is written.
 	subCreditMessages = 8 * subBatchMessages
 	subCreditBytes    = 16 << 20
+	// subSharedCredit is the window in a shared group, where what waits here is kept from the other members.
+	subSharedCredit = 64
 )
 
 // spareAfter is how long a member waits for a partition before it is told that it is a spare one: longer than it takes to
@@ -75,6 +77,9 @@ A second signal exits at once and, except on Windows, kills running commands.
 --from sets where a new group starts. An existing group resumes from its position; 'groups reset'
 moves it. Members beyond the number of partitions wait as spares. With --broadcast every member gets
 every message, nothing is retried, and no position is kept for the next run.
+
+In a shared group ('groups create --shared') there are no spares and no order, even within a key.
+Each member holds one message per --concurrency, or up to 64 without --exec.
 
 --format value prints the value and a newline. --format json (or --json) prints one object per line,
 with key_base64 or value_base64 for bytes that are not UTF-8; time is the time of receipt and stored_at
@@ -133,7 +138,7 @@ func (a *app) subCommand() *cobra.Command {
 }
 
 func (a *app) consumerOptions(o *subOptions) (client.ConsumerOptions, error) {
-	opts := client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes, Broadcast: o.broadcast,
+	opts := client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes, SharedCreditCount: subSharedCredit, Broadcast: o.broadcast,
 		MaxProcessing: math.MaxInt64} // who reads the output, a pager perhaps, may take any time: that is no failed attempt
 	if o.exec.command != "" {
 		o.exec.configure(&opts)

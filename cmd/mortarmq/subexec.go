@@ -59,7 +59,7 @@ func (o *execOptions) check(f *pflag.FlagSet) error {
 
 func (o *execOptions) configure(c *client.ConsumerOptions) {
 	c.Concurrency, c.ParallelKeys = o.concurrency, o.concurrency > 1
-	c.CreditCount = prefetchPerJob * o.concurrency
+	c.CreditCount, c.SharedCreditCount = prefetchPerJob*o.concurrency, o.concurrency
 	c.Lease = shortestLease
 }
 

@@ -38,7 +38,10 @@ func (s *subscription) follow(ctx context.Context) error {
 	ackCtx, noMoreAcks := context.WithCancel(context.WithoutCancel(ctx))
 	defer s.acks.Wait() // until they are sent, that is: Close sends nothing that comes after it
 	defer noMoreAcks()
-	messages := s.consumer.Messages()
+	messages, batch := s.consumer.Messages(), subBatchMessages
+	if s.consumer.Shared() {
+		batch = subSharedCredit / 2
+	}
 	flush := time.NewTimer(subBatchDelay)
 	flush.Stop()
 	defer flush.Stop()
@@ -59,7 +62,7 @@ func (s *subscription) follow(ctx context.Context) error {
 			if s.o.count > 0 && s.count == s.o.count {
 				return s.finish(ackCtx, nil)
 			}
-			if len(s.pending) >= subBatchMessages || s.bytes >= subBatchBytes {
+			if len(s.pending) >= batch || s.bytes >= subBatchBytes {
 				if err := s.acknowledge(ackCtx); err != nil {
 					return err
 				}

@@ -29,14 +29,22 @@ func newStage(t *testing.T, shards int, settings string) *stage {
 	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": s.addr, "shards": shards}})
 	s.must(err)
 	t.Cleanup(func() { d.EndScenario(t) })
-	s.d, s.c = d, s.dial()
-	_, err = s.c.Declare(bounded(t), topic, client.DeclareOptions{Partitions: 2})
+	s.d = d
+	s.declare(settings)
+	return s
+}
+
+// declare connects, and creates the topic and the group.
+func (s *stage) declare(settings string) {
+	t := s.t
+	t.Helper()
+	s.c = s.dial()
+	_, err := s.c.Declare(bounded(t), topic, client.DeclareOptions{Partitions: 2})
 	s.must(err)
 	_, err = s.c.DeclareGroup(bounded(t), topic, group, client.GroupOptions{Settings: []byte(settings)})
 	s.must(err)
 	s.p, err = s.c.NewProducer(bounded(t), topic, client.ProducerOptions{})
 	s.must(err)
-	return s
 }
 
 func (s *stage) must(err error) {

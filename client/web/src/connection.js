@@ -6,7 +6,7 @@ import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
 import {
   ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, LOOKUP, MAX_KEY, NO_TOPIC, Op,
-  PLAIN_BATCHES, REJOIN, REVOKE, Reader, STREAM, UNKNOWN_GROUP, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  PLAIN_BATCHES, REJOIN, REVOKE, Reader, SHARED, SHARED_GROUP, STREAM, UNKNOWN_GROUP, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { Data, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
@@ -183,9 +183,12 @@ export class Connection {
     const known = this.topic(sub.topic);
     const t = await known;
     if (sub.lease / 4 < this.pace) this.lookEvery(sub.lease / 4);
-    /** @param {...Field} tail */
+    /**
+     * @param {...Field} tail
+     * @returns {Promise<unknown>}
+     */
     const ask = (...tail) => {
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0);
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0);
       const f = frame(Op.SUB, [2, sub.group.length], sub.group, [2, t.id], [2, ANY_PARTITION], [1, sub.latest ? 1 : 0],
         [2, sub.credit], [4, CREDIT_BYTES], [2, flags], ...tail);
       return this.request(Op.SUB, f, (r) => { // at once: messages may follow in the same piece
@@ -193,6 +196,10 @@ export class Connection {
         const early = this.early.get(sub.member);
         if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
         this.subscriptions.set(sub.id, sub);
+      }).catch((err) => {
+        if (err.code !== SHARED_GROUP || sub.shared) throw err;
+        sub.shared = true;
+        return ask(...tail);
       });
     };
     this.joining++;
@@ -202,6 +209,7 @@ export class Connection {
         if (err.code === UNKNOWN_MEMBER || (err.code === UNKNOWN_GROUP && recreate)) return ask();
         throw err;
       });
+      if (sub.shared) sub.openWindow();
     } catch (err) {
       if (codeOf(err) === UNKNOWN_TOPIC) this.forget(sub.topic, known);
       throw err;

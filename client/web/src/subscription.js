@@ -1,7 +1,7 @@
 // A member of a group: runs handlers, acknowledges and renews leases.
 
 import { soon } from "./timers.js";
-import { BrokerError, MAX_KEY, Op, PROGRESS, bytes, frame, within } from "./wire.js";
+import { BrokerError, CREDIT_BYTES, MAX_KEY, Op, PROGRESS, bytes, frame, within } from "./wire.js";
 /** @import { Message, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { Delivery } from "./incoming.js" */
@@ -21,6 +21,8 @@ export class Subscription {
     this.connection = connection;
     this.handler = handler;
     this.credit = within("credit", credit, 1, 0xffff);
+    this.shared = false;
+    this.sharedCredit = options.credit ?? 1;
     this.lease = within("lease in ms", lease, 1000, 0xffffffff);
     this.topic = topic;
     this.group = bytes("group name", group, MAX_KEY);
@@ -33,8 +35,8 @@ export class Subscription {
     this.assignment = 0;
     /** @type {(_?: unknown) => void} */
     this.begin = () => {};
-    /** @type {Map<number, Promise<void>>} */
-    this.partitions = new Map(); // the end of what is being handled, of each partition
+    /** @type {Map<number | object, Promise<void>>} */
+    this.partitions = new Map(); // the end of what is being handled, of each partition; in a shared group, of each delivery
     /** @type {Map<number, bigint>} */
     this.lost = new Map(); // the ownership epochs up to which partitions went to others
     /** @type {Set<{ ids: Field[], renewed: number }>} */
@@ -50,6 +52,11 @@ export class Subscription {
   joined(connection, r) {
     [this.connection, this.lost, this.open] = [connection, new Map(), new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
+  }
+
+  /** Grants the credit, before which a shared group sends nothing. */
+  openWindow() {
+    this.connection.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 0], [2, this.sharedCredit], [4, CREDIT_BYTES], [4, 0]));
   }
 
   /** Lets handlers run, once the caller of subscribe has its result. */
@@ -100,8 +107,9 @@ export class Subscription {
     const o = { ids, renewed: performance.now() };
     this.open.add(o);
     const mq = this.connection;
-    const before = this.partitions.get(partition) ?? this.begun;
-    this.partitions.set(partition, before.then(async () => {
+    const lane = this.shared ? o : partition;
+    const before = this.partitions.get(lane) ?? this.begun;
+    this.partitions.set(lane, before.then(async () => {
       // What is skipped comes to another member, or to whoever connects next.
       if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
         this.open.delete(o);
@@ -116,6 +124,7 @@ export class Subscription {
         }
         end.then(() => this.open.delete(o));
       }
+      this.partitions.delete(o);
       if (!this.leaving) mq.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 1], [2, 1], [4, size], [4, 0]));
     }));
   }
