@@ -152,6 +152,8 @@ func (c *Config) cases() []benchCase {
 			l.findCases(w)
 		case "absence":
 			l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(c.AbsentBytes)), system: mortardName, durable: true, size: absenceSize, alone: absence})
+		case workQueueName:
+			l.workQueueCases()
 		case "mixed":
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: mixedSize, alone: mixed})
 		default:

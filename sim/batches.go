@@ -56,8 +56,10 @@ func batchOf(m *protocol.Pub, f framing) *protocol.PubBatch {
 }
 
 func headersOf(seq uint64) batch.Headers {
-	return batch.AppendHeader(batch.AppendHeaderCount(nil, 1), batch.TagHeader, fmt.Append(nil, "tag-", seq%7))
+	return batch.AppendHeader(batch.AppendHeaderCount(nil, 1), batch.TagHeader, []byte(tagOf(seq)))
 }
+
+func tagOf(seq uint64) string { return fmt.Sprint("tag-", seq%7) }
 
 // idOf returns the producer and producer sequence that a value of valueOf names, or zeros.
 func idOf(value []byte) (id [2]uint64) {

@@ -92,6 +92,16 @@ func (c *consumer) begin(to replica.NodeID) {
 			sub.Flags |= protocol.SubFlagPlain
 		}
 	}
+	if j := c.g.jobs; j != nil {
+		sub.Flags, sub.Settings = sub.Flags|protocol.SubFlagSettings, j.settings()
+	}
+	if c.g.isShared() {
+		sub.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
+		if c.w.chance(0.7) {
+			sub.Flags |= protocol.SubFlagStream
+			c.pulling = true // so that it never does
+		}
+	}
 	answered := false
 	c.s.ask(protocol.OpSub, sub.AppendFrame(nil), func(b []byte, err error) {
 		if c.timer != mine {
@@ -105,6 +115,9 @@ func (c *consumer) begin(to replica.NodeID) {
 			c.sub = protocol.SubResult{}
 			c.again(leaderOf(err))
 			return
+		}
+		if c.g.isShared() {
+			c.grant(protocol.CreditSet, uint16(1+c.w.rng.IntN(8)))
 		}
 		c.beat(mine)
 	})
@@ -147,7 +160,7 @@ func (c *consumer) beat(mine int) {
 }
 
 func (c *consumer) pull(mine int) {
-	if c.pulling || len(c.owns) == 0 {
+	if c.pulling || len(c.owns) == 0 && !c.g.isShared() {
 		return
 	}
 	c.pulling = true
@@ -202,6 +215,9 @@ func (c *consumer) pushed(op protocol.Op, payload []byte, sent sending) {
 			return
 		}
 		c.batchDelivered(&b, sent)
+		if c.g.isShared() {
+			c.grant(protocol.CreditAdd, uint16(b.Count))
+		}
 	default:
 	}
 }
@@ -268,10 +284,13 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 	if c.reader {
 		return
 	}
-	if _, ok := c.owns[p.partition]; !ok && !c.unconfirmed[p.partition] {
+	if _, ok := c.owns[p.partition]; !ok && !c.unconfirmed[p.partition] && !c.g.isShared() {
 		c.owns[p.partition] = m.OwnershipEpoch // the notice was lost with an earlier connection
 	}
 	d := c.g.delivery(c.sub.MemberID, m, p, id, sent)
+	if c.g.jobs != nil {
+		c.jobDelivered(p, id, sent)
+	}
 	refused, forGood := poisonous(id)
 	switch refused = refused && c.g.picky; {
 	case refused && forGood:
@@ -284,12 +303,16 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 		// It is forgotten, and its lease runs out.
 	case c.w.chance(0.01):
 		c.refuse(m, d, protocol.NackRetryNow)
+	case c.g.isShared() && c.w.chance(0.3):
+		c.work(*m, d)
 	default:
+		c.answering(m)
 		acknowledge(m, d)
 	}
 }
 
 func (c *consumer) acknowledge(m *protocol.Msg, d *delivered) {
+	c.answering(m)
 	d.tried = true
 	c.ask(protocol.OpAck, (&protocol.Ack{
 		SubscriptionID: c.sub.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition, Sequence: m.Sequence,
@@ -305,6 +328,7 @@ func (d *delivered) confirm(now time.Duration) {
 }
 
 func (c *consumer) refuse(m *protocol.Msg, d *delivered, reason protocol.NackReason) {
+	c.answering(m)
 	c.ask(protocol.OpNack, (&protocol.Nack{
 		SubscriptionID: c.sub.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition, Sequence: m.Sequence,
 		DeliveryID: m.DeliveryID, OwnershipEpoch: m.OwnershipEpoch, Reason: reason,

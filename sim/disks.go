@@ -193,7 +193,7 @@ func (s *scenario) checkLetters(c *contents, names map[uint16]string) {
 		}
 		for _, p := range sortedPlaces(c.messages) {
 			d := g.messages[p]
-			if have[p] || d != nil && d.acked {
+			if have[p] || d != nil && d.acked || !g.wants(c.messages[p]) {
 				continue
 			}
 			_, forGood := poisonous(c.messages[p])
@@ -206,5 +206,6 @@ func (s *scenario) checkLetters(c *contents, names map[uint16]string) {
 				// The answer to the acknowledgement was lost.
 			}
 		}
+		g.checkSkipped(c.messages)
 	}
 }

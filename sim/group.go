@@ -18,6 +18,8 @@ type group struct {
 	members []*consumer
 	// picky: some messages are refused, again and again or for good.
 	picky bool
+	// jobs is nil unless the group is shared or filtered.
+	jobs *jobs
 	// messages has everything that was delivered.
 	messages map[place]*delivered
 	// told is the highest ownership epoch of each partition that a member heard of.
@@ -111,7 +113,9 @@ func (g *group) owned(partition uint16, epoch uint64, sent sending) {
 // delivery checks a delivery to a member that was sent at a time.
 func (g *group) delivery(member uint64, m *protocol.Msg, p place, id [2]uint64, by sending) *delivered {
 	w, sent := g.w, by.at
-	g.owned(p.partition, m.OwnershipEpoch, by)
+	if !g.isShared() {
+		g.owned(p.partition, m.OwnershipEpoch, by)
+	}
 	if m.Attempt < 1 || m.Attempt > maxAttempts {
 		w.fail("group %s gets %d of partition %d for the %dth time, of at most %d", g.name, p.seq, p.partition, m.Attempt, maxAttempts)
 	}

@@ -181,7 +181,7 @@ func (h *host) start() {
 	if h.old {
 		o.MaxFeatureLevel = 1
 	}
-	o.DeliveryLease, o.DeliveryMaxAttempts = 2*time.Second, maxAttempts
+	o.DeliveryLease, o.DeliveryMaxAttempts = deliveryLease, maxAttempts
 	o.Clock, o.Stepped, o.Heap, o.Seed = h, true, h.heap, max(h.w.rng.Uint64(), 1)
 	o.OpenDevice = func() (engine.Device, error) {
 		return &device{h: h, life: life, q: h.disk.NewQueue()}, nil

@@ -14,12 +14,14 @@ import (
 type upgrade struct {
 	// reversible: the cluster is at level 1 and nobody has asked to finalize, so nodes may be rolled back.
 	reversible bool
+	// fromBase: the run began at level 1.
+	fromBase bool
 }
 
 // beginAtBaseLevel runs before the nodes start.
 func (s *scenario) beginAtBaseLevel() {
 	w := s.w
-	s.upgrade.reversible = true
+	s.upgrade = upgrade{reversible: true, fromBase: true}
 	for _, h := range w.hosts {
 		h.old = w.chance(0.3)
 	}

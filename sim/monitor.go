@@ -74,6 +74,7 @@ func (m *monitor) ask(h *host) {
 		m.grows(h, figure{"messages published to group", g.ID, 0, 0}, g.Published)
 		m.grows(h, figure{"messages acknowledged by group", g.ID, 0, 0}, g.Acknowledged)
 		m.grows(h, figure{"messages dropped by group", g.ID, 0, 0}, g.Dropped)
+		m.grows(h, figure{"messages skipped by group", g.ID, 0, 0}, g.Skipped)
 		m.grows(h, figure{"dead letters of group", g.ID, 0, 0}, g.DLQ)
 	}
 	m.w.count(figuresCompared)

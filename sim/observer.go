@@ -93,6 +93,7 @@ var requiredSituations = []string{
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID,
+	leasesShared, messagesSkipped, groupPaused,
 }
 
 // observer reads what a node logs.

@@ -149,6 +149,9 @@ func (s *scenario) run(o Options) {
 			g.join(s.r)
 		}
 	}
+	if !s.upgrade.fromBase && w.chance(0.5) {
+		s.beginJobs()
+	}
 	if w.chance(0.3) {
 		s.sizes()
 	}
@@ -229,7 +232,7 @@ func (s *scenario) comeAndGo() {
 	}
 	c := there[w.rng.IntN(len(there))]
 	switch n := w.rng.IntN(5); {
-	case n == 0 && len(there) < partitions-1:
+	case n == 0 && len(there) < g.mostMembers():
 		g.join(s.r)
 	case n == 1 && len(there) > 1:
 		c.leave()

@@ -106,6 +106,7 @@ func (s *scenario) drain(bound time.Duration) {
 		w.fail("the groups aren't done within %v%s", bound, text)
 		return
 	}
+	s.noteSkipped(stats)
 	s.topics = map[uint16]string{}
 	for _, t := range stats.Topics {
 		s.topics[t.ID] = t.Name
@@ -124,9 +125,9 @@ func (s *scenario) drain(bound time.Duration) {
 func (w *world) addUp(stats *coord.Stats) {
 	for i := range stats.Groups {
 		g := &stats.Groups[i]
-		if g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting || g.DLQ > g.Dropped {
-			w.fail("group %s doesn't add up: %d published, %d acknowledged, %d dropped, %d in flight, %d waiting, %d dead letters",
-				g.Name, g.Published, g.Acknowledged, g.Dropped, g.InFlight, g.Waiting, g.DLQ)
+		if g.Published != g.Acknowledged+g.Dropped+g.Skipped+g.InFlight+g.Waiting || g.DLQ > g.Dropped {
+			w.fail("group %s doesn't add up: %d published, %d acknowledged, %d dropped, %d skipped, %d in flight, %d waiting, %d dead letters",
+				g.Name, g.Published, g.Acknowledged, g.Dropped, g.Skipped, g.InFlight, g.Waiting, g.DLQ)
 		}
 	}
 }

@@ -1,0 +1,124 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// The work-queue workload: queueWorkers consumers, each on its own connection, drain the backlog of one partition.
+const (
+	workQueueName = "work-queue"
+	queueWorkers  = 50
+	queueSize     = 100
+	slowJobs      = 500
+	slowJobTime   = 200 * time.Millisecond
+	// queuePrefetch is the window of the RabbitMQ driver's consumers.
+	queuePrefetch = 2000
+
+	slowVariant, flatOutVariant, defaultCreditVariant = "0.2 s jobs", "flat out", "flat out, default credit"
+)
+
+func (l *caseList) workQueueCases() {
+	all := l.cfg.targets(1)
+	ours, flatOut := all[:1], uint64(l.cfg.CatchupMessages)
+	l.each(ours, workQueueName, slowVariant, queueSize, drainShared(slowJobs, slowJobTime, 0))
+	l.each(ours, workQueueName, defaultCreditVariant, queueSize, drainShared(max(flatOut/10, 1), 0, 0))
+	l.each(ours, workQueueName, flatOutVariant, queueSize, drainShared(flatOut, 0, queuePrefetch))
+	l.each(slices.DeleteFunc(slices.Clone(all), func(t *target) bool { return t.name != "rabbitmq" }), workQueueName, flatOutVariant, queueSize, drainPeerQueue)
+}
+
+// drainShared measures from the moment that a shared group is resumed until the broker has confirmed every acknowledgement.
+func drainShared(jobs uint64, jobTime time.Duration, credit int) loadFunc {
+	return func(ctx context.Context, r *runner, s *Sample, srv server) error {
+		t, err := openGoTopic(ctx, srv.(*mortardServer).addr, topicName, 1)
+		if err != nil {
+			return err
+		}
+		defer t.close()
+		if _, err := t.c.DeclareGroup(ctx, t.name, groupName, client.GroupOptions{Shared: true, Settings: []byte(`{"paused":true}`)}); err != nil {
+			return err
+		}
+		g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+		if err != nil {
+			return err
+		}
+		if err := g.Run(jobs, nil); err != nil {
+			return err
+		}
+		workers, ctx := newTeam(ctx)
+		defer workers.cancel()
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		var done atomic.Uint64
+		work := func(context.Context, *client.Message) error {
+			if time.Sleep(jobTime); done.Add(1) == jobs {
+				stop()
+			}
+			return nil
+		}
+		for range queueWorkers {
+			k, err := t.c.NewConsumer(ctx, t.name, groupName, client.ConsumerOptions{SharedCreditCount: credit})
+			if err != nil {
+				return err
+			}
+			workers.start(func() error { return errors.Join(k.Run(running, work), k.Close(ctx)) })
+		}
+		return r.measure(srv, s, done.Load, func() error {
+			if err := t.c.ResumeGroup(ctx, t.name, groupName); err != nil {
+				return err
+			}
+			if err := watch(running, &done, new(atomic.Uint64), func(n uint64) bool { return n >= jobs }); err != nil && done.Load() < jobs {
+				stop()
+				return errors.Join(err, workers.wait())
+			}
+			return workers.wait()
+		})
+	}
+}
+
+func drainPeerQueue(ctx context.Context, r *runner, s *Sample, srv server) error {
+	sh := shape{producers: 1, window: pipelineWindow, partitions: 1}
+	if err := srv.create(ctx, sh); err != nil {
+		return err
+	}
+	pubs, err := srv.publishers(ctx, sh, s.Size, uint64(s.Round))
+	if err != nil {
+		return err
+	}
+	defer closeAll(pubs)
+	defer context.AfterFunc(ctx, func() { closeAll(pubs) })()
+	if err := runAll(pubs, stopRule{count: uint64(r.cfg.CatchupMessages), limit: fillTimes * r.cfg.Duration}); err != nil {
+		return err
+	}
+	total := NewTally(pubs[0].Completed(), 0)
+	members, err := srv.members(ctx, queueWorkers, sh, total, false)
+	if err != nil {
+		return err
+	}
+	defer closeAll(members)
+	return r.measure(srv, s, total.received.Load, func() error {
+		workers, ctx := newTeam(ctx)
+		for _, m := range members {
+			workers.start(func() error { return m.Run(ctx) })
+		}
+		return workers.wait()
+	})
+}
+
+func workQueueGoals() []goal {
+	const idealRate = queueWorkers * float64(time.Second) / float64(slowJobTime)
+	return []goal{
+		{what: "work queue, 0.2 s jobs: time / ideal", bound: 1.3, most: true, value: func(m *medians) (float64, bool) {
+			return idealRate / m.of(workQueueName, slowVariant, mortardName, queueSize, msgsPerSec), !m.bad
+		}},
+		{what: "work queue, flat out / rabbitmq", bound: 5, value: func(m *medians) (float64, bool) {
+			rate := func(system string) float64 { return m.of(workQueueName, flatOutVariant, system, queueSize, msgsPerSec) }
+			return rate(mortardName) / rate("rabbitmq"), !m.bad
+		}},
+	}
+}

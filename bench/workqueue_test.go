@@ -1,0 +1,29 @@
+package bench
+
+import (
+	"io"
+	"path/filepath"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func TestRun_WorkQueueHandlesEveryJobOnce(t *testing.T) {
+	binary, err := harness.BuildMortard(t.TempDir(), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg := DefaultConfig()
+	cfg.Mortard, cfg.Dir, cfg.Out, cfg.lockPath = binary, t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "lock")
+	cfg.Workloads, cfg.Rounds, cfg.CatchupMessages = []string{workQueueName}, 1, 2000
+	cfg.JournalFileBytes, cfg.JournalMultiple = 4<<20, 0.1
+	samples, err := Run(t.Context(), &cfg, io.Discard)
+	if err != nil || len(samples) != 3 {
+		t.Fatalf("%d samples, want 3: %v", len(samples), err)
+	}
+	for _, s := range samples {
+		if want := map[string]uint64{slowVariant: slowJobs, defaultCreditVariant: 200, flatOutVariant: 2000}[s.Variant]; s.Messages != want {
+			t.Errorf("%s counted %d messages, want %d", s.Name(), s.Messages, want)
+		}
+	}
+}
