@@ -193,6 +193,10 @@ func (c *Client) run(ctx context.Context, s session) {
 		if errors.Is(err, errAside) {
 			continue
 		}
+		if errors.Is(err, ErrAccessDenied) { // reconnecting cannot help
+			s.ended(err)
+			return
+		}
 		if end := s.down(err); end != nil {
 			s.ended(end)
 			return

@@ -17,6 +17,7 @@ const (
 	ErrInvalidTopic        = protocol.CodeInvalidTopic
 	ErrTopicExistsMismatch = protocol.CodeTopicExistsMismatch
 	ErrAuthFailed          = protocol.CodeAuthFailed
+	ErrAccessDenied        = protocol.CodeAccessDenied
 	ErrBackpressure        = protocol.CodeBackpressure
 	ErrReadOnly            = protocol.CodeReadOnlyDegraded
 	ErrUnknownGroup        = protocol.CodeUnknownGroup

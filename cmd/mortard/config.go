@@ -46,6 +46,7 @@ type Config struct {
 	LogLevel       string
 
 	AuthTokenDigests []string
+	AuthFile         string
 	PeerSecretFile   string
 	PeerTLS          bool
 	// TLSCertFile and TLSKeyFile make the client port speak TLS. TLSClientCAFile has clients show a certificate, too.
@@ -171,13 +172,16 @@ func (c *Config) Validate() error {
 	if _, err := c.digests(); err != nil {
 		errs = append(errs, err)
 	}
+	if _, err := c.accessRules(); err != nil {
+		errs = append(errs, err)
+	}
 	if _, err := c.tlsConfig(nil); err != nil {
 		errs = append(errs, err)
 	}
 	for _, l := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_ws", c.ListenWS}} {
-		check(c.accessUnknown || len(c.AuthTokenDigests) > 0 || c.knowsClients() || isLoopback(l.addr) || checkAddr(l.addr) != nil,
+		check(c.accessUnknown || c.hasTokens() || c.knowsClients() || isLoopback(l.addr) || checkAddr(l.addr) != nil,
 			"%s is %q, which others can reach, and auth_token_digests is empty, so anybody could use the broker: "+
-				"add a digest (mortarmq hash-token prints it), require client certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1", l.key, l.addr)
+				"add a digest (mortarmq hash-token prints it), set auth_file, require client certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1", l.key, l.addr)
 	}
 	errs = append(errs, c.checkCluster()...)
 	options := c.engineOptions(nil)

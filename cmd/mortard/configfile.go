@@ -55,7 +55,7 @@ func (c *Config) parseFile(text []byte) error {
 		}
 		if err != nil {
 			errs = append(errs, err)
-			c.accessUnknown = c.accessUnknown || about == "listen_client" || about == "auth_token_digests" || about == "tls_client_ca_file"
+			c.accessUnknown = c.accessUnknown || about == "listen_client" || about == "auth_token_digests" || about == "auth_file" || about == "tls_client_ca_file"
 		}
 	}
 	if _, err := dec.Token(); err != nil {

@@ -112,7 +112,7 @@ func (inv *invocation) load(fromFlags []override, environ []string) error {
 		}
 	}
 	// Tried out on a laptop, the broker must not be open to the network.
-	if !listenGiven && len(c.AuthTokenDigests) == 0 && !c.knowsClients() {
+	if !listenGiven && !c.hasTokens() && !c.knowsClients() {
 		c.ListenClient = aloneClient
 	}
 	// What a wrong key or value was to set has its default here, which is valid. Of a broken file the rest isn't known.

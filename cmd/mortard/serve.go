@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
@@ -41,6 +42,9 @@ type broker struct {
 	node   *node          // of one of a cluster
 	client *client.Server
 	admin  *admin.Server // nil when it is switched off
+
+	access     *access.Controller
+	stopAccess func()
 }
 
 // serve runs the broker until the context ends.
@@ -95,6 +99,9 @@ func (b *broker) start(ctx context.Context) error {
 			"which adds latency; remove the limit or raise it well above normal use", logevent.BrokerCPUQuota.Attr(),
 			"processors", q.processors(), "period", q.period, "cgroup", q.group)
 	}
+	if err := b.startAccess(ctx); err != nil {
+		return err
+	}
 	if c.ListenAdmin != off {
 		if !isLoopback(c.ListenAdmin) {
 			b.log.Warn("the admin port has no authentication and is reachable from the network", logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
@@ -109,16 +116,12 @@ func (b *broker) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	digests, err := c.digests()
-	if err != nil {
-		return err
-	}
 	secure, err := c.tlsConfig(b.log)
 	if err != nil {
 		return err
 	}
 	o := client.Options{
-		Addr: c.ListenClient, Loops: c.EventLoops, TokenDigests: digests, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
+		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
 		NoSendfile: !c.Sendfile,
 	}
 	if c.ListenWS != off {
@@ -137,7 +140,7 @@ func (b *broker) start(ctx context.Context) error {
 	}
 	b.client = srv
 	b.source.client.Store(srv)
-	if len(digests) == 0 && !c.knowsClients() {
+	if !c.hasTokens() && !c.knowsClients() {
 		b.log.Warn("no tokens are configured: any local client has full access", logevent.ConfigNoTokens.Attr(), "key", "auth_token_digests")
 	}
 	attrs := []any{"client", srv.Addr().String(), "admin", b.adminAddr(), "took", time.Since(began).Round(time.Millisecond)}
@@ -304,6 +307,9 @@ func (b *broker) stop() error {
 			b.log.Debug("closing the admin port", "error", err)
 		}
 		cancel()
+	}
+	if b.stopAccess != nil {
+		b.stopAccess()
 	}
 	if b.lock != nil {
 		errs = append(errs, b.lock.unlock())

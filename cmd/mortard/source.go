@@ -108,7 +108,7 @@ func networkCounters(n *client.Stats) []admin.Counter {
 			Help: "Bytes sent to clients, by path: copied (into the connection's queue), borrowed (from the engine's memory) or sendfile. TLS and WebSocket copy once more.",
 		}
 	}
-	return []admin.Counter{
+	return append(accessCounters(n.Access), []admin.Counter{
 		sent("copied", n.CopiedBytes), sent("borrowed", n.BorrowedBytes), sent("sendfile", n.SendfileBytes),
 		{Name: "mortarmq_network_bad_batches_total", Help: "Batches refused because they were corrupt, inconsistent or over a limit.", Value: float64(n.BadBatches)},
 		{Name: "mortarmq_network_accepted_total", Help: "Connections accepted.", Value: float64(n.Accepted)},
@@ -121,7 +121,7 @@ func networkCounters(n *client.Stats) []admin.Counter {
 		{Name: "mortarmq_network_sent_bytes_total", Help: "Bytes sent to clients.", Value: float64(n.BytesOut)},
 		{Name: "mortarmq_network_partial_frame_bytes", Help: "Memory held by incomplete frames: at most 512 MiB, plus 32 MiB for unauthenticated connections.", Gauge: true, Value: float64(n.PartialBytes)},
 		{Name: "mortarmq_network_large_frame_bytes", Help: "Memory held by large frames that await the journal: at most 512 MiB.", Gauge: true, Value: float64(n.OwnedBytes)},
-	}
+	}...)
 }
 
 func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {

@@ -26,7 +26,7 @@ var exitMeanings = [...]string{
 	exitLocal:       "Local failure: a read or write error, closed output, an interrupt, or damage found by dump.",
 	exitUsage:       "Invalid arguments or input, including a missing file.",
 	exitUnreachable: "The broker is unreachable, is at its connection limit, or did not respond in time.",
-	exitRefused:     "The request was refused.",
+	exitRefused:     "The request was refused, for example for a wrong token or a missing grant.",
 }
 
 func exitCodeHelp() string {

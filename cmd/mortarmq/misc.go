@@ -28,7 +28,7 @@ func (a *app) hashTokenCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "hash-token [TOKEN]",
 		Short: "Print a token's digest for the broker's configuration",
-		Long: `Print the SHA-256 digest of a token, for the broker's auth_token_digests setting.
+		Long: `Print the SHA-256 digest of a token, for the broker's auth_file or auth_token_digests.
 
 Without an argument, the token is the first line of standard input, which keeps it out of the process
 list. A byte order mark is not part of the token.

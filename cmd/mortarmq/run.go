@@ -128,7 +128,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 	root.AddCommand(
 		a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
 		a.pubCommand(), a.subCommand(), a.findCommand(), a.traceCommand(), a.dlqCommand(), a.benchCommand(), a.clusterCommand(),
-		a.dumpCommand(), a.hashTokenCommand(), a.versionCommand(),
+		a.dumpCommand(), a.authCommand(), a.hashTokenCommand(), a.versionCommand(),
 	)
 	return root
 }

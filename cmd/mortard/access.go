@@ -1,0 +1,59 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/admin"
+)
+
+// hasTokens reports whether clients need a token.
+func (c *Config) hasTokens() bool { return len(c.AuthTokenDigests) > 0 || c.AuthFile != "" }
+
+// accessRules loads auth_file; it returns nil if there is none.
+func (c *Config) accessRules() (*access.Rules, error) {
+	if c.AuthFile == "" {
+		return nil, nil
+	}
+	if info, err := os.Stat(c.AuthFile); err == nil && !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("auth_file: %s is not a regular file, so it could not be reloaded", c.AuthFile)
+	}
+	rules, err := access.Load(c.AuthFile)
+	if err != nil {
+		return nil, fmt.Errorf("auth_file: %w", err)
+	}
+	return rules, nil
+}
+
+// startAccess creates the controller that all listeners share, and watches auth_file until b.stopAccess is called.
+func (b *broker) startAccess(ctx context.Context) error {
+	digests, err := b.config.digests()
+	if err != nil {
+		return err
+	}
+	rules, err := b.config.accessRules()
+	if err != nil {
+		return err
+	}
+	b.access = access.New(access.Options{TokenDigests: digests, Rules: rules, Logger: b.log})
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the audit log outlives the listeners
+	var running sync.WaitGroup
+	running.Go(func() { b.access.Run(ctx, b.config.AuthFile) })
+	b.stopAccess = func() { cancel(); running.Wait() }
+	return nil
+}
+
+func accessCounters(s access.Stats) []admin.Counter {
+	broken := 0.0
+	if s.FileBroken {
+		broken = 1
+	}
+	return []admin.Counter{
+		{Name: "mortarmq_access_denied_total", Help: "Requests refused for lack of a grant (0x0060).", Value: float64(s.Denied)},
+		{Name: "mortarmq_access_throttled_total", Help: "Publishes refused by a user's quota (0x4002).", Value: float64(s.Throttled)},
+		{Name: "mortarmq_access_file_broken", Help: "1 while auth_file cannot be loaded and the previous rules apply.", Gauge: true, Value: broken},
+	}
+}

@@ -1,0 +1,22 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestValidate_AuthFile(t *testing.T) {
+	for path, want := range map[string]string{
+		secretFile(t, `{"users": []}`): "", // and it protects a public address
+		secretFile(t, `{"user": []}`):  `line 1: unknown key "user"`,
+		t.TempDir():                    "is not a regular file",
+		t.TempDir() + "/missing":       "no such file",
+	} {
+		c := Default()
+		c.ListenClient, c.AuthFile = "0.0.0.0:7188", path
+		err := c.Validate()
+		if (err == nil) != (want == "") || err != nil && !(strings.HasPrefix(err.Error(), "auth_file: ") && strings.Contains(err.Error(), want)) {
+			t.Errorf("%s: got %v, want %q", path, err, want)
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// userRow is one line of auth check.
+type userRow struct {
+	Name        string      `json:"name"`
+	Tokens      int         `json:"tokens"`
+	Publish     patternList `json:"publish"`
+	Consume     patternList `json:"consume"`
+	Groups      patternList `json:"groups"`
+	Admin       patternList `json:"admin"`
+	PublishRate int64       `json:"publish_bytes_per_second"`
+	ConsumeRate int64       `json:"consume_bytes_per_second"`
+}
+
+// patternList is an array in JSON, and one column otherwise.
+type patternList []string
+
+func (l patternList) String() string { return cmp.Or(strings.Join(l, " "), "-") }
+
+// matching returns the patterns that match name, or all of them if name is empty.
+func matching(patterns access.Patterns, name string) patternList {
+	return slices.DeleteFunc(append(patternList{}, patterns...), func(p string) bool { return name != "" && !(access.Patterns{p}).Match(name) })
+}
+
+func (a *app) authCommand() *cobra.Command {
+	var topic string
+	check := &cobra.Command{
+		Use:   "check FILE",
+		Short: "Validate an auth file and list its users",
+		Long: `Validate a file for the broker's auth_file setting, and list its users. No broker is needed. If the
+file is invalid, each problem is reported with its line and the exit code is 2.
+
+Columns: name, tokens, publish, consume, groups, admin, publish_bytes_per_second,
+consume_bytes_per_second. An empty list is "-", and a rate of 0 means no quota.`,
+		Example: `  mortarmq auth check users.json
+  mortarmq auth check users.json --topic orders.eu`,
+		Args:              names(1),
+		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
+	}
+	check.Flags().StringVar(&topic, "topic", "", "show only the users and patterns that give access to this topic")
+	check.RunE = does(func(_ context.Context, args []string) error {
+		if err := protocol.ValidateLookup([]byte(topic)); err != nil && check.Flags().Changed("topic") {
+			return usagef("--topic: %w", err)
+		}
+		rules, err := access.Load(args[0])
+		if err != nil {
+			return usagef("%w", err)
+		}
+		if len(rules.Users) == 0 {
+			a.note("warning: the file has no users, so only the tokens in auth_token_digests can connect")
+		}
+		var rows []userRow
+		for _, u := range rules.Users {
+			if topic == "" || u.Allows(access.Need{Action: access.Describe, Topic: topic}) {
+				rows = append(rows, userRow{u.Name, len(u.TokenDigests), matching(u.Publish, topic), matching(u.Consume, topic),
+					matching(u.Groups, ""), matching(u.Admin, topic), u.PublishRate, u.ConsumeRate})
+			}
+		}
+		return printRows(a, rows)
+	})
+	return group("auth", "Work with the broker's auth file", check)
+}
