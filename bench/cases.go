@@ -150,6 +150,8 @@ func (c *Config) cases() []benchCase {
 			}
 		case "find":
 			l.findCases(w)
+		case "grants":
+			l.grantCases(w)
 		case "absence":
 			l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(c.AbsentBytes)), system: mortardName, durable: true, size: absenceSize, alone: absence})
 		case workQueueName:

@@ -37,6 +37,7 @@ const (
 // PublisherOptions describe one producer on one connection.
 type PublisherOptions struct {
 	Addr    string
+	Token   string
 	TopicID uint16
 	// Partitions are used in turn.
 	Partitions []uint16
@@ -82,7 +83,7 @@ func NewPublisher(o PublisherOptions) (*Publisher, error) {
 		return nil, fmt.Errorf("publisher options out of bounds: window %d (1 to %d), %d partitions, producer %d, value of %d bytes (at least %d)",
 			o.Window, maxWindow, len(o.Partitions), o.ProducerID, o.ValueBytes, stampBytes)
 	}
-	c, err := harness.Dial(o.Addr, "")
+	c, err := harness.Dial(o.Addr, o.Token)
 	if err != nil {
 		return nil, err
 	}
