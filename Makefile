@@ -37,8 +37,8 @@ build-plain: ## build and vet every package without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
 	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./...
 
-run: build ## start a broker on 127.0.0.1:7188 with its data in ./data
-	./$(BIN)/mortard $(ARGS)
+run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092) with its data in ./data
+	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(MORTAR_CONFIG)$(findstring -config,$(ARGS)),,--listen-kafka auto) $(ARGS)
 
 check: build build-plain lint unit ## build, lint and run the unit tests
 

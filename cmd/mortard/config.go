@@ -33,6 +33,10 @@ type Config struct {
 	WSOrigins      []string
 	DataDir        string
 
+	ListenKafka     string
+	KafkaAddr       string
+	KafkaAutoCreate bool
+
 	SegmentMaxBytes         int64
 	PartitionDefaultCount   int
 	DeliveryMaxAttempts     int
@@ -88,10 +92,11 @@ type Peer struct {
 	NodeID     int    `json:"node_id"`
 	Addr       string `json:"addr"`
 	ClientAddr string `json:"client_addr"`
+	KafkaAddr  string `json:"kafka_addr,omitempty"`
 }
 
 // peerKeys are those of a Peer in a file.
-var peerKeys = []string{"node_id", "addr", "client_addr"}
+var peerKeys = []string{"node_id", "addr", "client_addr", "kafka_addr"}
 
 // off switches a listener off.
 const off = "off"
@@ -104,6 +109,7 @@ func Default() Config {
 		ListenPeer:              "0.0.0.0:7189",
 		ListenAdmin:             "127.0.0.1:7190",
 		ListenWS:                off,
+		ListenKafka:             off,
 		WSOrigins:               []string{"http://localhost", "http://127.0.0.1", "http://[::1]"},
 		DataDir:                 e.DataDir,
 		SegmentMaxBytes:         e.SegmentMaxBytes,
@@ -184,6 +190,7 @@ func (c *Config) Validate() error {
 				"add a digest (mortarmq hash-token prints it), set auth_file, require client certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1", l.key, l.addr)
 	}
 	errs = append(errs, c.checkCluster()...)
+	errs = append(errs, c.checkKafka()...)
 	options := c.engineOptions(nil)
 	if err := options.Validate(); err != nil {
 		errs = append(errs, err)

@@ -353,7 +353,7 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 			}
 		}
 		for k, p := range c.Peers {
-			want := Peer{k, fmt.Sprintf("%s:%d", host(k), ports["peer"]), fmt.Sprintf("%s:%d", host(k), ports["client"])}
+			want := Peer{k, fmt.Sprintf("%s:%d", host(k), ports["peer"]), fmt.Sprintf("%s:%d", host(k), ports["client"]), ""}
 			if p != want {
 				t.Errorf("node %d knows %+v, not %+v", i, p, want)
 			}

@@ -103,7 +103,7 @@ func (b *broker) tryFit(srv *client.Server) bool {
 	}
 	setProcs(shards)
 	budget := b.config.fileBudget(limit, shards)
-	connections := srv.SetDescriptorBudget(budget.clients)
+	connections := srv.SetDescriptorBudget(b.shareFiles(budget.clients))
 	b.log.Info("resources assigned", logevent.BrokerResources.Attr(), "shards", shards, "event_loops", b.config.EventLoops, "gomaxprocs", runtime.GOMAXPROCS(0),
 		"file_limit", limit, "reserved_files", budget.reserved, "segment_files", budget.segments, "max_connections", connections)
 	if budget.total() > limit {

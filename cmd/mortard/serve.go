@@ -131,6 +131,9 @@ func (b *broker) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := b.startKafka(secure); err != nil {
+		return err
+	}
 	b.fitResources(ctx, srv)
 	if err := srv.Start(ctx); err != nil {
 		if o.WSAddr != "" {
@@ -146,6 +149,9 @@ func (b *broker) start(ctx context.Context) error {
 	attrs := []any{"client", srv.Addr().String(), "admin", b.adminAddr(), "took", time.Since(began).Round(time.Millisecond)}
 	if ws := srv.WSAddr(); ws != nil {
 		attrs = append(attrs, "ws", ws.String())
+	}
+	if addr := b.kafkaAddr(); addr != "" {
+		attrs = append(attrs, "kafka", addr)
 	}
 	if e := b.source.engine.Load(); e != nil {
 		backend, _ := e.Backend()
@@ -228,6 +234,7 @@ type ready struct {
 	Client string `json:"client"`
 	Admin  string `json:"admin"`
 	WS     string `json:"ws,omitempty"`
+	Kafka  string `json:"kafka,omitempty"`
 }
 
 // announce tells who waits for it that the broker serves: one line, and the file if one was asked for.
@@ -239,6 +246,9 @@ func (b *broker) announce(stdout io.Writer, path string) error {
 	line := fmt.Sprintf("mortard ready: client=%s admin=%s", r.Client, r.Admin)
 	if r.WS != "" {
 		line += " ws=" + r.WS
+	}
+	if r.Kafka = b.kafkaAddr(); r.Kafka != "" {
+		line += " kafka=" + r.Kafka
 	}
 	if _, err := fmt.Fprintln(stdout, line); err != nil {
 		return err
@@ -291,6 +301,7 @@ func (b *broker) stop() error {
 		}
 		cancel()
 	}
+	b.stopKafka()
 	if b.engine != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		errs = append(errs, b.engine.Close(ctx))

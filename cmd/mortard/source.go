@@ -12,6 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/kafka"
 	"github.com/mortarmq/mortarmq/ring"
 )
 
@@ -24,6 +25,7 @@ type source struct {
 	engine   atomic.Pointer[engine.Engine] // of a node on its own
 	node     atomic.Pointer[node]          // of one of a cluster
 	client   atomic.Pointer[client.Server]
+	kafka    atomic.Pointer[kafka.Server]
 	stopping atomic.Bool
 }
 
@@ -62,6 +64,9 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		n := srv.Stats()
 		snap.Connections = n.Connections
 		snap.Network = networkCounters(&n)
+	}
+	if srv := s.kafka.Load(); srv != nil {
+		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)
 	}
 	if e == nil {
 		snap.Quorum = admin.QuorumReadOnly

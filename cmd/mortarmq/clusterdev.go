@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -47,6 +48,7 @@ type devCluster struct {
 type devNode struct {
 	id                  int
 	client, peer, admin string
+	kafka               string // empty if the cluster has no Kafka listener
 	config, log         string
 	cmd                 *exec.Cmd // nil while it does not run
 	err                 error     // how it ended
@@ -99,6 +101,9 @@ func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err er
 		kept = "kept"
 	}
 	a.note("started three nodes with data and logs in %s (%s); press Ctrl-C to stop", d.dir, kept)
+	if d.nodes[0].kafka != "" {
+		a.note("Kafka clients connect to %s,%s,%s", d.nodes[0].kafka, d.nodes[1].kafka, d.nodes[2].kafka)
+	}
 	if a.json {
 		fmt.Fprintf(a.stderr, "%s", d.exports())
 	} else if err := a.write(d.exports()); err != nil {
@@ -153,18 +158,21 @@ func (d *devCluster) place(port int) error {
 		}
 		d.nodes[i] = n
 	}
+	held = append(held, d.placeKafka(port == 0)...)
 	type peer struct {
 		NodeID     int    `json:"node_id"`
 		Addr       string `json:"addr"`
 		ClientAddr string `json:"client_addr"`
+		KafkaAddr  string `json:"kafka_addr,omitempty"`
 	}
 	var peers []peer
 	for _, n := range d.nodes {
-		peers = append(peers, peer{n.id, n.peer, n.client})
+		peers = append(peers, peer{n.id, n.peer, n.client, n.kafka})
 	}
 	for _, n := range d.nodes {
 		text, err := json.MarshalIndent(map[string]any{
 			"node_id": n.id, "peers": peers, "listen_client": n.client, "listen_peer": n.peer, "listen_admin": n.admin,
+			"listen_kafka":       cmp.Or(n.kafka, "off"),
 			"data_dir":           filepath.Join(d.dir, fmt.Sprintf("node-%d", n.id)),
 			"journal_file_bytes": 20 << 20, // three nodes share one disk; the largest message fits
 		}, "", "  ")
@@ -176,6 +184,29 @@ func (d *devCluster) place(port int) error {
 		}
 	}
 	return nil
+}
+
+// devKafkaPort is the Kafka port of the first node. The others follow it.
+const devKafkaPort = 9092
+
+// placeKafka gives the nodes Kafka ports, or none if one is taken. It returns the listeners that hold them.
+func (d *devCluster) placeKafka(anyPort bool) (held []net.Listener) {
+	for i := range d.nodes {
+		port := devKafkaPort + i
+		if anyPort {
+			port = 0
+		}
+		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+		if err != nil {
+			d.app.note("continuing without the Kafka listener: %v", err)
+			return held
+		}
+		held = append(held, l)
+	}
+	for i, n := range d.nodes {
+		n.kafka = held[i].Addr().String()
+	}
+	return held
 }
 
 // exports are the lines for other terminals.

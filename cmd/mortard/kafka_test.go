@@ -1,0 +1,85 @@
+package main
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestCheckKafka(t *testing.T) {
+	peers := func(addrs ...string) (list []Peer) {
+		for _, addr := range addrs {
+			list = append(list, Peer{KafkaAddr: addr})
+		}
+		return list
+	}
+	for _, tc := range []struct {
+		listen, addr string
+		peers        []Peer
+		want         string
+	}{
+		{off, "", peers("", "", ""), ""},
+		{auto, "", nil, ""},
+		{"127.0.0.1:9092", "broker.example:19092", nil, ""},
+		{"127.0.0.1:9092", "", peers("a:1", "b:1", "c:1"), ""},
+		{"9092", "", nil, "use host:port"},
+		{"0.0.0.0:9092", "", nil, "anybody could use the broker"},
+		{"127.0.0.1:7190", "", nil, "use two ports"},
+		{"127.0.0.1:9092", "0.0.0.0:9092", nil, "wildcard"},
+		{"127.0.0.1:9092", "a:1", peers("a:1", "b:1", "c:1"), "its own kafka_addr"},
+		{"127.0.0.1:9092", "", peers("a:1", "", "c:1"), "peers[1].kafka_addr is missing"},
+		{"127.0.0.1:9092", "", peers("a:1", "b:1", "a:1"), "must be unique"},
+		{auto, "", peers("a:1", "b:1", "c:1"), "standalone"},
+	} {
+		c := Default()
+		c.ListenKafka, c.KafkaAddr, c.Peers = tc.listen, tc.addr, tc.peers
+		if errs := c.checkKafka(); tc.want == "" && len(errs) > 0 || tc.want != "" && (len(errs) != 1 || !strings.Contains(errs[0].Error(), tc.want)) {
+			t.Errorf("%+v: %v", tc, errs)
+		}
+	}
+}
+
+func TestRun_KafkaListenerFollowsItsSettings(t *testing.T) {
+	d := startDaemon(t, t.TempDir(), "--listen-kafka", "127.0.0.1:0", "--kafka-addr", "broker.example:19092", "--kafka-auto-create",
+		"--node-id", "5", "--partition-default-count", "2")
+	defer d.end(t)
+	conn, err := net.Dial("tcp", d.ready.Kafka)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() }) // after the broker, which must not wait for it
+	var resp kmsg.MetadataResponse
+	for end := time.Now().Add(patience); time.Now().Before(end) && (resp.Topics == nil || resp.Topics[0].ErrorCode != 0); {
+		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}}
+		body := make([]byte, binary.BigEndian.Uint32(exchange(t, conn, new(kmsg.RequestFormatter).AppendRequest(nil, req, 1), 4)))
+		if _, err := io.ReadFull(conn, body); err != nil || resp.ReadFrom(body[4:]) != nil {
+			t.Fatalf("reading the response: %v", err)
+		}
+	}
+	if b, parts := resp.Brokers[0], resp.Topics[0].Partitions; b.NodeID != 5 || b.Host != "broker.example" || b.Port != 19092 || len(parts) != 2 || parts[0].Leader != 5 {
+		t.Errorf("%+v", resp)
+	}
+	if !strings.Contains(fetch(t, d, "/metrics"), "mortarmq_kafka_connections 1\n") {
+		t.Error("the metrics do not count the connection")
+	}
+}
+
+func TestRun_AutoGoesOnWithoutATakenKafkaPort(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	defer func(addr string) { autoKafkaAddr = addr }(autoKafkaAddr)
+	autoKafkaAddr = taken.Addr().String()
+	d := startDaemon(t, t.TempDir(), "--listen-kafka", auto)
+	defer d.end(t)
+	if d.ready.Kafka != "" || !strings.Contains(d.stderr.String(), "kafka.port_taken") {
+		t.Errorf("the Kafka address is %q, and the log says %s", d.ready.Kafka, d.stderr.String())
+	}
+}
