@@ -70,6 +70,8 @@
 //	retention_ms      after how many milliseconds messages may be removed, 1000 and more; default 0: never
 //	retention_bytes   how many bytes of each partition are kept; default 0: all
 //	retention_unread  "keep" (default): not before each group has finished them; "delete": also what a group has yet to get
+//	max_key_bytes     the longest key from a Kafka producer, 255 (default) to 65535; it never falls, and is kept if left out
+//	kafka             an object of strings: the Kafka topic configs that have no key here; kept if left out
 //
 // # Consumer groups in DECLARE and SUB
 //

@@ -32,6 +32,7 @@ type topicStats struct {
 	RetentionBytes  uint64           `json:"retention_bytes,omitempty"`
 	RetentionUnread string           `json:"retention_unread,omitempty"`
 	Index           bool             `json:"index,omitempty"`
+	MaxKeyBytes     uint16           `json:"max_key_bytes,omitempty"`
 	CreatedEpoch    uint32           `json:"created_epoch"`
 	Produced        uint64           `json:"produced"`
 	Bytes           uint64           `json:"bytes"`

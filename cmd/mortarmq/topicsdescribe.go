@@ -32,6 +32,7 @@ func (a *app) topicsDescribe() *cobra.Command {
   name, id, state, partitions, durability, created_epoch   followed by the value
   retention_ms, retention_bytes, retention_unread          likewise, if retention is limited
   index                                                    true, if the topic is indexed
+  max_key_bytes                                            followed by the value, if it is above 255
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
   group       name, state, lag, connected members
 
@@ -91,6 +92,9 @@ func (a *app) describeTopic(t topicDetail) error {
 	}
 	if t.Index {
 		b.WriteString("index\ttrue\n")
+	}
+	if t.MaxKeyBytes > 0 {
+		fmt.Fprintf(&b, "max_key_bytes\t%d\n", t.MaxKeyBytes)
 	}
 	for _, p := range t.Partitions {
 		fmt.Fprintf(&b, "partition\t%d\t%d\t%d\t%d\n", p.Partition, p.FirstSeq, p.LastSeq, p.Depth)

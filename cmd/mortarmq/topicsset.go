@@ -19,12 +19,14 @@ type topicSettingsFlags struct {
 	durability, retention, unread string
 	bytes                         uint64
 	index                         bool
+	maxKey                        uint16
 }
 
 func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&s.durability, "durability", "", "default durability of publishes: memory, local or quorum")
 	f.BoolVar(&s.index, "index", false, "index messages by key and id, for 'mortarmq find'")
+	f.Uint16Var(&s.maxKey, "max-key-bytes", 0, "longest key from Kafka producers, 255 to 65535; it cannot be lowered, and above 255 it excludes consumers of protocol version 1")
 	f.StringVar(&s.retention, "retention", "", "remove messages older than this `duration`; 0 keeps them forever")
 	f.Uint64Var(&s.bytes, "retention-bytes", 0, "remove the oldest messages of a partition beyond this size; 0 is no limit")
 	f.StringVar(&s.unread, "retention-unread", "", "what retention does with messages that a group has not finished: keep or delete")
@@ -44,6 +46,9 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 	}
 	if f.Changed("index") {
 		settings["index"] = s.index
+	}
+	if f.Changed("max-key-bytes") {
+		settings["max_key_bytes"] = s.maxKey
 	}
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
@@ -97,7 +102,7 @@ func (a *app) topicsSet() *cobra.Command {
 		Short: "Replace all of a topic's settings",
 		Long: `Replace all settings of a topic or dead-letter topic. Settings that you omit return to their defaults,
 and each such change is reported on standard error. To keep them, use 'topics update'.
---index changes only if you give it.
+--index and --max-key-bytes change only if you give them.
 
 A shorter retention permanently removes messages within a minute or two.
 

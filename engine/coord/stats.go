@@ -62,6 +62,8 @@ type TopicStats struct {
 	Retention metadata.Retention
 	// Index: it has an index by key and message id.
 	Index bool
+	// MaxKeyBytes is 0 unless it allows keys above protocol.MaxKeyLen.
+	MaxKeyBytes uint16
 	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.
 	RetentionHolds []RetentionHold
 	// Produced counts committed publishes without duplicates, ProducedBytes their keys and values; Delivered counts

@@ -45,6 +45,7 @@ type Topic struct {
 	RetentionBytes  uint64 `json:"retention_bytes,omitempty"`
 	RetentionUnread string `json:"retention_unread,omitempty"` // keep or delete, where there is a limit
 	Index           bool   `json:"index,omitempty"`
+	MaxKeyBytes     uint16 `json:"max_key_bytes,omitempty"`
 	Produced        uint64 `json:"produced"`
 	Bytes           uint64 `json:"bytes"`
 	Delivered       uint64 `json:"delivered"`
@@ -162,6 +163,7 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		Durability: t.Durability, Produced: t.Produced, Bytes: t.ProducedBytes,
 		Delivered: t.Delivered, Dropped: t.Dropped, DLQ: t.DLQ,
 		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(), Index: t.Index,
+		MaxKeyBytes: t.MaxKeyBytes,
 	}
 	for _, h := range t.RetentionHolds {
 		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{h.Group, h.Messages, h.Bytes, h.Members})
