@@ -156,6 +156,8 @@ func (c *Config) cases() []benchCase {
 			l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(c.AbsentBytes)), system: mortardName, durable: true, size: absenceSize, alone: absence})
 		case workQueueName:
 			l.workQueueCases()
+		case kafkaWorkload:
+			l.kafkaCases()
 		case "mixed":
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: mixedSize, alone: mixed})
 		default:

@@ -102,6 +102,9 @@ func TestImports_PointDown(t *testing.T) {
 		may, restricted := allowed[name]
 		for _, i := range p.Imports {
 			dep, ours := strings.CutPrefix(i, module)
+			if strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg") && name != "bench" {
+				t.Errorf("%s imports %s: only bench may use a Kafka client", name, i)
+			}
 			if !ours {
 				continue
 			}
