@@ -165,3 +165,12 @@ func TestMaxKeyBytes_ExcludesVersion1SubscriptionsAndNeverFalls(t *testing.T) {
 	b.restart()
 	b.dial().store("t", encode("none", []message{{key: make([]byte, 1000)}}))
 }
+
+func TestCrossing_Murmur2RoutesLikeKafkaProducers(t *testing.T) {
+	b := startBroker(t, Options{})
+	b.dial().create("t", 12)
+	p := must(b.client().NewProducer(b.ctx(), "t", client.ProducerOptions{Murmur2: true}))
+	if got := must(p.Send(b.ctx(), client.Record{Key: []byte("abc")})).Partition; got != 479470107%12 {
+		t.Errorf("the key went to partition %d", got)
+	}
+}
