@@ -77,6 +77,19 @@ var operations = []operation{
 	{&kmsg.DeleteTopicsRequest{TopicNames: []string{"orders.new"}}, "admin"},
 	{replaceRequest("orders", retentionMs, "-1"), "admin"},
 	{editRequest("orders", kmsg.IncrementalAlterConfigOpSet, retentionMs, "-1"), "admin"},
+	{&kmsg.JoinGroupRequest{Group: "billing"}, "consumer"},
+	{&kmsg.SyncGroupRequest{Group: "billing"}, "consumer"},
+	{&kmsg.HeartbeatRequest{Group: "billing"}, "consumer"},
+	{&kmsg.LeaveGroupRequest{Group: "billing"}, "consumer"},
+	{commitRequest("billing", "orders"), "consumer admin"},
+	{&kmsg.OffsetFetchRequest{Version: 1, Group: "billing", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}, "consumer admin"},
+	{&kmsg.OffsetFetchRequest{Version: 8, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "billing"}}}, "consumer admin"},
+	{&kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}, "consumer admin"},
+	{&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}, "admin"},
+	{&kmsg.OffsetDeleteRequest{Group: "billing", Topics: []kmsg.OffsetDeleteRequestTopic{{
+		Topic: "orders", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, 1),
+	}}}, "admin"},
+	{&kmsg.ListGroupsRequest{}, everybody},      // filtered, see TestGroups_RightsCoverEveryTopicOfAGroup
 	{&kmsg.DescribeLogDirsRequest{}, everybody}, // filtered, see TestAccess_ListsShowOnlyGrantedTopics
 	{&kmsg.InitProducerIDRequest{}, everybody},
 	{&kmsg.FindCoordinatorRequest{CoordinatorKey: "billing"}, everybody},

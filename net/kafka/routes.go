@@ -54,6 +54,7 @@ func (s *Server) addRoutes() {
 	serve(s, 0, 2, (*conn).alterConfigs)
 	serve(s, 0, 1, (*conn).incrementalAlterConfigs)
 	serve(s, 0, 4, (*conn).describeLogDirs)
+	s.mount(s.groups.Routes())
 	s.mount(notOffered)
 }
 

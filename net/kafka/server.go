@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 )
 
 // Server is the Kafka listener. Its methods may be called from any goroutine.
@@ -27,6 +28,7 @@ type Server struct {
 	conns    map[*conn]struct{}
 	maxConns int
 
+	groups   *groups.Coordinator
 	memory   *memory
 	times    timeIndexes
 	counters counters
@@ -47,6 +49,7 @@ func Listen(o Options) (*Server, error) {
 	}
 	s := &Server{opts: o, nodes: nodes, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{}, maxConns: defaultMaxConnections, memory: newMemory()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.groups = groups.New(o.Broker.View, o.Logger)
 	s.addRoutes()
 	s.running.Go(s.accept)
 	s.running.Go(s.watchTokens)
@@ -68,6 +71,7 @@ func (s *Server) SetMaxConnections(n int) {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.cancel()
 	_ = s.listener.Close()
+	s.groups.Close()
 	s.eachConn(func(c *conn) { _ = c.tcp.CloseRead() })
 	done := make(chan struct{})
 	go func() {

@@ -59,16 +59,18 @@ var allowed = map[string][]string{
 	"engine/internal/producer": {"protocol", "wal", "engine/dedupsnap", "internal/mutant"},
 	"net/peer":                 {"engine/peerwire", "engine/replica"},
 
-	"net/kafka":                 {"protocol", "engine", "engine/coord", "engine/metadata", "internal/access", "net/kafka/internal/api", "net/kafka/internal/record"},
-	"net/kafka/internal/api":    {"engine", "engine/coord", "internal/access"},
-	"net/kafka/internal/record": {"wal"},
+	"net/kafka":                     {"protocol", "engine", "engine/coord", "engine/metadata", "internal/access", "internal/kafkastat", "net/kafka/internal/api", "net/kafka/internal/groups", "net/kafka/internal/record"},
+	"net/kafka/internal/api":        {"engine", "engine/coord", "internal/access"},
+	"net/kafka/internal/groups":     {"engine", "engine/coord", "internal/access", "internal/kafkastat", "net/kafka/internal/api", "net/kafka/internal/membership"},
+	"net/kafka/internal/membership": {},
+	"net/kafka/internal/record":     {"wal"},
 }
 
 // shared packages may be imported from any layer.
 var shared = []string{"internal/access", "internal/logevent", "internal/feature", "internal/serial", "internal/batch", "internal/container", "engine/internal/incarnation"}
 
 // pure packages do no I/O, have no goroutines, and know no time but what they are given. The Makefile's ALONE has them, too.
-var pure = []string{"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap", "engine/replica", "engine/peerwire"}
+var pure = []string{"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap", "engine/replica", "engine/peerwire", "net/kafka/internal/membership"}
 
 var impure = []string{"os", "net", "sync", "sync/atomic", "syscall", "log", "log/slog", "math/rand", "context", "io/fs", "golang.org/x/sys/unix"}
 

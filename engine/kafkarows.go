@@ -1,0 +1,15 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+)
+
+// WriteKafkaRows changes the Kafka listener's replicated table; see coord.Coordinator.WriteKafkaRows.
+func (e *Engine) WriteKafkaRows(rows []coord.Row, done func(error)) {
+	e.coord.WriteKafkaRows(rows, done)
+}
+
+// KafkaRows returns the committed rows of that table.
+func (e *Engine) KafkaRows(ctx context.Context) ([]coord.Row, error) { return e.coord.KafkaRows(ctx) }

@@ -1,0 +1,10 @@
+package logevent
+
+// Events of Kafka consumer groups.
+var (
+	KafkaGroupRebalanced = define("kafka.group_rebalanced", "A Kafka group began a new generation. Frequent ones mean that members keep restarting or timing out.")
+	KafkaMemberExpired   = define("kafka.member_expired", "A member of a Kafka group missed its session timeout or did not rejoin in time, and was removed.")
+	KafkaOffsetsExpired  = define("kafka.offsets_expired", "A Kafka group had neither members nor commits for 7 days, so its offsets were deleted.")
+	KafkaOffsetsFull     = define("kafka.offsets_full", "Kafka offsets have reached their size limit, and commits that add to it are refused. Delete unused groups.")
+	KafkaOffsetsCorrupt  = define("kafka.offsets_corrupt", "A stored Kafka offset cannot be decoded, so no offsets are served. Keep the data directory and report a bug.")
+)

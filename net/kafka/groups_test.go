@@ -1,0 +1,69 @@
+package kafka
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The tests with stock clients and real processes are in tests/kafka.
+
+func commitRequest(group, topic string) *kmsg.OffsetCommitRequest {
+	return &kmsg.OffsetCommitRequest{Version: 8, Group: group, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
+		Topic: topic, Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1),
+	}}}
+}
+
+func joinRequest(group string, subscription *kmsg.ConsumerMemberMetadata) *kmsg.JoinGroupRequest {
+	return &kmsg.JoinGroupRequest{
+		Version: 3, Group: group, SessionTimeoutMillis: 600_000, RebalanceTimeoutMillis: 600_000, ProtocolType: "consumer",
+		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
+	}
+}
+
+func TestGroups_RightsCoverEveryTopicOfAGroup(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root, consumer, admin := b.dial().logIn("root"), b.dial().logIn("consumer"), b.dial().logIn("admin")
+	for _, topic := range []string{"orders", "secret"} {
+		root.create(topic, 1)
+		root.receiveAfter(commitRequest("billing", topic))
+	}
+	root.receiveAfter(commitRequest("audit", "orders"))
+
+	if groups := ask[*kmsg.ListGroupsResponse](admin, &kmsg.ListGroupsRequest{}).Groups; len(groups) != 1 || groups[0].Group != "audit" {
+		t.Errorf("ListGroups lists %+v", groups)
+	}
+	if topics := ask[*kmsg.OffsetFetchResponse](consumer, &kmsg.OffsetFetchRequest{Version: 7, Group: "billing"}).Topics; len(topics) != 1 || topics[0].Topic != "orders" {
+		t.Errorf("OffsetFetch lists %+v", topics)
+	}
+	for _, resp := range []kmsg.Response{
+		consumer.receiveAfter(joinRequest("billing", &kmsg.ConsumerMemberMetadata{Topics: []string{"orders", "secret"}})),
+		consumer.receiveAfter(commitRequest("billing", "secret")),
+		consumer.receiveAfter(&kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}),
+		admin.receiveAfter(&kmsg.DeleteGroupsRequest{Groups: []string{"billing"}}),
+	} {
+		if !denied(resp) {
+			t.Errorf("%s was allowed: %+v", kmsg.NameForKey(resp.Key()), resp)
+		}
+	}
+}
+
+// Members that wait for a rebalance must not hold the request memory that the others need to join it.
+func TestGroups_WaitingJoinsDoNotExhaustRequestMemory(t *testing.T) {
+	b := startBroker(t, Options{})
+	const size = maxRequestBytes / 2
+	leader, req := b.dial(), joinRequest("billing", &kmsg.ConsumerMemberMetadata{UserData: make([]byte, size)})
+	id := ask[*kmsg.JoinGroupResponse](leader, req).MemberID
+	members := 2 * decodedBudget / (size * decodedFactor)
+	for range members - 1 {
+		b.dial().send(req)
+	}
+	for len(ask[*kmsg.DescribeGroupsResponse](leader, &kmsg.DescribeGroupsRequest{Groups: []string{"billing"}}).Groups[0].Members) < members {
+		time.Sleep(10 * time.Millisecond)
+	}
+	req.MemberID = id
+	if joined := ask[*kmsg.JoinGroupResponse](leader, req); len(joined.Members) != members {
+		t.Errorf("%d of %d members joined, with error %d", len(joined.Members), members, joined.ErrorCode)
+	}
+}

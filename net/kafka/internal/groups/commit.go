@@ -1,0 +1,157 @@
+package groups
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+)
+
+// authorize returns 0 if the caller may do action on a group's offsets in a topic. Otherwise the code says which of the two names is the reason.
+func authorize(c *api.Call, action access.Action, group, topic string) int16 {
+	switch {
+	case c.May(access.Need{Action: action, Topic: topic, Group: group}):
+		return 0
+	case c.Session.Allowed(access.Need{Action: access.Read, Topic: topic}):
+		return api.ErrGroupAuthorizationFailed
+	}
+	return api.ErrTopicAuthorizationFailed
+}
+
+// locate returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
+func locate(topic *coord.Topic, code int16, index int32) (partition, int16) {
+	if code != 0 {
+		return partition{}, code
+	}
+	p, exists := partitionOf(topic, index)
+	if !exists {
+		return p, api.ErrUnknownTopicOrPartition
+	}
+	return p, 0
+}
+
+func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) kmsg.Response {
+	resp, commits := kmsg.NewPtrOffsetCommitResponse(), map[partition]offset{}
+	t, refused := co.enter(c, req.Group)
+	for _, rt := range req.Topics {
+		action := access.Join
+		if req.Generation < 0 && c.Session.Allowed(access.Need{Action: access.ManageGroup, Topic: rt.Topic, Group: req.Group}) {
+			action = access.ManageGroup // an administrator resets the group
+		}
+		denied := authorize(c, action, req.Group, rt.Topic)
+		topic, missing := c.Topic(rt.Topic)
+		out := kmsg.OffsetCommitResponseTopic{Topic: rt.Topic}
+		for _, rp := range rt.Partitions {
+			p, code := locate(topic, cmp.Or(denied, refused, missing), rp.Partition)
+			if code == 0 && len(text(rp.Metadata)) > maxMetadataBytes {
+				code = codeOffsetMetadataTooLarge
+			}
+			if code == 0 {
+				commits[p] = offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)}
+			}
+			out.Partitions = append(out.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: rp.Partition, ErrorCode: code})
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	if len(commits) == 0 {
+		return resp
+	}
+	code := t.commit(req.Group, identity(req.MemberID, req.InstanceID), req.Generation, commits)
+	for _, out := range resp.Topics {
+		for i := range out.Partitions {
+			out.Partitions[i].ErrorCode = cmp.Or(out.Partitions[i].ErrorCode, code)
+		}
+	}
+	return resp
+}
+
+// commit returns 0 when the offsets are committed.
+func (t *term) commit(group string, id membership.Identity, generation int32, commits map[partition]offset) int16 {
+	var refused int16
+	failed := t.withOffsets(func(o *offsets) {
+		var protocolType string
+		refused = t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code {
+			protocolType, _ = g.Protocol()
+			return g.Commit(now, id, generation)
+		})
+		if refused != 0 || o.commit(group, protocolType, commits) {
+			return
+		}
+		refused = codeInvalidCommitOffsetSize
+		if time.Since(t.warnedFull) > time.Minute {
+			t.warnedFull = time.Now()
+			t.log.Warn("Kafka offsets are at their size limit; delete unused groups", logevent.KafkaOffsetsFull.Attr(), "group", group, "limit_bytes", maxOffsetBytes)
+		}
+	})
+	return cmp.Or(failed, refused)
+}
+
+func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) kmsg.Response {
+	resp := kmsg.NewPtrOffsetDeleteResponse()
+	t, refused := co.enter(c, req.Group)
+	if resp.ErrorCode = refused; refused != 0 {
+		return resp
+	}
+	doomed := map[string][]partition{} // by topic
+	for _, rt := range req.Topics {
+		denied := authorize(c, access.ManageGroup, req.Group, rt.Topic)
+		topic, missing := c.Topic(rt.Topic)
+		out := kmsg.OffsetDeleteResponseTopic{Topic: rt.Topic}
+		for _, rp := range rt.Partitions {
+			p, code := locate(topic, cmp.Or(denied, missing), rp.Partition)
+			if code == 0 {
+				doomed[rt.Topic] = append(doomed[rt.Topic], p)
+			}
+			out.Partitions = append(out.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: rp.Partition, ErrorCode: code})
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	if len(doomed) == 0 {
+		return resp
+	}
+	subscribed, code := t.deleteOffsets(req.Group, doomed)
+	if code != 0 {
+		resp.ErrorCode, resp.Topics = code, nil
+		return resp
+	}
+	for _, out := range resp.Topics {
+		for i := range out.Partitions {
+			if p := &out.Partitions[i]; p.ErrorCode == 0 && subscribed[out.Topic] {
+				p.ErrorCode = codeGroupSubscribedToTopic
+			}
+		}
+	}
+	for topic := range doomed {
+		if !subscribed[topic] {
+			c.Session.Changed(access.Change{Op: "group.delete_offsets", Topic: topic, Group: req.Group, Detail: "protocol=kafka"})
+		}
+	}
+	return resp
+}
+
+// deleteOffsets deletes offsets, except in the topics that members subscribe to, which it returns.
+func (t *term) deleteOffsets(group string, doomed map[string][]partition) (subscribed map[string]bool, code int16) {
+	subscribed = map[string]bool{}
+	failed := t.withOffsets(func(o *offsets) {
+		g := t.groups[group]
+		if g == nil && o.groups[group] == nil {
+			code = codeGroupIDNotFound
+			return
+		}
+		gone := map[partition]bool{}
+		for topic, partitions := range doomed {
+			subscribed[topic] = g != nil && g.Subscribed(topic)
+			for _, p := range partitions {
+				gone[p] = !subscribed[topic]
+			}
+		}
+		o.remove(group, func(p partition) bool { return gone[p] })
+	})
+	return subscribed, cmp.Or(failed, code)
+}

@@ -1,0 +1,157 @@
+// Package groups is the group coordinator of the Kafka listener. It serves the requests of the classic group protocol and keeps the offsets.
+//
+// Membership lives in the leader's memory; after a failover members get UNKNOWN_MEMBER_ID and join again. Offsets live in a table of the
+// ledger, which is replicated, checkpointed and recovered with it.
+package groups
+
+import (
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+const (
+	// maxNameBytes bounds a group id, an instance id, a protocol type and a protocol name.
+	maxNameBytes = 512
+	// watchEvery bounds how long a request keeps waiting on a node that has lost its leadership.
+	watchEvery = 500 * time.Millisecond
+)
+
+// Kafka's error codes for groups, beside those of packages api and membership.
+const (
+	codeOffsetMetadataTooLarge  int16 = 12
+	codeInvalidGroupID          int16 = 24
+	codeInvalidCommitOffsetSize int16 = 28
+	codeNonEmptyGroup           int16 = 68
+	codeGroupIDNotFound         int16 = 69
+	codeGroupSubscribedToTopic  int16 = 86
+)
+
+// Coordinator serves Kafka groups while this node leads. Its methods are safe for concurrent use.
+type Coordinator struct {
+	view    func() engine.View
+	log     *slog.Logger
+	stop    chan struct{}
+	workers sync.WaitGroup
+
+	mu     sync.Mutex
+	closed bool
+	// term belongs to leadership, and is nil while there is none.
+	term       *term
+	leadership leadership
+}
+
+type leadership struct {
+	engine *engine.Engine
+	epoch  uint32
+}
+
+// New returns a running coordinator. view reports the node's current role.
+func New(view func() engine.View, log *slog.Logger) *Coordinator {
+	co := &Coordinator{view: view, log: log, stop: make(chan struct{})}
+	co.every(watchEvery, func() { co.current() })
+	co.every(sweepEvery, func() {
+		if t := co.current(); t != nil {
+			t.sweep(co.topics)
+		}
+	})
+	return co
+}
+
+// Routes returns the handlers.
+func (co *Coordinator) Routes() []api.Route {
+	return []api.Route{
+		api.Handle(0, 9, co.joinGroup), api.Handle(0, 5, co.syncGroup), api.Handle(0, 4, co.heartbeat), api.Handle(0, 5, co.leaveGroup),
+		api.Handle(1, 8, co.offsetCommit), api.Handle(1, 8, co.offsetFetch), api.Handle(0, 0, co.offsetDelete),
+		api.Handle(0, 5, co.describeGroups), api.Handle(0, 4, co.listGroups), api.Handle(0, 2, co.deleteGroups),
+	}
+}
+
+// Close makes waiting and later requests fail with NOT_COORDINATOR. Call it before waiting for the handlers to return.
+func (co *Coordinator) Close() {
+	co.mu.Lock()
+	if !co.closed {
+		co.closed = true
+		close(co.stop)
+	}
+	co.mu.Unlock()
+	co.current()
+	co.workers.Wait()
+}
+
+func (co *Coordinator) every(interval time.Duration, f func()) {
+	co.workers.Go(func() {
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ticker.C:
+				f()
+			case <-co.stop:
+				return
+			}
+		}
+	})
+}
+
+// current returns the term of the present leadership, or nil. It ends an earlier one.
+func (co *Coordinator) current() *term {
+	co.mu.Lock()
+	defer co.mu.Unlock()
+	var now leadership
+	if v := co.view(); !co.closed && coordinates(&v) {
+		now = leadership{v.Engine, v.Epoch}
+	}
+	if now != co.leadership {
+		if co.term != nil {
+			co.term.end()
+		}
+		if co.leadership, co.term = now, nil; now.engine != nil {
+			co.term = newTerm(now.engine, co.log)
+		}
+	}
+	return co.term
+}
+
+func coordinates(v *engine.View) bool {
+	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() &&
+		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
+}
+
+// topics returns the current topics, or nil unless this node can be sure of them.
+func (co *Coordinator) topics() topicIndex {
+	if v := co.view(); coordinates(&v) {
+		return v.Registry
+	}
+	return nil
+}
+
+// enter returns the term that serves a request about a group, or the code to refuse it with.
+func (co *Coordinator) enter(c *api.Call, group string) (*term, int16) {
+	if !validName(group) {
+		return nil, codeInvalidGroupID
+	}
+	return co.serving(c)
+}
+
+func (co *Coordinator) serving(c *api.Call) (*term, int16) {
+	if code := c.Coordinator(); code != 0 {
+		return nil, code
+	}
+	if t := co.current(); t != nil {
+		return t, 0
+	}
+	return nil, api.ErrNotCoordinator
+}
+
+// validName reports whether a name can be shown in metrics and in tab-separated output.
+func validName(name string) bool {
+	return name != "" && len(name) <= maxNameBytes && utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
+}

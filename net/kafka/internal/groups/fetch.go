@@ -1,0 +1,101 @@
+package groups
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// offsetFetch ignores repetitions of a group or a partition, so the stored offsets bound the size of the response.
+func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) kmsg.Response {
+	resp := kmsg.NewPtrOffsetFetchResponse()
+	if req.Version >= 8 {
+		seen := map[string]bool{}
+		for _, g := range req.Groups {
+			if !seen[g.Group] {
+				seen[g.Group] = true
+				resp.Groups = append(resp.Groups, co.fetchGroup(c, g))
+			}
+		}
+		return resp
+	}
+
+	g := kmsg.OffsetFetchRequestGroup{Group: req.Group}
+	if req.Topics != nil || req.Version < 2 {
+		g.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(req.Topics))
+	}
+	for i, rt := range req.Topics {
+		g.Topics[i].Topic, g.Topics[i].Partitions = rt.Topic, rt.Partitions
+	}
+	fetched := co.fetchGroup(c, g)
+	resp.ErrorCode = fetched.ErrorCode
+	for _, ft := range fetched.Topics {
+		out := kmsg.OffsetFetchResponseTopic{Topic: ft.Topic}
+		for _, fp := range ft.Partitions {
+			out.Partitions = append(out.Partitions, kmsg.OffsetFetchResponseTopicPartition(fp))
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp
+}
+
+// fetchGroup returns the offsets of the requested partitions, or all of them if Topics is nil. An error of the group is repeated in each partition:
+// version 1 has no other place for it, and a client must not take it for a missing offset.
+func (co *Coordinator) fetchGroup(c *api.Call, req kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
+	var stored map[partition]offset
+	t, code := co.enter(c, req.Group)
+	if code == 0 {
+		code = t.withOffsets(func(o *offsets) { stored = maps.Clone(o.of(req.Group)) })
+	}
+	if req.Topics == nil && code == 0 {
+		req.Topics = describable(c, req.Group, stored)
+		if len(req.Topics) == 0 && !mayAccess(c, access.DescribeGroup, req.Group, nil) {
+			code = api.ErrGroupAuthorizationFailed
+		}
+	}
+	resp := kmsg.OffsetFetchResponseGroup{Group: req.Group, ErrorCode: code}
+	sent := map[partition]bool{}
+	for _, rt := range req.Topics {
+		denied := authorize(c, access.DescribeGroup, req.Group, rt.Topic)
+		topic, missing := c.Topic(rt.Topic)
+		out := kmsg.OffsetFetchResponseGroupTopic{Topic: rt.Topic}
+		for _, index := range rt.Partitions {
+			found := noOffset
+			if p, failed := locate(topic, cmp.Or(denied, code, missing), index); failed == 0 {
+				if sent[p] {
+					continue
+				}
+				if o, ok := stored[p]; ok {
+					found, sent[p] = o, true
+				}
+			}
+			out.Partitions = append(out.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{
+				Partition: index, Offset: found.next, LeaderEpoch: found.leaderEpoch, Metadata: &found.metadata, ErrorCode: cmp.Or(denied, code),
+			})
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp
+}
+
+// describable lists, in order, the partitions with offsets that the caller may see.
+func describable(c *api.Call, group string, stored map[partition]offset) (list []kmsg.OffsetFetchRequestGroupTopic) {
+	byTopic := map[string][]int32{}
+	for p := range stored {
+		if t := p.in(c.View.Registry); t != nil {
+			byTopic[t.Name] = append(byTopic[t.Name], int32(p.index))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(byTopic)) {
+		if c.Session.Allowed(access.Need{Action: access.DescribeGroup, Topic: name, Group: group}) {
+			slices.Sort(byTopic[name])
+			list = append(list, kmsg.OffsetFetchRequestGroupTopic{Topic: name, Partitions: byTopic[name]})
+		}
+	}
+	return list
+}

@@ -1,0 +1,181 @@
+package groups
+
+import (
+	"bytes"
+	"crypto/rand"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+)
+
+// consumerProtocol is the protocol type whose metadata lists topics and whose assignments list partitions.
+const consumerProtocol = "consumer"
+
+// asMember is enter for the requests of a group's members.
+func (co *Coordinator) asMember(c *api.Call, group string) (*term, int16) {
+	if !c.May(access.Need{Action: access.UseGroup, Group: group}) {
+		return nil, api.ErrGroupAuthorizationFailed
+	}
+	return co.enter(c, group)
+}
+
+func (co *Coordinator) joinGroup(c *api.Call, req *kmsg.JoinGroupRequest) kmsg.Response {
+	r := co.join(c, req)
+	resp := kmsg.NewPtrJoinGroupResponse()
+	resp.ErrorCode, resp.Generation, resp.MemberID, resp.LeaderID = int16(r.Code), r.Generation, r.MemberID, r.Leader
+	resp.ProtocolType, resp.Protocol, resp.SkipAssignment = nullable(r.ProtocolType), nullable(r.Protocol), r.SkipAssignment
+	for _, m := range r.Members {
+		resp.Members = append(resp.Members, kmsg.JoinGroupResponseMember{MemberID: m.MemberID, InstanceID: nullable(m.InstanceID), ProtocolMetadata: m.Metadata})
+	}
+	return resp
+}
+
+func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.Reply {
+	t, code := co.asMember(c, req.Group)
+	if code != 0 {
+		return refusal(code)
+	}
+	j := membership.Join{
+		Identity: identity(req.MemberID, req.InstanceID), RequireID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
+		ClientID: c.ClientID, Host: c.Host, ProtocolType: req.ProtocolType,
+		SessionTimeout: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, RebalanceTimeout: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,
+	}
+	if req.Version == 0 {
+		j.RebalanceTimeout = j.SessionTimeout
+	}
+	if j.InstanceID != "" && !validName(j.InstanceID) {
+		return refusal(api.ErrInvalidRequest)
+	}
+	if !validName(req.ProtocolType) || slices.ContainsFunc(req.Protocols, func(p kmsg.JoinGroupRequestProtocol) bool { return !validName(p.Name) }) {
+		return refusal(int16(membership.InconsistentProtocol))
+	}
+	for _, p := range req.Protocols {
+		j.Protocols = append(j.Protocols, membership.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
+	}
+	if req.ProtocolType == consumerProtocol {
+		j.Topics = subscription(j.Protocols)
+	}
+	// A member that cannot read a topic would still be assigned its partitions, which nobody would then consume.
+	for _, topic := range j.Topics {
+		if !c.May(access.Need{Action: access.Join, Topic: topic, Group: req.Group}) {
+			return refusal(api.ErrGroupAuthorizationFailed)
+		}
+	}
+	if j.MemberID == "" {
+		j.NewID = newMemberID(j.InstanceID, c.ClientID)
+	}
+	c.Release()
+	return t.await(req.Group, j.MemberID == "", func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		j.Ticket = ticket
+		g.Join(now, j)
+	})
+}
+
+// newMemberID returns an id that no leader has issued before. As in Kafka it begins with the instance id or else the client id: clients check the
+// former, and assignors sort by it.
+func newMemberID(instanceID, clientID string) string {
+	prefix := instanceID
+	if prefix == "" {
+		const maxPrefix = 128
+		prefix = strings.Map(func(r rune) rune {
+			if unicode.IsControl(r) {
+				return -1
+			}
+			return r
+		}, strings.ToValidUTF8(clientID[:min(len(clientID), maxPrefix)], ""))
+	}
+	return prefix + "-" + rand.Text()
+}
+
+// subscription returns the sorted topics in a consumer's metadata, or nil if it cannot be decoded.
+func subscription(protocols []membership.Protocol) []string {
+	topics := []string{}
+	for _, p := range protocols {
+		// Every version begins like version 0, and some clients omit the later fields of the version that they declare.
+		var m kmsg.ConsumerMemberMetadata
+		if len(p.Metadata) < 2 || m.ReadFrom(slices.Concat([]byte{0, 0}, p.Metadata[2:])) != nil {
+			return nil
+		}
+		topics = append(topics, m.Topics...)
+	}
+	slices.Sort(topics)
+	return slices.Clone(slices.Compact(topics))
+}
+
+func (co *Coordinator) syncGroup(c *api.Call, req *kmsg.SyncGroupRequest) kmsg.Response {
+	resp := kmsg.NewPtrSyncGroupResponse()
+	t, code := co.asMember(c, req.Group)
+	if resp.ErrorCode = code; code != 0 {
+		return resp
+	}
+	s := membership.Sync{
+		Identity: identity(req.MemberID, req.InstanceID), Generation: req.Generation,
+		ProtocolType: text(req.ProtocolType), Protocol: text(req.Protocol), Assignments: map[string][]byte{},
+	}
+	for _, a := range req.GroupAssignment {
+		s.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment)
+	}
+	c.Release()
+	r := t.await(req.Group, false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		s.Ticket = ticket
+		g.Sync(now, s)
+	})
+	resp.ErrorCode, resp.ProtocolType, resp.Protocol, resp.MemberAssignment = int16(r.Code), nullable(r.ProtocolType), nullable(r.Protocol), r.Assignment
+	return resp
+}
+
+func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.Response {
+	resp := kmsg.NewPtrHeartbeatResponse()
+	t, code := co.asMember(c, req.Group)
+	if resp.ErrorCode = code; code == 0 {
+		resp.ErrorCode = t.ask(req.Group, func(g *membership.Group, now time.Duration) membership.Code {
+			return g.Heartbeat(now, identity(req.MemberID, req.InstanceID), req.Generation)
+		})
+	}
+	return resp
+}
+
+func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg.Response {
+	resp := kmsg.NewPtrLeaveGroupResponse()
+	t, code := co.asMember(c, req.Group)
+	if resp.ErrorCode = code; code != 0 {
+		return resp
+	}
+	leave := func(id membership.Identity) int16 {
+		return t.ask(req.Group, func(g *membership.Group, now time.Duration) membership.Code { return g.Leave(now, id) })
+	}
+	if req.Version < 3 {
+		resp.ErrorCode = leave(membership.Identity{MemberID: req.MemberID})
+	}
+	for _, m := range req.Members {
+		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{
+			MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: leave(identity(m.MemberID, m.InstanceID)),
+		})
+	}
+	return resp
+}
+
+func identity(memberID string, instanceID *string) membership.Identity {
+	return membership.Identity{MemberID: memberID, InstanceID: text(instanceID)}
+}
+
+func text(s *string) string {
+	if s == nil {
+		return ""
+	}
+	return *s
+}
+
+func nullable(s string) *string {
+	if s == "" {
+		return nil
+	}
+	return &s
+}

@@ -1,0 +1,110 @@
+package groups
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+)
+
+// The table has one row per group and one per offset. Integers are big-endian.
+//
+//	         key                                                                    value
+//	group    name_len u16 | name                                                    version u8 | active_ms i64 | protocol type
+//	offset   name_len u16 | name | topic u16 | incarnation u64 | partition u16      version u8 | offset i64 | leader_epoch i32 | metadata
+//
+// An offset names its topic by id and incarnation, so it ends with that topic even before its row is deleted.
+const (
+	rowVersion     = 1
+	partitionBytes = 2 + 8 + 2
+	groupHeader    = 1 + 8
+	offsetHeader   = 1 + 8 + 4
+)
+
+var be = binary.BigEndian
+
+// partition identifies a partition for all time.
+type partition struct {
+	incarnation  uint64
+	topic, index uint16
+}
+
+func partitionOf(t *coord.Topic, index int32) (p partition, exists bool) {
+	return partition{t.Incarnation, t.ID, uint16(index)}, index >= 0 && index < int32(t.Partitions)
+}
+
+// topicIndex is the part of coord.Registry that offsets need.
+type topicIndex interface {
+	Topic(id uint16) (*coord.Topic, bool)
+}
+
+// in returns p's topic, or nil if it was deleted.
+func (p partition) in(topics topicIndex) *coord.Topic {
+	if t, ok := topics.Topic(p.topic); ok && t.Incarnation == p.incarnation {
+		return t
+	}
+	return nil
+}
+
+// offset is what a group committed for a partition.
+type offset struct {
+	next        int64
+	leaderEpoch int32
+	metadata    string
+}
+
+// noOffset is Kafka's response for a partition without a commit.
+var noOffset = offset{next: -1, leaderEpoch: -1}
+
+func appendGroupKey(dst []byte, group string) []byte {
+	return append(be.AppendUint16(dst, uint16(len(group))), group...)
+}
+
+func groupKey(group string) string { return string(appendGroupKey(nil, group)) }
+
+func offsetKey(group string, p partition) string {
+	key := appendGroupKey(make([]byte, 0, 2+len(group)+partitionBytes), group)
+	return string(be.AppendUint16(be.AppendUint64(be.AppendUint16(key, p.topic), p.incarnation), p.index))
+}
+
+func groupRow(group string, active time.Time, protocolType string) coord.Row {
+	return coord.Row{Key: groupKey(group), Value: append(be.AppendUint64([]byte{rowVersion}, uint64(active.UnixMilli())), protocolType...)}
+}
+
+func offsetRow(group string, p partition, o offset) coord.Row {
+	value := append(make([]byte, 0, offsetHeader+len(o.metadata)), rowVersion)
+	value = be.AppendUint32(be.AppendUint64(value, uint64(o.next)), uint32(o.leaderEpoch))
+	return coord.Row{Key: offsetKey(group, p), Value: append(value, o.metadata...)}
+}
+
+// decodedRow is a row of either kind.
+type decodedRow struct {
+	group    string
+	isOffset bool
+
+	active       time.Time
+	protocolType string
+
+	partition partition
+	offset    offset
+}
+
+func decodeRow(r coord.Row) (d decodedRow, err error) {
+	key, value := []byte(r.Key), r.Value
+	if len(key) >= 2 && len(key)-2 >= int(be.Uint16(key)) && len(value) > 0 && value[0] == rowVersion {
+		end := 2 + int(be.Uint16(key))
+		d.group, key = r.Key[2:end], key[end:]
+		switch {
+		case len(key) == 0 && len(value) >= groupHeader:
+			d.active, d.protocolType = time.UnixMilli(int64(be.Uint64(value[1:]))), string(value[groupHeader:])
+			return d, nil
+		case len(key) == partitionBytes && len(value) >= offsetHeader:
+			d.isOffset = true
+			d.partition = partition{topic: be.Uint16(key), incarnation: be.Uint64(key[2:]), index: be.Uint16(key[10:])}
+			d.offset = offset{int64(be.Uint64(value[1:])), int32(be.Uint32(value[9:])), string(value[offsetHeader:])}
+			return d, nil
+		}
+	}
+	return d, fmt.Errorf("malformed row with key %q and a value of %d bytes", r.Key, len(value))
+}

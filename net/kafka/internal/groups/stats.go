@@ -1,0 +1,141 @@
+package groups
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+)
+
+// report is a group and a copy of its offsets.
+type report struct {
+	summary
+	offsets map[partition]offset
+}
+
+// Stats describes the groups, sorted by name, as far as q's Topic and Group select them. e is this node's engine, whether or not it leads.
+func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]kafkastat.Group, error) {
+	index := co.view().Registry
+	if index == nil {
+		return nil, nil
+	}
+	t := co.current()
+	reports, err := collect(ctx, t, e, index, q)
+	if err != nil || len(reports) == 0 {
+		return nil, err
+	}
+	// The ends are read after the offsets, so that a consumer does not appear to be ahead of them.
+	stats, err := e.Stats(ctx, coord.Query{Topics: true, Topic: q.Topic})
+	if err != nil {
+		return nil, err
+	}
+	topics := map[string]*coord.TopicStats{}
+	for i := range stats.Coord.Topics {
+		topics[stats.Coord.Topics[i].Name] = &stats.Coord.Topics[i]
+	}
+	list := make([]kafkastat.Group, len(reports))
+	for i, r := range reports {
+		if list[i] = r.stats(topics); t == nil {
+			list[i].State = kafkastat.StateUnknown
+		}
+	}
+	return list, nil
+}
+
+// collect uses the term's offsets if they are loaded, and otherwise reads the table. It never waits for a commit. t is nil on a follower.
+func collect(ctx context.Context, t *term, table table, index topicIndex, q coord.Query) (reports []report, err error) {
+	var o *offsets
+	if t != nil {
+		t.mu.Lock()
+		o = t.loaded()
+		t.mu.Unlock()
+	}
+	if o == nil {
+		rows, err := table.KafkaRows(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if o, err = decodeOffsets(table, rows); err != nil {
+			return nil, err
+		}
+	}
+	var live map[string]*liveGroup
+	if t != nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		live = t.groups
+	}
+	names := []string{q.Group}
+	if q.Group == "" {
+		names = groupNames(live, o)
+	}
+	for _, name := range names {
+		if s := summarize(name, live[name], o, index); s.exists && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
+			reports = append(reports, report{s, maps.Clone(o.of(name))})
+		}
+	}
+	return reports, nil
+}
+
+func (r *report) stats(topics map[string]*coord.TopicStats) kafkastat.Group {
+	g := kafkastat.Group{
+		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
+		Members: []kafkastat.Member{}, Topics: []kafkastat.Topic{},
+	}
+	switch r.state {
+	case membership.Empty:
+		g.State = "empty"
+	case membership.Stable:
+		g.State = "stable"
+	default:
+	}
+	for _, m := range r.members {
+		g.Members = append(g.Members, kafkastat.Member{ID: m.MemberID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host})
+	}
+	owners := r.owners(topics)
+	for _, name := range r.topics {
+		t := topics[name]
+		if t == nil {
+			continue
+		}
+		out := kafkastat.Topic{Topic: name, Partitions: []kafkastat.Partition{}}
+		for i, bounds := range t.Parts {
+			p := partition{t.Incarnation, t.ID, uint16(i)}
+			stat := kafkastat.Partition{Partition: i, Committed: noOffset.next, End: int64(bounds.LastSeq), Member: owners[p]}
+			o, committed := r.offsets[p]
+			if committed && o.next >= 0 {
+				stat.Committed, stat.Lag = o.next, uint64(max(stat.End-max(o.next, int64(bounds.FirstSeq)-1), 0))
+			}
+			if committed || stat.Member != "" {
+				out.Partitions = append(out.Partitions, stat)
+			}
+		}
+		g.Topics = append(g.Topics, out)
+	}
+	return g
+}
+
+// owners returns the member id of each assigned partition.
+func (r *report) owners(topics map[string]*coord.TopicStats) map[partition]string {
+	owners := map[partition]string{}
+	for _, m := range r.members {
+		var assignment kmsg.ConsumerMemberAssignment
+		if r.protocolType != consumerProtocol || assignment.ReadFrom(m.Assignment) != nil {
+			continue
+		}
+		for _, at := range assignment.Topics {
+			for _, index := range at.Partitions {
+				if t := topics[at.Topic]; t != nil && index >= 0 && index < int32(t.Partitions) {
+					owners[partition{t.Incarnation, t.ID, uint16(index)}] = m.MemberID
+				}
+			}
+		}
+	}
+	return owners
+}

@@ -1,0 +1,268 @@
+package groups
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+)
+
+const (
+	// maxGroups and maxMemberBytes bound the groups that have members, or had some within emptyLinger.
+	maxGroups      = 10_000
+	maxMemberBytes = 256 << 20
+	emptyLinger    = time.Minute
+
+	sweepEvery = time.Minute
+	// expiryGrace lets members find a new leader before it takes their groups for idle, as it would after a long outage.
+	expiryGrace = time.Hour
+)
+
+// term is the state of all groups during one uninterrupted leadership of this node.
+type term struct {
+	table table
+	log   *slog.Logger
+	began time.Time
+	// ctx is cancelled, under mu, when the term ends.
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	// loading is held while the offsets are loaded. It is taken before mu.
+	loading sync.Mutex
+	corrupt bool
+
+	// mu makes a commit's generation check and its place in the log one step.
+	mu         sync.Mutex
+	groups     map[string]*liveGroup
+	budget     membership.Budget
+	waiting    map[membership.Ticket]chan<- membership.Reply
+	lastTicket membership.Ticket
+	offsets    *offsets // nil until first needed
+	warnedFull time.Time
+}
+
+// liveGroup is a group's machine and its timer.
+type liveGroup struct {
+	*membership.Group
+	name  string
+	timer *time.Timer
+	armed time.Duration // when timer fires
+	used  time.Time     // when it last had a member or a request
+}
+
+func newTerm(t table, log *slog.Logger) *term {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &term{
+		table: t, log: log, began: time.Now(), ctx: ctx, cancel: cancel,
+		groups: map[string]*liveGroup{}, budget: membership.Budget{Limit: maxMemberBytes}, waiting: map[membership.Ticket]chan<- membership.Reply{},
+	}
+}
+
+// end releases every waiting request with NOT_COORDINATOR. Nothing is written afterwards.
+func (t *term) end() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.cancel()
+	for _, g := range t.groups {
+		g.timer.Stop()
+	}
+}
+
+// open returns a group, which it creates if necessary, or nil at maxGroups. The caller holds mu.
+func (t *term) open(name string) *liveGroup {
+	g := t.groups[name]
+	if g == nil && len(t.groups) < maxGroups {
+		g = &liveGroup{Group: membership.New(&t.budget), name: name, armed: membership.Never}
+		g.timer = time.AfterFunc(membership.Never, func() { t.tick(g) })
+		t.groups[name] = g
+	}
+	return g
+}
+
+// step runs f on a group's machine and carries out the effects. The caller holds mu.
+func (t *term) step(g *liveGroup, f func(now time.Duration)) {
+	g.used = time.Now()
+	now, generation := g.used.Sub(t.began), g.Generation()
+	f(now)
+	for _, r := range g.Replies() {
+		t.waiting[r.Ticket] <- r
+		delete(t.waiting, r.Ticket)
+	}
+	if at := g.Deadline(); at < g.armed {
+		g.armed = at
+		g.timer.Reset(at - now)
+	}
+	if g.Generation() != generation {
+		_, protocol := g.Protocol()
+		t.log.Info("Kafka group rebalanced", logevent.KafkaGroupRebalanced.Attr(),
+			"group", g.name, "generation", g.Generation(), "members", len(g.Members()), "protocol", protocol)
+	}
+}
+
+func (t *term) tick(g *liveGroup) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ctx.Err() != nil {
+		return
+	}
+	g.armed = membership.Never
+	t.step(g, func(now time.Duration) {
+		for _, id := range g.Tick(now) {
+			t.log.Info("Kafka group member timed out", logevent.KafkaMemberExpired.Attr(), "group", g.name, "member", id)
+		}
+	})
+}
+
+// ask runs a request that the machine decides at once. An unknown group has no members.
+func (t *term) ask(name string, f func(g *membership.Group, now time.Duration) membership.Code) int16 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.askLocked(name, f)
+}
+
+func (t *term) askLocked(name string, f func(g *membership.Group, now time.Duration) membership.Code) (code int16) {
+	g := t.groups[name]
+	if g == nil {
+		return int16(f(membership.New(&t.budget), 0))
+	}
+	t.step(g, func(now time.Duration) { code = int16(f(g.Group, now)) })
+	return code
+}
+
+// await runs a Join or a Sync and waits for its reply. Only a Join creates the group.
+func (t *term) await(name string, create bool, f func(*membership.Group, time.Duration, membership.Ticket)) membership.Reply {
+	reply := make(chan membership.Reply, 1)
+	t.mu.Lock()
+	g, missing := t.groups[name], membership.UnknownMember
+	if create {
+		g, missing = t.open(name), membership.GroupFull
+	}
+	if g == nil {
+		reply <- refusal(int16(missing))
+	} else {
+		t.lastTicket++
+		t.waiting[t.lastTicket] = reply
+		t.step(g, func(now time.Duration) { f(g.Group, now, t.lastTicket) })
+	}
+	t.mu.Unlock()
+	select {
+	case r := <-reply:
+		return r
+	case <-t.ctx.Done():
+		return refusal(api.ErrNotCoordinator)
+	}
+}
+
+func refusal(code int16) membership.Reply {
+	return membership.Reply{Code: membership.Code(code), Generation: -1}
+}
+
+// withOffsets runs f under mu and returns 0 once everything that f read or changed is committed. With any other code, f's results are void and
+// its changes may or may not take effect.
+func (t *term) withOffsets(f func(o *offsets)) int16 {
+	o := t.load()
+	t.mu.Lock()
+	if o == nil || o.failed.Load() || t.ctx.Err() != nil {
+		t.mu.Unlock()
+		return t.unavailable()
+	}
+	f(o)
+	settled := o.flush()
+	t.mu.Unlock()
+	select {
+	case <-settled:
+		if !o.failed.Load() {
+			return 0
+		}
+	case <-t.ctx.Done():
+	}
+	return t.unavailable()
+}
+
+// unavailable returns one of the two codes on which clients look for the coordinator again.
+func (t *term) unavailable() int16 {
+	if t.ctx.Err() != nil {
+		return api.ErrNotCoordinator
+	}
+	return api.ErrCoordinatorNotAvailable
+}
+
+// loaded returns the offsets, or nil if they have to be loaded. The caller holds mu.
+func (t *term) loaded() *offsets {
+	if t.offsets == nil || t.offsets.failed.Load() {
+		return nil
+	}
+	return t.offsets
+}
+
+// load returns the offsets, which it reads from the table if necessary, or nil if that fails.
+func (t *term) load() *offsets {
+	t.loading.Lock()
+	defer t.loading.Unlock()
+	t.mu.Lock()
+	o := t.loaded()
+	t.mu.Unlock()
+	if o != nil || t.corrupt {
+		return o
+	}
+	// A write that was reported as failed may still commit. This one, which deletes a row that cannot exist, commits after all of them.
+	barrier := make(chan error, 1)
+	t.table.WriteKafkaRows([]coord.Row{{Key: groupKey("")}}, func(err error) { barrier <- err })
+	var rows []coord.Row
+	var err error
+	select {
+	case err = <-barrier:
+	case <-t.ctx.Done():
+		return nil
+	}
+	if err == nil {
+		rows, err = t.table.KafkaRows(t.ctx)
+	}
+	if err != nil {
+		t.log.Debug("cannot load Kafka offsets", "err", err)
+		return nil
+	}
+	if o, err = decodeOffsets(t.table, rows); err != nil {
+		t.corrupt = true
+		t.log.Error("stored Kafka offsets are corrupt", logevent.KafkaOffsetsCorrupt.Attr(), "err", err)
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.offsets = o
+	return o
+}
+
+// sweep removes what is no longer needed. It calls topics under mu, so that the index has the topic of every offset. A nil index skips the offsets.
+func (t *term) sweep(topics func() topicIndex) {
+	var expired []string
+	code := t.withOffsets(func(o *offsets) {
+		if index := topics(); index != nil {
+			expired = o.sweep(index, func(name string) bool { return t.groups[name] != nil }, time.Since(t.began) > expiryGrace)
+		}
+	})
+	if code == 0 {
+		for _, name := range expired {
+			t.log.Info("deleted the offsets of an idle Kafka group", logevent.KafkaOffsetsExpired.Attr(), "group", name)
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, g := range t.groups {
+		if g.Unused() && time.Since(g.used) > emptyLinger {
+			t.forget(g)
+		}
+	}
+}
+
+// forget discards a group without members. The caller holds mu.
+func (t *term) forget(g *liveGroup) {
+	g.timer.Stop()
+	g.Discard()
+	delete(t.groups, g.name)
+}

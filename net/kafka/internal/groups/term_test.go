@@ -1,0 +1,285 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+)
+
+// fakeTable commits writes at once, or holds them until the test decides.
+type fakeTable struct {
+	mu   sync.Mutex
+	rows map[string][]byte
+	hold bool
+	held []heldWrite
+}
+
+type heldWrite struct {
+	rows []coord.Row
+	done func(error)
+}
+
+func (f *fakeTable) WriteKafkaRows(rows []coord.Row, done func(error)) {
+	f.mu.Lock()
+	hold := f.hold
+	if hold {
+		f.held = append(f.held, heldWrite{rows, done})
+	}
+	f.mu.Unlock()
+	if !hold {
+		f.apply(rows)
+		done(nil)
+	}
+}
+
+func (f *fakeTable) apply(rows []coord.Row) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, r := range rows {
+		if f.rows[r.Key] = r.Value; r.Value == nil {
+			delete(f.rows, r.Key)
+		}
+	}
+}
+
+func (f *fakeTable) KafkaRows(context.Context) (rows []coord.Row, _ error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for key, value := range f.rows {
+		rows = append(rows, coord.Row{Key: key, Value: value})
+	}
+	return rows, nil
+}
+
+type fakeTopics map[uint16]*coord.Topic
+
+func (f fakeTopics) Topic(id uint16) (*coord.Topic, bool) { return f[id], f[id] != nil }
+
+// rig is a leader on a fake table, with a fake clock.
+type rig struct {
+	*testing.T
+	*term
+	table  *fakeTable
+	topics fakeTopics
+}
+
+var first = partition{topic: 1}
+
+func withRig(t *testing.T, f func(r *rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{T: t, table: &fakeTable{rows: map[string][]byte{}}, topics: fakeTopics{1: {ID: 1, Name: "orders"}}}
+		r.failOver()
+		defer func() { r.end() }()
+		f(r)
+	})
+}
+
+func (r *rig) failOver() {
+	if r.term != nil {
+		r.end()
+	}
+	r.term = newTerm(r.table, slog.New(slog.DiscardHandler))
+}
+
+func (r *rig) set(group string, next int64) int16 {
+	return r.commit(group, membership.Identity{}, -1, map[partition]offset{first: {next: next}})
+}
+
+// get returns an offset, -1 if there is none, or an error code below that.
+func (r *rig) get(group string) int64 {
+	next := int64(-1)
+	if code := r.withOffsets(func(o *offsets) {
+		if stored, ok := o.of(group)[first]; ok {
+			next = stored.next
+		}
+	}); code != 0 {
+		return -int64(code)
+	}
+	return next
+}
+
+func (r *rig) pass(d time.Duration, each func()) {
+	for range d / activeRefresh {
+		time.Sleep(activeRefresh)
+		each()
+		r.sweep(func() topicIndex { return r.topics })
+	}
+}
+
+func (r *rig) join(group string) membership.Reply {
+	return r.await(group, true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+		g.Join(now, membership.Join{
+			Ticket: ticket, NewID: fmt.Sprint(ticket), ProtocolType: consumerProtocol, Protocols: []membership.Protocol{{Name: "range"}},
+			SessionTimeout: membership.MaxSessionTimeout, RebalanceTimeout: time.Hour,
+		})
+	})
+}
+
+func expect[T comparable](r *rig, got, want T) {
+	r.Helper()
+	if got != want {
+		r.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+// start runs f until it returns or blocks.
+func start[T any](f func() T) chan T {
+	result := make(chan T, 1)
+	go func() { result <- f() }()
+	synctest.Wait()
+	return result
+}
+
+func TestOffsets_NobodyLearnsOfAnOffsetBeforeItIsCommitted(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.set("g", 1)
+		r.table.hold = true
+		commit := start(func() int16 { return r.set("g", 2) })
+		repeat := start(func() int16 { return r.set("g", 2) })
+		fetch := start(func() int64 { return r.get("g") })
+		expect(r, len(commit)+len(repeat)+len(fetch), 0)
+		expect(r, len(r.table.held), 1)
+		r.table.held[0].done(nil)
+		expect(r, <-commit, 0)
+		expect(r, <-repeat, 0)
+		expect(r, <-fetch, 2)
+	})
+}
+
+func TestOffsets_ALateRefusalFailsWhatWasBuiltOnIt(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.set("g", 1)
+		r.table.hold = true
+		start(func() int16 { return r.set("g", 2) })
+		start(func() int16 { return r.set("other", 3) })
+		fetch := start(func() int64 { return r.get("g") })
+		r.table.held[1].done(nil)
+		synctest.Wait()
+		r.table.hold = false
+		r.table.held[0].done(errors.New("refused"))
+		expect(r, <-fetch, -int64(api.ErrCoordinatorNotAvailable))
+		expect(r, r.get("g"), 1)
+	})
+}
+
+func TestOffsets_AStalledWriteThatCommitsLaterIsSeen(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.set("g", 1)
+		r.table.hold = true
+		commit := start(func() int16 { return r.set("g", 2) })
+		r.table.held[0].done(errors.New("no quorum"))
+		expect(r, <-commit, api.ErrCoordinatorNotAvailable)
+		fetch := start(func() int64 { return r.get("g") })
+		r.table.apply(r.table.held[0].rows)
+		r.table.held[1].done(nil)
+		expect(r, <-fetch, 2)
+	})
+}
+
+func TestOffsets_ExpireAfterSevenIdleDays(t *testing.T) {
+	withRig(t, func(r *rig) {
+		for _, group := range []string{"idle", "member", "committer"} {
+			r.set(group, 5)
+		}
+		m := r.join("member")
+		id := membership.Identity{MemberID: m.MemberID}
+		r.await("member", false, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+			g.Sync(now, membership.Sync{Ticket: ticket, Identity: id, Generation: m.Generation})
+		})
+		active := func() {
+			expect(r, r.ask("member", func(g *membership.Group, now time.Duration) membership.Code {
+				return g.Heartbeat(now, id, m.Generation)
+			}), 0)
+			r.set("committer", 5)
+		}
+		r.pass(retention, active)
+		expect(r, r.get("idle"), 5)
+		r.pass(time.Hour, active)
+		expect(r, r.get("idle"), -1)
+
+		// The next leader continues the count.
+		r.failOver()
+		r.pass(retention/2, func() {})
+		r.failOver()
+		r.pass(retention/2, func() {})
+		expect(r, r.get("member")+r.get("committer"), 10)
+		r.pass(time.Hour, func() {})
+		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
+	})
+}
+
+func TestOffsets_SurviveALongOutageUntilMembersCanReturn(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.set("g", 5)
+		time.Sleep(2 * retention)
+		r.failOver()
+		r.pass(expiryGrace, func() {})
+		expect(r, r.get("g"), 5)
+	})
+}
+
+func TestOffsets_OfADeletedTopicAreSweptEvenIfItsIDIsReused(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.set("g", 5)
+		r.topics[1].Incarnation++
+		r.pass(activeRefresh, func() {})
+		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
+	})
+}
+
+func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.set("g", 1)
+		large, text := map[partition]offset{}, strings.Repeat("x", maxMetadataBytes)
+		for i := range uint16(maxOffsetBytes / cost("large", text)) {
+			large[partition{topic: 1, index: i}] = offset{metadata: text}
+		}
+		expect(r, r.commit("large", membership.Identity{}, -1, large), 0)
+		counted := r.offsets.bytes
+		r.failOver()
+		expect(r, r.commit("more", membership.Identity{}, -1, map[partition]offset{first: {metadata: text}}), codeInvalidCommitOffsetSize)
+		expect(r, r.offsets.bytes, counted)
+		expect(r, r.set("g", 2), 0)
+	})
+}
+
+func TestOffsets_ACorruptRowIsNeverTakenForAMissingOffset(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.table.rows[offsetKey("g", first)] = []byte{rowVersion + 1}
+		expect(r, r.get("g"), -int64(api.ErrCoordinatorNotAvailable))
+	})
+}
+
+func TestTerm_EndReleasesWaitingRequests(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.join("g")
+		r.set("other", 1)
+		r.table.hold = true
+		join, commit := start(func() membership.Reply { return r.join("g") }), start(func() int16 { return r.set("other", 2) })
+		r.end()
+		expect(r, int16((<-join).Code), api.ErrNotCoordinator)
+		expect(r, <-commit, api.ErrNotCoordinator)
+	})
+}
+
+func TestTerm_GroupsAreLimitedAndForgottenWhenEmpty(t *testing.T) {
+	withRig(t, func(r *rig) {
+		for i := range maxGroups - 1 {
+			r.open(fmt.Sprint(i))
+		}
+		expect(r, r.join("last").Code, membership.OK)
+		expect(r, r.join("one more").Code, membership.GroupFull)
+		r.pass(membership.MaxSessionTimeout+2*activeRefresh, func() {})
+		expect(r, len(r.groups)+r.budget.Used, 0)
+	})
+}
