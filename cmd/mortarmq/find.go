@@ -34,7 +34,7 @@ Columns: partition, sequence, stored_at, key, value. --format and --json work as
 Finding nothing is not an error.`,
 		Example: `  mortarmq find orders --key order-1042
   mortarmq find orders --id 7f3a9c --since 2h --json
-  mortarmq find orders --key order-1042 --format '%p %s\n' | xargs -L1 mortarmq trace orders`,
+  mortarmq find orders --key order-1042 --format '%p %s\n'    # the arguments for trace`,
 		Args:              names(1),
 		ValidArgsFunction: a.completeTopics,
 	}

@@ -111,3 +111,39 @@ func TestTrace_TellsEachStateAlsoAfterAKill(t *testing.T) {
 	wantError(t, d, 4, "no such group", "trace", "t", "0", "1", "--group", "absent")
 	wantError(t, d, 2, "SEQUENCE", "trace", "t", "0", "0")
 }
+
+func TestTrace_BroadcastGroupHasALinePerMember(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, numberedLines(2))
+	c := dialForSearch(t, d.ClientAddr)
+	states := func() (states []string) {
+		trace, err := c.Trace(t.Context(), "t", 0, 1, client.TraceOptions{Group: "caches"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, g := range trace.Groups {
+			states = append(states, g.State.String())
+		}
+		return states
+	}
+	for _, actions := range []string{"aa", "ra", "--"} {
+		settle(t, take(t, c, "caches", client.ConsumerOptions{Broadcast: true, Start: protocol.StartEarliest}, 2), actions)
+	}
+	// The second member has acknowledged one message and dropped one, and nothing records which.
+	pollUntil(func() bool { return states()[1] == "finished" })
+	wantOutput(t, strings.Join(states(), " "), "acknowledged finished in-flight")
+}
+
+func TestTrace_MessageRemovedByRetention(t *testing.T) {
+	t.Parallel()
+	d := start(t, t.TempDir())
+	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1", "--index", "--retention", "1s", "--retention-unread", "delete")
+	run(t, d, 0, "", "groups", "create", "idle", "--topic", "t")
+	run(t, d, 0, "", "pub", "t", "old", "--key", "k")
+	pollUntil(func() bool { return traceOf(t, d, "idle", 1).State != "waiting" })
+	out, notes := runBoth(t, d, 0, "", "trace", "t", "0", "1")
+	if wantOutput(t, out, "idle\tdropped\t-\n"); !strings.Contains(notes, "retention has removed") {
+		t.Errorf("standard error is %q", notes)
+	}
+	wantOutput(t, run(t, d, 0, "", "find", "t", "--key", "k"), "")
+}
