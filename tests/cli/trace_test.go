@@ -140,10 +140,42 @@ func TestTrace_MessageRemovedByRetention(t *testing.T) {
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1", "--index", "--retention", "1s", "--retention-unread", "delete")
 	run(t, d, 0, "", "groups", "create", "idle", "--topic", "t")
 	run(t, d, 0, "", "pub", "t", "old", "--key", "k")
-	pollUntil(func() bool { return traceOf(t, d, "idle", 1).State != "waiting" })
+	pollUntil(func() bool {
+		run(t, d, 0, "", "topics", "update", "t", "--retention", "1s") // makes retention look at once
+		return traceOf(t, d, "idle", 1).State != "waiting"
+	})
 	out, notes := runBoth(t, d, 0, "", "trace", "t", "0", "1")
 	if wantOutput(t, out, "idle\tdropped\t-\n"); !strings.Contains(notes, "retention has removed") {
 		t.Errorf("standard error is %q", notes)
 	}
 	wantOutput(t, run(t, d, 0, "", "find", "t", "--key", "k"), "")
+}
+
+func TestTrace_FilteredSharedAndPausedGroups(t *testing.T) {
+	t.Parallel()
+	d := start(t, t.TempDir())
+	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
+	run(t, d, 0, "", "groups", "create", "paid", "--topic", "t", "--tags", "paid")
+	run(t, d, 0, "", "groups", "create", "pool", "--topic", "t", "--shared", "--lease", "10m")
+	run(t, d, 0, "", "pub", "t", "1", "--tag", "open")
+	run(t, d, 0, "", "pub", "t", "2", "--tag", "paid")
+	run(t, d, 0, "", "groups", "pause", "paid", "--topic", "t")
+	if got := traceOf(t, d, "paid", 1); got.State != "waiting" || !got.Paused || !got.Excluded {
+		t.Errorf("before the group has reached it: %+v", got)
+	}
+	run(t, d, 0, "", "groups", "resume", "paid", "--topic", "t")
+	c := dialForSearch(t, d.ClientAddr)
+	settle(t, take(t, c, "paid", client.ConsumerOptions{}, 1), "a")
+	wantStates(t, d, "paid", "filtered", "acknowledged")
+	if got := traceOf(t, d, "paid", 1); !got.Inferred || got.Paused {
+		t.Errorf("filtered: %+v", got)
+	}
+
+	for range 2 {
+		take(t, c, "pool", client.ConsumerOptions{CreditCount: 1}, 1)
+	}
+	first, second := traceOf(t, d, "pool", 1), traceOf(t, d, "pool", 2)
+	if first.State != "in-flight" || second.State != "in-flight" || first.Member == second.Member || first.Addr == second.Addr {
+		t.Errorf("two members hold one message each: %+v and %+v", first, second)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -103,7 +104,7 @@ func (t *trace) messageRead(err error) {
 	for _, rd := range t.part.readers {
 		g := t.s.cfg.Host.Meta().Group(rd.group.id)
 		if g != nil && (g.Name == string(t.Group) || len(t.Group) == 0 && !rd.group.looks) {
-			t.rows = append(t.rows, t.rowOf(rd, g.Name))
+			t.rows = append(t.rows, t.rowOf(rd, g))
 		}
 	}
 	if len(t.rows) == 0 && len(t.Group) > 0 && t.s.cfg.Host.Meta().GroupByName(string(t.Group), t.part.topic) == nil {
@@ -118,12 +119,19 @@ func (t *trace) messageRead(err error) {
 	t.findLetters(0)
 }
 
-func (t *trace) rowOf(rd *reader, name string) traceRow {
+func (t *trace) rowOf(rd *reader, g *metadata.Group) traceRow {
 	d, seq := rd.loop, ledger.Sequence(t.Sequence)
 	p := rd.cur.Progress(seq)
 	row := traceRow{TraceGroup: protocol.TraceGroup{
-		Name: []byte(name), Member: rd.cur.Key().Member, Failures: uint16(p.Failures), LastFailure: protocol.TraceFailure(p.Reason),
+		Name: []byte(g.Name), Member: rd.cur.Key().Member, Failures: uint16(p.Failures), LastFailure: protocol.TraceFailure(p.Reason),
 	}}
+	if g.Settings.Paused {
+		row.Flags |= protocol.TraceFlagPaused
+	}
+	excluded := len(g.Settings.Tags) > 0 && t.result.StoredAtMs != 0 && !slices.Contains(g.Settings.Tags, string(t.tag))
+	if excluded {
+		row.Flags |= protocol.TraceFlagExcluded
+	}
 	if p.At > d.now {
 		row.AtMs = d.wallMs + uint64((p.At - d.now).Milliseconds())
 	}
@@ -135,13 +143,16 @@ func (t *trace) rowOf(rd *reader, name string) traceRow {
 			row.State, row.AtMs = protocol.TraceDelayed, due
 		}
 	case ledger.StageLeased:
-		row.State, row.Member = protocol.TraceInFlight, rd.cur.Owner().Member
+		row.State = protocol.TraceInFlight
+		row.Member, _ = rd.cur.Holder(seq)
 	case ledger.StageRetrying:
 		row.State = protocol.TraceRetrying
 	case ledger.StageExhausted:
 		row.State = protocol.TraceDeadLettering
 	case ledger.StageDropping:
-		row.State = protocol.TraceDropped
+		if row.State = protocol.TraceDropped; excluded {
+			row.State = protocol.TraceFiltered
+		}
 	case ledger.StageDone:
 		t.listOutcomes(rd, &row)
 	}
@@ -159,6 +170,7 @@ func (t *trace) listOutcomes(rd *reader, row *traceRow) {
 	row.State, row.buried = protocol.TraceFinished, n.Buried
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
 	allow(protocol.TraceDeadLettered, n.Buried > 0)
+	allow(protocol.TraceFiltered, n.Skipped > 0)
 	// Other groups give up a message without a dead letter only when it is no longer stored.
 	allow(protocol.TraceDropped, n.Dropped > n.Buried && (rd.group.broadcast || t.part.letters || t.result.StoredAtMs == 0))
 }
