@@ -8,7 +8,7 @@ import (
 )
 
 // servedFeatures are the capabilities of protocol version 2 that the engine implements.
-const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch | protocol.FeatureQuery
+const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch | protocol.FeatureQuery | protocol.FeatureTransactions
 
 // identity is what a broker tells clients when they connect. One goroutine updates it, and any may read it.
 //
@@ -33,6 +33,9 @@ func (i *identity) handshake() protocol.ConnectResult {
 	r.Features = servedFeatures
 	if feature.Level(r.FeatureLevel) < feature.Batches.Level {
 		r.Features &^= protocol.FeaturePublishBatch
+	}
+	if feature.Level(r.FeatureLevel) < feature.Transactions.Level {
+		r.Features &^= protocol.FeatureTransactions
 	}
 	return r
 }

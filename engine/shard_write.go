@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -38,7 +39,7 @@ func (s *shard) gather() {
 
 // encodeWrites appends or refuses writes until one has to wait.
 func (s *shard) encodeWrites() {
-	for s.writes.Len() > 0 {
+	for s.writes.Len() > 0 && !(s.writes.missed && mutant.Is("write-split")) {
 		w := *s.writes.Front()
 		refusal, wait := s.appendWrite(w)
 		if wait {
@@ -121,6 +122,10 @@ func (s *shard) appendAll(w *delivery.Write) error {
 	list = append(list, wal.Append{Stream: wal.StreamID{Kind: wal.Ledger}, Record: wal.Record{
 		Sequence: s.ledgerSeq + 1, ProducerSeq: w.Proposal(), TimestampMs: nowMs, LeaderEpoch: s.epoch, Value: value,
 	}})
+	if n := len(w.Messages); mutant.Is("write-split") && n > 0 && s.journal.AppendAll(list[:n], false) == nil {
+		w.Messages = nil
+		return wal.ErrRoundFull
+	}
 	err := s.journal.AppendAll(list, w.Essential)
 	if err == nil {
 		s.ledgerSeq++

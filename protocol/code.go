@@ -38,6 +38,12 @@ const (
 	CodeDLQPathOverflow ErrorCode = 0x0030
 	CodeDLQUnavailable  ErrorCode = 0x0031
 
+	CodeTxLimit        ErrorCode = 0x0048
+	CodeTxUnknown      ErrorCode = 0x0049
+	CodeTxCommitted    ErrorCode = 0x004A
+	CodeTxRolledBack   ErrorCode = 0x004B
+	CodeTxDeadLettered ErrorCode = 0x004C
+
 	CodeAccessDenied ErrorCode = 0x0060
 
 	CodeKeysTooLong ErrorCode = 0x0070

@@ -37,8 +37,8 @@ func declaredCodes(t *testing.T) map[ErrorCode]string {
 
 func TestErrorCode_TheTableIsExhaustive(t *testing.T) {
 	codes := declaredCodes(t)
-	if len(codes) != 56 {
-		t.Errorf("%d codes are declared, 56 are published", len(codes))
+	if len(codes) != 61 {
+		t.Errorf("%d codes are declared, 61 are published", len(codes))
 	}
 	names := map[string]ErrorCode{}
 	for code, constant := range codes {

@@ -48,6 +48,12 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeDLQPathOverflow: {name: "DLQ_PATH_OVERFLOW", text: "a message in a dead-letter topic used up its attempts and stays in that topic: inspect it with 'mortarmq dlq list'"},
 	CodeDLQUnavailable:  {name: "DLQ_UNAVAILABLE", retriable: true, text: "the dead-letter topic cannot be written, so the source message is kept: back off and retry"},
 
+	CodeTxLimit:        {name: "TX_LIMIT", text: "too many transactions are pending: commit or roll back some; see 'mortarmq tx list'"},
+	CodeTxUnknown:      {name: "TX_UNKNOWN", text: "the transaction is not pending and its outcome is not remembered, so it ended long ago or never existed: check the handle"},
+	CodeTxCommitted:    {name: "TX_COMMITTED", text: "the transaction is already committed and cannot be rolled back: publish a compensating message if needed"},
+	CodeTxRolledBack:   {name: "TX_ROLLED_BACK", text: "the transaction is already rolled back and cannot be committed: prepare the message again if needed"},
+	CodeTxDeadLettered: {name: "TX_DEAD_LETTERED", text: "the transaction was not decided in time and its message was dead-lettered: see 'mortarmq dlq list PRODUCER_GROUP'"},
+
 	CodeAccessDenied: {name: "ACCESS_DENIED", text: "the token's user has no grant for this request: add one to the broker's auth_file, or use another token"},
 
 	CodeKeysTooLong: {name: "KEYS_TOO_LONG", text: "the topic allows keys above 255 bytes (max_key_bytes), which protocol version 1 cannot deliver: upgrade the client"},

@@ -26,6 +26,9 @@ func (c *Coordinator) closed(client Client) {
 	if len(ss.subs) > 0 {
 		c.paused().ForgetClient(client)
 	}
+	if c.loops.AnswersChecks(client) {
+		c.paused().ForgetProducer(client)
+	}
 	for _, s := range ss.subs {
 		if s == nil || s.Ended != 0 {
 			continue

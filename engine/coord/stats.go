@@ -39,7 +39,8 @@ type Stats struct {
 	// Sessions is the number of connections that sent the coordinator anything.
 	Sessions int
 	// E2E is the time from a publish's arrival to its ACK being durable, over the last 60 s.
-	E2E Quantiles
+	E2E          Quantiles
+	Transactions TxStats
 }
 
 // Quantiles of a duration, in milliseconds. Count is the number of samples they come from.

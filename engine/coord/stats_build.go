@@ -12,6 +12,7 @@ func (c *Coordinator) statistics(q Query) *Stats {
 	s := &Stats{
 		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(), FeatureLevel: c.meta.FeatureLevel(),
 		MetadataState: "ok", Sessions: len(c.sessions), E2E: Quantiles(c.paused().EndToEnd()),
+		Transactions: TxStats(c.paused().TxStats()),
 	}
 	switch {
 	case c.quarantined != "":

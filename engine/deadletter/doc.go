@@ -34,4 +34,5 @@
 //	        2 expired     the lease of the last attempt ran out
 //	        3 connection  the connection was lost during the last attempt
 //	        4 rejected    a consumer refused the message for good
+//	        5 undecided   no producer decided the transaction; sequence is 0, and attempts counts the checks and may be 0
 package deadletter

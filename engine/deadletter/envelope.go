@@ -36,10 +36,13 @@ const (
 	ReasonExpired
 	ReasonConnection
 	ReasonRejected
+	// ReasonUndecided marks the message of a transaction that no producer decided. It has no Sequence, and Attempts counts the checks.
+	ReasonUndecided
 )
 
 var reasonNames = [...]string{
 	ReasonNack: "nack", ReasonExpired: "expired", ReasonConnection: "connection", ReasonRejected: "rejected",
+	ReasonUndecided: "undecided",
 }
 
 // String returns the name that command lines and JSON use.
@@ -57,7 +60,7 @@ func ParseReason(name string) (Reason, error) {
 			return Reason(r), nil
 		}
 	}
-	return 0, fmt.Errorf("reason is %.32q: use nack, expired, connection or rejected", name)
+	return 0, fmt.Errorf("reason is %.32q: use nack, expired, connection, rejected or undecided", name)
 }
 
 // Envelope is the header of a dead letter.
@@ -134,10 +137,11 @@ func (e *Envelope) Decode(b []byte) (value []byte, err error) {
 }
 
 func (e *Envelope) check() error {
+	undecided := e.Reason == ReasonUndecided
 	switch {
-	case e.Reason < ReasonNack || e.Reason > ReasonRejected:
+	case e.Reason < ReasonNack || e.Reason > ReasonUndecided:
 		return fmt.Errorf("unknown reason %d", uint8(e.Reason))
-	case e.Attempts == 0:
+	case e.Attempts == 0 && !undecided:
 		return errors.New("attempts is 0")
 	case e.TopicID == 0:
 		return errors.New("topic_id is 0")
@@ -145,7 +149,7 @@ func (e *Envelope) check() error {
 		return errors.New("partition names none")
 	case e.Flags&^FlagTombstone != 0:
 		return fmt.Errorf("unknown flags %#x", e.Flags)
-	case e.Sequence == 0 || e.Sequence > maxSequence:
+	case (e.Sequence == 0) != undecided || e.Sequence > maxSequence:
 		return fmt.Errorf("sequence %d is out of range", e.Sequence)
 	}
 	return protocol.ValidateLookup(e.Topic)

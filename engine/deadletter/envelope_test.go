@@ -53,24 +53,25 @@ func TestEnvelope_LongestHeaderKeepsTheLimit(t *testing.T) {
 
 func TestEnvelope_DecodeRefusesWhatTheFormatDoesNotAllow(t *testing.T) {
 	for name, damage := range map[string]func(b []byte) []byte{
-		"nothing":              func([]byte) []byte { return nil },
-		"half a header":        func(b []byte) []byte { return b[:fixedLen-1] },
-		"half a name":          func(b []byte) []byte { return b[:fixedLen+2] },
-		"another magic":        func(b []byte) []byte { b[0] = 'X'; return b },
-		"a version to come":    func(b []byte) []byte { b[4] = 2; return b },
-		"no reason":            func(b []byte) []byte { b[5] = 0; return b },
-		"an unknown reason":    func(b []byte) []byte { b[5] = 5; return b },
-		"no attempts":          func(b []byte) []byte { b[6], b[7] = 0, 0; return b },
-		"a short header_len":   func(b []byte) []byte { b[9] = fixedLen - 1; return b },
-		"no name":              func(b []byte) []byte { b[9] = fixedLen; return b },
-		"a long header_len":    func(b []byte) []byte { b[8] = 3; return b },
-		"topic id 0":           func(b []byte) []byte { b[10], b[11] = 0, 0; return b },
-		"partition 0xFFFF":     func(b []byte) []byte { b[12], b[13] = 0xFF, 0xFF; return b },
-		"an unknown flag":      func(b []byte) []byte { b[15] |= 1; return b },
-		"sequence 0":           func(b []byte) []byte { clear(b[16:24]); return b },
-		"a negative sequence":  func(b []byte) []byte { b[16] |= 0x80; return b },
-		"a space in the name":  func(b []byte) []byte { b[fixedLen] = ' '; return b },
-		"a name without UTF-8": func(b []byte) []byte { b[fixedLen] = 0xFF; return b },
+		"nothing":                    func([]byte) []byte { return nil },
+		"half a header":              func(b []byte) []byte { return b[:fixedLen-1] },
+		"half a name":                func(b []byte) []byte { return b[:fixedLen+2] },
+		"another magic":              func(b []byte) []byte { b[0] = 'X'; return b },
+		"a version to come":          func(b []byte) []byte { b[4] = 2; return b },
+		"no reason":                  func(b []byte) []byte { b[5] = 0; return b },
+		"an unknown reason":          func(b []byte) []byte { b[5] = 6; return b },
+		"undecided, with a sequence": func(b []byte) []byte { b[5] = byte(ReasonUndecided); return b },
+		"no attempts":                func(b []byte) []byte { b[6], b[7] = 0, 0; return b },
+		"a short header_len":         func(b []byte) []byte { b[9] = fixedLen - 1; return b },
+		"no name":                    func(b []byte) []byte { b[9] = fixedLen; return b },
+		"a long header_len":          func(b []byte) []byte { b[8] = 3; return b },
+		"topic id 0":                 func(b []byte) []byte { b[10], b[11] = 0, 0; return b },
+		"partition 0xFFFF":           func(b []byte) []byte { b[12], b[13] = 0xFF, 0xFF; return b },
+		"an unknown flag":            func(b []byte) []byte { b[15] |= 1; return b },
+		"sequence 0":                 func(b []byte) []byte { clear(b[16:24]); return b },
+		"a negative sequence":        func(b []byte) []byte { b[16] |= 0x80; return b },
+		"a space in the name":        func(b []byte) []byte { b[fixedLen] = ' '; return b },
+		"a name without UTF-8":       func(b []byte) []byte { b[fixedLen] = 0xFF; return b },
 	} {
 		e := sample()
 		var got Envelope
@@ -81,7 +82,7 @@ func TestEnvelope_DecodeRefusesWhatTheFormatDoesNotAllow(t *testing.T) {
 }
 
 func TestReason_NamesReadBack(t *testing.T) {
-	for r := ReasonNack; r <= ReasonRejected; r++ {
+	for r := ReasonNack; r <= ReasonUndecided; r++ {
 		if got, err := ParseReason(r.String()); err != nil || got != r {
 			t.Errorf("%v: %v, %v", r, got, err)
 		}

@@ -150,6 +150,7 @@ func (e *emitter) extra(c *Counter) {
 func (e *emitter) coord(s *coord.Stats) {
 	e.emit(leaderEpoch, float64(s.Epoch))
 	e.emit(featureLevel, float64(s.FeatureLevel))
+	e.transactions(&s.Transactions)
 	for _, q := range []struct {
 		name  string
 		value float64

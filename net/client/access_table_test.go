@@ -29,13 +29,14 @@ var tableUsers = map[string]string{
 
 // Who may do what on the topic orders.eu and its group billing. The users root and static may do everything.
 const (
-	anybody    = "nothing elsewhere letters " + anyGrant
-	anyGrant   = "publisher consumer member outsider " + admins
-	publishers = "publisher member outsider almostRoot"
-	readers    = "consumer member outsider almostRoot"
-	members    = "consumer member almostRoot"
-	admins     = "admin operator almostRoot"
-	fullRights = ""
+	anybody     = "nothing elsewhere letters " + anyGrant
+	anyGrant    = "publisher consumer member outsider " + admins
+	publishers  = "publisher member outsider almostRoot"
+	readers     = "consumer member outsider almostRoot"
+	members     = "consumer member almostRoot"
+	transactors = "publisher member almostRoot"
+	admins      = "admin operator almostRoot"
+	fullRights  = ""
 )
 
 type framer interface{ AppendFrame(dst []byte) []byte }
@@ -96,6 +97,14 @@ var operations = []struct {
 	{"trace in one group", wire(&protocol.Trace{TopicID: ordersID, Sequence: 1, Group: []byte("billing")}), members + " " + admins},
 	{"trace in all groups", wire(&protocol.Trace{TopicID: ordersID, Sequence: 1}), "consumer " + admins},
 
+	{"prepare a transaction", wire(&protocol.TxPrepare{TopicID: ordersID, Group: []byte("billing"), Batch: oneMessage(batch.None),
+		Schedule: protocol.TxSchedule{CheckAfterMs: 1000, CheckIntervalMs: 1000, MaxChecks: 1, TimeoutMs: 60_000}}), transactors},
+	{"end a transaction", wire(&protocol.TxEnd{TopicID: ordersID, Group: []byte("billing"), Decision: protocol.TxCommit}), transactors},
+	{"answer transaction checks", wire(&protocol.TxListen{TopicID: ordersID, Group: []byte("billing")}), transactors},
+	{"list a producer group's transactions", wire(&protocol.TxList{TopicID: ordersID, Group: []byte("billing")}), transactors},
+	{"list a topic's transactions", wire(&protocol.TxList{TopicID: ordersID}), "publisher"},
+	{"list all transactions", wire(&protocol.TxList{TopicID: protocol.AllTopics}), fullRights},
+
 	// The engine applies these to the connection's own subscriptions only.
 	{"ack", wire(&protocol.Ack{}), anybody},
 	{"ack ranges", wire(&protocol.AckRanges{Runs: []protocol.AckRun{{Count: 1}}}), anybody},
@@ -128,12 +137,6 @@ var operations = []struct {
 		Reset: protocol.Reset{Options: protocol.ResetDryRun}}), members + " " + admins},
 	{"delete a group", groupFrame("billing", protocol.DeclareFlagDelete), admins},
 	{"delete a temporary group", groupFrame(protocol.LookPrefix+"1", protocol.DeclareFlagDelete), readers + " " + admins},
-
-	// These have no rule of their own.
-	{"prepare a transaction", bareFrame(protocol.OpTxPrepare), fullRights},
-	{"end a transaction", bareFrame(protocol.OpTxEnd), fullRights},
-	{"list transactions", bareFrame(protocol.OpTxList), fullRights},
-	{"answer transaction checks", bareFrame(protocol.OpTxListen), fullRights},
 }
 
 func TestAccess_EveryOperationWithEveryGrantOnEveryTransport(t *testing.T) {

@@ -111,6 +111,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		if r.consumes {
 			return c.withinConsumeQuota(req, op)
 		}
+		if r.publishes {
+			return c.withinPublishQuota(req, op, len(payload))
+		}
 		return true
 	case op == protocol.OpDeclare:
 		return c.mayDeclareAnyway(req, payload)

@@ -19,6 +19,8 @@ type requirement struct {
 	standing bool
 	// consumes says that the response counts against the consume quota.
 	consumes bool
+	// publishes says that the payload counts against the publish quota.
+	publishes bool
 }
 
 // topicRef is a topic id within a payload.
@@ -68,6 +70,31 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 			return requirement{}, err
 		}
 		return requirement{Need: access.Need{Action: access.DescribeGroup, Group: string(m.Group)}, topic: leadingTopic(payload)}, nil
+	case protocol.OpTxPrepare:
+		var m protocol.TxPrepare
+		if err := m.Decode(payload); err != nil {
+			return requirement{}, err
+		}
+		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: leadingTopic(payload), publishes: true}, nil
+	case protocol.OpTxEnd:
+		var m protocol.TxEnd
+		if err := m.Decode(payload); err != nil {
+			return requirement{}, err
+		}
+		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: leadingTopic(payload)}, nil
+	case protocol.OpTxListen:
+		var m protocol.TxListen
+		if err := m.Decode(payload); err != nil {
+			return requirement{}, err
+		}
+		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: leadingTopic(payload), standing: true}, nil
+	case protocol.OpTxList:
+		var m protocol.TxList
+		if err := m.Decode(payload); err != nil || m.TopicID == protocol.AllTopics {
+			return requirement{}, err
+		}
+		topic := topicRef{field: payload[:4], id: m.TopicID, incarnation: protocol.UnknownIncarnation}
+		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: topic}, nil
 	default:
 		return requirement{}, nil
 	}

@@ -51,6 +51,7 @@ func (d *Loop) refuseLedger(l *ledgerLog, code protocol.ErrorCode, text string) 
 	}
 	l.gathered = 0
 	d.stallWrites(code, text)
+	d.txns.refuseQueued(code, text)
 	for i := range l.proposed.Len() {
 		l.proposed.At(i).answers = 0
 	}

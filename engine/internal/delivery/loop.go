@@ -37,6 +37,7 @@ type Loop struct {
 	ledger  *ledgerLog
 	office  letterOffice
 	latency latency
+	txns    *transactions
 
 	parts      partitionTable
 	tail       logread.Tail
@@ -109,6 +110,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.office.proposal = uint64(journal) // and then in steps of n, so that no two loops use the same
 	d.fetcher.Read = d.readForFetch
 	d.searches.init(d)
+	d.txns = newTransactions(d)
 	return d
 }
 
@@ -217,6 +219,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.serveTurn()
 	d.fetcher.Step(d.real, d.wallMs)
 	next = earliest(next, d.serveLetters(now))
+	next = earliest(next, d.txns.tick(now))
 	next = earliest(next, d.dueReal())
 	d.propose(l)
 	if l.checkpointDue() {

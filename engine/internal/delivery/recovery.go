@@ -93,6 +93,9 @@ func (s *Service) Recovered() {
 		}
 		l.book.Restore(d.now, d.wallMs, &l.fx)
 		d.effects(l)
+		if err := d.txns.restore(); err != nil {
+			d.distrust(l, fmt.Errorf("journal %d: %w", d.journal, err))
+		}
 	}
 	for _, g := range s.groups {
 		for rd := range g.readers() {

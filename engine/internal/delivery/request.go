@@ -43,6 +43,8 @@ func (d *Loop) request(r *Request, payload []byte) {
 		if err = d.creditM.Decode(payload); err == nil {
 			d.onCredit(r)
 		}
+	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
+		err = d.txns.request(r, payload)
 	default:
 		err = protocol.CodeUnknownOp
 	}

@@ -29,7 +29,8 @@ type Request struct {
 
 // Handles reports whether requests with op belong to the loops.
 func Handles(op protocol.Op) bool {
-	return settles(op) || op == protocol.OpCredit || op == protocol.OpPull || op == protocol.OpFetch || op == protocol.OpQuery
+	return settles(op) || op == protocol.OpCredit || op == protocol.OpPull || op == protocol.OpFetch || op == protocol.OpQuery ||
+		op == protocol.OpTxPrepare || op == protocol.OpTxEnd
 }
 
 // settles reports whether requests with op need a commit.
@@ -48,7 +49,7 @@ func (s *Service) route(r *Request, payload []byte) *Loop {
 		topic, partition = 2, 4
 	case protocol.OpAckRanges:
 		topic, partition = 4, 6
-	case protocol.OpFetch, protocol.OpQuery:
+	case protocol.OpFetch, protocol.OpQuery, protocol.OpTxPrepare, protocol.OpTxEnd:
 		topic, partition = 2, 12
 	default:
 		return s.Home(r.Client)

@@ -70,11 +70,12 @@ type Service struct {
 	loops []*Loop
 
 	// gate is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
-	gate    sync.RWMutex
-	paused  bool
-	state   State
-	groups  map[uint16]*groupDelivery
-	clients map[uint64][]*Subscription // by client id, then by subscription id - 1
+	gate        sync.RWMutex
+	paused      bool
+	state       State
+	groups      map[uint16]*groupDelivery
+	clients     map[uint64][]*Subscription // by client id, then by subscription id - 1
+	txProducers txProducers
 	// awaited: the coordinator waits for a ledger record.
 	awaited bool
 	// resets are those whose moves are not committed; resetting counts all that are in progress.
@@ -89,7 +90,7 @@ type Service struct {
 
 // New returns a service before recovery.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, groups: make(map[uint16]*groupDelivery), clients: make(map[uint64][]*Subscription)}
+	s := &Service{cfg: cfg, groups: make(map[uint16]*groupDelivery), clients: make(map[uint64][]*Subscription), txProducers: newTxProducers()}
 	for journal := range cfg.Sleepers {
 		s.loops = append(s.loops, newLoop(s, journal))
 	}
@@ -125,6 +126,7 @@ func (s *Service) Attend() {
 		if d.summoned {
 			d.summoned = false
 			d.serveLetters(d.now)
+			d.txns.moveLetters(d.now)
 		}
 	}
 }
