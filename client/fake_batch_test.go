@@ -20,6 +20,7 @@ type fakeV2 struct {
 	batches     []protocol.PubBatch // as received, resends included
 	ranges      []protocol.AckRanges
 	records     map[fakePosition][]byte // each message of a batch, as a stored batch of one
+	tx          fakeTx
 }
 
 type fakePosition struct {
@@ -60,6 +61,8 @@ func (c *fakeConn) requestV2(op protocol.Op, payload []byte) bool {
 	case op == protocol.OpAckRanges && ranges.Decode(payload) == nil:
 		v2.ranges = append(v2.ranges, ranges)
 		c.out = new(protocol.AckRangesResult).AppendOK(c.out)
+	case op == protocol.OpTxPrepare || op == protocol.OpTxEnd || op == protocol.OpTxListen:
+		c.requestTx(op, payload)
 	default:
 		return false
 	}

@@ -98,7 +98,7 @@ type letterFilter struct {
 func (f *letterFilter) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&f.topic, "topic", "", "only messages from this topic")
 	fs.StringVar(&f.key, "key", "", "only messages with this key")
-	fs.StringVar(&f.reason, "reason", "", "only this reason: nack, expired, connection or rejected")
+	fs.StringVar(&f.reason, "reason", "", "only this reason: nack, expired, connection, rejected or undecided")
 	fs.StringVar(&f.since, "since", "", "only messages dead-lettered at or after this `time`")
 	fs.StringVar(&f.until, "until", "", "only messages dead-lettered before this `time`")
 }

@@ -1,0 +1,166 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// TxDecision is a TxChecker's answer.
+type TxDecision = protocol.TxDecision
+
+// The decisions.
+const (
+	TxUndecided = protocol.TxUndecided // ask again later
+	TxCommit    = protocol.TxCommit
+	TxRollback  = protocol.TxRollback
+)
+
+// TxCheck is the broker's question about a pending transaction. Its slices belong to the application.
+type TxCheck struct {
+	Handle     TxHandle
+	PreparedAt time.Time // by the broker's clock
+	Checks     int       // sent by the current leader, this one included
+	Key, Value []byte
+	Properties Properties
+}
+
+// TxChecker finds out what became of the work that a pending transaction belongs to. It answers TxCommit if that work committed with this
+// very handle, and TxRollback only if it can never commit. While the work may still be running, it must answer TxUndecided or prevent the
+// commit. An error or a panic is logged and counts as TxUndecided.
+//
+// Up to 8 checks of a TxProducer run at once, each with a context that ends after 30 s.
+type TxChecker func(ctx context.Context, check TxCheck) (TxDecision, error)
+
+const (
+	txCheckers     = 8
+	txCheckTimeout = 30 * time.Second
+	// maxQueuedChecks and maxQueuedCheckBytes are what one shard may have pending. Further checks are dropped, and the broker repeats them.
+	maxQueuedChecks     = 1 << 16
+	maxQueuedCheckBytes = 64 << 20
+)
+
+// checkQueue holds the checks that wait for a checker, so that the connection is read however slow the checkers are.
+type checkQueue struct {
+	mu      sync.Mutex
+	arrived sync.Cond
+	waiting ring[protocol.TxCheck]
+	bytes   int
+	known   map[protocol.TxID]bool // waiting or being answered
+	closed  bool
+}
+
+func newCheckQueue() *checkQueue {
+	q := &checkQueue{known: make(map[protocol.TxID]bool)}
+	q.arrived.L = &q.mu
+	return q
+}
+
+// push takes the payload of a TX_CHECK, which is borrowed.
+func (q *checkQueue) push(payload []byte) error {
+	var m protocol.TxCheck
+	if err := m.Decode(bytes.Clone(payload)); err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.known[m.ID] && q.waiting.len() < maxQueuedChecks && q.bytes < maxQueuedCheckBytes {
+		q.known[m.ID] = true
+		q.bytes += len(m.Batch)
+		q.waiting.push(m)
+		q.arrived.Signal()
+	}
+	return nil
+}
+
+// pop waits for a check. It reports false once the queue is closed.
+func (q *checkQueue) pop() (protocol.TxCheck, bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for q.waiting.len() == 0 && !q.closed {
+		q.arrived.Wait()
+	}
+	if q.closed {
+		return protocol.TxCheck{}, false
+	}
+	m := q.waiting.pop()
+	q.bytes -= len(m.Batch)
+	return m, true
+}
+
+func (q *checkQueue) answered(id protocol.TxID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.known, id)
+}
+
+func (q *checkQueue) close() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closed = true
+	q.arrived.Broadcast()
+}
+
+// startCheckers answers checks until the session ends.
+func (p *TxProducer) startCheckers(check TxChecker) {
+	s := p.session
+	ctx, cancel := context.WithCancel(context.Background())
+	p.checkers.Go(func() {
+		<-p.done
+		cancel()
+		s.checks.close()
+	})
+	for range txCheckers {
+		p.checkers.Go(func() {
+			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
+				h := TxHandle{Topic: s.topic.Name, Partition: m.Partition, Group: s.groupName, ID: m.ID}
+				if err := p.answer(ctx, check, h, &m); err != nil && ctx.Err() == nil && !errors.Is(err, ErrClosed) {
+					s.client.cfg.logger.Warn("transaction check failed", "transaction", h.String(), "checks", m.Checks, "error", err)
+				}
+				s.checks.answered(m.ID)
+			}
+		})
+	}
+}
+
+// answer runs the application's checker and sends its decision.
+func (p *TxProducer) answer(ctx context.Context, check TxChecker, h TxHandle, m *protocol.TxCheck) (err error) {
+	header, err := batch.Validate(m.Batch, nil)
+	if err != nil {
+		return err
+	}
+	body, err := batch.Inflate(m.Batch, nil)
+	if err != nil {
+		return err
+	}
+	var message batch.Message
+	batch.NextMessage(body, &header, &message)
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("the checker panicked: %v\n%s", v, debug.Stack())
+		}
+	}()
+	limited, cancel := context.WithTimeout(ctx, txCheckTimeout)
+	defer cancel()
+	decision, err := check(limited, TxCheck{
+		Handle: h, PreparedAt: time.UnixMilli(int64(m.PreparedMs)), Checks: int(m.Checks),
+		Key: message.Key, Value: message.Value, Properties: rawPropertiesOf(&message).decode(),
+	})
+	switch {
+	case err != nil || decision == TxUndecided:
+		return err
+	case decision != TxCommit && decision != TxRollback:
+		return fmt.Errorf("the checker returned the unknown decision %d", decision)
+	}
+	limited, cancel = context.WithTimeout(ctx, txCheckTimeout)
+	defer cancel()
+	_, err = p.end(limited, h, decision)
+	return err
+}

@@ -1,0 +1,334 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// maxTxCalls bounds a TxProducer's unanswered requests; further calls wait.
+	maxTxCalls = 8192
+	// relistenTicks is how many ticks an idle listener waits before it repeats TX_LISTEN. A leader that was cut off answers pings, but
+	// refuses that.
+	relistenTicks = 10
+)
+
+var errNoTransactions = fmt.Errorf("%w: it has no transactional messages", ErrBrokerTooOld)
+
+// txCall is a request on its way. Every request is idempotent, so it is simply sent again on the next connection.
+type txCall struct {
+	op    protocol.Op
+	frame []byte
+	done  chan struct{} // gets one element when result or err is set
+	// abandoned: the caller has left. Guarded by txSession.mu.
+	abandoned bool
+	result    txResult
+	err       error
+
+	// Memory for encoding a message.
+	builder        batch.Builder
+	batch, headers []byte
+}
+
+type txResult struct {
+	id       protocol.TxID
+	sequence uint64
+}
+
+var txCalls = sync.Pool{New: func() any { return &txCall{done: make(chan struct{}, 1)} }}
+
+func newTxCall(op protocol.Op) *txCall {
+	c := txCalls.Get().(*txCall)
+	c.op = op
+	return c
+}
+
+// txSession is a TxProducer's side of its connections.
+type txSession struct {
+	client    *Client
+	topic     Topic
+	binding   topicBinding
+	group     []byte
+	groupName string
+	checks    *checkQueue // nil unless the producer answers checks
+
+	// ready is closed when the first connection serves. incarnation is set before that.
+	ready       chan struct{}
+	readyOnce   sync.Once
+	incarnation uint64
+	slots       chan struct{} // one element for each application call in calls
+
+	mu        sync.Mutex
+	out       outbox
+	connected bool
+	calls     ring[*txCall] // unanswered, in the order in which they were or will be sent
+	idleTicks int
+	// Why the last attempt failed and why the session ended.
+	trouble, err error
+}
+
+func newTxSession(c *Client, t Topic, group string, listens bool) *txSession {
+	s := &txSession{client: c, topic: t, group: []byte(group), groupName: group, ready: make(chan struct{}), slots: make(chan struct{}, maxTxCalls)}
+	if listens {
+		s.checks = newCheckQueue()
+	}
+	s.out.init(&s.mu, nil)
+	return s
+}
+
+// do sends a request until it succeeds, is refused for good, or ctx ends. It takes call over.
+func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
+	var last error
+	for attempt := 0; ; attempt++ {
+		if err := s.roundTrip(ctx, call, last); err != nil {
+			return txResult{}, err
+		}
+		result, err := call.result, call.err
+		// The broker offers a feature level a moment before it has committed it.
+		code, _ := protocol.CodeOf(err)
+		if err == nil || !code.Retriable() && code != protocol.CodeFeatureNotEnabled {
+			if cap(call.frame) <= chunkSize {
+				txCalls.Put(call)
+			}
+			return result, err
+		}
+		last = err
+		if err := sleep(ctx, s.client.cfg.refusalBackoff(code, attempt)); err != nil {
+			return txResult{}, outOfTime(err, last)
+		}
+	}
+}
+
+// roundTrip returns nil when call has its answer. last is the previous one.
+func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) error {
+	if err := ctx.Err(); err != nil {
+		return outOfTime(err, last)
+	}
+	select {
+	case s.slots <- struct{}{}:
+	case <-ctx.Done():
+		return s.abandon(ctx, call, last)
+	}
+	s.mu.Lock()
+	err := s.err
+	if err == nil {
+		s.send(call)
+	}
+	s.mu.Unlock()
+	if err != nil {
+		<-s.slots
+		return err
+	}
+	select {
+	case <-call.done:
+		return nil
+	case <-ctx.Done():
+		return s.abandon(ctx, call, last)
+	}
+}
+
+func (s *txSession) abandon(ctx context.Context, call *txCall, last error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if call.abandoned = true; s.trouble != nil {
+		last = s.trouble
+	}
+	return outOfTime(ctx.Err(), last)
+}
+
+// send queues a call, and writes it if there is a connection. The lock is held.
+func (s *txSession) send(call *txCall) {
+	if s.calls.push(call); s.connected {
+		s.write(call.frame)
+	}
+}
+
+func (s *txSession) write(frame []byte) {
+	c, _ := s.out.reserve(len(frame))
+	c.buf = append(c.buf, frame...)
+	c.refs-- // the call keeps its own copy
+	s.out.wake()
+}
+
+func (s *txSession) listen() {
+	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.group}
+	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil)})
+}
+
+// finish hands an answer to a call that was taken from calls.
+func (s *txSession) finish(call *txCall, result txResult, err error) {
+	if call.op != protocol.OpTxListen {
+		<-s.slots
+		call.result, call.err = result, err
+		call.done <- struct{}{}
+	}
+}
+
+// dropUnwanted forgets, between connections, the calls that nobody waits for. The lock is held.
+func (s *txSession) dropUnwanted() {
+	for range s.calls.len() {
+		if call := s.calls.pop(); call.abandoned || call.op == protocol.OpTxListen {
+			s.finish(call, txResult{}, nil)
+		} else {
+			s.calls.push(call)
+		}
+	}
+}
+
+func (s *txSession) serve(_ context.Context, l *link) (progress bool, err error) {
+	if err := s.bind(l); err != nil {
+		return false, err
+	}
+	s.mu.Lock()
+	s.out.reset()
+	written := s.out.start(l)
+	s.dropUnwanted()
+	s.connected = true
+	for i := range s.calls.len() {
+		s.write((*s.calls.at(i)).frame)
+	}
+	if s.checks != nil {
+		s.listen()
+	}
+	s.mu.Unlock()
+	watch := newTicker(s.client.cfg.tick, func() { s.keepAlive(l) })
+	for err == nil {
+		var served bool
+		if served, err = s.receive(l); served {
+			progress = true
+			l.ready()
+		}
+	}
+	l.close()
+	watch.stop()
+	s.mu.Lock()
+	s.connected = false
+	s.out.halt()
+	s.mu.Unlock()
+	<-written
+	return progress, err
+}
+
+// bind checks that a new connection has transactions and the same topic as before.
+func (s *txSession) bind(l *link) error {
+	if !l.broker.Features.Has(protocol.FeatureTransactions) {
+		if err := l.leads(); err != nil {
+			return err // during an upgrade the leader may be newer
+		}
+		if !l.v2 {
+			return errNoTransactions
+		}
+		return fmt.Errorf("transactions need feature level 2; upgrade every node, then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
+	}
+	first := !s.binding.known
+	if err := s.client.bindTopic(l, &s.topic, &s.binding, false); err != nil {
+		return err
+	}
+	if first {
+		s.incarnation = s.binding.incarnation()
+	}
+	if s.checks == nil {
+		s.readyOnce.Do(func() { close(s.ready) })
+	}
+	return nil
+}
+
+func (s *txSession) keepAlive(l *link) {
+	s.mu.Lock()
+	s.idleTicks++
+	owed := s.calls.len() > 0
+	switch {
+	case owed:
+	case s.checks != nil && s.idleTicks >= relistenTicks:
+		s.listen()
+	case l.quiet() >= s.client.cfg.keepalive:
+		s.write(protocol.AppendPing(nil))
+	}
+	s.mu.Unlock()
+	if owed {
+		s.client.owes(l)
+	}
+}
+
+// receive handles one frame, and reports whether it was the broker's OK to a call.
+func (s *txSession) receive(l *link) (served bool, err error) {
+	op, payload, err := l.next()
+	if err != nil {
+		return false, err
+	}
+	if op == protocol.OpTxCheck && s.checks != nil {
+		return false, s.checks.push(payload)
+	}
+	s.mu.Lock()
+	expected := protocol.OpConnect // which nothing answers any more
+	if s.calls.len() > 0 {
+		expected = (*s.calls.at(0)).op
+	}
+	payload, answered, err := answerTo(expected, op, payload)
+	var refusal *Error
+	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
+		(!s.client.leaves(refusal) || refusal.Code == protocol.CodeMalformedPayload)
+	if !answered && !refused || s.calls.len() == 0 {
+		s.mu.Unlock()
+		return false, err
+	}
+	call := s.calls.pop()
+	s.trouble, s.idleTicks = nil, 0
+	s.mu.Unlock()
+	if refused {
+		s.client.refused(l, refusal.Code)
+		s.finish(call, txResult{}, err)
+		return false, nil
+	}
+	result, err := s.decode(call.op, payload)
+	s.finish(call, result, err)
+	return err == nil, err
+}
+
+func (s *txSession) decode(op protocol.Op, payload []byte) (r txResult, err error) {
+	switch op {
+	case protocol.OpTxPrepare:
+		err = r.id.Decode(payload)
+	case protocol.OpTxEnd:
+		var end protocol.TxEndResult
+		err = end.Decode(payload)
+		r.sequence = end.Sequence
+	default:
+		s.readyOnce.Do(func() { close(s.ready) })
+	}
+	return r, err
+}
+
+func (s *txSession) down(err error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.trouble = telling(s.trouble, err)
+	s.dropUnwanted()
+	var refusal *Error
+	switch {
+	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld):
+		return err
+	case !errors.As(err, &refusal) && errors.Is(err, protocol.CodeFeatureNotEnabled): // from bind
+		return err
+	case refusal != nil && refusal.RequestOp == protocol.OpTxListen && refusal.Code != protocol.CodeFeatureNotEnabled &&
+		!refusal.Code.Retriable() && !s.client.leaves(refusal):
+		return err
+	}
+	return nil
+}
+
+func (s *txSession) ended(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.err = err; s.calls.len() > 0; {
+		s.finish(s.calls.pop(), txResult{}, err)
+	}
+}
+
+func (s *txSession) owner() []any { return []any{"topic", s.topic.Name, "producer_group", s.groupName} }
+func (s *txSession) urgent() bool { return false }

@@ -1,0 +1,144 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func (r *rig) txProducer(c *client.Client, opts client.TxProducerOptions) (p *client.TxProducer) {
+	r.t.Helper()
+	r.do("transactional producer", func(ctx context.Context) (err error) {
+		p, err = c.NewTxProducer(ctx, "orders", "checkout", opts)
+		return err
+	})
+	r.t.Cleanup(func() { p.Close() })
+	return p
+}
+
+// wantOrders waits until no transaction is pending, and checks that the topic has each of the values once and nothing else.
+func (r *rig) wantOrders(c *client.Client, want map[string]int) {
+	r.t.Helper()
+	got := map[string]int{}
+	r.do("read", func(ctx context.Context) error {
+		for pending := true; pending; time.Sleep(20 * time.Millisecond) {
+			pending = false
+			for _, err := range c.PendingTxs(ctx, client.TxFilter{Topic: "orders"}) {
+				if pending = true; err != nil {
+					return err
+				}
+			}
+		}
+		reader, err := c.NewReader(ctx, "orders", client.ReaderOptions{StopAtEnd: true})
+		for err == nil {
+			var m client.StoredMessage
+			if m, err = reader.Next(ctx); err == nil {
+				got[strings.TrimSpace(string(m.Value))]++
+			} else if errors.Is(err, io.EOF) {
+				return reader.Close()
+			}
+		}
+		return err
+	})
+	if !maps.Equal(got, want) {
+		r.t.Errorf("the topic has %d distinct messages, want %d, once each: %v", len(got), len(want), got)
+	}
+}
+
+// Even numbers are committed and odd ones rolled back: by their producer or, where that leaves them, by another one that is asked.
+func TestKilledLeader_TransactionsEndOnce(t *testing.T) {
+	t.Parallel()
+	const count, workers = 2000, 32
+	r := start(t, harness.ClusterOptions{Config: with(map[string]any{"shards": 2})})
+	c := r.client()
+	r.do("declare", func(ctx context.Context) error {
+		_, err := c.Declare(ctx, "orders", client.DeclareOptions{Partitions: 4})
+		return err
+	})
+	r.txProducer(r.client(), client.TxProducerOptions{Check: func(_ context.Context, check client.TxCheck) (client.TxDecision, error) {
+		n, err := strconv.Atoi(string(check.Value))
+		return []client.TxDecision{client.TxCommit, client.TxRollback}[n%2], err
+	}})
+	p := r.txProducer(c, client.TxProducerOptions{CheckAfter: 300 * time.Millisecond, CheckInterval: 300 * time.Millisecond, MaxChecks: 1000})
+	victim := r.Node(r.leader())
+	r.do("transactions", func(ctx context.Context) error {
+		var next atomic.Int64
+		var wg sync.WaitGroup
+		errs := make([]error, workers)
+		for w := range errs {
+			wg.Go(func() {
+				for n := next.Add(1); n <= count && errs[w] == nil; n = next.Add(1) {
+					if n == count/2 {
+						victim.Kill()
+					}
+					h, err := p.Prepare(ctx, client.Record{Value: fmt.Append(nil, n)})
+					switch {
+					case err != nil || n%5 == 0:
+					case n%2 == 0:
+						_, err = p.Commit(ctx, h)
+					default:
+						err = p.Rollback(ctx, h)
+					}
+					errs[w] = err
+				}
+			})
+		}
+		wg.Wait()
+		return errors.Join(errs...)
+	})
+	want := map[string]int{}
+	for n := 2; n <= count; n += 2 {
+		want[strconv.Itoa(n)] = 1
+	}
+	r.wantOrders(c, want)
+}
+
+func TestReplacedNodes_KnowPendingTransactionsAndOutcomes(t *testing.T) {
+	t.Parallel()
+	r := start(t, harness.ClusterOptions{Config: small})
+	c := r.client()
+	r.declare(c, "orders")
+	p := r.txProducer(c, client.TxProducerOptions{})
+	var committed, pending client.TxHandle
+	r.do("prepare", func(ctx context.Context) (err error) {
+		committed, err = p.Prepare(ctx, client.Record{Value: []byte("early")})
+		if err == nil {
+			pending, err = p.Prepare(ctx, client.Record{Value: []byte("large" + strings.Repeat(" ", 1<<20-1000))})
+		}
+		if err == nil {
+			_, err = p.Commit(ctx, committed)
+		}
+		return err
+	})
+	first := r.leader()
+	for _, i := range others(first) {
+		r.stop(i)
+		if err := os.RemoveAll(r.DataDir(i)); err != nil {
+			t.Fatal(err)
+		}
+		r.launch(i)
+		r.await(i, "a voter again", harness.Follows)
+	}
+	r.Node(first).Kill()
+	r.do("commit", func(ctx context.Context) error {
+		for i, h := range []client.TxHandle{committed, pending} {
+			if sequence, err := p.Commit(ctx, h); err != nil || sequence != uint64(i+1) {
+				return errors.Join(err, fmt.Errorf("transaction %d has sequence %d", i+1, sequence))
+			}
+		}
+		return nil
+	})
+	r.wantOrders(c, map[string]int{"early": 1, "large": 1})
+}
