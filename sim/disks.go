@@ -22,6 +22,7 @@ type contents struct {
 	messages map[place][2]uint64
 	letters  []letter
 	churned  map[place]uint64
+	txCopies []txCopy
 	// damaged: a file could not be read whole.
 	damaged bool
 }
@@ -97,6 +98,9 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 	messages := messagesOf(f.Record)
 	if len(messages) == 0 {
 		s.w.fail("node %d has a corrupt batch at %d of topic %d", c.host.id, at.seq, at.topic)
+		return
+	}
+	if s.txs.record(c, name, at, &messages[0]) {
 		return
 	}
 	if at.topic == s.topic {

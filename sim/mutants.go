@@ -53,6 +53,10 @@ var Mutants = []Mutant{
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
 	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},
+	{"write-split", "a transaction's message and its outcome are in different rounds", `transaction \d+ (appears \d+ times|has two outcomes)`},
+	{"tx-decided-twice", "a rollback is confirmed while a commit is in flight", `transaction \d+ has two outcomes`},
+	{"tx-forgotten", "a new leader loses the pending transactions", `transaction \d+ was prepared`},
+	{"tx-letter-written-twice", "an undecided transaction is dead-lettered without checking the receipt", `transaction \d+ has \d+ dead letters`},
 	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|" + otherRecords},
 }
 

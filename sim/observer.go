@@ -73,6 +73,7 @@ var situations = map[logevent.ID]string{
 	logevent.IDsRecycled:             idsRecycled,
 	logevent.RetentionRemoved:        messagesRemoved,
 	logevent.DeadLetterStarted:       deadLetter,
+	logevent.TxDeadLetterResumed:     txLotResumed,
 }
 
 // damageFound are what a node says only if its disk holds something else than was written to it, or has lost it.
@@ -94,6 +95,7 @@ var requiredSituations = []string{
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID,
 	leasesShared, messagesSkipped, groupPaused,
+	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
 }
 
 // observer reads what a node logs.
@@ -124,6 +126,8 @@ func (o *observer) Handle(ctx context.Context, r slog.Record) error {
 			h.letterAt = h.w.now
 		case logevent.DeadLetterFinished:
 			h.letters--
+		case logevent.TxDeadLetterStored:
+			h.w.afterTxLetters(h)
 		case logevent.LevelFinalized:
 			h.w.checkLevelPersisted()
 		case logevent.NodeDiskFailed:

@@ -98,6 +98,7 @@ type scenario struct {
 	upgrade upgrade
 	fetched []fetched
 	search  searches
+	txs     txLoad
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -168,6 +169,9 @@ func (s *scenario) run(o Options) {
 	}
 	if w.topicIDs == 0 && w.chance(0.4) {
 		s.search.begin(s)
+	}
+	if w.topicIDs == 0 && w.chance(0.5) {
+		s.beginTransactions()
 	}
 	s.fetch()
 	newMonitor(w).run()

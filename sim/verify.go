@@ -85,7 +85,7 @@ func (s *scenario) drain(bound time.Duration) {
 		if stats = h.stats(); stats == nil {
 			return false
 		}
-		drained = true
+		drained = s.txs.drained(stats)
 		for i := range stats.Groups {
 			g := &stats.Groups[i]
 			drained = drained && g.Lag == 0 && g.InFlight == 0 && g.Waiting == 0
@@ -99,6 +99,7 @@ func (s *scenario) drain(bound time.Duration) {
 	if !drained {
 		text := ""
 		if stats != nil {
+			text = fmt.Sprintf("; %d transactions are pending, %d decisions unanswered", stats.Transactions.Pending, s.txs.waiting)
 			for _, g := range stats.Groups {
 				text += fmt.Sprintf("; group %s: state %s, lag %d, %d in flight, %d waiting, members %+v", g.Name, g.State, g.Lag, g.InFlight, g.Waiting, g.Members)
 			}
@@ -165,6 +166,7 @@ func (s *scenario) finish() {
 	s.checkFetched(c.messages)
 	s.search.check()
 	s.checkChurned(c)
+	s.txs.check(c)
 	s.short.check(w)
 	s.compareFolded()
 	if w.failed == "" {

@@ -33,6 +33,8 @@ type world struct {
 	vouched *vouching
 	// heard is what the disks had when a node sent what a client gets at this moment; nil: that isn't compared.
 	heard durable
+	// afterTxLetters is called when a node has stored the dead letters of transactions.
+	afterTxLetters func(*host)
 }
 
 // event is something that happens at a time.
