@@ -160,6 +160,8 @@ func (c *Config) cases() []benchCase {
 			l.kafkaCases()
 		case "mixed":
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: mixedSize, alone: mixed})
+		case "transactions":
+			l.transactionCases(w)
 		default:
 			l.batchCases(w)
 		}
