@@ -17,7 +17,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race compat docs interop interop-deps interop-go lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race compat examples docs interop interop-deps interop-go lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -117,7 +117,12 @@ packages-with = $(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-di
 docs: build ## regenerate the reference pages from the code
 	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
 
-interop: interop-go lint-js cross crash-race ## run the long tests and those that need system packages (installs them; needs root or sudo)
+# Each example is a module of its own. Linking the system's SQLite, where there is one, saves compiling it.
+examples: build ## vet and test the example programs (needs a C compiler)
+	cd examples/orders && export GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
+		go vet . && MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) go test -count=1 .
+
+interop: interop-go examples lint-js cross crash-race ## run the long tests and those that need system packages (installs them; needs root or sudo)
 	@echo "make interop: everything passed"
 
 interop-deps:

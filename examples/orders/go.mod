@@ -1,0 +1,15 @@
+module github.com/mortarmq/mortarmq/examples/orders
+
+go 1.26.0
+
+require (
+	github.com/mattn/go-sqlite3 v1.14.53
+	github.com/mortarmq/mortarmq v0.0.0
+)
+
+require (
+	github.com/klauspost/compress v1.20.4 // indirect
+	github.com/pierrec/lz4/v4 v4.2.0 // indirect
+)
+
+replace github.com/mortarmq/mortarmq => ../..
