@@ -5,7 +5,8 @@ import { args, connect, faultyNetwork, until } from "./support.mjs";
 const net = faultyNetwork();
 const mq = await connect(args[0], { WebSocket: net.WebSocket, reconnect: true });
 const publish = (from) => Array.from({ length: 20 }, (_, i) => mq.publish("jobs", String(from + i)));
-const { promise: released, resolve: release } = Promise.withResolvers();
+let release;
+const released = new Promise((resolve) => (release = resolve));
 const [running, done] = [[0, 0], new Set()];
 const worker = (i) => async (m) => {
   running[i]++;
