@@ -71,6 +71,7 @@ func (b *testBroker) start() {
 	log := slog.New(slog.DiscardHandler)
 	eo := engine.DefaultOptions(b.dir)
 	eo.Logger, eo.JournalFileBytes, eo.MemoryBytes, eo.TailBytes, eo.SegmentMaxBytes = log, 4<<20, 96<<20, 1<<20, 256<<10
+	eo.RetentionEvery = 20 * time.Millisecond
 	b.engine = must(engine.Open(eo))
 	for deadline := time.Now().Add(patience); !b.engine.View().Writable && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)

@@ -92,6 +92,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 			break
 		}
 	}
+	c.measureUnread()
 	c.Session.ChargeConsume(f.bytes)
 	c.s.counters.fetchedBytes.Add(uint64(f.bytes))
 	return resp
@@ -136,6 +137,39 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 }
 
 func (p *fetchPart) key() partitionKey { return keyOf(p.read.Topic, p.read.Partition) }
+
+// measureUnread gives a high watermark to the partitions that got no turn, so that the consumer's lag stays right.
+func (c *conn) measureUnread() {
+	f := &c.fetcher
+	var unread []*fetchPart
+	for i := range f.parts {
+		if p := &f.parts[i]; p.out.ErrorCode == 0 && p.out.HighWatermark < 0 {
+			p.read.From = pastTheEnd
+			unread = append(unread, p)
+		}
+	}
+	c.readAll(unread)
+	for _, p := range unread {
+		if p.out.ErrorCode = readError(p.read.Code); p.out.ErrorCode == 0 {
+			p.reportExtent()
+		}
+	}
+}
+
+func (p *fetchPart) reportExtent() {
+	r := &p.read.Result
+	p.out.HighWatermark, p.out.LastStableOffset, p.out.LogStartOffset = int64(r.Last), int64(r.Last), int64(r.Oldest)-1
+}
+
+// readAll performs the reads of some partitions at once, and waits for them.
+func (c *conn) readAll(parts []*fetchPart) {
+	c.fetcher.reads.Add(len(parts))
+	for _, p := range parts {
+		c.intake().Read(&p.read)
+	}
+	c.flush()
+	c.fetcher.reads.Wait()
+}
 
 // full reports whether waiting could not add anything.
 func (f *fetcher) full() bool {
@@ -184,12 +218,7 @@ func (f *fetcher) hold(n int) bool {
 // readWave reads some partitions at once, and reports whether it got anywhere.
 func (c *conn) readWave(wave []*fetchPart) (progress bool) {
 	f := &c.fetcher
-	f.reads.Add(len(wave))
-	for _, p := range wave {
-		c.intake().Read(&p.read)
-	}
-	c.flush()
-	f.reads.Wait()
+	c.readAll(wave)
 	encoder := encoders.Get().(*record.Encoder)
 	defer encoders.Put(encoder)
 	for _, p := range wave {
@@ -212,7 +241,7 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 	if r.Code != 0 {
 		return readError(r.Code)
 	}
-	p.out.HighWatermark, p.out.LastStableOffset, p.out.LogStartOffset = int64(r.Result.Last), int64(r.Result.Last), int64(r.Result.Oldest)-1
+	p.reportExtent()
 	if r.Result.Start > r.From || r.From > r.Result.Last+1 && c.beyondEnd(r.Topic, r.Partition, r.From) {
 		if !c.stillLeads() {
 			return api.ErrNotLeaderOrFollower

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -34,7 +35,7 @@ func TestFetch_ReadsABacklogFromDiskWithinItsLimits(t *testing.T) {
 			total, count := 0, 0
 			for i, p := range c.fetch(req) {
 				messages := decode(t, p.RecordBatches)
-				if p.ErrorCode != 0 || len(p.RecordBatches) > int(limits[0]) && count+len(messages) > 1 {
+				if p.ErrorCode != 0 || p.HighWatermark != perPartition || len(p.RecordBatches) > int(limits[0]) && count+len(messages) > 1 {
 					t.Fatalf("limits %v: partition %d has error %d and %d bytes", limits, i, p.ErrorCode, len(p.RecordBatches))
 				}
 				for _, m := range messages {
@@ -116,6 +117,33 @@ func TestFetch_Refusals(t *testing.T) {
 	}}}
 	if p := ask[*kmsg.OffsetForLeaderEpochResponse](c, req).Topics[0].Partitions[0]; p.ErrorCode != 0 || p.EndOffset != 2 || p.LeaderEpoch != epoch-1 {
 		t.Errorf("OffsetForLeaderEpoch: %+v", p)
+	}
+}
+
+func TestRetention_MovesTheLogStartForFetchAndLookupsByTime(t *testing.T) {
+	b := startBroker(t, Options{})
+	c := b.dial()
+	c.create("t", 1)
+	for i := range int64(30) { // times fall, so the latest is always that of the oldest message
+		c.store("t", encode("none", []message{{time: 1000 - i, value: make([]byte, 100_000)}}))
+	}
+	if p := c.offset("t", maxTimestamp); p.Offset != 0 {
+		t.Fatalf("before retention: %+v", p)
+	}
+	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpSet, retentionBytes, "1000000"))
+	for c.offset("t", earliestOffset).Offset == 0 {
+		time.Sleep(10 * time.Millisecond)
+	}
+	c.receiveAfter(editRequest("t", kmsg.IncrementalAlterConfigOpDelete, retentionBytes, ""))
+	start := c.offset("t", earliestOffset).Offset
+	if p := c.fetch(fetchRequest("t", start-1))[0]; p.ErrorCode != api.ErrOffsetOutOfRange || p.LogStartOffset < start {
+		t.Errorf("a fetch before the start, %d: error %d, log start %d", start, p.ErrorCode, p.LogStartOffset)
+	}
+	for _, asked := range []int64{maxTimestamp, 0} {
+		p := c.offset("t", asked)
+		if now := c.offset("t", earliestOffset).Offset; p.ErrorCode != 0 || p.Offset < start || p.Offset > now || p.Timestamp != 1000-p.Offset {
+			t.Errorf("time %d with the start at %d: %+v", asked, start, p)
+		}
 	}
 }
 

@@ -20,6 +20,9 @@ const (
 	maxTimestamp   = -3
 )
 
+// pastTheEnd is a sequence from which a read returns only the partition's extent.
+const pastTheEnd = math.MaxInt64
+
 // extent is the range of a partition's committed sequences.
 type extent struct {
 	topic        *coord.Topic
@@ -57,7 +60,7 @@ func (c *conn) measure(extents []extent) {
 	var probed []*extent
 	for i := range extents {
 		if e := &extents[i]; e.code == 0 {
-			r := engine.Read{Topic: e.topic, Partition: e.partition, From: math.MaxInt64}
+			r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd}
 			c.read(&r)
 			e.oldest, e.last, e.code = r.Result.Oldest, r.Result.Last, readError(r.Code)
 			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
