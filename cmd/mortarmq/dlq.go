@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/dlq"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -30,73 +32,25 @@ type letterRow struct {
 	State     string  `json:"state"`
 }
 
-// letterObject is a dead letter as show and export print it.
-type letterObject struct {
-	Sequence    uint64 `json:"sequence"`
-	Topic       string `json:"topic"`
-	TopicID     uint16 `json:"topic_id"`
-	Partition   uint16 `json:"partition"`
-	Source      uint64 `json:"source_sequence"`
-	Reason      string `json:"reason"`
-	Attempts    uint16 `json:"attempts"`
-	Published   string `json:"published"`
-	Ended       string `json:"ended"`
-	ProducerID  uint64 `json:"producer_id"`
-	ProducerSeq uint64 `json:"producer_seq"`
-	State       string `json:"state"`
-	contentJSON
-}
-
-// row describes a letter in one line.
-func (l *letter) row() letterRow {
+func rowOfLetter(l *dlq.Letter) letterRow {
 	return letterRow{
-		Sequence: l.sequence, Topic: string(l.env.Topic), Partition: l.env.Partition, Source: l.env.Sequence,
-		Reason: l.env.Reason.String(), Attempts: l.env.Attempts, Ended: utc(l.env.EndedMs), Key: payload{bytes: l.key}, Bytes: len(l.value),
-		State: l.state(),
+		Sequence: l.Sequence, Topic: string(l.Envelope.Topic), Partition: l.Envelope.Partition, Source: l.Envelope.Sequence,
+		Reason: l.Envelope.Reason.String(), Attempts: l.Envelope.Attempts, Ended: msgjson.UnixMilli(l.Envelope.EndedMs), Key: payload{bytes: l.Key}, Bytes: len(l.Value),
+		State: l.State(),
 	}
-}
-
-func (l *letter) object() letterObject {
-	return letterObject{
-		Sequence: l.sequence, Topic: string(l.env.Topic), TopicID: l.env.TopicID, Partition: l.env.Partition, Source: l.env.Sequence,
-		Reason: l.env.Reason.String(), Attempts: l.env.Attempts, Published: utc(l.env.PublishedMs), Ended: utc(l.env.EndedMs),
-		ProducerID: l.env.ProducerID, ProducerSeq: l.env.ProducerSeq, State: l.state(), contentJSON: contentOf(l.key, l.value, l.properties),
-	}
-}
-
-// The states of a letter: a redrive puts open ones back into their topics.
-const (
-	stateOpen     = "open"
-	stateRedriven = "redriven"
-)
-
-func (l *letter) state() string {
-	if l.redriven {
-		return stateRedriven
-	}
-	return stateOpen
-}
-
-func utc(ms uint64) string {
-	return time.UnixMilli(int64(ms)).UTC().Format("2006-01-02T15:04:05.000Z07:00")
 }
 
 // letterFilter chooses letters.
 type letterFilter struct {
-	topic, key, reason string
-	since, until       string
-	state              string
-
-	byKey      bool
-	reasonCode deadletter.Reason
-	from, to   time.Time
+	dlq.Filter
+	key, reason, since, until string // as given
 
 	// ofTopic: a letter of topic has come, whatever else was asked for.
 	ofTopic bool
 }
 
 func (f *letterFilter) flags(fs *pflag.FlagSet) {
-	fs.StringVar(&f.topic, "topic", "", "only messages from this topic")
+	fs.StringVar(&f.Topic, "topic", "", "only messages from this topic")
 	fs.StringVar(&f.key, "key", "", "only messages with this key")
 	fs.StringVar(&f.reason, "reason", "", "only this reason: nack, expired, connection, rejected or undecided")
 	fs.StringVar(&f.since, "since", "", "only messages dead-lettered at or after this `time`")
@@ -105,31 +59,33 @@ func (f *letterFilter) flags(fs *pflag.FlagSet) {
 
 // stateFlag is for those who look at letters: a redrive is about open ones only.
 func (f *letterFilter) stateFlag(a *app, c *cobra.Command) {
-	c.Flags().StringVar(&f.state, "state", "", "only this state: open or redriven")
-	a.keywords(c, "state", stateOpen, stateRedriven)
+	c.Flags().StringVar(&f.State, "state", "", "only this state: open or redriven")
+	a.keywords(c, "state", dlq.StateOpen, dlq.StateRedriven)
 }
 
 // parse checks the flags; fs says whether a key was given, for it may be empty.
 func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
-	f.byKey = fs.Changed("key")
+	if fs.Changed("key") {
+		f.Key = &f.key
+	}
 	for _, name := range []string{"reason", "since", "until"} {
 		if fs.Changed(name) && fs.Lookup(name).Value.String() == "" { // a variable that isn't set would choose everything
 			return usagef("--%s is empty: omit it to select all messages", name)
 		}
 	}
-	if f.state != "" && f.state != stateOpen && f.state != stateRedriven {
-		return usagef("--state is %q: use %s or %s", f.state, stateOpen, stateRedriven)
+	if f.State != "" && f.State != dlq.StateOpen && f.State != dlq.StateRedriven {
+		return usagef("--state is %q: use %s or %s", f.State, dlq.StateOpen, dlq.StateRedriven)
 	}
 	var err error
 	if f.reason != "" {
-		if f.reasonCode, err = deadletter.ParseReason(strings.ToLower(f.reason)); err != nil {
+		if f.Reason, err = deadletter.ParseReason(strings.ToLower(f.reason)); err != nil {
 			return usagef("--%w", err)
 		}
 	}
 	for _, p := range []struct {
 		flag, text string
 		t          *time.Time
-	}{{"since", f.since, &f.from}, {"until", f.until, &f.to}} {
+	}{{"since", f.since, &f.Since}, {"until", f.until, &f.Until}} {
 		if p.text == "" {
 			continue
 		}
@@ -140,26 +96,20 @@ func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
 	return nil
 }
 
-func (f *letterFilter) match(l *letter) bool {
-	f.ofTopic = f.ofTopic || f.topic == string(l.env.Topic)
-	ended := time.UnixMilli(int64(l.env.EndedMs))
-	return (f.topic == "" || f.topic == string(l.env.Topic)) &&
-		(!f.byKey || f.key == string(l.key)) &&
-		(f.reasonCode == 0 || f.reasonCode == l.env.Reason) &&
-		(f.state == "" || f.state == l.state()) &&
-		(f.from.IsZero() || !ended.Before(f.from)) &&
-		(f.to.IsZero() || ended.Before(f.to))
+func (f *letterFilter) match(l *dlq.Letter) bool {
+	f.ofTopic = f.ofTopic || f.Topic == string(l.Envelope.Topic)
+	return f.Match(l)
 }
 
 // checkTopic is an error if none of a group's letters is of the topic that was asked for, because that does not exist. Letters of one that
 // was deleted are as good as others.
 func (a *app) checkTopic(ctx context.Context, f *letterFilter, group string) error {
-	if f.topic == "" || f.ofTopic {
+	if f.Topic == "" || f.ofTopic {
 		return nil
 	}
-	_, err := a.stats(ctx, f.topic, group)
+	_, err := a.stats(ctx, f.Topic, group)
 	if errors.Is(err, errNotFound) {
-		return noTopic(f.topic)
+		return noTopic(f.Topic)
 	}
 	return err
 }
@@ -190,11 +140,11 @@ Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, k
 			return err
 		}
 		out := newRowWriter[letterRow](a)
-		err := a.eachLetter(ctx, args[0], func(l *letter) error {
+		err := a.eachLetter(ctx, args[0], func(l *dlq.Letter) error {
 			if !f.match(l) {
 				return nil
 			}
-			return out.row(l.row())
+			return out.row(rowOfLetter(l))
 		})
 		if err == nil {
 			err = a.checkTopic(ctx, &f, args[0])
@@ -225,11 +175,11 @@ Bytes that are not UTF-8 appear as key_base64 or value_base64. 'pub --format jso
 		if err := f.parse(a, c.Flags()); err != nil {
 			return err
 		}
-		err := a.eachLetter(ctx, args[0], func(l *letter) error {
+		err := a.eachLetter(ctx, args[0], func(l *dlq.Letter) error {
 			if !f.match(l) {
 				return nil
 			}
-			return a.printJSON(l.object())
+			return a.printJSON(l.JSON())
 		})
 		if err != nil {
 			return err
@@ -257,15 +207,15 @@ Columns: name, value.`,
 			return usagef("the sequence is %q: use a whole number of at least 1", args[1])
 		}
 		found := false
-		err = a.eachLetterFrom(ctx, args[0], seq, func(l *letter) error {
-			if l.sequence != seq {
-				return errEnough
+		err = a.eachLetterFrom(ctx, args[0], seq, func(l *dlq.Letter) error {
+			if l.Sequence != seq {
+				return dlq.Stop
 			}
 			found = true
 			if err := a.show(l); err != nil {
 				return err
 			}
-			return errEnough
+			return dlq.Stop
 		})
 		if err == nil && !found {
 			err = refusedf("group %q has no dead letter with sequence %d: see 'mortarmq dlq list %s'", args[0], seq, args[0])
@@ -275,21 +225,21 @@ Columns: name, value.`,
 	return c
 }
 
-func (a *app) show(l *letter) error {
+func (a *app) show(l *dlq.Letter) error {
 	if a.json {
-		return a.printJSON(l.object())
+		return a.printJSON(l.JSON())
 	}
 	var b bytes.Buffer
 	for _, line := range [][2]any{
-		{"sequence", l.sequence}, {"topic", string(l.env.Topic)}, {"topic_id", l.env.TopicID}, {"partition", l.env.Partition},
-		{"source_sequence", l.env.Sequence}, {"reason", l.env.Reason}, {"attempts", l.env.Attempts},
-		{"published", utc(l.env.PublishedMs)}, {"ended", utc(l.env.EndedMs)},
-		{"producer_id", l.env.ProducerID}, {"producer_seq", l.env.ProducerSeq}, {"state", l.state()},
-		{"key", payload{bytes: l.key}}, {"value", payload{bytes: l.value}},
+		{"sequence", l.Sequence}, {"topic", string(l.Envelope.Topic)}, {"topic_id", l.Envelope.TopicID}, {"partition", l.Envelope.Partition},
+		{"source_sequence", l.Envelope.Sequence}, {"reason", l.Envelope.Reason}, {"attempts", l.Envelope.Attempts},
+		{"published", msgjson.UnixMilli(l.Envelope.PublishedMs)}, {"ended", msgjson.UnixMilli(l.Envelope.EndedMs)},
+		{"producer_id", l.Envelope.ProducerID}, {"producer_seq", l.Envelope.ProducerSeq}, {"state", l.State()},
+		{"key", payload{bytes: l.Key}}, {"value", payload{bytes: l.Value}},
 	} {
 		fmt.Fprintf(&b, "%v\t%v\n", line[0], line[1])
 	}
-	for _, f := range propertyFields(l.properties) {
+	for _, f := range propertyFields(l.Properties) {
 		fmt.Fprintf(&b, "%s\t%v\n", f.name, f.value)
 	}
 	return a.write(b.Bytes())

@@ -3,25 +3,27 @@ package main
 import (
 	"context"
 	"errors"
-	"os"
+	"fmt"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/dlq"
 )
 
-// An interrupt while the first letter's topic is looked up is no failure of that letter.
-func TestRedrive_AnInterruptIsCalledSo(t *testing.T) {
-	startBroker(t, 1)
-	c, err := client.Dial(t.Context(), os.Getenv(envServer))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	r := &redrive{app: &app{timeout: defaultTimeout}, client: c, topics: map[string]redriveTopic{}, targets: map[redriveTarget]*client.Producer{}}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := r.put(ctx, nil, &letter{env: deadletter.Envelope{Topic: []byte("t")}}); !errors.Is(err, errInterrupted) || r.row.Failed != 0 {
-		t.Errorf("%v, %+v", err, r.row)
+func TestLetterError_ExitCodes(t *testing.T) {
+	a := &app{timeout: defaultTimeout}
+	unconfirmed := fmt.Errorf("%w: connection lost", dlq.ErrUnconfirmed)
+	for _, c := range []struct {
+		err  error
+		want int
+	}{
+		{context.Canceled, exitLocal},
+		{errors.Join(context.Canceled, unconfirmed), exitLocal},
+		{unconfirmed, exitUnreachable},
+		{dlq.ErrSilence, exitUnreachable},
+		{dlq.Refusal("the source topic was deleted"), exitRefused},
+	} {
+		if f := (*failure)(nil); !errors.As(a.letterError(c.err), &f) || f.code != c.want {
+			t.Errorf("%v: got %+v, want exit code %d", c.err, f, c.want)
+		}
 	}
 }

@@ -5,51 +5,23 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"reflect"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/dlq"
 )
 
 // cleanupTimeout bounds what is tidied up after a run, however it ended.
 const cleanupTimeout = 5 * time.Second
 
-// letter is one dead letter.
-type letter struct {
-	sequence    uint64 // in the dead-letter topic
-	env         deadletter.Envelope
-	incarnation uint64 // of the source topic
-	properties  client.Properties
-	key, value  []byte
-	redriven    bool // when the reading began
-}
-
-// errEnough, returned by a visitor, ends the reading without an error. errRepeated says that the message was no news: it doesn't count
-// against the silence.
-var (
-	errEnough   = errors.New("enough")
-	errRepeated = errors.New("seen before")
-)
-
-func decodeLetter(topic string, m client.StoredMessage) (*letter, error) {
-	l := &letter{sequence: m.Sequence, incarnation: m.ProducerSeq, key: m.Key, properties: m.Properties}
-	var err error
-	if l.value, err = l.env.Decode(m.Value); err != nil {
-		return nil, refusedf("cannot decode message %d of %s: %w; a newer mortarmq may be required", m.Sequence, topic, err)
-	}
-	l.properties.NullValue = l.env.Flags&deadletter.FlagTombstone != 0 && len(l.value) == 0
-	return l, nil
-}
-
 // eachLetter calls visit once with every dead letter that a group has now.
-func (a *app) eachLetter(ctx context.Context, group string, visit func(*letter) error) error {
+func (a *app) eachLetter(ctx context.Context, group string, visit func(*dlq.Letter) error) error {
 	return a.eachLetterFrom(ctx, group, 1, visit)
 }
 
 // eachLetterFrom is eachLetter from a sequence on.
-func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, visit func(*letter) error) error {
+func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, visit func(*dlq.Letter) error) error {
 	topic, err := deadLetterTopic(group)
 	if err != nil {
 		return err
@@ -68,42 +40,31 @@ func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, vis
 	}
 	defer c.Close()
 	each := func(m client.StoredMessage) error {
-		l, err := decodeLetter(topic, m)
+		l, err := dlq.Decode(topic, m)
 		if err != nil {
 			return err
 		}
-		l.redriven = redriven(l.sequence)
-		return visit(l)
+		l.Redriven = redriven(l.Sequence)
+		return failed(visit(l))
 	}
-	opening, cancel := a.requestContext(ctx)
-	defer cancel()
-	r, err := c.NewReader(opening, topic, client.ReaderOptions{From: client.AtSequence(from), StopAtEnd: true})
-	switch {
-	case errors.Is(err, client.ErrBrokerTooOld):
-		return a.readThroughGroup(ctx, c, topic, from, last, each)
-	case err != nil:
-		return a.brokerError(err)
+	err = dlq.Read(ctx, c, topic, from, a.timeout, each)
+	if errors.Is(err, client.ErrBrokerTooOld) {
+		err = a.readThroughGroup(ctx, c, topic, from, last, each)
 	}
-	defer r.Close()
-	return a.readToEnd(ctx, r, each)
+	return a.letterError(err)
 }
 
-// readToEnd calls visit with each message, waiting at most --timeout for one.
-func (a *app) readToEnd(ctx context.Context, r *client.Reader, visit func(client.StoredMessage) error) error {
-	for {
-		one, cancel := a.requestContext(ctx)
-		m, err := r.Next(one)
-		cancel()
-		if err == nil {
-			err = failed(visit(m))
-		}
-		switch {
-		case errors.Is(err, io.EOF), errors.Is(err, errEnough):
-			return nil
-		case err != nil:
-			return a.brokerError(err)
-		}
+// letterError gives an error of package dlq its exit code.
+func (a *app) letterError(err error) error {
+	switch {
+	case errors.Is(err, dlq.ErrSilence):
+		return unreachablef("%w for %v: check whether another redrive is running, or raise --timeout", err, a.timeout)
+	case errors.As(err, new(dlq.Refusal)):
+		return &failure{exitRefused, err}
+	case errors.Is(err, dlq.ErrUnconfirmed) && !errors.Is(err, context.Canceled):
+		return a.closeError(err)
 	}
+	return a.brokerError(err)
 }
 
 // readThroughGroup reads a range of a one-partition topic on a broker without FETCH, in order unless a connection is lost.
@@ -124,14 +85,14 @@ func (a *app) readThroughGroup(ctx context.Context, c *client.Client, topic stri
 	}
 	defer a.tidy(ctx, func(ctx context.Context) { _ = k.Close(ctx) })
 	var seen ranges // what was on its way when a connection was lost comes again, behind others
-	return a.eachMessage(ctx, k, func(m *client.Message) error {
+	return dlq.Consume(ctx, k, a.timeout, func(m *client.Message) error {
 		defer func() { _ = m.Ack() }() // for the credit
 		if m.Sequence > last || !seen.add(m.Sequence) {
-			return errRepeated
+			return dlq.Skip
 		}
 		err := visit(stored(m))
 		if err == nil && len(seen.runs) == 1 && seen.runs[0].last == last {
-			err = errEnough
+			err = dlq.Stop
 		}
 		return err
 	})
@@ -161,11 +122,11 @@ func (a *app) letters(ctx context.Context, group, topic string) (first, last uin
 
 // redriven returns what tells of each letter of a dead-letter topic, by its sequence, whether its message was put back.
 func (a *app) redriven(ctx context.Context, topic string) (func(seq uint64) bool, error) {
-	s, err := a.unsettledOf(ctx, topic, redriveGroup)
+	s, err := a.unsettledOf(ctx, topic, dlq.RedriveGroup)
 	if err != nil {
 		return nil, err
 	}
-	g, ok := s.group(topic, redriveGroup)
+	g, ok := s.group(topic, dlq.RedriveGroup)
 	if !ok || len(g.Partitions) != 1 {
 		return func(uint64) bool { return false }, nil
 	}
@@ -184,37 +145,6 @@ func (a *app) consume(ctx context.Context, c *client.Client, topic, name string,
 		return nil, a.brokerError(err)
 	}
 	return k, nil
-}
-
-// errSilence means that a letter was expected and none came.
-var errSilence = errors.New("no dead letter arrived")
-
-// eachMessage calls visit with each message until that returns an error; errEnough is a good end.
-func (a *app) eachMessage(ctx context.Context, k *client.Consumer, visit func(*client.Message) error) error {
-	messages := k.Messages()
-	silence := time.NewTimer(a.timeout)
-	defer silence.Stop()
-	for {
-		select {
-		case m, ok := <-messages:
-			if !ok {
-				return a.brokerError(k.Err())
-			}
-			switch err := visit(m); {
-			case errors.Is(err, errEnough):
-				return nil
-			case errors.Is(err, errRepeated):
-			case err != nil:
-				return err
-			default:
-				silence.Reset(a.timeout)
-			}
-		case <-silence.C:
-			return unreachablef("%w for %v: check whether another redrive is running, or raise --timeout", errSilence, a.timeout)
-		case <-ctx.Done():
-			return errInterrupted
-		}
-	}
 }
 
 // tidy runs what is to be done at the end, also after an interrupt.

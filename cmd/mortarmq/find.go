@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
 // findPageTime is how long one call searches at most, so that results appear as they are found and --timeout applies to each.
@@ -103,7 +104,7 @@ func (a *app) findFormat(format string) (formatter, error) {
 		return parseFormat(format, a.terminal)
 	}
 	return formatter(func(dst []byte, m *received) []byte {
-		return fmt.Appendf(dst, "%d\t%d\t%s\t%s\t%s\n", m.Partition, m.Sequence, optionalUTC(m.StoredAt), m.Key, m.Value)
+		return fmt.Appendf(dst, "%d\t%d\t%s\t%s\t%s\n", m.Partition, m.Sequence, msgjson.Time(m.StoredAt), m.Key, m.Value)
 	}).escapedIf(a.terminal), nil
 }
 

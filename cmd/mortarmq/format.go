@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
 // received is a message to print, from a group or from a Reader.
@@ -85,15 +86,15 @@ type messageJSON struct {
 	Time        string `json:"time"`
 	ProducerID  uint64 `json:"producer_id"`
 	ProducerSeq uint64 `json:"producer_seq"`
-	contentJSON
+	msgjson.Content
 	StoredAt string `json:"stored_at,omitempty"`
 	Redriven bool   `json:"redriven,omitempty"`
 }
 
 func formatJSON(dst []byte, m *received) []byte {
 	j := messageJSON{Topic: m.Topic, Partition: m.Partition, Sequence: m.Sequence, Attempt: m.Attempt,
-		Time: now().Format(time.RFC3339Nano), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, contentJSON: contentOf(m.Key, m.Value, m.Properties)}
-	j.StoredAt, j.Redriven = optionalUTC(m.StoredAt), m.Redriven
+		Time: now().Format(time.RFC3339Nano), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq, Content: msgjson.ContentOf(m.Key, m.Value, m.Properties)}
+	j.StoredAt, j.Redriven = msgjson.Time(m.StoredAt), m.Redriven
 	b, err := json.Marshal(&j)
 	if err != nil { // a struct of strings and numbers always has a JSON form
 		panic(err)

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -80,10 +81,10 @@ func FuzzMessageJSON(f *testing.F) {
 	f.Add([]byte("\x1b]0;\a\u009b\x7f\uFFFD\\ud800"), []byte("\xff\x00\r"))
 	f.Add([]byte(nil), []byte(`{"value":"x"}`))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		_, _ = decodeMessageJSON(value) // must not panic
+		_, _ = msgjson.DecodeLine(value) // must not panic
 		for _, terminal := range []bool{false, true} {
 			line := formatter(formatJSON).escapedIf(terminal)(nil, &received{StoredMessage: client.StoredMessage{Key: key, Value: value}})
-			if r, err := decodeMessageJSON(line); err != nil || !bytes.Equal(r.Key, key) || !bytes.Equal(r.Value, value) {
+			if r, err := msgjson.DecodeLine(line); err != nil || !bytes.Equal(r.Key, key) || !bytes.Equal(r.Value, value) {
 				t.Fatalf("%s decodes as %q, %q, %v", line, r.Key, r.Value, err)
 			}
 		}

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
 // A producer that sends microseconds by mistake must not make its topic impossible to copy.
 func TestProducedAt_SurvivesExportAndImport(t *testing.T) {
 	for _, ms := range []int64{1, -1, 1_700_000_000_000, 1_700_000_000_000_000, -1 << 55} {
-		exported := propertiesOf(client.Properties{Time: time.UnixMilli(ms)})
-		if p, err := exported.properties(); err != nil || p.Time.UnixMilli() != ms {
+		exported := msgjson.PropertiesOf(client.Properties{Time: time.UnixMilli(ms)})
+		if p, err := exported.Decode(); err != nil || p.Time.UnixMilli() != ms {
 			t.Errorf("%d is exported as %q and imported as %v, %v", ms, exported.ProducedAt, p.Time, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -35,7 +36,7 @@ func (in *pubInput) next() (r client.Record, err error) {
 	case err != nil:
 		return r, err
 	case in.o.format == "json":
-		r, err = decodeMessageJSON(text)
+		r, err = msgjson.DecodeLine(text)
 	case len(in.separator) > 0:
 		r.Key, r.Value, err = in.split(text)
 	default:
@@ -94,7 +95,7 @@ func (in *pubInput) open() {
 	in.decoded = in.o.text
 	switch {
 	case in.o.format == "json":
-		limit, in.decoded = maxJSONLine, true
+		limit, in.decoded = msgjson.MaxLine, true
 	case len(in.separator) > 0:
 		limit += protocol.MaxKeyLen + len(in.separator)
 		in.decoded = in.decoded || encoding.BOM && !in.o.raw

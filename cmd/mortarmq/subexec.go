@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
 const (
@@ -165,7 +166,7 @@ const killDelay = time.Second
 
 // jobEnvironment adds a message's metadata to this process's environment. The prefix differs from MORTAR_, which is for settings.
 func jobEnvironment(group string, m *client.Message) []string {
-	p := propertiesOf(m.Properties())
+	p := msgjson.PropertiesOf(m.Properties())
 	headers := []byte("[]")
 	if len(p.Headers) > 0 {
 		headers, _ = json.Marshal(p.Headers) // strings always have a JSON form
@@ -181,7 +182,7 @@ func jobEnvironment(group string, m *client.Message) []string {
 	}
 	return append(env,
 		"MORTARMQ_KEY_BASE64="+base64.StdEncoding.EncodeToString(m.Key),
-		"MORTARMQ_STORED_AT="+optionalUTC(m.StoredAt()),
+		"MORTARMQ_STORED_AT="+msgjson.Time(m.StoredAt()),
 		"MORTARMQ_TOPIC="+m.Topic,
 		"MORTARMQ_GROUP="+group,
 		fmt.Sprint("MORTARMQ_PARTITION=", m.Partition),

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -91,7 +92,7 @@ func (a *app) printTrace(t *client.MessageTrace) error {
 		g := &t.Groups[i]
 		rows = append(rows, traceRow{
 			Group: g.Group, State: g.State.String(), Detail: traceDetail(g), Member: g.Member, Addr: g.Addr, Failures: g.Failures,
-			LastFailure: g.LastFailure, At: optionalUTC(g.At), DeadLetter: g.DeadLetter, Paused: g.Paused, Excluded: g.Excluded, Inferred: g.Inferred,
+			LastFailure: g.LastFailure, At: msgjson.Time(g.At), DeadLetter: g.DeadLetter, Paused: g.Paused, Excluded: g.Excluded, Inferred: g.Inferred,
 		})
 	}
 	return printRows(a, rows)
@@ -111,7 +112,7 @@ func traceDetail(g *client.GroupTrace) string {
 	}
 	add(g.Member != 0, "member %d (%s)", g.Member, cmp.Or(g.Addr, "not connected"))
 	add(g.DeadLetter != 0, "sequence %d of %s%s", g.DeadLetter, protocol.DLQPrefix, g.Group)
-	add(!g.At.IsZero(), "%s %s", cmp.Or(traceTimes[g.State], "at"), optionalUTC(g.At))
+	add(!g.At.IsZero(), "%s %s", cmp.Or(traceTimes[g.State], "at"), msgjson.Time(g.At))
 	add(g.Failures > 0, "%s (last: %s)", countOf(g.Failures, "failed attempt"), g.LastFailure)
 	add(g.State < protocol.TraceAcknowledged && g.Paused, "the group is paused")
 	add(g.State < protocol.TraceAcknowledged && g.Excluded, "the group's tag filter does not match it")

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -218,7 +219,7 @@ Columns: handle, topic, partition, producer_group, prepared, checks (sent by the
 					return a.brokerError(err)
 				}
 				h := tx.Handle
-				rows = append(rows, txRow{h.String(), h.Topic, h.Partition, h.Group, optionalUTC(tx.PreparedAt), tx.Checks, payload{bytes: tx.Key}, tx.ValueLen})
+				rows = append(rows, txRow{h.String(), h.Topic, h.Partition, h.Group, msgjson.Time(tx.PreparedAt), tx.Checks, payload{bytes: tx.Key}, tx.ValueLen})
 			}
 			return nil
 		})

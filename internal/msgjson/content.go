@@ -1,4 +1,5 @@
-package main
+// Package msgjson is the JSON form of a message, shared by the command line and the HTTP API.
+package msgjson
 
 import (
 	"bytes"
@@ -14,19 +15,20 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// contentJSON is a message's content as JSON. Bytes that are no UTF-8 come in base64 under another name.
-type contentJSON struct {
+// Content is a message's key, value and properties. Bytes that are not UTF-8 appear in base64 under another name.
+type Content struct {
 	Key         *string `json:"key,omitempty"`
 	KeyBase64   *string `json:"key_base64,omitempty"`
 	Value       *string `json:"value,omitempty"`
 	ValueBase64 *string `json:"value_base64,omitempty"`
-	propertiesJSON
+	Properties
 }
 
-func contentOf(key, value []byte, p client.Properties) (c contentJSON) {
+// ContentOf converts a message.
+func ContentOf(key, value []byte, p client.Properties) (c Content) {
 	c.Key, c.KeyBase64 = textOrBase64(key)
 	c.Value, c.ValueBase64 = textOrBase64(value)
-	c.propertiesJSON = propertiesOf(p)
+	c.Properties = PropertiesOf(p)
 	return c
 }
 
@@ -39,36 +41,47 @@ func textOrBase64(b []byte) (text, encoded *string) {
 	return nil, &s
 }
 
-// maxJSONLine fits the largest message with every byte escaped, and its metadata.
-const maxJSONLine = len(`\u0000`)*(protocol.MaxKeyLen+protocol.MaxValueLen) + 64<<10
+// MaxLine fits the largest message with every byte escaped, and its metadata.
+const MaxLine = len(`\u0000`)*(protocol.MaxKeyLen+protocol.MaxValueLen) + 64<<10
 
-// decodeMessageJSON is the inverse of contentOf. It ignores all other fields.
-func decodeMessageJSON(line []byte) (r client.Record, err error) {
-	var c contentJSON
+// DecodeLine reads a Content from one line of JSON. It ignores all other fields.
+func DecodeLine(line []byte) (r client.Record, err error) {
+	var c Content
 	var wrongType *json.UnmarshalTypeError
 	err = json.Unmarshal(line, &c)
 	badField := errors.As(err, &wrongType) && wrongType.Field != ""
 	switch {
-	case (err == nil || badField) && c.Value == nil && c.ValueBase64 == nil && !c.NullValue:
+	case (err == nil || badField) && !c.HasValue():
 		return r, errors.New(`the object has no "value" or "value_base64": omit --format json to publish each line as it is`)
 	case badField:
 		return r, fmt.Errorf("%q is a JSON %s, which is the wrong type (see 'mortarmq pub --help')",
-			strings.TrimPrefix(wrongType.Field, "propertiesJSON."), wrongType.Value)
+			strings.TrimPrefix(wrongType.Field, "Properties."), wrongType.Value)
 	case wrongType != nil:
 		return r, fmt.Errorf("expected one JSON object per line, found a JSON %s", wrongType.Value)
 	case err != nil:
 		return r, fmt.Errorf("expected one JSON object per line (as from jq -c): %w", err)
 	}
+	if !ValidUnicode(line) {
+		return r, ErrInvalidUnicode
+	}
+	return c.Record()
+}
+
+// ErrInvalidUnicode describes JSON text that ValidUnicode rejects.
+var ErrInvalidUnicode = errors.New(`a string is not valid Unicode: use "key_base64" or "value_base64" for binary data`)
+
+// HasValue reports whether c says what the value is. An absent value is more likely a mistake than an empty message.
+func (c *Content) HasValue() bool { return c.Value != nil || c.ValueBase64 != nil || c.NullValue }
+
+// Record is the inverse of ContentOf.
+func (c *Content) Record() (r client.Record, err error) {
 	if r.Key, err = fieldBytes("key", c.Key, c.KeyBase64); err != nil {
 		return r, err
 	}
 	if r.Value, err = fieldBytes("value", c.Value, c.ValueBase64); err != nil {
 		return r, err
 	}
-	if !validUnicode(line) {
-		return r, errors.New(`a string is not valid Unicode: use "key_base64" or "value_base64" for binary data`)
-	}
-	r.Properties, err = c.properties()
+	r.Properties, err = c.Decode()
 	return r, err
 }
 
@@ -94,9 +107,9 @@ var (
 	surrogate       = regexp.MustCompile(`(?i)\\ud[89a-f]`)
 )
 
-// validUnicode reports whether JSON text is free of invalid UTF-8 and unpaired surrogate escapes, both of which encoding/json
+// ValidUnicode reports whether JSON text is free of invalid UTF-8 and unpaired surrogate escapes, both of which encoding/json
 // silently turns into U+FFFD.
-func validUnicode(text []byte) bool {
+func ValidUnicode(text []byte) bool {
 	escapes := bytes.Contains(text, []byte(`\ud`)) || bytes.Contains(text, []byte(`\uD`))
 	return utf8.Valid(text) && (!escapes || !surrogate.Match(backslashOrPair.ReplaceAll(text, nil)))
 }

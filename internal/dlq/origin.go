@@ -1,0 +1,46 @@
+package dlq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// Origins checks that the partitions that letters came from still exist. It looks each topic up once.
+type Origins struct {
+	Client *client.Client
+	topics map[string]sourceTopic
+}
+
+type sourceTopic struct {
+	client.Topic
+	incarnation uint64
+	err         error
+}
+
+// Check returns a Refusal if l cannot be republished to its source partition. A topic that was deleted and created again does not count.
+func (o *Origins) Check(ctx context.Context, l *Letter) error {
+	const instead = "republish with 'mortarmq dlq export' and 'mortarmq pub --format json'"
+	name := string(l.Envelope.Topic)
+	t, known := o.topics[name]
+	if !known {
+		if t.Topic, t.err = o.Client.Lookup(ctx, name); t.err == nil {
+			t.incarnation, t.err = o.Client.TopicIncarnation(ctx, name)
+		}
+		if o.topics == nil {
+			o.topics = map[string]sourceTopic{}
+		}
+		o.topics[name] = t
+	}
+	switch {
+	case errors.Is(t.err, client.ErrUnknownTopic), t.err == nil && (t.ID != l.Envelope.TopicID || t.incarnation != l.Incarnation):
+		return Refusal(fmt.Sprintf("source topic %q was deleted: %s", name, instead))
+	case t.err != nil:
+		return t.err
+	case l.Envelope.Partition >= t.Partitions:
+		return Refusal(fmt.Sprintf("source topic %q has no partition %d: %s", name, l.Envelope.Partition, instead))
+	}
+	return nil
+}

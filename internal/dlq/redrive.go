@@ -1,0 +1,303 @@
+package dlq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// RedriveGroup is the consumer group that redrives letters. It acknowledges a letter once its message is stored again, so a redrive can be
+// interrupted and repeated. It NACKs the letters that a run does not select, which leaves them for another run.
+const RedriveGroup = "mortarmq.redrive"
+
+const (
+	// redriveSettings give a letter the most attempts possible, and return a NACKed one soon.
+	redriveSettings = `{"max_attempts":65535,"retry":[1000]}`
+	// window bounds the unacknowledged letters, and so the duplicates after a run is killed.
+	window      = 256
+	windowBytes = 32 << 20
+	// maxSkipped is how many letters a run can leave before the group reaches ledger.Options.MaxOpen and gets no more.
+	maxSkipped   = 131072 - window
+	closeTimeout = 5 * time.Second
+)
+
+// ErrUnconfirmed wraps the failure to leave RedriveGroup in order. Another run may then republish some letters again.
+var ErrUnconfirmed = errors.New("the redrive did not end cleanly")
+
+// Redrive republishes dead letters to their source partitions.
+type Redrive struct {
+	// Topic is the dead-letter topic.
+	Topic string
+	// Match selects the letters, and Limit bounds their number unless it is 0.
+	Match func(*Letter) bool
+	Limit uint64
+	// Backlog returns the topic's last sequence, and how many letters RedriveGroup has not finished.
+	Backlog func(context.Context) (last, open uint64, err error)
+	// Timeout bounds each request and the wait for the next letter. PublishTimeout is client.ProducerOptions.DeliveryTimeout.
+	Timeout, PublishTimeout time.Duration
+}
+
+// Result counts the letters of one run.
+type Result struct {
+	Redriven uint64
+	Left     uint64 // not selected, or beyond the limit
+	Failed   uint64
+	// Unknown counts the failed letters that timed out and may have been republished anyway.
+	Unknown uint64
+	// FirstFailure is the cause of the first failed letter.
+	FirstFailure error
+}
+
+// stage is how far a letter has come in a run.
+type stage uint8
+
+const (
+	stageLeft   stage = iota + 1 // for another run
+	stageSent                    // its message is being published
+	stageStored                  // its message is stored
+	stageDone                    // and the letter is acknowledged
+)
+
+type target struct {
+	topic     string
+	partition uint16
+}
+
+// run is the state of Redrive.Run.
+type run struct {
+	*Redrive
+	origins    Origins
+	producers  map[target]*client.Producer
+	last, open uint64 // from Backlog, at the start
+	selected   uint64
+
+	pending sync.WaitGroup // publishes and acknowledgements in flight, which use the fields below
+	mu      sync.Mutex
+	seen    map[uint64]stage // by sequence; a letter can be delivered more than once
+	unacked int              // letters at stageStored
+	result  Result
+}
+
+// Run redrives the selected letters that the topic has now.
+func (d *Redrive) Run(ctx context.Context, c *client.Client) (Result, error) {
+	r := d.newRun(c)
+	var err error
+	if r.last, r.open, err = d.Backlog(ctx); err != nil || r.open == 0 {
+		return Result{}, err
+	}
+	err = r.consume(ctx)
+	r.countLeft()
+	return r.result, err
+}
+
+func (d *Redrive) newRun(c *client.Client) *run {
+	return &run{Redrive: d, origins: Origins{Client: c}, producers: map[target]*client.Producer{}, seen: map[uint64]stage{}}
+}
+
+func (r *run) atLimit() bool { return r.Limit > 0 && r.selected >= r.Limit }
+
+func (r *run) countLeft() {
+	if r.atLimit() { // the rest was never delivered
+		r.result.Left = r.open - min(r.open, r.result.Redriven+r.result.Failed)
+		return
+	}
+	for _, s := range r.seen {
+		if s == stageLeft {
+			r.result.Left++
+		}
+	}
+}
+
+func (r *run) consume(ctx context.Context) error {
+	joining, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	k, err := r.origins.Client.NewConsumer(joining, r.Topic, RedriveGroup, client.ConsumerOptions{
+		GroupSettings: []byte(redriveSettings), CreditCount: window, CreditBytes: windowBytes,
+	})
+	if err != nil {
+		return err
+	}
+	err = Consume(ctx, k, r.Timeout, func(m *client.Message) error { return r.take(ctx, m) })
+	ctx = context.WithoutCancel(ctx)
+	if late := r.settle(ctx, k); err == nil {
+		err = late
+	}
+	if errors.Is(err, ErrSilence) {
+		err = r.explainSilence(ctx)
+	}
+	ctx, cancel = context.WithTimeout(ctx, min(closeTimeout, r.Timeout))
+	defer cancel()
+	for _, p := range r.producers {
+		err = errors.Join(err, p.Close(ctx))
+	}
+	if closing := k.Close(ctx); closing != nil {
+		err = errors.Join(err, fmt.Errorf("%w: %w", ErrUnconfirmed, closing))
+	}
+	return err
+}
+
+// settle waits until every republished letter is acknowledged, or the next run would duplicate it. After a lost connection that takes
+// another delivery of the letter.
+func (r *run) settle(ctx context.Context, k *client.Consumer) error {
+	for r.pending.Wait(); r.unacked > 0; r.pending.Wait() {
+		err := Consume(ctx, k, r.Timeout, func(m *client.Message) error {
+			if r.ackAgain(ctx, m) {
+				return Stop
+			}
+			leave(m)
+			return Skip
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// explainSilence returns nil if the letters that never arrived were redriven by another run.
+func (r *run) explainSilence(ctx context.Context) error {
+	left := uint64(len(r.seen)) - r.result.Redriven
+	last, open, err := r.Backlog(ctx)
+	switch {
+	case err == nil && open <= left+last-r.last:
+		return nil
+	case left >= maxSkipped:
+		return Refusal(fmt.Sprintf("the filters skipped %d dead letters, the limit for one run: redrive earlier ones first, "+
+			"remove the filters, or use 'mortarmq dlq export %s'", left, strings.TrimPrefix(r.Topic, protocol.DLQPrefix)))
+	}
+	return ErrSilence
+}
+
+func (r *run) take(ctx context.Context, m *client.Message) error {
+	if r.ackAgain(ctx, m) {
+		return Skip
+	}
+	if m.Sequence > r.last || r.stageOf(m) != 0 {
+		leave(m)
+		return Skip
+	}
+	l, err := Decode(m.Topic, client.StoredMessage{Sequence: m.Sequence, Key: m.Key, Value: m.Value, Properties: m.Properties(), ProducerSeq: m.ProducerSeq})
+	if err != nil {
+		return err
+	}
+	if r.Match(l) {
+		r.setStage(m, stageSent)
+		r.selected++
+		if err := r.republish(ctx, m, l); err != nil {
+			return err
+		}
+	} else {
+		r.setStage(m, stageLeft)
+		leave(m)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if uint64(len(r.seen)) >= r.open || r.atLimit() {
+		return Stop
+	}
+	return nil
+}
+
+func (r *run) stageOf(m *client.Message) stage {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.seen[m.Sequence]
+}
+
+func (r *run) setStage(m *client.Message, s stage) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.seen[m.Sequence] = s
+}
+
+// leave returns a letter to the group. If its delivery has ended, it comes again anyway.
+func leave(m *client.Message) { _ = m.Nack(protocol.NackRetryLater) }
+
+// republish sends a letter's message, and acknowledges the letter once that is stored.
+func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error {
+	p, err := r.producer(ctx, l)
+	if errors.Is(err, context.Canceled) {
+		return err
+	}
+	if err != nil {
+		r.fail(m, err)
+		return nil
+	}
+	future := p.SendAsync(ctx, client.Record{Key: l.Key, Value: l.Value, Properties: l.Properties, Redriven: true})
+	r.pending.Go(func() {
+		if _, err := future.Wait(context.WithoutCancel(ctx)); err != nil { // bounded by PublishTimeout
+			r.fail(m, err)
+			return
+		}
+		r.mu.Lock()
+		r.seen[m.Sequence] = stageStored
+		r.result.Redriven++
+		r.unacked++
+		r.mu.Unlock()
+		r.ack(ctx, m)
+	})
+	return nil
+}
+
+// ackAgain acknowledges a letter that was redelivered although its message is stored. It reports false for any other letter.
+func (r *run) ackAgain(ctx context.Context, m *client.Message) bool {
+	if r.stageOf(m) < stageStored {
+		return false
+	}
+	r.pending.Go(func() { r.ack(ctx, m) })
+	return true
+}
+
+// ack acknowledges a letter. If that fails, the letter is delivered again.
+func (r *run) ack(ctx context.Context, m *client.Message) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.Timeout)
+	defer cancel()
+	if m.AckSync(ctx) != nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.seen[m.Sequence] == stageStored {
+		r.seen[m.Sequence] = stageDone
+		r.unacked--
+	}
+}
+
+func (r *run) fail(m *client.Message, err error) {
+	leave(m)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if errors.Is(err, client.ErrDeliveryTimeout) {
+		r.result.Unknown++
+	}
+	if r.result.Failed++; r.result.FirstFailure == nil {
+		r.result.FirstFailure = err
+	}
+}
+
+func (r *run) producer(ctx context.Context, l *Letter) (*client.Producer, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	if err := r.origins.Check(ctx, l); err != nil {
+		return nil, err
+	}
+	to := target{string(l.Envelope.Topic), l.Envelope.Partition}
+	if p := r.producers[to]; p != nil {
+		return p, nil
+	}
+	p, err := r.origins.Client.NewProducer(ctx, to.topic, client.ProducerOptions{
+		Durability:      protocol.DurabilityQuorum,
+		DeliveryTimeout: r.PublishTimeout,
+		Route:           func([]byte, uint16) uint16 { return to.partition },
+	})
+	if err == nil {
+		r.producers[to] = p
+	}
+	return p, err
+}
