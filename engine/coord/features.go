@@ -19,6 +19,15 @@ type finalizer struct {
 // featureLevel returns the finalized feature level. Nothing of a higher level may be proposed.
 func (c *Coordinator) featureLevel() feature.Level { return feature.Level(c.meta.FeatureLevel()) }
 
+// require is feature.Level.Require for a request. A level that is about to be committed, as just after a new broker's start, is worth a retry.
+func (c *Coordinator) require(f feature.Feature) error {
+	level := c.featureLevel()
+	if level < f.Level && feature.Level(c.finalizer.persisted.Load()) >= f.Level {
+		return fmt.Errorf("feature level %d is still being committed; try again: %w", f.Level, protocol.CodeBackpressure)
+	}
+	return level.Require(f)
+}
+
 // FeatureLevel returns the feature level of the replayed metadata. Call it before Run; afterwards Stats has the level.
 func (c *Coordinator) FeatureLevel() uint16 { return c.meta.FeatureLevel() }
 

@@ -68,10 +68,10 @@ func (c *Coordinator) checkSameGroup(w *groupWish, g *metadata.Group) error {
 // checkTopicFeatures is checkGroupFeatures for a topic.
 func (c *Coordinator) checkTopicFeatures(s *metadata.TopicSettings) error {
 	if s != nil && (s.MaxKeyBytes != 0 || s.Kafka != "") {
-		return c.featureLevel().Require(feature.Kafka)
+		return c.require(feature.Kafka)
 	}
 	if s != nil && s.Index {
-		return c.featureLevel().Require(feature.KeyIndex)
+		return c.require(feature.KeyIndex)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (c *Coordinator) checkGroupFeatures(s *metadata.GroupSettings) error {
 		if !need.used {
 			continue
 		}
-		if err := c.featureLevel().Require(need.feature); err != nil {
+		if err := c.require(need.feature); err != nil {
 			return err
 		}
 	}
