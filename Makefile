@@ -17,7 +17,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race compat examples docs interop interop-deps interop-go lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race compat examples docs interop interop-deps console-deps interop-go lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -128,14 +128,19 @@ interop: interop-go examples lint-js cross crash-race ## run the long tests and 
 interop-deps:
 	tools/interop-deps $(TOOLS)
 
-interop-go: build interop-deps $(APIDIFF)
+console-deps: interop-deps
+	npm --prefix internal/console ci
+
+interop-go: build interop-deps console-deps $(APIDIFF)
 	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin" go test -v -tags=uring,interop $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) \
 		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '
 
-lint-js: ## lint and type-check the JavaScript client
+lint-js: console-deps ## lint and type-check the JavaScript client and the console
 	npm --prefix client/web ci
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
+	npm --prefix internal/console run lint
+	npm --prefix internal/console run typecheck
 
 cross: ## build the CLI for macOS and Windows
 	for target in darwin/arm64 windows/amd64; do \

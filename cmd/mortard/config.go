@@ -29,6 +29,9 @@ type Config struct {
 	ListenClient   string
 	ListenPeer     string
 	ListenAdmin    string
+	AdminTLS       bool
+	AdminAuth      bool
+	AdminHosts     []string
 	ListenWS       string
 	WSOrigins      []string
 	DataDir        string
@@ -163,6 +166,7 @@ func (c *Config) Validate() error {
 	check(!clash(c.ListenClient, c.ListenAdmin), "listen_client is %q and listen_admin %q: use two ports", c.ListenClient, c.ListenAdmin)
 	check(!clash(c.ListenClient, c.ListenWS), "listen_client is %q and listen_ws %q: use two ports", c.ListenClient, c.ListenWS)
 	check(!clash(c.ListenAdmin, c.ListenWS), "listen_admin is %q and listen_ws %q: use two ports", c.ListenAdmin, c.ListenWS)
+	errs = append(errs, c.adminProblems()...)
 	for i, origin := range c.WSOrigins {
 		if err := client.CheckOrigin(origin); err != nil {
 			errs = append(errs, fmt.Errorf("ws_origins[%d]: %w", i, err))

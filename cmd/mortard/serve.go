@@ -17,7 +17,6 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
-	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -41,7 +40,7 @@ type broker struct {
 	engine *engine.Engine // of a node on its own
 	node   *node          // of one of a cluster
 	client *client.Server
-	admin  *admin.Server // nil when it is switched off
+	admin  *adminPort // nil when it is switched off
 
 	access     *access.Controller
 	stopAccess func()
@@ -102,21 +101,16 @@ func (b *broker) start(ctx context.Context) error {
 	if err := b.startAccess(ctx); err != nil {
 		return err
 	}
-	if c.ListenAdmin != off {
-		if !isLoopback(c.ListenAdmin) {
-			b.log.Warn("the admin port has no authentication and is reachable from the network", logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
-		}
-		a := admin.New(admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log})
-		if err := a.Start(ctx); err != nil {
-			return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, taken(err))
-		}
-		b.admin = a
-	}
-	serves, err := b.open(ctx)
+	secure, err := c.tlsConfig(b.log)
 	if err != nil {
 		return err
 	}
-	secure, err := c.tlsConfig(b.log)
+	if c.ListenAdmin != off {
+		if err := b.startAdmin(ctx, secure); err != nil {
+			return err
+		}
+	}
+	serves, err := b.open(ctx)
 	if err != nil {
 		return err
 	}
@@ -156,6 +150,9 @@ func (b *broker) start(ctx context.Context) error {
 	if e := b.source.engine.Load(); e != nil {
 		backend, _ := e.Backend()
 		attrs = append(attrs, "io_backend", backend)
+	}
+	if b.admin != nil {
+		attrs = append(attrs, "console", b.consoleURL())
 	}
 	b.log.Info("ready", append(attrs, logevent.BrokerReady.Attr())...)
 	if b.node == nil { // one of a cluster tells by itself
@@ -288,6 +285,9 @@ func (b *broker) stop() error {
 	began := time.Now()
 	b.source.stopping.Store(true)
 	var errs []error
+	if b.admin != nil {
+		b.admin.api.Close() // its receivers leave their groups through the client port
+	}
 	if b.client != nil {
 		if b.node != nil {
 			b.node.Stopping()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -42,7 +43,7 @@ func (a *app) adminHosts() ([]string, error) {
 	}
 	var hosts []string
 	for text := range strings.SplitSeq(a.admin, ",") {
-		host := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(text), "http://"), "/")
+		host := strings.TrimSuffix(strings.TrimPrefix(strings.TrimPrefix(strings.TrimSpace(text), "http://"), "https://"), "/")
 		if host == "" {
 			continue
 		}
@@ -126,6 +127,10 @@ func (a *app) fetch(ctx context.Context, path string, query url.Values, v any) e
 	if err != nil {
 		return err
 	}
+	web, err := a.adminClient()
+	if err != nil {
+		return err
+	}
 	type answer struct {
 		host string
 		adminAnswer
@@ -143,12 +148,12 @@ func (a *app) fetch(ctx context.Context, path string, query url.Values, v any) e
 		host := hosts[asked]
 		asked, open = asked+1, open+1
 		hedge.Reset(patience)
-		target := "http://" + host + path
+		target := web.scheme + "://" + host + path
 		if len(query) > 0 {
 			target += "?" + query.Encode()
 		}
 		go func() {
-			a, err := getAdmin(ctx, target)
+			a, err := getAdmin(ctx, web, target)
 			answers <- answer{host, a, err}
 		}()
 	}
@@ -274,15 +279,19 @@ type adminAnswer struct {
 }
 
 // getAdmin gets what is at target. An error that is no *failure is that of a node that can't tell; another one may.
-func getAdmin(ctx context.Context, target string) (a adminAnswer, err error) {
+func getAdmin(ctx context.Context, web *adminClient, target string) (a adminAnswer, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return a, usagef("--admin: %w", err)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := web.do(req)
 	switch {
 	case errors.Is(err, context.Canceled):
 		return a, errInterrupted
+	case errors.As(err, new(*failure)):
+		return a, err
+	case err != nil && tlsAdvice(err) != "":
+		return a, fmt.Errorf("%w: %s", err, tlsAdvice(err))
 	case err != nil && strings.Contains(err.Error(), "malformed HTTP"):
 		return a, unreachablef("%s did not respond with HTTP: is that the client port (%s)? Set --admin or %s to the admin port, %s by default",
 			req.URL.Host, client.DefaultPort, envAdmin, defaultAdminPort)
@@ -295,6 +304,10 @@ func getAdmin(ctx context.Context, target string) (a adminAnswer, err error) {
 	switch {
 	case err != nil:
 		return a, fmt.Errorf("reading the response from %s: %w", target, err)
+	case resp.StatusCode == http.StatusUnauthorized:
+		return a, refusedf("%s needs a valid token: use --token-file or %s", req.URL.Host, envToken)
+	case resp.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")):
+		return a, unreachablef("%s uses TLS: set --admin or %s to https://%[1]s", req.URL.Host, envAdmin)
 	case resp.StatusCode == http.StatusNotFound:
 		return a, refusedf("%w: %s", errNotFound, adminMessage(body, resp.Status))
 	case resp.StatusCode == http.StatusMisdirectedRequest:

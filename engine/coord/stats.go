@@ -17,6 +17,18 @@ type Query struct {
 	// Topic and Group are names: where they are not empty the picture has that topic only, the groups that read it, and the
 	// groups of that name.
 	Topic, Group string
+	// Filter, if not nil, limits the topics and groups further.
+	Filter *Filter
+}
+
+// Filter selects topics and groups by name.
+type Filter struct {
+	// Keep is called on the coordinator's goroutine and must not block. For a topic, group is empty.
+	Keep func(topic, group string) bool
+}
+
+func (q *Query) keeps(topic, group string) bool {
+	return (q.Topic == "" || q.Topic == topic) && (q.Filter == nil || q.Filter.Keep(topic, group))
 }
 
 // Everything asks for all topics and groups.

@@ -11,9 +11,11 @@ import (
 func (c *Coordinator) statistics(q Query) *Stats {
 	s := &Stats{
 		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(), FeatureLevel: c.meta.FeatureLevel(),
-		MetadataState: "ok", Sessions: len(c.sessions), E2E: Quantiles(c.paused().EndToEnd()),
-		Transactions: TxStats(c.paused().TxStats()),
+		MetadataState: "ok", Sessions: len(c.sessions),
 	}
+	defer func() { // last, so that the loops keep running while names are compared
+		s.E2E, s.Transactions = Quantiles(c.paused().EndToEnd()), TxStats(c.paused().TxStats())
+	}()
 	switch {
 	case c.quarantined != "":
 		s.MetadataState, s.MetadataReason = "quarantined", c.quarantined
@@ -24,7 +26,7 @@ func (c *Coordinator) statistics(q Query) *Stats {
 		s.MetadataState, s.MetadataReason = "read_only", c.readOnly
 	}
 	for _, t := range c.meta.Topics() {
-		if q.Topics && (q.Topic == "" || q.Topic == t.Name) {
+		if q.Topics && q.keeps(t.Name, "") {
 			s.Topics = append(s.Topics, c.topicStats(t))
 		}
 	}
@@ -73,7 +75,7 @@ func (c *Coordinator) countGroup(g *GroupStats, q *Query) {
 
 // wanted tells whether a picture is to have the group.
 func (c *Coordinator) wanted(g *metadata.Group, q *Query) bool {
-	return q.Groups && (q.Group == "" || q.Group == g.Name) && (q.Topic == "" || q.Topic == c.meta.Topic(g.Topic).Name)
+	return q.Groups && (q.Group == "" || q.Group == g.Name) && q.keeps(c.meta.Topic(g.Topic).Name, g.Name)
 }
 
 func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {

@@ -144,7 +144,7 @@ func TestValidate_SaysWhatIsWrong(t *testing.T) {
 		protocol.CodeBadBatch: {
 			"too few":               {1},
 			"version 2":             patched(None, 0, 2),
-			"gzip is not supported":               patched(None, 1, 1),
+			"gzip is not supported": patched(None, 1, 1),
 			"count 0":               counted(0),
 			"7 bytes follow":        counted(1),
 			"holds 2 messages":      counted(3),

@@ -8,6 +8,7 @@ var (
 	AuditChange            = define("audit.change", "A user created, changed, reset or deleted a topic or group, or finalized a feature level.")
 	AuditChangeUnconfirmed = define("audit.change_unconfirmed", "A user requested an administrative change, but the connection closed or the cluster could not confirm it. It may have taken effect.")
 	AuditDenied            = define("audit.denied", "A request was refused, or a subscription ended, because the user lacks a grant. The record says which.")
+	AuditRefused           = define("audit.refused", "An HTTP request was refused for its Host, Origin or address, before any token was checked. The record says why.")
 	AuditRevoked           = define("audit.revoked", "A connection was closed because its token was removed from the auth file.")
 	AuditThrottled         = define("audit.throttled", "Publishes were refused because the user exceeded publish_bytes_per_second. Clients retry them.")
 	AuditSuppressed        = define("audit.suppressed", "Audit records exceeded their rate limit and were only counted. Look for a misconfigured client of that user; an empty user means unknown or revoked tokens.")

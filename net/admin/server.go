@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -32,6 +33,12 @@ type Options struct {
 	Metrics bool
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
+	// TLS, if set, makes the port speak HTTPS only.
+	TLS *tls.Config
+	// Authorizer, if set, protects the built-in routes.
+	Authorizer Authorizer
+	// API serves /api/ and Console /ui/, if they are set. They do their own checks.
+	API, Console http.Handler
 }
 
 // Server serves the admin port. Create it with New, then Start, then Shutdown.
@@ -66,7 +73,11 @@ func (s *Server) Start(ctx context.Context) error {
 		return fmt.Errorf("admin port: listening on %q: %w", s.opts.Addr, err)
 	}
 	s.listener = listener
-	go func() { s.served <- s.http.Serve(strayListener{listener}) }()
+	listener = strayListener{listener}
+	if s.opts.TLS != nil {
+		listener = tls.NewListener(listener, s.opts.TLS)
+	}
+	go func() { s.served <- s.http.Serve(listener) }()
 	return nil
 }
 
@@ -90,24 +101,32 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /{$}", s.index)
 	mux.HandleFunc("GET /healthz", s.healthz)
 	mux.HandleFunc("GET /readyz", s.readyz)
-	mux.HandleFunc("GET /stats", s.stats)
-	mux.HandleFunc("GET /broker", s.broker)
-	mux.HandleFunc("GET /leader", s.leader)
-	mux.HandleFunc("GET /features", s.features)
-	mux.HandleFunc("GET /topics", s.topics)
-	mux.HandleFunc("GET /groups", s.groups)
-	mux.HandleFunc("GET /groups/{name...}", s.members)
+	state := func(pattern string, h http.HandlerFunc) { mux.Handle("GET "+pattern, s.guard(ScopeState, h)) }
+	state("/stats", s.stats)
+	state("/broker", s.broker)
+	state("/leader", s.leader)
+	state("/features", s.features)
+	state("/topics", s.topics)
+	state("/groups", s.groups)
+	state("/groups/{name...}", s.members)
 	if s.opts.Metrics {
-		mux.Handle("GET /metrics", s.metrics())
+		mux.Handle("GET /metrics", s.guard(ScopeMetrics, s.metrics()))
 	}
-	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
-	mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
-	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
-	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
-	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+	profile := func(name string, h http.HandlerFunc) { mux.Handle("GET /debug/pprof/"+name, s.guard(ScopeProfiles, h)) }
+	profile("", pprof.Index)
+	profile("cmdline", pprof.Cmdline)
+	profile("profile", pprof.Profile)
+	profile("symbol", pprof.Symbol)
+	profile("trace", pprof.Trace)
 	sampled := new(contention)
-	mux.Handle("GET /debug/pprof/block", sampled.handler("block"))
-	mux.Handle("GET /debug/pprof/mutex", sampled.handler("mutex"))
+	profile("block", sampled.handler("block").ServeHTTP)
+	profile("mutex", sampled.handler("mutex").ServeHTTP)
+	if s.opts.API != nil {
+		mux.Handle("/api/", s.opts.API)
+	}
+	if s.opts.Console != nil {
+		mux.Handle("GET /ui/", http.StripPrefix("/ui", s.opts.Console))
+	}
 	return mux
 }
 
@@ -127,6 +146,12 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 `
 	if s.opts.Metrics {
 		text += "/metrics        for Prometheus\n"
+	}
+	if s.opts.API != nil {
+		text += "/api/v1/        the HTTP API, described at /api/v1/openapi.json\n"
+	}
+	if s.opts.Console != nil {
+		text += "/ui/            the web console\n"
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	_, _ = io.WriteString(w, text) // a client that is gone needs no answer
@@ -157,10 +182,11 @@ func (l promLogger) Println(v ...any) {
 func (s *Server) snapshot(w http.ResponseWriter, r *http.Request, q coord.Query) (*Snapshot, bool) {
 	ctx, cancel := context.WithTimeout(r.Context(), snapshotTimeout)
 	defer cancel()
+	q.Filter = filterOf(r)
 	snap, err := s.opts.Source.Snapshot(ctx, q)
 	if err != nil {
 		http.Error(w, "broker state unavailable: "+err.Error(), http.StatusServiceUnavailable)
 		return nil, false
 	}
-	return snap, true
+	return withVisibleKafkaGroups(snap, q.Filter), true
 }

@@ -86,3 +86,9 @@ func (q QuorumState) String() string {
 		return "read_only"
 	}
 }
+
+// Topics returns the snapshot's topics with their partitions, sorted by name.
+func (s *Snapshot) Topics() []Topic { return topicsOf(s.Coord, "", true) }
+
+// Groups returns the snapshot's groups in detail, sorted by name and topic.
+func (s *Snapshot) Groups() []Group { return groupsOf(s.Coord, "", "", true) }

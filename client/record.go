@@ -1,0 +1,31 @@
+package client
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Validate returns the error with which a Producer would refuse the record before sending it. Use it to check a set of records before
+// publishing any of them.
+func (m *Record) Validate() error {
+	if err := m.checkSizes(); err != nil {
+		return err
+	}
+	if m.Delay < 0 || m.Delay > protocol.MaxDelayMs*time.Millisecond {
+		return ErrDelay
+	}
+	return m.Properties.encode(&batch.Message{Key: m.Key, Value: m.Value}, new([]byte))
+}
+
+func (m *Record) checkSizes() error {
+	if len(m.Key) > protocol.MaxKeyLen {
+		return fmt.Errorf("%w: %d bytes", ErrKeyTooLarge, len(m.Key))
+	}
+	if len(m.Value) > protocol.MaxValueLen {
+		return fmt.Errorf("%w: %d bytes", ErrValueTooLarge, len(m.Value))
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	goclient "github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/console"
+	"github.com/mortarmq/mortarmq/internal/httpapi"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/net/client"
+)
+
+// adminPort is the admin port's server with the HTTP API that it serves.
+type adminPort struct {
+	*admin.Server
+	api *httpapi.API
+}
+
+// adminProblems checks the settings of the admin port.
+func (c *Config) adminProblems() (problems []error) {
+	if c.AdminTLS && c.TLSCertFile == "" {
+		problems = append(problems, errors.New("admin_tls needs tls_cert_file and tls_key_file"))
+	}
+	for _, host := range c.AdminHosts {
+		if host == "" || strings.ContainsAny(host, ":/* ") {
+			problems = append(problems, fmt.Errorf("admin_hosts has %q: give DNS names without scheme, port or wildcard", host))
+		}
+	}
+	return problems
+}
+
+// startAdmin opens the admin port. secure is the client port's TLS configuration, or nil.
+func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
+	c := b.config
+	if !isLoopback(c.ListenAdmin) && !c.AdminAuth {
+		b.log.Warn("statistics, metrics and profiles on the admin port are open to the network; set admin_auth to protect them",
+			logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
+	}
+	gate := &httpapi.Gate{Access: b.access, Hosts: c.AdminHosts, ClientCertificates: c.knowsClients()}
+	nodes := map[int]string{}
+	for _, p := range c.Peers {
+		nodes[p.NodeID] = p.ClientAddr
+	}
+	api := httpapi.New(httpapi.Options{
+		Source: b.source, Gate: gate, Nodes: nodes, Dial: (&apiDialer{c, b.source, secure}).dial,
+		Connections: func() []client.Connection {
+			if srv := b.source.client.Load(); srv != nil {
+				return srv.Connections()
+			}
+			return nil
+		},
+	})
+	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
+	if c.AdminAuth {
+		o.Authorizer = gate
+	}
+	if c.AdminTLS {
+		if o.TLS = secure.Clone(); o.TLS.ClientCAs != nil {
+			o.TLS.ClientAuth = tls.VerifyClientCertIfGiven // health probes have none; the gate asks for it
+		}
+	}
+	server := admin.New(o)
+	if err := server.Start(ctx); err != nil {
+		return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, taken(err))
+	}
+	b.admin = &adminPort{server, api}
+	return nil
+}
+
+// consoleURL returns where a browser on this host finds the console.
+func (b *broker) consoleURL() string {
+	addr := *b.admin.Addr().(*net.TCPAddr)
+	if addr.IP.IsUnspecified() {
+		addr.IP = net.IPv4(127, 0, 0, 1)
+	}
+	scheme := "http"
+	if b.config.AdminTLS {
+		scheme = "https"
+	}
+	return scheme + "://" + addr.String() + "/ui/"
+}
+
+// apiDialer connects the HTTP API to this node within the process, and to the other nodes through their client ports.
+type apiDialer struct {
+	config *Config
+	source *source
+	secure *tls.Config
+}
+
+func (d *apiDialer) dial(ctx context.Context, token, remote string) (*goclient.Client, error) {
+	srv := d.source.client.Load()
+	if srv == nil {
+		return nil, errors.New("the broker is starting")
+	}
+	self, others := srv.Addr().String(), ""
+	for _, p := range d.config.Peers {
+		if p.NodeID == d.config.NodeID {
+			self = p.ClientAddr
+		} else {
+			others += "," + p.ClientAddr
+		}
+	}
+	local := srv.LocalDialer(remote)
+	return goclient.Dial(ctx, self+others, goclient.WithToken(token), goclient.WithLogger(nil),
+		goclient.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == self || others == "" {
+				return local(ctx, network, addr)
+			}
+			return d.dialPeer(ctx, network, addr)
+		}))
+}
+
+// dialPeer uses TLS if this node's client port does. It presents this node's certificate, and trusts the system's CAs and that certificate's chain.
+func (d *apiDialer) dialPeer(ctx context.Context, network, addr string) (net.Conn, error) {
+	if d.secure == nil {
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	own, err := d.secure.GetCertificate(nil)
+	if err != nil {
+		return nil, err
+	}
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
+	}
+	for _, der := range own.Certificate {
+		if cert, err := x509.ParseCertificate(der); err == nil {
+			roots.AddCert(cert)
+		}
+	}
+	dialer := tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{*own}}}
+	return dialer.DialContext(ctx, network, addr)
+}

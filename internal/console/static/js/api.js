@@ -1,0 +1,68 @@
+// Requests to the HTTP API. The token stays in this tab's session storage.
+
+const tokenKey = "mortarmq-token";
+
+export const session = {
+  token: () => sessionStorage.getItem(tokenKey) ?? "",
+  /** @param {string} token */
+  signIn: (token) => sessionStorage.setItem(tokenKey, token),
+  signOut: () => sessionStorage.removeItem(tokenKey),
+};
+
+/**
+ * Builds a path in which every interpolated value is one segment.
+ * @param {TemplateStringsArray} parts
+ * @param {...(string | number)} values
+ */
+export const path = (parts, ...values) => String.raw(parts, ...values.map(encodeURIComponent));
+
+/** @typedef {Record<string, string | number | boolean | null | undefined>} Query */
+
+/**
+ * Returns "?a=b" for the parameters that have a value.
+ * @param {Query} query
+ */
+export function search(query) {
+  const given = Object.entries(query).filter(([, value]) => value !== "" && value != null);
+  return given.length ? "?" + new URLSearchParams(given.map(([name, value]) => [name, String(value)])) : "";
+}
+
+/**
+ * Keeps member ids as text, because they can exceed the integers that a number holds exactly.
+ * @param {string} name
+ * @param {unknown} value
+ * @param {{source?: string}} [context]
+ */
+const exactMembers = (name, value, context) => (name === "member" && value ? (context?.source ?? String(value)) : value);
+
+/**
+ * Calls the API. A 401 response also fires "unauthorized" on the window.
+ * @template T
+ * @param {string} method
+ * @param {string} route
+ * @param {{query?: Query, body?: unknown, signal?: AbortSignal}} [options]
+ * @returns {Promise<T>}
+ */
+export async function request(method, route, { query = {}, body, signal } = {}) {
+  const headers = new Headers();
+  if (session.token()) headers.set("Authorization", "Bearer " + String.fromCharCode(...new TextEncoder().encode(session.token())));
+  if (body) headers.set("Content-Type", "application/json");
+  const response = await fetch("../api/v1" + route + search(query), { method, headers, signal, body: JSON.stringify(body) }).catch((cause) => {
+    throw new Error("This node is not responding. In a cluster, the console of any other node works too.", { cause });
+  });
+  if (response.ok) return JSON.parse(await response.text(), exactMembers);
+  if (response.status === 401) dispatchEvent(new Event("unauthorized"));
+  /** @type {{detail?: string, errors?: {message: string, location: string}[]}} */
+  const problem = await response.json().catch(() => ({}));
+  const fields = problem.errors?.map((e) => `${e.location}: ${e.message}`).join("; ");
+  throw new Error(fields || problem.detail || `The request failed with status ${response.status}.`);
+}
+
+/**
+ * @template T
+ * @param {string} route
+ * @param {AbortSignal} [signal]
+ * @param {Query} [query]
+ * @returns {Promise<T>}
+ */
+export const get = (route, signal, query) => request("GET", route, { signal, query });

@@ -1,0 +1,104 @@
+// Form fields, dialogs and confirmations.
+
+import { button, failure, h, muted, render, stack } from "./dom.js";
+
+/** @import { Child } from "./dom.js" */
+
+/**
+ * @param {string} label
+ * @param {HTMLElement} control
+ * @param {string} [hint]
+ */
+export const field = (label, control, hint) => h("label", {}, h("span", {}, label), control, hint && muted(hint));
+
+/** @param {Partial<Omit<HTMLInputElement, "autocomplete">>} [properties] */
+export const input = (properties = {}) => /** @type {HTMLInputElement} */ (Object.assign(h("input", { autocomplete: "off", spellcheck: false }), properties));
+
+/**
+ * @param {Record<string, string>} options labels by value
+ * @param {string | null} [value]
+ */
+export const select = (options, value) =>
+  h("select", {}, ...Object.entries(options).map(([option, label]) => h("option", { value: option, selected: option === value }, label)));
+
+/**
+ * @param {string} className
+ * @param {() => unknown} submit
+ * @param {...Child} children
+ */
+export function form(className, submit, ...children) {
+  const element = h("form", { className }, ...children);
+  element.onsubmit = (event) => {
+    event.preventDefault();
+    submit();
+  };
+  return element;
+}
+
+/** @param {string} label */
+export const submitButton = (label) => h("button", { type: "submit", className: "primary" }, label);
+
+/** @type {number | undefined} */
+let toastTimer;
+
+/** @param {string} text */
+export function toast(text) {
+  const element = /** @type {HTMLElement} */ (document.getElementById("toast"));
+  element.textContent = text;
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => element.replaceChildren(), 6000);
+}
+
+/**
+ * Opens a modal dialog. It stays open, showing the error, if the action fails. The message that the action returns is announced.
+ * @param {object} options
+ * @param {string} options.title
+ * @param {Child[]} options.body
+ * @param {string} [options.confirm] the label of the button that runs the action
+ * @param {boolean} [options.destructive]
+ * @param {() => Promise<string>} [options.action]
+ * @returns {HTMLButtonElement} the confirming button
+ */
+export function dialog({ title, body, confirm = "", destructive, action }) {
+  const problem = stack();
+  const submit = Object.assign(submitButton(confirm), { hidden: !action });
+  submit.classList.toggle("danger", !!destructive);
+  const run = async () => {
+    if (!action) return;
+    submit.disabled = true;
+    try {
+      toast(await action());
+      element.close();
+    } catch (error) {
+      render(problem, failure(error));
+      submit.disabled = false;
+    }
+  };
+  const buttons = h("div", { className: "row pager" }, button(action ? "Cancel" : "Close", () => element.close()), submit);
+  /** @type {HTMLDialogElement} */
+  const element = h("dialog", { ariaLabel: title }, form("stack", run, h("h2", {}, title), ...body, problem, buttons));
+  element.onclose = () => element.remove();
+  document.body.append(element);
+  element.showModal();
+  return submit;
+}
+
+/**
+ * Asks for a name to be typed before something is deleted.
+ * @param {"topic" | "group"} kind
+ * @param {string} name
+ * @param {string} consequence
+ * @param {() => Promise<unknown>} remove
+ */
+export function confirmDeletion(kind, name, consequence, remove) {
+  const typed = input();
+  const submit = dialog({
+    title: `Delete ${kind} ${name}?`,
+    body: [h("p", {}, consequence + " This cannot be undone."), field(`Type the ${kind}'s name to confirm`, typed)],
+    confirm: `Delete ${kind}`,
+    destructive: true,
+    action: () => remove().then(() => `Deleted ${kind} ${name}.`),
+  });
+  submit.disabled = true;
+  typed.oninput = () => (submit.disabled = typed.value !== name);
+}

@@ -1,0 +1,81 @@
+// Parts of a page that load from the API and refresh themselves.
+
+import { get } from "./api.js";
+import { button, card, empty, failure, h, muted, notice, render, stack } from "./dom.js";
+import { count } from "./format.js";
+import { input } from "./forms.js";
+
+/** @import { Child } from "./dom.js" */
+/** @import { Query } from "./api.js" */
+
+export const refreshMs = 2000;
+const pageSize = 50;
+
+/**
+ * Returns an element that shows what load returns. After an error it keeps the last content under the message.
+ * @param {AbortSignal} signal
+ * @param {() => Promise<Child[]>} load
+ * @param {{once?: boolean}} [options] once: load again only when refresh is called
+ */
+export function live(signal, load, { once } = {}) {
+  const problem = stack();
+  const content = stack(muted("Loading…"));
+  let loaded = false;
+  let latest = 0;
+  /** @type {number | undefined} */
+  let timer;
+  async function refresh() {
+    const turn = ++latest;
+    clearTimeout(timer);
+    try {
+      if (signal.aborted || (loaded && !once && document.hidden)) return;
+      const children = await load();
+      if (turn !== latest) return;
+      render(content, ...children);
+      render(problem);
+      loaded = true;
+    } catch (error) {
+      if (turn !== latest) return;
+      render(problem, failure(error));
+      if (!loaded) render(content);
+    } finally {
+      if (turn === latest && !once && !signal.aborted) timer = setTimeout(refresh, refreshMs);
+    }
+  }
+  refresh();
+  return Object.assign(stack(problem, content), { refresh });
+}
+
+/** @param {boolean | undefined} stale */
+export const followerNotice = (stale) =>
+  stale && notice("", "This node is not the leader. Its figures may lag slightly, and it does not know which members are connected.");
+
+/**
+ * Returns a live, paged list with a filter.
+ * @template {{total: number, stale?: boolean}} T
+ * @param {AbortSignal} signal
+ * @param {{route: string, query?: Query, title?: string, filter?: string}} source filter labels the filter field; without it there is none
+ * @param {(page: T) => Child} show
+ */
+export function pagedList(signal, { route, query, title = "", filter }, show) {
+  let offset = 0;
+  const text = input({ type: "search", placeholder: filter, ariaLabel: filter });
+  /** @param {number} to */
+  const turnTo = (to) => {
+    offset = to;
+    return list.refresh();
+  };
+  const list = live(signal, async () => {
+    /** @type {T} */
+    const page = await get(route, signal, { contains: text.value, offset, limit: pageSize, ...query });
+    const end = Math.min(offset + pageSize, page.total);
+    const pager = h("div", { className: "row pager" },
+      muted(`${count(Math.min(offset + 1, end))}–${count(end)} of ${count(page.total)}`),
+      Object.assign(button("Previous", () => turnTo(Math.max(offset - pageSize, 0))), { disabled: offset === 0 }),
+      Object.assign(button("Next", () => turnTo(offset + pageSize)), { disabled: end >= page.total }));
+    const unmatched = text.value && !page.total && empty("Nothing matches", "The filter is case-sensitive.");
+    return [!title && followerNotice(page.stale), unmatched || show(page), (offset > 0 || page.total > pageSize) && pager];
+  });
+  text.oninput = () => turnTo(0);
+  return Object.assign(card(title, filter && text, list), { refresh: list.refresh });
+}

@@ -1,0 +1,59 @@
+import { get, path, search } from "../api.js";
+import { messageTable } from "../content.js";
+import { button, card, empty, h, heading, muted, notice, row } from "../dom.js";
+import { plural } from "../format.js";
+import { field, form, input, select, submitButton } from "../forms.js";
+import { live } from "../live.js";
+
+/** @import { Message, Topic, Visit } from "../types.js" */
+
+/** @param {Visit} visit */
+export function findPage({ query, signal }) {
+  const topic = input({ required: true, value: query.get("topic") ?? "", autofocus: !query.has("topic") });
+  const by = select({ key: "Key", id: "Message id" }, query.get("by"));
+  const term = input({ required: true, value: query.get("term") ?? "", autofocus: query.has("topic") && !query.has("term") });
+  const since = select({ "": "Any time", "15m": "Last 15 minutes", "1h": "Last hour", "24h": "Last 24 hours", "7d": "Last 7 days" }, query.get("since"));
+
+  const names = h("datalist", { id: "topic-names" });
+  topic.setAttribute("list", names.id);
+  topic.onfocus = topic.oninput = () => /** @type {Promise<{topics: Topic[]}>} */ (get("/topics", signal, { contains: topic.value, limit: 20 })).then(
+    ({ topics }) => names.replaceChildren(...topics.map((t) => h("option", { value: t.name }))),
+    () => {}, // suggestions are optional
+  );
+  const submit = () => {
+    const hash = "#/find" + search({ topic: topic.value, by: by.value, term: term.value, since: since.value });
+    return hash === location.hash ? dispatchEvent(new Event("hashchange")) : (location.hash = hash);
+  };
+  return [
+    heading("Find", "Look a message up by its key or id, then trace it through every group."),
+    card("", form("row", submit, field("Topic", topic), field("By", by), field("Exact value", term), field("Stored", since), submitButton("Find"), names)),
+    query.has("term") && card("Results", results(signal, topic.value, { [by.value]: term.value, since: since.value })),
+  ];
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @param {string} topic
+ * @param {Record<string, string>} query
+ */
+function results(signal, topic, query) {
+  /** @type {Message[]} */
+  const found = [];
+  let token = "";
+  const list = live(signal, async () => {
+    const asked = token;
+    /** @type {{messages: Message[], continue?: string, indexed: boolean, stale: boolean}} */
+    const page = await get(path`/topics/${topic}/find`, signal, { ...query, continue: asked });
+    if (asked === token) { // not a double click
+      found.push(...page.messages);
+      token = page.continue ?? "";
+    }
+    return [
+      !page.indexed && notice("", "This topic has no index, so it is scanned. To add one, run ", h("code", {}, "mortarmq topics update TOPIC --index"), "."),
+      page.stale && notice("warn", "No leader answered, so the newest messages may be missing."),
+      messageTable(topic, found, token ? empty("Nothing so far", "The search is not complete.") : empty("No message matches", "Keys and ids must match exactly.")),
+      token ? row(button("Continue searching", list.refresh), muted(`${plural(found.length, "message")} so far; there may be more.`)) : found.length > 0 && muted(plural(found.length, "message")),
+    ];
+  }, { once: true });
+  return list;
+}

@@ -1,0 +1,137 @@
+import { get, path, request } from "../api.js";
+import { chart, History } from "../chart.js";
+import { badge, button, card, columns, empty, facts, h, heading, link, muted, notice, render, row, stack, table } from "../dom.js";
+import { count, duration, plural } from "../format.js";
+import { confirmDeletion, dialog, field, input, select } from "../forms.js";
+import { followerNotice, live } from "../live.js";
+import { groupState, lettersLink } from "./groups.js";
+import { maxPartitions, partitionsOmitted } from "./topic.js";
+
+/** @import { Group, Visit } from "../types.js" */
+
+/** @param {Visit} visit */
+export function groupPage({ path: { topic, group }, signal }) {
+  const route = path`/topics/${topic}/groups/${group}`;
+  const rates = new History("Published", "Acknowledged");
+  const lag = new History("Due");
+  const actions = row();
+  const details = stack();
+  const rest = stack(columns(chart(signal, "Messages per second", rates), chart(signal, "Lag, messages", lag)), details);
+  rest.hidden = true;
+  /** @type {Group} */
+  let g;
+  const remove = () => confirmDeletion("group", group, `This disconnects its members and forgets its position, with ${plural(g.due, "message")} still due. The messages stay in the topic.`,
+    () => request("DELETE", route).then(() => (location.hash = "/groups")));
+  const summary = live(signal, async () => {
+    g = await get(route, signal);
+    rates.addCounters(Date.now(), g.published, g.acknowledged);
+    lag.add(Date.now(), g.due);
+    rest.hidden = false;
+    render(actions,
+      button(g.settings.paused ? "Resume" : "Pause", () => setPaused(route, g, summary.refresh)),
+      button("Reset", () => reset(route, g, summary.refresh)),
+      button("Delete", remove, "danger"));
+    render(details, columns(members(g), settings(g)), partitions(g));
+    return [
+      followerNotice(g.stale),
+      facts("tiles", {
+        State: groupState(g), Due: count(g.due), "In flight": count(g.in_flight), Delayed: count(g.delayed), Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
+      }),
+    ];
+  });
+  return [heading(group, h("span", {}, "Consumer group of ", link(path`/topics/${topic}`, topic)), actions), summary, rest];
+}
+
+/** @param {Group} g */
+const members = (g) => card("Members", table(g.members ?? [], {
+  Member: (m) => m.member,
+  Address: (m) => m.addr ?? (g.stale ? muted("–") : badge("disconnected", "warn")),
+  "#Partitions": (m) => (g.settings.shared || g.settings.broadcast ? "all" : g.partitions?.filter((p) => p.member === m.member).length),
+  "#Lag": (m) => count(m.lag),
+}, empty("No members", "Messages wait until a consumer joins.")));
+
+/** @param {Group} g */
+const settings = ({ settings: s }) => card("Settings", facts("facts", {
+  Delivery: s.shared ? "shared: any member, any partition" : s.broadcast ? "broadcast: every member" : s.ordered ? "ordered: one message at a time" : "one member per partition",
+  Tags: s.tags?.join(", "), Lease: duration(s.lease_ms), Attempts: s.max_attempts || "unlimited", "Retry schedule": s.retry,
+}));
+
+/** @param {Group} g */
+const partitions = (g) => card("Partitions", table(g.partitions?.slice(0, maxPartitions) ?? [], {
+  Partition: (p) => p.partition,
+  Owner: (p) => (p.member ? `member ${p.member}` : muted("–")),
+  "#Ack floor": (p) => count(p.ack_floor),
+  "#Last": (p) => count(p.last_seq),
+  "#In flight": (p) => count(p.in_flight),
+  "#Lag": (p) => count(p.lag),
+}), partitionsOmitted(g.partitions?.length ?? 0));
+
+/**
+ * @param {string} route
+ * @param {Group} g
+ * @param {() => unknown} done
+ */
+function setPaused(route, g, done) {
+  const paused = !g.settings.paused;
+  const verb = paused ? "Pause" : "Resume";
+  dialog({
+    title: `${verb} group ${g.group}?`,
+    body: [h("p", {}, paused
+      ? "Members stay connected and can finish what they have, but get no more messages until the group is resumed. Nothing is lost."
+      : `Members will receive ${plural(g.due, "due message")}.`)],
+    confirm: verb,
+    async action() {
+      await request("PATCH", route, { body: { settings: { paused } } });
+      done();
+      return `${verb}d group ${g.group}.`;
+    },
+  });
+}
+
+/** @typedef {{moves: {partition: number, from: number, to: number}[]}} Moves */
+
+/**
+ * @param {string} route
+ * @param {Group} g
+ * @param {() => unknown} done
+ */
+function reset(route, g, done) {
+  const kind = select({ earliest: "The oldest message", latest: "The end: skip everything", time: "A time" });
+  const when = input({ type: "datetime-local", step: "1" });
+  const timeField = field("Local time", when);
+  const active = g.members?.length ?? 0;
+  /** @param {boolean} dry_run */
+  const send = (dry_run) => /** @type {Promise<Moves>} */ (request("POST", route + "/reset", {
+    body: { to: kind.value === "time" ? new Date(when.value).toISOString() : kind.value, force: active > 0, dry_run },
+  }));
+  const open = new AbortController();
+  /** @type {HTMLButtonElement | undefined} */
+  let submit = undefined;
+  const preview = live(open.signal, async () => {
+    timeField.hidden = kind.value !== "time";
+    if (submit) submit.disabled = true;
+    if (kind.value === "time" && !when.value) return [muted("Choose a time to see what would change.")];
+    const { moves } = await send(true);
+    if (submit) submit.disabled = false;
+    /** @param {number} sign */
+    const moved = (sign) => moves.reduce((sum, m) => sum + Math.max(sign * (m.to - m.from), 0), 0);
+    const effects = [moved(-1) && `receive ${plural(moved(-1), "message")} again`, moved(1) && `skip up to ${plural(moved(1), "message")}`];
+    return [
+      notice("warn", `The group will ${effects.filter(Boolean).join(" and ") || "stay where it is"}.`, active > 0 && ` It has ${plural(active, "member")}, which will continue from there.`),
+      table(moves.slice(0, maxPartitions), { Partition: (m) => m.partition, "#Ack floor now": (m) => count(m.from), "#After the reset": (m) => count(m.to) }),
+    ];
+  }, { once: true });
+  kind.onchange = when.onchange = preview.refresh;
+  submit = dialog({
+    title: `Reset group ${g.group}`,
+    body: [field("Continue from", kind), timeField, preview],
+    confirm: "Reset group",
+    destructive: true,
+    async action() {
+      await send(false);
+      done();
+      return `Reset group ${g.group}.`;
+    },
+  });
+  submit.disabled = true;
+}

@@ -1,0 +1,94 @@
+import { get, path, request, search } from "../api.js";
+import { contentView, explain, messageRoute, preview } from "../content.js";
+import { badge, button, card, empty, h, heading, link, muted, notice, row, table } from "../dom.js";
+import { count, plural, time } from "../format.js";
+import { dialog, field, form, input, select, submitButton } from "../forms.js";
+import { live, pagedList } from "../live.js";
+import { retention } from "./topics.js";
+
+/** @import { DeadLetter, Redrive, Topic, Visit } from "../types.js" */
+/** @import { Query } from "../api.js" */
+
+const prefix = "$dlq.";
+
+/** @param {Visit} visit */
+export const letterTopicsPage = ({ signal }) => [
+  heading("Dead letters", "Messages that a group rejected, or that used up their attempts."),
+  pagedList(signal, { route: "/topics", query: { contains: prefix } }, (/** @type {{topics: Topic[], total: number}} */ page) => table(page.topics.filter((t) => t.name.startsWith(prefix)), {
+    Group: (t) => link(path`/dead-letters/${t.name.slice(prefix.length)}`, t.name.slice(prefix.length)),
+    Retention: retention,
+    "#Stored, including redriven": (t) => count(t.stored),
+  }, empty("No dead letters", "No group that you may see has given up on a message."))),
+];
+
+/** @param {Visit} visit */
+export function lettersPage({ path: { group }, query, signal }) {
+  const route = path`/dead-letters/${group}`;
+  const filter = { sequence: query.get("sequence"), topic: query.get("topic"), key: query.get("key") };
+  const topic = input({ value: filter.topic ?? "" });
+  const key = input({ value: filter.key ?? "" });
+  const state = select({ "": "Any", open: "Open", redriven: "Redriven" }, query.get("state"));
+  const shown = { ...filter, state: query.get("state") };
+  const list = live(signal, async () => {
+    /** @type {{dead_letters: DeadLetter[], next?: number, open: number}} */
+    const page = await get(route, signal, { ...shown, from: query.get("from"), limit: 50 });
+    return [
+      table(page.dead_letters, {
+        "#No.": (l) => l.sequence,
+        Message: (l) => (l.source_sequence ? link(messageRoute(l.topic, l.partition, l.source_sequence), `${l.topic} ${l.partition}/${l.source_sequence}`) : l.topic),
+        Key: (l) => preview(l.key, l.key_base64),
+        Cause: (l) => h("span", { className: "wrap" }, `${plural(l.attempts, "attempt")}; ${explain(l.reason)}`),
+        "Dead-lettered": (l) => time(l.ended),
+        State: (l) => badge(l.state, l.state === "open" ? "bad" : "good"),
+        Actions: (l) => row(
+          button("View", () => dialog({ title: `Dead letter ${l.sequence}`, body: contentView(l) })),
+          l.state === "open" && button("Redrive", () => redrive(route, { sequence: l.sequence }, list.refresh))),
+      }, empty("No dead letters match", page.next ? "There are more to search." : "")),
+      h("div", { className: "row pager" },
+        muted(`${count(page.open)} open in all`),
+        (filter.sequence || query.has("from")) && link(route, "Show all"),
+        !!page.next && button("Next", () => (location.hash = route + search({ ...shown, from: page.next })))),
+    ];
+  }, { once: true });
+  const apply = () => {
+    const hash = "#" + route + search({ topic: topic.value, key: key.value, state: state.value });
+    return hash === location.hash ? list.refresh() : (location.hash = hash);
+  };
+  return [
+    heading(`Dead letters of ${group}`, "", button(Object.values(filter).some(Boolean) ? "Redrive matching" : "Redrive all", () => redrive(route, filter, list.refresh), "primary")),
+    card("", form("row", apply, field("Source topic", topic), field("Key", key), field("State", state), Object.assign(submitButton("Filter"), { className: "" })), list),
+  ];
+}
+
+/**
+ * @param {string} route
+ * @param {Query} filter
+ * @param {() => unknown} done
+ */
+function redrive(route, filter, done) {
+  /** @param {Query} options */
+  const send = (options) => /** @type {Promise<Redrive>} */ (request("POST", route + "/redrive", { query: { ...filter, ...options } }));
+  let limit = 0; // what the preview has promised
+  const plan = live(new AbortController().signal, async () => {
+    const { redriven, failed, error } = await send({ dry_run: true });
+    limit = redriven + failed;
+    submit.disabled = redriven === 0;
+    return [
+      h("p", {}, redriven
+        ? `${plural(redriven, "message")} will be published again to the original topic. Every group of that topic will receive the copy, including groups that have already processed the message.`
+        : "There is nothing to redrive."),
+      failed > 0 && notice("warn", `${plural(failed, "message")} cannot be redriven: ${error}`),
+    ];
+  }, { once: true });
+  const submit = dialog({
+    title: "Redrive dead letters?",
+    body: [plan],
+    confirm: "Redrive",
+    async action() {
+      const { redriven, failed, error } = await send({ limit }).finally(done);
+      if (failed) throw new Error(`Redrove ${count(redriven)}, but ${plural(failed, "message")} failed and stayed: ${error}`);
+      return `Redrove ${plural(redriven, "message")}.`;
+    },
+  });
+  submit.disabled = true;
+}

@@ -1,0 +1,90 @@
+import { get, path, request, search } from "../api.js";
+import { chart, History } from "../chart.js";
+import { button, card, columns, facts, h, heading, link, muted, notice, render, stack, table } from "../dom.js";
+import { bytes, count, plural } from "../format.js";
+import { confirmDeletion, dialog, field, input } from "../forms.js";
+import { live, pagedList } from "../live.js";
+import { groupTable } from "./groups.js";
+import { retention } from "./topics.js";
+
+/** @import { Topic, Visit } from "../types.js" */
+
+/** Tables of partitions show at most this many. */
+export const maxPartitions = 256;
+
+/** @param {number} total */
+export const partitionsOmitted = (total) => total > maxPartitions && muted(`The first ${maxPartitions} of ${count(total)} partitions are shown.`);
+
+/** @param {Visit} visit */
+export function topicPage({ path: { topic }, signal }) {
+  const route = path`/topics/${topic}`;
+  const rates = new History("Published", "Acknowledged");
+  const partitions = stack();
+  const rest = stack(
+    columns(chart(signal, "Messages per second", rates), partitions),
+    pagedList(signal, { route: "/groups", query: { topic }, title: "Groups" }, groupTable));
+  rest.hidden = true;
+  const summary = live(signal, async () => {
+    /** @type {Topic} */
+    const t = await get(route, signal);
+    rates.addCounters(Date.now(), t.produced, t.delivered);
+    rest.hidden = false;
+    render(partitions, card("Partitions", table(t.partition_stats?.slice(0, maxPartitions) ?? [], {
+      Partition: (p) => link(route + "/messages" + search({ partition: p.partition }), p.partition),
+      "#First": (p) => count(p.first_seq),
+      "#Last": (p) => count(p.last_seq),
+      "#Largest lag": (p) => count(p.depth),
+    }), partitionsOmitted(t.partitions)));
+    return [
+      ...(t.retention_holds ?? []).map((hold) => notice("warn", `Group ${hold.group} keeps ${bytes(hold.bytes)} past the retention limit.`)),
+      facts("tiles", { "Stored messages": count(t.stored), Partitions: count(t.partitions), Durability: t.durability, Retention: retention(t), "Key index": t.index ? "on" : "off" }),
+    ];
+  });
+  const remove = async () => {
+    const stored = await /** @type {Promise<Topic>} */ (get(route)).then((t) => plural(t.stored, "message"), () => "all messages");
+    confirmDeletion("topic", topic, `This deletes ${stored} and every consumer group of the topic.`,
+      () => request("DELETE", route).then(() => (location.hash = "/topics")));
+  };
+  return [
+    heading(topic, "Topic",
+      button("Browse", () => (location.hash = route + "/messages")),
+      button("Find", () => (location.hash = "/find" + search({ topic }))),
+      !topic.startsWith("$") && button("Publish", () => publish(topic, summary.refresh), "primary"),
+      button("Delete", remove, "danger")),
+    summary,
+    rest,
+  ];
+}
+
+/**
+ * @param {string} topic
+ * @param {() => unknown} done
+ */
+function publish(topic, done) {
+  const key = input();
+  const tag = input();
+  const headers = h("textarea", { rows: 2, spellcheck: false });
+  const value = h("textarea", { rows: 5, spellcheck: false });
+  dialog({
+    title: `Publish to ${topic}`,
+    body: [
+      field("Key", key, "Optional. Messages with the same key stay in order."), field("Value", value), field("Tag", tag),
+      field("Headers", headers, "One name=value per line."), muted("Every group of this topic will receive the message."),
+    ],
+    confirm: "Publish",
+    async action() {
+      const message = { key: key.value, value: value.value, tag: tag.value, headers: headers.value.split("\n").filter(Boolean).map(parseHeader) };
+      /** @type {{messages: {partition: number, sequence: number}[]}} */
+      const { messages: [stored] } = await request("POST", path`/topics/${topic}/messages`, { body: { messages: [message] } });
+      done();
+      return `Stored in partition ${stored.partition} as sequence ${stored.sequence}.`;
+    },
+  });
+}
+
+/** @param {string} line */
+function parseHeader(line) {
+  const at = line.indexOf("=");
+  if (at < 1) throw new Error(`The header "${line}" is not of the form name=value.`);
+  return { name: line.slice(0, at), value: line.slice(at + 1) };
+}

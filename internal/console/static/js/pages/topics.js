@@ -1,0 +1,42 @@
+import { path, request } from "../api.js";
+import { badge, button, empty, h, heading, link, row, table } from "../dom.js";
+import { bytes, count, duration } from "../format.js";
+import { dialog, field, input, select } from "../forms.js";
+import { pagedList } from "../live.js";
+
+/** @import { Topic, Visit } from "../types.js" */
+
+/** @param {Topic} t */
+export const retention = (t) =>
+  [t.retention_ms && duration(t.retention_ms), t.retention_bytes && `${bytes(t.retention_bytes)} per partition`].filter(Boolean).join(", ") || "unlimited";
+
+/** @param {Visit} visit */
+export const topicsPage = ({ signal }) => [
+  heading("Topics", "", button("Create topic", createTopic, "primary")),
+  pagedList(signal, { route: "/topics", filter: "Filter by name" }, (/** @type {{topics: Topic[], total: number}} */ page) => table(page.topics, {
+    Name: (t) => row(link(path`/topics/${t.name}`, t.name), t.index && badge("indexed"), t.state !== "active" && badge(t.state, "warn")),
+    Durability: (t) => t.durability,
+    Retention: retention,
+    "#Partitions": (t) => count(t.partitions),
+    "#Stored messages": (t) => count(t.stored),
+  }, empty("No topics yet", "Create one here, or run ", h("code", {}, "mortarmq topics create NAME"), "."))),
+];
+
+function createTopic() {
+  const name = input({ required: true });
+  const partitions = input({ type: "number", min: "1", max: "65534", placeholder: "The broker's default" });
+  const keep = select({ "": "Unlimited", "3600000": "1 hour", "86400000": "1 day", "604800000": "7 days", "2592000000": "30 days" }, "");
+  const index = input({ type: "checkbox" });
+  dialog({
+    title: "Create topic",
+    body: [field("Name", name), field("Partitions", partitions, "The count cannot change later."), field("Retention", keep), h("label", {}, index, "Index keys and ids for Find")],
+    confirm: "Create",
+    async action() {
+      const settings = { retention_ms: Number(keep.value) || undefined, index: index.checked || undefined };
+      /** @type {{result: string}} */
+      const { result } = await request("PUT", path`/topics/${name.value}`, { body: { partitions: Number(partitions.value), settings } });
+      location.hash = path`/topics/${name.value}`;
+      return result === "created" ? `Created topic ${name.value}.` : `Topic ${name.value} already exists.`;
+    },
+  });
+}

@@ -1,0 +1,147 @@
+// The parts of the HTTP API's responses that the console uses; /api/v1/openapi.json has all of them.
+
+export interface Cluster {
+  time: string;
+  user: string;
+  node_id: number;
+  version: string;
+  uptime_s: number;
+  io_backend: string;
+  healthy: boolean;
+  state: string;
+  leader_id: number;
+  leader_epoch: number;
+  quorum_state: "healthy" | "soft" | "read_only";
+  feature_level: number;
+  connections: number;
+  nodes: ClusterNode[];
+  totals: { topics: number; groups: number; published: number; bytes: number; acknowledged: number; dead_lettered: number; due: number };
+  latency?: { p50_ms: number; p99_ms: number };
+  stale: boolean;
+}
+
+export interface ClusterNode {
+  node_id: number;
+  client_addr: string;
+  reachable: boolean;
+  disk_full: boolean;
+  lag_bytes?: number;
+  flush_ms?: number;
+  round_trip_ms?: number;
+}
+
+export interface Topic {
+  name: string;
+  partitions: number;
+  state: string;
+  durability: string;
+  index?: boolean;
+  retention_ms?: number;
+  retention_bytes?: number;
+  stored: number;
+  produced: number;
+  delivered: number;
+  bytes: number;
+  partition_stats?: { partition: number; first_seq: number; last_seq: number; depth: number }[];
+  retention_holds?: { group: string; messages: number; bytes: number }[];
+}
+
+export interface Group {
+  group: string;
+  topic: string;
+  state: string;
+  due: number;
+  in_flight: number;
+  delayed: number;
+  published: number;
+  acknowledged: number;
+  dlq: number;
+  retries: number;
+  member_count?: number;
+  settings: { paused?: boolean; shared?: boolean; ordered: boolean; broadcast: boolean; tags?: string[]; lease_ms: number; max_attempts: number; retry?: string };
+  members?: { member: string; addr?: string; connected: boolean; lag: number }[];
+  partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number }[];
+  stale?: boolean;
+}
+
+export interface KafkaGroup {
+  group: string;
+  topic: string;
+  state: string;
+  member_count: number;
+  lag: number;
+}
+
+export interface Content {
+  key?: string;
+  key_base64?: string;
+  value?: string;
+  value_base64?: string;
+  null_value?: boolean;
+  headers?: { name: string; value?: string; value_base64?: string }[];
+  tag?: string;
+  id?: string;
+  produced_at?: string;
+}
+
+export interface Message extends Content {
+  partition: number;
+  sequence: number;
+  stored_at: string;
+  delay_ms?: number;
+  redriven?: boolean;
+}
+
+export interface MessagePage {
+  messages: Message[];
+  next: number;
+  last: number;
+}
+
+export interface GroupTrace {
+  group: string;
+  state: string;
+  paused?: boolean;
+  member?: string;
+  addr?: string;
+  failures?: number;
+  last_failure?: string;
+  at?: string;
+  dead_letter?: number;
+}
+
+export interface DeadLetter extends Content {
+  sequence: number;
+  topic: string;
+  partition: number;
+  source_sequence: number;
+  reason: string;
+  attempts: number;
+  ended: string;
+  state: string;
+}
+
+export interface Redrive {
+  redriven: number;
+  left: number;
+  failed: number;
+  error?: string;
+}
+
+export interface Connection {
+  id: number;
+  addr: string;
+  user: string;
+  transport: string;
+  protocol_version: number;
+  age_s: number;
+  bytes_in: number;
+  bytes_out: number;
+}
+
+/** What the router gives a page. The signal is aborted when the user leaves it. */
+export interface Visit {
+  path: Record<string, string>;
+  query: URLSearchParams;
+  signal: AbortSignal;
+}

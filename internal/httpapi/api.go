@@ -1,0 +1,142 @@
+// Package httpapi serves the HTTP API on the admin port.
+//
+// It reads the broker's state from an admin.Source. Everything else goes through the Go client with the caller's token, so the client
+// port's checks, quotas and audit log apply unchanged, and a follower forwards to the leader.
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/admin"
+	netclient "github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Prefix starts every path of the API.
+const Prefix = "/api/v1"
+
+// Limits; docs/reference/limits.md lists them.
+const (
+	maxRequests  = 128
+	maxBodyBytes = 4 << 20
+	// maxPageBytes ends a list of messages once its keys and values reach it.
+	maxPageBytes   = 4 << 20
+	requestTimeout = 10 * time.Second
+)
+
+// Options configures an API.
+type Options struct {
+	Source admin.Source
+	Gate   *Gate
+	// Dial connects to the broker or its cluster on behalf of the HTTP client at remote.
+	Dial func(ctx context.Context, token, remote string) (*client.Client, error)
+	// Connections lists this node's client connections.
+	Connections func() []netclient.Connection
+	// Nodes has the client address of each node of a cluster, by id.
+	Nodes map[int]string
+}
+
+// API is the handler for Prefix.
+type API struct {
+	opts      Options
+	mux       *http.ServeMux
+	spec      huma.API
+	slots     chan struct{}
+	receivers receivers
+	overview  overviewCache
+}
+
+// New returns the API. Close it before the broker stops.
+func New(opts Options) *API {
+	config := huma.DefaultConfig("MortarMQ HTTP API", "1")
+	config.CreateHooks, config.DocsPath, config.SchemasPath = nil, "", "" // the default documentation page loads from a CDN
+	config.Info.Description = "Topics, groups, messages and dead letters. Requests need the same tokens and grants as on the client port."
+	config.Servers = []*huma.Server{{URL: Prefix}}
+	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
+	config.Security = []map[string][]string{{"token": {}}}
+	a := &API{opts: opts, mux: http.NewServeMux(), slots: make(chan struct{}, maxRequests)}
+	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
+	a.mux.HandleFunc("/", a.notFound)
+	a.addRoutes()
+	return a
+}
+
+func (a *API) addRoutes() {
+	const (
+		topic = "/topics/{topic}"
+		group = topic + "/groups/{group}"
+	)
+	handle(a, "GET /cluster", "get-cluster", anyGrant, "Show health, replication and totals", a.getCluster)
+	handle(a, "GET /connections", "list-connections", needs(access.ManageCluster), "List this node's client connections", a.listConnections)
+
+	handle(a, "GET /topics", "list-topics", anyGrant, "List topics", a.listTopics)
+	handle(a, "GET "+topic, "get-topic", needs(access.Describe), "Show a topic with its partitions", a.getTopic)
+	handle(a, "PUT "+topic, "create-topic", needs(access.ManageTopic), "Create a topic unless it exists", connected(a, createTopic))
+	handle(a, "PATCH "+topic, "update-topic", needs(access.ManageTopic), "Change the named settings of a topic", connected(a, updateTopic))
+	handle(a, "DELETE "+topic, "delete-topic", needs(access.ManageTopic), "Delete a topic with its messages and groups", connected(a, deleteTopic))
+
+	handle(a, "POST "+topic+"/messages", "publish", needs(access.Publish), "Publish messages and wait until they are stored", connected(a, publish))
+	handle(a, "GET "+topic+"/partitions/{partition}/messages", "browse", needs(access.Read), "Read stored messages without a group", connected(a, browse))
+	handle(a, "GET "+topic+"/partitions/{partition}/messages/{sequence}/trace", "trace", needs(access.Read), "Show a message's state in each group", connected(a, trace))
+	handle(a, "GET "+topic+"/find", "find", needs(access.Read), "Find messages by key or id", connected(a, find))
+
+	handle(a, "GET /groups", "list-groups", anyGrant, "List consumer groups", a.listGroups)
+	handle(a, "GET /kafka-groups", "list-kafka-groups", anyGrant, "List Kafka consumer groups with their lag in each topic", a.listKafkaGroups)
+	handle(a, "GET "+group, "get-group", needs(access.DescribeGroup), "Show a group with its settings, members and positions", a.getGroup)
+	handle(a, "PUT "+group, "create-group", needs(access.CreateGroup), "Create a group unless it exists", connected(a, createGroup))
+	handle(a, "PATCH "+group, "update-group", needs(access.ManageGroup), "Change the named settings of a group, such as paused", connected(a, updateGroup))
+	handle(a, "DELETE "+group, "delete-group", needs(access.ManageGroup), "Delete a group with its positions", connected(a, deleteGroup))
+	handle(a, "POST "+group+"/reset", "reset-group", needs(access.ManageGroup), "Move a group, or preview the move", connected(a, resetGroup))
+
+	handle(a, "POST "+group+"/receive", "receive", needs(access.Join), "Receive messages as a member of a group", a.receive)
+	handle(a, "POST "+group+"/ack", "acknowledge", needs(access.Join), "Acknowledge received messages", a.ack)
+	handle(a, "POST "+group+"/nack", "fail", needs(access.Join), "Have received messages retried or dead-lettered", a.nack)
+
+	handle(a, "GET /dead-letters/{group}", "list-dead-letters", readsLetters, "List a group's dead letters", connected(a, a.listLetters))
+	handle(a, "POST /dead-letters/{group}/redrive", "redrive", redrivesLetters, "Republish dead letters, or preview that", connected(a, a.redrive))
+}
+
+// Close ends the group memberships of HTTP receivers.
+func (a *API) Close() { a.receivers.close() }
+
+func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	who, refusal := a.opts.Gate.admit(r)
+	if refusal != nil {
+		writeProblem(w, refusal)
+		return
+	}
+	select {
+	case a.slots <- struct{}{}:
+		defer func() { <-a.slots }()
+	default:
+		writeProblem(w, problem(http.StatusServiceUnavailable, "%d requests are in progress, which is the limit: retry later", maxRequests))
+		return
+	}
+	a.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))
+}
+
+func (a *API) notFound(w http.ResponseWriter, r *http.Request) {
+	writeProblem(w, problem(http.StatusNotFound, "there is no operation %.16s %.200q: see %s/openapi.json", r.Method, r.URL.Path, Prefix))
+}
+
+// rule returns the grant that a request needs, from the names in its path. ok is false if any grant will do; such an operation filters its result.
+type rule func(topic, group string) (need access.Need, ok bool)
+
+func anyGrant(_, _ string) (access.Need, bool) { return access.Need{}, false }
+
+func needs(action access.Action) rule {
+	return func(topic, group string) (access.Need, bool) {
+		return access.Need{Action: action, Topic: topic, Group: group}, true
+	}
+}
+
+func letterTopic(group string) string { return protocol.DLQPrefix + group }

@@ -1,0 +1,129 @@
+package httpapi
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/admin"
+)
+
+// wrongTokenDelay slows down guessing, as on the client port.
+const wrongTokenDelay = 100 * time.Millisecond
+
+// Gate decides who may use the admin port.
+type Gate struct {
+	Access *access.Controller
+	// Hosts are the DNS names that requests may use, besides localhost. Any other name could be an attacker's that resolves to this host.
+	Hosts []string
+	// ClientCertificates means that the client port requires a certificate, so a request from another host needs one too.
+	ClientCertificates bool
+}
+
+// caller is the authenticated sender of a request.
+type caller struct {
+	*access.Session
+	token, remote string
+}
+
+type callerKey struct{}
+
+func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*caller) }
+
+// sees reports whether the caller may know of a topic, or of its group if that is not empty.
+func (c *caller) sees(topic, group string) bool {
+	if group == "" {
+		return c.Allowed(access.Need{Action: access.Describe, Topic: topic})
+	}
+	return c.Allowed(access.Need{Action: access.DescribeGroup, Topic: topic, Group: group})
+}
+
+// admit checks where a request comes from and authenticates it.
+func (g *Gate) admit(r *http.Request) (*caller, *huma.ErrorModel) {
+	from := access.Origin{Addr: r.RemoteAddr, Transport: "http"}
+	if refusal := g.checkSender(r); refusal != nil {
+		g.Access.Refused(from, refusal.Detail)
+		return nil, refusal
+	}
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		token = ""
+	}
+	if token == "" && g.Access.Required() {
+		return nil, problem(http.StatusUnauthorized, "a token is required: send the header \"Authorization: Bearer TOKEN\"")
+	}
+	session, ok := g.Access.Authenticate([]byte(token), from)
+	if !ok {
+		time.Sleep(wrongTokenDelay)
+		return nil, problem(http.StatusUnauthorized, "the token is not valid")
+	}
+	if !session.HasGrants() {
+		return nil, problemOf(session.Deny("HTTP", access.Need{Action: access.Describe, Topic: "*"}))
+	}
+	return &caller{session, token, r.RemoteAddr}, nil
+}
+
+func (g *Gate) checkSender(r *http.Request) *huma.ErrorModel {
+	if !g.knownHost(r.Host) {
+		return problem(http.StatusForbidden, "the host %.255q is not allowed: use an IP address, or add the name to the setting admin_hosts", r.Host)
+	}
+	if origin := r.Header.Get("Origin"); origin != "" {
+		if u, err := url.Parse(origin); err != nil || !strings.EqualFold(u.Host, r.Host) {
+			return problem(http.StatusForbidden, "requests from the origin %.255q are not allowed; a proxy must pass the Host header on", origin)
+		}
+	}
+	if remote, err := netip.ParseAddrPort(r.RemoteAddr); err == nil && remote.Addr().IsLoopback() {
+		return nil
+	}
+	switch {
+	case !g.Access.Required():
+		return problem(http.StatusForbidden, "without tokens this route answers on loopback only: set auth_file or auth_token_digests")
+	case g.ClientCertificates && (r.TLS == nil || len(r.TLS.VerifiedChains) == 0):
+		return problem(http.StatusForbidden, "a client certificate is required: set admin_tls and present one")
+	}
+	return nil
+}
+
+func (g *Gate) knownHost(hostport string) bool {
+	host, _, err := net.SplitHostPort(hostport)
+	if err != nil {
+		host = strings.Trim(hostport, "[]")
+	}
+	if _, err := netip.ParseAddr(host); err == nil {
+		return true
+	}
+	same := func(name string) bool { return strings.EqualFold(name, strings.TrimSuffix(host, ".")) }
+	return same("localhost") || slices.ContainsFunc(g.Hosts, same)
+}
+
+// Authorize is an admin.Authorizer that applies the API's checks to the admin port's other routes.
+func (g *Gate) Authorize(w http.ResponseWriter, r *http.Request, scope admin.Scope) (visible func(topic, group string) bool, ok bool) {
+	who, refusal := g.admit(r)
+	if refusal == nil {
+		var err error
+		switch op := "HTTP " + r.Pattern; scope {
+		case admin.ScopeMetrics:
+			err = who.Check(op, access.Need{Action: access.DescribeGroup, Topic: "*", Group: "*"})
+		case admin.ScopeProfiles:
+			err = who.Check(op, access.Need{Action: access.ManageCluster})
+		case admin.ScopeState:
+		}
+		if err == nil {
+			return who.sees, true
+		}
+		refusal = problemOf(err)
+	}
+	if refusal.Status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", `Bearer realm="mortarmq"`)
+	}
+	http.Error(w, refusal.Detail, refusal.Status)
+	return nil, false
+}

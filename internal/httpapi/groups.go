@@ -1,0 +1,207 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/parse"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+type listGroupsInput struct {
+	Paging
+	Topic string `query:"topic" maxLength:"255" doc:"Only the groups of this topic"`
+}
+
+type groupList struct {
+	Groups []groupState `json:"groups"`
+	Total  int          `json:"total"`
+	View
+}
+
+type groupState struct {
+	admin.Group
+	MemberCount int `json:"member_count"`
+}
+
+func (a *API) listGroups(ctx context.Context, in *listGroupsInput) (groupList, error) {
+	snap, total, err := a.snapshotPage(ctx, coord.Query{Groups: true, Topic: in.Topic}, in.Paging)
+	if err != nil {
+		return groupList{}, err
+	}
+	list := groupList{Groups: []groupState{}, Total: total, View: View{stale(snap)}}
+	for _, g := range snap.Groups() {
+		members := len(g.Members)
+		g.Members, g.Partitions = nil, nil
+		list.Groups = append(list.Groups, groupState{g, members})
+	}
+	return list, nil
+}
+
+type groupDetail struct {
+	admin.Group
+	View
+}
+
+func (a *API) getGroup(ctx context.Context, in *GroupPath) (groupDetail, error) {
+	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Topic: in.Topic, Group: in.Group})
+	if err != nil {
+		return groupDetail{}, err
+	}
+	for _, g := range snap.Groups() {
+		if g.State != "deleting" {
+			return groupDetail{g, View{stale(snap)}}, nil
+		}
+	}
+	return groupDetail{}, noGroup(in)
+}
+
+func noGroup(in *GroupPath) error {
+	return fmt.Errorf("topic %q has no group %q: %w", in.Topic, in.Group, protocol.CodeUnknownGroup)
+}
+
+type newGroup struct {
+	Start    string          `json:"start,omitempty" enum:"earliest,latest" doc:"Default: earliest"`
+	Settings json.RawMessage `json:"settings,omitempty" doc:"An object of group settings, such as shared, tags or max_attempts"`
+}
+
+type createGroupInput struct {
+	GroupPath
+	Body *newGroup
+}
+
+func createGroup(ctx context.Context, c *client.Client, in *createGroupInput) (Outcome, error) {
+	var opts client.GroupOptions
+	if in.Body != nil {
+		opts.Settings = in.Body.Settings
+		if in.Body.Start == "latest" {
+			opts.Start = protocol.StartLatest
+		}
+	}
+	if err := checkSettings(opts.Settings); err != nil {
+		return Outcome{}, err
+	}
+	now, err := c.DeclareGroup(ctx, in.Topic, in.Group, opts)
+	return created(now), err
+}
+
+type updateGroupInput struct {
+	GroupPath
+	Body settingsPatch
+}
+
+func updateGroup(ctx context.Context, c *client.Client, in *updateGroupInput) (Outcome, error) {
+	if err := checkSettings(in.Body.Settings); err != nil {
+		return Outcome{}, err
+	}
+	return Outcome{"updated"}, c.UpdateGroup(ctx, in.Topic, in.Group, in.Body.Settings)
+}
+
+func deleteGroup(ctx context.Context, c *client.Client, in *GroupPath) (Outcome, error) {
+	existed, err := c.DeleteGroup(ctx, in.Topic, in.Group)
+	if err == nil && !existed {
+		err = noGroup(in)
+	}
+	return Outcome{"deleted"}, err
+}
+
+type resetRequest struct {
+	To        string  `json:"to" maxLength:"64" doc:"earliest, latest, a sequence, an RFC 3339 time, or an age such as 90m"`
+	Partition *uint16 `json:"partition,omitempty" maximum:"65534" doc:"Default: all partitions"`
+	Force     bool    `json:"force,omitempty" doc:"Reset even if the group has members"`
+	DryRun    bool    `json:"dry_run,omitempty"`
+}
+
+type resetInput struct {
+	GroupPath
+	Body resetRequest
+}
+
+type resetResult struct {
+	Moves []cursorMove `json:"moves"`
+}
+
+type cursorMove struct {
+	Partition uint16 `json:"partition"`
+	From      uint64 `json:"from" doc:"The ack floor before the reset"`
+	To        uint64 `json:"to" doc:"The ack floor after it"`
+}
+
+func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetResult, error) {
+	target, err := parsePosition("to", in.Body.To)
+	if err != nil {
+		return resetResult{}, err
+	}
+	opts := client.ResetOptions{Force: in.Body.Force, DryRun: true}
+	if p := in.Body.Partition; p != nil {
+		opts.OnePartition, opts.Partition = true, *p
+	}
+	moves, err := c.ResetGroup(ctx, in.Topic, in.Group, target, opts)
+	if err != nil {
+		return resetResult{}, err
+	}
+	// The broker moves to the nearest sequence, so a Unix time given by mistake would skip the whole backlog.
+	if seq, ok := target.Sequence(); ok && !reaches(moves, seq) {
+		return resetResult{}, invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
+	}
+	if opts.DryRun = in.Body.DryRun; !opts.DryRun {
+		moves, err = c.ResetGroup(ctx, in.Topic, in.Group, target, opts)
+	}
+	result := resetResult{Moves: make([]cursorMove, len(moves))}
+	for i, m := range moves {
+		result.Moves[i] = cursorMove(m)
+	}
+	return result, err
+}
+
+func reaches(moves []client.CursorMove, seq uint64) bool {
+	for _, m := range moves {
+		if m.To+1 >= seq {
+			return true
+		}
+	}
+	return false
+}
+
+func parsePosition(name, text string) (client.ResetTarget, error) {
+	switch text {
+	case "earliest":
+		return client.Earliest(), nil
+	case "latest":
+		return client.Latest(), nil
+	}
+	if seq, err := strconv.ParseUint(text, 10, 63); err == nil {
+		return client.AtSequence(max(seq, 1)), nil
+	}
+	t, err := parseTime(name, text)
+	if err != nil || t.IsZero() {
+		return client.ResetTarget{}, invalid("%s is %.64q: use earliest, latest, a sequence, a time such as 2026-01-31T12:00:00Z, or an age such as 90m", name, text)
+	}
+	return client.AtTime(t), nil
+}
+
+// parseTime reads a time or an age; "" is the zero time. It refuses a time without a zone, because the caller's zone is not known.
+func parseTime(name, text string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	t, local, err := parse.Time(text, time.Now())
+	if err != nil || local {
+		return t, invalid("%s is %.64q: use a time with a zone, such as 2026-01-31T12:00:00Z, or an age such as 90m", name, text)
+	}
+	return t, nil
+}
+
+// parseRange reads the parameters since and until.
+func parseRange(since, until string) (from, to time.Time, err error) {
+	if from, err = parseTime("since", since); err == nil {
+		to, err = parseTime("until", until)
+	}
+	return from, to, err
+}

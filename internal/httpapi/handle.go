@@ -1,0 +1,97 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// response wraps a handler's result for huma.
+type response[T any] struct{ Body T }
+
+// handle registers an operation. The rule is checked before the request is parsed.
+func handle[In, Out any](a *API, pattern, id string, grant rule, summary string, h func(context.Context, *In) (Out, error)) {
+	method, path, _ := strings.Cut(pattern, " ")
+	authorize := func(ctx huma.Context, next func(huma.Context)) {
+		if need, ok := grant(ctx.Param("topic"), ctx.Param("group")); ok {
+			if err := callerOf(ctx.Context()).Check("HTTP "+id, need); err != nil {
+				ctx.SetHeader("Content-Type", problemType)
+				ctx.SetStatus(http.StatusForbidden)
+				encodeProblem(ctx.BodyWriter(), problemOf(err))
+				return
+			}
+		}
+		next(ctx)
+	}
+	op := huma.Operation{
+		OperationID: id, Method: method, Path: path, Summary: summary,
+		MaxBodyBytes: maxBodyBytes, RejectUnknownQueryParameters: true, Middlewares: huma.Middlewares{authorize},
+	}
+	huma.Register(a.spec, op, func(ctx context.Context, in *In) (*response[Out], error) {
+		out, err := h(ctx, in)
+		if err != nil {
+			return nil, problemOf(err)
+		}
+		return &response[Out]{out}, nil
+	})
+}
+
+// connected gives a handler a client with the caller's rights, and requestTimeout.
+func connected[In, Out any](a *API, h func(context.Context, *client.Client, *In) (Out, error)) func(context.Context, *In) (Out, error) {
+	return func(ctx context.Context, in *In) (out Out, err error) {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
+		c, err := a.dial(ctx)
+		if err != nil {
+			return out, err
+		}
+		defer c.Close()
+		return h(ctx, c, in)
+	}
+}
+
+func (a *API) dial(ctx context.Context) (*client.Client, error) {
+	who := callerOf(ctx)
+	return a.opts.Dial(ctx, who.token, who.remote)
+}
+
+// The types below are exported because huma binds only exported embedded fields.
+
+// TopicPath is the input of an operation on a topic.
+type TopicPath struct {
+	Topic string `path:"topic" maxLength:"255"`
+}
+
+// GroupPath is the input of an operation on a group.
+type GroupPath struct {
+	TopicPath
+	Group string `path:"group" maxLength:"255"`
+}
+
+// Paging selects part of a list that is sorted by name.
+type Paging struct {
+	Contains string `query:"contains" maxLength:"255" doc:"Only entries whose name contains this text"`
+	Offset   int    `query:"offset" minimum:"0"`
+	Limit    int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
+}
+
+func page[T any](all []T, p Paging) []T {
+	all = all[min(p.Offset, len(all)):]
+	return all[:min(p.Limit, len(all))]
+}
+
+// Outcome is the result of a change.
+type Outcome struct {
+	Result string `json:"result" enum:"created,existed,updated,deleted"`
+}
+
+func created(now bool) Outcome {
+	if now {
+		return Outcome{"created"}
+	}
+	return Outcome{"existed"}
+}

@@ -1,0 +1,133 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// gatherTime is how long a receive waits for each further message once it has one.
+const gatherTime = 10 * time.Millisecond
+
+type receiveInput struct {
+	GroupPath
+	Max     int `query:"max" minimum:"1" maximum:"100" default:"1"`
+	WaitMs  int `query:"wait_ms" minimum:"100" maximum:"30000" default:"2000" doc:"How long to wait for the first message"`
+	LeaseMs int `query:"lease_ms" minimum:"100" maximum:"3600000" default:"30000" doc:"Time to acknowledge; after it the attempt has failed"`
+}
+
+type receivedMessage struct {
+	Receipt   string `json:"receipt" doc:"Pass it to ack or nack, on the same node and with the same token"`
+	Partition uint16 `json:"partition"`
+	Sequence  uint64 `json:"sequence"`
+	Attempt   uint16 `json:"attempt"`
+	StoredAt  string `json:"stored_at"`
+	Redriven  bool   `json:"redriven,omitempty"`
+	msgjson.Content
+}
+
+type receiveResult struct {
+	Messages []receivedMessage `json:"messages"`
+}
+
+func keyOf(ctx context.Context, p *GroupPath) receiverKey {
+	return receiverKey{callerOf(ctx).token, p.Topic, p.Group}
+}
+
+func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult, err error) {
+	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
+		return out, invalid("%v", err)
+	}
+	r, err := a.receivers.acquire(keyOf(ctx, &in.GroupPath))
+	if err != nil {
+		return out, err
+	}
+	defer r.release()
+	k, err := r.join(ctx, a.dial)
+	if err != nil {
+		return out, err
+	}
+	out.Messages = []receivedMessage{}
+	wait := time.NewTimer(time.Duration(in.WaitMs) * time.Millisecond)
+	defer wait.Stop()
+	for size := 0; len(out.Messages) < in.Max && size < maxPageBytes; {
+		select {
+		case m, open := <-k.Messages():
+			if !open {
+				return out, cmp.Or(k.Err(), errStopping)
+			}
+			if !m.Active() {
+				continue
+			}
+			p := m.Properties()
+			out.Messages = append(out.Messages, receivedMessage{
+				r.lease(m, time.Duration(in.LeaseMs)*time.Millisecond), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven,
+				msgjson.ContentOf(m.Key, m.Value, p),
+			})
+			size += sizeOf(m.Key, m.Value, p)
+			wait.Reset(gatherTime)
+		case <-wait.C:
+			return out, nil
+		case <-ctx.Done():
+			return out, ctx.Err()
+		}
+	}
+	return out, nil
+}
+
+type ackRequest struct {
+	Receipts []string `json:"receipts" maxItems:"100" nullable:"false"`
+}
+
+type ackInput struct {
+	GroupPath
+	Body ackRequest
+}
+
+type nackInput struct {
+	GroupPath
+	Then string `query:"then" enum:"retry,retry-now,dead-letter" default:"retry" doc:"retry follows the group's schedule"`
+	Body ackRequest
+}
+
+type settled struct {
+	Count int `json:"count"`
+}
+
+func (a *API) ack(ctx context.Context, in *ackInput) (settled, error) {
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(ctx context.Context, m *client.Message) error { return m.AckSync(ctx) })
+}
+
+var nackReasons = map[string]protocol.NackReason{"retry": protocol.NackRetryLater, "retry-now": protocol.NackRetryNow, "dead-letter": protocol.NackReject}
+
+func (a *API) nack(ctx context.Context, in *nackInput) (settled, error) {
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(_ context.Context, m *client.Message) error { return m.Nack(nackReasons[in.Then]) })
+}
+
+// settle ends the deliveries of all valid receipts, concurrently so that they share a commit. Any other receipt makes the request fail.
+func (a *API) settle(ctx context.Context, p *GroupPath, receipts []string, end func(context.Context, *client.Message) error) (settled, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	messages, done := a.receivers.redeem(keyOf(ctx, p), receipts)
+	defer done()
+	results := make(chan error)
+	for _, m := range messages {
+		go func() { results <- end(ctx, m) }()
+	}
+	var out settled
+	for range messages {
+		if <-results == nil {
+			out.Count++
+		}
+	}
+	if out.Count < len(receipts) {
+		return out, problem(http.StatusConflict, "%d of %d receipts were not confirmed: they are unknown, used or expired, or the partition or the leader has moved; "+
+			"unfinished messages are delivered again", len(receipts)-out.Count, len(receipts))
+	}
+	return out, nil
+}

@@ -1,0 +1,117 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+type topicList struct {
+	Topics []topicState `json:"topics"`
+	Total  int          `json:"total"`
+	View
+}
+
+type topicState struct {
+	admin.Topic
+	Stored uint64 `json:"stored" doc:"Messages that retention has not removed"`
+}
+
+func (a *API) listTopics(ctx context.Context, in *Paging) (topicList, error) {
+	snap, total, err := a.snapshotPage(ctx, coord.Query{Topics: true}, *in)
+	if err != nil {
+		return topicList{}, err
+	}
+	list := topicList{Topics: []topicState{}, Total: total, View: View{stale(snap)}}
+	for _, t := range snap.Topics() {
+		state := stateOf(callerOf(ctx), t)
+		state.PartitionStats = nil
+		list.Topics = append(list.Topics, state)
+	}
+	return list, nil
+}
+
+func stateOf(who *caller, t admin.Topic) topicState {
+	t.RetentionHolds = slices.DeleteFunc(t.RetentionHolds, func(h admin.RetentionHold) bool { return !who.sees(t.Name, h.Group) })
+	state := topicState{Topic: t}
+	for _, p := range t.PartitionStats {
+		if p.LastSeq > 0 {
+			state.Stored += p.LastSeq + 1 - p.FirstSeq
+		}
+	}
+	return state
+}
+
+func (a *API) getTopic(ctx context.Context, in *TopicPath) (topicState, error) {
+	snap, err := a.snapshot(ctx, coord.Query{Topics: true, Topic: in.Topic})
+	if err != nil {
+		return topicState{}, err
+	}
+	for _, t := range snap.Topics() {
+		if t.State == "active" {
+			return stateOf(callerOf(ctx), t), nil
+		}
+	}
+	return topicState{}, fmt.Errorf("there is no topic %q: %w", in.Topic, protocol.CodeUnknownTopic)
+}
+
+type newTopic struct {
+	Partitions uint16          `json:"partitions,omitempty" maximum:"65534" doc:"Fixed for the topic's life. Default: the broker's partition_default_count"`
+	Settings   json.RawMessage `json:"settings,omitempty" doc:"An object of topic settings, such as retention_ms or index"`
+}
+
+type createTopicInput struct {
+	TopicPath
+	Body *newTopic
+}
+
+// maxSettingsBytes is what the client protocol can carry.
+const maxSettingsBytes = 65535
+
+func checkSettings(settings json.RawMessage) error {
+	if len(settings) > maxSettingsBytes {
+		return invalid("the settings have %d bytes; the limit is %d", len(settings), maxSettingsBytes)
+	}
+	return nil
+}
+
+func createTopic(ctx context.Context, c *client.Client, in *createTopicInput) (Outcome, error) {
+	var opts client.DeclareOptions
+	if in.Body != nil {
+		opts = client.DeclareOptions{Partitions: in.Body.Partitions, Settings: in.Body.Settings}
+	}
+	if err := checkSettings(opts.Settings); err != nil {
+		return Outcome{}, err
+	}
+	t, err := c.Declare(ctx, in.Topic, opts)
+	return created(t.Created), err
+}
+
+type settingsPatch struct {
+	Settings json.RawMessage `json:"settings" doc:"An object of the settings to change; null restores a default"`
+}
+
+type updateTopicInput struct {
+	TopicPath
+	Body settingsPatch
+}
+
+func updateTopic(ctx context.Context, c *client.Client, in *updateTopicInput) (Outcome, error) {
+	if err := checkSettings(in.Body.Settings); err != nil {
+		return Outcome{}, err
+	}
+	return Outcome{"updated"}, c.UpdateTopic(ctx, in.Topic, in.Body.Settings)
+}
+
+func deleteTopic(ctx context.Context, c *client.Client, in *TopicPath) (Outcome, error) {
+	if _, err := c.Lookup(ctx, in.Topic); err != nil {
+		return Outcome{}, err
+	}
+	return Outcome{"deleted"}, c.DeleteTopic(ctx, in.Topic)
+}

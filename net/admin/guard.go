@@ -1,0 +1,61 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/kafkastat"
+)
+
+// Scope says what a route reveals.
+type Scope uint8
+
+// The scopes.
+const (
+	ScopeState    Scope = iota // the broker's state, and the topics and groups that the caller may see
+	ScopeMetrics               // every topic and group
+	ScopeProfiles              // the process itself
+)
+
+// Authorizer decides on requests for all routes but the index and the health probes.
+type Authorizer interface {
+	// Authorize writes a refusal and returns false, or returns which topics and groups the caller may see. For a topic, group is empty.
+	Authorize(w http.ResponseWriter, r *http.Request, scope Scope) (visible func(topic, group string) bool, ok bool)
+}
+
+type filterKey struct{}
+
+func (s *Server) guard(scope Scope, h http.Handler) http.Handler {
+	if s.opts.Authorizer == nil {
+		return h
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if visible, ok := s.opts.Authorizer.Authorize(w, r, scope); ok {
+			h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), filterKey{}, &coord.Filter{Keep: visible})))
+		}
+	})
+}
+
+// filterOf returns what the sender of a guarded request may see, or nil.
+func filterOf(r *http.Request) *coord.Filter {
+	f, _ := r.Context().Value(filterKey{}).(*coord.Filter)
+	return f
+}
+
+// withVisibleKafkaGroups applies f, which the coordinator has applied to everything else, to the Kafka groups.
+func withVisibleKafkaGroups(snap *Snapshot, f *coord.Filter) *Snapshot {
+	if f == nil {
+		return snap
+	}
+	visible := *snap
+	visible.Kafka = nil
+	for _, g := range snap.Kafka {
+		g.Topics = slices.DeleteFunc(slices.Clone(g.Topics), func(t kafkastat.Topic) bool { return !f.Keep(t.Topic, g.Group) })
+		if len(g.Topics) > 0 || f.Keep("*", g.Group) {
+			visible.Kafka = append(visible.Kafka, g)
+		}
+	}
+	return &visible
+}

@@ -1,0 +1,186 @@
+package httpapi
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+var users = map[string]grants{
+	"root":      allGrants,
+	"nothing":   {},
+	"elsewhere": {"publish": {"other"}, "consume": {"other"}, "admin": {"other"}},
+	"publisher": {"publish": {"secret*"}},
+	"consumer":  {"consume": {"secret*"}},
+	"narrow":    {"consume": {"secret*"}, "groups": {"another"}},
+	"letters":   {"consume": {"$dlq.hidden"}},
+	"admin":     {"admin": {"secret*"}},
+	"operator":  {"admin": {"*"}},
+	"monitor":   {"consume": {"*"}},
+}
+
+const (
+	readers    = "consumer narrow monitor"
+	members    = "consumer monitor"
+	admins     = "admin operator"
+	describers = "publisher " + readers + " " + admins
+	everyone   = "elsewhere letters " + describers
+)
+
+// operations has every route with the users, besides root, that may call it. No request changes what later ones need.
+var operations = []struct{ route, body, allowed string }{
+	{"GET openapi.json", "", everyone},
+	{"GET cluster", "", everyone},
+	{"GET connections", "", "operator"},
+	{"GET topics", "", everyone},
+	{"GET topics/{topic}", "", describers},
+	{"PUT topics/{topic}", "", admins},
+	{"PATCH topics/{topic}", `{"settings":{}}`, admins},
+	{"POST topics/{topic}/messages", `{"messages":[{"value":"x"}]}`, "publisher"},
+	{"GET topics/{topic}/partitions/{partition}/messages", "", readers},
+	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace", "", members},
+	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace?group={group}", "", members},
+	{"GET topics/{topic}/find?key=k", "", readers},
+	{"GET groups", "", everyone},
+	{"GET kafka-groups", "", everyone},
+	{"GET topics/{topic}/groups/{group}", "", members + " " + admins},
+	{"PUT topics/{topic}/groups/{group}", "", members + " " + admins},
+	{"PATCH topics/{topic}/groups/{group}", `{"settings":{}}`, admins},
+	{"POST topics/{topic}/groups/{group}/reset", `{"to":"earliest"}`, admins},
+	{"POST topics/{topic}/groups/{group}/receive?wait_ms=100", "", members},
+	{"POST topics/{topic}/groups/{group}/ack", `{"receipts":[]}`, members},
+	{"POST topics/{topic}/groups/{group}/nack", `{"receipts":[]}`, members},
+	{"GET dead-letters/{group}", "", "letters monitor"},
+	{"POST dead-letters/{group}/redrive", "", "letters monitor"},
+	{"DELETE topics/{topic}/groups/{group}", "", admins},
+	{"DELETE topics/{topic}", "", admins},
+
+	{"GET /broker", "", everyone},
+	{"GET /leader", "", everyone},
+	{"GET /features", "", everyone},
+	{"GET /topics", "", everyone},
+	{"GET /groups", "", everyone},
+	{"GET /metrics", "", "operator monitor"},
+	{"GET /debug/pprof/", "", "operator"},
+	{"GET /debug/pprof/cmdline", "", "operator"},
+}
+
+func TestAccess_EveryOperationWithEveryGrant(t *testing.T) {
+	t.Parallel()
+	d := start(t, map[string]any{"auth_file": authFile(t, users), "admin_auth": true})
+	root := callerOf(t, d, "root")
+	names := strings.NewReplacer("{topic}", "secret", "{group}", "hidden", "{partition}", "0", "{sequence}", "1")
+	for _, op := range operations {
+		request := names.Replace(op.route)
+		callerOf(t, d, "").refused(request, op.body, http.StatusUnauthorized, "token")
+		for user := range users {
+			root.ok("PUT topics/secret", `{"partitions":1}`)
+			root.ok("PUT topics/secret/groups/hidden", "")
+			root.ok("POST topics/secret/messages", `{"messages":[{"value":"x"}]}`)
+			want := http.StatusForbidden
+			if user == "root" || slices.Contains(strings.Fields(op.allowed), user) {
+				want = http.StatusOK
+			}
+			r := callerOf(t, d, user).send(request, op.body)
+			if r.status != want {
+				t.Errorf("%s as %s: got %d %.300s, want %d", request, user, r.status, r.body, want)
+			}
+			if user == "elsewhere" && r.status == http.StatusOK && (strings.Contains(r.body, "secret") || strings.Contains(r.body, "hidden")) {
+				t.Errorf("%s reveals a name to a user without a grant: %s", request, r.body)
+			}
+		}
+	}
+
+	var spec struct{ Paths map[string]map[string]any }
+	check(t, json.Unmarshal([]byte(root.ok("GET openapi.json", "").body), &spec))
+	if len(spec.Paths) == 0 {
+		t.Error("the OpenAPI document has no paths")
+	}
+	for path, methods := range spec.Paths {
+		for method := range methods {
+			route := strings.ToUpper(method) + " " + path[1:]
+			if !slices.ContainsFunc(operations, func(op struct{ route, body, allowed string }) bool { return strings.Split(op.route, "?")[0] == route }) {
+				t.Errorf("%s is missing from the table", route)
+			}
+		}
+	}
+	if log := d.Log(); !strings.Contains(log, "user=elsewhere") || !strings.Contains(log, "topic.delete") {
+		t.Errorf("refusals or changes are missing from the audit log:\n%s", log)
+	}
+}
+
+// Every route that the index names is protected, so a new one cannot be forgotten.
+func TestAccess_OnlyProbesAndStaticFilesAreOpen(t *testing.T) {
+	t.Parallel()
+	d := start(t, map[string]any{"auth_file": authFile(t, users), "admin_auth": true})
+	stranger := callerOf(t, d, "")
+	for line := range strings.Lines(stranger.ok("GET /", "").body) {
+		switch route, _, _ := strings.Cut(line, " "); {
+		case route == "/healthz", route == "/readyz", route == "/ui/":
+			stranger.ok("GET "+route, "")
+		case strings.HasPrefix(route, "/"):
+			stranger.refused("GET "+route, "", http.StatusUnauthorized, "token")
+			callerOf(t, d, "wrong").refused("GET "+route, "", http.StatusUnauthorized, "not valid")
+		}
+	}
+	root := callerOf(t, d, "root")
+	root.ok("PUT topics/secret", "")
+	root.ok("PUT topics/secret/groups/hidden", "")
+	for _, route := range []string{"/stats?topic=secret", "/stats?group=hidden", "/groups/hidden", "/groups?topic=secret"} {
+		callerOf(t, d, "consumer").ok("GET "+route, "")
+		callerOf(t, d, "elsewhere").refused("GET "+route, "", http.StatusNotFound, "there is no")
+	}
+	callerOf(t, d, "narrow").ok("GET /stats?topic=secret", "", "topics.#=1", "groups.#=0")
+}
+
+func TestAccess_HostAndOriginAreChecked(t *testing.T) {
+	t.Parallel()
+	d := start(t, map[string]any{"admin_hosts": []string{"mq.example"}})
+	for _, c := range []struct {
+		header  map[string]string
+		refusal string
+	}{
+		{map[string]string{"Host": "localhost:1"}, ""},
+		{map[string]string{"Host": "MQ.example", "Origin": "https://mq.example"}, ""},
+		{map[string]string{"Origin": "http://" + d.AdminAddr}, ""},
+		{map[string]string{"Host": "rebound.example", "Origin": "http://rebound.example"}, "admin_hosts"},
+		{map[string]string{"Origin": "http://other.example"}, "origin"},
+		{map[string]string{"Origin": "http://127.0.0.1:1"}, "origin"},
+		{map[string]string{"Origin": "null"}, "origin"},
+	} {
+		from := callerOf(t, d, "")
+		from.header = c.header
+		if c.refusal == "" {
+			from.ok("PUT topics/t", "")
+		} else {
+			from.refused("PUT topics/t", "", http.StatusForbidden, c.refusal)
+		}
+		from.ok("GET /topics", "") // without admin_auth, as released
+	}
+}
+
+func TestAccess_TLS(t *testing.T) {
+	t.Parallel()
+	ca := testca.New(t)
+	cert, key := ca.Issue("broker", "127.0.0.1")
+	d, err := harness.Launch(harness.Options{Binary: mortard, DataDir: filepath.Join(t.TempDir(), "data"), Config: map[string]any{
+		"tls_cert_file": cert, "tls_key_file": key, "admin_tls": true, "admin_auth": true, "auth_file": authFile(t, users), "journal_file_bytes": 8 << 20,
+	}})
+	check(t, err)
+	defer d.Kill()
+	for deadline := time.Now().Add(patience); !strings.Contains(d.Log(), "mortard ready") && time.Now().Before(deadline); {
+		time.Sleep(10 * time.Millisecond)
+	}
+	secure := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool, ServerName: "127.0.0.1"}}
+	c := caller{t: t, base: "https://" + d.AdminAddr, token: "root", client: &http.Client{Transport: secure}}
+	c.ok("PUT topics/t", `{"settings":{"index":true}}`, "result=created")
+	callerOf(t, d, "").refused("GET topics", "", http.StatusBadRequest, "HTTPS")
+}

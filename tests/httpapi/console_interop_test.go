@@ -1,0 +1,91 @@
+//go:build interop
+
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// markup must stay text wherever the console shows it. It is also a valid name.
+const markup = `<img/src=x/onerror=alert(1)&"'`
+
+// TestInteropConsole drives the console in Chromium; internal/console/test/tour.js has the steps. MORTARMQ_SCREENSHOTS names a directory for
+// a picture of each page.
+func TestInteropConsole(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
+	check(t, err)
+	cluster := startCluster(t, map[string]any{"auth_file": authFile(t, map[string]grants{"ops": allGrants})})
+	leader, err := cluster.Leader(ctx, 0, 1, 2)
+	check(t, err)
+	c, err := client.Dial(ctx, cluster.Addrs(), client.WithToken("ops"), client.WithLogger(nil))
+	check(t, err)
+	defer c.Close()
+	runShop(ctx, t, c)
+
+	tour := exec.CommandContext(ctx, "node", "test/tour.js")
+	tour.Dir = "../../internal/console"
+	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=ops", "LEADER_ID="+strconv.Itoa(leader),
+		"LEADER_PID="+strconv.Itoa(cluster.Node(leader).PID()), "LEADER="+cluster.Node(leader).AdminAddr, "FOLLOWER="+cluster.Node((leader+1)%3).AdminAddr)
+	if out, err := tour.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+// runShop publishes and consumes orders until ctx ends. The group billing fails on order-1042 until it is redriven.
+func runShop(ctx context.Context, t *testing.T, c *client.Client) {
+	producers := map[string]*client.Producer{}
+	for _, topic := range []string{"orders", "payments", markup} {
+		_, err := c.Declare(ctx, topic, client.DeclareOptions{Partitions: 4, Settings: []byte(`{"index":true,"retention_ms":604800000}`)})
+		check(t, err)
+		producers[topic], err = c.NewProducer(ctx, topic, client.ProducerOptions{})
+		check(t, err)
+	}
+	for _, g := range [][2]string{{"orders", "billing"}, {"orders", "shipping"}, {markup, markup}} {
+		k, err := c.NewConsumer(ctx, g[0], g[1], client.ConsumerOptions{GroupSettings: []byte(`{"max_attempts":3,"retry":[10]}`)})
+		check(t, err)
+		go k.Run(ctx, func(_ context.Context, m *client.Message) error {
+			if g[1] == markup || g[1] == "billing" && string(m.Key) == "order-1042" && !m.Redriven {
+				return errors.New("card declined")
+			}
+			return nil
+		})
+	}
+	const script = "<script>alert(1)</script>"
+	_, err := producers[markup].Send(ctx, client.Record{Key: []byte(markup), Value: []byte(script),
+		Properties: client.Properties{Tag: markup, ID: markup, Headers: []client.Header{{Name: markup, Value: []byte(script)}}}})
+	check(t, err)
+
+	n := 1000
+	order := func() *client.Future {
+		n++
+		return producers["orders"].SendAsync(ctx, client.Record{
+			Key: fmt.Appendf(nil, "order-%d", n), Value: fmt.Appendf(nil, `{"order":%d,"items":%d,"total_cents":%d}`, n, n%5+1, n*37%9000+500),
+			Properties: client.Properties{Tag: "created", Headers: []client.Header{{Name: "content-type", Value: []byte("application/json")}}},
+		})
+	}
+	for range 50 {
+		_, err := order().Wait(ctx)
+		check(t, err)
+	}
+	go func() {
+		for tick := 0.0; ctx.Err() == nil; tick++ {
+			for range 40 + int(15*math.Sin(tick/70)) {
+				order()
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+	}()
+}
