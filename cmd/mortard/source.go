@@ -80,6 +80,11 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	if err != nil {
 		return nil, err
 	}
+	if srv := s.kafka.Load(); srv != nil && q.Groups {
+		if snap.Kafka, err = srv.Groups(ctx, e, q); err != nil {
+			return nil, err
+		}
+	}
 	snap.IOBackend, snap.IOReason, snap.Coord = st.Backend, st.Reason, st.Coord
 	if st.Failure != nil {
 		snap.Quorum = admin.QuorumReadOnly

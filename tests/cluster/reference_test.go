@@ -22,7 +22,7 @@ The admin port serves these metrics at '/metrics' in the Prometheus text format,
 - **Counters restart** with the process. In a cluster, topic counters and those with a 'shard' label (except 'mortarmq_scrub_*') also restart
   when the node steps down or finishes a catch-up.
 - **Group totals survive restarts.** At any moment, published = acknowledged + dropped + skipped + in flight + waiting.
-- 'mortarmq_cluster_*', 'mortarmq_peer_*' and 'mortarmq_replica_*' exist only in a cluster.
+- 'mortarmq_cluster_*', 'mortarmq_peer_*' and 'mortarmq_replica_*' exist only in a cluster, and 'mortarmq_kafka_*' only with 'listen_kafka'.
 - 'mortarmq_commit_ring_*' counts the I/O of the commit path. 'mortarmq_store_ring_*' counts the rest, including journal preallocation.
 - Until its data is open, a broker reports only uptime, health, connections and a quorum state of 2.
 
@@ -31,7 +31,7 @@ The admin port serves these metrics at '/metrics' in the Prometheus text format,
 // The page lists what a leader with a topic and a group really serves, so a new metric cannot be forgotten.
 func TestReferenceMetrics(t *testing.T) {
 	t.Parallel()
-	r := start(t, harness.ClusterOptions{Config: patient})
+	r := start(t, harness.ClusterOptions{Config: patient, Kafka: true})
 	c := r.client()
 	r.declare(c, "t")
 	r.do("declare a group", func(ctx context.Context) error {
@@ -39,9 +39,10 @@ func TestReferenceMetrics(t *testing.T) {
 		return err
 	})
 	r.publish(c, "t", "m", 1, 100)
+	r.commitKafkaOffset("t")
 	leader := r.leader()
 	var text string
-	for _, late := range []string{"mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
+	for _, late := range []string{"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
 		text = r.awaitRoute(leader, "/metrics", 200, late)
 	}
 	page := strings.ReplaceAll(metricsIntro, "'", "`") + doctest.Header("Metric", "Type", "Labels", "Meaning")
