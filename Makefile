@@ -13,11 +13,14 @@ GOLANGCI := $(TOOLS)/golangci-lint-$(GOLANGCI_VERSION)
 APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
 APIDIFF := $(TOOLS)/apidiff-$(APIDIFF_VERSION)
 
+# A module of its own, which keeps sarama and kafka-go out of go.mod.
+KAFKA_TESTS := tests/kafka
+
 FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race compat examples docs interop interop-deps console-deps interop-go lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race kafka compat examples docs interop interop-deps console-deps interop-go interop-kafka lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -42,7 +45,7 @@ run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092) with its da
 
 check: build build-plain lint unit ## build, lint and run the unit tests
 
-test: build build-plain lint unit unit-plain race fuzz sim crash compat ## run the main test suite
+test: build build-plain lint unit unit-plain race fuzz sim crash kafka compat ## run the main test suite
 	@echo "make test: everything passed"
 
 # $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
@@ -67,12 +70,13 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go vet -tags=uring,mutants ./engine/replica ./wal/... ./sim/...
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./...
 	go mod tidy -diff
+	cd $(KAFKA_TESTS) && go vet -tags=interop ./... && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
 # Tests that start mortard processes live under tests/ and run in `crash`.
 UNIT = $$(go list ./... | grep -v /tests/)
 
 # Tests that need programs take those that were just built.
-unit race crash crash-race docs interop-go: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+unit race crash crash-race kafka docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
 # test keep the default, so this isn't for `crash`.
@@ -91,7 +95,7 @@ unit-plain: ## run the disk-related unit tests without io_uring
 
 # Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
 # minutes.
-ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|protocol|sim|sim/cmd/sim)$$
+ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|protocol|sim|sim/cmd/sim)$$
 
 race: build ## run the unit tests with the race detector
 	go test $(PARALLEL) -race -short -timeout $(TEST_TIMEOUT) $$(go list ./... | grep -vE '/tests/|$(ALONE)')
@@ -105,14 +109,17 @@ crash: build ## test real broker processes: kill -9, restarts, corrupt data, the
 crash-race: build build-race ## repeat the process tests with the race detector
 	go test $(PARALLEL) -race -count=1 -short -timeout 10m $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
 
+kafka: build ## run franz-go, sarama and kafka-go against real brokers
+	go test -C $(KAFKA_TESTS) $(PARALLEL) -count=1 -timeout 10m ./...
+
 compat interop-go: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
 # -v shows what was skipped, and why.
 compat: $(APIDIFF) ## check APIs, data, clients and upgrades against the last release: make compat [ARGS='-run Data']
 	set -o pipefail; go test -v -parallel 16 -count=1 -timeout $(TEST_TIMEOUT) ./tests/compat $(ARGS) | grep -v '^=== '
 
-# $(call packages-with,PREFIX) lists the packages that have a test whose name starts with PREFIX.
-packages-with = $(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/)))
+# $(call packages-with,PREFIX) lists this module's packages that have a test whose name starts with PREFIX.
+packages-with = $(filter-out ./$(KAFKA_TESTS)/,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
 
 docs: build ## regenerate the reference pages from the code
 	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
@@ -122,7 +129,7 @@ examples: build ## vet and test the example programs (needs a C compiler)
 	cd examples/orders && export GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
 		go vet . && MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) go test -count=1 .
 
-interop: interop-go examples lint-js cross crash-race ## run the long tests and those that need system packages (installs them; needs root or sudo)
+interop: interop-go interop-kafka examples lint-js cross crash-race ## run the long tests and those that need system packages (installs them; needs root or sudo)
 	@echo "make interop: everything passed"
 
 interop-deps:
@@ -134,6 +141,9 @@ console-deps: interop-deps
 interop-go: build interop-deps console-deps $(APIDIFF)
 	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin" go test -v -tags=uring,interop $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) \
 		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '
+
+interop-kafka: build interop-deps
+	set -o pipefail; go test -C $(KAFKA_TESTS) -v -tags=interop -parallel 3 -count=1 -timeout $(TEST_TIMEOUT) -run '^TestInterop' ./... | grep -v '^=== '
 
 lint-js: console-deps ## lint and type-check the JavaScript client and the console
 	npm --prefix client/web ci
@@ -165,6 +175,7 @@ sim-mutants: ## check that the simulators detect injected bugs
 
 model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
 	go test -count=1 -timeout 0 -run Model ./engine/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
+	go test -count=1 -timeout 0 -run Model ./net/kafka/internal/membership -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run RandomRuns ./engine/ledger -args -model.steps 10000 -model.seeds $(or $(MODEL_SEEDS),1000) -model.first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/coord -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
 
@@ -190,6 +201,7 @@ bench-compare: ## compare performance with another commit: make bench-compare [B
 
 tidy:
 	go mod tidy
+	go -C $(KAFKA_TESTS) mod tidy
 
 clean: ## remove build output and cached tools
 	rm -rf $(BIN) $(TOOLS) bench/.cache
