@@ -100,6 +100,7 @@ func withBroker(t *testing.T, bin string) *shell {
 	d, err := harness.Start(t.Context(), harness.Options{
 		Binary:  filepath.Join(bin, "mortard"),
 		DataDir: filepath.Join(s.dir, "data"),
+		Kafka:   true,
 		Config:  map[string]any{"listen_ws": ws, "journal_file_bytes": 8 << 20, "shards": 2}, // examples must not assume one shard
 	})
 	if err != nil {
@@ -107,7 +108,7 @@ func withBroker(t *testing.T, bin string) *shell {
 	}
 	t.Cleanup(func() { d.EndScenario(t) })
 	s.env = append(s.env, "MORTAR_SERVER="+d.ClientAddr, "MORTAR_ADMIN="+d.AdminAddr)
-	s.addrs = map[string]string{"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": ws}
+	s.addrs = map[string]string{"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": ws, "127.0.0.1:9092": d.KafkaAddr}
 	return s
 }
 
