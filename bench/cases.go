@@ -162,6 +162,8 @@ func (c *Config) cases() []benchCase {
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: mixedSize, alone: mixed})
 		case "transactions":
 			l.transactionCases(w)
+		case followerBacklogName:
+			l.followerCases(w)
 		default:
 			l.batchCases(w)
 		}

@@ -46,6 +46,9 @@ type Consumer struct {
 	topic  Topic
 	group  string
 
+	detachment *detachment // nil without ContinueWithoutLeader
+	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; belongs to the session's goroutine
+
 	cancel    context.CancelFunc
 	done      chan struct{} // the session has ended
 	joined    chan struct{} // closed with the first successful SUB, or at the end
@@ -173,13 +176,14 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
 		return nil, fmt.Errorf("consumer for %q: %w", topic, err)
 	}
-	t, err := c.Lookup(ctx, topic)
+	t, route, err := c.lookUpForConsumer(ctx, topic, &opts)
 	if err != nil {
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
 	k := &Consumer{client: c, opts: opts, topic: t, group: group, joined: make(chan struct{}), messages: make(chan *Message, takeBatch),
 		parts: map[uint16]*assigned{}, lanes: opts.lanes(), seed: maphash.MakeSeed(), left: make(chan struct{}), quiet: make(chan struct{}),
 		lost: map[lostAck]struct{}{}, lease: uint64(opts.Lease / time.Second)}
+	k.detachment = newDetachment(k, route)
 	k.takers.L, k.called.L = &k.mu, &k.mu
 	k.abandoned, k.abandon = context.WithCancel(context.Background())
 	k.out.init(&k.mu, k.fill)

@@ -26,6 +26,9 @@ func (k *Consumer) send(encode func(dst []byte) []byte) {
 
 // serve is one connection's life: join or rejoin, then handle what the broker sends.
 func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error) {
+	if progress, err := k.detachment.serve(ctx, l); err != nil {
+		return progress, err
+	}
 	if err := k.client.bindTopic(l, &k.topic, &k.binding, !k.hasJoined()); err != nil {
 		return false, err
 	}
@@ -47,6 +50,7 @@ func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error
 	err = k.read(l)
 	ticker.stop()
 	l.close()
+	k.stopPrefetching()
 	k.disconnect()
 	<-written
 	if errors.Is(err, errAside) {
@@ -67,6 +71,9 @@ func (k *Consumer) subscribe(l *link) error {
 		}
 		if batched {
 			m.Flags |= protocol.SubFlagBatches
+		}
+		if batched && l.broker.Features.Has(protocol.FeatureFollowerReads) && k.client.cfg.reads != ReadLeader {
+			m.Flags |= protocol.SubFlagRefs
 		}
 		if _, err := l.nc.Write(m.AppendFrame(nil)); err != nil {
 			return fmt.Errorf("subscribe: %w", err)
@@ -246,6 +253,8 @@ func (k *Consumer) frame(op protocol.Op, payload []byte) error {
 			return err
 		}
 		return k.messageBatch(&b)
+	case protocol.OpMsgRef:
+		return k.messageRef(payload)
 	case protocol.OpNotice:
 		var n protocol.Notice
 		if err := n.Decode(payload); err != nil {
@@ -291,6 +300,7 @@ func (k *Consumer) answered(op protocol.Op, refusal *protocol.Error) error {
 			}
 		}
 		k.client.refused(k.link, refusal.Code)
+		k.detachment.refused(k.link, refusal)
 	}
 	switch op {
 	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:

@@ -50,6 +50,7 @@ func (k *Consumer) end(m *Message, done bool) {
 	if k.live {
 		k.credit.add(int(m.cost))
 	}
+	k.detachment.ended(m)
 }
 
 // finish ends m for the application and tells the broker.
@@ -102,6 +103,9 @@ func (k *Consumer) lose(m *Message) {
 
 // request sends an ACK or NACK and remembers that its answer is to come.
 func (k *Consumer) request(a answer) {
+	if k.detachment.takes(&a) {
+		return
+	}
 	if k.gone {
 		a.tell(ErrConnectionLost) // as for what is still in hand when it is closed
 		return

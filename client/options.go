@@ -222,6 +222,11 @@ type ConsumerOptions struct {
 	// not tried again: what a handler returns an error for is given up, and moves to no dead-letter topic. A group is a
 	// broadcast group or none for all of its members, or joining it is refused with protocol.CodeGroupExistsMismatch.
 	Broadcast bool
+	// ContinueWithoutLeader keeps the Consumer reading from the last node when a cluster has lost its majority. That gives up exclusive
+	// ownership: a member keeps its partitions, a Consumer that was no member reads them all, and others may do the same. Nothing is
+	// recorded meanwhile, so AckSync fails, failed messages are not retried, and everything is delivered again once there is a leader.
+	// Ordered, shared, paused and tag-filtered groups wait for the leader anyway. See Consumer.Detached.
+	ContinueWithoutLeader bool
 	// OnAssign is called when the member has got a partition, before the first message of it is handed out; OnRevoke when it
 	// gives one up: after its last message has ended and before another member can have it. lost says that others may have
 	// it already: the membership ended, or the messages at hand took longer than the broker waits. Close calls OnRevoke for

@@ -421,6 +421,11 @@ func (r *replication) flushed(round *wal.Round, err error) {
 	case r.fill != nil:
 		r.fill.flushed(round)
 	}
+	if mutant.Is("follower-serves-uncommitted") && !r.leading && at == 0 &&
+		!slices.ContainsFunc(round.Entries, func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }) {
+		round.Retain()
+		r.s.announce(0, r.s.eng.coord.CommitRound(r.s.id, round))
+	}
 	if r.leading {
 		r.s.submitNext() // which appends to f
 		// Where nothing can be committed another node may lead by now, without this round.

@@ -166,6 +166,18 @@
 // group gets no NOTICE, and no messages until it sends CREDIT SET. Its ownership epoch is the membership epoch in the SUB's result. Its window
 // is never overdrawn, except by one message of any size while nothing is outstanding. A CUMULATIVE ACK gets CodeUnknownDelivery.
 //
+// # Follower reads
+//
+// With FeatureFollowerReads, the high four bits of FETCH's start are the least current NodeRole that may answer, and there are two more frames:
+//
+//	0x1C MSG_REF     subscription_id u16 | partition u16 | kind u8 | referral u32 | ownership_epoch u64 | sequence u64 | count u16 | delivery_id u64
+//	0x1D PREFETCHED  subscription_id u16 | topic_id u32 | partition u16 | referral u32 | count u16 | message_bytes u32
+//
+// MSG_REF goes only to a SUB with flag bit 7 (REFS). DECLARE with only flag bit 13 (LOCATE) and SUB with flag bit 2 (FOLLOWER) return:
+//
+//	LOCATE    topic_id u32 | incarnation u64 | partition_count u16 | role u8 | addrs_len u8 (elements) | (addr_len u16 | addr)[]
+//	FOLLOWER  ranges_len u32 (elements) | (partition u16 | first u64 | last u64)[]
+//
 // # Decoding
 //
 // Decode is strict: a payload that is short or has trailing bytes, a length or an enumeration out of its bounds, a

@@ -55,6 +55,8 @@ type session struct {
 type sending struct {
 	at    time.Duration
 	epoch replica.Epoch
+	// follower: the node did not lead.
+	follower bool
 }
 
 // dial connects to a node; nil if it is down.
@@ -216,7 +218,8 @@ func (s *session) CompleteLast(_ uint64, frame []byte) {
 // Push implements coord.Client.
 func (s *session) Push(frames []byte) {
 	frames = bytes.Clone(frames)
-	sent, disks := sending{s.w.now, s.host.node.Status().Epoch}, s.w.sends()
+	status := s.host.node.Status()
+	sent, disks := sending{s.w.now, status.Epoch, status.Role != "leader"}, s.w.sends()
 	s.toClient(func() {
 		s.w.heard = disks
 		defer func() { s.w.heard = nil }()

@@ -26,6 +26,8 @@ type consumer struct {
 	// mute: it doesn't confirm what is taken from it, which is in unconfirmed.
 	mute        bool
 	unconfirmed map[uint16]bool
+	// referrals are the backlogs that this connection reads from followers, by partition.
+	referrals map[uint16]*referral
 }
 
 func newConsumer(w *world, r *record, g *group) *consumer {
@@ -88,6 +90,7 @@ func (c *consumer) begin(to replica.NodeID) {
 	}
 	if c.s.features.Has(protocol.FeatureDeliver) && c.w.chance(0.5) {
 		sub.Flags |= protocol.SubFlagBatches
+		c.acceptReferrals(&sub)
 		if c.w.chance(0.25) {
 			sub.Flags |= protocol.SubFlagPlain
 		}
@@ -208,6 +211,8 @@ func (c *consumer) pushed(op protocol.Op, payload []byte, sent sending) {
 			return
 		}
 		c.message(&m, sent, c.acknowledge)
+	case protocol.OpMsgRef:
+		c.referred(payload, sent)
 	case protocol.OpMsgBatch:
 		var b protocol.MsgBatch
 		if err := b.Decode(payload); err != nil {

@@ -22,6 +22,8 @@ var faultKinds = []faultKind{
 	{"kill", 3, (*scenario).killed},
 	{"power cut", 3, (*scenario).powerCut},
 	{"power cut everywhere", 1, (*scenario).powerCutEverywhere},
+	{"two nodes down", 1, (*scenario).twoNodesDown},
+	{"round left on one follower", 1, (*scenario).strandRound},
 	{"orderly stop", 1, (*scenario).orderlyStop},
 	{"rolling restart", 1, (*scenario).rollingRestart},
 	{"pause", 2, (*scenario).pause},

@@ -7,7 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// fetch keeps sending FETCH requests for random positions, to random nodes, while there are faults.
+// fetch keeps sending FETCH requests for random positions, to random nodes in any role, while there are faults.
 func (s *scenario) fetch() {
 	w := s.w
 	if s.quiet {
@@ -22,12 +22,19 @@ func (s *scenario) fetch() {
 		TopicID: uint32(s.topic), Incarnation: protocol.UnknownIncarnation, Partition: uint16(w.rng.IntN(partitions)),
 		MaxBytes: 1 + w.rng.Uint32N(2000), WaitMs: uint16(w.rng.IntN(500)),
 	}
+	if c.features.Has(protocol.FeatureFollowerReads) {
+		f.Accept = protocol.NodeRole(w.rng.IntN(int(protocol.NodeIsolated) + 1))
+	}
 	f.Position = s.r.commits[f.Partition] + 1 // at the end, where uncommitted records would show
 	if w.chance(0.5) {
 		f.Position = 1 + w.rng.Uint64N(f.Position)
 	}
 	next := f.Position
-	c.push = func(_ protocol.Op, payload []byte, sent sending) { next = s.checkRecords(&f, payload, sent) }
+	c.push = func(_ protocol.Op, payload []byte, sent sending) {
+		if next = s.checkRecords(&f, payload, sent); sent.follower {
+			w.count(followerFetch)
+		}
+	}
 	c.ask(protocol.OpFetch, f.AppendFrame(nil), func(payload []byte, err error) {
 		c.close()
 		var r protocol.FetchResult
@@ -57,6 +64,7 @@ func (s *scenario) checkRecords(f *protocol.Fetch, payload []byte, sent sending)
 		if m.Sequence != next || !s.r.sent(id) || !isValueOf(m.Value, id[0], id[1]) {
 			s.w.fail("FETCH returned message %v of sequence %d at %d, which was not published like that", id, m.Sequence, next)
 		}
+		s.checkSameRecord(at, m.StoredAtMs)
 		s.r.checkProperties(id, &m.Message)
 		s.r.read(at, sent.at)
 		s.w.visible(at, id)
@@ -67,6 +75,18 @@ func (s *scenario) checkRecords(f *protocol.Fetch, payload []byte, sent sending)
 		s.w.fail("FETCH returned corrupt records: %v", m.Err())
 	}
 	return next
+}
+
+// checkSameRecord checks that all nodes return one record for a sequence. Comparing messages is not enough: one that was truncated is usually
+// sent again and stored at the same sequence, only later.
+func (s *scenario) checkSameRecord(at place, storedAtMs int64) {
+	if s.storedAt == nil {
+		s.storedAt = map[place]int64{}
+	}
+	if was, ok := s.storedAt[at]; ok && was != storedAtMs {
+		s.w.fail("FETCH returned a record at %d of partition %d that was later truncated: stored at %d ms, then at %d ms", at.seq, at.partition, was, storedAtMs)
+	}
+	s.storedAt[at] = storedAtMs
 }
 
 // fetched is a message that a FETCH returned.

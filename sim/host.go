@@ -190,6 +190,7 @@ func (h *host) start() {
 	random := rand.New(rand.NewPCG(h.w.rng.Uint64(), uint64(h.id)))
 	no := engine.NodeOptions{
 		Engine: o, Self: h.id, Rank: int(h.id) - 1, Peers: link{h.w.net, h}, Random: random.Uint64, HistoryBytes: 64 << 10,
+		OffloadBytes: 1,
 	}
 	for _, other := range h.w.hosts {
 		no.Nodes = append(no.Nodes, engine.NodeInfo{ID: other.id, ClientAddr: fmt.Sprint(other.id)})

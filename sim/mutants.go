@@ -57,6 +57,8 @@ var Mutants = []Mutant{
 	{"tx-decided-twice", "a rollback is confirmed while a commit is in flight", `transaction \d+ has two outcomes`},
 	{"tx-forgotten", "a new leader loses the pending transactions", `transaction \d+ was prepared`},
 	{"tx-letter-written-twice", "an undecided transaction is dead-lettered without checking the receipt", `transaction \d+ has \d+ dead letters`},
+	{"follower-serves-uncommitted", "a follower serves rounds that it has flushed, before they are committed", "later truncated|FETCH returned message .* but the log has|which is durable on only"},
+	{"detached-ignores-delay", "a consumer without a leader gets delayed messages at once", "without a leader .* although its delay"},
 	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|" + otherRecords},
 }
 

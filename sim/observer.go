@@ -96,6 +96,7 @@ var requiredSituations = []string{
 	upgradeFinalized, idsRecycled, staleTopicID,
 	leasesShared, messagesSkipped, groupPaused,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
+	followerFetch, referredDelivery, detachedDelivery,
 }
 
 // observer reads what a node logs.

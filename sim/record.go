@@ -52,6 +52,9 @@ func (w *world) delayOf(id [2]uint64) time.Duration {
 	if !w.delays || (id[0]*7+id[1])%19 != 0 {
 		return 0
 	}
+	if id[1]%2 == 1 {
+		return 6 * time.Second // still waiting when a node has become isolated
+	}
 	return time.Duration(id[1]%9+1) * 300 * time.Millisecond
 }
 

@@ -97,8 +97,10 @@ type scenario struct {
 	churned map[string]*churned
 	upgrade upgrade
 	fetched []fetched
-	search  searches
-	txs     txLoad
+	// storedAt is the broker time of each message that a FETCH returned.
+	storedAt map[place]int64
+	search   searches
+	txs      txLoad
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -174,6 +176,10 @@ func (s *scenario) run(o Options) {
 		s.beginTransactions()
 	}
 	s.fetch()
+	s.detach()
+	for _, h := range w.hosts {
+		s.tail(h, 0, 1)
+	}
 	newMonitor(w).run()
 	w.after(w.between(0, time.Second), s.fault)
 	w.run(w.now+o.Faults, nil)

@@ -19,6 +19,7 @@ type subOptions struct {
 	partition    int // -1: all
 	exitEmpty    bool
 	broadcast    bool
+	leaderless   bool
 	from         string
 	fromGiven    bool
 	start        client.ResetTarget // from
@@ -117,6 +118,7 @@ func (a *app) subCommand() *cobra.Command {
 	f.IntVar(&o.partition, "partition", -1, "read only this partition; not with --group or --exec")
 	o.exec.add(f)
 	a.addReadFrom(c)
+	f.BoolVar(&o.leaderless, "continue-without-leader", false, "with --group: keep reading from the last node of a cluster; those messages are delivered again later")
 	a.completeFlag(c, "group", a.groupNames)
 	a.keywords(c, "from", "earliest", "latest")
 	a.keywords(c, "format", "value", "json")
@@ -140,6 +142,7 @@ func (a *app) subCommand() *cobra.Command {
 func (a *app) consumerOptions(o *subOptions) (client.ConsumerOptions, error) {
 	opts := client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes, SharedCreditCount: subSharedCredit, Broadcast: o.broadcast,
 		MaxProcessing: math.MaxInt64} // who reads the output, a pager perhaps, may take any time: that is no failed attempt
+	opts.ContinueWithoutLeader = o.leaderless
 	if o.exec.command != "" {
 		o.exec.configure(&opts)
 	}
@@ -154,6 +157,9 @@ func (a *app) consumerOptions(o *subOptions) (client.ConsumerOptions, error) {
 		return opts, usagef("--from is %q: a member of a broadcast group starts with earliest or latest", o.from)
 	}
 	if o.group == "" {
+		if o.leaderless {
+			return opts, usagef("--continue-without-leader needs --group; without a group, sub already reads from any healthy node")
+		}
 		if o.broadcast {
 			return opts, usagef("--broadcast needs --group; without a group, sub already reads every message")
 		}

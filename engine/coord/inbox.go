@@ -239,7 +239,7 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 	case protocol.OpControlAck:
 		c.handleControlAck(r, payload)
 	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges, protocol.OpPull, protocol.OpCredit, protocol.OpFetch, protocol.OpQuery,
-		protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
+		protocol.OpPrefetched, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
 		c.paused().Request(&delivery.Request{Client: r.Client, Req: r.Req, Op: r.Op}, payload)
 	case protocol.OpConnect, protocol.OpPub, protocol.OpPing, protocol.OpErr, protocol.OpOK, protocol.OpMsg, protocol.OpNotice:
 		c.misrouted(r)

@@ -121,6 +121,12 @@ func needsLeader(g *metadata.Group, m *protocol.Sub) string {
 		return "this node does not know it"
 	case g.Settings.Ordered:
 		return "it is ordered"
+	case g.Settings.Shared:
+		return "it is shared"
+	case g.Settings.Paused:
+		return "it is paused"
+	case len(g.Settings.Tags) > 0:
+		return "it has a tag filter"
 	case g.Settings.Broadcast != (m.Flags&protocol.SubFlagBroadcast != 0):
 		return "its broadcast setting differs from the consumer's"
 	case g.Settings.Broadcast && m.MemberID == 0:

@@ -217,7 +217,7 @@ func (c *Coordinator) newSub(r *Request, m *protocol.Sub) *subscription {
 		client: r.Client, handle: c.lastHandle, req: r.Req, rejoin: m.MemberID, policy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: r.Client, Topic: m.TopicID, Stream: m.Flags&protocol.SubFlagStream != 0,
-			Batches: m.Flags&protocol.SubFlagBatches != 0, Plain: m.Flags&protocol.SubFlagPlain != 0,
+			Batches: m.Flags&protocol.SubFlagBatches != 0, Plain: m.Flags&protocol.SubFlagPlain != 0, Refs: m.Flags&protocol.SubFlagRefs != 0,
 			WindowCount: uint32(m.CreditCount), WindowBytes: min(uint64(m.CreditBytes), maxWindowBytes),
 		},
 	}

@@ -39,7 +39,7 @@ func (c *conn) queueOf(frames []byte) *outQueue {
 	if len(c.early) == 0 || len(frames) < protocol.HeaderSize+2 {
 		return &c.out
 	}
-	if op := protocol.Op(frames[protocol.LengthSize]); op != protocol.OpMsg && op != protocol.OpMsgBatch {
+	if op := protocol.Op(frames[protocol.LengthSize]); op != protocol.OpMsg && op != protocol.OpMsgBatch && op != protocol.OpMsgRef {
 		return &c.out
 	}
 	id := binary.BigEndian.Uint16(frames[protocol.HeaderSize:])

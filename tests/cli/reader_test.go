@@ -87,6 +87,55 @@ func TestReader_CutConnectionsCauseNoGapsOrRepeats(t *testing.T) {
 	wantNext(t, r, "", io.EOF)
 }
 
+func TestCLI_ReadsFromAFollowerAndFromTheLastNode(t *testing.T) {
+	t.Parallel()
+	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: map[string]any{"journal_file_bytes": 4 << 20}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	if err := c.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	cli := func(want int, args ...string) (stdout, stderr string) {
+		t.Helper()
+		return runBoth(t, &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}, want, "", append(args, "--timeout", "1m")...)
+	}
+	wantFound := func(args ...string) {
+		t.Helper()
+		if got, _ := cli(0, append([]string{"find", "t", "--key", "k"}, args...)...); !strings.Contains(got, "one") || !strings.Contains(got, "two") {
+			t.Errorf("find %v printed %q", args, got)
+		}
+	}
+	cli(0, "topics", "create", "t", "--partitions", "1", "--index")
+	cli(0, "groups", "create", "g", "--topic", "t")
+	cli(0, "pub", "t", "one", "two", "--key", "k")
+	got, _ := cli(0, "sub", "t", "--read-from", "follower", "--exit-empty")
+	wantOutput(t, got, "one\ntwo\n")
+	for i := range harness.ClusterSize {
+		if err := c.Await(t.Context(), i, "current", func(bool, string) bool { n, _ := c.Node(i).Stored("t"); return n == 2 }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantFound("--read-from", "follower")
+	cli(2, "sub", "t", "--read-from", "nearest")
+	cli(2, "sub", "t", "--continue-without-leader")
+
+	leader, err := c.Leader(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Node(leader).Kill()
+	c.Node((leader + 1) % harness.ClusterSize).Kill()
+	got, warnings := cli(0, "sub", "t", "--exit-empty")
+	if wantOutput(t, got, "one\ntwo\n"); !strings.Contains(warnings, "may lack the newest messages") {
+		t.Errorf("sub did not warn: %s", warnings)
+	}
+	wantFound()
+	got, _ = cli(3, "sub", "t", "--group", "g", "--continue-without-leader", "--count", "2") // the ACKs are not confirmed
+	wantOutput(t, got, "one\ntwo\n")
+}
+
 func TestReader_FollowsAFailover(t *testing.T) {
 	t.Parallel()
 	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir()})

@@ -118,6 +118,7 @@ func (d *Loop) receive() {
 		case evRequests:
 			d.requests(ev.requests)
 		case evRound:
+			d.noteLoad(ev.round.Bytes())
 			d.round(ev.round)
 			ev.round.Release()
 		case evWritten:
@@ -126,6 +127,9 @@ func (d *Loop) receive() {
 			d.freeing.Store(false)
 			d.freeMemory()
 		case evRead:
+			if c := ev.read.Chunk; c != nil {
+				d.noteLoad(len(c.Bytes()))
+			}
 			d.readDone(ev.read)
 		case evSearch:
 			ev.resume()

@@ -44,6 +44,7 @@ type Loop struct {
 	tailBudget int64
 	fetcher    logread.Fetcher
 	searches   searches
+	load       loadMeter
 	coldReads
 
 	turn    container.Deque[*consumer] // those that may be sent something

@@ -57,7 +57,9 @@ type reader struct {
 	old    logread.Cold // of retries
 	read   *coldRead    // the one read under way
 	noMore wal.Sequence
-	paused bool // in Loop.stalled: no read for a while
+	// referral is nil unless its backlog was ever referred to a follower.
+	referral *referral
+	paused   bool // in Loop.stalled: no read for a while
 	// blocked is when to look again, in real time, at its next message, which there is no room to defer; 0, or over: there is none.
 	blocked time.Duration
 	// fault tells why the last read failed, as consumers are told; empty if it didn't. told: the streaming one was.

@@ -31,6 +31,11 @@ func (d *Loop) request(r *Request, payload []byte) {
 		}
 	case protocol.OpQuery:
 		err = d.onQuery(r, payload)
+	case protocol.OpPrefetched:
+		var m protocol.Prefetched
+		if err = m.Decode(payload); err == nil {
+			d.onPrefetched(r, &m)
+		}
 	case protocol.OpNack:
 		if err = d.nack.Decode(payload); err == nil {
 			d.onNack(r)

@@ -30,7 +30,7 @@ type Request struct {
 // Handles reports whether requests with op belong to the loops.
 func Handles(op protocol.Op) bool {
 	return settles(op) || op == protocol.OpCredit || op == protocol.OpPull || op == protocol.OpFetch || op == protocol.OpQuery ||
-		op == protocol.OpTxPrepare || op == protocol.OpTxEnd
+		op == protocol.OpPrefetched || op == protocol.OpTxPrepare || op == protocol.OpTxEnd
 }
 
 // settles reports whether requests with op need a commit.
@@ -47,7 +47,7 @@ func (s *Service) route(r *Request, payload []byte) *Loop {
 	switch r.Op {
 	case protocol.OpAck, protocol.OpNack:
 		topic, partition = 2, 4
-	case protocol.OpAckRanges:
+	case protocol.OpAckRanges, protocol.OpPrefetched:
 		topic, partition = 4, 6
 	case protocol.OpFetch, protocol.OpQuery, protocol.OpTxPrepare, protocol.OpTxEnd:
 		topic, partition = 2, 12

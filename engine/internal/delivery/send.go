@@ -239,6 +239,17 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		if share == 0 {
 			return stopNone
 		}
+		if con.sub.Refs {
+			if sent, why, referred := d.refer(con, rd, p, seq); referred {
+				if why != stopNone {
+					return why
+				}
+				if con.charge(rd, p, sent, budget) {
+					return stopLimit
+				}
+				continue
+			}
+		}
 		if !d.find(rd, wal.Sequence(seq)) {
 			d.demand(rd, wal.Sequence(seq), seq == rd.cur.Next())
 			return stopReading
@@ -262,17 +273,23 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			return why
 		}
 		share -= sent.count
-		con.credit.take(sent)
-		con.fed(rd, sent.bytes)
-		*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
-		if p != nil {
-			p.msgs += sent.count
-			p.bytes += sent.bytes
-			if p.msgs == p.maxMsgs {
-				return stopLimit
-			}
+		if con.charge(rd, p, sent, budget) {
+			return stopLimit
 		}
 	}
+}
+
+// charge accounts for messages that were sent, and reports whether the PULL has all that it asked for.
+func (con *consumer) charge(rd *reader, p *pull, sent amount, budget *int) (complete bool) {
+	con.credit.take(sent)
+	con.fed(rd, sent.bytes)
+	*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
+	if p == nil {
+		return false
+	}
+	p.msgs += sent.count
+	p.bytes += sent.bytes
+	return p.msgs == p.maxMsgs
 }
 
 // deferMessage has seq wait for left. It reports false if there is no room for that, which stops the partition for now.

@@ -16,6 +16,8 @@ type Subscription struct {
 	Member           uint64
 	// Stream: messages are sent whenever there is credit, without PULL. Batches: as MSG_BATCH. Plain: but never compressed.
 	Stream, Batches, Plain bool
+	// Refs: a backlog may be referred to a follower.
+	Refs bool
 	// WindowCount and WindowBytes are the initial credit window.
 	WindowCount uint32
 	WindowBytes uint64

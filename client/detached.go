@@ -1,0 +1,238 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/detached"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// errDetached is the response to an ACK or NACK while there is no leader.
+var errDetached = &Error{Code: protocol.CodeReadOnlyDegraded, RequestOp: protocol.OpAck,
+	Message: "the consumer is reading without a leader, so nothing is recorded; the message will be delivered again"}
+
+// detachedPoll is how often a detached consumer with nothing to read looks for delayed messages that have become due.
+const detachedPoll = 100 * time.Millisecond
+
+// detachment is the state of ConsumerOptions.ContinueWithoutLeader. The consumer is detached from when an isolated node tells it the group's
+// position until it finds a leader, across lost connections. Methods that the Consumer calls accept a nil receiver.
+type detachment struct {
+	k        *Consumer
+	route    *readRoute
+	checking atomic.Bool   // see refused
+	room     chan struct{} // a message has ended
+
+	// backlog is nil unless the consumer is detached. Only the session's goroutine uses it, and sets it under the consumer's lock.
+	backlog *detached.Backlog
+	// count and bytes are of the unfinished messages. Guarded by the consumer's lock.
+	count, bytes int
+}
+
+// lookUpForConsumer finds a new consumer's topic. The route is nil unless the consumer may continue without a leader.
+func (c *Client) lookUpForConsumer(ctx context.Context, topic string, opts *ConsumerOptions) (Topic, *readRoute, error) {
+	if !opts.ContinueWithoutLeader {
+		t, err := c.Lookup(ctx, topic)
+		return t, nil, err
+	}
+	route := &readRoute{client: c, topic: topic, isolatedOnly: true}
+	t, err := route.lookup(ctx)
+	return t, route, err
+}
+
+// newDetachment returns nil if route is.
+func newDetachment(k *Consumer, route *readRoute) *detachment {
+	if route == nil {
+		return nil
+	}
+	return &detachment{k: k, route: route, room: make(chan struct{}, 1)}
+}
+
+// Detached reports whether the consumer is reading without a leader; see ConsumerOptions.ContinueWithoutLeader.
+func (k *Consumer) Detached() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.detachment.active()
+}
+
+func (d *detachment) active() bool { return d != nil && d.backlog != nil }
+
+// serve reads from l's node if that is isolated. It returns a nil error, with the consumer attached, if the session is to subscribe there.
+func (d *detachment) serve(ctx context.Context, l *link) (progress bool, err error) {
+	if d == nil {
+		return false, nil
+	}
+	k, at := d.k, &readLink{link: l}
+	if l.broker.Features.Has(protocol.FeatureFollowerReads) {
+		at, err = d.route.admit(l)
+	} else if d.active() {
+		err = l.leads()
+	}
+	switch {
+	case err != nil:
+		return false, err
+	case at.role == protocol.NodeLeading:
+		d.attach()
+		return false, nil
+	case !at.holds(&k.topic, &k.binding):
+		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.addr, k.topic.Name)
+	}
+	k.binding = at.binding
+	if !d.active() {
+		if err := d.detach(at); err != nil {
+			return false, err
+		}
+	}
+	k.joinOnce.Do(func() { close(k.joined) })
+	l.ready()
+	ctx, stop := k.client.untilLeader(ctx, at)
+	defer stop(nil)
+	defer newTicker(k.client.cfg.keepalive, func() { _, _ = l.nc.Write(protocol.AppendPing(nil)) }).stop() // the next fetch finds any fault
+	err = d.read(ctx, at)
+	return true, cmp.Or(context.Cause(ctx), err)
+}
+
+// detach takes the group's position from an isolated node. A member keeps its partitions; a consumer that is none takes them all.
+func (d *detachment) detach(at *readLink) error {
+	k := d.k
+	m := k.subRequest(nil)
+	if m == nil {
+		return errLeft
+	}
+	m.Flags |= protocol.SubFlagBatches | protocol.SubFlagFollower
+	payload, err := at.roundTrip(protocol.OpSub, m.AppendFrame(nil))
+	var result protocol.UnsettledResult
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	if err != nil {
+		return fmt.Errorf("continue without a leader: %w", err)
+	}
+	k.client.cfg.logger.Warn("the cluster has no leader; continuing from one node without exclusive ownership or acknowledgements",
+		"topic", k.topic.Name, "group", k.group, "node", at.addr)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for id := range k.topic.Partitions {
+		if part := k.part(id); k.member == 0 {
+			part.owned = true
+			k.callAssign(part)
+		}
+	}
+	d.backlog = detached.New(slices.DeleteFunc(result.Ranges, func(r protocol.UnsettledRange) bool { return !k.part(r.Partition).owned }))
+	k.acks.enabled, k.gone = false, false
+	return nil
+}
+
+// attach ends the detached deliveries. The leader delivers again whatever it has no ACK for.
+func (d *detachment) attach() {
+	if !d.active() {
+		return
+	}
+	k := d.k
+	k.disconnect()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	d.backlog = nil
+	if k.member == 0 {
+		k.dropMembership()
+		k.cancelOrphans()
+	}
+}
+
+// read fetches and delivers until ctx ends or the connection fails.
+func (d *detachment) read(ctx context.Context, at *readLink) error {
+	var skew time.Duration // the node's clock minus ours
+	for ctx.Err() == nil {
+		r, ok := d.backlog.Next(uint64(time.Now().Add(skew).UnixMilli()))
+		if !ok {
+			_ = sleep(ctx, detachedPoll)
+			continue
+		}
+		// Short ranges are common, and the rest of a response would be wasted.
+		f, err := at.fetch(r.Partition, r.First, int(min(r.Last-r.First+1, maxFetchBytes>>10)<<10))
+		if err != nil {
+			return err
+		}
+		skew = time.Until(time.UnixMilli(int64(f.NowMs)))
+		for due := d.backlog.Take(&f.FetchResult, f.messages); len(due) > 0; {
+			if due, err = d.deliver(r.Partition, due); err != nil || len(due) == 0 {
+				break
+			}
+			select {
+			case <-d.room:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// deliver hands out as many messages as the credit window allows, and returns the rest.
+func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []batch.Stored, err error) {
+	k := d.k
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for ; len(messages) > 0 && !k.closing && d.count < k.opts.CreditCount && d.bytes < k.opts.CreditBytes; messages = messages[1:] {
+		m := &messages[0]
+		if _, finished := k.lost[lostAck{partition, m.Sequence}]; finished {
+			continue
+		}
+		d.count, d.bytes = d.count+1, d.bytes+m.Size
+		k.credit.refill() // no broker keeps the other side of that account
+		if err := k.deliver(&delivery{partition: partition, attempt: 1, ownershipEpoch: k.part(partition).epoch}, m); err != nil {
+			return nil, err
+		}
+	}
+	return messages, nil
+}
+
+// ended frees a message's share of the window. It needs the consumer's lock.
+func (d *detachment) ended(m *Message) {
+	if !d.active() {
+		return
+	}
+	d.count, d.bytes = d.count-1, d.bytes-int(m.cost)
+	select {
+	case d.room <- struct{}{}:
+	default:
+	}
+}
+
+// takes responds to an ACK or NACK in the broker's place while the consumer is detached. It needs the consumer's lock.
+func (d *detachment) takes(a *answer) bool {
+	if !d.active() {
+		return false
+	}
+	if a.final() {
+		d.k.lose(a.m)
+	}
+	a.tell(errDetached)
+	return true
+}
+
+// refused leaves a leader that refuses ACKs once it has become isolated. Leaving sooner would cost the messages in flight an attempt at every
+// short loss of the quorum. It does not block.
+func (d *detachment) refused(l *link, refusal *Error) {
+	if d == nil || !withoutQuorum(refusal.Code) || !l.broker.Features.Has(protocol.FeatureFollowerReads) || d.checking.Swap(true) {
+		return
+	}
+	c := d.k.client
+	c.wg.Go(func() {
+		defer d.checking.Store(false)
+		if at, err := c.openReadLink(c.ctx, l.addr, d.k.topic.Name); err == nil {
+			if at.close(); at.role == protocol.NodeIsolated {
+				l.leave(refusal)
+			}
+		}
+		_ = sleep(c.ctx, scoutEvery/2)
+	})
+}

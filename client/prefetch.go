@@ -1,0 +1,264 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// prefetchMemory bounds what a Consumer holds of messages that it has fetched from a follower and the leader has yet to deliver. One
+	// response may exceed it.
+	prefetchMemory = 16 << 20
+	// prefetchRuns is how many responses of a partition are held, and minPrefetchBytes the smallest that is asked for.
+	prefetchRuns     = 4
+	minPrefetchBytes = 64 << 10
+)
+
+// prefetcher reads from a follower the backlogs that the leader refers there. It lives as long as one connection to the leader. The leader
+// delivers only what has been reported as fetched, so whatever goes wrong here merely has it send the data itself.
+type prefetcher struct {
+	k      *Consumer
+	leader string
+	wake   chan struct{}
+	cancel context.CancelFunc
+	done   sync.WaitGroup
+
+	// Guarded by the consumer's lock.
+	referrals []*referral
+	turn      int
+	memory    int
+
+	// These belong to the goroutine.
+	follower *readLink
+	unwatch  func() bool
+	usedAt   time.Time
+	failedAt time.Time
+}
+
+// referral is the backlog of one partition.
+type referral struct {
+	part  *assigned
+	id    uint32
+	epoch uint64
+	next  uint64 // to fetch
+	runs  ring[prefetchedRun]
+	final bool // nothing more is fetched, and the leader has been told
+}
+
+// prefetchedRun is what is left of the messages of one PREFETCHED.
+type prefetchedRun struct {
+	messages     []batch.Stored
+	cost, memory int
+}
+
+// messageRef handles a MSG_REF.
+func (k *Consumer) messageRef(payload []byte) error {
+	var m protocol.MsgRef
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	if k.prefetch == nil {
+		k.prefetch = newPrefetcher(k)
+	}
+	p := k.prefetch
+	if m.Kind == protocol.RefDeliver {
+		return p.deliver(&m)
+	}
+	p.drop(func(r *referral) bool { return r.part.id == m.Partition })
+	if m.Kind == protocol.RefBegin {
+		p.referrals = append(p.referrals, &referral{part: k.part(m.Partition), id: m.Referral, epoch: m.OwnershipEpoch, next: m.Sequence})
+	}
+	p.signal()
+	return nil
+}
+
+func newPrefetcher(k *Consumer) *prefetcher {
+	ctx, cancel := context.WithCancel(k.client.ctx)
+	p := &prefetcher{k: k, leader: k.link.addr, wake: make(chan struct{}, 1), cancel: cancel}
+	p.done.Go(func() { p.run(ctx) })
+	return p
+}
+
+// stopPrefetching follows the end of a connection. It must be called without the lock.
+func (k *Consumer) stopPrefetching() {
+	if p := k.prefetch; p != nil {
+		p.cancel()
+		p.done.Wait()
+		k.prefetch = nil
+	}
+}
+
+func (p *prefetcher) signal() {
+	select {
+	case p.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (p *prefetcher) drop(ended func(*referral) bool) {
+	p.referrals = slices.DeleteFunc(p.referrals, func(r *referral) bool {
+		if !ended(r) {
+			return false
+		}
+		for r.runs.len() > 0 {
+			p.memory -= r.runs.pop().memory
+		}
+		r.final = true
+		return true
+	})
+}
+
+// deliver hands out prefetched messages that the leader has leased.
+func (p *prefetcher) deliver(m *protocol.MsgRef) error {
+	i := slices.IndexFunc(p.referrals, func(r *referral) bool { return r.part.id == m.Partition && r.id == m.Referral && r.runs.len() > 0 })
+	var run *prefetchedRun
+	if i >= 0 {
+		run = p.referrals[i].runs.at(0)
+	}
+	if run == nil || run.messages[0].Sequence != m.Sequence || len(run.messages) < int(m.Count) {
+		return fmt.Errorf("client: MSG_REF names %d messages from sequence %d of partition %d, which were not prefetched", m.Count, m.Sequence, m.Partition)
+	}
+	d := delivery{partition: m.Partition, attempt: 1, id: m.DeliveryID, ownershipEpoch: m.OwnershipEpoch}
+	for n := range m.Count {
+		run.messages[n].Size = run.cost // as the leader has charged it
+		if err := p.k.deliver(&d, &run.messages[n]); err != nil {
+			return err
+		}
+		d.id++
+	}
+	if run.messages = run.messages[m.Count:]; len(run.messages) == 0 {
+		p.memory -= p.referrals[i].runs.pop().memory
+		p.signal()
+	}
+	return nil
+}
+
+// run fetches for one referral after the other until ctx ends.
+func (p *prefetcher) run(ctx context.Context) {
+	defer p.hangUp()
+	idle := time.NewTicker(p.k.client.cfg.tick)
+	defer idle.Stop()
+	for ctx.Err() == nil {
+		if r, maxBytes := p.next(); r != nil {
+			p.report(r, p.fetch(ctx, r, maxBytes))
+			continue
+		}
+		if time.Since(p.usedAt) > controlIdle {
+			p.hangUp()
+		}
+		select {
+		case <-p.wake:
+		case <-idle.C:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// next returns the referral to fetch for and how much, or nil.
+func (p *prefetcher) next() (r *referral, maxBytes int) {
+	p.k.mu.Lock()
+	defer p.k.mu.Unlock()
+	p.drop(func(r *referral) bool { return r.part.fenced >= r.epoch || r.final && r.runs.len() == 0 })
+	for range p.referrals {
+		p.turn++
+		switch r := p.referrals[p.turn%len(p.referrals)]; {
+		case r.final || r.runs.len() >= prefetchRuns:
+		case p.memory < prefetchMemory:
+			return r, min(max(prefetchMemory/prefetchRuns/len(p.referrals), minPrefetchBytes), maxFetchBytes)
+		case r.runs.len() == 0:
+			p.tell(r, 0, 0) // other partitions hold the memory, and this one must not wait for them
+		}
+	}
+	return nil, 0
+}
+
+// fetch returns the next messages of a referral, or none.
+func (p *prefetcher) fetch(ctx context.Context, r *referral, maxBytes int) (f fetched) {
+	if time.Since(p.failedAt) < followerRest {
+		return fetched{}
+	}
+	err := p.connect(ctx)
+	if err == nil {
+		f, err = p.follower.fetch(r.part.id, r.next, maxBytes)
+	}
+	if p.usedAt = time.Now(); err == nil {
+		return f
+	}
+	p.hangUp()
+	p.failedAt = p.usedAt
+	if ctx.Err() == nil {
+		p.k.client.cfg.logger.Info("no follower serves the backlog; reading it from the leader", "topic", p.k.topic.Name, "group", p.k.group, "error", err)
+	}
+	return fetched{}
+}
+
+// connect makes sure that there is a connection to a follower. The session's own is busy, so the leader is asked on another.
+func (p *prefetcher) connect(ctx context.Context) error {
+	if p.follower != nil {
+		return nil
+	}
+	c := p.k.client
+	at, err := c.openReadLink(ctx, p.leader, p.k.topic.Name)
+	if err != nil {
+		return err
+	}
+	if !at.holds(&p.k.topic, &p.k.binding) {
+		at.close()
+		return errOtherTopic
+	}
+	if at.role != protocol.NodeFollowing { // a load balancer may have picked one
+		defer at.close()
+		if at, err = c.openFollower(ctx, at); err != nil {
+			return err
+		}
+	}
+	at.silence = followerTimeout
+	p.follower, p.unwatch = at, context.AfterFunc(ctx, at.close)
+	return nil
+}
+
+func (p *prefetcher) hangUp() {
+	if p.follower != nil {
+		p.unwatch()
+		p.follower.close()
+		p.follower = nil
+	}
+}
+
+// report offers the leader what was fetched, up to the first message with a delay: only the leader may decide that one is due.
+func (p *prefetcher) report(r *referral, f fetched) {
+	n, bytes := 0, 0
+	for ; n < len(f.messages) && f.messages[n].DelayMs == 0 && f.messages[0].Sequence == r.next; n++ {
+		bytes += f.messages[n].Size
+	}
+	p.k.mu.Lock()
+	defer p.k.mu.Unlock()
+	if r.final { // it has ended meanwhile
+		return
+	}
+	if n > 0 {
+		cost := (bytes + n - 1) / n
+		r.runs.push(prefetchedRun{f.messages[:n], cost, f.memory})
+		r.next += uint64(n)
+		p.memory += f.memory
+		p.tell(r, n, cost)
+	}
+	if n == 0 || n < len(f.messages) {
+		p.tell(r, 0, 0)
+	}
+}
+
+// tell sends PREFETCHED.
+func (p *prefetcher) tell(r *referral, count, cost int) {
+	r.final = count == 0
+	m := protocol.Prefetched{
+		SubscriptionID: p.k.subID, TopicID: uint32(p.k.topic.ID), Partition: r.part.id, Referral: r.id, Count: uint16(count), MessageBytes: uint32(cost),
+	}
+	p.k.send(m.AppendFrame)
+}
