@@ -61,6 +61,8 @@ type txLoad struct {
 	topic   uint16
 	all     []*simTx
 	waiting int // decisions without an answer
+	// risk is the probability that a node loses power just after it was sent a commit.
+	risk float64
 }
 
 // beginTransactions declares the topic while there are faults, and starts the producers.
@@ -72,6 +74,9 @@ func (s *scenario) beginTransactions() {
 			return
 		}
 		s.txs, s.created[res.TopicID] = txLoad{s: s, topic: res.TopicID}, txTopic
+		if s.w.chance(0.4) {
+			s.txs.risk = 0.3
+		}
 		s.w.afterTxLetters = func(h *host) { s.txs.strike(h, 0.3) }
 		s.txs.burst()
 		for range s.w.rng.IntN(3) {
@@ -118,9 +123,6 @@ func (l *txLoad) repeat(op protocol.Op, frame []byte, wanted func() bool, answer
 				c.close()
 				done = answered(result, err) || done
 			})
-			if op == protocol.OpTxEnd {
-				l.strike(c.host, 0.005)
-			}
 		}
 		w.after(w.between(time.Millisecond, 400*time.Millisecond), try)
 	}
@@ -207,6 +209,9 @@ func (l *txLoad) end(tx *simTx, decision protocol.TxDecision) {
 	m := protocol.TxEnd{TopicID: uint32(l.topic), Partition: tx.partition, ID: tx.id, Decision: decision, Group: []byte(txGroup)}
 	tx.sent[decision] = true
 	l.waiting++
+	if leader := l.s.serving(); leader != nil && decision == protocol.TxCommit {
+		l.strike(leader, l.risk)
+	}
 	first := true
 	l.repeat(protocol.OpTxEnd, m.AppendFrame(nil), func() bool { return true }, func(result []byte, err error) bool {
 		if !l.ended(tx, decision, result, err) {
