@@ -127,33 +127,38 @@ func deliverBatches(groups uint64) loadFunc {
 			return err
 		}
 		defer t.close()
-		team, ctx := newTeam(ctx)
-		defer team.cancel()
-		g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
-		if err != nil {
-			return err
-		}
-		var received, want atomic.Uint64
-		want.Store(unknownYet)
-		return r.measure(srv, s, received.Load, func() error {
-			for i := range groups {
-				team.start(func() error {
-					return t.consume(ctx, fmt.Sprint(groupName, i), false, &received, func(own uint64) bool { return own >= want.Load() })
-				})
-			}
-			end := now() + int64(r.cfg.loadTime())
-			team.start(func() error {
-				defer func() { want.Store(g.Completed()) }()
-				return g.Run(0, func() bool {
-					for g.Completed() > received.Load()/groups+largeCreditCount && now() < end {
-						time.Sleep(time.Millisecond)
-					}
-					return now() < end || g.Completed() == 0
-				})
-			})
-			return team.wait()
-		})
+		return deliverOn(ctx, r, s, srv, t, groups)
 	}
+}
+
+// deliverOn is deliverBatches on an open topic.
+func deliverOn(ctx context.Context, r *runner, s *Sample, srv server, t *goTopic, groups uint64) error {
+	team, ctx := newTeam(ctx)
+	defer team.cancel()
+	g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
+	if err != nil {
+		return err
+	}
+	var received, want atomic.Uint64
+	want.Store(unknownYet)
+	return r.measure(srv, s, received.Load, func() error {
+		for i := range groups {
+			team.start(func() error {
+				return t.consume(ctx, fmt.Sprint(groupName, i), false, &received, func(own uint64) bool { return own >= want.Load() })
+			})
+		}
+		end := now() + int64(r.cfg.loadTime())
+		team.start(func() error {
+			defer func() { want.Store(g.Completed()) }()
+			return g.Run(0, func() bool {
+				for g.Completed() > received.Load()/groups+largeCreditCount && now() < end {
+					time.Sleep(time.Millisecond)
+				}
+				return now() < end || g.Completed() == 0
+			})
+		})
+		return team.wait()
+	})
 }
 
 // serialShare takes a CPU profile during deliverBatches.

@@ -158,6 +158,8 @@ func (c *Config) cases() []benchCase {
 			l.workQueueCases()
 		case kafkaWorkload:
 			l.kafkaCases()
+		case delaysName:
+			l.delayCases()
 		case "mixed":
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: mixedSize, alone: mixed})
 		case "transactions":

@@ -190,12 +190,12 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 	if len(m.Value) > protocol.MaxValueLen {
 		return fmt.Errorf("publish to %q: %w: %d bytes", p.topic.Name, ErrValueTooLarge, len(m.Value))
 	}
-	delay := (m.Delay + time.Millisecond - 1) / time.Millisecond
-	if delay < 0 || delay > protocol.MaxDelayMs {
-		return fmt.Errorf("publish to %q: %w: %v", p.topic.Name, ErrDelay, m.Delay)
+	delay, err := m.delayMs()
+	if err != nil {
+		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
 	}
 	out := outgoing{
-		pubOptions: pubOptions{p.flags, uint32(delay)}, needsBatch: p.opts.Compression != CompressionNone,
+		pubOptions: pubOptions{p.flags, delay}, needsBatch: p.opts.Compression != CompressionNone,
 		sender: sender{future, f, m.Tag, protocol.PubFrameLen(len(m.Key), len(m.Value))},
 	}
 	if len(m.Key) > 0 {

@@ -103,6 +103,7 @@ func Open(opts Options) (*Engine, error) {
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseLevel,
 		TopicIDs:                int(opts.TopicIDs),
+		TinyTimers:              opts.TinyTimers,
 		Ages:                    ages,
 		Replica:                 reads,
 		Sleeper:                 sleeper,

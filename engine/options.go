@@ -68,6 +68,8 @@ type Options struct {
 	MaxFeatureLevel uint16
 	// TopicIDs is how many topic ids are given out before any is reused; 0 means all. For tests of id reuse.
 	TopicIDs uint16
+	// TinyTimers has a few delayed messages treated like millions. For tests.
+	TinyTimers bool
 	// Clock is the time; nil means the machine's.
 	Clock Clock
 	// Stepped has the engine start no goroutines: its owner drives it with Step. For simulations.

@@ -42,11 +42,18 @@ func oldestRetained(t *testing.T, e *Engine, topic string) uint64 {
 
 func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 	const before, after = 600, 900
-	for name, limit := range map[string]string{"age": `"retention_ms":3600000`, "size": `"retention_bytes":1`} {
+	const age, size = `"retention_ms":3600000`, `"retention_bytes":1`
+	for name, tc := range map[string]struct {
+		limit  string
+		copied bool // to the timer store; at feature level 1 the message keeps its segment instead
+	}{"age, level 1": {age, false}, "size, level 1": {size, false}, "age": {age, true}, "size": {size, true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			o := testOptions(t.TempDir())
 			o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
+			if !tc.copied {
+				o.MaxFeatureLevel = 1
+			}
 			e := mustOpen(t, o)
 			defer func() { mustClose(t, e) }()
 			p := newPeer(t, e)
@@ -78,7 +85,7 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 			restartAt(5 * time.Hour)
 			for topic := range ids {
 				req := p.c.request()
-				p.in.Request(p.c, req, protocol.OpDeclare, payloadOf(settingsFrame(topic, `{`+limit+`,"retention_unread":"`+topic+`"}`)))
+				p.in.Request(p.c, req, protocol.OpDeclare, payloadOf(settingsFrame(topic, `{`+tc.limit+`,"retention_unread":"`+topic+`"}`)))
 				flush(p.in)
 				must(p.c.answer(t, req))
 			}
@@ -86,15 +93,18 @@ func TestEngine_RetentionKeepsADelayedMessageForTheFirstGroup(t *testing.T) {
 				time.Sleep(o.RetentionEvery)
 				return oldestRetained(t, e, "keep") > 1 && oldestRetained(t, e, "delete") > before+1
 			})
+			if tc.copied {
+				eventually(t, "the message is copied", func() bool { time.Sleep(o.RetentionEvery); return timerStored(t, e, "keep") == 1 })
+			}
 			first := oldestRetained(t, e, "keep")
-			if first > before+1 {
+			if first > before+1 && !tc.copied {
 				t.Fatalf("the topic begins at %d: delayed message %d was removed before it was due", first, before+1)
 			}
 			member := p.subscribe("first", ids["keep"]).sub.MemberID
 
 			restartAt(11 * time.Hour)
 			r := p.rejoin("first", ids["keep"], member)
-			for range before + after + 2 - first {
+			for range before + after + 2 - min(first, before+1) {
 				if m := r.next(); string(m.Value) == "delayed" {
 					return
 				}
@@ -146,7 +156,7 @@ func TestNode_AReplacedNodeExpiresMessagesByTheirOwnAge(t *testing.T) {
 		})
 	}
 	c.eventually("exactly the expired messages are removed", func() bool { return oldestRetained(t, n.Engine(), "plain") == 501 })
-	if first := oldestRetained(t, n.Engine(), "delayed"); first > 1 {
+	if first := oldestRetained(t, n.Engine(), "delayed"); first > 1 && timerStored(t, n.Engine(), "delayed") != 1 {
 		t.Errorf("the delayed message was removed before it was due: the topic begins at %d", first)
 	}
 }

@@ -67,6 +67,7 @@ func (m *monitor) ask(h *host) {
 	}
 	m.grows(h, figure{what: "groups"}, uint64(len(s.Groups)))
 	m.w.addUp(s)
+	m.w.lookAtTimers(s)
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		m.grows(h, figure{"membership epoch of group", g.ID, 0, 0}, uint64(g.MembershipEpoch))

@@ -93,7 +93,7 @@ var requiredSituations = []string{
 	duplicateBatch, compressedBatch, rangesAcked, fetchInsideBatch,
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
-	upgradeFinalized, idsRecycled, staleTopicID,
+	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,
 	leasesShared, messagesSkipped, groupPaused,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
 	followerFetch, referredDelivery, detachedDelivery,

@@ -49,6 +49,9 @@ func newRecord(w *world) *record {
 
 // delayOf is for how long a message is kept from groups.
 func (w *world) delayOf(id [2]uint64) time.Duration {
+	if w.timers {
+		return denseDelay(id)
+	}
 	if !w.delays || (id[0]*7+id[1])%19 != 0 {
 		return 0
 	}

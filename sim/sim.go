@@ -58,6 +58,7 @@ func Run(o Options) Result {
 		o.Logs = logsBySeed[o.Seed%uint64(len(logsBySeed))]
 	}
 	w := &world{seed: o.Seed, logs: max(o.Logs, 1), rng: rand.New(rand.NewPCG(o.Seed, 1)), seen: map[string]int{}}
+	w.timers = o.Seed%timerRuns == 2
 	if o.Seed%vouchRuns == 0 {
 		w.vouched = &vouching{}
 	}
@@ -166,7 +167,7 @@ func (s *scenario) run(o Options) {
 			s.churn()
 		}
 	}
-	if w.chance(0.3) {
+	if w.chance(0.3) || w.timers {
 		s.beginAging()
 	}
 	if w.topicIDs == 0 && w.chance(0.4) {

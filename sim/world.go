@@ -25,6 +25,7 @@ type world struct {
 	failed   string
 	// delays: some messages have one, see delayOf. stepped: a wall clock was changed.
 	delays, stepped bool
+	timers          bool // see timers.go
 	// moments is a checksum of when anything happened.
 	moments uint64
 	// seen counts the faults and situations that occurred.

@@ -27,6 +27,9 @@ type Expiry struct {
 	// KeepDelayed counts a delayed record's age from its due time, and exempts it from Bytes until NowMs has passed that time. The record
 	// holds back its whole segment and all later ones.
 	KeepDelayed bool
+	// CopyAfterMs, unless 0, limits for how long that is: a segment that would be held back for longer is found like any other and listed in
+	// Delayed, and the caller keeps its delayed records elsewhere. Under the age limit it is at least an eighth of the retention time.
+	CopyAfterMs uint64
 	// Done is called on the store's goroutine, possibly at once.
 	Done func(*Expiry)
 
@@ -34,6 +37,19 @@ type Expiry struct {
 	Found []Beginning
 	// Held are the segments that exceed the limits and stay only because of Needed, by partition and then oldest first.
 	Held []HeldSegment
+	// Delayed are, with CopyAfterMs, the parts of Found that have delayed records, by partition and then oldest first.
+	Delayed []DelayedRange
+}
+
+// DelayedRange is the part of a segment that can go, if the segment has delayed records.
+type DelayedRange struct {
+	Partition uint16
+	// First is its first sequence and Next the one after it.
+	First, Next Sequence
+	// DueMs is the latest due time in the segment. Records that are due before CutoffMs have expired.
+	DueMs, CutoffMs uint64
+	// BySize says that it exceeds the size limit.
+	BySize bool
 }
 
 // HeldSegment is a segment that retention keeps for a consumer group.
@@ -64,7 +80,7 @@ type expiry struct {
 
 // Expire answers req.
 func (s *Store) Expire(req *Expiry) {
-	req.Found, req.Held = nil, nil
+	req.Found, req.Held, req.Delayed = nil, nil, nil
 	e := &expiry{s: s, req: req}
 	if int(req.Topic) < len(s.streams.messages) {
 		e.parts = slices.DeleteFunc(slices.Clone(s.streams.messages[req.Topic]), func(st *stream) bool { return st == nil })
@@ -186,6 +202,7 @@ func (e *expiry) look(st *stream) bool {
 	e.req.Held = append(e.req.Held, held...)
 	if first > st.first {
 		e.req.Found = append(e.req.Found, Beginning{Partition: st.id.Partition, First: first})
+		e.listDelayed(st, first, bySize)
 	}
 	if a := st.active; a != nil && a.createdMs != 0 && a.createdMs < e.req.RollMs && st.wnext > a.base {
 		st.rolls = true
@@ -230,14 +247,11 @@ func (e *expiry) delayLimit(st *stream, first, bySize Sequence) Sequence {
 		if seg.base >= first {
 			break
 		}
-		cutoffMs := e.req.BeforeMs
-		if seg.base < bySize {
-			cutoffMs = e.req.NowMs
-		}
-		if seg.dueMs == 0 || seg.dueMs < cutoffMs {
+		cutoffMs, patienceMs := e.cutoff(seg, bySize)
+		if seg.dueMs == 0 || seg.dueMs < cutoffMs || e.req.CopyAfterMs > 0 && seg.dueMs-cutoffMs > patienceMs {
 			continue
 		}
-		if seg.base < bySize && st.ages.reported != seg.base {
+		if e.req.CopyAfterMs == 0 && seg.base < bySize && st.ages.reported != seg.base {
 			st.ages.reported = seg.base
 			e.s.log.Info("partition exceeds its size limit until a delayed message is due", logevent.RetentionHeldByDelay.Attr(),
 				"stream", st.id, "path", st.path(seg), "due", time.UnixMilli(int64(seg.dueMs)).UTC())
@@ -245,6 +259,30 @@ func (e *expiry) delayLimit(st *stream, first, bySize Sequence) Sequence {
 		return seg.base
 	}
 	return first
+}
+
+// cutoff returns the due time before which the records of a segment have expired, and for how long later ones may hold it back.
+func (e *expiry) cutoff(seg *segment, bySize Sequence) (cutoffMs, patienceMs uint64) {
+	if seg.base < bySize {
+		return e.req.NowMs, e.req.CopyAfterMs
+	}
+	return e.req.BeforeMs, max(e.req.CopyAfterMs, (e.req.NowMs-e.req.BeforeMs)/boundaryShare)
+}
+
+// listDelayed adds the segments with delayed records before first to the result.
+func (e *expiry) listDelayed(st *stream, first, bySize Sequence) {
+	if !e.req.KeepDelayed || e.req.CopyAfterMs == 0 {
+		return
+	}
+	for i, seg := range st.segs {
+		r := DelayedRange{Partition: st.id.Partition, First: seg.base, Next: first, DueMs: seg.dueMs, BySize: seg.base < bySize}
+		if i+1 < len(st.segs) {
+			r.Next = min(first, st.segs[i+1].base)
+		}
+		if r.CutoffMs, _ = e.cutoff(seg, bySize); r.First < r.Next && r.DueMs > 0 {
+			e.req.Delayed = append(e.req.Delayed, r)
+		}
+	}
 }
 
 // segmentsBetween lists the segments that lie wholly in [from, to), or returns one of them whose size has yet to be read.

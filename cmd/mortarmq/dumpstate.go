@@ -69,6 +69,9 @@ func ledgerItem(it *ledger.Item) fieldList {
 		return fields.with("sequence", it.Seq, "dead_letters_last", it.Letters)
 	case ledger.KindDefer:
 		return fields.with("deferred", deferrals(it))
+	case ledger.KindSchedule, ledger.KindFire, ledger.KindAdopt:
+		s := &it.Timers.Span
+		return fields.with("span", span(uint64(s.First), uint64(s.Last-s.First+1)), "messages", s.Count, "next_due", unixMs(s.Next.DueMs()), "runs", runs(it))
 	case ledger.KindForget:
 	}
 	return fields

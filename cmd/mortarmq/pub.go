@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -35,6 +36,8 @@ type pubOptions struct {
 	durability   string
 	delay        string
 	wait         time.Duration // delay, parsed
+	at           string
+	due          time.Time // at, parsed
 	// patience is how long the broker may fail before unanswered messages are given up; 0 is the client library's.
 	patience time.Duration
 	quiet    bool // no progress is shown, as somebody types
@@ -89,6 +92,7 @@ Columns: acknowledged, bytes (of keys and values), seconds.`,
   mortarmq pub orders paid --header trace=7f --tag payment --id order-17
   mortarmq pub events --file export.tsv --text --key-separator '\t'
   mortarmq pub reminders 'pay the invoice' --delay 7d
+  mortarmq pub reminders 'the meeting starts' --at '2027-01-31 09:00'
   mortarmq dlq export billing | mortarmq pub repairs --format json`,
 		Args:              atLeastOne,
 		ValidArgsFunction: a.completeTopics,
@@ -103,6 +107,7 @@ Columns: acknowledged, bytes (of keys and values), seconds.`,
 	f.Float64Var(&o.rate, "rate", 0, "maximum messages per second (default: no limit)")
 	f.StringVar(&o.durability, "durability", "", "durability required for an acknowledgement: memory, local or quorum (default: the topic's)")
 	f.StringVar(&o.delay, "delay", "", "delay delivery by this `duration`, up to 40d")
+	f.StringVar(&o.at, "at", "", "deliver at this `time`, such as '2027-01-31 09:00' (local) or 2027-01-31T09:00:00Z, up to 40 days ahead")
 	o.properties.add(f)
 	f.Func("compression", "compress batches with this `codec`: none, zstd or snappy (default: none)", func(s string) (err error) {
 		o.compression, err = client.ParseCompression(s)
@@ -163,6 +168,30 @@ func (o *pubOptions) check() error {
 	return nil
 }
 
+// parseAt sets o.due from --at.
+func (o *pubOptions) parseAt(now time.Time, note func(format string, args ...any)) error {
+	if o.at == "" {
+		return nil
+	}
+	if o.delay != "" {
+		return usagef("--at and --delay cannot be used together")
+	}
+	due, local, err := parse.Time(o.at, now)
+	if _, notDuration := parse.Duration(strings.TrimSuffix(strings.TrimSpace(o.at), " ago")); err != nil || notDuration == nil {
+		return usagef("--at is %q: use a time such as '2027-01-31 09:00' or 2027-01-31T09:00:00Z, or give a duration to --delay", o.at)
+	}
+	switch {
+	case due.Sub(now) > protocol.MaxDelayMs*time.Millisecond:
+		return usagef("--at is %q: use a time up to 40 days ahead", o.at)
+	case due.Before(now):
+		note("warning: %s is in the past, so the messages are delivered at once", due.Format(time.RFC3339))
+	case local:
+		note("--at has no time zone; delivering at %s", due.Format(time.RFC3339))
+	}
+	o.due = due
+	return nil
+}
+
 // openInput opens the source of the lines to publish.
 func (a *app) openInput(file string) (io.ReadCloser, error) {
 	if file == "" || file == "-" {
@@ -177,6 +206,9 @@ func (a *app) openInput(file string) (io.ReadCloser, error) {
 
 func (a *app) pub(ctx context.Context, o *pubOptions) error {
 	if err := o.check(); err != nil {
+		return err
+	}
+	if err := o.parseAt(time.Now(), a.note); err != nil {
 		return err
 	}
 	durability, err := parseDurability(o.durability)
@@ -338,7 +370,7 @@ func (r *publishing) sendOne(ctx context.Context, m client.Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	m.Delay, m.Tag = r.o.wait, uint64(len(m.Key)+len(m.Value))
+	m.Delay, m.DeliverAt, m.Tag = r.o.wait, r.o.due, uint64(len(m.Key)+len(m.Value))
 	if err := r.p.SendFunc(ctx, m, r.answered); err != nil {
 		return err
 	}

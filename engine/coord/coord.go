@@ -23,6 +23,8 @@ type Options struct {
 	PartitionDefaultCount int
 	// TopicIDs is how many topic ids are given out before any is reused (metadata.MaxTopicID).
 	TopicIDs int
+	// TinyTimers is engine.Options.TinyTimers.
+	TinyTimers bool
 	// MaxMembers is the most members of a group (the specification's max(10, partition count)).
 	MaxMembers int
 	// DeliveryMaxAttempts is how many counted attempts a message gets (5).

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -126,6 +127,8 @@ func (c *Coordinator) declare(d declaration) {
 // validateName checks the name: those of system topics are for lookups and for the broker itself. Dead letters may be deleted.
 func validateName(d *declaration, lookup bool) error {
 	switch {
+	case d.system == nil && d.name == delivery.TimerTopic:
+		return protocol.ValidateTopic([]byte(d.name))
 	case lookup || d.system != nil:
 		return protocol.ValidateLookup([]byte(d.name))
 	case d.flags&(protocol.DeclareFlagDelete|protocol.DeclareFlagUpdate) != 0:

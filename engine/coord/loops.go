@@ -67,6 +67,7 @@ func (c *Coordinator) newLoops() {
 		Host: loopHost{c}, Log: c.log, Store: c.store, Clock: c.clock, Logger: c.logger, Place: c.placement, Sleepers: sleepers,
 		Lease: o.DeliveryLease, MaxAttempts: o.DeliveryMaxAttempts, DrainTime: drainTime + drainMargin, PollMaxWait: o.PollMaxWait,
 		MaxOpen: o.MaxOpen, TailBytes: o.TailBytes, Seed: o.Seed, Replicated: !c.onlyCopy(), Replica: o.Replica,
+		TinyTimers: o.TinyTimers,
 	})
 	c.delivery, c.inboxes, c.caughtUp = c.loops, inboxes{c.inbox}, false
 	for _, l := range c.loops.Loops() {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -31,7 +32,7 @@ const maxTrimmed = 8192
 // that share a file with later ones.
 type retention struct {
 	next time.Duration // when to look again
-	// asked counts the answers of stores to come, proposed the trims of each topic that are not committed.
+	// asked counts the answers of stores to come, proposed the trims of each topic that are being prepared or not committed.
 	asked    int
 	proposed map[uint16]int
 	// limits are those that were asked with, by topic.
@@ -60,7 +61,7 @@ func (c *Coordinator) checkRetention(s *metadata.TopicSettings) error {
 // retain looks for what can go, if it is time, and returns when it will be next (false: nothing is limited).
 func (c *Coordinator) retain() (next time.Duration, due bool) {
 	r := &c.retention
-	if c.meta.Limited() == 0 {
+	if c.meta.Limited() == 0 && c.meta.TopicByName(delivery.TimerTopic) == nil {
 		c.publishHolds()
 		return 0, false
 	}
@@ -78,6 +79,7 @@ func (c *Coordinator) retain() (next time.Duration, due bool) {
 					c.expire(t, limits)
 				}
 			}
+			c.trimTimerStore()
 			if r.asked == 0 {
 				c.publishHolds()
 			}
@@ -93,15 +95,27 @@ func (c *Coordinator) expire(t *metadata.Topic, limits metadata.Retention) {
 		return
 	}
 	c.retention.limits[t.ID] = limits
+	now := c.opts.Ages.Ms(time.Duration(limits.Ms) * time.Millisecond)
+	ask := wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now, KeepDelayed: !limits.Unread, Done: c.expired}
+	if limits.Ms > 0 && limits.Ms < now {
+		ask.BeforeMs = now - limits.Ms
+		ask.RollMs = now - min(max(limits.Ms/rollShare, uint64(c.opts.RetentionEvery.Milliseconds()/3)), now)
+	}
+	if c.paused().TimersEnabled() {
+		ask.CopyAfterMs = uint64(max(c.opts.RetentionEvery.Milliseconds(), 1))
+	}
+	c.paused().ExpireParcels(t, &ask)
 	for journal := range c.journals {
-		now := c.opts.Ages.Ms(time.Duration(limits.Ms) * time.Millisecond)
-		e := &wal.Expiry{Topic: t.ID, Bytes: int64(limits.Bytes), Needed: needed, NowMs: now, KeepDelayed: !limits.Unread, Done: c.expired}
-		if limits.Ms > 0 && limits.Ms < now {
-			e.BeforeMs = now - limits.Ms
-			e.RollMs = now - min(max(limits.Ms/rollShare, uint64(c.opts.RetentionEvery.Milliseconds()/3)), now)
-		}
+		e := ask
 		c.retention.asked++
-		c.store.Expire(journal, e)
+		c.store.Expire(journal, &e)
+	}
+}
+
+// trimTimerStore removes the parcels of delayed messages that are not needed any more.
+func (c *Coordinator) trimTimerStore() {
+	if t := c.meta.TopicByName(delivery.TimerTopic); t != nil && c.retention.proposed[t.ID] == 0 {
+		c.proposeTrim(t, c.paused().TidyParcels())
 	}
 }
 
@@ -118,19 +132,53 @@ func (c *Coordinator) trim(e *wal.Expiry) {
 		clear(r.limits)
 		c.publishHolds()
 	}
-	if t == nil || len(e.Found) == 0 || c.standby || c.deposed || c.topics.deleting[t.ID] || !c.opts.KnowRetention() {
+	if len(e.Found) == 0 || !c.mayTrim(t, limits) {
 		return
 	}
-	if _, changing := c.topics.waiting[t.Name]; changing || !limits.Limited() || c.retentionOf(t) != limits {
-		return // they may be kept for longer by now
+	if e.KeepDelayed && e.CopyAfterMs == 0 && c.paused().TimersEnabled() {
+		return // the feature level was raised meanwhile, and with it what Needed means
 	}
-	needed := c.paused().Needed(t, limits.Unread) // a group may have gone back meanwhile, or be new
-	if needed == nil {
-		return
+	id, incarnation := t.ID, c.Incarnation(t.ID)
+	r.proposed[id]++
+	c.paused().KeepDelayed(e, func(found []wal.Beginning) {
+		c.do(func() {
+			r.settle(id)
+			if t := c.meta.Topic(id); c.Incarnation(id) == incarnation && c.mayTrim(t, limits) {
+				c.proposeTrim(t, c.unneeded(t, limits, found))
+			}
+		})
+	})
+}
+
+// mayTrim reports whether what was found under limits still applies to t, which may be nil.
+func (c *Coordinator) mayTrim(t *metadata.Topic, limits metadata.Retention) bool {
+	if t == nil || c.standby || c.deposed || c.topics.deleting[t.ID] || !c.opts.KnowRetention() {
+		return false
 	}
-	m := &metadata.TopicTrimmed{Topic: t.ID}
-	for _, b := range e.Found {
-		if n := needed[b.Partition]; (n == 0 || b.First <= n) && uint64(b.First) > t.First(b.Partition) {
+	_, changing := c.topics.waiting[t.Name]
+	return !changing && limits.Limited() && c.retentionOf(t) == limits
+}
+
+// unneeded returns those of found that take nothing from a group. One may have gone back meanwhile, or be new.
+func (c *Coordinator) unneeded(t *metadata.Topic, limits metadata.Retention, found []wal.Beginning) []wal.Beginning {
+	needed := c.paused().Needed(t, limits.Unread)
+	return slices.DeleteFunc(found, func(b wal.Beginning) bool {
+		return needed == nil || needed[b.Partition] != 0 && b.First > needed[b.Partition]
+	})
+}
+
+// settle ends one of the trims of a topic.
+func (r *retention) settle(topic uint16) {
+	if r.proposed[topic]--; r.proposed[topic] == 0 {
+		delete(r.proposed, topic)
+	}
+}
+
+// proposeTrim proposes those of found that move a partition's beginning.
+func (c *Coordinator) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
+	r, m := &c.retention, &metadata.TopicTrimmed{Topic: t.ID}
+	for _, b := range found {
+		if uint64(b.First) > max(t.First(b.Partition), 1) {
 			m.Parts = append(m.Parts, metadata.TrimmedPart{Partition: b.Partition, First: uint64(b.First)})
 		}
 	}
@@ -139,12 +187,7 @@ func (c *Coordinator) trim(e *wal.Expiry) {
 	}
 	slices.SortFunc(m.Parts, func(a, b metadata.TrimmedPart) int { return int(a.Partition) - int(b.Partition) })
 	m.Parts = m.Parts[:min(len(m.Parts), maxTrimmed)]
-	done := func() {
-		if r.proposed[t.ID]--; r.proposed[t.ID] == 0 {
-			delete(r.proposed, t.ID)
-		}
-	}
-	if c.propose(m, func() { done(); c.trimmed(m) }, func(error) { done() }) != nil {
+	if c.propose(m, func() { r.settle(m.Topic); c.trimmed(m) }, func(error) { r.settle(m.Topic) }) != nil {
 		return
 	}
 	r.proposed[t.ID]++

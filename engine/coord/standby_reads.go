@@ -64,6 +64,8 @@ func (c *Coordinator) locate(payload []byte) error {
 	}
 	t := c.meta.TopicByName(string(m.Topic))
 	switch {
+	case string(m.Topic) == delivery.TimerTopic:
+		return protocol.ValidateTopic(m.Topic)
 	case t == nil && role != protocol.NodeLeading:
 		return errUnknownHere
 	case t == nil || c.topics.deleting[t.ID]:

@@ -84,6 +84,9 @@ type TopicStats struct {
 	// dead-letter topic.
 	Produced, ProducedBytes uint64
 	Delivered, Dropped, DLQ uint64
+	// TimerSpans counts the ranges in which groups have delayed messages waiting, and TimerStored the delayed messages that are kept before
+	// the partitions' FirstSeq. Both are 0 on a follower.
+	TimerSpans, TimerStored uint64
 	// Parts has one element per partition, in order.
 	Parts []PartitionStats
 	// Incarnation is 0 unless an earlier topic had the same id.
@@ -112,8 +115,8 @@ type GroupStats struct {
 	Lag, InFlight, Waiting uint64
 	// Delayed are those of Waiting whose time, set by the publisher, has not come, as far as the group has come to them.
 	Delayed uint64
-	// Due is InFlight + Waiting less the delayed messages that are not due yet. It can be too high but not too low: a delayed message counts as
-	// due if it was stored before this process started and the group has not reached it.
+	// Due is InFlight + Waiting less the delayed messages that are not due yet. It can be too high: a delayed message counts as
+	// due if it was stored before this process started and the group has not reached it. For a partly due span it is an estimate of at least 1.
 	Due uint64
 	// HandoverTimeouts counts the partitions that moved before their owner had finished with them, since this node began to lead.
 	HandoverTimeouts uint64

@@ -26,7 +26,7 @@ func (c *Coordinator) statistics(q Query) *Stats {
 		s.MetadataState, s.MetadataReason = "read_only", c.readOnly
 	}
 	for _, t := range c.meta.Topics() {
-		if q.Topics && q.keeps(t.Name, "") {
+		if q.Topics && t.Name != delivery.TimerTopic && q.keeps(t.Name, "") {
 			s.Topics = append(s.Topics, c.topicStats(t))
 		}
 	}
@@ -90,6 +90,7 @@ func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
 	n := delivery.TopicStats{ID: t.ID, Parts: make([]delivery.PartitionStats, t.Partitions)}
 	c.paused().TopicStats(&n)
 	ts.Produced, ts.ProducedBytes, ts.Delivered, ts.Dropped, ts.DLQ = n.Produced, n.ProducedBytes, n.Delivered, n.Dropped, n.DLQ
+	ts.TimerSpans, ts.TimerStored = n.Timers.Spans, n.Timers.Stored
 	for i, p := range n.Parts {
 		ts.Parts[i] = PartitionStats(p)
 	}

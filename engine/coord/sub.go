@@ -87,7 +87,7 @@ func (c *Coordinator) liveTopic(id uint16) error {
 	switch t := c.meta.Topic(id); {
 	case c.meta.TopicDeleted(id):
 		return deletedTopic(id)
-	case t == nil:
+	case t == nil || t.Name == delivery.TimerTopic:
 		return c.missing(fmt.Errorf("topic id %d does not exist: create the topic first (mortarmq topics create NAME): %w", id, protocol.CodeUnknownTopic))
 	case c.topics.deleting[id]:
 		return c.missing(deletedTopic(id))

@@ -215,7 +215,7 @@ func (c *Cursor) restore(now time.Duration, wallMs uint64, fx *Effects) {
 			c.awaitAs(p, e.state)
 		case parked:
 			fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failures), e.reason})
-		case done, leased, acking, failing, dropping, exhausted, parking, burying: // only a live book has them
+		case done, leased, acking, failing, dropping, scheduling, exhausted, parking, burying: // only a live book has them
 		}
 	}
 	if e := c.nextRetry(); e != nil && c.due(e) <= now {

@@ -22,6 +22,7 @@ type Book struct {
 	dirty   []*queue      // with events for the next record, in the order in which they became so
 	spare   []*queue
 	def     Options
+	spans   spanTotals
 	tables  [MaxTableID]Table
 	// sectionBytes is the expected size of the next snapshot's sections.
 	sectionBytes int
@@ -249,6 +250,8 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 				return err
 			}
 		}
+	case KindSchedule, KindFire, KindAdopt:
+		return c.applyTimers(it, now, fx)
 	case KindForget:
 		b.remove(c)
 		fx.Forgotten = append(fx.Forgotten, it.Key)

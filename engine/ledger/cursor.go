@@ -30,6 +30,8 @@ type Cursor struct {
 	delivered uint64             // deliveries made by this process
 	retried   uint64             // of them, second and later attempts
 
+	timers *timers // nil until the cursor has a span
+
 	queue *queue        // events for the next record, nil if none
 	lease time.Duration // no lease ends before it; never if there is none
 	grace time.Duration // nor before this, see Drain
@@ -82,10 +84,14 @@ func (c *Cursor) Owner() Owner { return c.owner }
 
 // Floor is the highest sequence up to which every message is acknowledged or dropped, on record.
 func (c *Cursor) Floor() Sequence {
+	oldest := c.next
 	if c.win.live > 0 {
-		return c.win.at(c.win.head).seq - 1
+		oldest = c.win.at(c.win.head).seq
 	}
-	return c.next - 1
+	if c.HasSpans() {
+		oldest = min(oldest, c.timers.spans[0].Oldest)
+	}
+	return oldest - 1
 }
 
 // Next is the lowest sequence that was never handed out.
@@ -110,7 +116,8 @@ func (c *Cursor) Stats() Stats {
 	}
 	s.Depth = uint64(s.Last - s.Floor)
 	s.Unsettled = uint64(s.Last-c.next+1) + uint64(c.win.live)
-	s.Deferred = uint64(c.counts[deferred])
+	s.Deferred = uint64(c.counts[deferred] + c.counts[scheduling])
+	c.timers.addTo(&s)
 	s.Retrying = uint64(c.counts[waiting] + c.counts[failing] + c.counts[exhausted] + c.counts[parking] + c.counts[parked] + c.counts[dropping] + c.counts[burying])
 	return s
 }
@@ -129,13 +136,14 @@ func (c *Cursor) NotDue(now time.Duration, wallMs uint64) (n uint64) {
 			}
 		}
 	}
-	return n
+	return n + uint64(c.counts[scheduling]) + c.timers.notDue(wallMs)
 }
 
 // Range is messages that follow each other.
 type Range struct{ First, Last Sequence }
 
 // Unsettled returns the messages up to last, the end of the partition, that are not on record as acknowledged or dropped, in order.
+// A span counts with its whole range.
 func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 	for pos := c.win.head; pos != c.win.tail; pos++ {
 		if e := c.win.at(pos); e.state == done {
@@ -153,7 +161,7 @@ func (c *Cursor) Unsettled(last Sequence) (list []Range) {
 	default:
 		list = append(list, Range{c.next, last})
 	}
-	return list
+	return c.timers.cover(list)
 }
 
 // Committed tells that the partition's messages up to last are committed, and reports whether that gave the cursor
@@ -189,7 +197,7 @@ func (c *Cursor) Disown(epoch uint64) {
 // Peek returns the message to deliver next and its attempt: a retry that is due, else the first fresh one. It reports
 // false if there is none, or nobody to give it to.
 func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool) {
-	if !c.Recorded() || c.owner == (Owner{}) {
+	if !c.Recorded() || c.owner == (Owner{}) || c.blocked() {
 		return 0, 0, false
 	}
 	if e := c.nextRetry(); e != nil && c.due(e) <= now {
@@ -581,7 +589,7 @@ func (c *Cursor) Ended(seq Sequence) bool {
 	switch e.state {
 	case done, dropping, exhausted, parking, parked, burying:
 		return true
-	case leased, acking, failing, waiting, deferred:
+	case leased, acking, failing, waiting, deferred, scheduling:
 		return false
 	default:
 		return false
@@ -600,6 +608,7 @@ func (c *Cursor) Skip(first Sequence) {
 	if first <= c.next || c.skip != 0 || !c.Recorded() {
 		return
 	}
+	c.CloseSpan()
 	c.skip = first
 	for from := c.next; from < first; {
 		n := min(uint64(first-from), 1<<32-1)
@@ -630,6 +639,7 @@ func (c *Cursor) Expire(first Sequence) {
 			c.Discard(c.win.at(pos).seq)
 		}
 	}
+	c.expireSpans(first)
 	c.Skip(first)
 }
 
@@ -742,6 +752,7 @@ func (c *Cursor) empty() {
 	c.book.room.handed.open -= c.handedOut()
 	c.book.room.deferred.open -= int(c.counts[deferred])
 	c.win.reset()
+	c.dropTimers()
 	c.retry, c.aside, c.late = c.retry[:0], c.aside[:0], c.late[:0]
 	c.counts = [burying + 1]int32{}
 }

@@ -48,18 +48,20 @@ type queue struct {
 	drops    []run
 	fails    []failure
 	parks    []park
+	timers   []timerEvent
 }
 
 func (q *queue) reset() {
 	q.seek, q.forget, q.floor = false, false, 0
 	q.delivers, q.defers, q.acks, q.drops, q.fails, q.parks = q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.parks[:0]
-	q.skips = q.skips[:0]
+	q.skips, q.timers = q.skips[:0], nil
 }
 
 // awaited reports whether a client or the cursor waits for the commit of a queued event.
 func (q *queue) awaited() bool {
 	return q.seek || q.forget || len(q.acks)+len(q.drops)+len(q.fails)+len(q.parks) > 0 ||
-		len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held)
+		len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held) ||
+		len(q.timers) > 0 && (q.cursor.held || slices.ContainsFunc(q.timers, timerEvent.urgent))
 }
 
 func (q *queue) deliver(seq Sequence, delivery DeliveryID, owner Owner) {

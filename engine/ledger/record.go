@@ -52,7 +52,7 @@ func (k Kind) String() string {
 var kindNames = [...]string{
 	KindStart: "START", KindDeliver: "DELIVER", KindAck: "ACK", KindFail: "FAIL",
 	KindExhausted: "EXHAUSTED", KindDrop: "DROP", KindForget: "FORGET", KindDefer: "DEFER", KindFilter: "FILTER",
-	KindPut: "PUT", KindDelete: "DELETE", KindTrim: "TRIM",
+	KindPut: "PUT", KindDelete: "DELETE", KindTrim: "TRIM", KindSchedule: "SCHEDULE", KindFire: "FIRE", KindAdopt: "ADOPT",
 }
 
 const (
@@ -72,8 +72,9 @@ type Item struct {
 	Owner Owner    // DELIVER
 	// LeaseUntilMs is DELIVER's wall-clock deadline.
 	LeaseUntilMs uint64
-	Seq, Letters Sequence  // EXHAUSTED
-	Row          RowChange // PUT, DELETE and TRIM, which have no Key
+	Seq, Letters Sequence    // EXHAUSTED
+	Row          RowChange   // PUT, DELETE and TRIM, which have no Key
+	Timers       TimerChange // SCHEDULE, FIRE and ADOPT
 	// Len is the number of elements of DELIVER, ACK, DROP, FILTER, FAIL and DEFER.
 	Len      int
 	elements []byte
@@ -208,6 +209,8 @@ func (d *Decoder) body(it *Item, b []byte) bool {
 		return d.elements(it, b[24:], deliverBytes)
 	case KindAck, KindDrop:
 		return d.elements(it, b, runBytes)
+	case KindSchedule, KindFire, KindAdopt:
+		return d.timers(it, b)
 	case KindFilter:
 		if d.version < recordVersion4 {
 			return d.fail(it, "is of a newer format version than its record")
@@ -364,7 +367,7 @@ func (w *writer) take(q *queue) bool {
 		}
 		w.delivers(k, &q.delivers, n, w.wallMs+uint64(opts.Lease.Milliseconds()))
 	}
-	if !w.deferrals(q.cursor, &q.defers) {
+	if !w.deferrals(q.cursor, &q.defers) || !w.timers(k, &q.timers) {
 		return false
 	}
 	if q.acks = merge(q.acks); !w.runs(KindAck, k, &q.acks) {

@@ -17,6 +17,7 @@ type section struct {
 var sections = []section{
 	{1, (*Book).appendTables, (*Book).loadTables},
 	{2, (*Book).appendSkipped, (*Book).loadSkipped},
+	{4, (*Book).appendTimers, (*Book).loadTimers},
 }
 
 const sectionHeader = 1 + 4

@@ -51,7 +51,7 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 		p.Stage = StageExhausted
 	case dropping:
 		p.Stage = StageDropping
-	case deferred, done:
+	case deferred, scheduling, done:
 	}
 	return p
 }

@@ -6,17 +6,18 @@ import "time"
 type state uint8
 
 const (
-	done      state = iota // the entry is a hole in the window
-	leased                 // in flight; at = the lease's deadline
-	acking                 // its ACK is queued or proposed
-	failing                // its FAIL is queued or proposed; at = when the retry will be due
-	dropping               // its DROP is queued or proposed
-	waiting                // in the retry heap; at = when it is due (0: at once)
-	deferred               // the same, but it was never handed out: its time had not come
-	exhausted              // out of attempts, the host decides
-	parking                // its EXHAUSTED is queued or proposed; delivery = the dead-letter topic's end
-	parked                 // EXHAUSTED is on record; delivery = the dead-letter topic's end
-	burying                // parked, and its DROP is queued or proposed
+	done       state = iota // the entry is a hole in the window
+	leased                  // in flight; at = the lease's deadline
+	acking                  // its ACK is queued or proposed
+	failing                 // its FAIL is queued or proposed; at = when the retry will be due
+	dropping                // its DROP is queued or proposed
+	waiting                 // in the retry heap; at = when it is due (0: at once)
+	deferred                // the same, but it was never handed out: its time had not come
+	scheduling              // fresh and delayed; its SCHEDULE is queued or proposed
+	exhausted               // out of attempts, the host decides
+	parking                 // its EXHAUSTED is queued or proposed; delivery = the dead-letter topic's end
+	parked                  // EXHAUSTED is on record; delivery = the dead-letter topic's end
+	burying                 // parked, and its DROP is queued or proposed
 )
 
 // waits tells whether a message in that state is offered once it is due.

@@ -41,6 +41,9 @@ var (
 	dlq        = counter("topic_messages_dlq_total", "Messages that reached a dead-letter topic.", "topic")
 	topicBytes = counter("topic_bytes_total", "Keys and values of committed publishes, in bytes.", "topic")
 
+	timerSpans  = gauge("topic_timer_spans", "Sequence ranges in which groups have delayed messages waiting on disk. Always 0 on a follower.", "topic")
+	timerStored = gauge("topic_timer_store_messages", "Delayed messages that the timer store keeps after retention removed their segments. Always 0 on a follower.", "topic")
+
 	partitionDepth = gauge("partition_depth", "Messages above the ack floor of the group that is furthest behind.", "topic", "partition")
 	partitionFirst = gauge("partition_first_seq", "Oldest retained sequence: 0 before the first message, and the last sequence plus 1 if retention has removed all.", "topic", "partition")
 	partitionLast  = gauge("partition_last_seq", "Last committed sequence.", "topic", "partition")
@@ -204,6 +207,8 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	e.emit(dropped, float64(t.Dropped), t.Name)
 	e.emit(dlq, float64(t.DLQ), t.Name)
 	e.emit(topicBytes, float64(t.ProducedBytes), t.Name)
+	e.emit(timerSpans, float64(t.TimerSpans), t.Name)
+	e.emit(timerStored, float64(t.TimerStored), t.Name)
 	for _, h := range t.RetentionHolds {
 		e.emit(groupHeld, float64(h.Bytes), t.Name, h.Group)
 	}

@@ -37,7 +37,7 @@ func (d *Loop) readable(r *Request, topic uint32, incarnation uint64, id uint16,
 	st := &d.s.state
 	role, _ := d.s.cfg.Replica.Role()
 	t, ok := d.host.Topic(uint16(topic))
-	ok = ok && topic <= math.MaxUint16 && (incarnation == protocol.UnknownIncarnation || incarnation == t.Incarnation)
+	ok = ok && t.Name != TimerTopic && topic <= math.MaxUint16 && (incarnation == protocol.UnknownIncarnation || incarnation == t.Incarnation)
 	switch {
 	case !d.servesReads():
 		refuse(protocol.CodeCatchupRequired, NotReadableText)

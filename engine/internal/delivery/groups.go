@@ -151,7 +151,7 @@ func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.Start
 		if rd.cur = rd.loop.ledger.book.Cursor(k); rd.cur != nil {
 			rd.cur.Configure(g.opts)
 		} else {
-			floor := p.begin() - 1
+			floor := p.startAt(0) - 1
 			if policy == protocol.StartLatest {
 				floor = p.Last
 			}

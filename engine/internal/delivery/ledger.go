@@ -27,6 +27,8 @@ const (
 	// checkpoint is large, so that writing it costs no more than what it saves: see checkpointDue.
 	checkpointBytes   = 16 << 20
 	checkpointRecords = 1 << 16
+	// checkpointScheduled is the same for messages that were added to spans.
+	checkpointScheduled = 1 << 21
 	// checkpointPerRecord is the bytes of a checkpoint for which one record more is waited.
 	checkpointPerRecord = 256
 )
@@ -235,6 +237,7 @@ func (d *Loop) answerNow(a *answer, code protocol.ErrorCode, text string) {
 func (d *Loop) effects(l *ledgerLog) {
 	for _, cur := range l.fx.Ready {
 		if rd := d.s.readerOf(cur.Key()); rd != nil {
+			d.adopt(rd)
 			d.wake(rd)
 		}
 	}
@@ -251,7 +254,8 @@ func (d *Loop) effects(l *ledgerLog) {
 // had, or checkpointBytes.
 func (l *ledgerLog) checkpointDue() bool {
 	return l.sinceBytes >= max(checkpointBytes, l.snapshotSize) ||
-		l.sinceRecords >= max(checkpointRecords, l.snapshotSize/checkpointPerRecord)
+		l.sinceRecords >= max(checkpointRecords, l.snapshotSize/checkpointPerRecord) ||
+		l.book.ScheduledSinceSnapshot() >= max(checkpointScheduled, l.snapshotSize)
 }
 
 // checkpoint writes the cursors down, so that the records before need not be read again.

@@ -345,8 +345,7 @@ func (d *Loop) readLetters(p *partition, from wal.Sequence, size int, r *coldRea
 		Stream: wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id},
 		From:   from, MaxBytes: size, Done: d.postRead, Tag: d.readTag,
 	}
-	d.reads[r.req.Tag] = r
-	d.s.cfg.Store.Read(p.journal, &r.req)
+	d.read(p, r)
 }
 
 // letterRead goes on with a letter whose message was read from disk, or could not be.

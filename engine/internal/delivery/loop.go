@@ -46,6 +46,7 @@ type Loop struct {
 	searches   searches
 	load       loadMeter
 	coldReads
+	timers timerState
 
 	turn    container.Deque[*consumer] // those that may be sent something
 	saving  agenda[*consumer]          // see consumer.saves
@@ -104,7 +105,7 @@ func newLoop(s *Service, journal int) *Loop {
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, log: cfg.Logger, journal: journal, tailBudget: cfg.TailBytes / int64(n),
-		ledger: newLedgerLog(journal, cfg.Seed, room), office: newLetterOffice(),
+		ledger: newLedgerLog(journal, cfg.Seed, room), office: newLetterOffice(), timers: newTimerState(cfg),
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.coldReads = coldReads{reads: make(map[uint64]*coldRead), coldLimit: int64(max(coldBudget/n, minColdBudget)), postRead: d.queueRead}
@@ -214,6 +215,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	l := d.ledger
 	next = max(l.book.Tick(now, &l.fx), 0)
 	d.effects(l)
+	d.tickTimers()
 	d.resume()
 	d.spend()
 	d.expirePulls()
@@ -252,7 +254,7 @@ func (d *Loop) dueFrozen() (next time.Duration, due bool) {
 func (d *Loop) dueReal() time.Duration {
 	_, pull := d.waiting.first()
 	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
-	if at == 0 {
+	if at = earliest(at, d.timers.next(d.real)); at == 0 {
 		return 0
 	}
 	return max(at-d.real+d.now, d.now, 1)

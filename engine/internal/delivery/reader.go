@@ -60,8 +60,11 @@ type reader struct {
 	// referral is nil unless its backlog was ever referred to a follower.
 	referral *referral
 	paused   bool // in Loop.stalled: no read for a while
-	// blocked is when to look again, in real time, at its next message, which there is no room to defer; 0, or over: there is none.
+	// blocked is when to look again, in real time, at its spans or at a message that there is no room to defer; 0, or over: no need.
 	blocked time.Duration
+	firing  *scan // see fireInOrder
+	// needed is what retention was last told. Whatever is unfinished before it is a delayed message, even if it has become due since.
+	needed wal.Sequence
 	// fault tells why the last read failed, as consumers are told; empty if it didn't. told: the streaming one was.
 	fault string
 	told  bool
@@ -91,6 +94,12 @@ type coldRead struct {
 	reset  *reset
 	index  int
 	size   int64 // that it counts with in coldBytes
+	// then, if set, borrows the result.
+	then func(*wal.Chunk, error)
+	// part and from say what is wanted. With parcel set, req reads that instead.
+	part   *partition
+	from   wal.Sequence
+	parcel *parcel
 }
 
 func sequence(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
@@ -116,7 +125,7 @@ func (d *Loop) find(rd *reader, seq wal.Sequence) bool {
 	default:
 		return false
 	}
-	return true
+	return d.hit.Record.Sequence <= seq // a parcel has gaps
 }
 
 func (d *Loop) setPlace(p *logread.Cold, c *wal.Chunk) {
@@ -204,8 +213,7 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 	r.size = int64(max(size, r.req.DiskBytes))
 	d.coldBytes += r.size
 	rd.read = r
-	d.reads[r.req.Tag] = r
-	d.s.cfg.Store.Read(rd.part.journal, &r.req)
+	d.read(rd.part, r)
 }
 
 // readDone takes a finished read.
@@ -230,7 +238,15 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 	}
 	delete(d.reads, req.Tag)
 	d.coldBytes -= r.size
+	if r.part != nil {
+		r.unpack()
+	}
 	switch {
+	case r.then != nil:
+		if r.then(req.Chunk, req.Err); req.Chunk != nil {
+			req.Chunk.Release()
+		}
+		return
 	case r.letter != nil:
 		d.letterRead(r.letter, req.Chunk, req.Err)
 		return
@@ -352,6 +368,7 @@ func (d *Loop) gone(rd *reader, place *logread.Cold, from, first wal.Sequence) {
 		rd.cur.Discard(sequence(from))
 		return
 	}
+	d.adopt(rd)
 	rd.cur.Skip(sequence(first))
 }
 

@@ -80,6 +80,7 @@ func (s *Service) Recovered() {
 	for _, d := range s.loops {
 		d.readClock()
 		d.matchTopics()
+		d.loadParcels()
 	}
 	for _, g := range s.cfg.Host.Meta().Groups() {
 		s.openGroup(g)

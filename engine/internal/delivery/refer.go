@@ -78,6 +78,7 @@ func (d *Loop) refer(con *consumer, rd *reader, p *pull, seq ledger.Sequence) (s
 	case seq != f.next || rd.group.filter != nil: // a reset or retention has moved the cursor, or the group has changed
 		d.endReferral(rd, referralRest)
 	case f.runs.Len() > 0:
+		rd.cur.CloseSpan() // only the client says that the run has no delayed message, and a span must not rely on that
 		sent, why = d.sendRef(con, rd, p)
 		return sent, why, true
 	case f.final || rd.part.InTail(wal.Sequence(seq)):

@@ -77,7 +77,7 @@ func (s *Service) findFloors(rs *reset) {
 		i := rs.next
 		rs.next++
 		p := rs.readers[i].part
-		lowest := p.begin() - 1
+		lowest := p.startAt(0) - 1
 		floor := lowest
 		switch rs.to.To {
 		case protocol.ResetEarliest:
@@ -105,7 +105,11 @@ func (s *Service) findFloors(rs *reset) {
 		return
 	}
 	for i, rd := range rs.readers { // what a partition has left before that may go, or be on this node only
-		rs.positions[i].To = max(rs.positions[i].To, uint64(rd.part.begin()-1))
+		first := wal.Sequence(rs.positions[i].To + 1)
+		if rs.to.To == protocol.ResetTime {
+			first = rd.part.startSince(rs.to.Value, first)
+		}
+		rs.positions[i].To = uint64(rd.part.startAt(first) - 1)
 	}
 	switch {
 	case rs.err != nil:
@@ -140,7 +144,7 @@ func (s *Service) move(rs *reset) {
 	for i, rd := range rs.readers {
 		rd.loop.abandon(rd)
 		rd.loop.dropCold(rd)
-		rd.reported, rd.sample = 0, sample{}
+		rd.reported, rd.sample, rd.needed = 0, sample{}, 0
 		rd.cur.Seek(sequence(wal.Sequence(rs.positions[i].To)))
 	}
 	s.resets = append(s.resets, rs)

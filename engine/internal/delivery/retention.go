@@ -29,12 +29,27 @@ func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 			case rd.group.looks:
 			case !rd.cur.Recorded(): // it may be on its way back
 				return nil
-			case list[i] == 0 || wal.Sequence(rd.cur.Floor())+1 < list[i]:
-				list[i] = wal.Sequence(rd.cur.Floor()) + 1
+			default:
+				if from := s.needs(rd); list[i] == 0 || from < list[i] {
+					list[i] = from
+				}
 			}
 		}
 	}
 	return list
+}
+
+// needs returns the oldest message that has to stay in the partition for a reader. Delayed messages need not, if they can go into parcels.
+func (s *Service) needs(rd *reader) wal.Sequence {
+	if !s.TimersEnabled() {
+		return wal.Sequence(rd.cur.Floor()) + 1
+	}
+	rd.loop.adopt(rd)
+	from := wal.Sequence(rd.cur.Needs(sequence(max(rd.part.First, rd.needed))))
+	if rd.cur.Recorded() {
+		rd.needed = from
+	}
+	return from
 }
 
 // Begins reports that a partition has nothing before first.
@@ -57,8 +72,13 @@ func (s *Service) Expire(topic, partition uint16) {
 	if p == nil {
 		return
 	}
+	oldest := sequence(p.First)
+	if pc := p.parcelFrom(0); pc != nil {
+		oldest = pc.span.First
+	}
 	for _, rd := range p.readers {
-		rd.cur.Expire(sequence(p.First))
+		rd.cur.Expire(oldest)
+		rd.loop.adopt(rd)
 	}
 }
 
@@ -67,7 +87,7 @@ func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
 	needed := make(map[uint16]wal.Sequence)
 	if p := s.known(topic, partition); p != nil {
 		for _, rd := range p.readers { // a broadcast group has one for each member
-			if from, id := wal.Sequence(rd.cur.Floor())+1, rd.group.id; !rd.group.looks && (needed[id] == 0 || from < needed[id]) {
+			if from, id := s.needs(rd), rd.group.id; !rd.group.looks && (needed[id] == 0 || from < needed[id]) {
 				needed[id] = from
 			}
 		}

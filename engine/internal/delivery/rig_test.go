@@ -337,7 +337,7 @@ func (r *rig) complete(req *wal.ReadRequest) {
 		size := 0
 		stored := r.store.records[req.Stream.Partition]
 		if req.Stream.Topic != rigTopic {
-			stored = r.store.letters[req.Stream.Topic]
+			stored, from = r.store.letters[req.Stream.Topic], max(req.From, 1)
 		}
 		for _, rec := range stored {
 			if rec.Sequence < from || req.ByTime && rec.TimestampMs < req.TimeMs {

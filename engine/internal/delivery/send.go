@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -221,6 +222,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 	if next := con.ready.head; next != nil && next.loop != d {
 		floor = *budget - handoffBytes
 	}
+	d.serveTimers(rd)
 	for share := rd.share(); ; {
 		switch {
 		case *budget <= 0:
@@ -230,6 +232,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		}
 		seq, attempt, ok := rd.cur.Peek(d.now)
 		if !ok {
+			d.serveTimers(rd)
 			d.drained(rd)
 			return stopEmpty
 		}
@@ -253,6 +256,12 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		if !d.find(rd, wal.Sequence(seq)) {
 			d.demand(rd, wal.Sequence(seq), seq == rd.cur.Next())
 			return stopReading
+		}
+		if d.hit.Record.DelayMs > 0 { // before the filter: a span must see every delayed message in its range
+			if cost := d.schedule(rd, seq); cost > 0 {
+				*budget -= cost
+				continue
+			}
 		}
 		if rd.group.filter != nil {
 			if n := d.skipUnmatched(rd, seq); n > 0 {
@@ -299,11 +308,7 @@ func (d *Loop) deferMessage(rd *reader, seq ledger.Sequence, left time.Duration)
 		return true
 	}
 	d.warnOfDelays(rd)
-	// Its own time may come before there is room. The reader may be gone long before, and is not to be kept until then.
-	if at := d.real + min(left, time.Hour); rd.blocked <= d.real || at < rd.blocked {
-		rd.blocked = at
-		d.stalled.add(at, rd)
-	}
+	d.lookAgain(rd, min(left, maxTimerWait)) // its own time may come before there is room, or spans may be enabled
 	d.drained(rd)
 	return false
 }
@@ -349,7 +354,7 @@ const delayedWarning = time.Minute
 // leftOfDelay returns for how long the message seq, which is d.hit.Record, is still to be kept from the group. The wall clock may have been changed
 // since it was stored, so that it is at most the whole delay, and the millisecond that was cut off the time at which it was.
 func (d *Loop) leftOfDelay(rd *reader, seq ledger.Sequence) time.Duration {
-	if d.hit.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) {
+	if d.hit.Record.DelayMs == 0 || !rd.cur.Deferrable(seq) || mutant.Is("fired-early") && seq < rd.cur.Next() {
 		return 0
 	}
 	delay := uint64(d.hit.Record.DelayMs) + 1

@@ -49,6 +49,8 @@ type Config struct {
 	Replicated bool
 	// Replica is nil on a standalone broker.
 	Replica *Replica
+	// TinyTimers is for tests; see tinyTimers.
+	TinyTimers bool
 }
 
 // State is what the loops need to know about the node.

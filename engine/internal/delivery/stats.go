@@ -30,6 +30,7 @@ type (
 	TopicStats struct {
 		ID                                               uint16
 		Produced, ProducedBytes, Delivered, Dropped, DLQ uint64
+		Timers                                           TimerStats
 		Parts                                            []PartitionStats
 	}
 	PartitionStats struct{ FirstSeq, LastSeq, Depth uint64 }
@@ -221,6 +222,7 @@ func (s *Service) TopicStats(t *TopicStats) {
 			continue
 		}
 		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
+		t.Timers.add(p)
 		t.Produced += p.produced
 		t.ProducedBytes += p.producedBytes
 		n := p.settled

@@ -16,6 +16,7 @@ type partition struct {
 	// going: what comes before it may be removed at any time.
 	going   wal.Sequence
 	delays  delayIndex
+	parcels []*parcel // by sequence; only a leader has them
 	readers []*reader
 	letters bool // it holds dead letters
 	// lettersEnd is Last for the loops that write dead letters here.

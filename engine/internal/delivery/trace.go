@@ -70,8 +70,24 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
 			return true
 		},
-		Done: func(err error) { later(func() { t.messageRead(err) }) },
+		Done: func(err error) {
+			if err == nil && t.result.StoredAtMs == 0 && t.part.parcelFrom(seq) != nil {
+				d.readThen(t.part, seq, 1, t.parcelRead)
+				return
+			}
+			later(func() { t.messageRead(err) })
+		},
 	})
+}
+
+// parcelRead looks for a message that retention has removed among the delayed ones that it has kept.
+func (t *trace) parcelRead(c *wal.Chunk, err error) {
+	if c != nil && uint64(c.First) <= t.Sequence {
+		var rec wal.Record
+		wal.PeekRecord(c.Bytes(), &rec)
+		t.result.StoredAtMs, t.result.DelayMs = rec.TimestampMs, rec.DelayMs
+	}
+	t.later(func() { t.messageRead(err) })
 }
 
 // check finds the partition, or responds with an error and returns false.
@@ -122,6 +138,9 @@ func (t *trace) messageRead(err error) {
 func (t *trace) rowOf(rd *reader, g *metadata.Group) traceRow {
 	d, seq := rd.loop, ledger.Sequence(t.Sequence)
 	p := rd.cur.Progress(seq)
+	if p.Stage == ledger.StageDone && t.result.DelayMs > 0 && rd.cur.Scheduled(seq, t.result.StoredAtMs+uint64(t.result.DelayMs)) {
+		p.Stage = ledger.StagePending
+	}
 	row := traceRow{TraceGroup: protocol.TraceGroup{
 		Name: []byte(g.Name), Member: rd.cur.Key().Member, Failures: uint16(p.Failures), LastFailure: protocol.TraceFailure(p.Reason),
 	}}

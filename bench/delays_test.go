@@ -1,0 +1,32 @@
+package bench
+
+import (
+	"io"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func TestRun_DelaysOnARealBroker(t *testing.T) {
+	binary, err := harness.BuildMortard(t.TempDir(), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg := DefaultConfig()
+	cfg.Mortard, cfg.Dir, cfg.Out, cfg.lockPath = binary, t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "lock")
+	cfg.Workloads, cfg.Rounds, cfg.Duration, cfg.Warmup, cfg.CatchupMessages = []string{delaysName}, 1, 20*time.Millisecond, 0, 300
+	cfg.JournalFileBytes, cfg.JournalMultiple = 4<<20, 0.1
+	samples, err := Run(t.Context(), &cfg, io.Discard)
+	if err != nil || len(samples) != 2 {
+		t.Fatalf("%d samples, want 2: %v", len(samples), err)
+	}
+	for _, s := range samples {
+		for _, key := range []string{trafficRatioKey, cleanRestartKey, killedRestartKey} {
+			if s.Values[key] <= 0 {
+				t.Errorf("%s: %s is %v", s.Name(), key, s.Values[key])
+			}
+		}
+	}
+}

@@ -1,0 +1,207 @@
+package delivery
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sort"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Retention removes whole segments, but a delayed message has to outlive its neighbours. Before a trim, the leader copies such records
+// unchanged into parcels. A parcel is one record of TimerTopic, in the journal of its source, and one row of parcelTable; both are committed
+// together. Replication, recovery, catch-up and backup treat them like any other record and row.
+
+// TimerTopic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
+const TimerTopic = "$timers"
+
+// parcelTable has a row for each parcel:
+//
+//	key    topic u16 | partition u16 | first u64
+//	value  span | incarnation u64 | by_size u8 | sequence in TimerTopic u64
+const (
+	parcelTable    ledger.TableID = 6
+	parcelKeyLen                  = 2 + 2 + 8
+	parcelValueLen                = ledger.SpanBytes + 8 + 1 + 8
+)
+
+// maxAdopted is how many parcels a cursor adopts at once.
+const maxAdopted = 4096
+
+// parcel describes the delayed records of a range of a partition that were copied to TimerTopic.
+type parcel struct {
+	topic, partition uint16
+	incarnation      uint64
+	span             ledger.Span
+	// bySize says that the range was removed by the size limit, so that the messages are kept only until they are due.
+	bySize bool
+	at     wal.Sequence
+}
+
+func (pc *parcel) key() []byte {
+	b := binary.BigEndian.AppendUint16(make([]byte, 0, parcelKeyLen), pc.topic)
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16(b, pc.partition), uint64(pc.span.First))
+}
+
+func (pc *parcel) value() []byte {
+	b := append(binary.BigEndian.AppendUint64(pc.span.Append(make([]byte, 0, parcelValueLen)), pc.incarnation), 0)
+	if pc.bySize {
+		b[len(b)-1] = 1
+	}
+	return binary.BigEndian.AppendUint64(b, uint64(pc.at))
+}
+
+func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
+	if len(key) != parcelKeyLen || len(value) != parcelValueLen || !pc.span.Decode(value) {
+		return pc, false
+	}
+	be, k, v := binary.BigEndian, []byte(key), value[ledger.SpanBytes:]
+	pc.topic, pc.partition = be.Uint16(k), be.Uint16(k[2:])
+	pc.incarnation, pc.bySize, pc.at = be.Uint64(v), v[8] == 1, wal.Sequence(be.Uint64(v[9:]))
+	return pc, be.Uint64(k[4:]) == uint64(pc.span.First) && v[8] <= 1 && pc.span.Count > 0 && pc.at > 0
+}
+
+// loadParcels gives the partitions their parcels when the node begins to lead.
+func (d *Loop) loadParcels() {
+	if t := d.host.Meta().TopicByName(TimerTopic); t != nil {
+		d.useTimerTopic(t.ID)
+	}
+	var owners []*partition
+	ts := &d.timers.store
+	for key, value := range d.Table(parcelTable).All() {
+		pc, ok := decodeParcel(key, value)
+		if !ok || ts.part == nil {
+			ts.garbage = append(ts.garbage, key)
+			continue
+		}
+		if t, ok := d.host.Topic(pc.topic); ok && t.Incarnation == pc.incarnation && pc.partition < t.Partitions {
+			p := d.partition(pc.topic, pc.partition)
+			if p.parcels = append(p.parcels, &pc); len(p.parcels) == 1 {
+				owners = append(owners, p)
+			}
+		}
+	}
+	if len(ts.garbage) > 0 {
+		d.log.Error("the ledger names parcels that the timer store does not have; their delayed messages are lost", logevent.TimerParcelsLost.Attr(),
+			slog.Int("journal", d.journal), slog.Int("parcels", len(ts.garbage)))
+	}
+	for _, p := range owners {
+		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.span.First, b.span.First) })
+	}
+}
+
+// parcelsBetween returns the parcels that reach from and begin before to.
+func (p *partition) parcelsBetween(from, to wal.Sequence) []*parcel {
+	list := p.parcels[sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].span.Last >= sequence(from) }):]
+	return list[:sort.Search(len(list), func(i int) bool { return list[i].span.First >= sequence(to) })]
+}
+
+// parcelFrom returns the first parcel with a removed message at or after seq, or nil. Parcels at or after First are not in use: their
+// trim is not committed, and may never be.
+func (p *partition) parcelFrom(seq wal.Sequence) *parcel {
+	if seq >= p.First {
+		return nil
+	}
+	if list := p.parcelsBetween(seq, p.First); len(list) > 0 {
+		return list[0]
+	}
+	return nil
+}
+
+// startAt returns where a group starts that wants everything from seq on.
+func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
+	if list := p.parcelsBetween(seq, p.begin()); len(list) > 0 {
+		return max(seq, wal.Sequence(list[0].span.First))
+	}
+	return max(seq, p.begin())
+}
+
+// startSince returns where a group starts that wants everything stored at or after a time. found is the first such message in the
+// segments. A parcel is taken whole if any of its messages qualifies.
+func (p *partition) startSince(ms uint64, found wal.Sequence) wal.Sequence {
+	for _, pc := range p.parcelsBetween(0, p.begin()) {
+		if pc.span.StoredMs >= ms {
+			return wal.Sequence(pc.span.First)
+		}
+	}
+	return max(found, p.begin())
+}
+
+// adopt takes a cursor that is before the start of its partition past the removed messages, with a span for each parcel.
+func (d *Loop) adopt(rd *reader) {
+	p, next := rd.part, wal.Sequence(rd.cur.Next())
+	if len(p.parcels) == 0 || next >= p.First || rd.cur.Skipping() {
+		return
+	}
+	list, to := p.parcelsBetween(next, p.First), sequence(p.First)
+	if len(list) == 0 {
+		rd.cur.Skip(to)
+		return
+	}
+	if len(list) > maxAdopted {
+		list, to = list[:maxAdopted], list[maxAdopted].span.First
+	}
+	spans := make([]ledger.Span, len(list))
+	for i, pc := range list {
+		spans[i] = pc.span
+	}
+	rd.cur.Adopt(spans, to)
+}
+
+// read starts r, which is a read of p. Where retention has removed that part of p, it reads the next parcel instead.
+func (d *Loop) read(p *partition, r *coldRead) {
+	r.part, r.from, r.parcel = p, r.req.From, p.parcelFrom(r.req.From)
+	if r.parcel != nil {
+		if r.req.After != nil {
+			r.req.After.Release()
+		}
+		store := d.timers.store.part
+		r.req = wal.ReadRequest{
+			Stream: wal.StreamID{Kind: wal.Messages, Topic: store.topic, Partition: store.id},
+			From:   r.parcel.at, MaxBytes: 1, Done: r.req.Done, Tag: r.req.Tag,
+		}
+	}
+	d.reads[r.req.Tag] = r
+	d.s.cfg.Store.Read(p.journal, &r.req)
+}
+
+// readThen reads p from a sequence and lends the result to then.
+func (d *Loop) readThen(p *partition, from wal.Sequence, size int, then func(*wal.Chunk, error)) {
+	d.readLetters(p, from, size, &coldRead{then: then})
+}
+
+// unpack makes a finished read look as if it had come from its partition. A record that is being moved is reported like a lack of memory,
+// after which every caller tries again shortly.
+func (r *coldRead) unpack() {
+	req := &r.req
+	at, chunk := req.From, req.Chunk
+	if req.From = r.from; req.Err != nil {
+		return
+	}
+	found := chunk != nil && chunk.First <= at
+	switch now := r.part.parcelFrom(r.from); {
+	case r.parcel == nil && (found || now == nil):
+		return
+	case r.parcel != nil && found:
+		if req.Chunk, req.Err = chunk.Embedded(r.from); req.Chunk != nil {
+			return
+		}
+		req.Err = cmp.Or(req.Err, errParcel(at))
+	case r.parcel == now && now.at == at && (chunk != nil || at < req.Oldest):
+		req.Err = errParcel(at)
+	default: // trimmed or moved during the read, or not written to a segment yet
+		req.Err = wal.ErrNoMemory
+	}
+	if req.Chunk = nil; chunk != nil {
+		chunk.Release()
+	}
+}
+
+func errParcel(at wal.Sequence) error {
+	return fmt.Errorf("record %d of topic %s is missing or lacks its messages: %w", at, TimerTopic, wal.ErrCorrupt)
+}

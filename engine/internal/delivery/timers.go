@@ -1,0 +1,250 @@
+package delivery
+
+import (
+	"errors"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// A group keeps a few delayed messages in its ledger window and the rest in spans (see ledger.Span), which do not list them. The partition
+// is the only place where each of them is stored. Shortly before a span's first message is due, the loop reads the span's range into a
+// dueIndex, and then fires the messages back into the window as their times come.
+
+const (
+	// indexLeadMs is how long before its first due time a span is read.
+	indexLeadMs = 5000
+	// clockSlackMs is how far a timestamp may be ahead of the wall clock before the clock is taken to have been set back.
+	clockSlackMs = 5000
+	// A reader looks at its spans at least every maxTimerWait, because the wall clock may be changed, and at most every minTimerWait.
+	minTimerWait = 10 * time.Millisecond
+	maxTimerWait = 10 * time.Second
+	// scheduleCost is what each message that is added to a span takes of a turn, in bytes, and scheduleRun how many are added in a row.
+	scheduleCost = 64
+	scheduleRun  = 1024
+)
+
+// timerLimits are the sizes that shape spans, indexes and parcels.
+type timerLimits struct {
+	// A cursor with resident deferred messages schedules those with calmMs or more to wait. With crowded of them, or with allResident in the
+	// loop, the threshold is crowdedMs. A span is sealed when it first fires, so the threshold also bounds how often a new one begins.
+	resident, crowded, allResident int
+	calmMs, crowdedMs              uint64
+	// block aligns spans, so that groups can share their indexes. It is a power of two.
+	block ledger.Sequence
+	// fire is the most messages that a cursor fires at once.
+	fire int
+	// indexKeys bounds the indexes of all loops together, at 8 bytes per key.
+	indexKeys   int
+	parcelBytes int
+}
+
+var (
+	usualTimers = timerLimits{
+		resident: 1 << 10, crowded: 1 << 15, allResident: 1 << 17, calmMs: 60_000, crowdedMs: 1000,
+		block: 1 << 16, fire: 1024, indexKeys: 2 << 20, parcelBytes: 256 << 10,
+	}
+	// tinyTimers lets a test reach every path with a few hundred messages and delays of a second.
+	tinyTimers = timerLimits{
+		resident: 1, crowded: 4, allResident: 16, calmMs: 400, crowdedMs: 50,
+		block: 64, fire: 4, indexKeys: 16, parcelBytes: 2 << 10,
+	}
+)
+
+// timerState is a loop's part in delays at scale.
+type timerState struct {
+	limits  timerLimits
+	scans   scanQueue
+	indexes dueIndexes
+	store   timerStore
+}
+
+func newTimerState(cfg *Config) timerState {
+	t := timerState{limits: usualTimers}
+	if cfg.TinyTimers {
+		t.limits = tinyTimers
+	}
+	t.indexes.budget = max(t.limits.indexKeys/len(cfg.Sleepers), t.limits.indexKeys/4)
+	return t
+}
+
+// TimersEnabled reports whether the feature level allows spans and parcels. Any goroutine may call it.
+func (s *Service) TimersEnabled() bool { return s.cfg.Host.FeatureLevel() >= feature.TimerStore.Level }
+
+// tickTimers does the background work of the timers.
+func (d *Loop) tickTimers() {
+	d.stepScans()
+	d.timers.indexes.tick(d.real)
+}
+
+// next returns when tickTimers has something to do, in real time, or 0.
+func (t *timerState) next(real time.Duration) time.Duration {
+	if t.scans.runnable() {
+		return max(real, 1)
+	}
+	return t.indexes.sweepAt
+}
+
+// schedule adds seq, whose record is d.hit and has a delay, to a span, and with it the messages that follow as far as they belong in one. It
+// returns what that takes of a turn, or 0 if seq does not belong in a span.
+func (d *Loop) schedule(rd *reader, seq ledger.Sequence) (cost int) {
+	rec, cur := &d.hit.Record, rd.cur
+	if seq != cur.Next() {
+		return 0
+	}
+	for room := min(cur.FreshRoom(), scheduleRun); ; {
+		if rec.TimestampMs > d.wallMs+clockSlackMs { // its due time is wrong; leftOfDelay corrects that
+			cur.CloseSpan()
+			return cost
+		}
+		due := dueMs(rec)
+		if !cur.SpanTakes(due) && !d.openSpan(cur, due) {
+			return cost
+		}
+		count := min(int(sequence(rec.Last())-cur.Next()+1), room)
+		count = cur.Schedule(count, ledger.DeliveryID(d.takeIDs(uint32(count))), rec.TimestampMs, due)
+		cost += count * scheduleCost
+		if room -= count; room == 0 || !d.hit.Advance() || rec.DelayMs == 0 || sequence(rec.Sequence) != cur.Next() {
+			return cost
+		}
+	}
+}
+
+// openSpan begins a span for the cursor's next message if that is better than deferring it.
+func (d *Loop) openSpan(cur *ledger.Cursor, dueMs uint64) bool {
+	l, least := &d.timers.limits, uint64(0)
+	switch own, all := cur.Resident(); {
+	case own >= l.crowded || all >= l.allResident:
+		least = d.wallMs + l.crowdedMs
+	case own >= l.resident:
+		least = d.wallMs + l.calmMs
+	default:
+		return false
+	}
+	return dueMs >= least && d.s.TimersEnabled() && cur.OpenSpan(cur.Next()|(l.block-1), least)
+}
+
+// serveTimers comes before a reader's next message is chosen, and again when there is none.
+func (d *Loop) serveTimers(rd *reader) {
+	if d.adopt(rd); rd.cur.HasSpans() && !rd.paused {
+		d.fire(rd)
+	}
+}
+
+// fire moves due messages from the reader's spans to its window. Whatever it has to wait for wakes the reader.
+func (d *Loop) fire(rd *reader) {
+	cur := rd.cur
+	room := min(cur.FireRoom(d.now), d.timers.limits.fire)
+	if room == 0 || rd.firing != nil {
+		return
+	}
+	if s, ok := cur.BlockingSpan(); ok {
+		d.fireInOrder(rd, s, room)
+		return
+	}
+	// After the clock was set back, due times may be years off. In the window no message waits for longer than its delay.
+	if s := cur.NewestSpan(); s.StoredMs > d.wallMs+clockSlackMs {
+		if deferred, _ := cur.Resident(); deferred < ledger.MaxDeferred/2 {
+			d.fireInOrder(rd, s, room)
+			return
+		}
+	}
+	wallMs := d.wallMs
+	if mutant.Is("fired-early") {
+		wallMs += 1000
+	}
+	for room > 0 {
+		s, ok := cur.DueSpan(0)
+		if !ok {
+			return
+		}
+		if due := s.Next.DueMs(); due >= wallMs {
+			d.awaitSpan(rd, due+1-wallMs)
+			break
+		}
+		if !cur.Seal(&s) {
+			return
+		}
+		x := d.indexOf(rd, &s)
+		if x == nil {
+			break
+		}
+		fired, oldest, next := x.due(&s, wallMs, room, d.timers.indexes.fired[:0])
+		if d.timers.indexes.fired = fired; mutant.Is("span-ends-early") && len(fired) > 0 {
+			oldest = 0
+		}
+		cur.Fire(&s, fired, oldest, next)
+		room -= max(len(fired), 1)
+	}
+	for i := range 3 {
+		if s, ok := cur.DueSpan(i); ok && s.Next.DueMs() <= d.wallMs+indexLeadMs && !cur.Growing(&s) {
+			d.indexOf(rd, &s)
+		}
+	}
+}
+
+// awaitSpan wakes the reader in time to read, and then to fire, a span that is due in leftMs.
+func (d *Loop) awaitSpan(rd *reader, leftMs uint64) {
+	if leftMs > indexLeadMs {
+		leftMs -= indexLeadMs
+	}
+	d.lookAgain(rd, max(time.Duration(min(leftMs, uint64(maxTimerWait.Milliseconds())))*time.Millisecond, minTimerWait))
+}
+
+// lookAgain wakes the reader after a time, unless it will be woken sooner.
+func (d *Loop) lookAgain(rd *reader, after time.Duration) {
+	if at := d.real + after; rd.blocked <= d.real || at < rd.blocked {
+		rd.blocked = at
+		d.stalled.add(at, rd)
+	}
+}
+
+// fireInOrder fires a span's oldest messages whether or not they are due. Those that are not will be deferred.
+func (d *Loop) fireInOrder(rd *reader, s ledger.Span, room int) {
+	if !rd.cur.Seal(&s) {
+		return
+	}
+	var fired []ledger.Sequence
+	oldest := ledger.Sequence(0)
+	rd.firing = &scan{part: rd.part, next: wal.Sequence(s.Oldest), last: wal.Sequence(s.Last)}
+	rd.firing.visit = func(rec *wal.Record) bool {
+		for seq := max(sequence(rec.Sequence), s.Oldest); seq <= min(sequence(rec.Last()), s.Last); seq++ {
+			switch {
+			case !s.Holds(seq, dueMs(rec)):
+			case len(fired) == room:
+				oldest = seq
+				return false
+			default:
+				fired = append(fired, seq)
+			}
+		}
+		return true
+	}
+	rd.firing.done = func(err error) {
+		from := rd.firing.next
+		if rd.firing = nil; err == nil {
+			rd.cur.Fire(&s, fired, oldest, s.Next)
+		}
+		d.spanRead(rd, from, err)
+	}
+	d.startScan(rd.firing)
+}
+
+// spanRead resumes a reader that has waited for a span's range to be read.
+func (d *Loop) spanRead(rd *reader, at wal.Sequence, err error) {
+	switch {
+	case d.s.readerOf(rd.cur.Key()) != rd:
+	case err == nil:
+		if rd.fault != "" {
+			rd.withOwner(func() { rd.setFault("") })
+		}
+		d.wake(rd)
+	case errors.Is(err, wal.ErrNoMemory):
+		d.stall(rd, readPause)
+	default:
+		rd.withOwner(func() { d.unreadable(rd, at, err) })
+	}
+}

@@ -1,0 +1,108 @@
+package delivery
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// maxScans is how many scans of a loop run at once. Each has one read under way.
+	maxScans = 2
+	// scanBytes is how much of the tail a scan looks at in one turn.
+	scanBytes = 512 << 10
+)
+
+// scan visits the delayed records in a range of a partition, wherever they are: in the tail, in segments or in parcels.
+type scan struct {
+	part       *partition
+	next, last wal.Sequence
+	// visit borrows a record, which may reach beyond the range if it is a batch. If it returns false the scan ends with next at that record.
+	visit func(*wal.Record) bool
+	// done is never called from within startScan. After an error the scan may be started again and continues; wal.ErrNoMemory is temporary.
+	done    func(error)
+	reading bool
+}
+
+// scanQueue holds a loop's scans, which run in order.
+type scanQueue struct {
+	active []*scan
+	queued container.Deque[*scan]
+}
+
+func (q *scanQueue) runnable() bool {
+	return q.queued.Len() > 0 && len(q.active) < maxScans || slices.ContainsFunc(q.active, func(s *scan) bool { return !s.reading })
+}
+
+func (d *Loop) startScan(s *scan) { d.timers.scans.queued.Push(s) }
+
+// stepScans takes one step with each scan that does not wait for the disk.
+func (d *Loop) stepScans() {
+	q := &d.timers.scans
+	for q.queued.Len() > 0 && len(q.active) < maxScans {
+		q.active = append(q.active, q.queued.Pop())
+	}
+	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
+		if s := q.active[i]; !s.reading {
+			d.stepScan(s)
+		}
+	}
+}
+
+func (d *Loop) stepScan(s *scan) {
+	p := s.part
+	if s.next < p.First {
+		if pc := p.parcelFrom(s.next); pc == nil || wal.Sequence(pc.span.First) > s.last {
+			s.next = p.First
+		}
+	}
+	switch {
+	case s.next > s.last || d.known(p.topic, p.id) != p:
+		d.endScan(s, nil)
+	case s.next >= p.First && p.InTail(s.next):
+		d.scanTail(s)
+	default:
+		s.reading = true
+		d.readThen(p, s.next, wal.DefaultReadBytes, func(c *wal.Chunk, err error) {
+			s.reading = false
+			switch {
+			case err == nil && c == nil && s.next < p.First: // removed meanwhile; the next step passes over it
+			case err == nil && c == nil:
+				d.endScan(s, wal.ErrNoMemory) // it has left the tail a moment ago
+			case err != nil || !s.take(c.Bytes()):
+				d.endScan(s, err)
+			}
+		})
+	}
+}
+
+func (d *Loop) scanTail(s *scan) {
+	var pos logread.Position
+	var hit logread.Hit
+	for seen := 0; seen < scanBytes && s.part.InTail(s.next); seen += len(hit.Data) {
+		if s.part.Find(&pos, s.next, &hit); !s.take(hit.Data) {
+			d.endScan(s, nil)
+			return
+		}
+	}
+}
+
+// take visits encoded records and reports whether the scan wants more.
+func (s *scan) take(data []byte) bool {
+	var rec wal.Record
+	for it := wal.Records(data); s.next <= s.last && it.Next(&rec); {
+		if s.next = max(s.next, rec.Sequence); s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.visit(&rec) {
+			return false
+		}
+		s.next = max(s.next, rec.Last()+1)
+	}
+	return s.next <= s.last
+}
+
+func (d *Loop) endScan(s *scan, err error) {
+	q := &d.timers.scans
+	q.active = slices.DeleteFunc(q.active, func(o *scan) bool { return o == s })
+	s.done(err)
+}

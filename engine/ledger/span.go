@@ -1,0 +1,89 @@
+package ledger
+
+// Turn orders the delayed messages of a span by due time and then by sequence. It follows from the record alone, so the order is the same on
+// every node whatever the clocks do.
+type Turn uint64
+
+const (
+	offsetBits = 22
+	// MaxSpanWidth is how many sequences a span may cover.
+	MaxSpanWidth = 1 << offsetBits
+	// LastTurn is later than the turn of any message.
+	LastTurn = ^Turn(0)
+	// maxDueMs is in the year 2109. Later due times count as this one.
+	maxDueMs = 1<<(64-offsetBits) - 2
+)
+
+// DueMs returns the due time in Unix milliseconds.
+func (t Turn) DueMs() uint64 { return uint64(t >> offsetBits) }
+
+// Span stands for the delayed messages in a range of a partition that a group has passed and not been handed. It does not list them: they
+// are the delayed records from Oldest to Last whose turn is Next or later.
+type Span struct {
+	First, Last Sequence
+	// Oldest is the lowest sequence among them, and Next the earliest turn. Either may be too low until the range has been read.
+	Oldest Sequence
+	Next   Turn
+	// LastDueMs is the latest due time and StoredMs the latest timestamp, in Unix milliseconds.
+	LastDueMs, StoredMs uint64
+	Count               uint32
+	// Adopted says that the group never read the range (see Cursor.Adopt), so that Count is an upper bound.
+	Adopted bool
+}
+
+// NewSpan returns a span of the messages from first to last, which belong to one record.
+func NewSpan(first, last Sequence, storedMs, dueMs uint64) Span {
+	s := Span{First: first, Oldest: first, Next: LastTurn}
+	s.Add(first, last, storedMs, dueMs)
+	return s
+}
+
+// Add extends the span by the messages from first to last, which belong to one record and follow the others.
+func (s *Span) Add(first, last Sequence, storedMs, dueMs uint64) {
+	s.join(&Span{Last: last, Next: s.Turn(first, dueMs), LastDueMs: dueMs, StoredMs: storedMs, Count: uint32(last - first + 1)})
+}
+
+// join extends the span by a later part of itself.
+func (s *Span) join(part *Span) {
+	s.Last, s.Next, s.Count = part.Last, min(s.Next, part.Next), s.Count+part.Count
+	s.LastDueMs, s.StoredMs = max(s.LastDueMs, part.LastDueMs), max(s.StoredMs, part.StoredMs)
+}
+
+// Turn returns the turn of a message in the span's range.
+func (s *Span) Turn(seq Sequence, dueMs uint64) Turn {
+	return Turn(min(dueMs, maxDueMs)<<offsetBits) | Turn(seq-s.First)
+}
+
+// Sequence returns the message that has a turn.
+func (s *Span) Sequence(t Turn) Sequence { return s.First + Sequence(t&(MaxSpanWidth-1)) }
+
+// Holds reports whether a delayed message is one of the span's.
+func (s *Span) Holds(seq Sequence, dueMs uint64) bool {
+	return s.Oldest <= seq && seq <= s.Last && s.Turn(seq, dueMs) >= s.Next
+}
+
+// From returns the adopted span of those messages that have seq or a higher sequence.
+func (s Span) From(seq Sequence) Span {
+	if s.Adopted = true; seq > s.First {
+		s.First, s.Oldest, s.Count = seq, seq, min(s.Count, uint32(s.Last-seq+1))
+		s.Next &^= MaxSpanWidth - 1
+	}
+	return s
+}
+
+// notDue estimates how many of the messages are not due. Between the first and the last due time it assumes an even spread.
+func (s *Span) notDue(wallMs uint64) uint64 {
+	switch first := s.Next.DueMs(); {
+	case wallMs < first:
+		return uint64(s.Count)
+	case wallMs >= s.LastDueMs:
+		return 0
+	default:
+		return uint64(float64(s.Count-1) * float64(s.LastDueMs-wallMs) / float64(s.LastDueMs-first))
+	}
+}
+
+func (s *Span) valid() bool {
+	return 0 < s.First && s.First <= s.Oldest && s.Oldest <= s.Last && s.Last <= maxSequence && s.Last-s.First < MaxSpanWidth &&
+		Sequence(s.Count) <= s.Last-s.First+1
+}

@@ -1,0 +1,177 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+// The items of spans, in records of version 4:
+//
+//	span         first u64 | last u64 | oldest u64 | next u64 | last_due_ms u64 | stored_ms u64 | count u32 | adopted u8
+//	SCHEDULE 14  span, n u32, n x (first u64, count u32)    the span describes these messages; it extends the newest span if first is the same
+//	FIRE     15  span, n u32, n x (first u64, count u32)    the span is what remains; count 0 ends it. n may be 0
+//	ADOPT    16  span, from u64, to u64                     the cursor moves from from to to
+const (
+	KindSchedule Kind = 14 + iota
+	KindFire
+	KindAdopt
+)
+
+// SpanBytes is the size of an encoded span.
+const SpanBytes = 6*8 + 4 + 1
+
+// TimerChange is the body of a SCHEDULE, FIRE or ADOPT, without its runs.
+type TimerChange struct {
+	Span     Span
+	From, To Sequence // ADOPT
+}
+
+// timerEvent is a queued item.
+type timerEvent struct {
+	kind Kind
+	TimerChange
+	runs []run
+}
+
+// urgent reports whether the item's record should not wait for company.
+func (ev timerEvent) urgent() bool { return ev.kind != KindSchedule || ev.Span.Count >= MaxFired }
+
+// Append appends the encoded span.
+func (s *Span) Append(dst []byte) []byte {
+	for _, v := range [...]uint64{uint64(s.First), uint64(s.Last), uint64(s.Oldest), uint64(s.Next), s.LastDueMs, s.StoredMs} {
+		dst = binary.BigEndian.AppendUint64(dst, v)
+	}
+	dst = binary.BigEndian.AppendUint32(dst, s.Count)
+	if s.Adopted {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
+// Decode reads a span from the start of b and reports whether there is a valid one.
+func (s *Span) Decode(b []byte) bool {
+	if len(b) < SpanBytes {
+		return false
+	}
+	u64 := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
+	*s = Span{
+		First: Sequence(u64(0)), Last: Sequence(u64(1)), Oldest: Sequence(u64(2)), Next: Turn(u64(3)), LastDueMs: u64(4), StoredMs: u64(5),
+		Count: binary.BigEndian.Uint32(b[48:]), Adopted: b[52] == 1,
+	}
+	return b[52] <= 1 && s.valid()
+}
+
+// timers writes whole items and reports whether all of them found room.
+func (w *writer) timers(k Key, list *[]timerEvent) bool {
+	written := 0
+	for i := range *list {
+		ev := &(*list)[i]
+		if w.room(maxItemHeader+SpanBytes+16+len(ev.runs)*runBytes, 0) == 0 {
+			break
+		}
+		written++
+		w.header(ev.kind, k)
+		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
+		if w.buf = ev.Span.Append(w.buf); ev.kind == KindAdopt {
+			w.u64(uint64(ev.From))
+			w.u64(uint64(ev.To))
+			continue
+		}
+		w.u32(uint32(len(ev.runs)))
+		for _, r := range ev.runs {
+			w.u64(uint64(r.first))
+			w.u32(r.count)
+		}
+	}
+	if *list = (*list)[written:]; len(*list) == 0 {
+		*list = nil
+	}
+	return *list == nil
+}
+
+// timers reads the body of a SCHEDULE, FIRE or ADOPT.
+func (d *Decoder) timers(it *Item, b []byte) bool {
+	ch := &it.Timers
+	if d.version < recordVersion4 {
+		return d.fail(it, "is of a newer format version than its record")
+	}
+	if len(b) < SpanBytes+4 || it.Kind == KindAdopt && len(b) < SpanBytes+16 {
+		return d.fail(it, "ends early")
+	}
+	if !ch.Span.Decode(b) {
+		return d.fail(it, "span out of range")
+	}
+	b = b[SpanBytes:]
+	switch {
+	case it.Kind == KindAdopt:
+		ch.From, ch.To, d.rest = Sequence(binary.BigEndian.Uint64(b)), Sequence(binary.BigEndian.Uint64(b[8:])), b[16:]
+		return ch.From <= ch.Span.First && ch.Span.Last < ch.To && ch.To <= maxSequence || d.fail(it, "span outside its range")
+	case it.Kind == KindFire && binary.BigEndian.Uint32(b) == 0:
+		d.rest = b[4:]
+		return true
+	case !d.elements(it, b, runBytes):
+		return false
+	}
+	first, _ := it.Run(0)
+	last, count := it.Run(it.Len - 1)
+	return ch.Span.First <= first && last+Sequence(count)-1 <= ch.Span.Last || d.fail(it, "messages outside its span")
+}
+
+// messages returns the number of messages in the item's runs.
+func (it *Item) messages() (n uint64) {
+	for i := range it.Len {
+		_, count := it.Run(i)
+		n += uint64(count)
+	}
+	return n
+}
+
+const timersHeader = 3*2 + 8 + 8 + 4
+
+// appendTimers writes a snapshot's section of spans. For each cursor that has spans or has passed over removed messages, by key:
+//
+//	group u16 | topic u16 | partition u16 | member u64 | absent u64 | spans u32, then the spans by sequence
+func (b *Book) appendTimers(dst []byte) []byte {
+	b.spans.scheduled = 0
+	for _, c := range b.Cursors() {
+		t := c.timers
+		if t == nil || len(t.spans) == 0 && t.absent == 0 {
+			continue
+		}
+		for _, id := range [...]uint16{c.key.Group, c.key.Topic, c.key.Partition} {
+			dst = binary.BigEndian.AppendUint16(dst, id)
+		}
+		dst = binary.BigEndian.AppendUint64(dst, c.key.Member)
+		dst = binary.BigEndian.AppendUint64(dst, t.absent)
+		dst = binary.BigEndian.AppendUint32(dst, uint32(len(t.spans)))
+		for _, s := range t.spans {
+			dst = s.Append(dst)
+		}
+	}
+	return dst
+}
+
+func (b *Book) loadTimers(data []byte) error {
+	for previous := (*Cursor)(nil); len(data) > 0; {
+		if len(data) < timersHeader {
+			return errors.New("a cursor's header is truncated")
+		}
+		be := binary.BigEndian
+		k := Key{Group: be.Uint16(data), Topic: be.Uint16(data[2:]), Partition: be.Uint16(data[4:]), Member: be.Uint64(data[6:])}
+		c, absent, spans := b.cursors[k], be.Uint64(data[14:]), be.Uint32(data[22:])
+		if c == nil || previous != nil && previous.key.Compare(k) >= 0 || absent == 0 && spans == 0 || absent >= uint64(c.next) {
+			return fmt.Errorf("the spans of %s are unknown, out of order or out of range", k)
+		}
+		previous, data = c, data[timersHeader:]
+		c.needTimers().absent = absent
+		for i := range spans {
+			var s Span
+			if !s.Decode(data) || s.Last >= c.next || c.addSpan(&s) != nil {
+				return fmt.Errorf("span %d of %s is truncated or out of range", i+1, k)
+			}
+			data = data[SpanBytes:]
+		}
+	}
+	return nil
+}
