@@ -88,6 +88,9 @@ func (m *model) act(p *process) {
 		m.react(p, m.group.Heartbeat(m.now, p.id, p.generation))
 	default:
 		code := m.group.Commit(m.now, p.id, p.generation)
+		if code == OK && p.generation < m.newest {
+			m.Fatalf("%v committed in generation %d after generation %d began", p.id, p.generation, m.newest)
+		}
 		for _, partition := range p.owned {
 			if code == OK && m.owners[partition] != p {
 				m.Fatalf("%v committed partition %d of generation %d, which has moved to %v", p.id, partition, p.ownedIn, m.owners[partition].id)
