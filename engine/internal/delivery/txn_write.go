@@ -13,6 +13,8 @@ const (
 	txWriteBytes = 128 << 10
 	// txFlightBytes is how much a queue may have at the journal before it waits. It leaves room in the rounds for publishes.
 	txFlightBytes = 512 << 10
+	// maxSpareTxWrites is how many finished writes a queue keeps for their memory.
+	maxSpareTxWrites = 8
 	// txRetryPause is how long the broker waits before it repeats a write of its own that was refused.
 	txRetryPause = time.Second
 )
@@ -22,7 +24,7 @@ type txQueue struct {
 	container.Deque[*transaction]
 	essential   bool
 	flightBytes int
-	spare       *txWrite
+	spare       []*txWrite
 }
 
 // txWrite is a Write and the transactions in it.
@@ -48,11 +50,12 @@ func (t *transactions) flush(q *txQueue) {
 }
 
 func (t *transactions) newWrite(q *txQueue) *txWrite {
-	w := q.spare
-	if q.spare = nil; w != nil {
+	if last := len(q.spare) - 1; last >= 0 {
+		w := q.spare[last]
+		q.spare[last], q.spare = nil, q.spare[:last]
 		return w
 	}
-	w = &txWrite{Write: Write{Essential: q.essential}}
+	w := &txWrite{Write: Write{Essential: q.essential}}
 	w.Done = func(refusal *Refusal) { t.written(q, w, refusal) }
 	w.Stalled = func(code protocol.ErrorCode, text string) {
 		for _, tx := range w.list {
@@ -96,11 +99,11 @@ func (t *transactions) written(q *txQueue, w *txWrite, refusal *Refusal) {
 		}
 	}
 	q.flightBytes -= w.bytes
-	if w.bytes <= 2*txWriteBytes {
+	if w.bytes <= 2*txWriteBytes && len(q.spare) < maxSpareTxWrites {
 		clear(w.list)
 		clear(w.Messages)
 		w.Changes.Reset()
-		w.list, w.Messages, w.bytes, q.spare = w.list[:0], w.Messages[:0], 0, w
+		w.list, w.Messages, w.bytes, q.spare = w.list[:0], w.Messages[:0], 0, append(q.spare, w)
 	}
 }
 
