@@ -150,6 +150,8 @@ func (c *Config) cases() []benchCase {
 			}
 		case "find":
 			l.findCases(w)
+		case consoleName:
+			l.consoleCases(w)
 		case "grants":
 			l.grantCases(w)
 		case "absence":

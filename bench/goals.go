@@ -111,7 +111,11 @@ var deliverP99 = orZero(func(s *Sample) *Quantiles { return s.DeliverLatency }, 
 
 // goals are those of the project. Sizes are of values; quotients are those of the medians over all rounds.
 func goals(list []*group) []goal {
-	return slices.Concat(generalGoals(list), tailGoals(), grantGoals(), dataPathGoals(), followerGoals(), findGoals(), workQueueGoals(), kafkaGoals(), transactionGoals(), delayGoals())
+	return slices.Concat(generalGoals(list), tailGoals(), dataPathGoals(), featureGoals())
+}
+
+func featureGoals() []goal {
+	return slices.Concat(findGoals(), workQueueGoals(), delayGoals(), transactionGoals(), followerGoals(), kafkaGoals(), grantGoals(), consoleGoals())
 }
 
 // generalGoals are those for unbatched traffic, restarts and catch-up.

@@ -10,11 +10,20 @@ import (
 	"time"
 )
 
-// pageSections are the generated parts of the performance page. Each lies between "<!-- begin NAME -->" and "<!-- end NAME -->".
-var pageSections = []struct {
+// pageSection is a generated part of a page. It lies between "<!-- begin NAME -->" and "<!-- end NAME -->".
+type pageSection struct {
 	name   string
 	render func(env *Environment, list []*group) string
-}{
+}
+
+// featureSections are those of the page about features, which is told from the main page by its second section.
+var featureSections = []pageSection{
+	{"machine", machineSection},
+	{"features", func(_ *Environment, list []*group) string { return measuredGoals(list, featureGoals()).markdown() }},
+}
+
+// pageSections are those of the main performance page.
+var pageSections = []pageSection{
 	{"machine", machineSection},
 	{"batches", figureSection(batchFigures)},
 	{"delivery", figureSection(deliveryFigures)},
@@ -32,7 +41,7 @@ func figureSection(figures []figure) func(*Environment, []*group) string {
 	return func(_ *Environment, list []*group) string { return figureSheet(list, figures).markdown() }
 }
 
-// UpdatePage rewrites the generated sections of the Markdown page at path, and the chart NAME-latency.svg next to it, from one run.
+// UpdatePage rewrites the generated sections of the Markdown page at path, and the main page's chart NAME-latency.svg, from one run.
 // It changes nothing if the page lacks a section's markers.
 func UpdatePage(path string, env *Environment, samples []Sample) error {
 	if len(samples) == 0 {
@@ -43,7 +52,11 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 		return err
 	}
 	page, list := string(data), groups(samples)
-	for _, s := range pageSections {
+	sections, aboutFeatures := pageSections, strings.Contains(page, "<!-- begin features -->")
+	if aboutFeatures {
+		sections = featureSections
+	}
+	for _, s := range sections {
 		begin, end := "<!-- begin "+s.name+" -->", "<!-- end "+s.name+" -->"
 		before, rest, _ := strings.Cut(page, begin)
 		_, after, ok := strings.Cut(rest, end)
@@ -52,9 +65,11 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 		}
 		page = before + begin + "\n" + s.render(env, list) + "\n" + end + after
 	}
-	chart := strings.TrimSuffix(path, filepath.Ext(path)) + "-latency.svg"
-	if err := os.WriteFile(chart, []byte(latencyChart(list)), 0o644); err != nil {
-		return err
+	if !aboutFeatures {
+		chart := strings.TrimSuffix(path, filepath.Ext(path)) + "-latency.svg"
+		if err := os.WriteFile(chart, []byte(latencyChart(list)), 0o644); err != nil {
+			return err
+		}
 	}
 	return os.WriteFile(path, []byte(page), 0o644)
 }
@@ -81,7 +96,10 @@ func machineSection(env *Environment, list []*group) string {
 		fmt.Fprintf(&b, "Other brokers: %s.\n", strings.Join(peers, ", "))
 	}
 	fmt.Fprintf(&b, "\n```text\nmake bench ARGS='%s'\n```\n\n", strings.TrimSpace(localPaths.ReplaceAllString(env.Command, "")))
-	return b.String() + machineSheet(list).markdown()
+	if limits := machineSheet(list); len(limits.rows) > 0 {
+		b.WriteString(limits.markdown())
+	}
+	return b.String()
 }
 
 func (s sheet) markdown() string {

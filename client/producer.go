@@ -184,11 +184,8 @@ func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, err
 
 // enqueue checks a message and queues it behind the others.
 func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f func(Result, error)) error {
-	if len(m.Key) > protocol.MaxKeyLen {
-		return fmt.Errorf("publish to %q: %w: %d bytes", p.topic.Name, ErrKeyTooLarge, len(m.Key))
-	}
-	if len(m.Value) > protocol.MaxValueLen {
-		return fmt.Errorf("publish to %q: %w: %d bytes", p.topic.Name, ErrValueTooLarge, len(m.Value))
+	if err := m.checkSizes(); err != nil {
+		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
 	}
 	delay, err := m.delayMs()
 	if err != nil {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -14,8 +13,8 @@ func (m *Record) Validate() error {
 	if err := m.checkSizes(); err != nil {
 		return err
 	}
-	if m.Delay < 0 || m.Delay > protocol.MaxDelayMs*time.Millisecond {
-		return ErrDelay
+	if _, err := m.delayMs(); err != nil {
+		return err
 	}
 	return m.Properties.encode(&batch.Message{Key: m.Key, Value: m.Value}, new([]byte))
 }

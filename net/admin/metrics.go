@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -84,7 +85,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
 	defer cancel()
 	snap, err := c.source.Snapshot(ctx, coord.Everything)
-	e := emitter{ch: ch, seen: make(map[string]bool)}
+	e := emitter{ch: ch, seen: make(map[series]bool), extras: make(map[string]*prometheus.Desc)}
 	if err != nil && snap == nil {
 		e.emit(healthy, 0)
 		e.emit(ready, 0)
@@ -119,15 +120,18 @@ func oneIf(b bool) float64 {
 // emitter sends metrics, each combination of name and labels once: a topic that is being deleted and its successor of
 // the same name would otherwise spoil the whole answer.
 type emitter struct {
-	ch   chan<- prometheus.Metric
-	seen map[string]bool
+	ch     chan<- prometheus.Metric
+	seen   map[series]bool
+	extras map[string]*prometheus.Desc // by name and label names
+}
+
+type series struct {
+	desc   *prometheus.Desc
+	labels string
 }
 
 func (e *emitter) emit(m metric, value float64, labels ...string) {
-	key := m.desc.String()
-	for _, l := range labels {
-		key += "\x00" + l
-	}
+	key := series{m.desc, strings.Join(labels, "\x00")}
 	if e.seen[key] {
 		return
 	}
@@ -146,7 +150,11 @@ func (e *emitter) extra(c *Counter) {
 			names, values = append(names, l.name), append(values, l.value)
 		}
 	}
-	m.desc = prometheus.NewDesc(c.Name, c.Help, names, nil)
+	name := c.Name + " " + strings.Join(names, " ")
+	if m.desc = e.extras[name]; m.desc == nil {
+		m.desc = prometheus.NewDesc(c.Name, c.Help, names, nil)
+		e.extras[name] = m.desc
+	}
 	e.emit(m, c.Value, values...)
 }
 
