@@ -29,6 +29,7 @@ type process struct {
 	owned               []byte
 	ownedIn             int32 // the generation that assigned them
 	heard               time.Duration
+	busyUntil           time.Duration // a slow handler keeps it from joining, while heartbeats and commits go on
 	terminated          bool
 }
 
@@ -69,7 +70,7 @@ func (m *model) ticket(p *process, syncing bool) Ticket {
 func (m *model) act(p *process) {
 	switch {
 	case p.waiting != 0:
-	case p.mustJoin:
+	case p.mustJoin && (m.now >= p.busyUntil || p.generation < 0): // it has no handler before it has joined
 		if !p.cooperative {
 			p.owned = nil
 		}
@@ -82,7 +83,7 @@ func (m *model) act(p *process) {
 			Ticket: t, Identity: p.id, NewID: fmt.Sprint("m", t), RequireID: p.modern, CanSkipAssignment: p.modern,
 			ProtocolType: "consumer", Protocols: protocols, SessionTimeout: session, RebalanceTimeout: 2 * session,
 		})
-	case p.mustSync:
+	case p.mustSync && !p.mustJoin:
 		m.group.Sync(m.now, Sync{Ticket: m.ticket(p, true), Identity: p.id, Generation: p.generation, Assignments: p.assignments})
 	case m.rand.IntN(2) == 0:
 		m.react(p, m.group.Heartbeat(m.now, p.id, p.generation))
@@ -211,7 +212,9 @@ func (m *model) fault(p *process) {
 	case 1:
 		m.group.Leave(m.now, p.id)
 		p.terminated = true
-	case 2, 3: // the client times out and retries on another connection
+	case 2:
+		p.busyUntil = m.now + 5*session
+	case 3: // the client times out and retries on another connection
 		p.waiting = 0
 	case 4:
 		m.pass(time.Duration(m.rand.Int64N(int64(session))))
