@@ -53,7 +53,7 @@ func publishAmongTopics(ctx context.Context, r *runner, s *Sample) error {
 		defer stop()
 		watcher := make(chan error, 1)
 		if s.Variant == watched {
-			go func() { watcher <- watch(ctx, running.Done(), "http://"+m.nodes[0].AdminAddr) }()
+			go func() { watcher <- watchAsOperator(ctx, running.Done(), "http://"+m.nodes[0].AdminAddr) }()
 		} else {
 			watcher <- nil
 		}
@@ -81,8 +81,8 @@ func declareMany(addr string, topics int) error {
 	return err
 }
 
-// watch scrapes the metrics once, and until done sends the requests of a console that shows the topic list.
-func watch(ctx context.Context, done <-chan struct{}, base string) error {
+// watchAsOperator scrapes the metrics once, and until done sends the requests of a console that shows the topic list.
+func watchAsOperator(ctx context.Context, done <-chan struct{}, base string) error {
 	refresh := time.NewTicker(consoleRefresh)
 	defer refresh.Stop()
 	err := drain(ctx, base+"/metrics")

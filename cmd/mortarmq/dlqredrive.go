@@ -111,12 +111,7 @@ func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit 
 		Topic: topic, Match: f.match, Limit: limit, Timeout: a.timeout, PublishTimeout: patience,
 		Backlog: func(ctx context.Context) (last, open uint64, err error) { return a.openLetters(ctx, group, topic) },
 	}
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	result, err := r.Run(ctx, c)
+	result, err := r.Run(ctx, a.dial)
 	if err != nil {
 		return a.letterError(err)
 	}

@@ -21,7 +21,7 @@ type tlsFlags struct {
 }
 
 // off reports whether --tls=false was given, which counts for more than a variable.
-func (t *tlsFlags) off() bool { return t.flags.Changed("tls") && !t.on }
+func (t *tlsFlags) off() bool { return t.flags != nil && t.flags.Changed("tls") && !t.on }
 
 func (t *tlsFlags) add(f *pflag.FlagSet) {
 	t.flags = f

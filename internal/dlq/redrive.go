@@ -85,12 +85,18 @@ type run struct {
 }
 
 // Run redrives the selected letters that the topic has now.
-func (d *Redrive) Run(ctx context.Context, c *client.Client) (Result, error) {
-	r := d.newRun(c)
-	var err error
-	if r.last, r.open, err = d.Backlog(ctx); err != nil || r.open == 0 {
+func (d *Redrive) Run(ctx context.Context, dial func(context.Context) (*client.Client, error)) (Result, error) {
+	last, open, err := d.Backlog(ctx)
+	if err != nil || open == 0 {
 		return Result{}, err
 	}
+	c, err := dial(ctx)
+	if err != nil {
+		return Result{}, err
+	}
+	defer c.Close()
+	r := d.newRun(c)
+	r.last, r.open = last, open
 	err = r.consume(ctx)
 	r.countLeft()
 	return r.result, err

@@ -84,7 +84,7 @@ func (a *API) addRoutes() {
 
 	handle(a, "POST "+topic+"/messages", "publish", needs(access.Publish), "Publish messages and wait until they are stored", connected(a, publish))
 	handle(a, "GET "+topic+"/partitions/{partition}/messages", "browse", needs(access.Read), "Read stored messages without a group", connected(a, browse))
-	handle(a, "GET "+topic+"/partitions/{partition}/messages/{sequence}/trace", "trace", needs(access.Read), "Show a message's state in each group", connected(a, trace))
+	handle(a, "GET "+topic+"/partitions/{partition}/messages/{sequence}/trace", "trace", needs(access.Describe), "Show a message's state in each group", connected(a, trace))
 	handle(a, "GET "+topic+"/find", "find", needs(access.Read), "Find messages by key or id", connected(a, find))
 
 	handle(a, "GET /groups", "list-groups", anyGrant, "List consumer groups", a.listGroups)
@@ -100,7 +100,7 @@ func (a *API) addRoutes() {
 	handle(a, "POST "+group+"/nack", "fail", needs(access.Join), "Have received messages retried or dead-lettered", a.nack)
 
 	handle(a, "GET /dead-letters/{group}", "list-dead-letters", readsLetters, "List a group's dead letters", connected(a, a.listLetters))
-	handle(a, "POST /dead-letters/{group}/redrive", "redrive", redrivesLetters, "Republish dead letters, or preview that", connected(a, a.redrive))
+	handle(a, "POST /dead-letters/{group}/redrive", "redrive", redrivesLetters, "Republish dead letters, or preview that", a.redrive)
 }
 
 // Close ends the group memberships of HTTP receivers.

@@ -165,7 +165,7 @@ type redriveResult struct {
 	Error    string `json:"error,omitempty" doc:"The cause of the first failure"`
 }
 
-func (a *API) redrive(ctx context.Context, c *client.Client, in *redriveInput) (out redriveResult, err error) {
+func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult, err error) {
 	f, err := in.filter(dlq.StateOpen)
 	if err != nil {
 		return out, err
@@ -175,9 +175,9 @@ func (a *API) redrive(ctx context.Context, c *client.Client, in *redriveInput) (
 	}
 	var r dlq.Result
 	if in.DryRun {
-		r, err = a.previewRedrive(ctx, c, in, &f)
+		r, err = connected(a, a.previewRedrive)(ctx, &redrivePlan{in.Group, f, in.Limit})
 	} else {
-		r, err = a.runRedrive(ctx, c, in, &f)
+		r, err = a.runRedrive(ctx, &redrivePlan{in.Group, f, in.Limit})
 	}
 	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown}
 	if r.FirstFailure != nil {
@@ -186,31 +186,37 @@ func (a *API) redrive(ctx context.Context, c *client.Client, in *redriveInput) (
 	return out, err
 }
 
-func (a *API) runRedrive(ctx context.Context, c *client.Client, in *redriveInput, f *dlq.Filter) (dlq.Result, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), redriveTimeout)
+type redrivePlan struct {
+	group string
+	dlq.Filter
+	limit uint64
+}
+
+func (a *API) runRedrive(ctx context.Context, plan *redrivePlan) (dlq.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, redriveTimeout)
 	defer cancel()
 	run := dlq.Redrive{
-		Topic: letterTopic(in.Group), Match: f.Match, Limit: in.Limit, Timeout: requestTimeout, PublishTimeout: requestTimeout,
+		Topic: letterTopic(plan.group), Match: plan.Match, Limit: plan.limit, Timeout: requestTimeout, PublishTimeout: requestTimeout,
 		Backlog: func(ctx context.Context) (last, open uint64, err error) {
-			box, err := a.letterBox(ctx, in.Group)
+			box, err := a.letterBox(ctx, plan.group)
 			return box.last, box.open, err
 		},
 	}
-	r, err := run.Run(ctx, c)
+	r, err := run.Run(ctx, a.dial)
 	if err != nil {
 		err = fmt.Errorf("the redrive stopped after %d messages; repeat it to continue, unless another one is running: %w", r.Redriven, err)
 	}
 	return r, err
 }
 
-func (a *API) previewRedrive(ctx context.Context, c *client.Client, in *redriveInput, f *dlq.Filter) (r dlq.Result, err error) {
-	box, err := a.letterBox(ctx, in.Group)
+func (a *API) previewRedrive(ctx context.Context, c *client.Client, plan *redrivePlan) (r dlq.Result, err error) {
+	box, err := a.letterBox(ctx, plan.group)
 	if err != nil {
 		return r, err
 	}
 	origins := dlq.Origins{Client: c}
-	err = box.each(ctx, c, max(f.Sequence, box.progress.AckFloor+1), func(l *dlq.Letter) error {
-		if !f.Match(l) {
+	err = box.each(ctx, c, max(plan.Sequence, box.progress.AckFloor+1), func(l *dlq.Letter) error {
+		if !plan.Match(l) {
 			return nil
 		}
 		switch err := origins.Check(ctx, l); {
@@ -221,7 +227,7 @@ func (a *API) previewRedrive(ctx context.Context, c *client.Client, in *redriveI
 		default:
 			r.Redriven++
 		}
-		if r.Redriven+r.Failed == in.Limit {
+		if r.Redriven+r.Failed == plan.limit {
 			return dlq.Stop
 		}
 		return nil
