@@ -47,7 +47,7 @@ type Consumer struct {
 	group  string
 
 	detachment *detachment // nil without ContinueWithoutLeader
-	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; belongs to the session's goroutine
+	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; the session's goroutine sets it under mu
 
 	cancel    context.CancelFunc
 	done      chan struct{} // the session has ended

@@ -54,7 +54,9 @@ func (k *Consumer) ack(m *Message) {
 	}
 	if len(m.part.acks) == 0 {
 		k.acks.parts = append(k.acks.parts, m.part)
-		k.out.requestFill()
+		if !k.sparesLeader() { // otherwise it leaves with the message's credit
+			k.out.requestFill()
+		}
 	}
 	m.part.acks = append(m.part.acks, m)
 }

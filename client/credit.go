@@ -90,7 +90,7 @@ func (a *creditAccount) add(bytes int) {
 	a.count++
 	a.bytes += bytes
 	switch {
-	case a.k.shared, a.count >= creditBatchCount, a.bytes >= creditBatchBytes, 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
+	case a.k.shared, (a.count >= creditBatchCount || a.bytes >= creditBatchBytes) && !a.k.sparesLeader(), 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
 		a.flushSoon()
 	case !a.armed:
 		a.armed = true

@@ -90,9 +90,15 @@ func (k *Consumer) stopPrefetching() {
 	if p := k.prefetch; p != nil {
 		p.cancel()
 		p.done.Wait()
+		k.mu.Lock()
+		defer k.mu.Unlock()
 		k.prefetch = nil
 	}
 }
+
+// sparesLeader reports whether a backlog comes from a follower. ACKs and credit then wait for half a window or creditDelay, because recording
+// them is most of what the busy leader still does for this consumer.
+func (k *Consumer) sparesLeader() bool { return k.prefetch != nil && len(k.prefetch.referrals) > 0 }
 
 func (p *prefetcher) signal() {
 	select {
