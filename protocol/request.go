@@ -30,7 +30,7 @@ func (m *Connect) Decode(payload []byte) error {
 }
 
 const declareFlags = DeclareFlagIncarnation | DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
-	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize | DeclareFlagLocate
+	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize | DeclareFlagLocate | DeclareFlagPurge | DeclareFlagDryRun
 
 // AppendFrame appends the whole DECLARE frame, with Settings if Flags has DeclareFlagSettings, Group and StartPolicy if
 // it has DeclareFlagGroup. Topic and Settings have at most 65 535 bytes each, Group 1 to MaxGroupLen.
@@ -98,6 +98,9 @@ func (m *Declare) Decode(payload []byte) error {
 	}
 	if m.Flags&DeclareFlagLocate != 0 && m.Flags != DeclareFlagLocate {
 		r.fail("flags", r.off-2, "asks for LOCATE, which takes no other flag")
+	}
+	if m.Flags&(DeclareFlagPurge|DeclareFlagDryRun) != 0 && (m.Flags&^DeclareFlagDryRun != DeclareFlagPurge || m.Partitions != 0) {
+		r.fail("flags", r.off-2, "sets PURGE or DRY_RUN: PURGE takes only a topic and DRY_RUN")
 	}
 	if m.Flags&DeclareFlagFinalize != 0 && (m.Flags != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0) {
 		r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag")

@@ -67,6 +67,8 @@ const (
 	DeclareFlagReset       uint16 = 1 << 5  // the group's cursors are moved
 	DeclareFlagMerge       uint16 = 1 << 6  // with UPDATE: only the named settings change
 	DeclareFlagDescribe    uint16 = 1 << 7  // with GROUP and LOOKUP: the result is a DescribeResult
+	DeclareFlagDryRun      uint16 = 1 << 11 // with PURGE: only count the messages
+	DeclareFlagPurge       uint16 = 1 << 12 // remove all messages of the topic; the result is a PurgeResult
 	DeclareFlagLocate      uint16 = 1 << 13 // look the topic up on any node; the result is a LocateResult
 	DeclareFlagIncarnation uint16 = 1 << 14 // look up the topic's incarnation; the result is an IncarnationResult
 	DeclareFlagFinalize    uint16 = 1 << 15 // finalize the newest feature level; the result is a FinalizeResult

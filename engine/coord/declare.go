@@ -113,6 +113,8 @@ func (c *Coordinator) declare(d declaration) {
 		c.declareGroup(&d)
 	case d.flags&protocol.DeclareFlagDelete != 0:
 		c.deleteTopic(&d, t)
+	case d.flags&protocol.DeclareFlagPurge != 0:
+		c.purgeTopic(&d, t)
 	case d.flags&protocol.DeclareFlagUpdate != 0:
 		c.changeTopic(&d, t)
 	case t != nil && lookup && c.topics.deleting[t.ID], t == nil && lookup:
@@ -131,7 +133,7 @@ func validateName(d *declaration, lookup bool) error {
 		return protocol.ValidateTopic([]byte(d.name))
 	case lookup || d.system != nil:
 		return protocol.ValidateLookup([]byte(d.name))
-	case d.flags&(protocol.DeclareFlagDelete|protocol.DeclareFlagUpdate) != 0:
+	case d.flags&(protocol.DeclareFlagDelete|protocol.DeclareFlagUpdate|protocol.DeclareFlagPurge) != 0:
 		return protocol.ValidateDelete([]byte(d.name))
 	}
 	return protocol.ValidateTopic([]byte(d.name))

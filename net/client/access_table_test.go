@@ -126,6 +126,9 @@ var operations = []struct {
 	{"change some of a topic's settings", declareFrame("orders.eu", updateFlags|protocol.DeclareFlagMerge), admins},
 	{"delete a topic", declareFrame("orders.eu", protocol.DeclareFlagDelete), admins},
 	{"delete dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagDelete), "operator almostRoot"},
+	{"purge a topic", declareFrame("orders.eu", protocol.DeclareFlagPurge), admins},
+	{"preview a purge", declareFrame("orders.eu", protocol.DeclareFlagPurge|protocol.DeclareFlagDryRun), admins},
+	{"purge dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagPurge), "operator almostRoot"},
 	{"finalize", declareFrame("", protocol.DeclareFlagFinalize), "operator almostRoot"},
 
 	{"look a group up", groupFrame("billing", protocol.DeclareFlagLookup), members + " " + admins},

@@ -159,6 +159,8 @@ func TestAudit_LogsChangesByTheirOutcome(t *testing.T) {
 		{declareFrame("t", updateFlags), failed(protocol.CodeUnknownTopic), ""},
 		{remove, declared(true), "op=topic.delete topic=t"},
 		{remove, declared(false), ""},
+		{declareFrame("t", protocol.DeclareFlagPurge), new(protocol.PurgeResult).AppendOK(nil), "op=topic.purge topic=t"},
+		{declareFrame("t", protocol.DeclareFlagPurge|protocol.DeclareFlagDryRun), new(protocol.PurgeResult).AppendOK(nil), ""},
 		{remove, failed(protocol.CodeQuorumLost), "audit.change_unconfirmed" + who + "op=topic.delete topic=t reason=QUORUM_LOST"},
 		{groupFrame("g", 0), declared(false), "op=group.create topic=orders.eu group=g"},
 		{groupFrame("g", updateFlags), declared(true), "op=group.update"},

@@ -114,6 +114,7 @@ const (
 	createTopic = "topic.create"
 	updateTopic = "topic.update"
 	deleteTopic = "topic.delete"
+	purgeTopic  = "topic.purge"
 	createGroup = "group.create"
 	updateGroup = "group.update"
 	resetGroup  = "group.reset"
@@ -137,6 +138,10 @@ func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 		need.Action, change = access.ManageTopic, updateTopic
 	case protocol.DeclareFlagDelete:
 		need.Action, change = access.ManageTopic, deleteTopic
+	case protocol.DeclareFlagPurge:
+		need.Action, change = access.ManageTopic, purgeTopic
+	case protocol.DeclareFlagPurge | protocol.DeclareFlagDryRun:
+		need.Action = access.ManageTopic
 	case group | protocol.DeclareFlagLookup:
 		need.Action = access.DescribeGroup
 	case group:

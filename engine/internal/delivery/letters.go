@@ -329,6 +329,11 @@ func (d *Loop) advance(l *letter) {
 
 // writeLetter proposes the letter of a message whose EXHAUSTED is on record, once it has the message. The letter is active.
 func (d *Loop) writeLetter(l *letter) {
+	if l.rd.part.removed(wal.Sequence(l.seq)) {
+		l.state = letterReading // so that closing it frees its place among the active ones
+		d.letterRead(l, nil, nil)
+		return
+	}
 	if p := l.rd.part; p.InTail(wal.Sequence(l.seq)) {
 		p.Find(&l.rd.hot, wal.Sequence(l.seq), &d.hit)
 		d.proposeLetter(l, &d.hit.Record)
@@ -355,7 +360,7 @@ func (d *Loop) letterRead(l *letter, chunk *wal.Chunk, err error) {
 	}
 	switch {
 	case l.state == letterOver:
-	case err == nil && (chunk == nil && wal.Sequence(l.seq) < l.rd.part.First || chunk != nil && chunk.First > wal.Sequence(l.seq)):
+	case l.rd.part.removed(wal.Sequence(l.seq)), err == nil && (chunk == nil && wal.Sequence(l.seq) < l.rd.part.First || chunk != nil && chunk.First > wal.Sequence(l.seq)):
 		d.log.Warn("retention removed a message before it could be dead-lettered",
 			logevent.DeadLetterSourceRemoved.Attr(),
 			slog.Int("topic", int(l.rd.part.topic)), slog.Int("partition", int(l.rd.part.id)), slog.Uint64("sequence", uint64(l.seq)))

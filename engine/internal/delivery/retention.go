@@ -55,7 +55,7 @@ func (s *Service) needs(rd *reader) wal.Sequence {
 // Begins reports that a partition has nothing before first.
 func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
-		p.First = max(p.First, first)
+		p.First, p.trimmed = max(p.First, first), max(p.trimmed, first)
 	}
 }
 

@@ -236,6 +236,13 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			d.drained(rd)
 			return stopEmpty
 		}
+		if rd.part.removed(wal.Sequence(seq)) {
+			if !d.dropRemoved(rd, seq) {
+				return stopEmpty
+			}
+			*budget -= deferCost
+			continue
+		}
 		if con.credit.count == 0 {
 			return stopCredit
 		}

@@ -13,6 +13,8 @@ type partition struct {
 	topic, id uint16
 	journal   int
 	logread.Partition
+	// trimmed is where the metadata says that it begins; see removed.
+	trimmed wal.Sequence
 	// going: what comes before it may be removed at any time.
 	going   wal.Sequence
 	delays  delayIndex
