@@ -15,6 +15,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/cgroup"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/client"
@@ -93,10 +94,10 @@ func (b *broker) start(ctx context.Context) error {
 	if b.lock.holdsNothing() {
 		b.log.Info("the data directory is empty; if it should hold data, check that its volume is mounted", logevent.BrokerDataDirEmpty.Attr(), "data_dir", c.DataDir)
 	}
-	if q, ok := quota(os.DirFS("/")); ok {
+	if q, ok := cgroup.CPUQuota(os.DirFS("/")); ok {
 		b.log.Warn("a CPU limit throttles the broker whenever it uses up its quota, "+
 			"which adds latency; remove the limit or raise it well above normal use", logevent.BrokerCPUQuota.Attr(),
-			"processors", q.processors(), "period", q.period, "cgroup", q.group)
+			"processors", q.Processors(), "period", q.Period, "cgroup", q.Group)
 	}
 	if err := b.startAccess(ctx); err != nil {
 		return err

@@ -38,9 +38,16 @@ func hedgeFor(ctx context.Context, nodes int) time.Duration {
 // adminHosts returns the addresses of --admin, with the default port where one has none; without --admin those that belong to
 // --server.
 func (a *app) adminHosts() ([]string, error) {
+	if err := a.useContext(); err != nil {
+		return nil, err
+	}
 	if a.adminGuessed() {
 		return a.adminOfServers()
 	}
+	return a.listedAdminHosts()
+}
+
+func (a *app) listedAdminHosts() ([]string, error) {
 	var hosts []string
 	for text := range strings.SplitSeq(a.admin, ",") {
 		host := strings.TrimSuffix(strings.TrimPrefix(strings.TrimPrefix(strings.TrimSpace(text), "http://"), "https://"), "/")
@@ -64,7 +71,7 @@ func (a *app) adminGuessed() bool { return a.admin == "" || a.otherBroker() }
 
 // otherBroker tells whether --server names a broker and --admin doesn't: the variable's admin port is that of the other variable's broker.
 func (a *app) otherBroker() bool {
-	return a.global != nil && a.global.Changed("server") && !a.global.Changed("admin")
+	return a.global != nil && a.global.Changed("server") && !a.global.Changed("admin") && !a.context.hasAdmin
 }
 
 // adminOfServers returns where the servers' admin ports are if nobody has moved them: two above the client port, and on loopback

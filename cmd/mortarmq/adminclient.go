@@ -21,7 +21,7 @@ func (a *app) adminClient() (*adminClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &adminClient{http: http.DefaultClient, scheme: "http", token: a.readToken, exposesToken: secure != nil}
+	c := &adminClient{http: http.DefaultClient, scheme: "http", token: a.adminToken, exposesToken: secure != nil}
 	if !a.adminGuessed() && strings.Contains(a.admin, "https://") {
 		transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true}
 		c.http, c.scheme, c.exposesToken = &http.Client{Transport: transport}, "https", false
@@ -46,5 +46,7 @@ func (c *adminClient) do(req *http.Request) (*http.Response, error) {
 		return nil, usagef("%s asks for the token but does not use TLS, unlike the client port: set admin_tls on the broker and use --admin https://%[1]s", req.URL.Host)
 	}
 	req.Header.Set("Authorization", "Bearer "+token.Text)
-	return c.http.Do(req)
+	direct := *c.http // a redirect could take the token to another port
+	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return direct.Do(req)
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func (a *app) clusterCommand() *cobra.Command {
-	return group("cluster", "Manage feature levels, or run a local cluster", a.clusterFeatures(), a.clusterFinalize(), a.clusterDev())
+	return group("cluster", "Inspect the cluster, manage feature levels, or run a local cluster", a.clusterStatus(), a.clusterFeatures(), a.clusterFinalize(), a.clusterDev())
 }
 
 func (a *app) clusterDev() *cobra.Command {

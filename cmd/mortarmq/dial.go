@@ -23,6 +23,9 @@ func (a *app) requestContext(ctx context.Context) (context.Context, context.Canc
 
 // dial connects to the broker.
 func (a *app) dial(ctx context.Context) (*client.Client, error) {
+	if err := a.useContext(); err != nil {
+		return nil, err
+	}
 	for addr := range strings.SplitSeq(a.server, ",") {
 		if _, err := client.CompleteAddr(strings.TrimSpace(addr), client.DefaultPort); err != nil {
 			return nil, usagef("--server: %w", err)
@@ -36,6 +39,7 @@ func (a *app) dial(ctx context.Context) (*client.Client, error) {
 	ctx, cancel := a.requestContext(ctx)
 	defer cancel()
 	opts := []client.Option{client.WithLogger(logger), client.WithDialTimeout(min(a.timeout, 5*time.Second)), client.WithReadPreference(a.readFrom.value)}
+	opts = append(opts, client.WithDialer(a.dialTCP))
 	if secure, err := a.tls.config(); err != nil {
 		return nil, err
 	} else if secure != nil {

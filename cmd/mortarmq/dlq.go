@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,7 +151,7 @@ Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, k
 			err = a.checkTopic(ctx, &f, args[0])
 		}
 		if err != nil {
-			return err
+			return cmp.Or(out.flush(), err)
 		}
 		return out.end()
 	})
@@ -242,7 +243,7 @@ func (a *app) show(l *dlq.Letter) error {
 	for _, f := range propertyFields(l.Properties) {
 		fmt.Fprintf(&b, "%s\t%v\n", f.name, f.value)
 	}
-	return a.write(b.Bytes())
+	return a.writePairs(b.Bytes())
 }
 
 // deadLetterTopic is the name of a group's dead-letter topic.

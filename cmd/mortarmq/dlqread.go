@@ -156,13 +156,35 @@ func (a *app) tidy(ctx context.Context, do func(context.Context)) {
 
 // rowWriter prints rows as they come, in the forms of printRows.
 type rowWriter[T any] struct {
-	a    *app
-	rows int
+	a     *app
+	rows  int
+	table *table // on a terminal
 }
 
-func newRowWriter[T any](a *app) *rowWriter[T] { return &rowWriter[T]{a: a} }
+func newRowWriter[T any](a *app) *rowWriter[T] {
+	w := &rowWriter[T]{a: a}
+	if a.tabular() {
+		w.table = tableOf[T]()
+	}
+	return w
+}
+
+// flush prints the rows that a table holds back.
+func (w *rowWriter[T]) flush() error {
+	if w.table == nil {
+		return nil
+	}
+	return w.a.write(w.table.render())
+}
 
 func (w *rowWriter[T]) row(r T) error {
+	if w.table != nil {
+		w.table.addStruct(r)
+		if w.rows++; w.rows%tablePage != 0 {
+			return nil
+		}
+		return w.flush()
+	}
 	var b bytes.Buffer
 	if w.a.json {
 		if w.rows == 0 {
@@ -185,8 +207,11 @@ func (w *rowWriter[T]) row(r T) error {
 
 func (w *rowWriter[T]) end() error {
 	switch {
-	case !w.a.json:
+	case w.table != nil && w.rows == 0:
+		noteEmpty[T](w.a)
 		return nil
+	case !w.a.json:
+		return w.flush()
 	case w.rows == 0:
 		return w.a.write([]byte("[]\n"))
 	default:

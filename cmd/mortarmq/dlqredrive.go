@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -93,7 +94,7 @@ func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, li
 	if err == nil {
 		err = a.checkTopic(ctx, f, group)
 	}
-	if err != nil {
+	if err = cmp.Or(out.flush(), err); err != nil {
 		return err
 	}
 	if stuck > 0 {

@@ -102,10 +102,16 @@ func (a *app) findFormat(format string) (formatter, error) {
 		return parseFormat("json", a.terminal)
 	case format != "":
 		return parseFormat(format, a.terminal)
+	case a.terminal:
+		t := newTable("PARTITION", "SEQUENCE", "STORED AT", "KEY", "VALUE")
+		return func(dst []byte, m *received) []byte {
+			t.add(m.Partition, m.Sequence, msgjson.Time(m.StoredAt), string(m.Key), string(m.Value))
+			return append(dst, t.render()...)
+		}, nil
 	}
-	return formatter(func(dst []byte, m *received) []byte {
+	return func(dst []byte, m *received) []byte {
 		return fmt.Appendf(dst, "%d\t%d\t%s\t%s\t%s\n", m.Partition, m.Sequence, msgjson.Time(m.StoredAt), m.Key, m.Value)
-	}).escapedIf(a.terminal), nil
+	}, nil
 }
 
 // find prints page after page, and says on standard error whatever makes the output slow or incomplete.

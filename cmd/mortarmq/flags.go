@@ -137,7 +137,7 @@ func flagError(cmd *cobra.Command, err error) error {
 func noEmptyFlags(cmd *cobra.Command, _ []string) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		switch f.Name {
-		case "server", "admin", "topic", "group", "key-separator", "file", "from", "delay", "exec", "tag", "id":
+		case "server", "admin", "context", "topic", "group", "key-separator", "file", "from", "delay", "exec", "tag", "id":
 			if err == nil && f.Value.String() == "" {
 				err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
 			}

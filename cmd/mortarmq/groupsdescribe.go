@@ -222,7 +222,7 @@ func (a *app) printSettings(g *groupStats) error {
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		fmt.Fprintf(&b, "%s\t%s\n", name, plain(settings[name]))
 	}
-	return a.write(b.Bytes())
+	return a.writePairs(b.Bytes())
 }
 
 // countOf is a number with what it counts.

@@ -11,13 +11,23 @@ import (
 
 // printRows prints structs: one line each with the fields in order and tabs between them, or a JSON array of objects. The
 // order of the fields, and their json names, are a contract. Fields with the tag column:"-", the last ones, are in the JSON
-// form only.
+// form only. A terminal gets a table instead of the lines.
 func printRows[T any](a *app, rows []T) error {
 	if a.json {
 		if rows == nil {
 			rows = []T{} // [], not null
 		}
 		return a.printJSON(rows)
+	}
+	if a.tabular() {
+		t := tableOf[T]()
+		for _, r := range rows {
+			t.addStruct(r)
+		}
+		if len(rows) == 0 {
+			noteEmpty[T](a)
+		}
+		return a.write(t.render())
 	}
 	var b bytes.Buffer
 	for _, r := range rows {
@@ -31,22 +41,26 @@ func printRow[T any](a *app, row T) error {
 	if a.json {
 		return a.printJSON(row)
 	}
-	var b bytes.Buffer
-	appendRow(&b, reflect.ValueOf(row))
-	return a.write(b.Bytes())
+	return printRows(a, []T{row})
 }
 
 func appendRow(b *bytes.Buffer, v reflect.Value) {
-	for i := range v.NumField() {
-		if v.Type().Field(i).Tag.Get("column") == "-" {
-			continue
-		}
+	for i, value := range columnsOf(v) {
 		if i > 0 {
 			b.WriteByte('\t')
 		}
-		fmt.Fprint(b, v.Field(i).Interface())
+		fmt.Fprint(b, value)
 	}
 	b.WriteByte('\n')
+}
+
+func columnsOf(row reflect.Value) (values []any) {
+	for i := range row.NumField() {
+		if row.Type().Field(i).Tag.Get("column") != "-" {
+			values = append(values, row.Field(i).Interface())
+		}
+	}
+	return values
 }
 
 func (a *app) printJSON(v any) error {

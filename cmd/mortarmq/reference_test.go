@@ -56,7 +56,7 @@ func writeCommandReference(b *strings.Builder, c *cobra.Command) {
 }
 
 func TestReferenceCLI(t *testing.T) {
-	for _, name := range []string{envServer, envAdmin, envTLSCA} {
+	for _, name := range []string{envServer, envAdmin, envTLSCA, envContext} {
 		t.Setenv(name, "") // they would show up as defaults
 	}
 	commands := documentedCommands(new(app).root())

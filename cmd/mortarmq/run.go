@@ -30,6 +30,7 @@ type app struct {
 	server, admin    string
 	token, tokenFile string
 	tls              tlsFlags
+	context          contextChoice
 	readFrom         readFromFlag // of the commands that have it
 	json             bool
 	timeout          time.Duration
@@ -87,8 +88,8 @@ func (a *app) root() *cobra.Command {
 		Short: "Command-line client for the MortarMQ message broker",
 		Long: `mortarmq publishes and consumes messages, manages topics and consumer groups, and reports broker status.
 
-Results go to standard output, tab-separated without a header, or as JSON with --json. Warnings and
-errors go to standard error.
+Results go to standard output: as a table on a terminal, tab-separated without a header otherwise, or
+as JSON with --json. Warnings and errors go to standard error.
 
 Messages and changes use the client port (--server); status queries use the admin port (--admin).
 For a cluster, list all nodes in both. Set --admin if ports are forwarded or remapped: the default,
@@ -122,13 +123,15 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 	f.StringVar(&a.token, "token", "", "authentication token; prefer --token-file, which other users cannot see (env "+envToken+")")
 	f.StringVar(&a.tokenFile, "token-file", "", "read the token from this `file`")
 	a.tls.add(f)
+	f.StringVar(&a.context.name, "context", os.Getenv(envContext), "use the connection settings saved under this `name` (env "+envContext+")")
+	a.completeFlag(root, "context", contextNames)
 	f.BoolVar(&a.json, "json", false, "print JSON")
 	a.timeout = defaultTimeout
 	f.Var(durationFlag{value: &a.timeout, positive: true}, "timeout", "how long to wait for a response")
 	root.AddCommand(
 		a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
 		a.pubCommand(), a.subCommand(), a.findCommand(), a.traceCommand(), a.dlqCommand(), a.txCommand(), a.benchCommand(), a.clusterCommand(),
-		a.dumpCommand(), a.authCommand(), a.hashTokenCommand(), a.versionCommand(),
+		a.contextCommand(), a.doctorCommand(), a.dumpCommand(), a.authCommand(), a.hashTokenCommand(), a.versionCommand(),
 	)
 	return root
 }

@@ -36,7 +36,7 @@ type topicRow struct {
 }
 
 func (a *app) topicsCommand() *cobra.Command {
-	c := group("topics", "Manage topics", a.topicsCreate(), a.topicsUpdate(), a.topicsSet(), a.topicsDelete(), a.topicsList(), a.topicsDescribe())
+	c := group("topics", "Manage topics", a.topicsCreate(), a.topicsUpdate(), a.topicsSet(), a.topicsDelete(), a.topicsPurge(), a.topicsList(), a.topicsDescribe())
 	c.SuggestFor = []string{"list", "create", "declare"}
 	return c
 }

@@ -96,6 +96,9 @@ func (a *app) describeTopic(t topicDetail) error {
 	if t.MaxKeyBytes > 0 {
 		fmt.Fprintf(&b, "max_key_bytes\t%d\n", t.MaxKeyBytes)
 	}
+	if a.tabular() {
+		return a.showTopic(b.Bytes(), t)
+	}
 	for _, p := range t.Partitions {
 		fmt.Fprintf(&b, "partition\t%d\t%d\t%d\t%d\n", p.Partition, p.FirstSeq, p.LastSeq, p.Depth)
 	}
@@ -103,4 +106,23 @@ func (a *app) describeTopic(t topicDetail) error {
 		fmt.Fprintf(&b, "group\t%s\t%s\t%d\t%d\n", g.Group, g.State, g.Lag, g.Members)
 	}
 	return a.write(b.Bytes())
+}
+
+// showTopic prints a topic's settings, partitions and groups as three tables.
+func (a *app) showTopic(settings []byte, t topicDetail) error {
+	if err := a.writePairs(settings); err != nil {
+		return err
+	}
+	partitions, groups := tableOf[partitionStats](), tableOf[topicGroup]()
+	for _, p := range t.Partitions {
+		partitions.addStruct(p)
+	}
+	out := append([]byte("\n"), partitions.render()...)
+	for _, g := range t.Groups {
+		groups.addStruct(g)
+	}
+	if len(t.Groups) > 0 {
+		out = append(append(out, '\n'), groups.render()...)
+	}
+	return a.write(out)
 }

@@ -105,6 +105,7 @@ func (s *Server) routes() http.Handler {
 	state("/stats", s.stats)
 	state("/broker", s.broker)
 	state("/leader", s.leader)
+	state("/nodes", s.nodes)
 	state("/features", s.features)
 	state("/topics", s.topics)
 	state("/groups", s.groups)
@@ -138,6 +139,7 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
 /readyz         200 while all nodes are healthy and connected; ?scope=node for a readiness probe
 /broker         this broker
 /leader         the current leader
+/nodes          the nodes of the cluster, their connections and their lag
 /features       the feature level and what it enables
 /topics         all topics
 /groups         all consumer groups; /groups/NAME lists a group's members

@@ -65,6 +65,7 @@ var operations = []struct{ route, body, allowed string }{
 
 	{"GET /broker", "", everyone},
 	{"GET /leader", "", everyone},
+	{"GET /nodes", "", everyone},
 	{"GET /features", "", everyone},
 	{"GET /topics", "", everyone},
 	{"GET /groups", "", everyone},

@@ -28,6 +28,9 @@ type pkg struct {
 var allowed = map[string][]string{
 	"protocol":                 {},
 	"ring":                     {"internal/nocow"},
+	"internal/cgroup":          {},
+	"internal/doctor":          {"internal/cgroup"},
+	"internal/contexts":        {"client", "internal/textio"},
 	"internal/nocow":           {},
 	"internal/mutant":          {},
 	"internal/logevent":        {},

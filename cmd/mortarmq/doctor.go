@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/internal/doctor"
+)
+
+// packagedDataDir is the data directory of an installed broker.
+const packagedDataDir = "/var/lib/mortarmq"
+
+func (a *app) doctorCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "doctor [DIR]",
+		Short: "Check that this host is ready for a broker (Linux only)",
+		Long: `Check io_uring, the open-file limit, the CPU quota, and the file system, free space and flush latency
+of a data directory. Each problem comes with a remedy. Linux only; no broker is needed.
+
+DIR defaults to ` + packagedDataDir + ` if that exists, and otherwise to the current directory. The flush
+check writes to a temporary file of 800 KiB there for up to 2 seconds.
+
+Limits are those of this process, so run it as the broker's user and in its container. The exit code
+is 1 if a check failed; warnings exit with 0.
+
+Columns: check, status (ok, warning or failed), detail, remedy.`,
+		Example: `  mortarmq doctor
+  mortarmq doctor /mnt/nvme/mortarmq --json`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),
+		RunE: does(func(ctx context.Context, args []string) error {
+			dir := "."
+			if len(args) == 1 {
+				dir = args[0]
+			} else if _, err := os.Stat(packagedDataDir); err == nil {
+				dir = packagedDataDir
+			}
+			findings, err := a.examine(ctx, dir)
+			if err != nil {
+				return err
+			}
+			if err := a.printFindings(findings); err != nil {
+				return err
+			}
+			for _, f := range findings {
+				if f.Status == doctor.Failed {
+					return fmt.Errorf("the %s check failed", f.Check)
+				}
+			}
+			return nil
+		}),
+	}
+}
+
+// printFindings puts the remedies below the table on a terminal, because they are too long for a column.
+func (a *app) printFindings(findings []doctor.Finding) error {
+	if !a.tabular() {
+		return printRows(a, findings)
+	}
+	t := newTable("CHECK", "STATUS", "DETAIL")
+	var remedies []byte
+	for _, f := range findings {
+		if t.add(f.Check, f.Status, f.Detail); f.Remedy != "" {
+			remedies = fmt.Appendf(remedies, "\n%s: %s\n", f.Check, f.Remedy)
+		}
+	}
+	return a.write(append(t.render(), remedies...))
+}
