@@ -51,6 +51,7 @@ type letterFilter struct {
 }
 
 func (f *letterFilter) flags(fs *pflag.FlagSet) {
+	fs.Uint64Var(&f.Sequence, "sequence", 0, "only the dead letter with this sequence, the first column of 'dlq list'")
 	fs.StringVar(&f.Topic, "topic", "", "only messages from this topic")
 	fs.StringVar(&f.key, "key", "", "only messages with this key")
 	fs.StringVar(&f.reason, "reason", "", "only this reason: nack, expired, connection, rejected or undecided")
@@ -66,6 +67,9 @@ func (f *letterFilter) stateFlag(a *app, c *cobra.Command) {
 
 // parse checks the flags; fs says whether a key was given, for it may be empty.
 func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
+	if fs.Changed("sequence") && f.Sequence == 0 {
+		return usagef("--sequence is 0: sequences start at 1")
+	}
 	if fs.Changed("key") {
 		f.Key = &f.key
 	}
@@ -101,6 +105,8 @@ func (f *letterFilter) match(l *dlq.Letter) bool {
 	f.ofTopic = f.ofTopic || f.Topic == string(l.Envelope.Topic)
 	return f.Match(l)
 }
+
+func (f *letterFilter) matchRedrive(l *dlq.Letter) bool { return f.match(l) && f.MatchRedrive(l) }
 
 // checkTopic is an error if none of a group's letters is of the topic that was asked for, because that does not exist. Letters of one that
 // was deleted are as good as others.

@@ -27,7 +27,8 @@ func (a *app) dlqRedrive() *cobra.Command {
 		Short: "Republish dead letters to their original topics",
 		Long: `Republish a group's dead letters to their original topic and partition, with the original key,
 value and properties. Every group of that topic receives them as new messages, marked as redriven.
-The dead letters stay in the dead-letter topic.
+The dead letters stay in the dead-letter topic. Undecided transactions are left out unless --sequence
+or --reason undecided asks for them.
 
 The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
 rerunning it may duplicate up to 256 messages. None are lost.
@@ -45,6 +46,9 @@ or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if err := f.parse(a, c.Flags()); err != nil {
 			return err
+		}
+		if f.Sequence != 0 {
+			limit = 1
 		}
 		if dryRun {
 			return a.listRedrive(ctx, args[0], &f, limit)
@@ -69,7 +73,7 @@ func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, li
 	out, listed, stuck := newRowWriter[letterRow](a), uint64(0), 0
 	var why error // of the first one that can't be put back
 	err = a.eachLetter(ctx, group, func(l *dlq.Letter) error {
-		if l.Redriven || !f.match(l) {
+		if l.Redriven || !f.matchRedrive(l) {
 			return nil
 		}
 		ctx, cancel := a.requestContext(ctx)
@@ -109,7 +113,7 @@ func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit 
 		return err
 	}
 	r := dlq.Redrive{
-		Topic: topic, Match: f.match, Limit: limit, Timeout: a.timeout, PublishTimeout: patience,
+		Topic: topic, Match: f.matchRedrive, Limit: limit, Timeout: a.timeout, PublishTimeout: patience,
 		Backlog: func(ctx context.Context) (last, open uint64, err error) { return a.openLetters(ctx, group, topic) },
 	}
 	result, err := r.Run(ctx, a.dial)

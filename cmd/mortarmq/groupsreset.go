@@ -153,7 +153,7 @@ func (a *app) deleteGroup(ctx context.Context, topic, name string) error {
 		case noTopic:
 			a.note("there is no topic %q", topic)
 		case !existed:
-			a.note("topic %q has no group %q", topic, name)
+			a.note("topic %q has no group %q; a Kafka group is deleted with a Kafka admin client", topic, name)
 		}
 		return printRow(a, deletion(existed))
 	})

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"sync"
@@ -69,10 +70,28 @@ func (w *endWatch) stop() {
 	w.wg.Wait()
 }
 
+// explainWait says why the end is not in sight if the group is paused or has only delayed messages left, and reports whether it did.
+func (w *endWatch) explainWait(s *statsAnswer) bool {
+	g, ok := s.group(w.topic, w.group)
+	if !ok {
+		return false
+	}
+	var settings struct{ Paused bool }
+	switch {
+	case json.Unmarshal(g.Settings, &settings) == nil && settings.Paused:
+		w.app.note("group %q is paused; waiting until it is resumed", w.group)
+	case g.Delayed > 0 && g.Delayed == g.Waiting && g.InFlight == 0:
+		w.app.note("waiting for %s", countOf(int(g.Delayed), "delayed message"))
+	default:
+		return false
+	}
+	return true
+}
+
 func (w *endWatch) watch(ctx context.Context) {
 	poll := time.NewTimer(endPollMin)
 	defer poll.Stop()
-	failing := time.Time{}
+	failing, explained := time.Time{}, false
 	for {
 		select {
 		case <-poll.C:
@@ -90,6 +109,7 @@ func (w *endWatch) watch(ctx context.Context) {
 			return
 		case err == nil:
 			failing = time.Time{}
+			explained = explained || w.explainWait(s)
 		case failing.IsZero():
 			failing = asked
 		}

@@ -82,7 +82,7 @@ func (a *app) printTrace(t *client.MessageTrace) error {
 		a.note("retention has removed the message from its partition")
 	}
 	if len(t.Groups) == 0 {
-		a.note("no consumer group reads the message's partition")
+		a.note("no consumer group reads the message's partition; Kafka groups are not traced")
 	}
 	if t.Omitted > 0 {
 		a.note("%s omitted; choose a group with --group", countOf(t.Omitted, "more line"))

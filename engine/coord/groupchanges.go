@@ -287,7 +287,7 @@ func (c *Coordinator) startDeclareGroup(d *declaration) error {
 	case d.flags&protocol.DeclareFlagDelete != 0:
 		return c.deleteGroup(key, g, done)
 	case g == nil && (d.group.update || d.flags&protocol.DeclareFlagLookup != 0):
-		return c.missing(fmt.Errorf("group %.64q does not exist on topic %.64q: create it or SUB first: %w", key.name, d.name, protocol.CodeUnknownGroup))
+		return c.missing(fmt.Errorf("group %.64q does not exist on topic %.64q: create it or subscribe first: %w", key.name, d.name, protocol.CodeUnknownGroup))
 	case g == nil:
 		return c.createGroup(key, w, func(err error) {
 			if g := c.meta.GroupByName(key.name, key.topic); err == nil && g != nil {

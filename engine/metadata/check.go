@@ -142,7 +142,7 @@ func (g *Group) CheckSameKind(broadcast bool) error {
 // protocol.CodeGroupExistsMismatch.
 func (g *Group) CheckSameGroup(settings *GroupSettings) error {
 	if settings != nil && !settings.Equal(&g.Settings) {
-		return fmt.Errorf("group %q exists with %s, not with %s: give the same settings or none, or change them (mortarmq groups update): %w", g.Name, settingsText(&g.Settings), settingsText(settings), protocol.CodeGroupExistsMismatch)
+		return fmt.Errorf("group %q exists with %s, not with %s: give the same settings or none, or change them (mortarmq groups update; shared and broadcast are fixed): %w", g.Name, settingsText(&g.Settings), settingsText(settings), protocol.CodeGroupExistsMismatch)
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ const (
 const (
 	// KeyHeader holds, in a dead letter, a key that is longer than protocol.MaxKeyLen.
 	KeyHeader = "mortarmq-key"
+	// DelayHeader holds, in the dead letter of an undecided transaction, the message's delay in decimal milliseconds.
+	DelayHeader = "mortarmq-delay-ms"
 	// DueHeader tells Kafka consumers when a delayed message is due, in decimal Unix milliseconds.
 	DueHeader = "mortarmq-due-ms"
 )

@@ -3,10 +3,12 @@ package dlq
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
@@ -98,4 +100,21 @@ func (f *Filter) Match(l *Letter) bool {
 		(f.State == "" || f.State == l.State()) &&
 		(f.Since.IsZero() || !ended.Before(f.Since)) &&
 		(f.Until.IsZero() || ended.Before(f.Until))
+}
+
+// MatchRedrive is Match for a redrive. It takes the message of an undecided transaction only if f asks for it by sequence or reason, because
+// its work may have been rolled back.
+func (f *Filter) MatchRedrive(l *Letter) bool {
+	return f.Match(l) && (l.Envelope.Reason != deadletter.ReasonUndecided || f.Sequence != 0 || f.Reason != 0)
+}
+
+// record returns the message to republish. That of an undecided transaction has yet to serve its delay.
+func (l *Letter) record() client.Record {
+	r := client.Record{Key: l.Key, Value: l.Value, Properties: l.Properties, Redriven: true}
+	if text, ok := l.Properties.Header(batch.DelayHeader); ok && l.Envelope.Reason == deadletter.ReasonUndecided {
+		if ms, err := strconv.ParseUint(string(text), 10, 32); err == nil {
+			r.Delay = time.Duration(ms) * time.Millisecond
+		}
+	}
+	return r
 }

@@ -235,7 +235,7 @@ func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error
 		r.fail(m, err)
 		return nil
 	}
-	future := p.SendAsync(ctx, client.Record{Key: l.Key, Value: l.Value, Properties: l.Properties, Redriven: true})
+	future := p.SendAsync(ctx, l.record())
 	r.pending.Go(func() {
 		if _, err := future.Wait(context.WithoutCancel(ctx)); err != nil { // bounded by PublishTimeout
 			r.fail(m, err)

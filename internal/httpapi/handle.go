@@ -2,10 +2,11 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
+	"reflect"
 	"strings"
 
 	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/mortarmq/mortarmq/client"
 )
@@ -16,20 +17,24 @@ type response[T any] struct{ Body T }
 // handle registers an operation. The rule is checked before the request is parsed.
 func handle[In, Out any](a *API, pattern, id string, grant rule, summary string, h func(context.Context, *In) (Out, error)) {
 	method, path, _ := strings.Cut(pattern, " ")
-	authorize := func(ctx huma.Context, next func(huma.Context)) {
+	_, takesBody := reflect.TypeFor[In]().FieldByName("Body")
+	admit := func(ctx huma.Context, next func(huma.Context)) {
+		r, w := humago.Unwrap(ctx)
 		if need, ok := grant(ctx.Param("topic"), ctx.Param("group")); ok {
-			if err := callerOf(ctx.Context()).Check("HTTP "+id, need); err != nil {
-				ctx.SetHeader("Content-Type", problemType)
-				ctx.SetStatus(http.StatusForbidden)
-				encodeProblem(ctx.BodyWriter(), problemOf(err))
+			if err := callerOf(r.Context()).Check("HTTP "+id, need); err != nil {
+				writeProblem(w, problemOf(err))
 				return
 			}
+		}
+		if refusal := checkBody(r, takesBody); refusal != nil {
+			writeProblem(w, refusal)
+			return
 		}
 		next(ctx)
 	}
 	op := huma.Operation{
 		OperationID: id, Method: method, Path: path, Summary: summary,
-		MaxBodyBytes: maxBodyBytes, RejectUnknownQueryParameters: true, Middlewares: huma.Middlewares{authorize},
+		MaxBodyBytes: maxBodyBytes, RejectUnknownQueryParameters: true, Middlewares: huma.Middlewares{admit},
 	}
 	huma.Register(a.spec, op, func(ctx context.Context, in *In) (*response[Out], error) {
 		out, err := h(ctx, in)

@@ -196,7 +196,7 @@ func (a *API) runRedrive(ctx context.Context, plan *redrivePlan) (dlq.Result, er
 	ctx, cancel := context.WithTimeout(ctx, redriveTimeout)
 	defer cancel()
 	run := dlq.Redrive{
-		Topic: letterTopic(plan.group), Match: plan.Match, Limit: plan.limit, Timeout: requestTimeout, PublishTimeout: requestTimeout,
+		Topic: letterTopic(plan.group), Match: plan.MatchRedrive, Limit: plan.limit, Timeout: requestTimeout, PublishTimeout: requestTimeout,
 		Backlog: func(ctx context.Context) (last, open uint64, err error) {
 			box, err := a.letterBox(ctx, plan.group)
 			return box.last, box.open, err
@@ -216,7 +216,7 @@ func (a *API) previewRedrive(ctx context.Context, c *client.Client, plan *redriv
 	}
 	origins := dlq.Origins{Client: c}
 	err = box.each(ctx, c, max(plan.Sequence, box.progress.AckFloor+1), func(l *dlq.Letter) error {
-		if !plan.Match(l) {
+		if !plan.MatchRedrive(l) {
 			return nil
 		}
 		switch err := origins.Check(ctx, l); {

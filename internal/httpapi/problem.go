@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -84,9 +83,5 @@ func writeProblem(w http.ResponseWriter, p *huma.ErrorModel) {
 	}
 	w.Header().Set("Content-Type", problemType)
 	w.WriteHeader(p.Status)
-	encodeProblem(w, p)
-}
-
-func encodeProblem(w io.Writer, p *huma.ErrorModel) {
 	_ = json.NewEncoder(w).Encode(p) // fails only if the client has gone
 }

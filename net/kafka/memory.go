@@ -14,6 +14,9 @@ const (
 	smallRequestBytes = 16 << 10
 	smallBudget       = 32 << 20
 	produceBudget     = 256 << 20
+	// Produce requests above hugeRequestBytes have a budget of their own, so that a few stalled ones cannot hold up those of ordinary size.
+	hugeRequestBytes = 2 << 20
+	hugeBudget       = 2 * maxProduceBytes
 	// Larger requests other than Produce are charged decodedFactor times their size, because kmsg's structs are that much larger than their
 	// encoding at worst.
 	decodedBudget = 256 << 20
@@ -24,7 +27,7 @@ const (
 )
 
 type memory struct {
-	small, produce, decoded, login, fetch *semaphore.Weighted
+	small, produce, huge, decoded, login, fetch *semaphore.Weighted
 	// inflating has a token for each batch that is being decompressed.
 	inflating chan struct{}
 }
@@ -32,8 +35,16 @@ type memory struct {
 func newMemory() *memory {
 	return &memory{
 		small: semaphore.NewWeighted(smallBudget), produce: semaphore.NewWeighted(produceBudget), decoded: semaphore.NewWeighted(decodedBudget),
-		login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget), inflating: make(chan struct{}, inflateSlots),
+		huge: semaphore.NewWeighted(hugeBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget), inflating: make(chan struct{}, inflateSlots),
 	}
+}
+
+// forProduce returns the charge for a Produce request that is not small.
+func (m *memory) forProduce(size int) charge {
+	if size > hugeRequestBytes {
+		return charge{m.huge, int64(size)}
+	}
+	return charge{m.produce, int64(size)}
 }
 
 // charge is a share of a budget.

@@ -63,7 +63,7 @@ func (c *conn) readProduce(h header, size int) (err error) {
 	c.pipeline.push(r)
 	r.pending.Store(1)
 	defer r.Appended(nil)
-	if r.held, err = c.reserve(size, charge{c.s.memory.produce, int64(size)}); err != nil {
+	if r.held, err = c.reserve(size, c.s.memory.forProduce(size)); err != nil {
 		return err
 	}
 	r.frame = getBuffer(size)

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -205,5 +206,22 @@ func TestProduce_SuccessorOfARefusedFirstBatchWaitsForIt(t *testing.T) {
 	}
 	if c.store("t", first) != 0 || c.store("t", second) != 1 {
 		t.Error("the resends were not stored in order")
+	}
+}
+
+func TestProduce_StalledHugeRequestsDoNotHoldUpOthers(t *testing.T) {
+	b := startBroker(t, Options{})
+	c := b.dial()
+	c.create("t", 1)
+	for range 3 {
+		must(b.dial().Write(announced(maxProduceBytes, kmsg.Produce, 8)))
+	}
+	for b.kafka.memory.huge.TryAcquire(1) { // fails once the budget is used up
+		b.kafka.memory.huge.Release(1)
+		time.Sleep(time.Millisecond)
+	}
+	c.store("t", encode("none", []message{{value: make([]byte, 500_000)}}))
+	if b.kafka.memory.huge.TryAcquire(1) {
+		t.Error("the publish was served only after the stalled requests had timed out")
 	}
 }

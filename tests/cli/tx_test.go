@@ -68,7 +68,8 @@ func TestCLI_UndecidedTransactionsCanBeRedriven(t *testing.T) {
 	if letter := run(t, d, 0, "", "dlq", "show", "checkout", "1"); !strings.Contains(letter, handle[strings.LastIndex(handle, "#")+1:]) {
 		t.Errorf("the dead letter does not name transaction %s:\n%s", handle, letter)
 	}
-	run(t, d, 0, "", "dlq", "redrive", "checkout")
+	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "checkout"), "0\t1\t0\n")
+	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "checkout", "--sequence", "1"), "1\t0\t0\n")
 	wantOutput(t, run(t, d, 0, "", "sub", "orders", "--group", "g", "--exit-empty"), "forgotten\n")
 }
 
@@ -89,4 +90,19 @@ func TestCLI_TransactionMistakesAreExplained(t *testing.T) {
 	run(t, d, 0, "", "topics", "create", "orders")
 	wantError(t, d, 4, "TX_UNKNOWN", "tx", "commit", handle)
 	wantOutput(t, run(t, d, 0, "", "tx", "list"), "")
+}
+
+func TestCLI_RedrivenTransactionKeepsItsDelay(t *testing.T) {
+	t.Parallel()
+	d := start(t, t.TempDir())
+	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
+	run(t, d, 0, "", "groups", "create", "g", "--topic", "orders")
+	run(t, d, 0, "", "tx", "prepare", "orders", "v", "--producer-group", "shop", "--delay", "1h", "--decide-within", "100ms")
+	for run(t, d, 0, "", "tx", "list", "orders") != "" {
+		time.Sleep(50 * time.Millisecond)
+	}
+	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "shop", "--reason", "undecided"), "1\t0\t0\n")
+	if trace := run(t, d, 0, "", "trace", "orders", "0", "1"); !strings.Contains(trace, "delayed") {
+		t.Errorf("the redriven message is not delayed: %s", trace)
+	}
 }

@@ -118,6 +118,8 @@ func TestAPI_RefusesBadInputAndStoresNothing(t *testing.T) {
 		{"GET topics/t/partitions/0/messages/9/trace", "", 404, ""},
 		{"POST topics/t/groups/g/reset", `{"to":"1766570400"}`, 422, "no partition has reached"},
 		{"POST dead-letters/g/redrive?dryrun=true", "", 422, "dryrun"},
+		{"POST dead-letters/g/redrive", `{"dry_run":true}`, 400, "takes no body"},
+		{publish, `{"messages":[` + strings.Repeat("1,", 1_000_000) + `1]}`, 413, "JSON values"},
 		{"DELETE topics/t/groups/missing", "", 404, "UNKNOWN_GROUP"},
 		{"GET nothing", "", 404, "openapi.json"},
 	} {

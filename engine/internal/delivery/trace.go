@@ -83,9 +83,12 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 // parcelRead looks for a message that retention has removed among the delayed ones that it has kept.
 func (t *trace) parcelRead(c *wal.Chunk, err error) {
 	if c != nil && uint64(c.First) <= t.Sequence {
-		var rec wal.Record
-		wal.PeekRecord(c.Bytes(), &rec)
-		t.result.StoredAtMs, t.result.DelayMs = rec.TimestampMs, rec.DelayMs
+		var s batch.Scanner
+		for s.Reset(c.Bytes()); s.Next() && s.Sequence <= t.Sequence; {
+			if s.Sequence == t.Sequence {
+				t.result.StoredAtMs, t.result.DelayMs, t.tag = uint64(s.StoredAtMs), s.DelayMs, bytes.Clone(s.Headers.Get(batch.TagHeader))
+			}
+		}
 	}
 	t.later(func() { t.messageRead(err) })
 }

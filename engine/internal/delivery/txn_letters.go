@@ -3,6 +3,7 @@ package delivery
 import (
 	"bytes"
 	"log/slog"
+	"strconv"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
@@ -224,24 +225,23 @@ func (t *transactions) letterOf(tx *transaction, topic Topic, endedMs uint64) []
 		e.Flags = deadletter.FlagTombstone
 	}
 	m.Value = append(e.AppendHeader(nil), m.Value...)
-	if marked := withHeader(m, txHeader, tx.id.String()); marked.Check() == nil { // the message may be at the limit for headers
-		m = marked
+	if tx.delayMs > 0 {
+		m = withHeader(m, batch.DelayHeader, strconv.FormatUint(uint64(tx.delayMs), 10))
 	}
+	m = withHeader(m, txHeader, tx.id.String())
 	b := &t.d.builder
 	b.Reset()
 	b.Add(&m) // it is far below the limits of a batch
 	return b.Finish(nil, batch.None)
 }
 
-// withHeader returns m with one more header.
+// withHeader returns m with one more header, unless m is at the limit for headers.
 func withHeader(m batch.Message, name, value string) batch.Message {
-	var list []byte
-	count := 1
-	for name, value := range m.Headers.All() {
-		list, count = batch.AppendHeader(list, string(name), value), count+1
+	marked := m
+	if marked.Headers = m.Headers.With(nil, name, []byte(value)); marked.Check() != nil {
+		return m
 	}
-	m.Headers = batch.AppendHeader(append(batch.AppendHeaderCount(nil, count), list...), name, []byte(value))
-	return m
+	return marked
 }
 
 func (t *transactions) closeLot() {
