@@ -43,6 +43,9 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
 		return out, invalid("%v", err)
 	}
+	if g, err := a.getGroup(ctx, &in.GroupPath); err == nil && g.Settings.LeaseMs < minGroupLease.Milliseconds() {
+		return out, problem(http.StatusConflict, "the group's lease is %d ms: raise it to at least %v to receive over HTTP", g.Settings.LeaseMs, minGroupLease)
+	}
 	r, err := a.receivers.acquire(keyOf(ctx, &in.GroupPath))
 	if err != nil {
 		return out, err

@@ -20,6 +20,8 @@ const (
 	receiverIdle = 5 * time.Second
 	// maxLease is above the largest lease_ms of a receive.
 	maxLease = 2 * time.Hour
+	// minGroupLease is the shortest lease that the Go client can renew in time. Receivers assume it, so they work with any longer one.
+	minGroupLease = 3 * time.Second
 )
 
 var errStopping = errors.New("the broker is stopping")
@@ -130,7 +132,7 @@ func (r *receiver) join(ctx context.Context, dial func(context.Context) (*client
 	if err != nil {
 		return nil, err
 	}
-	k, err := c.NewConsumer(ctx, r.key.topic, r.key.group, client.ConsumerOptions{CreditCount: receiverCredit, MaxProcessing: maxLease})
+	k, err := c.NewConsumer(ctx, r.key.topic, r.key.group, client.ConsumerOptions{CreditCount: receiverCredit, Lease: minGroupLease, MaxProcessing: maxLease})
 	if err != nil {
 		_ = c.Close() // always nil
 		return nil, err

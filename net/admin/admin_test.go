@@ -304,7 +304,7 @@ func TestAdmin_ReportsDueMessagesHandoversAndRetentionHolds(t *testing.T) {
 func TestMetrics_ARecreatedTopicWinsEvenWithALowerID(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
-		(&emitter{ch: ch, seen: map[string]bool{}}).coord(&coord.Stats{
+		(&emitter{ch: ch, seen: map[series]bool{}}).coord(&coord.Stats{
 			Topics: []coord.TopicStats{{ID: 1, Name: "t", State: "active", Produced: 1}, {ID: 9, Name: "t", State: "deleting", Produced: 9}},
 			Groups: []coord.GroupStats{{Name: "g", Topic: "t", TopicID: 1, Retries: 1}, {Name: "g", Topic: "t", TopicID: 9, Retries: 9}},
 		})

@@ -67,3 +67,17 @@ func TestGroups_WaitingJoinsDoNotExhaustRequestMemory(t *testing.T) {
 		t.Errorf("%d of %d members joined, with error %d", len(joined.Members), members, joined.ErrorCode)
 	}
 }
+
+func TestGroups_MembershipNeedsTheOtherMembersTopics(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root, consumer := b.dial().logIn("root"), b.dial().logIn("consumer")
+	member := ask[*kmsg.JoinGroupResponse](root, joinRequest("billing", &kmsg.ConsumerMemberMetadata{Topics: []string{"secret"}})).MemberID
+	for _, req := range []kmsg.Request{
+		&kmsg.LeaveGroupRequest{Group: "billing", MemberID: member},
+		joinRequest("billing", &kmsg.ConsumerMemberMetadata{Topics: []string{"orders"}}),
+	} {
+		if resp := consumer.receiveAfter(req); !denied(resp) {
+			t.Errorf("%s was allowed: %+v", kmsg.NameForKey(req.Key()), resp)
+		}
+	}
+}

@@ -39,10 +39,12 @@ func locate(topic *coord.Topic, code int16, index int32) (partition, int16) {
 func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) kmsg.Response {
 	resp, commits := kmsg.NewPtrOffsetCommitResponse(), map[partition]offset{}
 	t, refused := co.enter(c, req.Group)
+	var reset []string // topics
 	for _, rt := range req.Topics {
 		action := access.Join
 		if req.Generation < 0 && c.Session.Allowed(access.Need{Action: access.ManageGroup, Topic: rt.Topic, Group: req.Group}) {
 			action = access.ManageGroup // an administrator resets the group
+			reset = append(reset, rt.Topic)
 		}
 		denied := authorize(c, action, req.Group, rt.Topic)
 		topic, missing := c.Topic(rt.Topic)
@@ -63,6 +65,12 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 		return resp
 	}
 	code := t.commit(req.Group, identity(req.MemberID, req.InstanceID), req.Generation, commits)
+	// A consumer that assigns partitions itself commits the same way, all the time. Only a user who cannot be one is audited.
+	for _, topic := range reset {
+		if code == 0 && !c.Session.Allowed(access.Need{Action: access.Join, Topic: topic, Group: req.Group}) {
+			c.Session.Changed(access.Change{Op: "group.reset", Topic: topic, Group: req.Group, Detail: "protocol=kafka"})
+		}
+	}
 	for _, out := range resp.Topics {
 		for i := range out.Partitions {
 			out.Partitions[i].ErrorCode = cmp.Or(out.Partitions[i].ErrorCode, code)

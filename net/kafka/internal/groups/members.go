@@ -26,6 +26,23 @@ func (co *Coordinator) asMember(c *api.Call, group string) (*term, int16) {
 	return co.enter(c, group)
 }
 
+// asPeer is asMember for a request that changes the membership. That affects the topics of all members, so it needs a grant for each.
+func (co *Coordinator) asPeer(c *api.Call, group string) (*term, int16) {
+	t, code := co.asMember(c, group)
+	if code != 0 || c.Session.Fixed() {
+		return t, code
+	}
+	var topics []string
+	t.ask(group, func(g *membership.Group, _ time.Duration) membership.Code {
+		topics = g.Topics()
+		return 0
+	})
+	if !mayAccess(c, access.Join, group, topics) {
+		return nil, api.ErrGroupAuthorizationFailed
+	}
+	return t, 0
+}
+
 func (co *Coordinator) joinGroup(c *api.Call, req *kmsg.JoinGroupRequest) kmsg.Response {
 	r := co.join(c, req)
 	resp := kmsg.NewPtrJoinGroupResponse()
@@ -38,7 +55,7 @@ func (co *Coordinator) joinGroup(c *api.Call, req *kmsg.JoinGroupRequest) kmsg.R
 }
 
 func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.Reply {
-	t, code := co.asMember(c, req.Group)
+	t, code := co.asPeer(c, req.Group)
 	if code != 0 {
 		return refusal(code)
 	}
@@ -144,7 +161,7 @@ func (co *Coordinator) heartbeat(c *api.Call, req *kmsg.HeartbeatRequest) kmsg.R
 
 func (co *Coordinator) leaveGroup(c *api.Call, req *kmsg.LeaveGroupRequest) kmsg.Response {
 	resp := kmsg.NewPtrLeaveGroupResponse()
-	t, code := co.asMember(c, req.Group)
+	t, code := co.asPeer(c, req.Group)
 	if resp.ErrorCode = code; code != 0 {
 		return resp
 	}
