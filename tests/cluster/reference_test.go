@@ -1,14 +1,11 @@
 package cluster
 
 import (
-	"context"
 	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/doctest"
-	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 const metricsIntro = `# Metrics
@@ -31,20 +28,7 @@ The admin port serves these metrics at '/metrics' in the Prometheus text format,
 // The page lists what a leader with a topic and a group really serves, so a new metric cannot be forgotten.
 func TestReferenceMetrics(t *testing.T) {
 	t.Parallel()
-	r := start(t, harness.ClusterOptions{Config: patient, Kafka: true})
-	c := r.client()
-	r.declare(c, "t")
-	r.do("declare a group", func(ctx context.Context) error {
-		_, err := c.DeclareGroup(ctx, "t", "g", client.GroupOptions{})
-		return err
-	})
-	r.publish(c, "t", "m", 1, 100)
-	r.commitKafkaOffset("t")
-	leader := r.leader()
-	var text string
-	for _, late := range []string{"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
-		text = r.awaitRoute(leader, "/metrics", 200, late)
-	}
+	text := leaderMetrics(t)
 	page := strings.ReplaceAll(metricsIntro, "'", "`") + doctest.Header("Metric", "Type", "Labels", "Meaning")
 	family := regexp.MustCompile(`# HELP (mortarmq_\w+) (.*)\n# TYPE \w+ (\w+)\n\w+(?:\{(.*)\})?`)
 	labelValue := regexp.MustCompile(`="[^"]*"`)

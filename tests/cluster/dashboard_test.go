@@ -1,0 +1,125 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// dashboardQuery is a query of the Grafana dashboard, with the panel or variable that it belongs to.
+type dashboardQuery struct{ owner, expr, legend string }
+
+func dashboardQueries(t *testing.T) (queries []dashboardQuery) {
+	t.Helper()
+	raw, err := os.ReadFile(filepath.Join(doctest.Root(t), "deploy", "grafana", "mortarmq.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	type panel struct {
+		Title, Type string
+		Targets     []struct{ Expr, LegendFormat string }
+		Panels      []panel // of a collapsed row
+	}
+	var dashboard struct {
+		Panels     []panel
+		Templating struct {
+			List []struct{ Name, Type, Query string }
+		}
+	}
+	if err := json.Unmarshal(raw, &dashboard); err != nil || len(dashboard.Panels) == 0 {
+		t.Fatalf("the dashboard has no panels: %v", err)
+	}
+	for _, outer := range dashboard.Panels {
+		for _, p := range append(outer.Panels, outer) {
+			if p.Type != "row" && len(p.Targets) == 0 {
+				t.Errorf("panel %q has no query", p.Title)
+			}
+			for _, target := range p.Targets {
+				queries = append(queries, dashboardQuery{p.Title, target.Expr, target.LegendFormat})
+			}
+		}
+	}
+	labelValues := regexp.MustCompile(`^label_values\((.*), (\w+)\)$`)
+	for _, v := range dashboard.Templating.List {
+		if m := labelValues.FindStringSubmatch(v.Query); m != nil {
+			queries = append(queries, dashboardQuery{"$" + v.Name, m[1], "{{" + m[2] + "}}"})
+		} else if v.Type == "query" {
+			t.Errorf("variable %s: cannot interpret %q", v.Name, v.Query)
+		}
+	}
+	return queries
+}
+
+// leaderMetrics returns /metrics of a leader that has a topic, a group and a Kafka group.
+func leaderMetrics(t *testing.T) (text string) {
+	t.Helper()
+	r := start(t, harness.ClusterOptions{Config: patient, Kafka: true})
+	c := r.client()
+	r.declare(c, "t")
+	r.do("declare a group", func(ctx context.Context) error {
+		_, err := c.DeclareGroup(ctx, "t", "g", client.GroupOptions{})
+		return err
+	})
+	r.publish(c, "t", "m", 1, 100)
+	r.commitKafkaOffset("t")
+	leader := r.leader()
+	for _, late := range []string{"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
+		text = r.awaitRoute(leader, "/metrics", 200, late)
+	}
+	return text
+}
+
+// submatches returns the first group of each match.
+func submatches(pattern, text string) (found []string) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		found = append(found, m[1])
+	}
+	return found
+}
+
+func TestDashboard_QueriesMatchRealMetrics(t *testing.T) {
+	t.Parallel()
+	metrics := leaderMetrics(t)
+	for _, q := range dashboardQueries(t) {
+		names := submatches(`(mortarmq_\w+)`, q.expr)
+		if len(names) == 0 {
+			t.Errorf("%s: %q names no metric", q.owner, q.expr)
+		}
+		// What a series must contain: `label="` for a label that is used, and `label="value"` for a fixed value.
+		wanted := submatches(`(\w+="[^$"]*")`, q.expr)
+		labels := slices.Concat(submatches(`(\w+)(?:=~?|![=~])"`, q.expr), submatches(`\{\{(\w+)\}\}`, q.legend))
+		for _, list := range submatches(`by \((.*?)\)`, q.expr) {
+			labels = append(labels, strings.Split(list, ", ")...)
+		}
+		for _, label := range labels {
+			if label != "job" && label != "instance" && label != "__name__" { // Prometheus adds these
+				wanted = append(wanted, label+`="`)
+			}
+		}
+		for _, name := range names {
+			series := strings.Join(submatches(`(?m)^(`+name+`[{ ].*)`, metrics), "\n")
+			if series == "" {
+				t.Errorf("%s: the broker does not serve %s", q.owner, name)
+				continue
+			}
+			for _, want := range wanted {
+				if !strings.Contains(series, "{"+want) && !strings.Contains(series, ","+want) {
+					t.Errorf("%s: no series of %s has %s", q.owner, name, want)
+				}
+			}
+			counter := strings.Contains(metrics, "# TYPE "+name+" counter\n")
+			if rate := strings.Contains(q.expr, "rate("+name+"{"); rate != counter && !strings.HasPrefix(q.owner, "$") {
+				t.Errorf("%s: use rate() on counters and only on them; %s: counter=%t", q.owner, name, counter)
+			}
+		}
+	}
+}
