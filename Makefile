@@ -12,6 +12,11 @@ GOLANGCI_VERSION := v2.15.0
 GOLANGCI := $(TOOLS)/golangci-lint-$(GOLANGCI_VERSION)
 APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
 APIDIFF := $(TOOLS)/apidiff-$(APIDIFF_VERSION)
+NFPM_VERSION := v2.48.0
+NFPM := $(TOOLS)/nfpm-$(NFPM_VERSION)
+
+DIST := dist
+DIST_TARGETS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
 # A module of its own, which keeps sarama and kafka-go out of go.mod.
 KAFKA_TESTS := tests/kafka
@@ -20,7 +25,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race kafka compat examples docs interop interop-deps console-deps interop-go interop-kafka lint-js cross soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race kafka compat examples docs interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -63,6 +68,9 @@ $(GOLANGCI):
 
 $(APIDIFF):
 	$(call install,golang.org/x/exp/cmd/apidiff,$(APIDIFF_VERSION))
+
+$(NFPM):
+	$(call install,github.com/goreleaser/nfpm/v2/cmd/nfpm,$(NFPM_VERSION))
 
 lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
@@ -138,7 +146,7 @@ interop-deps:
 console-deps: interop-deps
 	npm --prefix internal/console ci
 
-interop-go: build interop-deps console-deps $(APIDIFF)
+interop-go: build interop-deps console-deps $(APIDIFF) $(NFPM)
 	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin" go test -v -tags=uring,interop $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) \
 		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '
 
@@ -156,6 +164,9 @@ cross: ## build the CLI for macOS and Windows
 	for target in darwin/arm64 windows/amd64; do \
 		GOFLAGS='$(PLAIN_GOFLAGS)' GOOS=$${target%/*} GOARCH=$${target#*/} go build -o $(BIN)/$$target/ ./cmd/mortarmq || exit 1; \
 	done
+
+dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']
+	tools/dist $(NFPM) $(DIST) $(DIST_TARGETS)
 
 soak: ## stress-test failover, crashes and groups with random seeds (report in bin/failover.json): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
@@ -204,4 +215,4 @@ tidy:
 	go -C $(KAFKA_TESTS) mod tidy
 
 clean: ## remove build output and cached tools
-	rm -rf $(BIN) $(TOOLS) bench/.cache
+	rm -rf $(BIN) $(TOOLS) dist bench/.cache

@@ -1,0 +1,43 @@
+# The .deb and the .rpm. tools/dist runs nfpm in a directory that holds the files of the tarball, and this directory as package/.
+# /var/lib/mortarmq is not listed, so that no package manager removes it. The unit creates it.
+name: mortarmq
+arch: ${GOARCH}
+version: ${VERSION}
+section: net
+priority: optional
+maintainer: The MortarMQ Authors
+homepage: https://github.com/mortarmq/mortarmq
+license: BSD-3-Clause
+description: |-
+  Durable message broker
+  MortarMQ acknowledges a message after it is flushed to disk, on two of three
+  nodes in a cluster. This package has the broker and the command line.
+
+contents:
+  - {src: mortard, dst: /usr/bin/mortard}
+  - {src: mortarmq, dst: /usr/bin/mortarmq}
+  - {src: mortarmq.service, dst: /usr/lib/systemd/system/mortarmq.service}
+  - {dst: /etc/mortarmq, type: dir, file_info: {mode: 0755}}
+  - {src: mortard.json, dst: /etc/mortarmq/mortard.json, type: config|noreplace, file_info: {mode: 0640, group: mortarmq}}
+  - {src: completions/mortarmq.bash, dst: /usr/share/bash-completion/completions/mortarmq}
+  - {src: completions/mortarmq.fish, dst: /usr/share/fish/vendor_completions.d/mortarmq.fish}
+  - {src: completions/mortarmq.zsh, dst: /usr/share/zsh/vendor-completions/_mortarmq, packager: deb}
+  - {src: completions/mortarmq.zsh, dst: /usr/share/zsh/site-functions/_mortarmq, packager: rpm}
+  - {src: grafana, dst: /usr/share/mortarmq/grafana, type: tree}
+  - {src: prometheus, dst: /usr/share/mortarmq/prometheus, type: tree}
+  - {src: LICENSE, dst: /usr/share/doc/mortarmq/copyright, packager: deb}
+  - {src: LICENSE, dst: /usr/share/licenses/mortarmq/LICENSE, type: license, packager: rpm}
+  - {src: THIRD_PARTY_LICENSES, dst: /usr/share/doc/mortarmq/THIRD_PARTY_LICENSES}
+
+scripts:
+  preinstall: package/preinstall.sh
+  postinstall: package/reload.sh
+  preremove: package/preremove.sh
+  postremove: package/reload.sh
+
+# For useradd and groupadd.
+deb:
+  predepends: [passwd]
+overrides:
+  rpm:
+    depends: [/usr/sbin/useradd]
