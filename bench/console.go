@@ -18,9 +18,9 @@ const (
 	watched     = "watched"
 	// consoleTopicsPer is the number of Config.CatchupMessages for each topic: 10 000 topics by default.
 	consoleTopicsPer = 100
-	// scrapeIntervals is the length of a run, and the time between scrapes, in units of Config.Duration.
-	scrapeIntervals = 1.5
-	consoleRefresh  = 2 * time.Second
+	// scrapeInterval is the length of a run, which has one scrape. A Config.Duration below a fifth of it shortens the run.
+	scrapeInterval = 15 * time.Second
+	consoleRefresh = 2 * time.Second
 )
 
 func (l *caseList) consoleCases(w string) {
@@ -49,7 +49,7 @@ func publishAmongTopics(ctx context.Context, r *runner, s *Sample) error {
 			return err
 		}
 		defer closeAll(pubs)
-		running, stop := context.WithTimeout(ctx, time.Duration(scrapeIntervals*float64(r.cfg.Duration)))
+		running, stop := context.WithTimeout(ctx, min(scrapeInterval, 5*r.cfg.Duration))
 		defer stop()
 		watcher := make(chan error, 1)
 		if s.Variant == watched {
@@ -61,7 +61,7 @@ func publishAmongTopics(ctx context.Context, r *runner, s *Sample) error {
 		for err == nil && running.Err() == nil {
 			began := now()
 			err = pubs[0].Run(1, nil)
-			record(latencies, int64(now()-began))
+			record(latencies, now()-began)
 		}
 		stop()
 		s.Latency = quantiles(latencies)

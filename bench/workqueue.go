@@ -55,7 +55,7 @@ func drainShared(jobs uint64, jobTime time.Duration, credit int) loadFunc {
 		running, stop := context.WithCancel(ctx)
 		defer stop()
 		var done atomic.Uint64
-		work := func(context.Context, *client.Message) error {
+		work := func(context.Context, *client.Message) error { //nolint:unparam // a client.Handler
 			if time.Sleep(jobTime); done.Add(1) == jobs {
 				stop()
 			}

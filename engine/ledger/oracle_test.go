@@ -146,6 +146,8 @@ func (o *oracle) endLeases(to status, now time.Duration) {
 // apply folds an item on record.
 func (o *oracle) apply(it *Item, now time.Duration) {
 	switch it.Kind {
+	case KindFilter, KindPut, KindDelete, KindTrim, KindSchedule, KindFire, KindAdopt:
+		panic("the oracle does not model " + it.Kind.String())
 	case KindStart:
 		*o = oracle{opts: o.opts, start: it.Floor, done: it.Floor, next: it.Floor + 1, last: max(o.last, it.Floor),
 			msgs: map[Sequence]*oracleMsg{}, owner: o.owner, moves: o.moves}

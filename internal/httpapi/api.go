@@ -24,7 +24,9 @@ const Prefix = "/api/v1"
 
 // Limits; docs/reference/limits.md lists them.
 const (
-	maxRequests  = 128
+	maxRequests = 128
+	// maxWaiting leaves room for other requests beside those that wait for messages.
+	maxWaiting   = 96
 	maxBodyBytes = 4 << 20
 	// maxPageBytes ends a list of messages once its keys and values reach it.
 	maxPageBytes   = 4 << 20
@@ -49,6 +51,7 @@ type API struct {
 	mux       *http.ServeMux
 	spec      huma.API
 	slots     chan struct{}
+	waiting   chan struct{}
 	receivers receivers
 	overview  overviewCache
 }
@@ -62,7 +65,7 @@ func New(opts Options) *API {
 	config.Servers = []*huma.Server{{URL: Prefix}}
 	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
 	config.Security = []map[string][]string{{"token": {}}}
-	a := &API{opts: opts, mux: http.NewServeMux(), slots: make(chan struct{}, maxRequests)}
+	a := &API{opts: opts, mux: http.NewServeMux(), slots: make(chan struct{}, maxRequests), waiting: make(chan struct{}, maxWaiting)}
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
 	a.mux.HandleFunc("/", a.notFound)
 	a.addRoutes()

@@ -46,6 +46,12 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if g, err := a.getGroup(ctx, &in.GroupPath); err == nil && g.Settings.LeaseMs < minGroupLease.Milliseconds() {
 		return out, problem(http.StatusConflict, "the group's lease is %d ms: raise it to at least %v to receive over HTTP", g.Settings.LeaseMs, minGroupLease)
 	}
+	select {
+	case a.waiting <- struct{}{}:
+		defer func() { <-a.waiting }()
+	default:
+		return out, problem(http.StatusServiceUnavailable, "%d receives are waiting, which is the limit: retry later", maxWaiting)
+	}
 	r, err := a.receivers.acquire(keyOf(ctx, &in.GroupPath))
 	if err != nil {
 		return out, err

@@ -82,9 +82,13 @@ func TestAccess_CommandsWorkWithTheirGrantAndNameAMissingOne(t *testing.T) {
 	wantCount(t, run(t, d, 0, "", as("support", "dlq list billing")...), "\n", 2)
 	wantOutput(t, run(t, d, 0, "", as("support", "dlq redrive billing")...), "2\t0\t0\n")
 
+	// This user may look the topic up, so pub gets as far as its summary.
+	summary, refusal := runBoth(t, d, 4, "", as("billing", "pub orders.eu x")...)
+	if !strings.HasPrefix(summary, "0\t0\t") || !strings.Contains(refusal, `user "billing" needs a "publish" grant for topic "orders.eu"`) {
+		t.Errorf("a refused pub prints %q and says %s", summary, refusal)
+	}
 	for _, c := range []struct{ user, command, says string }{
 		{"wrong", "pub orders.eu x", "AUTH_FAILED"},
-		{"billing", "pub orders.eu x", `user "billing" needs a "publish" grant for topic "orders.eu"`},
 		{"shop", "pub payroll x", `grant for topic "payroll"`},
 		{"shop", "sub orders.eu --exit-empty", `needs a "consume" grant`},
 		{"ops", "sub orders.eu --group g", `needs a "consume" grant`},
