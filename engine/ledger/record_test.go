@@ -129,7 +129,14 @@ func encodeItems(t *testing.T, value []byte) []byte {
 				w.u32(f.DelayMs)
 				w.u64(f.DueMs)
 			}
-		case KindDeliver, KindAck, KindDrop, KindFail:
+		case KindAdopt:
+			w.buf = it.Timers.Span.Append(w.buf)
+			w.u64(uint64(it.Timers.From))
+			w.u64(uint64(it.Timers.To))
+		case KindDeliver, KindAck, KindDrop, KindFail, KindFilter, KindSchedule, KindFire:
+			if it.Kind == KindSchedule || it.Kind == KindFire {
+				w.buf = it.Timers.Span.Append(w.buf)
+			}
 			if it.Kind == KindDeliver {
 				w.u64(it.Owner.Member)
 				w.u64(it.Owner.Epoch)
