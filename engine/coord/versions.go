@@ -11,7 +11,7 @@ func NewestSnapshot(kind wal.SnapshotKind) uint8 {
 	if kind == wal.SnapshotMetadata {
 		return metadata.NewestSnapshot()
 	}
-	return ledger.SnapshotVersion
+	return ledger.NewestSnapshotVersion
 }
 
 // NewestRecord is NewestSnapshot for the value of a metadata or ledger record.
@@ -19,5 +19,5 @@ func NewestRecord(kind wal.StreamKind) uint8 {
 	if kind == wal.Metadata {
 		return metadata.Version
 	}
-	return ledger.RecordVersion
+	return ledger.NewestRecordVersion
 }

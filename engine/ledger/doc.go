@@ -62,3 +62,10 @@
 // twice does no harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the failures on record. Version 3 has no
 // FILTER and no tables, version 2 no DEFER, and version 1 no items of members either; the lowest that will do is written.
 package ledger
+
+// RecordVersion and SnapshotVersion are the newest formats of feature level 1. NewestRecordVersion and NewestSnapshotVersion are those
+// that this package reads and writes.
+const (
+	RecordVersion   = recordVersion3
+	SnapshotVersion = snapshotDefers
+)

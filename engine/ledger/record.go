@@ -8,13 +8,13 @@ import (
 	"slices"
 )
 
-// RecordVersion is the newest format version of a ledger record's value. A record has the lowest version that has all its items.
+// NewestRecordVersion is the newest format version of a ledger record's value. A record has the lowest version that has all its items.
 const (
-	RecordVersion  = recordVersion4
-	recordVersion4 = 4
-	recordVersion3 = 3
-	recordVersion2 = 2
-	recordVersion1 = 1
+	NewestRecordVersion = recordVersion4
+	recordVersion4      = 4
+	recordVersion3      = 3
+	recordVersion2      = 2
+	recordVersion1      = 1
 )
 
 // MaxRecord is the largest value that AppendRecord makes, in bytes.
@@ -141,8 +141,8 @@ func NewDecoder(value []byte) Decoder {
 	switch {
 	case len(value) == 0:
 		return Decoder{err: fmt.Errorf("%w: empty", ErrRecord)}
-	case value[0] < recordVersion1 || value[0] > RecordVersion:
-		return Decoder{err: fmt.Errorf("%w: format version %d, but this program supports up to %d", ErrRecord, value[0], RecordVersion)}
+	case value[0] < recordVersion1 || value[0] > NewestRecordVersion:
+		return Decoder{err: fmt.Errorf("%w: format version %d, but this program supports up to %d", ErrRecord, value[0], NewestRecordVersion)}
 	case len(value) == 1:
 		return Decoder{err: fmt.Errorf("%w: no items", ErrRecord)}
 	}

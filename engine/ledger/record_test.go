@@ -241,7 +241,7 @@ func TestRecord_HostileOnesAreRefused(t *testing.T) {
 func FuzzRecord(f *testing.F) {
 	f.Add(everyKind(0).AppendRecord(nil, 1_700_000_000_000))
 	f.Add(everyKind(9).AppendRecord(nil, 1_700_000_000_000))
-	f.Add([]byte{RecordVersion})
+	f.Add([]byte{NewestRecordVersion})
 	f.Add(everyRowChange().Bytes())
 	f.Fuzz(func(t *testing.T, value []byte) {
 		// Invariants: no panic, and a record that decodes is encoded to the same bytes. Applying it is safe on any book.
@@ -274,7 +274,7 @@ func FuzzSnapshot(f *testing.F) {
 	}
 	b.commit()
 	f.Add(b.book.AppendSnapshot(nil, b.now, b.wallMs))
-	f.Add([]byte{SnapshotVersion, 0, 0, 0, 0})
+	f.Add([]byte{NewestSnapshotVersion, 0, 0, 0, 0})
 	f.Add(bookWith(f, everyRowChange()).AppendSnapshot(nil, 0, 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		b := NewBook(rand.NewPCG(0, 0), nil)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// SnapshotVersion is the format version of a book's snapshot:
+// NewestSnapshotVersion is the format version of a book's snapshot:
 //
 //	version u8, cursors u32, then by key
 //	  group u16 | topic u16 | partition u16 | member u64 | start u64 | next u64 | acked u64 | dropped u64 | buried u64 | open u32,
@@ -22,7 +22,7 @@ import (
 // buried either, the number of the dropped that have a dead letter; it is only read.
 //
 // Open messages without a failure have reason 0. Everything below next that is not listed is done.
-const SnapshotVersion = 5
+const NewestSnapshotVersion = 5
 
 const (
 	snapshotDefers = 4 // the first version with deferred messages
@@ -43,7 +43,7 @@ func (b *Book) AppendSnapshot(dst []byte, now time.Duration, wallMs uint64) []by
 	}
 	extra := b.appendSections(make([]byte, 0, b.sectionBytes))
 	if b.sectionBytes = len(extra) + len(extra)/8; len(extra) > 0 {
-		version = SnapshotVersion
+		version = NewestSnapshotVersion
 	}
 	dst = append(dst, version)
 	count := len(dst)
@@ -148,9 +148,9 @@ func (b *Book) Load(data []byte) error {
 		size -= 16
 	case 2:
 		size -= 8
-	case 3, snapshotDefers, SnapshotVersion:
+	case 3, snapshotDefers, NewestSnapshotVersion:
 	default:
-		return fmt.Errorf("%w: snapshot of format version %d, but this program supports up to %d", ErrRecord, version, SnapshotVersion)
+		return fmt.Errorf("%w: snapshot of format version %d, but this program supports up to %d", ErrRecord, version, NewestSnapshotVersion)
 	}
 	n := binary.BigEndian.Uint32(data[1:])
 	data = data[5:]
@@ -178,7 +178,7 @@ func (b *Book) Load(data []byte) error {
 			return fmt.Errorf("%w: snapshot of %s: %w", ErrRecord, k, err)
 		}
 	}
-	if version == SnapshotVersion {
+	if version == NewestSnapshotVersion {
 		var err error
 		if data, err = b.loadSections(data); err != nil {
 			return err
@@ -215,7 +215,7 @@ func (c *Cursor) load(data []byte, version byte) ([]byte, error) {
 	case open > maxOpen || uint64(open) > uint64(len(data))/snapshotEntry:
 		return nil, fmt.Errorf("%d open messages do not fit", open)
 	case n.Acked > uint64(c.next) || n.Dropped > uint64(c.next) ||
-		version < SnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(c.next-c.start-1): // with sections, see checkTotals
+		version < NewestSnapshotVersion && n.Acked+n.Dropped+uint64(open) != uint64(c.next-c.start-1): // with sections, see checkTotals
 		return nil, fmt.Errorf("%d acknowledged, %d dropped and %d unacknowledged do not add up to %d", n.Acked, n.Dropped, open, c.next-c.start-1)
 	case n.Buried > n.Dropped:
 		return nil, fmt.Errorf("%d dead letters of %d dropped messages", n.Buried, n.Dropped)

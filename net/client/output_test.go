@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -301,7 +302,7 @@ func TestConn_ASlowReaderHoldsNoMemoryOfOthers(t *testing.T) {
 }
 
 func TestLoop_ReadsBeforeItLooksAtTimersWhenItHasBeenAway(t *testing.T) {
-	l := &loop{ticked: time.Second}
+	l := &loop{ticked: time.Second, srv: &Server{access: access.New(access.Options{})}}
 	l.wheel.tick, l.wheel.current = 50*time.Millisecond, 20
 	for _, at := range []struct {
 		now  time.Duration
