@@ -99,7 +99,7 @@ func machineSection(env *Environment, list []*group) string {
 	if limits := machineSheet(list); len(limits.rows) > 0 {
 		b.WriteString(limits.markdown())
 	}
-	return b.String()
+	return strings.TrimRight(b.String(), "\n") + "\n"
 }
 
 func (s sheet) markdown() string {
