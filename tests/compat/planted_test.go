@@ -31,7 +31,7 @@ var plantings = []struct {
 		{"cmd/mortard", `"poll_max_wait_ms"`, `"poll_wait_ms"`, `exit code with key poll_max_wait_ms: is "2"`},
 		{"cmd/mortard", `"./data"`, `"./store"`, `data-dir: is "./store"`},
 		{"cmd/mortard", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
-		{"net/admin", `"GET /leader"`, `"GET /primary"`, `GET /leader: is "404`},
+		{"net/admin", `state("/leader"`, `state("/primary"`, `GET /leader: is "404`},
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},
 	{"storage", "TestData/standalone_stopped|Rolling/cluster|Finalize_Enables/standalone", []plant{
