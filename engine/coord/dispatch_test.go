@@ -92,6 +92,9 @@ type quietClient struct{ stubClient }
 func (*quietClient) Complete(uint64, []byte) {}
 
 func TestSubmit_AllocatesNothingPerRequest(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector makes sync.Pool drop items")
+	}
 	b, c := newBench(t), &quietClient{}
 	ack := (&protocol.Ack{SubscriptionID: 1}).AppendFrame(nil)[protocol.HeaderSize:]
 	perRun := testing.AllocsPerRun(200, func() {
