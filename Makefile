@@ -112,13 +112,13 @@ fuzz: ## run every fuzz target for FUZZTIME (default 2s)
 	tools/fuzz $(FUZZTIME)
 
 crash: build ## test real broker processes: kill -9, restarts, corrupt data, the CLI and the manual
-	go test $(PARALLEL) -count=1 -timeout 10m $$(go list ./tests/... | grep -v /tests/compat)
+	go test $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) $$(go list ./tests/... | grep -v /tests/compat)
 
 crash-race: build build-race ## repeat the process tests with the race detector
-	go test $(PARALLEL) -race -count=1 -short -timeout 10m $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
+	go test $(PARALLEL) -race -count=1 -short -timeout $(TEST_TIMEOUT) $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
 
 kafka: build ## run franz-go, sarama and kafka-go against real brokers
-	go test -C $(KAFKA_TESTS) $(PARALLEL) -count=1 -timeout 10m ./...
+	go test -C $(KAFKA_TESTS) $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) ./...
 
 compat interop-go: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 

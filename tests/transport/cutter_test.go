@@ -46,9 +46,13 @@ type cutConn struct {
 	reset              bool // end with RST instead of FIN
 	readable, writable int
 	once               sync.Once
+	// A WebSocket's handshake and its frames use different goroutines.
+	reading, writing sync.Mutex
 }
 
 func (c *cutConn) Read(b []byte) (int, error) {
+	c.reading.Lock()
+	defer c.reading.Unlock()
 	if c.readable == 0 {
 		return 0, c.cut()
 	}
@@ -58,6 +62,8 @@ func (c *cutConn) Read(b []byte) (int, error) {
 }
 
 func (c *cutConn) Write(b []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
 	n, err := c.Conn.Write(b[:min(len(b), c.writable)])
 	c.writable -= n
 	if err == nil && n < len(b) {
