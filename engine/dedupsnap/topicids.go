@@ -20,9 +20,11 @@ type TopicIDs struct {
 	PurgedRound uint64
 }
 
+func (t TopicIDs) empty() bool { return t.Incarnations.Empty() && t.PurgedRound == 0 }
+
 // Wrap returns a snapshot with t and the windows of snapshot, which was built by Append and AppendWindow.
 func (t TopicIDs) Wrap(snapshot []byte) []byte {
-	if t.Incarnations.Empty() && t.PurgedRound == 0 {
+	if t.empty() {
 		return snapshot
 	}
 	head := binary.BigEndian.AppendUint64([]byte{reuseVersion}, t.PurgedRound)
@@ -47,7 +49,9 @@ func split(data []byte) (t TopicIDs, windows []byte, err error) {
 		err = errors.New("the snapshot ends inside its header")
 	default:
 		t.PurgedRound = binary.BigEndian.Uint64(data[1:])
-		t.Incarnations, windows, err = incarnation.Decode(data[1+8:])
+		if t.Incarnations, windows, err = incarnation.Decode(data[1+8:]); err == nil && t.empty() {
+			err = errors.New("the snapshot has version 2 but no reused topic ids")
+		}
 	}
 	if err != nil {
 		return TopicIDs{}, nil, fmt.Errorf("producer deduplication state: %w", err)
