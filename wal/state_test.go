@@ -357,7 +357,7 @@ func FuzzDecodeStates(f *testing.F) {
 		var again [format.StateUsed]byte
 		same := func(layout format.StateFormat) {
 			b := slices.Clone(in)
-			b[4] = again[4] // the slot file checks the version before these decoders run
+			b[len(layout.Magic)] = again[len(layout.Magic)] // the slot file checks the version before these decoders run
 			layout.Seal(b, 5)
 			layout.Seal(again[:], 5)
 			if !bytes.Equal(again[:], b) {
