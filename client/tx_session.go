@@ -81,7 +81,7 @@ func newTxSession(c *Client, t Topic, group string, listens bool) *txSession {
 	return s
 }
 
-// do sends a request until it succeeds, is refused for good, or ctx ends. It takes call over.
+// do sends a request until it succeeds, is refused permanently, or ctx ends. It takes call over.
 func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 	var last error
 	for attempt := 0; ; attempt++ {

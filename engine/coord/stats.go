@@ -127,7 +127,7 @@ type GroupStats struct {
 	// Published = Acknowledged + Dropped + Skipped + InFlight + Waiting at any moment. In a broadcast group they are the sums over its
 	// present members, each of which has every message for itself.
 	Published, Acknowledged, Dropped, DLQ uint64
-	// Skipped counts the messages that did not match the group's tags. It is on record, too.
+	// Skipped counts the messages that did not match the group's tags. It survives restarts, too.
 	Skipped uint64
 	// Retries counts redeliveries since the broker's start.
 	Retries uint64

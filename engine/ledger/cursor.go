@@ -603,7 +603,7 @@ func (c *Cursor) Parked(seq Sequence) bool {
 }
 
 // Skip queues the DROP of all messages below first that were never delivered, because they are not stored any more.
-// Nothing fresh is delivered until it is on record.
+// Nothing fresh is delivered until it is committed.
 func (c *Cursor) Skip(first Sequence) {
 	if first <= c.next || c.skip != 0 || !c.Recorded() {
 		return

@@ -14,7 +14,7 @@ func (c *Cursor) FilterRoom(seq Sequence) int {
 	return c.roomInRow() // in an ordered group too, since none of them is delivered
 }
 
-// Filter skips count messages that do not match the group's filter, beginning with the one that Peek has just returned. On record, fresh ones
+// Filter skips count messages that do not match the group's filter, beginning with the one that Peek has just returned. In the ledger, fresh ones
 // are delivered under ids that nobody gets, and then filtered. The cursor therefore goes on without waiting for the commit, and a crash
 // between the two items only has the messages examined again.
 func (c *Cursor) Filter(first Sequence, count int, delivery DeliveryID) {

@@ -291,7 +291,7 @@ func (c *Cursor) expireSpans(first Sequence) {
 func (c *Cursor) Skipping() bool { return c.skip != 0 }
 
 // Adopt queues the passing over of the fresh messages before first, which retention has removed. kept are the delayed messages among them
-// that are still stored, in order; the others are not counted as the group's. Nothing fresh is delivered until it is on record.
+// that are still stored, in order; the others are not counted as the group's. Nothing fresh is delivered until it is committed.
 func (c *Cursor) Adopt(kept []Span, first Sequence) {
 	if first <= c.next || c.skip != 0 || !c.Recorded() || len(kept) == 0 {
 		return

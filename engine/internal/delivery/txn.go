@@ -34,7 +34,7 @@ const (
 	txPreparing txState = iota // its row is queued or being written
 	txPending
 	txEnding // its outcome is queued or being written; no other decision is taken meanwhile
-	txParked // it is on its way to the dead-letter topic for good
+	txParked // it is committed to going to the dead-letter topic
 )
 
 // transaction is one that has not ended.
