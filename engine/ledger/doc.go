@@ -59,7 +59,7 @@
 // Delayed messages beyond a few wait outside the window, in spans: timers.go describes them and timers_format.go their items.
 //
 // The delivery ids of a DELIVER run count up from delivery_id. Failures is the total with this one, so that applying a FAIL
-// twice does no harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the failures on record. Version 3 has no
+// twice does no harm. Attempt numbers are not recorded: a delivery's attempt is 1 + the committed failures. Version 3 has no
 // FILTER and no tables, version 2 no DEFER, and version 1 no items of members either; the lowest that will do is written.
 package ledger
 

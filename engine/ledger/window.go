@@ -16,7 +16,7 @@ const (
 	scheduling              // fresh and delayed; its SCHEDULE is queued or proposed
 	exhausted               // out of attempts, the host decides
 	parking                 // its EXHAUSTED is queued or proposed; delivery = the dead-letter topic's end
-	parked                  // EXHAUSTED is on record; delivery = the dead-letter topic's end
+	parked                  // EXHAUSTED is committed; delivery = the dead-letter topic's end
 	burying                 // parked, and its DROP is queued or proposed
 )
 

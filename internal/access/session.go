@@ -49,7 +49,7 @@ func (s *Session) principal() *principal {
 // User returns the user's name.
 func (s *Session) User() string { return s.name }
 
-// Fixed reports whether the session has full rights and no quota for good, so that a listener may skip its checks.
+// Fixed reports whether the session has full rights and no quota permanently, so that a listener may skip its checks.
 func (s *Session) Fixed() bool { return s.fixed }
 
 // Revoked reports whether the token no longer belongs to the user. The listener must then close the connection.

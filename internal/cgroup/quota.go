@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Quota is how much processor time a control group's processes may use in each period (cgroup v2, cpu.max). Once it is used
+// Quota is how much CPU time a control group's processes may use in each period (cgroup v2, cpu.max). Once it is used
 // up all their threads stand still until the next period begins: for milliseconds, whatever they are doing.
 type Quota struct {
 	Time, Period time.Duration

@@ -75,7 +75,7 @@ type Partition struct {
 }
 
 // Group is an element of /groups and of /stats; only the latter has settings, members and partitions. At any moment published =
-// acknowledged + dropped + skipped + in_flight + waiting; these are on record and survive restarts, retries counts from the start.
+// acknowledged + dropped + skipped + in_flight + waiting; these are committed and survive restarts, retries counts from the start.
 type Group struct {
 	Group           string `json:"group"`
 	Topic           string `json:"topic"`

@@ -53,7 +53,7 @@ var (
 	groupInFlight = gauge("group_in_flight", "Messages that are delivered and await acknowledgement.", "topic", "group")
 	groupWaiting  = gauge("group_waiting", "Messages that await their first delivery, a retry or dead-lettering.", "topic", "group")
 	groupDelayed  = gauge("group_delayed", "Waiting messages whose delay has not expired.", "topic", "group")
-	// These and the two above make a sum: published = acknowledged + dropped + skipped + in flight + waiting. They are on record
+	// These and the two above make a sum: published = acknowledged + dropped + skipped + in flight + waiting. They are committed
 	// and survive restarts; they start anew where the group is set to another position.
 	groupPublished = counter("group_published_total", "Messages after the position where the group started or was last reset.", "topic", "group")
 	groupAcked     = counter("group_acknowledged_total", "Messages that the group has acknowledged.", "topic", "group")
