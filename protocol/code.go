@@ -49,6 +49,12 @@ const (
 	CodeKeysTooLong ErrorCode = 0x0070
 	CodeSharedGroup ErrorCode = 0x0058
 
+	CodeSpreadTopic    ErrorCode = 0x0080
+	CodeRouteNotActive ErrorCode = 0x0081
+	CodeStaleRoute     ErrorCode = 0x0082
+	CodeRouteConflict  ErrorCode = 0x0083
+	CodeInvalidRoute   ErrorCode = 0x0084
+
 	CodeTopicExistsMismatch ErrorCode = 0x2001
 	CodeGroupExistsMismatch ErrorCode = 0x2002
 	CodeMetadataReadOnly    ErrorCode = 0x2003

@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
@@ -29,6 +30,9 @@ func declaredCodes(t *testing.T) map[ErrorCode]string {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if other, taken := codes[ErrorCode(value)]; taken {
+			t.Errorf("%s and %s have the same number", other, spec.Names[0].Name)
+		}
 		codes[ErrorCode(value)] = spec.Names[0].Name
 		return true
 	})
@@ -37,9 +41,6 @@ func declaredCodes(t *testing.T) map[ErrorCode]string {
 
 func TestErrorCode_TheTableIsExhaustive(t *testing.T) {
 	codes := declaredCodes(t)
-	if len(codes) != 61 {
-		t.Errorf("%d codes are declared, 61 are published", len(codes))
-	}
 	names := map[string]ErrorCode{}
 	for code, constant := range codes {
 		if !code.Known() {
@@ -64,6 +65,24 @@ func TestErrorCode_TheTableIsExhaustive(t *testing.T) {
 	for code := range codeTable {
 		if _, ok := codes[code]; !ok {
 			t.Errorf("0x%04X is in the table but not declared", uint16(code))
+		}
+	}
+}
+
+// A code that the manual has published must not be removed, renamed or renumbered.
+func TestErrorCode_PublishedOnesRemain(t *testing.T) {
+	page, err := os.ReadFile("../docs/reference/errors.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows := regexp.MustCompile("(?m)^\\| `(0x[0-9A-F]{4})` \\| `([A-Z_]+)`").FindAllStringSubmatch(string(page), -1)
+	if len(rows) == 0 {
+		t.Fatal("the page lists no codes")
+	}
+	for _, row := range rows {
+		number, _ := strconv.ParseUint(row[1], 0, 16)
+		if name := ErrorCode(number).Name(); name != row[2] {
+			t.Errorf("%s is published as %s, but its name is %s", row[1], row[2], name)
 		}
 	}
 }

@@ -59,6 +59,12 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeKeysTooLong: {name: "KEYS_TOO_LONG", text: "the topic allows keys above 255 bytes (max_key_bytes), which protocol version 1 cannot deliver: upgrade the client"},
 	CodeSharedGroup: {name: "SHARED_GROUP", text: "the group is a shared group, and the SUB lacks the SHARED flag: upgrade the client or use another group"},
 
+	CodeSpreadTopic:    {name: "SPREAD_TOPIC", text: "the topic is spread over several replica groups: use a current Go client, the command line or the HTTP API, and create or delete it with mortarctl"},
+	CodeRouteNotActive: {name: "ROUTE_NOT_ACTIVE", retriable: true, text: "the spread topic is still being placed, and nothing was stored: try again later"},
+	CodeStaleRoute:     {name: "STALE_ROUTE", text: "the replica group has a newer route, or the topic was deleted: read the current route"},
+	CodeRouteConflict:  {name: "ROUTE_CONFLICT", text: "the name belongs to another topic, or the route changes a stored share: use another name, or only append shares"},
+	CodeInvalidRoute:   {name: "INVALID_ROUTE", text: "the route is not valid or exceeds a limit: correct it; see docs/reference/limits.md"},
+
 	CodeTopicExistsMismatch: {name: "TOPIC_EXISTS_MISMATCH", text: "the topic exists with a different partition count: use that count or another name"},
 	CodeGroupExistsMismatch: {name: "GROUP_EXISTS_MISMATCH", text: "the group exists with different settings: use those settings or another name"},
 	CodeMetadataReadOnly:    {name: "METADATA_READ_ONLY", retriable: true, text: "topics and groups cannot be changed at the moment: try again later"},

@@ -32,6 +32,10 @@ var opNames = [...]string{
 	OpTxCheck:    "TX_CHECK",
 	OpMsgRef:     "MSG_REF",
 	OpPrefetched: "PREFETCHED",
+	OpRoute:      "ROUTE",
+	OpSetRoute:   "SET_ROUTE",
+	OpBackup:     "BACKUP",
+	OpTransfer:   "TRANSFER",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

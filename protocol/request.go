@@ -23,7 +23,11 @@ func (m *Connect) AppendFrame(dst []byte) []byte {
 func (m *Connect) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpConnect}
 	m.Version = r.u8("protocol_version")
-	m.Flags = r.flags("client_flags", 0)
+	var defined uint16
+	if m.Version == WireVersion2 {
+		defined = ConnectFlagRoutes
+	}
+	m.Flags = r.flags("client_flags", defined)
 	m.Token = r.bytes("token", int(r.u16("token_len")), 0, math.MaxUint16, 2)
 	r.reserved32()
 	return r.end()

@@ -19,8 +19,12 @@ const (
 	OpTxCheck
 	OpMsgRef
 	OpPrefetched
+	OpRoute
+	OpSetRoute
+	OpBackup
+	OpTransfer
 
-	lastOpV2 = OpPrefetched
+	lastOpV2 = OpTransfer
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
@@ -42,6 +46,9 @@ const (
 	FeatureQuery                              // QUERY and TRACE
 	FeatureTransactions                       // TX_PREPARE, TX_END, TX_LIST, TX_LISTEN and TX_CHECK
 	FeatureFollowerReads                      // LOCATE, reads on followers, SubFlagFollower, SubFlagRefs, MSG_REF and PREFETCHED
+	FeatureRoutes                             // ROUTE and SET_ROUTE
+	FeatureBackup                             // BACKUP
+	FeatureTransfer                           // TRANSFER
 )
 
 // Has reports whether f includes all of want.

@@ -39,11 +39,16 @@ var (
 	GroupPause      = Feature{"group-pause", 2, "group setting paused: deliveries stop until the group is resumed"}
 	TimerStore      = Feature{"timer-store", 2, "delayed messages wait on disk, once per partition"}
 	Kafka           = Feature{"kafka", 2, "Kafka listener: its topic settings, groups and offsets"}
+	SpreadTopics    = Feature{"spread-topics", 2, "routes: a topic's partitions are placed over several replica groups"}
+	WriteFence      = Feature{"write-fence", 2, "backup --final: writes are refused until the fence is lifted"}
 )
 
 // All returns the features above Base, ordered by level.
 func All() []Feature {
-	return []Feature{IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka}
+	return []Feature{
+		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
+		SpreadTopics, WriteFence,
+	}
 }
 
 // Require returns nil if f is available at level l. Otherwise the error names the command that enables f and wraps

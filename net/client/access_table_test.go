@@ -131,6 +131,14 @@ var operations = []struct {
 	{"purge dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagPurge), "operator almostRoot"},
 	{"finalize", declareFrame("", protocol.DeclareFlagFinalize), "operator almostRoot"},
 
+	{"back up", bareFrame(protocol.OpBackup), fullRights},
+
+	{"look a route up", wire(&protocol.RouteQuery{Topic: "orders.eu"}), anyGrant},
+	{"list routes", wire(&protocol.RouteQuery{List: true, Topic: "orders.eu"}), "operator almostRoot"},
+	{"set a route", wire(&protocol.SetRoute{Route: protocol.TopicRoute{Topic: "orders.eu"}}), "operator almostRoot"},
+
+	{"transfer leadership", bareFrame(protocol.OpTransfer), "operator almostRoot"},
+
 	{"look a group up", groupFrame("billing", protocol.DeclareFlagLookup), members + " " + admins},
 	{"describe a group", groupFrame("billing", protocol.DeclareFlagLookup|protocol.DeclareFlagDescribe), members + " " + admins},
 	{"create a group", groupFrame("billing", protocol.DeclareFlagSettings), members + " " + admins},

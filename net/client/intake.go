@@ -211,7 +211,8 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 		c.refuse(protocol.CodeMalformedPayload, op, "only the broker sends "+op.String()+": fix the client")
 	case protocol.OpDeclare, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,
-		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen:
+		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen,
+		protocol.OpRoute, protocol.OpSetRoute, protocol.OpBackup, protocol.OpTransfer:
 		c.control(op, payload)
 	}
 	return false

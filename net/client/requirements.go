@@ -95,6 +95,16 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 		}
 		topic := topicRef{field: payload[:4], id: m.TopicID, incarnation: protocol.UnknownIncarnation}
 		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: topic}, nil
+	case protocol.OpRoute:
+		var m protocol.RouteQuery
+		if err := m.Decode(payload); err != nil || m.List {
+			return requirement{Need: access.Need{Action: access.ManageCluster}}, err
+		}
+		return requirement{Need: access.Need{Action: access.Describe, Topic: m.Topic}}, nil
+	case protocol.OpSetRoute: // not a topic's administrator: a route tells clients where to send their tokens
+		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
+	case protocol.OpTransfer:
+		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	default:
 		return requirement{}, nil
 	}
