@@ -1,0 +1,256 @@
+// Package backup takes, verifies and reads backups. A backup holds a broker's state at one instant, its cut: snapshots of the metadata and
+// of each shard's ledger and producer windows, and the committed records of every partition.
+//
+//	backup.lock                                               marks the directory; locked while a backup runs
+//	manifest.json                                             what belongs to the backup; replaced atomically, last
+//	state/<sha256>.bin                                        a snapshot
+//	topics/<id>-<incarnation>/<partition>/<first>-<next>.rec  stored records, back to back
+//
+// Files never change once they have their name, so an interrupted run leaves the previous backup intact. The manifest contains no paths:
+// they are derived from validated numbers and digests, and opened inside an os.Root.
+package backup
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Format is the version of the manifest and of the directory layout.
+const Format = 1
+
+// Limits of a backup.
+const (
+	MaxManifestBytes = 256 << 20
+	MaxSnapshotBytes = 1 << 30
+	maxShards        = 256
+	maxFileBytes     = 1 << 30
+)
+
+const (
+	lockName     = "backup.lock"
+	manifestName = "manifest.json"
+	partialName  = "partial.tmp"
+	stateDir     = "state"
+	topicsDir    = "topics"
+)
+
+// Why a directory is refused.
+var (
+	ErrNotBackup  = errors.New("not a backup")
+	ErrIncomplete = errors.New("incomplete backup")
+	ErrDamaged    = errors.New("damaged backup")
+)
+
+// Manifest describes a backup. A broker describes a cut with the same type, without Files.
+type Manifest struct {
+	Format int `json:"format"`
+	// ClusterID is that of the source, in hexadecimal.
+	ClusterID string    `json:"cluster_id"`
+	Created   time.Time `json:"created"`
+	// Final reports that the source's writes were fenced, so it had acknowledged nothing that is missing here.
+	Final        bool   `json:"final"`
+	FeatureLevel uint16 `json:"feature_level"`
+	// Epoch is the source's leader epoch. No record or snapshot has a higher one.
+	Epoch uint32 `json:"epoch"`
+	// Metadata is the metadata snapshot up to MutationID, without the write fence.
+	MutationID uint64  `json:"mutation_id"`
+	Metadata   Blob    `json:"metadata"`
+	Shards     []Shard `json:"shards"`
+	// Partitions are those that have ever had a record, ordered by topic id and number.
+	Partitions []Partition `json:"partitions"`
+}
+
+// Blob identifies the contents of a file.
+type Blob struct {
+	Size   int64  `json:"size"`
+	SHA256 string `json:"sha256"`
+}
+
+// BlobOf returns the Blob of data.
+func BlobOf(data []byte) Blob {
+	sum := sha256.Sum256(data)
+	return Blob{Size: int64(len(data)), SHA256: hex.EncodeToString(sum[:])}
+}
+
+// Shard is the state of one journal.
+type Shard struct {
+	// Cursors is the ledger snapshot up to LedgerPosition. It includes transactions, the timer table and Kafka offsets.
+	LedgerPosition uint64 `json:"ledger_position"`
+	Cursors        Blob   `json:"cursors"`
+	// Producers is the deduplication snapshot, with the table of topic incarnations.
+	Producers Blob `json:"producers"`
+}
+
+// Partition holds the messages from First up to, but excluding, Next.
+type Partition struct {
+	Topic       uint16 `json:"topic_id"`
+	Incarnation uint64 `json:"incarnation"`
+	Name        string `json:"topic"`
+	Partition   uint16 `json:"partition"`
+	First       uint64 `json:"first"`
+	Next        uint64 `json:"next"`
+	// Files are contiguous and end at Next. The first one may begin before First.
+	Files []File `json:"files,omitempty"`
+}
+
+func (p *Partition) String() string { return fmt.Sprintf("topic %q partition %d", p.Name, p.Partition) }
+
+// File holds the records from First up to, but excluding, Next.
+type File struct {
+	First uint64 `json:"first"`
+	Next  uint64 `json:"next"`
+	Blob
+	// LastRecord and LastCRC are the sequence and checksum of the last record. The next run compares them with the source's.
+	LastRecord uint64 `json:"last_record"`
+	LastCRC    uint32 `json:"last_crc"`
+}
+
+func (b Blob) path() string { return stateDir + "/" + b.SHA256 + ".bin" }
+
+func (p *Partition) dir() string {
+	return fmt.Sprintf("%s/%d-%d/%d", topicsDir, p.Topic, p.Incarnation, p.Partition)
+}
+
+func (p *Partition) path(f File) string { return fmt.Sprintf("%s/%d-%d.rec", p.dir(), f.First, f.Next) }
+
+// Snapshots returns the snapshots in the order in which the protocol numbers them, from 1.
+func (m *Manifest) Snapshots() []Blob {
+	list := []Blob{m.Metadata}
+	for _, s := range m.Shards {
+		list = append(list, s.Cursors, s.Producers)
+	}
+	return list
+}
+
+// Bytes returns the size of the snapshots and record files.
+func (m *Manifest) Bytes() (n int64) {
+	for _, b := range m.Snapshots() {
+		n += b.Size
+	}
+	for i := range m.Partitions {
+		for _, f := range m.Partitions[i].Files {
+			n += f.Size
+		}
+	}
+	return n
+}
+
+// Messages returns the number of messages.
+func (m *Manifest) Messages() (n uint64) {
+	for i := range m.Partitions {
+		n += m.Partitions[i].Next - m.Partitions[i].First
+	}
+	return n
+}
+
+// envelope is the content of manifest.json. The digest covers the manifest's bytes as they are stored.
+type envelope struct {
+	SHA256   string          `json:"sha256"`
+	Manifest json.RawMessage `json:"manifest"`
+}
+
+func (m *Manifest) encode() ([]byte, error) {
+	body, err := json.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	data := fmt.Appendf(nil, "{\"sha256\":%q,\"manifest\":%s}\n", BlobOf(body).SHA256, body)
+	if len(data) > MaxManifestBytes {
+		return nil, fmt.Errorf("the manifest would have %d bytes; the limit is %d", len(data), MaxManifestBytes)
+	}
+	return data, nil
+}
+
+// decodeManifest reads and validates the content of manifest.json.
+func decodeManifest(data []byte) (m Manifest, digest [sha256.Size]byte, err error) {
+	var e envelope
+	if err := json.Unmarshal(data, &e); err != nil {
+		return m, digest, err
+	}
+	if digest = sha256.Sum256(e.Manifest); hex.EncodeToString(digest[:]) != e.SHA256 {
+		return m, digest, errChecksum
+	}
+	if m, err = decodeCut(e.Manifest); err != nil {
+		return m, digest, err
+	}
+	for i := range m.Partitions {
+		if err := m.Partitions[i].checkFiles(); err != nil {
+			return m, digest, fmt.Errorf("%v: %w", &m.Partitions[i], err)
+		}
+	}
+	return m, digest, nil
+}
+
+var (
+	errChecksum = errors.New("the SHA-256 checksum does not match")
+	errFormat   = errors.New("unsupported backup format")
+)
+
+// decodeCut reads a manifest and validates everything but the partitions' files.
+func decodeCut(data []byte) (m Manifest, err error) {
+	err = json.Unmarshal(data, &m)
+	switch {
+	case m.Format > Format:
+		return m, fmt.Errorf("%w %d; this program reads format %d: upgrade mortarmq", errFormat, m.Format, Format)
+	case err != nil:
+		return m, err
+	case m.Format != Format:
+		return m, fmt.Errorf("invalid format %d", m.Format)
+	case !isHex(m.ClusterID, 16):
+		return m, errors.New("invalid cluster id")
+	case len(m.Shards) == 0 || len(m.Shards) > maxShards:
+		return m, fmt.Errorf("invalid number of shards: %d", len(m.Shards))
+	}
+	for i, b := range m.Snapshots() {
+		if !b.valid(MaxSnapshotBytes) {
+			return m, fmt.Errorf("snapshot %d has an invalid size or checksum", i+1)
+		}
+	}
+	last := int64(-1)
+	for i := range m.Partitions {
+		p := &m.Partitions[i]
+		place := int64(p.Topic)<<16 | int64(p.Partition)
+		switch {
+		case p.Topic == 0 || p.Partition == protocol.AnyPartition || p.Name == "" || len(p.Name) > protocol.MaxTopicLen:
+			return m, fmt.Errorf("partition entry %d has an invalid topic or number", i)
+		case place <= last:
+			return m, fmt.Errorf("%v is repeated or out of order", p)
+		case p.First == 0 || p.First > p.Next || p.Next > math.MaxInt64:
+			return m, fmt.Errorf("%v has the invalid range %d to %d", p, p.First, p.Next)
+		}
+		last = place
+	}
+	return m, nil
+}
+
+func (p *Partition) checkFiles() error {
+	next := p.First
+	for i, f := range p.Files {
+		switch {
+		case f.First == 0 || f.LastRecord < f.First || f.LastRecord >= f.Next || !f.valid(maxFileBytes):
+			return fmt.Errorf("file entry %d has an invalid range, size or checksum", i)
+		case i == 0 && (f.First > next || f.Next <= next), i > 0 && f.First != next:
+			return fmt.Errorf("file entry %d does not continue at sequence %d", i, next)
+		}
+		next = f.Next
+	}
+	if next != p.Next {
+		return fmt.Errorf("its files end at sequence %d, expected %d", next, p.Next)
+	}
+	return nil
+}
+
+func (b Blob) valid(limit int64) bool {
+	return b.Size >= 0 && b.Size <= limit && isHex(b.SHA256, sha256.Size)
+}
+
+// isHex reports whether s is n bytes in lowercase hexadecimal.
+func isHex(s string, n int) bool { return len(s) == 2*n && strings.Trim(s, "0123456789abcdef") == "" }
