@@ -26,13 +26,18 @@ const DefaultPort = "7188"
 
 // Client knows the brokers and opens Producers and Consumers on them. It may be used by several goroutines.
 type Client struct {
-	cfg    config
-	ctx    context.Context // ends with Close
-	cancel context.CancelFunc
-	wg     sync.WaitGroup // the sessions of producers and consumers
+	cfg     config
+	options config          // cfg without the defaults that depend on the number of nodes
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup // the sessions of producers and consumers
 
 	nodes nodes
 	scout scout
+
+	routes routeCache
+	groups replicaGroups
+	owned  bool // by the Client whose ShareClient returned it
 
 	mu     sync.Mutex
 	closed bool
@@ -43,7 +48,7 @@ type Client struct {
 
 // Topic is what the broker says about a topic.
 type Topic struct {
-	ID         uint16
+	ID         uint16 // 0 for a spread topic
 	Name       string
 	Partitions uint16
 	Created    bool // Declare created it just now
@@ -63,27 +68,38 @@ type DeclareOptions struct {
 // bounds that; from then on the Client finds the node that leads by itself, whenever it changes. It prefers the given addresses
 // to the ones that nodes advertise. A single address may be a load balancer in front of the cluster.
 func Dial(ctx context.Context, addr string, opts ...Option) (*Client, error) {
-	c := &Client{cfg: defaultConfig(), control: make(chan *link, 1)}
+	cfg := defaultConfig()
 	for _, opt := range opts {
-		opt(&c.cfg)
+		opt(&cfg)
 	}
-	var err error
-	if c.nodes.addrs, err = parseAddrs(addr); err != nil {
-		return nil, fmt.Errorf("client: %w", err)
-	}
-	c.cfg.complete(len(c.nodes.addrs))
-	if err := c.cfg.validate(); err != nil {
-		return nil, fmt.Errorf("client: %w", err)
-	}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	l, err := c.dialAny(ctx)
+	addrs, err := parseAddrs(addr)
 	if err != nil {
-		c.cancel()
+		return nil, fmt.Errorf("client: %w", err)
+	}
+	c := newClient(context.Background(), cfg, addrs)
+	var l *link
+	if err = c.cfg.validate(); err != nil {
+		err = fmt.Errorf("client: %w", err)
+	} else {
+		l, err = c.dialAny(ctx)
+	}
+	c.giveControl(l)
+	if err != nil {
+		c.close()
 		return nil, err
 	}
-	c.idle = time.AfterFunc(controlIdle, c.dropControl)
-	c.control <- l
 	return c, nil
+}
+
+// newClient returns a Client that ends with ctx. The caller holds its control connection, of which there is none yet.
+func newClient(ctx context.Context, cfg config, addrs []string) *Client {
+	c := &Client{cfg: cfg, options: cfg, control: make(chan *link, 1)}
+	c.cfg.complete(len(addrs))
+	c.nodes.addrs = addrs
+	c.nodes.pin(cfg.clusterID)
+	c.ctx, c.cancel = context.WithCancel(ctx)
+	c.idle = time.AfterFunc(controlIdle, c.dropControl)
+	return c
 }
 
 // dialAny tries the nodes in turn, once each.
@@ -126,6 +142,13 @@ func (u *unreachable) Unwrap() []error { return u.problems }
 // Close ends every Producer and Consumer of the Client at once; what they had not finished fails with ErrClosed. Close
 // them first, each with its own Close, to finish in an orderly way.
 func (c *Client) Close() error {
+	if !c.owned {
+		c.close()
+	}
+	return nil
+}
+
+func (c *Client) close() {
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()
@@ -135,8 +158,17 @@ func (c *Client) Close() error {
 		l.close()
 	}
 	c.control <- nil
+	c.groups.close()
 	c.wg.Wait()
-	return nil
+}
+
+// spawn runs f on a goroutine that Close waits for, unless the Client is closed. f must end when c.ctx does.
+func (c *Client) spawn(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.closed {
+		c.wg.Go(f)
+	}
 }
 
 // session is a Producer's or Consumer's side of a connection that is opened again when it breaks.
@@ -262,7 +294,8 @@ func (c *Client) start(s session) (cancel context.CancelFunc, done chan struct{}
 }
 
 // Declare creates a topic, or finds it if it exists. An existing topic with another partition count is
-// ErrTopicExistsMismatch, a name that is not allowed ErrInvalidTopic.
+// ErrTopicExistsMismatch, a name that is not allowed ErrInvalidTopic. It never creates a spread topic, but finds one by any partition count
+// that it has had.
 func (c *Client) Declare(ctx context.Context, name string, opts DeclareOptions) (Topic, error) {
 	if err := protocol.ValidateTopic([]byte(name)); err != nil {
 		return Topic{}, fmt.Errorf("declare: %w", err)
@@ -305,7 +338,8 @@ func (c *Client) Lookup(ctx context.Context, name string) (Topic, error) {
 
 // DeleteTopic deletes a topic with everything in it. Deleting what does not exist may be ErrUnknownTopic; it is
 // otherwise idempotent. A dead-letter topic, $dlq.<group>, is made anew when the next message needs it; while one is on its
-// way there deleting it is refused with protocol.CodeBackpressure.
+// way there deleting it is refused with protocol.CodeBackpressure. A spread topic is refused with protocol.CodeSpreadTopic: delete it with
+// mortarctl.
 func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	if err := protocol.ValidateDelete([]byte(name)); err != nil {
 		return fmt.Errorf("delete: %w", err)
@@ -314,7 +348,26 @@ func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	return err
 }
 
-func (c *Client) declare(ctx context.Context, what string, m *protocol.Declare) (Topic, error) {
+// lookUpLocal is Lookup that does not follow routes.
+func (c *Client) lookUpLocal(ctx context.Context, name string) (Topic, error) {
+	if err := protocol.ValidateLookup([]byte(name)); err != nil {
+		return Topic{}, fmt.Errorf("look up: %w", err)
+	}
+	return c.declareLocal(ctx, "look up", &protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagLookup})
+}
+
+func (c *Client) declare(ctx context.Context, what string, m *protocol.Declare) (t Topic, err error) {
+	r, err := c.plainOrRoute(ctx, string(m.Topic), func(ctx context.Context) (err error) {
+		t, err = c.declareLocal(ctx, what, m)
+		return err
+	})
+	if r != nil {
+		return c.declareSpread(ctx, r, what, m)
+	}
+	return t, err
+}
+
+func (c *Client) declareLocal(ctx context.Context, what string, m *protocol.Declare) (Topic, error) {
 	result, err := c.call(ctx, m.AppendFrame(nil))
 	if err != nil {
 		return Topic{}, fmt.Errorf("%s %q: %w", what, m.Topic, err)
@@ -465,12 +518,15 @@ func (c *Client) tryCall(ctx context.Context, l **link, way *search, frame []byt
 		}
 		*l = opened
 	}
-	used := *l
+	used, op := *l, protocol.Op(frame[protocol.LengthSize])
+	if !used.v2 && (op == protocol.OpRoute || op == protocol.OpSetRoute) { // the broker would close the connection
+		return nil, used.addr, errNoRoutes
+	}
 	stop := context.AfterFunc(ctx, used.close)
 	stopDoubting := c.doubtFrom(quietLimit, used)
 	_, err = used.nc.Write(frame)
 	if err == nil {
-		result, err = used.answer(protocol.Op(frame[protocol.LengthSize]))
+		result, err = used.answer(op)
 	}
 	stopDoubting()
 	if !stop() {

@@ -56,10 +56,24 @@ type CursorMove struct {
 
 // ResetGroup moves the cursors of a consumer group. While the group has members it is refused with
 // protocol.CodeGroupExistsMismatch, unless Force is set. Once it returns without an error the new positions are durable.
+//
+// On a spread topic it returns the moves in the replica groups that succeeded, and a *ShareError for each of the others.
 func (c *Client) ResetGroup(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]CursorMove, error) {
 	if err := validateGroup(topic, group); err != nil {
 		return nil, fmt.Errorf("reset: %w", err)
 	}
+	var moves []CursorMove
+	r, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+		moves, err = c.resetLocal(ctx, topic, group, target, opts)
+		return err
+	})
+	if r != nil {
+		return c.resetSpread(ctx, r, group, target, opts)
+	}
+	return moves, err
+}
+
+func (c *Client) resetLocal(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]CursorMove, error) {
 	m := protocol.Declare{
 		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
 		Reset: protocol.Reset{To: target.to, Value: target.value, Partition: protocol.AnyPartition},

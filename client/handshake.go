@@ -47,6 +47,9 @@ func connect(ctx context.Context, cfg *config, addr string, timeout time.Duratio
 	l := &link{nc: nc, addr: addr, silence: timeout, buf: make([]byte, readBuffer)}
 	defer context.AfterFunc(ctx, l.close)()
 	request := protocol.Connect{Version: version, Token: cfg.token}
+	if cfg.localShares && version == protocol.WireVersion2 {
+		request.Flags = protocol.ConnectFlagRoutes
+	}
 	result, err := l.roundTrip(protocol.OpConnect, request.AppendFrame(nil))
 	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
 	if l.v2 = version == protocol.WireVersion2 && len(result) > 0; l.v2 && err == nil {
@@ -61,12 +64,16 @@ func connect(ctx context.Context, cfg *config, addr string, timeout time.Duratio
 }
 
 // checkCluster learns the cluster id from the addresses given to Dial, where a restore may change it, and refuses any other address that
-// reports a different one. A version 1 broker reports none; see unlistedHints.
+// reports a different one. A version 1 broker reports none; see unlistedHints. A pinned id never changes this way.
 func (n *nodes) checkCluster(l *link) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var none [16]byte
 	switch id := l.broker.ClusterID; {
+	case n.pinned:
+		if id != n.cluster {
+			return fmt.Errorf("the node belongs to another cluster (id %x, expected %x): check the replica group's addresses", id, n.cluster)
+		}
 	case slices.Contains(n.addrs, l.addr):
 		if id != none {
 			n.cluster = id

@@ -10,15 +10,28 @@ import (
 )
 
 // TopicIncarnation returns a number that, together with Topic.ID, identifies a topic even after ids have been reused. It is 0 for the first
-// topic with an id. A message in a dead-letter topic has its source topic's incarnation as its ProducerSeq.
+// topic with an id. A message in a dead-letter topic has its source topic's incarnation as its ProducerSeq. For a spread topic it is
+// Route.ID, while dead letters have the incarnation of their share.
 func (c *Client) TopicIncarnation(ctx context.Context, name string) (uint64, error) {
+	var incarnation uint64
+	r, err := c.plainOrRoute(ctx, name, func(ctx context.Context) (err error) {
+		incarnation, err = c.localIncarnation(ctx, name)
+		return err
+	})
+	if r != nil {
+		return r.ID, nil
+	}
+	return incarnation, err
+}
+
+func (c *Client) localIncarnation(ctx context.Context, name string) (uint64, error) {
 	if err := protocol.ValidateLookup([]byte(name)); err != nil {
 		return 0, fmt.Errorf("look up: %w", err)
 	}
 	request := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagIncarnation}
 	payload, err := c.call(ctx, request.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag, and never reuses an id
-		_, err = c.Lookup(ctx, name)
+		_, err = c.lookUpLocal(ctx, name)
 		return 0, err
 	}
 	var result protocol.IncarnationResult

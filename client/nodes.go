@@ -35,6 +35,31 @@ type nodes struct {
 	former string   // a leader that could not be used and is not in addrs; tried after all others
 
 	cluster [16]byte // the id last reported at one of addrs; zero if none
+	pinned  bool     // cluster came from a route, and every node must report it
+	learned []string // from later routes; tried after addrs
+}
+
+// maxLearned bounds the addresses that a replica group's client remembers besides its first ones.
+const maxLearned = 2 * protocol.MaxShareAddrs
+
+// learn adds addresses from a route. The former ones stay, because the routes of other topics may still name them; the cluster id makes that safe.
+func (n *nodes) learn(addrs []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, addr := range addrs {
+		if !slices.Contains(n.addrs, addr) && !slices.Contains(n.learned, addr) {
+			n.learned = slices.Insert(n.learned[:min(len(n.learned), maxLearned-1)], 0, addr)
+		}
+	}
+}
+
+// pin sets the only cluster id to accept, unless it is zero, and reports whether that is a change.
+func (n *nodes) pin(id [16]byte) (changed bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	changed = id != n.cluster
+	n.cluster, n.pinned = id, id != [16]byte{}
+	return changed
 }
 
 // parseAddrs reads Dial's address.
@@ -99,6 +124,7 @@ func (n *nodes) all() []string {
 		list = append(list, n.leader)
 	}
 	list = append(append(list, n.addrs[n.at:]...), n.addrs[:n.at]...)
+	list = append(list, n.learned...)
 	if n.former != "" {
 		list = append(list, n.former)
 	}

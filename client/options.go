@@ -27,6 +27,8 @@ type config struct {
 	dial        func(ctx context.Context, network, addr string) (net.Conn, error)
 	tls         *tls.Config // nil: none
 	reads       ReadPreference
+	localShares bool     // see WithLocalShares
+	clusterID   [16]byte // the only one to accept; zero for any
 }
 
 // Times of a connection. It counts as dead after silences keepalives without a frame from the broker, but not sooner than

@@ -67,7 +67,7 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 	if err := opts.setDefaults(); err != nil {
 		return nil, fmt.Errorf("producer for %q: %w", topic, err)
 	}
-	t, err := c.Lookup(ctx, topic)
+	t, err := c.lookUpLocal(ctx, topic)
 	if err != nil {
 		return nil, fmt.Errorf("producer: %w", err)
 	}

@@ -25,7 +25,21 @@ type PurgeResult struct {
 //
 // Messages that consumers have already received are not recalled, but are never redelivered or dead-lettered. Messages published during
 // the call may be removed too. If the request is repeated after a lost connection, the result counts only the last attempt.
+//
+// On a spread topic it returns the total of the replica groups that succeeded, and a *ShareError for each of the others.
 func (c *Client) PurgeTopic(ctx context.Context, topic string, opts PurgeOptions) (PurgeResult, error) {
+	var result PurgeResult
+	r, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+		result, err = c.purgeLocal(ctx, topic, opts)
+		return err
+	})
+	if r != nil {
+		return c.purgeSpread(ctx, r, opts)
+	}
+	return result, err
+}
+
+func (c *Client) purgeLocal(ctx context.Context, topic string, opts PurgeOptions) (PurgeResult, error) {
 	request := protocol.Declare{Topic: []byte(topic), Flags: protocol.DeclareFlagPurge}
 	if opts.DryRun {
 		request.Flags |= protocol.DeclareFlagDryRun

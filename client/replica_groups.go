@@ -1,0 +1,177 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// ShareError is a failure in one replica group of a spread topic. The other groups are not affected by it.
+type ShareError struct {
+	Group string
+	Err   error
+}
+
+func (e *ShareError) Error() string { return fmt.Sprintf("replica group %q: %v", e.Group, e.Err) }
+func (e *ShareError) Unwrap() error { return e.Err }
+
+// WithLocalShares makes a Client see only the replica group that it dials, like one from ShareClient. It refuses nodes that report another
+// cluster id, unless clusterID is zero. It is for tools: a Producer on such a Client hashes keys over the local partitions only.
+func WithLocalShares(clusterID [16]byte) Option {
+	return func(c *config) { c.localShares, c.clusterID = true, clusterID }
+}
+
+// ClusterID returns the id that the Client's own replica group last reported. It is zero if the group has none.
+func (c *Client) ClusterID() [16]byte {
+	c.nodes.mu.Lock()
+	defer c.nodes.mu.Unlock()
+	return c.nodes.cluster
+}
+
+// ShareClient returns a Client for the replica group that holds a share. It sees the share as a plain topic with local partition numbers, and that
+// group's own dead-letter topics, consumer groups and transactions. A Producer on it hashes keys over the local partitions only, so use
+// ProducerOptions.Route to keep a key in its partition.
+//
+// The Client has c's options, connects on first use, and refuses nodes with another cluster id. It belongs to c: its Close does nothing.
+func (c *Client) ShareClient(s Share) (*Client, error) {
+	addrs, err := parseAddrs(strings.Join(s.Addrs, ","))
+	if err == nil && s.ClusterID == [16]byte{} {
+		err = errors.New("the share has no cluster id")
+	}
+	if err != nil {
+		return nil, &ShareError{s.Group, err}
+	}
+	g := &c.groups
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.closed {
+		return nil, ErrClosed
+	}
+	if inner := g.byID[s.ClusterID]; inner != nil {
+		inner.nodes.learn(addrs)
+		return inner, nil
+	}
+	cfg := c.options
+	cfg.localShares, cfg.clusterID, cfg.logger = true, s.ClusterID, cfg.logger.With("replica_group", s.Group)
+	inner := newClient(c.ctx, cfg, addrs)
+	inner.owned = true
+	inner.control <- nil
+	if g.byID == nil {
+		g.byID = map[[16]byte]*Client{}
+	}
+	g.byID[s.ClusterID], g.clients = inner, append(g.clients, inner)
+	return inner, nil
+}
+
+// EachShare calls f concurrently for every share of r, with the share's index and its ShareClient, and waits for all calls. The error joins one
+// *ShareError for each failure. Requests to a group that is down are retried for a minute unless ctx ends first.
+func (c *Client) EachShare(ctx context.Context, r Route, f func(ctx context.Context, i int, share *Client) error) error {
+	errs := make([]error, len(r.Shares))
+	var wg sync.WaitGroup
+	for i, s := range r.Shares {
+		var inner *Client
+		if inner, errs[i] = c.ShareClient(s); errs[i] != nil {
+			continue
+		}
+		wg.Go(func() {
+			if err := f(ctx, i, inner); err != nil {
+				errs[i] = &ShareError{s.Group, err}
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses for good. failed, if not nil, is told of every
+// attempt that will be repeated.
+func (c *Client) openShare(ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error)) error {
+	inner, err := c.ShareClient(s)
+	if err != nil {
+		return err
+	}
+	for attempt := 0; ; attempt++ {
+		if err = open(ctx, inner); err == nil {
+			return nil
+		}
+		if ctx.Err() != nil || !shareMayRecover(err) {
+			return &ShareError{s.Group, err}
+		}
+		if failed != nil {
+			failed(&ShareError{s.Group, err})
+		}
+		if end := sleep(ctx, backoff(c.cfg.backoffMin, min(c.cfg.backoffMax, maxRefusalPause), attempt)); end != nil {
+			return &ShareError{s.Group, outOfTime(end, err)}
+		}
+	}
+}
+
+// shareMayRecover reports whether a share that failed with err is worth another attempt. A group may get its share after the client has got the route.
+func shareMayRecover(err error) bool {
+	code, refused := protocol.CodeOf(err)
+	if !refused {
+		return !errors.Is(err, ErrClosed)
+	}
+	return code.Retriable() || elsewhere(err) || withoutQuorum(code) || code == protocol.CodeUnknownTopic || code == protocol.CodeSpreadTopic
+}
+
+// meetGroups returns the clients of r's shares, and so makes their groups known as sources of routes. There are none after Close.
+func (c *Client) meetGroups(r *Route) []*Client {
+	var clients []*Client
+	for i := 0; i < len(r.Shares) && !c.cfg.localShares; i++ {
+		if inner, err := c.ShareClient(r.Shares[i]); err == nil {
+			clients = append(clients, inner)
+		}
+	}
+	return clients
+}
+
+// replicaGroups are a Client's inner clients, one for each replica group that it has heard of.
+type replicaGroups struct {
+	mu      sync.Mutex
+	closed  bool
+	byID    map[[16]byte]*Client // a restored group is here under its former ids too
+	clients []*Client            // only appended to
+}
+
+func (g *replicaGroups) all() []*Client {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Clip(g.clients)
+}
+
+// move follows a share to other addresses or, after a restore, to another cluster id. The sessions on its client continue there.
+func (g *replicaGroups) move(from, to Share) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	inner := g.byID[from.ClusterID]
+	if inner == nil {
+		return
+	}
+	inner.nodes.learn(to.Addrs)
+	if g.byID[to.ClusterID] == nil {
+		g.byID[to.ClusterID] = inner
+	}
+	if from.ClusterID == to.ClusterID || !inner.nodes.pin(to.ClusterID) {
+		return
+	}
+	inner.scout.links.Range(func(l, _ any) bool {
+		l.(*link).leave(fmt.Errorf("replica group %q has a new cluster id", to.Group))
+		return true
+	})
+	inner.dropControl()
+}
+
+func (g *replicaGroups) close() {
+	g.mu.Lock()
+	g.closed = true
+	g.mu.Unlock()
+	for _, inner := range g.all() {
+		inner.close()
+	}
+}

@@ -1,0 +1,170 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// routePollTicks is the time between two polls of a route in use, in ticks of a second.
+const routePollTicks = 5
+
+// routeCache holds the newest known route of each spread topic that a Client has used. Its routes are immutable.
+type routeCache struct {
+	mu      sync.Mutex
+	entries map[string]*routeEntry
+}
+
+// routeEntry is one topic's route, for as long as it keeps its ID. It is guarded by the cache's lock.
+type routeEntry struct {
+	route   *Route        // nil once the topic is deleted
+	changed chan struct{} // closed and replaced when route changes
+	refresh chan struct{} // asks the poller not to wait
+
+	followers   int
+	stopPolling context.CancelFunc
+}
+
+func (e *routeEntry) set(r *Route) {
+	e.route = r
+	close(e.changed)
+	e.changed = make(chan struct{})
+}
+
+// get returns a topic's cached route, or nil.
+func (rc *routeCache) get(topic string) *Route {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if e := rc.entries[topic]; e != nil {
+		return e.route
+	}
+	return nil
+}
+
+// store records r, which is nil for no route, as the answer to a query that began when known was cached. It returns the route to use. moved is
+// called for each share that r gives other addresses or another cluster id, before anybody sees r.
+func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to Share)) *Route {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	e := rc.entries[topic]
+	switch {
+	case e == nil:
+	case r != nil && r.ID == e.route.ID:
+		if r.Epoch > e.route.Epoch {
+			for i := range min(len(r.Shares), len(e.route.Shares)) {
+				if from, to := e.route.Shares[i], r.Shares[i]; from.ClusterID != to.ClusterID || !slices.Equal(from.Addrs, to.Addrs) {
+					moved(from, to)
+				}
+			}
+			e.set(r)
+		}
+		return e.route
+	case known == nil || known.ID != e.route.ID:
+		return e.route // another query has overtaken this one
+	default:
+		e.set(nil)
+		delete(rc.entries, topic)
+	}
+	if r != nil {
+		if rc.entries == nil {
+			rc.entries = map[string]*routeEntry{}
+		}
+		rc.entries[topic] = &routeEntry{route: r, changed: make(chan struct{}), refresh: make(chan struct{}, 1)}
+	}
+	return r
+}
+
+// followRoute calls changed for each newer epoch of r, one call at a time, on a goroutine of its own. When the topic is deleted, the last call has an
+// error that matches ErrUnknownTopic. r must come from plainOrRoute. stop does not wait for a call in progress.
+func (c *Client) followRoute(r *Route, changed func(*Route, error)) (stop func()) {
+	ctx, stop := context.WithCancel(c.ctx)
+	c.spawn(func() {
+		defer stop()
+		e := c.subscribe(r)
+		defer c.unsubscribe(e)
+		for epoch := r.Epoch; ctx.Err() == nil; {
+			c.routes.mu.Lock()
+			now, next := e.route, e.changed
+			c.routes.mu.Unlock()
+			switch {
+			case now == nil || now.State >= protocol.RouteDeleting:
+				changed(nil, &otherTopic{fmt.Sprintf("spread topic %q was deleted", r.Topic)})
+				return
+			case now.Epoch > epoch:
+				epoch = now.Epoch
+				changed(now, nil)
+			}
+			select {
+			case <-next:
+			case <-ctx.Done():
+			}
+		}
+	})
+	return stop
+}
+
+// subscribe returns r's entry, and keeps it up to date until unsubscribe.
+func (c *Client) subscribe(r *Route) *routeEntry {
+	c.routes.mu.Lock()
+	defer c.routes.mu.Unlock()
+	e := c.routes.entries[r.Topic]
+	if e == nil || e.route.ID != r.ID {
+		e = new(routeEntry) // deleted already
+	}
+	if e.followers++; e.followers == 1 {
+		var ctx context.Context
+		ctx, e.stopPolling = context.WithCancel(c.ctx)
+		c.spawn(func() { c.pollRoute(ctx, r.Topic, e.refresh) })
+	}
+	return e
+}
+
+func (c *Client) unsubscribe(e *routeEntry) {
+	c.routes.mu.Lock()
+	defer c.routes.mu.Unlock()
+	if e.followers--; e.followers == 0 {
+		e.stopPolling()
+	}
+}
+
+// pollRoute fetches a route periodically and on request, but at most once a tick. Each poll starts at another group, so that an isolated node
+// cannot hide a change for long.
+func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan struct{}) {
+	for turn := rand.IntN(protocol.MaxShares); ; turn++ {
+		select {
+		case <-time.After((routePollTicks - 1) * c.cfg.tick):
+		case <-refresh:
+		case <-ctx.Done():
+			return
+		}
+		known := c.routes.get(topic)
+		if known == nil {
+			return
+		}
+		shares := c.meetGroups(known)
+		at := turn % max(len(shares), 1)
+		if _, err := c.fetchRoute(ctx, topic, slices.Concat(shares[at:], shares[:at], []*Client{c})); err != nil && ctx.Err() == nil {
+			c.cfg.logger.Warn("route refresh failed; keeping the previous route", "topic", topic, "error", err)
+		}
+		if sleep(ctx, c.cfg.tick) != nil {
+			return
+		}
+	}
+}
+
+// refreshRoute has a followed route polled soon. It does not block.
+func (c *Client) refreshRoute(topic string) {
+	c.routes.mu.Lock()
+	defer c.routes.mu.Unlock()
+	if e := c.routes.entries[topic]; e != nil {
+		select {
+		case e.refresh <- struct{}{}:
+		default:
+		}
+	}
+}

@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// declareSpread carries out a DECLARE on a spread topic. Changes go to every share.
+func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *protocol.Declare) (Topic, error) {
+	t, deletes := spreadTopic(r), m.Flags&protocol.DeclareFlagDelete != 0
+	switch {
+	case m.Flags&(protocol.DeclareFlagGroup|protocol.DeclareFlagUpdate) != 0:
+	case deletes:
+		return Topic{}, fmt.Errorf("%s %q: %w", what, r.Topic, &Error{Code: protocol.CodeSpreadTopic,
+			Message: "the topic is spread over replica groups; delete it with mortarctl"})
+	case m.Partitions != 0 && !hadPartitions(r, m.Partitions):
+		return Topic{}, fmt.Errorf("%s %q: %w", what, r.Topic, &Error{Code: protocol.CodeTopicExistsMismatch,
+			Message: fmt.Sprintf("the spread topic was created with %d partitions and has %d, not %d", r.KeyPartitions, t.Partitions, m.Partitions)})
+	default:
+		return t, nil
+	}
+	absent := make([]bool, len(r.Shares))
+	err := c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) error {
+		local, err := share.declareLocal(ctx, what, m)
+		absent[i] = local.Created
+		return err
+	})
+	if t.Created = slices.Contains(absent, true); deletes {
+		t.Created = !slices.Contains(absent, false)
+	}
+	return t, err
+}
+
+// hadPartitions reports whether the topic has or once had n partitions. An application that declares its topic must keep working after growth.
+func hadPartitions(r *Route, n uint16) bool {
+	_, local, inside := r.Locate(int(n))
+	return int(n) == r.Partitions() || n >= r.KeyPartitions && inside && local == 0
+}
+
+// resetSpread is ResetGroup on a spread topic.
+func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target ResetTarget, opts ResetOptions) ([]CursorMove, error) {
+	only := -1
+	if opts.OnePartition {
+		share, local, ok := r.Locate(int(opts.Partition))
+		if !ok {
+			return nil, fmt.Errorf("reset group %q of topic %q: %w", group, r.Topic, &Error{Code: protocol.CodeUnknownPartition,
+				Message: fmt.Sprintf("partition %d is outside 0..%d", opts.Partition, r.Partitions()-1)})
+		}
+		only, opts.Partition = share, local
+	}
+	moves := make([][]CursorMove, len(r.Shares))
+	err := c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) (err error) {
+		if only < 0 || only == i {
+			moves[i], err = share.ResetGroup(ctx, r.Topic, group, target, opts)
+		}
+		first := uint16(r.FirstPartition(i))
+		for j := range moves[i] {
+			moves[i][j].Partition += first
+		}
+		return err
+	})
+	return slices.Concat(moves...), err
+}
+
+// purgeSpread is PurgeTopic on a spread topic.
+func (c *Client) purgeSpread(ctx context.Context, r *Route, opts PurgeOptions) (total PurgeResult, err error) {
+	results := make([]PurgeResult, len(r.Shares))
+	err = c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) (err error) {
+		results[i], err = share.PurgeTopic(ctx, r.Topic, opts)
+		return err
+	})
+	for _, result := range results {
+		total.Messages += result.Messages
+	}
+	return total, err
+}
