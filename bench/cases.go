@@ -154,6 +154,8 @@ func (c *Config) cases() []benchCase {
 			l.consoleCases(w)
 		case "grants":
 			l.grantCases(w)
+		case transferName:
+			l.transferCases()
 		case "absence":
 			l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(c.AbsentBytes)), system: mortardName, durable: true, size: absenceSize, alone: absence})
 		case workQueueName:

@@ -46,6 +46,6 @@ func (e *Engine) Handshake() protocol.ConnectResult { return e.identity.handshak
 // Handshake is Engine.Handshake for a cluster node, whatever its role.
 func (n *Node) Handshake() protocol.ConnectResult {
 	r := n.identity.handshake()
-	r.Features |= protocol.FeatureFollowerReads
+	r.Features |= protocol.FeatureFollowerReads | protocol.FeatureTransfer
 	return r
 }

@@ -86,7 +86,6 @@ type Node struct {
 	opts  NodeOptions
 	log   *slog.Logger
 	ids   []replica.NodeID
-	nodes map[replica.NodeID]*hint
 	inbox *mpsc.Queue[nodeEvent]
 	done  chan struct{}
 
@@ -101,8 +100,11 @@ type Node struct {
 	ages     *coord.AgeClock
 	levels   levelReports
 	reads    nodeReads
+	early    earlyRequests
+	transfer leaderTransfer
 
 	// The rest is the control loop's.
+	nodes   map[replica.NodeID]*hint
 	disk    Device
 	pool    *ring.Pool
 	file    *wal.ReplicaFile
@@ -243,15 +245,15 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	}
 	n := &Node{
 		opts: o, log: o.Engine.Logger, done: make(chan struct{}),
-		nodes: map[replica.NodeID]*hint{}, whole: map[lacked]span{}, spoiled: map[laggard]time.Duration{}, slowDisks: map[slowDisk]bool{},
+		whole: map[lacked]span{}, spoiled: map[laggard]time.Duration{}, slowDisks: map[slowDisk]bool{},
 	}
 	n.ages = coord.NewAgeClock(n.now, n.opts.Engine.wallMs)
 	for _, info := range o.Nodes {
 		n.ids = append(n.ids, info.ID)
-		n.nodes[info.ID] = &hint{o.Name(info.ID), info.ClientAddr}
 	}
 	slices.Sort(n.ids)
 	n.reads.init(&o, n.now())
+	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
 	n.inbox = mpsc.New[nodeEvent](n.device.wake)
 	n.status.Store(&NodeStatus{Role: "starting"})
@@ -323,6 +325,9 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	next = min(n.stepCatchups(n.now()), n.stepFetches(n.now()))
 	progress = n.disk.Poll() > 0
 	n.carryOut()
+	if n.stepTransfer() {
+		next = 0
+	}
 	n.publish()
 	n.closeStep()
 	n.turned.Store(int64(n.now()))

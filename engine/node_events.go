@@ -37,6 +37,7 @@ var clusterEvents = map[replica.EventKind]struct {
 	replica.EventGivesWay:        {slog.LevelWarn, logevent.DamagedLeaderTransfers},
 	replica.EventOutpaced:        {slog.LevelWarn, logevent.SlowLeaderTransfers},
 	replica.EventMuffled:         {slog.LevelWarn, logevent.CommitStalled},
+	replica.EventTransfer:        {slog.LevelInfo, logevent.LeaderTransfers},
 }
 
 // tell logs what an operator should know.

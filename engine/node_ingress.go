@@ -40,7 +40,7 @@ func (i *nodeIngress) of(e *Engine) *Ingress {
 }
 
 func (i *nodeIngress) refuse(c coord.Client, req uint64, op protocol.Op) {
-	f := notLeading(i.n.leader.Load())
+	f := notLeading(i.n.leaderHint())
 	i.scratch = protocol.AppendErr(i.scratch[:0], f.code, op, f.text)
 	c.Complete(req, i.scratch)
 	if k := len(i.touched); k == 0 || i.touched[k-1] != c {
@@ -81,6 +81,13 @@ func (i *nodeIngress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBa
 
 // Request takes any other request, see Ingress.Request.
 func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+	if i.n.early.add(c, req, op, payload) {
+		return
+	}
+	if op == protocol.OpTransfer {
+		i.n.requestTransfer(c, req, payload)
+		return
+	}
 	e := i.n.serving.Load()
 	if e == nil && delivery.IsRead(op, payload) {
 		e = i.n.readEngine()
@@ -121,6 +128,7 @@ func (i *nodeIngress) Flush() (lend bool) {
 
 // ClientClosed tells that a connection is gone, see Engine.ClientClosed.
 func (n *Node) ClientClosed(c coord.Client) {
+	n.early.drop(c)
 	if e := n.engine.Load(); e != nil {
 		e.ClientClosed(c)
 	}

@@ -46,7 +46,7 @@ func (n *Node) fence(epoch replica.Epoch) {
 			n.callOff(i)
 		}
 		resume := l.catchup == nil && !l.unfinished && !l.repairing
-		n.post(i, &replicaEvent{kind: evFence, epoch: epoch, resume: resume, refusal: notLeading(n.leader.Load()), fenced: func(end replica.End) {
+		n.post(i, &replicaEvent{kind: evFence, epoch: epoch, resume: resume, refusal: notLeading(n.leaderHint()), fenced: func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeFenced, asked: asked, log: i, end: end})
 		}})
 	}
@@ -54,7 +54,7 @@ func (n *Node) fence(epoch replica.Epoch) {
 
 // knownLeader returns where clients find the leader, also while this node's own logs can't follow it yet; nil where nobody knows.
 func (n *Node) knownLeader() *hint {
-	if h := n.leader.Load(); h != nil {
+	if h := n.leaderHint(); h != nil {
 		return h
 	}
 	if id, _ := n.machine.Leader(); id != n.opts.Self {
@@ -157,7 +157,11 @@ func (n *Node) stopServing(o replica.StopServing) {
 	if o.Why == replica.SteppedDown {
 		publish, other = "this node is no longer the leader: retry with the same producer_seq", "this node is no longer the leader: try again"
 	}
-	n.refuseWrites(e, &refusal{protocol.CodeReadOnlyDegraded, publish})
+	f := &refusal{protocol.CodeReadOnlyDegraded, publish}
+	if h := n.transfer.redirect.Load(); h != nil && o.Why == replica.SteppedDown {
+		f = notLeading(h)
+	}
+	n.refuseWrites(e, f)
 	e.coord.Freeze(other)
 }
 

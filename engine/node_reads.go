@@ -23,13 +23,9 @@ type nodeReads struct {
 }
 
 func (r *nodeReads) init(o *NodeOptions, now time.Duration) {
-	r.ledAt, r.shared.Addrs = now, []string{""}
-	for _, info := range o.Nodes {
-		if info.ID == o.Self {
-			r.shared.Addrs[0] = info.ClientAddr
-		} else {
-			r.shared.Addrs, r.shared.OffloadBytes = append(r.shared.Addrs, info.ClientAddr), o.OffloadBytes
-		}
+	r.ledAt = now
+	if len(o.Nodes) > 1 {
+		r.shared.OffloadBytes = o.OffloadBytes
 	}
 }
 

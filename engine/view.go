@@ -39,8 +39,8 @@ func (n *Node) View() View {
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()
 	}
-	for node, h := range n.nodes {
-		if h.name == st.LeaderName && (node != n.opts.Self || v.Writable) {
+	for _, node := range n.ids {
+		if n.nameOf(node) == st.LeaderName && (node != n.opts.Self || v.Writable) {
 			v.Leader = int(node) - 1
 		}
 	}

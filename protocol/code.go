@@ -46,6 +46,8 @@ const (
 
 	CodeAccessDenied ErrorCode = 0x0060
 
+	CodeTransferRefused ErrorCode = 0x0088
+
 	CodeKeysTooLong ErrorCode = 0x0070
 	CodeSharedGroup ErrorCode = 0x0058
 

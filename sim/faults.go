@@ -26,6 +26,7 @@ var faultKinds = []faultKind{
 	{"round left on one follower", 1, (*scenario).strandRound},
 	{"orderly stop", 1, (*scenario).orderlyStop},
 	{"rolling restart", 1, (*scenario).rollingRestart},
+	{leaderTransferred, 2, (*scenario).transferLeadership},
 	{"pause", 2, (*scenario).pause},
 	{"partition", 2, (*scenario).partition},
 	{"one-way partition", 2, (*scenario).oneWayPartition},

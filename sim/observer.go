@@ -42,6 +42,7 @@ const (
 	littleTaken        = "small catch-up on a full disk"
 	majorityFull       = "no majority with free space"
 	handedOver         = "full leader transfers leadership"
+	leaderTransferred  = "planned leader transfer"
 	duplicateBatch     = "resent batch recognised"
 	compressedBatch    = "compressed batch stored"
 	rangesAcked        = "ACK_RANGES confirmed"
@@ -69,6 +70,7 @@ var situations = map[logevent.ID]string{
 	logevent.FullDiskSmallCatchup:    littleTaken,
 	logevent.MajorityDiskFull:        majorityFull,
 	logevent.FullLeaderTransfers:     handedOver,
+	logevent.LeaderTransfers:         leaderTransferred,
 	logevent.KeyIndexUnusable:        keyIndexRebuilt,
 	logevent.IDsRecycled:             idsRecycled,
 	logevent.RetentionRemoved:        messagesRemoved,

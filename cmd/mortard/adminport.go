@@ -44,9 +44,12 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 			logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
 	}
 	gate := &httpapi.Gate{Access: b.access, Hosts: c.AdminHosts, ClientCertificates: c.knowsClients()}
-	nodes := map[int]string{}
-	for _, p := range c.Peers {
-		nodes[p.NodeID] = p.ClientAddr
+	nodes := func() map[int]string {
+		addrs := map[int]string{}
+		for _, p := range b.source.currentPeers() {
+			addrs[p.NodeID] = p.ClientAddr
+		}
+		return addrs
 	}
 	api := httpapi.New(httpapi.Options{
 		Source: b.source, Gate: gate, Nodes: nodes, Dial: (&apiDialer{c, b.source, secure}).dial,
@@ -100,7 +103,7 @@ func (d *apiDialer) dial(ctx context.Context, token, remote string) (*goclient.C
 		return nil, errors.New("the broker is starting")
 	}
 	self, others := srv.Addr().String(), ""
-	for _, p := range d.config.Peers {
+	for _, p := range d.source.currentPeers() {
 		if p.NodeID == d.config.NodeID {
 			self = p.ClientAddr
 		} else {

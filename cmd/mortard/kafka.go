@@ -71,10 +71,7 @@ func (b *broker) startKafka(secure *tls.Config) error {
 		TLS: secure, TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
 	}
 	if b.node != nil {
-		o.Broker, o.Nodes = b.node.Node, nil
-		for _, p := range c.Peers {
-			o.Nodes = append(o.Nodes, kafka.Node{ID: p.NodeID, Addr: p.KafkaAddr})
-		}
+		o.Broker, o.Nodes = b.node.Node, c.kafkaNodes()
 	}
 	if o.Addr == auto {
 		o.Addr = autoKafkaAddr
@@ -89,6 +86,13 @@ func (b *broker) startKafka(secure *tls.Config) error {
 		b.source.kafka.Store(srv)
 	}
 	return nil
+}
+
+func (c *Config) kafkaNodes() (nodes []kafka.Node) {
+	for _, p := range c.Peers {
+		nodes = append(nodes, kafka.Node{ID: p.NodeID, Addr: p.KafkaAddr})
+	}
+	return nodes
 }
 
 // kafkaAddr returns where the Kafka listener is, or "".

@@ -20,6 +20,9 @@ type invocation struct {
 	version   bool
 	readyFile string
 	warnings  []string // what is odd and may still be meant
+
+	text            []byte // of file
+	peersOverridden bool   // by a flag or a variable
 }
 
 // usageError is a mistake in the arguments or the configuration.
@@ -90,6 +93,7 @@ func (inv *invocation) load(fromFlags []override, environ []string) error {
 		if err != nil {
 			return fmt.Errorf("configuration: %w", err)
 		}
+		inv.text = text
 		if !utf8.Valid(text) {
 			inv.warnings = append(inv.warnings, inv.file+" is not valid UTF-8, so paths with non-ASCII characters are misread")
 		}
@@ -107,6 +111,7 @@ func (inv *invocation) load(fromFlags []override, environ []string) error {
 	listenGiven := inv.file != ""
 	for _, o := range overrides {
 		listenGiven = listenGiven || o.setting.key == "listen_client"
+		inv.peersOverridden = inv.peersOverridden || o.setting.key == "peers"
 		if err := o.setting.set(c, o.text); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", o.from, err))
 		}

@@ -52,10 +52,7 @@ func openNode(ctx context.Context, c *Config, healthy func() bool, log *slog.Log
 		Engine: c.engineOptions(log), Self: replicaID(c.NodeID), Name: nodeName, Rank: c.rank(), Peers: t,
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
-		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect,
-	}
-	for _, p := range c.Peers {
-		o.Nodes = append(o.Nodes, engine.NodeInfo{ID: replicaID(p.NodeID), ClientAddr: p.ClientAddr})
+		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.nodeInfos(),
 	}
 	n, err := engine.OpenNode(o)
 	if err != nil {
@@ -69,6 +66,13 @@ func openNode(ctx context.Context, c *Config, healthy func() bool, log *slog.Log
 		return nil, errors.Join(err, n.Close(ctx))
 	}
 	return &node{n, o.Self, t}, nil
+}
+
+func (c *Config) nodeInfos() (nodes []engine.NodeInfo) {
+	for _, p := range c.Peers {
+		nodes = append(nodes, engine.NodeInfo{ID: replicaID(p.NodeID), ClientAddr: p.ClientAddr})
+	}
+	return nodes
 }
 
 // openError says what keeps the node from its data directory.

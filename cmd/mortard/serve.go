@@ -66,6 +66,7 @@ func serve(ctx context.Context, inv *invocation, stdout, stderr io.Writer) error
 		there, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		go b.lock.watch(there, cancel)
+		go b.watchPeers(there, inv)
 		<-there.Done()
 		if err := b.lock.gone(); err != nil {
 			log.Error("the data directory is gone", logevent.BrokerDataDirGone.Attr(), "error", err)

@@ -26,12 +26,18 @@ type source struct {
 	node     atomic.Pointer[node]          // of one of a cluster
 	client   atomic.Pointer[client.Server]
 	kafka    atomic.Pointer[kafka.Server]
+	peers    atomic.Pointer[[]Peer]
 	stopping atomic.Bool
 }
 
 func newSource(c *Config) *source {
-	return &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
+	s := &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
+	s.peers.Store(&c.Peers)
+	return s
 }
+
+// currentPeers returns the setting peers as last reloaded.
+func (s *source) currentPeers() []Peer { return *s.peers.Load() }
 
 // Healthy implements admin.Source.
 func (s *source) Healthy() (ok bool, state string) {

@@ -87,7 +87,7 @@ Columns: leader_id (-1 if no leader is known), leader_epoch, quorum_state.`,
 		}
 		return printRow(a, row)
 	})
-	return group("leader", "Inspect the cluster's leader", get)
+	return group("leader", "Show or transfer the cluster's leadership", get, a.leaderTransfer())
 }
 
 func (a *app) brokerCommand() *cobra.Command {

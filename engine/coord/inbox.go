@@ -236,6 +236,8 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 		c.handleHeartbeat(r, payload)
 	case protocol.OpTrace:
 		c.handleTrace(r, payload)
+	case protocol.OpTransfer: // a cluster node handles it itself
+		c.answerErr(r.Client, r.Req, r.Op, protocol.CodeTransferRefused, "this is a standalone broker, so there is no other node to transfer the leadership to")
 	case protocol.OpControlAck:
 		c.handleControlAck(r, payload)
 	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges, protocol.OpPull, protocol.OpCredit, protocol.OpFetch, protocol.OpQuery,

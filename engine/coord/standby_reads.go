@@ -73,7 +73,7 @@ func (c *Coordinator) locate(payload []byte) error {
 	}
 	result := protocol.LocateResult{TopicID: uint32(t.ID), Incarnation: c.Incarnation(t.ID), Partitions: t.Partitions, Role: role}
 	if c.opts.Replica != nil {
-		result.Addrs = c.opts.Replica.Addrs
+		result.Addrs = *c.opts.Replica.Addrs.Load()
 	}
 	c.frame = result.AppendOK(c.frame[:0])
 	return nil

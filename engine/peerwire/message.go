@@ -13,6 +13,7 @@ const (
 	flagGranted   = 1 << 0
 	flagConfirmed = 1 << 1
 	flagFull      = 1 << 2 // from spaceVersion on
+	flagNominated = 1 << 3 // from FeatureVersion on
 )
 
 // fixed returns the length of what stands before the ends, and which flags there are.
@@ -20,11 +21,10 @@ func fixed(version uint8) (length int, flags byte) {
 	if version < spaceVersion {
 		return messageLen, flagGranted | flagConfirmed
 	}
-	length = messageLen + spaceLen
-	if version >= FeatureVersion {
-		length += levelsLen
+	if version < FeatureVersion {
+		return messageLen + spaceLen, flagGranted | flagConfirmed | flagFull
 	}
-	return length, flagGranted | flagConfirmed | flagFull
+	return messageLen + spaceLen + levelsLen, flagGranted | flagConfirmed | flagFull | flagNominated
 }
 
 // AppendMessage encodes the body of a MESSAGE behind b, as a version of the protocol has it: what that doesn't know is left out. m
@@ -39,6 +39,9 @@ func AppendMessage(b []byte, version uint8, m *replica.Message) []byte {
 	}
 	if m.Space.Full && version >= spaceVersion {
 		flags |= flagFull
+	}
+	if m.Nominated && version >= FeatureVersion {
+		flags |= flagNominated
 	}
 	b = append(b, byte(m.Kind), byte(m.Stage), byte(m.Reason), byte(m.Standing), flags, 0)
 	b = binary.BigEndian.AppendUint16(b, m.Logs)
@@ -86,7 +89,7 @@ func DecodeMessage(b []byte, version uint8, m *replica.Message) error {
 	}
 	*m = replica.Message{
 		Kind: replica.Kind(b[0]), Stage: replica.Stage(b[1]), Reason: replica.Reason(b[2]), Standing: replica.Standing(b[3]),
-		Granted: b[4]&flagGranted != 0, Confirmed: b[4]&flagConfirmed != 0,
+		Granted: b[4]&flagGranted != 0, Confirmed: b[4]&flagConfirmed != 0, Nominated: b[4]&flagNominated != 0,
 		Logs:  binary.BigEndian.Uint16(b[6:]),
 		Epoch: replica.Epoch(binary.BigEndian.Uint32(b[8:])), Cluster: replica.ClusterID(b[16:32]),
 		Instance: replica.Instance(binary.BigEndian.Uint64(b[32:])), Session: binary.BigEndian.Uint64(b[40:]),

@@ -67,7 +67,8 @@ func (n *Node) heartbeat(from NodeID, m Message) {
 	if len(m.Commits) > 0 {
 		n.emit(LeaderCommits{Epoch: m.Epoch, Commits: m.Commits})
 	}
-	n.send(from, Message{Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.status, Space: n.space})
+	reason := n.hearNomination(m.Nominated)
+	n.send(from, Message{Kind: KindHeartbeatAck, Epoch: m.Epoch, Sent: m.Sent, Instance: n.instance, Standing: n.status, Space: n.space, Reason: reason})
 	if m.Confirmed && m.Instance == n.instance {
 		n.cureTarget(m.Ends)
 	}
@@ -89,4 +90,7 @@ func (n *Node) onResign(from NodeID, m Message) {
 	}
 	n.claimant = 0
 	n.electAt = n.now + n.cfg.delay(0)
+	if n.hearNomination(m.Nominated); n.Nominated(n.now) {
+		n.electAt = n.now // no other node was told, so none competes
+	}
 }

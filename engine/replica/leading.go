@@ -60,6 +60,7 @@ type leadership struct {
 	probing bool // ProbeLogs was asked for
 	barrier []Index
 	logs    []logState
+	nominee nomination
 
 	// What SetRoom has said last, see updateRoom.
 	roomKnown, room bool
@@ -185,7 +186,7 @@ func (n *Node) beat() {
 	}
 	for i := range n.peers {
 		p := &n.peers[i]
-		m := Message{Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.commits(), Granted: n.spares(i)}
+		m := Message{Kind: KindHeartbeat, Epoch: n.state.Promised, Sent: n.now, Commits: n.commits(), Granted: n.spares(i), Nominated: p.id == n.lead.nominee.to}
 		if p.bound {
 			m.Instance = p.instance
 			if n.confirms(p) {
@@ -273,6 +274,9 @@ func (n *Node) onHeartbeatAck(p *peerState, m Message) {
 		return
 	}
 	n.heardSpace(p, m.Space)
+	if p.id == n.lead.nominee.to {
+		n.lead.nominee.declined = m.Reason != 0
+	}
 	// A learner may have forgotten whom it promised what.
 	if m.Standing != Learner {
 		sent := min(m.Sent, n.now)
@@ -447,6 +451,7 @@ func (l *leadership) reached() bool {
 
 func (n *Node) serve() {
 	n.lead.lost, n.lead.serving, n.lead.served, n.lead.barrier = false, true, true, nil
+	n.nominatedUntil = 0
 	n.emit(Serve{Epoch: n.state.Promised})
 }
 

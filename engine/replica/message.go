@@ -38,7 +38,7 @@ const (
 	// receiver's as the leader knows it; Confirmed says that all the leader's logs count that instance as no voter, and Ends
 	// where they ended when they did. Granted says that the others are all there and count, so that the receiver isn't needed.
 	KindHeartbeat
-	// KindHeartbeatAck answers with Sent as it came, Instance, Standing and Space.
+	// KindHeartbeatAck answers with Sent as it came, Instance, Standing and Space. Reason is NoVote if the sender is nominated and cannot stand.
 	KindHeartbeatAck
 	// KindResign says that the leader of Epoch has stopped on its own: its lease need not be waited for. Reason is NoVote where it gives way to
 	// the receiver because its own files are damaged.
@@ -117,6 +117,8 @@ type Message struct {
 	Reason    Reason
 	Granted   bool
 	Confirmed bool
+	// Nominated, in a heartbeat or RESIGN, says that the receiver is the target of a planned transfer. Older versions never see it.
+	Nominated bool
 	Standing  Standing
 	Instance  Instance
 	Session   uint64

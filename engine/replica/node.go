@@ -86,6 +86,8 @@ type Node struct {
 	reliefIn   time.Duration
 	spared     bool // the leader that it follows has said last that all others are there and count
 
+	nominatedUntil time.Duration // see Nominated
+
 	quorumKnown bool
 	quorum      SetQuorum
 }

@@ -245,6 +245,8 @@ const (
 	EventOutpaced
 	// EventMuffled: this node leads no more because nothing that it sends gets committed, though the others answer.
 	EventMuffled
+	// EventTransfer: this node steps down in favour of Peer on request.
+	EventTransfer
 )
 
 var eventNames = [...]string{
@@ -272,6 +274,7 @@ var eventNames = [...]string{
 	EventGivesWay:   "files are damaged and a peer is down or needs them; transferring leadership to a node with intact copies",
 	EventOutpaced:   "disk is much slower than the peers' disks; transferring leadership",
 	EventMuffled:    "peers respond but nothing commits; stepping down (check the network for loss of large packets)",
+	EventTransfer:   "transferring leadership on request",
 }
 
 // String returns the event's text for logs.

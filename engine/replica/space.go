@@ -53,11 +53,7 @@ func (n *Node) follows(p *peerState) bool {
 
 // crowded reports whether a follower has no room: for anything, or for what it has yet to flush.
 func (n *Node) crowded(p *peerState) bool {
-	owed := uint64(0)
-	for k := range p.logs {
-		owed += p.logs[k].bytes
-	}
-	return p.space.Full || p.space.Room > 0 && owed > p.space.Room
+	return p.space.Full || p.space.Room > 0 && p.owed() > p.space.Room
 }
 
 // updateRoom finds out whether a majority has room for what is published. Where a disk is full, a follower that is away or behind
@@ -170,7 +166,7 @@ func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 	n.passedOn, n.passedAt = true, n.now
 	n.event(what, to.id, why)
 	n.abandon()
-	resign := Message{Kind: KindResign, Epoch: n.state.Promised}
+	resign := Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: what == EventTransfer}
 	if what == EventGivesWay {
 		resign.Reason = NoVote
 	}

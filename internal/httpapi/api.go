@@ -41,8 +41,8 @@ type Options struct {
 	Dial func(ctx context.Context, token, remote string) (*client.Client, error)
 	// Connections lists this node's client connections.
 	Connections func() []netclient.Connection
-	// Nodes has the client address of each node of a cluster, by id.
-	Nodes map[int]string
+	// Nodes returns the client address of each node of a cluster, by id.
+	Nodes func() map[int]string
 }
 
 // API is the handler for Prefix.

@@ -124,7 +124,8 @@ func totalsOf(who *caller, s *coord.Stats) (sum totals) {
 // nodes collects each node's figures from the peer metrics. Of several shards or lanes, the worst counts.
 func (a *API) nodes(snap *admin.Snapshot) []nodeState {
 	list := []nodeState{}
-	for _, id := range slices.Sorted(maps.Keys(a.opts.Nodes)) {
+	addrs := a.opts.Nodes()
+	for _, id := range slices.Sorted(maps.Keys(addrs)) {
 		worst := func(metric string, scale float64) (value *float64) {
 			for _, c := range snap.Peers {
 				if c.Name == metric && c.Peer == strconv.Itoa(id) && (value == nil || c.Value*scale > *value) {
@@ -135,7 +136,7 @@ func (a *API) nodes(snap *admin.Snapshot) []nodeState {
 		}
 		set := func(metric string) bool { v := worst(metric, 1); return v != nil && *v > 0 }
 		list = append(list, nodeState{
-			NodeID: id, ClientAddr: a.opts.Nodes[id], Reachable: id == snap.NodeID || set("mortarmq_peer_connected"), DiskFull: set("mortarmq_disk_full"),
+			NodeID: id, ClientAddr: addrs[id], Reachable: id == snap.NodeID || set("mortarmq_peer_connected"), DiskFull: set("mortarmq_disk_full"),
 			LagBytes: worst("mortarmq_replica_lag_bytes", 1), FlushMs: worst("mortarmq_replica_flush_seconds", 1000), RoundTripMs: worst("mortarmq_peer_round_trip_seconds", 1000),
 		})
 	}

@@ -31,5 +31,5 @@ var (
 	PeerUnreachable    = define("peer.unreachable", "A connection attempt failed and is retried. Check that the node runs, and its address, firewall and secret.")
 	PeerRefused        = define("peer.refused", "An incoming connection failed the peer handshake; the error says why. Logged at most every 10 seconds.")
 	PeerAcceptFailed   = define("peer.accept_failed", "The peer port cannot accept connections, usually for lack of file descriptors. Raise the open-file limit.")
-	PeerConfigMismatch = define("peer.config_mismatch", "Two nodes disagree about a client_addr. Use the same peers setting on all nodes and restart those that change.")
+	PeerConfigMismatch = define("peer.config_mismatch", "Two nodes disagree about a client_addr. Use the same peers setting on all nodes.")
 )

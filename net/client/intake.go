@@ -295,6 +295,9 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	if op == protocol.OpDeclare {
 		c.auditDeclare(req, payload)
 	}
+	if op == protocol.OpTransfer {
+		c.auditTransfer(req, payload)
+	}
 	if op == protocol.OpPull {
 		c.pulled, c.pull = true, req
 	}

@@ -33,7 +33,7 @@ func entries(defaults, set configs) (list []configEntry) {
 	return list
 }
 
-func (c *conn) majority() string { return strconv.Itoa(len(c.s.nodes)/2 + 1) }
+func (c *conn) majority() string { return strconv.Itoa(len(c.s.nodes())/2 + 1) }
 
 func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 	return entries(configs{
@@ -44,7 +44,7 @@ func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
 
 func (c *conn) brokerConfigs() []configEntry {
 	list := entries(configs{
-		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodes)),
+		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodes())),
 		"delete.topic.enable": "true", "log.cleanup.policy": "delete", "log.retention.bytes": "-1", "log.retention.ms": "-1",
 		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": c.majority(), "num.partitions": strconv.Itoa(c.s.opts.DefaultPartitions),
 	}, nil)

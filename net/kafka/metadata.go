@@ -17,11 +17,11 @@ import (
 // Every node answers the requests in this file. The leader is the controller, and leads every partition and group.
 
 func (c *conn) endpoints() []endpoint {
-	if n := c.s.nodes[0]; n.host == "" {
+	if n := c.s.nodes()[0]; n.host == "" {
 		local := c.tcp.LocalAddr().(*net.TCPAddr)
 		return []endpoint{{id: n.id, host: local.IP.String(), port: int32(local.Port)}}
 	}
-	return c.s.nodes
+	return c.s.nodes()
 }
 
 // leader returns an id of -1 if there is none.
@@ -134,7 +134,7 @@ func (c *conn) describeTopic(t *coord.Topic) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
 	p := kmsg.MetadataResponseTopicPartition{Leader: c.leader().id, LeaderEpoch: int32(c.View.Epoch)}
-	for _, n := range c.s.nodes {
+	for _, n := range c.s.nodes() {
 		p.Replicas = append(p.Replicas, n.id)
 	}
 	if p.ISR = p.Replicas; p.Leader < 0 {

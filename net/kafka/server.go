@@ -16,13 +16,13 @@ import (
 
 // Server is the Kafka listener. Its methods may be called from any goroutine.
 type Server struct {
-	opts     Options
-	nodes    []endpoint
-	routes   map[int16]route
-	listener *net.TCPListener
-	ctx      context.Context
-	cancel   context.CancelFunc
-	running  sync.WaitGroup
+	opts      Options
+	endpoints atomic.Pointer[[]endpoint]
+	routes    map[int16]route
+	listener  *net.TCPListener
+	ctx       context.Context
+	cancel    context.CancelFunc
+	running   sync.WaitGroup
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
@@ -47,7 +47,8 @@ func Listen(o Options) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening the Kafka port: %w", err)
 	}
-	s := &Server{opts: o, nodes: nodes, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{}, maxConns: defaultMaxConnections, memory: newMemory()}
+	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{}, maxConns: defaultMaxConnections, memory: newMemory()}
+	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)
 	s.addRoutes()

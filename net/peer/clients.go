@@ -56,7 +56,7 @@ func decodeClients(b []byte) (map[replica.NodeID]string, error) {
 // compareClients logs where the peer names other client addresses than this node does, once until that changes: everything works,
 // until a client is sent to the wrong one.
 func (l *link) compareClients(theirs map[replica.NodeID]string) {
-	ours := l.t.opt.ClientAddrs
+	ours := l.t.addrs.Load().clients
 	if len(theirs) == 0 || len(ours) == 0 {
 		return // an older version doesn't tell
 	}
@@ -73,8 +73,8 @@ func (l *link) compareClients(theirs map[replica.NodeID]string) {
 	}
 	text := strings.Join(differ, "; ")
 	if text != "" && text != l.differ {
-		l.t.log.Warn("two nodes have different peers, so clients may be sent to a wrong address: write the same peers on all nodes, "+
-			"and restart the nodes that change", logevent.PeerConfigMismatch.Attr(), "peer", l.t.name(l.id), "difference", text)
+		l.t.log.Warn("two nodes have different peers, so clients may be sent to a wrong address: write the same peers on all nodes",
+			logevent.PeerConfigMismatch.Attr(), "peer", l.t.name(l.id), "difference", text)
 	}
 	l.differ = text
 }

@@ -150,7 +150,7 @@ func (t *Transport) dialHandshake(conn net.Conn, to replica.NodeID, lane peerwir
 	me, secret := t.opt.Identity(), t.secretOn(conn)
 	h := hello{
 		min: t.opt.minVersion, max: t.opt.maxVersion, lane: lane, from: t.opt.Self, to: to, logs: me.Logs, cluster: me.Cluster,
-		level: me.Level, maxLevel: me.MaxLevel, clients: t.opt.ClientAddrs,
+		level: me.Level, maxLevel: me.MaxLevel, clients: t.addrs.Load().clients,
 	}
 	h.encode()
 	if err := writeHandshake(conn, peerwire.KindHello, h.raw); err != nil {

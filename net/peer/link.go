@@ -27,7 +27,6 @@ type link struct {
 	t      *Transport
 	id     replica.NodeID
 	lane   peerwire.Lane
-	addr   string
 	queue  *queue
 	budget *budget
 	stats  linkStats
@@ -53,10 +52,10 @@ type linkStats struct {
 	version             atomic.Uint32 // 0 without a connection
 }
 
-func newLink(t *Transport, id replica.NodeID, lane peerwire.Lane, addr string, h *health) *link {
+func newLink(t *Transport, id replica.NodeID, lane peerwire.Lane, h *health) *link {
 	limit := [peerwire.Lanes]int64{peerwire.Control: controlQueue, peerwire.Log: t.opt.LogQueue, peerwire.Bulk: t.opt.BulkQueue}[lane]
 	return &link{
-		t: t, id: id, lane: lane, addr: addr, queue: newQueue(limit), budget: newBudget(t.opt.Unreleased),
+		t: t, id: id, lane: lane, queue: newQueue(limit), budget: newBudget(t.opt.Unreleased),
 		arrived: make(chan *accepted, 1), health: h, withTLS: t.opt.TLS,
 	}
 }
@@ -88,7 +87,7 @@ func (l *link) run(ctx context.Context) {
 				last, level = text, slog.LevelWarn
 			}
 			l.t.log.Log(ctx, level, "peer unreachable; retrying", logevent.PeerUnreachable.Attr(), "peer", l.t.name(l.id), "lane", l.lane.String(),
-				"addr", l.addr, "error", err)
+				"addr", l.addr(), "error", err)
 			l.t.pause(backoff/2 + rand.N(backoff/2+1))
 			backoff = min(2*backoff, l.t.opt.BackoffMax)
 			continue
@@ -126,7 +125,7 @@ func (l *link) dial(ctx context.Context) (*accepted, error) {
 }
 
 func (l *link) call(ctx context.Context) (*accepted, error) {
-	conn, err := l.t.opt.Dial(ctx, l.addr)
+	conn, err := l.t.opt.Dial(ctx, l.addr())
 	if err != nil {
 		return nil, err
 	}
@@ -220,7 +219,7 @@ func (h *health) up(l *link, p *Peer) {
 	h.connected++
 	l.t.log.Debug("a lane is connected", "peer", l.t.name(l.id), "lane", l.lane.String(), "addr", p.Addr, "version", p.Version, "tls", p.TLS)
 	if h.connected == peerwire.Lanes {
-		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr, "version", p.Version, "tls", p.TLS)
+		l.t.log.Info("peer connected", logevent.PeerConnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr(), "version", p.Version, "tls", p.TLS)
 	}
 }
 
@@ -229,7 +228,7 @@ func (h *health) down(l *link, err error) {
 	defer h.mu.Unlock()
 	l.t.log.Debug("a lane's connection ended", "peer", l.t.name(l.id), "lane", l.lane.String(), "error", err)
 	if h.connected == peerwire.Lanes && !errors.Is(err, errClosed) {
-		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr, "error", err)
+		l.t.log.Warn("peer disconnected", logevent.PeerDisconnected.Attr(), "peer", l.t.name(l.id), "addr", l.addr(), "error", err)
 	}
 	h.connected--
 }

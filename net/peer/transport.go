@@ -38,6 +38,7 @@ type Transport struct {
 	log      *slog.Logger
 	listener net.Listener
 	links    map[replica.NodeID]*[peerwire.Lanes]*link
+	addrs    atomic.Pointer[addresses]
 	payloads payloadPool
 	began    time.Time
 
@@ -70,10 +71,11 @@ func New(o Options) (*Transport, error) {
 	t := &Transport{
 		opt: o, tls: config, log: o.Logger, links: make(map[replica.NodeID]*[peerwire.Lanes]*link, len(o.Peers)), began: time.Now(),
 	}
-	for id, addr := range o.Peers {
+	t.addrs.Store(&addresses{o.Peers, o.ClientAddrs})
+	for id := range o.Peers {
 		lanes, h := new([peerwire.Lanes]*link), new(health)
 		for lane := range lanes {
-			lanes[lane] = newLink(t, id, peerwire.Lane(lane), addr, h)
+			lanes[lane] = newLink(t, id, peerwire.Lane(lane), h)
 		}
 		t.links[id] = lanes
 	}
@@ -382,11 +384,11 @@ func (t *Transport) Missing() (list []string) {
 		switch {
 		case connected:
 		case trouble != nil:
-			list = append(list, fmt.Sprintf("node %s (%s): %v", t.name(id), l.addr, trouble))
+			list = append(list, fmt.Sprintf("node %s (%s): %v", t.name(id), l.addr(), trouble))
 		case l.dials():
-			list = append(list, fmt.Sprintf("node %s (%s): connecting", t.name(id), l.addr))
+			list = append(list, fmt.Sprintf("node %s (%s): connecting", t.name(id), l.addr()))
 		default:
-			list = append(list, fmt.Sprintf("node %s (%s) has not connected to this one: check that it is running, and its log", t.name(id), l.addr))
+			list = append(list, fmt.Sprintf("node %s (%s) has not connected to this one: check that it is running, and its log", t.name(id), l.addr()))
 		}
 	}
 	return list

@@ -9,8 +9,8 @@ import (
 // Replica is what a cluster node shares with its delivery loops about reads on followers. It outlives a reopening of the engine. Any goroutine
 // may use it. A standalone broker has none; Role accepts that.
 type Replica struct {
-	// Addrs are the nodes' advertised client addresses, this one's first. Immutable.
-	Addrs []string
+	// Addrs are the nodes' advertised client addresses, this one's first. The slice is immutable.
+	Addrs atomic.Pointer[[]string]
 	// OffloadBytes is the traffic of a loop per second from which it refers backlogs to followers; 0 means never. Immutable.
 	OffloadBytes int64
 

@@ -1,0 +1,205 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A planned leadership transfer, as clients see it. The leader nominates the target and keeps serving until the target is ready. Then it
+// redirects new requests to the target, waits for the accepted ones to commit, and resigns. Meanwhile the target holds the first request of
+// each redirected session until it serves, so that no client has to back off.
+
+const (
+	// nomineePatience is how long a transfer waits for its target to become ready. A former leader needs a moment to follow again.
+	nomineePatience = 2 * time.Second
+	// maxEarlyRequests bounds the requests that a nominee holds. Further ones are refused as on any follower.
+	maxEarlyRequests = 1 << 14
+)
+
+// leaderTransfer is the transfer that a leader is carrying out. It belongs to the control loop, except for redirect.
+type leaderTransfer struct {
+	to       replica.NodeID // 0: none is in progress
+	epoch    replica.Epoch
+	client   coord.Client
+	req      uint64
+	deadline time.Duration
+	// draining is the engine once it takes no more requests.
+	draining *Engine
+
+	// redirect is the target, from the start of draining until a leader is known or redirectUntil.
+	redirect      atomic.Pointer[hint]
+	redirectUntil time.Duration
+}
+
+// leaderHint returns where clients should look for the leader, nil if unknown. Any goroutine.
+func (n *Node) leaderHint() *hint {
+	if h := n.transfer.redirect.Load(); h != nil {
+		return h
+	}
+	return n.leader.Load()
+}
+
+// requestTransfer takes a TRANSFER request. Any goroutine.
+func (n *Node) requestTransfer(c coord.Client, req uint64, payload []byte) {
+	var m protocol.Transfer
+	if err := m.Decode(payload); err != nil {
+		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpTransfer, err.Error()))
+		c.Flush()
+		return
+	}
+	if !n.inbox.Push(nodeEvent{kind: nodeDo, do: func() { n.beginTransfer(c, req, m.NodeID) }}) {
+		refuseTransfer(c, req, notLeading(nil))
+	}
+}
+
+func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
+	t, to := &n.transfer, replica.NodeID(nodeID)+1
+	_, epoch := n.machine.Leader()
+	switch {
+	case !slices.Contains(n.ids, to):
+		refuseTransfer(c, req, &refusal{protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.names(n.ids))})
+	case n.serving.Load() == nil || n.leaving || n.closing:
+		refuseTransfer(c, req, notLeading(n.leaderHint()))
+	case !n.machine.Serving(n.now()):
+		refuseTransfer(c, req, &refusal{protocol.CodeReadOnlyDegraded, noMajority + ": try again later"})
+	case t.to != 0:
+		refuseTransfer(c, req, &refusal{protocol.CodeBackpressure, "a transfer to node " + n.nameOf(t.to) + " is in progress: try again"})
+	case to == n.opts.Self:
+		confirmTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
+	default:
+		t.to, t.epoch, t.client, t.req, t.deadline = to, epoch, c, req, n.now()+nomineePatience
+		n.machine.Nominate(n.now(), to)
+	}
+}
+
+// stepTransfer advances this node's part in a transfer, on either side, and reports whether it must be called again without delay.
+func (n *Node) stepTransfer() (urgent bool) {
+	t, now := &n.transfer, n.now()
+	n.early.hold(n, n.machine.Nominated(now) && n.serving.Load() == nil)
+	if t.to == 0 {
+		if t.redirect.Load() != nil && (n.leader.Load() != nil || now >= t.redirectUntil) {
+			t.redirect.Store(nil)
+		}
+		return false
+	}
+	flushed, err := n.machine.NomineeReady(now)
+	switch _, epoch := n.machine.Leader(); {
+	case epoch != t.epoch || !n.machine.Serving(now) || n.leaving || n.closing:
+		n.abortTransfer(notLeading(nil))
+	case t.draining == nil && err == nil:
+		t.redirect.Store(n.nodes[t.to])
+		t.draining, t.deadline = n.serving.Swap(nil), now+resignFor
+	case t.draining != nil && (err != nil || now >= t.deadline || flushed && t.draining.settled()):
+		n.finishTransfer()
+	case now >= t.deadline:
+		n.abortTransfer(n.unready(err))
+	}
+	n.carryOut()
+	return t.draining != nil
+}
+
+func (n *Node) finishTransfer() {
+	t := &n.transfer
+	if err := n.machine.Transfer(n.now()); err != nil {
+		n.abortTransfer(n.unready(err))
+		return
+	}
+	// Before the outputs are carried out: the next epoch closes this node's sessions.
+	confirmTransfer(t.client, t.req, protocol.TransferResult{Epoch: uint32(t.epoch), Resigned: true})
+	t.to, t.client, t.draining, t.redirectUntil = 0, nil, nil, n.now()+resignFor
+}
+
+// abortTransfer ends the transfer. A node that still leads takes requests again.
+func (n *Node) abortTransfer(why *refusal) {
+	t := &n.transfer
+	if leader, epoch := n.machine.Leader(); t.draining != nil && leader == n.opts.Self && epoch == t.epoch {
+		n.serving.Store(n.engine.Load())
+	}
+	t.redirect.Store(nil)
+	n.machine.Nominate(n.now(), 0)
+	refuseTransfer(t.client, t.req, why)
+	t.to, t.client, t.draining = 0, nil, nil
+}
+
+func (n *Node) unready(why error) *refusal {
+	return &refusal{protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
+		n.nameOf(n.transfer.to), why, n.nameOf(n.opts.Self))}
+}
+
+func confirmTransfer(c coord.Client, req uint64, result protocol.TransferResult) {
+	c.Complete(req, result.AppendOK(nil))
+	c.Flush()
+}
+
+func refuseTransfer(c coord.Client, req uint64, f *refusal) {
+	c.Complete(req, protocol.AppendErr(nil, f.code, protocol.OpTransfer, f.text))
+	c.Flush()
+}
+
+// earlyRequests holds requests that reach a nominee before it serves. Any goroutine.
+type earlyRequests struct {
+	holding atomic.Bool
+	mu      sync.Mutex
+	list    []earlyRequest
+}
+
+type earlyRequest struct {
+	client  coord.Client
+	req     uint64
+	op      protocol.Op
+	payload []byte
+}
+
+// canWait reports whether later requests of a connection may overtake this one. That holds for the lookups with which sessions begin.
+func canWait(op protocol.Op, payload []byte) bool {
+	if op == protocol.OpTransfer {
+		return new(protocol.Transfer).Decode(payload) == nil
+	}
+	var m protocol.Declare
+	return op == protocol.OpDeclare && m.Decode(payload) == nil && (m.Flags == protocol.DeclareFlagLookup || m.Flags == protocol.DeclareFlagIncarnation)
+}
+
+// add reports whether it took the request. payload is borrowed.
+func (q *earlyRequests) add(c coord.Client, req uint64, op protocol.Op, payload []byte) bool {
+	if !q.holding.Load() || !canWait(op, payload) {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.holding.Load() || len(q.list) >= maxEarlyRequests {
+		return false
+	}
+	q.list = append(q.list, earlyRequest{c, req, op, slices.Clone(payload)})
+	return true
+}
+
+// hold starts or stops holding. When it stops, the requests are served or refused like new ones.
+func (q *earlyRequests) hold(n *Node, on bool) {
+	if q.holding.Load() == on {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock() // until they are submitted, so that the engine learns of a closed connection after its requests
+	q.holding.Store(on)
+	in := n.NewIngress()
+	for _, r := range q.list {
+		in.Request(r.client, r.req, r.op, r.payload)
+	}
+	if q.list = nil; in.Flush() {
+		in.Lend()
+	}
+}
+
+// drop forgets the requests of a closed connection.
+func (q *earlyRequests) drop(c coord.Client) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.list = slices.DeleteFunc(q.list, func(r earlyRequest) bool { return r.client == c })
+}

@@ -1,0 +1,110 @@
+package replica
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+// nominating returns a leader of two current followers that has just nominated node 2.
+func nominating(t *testing.T) *solo {
+	t.Helper()
+	s := newSolo(t, formed(1))
+	s.lead()
+	s.join(2, roomy)
+	s.join(3, roomy)
+	s.progress(9, 9, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 9}, PeerProgress{Node: 3, Instance: 3, Voter: true, Flushed: 9})
+	s.goOn(DefaultHeartbeat, map[NodeID]Space{2: roomy, 3: roomy})
+	s.pass(time.Millisecond)
+	s.clear()
+	s.do(func(now time.Duration) { s.n.Nominate(now, 2) })
+	return s
+}
+
+func (s *solo) transfer() (err error) {
+	s.do(func(now time.Duration) { err = s.n.Transfer(now) })
+	return err
+}
+
+func TestTransfer_ResignsToTheNomineeAlone(t *testing.T) {
+	s := nominating(t)
+	beats := s.sent(KindHeartbeat)
+	if len(beats) != 2 || !beats[0].Message.Nominated || beats[1].Message.Nominated {
+		t.Fatalf("heartbeats: %+v", beats)
+	}
+	s.ack(2, Voter)
+	if flushed, err := s.n.NomineeReady(s.now); !flushed || err != nil {
+		t.Fatalf("flushed %v, %v", flushed, err)
+	}
+	if err := s.transfer(); err != nil || s.n.Serving(s.now) {
+		t.Fatalf("serving %v, %v", s.n.Serving(s.now), err)
+	}
+	if m := s.only(KindResign); m.To != 2 || !m.Message.Nominated {
+		t.Errorf("sent %+v", m)
+	}
+}
+
+func TestTransfer_RefusesAnUnfitNominee(t *testing.T) {
+	respond := func(s *solo, m Message) {
+		m.Kind, m.Epoch, m.Sent, m.Instance = KindHeartbeatAck, s.n.state.Promised, s.now, 2
+		s.recv(2, m)
+	}
+	rejoin := func(as Standing) func(*solo) {
+		return func(s *solo) {
+			s.do(func(now time.Duration) { s.n.Connected(now, 2) })
+			s.recv(2, Message{Kind: KindInstallAck, Epoch: s.n.state.Promised, Session: s.n.peer(2).session, Instance: 2, Standing: as, Ends: s.ends})
+			s.ack(2, as)
+		}
+	}
+	for name, c := range map[string]struct {
+		happens func(*solo)
+		want    error
+	}{
+		"silent since the nomination": {func(*solo) {}, ErrNomineeDown},
+		"disconnected":                {func(s *solo) { s.ack(2, Voter); s.n.Disconnected(s.now, 2) }, ErrNomineeDown},
+		"learner":                     {rejoin(Learner), ErrNomineeLearner},
+		"suspect":                     {rejoin(Suspect), ErrNomineeSuspect},
+		"full":                        {func(s *solo) { respond(s, Message{Space: full}) }, ErrNomineeFull},
+		"declines":                    {func(s *solo) { respond(s, Message{Reason: NoVote}) }, ErrNomineeDeclines},
+		"far behind": {func(s *solo) {
+			s.ack(2, Voter)
+			s.progress(99, 99, PeerProgress{Node: 2, Instance: 2, Voter: true, Flushed: 9, LagBytes: MaxTransferLag})
+		}, ErrNomineeBehind},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := nominating(t)
+			c.happens(s)
+			if err := s.transfer(); !errors.Is(err, c.want) || !s.n.Serving(s.now) {
+				t.Errorf("serving %v, error %v, want %v", s.n.Serving(s.now), err, c.want)
+			}
+		})
+	}
+}
+
+func TestNominee_StandsWithoutDelayAndStopsWaitingWhenWithdrawn(t *testing.T) {
+	s := newSolo(t, formed(1))
+	s.follow(2)
+	for _, nominated := range []bool{true, false, true} {
+		if s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: nominated}); s.n.Nominated(s.now) != nominated {
+			t.Fatalf("Nominated is not %v", nominated)
+		}
+	}
+	if s.n.Nominated(s.now + DefaultLease) {
+		t.Error("the nomination outlives the lease")
+	}
+	s.recv(2, Message{Kind: KindResign, Epoch: 2, Nominated: true})
+	if s.do(s.n.Tick); len(s.sent(KindPreVote)) != 2 {
+		t.Errorf("it is %s", s.n.Role())
+	}
+}
+
+func TestNominee_DeclinesWithAStalledDisk(t *testing.T) {
+	s := newSolo(t, formed(1))
+	s.follow(2)
+	s.do(func(now time.Duration) { s.n.DiskStalled(now, true) })
+	s.clear()
+	s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: true})
+	if m := s.only(KindHeartbeatAck).Message; m.Reason != NoVote || s.n.Nominated(s.now) {
+		t.Errorf("responded %+v", m)
+	}
+}

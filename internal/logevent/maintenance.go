@@ -1,0 +1,9 @@
+package logevent
+
+// Events of planned maintenance.
+var (
+	LeaderTransfers    = define("cluster.leader_transfer", "The leader steps down in favour of the named peer because an operator asked for it.")
+	PeersReloaded      = define("config.peers_reloaded", "A node's addresses changed in the configuration file and are now in use.")
+	ConfigReloadFailed = define("config.reload_failed", "The configuration file changed, but is unreadable or invalid. The broker keeps its previous peers. Fix the file before the next restart.")
+	ConfigNeedsRestart = define("config.restart_needed", "Settings other than the addresses in peers changed in the configuration file. They apply at the next restart.")
+)

@@ -1,0 +1,42 @@
+package harness
+
+import (
+	"encoding/json"
+	"os"
+)
+
+// Move gives a stopped node new client and peer addresses for its next Launch, and writes them into the configuration files of the other nodes.
+func (c *Cluster) Move(i int) error {
+	c.client[i], c.peer[i] = LastingAddr(), LastingAddr()
+	for other := range ClusterSize {
+		err := c.EditConfig(other, func(config map[string]any) {
+			peer := config["peers"].([]any)[i].(map[string]any)
+			peer["addr"], peer["client_addr"] = c.peer[i], c.client[i]
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// EditConfig replaces the configuration file of a node that has been launched. The next Launch overwrites it.
+func (c *Cluster) EditConfig(i int, edit func(config map[string]any)) error {
+	path := c.DataDir(i) + ".json"
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	var config map[string]any
+	if err := json.Unmarshal(text, &config); err != nil {
+		return err
+	}
+	edit(config)
+	if text, err = json.Marshal(config); err != nil {
+		return err
+	}
+	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
