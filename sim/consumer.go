@@ -258,6 +258,9 @@ func (c *consumer) notice(n *protocol.Notice, sent sending) {
 	})
 }
 
+// deliveryCounterBits is the size of the counter below the leader epoch in a delivery id.
+const deliveryCounterBits = 40
+
 // message checks a delivery that was sent at a time, and answers it.
 func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*protocol.Msg, *delivered)) {
 	p := place{m.TopicID, m.Partition, m.Sequence}
@@ -291,6 +294,10 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 	}
 	if _, ok := c.owns[p.partition]; !ok && !c.unconfirmed[p.partition] && !c.g.isShared() {
 		c.owns[p.partition] = m.OwnershipEpoch // the notice was lost with an earlier connection
+	}
+	// A node learns of a new epoch before its delivery loops stop. The delivery id holds the epoch in which a loop acted.
+	if leased := replica.Epoch(m.DeliveryID >> deliveryCounterBits); sent.follower && leased < sent.epoch {
+		sent.epoch = leased
 	}
 	d := c.g.delivery(c.sub.MemberID, m, p, id, sent)
 	if c.g.jobs != nil {
