@@ -114,6 +114,7 @@ fuzz: ## run every fuzz target for FUZZTIME (default 2s)
 crash: build ## test real broker processes: kill -9, restarts, corrupt data, the CLI and the manual
 	go test $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) $$(go list ./tests/... | grep -v /tests/compat)
 
+crash-race: PARALLEL := -parallel 6 -p 2
 crash-race: build build-race ## repeat the process tests with the race detector
 	go test $(PARALLEL) -race -count=1 -short -timeout $(TEST_TIMEOUT) $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
 

@@ -57,27 +57,48 @@ func acknowledge(t *testing.T, k *client.Consumer, first, last uint64) {
 	}
 }
 
+// offloaded returns how many messages were delivered through a follower while read ran.
+func (r *rig) offloaded(read func()) float64 {
+	r.t.Helper()
+	before := r.replicaMetric("offloaded_messages_total", 0, 1, 2)
+	read()
+	return r.replicaMetric("offloaded_messages_total", 0, 1, 2) - before
+}
+
+// untilOffloaded calls read with new group names until it reports that a follower served the group. A leader rightly takes a backlog back from
+// a follower that stalls for a second, which happens on a saturated machine.
+func untilOffloaded(t *testing.T, prefix string, read func(group string) bool) {
+	t.Helper()
+	const passes = 6
+	for pass := range passes {
+		if read(fmt.Sprint(prefix, pass)) {
+			return
+		}
+	}
+	t.Fatalf("no follower served any of the %d groups %s*", passes, prefix)
+}
+
 func TestBacklog_MovesToAFollowerByItself(t *testing.T) {
 	t.Parallel()
 	r, c, leader := startWithBacklog(t)
-	for group, opts := range map[string]client.ConsumerOptions{"stream": {}, "pull": {Pull: true}, "few-bytes": {CreditBytes: 20 * backlogBytes}} {
-		before := r.replicaMetric("offloaded_messages_total", leader)
-		k := r.join(c, group, opts)
-		acknowledge(t, k, 1, backlogMessages)
-		r.do("leave", k.Close)
-		if moved := r.replicaMetric("offloaded_messages_total", leader) - before; moved < backlogMessages/2 {
-			t.Errorf("group %s got %v of %d messages from a follower", group, moved, backlogMessages)
-		}
-		drained := nothingLeftOf(t.Context(), r.Cluster, "t", group, leader)
-		r.do("all acknowledged", func(ctx context.Context) error { return until(ctx, drained) })
+	for name, opts := range map[string]client.ConsumerOptions{"stream": {}, "pull": {Pull: true}, "few-bytes": {CreditBytes: 20 * backlogBytes}} {
+		untilOffloaded(t, name, func(group string) bool {
+			moved := r.offloaded(func() {
+				k := r.join(c, group, opts)
+				acknowledge(t, k, 1, backlogMessages)
+				r.do("leave", k.Close)
+			})
+			drained := nothingLeftOf(t.Context(), r.Cluster, "t", group, leader)
+			r.do("all acknowledged", func(ctx context.Context) error { return until(ctx, drained) })
+			return moved >= backlogMessages/2
+		})
 	}
 	if sent := r.replicaMetric("read_bytes_total", others(leader)...); sent < backlogMessages*backlogBytes {
 		t.Errorf("the followers sent %v bytes", sent)
 	}
 
-	before := r.replicaMetric("offloaded_messages_total", leader)
-	acknowledge(t, r.join(r.dialWith(r.Addrs(), client.WithReadPreference(client.ReadLeader)), "stays", client.ConsumerOptions{}), 1, backlogMessages)
-	if moved := r.replicaMetric("offloaded_messages_total", leader) - before; moved != 0 {
+	stays := r.dialWith(r.Addrs(), client.WithReadPreference(client.ReadLeader))
+	if moved := r.offloaded(func() { acknowledge(t, r.join(stays, "stays", client.ConsumerOptions{}), 1, backlogMessages) }); moved != 0 {
 		t.Errorf("with ReadLeader, %v messages came from a follower", moved)
 	}
 }
@@ -87,14 +108,19 @@ func TestBacklog_ReturnsToTheLeaderWhenItsFollowerFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r, c, leader := startWithBacklog(t)
-			k := r.join(c, "g", client.ConsumerOptions{})
-			acknowledge(t, k, 1, 2000)
+			var k *client.Consumer
+			untilOffloaded(t, "g", func(group string) bool {
+				if k != nil {
+					r.do("leave", k.Close)
+				}
+				return r.offloaded(func() {
+					k = r.join(c, group, client.ConsumerOptions{})
+					acknowledge(t, k, 1, 2000)
+				}) > 0
+			})
 			used := others(leader)[0]
-			if r.replicaMetric("read_bytes_total", used) == 0 {
-				used = others(leader)[1]
-			}
-			if r.replicaMetric("read_bytes_total", used) == 0 {
-				t.Fatal("no follower serves the backlog")
+			if other := others(leader)[1]; r.replicaMetric("read_bytes_total", other) > r.replicaMetric("read_bytes_total", used) {
+				used = other
 			}
 			if signal == syscall.SIGKILL {
 				r.Node(used).Kill()
@@ -122,17 +148,20 @@ func (r *rig) publishDelayed(c *client.Client, delay time.Duration) {
 
 func TestBacklog_FromAFollowerHoldsDelayedMessagesBack(t *testing.T) {
 	t.Parallel()
-	r, c, leader := startWithBacklog(t)
+	r, c, _ := startWithBacklog(t)
 	r.publishDelayed(c, time.Hour)
 	r.publish(c, "t", "after", 3000, backlogBytes)
-	k := r.join(c, "g", client.ConsumerOptions{})
-	acknowledge(t, k, 1, backlogMessages)
-	if m := receive(t, k); m.Sequence != backlogMessages+2 {
-		t.Errorf("sequence %d follows the backlog", m.Sequence)
-	}
-	if r.replicaMetric("offloaded_messages_total", leader) == 0 {
-		t.Error("nothing came from a follower")
-	}
+	r.awaitStored("t", backlogMessages+1+3000)
+	untilOffloaded(t, "g", func(group string) bool {
+		return r.offloaded(func() {
+			k := r.join(c, group, client.ConsumerOptions{})
+			acknowledge(t, k, 1, backlogMessages)
+			if m := receive(t, k); m.Sequence != backlogMessages+2 {
+				t.Errorf("sequence %d follows the backlog", m.Sequence)
+			}
+			r.do("leave", k.Close)
+		}) > 0
+	})
 }
 
 func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
