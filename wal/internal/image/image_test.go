@@ -1,0 +1,96 @@
+package image
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
+)
+
+var partition = format.StreamID{Kind: format.Messages, Topic: 3, Partition: 1}
+
+// records yields one record of the given value length for each sequence.
+func records(valueLen int, sequences ...format.Sequence) Source {
+	return func(each func([]byte) error) error {
+		for _, s := range sequences {
+			b := make([]byte, format.RecordSize(0, valueLen))
+			format.PutRecord(b, &format.Record{Sequence: s, TimestampMs: 1000 + uint64(s), Value: make([]byte, valueLen)})
+			if err := each(b); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestWriteSegment_PadsAndIndexesTheFile(t *testing.T) {
+	const fillsBlock = ring.BlockSize/2 - format.RecordHeaderLen
+	for valueLen, blocks := range map[int]int64{1: 2, fillsBlock - 1: 3, fillsBlock: 2, 20 * ring.BlockSize: 42} {
+		s := Shard{Dir: t.TempDir()}
+		got, err := s.WriteSegment(partition, 7, records(valueLen, 7, 8))
+		check(t, err)
+		if want := (Segment{Base: 7, Next: 9, Size: blocks * ring.BlockSize, LastMs: 1008}); got != want {
+			t.Errorf("values of %d bytes: got %+v, want %+v", valueLen, got, want)
+		}
+		path, indexPath := s.SegmentFiles(partition, 7)
+		content, err := os.ReadFile(path)
+		check(t, err)
+		if h, err := format.DecodeSegmentHeader(content, format.Messages); err != nil || h.CreatedMs != 1007 || int64(len(content)) != got.Size {
+			t.Errorf("got %d bytes with the header %+v, %v", len(content), h, err)
+		}
+		encoded, err := os.ReadFile(indexPath)
+		check(t, err)
+		index, err := format.DecodeIndex(encoded, partition, 7)
+		check(t, err)
+		if e, ok := index.Find(7); !ok || e.Offset != format.SegmentHeaderLen || index.Covered != got.Size {
+			t.Errorf("got the index %+v", index)
+		}
+	}
+}
+
+func TestWriteSegment_RefusesBadRecords(t *testing.T) {
+	for want, source := range map[string]Source{
+		"got sequence 9, expected 8": records(1, 7, 9),
+		"at least one record":        records(1),
+		"is malformed":               func(each func([]byte) error) error { return each(bytes.Repeat([]byte{0}, 80)) },
+	} {
+		if _, err := (Shard{Dir: t.TempDir()}).WriteSegment(partition, 7, source); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestFingerprint_ChangesWhenTheJournalIsOpened(t *testing.T) {
+	s, state := Shard{Dir: t.TempDir()}, State{Epoch: 5, JournalFileBytes: 2 << 20}
+	check(t, s.Commit(&state))
+	before, err := s.Fingerprint()
+	check(t, err)
+	check(t, withDisk(func(disk diskio.Waiter, pool *ring.Pool) error {
+		options := journal.JournalOptions{Dir: format.JournalPath(s.Dir, 0), Pool: pool, Logger: slog.New(slog.DiscardHandler)}
+		j, _, err := journal.Recover(disk, options, journal.Replay{From: 1})
+		if err != nil {
+			return err
+		}
+		if j.Epoch() <= state.Epoch {
+			t.Errorf("the first start has epoch %d, want more than %d", j.Epoch(), state.Epoch)
+		}
+		return j.Close(disk)
+	}))
+	if after, err := s.Fingerprint(); err != nil || after == before {
+		t.Errorf("got the fingerprint %x, %v; it was %x", after, err, before)
+	}
+}
