@@ -56,6 +56,9 @@ func (o *Options) dataFiles(patterns ...string) (paths []string) {
 // checkVersions refuses a data directory that holds an intact file of a newer release. It covers all shards before any is recovered,
 // because recovery writes, and because damage in one file must not make a node set a newer file aside.
 func (o *Options) checkVersions() error {
+	if err := o.checkRestore(); err != nil {
+		return err
+	}
 	paths := o.dataFiles(wal.ReplicaStateName, "journal/*/*", "ledger/*/*", "metadata/*", "topics/[0-9]*/*/*")
 	var errs [versionReaders]error
 	var readers sync.WaitGroup

@@ -93,7 +93,7 @@ func foreignData(d Device, dir string) error {
 		return err
 	case there:
 		return errors.New("the data directory belongs to a standalone broker and cannot join a cluster: use an empty directory; to keep the " +
-			"messages, start a standalone broker on the old directory and republish them to the cluster")
+			"messages, start a standalone broker on the old directory and move them with mortarmq backup and mortarmq restore")
 	}
 	state := filepath.Join(dir, wal.ReplicaStateName)
 	if there, err := exists(d, state); there || err != nil {

@@ -42,6 +42,9 @@ var clusterEvents = map[replica.EventKind]struct {
 
 // tell logs what an operator should know.
 func (n *Node) tell(o replica.Event) {
+	if n.reportRestored(o) {
+		return
+	}
 	event := clusterEvents[o.What]
 	attrs := []any{event.id.Attr(), "epoch", o.Epoch}
 	if o.Peer != 0 {

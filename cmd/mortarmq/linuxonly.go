@@ -19,6 +19,10 @@ func (a *app) examine(context.Context, string) ([]doctor.Finding, error) {
 	return nil, errors.New("doctor is only available on Linux: run it on the broker's host")
 }
 
+func (a *app) restore(context.Context, string, *restoreOptions) error {
+	return errors.New("restore is only available on Linux: run it on the broker's host")
+}
+
 func (a *app) runDev(context.Context, string, string, int) error {
 	return errors.New("cluster dev is only available on Linux: run it in a Linux virtual machine, a container or WSL")
 }

@@ -131,7 +131,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 	root.AddCommand(
 		a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
 		a.pubCommand(), a.subCommand(), a.findCommand(), a.traceCommand(), a.dlqCommand(), a.txCommand(), a.benchCommand(), a.clusterCommand(),
-		a.contextCommand(), a.doctorCommand(), a.dumpCommand(), a.authCommand(), a.hashTokenCommand(), a.versionCommand(),
+		a.contextCommand(), a.doctorCommand(), a.restoreCommand(), a.dumpCommand(), a.authCommand(), a.hashTokenCommand(), a.versionCommand(),
 	)
 	return root
 }

@@ -208,7 +208,8 @@ func (t *Transport) compatible(me Identity, other *hello) error {
 	case me.Cluster == none || other.cluster == none:
 		return nil
 	case me.Cluster != other.cluster:
-		return refuse(refusedCluster, "node %s belongs to cluster %x, node %s to %x: check the peers' addresses and data directories",
+		return refuse(refusedCluster, "node %s belongs to cluster %x, node %s to %x: check the peers' addresses and data directories; "+
+			"restored nodes need the same backup increment and cluster name",
 			t.name(other.from), other.cluster, t.name(t.opt.Self), me.Cluster)
 	case me.Logs != other.logs && me.Logs != 0 && other.logs != 0:
 		return refuse(refusedLogs, "node %s has %d logs, node %s has %d", t.name(other.from), other.logs, t.name(t.opt.Self), me.Logs)

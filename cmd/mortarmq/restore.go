@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+)
+
+// restoreOptions are the flags of restore.
+type restoreOptions struct {
+	dataDir          string
+	nodeID           int
+	clustered        bool // --node-id was given
+	clusterName      string
+	journalFileBytes int64
+}
+
+func (a *app) restoreCommand() *cobra.Command {
+	var o restoreOptions
+	c := &cobra.Command{
+		Use:   "restore DIR --data-dir D",
+		Short: "Create a broker's data directory from a backup (Linux only)",
+		Long: `Create a data directory from the backup in DIR, verifying every checksum. Run it on the broker's host, as
+the broker's user. Linux only; no broker is needed.
+
+Without --node-id the result is a standalone broker. For a cluster, restore the same backup on each of
+the three hosts with that node's --node-id, and then start all three. The backup may come from either
+kind. The result has a new cluster id, so it cannot join the cluster that the backup came from.
+
+restore never overwrites data. The directory must be missing or empty, or hold an earlier restore that
+no broker has started on. In that case only what is new in the backup is copied. Brokers refuse the
+directory of an interrupted restore; run the command again to finish it.
+
+Columns: cluster_id, backup_time, final, copied_bytes, kept_bytes.`,
+		Example: `  mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq
+  mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq --node-id 0`,
+		Args:              names(1),
+		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),
+	}
+	f := c.Flags()
+	f.StringVar(&o.dataDir, "data-dir", "", "the data `directory` to create (required)")
+	f.IntVar(&o.nodeID, "node-id", 0, "restore the cluster node with this node_id (default: a standalone broker)")
+	f.StringVar(&o.clusterName, "cluster-name", "", "a `name` that goes into the cluster id, to tell apart several restores of one backup")
+	f.Int64Var(&o.journalFileBytes, "journal-file-bytes", 0, "the broker's journal_file_bytes, if it is not the default")
+	acceptSize(f, "journal-file-bytes")
+	c.RunE = does(func(ctx context.Context, args []string) error {
+		o.clustered = f.Changed("node-id")
+		if err := o.validate(); err != nil {
+			return err
+		}
+		return a.restore(ctx, args[0], &o)
+	})
+	return c
+}
+
+// validate applies the limits of the broker's settings of the same names.
+func (o *restoreOptions) validate() error {
+	const maxNodeID = 65534
+	switch size := o.journalFileBytes; {
+	case o.dataDir == "":
+		return usagef("--data-dir is required: name the directory to restore into")
+	case o.nodeID < 0 || o.nodeID > maxNodeID:
+		return usagef("--node-id is %d: use the node's node_id, 0 to %d", o.nodeID, maxNodeID)
+	case size != 0 && (size < 2<<20 || size > 1<<30 || size%4096 != 0):
+		return usagef("--journal-file-bytes is %d: use 2MiB to 1GiB, in multiples of 4KiB", size)
+	}
+	return nil
+}

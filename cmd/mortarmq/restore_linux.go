@@ -1,0 +1,59 @@
+package main
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/internal/restore"
+)
+
+// restoreRow is the result of restore.
+type restoreRow struct {
+	ClusterID   string `json:"cluster_id"`
+	BackupTime  string `json:"backup_time"`
+	Final       bool   `json:"final"`
+	CopiedBytes int64  `json:"copied_bytes"`
+	KeptBytes   int64  `json:"kept_bytes"`
+}
+
+func (a *app) restore(ctx context.Context, from string, o *restoreOptions) error {
+	b, err := backup.Open(from)
+	if errors.Is(err, backup.ErrNotBackup) || errors.Is(err, fs.ErrNotExist) {
+		return usagef("%w", err)
+	} else if err != nil {
+		return err
+	}
+	defer b.Close()
+	var done, total atomic.Int64
+	options := restore.Options{
+		DataDir: o.dataDir, ClusterName: o.clusterName, JournalFileBytes: o.journalFileBytes,
+		Progress: func(d, t int64) {
+			total.Store(t)
+			done.Store(d)
+		},
+	}
+	if o.clustered {
+		options.Node = replica.NodeID(o.nodeID + 1)
+	}
+	stop := a.progress(func() string { return "restoring " + progressBar(uint64(done.Load()), uint64(total.Load())) })
+	result, err := restore.Run(ctx, b, options)
+	stop()
+	if errors.Is(err, context.Canceled) {
+		return errors.New("interrupted; run the same command again to finish the restore")
+	} else if err != nil {
+		return err
+	}
+	if o.clustered {
+		a.hint("start all three nodes once each is restored; they must show the same cluster id")
+	}
+	return printRow(a, restoreRow{
+		ClusterID: hex.EncodeToString(result.ClusterID[:]), BackupTime: b.Created.UTC().Format(time.RFC3339), Final: b.Final,
+		CopiedBytes: result.Copied, KeptBytes: result.Kept,
+	})
+}

@@ -1,0 +1,102 @@
+package engine
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// RestoreReceipt is the file in which a restore records what it has written. A cluster node removes it when it first becomes a voter.
+const RestoreReceipt = "restore.json"
+
+// restoringLayout is layout.json while a restore writes the directory. Every release refuses it in both modes: a standalone broker because of
+// its format, and a cluster node because the file exists.
+var restoringLayout = layout{Format: 0, Journals: 0}
+
+// RestoreDir is a data directory that a restore writes. The caller holds its lock.
+type RestoreDir string
+
+// RestoredIdentity says what a restored directory starts as.
+type RestoredIdentity struct {
+	Cluster replica.ClusterID
+	// Node is 0 for a standalone broker.
+	Node   replica.NodeID
+	Shards int
+	Level  uint16
+	// Epoch is at least that of every restored record.
+	Epoch wal.Epoch
+}
+
+// Shard returns the image of the i-th shard.
+func (d RestoreDir) Shard(i int) wal.Image {
+	e := Engine{opts: Options{DataDir: string(d)}}
+	return wal.Image{Dir: e.shardDir(i), Journal: i}
+}
+
+// Begin durably marks the directory as incomplete, so that no broker opens it before Finish.
+func (d RestoreDir) Begin() error { return writeLayout(string(d), restoringLayout) }
+
+// Incomplete reports whether Begin was called without Finish.
+func (d RestoreDir) Incomplete() bool {
+	b, _ := os.ReadFile(filepath.Join(string(d), layoutFile)) // opening the layout reports any error
+	marker, _ := json.Marshal(restoringLayout)
+	return bytes.Equal(bytes.TrimSpace(b), marker) // exact, so that a damaged layout never permits overwriting
+}
+
+// Finish gives the directory its identity and lets brokers open it. Everything else must be durable.
+func (d RestoreDir) Finish(id RestoredIdentity) error {
+	dir := string(d)
+	if id.Node == 0 {
+		if err := os.Remove(filepath.Join(dir, wal.ReplicaStateName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if err := syncDir(dir); err != nil {
+			return err
+		}
+		l := newLayout(id.Shards, id.Level)
+		copy(l.ClusterID, id.Cluster[:])
+		return writeLayout(dir, l)
+	}
+	// The node starts as a suspect because the same backup may be restored again after the cluster has run. As a voter it could then elect a
+	// leader that lacks what this node had flushed. Three suspects elect a leader once all are up.
+	state := wal.ReplicaState{Cluster: id.Cluster, Node: uint16(id.Node), Logs: uint16(id.Shards), Promised: id.Epoch, Level: id.Level, Suspect: true}
+	if err := wal.WriteReplicaState(dir, state); err != nil {
+		return err
+	}
+	if err := syncDir(dir); err != nil {
+		return err
+	}
+	if err := os.Remove(filepath.Join(dir, layoutFile)); err != nil {
+		return err
+	}
+	return syncDir(dir)
+}
+
+// checkRestore refuses a data directory whose restore has not finished.
+func (o *Options) checkRestore() error {
+	if o.Stepped || !RestoreDir(o.DataDir).Incomplete() {
+		return nil
+	}
+	return errors.New("a restore into the data directory was interrupted: run the same mortarmq restore command again")
+}
+
+// reportRestored logs the first election of a restored cluster in place of tell, and reports whether it did. That election is among suspects,
+// but nothing is lost.
+func (n *Node) reportRestored(o replica.Event) bool {
+	if n.opts.Engine.Stepped || o.What != replica.EventVoter && o.What != replica.EventAllSuspect {
+		return false
+	}
+	// Either event makes the node a voter. The receipt is missing if it has been one before.
+	if err := os.Remove(filepath.Join(n.opts.Engine.DataDir, RestoreReceipt)); err != nil || o.What == replica.EventVoter {
+		return false
+	}
+	n.log.Info("cluster: first election after a restore", logevent.ClusterRestored.Attr(), "epoch", o.Epoch)
+	return true
+}

@@ -1,0 +1,91 @@
+package restore
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// receipt records what a restore has written, so that a later one can recognize the directory and keep its segments.
+type receipt struct {
+	// Source, Shards and Created are those of the backup.
+	Source  string    `json:"source_cluster_id"`
+	Shards  int       `json:"shards"`
+	Created time.Time `json:"backup_created"`
+	// Journal is the fingerprint of journal 0 when the restore finished.
+	Journal uint64 `json:"journal"`
+	// Segments are keyed by topic id, partition and first sequence.
+	Segments map[string]segment `json:"segments"`
+}
+
+// segment is a complete segment and the SHA-256 of the backup file that it was made from.
+type segment struct {
+	wal.ImageSegment
+	Source string `json:"source"`
+}
+
+func newReceipt(b *backup.Backup) receipt {
+	return receipt{Source: b.ClusterID, Shards: len(b.Shards), Created: b.Created, Segments: map[string]segment{}}
+}
+
+func receiptPath(dir engine.RestoreDir) string {
+	return filepath.Join(string(dir), engine.RestoreReceipt)
+}
+
+// save replaces the receipt atomically and durably.
+func (r *receipt) save(dir engine.RestoreDir) error {
+	path := receiptPath(dir)
+	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(json.NewEncoder(f).Encode(r), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return err
+	}
+	return syncDir(string(dir))
+}
+
+// inspect decides whether b may be restored into dir, and returns the segments of an earlier restore. It changes nothing.
+func inspect(dir engine.RestoreDir, b *backup.Backup) (map[string]segment, error) {
+	const advice = "restore never overwrites data, so use an empty directory"
+	text, err := os.ReadFile(receiptPath(dir))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && dir.Incomplete():
+		// A run that stopped before its first receipt has written nothing else.
+		return nil, requireEmpty(string(dir), advice, "layout.json", engine.RestoreReceipt+".tmp")
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, requireEmpty(string(dir), advice)
+	case err != nil:
+		return nil, err
+	}
+	var earlier receipt
+	if err := json.Unmarshal(text, &earlier); err != nil {
+		return nil, fmt.Errorf("%s is damaged (%w): %s", receiptPath(dir), err, advice)
+	}
+	if earlier.Source != b.ClusterID || earlier.Shards != len(b.Shards) {
+		return nil, fmt.Errorf("%s holds a restore of another broker or cluster: %s", dir, advice)
+	}
+	if dir.Incomplete() {
+		return earlier.Segments, nil
+	}
+	switch fingerprint, err := dir.Shard(0).Fingerprint(); {
+	case err != nil:
+		return nil, err
+	case fingerprint != earlier.Journal:
+		return nil, fmt.Errorf("a broker has run in %s since it was restored: %s", dir, advice)
+	case b.Created.Before(earlier.Created):
+		return nil, fmt.Errorf("%s was restored from a newer backup, taken at %s: %s", dir, earlier.Created.Format(time.RFC3339), advice)
+	}
+	return earlier.Segments, nil
+}

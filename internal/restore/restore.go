@@ -1,0 +1,263 @@
+// Package restore builds the data directory of a standalone broker or a cluster node from a backup. See docs/internals/backup.md.
+package restore
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// parallelFiles is how many segments are written at once, so that one's flush overlaps the next one's checksums.
+const parallelFiles = 8
+
+// Options say what to restore into.
+type Options struct {
+	DataDir string
+	// Node is the node's id in replication, which is its node_id plus 1. 0 restores a standalone broker.
+	Node replica.NodeID
+	// ClusterName goes into the cluster id. It tells apart several restores of one backup.
+	ClusterName string
+	// JournalFileBytes is the size of the journal's first files; 0 means the default.
+	JournalFileBytes int64
+	// Progress, if set, is called with the bytes of messages copied so far and in total, from one goroutine at a time.
+	Progress func(done, total int64)
+}
+
+// Result describes a finished restore.
+type Result struct {
+	// ClusterID is zero for a standalone broker at feature level 1, which has none.
+	ClusterID replica.ClusterID
+	// Copied and Kept are the bytes of messages that this run wrote, and that an earlier one had written.
+	Copied, Kept int64
+}
+
+// Run restores b into a directory that is missing, empty, or the work of an earlier Run that no broker has opened. If it fails after it has
+// changed anything, brokers refuse the directory until another Run succeeds.
+func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
+	if b.FeatureLevel > uint16(feature.Newest) {
+		return Result{}, fmt.Errorf("the backup is at feature level %d, but this program supports levels up to %d: upgrade mortarmq", b.FeatureLevel, feature.Newest)
+	}
+	lock, err := lockDir(o.DataDir)
+	if err != nil {
+		return Result{}, err
+	}
+	defer lock.Close()
+	r := &restorer{backup: b, opts: o, dir: engine.RestoreDir(o.DataDir)}
+	earlier, err := inspect(r.dir, b)
+	if err != nil {
+		return Result{}, err
+	}
+	states, err := r.readStates()
+	if err != nil {
+		return Result{}, err
+	}
+	if err := r.dir.Begin(); err != nil {
+		return Result{}, err
+	}
+	if err := r.write(ctx, earlier, states); err != nil {
+		return Result{}, fmt.Errorf("%w; the restore into %s is incomplete, and running it again continues it", err, o.DataDir)
+	}
+	return r.result, nil
+}
+
+// restorer is one run.
+type restorer struct {
+	backup *backup.Backup
+	opts   Options
+	dir    engine.RestoreDir
+
+	mu      sync.Mutex // guards the following while segments are written
+	receipt receipt
+	result  Result
+}
+
+// identity derives the cluster id from the backup's digest. Nodes of one restore thus agree on it without talking to each other, and it differs
+// from the source's and from that of any other increment.
+func (r *restorer) identity() engine.RestoredIdentity {
+	b := r.backup
+	id := engine.RestoredIdentity{Node: r.opts.Node, Shards: len(b.Shards), Level: b.FeatureLevel, Epoch: wal.Epoch(max(b.Epoch, 1))}
+	if standalone := id.Node == 0; !standalone || b.FeatureLevel > uint16(feature.Base) {
+		sum := sha256.Sum256(fmt.Appendf(nil, "mortarmq restore %x %t %s", b.Digest, standalone, r.opts.ClusterName))
+		copy(id.Cluster[:], sum[:])
+	}
+	return id
+}
+
+// readStates reads and verifies every shard's snapshots.
+func (r *restorer) readStates() ([]wal.ImageState, error) {
+	b, id := r.backup, r.identity()
+	meta, err := b.ReadBlob(b.Metadata)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := metadata.DecodeSnapshot(meta); err != nil {
+		return nil, fmt.Errorf("cannot read the backup's metadata: %w; if a newer broker wrote it, upgrade mortarmq", err)
+	}
+	states := make([]wal.ImageState, len(b.Shards))
+	for i, shard := range b.Shards {
+		s := &states[i]
+		s.Epoch, s.JournalFileBytes = id.Epoch, r.opts.JournalFileBytes
+		if id.Node != 0 {
+			// Index 1 stands for the restored data. No leader has that round, so an empty node catches up from the files.
+			s.Log = wal.LogPoint{Epoch: id.Epoch, Index: 1}
+		}
+		// The filler takes a position of its own: as record 1 it would pass for the whole ledger if the snapshot were lost.
+		s.Cursors = wal.ImageSnapshot{Position: shard.LedgerPosition + 1, Filler: []byte{1, byte(ledger.KindForget), 0, 0, 0, 0, 0, 0}}
+		if s.Cursors.Data, err = b.ReadBlob(shard.Cursors); err != nil {
+			return nil, err
+		}
+		if s.Producers, err = b.ReadBlob(shard.Producers); err != nil {
+			return nil, err
+		}
+	}
+	states[0].Metadata = wal.ImageSnapshot{Position: b.MutationID, Data: meta, Filler: metadata.AppendMutation(nil, &metadata.LeaderChanged{})}
+	return states, nil
+}
+
+// write brings the directory from whatever an earlier run left to the backup's state. The receipt on disk never lists a segment that is
+// incomplete or about to be replaced.
+func (r *restorer) write(ctx context.Context, earlier map[string]segment, states []wal.ImageState) error {
+	r.receipt = newReceipt(r.backup)
+	missing, keep := r.plan(earlier)
+	if err := r.receipt.save(r.dir); err != nil {
+		return err
+	}
+	for i := range states {
+		if err := prune(filepath.Join(r.dir.Shard(i).Dir, "topics"), keep); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := r.copy(ctx, missing); err != nil {
+		_ = r.receipt.save(r.dir) // lets the next run skip what is done; without it that is copied again
+		return err
+	}
+	r.addPartitions(states)
+	for i := range states {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := r.dir.Shard(i).Commit(&states[i]); err != nil {
+			return err
+		}
+	}
+	var err error
+	if r.receipt.Journal, err = r.dir.Shard(0).Fingerprint(); err != nil {
+		return err
+	}
+	if err := r.receipt.save(r.dir); err != nil {
+		return err
+	}
+	id := r.identity()
+	r.result.ClusterID = id.Cluster
+	return r.dir.Finish(id)
+}
+
+// piece is one file of the backup, which becomes one segment.
+type piece struct {
+	partition *backup.Partition
+	file      backup.File
+}
+
+func (p piece) key() string {
+	return fmt.Sprintf("%d/%d/%d", p.partition.Topic, p.partition.Partition, p.file.First)
+}
+
+func streamOf(p *backup.Partition) wal.StreamID {
+	return wal.StreamID{Kind: wal.Messages, Topic: p.Topic, Partition: p.Partition}
+}
+
+func (r *restorer) shardOf(p *backup.Partition) wal.Image {
+	return r.dir.Shard((int(p.Topic) + int(p.Partition)) % len(r.backup.Shards))
+}
+
+// plan takes over the segments that an earlier run made from the same bytes. It returns the pieces to copy and the paths to keep.
+func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[string]bool) {
+	keep = map[string]bool{}
+	for i := range r.backup.Partitions {
+		p := &r.backup.Partitions[i]
+		for _, f := range p.Files {
+			piece := piece{p, f}
+			path, index := r.shardOf(p).SegmentFiles(streamOf(p), wal.Sequence(f.First))
+			if old := earlier[piece.key()]; old.Source == f.SHA256 && hasSize(path, old.Size) {
+				r.receipt.Segments[piece.key()] = old
+				r.result.Kept += f.Size
+				keep[path], keep[index] = true, true
+			} else {
+				missing = append(missing, piece)
+			}
+		}
+	}
+	return missing, keep
+}
+
+func hasSize(path string, size int64) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Size() == size
+}
+
+func (r *restorer) copy(ctx context.Context, pieces []piece) error {
+	var total int64
+	for _, p := range pieces {
+		total += p.file.Size
+	}
+	r.progress(total)
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelFiles)
+	for _, p := range pieces {
+		if groupCtx.Err() != nil {
+			break
+		}
+		group.Go(func() error {
+			written, err := r.shardOf(p.partition).WriteSegment(streamOf(p.partition), wal.Sequence(p.file.First), func(each func([]byte) error) error {
+				return r.backup.Records(groupCtx, p.partition, p.file, each)
+			})
+			if err != nil {
+				return err
+			}
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.receipt.Segments[p.key()] = segment{written, p.file.SHA256}
+			r.result.Copied += p.file.Size
+			r.progress(total)
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+func (r *restorer) progress(total int64) {
+	if r.opts.Progress != nil {
+		r.opts.Progress(r.result.Copied, total)
+	}
+}
+
+// addPartitions tells each shard where its partitions begin and end.
+func (r *restorer) addPartitions(states []wal.ImageState) {
+	for i := range r.backup.Partitions {
+		p := &r.backup.Partitions[i]
+		image := wal.ImagePartition{ID: streamOf(p), First: wal.Sequence(p.Next)}
+		if n := len(p.Files); n > 0 {
+			image.First, image.Newest = wal.Sequence(p.Files[0].First), r.receipt.Segments[piece{p, p.Files[n-1]}.key()].ImageSegment
+		}
+		s := &states[r.shardOf(p).Journal]
+		s.Partitions = append(s.Partitions, image)
+	}
+}
