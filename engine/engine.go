@@ -102,6 +102,7 @@ func Open(opts Options) (*Engine, error) {
 	}
 	e.coord = coord.New(coord.Options{
 		RaiseLevel:              e.raiseLevel,
+		ClusterID:               func() [16]byte { return e.identity.handshake().ClusterID },
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
 		Ages:                    ages,

@@ -108,7 +108,7 @@ func (in *Ingress) publish(r *pubRequest, p *protocol.Pub, own coord.Releaser) {
 	case topic == nil:
 	case named && r.incarnation != topic.Incarnation:
 		code, text = protocol.CodeUnknownTopic, deletedText
-	case !named && topic.RefuseStale(r.client, r.req, r.op):
+	case !named && topic.RefuseStale(r.client, r.req, r.op), topic.Route != nil && in.eng.coord.RefuseShare(topic, r.client, r.req, r.op):
 		if own != nil {
 			own.Release()
 		}

@@ -188,7 +188,7 @@ func (m *Pub) Decode(payload []byte) error {
 func (m *Pub) Durability() Durability { return Durability(m.Flags & PubFlagDurability) }
 
 const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain | SubFlagFollower | SubFlagRefs |
-	SubFlagShared
+	SubFlagShared | SubFlagConsumerID
 
 // AppendFrame appends the whole SUB frame, with MemberID if Flags has SubFlagRejoin and Settings if it has
 // SubFlagSettings. Group has 1 to MaxGroupLen bytes, Settings at most 65 535.
@@ -201,6 +201,9 @@ func (m *Sub) AppendFrame(dst []byte) []byte {
 	if m.Flags&SubFlagSettings != 0 {
 		must(OpSub, "settings", len(m.Settings), math.MaxUint16)
 		n += 2 + len(m.Settings)
+	}
+	if m.Flags&SubFlagConsumerID != 0 {
+		n += 8
 	}
 	dst = appendHeader(dst, OpSub, n)
 	dst = be.AppendUint16(dst, uint16(len(m.Group)))
@@ -217,6 +220,9 @@ func (m *Sub) AppendFrame(dst []byte) []byte {
 	if m.Flags&SubFlagSettings != 0 {
 		dst = be.AppendUint16(dst, uint16(len(m.Settings)))
 		dst = append(dst, m.Settings...)
+	}
+	if m.Flags&SubFlagConsumerID != 0 {
+		dst = be.AppendUint64(dst, m.ConsumerID)
 	}
 	return dst
 }
@@ -238,14 +244,17 @@ func (m *Sub) Decode(payload []byte) error {
 		r.fail("flags", r.off-2, "sets PLAIN without BATCHES")
 	}
 	if m.Flags&SubFlagBatches == 0 {
-		r.checkFlags(m.Flags, subFlags&^(SubFlagFollower|SubFlagRefs|SubFlagShared), "flags", r.off-2)
+		r.checkFlags(m.Flags, subFlags&^(SubFlagFollower|SubFlagRefs|SubFlagShared|SubFlagConsumerID), "flags", r.off-2)
 	}
-	m.MemberID, m.Settings = 0, nil
+	m.MemberID, m.Settings, m.ConsumerID = 0, nil, 0
 	if m.Flags&SubFlagRejoin != 0 {
 		m.MemberID = r.u64("member_id")
 	}
 	if m.Flags&SubFlagSettings != 0 {
 		m.Settings = r.bytes("settings", int(r.u16("settings_len")), 0, math.MaxUint16, 2)
+	}
+	if m.Flags&SubFlagConsumerID != 0 {
+		m.ConsumerID = r.u64("consumer_id")
 	}
 	return r.end()
 }

@@ -1,6 +1,9 @@
 package protocol
 
-import "math"
+import (
+	"fmt"
+	"math"
+)
 
 // ConnectFlagRoutes, in a version 2 CONNECT, says that the client follows routes. The connection then sees the local share of a spread topic
 // as a topic with local partition numbers. Other connections get CodeSpreadTopic.
@@ -9,28 +12,39 @@ const ConnectFlagRoutes uint16 = 1 << 0
 // MaxRoutePageLen bounds the encoded routes of one RouteResult, in bytes.
 const MaxRoutePageLen = 256 << 10
 
+// MaxRouteGroups is the most replica groups in a RouteResult.
+const MaxRouteGroups = 4096
+
 // EncodedLen returns the number of bytes that Append adds.
 func (r *TopicRoute) EncodedLen() int {
 	n := 1 + len(r.Topic) + 8 + 8 + 1 + 2 + 2
 	for i := range r.Shares {
-		s := &r.Shares[i]
-		n += 1 + len(s.Group) + len(s.ClusterID) + 2 + 1
-		for _, addr := range s.Addrs {
-			n += 1 + len(addr)
-		}
+		n += r.Shares[i].encodedLen()
+	}
+	return n
+}
+
+func (s *Share) encodedLen() int {
+	n := 1 + len(s.Group) + len(s.ClusterID) + 2 + 1
+	for _, addr := range s.Addrs {
+		n += 1 + len(addr)
 	}
 	return n
 }
 
 // Append appends the encoded route, which must be valid.
 func (r *TopicRoute) Append(dst []byte) []byte {
-	must(OpSetRoute, "shares", len(r.Shares), MaxShares)
 	dst = appendString8(dst, "topic", r.Topic)
 	dst = be.AppendUint64(be.AppendUint64(dst, r.ID), r.Epoch)
 	dst = be.AppendUint16(append(dst, byte(r.State)), r.KeyPartitions)
-	dst = be.AppendUint16(dst, uint16(len(r.Shares)))
-	for i := range r.Shares {
-		s := &r.Shares[i]
+	return appendShares(dst, r.Shares, MaxShares)
+}
+
+func appendShares(dst []byte, shares []Share, limit int) []byte {
+	must(OpSetRoute, "shares", len(shares), limit)
+	dst = be.AppendUint16(dst, uint16(len(shares)))
+	for i := range shares {
+		s := &shares[i]
 		must(OpSetRoute, "addrs", len(s.Addrs), MaxShareAddrs)
 		dst = append(appendString8(dst, "group", s.Group), s.ClusterID[:]...)
 		dst = append(be.AppendUint16(dst, s.Partitions), byte(len(s.Addrs)))
@@ -60,19 +74,24 @@ func (r *TopicRoute) Decode(b []byte) error {
 func (r *TopicRoute) decode(in *reader) {
 	*r = TopicRoute{Topic: in.string8("topic"), ID: in.u64("route_id"), Epoch: in.u64("epoch")}
 	r.State, r.KeyPartitions = RouteState(in.u8("state")), in.u16("key_partitions")
-	count := int(in.u16("share_count"))
-	if count > MaxShares {
-		in.fail("share_count", in.off-2, "exceeds 128")
+	r.Shares = in.shares(MaxShares)
+}
+
+func (r *reader) shares(limit int) (shares []Share) {
+	count := int(r.u16("share_count"))
+	if count > limit {
+		r.fail("share_count", r.off-2, fmt.Sprintf("is %d, outside 0..%d", count, limit))
 	}
-	for ; count > 0 && in.err == nil; count-- {
-		s := Share{Group: in.string8("group")}
-		copy(s.ClusterID[:], in.bytes("cluster_id", len(s.ClusterID), 0, len(s.ClusterID), 0))
-		s.Partitions = in.u16("partitions")
-		for n := in.atMost("addr_count", MaxShareAddrs); n > 0 && in.err == nil; n-- {
-			s.Addrs = append(s.Addrs, in.string8("addr"))
+	for ; count > 0 && r.err == nil; count-- {
+		s := Share{Group: r.string8("group")}
+		copy(s.ClusterID[:], r.bytes("cluster_id", len(s.ClusterID), 0, len(s.ClusterID), 0))
+		s.Partitions = r.u16("partitions")
+		for n := r.atMost("addr_count", MaxShareAddrs); n > 0 && r.err == nil; n-- {
+			s.Addrs = append(s.Addrs, r.string8("addr"))
 		}
-		r.Shares = append(r.Shares, s)
+		shares = append(shares, s)
 	}
+	return shares
 }
 
 // SetRoute stores a route in a replica group, and creates or deletes the group's share in the same commit. Its result is empty.
@@ -118,17 +137,24 @@ func (m *RouteQuery) Decode(payload []byte) error {
 	return r.end()
 }
 
-// RouteResult is the OK result of ROUTE. Routes is empty if the topic is not a spread topic. A follower's routes can be out of date.
+// RouteResult is the OK result of ROUTE. Routes is empty if the topic is not a spread topic, which only a leader can tell. A follower's routes
+// can be out of date.
 type RouteResult struct {
 	Routes []TopicRoute
 	// More says that the list continues after the last of Routes.
 	More bool
+	// Groups answers a query for a dead-letter topic, which has no route but can exist in every replica group that holds a share. It lists
+	// these groups, sorted by name, with Partitions set to 1. There are at most MaxRouteGroups.
+	Groups []Share
 }
 
 // AppendOK appends the whole OK frame.
 func (m *RouteResult) AppendOK(dst []byte) []byte {
 	must(OpRoute, "routes", len(m.Routes), math.MaxUint16)
-	size := 1 + 2
+	size := 1 + 2 + 2
+	for i := range m.Groups {
+		size += m.Groups[i].encodedLen()
+	}
 	for i := range m.Routes {
 		size += m.Routes[i].EncodedLen()
 	}
@@ -136,7 +162,7 @@ func (m *RouteResult) AppendOK(dst []byte) []byte {
 	for i := range m.Routes {
 		dst = m.Routes[i].Append(dst)
 	}
-	return dst
+	return appendShares(dst, m.Groups, MaxRouteGroups)
 }
 
 // Decode reads the result. It accepts only valid routes.
@@ -155,6 +181,13 @@ func (m *RouteResult) Decode(result []byte) error {
 			r.fail("route", start, "is invalid: "+err.Error())
 		}
 		m.Routes = append(m.Routes, route)
+	}
+	start := r.off
+	m.Groups = r.shares(MaxRouteGroups)
+	for i := range m.Groups {
+		if err := m.Groups[i].Validate(); err != nil {
+			r.fail("groups", start, "is invalid: "+err.Error())
+		}
 	}
 	return r.end()
 }

@@ -73,15 +73,16 @@ const (
 	DeclareFlagIncarnation uint16 = 1 << 14 // look up the topic's incarnation; the result is an IncarnationResult
 	DeclareFlagFinalize    uint16 = 1 << 15 // finalize the newest feature level; the result is a FinalizeResult
 
-	SubFlagStream    uint16 = 1 << 0
-	SubFlagBroadcast uint16 = 1 << 1
-	SubFlagFollower  uint16 = 1 << 2 // with BATCHES: do not join; the result is an UnsettledResult
-	SubFlagRejoin    uint16 = 1 << 3
-	SubFlagSettings  uint16 = 1 << 4
-	SubFlagBatches   uint16 = 1 << 5 // deliver with MSG_BATCH; needs FeatureDeliver
-	SubFlagPlain     uint16 = 1 << 6 // with BATCHES: the broker decompresses batches before delivery
-	SubFlagRefs      uint16 = 1 << 7 // with BATCHES: the leader may refer a backlog to a follower with MSG_REF
-	SubFlagShared    uint16 = 1 << 8 // with BATCHES: the group is a shared one
+	SubFlagStream     uint16 = 1 << 0
+	SubFlagBroadcast  uint16 = 1 << 1
+	SubFlagFollower   uint16 = 1 << 2 // with BATCHES: do not join; the result is an UnsettledResult
+	SubFlagRejoin     uint16 = 1 << 3
+	SubFlagSettings   uint16 = 1 << 4
+	SubFlagBatches    uint16 = 1 << 5 // deliver with MSG_BATCH; needs FeatureDeliver
+	SubFlagPlain      uint16 = 1 << 6 // with BATCHES: the broker decompresses batches before delivery
+	SubFlagRefs       uint16 = 1 << 7 // with BATCHES: the leader may refer a backlog to a follower with MSG_REF
+	SubFlagShared     uint16 = 1 << 8 // with BATCHES: the group is a shared one
+	SubFlagConsumerID uint16 = 1 << 9 // with BATCHES: a consumer id follows
 
 	AckFlagProgress   uint16 = 1 << 0
 	AckFlagCumulative uint16 = 1 << 1
@@ -202,6 +203,8 @@ type Sub struct {
 	Flags       uint16
 	MemberID    uint64 // the member that comes back, with SubFlagRejoin
 	Settings    []byte // the group's, as JSON, with SubFlagSettings
+	// ConsumerID, with SubFlagConsumerID, is the same for one consumer in all shares of a spread topic, so that assignments balance across them.
+	ConsumerID uint64
 }
 
 // SubResult is the OK result of SUB.

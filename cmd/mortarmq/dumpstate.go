@@ -167,6 +167,8 @@ func mutation(m metadata.Mutation) fieldList {
 		return l.with("group_id", m.Group, "settings", object(m.Settings.AppendJSON(nil)))
 	case *metadata.TopicChanged:
 		return l.with("topic_id", m.Topic, "settings", object(m.Settings.AppendJSON(nil)))
+	case *metadata.RouteChanged:
+		return append(routeFields(&m.Route), mutation(m.Share)...)
 	case *metadata.TopicIDsReleased:
 		return l.with("count", m.Count)
 	case *metadata.FeatureLevel:
@@ -179,6 +181,16 @@ func mutation(m metadata.Mutation) fieldList {
 		return l.with("topic_id", m.Topic, "partition_first", parts)
 	}
 	return l
+}
+
+// routeFields describes a route. Its shares are "group:partitions"; local_share is an index among them, or -1.
+func routeFields(r *metadata.Route) fieldList {
+	shares := make(list, len(r.Shares))
+	for i, s := range r.Shares {
+		shares[i] = fmt.Sprintf("%s:%d", s.Group, s.Partitions)
+	}
+	return fieldList{}.with("topic", r.Topic, "route_id", r.ID, "route_epoch", r.Epoch, "state", r.State.String(), "key_partitions", r.KeyPartitions,
+		"shares", shares, "local_share", r.Local)
 }
 
 // object is a JSON object that prints as it is.
@@ -232,6 +244,11 @@ func (d *dumper) metadataState(data []byte) error {
 		}
 		err := d.print(0, "topic", fields)
 		if err != nil {
+			return err
+		}
+	}
+	for _, r := range s.Routes() {
+		if err := d.print(0, "route", routeFields(r)); err != nil {
 			return err
 		}
 	}

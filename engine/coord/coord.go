@@ -52,6 +52,8 @@ type Options struct {
 	// RaiseLevel starts persisting the newest supported feature level on every node and returns that level, also with an error. LevelPersisted
 	// reports the outcome. The error wraps the code to answer with. nil: the level cannot be raised.
 	RaiseLevel func() (level uint16, err error)
+	// ClusterID returns the id that clients are told, or zero while there is none. Any goroutine calls it.
+	ClusterID func() [16]byte
 	// Ages is what the age of messages is measured by; nil: by Now and WallMs, as far as they are known since New.
 	Ages *AgeClock
 	// TailBytes is how much of the recently committed rounds delivery may keep in memory once they are written (64 MiB).
@@ -91,6 +93,9 @@ func (o *Options) setDefaults() {
 	setDefault(&o.RetentionEvery, DefaultRetentionEvery)
 	if o.KnowRetention == nil {
 		o.KnowRetention = func() bool { return true }
+	}
+	if o.ClusterID == nil {
+		o.ClusterID = func() (none [16]byte) { return none }
 	}
 	setDefault(&o.TailBytes, 64<<20)
 	if o.Sleeper == nil {

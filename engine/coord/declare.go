@@ -20,13 +20,15 @@ type topicChanges struct {
 	partitions int
 	// deleting holds the ids of topics whose deletion is in flight: nobody may subscribe any more.
 	deleting map[uint16]bool
+	// routes is what the proposed routes add to the stored ones.
+	routes metadata.RouteUsage
 }
 
 func newTopicChanges() topicChanges {
 	return topicChanges{waiting: make(map[string][]declaration), deleting: make(map[uint16]bool)}
 }
 
-// declaration is a decoded DECLARE with a copy of what it names, or a topic that the broker itself wants.
+// declaration is a decoded DECLARE or SET_ROUTE with a copy of what it names, or a topic that the broker itself wants.
 type declaration struct {
 	ref        uint64 // in Coordinator.refs as long as it is not answered
 	name       string
@@ -35,6 +37,7 @@ type declaration struct {
 	settings   *metadata.TopicSettings
 	patch      metadata.Patch    // the settings that were named; with MERGE, settings is nil
 	group      *groupDeclaration // it is about a group of the topic
+	route      *routeChange      // it is a SET_ROUTE
 	// system is called with the result instead of an answer to client.
 	system func(topic uint16, err error)
 }
@@ -108,7 +111,13 @@ func (c *Coordinator) declare(d declaration) {
 		c.topics.waiting[d.name] = append(queue, d)
 		return
 	}
+	if err := c.checkDeclaration(&d); err != nil {
+		c.declared(&d, nil, false, err)
+		return
+	}
 	switch t := c.meta.TopicByName(d.name); {
+	case d.route != nil:
+		c.setRoute(&d, t)
 	case d.group != nil:
 		c.declareGroup(&d)
 	case d.flags&protocol.DeclareFlagDelete != 0:
@@ -179,7 +188,7 @@ func (c *Coordinator) createTopic(d *declaration) {
 		c.declared(&decl, c.meta.Topic(m.Topic), false, err)
 		c.resume(m.Name)
 	}
-	if err := c.propose(m, func() { done(nil) }, done); err != nil {
+	if err := c.proposeFor(d, m, done); err != nil {
 		c.declared(d, nil, false, err)
 		return
 	}
@@ -243,7 +252,7 @@ func (c *Coordinator) deleteTopic(d *declaration, t *metadata.Topic) {
 		c.declared(&decl, &was, true, err)
 		c.resume(was.Name)
 	}
-	if err := c.propose(&metadata.TopicDeleted{Topic: t.ID}, func() { done(nil) }, done); err != nil {
+	if err := c.proposeFor(d, &metadata.TopicDeleted{Topic: t.ID}, done); err != nil {
 		c.declared(d, nil, false, err)
 		return
 	}
@@ -306,7 +315,11 @@ func (c *Coordinator) declared(d *declaration, t *metadata.Topic, existed bool, 
 	case err != nil:
 		c.refuseErr(p.client, p.req, p.op, err)
 	default:
-		c.frame = result.AppendOK(c.frame[:0])
+		if d.route != nil {
+			c.frame = protocol.AppendOKEmpty(c.frame[:0], p.op)
+		} else {
+			c.frame = result.AppendOK(c.frame[:0])
+		}
 		p.client.Complete(p.req, c.frame)
 		c.flushLater(p.client)
 	}

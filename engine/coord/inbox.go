@@ -230,6 +230,8 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 	switch r.Op {
 	case protocol.OpDeclare:
 		c.handleDeclare(r, payload)
+	case protocol.OpSetRoute:
+		c.handleSetRoute(r, payload)
 	case protocol.OpSub:
 		c.handleSub(r, payload)
 	case protocol.OpHeartbeat:

@@ -30,6 +30,11 @@ func (h loopHost) RefuseStale(topic uint16, c delivery.Client, req uint64, op pr
 	return ok && t.RefuseStale(c.(Client), req, op)
 }
 
+func (h loopHost) RefuseShare(topic uint16, c delivery.Client, req uint64, op protocol.Op) bool {
+	t, ok := h.c.Registry().Topic(topic)
+	return ok && t.Route != nil && h.c.RefuseShare(t, c.(Client), req, op)
+}
+
 func (loopHost) PushOwned(c delivery.Client, frames []byte, owner delivery.Releaser) {
 	c.(Client).PushOwned(frames, owner)
 }

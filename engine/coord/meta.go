@@ -128,7 +128,7 @@ func (c *Coordinator) fold(rec *wal.Record) error {
 	c.metaRecords++
 	c.metaBytes += int64(wal.RecordSize(len(rec.Key), len(rec.Value)))
 	switch m.Type() {
-	case metadata.TypeTopicCreated, metadata.TypeTopicDeleted, metadata.TypeTopicChanged:
+	case metadata.TypeTopicCreated, metadata.TypeTopicDeleted, metadata.TypeTopicChanged, metadata.TypeRouteChanged:
 		c.publishTopic(m)
 	case metadata.TypeFeatureLevel:
 		c.publishRegistry()
@@ -191,7 +191,7 @@ func (c *Coordinator) Quarantine(reason string) {
 
 // publishRegistry gives the event loops the present topics.
 func (c *Coordinator) publishRegistry() {
-	r := &Registry{last: c.meta.LastTopic(), level: c.meta.FeatureLevel()}
+	r := &Registry{last: c.meta.LastTopic(), level: c.meta.FeatureLevel(), routes: c.meta.Routes()}
 	for _, t := range c.meta.Topics() {
 		page := &r.pages[t.ID/registryPage]
 		if *page == nil {
@@ -209,17 +209,25 @@ func (c *Coordinator) publishTopic(m metadata.Mutation) {
 	case *metadata.TopicCreated:
 		c.registry.Store(c.registry.Load().with(m.Topic, c.topicOf(c.meta.Topic(m.Topic))))
 	case *metadata.TopicDeleted:
-		c.ids.deletedAt[m.Topic] = serial.Next()
-		c.registry.Store(c.registry.Load().with(m.Topic, nil))
+		c.registry.Store(c.without(c.registry.Load(), m.Topic))
+	case *metadata.RouteChanged:
+		c.publishRoute(m)
 	case *metadata.TopicChanged:
 		c.registry.Store(c.registry.Load().with(m.Topic, c.topicOf(c.meta.Topic(m.Topic))))
 	}
+}
+
+// without notes the deletion of a topic and returns the registry without it.
+func (c *Coordinator) without(r *Registry, topic uint16) *Registry {
+	c.ids.deletedAt[topic] = serial.Next()
+	return r.with(topic, nil)
 }
 
 func (c *Coordinator) topicOf(t *metadata.Topic) *Topic {
 	return &Topic{
 		ID: t.ID, Name: t.Name, Partitions: t.Partitions, Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index,
 		Incarnation: c.Incarnation(t.ID), idFreedAt: max(c.ids.deletedAt[t.ID], c.ids.startedAt), Settings: t.Settings,
+		Route: c.meta.Routes().Find(t.Name),
 	}
 }
 

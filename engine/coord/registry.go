@@ -22,6 +22,8 @@ type Topic struct {
 	Incarnation uint64
 	idFreedAt   uint64
 	Settings    metadata.TopicSettings
+	// Route is set if the topic is a share of a spread topic; see Coordinator.RefuseShare.
+	Route *metadata.Route
 }
 
 // registryPage is how many topics a page of the registry has.
@@ -41,7 +43,11 @@ type Registry struct {
 	quarantined string
 	last        uint16 // the highest id that a topic has had
 	level       uint16
+	routes      metadata.RouteTable
 }
+
+// Spread reports whether a name belongs to a spread topic, with or without a share in this replica group.
+func (r *Registry) Spread(name string) bool { return r.routes.Find(name) != nil }
 
 // FeatureLevel returns the finalized feature level.
 func (r *Registry) FeatureLevel() uint16 { return max(r.level, 1) }

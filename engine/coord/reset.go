@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -9,7 +10,7 @@ import (
 
 // handleReset moves a group's cursors, or tells what a move would change.
 func (c *Coordinator) handleReset(r *Request, m *protocol.Declare) {
-	t, g, err := c.groupOf(m)
+	t, g, err := c.groupOf(m, r.Client)
 	if err != nil {
 		c.refuseErr(r.Client, r.Req, r.Op, err)
 		return
@@ -35,7 +36,7 @@ func (c *Coordinator) handleReset(r *Request, m *protocol.Declare) {
 }
 
 // groupOf finds the group whose cursors a DECLARE wants to move, and checks that it may.
-func (c *Coordinator) groupOf(m *protocol.Declare) (*metadata.Topic, *metadata.Group, error) {
+func (c *Coordinator) groupOf(m *protocol.Declare, client Client) (*metadata.Topic, *metadata.Group, error) {
 	dry := m.Reset.Options&protocol.ResetDryRun != 0
 	check := c.writable
 	if dry {
@@ -44,7 +45,7 @@ func (c *Coordinator) groupOf(m *protocol.Declare) (*metadata.Topic, *metadata.G
 	if err := check(); err != nil {
 		return nil, nil, err
 	}
-	if err := protocol.ValidateLookup(m.Topic); err != nil {
+	if err := cmp.Or(protocol.ValidateLookup(m.Topic), c.checkName(string(m.Topic), client)); err != nil {
 		return nil, nil, err
 	}
 	t := c.meta.TopicByName(string(m.Topic))

@@ -125,6 +125,9 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 		return err
 	}
 	if m, err := metadata.DecodeMutation(rec.Value); err == nil {
+		if route, ok := m.(*metadata.RouteChanged); ok {
+			m = route.Share
+		}
 		switch m := m.(type) {
 		case *metadata.TopicDeleted:
 			c.followDeletion(m.Topic)

@@ -18,7 +18,9 @@ func (c *Coordinator) read(r *Request, payload []byte) bool {
 	var err error
 	switch r.Op {
 	case protocol.OpDeclare:
-		err = c.locate(payload)
+		err = c.locate(r, payload)
+	case protocol.OpRoute:
+		err = c.queryRoutes(payload)
 	case protocol.OpSub:
 		err = c.unsettled(r, payload)
 	default:
@@ -50,7 +52,7 @@ func (c *Coordinator) readRole() (protocol.NodeRole, error) {
 var errUnknownHere = fmt.Errorf("%s: %w", delivery.UnknownHereText, protocol.CodeCatchupRequired)
 
 // locate puts the response to a DECLARE with LOCATE into c.frame.
-func (c *Coordinator) locate(payload []byte) error {
+func (c *Coordinator) locate(r *Request, payload []byte) error {
 	var m protocol.Declare
 	if err := m.Decode(payload); err != nil {
 		return err
@@ -60,6 +62,9 @@ func (c *Coordinator) locate(payload []byte) error {
 	}
 	role, err := c.readRole()
 	if err != nil {
+		return err
+	}
+	if err := c.checkName(string(m.Topic), r.Client); err != nil {
 		return err
 	}
 	t := c.meta.TopicByName(string(m.Topic))
@@ -97,6 +102,9 @@ func (c *Coordinator) unsettled(r *Request, payload []byte) error {
 	}
 	if t.stale(r.Client) {
 		return fmt.Errorf("%s: %w", staleIDText, protocol.CodeMutationFenced)
+	}
+	if err := checkShare(t.Route, r.Client); err != nil {
+		return err
 	}
 	for p := range t.Partitions {
 		if !c.journalAgrees(t.ID, p) {

@@ -91,6 +91,8 @@ type TopicStats struct {
 	Parts []PartitionStats
 	// Incarnation is 0 unless an earlier topic had the same id.
 	Incarnation uint64
+	// Route is set if the topic is a share of a spread topic. All other fields describe only the share.
+	Route *metadata.Route
 }
 
 // PartitionStats describes one partition of a topic: its messages are FirstSeq to LastSeq, 0 where it never had any. Depth is the largest one of its groups.

@@ -30,7 +30,10 @@ type stubClient struct {
 	last    string // the answer that closes the connection, rendered
 	pulls   atomic.Int32
 	next    uint64
+	follows bool
 }
+
+func (c *stubClient) FollowsRoutes() bool { return c.follows }
 
 func (c *stubClient) ID() uint64 { return c.id }
 

@@ -38,7 +38,7 @@ func (c *Coordinator) handleSub(r *Request, payload []byte) {
 	if err == nil {
 		err = protocol.ValidateGroup(m.Group)
 	}
-	if t, ok := c.Registry().Topic(m.TopicID); err == nil && ok && t.RefuseStale(r.Client, r.Req, r.Op) {
+	if t, ok := c.Registry().Topic(m.TopicID); err == nil && ok && (t.RefuseStale(r.Client, r.Req, r.Op) || c.RefuseShare(t, r.Client, r.Req, r.Op)) {
 		return
 	}
 	if err == nil {

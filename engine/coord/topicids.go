@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
@@ -195,7 +196,7 @@ func (t *Topic) stale(c Client) bool {
 
 // handleIncarnation answers a DECLARE with the INCARNATION flag.
 func (c *Coordinator) handleIncarnation(r *Request, name string) {
-	t, err := c.meta.TopicByName(name), c.servable()
+	t, err := c.meta.TopicByName(name), cmp.Or(c.servable(), c.checkName(name, r.Client))
 	if err == nil && t == nil {
 		err = c.missing(unknownTopic(name))
 	}

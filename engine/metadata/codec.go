@@ -115,9 +115,7 @@ func DecodeMutation(b []byte) (Mutation, error) {
 	var m Mutation
 	switch t {
 	case TypeTopicCreated:
-		x := &TopicCreated{Topic: r.u16(), Partitions: r.u16(), Name: r.name()}
-		x.Settings = r.topicSettings()
-		m = x
+		m = r.topicCreated()
 	case TypeTopicDeleted:
 		m = &TopicDeleted{Topic: r.u16()}
 	case TypeGroupCreated:
@@ -158,6 +156,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 		m = &FeatureLevel{Level: r.u16()}
 	case TypeTopicIDsReleased:
 		m = &TopicIDsReleased{Count: r.u16()}
+	case TypeRouteChanged:
+		m = r.routeChanged()
 	default:
 		if r.err == nil {
 			return nil, fmt.Errorf("unknown mutation type %d: %w", t, ErrMalformed)
@@ -243,6 +243,10 @@ func (r *reader) bytes(limit int) []byte {
 }
 
 func (r *reader) name() string { return string(r.bytes(maxNameLen)) }
+
+func (r *reader) topicCreated() *TopicCreated {
+	return &TopicCreated{Topic: r.u16(), Partitions: r.u16(), Name: r.name(), Settings: r.topicSettings()}
+}
 
 func (r *reader) policy() protocol.StartPolicy {
 	p := protocol.StartPolicy(r.u8())

@@ -20,6 +20,7 @@ const (
 	TypeTopicTrimmed
 	TypeFeatureLevel
 	TypeTopicIDsReleased
+	TypeRouteChanged
 )
 
 func (t Type) String() string {
@@ -50,13 +51,16 @@ func (t Type) String() string {
 		return "feature level"
 	case TypeTopicIDsReleased:
 		return "topic ids released"
+	case TypeRouteChanged:
+		return "route changed"
 	default:
 		return "unknown"
 	}
 }
 
 // Mutation is one change of the metadata: *TopicCreated, *TopicDeleted, *GroupCreated, *GroupDeleted, *MemberJoined,
-// *MemberLeft, *Assigned, *LeaderChanged, *GroupChanged, *TopicChanged, *TopicTrimmed, *FeatureLevel or *TopicIDsReleased. It is immutable once proposed or applied.
+// *MemberLeft, *Assigned, *LeaderChanged, *GroupChanged, *TopicChanged, *TopicTrimmed, *FeatureLevel, *TopicIDsReleased or *RouteChanged.
+// It is immutable once proposed or applied.
 type Mutation interface {
 	Type() Type
 	appendFields(dst []byte) []byte

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Snapshot, version 1, 2 or 3 (the payload of an MMMS file; integers big-endian, str as in a mutation):
+// Snapshot, version 1 to 4 (the payload of an MMMS file; integers big-endian, str as in a mutation):
 //
 //	u8 version | mutation_id u64 | leader_epoch u32 | leader u16 | last topic u16 | last group u16
 //	topics u32, each: id u16, partitions u16, created epoch u32, name str, settings str
@@ -17,6 +17,8 @@ import (
 //	version 2: trimmed u32, each: topic u16, partition u16, first sequence u64
 //	version 3: feature level u16; released and then deleted ids, each list a u32 count of (id u16, name hash u32);
 //	           the table of incarnations; then the trimmed list of version 2 if anything was trimmed
+//	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
+//	           ids of deleted routes, a u32 count of u64
 //
 // Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
 // Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.
@@ -32,12 +34,16 @@ const (
 	trimmedVersion = 2
 	// levelVersion is that of a snapshot above the base feature level.
 	levelVersion = 3
+	// routesVersion is that of a snapshot that has routes, or remembers deleted ones.
+	routesVersion = 4
 )
 
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
 	trimmed := s.trimmed()
 	switch {
+	case !s.routes.empty():
+		dst = append(dst, routesVersion)
 	case s.level != 0:
 		dst = append(dst, levelVersion)
 	case len(trimmed) > 0:
@@ -65,6 +71,9 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 	}
 	if s.level != 0 {
 		dst = s.ids.appendSnapshot(be.AppendUint16(dst, s.level))
+	}
+	if !s.routes.empty() {
+		dst = s.routes.appendSnapshot(dst)
 	}
 	return append(dst, trimmed...)
 }
@@ -141,8 +150,8 @@ func (g *Group) appendSnapshot(dst []byte) []byte {
 func DecodeSnapshot(b []byte) (*State, error) {
 	r := reader{b: b}
 	v := r.u8()
-	if r.err == nil && (v < Version || v > levelVersion) {
-		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, levelVersion, ErrMalformed)
+	if r.err == nil && (v < Version || v > routesVersion) {
+		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, routesVersion, ErrMalformed)
 	}
 	s := NewState()
 	s.lastID, s.epoch, s.leader = r.u64(), r.u32(), r.u16()
@@ -163,13 +172,16 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		}
 		s.addGroup(g)
 	}
-	if v == levelVersion {
+	if v >= levelVersion {
 		if s.level = r.u16(); s.level < 2 {
 			r.fail("feature level %d", s.level)
 		}
 		s.readTopicIDs(&r)
 	}
-	if r.err == nil && (v == trimmedVersion || v == levelVersion && len(r.b) > 0) {
+	if v == routesVersion {
+		s.readRoutes(&r)
+	}
+	if r.err == nil && (v == trimmedVersion || v >= levelVersion && len(r.b) > 0) {
 		s.readTrimmed(&r)
 	}
 	if err := r.end(); err != nil {
@@ -262,4 +274,4 @@ func (g *Group) isMemberOrNobody(id uint64) bool {
 }
 
 // NewestSnapshot returns the highest snapshot version that DecodeSnapshot reads.
-func NewestSnapshot() uint8 { return levelVersion }
+func NewestSnapshot() uint8 { return routesVersion }

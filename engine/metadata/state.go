@@ -115,6 +115,7 @@ type State struct {
 	topicNames map[string]*Topic
 	topicOrder order[*Topic] // by id
 	ids        topicIDs
+	routes     routes
 
 	groups     map[uint16]*Group
 	groupNames map[groupKey]*Group
@@ -195,9 +196,18 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 	var err error
 	switch m := m.(type) {
 	case *TopicCreated:
-		err = s.topicCreated(epoch, m)
+		if err = s.plainTopic(m.Name); err == nil {
+			err = s.topicCreated(epoch, m)
+		}
 	case *TopicDeleted:
-		err = s.topicDeleted(m)
+		if t := s.topics[m.Topic]; t != nil {
+			err = s.plainTopic(t.Name)
+		}
+		if err == nil {
+			err = s.topicDeleted(m)
+		}
+	case *RouteChanged:
+		err = s.routeChanged(epoch, m)
 	case *GroupCreated:
 		err = s.groupCreated(epoch, m)
 	case *GroupDeleted:

@@ -56,6 +56,9 @@ type Topic struct {
 
 	// RetentionHolds is ordered by size, largest first. Only the leader reports it.
 	RetentionHolds []RetentionHold `json:"retention_holds,omitempty"`
+
+	// Spread is set for a share of a spread topic. All other fields then describe only the share, with local partition numbers.
+	Spread *Spread `json:"spread,omitempty"`
 }
 
 // RetentionHold is a group whose unacknowledged messages keep retention from removing part of a Topic.
@@ -163,7 +166,7 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		Durability: t.Durability, Produced: t.Produced, Bytes: t.ProducedBytes,
 		Delivered: t.Delivered, Dropped: t.Dropped, DLQ: t.DLQ,
 		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(), Index: t.Index,
-		MaxKeyBytes: t.MaxKeyBytes,
+		MaxKeyBytes: t.MaxKeyBytes, Spread: spreadOf(t),
 	}
 	for _, h := range t.RetentionHolds {
 		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{h.Group, h.Messages, h.Bytes, h.Members})

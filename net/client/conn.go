@@ -40,8 +40,9 @@ type conn struct {
 	fd    int       // of gc, or a duplicate, see keepWriting; changed with the writing mutex held
 
 	// Set by CONNECT, before the engine learns of the connection. grants is nil if the session needs no checks.
-	session *access.Session
-	grants  *grants
+	session       *access.Session
+	grants        *grants
+	followsRoutes bool
 
 	// Of the loop.
 	eof         bool // the client has shut its side; seen by readInto

@@ -298,6 +298,9 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	if op == protocol.OpTransfer {
 		c.auditTransfer(req, payload)
 	}
+	if op == protocol.OpSetRoute {
+		c.auditSetRoute(req, payload)
+	}
 	if op == protocol.OpPull {
 		c.pulled, c.pull = true, req
 	}
@@ -376,6 +379,7 @@ func (c *conn) connect(payload []byte) {
 		return
 	}
 	c.phase, c.v2 = phaseOpen, m.Version == protocol.WireVersion2
+	c.followsRoutes = m.Flags&protocol.ConnectFlagRoutes != 0
 	c.direct.Store(true)
 	c.Complete(c.request(), c.greeting())
 }

@@ -51,7 +51,9 @@ func (c *conn) visibleTopics() []*coord.Topic {
 	if c.View.Registry == nil {
 		return nil
 	}
-	return slices.DeleteFunc(c.View.Registry.Topics(), func(t *coord.Topic) bool { return !api.ValidTopic(t.Name) || !c.SeesTopic(t.Name) })
+	return slices.DeleteFunc(c.View.Registry.Topics(), func(t *coord.Topic) bool {
+		return !api.ValidTopic(t.Name) || t.Route != nil || !c.SeesTopic(t.Name)
+	})
 }
 
 // namesByUUID returns the names of the visible topics.

@@ -78,6 +78,8 @@ func (c *conn) declare(ctx context.Context, op string, m *protocol.Declare) (exi
 		r.code = api.ErrTopicAlreadyExists
 	case protocol.CodeUnknownTopic:
 		r.code = api.ErrUnknownTopicOrPartition
+	case protocol.CodeSpreadTopic:
+		r.code = api.ErrInvalidTopic
 	case protocol.CodeInvalidTopic:
 		r.code = api.ErrInvalidConfig
 	case protocol.CodeQuotaExceeded, protocol.CodeFeatureNotEnabled:

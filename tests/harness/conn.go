@@ -19,6 +19,9 @@ const connReadBuffer = 64 << 10
 
 // Conn is one raw client connection. One goroutine may read (Next, Request and what builds on it) while another sends.
 type Conn struct {
+	// Broker is the result of a version 2 CONNECT.
+	Broker protocol.ConnectResult
+
 	nc    net.Conn
 	r     *bufio.Reader
 	frame []byte
@@ -45,19 +48,28 @@ func (f *Frame) Err() error {
 }
 
 // Dial connects to a broker and sends CONNECT with token.
-func Dial(addr, token string) (*Conn, error) { return dial(addr, token, protocol.WireVersion) }
+func Dial(addr, token string) (*Conn, error) { return dial(addr, token, protocol.WireVersion, 0) }
 
 // DialV2 is Dial with protocol version 2.
-func DialV2(addr, token string) (*Conn, error) { return dial(addr, token, protocol.WireVersion2) }
+func DialV2(addr, token string) (*Conn, error) { return dial(addr, token, protocol.WireVersion2, 0) }
 
-func dial(addr, token string, version uint8) (*Conn, error) {
+// DialRoutes is DialV2 for a connection that follows routes, and so sees the local shares of spread topics.
+func DialRoutes(addr, token string) (*Conn, error) {
+	return dial(addr, token, protocol.WireVersion2, protocol.ConnectFlagRoutes)
+}
+
+func dial(addr, token string, version uint8, flags uint16) (*Conn, error) {
 	nc, err := net.DialTimeout("tcp", addr, dialTimeout)
 	if err != nil {
 		return nil, err
 	}
 	c := NewConn(nc)
-	connect := protocol.Connect{Version: version, Token: []byte(token)}
-	if _, err := c.Request(protocol.OpConnect, connect.AppendFrame(nil)); err != nil {
+	connect := protocol.Connect{Version: version, Flags: flags, Token: []byte(token)}
+	result, err := c.Request(protocol.OpConnect, connect.AppendFrame(nil))
+	if err == nil && version == protocol.WireVersion2 {
+		err = c.Broker.Decode(result)
+	}
+	if err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}

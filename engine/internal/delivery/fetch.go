@@ -52,6 +52,7 @@ func (d *Loop) readable(r *Request, topic uint32, incarnation uint64, id uint16,
 	case !ok:
 		refuse(protocol.CodeUnknownTopic, "the topic was deleted or never existed; look it up again")
 	case incarnation == protocol.UnknownIncarnation && d.host.RefuseStale(t.ID, r.Client, r.Req, r.Op):
+	case d.host.RefuseShare(t.ID, r.Client, r.Req, r.Op):
 	case id >= t.Partitions:
 		refuse(protocol.CodeUnknownPartition, "")
 	default:

@@ -50,6 +50,8 @@ type Host interface {
 	JournalIncarnation(journal int, topic uint16) uint64
 	// RefuseStale refuses a request, and returns true, if its connection may mean an earlier topic by the id.
 	RefuseStale(topic uint16, c Client, req uint64, op protocol.Op) bool
+	// RefuseShare refuses a request, and returns true, if the topic is a share of a spread topic that the connection may not use.
+	RefuseShare(topic uint16, c Client, req uint64, op protocol.Op) bool
 	PushOwned(c Client, frames []byte, owner Releaser)
 	PushValue(c Client, head, value []byte, owner Releaser)
 	FetchConn(c Client) logread.Conn

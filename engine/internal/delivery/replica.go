@@ -42,7 +42,7 @@ func (r *Replica) Role() (role protocol.NodeRole, readable bool) {
 	return protocol.NodeFollowing, false
 }
 
-// IsRead reports whether a node that does not lead may serve a request. Clients ask for that explicitly, except with QUERY, because they
+// IsRead reports whether a node that does not lead may serve a request. Clients ask for that explicitly, except with QUERY and ROUTE, because they
 // find the leader by being refused elsewhere. A malformed request is no read.
 func IsRead(op protocol.Op, payload []byte) bool {
 	switch op {
@@ -56,6 +56,6 @@ func IsRead(op protocol.Op, payload []byte) bool {
 		var m protocol.Sub
 		return m.Decode(payload) == nil && m.Flags&protocol.SubFlagFollower != 0
 	default:
-		return op == protocol.OpQuery
+		return op == protocol.OpQuery || op == protocol.OpRoute
 	}
 }

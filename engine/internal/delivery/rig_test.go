@@ -162,6 +162,7 @@ func (r *rig) publishTopics() {
 func (r *rig) Topic(id uint16) (Topic, bool)       { t, ok := r.topics[id]; return t, ok }
 func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
 
+func (r *rig) RefuseShare(uint16, Client, uint64, protocol.Op) bool { return false }
 func (r *rig) RefuseStale(uint16, Client, uint64, protocol.Op) bool { return false }
 func (r *rig) PushOwned(c Client, frames []byte, owner Releaser) {
 	c.(*fakeClient).PushOwned(frames, owner)

@@ -171,6 +171,7 @@ func (t *transactions) topicFor(r *Request, id uint32, incarnation uint64, parti
 	case !ok || id > math.MaxUint16 || incarnation != protocol.UnknownIncarnation && incarnation != topic.Incarnation:
 		t.refuse(r, protocol.CodeUnknownTopic, "the topic was deleted or never existed; deleting a topic rolls back its pending transactions")
 	case incarnation == protocol.UnknownIncarnation && t.d.host.RefuseStale(topic.ID, r.Client, r.Req, r.Op):
+	case t.d.host.RefuseShare(topic.ID, r.Client, r.Req, r.Op):
 	case topic.Name[0] == '$':
 		t.refuse(r, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: use another topic")
 	case partition >= topic.Partitions:

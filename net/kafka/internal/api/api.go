@@ -71,6 +71,8 @@ func (c *Call) Topic(name string) (*coord.Topic, int16) {
 		return nil, ErrLeaderNotAvailable
 	case r.Quarantined():
 		return nil, ErrKafkaStorageError
+	case r.Spread(name): // Kafka clients do not follow routes, and do not retry after this code
+		return nil, ErrInvalidTopic
 	}
 	if t, ok := r.ByName(name); ok {
 		return t, 0

@@ -1,0 +1,164 @@
+package coord
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// routeChange is the part of a declaration that is a SET_ROUTE. As a declaration, it waits its turn among the changes to that topic name.
+type routeChange struct {
+	wanted protocol.TopicRoute
+	// planned is the route to store and added the room that it takes, once it is the request's turn.
+	planned *metadata.Route
+	added   metadata.RouteUsage
+}
+
+func (c *Coordinator) handleSetRoute(r *Request, payload []byte) {
+	var m protocol.SetRoute
+	err := m.Decode(payload)
+	if err == nil {
+		err = cmp.Or(m.Route.Validate(), c.servable(), c.require(feature.SpreadTopics))
+	}
+	var settings metadata.TopicSettings
+	if err == nil && len(m.Settings) > 0 {
+		settings, err = metadata.ParseTopicSettings(m.Settings)
+	}
+	if err != nil {
+		c.refuseErr(r.Client, r.Req, r.Op, err)
+		return
+	}
+	ref := c.reference(pendingRequest{client: r.Client, req: r.Req, op: r.Op})
+	c.declare(declaration{ref: ref, name: m.Route.Topic, settings: &settings, route: &routeChange{wanted: m.Route}})
+}
+
+// setRoute carries out a SET_ROUTE. t is the local topic of that name, or nil.
+func (c *Coordinator) setRoute(d *declaration, t *metadata.Topic) {
+	if err := c.planRoute(d.route); err != nil || d.route.planned == nil {
+		c.declared(d, nil, false, err)
+		return
+	}
+	switch next := d.route.planned; {
+	case t == nil && next.Local != metadata.NoShare:
+		d.partitions = next.Shares[next.Local].Partitions
+		c.createTopic(d)
+	case t != nil && next.Local == metadata.NoShare:
+		c.deleteTopic(d, t)
+	default:
+		decl := *d
+		done := func(err error) {
+			c.declared(&decl, nil, false, err)
+			c.resume(decl.name)
+		}
+		if err := c.proposeFor(d, nil, done); err != nil {
+			c.declared(d, nil, false, err)
+			return
+		}
+		c.topics.waiting[d.name] = nil
+	}
+}
+
+func (c *Coordinator) planRoute(change *routeChange) error {
+	err := c.writable() // also if nothing changes: a leader that is cut off may not have the newest route
+	if err != nil {
+		return err
+	}
+	cluster := c.opts.ClusterID()
+	if cluster == [16]byte{} {
+		return fmt.Errorf("the cluster id is not known yet; try again: %w", protocol.CodeBackpressure)
+	}
+	if change.planned, err = c.meta.PlanRoute(&change.wanted, cluster); change.planned != nil {
+		change.added, err = c.meta.CheckRouteRoom(change.planned, c.topics.routes)
+	}
+	return err
+}
+
+// proposeFor proposes the creation or deletion of a topic. For a SET_ROUTE it proposes the route in the same mutation, and m may be nil.
+// done is called with the outcome unless an error is returned.
+func (c *Coordinator) proposeFor(d *declaration, m metadata.Mutation, done func(error)) error {
+	var added metadata.RouteUsage
+	if d.route != nil {
+		m, added = &metadata.RouteChanged{Route: *d.route.planned, Share: m}, d.route.added
+	}
+	finish := func(err error) {
+		c.topics.routes.Routes -= added.Routes
+		c.topics.routes.Bytes -= added.Bytes
+		done(err)
+	}
+	if err := c.propose(m, func() { finish(nil) }, finish); err != nil {
+		return err
+	}
+	c.topics.routes.Routes += added.Routes
+	c.topics.routes.Bytes += added.Bytes
+	return nil
+}
+
+// publishRoute gives the event loops a changed route together with its share.
+func (c *Coordinator) publishRoute(m *metadata.RouteChanged) {
+	next := *c.registry.Load()
+	next.routes = c.meta.Routes()
+	r := &next
+	if deleted, ok := m.Share.(*metadata.TopicDeleted); ok {
+		r = c.without(r, deleted.Topic)
+	} else if t := c.meta.TopicByName(m.Route.Topic); t != nil {
+		r = r.with(t.ID, c.topicOf(t))
+	}
+	c.registry.Store(r)
+}
+
+// queryRoutes puts the response to a ROUTE into c.frame.
+func (c *Coordinator) queryRoutes(payload []byte) error {
+	var m protocol.RouteQuery
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	role, err := c.readRole()
+	if err != nil {
+		return err
+	}
+	var result protocol.RouteResult
+	switch route := c.meta.Routes().Find(m.Topic); {
+	case m.List:
+		result = routePage(c.meta.Routes().After(m.Topic))
+	case isLetterTopic(m.Topic):
+		result.Groups = shareHolders(c.meta.Routes())
+	case route != nil:
+		result.Routes = []protocol.TopicRoute{route.TopicRoute}
+	case role != protocol.NodeLeading: // the client would take a route that has not arrived yet for a deleted one
+		return errUnknownHere
+	}
+	c.frame = result.AppendOK(c.frame[:0])
+	return nil
+}
+
+func routePage(routes metadata.RouteTable) (page protocol.RouteResult) {
+	size := 0
+	for _, r := range routes {
+		if size += r.EncodedLen(); size > protocol.MaxRoutePageLen {
+			page.More = true
+			break
+		}
+		page.Routes = append(page.Routes, r.TopicRoute)
+	}
+	return page
+}
+
+// shareHolders returns the replica groups that hold a share of an active route, as protocol.RouteResult.Groups describes them.
+func shareHolders(routes metadata.RouteTable) []protocol.Share {
+	groups := map[string]protocol.Share{}
+	for _, r := range routes {
+		for _, s := range r.Shares {
+			if _, seen := groups[s.Group]; !seen && r.State == protocol.RouteActive && len(groups) < protocol.MaxRouteGroups {
+				s.Partitions = 1
+				groups[s.Group] = s
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(groups), func(a, b protocol.Share) int { return strings.Compare(a.Group, b.Group) })
+}

@@ -1,0 +1,218 @@
+package metadata
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// NoShare is Route.Local in a replica group that holds no share of the topic.
+const NoShare = -1
+
+// Route is a spread topic's route as one replica group stores it. It is immutable. While a name has a route, a topic of that name exists
+// exactly if Local is not NoShare, and is that share.
+type Route struct {
+	protocol.TopicRoute
+	// Local is the index of this group's share, or NoShare. It is stored, and not derived from the cluster id, because a restore changes that.
+	Local int
+}
+
+// RouteTable is an immutable list of routes, sorted by topic.
+type RouteTable []*Route
+
+func (t RouteTable) search(topic string) (int, bool) {
+	return slices.BinarySearchFunc(t, topic, func(r *Route, topic string) int { return strings.Compare(r.Topic, topic) })
+}
+
+// Find returns the route of a topic, or nil.
+func (t RouteTable) Find(topic string) *Route {
+	if i, ok := t.search(topic); ok {
+		return t[i]
+	}
+	return nil
+}
+
+// After returns the routes of the topics that sort after the given name.
+func (t RouteTable) After(topic string) RouteTable {
+	i, ok := t.search(topic)
+	if ok {
+		i++
+	}
+	return t[i:]
+}
+
+// routes is the part of the State that concerns spread topics.
+type routes struct {
+	table RouteTable
+	bytes int // encoded size of the table
+	// retired holds the ids of the last deleted routes, oldest first, so that a deposed controller cannot bring one back.
+	retired []uint64
+}
+
+// Routes returns all routes. Unlike the State, the result stays valid and any goroutine may read it.
+func (s *State) Routes() RouteTable { return s.routes.table }
+
+// RouteChanged stores a route, or removes it if its state is protocol.RouteDeleted.
+type RouteChanged struct {
+	Route Route
+	// Share is nil, or the *TopicCreated or *TopicDeleted of the local share. As one mutation, a share is never visible without its route.
+	Share Mutation
+}
+
+// Type returns TypeRouteChanged.
+func (*RouteChanged) Type() Type { return TypeRouteChanged }
+
+func (m *RouteChanged) appendFields(dst []byte) []byte {
+	dst = m.Route.appendStored(dst)
+	if m.Share == nil {
+		return append(dst, 0)
+	}
+	return m.Share.appendFields(append(dst, byte(m.Share.Type())))
+}
+
+func (r *Route) appendStored(dst []byte) []byte {
+	return r.Append(be.AppendUint16(append(dst, byte(r.Local+1)), uint16(r.EncodedLen())))
+}
+
+// storedRouteMinLen is a lower bound of what appendStored adds.
+const storedRouteMinLen = 1 + 2
+
+func (r *reader) route() Route {
+	route := Route{Local: int(r.u8()) - 1}
+	b := r.bytes(protocol.MaxRouteLen)
+	if r.err != nil {
+		return route
+	}
+	err := route.Decode(b)
+	if err == nil {
+		err = route.Validate()
+	}
+	switch {
+	case err != nil:
+		r.fail("%v", err)
+	case route.Local >= len(route.Shares) || route.Local != NoShare && route.State >= protocol.RouteDeleting:
+		r.fail("the %v route of topic %q has the local share %d", route.State, route.Topic, route.Local)
+	}
+	return route
+}
+
+func (r *reader) routeChanged() *RouteChanged {
+	m := &RouteChanged{Route: r.route()}
+	if t := Type(r.u8()); t == TypeTopicCreated {
+		m.Share = r.topicCreated()
+	} else if t == TypeTopicDeleted {
+		m.Share = &TopicDeleted{Topic: r.u16()}
+	} else if t != 0 {
+		r.fail("a route with mutation type %d", t)
+	}
+	return m
+}
+
+// localPartitions returns the partition count of the local share, 0 if there is none.
+func (r *Route) localPartitions() uint16 {
+	if r.Local == NoShare {
+		return 0
+	}
+	return r.Shares[r.Local].Partitions
+}
+
+// partitionsOf returns the partition count of a local topic, 0 if there is none.
+func (s *State) partitionsOf(name string) uint16 {
+	if t := s.topicNames[name]; t != nil {
+		return t.Partitions
+	}
+	return 0
+}
+
+func (s *State) routeChanged(epoch uint32, m *RouteChanged) error {
+	r := &m.Route
+	stored, t := s.routes.table.Find(r.Topic), s.topicNames[r.Topic]
+	switch {
+	case feature.Level(s.level) < feature.SpreadTopics.Level:
+		return invalid("a route at feature level %d", s.FeatureLevel())
+	case stored == nil && (t != nil || r.State == protocol.RouteDeleted):
+		return invalid("topic %q has no route to change", r.Topic)
+	case stored != nil && (stored.ID != r.ID || stored.Epoch > r.Epoch):
+		return invalid("route %d of topic %q in epoch %d follows route %d in epoch %d", r.ID, r.Topic, r.Epoch, stored.ID, stored.Epoch)
+	}
+	err := invalid("the route of topic %q does not match the local share", r.Topic)
+	switch share := m.Share.(type) {
+	case *TopicCreated:
+		if share.Name == r.Topic && share.Partitions == r.localPartitions() {
+			err = s.topicCreated(epoch, share)
+		}
+	case *TopicDeleted:
+		if t != nil && t.ID == share.Topic && r.Local == NoShare {
+			err = s.topicDeleted(share)
+		}
+	case nil:
+		if s.partitionsOf(r.Topic) == r.localPartitions() {
+			err = nil
+		}
+	}
+	if err == nil {
+		s.routes.set(r)
+	}
+	return err
+}
+
+// plainTopic returns an error if name has a route: a share comes and goes only with a RouteChanged.
+func (s *State) plainTopic(name string) error {
+	if s.routes.table.Find(name) != nil {
+		return invalid("topic %q is a spread topic", name)
+	}
+	return nil
+}
+
+func (rs *routes) set(r *Route) {
+	i, found := rs.table.search(r.Topic)
+	before, after := rs.table[:i], rs.table[i:]
+	if found {
+		old := after[0]
+		after, rs.bytes = after[1:], rs.bytes-old.EncodedLen()
+		if r.State == protocol.RouteDeleted && old.State == protocol.RouteDeleting {
+			rs.retired = append(rs.retired[max(len(rs.retired)+1-maxRetiredRoutes, 0):], r.ID)
+		}
+	}
+	if r.State == protocol.RouteDeleted {
+		rs.table = slices.Concat(before, after)
+		return
+	}
+	rs.table, rs.bytes = slices.Concat(before, RouteTable{r}, after), rs.bytes+r.EncodedLen()
+}
+
+func (rs *routes) empty() bool { return len(rs.table) == 0 && len(rs.retired) == 0 }
+
+func (rs *routes) appendSnapshot(dst []byte) []byte {
+	dst = be.AppendUint32(dst, uint32(len(rs.table)))
+	for _, r := range rs.table {
+		dst = r.appendStored(dst)
+	}
+	dst = be.AppendUint32(dst, uint32(len(rs.retired)))
+	for _, id := range rs.retired {
+		dst = be.AppendUint64(dst, id)
+	}
+	return dst
+}
+
+func (s *State) readRoutes(r *reader) {
+	rs, last := &s.routes, ""
+	for range r.count(storedRouteMinLen) {
+		route := r.route()
+		if r.err == nil && (route.Topic <= last || route.State == protocol.RouteDeleted || s.partitionsOf(route.Topic) != route.localPartitions()) {
+			r.fail("unexpected route of topic %q", route.Topic)
+		}
+		if r.err != nil {
+			return
+		}
+		rs.table, rs.bytes, last = append(rs.table, &route), rs.bytes+route.EncodedLen(), route.Topic
+	}
+	for range r.count(8) {
+		rs.retired = append(rs.retired, r.u64())
+	}
+	if rs.empty() {
+		r.fail("an empty list of routes")
+	}
+}

@@ -1,0 +1,47 @@
+package client
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+var _ coord.RouteFollower = (*conn)(nil)
+
+// FollowsRoutes implements coord.RouteFollower.
+func (c *conn) FollowsRoutes() bool { return c.followsRoutes }
+
+// setRoute is the audit log's name for a SET_ROUTE.
+const setRoute = "route.set"
+
+// auditSetRoute arranges for a SET_ROUTE to be logged once its outcome is known.
+func (c *conn) auditSetRoute(req uint64, payload []byte) {
+	var m protocol.SetRoute
+	if m.Decode(payload) != nil || m.Route.Validate() != nil {
+		return
+	}
+	change := access.Change{Op: setRoute, Topic: m.Route.Topic, Detail: describeRoute(&m.Route)}
+	c.observers.add(req, func(response []byte) []byte {
+		switch code := errorCode(response); {
+		case response == nil:
+			change.Unconfirmed = "the connection closed before the response"
+		case mayHaveCommitted(setRoute, code):
+			change.Unconfirmed = code.Name()
+		case code != 0:
+			return response
+		}
+		c.session.Changed(change)
+		return response
+	})
+}
+
+func describeRoute(r *protocol.TopicRoute) string {
+	shares := make([]string, len(r.Shares))
+	for i, s := range r.Shares {
+		shares[i] = fmt.Sprintf("%s:%d@%s", s.Group, s.Partitions, strings.Join(s.Addrs, "+"))
+	}
+	return fmt.Sprintf("id=%d epoch=%d state=%v shares=%.1024s", r.ID, r.Epoch, r.State, strings.Join(shares, ","))
+}
