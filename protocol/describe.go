@@ -5,7 +5,7 @@ import "math"
 // DescribeResult is the OK result of a DECLARE with DeclareFlagDescribe. Settings aliases the decoded result.
 type DescribeResult struct {
 	DeclareResult
-	// Settings is a JSON object of the group's settings that differ from the defaults, at most 65 535 bytes.
+	// Settings is a JSON object of the group's or topic's settings that differ from the defaults, at most 65 535 bytes.
 	Settings []byte
 }
 

@@ -129,7 +129,7 @@ func TestDecode_RefusesWhatBreaksABound(t *testing.T) {
 		{"CONNECT reserved", "reserved", OpConnect, "\x01\x00\x00\x00\x00\x00\x00\x00\x01"},
 		{"DECLARE unknown flag", "flags", OpDeclare, "\x00\x01t\x00\x01\x01\x00"},
 		{"DECLARE merge without update", "flags", OpDeclare, "\x00\x01t\x00\x01\x00\x40"},
-		{"DECLARE describe of a topic", "flags", OpDeclare, "\x00\x01t\x00\x01\x00\x82"},
+		{"DECLARE describe without a lookup", "flags", OpDeclare, "\x00\x01t\x00\x01\x00\x80"},
 		{"DECLARE reset of a topic", "flags", OpDeclare, "\x00\x01t\x00\x01\x00\x20" + string(long(12))},
 		{"DECLARE reset without tail", "reset_to", OpDeclare, "\x00\x01t\x00\x01\x00\x28\x00\x01g\x00"},
 		{"DECLARE reset to 4", "reset_to", OpDeclare, "\x00\x01t\x00\x01\x00\x28\x00\x01g\x00\x04" + string(long(11))},

@@ -48,8 +48,11 @@ func randomCodec(rng *rand.Rand, op Op) codec {
 	case OpSub:
 		m := &Sub{Group: randomBytes(rng, 1, MaxGroupLen), TopicID: u16(), Partition: AnyPartition,
 			StartPolicy: StartPolicy(rng.IntN(2)), CreditCount: u16(), CreditBytes: u32(), Flags: u16() & subFlags}
-		if m.Flags&(SubFlagPlain|SubFlagFollower|SubFlagRefs|SubFlagShared) != 0 {
+		if m.Flags&(SubFlagPlain|SubFlagFollower|SubFlagRefs|SubFlagShared|SubFlagConsumerID) != 0 {
 			m.Flags |= SubFlagBatches
+		}
+		if m.Flags&SubFlagConsumerID != 0 {
+			m.ConsumerID = u64()
 		}
 		if m.Flags&SubFlagRejoin != 0 {
 			m.MemberID = u64()

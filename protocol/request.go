@@ -91,8 +91,8 @@ func (m *Declare) Decode(payload []byte) error {
 	if m.Flags&(DeclareFlagMerge|DeclareFlagUpdate) == DeclareFlagMerge {
 		r.fail("flags", r.off-2, "sets MERGE without UPDATE")
 	}
-	if m.Flags&DeclareFlagDescribe != 0 && m.Flags != DeclareFlagDescribe|DeclareFlagGroup|DeclareFlagLookup {
-		r.fail("flags", r.off-2, "sets DESCRIBE, which requires GROUP and LOOKUP and allows no other flag")
+	if m.Flags&DeclareFlagDescribe != 0 && m.Flags&^DeclareFlagGroup != DeclareFlagDescribe|DeclareFlagLookup {
+		r.fail("flags", r.off-2, "sets DESCRIBE, which requires LOOKUP and allows only GROUP besides")
 	}
 	if m.Flags&DeclareFlagReset != 0 && m.Flags != DeclareFlagReset|DeclareFlagGroup {
 		r.fail("flags", r.off-2, "sets RESET, which requires GROUP and allows no other flag")

@@ -66,7 +66,7 @@ const (
 	DeclareFlagUpdate      uint16 = 1 << 4  // the settings replace those of a topic or group that exists
 	DeclareFlagReset       uint16 = 1 << 5  // the group's cursors are moved
 	DeclareFlagMerge       uint16 = 1 << 6  // with UPDATE: only the named settings change
-	DeclareFlagDescribe    uint16 = 1 << 7  // with GROUP and LOOKUP: the result is a DescribeResult
+	DeclareFlagDescribe    uint16 = 1 << 7  // with LOOKUP: the result is a DescribeResult
 	DeclareFlagDryRun      uint16 = 1 << 11 // with PURGE: only count the messages
 	DeclareFlagPurge       uint16 = 1 << 12 // remove all messages of the topic; the result is a PurgeResult
 	DeclareFlagLocate      uint16 = 1 << 13 // look the topic up on any node; the result is a LocateResult

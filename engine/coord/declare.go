@@ -128,6 +128,8 @@ func (c *Coordinator) declare(d declaration) {
 		c.changeTopic(&d, t)
 	case t != nil && lookup && c.topics.deleting[t.ID], t == nil && lookup:
 		c.declared(&d, nil, false, c.missing(unknownTopic(d.name)))
+	case t != nil && d.flags&protocol.DeclareFlagDescribe != 0:
+		c.describe(&d, t, t.Settings.AppendJSON(nil))
 	case t != nil:
 		c.declared(&d, t, true, t.CheckSameTopic(d.partitions, d.settings))
 	default:

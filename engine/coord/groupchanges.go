@@ -308,7 +308,7 @@ func (c *Coordinator) startDeclareGroup(d *declaration) error {
 		}
 		return c.changeGroup(key, g, &settings, done)
 	case d.flags&protocol.DeclareFlagDescribe != 0:
-		c.describeGroup(d, t, g)
+		c.describe(d, t, g.Settings.AppendJSON(nil))
 		return nil
 	default:
 		if d.flags&protocol.DeclareFlagLookup == 0 {

@@ -98,15 +98,15 @@ func (c *Coordinator) checkGroupFeatures(s *metadata.GroupSettings) error {
 	return nil
 }
 
-// describeGroup answers a DECLARE that asks for the settings of g.
-func (c *Coordinator) describeGroup(d *declaration, t *metadata.Topic, g *metadata.Group) {
+// describe answers a DECLARE that asks for the settings of t, or of one of its groups.
+func (c *Coordinator) describe(d *declaration, t *metadata.Topic, settings []byte) {
 	p, waits := c.refs[d.ref]
 	if !waits {
 		return
 	}
 	delete(c.refs, d.ref)
 	result := protocol.DescribeResult{
-		DeclareResult: protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: true}, Settings: g.Settings.AppendJSON(nil),
+		DeclareResult: protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: true}, Settings: settings,
 	}
 	c.frame = result.AppendOK(c.frame[:0])
 	p.client.Complete(p.req, c.frame)

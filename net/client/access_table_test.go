@@ -118,6 +118,7 @@ var operations = []struct {
 	{"probe for the leader", declareFrame(leadProbe, protocol.DeclareFlagLookup), anybody},
 	{"look a topic up", declareFrame("orders.eu", protocol.DeclareFlagLookup), anyGrant},
 	{"look up a topic that does not exist", declareFrame("orders.none", protocol.DeclareFlagLookup), anyGrant},
+	{"describe a topic", declareFrame("orders.eu", protocol.DeclareFlagLookup|protocol.DeclareFlagDescribe), anyGrant},
 	{"look up an incarnation", declareFrame("orders.eu", protocol.DeclareFlagIncarnation), anyGrant},
 	{"locate a topic", declareFrame("orders.eu", protocol.DeclareFlagLocate), anyGrant},
 	{"create a topic", declareFrame("orders.new", 0), admins},

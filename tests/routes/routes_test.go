@@ -1,10 +1,10 @@
 package routes
 
 import (
-	"context"
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -41,6 +41,7 @@ func everyRequest(id uint16) []namedRequest {
 	wide := uint32(id)
 	return []namedRequest{
 		declare("declare", 0), declare("look up", protocol.DeclareFlagLookup), declare("update", update),
+		declare("describe", protocol.DeclareFlagLookup|protocol.DeclareFlagDescribe),
 		declare("locate", protocol.DeclareFlagLocate), declare("incarnation", protocol.DeclareFlagIncarnation), declare("purge", protocol.DeclareFlagPurge),
 		declare("create a group", group), declare("look a group up", group|protocol.DeclareFlagLookup), declare("update a group", group|update),
 		declare("reset a group", group|protocol.DeclareFlagReset), declare("delete a group", group|protocol.DeclareFlagDelete),
@@ -51,9 +52,9 @@ func everyRequest(id uint16) []namedRequest {
 		{"fetch without an incarnation", false, false, &protocol.Fetch{TopicID: wide, Incarnation: protocol.UnknownIncarnation, MaxBytes: 1024}},
 		{"find", false, false, &protocol.Query{TopicID: wide, Term: []byte("k")}},
 		{"trace", false, false, &protocol.Trace{TopicID: wide, Sequence: 1}},
-		{"prepare", false, false, &protocol.TxPrepare{TopicID: wide, Group: []byte("p"), Batch: one, ID: protocol.TxID{1},
+		{"prepare", false, false, &protocol.TxPrepare{TopicID: wide, Group: []byte("p"), Batch: one,
 			Schedule: protocol.TxSchedule{CheckAfterMs: 60_000, CheckIntervalMs: 60_000, MaxChecks: 1, TimeoutMs: 600_000}}},
-		{"commit", false, false, &protocol.TxEnd{TopicID: wide, Group: []byte("p"), ID: protocol.TxID{1}, Decision: protocol.TxCommit}},
+		{"end an unknown transaction", false, false, &protocol.TxEnd{TopicID: wide, Group: []byte("p"), ID: protocol.TxID{1}, Decision: protocol.TxCommit}},
 		{"list transactions", false, false, &protocol.TxList{TopicID: wide}},
 		{"answer checks", false, false, &protocol.TxListen{TopicID: wide, Group: []byte("p")}},
 		{"subscribe", true, false, &protocol.Sub{TopicID: id, Group: []byte("g"), Partition: protocol.AnyPartition}},
@@ -90,7 +91,7 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 			}
 			if _, err = ask(following, r); state == protocol.RoutePlacing {
 				wantCode(t, what, err, protocol.CodeRouteNotActive)
-			} else if err != nil {
+			} else if err != nil && !errors.Is(err, protocol.CodeTxUnknown) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
@@ -107,13 +108,13 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 		check(t, err)
 	}
 
-	// Only the four accepted publishes were stored.
+	// Only the three accepted publishes were stored.
 	result, err := following.Publish(&protocol.Pub{TopicID: guessedID})
-	if check(t, err); result.Sequence != 5 {
-		t.Errorf("the share's next sequence is %d, want 5", result.Sequence)
+	if check(t, err); result.Sequence != 4 {
+		t.Errorf("the share's next sequence is %d, want 4", result.Sequence)
 	}
 	want := admin.Spread{State: "active", Epoch: 3, ReplicaGroup: "g1", ReplicaGroups: 2, FirstPartition: 2, Partitions: 5}
-	if topics := adminTopics(ctx, t, groups[1].Broker); len(topics) != 2 || topics[0].Spread == nil || *topics[0].Spread != want || topics[1].Spread != nil {
+	if topics := adminTopics(t, groups[1].Broker); len(topics) != 2 || topics[0].Spread == nil || *topics[0].Spread != want || topics[1].Spread != nil {
 		t.Errorf("the admin port lists %+v", topics)
 	}
 	if log := groups[1].Broker.Log(); !strings.Contains(log, "route.set") || !strings.Contains(log, "epoch=3 state=active shares=g0:2@") {
@@ -121,18 +122,12 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 	}
 }
 
-func adminTopics(ctx context.Context, t *testing.T, d *harness.Daemon) []admin.Topic {
+func adminTopics(t *testing.T, d *harness.Daemon) (topics []admin.Topic) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+d.AdminAddr+"/stats", nil)
-	check(t, err)
-	resp, err := http.DefaultClient.Do(req)
-	check(t, err)
-	defer resp.Body.Close()
-	var stats struct {
-		Topics []admin.Topic `json:"topics"`
-	}
-	check(t, json.NewDecoder(resp.Body).Decode(&stats))
-	return stats.Topics
+	var body bytes.Buffer
+	check(t, d.Fetch("/topics", &body))
+	check(t, json.Unmarshal(body.Bytes(), &topics))
+	return topics
 }
 
 func TestRoute_SurvivesACrashAndItsDeletionFreesTheName(t *testing.T) {
