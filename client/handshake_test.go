@@ -29,7 +29,7 @@ func TestHandshake_AReusedTopicIDEndsTheSession(t *testing.T) {
 	b, ctx := newBatchBroker(t), testContext(t)
 	b.inspect(func() { b.v2.incarnation = 5 })
 	p := newGatedProducer(t, b, ProducerOptions{})
-	k := newTestConsumer(t, p.client, ConsumerOptions{})
+	k := newTestConsumer(t, p.sessions[0].client, ConsumerOptions{})
 	p.together(t, numberedRecords(2)...)
 	b.inspect(func() {
 		if got := b.v2.batches[0].Incarnation; got != 5 {

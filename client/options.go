@@ -148,7 +148,8 @@ type ProducerOptions struct {
 	// with ErrDeliveryTimeout. The default is 2 minutes.
 	DeliveryTimeout time.Duration
 	// Route chooses the partition of each message, below partitions; nil takes protocol.Route for a key and turns without
-	// one. It is called with the Producer's lock held, in the order of the calls, and must not block.
+	// one. It is called with the Producer's lock held, in the order of the calls, and must not block. On a spread topic, partitions is
+	// Route.KeyPartitions for a message with a key, so that growth moves no key; any partition of the topic may be returned all the same.
 	Route func(key []byte, partitions uint16) uint16
 	// Plain publishes without producer id and sequence: a retry, after a lost connection or a refusal, may then store a message twice, or
 	// behind later ones.

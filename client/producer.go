@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
-	mathrand "math/rand/v2"
 	"sync"
 	"time"
 
@@ -22,36 +21,31 @@ const maxPublishes = 32 << 10
 //
 // Every message is sent with a producer id and a sequence number, and kept until it is answered: after a lost
 // connection the unanswered ones are sent again, in order, and the broker recognises those that it had stored.
+//
+// On a spread topic it has a connection to each replica group with a share, and partition numbers are global. A message with a key waits for
+// its group; one without avoids groups that are down or slow. Once accepted, a message stays with its group, so that it is never stored twice.
+// The limits on unanswered messages apply to each group separately.
 type Producer struct {
-	client *Client
 	opts   ProducerOptions
 	topic  Topic
 	flags  uint16
-
-	cancel  context.CancelFunc
-	done    chan struct{} // the session has ended
-	link    *link         // belongs to the session's goroutine, like served: there was a connection before
-	served  bool
-	binding topicBinding // changes only while there is no writer
+	spread *spreadProducer // nil on a plain topic
 
 	mu       sync.Mutex
 	closed   bool  // no more Sends
-	err      error // why the session ended
-	parts    []*partition
-	spread   int // the partition that the next message without key goes to
-	inflight ring[entry]
-	bytes    int  // of all unanswered frames
-	count    int  // all unanswered messages
-	waiting  int  // goroutines that wait for room (or for Flush)
-	stuck    bool // it was logged that messages are not taken
+	err      error // why, if not because of Close
+	sessions []*producerSession
+	parts    []*partition // of all sessions
+	count    int          // all unanswered messages
+	waiting  int          // goroutines that wait for room (or for Flush)
 	room     chan struct{}
-	out      outbox
-	batcher  batcher
 	finished []completion // delivered by unlock
 	unheard  *unheard     // since the last Flush
 
 	// Telling the senders of answered messages; see unlock.
 	calling int           // those who are being told at present
+	idle    sync.Cond     // calling has dropped to 0
+	untold  bool          // finished has a failure
 	failing bool          // some of their messages have failed: nothing is sent until that is told
 	delayed ring[delayed] // accepted meanwhile
 	calls   int           // numbers those times
@@ -67,25 +61,26 @@ func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOpt
 	if err := opts.setDefaults(); err != nil {
 		return nil, fmt.Errorf("producer for %q: %w", topic, err)
 	}
-	t, err := c.lookUpLocal(ctx, topic)
-	if err != nil {
-		return nil, fmt.Errorf("producer: %w", err)
+	p := &Producer{opts: opts, flags: uint16(opts.Durability), room: make(chan struct{}), unheard: new(unheard)}
+	p.idle.L = &p.mu
+	r, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+		p.topic, err = c.lookUpLocal(ctx, topic)
+		return err
+	})
+	if r != nil {
+		err = p.openSpread(ctx, c, r)
 	}
-	if t.Partitions == 0 {
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("producer: %w", err)
+	case r != nil:
+		return p, nil
+	case p.topic.Partitions == 0:
 		return nil, fmt.Errorf("producer for %q: the broker says that the topic has no partitions", topic)
 	}
-	p := &Producer{
-		client: c, opts: opts, topic: t, flags: uint16(opts.Durability), room: make(chan struct{}), unheard: new(unheard),
-		parts: make([]*partition, t.Partitions),
-	}
-	p.out.init(&p.mu, p.sendDrafts)
-	p.batcher.window = opts.MaxInFlight
-	p.spread = mathrand.IntN(len(p.parts)) // many short-lived producers spread as well as one that lives long
-	id := p.newProducerID()
-	for i := range p.parts {
-		p.parts[i] = &partition{id: uint16(i), producerID: id, next: 1}
-	}
-	if p.cancel, p.done, err = c.start(p); err != nil {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.addSession(c, p.topic, nil); err != nil {
 		return nil, err
 	}
 	return p, nil
@@ -105,8 +100,13 @@ func (p *Producer) newProducerID() uint64 {
 	}
 }
 
-// Topic returns what the broker said about the topic.
-func (p *Producer) Topic() Topic { return p.topic }
+// Topic returns what the broker said about the topic. The partition count of a spread topic rises when it gets another share.
+func (p *Producer) Topic() Topic {
+	if p.spread != nil {
+		return spreadTopic(p.spread.route.Load())
+	}
+	return p.topic
+}
 
 // waiters are the futures of Send, reused because nobody else sees them.
 var waiters = sync.Pool{New: func() any { return &waiter{ch: make(chan struct{}, 1)} }}
@@ -172,7 +172,7 @@ func (p *Producer) SendAsync(ctx context.Context, m Record) *Future {
 }
 
 // SendFunc is SendAsync with a function in place of a Future: the cheapest way to publish much. done is called exactly
-// once if SendFunc returns nil, else never. It runs on the goroutine that reads the broker's answers, in the order of
+// once if SendFunc returns nil, else never. It runs on a goroutine that reads the broker's answers, one call at a time, in the order of
 // the messages of each partition, and must not block: calling Send, Flush or Close from it deadlocks. It may publish more with SendFunc
 // or SendAsync, the same message again for example.
 //
@@ -224,11 +224,11 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	part, err := p.route(key)
+	part, err := p.route(key, m.size)
 	if err != nil {
 		return err
 	}
-	if err := p.awaitRoom(ctx, part, m.size); err != nil {
+	if part, err = p.awaitRoom(ctx, part, m.size, p.balances(key)); err != nil {
 		return fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, outOfTime(err, p.trouble()))
 	}
 	if err := ctx.Err(); err != nil { // looked at last: a failure that was told may have ended it
@@ -237,14 +237,22 @@ func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 	if p.closed {
 		return p.closedError()
 	}
-	if m.needsBatch && p.batcher.framing == singlesOnly {
+	s := part.session
+	if s.endErr != nil {
+		return fmt.Errorf("publish to %q: %w", p.topic.Name, s.share.name(s.endErr))
+	}
+	if m.needsBatch && s.batcher.framing == singlesOnly {
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, errNeedsBatches)
 	}
 	part.unanswered++
 	p.count++
-	p.bytes += m.size
+	s.backlog++
+	s.bytes += m.size
+	if s.share != nil {
+		s.share.health.accepted(s.backlog)
+	}
 	if !p.failing {
-		p.accept(part, m)
+		s.accept(part, m)
 		return nil
 	}
 	if m.future != nil {
@@ -266,21 +274,26 @@ const (
 // meanwhile may publish a message beyond the limits for each one that was answered. And the functions may wait for whoever waits here:
 // it has a lock that one of them wants, or is one of them itself. So all who wait go on after a while, and the limits are wider for the
 // rest. More is accepted then, not more sent.
-func (p *Producer) awaitRoom(ctx context.Context, part *partition, size int) error {
-	if p.places > 0 && p.bytes+size <= 2*p.opts.MaxBufferedBytes && p.full(part, size) {
+//
+// It returns the partition that takes the message: part, or if the message is movable, one of whichever replica group has room first.
+func (p *Producer) awaitRoom(ctx context.Context, part *partition, size int, movable bool) (*partition, error) {
+	if p.places > 0 && part.session.bytes+size <= 2*p.opts.MaxBufferedBytes && p.full(part, size) {
 		p.places--
-		return nil
+		return part, nil
 	}
 	for widened := p.widened; !p.closed && p.full(part, size) && p.widened <= widened; {
 		if p.calling > 0 && !p.watched {
 			p.watchStall()
 		}
 		if err := p.wait(ctx); err != nil {
-			return err
+			return nil, err
+		}
+		if movable {
+			part = p.balance(size)
 		}
 		widened = min(widened, p.widened)
 	}
-	return nil
+	return part, nil
 }
 
 // watchStall has that happen if the functions that run now still do after a while.
@@ -305,6 +318,7 @@ func (p *Producer) watchStall() {
 // told ends what watchStall and places have allowed: the functions have returned.
 func (p *Producer) told() {
 	p.calling, p.places = 0, 0
+	p.idle.Broadcast()
 	if p.widened > 0 {
 		p.widened = 0
 		if p.watched && p.stall.Stop() {
@@ -315,9 +329,9 @@ func (p *Producer) told() {
 
 // full reports whether a message of size bytes has to wait for answers to others.
 func (p *Producer) full(part *partition, size int) bool {
-	times := 1 << min(p.widened, 16)
-	return part.unanswered >= times*p.batcher.window || p.count >= times*maxPublishes ||
-		(p.count > 0 && p.bytes+size > (1+p.widened)*p.opts.MaxBufferedBytes)
+	s, times := part.session, 1<<min(p.widened, 16)
+	return part.unanswered >= times*s.batcher.window || s.backlog >= times*maxPublishes ||
+		(s.backlog > 0 && s.bytes+size > (1+p.widened)*p.opts.MaxBufferedBytes)
 }
 
 // trouble returns why messages are not taken, nil if they are: what the partition says that has failed for longest.
@@ -331,55 +345,89 @@ func (p *Producer) trouble() error {
 	if worst == nil {
 		return nil
 	}
-	return worst.last
+	return worst.session.share.name(worst.last)
 }
 
-// shunFor is how long messages without key avoid a partition that the broker can't take any for.
-const shunFor = 10 * time.Second
+// balances reports whether a message with this key may go to any replica group.
+func (p *Producer) balances(key []byte) bool {
+	return p.spread != nil && len(key) == 0 && p.opts.Route == nil
+}
 
-// route picks the partition of a key. Messages without key go round by turns, past those that take none for the moment.
-func (p *Producer) route(key []byte) (*partition, error) {
+// route picks the partition of a message.
+func (p *Producer) route(key []byte, size int) (*partition, error) {
+	partitions := uint16(len(p.parts))
+	if p.spread != nil && len(key) > 0 {
+		partitions = p.spread.keyPartitions
+	}
 	if p.opts.Route != nil {
-		id := p.opts.Route(key, uint16(len(p.parts)))
+		id := p.opts.Route(key, partitions)
 		if int(id) >= len(p.parts) {
 			return nil, fmt.Errorf("publish to %q: Route chose partition %d of %d", p.topic.Name, id, len(p.parts))
 		}
 		return p.parts[id], nil
 	}
 	if len(key) > 0 && p.opts.Murmur2 {
-		return p.parts[murmur2Partition(key, uint16(len(p.parts)))], nil
+		return p.parts[murmur2Partition(key, partitions)], nil
 	}
 	if len(key) > 0 {
-		return p.parts[protocol.Route(key, uint16(len(p.parts)))], nil
+		return p.parts[protocol.Route(key, partitions)], nil
 	}
-	first := p.turn()
-	var full *partition // the first that takes messages, though not now
-	for part, n := first, 1; n <= len(p.parts); part, n = p.turn(), n+1 {
-		switch {
-		case part.holding || !part.shunned.IsZero() && time.Since(part.shunned) <= shunFor:
-		case part.unanswered < p.batcher.window:
-			return part, nil
-		case full == nil:
-			full = part
+	if p.spread != nil {
+		return p.balance(size), nil
+	}
+	return p.sessions[0].nextPartition(), nil
+}
+
+// sendDelayed sends what was accepted while failures were told, in order, but for that whose context has ended since: those are failures as
+// well. Nothing waits until they are told, or a steady stream of them would keep everything else from being sent.
+func (p *Producer) sendDelayed() {
+	for n := p.delayed.len(); n > 0; n-- {
+		d := p.delayed.pop()
+		if err := cmp.Or(d.ctx.Err(), d.part.session.endErr); err != nil {
+			d.part.session.complete(d.part, &d.sender, Result{}, fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
+			continue
+		}
+		p.delayed.push(d)
+	}
+	p.failing = false
+	for p.delayed.len() > 0 {
+		d := p.delayed.pop()
+		d.part.session.accept(d.part, &d.outgoing)
+	}
+}
+
+// unlock unlocks and delivers what finished, and what fails because of that. Sessions take turns at this, so that no two functions given to
+// SendFunc run at once. spare is memory to use for the next completions; it returns memory for the same purpose.
+func (p *Producer) unlock(spare []completion) []completion {
+	if len(p.finished) > 0 {
+		for p.calling > 0 {
+			p.idle.Wait()
 		}
 	}
-	return cmp.Or(full, first), nil
-}
-
-// turn returns the partition whose turn it is.
-func (p *Producer) turn() *partition {
-	part := p.parts[p.spread]
-	if p.spread++; p.spread == len(p.parts) {
-		p.spread = 0
+	for len(p.finished) > 0 {
+		done := p.finished
+		p.finished, p.untold = spare[:0], false
+		p.calling, p.places = len(done), len(done)
+		p.calls++
+		p.mu.Unlock()
+		for i := range done {
+			done[i].deliver()
+		}
+		clear(done)
+		spare = done
+		p.mu.Lock()
+		p.told()
+		failed := p.failing && !p.untold // another session may have added a failure meanwhile
+		if failed {
+			p.sendDelayed()
+		}
+		if p.count == 0 || failed { // for Flush, or for all; those who wait for room only were woken before
+			p.broadcast()
+		}
 	}
-	return part
+	p.mu.Unlock()
+	return spare
 }
-
-// owner implements session.
-func (p *Producer) owner() []any { return []any{"producer", p.topic.Name} }
-
-// urgent implements session.
-func (p *Producer) urgent() bool { return false }
 
 // wait releases the lock until something was answered or the session ended.
 func (p *Producer) wait(ctx context.Context) error {
@@ -440,7 +488,23 @@ func (p *Producer) Close(ctx context.Context) error {
 	p.broadcast()
 	p.mu.Unlock()
 	err := p.Flush(ctx)
-	p.cancel()
-	<-p.done
+	p.mu.Lock()
+	p.stop(nil)
+	p.mu.Unlock()
+	for _, s := range p.sessions { // none is added after closed is set
+		<-s.done
+	}
 	return err
+}
+
+// stop refuses further messages and ends every session, because of err unless that is nil. The caller holds the lock.
+func (p *Producer) stop(err error) {
+	p.closed, p.err = true, cmp.Or(p.err, err)
+	if p.spread != nil {
+		p.spread.stopFollowing()
+	}
+	for _, s := range p.sessions {
+		s.cancel()
+	}
+	p.broadcast()
 }

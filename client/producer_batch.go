@@ -23,7 +23,7 @@ const (
 var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
 	Message: `properties and compression need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
-// batcher is the state of a Producer's batching, guarded by its lock. There is no timer: messages gather in drafts only until the
+// batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in drafts only until the
 // connection's writer is free.
 type batcher struct {
 	framing framing
@@ -32,15 +32,15 @@ type batcher struct {
 }
 
 // adopt sets the framing for a new connection.
-func (p *Producer) adopt(l *link) {
-	switch b := &p.batcher; {
+func (s *producerSession) adopt(l *link) {
+	switch b := &s.batcher; {
 	case l.broker.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.window = batches, p.opts.BatchWindow
+		b.framing, b.window = batches, s.opts.BatchWindow
 	case l.v2:
-		b.framing, b.window = singlesByDefault, p.opts.MaxInFlight
+		b.framing, b.window = singlesByDefault, s.opts.MaxInFlight
 	default:
-		b.framing, b.window = singlesOnly, p.opts.MaxInFlight
-		p.failSentBatches(l.addr)
+		b.framing, b.window = singlesOnly, s.opts.MaxInFlight
+		s.failSentBatches(l.addr)
 	}
 }
 
@@ -57,15 +57,15 @@ func (b *batcher) admits(part *partition, count int) bool {
 }
 
 // accept queues m behind the other messages of its partition.
-func (p *Producer) accept(part *partition, m *outgoing) {
-	b := &p.batcher
+func (s *producerSession) accept(part *partition, m *outgoing) {
+	b := &s.batcher
 	if n := part.fresh.len(); n > 0 {
-		if d := *part.fresh.at(n - 1); p.joins(d, m) && d.add(m) {
+		if d := *part.fresh.at(n - 1); s.joins(d, m) && d.add(m) {
 			return
 		}
 	} else if alone := b.framing != batches || m.size > maxDraftLen/2; alone && !m.needsBatch && b.asSingles(1) && b.admits(part, 1) {
-		p.sendSingle(part, &m.Message, m.pubOptions, m.sender) // saves the copy into a draft
-		p.out.wake()
+		s.sendSingle(part, &m.Message, m.pubOptions, m.sender) // saves the copy into a draft
+		s.out.wake()
 		return
 	}
 	d := newDraft(m.pubOptions)
@@ -73,19 +73,19 @@ func (p *Producer) accept(part *partition, m *outgoing) {
 		panic("client: a checked message does not fit in an empty batch")
 	}
 	part.fresh.push(d)
-	p.schedule(part)
+	s.schedule(part)
 }
 
 // joins reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages with and without a
 // producer time stay apart, so that the Kafka listener can fill in the broker's time without decoding the batch.
-func (p *Producer) joins(d *draft, m *outgoing) bool {
+func (s *producerSession) joins(d *draft, m *outgoing) bool {
 	limit := maxDraftLen
-	if p.opts.Compression != CompressionNone {
+	if s.opts.Compression != CompressionNone {
 		limit = maxCompressedDraftLen
 	}
 	h, _ := d.builder.Body()
-	return !d.sealed && d.pubOptions == m.pubOptions && (h.BaseTimeMs > 0) == (m.TimeMs > 0) && (d.needsBatch == m.needsBatch || p.batcher.framing == batches) &&
-		d.builder.Count() < min(maxDraftCount, p.batcher.window) && d.builder.Len()+m.size <= limit
+	return !d.sealed && d.pubOptions == m.pubOptions && (h.BaseTimeMs > 0) == (m.TimeMs > 0) && (d.needsBatch == m.needsBatch || s.batcher.framing == batches) &&
+		d.builder.Count() < min(maxDraftCount, s.batcher.window) && d.builder.Len()+m.size <= limit
 }
 
 // sendable returns part's first draft if it may be sent now.
@@ -101,46 +101,46 @@ func (b *batcher) sendable(part *partition) *draft {
 }
 
 // schedule has the writer send part's drafts, if it may.
-func (p *Producer) schedule(part *partition) {
-	if p.batcher.sendable(part) == nil {
+func (s *producerSession) schedule(part *partition) {
+	if s.batcher.sendable(part) == nil {
 		return
 	}
 	if !part.scheduled {
 		part.scheduled = true
-		p.batcher.ready.push(part)
+		s.batcher.ready.push(part)
 	}
-	p.out.requestFill()
+	s.out.requestFill()
 }
 
 // sendDrafts is the outbox's fill function. It returns after compressing one draft, so that the broker can work on that during the next.
-func (p *Producer) sendDrafts() {
-	b := &p.batcher
+func (s *producerSession) sendDrafts() {
+	b := &s.batcher
 	for compressed := false; b.ready.len() > 0 && !compressed; {
 		part := b.ready.pop()
 		part.scheduled = false
 		d := b.sendable(part)
-		if compressed = d != nil && !d.sealed && p.opts.Compression != CompressionNone; compressed {
+		if compressed = d != nil && !d.sealed && s.opts.Compression != CompressionNone; compressed {
 			d.sealed = true
-			p.mu.Unlock()
-			d.compressed = d.builder.Finish(d.compressed[:0], batch.Codec(p.opts.Compression))
-			p.mu.Lock()
+			s.mu.Unlock()
+			d.compressed = d.builder.Finish(d.compressed[:0], batch.Codec(s.opts.Compression))
+			s.mu.Lock()
 		}
 		if d != nil && d == b.sendable(part) { // a refusal may have arrived while the lock was released
-			p.sendDraft(part, part.fresh.pop())
+			s.sendDraft(part, part.fresh.pop())
 		}
-		p.schedule(part)
+		s.schedule(part)
 	}
 	if b.ready.len() > 0 {
-		p.out.requestFill()
+		s.out.requestFill()
 	}
 }
 
 // sendDraft fixes the framing of d's messages. Every resend repeats it.
-func (p *Producer) sendDraft(part *partition, d *draft) {
+func (s *producerSession) sendDraft(part *partition, d *draft) {
 	defer d.recycle()
-	if !d.needsBatch && p.batcher.asSingles(d.builder.Count()) {
+	if !d.needsBatch && s.batcher.asSingles(d.builder.Count()) {
 		for i, m := range d.builder.Messages() {
-			p.sendSingle(part, &m, d.pubOptions, (*d.senders)[i])
+			s.sendSingle(part, &m, d.pubOptions, (*d.senders)[i])
 		}
 		recycleSenders(d.senders)
 		return
@@ -149,61 +149,61 @@ func (p *Producer) sendDraft(part *partition, d *draft) {
 	if d.sealed {
 		size = len(d.compressed)
 	}
-	pub := protocol.PubBatch{TopicID: uint32(p.topic.ID), Incarnation: p.binding.incarnation(), Partition: part.id,
+	pub := protocol.PubBatch{TopicID: uint32(s.local.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
 		Flags: d.flags, DelayMs: d.delayMs}
 	e := entry{part: part, size: protocol.PubBatchHeaderLen + size, batch: d.senders}
-	e.chunk, e.off = p.out.reserve(e.size)
+	e.chunk, e.off = s.out.reserve(e.size)
 	if head := pub.AppendHeader(e.chunk.buf, size); d.sealed {
 		e.chunk.buf = append(head, d.compressed...)
 	} else {
 		e.chunk.buf = d.builder.Finish(head, batch.None)
 	}
 	e.number()
-	p.pushInflight(e)
+	s.pushInflight(e)
 }
 
-func (p *Producer) sendSingle(part *partition, m *batch.Message, options pubOptions, s sender) {
-	pub := protocol.Pub{TopicID: p.topic.ID, Partition: part.id, Flags: options.flags, DelayMs: options.delayMs, Key: m.Key, Value: m.Value}
-	e := entry{part: part, size: s.size, single: s}
-	e.chunk, e.off = p.out.reserve(e.size)
+func (s *producerSession) sendSingle(part *partition, m *batch.Message, options pubOptions, from sender) {
+	pub := protocol.Pub{TopicID: s.local.ID, Partition: part.id, Flags: options.flags, DelayMs: options.delayMs, Key: m.Key, Value: m.Value}
+	e := entry{part: part, size: from.size, single: from}
+	e.chunk, e.off = s.out.reserve(e.size)
 	e.chunk.buf = pub.AppendFrame(e.chunk.buf)
 	e.number()
-	p.pushInflight(e)
+	s.pushInflight(e)
 }
 
 // failDraft fails part's first draft. That is not recycled, because the writer may be compressing it.
-func (p *Producer) failDraft(part *partition, err error) {
-	for _, s := range *part.fresh.pop().senders {
-		p.complete(part, &s, Result{}, err)
+func (s *producerSession) failDraft(part *partition, err error) {
+	for _, from := range *part.fresh.pop().senders {
+		s.complete(part, &from, Result{}, err)
 	}
 }
 
 // failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their results.
-func (p *Producer) failUnsendable(part *partition) {
-	for p.batcher.framing == singlesOnly && part.inflight+part.held.len() == 0 && part.fresh.len() > 0 && (*part.fresh.at(0)).needsBatch {
-		p.failDraft(part, fmt.Errorf("publish to %q: %w", p.topic.Name, errNeedsBatches))
+func (s *producerSession) failUnsendable(part *partition) {
+	for s.batcher.framing == singlesOnly && part.inflight+part.held.len() == 0 && part.fresh.len() > 0 && (*part.fresh.at(0)).needsBatch {
+		s.failDraft(part, fmt.Errorf("publish to %q: %w", s.topic.Name, errNeedsBatches))
 	}
 }
 
 // failSentBatches fails the batches that were sent on an earlier connection. Resent as single messages, they could be stored twice.
-func (p *Producer) failSentBatches(addr string) {
-	err := fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, &Error{Code: protocol.CodeFeatureNotEnabled,
+func (s *producerSession) failSentBatches(addr string) {
+	err := fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, &Error{Code: protocol.CodeFeatureNotEnabled,
 		Message: "its batch cannot be resent to " + addr + ", which supports only protocol version 1"})
-	for _, part := range p.parts {
+	for _, part := range s.owned {
 		for n := part.held.len(); n > 0; n-- {
 			if e := part.held.pop(); e.batch != nil {
-				p.finish(&e, Result{}, err)
+				s.finish(&e, Result{}, err)
 			} else {
 				part.held.push(e)
 			}
 		}
 	}
-	for n := p.inflight.len(); n > 0; n-- {
-		if e := p.popInflight(); e.batch != nil {
+	for n := s.inflight.len(); n > 0; n-- {
+		if e := s.popInflight(); e.batch != nil {
 			e.part.probing = false
-			p.finish(&e, Result{}, err)
+			s.finish(&e, Result{}, err)
 		} else {
-			p.pushInflight(e)
+			s.pushInflight(e)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func newGatedProducer(t *testing.T, b *fakeBroker, opts ProducerOptions) *gatedP
 func (g *gatedProducer) together(t *testing.T, records ...Record) (results []Result, errs []error) {
 	ctx := testContext(t)
 	var futures []*Future
-	g.gate.during(t, g.broker, &g.out, func() {
+	g.gate.during(t, g.broker, &g.sessions[0].out, func() {
 		for _, r := range records {
 			futures = append(futures, g.SendAsync(ctx, r))
 		}
@@ -176,7 +176,7 @@ func TestProperties_FailOnVersion1AndLeaveOtherMessagesAlone(t *testing.T) {
 	eventually(t, b, "the producer is disconnected", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		return p.batcher.framing == disconnected
+		return p.sessions[0].batcher.framing == disconnected
 	})
 	records := numberedRecords(4)
 	records[2].Properties.Tag = "paid"
@@ -217,7 +217,7 @@ func TestProperties_ReachTheConsumer(t *testing.T) {
 	}
 	_, errs := p.together(t, records...)
 	requireNoErrors(t, errs)
-	for i, m := range receive(t, newTestConsumer(t, p.client, ConsumerOptions{}), len(records)) {
+	for i, m := range receive(t, newTestConsumer(t, p.sessions[0].client, ConsumerOptions{}), len(records)) {
 		if want := records[i]; !reflect.DeepEqual(m.Properties(), want.Properties) || !bytes.Equal(m.Key, want.Key) ||
 			!reflect.DeepEqual(m.Value, want.Value) || m.StoredAt().UnixMilli() != fakeStoredAtMs {
 			t.Errorf("message %d: %q, %q, %+v, stored at %v", i, m.Key, m.Value, m.Properties(), m.StoredAt())
@@ -247,7 +247,7 @@ func TestProperties_InvalidOnesAreNotSent(t *testing.T) {
 func TestBatching_AllocatesNothingPerMessage(t *testing.T) {
 	p, ctx := newGatedProducer(t, newBatchBroker(t), ProducerOptions{}), testContext(t)
 	r := Record{Key: []byte("k"), Value: make([]byte, 100)}
-	p.gate.during(t, p.broker, &p.out, func() {
+	p.gate.during(t, p.broker, &p.sessions[0].out, func() {
 		if n := testing.AllocsPerRun(1000, func() { _ = p.SendFunc(ctx, r, nil) }); n != 0 {
 			t.Errorf("%v allocations per message", n)
 		}

@@ -1,10 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -20,6 +23,82 @@ const (
 	pubBatchProducerID = protocol.HeaderSize + 4 + 8 + 2
 )
 
+// producerSession is a Producer's connection to one replica group, and the partitions that it publishes to there. A plain topic has one session,
+// a spread topic one per share. A message never leaves the session that accepted it, because deduplication is local to a group.
+type producerSession struct {
+	*Producer
+	client *Client
+	share  *producerShare // nil on a plain topic
+
+	cancel  context.CancelFunc
+	done    chan struct{} // the session has ended
+	link    *link         // belongs to the session's goroutine, like served: there was a connection before
+	served  bool
+	local   Topic        // as the group knows it; changes only while there is no writer
+	binding topicBinding // likewise
+
+	// Guarded by the Producer's lock.
+	owned    []*partition
+	turn     int // the index in owned that the next message without key goes to
+	inflight ring[entry]
+	backlog  int  // unanswered messages
+	bytes    int  // of those
+	stuck    bool // it was logged that messages are not taken
+	out      outbox
+	batcher  batcher
+	endErr   error // why the session ended
+}
+
+// addSession starts a session for the next local.Partitions partitions of the topic. The caller holds the lock.
+func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err error) {
+	s := &producerSession{Producer: p, client: c, share: share, local: local, owned: make([]*partition, local.Partitions)}
+	s.out.init(&p.mu, s.sendDrafts)
+	s.batcher.window = p.opts.MaxInFlight
+	s.turn = rand.IntN(len(s.owned)) // many short-lived producers spread as well as one that lives long
+	id := p.newProducerID()
+	for i := range s.owned {
+		s.owned[i] = &partition{session: s, id: uint16(i), global: uint16(len(p.parts) + i), producerID: id, next: 1}
+	}
+	if s.cancel, s.done, err = c.start(s); err == nil {
+		p.sessions, p.parts = append(p.sessions, s), append(p.parts, s.owned...)
+	}
+	return err
+}
+
+// owner implements session.
+func (s *producerSession) owner() []any { return []any{"producer", s.topic.Name} }
+
+// urgent implements session.
+func (s *producerSession) urgent() bool { return false }
+
+// shunFor is how long messages without key avoid a partition that the broker can't take any for.
+const shunFor = 10 * time.Second
+
+// nextPartition picks the partition of a message without key. They go round by turns, past those that take none for the moment.
+func (s *producerSession) nextPartition() *partition {
+	first := s.takeTurn()
+	var full *partition // the first that takes messages, though not now
+	for part, n := first, 1; n <= len(s.owned); part, n = s.takeTurn(), n+1 {
+		switch {
+		case part.holding || !part.shunned.IsZero() && time.Since(part.shunned) <= shunFor:
+		case part.unanswered < s.batcher.window:
+			return part
+		case full == nil:
+			full = part
+		}
+	}
+	return cmp.Or(full, first)
+}
+
+// takeTurn returns the partition whose turn it is.
+func (s *producerSession) takeTurn() *partition {
+	part := s.owned[s.turn]
+	if s.turn++; s.turn == len(s.owned) {
+		s.turn = 0
+	}
+	return part
+}
+
 // partition is a producer's side of a partition.
 //
 // It is open as long as all goes well: messages wait in fresh only for the writer. When one is refused in a way that asks
@@ -27,7 +106,9 @@ const (
 // the refused one, which the broker refuses as well, gather in held, and new ones behind them in fresh. When nothing of
 // the partition is in flight any more and the pause is over, both are sent in order and the partition is open.
 type partition struct {
-	id         uint16
+	session    *producerSession
+	id         uint16 // in its replica group
+	global     uint16 // in the topic
 	producerID uint64
 	next       uint64 // the next message's sequence
 	unanswered int    // in flight, held and fresh
@@ -76,14 +157,14 @@ func (e *entry) count() int {
 	return len(*e.batch)
 }
 
-func (p *Producer) pushInflight(e entry) {
-	p.inflight.push(e)
+func (s *producerSession) pushInflight(e entry) {
+	s.inflight.push(e)
 	e.part.inflight += e.count()
 	e.part.frames++
 }
 
-func (p *Producer) popInflight() entry {
-	e := p.inflight.pop()
+func (s *producerSession) popInflight() entry {
+	e := s.inflight.pop()
 	e.part.inflight -= e.count()
 	e.part.frames--
 	return e
@@ -91,9 +172,9 @@ func (p *Producer) popInflight() entry {
 
 // hold puts e into its partition's queue, with its frame in memory of its own: a chunk is shared with messages that are
 // answered long before.
-func (p *Producer) hold(e entry) {
+func (s *producerSession) hold(e entry) {
 	own := &chunk{buf: append(make([]byte, 0, e.size), e.frame()...), refs: 1}
-	p.out.release(e.chunk)
+	s.out.release(e.chunk)
 	e.chunk, e.off = own, 0
 	e.again = true
 	if held := &e.part.held; held.len() > 0 && e.seq < held.at(0).seq {
@@ -104,37 +185,37 @@ func (p *Producer) hold(e entry) {
 }
 
 // transmit appends e's frame to the stream.
-func (p *Producer) transmit(e entry) {
+func (s *producerSession) transmit(e entry) {
 	old, frame := e.chunk, e.frame()
-	e.chunk, e.off = p.out.reserve(e.size)
+	e.chunk, e.off = s.out.reserve(e.size)
 	e.chunk.buf = append(e.chunk.buf, frame...)
-	p.out.release(old)
-	p.pushInflight(e)
+	s.out.release(old)
+	s.pushInflight(e)
 }
 
 // resend sends what a partition holds. A broker that has refused it twice is asked with the first message alone: it may take none for hours.
-func (p *Producer) resend(part *partition) {
+func (s *producerSession) resend(part *partition) {
 	if part.probing = part.failures > 1 && part.held.len() > 1 && !part.renew; part.probing {
 		part.pause = false
-		p.transmit(part.held.pop())
-		p.out.wake()
+		s.transmit(part.held.pop())
+		s.out.wake()
 		return
 	}
 	if part.renew {
-		part.producerID = p.newProducerID()
+		part.producerID = s.newProducerID()
 		part.next = 1
-		p.renumber(&part.held)
+		s.renumber(&part.held)
 	}
 	part.renew, part.pause, part.holding = false, false, false
 	for part.held.len() > 0 {
-		p.transmit(part.held.pop())
+		s.transmit(part.held.pop())
 	}
-	p.schedule(part)
-	p.out.wake()
+	s.schedule(part)
+	s.out.wake()
 }
 
 // renumber gives what is in queue new sequences.
-func (p *Producer) renumber(queue *ring[entry]) {
+func (s *producerSession) renumber(queue *ring[entry]) {
 	for i := range queue.len() {
 		e := queue.at(i)
 		e.again = false
@@ -158,83 +239,65 @@ func (e *entry) number() {
 	binary.BigEndian.PutUint64(e.frame()[at+8:], e.seq)
 }
 
-// sendDelayed sends what was accepted while failures were told, in order, but for that whose context has ended since: those are failures as
-// well. Nothing waits until they are told, or a steady stream of them would keep everything else from being sent.
-func (p *Producer) sendDelayed() {
-	for n := p.delayed.len(); n > 0; n-- {
-		d := p.delayed.pop()
-		if err := d.ctx.Err(); err != nil {
-			p.complete(d.part, &d.sender, Result{}, fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
-			continue
-		}
-		p.delayed.push(d)
-	}
-	p.failing = false
-	for p.delayed.len() > 0 {
-		d := p.delayed.pop()
-		p.accept(d.part, &d.outgoing)
-	}
-}
-
 // settle sends a holding partition's messages again as soon as that is possible: when all that is in flight is answered
 // and, if the broker asked for patience, after a pause.
-func (p *Producer) settle(part *partition) {
-	p.failUnsendable(part)
-	p.schedule(part)
+func (s *producerSession) settle(part *partition) {
+	s.failUnsendable(part)
+	s.schedule(part)
 	if !part.holding || part.inflight > 0 || part.resending {
 		return
 	}
 	if !part.pause {
-		p.resend(part)
+		s.resend(part)
 		return
 	}
-	if time.Since(part.since) > p.opts.DeliveryTimeout {
-		p.giveUp(part, part.last)
+	if time.Since(part.since) > s.opts.DeliveryTimeout {
+		s.giveUp(part, part.last)
 		return
 	}
 	part.resending = true
 	code, _ := protocol.CodeOf(part.last)
-	pause := p.client.cfg.refusalBackoff(code, part.failures)
+	pause := s.client.cfg.refusalBackoff(code, part.failures)
 	part.failures++
 	time.AfterFunc(pause, func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		part.resending = false
 		if part.holding && part.inflight == 0 {
-			p.resend(part)
+			s.resend(part)
 		}
 	})
 }
 
 // giveUp fails all that a partition holds. The broker may have some of it, so the rest starts under a new producer id.
-func (p *Producer) giveUp(part *partition, cause error) {
-	p.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", p.topic.Name, part.id, ErrDeliveryTimeout, cause))
-	part.renew = !p.opts.Plain
+func (s *producerSession) giveUp(part *partition, cause error) {
+	s.failAll(part, fmt.Errorf("publish to %q, partition %d: %w: %w", s.topic.Name, part.global, ErrDeliveryTimeout, cause))
+	part.renew = !s.opts.Plain
 	part.failures, part.since, part.last = 0, time.Time{}, nil
-	p.stuck = false // whoever has sent them knows
-	p.resend(part)
+	s.stuck = false // whoever has sent them knows
+	s.resend(part)
 }
 
 // failAll fails what a partition holds.
-func (p *Producer) failAll(part *partition, err error) {
+func (s *producerSession) failAll(part *partition, err error) {
 	for part.held.len() > 0 {
 		e := part.held.pop()
-		p.finish(&e, Result{}, err)
+		s.finish(&e, Result{}, err)
 	}
 	for part.fresh.len() > 0 {
-		p.failDraft(part, err)
+		s.failDraft(part, err)
 	}
 }
 
 // finish ends the messages of e. r is the result of the first.
-func (p *Producer) finish(e *entry, r Result, err error) {
-	p.out.release(e.chunk)
+func (s *producerSession) finish(e *entry, r Result, err error) {
+	s.out.release(e.chunk)
 	if e.batch == nil {
-		p.complete(e.part, &e.single, r, err)
+		s.complete(e.part, &e.single, r, err)
 		return
 	}
 	for i := range *e.batch {
-		p.complete(e.part, &(*e.batch)[i], r, err)
+		s.complete(e.part, &(*e.batch)[i], r, err)
 		if r.Sequence != 0 {
 			r.Sequence++
 		}
@@ -243,77 +306,105 @@ func (p *Producer) finish(e *entry, r Result, err error) {
 }
 
 // complete ends one message; the completion is delivered by whoever unlocks.
-func (p *Producer) complete(part *partition, s *sender, r Result, err error) {
-	r.Partition, r.Tag = part.id, s.tag
+func (s *producerSession) complete(part *partition, from *sender, r Result, err error) {
+	r.Partition, r.Tag = part.global, from.tag
 	part.unanswered--
-	p.count--
-	p.bytes -= s.size
-	p.failing = p.failing || err != nil
-	if err != nil && s.future != nil {
-		p.unheard.fails(s.future, err)
+	s.count--
+	s.backlog--
+	s.bytes -= from.size
+	if s.share != nil {
+		s.share.health.completed()
 	}
-	p.finished = append(p.finished, completion{future: s.future, f: s.f, result: r, err: err})
+	if err != nil {
+		err = s.share.name(err)
+		s.failing, s.untold = true, true
+		if from.future != nil {
+			s.unheard.fails(from.future, err)
+		}
+	}
+	s.finished = append(s.finished, completion{future: from.future, f: from.f, result: r, err: err})
 }
 
 // serve is one connection's life: everything unanswered is sent again, then answers are read.
-func (p *Producer) serve(_ context.Context, l *link) (progress bool, err error) {
-	// Quarantined metadata may be restored: until then each publish is refused.
-	if err := p.client.bindTopic(l, &p.topic, &p.binding, !p.served); err != nil && !errors.Is(err, protocol.CodeMetadataQuarantined) {
+func (s *producerSession) serve(_ context.Context, l *link) (progress bool, err error) {
+	if err := s.bind(l); err != nil {
 		return false, err
 	}
-	if p.served {
+	if s.served || s.share != nil {
 		l.ready()
 	}
-	p.served = true
-	p.mu.Lock()
-	for i := range p.inflight.len() {
-		if e := p.inflight.at(i); e.chunk.written > e.off { // what was accepted since has not been sent
+	s.served = true
+	s.mu.Lock()
+	for i := range s.inflight.len() {
+		if e := s.inflight.at(i); e.chunk.written > e.off { // what was accepted since has not been sent
 			e.again = true
 		}
 	}
-	p.out.reset()
-	p.adopt(l)
-	p.repeat()
-	p.broadcast()
-	p.unlock(nil)
+	s.out.reset()
+	s.adopt(l)
+	if s.share != nil {
+		s.share.health.connect()
+	}
+	s.repeat()
+	s.broadcast()
+	s.unlock(nil)
 
-	p.link = l // only read by this goroutine
-	written := p.out.start(l)
+	s.link = l // only read by this goroutine
+	written := s.out.start(l)
 	var before uint64
-	keepalive := newTicker(p.client.cfg.keepalive/2, func() { // a PING keeps the next time from sending one
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if p.out.sent == before {
-			p.ping()
+	keepalive := newTicker(s.client.cfg.keepalive/2, func() { // a PING keeps the next time from sending one
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.out.sent == before {
+			s.ping()
 		}
-		before = p.out.sent
+		before = s.out.sent
 	})
 	var oldest patience
-	watch := newTicker(p.client.cfg.tick, func() {
-		if p.waits() {
-			p.client.owes(l)
+	watch := newTicker(s.client.cfg.tick, func() {
+		if s.waits() {
+			s.client.owes(l)
 		}
-		if err := p.outwaited(&oldest, l.addr); err != nil {
+		if s.share != nil {
+			s.wakeSenders()
+		}
+		if err := s.outwaited(&oldest, l.addr); err != nil {
 			l.leave(err)
 		}
 	})
-	progress, err = p.read(l)
+	progress, err = s.read(l)
 	watch.stop()
 	keepalive.stop()
 	l.close()
-	p.mu.Lock()
-	p.out.halt()
-	p.batcher.framing = disconnected
-	p.mu.Unlock()
+	s.mu.Lock()
+	s.out.halt()
+	s.batcher.framing = disconnected
+	if s.share != nil {
+		s.share.health.disconnect()
+		s.broadcast()
+	}
+	s.mu.Unlock()
 	<-written
 	return progress, err
 }
 
+// bind checks that l reaches the session's topic.
+func (s *producerSession) bind(l *link) error {
+	if s.share != nil {
+		return s.bindShare(l)
+	}
+	// Quarantined metadata may be restored: until then each publish is refused.
+	if err := s.client.bindTopic(l, &s.local, &s.binding, !s.served); !errors.Is(err, protocol.CodeMetadataQuarantined) {
+		return err
+	}
+	return nil
+}
+
 // waits reports whether the broker owes an answer.
-func (p *Producer) waits() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.inflight.len() > 0
+func (s *producerSession) waits() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.inflight.len() > 0
 }
 
 // patience is since when a message has been the oldest one without an answer.
@@ -325,24 +416,24 @@ type patience struct {
 
 // outwaited is called every second of a connection. It returns an error when the oldest message has waited for its answer for
 // longer than DeliveryTimeout; that counts as a failure of all that wait with it, which are given up when the connection is left.
-func (p *Producer) outwaited(oldest *patience, addr string) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.inflight.len() == 0 {
+func (s *producerSession) outwaited(oldest *patience, addr string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inflight.len() == 0 {
 		*oldest = patience{}
 		return nil
 	}
-	if e := p.inflight.at(0); e.part != oldest.part || e.seq != oldest.seq {
+	if e := s.inflight.at(0); e.part != oldest.part || e.seq != oldest.seq {
 		*oldest = patience{part: e.part, seq: e.seq, since: time.Now()}
 		return nil
 	}
 	waited := time.Since(oldest.since)
-	if waited <= p.opts.DeliveryTimeout {
+	if waited <= s.opts.DeliveryTimeout {
 		return nil
 	}
 	err := fmt.Errorf("%s has not answered a publish for %v", addr, waited.Round(time.Millisecond))
-	for i := range p.inflight.len() {
-		if part := p.inflight.at(i).part; part.since.IsZero() || part.since.After(oldest.since) {
+	for i := range s.inflight.len() {
+		if part := s.inflight.at(i).part; part.since.IsZero() || part.since.After(oldest.since) {
 			part.since, part.last = oldest.since, err
 		}
 	}
@@ -351,40 +442,40 @@ func (p *Producer) outwaited(oldest *patience, addr string) error {
 
 // repeat puts everything unanswered into the new stream: first what was in flight, then what was held, which for each
 // partition is the order of its sequences.
-func (p *Producer) repeat() {
-	for n := p.inflight.len(); n > 0; n-- {
-		e := p.popInflight()
+func (s *producerSession) repeat() {
+	for n := s.inflight.len(); n > 0; n-- {
+		e := s.popInflight()
 		e.part.probing = false
 		if e.part.holding { // behind a refused one: it must not overtake
-			p.hold(e)
+			s.hold(e)
 			continue
 		}
-		p.transmit(e)
+		s.transmit(e)
 	}
-	for _, part := range p.parts {
-		p.settle(part)
+	for _, part := range s.owned {
+		s.settle(part)
 	}
 }
 
-func (p *Producer) ping() {
-	c, _ := p.out.reserve(protocol.HeaderSize)
+func (s *producerSession) ping() {
+	c, _ := s.out.reserve(protocol.HeaderSize)
 	c.buf = protocol.AppendPing(c.buf)
 	c.refs--
-	p.out.wake()
+	s.out.wake()
 }
 
 // read takes answers until the connection breaks. The lock is taken per batch of received frames.
-func (p *Producer) read(l *link) (progress bool, err error) {
+func (s *producerSession) read(l *link) (progress bool, err error) {
 	var done []completion
 	for {
 		op, payload, err := l.next()
 		if err != nil {
 			return progress, err
 		}
-		p.mu.Lock()
+		s.mu.Lock()
 		for {
 			var ok bool
-			if ok, err = p.answer(op, payload); ok {
+			if ok, err = s.answer(op, payload); ok {
 				progress = true
 			}
 			if err != nil || !l.buffered() {
@@ -394,8 +485,8 @@ func (p *Producer) read(l *link) (progress bool, err error) {
 				break
 			}
 		}
-		p.broadcast()
-		done = p.unlock(done)
+		s.broadcast()
+		done = s.unlock(done)
 		if progress {
 			l.ready()
 		}
@@ -406,44 +497,13 @@ func (p *Producer) read(l *link) (progress bool, err error) {
 }
 
 // warn has unlock log something, like a completion: the logger may publish with this Producer.
-func (p *Producer) warn(text string, args ...any) {
-	p.finished = append(p.finished, completion{f: func(Result, error) { p.client.cfg.logger.Warn(text, args...) }})
-}
-
-// unlock unlocks and delivers what finished, and what fails because of that. spare is memory to use for the next completions; it
-// returns the present one for the same purpose.
-func (p *Producer) unlock(spare []completion) []completion {
-	for {
-		done := p.finished
-		p.finished = spare[:0]
-		if len(done) == 0 {
-			p.mu.Unlock()
-			return done
-		}
-		p.calling, p.places = len(done), len(done)
-		p.calls++
-		p.mu.Unlock()
-		for i := range done {
-			done[i].deliver()
-		}
-		clear(done)
-		spare = done
-		p.mu.Lock()
-		p.told()
-		failed := p.failing
-		if failed {
-			p.failing = false
-			p.sendDelayed()
-		}
-		if p.count == 0 || failed { // for Flush, or for all; those who wait for room only were woken before
-			p.broadcast()
-		}
-	}
+func (s *producerSession) warn(text string, args ...any) {
+	s.finished = append(s.finished, completion{f: func(Result, error) { s.client.cfg.logger.Warn(text, args...) }})
 }
 
 // answer handles one frame from the broker. stored says that a message was stored. An error means that the connection
 // is of no further use.
-func (p *Producer) answer(op protocol.Op, payload []byte) (stored bool, err error) {
+func (s *producerSession) answer(op protocol.Op, payload []byte) (stored bool, err error) {
 	switch op {
 	case protocol.OpOK:
 		var ok protocol.OKFrame
@@ -453,13 +513,13 @@ func (p *Producer) answer(op protocol.Op, payload []byte) (stored bool, err erro
 		if !publishes(ok.RequestOp) {
 			return false, nil // PING's
 		}
-		return true, p.stored(ok.Result)
+		return true, s.stored(ok.Result)
 	case protocol.OpErr:
 		var refusal protocol.ErrFrame
 		if err := refusal.Decode(payload); err != nil {
 			return false, err
 		}
-		return false, p.refused(refusal.Err())
+		return false, s.refused(refusal.Err())
 	default:
 		return false, nil // not for a producer
 	}
@@ -467,181 +527,196 @@ func (p *Producer) answer(op protocol.Op, payload []byte) (stored bool, err erro
 
 func publishes(op protocol.Op) bool { return op == protocol.OpPub || op == protocol.OpPubBatch }
 
-func (p *Producer) unexpected(op protocol.Op) error {
+func (s *producerSession) unexpected(op protocol.Op) error {
 	return fmt.Errorf("client: unexpected %v for a PUB: none is in flight", op)
 }
 
-func (p *Producer) stored(result []byte) error {
-	if p.inflight.len() == 0 {
-		return p.unexpected(protocol.OpOK)
+func (s *producerSession) stored(result []byte) error {
+	if s.inflight.len() == 0 {
+		return s.unexpected(protocol.OpOK)
 	}
 	var r protocol.PubResult
 	if err := r.Decode(result); err != nil {
 		return err
 	}
-	e := p.popInflight()
+	e := s.popInflight()
 	part := e.part
+	if s.share != nil {
+		s.share.health.stored()
+	}
 	if part.failures != 0 || part.renewals != 0 || part.last != nil {
-		p.calm(part)
+		s.calm(part)
 		part.renewals = 0
 	}
-	p.finish(&e, Result{
+	s.finish(&e, Result{
 		Sequence: r.Sequence, Durability: r.Durability, LeaderEpoch: r.LeaderEpoch, CommitSeq: r.CommitSeq,
 		Deduplicated: r.Flags&protocol.ResultFlagDeduplicated != 0,
 	}, nil)
-	p.settle(part)
+	s.settle(part)
 	return nil
 }
 
 // refused handles an ERR.
-func (p *Producer) refused(refusal *protocol.Error) error {
+func (s *producerSession) refused(refusal *protocol.Error) error {
 	code := refusal.Code
 	if elsewhere(refusal) {
 		return refusal // everything unanswered goes to the leader
 	}
-	p.client.refused(p.link, code)
+	s.client.refused(s.link, code)
 	if !publishes(refusal.RequestOp) {
 		if code.Closes() {
 			return refusal
 		}
 		return nil
 	}
-	if p.inflight.len() == 0 {
-		return p.unexpected(protocol.OpErr)
+	if s.inflight.len() == 0 {
+		return s.unexpected(protocol.OpErr)
 	}
 	if code.Closes() && code != protocol.CodeMalformedPayload {
 		return refusal
 	}
-	e := p.popInflight()
+	e := s.popInflight()
 	part := e.part
 	behind := part.holding && !part.probing // another one was refused before it
 	part.probing = false
+	if s.share != nil && s.share.health.refused() {
+		s.spread.client.refreshRoute(s.topic.Name)
+	}
 	switch {
 	case code.Retriable():
-		p.fail(part, refusal)
+		s.fail(part, refusal)
 		part.holding, part.pause = true, true
-		p.hold(e)
+		s.hold(e)
 	case code == protocol.CodeSeqGap && behind:
-		p.hold(e) // because of the refused one before it
+		s.hold(e) // because of the refused one before it
 	case code == protocol.CodeSeqExpired && e.again:
-		p.calm(part)
-		p.finish(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
+		s.calm(part)
+		s.finish(&e, Result{Deduplicated: true}, nil) // stored by the earlier attempt
 	case code == protocol.CodeBatchOverlap: // renumbering could store messages twice
-		p.calm(part)
-		p.finish(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, refusal))
-	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.renewals < maxRenewals && !p.opts.Plain:
+		s.calm(part)
+		s.finish(&e, Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, refusal))
+	case (code == protocol.CodeSeqGap || code == protocol.CodeSeqExpired) && part.renewals < maxRenewals && !s.opts.Plain:
 		// All earlier ones are answered, so the broker has forgotten this producer.
-		p.warn("the broker has no deduplication state for this producer; switching to a new producer id", "topic", p.topic.Name, "partition", part.id, "cause", refusal)
+		s.warn("the broker has no deduplication state for this producer; switching to a new producer id", "topic", s.topic.Name, "partition", part.global, "cause", refusal)
 		part.renewals++
 		part.holding, part.renew = true, true
-		p.hold(e)
+		s.hold(e)
 	default:
 		// It will not be stored under this sequence, or perhaps it will: the ones behind it start anew.
-		p.calm(part)
+		s.calm(part)
 		if code == protocol.CodeInternal {
 			part.shunned = time.Now()
 		}
-		err := fmt.Errorf("publish to %q: %w", p.topic.Name, refusal)
+		err := fmt.Errorf("publish to %q: %w", s.topic.Name, refusal)
 		if e.again {
 			err = fmt.Errorf("%w; it was sent before over a connection that broke, and may be stored", err)
 		}
-		p.finish(&e, Result{}, err)
-		if !p.opts.Plain {
+		s.finish(&e, Result{}, err)
+		if !s.opts.Plain {
 			part.holding, part.renew = true, true
 		}
 	}
-	p.settle(part)
+	s.settle(part)
 	if code.Closes() {
 		return refusal
 	}
 	return nil
 }
 
-func (p *Producer) fail(part *partition, cause error) {
+func (s *producerSession) fail(part *partition, cause error) {
 	if part.since.IsZero() {
 		part.since = time.Now()
 	}
 	part.last = cause
-	if !p.stuck && time.Since(part.since) > tellAfter {
-		p.stuck = true
-		p.warn("publishes are failing, retrying", "topic", p.topic.Name, "for", time.Since(part.since).Round(time.Second), "cause", cause)
+	if !s.stuck && time.Since(part.since) > tellAfter {
+		s.stuck = true
+		s.warn("publishes are failing, retrying", "topic", s.topic.Name, "for", time.Since(part.since).Round(time.Second), "cause", cause)
 	}
 }
 
 // calm ends a partition's failures with a final answer: for the next one DeliveryTimeout begins anew. It goes on for what is held
 // until the broker has more patience.
-func (p *Producer) calm(part *partition) {
+func (s *producerSession) calm(part *partition) {
 	if part.holding && part.pause {
 		return
 	}
-	if p.stuck && part.last != nil {
-		p.stuck = false
-		p.warn("publishes are succeeding again", "topic", p.topic.Name)
+	if s.stuck && part.last != nil {
+		s.stuck = false
+		s.warn("publishes are succeeding again", "topic", s.topic.Name)
 	}
 	part.failures, part.since, part.last = 0, time.Time{}, nil
 }
 
 // down is called while there is no connection. Partitions that fail for too long give up.
-func (p *Producer) down(cause error) error {
+func (s *producerSession) down(cause error) error {
 	if cause == nil {
 		cause = ErrConnectionLost
 	}
 	if errors.Is(cause, errOtherTopic) {
 		return cause
 	}
-	p.mu.Lock()
-	if p.count > 0 {
+	s.mu.Lock()
+	if s.share != nil {
+		s.shareDown(cause)
+	}
+	if s.backlog > 0 {
 		stuck := false
-		for _, part := range p.parts {
+		for _, part := range s.owned {
 			if part.unanswered == 0 {
 				continue
 			}
-			p.fail(part, cause)
-			stuck = stuck || time.Since(part.since) > p.opts.DeliveryTimeout
+			s.fail(part, cause)
+			stuck = stuck || time.Since(part.since) > s.opts.DeliveryTimeout
 		}
 		if stuck {
-			p.abandon(cause)
+			s.abandon(cause)
 		}
 	}
-	p.unlock(nil)
+	s.unlock(nil)
 	return nil
 }
 
 // abandon gives up the unanswered messages of the partitions whose time is over; there is no connection.
-func (p *Producer) abandon(cause error) {
-	p.out.reset() // there is no writer, and the next connection begins with a new stream
+func (s *producerSession) abandon(cause error) {
+	s.out.reset() // there is no writer, and the next connection begins with a new stream
 	now := time.Now()
-	for n := p.inflight.len(); n > 0; n-- {
-		e := p.popInflight()
-		if now.Sub(e.part.since) <= p.opts.DeliveryTimeout {
-			p.pushInflight(e)
+	for n := s.inflight.len(); n > 0; n-- {
+		e := s.popInflight()
+		if now.Sub(e.part.since) <= s.opts.DeliveryTimeout {
+			s.pushInflight(e)
 			continue
 		}
-		p.hold(e)
+		s.hold(e)
 	}
-	for _, part := range p.parts {
-		if part.unanswered > 0 && now.Sub(part.since) > p.opts.DeliveryTimeout {
-			p.giveUp(part, cause)
+	for _, part := range s.owned {
+		if part.unanswered > 0 && now.Sub(part.since) > s.opts.DeliveryTimeout {
+			s.giveUp(part, cause)
 		}
 	}
-	p.broadcast()
+	s.broadcast()
 }
 
-// ended fails all that is unanswered.
-func (p *Producer) ended(err error) {
-	p.mu.Lock()
-	p.closed = true
-	if !errors.Is(err, ErrClosed) {
-		p.err = err
+// ended fails all that is unanswered. The Producer ends with its last session.
+func (s *producerSession) ended(err error) {
+	s.mu.Lock()
+	err = cmp.Or(s.err, err)
+	s.endErr = err
+	switch last := !slices.ContainsFunc(s.sessions, func(o *producerSession) bool { return o.endErr == nil }); {
+	case last && !errors.Is(err, ErrClosed):
+		s.stop(cmp.Or(s.err, s.share.name(err)))
+	case last:
+		s.stop(nil)
+	case s.err == nil && !errors.Is(err, ErrClosed):
+		s.warn("publishing to this replica group has ended; the others continue", "topic", s.topic.Name, "cause", err)
 	}
-	err = fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, err)
-	for p.inflight.len() > 0 {
-		e := p.popInflight()
-		p.hold(e) // behind what is held of its partition: they are told in order
+	err = fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, err)
+	for s.inflight.len() > 0 {
+		e := s.popInflight()
+		s.hold(e) // behind what is held of its partition: they are told in order
 	}
-	for _, part := range p.parts {
-		p.failAll(part, err)
+	for _, part := range s.owned {
+		s.failAll(part, err)
 	}
-	p.broadcast()
-	p.unlock(nil)
+	s.broadcast()
+	s.unlock(nil)
 }

@@ -1120,7 +1120,7 @@ func TestProducer_ForgetsWhatItGivesUpWithoutAConnection(t *testing.T) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n := len(p.out.queue); n > 1 {
+	if n := len(p.sessions[0].out.queue); n > 1 {
 		t.Errorf("%d buffers wait for a connection, and nobody for what is in them", n)
 	}
 }

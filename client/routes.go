@@ -219,7 +219,7 @@ func firstAnswer[T any](ctx context.Context, groups []*Client, ask func(context.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan answer, len(groups))
-	var failure answer
+	failure := answer{err: ErrClosed} // there are no groups after Close
 	for asked, failed := 0, 0; failed < len(groups); {
 		var hedge <-chan time.Time
 		if asked < len(groups) {

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -19,6 +21,8 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 	case m.Partitions != 0 && !hadPartitions(r, m.Partitions):
 		return Topic{}, fmt.Errorf("%s %q: %w", what, r.Topic, &Error{Code: protocol.CodeTopicExistsMismatch,
 			Message: fmt.Sprintf("the spread topic was created with %d partitions and has %d, not %d", r.KeyPartitions, t.Partitions, m.Partitions)})
+	case len(m.Settings) > 0:
+		return t, c.compareSettings(ctx, r, what, *m)
 	default:
 		return t, nil
 	}
@@ -32,6 +36,18 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 		t.Created = !slices.Contains(absent, false)
 	}
 	return t, err
+}
+
+// compareSettings has one share compare its settings with those of m, so that an application can start while a group is down.
+func (c *Client) compareSettings(ctx context.Context, r *Route, what string, m protocol.Declare) error {
+	m.Partitions = 0
+	mismatch, err := firstAnswer(ctx, c.meetGroups(r), func(ctx context.Context, share *Client) (mismatch, err error) {
+		if _, err = share.declareLocal(ctx, what, &m); errors.Is(err, ErrTopicExistsMismatch) || errors.Is(err, ErrInvalidTopic) {
+			return err, nil
+		}
+		return nil, err
+	})
+	return cmp.Or(mismatch, err)
 }
 
 // hadPartitions reports whether the topic has or once had n partitions. An application that declares its topic must keep working after growth.

@@ -1,0 +1,97 @@
+package client
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// balanceNow is the time in the balancer's tests.
+const balanceNow = time.Hour
+
+// idleSessions returns working sessions with the given partition counts.
+func idleSessions(partitions ...int) (sessions []*producerSession) {
+	p := &Producer{opts: ProducerOptions{MaxBufferedBytes: 1 << 20}}
+	for _, n := range partitions {
+		sessions = append(sessions, &producerSession{Producer: p, owned: make([]*partition, n), batcher: batcher{window: 1024},
+			share: &producerShare{health: groupHealth{connected: true, latency: time.Millisecond, sampledAt: balanceNow, storedAt: balanceNow}}})
+	}
+	return sessions
+}
+
+func TestBalancer_SharesTurns(t *testing.T) {
+	const long = balanceNow - time.Minute
+	for name, test := range map[string]struct {
+		second func(*producerSession, *groupHealth)
+		want   []int
+	}{
+		"by partitions":    {func(*producerSession, *groupHealth) {}, []int{10, 30}},
+		"slightly slower":  {func(_ *producerSession, h *groupHealth) { h.latency = 9 * time.Millisecond }, []int{10, 30}},
+		"slow":             {func(_ *producerSession, h *groupHealth) { h.latency = 50 * time.Millisecond }, []int{40, 0}},
+		"backlog":          {func(s *producerSession, _ *groupHealth) { s.backlog = 500 }, []int{40, 0}},
+		"full":             {func(s *producerSession, _ *groupHealth) { s.backlog, s.bytes = 1, 1<<20 }, []int{40, 0}},
+		"overdue":          {func(_ *producerSession, h *groupHealth) { h.ahead, h.timedFrom = 1, balanceNow-50*time.Millisecond }, []int{40, 0}},
+		"disconnected":     {func(_ *producerSession, h *groupHealth) { h.connected, h.sampledAt = false, long }, []int{40, 0}},
+		"refusing":         {func(_ *producerSession, h *groupHealth) { h.refusing, h.probeAt = true, balanceNow+1 }, []int{40, 0}},
+		"retrying its own": {func(s *producerSession, h *groupHealth) { h.refusing, h.probeAt, s.backlog = true, long, 1 }, []int{40, 0}},
+	} {
+		sessions, got := idleSessions(1, 3), make([]int, 2)
+		test.second(sessions[1], &sessions[1].share.health)
+		var b balancer
+		for range 40 {
+			s := b.pick(sessions, 100, balanceNow)
+			got[slices.Index(sessions, s)]++
+			s.share.health.samples++ // the answer ends the run
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: turns %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+func TestBalancer_ProbesWithOneMessage(t *testing.T) {
+	for name, h := range map[string]groupHealth{
+		"slow":     {connected: true, latency: time.Second, sampledAt: balanceNow - probeAfter},
+		"refusing": {connected: true, refusing: true, probeAt: balanceNow},
+	} {
+		sessions := idleSessions(1, 1)
+		sessions[1].share.health = h
+		var b balancer
+		for range 40 {
+			if s := b.pick(sessions, 100, balanceNow); s == sessions[1] {
+				s.backlog++
+			} else {
+				s.share.health.samples++
+			}
+		}
+		if n := sessions[1].backlog; n != 1 {
+			t.Errorf("the %s group got %d messages, want 1", name, n)
+		}
+	}
+}
+
+func TestBalancer_KeepsARunTogetherWithoutAllocating(t *testing.T) {
+	sessions := idleSessions(1, 1, 1, 1)
+	var b balancer
+	first := b.pick(sessions, 100, balanceNow)
+	for range 1000 {
+		if first.backlog++; b.pick(sessions, 100, balanceNow+maxRun-1) != first {
+			t.Fatal("the run ended early")
+		}
+	}
+	if b.pick(sessions, 100, balanceNow+maxRun) == first {
+		t.Error("the run outlasted maxRun")
+	}
+	if n := testing.AllocsPerRun(100, func() { b.pick(sessions, 100, balanceNow).share.health.samples++ }); n != 0 {
+		t.Errorf("%v allocations per turn", n)
+	}
+}
+
+func TestBalancer_WaitsForAFullGroupRatherThanUseAStalledOne(t *testing.T) {
+	sessions := idleSessions(1, 1)
+	sessions[0].backlog, sessions[0].share.health = 1, groupHealth{connected: true, ahead: 1, timedFrom: balanceNow - 2*stallAfter}
+	sessions[1].backlog = 1024
+	if new(balancer).pick(sessions, 100, balanceNow) != sessions[1] {
+		t.Error("the stalled group was chosen")
+	}
+}

@@ -1,0 +1,177 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// spreadProducer is the state that a Producer needs only on a spread topic.
+type spreadProducer struct {
+	client        *Client // the one that follows routes
+	keyPartitions uint16
+	route         atomic.Pointer[Route] // the newest; it has a session for each share
+	stopFollowing func()
+	balancer      balancer // guarded by the Producer's lock
+}
+
+// producerShare is the state that a session needs only on a spread topic. It is guarded by the Producer's lock.
+type producerShare struct {
+	group   string
+	index   int   // in Route.Shares
+	lastErr error // of the last failed connection
+	health  groupHealth
+}
+
+// name adds the replica group to err. It accepts a nil receiver.
+func (s *producerShare) name(err error) error {
+	if s == nil {
+		return err
+	}
+	return &ShareError{s.group, err}
+}
+
+// openSpread starts a session for each share of r, and waits until messages can be sent.
+func (p *Producer) openSpread(ctx context.Context, c *Client, r *Route) error {
+	p.topic, p.spread = Topic{Name: r.Topic}, &spreadProducer{client: c, keyPartitions: r.KeyPartitions}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.spread.stopFollowing = c.followRoute(r, func(r *Route, err error) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if err == nil && !p.closed {
+			err = p.grow(r)
+		}
+		if err != nil {
+			p.stop(err)
+		}
+	})
+	err := p.grow(r)
+	if err == nil {
+		err = p.awaitShares(ctx)
+	}
+	if err != nil {
+		p.stop(nil)
+		return fmt.Errorf("spread topic %q: %w", r.Topic, err)
+	}
+	return nil
+}
+
+// grow starts sessions for the new shares of r.
+func (p *Producer) grow(r *Route) error {
+	p.spread.route.Store(r)
+	for i := len(p.sessions); i < len(r.Shares); i++ {
+		share := r.Shares[i]
+		inner, err := p.spread.client.ShareClient(share)
+		if err == nil {
+			err = p.addSession(inner, Topic{Name: r.Topic, Partitions: share.Partitions}, &producerShare{group: share.Group, index: i})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitShares waits for the first connection, and then briefly for the others, so that a short-lived Producer spreads its messages too.
+func (p *Producer) awaitShares(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	defer cancel()
+	for !slices.ContainsFunc(p.sessions, func(s *producerSession) bool { return s.share.health.connected }) {
+		if p.closed {
+			return cmp.Or(p.err, ErrClosed)
+		}
+		if err := p.wait(ctx); err != nil {
+			var causes []error
+			for _, s := range p.sessions {
+				if s.share.lastErr != nil {
+					causes = append(causes, s.share.name(s.share.lastErr))
+				}
+			}
+			return fmt.Errorf("no replica group is available: %w", outOfTime(err, errors.Join(causes...)))
+		}
+	}
+	grace, cancel := context.WithTimeout(ctx, hedgeDelay)
+	defer cancel()
+	connecting := func(s *producerSession) bool {
+		return !s.share.health.connected && s.share.lastErr == nil && s.endErr == nil
+	}
+	for grace.Err() == nil && slices.ContainsFunc(p.sessions, connecting) {
+		_ = p.wait(grace) // its only error is the end of the grace period
+	}
+	return nil
+}
+
+// balance picks the partition of a message without key.
+func (p *Producer) balance(size int) *partition {
+	return p.spread.balancer.pick(p.sessions, size, balanceClock()).nextPartition()
+}
+
+// bindShare checks that l reaches the leader of the session's share, and on the first connection learns the share's topic id. No message is
+// risked on a group that fails this probe.
+func (s *producerSession) bindShare(l *link) error {
+	defer func(was time.Duration) { l.silence = was }(l.silence)
+	l.silence = min(l.silence, s.client.cfg.dialTimeout)
+	if err := l.leads(); err != nil {
+		return err
+	}
+	if err := s.checkRoute(l); err != nil {
+		return err
+	}
+	if s.served {
+		return s.client.bindTopic(l, &s.local, &s.binding, false)
+	}
+	var found protocol.DeclareResult
+	result, err := s.client.lookUpOn(l, &s.local, protocol.DeclareFlagLookup)
+	if err == nil {
+		err = found.Decode(result)
+	}
+	if err == nil {
+		s.local.ID, s.binding = found.TopicID, topicBinding{}
+		err = s.client.bindTopic(l, &s.local, &s.binding, false)
+	}
+	if err != nil {
+		return err
+	}
+	return s.checkRoute(l) // the lookups went by name, which another topic could have taken meanwhile
+}
+
+// checkRoute returns an error unless l's group has the session's share in use. The group may only be behind the others, so the error does not end
+// the session; followRoute finds out whether the topic is gone.
+func (s *producerSession) checkRoute(l *link) error {
+	var answer protocol.RouteResult
+	result, err := l.roundTrip(protocol.OpRoute, (&protocol.RouteQuery{Topic: s.topic.Name}).AppendFrame(nil))
+	if err == nil {
+		err = answer.Decode(result)
+	}
+	if err != nil {
+		return fmt.Errorf("route of %q: %w", s.topic.Name, err)
+	}
+	if len(answer.Routes) == 1 {
+		r := &answer.Routes[0]
+		if r.ID == s.spread.route.Load().ID && r.State == protocol.RouteActive && r.ShareOf(l.broker.ClusterID) == s.share.index {
+			return nil
+		}
+	}
+	return &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("%s has no active share of topic %q", l.addr, s.topic.Name)}
+}
+
+// shareDown notes why the session has no connection. The group may have moved, or the topic may be gone.
+func (s *producerSession) shareDown(cause error) {
+	s.share.lastErr = cause
+	s.spread.client.refreshRoute(s.topic.Name)
+	s.broadcast()
+}
+
+// wakeSenders has blocked senders choose again, because the availability of a group also changes with time.
+func (p *Producer) wakeSenders() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.broadcast()
+}
