@@ -51,6 +51,8 @@ type Engine struct {
 	shards []*shard
 	stores []*storeLoop
 	coord  *coord.Coordinator
+	// backups serves BACKUP.
+	backups *backups
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
 	layout   layout
 	identity identity
@@ -85,6 +87,7 @@ func Open(opts Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{opts: opts, log: opts.Logger, started: time.Now(), coordDone: make(chan struct{})}
+	e.backups = newBackups(e)
 	var journals int
 	var ages *coord.AgeClock
 	var reads *delivery.Replica
@@ -728,11 +731,7 @@ func (s engineStore) Expire(journal int, e *wal.Expiry) {
 
 func (s engineStore) Trim(topic, partition uint16, first wal.Sequence) {
 	l, inc := s.e.stores[s.e.place(topic, partition)], s.e.coord.Incarnation(topic)
-	l.do(func() {
-		if inc == l.incarnations.Of(topic) {
-			l.store.Trim(partitionStream(topic, partition), first)
-		}
-	})
+	l.do(func() { l.trim(partitionStream(topic, partition), inc, first) })
 }
 
 func (s engineStore) DropTopic(topic uint16) {

@@ -216,6 +216,10 @@ func (in *Ingress) refuse(r *pubRequest, own coord.Releaser, code protocol.Error
 // Request takes any request that is the coordinator's: DECLARE, SUB, ACK, NACK, PULL, HEARTBEAT, CONTROL_ACK, CREDIT.
 // The payload is borrowed (copied). It is decoded there; a malformed one shuts the connection.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
+	if op == protocol.OpBackup {
+		in.eng.backups.request(c, req, payload)
+		return
+	}
 	if in.control == nil {
 		in.control = coord.GetBatch()
 	}

@@ -431,10 +431,14 @@ func (s *shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 
 // refusal is the answer to every publish at the moment, nil if there is none.
 func (s *shard) refusal() *refusal {
-	if f := s.failure.Load(); f != nil || s.repl == nil {
-		return f
+	f := s.failure.Load()
+	if f == nil && s.repl != nil {
+		f = s.repl.refusal()
 	}
-	return s.repl.refusal()
+	if f == nil && s.eng.coord.Fenced() {
+		return fencedRefusal
+	}
+	return f
 }
 
 // refuseAll answers what waits with f.

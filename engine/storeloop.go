@@ -80,6 +80,7 @@ type storeLoop struct {
 	registry *coord.Registry
 	// incarnations are those of the topics in the store, see recycler.
 	incarnations incarnation.Table
+	trims        heldTrims
 	// installed are the positions of snapshots from another node, by kind.
 	installed map[wal.SnapshotKind]uint64
 	// closing: write out and checkpoint; ended: that is done.
@@ -246,6 +247,7 @@ func (l *storeLoop) loop() {
 // turn does everything that can be done without blocking, see shard.turn.
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.take()
+	l.resumeTrims()
 	if r := l.eng.coord.Registry(); r != l.registry {
 		l.registry = r
 		l.store.ReviewKeys()

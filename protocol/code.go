@@ -51,6 +51,11 @@ const (
 	CodeKeysTooLong ErrorCode = 0x0070
 	CodeSharedGroup ErrorCode = 0x0058
 
+	CodeBackupCutGone       ErrorCode = 0x0078
+	CodeBackupDataGone      ErrorCode = 0x0079
+	CodeBackupSourceDamaged ErrorCode = 0x007A
+	CodeBackupOutOfRange    ErrorCode = 0x007B
+
 	CodeSpreadTopic    ErrorCode = 0x0080
 	CodeRouteNotActive ErrorCode = 0x0081
 	CodeStaleRoute     ErrorCode = 0x0082

@@ -61,6 +61,11 @@ var codeTable = map[ErrorCode]codeInfo{
 	CodeKeysTooLong: {name: "KEYS_TOO_LONG", text: "the topic allows keys above 255 bytes (max_key_bytes), which protocol version 1 cannot deliver: upgrade the client"},
 	CodeSharedGroup: {name: "SHARED_GROUP", text: "the group is a shared group, and the SUB lacks the SHARED flag: upgrade the client or use another group"},
 
+	CodeBackupCutGone:       {name: "BACKUP_CUT_GONE", text: "the backup's cut has expired, or the leader has changed: begin a new cut"},
+	CodeBackupDataGone:      {name: "BACKUP_DATA_GONE", text: "messages of the backup's cut were deleted meanwhile: begin a new cut"},
+	CodeBackupSourceDamaged: {name: "BACKUP_SOURCE_DAMAGED", text: "the broker cannot read all of its data: see its log, repair the data and back up again"},
+	CodeBackupOutOfRange:    {name: "BACKUP_OUT_OF_RANGE", text: "the request names an item or a position that the cut does not have: fix the client"},
+
 	CodeSpreadTopic:    {name: "SPREAD_TOPIC", text: "the topic is spread over several replica groups: use a current Go client, the command line or the HTTP API, and create or delete it with mortarctl"},
 	CodeRouteNotActive: {name: "ROUTE_NOT_ACTIVE", retriable: true, text: "the spread topic is still being placed, and nothing was stored: try again later"},
 	CodeStaleRoute:     {name: "STALE_ROUTE", text: "the replica group has a newer route, or the topic was deleted: read the current route"},

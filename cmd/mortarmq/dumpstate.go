@@ -171,6 +171,8 @@ func mutation(m metadata.Mutation) fieldList {
 		return append(routeFields(&m.Route), mutation(m.Share)...)
 	case *metadata.TopicIDsReleased:
 		return l.with("count", m.Count)
+	case *metadata.WriteFence:
+		return l.with("on", m.On)
 	case *metadata.FeatureLevel:
 		return l.with("feature_level", m.Level)
 	case *metadata.TopicTrimmed:

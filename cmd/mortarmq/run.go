@@ -129,7 +129,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 	a.timeout = defaultTimeout
 	f.Var(durationFlag{value: &a.timeout, positive: true}, "timeout", "how long to wait for a response")
 	root.AddCommand(
-		a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
+		a.backupCommand(), a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
 		a.pubCommand(), a.subCommand(), a.findCommand(), a.traceCommand(), a.dlqCommand(), a.txCommand(), a.benchCommand(), a.clusterCommand(),
 		a.contextCommand(), a.doctorCommand(), a.restoreCommand(), a.dumpCommand(), a.authCommand(), a.hashTokenCommand(), a.versionCommand(),
 	)

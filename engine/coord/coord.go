@@ -189,6 +189,7 @@ type Coordinator struct {
 	groups    groupHosts
 	retention retention
 	finalizer finalizer
+	fence     writeFence
 	ids       idAllocator
 
 	sessions    map[uint64]*session

@@ -18,6 +18,8 @@ func (c *Coordinator) Freeze(text string) {
 // freeze answers, too, whoever waits for a commit: a connection's later answers wait behind that one. What they asked for may
 // still be committed, and is carried out then.
 func (c *Coordinator) freeze(text string) {
+	c.fence.stalled = text
+	text = c.fence.reason()
 	c.frozen = text
 	if c.shareState(); text == "" {
 		return

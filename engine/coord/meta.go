@@ -30,7 +30,7 @@ type proposals struct {
 // propose puts a mutation into the metadata log. Exactly one of committed and refused is called later, unless propose
 // itself returns an error (which wraps the code to answer with) and nothing was proposed.
 func (c *Coordinator) propose(m metadata.Mutation, committed func(), refused func(error)) error {
-	if err := c.writable(); err != nil {
+	if err := c.admit(m); err != nil {
 		return err
 	}
 	p := &c.proposals
@@ -133,7 +133,8 @@ func (c *Coordinator) fold(rec *wal.Record) error {
 	case metadata.TypeFeatureLevel:
 		c.publishRegistry()
 	case metadata.TypeGroupCreated, metadata.TypeGroupDeleted, metadata.TypeMemberJoined, metadata.TypeMemberLeft,
-		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeTopicIDsReleased:
+		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeTopicIDsReleased,
+		metadata.TypeWriteFence:
 	}
 	return nil
 }
@@ -349,5 +350,6 @@ func (c *Coordinator) Recovered() error {
 			c.groups.mustStart(g.ID)
 		}
 	}
+	c.applyFence()
 	return nil
 }

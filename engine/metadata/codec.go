@@ -152,6 +152,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 			x.Parts[i] = TrimmedPart{Partition: r.u16(), First: r.u64()}
 		}
 		m = x
+	case TypeWriteFence:
+		m = r.writeFence()
 	case TypeFeatureLevel:
 		m = &FeatureLevel{Level: r.u16()}
 	case TypeTopicIDsReleased:

@@ -23,8 +23,13 @@ const (
 	TypeRouteChanged
 )
 
+// TypeWriteFence follows the two numbers that are reserved for routes.
+const TypeWriteFence Type = 16
+
 func (t Type) String() string {
 	switch t {
+	case TypeWriteFence:
+		return "write fence"
 	case TypeTopicCreated:
 		return "topic created"
 	case TypeTopicDeleted:

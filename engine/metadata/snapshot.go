@@ -15,7 +15,7 @@ import (
 //	                  members u32, each: id u64, join epoch u32
 //	                  parts, as many as the topic has: owner u64, ownership epoch u64, target u64
 //	version 2: trimmed u32, each: topic u16, partition u16, first sequence u64
-//	version 3: feature level u16; released and then deleted ids, each list a u32 count of (id u16, name hash u32);
+//	version 3: feature level u16 (top bit: writes are fenced); released and then deleted ids, each list a u32 count of (id u16, name hash u32);
 //	           the table of incarnations; then the trimmed list of version 2 if anything was trimmed
 //	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
 //	           ids of deleted routes, a u32 count of u64
@@ -70,7 +70,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 		dst = g.appendSnapshot(dst)
 	}
 	if s.level != 0 {
-		dst = s.ids.appendSnapshot(be.AppendUint16(dst, s.level))
+		dst = s.ids.appendSnapshot(be.AppendUint16(dst, s.levelField()))
 	}
 	if !s.routes.empty() {
 		dst = s.routes.appendSnapshot(dst)
@@ -173,7 +173,7 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		s.addGroup(g)
 	}
 	if v >= levelVersion {
-		if s.level = r.u16(); s.level < 2 {
+		if s.readLevelField(&r); s.level < 2 {
 			r.fail("feature level %d", s.level)
 		}
 		s.readTopicIDs(&r)

@@ -105,6 +105,7 @@ type State struct {
 	epoch       uint32
 	leader      uint16
 	level       uint16 // 0 until a feature level is finalized
+	fenced      bool
 	lastTopic   uint16
 	lastGroup   uint16
 	partitions  int // of all topics
@@ -226,6 +227,8 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 		err = s.topicChanged(m)
 	case *TopicTrimmed:
 		err = s.topicTrimmed(m)
+	case *WriteFence:
+		err = s.writeFence(m)
 	case *FeatureLevel:
 		err = s.featureLevel(m)
 	case *TopicIDsReleased:

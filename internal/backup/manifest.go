@@ -30,7 +30,7 @@ const Format = 1
 const (
 	MaxManifestBytes = 256 << 20
 	MaxSnapshotBytes = 1 << 30
-	maxShards        = 256
+	maxShards        = 64
 	maxFileBytes     = 1 << 30
 )
 

@@ -132,7 +132,7 @@ var operations = []struct {
 	{"purge dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagPurge), "operator almostRoot"},
 	{"finalize", declareFrame("", protocol.DeclareFlagFinalize), "operator almostRoot"},
 
-	{"back up", bareFrame(protocol.OpBackup), fullRights},
+	{"back up", (&protocol.Backup{Action: protocol.BackupBegin}).AppendFrame(nil), "operator almostRoot"},
 
 	{"look a route up", wire(&protocol.RouteQuery{Topic: "orders.eu"}), anyGrant},
 	{"list routes", wire(&protocol.RouteQuery{List: true, Topic: "orders.eu"}), "operator almostRoot"},

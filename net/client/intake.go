@@ -292,6 +292,9 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	if c.grants != nil && !c.mayRequest(req, op, payload) {
 		return
 	}
+	if op == protocol.OpBackup && !c.admitBackup(req, payload) {
+		return
+	}
 	if op == protocol.OpDeclare {
 		c.auditDeclare(req, payload)
 	}

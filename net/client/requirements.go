@@ -82,6 +82,8 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 			return requirement{}, err
 		}
 		return requirement{Need: access.Need{Action: access.Transact, Group: string(m.Group)}, topic: leadingTopic(payload)}, nil
+	case protocol.OpBackup:
+		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
 	case protocol.OpTxListen:
 		var m protocol.TxListen
 		if err := m.Decode(payload); err != nil {

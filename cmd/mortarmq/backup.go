@@ -1,0 +1,178 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// backupRow describes a backup.
+type backupRow struct {
+	ClusterID string `json:"cluster_id"`
+	Created   string `json:"created"`
+	Final     bool   `json:"final"`
+	Messages  uint64 `json:"messages"`
+	Bytes     int64  `json:"bytes"`
+	Copied    int64  `json:"copied_bytes"`
+}
+
+func backupRowOf(m *backup.Manifest, copied int64) backupRow {
+	return backupRow{m.ClusterID, m.Created.UTC().Format(time.RFC3339), m.Final, m.Messages(), m.Bytes(), copied}
+}
+
+func (a *app) backupCommand() *cobra.Command {
+	var final bool
+	cmd := &cobra.Command{
+		Use:   "backup DIR",
+		Short: "Back up a running broker or cluster",
+		Long: `Copy a consistent state of a running broker or cluster into DIR, which must be new, empty or an earlier backup
+of the same broker. It needs the admin grant on all topics.
+
+A later run verifies DIR, copies only what is new or damaged, and drops what retention has removed. If a run is
+interrupted, the previous backup stays usable. "mortarmq restore" turns a backup into a data directory.
+
+--final is for moving to another broker. After a first pass it fences the source, which then refuses writes, even
+after a restart, until "mortarmq backup unfence". A second pass copies the rest.
+
+--timeout applies to each request. For a directory named like a subcommand, write ./verify.
+
+Columns: cluster_id, created, final, messages, bytes, copied_bytes.`,
+		Example: "  mortarmq backup /backup/mortarmq\n  mortarmq backup /backup/mortarmq --final",
+		Args:    names(1),
+		RunE:    does(func(ctx context.Context, args []string) error { return a.backup(ctx, args[0], final) }),
+	}
+	cmd.Flags().BoolVar(&final, "final", false, "fence the source's writes before the last increment")
+	cmd.AddCommand(a.backupVerify(), a.backupUnfence())
+	return cmd
+}
+
+// backupSource gives each request the timeout, and its errors an exit code.
+type backupSource struct {
+	a *app
+	c *client.Client
+}
+
+func (s backupSource) Backup(ctx context.Context, request protocol.Backup) ([]byte, error) {
+	ctx, cancel := s.a.requestContext(ctx)
+	defer cancel()
+	result, err := s.c.Backup(ctx, request)
+	return result, s.a.brokerError(err)
+}
+
+func (a *app) backup(ctx context.Context, dir string, final bool) error {
+	c, err := a.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	var status backupStatus
+	stop := a.progress(status.String)
+	result, err := backup.Take(ctx, dir, backupSource{a, c}, backup.Options{Final: final, Progress: status.set})
+	stop()
+	if fenced := (*backup.FencedError)(nil); errors.As(err, &fenced) {
+		a.note(`the source may be fenced: run this command again, or "mortarmq backup unfence"`)
+	}
+	if err != nil {
+		return backupError(err)
+	}
+	for _, problem := range result.Damaged {
+		a.note("repaired: %v", problem)
+	}
+	if result.Final {
+		a.note(`the source is fenced and refuses writes until "mortarmq backup unfence"`)
+	}
+	return printRow(a, backupRowOf(&result.Manifest, result.Copied))
+}
+
+// backupError gives an error of package backup its exit code.
+func backupError(err error) error {
+	switch {
+	case errors.Is(err, context.Canceled):
+		return errInterrupted
+	case errors.Is(err, backup.ErrNotBackup), errors.Is(err, backup.ErrOtherSource), errors.Is(err, fs.ErrNotExist):
+		return &failure{exitUsage, err}
+	}
+	return err
+}
+
+// backupStatus is the progress line of a backup.
+type backupStatus struct {
+	mu  sync.Mutex
+	now backup.Progress
+}
+
+func (s *backupStatus) set(p backup.Progress) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.now = p
+}
+
+func (s *backupStatus) String() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.now.Checking {
+		return progressBar(s.now.Done, s.now.Total) + " verifying the previous backup"
+	}
+	return fmt.Sprintf("%s %s copied", progressBar(s.now.Done, s.now.Total), byteCount(uint64(s.now.Copied)))
+}
+
+func (a *app) backupVerify() *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify DIR",
+		Short: "Check a backup, without a broker",
+		Long: `Check the manifest, every file and every record of a backup. It names the first file that is missing or damaged,
+and exits with 1. The next "mortarmq backup" into DIR repairs such files.
+
+Columns: cluster_id, created, final, messages, bytes, copied_bytes (always 0).`,
+		Example: "  mortarmq backup verify /backup/mortarmq",
+		Args:    names(1),
+		RunE: does(func(ctx context.Context, args []string) error {
+			b, err := backup.Open(args[0])
+			if err != nil {
+				return backupError(err)
+			}
+			defer b.Close()
+			var done atomic.Int64
+			total := uint64(b.Bytes())
+			stop := a.progress(func() string { return progressBar(uint64(done.Load()), total) + " of " + byteCount(total) })
+			err = b.Verify(ctx, func(n int64) { done.Add(n) })
+			stop()
+			if err != nil {
+				return backupError(err)
+			}
+			return printRow(a, backupRowOf(&b.Manifest, 0))
+		}),
+	}
+}
+
+func (a *app) backupUnfence() *cobra.Command {
+	return &cobra.Command{
+		Use:   "unfence",
+		Short: "Let a broker accept writes again after a final backup",
+		Long: `Lift the fence that "mortarmq backup --final" has set. Running it again is harmless.
+
+Stop any broker that was restored from the final backup first. Otherwise both accept writes, and clients that know
+both addresses split their messages between them.`,
+		Example: "  mortarmq backup unfence",
+		Args:    names(0),
+		RunE: does(func(ctx context.Context, _ []string) error {
+			return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+				if _, err := c.Backup(ctx, protocol.Backup{Action: protocol.BackupUnfence}); err != nil {
+					return a.brokerError(err)
+				}
+				a.hint("the broker accepts writes")
+				return nil
+			})
+		}),
+	}
+}

@@ -1,0 +1,221 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Limits of BACKUP.
+const (
+	maxBackupCuts     = 4
+	maxBackupRequests = 8
+	// backupReadBytes bounds a response, except that a larger record is sent whole.
+	backupReadBytes = 4 << 20
+	// backupLease is how long a cut is kept without a request. After backupYield it gives way to a new one if there is no room.
+	backupLease = time.Minute
+	backupYield = 5 * time.Second
+	// backupTimeout bounds the work for one request, and backupPoll is the pause while it waits for a commit or for writeback.
+	backupTimeout = 10 * time.Second
+	backupPoll    = 5 * time.Millisecond
+)
+
+var errCutGone = fmt.Errorf("the cut has expired or the leader has changed: %w", protocol.CodeBackupCutGone)
+
+// backups serves BACKUP. Each request runs on a goroutine of its own, which asks the coordinator, the shards and the stores in turn.
+type backups struct {
+	e        *Engine
+	lease    time.Duration
+	requests atomic.Int32
+
+	mu   sync.Mutex
+	cuts map[uint64]*cutLease
+}
+
+// cutLease keeps a cut, and the segments that it needs, for as long as its client asks for it.
+type cutLease struct {
+	cut    *backupCut // nil while it is being taken
+	used   time.Time
+	expiry *time.Timer
+}
+
+func newBackups(e *Engine) *backups {
+	return &backups{e: e, lease: backupLease, cuts: map[uint64]*cutLease{}}
+}
+
+// request takes a BACKUP on an event loop. payload is borrowed.
+func (b *backups) request(c coord.Client, req uint64, payload []byte) {
+	var m protocol.Backup
+	if err := m.Decode(payload); err != nil {
+		c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMalformedPayload, protocol.OpBackup, err.Error()))
+		return
+	}
+	if b.requests.Add(1) > maxBackupRequests {
+		b.requests.Add(-1)
+		c.Complete(req, protocol.AppendErr(nil, protocol.CodeBackpressure, protocol.OpBackup, "too many backup requests in progress: try again"))
+		return
+	}
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), backupTimeout)
+		defer cancel()
+		result, err := b.serve(ctx, &m)
+		b.requests.Add(-1)
+		c.Complete(req, backupResponse(result, err))
+		c.Flush()
+	}()
+}
+
+func backupResponse(result []byte, err error) []byte {
+	if err == nil {
+		return (&protocol.OKFrame{RequestOp: protocol.OpBackup, Result: result}).AppendFrame(nil)
+	}
+	code, ok := protocol.CodeOf(err)
+	if !ok {
+		code = protocol.CodeInternal
+	}
+	return protocol.AppendErr(nil, code, protocol.OpBackup, strings.TrimSuffix(err.Error(), ": "+code.Error()))
+}
+
+func (b *backups) serve(ctx context.Context, m *protocol.Backup) ([]byte, error) {
+	switch m.Action {
+	case protocol.BackupBegin:
+		return b.begin(ctx)
+	case protocol.BackupEnd:
+		b.release(m.Cut)
+		return nil, nil
+	case protocol.BackupFence, protocol.BackupUnfence:
+		_, err := awaitReply(ctx, b.e, func(reply func(struct{}, error)) {
+			b.e.coord.SetFence(m.Action == protocol.BackupFence, func(err error) { reply(struct{}{}, err) })
+		})
+		return nil, err
+	default:
+		cut := b.renew(m.Cut)
+		switch {
+		case cut == nil:
+			return nil, errCutGone
+		case m.Action == protocol.BackupState:
+			return cut.readState(m.Item, m.Position)
+		}
+		return cut.readRecords(ctx, b.e, m.Item, m.Position)
+	}
+}
+
+func (b *backups) begin(ctx context.Context) ([]byte, error) {
+	id, lease := b.reserve()
+	if lease == nil {
+		return nil, fmt.Errorf("%d backups are in progress, which is the limit: try again later: %w", maxBackupCuts, protocol.CodeBackpressure)
+	}
+	cut, err := b.e.takeCut(ctx)
+	if err != nil {
+		b.release(id)
+		return nil, err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	lease.cut, lease.used = cut, time.Now()
+	return (&protocol.BackupCut{ID: id, DescriptionLen: uint32(len(cut.state[0]))}).Append(nil), nil
+}
+
+// reserve makes room for a cut and holds back trims from now on. It returns a nil lease if there is no room.
+func (b *backups) reserve() (uint64, *cutLease) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for id, lease := range b.cuts {
+		if len(b.cuts) == maxBackupCuts && lease.cut != nil && time.Since(lease.used) > backupYield {
+			b.drop(id)
+		}
+	}
+	if len(b.cuts) == maxBackupCuts {
+		return 0, nil
+	}
+	id := rand.Uint64() // not a counter: a client must not find its id in use on the next leader
+	b.cuts[id] = &cutLease{expiry: time.AfterFunc(b.lease, func() {
+		if b.release(id) {
+			b.e.log.Warn("backup client stopped sending requests; releasing its cut", logevent.BackupAbandoned.Attr())
+		}
+	})}
+	for _, l := range b.e.stores {
+		l.do(l.holdTrims)
+	}
+	return id, b.cuts[id]
+}
+
+// renew returns a cut and extends its lease. It returns nil if there is no such cut.
+func (b *backups) renew(id uint64) *backupCut {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	lease := b.cuts[id]
+	if lease == nil {
+		return nil
+	}
+	lease.used = time.Now()
+	lease.expiry.Reset(b.lease)
+	return lease.cut
+}
+
+// release drops a cut and reports whether it existed.
+func (b *backups) release(id uint64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	_, found := b.cuts[id]
+	if found {
+		b.drop(id)
+	}
+	return found
+}
+
+// drop requires mu.
+func (b *backups) drop(id uint64) {
+	b.cuts[id].expiry.Stop()
+	delete(b.cuts, id)
+	for _, l := range b.e.stores {
+		l.do(l.releaseTrims)
+	}
+}
+
+// awaitReply calls start and waits for the one reply that it arranges, which may never come if the engine closes.
+func awaitReply[T any](ctx context.Context, e *Engine, start func(reply func(T, error))) (T, error) {
+	type outcome struct {
+		value T
+		err   error
+	}
+	replied := make(chan outcome, 1)
+	start(func(value T, err error) { replied <- outcome{value, err} })
+	var none T
+	select {
+	case o := <-replied:
+		return o.value, o.err
+	case <-e.coordDone:
+		return none, fmt.Errorf("the broker is shutting down or has lost the lead: %w", protocol.CodeReadOnlyDegraded)
+	case <-ctx.Done():
+		return none, fmt.Errorf("the broker did not finish the backup request within %v: check its disk space and log: %w", backupTimeout, protocol.CodeBackpressure)
+	}
+}
+
+// errNotYet makes pollReply ask again.
+var errNotYet = errors.New("not yet")
+
+// pollReply is awaitReply, repeated for as long as the reply is errNotYet.
+func pollReply[T any](ctx context.Context, e *Engine, start func(reply func(T, error))) (T, error) {
+	for {
+		if value, err := awaitReply(ctx, e, start); !errors.Is(err, errNotYet) {
+			return value, err
+		}
+		time.Sleep(backupPoll)
+		if ctx.Err() != nil {
+			start = func(func(T, error)) {} // awaitReply reports the timeout
+		}
+	}
+}
+
+// fencedRefusal answers publishes while writes are fenced.
+var fencedRefusal = &refusal{protocol.CodeReadOnlyDegraded, coord.FencedText}

@@ -1,0 +1,208 @@
+package engine
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// backupCut is what one backup copies. It is immutable. Snapshots are kept in memory; records are read from the segments on request.
+type backupCut struct {
+	// state has the description and then the snapshots, in the order of backup.Manifest.Snapshots.
+	state      [][]byte
+	partitions []coord.CutPartition
+}
+
+// takeCut returns a cut with everything that was acknowledged before the call, at any durability.
+func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
+	fenced := e.coord.Fenced()
+	for _, s := range e.shards {
+		if err := s.awaitCommit(ctx); err != nil {
+			return nil, err
+		}
+	}
+	cut, err := awaitReply(ctx, e, e.coord.Cut)
+	if err != nil {
+		return nil, err
+	}
+	if err := e.checkIntact(); err != nil {
+		return nil, err
+	}
+	cluster := e.Handshake().ClusterID
+	m := backup.Manifest{
+		Format: backup.Format, ClusterID: hex.EncodeToString(cluster[:]), Created: time.UnixMilli(int64(e.wallMs())).UTC(),
+		Final:        fenced && cut.Fenced, // a fence set after the wait above may leave publishes in flight
+		FeatureLevel: cut.FeatureLevel, Epoch: cut.Epoch, MutationID: cut.MutationID, Metadata: backup.BlobOf(cut.Metadata),
+	}
+	ends := make(map[wal.StreamID]wal.Sequence, len(cut.Partitions))
+	for _, p := range cut.Partitions {
+		ends[partitionStream(p.Topic.ID, p.Partition)] = wal.Sequence(p.Next - 1)
+		m.Partitions = append(m.Partitions, backup.Partition{
+			Topic: p.Topic.ID, Incarnation: p.Topic.Incarnation, Name: p.Topic.Name, Partition: p.Partition, First: p.First, Next: p.Next,
+		})
+	}
+	c := &backupCut{state: [][]byte{nil, cut.Metadata}, partitions: cut.Partitions}
+	for i, ledger := range cut.Ledgers {
+		producers, err := e.shards[i].producersAt(ctx, ends, cut.MutationID)
+		if err != nil {
+			return nil, err
+		}
+		c.state = append(c.state, ledger.Cursors, producers)
+		m.Shards = append(m.Shards, backup.Shard{
+			LedgerPosition: ledger.Position, Cursors: backup.BlobOf(ledger.Cursors), Producers: backup.BlobOf(producers),
+		})
+	}
+	for _, p := range cut.Partitions {
+		if !e.hasTopic(p.Topic) { // its producer windows may be gone already
+			return nil, errTopicsChanged
+		}
+	}
+	c.state[0], err = json.Marshal(&m)
+	return c, err
+}
+
+var errTopicsChanged = fmt.Errorf("a topic was deleted while the cut was taken: try again: %w", protocol.CodeBackpressure)
+
+// checkIntact refuses to back up a broker with quarantined partitions, whose ends may be unknown.
+func (e *Engine) checkIntact() error {
+	unserved := e.unserved.Load()
+	if unserved == nil {
+		return nil
+	}
+	for id := range *unserved {
+		if t, ok := e.coord.Registry().Topic(id.Topic); ok {
+			return fmt.Errorf("topic %q partition %d is quarantined: repair or delete it first: %w", t.Name, id.Partition, protocol.CodeBackupSourceDamaged)
+		}
+	}
+	return nil
+}
+
+func (e *Engine) hasTopic(t *coord.Topic) bool {
+	now, ok := e.coord.Registry().Topic(t.ID)
+	return ok && now.Incarnation == t.Incarnation
+}
+
+// awaitCommit waits until the records that the shard has accepted so far have gone to the coordinator and the store.
+func (s *shard) awaitCommit(ctx context.Context) error {
+	var last wal.RoundNumber
+	_, err := pollReply(ctx, s.eng, func(reply func(struct{}, error)) {
+		s.do(func() {
+			if s.repl != nil && s.repl.refusal() != nil {
+				reply(struct{}{}, s.repl.refusal().err())
+				return
+			}
+			if last == 0 {
+				last = s.recycler.lastRound()
+			}
+			pending := s.journal.NextRound() <= last || s.inFlight.Len() > 0 && s.inFlight.Front().round <= last
+			if pending && s.failure.Load() == nil { // a failed journal commits nothing more
+				reply(struct{}{}, errNotYet)
+				return
+			}
+			reply(struct{}{}, nil)
+		})
+	})
+	return err
+}
+
+// producersAt returns the shard's deduplication snapshot, taken back to the given ends of the partitions.
+func (s *shard) producersAt(ctx context.Context, ends map[wal.StreamID]wal.Sequence, mutationID uint64) ([]byte, error) {
+	return awaitReply(ctx, s.eng, func(reply func([]byte, error)) {
+		s.do(func() {
+			ids := dedupsnap.TopicIDs{Incarnations: s.recycler.saved.Incarnations}
+			if ids.Incarnations.Newest() > mutationID {
+				reply(nil, errTopicsChanged)
+				return
+			}
+			reply(ids.Wrap(s.dedup.Snapshot(func(id wal.StreamID) wal.Sequence { return ends[id] })), nil)
+		})
+	})
+}
+
+func (c *backupCut) readState(item uint32, offset uint64) ([]byte, error) {
+	if int(item) >= len(c.state) || offset > uint64(len(c.state[item])) {
+		return nil, fmt.Errorf("the cut has no byte %d in item %d: %w", offset, item, protocol.CodeBackupOutOfRange)
+	}
+	data := c.state[item][offset:]
+	return data[:min(len(data), backupReadBytes)], nil
+}
+
+// readRecords returns the records of a partition from the one that holds from, up to the cut.
+func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, from uint64) ([]byte, error) {
+	if int(item) >= len(c.partitions) || from == 0 || from >= c.partitions[item].Next {
+		return nil, fmt.Errorf("the cut has no sequence %d in partition entry %d: %w", from, item, protocol.CodeBackupOutOfRange)
+	}
+	r := recordRead{e: e, p: &c.partitions[item], next: wal.Sequence(from)}
+	for uint64(r.next) < r.p.Next && len(r.data)+readPiece <= backupReadBytes {
+		full, err := pollReply(ctx, e, r.start)
+		if err != nil {
+			return nil, err
+		}
+		if full {
+			break
+		}
+	}
+	if !e.hasTopic(r.p.Topic) { // otherwise the records could belong to the next topic with that id
+		return nil, r.gone()
+	}
+	return r.data, nil
+}
+
+// recordRead collects the records for one response. It belongs to the store's goroutine from start until the reply.
+type recordRead struct {
+	e    *Engine
+	p    *coord.CutPartition
+	next wal.Sequence
+	data []byte
+}
+
+// start reads one piece. The reply says whether the response is full.
+func (r *recordRead) start(reply func(full bool, err error)) {
+	l := r.e.stores[r.e.place(r.p.Topic.ID, r.p.Partition)]
+	req := &wal.ReadRequest{Stream: partitionStream(r.p.Topic.ID, r.p.Partition), From: r.next, MaxBytes: readPiece}
+	req.Done = func(req *wal.ReadRequest) {
+		full, err := r.take(req)
+		if errors.Is(err, errNotYet) {
+			l.freeMemory() // starts writeback now
+		}
+		reply(full, err)
+	}
+	l.inbox.Push(storeMessage{kind: storeRead, read: req})
+}
+
+func (r *recordRead) take(req *wal.ReadRequest) (full bool, err error) {
+	chunk := req.Chunk
+	if chunk != nil {
+		defer chunk.Release()
+	}
+	switch {
+	case !r.e.hasTopic(r.p.Topic), req.Oldest > r.next, chunk != nil && chunk.First > r.next:
+		return false, r.gone()
+	case errors.Is(req.Err, wal.ErrNoMemory), req.Err == nil && chunk == nil:
+		return false, errNotYet
+	case req.Err != nil:
+		return false, fmt.Errorf("reading topic %q partition %d: %w: %w", r.p.Topic.Name, r.p.Partition, req.Err, protocol.CodeBackupSourceDamaged)
+	}
+	data, n := chunk.Bytes(), 0
+	if len(r.data) > 0 && len(r.data)+len(data) > backupReadBytes {
+		return true, nil
+	}
+	for rec := (wal.Record{}); n < len(data) && uint64(r.next) < r.p.Next; r.next = rec.Last() + 1 {
+		n += wal.PeekRecord(data[n:], &rec)
+	}
+	r.data = append(r.data, data[:n]...)
+	return false, nil
+}
+
+func (r *recordRead) gone() error {
+	return fmt.Errorf("topic %q partition %d was deleted or trimmed after the cut: %w", r.p.Topic.Name, r.p.Partition, protocol.CodeBackupDataGone)
+}

@@ -1,0 +1,201 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// backupPeer is a backup.Source. Like a client, it repeats a request that the engine refuses for now.
+type backupPeer struct {
+	*peer
+	// before, if set, runs before each request.
+	before func(protocol.Backup)
+}
+
+func (p backupPeer) Backup(_ context.Context, m protocol.Backup) ([]byte, error) {
+	if p.before != nil {
+		p.before(m)
+	}
+	for {
+		req := p.c.request()
+		p.in.Request(p.c, req, protocol.OpBackup, payloadOf(m.AppendFrame(nil)))
+		if result, err := p.c.answer(p.t, req); !errors.Is(err, protocol.CodeBackpressure) {
+			return result, err
+		}
+	}
+}
+
+func takeBackup(t *testing.T, dir string, source backupPeer, o backup.Options) *backup.Result {
+	t.Helper()
+	result, err := backup.Take(t.Context(), dir, source, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result
+}
+
+// backupEngine returns an engine whose topic "t" has several segments.
+func backupEngine(t *testing.T) (e *Engine, p *peer, topic uint16) {
+	e = mustOpen(t, testOptions(t.TempDir()))
+	t.Cleanup(func() { mustClose(t, e) })
+	p = newPeer(t, e)
+	topic = p.declare("t", 1).TopicID
+	if _, err := p.publishN(topic, 0, 2500); err != nil {
+		t.Fatal(err)
+	}
+	return e, p, topic
+}
+
+func waitingTrims(e *Engine) int {
+	n := make(chan int)
+	l := e.stores[0]
+	l.do(func() { n <- len(l.trims.waiting) })
+	return <-n
+}
+
+func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
+	_, p, topic := backupEngine(t)
+	if _, err := p.publishBatch(testBatch(topic, 1, 10)); err != nil {
+		t.Fatal(err)
+	}
+	large := p.send(protocol.Pub{TopicID: topic, Value: make([]byte, backupReadBytes+1), Flags: uint16(protocol.DurabilityMemory)})
+	flush(p.in)
+	if _, err := p.result(large); err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	takeBackup(t, dir, backupPeer{p, func(m protocol.Backup) {
+		if m.Action == protocol.BackupState {
+			p.publishN(topic, 0, 1)
+		}
+	}}, backup.Options{})
+
+	b, err := backup.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	var last wal.Record
+	err = b.Records(t.Context(), &b.Partitions[0], b.Partitions[0].Files[0], func(record []byte) error {
+		_, err := wal.DecodeRecord(record, &last)
+		return err
+	})
+	if err != nil || b.Messages() != 2511 || last.Sequence != 2511 || len(last.Value) != backupReadBytes+1 {
+		t.Errorf("%d messages, the last one with sequence %d and %d bytes: %v", b.Messages(), last.Sequence, len(last.Value), err)
+	}
+}
+
+func TestBackup_KeepsPurgedSegmentsUntilItEndsAndSurvivesADeletion(t *testing.T) {
+	e, p, _ := backupEngine(t)
+	if e.room() < 2*heldTrimsRoom {
+		t.Skip("trims are not held on a nearly full disk")
+	}
+	dir, purged := t.TempDir(), false
+	result := takeBackup(t, dir, backupPeer{p, func(m protocol.Backup) {
+		if m.Action == protocol.BackupRecords && !purged {
+			purged = true
+			mustPurge(t, p, "t")
+			if n := waitingTrims(e); n != 1 {
+				t.Errorf("%d trims wait, want 1", n)
+			}
+		}
+	}}, backup.Options{})
+	if result.Messages() != 2500 {
+		t.Errorf("%d messages, want 2500", result.Messages())
+	}
+	eventually(t, "the trim resumes", func() bool { return waitingTrims(e) == 0 })
+
+	p.publishN(p.declare("short-lived", 1).TopicID, 0, 1)
+	result = takeBackup(t, dir, backupPeer{p, func(m protocol.Backup) {
+		if m.Action == protocol.BackupRecords {
+			p.remove("short-lived")
+		}
+	}}, backup.Options{})
+	files, _ := filepath.Glob(filepath.Join(dir, "topics", "*"))
+	if len(result.Partitions) != 1 || result.Partitions[0].First != 2501 || len(files) != 0 {
+		t.Errorf("partitions %+v, files %v", result.Partitions, files)
+	}
+}
+
+func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {
+	e, p, _ := backupEngine(t)
+	var cut protocol.BackupCut
+	source := backupPeer{peer: p}
+	result, err := source.Backup(t.Context(), protocol.Backup{Action: protocol.BackupBegin})
+	if err := errors.Join(err, cut.Decode(result)); err != nil {
+		t.Fatal(err)
+	}
+	mustPurge(t, p, "t")
+	for _, m := range []protocol.Backup{
+		{Action: protocol.BackupState, Item: 99}, {Action: protocol.BackupState, Position: 1 << 63},
+		{Action: protocol.BackupRecords, Item: 1, Position: 1}, {Action: protocol.BackupRecords, Position: 2501},
+	} {
+		m.Cut = cut.ID
+		if _, err := source.Backup(t.Context(), m); !errors.Is(err, protocol.CodeBackupOutOfRange) {
+			t.Errorf("%+v: %v", m, err)
+		}
+	}
+
+	e.backups.lease = time.Millisecond
+	e.backups.renew(cut.ID)
+	eventually(t, "the lease ends", func() bool {
+		e.backups.mu.Lock()
+		defer e.backups.mu.Unlock()
+		return len(e.backups.cuts) == 0
+	})
+	eventually(t, "the trim resumes", func() bool { return waitingTrims(e) == 0 })
+	if _, err := source.Backup(t.Context(), protocol.Backup{Action: protocol.BackupState, Cut: cut.ID}); !errors.Is(err, protocol.CodeBackupCutGone) {
+		t.Errorf("reading an expired cut: %v", err)
+	}
+}
+
+func TestFence_RefusesWritesAcrossRestartsUntilItIsLifted(t *testing.T) {
+	o := testOptions(t.TempDir())
+	o.MetadataSnapshotRecords = 1
+	e := mustOpen(t, o)
+	defer func() { mustClose(t, e) }()
+	p := newPeer(t, e)
+	topic := p.declare("t", 1).TopicID
+	if _, err := p.publishN(topic, 0, 1); err != nil {
+		t.Fatal(err)
+	}
+	r := p.subscribe("g", topic)
+	m := r.next()
+	dir := t.TempDir()
+	takeBackup(t, dir, backupPeer{peer: p}, backup.Options{Final: true})
+	wantFenced := func(what string, err error) {
+		t.Helper()
+		if code, _ := protocol.CodeOf(err); !code.Retriable() || !strings.Contains(err.Error(), "mortarmq backup unfence") {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
+	wantFenced("ACK", r.ack(&m))
+	for range 2 {
+		_, err := p.publishN(topic, 0, 1)
+		wantFenced("PUB", err)
+		_, err = e.Declare(t.Context(), &protocol.Declare{Topic: []byte("new")})
+		wantFenced("DECLARE", err)
+		mustClose(t, e)
+		e = mustOpen(t, o)
+		p = newPeer(t, e)
+	}
+	if result := takeBackup(t, dir, backupPeer{peer: p}, backup.Options{}); !result.Final || result.Messages() != 1 {
+		t.Errorf("a backup of the fenced broker has %d messages; final: %v", result.Messages(), result.Final)
+	}
+
+	if _, err := (backupPeer{peer: p}).Backup(t.Context(), protocol.Backup{Action: protocol.BackupUnfence}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.publishN(topic, 1, 1); err != nil {
+		t.Fatal(err)
+	}
+	p.declare("new", 1)
+}

@@ -1,0 +1,90 @@
+package coord
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Cut is the committed state of the metadata, every ledger and every partition at one instant.
+//
+// It is taken in one pause of the delivery loops. A record in one journal that depends on a record in another, such as the end of a dead
+// letter or a topic's first message, is proposed only after that one was applied here. A cut therefore never has an effect without its cause.
+type Cut struct {
+	Epoch        uint32
+	FeatureLevel uint16
+	Fenced       bool
+	MutationID   uint64
+	Metadata     []byte // without the fence
+	Ledgers      []CutLedger
+	Partitions   []CutPartition
+}
+
+// CutLedger is the cursor snapshot of a journal up to the ledger record Position.
+type CutLedger struct {
+	Position uint64
+	Cursors  []byte
+}
+
+// CutPartition has the messages from First up to, but excluding, Next.
+type CutPartition struct {
+	Topic       *Topic
+	Partition   uint16
+	First, Next uint64
+}
+
+// Cut takes a cut on the leader. done runs once, on any goroutine, unless the coordinator stops first.
+func (c *Coordinator) Cut(done func(*Cut, error)) {
+	c.do(func() {
+		err := c.leading()
+		switch {
+		case err != nil:
+		case c.onlyCopy():
+			done(c.cut())
+		default:
+			// A commit proves that no other node has been elected and has acknowledged messages that are missing here.
+			err = c.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func() { c.do(func() { done(c.cut()) }) }, func(err error) { done(nil, err) })
+		}
+		if err != nil {
+			done(nil, err)
+		}
+	})
+}
+
+// leading returns an error unless this node leads and trusts its metadata.
+func (c *Coordinator) leading() error {
+	if c.standby || c.deposed {
+		return fmt.Errorf("this node does not lead the cluster: %w", protocol.CodeStaleLeaderEpoch)
+	}
+	return c.servable()
+}
+
+func (c *Coordinator) cut() (*Cut, error) {
+	if err := c.leading(); err != nil {
+		return nil, err
+	}
+	loops := c.paused()
+	cut := &Cut{
+		Epoch: uint32(c.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
+		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil),
+	}
+	for journal := range c.journals {
+		cursors, position, ok := loops.Snapshot(journal)
+		if !ok {
+			return nil, fmt.Errorf("the delivery ledger of shard %d is inconsistent: see the broker's log: %w", journal, protocol.CodeBackupSourceDamaged)
+		}
+		cut.Ledgers = append(cut.Ledgers, CutLedger{position, cursors})
+	}
+	for _, t := range c.meta.Topics() {
+		topic := c.topicOf(t)
+		for i := range t.Partitions {
+			oldest, last := loops.Extent(t.ID, i)
+			first := max(t.First(i), uint64(oldest))
+			if next := max(uint64(last)+1, first); next > 1 {
+				cut.Partitions = append(cut.Partitions, CutPartition{topic, i, first, next})
+			}
+		}
+	}
+	return cut, nil
+}

@@ -1,0 +1,72 @@
+package coord
+
+import (
+	"cmp"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+// FencedText is the reason that writers get from a fenced broker.
+const FencedText = "writes are fenced by a final backup: use the broker that was restored from it, or run \"mortarmq backup unfence\""
+
+// writeFence applies the metadata's write fence on a leader. A fenced broker behaves like a leader without a quorum: it is frozen and
+// refuses publishes. Clients, including released ones, then keep their messages, retry, and look for a leader at their other addresses.
+type writeFence struct {
+	on atomic.Bool
+	// stalled is the other reason to be frozen: the text of the last Freeze.
+	stalled string
+}
+
+// reason returns why the coordinator is frozen, or "".
+func (f *writeFence) reason() string {
+	if f.on.Load() {
+		return cmp.Or(f.stalled, FencedText)
+	}
+	return f.stalled
+}
+
+// Fenced reports whether publishes must be refused. Any goroutine may call it.
+func (c *Coordinator) Fenced() bool { return c.fence.on.Load() }
+
+// SetFence sets or lifts the fence. done runs once, on any goroutine, unless the coordinator stops first. After an error the change may
+// still commit.
+func (c *Coordinator) SetFence(on bool, done func(error)) {
+	c.do(func() {
+		err := c.leading()
+		if err == nil {
+			err = c.require(feature.WriteFence)
+		}
+		if err == nil {
+			err = c.propose(&metadata.WriteFence{On: on}, func() { c.applyFence(); done(nil) }, done)
+		}
+		if err != nil {
+			done(err)
+		}
+	})
+}
+
+// applyFence follows the metadata, after recovery and after each change.
+func (c *Coordinator) applyFence() {
+	on := c.meta.Fenced()
+	if c.fence.on.Swap(on) == on {
+		return
+	}
+	if on {
+		c.logger.Warn("writes are fenced by a final backup; \"mortarmq backup unfence\" lifts the fence", logevent.WritesFenced.Attr())
+	} else {
+		c.logger.Info("the write fence was lifted", logevent.WritesUnfenced.Attr())
+	}
+	c.freeze(c.fence.stalled)
+}
+
+// admit is writable for a mutation. The fence lets through those that start an epoch or lift it.
+func (c *Coordinator) admit(m metadata.Mutation) error {
+	exempt := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
+	if exempt && c.frozen == FencedText && c.logFailed == "" {
+		return c.servable()
+	}
+	return c.writable()
+}

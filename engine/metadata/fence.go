@@ -1,0 +1,61 @@
+package metadata
+
+import "github.com/mortarmq/mortarmq/internal/feature"
+
+// WriteFence sets or lifts the fence that makes the broker refuse writes while its data moves to another broker.
+type WriteFence struct{ On bool }
+
+// fencedBit marks a fenced state in the feature level field of a snapshot.
+const fencedBit = 1 << 15
+
+// Type returns TypeWriteFence.
+func (*WriteFence) Type() Type { return TypeWriteFence }
+
+func (m *WriteFence) appendFields(dst []byte) []byte {
+	if m.On {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
+func (r *reader) writeFence() *WriteFence {
+	on := r.u8()
+	if on > 1 {
+		r.fail("write fence state %d", on)
+	}
+	return &WriteFence{On: on == 1}
+}
+
+// Fenced reports whether writes are fenced.
+func (s *State) Fenced() bool { return s.fenced }
+
+func (s *State) writeFence(m *WriteFence) error {
+	if feature.Level(s.FeatureLevel()) < feature.WriteFence.Level {
+		return invalid("write fence at feature level %d", s.FeatureLevel())
+	}
+	s.fenced = m.On
+	return nil
+}
+
+// AppendUnfencedSnapshot is AppendSnapshot for a backup, which must accept writes once it is restored.
+func (s *State) AppendUnfencedSnapshot(dst []byte) []byte {
+	fenced := s.fenced
+	s.fenced = false
+	dst = s.AppendSnapshot(dst)
+	s.fenced = fenced
+	return dst
+}
+
+// levelField returns the feature level field of a snapshot.
+func (s *State) levelField() uint16 {
+	if s.fenced {
+		return s.level | fencedBit
+	}
+	return s.level
+}
+
+// readLevelField is the reverse of levelField.
+func (s *State) readLevelField(r *reader) {
+	field := r.u16()
+	s.level, s.fenced = field&^fencedBit, field&fencedBit != 0
+}

@@ -1,0 +1,46 @@
+package client
+
+import (
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// auditedBackups are the audit log's names for the actions of BACKUP. Reads are not logged: they need the id of a cut.
+var auditedBackups = map[protocol.BackupAction]string{
+	protocol.BackupBegin:   "backup.begin",
+	protocol.BackupFence:   "backup.fence",
+	protocol.BackupUnfence: "backup.unfence",
+}
+
+// The unanswered requests and unsent bytes that a connection may have when it sends a BACKUP. Each response can be as large as a frame.
+const (
+	maxBackupPending = 2
+	maxBackupBacklog = protocol.MaxFrameSize
+)
+
+// admitBackup answers a BACKUP and returns false if its client does not wait for responses. Otherwise it arranges for the audit event.
+func (c *conn) admitBackup(req uint64, payload []byte) bool {
+	if c.pending() > maxBackupPending || c.outstanding.Load() > maxBackupBacklog {
+		c.completeOverloaded(req, protocol.OpBackup)
+		return false
+	}
+	var m protocol.Backup
+	if m.Decode(payload) != nil || auditedBackups[m.Action] == "" {
+		return true
+	}
+	change := access.Change{Op: auditedBackups[m.Action]}
+	c.observers.add(req, func(response []byte) []byte {
+		switch code := errorCode(response); {
+		case response == nil:
+			change.Unconfirmed = "the connection closed before the response"
+		case code == 0:
+		case m.Action != protocol.BackupBegin && (mayHaveCommitted(change.Op, code) || code == protocol.CodeBackpressure):
+			change.Unconfirmed = code.Name()
+		default:
+			return response
+		}
+		c.session.Changed(change)
+		return response
+	})
+	return true
+}
