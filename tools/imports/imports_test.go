@@ -31,6 +31,8 @@ var allowed = map[string][]string{
 	"internal/cgroup":          {},
 	"internal/doctor":          {"internal/cgroup"},
 	"internal/contexts":        {"client", "internal/textio"},
+	"internal/cli":             {"internal/parse"},
+	"internal/control":         {"client", "protocol"},
 	"internal/nocow":           {},
 	"internal/mutant":          {},
 	"internal/logevent":        {},

@@ -1,0 +1,117 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+// campaignPause is the time between a failure and the next campaign.
+const campaignPause = time.Second
+
+// The states that /healthz reports.
+const (
+	stateNoEtcd  = "waiting for etcd"
+	stateStandby = "standby"
+	stateElected = "elected"
+)
+
+func (a *app) runCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "run",
+		Short: "Run the controller",
+		Long: `Run the controller until it is interrupted. Run two or more: etcd elects one, and another takes over
+about 5 seconds after it dies. The controller has no data of its own and may be killed at any time.
+Publishing and consuming do not depend on it.
+
+It logs to standard error. It reads token, password and certificate files again whenever it reconnects.`,
+		Example: `  mortarctl run --etcd etcd-1,etcd-2,etcd-3 --token-file admin.token --listen 127.0.0.1:7191`,
+		Args:    cli.Names(0),
+	}
+	listen := c.Flags().String("listen", "", "serve /healthz at this `address`: 200 while elected or on standby, 503 without etcd")
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		return withExitCode(a.runController(cmd.Context(), *listen))
+	}
+	return c
+}
+
+// candidate is a running controller, elected or not.
+type candidate struct {
+	*app
+	name  string
+	log   *slog.Logger
+	state atomic.Value // a string
+}
+
+func (a *app) runController(ctx context.Context, listen string) error {
+	if _, err := a.etcd.config(); err != nil {
+		return err
+	}
+	if _, err := a.brokers.options(); err != nil {
+		return err
+	}
+	host, _ := os.Hostname() // the name is only for display
+	c := &candidate{app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()), log: slog.New(slog.NewTextHandler(a.stderr, nil))}
+	c.state.Store(stateNoEtcd)
+	if listen != "" {
+		l, err := net.Listen("tcp", listen)
+		if err != nil {
+			return fmt.Errorf("--listen: %w", err)
+		}
+		mux := http.NewServeMux()
+		mux.HandleFunc("GET /healthz", c.serveHealth)
+		server := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10}
+		defer server.Close()
+		go func() { _ = server.Serve(l) }() // it ends with Close
+	}
+	for {
+		err := c.campaign(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		c.state.Store(stateNoEtcd)
+		c.log.Warn("controller is not in the election; retrying", logevent.ControlEtcdFailed.Attr(), "error", err)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(campaignPause):
+		}
+	}
+}
+
+// campaign waits for the election and reconciles until that fails.
+func (c *candidate) campaign(ctx context.Context) error {
+	store, err := c.etcd.open(ctx)
+	if err != nil {
+		return err
+	}
+	controller := &control.Controller{Store: store, Log: c.log, Dial: func(ctx context.Context, g control.Group) (control.Broker, error) {
+		return c.brokers.dial(ctx, g)
+	}}
+	return store.Campaign(ctx, c.name, func() { c.state.Store(stateStandby) }, func(ctx context.Context) error {
+		c.state.Store(stateElected)
+		c.log.Info("controller elected", logevent.ControlElected.Attr(), "name", c.name)
+		return controller.Run(ctx)
+	})
+}
+
+func (c *candidate) serveHealth(w http.ResponseWriter, _ *http.Request) {
+	state := c.state.Load()
+	w.Header().Set("Content-Type", "application/json")
+	if state == stateNoEtcd {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_ = json.NewEncoder(w).Encode(map[string]any{"state": state}) // fails only if the client is gone
+}

@@ -1,0 +1,98 @@
+// Command mortarctl is the controller of a MortarMQ deployment with several replica groups, and the command line that gives it its
+// requests. It is the only program that talks to etcd.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/internal/endsignal"
+	"github.com/mortarmq/mortarmq/internal/version"
+)
+
+const defaultTimeout = 30 * time.Second
+
+// app is one invocation: its streams and the global flags.
+type app struct {
+	stdout, stderr io.Writer
+	terminal       bool // stdout is a terminal
+
+	etcd    etcdFlags
+	brokers brokerFlags
+	json    bool
+	timeout time.Duration
+}
+
+func main() { os.Exit(run(endsignal.Context(), os.Args[1:], os.Stdout, os.Stderr)) }
+
+// run executes one command line and returns the exit code.
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
+	a := &app{stdout: stdout, stderr: stderr, terminal: cli.IsTerminal(stdout)}
+	root := a.root()
+	root.SetArgs(args)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	cli.InitBuiltins(root)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return exitDone
+	}
+	a.note("%v", err)
+	if f := (*failure)(nil); errors.As(err, &f) {
+		return f.code
+	}
+	fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
+	return exitUsage
+}
+
+func (a *app) root() *cobra.Command {
+	root := &cobra.Command{
+		Use:   "mortarctl",
+		Short: "Spread MortarMQ topics over several replica groups",
+		Long: `mortarctl spreads topics over several replica groups. 'mortarctl run' is the controller. The other
+commands record a request in etcd and wait until the controller has carried it out. A request that
+times out stays recorded, and repeating a command is harmless.
+
+Results go to standard output: as a table on a terminal, tab-separated without a header otherwise, or
+as JSON with --json. Warnings and errors go to standard error.
+
+The token needs the admin grant on all topics, in every replica group.` + exitCodeHelp(),
+		Example: `  export MORTARCTL_ETCD=etcd-1:2379,etcd-2:2379,etcd-3:2379
+  mortarctl groups add g1 --server mq-1,mq-2,mq-3
+  mortarctl topics create orders --partitions 12`,
+		Version:           version.Name(),
+		SilenceUsage:      true,
+		SilenceErrors:     true,
+		PersistentPreRunE: noEmptyFlags,
+		Args:              cli.KnownCommand,
+		RunE:              cli.NeedsCommand,
+	}
+	root.SetVersionTemplate("mortarctl {{.Version}}\n")
+	root.SetFlagErrorFunc(cli.FlagError)
+	f := root.PersistentFlags()
+	a.etcd.add(f)
+	a.brokers.add(f)
+	f.BoolVar(&a.json, "json", false, "print JSON")
+	a.timeout = defaultTimeout
+	f.Var(cli.Duration{Value: &a.timeout, Positive: true}, "timeout", "how long to wait for the result")
+	root.AddCommand(a.runCommand(), a.statusCommand(), a.groupsCommand(), a.topicsCommand())
+	return root
+}
+
+// noEmptyFlags refuses a flag with an empty value. An unset shell variable must not select the default placement, for example.
+func noEmptyFlags(cmd *cobra.Command, _ []string) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if value := f.Value.String(); err == nil && (value == "" || value == "[]") {
+			err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
+		}
+	})
+	return err
+}

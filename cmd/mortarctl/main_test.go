@@ -1,0 +1,72 @@
+package main
+
+import (
+	"net"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/control"
+)
+
+func TestRun_ExplainsBadInput(t *testing.T) {
+	clearEnvironment(t)
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // stands for an etcd that never answers
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	places := strings.NewReplacer("ETCD", silent.Addr().String(), "MISSING", filepath.Join(t.TempDir(), "missing"))
+	for _, c := range []struct {
+		args, want string
+		code       int
+	}{
+		{"status", "--etcd or MORTARCTL_ETCD", exitUsage},
+		{"topic list", "did you mean topics", exitUsage},
+		{"topics create", "NAME is missing", exitUsage},
+		{"topics create a*", "a*", exitUsage},
+		{"topics create t --partitions 70000", "use 1 to 65534", exitUsage},
+		{"topics create t --partitions many", "a whole number", exitUsage},
+		{"topics create t --groups=", "--groups is empty", exitUsage},
+		{"topics create t --groups a --spread 2", "[spread groups]", exitUsage},
+		{`topics create t --settings {"retention":1}`, "--settings", exitUsage},
+		{"groups add g", `"server"`, exitUsage},
+		{"groups add g/1 --server ETCD --etcd ETCD", "replica group name", exitUsage},
+		{"run --etcd ETCD --token-file MISSING", "--token-file", exitUsage},
+		{"run --etcd ETCD --etcd-user u", "must be used together", exitUsage},
+		{"run --etcd ETCD --etcd-tls-cert MISSING", "must be used together", exitUsage},
+		{"run --etcd http://ETCD --etcd-tls", "although TLS is on", exitUsage},
+		{"topics list --etcd ETCD --timeout 50ms", "keep working without etcd", exitUnreachable},
+	} {
+		var stdout, stderr strings.Builder
+		code := run(t.Context(), strings.Fields(places.Replace(c.args)), &stdout, &stderr)
+		if code != c.code || !strings.Contains(stderr.String(), c.want) || stdout.Len() > 0 {
+			t.Errorf("%s: exit code %d, %s%s", c.args, code, &stdout, &stderr)
+		}
+	}
+}
+
+func TestPrintRows_InEachForm(t *testing.T) {
+	rows := []topicRow{{Name: "t", State: "active", Partitions: 5, KeyPartitions: 2, Shares: shareList{{"a", 0, 2}, {"b", 2, 3}}, Failure: "x\x1b\ny"}}
+	for want, a := range map[string]*app{
+		"t\tactive\t5\t2\ta:2,b:3\t-\tx\x1b y\n": {},
+		"NAME  STATE   PARTITIONS  KEY PARTITIONS  SHARES   UNAVAILABLE  FAILURE\n" +
+			"t     active           5               2  a:2,b:3            -  x\\x1b\\ny\n": {terminal: true},
+		`[{"name":"t","state":"active","partitions":5,"key_partitions":2,"shares":[{"group":"a","first_partition":0,"partitions":2},` +
+			`{"group":"b","first_partition":2,"partitions":3}],"unavailable":[],"failure":"x\u001b\ny"}]` + "\n": {json: true},
+	} {
+		var out strings.Builder
+		a.stdout = &out
+		if err := printRows(a, rows, ""); err != nil || out.String() != want {
+			t.Errorf("%v, got\n%swant\n%s", err, &out, want)
+		}
+	}
+}
+
+func TestProblems_NameWhatToDo(t *testing.T) {
+	r := &control.Registry{Groups: map[string]control.Group{"a": {Health: control.Down, Problems: []string{"no leader"}}, "b": {Health: control.Up}}}
+	want := `no controller is running; start 'mortarctl run'|replica group "a" is down: no leader`
+	if got := strings.Join(problemsOf(r, nil), "|"); got != want {
+		t.Errorf("got %s", got)
+	}
+}

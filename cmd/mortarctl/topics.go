@@ -1,0 +1,301 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// shareList is an array of objects in JSON, and group:partitions pairs otherwise.
+type shareList []shareItem
+
+type shareItem struct {
+	Group          string `json:"group"`
+	FirstPartition int    `json:"first_partition"`
+	Partitions     int    `json:"partitions"`
+}
+
+func (l shareList) String() string {
+	var pairs list
+	for _, s := range l {
+		pairs = append(pairs, fmt.Sprintf("%s:%d", s.Group, s.Partitions))
+	}
+	return pairs.String()
+}
+
+func sharesOf(t *control.Topic) (shares shareList, partitions int) {
+	shares = shareList{}
+	for _, s := range t.Shares() {
+		shares = append(shares, shareItem{s.Group, partitions, int(s.Partitions)})
+		partitions += int(s.Partitions)
+	}
+	return shares, partitions
+}
+
+// placedRow is the output of topics create and extend.
+type placedRow struct {
+	Result     string    `json:"result"`
+	Partitions int       `json:"partitions"`
+	Shares     shareList `json:"shares"`
+}
+
+func (a *app) printPlaced(t *control.Topic, r resultRow) error {
+	shares, partitions := sharesOf(t)
+	return printRow(a, placedRow{r.Result, partitions, shares})
+}
+
+// topicRow is a line of topics list.
+type topicRow struct {
+	Name          string    `json:"name"`
+	State         string    `json:"state"`
+	Partitions    int       `json:"partitions"`
+	KeyPartitions int       `json:"key_partitions"`
+	Shares        shareList `json:"shares"`
+	Unavailable   list      `json:"unavailable"`
+	Failure       string    `json:"failure"`
+}
+
+func (a *app) topicsCommand() *cobra.Command {
+	return cli.Group("topics", "Manage spread topics", a.topicsCreate(), a.topicsExtend(), a.topicsDelete(), a.topicsList())
+}
+
+func (a *app) topicsCreate() *cobra.Command {
+	var want control.Topic
+	var settings string
+	c := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a spread topic",
+		Long: `Create a topic with its partitions divided evenly among replica groups: by default all that are up.
+Keys are hashed over these partitions for as long as the topic exists.
+
+If a group has a plain topic of this name, the placement is rolled back and the exit code is 4.
+An existing topic keeps its settings; change them with 'mortarmq topics update'.
+
+Columns: result (created or existed), partitions, shares.`,
+		Example: `  mortarctl topics create orders --partitions 12
+  mortarctl topics create clicks --spread 2 --settings '{"retention_ms":86400000}'
+  mortarctl topics create audit --groups g1,g3`,
+		Args: cli.Names(1),
+	}
+	f := c.Flags()
+	f.IntVar(&want.Placement.Partitions, "partitions", 0, "number of partitions over all groups (default: 4 for each group)")
+	f.IntVar(&want.Placement.Spread, "spread", 0, "use this many groups: those that are up and hold the fewest partitions")
+	f.StringSliceVar(&want.Placement.Groups, "groups", nil, "use the groups with these `names`, comma-separated, and wait for any that is down")
+	f.StringVar(&settings, "settings", "", "the topic's settings as a `JSON` object, with keys such as durability, retention_ms, retention_bytes and index")
+	c.MarkFlagsMutuallyExclusive("spread", "groups")
+	c.PreRunE = func(_ *cobra.Command, args []string) error {
+		if want.Name = args[0]; settings != "" {
+			want.Settings = json.RawMessage(settings)
+			if _, err := metadata.ParseTopicSettings(want.Settings); err != nil {
+				return fmt.Errorf("--settings: %w", err)
+			}
+		}
+		return want.Validate()
+	}
+	c.RunE = a.does(func(ctx context.Context, s session, _ []string) error { return s.createTopic(ctx, want) })
+	return c
+}
+
+func (s session) createTopic(ctx context.Context, want control.Topic) error {
+	created, err := s.request(ctx, func(r *control.Registry) (control.Change, error) { return r.CreateTopic(want) })
+	if err != nil {
+		return err
+	}
+	t, err := s.awaitTopic(ctx, want.Name, func(t *control.Topic) bool { return t.Announced || t.State() == "failed" })
+	if err != nil {
+		return err
+	}
+	if t.Route == nil {
+		return failf(exitRefused, "topic %q was not created, and its placement was rolled back: %s", t.Name, t.Failure)
+	}
+	if err := t.Matches(&want); err != nil { // the controller may have adopted a topic of this name instead
+		return err
+	}
+	return s.printPlaced(&t, result(created, "created", "existed"))
+}
+
+// awaitTopic waits until done accepts a topic, and the groups that are up have dropped any rolled-back placement of it.
+func (s session) awaitTopic(ctx context.Context, name string, done func(*control.Topic) bool) (control.Topic, error) {
+	r, err := s.await(ctx, func(r *control.Registry) bool {
+		t, ok := r.Topics[name]
+		return !ok || t.Delete || done(&t) && removalAnnounced(r, name)
+	})
+	if err != nil {
+		return control.Topic{}, err
+	}
+	t, ok := r.Topics[name]
+	if !ok || t.Delete {
+		return t, failf(exitRefused, "topic %q was deleted in the meantime", name)
+	}
+	return t, nil
+}
+
+func removalAnnounced(r *control.Registry, name string) bool {
+	for _, t := range r.Tombstones {
+		if t.Route.Topic == name && !t.Announced {
+			return false
+		}
+	}
+	return true
+}
+
+func (a *app) topicsExtend() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "extend NAME GROUP",
+		Short: "Add partitions to a spread topic on another replica group",
+		Long: `Give a spread topic a share on a replica group that has none, with the topic's current settings.
+Running producers and consumers start to use it within seconds. It takes only messages without a
+key, so every key keeps its partition. A share cannot be removed or resized.
+
+Columns: result (extended or existed), partitions, shares.`,
+		Example: `  mortarctl topics extend orders g3
+  mortarctl topics extend orders g4 --partitions 8`,
+		Args: cli.Names(2),
+	}
+	partitions := c.Flags().Uint16("partitions", 0, "number of partitions to add (default: as many as the first share has)")
+	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
+		name, group := args[0], args[1]
+		extended, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
+			return r.ExtendTopic(name, group, int(*partitions), func(t *control.Topic) ([]byte, error) { return s.currentSettings(ctx, r, t) })
+		})
+		if err != nil {
+			return err
+		}
+		t, err := s.awaitTopic(ctx, name, func(t *control.Topic) bool {
+			_, added := t.Share(group)
+			return t.Extend[group] == 0 && (t.Announced || !added)
+		})
+		if err != nil {
+			return err
+		}
+		if _, ok := t.Share(group); !ok {
+			return failf(exitRefused, "topic %q was not extended: %s", name, t.Failure)
+		}
+		return s.printPlaced(&t, result(extended, "extended", "existed"))
+	})
+	return c
+}
+
+// currentSettings reads a topic's settings from one of its shares. They are changed through the brokers, so etcd does not have them.
+func (s session) currentSettings(ctx context.Context, r *control.Registry, t *control.Topic) ([]byte, error) {
+	read := func(g control.Group) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		conn, err := s.brokers.dial(ctx, g)
+		if err != nil {
+			return nil, err
+		}
+		defer conn.Close()
+		return conn.TopicSettings(ctx, t.Name)
+	}
+	var failures []error
+	for _, share := range t.Shares() {
+		if g := r.Groups[share.Group]; g.Health != control.Down {
+			settings, err := read(g)
+			if err == nil {
+				return settings, nil
+			}
+			failures = append(failures, groupError(g, err))
+		}
+	}
+	if len(failures) == 0 {
+		return nil, failf(exitUnreachable, "the settings of topic %q cannot be read, because all its replica groups are down", t.Name)
+	}
+	return nil, fmt.Errorf("reading the settings of topic %q: %w", t.Name, errors.Join(failures...))
+}
+
+func (a *app) topicsDelete() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "delete NAME",
+		Short: "Delete a spread topic with its messages and consumer groups",
+		Long: `Delete a spread topic from all replica groups. This cannot be undone. The name stays reserved until
+every group with a share has deleted it.
+
+Use --force only for a group that is gone. If it does return, it serves its share until the controller
+reaches it, and messages that it accepts in that time are deleted.
+
+Columns: result (deleted or not_found).`,
+		Example: `  mortarctl topics delete orders`,
+		Args:    cli.Names(1),
+	}
+	force := c.Flags().Bool("force", false, "free the name without waiting for groups that are down")
+	strayOn := c.Flags().String("stray-on", "", "keep the registered topic, and delete the other spread topic of this name that this `group` holds")
+	c.MarkFlagsMutuallyExclusive("force", "stray-on")
+	c.RunE = a.does(func(ctx context.Context, s session, args []string) error {
+		name := args[0]
+		found, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
+			if *strayOn != "" {
+				return s.deleteStray(ctx, r, name, *strayOn)
+			}
+			return r.DeleteTopic(name, *force), nil
+		})
+		if err != nil {
+			return err
+		}
+		if _, err := s.await(ctx, func(r *control.Registry) bool { return !r.Topics[name].Delete && removalAnnounced(r, name) }); err != nil {
+			return err
+		}
+		return printRow(a, result(found, "deleted", "not_found"))
+	})
+	return c
+}
+
+func (s session) deleteStray(ctx context.Context, r *control.Registry, name, group string) (control.Change, error) {
+	g, err := r.Group(group)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := s.brokers.dial(ctx, g)
+	if err != nil {
+		return nil, groupError(g, err)
+	}
+	defer conn.Close()
+	held, err := conn.Routes(ctx)
+	if err != nil {
+		return nil, groupError(g, err)
+	}
+	i := slices.IndexFunc(held, func(h protocol.TopicRoute) bool { return h.Topic == name })
+	if i < 0 {
+		return nil, nil
+	}
+	return r.DeleteStray(held[i])
+}
+
+func (a *app) topicsList() *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List the spread topics",
+		Long: `List the spread topics and their shares. A failed topic was rolled back; create it again, or delete it.
+
+Columns: name, state (pending, placing, active, deleting or failed), partitions, key_partitions, shares,
+unavailable (its groups that are not up), failure (why the latest request was rolled back).`,
+		Example: `  mortarctl topics list`,
+		Args:    cli.Names(0),
+		RunE: a.does(func(ctx context.Context, s session, _ []string) error {
+			r, err := control.Read(ctx, s.store)
+			if err != nil {
+				return err
+			}
+			var rows []topicRow
+			for _, name := range slices.Sorted(maps.Keys(r.Topics)) {
+				t := r.Topics[name]
+				row := topicRow{Name: name, State: t.State(), Unavailable: r.Unavailable(&t), Failure: t.Failure}
+				if row.Shares, row.Partitions = sharesOf(&t); t.Route != nil {
+					row.KeyPartitions = int(t.Route.KeyPartitions)
+				}
+				rows = append(rows, row)
+			}
+			return printRows(a, rows, "no spread topics; create one with 'mortarctl topics create NAME'")
+		}),
+	}
+}

@@ -1,0 +1,50 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Broker is a connection to one replica group.
+type Broker interface {
+	// Ping succeeds if the group has a leader.
+	Ping(ctx context.Context) error
+	Routes(ctx context.Context) ([]protocol.TopicRoute, error)
+	SetRoute(ctx context.Context, r protocol.TopicRoute, settings []byte) error
+	Close() error
+}
+
+// Conn is a Broker on a real connection.
+type Conn struct{ *client.Client }
+
+// Dial connects to a group and checks its cluster id, unless that is zero.
+func Dial(ctx context.Context, g Group, opts ...client.Option) (Conn, error) {
+	c, err := client.Dial(ctx, strings.Join(g.Addrs, ","), slices.Concat(opts, []client.Option{client.WithLocalShares(g.ClusterID)})...)
+	return Conn{c}, err
+}
+
+// Ping implements Broker. Only a leader answers a lookup, and this topic cannot exist.
+func (c Conn) Ping(ctx context.Context) error {
+	_, err := c.Lookup(ctx, "$none")
+	if errors.Is(err, client.ErrUnknownTopic) {
+		return nil
+	}
+	return err
+}
+
+// Refused reports whether err is a broker's final answer, as opposed to a failure that leaves the outcome unknown or may pass.
+func Refused(err error) bool {
+	code, ok := protocol.CodeOf(err)
+	return ok && !code.Retriable() && code < protocol.CodeQuorumLost && // the codes from there on are about leadership and load
+		!errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
+}
+
+// nameTaken reports whether a group refused a route because it has another topic of that name.
+func nameTaken(err error) bool {
+	return errors.Is(err, protocol.CodeRouteConflict) || errors.Is(err, protocol.CodeStaleRoute)
+}
