@@ -25,14 +25,14 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race kafka compat examples docs interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race kafka compat examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
 
-build: ## build mortard and mortarmq with io_uring
+build: ## build mortard, mortarmq and mortarctl with io_uring
 	@mkdir -p $(BIN)
 	go build -o $(BIN)/ ./cmd/...
 
@@ -40,6 +40,17 @@ build: ## build mortard and mortarmq with io_uring
 build-race:
 	@mkdir -p $(BIN)/race
 	go build -race -o $(BIN)/race/ ./cmd/mortard
+
+# tools/etcd pins the version. The build takes minutes, so its result is kept until that module changes.
+etcd: $(if $(shell command -v etcd),,$(BIN)/etcd) ## build etcd into bin/ unless one is on PATH, for `mortarmq cluster dev --groups 2`
+
+$(BIN)/etcd: tools/etcd/go.mod tools/etcd/go.sum
+	@for try in 1 2 3 4 5; do \
+		GOFLAGS= go -C tools/etcd mod download && exit 0; \
+		echo "etcd's modules could not be downloaded (try $$try of 5)"; sleep 5; \
+	done; exit 1
+	GOFLAGS= go -C tools/etcd build -ldflags='-s -w' -o $(abspath $@) go.etcd.io/etcd/server/v3
+	@touch $@
 
 build-plain: ## build and vet every package without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
@@ -147,8 +158,8 @@ interop-deps:
 console-deps: interop-deps
 	npm --prefix internal/console ci
 
-interop-go: build interop-deps console-deps $(APIDIFF) $(NFPM)
-	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin" go test -v -tags=uring,interop $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) \
+interop-go: build etcd interop-deps console-deps $(APIDIFF) $(NFPM)
+	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin:$(abspath $(BIN))" go test -v -tags=uring,interop $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) \
 		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '
 
 interop-kafka: build interop-deps
@@ -214,6 +225,8 @@ bench-compare: ## compare performance with another commit: make bench-compare [B
 tidy:
 	go mod tidy
 	go -C $(KAFKA_TESTS) mod tidy
+	go -C examples/orders mod tidy
+	go -C tools/etcd mod tidy
 
 clean: ## remove build output and cached tools
 	rm -rf $(BIN) $(TOOLS) dist bench/.cache

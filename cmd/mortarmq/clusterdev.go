@@ -40,16 +40,19 @@ type devCluster struct {
 	app     *app
 	mortard string
 	dir     string
-	nodes   [devNodes]*devNode
+	nodes   []*devNode  // the brokers, group by group; then etcd and the controller
+	control *devControl // nil with one replica group
 	ended   chan *devNode
 }
 
 // devNode is one of the processes.
 type devNode struct {
-	id                  int
+	name                any // see devRow.Node
+	argv                []string
+	health              func(ctx context.Context, admin string) string
 	client, peer, admin string
 	kafka               string // empty if the cluster has no Kafka listener
-	config, log         string
+	log                 string
 	cmd                 *exec.Cmd // nil while it does not run
 	err                 error     // how it ended
 	served              bool      // it answered in this life
@@ -58,14 +61,23 @@ type devNode struct {
 }
 
 // runDev runs the cluster until ctx ends.
-func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err error) {
-	if port != 0 && (port < 1 || port+devStep*(devNodes-1)+2 > 65535) {
-		return usagef("--port is %d: use 1 to %d, or 0 to pick free ports", port, 65535-devStep*(devNodes-1)-2)
+func (a *app) runDev(ctx context.Context, o devOptions) (err error) {
+	if o.groups < 1 || o.groups > devMaxGroups {
+		return usagef("--groups is %d: use 1 to %d", o.groups, devMaxGroups)
 	}
-	d := &devCluster{app: a, ended: make(chan *devNode, devNodes)}
-	if d.mortard, err = findMortard(mortard); err != nil {
+	if highest := 65535 - devStep*(o.groups*devNodes-1) - 2; o.port < 0 || o.port > highest {
+		return usagef("--port is %d: use 1 to %d, or 0 to pick free ports", o.port, highest)
+	}
+	d := &devCluster{app: a}
+	if d.mortard, err = findProgram("mortard", o.mortard, "make build"); err != nil {
 		return err
 	}
+	if o.groups > 1 {
+		if d.control, err = newDevControl(o); err != nil {
+			return err
+		}
+	}
+	dir := o.dir
 	temporary := dir == ""
 	if _, err := os.Stat(filepath.Join(dir, "journal")); !temporary && err == nil {
 		return usagef("--dir %s is the data directory of a broker: choose another directory", dir)
@@ -84,9 +96,10 @@ func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err er
 	if d.dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
-	if err := d.place(port); err != nil {
+	if err := d.place(o.port, o.groups); err != nil {
 		return err
 	}
+	d.ended = make(chan *devNode, len(d.nodes))
 	// The kernel ends the nodes with the thread that started them, so this goroutine keeps it.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -100,7 +113,12 @@ func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err er
 	if !temporary {
 		kept = "kept"
 	}
-	a.note("started three nodes with data and logs in %s (%s); press Ctrl-C to stop", d.dir, kept)
+	started := "three nodes"
+	if d.control != nil {
+		started = fmt.Sprintf("%d replica groups, etcd and the controller", o.groups)
+		defer d.control.startRegistering(ctx)()
+	}
+	a.note("started %s with data and logs in %s (%s); press Ctrl-C to stop", started, d.dir, kept)
 	if d.nodes[0].kafka != "" {
 		a.note("Kafka clients connect to %s,%s,%s", d.nodes[0].kafka, d.nodes[1].kafka, d.nodes[2].kafka)
 	}
@@ -112,53 +130,93 @@ func (a *app) runDev(ctx context.Context, dir, mortard string, port int) (err er
 	return d.watch(ctx)
 }
 
-// findMortard returns the broker's program.
-func findMortard(named string) (string, error) {
+// findProgram returns the path of a program: the one named by its flag, the one next to mortarmq, or the one in PATH.
+func findProgram(program, named, howToBuild string) (string, error) {
 	if named != "" {
 		path, err := exec.LookPath(named)
 		if err != nil {
-			return "", usagef("--mortard: %w", err)
+			return "", usagef("--%s: %w", program, err)
 		}
 		return filepath.Abs(path)
 	}
 	if self, err := os.Executable(); err == nil {
-		beside := filepath.Join(filepath.Dir(self), "mortard")
-		if path, err := exec.LookPath(beside); err == nil {
+		if path, err := exec.LookPath(filepath.Join(filepath.Dir(self), program)); err == nil {
 			return path, nil
 		}
 	}
-	path, err := exec.LookPath("mortard")
+	path, err := exec.LookPath(program)
 	if err != nil {
-		return "", usagef("mortard was not found next to mortarmq or in PATH: give its path with --mortard, or run 'make build'")
+		return "", usagef("%[1]s was not found next to mortarmq or in PATH: give its path with --%[1]s, or run '%[2]s'", program, howToBuild)
 	}
 	return filepath.Abs(path)
 }
 
-// place gives the nodes their addresses, which must be free, and writes their configurations.
-func (d *devCluster) place(port int) error {
-	var held []net.Listener // keeps free ports apart
-	defer func() {
-		for _, l := range held {
-			l.Close()
+// devPorts reserves loopback ports. It holds them until all are chosen, which keeps free ports apart.
+type devPorts struct {
+	first int // 0 picks free ports
+	held  []net.Listener
+}
+
+// reserve sets addrs to consecutive ports, starting at offset from the first.
+func (p *devPorts) reserve(offset int, addrs ...*string) error {
+	for i, addr := range addrs {
+		port := 0
+		if p.first != 0 {
+			port = p.first + offset + i
 		}
-	}()
-	for i := range d.nodes {
-		n := &devNode{id: i, log: filepath.Join(d.dir, fmt.Sprintf("node-%d.log", i)), config: filepath.Join(d.dir, fmt.Sprintf("node-%d.json", i))}
-		for k, addr := range []*string{&n.client, &n.peer, &n.admin} {
-			number := 0
-			if port != 0 {
-				number = port + devStep*i + k
-			}
-			l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(number)))
-			if err != nil {
-				return fmt.Errorf("%w: is a broker already running? Use --port 0 to pick free ports", err)
-			}
-			held = append(held, l)
-			*addr = l.Addr().String()
+		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+		if err != nil {
+			return fmt.Errorf("%w: is a broker already running? Use --port 0 to pick free ports", err)
 		}
-		d.nodes[i] = n
+		p.held = append(p.held, l)
+		*addr = l.Addr().String()
 	}
-	held = append(held, d.placeKafka(port == 0)...)
+	return nil
+}
+
+func (p *devPorts) release() {
+	for _, l := range p.held {
+		l.Close()
+	}
+}
+
+// place gives the processes their addresses, which must be free, and writes the brokers' configurations.
+func (d *devCluster) place(port, groups int) error {
+	ports := &devPorts{first: port}
+	defer ports.release()
+	for i := range groups * devNodes {
+		n := &devNode{name: i, health: healthOf}
+		if err := ports.reserve(devStep*i, &n.client, &n.peer, &n.admin); err != nil {
+			return err
+		}
+		d.nodes = append(d.nodes, n)
+	}
+	ports.held = append(ports.held, d.placeKafka(port == 0)...)
+	for g := range groups {
+		nodes, dir := d.nodes[g*devNodes:][:devNodes], d.dir
+		if g > 0 { // the first group stays where it is without --groups, so a kept directory can grow
+			dir = filepath.Join(dir, devGroupName(g))
+		}
+		if err := d.configure(nodes, dir); err != nil {
+			return err
+		}
+		if d.control != nil {
+			d.control.addGroup(nodes)
+		}
+	}
+	if d.control == nil {
+		return nil
+	}
+	processes, err := d.control.place(ports, d.dir)
+	d.nodes = append(d.nodes, processes...)
+	return err
+}
+
+// configure writes the configurations of one replica group to dir.
+func (d *devCluster) configure(nodes []*devNode, dir string) error {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return err
+	}
 	type peer struct {
 		NodeID     int    `json:"node_id"`
 		Addr       string `json:"addr"`
@@ -166,18 +224,21 @@ func (d *devCluster) place(port int) error {
 		KafkaAddr  string `json:"kafka_addr,omitempty"`
 	}
 	var peers []peer
-	for _, n := range d.nodes {
-		peers = append(peers, peer{n.id, n.peer, n.client, n.kafka})
+	for id, n := range nodes {
+		peers = append(peers, peer{id, n.peer, n.client, n.kafka})
 	}
-	for _, n := range d.nodes {
+	for id, n := range nodes {
+		data := filepath.Join(dir, fmt.Sprintf("node-%d", id))
+		config := data + ".json"
+		n.argv, n.log = []string{d.mortard, "--config", config}, data+".log"
 		text, err := json.MarshalIndent(map[string]any{
-			"node_id": n.id, "peers": peers, "listen_client": n.client, "listen_peer": n.peer, "listen_admin": n.admin,
+			"node_id": id, "peers": peers, "listen_client": n.client, "listen_peer": n.peer, "listen_admin": n.admin,
 			"listen_kafka":       cmp.Or(n.kafka, "off"),
-			"data_dir":           filepath.Join(d.dir, fmt.Sprintf("node-%d", n.id)),
+			"data_dir":           data,
 			"journal_file_bytes": 20 << 20, // three nodes share one disk; the largest message fits
 		}, "", "  ")
 		if err == nil {
-			err = os.WriteFile(n.config, append(text, '\n'), 0o600)
+			err = os.WriteFile(config, append(text, '\n'), 0o600)
 		}
 		if err != nil {
 			return err
@@ -189,9 +250,9 @@ func (d *devCluster) place(port int) error {
 // devKafkaPort is the Kafka port of the first node. The others follow it.
 const devKafkaPort = 9092
 
-// placeKafka gives the nodes Kafka ports, or none if one is taken. It returns the listeners that hold them.
+// placeKafka gives the first group Kafka ports, or none if one is taken. It returns the listeners that hold them.
 func (d *devCluster) placeKafka(anyPort bool) (held []net.Listener) {
-	for i := range d.nodes {
+	for i := range devNodes {
 		port := devKafkaPort + i
 		if anyPort {
 			port = 0
@@ -203,7 +264,7 @@ func (d *devCluster) placeKafka(anyPort bool) (held []net.Listener) {
 		}
 		held = append(held, l)
 	}
-	for i, n := range d.nodes {
+	for i, n := range d.nodes[:devNodes] {
 		n.kafka = held[i].Addr().String()
 	}
 	return held
@@ -212,10 +273,14 @@ func (d *devCluster) placeKafka(anyPort bool) (held []net.Listener) {
 // exports are the lines for other terminals.
 func (d *devCluster) exports() []byte {
 	var clients, admins []string
-	for _, n := range d.nodes {
+	for _, n := range d.nodes[:devNodes] {
 		clients, admins = append(clients, n.client), append(admins, n.admin)
 	}
-	return fmt.Appendf(nil, "export %s=%s\nexport %s=%s\n", envServer, strings.Join(clients, ","), envAdmin, strings.Join(admins, ","))
+	lines := fmt.Appendf(nil, "export %s=%s\nexport %s=%s\n", envServer, strings.Join(clients, ","), envAdmin, strings.Join(admins, ","))
+	if d.control != nil {
+		lines = fmt.Appendf(lines, "export MORTARCTL_ETCD=%s\n", d.control.endpoint)
+	}
+	return lines
 }
 
 // start starts a node.
@@ -225,13 +290,13 @@ func (d *devCluster) start(n *devNode) error {
 		return err
 	}
 	defer log.Close() // the process has its own descriptor
-	cmd := exec.Command(d.mortard, "--config", n.config)
+	cmd := exec.Command(n.argv[0], n.argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = ownEnvironment()
 	// A group of its own: Ctrl-C at the terminal is for this program, which then ends the nodes in order.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("starting %s: %w", d.mortard, err)
+		return fmt.Errorf("starting %s: %w", n.argv[0], err)
 	}
 	n.cmd, n.err, n.served, n.state = cmd, nil, false, "starting"
 	go func() {
@@ -241,11 +306,11 @@ func (d *devCluster) start(n *devNode) error {
 	return nil
 }
 
-// ownEnvironment is this program's environment without the broker's settings: the configuration has them all.
+// ownEnvironment is this program's environment without settings for the processes that it starts: their arguments have them all.
 func ownEnvironment() []string {
 	var env []string
 	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "MORTAR_") {
+		if !strings.HasPrefix(v, "MORTAR_") && !strings.HasPrefix(v, "MORTARCTL_") && !strings.HasPrefix(v, "ETCD_") {
 			env = append(env, v)
 		}
 	}
@@ -260,7 +325,7 @@ func (d *devCluster) gone(n *devNode) error {
 		how = n.err.Error()
 	}
 	if !n.served {
-		return fmt.Errorf("node %d did not start: %s\n%s", n.id, how, tailOf(n.log))
+		return fmt.Errorf("node %v did not start: %s\n%s", n.name, how, tailOf(n.log))
 	}
 	n.back = time.Now().Add(devRestart)
 	n.state = "ended: " + how

@@ -22,8 +22,8 @@ const (
 
 // devRow is a line of cluster dev.
 type devRow struct {
-	Node   int    `json:"node"`
-	PID    int    `json:"pid"` // 0 while it does not run
+	Node   any    `json:"node"` // the node id; with several replica groups a name, such as g2/0 or etcd
+	PID    int    `json:"pid"`  // 0 while it does not run
 	Client string `json:"client"`
 	Admin  string `json:"admin"`
 	State  string `json:"state"`
@@ -35,13 +35,13 @@ func (d *devCluster) watch(ctx context.Context) error {
 	if d.app.terminal && !d.app.json {
 		show = d.showTable
 	}
-	var shown [devNodes]devRow
+	shown := make([]devRow, len(d.nodes))
 	for first := true; ; first = false {
 		d.ask(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if err := show(&shown, first); err != nil {
+		if err := show(shown, first); err != nil {
 			return err
 		}
 		select {
@@ -65,11 +65,11 @@ func (d *devCluster) watch(ctx context.Context) error {
 
 // ask asks all nodes that run for their state.
 func (d *devCluster) ask(ctx context.Context) {
-	var states [devNodes]string
+	states := make([]string, len(d.nodes))
 	var wg sync.WaitGroup
 	for i, n := range d.nodes {
 		if n.cmd != nil {
-			wg.Go(func() { states[i] = healthOf(ctx, n.admin) })
+			wg.Go(func() { states[i] = n.health(ctx, n.admin) })
 		}
 	}
 	wg.Wait()
@@ -86,9 +86,14 @@ func (d *devCluster) ask(ctx context.Context) {
 
 // healthOf returns what a node's /healthz says, "" without an answer.
 func healthOf(ctx context.Context, admin string) string {
+	return healthField(ctx, "http://"+admin+"/healthz", "state")
+}
+
+// healthField returns a string field of the JSON object at url, "" without an answer.
+func healthField(ctx context.Context, url, field string) string {
 	ctx, cancel := context.WithTimeout(ctx, devPatience)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/healthz", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return ""
 	}
@@ -97,17 +102,16 @@ func healthOf(ctx context.Context, admin string) string {
 		return ""
 	}
 	defer resp.Body.Close()
-	var h struct {
-		State string `json:"state"`
-	}
-	if json.NewDecoder(resp.Body).Decode(&h) != nil {
+	var health map[string]any
+	if json.NewDecoder(resp.Body).Decode(&health) != nil {
 		return ""
 	}
-	return h.State
+	value, _ := health[field].(string)
+	return value
 }
 
 func (n *devNode) row() devRow {
-	r := devRow{Node: n.id, Client: n.client, Admin: n.admin, State: n.state}
+	r := devRow{Node: n.name, Client: n.client, Admin: n.admin, State: n.state}
 	if n.cmd != nil {
 		r.PID = n.cmd.Process.Pid
 	}
@@ -115,7 +119,7 @@ func (n *devNode) row() devRow {
 }
 
 // showLines prints what has changed.
-func (d *devCluster) showLines(shown *[devNodes]devRow, first bool) error {
+func (d *devCluster) showLines(shown []devRow, first bool) error {
 	for i, n := range d.nodes {
 		r := n.row()
 		if !first && r == shown[i] {
@@ -130,7 +134,7 @@ func (d *devCluster) showLines(shown *[devNodes]devRow, first bool) error {
 }
 
 // showTable draws the table over the last one.
-func (d *devCluster) showTable(shown *[devNodes]devRow, first bool) error {
+func (d *devCluster) showTable(shown []devRow, first bool) error {
 	changed := first
 	for i, n := range d.nodes {
 		r := n.row()
@@ -142,10 +146,10 @@ func (d *devCluster) showTable(shown *[devNodes]devRow, first bool) error {
 	}
 	var b bytes.Buffer
 	if !first {
-		fmt.Fprintf(&b, "\x1b[%dA", devNodes+1)
+		fmt.Fprintf(&b, "\x1b[%dA", len(shown)+1)
 	}
 	b.WriteString("\x1b[?7l") // what does not fit is cut: a wrapped line would be one more to go up
-	b.Write(devTable(shown[:]))
+	b.Write(devTable(shown))
 	b.WriteString("\x1b[?7h")
 	_, err := d.app.stdout.Write(b.Bytes()) // app.write would escape the cursor movements
 	return outputError(err)
@@ -161,7 +165,7 @@ func devTable(rows []devRow) []byte {
 		if r.PID != 0 {
 			pid = strconv.Itoa(r.PID)
 		}
-		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\n", r.Node, pid, r.Client, r.Admin, r.State)
+		fmt.Fprintf(w, "%v\t%s\t%s\t%s\t%s\n", r.Node, pid, r.Client, r.Admin, r.State)
 	}
 	_ = w.Flush() // to memory
 	return bytes.ReplaceAll(cells.Bytes(), []byte("\n"), []byte("\x1b[K\n"))

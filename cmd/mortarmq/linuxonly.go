@@ -23,6 +23,6 @@ func (a *app) restore(context.Context, string, *restoreOptions) error {
 	return errors.New("restore is only available on Linux: run it on the broker's host")
 }
 
-func (a *app) runDev(context.Context, string, string, int) error {
+func (a *app) runDev(context.Context, devOptions) error {
 	return errors.New("cluster dev is only available on Linux: run it in a Linux virtual machine, a container or WSL")
 }

@@ -1,0 +1,120 @@
+//go:build linux
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// devControl is what cluster dev adds for several replica groups: etcd, the controller, and the registration of the groups.
+// It runs mortarctl as an operator would, so mortarmq does not link etcd's client.
+type devControl struct {
+	etcd, mortarctl string                 // the programs
+	endpoint        string                 // etcd's client address
+	groups          []string               // the client addresses of each group
+	registration    atomic.Pointer[string] // its progress, for the controller's state
+}
+
+func devGroupName(index int) string { return "g" + strconv.Itoa(index+1) }
+
+func newDevControl(o devOptions) (c *devControl, err error) {
+	c = new(devControl)
+	if c.mortarctl, err = findProgram("mortarctl", o.mortarctl, "make build"); err != nil {
+		return nil, err
+	}
+	if c.etcd, err = findProgram("etcd", o.etcd, "make etcd"); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// addGroup names the nodes after their group and notes the group for registration.
+func (c *devControl) addGroup(nodes []*devNode) {
+	var addrs []string
+	for id, n := range nodes {
+		n.name = fmt.Sprintf("%s/%d", devGroupName(len(c.groups)), id)
+		addrs = append(addrs, n.client)
+	}
+	c.groups = append(c.groups, strings.Join(addrs, ","))
+}
+
+// place returns the processes of etcd and the controller. Their ports follow those of the first broker.
+func (c *devControl) place(ports *devPorts, dir string) ([]*devNode, error) {
+	etcd := &devNode{name: "etcd", log: filepath.Join(dir, "etcd.log"), health: etcdHealth}
+	controller := &devNode{name: "controller", client: "-", log: filepath.Join(dir, "controller.log"), health: c.controllerHealth}
+	if err := ports.reserve(3, &etcd.client, &etcd.peer, &controller.admin); err != nil {
+		return nil, err
+	}
+	c.endpoint, etcd.admin = etcd.client, etcd.client
+	client, peer := "http://"+etcd.client, "http://"+etcd.peer
+	etcd.argv = []string{
+		c.etcd, "--name", "dev", "--data-dir", filepath.Join(dir, "etcd"), "--listen-client-urls", client, "--advertise-client-urls", client,
+		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "dev=" + peer,
+	}
+	controller.argv = []string{c.mortarctl, "run", "--etcd", c.endpoint, "--listen", controller.admin}
+	return []*devNode{etcd, controller}, nil
+}
+
+func etcdHealth(ctx context.Context, addr string) string {
+	return map[string]string{"true": "serving", "false": "unhealthy"}[healthField(ctx, "http://"+addr+"/health", "health")]
+}
+
+func (c *devControl) controllerHealth(ctx context.Context, addr string) string {
+	state := healthOf(ctx, addr)
+	if progress := c.registration.Load(); state != "" && progress != nil {
+		state += ", " + *progress
+	}
+	return state
+}
+
+// startRegistering registers the groups in the background, retrying until they and etcd are up. stop ends that and waits for it.
+func (c *devControl) startRegistering(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for i := range c.groups {
+			c.registration.Store(new("registering " + devGroupName(i)))
+			for err := c.register(ctx, i); err != nil; err = c.register(ctx, i) {
+				c.registration.Store(new(fmt.Sprintf("registering %s: %v", devGroupName(i), err)))
+				select {
+				case <-ctx.Done():
+					return
+				case <-time.After(devEvery):
+				}
+			}
+		}
+		c.registration.Store(new("all groups registered"))
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// register adds a group. In a kept directory the group may be registered with the ports of an earlier run, which are then updated.
+func (c *devControl) register(ctx context.Context, index int) error {
+	change := func(verb string) error {
+		cmd := exec.CommandContext(ctx, c.mortarctl, "groups", verb, devGroupName(index), "--server", c.groups[index], "--etcd", c.endpoint)
+		cmd.Env = ownEnvironment()
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			line, _, _ := bytes.Cut(out, []byte("\n"))
+			return fmt.Errorf("%s (%w)", line, err)
+		}
+		return nil
+	}
+	err := change("add")
+	if err != nil && change("update") == nil {
+		return nil
+	}
+	return err
+}
