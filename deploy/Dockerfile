@@ -1,4 +1,4 @@
-# An image with mortard, mortarmq and a CA bundle. From the root of the repository:
+# An image with mortard, mortarmq, mortarctl and a CA bundle. From the root of the repository:
 #   docker build -f deploy/Dockerfile -t mortarmq:v0.9.0 --build-arg VERSION=v0.9.0 .
 #   docker run -v mortarmq:/data mortarmq:v0.9.0
 # Without a token the broker listens only on the container's loopback. To publish port 7188, set MORTAR_AUTH_TOKEN_DIGESTS.
@@ -10,11 +10,11 @@ RUN go mod download
 COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -tags=uring \
     -ldflags="-checklinkname=0 -s -w -X github.com/mortarmq/mortarmq/internal/version.release=${VERSION}" \
-    -o /out/ ./cmd/mortard ./cmd/mortarmq
+    -o /out/ ./cmd/mortard ./cmd/mortarmq ./cmd/mortarctl
 RUN mkdir /out/empty
 
 FROM scratch
-COPY --from=build /out/mortard /out/mortarmq /usr/local/bin/
+COPY --from=build /out/mortard /out/mortarmq /out/mortarctl /usr/local/bin/
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # /data is the default data directory, /var/lib/mortarmq the one in the sample configurations. A new named volume inherits the owner.
 COPY --from=build --chown=10001:10001 /out/empty /data

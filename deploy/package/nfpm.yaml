@@ -11,11 +11,14 @@ license: BSD-3-Clause
 description: |-
   Durable message broker
   MortarMQ acknowledges a message after it is flushed to disk, on two of three
-  nodes in a cluster. This package has the broker and the command line.
+  nodes in a cluster. This package has the broker, the command line and
+  the controller for several replica groups.
 
 contents:
   - {src: mortard, dst: /usr/bin/mortard}
   - {src: mortarmq, dst: /usr/bin/mortarmq}
+  - {src: mortarctl, dst: /usr/bin/mortarctl}
+  - {src: mortarctl.service, dst: /usr/lib/systemd/system/mortarctl.service}
   - {src: mortarmq.service, dst: /usr/lib/systemd/system/mortarmq.service}
   - {dst: /etc/mortarmq, type: dir, file_info: {mode: 0755}}
   - {src: mortard.json, dst: /etc/mortarmq/mortard.json, type: config|noreplace, file_info: {mode: 0640, group: mortarmq}}

@@ -132,6 +132,7 @@ func TestInteropImage_ServesAsItsUser(t *testing.T) {
 	if err != nil || !x509.NewCertPool().AppendCertsFromPEM(bundle) {
 		t.Errorf("no CA bundle where crypto/x509 looks for one: %v", err)
 	}
+	mustRun(t, img.command(t.Context(), "/usr/local/bin/mortarctl", "--version"))
 	isolateNetwork(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

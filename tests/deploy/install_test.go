@@ -54,7 +54,7 @@ func TestInteropInstall_FromThePackage(t *testing.T) {
 	}
 	deb := filepath.Join(dist, name+".deb")
 	mustRun(t, exec.Command("dpkg-deb", "--raw-extract", deb, root))
-	shell(t, dist, `tar -xf "$NAME.tar.gz"; for p in mortard mortarmq; do cmp "$NAME/$p" "$ROOT/usr/bin/$p"; done`, "NAME="+name, "ROOT="+root)
+	shell(t, dist, `tar -xf "$NAME.tar.gz"; for p in mortard mortarmq mortarctl; do cmp "$NAME/$p" "$ROOT/usr/bin/$p"; done`, "NAME="+name, "ROOT="+root)
 
 	contents := mustRun(t, exec.Command("dpkg-deb", "--contents", deb))
 	mustMatch(t, "the file list", contents, `(?m)^-rwxr-xr-x root/root .*/usr/bin/mortard$`)
@@ -66,6 +66,7 @@ func TestInteropInstall_FromThePackage(t *testing.T) {
 		"DEBIAN/control":                                    `(?m)^Version: ` + testVersion[1:] + `$`,
 		"DEBIAN/conffiles":                                  `/etc/mortarmq/mortard.json`,
 		"usr/lib/systemd/system/mortarmq.service":           `(?m)^ExecStart=/usr/bin/mortard --config /etc/mortarmq/mortard.json$`,
+		"usr/lib/systemd/system/mortarctl.service":          `(?m)^ExecStart=/usr/bin/mortarctl run$`,
 		"usr/share/bash-completion/completions/mortarmq":    `complete .* mortarmq`,
 		"usr/share/zsh/vendor-completions/_mortarmq":        `^#compdef mortarmq`,
 		"usr/share/fish/vendor_completions.d/mortarmq.fish": `complete -c mortarmq`,
