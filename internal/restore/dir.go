@@ -27,6 +27,12 @@ func lockDir(dir string) (*os.File, error) {
 		return nil, err
 	}
 	if err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+		// A broker that finds the directory locked names this process.
+		if err = f.Truncate(0); err == nil {
+			_, err = fmt.Fprintln(f, os.Getpid())
+		}
+	}
+	if err == nil {
 		return f, nil
 	}
 	_ = f.Close()

@@ -52,12 +52,18 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 	if b.FeatureLevel > uint16(feature.Newest) {
 		return Result{}, fmt.Errorf("the backup is at feature level %d, but this program supports levels up to %d: upgrade mortarmq", b.FeatureLevel, feature.Newest)
 	}
+	r := &restorer{backup: b, opts: o, dir: engine.RestoreDir(o.DataDir)}
+	if _, err := os.Stat(filepath.Join(o.DataDir, lockName)); err != nil {
+		// Refuse a mistyped directory without leaving a lock file in it.
+		if _, err := inspect(r.dir, b); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return Result{}, err
+		}
+	}
 	lock, err := lockDir(o.DataDir)
 	if err != nil {
 		return Result{}, err
 	}
 	defer lock.Close()
-	r := &restorer{backup: b, opts: o, dir: engine.RestoreDir(o.DataDir)}
 	earlier, err := inspect(r.dir, b)
 	if err != nil {
 		return Result{}, err
