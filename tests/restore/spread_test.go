@@ -1,0 +1,54 @@
+package restore
+
+import (
+	"encoding/hex"
+	"fmt"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func TestRestoredGroup_ServesItsShareOnceTheRouteNamesIt(t *testing.T) {
+	t.Parallel()
+	groups, err := harness.StartGroups(bounded(t), harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 2, Config: config()})
+	check(t, err)
+	t.Cleanup(groups.Close)
+	route, err := groups.Spread(bounded(t), "spread", 1, 1)
+	check(t, err)
+	g := groups[1]
+	var topic protocol.DeclareResult
+	pub := func(c *harness.Conn, producerSeq uint64) (protocol.PubResult, error) {
+		return c.Publish(&protocol.Pub{TopicID: topic.TopicID, ProducerID: 7, ProducerSeq: producerSeq, Value: []byte("x")})
+	}
+	check(t, g.Do(bounded(t), func(c *harness.Conn) (err error) {
+		if topic, err = c.Declare("spread", 1); err == nil {
+			_, err = pub(c, 1)
+		}
+		return err
+	}))
+
+	backup, target := t.TempDir(), newStandalone(t)
+	run(t, 0, "backup", backup, "--final", "--server", g.Addr())
+	g.Kill()
+	id := restore(t, backup, target.options.DataDir).ClusterID
+	target.start()
+	conn, err := harness.DialRoutes(target.server, "restore")
+	check(t, err)
+	defer conn.Close()
+	_, err = pub(conn, 2)
+	wantText(t, fmt.Sprint(err), "restored from a backup")
+
+	_, err = hex.Decode(g.ClusterID[:], []byte(id))
+	check(t, err)
+	g.Addrs = []string{target.server}
+	route.Epoch, route.Shares[1] = route.Epoch+1, g.Share(1)
+	check(t, groups.SetRoute(bounded(t), route, nil))
+	check(t, g.Do(bounded(t), func(c *harness.Conn) error {
+		r, err := pub(c, 2)
+		if err == nil && r.Sequence != 2 {
+			t.Errorf("the share continues with %+v, want sequence 2", r)
+		}
+		return err
+	}))
+}
