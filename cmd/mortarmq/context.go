@@ -45,7 +45,16 @@ func loadContexts() (f *contexts.File, path string, err error) {
 
 // changeContexts saves what change does to the contexts file, and prints its result.
 func (a *app) changeContexts(change func(*contexts.File) (result string, err error)) error {
-	f, path, err := loadContexts()
+	path, err := contexts.Path()
+	if err != nil {
+		return usagef("%w", err)
+	}
+	unlock, err := contexts.Lock(path)
+	if err != nil {
+		return fmt.Errorf("saving contexts: %w", err)
+	}
+	defer unlock()
+	f, _, err := loadContexts()
 	if err != nil {
 		return err
 	}

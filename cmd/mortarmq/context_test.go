@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -48,6 +49,19 @@ func TestContext_AddUseListRemove(t *testing.T) {
 	do("context list").want(t, exitDone, "b\tfalse\tthree\tfour\tfalse\t\n")
 }
 
+func TestContext_ConcurrentAddsKeepEveryEntry(t *testing.T) {
+	isolateContexts(t)
+	const adds = 16
+	var wg sync.WaitGroup
+	for i := range adds {
+		wg.Go(func() { mortarmq(t, "", "context", "add", fmt.Sprint("c", i), "--server", "one") })
+	}
+	wg.Wait()
+	if r := mortarmq(t, "", "context", "list"); strings.Count(r.stdout, "\n") != adds {
+		t.Errorf("after %d adds the list is:\n%s", adds, r.stdout)
+	}
+}
+
 func TestContext_FlagsAndEnvironmentWin(t *testing.T) {
 	token := isolateContexts(t)
 	mortarmq(t, "", "context", "add", "a", "--server", "one,two", "--admin", "adm", "--tls", "--token-file", token, "--use").want(t, exitDone, "added\n")
@@ -59,6 +73,7 @@ func TestContext_FlagsAndEnvironmentWin(t *testing.T) {
 		{"--server one,other --admin x", envToken, "", "one,other [x:7190]  false"},
 		{"--context a --admin x", envServer, "other", "other [x:7190]  false"},
 		{"--admin x", envContext, "b", "three [x:7190]  false"},
+		{"--admin x,x:7190,y", envContext, "b", "three [x:7190 y:7190]  false"},
 		{"--context a", envContext, "b", "one,two [adm:7190] secret true"},
 	} {
 		t.Run(c.flags, func(t *testing.T) {

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gofrs/flock"
+
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
@@ -179,6 +181,18 @@ func (f *File) Remove(name string) {
 	if f.Current == name {
 		f.Current = ""
 	}
+}
+
+// Lock excludes other processes that change the contexts file at path. Readers need no lock.
+func Lock(path string) (unlock func(), err error) {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return nil, err
+	}
+	lock := flock.New(path + ".lock")
+	if err := lock.Lock(); err != nil {
+		return nil, err
+	}
+	return func() { _ = lock.Close() }, nil
 }
 
 // Save replaces the file atomically with one that only its owner can read. It follows a symbolic link.
