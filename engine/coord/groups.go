@@ -99,10 +99,20 @@ func (c *Coordinator) host(g *metadata.Group) {
 		Group: g.ID, Topic: g.Topic, MaxMembers: c.maxMembers(&g.Settings), Strategy: strategy(g.Settings.Strategy),
 		Broadcast: g.Settings.Broadcast, Shared: g.Settings.Shared,
 		MemberBase: uint64(g.ID) << memberBaseShift, NoticeBase: uint64(c.epoch) << noticeBaseShift,
-		Handover: g.Settings.Handover, IdleExpiry: idleExpiry(&g.Settings),
+		Handover: g.Settings.Handover, IdleExpiry: idleExpiry(&g.Settings), Share: c.shareOf(g.Topic),
 	}, st)
 	c.groups.add(h)
 	c.reschedule(h)
+}
+
+// shareOf returns the place of a topic's partitions in its spread topic, or the zero value for a plain topic.
+func (c *Coordinator) shareOf(topic uint16) group.Share {
+	if t := c.meta.Topic(topic); t != nil {
+		if r := c.meta.Routes().Find(t.Name); r != nil {
+			return group.Share{FirstPartition: r.FirstPartition(r.Local), TopicPartitions: r.Partitions()}
+		}
+	}
+	return group.Share{}
 }
 
 func (c *Coordinator) maxMembers(s *metadata.GroupSettings) int {

@@ -214,7 +214,7 @@ func deletedTopic(id uint16) error {
 func (c *Coordinator) newSub(r *Request, m *protocol.Sub) *subscription {
 	c.lastHandle++
 	s := &subscription{
-		client: r.Client, handle: c.lastHandle, req: r.Req, rejoin: m.MemberID, policy: m.StartPolicy,
+		client: r.Client, handle: c.lastHandle, req: r.Req, rejoin: m.MemberID, consumer: m.ConsumerID, policy: m.StartPolicy,
 		Subscription: delivery.Subscription{
 			Client: r.Client, Topic: m.TopicID, Stream: m.Flags&protocol.SubFlagStream != 0,
 			Batches: m.Flags&protocol.SubFlagBatches != 0, Plain: m.Flags&protocol.SubFlagPlain != 0, Refs: m.Flags&protocol.SubFlagRefs != 0,
@@ -250,7 +250,8 @@ func (c *Coordinator) join(s *subscription, id uint16) {
 	}
 	s.Group = id
 	h.subs[s.handle] = s
-	ev := group.Event{Kind: group.Join, Session: s.handle}
+	h.m.SetShare(c.shareOf(h.topic))
+	ev := group.Event{Kind: group.Join, Session: s.handle, Consumer: s.consumer}
 	if s.rejoin != 0 {
 		ev.Kind, ev.Member = group.Rejoin, s.rejoin
 	}

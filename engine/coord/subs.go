@@ -25,6 +25,8 @@ type subscription struct {
 	// req is the SUB itself, until it is answered; rejoin is the member that it wants back (0: it joins).
 	req    uint64
 	rejoin uint64
+	// consumer is protocol.Sub.ConsumerID.
+	consumer uint64
 }
 
 // session is what the coordinator knows of one connection.

@@ -42,7 +42,10 @@ func (s Strategy) assign(members, previous []uint64) []uint64 {
 // With n partitions and m members everybody is due n/m, and n%m of them one more. Of the members that hold more than
 // n/m, as many as possible are let keep the extra one; what exceeds a member's due is given up from its highest
 // partition down. So exactly sum(max(0, held-due)) partitions leave a living owner: no balanced assignment needs fewer.
-func Assign(members []uint64, previous []uint64) []uint64 {
+func Assign(members []uint64, previous []uint64) []uint64 { return fill(members, previous, dues) }
+
+// fill gives each member the number of partitions that quota says, and leaves as many as possible where they are.
+func fill(members, previous []uint64, quota func(held []int, partitions int) []int) []uint64 {
 	result := make([]uint64, len(previous))
 	if len(members) == 0 {
 		return result
@@ -58,7 +61,7 @@ func Assign(members []uint64, previous []uint64) []uint64 {
 			result[p] = id
 		}
 	}
-	due := dues(held, len(previous))
+	due := quota(held, len(previous))
 	for p := len(result) - 1; p >= 0; p-- {
 		if i, ok := index[result[p]]; ok && held[i] > due[i] {
 			held[i]--

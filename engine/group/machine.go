@@ -54,6 +54,8 @@ type Machine struct {
 type member struct {
 	id        uint64
 	joinEpoch uint32
+	// consumer is Event.Consumer. It is not in the metadata log, so it is unknown while the member is restored.
+	consumer uint64
 	// installed is the assignment epoch of the last notice that it confirmed.
 	installed uint32
 	// session is 0 while it has no connection; it then keeps its place until lostUntil.
@@ -95,9 +97,10 @@ type part struct {
 
 // joiner waits to become a member.
 type joiner struct {
-	ref     uint64
-	session uint64 // 0: the connection closed meanwhile
-	member  uint64
+	ref      uint64
+	session  uint64 // 0: the connection closed meanwhile
+	member   uint64
+	consumer uint64
 }
 
 // flight is the batch of changes that the metadata log has not committed yet.
@@ -348,7 +351,7 @@ func (m *Machine) limit() int {
 	case m.opts.Broadcast:
 		return max(broadcastMemberLimit, m.partitions)
 	default:
-		return max(minMemberLimit, m.partitions)
+		return max(minMemberLimit, m.partitions, m.opts.Share.TopicPartitions)
 	}
 }
 

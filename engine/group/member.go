@@ -15,7 +15,7 @@ func (m *Machine) join(ev *Event, fx *Effects) {
 			Text: fmt.Sprintf("%d members are joining the group already: back off and SUB again", MaxWaiting)})
 		return
 	}
-	m.waiting = append(m.waiting, joiner{ref: ev.Ref, session: ev.Session})
+	m.waiting = append(m.waiting, joiner{ref: ev.Ref, session: ev.Session, consumer: ev.Consumer})
 	m.prepare(fx)
 }
 
@@ -56,8 +56,9 @@ func (m *Machine) rejoin(now time.Duration, ev *Event, fx *Effects) {
 		}
 	}
 	if mb.restored {
-		mb.restored = false
-		m.reassign = m.reassign || len(mb.parts) == 0 // it may have been left out
+		mb.restored, mb.consumer = false, ev.Consumer
+		// It may have been left out, or be the last one whose consumer id was missing.
+		m.reassign = m.reassign || len(mb.parts) == 0 || m.opts.Share.spread()
 		m.prepare(fx)
 	}
 }

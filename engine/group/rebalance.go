@@ -153,7 +153,7 @@ func (m *Machine) assignment(f *flight, membersChange bool) {
 		}
 	}
 	if membersChange {
-		target = m.opts.Strategy.assign(live, target)
+		target = m.targets(live, target)
 	}
 	next := false
 	for i, to := range target {
@@ -214,7 +214,7 @@ func (m *Machine) committed(now time.Duration, fx *Effects) {
 // admitted makes a member of a joiner whose joining is committed. Its own assignment epoch is the one before the batch's
 // new target: that one it learns of by its notices.
 func (m *Machine) admitted(now time.Duration, j joiner, joinEpoch, assignmentEpoch uint32, fx *Effects) {
-	mb := &member{id: j.member, joinEpoch: joinEpoch, installed: assignmentEpoch, lastOp: now, lostUntil: now + LostTimeout}
+	mb := &member{id: j.member, joinEpoch: joinEpoch, consumer: j.consumer, installed: assignmentEpoch, lastOp: now, lostUntil: now + LostTimeout}
 	m.members = append(m.members, mb)
 	m.staying++
 	m.lost++

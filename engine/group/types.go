@@ -82,6 +82,8 @@ type Options struct {
 	Handover time.Duration
 	// IdleExpiry is how long the group may be without members before Expire; 0: forever.
 	IdleExpiry time.Duration
+	// Share is the zero value unless the topic is a share of a spread topic.
+	Share Share
 }
 
 // State is what the metadata log knows of the group; a Machine starts from it.
@@ -113,9 +115,9 @@ type PartState struct {
 type EventKind uint8
 
 const (
-	// Join asks for a new member. Ref, Session.
+	// Join asks for a new member. Ref, Session, Consumer.
 	Join EventKind = iota + 1
-	// Rejoin asks for a member's place after its connection was lost. Ref, Session, Member.
+	// Rejoin asks for a member's place after its connection was lost. Ref, Session, Member, Consumer.
 	Rejoin
 	// Heartbeat checks a member's epochs and keeps it. Ref, Session, Member, MembershipEpoch, AssignmentEpoch.
 	Heartbeat
@@ -150,6 +152,8 @@ type Event struct {
 	// Session is the owner's name for one subscription of one connection, never 0 and never used twice.
 	Session uint64
 	Member  uint64
+	// Consumer is the id that a consumer of a spread topic gives in every replica group; 0 if it gave none.
+	Consumer uint64
 
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
