@@ -23,6 +23,7 @@ func (k *Consumer) hung() *Message {
 	for _, part := range k.parts {
 		for i := range part.lanes {
 			if m := part.lanes[i].at.Load(); m != nil && k.tick-m.born >= limit {
+				k.share.noteHung(part.lanes[i], m)
 				return m
 			}
 		}
@@ -34,6 +35,10 @@ func (k *Consumer) hung() *Message {
 func (k *Consumer) stepAside(m *Message) {
 	k.client.cfg.logger.Error("a handler is stuck; leaving the group until it returns", "topic", m.Topic, "group", k.group,
 		"partition", m.Partition, "sequence", m.Sequence, "attempt", m.Attempt, "for", time.Duration(k.tick-m.born)*time.Second)
+	k.leaveForNow()
+}
+
+func (k *Consumer) leaveForNow() {
 	k.heartbeat(protocol.MemberLeave)
 	k.gone, k.aside = true, true
 }
@@ -59,5 +64,5 @@ func (k *Consumer) idle() bool {
 			}
 		}
 	}
-	return !k.closing
+	return !k.closing && !k.share.wholeHangs()
 }

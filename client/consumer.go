@@ -40,11 +40,18 @@ type Handler func(ctx context.Context, m *Message) error
 //
 // The broker assigns partitions to the members. Messages of a partition are handed out in order, unless the group is
 // Shared. Everything about the membership (notices, heartbeats, credit, leases, reconnecting) happens in the background.
+//
+// On a spread topic the Consumer is a member in every replica group, with a connection and a credit window for each, and partition numbers
+// are global. The groups take turns for the handlers. One that is down holds up no other and is joined when it returns (see Unreachable),
+// and so is a share that is added later.
 type Consumer struct {
 	client *Client
 	opts   ConsumerOptions
 	topic  Topic
 	group  string
+
+	spread *spreadConsumer // nil unless the topic is a spread one
+	share  consumerShare
 
 	detachment *detachment // nil without ContinueWithoutLeader
 	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; the session's goroutine sets it under mu
@@ -144,7 +151,8 @@ func (a *answer) final() bool {
 // assigned is a partition that this member has, or had: the object lives as long as the Consumer, so that there is
 // never more than one handler at work on one of its lanes.
 type assigned struct {
-	id       uint16
+	consumer *Consumer
+	id       uint16 // local
 	owned    bool
 	epoch    uint64   // ownership_epoch
 	fenced   uint64   // the last one that was revoked
@@ -169,6 +177,9 @@ type assigned struct {
 
 // NewConsumer joins a group, which is created if it is new, and returns when the broker has accepted the member.
 // ErrUnknownTopic if Declare never created the topic, ErrGroupMemberLimit if the group has enough members.
+//
+// On a spread topic it returns once all replica groups have accepted the member, or after 2 s if at least one has. Only creating a group with
+// protocol.StartLatest needs them all.
 func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts ConsumerOptions) (*Consumer, error) {
 	if err := opts.setDefaults(); err != nil {
 		return nil, fmt.Errorf("consumer for %q: %w", topic, err)
@@ -176,45 +187,77 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
 		return nil, fmt.Errorf("consumer for %q: %w", topic, err)
 	}
-	t, route, err := c.lookUpForConsumer(ctx, topic, &opts)
+	var t Topic
+	var reads *readRoute
+	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
+		t, reads, err = c.lookUpForConsumer(ctx, topic, &opts)
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
-	k := &Consumer{client: c, opts: opts, topic: t, group: group, joined: make(chan struct{}), messages: make(chan *Message, takeBatch),
+	var k *Consumer
+	if route != nil {
+		k, err = c.newSpreadConsumer(ctx, route, group, &opts)
+	} else {
+		k = c.newConsumer(t, group, &opts)
+		err = k.open(ctx, reads)
+	}
+	switch {
+	case errors.Is(err, ErrClosed):
+		return nil, ErrClosed
+	case err != nil:
+		return nil, fmt.Errorf("consumer for %q in group %q: %w", topic, group, err)
+	}
+	return k, nil
+}
+
+func (c *Client) newConsumer(t Topic, group string, opts *ConsumerOptions) *Consumer {
+	k := &Consumer{client: c, opts: *opts, topic: t, group: group, joined: make(chan struct{}), messages: make(chan *Message, takeBatch),
 		parts: map[uint16]*assigned{}, lanes: opts.lanes(), seed: maphash.MakeSeed(), left: make(chan struct{}), quiet: make(chan struct{}),
 		lost: map[lostAck]struct{}{}, lease: uint64(opts.Lease / time.Second)}
-	k.detachment = newDetachment(k, route)
 	k.takers.L, k.called.L = &k.mu, &k.mu
 	k.abandoned, k.abandon = context.WithCancel(context.Background())
+	return k
+}
+
+// open starts the session and waits until the broker has accepted the member. reads is as from lookUpForConsumer.
+func (k *Consumer) open(ctx context.Context, reads *readRoute) (err error) {
+	k.detachment = newDetachment(k, reads)
 	k.out.init(&k.mu, k.fill)
 	k.credit.init(k)
-	if k.cancel, k.done, err = c.start(k); err != nil {
-		return nil, err
+	if k.cancel, k.done, err = k.client.start(k); err != nil {
+		return err
 	}
 	go k.runCallbacks()
 	select {
 	case <-k.joined:
-		if err := k.Err(); err != nil {
-			return nil, fmt.Errorf("consumer for %q in group %q: %w", topic, group, err)
+		if err = k.Err(); err == nil && k.client.ctx.Err() != nil {
+			err = ErrClosed
 		}
-		if c.ctx.Err() != nil {
-			return nil, ErrClosed
-		}
-		return k, nil
+		return err
 	case <-ctx.Done():
 		k.cancel()
 		<-k.done
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		return nil, fmt.Errorf("consumer for %q in group %q: %w", topic, group, outOfTime(ctx.Err(), k.trouble))
+		return outOfTime(ctx.Err(), k.trouble)
 	}
 }
 
 // Topic returns what the broker said about the topic.
-func (k *Consumer) Topic() Topic { return k.topic }
+func (k *Consumer) Topic() Topic {
+	if k.spread != nil {
+		return spreadTopic(k.spread.members.route())
+	}
+	return k.topic
+}
 
 // Partitions returns the partitions that are assigned to this member now, in order; in a shared group, all of them.
 func (k *Consumer) Partitions() []uint16 {
+	if k.spread != nil {
+		return k.spread.partitions()
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var ids []uint16
@@ -292,32 +335,37 @@ func (k *Consumer) handle(ctx, working context.Context, h Handler) {
 		if work == nil {
 			return
 		}
-		part := work.part
-		scope := k.handlerContext(working, part)
-		i, acked := 0, 0
-		for ; i < n && ctx.Err() == nil && !part.stop.Load() && !k.stop.Load(); i++ {
-			m := batch[i]
-			if !m.Active() {
-				continue
-			}
-			m.turn.Store(begun)
-			work.at.Store(m)
-			err := k.call(scope, h, m)
-			if err == nil && k.opts.CumulativeAcks {
-				continue
-			}
-			if stopped := ctx.Err(); stopped != nil && errors.Is(err, stopped) || interrupted(scope, err) {
-				m.turn.Store(0)
-				break
-			}
-			k.ackTogether(part, batch[acked:i])
-			acked = i + 1
-			k.conclude(m, err)
-		}
-		k.ackTogether(part, batch[acked:i])
-		k.giveBack(work, batch[i:n])
+		work.part.consumer.process(ctx, working, h, work, batch[:n])
 		clear(batch[:n])
 	}
+}
+
+// process runs the handler on messages that were taken from a lane, and gives the lane back.
+func (k *Consumer) process(ctx, working context.Context, h Handler, work *lane, batch []*Message) {
+	part := work.part
+	scope := k.handlerContext(working, part)
+	i, acked := 0, 0
+	for ; i < len(batch) && ctx.Err() == nil && !part.stop.Load() && !k.stop.Load(); i++ {
+		m := batch[i]
+		if !m.Active() {
+			continue
+		}
+		m.turn.Store(begun)
+		work.at.Store(m)
+		err := k.call(scope, h, m)
+		if err == nil && k.opts.CumulativeAcks {
+			continue
+		}
+		if stopped := ctx.Err(); stopped != nil && errors.Is(err, stopped) || interrupted(scope, err) {
+			m.turn.Store(0)
+			break
+		}
+		k.ackTogether(part, batch[acked:i])
+		acked = i + 1
+		k.conclude(m, err)
+	}
+	k.ackTogether(part, batch[acked:i])
+	k.giveBack(work, batch[i:])
 }
 
 // conclude ends a message by its handler's result.
@@ -387,7 +435,7 @@ func (k *Consumer) feed() {
 				i--
 			}
 		}
-		k.giveBack(work, batch[i:n])
+		work.part.consumer.giveBack(work, batch[i:n])
 		clear(batch[:n])
 	}
 }
@@ -417,10 +465,21 @@ func (k *Consumer) emptyChannel() {
 // messages may be delivered again.
 func (k *Consumer) Close(ctx context.Context) error {
 	early := ctx.Err() != nil
+	k.beginClose()
+	if k.spread != nil {
+		return k.spread.close(ctx, early)
+	}
+	return k.finishClose(ctx, early, k.waitProcesses(ctx))
+}
+
+func (k *Consumer) beginClose() {
 	k.mu.Lock()
+	defer k.mu.Unlock()
 	k.stopLocked()
-	k.mu.Unlock()
-	err := k.waitProcesses(ctx)
+}
+
+// finishClose is Close after the wait for the handlers, whose result is err. early says that ctx was done from the start.
+func (k *Consumer) finishClose(ctx context.Context, early bool, err error) error {
 	if err == nil {
 		k.callRevokes(ctx) // before others can have the partitions
 	}

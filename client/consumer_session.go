@@ -146,6 +146,12 @@ func (k *Consumer) subRequest(settings []byte) *protocol.Sub {
 	m := &protocol.Sub{Group: []byte(k.group), TopicID: k.topic.ID, Partition: protocol.AnyPartition,
 		StartPolicy: k.opts.Start, CreditCount: uint16(k.credit.windowCount), CreditBytes: uint32(k.credit.windowBytes),
 	}
+	if k.share.fromOldest && !k.hasJoined() {
+		m.StartPolicy = protocol.StartEarliest
+	}
+	if k.share.consumerID != 0 {
+		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, k.share.consumerID
+	}
 	if !k.opts.Pull {
 		m.Flags |= protocol.SubFlagStream
 	}

@@ -10,6 +10,9 @@ import (
 // there is no order, and ConsumerOptions.ParallelKeys has no effect. OnAssign is called before the first message of each partition and OnRevoke
 // when the membership ends; neither implies that other members are kept out.
 func (k *Consumer) Shared() bool {
+	if k.spread != nil {
+		return k.spread.any((*Consumer).Shared)
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.shared

@@ -86,7 +86,7 @@ func (k *Consumer) late(m *Message) {
 
 // isLost reports whether an ACK of m, perhaps of an earlier delivery, may not be on record.
 func (k *Consumer) isLost(m *Message) bool {
-	_, lost := k.lost[lostAck{m.Partition, m.Sequence}]
+	_, lost := k.lost[lostAck{m.part.id, m.Sequence}]
 	return lost
 }
 
@@ -98,7 +98,7 @@ func (k *Consumer) lose(m *Message) {
 		}
 		delete(k.lost, name)
 	}
-	k.lost[lostAck{m.Partition, m.Sequence}] = struct{}{}
+	k.lost[lostAck{m.part.id, m.Sequence}] = struct{}{}
 }
 
 // request sends an ACK or NACK and remembers that its answer is to come.
@@ -114,11 +114,11 @@ func (k *Consumer) request(a answer) {
 	m := a.m
 	c, _ := k.out.reserve(maxFrame)
 	if a.op == protocol.OpAck {
-		ack := protocol.Ack{SubscriptionID: k.subID, TopicID: k.topic.ID, Partition: m.Partition, Sequence: m.Sequence,
+		ack := protocol.Ack{SubscriptionID: k.subID, TopicID: k.topic.ID, Partition: m.part.id, Sequence: m.Sequence,
 			DeliveryID: m.deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
 		c.buf = ack.AppendFrame(c.buf)
 	} else {
-		nack := protocol.Nack{SubscriptionID: k.subID, TopicID: k.topic.ID, Partition: m.Partition, Sequence: m.Sequence,
+		nack := protocol.Nack{SubscriptionID: k.subID, TopicID: k.topic.ID, Partition: m.part.id, Sequence: m.Sequence,
 			DeliveryID: m.deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
 		c.buf = nack.AppendFrame(c.buf)
 	}
@@ -165,7 +165,7 @@ func (a *answer) requestOp() protocol.Op {
 // settleAnswer applies the broker's response to one message.
 func (k *Consumer) settleAnswer(a answer, refusal *protocol.Error) {
 	if len(k.lost) > 0 && a.m != nil && a.flags&protocol.AckFlagProgress == 0 && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
-		delete(k.lost, lostAck{a.m.Partition, a.m.Sequence})
+		delete(k.lost, lostAck{a.m.part.id, a.m.Sequence})
 	}
 	switch {
 	case a.m == nil: // inquire's: a refusal for want of a majority was noted before
@@ -246,7 +246,7 @@ func (k *Consumer) deliver(d *delivery, m *batch.Stored) error {
 		}
 	}
 	msg := carve(&k.msgs) // zeroed; set field by field, which spares the write barriers of copying the whole
-	msg.Topic, msg.Partition, msg.Sequence = k.topic.Name, d.partition, m.Sequence
+	msg.Topic, msg.Partition, msg.Sequence = k.topic.Name, k.share.first+d.partition, m.Sequence
 	if len(m.Key) > 0 {
 		msg.Key = m.Key
 	}

@@ -37,7 +37,7 @@ type detachment struct {
 // lookUpForConsumer finds a new consumer's topic. The route is nil unless the consumer may continue without a leader.
 func (c *Client) lookUpForConsumer(ctx context.Context, topic string, opts *ConsumerOptions) (Topic, *readRoute, error) {
 	if !opts.ContinueWithoutLeader {
-		t, err := c.Lookup(ctx, topic)
+		t, err := c.lookUpLocal(ctx, topic)
 		return t, nil, err
 	}
 	route := &readRoute{client: c, topic: topic, isolatedOnly: true}
@@ -55,6 +55,9 @@ func newDetachment(k *Consumer, route *readRoute) *detachment {
 
 // Detached reports whether the consumer is reading without a leader; see ConsumerOptions.ContinueWithoutLeader.
 func (k *Consumer) Detached() bool {
+	if k.spread != nil {
+		return k.spread.any((*Consumer).Detached)
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.detachment.active()

@@ -62,10 +62,17 @@ type FindResult struct {
 //
 // In a cluster, Find works as long as one node is healthy; see WithReadPreference. The error is ErrUnknownTopic if the topic does not
 // exist, and ErrBrokerTooOld if the broker cannot search.
+//
+// On a spread topic it searches the shares in order. If a replica group that it needs does not respond, it fails with a *ShareError; name the
+// other groups' partitions to search those.
 func (c *Client) Find(ctx context.Context, topic string, opts FindOptions) (FindResult, error) {
 	f, err := newFinder(topic, opts)
+	var route *Route
 	if err == nil {
-		err = c.readFrom(ctx, topic, f.run)
+		route, err = c.routeToRead(ctx, topic, func(ctx context.Context) error { return c.readFrom(ctx, topic, f.runPlain) })
+	}
+	if route != nil {
+		err = f.searchShares(ctx, c, route)
 	}
 	if f.invalid != nil {
 		err = f.invalid
@@ -89,6 +96,8 @@ type finder struct {
 	opts   FindOptions
 	query  protocol.Query
 	at     findPosition // TopicID is 0 until the topic is known
+	in     sharePosition
+	first  uint16 // the global number of the share's partition 0
 	began  time.Time
 	bytes  int
 	result FindResult
@@ -116,13 +125,40 @@ func newFinder(topic string, opts FindOptions) (*finder, error) {
 	case !opts.Until.IsZero() && !opts.Since.Before(opts.Until):
 		return f, invalidSearch("the time range is empty: since must be before until")
 	}
-	if opts.Continue != "" {
-		token, err := base64.RawURLEncoding.DecodeString(opts.Continue)
-		if n, _ := binary.Decode(token, binary.BigEndian, &f.at); err != nil || n == 0 || n != len(token) || f.at.TopicID == 0 {
-			return f, invalidSearch("the continuation token is malformed")
-		}
+	if opts.Continue != "" && !f.resume(opts.Continue) {
+		return f, invalidSearch("the continuation token is malformed")
 	}
 	return f, protocol.ValidateLookup([]byte(topic))
+}
+
+var errOtherSearch = invalidSearch("the search began in another topic, or this one was recreated since")
+
+// resume decodes a continuation token and reports whether it is well-formed.
+func (f *finder) resume(text string) bool {
+	token, err := base64.RawURLEncoding.DecodeString(text)
+	n, _ := binary.Decode(token, binary.BigEndian, &f.at)
+	if err != nil || n == 0 {
+		return false
+	}
+	if n == len(token) {
+		return f.at.TopicID != 0
+	}
+	more, _ := binary.Decode(token[n:], binary.BigEndian, &f.in)
+	return n+more == len(token) && f.in.Route != 0
+}
+
+// suspend ends the call with a continuation token.
+func (f *finder) suspend() {
+	token, _ := binary.Append(nil, binary.BigEndian, f.at) // both have a fixed size
+	if f.in.Route != 0 {
+		token, _ = binary.Append(token, binary.BigEndian, f.in)
+	}
+	f.result.Continue = base64.RawURLEncoding.EncodeToString(token)
+}
+
+// full reports whether the call has reached one of its limits.
+func (f *finder) full() bool {
+	return len(f.result.Messages) >= f.opts.Limit || f.bytes >= maxFindBytes || f.opts.MaxTime > 0 && !f.began.IsZero() && time.Since(f.began) >= f.opts.MaxTime
 }
 
 // ceilMs returns the first Unix millisecond that is not before t, at least 1, or 0 for the zero time.
@@ -131,6 +167,15 @@ func ceilMs(t time.Time) uint64 {
 		return 0
 	}
 	return uint64(max(t.Add(time.Millisecond-1).UnixMilli(), 1))
+}
+
+// runPlain is run for a topic that has turned out not to be spread.
+func (f *finder) runPlain(l *readLink) error {
+	if f.in.Route != 0 {
+		f.invalid = errOtherSearch
+		return nil
+	}
+	return f.run(l)
 }
 
 // run continues the search on a connection.
@@ -152,9 +197,8 @@ func (f *finder) run(l *readLink) error {
 		if f.at.From, f.at.To = r.Next, r.To; r.Next > r.To {
 			more = f.seek(l, f.at.Partition+1)
 		}
-		if more && (len(f.result.Messages) >= f.opts.Limit || f.bytes >= maxFindBytes || f.opts.MaxTime > 0 && time.Since(f.began) >= f.opts.MaxTime) {
-			token, _ := binary.Append(nil, binary.BigEndian, f.at) // it has a fixed size
-			f.result.Continue = base64.RawURLEncoding.EncodeToString(token)
+		if more && f.full() {
+			f.suspend()
 			break
 		}
 	}
@@ -167,10 +211,10 @@ func (f *finder) bind(l *readLink) error {
 		f.at.TopicID, f.at.Incarnation = l.topic.ID, l.binding.number
 	}
 	if f.at.TopicID != l.topic.ID || f.at.Incarnation != l.binding.number {
-		return invalidSearch("the search began in another topic, or this one was recreated since")
+		return errOtherSearch
 	}
-	if n := len(f.opts.Partitions); n > 0 && f.opts.Partitions[n-1] >= l.topic.Partitions {
-		return fmt.Errorf("partition %d is outside 0..%d: %w", f.opts.Partitions[n-1], l.topic.Partitions-1, protocol.CodeUnknownPartition)
+	if err := checkPartitions(f.opts.Partitions, int(l.topic.Partitions)); err != nil {
+		return err
 	}
 	f.query.TopicID, f.query.Incarnation = uint32(l.topic.ID), l.binding.incarnation()
 	return nil
@@ -217,10 +261,10 @@ func (f *finder) ask(l *readLink) (r protocol.QueryResult, err error) {
 	var s batch.Scanner
 	messages := f.result.Messages
 	for s.Reset(frame.Records); s.Next(); {
-		messages = append(messages, scanned(q.Partition, &s))
+		messages = append(messages, scanned(f.first+q.Partition, &s))
 	}
 	if s.Err() != nil {
-		return r, fmt.Errorf("partition %d: %w", q.Partition, s.Err())
+		return r, fmt.Errorf("partition %d: %w", f.first+q.Partition, s.Err())
 	}
 	f.bytes += len(frame.Records)
 	f.result.Messages, f.result.Scanned = messages, f.result.Scanned+r.Scanned

@@ -24,6 +24,9 @@ type ConsumerStats struct {
 
 // Stats returns the consumer's counters.
 func (k *Consumer) Stats() ConsumerStats {
+	if k.spread != nil {
+		return k.spread.stats()
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.stats
@@ -84,13 +87,7 @@ func (k *Consumer) fetchHandover() {
 // handoverLimit returns a group's handover_ms, 0 if it has none. It uses the control connection: a broker that predates the setting closes
 // the connection that asks, which on the consumer's own would fail every message in flight.
 func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.Duration, error) {
-	m := protocol.Declare{Topic: []byte(topic), Group: []byte(group),
-		Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
-	result, err := c.call(ctx, m.AppendFrame(nil))
-	var r protocol.DescribeResult
-	if err == nil {
-		err = r.Decode(result)
-	}
+	described, err := c.groupSettings(ctx, topic, group)
 	if errors.Is(err, protocol.CodeMalformedPayload) {
 		return 0, nil
 	}
@@ -100,8 +97,21 @@ func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.D
 	var settings struct {
 		HandoverMs uint32 `json:"handover_ms"`
 	}
-	err = json.Unmarshal(r.Settings, &settings)
+	err = json.Unmarshal(described, &settings)
 	return time.Duration(settings.HandoverMs) * time.Millisecond, err
+}
+
+// groupSettings returns the settings that a group has in the Client's replica group, as a JSON object.
+func (c *Client) groupSettings(ctx context.Context, topic, group string) ([]byte, error) {
+	m := protocol.Declare{Topic: []byte(topic), Group: []byte(group),
+		Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
+	result, err := c.call(ctx, m.AppendFrame(nil))
+	if err != nil {
+		return nil, err
+	}
+	var r protocol.DescribeResult
+	err = r.Decode(result)
+	return r.Settings, err
 }
 
 // checkHandover cancels the partition's handlers once their time is up, and reports whether the REVOKE must be confirmed now.
@@ -128,7 +138,7 @@ func (k *Consumer) expireHandover(part *assigned) {
 	k.stats.HandoverTimeouts++
 	cancelled := k.cancelHandlers(part)
 	k.client.cfg.logger.Warn("partition handover timed out; unfinished messages will be redelivered. Raise the group's handover_ms to wait longer",
-		"topic", k.topic.Name, "group", k.group, "partition", part.id, "waited", time.Since(h.since).Round(time.Millisecond), "handlers_cancelled", cancelled)
+		"topic", k.topic.Name, "group", k.group, "partition", k.share.first+part.id, "waited", time.Since(h.since).Round(time.Millisecond), "handlers_cancelled", cancelled)
 }
 
 // cancelOrphans cancels the handlers of a consumer that is no longer a member: others already have its partitions. In a broadcast group
@@ -140,7 +150,7 @@ func (k *Consumer) cancelOrphans() {
 	for _, part := range k.parts {
 		if n := k.cancelHandlers(part); n > 0 {
 			k.client.cfg.logger.Warn("group membership lost; cancelling running handlers",
-				"topic", k.topic.Name, "group", k.group, "partition", part.id, "handlers_cancelled", n)
+				"topic", k.topic.Name, "group", k.group, "partition", k.share.first+part.id, "handlers_cancelled", n)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func (k *Consumer) lane(part *assigned, m *Message) *lane {
 }
 
 func (k *Consumer) newAssigned(id uint16) *assigned {
-	part := &assigned{id: id, lanes: make([]*lane, k.lanes)}
+	part := &assigned{consumer: k, id: id, lanes: make([]*lane, k.lanes)}
 	for i := range part.lanes {
 		part.lanes[i] = &lane{part: part}
 	}
@@ -55,35 +55,46 @@ func (k *Consumer) newAssigned(id uint16) *assigned {
 func (k *Consumer) take(ctx context.Context, batch []*Message) (*lane, int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for {
-		if ctx.Err() != nil || k.closing {
-			return nil, 0
+	for ctx.Err() == nil && !k.closing {
+		if k.ready.len() == 0 {
+			k.takers.Wait()
+			continue
 		}
-		for k.ready.len() > 0 {
-			l := k.ready.pop()
-			l.queued = false
-			if l.part.calls > 0 {
-				continue // offered again when they are done
-			}
-			n := 0
-			for n < k.takeLimit(len(batch)) && l.queue.len() > 0 {
-				if m := l.queue.pop(); m.Active() {
-					batch[n] = m
-					n++
-				}
-			}
-			if n == 0 {
-				continue
-			}
-			if k.shared {
-				k.offer(l)
-				l = l.part.spareLane()
-			}
-			l.busy = true
+		l, n := k.ready.pop(), 0
+		if k.spread == nil {
+			l, n = k.claim(l, batch)
+		} else {
+			l, n = k.claimFromMember(l, batch)
+		}
+		if n > 0 {
 			return l, n
 		}
-		k.takers.Wait()
 	}
+	return nil, 0
+}
+
+// claim takes messages from a lane that was ready, if it still has any, and returns the lane that is busy with them.
+func (k *Consumer) claim(l *lane, batch []*Message) (*lane, int) {
+	l.queued = false
+	if l.part.calls > 0 {
+		return nil, 0 // offered again when they are done
+	}
+	n := 0
+	for n < k.takeLimit(len(batch)) && l.queue.len() > 0 {
+		if m := l.queue.pop(); m.Active() {
+			batch[n] = m
+			n++
+		}
+	}
+	if n == 0 {
+		return nil, 0
+	}
+	if k.shared {
+		k.offer(l)
+		l = l.part.spareLane()
+	}
+	l.busy = true
+	return l, n
 }
 
 // giveBack ends a take; rest is what was not begun.
@@ -115,6 +126,10 @@ func (k *Consumer) offer(l *lane) {
 		return
 	}
 	l.queued = true
+	if whole := k.share.whole; whole != nil {
+		whole.offerFromMember(l)
+		return
+	}
 	k.ready.push(l)
 	k.takers.Signal()
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -147,6 +148,9 @@ func (k *Consumer) onTick() (waits bool) {
 	if m := k.hung(); m != nil && !k.gone {
 		k.stepAside(m)
 	}
+	if !k.gone && k.share.wholeHangs() {
+		k.leaveForNow()
+	}
 	return k.beats > 0 || k.answers.len() > 0
 }
 
@@ -162,7 +166,8 @@ func (k *Consumer) waits(m *Message) bool {
 	case begun:
 		return false
 	default: // the last ones that went to the channel are still in it
-		return turn+uint64(len(k.messages)) > k.handed.Load()
+		feeder := cmp.Or(k.share.whole, k)
+		return turn+uint64(len(feeder.messages)) > feeder.handed.Load()
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // ReaderOptions are NewReader's. The zero value reads every partition from its oldest message and then waits for new ones.
@@ -56,11 +55,21 @@ type StoredMessage struct {
 // partition: 16 MiB at most in all, unless single stored batches are larger than their share. In a cluster it uses the node that the
 // Client's ReadPreference selects, and keeps working while any one node is healthy.
 //
+// On a spread topic it has a connection to each replica group and reads at least 1 MiB ahead from each. A group that goes down holds up no
+// other. Without Partitions or StopAtEnd, a share that is added later is read from its first message.
+//
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
+	name   string
+	ranges []PartitionRange
+	stale  bool
+	pages  <-chan page
+	done   <-chan struct{} // closed when no more pages come
+
+	// A Reader has either spread, or fetcher and cancel.
+	spread  *spreadReader
 	fetcher *fetcher
 	cancel  context.CancelFunc
-	done    chan struct{} // closed when the fetcher has ended
 
 	page    page // what is left of the response being read
 	scanner batch.Scanner
@@ -70,6 +79,7 @@ type Reader struct {
 
 // NewReader opens a Reader and fixes its start positions: with Latest, it gets every message published after NewReader returns.
 // The error is ErrUnknownTopic if the topic does not exist, and ErrBrokerTooOld if the broker cannot read without a group.
+// On a spread topic, every replica group that holds one of the partitions must respond; a *ShareError names each that does not.
 func (c *Client) NewReader(ctx context.Context, topic string, opts ReaderOptions) (*Reader, error) {
 	r, err := c.newReader(ctx, topic, opts)
 	if err != nil {
@@ -79,22 +89,35 @@ func (c *Client) NewReader(ctx context.Context, topic string, opts ReaderOptions
 }
 
 func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions) (*Reader, error) {
-	route := c.newReadRoute(topic)
-	t, err := route.lookup(ctx)
+	var t Topic
+	reads := c.newReadRoute(topic)
+	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
+		t, err = reads.lookup(ctx)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
 	opts.Partitions = slices.Compact(slices.Sorted(slices.Values(opts.Partitions)))
+	if route != nil {
+		return c.newSpreadReader(ctx, route, opts)
+	}
+	return c.openReader(ctx, t, reads, opts, 0, readAhead)
+}
+
+// openReader reads a topic of the Client's replica group, up to ahead bytes ahead. It adds first to the partitions of messages.
+func (c *Client) openReader(ctx context.Context, t Topic, reads *readRoute, opts ReaderOptions, first uint16, ahead int) (_ *Reader, err error) {
+	if err := checkPartitions(opts.Partitions, int(t.Partitions)); err != nil {
+		return nil, err
+	}
 	if len(opts.Partitions) == 0 {
 		for p := range t.Partitions {
 			opts.Partitions = append(opts.Partitions, p)
 		}
-	} else if p := slices.Max(opts.Partitions); p >= t.Partitions {
-		return nil, fmt.Errorf("partition %d is outside 0..%d: %w", p, t.Partitions-1, protocol.CodeUnknownPartition)
 	}
 	f := newFetcher(c, t, opts)
-	f.route = route
-	r := &Reader{fetcher: f}
+	f.route, f.first, f.ahead = reads, first, ahead
+	r := &Reader{name: t.Name, pages: f.pages, fetcher: f}
 	if r.cancel, r.done, err = c.start(f); err != nil {
 		return nil, err
 	}
@@ -106,6 +129,7 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 		_ = r.Close()
 		return nil, outOfTime(ctx.Err(), f.trouble)
 	}
+	r.ranges, r.stale = f.ranges, f.stale
 	for _, p := range f.ranges {
 		if p.Start < f.end(p) {
 			r.open++
@@ -115,16 +139,30 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 }
 
 // Topic returns what the broker said about the topic.
-func (r *Reader) Topic() Topic { return r.fetcher.topic }
+func (r *Reader) Topic() Topic {
+	if r.spread != nil {
+		return spreadTopic(r.spread.shares.route())
+	}
+	return r.fetcher.topic
+}
 
 // Ranges returns the Reader's partitions in order, as NewReader found them.
-func (r *Reader) Ranges() []PartitionRange { return slices.Clone(r.fetcher.ranges) }
+func (r *Reader) Ranges() []PartitionRange { return slices.Clone(r.ranges) }
 
 // Stale reports that no leader was reachable when NewReader fixed the positions, so Ranges and StopAtEnd may miss the newest messages.
-func (r *Reader) Stale() bool { return r.fetcher.stale }
+func (r *Reader) Stale() bool { return r.stale }
 
-// BrokerTime estimates the broker's clock from its latest response, for comparison with StoredAt.
-func (r *Reader) BrokerTime() time.Time { return time.Now().Add(time.Duration(r.fetcher.skew.Load())) }
+// BrokerTime estimates the broker's clock from its latest response, for comparison with StoredAt. On a spread topic it is the clock of the
+// first replica group that is read.
+func (r *Reader) BrokerTime() time.Time {
+	if r.spread == nil {
+		return time.Now().Add(time.Duration(r.fetcher.skew.Load()))
+	}
+	if shares := r.spread.shares.sessions(); len(shares) > 0 {
+		return shares[0].BrokerTime()
+	}
+	return time.Now()
+}
 
 // Buffered reports whether Next can return a message without waiting. If not, it is a good time to flush output.
 func (r *Reader) Buffered() bool { return r.err == nil && r.page.next < r.page.end }
@@ -137,13 +175,13 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 			return StoredMessage{}, err
 		}
 	}
-	s, partition := &r.scanner, r.page.cursor.Partition
+	s, partition := &r.scanner, r.page.fetcher.first+r.page.cursor.Partition
 	more := s.Next()
 	for more && s.Sequence < r.page.next { // a batch is sent whole
 		more = s.Next()
 	}
 	if !more || s.Sequence != r.page.next {
-		r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w", r.fetcher.topic.Name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
+		r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w", r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
 		return StoredMessage{}, r.err
 	}
 	r.page.next++
@@ -170,22 +208,34 @@ func (r *Reader) turnPage(ctx context.Context) error {
 		return err
 	}
 	select {
-	case r.page = <-r.fetcher.pages:
+	case r.page = <-r.pages:
 	case <-r.done:
-		r.err = fmt.Errorf("reader for %q: %w", r.fetcher.topic.Name, r.fetcher.err)
+		r.err = fmt.Errorf("reader for %q: %w", r.name, r.cause())
 		return r.err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	r.scanner.Reset(r.page.records)
-	if !r.fetcher.release(r.page.cursor) {
+	if !r.page.fetcher.release(r.page.cursor) {
 		r.open--
 	}
 	return nil
 }
 
+// cause returns why no more pages come.
+func (r *Reader) cause() error {
+	if r.spread != nil {
+		return r.spread.shares.err()
+	}
+	return r.fetcher.err
+}
+
 // Close closes the Reader's connection and interrupts a waiting Next. It always returns nil.
 func (r *Reader) Close() error {
+	if r.spread != nil {
+		r.spread.close()
+		return nil
+	}
 	r.cancel()
 	<-r.done
 	return nil

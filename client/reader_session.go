@@ -28,6 +28,7 @@ type readCursor struct {
 
 // page is a response that holds the messages from next up to, but not including, end.
 type page struct {
+	fetcher   *fetcher
 	cursor    *readCursor
 	records   []byte
 	next, end uint64
@@ -41,6 +42,8 @@ type fetcher struct {
 	binding topicBinding
 	opts    ReaderOptions
 	route   *readRoute
+	first   uint16 // the global number of partition 0
+	ahead   int    // bytes; see readAhead
 
 	positioned chan struct{} // closed when ranges is complete
 	ranges     []PartitionRange
@@ -209,10 +212,10 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next uint64) {
 		return
 	}
 	if first > c.next {
-		f.client.cfg.logger.Warn("retention removed messages before they were read", "topic", f.topic.Name, "partition", c.Partition,
+		f.client.cfg.logger.Warn("retention removed messages before they were read", "topic", f.topic.Name, "partition", f.first+c.Partition,
 			"from", c.next, "count", first-c.next)
 	}
-	p := page{cursor: c, records: records, next: max(first, c.next), end: min(next, f.end(c.PartitionRange))}
+	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next), end: min(next, f.end(c.PartitionRange))}
 	c.next = next
 	f.pages <- p
 }

@@ -62,7 +62,7 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 // request sends a FETCH for every cursor that becomes idle, until ctx ends.
 func (s *fetchStream) request(ctx context.Context) {
 	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.accept,
-		MaxBytes: uint32(min(readAhead/cap(s.slots), maxFetchBytes)), WaitMs: uint16(fetchWait.Milliseconds())}
+		MaxBytes: uint32(min(s.ahead/cap(s.slots), maxFetchBytes)), WaitMs: uint16(fetchWait.Milliseconds())}
 	if len(s.ranges) > maxFetches {
 		m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
 	}

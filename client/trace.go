@@ -45,7 +45,8 @@ type GroupTrace struct {
 	LastFailure string
 	// At is when the delay or the lease expires, the retry is due, or the dead letter was written. It is zero if none applies.
 	At time.Time
-	// DeadLetter is the message's sequence in the group's dead-letter topic, or 0 if it was not found there.
+	// DeadLetter is the message's sequence in the group's dead-letter topic, or 0 if it was not found there. On a spread topic, that is the
+	// dead-letter topic of the message's replica group.
 	DeadLetter uint64
 	// Paused reports that the group is paused, and Excluded that its current tag filter does not match the message.
 	Paused, Excluded bool
@@ -83,14 +84,40 @@ func (c *Client) trace(ctx context.Context, topic string, m *protocol.Trace) (r 
 	case len(m.Group) > protocol.MaxGroupLen:
 		return r, invalidSearch("the group's name has %d bytes; the limit is %d", len(m.Group), protocol.MaxGroupLen)
 	}
-	t, err := c.Lookup(ctx, topic)
+	var t Topic
+	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {
+		t, err = c.lookUpLocal(ctx, topic)
+		return err
+	})
+	switch {
+	case err != nil:
+		return r, err
+	case route == nil:
+		return c.traceLocal(ctx, t, m, 0)
+	}
+	i, _, ok := route.Locate(int(m.Partition))
+	if !ok {
+		return r, checkPartitions([]uint16{m.Partition}, route.Partitions())
+	}
+	share, err := c.ShareClient(route.Shares[i])
+	if err == nil {
+		t, err = share.lookUpLocal(ctx, topic)
+	}
+	if err == nil {
+		r, err = share.traceLocal(ctx, t, m, uint16(route.FirstPartition(i)))
+	}
 	if err != nil {
+		return r, &ShareError{Group: route.Shares[i].Group, Err: err}
+	}
+	return r, nil
+}
+
+// traceLocal traces in a topic of the Client's replica group, whose partitions m counts from first.
+func (c *Client) traceLocal(ctx context.Context, t Topic, m *protocol.Trace, first uint16) (r protocol.TraceResult, err error) {
+	m.TopicID, m.Partition = uint32(t.ID), m.Partition-first
+	if err := checkPartitions([]uint16{m.Partition}, int(t.Partitions)); err != nil {
 		return r, err
 	}
-	if m.Partition >= t.Partitions {
-		return r, fmt.Errorf("partition %d is outside 0..%d: %w", m.Partition, t.Partitions-1, protocol.CodeUnknownPartition)
-	}
-	m.TopicID = uint32(t.ID)
 	result, err := c.call(ctx, m.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeUnknownOp) {
 		return r, fmt.Errorf("%w: it cannot trace messages", ErrBrokerTooOld)
@@ -99,7 +126,7 @@ func (c *Client) trace(ctx context.Context, topic string, m *protocol.Trace) (r 
 		err = r.Decode(result)
 	}
 	if err == nil && m.Sequence > r.Last {
-		err = fmt.Errorf("%w: partition %d ends at sequence %d", ErrNoSuchMessage, m.Partition, r.Last)
+		err = fmt.Errorf("%w: partition %d ends at sequence %d", ErrNoSuchMessage, first+m.Partition, r.Last)
 	}
 	return r, err
 }

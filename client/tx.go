@@ -97,7 +97,13 @@ func (o *TxProducerOptions) route(key []byte, partitions uint16) uint16 {
 // Its methods may be called concurrently, and concurrent calls share a connection and the broker's flushes. They wait for a quorum, and
 // retry through connection losses and elections until their context ends. After that error the outcome is unknown: repeating Commit or
 // Rollback is always safe, and a transaction that Prepare may have left behind is resolved by a check.
+//
+// On a spread topic a transaction stays in the replica group of its partition, and the producer answers the checks of all groups. A message
+// without a key avoids the groups that are not connected; one with a key waits for its group.
 type TxProducer struct {
+	spread *spreadTxProducer // if it is set, nothing else is
+
+	first    uint16 // the global number of the session's partition 0
 	session  *txSession
 	opts     TxProducerOptions
 	schedule protocol.TxSchedule
@@ -121,15 +127,28 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 	if err = errors.Join(err, protocol.ValidateTopic([]byte(topic)), protocol.ValidateGroup([]byte(group))); err != nil {
 		return nil, err
 	}
-	t, err := c.Lookup(ctx, topic)
-	if err != nil {
+	var t Topic
+	route, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
+		t, err = c.lookUpLocal(ctx, topic)
+		return err
+	})
+	switch {
+	case err != nil:
 		return nil, err
+	case route != nil:
+		return c.newSpreadTxProducer(ctx, route, group, opts, schedule)
+	default:
+		return c.openTxProducer(ctx, t, group, opts, schedule, 0)
 	}
+}
+
+// openTxProducer opens a producer for a topic of the Client's replica group. Its handles count partitions from first.
+func (c *Client) openTxProducer(ctx context.Context, t Topic, group string, opts *TxProducerOptions, schedule protocol.TxSchedule, first uint16) (_ *TxProducer, err error) {
 	if t.Partitions == 0 {
 		return nil, errors.New("the broker says that the topic has no partitions")
 	}
 	s := newTxSession(c, t, group, opts.Check != nil)
-	p := &TxProducer{session: s, opts: *opts, schedule: schedule}
+	p := &TxProducer{first: first, session: s, opts: *opts, schedule: schedule}
 	if p.cancel, p.done, err = c.start(s); err != nil {
 		return nil, err
 	}
@@ -148,25 +167,37 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 }
 
 // Topic returns what the broker said about the topic.
-func (p *TxProducer) Topic() Topic { return p.session.topic }
+func (p *TxProducer) Topic() Topic {
+	if p.spread != nil {
+		return spreadTopic(p.spread.shares.route())
+	}
+	return p.session.topic
+}
 
 // Prepare stores a message that no consumer or reader sees until it is committed. m is borrowed for the call; its Delay counts from the
 // commit, and Redriven and Tag are ignored. The key chooses the partition as it does for a Producer.
-func (p *TxProducer) Prepare(ctx context.Context, m Record) (TxHandle, error) {
-	s := p.session
-	request := protocol.TxPrepare{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Schedule: p.schedule, Group: s.group}
-	_, _ = rand.Read(request.Token[:]) // never fails, by its documentation
-	request.Partition = p.opts.route(m.Key, s.topic.Partitions)
-	call := newTxCall(protocol.OpTxPrepare)
-	err := call.encode(&request, &m)
-	var result txResult
-	if err == nil {
-		result, err = s.do(ctx, call)
+func (p *TxProducer) Prepare(ctx context.Context, m Record) (h TxHandle, err error) {
+	if p.spread != nil {
+		h, err = p.spread.prepare(ctx, &m)
+	} else {
+		h, err = p.prepare(ctx, &m, p.opts.route(m.Key, p.session.topic.Partitions))
 	}
 	if err != nil {
-		return TxHandle{}, fmt.Errorf("prepare for %q: %w", s.topic.Name, err)
+		return TxHandle{}, fmt.Errorf("prepare for %q: %w", p.Topic().Name, err)
 	}
-	return TxHandle{Topic: s.topic.Name, Partition: request.Partition, Group: s.groupName, ID: result.id}, nil
+	return h, nil
+}
+
+func (p *TxProducer) prepare(ctx context.Context, m *Record, partition uint16) (TxHandle, error) {
+	s := p.session
+	request := protocol.TxPrepare{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - p.first, Schedule: p.schedule, Group: s.group}
+	_, _ = rand.Read(request.Token[:]) // never fails, by its documentation
+	call := newTxCall(protocol.OpTxPrepare)
+	if err := call.encode(&request, m); err != nil {
+		return TxHandle{}, err
+	}
+	result, err := s.do(ctx, call)
+	return TxHandle{Topic: s.topic.Name, Partition: partition, Group: s.groupName, ID: result.id}, err
 }
 
 // encode makes c the request for a message.
@@ -218,12 +249,15 @@ func (p *TxProducer) Rollback(ctx context.Context, h TxHandle) error {
 }
 
 func (p *TxProducer) end(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
+	if p.spread != nil {
+		return p.spread.end(ctx, h, decision)
+	}
 	s := p.session
-	if h.Topic != s.topic.Name || h.Group != s.groupName {
-		return 0, fmt.Errorf("this producer is for topic %q and producer group %q", s.topic.Name, s.groupName)
+	if err := h.belongsTo(s.topic.Name, s.groupName); err != nil {
+		return 0, err
 	}
 	request := protocol.TxEnd{
-		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition, ID: h.ID, Decision: decision, Group: s.group,
+		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition - p.first, ID: h.ID, Decision: decision, Group: s.group,
 	}
 	call := newTxCall(protocol.OpTxEnd)
 	call.frame = request.AppendFrame(call.frame[:0])
@@ -234,6 +268,10 @@ func (p *TxProducer) end(ctx context.Context, h TxHandle, decision TxDecision) (
 // Close disconnects, cancels the running checks and waits for them, so a TxChecker must not call it. Calls in progress fail with ErrClosed.
 // Pending transactions stay pending.
 func (p *TxProducer) Close() error {
+	if p.spread != nil {
+		p.spread.close()
+		return nil
+	}
 	p.cancel()
 	<-p.done
 	p.checkers.Wait()

@@ -120,7 +120,7 @@ func (p *TxProducer) startCheckers(check TxChecker) {
 	for range txCheckers {
 		p.checkers.Go(func() {
 			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
-				h := TxHandle{Topic: s.topic.Name, Partition: m.Partition, Group: s.groupName, ID: m.ID}
+				h := TxHandle{Topic: s.topic.Name, Partition: p.first + m.Partition, Group: s.groupName, ID: m.ID}
 				if err := p.answer(ctx, check, h, &m); err != nil && ctx.Err() == nil && !errors.Is(err, ErrClosed) {
 					s.client.cfg.logger.Warn("transaction check failed", "transaction", h.String(), "checks", m.Checks, "error", err)
 				}

@@ -28,6 +28,13 @@ func (h TxHandle) String() string {
 	return h.Topic + txSeparator + strconv.Itoa(int(h.Partition)) + txSeparator + h.Group + txSeparator + h.ID.String()
 }
 
+func (h TxHandle) belongsTo(topic, group string) error {
+	if h.Topic != topic || h.Group != group {
+		return fmt.Errorf("this producer is for topic %q and producer group %q", topic, group)
+	}
+	return nil
+}
+
 // ParseTxHandle is the inverse of TxHandle.String.
 func ParseTxHandle(s string) (TxHandle, error) {
 	parts := strings.SplitN(s, txSeparator, 5)
@@ -60,27 +67,23 @@ type PendingTx struct {
 type TxFilter struct{ Topic, Group string }
 
 // PendingTxs yields the pending transactions, or ends with an error. It reads page by page, so transactions that begin or end meanwhile may
-// or may not appear.
+// or may not appear. It covers every share of spread topics, and ends with a *ShareError at a replica group that does not respond.
 func (c *Client) PendingTxs(ctx context.Context, filter TxFilter) iter.Seq2[PendingTx, error] {
 	return func(yield func(PendingTx, error) bool) {
-		if err := c.listTxs(ctx, filter, func(tx PendingTx) bool { return yield(tx, nil) }); err != nil {
+		err := protocol.ValidateGroup([]byte(filter.Group))
+		if err == nil || filter.Group == "" {
+			l := txLister{filter: filter, yield: func(tx PendingTx) bool { return yield(tx, nil) }}
+			err = l.list(ctx, c)
+		}
+		if err != nil {
 			yield(PendingTx{}, fmt.Errorf("list transactions: %w", err))
 		}
 	}
 }
 
-func (c *Client) listTxs(ctx context.Context, filter TxFilter, yield func(PendingTx) bool) error {
-	request := protocol.TxList{TopicID: protocol.AllTopics, Group: []byte(filter.Group)}
-	if err := protocol.ValidateGroup(request.Group); err != nil && filter.Group != "" {
-		return err
-	}
-	if filter.Topic != "" {
-		t, err := c.Lookup(ctx, filter.Topic)
-		if err != nil {
-			return err
-		}
-		request.TopicID = uint32(t.ID)
-	}
+// listTxs lists in the Client's replica group.
+func (c *Client) listTxs(ctx context.Context, topicID uint32, group string, yield func(PendingTx) bool) error {
+	request := protocol.TxList{TopicID: topicID, Group: []byte(group)}
 	for {
 		var page protocol.TxListResult
 		payload, err := c.call(ctx, request.AppendFrame(nil))

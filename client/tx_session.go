@@ -148,6 +148,12 @@ func (s *txSession) send(call *txCall) {
 	}
 }
 
+func (s *txSession) isConnected() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.connected
+}
+
 func (s *txSession) write(frame []byte) {
 	c, _ := s.out.reserve(len(frame))
 	c.buf = append(c.buf, frame...)

@@ -1,0 +1,97 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	deadLetterPrefix = "$dlq."
+	// deadLetterPollTicks is how often a replica group is asked whether it has a dead-letter topic by now.
+	deadLetterPollTicks = 2
+	// ownGroupName stands for the Client's replica group where no route names it. It is not a valid name, so it cannot be another group's.
+	ownGroupName = "(local)"
+)
+
+var errNoDeadLetters = fmt.Errorf("no replica group has this dead-letter topic: %w", ErrUnknownTopic)
+
+func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, deadLetterPrefix) }
+
+// DeadLetterShares returns the replica groups that may hold a dead-letter topic such as "$dlq.billing", or nil if no topic is spread.
+//
+// A dead letter stays in the replica group of its message. So once there are spread topics, Consumers, Readers, Find and Trace treat a
+// dead-letter topic as having one partition for each element of this list: the groups that hold a share of any topic, by name, and then the
+// Client's own if it holds none. A group without the topic counts as empty. Adding a group can renumber these partitions. The topic id and
+// partition in a dead letter's envelope are local to its replica group; see ShareClient.
+func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, error) {
+	if err := protocol.ValidateLookup([]byte(topic)); err != nil {
+		return nil, fmt.Errorf("look up: %w", err)
+	}
+	if !isDeadLetterTopic(topic) {
+		return nil, fmt.Errorf("%q is not a dead-letter topic: %w", topic, ErrInvalidTopic)
+	}
+	if c.cfg.localShares {
+		return nil, nil
+	}
+	result, err := firstAnswer(ctx, c.routeSources(topic), func(ctx context.Context, group *Client) (protocol.RouteResult, error) {
+		return group.queryRoutes(ctx, protocol.RouteQuery{Topic: topic})
+	})
+	if err != nil {
+		return nil, fmt.Errorf("look up the replica groups of %q: %w", topic, err)
+	}
+	if len(result.Groups) == 0 {
+		return nil, nil
+	}
+	shares := result.Groups
+	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
+		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.nodes.addrs), Partitions: 1})
+	}
+	return shares, nil
+}
+
+// routeToRead is plainOrRoute for the reading side, where dead-letter topics have routes too.
+func (c *Client) routeToRead(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
+	if !isDeadLetterTopic(topic) {
+		return c.plainOrRoute(ctx, topic, plain)
+	}
+	shares, err := c.DeadLetterShares(ctx, topic)
+	switch {
+	case err != nil:
+		return nil, err
+	case shares == nil:
+		return nil, plain(ctx)
+	}
+	id := fnv.New64a() // it changes with the numbering, which invalidates continuation tokens
+	for _, s := range shares {
+		id.Write(s.ClusterID[:])
+	}
+	return &Route{Topic: topic, ID: id.Sum64(), State: protocol.RouteActive, KeyPartitions: uint16(len(shares)), Shares: shares}, nil
+}
+
+// followShares is followRoute for the routes of routeToRead.
+func (c *Client) followShares(route *Route, changed func(*Route, error)) (stop func()) {
+	if !isDeadLetterTopic(route.Topic) {
+		return c.followRoute(route, changed)
+	}
+	ctx, cancel := context.WithCancel(c.ctx)
+	c.spawn(func() {
+		for sleep(ctx, routePollTicks*c.cfg.tick) == nil {
+			shares, _ := c.DeadLetterShares(ctx, route.Topic) // after an error the known groups stay
+			shares = slices.DeleteFunc(shares, func(s Share) bool {
+				return slices.ContainsFunc(route.Shares, func(known Share) bool { return known.Group == s.Group || known.ClusterID == s.ClusterID })
+			})
+			if len(shares) > 0 {
+				grown := *route
+				grown.Epoch, grown.Shares = route.Epoch+1, slices.Concat(route.Shares, shares)
+				route = &grown
+				changed(route, nil)
+			}
+		}
+	})
+	return cancel
+}

@@ -1,0 +1,52 @@
+package client
+
+import (
+	"context"
+	"errors"
+)
+
+// sharePosition is the share in which the search of a spread topic stands. In a continuation token it follows the findPosition.
+type sharePosition struct {
+	Route uint64 // the route's id; 0 on a plain topic
+	Share uint16
+}
+
+// searchShares continues the search through the shares in order. It fails at the first one that does not respond.
+func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) error {
+	global := f.opts.Partitions
+	if err := checkPartitions(global, route.Partitions()); err != nil {
+		return err
+	}
+	if f.opts.Continue != "" && (f.in.Route != route.ID || int(f.in.Share) >= len(route.Shares)) {
+		return errOtherSearch
+	}
+	searched := f.opts.Continue != "" || len(global) > 0
+	for f.in.Route = route.ID; int(f.in.Share) < len(route.Shares); f.in.Share, f.at = f.in.Share+1, (findPosition{}) {
+		i, wanted := int(f.in.Share), false
+		if f.opts.Partitions, wanted = localPartitions(global, route, i); !wanted {
+			continue
+		}
+		if f.full() {
+			f.suspend()
+			return nil
+		}
+		f.first = uint16(route.FirstPartition(i))
+		share, err := c.ShareClient(route.Shares[i])
+		if err == nil {
+			err = share.readFrom(ctx, route.Topic, f.run)
+		}
+		switch {
+		case errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(route.Topic):
+			continue
+		case err != nil:
+			return &ShareError{Group: route.Shares[i].Group, Err: err}
+		case f.invalid != nil || f.result.Continue != "":
+			return nil
+		}
+		searched = true
+	}
+	if !searched {
+		return errNoDeadLetters
+	}
+	return nil
+}

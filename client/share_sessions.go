@@ -1,0 +1,222 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// joinGrace is how long opening a spread topic waits for the other replica groups when one is enough to begin with.
+const joinGrace = 2 * time.Second
+
+// shareSessions keeps a session, a Consumer, Reader or TxProducer, for each share of a spread topic. It opens those of unreachable and of new
+// shares in the background. A session reconnects by itself; when one ends for good, so does the whole set.
+type shareSessions[T any] struct {
+	client *Client
+	// open opens the session of a share. It returns nil and no error if the share is not needed.
+	open func(ctx context.Context, share *Client, slot *shareSlot[T]) (*T, error)
+	// serve returns why a session ended, or returns early when ctx ends.
+	serve func(ctx context.Context, session *T) error
+
+	ctx     context.Context // its cause is why the set ended
+	cancel  context.CancelCauseFunc
+	running sync.WaitGroup
+	changed chan struct{} // a slot has settled
+
+	mu   sync.Mutex // serializes grow, and orders it with stop
+	view atomic.Pointer[shareView[T]]
+}
+
+// shareView is a route with a slot for each share. It is immutable.
+type shareView[T any] struct {
+	route *Route
+	slots []*shareSlot[T]
+}
+
+type shareSlot[T any] struct {
+	group string
+	index int
+	first uint16 // the global number of the share's partition 0
+	// late: the share came into being after the set was opened, so all its messages are new. Only the goroutine that opens it uses these.
+	late, unneeded bool
+
+	session atomic.Pointer[T]
+	opened  chan struct{} // closed when session is set
+	absent  atomic.Bool   // the replica group has no such dead-letter topic yet
+}
+
+func newShareSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *shareSlot[T]) (*T, error),
+	serve func(context.Context, *T) error,
+) *shareSessions[T] {
+	s := &shareSessions[T]{client: c, open: open, serve: serve, changed: make(chan struct{}, 1)}
+	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
+	s.view.Store(new(shareView[T]).extended(route, false))
+	return s
+}
+
+func (v *shareView[T]) extended(route *Route, late bool) *shareView[T] {
+	slots := v.slots[:len(v.slots):len(v.slots)]
+	for i := len(slots); i < len(route.Shares); i++ {
+		slots = append(slots, &shareSlot[T]{
+			group: route.Shares[i].Group, index: i, first: uint16(route.FirstPartition(i)), late: late, opened: make(chan struct{}),
+		})
+	}
+	return &shareView[T]{route, slots}
+}
+
+func (s *shareSessions[T]) route() *Route { return s.view.Load().route }
+
+// sessions returns the open sessions in the order of their shares.
+func (s *shareSessions[T]) sessions() (open []*T) {
+	for _, slot := range s.view.Load().slots {
+		if session := slot.session.Load(); session != nil {
+			open = append(open, session)
+		}
+	}
+	return open
+}
+
+// openNow opens the shares from index from on that are not open yet, and fails unless every one of them responds. Call it before start.
+func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
+	v := s.view.Load()
+	return s.client.EachShare(ctx, *v.route, func(ctx context.Context, i int, share *Client) error {
+		if i < from || v.slots[i].session.Load() != nil {
+			return nil
+		}
+		return s.try(ctx, share, v.slots[i])
+	})
+}
+
+// try makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
+func (s *shareSessions[T]) try(ctx context.Context, share *Client, slot *shareSlot[T]) error {
+	session, err := s.open(ctx, share, slot)
+	switch {
+	case errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(s.route().Topic):
+		slot.late = true
+		slot.absent.Store(true)
+	case err != nil:
+		return err
+	case session == nil:
+		slot.unneeded = true
+	default:
+		slot.absent.Store(false)
+		slot.session.Store(session)
+		close(slot.opened)
+	}
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// start serves the open sessions. With more it also opens the other shares, and those that are added later.
+func (s *shareSessions[T]) start(more bool) {
+	v := s.view.Load()
+	for _, slot := range v.slots {
+		if more || slot.session.Load() != nil {
+			s.running.Go(func() { s.keep(slot) })
+		}
+	}
+	if more {
+		context.AfterFunc(s.ctx, s.client.followShares(v.route, s.grow))
+	}
+}
+
+// grow takes in a newer route, or the error that ends the set.
+func (s *shareSessions[T]) grow(route *Route, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil {
+		s.cancel(err)
+	}
+	old := s.view.Load()
+	if s.ctx.Err() != nil || route.Epoch <= old.route.Epoch {
+		return
+	}
+	v := old.extended(route, true)
+	s.view.Store(v)
+	for _, slot := range v.slots[len(old.slots):] {
+		s.running.Go(func() { s.keep(slot) })
+	}
+}
+
+// keep opens a share if necessary and serves its session.
+func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
+	for slot.session.Load() == nil {
+		if slot.unneeded || slot.absent.Load() && sleep(s.ctx, deadLetterPollTicks*s.client.cfg.tick) != nil {
+			return
+		}
+		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
+			return s.try(ctx, share, slot)
+		}, nil)
+		if err != nil {
+			s.cancel(err)
+			return
+		}
+	}
+	s.cancel(&ShareError{Group: slot.group, Err: s.serve(s.ctx, slot.session.Load())})
+}
+
+// awaitAny waits until every share has responded, or until grace has passed or ctx has ended and at least one is open.
+func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	defer cancel()
+	for timer := time.After(grace); ; {
+		open, missing := s.census()
+		switch {
+		case s.ctx.Err() != nil:
+			return s.err()
+		case len(missing) == 0 && open == 0:
+			return errNoDeadLetters
+		case len(missing) == 0:
+			return nil
+		case open > 0 && (timer == nil || ctx.Err() != nil):
+			s.client.cfg.logger.Warn("continuing without some replica groups until they respond", "topic", s.route().Topic, "replica_groups", missing)
+			return nil
+		case ctx.Err() != nil:
+			return fmt.Errorf("no response from replica groups %s: %w", strings.Join(missing, ", "), ctx.Err())
+		}
+		select {
+		case <-s.changed:
+		case <-timer:
+			timer = nil
+		case <-ctx.Done():
+		case <-s.ctx.Done():
+		}
+	}
+}
+
+// census counts the open sessions and names the replica groups that have not responded.
+func (s *shareSessions[T]) census() (open int, missing []string) {
+	for _, slot := range s.view.Load().slots {
+
+		if slot.session.Load() != nil {
+			open++
+		} else if !slot.absent.Load() {
+			missing = append(missing, slot.group)
+		}
+	}
+	return open, missing
+}
+
+// err returns why the set ended, nil if it has not.
+func (s *shareSessions[T]) err() error {
+	if s.client.ctx.Err() != nil {
+		return ErrClosed
+	}
+	return context.Cause(s.ctx)
+}
+
+// stop ends the set and returns its sessions, which the caller must close. No more are opened afterwards.
+func (s *shareSessions[T]) stop() []*T {
+	s.mu.Lock()
+	s.cancel(ErrClosed)
+	s.mu.Unlock()
+	s.running.Wait()
+	return s.sessions()
+}

@@ -1,0 +1,5 @@
+//go:build race
+
+package spreadread
+
+const raceEnabled = true
