@@ -151,9 +151,6 @@ func (c *backupCut) readRecords(ctx context.Context, e *Engine, item uint32, fro
 			break
 		}
 	}
-	if !e.hasTopic(r.p.Topic) { // otherwise the records could belong to the next topic with that id
-		return nil, r.gone()
-	}
 	return r.data, nil
 }
 
@@ -170,7 +167,7 @@ func (r *recordRead) start(reply func(full bool, err error)) {
 	l := r.e.stores[r.e.place(r.p.Topic.ID, r.p.Partition)]
 	req := &wal.ReadRequest{Stream: partitionStream(r.p.Topic.ID, r.p.Partition), From: r.next, MaxBytes: readPiece}
 	req.Done = func(req *wal.ReadRequest) {
-		full, err := r.take(req)
+		full, err := r.take(l, req)
 		if errors.Is(err, errNotYet) {
 			l.freeMemory() // starts writeback now
 		}
@@ -179,13 +176,15 @@ func (r *recordRead) start(reply func(full bool, err error)) {
 	l.inbox.Push(storeMessage{kind: storeRead, read: req})
 }
 
-func (r *recordRead) take(req *wal.ReadRequest) (full bool, err error) {
+func (r *recordRead) take(l *storeLoop, req *wal.ReadRequest) (full bool, err error) {
 	chunk := req.Chunk
 	if chunk != nil {
 		defer chunk.Release()
 	}
+	_, kept := l.trims.deleted[r.p.Topic.ID]
+	dropped := chunk == nil && !kept && !r.e.hasTopic(r.p.Topic)
 	switch {
-	case !r.e.hasTopic(r.p.Topic), req.Oldest > r.next, chunk != nil && chunk.First > r.next:
+	case dropped, l.incarnations.Of(r.p.Topic.ID) != r.p.Topic.Incarnation, req.Oldest > r.next, chunk != nil && chunk.First > r.next:
 		return false, r.gone()
 	case errors.Is(req.Err, wal.ErrNoMemory), req.Err == nil && chunk == nil:
 		return false, errNotYet

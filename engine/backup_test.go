@@ -93,7 +93,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 	}
 }
 
-func TestBackup_KeepsPurgedSegmentsUntilItEndsAndSurvivesADeletion(t *testing.T) {
+func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	e, p, _ := backupEngine(t)
 	if e.room() < 2*heldTrimsRoom {
 		t.Skip("trims are not held on a nearly full disk")
@@ -113,16 +113,40 @@ func TestBackup_KeepsPurgedSegmentsUntilItEndsAndSurvivesADeletion(t *testing.T)
 	}
 	eventually(t, "the trim resumes", func() bool { return waitingTrims(e) == 0 })
 
-	p.publishN(p.declare("short-lived", 1).TopicID, 0, 1)
+	short := p.declare("short-lived", 1).TopicID
+	p.publishN(short, 0, 1)
 	result = takeBackup(t, dir, backupPeer{p, func(m protocol.Backup) {
 		if m.Action == protocol.BackupRecords {
 			p.remove("short-lived")
 		}
 	}}, backup.Options{})
+	if len(result.Partitions) != 2 || result.Messages() != 1 {
+		t.Errorf("want the deleted topic's message, got %+v", result.Partitions)
+	}
+	eventually(t, "the deleted topic's files go", func() bool {
+		n, err := e.PartitionBytes(short, 0)
+		return n == 0 && err == nil
+	})
+
+	result = takeBackup(t, dir, backupPeer{peer: p}, backup.Options{})
 	files, _ := filepath.Glob(filepath.Join(dir, "topics", "*"))
 	if len(result.Partitions) != 1 || result.Partitions[0].First != 2501 || len(files) != 0 {
 		t.Errorf("partitions %+v, files %v", result.Partitions, files)
 	}
+}
+
+func TestBackup_DeletionHeldUntilARestartIsFinishedByRecovery(t *testing.T) {
+	o := testOptions(t.TempDir())
+	e := mustOpen(t, o)
+	p := newPeer(t, e)
+	p.publishN(p.declare("t", 1).TopicID, 0, 10)
+	if _, err := (backupPeer{peer: p}).Backup(t.Context(), protocol.Backup{Action: protocol.BackupBegin}); err != nil {
+		t.Fatal(err)
+	}
+	p.remove("t")
+	mustClose(t, e)
+	defer mustClose(t, mustOpen(t, o))
+	waitForTopicDirs(t, o)
 }
 
 func TestBackup_ReleasesTheCutOfAVanishedClient(t *testing.T) {

@@ -5,10 +5,12 @@ import "github.com/mortarmq/mortarmq/wal"
 // heldTrimsRoom is the free space below which trims are not held back: publishes matter more than a backup, which takes a new cut.
 const heldTrimsRoom = 256 << 20
 
-// heldTrims delays the removal of segments while backups read them. It belongs to the store's goroutine.
+// heldTrims delays the removal of segments and of deleted topics while backups read them. It belongs to the store's goroutine.
 type heldTrims struct {
 	holds   int
 	waiting map[wal.StreamID]heldTrim
+	// deleted has the incarnations of deleted topics, by id.
+	deleted map[uint16]uint64
 }
 
 type heldTrim struct {
@@ -32,18 +34,35 @@ func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence
 	}
 }
 
+// dropTopic removes the files of a deleted topic, as soon as no backup needs them. After a crash, recovery does it. Reusing the id does not
+// wait: it purges the files by itself.
+func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
+	switch {
+	case incarnation < l.incarnations.Of(topic):
+	case !l.holdsTrims():
+		l.store.DropTopic(topic)
+	case l.trims.deleted == nil:
+		l.trims.deleted = map[uint16]uint64{topic: incarnation}
+	default:
+		l.trims.deleted[topic] = max(l.trims.deleted[topic], incarnation)
+	}
+}
+
 func (l *storeLoop) holdsTrims() bool {
 	s := l.eng.shards[l.id]
 	return l.trims.holds > 0 && s.roomBeside(s.used.Load()) >= heldTrimsRoom
 }
 
-// resumeTrims carries out the trims that need not wait any longer.
+// resumeTrims carries out the removals that need not wait any longer.
 func (l *storeLoop) resumeTrims() {
-	if l.trims.waiting == nil || l.holdsTrims() {
+	waiting, deleted := l.trims.waiting, l.trims.deleted
+	if waiting == nil && deleted == nil || l.holdsTrims() {
 		return
 	}
-	waiting := l.trims.waiting
-	l.trims.waiting = nil
+	l.trims.waiting, l.trims.deleted = nil, nil
+	for topic, incarnation := range deleted {
+		l.dropTopic(topic, incarnation)
+	}
 	for id, t := range waiting {
 		l.trim(id, t.incarnation, t.first)
 	}

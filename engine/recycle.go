@@ -197,11 +197,7 @@ func (s engineStore) DropIncarnation(journal int, topic uint16, inc uint64) {
 			sh.forget(topic)
 		}
 	})
-	l.do(func() {
-		if inc >= l.incarnations.Of(topic) {
-			l.store.DropTopic(topic)
-		}
-	})
+	l.do(func() { l.dropTopic(topic, inc) })
 }
 
 // liftQuarantine forgets the damaged partitions of deleted topics in one journal.
