@@ -35,6 +35,7 @@ type conn struct {
 	login    login
 	pipeline pipeline
 	fetcher  fetcher
+	ahead    readAhead
 
 	// ingress leads to engine. unflushed is set while it holds requests.
 	engine    *engine.Engine
@@ -56,6 +57,7 @@ func (c *conn) serve() {
 	}
 	c.flush()
 	c.pipeline.close()
+	c.ahead.discard()
 	if errors.Is(err, errBadRequest) {
 		c.s.counters.badRequests.Add(1)
 		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remote(), slog.Any("error", err))
@@ -67,6 +69,7 @@ func (c *conn) remote() slog.Attr { return slog.String("remote", c.tcp.RemoteAdd
 
 // next reads and handles one request.
 func (c *conn) next() error {
+	c.expireReadAhead()
 	size, err := c.nextSize()
 	if err != nil {
 		return err
@@ -217,19 +220,22 @@ func (c *conn) handle(h header, r route, frame []byte) error {
 }
 
 func (c *conn) respond(h header, resp kmsg.Response) error {
-	buf := getBuffer(c.fetcher.bytes + 4096)
+	if fetched, ok := resp.(*kmsg.FetchResponse); ok {
+		return c.respondToFetch(h, fetched)
+	}
+	buf := getBuffer(4096)
 	defer putBuffer(buf)
 	*buf = appendResponse(*buf, h, resp)
 	return c.write(*buf)
 }
 
-func (c *conn) write(b []byte) error {
+func (c *conn) write(parts ...[]byte) error {
 	deadline := time.Now().Add(transferTimeout)
 	if c.mustLogIn() {
 		deadline = c.login.deadline
 	}
 	_ = c.nc.SetWriteDeadline(deadline)
-	_, err := c.nc.Write(b)
+	_, err := (*net.Buffers)(&parts).WriteTo(c.nc)
 	return err
 }
 

@@ -33,10 +33,13 @@ var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
 type fetcher struct {
 	watches map[partitionKey]*watch
 	wake    chan struct{}
+	reads   readGroup
+	gathering
+}
 
-	// The rest is about the current request.
+// gathering is the state of one response.
+type gathering struct {
 	parts []fetchPart
-	reads readGroup
 	// bytes counts the records gathered, limit is the most, and held is their share of the budget.
 	bytes, limit int
 	held         charge
@@ -48,6 +51,9 @@ type fetchPart struct {
 	out  *kmsg.FetchResponseTopicPartition
 	read engine.Read // From is the next sequence wanted
 	buf  *[]byte
+	// first and maxBytes are what the request asks for.
+	first    uint64
+	maxBytes int
 	// room is how many more bytes it may get. It is 0 when the partition is finished.
 	room  int
 	atEnd bool
@@ -84,6 +90,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		return resp
 	}
 	c.planFetch(req, resp)
+	c.useReadAhead()
 	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	for {
 		throttle := c.Session.ConsumeDelay()
@@ -122,8 +129,9 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				f.failed = true
 				continue
 			}
-			part := fetchPart{out: out, room: max(int(p.PartitionMaxBytes), 1)}
-			part.read = engine.Read{Topic: t, Partition: uint16(p.Partition), From: uint64(p.FetchOffset) + 1, Sink: &f.reads}
+			part := fetchPart{out: out, first: uint64(p.FetchOffset) + 1, maxBytes: max(int(p.PartitionMaxBytes), 1)}
+			part.room = part.maxBytes
+			part.read = engine.Read{Topic: t, Partition: uint16(p.Partition), From: part.first, Sink: &f.reads}
 			if w := f.watches[part.key()]; waits && w != nil && w.from == part.read.From && w.armed.Load() {
 				part.atEnd = true
 				out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.highWatermark, w.logStart
@@ -144,16 +152,23 @@ func (c *conn) measureUnread() {
 	var unread []*fetchPart
 	for i := range f.parts {
 		if p := &f.parts[i]; p.out.ErrorCode == 0 && p.out.HighWatermark < 0 {
-			p.read.From = pastTheEnd
 			unread = append(unread, p)
 		}
 	}
-	c.readAll(unread)
+	c.readExtents(unread)
 	for _, p := range unread {
 		if p.out.ErrorCode = readError(p.read.Code); p.out.ErrorCode == 0 {
 			p.reportExtent()
 		}
 	}
+}
+
+// readExtents reads only where some partitions begin and end. It overwrites their read.From.
+func (c *conn) readExtents(parts []*fetchPart) {
+	for _, p := range parts {
+		p.read.From = pastTheEnd
+	}
+	c.readAll(parts)
 }
 
 func (p *fetchPart) reportExtent() {
@@ -249,9 +264,8 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 		return api.ErrOffsetOutOfRange
 	}
 	if len(r.Records) > 0 {
-		if p.buf == nil {
-			p.buf = getBuffer(len(r.Records))
-		}
+		p.buf = growBuffer(p.buf, len(r.Records))
+		p.out.RecordBatches = *p.buf // the previous buffer may be back in its pool
 		before := len(*p.buf)
 		out, next, err := encoder.Append(*p.buf, r.Records, r.From, before+min(p.room, f.limit-f.bytes), f.bytes == 0)
 		if err != nil {
@@ -332,13 +346,13 @@ func (c *conn) arm(p *fetchPart) bool {
 }
 
 // release frees the memory of a response that has been written.
-func (f *fetcher) release() {
-	for i := range f.parts {
-		if buf := f.parts[i].buf; buf != nil {
+func (g *gathering) release() {
+	for i := range g.parts {
+		if buf := g.parts[i].buf; buf != nil {
 			putBuffer(buf)
 		}
 	}
-	clear(f.parts)
-	f.held.release()
-	f.parts, f.bytes, f.failed = f.parts[:0], 0, false
+	clear(g.parts)
+	g.held.release()
+	g.parts, g.bytes, g.failed = g.parts[:0], 0, false
 }

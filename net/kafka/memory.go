@@ -24,10 +24,12 @@ const (
 	// loginBudget is for larger requests before login. Nobody waits for it.
 	loginBudget = 32 << 20
 	fetchBudget = 256 << 20
+	// readAheadBudget is separate, so that requests that may never come take nothing from those that have.
+	readAheadBudget = 64 << 20
 )
 
 type memory struct {
-	small, produce, huge, decoded, login, fetch *semaphore.Weighted
+	small, produce, huge, decoded, login, fetch, readAhead *semaphore.Weighted
 	// inflating has a token for each batch that is being decompressed.
 	inflating chan struct{}
 }
@@ -35,7 +37,8 @@ type memory struct {
 func newMemory() *memory {
 	return &memory{
 		small: semaphore.NewWeighted(smallBudget), produce: semaphore.NewWeighted(produceBudget), decoded: semaphore.NewWeighted(decodedBudget),
-		huge: semaphore.NewWeighted(hugeBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget), inflating: make(chan struct{}, inflateSlots),
+		huge: semaphore.NewWeighted(hugeBudget), login: semaphore.NewWeighted(loginBudget), fetch: semaphore.NewWeighted(fetchBudget),
+		readAhead: semaphore.NewWeighted(readAheadBudget), inflating: make(chan struct{}, inflateSlots),
 	}
 }
 
@@ -76,6 +79,20 @@ func getBuffer(n int) *[]byte {
 	}
 	b := make([]byte, 0, n)
 	return &b
+}
+
+// growBuffer returns b, which may be nil, or a replacement with room for n more bytes. Growing by append would bypass the pools.
+func growBuffer(b *[]byte, n int) *[]byte {
+	if b == nil {
+		return getBuffer(n)
+	}
+	if cap(*b)-len(*b) >= n {
+		return b
+	}
+	larger := getBuffer(len(*b) + n)
+	*larger = append(*larger, *b...)
+	putBuffer(b)
+	return larger
 }
 
 func putBuffer(b *[]byte) {

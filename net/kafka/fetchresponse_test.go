@@ -1,0 +1,31 @@
+package kafka
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
+	resp := kmsg.NewPtrFetchResponse()
+	resp.ThrottleMillis, resp.ErrorCode, resp.SessionID = 1, 2, 3
+	for _, sizes := range [][]int{{copyBelow, 0, copyBelow - 1, 3 * copyBelow}, {}, {5, copyBelow}} {
+		topic := kmsg.FetchResponseTopic{Topic: "orders"[:len(sizes)]}
+		for i, size := range sizes {
+			p := kmsg.NewFetchResponseTopicPartition()
+			p.Partition, p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.LogStartOffset = int32(i), 4, 1<<40, 6, 7
+			p.RecordBatches = bytes.Repeat([]byte{byte(i + 1)}, size)
+			topic.Partitions = append(topic.Partitions, p)
+		}
+		resp.Topics = append(resp.Topics, topic)
+	}
+	served := startBroker(t, Options{}).kafka.routes[int16(kmsg.Fetch)]
+	for version := served.min; version <= served.max; version++ {
+		h := header{int16(kmsg.Fetch), version, 77}
+		parts := encodeFetch(new([]byte), h, resp)
+		if len(parts) != 7 || !bytes.Equal(bytes.Join(parts, nil), appendResponse(nil, h, resp)) {
+			t.Errorf("version %d: the %d parts differ from kmsg's encoding, or are not 7", version, len(parts))
+		}
+	}
+}
