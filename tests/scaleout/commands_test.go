@@ -1,0 +1,197 @@
+//go:build interop
+
+package scaleout
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/internal/control/etcdstore"
+	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func TestInteropScaleOut_Commands(t *testing.T) {
+	t.Parallel()
+	ctx, etcd, groups := t.Context(), newEtcd(t).start(), startGroups(t, 3, false)
+	ctl := ctl{t, []string{"--etcd", etcd.addr}}
+	ctl.want("status", 5, "no controller is running")
+	first := ctl.controller()
+	ctl.add(groups[:2]...)
+	ctl.want("groups add g0 --server "+groups[0].Addr(), 0, "existed")
+	ctl.want("groups add other --server "+groups[0].Addr(), 4, "already registered")
+	ctl.want("groups add mixed --server "+groups[2].Addr()+","+groups[0].Addr(), 4, "mixes clusters")
+	ctl.want("groups update g0 --server "+groups[2].Addr(), 4, "--restored")
+	ctl.want("groups update g0 --restored --server "+groups[2].Addr(), 4, "still answers")
+
+	c0, c1 := dial(t, groups[0]), dial(t, groups[1])
+	_, err := c1.Declare(ctx, "taken", client.DeclareOptions{})
+	check(t, err)
+	ctl.want("topics create taken --groups g0,g1", 4, "plain topic")
+	_, err = c0.Declare(ctx, "taken", client.DeclareOptions{}) // the rollback has freed the name
+	check(t, err)
+	ctl.want("topics list", 0, "taken\tfailed")
+	ctl.want("topics delete taken", 0, "deleted")
+	_, err = c1.Lookup(ctx, "taken")
+	check(t, err)
+
+	ctl.controller()
+	check(t, first.Process.Signal(syscall.SIGTERM))
+	check(t, first.Wait())
+	ctl.want(`topics create t --groups g0,g1 --partitions 3 --settings {"index":true} --json`, 0, `"partitions":3`)
+	ctl.want("topics create t --partitions 4", 4, "created with 3 partitions")
+	check(t, c0.UpdateTopic(ctx, "t", []byte(`{"retention_ms":86400000}`)))
+	ctl.add(groups[2])
+	ctl.want("groups remove g2", 0, "removed")
+	ctl.add(groups[2])
+	ctl.want("topics extend t g2", 0, "5\tg0:2,g1:1,g2:2")
+	share, err := c0.ShareClient(groups[2].Share(2))
+	check(t, err)
+	settings, err := share.TopicSettings(ctx, "t")
+	if check(t, err); !strings.Contains(string(settings), `"retention_ms":86400000`) || !strings.Contains(string(settings), `"index":true`) {
+		t.Errorf("the new share has the settings %s", settings)
+	}
+	ctl.want("groups list", 0, "g2\tup\t1\t2\t"+groups[2].Addr())
+	ctl.want("groups remove g2", 4, "holds shares")
+	ctl.do("topics delete t")
+	ctl.want("topics delete t", 0, "not_found")
+	await(t, "the name is free", func() bool {
+		_, err := dial(t, groups[0]).Route(ctx, "t")
+		return errors.Is(err, client.ErrNotSpread)
+	})
+}
+
+func etcdClient(t *testing.T, e *etcd, secure *tls.Config) *clientv3.Client {
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{e.addr}, TLS: secure, Logger: zap.NewNop()})
+	check(t, err)
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+func TestInteropScaleOut_WritesAreFenced(t *testing.T) {
+	t.Parallel()
+	etcd := newEtcd(t).start()
+	ctl{t, []string{"--etcd", etcd.addr}}.do("groups list")
+	store, err := etcdstore.Open(t.Context(), etcdstore.Config{Endpoints: []string{etcd.addr}, Prefix: "/p"})
+	check(t, err)
+	write := map[string][]byte{"k": []byte("v")}
+	err = store.Campaign(t.Context(), "me", func() {}, func(context.Context) error {
+		revision, err := store.Write(t.Context(), 0, write)
+		check(t, err)
+		if _, err := store.Write(t.Context(), 0, write); !errors.Is(err, control.ErrConflict) {
+			t.Errorf("a write to an old revision: %v", err)
+		}
+		_, err = etcdClient(t, etcd, nil).Delete(t.Context(), "/p/election/", clientv3.WithPrefix())
+		check(t, err)
+		_, err = store.Write(t.Context(), revision, write)
+		return err
+	})
+	if err == nil || !strings.Contains(err.Error(), "no longer the elected one") {
+		t.Errorf("a write by a deposed controller: %v", err)
+	}
+}
+
+func TestInteropScaleOut_WithTLSAndCredentials(t *testing.T) {
+	t.Parallel()
+	ctx, dir, ca, etcd := t.Context(), t.TempDir(), testca.New(t), newEtcd(t)
+	brokerAddr := harness.LastingAddr()
+	host := func(addr string) string { h, _, _ := net.SplitHostPort(addr); return h }
+	cert, key := ca.Issue("server", host(etcd.addr), host(brokerAddr))
+	etcd.scheme, etcd.extraFlags = "https", []string{"--cert-file", cert, "--key-file", key, "--client-cert-auth", "--trusted-ca-file", ca.File, "--bcrypt-cost", "4"}
+	etcd.start()
+	broker, err := harness.Start(ctx, harness.Options{Binary: filepath.Join(bin, "mortard"), DataDir: filepath.Join(dir, "data"), ClientAddr: brokerAddr,
+		Config: map[string]any{"tls_cert_file": cert, "tls_key_file": key, "auth_token_digests": []string{fmt.Sprintf("%x", sha256.Sum256([]byte("token")))}}})
+	check(t, err)
+	defer broker.Kill()
+
+	admin := etcdClient(t, etcd, &tls.Config{RootCAs: ca.Pool, Certificates: []tls.Certificate{ca.Pair("admin")}})
+	ok := func(_ any, err error) { t.Helper(); check(t, err) }
+	for user, role := range map[string]string{"root": "root", "ctl": "mortarmq"} {
+		ok(admin.RoleAdd(ctx, role))
+		ok(admin.UserAdd(ctx, user, "password"))
+		ok(admin.UserGrantRole(ctx, user, role))
+	}
+	ok(admin.RoleGrantPermission(ctx, "mortarmq", "/mortarmq/", clientv3.GetPrefixRangeEnd("/mortarmq/"), clientv3.PermissionType(clientv3.PermReadWrite)))
+	ok(admin.AuthEnable(ctx))
+
+	secret := func(text string) string {
+		path := filepath.Join(dir, text)
+		check(t, os.WriteFile(path, []byte(text+"\n"), 0o600))
+		return path
+	}
+	ctl := ctl{t, []string{"--etcd", "https://" + etcd.addr, "--etcd-tls-ca", ca.File, "--etcd-tls-cert", cert, "--etcd-tls-key", key,
+		"--etcd-user", "ctl", "--etcd-password-file", secret("password"), "--tls-ca", ca.File, "--token-file", secret("token")}}
+	ctl.controller()
+	ctl.do("groups add g --server " + brokerAddr)
+	ctl.want("topics create t", 0, "g:4")
+
+	ctl.want("status --etcd-password-file "+secret("wrong"), 4, "--etcd-user")
+	ctl.want("status --etcd-prefix /other/", 4, "permission denied")
+	ctl.want("status --timeout 1s --etcd-tls-ca "+testca.New(t).File, 3, "certificate")
+	ctl.want("groups add g --server "+brokerAddr+" --token-file "+secret("wrong"), 4, "AUTH_FAILED")
+}
+
+func TestInteropScaleOut_ClusterDev(t *testing.T) {
+	dev := start(t, filepath.Join(bin, "mortarmq"), "cluster", "dev", "--groups", "2", "--port", "0", "--dir", t.TempDir(), "--etcd", findEtcd(t))
+	await(t, "the groups are registered", func() bool { return strings.Contains(dev.output(), "all groups registered") })
+	exports := strings.Join(regexp.MustCompile(`(?m)^export .*\n`).FindAllString(dev.output(), -1), "")
+	shell := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", exports+`
+		mortarctl topics create orders --partitions 8 --groups g1,g2 --timeout 3m
+		seq 1000 | mortarmq pub orders --timeout 3m >/dev/null
+		mortarmq sub orders --group billing --count 1000 --timeout 3m | wc -l`)
+	shell.Env, shell.Stderr = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH")), t.Output()
+	out, err := shell.Output()
+	if want := "created\t8\tg1:4,g2:4\n1000\n"; err != nil || string(out) != want {
+		t.Errorf("%v, got %q, want %q", err, out, want)
+	}
+	check(t, dev.Process.Signal(syscall.SIGINT))
+	check(t, dev.Wait())
+}
+
+func TestInteropScaleOut_ARestoredGroupTakesItsShareBack(t *testing.T) {
+	t.Parallel()
+	ctx, dir, groups := t.Context(), t.TempDir(), startGroups(t, 2, false)
+	ctl := ctl{t, []string{"--etcd", newEtcd(t).start().addr}}
+	ctl.controller()
+	ctl.add(groups...)
+	ctl.do("topics create t --groups g0,g1 --partitions 2")
+	mortarmq := func(server string, args ...string) string {
+		t.Helper()
+		cmd := exec.CommandContext(ctx, filepath.Join(bin, "mortarmq"), append(args, "--server", server, "--timeout", patience.String())...)
+		cmd.Stderr = t.Output()
+		out, err := cmd.Output()
+		check(t, err)
+		return string(out)
+	}
+	mortarmq(groups[0].Addr(), "pub", "t", "--partition", "1", "before")
+	backup, data := filepath.Join(dir, "backup"), filepath.Join(dir, "data")
+	mortarmq(groups[1].Addr(), "backup", backup)
+	groups[1].Kill()
+	mortarmq(groups[1].Addr(), "restore", backup, "--data-dir", data)
+	restored, err := harness.Start(ctx, harness.Options{Binary: filepath.Join(bin, "mortard"), DataDir: data})
+	check(t, err)
+	defer restored.Kill()
+
+	ctl.want("groups update g1 --server "+restored.ClientAddr, 4, "--restored")
+	ctl.do("groups update g1 --restored --server " + restored.ClientAddr)
+	mortarmq(groups[0].Addr(), "pub", "t", "--partition", "1", "after")
+	if got := mortarmq(groups[0].Addr(), "sub", "t", "--group", "g", "--count", "2"); got != "before\nafter\n" {
+		t.Errorf("received %q", got)
+	}
+}
