@@ -36,6 +36,7 @@ var opNames = [...]string{
 	OpSetRoute:   "SET_ROUTE",
 	OpBackup:     "BACKUP",
 	OpTransfer:   "TRANSFER",
+	OpStats:      "STATS",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

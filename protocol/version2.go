@@ -23,8 +23,9 @@ const (
 	OpSetRoute
 	OpBackup
 	OpTransfer
+	OpStats
 
-	lastOpV2 = OpTransfer
+	lastOpV2 = OpStats
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
@@ -46,7 +47,7 @@ const (
 	FeatureQuery                              // QUERY and TRACE
 	FeatureTransactions                       // TX_PREPARE, TX_END, TX_LIST, TX_LISTEN and TX_CHECK
 	FeatureFollowerReads                      // LOCATE, reads on followers, SubFlagFollower, SubFlagRefs, MSG_REF and PREFETCHED
-	FeatureRoutes                             // ROUTE and SET_ROUTE
+	FeatureRoutes                             // ROUTE, SET_ROUTE and STATS
 	FeatureBackup                             // BACKUP
 	FeatureTransfer                           // TRANSFER
 )

@@ -90,7 +90,7 @@ func (b *broker) consoleURL() string {
 	return scheme + "://" + addr.String() + "/ui/"
 }
 
-// apiDialer connects the HTTP API to this node within the process, and to the other nodes through their client ports.
+// apiDialer connects the HTTP API to this node within the process, and to other nodes and replica groups through their client ports.
 type apiDialer struct {
 	config *Config
 	source *source
@@ -113,7 +113,7 @@ func (d *apiDialer) dial(ctx context.Context, token, remote string) (*goclient.C
 	local := srv.LocalDialer(remote)
 	return goclient.Dial(ctx, self+others, goclient.WithToken(token), goclient.WithLogger(nil),
 		goclient.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-			if addr == self || others == "" {
+			if addr == self {
 				return local(ctx, network, addr)
 			}
 			return d.dialPeer(ctx, network, addr)

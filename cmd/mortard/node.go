@@ -147,7 +147,7 @@ func (n *node) count(snap *admin.Snapshot) {
 func (n *node) complete(snap *admin.Snapshot) {
 	n.count(snap)
 	st := n.Status()
-	snap.LeaderID = -1
+	snap.LeaderID, snap.ClusterID = -1, n.Handshake().ClusterID
 	if id, err := strconv.Atoi(st.LeaderName); err == nil {
 		snap.LeaderID, snap.LeaderAddr = id, st.LeaderAddr
 	}

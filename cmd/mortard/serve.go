@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/cgroup"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
+	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -118,7 +119,7 @@ func (b *broker) start(ctx context.Context) error {
 	}
 	o := client.Options{
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
-		NoSendfile: !c.Sendfile,
+		NoSendfile: !c.Sendfile, Stats: admin.Stats(b.source),
 	}
 	if c.ListenWS != off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins

@@ -92,6 +92,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		}
 	}
 	snap.IOBackend, snap.IOReason, snap.Coord = st.Backend, st.Reason, st.Coord
+	snap.Placement, snap.ClusterID = e.View().Registry.RouteView(), e.Handshake().ClusterID
 	if st.Failure != nil {
 		snap.Quorum = admin.QuorumReadOnly
 	}

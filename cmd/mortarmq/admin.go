@@ -178,6 +178,9 @@ func (a *app) fetch(ctx context.Context, path string, query url.Values, v any) e
 		case r.noMajority:
 			a.lostMajority.Do(func() { a.note("%s %s", r.host, lostMajority) })
 		}
+		if s, ok := v.(scoped); ok {
+			s.setCluster(r.cluster)
+		}
 		if err := json.Unmarshal(r.body, v); err != nil {
 			return refusedf("%s is not a compatible MortarMQ admin port: %w", r.host, err)
 		}
@@ -285,6 +288,7 @@ func (a *app) whyNoLeader(err error) string {
 type adminAnswer struct {
 	body       []byte
 	noMajority bool
+	cluster    string // see spreadHeader
 }
 
 // getAdmin gets what is at target. An error that is no *failure is that of a node that can't tell; another one may.
@@ -308,7 +312,7 @@ func getAdmin(ctx context.Context, web *adminClient, target string) (a adminAnsw
 		return a, fmt.Errorf("%w: is that a broker's admin port? Set the address with --admin or %s", err, envAdmin)
 	}
 	defer resp.Body.Close()
-	a.noMajority = resp.Header.Get(majorityHeader) == "lost"
+	a.noMajority, a.cluster = resp.Header.Get(majorityHeader) == "lost", resp.Header.Get(spreadHeader)
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAdminBody+1))
 	switch {
 	case err != nil:
@@ -317,6 +321,8 @@ func getAdmin(ctx context.Context, web *adminClient, target string) (a adminAnsw
 		return a, refusedf("%s needs a valid token: use --token-file or %s", req.URL.Host, envToken)
 	case resp.StatusCode == http.StatusBadRequest && bytes.Contains(body, []byte("HTTPS")):
 		return a, unreachablef("%s uses TLS: set --admin or %s to https://%[1]s", req.URL.Host, envAdmin)
+	case resp.StatusCode == http.StatusNotFound && a.cluster != "": // another replica group may have it
+		body = []byte("null")
 	case resp.StatusCode == http.StatusNotFound:
 		return a, refusedf("%w: %s", errNotFound, adminMessage(body, resp.Status))
 	case resp.StatusCode == http.StatusMisdirectedRequest:

@@ -14,6 +14,9 @@ type topicIdentity struct {
 	hasGroup       bool
 }
 
+// errSpread ends the comparison for a spread topic: app.collect compares cluster ids instead.
+var errSpread = errors.New("the topic is spread")
+
 // checkAdmin fails if a guessed admin address evidently belongs to another broker, as it can behind forwarded ports. Commands
 // call it before they act on what the admin port reports. The client protocol carries no cluster id, so two brokers that agree
 // on the topicIdentity cannot be told apart. Other failures are left for the command's own requests to report.
@@ -51,6 +54,9 @@ func clientIdentity(ctx context.Context, c *client.Client, topic, group string) 
 		return topicIdentity{}, nil
 	}
 	identity := topicIdentity{id: t.ID, partitions: t.Partitions}
+	if err == nil && t.ID == 0 {
+		err = errSpread
+	}
 	if err != nil || group == "" {
 		return identity, err
 	}
@@ -69,6 +75,9 @@ func (a *app) adminIdentity(ctx context.Context, topic, group string) (topicIden
 	}
 	if err != nil {
 		return topicIdentity{}, err
+	}
+	if s.cluster != "" {
+		return topicIdentity{}, errSpread
 	}
 	t, ok := s.topic(topic)
 	if !ok || t.State == "deleting" {

@@ -61,18 +61,18 @@ func choices(values ...string) func(context.Context) ([]string, error) {
 }
 
 func (a *app) topicNames(ctx context.Context) ([]string, error) {
-	rows, _, err := a.adminTopics(ctx)
-	names := make([]string, len(rows))
-	for i, r := range rows {
+	list, err := a.listTopics(ctx)
+	names := make([]string, len(list.rows))
+	for i, r := range list.rows {
 		names[i] = r.Name
 	}
 	return names, err
 }
 
 func (a *app) groupNames(ctx context.Context) ([]string, error) {
-	rows, _, err := a.adminGroups(ctx, "")
-	names := make([]string, len(rows))
-	for i, r := range rows {
+	list, err := a.listGroups(ctx, "")
+	names := make([]string, len(list.rows))
+	for i, r := range list.rows {
 		names[i] = r.Group
 	}
 	slices.Sort(names)

@@ -13,9 +13,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/internal/dlq"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -31,13 +33,24 @@ type letterRow struct {
 	Key       payload `json:"key"`
 	Bytes     int     `json:"value_bytes"`
 	State     string  `json:"state"`
+
+	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
+	spread       bool   `column:"-"`
+}
+
+// extraColumn adds the replica group. A line for a plain topic of the broker that was asked has it only on a terminal.
+func (r letterRow) extraColumn(terminal bool) (name, value string) {
+	if r.ReplicaGroup == "" || !terminal && !r.spread {
+		return "", ""
+	}
+	return "REPLICA GROUP", r.ReplicaGroup
 }
 
 func rowOfLetter(l *dlq.Letter) letterRow {
 	return letterRow{
-		Sequence: l.Sequence, Topic: string(l.Envelope.Topic), Partition: l.Envelope.Partition, Source: l.Envelope.Sequence,
+		Sequence: l.Sequence, Topic: string(l.Envelope.Topic), Partition: l.Partition(), Source: l.Envelope.Sequence,
 		Reason: l.Envelope.Reason.String(), Attempts: l.Envelope.Attempts, Ended: msgjson.UnixMilli(l.Envelope.EndedMs), Key: payload{bytes: l.Key}, Bytes: len(l.Value),
-		State: l.State(),
+		State: l.State(), ReplicaGroup: l.ReplicaGroup, spread: l.Spread,
 	}
 }
 
@@ -45,9 +58,14 @@ func rowOfLetter(l *dlq.Letter) letterRow {
 type letterFilter struct {
 	dlq.Filter
 	key, reason, since, until string // as given
+	replicaGroup              string
+	// unique: Sequence must name a single letter, although each replica group numbers its own.
+	unique bool
 
 	// ofTopic: a letter of topic has come, whatever else was asked for.
 	ofTopic bool
+	// unreachable names the replica groups that could not be searched.
+	unreachable []stat.Unreachable
 }
 
 func (f *letterFilter) flags(fs *pflag.FlagSet) {
@@ -57,6 +75,11 @@ func (f *letterFilter) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&f.reason, "reason", "", "only this reason: nack, expired, connection, rejected or undecided")
 	fs.StringVar(&f.since, "since", "", "only messages dead-lettered at or after this `time`")
 	fs.StringVar(&f.until, "until", "", "only messages dead-lettered before this `time`")
+	f.replicaGroupFlag(fs)
+}
+
+func (f *letterFilter) replicaGroupFlag(fs *pflag.FlagSet) {
+	fs.StringVar(&f.replicaGroup, "replica-group", "", "with spread topics: only the dead letters in the replica group of this `name`")
 }
 
 // stateFlag is for those who look at letters: a redrive is about open ones only.
@@ -73,7 +96,7 @@ func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
 	if fs.Changed("key") {
 		f.Key = &f.key
 	}
-	for _, name := range []string{"reason", "since", "until"} {
+	for _, name := range []string{"reason", "since", "until", "replica-group"} {
 		if fs.Changed(name) && fs.Lookup(name).Value.String() == "" { // a variable that isn't set would choose everything
 			return usagef("--%s is empty: omit it to select all messages", name)
 		}
@@ -111,10 +134,10 @@ func (f *letterFilter) matchRedrive(l *dlq.Letter) bool { return f.match(l) && f
 // checkTopic is an error if none of a group's letters is of the topic that was asked for, because that does not exist. Letters of one that
 // was deleted are as good as others.
 func (a *app) checkTopic(ctx context.Context, f *letterFilter, group string) error {
-	if f.Topic == "" || f.ofTopic {
+	if f.Topic == "" || f.ofTopic || len(f.unreachable) > 0 {
 		return nil
 	}
-	_, err := a.stats(ctx, f.Topic, group)
+	_, err := a.askLeader(ctx, about(f.Topic, group))
 	if errors.Is(err, errNotFound) {
 		return noTopic(f.Topic)
 	}
@@ -133,7 +156,10 @@ func (a *app) dlqList() *cobra.Command {
 		Long: `List the messages in a group's dead-letter topic. The state is open until 'dlq redrive' republishes
 a message, and redriven afterwards.
 
-Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, key, value_bytes, state.`,
+Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, key, value_bytes, state.
+
+With spread topics, each replica group numbers its own dead letters, and a last column names it. An unreachable
+replica group is named on standard error, and the exit code is 3.`,
 		Example: `  mortarmq dlq list billing --since 2h
   mortarmq dlq list billing --state open
   mortarmq dlq list billing --topic orders --reason rejected --json`,
@@ -147,7 +173,7 @@ Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, k
 			return err
 		}
 		out := newRowWriter[letterRow](a)
-		err := a.eachLetter(ctx, args[0], func(l *dlq.Letter) error {
+		err := a.eachLetter(ctx, args[0], &f, 1, func(_ *client.Client, l *dlq.Letter) error {
 			if !f.match(l) {
 				return nil
 			}
@@ -159,7 +185,7 @@ Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, k
 		if err != nil {
 			return cmp.Or(out.flush(), err)
 		}
-		return out.end()
+		return f.finish(out.end())
 	})
 	return c
 }
@@ -182,7 +208,7 @@ Bytes that are not UTF-8 appear as key_base64 or value_base64. 'pub --format jso
 		if err := f.parse(a, c.Flags()); err != nil {
 			return err
 		}
-		err := a.eachLetter(ctx, args[0], func(l *dlq.Letter) error {
+		err := a.eachLetter(ctx, args[0], &f, 1, func(_ *client.Client, l *dlq.Letter) error {
 			if !f.match(l) {
 				return nil
 			}
@@ -191,7 +217,7 @@ Bytes that are not UTF-8 appear as key_base64 or value_base64. 'pub --format jso
 		if err != nil {
 			return err
 		}
-		return a.checkTopic(ctx, &f, args[0])
+		return f.finish(a.checkTopic(ctx, &f, args[0]))
 	})
 	return c
 }
@@ -208,13 +234,16 @@ Columns: name, value.`,
 		Args:              names(2),
 		ValidArgsFunction: a.completeGroups,
 	}
+	f := letterFilter{unique: true}
+	f.replicaGroupFlag(c.Flags())
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		seq, err := strconv.ParseUint(args[1], 10, 63)
 		if err != nil || seq == 0 {
 			return usagef("the sequence is %q: use a whole number of at least 1", args[1])
 		}
 		found := false
-		err = a.eachLetterFrom(ctx, args[0], seq, func(l *dlq.Letter) error {
+		f.Sequence = seq
+		err = a.eachLetter(ctx, args[0], &f, seq, func(_ *client.Client, l *dlq.Letter) error {
 			if l.Sequence != seq {
 				return dlq.Stop
 			}
@@ -224,7 +253,7 @@ Columns: name, value.`,
 			}
 			return dlq.Stop
 		})
-		if err == nil && !found {
+		if err = f.finish(err); err == nil && !found {
 			err = refusedf("group %q has no dead letter with sequence %d: see 'mortarmq dlq list %s'", args[0], seq, args[0])
 		}
 		return err
@@ -238,13 +267,16 @@ func (a *app) show(l *dlq.Letter) error {
 	}
 	var b bytes.Buffer
 	for _, line := range [][2]any{
-		{"sequence", l.Sequence}, {"topic", string(l.Envelope.Topic)}, {"topic_id", l.Envelope.TopicID}, {"partition", l.Envelope.Partition},
+		{"sequence", l.Sequence}, {"topic", string(l.Envelope.Topic)}, {"topic_id", l.Envelope.TopicID}, {"partition", l.Partition()},
 		{"source_sequence", l.Envelope.Sequence}, {"reason", l.Envelope.Reason}, {"attempts", l.Envelope.Attempts},
 		{"published", msgjson.UnixMilli(l.Envelope.PublishedMs)}, {"ended", msgjson.UnixMilli(l.Envelope.EndedMs)},
 		{"producer_id", l.Envelope.ProducerID}, {"producer_seq", l.Envelope.ProducerSeq}, {"state", l.State()},
 		{"key", payload{bytes: l.Key}}, {"value", payload{bytes: l.Value}},
 	} {
 		fmt.Fprintf(&b, "%v\t%v\n", line[0], line[1])
+	}
+	if l.Spread {
+		fmt.Fprintf(&b, "replica_group\t%s\n", l.ReplicaGroup)
 	}
 	for _, f := range propertyFields(l.Properties) {
 		fmt.Fprintf(&b, "%s\t%v\n", f.name, f.value)

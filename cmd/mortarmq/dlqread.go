@@ -15,18 +15,22 @@ import (
 // cleanupTimeout bounds what is tidied up after a run, however it ended.
 const cleanupTimeout = 5 * time.Second
 
-// eachLetter calls visit once with every dead letter that a group has now.
-func (a *app) eachLetter(ctx context.Context, group string, visit func(*dlq.Letter) error) error {
-	return a.eachLetterFrom(ctx, group, 1, visit)
-}
+// letterVisitor gets a dead letter and a client of the replica group that holds it.
+type letterVisitor func(*client.Client, *dlq.Letter) error
 
-// eachLetterFrom is eachLetter from a sequence on.
-func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, visit func(*dlq.Letter) error) error {
+// eachLetter calls visit once with every dead letter that a group has now, from a sequence on. Of f it applies only the choice of a replica group.
+func (a *app) eachLetter(ctx context.Context, group string, f *letterFilter, from uint64, visit letterVisitor) error {
 	topic, err := deadLetterTopic(group)
 	if err != nil {
 		return err
 	}
 	_, last, err := a.letters(ctx, group, topic)
+	if s := (*spreadLetters)(nil); errors.As(err, &s) {
+		return a.eachSpreadLetter(ctx, s.cluster, group, f, from, visit)
+	}
+	if err == nil && f.replicaGroup != "" {
+		return errNoReplicaGroups
+	}
 	if err != nil || last < from {
 		return err
 	}
@@ -45,7 +49,7 @@ func (a *app) eachLetterFrom(ctx context.Context, group string, from uint64, vis
 			return err
 		}
 		l.Redriven = redriven(l.Sequence)
-		return failed(visit(l))
+		return failed(visit(c, l))
 	}
 	err = dlq.Read(ctx, c, topic, from, a.timeout, each)
 	if errors.Is(err, client.ErrBrokerTooOld) {
@@ -99,25 +103,33 @@ func (a *app) readThroughGroup(ctx context.Context, c *client.Client, topic stri
 }
 
 // letters returns the first and last sequence of a group's dead-letter topic, 0 if it has none. A group that does not exist
-// is an error, unless it has left dead letters.
+// is an error, unless it has left dead letters. The error is a *spreadLetters if other replica groups may have more.
 func (a *app) letters(ctx context.Context, group, topic string) (first, last uint64, err error) {
 	if err := a.checkAdmin(ctx, topic, ""); err != nil {
 		return 0, 0, err
 	}
-	s, err := a.stats(ctx, topic, "")
-	if errors.Is(err, errNotFound) {
-		if _, err = a.stats(ctx, "", group); errors.Is(err, errNotFound) {
-			return 0, 0, refusedf("there is no group %q and no dead-letter topic for it: see 'mortarmq groups list'", group)
-		}
+	s, err := a.askLeader(ctx, about(topic, ""))
+	switch {
+	case errors.Is(err, errNotFound):
+		return 0, 0, a.checkLetterGroup(ctx, group)
+	case err != nil:
 		return 0, 0, err
-	}
-	if err != nil {
-		return 0, 0, err
+	case s.cluster != "":
+		return 0, 0, &spreadLetters{s.cluster}
 	}
 	if t, ok := s.topic(topic); ok && len(t.Partitions) == 1 && t.Partitions[0].FirstSeq <= t.Partitions[0].LastSeq { // else all have been removed
 		return t.Partitions[0].FirstSeq, t.Partitions[0].LastSeq, nil
 	}
 	return 0, 0, nil
+}
+
+// checkLetterGroup fails if a group that has no dead-letter topic does not exist either.
+func (a *app) checkLetterGroup(ctx context.Context, group string) error {
+	_, err := a.stats(ctx, "", group)
+	if errors.Is(err, errNotFound) {
+		return refusedf("there is no group %q and no dead-letter topic for it: see 'mortarmq groups list'", group)
+	}
+	return err
 }
 
 // redriven returns what tells of each letter of a dead-letter topic, by its sequence, whether its message was put back.
@@ -178,8 +190,18 @@ func (w *rowWriter[T]) flush() error {
 }
 
 func (w *rowWriter[T]) row(r T) error {
+	columns := columnsOf(reflect.ValueOf(r))
+	if wide, ok := any(r).(interface {
+		extraColumn(terminal bool) (name, value string)
+	}); ok {
+		if name, value := wide.extraColumn(w.table != nil); name != "" {
+			if columns = append(columns, value); w.table != nil && w.rows == 0 {
+				w.table.header = append(w.table.header, name)
+			}
+		}
+	}
 	if w.table != nil {
-		w.table.addStruct(r)
+		w.table.add(columns...)
 		if w.rows++; w.rows%tablePage != 0 {
 			return nil
 		}
@@ -199,7 +221,7 @@ func (w *rowWriter[T]) row(r T) error {
 		}
 		b.Truncate(b.Len() - 1) // the newline that Encode adds
 	} else {
-		appendRow(&b, reflect.ValueOf(r))
+		appendRow(&b, columns)
 	}
 	w.rows++
 	return w.a.write(b.Bytes())

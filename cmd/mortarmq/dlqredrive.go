@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/dlq"
 )
 
@@ -19,7 +20,7 @@ type redriveRow struct {
 }
 
 func (a *app) dlqRedrive() *cobra.Command {
-	var f letterFilter
+	f := letterFilter{unique: true}
 	var dryRun bool
 	var limit uint64
 	c := &cobra.Command{
@@ -32,6 +33,9 @@ or --reason undecided asks for them.
 
 The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
 rerunning it may duplicate up to 256 messages. None are lost.
+
+With spread topics it covers one replica group after another. An unreachable one is named on standard error,
+and the exit code is 3.
 
 Columns: redriven, left (filtered out or over the limit), failed (for example, the topic was deleted
 or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`,
@@ -64,15 +68,13 @@ or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`
 
 // listRedrive lists what a redrive would put back.
 func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, limit uint64) error {
-	c, err := a.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	origins := dlq.Origins{Client: c}
+	var origins dlq.Origins
 	out, listed, stuck := newRowWriter[letterRow](a), uint64(0), 0
 	var why error // of the first one that can't be put back
-	err = a.eachLetter(ctx, group, func(l *dlq.Letter) error {
+	err := a.eachLetter(ctx, group, f, 1, func(c *client.Client, l *dlq.Letter) error {
+		if c != origins.Client {
+			origins = dlq.Origins{Client: c}
+		}
 		if l.Redriven || !f.matchRedrive(l) {
 			return nil
 		}
@@ -104,7 +106,7 @@ func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, li
 	if stuck > 0 {
 		a.note("%d more cannot be redriven; first error: %v", stuck, why)
 	}
-	return out.end()
+	return f.finish(out.end())
 }
 
 func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit uint64, patience time.Duration) error {
@@ -114,9 +116,17 @@ func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit 
 	}
 	r := dlq.Redrive{
 		Topic: topic, Match: f.matchRedrive, Limit: limit, Timeout: a.timeout, PublishTimeout: patience,
-		Backlog: func(ctx context.Context) (last, open uint64, err error) { return a.openLetters(ctx, group, topic) },
+		Backlog: func(ctx context.Context) (last, open uint64, err error) {
+			if last, open, err = a.openLetters(ctx, group, topic); err == nil && f.replicaGroup != "" {
+				err = errNoReplicaGroups
+			}
+			return last, open, err
+		},
 	}
 	result, err := r.Run(ctx, a.dial)
+	if s := (*spreadLetters)(nil); errors.As(err, &s) {
+		result, err = a.redriveSpread(ctx, s.cluster, group, f, &r)
+	}
 	if err != nil {
 		return a.letterError(err)
 	}
@@ -126,6 +136,9 @@ func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit 
 	if err := printRow(a, redriveRow{result.Redriven, result.Left, result.Failed}); err != nil {
 		return err
 	}
+	if missing := incomplete(f.unreachable); missing != nil && result.Failed > 0 {
+		a.note("%v", missing)
+	}
 	if result.Unknown > 0 {
 		return unreachablef("%d of the failed messages timed out and may have been republished; a rerun could duplicate them, "+
 			"so check their topics first and consider a longer --timeout: %w", result.Unknown, result.FirstFailure)
@@ -133,7 +146,7 @@ func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit 
 	if result.Failed > 0 {
 		return refusedf("%d dead letters could not be redriven and are kept; first error: %w", result.Failed, result.FirstFailure)
 	}
-	return nil
+	return f.finish(nil)
 }
 
 // openLetters returns the last sequence of a dead-letter topic and how many letters up to it were not put back.

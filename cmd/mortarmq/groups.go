@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"net/url"
 
 	"github.com/spf13/cobra"
 )
@@ -43,6 +42,7 @@ func (a *app) groupsCommand() *cobra.Command {
 		Short: "List consumer groups",
 		Long: `List consumer groups. The lag is the largest of any partition; 'groups describe' shows each partition.
 A Kafka group has a line for each of its topics, and a state that begins with "kafka:".
+If a replica group is unreachable, it is named on standard error and the exit code is 3.
 
 Columns: group, topic, lag, state.`,
 		Example: `  mortarmq groups list
@@ -52,15 +52,14 @@ Columns: group, topic, lag, state.`,
 	list.Flags().StringVar(&topic, "topic", "", "list only the groups of this topic")
 	a.completeFlag(list, "topic", a.topicNames)
 	list.RunE = does(func(ctx context.Context, _ []string) error {
-		rows, older, err := a.adminGroups(ctx, topic)
+		list, err := a.listGroups(ctx, topic)
 		switch {
 		case errors.Is(err, errNotFound):
 			return noTopic(topic)
 		case err != nil:
 			return err
 		}
-		a.noteOlder(older)
-		return printRows(a, rows)
+		return list.print(a)
 	})
 	return group("groups", "Manage consumer groups", list, a.groupsDescribe(),
 		a.groupsCreate(), a.groupsUpdate(), a.groupsSet(), a.groupsPause(), a.groupsResume(), a.groupsReset(), a.groupsDelete())
@@ -110,18 +109,4 @@ Columns: node_id, uptime_s, connections, version.`,
 		return printRow(a, row)
 	})
 	return group("broker", "Inspect a broker", status)
-}
-
-func (a *app) adminTopics(ctx context.Context) (rows []topicRow, older string, err error) {
-	older, err = a.fetchNewest(ctx, "/topics", url.Values{}, &rows)
-	return rows, older, err
-}
-
-func (a *app) adminGroups(ctx context.Context, topic string) (rows []groupRow, older string, err error) {
-	query := url.Values{}
-	if topic != "" {
-		query.Set("topic", topic)
-	}
-	older, err = a.fetchNewest(ctx, "/groups", query, &rows)
-	return rows, older, err
 }

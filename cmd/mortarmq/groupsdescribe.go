@@ -22,6 +22,7 @@ type memberRow struct {
 	AssignmentEpoch uint32 `json:"assignment_epoch"`
 	OwnershipEpoch  uint64 `json:"ownership_epoch"`
 	Lag             uint64 `json:"lag"`
+	ReplicaGroup    string `json:"replica_group,omitempty" column:"-"`
 }
 
 // groupPartition is a line of groups describe --partitions.
@@ -31,6 +32,8 @@ type groupPartition struct {
 	LastSeq   uint64 `json:"last_seq"`
 	Lag       uint64 `json:"lag"`
 	Member    uint64 `json:"member"` // 0 where nobody owns it
+
+	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
 }
 
 func (a *app) groupsDescribe() *cobra.Command {
@@ -49,7 +52,10 @@ member (0 if unassigned, as always in a shared group).
 
 Columns with --settings: name, value. With --json the settings are one object.
 
-Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, member, host.`,
+Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, member, host.
+
+On a spread topic a consumer is listed once for each replica group, which --json names. An unreachable replica
+group is left out and named on standard error, and the exit code is 3.`,
 		Example: `  mortarmq groups describe billing
   mortarmq groups describe billing --partitions --json
   mortarmq groups describe billing --topic orders --settings`,
@@ -93,12 +99,12 @@ Columns for a Kafka group: topic, partition, committed (-1 if none), end, lag, m
 				countOf(g.connected(), "connected member"), g.totalLag(), g.Lag, g.InFlight, g.Waiting, more, g.settingsText())
 		}
 		if partitions {
-			return printRows(a, g.partitionRows())
+			return cmp.Or(printRows(a, g.partitionRows()), incomplete(g.Unreachable))
 		}
 		if !a.json {
 			a.showPartitions(g)
 		}
-		return printRows(a, g.memberRows())
+		return cmp.Or(printRows(a, g.memberRows()), incomplete(g.Unreachable))
 	})
 	return c
 }
@@ -109,6 +115,8 @@ func (a *app) findGroup(ctx context.Context, name, topic string) (*groupStats, e
 	switch {
 	case err == nil && len(s.Groups) == 0 && len(s.KafkaGroups) > 0:
 		return nil, refusedf("%w", &kafkaOnly{&s.KafkaGroups[0]})
+	case err == nil && len(s.Groups) == 0 && len(s.unreachable) > 0:
+		return nil, incomplete(s.unreachable)
 	case (errors.Is(err, errNotFound) || err == nil && len(s.Groups) == 0) && topic != "":
 		return nil, refusedf("there is no group %q of topic %q: see 'mortarmq groups list'", name, topic)
 	case errors.Is(err, errNotFound), err == nil && len(s.Groups) == 0:
@@ -123,22 +131,34 @@ func (a *app) findGroup(ctx context.Context, name, topic string) (*groupStats, e
 
 // showPartitions draws a table for people; --partitions is for programs.
 func (a *app) showPartitions(g *groupStats) {
-	addrs := make(map[uint64]string, len(g.Members))
+	type memberKey struct {
+		replicaGroup string
+		id           uint64
+	}
+	addrs := make(map[memberKey]string, len(g.Members))
 	for _, m := range g.Members {
-		addrs[m.Member] = m.Addr
+		addrs[memberKey{m.ReplicaGroup, m.Member}] = m.Addr
 	}
 	nobody := "-"
 	if plain(g.settings()["shared"]) == "true" {
 		nobody = "shared"
 	}
 	w := tabwriter.NewWriter(a.stderr, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM")
+	header := "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM"
+	if len(g.Partitions) > 0 && g.Partitions[0].ReplicaGroup != "" {
+		header += "\tREPLICA GROUP"
+	}
+	fmt.Fprintln(w, header)
 	for _, p := range g.Partitions {
 		member := nobody
 		if p.Member != 0 {
 			member = strconv.FormatUint(p.Member, 10)
 		}
-		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s\n", p.Partition, p.AckFloor, p.LastSeq, p.Lag, member, cmp.Or(addrs[p.Member], "-"))
+		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s", p.Partition, p.AckFloor, p.LastSeq, p.Lag, member, cmp.Or(addrs[memberKey{p.ReplicaGroup, p.Member}], "-"))
+		if p.ReplicaGroup != "" {
+			fmt.Fprint(w, "\t", p.ReplicaGroup)
+		}
+		fmt.Fprintln(w)
 	}
 	_ = w.Flush() // as with all that is no result
 }

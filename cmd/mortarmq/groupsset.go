@@ -205,8 +205,12 @@ func (a *app) createGroup(ctx context.Context, topic, name, from string, opts cl
 // groupBegan returns where a group that exists began, earliest or latest; DECLARE doesn't compare that. It is empty for a broadcast group,
 // each member of which begins for itself, and where nobody can tell.
 func (a *app) groupBegan(ctx context.Context, topic, name string) string {
-	var s statsAnswer
-	if _, err := a.fetchNewest(ctx, "/stats", about(topic, name), &s); err != nil {
+	s, query := new(statsAnswer), about(topic, name)
+	_, err := a.fetchNewest(ctx, "/stats", query, s)
+	if err == nil {
+		s, err = a.widen(ctx, s, query)
+	}
+	if err != nil {
 		a.note("cannot compare --from with the start of group %q: %v", name, err)
 		return ""
 	}
@@ -259,8 +263,8 @@ func (a *app) settingsError(err error) error {
 
 // groupExists tells a group with other settings from settings that no group can have.
 func (a *app) groupExists(ctx context.Context, topic, name string) (bool, error) {
-	rows, _, err := a.adminGroups(ctx, topic)
-	for _, r := range rows {
+	list, err := a.listGroups(ctx, topic)
+	for _, r := range list.rows {
 		if r.Group == name && !r.isKafka() {
 			return true, nil
 		}

@@ -31,7 +31,7 @@ func printRows[T any](a *app, rows []T) error {
 	}
 	var b bytes.Buffer
 	for _, r := range rows {
-		appendRow(&b, reflect.ValueOf(r))
+		appendRow(&b, columnsOf(reflect.ValueOf(r)))
 	}
 	return a.write(b.Bytes())
 }
@@ -44,8 +44,8 @@ func printRow[T any](a *app, row T) error {
 	return printRows(a, []T{row})
 }
 
-func appendRow(b *bytes.Buffer, v reflect.Value) {
-	for i, value := range columnsOf(v) {
+func appendRow(b *bytes.Buffer, columns []any) {
+	for i, value := range columns {
 		if i > 0 {
 			b.WriteByte('\t')
 		}

@@ -97,6 +97,9 @@ func (a *app) currentSettings(ctx context.Context, topic, group string) map[stri
 	ctx, cancel := a.sideContext(ctx)
 	defer cancel()
 	s, err := a.leaderStats(ctx, about(topic, group))
+	if err == nil {
+		s, err = a.widen(ctx, s, about(topic, group))
+	}
 	if err != nil {
 		return nil
 	}

@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // statsAnswer is what commands need of the admin interface's /stats.
 type statsAnswer struct {
+	scope
 	Topics      []topicStats      `json:"topics"`
 	Groups      []groupStats      `json:"groups"`
 	KafkaGroups []kafkastat.Group `json:"kafka_groups"`
@@ -38,6 +40,9 @@ type topicStats struct {
 	Bytes           uint64           `json:"bytes"`
 	Partitions      []partitionStats `json:"partition_stats"`
 	RetentionHolds  []retentionHold  `json:"retention_holds,omitempty"`
+	// Of a spread topic.
+	Placement   []stat.Share       `json:"placement,omitempty"`
+	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`
 }
 
 // retentionHold is data that is past the topic's retention, but kept because a group has not finished it.
@@ -53,6 +58,8 @@ type partitionStats struct {
 	FirstSeq  uint64 `json:"first_seq"`
 	LastSeq   uint64 `json:"last_seq"`
 	Depth     uint64 `json:"depth"`
+
+	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
 }
 
 type groupStats struct {
@@ -67,6 +74,8 @@ type groupStats struct {
 	Settings   json.RawMessage  `json:"settings"`
 	Members    []memberStats    `json:"members"`
 	Partitions []groupPartStats `json:"partitions"`
+
+	Unreachable []stat.Unreachable `json:"unreachable"`
 }
 
 type groupPartStats struct {
@@ -87,11 +96,13 @@ type memberStats struct {
 	Addr      string `json:"addr"` // of its connection
 }
 
-// connected returns how many members have a connection.
+// connected returns how many members have a connection. On a spread topic a consumer is a member in each replica group, and counts once.
 func (g *groupStats) connected() (n int) {
+	counts := map[string]int{}
 	for _, m := range g.Members {
 		if m.Connected {
-			n++
+			counts[m.ReplicaGroup]++
+			n = max(n, counts[m.ReplicaGroup])
 		}
 	}
 	return n
@@ -108,11 +119,20 @@ const (
 
 // stats gets a topic and its groups, all of them or the one that is named; without a topic, the groups of that name. It is
 // the leader's answer: what other nodes know is older. During an election it waits for the next one, all in all for --timeout.
+// It fails unless every replica group of a spread topic responds.
 func (a *app) stats(ctx context.Context, topic string, group string) (*statsAnswer, error) {
-	return a.askLeader(ctx, about(topic, group))
+	query := about(topic, group)
+	s, err := a.askLeader(ctx, query)
+	if err == nil {
+		s, err = a.widen(ctx, s, query)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, incomplete(s.unreachable)
 }
 
-// unsettledOf is stats that also tells which messages a group has not done.
+// unsettledOf is stats, for one replica group, that also tells which messages a group has not done.
 func (a *app) unsettledOf(ctx context.Context, topic string, group string) (*statsAnswer, error) {
 	query := about(topic, group)
 	query.Set("unsettled", "listed")
@@ -193,6 +213,9 @@ func (a *app) look(ctx context.Context, topic string, group string) (*statsAnswe
 	soon, cancel := a.soon(ctx)
 	defer cancel()
 	s, err := a.leaderStats(soon, query)
+	if err == nil {
+		return a.widen(ctx, s, query)
+	}
 	if f := (*failure)(nil); !errors.As(err, &f) || f.code != exitUnreachable {
 		return s, err
 	}
@@ -201,7 +224,7 @@ func (a *app) look(ctx context.Context, topic string, group string) (*statsAnswe
 		return nil, err // that of the first attempt says more
 	}
 	a.note("a follower responded, so member connections are not shown; %s", a.whyNoLeader(err))
-	return s, nil
+	return a.widen(ctx, s, query)
 }
 
 // topic finds a topic in the answer.
@@ -240,10 +263,10 @@ func (s *statsAnswer) lastSeqs(topic string) ([]uint64, bool) {
 // reached tells whether a group has acknowledged everything up to end. A group that does not exist yet has not.
 func (s *statsAnswer) reached(topic, group string, end []uint64) bool {
 	g, ok := s.group(topic, group)
-	if !ok || len(g.Partitions) != len(end) {
+	if !ok || len(g.Partitions) < len(end) {
 		return false
 	}
-	for i, p := range g.Partitions {
+	for i, p := range g.Partitions[:len(end)] { // a spread topic may have grown since
 		if p.AckFloor < end[i] {
 			return false
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // createRow is the result of topics create.
@@ -33,6 +34,8 @@ type topicRow struct {
 	Partitions   uint16 `json:"partitions"`
 	State        string `json:"state"`
 	CreatedEpoch uint32 `json:"created_epoch"`
+	// Placement is that of a spread topic.
+	Placement []stat.Share `json:"placement,omitempty" column:"-"`
 }
 
 func (a *app) topicsCommand() *cobra.Command {
@@ -143,7 +146,8 @@ func (a *app) topicsList() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "list",
 		Short: "List topics",
-		Long: `List all topics.
+		Long: `List all topics. A spread topic has the partitions of all its replica groups, and --json has its placement.
+If a replica group is unreachable, it is named on standard error and the exit code is 3.
 
 Columns: name, partitions, state, created_epoch.`,
 		Example: `  mortarmq topics list
@@ -151,12 +155,11 @@ Columns: name, partitions, state, created_epoch.`,
 		Args: cobra.NoArgs,
 	}
 	c.RunE = does(func(ctx context.Context, _ []string) error {
-		rows, older, err := a.adminTopics(ctx)
+		list, err := a.listTopics(ctx)
 		if err != nil {
 			return err
 		}
-		a.noteOlder(older)
-		return printRows(a, rows)
+		return list.print(a)
 	})
 	return c
 }

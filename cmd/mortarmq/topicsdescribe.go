@@ -2,11 +2,14 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // topicDetail is what topics describe --json prints.
@@ -33,11 +36,14 @@ func (a *app) topicsDescribe() *cobra.Command {
   retention_ms, retention_bytes, retention_unread          likewise, if retention is limited
   index                                                    true, if the topic is indexed
   max_key_bytes                                            followed by the value, if it is above 255
+  replica_group   name, first partition, number of partitions; only for a spread topic
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
   group       name, state, lag, connected members
 
 Groups that keep retention from removing messages are named on standard error. With --json the result
-is one object, which lists them under retention_holds.`,
+is one object, which lists them under retention_holds.
+
+The partitions of an unreachable replica group are left out. It is named on standard error, and the exit code is 3.`,
 		Example: `  mortarmq topics describe orders
   mortarmq topics describe orders | awk '$1 == "partition" {sum += $4} END {print sum}'
   mortarmq topics describe orders --json`,
@@ -56,7 +62,7 @@ is one object, which lists them under retention_holds.`,
 		if t == nil {
 			return noTopic(args[0])
 		}
-		return a.describeTopic(topicDetail{*t, topicGroups(s)})
+		return cmp.Or(a.describeTopic(topicDetail{*t, topicGroups(s)}), incomplete(t.Unreachable))
 	})
 	return c
 }
@@ -99,6 +105,9 @@ func (a *app) describeTopic(t topicDetail) error {
 	if a.tabular() {
 		return a.showTopic(b.Bytes(), t)
 	}
+	for _, s := range t.Placement {
+		fmt.Fprintf(&b, "replica_group\t%s\t%d\t%d\n", s.ReplicaGroup, s.FirstPartition, s.Partitions)
+	}
 	for _, p := range t.Partitions {
 		fmt.Fprintf(&b, "partition\t%d\t%d\t%d\t%d\n", p.Partition, p.FirstSeq, p.LastSeq, p.Depth)
 	}
@@ -108,7 +117,7 @@ func (a *app) describeTopic(t topicDetail) error {
 	return a.write(b.Bytes())
 }
 
-// showTopic prints a topic's settings, partitions and groups as three tables.
+// showTopic prints a topic's settings, placement, partitions and groups as tables.
 func (a *app) showTopic(settings []byte, t topicDetail) error {
 	if err := a.writePairs(settings); err != nil {
 		return err
@@ -117,7 +126,15 @@ func (a *app) showTopic(settings []byte, t topicDetail) error {
 	for _, p := range t.Partitions {
 		partitions.addStruct(p)
 	}
-	out := append([]byte("\n"), partitions.render()...)
+	out := []byte("\n")
+	if len(t.Placement) > 0 {
+		shares := tableOf[stat.Share]()
+		for _, s := range t.Placement {
+			shares.addStruct(s)
+		}
+		out = append(append(out, shares.render()...), '\n')
+	}
+	out = append(out, partitions.render()...)
 	for _, g := range t.Groups {
 		groups.addStruct(g)
 	}

@@ -32,7 +32,16 @@ type Letter struct {
 	Properties  client.Properties
 	// Redriven is set by the reader of the letter, from the progress of RedriveGroup.
 	Redriven bool
+	// ReplicaGroup holds the letter; it is empty unless some topic is spread. Spread says that the letter comes from a spread topic or from
+	// another replica group than the reader's.
+	ReplicaGroup string
+	Spread       bool
+
+	firstPartition uint16 // of the source topic's share
 }
+
+// Partition returns the source partition as clients number it. That of the Envelope is local to the replica group.
+func (l *Letter) Partition() uint16 { return l.firstPartition + l.Envelope.Partition }
 
 // Decode takes apart a message of a dead-letter topic.
 func Decode(topic string, m client.StoredMessage) (*Letter, error) {
@@ -55,18 +64,19 @@ func (l *Letter) State() string {
 
 // DeadLetter is the JSON form of a Letter.
 type DeadLetter struct {
-	Sequence    uint64 `json:"sequence"`
-	Topic       string `json:"topic"`
-	TopicID     uint16 `json:"topic_id"`
-	Partition   uint16 `json:"partition"`
-	Source      uint64 `json:"source_sequence"`
-	Reason      string `json:"reason"`
-	Attempts    uint16 `json:"attempts"`
-	Published   string `json:"published"`
-	Ended       string `json:"ended"`
-	ProducerID  uint64 `json:"producer_id"`
-	ProducerSeq uint64 `json:"producer_seq"`
-	State       string `json:"state"`
+	Sequence     uint64 `json:"sequence"`
+	Topic        string `json:"topic"`
+	TopicID      uint16 `json:"topic_id"`
+	Partition    uint16 `json:"partition"`
+	Source       uint64 `json:"source_sequence"`
+	Reason       string `json:"reason"`
+	Attempts     uint16 `json:"attempts"`
+	Published    string `json:"published"`
+	Ended        string `json:"ended"`
+	ProducerID   uint64 `json:"producer_id"`
+	ProducerSeq  uint64 `json:"producer_seq"`
+	State        string `json:"state"`
+	ReplicaGroup string `json:"replica_group,omitempty"`
 	msgjson.Content
 }
 
@@ -74,7 +84,7 @@ type DeadLetter struct {
 func (l *Letter) JSON() DeadLetter {
 	e := &l.Envelope
 	return DeadLetter{
-		Sequence: l.Sequence, Topic: string(e.Topic), TopicID: e.TopicID, Partition: e.Partition, Source: e.Sequence,
+		Sequence: l.Sequence, Topic: string(e.Topic), TopicID: e.TopicID, Partition: l.Partition(), Source: e.Sequence, ReplicaGroup: l.ReplicaGroup,
 		Reason: e.Reason.String(), Attempts: e.Attempts, Published: msgjson.UnixMilli(e.PublishedMs), Ended: msgjson.UnixMilli(e.EndedMs),
 		ProducerID: e.ProducerID, ProducerSeq: e.ProducerSeq, State: l.State(), Content: msgjson.ContentOf(l.Key, l.Value, l.Properties),
 	}

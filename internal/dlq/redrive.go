@@ -95,9 +95,12 @@ func (d *Redrive) Run(ctx context.Context, dial func(context.Context) (*client.C
 		return Result{}, err
 	}
 	defer c.Close()
-	r := d.newRun(c)
+	return d.newRun(c).redrive(ctx, last, open)
+}
+
+func (r *run) redrive(ctx context.Context, last, open uint64) (Result, error) {
 	r.last, r.open = last, open
-	err = r.consume(ctx)
+	err := r.consume(ctx)
 	r.countLeft()
 	return r.result, err
 }

@@ -23,6 +23,7 @@ type groupList struct {
 	Groups []groupState `json:"groups"`
 	Total  int          `json:"total"`
 	View
+	Coverage
 }
 
 type groupState struct {
@@ -31,13 +32,13 @@ type groupState struct {
 }
 
 func (a *API) listGroups(ctx context.Context, in *listGroupsInput) (groupList, error) {
-	snap, total, err := a.snapshotPage(ctx, coord.Query{Groups: true, Topic: in.Topic}, in.Paging)
+	p, err := a.snapshotPage(ctx, coord.Query{Groups: true, Topic: in.Topic}, in.Paging)
 	if err != nil {
 		return groupList{}, err
 	}
-	list := groupList{Groups: []groupState{}, Total: total, View: View{stale(snap)}}
-	for _, g := range snap.Groups() {
-		members := len(g.Members)
+	list := groupList{Groups: []groupState{}, Total: p.total, View: p.View, Coverage: p.Coverage}
+	for _, g := range p.groups {
+		members := g.MemberCount()
 		g.Members, g.Partitions = nil, nil
 		list.Groups = append(list.Groups, groupState{g, members})
 	}
@@ -54,12 +55,19 @@ func (a *API) getGroup(ctx context.Context, in *GroupPath) (groupDetail, error) 
 	if err != nil {
 		return groupDetail{}, err
 	}
-	for _, g := range snap.Groups() {
+	whole, err := a.whole(ctx, snap, in.Topic, in.Group)
+	if err != nil {
+		return groupDetail{}, err
+	}
+	if !snap.Placement.Spans(in.Topic) {
+		whole.groups = snap.Groups()
+	}
+	for _, g := range whole.groups {
 		if g.State != "deleting" {
 			return groupDetail{g, View{stale(snap)}}, nil
 		}
 	}
-	return groupDetail{}, noGroup(in)
+	return groupDetail{}, whole.missing(noGroup(in))
 }
 
 func noGroup(in *GroupPath) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/dlq"
-	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -35,12 +35,13 @@ func redrivesLetters(_, group string) (access.Need, bool) {
 
 // LetterQuery selects dead letters.
 type LetterQuery struct {
-	Sequence uint64 `query:"sequence" doc:"Only the dead letter with this sequence"`
-	Topic    string `query:"topic" doc:"Only messages from this topic"`
-	Key      string `query:"key"`
-	Reason   string `query:"reason" doc:"nack, expired, connection, rejected or undecided"`
-	Since    string `query:"since" doc:"Dead-lettered at or after an RFC 3339 time, or an age such as 90m"`
-	Until    string `query:"until"`
+	Sequence     uint64 `query:"sequence" doc:"Only the dead letter with this sequence"`
+	Topic        string `query:"topic" doc:"Only messages from this topic"`
+	Key          string `query:"key"`
+	Reason       string `query:"reason" doc:"nack, expired, connection, rejected or undecided"`
+	Since        string `query:"since" doc:"Dead-lettered at or after an RFC 3339 time, or an age such as 90m"`
+	Until        string `query:"until"`
+	ReplicaGroup string `query:"replica_group" maxLength:"255" doc:"With spread topics: only this replica group. Each numbers its own dead letters"`
 }
 
 func (q *LetterQuery) filter(state string) (f dlq.Filter, err error) {
@@ -57,69 +58,43 @@ func (q *LetterQuery) filter(state string) (f dlq.Filter, err error) {
 	return f, err
 }
 
-// letterBox is the state of a dead-letter topic.
-type letterBox struct {
-	topic      string
-	last, open uint64
-	// progress is that of dlq.RedriveGroup; it is zero before the first redrive.
-	progress admin.GroupPartition
-}
-
-func (a *API) letterBox(ctx context.Context, group string) (letterBox, error) {
-	box := letterBox{topic: letterTopic(group)}
+// letterStores finds a group's dead-letter topic: in this replica group or, with spread topics, in all of them or in the one named only.
+func (a *API) letterStores(ctx context.Context, c *client.Client, group, only string) (dlq.Stores, error) {
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
-		return box, invalid("%v", err)
+		return dlq.Stores{}, invalid("%v", err)
 	}
-	snap, err := a.snapshot(ctx, coord.Query{Topics: true, Groups: true, Unsettled: true, Topic: box.topic, Group: dlq.RedriveGroup})
-	if err != nil {
-		return box, err
-	}
-	for _, t := range snap.Topics() {
-		if p := t.PartitionStats[0]; t.State == "active" && p.LastSeq > 0 {
-			box.last, box.open = p.LastSeq, p.LastSeq+1-p.FirstSeq
-		}
-	}
-	for _, g := range snap.Groups() {
-		if g.State != "deleting" {
-			box.open, box.progress = min(box.open, g.InFlight+g.Waiting), g.Partitions[0]
-		}
-	}
-	return box, nil
-}
-
-func (b *letterBox) redriven(seq uint64) bool {
-	open := b.progress.Unsettled
-	i, _ := slices.BinarySearchFunc(open, seq, func(r admin.Range, seq uint64) int { return cmp.Compare(r.Last, seq) })
-	return seq <= b.progress.LastSeq && (i == len(open) || seq < open[i].First)
-}
-
-// each visits the letters from a sequence on.
-func (b *letterBox) each(ctx context.Context, c *client.Client, from uint64, visit func(*dlq.Letter) error) error {
-	if b.last < from {
-		return nil
-	}
-	return dlq.Read(ctx, c, b.topic, from, requestTimeout, func(m client.StoredMessage) error {
-		l, err := dlq.Decode(b.topic, m)
+	topic := letterTopic(group)
+	snap, err := a.snapshot(ctx, coord.Query{Topics: true, Groups: true, Unsettled: true, Topic: topic, Group: dlq.RedriveGroup})
+	switch {
+	case err != nil:
+		return dlq.Stores{}, err
+	case snap.Placement.Spans(topic):
+		all, err := a.collect(ctx, c, snap, dlq.Query(topic))
 		if err != nil {
-			return err
+			return dlq.Stores{}, err
 		}
-		l.Redriven = b.redriven(l.Sequence)
-		return visit(l)
-	})
+		return dlq.SpreadStores(ctx, c, topic, all, only)
+	case only != "":
+		return dlq.Stores{}, invalid("replica_group was given, but there are no spread topics: omit it")
+	}
+	return dlq.Stores{List: []*dlq.Store{dlq.NewStore(c, topic, &stat.Report{Topics: snap.Topics(), Groups: snap.Groups()})}}, nil
 }
 
 type listLettersInput struct {
 	Group string `path:"group" maxLength:"255"`
 	LetterQuery
-	State string `query:"state" enum:"open,redriven"`
-	From  uint64 `query:"from" doc:"The sequence to start at"`
-	Limit int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
+	State     string `query:"state" enum:"open,redriven"`
+	From      uint64 `query:"from" doc:"The sequence to start at"`
+	FromGroup string `query:"from_replica_group" maxLength:"255" doc:"With spread topics: the replica group to start in"`
+	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
 }
 
 type letterPage struct {
-	Letters []dlq.DeadLetter `json:"dead_letters"`
-	Next    uint64           `json:"next,omitempty" doc:"Present while there may be more: the value of from for the next page"`
-	Open    uint64           `json:"open" doc:"Dead letters that have not been redriven, whatever the filter"`
+	Letters   []dlq.DeadLetter `json:"dead_letters"`
+	Next      uint64           `json:"next,omitempty" doc:"Present while there may be more: the value of from for the next page"`
+	NextGroup string           `json:"next_replica_group,omitempty" doc:"With spread topics: the value of from_replica_group for the next page"`
+	Open      uint64           `json:"open" doc:"Dead letters that have not been redriven, whatever the filter"`
+	Coverage
 }
 
 func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLettersInput) (letterPage, error) {
@@ -127,27 +102,42 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 	if err != nil {
 		return letterPage{}, err
 	}
-	box, err := a.letterBox(ctx, in.Group)
+	stores, err := a.letterStores(ctx, c, in.Group, in.ReplicaGroup)
 	if err != nil {
 		return letterPage{}, err
 	}
-	out := letterPage{Letters: []dlq.DeadLetter{}, Open: box.open}
-	scanned, size := 0, 0
-	err = box.each(ctx, c, max(in.From, f.Sequence, 1), func(l *dlq.Letter) error {
-		if f.Sequence != 0 && l.Sequence > f.Sequence {
-			return dlq.Stop
+	out := letterPage{Letters: []dlq.DeadLetter{}, Coverage: Coverage{stores.Unreachable}}
+	for _, s := range stores.List {
+		out.Open += s.Open
+	}
+	start := slices.IndexFunc(stores.List, func(s *dlq.Store) bool { return in.FromGroup == "" || s.ReplicaGroup == in.FromGroup })
+	if start < 0 {
+		return out, out.missing(invalid("from_replica_group is %q: use the value of next_replica_group", in.FromGroup))
+	}
+	scanned, size, from := 0, 0, in.From
+	for _, s := range stores.List[start:] {
+		err = s.Each(ctx, max(from, f.Sequence, 1), requestTimeout, func(l *dlq.Letter) error {
+			if f.Sequence != 0 && l.Sequence > f.Sequence {
+				return dlq.Stop
+			}
+			if scanned++; scanned > maxLettersScanned || size >= maxPageBytes || len(out.Letters) == in.Limit {
+				out.Next, out.NextGroup = l.Sequence, s.ReplicaGroup
+				return dlq.Stop
+			}
+			if f.Match(l) {
+				out.Letters = append(out.Letters, l.JSON())
+				size += sizeOf(l.Key, l.Value, l.Properties)
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, dlq.Stop) {
+			return out, err
 		}
-		if scanned++; scanned > maxLettersScanned || size >= maxPageBytes || len(out.Letters) == in.Limit {
-			out.Next = l.Sequence
-			return dlq.Stop
+		if from = 0; out.Next != 0 {
+			break
 		}
-		if f.Match(l) {
-			out.Letters = append(out.Letters, l.JSON())
-			size += sizeOf(l.Key, l.Value, l.Properties)
-		}
-		return nil
-	})
-	return out, err
+	}
+	return out, nil
 }
 
 type redriveInput struct {
@@ -163,6 +153,7 @@ type redriveResult struct {
 	Failed   uint64 `json:"failed" doc:"Kept because they could not be republished"`
 	Unknown  uint64 `json:"unknown,omitempty" doc:"Of the failed ones, those that timed out and may have been republished"`
 	Error    string `json:"error,omitempty" doc:"The cause of the first failure"`
+	Coverage
 }
 
 func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult, err error) {
@@ -173,65 +164,67 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 	if f.Sequence != 0 {
 		in.Limit = 1
 	}
+	timeout := redriveTimeout
+	if in.DryRun {
+		timeout = requestTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	c, err := a.dial(ctx)
+	if err != nil {
+		return out, err
+	}
+	defer c.Close()
+	stores, err := a.letterStores(ctx, c, in.Group, in.ReplicaGroup)
+	if err == nil {
+		err = stores.CheckUnique(f.Sequence)
+	}
+	if err != nil {
+		return out, err
+	}
 	var r dlq.Result
 	if in.DryRun {
-		r, err = connected(a, a.previewRedrive)(ctx, &redrivePlan{in.Group, f, in.Limit})
+		r, err = previewRedrive(ctx, stores.List, &f, in.Limit)
 	} else {
-		r, err = a.runRedrive(ctx, &redrivePlan{in.Group, f, in.Limit})
+		run := dlq.Redrive{Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit, Timeout: requestTimeout, PublishTimeout: requestTimeout}
+		if r, err = run.RunEach(ctx, stores.List); err != nil {
+			err = fmt.Errorf("the redrive stopped after %d messages; repeat it to continue, unless another one is running: %w", r.Redriven, err)
+		}
 	}
-	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown}
+	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown, Coverage: Coverage{stores.Unreachable}}
 	if r.FirstFailure != nil {
 		out.Error = r.FirstFailure.Error()
 	}
 	return out, err
 }
 
-type redrivePlan struct {
-	group string
-	dlq.Filter
-	limit uint64
-}
-
-func (a *API) runRedrive(ctx context.Context, plan *redrivePlan) (dlq.Result, error) {
-	ctx, cancel := context.WithTimeout(ctx, redriveTimeout)
-	defer cancel()
-	run := dlq.Redrive{
-		Topic: letterTopic(plan.group), Match: plan.MatchRedrive, Limit: plan.limit, Timeout: requestTimeout, PublishTimeout: requestTimeout,
-		Backlog: func(ctx context.Context) (last, open uint64, err error) {
-			box, err := a.letterBox(ctx, plan.group)
-			return box.last, box.open, err
-		},
-	}
-	r, err := run.Run(ctx, a.dial)
-	if err != nil {
-		err = fmt.Errorf("the redrive stopped after %d messages; repeat it to continue, unless another one is running: %w", r.Redriven, err)
-	}
-	return r, err
-}
-
-func (a *API) previewRedrive(ctx context.Context, c *client.Client, plan *redrivePlan) (r dlq.Result, err error) {
-	box, err := a.letterBox(ctx, plan.group)
-	if err != nil {
-		return r, err
-	}
-	origins := dlq.Origins{Client: c}
-	err = box.each(ctx, c, max(plan.Sequence, box.progress.AckFloor+1), func(l *dlq.Letter) error {
-		if !plan.MatchRedrive(l) {
+func previewRedrive(ctx context.Context, stores []*dlq.Store, f *dlq.Filter, limit uint64) (r dlq.Result, err error) {
+	var open uint64
+	for _, s := range stores {
+		if open += s.Open; err != nil {
+			continue
+		}
+		origins := dlq.Origins{Client: s.Client}
+		err = s.Each(ctx, max(f.Sequence, s.Progress.AckFloor+1), requestTimeout, func(l *dlq.Letter) error {
+			if !f.MatchRedrive(l) {
+				return nil
+			}
+			switch err := origins.Check(ctx, l); {
+			case errors.As(err, new(dlq.Refusal)), errors.Is(err, protocol.CodeAccessDenied):
+				r.Failed, r.FirstFailure = r.Failed+1, cmp.Or(r.FirstFailure, err)
+			case err != nil:
+				return err
+			default:
+				r.Redriven++
+			}
+			if r.Redriven+r.Failed == limit {
+				return dlq.Stop
+			}
 			return nil
-		}
-		switch err := origins.Check(ctx, l); {
-		case errors.As(err, new(dlq.Refusal)), errors.Is(err, protocol.CodeAccessDenied):
-			r.Failed, r.FirstFailure = r.Failed+1, cmp.Or(r.FirstFailure, err)
-		case err != nil:
-			return err
-		default:
-			r.Redriven++
-		}
-		if r.Redriven+r.Failed == plan.limit {
-			return dlq.Stop
-		}
-		return nil
-	})
-	r.Left = box.open - min(box.open, r.Redriven+r.Failed)
+		})
+	}
+	if r.Left = open - min(open, r.Redriven+r.Failed); errors.Is(err, dlq.Stop) {
+		err = nil
+	}
 	return r, err
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -43,8 +44,8 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
 		return out, invalid("%v", err)
 	}
-	if g, err := a.getGroup(ctx, &in.GroupPath); err == nil && g.Settings.LeaseMs < minGroupLease.Milliseconds() {
-		return out, problem(http.StatusConflict, "the group's lease is %d ms: raise it to at least %v to receive over HTTP", g.Settings.LeaseMs, minGroupLease)
+	if err := a.checkLease(ctx, &in.GroupPath); err != nil {
+		return out, err
 	}
 	select {
 	case a.waiting <- struct{}{}:
@@ -87,6 +88,20 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 		}
 	}
 	return out, nil
+}
+
+// checkLease refuses a group whose lease is too short, as far as this node knows it.
+func (a *API) checkLease(ctx context.Context, p *GroupPath) error {
+	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Topic: p.Topic, Group: p.Group})
+	if err != nil {
+		return nil // the leader may still serve the request
+	}
+	for _, g := range snap.Groups() {
+		if g.State != "deleting" && g.Settings.LeaseMs < minGroupLease.Milliseconds() {
+			return problem(http.StatusConflict, "the group's lease is %d ms: raise it to at least %v to receive over HTTP", g.Settings.LeaseMs, minGroupLease)
+		}
+	}
+	return nil
 }
 
 type ackRequest struct {

@@ -24,31 +24,67 @@ func (a *API) snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, err
 // entry names a topic, or a group of it.
 type entry struct{ topic, group string }
 
-// snapshotPage takes a snapshot of one page of the topics or groups that q asks for and the caller may see, and returns their total number.
-// Collecting statistics pauses delivery, so a first pass gets only the names.
-func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging) (*admin.Snapshot, int, error) {
+// listPage is one page of topics or groups, sorted as entries are.
+type listPage struct {
+	topics []admin.Topic
+	groups []admin.Group
+	total  int
+	View
+	Coverage
+}
+
+func (e entry) compare(o entry) int {
+	return cmp.Or(strings.Compare(e.group, o.group), strings.Compare(e.topic, o.topic))
+}
+
+// snapshotPage returns one page of the topics or groups that q asks for and the caller may see. Collecting statistics pauses delivery, so a
+// first pass gets only the names.
+func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging) (out listPage, err error) {
 	var all []entry
 	q.Filter = &coord.Filter{Keep: func(topic, group string) bool {
 		all = append(all, entry{topic, group})
 		return false
 	}}
-	if _, err := a.snapshot(ctx, q); err != nil {
-		return nil, 0, err
+	base, err := a.snapshot(ctx, q)
+	if err != nil {
+		return out, err
+	}
+	whole, err := a.whole(ctx, base, q.Topic, "")
+	if err != nil {
+		return out, err
+	}
+	all = slices.DeleteFunc(all, func(e entry) bool { return base.Placement.Spans(e.topic) })
+	if q.Topics {
+		out.topics = whole.topics
+	} else {
+		out.groups = whole.groups
+	}
+	for _, t := range out.topics {
+		all = append(all, entry{t.Name, ""})
+	}
+	for _, g := range out.groups {
+		all = append(all, entry{g.Topic, g.Group})
 	}
 	who := callerOf(ctx)
 	all = slices.DeleteFunc(all, func(e entry) bool {
 		return !strings.Contains(e.topic, p.Contains) && !strings.Contains(e.group, p.Contains) || !who.sees(e.topic, e.group)
 	})
-	slices.SortFunc(all, func(x, y entry) int {
-		return cmp.Or(strings.Compare(x.group, y.group), strings.Compare(x.topic, y.topic))
-	})
+	slices.SortFunc(all, entry.compare)
 	wanted := map[entry]bool{}
 	for _, e := range page(all, p) {
 		wanted[e] = true
 	}
-	q.Filter = &coord.Filter{Keep: func(topic, group string) bool { return wanted[entry{topic, group}] }}
+	q.Filter = &coord.Filter{Keep: func(topic, group string) bool { return wanted[entry{topic, group}] && !base.Placement.Spans(topic) }}
 	snap, err := a.snapshot(ctx, q)
-	return snap, len(all), err
+	if err != nil {
+		return out, err
+	}
+	out.topics = append(slices.DeleteFunc(out.topics, func(t admin.Topic) bool { return !wanted[entry{t.Name, ""}] }), snap.Topics()...)
+	out.groups = append(slices.DeleteFunc(out.groups, func(g admin.Group) bool { return !wanted[entry{g.Topic, g.Group}] }), snap.Groups()...)
+	slices.SortStableFunc(out.topics, func(x, y admin.Topic) int { return strings.Compare(x.Name, y.Name) })
+	slices.SortStableFunc(out.groups, func(x, y admin.Group) int { return entry{x.Topic, x.Group}.compare(entry{y.Topic, y.Group}) })
+	out.total, out.View, out.Coverage = len(all), View{stale(snap)}, whole.Coverage
+	return out, nil
 }
 
 // stale reports whether a snapshot may lack the newest changes.

@@ -16,6 +16,7 @@ type topicList struct {
 	Topics []topicState `json:"topics"`
 	Total  int          `json:"total"`
 	View
+	Coverage
 }
 
 type topicState struct {
@@ -24,12 +25,12 @@ type topicState struct {
 }
 
 func (a *API) listTopics(ctx context.Context, in *Paging) (topicList, error) {
-	snap, total, err := a.snapshotPage(ctx, coord.Query{Topics: true}, *in)
+	p, err := a.snapshotPage(ctx, coord.Query{Topics: true}, *in)
 	if err != nil {
 		return topicList{}, err
 	}
-	list := topicList{Topics: []topicState{}, Total: total, View: View{stale(snap)}}
-	for _, t := range snap.Topics() {
+	list := topicList{Topics: []topicState{}, Total: p.total, View: p.View, Coverage: p.Coverage}
+	for _, t := range p.topics {
 		state := stateOf(callerOf(ctx), t)
 		state.PartitionStats = nil
 		list.Topics = append(list.Topics, state)
@@ -41,9 +42,7 @@ func stateOf(who *caller, t admin.Topic) topicState {
 	t.RetentionHolds = slices.DeleteFunc(t.RetentionHolds, func(h admin.RetentionHold) bool { return !who.sees(t.Name, h.Group) })
 	state := topicState{Topic: t}
 	for _, p := range t.PartitionStats {
-		if p.LastSeq > 0 {
-			state.Stored += p.LastSeq + 1 - p.FirstSeq
-		}
+		state.Stored += p.Stored()
 	}
 	return state
 }
@@ -53,12 +52,19 @@ func (a *API) getTopic(ctx context.Context, in *TopicPath) (topicState, error) {
 	if err != nil {
 		return topicState{}, err
 	}
-	for _, t := range snap.Topics() {
-		if t.State == "active" {
+	whole, err := a.whole(ctx, snap, in.Topic, "")
+	if err != nil {
+		return topicState{}, err
+	}
+	if !snap.Placement.Spans(in.Topic) {
+		whole.topics = snap.Topics()
+	}
+	for _, t := range whole.topics {
+		if t.State != "deleting" {
 			return stateOf(callerOf(ctx), t), nil
 		}
 	}
-	return topicState{}, fmt.Errorf("there is no topic %q: %w", in.Topic, protocol.CodeUnknownTopic)
+	return topicState{}, whole.missing(fmt.Errorf("there is no topic %q: %w", in.Topic, protocol.CodeUnknownTopic))
 }
 
 type newTopic struct {

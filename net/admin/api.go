@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // Broker is the answer of /broker.
@@ -32,133 +34,17 @@ type Leader struct {
 	Nodes       int    `json:"nodes"` // of the cluster; 1 for a single node
 }
 
-// Topic is an element of /topics and of /stats.
-type Topic struct {
-	Name         string `json:"name"`
-	Partitions   uint16 `json:"partitions"`
-	State        string `json:"state"`
-	CreatedEpoch uint32 `json:"created_epoch"`
-	ID           uint16 `json:"id"`
-	Durability   string `json:"durability"`
-	// What is missing is not limited.
-	RetentionMs     uint64 `json:"retention_ms,omitempty"`
-	RetentionBytes  uint64 `json:"retention_bytes,omitempty"`
-	RetentionUnread string `json:"retention_unread,omitempty"` // keep or delete, where there is a limit
-	Index           bool   `json:"index,omitempty"`
-	MaxKeyBytes     uint16 `json:"max_key_bytes,omitempty"`
-	Produced        uint64 `json:"produced"`
-	Bytes           uint64 `json:"bytes"`
-	Delivered       uint64 `json:"delivered"`
-	Dropped         uint64 `json:"dropped"`
-	DLQ             uint64 `json:"dlq"`
-
-	PartitionStats []Partition `json:"partition_stats,omitempty"` // /stats only
-
-	// RetentionHolds is ordered by size, largest first. Only the leader reports it.
-	RetentionHolds []RetentionHold `json:"retention_holds,omitempty"`
-
-	// Spread is set for a share of a spread topic. All other fields then describe only the share, with local partition numbers.
-	Spread *Spread `json:"spread,omitempty"`
-}
-
-// RetentionHold is a group whose unacknowledged messages keep retention from removing part of a Topic.
-type RetentionHold struct {
-	Group    string `json:"group"`
-	Messages uint64 `json:"messages"`
-	Bytes    uint64 `json:"bytes"`
-	Members  int    `json:"members"`
-}
-
-// Partition is a partition of a Topic.
-type Partition struct {
-	Partition int    `json:"partition"`
-	FirstSeq  uint64 `json:"first_seq"`
-	LastSeq   uint64 `json:"last_seq"`
-	Depth     uint64 `json:"depth"`
-}
-
-// Group is an element of /groups and of /stats; only the latter has settings, members and partitions. At any moment published =
-// acknowledged + dropped + skipped + in_flight + waiting; these are committed and survive restarts, retries counts from the start.
-type Group struct {
-	Group           string `json:"group"`
-	Topic           string `json:"topic"`
-	Lag             uint64 `json:"lag"`
-	State           string `json:"state"`
-	InFlight        uint64 `json:"in_flight"`
-	Waiting         uint64 `json:"waiting"`
-	Delayed         uint64 `json:"delayed"` // of waiting
-	Published       uint64 `json:"published"`
-	Acknowledged    uint64 `json:"acknowledged"`
-	Dropped         uint64 `json:"dropped"`
-	Skipped         uint64 `json:"skipped"` // by the tag filter
-	DLQ             uint64 `json:"dlq"`
-	Retries         uint64 `json:"retries"`
-	MembershipEpoch uint32 `json:"membership_epoch"`
-	AssignmentEpoch uint32 `json:"assignment_epoch"`
-
-	// Due counts the messages that are due and unacknowledged, including those in flight.
-	Due uint64 `json:"due"`
-	// HandoverTimeouts and IdleMs, the time without members, count from when this node became the leader.
-	HandoverTimeouts uint64 `json:"handover_timeouts"`
-	IdleMs           int64  `json:"idle_ms"`
-
-	Settings   *GroupSettings   `json:"settings,omitempty"`
-	Members    []Member         `json:"members,omitempty"`
-	Partitions []GroupPartition `json:"partitions,omitempty"`
-}
-
-// GroupSettings are the settings that apply to a Group, its own and the broker's, under the names that SUB and DECLARE have
-// for them. MaxAttempts is 0 where there is no maximum; RetryDelaysMs are the times before the second, third, ... attempt,
-// the last of which repeats. A broadcast group has neither strategy nor retries.
-type GroupSettings struct {
-	Broadcast     bool    `json:"broadcast"`
-	LeaseMs       int64   `json:"lease_ms"`
-	MaxAttempts   int     `json:"max_attempts"`
-	Ordered       bool    `json:"ordered"`
-	Retry         string  `json:"retry,omitempty"`
-	RetryDelaysMs []int64 `json:"retry_delays_ms,omitempty"`
-	Start         string  `json:"start"`
-	Strategy      string  `json:"strategy,omitempty"`
-	HandoverMs    int64   `json:"handover_ms,omitempty"`
-	IdleExpiryMs  int64   `json:"idle_expiry_ms,omitempty"`
-
-	Shared     bool     `json:"shared,omitempty"`
-	MaxMembers int      `json:"max_members,omitempty"`
-	Tags       []string `json:"tags,omitempty"`
-	Paused     bool     `json:"paused,omitempty"`
-}
-
-// Member is a member of a Group, and an element of /groups/NAME.
-type Member struct {
-	Member          uint64 `json:"member"`
-	AssignmentEpoch uint32 `json:"assignment_epoch"`
-	OwnershipEpoch  uint64 `json:"ownership_epoch"`
-	Lag             uint64 `json:"lag"`
-	InstalledEpoch  uint32 `json:"installed_epoch"`
-	Connected       bool   `json:"connected"`
-	Addr            string `json:"addr,omitempty"`      // of the client's connection
-	InFlight        uint64 `json:"in_flight,omitempty"` // in a shared group
-}
-
-// GroupPartition is a partition as a Group sees it. Member is 0 where nobody owns it.
-type GroupPartition struct {
-	Partition      int    `json:"partition"`
-	Member         uint64 `json:"member"`
-	OwnershipEpoch uint64 `json:"ownership_epoch"`
-	Installed      bool   `json:"installed"`
-	AckFloor       uint64 `json:"ack_floor"`
-	LastSeq        uint64 `json:"last_seq"`
-	Lag            uint64 `json:"lag"`
-	InFlight       uint64 `json:"in_flight"`
-
-	Unsettled []Range `json:"unsettled,omitempty"` // with unsettled=listed only
-}
-
-// Range is messages that follow each other.
-type Range struct {
-	First uint64 `json:"first"`
-	Last  uint64 `json:"last"`
-}
+// The elements of /topics, /groups and /stats.
+type (
+	Topic          = stat.Topic
+	RetentionHold  = stat.RetentionHold
+	Partition      = stat.Partition
+	Group          = stat.Group
+	GroupSettings  = stat.GroupSettings
+	Member         = stat.Member
+	GroupPartition = stat.GroupPartition
+	Range          = stat.Range
+)
 
 func topicOf(t *coord.TopicStats, parts bool) Topic {
 	v := Topic{
@@ -169,11 +55,11 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		MaxKeyBytes: t.MaxKeyBytes, Spread: spreadOf(t),
 	}
 	for _, h := range t.RetentionHolds {
-		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{h.Group, h.Messages, h.Bytes, h.Members})
+		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{Group: h.Group, Messages: h.Messages, Bytes: h.Bytes, Members: h.Members})
 	}
 	if parts {
 		for i, p := range t.Parts {
-			v.PartitionStats = append(v.PartitionStats, Partition{i, p.FirstSeq, p.LastSeq, p.Depth})
+			v.PartitionStats = append(v.PartitionStats, Partition{Partition: i, FirstSeq: p.FirstSeq, LastSeq: p.LastSeq, Depth: p.Depth})
 		}
 	}
 	return v
@@ -191,7 +77,10 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 	}
 	v.Settings = settingsOf(&g.Settings)
 	for _, m := range g.Members {
-		v.Members = append(v.Members, Member{m.ID, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.InstalledEpoch, m.Connected, m.Addr, m.InFlight})
+		v.Members = append(v.Members, Member{
+			Member: m.ID, AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch, Lag: m.Lag, InstalledEpoch: m.InstalledEpoch,
+			Connected: m.Connected, Addr: m.Addr, InFlight: m.InFlight,
+		})
 	}
 	for i, p := range g.Parts {
 		part := GroupPartition{
@@ -199,7 +88,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 			AckFloor: p.AckFloor, LastSeq: p.LastSeq, Lag: p.Lag, InFlight: p.InFlight,
 		}
 		for _, r := range p.Unsettled {
-			part.Unsettled = append(part.Unsettled, Range{uint64(r.First), uint64(r.Last)})
+			part.Unsettled = append(part.Unsettled, Range{First: uint64(r.First), Last: uint64(r.Last)})
 		}
 		v.Partitions = append(v.Partitions, part)
 	}
@@ -322,6 +211,9 @@ func (s *Server) view(w http.ResponseWriter, r *http.Request, q coord.Query) (*S
 		}
 		http.Error(w, notLeading(snap), http.StatusMisdirectedRequest)
 		return nil, false
+	}
+	if ok && (q.Topics || q.Groups) && snap.Placement.Spans(q.Topic) {
+		w.Header().Set(SpreadHeader, hex.EncodeToString(snap.ClusterID[:]))
 	}
 	if ok && snap.NoMajority {
 		w.Header().Set(MajorityHeader, "lost")

@@ -42,6 +42,9 @@ type Snapshot struct {
 
 	// Coord holds topics, groups and the leader epoch.
 	Coord *coord.Stats
+	// Placement has the routes of all spread topics, whatever was asked for, and ClusterID identifies this replica group in them.
+	Placement coord.RouteView
+	ClusterID [16]byte
 	// Kafka holds the Kafka groups, if groups were asked for and the Kafka listener is on.
 	Kafka []kafkastat.Group
 	// Storage counts what the shards and their stores do.

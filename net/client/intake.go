@@ -212,7 +212,7 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 	case protocol.OpDeclare, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,
 		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen,
-		protocol.OpRoute, protocol.OpSetRoute, protocol.OpBackup, protocol.OpTransfer:
+		protocol.OpRoute, protocol.OpSetRoute, protocol.OpBackup, protocol.OpTransfer, protocol.OpStats:
 		c.control(op, payload)
 	}
 	return false
@@ -297,6 +297,10 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	}
 	if op == protocol.OpDeclare {
 		c.auditDeclare(req, payload)
+	}
+	if op == protocol.OpStats {
+		c.stats(req, payload)
+		return
 	}
 	if op == protocol.OpTransfer {
 		c.auditTransfer(req, payload)

@@ -46,6 +46,8 @@ type Ingress interface {
 type Options struct {
 	// Addr is the TCP address to listen on, host:port; port 0 picks a free one.
 	Addr string
+	// Stats answers STATS requests. If it is nil, they are refused.
+	Stats StatsFunc
 	// Loops is the number of event loops, default 1.
 	Loops int
 	// TLS is what the port speaks where it is set. Of a connection it takes two goroutines, 50 KiB and three file descriptors.

@@ -30,10 +30,11 @@ type Server struct {
 	busyPub []byte // "0x4001 to PUB"
 	frames  framePool
 
-	access  *access.Controller
-	topics  TopicResolver // the handler, if it is one
-	roster  roster
-	dialing sync.RWMutex // read-locked while LocalDialer adds a connection
+	access        *access.Controller
+	topics        TopicResolver // the handler, if it is one
+	roster        roster
+	statsRequests atomic.Int32 // in progress
+	dialing       sync.RWMutex // read-locked while LocalDialer adds a connection
 
 	guests   guests
 	limit    connLimit

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -128,4 +129,31 @@ func TestMaintenance_ANodeMovesWhileTheOthersKeepRunning(t *testing.T) {
 	if found, err := ReadAll(t.Context(), c, "t", 30); err != nil || len(found) != 30 {
 		t.Fatalf("%d of 30 messages: %v", len(found), err)
 	}
+}
+
+func TestStats_AFollowerRedirectsToTheLeader(t *testing.T) {
+	t.Parallel()
+	r := start(t, harness.ClusterOptions{Config: small})
+	c := r.client()
+	r.declare(c, "t")
+	query := protocol.Stats{Topic: "t"}
+	r.do("statistics", func(ctx context.Context) error {
+		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+			leader := r.leader()
+			conn, err := harness.DialRoutes(r.ClientAddr(others(leader)[0]), "")
+			if err != nil {
+				return err
+			}
+			_, err = conn.Request(protocol.OpStats, query.AppendFrame(nil))
+			conn.Close()
+			if errors.Is(err, protocol.CodeStaleLeaderEpoch) && strings.Contains(err.Error(), fmt.Sprintf("leader=%d %s", leader, r.ClientAddr(leader))) {
+				break
+			}
+		}
+		report, err := c.ShareStats(ctx, query)
+		if err == nil && !strings.Contains(string(report), `"name":"t"`) {
+			err = fmt.Errorf("the topic is missing from %s", report)
+		}
+		return err
+	})
 }

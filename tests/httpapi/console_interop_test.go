@@ -89,3 +89,25 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 		}
 	}()
 }
+
+// internal/console/test/spread.js has the steps.
+func TestInteropConsoleOnASpreadTopic(t *testing.T) {
+	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
+	check(t, err)
+	groups := startSpread(t)
+	api := callerOf(t, groups[0].Broker, "root")
+	const group = "topics/orders/groups/billing"
+	api.ok("PUT "+group, "")
+	for _, partition := range []string{"0", "2"} {
+		api.ok("POST topics/orders/messages", `{"partition":`+partition+`,"messages":[{"value":"v"}]}`)
+		api.ok("POST "+group+"/nack?then=dead-letter", api.eventually("POST "+group+"/receive?lease_ms=600000", "messages.#=1").receipt())
+	}
+	api.eventually("GET dead-letters/billing", "open=2")
+
+	tour := exec.CommandContext(t.Context(), "node", "test/spread.js")
+	tour.Dir = "../../internal/console"
+	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "TOKEN=root", "ADMIN="+groups[0].Broker.AdminAddr, "OTHER_PID="+strconv.Itoa(groups[1].Broker.PID()))
+	if out, err := tour.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}

@@ -33,6 +33,8 @@ var allowed = map[string][]string{
 	"internal/contexts":        {"client", "internal/textio"},
 	"internal/cli":             {"internal/parse"},
 	"internal/control":         {"client", "protocol"},
+	"internal/stat":            {"protocol"},
+	"internal/spread":          {"client", "protocol", "internal/stat"},
 	"internal/nocow":           {},
 	"internal/mutant":          {},
 	"internal/logevent":        {},
@@ -64,7 +66,7 @@ var allowed = map[string][]string{
 	"client":                   {"protocol", "internal/detached"},
 	"internal/detached":        {"protocol", "internal/mutant"},
 	"net/client":               {"protocol", "engine/coord"},
-	"net/admin":                {"protocol", "internal/kafkastat", "engine/coord", "engine"},
+	"net/admin":                {"protocol", "internal/kafkastat", "internal/stat", "engine/coord", "engine"},
 	"engine/internal/producer": {"protocol", "wal", "engine/dedupsnap", "internal/mutant"},
 	"net/peer":                 {"engine/peerwire", "engine/replica"},
 

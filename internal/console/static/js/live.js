@@ -7,6 +7,7 @@ import { input } from "./forms.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Query } from "./api.js" */
+/** @import { Unreachable } from "./types.js" */
 
 export const refreshMs = 2000;
 const pageSize = 50;
@@ -50,9 +51,21 @@ export function live(signal, load, { once } = {}) {
 export const followerNotice = (stale) =>
   stale && notice("", "This node is not the leader. Its figures may lag slightly, and it does not know which members are connected.");
 
+/** @param {{unreachable?: Unreachable[]}} response */
+export const unreachableNotices = ({ unreachable = [] }) =>
+  unreachable.map((u) => notice("warn", `Replica group ${u.replica_group} is unreachable, so what it holds is missing here: ${u.error}`));
+
+/**
+ * Returns a table column for the replica group, if the rows have one.
+ * @template {{replica_group?: string}} T
+ * @param {T[] | undefined} rows
+ * @returns {Record<string, (row: T) => Child>}
+ */
+export const replicaGroupColumn = (rows) => (rows?.[0]?.replica_group ? { "Replica group": (r) => r.replica_group } : {});
+
 /**
  * Returns a live, paged list with a filter.
- * @template {{total: number, stale?: boolean}} T
+ * @template {{total: number, stale?: boolean, unreachable?: Unreachable[]}} T
  * @param {AbortSignal} signal
  * @param {{route: string, query?: Query, title?: string, filter?: string}} source filter labels the filter field; without it there is none
  * @param {(page: T) => Child} show
@@ -74,7 +87,7 @@ export function pagedList(signal, { route, query, title = "", filter }, show) {
       Object.assign(button("Previous", () => turnTo(Math.max(offset - pageSize, 0))), { disabled: offset === 0 }),
       Object.assign(button("Next", () => turnTo(offset + pageSize)), { disabled: end >= page.total }));
     const unmatched = text.value && !page.total && empty("Nothing matches", "The filter is case-sensitive.");
-    return [!title && followerNotice(page.stale), unmatched || show(page), (offset > 0 || page.total > pageSize) && pager];
+    return [!title && followerNotice(page.stale), ...(title ? [] : unreachableNotices(page)), unmatched || show(page), (offset > 0 || page.total > pageSize) && pager];
   });
   text.oninput = () => turnTo(0);
   return Object.assign(card(title, filter && text, list), { refresh: list.refresh });

@@ -30,6 +30,11 @@ export interface ClusterNode {
   round_trip_ms?: number;
 }
 
+export interface Unreachable {
+  replica_group: string;
+  error: string;
+}
+
 export interface Topic {
   name: string;
   partitions: number;
@@ -42,7 +47,9 @@ export interface Topic {
   produced: number;
   delivered: number;
   bytes: number;
-  partition_stats?: { partition: number; first_seq: number; last_seq: number; depth: number }[];
+  partition_stats?: { partition: number; first_seq: number; last_seq: number; depth: number; replica_group?: string }[];
+  placement?: { replica_group: string; first_partition: number; partitions: number }[];
+  unreachable?: Unreachable[];
   retention_holds?: { group: string; messages: number; bytes: number }[];
 }
 
@@ -59,8 +66,9 @@ export interface Group {
   retries: number;
   member_count?: number;
   settings: { paused?: boolean; shared?: boolean; ordered: boolean; broadcast: boolean; tags?: string[]; lease_ms: number; max_attempts: number; retry?: string };
-  members?: { member: string; addr?: string; connected: boolean; lag: number }[];
-  partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number }[];
+  members?: { member: string; addr?: string; connected: boolean; lag: number; replica_group?: string }[];
+  partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number; replica_group?: string }[];
+  unreachable?: Unreachable[];
   stale?: boolean;
 }
 
@@ -119,6 +127,7 @@ export interface DeadLetter extends Content {
   attempts: number;
   ended: string;
   state: string;
+  replica_group?: string;
 }
 
 export interface Redrive {
@@ -126,6 +135,7 @@ export interface Redrive {
   left: number;
   failed: number;
   error?: string;
+  unreachable?: Unreachable[];
 }
 
 export interface Connection {

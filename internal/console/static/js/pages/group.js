@@ -3,7 +3,7 @@ import { chart, History } from "../chart.js";
 import { badge, button, card, columns, empty, facts, h, heading, link, muted, notice, render, row, stack, table } from "../dom.js";
 import { count, duration, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input, select } from "../forms.js";
-import { followerNotice, live } from "../live.js";
+import { followerNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { groupState, lettersLink } from "./groups.js";
 import { maxPartitions, partitionsOmitted } from "./topic.js";
 
@@ -24,8 +24,10 @@ export function groupPage({ path: { topic, group }, signal }) {
     () => request("DELETE", route).then(() => (location.hash = "/groups")));
   const summary = live(signal, async () => {
     g = await get(route, signal);
-    rates.addCounters(Date.now(), g.published, g.acknowledged);
-    lag.add(Date.now(), g.due);
+    if (!g.unreachable) {
+      rates.addCounters(Date.now(), g.published, g.acknowledged);
+      lag.add(Date.now(), g.due);
+    }
     rest.hidden = false;
     render(actions,
       button(g.settings.paused ? "Resume" : "Pause", () => setPaused(route, g, summary.refresh)),
@@ -34,6 +36,7 @@ export function groupPage({ path: { topic, group }, signal }) {
     render(details, columns(members(g), settings(g)), partitions(g));
     return [
       followerNotice(g.stale),
+      ...unreachableNotices(g),
       facts("tiles", {
         State: groupState(g), Due: count(g.due), "In flight": count(g.in_flight), Delayed: count(g.delayed), Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
@@ -45,8 +48,9 @@ export function groupPage({ path: { topic, group }, signal }) {
 /** @param {Group} g */
 const members = (g) => card("Members", table(g.members ?? [], {
   Member: (m) => m.member,
+  ...replicaGroupColumn(g.members),
   Address: (m) => m.addr ?? (g.stale ? muted("–") : badge("disconnected", "warn")),
-  "#Partitions": (m) => (g.settings.shared || g.settings.broadcast ? "all" : g.partitions?.filter((p) => p.member === m.member).length),
+  "#Partitions": (m) => (g.settings.shared || g.settings.broadcast ? "all" : g.partitions?.filter((p) => p.member === m.member && p.replica_group === m.replica_group).length),
   "#Lag": (m) => count(m.lag),
 }, empty("No members", "Messages wait until a consumer joins.")));
 
@@ -59,6 +63,7 @@ const settings = ({ settings: s }) => card("Settings", facts("facts", {
 /** @param {Group} g */
 const partitions = (g) => card("Partitions", table(g.partitions?.slice(0, maxPartitions) ?? [], {
   Partition: (p) => p.partition,
+  ...replicaGroupColumn(g.partitions),
   Owner: (p) => (p.member ? `member ${p.member}` : muted("–")),
   "#Ack floor": (p) => count(p.ack_floor),
   "#Last": (p) => count(p.last_seq),

@@ -3,10 +3,10 @@ import { contentView, explain, messageRoute, preview } from "../content.js";
 import { badge, button, card, empty, h, heading, link, muted, notice, row, table } from "../dom.js";
 import { count, plural, time } from "../format.js";
 import { dialog, field, form, input, select, submitButton } from "../forms.js";
-import { live, pagedList } from "../live.js";
+import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { retention } from "./topics.js";
 
-/** @import { DeadLetter, Redrive, Topic, Visit } from "../types.js" */
+/** @import { DeadLetter, Redrive, Topic, Unreachable, Visit } from "../types.js" */
 /** @import { Query } from "../api.js" */
 
 const prefix = "$dlq.";
@@ -30,11 +30,13 @@ export function lettersPage({ path: { group }, query, signal }) {
   const state = select({ "": "Any", open: "Open", redriven: "Redriven" }, query.get("state"));
   const shown = { ...filter, state: query.get("state") };
   const list = live(signal, async () => {
-    /** @type {{dead_letters: DeadLetter[], next?: number, open: number}} */
-    const page = await get(route, signal, { ...shown, from: query.get("from"), limit: 50 });
+    /** @type {{dead_letters: DeadLetter[], next?: number, next_replica_group?: string, open: number, unreachable?: Unreachable[]}} */
+    const page = await get(route, signal, { ...shown, from: query.get("from"), from_replica_group: query.get("from_replica_group"), limit: 50 });
     return [
+      ...unreachableNotices(page),
       table(page.dead_letters, {
         "#No.": (l) => l.sequence,
+        ...replicaGroupColumn(page.dead_letters),
         Message: (l) => (l.source_sequence ? link(messageRoute(l.topic, l.partition, l.source_sequence), `${l.topic} ${l.partition}/${l.source_sequence}`) : l.topic),
         Key: (l) => preview(l.key, l.key_base64),
         Cause: (l) => h("span", { className: "wrap" }, `${plural(l.attempts, "attempt")}; ${explain(l.reason)}`),
@@ -42,12 +44,12 @@ export function lettersPage({ path: { group }, query, signal }) {
         State: (l) => badge(l.state, l.state === "open" ? "bad" : "good"),
         Actions: (l) => row(
           button("View", () => dialog({ title: `Dead letter ${l.sequence}`, body: contentView(l) })),
-          l.state === "open" && button("Redrive", () => redrive(route, { sequence: l.sequence }, list.refresh))),
+          l.state === "open" && button("Redrive", () => redrive(route, { sequence: l.sequence, replica_group: l.replica_group }, list.refresh))),
       }, empty("No dead letters match", page.next ? "There are more to search." : "")),
       h("div", { className: "row pager" },
         muted(`${count(page.open)} open in all`),
         (filter.sequence || query.has("from")) && link(route, "Show all"),
-        !!page.next && button("Next", () => (location.hash = route + search({ ...shown, from: page.next })))),
+        !!page.next && button("Next", () => (location.hash = route + search({ ...shown, from: page.next, from_replica_group: page.next_replica_group })))),
     ];
   }, { once: true });
   const apply = () => {
@@ -70,10 +72,11 @@ function redrive(route, filter, done) {
   const send = (options) => /** @type {Promise<Redrive>} */ (request("POST", route + "/redrive", { query: { ...filter, ...options } }));
   let limit = 0; // what the preview has promised
   const plan = live(new AbortController().signal, async () => {
-    const { redriven, failed, error } = await send({ dry_run: true });
+    const { redriven, failed, error, unreachable } = await send({ dry_run: true });
     limit = redriven + failed;
     submit.disabled = redriven === 0;
     return [
+      ...unreachableNotices({ unreachable }),
       h("p", {}, redriven
         ? `${plural(redriven, "message")} will be published again to the original topic. Every group of that topic will receive the copy, including groups that have already processed the message.`
         : "There is nothing to redrive."),
@@ -85,8 +88,9 @@ function redrive(route, filter, done) {
     body: [plan],
     confirm: "Redrive",
     async action() {
-      const { redriven, failed, error } = await send({ limit }).finally(done);
+      const { redriven, failed, error, unreachable } = await send({ limit }).finally(done);
       if (failed) throw new Error(`Redrove ${count(redriven)}, but ${plural(failed, "message")} failed and stayed: ${error}`);
+      if (unreachable) throw new Error(`Redrove ${count(redriven)}. Unreachable, and so left out: ${unreachable.map((u) => u.replica_group).join(", ")}.`);
       return `Redrove ${plural(redriven, "message")}.`;
     },
   });

@@ -3,7 +3,7 @@ import { chart, History } from "../chart.js";
 import { button, card, columns, facts, h, heading, link, muted, notice, render, stack, table } from "../dom.js";
 import { bytes, count, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input } from "../forms.js";
-import { live, pagedList } from "../live.js";
+import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { groupTable } from "./groups.js";
 import { retention } from "./topics.js";
 
@@ -27,17 +27,22 @@ export function topicPage({ path: { topic }, signal }) {
   const summary = live(signal, async () => {
     /** @type {Topic} */
     const t = await get(route, signal);
-    rates.addCounters(Date.now(), t.produced, t.delivered);
+    if (!t.unreachable) rates.addCounters(Date.now(), t.produced, t.delivered);
     rest.hidden = false;
     render(partitions, card("Partitions", table(t.partition_stats?.slice(0, maxPartitions) ?? [], {
       Partition: (p) => link(route + "/messages" + search({ partition: p.partition }), p.partition),
+      ...replicaGroupColumn(t.partition_stats),
       "#First": (p) => count(p.first_seq),
       "#Last": (p) => count(p.last_seq),
       "#Largest lag": (p) => count(p.depth),
     }), partitionsOmitted(t.partitions)));
     return [
+      ...unreachableNotices(t),
       ...(t.retention_holds ?? []).map((hold) => notice("warn", `Group ${hold.group} keeps ${bytes(hold.bytes)} past the retention limit.`)),
-      facts("tiles", { "Stored messages": count(t.stored), Partitions: count(t.partitions), Durability: t.durability, Retention: retention(t), "Key index": t.index ? "on" : "off" }),
+      facts("tiles", {
+        "Stored messages": count(t.stored), Partitions: count(t.partitions), "Replica groups": t.placement && count(t.placement.length),
+        Durability: t.durability, Retention: retention(t), "Key index": t.index ? "on" : "off",
+      }),
     ];
   });
   const remove = async () => {

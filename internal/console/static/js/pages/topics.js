@@ -14,7 +14,8 @@ export const retention = (t) =>
 export const topicsPage = ({ signal }) => [
   heading("Topics", "", button("Create topic", createTopic, "primary")),
   pagedList(signal, { route: "/topics", filter: "Filter by name" }, (/** @type {{topics: Topic[], total: number}} */ page) => table(page.topics, {
-    Name: (t) => row(link(path`/topics/${t.name}`, t.name), t.index && badge("indexed"), t.state !== "active" && badge(t.state, "warn")),
+    Name: (t) => row(link(path`/topics/${t.name}`, t.name), t.placement && badge("spread"), t.index && badge("indexed"),
+      t.unreachable && badge("incomplete", "warn"), t.state !== "active" && badge(t.state, "warn")),
     Durability: (t) => t.durability,
     Retention: retention,
     "#Partitions": (t) => count(t.partitions),

@@ -1,0 +1,37 @@
+package stat
+
+import "github.com/mortarmq/mortarmq/protocol"
+
+// Report is one replica group's result for a STATS request. Its partition numbers are local.
+type Report struct {
+	Topics []Topic `json:"topics"`
+	Groups []Group `json:"groups"`
+	// FirstPartitions maps the topic id of each share to its first global partition. It is reported for a dead-letter topic, whose
+	// envelopes have local numbers.
+	FirstPartitions map[uint16]int `json:"first_partitions,omitempty"`
+
+	// The rest is reported on request.
+	Routes []Route `json:"routes,omitempty"`
+	// ReplicaGroups are the groups that hold a share of any active topic, sorted by name.
+	ReplicaGroups []protocol.Share `json:"replica_groups,omitempty"`
+}
+
+// Route is the placement of a spread topic.
+type Route struct {
+	Topic  string  `json:"topic"`
+	State  string  `json:"state"`
+	Shares []Share `json:"shares"`
+}
+
+// Share is the range of a topic's global partitions that one replica group holds.
+type Share struct {
+	ReplicaGroup   string `json:"replica_group"`
+	FirstPartition int    `json:"first_partition"`
+	Partitions     int    `json:"partitions"`
+}
+
+// Unreachable names a replica group that is missing from a result.
+type Unreachable struct {
+	ReplicaGroup string `json:"replica_group"`
+	Error        string `json:"error"`
+}

@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// SpreadHeader has this replica group's cluster id, in hex, in a response about topics of which other groups may hold parts.
+const SpreadHeader = "Mortarmq-Spread"
+
+// Report returns this node's view of q.Topic or else of its shares and dead-letter topics, as far as visible allows. base is any recent snapshot of src.
+func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, visible func(topic, group string) bool) (*stat.Report, error) {
+	placement := base.Placement
+	snap, err := src.Snapshot(ctx, coord.Query{
+		Topics: true, Groups: true, Unsettled: q.Unsettled && q.Group != "", Topic: q.Topic, Group: q.Group,
+		Filter: &coord.Filter{Keep: func(topic, group string) bool {
+			return (q.Topic != "" || placement.Spans(topic)) && visible(topic, group)
+		}},
+	})
+	if err != nil {
+		return nil, err
+	}
+	report := &stat.Report{Topics: snap.Topics(), Groups: snap.Groups()}
+	for i := range report.Topics {
+		t := &report.Topics[i]
+		holds := t.RetentionHolds
+		t.RetentionHolds = nil
+		for _, h := range holds {
+			if visible(t.Name, h.Group) {
+				t.RetentionHolds = append(t.RetentionHolds, h)
+			}
+		}
+	}
+	if strings.HasPrefix(q.Topic, protocol.DLQPrefix) && len(report.Topics) > 0 {
+		report.FirstPartitions = placement.FirstPartitions()
+	}
+	if !q.Routes {
+		return report, nil
+	}
+	report.ReplicaGroups = placement.ReplicaGroups()
+	for _, r := range placement.Routes {
+		if q.Topic != "" && q.Topic != r.Topic || !visible(r.Topic, "") {
+			continue
+		}
+		route, first := stat.Route{Topic: r.Topic, State: r.State.String()}, 0
+		for _, s := range r.Shares {
+			route.Shares = append(route.Shares, stat.Share{ReplicaGroup: s.Group, FirstPartition: first, Partitions: int(s.Partitions)})
+			first += int(s.Partitions)
+		}
+		report.Routes = append(report.Routes, route)
+	}
+	return report, nil
+}
+
+// Stats returns the function that answers STATS on the client port. A follower redirects to the leader.
+func Stats(src Source) func(context.Context, protocol.Stats, func(topic, group string) bool) ([]byte, error) {
+	return func(ctx context.Context, q protocol.Stats, visible func(topic, group string) bool) ([]byte, error) {
+		base, err := src.Snapshot(ctx, coord.Query{})
+		switch {
+		case err != nil:
+			return nil, err
+		case base.LeaderID < 0:
+			return nil, &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: notLeading(base)}
+		case base.LeaderID != base.NodeID:
+			return nil, &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: fmt.Sprintf("leader=%d %s", base.LeaderID, base.LeaderAddr)}
+		}
+		report, err := Report(ctx, src, base, q, visible)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(report)
+	}
+}
