@@ -119,7 +119,7 @@
 // DECLARE with UPDATE and flag bit 6 (MERGE) changes only the named settings of a topic or group; null restores a default. The merged
 // settings are validated as a whole and committed atomically.
 //
-// DECLARE with GROUP, LOOKUP and flag bit 7 (DESCRIBE) appends settings_len u16 | settings to the result: the group's settings that
+// DECLARE with LOOKUP and flag bit 7 (DESCRIBE) appends settings_len u16 | settings to the result: the topic's or group's settings that
 // differ from the defaults. A broker that predates these two flags responds with CodeMalformedPayload and closes the connection.
 //
 // # Incarnations and feature levels
@@ -177,6 +177,20 @@
 //
 //	LOCATE    topic_id u32 | incarnation u64 | partition_count u16 | role u8 | addrs_len u8 (elements) | (addr_len u16 | addr)[]
 //	FOLLOWER  ranges_len u32 (elements) | (partition u16 | first u64 | last u64)[]
+//
+// # Spread topics
+//
+// With FeatureRoutes, CONNECT takes flag bit 0 (ROUTES), a SUB with BATCHES and flag bit 9 (CONSUMER_ID) ends with consumer_id u64, and there
+// are two more requests:
+//
+//	0x1E ROUTE      list u8 | topic_len u8 | topic
+//	0x1F SET_ROUTE  route | settings_len u16 | settings
+//
+//	route   topic_len u8 | topic | route_id u64 | epoch u64 | state u8 | key_partitions u16 | share_count u16 | share[]
+//	share   group_len u8 | group | cluster_id [16]u8 | partitions u16 | addr_count u8 | (addr_len u8 | addr)[]
+//
+// The result of SET_ROUTE is empty. That of ROUTE is more u8 | route_count u16 | route[] | share_count u16 | share[], where the shares stand
+// for the replica groups that can hold a dead-letter topic. Unlike other frames, these decode into memory of their own.
 //
 // # Decoding
 //
