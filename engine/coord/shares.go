@@ -24,7 +24,7 @@ func checkShare(r *metadata.Route, client Client) error {
 	switch f, ok := client.(RouteFollower); {
 	case !ok || !f.FollowsRoutes():
 		return fmt.Errorf("topic %.64q is spread over replica groups, and this client does not follow routes: "+
-			"use a current Go client, the mortarmq command or the HTTP API: %w", r.Topic, protocol.CodeSpreadTopic)
+			"use a current release of the Go client or of mortarmq, or the HTTP API: %w", r.Topic, protocol.CodeSpreadTopic)
 	case r.State == protocol.RouteDeleting:
 		return fmt.Errorf("spread topic %.64q is being deleted: %w", r.Topic, protocol.CodeUnknownTopic)
 	case r.Local == metadata.NoShare:

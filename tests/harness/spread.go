@@ -52,11 +52,7 @@ func StartGroups(ctx context.Context, o GroupsOptions) (Groups, error) {
 	var wg sync.WaitGroup
 	for i := range groups {
 		groups[i] = &ReplicaGroup{Name: fmt.Sprintf("g%d", i), token: o.Token}
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
-			errs[i] = groups[i].start(ctx, &o)
-		}()
+		wg.Go(func() { errs[i] = groups[i].start(ctx, &o) })
 	}
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {

@@ -1,8 +1,6 @@
 package routes
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -124,9 +122,7 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 
 func adminTopics(t *testing.T, d *harness.Daemon) (topics []admin.Topic) {
 	t.Helper()
-	var body bytes.Buffer
-	check(t, d.Fetch("/topics", &body))
-	check(t, json.Unmarshal(body.Bytes(), &topics))
+	check(t, d.FetchJSON("/topics", &topics))
 	return topics
 }
 

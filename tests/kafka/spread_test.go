@@ -1,0 +1,45 @@
+package kafka
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+func TestSpreadTopic_IsInvalidAndOtherTopicsWork(t *testing.T) {
+	t.Parallel()
+	ctx := patiently(t, hangTimeout)
+	groups, err := harness.StartGroups(ctx, harness.GroupsOptions{
+		Binary: filepath.Join(binaries, "mortard"), Dir: t.TempDir(), Count: 2, Kafka: true, Config: map[string]any{"journal_file_bytes": 8 << 20},
+	})
+	check(t, err)
+	defer groups.Close()
+	_, err = groups.Spread(ctx, "spread", 2) // the second group has only the route
+	check(t, err)
+	for _, g := range groups {
+		c := newClient(t, g.Broker.KafkaAddr)
+		admin := kadm.NewClient(c)
+		_, createErr := admin.CreateTopic(ctx, 1, -1, nil, "spread")
+		_, deleteErr := admin.DeleteTopic(ctx, "spread")
+		produceErr := c.ProduceSync(ctx, &kgo.Record{Topic: "spread"}).FirstErr()
+		for what, err := range map[string]error{"create": createErr, "delete": deleteErr, "produce": produceErr} {
+			if !errors.Is(err, kerr.InvalidTopicException) {
+				t.Errorf("%s in %s: got %v, want INVALID_TOPIC_EXCEPTION", what, g.Name, err)
+			}
+		}
+		_, err = admin.CreateTopic(ctx, 1, -1, nil, "plain")
+		check(t, err)
+		check(t, c.ProduceSync(ctx, &kgo.Record{Topic: "plain"}).FirstErr())
+		topics, err := kadm.NewClient(newClient(t, g.Broker.KafkaAddr)).ListTopics(ctx)
+		if check(t, err); !slices.Equal(topics.Names(), []string{"plain"}) {
+			t.Errorf("%s lists %v", g.Name, topics.Names())
+		}
+	}
+}
