@@ -156,6 +156,8 @@ func (c *Config) cases() []benchCase {
 			l.grantCases(w)
 		case transferName:
 			l.transferCases()
+		case spreadName:
+			l.spreadCases()
 		case "absence":
 			l.list = append(l.list, benchCase{workload: w, variant: sizeName(int(c.AbsentBytes)), system: mortardName, durable: true, size: absenceSize, alone: absence})
 		case workQueueName:

@@ -76,7 +76,7 @@ type Config struct {
 
 // Workloads are the names that Config.Workloads may hold, in the order in which they run.
 var Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "catchup", "partitions", "restart", "cluster", transferName, "absence", "mixed", "grants",
-	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster", followerBacklogName, "find", workQueueName, kafkaWorkload, "transactions", delaysName, consoleName}
+	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster", followerBacklogName, "find", workQueueName, kafkaWorkload, "transactions", delaysName, spreadName, consoleName}
 
 // slowWorkloads run only where they are asked for by name.
 var slowWorkloads = []string{"absence", "mixed"}
