@@ -2,6 +2,7 @@ package client
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -13,6 +14,8 @@ const (
 	// latencyFloor and backlogFloor keep the noise in small values out of a group's cost.
 	latencyFloor = 5 * time.Millisecond
 	backlogFloor = 64
+	// turnSlack is how far a group's backlog may exceed the shortest before it has to wait for its turn.
+	turnSlack = 16
 	// stallAfter is how long a group may owe answers without giving one before it counts as down.
 	stallAfter = time.Second
 	// probeAfter is how long a slow or refusing group is avoided before one message tests it. It doubles with each refused probe, up to maxProbeAfter.
@@ -137,8 +140,8 @@ func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 // balancer chooses the replica group for messages without key.
 //
 // Groups take turns in proportion to their partitions. The one whose turn it is is compared with another at random, and loses the turn if it
-// is clearly slower. A turn is a run of messages that lasts one round trip: that is what a single group would commit together, so adding groups does
-// not shrink batches, while a sender that waits for each result still reaches another group each time.
+// is clearly slower. A turn is a run of messages that lasts one round trip: about what a single group would commit together. So batches stay
+// large, while a sender that waits for each result still reaches another group each time.
 type balancer struct {
 	current *producerSession // has the turn; nil if nobody does
 	samples uint64           // of current when the run began
@@ -175,15 +178,20 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 	return s
 }
 
-// takeTurn returns an index in ready, by smooth weighted round robin. Ties fall at random, so that producers do not all begin at one group.
+// takeTurn returns an index in ready, by smooth weighted round robin over the groups with the shortest backlogs: a fixed number of senders would
+// otherwise queue at one group while another is idle. Ties fall at random, so that producers do not all begin at one group.
 func (b *balancer) takeTurn() int {
 	start := rand.IntN(len(b.ready))
-	best, total := start, 0
+	shortest := slices.MinFunc(b.ready, func(x, y *producerSession) int { return x.backlog - y.backlog }).backlog
+	best, total := -1, 0
 	for n := range b.ready {
 		i := (start + n) % len(b.ready)
 		s := b.ready[i]
+		if s.backlog > shortest+turnSlack {
+			continue
+		}
 		total += len(s.owned)
-		if s.share.health.credit += len(s.owned); s.share.health.credit > b.ready[best].share.health.credit {
+		if s.share.health.credit += len(s.owned); best < 0 || s.share.health.credit > b.ready[best].share.health.credit {
 			best = i
 		}
 	}

@@ -28,7 +28,7 @@ func TestBalancer_SharesTurns(t *testing.T) {
 		"by partitions":    {func(*producerSession, *groupHealth) {}, []int{10, 30}},
 		"slightly slower":  {func(_ *producerSession, h *groupHealth) { h.latency = 9 * time.Millisecond }, []int{10, 30}},
 		"slow":             {func(_ *producerSession, h *groupHealth) { h.latency = 50 * time.Millisecond }, []int{40, 0}},
-		"backlog":          {func(s *producerSession, _ *groupHealth) { s.backlog = 500 }, []int{40, 0}},
+		"backlog":          {func(s *producerSession, _ *groupHealth) { s.backlog = turnSlack + 1 }, []int{40, 0}},
 		"full":             {func(s *producerSession, _ *groupHealth) { s.backlog, s.bytes = 1, 1<<20 }, []int{40, 0}},
 		"overdue":          {func(_ *producerSession, h *groupHealth) { h.ahead, h.timedFrom = 1, balanceNow-50*time.Millisecond }, []int{40, 0}},
 		"disconnected":     {func(_ *producerSession, h *groupHealth) { h.connected, h.sampledAt = false, long }, []int{40, 0}},
