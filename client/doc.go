@@ -39,6 +39,12 @@
 // Record.Properties adds headers, a tag, an id and a time, and Message.Properties returns them. With an older broker everything else works
 // as before, and only publishes with properties or compression fail.
 //
+// # Spread topics
+//
+// A spread topic has its partitions in several replica groups, each a cluster of its own. It is used like any other topic, with global partition
+// numbers, from a broker of any group. The Client learns the topic's Route when the broker refuses the name with protocol.CodeSpreadTopic, and from
+// then on reaches each group through an inner Client, the one that ShareClient returns. A failure in one group is a *ShareError.
+//
 // # Errors
 //
 // A refusal of the broker is an *Error, matched by its code: errors.Is(err, client.ErrUnknownTopic), or any other code

@@ -142,7 +142,7 @@ type ProducerOptions struct {
 	MaxInFlight int
 	// MaxBufferedBytes bounds the memory of unanswered publishes; Send blocks beyond it. The default is 64 MiB. A single
 	// message larger than that is accepted when nothing else is unanswered. While functions given to SendFunc have not returned it is twice as
-	// much, and more for each 10, 20, 40 ... ms that others wait for them.
+	// much, and more for each 10, 20, 40 ... ms that others wait for them. On a spread topic it applies to each replica group.
 	MaxBufferedBytes int
 	// DeliveryTimeout is how long a partition, or the connection, may fail before its unanswered publishes are given up
 	// with ErrDeliveryTimeout. The default is 2 minutes.
