@@ -39,8 +39,10 @@ type fill struct {
 	little bool // none has to
 	// agreed: the journal has the source's incarnations; purged: it had to drop topics for that.
 	agreed, purged bool
-	err            error
-	done           func(error)
+	// recorded: the journal has a round of this catch-up, which tells recovery that the pending rounds before it were given up.
+	recorded bool
+	err      error
+	done     func(error)
 }
 
 type fillFrame struct {
@@ -233,7 +235,9 @@ func (f *fill) step() {
 		f.frames.Pop()
 		f.off = 0
 	}
-	f.seal(wal.LogPosition{Flags: wal.CatchupRound})
+	if records, _ := s.journal.Gathered(); records > 0 {
+		f.seal(wal.LogPosition{Flags: wal.CatchupRound})
+	}
 	if f.quiet() {
 		f.acknowledge(f.gathered) // no round speaks for snapshots, nor for records that were here already
 		f.gathered = 0
@@ -288,6 +292,11 @@ func (f *fill) agree(first *fillFrame) (ok bool, err error) {
 	r := &f.r.s.recycler
 	if (r.adopting || !r.saved.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
 		f.purged = true
+		if !f.recorded {
+			// Otherwise recovery could replay given-up rounds, whose records belong to the old topics, after the purge.
+			f.seal(wal.LogPosition{Flags: wal.CatchupRound})
+			return false, nil
+		}
 		if !f.quiet() || f.r.s.inFlight.Len() > 0 || !r.adopt(table) {
 			return false, nil
 		}
@@ -445,7 +454,7 @@ func (f *fill) end(frame *peerwire.CatchupDone) (bool, error) {
 // seal submits what is gathered as a round that is not part of the log or, with an index, as the last one of the catch-up.
 func (f *fill) seal(p wal.LogPosition) bool {
 	s := f.r.s
-	if records, _ := s.journal.Gathered(); s.journal.Busy() || s.journal.Err() != nil || records == 0 && p.Point.Index == 0 {
+	if s.journal.Busy() || s.journal.Err() != nil {
 		return false
 	}
 	// Recovery has to know what of the log before the catch-up was committed: the records taken now follow those.
@@ -462,7 +471,7 @@ func (f *fill) seal(p wal.LogPosition) bool {
 	}
 	f.r.flight.Push(0)
 	f.sealed.Push(f.gathered)
-	f.gathered = 0
+	f.gathered, f.recorded = 0, true
 	return true
 }
 

@@ -51,6 +51,17 @@ func TestSim_SeveralLogs(t *testing.T) {
 	}
 }
 
+// These seeds lie outside the range of make sim. A change to the simulator's random draws gives them other runs.
+func TestSim_RareFailuresStayFixed(t *testing.T) {
+	for seed, what := range map[uint64]string{
+		16867: "recovery replays rounds that were given up before a catch-up purged their topic",
+	} {
+		if r := Run(Options{Seed: seed, Logs: -1}); r.Failure != "" {
+			t.Errorf("seed %d, %s: %s", seed, what, r.Failure)
+		}
+	}
+}
+
 func TestSim_ASeedIsReplayedExactly(t *testing.T) {
 	a, b := Run(Options{Seed: 77}), Run(Options{Seed: 77})
 	if a.Digest != b.Digest || a.Acknowledged != b.Acknowledged || a.Simulated != b.Simulated {

@@ -24,6 +24,9 @@ type purger struct {
 	// checkpoints counts those completed since Open; touched has its value when each deleted topic was last seen.
 	checkpoints uint64
 	touched     map[uint16]uint64
+	// afterCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The journal may have given-up
+	// rounds before that one, with records that the store never saw.
+	afterCatchup uint64
 	// leftovers are the directories of deleted topics that could not be removed.
 	leftovers map[uint16]string
 
@@ -39,6 +42,13 @@ func (p *purger) touch(topic uint16) {
 		p.touched = map[uint16]uint64{}
 	}
 	p.touched[topic] = p.checkpoints
+}
+
+// note is called for each round that the store takes.
+func (p *purger) note(r *Round) {
+	if position, ok := r.Position(); ok && position.Flags&CatchupRound != 0 {
+		p.afterCatchup = p.checkpoints + purgeCheckpoints
+	}
 }
 
 func (p *purger) leave(topic uint16, dir string) {
@@ -58,7 +68,7 @@ func (p *purger) has(topic uint16) bool {
 // directory flush. done is not called after a failure or StartClose.
 func (s *Store) Purge(topics []uint16, done func(RoundNumber)) {
 	p := &s.purger
-	p.topics, p.purged, p.due = topics, done, 0
+	p.topics, p.purged, p.due = topics, done, p.afterCatchup
 	hasStream := map[uint16]bool{}
 	for _, st := range s.order {
 		hasStream[st.id.Topic] = true

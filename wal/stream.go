@@ -203,6 +203,7 @@ func (s *Store) Add(r *Round) error {
 			return err
 		}
 	}
+	s.purger.note(r)
 	log := s.added.Log
 	if p := pointOf(r); p.Index > 0 {
 		log = p
