@@ -5,10 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"reflect"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/dlq"
 )
 
@@ -170,13 +170,13 @@ func (a *app) tidy(ctx context.Context, do func(context.Context)) {
 type rowWriter[T any] struct {
 	a     *app
 	rows  int
-	table *table // on a terminal
+	table *cli.Table // on a terminal
 }
 
 func newRowWriter[T any](a *app) *rowWriter[T] {
 	w := &rowWriter[T]{a: a}
 	if a.tabular() {
-		w.table = tableOf[T]()
+		w.table = cli.TableOf[T]()
 	}
 	return w
 }
@@ -186,22 +186,22 @@ func (w *rowWriter[T]) flush() error {
 	if w.table == nil {
 		return nil
 	}
-	return w.a.write(w.table.render())
+	return w.a.write(w.table.Render())
 }
 
 func (w *rowWriter[T]) row(r T) error {
-	columns := columnsOf(reflect.ValueOf(r))
+	columns := cli.Columns(r)
 	if wide, ok := any(r).(interface {
 		extraColumn(terminal bool) (name, value string)
 	}); ok {
 		if name, value := wide.extraColumn(w.table != nil); name != "" {
 			if columns = append(columns, value); w.table != nil && w.rows == 0 {
-				w.table.header = append(w.table.header, name)
+				w.table.AddColumn(name)
 			}
 		}
 	}
 	if w.table != nil {
-		w.table.add(columns...)
+		w.table.Add(columns...)
 		if w.rows++; w.rows%tablePage != 0 {
 			return nil
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/doctor"
 )
 
@@ -60,12 +61,12 @@ func (a *app) printFindings(findings []doctor.Finding) error {
 	if !a.tabular() {
 		return printRows(a, findings)
 	}
-	t := newTable("CHECK", "STATUS", "DETAIL")
+	t := cli.NewTable("CHECK", "STATUS", "DETAIL")
 	var remedies []byte
 	for _, f := range findings {
-		if t.add(f.Check, f.Status, f.Detail); f.Remedy != "" {
+		if t.Add(f.Check, f.Status, f.Detail); f.Remedy != "" {
 			remedies = fmt.Appendf(remedies, "\n%s: %s\n", f.Check, f.Remedy)
 		}
 	}
-	return a.write(append(t.render(), remedies...))
+	return a.write(append(t.Render(), remedies...))
 }

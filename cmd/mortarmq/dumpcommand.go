@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/internal/cli"
 )
 
 // dumpOptions are the flags of dump.
@@ -29,7 +31,7 @@ Columns: file, offset, type, fields (as name=value). With --json each line is an
 		Example: `  mortarmq dump data/topics/1/0
   mortarmq dump --check data
   mortarmq dump --json data/metadata | jq 'select(.type == "record")'`,
-		Args: atLeastOne,
+		Args: cli.AtLeastOne,
 	}
 	c.Flags().BoolVar(&o.check, "check", false, "print damage only")
 	c.Flags().IntVar(&o.maxValue, "max-value", 64, "print at most this many bytes of keys and values; -1 prints all")

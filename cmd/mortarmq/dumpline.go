@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"strconv"
 	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/internal/cli"
 )
 
 // fieldList is a line of dump: names and values in order.
@@ -118,7 +120,7 @@ func (l fieldList) writeJSON(w *bufio.Writer, terminal bool) error {
 	b.WriteString("}\n")
 	line := b.Bytes()
 	if terminal {
-		line = appendEscaped(nil, line)
+		line = cli.AppendEscaped(nil, line)
 	}
 	if _, err := w.Write(line); err != nil {
 		return outputError(err)

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
@@ -103,10 +104,10 @@ func (a *app) findFormat(format string) (formatter, error) {
 	case format != "":
 		return parseFormat(format, a.terminal)
 	case a.terminal:
-		t := newTable("PARTITION", "SEQUENCE", "STORED AT", "KEY", "VALUE")
+		t := cli.NewTable("PARTITION", "SEQUENCE", "STORED AT", "KEY", "VALUE")
 		return func(dst []byte, m *received) []byte {
-			t.add(m.Partition, m.Sequence, msgjson.Time(m.StoredAt), string(m.Key), string(m.Value))
-			return append(dst, t.render()...)
+			t.Add(m.Partition, m.Sequence, msgjson.Time(m.StoredAt), string(m.Key), string(m.Value))
+			return append(dst, t.Render()...)
 		}, nil
 	}
 	return func(dst []byte, m *received) []byte {

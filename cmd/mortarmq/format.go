@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
@@ -56,7 +57,7 @@ func (f formatter) escapedIf(terminal bool) formatter {
 	if !terminal {
 		return f
 	}
-	return func(dst []byte, m *received) []byte { return appendEscaped(dst, f(nil, m)) }
+	return func(dst []byte, m *received) []byte { return cli.AppendEscaped(dst, f(nil, m)) }
 }
 
 // parseFormat reads --format. For a terminal, message content is escaped; a template's own text never is.

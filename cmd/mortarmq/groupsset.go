@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -45,9 +46,9 @@ func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
 	f.StringSliceVar(&s.tags, "tags", nil, "deliver only messages with one of these comma-separated `tags`, and skip all others")
 	f.BoolVar(&s.ordered, "ordered", false, "deliver a partition's next message only after the previous one is finished")
 	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or a list such as 1s,10s,1m")
-	f.Var(durationFlag{value: &s.lease}, "lease", "how long a delivery may stay unacknowledged, 1s to 12h")
-	f.Var(durationFlag{value: &s.handover}, "handover", "how long a rebalance waits for running handlers, 1s to 12h; 0 is 3 to 4 seconds")
-	f.Var(durationFlag{value: &s.idleExpiry}, "idle-expiry", "delete the group and its position after this long without members; 0 is never")
+	f.Var(cli.Duration{Value: &s.lease}, "lease", "how long a delivery may stay unacknowledged, 1s to 12h")
+	f.Var(cli.Duration{Value: &s.handover}, "handover", "how long a rebalance waits for running handlers, 1s to 12h; 0 is 3 to 4 seconds")
+	f.Var(cli.Duration{Value: &s.idleExpiry}, "idle-expiry", "delete the group and its position after this long without members; 0 is never")
 }
 
 // complete has the shell offer the values that there are.

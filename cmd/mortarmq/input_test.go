@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -88,7 +89,7 @@ func FuzzMessageJSON(f *testing.F) {
 				t.Fatalf("%s decodes as %q, %q, %v", line, r.Key, r.Value, err)
 			}
 		}
-		shown := appendEscaped(nil, value)
+		shown := cli.AppendEscaped(nil, value)
 		if !utf8.Valid(shown) || bytes.ContainsFunc(shown, func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' }) {
 			t.Fatalf("a terminal gets %q", shown)
 		}

@@ -5,8 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"reflect"
 	"strconv"
+
+	"github.com/mortarmq/mortarmq/internal/cli"
 )
 
 // printRows prints structs: one line each with the fields in order and tabs between them, or a JSON array of objects. The
@@ -20,18 +21,18 @@ func printRows[T any](a *app, rows []T) error {
 		return a.printJSON(rows)
 	}
 	if a.tabular() {
-		t := tableOf[T]()
+		t := cli.TableOf[T]()
 		for _, r := range rows {
-			t.addStruct(r)
+			t.AddStruct(r)
 		}
 		if len(rows) == 0 {
 			noteEmpty[T](a)
 		}
-		return a.write(t.render())
+		return a.write(t.Render())
 	}
 	var b bytes.Buffer
 	for _, r := range rows {
-		appendRow(&b, columnsOf(reflect.ValueOf(r)))
+		appendRow(&b, cli.Columns(r))
 	}
 	return a.write(b.Bytes())
 }
@@ -54,15 +55,6 @@ func appendRow(b *bytes.Buffer, columns []any) {
 	b.WriteByte('\n')
 }
 
-func columnsOf(row reflect.Value) (values []any) {
-	for i := range row.NumField() {
-		if row.Type().Field(i).Tag.Get("column") != "-" {
-			values = append(values, row.Field(i).Interface())
-		}
-	}
-	return values
-}
-
 func (a *app) printJSON(v any) error {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
@@ -75,7 +67,7 @@ func (a *app) printJSON(v any) error {
 
 func (a *app) write(b []byte) error {
 	if a.terminal {
-		b = appendEscaped(nil, b)
+		b = cli.AppendEscaped(nil, b)
 	}
 	_, err := a.stdout.Write(b)
 	return outputError(err)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"github.com/mortarmq/mortarmq/internal/cli"
 )
 
 // When the progress line appears, and how often it changes.
@@ -84,7 +86,7 @@ func (e errorLines) clear() {
 
 // typed tells whether somebody types what this program reads.
 func (a *app) typed() bool {
-	return isTerminal(a.stdin)
+	return cli.IsTerminal(a.stdin)
 }
 
 // askSecret has somebody type a line that the terminal doesn't show.
@@ -119,7 +121,7 @@ func (a *app) askSecret(ctx context.Context, prompt string) (string, error) {
 
 // hint tells somebody at a terminal what goes on. Scripts need no such thing.
 func (a *app) hint(format string, args ...any) {
-	if isTerminal(a.stderr) {
+	if cli.IsTerminal(a.stderr) {
 		a.note(format, args...)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -94,7 +95,7 @@ Columns: acknowledged, bytes (of keys and values), seconds.`,
   mortarmq pub reminders 'pay the invoice' --delay 7d
   mortarmq pub reminders 'the meeting starts' --at '2027-01-31 09:00'
   mortarmq dlq export billing | mortarmq pub repairs --format json`,
-		Args:              atLeastOne,
+		Args:              cli.AtLeastOne,
 		ValidArgsFunction: a.completeTopics,
 	}
 	f := c.Flags()

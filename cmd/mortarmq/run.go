@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/version"
 )
 
@@ -52,20 +51,13 @@ const (
 
 // run executes one command line and returns the exit code. It ends early, in an orderly way, when ctx does.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	a := &app{stdin: stdin, stdout: stdout, stderr: stderr, terminal: isTerminal(stdout)}
+	a := &app{stdin: stdin, stdout: stdout, stderr: stderr, terminal: cli.IsTerminal(stdout)}
 	root := a.root()
 	root.SetArgs(args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	root.InitDefaultCompletionCmd() // which takes the output as it is now
-	if c, _, err := root.Find([]string{"completion"}); err == nil {
-		c.Args, c.RunE = knownCommand, needsCommand // it would print its help for a shell that it doesn't know
-	}
-	root.InitDefaultHelpCmd()
-	if help, _, err := root.Find([]string{"help"}); err == nil {
-		help.RunE = helpFor
-	}
+	cli.InitBuiltins(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return exitDone
@@ -111,11 +103,11 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 		SilenceErrors: true,
 
 		PersistentPreRunE: noEmptyFlags,
-		Args:              knownCommand,
-		RunE:              needsCommand,
+		Args:              cli.KnownCommand,
+		RunE:              cli.NeedsCommand,
 	}
 	root.SetVersionTemplate(versionText())
-	root.SetFlagErrorFunc(flagError)
+	root.SetFlagErrorFunc(cli.FlagError)
 	f := root.PersistentFlags()
 	a.global = f
 	f.StringVar(&a.server, "server", envOr(envServer, defaultServer), "broker `address` as host[:port], comma-separated for a cluster (env "+envServer+")")
@@ -127,7 +119,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 	a.completeFlag(root, "context", contextNames)
 	f.BoolVar(&a.json, "json", false, "print JSON")
 	a.timeout = defaultTimeout
-	f.Var(durationFlag{value: &a.timeout, positive: true}, "timeout", "how long to wait for a response")
+	f.Var(cli.Duration{Value: &a.timeout, Positive: true}, "timeout", "how long to wait for a response")
 	root.AddCommand(
 		a.backupCommand(), a.topicsCommand(), a.groupsCommand(), a.leaderCommand(), a.brokerCommand(),
 		a.pubCommand(), a.subCommand(), a.findCommand(), a.traceCommand(), a.dlqCommand(), a.txCommand(), a.benchCommand(), a.clusterCommand(),
@@ -136,86 +128,17 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 	return root
 }
 
-// names wants exactly n arguments, none of them empty: that is a variable of the shell that was not set.
-func names(n int) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		if err := countArgs(cmd, args, n); err != nil {
-			return err
-		}
-		if len(args) > n {
-			return fmt.Errorf("unexpected argument %q; usage: %s", args[n], cmd.UseLine())
-		}
-		if i := slices.Index(args, ""); i >= 0 {
-			return fmt.Errorf("argument %d of %s is empty: is a shell variable unset?", i+1, cmd.UseLine())
-		}
-		return nil
-	}
-}
-
-// atLeastOne wants a name, and takes what follows.
-func atLeastOne(cmd *cobra.Command, args []string) error {
-	if err := countArgs(cmd, args, 1); err != nil {
-		return err
-	}
-	return names(1)(cmd, args[:1])
-}
-
-func countArgs(cmd *cobra.Command, args []string, least int) error {
-	if len(args) >= least {
-		return nil
-	}
-	missing := strings.Fields(strings.TrimPrefix(cmd.Use, cmd.Name()))
-	return fmt.Errorf("%s is missing: %s", strings.ReplaceAll(missing[min(len(args), len(missing)-1)], "...", ""), cmd.UseLine())
-}
+// Short names for what nearly every command uses.
+var (
+	names = cli.Names
+	group = cli.Group
+)
 
 func envOr(name, fallback string) string {
 	if v := os.Getenv(name); v != "" {
 		return v
 	}
 	return fallback
-}
-
-// needsCommand is what a command does that only has commands below it.
-func needsCommand(cmd *cobra.Command, _ []string) error {
-	var names []string
-	for _, c := range cmd.Commands() {
-		if c.IsAvailableCommand() {
-			names = append(names, c.Name())
-		}
-	}
-	return fmt.Errorf("a command is required: %s", strings.Join(names, ", "))
-}
-
-// knownCommand refuses what is no command below cmd, with those that may have been meant.
-func knownCommand(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-	cmd.SuggestionsMinimumDistance = 2
-	if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-		return fmt.Errorf("unknown command %q for %q (did you mean %s?)", args[0], cmd.CommandPath(), strings.Join(near, " or "))
-	}
-	return fmt.Errorf("unknown command %q for %q", args[0], cmd.CommandPath())
-}
-
-// helpFor is the command help: cobra's own takes what it doesn't know for nothing.
-func helpFor(help *cobra.Command, args []string) error {
-	cmd, rest, err := help.Root().Find(args)
-	if err == nil {
-		err = knownCommand(cmd, rest)
-	}
-	if err != nil {
-		return err
-	}
-	cmd.InitDefaultHelpFlag()
-	return cmd.Help()
-}
-
-// group returns a command that only holds others.
-func group(use, short string, commands ...*cobra.Command) *cobra.Command {
-	c := &cobra.Command{Use: use, Short: short, Args: knownCommand, RunE: needsCommand}
-	c.AddCommand(commands...)
-	return c
 }
 
 // does makes a cobra function of f, so that its errors carry their exit code.

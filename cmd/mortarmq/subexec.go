@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 )
 
@@ -40,7 +41,7 @@ type execOptions struct {
 func (o *execOptions) add(f *pflag.FlagSet) {
 	f.StringVar(&o.command, "exec", "", "shell `command` to run for each message; exit status 0 acknowledges, any other retries")
 	f.IntVar(&o.concurrency, "concurrency", 1, fmt.Sprintf("number of --exec commands that run at once, up to %d", maxConcurrency))
-	f.Var(durationFlag{value: &o.timeout, positive: true}, "exec-timeout", "stop an --exec command after this long and retry its message (default: no limit)")
+	f.Var(cli.Duration{Value: &o.timeout, Positive: true}, "exec-timeout", "stop an --exec command after this long and retry its message (default: no limit)")
 }
 
 func (o *execOptions) check(f *pflag.FlagSet) error {

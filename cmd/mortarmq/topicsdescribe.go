@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
@@ -122,24 +123,24 @@ func (a *app) showTopic(settings []byte, t topicDetail) error {
 	if err := a.writePairs(settings); err != nil {
 		return err
 	}
-	partitions, groups := tableOf[partitionStats](), tableOf[topicGroup]()
+	partitions, groups := cli.TableOf[partitionStats](), cli.TableOf[topicGroup]()
 	for _, p := range t.Partitions {
-		partitions.addStruct(p)
+		partitions.AddStruct(p)
 	}
 	out := []byte("\n")
 	if len(t.Placement) > 0 {
-		shares := tableOf[stat.Share]()
+		shares := cli.TableOf[stat.Share]()
 		for _, s := range t.Placement {
-			shares.addStruct(s)
+			shares.AddStruct(s)
 		}
-		out = append(append(out, shares.render()...), '\n')
+		out = append(append(out, shares.Render()...), '\n')
 	}
-	out = append(out, partitions.render()...)
+	out = append(out, partitions.Render()...)
 	for _, g := range t.Groups {
-		groups.addStruct(g)
+		groups.AddStruct(g)
 	}
 	if len(t.Groups) > 0 {
-		out = append(append(out, '\n'), groups.render()...)
+		out = append(append(out, '\n'), groups.Render()...)
 	}
 	return a.write(out)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -75,18 +76,18 @@ If nobody decides, the message moves to the group's dead-letter topic: see 'dlq 
 Columns: handle.`,
 		Example: `  handle=$(mortarmq tx prepare orders '{"id":17}' --producer-group checkout)
   mortarmq tx prepare orders paid --producer-group checkout --key customer-7 --decide-within 10m`,
-		Args:              cobra.MatchAll(atLeastOne, valueFollows),
+		Args:              cobra.MatchAll(cli.AtLeastOne, valueFollows),
 		ValidArgsFunction: a.completeTopics,
 	}
 	f := c.Flags()
 	f.StringVar(&o.group, "producer-group", "", "the `group` whose producers may decide the transaction (required)")
 	f.StringVar(&o.key, "key", "", "the message's key")
 	o.properties.add(f)
-	f.Var(durationFlag{value: &o.delay}, "delay", "delay delivery by this long after the commit, up to 40d")
-	f.Var(durationFlag{value: &o.producer.CheckAfter}, "check-after", "time until the producer group is first asked")
-	f.Var(durationFlag{value: &o.producer.CheckInterval}, "check-interval", "time between checks")
+	f.Var(cli.Duration{Value: &o.delay}, "delay", "delay delivery by this long after the commit, up to 40d")
+	f.Var(cli.Duration{Value: &o.producer.CheckAfter}, "check-after", "time until the producer group is first asked")
+	f.Var(cli.Duration{Value: &o.producer.CheckInterval}, "check-interval", "time between checks")
 	f.IntVar(&o.producer.MaxChecks, "max-checks", client.DefaultTxMaxChecks, "dead-letter the message after this many unanswered checks")
-	f.Var(durationFlag{value: &o.producer.Timeout}, "decide-within", "dead-letter the message if it is undecided after this long, up to 7d")
+	f.Var(cli.Duration{Value: &o.producer.Timeout}, "decide-within", "dead-letter the message if it is undecided after this long, up to 7d")
 	c.RunE = does(func(ctx context.Context, args []string) error {
 		if err := o.check(); err != nil {
 			return err

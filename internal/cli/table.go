@@ -45,6 +45,9 @@ var (
 	cellBreaks = strings.NewReplacer("\t", `\t`, "\n", `\n`)
 )
 
+// AddColumn extends the header. Call it before the first row.
+func (t *Table) AddColumn(name string) { t.header = append(t.header, name) }
+
 // Add appends a row. Control characters are escaped, and an empty cell is shown as "-".
 func (t *Table) Add(values ...any) {
 	row := make([]string, len(values))
