@@ -7,8 +7,11 @@ import (
 )
 
 const (
-	// maxRun is the longest that consecutive keyless messages go to one replica group. It bounds what a group that has just stopped can take.
+	// maxRun is normally the longest that consecutive keyless messages go to one replica group. It bounds what a group that has just stopped can take.
 	maxRun = 10 * time.Millisecond
+	// A run to a group with bulkBacklog messages in flight lasts maxBulkRun instead, because larger commits cost the broker less per message.
+	bulkBacklog = 256
+	maxBulkRun  = 40 * time.Millisecond
 	// slowFactor is how many times a group must cost as much as another to lose its turn.
 	slowFactor = 2
 	// latencyFloor and backlogFloor keep the noise in small values out of a group's cost.
@@ -145,13 +148,13 @@ func (h *groupHealth) cost(now time.Duration, backlog int) float64 {
 type balancer struct {
 	current *producerSession // has the turn; nil if nobody does
 	samples uint64           // of current when the run began
-	until   time.Duration
+	began   time.Duration
 	ready   []*producerSession // scratch
 }
 
 // pick returns the session for a message of size bytes. It is full only if no working group has room.
 func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration) *producerSession {
-	if s := b.current; s != nil && s.share.health.samples == b.samples && now < b.until && s.share.health.closed() && s.hasRoom(size) {
+	if s := b.current; s != nil && b.runLasts(now) && s.share.health.closed() && s.hasRoom(size) {
 		return s
 	}
 	b.current, b.ready = nil, b.ready[:0]
@@ -174,8 +177,16 @@ func (b *balancer) pick(sessions []*producerSession, size int, now time.Duration
 			s = rival
 		}
 	}
-	b.current, b.samples, b.until = s, s.share.health.samples, now+maxRun
+	b.current, b.samples, b.began = s, s.share.health.samples, now
 	return s
+}
+
+// runLasts reports whether the current run may go on.
+func (b *balancer) runLasts(now time.Duration) bool {
+	if b.current.backlog >= bulkBacklog {
+		return now-b.began < maxBulkRun
+	}
+	return now-b.began < maxRun && b.current.share.health.samples == b.samples
 }
 
 // takeTurn returns an index in ready, by smooth weighted round robin over the groups with the shortest backlogs: a fixed number of senders would

@@ -71,17 +71,17 @@ func TestBalancer_ProbesWithOneMessage(t *testing.T) {
 }
 
 func TestBalancer_KeepsARunTogetherWithoutAllocating(t *testing.T) {
-	sessions := idleSessions(1, 1, 1, 1)
-	var b balancer
-	first := b.pick(sessions, 100, balanceNow)
-	for range 1000 {
-		if first.backlog++; b.pick(sessions, 100, balanceNow+maxRun-1) != first {
-			t.Fatal("the run ended early")
+	for backlog, length := range map[int]time.Duration{bulkBacklog - 1: maxRun, bulkBacklog: maxBulkRun} {
+		sessions := idleSessions(1, 1, 1, 1)
+		var b balancer
+		first := b.pick(sessions, 100, balanceNow)
+		first.backlog = backlog
+		if b.pick(sessions, 100, balanceNow+length-1) != first || b.pick(sessions, 100, balanceNow+length) == first {
+			t.Errorf("with a backlog of %d the run did not last %v", backlog, length)
 		}
 	}
-	if b.pick(sessions, 100, balanceNow+maxRun) == first {
-		t.Error("the run outlasted maxRun")
-	}
+	sessions := idleSessions(1, 1, 1, 1)
+	var b balancer
 	if n := testing.AllocsPerRun(100, func() { b.pick(sessions, 100, balanceNow).share.health.samples++ }); n != 0 {
 		t.Errorf("%v allocations per turn", n)
 	}
