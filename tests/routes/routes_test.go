@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -111,7 +112,7 @@ func TestShare_OnlyAConnectionThatFollowsAnActiveRouteReachesIt(t *testing.T) {
 	if check(t, err); result.Sequence != 4 {
 		t.Errorf("the share's next sequence is %d, want 4", result.Sequence)
 	}
-	want := admin.Spread{State: "active", Epoch: 3, ReplicaGroup: "g1", ReplicaGroups: 2, FirstPartition: 2, Partitions: 5}
+	want := stat.Spread{State: "active", Epoch: 3, ReplicaGroup: "g1", ReplicaGroups: 2, FirstPartition: 2, Partitions: 5}
 	if topics := adminTopics(t, groups[1].Broker); len(topics) != 2 || topics[0].Spread == nil || *topics[0].Spread != want || topics[1].Spread != nil {
 		t.Errorf("the admin port lists %+v", topics)
 	}
