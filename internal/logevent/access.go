@@ -5,7 +5,7 @@ var (
 	AccessReloaded         = define("access.reloaded", "The auth file was reloaded. The record lists the users that were added, changed or removed.")
 	AccessReloadFailed     = define("access.reload_failed", "The auth file is unreadable or invalid. The previous rules still apply, but the broker would not start with it. Fix the file; mortarmq auth check tests it.")
 	AccessTokenShadowed    = define("access.token_shadowed", "A token is in both the auth file and auth_token_digests, so it has full rights. Remove it from auth_token_digests and restart.")
-	AuditChange            = define("audit.change", "A user created, changed, reset or deleted a topic or group, or finalized a feature level.")
+	AuditChange            = define("audit.change", "A user changed a topic, group, route, feature level, leader or write fence, or started a backup.")
 	AuditChangeUnconfirmed = define("audit.change_unconfirmed", "A user requested an administrative change, but the connection closed or the cluster could not confirm it. It may have taken effect.")
 	AuditDenied            = define("audit.denied", "A request was refused, or a subscription ended, because the user lacks a grant. The record says which.")
 	AuditRefused           = define("audit.refused", "An HTTP request was refused for its Host, Origin or address, before any token was checked. The record says why.")
