@@ -58,9 +58,7 @@ func (a *app) listedAdminHosts() ([]string, error) {
 		if err != nil {
 			return nil, usagef("--admin: %w", err)
 		}
-		if !slices.Contains(hosts, full) {
-			hosts = append(hosts, full)
-		}
+		hosts = append(hosts, full)
 	}
 	if len(hosts) == 0 {
 		return nil, usagef("--admin is %q: it must be host:port, such as 127.0.0.1:%s", a.admin, defaultAdminPort)

@@ -116,6 +116,12 @@ func (a *app) showClusterStatus(ctx context.Context, _ []string) error {
 	}
 	asking, cancel := a.requestContext(ctx)
 	defer cancel()
+	seen := map[string]bool{}
+	hosts = slices.DeleteFunc(hosts, func(host string) bool {
+		repeated := seen[host]
+		seen[host] = true
+		return repeated
+	})
 	reports := make([]*nodeReport, len(hosts))
 	var wg sync.WaitGroup
 	for i, host := range hosts {

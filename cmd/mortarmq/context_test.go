@@ -73,7 +73,6 @@ func TestContext_FlagsAndEnvironmentWin(t *testing.T) {
 		{"--server one,other --admin x", envToken, "", "one,other [x:7190]  false"},
 		{"--context a --admin x", envServer, "other", "other [x:7190]  false"},
 		{"--admin x", envContext, "b", "three [x:7190]  false"},
-		{"--admin x,x:7190,y", envContext, "b", "three [x:7190 y:7190]  false"},
 		{"--context a", envContext, "b", "one,two [adm:7190] secret true"},
 	} {
 		t.Run(c.flags, func(t *testing.T) {
