@@ -19,7 +19,7 @@ const (
 
 // lockDir creates dir if needed and keeps brokers and other restores out of it until the file is closed.
 func lockDir(dir string) (*os.File, error) {
-	if err := makeDir(filepath.Clean(dir)); err != nil {
+	if err := makeDir(dir); err != nil {
 		return nil, err
 	}
 	f, err := os.OpenFile(filepath.Join(dir, lockName), os.O_RDWR|os.O_CREATE, 0o640)

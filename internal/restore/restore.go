@@ -52,6 +52,8 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 	if b.FeatureLevel > uint16(feature.Newest) {
 		return Result{}, fmt.Errorf("the backup is at feature level %d, but this program supports levels up to %d: upgrade mortarmq", b.FeatureLevel, feature.Newest)
 	}
+	// Files are addressed with filepath.Join, which resolves ".." without following links. The checks must see the same directory.
+	o.DataDir = filepath.Clean(o.DataDir)
 	r := &restorer{backup: b, opts: o, dir: engine.RestoreDir(o.DataDir)}
 	if _, err := os.Stat(filepath.Join(o.DataDir, lockName)); err != nil {
 		// Refuse a mistyped directory without leaving a lock file in it.
@@ -75,7 +77,10 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 	if err := r.dir.Begin(); err != nil {
 		return Result{}, err
 	}
-	if err := r.write(ctx, earlier, states); err != nil {
+	switch err := r.write(ctx, earlier, states); {
+	case errors.Is(err, backup.ErrDamaged):
+		return Result{}, fmt.Errorf("%w; the restore into %s is incomplete: run it again with an intact backup", err, o.DataDir)
+	case err != nil:
 		return Result{}, fmt.Errorf("%w; the restore into %s is incomplete, and running it again continues it", err, o.DataDir)
 	}
 	return r.result, nil

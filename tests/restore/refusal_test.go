@@ -76,6 +76,10 @@ func TestRestore_NeverOverwritesData(t *testing.T) {
 	wantText(t, refused(t, backup, source.options.DataDir), "is in use")
 	source.stop()
 	wantUntouched(t, backup, source.options.DataDir, "is not empty")
+	link := filepath.Join(filepath.Dir(source.options.DataDir), "link")
+	elsewhere := filepath.Join(t.TempDir(), "elsewhere")
+	check(t, errors.Join(os.Mkdir(elsewhere, 0o750), os.Mkdir(filepath.Join(elsewhere, "../data"), 0o750), os.Symlink(elsewhere, link)))
+	wantText(t, refused(t, backup, link+"/../data"), "is not empty") // empty for the kernel, but the source for filepath.Join
 	wantUntouched(t, backup, backup, "is not empty")
 	if _, err := os.Stat(filepath.Join(backup, "LOCK")); err == nil {
 		t.Error("a refused restore left its lock file behind")
