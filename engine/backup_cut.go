@@ -41,7 +41,10 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	m := backup.Manifest{
 		Format: backup.Format, ClusterID: hex.EncodeToString(cluster[:]), Created: time.UnixMilli(int64(e.wallMs())).UTC(),
 		Final:        fenced && cut.Fenced, // a fence set after the wait above may leave publishes in flight
-		FeatureLevel: cut.FeatureLevel, Epoch: cut.Epoch, MutationID: cut.MutationID, Metadata: backup.BlobOf(cut.Metadata),
+		FeatureLevel: cut.FeatureLevel, Epoch: cut.Epoch, MutationID: cut.MutationID, Metadata: backup.BlobOf(cut.Metadata), LastTopic: cut.LastTopic,
+	}
+	for _, t := range cut.Topics {
+		m.Topics = append(m.Topics, backup.Topic{ID: t.ID, Incarnation: t.Incarnation, Name: t.Name})
 	}
 	ends := make(map[wal.StreamID]wal.Sequence, len(cut.Partitions))
 	for _, p := range cut.Partitions {

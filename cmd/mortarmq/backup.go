@@ -99,6 +99,8 @@ func backupError(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		return errInterrupted
+	case errors.Is(err, backup.ErrChanged):
+		return fmt.Errorf("%w; run this command again", err)
 	case errors.Is(err, backup.ErrNotBackup), errors.Is(err, backup.ErrOtherSource), errors.Is(err, fs.ErrNotExist):
 		return &failure{exitUsage, err}
 	}

@@ -18,6 +18,8 @@ type Cut struct {
 	MutationID   uint64
 	Metadata     []byte // without the fence
 	Ledgers      []CutLedger
+	LastTopic    uint16 // the highest id that was ever used
+	Topics       []*Topic
 	Partitions   []CutPartition
 }
 
@@ -67,7 +69,7 @@ func (c *Coordinator) cut() (*Cut, error) {
 	loops := c.paused()
 	cut := &Cut{
 		Epoch: uint32(c.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
-		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil),
+		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil), LastTopic: c.meta.LastTopic(),
 	}
 	for journal := range c.journals {
 		cursors, position, ok := loops.Snapshot(journal)
@@ -78,6 +80,7 @@ func (c *Coordinator) cut() (*Cut, error) {
 	}
 	for _, t := range c.meta.Topics() {
 		topic := c.topicOf(t)
+		cut.Topics = append(cut.Topics, topic)
 		for i := range t.Partitions {
 			oldest, last := loops.Extent(t.ID, i)
 			first := max(t.First(i), uint64(oldest))

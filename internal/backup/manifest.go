@@ -47,6 +47,7 @@ var (
 	ErrNotBackup  = errors.New("not a backup")
 	ErrIncomplete = errors.New("incomplete backup")
 	ErrDamaged    = errors.New("damaged backup")
+	ErrChanged    = errors.New("the backup changed while it was being read")
 )
 
 // Manifest describes a backup. A broker describes a cut with the same type, without Files.
@@ -64,6 +65,9 @@ type Manifest struct {
 	MutationID uint64  `json:"mutation_id"`
 	Metadata   Blob    `json:"metadata"`
 	Shards     []Shard `json:"shards"`
+	// LastTopic is the highest topic id that was ever used, and Topics are those that exist. They tell a deleted topic from a lost one.
+	LastTopic uint16  `json:"last_topic_id"`
+	Topics    []Topic `json:"topics"`
 	// Partitions are those that have ever had a record, ordered by topic id and number.
 	Partitions []Partition `json:"partitions"`
 }
@@ -87,6 +91,13 @@ type Shard struct {
 	Cursors        Blob   `json:"cursors"`
 	// Producers is the deduplication snapshot, with the table of topic incarnations.
 	Producers Blob `json:"producers"`
+}
+
+// Topic identifies a topic.
+type Topic struct {
+	ID          uint16 `json:"topic_id"`
+	Incarnation uint64 `json:"incarnation"`
+	Name        string `json:"topic"`
 }
 
 // Partition holds the messages from First up to, but excluding, Next.

@@ -16,6 +16,8 @@ import (
 
 const ioBufferBytes = 256 << 10
 
+var errNotRegular = errors.New("it is not a regular file")
+
 // Backup is an open backup directory with a valid manifest. Its files are checked as they are read.
 type Backup struct {
 	Manifest
@@ -53,12 +55,14 @@ func (b *Backup) load() error {
 			ErrIncomplete, b.root.Name(), manifestName)
 	case err != nil:
 		return fmt.Errorf("opening the backup in %s: %w", b.root.Name(), err)
+	case !info.Mode().IsRegular():
+		return b.damaged(manifestName, errNotRegular)
 	case info.Size() > MaxManifestBytes:
 		return b.damaged(manifestName, fmt.Errorf("it has %d bytes; the limit is %d", info.Size(), MaxManifestBytes))
 	}
-	data, err := b.readFile(manifestName, info.Size())
+	data, err := b.root.ReadFile(manifestName) // not by size: a backup run may replace it at any time
 	if err != nil {
-		return err
+		return fmt.Errorf("reading the backup in %s: %w", b.root.Name(), err)
 	}
 	b.Manifest, b.Digest, err = decodeManifest(data)
 	switch {
@@ -74,23 +78,33 @@ func (b *Backup) damaged(name string, cause error) error {
 	return fmt.Errorf("%w: %s: %w", ErrDamaged, filepath.Join(b.root.Name(), name), cause)
 }
 
+// missing explains a missing file. Readers take no lock, so a backup run may have replaced the manifest and removed the file.
+func (b *Backup) missing(name string) error {
+	if now := (Backup{root: b.root}); now.load() == nil && now.Digest != b.Digest {
+		return fmt.Errorf("%w: a backup run has updated %s", ErrChanged, b.root.Name())
+	}
+	return b.damaged(name, errors.New("the file is missing"))
+}
+
 // open opens a regular file of the given size. It looks before it opens, because opening a named pipe would block.
 func (b *Backup) open(name string, size int64) (*os.File, error) {
 	info, err := b.root.Lstat(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, b.damaged(name, errors.New("the file is missing"))
+		return nil, b.missing(name)
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("reading the backup in %s: %w", b.root.Name(), err)
 	case err != nil:
 		return nil, b.damaged(name, err)
 	case !info.Mode().IsRegular():
-		return nil, b.damaged(name, errors.New("it is not a regular file"))
+		return nil, b.damaged(name, errNotRegular)
 	case info.Size() != size:
 		return nil, b.damaged(name, fmt.Errorf("it has %d bytes, expected %d", info.Size(), size))
 	}
 	f, err := b.root.Open(name)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, b.missing(name)
+	} else if err != nil {
 		return nil, fmt.Errorf("reading the backup in %s: %w", b.root.Name(), err)
 	}
 	return f, nil

@@ -97,3 +97,16 @@ func FuzzRecord(f *testing.F) {
 		}
 	})
 }
+
+func TestVerify_TellsAnUpdateFromDamage(t *testing.T) {
+	dir, source := t.TempDir(), newFakeBroker(3)
+	take(t, dir, source)
+	b, err := Open(dir)
+	check(t, err)
+	defer b.Close()
+	source.next++
+	take(t, dir, source)
+	if err := b.Verify(t.Context(), nil); !errors.Is(err, ErrChanged) || errors.Is(err, ErrDamaged) {
+		t.Errorf("got %v, want %v", err, ErrChanged)
+	}
+}

@@ -21,6 +21,8 @@ type fakeBroker struct {
 	valueLen int
 	history  byte
 	fenced   bool
+	// describe, if set, may change the description of a cut.
+	describe func(*Manifest)
 	// intercept, if set, may replace any response.
 	intercept func(request protocol.Backup, result []byte) ([]byte, error)
 
@@ -45,11 +47,15 @@ func (b *fakeBroker) Backup(_ context.Context, request protocol.Backup) (result 
 	switch request.Action {
 	case protocol.BackupBegin:
 		metadata, cursors := []byte("metadata"), binary.BigEndian.AppendUint64(nil, b.next)
-		description, _ := json.Marshal(&Manifest{
+		m := &Manifest{
 			Format: Format, ClusterID: b.cluster, Final: b.fenced, Metadata: BlobOf(metadata),
 			Shards:     []Shard{{Cursors: BlobOf(cursors), Producers: BlobOf(nil)}},
 			Partitions: []Partition{{Topic: 1, Name: "orders", First: b.first, Next: b.next}},
-		})
+		}
+		if b.describe != nil {
+			b.describe(m)
+		}
+		description, _ := json.Marshal(m)
 		b.state = [][]byte{description, metadata, cursors, nil}
 		b.open++
 		result = (&protocol.BackupCut{ID: 1, DescriptionLen: uint32(len(description))}).Append(nil)

@@ -195,6 +195,9 @@ func (r *run) plan(c *cut) error {
 	case c.MutationID < r.dir.MutationID:
 		return r.otherSource("its metadata is newer than the broker's")
 	}
+	if p := lostPartition(&r.dir.Manifest, &c.Manifest); p != nil {
+		return r.otherSource("it has messages that the broker lacks in %v", p)
+	}
 	r.cluster, r.progress = c.ClusterID, Progress{Copied: r.progress.Copied}
 	for i := range c.Partitions {
 		p := &c.Partitions[i]
@@ -209,6 +212,27 @@ func (r *run) plan(c *cut) error {
 		h.keepFrom(p.First)
 		h.next = p.Next
 		r.progress.Total += p.Next - max(p.First, h.end())
+	}
+	return nil
+}
+
+// lostPartition returns a partition of the previous backup that a cut lacks although its topic was not deleted, or nil.
+func lostPartition(previous, cut *Manifest) *Partition {
+	listed := make(map[string]bool, len(cut.Partitions))
+	for i := range cut.Partitions {
+		listed[cut.Partitions[i].dir()] = true
+	}
+	topics := make(map[uint16]Topic, len(cut.Topics))
+	for _, t := range cut.Topics {
+		topics[t.ID] = t
+	}
+	for i := range previous.Partitions {
+		p := &previous.Partitions[i]
+		t, exists := topics[p.Topic]
+		deleted := !exists && p.Topic <= cut.LastTopic || t.Incarnation > p.Incarnation
+		if !deleted && !listed[p.dir()] {
+			return p
+		}
 	}
 	return nil
 }

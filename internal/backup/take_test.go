@@ -122,6 +122,34 @@ func TestTake_RefusesASourceThatDoesNotContinueTheBackup(t *testing.T) {
 	}
 }
 
+func TestTake_DropsAPartitionOnlyIfItsTopicWasDeleted(t *testing.T) {
+	for name, c := range map[string]struct {
+		lastTopic uint16
+		topics    []Topic
+		want      error
+	}{
+		"deleted":                {1, nil, nil},
+		"deleted, id reused":     {1, []Topic{{1, 9, "other"}}, nil},
+		"never created":          {0, nil, ErrOtherSource},
+		"still empty":            {1, []Topic{{1, 5, "orders"}}, ErrOtherSource},
+		"another broker's topic": {1, []Topic{{1, 5, "other"}}, ErrOtherSource},
+		"earlier use of the id":  {1, []Topic{{1, 0, "other"}}, ErrOtherSource},
+	} {
+		dir, b := t.TempDir(), newFakeBroker(3)
+		b.cluster = strings.Repeat("00", 16) // as at feature level 1
+		b.describe = func(m *Manifest) { m.Partitions[0].Incarnation = 5 }
+		take(t, dir, b)
+		b.describe = func(m *Manifest) { m.LastTopic, m.Topics, m.Partitions = c.lastTopic, c.topics, nil }
+		if _, err := Take(t.Context(), dir, b, Options{}); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+		check(t, verify(t, dir))
+		if _, err := os.Stat(filepath.Join(dir, "topics/1-5/0/1-4.rec")); (err == nil) != (c.want != nil) {
+			t.Errorf("%s: looking for the messages: %v", name, err)
+		}
+	}
+}
+
 func TestTake_RefusesInvalidResponses(t *testing.T) {
 	b := newFakeBroker(3)
 	for name, c := range map[string]struct {

@@ -181,7 +181,9 @@ func (d *directory) commit(m *Manifest) error {
 	if err := d.syncDirs(); err != nil {
 		return err
 	}
-	d.Manifest = *m
+	if err := d.load(); err != nil {
+		return err
+	}
 	return d.sweep()
 }
 
