@@ -43,6 +43,8 @@ type Stats struct {
 	MutationID uint64
 	// FeatureLevel is the finalized feature level.
 	FeatureLevel uint16
+	// Fenced reports whether a final backup has fenced writes.
+	Fenced bool
 	// MetadataState is "ok", "read_only" or "quarantined"; MetadataReason says why it is not ok.
 	MetadataState  string
 	MetadataReason string

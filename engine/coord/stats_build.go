@@ -10,7 +10,7 @@ import (
 // statistics takes the picture that Stats promises.
 func (c *Coordinator) statistics(q Query) *Stats {
 	s := &Stats{
-		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(), FeatureLevel: c.meta.FeatureLevel(),
+		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
 		MetadataState: "ok", Sessions: len(c.sessions),
 	}
 	defer func() { // last, so that the loops keep running while names are compared

@@ -35,6 +35,7 @@ var (
 	ready        = gauge("ready", "1 while /readyz is 200: all nodes are healthy and connected.")
 	quorumState  = gauge("quorum_state", "Quorum state: 0 healthy, 1 soft (a follower is down or lagging), 2 read-only.")
 	featureLevel = gauge("feature_level", "Finalized feature level.")
+	writesFenced = gauge("writes_fenced", "1 while a final backup has fenced writes.")
 
 	produced   = counter("topic_messages_produced_total", "Committed publishes, without duplicates.", "topic")
 	delivered  = counter("topic_messages_delivered_total", "Acknowledged messages, summed over all groups, including the temporary group of a groupless mortarmq sub.", "topic")
@@ -161,6 +162,7 @@ func (e *emitter) extra(c *Counter) {
 func (e *emitter) coord(s *coord.Stats) {
 	e.emit(leaderEpoch, float64(s.Epoch))
 	e.emit(featureLevel, float64(s.FeatureLevel))
+	e.emit(writesFenced, oneIf(s.Fenced))
 	e.transactions(&s.Transactions)
 	for _, q := range []struct {
 		name  string

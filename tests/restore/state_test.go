@@ -115,12 +115,7 @@ func (s *site) awaitTimerStore() {
 	s.t.Helper()
 	c := dial(s.t, s.server)
 	s.onAnyNode(func(d *harness.Daemon) error {
-		resp, err := http.Get("http://" + d.AdminAddr + "/metrics")
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-		if text, err := io.ReadAll(resp.Body); !parkedMetric.Match(text) {
+		if text, err := metrics(d); !parkedMetric.Match(text) {
 			return errors.Join(err, errors.New("the timer store does not hold the parked message"))
 		}
 		if first := readAll(s.t, c, "parked")[0].Sequence; first == 1 {
@@ -128,6 +123,15 @@ func (s *site) awaitTimerStore() {
 		}
 		return nil
 	})
+}
+
+func metrics(d *harness.Daemon) ([]byte, error) {
+	resp, err := http.Get("http://" + d.AdminAddr + "/metrics")
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	return io.ReadAll(resp.Body)
 }
 
 // publishJobs publishes the jobs under a fixed producer id, and checks whether the broker takes them for duplicates.

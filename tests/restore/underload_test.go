@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -221,8 +222,10 @@ func TestBackupUnderLoad_ClusterWithAFailoverWhileFenced(t *testing.T) {
 	check(t, source.Start(bounded(t)))
 	tr := startTraffic(t, &source.site)
 	tr.awaitProgress(t)
+	source.awaitMetric("mortarmq_writes_fenced", 0)
 	source.cli("backup %s --final", backup)
 	fenced := source.cli("backup verify %s", backup)
+	source.awaitMetric("mortarmq_writes_fenced", 1)
 
 	leader, err := source.Leader(bounded(t))
 	check(t, err)
@@ -238,6 +241,20 @@ func TestBackupUnderLoad_ClusterWithAFailoverWhileFenced(t *testing.T) {
 	source.cli("backup %s", backup)
 	tr.stop()
 	verifyRestored(t, backup, before, tr.snapshot())
+}
+
+// awaitMetric waits until every node reports the value.
+func (s *site) awaitMetric(name string, value int) {
+	s.t.Helper()
+	line := regexp.MustCompile(fmt.Sprintf(`(?m)^%s(\{.*\})? %d$`, name, value))
+	for _, d := range s.nodes() {
+		eventually(s.t, func() error {
+			if text, err := metrics(d); !line.Match(text) {
+				return errors.Join(err, fmt.Errorf("%s does not report %s %d", d.AdminAddr, name, value))
+			}
+			return nil
+		})
+	}
 }
 
 // wantFenced returns nil if one of the nodes refuses a publish because of the fence.
