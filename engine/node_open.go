@@ -78,10 +78,10 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 	if err := n.readFloors(int(s.Logs)); err != nil || n.logs.any((*logState).isUnfinished) {
 		return s, errors.Join(err, errIncompleteAlone)
 	}
-	if s.Suspect {
+	if s.Suspect && (s.Alone || !n.freshlyRestored()) {
 		n.log.Error("the last surviving node has a corrupt journal tail; the newest acknowledged messages may be missing", logevent.SurvivorSuspect.Attr())
-		s.Suspect = false
 	}
+	s.Suspect = false
 	s.Diverged = false // there is nobody left to differ from
 	if !s.Alone {
 		n.log.Warn("continuing permanently as a single-node cluster; this node cannot rejoin its former peers", logevent.ContinuingAlone.Attr())

@@ -100,3 +100,12 @@ func (n *Node) reportRestored(o replica.Event) bool {
 	n.log.Info("cluster: first election after a restore", logevent.ClusterRestored.Attr(), "epoch", o.Epoch)
 	return true
 }
+
+// freshlyRestored reports whether the node has not voted in a cluster of three since its restore. It is a suspect then without any damage.
+func (n *Node) freshlyRestored() bool {
+	if n.opts.Engine.Stepped {
+		return false
+	}
+	_, err := os.Stat(filepath.Join(n.opts.Engine.DataDir, RestoreReceipt))
+	return err == nil
+}
