@@ -119,8 +119,10 @@ func (n *Node) follow(o replica.FollowLeader) {
 	if n.leaving {
 		return // its engine was deposed
 	}
+	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in quick succession.
+	superseded := o.Epoch < n.machine.State().Promised
 	n.postAll(replicaEvent{kind: evFollow, epoch: o.Epoch, peer: o.Leader, instance: o.Instance, voter: o.Voter, done: func(err error) {
-		if err != nil {
+		if err != nil && !superseded {
 			n.log.Error("log cannot follow the leader", logevent.FollowFailed.Attr(), "leader", n.nameOf(o.Leader), "epoch", o.Epoch, "err", err)
 		}
 	}})
