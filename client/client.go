@@ -388,14 +388,14 @@ func (c *Client) call(ctx context.Context, frame []byte) ([]byte, error) {
 	defer context.AfterFunc(c.ctx, cancel)()
 	deadline := time.Now().Add(callPatience)
 	way := c.newSearch()
-	var last error
+	var failures callFailures
 	for {
 		l, err := c.takeControl(ctx)
 		switch {
 		case errors.Is(err, ErrClosed):
 			return nil, err
 		case err != nil:
-			return nil, outOfTime(err, last)
+			return nil, outOfTime(err, failures.last)
 		}
 		reused := l != nil
 		result, addr, err := c.tryCall(ctx, &l, way, frame)
@@ -409,10 +409,10 @@ func (c *Client) call(ctx context.Context, frame []byte) ([]byte, error) {
 			return nil, ErrClosed
 		}
 		if end := ended(ctx); end != nil {
-			return nil, outOfTime(end, last)
+			return nil, outOfTime(end, failures.last)
 		}
 		code, refused := protocol.CodeOf(err)
-		last = telling(last, err)
+		failures.add(addr, err)
 		switch {
 		case !refused && reused:
 			continue // the old connection was dead; a new one is opened at once
@@ -431,10 +431,10 @@ func (c *Client) call(ctx context.Context, frame []byte) ([]byte, error) {
 		way.waitFor(err)
 		pause := way.pause()
 		if time.Now().Add(pause).After(deadline) {
-			return nil, last
+			return nil, failures.last
 		}
 		if ctxErr := sleep(ctx, pause); ctxErr != nil && c.ctx.Err() == nil {
-			return nil, outOfTime(ctxErr, last)
+			return nil, outOfTime(ctxErr, failures.last)
 		}
 	}
 }
@@ -467,6 +467,25 @@ func ended(ctx context.Context) error {
 		return context.DeadlineExceeded
 	}
 	return ctx.Err()
+}
+
+// callFailures keeps the failure of a call's attempts that is worth reporting.
+type callFailures struct {
+	last error
+	// refuser is the node that has refused the call for a reason of its own, such as a write fence. A redirect to it adds nothing.
+	refuser string
+}
+
+func (f *callFailures) add(addr string, err error) {
+	if f.refuser != "" && leaderOf(err) == f.refuser {
+		return
+	}
+	f.last = telling(f.last, err)
+	if code, refused := protocol.CodeOf(err); refused && code != protocol.CodeStaleLeaderEpoch {
+		f.refuser = addr
+	} else if refused || addr == f.refuser {
+		f.refuser = ""
+	}
 }
 
 // telling returns which of two failures is worth reporting, the last one so far or a later one: what a node says tells more than that

@@ -39,3 +39,26 @@ func TestTelling_PrefersWhatANodeSays(t *testing.T) {
 		}
 	}
 }
+
+func TestCallFailures_KeepTheRefusalOfTheLeaderThatFollowersName(t *testing.T) {
+	const leader, follower = "10.0.0.3:7188", "10.0.0.1:7188"
+	fenced := &Error{Code: protocol.CodeMetadataReadOnly}
+	toLeader := &Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=2 " + leader}
+	toAnother := &Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=1 10.0.0.2:7188"}
+	var failures callFailures
+	for i, step := range []struct {
+		addr      string
+		err, want error
+	}{
+		{leader, fenced, fenced},
+		{follower, toLeader, fenced},
+		{follower, toAnother, toAnother},
+		{leader, fenced, fenced},
+		{leader, errors.New("connection refused"), fenced},
+		{follower, toLeader, toLeader},
+	} {
+		if failures.add(step.addr, step.err); !errors.Is(failures.last, step.want) {
+			t.Errorf("step %d: got %v, want %v", i, failures.last, step.want)
+		}
+	}
+}
