@@ -56,6 +56,9 @@ func TestExamples_RunAsWritten(t *testing.T) {
 		t.Run(path.Base(name), func(t *testing.T) {
 			t.Parallel()
 			s := &shell{dir: t.TempDir(), env: slices.Clone(shared.env), addrs: shared.addrs}
+			if strings.HasPrefix(path.Base(name), "spread-") {
+				s = withSpreadTopic(t, bin)
+			}
 			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
 				if _, err := exec.LookPath("npm"); err != nil {
 					t.Skip("needs Node.js and npm")
@@ -109,6 +112,24 @@ func withBroker(t *testing.T, bin string) *shell {
 	t.Cleanup(func() { d.EndScenario(t) })
 	s.env = append(s.env, "MORTAR_SERVER="+d.ClientAddr, "MORTAR_ADMIN="+d.AdminAddr)
 	s.addrs = map[string]string{"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": ws, "127.0.0.1:9092": d.KafkaAddr}
+	return s
+}
+
+// withSpreadTopic stands in for `mortarmq cluster dev --groups 2` and `mortarctl topics create orders --partitions 8`, without etcd.
+func withSpreadTopic(t *testing.T, bin string) *shell {
+	t.Helper()
+	s := newShell(t, bin)
+	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
+		Binary: filepath.Join(bin, "mortard"), Dir: t.TempDir(), Count: 2, Config: map[string]any{"journal_file_bytes": 8 << 20},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(groups.Close)
+	if _, err := groups.Spread(t.Context(), "orders", 4, 4); err != nil {
+		t.Fatal(err)
+	}
+	s.env = append(s.env, "MORTAR_SERVER="+groups[0].Addr(), "MORTAR_ADMIN="+groups[0].Broker.AdminAddr)
 	return s
 }
 
