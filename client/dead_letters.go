@@ -48,8 +48,9 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 		return nil, nil
 	}
 	shares := result.Groups
+	c.groups.readdress(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
-		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.nodes.addrs), Partitions: 1})
+		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.nodes.given()), Partitions: 1})
 	}
 	return shares, nil
 }

@@ -29,27 +29,29 @@ const (
 // nodes is what a Client knows of the brokers: a single one, or the nodes of a cluster.
 type nodes struct {
 	mu     sync.Mutex
-	addrs  []string // as given to Dial
+	addrs  []string // as given to Dial, or by the latest route; replaced, never changed in place
 	at     int      // the one in addrs to try first
 	leader string   // named by a node that does not lead; tried before all others
 	former string   // a leader that could not be used and is not in addrs; tried after all others
 
 	cluster [16]byte // the id last reported at one of addrs; zero if none
 	pinned  bool     // cluster came from a route, and every node must report it
-	learned []string // from later routes; tried after addrs
 }
 
-// maxLearned bounds the addresses that a replica group's client remembers besides its first ones.
-const maxLearned = 2 * protocol.MaxShareAddrs
-
-// learn adds addresses from a route. The former ones stay, because the routes of other topics may still name them; the cluster id makes that safe.
-func (n *nodes) learn(addrs []string) {
+// given returns addrs, which the caller must not change.
+func (n *nodes) given() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, addr := range addrs {
-		if !slices.Contains(n.addrs, addr) && !slices.Contains(n.learned, addr) {
-			n.learned = slices.Insert(n.learned[:min(len(n.learned), maxLearned-1)], 0, addr)
-		}
+	return n.addrs
+}
+
+// readdress replaces the addresses if they are those of the pinned cluster. The former ones are forgotten, because CONNECT sends the token
+// before the cluster id can be checked.
+func (n *nodes) readdress(cluster [16]byte, addrs []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if cluster == n.cluster && !slices.Equal(addrs, n.addrs) {
+		n.addrs, n.at, n.leader, n.former = addrs, 0, "", ""
 	}
 }
 
@@ -124,7 +126,6 @@ func (n *nodes) all() []string {
 		list = append(list, n.leader)
 	}
 	list = append(append(list, n.addrs[n.at:]...), n.addrs[:n.at]...)
-	list = append(list, n.learned...)
 	if n.former != "" {
 		list = append(list, n.former)
 	}
@@ -241,7 +242,7 @@ func (s *search) follow(from, leader string) {
 	}
 	if s.next() == "" {
 		var unanimous bool
-		if leader, unanimous = s.unlisted.choose(s.nodes.addrs, s.tried); leader != "" && !unanimous {
+		if leader, unanimous = s.unlisted.choose(s.nodes.given(), s.tried); leader != "" && !unanimous {
 			s.cfg.logger.Warn("no configured address reaches the leader; trying the address that the cluster advertises", "leader", leader)
 		}
 	}

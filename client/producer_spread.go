@@ -150,7 +150,7 @@ func (s *producerSession) checkRoute(l *link) error {
 	if err == nil {
 		err = answer.Decode(result)
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, protocol.CodeRouteConflict) { // a restored group may be the last to learn that it has its share back
 		return fmt.Errorf("route of %q: %w", s.topic.Name, err)
 	}
 	if len(answer.Routes) == 1 {

@@ -168,7 +168,7 @@ func (r *readRoute) divert(ctx context.Context, at *readLink, use func(*readLink
 // openFollower connects to a healthy follower of the leader, chosen at random.
 func (c *Client) openFollower(ctx context.Context, leader *readLink) (*readLink, error) {
 	var problems []error
-	for _, addr := range followerAddrs(c.nodes.addrs, leader.addr, leader.nc.RemoteAddr().String(), leader.addrs) {
+	for _, addr := range followerAddrs(c.nodes.given(), leader.addr, leader.nc.RemoteAddr().String(), leader.addrs) {
 		at, err := c.openReadLink(ctx, addr, leader.topic.Name)
 		if err == nil {
 			if at.role == protocol.NodeFollowing && at.broker.ClusterID == leader.broker.ClusterID && at.holds(&leader.topic, &leader.binding) {

@@ -53,8 +53,7 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 		return nil, ErrClosed
 	}
 	if inner := g.byID[s.ClusterID]; inner != nil {
-		inner.nodes.learn(addrs)
-		return inner, nil
+		return inner, nil // s may be outdated; only the brokers' answers change the addresses
 	}
 	cfg := c.options
 	cfg.localShares, cfg.clusterID, cfg.logger = true, s.ClusterID, cfg.logger.With("replica_group", s.Group)
@@ -145,19 +144,42 @@ func (g *replicaGroups) all() []*Client {
 	return slices.Clip(g.clients)
 }
 
-// move follows a share to other addresses or, after a restore, to another cluster id. The sessions on its client continue there.
+// readdress gives the known groups the addresses that a broker has just reported.
+func (g *replicaGroups) readdress(shares ...Share) {
+	for _, s := range shares {
+		addrs, err := parseAddrs(strings.Join(s.Addrs, ","))
+		if err != nil {
+			continue // ShareClient reports it
+		}
+		for _, inner := range g.all() {
+			inner.nodes.readdress(s.ClusterID, addrs)
+		}
+	}
+}
+
+// move follows a share to its current addresses and, after a restore, to another cluster id. The sessions on its client continue there.
 func (g *replicaGroups) move(from, to Share) {
+	if from.ClusterID != to.ClusterID {
+		g.replace(from, to)
+	}
+	g.readdress(to)
+}
+
+// replace hands the client of a group over to its restored copy.
+func (g *replicaGroups) replace(from, to Share) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	inner := g.byID[from.ClusterID]
 	if inner == nil {
 		return
 	}
-	inner.nodes.learn(to.Addrs)
+	if addrs, err := parseAddrs(strings.Join(to.Addrs, ",")); err == nil {
+		inner.nodes.readdress(from.ClusterID, addrs) // before its sessions reconnect
+	}
 	if g.byID[to.ClusterID] == nil {
 		g.byID[to.ClusterID] = inner
 	}
-	if from.ClusterID == to.ClusterID || !inner.nodes.pin(to.ClusterID) {
+	if !inner.nodes.pin(to.ClusterID) {
 		return
 	}
 	inner.scout.links.Range(func(l, _ any) bool {

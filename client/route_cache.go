@@ -47,7 +47,7 @@ func (rc *routeCache) get(topic string) *Route {
 }
 
 // store records r, which is nil for no route, as the answer to a query that began when known was cached. It returns the route to use. moved is
-// called for each share that r gives other addresses or another cluster id, before anybody sees r.
+// called for each share of r, unless r is outdated, before anybody sees r.
 func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to Share)) *Route {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
@@ -55,12 +55,10 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 	switch {
 	case e == nil:
 	case r != nil && r.ID == e.route.ID:
+		if r.Epoch >= e.route.Epoch { // also the same epoch: an outdated route of another topic may have changed the addresses
+			reportShares(e.route, r, moved)
+		}
 		if r.Epoch > e.route.Epoch {
-			for i := range min(len(r.Shares), len(e.route.Shares)) {
-				if from, to := e.route.Shares[i], r.Shares[i]; from.ClusterID != to.ClusterID || !slices.Equal(from.Addrs, to.Addrs) {
-					moved(from, to)
-				}
-			}
 			e.set(r)
 		}
 		return e.route
@@ -71,12 +69,24 @@ func (rc *routeCache) store(topic string, known, r *Route, moved func(from, to S
 		delete(rc.entries, topic)
 	}
 	if r != nil {
+		reportShares(r, r, moved)
 		if rc.entries == nil {
 			rc.entries = map[string]*routeEntry{}
 		}
 		rc.entries[topic] = &routeEntry{route: r, changed: make(chan struct{}), refresh: make(chan struct{}, 1)}
 	}
 	return r
+}
+
+// reportShares calls moved with each share of next, as it was before and as it is now.
+func reportShares(before, next *Route, moved func(from, to Share)) {
+	for i, to := range next.Shares {
+		from := to
+		if i < len(before.Shares) {
+			from = before.Shares[i]
+		}
+		moved(from, to)
+	}
 }
 
 // followRoute calls changed for each newer epoch of r, one call at a time, on a goroutine of its own. When the topic is deleted, the last call has an

@@ -47,7 +47,13 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 		var all []Route
 		for query := (protocol.RouteQuery{List: true}); ; {
 			page, err := group.queryRoutes(ctx, query)
-			if all = append(all, page.Routes...); err != nil || !page.More {
+			if all = append(all, page.Routes...); err != nil {
+				return nil, err
+			}
+			if !page.More {
+				if len(all) > 0 && !c.cfg.localShares { // a restored copy lists its routes for the controller, but c must not follow them
+					_, err = group.queryRoute(ctx, all[0].Topic)
+				}
 				return all, err
 			}
 			last := all[len(all)-1].Topic
@@ -61,6 +67,7 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	for i := range routes {
+		c.groups.readdress(routes[i].Shares...)
 		c.meetGroups(&routes[i])
 	}
 	return routes, nil

@@ -124,7 +124,7 @@ func (c *Client) otherLeader(l *link, why symptom) string {
 		c.scout.ended = time.Now()
 	}()
 	// A lone address may be a load balancer, so a new connection to it may reach another node.
-	if !slices.Equal(c.nodes.addrs, []string{l.addr}) {
+	if !slices.Equal(c.nodes.given(), []string{l.addr}) {
 		way.tried = append(way.tried, l.addr)
 	}
 	for addr := way.next(); addr != "" && c.ctx.Err() == nil; addr = way.next() {

@@ -91,5 +91,11 @@ func problemsOf(r *control.Registry, controllers []string) (problems []string) {
 			problems = append(problems, fmt.Sprintf("replica group %q holds shares but is not registered; add it with 'mortarctl groups add'", name))
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(r.Topics)) {
+		if t := r.Topics[name]; t.Growing != "" && !t.Delete && r.Groups[t.Growing].Health == control.Down {
+			problems = append(problems, fmt.Sprintf("topic %q waits for replica group %q, which is down, to take its share; until then its route changes nowhere: "+
+				"start that group, replace it with 'mortarctl groups update --restored', or give the topic up with 'mortarctl topics delete --force'", name, t.Growing))
+		}
+	}
 	return problems
 }

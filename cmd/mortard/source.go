@@ -92,7 +92,8 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 		}
 	}
 	snap.IOBackend, snap.IOReason, snap.Coord = st.Backend, st.Reason, st.Coord
-	snap.Placement, snap.ClusterID = e.View().Registry.RouteView(), e.Handshake().ClusterID
+	snap.ClusterID = e.Handshake().ClusterID
+	snap.Placement = e.View().Registry.RouteView(snap.ClusterID)
 	if st.Failure != nil {
 		snap.Quorum = admin.QuorumReadOnly
 	}

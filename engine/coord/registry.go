@@ -44,6 +44,7 @@ type Registry struct {
 	last        uint16 // the highest id that a topic has had
 	level       uint16
 	routes      metadata.RouteTable
+	routeOwner  metadata.RouteOwner
 }
 
 // Spread reports whether a name belongs to a spread topic, with or without a share in this replica group.

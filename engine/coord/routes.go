@@ -84,7 +84,7 @@ func (c *Coordinator) planRoute(change *routeChange) error {
 func (c *Coordinator) proposeFor(d *declaration, m metadata.Mutation, done func(error)) error {
 	var added metadata.RouteUsage
 	if d.route != nil {
-		m, added = &metadata.RouteChanged{Route: *d.route.planned, Share: m}, d.route.added
+		m, added = &metadata.RouteChanged{Route: *d.route.planned, Owner: c.opts.ClusterID(), Share: m}, d.route.added
 	}
 	finish := func(err error) {
 		c.topics.routes.Routes -= added.Routes
@@ -102,7 +102,7 @@ func (c *Coordinator) proposeFor(d *declaration, m metadata.Mutation, done func(
 // publishRoute gives the event loops a changed route together with its share.
 func (c *Coordinator) publishRoute(m *metadata.RouteChanged) {
 	next := *c.registry.Load()
-	next.routes = c.meta.Routes()
+	next.routes, next.routeOwner = c.meta.Routes(), c.meta.RouteOwner()
 	r := &next
 	if deleted, ok := m.Share.(*metadata.TopicDeleted); ok {
 		r = c.without(r, deleted.Topic)
@@ -127,14 +127,30 @@ func (c *Coordinator) queryRoutes(payload []byte) error {
 	case m.List:
 		result = routePage(c.meta.Routes().After(m.Topic))
 	case isLetterTopic(m.Topic):
-		result.Groups = shareHolders(c.meta.Routes())
+		result.Groups, err = shareHolders(c.meta.Routes()), c.checkNotCopy(nil)
 	case route != nil:
-		result.Routes = []protocol.TopicRoute{route.TopicRoute}
+		result.Routes, err = []protocol.TopicRoute{route.TopicRoute}, c.checkNotCopy(route)
 	case role != protocol.NodeLeading: // the client would take a route that has not arrived yet for a deleted one
-		return errUnknownHere
+		err = errUnknownHere
+	}
+	if err != nil {
+		return err
 	}
 	c.frame = result.AppendOK(c.frame[:0])
 	return nil
+}
+
+// checkNotCopy keeps a restored copy from sending its clients to the deployment that it was copied from. r is the route asked for, or nil.
+func (c *Coordinator) checkNotCopy(r *metadata.Route) error {
+	cluster := c.opts.ClusterID()
+	switch {
+	case !c.meta.RouteOwner().Copied(cluster) && (r == nil || r.Local == metadata.NoShare || r.Shares[r.Local].ClusterID == cluster):
+		return nil
+	case cluster == [16]byte{}:
+		return errUnknownHere
+	}
+	return fmt.Errorf("this replica group was restored from a backup, and its routes lead to the original deployment: "+
+		"if it replaces the original, run \"mortarctl groups update --restored\": %w", protocol.CodeRouteConflict)
 }
 
 func routePage(routes metadata.RouteTable) (page protocol.RouteResult) {

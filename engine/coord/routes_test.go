@@ -121,3 +121,30 @@ func TestRoutePage_ListsEveryRouteOnce(t *testing.T) {
 		t.Errorf("pages of %v routes, want %v", sizes, want)
 	}
 }
+
+func TestRoute_ARestoredCopyLeadsNobodyToTheOriginal(t *testing.T) {
+	for holder, newHolder := range map[byte]byte{1: 2, 9: 9} { // with and without a share
+		b, c := routeBench(t)
+		b.want("create", b.do(c, setRouteFrame(1, protocol.RouteActive, holder, "")), "OK")
+		check := func(cluster byte, want string) {
+			t.Helper()
+			for _, topic := range []string{"t", "$dlq.g"} {
+				b.want(topic, b.do(c, (&protocol.RouteQuery{Topic: topic}).AppendFrame(nil)), want)
+			}
+			b.want("list", b.do(c, (&protocol.RouteQuery{List: true}).AppendFrame(nil)), "OK")
+			view := b.c.Registry().RouteView([16]byte{cluster})
+			if member := want == "OK"; view.Spans("t") != member || (len(view.ReplicaGroups()) > 0) != member {
+				t.Errorf("share on cluster %d: cluster %d names the groups %v", holder, cluster, view.ReplicaGroups())
+			}
+		}
+		check(1, "OK")
+		b.start(inCluster(2))
+		check(2, "ERR 0x0083 this replica group was restored")
+		epoch := uint64(1) // without a share, the route stays as it is
+		if newHolder != holder {
+			epoch++
+		}
+		b.want("take over", b.do(c, setRouteFrame(epoch, protocol.RouteActive, newHolder, "")), "OK")
+		check(2, "OK")
+	}
+}

@@ -9,17 +9,29 @@ import (
 type RouteView struct {
 	Routes   metadata.RouteTable
 	registry *Registry
+	// copied is set in a restored copy, which must not lead anybody to the groups in its routes.
+	copied bool
 }
 
-// RouteView returns the current routes.
-func (r *Registry) RouteView() RouteView { return RouteView{r.routes, r} }
+// RouteView returns the current routes of the replica group, which has the given cluster id.
+func (r *Registry) RouteView(cluster [16]byte) RouteView {
+	return RouteView{r.routes, r, r.routeOwner.Copied(cluster)}
+}
 
-// ReplicaGroups returns the groups that hold a share of an active topic, sorted by name.
-func (p RouteView) ReplicaGroups() []protocol.Share { return shareHolders(p.Routes) }
+// ReplicaGroups returns the groups that hold a share of an active topic, sorted by name. A restored copy names none.
+func (p RouteView) ReplicaGroups() []protocol.Share {
+	if p.copied {
+		return nil
+	}
+	return shareHolders(p.Routes)
+}
 
 // Spans reports whether other replica groups may hold parts of a topic: it is spread, or it is a dead-letter topic and any topic is. For "" it
-// reports whether that holds for any topic.
+// reports whether that holds for any topic. A restored copy stands alone.
 func (p RouteView) Spans(topic string) bool {
+	if p.copied {
+		return false
+	}
 	if topic == "" || isLetterTopic(topic) {
 		return len(p.Routes) > 0
 	}

@@ -25,8 +25,8 @@
 //	11 topic trimmed   topic u16, count u32, count x (partition u16, first sequence u64)
 //	12 feature level   level u16
 //	13 topic ids released  count u16
-//	14 route changed   local share u8 (its index + 1; 0: none), route str (protocol.TopicRoute.Append), then a u8 that is 0, or the
-//	                   type and fields of the mutation that creates or deletes the share
+//	14 route changed   local share u8 (its index + 1; 0: none), route str (protocol.TopicRoute.Append), owner 16 bytes,
+//	                   then a u8 that is 0, or the type and fields of the mutation that creates or deletes the share
 //
 // mutation_id and leader_epoch are not in the mutation: they are the sequence and the leader_epoch of the record that
 // carries it. Decoding is strict: what it accepts re-encodes to the same bytes.

@@ -49,7 +49,17 @@ type routes struct {
 	bytes int // encoded size of the table
 	// retired holds the ids of the last deleted routes, oldest first, so that a deposed controller cannot bring one back.
 	retired []uint64
+	owner   RouteOwner
 }
+
+// RouteOwner is the cluster id that the replica group had when it was last given a route, or zero if it has no routes. A backup keeps it.
+type RouteOwner [16]byte
+
+// Copied reports whether the routes were given to another cluster than this one, which is therefore a restored copy of that one.
+func (o RouteOwner) Copied(cluster [16]byte) bool { return o != RouteOwner{} && o != cluster }
+
+// RouteOwner returns the cluster that the routes were given to.
+func (s *State) RouteOwner() RouteOwner { return s.routes.owner }
 
 // Routes returns all routes. Unlike the State, the result stays valid and any goroutine may read it.
 func (s *State) Routes() RouteTable { return s.routes.table }
@@ -57,6 +67,8 @@ func (s *State) Routes() RouteTable { return s.routes.table }
 // RouteChanged stores a route, or removes it if its state is protocol.RouteDeleted.
 type RouteChanged struct {
 	Route Route
+	// Owner is the replica group's current cluster id.
+	Owner RouteOwner
 	// Share is nil, or the *TopicCreated or *TopicDeleted of the local share. As one mutation, a share is never visible without its route.
 	Share Mutation
 }
@@ -65,7 +77,7 @@ type RouteChanged struct {
 func (*RouteChanged) Type() Type { return TypeRouteChanged }
 
 func (m *RouteChanged) appendFields(dst []byte) []byte {
-	dst = m.Route.appendStored(dst)
+	dst = append(m.Route.appendStored(dst), m.Owner[:]...)
 	if m.Share == nil {
 		return append(dst, 0)
 	}
@@ -98,8 +110,14 @@ func (r *reader) route() Route {
 	return route
 }
 
+func (r *reader) routeOwner() (o RouteOwner) {
+	be.PutUint64(o[:8], r.u64())
+	be.PutUint64(o[8:], r.u64())
+	return o
+}
+
 func (r *reader) routeChanged() *RouteChanged {
-	m := &RouteChanged{Route: r.route()}
+	m := &RouteChanged{Route: r.route(), Owner: r.routeOwner()}
 	if t := Type(r.u8()); t == TypeTopicCreated {
 		m.Share = r.topicCreated()
 	} else if t == TypeTopicDeleted {
@@ -153,7 +171,7 @@ func (s *State) routeChanged(epoch uint32, m *RouteChanged) error {
 		}
 	}
 	if err == nil {
-		s.routes.set(r)
+		s.routes.set(r, m.Owner)
 	}
 	return err
 }
@@ -166,7 +184,8 @@ func (s *State) plainTopic(name string) error {
 	return nil
 }
 
-func (rs *routes) set(r *Route) {
+func (rs *routes) set(r *Route, owner RouteOwner) {
+	rs.owner = owner
 	i, found := rs.table.search(r.Topic)
 	before, after := rs.table[:i], rs.table[i:]
 	if found {
@@ -177,7 +196,9 @@ func (rs *routes) set(r *Route) {
 		}
 	}
 	if r.State == protocol.RouteDeleted {
-		rs.table = slices.Concat(before, after)
+		if rs.table = slices.Concat(before, after); len(rs.table) == 0 {
+			rs.owner = RouteOwner{}
+		}
 		return
 	}
 	rs.table, rs.bytes = slices.Concat(before, RouteTable{r}, after), rs.bytes+r.EncodedLen()
@@ -194,7 +215,7 @@ func (rs *routes) appendSnapshot(dst []byte) []byte {
 	for _, id := range rs.retired {
 		dst = be.AppendUint64(dst, id)
 	}
-	return dst
+	return append(dst, rs.owner[:]...)
 }
 
 func (s *State) readRoutes(r *reader) {
@@ -212,6 +233,7 @@ func (s *State) readRoutes(r *reader) {
 	for range r.count(8) {
 		rs.retired = append(rs.retired, r.u64())
 	}
+	rs.owner = r.routeOwner()
 	if rs.empty() {
 		r.fail("an empty list of routes")
 	}

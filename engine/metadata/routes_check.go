@@ -30,6 +30,8 @@ func (s *State) PlanRoute(r *protocol.TopicRoute, cluster [16]byte) (*Route, err
 	case stored == nil && s.topicNames[r.Topic] != nil:
 		err = next.refuse(protocol.CodeRouteConflict, "this replica group has a plain topic of that name; delete it or use another name")
 	case stored == nil:
+	case stored.Equal(r) && s.routes.owner.Copied(cluster):
+		return stored, nil // storing it again records the new owner
 	case stored.Equal(r):
 		return nil, nil
 	default:

@@ -153,7 +153,7 @@ func TestRoutes_ALogThatSeparatesAShareFromItsRouteIsInvalid(t *testing.T) {
 		"create a plain topic":      {"b", &TopicCreated{Topic: 1, Partitions: 1, Name: "t"}},
 		"leave the share behind":    {"a", &RouteChanged{Route: Route{route(2, deleting, "a"), NoShare}}},
 		"name a share but add none": {"b", &RouteChanged{Route: Route{route(2, active, "ba"), 1}}},
-		"create another topic":      {"b", &RouteChanged{Route{route(2, active, "ba"), 1}, &TopicCreated{Topic: 1, Partitions: 2, Name: "u"}}},
+		"create another topic":      {"b", &RouteChanged{Route: Route{route(2, active, "ba"), 1}, Share: &TopicCreated{Topic: 1, Partitions: 2, Name: "u"}}},
 	} {
 		if err := tryApply(stateWithRoutes(t, route(1, active, c.groups)), c.m); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
@@ -193,8 +193,8 @@ func TestRoutes_AreBounded(t *testing.T) {
 func FuzzRouteState(f *testing.F) {
 	for _, groups := range []string{"a", "b"} {
 		snapshot := stateWithRoutes(f, route(1, active, groups)).AppendSnapshot(nil)
-		f.Add(snapshot, AppendMutation(nil, &RouteChanged{Route{route(2, deleting, groups), NoShare}, &TopicDeleted{Topic: 1}}))
-		f.Add(snapshot, AppendMutation(nil, &RouteChanged{Route{route(2, active, "ba"), 1}, &TopicCreated{Topic: 1, Partitions: 2, Name: "t"}}))
+		f.Add(snapshot, AppendMutation(nil, &RouteChanged{Route: Route{route(2, deleting, groups), NoShare}, Share: &TopicDeleted{Topic: 1}}))
+		f.Add(snapshot, AppendMutation(nil, &RouteChanged{Route: Route{route(2, active, "ba"), 1}, Share: &TopicCreated{Topic: 1, Partitions: 2, Name: "t"}}))
 	}
 	f.Fuzz(func(t *testing.T, snapshot, mutation []byte) {
 		s, err := DecodeSnapshot(snapshot)
@@ -216,4 +216,21 @@ func FuzzRouteState(f *testing.F) {
 		}
 		reloaded(t, s)
 	})
+}
+
+func TestRouteOwner_SurvivesTheLogAndASnapshot(t *testing.T) {
+	s, owner := stateWithRoutes(t), RouteOwner{1, 15: 2}
+	m, err := DecodeMutation(AppendMutation(nil, &RouteChanged{Route: Route{route(1, active, "b"), NoShare}, Owner: owner}))
+	if err == nil {
+		err = s.Apply(s.MutationID()+1, s.Epoch(), m)
+	}
+	if err == nil {
+		s, err = DecodeSnapshot(s.AppendSnapshot(nil))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := s.RouteOwner(); got != owner || got.Copied(owner) || !got.Copied([16]byte{3}) {
+		t.Errorf("the owner is %x, want %x", got, owner)
+	}
 }

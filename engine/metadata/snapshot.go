@@ -18,7 +18,7 @@ import (
 //	version 3: feature level u16 (top bit: writes are fenced); released and then deleted ids, each list a u32 count of (id u16, name hash u32);
 //	           the table of incarnations; then the trimmed list of version 2 if anything was trimmed
 //	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
-//	           ids of deleted routes, a u32 count of u64
+//	           ids of deleted routes, a u32 count of u64; then the routes' owner, 16 bytes
 //
 // Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
 // Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.

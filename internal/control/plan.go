@@ -112,6 +112,9 @@ func (p *planner) adopt() []step {
 			if t, ok := p.Tombstones[FormatID(held.ID)]; ok && t.covers(&held) {
 				continue
 			}
+			if p.distrust(group, &held) != "" {
+				continue
+			}
 			best, found := newest[name]
 			if t := p.Topics[name]; !found && t.Route != nil {
 				best, found = t.Route.TopicRoute, true
@@ -135,6 +138,42 @@ func (p *planner) adopt() []step {
 		steps = append(steps, step{change: change}.logs(slog.LevelWarn, logevent.ControlRouteAdopted, "route adopted from the brokers", "topic", name, "epoch", r.Epoch))
 	}
 	return steps
+}
+
+// distrust says why a group's copy of a route may not replace the registry's, and what to do. It returns "" if it may, or if it is no newer.
+// A route tells clients where to send their tokens, and can delete the topic.
+func (p *planner) distrust(group string, held *protocol.TopicRoute) string {
+	t := p.Topics[held.Topic]
+	if t.Route == nil || held.ID != t.Route.ID || held.Epoch <= t.Route.Epoch {
+		return ""
+	}
+	// A group with a pending extension may be the only one to have it, if etcd was restored from a snapshot.
+	if _, holder := t.Share(group); !holder && t.Extend[group] == 0 {
+		return "the registry has no share of it there; if the topic was being extended to this group, repeat 'mortarctl topics extend'"
+	}
+	for _, s := range held.Shares {
+		if _, ok := p.Groups[s.Group]; !ok {
+			return fmt.Sprintf("it names replica group %q, which is not registered; if that group is yours, add it with 'mortarctl groups add'", s.Group)
+		}
+	}
+	return ""
+}
+
+// outdated reports whether a share holder has a newer route that could not be adopted. A new epoch would then conflict with that one.
+func (p *planner) outdated(r *Route) bool {
+	return slices.ContainsFunc(r.Shares, func(s protocol.Share) bool {
+		held, ok := p.heldBy(s.Group, r)
+		return ok && held.Epoch > r.Epoch
+	})
+}
+
+// heldBy returns a group's copy of a route, in whatever epoch.
+func (p *planner) heldBy(group string, r *Route) (protocol.TopicRoute, bool) {
+	if !p.up(group) {
+		return protocol.TopicRoute{}, false
+	}
+	held, ok := p.views[group].held[r.Topic]
+	return held, ok && held.ID == r.ID
 }
 
 func (p *planner) advanceTombstone(t Tombstone) step {
@@ -196,6 +235,8 @@ func (p *planner) problems(v *view) (problems []string) {
 		text := fmt.Sprintf("topic %q: %v", o.topic, o.refusal)
 		if held, ok := v.held[o.topic]; ok && t.Route != nil && held.ID != t.Route.ID {
 			text = fmt.Sprintf("topic %q: the group has another spread topic of this name; 'mortarctl topics delete --stray-on %s' deletes that one", o.topic, v.group.Name)
+		} else if reason := p.distrust(v.group.Name, &held); reason != "" {
+			text = fmt.Sprintf("topic %q: the group has a newer route, which is not adopted because %s", o.topic, reason)
 		}
 		problems = append(problems, clip(text))
 	}

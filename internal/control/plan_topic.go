@@ -21,7 +21,7 @@ func (p *planner) advanceTopic(t Topic) step {
 		return p.delete(t)
 	case t.Route == nil && t.Failure == "":
 		return p.place(t)
-	case t.Route == nil:
+	case t.Route == nil || p.outdated(t.Route):
 		return step{}
 	}
 	if r := p.readdress(t.Route); r != nil {
@@ -33,11 +33,7 @@ func (p *planner) advanceTopic(t Topic) step {
 		return p.activate(t)
 	}
 	if t.Growing != "" {
-		if !p.accepted(t.Growing, t.Route) {
-			return step{}
-		}
-		t.Growing = ""
-		return step{change: t.put()}
+		return p.grow(t)
 	}
 	if !t.Announced && p.announced(t.Route) {
 		t.Announced = true
@@ -141,7 +137,7 @@ func (p *planner) readdress(r *Route) (next *Route) {
 }
 
 // extend appends a share once its group holds the current route. That rules out a clash of names, which matters because a share can
-// never be taken back.
+// never be taken back once it exists.
 func (p *planner) extend(t Topic, group string) step {
 	g, partitions := p.Groups[group], t.Extend[group]
 	t.Extend = maps.Clone(t.Extend)
@@ -165,8 +161,42 @@ func (p *planner) extend(t Topic, group string) step {
 		return fail(t, err)
 	}
 	t = t.withRoute(r)
-	t.Growing = group
+	t.Growing, t.ExtendedTo = group, g.ClusterID
 	return step{change: t.put()}.logs(slog.LevelInfo, logevent.ControlTopicExtended, "extending topic", "topic", t.Name, "group", group, "partitions", partitions)
+}
+
+// grow ends an extension when its group accepts the route. If the group refuses the share, the next epoch withdraws it. That epoch too goes
+// to this group first, because until then a delayed request can still create the share; if one has, the share is appended again. A group that
+// does not answer may have the share and messages in it, so it is waited for.
+func (p *planner) grow(t Topic) step {
+	group := t.Growing
+	g, registered := p.Groups[group]
+	_, appended := t.Share(group)
+	o, answered := p.offer(group, t.Route)
+	switch {
+	case answered && o.refusal == nil, !registered && !appended:
+		t.Growing = ""
+		return step{change: t.put()}
+	case !answered:
+		return step{}
+	}
+	r := t.Route.next(protocol.RouteActive)
+	named := func(s protocol.Share) bool { return s.Group == group }
+	held, ok := p.heldBy(group, t.Route)
+	switch stored := slices.IndexFunc(held.Shares, named); {
+	case !ok: // it had the route when the extension began, so the refusal is not about the share
+	case appended && g.ClusterID != t.ExtendedTo: // a restored group: clients may have used the original's share
+	case appended && stored < 0:
+		r.Shares = slices.DeleteFunc(r.Shares, named)
+		t.Route = r
+		return fail(t, refusedBy(group, o.refusal))
+	case !appended && stored >= 0:
+		if r.Shares = append(r.Shares, g.share(int(held.Shares[stored].Partitions))); r.Validate() == nil {
+			t.Route, t.Failure = r, ""
+			return step{change: t.put()}.logs(slog.LevelInfo, logevent.ControlTopicExtended, "extending topic", "topic", t.Name, "group", group)
+		}
+	}
+	return step{}
 }
 
 // delete keeps the name reserved until all shares are gone. Otherwise a returning group could accept messages for the old topic from

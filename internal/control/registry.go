@@ -99,6 +99,8 @@ type Topic struct {
 	Growing string `json:"growing,omitempty"`
 	// Announced reports that every group that is up has been offered the active route.
 	Announced bool `json:"announced,omitempty"`
+	// ExtendedTo is the cluster that was last given a new share. Only that share can be withdrawn, and only while its group is Growing.
+	ExtendedTo ClusterID `json:"extended_to,omitzero"`
 	// Failure says why the latest request to create or extend the topic was rolled back.
 	Failure string `json:"failure,omitempty"`
 }

@@ -55,7 +55,9 @@ type syncer struct {
 	broker Broker // nil while disconnected
 	held   map[string]protocol.TopicRoute
 	listed time.Time
-	last   *view
+	// claimed is set once the group has been sent a route on this connection. Until it takes one, a restored group answers no query for a route.
+	claimed bool
+	last    *view
 }
 
 // pass brings the group in line with r as far as it can.
@@ -89,7 +91,7 @@ func (s *syncer) disconnect() {
 	if s.broker != nil {
 		s.broker.Close()
 	}
-	s.broker, s.held, s.listed = nil, nil, time.Time{}
+	s.broker, s.held, s.listed, s.claimed = nil, nil, time.Time{}, false
 }
 
 // refresh connects if necessary, checks that the group has a leader, and lists its routes if that is due.
@@ -132,6 +134,10 @@ func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 			continue // a restored group would store this as another group's share; the next epoch has its new id
 		case !ok || !held.Equal(&t.Route.TopicRoute):
 			err = s.set(ctx, t.Route.TopicRoute, t.Settings)
+		case !s.claimed:
+			if err = s.set(ctx, held, nil); Refused(err) {
+				s.claimed, err = true, nil // it has the route all the same
+			}
 		}
 		if err != nil && !Refused(err) {
 			return err
@@ -215,7 +221,7 @@ func (s *syncer) set(ctx context.Context, r protocol.TopicRoute, settings []byte
 	case r.State == protocol.RouteDeleted:
 		delete(s.held, r.Topic)
 	default:
-		s.held[r.Topic] = r
+		s.held[r.Topic], s.claimed = r, true
 	}
 	return nil
 }

@@ -71,6 +71,7 @@ type fakeGroup struct {
 	mu    sync.Mutex
 	state *metadata.State
 	down  bool
+	full  bool // it refuses to create shares
 	// created and deleted count the local topics by name.
 	created, deleted map[string]int
 }
@@ -103,9 +104,12 @@ func (g *fakeGroup) setRoute(r protocol.TopicRoute, settings []byte) error {
 	if next == nil {
 		return err
 	}
-	m := &metadata.RouteChanged{Route: *next}
+	m := &metadata.RouteChanged{Route: *next, Owner: metadata.RouteOwner(g.ClusterID)}
 	switch local := g.state.TopicByName(r.Topic); {
 	case local == nil && next.Local != metadata.NoShare:
+		if g.full {
+			return fmt.Errorf("no room: %w", protocol.CodeInvalidRoute)
+		}
 		share := &metadata.TopicCreated{Topic: g.state.LastTopic() + 1, Partitions: r.Shares[next.Local].Partitions, Name: r.Topic}
 		if len(settings) > 0 {
 			if share.Settings, err = metadata.ParseTopicSettings(settings); err != nil {

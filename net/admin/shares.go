@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -37,13 +38,12 @@ func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, v
 			}
 		}
 	}
-	if strings.HasPrefix(q.Topic, protocol.DLQPrefix) && len(report.Topics) > 0 {
+	if isLetterTopic(q.Topic) && len(report.Topics) > 0 {
 		report.FirstPartitions = placement.FirstPartitions()
 	}
 	if !q.Routes {
 		return report, nil
 	}
-	report.ReplicaGroups = placement.ReplicaGroups()
 	for _, r := range placement.Routes {
 		if q.Topic != "" && q.Topic != r.Topic || !visible(r.Topic, "") {
 			continue
@@ -55,8 +55,15 @@ func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, v
 		}
 		report.Routes = append(report.Routes, route)
 	}
+	// As with ROUTE, the groups' addresses are for users who may describe something in them.
+	if len(report.Routes) > 0 || isLetterTopic(q.Topic) && visible(q.Topic, "") ||
+		slices.ContainsFunc(report.Topics, func(t stat.Topic) bool { return isLetterTopic(t.Name) }) {
+		report.ReplicaGroups = placement.ReplicaGroups()
+	}
 	return report, nil
 }
+
+func isLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }
 
 // Stats returns the function that answers STATS on the client port. A follower redirects to the leader.
 func Stats(src Source) func(context.Context, protocol.Stats, func(topic, group string) bool) ([]byte, error) {

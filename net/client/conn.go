@@ -76,6 +76,7 @@ type conn struct {
 	head        atomic.Uint64 // copy of answers.head, for the loop
 	outstanding atomic.Int64  // copy of out.bytes
 	pulls       atomic.Int32
+	inStats     atomic.Bool // a STATS request is in progress
 	refused     atomic.Bool // final is set: the loop takes no more in
 	login       atomic.Pointer[login]
 	bytesIn     atomic.Uint64

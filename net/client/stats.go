@@ -15,7 +15,8 @@ import (
 type StatsFunc func(ctx context.Context, q protocol.Stats, visible func(topic, group string) bool) ([]byte, error)
 
 const (
-	// maxStatsRequests bounds the STATS requests in progress. Each has a goroutine, and its response can be as large as a frame.
+	// maxStatsRequests bounds the STATS requests in progress, of which a connection may have one. Each has a goroutine, and its response can
+	// be as large as a frame.
 	maxStatsRequests = 8
 	statsTimeout     = 5 * time.Second
 )
@@ -33,7 +34,7 @@ func (c *conn) stats(req uint64, payload []byte) {
 		c.Complete(req, protocol.AppendErr(nil, protocol.CodeFeatureNotEnabled, protocol.OpStats, "this broker does not report statistics on the client port"))
 		return
 	}
-	if c.pending() > maxStatsRequests || c.Outstanding() > protocol.MaxFrameSize || srv.statsRequests.Load() >= maxStatsRequests {
+	if c.inStats.Load() || c.pending() > maxStatsRequests || c.Outstanding() > protocol.MaxFrameSize || srv.statsRequests.Load() >= maxStatsRequests {
 		c.completeOverloaded(req, protocol.OpStats)
 		return
 	}
@@ -44,12 +45,15 @@ func (c *conn) stats(req uint64, payload []byte) {
 		return session.Allowed(access.Need{Action: access.DescribeGroup, Topic: topic, Group: group})
 	}
 	c.announce()
+	c.inStats.Store(true)
 	srv.statsRequests.Add(1)
 	go func() {
 		defer srv.statsRequests.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 		defer cancel()
-		c.Complete(req, statsResponse(srv.opts.Stats(ctx, q, visible)))
+		response := statsResponse(srv.opts.Stats(ctx, q, visible))
+		c.inStats.Store(false) // before the client can send the next one
+		c.Complete(req, response)
 		c.Flush()
 	}()
 }

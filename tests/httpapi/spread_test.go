@@ -12,7 +12,7 @@ import (
 // startSpread starts two replica groups with the topic orders, whose partitions 0 and 1 are in g0 and partition 2 in g1.
 func startSpread(t *testing.T) harness.Groups {
 	t.Helper()
-	users := authFile(t, map[string]grants{"root": allGrants, "clerk": {"publish": {"orders"}}})
+	users := authFile(t, map[string]grants{"root": allGrants, "clerk": {"publish": {"orders"}}, "guest": {"publish": {"other"}}})
 	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
 		Binary: mortard, Dir: t.TempDir(), Count: 2, Token: "root", Config: map[string]any{"journal_file_bytes": 4 << 20, "auth_file": users},
 	})
@@ -70,6 +70,22 @@ func TestStats_ShowOnlyWhatTheUserMayDescribe(t *testing.T) {
 		check(t, err)
 		if text := string(report); !strings.Contains(text, "orders") || strings.Contains(text, "salaries") != all || strings.Contains(text, "auditors") != all {
 			t.Errorf("%s got %s", token, text)
+		}
+	}
+
+	for token, topics := range map[string]map[string]bool{
+		"guest": {"": false, "orders": false, "other": false, "$dlq.auditors": false},
+		"clerk": {"": true, "orders": true, "salaries": false},
+		"root":  {"$dlq.auditors": true},
+	} {
+		c, err := harness.DialRoutes(groups[1].Addr(), token)
+		check(t, err)
+		defer c.Close()
+		for topic, want := range topics {
+			report, err := c.Request(protocol.OpStats, (&protocol.Stats{Topic: topic, Routes: true}).AppendFrame(nil))
+			if check(t, err); strings.Contains(string(report), groups[0].Addr()) != want {
+				t.Errorf("%s asked for %q and got %s", token, topic, report)
+			}
 		}
 	}
 }

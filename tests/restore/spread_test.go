@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -38,6 +39,8 @@ func TestRestoredGroup_ServesItsShareOnceTheRouteNamesIt(t *testing.T) {
 	defer conn.Close()
 	_, err = pub(conn, 2)
 	wantText(t, fmt.Sprint(err), "restored from a backup")
+	_, err = dial(t, target.server).PurgeTopic(bounded(t), "spread", client.PurgeOptions{})
+	wantText(t, fmt.Sprint(err), "lead to the original deployment")
 
 	_, err = hex.Decode(g.ClusterID[:], []byte(id))
 	check(t, err)

@@ -47,7 +47,8 @@ func TestInteropScaleOut_Commands(t *testing.T) {
 	_, err = c0.Declare(ctx, "taken", client.DeclareOptions{}) // the rollback has freed the name
 	check(t, err)
 	ctl.want("topics list", 0, "taken\tfailed")
-	ctl.want("topics delete taken", 0, "deleted")
+	ctl.do("topics delete taken")
+	ctl.wantUnlisted("topics", "taken")
 	_, err = c1.Lookup(ctx, "taken")
 	check(t, err)
 
@@ -58,7 +59,8 @@ func TestInteropScaleOut_Commands(t *testing.T) {
 	ctl.want("topics create t --partitions 4", 4, "created with 3 partitions")
 	check(t, c0.UpdateTopic(ctx, "t", []byte(`{"retention_ms":86400000}`)))
 	ctl.add(groups[2])
-	ctl.want("groups remove g2", 0, "removed")
+	ctl.do("groups remove g2")
+	ctl.wantUnlisted("groups", "g2")
 	ctl.add(groups[2])
 	ctl.want("topics extend t g2", 0, "5\tg0:2,g1:1,g2:2")
 	share, err := c0.ShareClient(groups[2].Share(2))

@@ -144,16 +144,24 @@ func (c ctl) try(line string) (output string, code int) {
 }
 
 // want runs a command until it has this exit code and prints part. Commands may be repeated, and a loaded machine can make one time out.
-func (c ctl) want(line string, code int, part string) {
+func (c ctl) want(line string, code int, part string) string {
 	c.t.Helper()
 	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
 		out, got := c.try(line)
 		if got == code && strings.Contains(out, part) {
-			return
+			return out
 		}
 		if got == 2 || got == 4 || time.Now().After(deadline) {
 			c.t.Fatalf("mortarctl %s: exit code %d, want %d and %q:\n%s", line, got, code, part, out)
 		}
+	}
+}
+
+// wantUnlisted checks that a topic or group is gone. The output of its removal cannot tell, because a repeated command prints not_found.
+func (c ctl) wantUnlisted(kind, name string) {
+	c.t.Helper()
+	if out := c.want(kind+" list", 0, ""); strings.Contains("\n"+out, "\n"+name+"\t") {
+		c.t.Fatalf("mortarctl %s list still has %s:\n%s", kind, name, out)
 	}
 }
 
