@@ -225,7 +225,7 @@ func (c *Client) run(ctx context.Context, s session) {
 		if errors.Is(err, errAside) {
 			continue
 		}
-		if errors.Is(err, ErrAccessDenied) { // reconnecting cannot help
+		if errors.Is(err, ErrAccessDenied) && !outlastsDenial(s, err) { // reconnecting cannot help
 			s.ended(err)
 			return
 		}
@@ -242,7 +242,7 @@ func (c *Client) run(ctx context.Context, s session) {
 		if way.next() != "" {
 			continue
 		}
-		if end := way.hopeless(); end != nil {
+		if end := way.hopeless(); end != nil && !outlastsDenial(s, end) {
 			s.ended(end)
 			return
 		}

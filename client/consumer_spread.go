@@ -38,6 +38,7 @@ func (c *Client) newSpreadConsumer(ctx context.Context, route *Route, group stri
 	k := c.newConsumer(Topic{Name: route.Topic}, group, opts)
 	s := &spreadConsumer{whole: k, id: 1 + rand.Uint64N(math.MaxUint64)}
 	k.spread, s.members = s, newShareSessions(c, route, s.join, serveMember)
+	s.members.skipDenials = true
 	err := s.createAtLatest(ctx)
 	if err == nil {
 		grace := joinGrace
@@ -69,6 +70,7 @@ func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlo
 	s.translateCallbacks(&opts, slot.first)
 	k := share.newConsumer(t, s.whole.group, &opts)
 	k.share = consumerShare{replicaGroup: slot.group, first: slot.first, consumerID: s.id, fromOldest: fromOldest}
+	k.share.foreign = s.whole.client.foreignDeadLetters(s.members.route(), slot.index)
 	if err := k.open(ctx, route); err != nil {
 		return nil, err
 	}
@@ -177,7 +179,8 @@ func (k *Consumer) Unreachable() []string {
 	if k.spread == nil {
 		return nil
 	}
-	_, groups := k.spread.members.census()
+	_, groups, denied := k.spread.members.census()
+	groups = append(groups, denied...)
 	for _, member := range k.spread.members.sessions() {
 		member.mu.Lock()
 		if !member.live && !member.detachment.active() {
@@ -196,6 +199,8 @@ type consumerShare struct {
 	consumerID   uint64
 	// fromOldest overrides ConsumerOptions.Start for the first SUB.
 	fromOldest bool
+	// foreign is the result of foreignDeadLetters.
+	foreign bool
 	// whole is nil until attach. Guarded by the member's lock.
 	whole *Consumer
 }

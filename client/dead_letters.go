@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"slices"
@@ -21,6 +22,23 @@ const (
 var errNoDeadLetters = fmt.Errorf("no replica group has this dead-letter topic: %w", ErrUnknownTopic)
 
 func isDeadLetterTopic(name string) bool { return strings.HasPrefix(name, deadLetterPrefix) }
+
+// foreignDeadLetters reports whether share i is a dead-letter topic in a replica group other than c's own. Such a group may have nothing to do
+// with the application, so a consumer treats it as unreachable while it denies the client.
+func (c *Client) foreignDeadLetters(route *Route, i int) bool {
+	return isDeadLetterTopic(route.Topic) && route.Shares[i].ClusterID != c.ClusterID()
+}
+
+// deniesClient reports whether err is a refusal of the client's token or for lack of a grant.
+func deniesClient(err error) bool {
+	return errors.Is(err, ErrAuthFailed) || errors.Is(err, ErrAccessDenied)
+}
+
+// outlastsDenial reports whether a session keeps reconnecting after err, which would otherwise end it.
+func outlastsDenial(s session, err error) bool {
+	k, ok := s.(*Consumer)
+	return ok && k.share.foreign && k.hasJoined() && deniesClient(err)
+}
 
 // DeadLetterShares returns the replica groups that may hold a dead-letter topic such as "$dlq.billing", or nil if no topic is spread.
 //

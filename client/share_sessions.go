@@ -21,6 +21,8 @@ type shareSessions[T any] struct {
 	open func(ctx context.Context, share *Client, slot *shareSlot[T]) (*T, error)
 	// serve returns why a session ended, or returns early when ctx ends.
 	serve func(ctx context.Context, session *T) error
+	// skipDenials keeps trying the shares of foreignDeadLetters that deny the client, instead of ending the set.
+	skipDenials bool
 
 	ctx     context.Context // its cause is why the set ended
 	cancel  context.CancelCauseFunc
@@ -47,6 +49,7 @@ type shareSlot[T any] struct {
 	session atomic.Pointer[T]
 	opened  chan struct{} // closed when session is set
 	absent  atomic.Bool   // the replica group has no such dead-letter topic yet
+	denied  atomic.Bool   // the latest attempt was denied; see skipDenials
 }
 
 func newShareSessions[T any](c *Client, route *Route, open func(context.Context, *Client, *shareSlot[T]) (*T, error),
@@ -94,7 +97,13 @@ func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 // try makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
 func (s *shareSessions[T]) try(ctx context.Context, share *Client, slot *shareSlot[T]) error {
 	session, err := s.open(ctx, share, slot)
+	denied := s.skipDenials && deniesClient(err) && s.client.foreignDeadLetters(s.route(), slot.index)
+	if !slot.denied.Swap(denied) && denied {
+		s.client.cfg.logger.Warn("continuing without a replica group that denies access", "topic", s.route().Topic, "replica_group", slot.group, "error", err)
+	}
 	switch {
+	case denied:
+		slot.absent.Store(false)
 	case errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(s.route().Topic):
 		slot.late = true
 		slot.absent.Store(true)
@@ -148,7 +157,7 @@ func (s *shareSessions[T]) grow(route *Route, err error) {
 // keep opens a share if necessary and serves its session.
 func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
 	for slot.session.Load() == nil {
-		if slot.unneeded || slot.absent.Load() && sleep(s.ctx, deadLetterPollTicks*s.client.cfg.tick) != nil {
+		if slot.unneeded || (slot.absent.Load() || slot.denied.Load()) && sleep(s.ctx, deadLetterPollTicks*s.client.cfg.tick) != nil {
 			return
 		}
 		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
@@ -167,10 +176,12 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 	ctx, cancel := context.WithTimeout(ctx, callPatience)
 	defer cancel()
 	for timer := time.After(grace); ; {
-		open, missing := s.census()
+		open, missing, denied := s.census()
 		switch {
 		case s.ctx.Err() != nil:
 			return s.err()
+		case len(missing) == 0 && open == 0 && len(denied) > 0:
+			return fmt.Errorf("replica groups %s deny access, and no other has this dead-letter topic: %w", strings.Join(denied, ", "), ErrUnknownTopic)
 		case len(missing) == 0 && open == 0:
 			return errNoDeadLetters
 		case len(missing) == 0:
@@ -191,17 +202,19 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 	}
 }
 
-// census counts the open sessions and names the replica groups that have not responded.
-func (s *shareSessions[T]) census() (open int, missing []string) {
+// census counts the open sessions, and names the replica groups that have not responded and those that deny the client.
+func (s *shareSessions[T]) census() (open int, missing, denied []string) {
 	for _, slot := range s.view.Load().slots {
-
-		if slot.session.Load() != nil {
+		switch {
+		case slot.session.Load() != nil:
 			open++
-		} else if !slot.absent.Load() {
+		case slot.denied.Load():
+			denied = append(denied, slot.group)
+		case !slot.absent.Load():
 			missing = append(missing, slot.group)
 		}
 	}
-	return open, missing
+	return open, missing, denied
 }
 
 // err returns why the set ended, nil if it has not.

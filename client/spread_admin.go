@@ -27,11 +27,17 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 		return t, nil
 	}
 	absent := make([]bool, len(r.Shares))
-	err := c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) error {
+	send := func(ctx context.Context, i int, share *Client) error {
 		local, err := share.declareLocal(ctx, what, m)
 		absent[i] = local.Created
 		return err
-	})
+	}
+	var err error
+	if m.Flags&protocol.DeclareFlagGroup != 0 {
+		err = c.declareSpreadGroup(ctx, r, m, send)
+	} else {
+		err = c.EachShare(ctx, *r, send)
+	}
 	if t.Created = slices.Contains(absent, true); deletes {
 		t.Created = !slices.Contains(absent, false)
 	}
@@ -69,7 +75,10 @@ func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target
 	}
 	moves := make([][]CursorMove, len(r.Shares))
 	err := c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) (err error) {
-		if only < 0 || only == i {
+		if only >= 0 && only != i {
+			return nil
+		}
+		if err = c.inheritGroup(ctx, r, i, share, group); err == nil {
 			moves[i], err = share.ResetGroup(ctx, r.Topic, group, target, opts)
 		}
 		first := uint16(r.FirstPartition(i))

@@ -16,6 +16,8 @@ type Broker interface {
 	Ping(ctx context.Context) error
 	Routes(ctx context.Context) ([]protocol.TopicRoute, error)
 	SetRoute(ctx context.Context, r protocol.TopicRoute, settings []byte) error
+	// CopyGroups creates the consumer groups that the topic has in other shares in this group's share.
+	CopyGroups(ctx context.Context, topic string, from []protocol.Share) error
 	Close() error
 }
 

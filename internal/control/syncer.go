@@ -145,6 +145,9 @@ func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 		if errors.Is(err, protocol.CodeStaleRoute) && s.last.offers[t.Route.ID].refusal == nil {
 			s.listed = time.Time{} // the group may have a route that is not in the copy
 		}
+		if err == nil && holder && t.Growing != "" {
+			err = s.copyGroups(ctx, r, t.Route)
+		}
 		v.offers[t.Route.ID] = offer{topic: name, epoch: t.Route.Epoch, refusal: err}
 	}
 	return nil

@@ -62,12 +62,18 @@ func TestInteropScaleOut_Commands(t *testing.T) {
 	ctl.do("groups remove g2")
 	ctl.wantUnlisted("groups", "g2")
 	ctl.add(groups[2])
+	_, err = c0.DeclareGroup(ctx, "t", "stopped", client.GroupOptions{MaxMembers: 7})
+	check(t, err)
 	ctl.want("topics extend t g2", 0, "5\tg0:2,g1:1,g2:2")
 	share, err := c0.ShareClient(groups[2].Share(2))
 	check(t, err)
 	settings, err := share.TopicSettings(ctx, "t")
 	if check(t, err); !strings.Contains(string(settings), `"retention_ms":86400000`) || !strings.Contains(string(settings), `"index":true`) {
 		t.Errorf("the new share has the settings %s", settings)
+	}
+	created, err := share.DeclareGroup(ctx, "t", "stopped", client.GroupOptions{MaxMembers: 7}) // other settings would be a mismatch
+	if check(t, err); created {
+		t.Error("the new share lacked the consumer group")
 	}
 	ctl.want("groups list", 0, "g2\tup\t1\t2\t"+groups[2].Addr())
 	ctl.want("groups remove g2", 4, "holds shares")

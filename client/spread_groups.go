@@ -1,0 +1,210 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A consumer group exists separately in each replica group. In a share that was added after the group was created, it must start as if it had
+// always been there: with the settings that it has in the founding shares, and before the share's first message. The controller sees to that with
+// CopyGroups. Consumers and administration calls do the same where they find a group missing.
+
+// foundingShares returns how many shares the topic was created with.
+func foundingShares(route *Route) int {
+	last, _, _ := route.Locate(int(route.KeyPartitions) - 1)
+	return last + 1
+}
+
+// CopyGroups creates a spread topic's consumer groups in the share of the Client's own replica group, with their settings and starting at the
+// first message. It reads them from the first of the given shares that responds, and leaves existing groups unchanged, so a call that failed
+// can be repeated. The Client must have WithLocalShares. Like SetRoute, it is the controller's call.
+func (c *Client) CopyGroups(ctx context.Context, topic string, from []Share) error {
+	if err := c.copyGroups(ctx, topic, from); err != nil {
+		return fmt.Errorf("copy the consumer groups of %q: %w", topic, err)
+	}
+	return nil
+}
+
+func (c *Client) copyGroups(ctx context.Context, topic string, from []Share) error {
+	if len(from) == 0 {
+		return errors.New("no share to copy from")
+	}
+	sources := make([]*Client, len(from))
+	present, err := c.groupNames(ctx, topic)
+	for i := 0; i < len(from) && err == nil; i++ {
+		sources[i], err = c.ShareClient(from[i])
+	}
+	if err != nil {
+		return err
+	}
+	type listing struct {
+		source *Client
+		names  []string
+	}
+	list, err := firstAnswer(ctx, sources, func(ctx context.Context, source *Client) (listing, error) {
+		names, err := source.groupNames(ctx, topic)
+		return listing{source, names}, err
+	})
+	if err != nil {
+		return &ShareError{from[0].Group, err}
+	}
+	for _, group := range list.names {
+		if _, found := slices.BinarySearch(present, group); found {
+			continue
+		}
+		settings, err := list.source.groupSettings(ctx, topic, group)
+		if err == nil {
+			err = c.createInherited(ctx, topic, group, settings)
+		}
+		if err != nil && !errors.Is(err, ErrUnknownGroup) { // it was deleted meanwhile
+			return err
+		}
+	}
+	return nil
+}
+
+// groupNames returns the sorted names of the consumer groups of the local share.
+func (c *Client) groupNames(ctx context.Context, topic string) (names []string, err error) {
+	text, err := c.ShareStats(ctx, protocol.Stats{Topic: topic})
+	if err != nil {
+		return nil, err
+	}
+	var report struct {
+		Groups []struct {
+			Name string `json:"group"`
+		} `json:"groups"`
+	}
+	if err := json.Unmarshal(text, &report); err != nil {
+		return nil, fmt.Errorf("decoding statistics: %w", err)
+	}
+	for _, g := range report.Groups {
+		names = append(names, g.Name)
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// createInherited creates a group in the local share, at the first message, unless it exists.
+func (c *Client) createInherited(ctx context.Context, topic, group string, settings []byte) error {
+	_, err := c.declareLocal(ctx, fmt.Sprintf("create group %q of topic", group), &protocol.Declare{
+		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagSettings,
+		StartPolicy: protocol.StartEarliest, Settings: settings,
+	})
+	if errors.Is(err, protocol.CodeGroupExistsMismatch) {
+		return nil
+	}
+	return err
+}
+
+// inheritGroup creates a group in share i if that was added later and lacks it, and the first founding share to respond has it.
+func (c *Client) inheritGroup(ctx context.Context, r *Route, i int, share *Client, group string) error {
+	if i < foundingShares(r) {
+		return nil
+	}
+	if _, err := share.groupSettings(ctx, r.Topic, group); !errors.Is(err, ErrUnknownGroup) {
+		return err
+	}
+	var settings []byte
+	err := c.askFounders(ctx, r, group, -1, func(response []byte) bool {
+		settings = response
+		return true
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("read the settings of group %q: %w", group, err)
+	case settings == nil:
+		return nil
+	}
+	return share.createInherited(ctx, r.Topic, group, settings)
+}
+
+// findGroup returns a group's settings in any founding share that has it. They are nil, without an error, only if no founding share has it.
+func (c *Client) findGroup(ctx context.Context, r *Route, group string) (settings []byte, err error) {
+	err = c.askFounders(ctx, r, group, -1, func(response []byte) bool {
+		settings = response
+		return settings != nil
+	})
+	return settings, err
+}
+
+// declareSpreadGroup sends the DECLARE of a group to every share through send.
+func (c *Client) declareSpreadGroup(ctx context.Context, r *Route, m *protocol.Declare, send func(context.Context, int, *Client) error) error {
+	group, founders := string(m.Group), foundingShares(r)
+	switch {
+	case m.Flags&protocol.DeclareFlagDelete != 0 || founders == len(r.Shares):
+		return c.EachShare(ctx, *r, send)
+	case m.StartPolicy != protocol.StartLatest:
+		return c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) error {
+			if err := c.inheritGroup(ctx, r, i, share, group); err != nil {
+				return err
+			}
+			return send(ctx, i, share)
+		})
+	}
+	settings, err := c.findGroup(ctx, r, group)
+	if settings != nil {
+		return c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) error {
+			if i >= founders {
+				if err := share.createInherited(ctx, r.Topic, group, settings); err != nil {
+					return err
+				}
+			}
+			return send(ctx, i, share)
+		})
+	}
+	for _, founding := range []bool{false, true} { // in the order of createAtLatest
+		if err != nil {
+			break
+		}
+		err = c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) error {
+			if founding != (i < founders) {
+				return nil
+			}
+			return send(ctx, i, share)
+		})
+	}
+	return explainLatest(err)
+}
+
+func explainLatest(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("a new group that starts at the latest messages must be created in every replica group: %w", err)
+}
+
+// askFounders asks the founding shares, but for the one at index except, for a group's settings. It calls enough with each response, nil
+// where the group does not exist, until that returns true. The error names the shares that did not respond.
+func (c *Client) askFounders(ctx context.Context, route *Route, group string, except int, enough func(settings []byte) bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	responses := make(chan []byte, len(route.Shares))
+	var err error
+	go func() {
+		defer close(responses)
+		err = c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error {
+			if i == except || i >= foundingShares(route) {
+				return nil
+			}
+			settings, err := share.groupSettings(ctx, route.Topic, group)
+			switch {
+			case err == nil, errors.Is(err, ErrUnknownGroup), errors.Is(err, ErrUnknownTopic) && isDeadLetterTopic(route.Topic):
+				responses <- settings
+			case !deniesClient(err) || !c.foreignDeadLetters(route, i):
+				return err
+			}
+			return nil
+		})
+	}()
+	for settings := range responses {
+		if enough(settings) {
+			return nil
+		}
+	}
+	return err
+}
