@@ -102,7 +102,7 @@ unit race crash crash-race kafka docs interop-go interop-kafka: export MORTARMQ_
 unit unit-plain race: export GOGC = 400
 
 # Tests that run beside each other spend their time waiting: for leases, elections, retries. Those with processes are heavier.
-PARALLEL := -parallel 8 -p 3
+PARALLEL := -parallel 8 -p 2
 unit unit-plain race: PARALLEL := -parallel 16 -p 3
 
 unit: build ## run the unit tests

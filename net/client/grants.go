@@ -117,6 +117,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		return true
 	case op == protocol.OpDeclare:
 		return c.mayDeclareAnyway(req, payload)
+	case op == protocol.OpRoute: // the request has the topic's name
+		c.Complete(req, deniedFrame(op, g.session.Deny(op.String(), r.Need)))
+		return false
 	default:
 		c.Complete(req, deniedFrame(op, g.session.DenyByID(op.String(), r.Need)))
 		return false
