@@ -48,6 +48,7 @@ type fetcher struct {
 	positioned chan struct{} // closed when ranges is complete
 	ranges     []PartitionRange
 	stale      bool         // ranges did not come from a leader
+	cluster    [16]byte     // the id of the cluster that ranges came from
 	skew       atomic.Int64 // the broker's clock minus ours
 
 	idle  chan *readCursor
@@ -147,6 +148,10 @@ func (f *fetcher) bind(l *readLink) error {
 
 // prepare binds the topic and, the first time, resolves the start positions.
 func (f *fetcher) prepare(l *readLink) (err error) {
+	// A restored share reuses the sequences after its backup, so the cursors could skip new messages unnoticed.
+	if f.ranges != nil && f.client.owned && l.broker.ClusterID != f.cluster {
+		return ErrRestored
+	}
 	if err := f.bind(l); err != nil || f.ranges != nil {
 		return err
 	}
@@ -159,7 +164,7 @@ func (f *fetcher) prepare(l *readLink) (err error) {
 	for _, p := range ranges {
 		f.schedule(&readCursor{p, p.Start})
 	}
-	f.ranges, f.stale = ranges, l.role != protocol.NodeLeading
+	f.ranges, f.stale, f.cluster = ranges, l.role != protocol.NodeLeading, l.broker.ClusterID
 	close(f.positioned)
 	return nil
 }
@@ -224,7 +229,7 @@ func (f *fetcher) down(err error) error {
 	f.trouble = telling(f.trouble, err)
 	var refusal *Error
 	switch {
-	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld):
+	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld), errors.Is(err, ErrRestored):
 		return err
 	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() && !f.client.leaves(refusal):
 		return err

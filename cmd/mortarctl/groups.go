@@ -143,7 +143,14 @@ func (s session) identify(ctx context.Context, name, server string) (g control.G
 	if g.ClusterID = conn.ClusterID(); g.ClusterID == (control.ClusterID{}) {
 		return g, nil, failf(exitRefused, "the brokers at %s cannot hold spread topics yet; upgrade them and run 'mortarmq cluster finalize'", server)
 	}
-	return g, held, s.checkOneCluster(ctx, g)
+	stored, err := conn.StoredShares(ctx)
+	if err != nil {
+		return g, nil, groupError(g, err)
+	}
+	if err := s.checkOneCluster(ctx, g); err != nil {
+		return g, nil, err
+	}
+	return g, held, control.CheckShares(g, held, stored)
 }
 
 // checkOneCluster refuses a list of addresses that mixes clusters. Nodes that are down cannot be checked.

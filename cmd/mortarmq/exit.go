@@ -84,7 +84,7 @@ func (a *app) brokerError(err error) error {
 		return refusedf("no token was given (use --token-file or %s): %w", envToken, err)
 	case errors.Is(err, context.Canceled): // also where a refusal was waited out
 		return errInterrupted
-	case errors.Is(err, client.ErrBrokerTooOld):
+	case errors.Is(err, client.ErrBrokerTooOld), errors.Is(err, client.ErrRestored):
 		return &failure{exitRefused, err}
 	case atConnectionLimit(err):
 		return &failure{exitUnreachable, err}

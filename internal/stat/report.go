@@ -21,6 +21,8 @@ type Route struct {
 	Topic  string  `json:"topic"`
 	State  string  `json:"state"`
 	Shares []Share `json:"shares"`
+	// Stored names the share that the reporting replica group stores, if any. In a restored copy, the cluster id does not tell.
+	Stored string `json:"stored,omitempty"`
 }
 
 // Share is the range of a topic's global partitions that one replica group holds.

@@ -49,7 +49,10 @@ func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, v
 			continue
 		}
 		route, first := stat.Route{Topic: r.Topic, State: r.State.String()}, 0
-		for _, s := range r.Shares {
+		for i, s := range r.Shares {
+			if i == r.Local {
+				route.Stored = s.Group
+			}
 			route.Shares = append(route.Shares, stat.Share{ReplicaGroup: s.Group, FirstPartition: first, Partitions: int(s.Partitions)})
 			first += int(s.Partitions)
 		}

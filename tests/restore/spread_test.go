@@ -2,10 +2,12 @@ package restore
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/control"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -54,4 +56,52 @@ func TestRestoredGroup_ServesItsShareOnceTheRouteNamesIt(t *testing.T) {
 		}
 		return err
 	}))
+}
+
+func TestRestoredGroup_ReplacesOnlyItsOriginalAndEndsReaders(t *testing.T) {
+	t.Parallel()
+	groups, err := harness.StartGroups(bounded(t), harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 2, Config: config()})
+	check(t, err)
+	t.Cleanup(groups.Close)
+	route, err := groups.Spread(bounded(t), "spread", 1, 1)
+	check(t, err)
+	g, backup, target := groups[1], t.TempDir(), newStandalone(t)
+	publish := func(value string) {
+		run(t, 0, "pub", "spread", value, "--partition", "1", "--server", groups[0].Addr())
+	}
+	run(t, 0, "backup", backup, "--server", g.Addr())
+	publish("after the backup")
+	reader, err := dial(t, groups[0].Addr()).NewReader(bounded(t), "spread", client.ReaderOptions{})
+	check(t, err)
+	defer reader.Close()
+	_, err = reader.Next(bounded(t))
+	check(t, err)
+
+	g.Kill()
+	restore(t, backup, target.options.DataDir)
+	target.start()
+	g.Addrs = []string{target.server}
+	conn, err := control.Dial(bounded(t), control.Group{Addrs: g.Addrs})
+	check(t, err)
+	defer conn.Close()
+	stored, err := conn.StoredShares(bounded(t))
+	check(t, err)
+	g.ClusterID = conn.ClusterID()
+	as := func(name string, stored map[string]string) error {
+		return control.CheckShares(control.Group{Name: name, ClusterID: g.ClusterID}, []protocol.TopicRoute{route}, stored)
+	}
+	check(t, as("g1", stored))
+	wantText(t, fmt.Sprint(as("g0", stored)), `backup of replica group "g1"`)
+	wantText(t, fmt.Sprint(as("new", stored)), `backup of replica group "g1"`)
+	wantText(t, fmt.Sprint(as("g1", nil)), "does not store the share")
+	check(t, as("new", nil))
+
+	route.Epoch, route.Shares[1] = route.Epoch+1, g.Share(1)
+	check(t, groups.SetRoute(bounded(t), route, nil))
+	publish("reuses sequence 1")
+	publish("sequence 2")
+	var share *client.ShareError
+	if m, err := reader.Next(bounded(t)); !errors.Is(err, client.ErrRestored) || !errors.As(err, &share) || share.Group != "g1" {
+		t.Errorf("got %q and %v, want ErrRestored from g1", m.Value, err)
+	}
 }

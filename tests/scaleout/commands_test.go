@@ -197,6 +197,7 @@ func TestInteropScaleOut_ARestoredGroupTakesItsShareBack(t *testing.T) {
 	defer restored.Kill()
 
 	ctl.want("groups update g1 --server "+restored.ClientAddr, 4, "--restored")
+	ctl.want("groups add copy --server "+restored.ClientAddr, 4, `backup of replica group "g1"`)
 	ctl.do("groups update g1 --restored --server " + restored.ClientAddr)
 	mortarmq(groups[0].Addr(), "pub", "t", "--partition", "1", "after")
 	if got := mortarmq(groups[0].Addr(), "sub", "t", "--group", "g", "--count", "2"); got != "before\nafter\n" {

@@ -32,7 +32,7 @@ var allowed = map[string][]string{
 	"internal/doctor":          {"internal/cgroup"},
 	"internal/contexts":        {"client", "internal/textio"},
 	"internal/cli":             {"internal/parse"},
-	"internal/control":         {"client", "protocol"},
+	"internal/control":         {"client", "protocol", "internal/spread"},
 	"internal/stat":            {"protocol"},
 	"internal/spread":          {"client", "protocol", "internal/stat"},
 	"internal/nocow":           {},
