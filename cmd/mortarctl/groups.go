@@ -188,7 +188,9 @@ func (s session) awaitGroup(ctx context.Context, name string, row resultRow) err
 	r, err := s.await(ctx, func(r *control.Registry) bool {
 		return r.Groups[name].Health == control.Up && !slices.ContainsFunc(r.TopicsOn(name), func(topic string) bool {
 			t := r.Topics[topic]
-			return t.State() == protocol.RouteActive.String() && !t.Announced && t.Growing == ""
+			first := r.Groups[t.Growing]
+			stuck := t.Growing != "" && (first.Health != control.Up || len(first.Problems) > 0)
+			return t.State() == protocol.RouteActive.String() && !t.Announced && !stuck
 		})
 	})
 	if err != nil {
@@ -196,6 +198,11 @@ func (s session) awaitGroup(ctx context.Context, name string, row resultRow) err
 	}
 	for _, problem := range r.Groups[name].Problems {
 		s.note("warning: replica group %q refuses %s", name, problem)
+	}
+	for _, topic := range r.TopicsOn(name) {
+		if first := r.Topics[topic].Growing; first != "" {
+			s.note("warning: clients keep the previous route of topic %q until replica group %q has accepted the new one; see 'mortarctl status'", topic, first)
+		}
 	}
 	return printRow(s.app, row)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -97,7 +98,8 @@ Columns: result (created or existed), partitions, shares.`,
 		if want.Name = args[0]; settings != "" {
 			want.Settings = json.RawMessage(settings)
 			if _, err := metadata.ParseTopicSettings(want.Settings); err != nil {
-				return fmt.Errorf("--settings: %w", err)
+				// The code's own text is about topic names.
+				return fmt.Errorf("--settings: %s", strings.TrimSuffix(err.Error(), ": "+protocol.CodeInvalidTopic.Error()))
 			}
 		}
 		return want.Validate()
@@ -236,6 +238,9 @@ Columns: result (deleted or not_found).`,
 		found, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
 			if *strayOn != "" {
 				return s.deleteStray(ctx, r, name, *strayOn)
+			}
+			if len(r.Groups)+len(r.Topics) == 0 { // as after etcd lost its data, when not_found would be wrong
+				return nil, failf(exitRefused, "no replica group is registered, so no topic is known; add them with 'mortarctl groups add'")
 			}
 			return r.DeleteTopic(name, *force), nil
 		})

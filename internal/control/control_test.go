@@ -263,6 +263,36 @@ func TestRestoredGroup_TakesItsSharesBack(t *testing.T) {
 	}
 }
 
+func TestRestoredGroup_IsNotAnnouncedForATopicThatItRefuses(t *testing.T) {
+	w := newWorld(t, "a", "b")
+	w.create("old", Placement{})
+	restored := newFakeGroup("b", 99)
+	restored.ClusterID = w.groups["b"].ClusterID
+	if err := restored.setRoute(w.groups["b"].routes()[0], nil); err != nil {
+		t.Fatal(err)
+	}
+	restored.ClusterID = ClusterID{99}
+	restored.createPlain("reused")
+	w.create("reused", Placement{})
+
+	restored.created = w.groups["b"].created
+	w.groups["b"] = restored
+	w.restart()
+	w.request(func(r *Registry) (Change, error) { return r.UpdateGroup(restored.Group, restored.routes(), true) })
+	announced := func(topic string) bool {
+		return w.groups["a"].state.Routes().Find(topic).ShareOf(restored.ClusterID) >= 0
+	}
+	if !announced("old") || announced("reused") {
+		t.Fatalf("clients are sent to the restored group for old: %v, and for reused: %v", announced("old"), announced("reused"))
+	}
+	wantText(t, w.registry().Groups["b"].Problems, "plain topic")
+	restored.deletePlain("reused")
+	w.settle()
+	if !announced("reused") {
+		t.Error("the share was not announced after the clash had ended")
+	}
+}
+
 func TestRemoveGroup_FreesItsNamesAndAllowsItBack(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	w.create("t", Placement{Spread: 1})

@@ -24,9 +24,9 @@ func (p *planner) advanceTopic(t Topic) step {
 	case t.Route == nil || p.outdated(t.Route):
 		return step{}
 	}
-	if r := p.readdress(t.Route); r != nil {
+	if r, first := p.readdress(t.Route, t.Growing); r != nil {
 		next := t.withRoute(r)
-		next.Growing = t.Growing
+		next.Growing = first
 		return step{change: next.put()}
 	}
 	if t.Route.State == protocol.RoutePlacing {
@@ -121,19 +121,30 @@ func (p *planner) activate(t Topic) step {
 
 // readdress returns the route with its groups' current addresses and cluster ids, or nil if it has them. Only groups that are up count,
 // so an outdated registry cannot replace working addresses.
-func (p *planner) readdress(r *Route) (next *Route) {
+//
+// first is the group that must accept the route before clients learn of it. A restored group must, one at a time: its backup may have
+// another topic of this name, which readers would take for the share.
+func (p *planner) readdress(r *Route, growing string) (next *Route, first string) {
+	first = growing
 	for i, s := range r.Shares {
-		if g := p.Groups[s.Group]; p.up(s.Group) && (s.ClusterID != g.ClusterID || !slices.Equal(s.Addrs, g.Addrs)) {
-			if next == nil {
-				next = r.next(r.State)
-			}
-			next.Shares[i] = g.share(int(s.Partitions))
+		g := p.Groups[s.Group]
+		if !p.up(s.Group) || s.ClusterID == g.ClusterID && slices.Equal(s.Addrs, g.Addrs) {
+			continue
 		}
+		if s.ClusterID != g.ClusterID && r.State == protocol.RouteActive {
+			if first = cmp.Or(first, s.Group); first != s.Group {
+				continue
+			}
+		}
+		if next == nil {
+			next = r.next(r.State)
+		}
+		next.Shares[i] = g.share(int(s.Partitions))
 	}
 	if next != nil && next.Validate() != nil {
-		return nil // the addresses make it too long; clients keep the previous ones
+		return nil, "" // the addresses make it too long; clients keep the previous ones
 	}
-	return next
+	return next, first
 }
 
 // extend appends a share once its group holds the current route. That rules out a clash of names, which matters because a share can

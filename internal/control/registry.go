@@ -95,7 +95,7 @@ type Topic struct {
 
 	// Route is nil until the topic is placed, and after a rollback.
 	Route *Route `json:"route,omitempty"`
-	// Growing names the group of a new share until it has the route and the consumer groups. Other groups wait, so that clients never learn
+	// Growing names the group of a new or restored share until it has the route and the consumer groups. Other groups wait, so that clients never learn
 	// of a missing share.
 	Growing string `json:"growing,omitempty"`
 	// Announced reports that every group that is up has been offered the active route.
