@@ -80,8 +80,32 @@ func (a *app) wholeTopics(ctx context.Context, sc *scope, query url.Values) (who
 	if err != nil {
 		return nil, nil, err
 	}
+	var hidden map[string]bool
+	if query.Get("topic") == "" {
+		if hidden, err = a.hiddenShares(ctx, all); err != nil {
+			return nil, nil, err
+		}
+	}
 	whole = new(statsAnswer)
-	return whole, all.Covers, json.Unmarshal(text, whole)
+	return whole, func(topic string) bool { return all.Covers(topic) || hidden[topic] }, json.Unmarshal(text, whole)
+}
+
+// hiddenShares returns the spread topics that the admin port shows but the token may not look up. Their local figures must not pass for the whole.
+func (a *app) hiddenShares(ctx context.Context, all *spread.Collection) (map[string]bool, error) {
+	var local listing[stat.Topic]
+	if _, err := a.fetchNewest(ctx, "/topics", url.Values{}, &local); err != nil {
+		return nil, err
+	}
+	hidden := map[string]bool{}
+	for i := range local.rows {
+		if t := &local.rows[i]; t.Spread != nil && !all.Covers(t.Name) {
+			hidden[t.Name] = true
+		}
+	}
+	if len(hidden) > 0 {
+		a.note("spread topics left out because the token has no grant on them: %d", len(hidden))
+	}
+	return hidden, nil
 }
 
 // widen extends the response to a query of /stats to all replica groups. Like that request, it fails with errNotFound.

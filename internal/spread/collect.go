@@ -69,7 +69,12 @@ func Collect(ctx context.Context, c *client.Client, home *stat.Report, q protoco
 			continue
 		}
 		wg.Go(func() {
-			if p.Report, p.Err = Ask(ctx, p.Client, q); errors.Is(p.Err, context.DeadlineExceeded) {
+			if p.Report, p.Err = Ask(ctx, p.Client, q); p.Err == nil {
+				if p.Err = checkGrants(ctx, p, q, home.Routes); p.Err != nil {
+					p.Report = nil
+				}
+			}
+			if errors.Is(p.Err, context.DeadlineExceeded) {
 				_, cause, _ := strings.Cut(p.Err.Error(), context.DeadlineExceeded.Error())
 				p.Err = fmt.Errorf("no leader responded at %s within %v%s", strings.Join(g.Addrs, ","), timeout.Round(time.Millisecond), cause)
 			}
@@ -80,6 +85,28 @@ func Collect(ctx context.Context, c *client.Client, home *stat.Report, q protoco
 		all.Parts = append(all.Parts, Part{ReplicaGroup: LocalGroup, Home: true, Report: home})
 	}
 	return all
+}
+
+// checkGrants fails if a report lacks a topic because that group's grants hide it from the user. Statistics leave such topics out without saying so.
+func checkGrants(ctx context.Context, p *Part, q protocol.Stats, routes []stat.Route) error {
+	missing := map[string]bool{}
+	if isLetterTopic(q.Topic) {
+		missing[q.Topic] = true
+	}
+	for _, r := range routes {
+		if slices.ContainsFunc(r.Shares, func(s stat.Share) bool { return s.ReplicaGroup == p.ReplicaGroup }) {
+			missing[r.Topic] = true
+		}
+	}
+	for i := range p.Report.Topics {
+		delete(missing, p.Report.Topics[i].Name)
+	}
+	for topic := range missing {
+		if _, err := p.Client.Lookup(ctx, topic); errors.Is(err, client.ErrAccessDenied) || errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+	}
+	return nil
 }
 
 // concerns reports whether a replica group may hold something that q asks for.
