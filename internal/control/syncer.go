@@ -145,7 +145,7 @@ func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 		if errors.Is(err, protocol.CodeStaleRoute) && s.last.offers[t.Route.ID].refusal == nil {
 			s.listed = time.Time{} // the group may have a route that is not in the copy
 		}
-		if err == nil && holder && t.Growing != "" {
+		if err == nil && holder && t.Growing != "" && t.ExtendedTo == v.group.ClusterID { // a restored share must not wait for other groups
 			err = s.copyGroups(ctx, r, t.Route)
 		}
 		v.offers[t.Route.ID] = offer{topic: name, epoch: t.Route.Epoch, refusal: err}
