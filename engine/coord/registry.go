@@ -43,12 +43,20 @@ type Registry struct {
 	quarantined string
 	last        uint16 // the highest id that a topic has had
 	level       uint16
-	routes      metadata.RouteTable
-	routeOwner  metadata.RouteOwner
+	// routes is a pointer so that Registry stays comparable. It is nil until the metadata is loaded.
+	routes     *metadata.RouteTable
+	routeOwner metadata.RouteOwner
+}
+
+func (r *Registry) routeTable() metadata.RouteTable {
+	if r.routes == nil {
+		return nil
+	}
+	return *r.routes
 }
 
 // Spread reports whether a name belongs to a spread topic, with or without a share in this replica group.
-func (r *Registry) Spread(name string) bool { return r.routes.Find(name) != nil }
+func (r *Registry) Spread(name string) bool { return r.routeTable().Find(name) != nil }
 
 // FeatureLevel returns the finalized feature level.
 func (r *Registry) FeatureLevel() uint16 { return max(r.level, 1) }

@@ -102,7 +102,7 @@ func (c *Coordinator) proposeFor(d *declaration, m metadata.Mutation, done func(
 // publishRoute gives the event loops a changed route together with its share.
 func (c *Coordinator) publishRoute(m *metadata.RouteChanged) {
 	next := *c.registry.Load()
-	next.routes, next.routeOwner = c.meta.Routes(), c.meta.RouteOwner()
+	next.routes, next.routeOwner = new(c.meta.Routes()), c.meta.RouteOwner()
 	r := &next
 	if deleted, ok := m.Share.(*metadata.TopicDeleted); ok {
 		r = c.without(r, deleted.Topic)

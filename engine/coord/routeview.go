@@ -15,7 +15,7 @@ type RouteView struct {
 
 // RouteView returns the current routes of the replica group, which has the given cluster id.
 func (r *Registry) RouteView(cluster [16]byte) RouteView {
-	return RouteView{r.routes, r, r.routeOwner.Copied(cluster)}
+	return RouteView{r.routeTable(), r, r.routeOwner.Copied(cluster)}
 }
 
 // ReplicaGroups returns the groups that hold a share of an active topic, sorted by name. A restored copy names none.
