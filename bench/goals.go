@@ -111,11 +111,12 @@ var deliverP99 = orZero(func(s *Sample) *Quantiles { return s.DeliverLatency }, 
 
 // goals are those of the project. Sizes are of values; quotients are those of the medians over all rounds.
 func goals(list []*group) []goal {
-	return slices.Concat(generalGoals(list), tailGoals(), dataPathGoals(), transferGoals(), spreadGoals(), featureGoals())
+	return slices.Concat(generalGoals(list), tailGoals(), dataPathGoals(), featureGoals())
 }
 
 func featureGoals() []goal {
-	return slices.Concat(findGoals(), workQueueGoals(), delayGoals(), transactionGoals(), followerGoals(), kafkaGoals(), grantGoals(), consoleGoals())
+	return slices.Concat(findGoals(), workQueueGoals(), delayGoals(), transactionGoals(), followerGoals(), kafkaGoals(), grantGoals(), consoleGoals(),
+		transferGoals(), spreadGoals())
 }
 
 // generalGoals are those for unbatched traffic, restarts and catch-up.
