@@ -150,7 +150,7 @@ func (a *app) listTopics(ctx context.Context) (l listing[topicRow], err error) {
 	}
 	l.rows = slices.DeleteFunc(l.rows, func(r topicRow) bool { return replaces(r.Name) })
 	for _, t := range whole.Topics {
-		l.rows = append(l.rows, topicRow{t.Name, t.PartitionNum, t.State, t.CreatedEpoch, t.Placement})
+		l.rows = append(l.rows, topicRow{Name: t.Name, Partitions: t.PartitionNum, State: t.State, CreatedEpoch: t.CreatedEpoch, Placement: t.Placement})
 	}
 	slices.SortStableFunc(l.rows, func(a, b topicRow) int { return cmp.Compare(a.Name, b.Name) })
 	return l, nil
