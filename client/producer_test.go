@@ -217,14 +217,21 @@ func TestProducer_SurvivesCutsAtRandomTimes(t *testing.T) {
 	topic := b.addTopic("orders", 4)
 	p := newTestProducer(t, b, "orders", ProducerOptions{})
 	stop, stopped := make(chan struct{}), make(chan struct{})
+	var acknowledged atomic.Int64
 	go func() {
 		defer close(stopped)
-		for {
+		// The pause doubles while nothing gets through, because reconnecting can take longer than it under the race detector.
+		const shortest = 3 * time.Millisecond
+		for pause, seen := shortest, int64(0); ; {
 			select {
 			case <-stop:
 				return
-			case <-time.After(3 * time.Millisecond):
+			case <-time.After(pause):
 				b.dropConnections()
+			}
+			pause *= 2
+			if n := acknowledged.Load(); n > seen {
+				pause, seen = shortest, n
 			}
 		}
 	}()
@@ -237,6 +244,7 @@ func TestProducer_SurvivesCutsAtRandomTimes(t *testing.T) {
 			for i := range each {
 				err := p.SendFunc(context.Background(), Record{Key: fmt.Appendf(nil, "sender-%d", s), Value: fmt.Appendf(nil, "%d-%d", s, i)},
 					func(r Result, err error) {
+						acknowledged.Add(1)
 						if err != nil {
 							t.Error(err)
 						}
