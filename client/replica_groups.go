@@ -87,7 +87,7 @@ func (c *Client) EachShare(ctx context.Context, r Route, f func(ctx context.Cont
 	return errors.Join(errs...)
 }
 
-// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses for good. failed, if not nil, is told of every
+// openShare calls open with the share's client until it succeeds, ctx ends, or the broker refuses permanently. failed, if not nil, is told of every
 // attempt that will be repeated.
 func (c *Client) openShare(ctx context.Context, s Share, open func(context.Context, *Client) error, failed func(error)) error {
 	inner, err := c.ShareClient(s)

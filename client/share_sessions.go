@@ -14,7 +14,7 @@ import (
 const joinGrace = 2 * time.Second
 
 // shareSessions keeps a session, a Consumer, Reader or TxProducer, for each share of a spread topic. It opens those of unreachable and of new
-// shares in the background. A session reconnects by itself; when one ends for good, so does the whole set.
+// shares in the background. A session reconnects by itself; when one ends permanently, so does the whole set.
 type shareSessions[T any] struct {
 	client *Client
 	// open opens the session of a share. It returns nil and no error if the share is not needed.

@@ -21,7 +21,7 @@ const (
 	maxBackupRequests = 8
 	// backupReadBytes bounds a response, except that a larger record is sent whole.
 	backupReadBytes = 4 << 20
-	// backupLease is how long a cut is kept without a request. After backupYield it gives way to a new one if there is no room.
+	// backupLease is how long a cut is kept without a request. After backupYield a new cut may evict it if all slots are taken.
 	backupLease = time.Minute
 	backupYield = 5 * time.Second
 	// backupTimeout bounds the work for one request, and backupPoll is the pause while it waits for a commit or for writeback.
