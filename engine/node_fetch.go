@@ -213,6 +213,10 @@ func (n *Node) resumeTransfers() {
 	for log := range n.logCount() {
 		if c := n.logs.at(log).catchup; c != nil && c.again != 0 {
 			c.again = now
+			if c.stage != catchupNotes {
+				// The new engine does not take the rest of the old transfer, so its last frame must not postpone the next request.
+				c.transfer = peerwire.Transfer{}
+			}
 		} else if f := n.logs.at(log).fetch; f != nil && (c == nil || c.fetch != f) {
 			f.heard = now
 			n.askRounds(f)
