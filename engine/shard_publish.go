@@ -26,6 +26,7 @@ type proposal struct {
 	keyLen int
 	source uint64 // of a dead letter: the incarnation of its source topic
 	flags  uint16 // of a dead letter's record
+	minMs  uint64 // lower bound of a dead letter's timestamp
 }
 
 const (
@@ -60,7 +61,7 @@ func (s *shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *
 	}
 	p := proposals.Get().(*proposal)
 	key, value := rec.Key, rec.Value
-	p.stream, p.id, p.source, p.flags, p.keyLen = stream, id, rec.ProducerSeq, rec.Flags, len(key)
+	p.stream, p.id, p.source, p.flags, p.minMs, p.keyLen = stream, id, rec.ProducerSeq, rec.Flags, rec.TimestampMs, len(key)
 	p.value = slices.Grow(p.value[:0], len(key)+len(head)+len(value))
 	p.value = append(append(append(p.value, key...), head...), value...)
 	return s.queue(p)
@@ -233,7 +234,7 @@ func (s *shard) proposeMessage(p *proposal) bool {
 		s.eng.coord.Refused(p.id, f.text)
 		return true
 	}
-	ms := max(s.nowMs, part.lastMs)
+	ms := max(s.nowMs, part.lastMs, p.minMs)
 	s.record = wal.Record{
 		Sequence: part.last + 1, Flags: p.flags, ProducerSeq: p.source, TimestampMs: ms, LeaderEpoch: s.epoch,
 		Key: p.value[:p.keyLen], Value: p.value[p.keyLen:],

@@ -74,6 +74,7 @@ type Log interface {
 // RecordLog is an optional interface of a Log. Without it, dead letters keep only their key and value.
 type RecordLog interface {
 	// ProposeRecord is ProposeMessage for one message with the flags, producer sequence, key and value of rec, which is borrowed.
+	// The message's timestamp is at least that of rec.
 	ProposeRecord(topic, partition uint16, proposal uint64, rec *wal.Record) error
 }
 

@@ -417,14 +417,15 @@ func (d *Loop) proposeLetter(l *letter, rec *wal.Record) {
 	}
 	o.written[l.place()] = l
 	d.unflushed.others = true
-	if err := d.appendLetter(l, topic, m.Message, rec.Flags&wal.FlagBatch); err != nil {
+	if err := d.appendLetter(l, topic, m.Message, rec); err != nil {
 		d.letterRefused(l, err.Error())
 	}
 }
 
 // appendLetter proposes m behind the envelope in d.head. A message from a batch stays one, so that it keeps its properties.
-func (d *Loop) appendLetter(l *letter, source Topic, m batch.Message, flags uint16) error {
-	topic := d.box(l.rd.group).part.topic
+// The letter is never older than the original record, whatever this node's clock says; TRACE relies on that.
+func (d *Loop) appendLetter(l *letter, source Topic, m batch.Message, original *wal.Record) error {
+	topic, flags := d.box(l.rd.group).part.topic, original.Flags&wal.FlagBatch
 	log, ok := d.s.cfg.Log.(recordLog)
 	if !ok {
 		return d.s.cfg.Log.ProposeMessage(topic, 0, l.proposal, m.Key, d.head, m.Value)
@@ -432,7 +433,7 @@ func (d *Loop) appendLetter(l *letter, source Topic, m batch.Message, flags uint
 	buf := bytebufferpool.Get()
 	defer bytebufferpool.Put(buf)
 	buf.B = append(append(buf.B, d.head...), m.Value...)
-	if flags&wal.FlagBatch != 0 {
+	if flags != 0 {
 		m.Value = buf.B
 		if len(m.Key) > protocol.MaxKeyLen { // version 1 consumers must be able to read dead letters
 			m.Key, m.Headers = nil, m.Headers.With(nil, batch.KeyHeader, m.Key)
@@ -443,7 +444,9 @@ func (d *Loop) appendLetter(l *letter, source Topic, m batch.Message, flags uint
 		}
 		m.Key, buf.B = nil, d.builder.Finish(buf.B[:0], batch.None)
 	}
-	return log.ProposeRecord(topic, 0, l.proposal, &wal.Record{Flags: flags, ProducerSeq: source.Incarnation, Key: m.Key, Value: buf.B})
+	return log.ProposeRecord(topic, 0, l.proposal, &wal.Record{
+		Flags: flags, ProducerSeq: source.Incarnation, TimestampMs: original.TimestampMs, Key: m.Key, Value: buf.B,
+	})
 }
 
 // envelopeOf decodes the envelope in a record of the dead-letter topic p.

@@ -21,7 +21,8 @@ import (
 const (
 	// traceBudget is how many bytes of dead-letter topics one TRACE reads.
 	traceBudget = 256 << 20
-	// letterSkewMs is how much older than its message a dead letter may look, because a clock was set back or differs between leaders.
+	// letterSkewMs is how much older than its message a dead letter may look. Only the first release wrote such letters, when a clock was
+	// set back or differed between leaders.
 	letterSkewMs = 10 * 60 * 1000
 )
 
