@@ -46,6 +46,9 @@ func (n *Node) tell(o replica.Event) {
 		return
 	}
 	event := clusterEvents[o.What]
+	if o.What == replica.EventSteppedDown && o.Code == 0 { // a requested transfer or a shutdown
+		event.level = slog.LevelInfo
+	}
 	attrs := []any{event.id.Attr(), "epoch", o.Epoch}
 	if o.Peer != 0 {
 		attrs = append(attrs, "peer", n.nameOf(o.Peer))

@@ -2,10 +2,13 @@ package engine
 
 import (
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 func TestNode_EveryReplicaEventHasItsOwnID(t *testing.T) {
@@ -19,5 +22,16 @@ func TestNode_EveryReplicaEventHasItsOwnID(t *testing.T) {
 	}
 	if len(seen) != len(clusterEvents) {
 		t.Errorf("%d events have a text, but %d have an id", len(seen), len(clusterEvents))
+	}
+}
+
+func TestNode_RequestedStepDownIsNotAWarning(t *testing.T) {
+	for code, want := range map[protocol.ErrorCode]string{0: "level=INFO", protocol.CodeStaleLeaderEpoch: "level=WARN"} {
+		var log strings.Builder
+		n := &Node{log: slog.New(slog.NewTextHandler(&log, nil))}
+		n.tell(replica.Event{What: replica.EventSteppedDown, Log: -1, Code: code})
+		if got := log.String(); !strings.Contains(got, want) || strings.Contains(got, "STALE_LEADER_EPOCH") != (code != 0) {
+			t.Errorf("code %#x: want %s, got %s", uint16(code), want, got)
+		}
 	}
 }

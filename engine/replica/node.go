@@ -316,10 +316,17 @@ func (n *Node) grace(to NodeID) {
 }
 
 // abandon ends whatever this node does of its own: standing for election, leading, following.
-func (n *Node) abandon() {
+func (n *Node) abandon() { n.stepDown(n.resigned) }
+
+// stepDown is abandon for a caller that knows whether the host requested it. That affects only the event.
+func (n *Node) stepDown(requested bool) {
 	if n.role == leader || n.role == elected {
 		n.stop(SteppedDown)
-		n.event(EventSteppedDown, 0, protocol.CodeStaleLeaderEpoch)
+		code := protocol.CodeStaleLeaderEpoch
+		if requested {
+			code = 0
+		}
+		n.event(EventSteppedDown, 0, code)
 	}
 	n.role = follower
 	if n.leader != 0 {

@@ -208,7 +208,7 @@ const (
 	EventElected
 	// EventLosingElection: the election would lose committed rounds and was given up (0x600B).
 	EventLosingElection
-	// EventSteppedDown: this node led and does no longer.
+	// EventSteppedDown: this node led and does no longer. Code is 0 if the host requested it, by Transfer or Resign.
 	EventSteppedDown
 	// EventFollows: this node follows Peer.
 	EventFollows

@@ -165,7 +165,7 @@ func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
 	n.handedOver, n.handedAt = true, n.now
 	n.passedOn, n.passedAt = true, n.now
 	n.event(what, to.id, why)
-	n.abandon()
+	n.stepDown(what == EventTransfer)
 	resign := Message{Kind: KindResign, Epoch: n.state.Promised, Nominated: what == EventTransfer}
 	if what == EventGivesWay {
 		resign.Reason = NoVote

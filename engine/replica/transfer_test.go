@@ -2,8 +2,11 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // nominating returns a leader of two current followers that has just nominated node 2.
@@ -106,5 +109,27 @@ func TestNominee_DeclinesWithAStalledDisk(t *testing.T) {
 	s.recv(2, Message{Kind: KindHeartbeat, Epoch: 2, Nominated: true})
 	if m := s.only(KindHeartbeatAck).Message; m.Reason != NoVote || s.n.Nominated(s.now) {
 		t.Errorf("responded %+v", m)
+	}
+}
+
+func TestStepDown_HasAnErrorCodeUnlessRequested(t *testing.T) {
+	for name, c := range map[string]struct {
+		happens func(*solo)
+		want    protocol.ErrorCode
+	}{
+		"transfer":     {func(s *solo) { _ = s.transfer() }, 0},
+		"shutdown":     {func(s *solo) { s.do(s.n.Resign) }, 0},
+		"failed disk":  {func(s *solo) { s.do(s.n.DiskFailed) }, protocol.CodeStaleLeaderEpoch},
+		"higher epoch": {func(s *solo) { s.recv(3, Message{Kind: KindHeartbeat, Epoch: 6}) }, protocol.CodeStaleLeaderEpoch},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := nominating(t)
+			s.ack(2, Voter)
+			c.happens(s)
+			events := slices.DeleteFunc(outputs[Event](s), func(e Event) bool { return e.What != EventSteppedDown })
+			if len(events) != 1 || events[0].Code != c.want {
+				t.Errorf("events %+v, want one with code %#x", events, uint16(c.want))
+			}
+		})
 	}
 }
