@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/peerwire"
@@ -211,5 +212,48 @@ func TestTLS_PlainCallersAreTold(t *testing.T) {
 	defer func() { _ = conn.Close() }()
 	if _, err := nodes[0].dialHandshake(conn, 2, peerwire.Log); !errors.Is(err, ErrPlain) || !strings.Contains(err.Error(), "peer_tls") {
 		t.Errorf("the caller is told %v", err)
+	}
+}
+
+// A node that is stopping accepts a connection, closes it, and refuses the next one.
+func TestTLS_AStoppingNodeIsNotTakenForAnOlderOne(t *testing.T) {
+	stopping := listen(t)
+	var accepting sync.WaitGroup
+	defer accepting.Wait()
+	defer func() { _ = stopping.Close() }()
+	accepting.Go(func() {
+		for {
+			conn, err := stopping.Accept()
+			if err != nil {
+				return
+			}
+			_ = conn.Close()
+		}
+	})
+	own := listen(t)
+	defer func() { _ = own.Close() }()
+	var stopped bool
+	tr, err := New(Options{
+		Self: 1, Listener: own, Peers: map[replica.NodeID]string{2: stopping.Addr().String()}, Secret: testSecret, TLS: true,
+		Handler: newRecorder(), Identity: func() Identity { return testIdentity }, HandshakeTimeout: patience,
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			if stopped {
+				return nil, syscall.ECONNREFUSED
+			}
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	tr.ctx = t.Context() // not started, so that only the test dials
+	// Several restarts do not add up.
+	for range 2 * persistentHangUps {
+		for _, want := range []error{errPeerClosed, syscall.ECONNREFUSED} {
+			if _, err := tr.links[2][peerwire.Control].dial(t.Context()); !errors.Is(err, want) || strings.Contains(err.Error(), "TLS") {
+				t.Fatalf("got %v, want %v", err, want)
+			}
+			stopped = !stopped
+		}
 	}
 }

@@ -34,6 +34,7 @@ type link struct {
 
 	differ  string // what compareClients has logged last
 	withTLS bool   // how this node calls next
+	hangUps int    // consecutive calls that the peer ended during the TLS handshake
 
 	// arrived has the newest connection that the peer has made, where it is the peer that dials.
 	arrived chan *accepted
@@ -124,7 +125,16 @@ func (l *link) dial(ctx context.Context) (*accepted, error) {
 	return c, err
 }
 
+// persistentHangUps is how many TLS handshakes in a row a peer must end before its version is suspected. A node that is stopping ends
+// a handshake in the same way as one without TLS, but then refuses connections.
+const persistentHangUps = 3
+
+var errNoTLS = errors.New("the other node keeps closing the connection: check that it is running, and its version; " +
+	"a node of an older version does not speak TLS, which peer_tls requires")
+
 func (l *link) call(ctx context.Context) (*accepted, error) {
+	hangUps := l.hangUps
+	l.hangUps = 0 // any other outcome ends the series
 	conn, err := l.t.opt.Dial(ctx, l.addr())
 	if err != nil {
 		return nil, err
@@ -136,7 +146,13 @@ func (l *link) call(ctx context.Context) (*accepted, error) {
 		c, err := l.t.encrypt(tls.Client(conn, l.t.tls))
 		if err != nil {
 			l.withTLS = l.t.opt.TLS // it may be another version that answers now
-			return nil, fmt.Errorf("a node of an older version does not speak TLS, which peer_tls requires: %w", err)
+			if !errors.Is(err, errPeerClosed) && !errors.Is(err, errPeerGone) {
+				return nil, err
+			}
+			if l.hangUps = hangUps + 1; l.hangUps < persistentHangUps {
+				return nil, errPeerClosed
+			}
+			return nil, errNoTLS
 		}
 		return l.t.dialHandshake(c, l.id, l.lane)
 	})
@@ -242,13 +258,18 @@ func (l *link) end(reason error) {
 	}
 }
 
+var (
+	errPeerClosed = errors.New("the other node closed the connection")
+	errPeerGone   = errors.New("the other node is gone")
+)
+
 // describe says in plain words how a connection ended.
 func describe(err error) error {
 	switch {
 	case err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
-		return errors.New("the other node closed the connection")
+		return errPeerClosed
 	case errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE):
-		return errors.New("the other node is gone: " + reason(err))
+		return fmt.Errorf("%w: %s", errPeerGone, reason(err))
 	default:
 		return err
 	}
