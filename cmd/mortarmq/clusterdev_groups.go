@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,6 +22,7 @@ type devControl struct {
 	etcd, mortarctl string                 // the programs
 	endpoint        string                 // etcd's client address
 	groups          []string               // the client addresses of each group
+	admins          [][]string             // the admin addresses of each group
 	registration    atomic.Pointer[string] // its progress, for the controller's state
 }
 
@@ -39,12 +41,12 @@ func newDevControl(o devOptions) (c *devControl, err error) {
 
 // addGroup names the nodes after their group and notes the group for registration.
 func (c *devControl) addGroup(nodes []*devNode) {
-	var addrs []string
+	var addrs, admins []string
 	for id, n := range nodes {
 		n.name = fmt.Sprintf("%s/%d", devGroupName(len(c.groups)), id)
-		addrs = append(addrs, n.client)
+		addrs, admins = append(addrs, n.client), append(admins, n.admin)
 	}
-	c.groups = append(c.groups, strings.Join(addrs, ","))
+	c.groups, c.admins = append(c.groups, strings.Join(addrs, ",")), append(c.admins, admins)
 }
 
 // place returns the processes of etcd and the controller. Their ports follow those of the first broker.
@@ -83,8 +85,7 @@ func (c *devControl) startRegistering(ctx context.Context) (stop func()) {
 	wg.Go(func() {
 		for i := range c.groups {
 			c.registration.Store(new("registering " + devGroupName(i)))
-			for err := c.register(ctx, i); err != nil; err = c.register(ctx, i) {
-				c.registration.Store(new(fmt.Sprintf("registering %s: %v", devGroupName(i), err)))
+			for !c.tryRegister(ctx, i) {
 				select {
 				case <-ctx.Done():
 					return
@@ -98,6 +99,19 @@ func (c *devControl) startRegistering(ctx context.Context) (stop func()) {
 		cancel()
 		wg.Wait()
 	}
+}
+
+// tryRegister registers a group if it and etcd are up. An earlier attempt would show connection errors during a normal start.
+func (c *devControl) tryRegister(ctx context.Context, index int) bool {
+	healthy := func(admin string) bool { return healthField(ctx, "http://"+admin+"/healthz", "healthy") == "true" }
+	if etcdHealth(ctx, c.endpoint) != "serving" || !slices.ContainsFunc(c.admins[index], healthy) {
+		return false
+	}
+	err := c.register(ctx, index)
+	if err != nil {
+		c.registration.Store(new(fmt.Sprintf("registering %s: %v", devGroupName(index), err)))
+	}
+	return err == nil
 }
 
 // register adds a group. In a kept directory the group may be registered with the ports of an earlier run, which are then updated.

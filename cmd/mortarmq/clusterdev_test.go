@@ -3,10 +3,14 @@
 package main
 
 import (
+	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -72,5 +76,53 @@ func TestClusterDev_TableLinesUp(t *testing.T) {
 		"1     -    127.0.0.1:17198  127.0.0.1:17200  ended: signal: killed\x1b[K\n"
 	if got != want {
 		t.Errorf("got\n%q\nwant\n%q", got, want)
+	}
+}
+
+func TestClusterDev_ReportsRegistrationErrorsOnlyOnceTheGroupAndEtcdAreUp(t *testing.T) {
+	var etcdUp, groupUp atomic.Bool
+	health := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"health": "%t", "healthy": %t}`, etcdUp.Load(), groupUp.Load())
+	}))
+	defer health.Close()
+	addr := health.Listener.Addr().String()
+	c := &devControl{mortarctl: program(t, "echo refused; exit 3"), endpoint: addr}
+	c.addGroup([]*devNode{{admin: addr}})
+	for _, up := range [][2]bool{{false, false}, {true, false}, {false, true}} {
+		etcdUp.Store(up[0])
+		groupUp.Store(up[1])
+		if c.tryRegister(t.Context(), 0) || c.registration.Load() != nil {
+			t.Fatalf("registration was attempted with etcd up: %t, group up: %t", up[0], up[1])
+		}
+	}
+	etcdUp.Store(true)
+	for c.registration.Load() == nil { // a health check may time out
+		if c.tryRegister(t.Context(), 0) {
+			t.Fatal("a failed registration counts as done")
+		}
+	}
+	if got := *c.registration.Load(); !strings.HasPrefix(got, "registering g1: ") {
+		t.Errorf("the state is %q", got)
+	}
+}
+
+func TestClusterDev_HidesDialErrorsOfPeersThatAreStarting(t *testing.T) {
+	const (
+		waiting = "waiting for the other nodes to form the cluster"
+		refused = waiting + ": node 2 (127.0.0.1:7209): dial tcp 127.0.0.1:7209: connect: connection refused"
+		secret  = waiting + ": node 2 (127.0.0.1:7209): node 2 does not know the secret"
+	)
+	for name, c := range map[string]struct {
+		cluster     devCluster
+		state, want string
+	}{
+		"terminal":         {devCluster{app: &app{terminal: true}}, refused, waiting},
+		"several groups":   {devCluster{app: new(app), control: new(devControl)}, refused, waiting},
+		"one group, piped": {devCluster{app: new(app)}, refused, refused},
+		"another error":    {devCluster{app: &app{terminal: true}}, secret, secret},
+	} {
+		if got := c.cluster.shorten(c.state); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
 	}
 }

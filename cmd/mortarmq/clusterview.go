@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"text/tabwriter"
 	"time"
@@ -77,11 +78,22 @@ func (d *devCluster) ask(ctx context.Context) {
 		switch {
 		case n.cmd == nil:
 		case states[i] != "":
-			n.state, n.served = states[i], true
+			n.state, n.served = d.shorten(states[i]), true
 		case n.served:
 			n.state = "no answer"
 		}
 	}
+}
+
+// shorten drops the dial errors of a node that waits for peers to start, since their own rows show that. The piped output of a single
+// group is relied on by scripts and keeps them.
+func (d *devCluster) shorten(state string) string {
+	const waiting = "waiting for the other nodes to form the cluster"
+	table := d.app.terminal && !d.app.json
+	if (table || d.control != nil) && strings.HasPrefix(state, waiting) && strings.Contains(state, "connection refused") {
+		return waiting
+	}
+	return state
 }
 
 // healthOf returns what a node's /healthz says, "" without an answer.
@@ -89,7 +101,7 @@ func healthOf(ctx context.Context, admin string) string {
 	return healthField(ctx, "http://"+admin+"/healthz", "state")
 }
 
-// healthField returns a string field of the JSON object at url, "" without an answer.
+// healthField returns a field of the JSON object at url as text, "" without an answer.
 func healthField(ctx context.Context, url, field string) string {
 	ctx, cancel := context.WithTimeout(ctx, devPatience)
 	defer cancel()
@@ -106,8 +118,10 @@ func healthField(ctx context.Context, url, field string) string {
 	if json.NewDecoder(resp.Body).Decode(&health) != nil {
 		return ""
 	}
-	value, _ := health[field].(string)
-	return value
+	if health[field] == nil {
+		return ""
+	}
+	return fmt.Sprint(health[field])
 }
 
 func (n *devNode) row() devRow {
