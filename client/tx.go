@@ -175,7 +175,8 @@ func (p *TxProducer) Topic() Topic {
 }
 
 // Prepare stores a message that no consumer or reader sees until it is committed. m is borrowed for the call; its Delay counts from the
-// commit, and Redriven and Tag are ignored. The key chooses the partition as it does for a Producer.
+// commit, and Redriven and Tag are ignored. DeliverAt becomes a delay now, so the message is later by the time until the commit. The key
+// chooses the partition as it does for a Producer.
 func (p *TxProducer) Prepare(ctx context.Context, m Record) (h TxHandle, err error) {
 	if p.spread != nil {
 		h, err = p.spread.prepare(ctx, &m)
@@ -202,13 +203,15 @@ func (p *TxProducer) prepare(ctx context.Context, m *Record, partition uint16) (
 
 // encode makes c the request for a message.
 func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
-	delay := (m.Delay + time.Millisecond - 1) / time.Millisecond
+	delay, err := m.delayMs()
 	switch {
 	case len(m.Key) > protocol.MaxKeyLen:
 		return fmt.Errorf("%w: %d bytes", ErrKeyTooLarge, len(m.Key))
 	case len(m.Value) > protocol.MaxTxBatchLen:
 		return fmt.Errorf("%w: the value has %d bytes", ErrTxTooLarge, len(m.Value))
-	case m.Delay < 0 || delay < 0 || delay > protocol.MaxDelayMs:
+	case err != nil:
+		return err
+	case m.Delay < 0: // delayMs rounds less than a millisecond up to 0
 		return fmt.Errorf("%w: %v", ErrDelay, m.Delay)
 	}
 	message := batch.Message{Value: m.Value}
@@ -226,7 +229,7 @@ func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
 		return fmt.Errorf("%w: it takes %d bytes", ErrTxTooLarge, c.builder.Len())
 	}
 	c.batch = c.builder.Finish(c.batch[:0], batch.None)
-	request.DelayMs, request.Batch = uint32(delay), c.batch
+	request.DelayMs, request.Batch = delay, c.batch
 	c.frame = request.AppendFrame(c.frame[:0])
 	return nil
 }

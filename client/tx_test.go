@@ -54,6 +54,23 @@ func TestTxProducer_RetriesWithTheSameToken(t *testing.T) {
 	}
 }
 
+func TestTxProducer_DeliverAtBecomesADelay(t *testing.T) {
+	b := newTxBroker(t)
+	p := mustTxProducer(t, b, TxProducerOptions{})
+	at := time.Now().Add(time.Hour)
+	if _, err := p.Prepare(t.Context(), Record{DeliverAt: at}); err != nil {
+		t.Fatal(err)
+	}
+	b.inspect(func() {
+		if delay := time.Duration(b.v2.tx.prepares[0].DelayMs) * time.Millisecond; delay < time.Until(at) || delay > time.Hour {
+			t.Errorf("a message that is due in an hour has a delay of %v", delay)
+		}
+	})
+	if _, err := p.Prepare(t.Context(), Record{DeliverAt: at, Delay: time.Second}); !errors.Is(err, ErrDelay) {
+		t.Errorf("both Delay and DeliverAt: error %v", err)
+	}
+}
+
 func TestTxProducer_RefusesBeforeSending(t *testing.T) {
 	b := newTxBroker(t)
 	p := mustTxProducer(t, b, TxProducerOptions{})
