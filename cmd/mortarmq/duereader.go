@@ -16,6 +16,9 @@ import (
 // maxWithheld bounds the memory for messages that are not due yet, in bytes.
 const maxWithheld = 256 << 20
 
+// clockSlack is how far a timestamp may be ahead of the broker's clock before that clock is taken to have been set back.
+const clockSlack = 5 * time.Second
+
 // storedSource is the part of client.Reader that a dueReader uses.
 type storedSource interface {
 	Next(context.Context) (client.StoredMessage, error)
@@ -32,6 +35,7 @@ type dueReader struct {
 
 	withheld            container.Heap[*withheldMessage]
 	bytes               int
+	horizon             time.Time // the latest plausible timestamp; it never decreases, which keeps equal delays in order
 	exhausted           bool
 	toldDelay, toldFull bool
 }
@@ -98,6 +102,17 @@ func (d *dueReader) read(ctx context.Context, wait time.Duration) (m client.Stor
 	return m, context.Cause(ctx)
 }
 
+// dueTime returns when m is due. As in a group, a timestamp from a clock that was ahead does not lengthen the wait.
+func (d *dueReader) dueTime(m *client.StoredMessage) time.Time {
+	if t := d.source.BrokerTime().Add(clockSlack); t.After(d.horizon) {
+		d.horizon = t
+	}
+	if m.StoredAt.After(d.horizon) {
+		return d.horizon.Add(m.Delay)
+	}
+	return m.StoredAt.Add(m.Delay)
+}
+
 // withhold copies m's bytes, which would otherwise keep a whole response in memory.
 func (d *dueReader) withhold(m client.StoredMessage) {
 	const messageOverhead, headerOverhead = 256, 48
@@ -107,7 +122,7 @@ func (d *dueReader) withhold(m client.StoredMessage) {
 		m.Properties.Headers[i].Value = bytes.Clone(h.Value)
 		size += headerOverhead + len(h.Name) + len(h.Value)
 	}
-	due := m.StoredAt.Add(m.Delay)
+	due := d.dueTime(&m)
 	d.withheld.Push(&withheldMessage{m, due, size})
 	d.bytes += size
 	if !d.toldDelay && due.After(d.source.BrokerTime()) {

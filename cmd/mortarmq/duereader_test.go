@@ -60,3 +60,14 @@ func TestDueReader_ReturnsEachMessageWhenItIsDue(t *testing.T) {
 		})
 	}
 }
+
+func TestDueReader_DoesNotWaitForATimestampFromTheFuture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source, start := new(listSource), time.Now()
+		source.messages = []client.StoredMessage{{Sequence: 1, StoredAt: source.BrokerTime().Add(24 * time.Hour), Delay: time.Minute}}
+		d := dueReader{source: source, limit: maxWithheld, beforeWait: func() error { return nil }, note: func(string, ...any) {}}
+		if _, err := d.next(t.Context()); err != nil || time.Since(start) < time.Minute || time.Since(start) >= 2*time.Minute {
+			t.Errorf("a message with a delay of a minute came after %v, error %v", time.Since(start), err)
+		}
+	})
+}
