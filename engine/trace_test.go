@@ -55,3 +55,33 @@ func TestTrace_FindsADeadLetterWrittenAfterTheClockWasSetBack(t *testing.T) {
 		}
 	}
 }
+
+func TestTrace_FollowsTheGroupsTimerAfterTheClockWasSetBack(t *testing.T) {
+	t.Parallel()
+	o := testOptions(t.TempDir())
+	o.Clock = clockAhead(24 * time.Hour)
+	e := mustOpen(t, o)
+	p := newPeer(t, e)
+	topic := p.declare("orders", 1).TopicID
+	for _, delayMs := range []uint32{1, 3_600_000, 1} {
+		req := p.send(delayedPub(topic, "later", delayMs))
+		flush(p.in)
+		if _, err := p.result(req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustClose(t, e)
+
+	o.Clock = nil
+	e = mustOpen(t, o)
+	defer mustClose(t, e)
+	r := newPeer(t, e).subscribe("billing", topic)
+	r.next()
+	r.next()
+	var res protocol.TraceResult
+	p = newPeer(t, e)
+	p.decodeAnswer(p.post((&protocol.Trace{TopicID: uint32(topic), Incarnation: protocol.UnknownIncarnation, Sequence: 2}).AppendFrame(nil)), &res)
+	if g := res.Groups[0]; g.State != protocol.TraceDelayed || time.Until(time.UnixMilli(int64(g.AtMs))) > 2*time.Hour {
+		t.Errorf("a message with a delay of an hour is %v until %v", g.State, time.UnixMilli(int64(g.AtMs)))
+	}
+}

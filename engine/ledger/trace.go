@@ -22,7 +22,7 @@ type Progress struct {
 	// Failures counts the committed failed attempts, and Reason is the latest failure's.
 	Failures int
 	Reason   Reason
-	// At is when the lease expires or the retry is due, on the book's clock; 0 if neither applies or the retry is due at once.
+	// At is when the lease or the deferral expires or the retry is due, on the book's clock; 0 if none applies or the retry is due at once.
 	At time.Duration
 }
 
@@ -51,7 +51,18 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 		p.Stage = StageExhausted
 	case dropping:
 		p.Stage = StageDropping
-	case deferred, scheduling, done:
+	case deferred:
+		p.At = c.due(e)
+	case scheduling, done:
 	}
 	return p
+}
+
+// Absent counts the sequences since the cursor's start that it has passed because retention had removed them; see Adopt. Their stage is
+// StageDone, but they are in none of the totals.
+func (c *Cursor) Absent() uint64 {
+	if c.timers == nil {
+		return 0
+	}
+	return c.timers.absent
 }

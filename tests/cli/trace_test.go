@@ -105,6 +105,10 @@ func TestTrace_TellsEachStateAlsoAfterAKill(t *testing.T) {
 	// Without its dead letters, the broker cannot tell the two finished messages apart, and must not guess.
 	run(t, d, 0, "", "topics", "delete", "$dlq.work")
 	wantStates(t, d, "work", "waiting", "retrying", "finished", "finished")
+	// The dead letter of an undecided transaction does not stand in for the deleted one.
+	run(t, d, 0, "", "tx", "prepare", "t", "undecided", "--producer-group", "work", "--decide-within", "100ms")
+	pollUntil(func() bool { return run(t, d, 0, "", "tx", "list") == "" })
+	wantStates(t, d, "work", "waiting", "retrying", "finished", "finished")
 
 	wantError(t, d, 4, "ends at sequence 5", "trace", "t", "0", "6")
 	wantError(t, d, 4, "partition 1", "trace", "t", "1", "1")
@@ -149,6 +153,25 @@ func TestTrace_MessageRemovedByRetention(t *testing.T) {
 		t.Errorf("standard error is %q", notes)
 	}
 	wantOutput(t, run(t, d, 0, "", "find", "t", "--key", "k"), "")
+}
+
+func TestTrace_MessageRemovedBeforeTheGroupStartedAtAnOlderDelayedOne(t *testing.T) {
+	t.Parallel()
+	d := start(t, t.TempDir())
+	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1", "--retention", "1s")
+	run(t, d, 0, "", "pub", "t", "later", "--delay", "1d")
+	run(t, d, 0, "", "pub", "t", "old", "--key", "k")
+	pollUntil(func() bool {
+		run(t, d, 0, "", "topics", "update", "t", "--retention", "1s") // makes retention look at once
+		return run(t, d, 0, "", "find", "t", "--key", "k") == ""
+	})
+	run(t, d, 0, "", "topics", "update", "t", "--retention", "1d")
+	run(t, d, 0, "", "groups", "create", "late", "--topic", "t", "--lease", "10m")
+	run(t, d, 0, "", "pub", "t", "new")
+	messages := take(t, dialForSearch(t, d.ClientAddr), "late", client.ConsumerOptions{}, 1)
+	wantStates(t, d, "late", "delayed", "skipped", "in-flight")
+	settle(t, messages, "a")
+	wantStates(t, d, "late", "delayed", "finished", "acknowledged")
 }
 
 func TestTrace_FilteredSharedAndPausedGroups(t *testing.T) {

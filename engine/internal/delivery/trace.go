@@ -162,8 +162,11 @@ func (t *trace) rowOf(rd *reader, g *metadata.Group) traceRow {
 	case ledger.StageBefore:
 		row.State = protocol.TraceSkipped
 	case ledger.StagePending:
-		if due := t.result.StoredAtMs + uint64(t.result.DelayMs); t.result.DelayMs > 0 && due > d.wallMs {
-			row.State, row.AtMs = protocol.TraceDelayed, due
+		if t.result.DelayMs > 0 && rd.cur.Deferrable(seq) { // the group has no timer for it; see leftOfDelay
+			row.AtMs = min(t.result.StoredAtMs, d.wallMs) + uint64(t.result.DelayMs)
+		}
+		if row.State = protocol.TraceDelayed; row.AtMs <= d.wallMs {
+			row.State, row.AtMs = protocol.TraceWaiting, 0
 		}
 	case ledger.StageLeased:
 		row.State = protocol.TraceInFlight
@@ -194,6 +197,7 @@ func (t *trace) listOutcomes(rd *reader, row *traceRow) {
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
 	allow(protocol.TraceDeadLettered, n.Buried > 0)
 	allow(protocol.TraceFiltered, n.Skipped > 0)
+	allow(protocol.TraceSkipped, rd.cur.Absent() > 0 && t.result.StoredAtMs == 0)
 	// Other groups give up a message without a dead letter only when it is no longer stored.
 	allow(protocol.TraceDropped, n.Dropped > n.Buried && (rd.group.broadcast || t.part.letters || t.result.StoredAtMs == 0))
 }
@@ -253,6 +257,9 @@ func (t *trace) searchLetters(row *traceRow, p *partition, then func()) {
 	s.Visit = func(rec *wal.Record, seq wal.Sequence, m *batch.Message) bool {
 		var e deadletter.Envelope
 		if _, err := e.Decode(m.Value); err != nil || e.TopicID != source.ID || rec.ProducerSeq != source.Incarnation || e.Partition != t.Partition {
+			return true
+		}
+		if e.Reason == deadletter.ReasonUndecided { // from a producer group of the same name
 			return true
 		}
 		if letters++; e.Sequence != t.Sequence {
