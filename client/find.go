@@ -55,6 +55,8 @@ type FindResult struct {
 	Scanned uint64
 	// Stale reports that a node other than a leader with a majority answered, so the newest messages may be missing.
 	Stale bool
+	// TimerStore reports that delayed messages may be missing, because retention has moved some to the timer store. Groups still get them.
+	TimerStore bool
 }
 
 // Find returns the stored messages of a topic that have a key or id. With the topic setting "index" the broker reads little more than those;
@@ -269,5 +271,6 @@ func (f *finder) ask(l *readLink) (r protocol.QueryResult, err error) {
 	f.bytes += len(frame.Records)
 	f.result.Messages, f.result.Scanned = messages, f.result.Scanned+r.Scanned
 	f.result.Indexed, f.result.Stale = r.Flags&protocol.QueryFlagIndexed != 0, f.result.Stale || r.Flags&protocol.QueryFlagStale != 0
+	f.result.TimerStore = f.result.TimerStore || r.Flags&protocol.QueryFlagTimerStore != 0
 	return r, nil
 }

@@ -159,6 +159,14 @@ func TestNode_AReplacedNodeDeliversFromTheTimerStore(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		return err == nil && timerStored(t, n.Engine(), "t") == 1
 	})
+	for _, n := range c.nodes {
+		c.eventually("QUERY says that it leaves out the timer store", func() bool {
+			var r protocol.QueryResult
+			q := protocol.Query{TopicID: uint32(topic), Incarnation: protocol.UnknownIncarnation, Term: []byte("absent")}
+			b, err := newNodePeer(t, n).ask(protocol.OpQuery, q.AppendFrame(nil))
+			return err == nil && r.Decode(b) == nil && r.Flags&protocol.QueryFlagTimerStore != 0
+		})
+	}
 	if _, err := c.pullerOf(c.nodes[c.leader()], "keeper", topic); err != nil { // it never reads, so the message stays when it is due
 		t.Fatal(err)
 	}

@@ -71,6 +71,8 @@ const (
 	QueryFlagIndexed uint16 = 1 << iota
 	// QueryFlagStale: the node is not a leader with a majority, so the partition may have newer messages.
 	QueryFlagStale
+	// QueryFlagTimerStore: the range may have delayed messages that retention has moved to the timer store, which is not searched.
+	QueryFlagTimerStore
 )
 
 // QueryResult is the OK result of QUERY. Every match before Next was returned. The search is complete if Next is greater than To; otherwise

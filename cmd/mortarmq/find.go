@@ -117,7 +117,7 @@ func (a *app) findFormat(format string) (formatter, error) {
 
 // find prints page after page, and says on standard error whatever makes the output slow or incomplete.
 func (a *app) find(ctx context.Context, c *client.Client, topic string, opts client.FindOptions, limit int, out *printer) error {
-	found, stale := 0, false
+	found, stale, timerStore := 0, false, false
 	for {
 		if opts.Limit = client.MaxFindLimit; limit > 0 {
 			opts.Limit = min(opts.Limit-1, limit-found) + 1 // one more shows whether the limit cuts the output short
@@ -134,6 +134,10 @@ func (a *app) find(ctx context.Context, c *client.Client, topic string, opts cli
 		if page.Stale && !stale {
 			stale = true
 			a.note("the node that answered is not a leader with a majority; the newest messages may be missing")
+		}
+		if page.TimerStore && !timerStore {
+			timerStore = true
+			a.note("delayed messages that retention has moved to the timer store are not searched; groups still get them")
 		}
 		for _, m := range page.Messages {
 			if found++; limit > 0 && found > limit {

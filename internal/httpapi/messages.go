@@ -87,10 +87,11 @@ type findInput struct {
 }
 
 type findResult struct {
-	Messages []storedMessage `json:"messages"`
-	Continue string          `json:"continue,omitempty" doc:"Present while the search is incomplete: repeat the request with it"`
-	Indexed  bool            `json:"indexed"`
-	Scanned  uint64          `json:"scanned" doc:"Messages read without the index"`
+	Messages   []storedMessage `json:"messages"`
+	Continue   string          `json:"continue,omitempty" doc:"Present while the search is incomplete: repeat the request with it"`
+	Indexed    bool            `json:"indexed"`
+	Scanned    uint64          `json:"scanned" doc:"Messages read without the index"`
+	TimerStore bool            `json:"timer_store,omitempty" doc:"Delayed messages may be missing: retention has moved some to the timer store, which is not searched"`
 	View
 }
 
@@ -110,7 +111,10 @@ func find(ctx context.Context, c *client.Client, in *findInput) (out findResult,
 		return out, err
 	}
 	found, err := c.Find(ctx, in.Topic, opts)
-	out = findResult{Messages: make([]storedMessage, len(found.Messages)), Continue: found.Continue, Indexed: found.Indexed, Scanned: found.Scanned, View: View{found.Stale}}
+	out = findResult{
+		Messages: make([]storedMessage, len(found.Messages)), Continue: found.Continue, Indexed: found.Indexed, Scanned: found.Scanned,
+		TimerStore: found.TimerStore, View: View{found.Stale},
+	}
 	for i := range found.Messages {
 		out.Messages[i] = storedMessageOf(&found.Messages[i])
 	}

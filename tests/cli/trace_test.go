@@ -166,6 +166,11 @@ func TestTrace_MessageRemovedBeforeTheGroupStartedAtAnOlderDelayedOne(t *testing
 		return run(t, d, 0, "", "find", "t", "--key", "k") == ""
 	})
 	run(t, d, 0, "", "topics", "update", "t", "--retention", "1d")
+	for since, want := range map[string]bool{"1d": true, "2099-01-01T00:00:00Z": false} {
+		if _, notes := runBoth(t, d, 0, "", "find", "t", "--key", "k", "--since", since); strings.Contains(notes, "timer store") != want {
+			t.Errorf("find --since %s: standard error is %q", since, notes)
+		}
+	}
 	run(t, d, 0, "", "groups", "create", "late", "--topic", "t", "--lease", "10m")
 	run(t, d, 0, "", "pub", "t", "new")
 	messages := take(t, dialForSearch(t, d.ClientAddr), "late", client.ConsumerOptions{}, 1)

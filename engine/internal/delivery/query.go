@@ -72,6 +72,9 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if q.To != 0 {
 		q.search.To = min(p.Last, wal.Sequence(q.To))
 	}
+	if q.skipsParcels(p) {
+		q.flags |= protocol.QueryFlagTimerStore
+	}
 	if t, _ := d.host.Topic(p.topic); t.Index {
 		q.flags |= protocol.QueryFlagIndexed
 		if q.search.Keys = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)}); q.By == protocol.QueryByID {
@@ -80,6 +83,19 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	}
 	d.searches.Start(&q.search)
 	return nil
+}
+
+// skipsParcels reports whether the range may include messages in parcels. A follower knows only whether its journal has any.
+func (q *query) skipsParcels(p *partition) bool {
+	from := wal.Sequence(max(q.From, 1))
+	if from >= p.First {
+		return false
+	}
+	if q.d.s.state.Standby {
+		return q.d.Table(parcelTable).Len() > 0
+	}
+	list := p.parcelsBetween(from, p.First)
+	return len(list) > 0 && list[len(list)-1].span.StoredMs >= q.SinceMs
 }
 
 // partition returns the partition to search, or responds with an error and returns nil.

@@ -40,17 +40,20 @@ function results(signal, topic, query) {
   /** @type {Message[]} */
   const found = [];
   let token = "";
+  let timerStore = false;
   const list = live(signal, async () => {
     const asked = token;
-    /** @type {{messages: Message[], continue?: string, indexed: boolean, stale: boolean}} */
+    /** @type {{messages: Message[], continue?: string, indexed: boolean, stale: boolean, timer_store?: boolean}} */
     const page = await get(path`/topics/${topic}/find`, signal, { ...query, continue: asked });
     if (asked === token) { // not a double click
       found.push(...page.messages);
       token = page.continue ?? "";
+      timerStore ||= page.timer_store ?? false;
     }
     return [
       !page.indexed && notice("", "This topic has no index, so it is scanned. To add one, run ", h("code", {}, "mortarmq topics update TOPIC --index"), "."),
       page.stale && notice("warn", "No leader answered, so the newest messages may be missing."),
+      timerStore && notice("warn", "Delayed messages that retention has moved to the timer store are not searched. Groups still get them."),
       messageTable(topic, found, token ? empty("Nothing so far", "The search is not complete.") : empty("No message matches", "Keys and ids must match exactly.")),
       token ? row(button("Continue searching", list.refresh), muted(`${plural(found.length, "message")} so far; there may be more.`)) : found.length > 0 && muted(plural(found.length, "message")),
     ];
