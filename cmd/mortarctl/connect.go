@@ -70,7 +70,7 @@ func (t tlsFlags) config() (*tls.Config, error) {
 // users can see.
 func readSecret(flag, file, env string) (string, error) {
 	if file == "" {
-		return os.Getenv(env), nil
+		return strings.TrimRight(os.Getenv(env), "\r\n"), nil // a Kubernetes secret made from a file keeps its line ending
 	}
 	secret, err := textio.ReadSecret(file)
 	if err != nil {

@@ -70,3 +70,10 @@ func TestProblems_NameWhatToDo(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestReadSecret_DropsTheLineEndingOfAVariable(t *testing.T) {
+	t.Setenv("MORTAR_TOKEN", "a token\n")
+	if got, err := readSecret("token-file", "", "MORTAR_TOKEN"); got != "a token" || err != nil {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
