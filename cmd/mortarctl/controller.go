@@ -2,13 +2,11 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -36,13 +34,17 @@ func (a *app) runCommand() *cobra.Command {
 about 5 seconds after it dies. The controller has no data of its own and may be killed at any time.
 Publishing and consuming do not depend on it.
 
-It logs to standard error. It reads token, password and certificate files again whenever it reconnects.`,
+It logs to standard error. It reads token, password and certificate files again whenever it reconnects.
+
+With --listen it serves Prometheus metrics at /metrics, and /healthz, which returns 200 while the
+controller is elected or on standby and 503 without etcd. Neither needs a token.`,
 		Example: `  mortarctl run --etcd etcd-1,etcd-2,etcd-3 --token-file admin.token --listen 127.0.0.1:7191`,
 		Args:    cli.Names(0),
 	}
-	listen := c.Flags().String("listen", "", "serve /healthz at this `address`: 200 while elected or on standby, 503 without etcd")
+	var listen string
+	envFlag(c.Flags(), &listen, "listen", "MORTARCTL_LISTEN", "serve /metrics and /healthz at this `address`; off by default")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return withExitCode(a.runController(cmd.Context(), *listen))
+		return withExitCode(a.runController(cmd.Context(), listen))
 	}
 	return c
 }
@@ -50,9 +52,9 @@ It logs to standard error. It reads token, password and certificate files again 
 // candidate is a running controller, elected or not.
 type candidate struct {
 	*app
-	name  string
-	log   *slog.Logger
-	state atomic.Value // a string
+	name    string
+	log     *slog.Logger
+	monitor *monitor
 }
 
 func (a *app) runController(ctx context.Context, listen string) error {
@@ -63,16 +65,13 @@ func (a *app) runController(ctx context.Context, listen string) error {
 		return err
 	}
 	host, _ := os.Hostname() // the name is only for display
-	c := &candidate{app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()), log: slog.New(slog.NewTextHandler(a.stderr, nil))}
-	c.state.Store(stateNoEtcd)
+	c := &candidate{app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()), log: slog.New(slog.NewTextHandler(a.stderr, nil)), monitor: newMonitor()}
 	if listen != "" {
 		l, err := net.Listen("tcp", listen)
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
 		}
-		mux := http.NewServeMux()
-		mux.HandleFunc("GET /healthz", c.serveHealth)
-		server := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10}
+		server := &http.Server{Handler: c.monitor.handler(), ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10}
 		defer server.Close()
 		go func() { _ = server.Serve(l) }() // it ends with Close
 	}
@@ -81,7 +80,7 @@ func (a *app) runController(ctx context.Context, listen string) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		c.state.Store(stateNoEtcd)
+		c.monitor.campaignFailed()
 		c.log.Warn("controller is not in the election; retrying", logevent.ControlEtcdFailed.Attr(), "error", err)
 		select {
 		case <-ctx.Done():
@@ -97,21 +96,12 @@ func (c *candidate) campaign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	controller := &control.Controller{Store: store, Log: c.log, Dial: func(ctx context.Context, g control.Group) (control.Broker, error) {
+	controller := &control.Controller{Store: store, Log: c.log, Observer: c.monitor, Dial: func(ctx context.Context, g control.Group) (control.Broker, error) {
 		return c.brokers.dial(ctx, g)
 	}}
-	return store.Campaign(ctx, c.name, func() { c.state.Store(stateStandby) }, func(ctx context.Context) error {
-		c.state.Store(stateElected)
+	return store.Campaign(ctx, c.name, func() { c.monitor.setState(stateStandby) }, func(ctx context.Context) error {
+		c.monitor.setState(stateElected)
 		c.log.Info("controller elected", logevent.ControlElected.Attr(), "name", c.name)
 		return controller.Run(ctx)
 	})
-}
-
-func (c *candidate) serveHealth(w http.ResponseWriter, _ *http.Request) {
-	state := c.state.Load()
-	w.Header().Set("Content-Type", "application/json")
-	if state == stateNoEtcd {
-		w.WriteHeader(http.StatusServiceUnavailable)
-	}
-	_ = json.NewEncoder(w).Encode(map[string]any{"state": state}) // fails only if the client is gone
 }

@@ -36,6 +36,7 @@ func TestReferenceMortarctl(t *testing.T) {
 	for code, meaning := range exitMeanings {
 		b.WriteString(doctest.Row(fmt.Sprint(code), meaning))
 	}
+	b.WriteString(metricsReference())
 	for _, c := range commands {
 		clitest.WriteReference(&b, c, exitCodeHelp())
 	}

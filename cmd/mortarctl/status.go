@@ -56,7 +56,7 @@ func showStatus(ctx context.Context, s session, _ []string) error {
 		}
 	}
 	for _, t := range r.Topics {
-		if !t.Settled() && t.State() != "failed" {
+		if t.InProgress() {
 			row.InProgress++
 		}
 	}

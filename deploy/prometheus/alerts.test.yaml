@@ -136,3 +136,87 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "mq0:7190"}
             exp_annotations: {summary: 'mq0:7190 is refusing publishes'}
+
+  - name: only a lasting fence alerts
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_writes_fenced{instance="forgotten:7190"}', values: '0 1x10'}
+      - {series: 'mortarmq_writes_fenced{instance="moved:7190"}', values: '0 1 1 stale'}
+    alert_rule_test:
+      - {alertname: MortarMQWritesFenced, eval_time: 2m, exp_alerts: []}
+      - alertname: MortarMQWritesFenced
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "forgotten:7190"}
+            exp_annotations: {summary: 'forgotten:7190 refuses writes after a final backup; finish the move or run mortarmq backup unfence'}
+
+  - name: a controller that is down is not taken for a broker, and a standby replaces it
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="c0:7191", job="mortarmq/mortarctl"}', values: '0x20'}
+      - {series: 'up{instance="c1:7191", job="pods"}', values: '1 0x20'}
+      - {series: 'mortarctl_elected{instance="c1:7191", job="pods"}', values: '1 stale'}
+      - {series: 'mortarctl_elected{instance="c2:7191", job="pods"}', values: '0 1x20'}
+    alert_rule_test:
+      - {alertname: MortarMQUnhealthy, eval_time: 20m, exp_alerts: []}
+      - {alertname: MortarMQNoController, eval_time: 20m, exp_alerts: []}
+      - alertname: MortarMQControllerDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "c0:7191", job: "mortarmq/mortarctl"}
+            exp_annotations: {summary: 'controller c0:7191 is down'}
+          - exp_labels: {severity: warning, instance: "c1:7191", job: "pods"}
+            exp_annotations: {summary: 'controller c1:7191 is down'}
+
+  - name: the last controller vanishes
+    interval: 1m
+    input_series:
+      - {series: 'mortarctl_elected{instance="c0:7191", job="pods"}', values: '1 1 stale'}
+    alert_rule_test:
+      - {alertname: MortarMQNoController, eval_time: 1m, exp_alerts: []}
+      - alertname: MortarMQNoController
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "pods"}
+            exp_annotations: {summary: 'no controller of job pods is elected; changes to spread topics wait'}
+
+  - name: a lost or flapping etcd alerts, and one failure does not
+    interval: 1m
+    input_series:
+      - {series: 'mortarctl_etcd_up{instance="lost"}', values: '1 0x10'}
+      - {series: 'mortarctl_etcd_failures_total{instance="flapping"}', values: '0+5x10'}
+      - {series: 'mortarctl_etcd_up{instance="once"}', values: '1 0 1x10'}
+      - {series: 'mortarctl_etcd_failures_total{instance="once"}', values: '0 1x10'}
+    alert_rule_test:
+      - alertname: MortarMQControllerEtcd
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "lost"}
+            exp_annotations: {summary: 'controller lost cannot use etcd; see event=control.etcd_failed in its log'}
+          - exp_labels: {severity: warning, instance: "flapping"}
+            exp_annotations: {summary: 'controller flapping cannot use etcd; see event=control.etcd_failed in its log'}
+
+  - name: a placement waits for a replica group
+    interval: 1m
+    input_series:
+      - {series: 'mortarctl_placement_oldest_seconds', values: '0+60x10'}
+      - {series: 'mortarctl_replica_group_up{replica_group="g1"}', values: '1 0 1x10'}
+      - {series: 'mortarctl_replica_group_up{replica_group="g2"}', values: '0x10'}
+      - {series: 'mortarctl_replica_group_refusing{replica_group="g1"}', values: '0 0 1x10'}
+    alert_rule_test:
+      - {alertname: MortarMQPlacementStuck, eval_time: 4m, exp_alerts: []}
+      - alertname: MortarMQPlacementStuck
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: 'a change to a spread topic has waited for over 5 minutes; see mortarctl status and mortarctl topics list'}
+      - alertname: MortarMQReplicaGroupDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, replica_group: "g2"}
+            exp_annotations: {summary: 'the controller cannot use replica group g2; see mortarctl status'}
+      - alertname: MortarMQRouteRefused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, replica_group: "g1"}
+            exp_annotations: {summary: 'replica group g1 refuses a route; see mortarctl status'}

@@ -7,7 +7,7 @@ groups:
       - alert: MortarMQUnhealthy
         expr: >-
           mortarmq_healthy != 1
-          or up{job=~"(?i).*mortar(mq|d).*"} == 0
+          or up{job=~"(?i).*mortar(mq|d).*", job!~"(?i).*mortarctl.*"} == 0
           or (up == 0 and last_over_time(mortarmq_healthy[7d]))
         for: 1m
         labels: {severity: critical}
@@ -25,6 +25,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} reports that link {{ $labels.link }} is down; stopping the third node would halt writes'
+      # A fenced broker stays healthy. During a planned move, the old broker is stopped before this fires.
+      - alert: MortarMQWritesFenced
+        expr: mortarmq_writes_fenced > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} refuses writes after a final backup; finish the move or run mortarmq backup unfence'
       - alert: MortarMQDamagedFiles
         expr: mortarmq_quarantined > 0 or increase(mortarmq_scrub_damaged_total[1d]) > 0
         labels: {severity: critical}
@@ -60,3 +67,42 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is refusing publishes'
+  # These stay silent without a controller. Scrape the controllers of one deployment under one job.
+  - name: mortarctl
+    rules:
+      - alert: MortarMQControllerDown
+        expr: up{job=~"(?i).*mortarctl.*"} == 0 or (up == 0 and last_over_time(mortarctl_elected[7d]))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'controller {{ $labels.instance }} is down'
+      # last_over_time covers controllers that are down or have left service discovery.
+      - alert: MortarMQNoController
+        expr: max by (job) (mortarctl_elected or 0 * last_over_time(mortarctl_elected[1d])) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'no controller of job {{ $labels.job }} is elected; changes to spread topics wait'
+      - alert: MortarMQControllerEtcd
+        expr: mortarctl_etcd_up == 0 or increase(mortarctl_etcd_failures_total[10m]) > 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'controller {{ $labels.instance }} cannot use etcd; see event=control.etcd_failed in its log'
+      - alert: MortarMQPlacementStuck
+        expr: mortarctl_placement_oldest_seconds > 300
+        labels: {severity: warning}
+        annotations:
+          summary: 'a change to a spread topic has waited for over 5 minutes; see mortarctl status and mortarctl topics list'
+      - alert: MortarMQReplicaGroupDown
+        expr: mortarctl_replica_group_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'the controller cannot use replica group {{ $labels.replica_group }}; see mortarctl status'
+      - alert: MortarMQRouteRefused
+        expr: mortarctl_replica_group_refusing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'replica group {{ $labels.replica_group }} refuses a route; see mortarctl status'

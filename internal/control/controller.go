@@ -23,6 +23,16 @@ type Controller struct {
 	Store Store
 	Dial  func(context.Context, Group) (Broker, error)
 	Log   *slog.Logger
+	// Observer may be nil.
+	Observer Observer
+}
+
+// Observer follows a running controller. Its methods are called concurrently, never after Run has returned, and must not block.
+type Observer interface {
+	// RegistryChanged gets each registry that the controller works from. It may keep r but not change it.
+	RegistryChanged(r *Registry)
+	// GroupFailed reports a failed attempt to check or update a replica group.
+	GroupFailed(name string)
 }
 
 // worker is the goroutine of one syncer.
@@ -41,6 +51,9 @@ func (c *Controller) Run(ctx context.Context) error {
 	workers, views, reports := map[string]*worker{}, map[string]*view{}, make(chan *view)
 	r, err := Read(ctx, c.Store)
 	for err == nil {
+		if c.Observer != nil {
+			c.Observer.RegistryChanged(r)
+		}
 		for name, w := range workers {
 			if _, ok := r.Groups[name]; !ok {
 				w.stop()
@@ -130,7 +143,14 @@ func (c *Controller) sync(ctx context.Context, name string, registries <-chan *R
 		case <-probe:
 		}
 		before := s.last
-		if v := s.pass(ctx, r, r.Groups[name]); ctx.Err() == nil && !v.repeats(before) {
+		v := s.pass(ctx, r, r.Groups[name])
+		if ctx.Err() != nil {
+			return
+		}
+		if v.down != nil && c.Observer != nil {
+			c.Observer.GroupFailed(name)
+		}
+		if !v.repeats(before) {
 			select {
 			case reports <- v:
 			case <-ctx.Done():

@@ -122,6 +122,9 @@ func (t *Topic) State() string {
 // Settled reports whether the topic is active and no request for it is in progress.
 func (t *Topic) Settled() bool { return t.Announced && len(t.Extend) == 0 && !t.Delete }
 
+// InProgress reports whether the controller has yet to finish a request for the topic.
+func (t *Topic) InProgress() bool { return !t.Settled() && t.State() != "failed" }
+
 // Shares returns the shares of the route, if there is one.
 func (t *Topic) Shares() []protocol.Share {
 	if t.Route == nil {
