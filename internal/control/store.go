@@ -6,7 +6,8 @@ import (
 	"errors"
 )
 
-// ErrConflict reports that the store has changed since it was read. Nothing was written.
+// ErrConflict reports that the store has changed since it was read. The change may be the write itself, if its first response was lost,
+// so the caller must read again and decide anew.
 var ErrConflict = errors.New("the registry has changed")
 
 // Store is a key-value store with one revision for all its keys. Comparing that revision makes every write serializable, including those

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -98,24 +99,27 @@ func findEtcd(t *testing.T) string {
 	return path
 }
 
-// etcd is a single etcd member that keeps its address across restarts.
+// etcd is an etcd member that keeps its addresses across restarts.
 type etcd struct {
 	*process
 	t          *testing.T
 	addr, dir  string
 	scheme     string
 	extraFlags []string
+
+	name, peerURL string
+	cluster       string // the value of --initial-cluster; empty for a single member
 }
 
 func newEtcd(t *testing.T) *etcd {
-	return &etcd{t: t, addr: harness.LastingAddr(), dir: filepath.Join(t.TempDir(), "etcd")}
+	return &etcd{t: t, addr: harness.LastingAddr(), dir: filepath.Join(t.TempDir(), "etcd"), name: "default", peerURL: "http://" + harness.LastingAddr()}
 }
 
 func (e *etcd) start() *etcd {
-	url, peer := cmp.Or(e.scheme, "http")+"://"+e.addr, "http://"+harness.LastingAddr()
+	url, peer := cmp.Or(e.scheme, "http")+"://"+e.addr, e.peerURL
 	e.process = start(e.t, findEtcd(e.t), append([]string{
-		"--data-dir", e.dir, "--listen-client-urls", url, "--advertise-client-urls", url,
-		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "default=" + peer,
+		"--name", e.name, "--data-dir", e.dir, "--listen-client-urls", url, "--advertise-client-urls", url,
+		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", cmp.Or(e.cluster, e.name+"="+peer),
 	}, e.extraFlags...)...)
 	return e
 }
@@ -126,8 +130,8 @@ type ctl struct {
 	flags []string
 }
 
-func (c ctl) controller() *process {
-	return start(c.t, filepath.Join(bin, "mortarctl"), append([]string{"run"}, c.flags...)...)
+func (c ctl) controller(flags ...string) *process {
+	return start(c.t, filepath.Join(bin, "mortarctl"), slices.Concat([]string{"run"}, c.flags, flags)...)
 }
 
 // try returns the standard output, followed by standard error if the exit code is not 0. Flags in line override the usual ones.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestInteropScaleOut_SurvivesFaultsUnderLoad(t *testing.T) {
@@ -16,7 +17,8 @@ func TestInteropScaleOut_SurvivesFaultsUnderLoad(t *testing.T) {
 	groups := startGroups(t, 2, true)
 	g0, g1 := groups[0], groups[1]
 	ctl := ctl{t, []string{"--etcd", etcd.addr}}
-	controller := ctl.controller()
+	metrics := harness.LastingAddr()
+	controller := ctl.controller("--listen", metrics)
 	ctl.add(g0, g1)
 	ctl.want("topics create orders --partitions 4 --groups g0,g1", 0, "g0:2,g1:2")
 	load := startLoad(t, dial(t, g1), "orders") // through the group that will die
@@ -39,6 +41,7 @@ func TestInteropScaleOut_SurvivesFaultsUnderLoad(t *testing.T) {
 	g1.Kill()
 	load.awaitAcks(false, 0, 1)
 	ctl.want("status", 5, `"g1" is down`)
+	awaitMetrics(t, metrics, `mortarctl_replica_group_up{replica_group="g1"} 0`)
 	ctl.want("topics create elsewhere", 0, "4\tg0:4\n")
 	load.awaitAcks(false, 0, 1)
 
@@ -52,7 +55,7 @@ func TestInteropScaleOut_SurvivesFaultsUnderLoad(t *testing.T) {
 	reserved, err := c0.Route(ctx, "halfway")
 	check(t, err)
 	controller.kill()
-	controller = ctl.controller()
+	controller = ctl.controller("--listen", metrics)
 	check(t, g1.Restart(ctx))
 	ctl.want("topics create halfway", 0, "existed\t8\t")
 	for _, g := range groups {
@@ -69,6 +72,7 @@ func TestInteropScaleOut_SurvivesFaultsUnderLoad(t *testing.T) {
 	t.Log("kill etcd")
 	etcd.kill()
 	ctl.want("topics create later --timeout 1s", 3, "etcd at "+etcd.addr)
+	awaitMetrics(t, metrics, "mortarctl_etcd_up 0", "mortarctl_elected 0")
 	everythingWorks()
 	p, err := dial(t, g0).NewProducer(ctx, "halfway", client.ProducerOptions{}) // a new client needs no etcd either
 	check(t, err)

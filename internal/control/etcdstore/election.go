@@ -46,7 +46,8 @@ func (s *Store) Campaign(ctx context.Context, name string, standby func(), lead 
 
 	standby()
 	election := concurrency.NewElection(session, s.electionKey())
-	if err = election.Campaign(ctx, name); err != nil {
+	// A member that is cut off from its leader must end the watch, or a standby would never learn that its turn has come.
+	if err = election.Campaign(clientv3.WithRequireLeader(ctx), name); err != nil {
 		err = s.explain(err)
 	} else {
 		s.fence = []clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(election.Key()), "=", election.Rev())}

@@ -18,14 +18,18 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/mortarmq/mortarmq/internal/control"
 )
 
 const (
-	// requestTimeout bounds one request. Without it, etcd's client waits for a connection forever.
+	// requestTimeout bounds one request with its retries. Without it, etcd's client waits for a connection forever.
 	requestTimeout = 10 * time.Second
+	// firstAttemptTimeout is how long a silent member holds up a request. It doubles each time, so that a slow etcd can still answer.
+	firstAttemptTimeout = 2 * time.Second
+	retryPause          = 100 * time.Millisecond
 	// recheckInterval is how long Wait relies on a watch, which misses changes if etcd is emptied or restored.
 	recheckInterval = 2 * time.Second
 )
@@ -120,18 +124,42 @@ func (s *Store) revisionKey() string { return s.prefix + "revision" }
 func (s *Store) recordsKey() string  { return s.prefix + "registry/" }
 func (s *Store) electionKey() string { return s.prefix + "election" }
 
-// txn runs ops if the fence holds.
+// txn runs ops if the fence holds. It retries when a member fails or etcd changes its leader, which etcd's client does not do for transactions.
+// ops must therefore be safe to run twice.
 func (s *Store) txn(ctx context.Context, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), requestTimeout)
 	defer cancel()
-	resp, err := s.client.Txn(ctx).If(s.fence...).Then(ops...).Commit()
-	if err != nil {
-		return nil, s.explain(err)
+	for timeout := firstAttemptTimeout; ; {
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		resp, err := s.client.Txn(attempt).If(s.fence...).Then(ops...).Commit()
+		cancel()
+		switch {
+		case err == nil && !resp.Succeeded:
+			return nil, errDeposed
+		case err == nil:
+			return resp, nil
+		case ctx.Err() != nil || !transient(err):
+			return nil, s.explain(err)
+		case errors.Is(err, context.DeadlineExceeded):
+			timeout *= 2
+		}
+		select {
+		case <-ctx.Done():
+			return nil, s.explain(fmt.Errorf("%w: %w", ctx.Err(), err))
+		case <-time.After(retryPause):
+		}
 	}
-	if !resp.Succeeded {
-		return nil, errDeposed
+}
+
+// transient reports whether another member, or the same one after an election, may succeed. etcd 3.4 can report an expired deadline
+// before the client does, as text with an unknown code.
+func transient(err error) bool {
+	code := status.Code(err)
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = e.Code()
 	}
-	return resp, nil
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, context.DeadlineExceeded) ||
+		status.Convert(err).Message() == context.DeadlineExceeded.Error()
 }
 
 // revisionOf returns the registry's revision from a transaction that first read the revision key. An empty registry is at 0.
@@ -155,7 +183,7 @@ func (s *Store) Read(ctx context.Context) (int64, map[string][]byte, error) {
 	return revisionOf(resp), records, nil
 }
 
-// Write implements control.Store.
+// Write implements control.Store. Comparing the revision keeps a retry from applying the writes twice.
 func (s *Store) Write(ctx context.Context, revision int64, writes map[string][]byte) (int64, error) {
 	ops := []clientv3.Op{clientv3.OpPut(s.revisionKey(), "")}
 	for key, value := range writes {
