@@ -2,6 +2,27 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: mortarmq-control
+  labels:
+    # The pods meet this level. Change warn to enforce unless you inject sidecars that do not.
+    pod-security.kubernetes.io/warn: restricted
+---
+# /metrics needs no token. Only namespaces labelled mortarmq.dev/monitoring=true reach it, besides the kubelet's probes.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: mortarctl
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: mortarctl
+  policyTypes: ["Ingress"]
+  ingress:
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              mortarmq.dev/monitoring: "true"
+      ports:
+        - port: admin
 ---
 # One pod is elected and the other stands by. Both read the brokers' admin token from a secret that you create:
 #   kubectl -n mortarmq-control create secret generic mortarctl --from-file=token=FILE
@@ -20,6 +41,9 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: mortarctl
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "7191"
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -52,16 +76,16 @@ spec:
                   name: mortarctl
                   key: token
           ports:
-            - name: health
+            - name: admin
               containerPort: 7191
           readinessProbe:
             httpGet:
               path: /healthz
-              port: health
+              port: admin
           # Liveness ignores health: a restart does not bring etcd back.
           livenessProbe:
             tcpSocket:
-              port: health
+              port: admin
           resources:
             requests:
               cpu: 100m

@@ -13,6 +13,14 @@ spec:
         - podSelector:
             matchExpressions:
               - {key: app.kubernetes.io/name, operator: In, values: [etcd, mortarctl]}
+      ports:
+        - port: client
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: etcd
+      ports:
+        - port: peer
 ---
 apiVersion: v1
 kind: Service
@@ -96,9 +104,10 @@ spec:
               containerPort: 2379
             - name: peer
               containerPort: 2380
+          # Every supported etcd has /health; older ones lack /readyz.
           readinessProbe:
             httpGet:
-              path: /readyz
+              path: /health
               port: client
           resources:
             requests:
