@@ -128,6 +128,8 @@ func (e *Engine) Healthy() (ok bool, state string) {
 		return false, "a disk write has stalled: publishes are waiting for it"
 	case len(e.quarantined) > 0:
 		return true, fmt.Sprintf("serving, except %d quarantined partitions", len(e.quarantined))
+	case e.coord.Fenced():
+		return true, "serving, but writes are fenced by a final backup"
 	case e.room() < 0:
 		return true, "serving, but publishes are refused: the disk is nearly full"
 	case slices.ContainsFunc(e.shards, func(s *shard) bool { return s.repl != nil && s.repl.noRoom.Load() != nil }):

@@ -65,6 +65,7 @@ type nodeReport struct {
 		Version string `json:"version"`
 		Healthy bool   `json:"healthy"`
 		State   string `json:"state"`
+		Fenced  bool   `json:"writes_fenced"`
 	}
 	leader     leaderRow
 	noMajority bool
@@ -138,6 +139,9 @@ func (a *app) showClusterStatus(ctx context.Context, _ []string) error {
 		if r.err != nil {
 			a.note("%v", r.err)
 		}
+	}
+	if slices.ContainsFunc(reports, func(r *nodeReport) bool { return r.broker.Fenced }) {
+		a.note(fencedNote)
 	}
 	if err := printRows(a, nodeRows(reports)); err != nil || responded {
 		return err

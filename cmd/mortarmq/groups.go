@@ -33,7 +33,12 @@ type brokerRow struct {
 	// How the broker reaches the disk, "io_uring" or "pread", and why not io_uring.
 	IOBackend string `json:"io_backend" column:"-"`
 	IOReason  string `json:"io_reason,omitempty" column:"-"`
+
+	WritesFenced bool `json:"writes_fenced,omitempty" column:"-"`
 }
+
+// fencedNote is the status commands' warning about a broker that is healthy but takes no writes.
+const fencedNote = "writes are fenced by a final backup: use the broker that was restored from it, or run 'mortarmq backup unfence'"
 
 func (a *app) groupsCommand() *cobra.Command {
 	var topic string
@@ -105,6 +110,9 @@ Columns: node_id, uptime_s, connections, version.`,
 		var row brokerRow
 		if err := a.fetch(ctx, "/broker", nil, &row); err != nil {
 			return err
+		}
+		if row.WritesFenced {
+			a.note(fencedNote)
 		}
 		return printRow(a, row)
 	})

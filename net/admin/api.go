@@ -24,6 +24,7 @@ type Broker struct {
 	Healthy       bool   `json:"healthy"`
 	State         string `json:"state"`
 	MetadataState string `json:"metadata_state"`
+	WritesFenced  bool   `json:"writes_fenced,omitempty"`
 }
 
 // Leader is the answer of /leader.
@@ -238,7 +239,7 @@ func (s *Server) broker(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, Broker{
 		NodeID: snap.NodeID, UptimeSeconds: int64(snap.Uptime.Seconds()), Connections: snap.Connections,
 		Version: snap.Version, IOBackend: snap.IOBackend, IOReason: snap.IOReason,
-		Healthy: healthy, State: state, MetadataState: snap.Coord.MetadataState,
+		Healthy: healthy, State: state, MetadataState: snap.Coord.MetadataState, WritesFenced: snap.Coord.Fenced,
 	})
 }
 

@@ -1,0 +1,34 @@
+package restore
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestFence_ShowsInStatusWhileTheBrokerStaysHealthy(t *testing.T) {
+	t.Parallel()
+	s := newStandalone(t)
+	s.start()
+	want := func(fenced bool) {
+		t.Helper()
+		for _, command := range []string{"broker", "cluster"} {
+			_, stderr := run(t, 0, command, "status", "--server", s.server, "--admin", s.admin, "--timeout", "1m")
+			if strings.Contains(stderr, "mortarmq backup unfence") != fenced {
+				t.Errorf("fenced: %v, but %s status warns %q", fenced, command, stderr)
+			}
+		}
+		eventually(t, func() error {
+			if ok, state, err := s.daemon.Health(); err != nil {
+				return err
+			} else if !ok || strings.Contains(state, "fenced") != fenced {
+				return fmt.Errorf("fenced: %v, but /healthz reports %v, %q", fenced, ok, state)
+			}
+			return nil
+		})
+	}
+	s.cli("backup %s --final", t.TempDir())
+	want(true)
+	s.cli("backup unfence")
+	want(false)
+}
