@@ -3,6 +3,7 @@
 //
 //	backup.lock                                               marks the directory; locked while a backup runs
 //	manifest.json                                             what belongs to the backup; replaced atomically, last
+//	resume.jsonl                                              the files that an interrupted run has completed
 //	state/<sha256>.bin                                        a snapshot
 //	topics/<id>-<incarnation>/<partition>/<first>-<next>.rec  stored records, back to back
 //

@@ -55,7 +55,7 @@ func (r *run) copyPartition(ctx context.Context, c *cut, item int) error {
 	} else if !h.confirmed {
 		from-- // read the last record again: a source that was rolled back has other records under the same sequences
 	}
-	w := partitionWriter{dir: r.dir, p: p, h: h}
+	w := partitionWriter{dir: r.dir, cluster: c.ClusterID, p: p, h: h}
 	err := c.readRecords(ctx, item, from, func(rec record) error {
 		if h.confirmed && (w.file != nil || len(h.files) == 0 || rec.first == h.end()) {
 			r.advance(rec.next-max(rec.first, p.First), len(rec.data))
@@ -79,11 +79,12 @@ func (r *run) copyPartition(ctx context.Context, c *cut, item int) error {
 
 // partitionWriter appends records to the files of a holding.
 type partitionWriter struct {
-	dir   *directory
-	p     *Partition
-	h     *holding
-	file  *newFile
-	entry File
+	dir     *directory
+	cluster string
+	p       *Partition
+	h       *holding
+	file    *newFile
+	entry   File
 }
 
 func (w *partitionWriter) add(ctx context.Context, r record) error {
@@ -124,5 +125,5 @@ func (w *partitionWriter) finish() error {
 		return err
 	}
 	w.h.files = append(w.h.files, w.entry)
-	return nil
+	return w.dir.remember(w.cluster, *w.p, w.entry)
 }

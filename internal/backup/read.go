@@ -49,12 +49,12 @@ func (b *Backup) load() error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if _, err := b.root.Lstat(lockName); err != nil {
-			return fmt.Errorf("%w: %s has no %s", ErrNotBackup, b.root.Name(), manifestName)
+			return fmt.Errorf("%w: %q has no %s", ErrNotBackup, b.root.Name(), manifestName)
 		}
-		return fmt.Errorf("%w: %s has no %s, because its first run was interrupted or is still going on: run \"mortarmq backup\" again",
+		return fmt.Errorf("%w: %q has no %s, because its first run was interrupted or is still going on: run \"mortarmq backup\" again",
 			ErrIncomplete, b.root.Name(), manifestName)
 	case err != nil:
-		return fmt.Errorf("opening the backup in %s: %w", b.root.Name(), err)
+		return fmt.Errorf("opening the backup in %q: %w", b.root.Name(), err)
 	case !info.Mode().IsRegular():
 		return b.damaged(manifestName, errNotRegular)
 	case info.Size() > MaxManifestBytes:
@@ -62,12 +62,12 @@ func (b *Backup) load() error {
 	}
 	data, err := b.root.ReadFile(manifestName) // not by size: a backup run may replace it at any time
 	if err != nil {
-		return fmt.Errorf("reading the backup in %s: %w", b.root.Name(), err)
+		return fmt.Errorf("reading the backup in %q: %w", b.root.Name(), err)
 	}
 	b.Manifest, b.Digest, err = decodeManifest(data)
 	switch {
 	case errors.Is(err, errFormat):
-		return fmt.Errorf("%s: %w", b.root.Name(), err)
+		return fmt.Errorf("%q: %w", b.root.Name(), err)
 	case err != nil:
 		return b.damaged(manifestName, err)
 	}
@@ -75,13 +75,13 @@ func (b *Backup) load() error {
 }
 
 func (b *Backup) damaged(name string, cause error) error {
-	return fmt.Errorf("%w: %s: %w", ErrDamaged, filepath.Join(b.root.Name(), name), cause)
+	return fmt.Errorf("%w: %q: %w", ErrDamaged, filepath.Join(b.root.Name(), name), cause)
 }
 
 // missing explains a missing file. Readers take no lock, so a backup run may have replaced the manifest and removed the file.
 func (b *Backup) missing(name string) error {
 	if now := (Backup{root: b.root}); now.load() == nil && now.Digest != b.Digest {
-		return fmt.Errorf("%w: a backup run has updated %s", ErrChanged, b.root.Name())
+		return fmt.Errorf("%w: a backup run has updated %q", ErrChanged, b.root.Name())
 	}
 	return b.damaged(name, errors.New("the file is missing"))
 }
@@ -93,7 +93,7 @@ func (b *Backup) open(name string, size int64) (*os.File, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, b.missing(name)
 	case errors.Is(err, fs.ErrPermission):
-		return nil, fmt.Errorf("reading the backup in %s: %w", b.root.Name(), err)
+		return nil, fmt.Errorf("reading the backup in %q: %w", b.root.Name(), err)
 	case err != nil:
 		return nil, b.damaged(name, err)
 	case !info.Mode().IsRegular():
@@ -105,7 +105,7 @@ func (b *Backup) open(name string, size int64) (*os.File, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, b.missing(name)
 	} else if err != nil {
-		return nil, fmt.Errorf("reading the backup in %s: %w", b.root.Name(), err)
+		return nil, fmt.Errorf("reading the backup in %q: %w", b.root.Name(), err)
 	}
 	return f, nil
 }

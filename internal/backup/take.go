@@ -26,7 +26,7 @@ type Options struct {
 
 // Progress says how far a run is in its current phase.
 type Progress struct {
-	// Checking is true while the previous backup is verified. Done and Total count bytes then, and otherwise messages.
+	// Checking is true while the files of earlier runs are verified. Done and Total count bytes then, and otherwise messages.
 	Checking    bool
 	Done, Total uint64
 	// Copied is the number of bytes received so far.
@@ -53,22 +53,25 @@ type run struct {
 	blobs map[Blob]bool
 	// cluster is the source's cluster id, once it is known.
 	cluster string
+	// resumed: have includes files of an interrupted run. swept: what else that run has left is removed.
+	resumed, swept bool
 }
 
-// Take makes dir a backup of source, or brings the backup in dir up to date. If it fails, the previous backup remains intact.
+// Take makes dir a backup of source, or brings the backup in dir up to date. If it fails, the previous backup remains intact, and the
+// next call keeps the record files that this one has completed.
 func Take(ctx context.Context, dir string, source Source, o Options) (*Result, error) {
 	d, err := openDirectory(dir)
 	if err != nil {
 		return nil, err
 	}
 	defer d.close()
-	r := &run{dir: d, source: source, report: o.Progress, have: map[string]*holding{}, blobs: map[Blob]bool{}, cluster: d.ClusterID}
+	r := &run{dir: d, source: source, report: o.Progress}
 	if r.report == nil {
 		r.report = func(Progress) {}
 	}
-	damaged, err := r.checkPrevious(ctx)
-	if err == nil {
-		err = r.pass(ctx)
+	damaged, err := r.firstPass(ctx, d.remembered())
+	if r.resumed && errors.Is(err, ErrOtherSource) { // only a completed backup ties the directory to a source
+		damaged, err = r.firstPass(ctx, nil)
 	}
 	if err == nil && o.Final {
 		err = r.finalPass(ctx)
@@ -79,13 +82,60 @@ func Take(ctx context.Context, dir string, source Source, o Options) (*Result, e
 	return &Result{Manifest: d.Manifest, Copied: r.progress.Copied, Damaged: damaged}, nil
 }
 
-// checkPrevious finds the intact files of the previous backup, and removes what an interrupted run has left.
-func (r *run) checkPrevious(ctx context.Context) (damaged []error, err error) {
-	d := r.dir
-	if err := d.sweep(); err != nil || d.Format == 0 {
+// firstPass verifies the previous backup and the given files of an interrupted run, and then makes a pass.
+func (r *run) firstPass(ctx context.Context, left []resumeEntry) (damaged []error, err error) {
+	*r = run{
+		dir: r.dir, source: r.source, report: r.report, have: map[string]*holding{}, blobs: map[Blob]bool{}, cluster: r.dir.ClusterID,
+		progress: Progress{Checking: true, Total: uint64(r.dir.Bytes()), Copied: r.progress.Copied},
+	}
+	for i := range left {
+		r.progress.Total += uint64(left[i].Files[0].Size)
+	}
+	if damaged, err = r.checkPrevious(ctx); err != nil {
 		return nil, err
 	}
-	r.progress = Progress{Checking: true, Total: uint64(d.Bytes())}
+	for i := range left {
+		if err := r.resume(ctx, &left[i]); err != nil {
+			return nil, err
+		}
+	}
+	return damaged, r.pass(ctx)
+}
+
+// resume takes over a file of an interrupted run, if it is intact. As in that run, it replaces the files from its first sequence on.
+func (r *run) resume(ctx context.Context, e *resumeEntry) error {
+	f := e.Files[0]
+	defer r.advance(uint64(f.Size), 0)
+	if r.otherCluster(e.ClusterID) || r.dir.scan(ctx, &e.Partition, f, func(record) error { return nil }) != nil {
+		return ctx.Err()
+	}
+	h := r.holdingOf(&e.Partition)
+	h.files = append(slices.DeleteFunc(h.files, func(old File) bool { return old.First >= f.First }), f)
+	h.next = max(h.next, f.Next)
+	r.cluster, r.resumed = e.ClusterID, true
+	return nil
+}
+
+func (r *run) holdingOf(p *Partition) *holding {
+	h := r.have[p.dir()]
+	if h == nil {
+		h = &holding{name: p.Name}
+		r.have[p.dir()] = h
+	}
+	return h
+}
+
+// otherCluster reports whether id is known not to be the source's. A standalone broker has no id at feature level 1.
+func (r *run) otherCluster(id string) bool {
+	return strings.Trim(r.cluster, "0") != "" && id != r.cluster
+}
+
+// checkPrevious finds the intact files of the previous backup.
+func (r *run) checkPrevious(ctx context.Context) (damaged []error, err error) {
+	d := r.dir
+	if d.Format == 0 {
+		return nil, nil
+	}
 	for _, b := range d.Snapshots() {
 		if _, err := d.ReadBlob(b); err != nil {
 			damaged = append(damaged, err)
@@ -169,6 +219,9 @@ func (r *run) copyCut(ctx context.Context) (*Manifest, error) {
 	if err := r.plan(c); err != nil {
 		return nil, err
 	}
+	if err := r.sweepLeftovers(c); err != nil {
+		return nil, err
+	}
 	for i, b := range c.Snapshots() {
 		if err := r.copySnapshot(ctx, c, i+1, b); err != nil {
 			return nil, err
@@ -189,8 +242,8 @@ func (r *run) copyCut(ctx context.Context) (*Manifest, error) {
 
 // plan checks that a cut continues the backup, and works out which files can be kept.
 func (r *run) plan(c *cut) error {
-	switch known := strings.Trim(r.cluster, "0") != ""; { // a standalone broker has no id at feature level 1
-	case known && c.ClusterID != r.cluster:
+	switch {
+	case r.otherCluster(c.ClusterID):
 		return r.otherSource("it is from cluster %s, and the broker belongs to %s", r.cluster, c.ClusterID)
 	case c.MutationID < r.dir.MutationID:
 		return r.otherSource("its metadata is newer than the broker's")
@@ -201,11 +254,7 @@ func (r *run) plan(c *cut) error {
 	r.cluster, r.progress = c.ClusterID, Progress{Copied: r.progress.Copied}
 	for i := range c.Partitions {
 		p := &c.Partitions[i]
-		h := r.have[p.dir()]
-		if h == nil {
-			h = &holding{name: p.Name}
-			r.have[p.dir()] = h
-		}
+		h := r.holdingOf(p)
 		if h.name != p.Name || h.next > p.Next {
 			return r.otherSource("it has messages that the broker lacks in %v", p)
 		}
@@ -214,6 +263,25 @@ func (r *run) plan(c *cut) error {
 		r.progress.Total += p.Next - max(p.First, h.end())
 	}
 	return nil
+}
+
+// sweepLeftovers frees the space of the files that an interrupted run has left and the first cut cannot use.
+func (r *run) sweepLeftovers(c *cut) error {
+	if r.swept {
+		return nil
+	}
+	r.swept = true
+	held := map[string]bool{}
+	for i := range c.Partitions {
+		p := &c.Partitions[i]
+		for _, f := range r.holdingOf(p).files {
+			held[p.path(f)] = true
+		}
+	}
+	if !r.resumed {
+		r.dir.forget()
+	}
+	return r.dir.sweep(held)
 }
 
 // lostPartition returns a partition of the previous backup that a cut lacks although its topic was not deleted, or nil.
@@ -238,7 +306,7 @@ func lostPartition(previous, cut *Manifest) *Partition {
 }
 
 func (r *run) otherSource(format string, args ...any) error {
-	return fmt.Errorf("%s: %w: %s; use a new directory", r.dir.root.Name(), ErrOtherSource, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%q: %w: %s; use a new directory", r.dir.root.Name(), ErrOtherSource, fmt.Sprintf(format, args...))
 }
 
 func (r *run) copySnapshot(ctx context.Context, c *cut, item int, b Blob) error {

@@ -54,18 +54,18 @@ func (d *directory) claim() error {
 	dir := d.root.Name()
 	entries, err := fs.ReadDir(d.root.FS(), ".")
 	if err != nil {
-		return fmt.Errorf("listing %s: %w", dir, err)
+		return fmt.Errorf("listing %q: %w", dir, err)
 	}
 	foreign := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
 	marked := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == lockName })
 	if foreign && !marked && d.load() != nil {
-		return fmt.Errorf("%w: %s contains other files: use a new or empty directory", ErrNotBackup, dir)
+		return fmt.Errorf("%w: %q contains other files: use a new or empty directory", ErrNotBackup, dir)
 	}
 	if d.lock, err = d.root.OpenFile(lockName, os.O_RDWR|os.O_CREATE, fileMode); err != nil {
-		return fmt.Errorf("locking %s: %w", dir, err)
+		return fmt.Errorf("locking %q: %w", dir, err)
 	}
 	if err := lockFile(d.lock); err != nil {
-		return fmt.Errorf("locking %s: %w; is another backup writing to it?", dir, err)
+		return fmt.Errorf("locking %q: %w; is another backup writing to it?", dir, err)
 	}
 	switch err := d.load(); {
 	case errors.Is(err, ErrIncomplete):
@@ -111,7 +111,7 @@ func (d *directory) writeError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("writing the backup in %s: %w", d.root.Name(), err)
+	return fmt.Errorf("writing the backup in %q: %w", d.root.Name(), err)
 }
 
 func (f *newFile) write(b []byte) error {
@@ -184,12 +184,12 @@ func (d *directory) commit(m *Manifest) error {
 	if err := d.load(); err != nil {
 		return err
 	}
-	return d.sweep()
+	d.forget()
+	return d.sweep(map[string]bool{})
 }
 
-// sweep removes the data files that the manifest does not name, and the directories that become empty.
-func (d *directory) sweep() error {
-	needed := map[string]bool{}
+// sweep removes the data files that are neither in needed nor in the manifest, and the directories that become empty. It adds to needed.
+func (d *directory) sweep(needed map[string]bool) error {
 	for _, b := range d.Snapshots() {
 		needed[b.path()] = true
 	}
@@ -213,7 +213,7 @@ func (d *directory) sweep() error {
 		return nil
 	}
 	if err := errors.Join(fs.WalkDir(d.root.FS(), stateDir, visit), fs.WalkDir(d.root.FS(), topicsDir, visit)); err != nil {
-		return fmt.Errorf("removing unused files from %s: %w", d.root.Name(), err)
+		return fmt.Errorf("removing unused files from %q: %w", d.root.Name(), err)
 	}
 	for _, dir := range slices.Backward(dirs) {
 		_ = d.root.Remove(dir) // fails unless it is empty
