@@ -37,9 +37,9 @@ func lockDir(dir string) (*os.File, error) {
 	}
 	_ = f.Close()
 	if errors.Is(err, unix.EWOULDBLOCK) {
-		return nil, fmt.Errorf("%s is in use by a broker or another restore: use an empty directory", dir)
+		return nil, fmt.Errorf("%q is in use by a broker or another restore: use an empty directory", dir)
 	}
-	return nil, fmt.Errorf("locking %s: %w", f.Name(), err)
+	return nil, fmt.Errorf("locking %q: %w", f.Name(), err)
 }
 
 // makeDir is os.MkdirAll with durable names.
@@ -72,7 +72,7 @@ func syncDir(dir string) error {
 func requireEmpty(dir, advice string, ours ...string) error {
 	path, err := firstFile(dir, append(ours, lockName, "layout.json.tmp"))
 	if path != "" {
-		return fmt.Errorf("%s is not empty (found %q): %s", dir, path, advice)
+		return fmt.Errorf("%q is not empty (found %q): %s", dir, path, advice)
 	}
 	return err
 }

@@ -71,10 +71,10 @@ func inspect(dir engine.RestoreDir, b *backup.Backup) (map[string]segment, error
 	}
 	var earlier receipt
 	if err := json.Unmarshal(text, &earlier); err != nil {
-		return nil, fmt.Errorf("%s is damaged (%w): %s", receiptPath(dir), err, advice)
+		return nil, fmt.Errorf("%q is damaged (%w): %s", receiptPath(dir), err, advice)
 	}
 	if earlier.Source != b.ClusterID || earlier.Shards != len(b.Shards) {
-		return nil, fmt.Errorf("%s holds a restore of another broker or cluster: %s", dir, advice)
+		return nil, fmt.Errorf("%q holds a restore of another broker or cluster: %s", dir, advice)
 	}
 	if dir.Incomplete() {
 		return earlier.Segments, nil
@@ -83,9 +83,9 @@ func inspect(dir engine.RestoreDir, b *backup.Backup) (map[string]segment, error
 	case err != nil:
 		return nil, err
 	case fingerprint != earlier.Journal:
-		return nil, fmt.Errorf("a broker has run in %s since it was restored: %s", dir, advice)
+		return nil, fmt.Errorf("a broker has run in %q since it was restored: %s", dir, advice)
 	case b.Created.Before(earlier.Created):
-		return nil, fmt.Errorf("%s was restored from a newer backup, taken at %s: %s", dir, earlier.Created.Format(time.RFC3339), advice)
+		return nil, fmt.Errorf("%q was restored from a newer backup, taken at %s: %s", dir, earlier.Created.Format(time.RFC3339), advice)
 	}
 	return earlier.Segments, nil
 }

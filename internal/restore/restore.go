@@ -2,6 +2,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -24,6 +25,10 @@ import (
 
 // parallelFiles is how many segments are written at once, so that one's flush overlaps the next one's checksums.
 const parallelFiles = 8
+
+// receiptInterval is how many bytes are copied between two saves of the receipt, per segment that it lists. A killed restore thus keeps most
+// of its work, while rewriting the receipt adds less than a thousandth to the writes.
+const receiptInterval = 256 << 10
 
 // Options say what to restore into.
 type Options struct {
@@ -79,9 +84,9 @@ func Run(ctx context.Context, b *backup.Backup, o Options) (Result, error) {
 	}
 	switch err := r.write(ctx, earlier, states); {
 	case errors.Is(err, backup.ErrDamaged):
-		return Result{}, fmt.Errorf("%w; the restore into %s is incomplete: run it again with an intact backup", err, o.DataDir)
+		return Result{}, fmt.Errorf("%w; the restore into %q is incomplete: run it again with an intact backup", err, o.DataDir)
 	case err != nil:
-		return Result{}, fmt.Errorf("%w; the restore into %s is incomplete, and running it again continues it", err, o.DataDir)
+		return Result{}, fmt.Errorf("%w; the restore into %q is incomplete, and running it again continues it", err, o.DataDir)
 	}
 	return r.result, nil
 }
@@ -94,6 +99,7 @@ type restorer struct {
 
 	mu      sync.Mutex // guards the following while segments are written
 	receipt receipt
+	unsaved int64 // bytes copied since the receipt was saved
 	result  Result
 }
 
@@ -153,8 +159,8 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 			return err
 		}
 	}
-	if err := r.copy(ctx, missing); err != nil {
-		_ = r.receipt.save(r.dir) // lets the next run skip what is done; without it that is copied again
+	err := r.copy(ctx, missing)
+	if err = cmp.Or(err, r.receipt.save(r.dir)); err != nil { // saved in any case, so that the next run can skip what is done
 		return err
 	}
 	r.addPartitions(states)
@@ -166,7 +172,6 @@ func (r *restorer) write(ctx context.Context, earlier map[string]segment, states
 			return err
 		}
 	}
-	var err error
 	if r.receipt.Journal, err = r.dir.Shard(0).Fingerprint(); err != nil {
 		return err
 	}
@@ -204,7 +209,7 @@ func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[s
 		for _, f := range p.Files {
 			piece := piece{p, f}
 			path, index := r.shardOf(p).SegmentFiles(streamOf(p), wal.Sequence(f.First))
-			if old := earlier[piece.key()]; old.Source == f.SHA256 && hasSize(path, old.Size) {
+			if old := earlier[piece.key()]; old.Source == f.SHA256 && isComplete(path, index, old.Size) {
 				r.receipt.Segments[piece.key()] = old
 				r.result.Kept += f.Size
 				keep[path], keep[index] = true, true
@@ -216,9 +221,11 @@ func (r *restorer) plan(earlier map[string]segment) (missing []piece, keep map[s
 	return missing, keep
 }
 
-func hasSize(path string, size int64) bool {
+// isComplete reports whether a segment and its index are still there. Their names may not have been durable when the receipt was saved.
+func isComplete(path, index string, size int64) bool {
 	info, err := os.Stat(path)
-	return err == nil && info.Size() == size
+	_, indexErr := os.Stat(index)
+	return err == nil && indexErr == nil && info.Size() == size
 }
 
 func (r *restorer) copy(ctx context.Context, pieces []piece) error {
@@ -240,18 +247,29 @@ func (r *restorer) copy(ctx context.Context, pieces []piece) error {
 			if err != nil {
 				return err
 			}
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.receipt.Segments[p.key()] = segment{written, p.file.SHA256}
-			r.result.Copied += p.file.Size
-			r.progress(total)
-			return nil
+			return r.record(p, written, total)
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return err
 	}
 	return ctx.Err()
+}
+
+// record adds a complete segment to the receipt.
+func (r *restorer) record(p piece, written wal.ImageSegment, total int64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.receipt.Segments[p.key()] = segment{written, p.file.SHA256}
+	r.result.Copied += p.file.Size
+	if r.unsaved += p.file.Size; r.unsaved >= receiptInterval*int64(len(r.receipt.Segments)) {
+		if err := r.receipt.save(r.dir); err != nil {
+			return err
+		}
+		r.unsaved = 0
+	}
+	r.progress(total)
+	return nil
 }
 
 func (r *restorer) progress(total int64) {
