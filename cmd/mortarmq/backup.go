@@ -39,7 +39,8 @@ func (a *app) backupCommand() *cobra.Command {
 of the same broker. It needs the admin grant on all topics.
 
 A later run verifies DIR, copies only what is new or damaged, and drops what retention has removed. If a run is
-interrupted, the previous backup stays usable. "mortarmq restore" turns a backup into a data directory.
+interrupted, the previous backup stays usable, and the next run keeps the files that it has completed.
+"mortarmq restore" turns a backup into a data directory.
 
 --final is for moving to another broker. After a first pass it fences the source, which then refuses writes, even
 after a restart, until "mortarmq backup unfence". A second pass copies the rest.
@@ -86,7 +87,7 @@ func (a *app) backup(ctx context.Context, dir string, final bool) error {
 		return backupError(err)
 	}
 	for _, problem := range result.Damaged {
-		a.note("repaired: %v", problem)
+		a.note("%v; this run has repaired it", problem)
 	}
 	if result.Final {
 		a.note(`the source is fenced and refuses writes until "mortarmq backup unfence"`)
