@@ -43,8 +43,8 @@ var (
 	// ErrDeliveryEnded is returned by Ack, Nack and Progress when the delivery is over already: answered before, its
 	// partition revoked, its lease expired, or its connection lost. The broker redelivers the message if it must.
 	ErrDeliveryEnded = errors.New("client: this delivery has already ended")
-	// ErrRestored ends a Reader of a spread topic when one of its replica groups is replaced by a restored copy, in which the Reader's
-	// sequences may belong to other messages.
+	// ErrRestored ends a Reader that reconnects to a restored broker which lacks messages that the Reader has passed. Their sequences are
+	// reused, so continuing would skip new messages.
 	ErrRestored = errors.New("client: restored from a backup, so its sequences may have been reused; start reading again")
 	// ErrReject, returned (or wrapped) by a Handler, sends the message straight to the group's dead-letter topic.
 	ErrReject = errors.New("client: message rejected")

@@ -168,7 +168,7 @@ func (r *Reader) BrokerTime() time.Time {
 func (r *Reader) Buffered() bool { return r.err == nil && r.page.next < r.page.end }
 
 // Next returns the next message, waiting for one until ctx ends; the Reader stays usable after that. Any other error is final:
-// io.EOF with StopAtEnd, ErrUnknownTopic if the topic was deleted, or ErrClosed. Buffered messages are returned first.
+// io.EOF with StopAtEnd, ErrUnknownTopic if the topic was deleted, ErrRestored, or ErrClosed. Buffered messages are returned first.
 func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 	for !r.Buffered() {
 		if err := r.turnPage(ctx); err != nil {

@@ -24,6 +24,7 @@ const (
 type readCursor struct {
 	PartitionRange
 	next uint64
+	mark readMark
 }
 
 // page is a response that holds the messages from next up to, but not including, end.
@@ -47,9 +48,10 @@ type fetcher struct {
 
 	positioned chan struct{} // closed when ranges is complete
 	ranges     []PartitionRange
-	stale      bool         // ranges did not come from a leader
-	cluster    [16]byte     // the id of the cluster that ranges came from
-	skew       atomic.Int64 // the broker's clock minus ours
+	stale      bool          // ranges did not come from a leader
+	cursors    []*readCursor // only the session's goroutine changes them
+	cluster    [16]byte      // the id of the cluster in which the cursors are known to hold
+	skew       atomic.Int64  // the broker's clock minus ours
 
 	idle  chan *readCursor
 	pages chan page
@@ -148,29 +150,35 @@ func (f *fetcher) bind(l *readLink) error {
 
 // prepare binds the topic and, the first time, resolves the start positions.
 func (f *fetcher) prepare(l *readLink) (err error) {
-	// A restored share reuses the sequences after its backup, so the cursors could skip new messages unnoticed.
-	if f.ranges != nil && f.client.owned && l.broker.ClusterID != f.cluster {
-		return ErrRestored
-	}
-	if err := f.bind(l); err != nil || f.ranges != nil {
+	if err := f.bind(l); err != nil {
 		return err
 	}
-	var ranges []PartitionRange
+	if f.ranges != nil {
+		if l.broker.ClusterID != f.cluster {
+			err = f.checkMarks(l)
+		}
+		if err == nil {
+			f.cluster = l.broker.ClusterID
+		}
+		return err
+	}
+	var cursors []*readCursor
 	for partitions := range slices.Chunk(f.opts.Partitions, maxFetches) {
-		if ranges, err = f.locate(l, ranges, partitions); err != nil {
+		if cursors, err = f.locate(l, cursors, partitions); err != nil {
 			return err
 		}
 	}
-	for _, p := range ranges {
-		f.schedule(&readCursor{p, p.Start})
+	for _, c := range cursors {
+		f.ranges = append(f.ranges, c.PartitionRange)
+		f.schedule(c)
 	}
-	f.ranges, f.stale, f.cluster = ranges, l.role != protocol.NodeLeading, l.broker.ClusterID
+	f.cursors, f.stale, f.cluster = cursors, l.role != protocol.NodeLeading, l.broker.ClusterID
 	close(f.positioned)
 	return nil
 }
 
-// locate appends the ranges of some partitions. Only a time makes the broker read a record for that.
-func (f *fetcher) locate(l *readLink, ranges []PartitionRange, partitions []uint16) ([]PartitionRange, error) {
+// locate appends the cursors of some partitions. Only a time makes the broker read a record for that.
+func (f *fetcher) locate(l *readLink, cursors []*readCursor, partitions []uint16) ([]*readCursor, error) {
 	from := f.opts.From
 	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromEnd, MaxBytes: 1, Accept: l.role}
 	if from.to == protocol.ResetTime {
@@ -184,23 +192,32 @@ func (f *fetcher) locate(l *readLink, ranges []PartitionRange, partitions []uint
 		return nil, err
 	}
 	for _, partition := range partitions {
-		result, err := l.answer(protocol.OpFetch)
+		r, err := f.awaitResult(l)
 		if err != nil {
 			return nil, err
 		}
-		r, err := f.decodeResult(result)
-		if err != nil {
-			return nil, err
-		}
+		mark := readMark{r.Last + 1, r.NowMs}
 		if from.to == protocol.ResetEarliest || from.to == protocol.ResetSequence {
 			if r.Start = max(from.value, r.Oldest, 1); l.role == protocol.NodeLeading { // elsewhere the sequence may be yet to come
 				r.Start = min(r.Start, r.Last+1)
 			}
 			r.Last = max(r.Last, r.Start-1)
 		}
-		ranges = append(ranges, PartitionRange{partition, r.Start, r.Last})
+		if !f.opts.StopAtEnd { // which relies on all messages up to Last
+			mark.next = min(mark.next, r.Start)
+		}
+		cursors = append(cursors, &readCursor{PartitionRange{partition, r.Start, r.Last}, r.Start, mark})
 	}
-	return ranges, nil
+	return cursors, nil
+}
+
+// awaitResult returns the result of the oldest FETCH on l, and drops its records.
+func (f *fetcher) awaitResult(l *readLink) (protocol.FetchResult, error) {
+	result, err := l.answer(protocol.OpFetch)
+	if err != nil {
+		return protocol.FetchResult{}, err
+	}
+	return f.decodeResult(result)
 }
 
 func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error) {
@@ -210,8 +227,9 @@ func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error
 	return r, err
 }
 
-// advance moves c past a response that covers first up to next, and hands the page to the application.
-func (f *fetcher) advance(c *readCursor, records []byte, first, next uint64) {
+// advance moves c past a response that covers first up to next, and hands the page to the application. No message before next
+// was stored after timeMs.
+func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uint64) {
 	if next <= c.next {
 		f.release(c)
 		return
@@ -221,7 +239,9 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next uint64) {
 			"from", c.next, "count", first-c.next)
 	}
 	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next), end: min(next, f.end(c.PartitionRange))}
-	c.next = next
+	if c.next = next; next > c.mark.next {
+		c.mark = readMark{next, timeMs}
+	}
 	f.pages <- p
 }
 

@@ -124,7 +124,7 @@ func (s *fetchStream) onRecords(payload []byte) error {
 	if err := m.Decode(bytes.Clone(payload)); err != nil {
 		return err
 	}
-	first, next, err := batch.Span(m.Records)
+	first, next, lastMs, err := batch.TimedSpan(m.Records)
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (s *fetchStream) onRecords(payload []byte) error {
 		}
 	}
 	delete(s.open, m.Partition)
-	s.advance(r.cursor, m.Records, first, next)
+	s.advance(r.cursor, m.Records, first, next, lastMs)
 	return nil
 }
 
@@ -158,7 +158,7 @@ func (s *fetchStream) onResult(payload []byte) error {
 	defer s.mu.Unlock()
 	if s.open[r.cursor.Partition] == r { // it had no records
 		delete(s.open, r.cursor.Partition)
-		s.advance(r.cursor, nil, result.Start, result.Start)
+		s.advance(r.cursor, nil, result.Start, result.Start, result.NowMs)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
 	c := &Client{cfg: config{logger: slog.New(slog.NewTextHandler(log, nil))}}
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
-	f.schedule(&readCursor{PartitionRange{Start: 1, Last: 5}, 1})
+	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, next: 1})
 	s := newFetchStream(f, nil)
 	s.open[0] = &fetchRequest{f.acquire(t.Context())}
 	s.results <- s.open[0]
