@@ -26,7 +26,7 @@ func (a *app) groupsReset() *cobra.Command {
 		Use:   "reset GROUP --topic TOPIC --to earliest|latest|SEQUENCE|TIME",
 		Short: "Move a group to another position",
 		Long: `Move a consumer group to another position in its topic, discarding its in-flight and retry state.
-A group with members is only moved with --force.
+A group with members is only moved with --force. For a Kafka group, use a Kafka admin client.
 
 The position is earliest, latest, the sequence of the next message to read, or a time, which selects
 the first message stored at or after it. A partition without that position moves to its nearest end.
@@ -71,7 +71,7 @@ Columns: partition, from, to (the sequence up to which all messages are finished
 }
 
 func (a *app) resetGroup(ctx context.Context, topic, name string, target client.ResetTarget, opts client.ResetOptions) error {
-	return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+	err := a.request(ctx, func(ctx context.Context, c *client.Client) error {
 		if err := a.checkSequence(ctx, c, topic, name, "to", target, opts); err != nil {
 			return err
 		}
@@ -85,6 +85,10 @@ func (a *app) resetGroup(ctx context.Context, topic, name string, target client.
 		}
 		return printRows(a, rows)
 	})
+	if errors.Is(err, client.ErrUnknownGroup) {
+		return refusedf("%w; for a Kafka group, use a Kafka admin client such as 'kafka-consumer-groups.sh --reset-offsets'", err)
+	}
+	return err
 }
 
 func (a *app) groupsDelete() *cobra.Command {
@@ -94,6 +98,7 @@ func (a *app) groupsDelete() *cobra.Command {
 		Use:   "delete GROUP --topic TOPIC",
 		Short: "Delete a consumer group",
 		Long: `Delete a consumer group with its position and settings. Its dead-letter topic is kept.
+For a Kafka group, use a Kafka admin client.
 
 A group with members is only deleted with --force. The check for members uses the admin port.
 
@@ -153,7 +158,7 @@ func (a *app) deleteGroup(ctx context.Context, topic, name string) error {
 		case noTopic:
 			a.note("there is no topic %q", topic)
 		case !existed:
-			a.note("topic %q has no group %q; a Kafka group is deleted with a Kafka admin client", topic, name)
+			a.note("topic %q has no group %q; for a Kafka group, use a Kafka admin client such as 'kafka-consumer-groups.sh --delete'", topic, name)
 		}
 		return printRow(a, deletion(existed))
 	})
