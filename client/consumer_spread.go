@@ -39,6 +39,7 @@ func (c *Client) newSpreadConsumer(ctx context.Context, route *Route, group stri
 	s := &spreadConsumer{whole: k, id: 1 + rand.Uint64N(math.MaxUint64)}
 	k.spread, s.members = s, newShareSessions(c, route, s.join, serveMember)
 	s.members.skipDenials = true
+	s.members.skipUnrelated(ctx)
 	err := s.createAtLatest(ctx)
 	if err == nil {
 		grace := joinGrace

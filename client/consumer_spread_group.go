@@ -14,7 +14,7 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	if opts := &s.whole.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
 		return nil
 	}
-	settings, err := s.whole.client.findGroup(ctx, s.members.route(), s.whole.group)
+	settings, err := s.whole.client.findGroup(ctx, s.members.awaitedRoute(), s.whole.group)
 	if settings != nil {
 		return nil
 	}

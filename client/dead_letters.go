@@ -46,6 +46,9 @@ func outlastsDenial(s session, err error) bool {
 // dead-letter topic as having one partition for each element of this list: the groups that hold a share of any topic, by name, and then the
 // Client's own if it holds none. A group without the topic counts as empty. Adding a group can renumber these partitions. The topic id and
 // partition in a dead letter's envelope are local to its replica group; see ShareClient.
+//
+// If the consumer group reads a plain topic in the Client's own replica group, Consumers, Readers and Find log a warning and go on without an
+// unreachable replica group that is known to hold no share of its topics. That does not apply to partitions that are asked for by number.
 func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, error) {
 	if err := protocol.ValidateLookup([]byte(topic)); err != nil {
 		return nil, fmt.Errorf("look up: %w", err)

@@ -20,10 +20,14 @@ func (f *finder) searchShares(ctx context.Context, c *Client, route *Route) erro
 	if f.opts.Continue != "" && (f.in.Route != route.ID || int(f.in.Share) >= len(route.Shares)) {
 		return errOtherSearch
 	}
+	var skipped map[int]bool
+	if len(global) == 0 {
+		skipped = c.skippedShares(ctx, route)
+	}
 	searched := f.opts.Continue != "" || len(global) > 0
 	for f.in.Route = route.ID; int(f.in.Share) < len(route.Shares); f.in.Share, f.at = f.in.Share+1, (findPosition{}) {
 		i, wanted := int(f.in.Share), false
-		if f.opts.Partitions, wanted = localPartitions(global, route, i); !wanted {
+		if f.opts.Partitions, wanted = localPartitions(global, route, i); !wanted || skipped[i] {
 			continue
 		}
 		if f.full() {

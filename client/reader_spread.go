@@ -21,6 +21,9 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 	}
 	s := &spreadReader{opts: opts, pages: make(chan page)}
 	s.shares = newShareSessions(c, route, s.open, s.forward)
+	if len(opts.Partitions) == 0 {
+		s.shares.skipUnrelated(ctx)
+	}
 	err := s.shares.openNow(ctx, 0)
 	if err == nil && len(opts.Partitions) == 0 && len(s.shares.sessions()) == 0 {
 		err = errNoDeadLetters

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -45,6 +46,8 @@ type shareSlot[T any] struct {
 	first uint16 // the global number of the share's partition 0
 	// late: the share came into being after the set was opened, so all its messages are new. Only the goroutine that opens it uses these.
 	late, unneeded bool
+	// skipped: nothing waits for this share, which is opened in the background; see skippedShares.
+	skipped bool
 
 	session atomic.Pointer[T]
 	opened  chan struct{} // closed when session is set
@@ -83,11 +86,12 @@ func (s *shareSessions[T]) sessions() (open []*T) {
 	return open
 }
 
-// openNow opens the shares from index from on that are not open yet, and fails unless every one of them responds. Call it before start.
+// openNow opens the shares from index from on that are not open yet, and fails unless every one that is not skipped responds.
+// Call it before start.
 func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 	v := s.view.Load()
 	return s.client.EachShare(ctx, *v.route, func(ctx context.Context, i int, share *Client) error {
-		if i < from || v.slots[i].session.Load() != nil {
+		if i < from || v.slots[i].skipped || v.slots[i].session.Load() != nil {
 			return nil
 		}
 		return s.try(ctx, share, v.slots[i])
@@ -97,7 +101,7 @@ func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 // try makes one attempt to open a share. A dead-letter topic that does not exist yet is no error.
 func (s *shareSessions[T]) try(ctx context.Context, share *Client, slot *shareSlot[T]) error {
 	session, err := s.open(ctx, share, slot)
-	denied := s.skipDenials && deniesClient(err) && s.client.foreignDeadLetters(s.route(), slot.index)
+	denied := (s.skipDenials || slot.skipped) && deniesClient(err) && s.client.foreignDeadLetters(s.route(), slot.index)
 	if !slot.denied.Swap(denied) && denied {
 		s.client.cfg.logger.Warn("continuing without a replica group that denies access", "topic", s.route().Topic, "replica_group", slot.group, "error", err)
 	}
@@ -177,6 +181,7 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 	defer cancel()
 	for timer := time.After(grace); ; {
 		open, missing, denied := s.census()
+		missing = slices.DeleteFunc(missing, s.isSkipped)
 		switch {
 		case s.ctx.Err() != nil:
 			return s.err()

@@ -159,7 +159,7 @@ a message, and redriven afterwards.
 Columns: sequence, topic, partition, source_sequence, reason, attempts, ended, key, value_bytes, state.
 
 With spread topics, each replica group numbers its own dead letters, and a last column names it. An unreachable
-replica group is named on standard error, and the exit code is 3.`,
+replica group is named on standard error, and the exit code is 3 unless it holds none of the group's topics.`,
 		Example: `  mortarmq dlq list billing --since 2h
   mortarmq dlq list billing --state open
   mortarmq dlq list billing --topic orders --reason rejected --json`,

@@ -27,14 +27,15 @@ func (a *app) letterStores(ctx context.Context, c *client.Client, cluster, group
 	if err != nil {
 		return dlq.Stores{}, err
 	}
-	if topics, _ := all.Merge(); len(topics) == 0 && len(all.Unreachable()) == 0 {
+	if topics, _ := all.Merge(); len(topics) == 0 && len(all.Unreachable())+len(all.Skipped()) == 0 {
 		if err := a.checkLetterGroup(ctx, group); err != nil {
 			return dlq.Stores{}, err
 		}
 	}
 	ctx, cancel := a.requestContext(ctx)
 	defer cancel()
-	stores, err := dlq.SpreadStores(ctx, c, topic, all, f.replicaGroup)
+	stores, err := dlq.SpreadStores(ctx, c, topic, all, f.replicaGroup, f.Topic)
+	a.noteSkipped(stores.Skipped)
 	if err == nil && f.unique {
 		err = stores.CheckUnique(f.Sequence)
 	}

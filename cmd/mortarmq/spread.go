@@ -25,8 +25,8 @@ const spreadHeader = "Mortarmq-Spread"
 // scope is part of a result that other replica groups may add to. fetch fills it in.
 type scope struct {
 	cluster string // empty if the admin port's response is complete
-	// unreachable names the replica groups that are missing after widening.
-	unreachable []stat.Unreachable
+	// unreachable and skipped name the replica groups that are missing after widening. The result does not need the skipped ones.
+	unreachable, skipped []stat.Unreachable
 }
 
 func (s *scope) setCluster(id string) { s.cluster = id }
@@ -40,6 +40,13 @@ func incomplete(missing []stat.Unreachable) error {
 		return unreachablef("the result is incomplete: %w", err)
 	}
 	return nil
+}
+
+// noteSkipped names the replica groups that a result about dead letters does without.
+func (a *app) noteSkipped(skipped []stat.Unreachable) {
+	for _, s := range skipped {
+		a.note("skipped replica group %q, which is unreachable and holds none of the topics concerned", s.ReplicaGroup)
+	}
 }
 
 // collect puts q to every replica group that it concerns. cluster is the admin port's, which must be that of c.
@@ -72,7 +79,7 @@ func (a *app) wholeTopics(ctx context.Context, sc *scope, query url.Values) (who
 	if err != nil {
 		return nil, nil, err
 	}
-	sc.unreachable = all.Unreachable()
+	sc.unreachable, sc.skipped = all.Unreachable(), all.Skipped()
 	var merged stat.Report
 	merged.Topics, merged.Groups = all.Merge()
 	// The command's own types fix the fields and the order of its output.
@@ -125,6 +132,13 @@ func (a *app) widen(ctx context.Context, s *statsAnswer, query url.Values) (*sta
 	return s, nil
 }
 
+// widenToShow is widen for a result that is printed.
+func (a *app) widenToShow(ctx context.Context, s *statsAnswer, query url.Values) (*statsAnswer, error) {
+	whole, err := a.widen(ctx, s, query)
+	a.noteSkipped(s.skipped)
+	return whole, err
+}
+
 // listing is the response of /topics or /groups.
 type listing[T any] struct {
 	scope
@@ -137,6 +151,7 @@ func (l *listing[T]) UnmarshalJSON(text []byte) error { return json.Unmarshal(te
 
 func (l *listing[T]) print(a *app) error {
 	a.noteOlder(l.older)
+	a.noteSkipped(l.skipped)
 	return cmp.Or(printRows(a, l.rows), incomplete(l.unreachable))
 }
 

@@ -214,7 +214,7 @@ func (a *app) look(ctx context.Context, topic string, group string) (*statsAnswe
 	defer cancel()
 	s, err := a.leaderStats(soon, query)
 	if err == nil {
-		return a.widen(ctx, s, query)
+		return a.widenToShow(ctx, s, query)
 	}
 	if f := (*failure)(nil); !errors.As(err, &f) || f.code != exitUnreachable {
 		return s, err
@@ -224,7 +224,7 @@ func (a *app) look(ctx context.Context, topic string, group string) (*statsAnswe
 		return nil, err // that of the first attempt says more
 	}
 	a.note("a follower responded, so member connections are not shown; %s", a.whyNoLeader(err))
-	return a.widen(ctx, s, query)
+	return a.widenToShow(ctx, s, query)
 }
 
 // topic finds a topic in the answer.

@@ -56,17 +56,21 @@ func NewStore(c *client.Client, topic string, r *stat.Report) *Store {
 // Stores are the parts of a dead-letter topic, in the order of client.DeadLetterShares.
 type Stores struct {
 	List []*Store
-	// Unreachable names the replica groups that are missing from List.
-	Unreachable []stat.Unreachable
+	// Unreachable and Skipped name the replica groups that are missing from List. Those in Skipped hold none of the topics concerned.
+	Unreachable, Skipped []stat.Unreachable
 }
 
-// SpreadStores reads the Stores from the responses to Query. If only is not empty, it selects one replica group.
-func SpreadStores(ctx context.Context, c *client.Client, topic string, all *spread.Collection, only string) (out Stores, err error) {
+// SpreadStores reads the Stores from the responses to Query. If only is not empty, it selects one replica group. If source is not
+// empty, only the letters of that topic are wanted.
+func SpreadStores(ctx context.Context, c *client.Client, topic string, all *spread.Collection, only, source string) (out Stores, err error) {
+	homeSuffices := source != "" && len(all.Unreachable()) > 0 && isPlain(ctx, c, source)
 	var names []string
 	for _, p := range all.Parts {
 		names = append(names, p.ReplicaGroup)
 		switch {
 		case only != "" && only != p.ReplicaGroup:
+		case p.Err != nil && only == "" && (p.Unrelated || homeSuffices):
+			out.Skipped = append(out.Skipped, stat.Unreachable{ReplicaGroup: p.ReplicaGroup, Error: p.Err.Error()})
 		case p.Err != nil:
 			out.Unreachable = append(out.Unreachable, stat.Unreachable{ReplicaGroup: p.ReplicaGroup, Error: p.Err.Error()})
 		default:
@@ -84,6 +88,12 @@ func SpreadStores(ctx context.Context, c *client.Client, topic string, all *spre
 		return out, Refusal(fmt.Sprintf("there is no replica group %q: use one of %s", only, strings.Join(names, ", ")))
 	}
 	return out, nil
+}
+
+// isPlain reports whether a topic is known to be a plain one of c's own replica group.
+func isPlain(ctx context.Context, c *client.Client, topic string) bool {
+	t, err := c.Lookup(ctx, topic)
+	return err == nil && t.ID != 0 && !strings.HasPrefix(topic, protocol.DLQPrefix) // a spread topic has no id
 }
 
 // localClient returns a client that sees only c's own replica group, which holds no share.

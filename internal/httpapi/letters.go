@@ -58,8 +58,8 @@ func (q *LetterQuery) filter(state string) (f dlq.Filter, err error) {
 	return f, err
 }
 
-// letterStores finds a group's dead-letter topic: in this replica group or, with spread topics, in all of them or in the one named only.
-func (a *API) letterStores(ctx context.Context, c *client.Client, group, only string) (dlq.Stores, error) {
+// letterStores finds a group's dead-letter topic: in this replica group or, with spread topics, in all of them or in the one that q names.
+func (a *API) letterStores(ctx context.Context, c *client.Client, group string, q *LetterQuery) (dlq.Stores, error) {
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
 		return dlq.Stores{}, invalid("%v", err)
 	}
@@ -73,8 +73,8 @@ func (a *API) letterStores(ctx context.Context, c *client.Client, group, only st
 		if err != nil {
 			return dlq.Stores{}, err
 		}
-		return dlq.SpreadStores(ctx, c, topic, all, only)
-	case only != "":
+		return dlq.SpreadStores(ctx, c, topic, all, q.ReplicaGroup, q.Topic)
+	case q.ReplicaGroup != "":
 		return dlq.Stores{}, invalid("replica_group was given, but there are no spread topics: omit it")
 	}
 	return dlq.Stores{List: []*dlq.Store{dlq.NewStore(c, topic, &stat.Report{Topics: snap.Topics(), Groups: snap.Groups()})}}, nil
@@ -102,11 +102,11 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 	if err != nil {
 		return letterPage{}, err
 	}
-	stores, err := a.letterStores(ctx, c, in.Group, in.ReplicaGroup)
+	stores, err := a.letterStores(ctx, c, in.Group, &in.LetterQuery)
 	if err != nil {
 		return letterPage{}, err
 	}
-	out := letterPage{Letters: []dlq.DeadLetter{}, Coverage: Coverage{stores.Unreachable}}
+	out := letterPage{Letters: []dlq.DeadLetter{}, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
 	for _, s := range stores.List {
 		out.Open += s.Open
 	}
@@ -175,7 +175,7 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 		return out, err
 	}
 	defer c.Close()
-	stores, err := a.letterStores(ctx, c, in.Group, in.ReplicaGroup)
+	stores, err := a.letterStores(ctx, c, in.Group, &in.LetterQuery)
 	if err == nil {
 		err = stores.CheckUnique(f.Sequence)
 	}
@@ -191,7 +191,7 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 			err = fmt.Errorf("the redrive stopped after %d messages; repeat it to continue, unless another one is running: %w", r.Redriven, err)
 		}
 	}
-	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown, Coverage: Coverage{stores.Unreachable}}
+	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
 	if r.FirstFailure != nil {
 		out.Error = r.FirstFailure.Error()
 	}

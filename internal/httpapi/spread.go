@@ -18,6 +18,7 @@ const shareTimeout = 3 * time.Second
 // Coverage says which replica groups are missing from a response.
 type Coverage struct {
 	Unreachable []stat.Unreachable `json:"unreachable,omitempty" doc:"Replica groups that did not respond; what they hold is left out"`
+	Skipped     []stat.Unreachable `json:"skipped_replica_groups,omitempty" doc:"For dead letters: replica groups that did not respond, but hold none of the topics concerned"`
 }
 
 // collect puts q to every replica group that it concerns, with the caller's rights. This node answers for its own.
@@ -54,7 +55,7 @@ func (a *API) whole(ctx context.Context, base *admin.Snapshot, topic, group stri
 		return w, err
 	}
 	w.topics, w.groups = all.Merge()
-	w.Unreachable = all.Unreachable()
+	w.Coverage = Coverage{all.Unreachable(), all.Skipped()}
 	return w, nil
 }
 

@@ -25,6 +25,8 @@ type Part struct {
 	Home         bool // it is the group that the client was dialed to
 	Report       *stat.Report
 	Err          error
+	// Unrelated: the query is about a dead-letter topic, and the group holds no share of a topic that its consumer group reads.
+	Unrelated bool
 	// Client sees only this group, with local partition numbers. It belongs to the client that Collect was given, and is nil for LocalGroup.
 	Client *client.Client
 }
@@ -54,7 +56,7 @@ func Ask(ctx context.Context, c *client.Client, q protocol.Stats) (*stat.Report,
 func Collect(ctx context.Context, c *client.Client, home *stat.Report, q protocol.Stats, timeout time.Duration) *Collection {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	q.Routes = false
+	q.Routes = isLetterTopic(q.Topic) // for LetterSources
 	groups := slices.DeleteFunc(slices.Clone(home.ReplicaGroups), func(g protocol.Share) bool { return !concerns(q, home.Routes, g.Group) })
 	all := &Collection{Routes: home.Routes, Parts: make([]Part, len(groups))}
 	var wg sync.WaitGroup
@@ -81,10 +83,24 @@ func Collect(ctx context.Context, c *client.Client, home *stat.Report, q protoco
 		})
 	}
 	wg.Wait()
+	all.markUnrelated(home)
 	if concerns(q, nil, LocalGroup) && !slices.ContainsFunc(all.Parts, func(p Part) bool { return p.Home }) {
 		all.Parts = append(all.Parts, Part{ReplicaGroup: LocalGroup, Home: true, Report: home})
 	}
 	return all
+}
+
+func (c *Collection) markUnrelated(home *stat.Report) {
+	var others []*stat.LetterSources
+	for _, p := range c.Parts {
+		if p.Report != nil {
+			others = append(others, p.Report.LetterSources)
+		}
+	}
+	unrelated := stat.UnrelatedGroups(home.LetterSources, others)
+	for i := range c.Parts {
+		c.Parts[i].Unrelated = !c.Parts[i].Home && unrelated[c.Parts[i].ReplicaGroup]
+	}
 }
 
 // checkGrants fails if a report lacks a topic because that group's grants hide it from the user. Statistics leave such topics out without saying so.
@@ -119,10 +135,15 @@ func concerns(q protocol.Stats, routes []stat.Route, group string) bool {
 
 func isLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }
 
-// Unreachable names the groups that did not respond.
-func (c *Collection) Unreachable() (list []stat.Unreachable) {
+// Unreachable names the groups that did not respond and are needed.
+func (c *Collection) Unreachable() []stat.Unreachable { return c.failed(false) }
+
+// Skipped names the groups that did not respond and are unrelated.
+func (c *Collection) Skipped() []stat.Unreachable { return c.failed(true) }
+
+func (c *Collection) failed(unrelated bool) (list []stat.Unreachable) {
 	for _, p := range c.Parts {
-		if p.Err != nil {
+		if p.Err != nil && p.Unrelated == unrelated {
 			list = append(list, stat.Unreachable{ReplicaGroup: p.ReplicaGroup, Error: p.Err.Error()})
 		}
 	}

@@ -28,7 +28,10 @@ func (c *Collection) Merge() (topics []stat.Topic, groups []stat.Group) {
 	letterShares, letterTopics := []stat.Share{}, map[string]bool{}
 	for i, p := range c.Parts {
 		letterShares = append(letterShares, stat.Share{ReplicaGroup: p.ReplicaGroup, FirstPartition: i, Partitions: 1})
-		if m.failures[p.ReplicaGroup] = p.Err; p.Err != nil {
+		if !p.Unrelated {
+			m.failures[p.ReplicaGroup] = p.Err
+		}
+		if p.Err != nil {
 			continue
 		}
 		for i := range p.Report.Topics {

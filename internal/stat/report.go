@@ -14,6 +14,8 @@ type Report struct {
 	Routes []Route `json:"routes,omitempty"`
 	// ReplicaGroups are the groups that hold a share of any active topic, sorted by name.
 	ReplicaGroups []protocol.Share `json:"replica_groups,omitempty"`
+	// LetterSources is reported for a dead-letter topic.
+	LetterSources *LetterSources `json:"letter_sources,omitempty"`
 }
 
 // Route is the placement of a spread topic.

@@ -63,7 +63,10 @@ func Report(ctx context.Context, src Source, base *Snapshot, q protocol.Stats, v
 		slices.ContainsFunc(report.Topics, func(t stat.Topic) bool { return isLetterTopic(t.Name) }) {
 		report.ReplicaGroups = placement.ReplicaGroups()
 	}
-	return report, nil
+	if group, ok := strings.CutPrefix(q.Topic, protocol.DLQPrefix); ok && group != "" && len(report.ReplicaGroups) > 0 {
+		report.LetterSources, err = letterSources(ctx, src, placement, group)
+	}
+	return report, err
 }
 
 func isLetterTopic(name string) bool { return strings.HasPrefix(name, protocol.DLQPrefix) }

@@ -66,6 +66,16 @@ func run(t *testing.T, d *harness.Daemon, want int, stdin string, args ...string
 // runBoth is run that returns standard error too.
 func runBoth(t *testing.T, d *harness.Daemon, want int, stdin string, args ...string) (string, string) {
 	t.Helper()
+	stdout, stderr, got := runAny(t, d, stdin, args...)
+	if got != want {
+		t.Fatalf("mortarmq %s: exit code %d, want %d; errors:\n%s\nand printed:\n%.2000s", strings.Join(args, " "), got, want, stderr, stdout)
+	}
+	return stdout, stderr
+}
+
+// runAny is runBoth that accepts any exit code, and returns it.
+func runAny(t *testing.T, d *harness.Daemon, stdin string, args ...string) (string, string, int) {
+	t.Helper()
 	cmd := exec.CommandContext(t.Context(), mortarmq, append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &stdout, &stderr
@@ -74,10 +84,7 @@ func runBoth(t *testing.T, d *harness.Daemon, want int, stdin string, args ...st
 	if err != nil && !errors.As(err, &exit) {
 		t.Fatal(err)
 	}
-	if got := cmd.ProcessState.ExitCode(); got != want {
-		t.Fatalf("mortarmq %s: exit code %d, want %d; errors:\n%s\nand printed:\n%.2000s", strings.Join(args, " "), got, want, stderr.String(), stdout.String())
-	}
-	return stdout.String(), stderr.String()
+	return stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()
 }
 
 // wantError checks that a command ends with an exit code and names something on standard error.

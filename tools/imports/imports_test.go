@@ -63,7 +63,7 @@ var allowed = map[string][]string{
 	"engine/dedupsnap":         {},
 	"engine/replica":           {"protocol", "internal/mutant"},
 	"engine/peerwire":          {"engine/replica"},
-	"client":                   {"protocol", "internal/detached"},
+	"client":                   {"protocol", "internal/detached", "internal/stat"},
 	"internal/detached":        {"protocol", "internal/mutant"},
 	"net/client":               {"protocol", "engine/coord"},
 	"net/admin":                {"protocol", "internal/kafkastat", "internal/stat", "engine/coord", "engine"},

@@ -51,9 +51,11 @@ export function live(signal, load, { once } = {}) {
 export const followerNotice = (stale) =>
   stale && notice("", "This node is not the leader. Its figures may lag slightly, and it does not know which members are connected.");
 
-/** @param {{unreachable?: Unreachable[]}} response */
-export const unreachableNotices = ({ unreachable = [] }) =>
-  unreachable.map((u) => notice("warn", `Replica group ${u.replica_group} is unreachable, so what it holds is missing here: ${u.error}`));
+/** @param {{unreachable?: Unreachable[], skipped_replica_groups?: Unreachable[]}} response */
+export const unreachableNotices = ({ unreachable = [], skipped_replica_groups: skipped = [] }) => [
+  ...unreachable.map((u) => notice("warn", `Replica group ${u.replica_group} is unreachable, so what it holds is missing here: ${u.error}`)),
+  ...skipped.map((u) => notice("", `Skipped replica group ${u.replica_group}, which is unreachable and holds none of the topics concerned.`)),
+];
 
 /**
  * Returns a table column for the replica group, if the rows have one.

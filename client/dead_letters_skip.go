@@ -1,0 +1,84 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// skippedShares returns, by index, the shares of a dead-letter topic that need not be waited for: their replica groups do not respond or deny the
+// client, and hold no share of a topic that the consumer group reads. The result is empty for other topics.
+func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[int]bool) {
+	home := route.ShareOf(c.ClusterID())
+	if !isDeadLetterTopic(route.Topic) || len(route.Shares) < 2 || home < 0 {
+		return nil
+	}
+	grace := joinGrace
+	if deadline, ok := ctx.Deadline(); ok {
+		grace = min(grace, time.Until(deadline)/3)
+	}
+	ctx, cancel := context.WithTimeout(ctx, grace)
+	defer cancel()
+	sources, problems := make([]*stat.LetterSources, len(route.Shares)), make([]error, len(route.Shares))
+	_ = c.EachShare(ctx, *route, func(ctx context.Context, i int, share *Client) error { // the caller meets the errors that matter
+		sources[i], problems[i] = share.letterSources(ctx, route.Topic)
+		if i == home && (sources[i] == nil || !sources[i].Plain) {
+			cancel() // every share is needed
+		}
+		return nil
+	})
+	unrelated := stat.UnrelatedGroups(sources[home], sources)
+	skipped = map[int]bool{}
+	for i, s := range route.Shares {
+		if problems[i] != nil && unrelated[s.Group] {
+			skipped[i] = true
+			c.cfg.logger.Warn("continuing without an unreachable replica group that holds none of the consumer group's topics",
+				"topic", route.Topic, "replica_group", s.Group, "error", problems[i])
+		}
+	}
+	return skipped
+}
+
+// letterSources asks the leader of c's own replica group about a dead-letter topic.
+func (c *Client) letterSources(ctx context.Context, topic string) (*stat.LetterSources, error) {
+	text, err := c.ShareStats(ctx, protocol.Stats{Topic: topic, Routes: true})
+	if err != nil {
+		return nil, err
+	}
+	var report stat.Report
+	if err := json.Unmarshal(text, &report); err != nil {
+		return nil, fmt.Errorf("decoding statistics: %w", err)
+	}
+	if report.LetterSources == nil { // statistics leave out what the user may not see
+		if _, err := c.lookUpLocal(ctx, topic); deniesClient(err) {
+			return nil, err
+		}
+	}
+	return report.LetterSources, nil
+}
+
+// skipUnrelated marks the slots of skippedShares. Call it before any is opened.
+func (s *shareSessions[T]) skipUnrelated(ctx context.Context) {
+	v := s.view.Load()
+	for i := range s.client.skippedShares(ctx, v.route) {
+		v.slots[i].skipped, v.slots[i].late = true, true
+	}
+}
+
+// awaitedRoute is the route without the skipped shares. Its partition numbers mean nothing.
+func (s *shareSessions[T]) awaitedRoute() *Route {
+	v := s.view.Load()
+	route := *v.route
+	route.Shares = slices.DeleteFunc(slices.Clone(route.Shares), func(share Share) bool { return s.isSkipped(share.Group) })
+	route.KeyPartitions -= uint16(len(v.route.Shares) - len(route.Shares)) // a dead-letter topic has one partition in each
+	return &route
+}
+
+func (s *shareSessions[T]) isSkipped(group string) bool {
+	return slices.ContainsFunc(s.view.Load().slots, func(slot *shareSlot[T]) bool { return slot.skipped && slot.group == group })
+}
