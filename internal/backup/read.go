@@ -30,8 +30,10 @@ type Backup struct {
 // Open reads the manifest of the backup in dir. An error about its content matches ErrNotBackup, ErrIncomplete or ErrDamaged.
 func Open(dir string) (*Backup, error) {
 	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return nil, fmt.Errorf("opening the backup: %w", err)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("opening the backup: %w: only its owner can read it", err)
+	} else if err != nil {
+		return nil, fmt.Errorf("opening the backup: %w: name the directory that \"mortarmq backup\" has written", err)
 	}
 	b := &Backup{root: root}
 	if err := b.load(); err != nil {

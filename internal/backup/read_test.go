@@ -110,3 +110,14 @@ func TestVerify_TellsAnUpdateFromDamage(t *testing.T) {
 		t.Errorf("got %v, want %v", err, ErrChanged)
 	}
 }
+
+func TestOpen_ExplainsAWrongPath(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "two\nlines")
+	if _, err := Open(dir); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "name the directory") {
+		t.Errorf("a missing directory: %v", err)
+	}
+	check(t, os.Mkdir(dir, dirMode))
+	if _, err := Open(dir); !errors.Is(err, ErrNotBackup) || !strings.Contains(err.Error(), `two\nlines"`) {
+		t.Errorf("an empty directory: %v", err)
+	}
+}
