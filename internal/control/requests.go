@@ -113,7 +113,7 @@ func (r *Registry) RemoveGroup(name string, force bool) (Change, error) {
 		return nil, nil
 	}
 	if topics := r.TopicsOn(name); len(topics) > 0 {
-		return nil, refused("replica group %q holds shares of %d topics, such as %q; partitions cannot be moved, so delete those topics first", name, len(topics), topics[0])
+		return nil, refused("replica group %q holds shares of spread topics (%d in all, such as %q); partitions cannot be moved, so delete those topics first", name, len(topics), topics[0])
 	}
 	if force {
 		return Change{groupsDir + name: nil}, nil
