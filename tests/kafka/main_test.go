@@ -91,6 +91,8 @@ func startBroker(t *testing.T, config map[string]any) *broker {
 		}
 		b.EndScenario(t)
 	})
+	// Until then a new broker returns retriable errors, and tests on the wire do not retry.
+	eventually(b.ctx, t, "the feature level is committed", func() bool { return strings.Contains(b.Log(), "feature.finalized") })
 	return b
 }
 
