@@ -31,7 +31,8 @@ The first two lines set MORTAR_SERVER and MORTAR_ADMIN; paste them into another 
 the nodes follows, as a live table on a terminal and otherwise as one line per change.
 
 To see a failover, kill a node (kill -9 PID) or pause it (kill -STOP PID). A node that exits is
-restarted after 5 seconds.
+restarted after 5 seconds. Kafka clients use ports 9092 to 9094 or, with another --port, each node's
+client port +6.
 
 With --groups 2 or more, run that many replica groups, named g1, g2 and so on, with etcd and the
 controller mortarctl. A third line sets MORTARCTL_ETCD. Spread topics can be created once the
@@ -45,7 +46,7 @@ Columns: node, pid, client, admin, state.`,
 	}
 	f := c.Flags()
 	f.StringVar(&o.dir, "dir", "", "`directory` that keeps data and logs between runs (default: temporary, removed on exit)")
-	f.IntVar(&o.port, "port", 7188, "first node's client port; peer and admin are +1 and +2, other nodes +10 and +20; 0 picks free ports")
+	f.IntVar(&o.port, "port", devDefaultPort, "first node's client port; peer and admin are +1 and +2, other nodes +10 and +20; 0 picks free ports")
 	f.StringVar(&o.mortard, "mortard", "", "`path` of the broker executable (default: next to mortarmq, or in PATH)")
 	f.IntVar(&o.groups, "groups", 1, "number of replica groups, 1 to 8; each takes the next 30 ports, etcd +3 and +4, the controller +5")
 	f.StringVar(&o.mortarctl, "mortarctl", "", "`path` of the controller executable, for --groups (default: next to mortarmq, or in PATH)")

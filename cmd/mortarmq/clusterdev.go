@@ -191,7 +191,7 @@ func (d *devCluster) place(port, groups int) error {
 		}
 		d.nodes = append(d.nodes, n)
 	}
-	ports.held = append(ports.held, d.placeKafka(port == 0)...)
+	ports.held = append(ports.held, d.placeKafka(port)...)
 	for g := range groups {
 		nodes, dir := d.nodes[g*devNodes:][:devNodes], d.dir
 		if g > 0 { // the first group stays where it is without --groups, so a kept directory can grow
@@ -247,17 +247,29 @@ func (d *devCluster) configure(nodes []*devNode, dir string) error {
 	return nil
 }
 
-// devKafkaPort is the Kafka port of the first node. The others follow it.
-const devKafkaPort = 9092
+const (
+	// devDefaultPort is the default of --port, and devKafkaPort the first Kafka port that goes with it.
+	devDefaultPort = 7188
+	devKafkaPort   = 9092
+	// devKafkaOffset is how far a node's Kafka port is above its client port with any other --port.
+	devKafkaOffset = 6
+)
+
+// kafkaPortOf returns the Kafka port of a node. It depends on --port, so that clusters that start together do not race for a port.
+func kafkaPortOf(node, firstPort int) int {
+	switch firstPort {
+	case 0:
+		return 0
+	case devDefaultPort:
+		return devKafkaPort + node
+	}
+	return firstPort + devStep*node + devKafkaOffset
+}
 
 // placeKafka gives the first group Kafka ports, or none if one is taken. It returns the listeners that hold them.
-func (d *devCluster) placeKafka(anyPort bool) (held []net.Listener) {
+func (d *devCluster) placeKafka(firstPort int) (held []net.Listener) {
 	for i := range devNodes {
-		port := devKafkaPort + i
-		if anyPort {
-			port = 0
-		}
-		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
+		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(kafkaPortOf(i, firstPort))))
 		if err != nil {
 			d.app.note("continuing without the Kafka listener: %v", err)
 			return held

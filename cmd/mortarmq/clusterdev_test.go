@@ -66,6 +66,16 @@ func TestClusterDev_NamesWhatIsInTheWay(t *testing.T) {
 	}
 }
 
+func TestClusterDev_KafkaPortsFollowThePortFlag(t *testing.T) {
+	for first, want := range map[int][devNodes]int{7188: {9092, 9093, 9094}, 17188: {17194, 17204, 17214}, 0: {}} {
+		for node, port := range want {
+			if got := kafkaPortOf(node, first); got != port {
+				t.Errorf("--port %d: node %d has Kafka port %d, want %d", first, node, got, port)
+			}
+		}
+	}
+}
+
 func TestClusterDev_TableLinesUp(t *testing.T) {
 	got := string(devTable([]devRow{
 		{0, 17, "127.0.0.1:7188", "127.0.0.1:7190", "leader of epoch 2, quorum healthy, serving"},

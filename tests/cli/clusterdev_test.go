@@ -35,7 +35,7 @@ func devPort(t *testing.T) string {
 	t.Helper()
 	free := func(first int) bool {
 		for node := range 3 {
-			for k := range 3 {
+			for _, k := range []int{0, 1, 2, 6} { // client, peer, admin, Kafka
 				l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(first+10*node+k)))
 				if err != nil {
 					return false
@@ -93,6 +93,7 @@ func (d *dev) until(what string, done func() bool) {
 		select {
 		case f, ok := <-d.lines:
 			if !ok {
+				_ = d.cmd.Wait() // stderr is complete afterwards
 				d.t.Fatalf("cluster dev ended before %s: %s", what, d.stderr.String())
 			}
 			if len(f) == 1 {
@@ -149,6 +150,8 @@ func (d *dev) end() {
 		select {
 		case _, open = <-d.lines:
 		case <-deadline:
+			_ = d.cmd.Process.Kill()
+			_ = d.cmd.Wait()
 			d.t.Fatalf("it does not end: %s", d.stderr.String())
 		}
 	}
