@@ -6,6 +6,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// devDefaultPort is the default of cluster dev's --port.
+const devDefaultPort = 7188
+
 func (a *app) clusterCommand() *cobra.Command {
 	return group("cluster", "Inspect the cluster, manage feature levels, or run a local cluster", a.clusterStatus(), a.clusterFeatures(), a.clusterFinalize(), a.clusterDev())
 }

@@ -248,9 +248,8 @@ func (d *devCluster) configure(nodes []*devNode, dir string) error {
 }
 
 const (
-	// devDefaultPort is the default of --port, and devKafkaPort the first Kafka port that goes with it.
-	devDefaultPort = 7188
-	devKafkaPort   = 9092
+	// devKafkaPort is the first node's Kafka port with the default --port.
+	devKafkaPort = 9092
 	// devKafkaOffset is how far a node's Kafka port is above its client port with any other --port.
 	devKafkaOffset = 6
 )
