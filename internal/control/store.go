@@ -7,7 +7,7 @@ import (
 )
 
 // ErrConflict reports that the store has changed since it was read. The change may be the write itself, if its first response was lost,
-// so the caller must read again and decide anew.
+// so the caller must reread the store before it retries.
 var ErrConflict = errors.New("the registry has changed")
 
 // Store is a key-value store with one revision for all its keys. Comparing that revision makes every write serializable, including those
