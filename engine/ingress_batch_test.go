@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -106,7 +107,7 @@ func TestHandshake_EachDataDirectoryKeepsItsOwnID(t *testing.T) {
 	}
 	dir := t.TempDir()
 	first, again, other := handshake(dir), handshake(dir), handshake(t.TempDir())
-	if first.FeatureLevel != 2 || first.Features != servedFeatures || first != again || first.ClusterID == other.ClusterID {
+	if first.FeatureLevel != uint16(feature.Newest) || first.Features != servedFeatures || first != again || first.ClusterID == other.ClusterID {
 		t.Errorf("first start %+v, restart %+v, another directory %+v", first, again, other)
 	}
 }

@@ -116,7 +116,7 @@ func TestRecycle_WaitsForFinalize(t *testing.T) {
 	}
 	p.fillNew("new", 1)
 	mustClose(t, e)
-	if _, err := Open(old); err == nil || !strings.Contains(err.Error(), "feature level 2") {
+	if _, err := Open(old); err == nil || !strings.Contains(err.Error(), "supports levels up to 1") {
 		t.Errorf("an older binary after finalize: %v", err)
 	}
 }
