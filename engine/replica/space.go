@@ -22,6 +22,11 @@ func (n *Node) SetSpace(now time.Duration, s Space) {
 	if s.Full && !n.space.Full {
 		n.fullSince = n.now
 	}
+	if !s.Full && s.Room >= n.cfg.MinRoom {
+		// The disk has recovered, so filling it again is a new incident. Leadership still cannot circulate among
+		// nearly full disks: each turn uses up MinRoom.
+		n.handedOver = false
+	}
 	n.space = s
 	n.update()
 }
@@ -100,6 +105,7 @@ func (n *Node) makeWay() {
 		}
 	}
 	if to != nil {
+		n.handedOver, n.handedAt = true, n.now
 		n.handOver(to, EventHandsOver, protocol.CodeStorageHighWatermark)
 	}
 }
@@ -162,7 +168,6 @@ func (p *peerState) missedSince() time.Duration {
 
 // handOver has a leader step down in favour of another node.
 func (n *Node) handOver(to *peerState, what EventKind, why protocol.ErrorCode) {
-	n.handedOver, n.handedAt = true, n.now
 	n.passedOn, n.passedAt = true, n.now
 	n.event(what, to.id, why)
 	n.stepDown(what == EventTransfer)
@@ -179,6 +184,6 @@ const (
 	fullFor = 2 * time.Second
 	// awayFor is how long a node hasn't been heard of when it counts as away: longer than a restart takes.
 	awayFor = 15 * time.Second
-	// handOverEvery is how often a full leader, or a slow one, hands over at most, whatever comes of it.
+	// handOverEvery is how often a leader hands over at most while its disk stays full or slow.
 	handOverEvery = time.Minute
 )

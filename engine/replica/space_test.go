@@ -364,3 +364,42 @@ func TestOutpaced_HandsOverNowAndThenToANodeWithRoom(t *testing.T) {
 		})
 	}
 }
+
+func TestSpace_OnlyAnUnresolvedFullDiskDelaysTheNextHandOver(t *testing.T) {
+	spaces := map[NodeID]Space{2: roomy, 3: roomy}
+	setSpace := func(s *solo, space Space) { s.do(func(now time.Duration) { s.n.SetSpace(now, space) }) }
+	fillAndFree := func(free uint64) func(*solo) {
+		return func(s *solo) {
+			s.do(func(now time.Duration) { s.n.Nominate(now, 0) })
+			setSpace(s, full)
+			s.goOn(2*fullFor, spaces)
+			setSpace(s, Space{Room: free})
+		}
+	}
+	for name, c := range map[string]struct {
+		stepDown func(*solo)
+		want     bool
+	}{
+		"planned transfer":        {func(s *solo) { s.ack(2, Voter); _ = s.transfer() }, true},
+		"slow disk":               {func(s *solo) { s.do(func(now time.Duration) { s.n.Outpaced(now, 2) }) }, true},
+		"full disk, then freed":   {fillAndFree(DefaultMinRoom), true},
+		"full disk, barely freed": {fillAndFree(DefaultMinRoom - 1), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := nominating(t)
+			if c.stepDown(s); s.n.role != follower {
+				t.Fatal("the leader did not step down the first time")
+			}
+			s.clear()
+			s.pass(2 * DefaultLease)
+			s.lead()
+			s.join(2, roomy)
+			s.join(3, roomy)
+			setSpace(s, full)
+			s.goOn(2*fullFor, spaces)
+			if got := s.n.role == follower; got != c.want {
+				t.Errorf("handed over within %v: %v, want %v", 2*fullFor, got, c.want)
+			}
+		})
+	}
+}
