@@ -22,6 +22,10 @@ type Append struct {
 
 	// First is the sequence of the batch's first message.
 	First uint64
+	// Resent is set if the batch was taken for a duplicate and not stored. The caller must settle Doubt before it
+	// reports success.
+	Resent bool
+	Doubt  producer.Doubt
 	// Committed and Last are the partition's last committed and last assigned sequences.
 	Committed, Last uint64
 	// Code and Text say why the batch was refused; Code is 0 if it was not. With Uncertain it may be committed nevertheless.
@@ -30,14 +34,14 @@ type Append struct {
 	Uncertain bool
 }
 
+// KafkaProducerBit is set in every EpochProducer's ID. It also keeps Kafka's id 0 apart from "no producer".
+const KafkaProducerBit = producer.KafkaBit
+
 // EpochProducer numbers a batch as Kafka does: sequences count from 0 in each epoch and wrap at 2^31.
 type EpochProducer struct {
-	ID       uint64
+	ID       uint64 // with KafkaProducerBit
 	Epoch    uint16 // below 2^15
 	Sequence uint32 // of the first message
-	// Resume lets a producer that the partition does not know start at this sequence. The caller must clear it while an earlier batch of the
-	// producer may have been refused.
-	Resume bool
 }
 
 // AppendSink receives finished Appends, on any goroutine and possibly before Ingress.Append returns. It must not block.
@@ -80,5 +84,5 @@ func (a *Append) refuse(code protocol.ErrorCode, text string, uncertain bool) {
 }
 
 func (p EpochProducer) position() producer.Position {
-	return producer.Position{Epoch: p.Epoch, Sequence: p.Sequence, Resume: p.Resume}
+	return producer.Position{Epoch: p.Epoch, Sequence: p.Sequence}
 }

@@ -290,6 +290,9 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		switch {
 		case r.typed != nil:
 			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.window, key, r.typed.Producer.position(), uint64(r.count))
+			if r.typed.Resent = v == producer.Duplicate; r.typed.Resent {
+				r.typed.Doubt = w.Doubt(r.producerSeq)
+			}
 		case r.op == protocol.OpPubBatch:
 			w, v, seq = s.dedup.CheckBatch(part.window, key, r.producerSeq, uint64(r.count))
 		default:

@@ -22,21 +22,6 @@ type pipeline struct {
 
 	mu    sync.Mutex
 	queue container.Deque[*produce]
-	// unconfirmed has, for each idempotent producer and partition, the first batch on this connection that is not known to be stored.
-	unconfirmed map[producerKey]producerPosition
-}
-
-// maxUnconfirmed bounds pipeline.unconfirmed. Only refused batches stay in it.
-const maxUnconfirmed = 1 << 14
-
-type producerKey struct {
-	id, topicHash uint64
-	partition     int32
-}
-
-type producerPosition struct {
-	epoch    uint16
-	sequence uint32
 }
 
 // takeSlot waits until the connection may have another Produce request in progress. push must follow.
@@ -44,7 +29,6 @@ func (c *conn) takeSlot() {
 	p := &c.pipeline
 	if p.slots == nil {
 		p.slots, p.wake, p.stop = make(chan struct{}, maxPipelined), make(chan struct{}, 1), make(chan struct{})
-		p.unconfirmed = map[producerKey]producerPosition{}
 		go c.writeLoop()
 	}
 	if len(p.slots) == cap(p.slots) {
@@ -68,29 +52,6 @@ func (p *pipeline) popFinished() *produce {
 		return nil
 	}
 	return p.queue.Pop()
-}
-
-// mayResume notes a batch and reports whether a partition that does not know its producer may start at it. That is not so behind a batch that
-// may have been refused: the refused one, when it came again, would be taken for a duplicate and lost.
-func (p *pipeline) mayResume(key producerKey, at producerPosition) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	first, ok := p.unconfirmed[key]
-	if ok && first.epoch == at.epoch {
-		return first == at
-	}
-	if !ok && len(p.unconfirmed) >= maxUnconfirmed {
-		return at.sequence == 0 // and none of its successors may
-	}
-	p.unconfirmed[key] = at
-	return true
-}
-
-// confirm notes that the partition knows the producer, and checks its sequences from now on.
-func (p *pipeline) confirm(key producerKey) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.unconfirmed, key)
 }
 
 // wait returns when every response has been written.

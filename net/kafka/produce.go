@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/engine"
@@ -27,12 +26,14 @@ const (
 	// congestionPause is how often a connection that waits for a shard's queue looks at it again.
 	congestionPause = time.Millisecond
 	noTransactions  = "Kafka transactions are not offered: remove transactional.id"
+	outOfOrder      = "the batch is neither the producer's next one nor one of its last five"
 )
 
 // produce is a Produce request in progress.
 type produce struct {
 	header
 	c             *conn
+	engine        *engine.Engine
 	acks          int16
 	transactional bool
 	batches       []producedBatch
@@ -123,6 +124,7 @@ func (r *produce) decode(body cursor) error {
 // submit checks each batch and hands it to its shard.
 func (r *produce) submit() {
 	c, inflatable := r.c, maxInflatedBytes
+	r.engine = c.View.Engine
 	var topic *coord.Topic
 	var code int16
 	var text string
@@ -131,7 +133,6 @@ func (r *produce) submit() {
 		if i == 0 || b.topic != r.batches[i-1].topic {
 			topic, code, text = r.checkTopic(b.topic)
 		}
-		c.identify(b)
 		if b.code, b.text = c.checkPartition(topic, code, b.partition, noEpoch), text; b.code != 0 {
 			continue
 		}
@@ -190,20 +191,11 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 		return err
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
-	return nil
-}
-
-// identify sets b.Producer. It comes before any check, so that every refusal holds back the producer's later batches.
-func (c *conn) identify(b *producedBatch) {
-	if p := record.ProducerOf(b.records); p.ID >= 0 {
-		// The high bit keeps id 0, which is valid in Kafka, apart from "no producer".
-		b.Producer = engine.EpochProducer{ID: uint64(p.ID) | 1<<63, Epoch: uint16(p.Epoch), Sequence: uint32(p.Sequence)}
-		b.Producer.Resume = c.pipeline.mayResume(b.producerKey(), producerPosition{b.Producer.Epoch, b.Producer.Sequence})
+	if from := p.Producer; from.ID >= 0 {
+		id := uint64(from.ID) | engine.KafkaProducerBit
+		b.Producer = engine.EpochProducer{ID: id, Epoch: uint16(from.Epoch), Sequence: uint32(from.Sequence)}
 	}
-}
-
-func (b *producedBatch) producerKey() producerKey {
-	return producerKey{b.Producer.ID, xxhash.Sum64String(b.topic), b.partition}
+	return nil
 }
 
 // Appended implements engine.AppendSink.
@@ -236,13 +228,16 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 		if b.code == 0 {
 			b.code, b.text = appendError(&b.Append), b.Text
 		}
+		if b.code == 0 && b.Resent {
+			b.code = confirmResend(r.engine, b)
+		}
+		if b.code == api.ErrOutOfOrderSequenceNumber {
+			b.text = outOfOrder
+		}
 		if out.ErrorCode = b.code; b.code == 0 {
 			out.BaseOffset = int64(b.First) - 1
 			counters.producedMessages.Add(uint64(b.count))
 			counters.producedBytes.Add(uint64(b.size))
-			if b.Producer.ID != 0 {
-				r.c.pipeline.confirm(b.producerKey())
-			}
 		} else {
 			ok = false
 			counters.refusedBatches.Add(1)
@@ -286,10 +281,8 @@ func appendError(a *engine.Append) int16 {
 		return api.ErrNotLeaderOrFollower
 	case protocol.CodeStorageHighWatermark, protocol.CodeInternal:
 		return api.ErrKafkaStorageError
-	case protocol.CodeSeqGap, protocol.CodeBatchOverlap:
+	case protocol.CodeSeqGap:
 		return api.ErrOutOfOrderSequenceNumber
-	case protocol.CodeSeqExpired:
-		return api.ErrDuplicateSequenceNumber
 	case protocol.CodeProducerEpochStale:
 		return api.ErrInvalidProducerEpoch
 	}

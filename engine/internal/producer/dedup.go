@@ -3,6 +3,7 @@ package producer
 
 import (
 	"fmt"
+	"slices"
 	"sort"
 
 	"github.com/mortarmq/mortarmq/engine/dedupsnap"
@@ -28,6 +29,9 @@ type run struct {
 // last is the highest producer_seq of the run.
 func (r *run) last() uint64 { return r.pseq + r.n - 1 }
 
+// end is the highest sequence of the run.
+func (r *run) end() wal.Sequence { return r.seq + wal.Sequence(r.n) - 1 }
+
 func (r *run) continuesWith(next run) bool {
 	return r.pseq+r.n == next.pseq && r.seq+wal.Sequence(r.n) == next.seq
 }
@@ -48,8 +52,10 @@ type Window struct {
 	runs []run  // oldest first
 	// batches: the producer may send batches, so the window spans protocol.ProducerWindow runs instead of messages.
 	batches bool
-	// epochs: the producer was seen by CheckEpoch.
-	epochs bool
+	// restored is the highest producer_seq that came from a snapshot.
+	restored uint64
+	// previous has the runs of the producer's previous epoch, while this epoch may still be rolled back.
+	previous []run
 
 	// position in the least-recently-used list
 	prev, next *Window
@@ -147,7 +153,11 @@ func (w *Window) check(first, last uint64) (Verdict, wal.Sequence) {
 	case last < w.runs[0].pseq:
 		return Expired, 0
 	}
-	r := &w.runs[sort.Search(len(w.runs), func(i int) bool { return w.runs[i].last() >= first })]
+	i := sort.Search(len(w.runs), func(i int) bool { return w.runs[i].last() >= first })
+	r := w.runs[i]
+	for i++; last > r.last() && i < len(w.runs) && r.continuesWith(w.runs[i]); i++ {
+		r.n += w.runs[i].n
+	}
 	if first < r.pseq || last > r.last() {
 		return Overlap, 0
 	}
@@ -165,21 +175,24 @@ func (d *Dedup) RecordBatch(w *Window, key Key, pseq, count uint64, seq wal.Sequ
 }
 
 func (d *Dedup) note(w *Window, key Key, next run, batch bool, committed func(wal.StreamID) wal.Sequence) *Window {
+	var previous []run
 	if w != nil && next.pseq != w.last+1 {
 		// A new epoch, or in a replay a window that was dropped and begun again after the snapshot.
+		if committed != nil {
+			previous = slices.Clone(w.committedRuns(committed(key.Stream)))
+		}
 		d.drop(w)
 		w = nil
 	}
 	if w == nil {
 		w = d.add(key)
+		w.previous = previous
+		d.bytes += int64(len(previous)) * runCost
+	} else if w.previous != nil && (committed == nil || w.runs[0].seq <= committed(key.Stream)) {
+		d.forgetPrevious(w)
 	}
 	w.last, w.batches = next.last(), w.batches || batch
-	if n := len(w.runs); n > 0 && w.runs[n-1].continuesWith(next) {
-		w.runs[n-1].n += next.n
-	} else {
-		w.runs = append(w.runs, next)
-		d.bytes += runCost
-	}
+	d.bytes += w.extend(next) * runCost
 	d.trim(w)
 	if d.bytes > d.limit {
 		d.evict(w, committed)
@@ -256,7 +269,13 @@ func (d *Dedup) touch(w *Window) {
 	d.pushFront(w)
 }
 
+func (d *Dedup) forgetPrevious(w *Window) {
+	d.bytes -= int64(len(w.previous)) * runCost
+	w.previous = nil
+}
+
 func (d *Dedup) drop(w *Window) {
+	d.forgetPrevious(w)
 	d.unlink(w)
 	w.owner = nil
 	delete(d.windows, w.key)
@@ -293,8 +312,8 @@ func (d *Dedup) shorten(w *Window, committed func(wal.StreamID) wal.Sequence) {
 		for limit := committed(w.key.Stream); i > 0 && w.runs[i].seq > limit; i-- {
 		}
 	}
-	if w.epochs {
-		i = min(i, len(w.runs)-epochRuns)
+	if w.keepsBatchesApart() {
+		i -= recentBatches - 1
 	}
 	if i <= 0 {
 		return
@@ -328,7 +347,8 @@ func (d *Dedup) Replay(stream wal.StreamID, r *wal.Record) {
 	if w != nil {
 		d.touch(w)
 	}
-	if w != nil && r.ProducerSeq <= w.last {
+	// An old producer_seq at a new sequence means that the leader had evicted the window.
+	if w != nil && r.ProducerSeq <= w.last && r.Sequence <= w.runs[len(w.runs)-1].end() {
 		return
 	}
 	count := uint64(r.Count())
@@ -346,7 +366,7 @@ func (d *Dedup) Snapshot(committed func(wal.StreamID) wal.Sequence) []byte {
 	for w := d.lru.prev; w != &d.lru; w = w.prev {
 		limit := committed(w.key.Stream)
 		s.Topic, s.Partition, s.ProducerID, s.Runs = w.key.Stream.Topic, w.key.Stream.Partition, w.key.Producer, s.Runs[:0]
-		for _, r := range w.runs {
+		for _, r := range w.committedRuns(limit) {
 			if r.seq > limit {
 				break
 			}
@@ -373,7 +393,7 @@ func (d *Dedup) Restore(b []byte) error {
 		w.batches = true // the snapshot does not say
 		for _, r := range s.Runs {
 			w.runs = append(w.runs, run{pseq: r.ProducerSeq, seq: wal.Sequence(r.Sequence), n: r.Count})
-			w.last = r.Last()
+			w.last, w.restored = r.Last(), r.Last()
 			d.bytes += runCost
 		}
 		if d.bytes > d.limit {

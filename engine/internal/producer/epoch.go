@@ -1,6 +1,10 @@
 package producer
 
-import "github.com/mortarmq/mortarmq/wal"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
 
 // Kafka producers have an epoch and 31-bit sequences that count from 0. They are stored as
 //
@@ -8,44 +12,105 @@ import "github.com/mortarmq/mortarmq/wal"
 //
 // so that replay and snapshots treat them like any other producer.
 const (
-	epochShift = 48
-	// epochRuns is the fewest runs that such a producer's window keeps: it may have that many batches in flight.
-	epochRuns = 5
+	epochShift   = 48
+	sequenceMask = 1<<31 - 1
+	// recentBatches is how many of a Kafka producer's batches are recognized when they are sent again.
+	recentBatches = 5
+	// KafkaBit is set in the id of every Kafka producer. A native producer's id may have it too.
+	KafkaBit = 1 << 63
 )
 
 // Position is where a Kafka producer says that its batch begins.
 type Position struct {
 	Epoch    uint16
 	Sequence uint32
-	// Resume accepts any sequence from an unknown producer, whose window may have been evicted.
-	Resume bool
 }
 
-// CheckEpoch is CheckBatch for a Kafka producer. It also returns the batch's producer_seq.
-func (d *Dedup) CheckEpoch(hint *Window, key Key, at Position, count uint64) (w *Window, v Verdict, seq wal.Sequence, pseq uint64) {
-	base := uint64(at.Epoch)<<epochShift + 1
+// CheckEpoch is CheckBatch under Kafka's rules. It also returns the batch's producer_seq.
+//
+// An unknown producer may start anywhere, and a new epoch starts at 0. A duplicate has the epoch, first sequence and
+// count of one of the last five batches. Anything else that is not next is a Gap. A Duplicate is subject to
+// Window.Doubt.
+func (d *Dedup) CheckEpoch(
+	hint *Window, key Key, at Position, count uint64,
+) (w *Window, v Verdict, seq wal.Sequence, pseq uint64) {
+	base, first := uint64(at.Epoch)<<epochShift+1, uint64(at.Sequence)
 	if w = d.find(hint, key); w == nil {
-		if at.Resume {
-			return nil, Accept, 0, base + uint64(at.Sequence)
-		}
-		return nil, Gap, 0, 0
+		return nil, Accept, 0, base + first
 	}
-	w.epochs = true
 	switch epoch := uint16((w.last - 1) >> epochShift); {
 	case at.Epoch < epoch:
 		return w, Fenced, 0, 0
-	case at.Epoch > epoch && at.Sequence == 0:
+	case at.Epoch > epoch && first == 0:
 		return w, Accept, 0, base
 	case at.Epoch > epoch:
 		return w, Gap, 0, 0
+	case first == (w.last+1-base)&sequenceMask:
+		return w, Accept, 0, w.last + 1
 	}
-	// Take the unwrapped sequence that is nearest to the expected one.
-	expected := int64(w.last + 1 - base)
-	unwrapped := expected + int64(int32((at.Sequence-uint32(expected))<<1)>>1)
-	if unwrapped < 0 {
-		return w, Gap, 0, 0
+	for _, r := range w.recent() {
+		skip := (first - (r.pseq - base)) & sequenceMask
+		if skip == 0 && count == r.n || w.mayBeJoined(r) && skip+count <= r.n {
+			return w, Duplicate, r.seq + wal.Sequence(skip), r.pseq + skip
+		}
 	}
-	pseq = base + uint64(unwrapped)
-	v, seq = w.check(pseq, pseq+count-1)
-	return w, v, seq, pseq
+	return w, Gap, 0, 0
+}
+
+// Span is a range of a partition's sequences, both ends included.
+type Span struct{ First, Last uint64 }
+
+// Doubt is what the log must confirm about a duplicate: that a batch of its length begins where it was found, and that
+// Spans hold at most Batches batches from there on. If Spans is empty, there is nothing to confirm.
+type Doubt struct {
+	Spans   []Span
+	Batches int
+}
+
+// Doubt returns what the window does not know about the duplicate that CheckEpoch found at pseq.
+func (w *Window) Doubt(pseq uint64) Doubt {
+	doubt := Doubt{Batches: recentBatches}
+	for _, r := range w.recent() {
+		switch {
+		case r.last() < pseq:
+		case w.mayBeJoined(r), r.pseq == pseq && r.pseq < w.restored:
+			doubt.Spans = append(doubt.Spans, Span{uint64(r.seq), uint64(r.seq) + r.n - 1})
+		default:
+			doubt.Batches--
+		}
+	}
+	return doubt
+}
+
+func (w *Window) recent() []run { return w.runs[max(len(w.runs)-recentBatches, 0):] }
+
+// mayBeJoined reports whether a recent run may be several batches. A snapshot does not say: earlier releases joined all
+// adjacent batches, and leaving out what is not committed makes older runs recent again.
+func (w *Window) mayBeJoined(r run) bool { return r.pseq <= w.restored && r.n > 1 }
+
+// keepsBatchesApart reports whether the producer may be a Kafka producer, each of whose recent batches needs its own run.
+func (w *Window) keepsBatchesApart() bool { return w.batches && w.key.Producer&KafkaBit != 0 }
+
+// extend adds a run, and returns by how many the runs have grown.
+func (w *Window) extend(next run) int64 {
+	w.runs = append(w.runs, next)
+	i := len(w.runs) - 1
+	if w.keepsBatchesApart() {
+		i -= recentBatches
+	}
+	if i < 1 || !w.runs[i-1].continuesWith(w.runs[i]) {
+		return 1
+	}
+	w.runs[i-1].n += w.runs[i].n
+	w.runs = slices.Delete(w.runs, i, i+1)
+	return 0
+}
+
+// committedRuns returns the runs that stand for w if only the sequences up to limit are committed. Until the first
+// batch of a new epoch is, those are the previous epoch's.
+func (w *Window) committedRuns(limit wal.Sequence) []run {
+	if w.runs[0].seq > limit {
+		return w.previous
+	}
+	return w.runs
 }

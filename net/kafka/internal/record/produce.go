@@ -48,19 +48,12 @@ type Producer struct {
 	Sequence int32
 }
 
-// ProducerOf reads the header of records that have not been verified.
-func ProducerOf(records []byte) Producer {
-	if len(records) < headerLen {
-		return Producer{ID: -1}
-	}
-	return Producer{int64(be.Uint64(records[43:])), int16(be.Uint16(records[51:])), int32(be.Uint32(records[53:]))}
-}
-
 // Produced is a batch from a Produce request.
 type Produced struct {
 	// Batch is in the stored format.
 	Batch []byte
 	batch.Header
+	Producer Producer
 }
 
 // Compressed reports whether Adopt may have to decompress records.
@@ -86,7 +79,8 @@ func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (
 		return fmt.Errorf("%w: checksum mismatch", ErrCorrupt)
 	}
 	attributes, lastDelta, count := be.Uint16(records[crcEnd:]), int32(be.Uint32(records[23:])), int32(be.Uint32(records[57:]))
-	switch from := ProducerOf(records); {
+	p.Producer = Producer{int64(be.Uint64(records[43:])), int16(be.Uint16(records[51:])), int32(be.Uint32(records[53:]))}
+	switch from := p.Producer; {
 	case attributes&(transactional|control) != 0:
 		return fmt.Errorf("%w: Kafka transactions are not offered", ErrUnsupported)
 	case lastDelta != count-1:

@@ -1,0 +1,59 @@
+package kafka
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// confirmResend returns the error code for a batch that its shard took for a duplicate. Producer state that came from
+// a snapshot does not tell where batches begin, so up to six records are read from the log to find out.
+func confirmResend(e *engine.Engine, b *producedBatch) int16 {
+	spans, left := b.Doubt.Spans, b.Doubt.Batches
+	for _, span := range spans {
+		for next := max(span.First, b.First); next <= span.Last; {
+			stored, code := lookUpBatch(e, b.Topic, b.Partition, next)
+			if code == api.ErrOffsetOutOfRange { // retention removed the records, so each span counts as one batch
+				stored.first, stored.last = span.First, span.Last
+			} else if code != 0 {
+				return code
+			}
+			differs := next == b.First && (stored.first != b.First || stored.last != b.First+uint64(b.count)-1)
+			if left--; differs || left < 0 {
+				return api.ErrOutOfOrderSequenceNumber
+			}
+			next = stored.last + 1
+		}
+	}
+	return 0
+}
+
+// storedBatch is the range of a record's sequences.
+type storedBatch struct{ first, last uint64 }
+
+// lookUpBatch finds the record that holds a committed sequence. Any goroutine may call it.
+func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64) (storedBatch, int16) {
+	var done readGroup
+	done.Add(1)
+	r := engine.Read{Topic: t, Partition: partition, From: sequence, MaxBytes: 1, Wait: time.Second, Sink: &done}
+	in := e.NewIngress()
+	if in.Read(&r); in.Flush() {
+		in.Lend()
+	}
+	done.Wait()
+	defer r.Release()
+	switch {
+	case r.Code != 0:
+		return storedBatch{}, readError(r.Code)
+	case r.Result.Start > sequence:
+		return storedBatch{}, api.ErrOffsetOutOfRange
+	case len(r.Records) == 0:
+		return storedBatch{}, api.ErrRequestTimedOut
+	}
+	var rec wal.Record
+	wal.PeekRecord(r.Records, &rec)
+	return storedBatch{uint64(rec.Sequence), uint64(rec.Last())}, 0
+}
