@@ -109,7 +109,7 @@ type Consumer struct {
 	seed   maphash.Seed
 	ready  ring[*lane]
 	tick   uint64 // seconds connected
-	lease  uint64 // in ticks: ConsumerOptions.Lease, or a shorter one that was found out
+	leaseTerms
 
 	stats ConsumerStats
 	// fetchHandover and fetchFloors are running.
@@ -215,7 +215,8 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 func (c *Client) newConsumer(t Topic, group string, opts *ConsumerOptions) *Consumer {
 	k := &Consumer{client: c, opts: *opts, topic: t, group: group, joined: make(chan struct{}), messages: make(chan *Message, takeBatch),
 		parts: map[uint16]*assigned{}, lanes: opts.lanes(), seed: maphash.MakeSeed(), left: make(chan struct{}), quiet: make(chan struct{}),
-		lost: map[lostAck]struct{}{}, lease: uint64(opts.Lease / time.Second)}
+		lost: map[lostAck]struct{}{}}
+	k.assumeLease(opts.Lease)
 	k.takers.L, k.called.L = &k.mu, &k.mu
 	k.abandoned, k.abandon = context.WithCancel(context.Background())
 	return k

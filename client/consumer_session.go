@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -49,6 +50,7 @@ func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error
 	})
 	err = k.read(l)
 	ticker.stop()
+	k.stopFastRenewal()
 	l.close()
 	k.stopPrefetching()
 	k.disconnect()
@@ -64,6 +66,7 @@ func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error
 func (k *Consumer) subscribe(l *link) error {
 	settings := k.opts.GroupSettings
 	batched := l.broker.Features.Has(protocol.FeatureDeliver)
+	leases := batched && l.broker.Features.Has(protocol.FeatureLeases)
 	for {
 		m := k.subRequest(settings)
 		if m == nil {
@@ -71,6 +74,9 @@ func (k *Consumer) subscribe(l *link) error {
 		}
 		if batched {
 			m.Flags |= protocol.SubFlagBatches
+		}
+		if leases {
+			m.Flags |= protocol.SubFlagLeases
 		}
 		if batched && l.broker.Features.Has(protocol.FeatureFollowerReads) && k.client.cfg.reads != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
@@ -107,6 +113,7 @@ func (k *Consumer) subscribe(l *link) error {
 		defer k.mu.Unlock()
 		k.out.reset()
 		k.acks.enabled = batched
+		k.leaseConnected(leases, k.opts.Lease)
 		k.credit.reset()
 		k.subID, k.member, k.joinEp, k.assEp = r.SubscriptionID, r.MemberID, r.MembershipEpoch, r.AssignmentEpoch
 		k.live, k.gone, k.aside, k.pulling, k.beats = true, false, false, false, 0
@@ -261,6 +268,13 @@ func (k *Consumer) frame(op protocol.Op, payload []byte) error {
 		return k.messageBatch(&b)
 	case protocol.OpMsgRef:
 		return k.messageRef(payload)
+	case protocol.OpLease:
+		var m protocol.Lease
+		if err := m.Decode(payload); err != nil {
+			return err
+		}
+		k.leaseTold(time.Duration(m.LeaseMs) * time.Millisecond)
+		return nil
 	case protocol.OpNotice:
 		var n protocol.Notice
 		if err := n.Decode(payload); err != nil {

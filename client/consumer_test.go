@@ -811,7 +811,7 @@ func TestConsumer_FindsOutThatTheLeaseIsShorter(t *testing.T) {
 			b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
 				return protocol.AppendErr(nil, protocol.CodeUnknownDelivery, op, ""), op == protocol.OpAck, false
 			})
-			k := newTestConsumer(t, dialFake(t, b, quick(tt.tick)), ConsumerOptions{MaxProcessing: forever})
+			k := newTestConsumer(t, dialFake(t, b, quick(tt.tick)), ConsumerOptions{Lease: defaultLease, MaxProcessing: forever})
 			m := receive(t, k, 1)[0]
 			if tt.ack {
 				waitTicks(k, 4)

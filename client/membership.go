@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"math"
-	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -168,71 +167,5 @@ func (k *Consumer) waits(m *Message) bool {
 	default: // the last ones that went to the channel are still in it
 		feeder := cmp.Or(k.share.whole, k)
 		return turn+uint64(len(feeder.messages)) > feeder.handed.Load()
-	}
-}
-
-// expired is told that the broker had ended a delivery that counted as under its lease here: the lease has run out, or the group was reset.
-// Where a renewal after a third of the lease has found that out, it is taken for the first. What a late ACK has found shows when the message
-// comes again, see message; those of broadcast groups never do.
-func (k *Consumer) expired(a *answer) {
-	k.end(a.m, k.opts.Broadcast) // a broadcast group never redelivers it
-	if a.flags&protocol.AckFlagProgress != 0 && a.held >= k.lease/3 || k.opts.Broadcast && !a.again {
-		k.learnLease(a.held)
-		return
-	}
-	if a.again { // it may have counted
-		return
-	}
-	part := a.m.part
-	if part.ranOut == nil || len(part.ranOut) >= maxRanOut {
-		part.ranOut = map[uint64]uint64{}
-	}
-	part.ranOut[a.m.Sequence] = a.held
-}
-
-// maxRanOut bounds what is remembered of deliveries that the broker had ended.
-const maxRanOut = 256
-
-// learnLease is told that the lease of a message has run out, after it was held for so many ticks at most. If that is
-// less than the group's lease is taken to be, it would run out under everything that takes as long.
-func (k *Consumer) learnLease(held uint64) {
-	shorter := max(held, uint64(minLease/time.Second))
-	if shorter >= k.lease {
-		return
-	}
-	text := "a lease expired early; renewing more often. Set ConsumerOptions.Lease to the group's lease"
-	if held < shorter {
-		text = "the group's lease is too short to be renewed in time, so messages may be redelivered during processing; set it to 3 s or more"
-	}
-	k.client.cfg.logger.Warn(text,
-		"topic", k.topic.Name, "group", k.group, "expected", time.Duration(k.lease)*time.Second, "now", time.Duration(shorter)*time.Second)
-	k.lease = shorter
-}
-
-// renewLeases sends PROGRESS for what waits or is worked on, and ends what the broker has given up by now.
-func (k *Consumer) renewLeases(part *assigned) {
-	lease, longest := k.lease, uint64(k.opts.MaxProcessing/time.Second)
-	for m := part.head; m != nil; {
-		next := m.next
-		waits := k.waits(m)
-		if waits {
-			m.born = k.tick
-		}
-		switch idle := k.tick - m.renewed; {
-		case idle >= lease:
-			if !waits {
-				k.client.cfg.logger.Warn("processing exceeded ConsumerOptions.MaxProcessing; the broker will redeliver the message",
-					"topic", m.Topic, "group", k.group, "partition", m.Partition, "sequence", m.Sequence, "attempt", m.Attempt)
-			}
-			k.end(m, k.opts.Broadcast)
-		case idle >= lease/3 && (waits || k.tick-m.born < longest):
-			k.renew(m)
-		}
-		m = next
-	}
-	for i := range part.lanes { // nobody takes them while a handler is stuck
-		for queue := &part.lanes[i].queue; queue.len() > 0 && !(*queue.at(0)).Active(); {
-			queue.pop()
-		}
 	}
 }

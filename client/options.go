@@ -248,9 +248,9 @@ type ConsumerOptions struct {
 	// partition in one ACK. That is for handlers that take microseconds: a crash then has up to 32 finished messages
 	// delivered again, not one.
 	CumulativeAcks bool
-	// Lease is the lease of the group, or the broker's delivery_lease_ms where it has none of its own; the default is the
-	// broker's default of 30 s. PROGRESS is sent after a third of it. A shorter lease that is not named here is found out when
-	// one has run out, which is a failed attempt for the messages at hand.
+	// Lease is rarely needed: the broker tells the consumer its group's lease, and PROGRESS is sent after a third of
+	// it. If Lease is set and shorter, it is used instead. A broker that predates this tells nothing; the consumer then
+	// relies on Lease, or renews every second if that is not set.
 	Lease time.Duration
 	// MaxProcessing is how long the library keeps the lease of a message alive that a handler has begun, or that was taken
 	// from Messages. After that it lets it expire, and the broker redelivers the message. What waits for its turn does not
@@ -283,9 +283,6 @@ func (o *ConsumerOptions) setDefaults() error {
 	if o.Concurrency == 0 {
 		o.Concurrency = 1
 	}
-	if o.Lease == 0 {
-		o.Lease = 30 * time.Second
-	}
 	if o.MaxProcessing == 0 {
 		o.MaxProcessing = 5 * time.Minute
 	}
@@ -308,8 +305,8 @@ func (o *ConsumerOptions) setDefaults() error {
 	if o.ParallelKeys && o.CumulativeAcks {
 		problems = append(problems, errors.New("options ParallelKeys and CumulativeAcks exclude each other"))
 	}
-	if o.Lease < minLease {
-		problems = append(problems, fmt.Errorf("option Lease %v is shorter than %v, the shortest that the client can renew in time: give the group a longer lease (Client.SetGroup)", o.Lease, minLease))
+	if o.Lease != 0 && o.Lease < minLease {
+		problems = append(problems, fmt.Errorf("option Lease %v is shorter than %v: leave it unset to follow the group's lease", o.Lease, minLease))
 	}
 	if len(o.GroupSettings) > 0xFFFF {
 		problems = append(problems, fmt.Errorf("option GroupSettings has %d bytes, the limit is 65535", len(o.GroupSettings)))

@@ -66,7 +66,7 @@ func (m *Nack) Decode(payload []byte) error {
 	m.DeliveryID = r.u64("delivery_id")
 	m.OwnershipEpoch = r.u64("ownership_epoch")
 	m.Reason = NackReason(r.atMost("reason", uint8(NackReject)))
-	m.Flags = r.flags("flags", 0)
+	m.Flags = r.flags("flags", NackFlagRelease)
 	return r.end()
 }
 
@@ -202,7 +202,7 @@ func (m *Credit) Decode(payload []byte) error {
 	m.SubscriptionID = r.u16("subscription_id")
 	m.MembershipEpoch = r.u32("membership_epoch")
 	m.OwnershipEpoch = r.u64("ownership_epoch")
-	m.Mode = CreditMode(r.atMost("mode", uint8(CreditAdd)))
+	m.Mode = CreditMode(r.atMost("mode", uint8(CreditResize)))
 	m.Count = r.u16("credit_count")
 	m.Bytes = r.u32("credit_bytes")
 	r.reserved32()

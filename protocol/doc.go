@@ -166,6 +166,17 @@
 // group gets no NOTICE, and no messages until it sends CREDIT SET. Its ownership epoch is the membership epoch in the SUB's result. Its window
 // is never overdrawn, except by one message of any size while nothing is outstanding. A CUMULATIVE ACK gets CodeUnknownDelivery.
 //
+// # Leases
+//
+// With FeatureLeases, a SUB with BATCHES and flag bit 10 (LEASES) is sent its group's lease, after the response and
+// whenever it changes:
+//
+//	0x23 LEASE  subscription_id u16 | lease_ms u32
+//
+// Such a subscription may set NACK flag bit 0 (RELEASE), which returns a message without using up an attempt, and use
+// CREDIT mode 2 (RESIZE), which changes the window's count and keeps what is outstanding. SUB flag bit 11 (PROXY) says
+// that the member's messages fail independently, so the broker need not deliver a last attempt to it alone.
+//
 // # Follower reads
 //
 // With FeatureFollowerReads, the high four bits of FETCH's start are the least current NodeRole that may answer, and there are two more frames:

@@ -157,7 +157,7 @@ func TestDecode_RefusesWhatBreaksABound(t *testing.T) {
 		{"SUB rejoin without tail", "member_id", OpSub, "\x00\x01g\x00\x01\xff\xff\x00\x00\x00\x00\x00\x00\x00\x00\x08"},
 		{"ACK unknown flag", "flags", OpAck, string(long(30)) + "\x00\x04"},
 		{"NACK reason 3", "reason", OpNack, string(long(30)) + "\x03\x00\x00"},
-		{"NACK flags", "flags", OpNack, string(long(30)) + "\x00\x00\x01"},
+		{"NACK flags", "flags", OpNack, string(long(30)) + "\x00\x00\x02"},
 		{"ERR message of 513", "message", OpErr, "\x00\x08\x03" + key16(513)},
 		{"OK result longer than the payload", "result", OpOK, "\x03\xff\xff\xff\xff"},
 		{"MSG key of 256", "key", OpMsg, string(long(48)) + "\x00\x00" + key16(256) + "\x00\x00\x00\x00"},
@@ -167,7 +167,7 @@ func TestDecode_RefusesWhatBreaksABound(t *testing.T) {
 		{"NOTICE kind", "kind", OpNotice, string(long(8)) + "\x02" + string(long(30))},
 		{"CONTROL_ACK kind", "notice_kind", OpControlAck, string(long(8)) + "\x02" + string(long(18)) + "\x00"},
 		{"CONTROL_ACK result", "result", OpControlAck, string(long(8)) + "\x00" + string(long(18)) + "\x03"},
-		{"CREDIT mode", "mode", OpCredit, string(long(14)) + "\x02" + string(long(6)) + "\x00\x00\x00\x00"},
+		{"CREDIT mode", "mode", OpCredit, string(long(14)) + "\x03" + string(long(6)) + "\x00\x00\x00\x00"},
 		{"CREDIT reserved", "reserved", OpCredit, string(long(14)) + "\x00" + string(long(6)) + "\x00\x00\x01\x00"},
 	}
 	for _, c := range cases {

@@ -37,6 +37,7 @@ var opNames = [...]string{
 	OpBackup:     "BACKUP",
 	OpTransfer:   "TRANSFER",
 	OpStats:      "STATS",
+	OpLease:      "LEASE",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

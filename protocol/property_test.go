@@ -48,7 +48,7 @@ func randomCodec(rng *rand.Rand, op Op) codec {
 	case OpSub:
 		m := &Sub{Group: randomBytes(rng, 1, MaxGroupLen), TopicID: u16(), Partition: AnyPartition,
 			StartPolicy: StartPolicy(rng.IntN(2)), CreditCount: u16(), CreditBytes: u32(), Flags: u16() & subFlags}
-		if m.Flags&(SubFlagPlain|SubFlagFollower|SubFlagRefs|SubFlagShared|SubFlagConsumerID) != 0 {
+		if m.Flags&(SubFlagPlain|subFlagsOfBatches) != 0 {
 			m.Flags |= SubFlagBatches
 		}
 		if m.Flags&SubFlagConsumerID != 0 {

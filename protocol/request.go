@@ -188,7 +188,11 @@ func (m *Pub) Decode(payload []byte) error {
 func (m *Pub) Durability() Durability { return Durability(m.Flags & PubFlagDurability) }
 
 const subFlags = SubFlagStream | SubFlagBroadcast | SubFlagRejoin | SubFlagSettings | SubFlagBatches | SubFlagPlain | SubFlagFollower | SubFlagRefs |
-	SubFlagShared | SubFlagConsumerID
+	SubFlagShared | SubFlagConsumerID | SubFlagLeases | SubFlagProxy
+
+// subFlagsOfBatches are the flags that need SubFlagBatches.
+const subFlagsOfBatches = SubFlagFollower | SubFlagRefs | SubFlagShared | SubFlagConsumerID |
+	SubFlagLeases | SubFlagProxy
 
 // AppendFrame appends the whole SUB frame, with MemberID if Flags has SubFlagRejoin and Settings if it has
 // SubFlagSettings. Group has 1 to MaxGroupLen bytes, Settings at most 65 535.
@@ -244,7 +248,7 @@ func (m *Sub) Decode(payload []byte) error {
 		r.fail("flags", r.off-2, "sets PLAIN without BATCHES")
 	}
 	if m.Flags&SubFlagBatches == 0 {
-		r.checkFlags(m.Flags, subFlags&^(SubFlagFollower|SubFlagRefs|SubFlagShared|SubFlagConsumerID), "flags", r.off-2)
+		r.checkFlags(m.Flags, subFlags&^subFlagsOfBatches, "flags", r.off-2)
 	}
 	m.MemberID, m.Settings, m.ConsumerID = 0, nil, 0
 	if m.Flags&SubFlagRejoin != 0 {

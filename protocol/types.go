@@ -78,11 +78,16 @@ const (
 	SubFlagFollower   uint16 = 1 << 2 // with BATCHES: do not join; the result is an UnsettledResult
 	SubFlagRejoin     uint16 = 1 << 3
 	SubFlagSettings   uint16 = 1 << 4
-	SubFlagBatches    uint16 = 1 << 5 // deliver with MSG_BATCH; needs FeatureDeliver
-	SubFlagPlain      uint16 = 1 << 6 // with BATCHES: the broker decompresses batches before delivery
-	SubFlagRefs       uint16 = 1 << 7 // with BATCHES: the leader may refer a backlog to a follower with MSG_REF
-	SubFlagShared     uint16 = 1 << 8 // with BATCHES: the group is a shared one
-	SubFlagConsumerID uint16 = 1 << 9 // with BATCHES: a consumer id follows
+	SubFlagBatches    uint16 = 1 << 5  // deliver with MSG_BATCH; needs FeatureDeliver
+	SubFlagPlain      uint16 = 1 << 6  // with BATCHES: the broker decompresses batches before delivery
+	SubFlagRefs       uint16 = 1 << 7  // with BATCHES: the leader may refer a backlog to a follower with MSG_REF
+	SubFlagShared     uint16 = 1 << 8  // with BATCHES: the group is a shared one
+	SubFlagConsumerID uint16 = 1 << 9  // with BATCHES: a consumer id follows
+	SubFlagLeases     uint16 = 1 << 10 // with BATCHES: send LEASE, and accept NackFlagRelease and CreditResize
+	SubFlagProxy      uint16 = 1 << 11 // with BATCHES: the member passes messages on to workers that fail independently
+
+	// NackFlagRelease returns the message to the group at once without using up an attempt. The reason is ignored.
+	NackFlagRelease uint16 = 1 << 0
 
 	AckFlagProgress   uint16 = 1 << 0
 	AckFlagCumulative uint16 = 1 << 1
@@ -138,6 +143,9 @@ type CreditMode uint8
 const (
 	CreditSet CreditMode = 0
 	CreditAdd CreditMode = 1
+	// CreditResize changes the window's count and keeps what is outstanding, so it cannot race with deliveries as
+	// CreditSet does. Bytes is ignored.
+	CreditResize CreditMode = 2
 )
 
 // Connect opens a connection's session. Token aliases the decoded payload.

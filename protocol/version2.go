@@ -24,8 +24,9 @@ const (
 	OpBackup
 	OpTransfer
 	OpStats
+	OpLease
 
-	lastOpV2 = OpStats
+	lastOpV2 = OpLease
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
@@ -50,6 +51,8 @@ const (
 	FeatureRoutes                             // ROUTE, SET_ROUTE and STATS
 	FeatureBackup                             // BACKUP
 	FeatureTransfer                           // TRANSFER
+	FeatureLeases                             // SubFlagLeases, SubFlagProxy, LEASE, NackFlagRelease and CreditResize
+	FeatureTxAnswers                          // TxListen.Answers, and TX_END with TxUndecided
 )
 
 // Has reports whether f includes all of want.

@@ -66,7 +66,7 @@ it is dead-lettered. Message content is never inserted into the command; metadat
 Each of the last four is unset if it exceeds 100 KiB or contains NUL or, on Windows, anything but
 A-Z a-z 0-9 _ . : -
 
-The lease is renewed while a command runs, provided the group's lease is at least 3s. With
+The lease is renewed while a command runs, however long that takes. With
 --concurrency, messages with the same key run one at a time. Commands cannot prompt on the terminal.
 A command gets SIGTERM, and SIGKILL 1s later, if it exceeds --exec-timeout or its partition moves to
 another member. Use 'groups update --handover' to make a rebalance wait for long jobs.

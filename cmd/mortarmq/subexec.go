@@ -27,8 +27,6 @@ const (
 	maxVariable = 100 << 10
 	// prefetchPerJob is small because a worker that dies uses up an attempt of every message it has fetched.
 	prefetchPerJob = 4
-	// shortestLease is the least that the client library accepts. It then renews every second, which suits any group's lease.
-	shortestLease = 3 * time.Second
 )
 
 // execOptions are the flags that make sub run a command for each message.
@@ -62,7 +60,6 @@ func (o *execOptions) check(f *pflag.FlagSet) error {
 func (o *execOptions) configure(c *client.ConsumerOptions) {
 	c.Concurrency, c.ParallelKeys = o.concurrency, o.concurrency > 1
 	c.CreditCount, c.SharedCreditCount = prefetchPerJob*o.concurrency, o.concurrency
-	c.Lease = shortestLease
 }
 
 // worker is a run of sub --exec.

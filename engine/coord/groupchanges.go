@@ -3,6 +3,8 @@ package coord
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/group"
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -159,6 +161,10 @@ func (c *Coordinator) changeGroup(key groupKey, g *metadata.Group, settings *met
 			Handover: settings.Handover, IdleExpiry: idleExpiry(settings),
 		})
 		c.control().GroupConfigured(id)
+		subs := c.groups.byID[id].subs
+		for _, handle := range slices.Sorted(maps.Keys(subs)) {
+			c.paused().TellLease(&subs[handle].Subscription)
+		}
 		return nil
 	}, done)
 }

@@ -218,6 +218,7 @@ func (c *Coordinator) newSub(r *Request, m *protocol.Sub) *subscription {
 		Subscription: delivery.Subscription{
 			Client: r.Client, Topic: m.TopicID, Stream: m.Flags&protocol.SubFlagStream != 0,
 			Batches: m.Flags&protocol.SubFlagBatches != 0, Plain: m.Flags&protocol.SubFlagPlain != 0, Refs: m.Flags&protocol.SubFlagRefs != 0,
+			Leases: m.Flags&protocol.SubFlagLeases != 0, Proxy: m.Flags&protocol.SubFlagProxy != 0,
 			WindowCount: uint32(m.CreditCount), WindowBytes: min(uint64(m.CreditBytes), maxWindowBytes),
 		},
 	}
@@ -294,6 +295,7 @@ func (c *Coordinator) answered(e *group.Effect) {
 		c.frame = result.AppendOK(c.frame[:0])
 		p.client.Complete(p.req, c.frame)
 		c.flushLater(p.client)
+		c.paused().TellLease(&s.Subscription)
 	default:
 		c.answerOK(p.client, p.req, p.op)
 	}

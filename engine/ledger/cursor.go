@@ -511,6 +511,20 @@ func (c *Cursor) Nack(seq Sequence, delivery DeliveryID, epoch uint64, rejected,
 	return Settling
 }
 
+// Release ends one lease without using up an attempt: the owner will not start the message.
+func (c *Cursor) Release(seq Sequence, delivery DeliveryID, epoch uint64) Verdict {
+	if v := c.fence(epoch); v != Settling {
+		return v
+	}
+	pos, ok := c.leasedAt(seq, delivery)
+	if !ok {
+		return UnknownDelivery
+	}
+	c.win.at(pos).at = 0
+	c.await(pos)
+	return Released
+}
+
 func (c *Cursor) fence(epoch uint64) Verdict {
 	switch {
 	case !c.Recorded():

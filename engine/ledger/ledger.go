@@ -81,6 +81,8 @@ const (
 	UnknownDelivery
 	// StaleOwner means that the ownership epoch is not the partition's. Nothing changed.
 	StaleOwner
+	// Released means that the message is available again; nothing goes on record.
+	Released
 )
 
 // Limits that do not depend on a group's settings.

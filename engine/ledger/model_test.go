@@ -309,7 +309,12 @@ func (w *world) settle(s *subject) {
 		want = UnknownDelivery
 	}
 	var got Verdict
-	switch k := w.rnd.IntN(10); {
+	switch k := w.rnd.IntN(11); {
+	case k == 10:
+		if got = s.c.Release(seq, id, epoch); got == Released {
+			o.to(m, sWaiting)
+			got, s.idle, m.notBefo, m.notAfter = Settling, false, 0, w.now
+		}
 	case k < 6:
 		if got = s.c.Ack(seq, id, epoch, false, false, w.now); got == Settling {
 			o.to(m, sAcking)

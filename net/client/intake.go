@@ -207,7 +207,8 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 		}
 	case protocol.OpErr:
 		c.logErr(payload)
-	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef:
+	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef,
+		protocol.OpLease:
 		c.refuse(protocol.CodeMalformedPayload, op, "only the broker sends "+op.String()+": fix the client")
 	case protocol.OpDeclare, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,

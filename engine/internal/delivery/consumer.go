@@ -17,6 +17,7 @@ type consumer struct {
 	set   *readerSet // those that its member may own
 	pool  *pool      // nil unless the group is shared; the member then owns no partition
 	seat  seat
+	lease time.Duration // the last one that it was told
 
 	// mu guards the rest, and the fields of its readers that say where they wait.
 	mu     sync.Mutex
@@ -107,6 +108,13 @@ func (k *credit) add(count uint16, bytes uint32) (grantedCount uint16, grantedBy
 	k.bytes += b
 	k.take(amount{})
 	return uint16(n), uint32(b)
+}
+
+// resize changes the window's count and keeps what is outstanding. Whatever exceeds the new window becomes debt.
+func (k *credit) resize(count uint16) {
+	outstanding := k.windowCount - k.count + k.debt.count
+	k.windowCount, k.count, k.debt.count = uint32(count), uint32(count), 0
+	k.take(amount{count: outstanding})
 }
 
 // take pays for messages, and for earlier debt, as far as the credit goes.

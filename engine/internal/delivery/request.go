@@ -123,8 +123,8 @@ func (d *Loop) onAck(r *Request) {
 
 func (d *Loop) onNack(r *Request) {
 	m := &d.nack
-	con := d.consumerOf(r, m.SubscriptionID)
-	if con == nil {
+	con, release := d.consumerOf(r, m.SubscriptionID), m.Flags&protocol.NackFlagRelease != 0
+	if con == nil || release && d.refusesExtension(r, con, "flag RELEASE") {
 		return
 	}
 	rd := d.readerFor(r, con, uint32(m.TopicID), m.Partition)
@@ -132,7 +132,12 @@ func (d *Loop) onNack(r *Request) {
 		return
 	}
 	verdict := ledger.StaleOwner
-	if rd.serves(con) {
+	switch {
+	case !rd.serves(con):
+	case release:
+		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
+		rd.loop.wake(rd)
+	default:
 		verdict = rd.cur.Nack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch,
 			m.Reason == protocol.NackReject, m.Reason == protocol.NackRetryNow, d.now)
 	}
@@ -148,7 +153,7 @@ func (d *Loop) answerVerdict(r *Request, rd *reader, v ledger.Verdict, a answer)
 	case ledger.Settling:
 		a.client, a.req, a.op = r.Client, r.Req, r.Op
 		rd.loop.ledger.later(a)
-	case ledger.Renewed:
+	case ledger.Renewed, ledger.Released:
 		d.answerOK(r.Client, r.Req, r.Op)
 	case ledger.StaleOwner:
 		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleOwner, "")
@@ -160,7 +165,7 @@ func (d *Loop) answerVerdict(r *Request, rd *reader, v ledger.Verdict, a answer)
 func (d *Loop) onCredit(r *Request) {
 	m := &d.creditM
 	con := d.consumerOf(r, m.SubscriptionID)
-	if con == nil {
+	if con == nil || m.Mode == protocol.CreditResize && d.refusesExtension(r, con, "mode RESIZE") {
 		return
 	}
 	if m.MembershipEpoch < con.sub.MembershipEpoch {
@@ -171,10 +176,14 @@ func (d *Loop) onCredit(r *Request) {
 	defer con.mu.Unlock()
 	var count uint16
 	var bytes uint32
-	if m.Mode == protocol.CreditSet {
+	switch m.Mode {
+	case protocol.CreditSet:
 		count, bytes = con.credit.set(m.Count, m.Bytes)
-	} else {
+	case protocol.CreditAdd:
 		count, bytes = con.credit.add(m.Count, m.Bytes)
+	case protocol.CreditResize:
+		count = m.Count
+		con.credit.resize(count)
 	}
 	res := con.credit.result(count, bytes)
 	d.frame = res.AppendOK(d.frame[:0])

@@ -18,6 +18,8 @@ type Subscription struct {
 	Stream, Batches, Plain bool
 	// Refs: a backlog may be referred to a follower.
 	Refs bool
+	// Leases and Proxy are the SUB flags of those names.
+	Leases, Proxy bool
 	// WindowCount and WindowBytes are the initial credit window.
 	WindowCount uint32
 	WindowBytes uint64
