@@ -204,7 +204,8 @@ func (c *conn) account() {
 		c.above = true
 	}
 	c.count(outboundGrain)
-	if copied > c.srv.opts.MaxOutbound || copied > minOutboundShare && c.srv.greedy(copied) {
+	// One response, to BACKUP or STATS, may exceed MaxOutbound by itself: that does not make its client slow.
+	if copied-c.out.largest > c.srv.opts.MaxOutbound || copied > minOutboundShare && c.srv.greedy(copied) {
 		c.srv.slowClosed.Add(1)
 		// The mutex is held, and who writes the log may block.
 		go c.srv.warn(logevent.ClientTooSlow, "slow consumer disconnected: too much unread output", slog.String("remote", c.addr), slog.Int("unread_bytes", copied))

@@ -87,7 +87,7 @@ type Options struct {
 	// A connection with twice as many is closed.
 	MaxPending int
 	// MaxOutbound bounds the copied bytes (answers and small pushes) that a connection has not taken yet, default
-	// 8 MiB. A connection above it is closed with 0x4007.
+	// 8 MiB, not counting the largest of them. A connection above it is closed with 0x4007.
 	MaxOutbound int
 	// OutboundBytes bounds the copied bytes of all connections together, default 512 MiB. A connection with more than
 	// what is left of them (and more than 64 KiB) is closed with 0x4007.

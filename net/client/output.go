@@ -51,12 +51,15 @@ type outQueue struct {
 	bytes  int    // to send, all of them
 	copied int    // of these, those in blocks
 	passed uint64 // bytes that were taken off since the beginning
+	// largest is at most the size of the largest frame copied in since the queue last held no copied bytes.
+	largest int
 }
 
 // copyIn appends a copy of frame.
 func (q *outQueue) copyIn(frame []byte) {
 	q.bytes += len(frame)
 	q.copied += len(frame)
+	q.largest = max(q.largest, len(frame))
 	for len(frame) > 0 {
 		var s *segment
 		if n := len(q.segs); n > q.head && q.segs[n-1].block != nil && cap(q.segs[n-1].b) > len(q.segs[n-1].b) {
@@ -157,6 +160,7 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 		*s = segment{}
 		q.head++
 	}
+	q.largest = min(q.largest, q.copied)
 	if q.head == len(q.segs) {
 		q.segs, q.head = q.segs[:0], 0
 	}
