@@ -166,6 +166,9 @@ func (d *dumper) damage(f *wal.Damage) error {
 		d.alien = true
 		return d.print(0, "other", fieldList{}.with("bytes", f.Length))
 	}
+	if d.unfinished() {
+		return d.print(f.Offset, "unfinished", fieldList{}.with("bytes", f.Length))
+	}
 	d.wrong = true
 	fields := fieldList{}
 	reason := f.Err
@@ -187,8 +190,15 @@ func (d *dumper) damage(f *wal.Damage) error {
 	return d.line(f.Offset, "damage", fields.with("reason", reason.Error()))
 }
 
+// unfinished reports whether the file has not been renamed into place. A full disk or a crash can leave such a file
+// incomplete. The broker never reads it, so that is not damage.
+func (d *dumper) unfinished() bool { return filepath.Ext(d.path) == ".tmp" }
+
 // bad reports that a whole record or snapshot has a content that can't be read.
 func (d *dumper) bad(offset int64, err error) error {
+	if d.unfinished() {
+		return d.print(offset, "unfinished", fieldList{})
+	}
 	d.wrong = true
 	return d.line(offset, "damage", fieldList{}.with("reason", err.Error()))
 }

@@ -3,9 +3,11 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -14,6 +16,9 @@ import (
 func (d *dumper) batch(f *wal.RecordFound, fields fieldList) error {
 	value := f.Record.Value
 	h, err := batch.ValidateStored(value, &d.inflated)
+	if errors.Is(err, protocol.CodeBatchTooLarge) && isOneWholeMessage(value, &h) {
+		err = nil // a dead letter: its envelope and key header come on top of what a producer may send
+	}
 	var body []byte
 	if err == nil && !d.o.check {
 		body, err = batch.Inflate(value, &d.inflated)
@@ -31,6 +36,15 @@ func (d *dumper) batch(f *wal.RecordFound, fields fieldList) error {
 		}
 	}
 	return err
+}
+
+// isOneWholeMessage reports whether an uncompressed batch has a valid checksum and exactly one well-formed message.
+func isOneWholeMessage(value []byte, h *batch.Header) bool {
+	if h.Count != 1 || h.Codec != batch.None {
+		return false
+	}
+	body, err := batch.Inflate(value, nil)
+	return err == nil && batch.NextMessage(body, h, new(batch.Message)) == len(body)
 }
 
 func (d *dumper) withMessage(fields fieldList, m *batch.Message) fieldList {

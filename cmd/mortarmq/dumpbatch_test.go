@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -35,5 +36,23 @@ func TestDump_ExpandsAndVerifiesBatches(t *testing.T) {
 	value[len(value)-1] ^= 1 // the record's own checksum stays right
 	if r := mortarmq(t, "", "dump", "--check", segment()); r.code != exitLocal || !strings.Contains(r.stdout, "checksum") {
 		t.Errorf("%+v", r)
+	}
+}
+
+func TestDump_ADeadLetterMayExceedThePublishLimits(t *testing.T) {
+	longKey := batch.Headers(nil).With(nil, batch.KeyHeader, make([]byte, batch.MaxKeyLen))
+	for _, m := range []batch.Message{{Value: make([]byte, protocol.MaxValueLen+57)}, {Headers: longKey}} {
+		var b batch.Builder
+		b.Add(&m)
+		value := b.Finish(nil, batch.None)
+		check := func() result {
+			file := logFile("MMQS", 1, 0, wal.Record{Sequence: 1, Flags: wal.FlagBatch, Value: value})
+			return mortarmq(t, "", "dump", "--check", writeFile(t, "segment", string(file)))
+		}
+		check().want(t, exitDone, "")
+		value[len(value)-2] ^= 1
+		if r := check(); r.code != exitLocal {
+			t.Errorf("a corrupt dead letter passes: %+v", r)
+		}
 	}
 }

@@ -25,7 +25,8 @@ record. Directories are read recursively. dump needs no broker and never writes.
 A batch is verified and printed as a batch line, followed by a record line for each of its messages.
 
 Damage is reported with its offset and cause, printing continues after it where possible, and the exit
-code is 1. A file that a running broker is writing may appear torn at its end.
+code is 1. A file that a running broker is writing may appear torn at its end. An incomplete *.tmp file,
+which a full disk or a crash can leave behind, is not damage: its type is unfinished.
 
 Columns: file, offset, type, fields (as name=value). With --json each line is an object.`,
 		Example: `  mortarmq dump data/topics/1/0

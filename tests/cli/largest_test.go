@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
+	t.Parallel()
+	dir, key := t.TempDir(), strings.Repeat("k", protocol.MaxKeyLen)
+	value := "bad" + strings.Repeat("x", protocol.MaxValueLen-3) // reject dead-letters it
+	lines := strings.Repeat(value+"\n", 2)
+	d := start(t, filepath.Join(dir, "data"))
+	do := func(stdin string, args ...string) string {
+		t.Helper()
+		return run(t, d, 0, stdin, append(args, "--timeout=2m")...)
+	}
+	prints := func(args ...string) {
+		t.Helper()
+		if n := strings.Count(do("", args...), value); n != 2 {
+			t.Fatalf("%.20q prints %d of 2 messages", args, n)
+		}
+	}
+	do("", "topics", "create", "t", "--partitions", "1")
+	do(lines, "pub", "t", "--key", key, "--compression", "zstd") // stored as batches
+	prints("sub", "t", "--exit-empty")
+	prints("find", "t", "--key", key)
+	reject(t, d, "t", "g", 2)
+	for deadline := time.Now().Add(time.Minute); strings.Count(do("", "dlq", "list", "g"), "\n") < 2; {
+		if time.Now().After(deadline) {
+			t.Fatal("the dead letters were not written")
+		}
+	}
+	prints("dlq", "export", "g")
+	if out := do("", "trace", "t", "0", "2"); !strings.Contains(out, "dead-letter") {
+		t.Errorf("trace prints %q", out)
+	}
+	wantOutput(t, do("", "dlq", "redrive", "g"), "2\t0\t0\n")
+
+	backup, restored := filepath.Join(dir, "backup"), filepath.Join(dir, "restored")
+	do("", "backup", backup)
+	do("", "restore", backup, "--data-dir", restored)
+	do("", "dump", "--check", restored)
+	d = start(t, restored)
+	prints("sub", "t", "--group", "g", "--count", "2")
+}
