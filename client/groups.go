@@ -45,13 +45,21 @@ type ResetOptions struct {
 	Force bool
 	// DryRun changes nothing.
 	DryRun bool
+	// DropDelayed also skips the delayed messages before the new position that the group is still waiting for. Without it
+	// they are kept, unless the target is Latest.
+	DropDelayed bool
 }
 
 // CursorMove is what a reset does to a partition: From and To are the highest sequences up to which everything is done for
-// the group, before and after.
+// the group, before and after. Kept delayed messages are the exception.
 type CursorMove struct {
 	Partition uint16
 	From, To  uint64
+	// KeptDelayed counts the delayed messages up to To that the group will still get, and DroppedDelayed those that it was
+	// waiting for and will not get.
+	KeptDelayed, DroppedDelayed uint64
+	// Uncounted says that more may be dropped: the backlog was too long to search, or the broker is too old to keep or count any.
+	Uncounted bool
 }
 
 // ResetGroup moves the cursors of a consumer group. While the group has members it is refused with
@@ -87,7 +95,17 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	if opts.DryRun {
 		m.Reset.Options |= protocol.ResetDryRun
 	}
+	plain, counts := m, target != Earliest() // which passes over nothing
+	if counts {
+		m.Reset.Options |= protocol.ResetCountDelayed
+	}
+	if counts && opts.DropDelayed {
+		m.Reset.Options |= protocol.ResetDropDelayed
+	}
 	result, err := c.call(ctx, m.AppendFrame(nil))
+	if counts && errors.Is(err, protocol.CodeMalformedPayload) { // an older broker
+		result, err = c.call(ctx, plain.AppendFrame(nil))
+	}
 	var r protocol.ResetResult
 	if err == nil {
 		err = r.Decode(result)
@@ -97,6 +115,7 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	}
 	moves := make([]CursorMove, len(r.Positions))
 	for i, p := range r.Positions {
+		p.Uncounted = p.Uncounted || counts && !r.Counted && p.To > p.From
 		moves[i] = CursorMove(p)
 	}
 	return moves, nil

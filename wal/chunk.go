@@ -28,6 +28,9 @@ type ReadRequest struct {
 	// ByTime asks for the first record whose timestamp is at or after TimeMs (Unix milliseconds) instead.
 	ByTime bool
 	TimeMs uint64
+	// DueMs, if set, says that only delayed records that are due at that time or later matter. The chunk may then begin
+	// after From, where the records before it are known to be others.
+	DueMs uint64
 	// AllowFile lets the store answer with File instead of Chunk.
 	AllowFile bool
 	// Keys, if set, asks the key index instead of the segments, and receives the result.

@@ -177,6 +177,9 @@ func (t *readTask) start0() {
 			t.finish(nil)
 			return
 		}
+		if t.req.DueMs != 0 {
+			t.from = t.st.skipUndelayed(t.from, t.req.DueMs)
+		}
 		t.locate(t.st.segs[t.st.segmentOf(t.from)])
 	}
 }

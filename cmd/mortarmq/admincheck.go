@@ -60,7 +60,7 @@ func clientIdentity(ctx context.Context, c *client.Client, topic, group string) 
 	if err != nil || group == "" {
 		return identity, err
 	}
-	_, err = c.ResetGroup(ctx, topic, group, client.Latest(), client.ResetOptions{DryRun: true})
+	_, err = c.ResetGroup(ctx, topic, group, client.Earliest(), client.ResetOptions{DryRun: true})
 	if errors.Is(err, client.ErrUnknownGroup) {
 		return identity, nil
 	}

@@ -16,12 +16,16 @@ type resetRow struct {
 	Partition uint16 `json:"partition"`
 	From      uint64 `json:"from"`
 	To        uint64 `json:"to"`
+
+	KeptDelayed    uint64 `json:"kept_delayed,omitempty" column:"-"`
+	DroppedDelayed uint64 `json:"dropped_delayed,omitempty" column:"-"`
+	Uncounted      bool   `json:"uncounted,omitempty" column:"-"`
 }
 
 func (a *app) groupsReset() *cobra.Command {
 	var topic, to string
 	var partition int
-	var force, dryRun bool
+	var force, dryRun, dropDelayed bool
 	c := &cobra.Command{
 		Use:   "reset GROUP --topic TOPIC --to earliest|latest|SEQUENCE|TIME",
 		Short: "Move a group to another position",
@@ -30,9 +34,13 @@ A group with members is only moved with --force. For a Kafka group, use a Kafka 
 
 The position is earliest, latest, the sequence of the next message to read, or a time, which selects
 the first message stored at or after it. A partition without that position moves to its nearest end.
-A sequence beyond the end of every partition is refused. A future time acts like latest, with a warning.
+A sequence beyond the end of every partition is refused. A future time gets a warning.
 
-Columns: partition, from, to (the sequence up to which all messages are finished, before and after).`,
+Delayed messages before the new position that the group is still waiting for are kept. With latest or
+--drop-delayed they are dropped. Either way their number goes to standard error, also with --dry-run.
+
+Columns: partition, from, to (the sequence up to which all messages are finished, before and after,
+apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are not 0.`,
 		Example: `  mortarmq groups reset billing --topic orders --to earliest --dry-run
   mortarmq groups reset billing --topic orders --to 90m
   mortarmq groups reset billing --topic orders --to 1234 --partition 3 --force`,
@@ -45,6 +53,7 @@ Columns: partition, from, to (the sequence up to which all messages are finished
 	f.IntVar(&partition, "partition", -1, "move only this partition")
 	f.BoolVar(&force, "force", false, "move the group even if it has members")
 	f.BoolVar(&dryRun, "dry-run", false, "show the result without changing anything")
+	f.BoolVar(&dropDelayed, "drop-delayed", false, "also skip the delayed messages before the new position")
 	a.completeFlag(c, "topic", a.topicNames)
 	a.keywords(c, "to", "earliest", "latest")
 	c.RunE = does(func(ctx context.Context, args []string) error {
@@ -61,7 +70,7 @@ Columns: partition, from, to (the sequence up to which all messages are finished
 		if err != nil {
 			return err
 		}
-		opts := client.ResetOptions{Force: force, DryRun: dryRun}
+		opts := client.ResetOptions{Force: force, DryRun: dryRun, DropDelayed: dropDelayed}
 		if partition >= 0 {
 			opts.OnePartition, opts.Partition = true, uint16(partition)
 		}
@@ -83,12 +92,36 @@ func (a *app) resetGroup(ctx context.Context, topic, name string, target client.
 		for i, m := range moves {
 			rows[i] = resetRow(m)
 		}
+		a.noteDelayed(moves, opts.DryRun)
 		return printRows(a, rows)
 	})
 	if errors.Is(err, client.ErrUnknownGroup) {
 		return refusedf("%w; for a Kafka group, use a Kafka admin client such as 'kafka-consumer-groups.sh --reset-offsets'", err)
 	}
 	return err
+}
+
+// noteDelayed says what a reset does to the delayed messages that it passes over.
+func (a *app) noteDelayed(moves []client.CursorMove, dryRun bool) {
+	kept, dropped, uncounted := 0, 0, false
+	for _, m := range moves {
+		kept, dropped, uncounted = kept+int(m.KeptDelayed), dropped+int(m.DroppedDelayed), uncounted || m.Uncounted
+	}
+	keeps, drops := "kept", "dropped"
+	if dryRun {
+		keeps, drops = "would keep", "would drop"
+	}
+	if kept > 0 {
+		a.note("%s %s before the new position, to be delivered when due", keeps, countOf(kept, "delayed message"))
+	}
+	switch {
+	case uncounted && dropped == 0:
+		a.note("warning: %s any delayed messages before the new position; the broker could not count them", drops)
+	case uncounted:
+		a.note("warning: %s at least %s that the group has not received", drops, countOf(dropped, "delayed message"))
+	case dropped > 0:
+		a.note("warning: %s %s that the group has not received", drops, countOf(dropped, "delayed message"))
+	}
 }
 
 func (a *app) groupsDelete() *cobra.Command {

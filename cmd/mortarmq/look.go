@@ -43,7 +43,7 @@ func (a *app) beginGroup(ctx context.Context, c *client.Client, topic, group str
 	if err != nil || !created || at == client.Earliest() || at == client.Latest() {
 		return created, a.brokerError(err)
 	}
-	if _, err = c.ResetGroup(ctx, topic, group, at, client.ResetOptions{}); err != nil {
+	if _, err = c.ResetGroup(ctx, topic, group, at, client.ResetOptions{DropDelayed: true}); err != nil {
 		err = fmt.Errorf("group %q was created but could not be moved, so it starts at the oldest message: %w", group, a.brokerError(err))
 	}
 	return true, err

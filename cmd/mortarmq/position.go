@@ -43,7 +43,7 @@ func (a *app) checkSequence(ctx context.Context, c *client.Client, topic, group,
 	if !ok {
 		return nil
 	}
-	opts.DryRun = true
+	opts.DryRun, opts.DropDelayed = true, true // only the positions matter, and this bounds the search for delayed messages
 	moves, err := c.ResetGroup(ctx, topic, group, target, opts)
 	if err != nil || slices.ContainsFunc(moves, func(m client.CursorMove) bool { return m.To+1 >= seq }) {
 		return a.brokerError(err)
@@ -64,7 +64,7 @@ func (a *app) checkStart(ctx context.Context, c *client.Client, topic, group str
 	}
 	ctx, cancel := a.requestContext(ctx)
 	defer cancel()
-	if _, err := c.ResetGroup(ctx, topic, group, start, client.ResetOptions{DryRun: true}); !errors.Is(err, client.ErrUnknownGroup) {
+	if _, err := c.ResetGroup(ctx, topic, group, client.Earliest(), client.ResetOptions{DryRun: true}); !errors.Is(err, client.ErrUnknownGroup) {
 		return a.brokerError(err) // an existing group ignores --from
 	}
 	probe, made := newLookGroup(), false

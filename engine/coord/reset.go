@@ -20,6 +20,7 @@ func (c *Coordinator) handleReset(r *Request, m *protocol.Declare) {
 		c.groupUsed(g.ID)
 	}
 	result := protocol.ResetResult{DeclareResult: protocol.DeclareResult{TopicID: t.ID, Partitions: t.Partitions, Existed: true}}
+	result.Counted = m.Reset.Options&protocol.ResetCountDelayed != 0
 	c.control().Reset(g.ID, m.Reset, func(positions []protocol.ResetPosition, err error) {
 		if err != nil {
 			c.refuseErr(client, req, protocol.OpDeclare, err)

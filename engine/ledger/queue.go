@@ -49,12 +49,15 @@ type queue struct {
 	fails    []failure
 	parks    []park
 	timers   []timerEvent
+	// kept are encoded items that follow the START in its record; see SeekKeeping.
+	kept        []byte
+	keptVersion byte
 }
 
 func (q *queue) reset() {
 	q.seek, q.forget, q.floor = false, false, 0
 	q.delivers, q.defers, q.acks, q.drops, q.fails, q.parks = q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.parks[:0]
-	q.skips, q.timers = q.skips[:0], nil
+	q.skips, q.timers, q.kept, q.keptVersion = q.skips[:0], nil, nil, 0
 }
 
 // awaited reports whether a client or the cursor waits for the commit of a queued event.

@@ -353,11 +353,13 @@ func (w *writer) u32(v uint32) { w.buf = binary.BigEndian.AppendUint32(w.buf, v)
 func (w *writer) take(q *queue) bool {
 	k, opts := q.cursor.key, q.cursor.opts
 	if q.seek {
-		if w.room(maxItemHeader+8, 0) == 0 {
+		if w.room(maxItemHeader+8+len(q.kept), 0) == 0 {
 			return false
 		}
 		w.header(KindStart, k)
 		w.u64(uint64(q.floor))
+		w.buf = append(w.buf, q.kept...)
+		w.buf[w.start] = max(w.buf[w.start], q.keptVersion)
 		q.seek = false
 	}
 	for len(q.delivers) > 0 {

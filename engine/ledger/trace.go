@@ -58,8 +58,8 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 	return p
 }
 
-// Absent counts the sequences since the cursor's start that it has passed because retention had removed them; see Adopt. Their stage is
-// StageDone, but they are in none of the totals.
+// Absent counts the sequences since the cursor's start that it has passed because retention had removed them (Adopt) or a reset skipped
+// them (SeekKeeping). Their stage is StageDone, but they are in none of the totals.
 func (c *Cursor) Absent() uint64 {
 	if c.timers == nil {
 		return 0

@@ -124,6 +124,8 @@ type resetRequest struct {
 	Partition *uint16 `json:"partition,omitempty" maximum:"65534" doc:"Default: all partitions"`
 	Force     bool    `json:"force,omitempty" doc:"Reset even if the group has members"`
 	DryRun    bool    `json:"dry_run,omitempty"`
+
+	DropDelayed bool `json:"drop_delayed,omitempty" doc:"Also skip the delayed messages before the new position, as latest does"`
 }
 
 type resetInput struct {
@@ -138,7 +140,11 @@ type resetResult struct {
 type cursorMove struct {
 	Partition uint16 `json:"partition"`
 	From      uint64 `json:"from" doc:"The ack floor before the reset"`
-	To        uint64 `json:"to" doc:"The ack floor after it"`
+	To        uint64 `json:"to" doc:"The ack floor after it, apart from kept delayed messages"`
+
+	KeptDelayed    uint64 `json:"kept_delayed,omitempty" doc:"Delayed messages before the new position that the group will still get"`
+	DroppedDelayed uint64 `json:"dropped_delayed,omitempty" doc:"Delayed messages that the group was waiting for and will not get"`
+	Uncounted      bool   `json:"uncounted,omitempty" doc:"More may be dropped: the backlog was too long to search"`
 }
 
 func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetResult, error) {
@@ -146,21 +152,23 @@ func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetRes
 	if err != nil {
 		return resetResult{}, err
 	}
-	opts := client.ResetOptions{Force: in.Body.Force, DryRun: true}
+	opts := client.ResetOptions{Force: in.Body.Force, DryRun: in.Body.DryRun, DropDelayed: in.Body.DropDelayed}
 	if p := in.Body.Partition; p != nil {
 		opts.OnePartition, opts.Partition = true, *p
 	}
-	moves, err := c.ResetGroup(ctx, in.Topic, in.Group, target, opts)
-	if err != nil {
-		return resetResult{}, err
-	}
 	// The broker moves to the nearest sequence, so a Unix time given by mistake would skip the whole backlog.
-	if seq, ok := target.Sequence(); ok && !reaches(moves, seq) {
-		return resetResult{}, invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
+	if seq, ok := target.Sequence(); ok {
+		probe := opts
+		probe.DryRun, probe.DropDelayed = true, true
+		moves, err := c.ResetGroup(ctx, in.Topic, in.Group, target, probe)
+		if err != nil {
+			return resetResult{}, err
+		}
+		if !reaches(moves, seq) {
+			return resetResult{}, invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
+		}
 	}
-	if opts.DryRun = in.Body.DryRun; !opts.DryRun {
-		moves, err = c.ResetGroup(ctx, in.Topic, in.Group, target, opts)
-	}
+	moves, err := c.ResetGroup(ctx, in.Topic, in.Group, target, opts)
 	result := resetResult{Moves: make([]cursorMove, len(moves))}
 	for i, m := range moves {
 		result.Moves[i] = cursorMove(m)

@@ -59,8 +59,11 @@ func (d *Loop) refuseLedger(l *ledgerLog, code protocol.ErrorCode, text string) 
 
 // refuseLong answers those that wait for more than one record: resets, and NACKs whose messages become dead letters.
 func (s *Service) refuseLong(code protocol.ErrorCode, text string) {
-	resets := s.resets
-	s.resets = nil
+	for _, rs := range s.surveying {
+		rs.survey.abandoned = true
+	}
+	resets := slices.Concat(s.resets, s.surveying)
+	s.resets, s.surveying = nil, nil
 	for _, rs := range resets {
 		rs.done(nil, fmt.Errorf("%s: %w", text, code))
 	}

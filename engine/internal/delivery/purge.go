@@ -31,10 +31,20 @@ func (s *Service) PlanPurge(t *metadata.Topic) (parts []metadata.TrimmedPart, me
 	return parts, messages, nil
 }
 
-// DropParcels deletes all parcels of a topic. done is called once, during this pause or later on a loop, when that is committed or has failed.
+// DropParcels begins the purge that PlanPurge has just planned: it deletes all parcels of the topic.
+// done is called once, during this pause or later on a loop, when that is committed or has failed.
 func (s *Service) DropParcels(t *metadata.Topic, done func(error)) {
 	for i := range t.Partitions {
-		if p := s.known(t.ID, i); p != nil && s.loops[p.journal].dropParcels(p, func(*parcel) bool { return true }) {
+		p := s.known(t.ID, i)
+		if p == nil {
+			continue
+		}
+		// A span can only be dropped whole, so messages that are published during the purge must not join one.
+		p.purged = p.Last
+		for _, rd := range p.readers {
+			rd.cur.CloseSpan()
+		}
+		if s.loops[p.journal].dropParcels(p, func(*parcel) bool { return true }) {
 			s.Expire(t.ID, i)
 		}
 	}

@@ -61,8 +61,9 @@ type reader struct {
 	referral *referral
 	paused   bool // in Loop.stalled: no read for a while
 	// blocked is when to look again, in real time, at its spans or at a message that there is no room to defer; 0, or over: no need.
-	blocked time.Duration
-	firing  *scan // see fireInOrder
+	blocked  time.Duration
+	firing   *scan // see fireInOrder
+	expiring bool  // in timerState.expiring
 	// needed is what retention was last told. Whatever is unfinished before it is a delayed message, even if it has become due since.
 	needed wal.Sequence
 	// fault tells why the last read failed, as consumers are told; empty if it didn't. told: the streaming one was.

@@ -3,6 +3,7 @@ package delivery
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -14,8 +15,8 @@ const (
 	maxResets = 64
 )
 
-// reset is a move of a group's cursors that is under way: first every new floor is found, then all cursors are moved, and
-// when all moves are on record it is answered.
+// reset is a move of a group's cursors that is under way: first every new floor is found, then the delayed messages before
+// it, then all cursors are moved. It is answered when all moves are committed.
 type reset struct {
 	g         *groupDelivery
 	to        protocol.Reset
@@ -24,6 +25,7 @@ type reset struct {
 	next      int                      // the first reader without a new floor, or a read for one
 	reading   int
 	moved     int // of readers, how many at their start are known to have their moves on record
+	survey    *delaySurvey
 	err       error
 	done      func([]protocol.ResetPosition, error)
 }
@@ -111,6 +113,39 @@ func (s *Service) findFloors(rs *reset) {
 		}
 		rs.positions[i].To = uint64(rd.part.startAt(first) - 1)
 	}
+	if rs.err == nil {
+		rs.survey = s.startSurvey(rs)
+	}
+	if rs.survey != nil {
+		s.surveying = append(s.surveying, rs)
+		return
+	}
+	s.conclude(rs)
+}
+
+// finishSurveys continues the resets whose surveys have finished.
+func (s *Service) finishSurveys() {
+	all := s.surveying
+	s.surveying = nil
+	for _, rs := range all {
+		switch {
+		case s.groups[rs.g.id] != rs.g:
+			rs.survey.abandoned = true
+			rs.done(nil, errGroupGone)
+		case rs.survey.finished():
+			s.conclude(rs)
+		default:
+			s.surveying = append(s.surveying, rs)
+		}
+	}
+}
+
+// conclude answers a dry run, and starts the moves of any other reset.
+func (s *Service) conclude(rs *reset) {
+	kept := make([]ledger.Kept, len(rs.readers))
+	if rs.survey != nil {
+		kept, rs.err = rs.survey.report(rs.positions)
+	}
 	switch {
 	case rs.err != nil:
 		rs.done(nil, rs.err)
@@ -119,7 +154,7 @@ func (s *Service) findFloors(rs *reset) {
 	case s.cfg.Host.Writable() != nil:
 		rs.done(nil, s.cfg.Host.Writable())
 	default:
-		s.move(rs)
+		s.move(rs, kept)
 	}
 }
 
@@ -140,18 +175,22 @@ func (s *Service) timeFound(rs *reset, i int, chunk *wal.Chunk, err error) {
 }
 
 // move queues the moves of all cursors.
-func (s *Service) move(rs *reset) {
+func (s *Service) move(rs *reset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
 		rd.loop.abandon(rd)
 		rd.loop.dropCold(rd)
 		rd.reported, rd.sample, rd.needed = 0, sample{}, 0
-		rd.cur.Seek(sequence(wal.Sequence(rs.positions[i].To)))
+		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
+		if rs.positions[i].KeptDelayed > 0 {
+			rd.loop.expire(rd) // a purge may have overtaken the survey
+		}
 	}
 	s.resets = append(s.resets, rs)
 }
 
 // finishResets answers the resets whose moves are on record.
 func (s *Service) finishResets() {
+	s.finishSurveys()
 	kept := s.resets[:0]
 	for _, rs := range s.resets {
 		switch {

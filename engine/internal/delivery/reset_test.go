@@ -22,6 +22,8 @@ func (r *rig) resetTo(to protocol.Reset) (got []protocol.ResetPosition, err erro
 	}
 	r.turn()
 	r.reads()
+	r.s.Attend()
+	r.turn()
 	r.commit()
 	if answered != 1 {
 		r.t.Fatalf("answered %d times", answered)

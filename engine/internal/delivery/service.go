@@ -80,8 +80,10 @@ type Service struct {
 	txProducers txProducers
 	// awaited: the coordinator waits for a ledger record.
 	awaited bool
-	// resets are those whose moves are not committed; resetting counts all that are in progress.
+	// resets are those whose moves are not committed, and surveying those that look for delayed messages first. resetting
+	// counts all that are in progress.
 	resets    []*reset
+	surveying []*reset
 	resetting int
 	refuseAt  time.Duration // when RefuseACKs may walk through all groups again
 

@@ -16,7 +16,9 @@ type partition struct {
 	// trimmed is where the metadata says that it begins; see removed.
 	trimmed wal.Sequence
 	// going: what comes before it may be removed at any time.
-	going   wal.Sequence
+	going wal.Sequence
+	// purged is the last message that the latest purge removes. No span reaches across it.
+	purged  wal.Sequence
 	delays  delayIndex
 	parcels []*parcel // by sequence; only a leader has them
 	readers []*reader

@@ -60,6 +60,8 @@ type timerState struct {
 	scans   scanQueue
 	indexes dueIndexes
 	store   timerStore
+	// expiring has the readers with removed messages that are still to be dropped.
+	expiring agenda[*reader]
 }
 
 func newTimerState(cfg *Config) timerState {
@@ -77,6 +79,7 @@ func (s *Service) TimersEnabled() bool { return s.cfg.Host.FeatureLevel() >= fea
 // tickTimers does the background work of the timers.
 func (d *Loop) tickTimers() {
 	d.stepScans()
+	d.resumeExpiry()
 	d.timers.indexes.tick(d.real)
 }
 
@@ -85,7 +88,7 @@ func (t *timerState) next(real time.Duration) time.Duration {
 	if t.scans.runnable() {
 		return max(real, 1)
 	}
-	return t.indexes.sweepAt
+	return earliest(t.indexes.sweepAt, t.expiring.next())
 }
 
 // schedule adds seq, whose record is d.hit and has a delay, to a span, and with it the messages that follow as far as they belong in one. It
@@ -101,7 +104,7 @@ func (d *Loop) schedule(rd *reader, seq ledger.Sequence) (cost int) {
 			return cost
 		}
 		due := dueMs(rec)
-		if !cur.SpanTakes(due) && !d.openSpan(cur, due) {
+		if !cur.SpanTakes(due) && !d.openSpan(rd, due) {
 			return cost
 		}
 		count := min(int(sequence(rec.Last())-cur.Next()+1), room)
@@ -114,8 +117,8 @@ func (d *Loop) schedule(rd *reader, seq ledger.Sequence) (cost int) {
 }
 
 // openSpan begins a span for the cursor's next message if that is better than deferring it.
-func (d *Loop) openSpan(cur *ledger.Cursor, dueMs uint64) bool {
-	l, least := &d.timers.limits, uint64(0)
+func (d *Loop) openSpan(rd *reader, dueMs uint64) bool {
+	cur, l, least := rd.cur, &d.timers.limits, uint64(0)
 	switch own, all := cur.Resident(); {
 	case own >= l.crowded || all >= l.allResident:
 		least = d.wallMs + l.crowdedMs
@@ -124,7 +127,11 @@ func (d *Loop) openSpan(cur *ledger.Cursor, dueMs uint64) bool {
 	default:
 		return false
 	}
-	return dueMs >= least && d.s.TimersEnabled() && cur.OpenSpan(cur.Next()|(l.block-1), least)
+	until := cur.Next() | (l.block - 1)
+	if purged := sequence(rd.part.purged); cur.Next() <= purged {
+		until = min(until, purged)
+	}
+	return dueMs >= least && d.s.TimersEnabled() && cur.OpenSpan(until, least)
 }
 
 // serveTimers comes before a reader's next message is chosen, and again when there is none.

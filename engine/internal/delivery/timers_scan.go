@@ -24,6 +24,10 @@ type scan struct {
 	// done is never called from within startScan. After an error the scan may be started again and continues; wal.ErrNoMemory is temporary.
 	done    func(error)
 	reading bool
+	// dueMs, if set, lets the scan leave out records that are due earlier.
+	dueMs uint64
+	// oneStep ends the scan after one read, or as much of the tail. done can start it again, at the end of the queue.
+	oneStep bool
 }
 
 // scanQueue holds a loop's scans, which run in order.
@@ -65,16 +69,19 @@ func (d *Loop) stepScan(s *scan) {
 		d.scanTail(s)
 	default:
 		s.reading = true
-		d.readThen(p, s.next, wal.DefaultReadBytes, func(c *wal.Chunk, err error) {
+		r := &coldRead{then: func(c *wal.Chunk, err error) {
 			s.reading = false
 			switch {
 			case err == nil && c == nil && s.next < p.First: // removed meanwhile; the next step passes over it
 			case err == nil && c == nil:
 				d.endScan(s, wal.ErrNoMemory) // it has left the tail a moment ago
-			case err != nil || !s.take(c.Bytes()):
+			case err != nil || !s.take(c.Bytes()) || s.oneStep:
 				d.endScan(s, err)
 			}
-		})
+		}}
+		d.readTag++
+		r.req = wal.ReadRequest{Stream: p.stream(), From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.dueMs, Done: d.postRead, Tag: d.readTag}
+		d.read(p, r)
 	}
 }
 
@@ -86,6 +93,9 @@ func (d *Loop) scanTail(s *scan) {
 			d.endScan(s, nil)
 			return
 		}
+	}
+	if s.oneStep {
+		d.endScan(s, nil)
 	}
 }
 

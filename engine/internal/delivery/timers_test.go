@@ -200,7 +200,7 @@ func (r *timerRig) reset(to uint64) {
 	g := r.groups[0]
 	r.settle()
 	r.owe(g, to)
-	if _, err := r.resetTo(protocol.Reset{To: protocol.ResetSequence, Value: to}); err != nil {
+	if _, err := r.resetTo(protocol.Reset{To: protocol.ResetSequence, Value: to, Options: protocol.ResetDropDelayed}); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -197,7 +197,8 @@ func (t *trace) listOutcomes(rd *reader, row *traceRow) {
 	allow(protocol.TraceAcknowledged, n.Acked > 0)
 	allow(protocol.TraceDeadLettered, n.Buried > 0)
 	allow(protocol.TraceFiltered, n.Skipped > 0)
-	allow(protocol.TraceSkipped, rd.cur.Absent() > 0 && t.result.StoredAtMs == 0)
+	// Absent messages that retention cannot account for were passed over by a reset that kept delayed ones.
+	allow(protocol.TraceSkipped, rd.cur.Absent() > 0 && (t.result.StoredAtMs == 0 || n.Start >= sequence(rd.part.First)))
 	// Other groups give up a message without a dead letter only when it is no longer stored.
 	allow(protocol.TraceDropped, n.Dropped > n.Buried && (rd.group.broadcast || t.part.letters || t.result.StoredAtMs == 0))
 }

@@ -93,7 +93,20 @@ function setPaused(route, g, done) {
   });
 }
 
-/** @typedef {{moves: {partition: number, from: number, to: number}[]}} Moves */
+/** @typedef {{partition: number, from: number, to: number, kept_delayed?: number, dropped_delayed?: number, uncounted?: boolean}} Move */
+/** @typedef {{moves: Move[]}} Moves */
+
+/** @param {Move[]} moves */
+function delayedNotice(moves) {
+  /** @param {"kept_delayed" | "dropped_delayed"} field */
+  const total = (field) => moves.reduce((sum, m) => sum + (m[field] ?? 0), 0);
+  const kept = total("kept_delayed");
+  const dropped = total("dropped_delayed");
+  const lost = plural(dropped, "delayed message");
+  if (moves.some((m) => m.uncounted)) return notice("warn", `It will drop ${dropped ? "at least " + lost : "any delayed messages"} before that position.`);
+  if (dropped) return notice("warn", `It will drop ${lost} that it has not received.`);
+  return kept > 0 && h("p", {}, `It will keep ${plural(kept, "delayed message")} before that position, to be delivered when due.`);
+}
 
 /**
  * @param {string} route
@@ -123,6 +136,7 @@ function reset(route, g, done) {
     const effects = [moved(-1) && `receive ${plural(moved(-1), "message")} again`, moved(1) && `skip up to ${plural(moved(1), "message")}`];
     return [
       notice("warn", `The group will ${effects.filter(Boolean).join(" and ") || "stay where it is"}.`, active > 0 && ` It has ${plural(active, "member")}, which will continue from there.`),
+      delayedNotice(moves),
       table(moves.slice(0, maxPartitions), { Partition: (m) => m.partition, "#Ack floor now": (m) => count(m.from), "#After the reset": (m) => count(m.to) }),
     ];
   }, { once: true });

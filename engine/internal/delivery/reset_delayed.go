@@ -1,0 +1,227 @@
+package delivery
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// maxCountTime bounds a survey that only counts, so that skipping a huge backlog stays quick.
+	maxCountTime = 2 * time.Second
+	// maxSurveyRetries is how often a partition's scan is resumed after a temporary error.
+	maxSurveyRetries = 1000
+)
+
+var errSurveyAbandoned = errors.New("the reset has ended")
+
+// delaySurvey finds the delayed messages that a reset passes over and that the group is still waiting for. The reset keeps
+// them or reports how many it drops. Each loop scans its own partitions, one after the other, outside a pause.
+type delaySurvey struct {
+	keep bool
+	// sinceMs is the due time from which an unfinished message counts. With untried, so does one that has become due
+	// since the group passed it and was never attempted.
+	sinceMs uint64
+	untried bool
+	// deadline is in real time; 0 means none.
+	deadline  time.Duration
+	abandoned bool
+	parts     []*surveyPart
+}
+
+// surveyPart is the survey of one partition. It belongs to the reader's loop until done is set.
+type surveyPart struct {
+	*delaySurvey
+	rd          *reader
+	index       int // in the reset's positions
+	first, last ledger.Sequence
+	next        *surveyPart // of the same loop
+	retries     int
+
+	// block aligns spans; it is 0 at a feature level without them.
+	block ledger.Sequence
+	kept  ledger.Kept
+	count uint64
+	// leftOutMs is the latest due time among the other delayed messages since the newest span began.
+	leftOutMs uint64
+
+	done bool
+	// err is why the scan ended early.
+	err error
+}
+
+// startSurvey returns nil if the reset needs none.
+func (s *Service) startSurvey(rs *reset) *delaySurvey {
+	to, d := &rs.to, s.loops[0]
+	v := &delaySurvey{
+		keep:    to.To != protocol.ResetLatest && to.Options&protocol.ResetDropDelayed == 0,
+		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence,
+	}
+	moves := to.Options&protocol.ResetDryRun == 0
+	if rs.g.looks || to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves) {
+		return nil
+	}
+	if to.To == protocol.ResetTime {
+		v.sinceMs = min(v.sinceMs, to.Value)
+	}
+	if !v.keep {
+		v.deadline = d.real + maxCountTime
+	}
+	heads := make([]*surveyPart, len(s.loops))
+	for i, rd := range rs.readers {
+		p := &surveyPart{delaySurvey: v, rd: rd, index: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To)}
+		if p.first > p.last {
+			continue
+		}
+		if s.TimersEnabled() {
+			p.block = rd.loop.timers.limits.block
+			for p.block < ledger.MaxSpanWidth && (p.last-p.first)/p.block > ledger.MaxKeptParts/4 {
+				p.block *= 2
+			}
+		}
+		p.next, heads[rd.part.journal] = heads[rd.part.journal], p
+		v.parts = append(v.parts, p)
+	}
+	for _, p := range heads {
+		if p != nil {
+			p.scan(p.first)
+		}
+	}
+	if len(v.parts) == 0 {
+		return nil
+	}
+	return v
+}
+
+// scan goes on from a sequence. It gives way to the timers' scans after each step, because it may have a long way to go.
+func (p *surveyPart) scan(from ledger.Sequence) {
+	d := p.rd.loop
+	s := &scan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit, oneStep: true}
+	if s.dueMs = max(p.sinceMs, 1); p.untried {
+		s.dueMs = 1
+	}
+	s.done = func(err error) {
+		if errors.Is(err, wal.ErrNoMemory) && p.retries < maxSurveyRetries {
+			p.retries++
+		} else if err != nil {
+			p.err = err
+		}
+		if p.err == nil && s.next <= s.last && !p.over() && d.known(s.part.topic, s.part.id) == s.part {
+			d.startScan(s)
+			return
+		}
+		if p.err == nil && s.next <= s.last {
+			p.err = errSurveyAbandoned
+		}
+		p.finish()
+	}
+	d.startScan(s)
+}
+
+func (p *surveyPart) over() bool {
+	return p.abandoned || p.deadline != 0 && p.rd.loop.real >= p.deadline
+}
+
+// finish starts the loop's next partition, or asks for the pause in which the reset goes on.
+func (p *surveyPart) finish() {
+	p.done = true
+	for next := p.next; next != nil; next = next.next {
+		if !p.over() {
+			next.scan(next.first)
+			return
+		}
+		next.done, next.err = true, errSurveyAbandoned
+	}
+	p.rd.loop.host.Summon()
+}
+
+func (p *surveyPart) visit(rec *wal.Record) bool {
+	cur, due := p.rd.cur, dueMs(rec)
+	for seq := max(sequence(rec.Sequence), p.first); seq <= min(sequence(rec.Last()), p.last); seq++ {
+		awaited := due >= p.sinceMs && (seq >= cur.Next() || cur.Holds(seq, due)) || p.untried && cur.Untried(seq, due)
+		if !awaited {
+			p.leftOutMs = max(p.leftOutMs, due)
+			continue
+		}
+		switch p.count++; {
+		case !p.keep:
+		case p.block == 0:
+			p.err = p.addToRange(seq)
+		default:
+			p.err = p.addToSpan(seq, rec.TimestampMs, due)
+		}
+		if p.err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+func (p *surveyPart) addToRange(seq ledger.Sequence) error {
+	ranges := p.kept.Ranges
+	if n := len(ranges); n > 0 && ranges[n-1].Last+1 == seq {
+		ranges[n-1].Last = seq
+	} else {
+		p.kept.Ranges = append(ranges, ledger.Range{First: seq, Last: seq})
+	}
+	if len(p.kept.Ranges) > ledger.MaxKeptParts || p.count > ledger.MaxDeferred {
+		return fmt.Errorf("partition %d has more delayed messages than a reset can keep at feature level 1: "+
+			"run \"mortarmq cluster finalize\", or %s: %w", p.rd.part.id, dropAdvice, protocol.CodeFeatureNotEnabled)
+	}
+	return nil
+}
+
+// addToSpan begins a new span where the newest one would also stand for a message that is left out.
+func (p *surveyPart) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) error {
+	inParcel := seq < sequence(p.rd.part.First) // see indexRange.adopted
+	if n := len(p.kept.Spans); n > 0 {
+		s := &p.kept.Spans[n-1]
+		if seq <= s.First|(p.block-1) && s.Adopted == inParcel && p.leftOutMs < min(s.Next.DueMs(), dueMs) {
+			s.Add(seq, seq, storedMs, dueMs)
+			return nil
+		}
+	}
+	if len(p.kept.Spans) == ledger.MaxKeptParts {
+		return fmt.Errorf("partition %d has delayed messages in more than %d ranges, which a reset cannot keep: "+
+			"choose an earlier position, or %s: %w", p.rd.part.id, ledger.MaxKeptParts, dropAdvice, protocol.CodeGroupExistsMismatch)
+	}
+	s := ledger.NewSpan(seq, seq, storedMs, dueMs)
+	s.Adopted, p.leftOutMs = inParcel, 0
+	p.kept.Spans = append(p.kept.Spans, s)
+	return nil
+}
+
+const dropAdvice = "skip them with --drop-delayed"
+
+func (v *delaySurvey) finished() bool {
+	for _, p := range v.parts {
+		if !p.done {
+			return false
+		}
+	}
+	return true
+}
+
+// report adds the counts to the positions and returns what each cursor keeps.
+func (v *delaySurvey) report(positions []protocol.ResetPosition) ([]ledger.Kept, error) {
+	kept := make([]ledger.Kept, len(positions))
+	for _, p := range v.parts {
+		pos := &positions[p.index]
+		switch _, refusal := protocol.CodeOf(p.err); {
+		case !v.keep:
+			pos.DroppedDelayed, pos.Uncounted = p.count, p.err != nil
+		case p.err == nil:
+			pos.KeptDelayed, kept[p.index] = p.count, p.kept
+		case refusal:
+			return nil, p.err
+		default:
+			return nil, fmt.Errorf("cannot look for delayed messages in partition %d (%w): try again, or %s: %w",
+				pos.Partition, p.err, dropAdvice, protocol.CodeInternal)
+		}
+	}
+	return kept, nil
+}

@@ -1,0 +1,29 @@
+package cli
+
+import "testing"
+
+func TestGroupsReset_SaysWhatHappensToDelayedMessages(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, "old\n")
+	run(t, d, 0, "", "pub", "t", "reminder", "--delay", "1d")
+	run(t, d, 0, "", "pub", "t", "new")
+	reset := func(flags ...string) []string {
+		return append([]string{"groups", "reset", "w", "--topic", "t"}, flags...)
+	}
+	wantNote(t, d, "would keep 1 delayed message", reset("--to", "3", "--dry-run")...)
+	wantNote(t, d, "kept 1 delayed message", reset("--to", "3")...)
+	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "w", "--count", "1"), "new\n")
+	wantStates(t, d, "w", "skipped", "delayed")
+	wantNote(t, d, "would drop 1 delayed message", reset("--to", "latest", "--dry-run")...)
+	wantNote(t, d, "dropped 1 delayed message", reset("--to", "3", "--drop-delayed")...)
+	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "w", "--exit-empty"), "new\n")
+	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "fresh", "--from", "3", "--exit-empty"), "new\n")
+}
+
+func TestGroups_RefuseTagExpressions(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, "x\n")
+	wantError(t, d, 4, "give the group no tags", "groups", "create", "x", "--topic", "t", "--tags", "*")
+	wantError(t, d, 4, "--tags a,b", "groups", "update", "w", "--topic", "t", "--tags", "paid || sent")
+	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "w", "--exit-empty"), "x\n")
+}
