@@ -1,4 +1,4 @@
-# MortarMQ. CI runs `make test`, then `make interop`. `make check` is the quick check, and `make help` lists the targets.
+# MortarMQ. CI runs `make test`, `make test-long` and `make interop`. `make help` lists the targets.
 #
 # The io_uring backend is behind a build tag, and the library it uses links only with -checklinkname=0; both travel in
 # GOFLAGS so that every go command below, and those that tests start, build the same thing.
@@ -25,7 +25,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test lint unit unit-plain race fuzz crash crash-race kafka compat examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak sim sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-processes soak-history soak-differential sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -59,10 +59,15 @@ build-plain: ## build and vet every package without io_uring
 run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092) with its data in ./data
 	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(MORTAR_CONFIG)$(findstring -config,$(ARGS)),,--listen-kafka auto) $(ARGS)
 
-check: build build-plain lint unit ## build, lint and run the unit tests
+check: build build-plain lint unit-short ## build, lint and run the short unit tests
 
-test: build build-plain lint unit unit-plain race fuzz sim crash kafka compat ## run the main test suite
+test: check ring-plain sim-short smoke compat-api ## run the quick test suite
 	@echo "make test: everything passed"
+
+# The rest: what `make test` has run already is skipped here, and only here.
+test-long: SKIP_SMOKE = -skip '$(SMOKE_PATTERN)'
+test-long: unit-long unit-plain race fuzz sim crash kafka compat ## run the tests that `make test` leaves out or shortens
+	@echo "make test-long: everything passed"
 
 # $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
 define install
@@ -83,73 +88,101 @@ $(APIDIFF):
 $(NFPM):
 	$(call install,github.com/goreleaser/nfpm/v2/cmd/nfpm,$(NFPM_VERSION))
 
+# golangci-lint includes go vet, so vet runs only on what it does not see.
 lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not gofmt'ed: $$out"; exit 1; fi
-	go vet -tags=uring,interop ./... ./tests/compat/testdata/load
 	go vet -tags=uring,mutants ./engine/replica ./wal/... ./sim/...
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./...
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOLANGCI) run --build-tags=uring,interop ./... ./tests/compat/testdata/load
 	go mod tidy -diff
-	cd $(KAFKA_TESTS) && go vet -tags=interop ./... && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
+	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
 # Tests that start mortard processes live under tests/ and run in `crash`.
 UNIT = $$(go list ./... | grep -v /tests/)
 
 # Tests that need programs take those that were just built.
-unit race crash crash-race kafka docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+unit unit-short unit-long race smoke crash crash-race kafka soak-history soak-differential docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
 # test keep the default, so this isn't for `crash`.
-unit unit-plain race: export GOGC = 400
+unit unit-short unit-long unit-plain race sim sim-short sim-long: export GOGC = 400
 
 # Tests that run beside each other spend their time waiting: for leases, elections, retries. Those with processes are heavier.
 PARALLEL := -parallel 8 -p 2
-unit unit-plain race: PARALLEL := -parallel 16 -p 3
+unit unit-short unit-long unit-plain race: PARALLEL := -parallel 16 -p 3
 
-unit: build ## run the unit tests
-	go test $(PARALLEL) -timeout $(TEST_TIMEOUT) $(UNIT)
+# `make lint` has run vet.
+GOTEST = go test -vet=off $(PARALLEL) -timeout $(TEST_TIMEOUT)
+
+unit: build ## run the unit tests with their full seed counts
+	$(GOTEST) $(UNIT)
+
+unit-short: build
+	$(GOTEST) -short $(UNIT)
+
+# The packages in which -short changes something. waltest.Seeds reads the flag for its callers.
+SHORTENED = $(filter-out ./tests/%,$(sort $(dir $(shell grep -rlE --include='*_test.go' 'testing\.Short|waltest\.Seeds' ./*/))))
+
+unit-long: build
+	$(GOTEST) $(SHORTENED)
 
 # The build tag decides about package ring only, and so about those that do their disk operations with its backends.
 unit-plain: ## run the disk-related unit tests without io_uring
-	GOFLAGS='$(PLAIN_GOFLAGS)' go test $(PARALLEL) ./ring/... ./engine ./cmd/...
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... ./engine ./cmd/...
+
+ring-plain:
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/...
 
 # Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
 # minutes.
 ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|protocol|sim|sim/cmd/sim)$$
 
 race: build ## run the unit tests with the race detector
-	go test $(PARALLEL) -race -short -timeout $(TEST_TIMEOUT) $$(go list ./... | grep -vE '/tests/|$(ALONE)')
+	$(GOTEST) -race -short $$(go list ./... | grep -vE '/tests/|$(ALONE)')
 
 fuzz: ## run every fuzz target for FUZZTIME (default 2s)
 	tools/fuzz $(FUZZTIME)
 
+# The process tests that `make test` runs, as lines of a package and a test name.
+SMOKE_LIST := tests/smoke.txt
+smoke-column = $(sort $(shell awk '/^[^\#]/ {print $$$(1)}' $(SMOKE_LIST)))
+SMOKE_PATTERN = ^($(shell echo $(call smoke-column,2) | tr ' ' '|'))$$
+
+smoke: build ## run a selection of the process tests, and one Kafka round trip
+	$(GOTEST) -count=1 -run '$(SMOKE_PATTERN)' $(addprefix ./,$(filter-out $(KAFKA_TESTS),$(call smoke-column,1)))
+	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 -run '$(SMOKE_PATTERN)' .
+
 crash: build ## test real broker processes: kill -9, restarts, corrupt data, the CLI and the manual
-	go test $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) $$(go list ./tests/... | grep -v /tests/compat)
+	$(GOTEST) -count=1 $(SKIP_SMOKE) $$(go list ./tests/... | grep -v /tests/compat)
 
 crash-race: PARALLEL := -parallel 6 -p 2
 crash-race: build build-race ## repeat the process tests with the race detector
-	go test $(PARALLEL) -race -count=1 -short -timeout $(TEST_TIMEOUT) $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
+	$(GOTEST) -race -count=1 -short $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
 
 kafka: build ## run franz-go, sarama and kafka-go against real brokers
-	go test -C $(KAFKA_TESTS) $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) ./...
+	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 $(SKIP_SMOKE) ./...
 
-compat interop-go: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+compat compat-api interop-go: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
 # -v shows what was skipped, and why.
-compat: $(APIDIFF) ## check APIs, data, clients and upgrades against the last release: make compat [ARGS='-run Data']
-	set -o pipefail; go test -v -parallel 16 -count=1 -timeout $(TEST_TIMEOUT) ./tests/compat $(ARGS) | grep -v '^=== '
+compat: $(APIDIFF) ## check APIs, data, clients and upgrades against every release: make compat [ARGS='-run Data']
+	set -o pipefail; go test -vet=off -v -parallel 16 -count=1 -timeout $(TEST_TIMEOUT) ./tests/compat $(ARGS) | grep -v '^=== '
+
+compat-api: $(APIDIFF)
+	set -o pipefail; $(GOTEST) -v -count=1 -run '^TestGoAPI' ./tests/compat | grep -v '^=== '
 
 # $(call packages-with,PREFIX) lists this module's packages that have a test whose name starts with PREFIX.
-packages-with = $(filter-out ./$(KAFKA_TESTS)/,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
+packages-with = $(filter-out ./$(KAFKA_TESTS)/%,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
 
 docs: build ## regenerate the reference pages from the code
 	MORTARMQ_UPDATE_DOCS=1 go test -count=1 -run '^TestReference' $(call packages-with,TestReference)
+	MORTARMQ_UPDATE_DOCS=1 go test -C $(KAFKA_TESTS) -count=1 -run '^TestReference' ./...
 
 # Each example is a module of its own. Linking the system's SQLite, where there is one, saves compiling it.
 examples: build ## vet and test the example programs (needs a C compiler)
 	cd examples/orders && export GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
 		go vet . && MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) go test -count=1 .
 
-interop: interop-go interop-kafka examples lint-js cross crash-race ## run the long tests and those that need system packages (installs them; needs root or sudo)
+interop: interop-go interop-kafka examples lint-js cross crash-race ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
 	@echo "make interop: everything passed"
 
 interop-deps:
@@ -158,12 +191,12 @@ interop-deps:
 console-deps: interop-deps
 	npm --prefix internal/console ci
 
-interop-go: build etcd interop-deps console-deps $(APIDIFF) $(NFPM)
-	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin:$(abspath $(BIN))" go test -v -tags=uring,interop $(PARALLEL) -count=1 -timeout $(TEST_TIMEOUT) \
+interop-go: build interop-deps console-deps $(APIDIFF) $(NFPM)
+	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin:$(abspath $(BIN))" $(GOTEST) -v -tags=uring,interop -count=1 \
 		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '
 
 interop-kafka: build interop-deps
-	set -o pipefail; go test -C $(KAFKA_TESTS) -v -tags=interop -parallel 3 -count=1 -timeout $(TEST_TIMEOUT) -run '^TestInterop' ./... | grep -v '^=== '
+	set -o pipefail; go test -C $(KAFKA_TESTS) -vet=off -v -tags=uring,interop -parallel 3 -count=1 -timeout $(TEST_TIMEOUT) -run '^TestInterop' ./... | grep -v '^=== '
 
 lint-js: console-deps ## lint and type-check the JavaScript client and the console
 	npm --prefix client/web ci
@@ -186,6 +219,9 @@ soak: ## stress-test failover, crashes and groups with random seeds (report in b
 
 SIM := go run ./sim/cmd/sim
 
+sim-short:
+	$(SIM) --seeds 200
+
 sim: ## simulate 2000 cluster runs; fail on a violation or insufficient fault coverage
 	$(SIM) --seeds 2000
 
@@ -200,7 +236,7 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 	go test -count=1 -timeout 0 -run Model ./engine/group -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run Model ./net/kafka/internal/membership -args -steps 10000 -seeds $(or $(MODEL_SEEDS),1000) -first $(or $(FIRST),0)
 	go test -count=1 -timeout 0 -run RandomRuns ./engine/ledger -args -model.steps 10000 -model.seeds $(or $(MODEL_SEEDS),1000) -model.first $(or $(FIRST),0)
-	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/coord -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
+	go test -count=1 -timeout 0 -run Letters_RandomLives ./engine/internal/delivery -args -letters.steps 10000 -letters.seeds $(or $(MODEL_SEEDS),1000) -letters.first $(or $(FIRST),0)
 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 

@@ -1,0 +1,48 @@
+package docs
+
+import (
+	"io/fs"
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// go test passes when -run matches nothing, so a test that is renamed or moved would leave a target without effect.
+func TestMakefile_SelectsTestsThatExist(t *testing.T) {
+	count := func(dirs, pattern string) (n int) {
+		names, _ := fs.Glob(repo, path.Join(dirs, "*_test.go"))
+		declared := regexp.MustCompile(`(?m)^func ` + pattern)
+		for _, name := range names {
+			source, _ := fs.ReadFile(repo, name)
+			n += len(declared.FindAll(source, -1))
+		}
+		return n
+	}
+	read := func(file string) string {
+		text, err := fs.ReadFile(repo, file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+
+	for line := range strings.Lines(read("tests/smoke.txt")) {
+		if !strings.HasPrefix(line, "#") {
+			dir, name, _ := strings.Cut(line, " ")
+			// The long tier skips these names in every package.
+			if pattern := strings.TrimSpace(name) + `\(`; count(dir, pattern) != 1 || count("tests/*", pattern) != 1 {
+				t.Errorf("tests/smoke.txt: %s must exist in that package and in no other", strings.Join(strings.Fields(line), " "))
+			}
+		}
+	}
+	runs := regexp.MustCompile(`-run '?\^?(\w+)'? (\./[\w/]+)\s`).FindAllStringSubmatch(read("Makefile"), -1)
+	if len(runs) < 5 {
+		t.Errorf("found only %d uses of -run in the Makefile", len(runs))
+	}
+	for _, m := range runs {
+		if count(m[2], `\w*`+m[1]) == 0 {
+			t.Errorf("Makefile: no test in %s matches %s", m[2], m[1])
+		}
+	}
+}
