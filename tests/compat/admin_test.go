@@ -5,18 +5,25 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// routes covers every route and query parameter of the release's admin server.
-var routes = []string{
+// routes covers every route and query parameter of the admin server, by the feature level of the release that added it.
+var routes = [][]string{1: {
 	"/", "/healthz", "/broker", "/leader", "/metrics", "/missing",
 	"/topics", "/topics?leader=required",
 	"/groups", "/groups?topic=jobs", "/groups/workers", "/groups/workers?topic=jobs", "/groups/missing",
 	"/stats", "/stats?topic=jobs", "/stats?group=workers", "/stats?topic=jobs&group=workers&unsettled=listed", "/stats?topic=missing",
 	"/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/symbol", "/debug/pprof/heap",
-}
+}, 2: {
+	"/readyz", "/readyz?scope=node", "/nodes", "/features", "/ui/",
+	"/api/v1/cluster", "/api/v1/topics", "/api/v1/topics/jobs", "/api/v1/topics/missing",
+	"/api/v1/topics/jobs/partitions/0/messages", "/api/v1/topics/jobs/partitions/0/messages/1/trace",
+	"/api/v1/topics/jobs/find?key=k", "/api/v1/groups", "/api/v1/kafka-groups", "/api/v1/topics/jobs/groups/workers",
+	"/api/v1/dead-letters/workers",
+}}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
 var samplingRoutes = []string{"/debug/pprof/profile?seconds=1", "/debug/pprof/trace?seconds=1", "/debug/pprof/block?seconds=1", "/debug/pprof/mutex?seconds=1"}
@@ -29,19 +36,21 @@ var (
 )
 
 func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
-	needRelease(t)
-	for _, top := range []topology{standalone, threeNodes} {
-		t.Run(top.name, func(t *testing.T) {
-			t.Parallel()
-			compare(t, adminSurface(t, top, release), adminSurface(t, top, current), 400)
-		})
-	}
+	forEachRelease(t, func(t *testing.T, release *version) {
+		for _, top := range []topology{standalone, threeNodes} {
+			t.Run(top.name, func(t *testing.T) {
+				t.Parallel()
+				compare(t, adminSurface(t, release, top, release), adminSurface(t, release, top, current), 400)
+			})
+		}
+	})
 }
 
-func adminSurface(t *testing.T, top topology, v *version) surface {
-	s, d := surface{}, deploy(t, top, v)
+func adminSurface(t *testing.T, release *version, top topology, v *version) surface {
+	s, d := surface{}, release.deploy(t, top, v)
 	defer d.killAll()
 	seedDeadLetters(d)
+	routes := slices.Concat(routes[:release.level+1]...)
 	s.addRoutes(t, "leader", d.nodes[d.leader()].AdminAddr, routes)
 	if top == standalone {
 		s.addRoutes(t, "leader", d.admin, samplingRoutes)

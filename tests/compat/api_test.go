@@ -21,15 +21,21 @@ func needAPIDiff(t *testing.T) string {
 }
 
 func TestGoAPI_HasNoIncompatibleChanges(t *testing.T) {
-	needRelease(t)
+	t.Parallel()
 	apidiff := needAPIDiff(t)
-	dir, err := fromRelease(filepath.Base(apidiff), func(src, out string) error {
-		_, err := tool(src, apidiff, "-m", "-w", filepath.Join(out, "api"), module)
-		return err
-	})
-	check(t, err)
-	for _, change := range incompatibleChanges(t, root, filepath.Join(dir, "api"), releasedFacts(t)) {
-		t.Errorf("incompatible change %s", change)
+	for _, release := range releases {
+		t.Run(release.name, func(t *testing.T) {
+			needSource(t, release)
+			facts := releasedFacts(t, release)
+			dir, err := release.product(filepath.Base(apidiff), func(out string) error {
+				_, err := tool(release.source, apidiff, "-m", "-w", filepath.Join(out, "api"), module)
+				return err
+			})
+			check(t, err)
+			for _, change := range incompatibleChanges(t, root, filepath.Join(dir, "api"), facts) {
+				t.Errorf("incompatible change %s", change)
+			}
+		})
 	}
 }
 
@@ -52,11 +58,11 @@ func incompatibleChanges(t *testing.T, dir, export string, released map[string][
 }
 
 // releasedFacts returns the facts of the release's publicAPI.
-func releasedFacts(t *testing.T) (facts map[string][]string) {
+func releasedFacts(t *testing.T, release *version) (facts map[string][]string) {
 	source, err := os.ReadFile("api_moved_test.go") // the cache depends on how facts are spelled
 	check(t, err)
-	dir, err := fromRelease(string(source), func(src, out string) error {
-		api, err := loadAPI(src)
+	dir, err := release.product(string(source), func(out string) error {
+		api, err := loadAPI(release.source)
 		if err != nil {
 			return err
 		}

@@ -13,8 +13,8 @@ import (
 )
 
 func TestBatches_ReleasedClientsSeePlainMessages(t *testing.T) {
-	needRelease(t)
-	d := deploy(t, standalone, current)
+	needRelease(t, oldest)
+	d := oldest.deploy(t, standalone, current)
 	lines := publishBatches(d, "events")
 	d.killAll()
 	d.startAll(current)
@@ -25,10 +25,10 @@ func TestBatches_ReleasedClientsSeePlainMessages(t *testing.T) {
 		}
 	}
 	const sub = `sub events --exit-empty --format %k=%v\n `
-	want("a group", d.cli(release, sub+"--group all").output(t), lines)
-	want("from inside a batch", d.cli(release, sub+"--from 150").output(t), lines[149:])
+	want("a group", d.cli(oldest, sub+"--group all").output(t), lines)
+	want("from inside a batch", d.cli(oldest, sub+"--from 150").output(t), lines[149:])
 	if node, err := exec.LookPath("node"); err == nil {
-		r := execute(t, nil, "", node, "--experimental-websocket", "testdata/consume.mjs", release.jsClient, "ws://"+d.ws[0], "events", fmt.Sprint(len(lines)))
+		r := execute(t, nil, "", node, "--experimental-websocket", "testdata/consume.mjs", oldest.jsClient, "ws://"+d.ws[0], "events", fmt.Sprint(len(lines)))
 		want("JavaScript", r.output(t), lines)
 	} else {
 		t.Log("Node.js is not installed; leaving out the JavaScript client")
@@ -39,15 +39,15 @@ func TestBatches_ReleasedClientsSeePlainMessages(t *testing.T) {
 	check(t, err)
 	check(t, receive(t, k).Nack(protocol.NackReject))
 	d.awaitGroup("events", "picky", 0, 1)
-	d.cli(release, "dlq redrive picky").output(t)
-	want("a redriven message", d.cli(release, sub+"--group all").output(t), lines[:1])
+	d.cli(oldest, "dlq redrive picky").output(t)
+	want("a redriven message", d.cli(oldest, sub+"--group all").output(t), lines[:1])
 }
 
 // publishBatches publishes a batch in every codec, with headers and nulls, and a message of the released client after each. It returns a line
 // key=value for each message.
 func publishBatches(d *deployment, name string) (lines []string) {
 	t := d.t
-	conn, err := harness.DialV2(d.server, "compat")
+	conn, err := harness.DialV2(d.nodes[d.leader()].ClientAddr, "compat")
 	check(t, err)
 	defer conn.Close()
 	topic, err := conn.Declare(name, 1)
@@ -66,7 +66,7 @@ func publishBatches(d *deployment, name string) (lines []string) {
 		p := protocol.PubBatch{TopicID: uint32(topic.TopicID), Incarnation: protocol.UnknownIncarnation, Batch: b.Finish(nil, codec)}
 		_, err := conn.Request(protocol.OpPubBatch, p.AppendFrame(nil))
 		check(t, err)
-		d.cli(release, "pub "+name+" single").output(t)
+		d.cli(d.release, "pub "+name+" single").output(t)
 		lines = append(lines, "=single\n")
 	}
 	return lines

@@ -12,30 +12,48 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-const releaseCommit = "009a351e1f996e103895dd90eda58b42b26aa4ff"
+// releases lists every release, oldest first. Add a row after each release.
+var releases = []*version{
+	{name: "009a351", commit: "009a351e1f996e103895dd90eda58b42b26aa4ff", level: 1},
+	{name: "9e03f8e", commit: "9e03f8e1e8b3ed4a62a7fe9659199b67050716d2", level: 2},
+}
 
-const noHistory = `compat: NOT CHECKED, because this tree's git history does not contain release %.7s:
+var (
+	// oldest is the release that knows no feature levels and only version 1 of the protocol.
+	oldest = releases[0]
+	// current is the working tree.
+	current = &version{name: "current", level: feature.Newest}
+)
+
+const noHistory = `compat: NOT CHECKED, because this tree's git history does not contain release %s:
   - the Go API, flags, settings, routes, metrics, CLI output and exit codes
   - opening the release's data, rollback and finalize
   - mixed client and broker versions, and rolling upgrades
 Use a full clone, or run "git fetch --unshallow".
 `
 
-// A version is the set of programs built from one source tree.
+// A version is a source tree and the programs built from it.
 type version struct {
-	name                              string
-	mortard, mortarmq, load, jsClient string
+	name, commit string
+	// level is the highest feature level that it supports.
+	level feature.Level
+	// source is its root directory, or empty if git history lacks the commit.
+	source string
+
+	built    sync.Once
+	buildErr error
+	// These paths are set by needPrograms. The oldest release has no mortarctl.
+	mortard, mortarmq, mortarctl, load, jsClient string
 }
 
-var (
-	root             string
-	release, current *version // nil without the release's history
-)
+var root, scratch string
 
 const loadPackage = "./tests/compat/testdata/load"
 
@@ -43,100 +61,144 @@ const loadPackage = "./tests/compat/testdata/load"
 var loadSource []byte
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "mortarmq-compat-")
-	if err == nil {
-		err = buildVersions(dir)
-	}
-	code := 1
-	if err == nil {
-		code = m.Run()
-	} else {
+	if err := findSources(); err != nil {
 		fmt.Fprintln(os.Stderr, "compat:", err)
+		os.Exit(1)
 	}
-	os.RemoveAll(dir)
-	os.Exit(code)
+	defer os.RemoveAll(scratch)
+	m.Run()
 }
 
-// needRelease skips the test if the release is unavailable, and otherwise marks it as parallel.
-func needRelease(t *testing.T) {
-	t.Helper()
-	if release == nil {
-		t.Skip("the release is not in this tree's git history")
-	}
-	t.Parallel()
-}
-
-func buildVersions(dir string) (err error) {
+func findSources() (err error) {
 	// The developer's own settings must not point a command at a real broker.
 	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "MORTAR_") {
+		name, _, _ := strings.Cut(variable, "=")
+		if strings.HasPrefix(name, "MORTAR_") || strings.HasPrefix(name, "MORTARCTL_") {
 			os.Unsetenv(name)
 		}
 	}
 	if root, err = harness.RepoRoot(); err != nil {
 		return err
 	}
-	if _, err := tool(root, "git", "cat-file", "-e", releaseCommit); err != nil {
-		fmt.Printf(noHistory+"(%v)\n", releaseCommit, err)
-		return nil
-	}
-	released, err := fromRelease(string(loadSource), func(src, out string) error {
-		pkg := filepath.Join(src, loadPackage)
-		if err := errors.Join(os.MkdirAll(pkg, 0o750), os.WriteFile(filepath.Join(pkg, "main.go"), loadSource, 0o600)); err != nil {
+	current.source = root
+	for _, r := range releases {
+		if _, err := tool(root, "git", "cat-file", "-e", r.commit); err != nil {
+			fmt.Printf(noHistory+"(%v)\n", r.name, err)
+			continue
+		}
+		// A fixed path lets the builds of one release share Go's build cache.
+		if r.source, err = cached("source-"+r.name, r.extract); err != nil {
 			return err
 		}
-		return compile(src, out)
-	})
-	if err != nil {
-		return fmt.Errorf("building the release: %w", err)
 	}
-	release, current = versionIn("release", released), versionIn("current", dir)
-	return compile(root, dir)
+	scratch, err = os.MkdirTemp("", "mortarmq-compat-")
+	return err
 }
 
-func versionIn(name, dir string) *version {
-	return &version{name: name, mortard: dir + "/mortard", mortarmq: dir + "/mortarmq", load: dir + "/load", jsClient: dir + "/client.mjs"}
-}
-
-func compile(src, out string) error {
-	if _, err := tool(src, "go", "build", "-buildvcs=false", "-o", out+"/", "./cmd/mortard", "./cmd/mortarmq", loadPackage); err != nil {
+func (v *version) extract(out string) error {
+	archive := filepath.Join(out, "release.tar")
+	if _, err := tool(root, "git", "archive", "-o", archive, v.commit); err != nil {
 		return err
 	}
-	js, err := os.ReadFile(filepath.Join(src, "client/web/mortarmq.js"))
+	if _, err := tool(out, "tar", "-xf", archive); err != nil {
+		return err
+	}
+	return os.Remove(archive)
+}
+
+// forEachRelease runs a parallel subtest for each release, with its programs and the working tree's built.
+func forEachRelease(t *testing.T, test func(t *testing.T, release *version)) {
+	forReleasesWith(t, feature.Feature{Level: feature.Base}, test)
+}
+
+// forReleasesWith is forEachRelease for the releases that have a feature.
+func forReleasesWith(t *testing.T, f feature.Feature, test func(t *testing.T, release *version)) {
+	t.Parallel()
+	for _, release := range releases {
+		if release.level >= f.Level {
+			t.Run(release.name, func(t *testing.T) {
+				needRelease(t, release)
+				test(t, release)
+			})
+		}
+	}
+}
+
+// needRelease is needSource, and builds the programs of the release and of the working tree.
+func needRelease(t *testing.T, release *version) {
+	t.Helper()
+	needSource(t, release)
+	release.needPrograms(t)
+	current.needPrograms(t)
+}
+
+// needSource skips the test if the release is unavailable, and otherwise marks it as parallel.
+func needSource(t *testing.T, release *version) {
+	t.Helper()
+	if release.source == "" {
+		t.Skipf("release %s is not in this tree's git history", release.name)
+	}
+	t.Parallel()
+}
+
+func (v *version) needPrograms(t *testing.T) {
+	t.Helper()
+	v.built.Do(func() {
+		dir := scratch
+		if v == current {
+			v.buildErr = v.compile(dir)
+		} else {
+			dir, v.buildErr = v.product(string(loadSource), v.compile)
+		}
+		v.mortard, v.mortarmq, v.mortarctl, v.load = dir+"/mortard", dir+"/mortarmq", dir+"/mortarctl", dir+"/load"
+		v.jsClient = dir + "/client.mjs"
+	})
+	if v.buildErr != nil {
+		t.Fatalf("building %s: %v", v.name, v.buildErr)
+	}
+}
+
+func (v *version) compile(out string) error {
+	if v != current {
+		pkg := filepath.Join(v.source, loadPackage)
+		if err := errors.Join(os.MkdirAll(pkg, 0o750), os.WriteFile(pkg+"/main.go", loadSource, 0o600)); err != nil {
+			return err
+		}
+	}
+	if _, err := tool(v.source, "go", "build", "-buildvcs=false", "-o", out+"/", "./cmd/...", loadPackage); err != nil {
+		return err
+	}
+	js, err := os.ReadFile(filepath.Join(v.source, "client/web/mortarmq.js"))
 	if err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(out, "client.mjs"), js, 0o600)
 }
 
-// fromRelease returns a directory under .bin with what build made from the release's source. It is cached by key, toolchain and build flags.
-func fromRelease(key string, build func(src, out string) error) (string, error) {
+// product returns a directory with what build made from a release. It is cached by key, toolchain and build flags.
+func (v *version) product(key string, build func(out string) error) (string, error) {
 	// An overlay changes only the working tree.
-	flags := slices.DeleteFunc(strings.Fields(os.Getenv("GOFLAGS")), func(f string) bool { return strings.HasPrefix(f, "-overlay=") })
+	isOverlay := func(flag string) bool { return strings.HasPrefix(flag, "-overlay=") }
+	flags := slices.DeleteFunc(strings.Fields(os.Getenv("GOFLAGS")), isOverlay)
 	sum := sha256.Sum256(fmt.Appendln(nil, key, runtime.Version(), runtime.GOARCH, flags))
-	dir := filepath.Join(root, ".bin", fmt.Sprintf("release-%.7s-%x", releaseCommit, sum[:4]))
+	return cached(fmt.Sprintf("release-%s-%x", v.name, sum[:4]), build)
+}
+
+// cached returns a directory under .bin, which fill fills if it does not exist yet.
+func cached(name string, fill func(out string) error) (string, error) {
+	dir := filepath.Join(root, ".bin", name)
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o750); err != nil {
 		return "", err
 	}
-	src, err := os.MkdirTemp(filepath.Dir(dir), "building-")
+	out, err := os.MkdirTemp(filepath.Dir(dir), "building-")
 	if err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(src)
-	archive, out := filepath.Join(src, "release.tar"), filepath.Join(src, "out")
-	if _, err := tool(root, "git", "archive", "-o", archive, releaseCommit); err != nil {
-		return "", err
-	}
-	if _, err := tool(src, "tar", "-xf", archive); err != nil {
-		return "", err
-	}
-	if err := os.Mkdir(out, 0o750); err != nil {
-		return "", err
-	}
-	if err := build(src, out); err != nil {
+	defer os.RemoveAll(out)
+	if err := fill(out); err != nil {
 		return "", err
 	}
 	// The rename keeps an interrupted build out of the cache. Losing to a concurrent run is harmless.

@@ -74,6 +74,34 @@ var script = []step{
 	{command: "groups describe missing", code: 4},
 }
 
+// scriptOfLevel2 continues script with the commands that came with feature level 2.
+var scriptOfLevel2 = []step{
+	{command: "topics create events --partitions 1 --index"},
+	{command: "topics update events --retention 7d"},
+	{command: "groups create paid --topic events --tags paid,sent --shared --max-members 5 --idle-expiry 7d"},
+	{command: "groups update paid --topic events --lease 2m"},
+	{command: "groups pause paid --topic events"},
+	{command: "groups describe paid --settings"},
+	{command: "groups resume paid --topic events"},
+	{command: "pub events one --key k --header trace=7f --tag paid --id first --compression zstd", volatile: []int{2}},
+	{command: `pub events --format json < {"key":"k","value":"two","tag":"other"}` + "\n" + `{"value_base64":"/w=="}`, volatile: []int{2}},
+	{command: "sub events --exit-empty"},
+	{command: "sub events --group paid --exit-empty"},
+	{command: "find events --key k"},
+	{command: "find events --id first"},
+	{command: "trace events 0 1"},
+	{command: "trace events 0 2 --group paid"},
+	{command: "trace events 0 9", code: 4},
+	{command: "tx prepare events three --producer-group checkout --check-after 1h", volatile: []int{0}},
+	{command: "tx list events", volatile: []int{0}},
+	{command: "tx commit nonsense", code: 2},
+	{command: "topics describe events"},
+	{command: "topics purge events --dry-run"},
+	{command: "topics purge events --yes"},
+	{command: "backup unfence"},
+	{command: "backup verify testdata/missing", code: 2},
+}
+
 // scriptAfterStop runs once the broker has stopped.
 var scriptAfterStop = []step{
 	{command: "topics list --timeout 100ms", code: 3},
@@ -86,29 +114,34 @@ var (
 )
 
 func volatileField(name string) bool {
-	return slices.Contains([]string{"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s", "member"}, name)
+	return slices.Contains([]string{"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s", "member", "handle"}, name)
 }
 
 func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
-	needRelease(t)
-	for _, format := range []string{"text", "json"} {
-		t.Run(format, func(t *testing.T) {
-			t.Parallel()
-			released := runScript(t, release, release, format)
-			for _, pair := range [][2]*version{{current, current}, {release, current}, {current, release}} {
-				t.Run(pair[0].name+" CLI with "+pair[1].name+" broker", func(t *testing.T) {
-					compare(t, released, runScript(t, pair[0], pair[1], format), len(script))
-				})
-			}
-		})
-	}
+	forEachRelease(t, func(t *testing.T, release *version) {
+		for _, format := range []string{"text", "json"} {
+			t.Run(format, func(t *testing.T) {
+				t.Parallel()
+				released := runScript(t, release, release, release, format)
+				for _, pair := range [][2]*version{{current, current}, {release, current}, {current, release}} {
+					t.Run(pair[0].name+" CLI with "+pair[1].name+" broker", func(t *testing.T) {
+						compare(t, released, runScript(t, release, pair[0], pair[1], format), len(script))
+					})
+				}
+			})
+		}
+	})
 }
 
-func runScript(t *testing.T, cli, broker *version, format string) surface {
-	s, d := surface{}, deploy(t, standalone, broker)
+func runScript(t *testing.T, release, cli, broker *version, format string) surface {
+	s, d := surface{}, release.deploy(t, standalone, broker)
 	seedDeadLetters(d)
-	for i, st := range slices.Concat(script, scriptAfterStop) {
-		if i == len(script) {
+	steps := script
+	if release.level >= 2 {
+		steps = slices.Concat(script, scriptOfLevel2)
+	}
+	for i, st := range slices.Concat(steps, scriptAfterStop) {
+		if i == len(steps) {
 			d.stopAll()
 		}
 		if format == "json" && !strings.Contains(st.command, "--format") {
@@ -150,8 +183,8 @@ func (s surface) addOutput(name, output string, volatileColumns []int) {
 // seedDeadLetters creates topic jobs and group workers, which has two dead letters, an acknowledged message and a connected member.
 func seedDeadLetters(d *deployment) {
 	t := d.t
-	d.cli(release, "topics create jobs --partitions 1 --retention 7d --retention-bytes 1073741824").output(t)
-	d.cli(release, "pub jobs a b c --key k").output(t)
+	d.cli(d.release, "topics create jobs --partitions 1 --retention 7d --retention-bytes 1073741824").output(t)
+	d.cli(d.release, "pub jobs a b c --key k").output(t)
 	k, err := d.dial().NewConsumer(bounded(t), "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)
 	for i := range uint64(2) {
@@ -162,26 +195,27 @@ func seedDeadLetters(d *deployment) {
 }
 
 func TestCLI_DumpPrintsReleasedDataAsTheReleaseDoes(t *testing.T) {
-	needRelease(t)
-	d := deploy(t, standalone, release)
-	seedDeadLetters(d)
-	d.stopAll()
-	dump := func(v *version) surface {
-		s := surface{}
-		for _, flag := range []string{"--max-value=-1", "--json", "--check"} {
-			out := execute(t, nil, "", v.mortarmq, "dump", flag, d.options.DataDir).output(t)
-			for i, line := range strings.Split(out, "\n") {
-				s.addOutput("dump "+flag+", line "+strconv.Itoa(i+1), line, nil)
+	forEachRelease(t, func(t *testing.T, release *version) {
+		d := release.deploy(t, standalone, release)
+		seedDeadLetters(d)
+		d.stopAll()
+		dump := func(v *version) surface {
+			s := surface{}
+			for _, flag := range []string{"--max-value=-1", "--json", "--check"} {
+				out := execute(t, nil, "", v.mortarmq, "dump", flag, d.options.DataDir).output(t)
+				for i, line := range strings.Split(out, "\n") {
+					s.addOutput("dump "+flag+", line "+strconv.Itoa(i+1), line, nil)
+				}
+			}
+			return s
+		}
+		compare(t, dump(release), dump(current), 200)
+
+		check(t, os.WriteFile(filepath.Join(d.options.DataDir, "topics/1/0/checkpoint.mqc"), []byte("corrupt"), 0o600))
+		for _, v := range []*version{release, current} {
+			if r := execute(t, nil, "", v.mortarmq, "dump", "--check", d.options.DataDir); r.code != 1 {
+				t.Errorf("%s dump of a corrupt file: exit code %d, want 1", v.name, r.code)
 			}
 		}
-		return s
-	}
-	compare(t, dump(release), dump(current), 200)
-
-	check(t, os.WriteFile(filepath.Join(d.options.DataDir, "topics/1/0/checkpoint.mqc"), []byte("corrupt"), 0o600))
-	for _, v := range []*version{release, current} {
-		if r := execute(t, nil, "", v.mortarmq, "dump", "--check", d.options.DataDir); r.code != 1 {
-			t.Errorf("%s dump of a corrupt file: exit code %d, want 1", v.name, r.code)
-		}
-	}
+	})
 }

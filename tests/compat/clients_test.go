@@ -56,30 +56,31 @@ func (l *load) finish() {
 }
 
 func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
-	needRelease(t)
-	for v, broker := range map[*version]*version{release: current, current: release} {
-		t.Run(v.name+" Go client", func(t *testing.T) {
-			startLoad(deploy(t, standalone, broker), v).finish()
-		})
-		t.Run(v.name+" JavaScript client", func(t *testing.T) {
-			node, err := exec.LookPath("node")
-			if err != nil {
-				t.Skip("Node.js is not installed")
-			}
-			d := deploy(t, standalone, broker)
-			d.cli(release, "topics create events --partitions 1").output(t)
-			d.cli(release, "groups create web --topic events --retry 10ms").output(t)
-			execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient, "ws://"+d.ws[0]).output(t)
-			d.awaitGroup("events", "web", 3, 0)
-		})
-	}
+	forEachRelease(t, func(t *testing.T, release *version) {
+		for v, broker := range map[*version]*version{release: current, current: release} {
+			t.Run(v.name+" Go client", func(t *testing.T) {
+				startLoad(release.deploy(t, standalone, broker), v).finish()
+			})
+			t.Run(v.name+" JavaScript client", func(t *testing.T) {
+				node, err := exec.LookPath("node")
+				if err != nil {
+					t.Skip("Node.js is not installed")
+				}
+				d := release.deploy(t, standalone, broker)
+				d.cli(release, "topics create events --partitions 1").output(t)
+				d.cli(release, "groups create web --topic events --retry 10ms").output(t)
+				execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient, "ws://"+d.ws[0]).output(t)
+				d.awaitGroup("events", "web", 3, 0)
+			})
+		}
+	})
 }
 
 func TestClients_NewRequestsFailClearlyOnTheReleasedBroker(t *testing.T) {
-	needRelease(t)
-	d := deploy(t, standalone, release)
-	d.cli(release, "topics create jobs").output(t)
-	d.cli(release, "groups create workers --topic jobs").output(t)
+	needRelease(t, oldest)
+	d := oldest.deploy(t, standalone, oldest)
+	d.cli(oldest, "topics create jobs").output(t)
+	d.cli(oldest, "groups create workers --topic jobs").output(t)
 	c := d.dial()
 	if err := c.UpdateTopic(bounded(t), "jobs", []byte(`{"retention_ms":86400000}`)); !errors.Is(err, client.ErrBrokerTooOld) {
 		t.Errorf("UpdateTopic: got %v, want ErrBrokerTooOld", err)
@@ -90,13 +91,13 @@ func TestClients_NewRequestsFailClearlyOnTheReleasedBroker(t *testing.T) {
 }
 
 func TestClients_TheReleasePreservesSettingsThatItDoesNotKnow(t *testing.T) {
-	needRelease(t)
-	d := deploy(t, standalone, current)
-	d.cli(release, "topics create jobs").output(t)
+	needRelease(t, oldest)
+	d := oldest.deploy(t, standalone, current)
+	d.cli(oldest, "topics create jobs").output(t)
 	_, err := d.dial().DeclareGroup(bounded(t), "jobs", "workers", client.GroupOptions{Settings: []byte(`{"ordered":true,"handover_ms":9000}`)})
 	check(t, err)
-	d.cli(release, "groups create workers --topic jobs --ordered").output(t)
-	d.cli(release, "groups set workers --topic jobs --max-attempts 9").output(t)
+	d.cli(oldest, "groups create workers --topic jobs --ordered").output(t)
+	d.cli(oldest, "groups set workers --topic jobs --max-attempts 9").output(t)
 	// Declaring an existing group fails unless the settings match.
 	_, err = d.dial().DeclareGroup(bounded(t), "jobs", "workers", client.GroupOptions{Settings: []byte(`{"max_attempts":9,"handover_ms":9000}`)})
 	check(t, err)

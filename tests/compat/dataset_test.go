@@ -43,6 +43,8 @@ type dataset struct {
 	// day, and acknowledges all others.
 	gaps, backoff string
 	described     surface
+	// level2 is the state that needs feature level 2, or nil if the release lacks that level.
+	level2 *level2State
 }
 
 func writeDataset(d *deployment, topic string) *dataset {
@@ -55,7 +57,7 @@ func writeDataset(d *deployment, topic string) *dataset {
 		"groups create %[1]s-backoff --topic %[1]s --retry 24h --lease 5m",
 		"topics create %[1]s-soon --partitions 1",
 	} {
-		d.cli(release, fmt.Sprintf(command, topic)).output(t)
+		d.cli(d.release, fmt.Sprintf(command, topic)).output(t)
 	}
 	c := d.dial()
 	defer c.Close() // without leaving the groups, so that members and leases are stored too
@@ -87,7 +89,10 @@ func writeDataset(d *deployment, topic string) *dataset {
 	}
 	d.awaitGroup(topic, ds.gaps, perFate, perFate)
 	ds.described = ds.describe()
-	d.cli(release, "pub "+topic+"-soon due --delay 3s").output(t)
+	if d.release.level >= 2 {
+		ds.level2 = writeLevel2(d, topic)
+	}
+	d.cli(d.release, "pub "+topic+"-soon due --delay 3s").output(t)
 	return ds
 }
 
@@ -116,8 +121,11 @@ func (ds *dataset) verify() {
 	})
 	ds.awaitGroup(ds.topic, ds.gaps, 3*perFate+partitions, perFate)
 	ds.awaitGroup(ds.topic, ds.backoff, 3*perFate+partitions, 0)
-	if got := ds.cli(release, "sub "+ds.topic+"-soon --group g --count 1").output(t); got != "due\n" {
+	if got := ds.cli(ds.release, "sub "+ds.topic+"-soon --group g --count 1").output(t); got != "due\n" {
 		t.Errorf("the message with a short delay is %q", got)
+	}
+	if ds.level2 != nil {
+		ds.level2.finish(ds.deployment)
 	}
 }
 
@@ -126,6 +134,9 @@ func (ds *dataset) verifyMessages() {
 	t := ds.t
 	ds.publish(1, perPartition, true)
 	compare(t, ds.described, ds.describe(), perFate)
+	if ds.level2 != nil {
+		ds.level2.verify(ds.deployment)
+	}
 	c := ds.dial()
 	defer c.Close()
 	stored, err := ds.nodes[ds.leader()].Stored(ds.topic)
@@ -140,11 +151,11 @@ func (ds *dataset) verifyMessages() {
 
 // describe records the settings and dead letters, and that the deleted topic is absent.
 func (ds *dataset) describe() surface {
-	s := surface{"exit code for the deleted topic": fmt.Sprint(ds.cli(release, "topics describe "+ds.topic+"-deleted").code)}
+	s := surface{"exit code for the deleted topic": fmt.Sprint(ds.cli(ds.release, "topics describe "+ds.topic+"-deleted").code)}
 	for _, command := range []string{"groups describe --json --settings " + ds.gaps, "dlq export " + ds.gaps} {
-		s.addJSON(command, ds.cli(release, command).output(ds.t), func(string) bool { return false })
+		s.addJSON(command, ds.cli(ds.release, command).output(ds.t), func(string) bool { return false })
 	}
-	s["topic settings"], _, _ = strings.Cut(ds.cli(release, "topics describe "+ds.topic).output(ds.t), "\npartition\t")
+	s["topic settings"], _, _ = strings.Cut(ds.cli(ds.release, "topics describe "+ds.topic).output(ds.t), "\npartition\t")
 	return s
 }
 

@@ -3,8 +3,10 @@ package compat
 import (
 	"context"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +15,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -84,8 +87,10 @@ var (
 // A deployment is a standalone broker or a cluster. Its nodes keep their addresses and data when they restart as another version.
 type deployment struct {
 	t             *testing.T
+	release       *version // the release under comparison, whose command line drives the deployment
 	dir           string
 	server, admin string
+	kafka         []string // each node's Kafka address, if the release has that listener
 	ws            []string // each node's WebSocket address
 	config        map[string]any
 	nodes         []*harness.Daemon
@@ -93,21 +98,30 @@ type deployment struct {
 	options       harness.Options  // of a standalone broker
 }
 
-func deploy(t *testing.T, top topology, v *version) *deployment {
+// deploy starts version v, for a comparison with this release.
+func (release *version) deploy(t *testing.T, top topology, v *version) *deployment {
 	t.Helper()
-	d := &deployment{t: t, dir: t.TempDir(), nodes: make([]*harness.Daemon, top.nodes)}
+	d := &deployment{t: t, release: release, dir: t.TempDir(), nodes: make([]*harness.Daemon, top.nodes)}
 	// Small files roll over during a test. The long lease prevents unplanned elections on a busy machine.
 	d.config = map[string]any{"shards": top.shards, "journal_file_bytes": 4 << 20, "segment_max_bytes": 1 << 20, "lease_ms": 5000, "quorum_timeout_ms": 10_000}
 	for range top.nodes {
 		d.ws = append(d.ws, harness.LastingAddr())
 	}
+	kafka := release.level >= feature.Kafka.Level
 	if top.nodes == 1 {
 		d.server, d.admin = harness.LastingAddr(), harness.LastingAddr()
 		d.options = harness.Options{DataDir: filepath.Join(d.dir, "data"), Config: d.config, ClientAddr: d.server, AdminAddr: d.admin}
+		if kafka {
+			d.kafka = []string{harness.LastingAddr()}
+			d.options.Kafka, d.options.KafkaAddr = true, d.kafka[0]
+		}
 	} else {
-		c, err := harness.NewCluster(harness.ClusterOptions{Dir: d.dir, Config: d.config})
+		c, err := harness.NewCluster(harness.ClusterOptions{Dir: d.dir, Config: d.config, Kafka: kafka})
 		check(t, err)
 		d.cluster, d.server, d.admin = c, c.Addrs(), c.AdminAddrs()
+		if kafka {
+			d.kafka = strings.Split(c.KafkaAddrs(), ",")
+		}
 	}
 	t.Cleanup(d.close)
 	d.startAll(v)
@@ -224,6 +238,17 @@ func (d *deployment) cli(v *version, command string) result {
 	command, stdin, _ := strings.Cut(command, " < ")
 	env := []string{"MORTAR_SERVER=" + d.server, "MORTAR_ADMIN=" + d.admin}
 	return execute(d.t, env, stdin, v.mortarmq, strings.Fields("--timeout=1m "+command)...)
+}
+
+// get returns the body of one of the leader's admin routes.
+func (d *deployment) get(route string) string {
+	d.t.Helper()
+	resp, err := (&http.Client{Timeout: patience}).Get("http://" + d.nodes[d.leader()].AdminAddr + route)
+	check(d.t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	check(d.t, err)
+	return string(body)
 }
 
 func (d *deployment) dial() *client.Client {

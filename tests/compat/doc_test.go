@@ -1,9 +1,9 @@
-// Package compat is the release guard, run by `make compat`. It builds the last release from git history and compares the working tree with it,
+// Package compat is the release guard, run by `make compat`. It builds every release from git history and compares the working tree with each,
 // so there are no golden files that a breaking change could regenerate.
 //
 //   - Programs keep working: the Go API, flags, settings, routes, metrics, piped output and exit codes may gain entries, but not lose or change any.
 //   - Each version's clients work with the other version's broker.
-//   - Data that the release created opens whole, and can be rolled back until `mortarmq cluster finalize`.
+//   - Data that a release created opens whole, and can be rolled back until `mortarmq cluster finalize`.
 //
-// Without the release commit (a shallow clone or a source archive) the tests are skipped, and the output lists what was not checked.
+// Without a release's commit (a shallow clone or a source archive) its tests are skipped, and the output lists what was not checked.
 package compat

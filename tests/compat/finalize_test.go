@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -16,121 +17,129 @@ import (
 )
 
 func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
-	needRelease(t)
-	for _, top := range []topology{threeNodes, standalone} {
-		t.Run(top.name, func(t *testing.T) {
-			t.Parallel()
-			d := deploy(t, top, release)
-			ds := writeDataset(d, "before")
-			d.wantFinalizeRefused("upgrade")
-			d.stopAll()
-
-			d.startAll(current)
-			d.awaitLevel(feature.Base)
-			for _, err := range d.useNewFeatures(ds.topic) {
-				if !errors.Is(err, protocol.CodeFeatureNotEnabled) || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
-					t.Fatalf("a new feature before finalize: got %v, want an error that names the command", err)
+	forEachRelease(t, func(t *testing.T, release *version) {
+		for _, top := range []topology{threeNodes, standalone} {
+			t.Run(top.name, func(t *testing.T) {
+				t.Parallel()
+				d := release.deploy(t, top, release)
+				ds := writeDataset(d, "before")
+				if release == oldest {
+					d.wantFinalizeRefused("upgrade")
 				}
-			}
-			l := startLoad(d, release)
-			for range 2 { // repeating it is harmless
-				d.cli(current, "cluster finalize").output(t)
-			}
-			l.awaitProgress()
-			l.finish()
-			check(t, errors.Join(d.useNewFeatures(ds.topic)...))
-			d.killAll()
-			for i := range d.nodes {
-				d.wantReleaseRefused(i)
-			}
+				d.stopAll()
 
-			d.startAll(current)
-			d.awaitLevel(feature.Newest)
-			ds.verify()
-		})
-	}
+				d.startAll(current)
+				d.awaitLevel(release.level)
+				for _, err := range d.useNewFeatures(ds.topic) {
+					if release.level >= feature.GroupHandover.Level {
+						check(t, err)
+					} else if !errors.Is(err, protocol.CodeFeatureNotEnabled) || !strings.Contains(err.Error(), "mortarmq cluster finalize") {
+						t.Fatalf("a new feature before finalize: got %v, want an error that names the command", err)
+					}
+				}
+				l := startLoad(d, release)
+				for range 2 { // repeating it is harmless
+					d.cli(current, "cluster finalize").output(t)
+				}
+				l.awaitProgress()
+				l.finish()
+				check(t, errors.Join(d.useNewFeatures(ds.topic)...))
+				d.killAll()
+				for i := range d.nodes {
+					d.wantReleaseRefused(i)
+				}
+
+				d.startAll(current)
+				d.awaitLevel(feature.Newest)
+				ds.verify()
+			})
+		}
+	})
 }
 
 func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
-	needRelease(t)
-	d := deploy(t, threeNodes, release)
-	d.stopAll()
-	d.startAll(current)
-	follower := d.leaderLast()[0]
-	d.stop(follower)
-	d.wantFinalizeRefused(fmt.Sprintf("node %d is unreachable", follower))
-	d.launch(follower, release)
-	d.awaitHealthy()
-	d.wantFinalizeRefused(fmt.Sprintf("node %d supports only level 1", follower))
+	forEachRelease(t, func(t *testing.T, release *version) {
+		d := release.deploy(t, threeNodes, release)
+		d.stopAll()
+		d.startAll(current)
+		follower := d.leaderLast()[0]
+		d.stop(follower)
+		d.wantFinalizeRefused(fmt.Sprintf("node %d is unreachable", follower))
+		d.launch(follower, release)
+		d.awaitHealthy()
+		d.wantFinalizeRefused(fmt.Sprintf("node %d supports only level %d", follower, release.level))
 
-	// A refused finalize leaves rollback possible.
-	d.stopAll()
-	d.startAll(release)
+		// A refused finalize leaves rollback possible.
+		d.stopAll()
+		d.startAll(release)
+	})
 }
 
 func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
-	needRelease(t)
-	for _, top := range []topology{threeNodes, standalone} {
-		t.Run(top.name, func(t *testing.T) {
-			d := deploy(t, top, current)
-			d.cli(current, "topics create jobs").output(t)
-			check(t, errors.Join(d.useNewFeatures("jobs")...))
-			d.awaitLevel(feature.Newest)
-			d.stopAll()
-			for i := range d.nodes {
-				d.wantReleaseRefused(i)
-			}
-		})
-	}
+	forEachRelease(t, func(t *testing.T, release *version) {
+		for _, top := range []topology{threeNodes, standalone} {
+			t.Run(top.name, func(t *testing.T) {
+				d := release.deploy(t, top, current)
+				d.cli(current, "topics create jobs").output(t)
+				check(t, errors.Join(d.useNewFeatures("jobs")...))
+				d.awaitLevel(feature.Newest)
+				d.stopAll()
+				for i := range d.nodes {
+					d.wantReleaseRefused(i)
+				}
+			})
+		}
+	})
 }
 
 func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
-	needRelease(t)
-	d := deploy(t, threeNodes, release)
-	ds := writeDataset(d, "before")
-	d.stopAll()
-	d.startAll(current)
-	i := d.leaderLast()[0]
-	replaceWith := func(v *version) {
-		d.nodes[i].Kill()
-		check(t, os.RemoveAll(d.nodes[i].DataDir))
-		d.launch(i, v)
-	}
-	awaitResync := func() {
-		d.awaitHealthy()
-		d.awaitStored(i, ds.topic, partitions*perPartition)
-	}
-
-	// At the base level, the release can replace a node, and opens what this version wrote as a replacement.
-	replaceWith(release)
-	awaitResync()
-	replaceWith(current)
-	awaitResync()
-	d.awaitLevel(feature.Base)
-	d.restart(i, release)
-	awaitResync()
-	d.restart(i, current)
-
-	d.cli(current, "cluster finalize").output(t)
-	replaceWith(release)
-	eventually(t, func() error {
-		if !strings.Contains(d.nodes[d.leader()].Log()+d.nodes[i].Log(), "does not support feature level") {
-			return errors.New("no node has logged that the release was refused")
+	forEachRelease(t, func(t *testing.T, release *version) {
+		d := release.deploy(t, threeNodes, release)
+		ds := writeDataset(d, "before")
+		d.stopAll()
+		d.startAll(current)
+		i := d.leaderLast()[0]
+		replaceWith := func(v *version) {
+			d.nodes[i].Kill()
+			check(t, os.RemoveAll(d.nodes[i].DataDir))
+			d.launch(i, v)
 		}
-		return nil
-	})
-	if healthy, state, _ := d.nodes[i].Health(); healthy {
-		t.Errorf("the release joined a finalized cluster: %s", state)
-	}
-	if _, err := os.Stat(d.nodes[i].DataDir + "/journal"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the refused node has a journal (stat: %v)", err)
-	}
+		awaitResync := func() {
+			d.awaitHealthy()
+			d.awaitStored(i, ds.topic, partitions*perPartition)
+		}
 
-	replaceWith(current)
-	awaitResync()
-	d.awaitLevel(feature.Newest)
-	d.stop(i)
-	d.wantReleaseRefused(i)
+		// Before finalizing, the release can replace a node, and opens what this version wrote as a replacement.
+		replaceWith(release)
+		awaitResync()
+		replaceWith(current)
+		awaitResync()
+		d.awaitLevel(release.level)
+		d.restart(i, release)
+		awaitResync()
+		d.restart(i, current)
+
+		d.cli(current, "cluster finalize").output(t)
+		replaceWith(release)
+		eventually(t, func() error {
+			if !strings.Contains(d.nodes[d.leader()].Log()+d.nodes[i].Log(), "does not support feature level") {
+				return errors.New("no node has logged that the release was refused")
+			}
+			return nil
+		})
+		if healthy, state, _ := d.nodes[i].Health(); healthy {
+			t.Errorf("the release joined a finalized cluster: %s", state)
+		}
+		if _, err := os.Stat(d.nodes[i].DataDir + "/journal"); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("the refused node has a journal (stat: %v)", err)
+		}
+
+		replaceWith(current)
+		awaitResync()
+		d.awaitLevel(feature.Newest)
+		d.stop(i)
+		d.wantReleaseRefused(i)
+	})
 }
 
 // useNewFeatures creates a group with each setting that needs level 2.
@@ -174,9 +183,13 @@ func (d *deployment) wantReleaseRefused(i int) {
 	t := d.t
 	t.Helper()
 	before := checksums(t, d.nodes[i].DataDir)
-	d.launch(i, release)
+	d.launch(i, d.release)
 	check(t, d.nodes[i].AwaitExit(patience))
-	if log := d.nodes[i].Log(); !strings.Contains(log, "layout.json has format 2") && !strings.Contains(log, "replica.mmrs has format version 2") {
+	refusal := regexp.MustCompile(`layout.json has format 2|replica.mmrs has format version 2`)
+	if d.release != oldest {
+		refusal = regexp.MustCompile(fmt.Sprintf(`(layout.json|replica.mmrs) is at feature level %d`, feature.Newest))
+	}
+	if log := d.nodes[i].Log(); !refusal.MatchString(log) {
 		t.Errorf("the release did not name the newer format:\n%s", log)
 	}
 	compare(t, before, checksums(t, d.nodes[i].DataDir), 3)

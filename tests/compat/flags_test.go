@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
 var (
@@ -25,19 +27,24 @@ func defaultIn(help string) string {
 }
 
 func TestFlags_CommandsKeepTheirFlagsAndDefaults(t *testing.T) {
-	needRelease(t)
-	released, next := surface{}, surface{}
-	addCommand(t, released, release, "")
-	addCommand(t, next, current, "")
-	compare(t, released, next, 500)
+	forEachRelease(t, func(t *testing.T, release *version) {
+		released, next := surface{}, surface{}
+		addCommand(t, released, release.mortarmq, "")
+		addCommand(t, next, current.mortarmq, "")
+		if release.level >= feature.SpreadTopics.Level {
+			addCommand(t, released, release.mortarctl, "")
+			addCommand(t, next, current.mortarctl, "")
+		}
+		compare(t, released, next, 500)
+	})
 }
 
 // addCommand records the flags of a command and of all its subcommands.
-func addCommand(t *testing.T, s surface, v *version, command string) {
-	help := execute(t, nil, "", v.mortarmq, strings.Fields(command+" --help")...).output(t)
+func addCommand(t *testing.T, s surface, program, command string) {
+	help := execute(t, nil, "", program, strings.Fields(command+" --help")...).output(t)
 	intro, flags, _ := strings.Cut(help, "\nFlags:\n")
 	for _, m := range cliFlag.FindAllStringSubmatch(flags, -1) {
-		name := "mortarmq" + command + " " + m[2]
+		name := filepath.Base(program) + command + " " + m[2]
 		s[name] = fmt.Sprintf("takes a value: %t, default: %s", m[3] != "", defaultIn(m[0]))
 		if m[1] != "" {
 			s[name+" shorthand"] = m[1]
@@ -46,18 +53,19 @@ func addCommand(t *testing.T, s surface, v *version, command string) {
 	_, subcommands, _ := strings.Cut(intro, "\nAvailable Commands:\n")
 	for line := range strings.Lines(subcommands) {
 		if words := strings.Fields(line); len(words) > 0 {
-			addCommand(t, s, v, command+" "+words[0])
+			addCommand(t, s, program, command+" "+words[0])
 		}
 	}
 }
 
 func TestSettings_KeepTheirNamesAndDefaults(t *testing.T) {
-	needRelease(t)
-	defaults := daemonDefaults(t, release)
-	next := daemonDefaults(t, current)
-	next["event-loops"] = defaults["event-loops"] // this default follows the host's cores, and affects only speed
-	compare(t, defaults, next, 44)
-	compare(t, probeSettings(t, release, defaults), probeSettings(t, current, defaults), 160)
+	forEachRelease(t, func(t *testing.T, release *version) {
+		defaults := daemonDefaults(t, release)
+		next := daemonDefaults(t, current)
+		next["event-loops"] = defaults["event-loops"] // this default follows the host's cores, and affects only speed
+		compare(t, defaults, next, 44)
+		compare(t, probeSettings(t, release, defaults), probeSettings(t, current, defaults), 160)
+	})
 }
 
 // daemonDefaults maps each flag of mortard to its default. Flags that are not settings, such as --version, have none.
@@ -80,7 +88,7 @@ func probeSettings(t *testing.T, v *version, defaults surface) surface {
 		switch {
 		case value == "":
 			continue
-		case value == "none" && strings.HasSuffix(flag, "-file"):
+		case value == "none" && (strings.HasSuffix(flag, "-file") || strings.HasSuffix(flag, "-addr")):
 			value, inFile = "", ""
 		case value == "none":
 			value, inFile = "", []any{}
@@ -95,7 +103,7 @@ func probeSettings(t *testing.T, v *version, defaults surface) surface {
 		check(t, err)
 		check(t, os.WriteFile(file, config, 0o600))
 		withKey := probe(nil, "--config", file)
-		if v == release {
+		if v != current {
 			withKey.output(t) // a file that both versions refuse would prove nothing
 		}
 		s["exit code with key "+key] = strconv.Itoa(withKey.code)

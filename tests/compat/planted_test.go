@@ -22,7 +22,7 @@ var plantings = []struct {
 	name, tests string
 	plants      []plant
 }{
-	{"surfaces", "GoAPI|Flags|Settings_|Admin/standalone|CLI_Output/text/current_CLI_with_current|CLI_Dump", []plant{
+	{"surfaces", "GoAPI|Flags|Settings_|Admin//standalone|CLI_Output//text/current_CLI_with_current|CLI_Dump|KafkaAPI|HTTPAPI", []plant{
 		{"client", `DefaultPort = "7188"`, `DefaultPort = "7187"`, `incompatible change .*client.DefaultPort`},
 		{"cmd/mortarmq", `"force"`, `"forced"`, `mortarmq groups reset --force: missing`},
 		{"cmd/mortarmq", `&failure{exitUsage,`, `&failure{exitLocal,`, `exit code 1, want 2`},
@@ -31,23 +31,25 @@ var plantings = []struct {
 		{"cmd/mortard", `"poll_max_wait_ms"`, `"poll_wait_ms"`, `exit code with key poll_max_wait_ms: is "2"`},
 		{"cmd/mortard", `"./data"`, `"./store"`, `data-dir: is "./store"`},
 		{"cmd/mortard", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
+		{"cmd/mortarctl", `"etcd-prefix"`, `"etcd-root"`, `mortarctl status --etcd-prefix: missing`},
+		{"internal/httpapi", `"GET /connections"`, `"GET /clients"`, `OpenAPI get /connections: missing`},
 		{"net/admin", `state("/leader"`, `state("/primary"`, `GET /leader: is "404`},
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},
-	{"storage", "TestData/standalone_stopped|Rolling/cluster|Finalize_Enables/standalone", []plant{
+	{"storage", "TestData//standalone_stopped|Rolling/009a351/cluster|Finalize_Enables/009a351/standalone", []plant{
 		{"engine/internal/producer", "Producer: s.ProducerID,", "Producer: s.ProducerID + 1,", `want deduplicated = true`},
 		{"wal/internal/format", "CheckpointVersion = 1", "CheckpointVersion = 2", `checkpoint.mqc has format version 2`},
 		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
 	}},
-	{"wire", "Clients_Work/Go", []plant{
-		{"net/client", "version == protocol.WireVersion ||", "false ||", `the release client's load failed`},
+	{"wire", "Clients_Work/009a351/Go", []plant{
+		{"net/client", "version == protocol.WireVersion ||", "false ||", `the 009a351 client's load failed`},
 		{"client", "protocol.WireVersion)", "protocol.WireVersion2)", `the current client's load failed`},
 	}},
 }
 
 // The guard runs in a child process, whose go commands see the planted breaks through an overlay. The working tree is not changed.
 func TestInteropGuard_ReportsPlantedBreaks(t *testing.T) {
-	needRelease(t)
+	needSource(t, oldest)
 	for _, p := range plantings {
 		t.Run(p.name, func(t *testing.T) {
 			guard := exec.CommandContext(t.Context(), os.Args[0], "-test.parallel=8", "-test.run="+p.tests)

@@ -5,6 +5,6 @@ package compat
 import "testing"
 
 func TestInteropTopicIDReuse_AfterEveryIDWasTaken(t *testing.T) {
-	needRelease(t)
-	reuseTopicID(deploy(t, threeNodes, current), current, 128)
+	needRelease(t, oldest)
+	reuseTopicID(oldest.deploy(t, threeNodes, current), current, 128)
 }

@@ -15,17 +15,17 @@ import (
 )
 
 func TestTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
-	needRelease(t)
-	fewIDs := *current
+	needRelease(t, oldest)
+	fewIDs := version{mortarmq: current.mortarmq}
 	var err error
 	fewIDs.mortard, err = harness.BuildSuccessor(t.TempDir(), false,
 		harness.Change{File: "engine/coord/coord.go", Old: "&o.TopicIDs, metadata.MaxTopicID", New: "&o.TopicIDs, min(metadata.MaxTopicID, 16)"})
 	check(t, err)
-	d := deploy(t, threeNodes, &fewIDs)
+	d := oldest.deploy(t, threeNodes, &fewIDs)
 	heir := reuseTopicID(d, &fewIDs, 1)
 
 	// Not even a topic with the same name and the same id receives the old topic's dead letters.
-	d.cli(release, "topics delete "+heir.Name).output(t)
+	d.cli(oldest, "topics delete "+heir.Name).output(t)
 	churnUntil(d, heir.ID, 1, func(int64) string { return "jobs" })
 	if r := d.cli(current, "dlq redrive workers"); r.code == 0 || !strings.Contains(r.stderr, "was deleted") {
 		t.Errorf("redrive into a recreated topic: got %+v, want a refusal", r)
@@ -38,9 +38,9 @@ func TestTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
 func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 	t := d.t
 	seedDeadLetters(d)
-	publishers := []*publisher{startPublisher(t, release.mortarmq, "--server", d.server, "pub", "jobs")}
+	publishers := []*publisher{startPublisher(t, d.release.mortarmq, "--server", d.server, "pub", "jobs")}
 	if node, err := exec.LookPath("node"); err == nil {
-		publishers = append(publishers, startPublisher(t, node, "--experimental-websocket", "testdata/publish.mjs", release.jsClient, "ws://"+d.ws[d.leader()], "jobs"))
+		publishers = append(publishers, startPublisher(t, node, "--experimental-websocket", "testdata/publish.mjs", d.release.jsClient, "ws://"+d.ws[d.leader()], "jobs"))
 	} else {
 		t.Log("Node.js is not installed; leaving out the JavaScript client")
 	}
@@ -53,9 +53,9 @@ func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 
 	old, err := d.dial().Lookup(bounded(t), "jobs")
 	check(t, err)
-	d.cli(release, "topics delete jobs").output(t)
+	d.cli(d.release, "topics delete jobs").output(t)
 	heir := churnUntil(d, old.ID, workers, func(n int64) string { return fmt.Sprint("topic-", n) })
-	d.cli(release, "pub "+heir.Name+" new").output(t)
+	d.cli(d.release, "pub "+heir.Name+" new").output(t)
 	for _, p := range publishers {
 		fmt.Fprintln(p.stdin, "stale")
 		p.stdin.Close()
@@ -63,7 +63,7 @@ func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 			t.Errorf("%s published to a deleted topic", p.cmd)
 		}
 	}
-	if got := d.cli(release, "sub "+heir.Name+" --group workers --exit-empty").output(t); got != "new\n" {
+	if got := d.cli(d.release, "sub "+heir.Name+" --group workers --exit-empty").output(t); got != "new\n" {
 		t.Errorf("the new topic holds %q", got)
 	}
 

@@ -3,48 +3,50 @@ package compat
 import "testing"
 
 func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
-	needRelease(t)
-	for _, top := range []topology{threeNodes, standalone, fourShards} {
-		for how, end := range map[string]func(*deployment){"stopped": (*deployment).stopAll, "killed": (*deployment).killAll} {
-			t.Run(top.name+" "+how, func(t *testing.T) {
-				t.Parallel()
-				d := deploy(t, top, release)
-				before := writeDataset(d, "before")
-				end(d)
+	forEachRelease(t, func(t *testing.T, release *version) {
+		for _, top := range []topology{threeNodes, standalone, fourShards} {
+			for how, end := range map[string]func(*deployment){"stopped": (*deployment).stopAll, "killed": (*deployment).killAll} {
+				t.Run(top.name+" "+how, func(t *testing.T) {
+					t.Parallel()
+					d := release.deploy(t, top, release)
+					before := writeDataset(d, "before")
+					end(d)
 
-				d.startAll(current)
-				after := writeDataset(d, "after")
-				before.verify()
-				end(d)
+					d.startAll(current)
+					after := writeDataset(d, "after")
+					before.verify()
+					end(d)
 
-				d.startAll(release)
-				before.verifyMessages()
-				after.verify()
-			})
+					d.startAll(release)
+					before.verifyMessages()
+					after.verify()
+				})
+			}
 		}
-	}
+	})
 }
 
 // Both versions' Go clients run throughout. With the leader last, the release leads upgraded followers on the way up, and this version leads
 // released followers on the way back.
 func TestRollingUpgradeAndRollback_LoseNothingUnderLoad(t *testing.T) {
-	needRelease(t)
-	for _, top := range []topology{threeNodes, standalone} {
-		t.Run(top.name, func(t *testing.T) {
-			t.Parallel()
-			d := deploy(t, top, release)
-			loads := []*load{startLoad(d, release), startLoad(d, current)}
-			for _, v := range []*version{current, release} {
-				for _, i := range d.leaderLast() {
-					d.restart(i, v)
-					for _, l := range loads {
-						l.awaitProgress()
+	forEachRelease(t, func(t *testing.T, release *version) {
+		for _, top := range []topology{threeNodes, standalone} {
+			t.Run(top.name, func(t *testing.T) {
+				t.Parallel()
+				d := release.deploy(t, top, release)
+				loads := []*load{startLoad(d, release), startLoad(d, current)}
+				for _, v := range []*version{current, release} {
+					for _, i := range d.leaderLast() {
+						d.restart(i, v)
+						for _, l := range loads {
+							l.awaitProgress()
+						}
 					}
 				}
-			}
-			for _, l := range loads {
-				l.finish()
-			}
-		})
-	}
+				for _, l := range loads {
+					l.finish()
+				}
+			})
+		}
+	})
 }

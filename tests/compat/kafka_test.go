@@ -1,0 +1,192 @@
+package compat
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+)
+
+const (
+	kafkaProducer   = 4711
+	kafkaEpoch      = 3
+	kafkaBatches    = 7 // more than the five that Kafka remembers
+	recordsPerBatch = 2
+)
+
+// A kafkaState is what Kafka clients store: a topic's configs, an idempotent producer's batches and a group's offset.
+type kafkaState struct {
+	topic     string
+	batches   int32
+	described surface
+}
+
+func writeKafka(d *deployment, topic string) *kafkaState {
+	s := &kafkaState{topic: topic, batches: kafkaBatches}
+	create := &kmsg.CreateTopicsRequest{Version: 4, TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{{
+		Topic: topic, NumPartitions: 1, ReplicationFactor: -1, Configs: []kmsg.CreateTopicsRequestTopicConfig{
+			{Name: "cleanup.policy", Value: new("compact")},
+			{Name: "segment.ms", Value: new("600000")},
+			{Name: "max.message.bytes", Value: new("2000000")},
+		},
+	}}}
+	if r := askKafka[*kmsg.CreateTopicsResponse](d, create).Topics[0]; r.ErrorCode != 0 {
+		d.t.Fatalf("creating %s: %+v", topic, r)
+	}
+	for n := range s.batches {
+		s.produce(d, n)
+	}
+	commit := &kmsg.OffsetCommitRequest{Version: 7, Group: topic, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
+		Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5, Metadata: new("note")}},
+	}}}
+	eventually(d.t, func() error {
+		return kafkaError(askKafka[*kmsg.OffsetCommitResponse](d, commit).Topics[0].Partitions[0].ErrorCode)
+	})
+	s.described = s.describe(d)
+	return s
+}
+
+// produce sends the producer's batch number n, which must get the same offset however often it is sent.
+func (s *kafkaState) produce(d *deployment, n int32) {
+	d.t.Helper()
+	first := n * recordsPerBatch
+	b := kmsg.RecordBatch{
+		Magic: 2, LastOffsetDelta: recordsPerBatch - 1, FirstTimestamp: 1000, MaxTimestamp: 1000,
+		ProducerID: kafkaProducer, ProducerEpoch: kafkaEpoch, FirstSequence: first, NumRecords: recordsPerBatch,
+	}
+	for i := range int32(recordsPerBatch) {
+		r := kmsg.Record{OffsetDelta: i, Key: []byte("k"), Value: fmt.Append(nil, first+i), Headers: []kmsg.Header{{Key: "h"}}}
+		r.Length = int32(len(r.AppendTo(nil)) - 1)
+		b.Records = r.AppendTo(b.Records)
+	}
+	const lengthEnd, crcEnd = 12, 21
+	b.Length = int32(len(b.AppendTo(nil)) - lengthEnd)
+	b.CRC = int32(crc32.Checksum(b.AppendTo(nil)[crcEnd:], crc32.MakeTable(crc32.Castagnoli)))
+	req := &kmsg.ProduceRequest{Version: 8, Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{{
+		Topic: s.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b.AppendTo(nil)}},
+	}}}
+	var r kmsg.ProduceResponseTopicPartition
+	eventually(d.t, func() error {
+		r = askKafka[*kmsg.ProduceResponse](d, req).Topics[0].Partitions[0]
+		return kafkaError(r.ErrorCode)
+	})
+	if r.BaseOffset != int64(first) {
+		d.t.Fatalf("Kafka batch %d of %s got offset %d, want %d", n, s.topic, r.BaseOffset, first)
+	}
+}
+
+// describe records the configs that were set, the committed offset and the records that writeKafka produced.
+func (s *kafkaState) describe(d *deployment) surface {
+	facts := surface{}
+	configs := &kmsg.DescribeConfigsRequest{Version: 2, Resources: []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: s.topic,
+		ConfigNames: []string{"cleanup.policy", "segment.ms", "max.message.bytes"},
+	}}}
+	for _, c := range askKafka[*kmsg.DescribeConfigsResponse](d, configs).Resources[0].Configs {
+		facts["config "+c.Name] = *c.Value
+	}
+	offsets := &kmsg.OffsetFetchRequest{Version: 5, Group: s.topic}
+	eventually(d.t, func() error {
+		r := askKafka[*kmsg.OffsetFetchResponse](d, offsets)
+		for _, topic := range r.Topics {
+			p := topic.Partitions[0]
+			facts["offset in "+topic.Topic] = fmt.Sprint(p.Offset, " ", *p.Metadata)
+		}
+		return kafkaError(r.ErrorCode)
+	})
+	for n := range int64(kafkaBatches) {
+		fetch := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MaxBytes: 1 << 20, Topics: []kmsg.FetchRequestTopic{{
+			Topic: s.topic, Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: n * recordsPerBatch, PartitionMaxBytes: 1 << 20}},
+		}}}
+		var b kmsg.RecordBatch
+		eventually(d.t, func() error {
+			return b.ReadFrom(askKafka[*kmsg.FetchResponse](d, fetch).Topics[0].Partitions[0].RecordBatches)
+		})
+		facts[fmt.Sprint("batch at ", b.FirstOffset)] = fmt.Sprintf("%d %q", b.FirstTimestamp, b.Records)
+	}
+	return facts
+}
+
+// verify checks the stored state, and that the producer's last five batches are recognized when they come again.
+func (s *kafkaState) verify(d *deployment) {
+	for n := s.batches - 5; n < s.batches; n++ {
+		s.produce(d, n)
+	}
+	compare(d.t, s.described, s.describe(d), kafkaBatches+4)
+	d.awaitStored(d.leader(), s.topic, uint64(s.batches*recordsPerBatch))
+}
+
+// finish has the producer continue.
+func (s *kafkaState) finish(d *deployment) {
+	s.produce(d, s.batches)
+	s.batches++
+}
+
+func kafkaError(code int16) error {
+	if code != 0 {
+		return fmt.Errorf("got Kafka error code %d", code)
+	}
+	return nil
+}
+
+// askKafka sends a request to the leader.
+func askKafka[R kmsg.Response](d *deployment, req kmsg.Request) R {
+	t := d.t
+	t.Helper()
+	conn, err := net.DialTimeout("tcp", d.kafka[d.leader()], patience)
+	check(t, err)
+	defer conn.Close()
+	check(t, conn.SetDeadline(time.Now().Add(patience)))
+	_, err = conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 1))
+	check(t, err)
+	var header struct{ Size, CorrelationID int32 }
+	check(t, binary.Read(conn, binary.BigEndian, &header))
+	body := make([]byte, header.Size-4)
+	_, err = io.ReadFull(conn, body)
+	check(t, err)
+	if req.IsFlexible() {
+		body = body[1:] // the header's empty list of tagged fields
+	}
+	resp := req.ResponseKind()
+	check(t, resp.ReadFrom(body))
+	return resp.(R)
+}
+
+func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
+	forReleasesWith(t, feature.Kafka, func(t *testing.T, release *version) {
+		versions := func(v *version) surface {
+			s, d := surface{}, release.deploy(t, standalone, v)
+			for _, key := range askKafka[*kmsg.ApiVersionsResponse](d, &kmsg.ApiVersionsRequest{}).ApiKeys {
+				for n := key.MinVersion; n <= key.MaxVersion; n++ {
+					s[fmt.Sprint(kmsg.NameForKey(key.ApiKey), " version ", n)] = "offered"
+				}
+			}
+			return s
+		}
+		compare(t, versions(release), versions(current), 100)
+	})
+}
+
+// Clients stop at a topic whose id changes under them.
+func TestKafkaTopicIDs_SurviveAnUpgrade(t *testing.T) {
+	forReleasesWith(t, feature.Kafka, func(t *testing.T, release *version) {
+		d := release.deploy(t, standalone, release)
+		d.cli(release, "topics create events").output(t)
+		topicID := func() [16]byte {
+			return askKafka[*kmsg.MetadataResponse](d, &kmsg.MetadataRequest{Version: 10}).Topics[0].TopicID
+		}
+		want := topicID()
+		d.restart(0, current)
+		d.cli(current, "cluster finalize").output(t)
+		if got := topicID(); got != want || got == [16]byte{} {
+			t.Errorf("the topic's id changed from %x to %x", want, got)
+		}
+	})
+}
