@@ -115,6 +115,9 @@ func (c *Coordinator) createGroup(key groupKey, w *groupWish, done func(err erro
 	if err := c.checkGroupFeatures(&m.Settings); err != nil {
 		return err
 	}
+	if err := metadata.CheckNewTags(m.Settings.Tags, nil); err != nil {
+		return err
+	}
 	partitions := int(c.meta.Topic(key.topic).Partitions)
 	if m.Settings.Broadcast {
 		partitions = 0 // it has cursors when it has members
@@ -152,6 +155,9 @@ func (c *Coordinator) changeGroup(key groupKey, g *metadata.Group, settings *met
 		return err
 	}
 	if err := c.checkGroupFeatures(settings); err != nil {
+		return err
+	}
+	if err := metadata.CheckNewTags(settings.Tags, g.Settings.Tags); err != nil {
 		return err
 	}
 	id := g.ID

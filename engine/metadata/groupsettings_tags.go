@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Bounds of a tag filter. Even with every byte escaped, the settings stay within maxSettingsLen.
@@ -32,6 +33,27 @@ func filterTags(tags []string) ([]string, error) {
 		return nil, fmt.Errorf("tags has %d tags with %d bytes: the limit is %d tags and %d bytes", len(tags), size, MaxFilterTags, MaxFilterBytes)
 	}
 	return tags, nil
+}
+
+// CheckNewTags refuses the subscription expressions of RocketMQ, which as tags would match nothing and skip every message. A
+// tag that is among the group's stored ones stays allowed. The error wraps protocol.CodeGroupExistsMismatch.
+func CheckNewTags(tags, stored []string) error {
+	for _, tag := range tags {
+		var advice string
+		switch {
+		case slices.Contains(stored, tag):
+			continue
+		case strings.TrimSpace(tag) == "*":
+			advice = "to get every message, give the group no tags"
+		case strings.Contains(tag, "||"):
+			advice = `list the tags one by one, as in --tags a,b or ["a","b"]`
+		default:
+			continue
+		}
+		return fmt.Errorf("group settings: tags has the expression %.64q, but a tag must match exactly: %s: %w",
+			tag, advice, protocol.CodeGroupExistsMismatch)
+	}
+	return nil
 }
 
 // unfitForFilter includes U+FFFD because JSON decoding turns invalid UTF-8 into it, and such a filter would skip what it was meant to match.

@@ -50,3 +50,18 @@ func TestGroupSettings_TheLargestFilterFitsTheLog(t *testing.T) {
 		t.Error("a filter beyond the limit was accepted")
 	}
 }
+
+func TestCheckNewTags_RefusesExpressionsUnlessTheyAreStored(t *testing.T) {
+	for _, tag := range []string{"*", " * ", "paid || sent", "paid||sent"} {
+		if CheckNewTags([]string{"a", tag}, []string{"a"}) == nil {
+			t.Errorf("%q is accepted as a new tag", tag)
+		}
+		s, err := ParseGroupSettings([]byte(`{"tags":["` + tag + `"]}`))
+		if err != nil || len(s.Tags) != 1 || s.Tags[0] != tag || CheckNewTags([]string{"a", tag}, s.Tags) != nil {
+			t.Errorf("the stored tag %q is read as %q, %v, or refused", tag, s.Tags, err)
+		}
+	}
+	if err := CheckNewTags([]string{"a*", "a|b"}, nil); err != nil {
+		t.Error(err)
+	}
+}
