@@ -88,6 +88,9 @@
 // waiting is forgotten. While the group has members that is refused (CodeGroupExistsMismatch), unless reset_options has
 // bit 0 (FORCE); bit 1 (DRY_RUN) only tells what would change. The OK, which says that the new positions are durable, has
 // behind the result of DECLARE: positions_len u16, then for each one partition u16, from u64, to u64, both ack floors.
+// Delayed messages before the new position that the group still waits for are kept, except with reset_to 1 or bit 4
+// (DROP_DELAYED). With bit 3 (COUNT_DELAYED) the OK ends, for each position, with kept_delayed u64, dropped_delayed u64 and
+// uncounted u8 (1: more may be dropped). Brokers that refuse these bits with CodeMalformedPayload keep none.
 //
 // SUB with flag bit 4 (SETTINGS) brings group settings: those of the group if it creates it, otherwise they must be the
 // same. Flag BROADCAST stands for the setting of that name, and must fit the group with or without other settings.
