@@ -193,6 +193,7 @@ func (c *Coordinator) Quarantine(reason string) {
 // publishRegistry gives the event loops the present topics.
 func (c *Coordinator) publishRegistry() {
 	r := &Registry{last: c.meta.LastTopic(), level: c.meta.FeatureLevel(), routes: new(c.meta.Routes()), routeOwner: c.meta.RouteOwner()}
+	r.origin = c.meta.Origin()
 	for _, t := range c.meta.Topics() {
 		page := &r.pages[t.ID/registryPage]
 		if *page == nil {

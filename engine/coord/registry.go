@@ -43,6 +43,7 @@ type Registry struct {
 	quarantined string
 	last        uint16 // the highest id that a topic has had
 	level       uint16
+	origin      [16]byte
 	// routes is a pointer so that Registry stays comparable. It is nil until the metadata is loaded.
 	routes     *metadata.RouteTable
 	routeOwner metadata.RouteOwner
@@ -60,6 +61,9 @@ func (r *Registry) Spread(name string) bool { return r.routeTable().Find(name) !
 
 // FeatureLevel returns the finalized feature level.
 func (r *Registry) FeatureLevel() uint16 { return max(r.level, 1) }
+
+// Origin is metadata.State.Origin.
+func (r *Registry) Origin() [16]byte { return r.origin }
 
 // Topic finds a topic by its id.
 func (r *Registry) Topic(id uint16) (*Topic, bool) {

@@ -75,7 +75,8 @@ func (c *Coordinator) retain() (next time.Duration, due bool) {
 		r.next = c.now + c.opts.RetentionEvery
 		if r.asked == 0 {
 			for _, t := range c.meta.Topics() {
-				if limits := c.retentionOf(t); limits.Limited() && r.proposed[t.ID] == 0 && !c.topics.deleting[t.ID] {
+				if limits := c.retentionOf(t); limits.Limited() && t.Settings.Deletes() &&
+					r.proposed[t.ID] == 0 && !c.topics.deleting[t.ID] {
 					c.expire(t, limits)
 				}
 			}
@@ -156,7 +157,7 @@ func (c *Coordinator) mayTrim(t *metadata.Topic, limits metadata.Retention) bool
 		return false
 	}
 	_, changing := c.topics.waiting[t.Name]
-	return !changing && limits.Limited() && c.retentionOf(t) == limits
+	return !changing && limits.Limited() && c.retentionOf(t) == limits && t.Settings.Deletes()
 }
 
 // unneeded returns those of found that take nothing from a group. One may have gone back meanwhile, or be new.

@@ -37,7 +37,7 @@ func (m *TopicCreated) appendFields(dst []byte) []byte {
 	dst = be.AppendUint16(dst, m.Topic)
 	dst = be.AppendUint16(dst, m.Partitions)
 	dst = appendString(dst, m.Name)
-	return appendString(dst, m.Settings.AppendJSON(nil))
+	return appendString(dst, m.Settings.storedJSON())
 }
 
 func (m *TopicDeleted) appendFields(dst []byte) []byte { return be.AppendUint16(dst, m.Topic) }
@@ -89,7 +89,7 @@ func (m *GroupChanged) appendFields(dst []byte) []byte {
 
 func (m *TopicChanged) appendFields(dst []byte) []byte {
 	dst = be.AppendUint16(dst, m.Topic)
-	return appendString(dst, m.Settings.AppendJSON(nil))
+	return appendString(dst, m.Settings.storedJSON())
 }
 
 // trimmedPartLen is the encoded length of one TrimmedPart.
@@ -263,11 +263,14 @@ func (r *reader) topicSettings() TopicSettings {
 	if r.err != nil {
 		return TopicSettings{}
 	}
-	s, err := ParseTopicSettings(b)
+	s, err := parseTopicSettings(b, func(*topicSettingsJSON) error { return nil })
+	if err == nil && string(s.AppendJSON(nil)) != string(b) {
+		r.fail("topic settings are not in their canonical form")
+	} else if err == nil && s.Kafka != "" {
+		s, err = parseTopicSettings(b, (*topicSettingsJSON).takeStored)
+	}
 	if err != nil {
 		r.fail("%v", err)
-	} else if string(s.AppendJSON(nil)) != string(b) {
-		r.fail("topic settings are not in their canonical form")
 	}
 	return s
 }

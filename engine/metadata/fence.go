@@ -48,14 +48,19 @@ func (s *State) AppendUnfencedSnapshot(dst []byte) []byte {
 
 // levelField returns the feature level field of a snapshot.
 func (s *State) levelField() uint16 {
+	field := s.level
 	if s.fenced {
-		return s.level | fencedBit
+		field |= fencedBit
 	}
-	return s.level
+	if s.hasOrigin() {
+		field |= originBit
+	}
+	return field
 }
 
-// readLevelField is the reverse of levelField.
-func (s *State) readLevelField(r *reader) {
+// readLevelField is the reverse of levelField. It reports whether the snapshot has an origin.
+func (s *State) readLevelField(r *reader) bool {
 	field := r.u16()
-	s.level, s.fenced = field&^fencedBit, field&fencedBit != 0
+	s.level, s.fenced = field&^(fencedBit|originBit), field&fencedBit != 0
+	return field&originBit != 0
 }

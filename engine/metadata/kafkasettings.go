@@ -16,7 +16,7 @@ const maxKafkaConfigsLen = 2048
 // KafkaConfigs are the Kafka topic configs that have no native setting, as sorted lines of name=value. A string keeps TopicSettings comparable.
 type KafkaConfigs string
 
-// NewKafkaConfigs checks the size and the characters of configs. Their meaning is the Kafka listener's business.
+// NewKafkaConfigs checks the size and the characters of configs. checkConfigs checks their meaning.
 func NewKafkaConfigs(configs map[string]string) (KafkaConfigs, error) {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(configs)) {
@@ -72,7 +72,14 @@ func (s TopicSettings) inheritKafka(current TopicSettings, named Patch) TopicSet
 		s.MaxKeyBytes = current.MaxKeyBytes
 	}
 	if named["kafka"] == nil {
-		s.Kafka = current.Kafka
+		configs := current.Kafka.Map()
+		if s.Retention.Ms > 0 { // the inherited config can only say "no limit"
+			delete(configs, ConfigRetentionMs)
+		}
+		if s.Retention.Bytes > 0 {
+			delete(configs, ConfigRetentionBytes)
+		}
+		s.Kafka, _ = NewKafkaConfigs(configs) // a subset of valid configs
 	}
 	return s
 }
@@ -81,6 +88,9 @@ func (s TopicSettings) inheritKafka(current TopicSettings, named Patch) TopicSet
 func (t *Topic) CheckChange(s TopicSettings) error {
 	if was := t.Settings.KeyLimit(); s.KeyLimit() < was {
 		return fmt.Errorf("max_key_bytes of topic %q is %d and cannot be lowered, because such keys may be stored: %w", t.Name, was, protocol.CodeInvalidTopic)
+	}
+	if _, err := s.stored(); err != nil {
+		return fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	return nil
 }

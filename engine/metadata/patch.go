@@ -36,11 +36,18 @@ func (p Patch) NamesRetention() bool {
 
 // Merge returns s with the settings that p names replaced. The result is validated as a whole.
 func (s TopicSettings) Merge(p Patch) (TopicSettings, error) {
-	merged, err := p.apply(s.AppendJSON(nil))
+	text, err := p.apply(s.withoutLimitsOf(p).AppendJSON(nil))
 	if err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
-	return ParseTopicSettings(merged)
+	merged, err := parseRequested(text, s.Kafka)
+	if err != nil {
+		return TopicSettings{}, err
+	}
+	if err := s.checkWakes(merged, p); err != nil {
+		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
+	}
+	return merged, nil
 }
 
 // Merge returns s with the settings that p names replaced. The result is validated as a whole.

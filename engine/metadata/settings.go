@@ -17,7 +17,8 @@ import (
 type TopicSettings struct {
 	// Durability is what a publish gets that does not ask for one; DurabilityTopic (0) means quorum.
 	Durability protocol.Durability
-	Retention  Retention
+	// Retention applies only if Deletes reports true.
+	Retention Retention
 	// Index keeps an index by key and message id.
 	Index bool
 	// MaxKeyBytes is 0 unless the topic allows keys above protocol.MaxKeyLen; see KeyLimit.
@@ -73,10 +74,26 @@ var topicKeys = []string{"durability", "index", "kafka", "max_key_bytes", "reten
 
 // ParseTopicSettings reads the JSON object of a DECLARE's settings tail. Unknown keys are refused. The error wraps
 // protocol.CodeInvalidTopic.
-func ParseTopicSettings(b []byte) (TopicSettings, error) {
+func ParseTopicSettings(b []byte) (TopicSettings, error) { return parseRequested(b, "") }
+
+// parseRequested is ParseTopicSettings for a topic that has the Kafka configs current.
+func parseRequested(b []byte, current KafkaConfigs) (TopicSettings, error) {
+	s, err := parseTopicSettings(b, func(j *topicSettingsJSON) error { return j.takeRequested(current) })
+	if _, tooLong := s.stored(); tooLong != nil {
+		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", tooLong, protocol.CodeInvalidTopic)
+	}
+	return s, err
+}
+
+// parseTopicSettings decodes b, lets convert rewrite the result, and checks it.
+func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (TopicSettings, error) {
 	var s TopicSettings
 	var j topicSettingsJSON
-	if err := parseObject(b, &j, topicKeys...); err != nil {
+	err := parseObject(b, &j, topicKeys...)
+	if err == nil {
+		err = convert(&j)
+	}
+	if err != nil {
 		return s, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
 	}
 	switch j.Durability {

@@ -16,7 +16,8 @@ import (
 //	                  parts, as many as the topic has: owner u64, ownership epoch u64, target u64
 //	version 2: trimmed u32, each: topic u16, partition u16, first sequence u64
 //	version 3: feature level u16 (top bit: writes are fenced); released and then deleted ids, each list a u32 count of (id u16, name hash u32);
-//	           the table of incarnations; then the trimmed list of version 2 if anything was trimmed
+//	           the table of incarnations; if bit 14 of the level is set, the origin, 16 bytes (feature level 3);
+//	           then the trimmed list of version 2 if anything was trimmed
 //	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
 //	           ids of deleted routes, a u32 count of u64; then the routes' owner, 16 bytes
 //
@@ -63,14 +64,14 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 		dst = be.AppendUint16(dst, t.Partitions)
 		dst = be.AppendUint32(dst, t.CreatedEpoch)
 		dst = appendString(dst, t.Name)
-		dst = appendString(dst, t.Settings.AppendJSON(nil))
+		dst = appendString(dst, t.Settings.storedJSON())
 	}
 	dst = be.AppendUint32(dst, uint32(len(groups)))
 	for _, g := range groups {
 		dst = g.appendSnapshot(dst)
 	}
 	if s.level != 0 {
-		dst = s.ids.appendSnapshot(be.AppendUint16(dst, s.levelField()))
+		dst = s.appendOrigin(s.ids.appendSnapshot(be.AppendUint16(dst, s.levelField())))
 	}
 	if !s.routes.empty() {
 		dst = s.routes.appendSnapshot(dst)
@@ -173,10 +174,13 @@ func DecodeSnapshot(b []byte) (*State, error) {
 		s.addGroup(g)
 	}
 	if v >= levelVersion {
-		if s.readLevelField(&r); s.level < 2 {
+		moved := s.readLevelField(&r)
+		if s.level < 2 {
 			r.fail("feature level %d", s.level)
 		}
-		s.readTopicIDs(&r)
+		if s.readTopicIDs(&r); moved {
+			s.readOrigin(&r)
+		}
 	}
 	if v == routesVersion {
 		s.readRoutes(&r)

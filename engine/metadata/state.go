@@ -106,6 +106,7 @@ type State struct {
 	leader      uint16
 	level       uint16 // 0 until a feature level is finalized
 	fenced      bool
+	origin      [16]byte
 	lastTopic   uint16
 	lastGroup   uint16
 	partitions  int // of all topics

@@ -41,13 +41,14 @@ var (
 	Kafka           = Feature{"kafka", 2, "Kafka listener: its topic settings, groups and offsets"}
 	SpreadTopics    = Feature{"spread-topics", 2, "routes: a topic's partitions are placed over several replica groups"}
 	WriteFence      = Feature{"write-fence", 2, "backup --final: writes are refused until the fence is lifted"}
+	MovedTopicIDs   = Feature{"moved-topic-ids", 3, "Kafka's topic ids and cluster id survive backup --final and restore"}
 )
 
 // All returns the features above Base, ordered by level.
 func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
-		SpreadTopics, WriteFence,
+		SpreadTopics, WriteFence, MovedTopicIDs,
 	}
 }
 

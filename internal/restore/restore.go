@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -115,6 +116,16 @@ func (r *restorer) identity() engine.RestoredIdentity {
 	return id
 }
 
+// originAfter returns the origin of the restored data. A final backup continues its source, so Kafka's topic ids stay.
+// Any other backup may lack messages whose offsets will be reused, and new topic ids tell Kafka clients so.
+func originAfter(b *backup.Backup, was [16]byte) (origin [16]byte) {
+	if !b.Final {
+		return origin
+	}
+	_, _ = hex.Decode(origin[:], []byte(b.ClusterID)) // validated with the manifest
+	return cmp.Or(was, origin)
+}
+
 // readStates reads and verifies every shard's snapshots.
 func (r *restorer) readStates() ([]wal.ImageState, error) {
 	b, id := r.backup, r.identity()
@@ -122,8 +133,13 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := metadata.DecodeSnapshot(meta); err != nil {
+	state, err := metadata.DecodeSnapshot(meta)
+	if err != nil {
 		return nil, fmt.Errorf("cannot read the backup's metadata: %w; if a newer broker wrote it, upgrade mortarmq", err)
+	}
+	was := state.Origin()
+	if state.SetOrigin(originAfter(b, was)); state.Origin() != was {
+		meta = state.AppendSnapshot(nil)
 	}
 	states := make([]wal.ImageState, len(b.Shards))
 	for i, shard := range b.Shards {

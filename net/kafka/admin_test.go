@@ -105,7 +105,7 @@ func TestConfigs_MapToRetentionAndAreReportedBack(t *testing.T) {
 		retention metadata.Retention
 	}{
 		{createRequest("t", 1, retentionMs, "60000", "segment.ms", "5"), "retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
-		{editRequest("t", set, cleanupPolicy, "compact"), "cleanup.policy=compact retention.ms=60000 segment.ms=5", metadata.Retention{}},
+		{editRequest("t", set, cleanupPolicy, "compact"), "cleanup.policy=compact retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
 		{editRequest("t", kmsg.IncrementalAlterConfigOpAppend, cleanupPolicy, "delete"), "cleanup.policy=compact,delete retention.ms=60000 segment.ms=5", metadata.Retention{Ms: 60000}},
 		{replaceRequest("t", retentionBytes, "5000"), "retention.bytes=5000", metadata.Retention{Bytes: 5000}},
 		{editRequest("t", set, retentionMs, "0"), "retention.bytes=5000 retention.ms=1000", metadata.Retention{Ms: 1000, Bytes: 5000}},

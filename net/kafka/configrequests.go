@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -24,7 +25,8 @@ type configEntry = kmsg.DescribeConfigsResponseResourceConfig
 func entries(defaults, set configs) (list []configEntry) {
 	maps.Copy(defaults, set)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
-		e := configEntry{Name: name, Value: new(defaults[name]), IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString}
+		e := configEntry{Name: name, Value: new(defaults[name]), IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig}
+		e.ConfigType = kmsg.ConfigType(cmp.Or(metadata.ConfigTypeOf(name), metadata.ConfigString))
 		if _, ok := set[name]; ok {
 			e.IsDefault, e.Source = false, kmsg.ConfigSourceDynamicTopicConfig
 		}
@@ -33,20 +35,24 @@ func entries(defaults, set configs) (list []configEntry) {
 	return list
 }
 
-func (c *conn) majority() string { return strconv.Itoa(len(c.s.nodes())/2 + 1) }
+// majority is the number of nodes that a write with acks=all waits for.
+func (c *conn) majority() int { return len(c.s.nodes())/2 + 1 }
 
+// topicConfigs never reports more in-sync replicas than writes wait for.
 func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
-	return entries(configs{
-		retentionMs: "-1", retentionBytes: "-1", maxMessageBytes: strconv.Itoa(batch.MaxLen), cleanupPolicy: "delete",
-		"compression.type": "producer", "message.timestamp.type": "CreateTime", "min.insync.replicas": c.majority(), "unclean.leader.election.enable": "false",
-	}, configsOf(t.Settings))
+	set := configs(t.Settings.AllKafkaConfigs())
+	if set.minInSync() > c.majority() {
+		set[metadata.ConfigMinInSyncReplicas] = strconv.Itoa(c.majority())
+	}
+	return entries(topicDefaults(c.majority()), set)
 }
 
 func (c *conn) brokerConfigs() []configEntry {
 	list := entries(configs{
 		"auto.create.topics.enable": strconv.FormatBool(c.s.opts.AutoCreate), "default.replication.factor": strconv.Itoa(len(c.s.nodes())),
 		"delete.topic.enable": "true", "log.cleanup.policy": "delete", "log.retention.bytes": "-1", "log.retention.ms": "-1",
-		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": c.majority(), "num.partitions": strconv.Itoa(c.s.opts.DefaultPartitions),
+		"message.max.bytes": strconv.Itoa(batch.MaxLen), "min.insync.replicas": strconv.Itoa(c.majority()),
+		"num.partitions": strconv.Itoa(c.s.opts.DefaultPartitions),
 	}, nil)
 	for i := range list {
 		list[i].ReadOnly = true
@@ -68,6 +74,8 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 			out.ErrorCode, out.ErrorMessage = api.ErrInvalidRequest, new("only topics and brokers have configs")
 		case !c.MayDescribe(asked.ResourceName):
 			out.ErrorCode = api.ErrTopicAuthorizationFailed
+		case !api.ValidTopic(asked.ResourceName):
+			out.ErrorCode = api.ErrInvalidTopic
 		case code != 0:
 			out.ErrorCode = code
 		default:
@@ -81,23 +89,36 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 	return resp
 }
 
+// configChange is one resource of AlterConfigs or IncrementalAlterConfigs.
+type configChange struct {
+	resource
+	// replace clears the configs before the edits.
+	replace bool
+	edits   []configEdit
+}
+
+type configEdit = kmsg.IncrementalAlterConfigsRequestResourceConfig
+
+type resource struct {
+	kind kmsg.ConfigResourceType
+	name string
+}
+
 func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest) kmsg.Response {
 	if len(req.Resources) > maxAdminEntries {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
-	defer cancel()
+	changes := make([]configChange, len(req.Resources))
+	for i, asked := range req.Resources {
+		changes[i] = configChange{resource: resource{asked.ResourceType, asked.ResourceName}, replace: true}
+		for _, e := range asked.Configs {
+			changes[i].edits = append(changes[i].edits, configEdit{Name: e.Name, Value: e.Value})
+		}
+	}
 	resp := kmsg.NewPtrAlterConfigsResponse()
-	for _, asked := range req.Resources {
-		r := c.alter(ctx, asked.ResourceType, asked.ResourceName, req.ValidateOnly, func(set configs) refusal {
-			clear(set)
-			for _, e := range asked.Configs {
-				set.set(e.Name, e.Value)
-			}
-			return refusal{}
-		})
+	for i, r := range c.alterAll(changes, req.ValidateOnly) {
 		resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
-			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: asked.ResourceType, ResourceName: asked.ResourceName,
+			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: changes[i].kind, ResourceName: changes[i].name,
 		})
 	}
 	return resp
@@ -107,101 +128,107 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest)
 	if len(req.Resources) > maxAdminEntries {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
-	defer cancel()
+	changes := make([]configChange, len(req.Resources))
+	for i, asked := range req.Resources {
+		changes[i] = configChange{resource: resource{asked.ResourceType, asked.ResourceName}, edits: asked.Configs}
+	}
 	resp := kmsg.NewPtrIncrementalAlterConfigsResponse()
-	for _, asked := range req.Resources {
-		r := c.alter(ctx, asked.ResourceType, asked.ResourceName, req.ValidateOnly, func(set configs) refusal {
-			for _, e := range asked.Configs {
-				if r := set.edit(e.Op, e.Name, e.Value); r.code != 0 {
-					return r
-				}
-			}
-			return refusal{}
-		})
+	for i, r := range c.alterAll(changes, req.ValidateOnly) {
 		resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
-			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: asked.ResourceType, ResourceName: asked.ResourceName,
+			ErrorCode: r.code, ErrorMessage: r.text, ResourceType: changes[i].kind, ResourceName: changes[i].name,
 		})
 	}
 	return resp
 }
 
-func (c configs) edit(op kmsg.IncrementalAlterConfigOp, name string, value *string) refusal {
-	switch {
-	case op == kmsg.IncrementalAlterConfigOpDelete:
-		delete(c, name)
-	case value == nil || op < 0 || op > kmsg.IncrementalAlterConfigOpSubtract:
-		return refuse(api.ErrInvalidRequest, "the operation on %.80q is unknown or has no value", name)
-	case op == kmsg.IncrementalAlterConfigOpSet:
-		c.set(name, value)
-	case name != cleanupPolicy || checkConfig(name, *value) != nil:
-		return refuse(api.ErrInvalidConfig, "append and subtract apply only to delete and compact in %s", cleanupPolicy)
-	default:
-		current, named := c[name]
-		if !named {
-			current = "delete"
+// alterAll returns the result of each change.
+func (c *conn) alterAll(changes []configChange, validateOnly bool) []refusal {
+	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	defer cancel()
+	results := make([]refusal, len(changes))
+	twice := repeated(changes, func(ch configChange) resource { return ch.resource })
+	for i, ch := range changes {
+		switch {
+		case twice[ch.resource]:
+			results[i] = refuse(api.ErrInvalidRequest, "the request names this resource more than once")
+		case len(repeated(ch.edits, func(e configEdit) string { return e.Name })) > 0:
+			results[i] = refuse(api.ErrInvalidRequest, "the request names a config more than once")
+		default:
+			results[i] = c.alter(ctx, ch, validateOnly)
 		}
-		var policy []string
-		for _, p := range []string{"compact", "delete"} {
-			has := strings.Contains(current, p)
-			if strings.Contains(*value, p) {
-				has = op == kmsg.IncrementalAlterConfigOpAppend
-			}
-			if has {
-				policy = append(policy, p)
-			}
-		}
-		c[name] = strings.Join(policy, ",")
 	}
-	return refusal{}
+	return results
 }
 
-// alter lets edit change the configs of a topic, and commits the result.
-func (c *conn) alter(ctx context.Context, kind kmsg.ConfigResourceType, name string, validateOnly bool, edit func(configs) refusal) refusal {
-	if kind != kmsg.ConfigResourceTypeTopic {
+// alter commits a change of a topic's configs.
+func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) refusal {
+	if ch.kind != kmsg.ConfigResourceTypeTopic {
 		return refuse(api.ErrPolicyViolation, "only topic configs can be changed; the broker's are in mortard's configuration")
 	}
 	c.s.altering.Lock()
 	defer c.s.altering.Unlock()
 	c.Refresh()
-	if r := c.mayManage(name); r.code != 0 {
+	if r := c.mayManage(ch.name); r.code != 0 {
 		return r
 	}
-	t, code := c.Topic(name)
+	t, code := c.Topic(ch.name)
 	if code != 0 {
 		return refusal{code: code}
 	}
-	settings, set := t.Settings, configsOf(t.Settings)
-	if r := edit(set); r.code != 0 {
-		return r
+	set := configs(t.Settings.AllKafkaConfigs())
+	if ch.replace {
+		clear(set)
 	}
-	if err := set.applyTo(&settings); err != nil {
+	for _, e := range ch.edits {
+		if r := set.edit(e.Op, e.Name, e.Value); r.code != 0 {
+			return r
+		}
+	}
+	settings, err := t.Settings.WithKafkaConfigs(set)
+	if err != nil {
 		return refuse(api.ErrInvalidConfig, "%v", err)
 	}
 	if validateOnly {
 		return refusal{}
 	}
 	_, r := c.declare(ctx, updateOp, &protocol.Declare{
-		Topic: []byte(name), Flags: protocol.DeclareFlagUpdate | protocol.DeclareFlagSettings | protocol.DeclareFlagMerge, Settings: configPatch(settings),
+		Topic: []byte(ch.name), Settings: configPatch(t.Settings, settings),
+		Flags: protocol.DeclareFlagUpdate | protocol.DeclareFlagSettings | protocol.DeclareFlagMerge,
 	})
 	if r.code == 0 {
-		c.logInert(name, set)
+		c.logUnmet(ch.name, settings, 0)
 	}
 	return r
 }
 
-// configPatch names only the settings that Kafka configs decide, so that a concurrent native change of the others survives.
-func configPatch(s metadata.TopicSettings) []byte {
-	patch := map[string]any{"kafka": s.Kafka.Map(), "retention_ms": s.Retention.Ms, "retention_bytes": s.Retention.Bytes}
-	if !s.Retention.Limited() {
+// configPatch names only what changes, so that a concurrent native change of other settings survives. A change of the
+// policy also names the limits that it puts into force.
+func configPatch(was, s metadata.TopicSettings) []byte {
+	patch := map[string]any{"kafka": s.Kafka.Map()}
+	wakes := s.Deletes() && !was.Deletes()
+	if wakes || s.Retention.Ms != was.Retention.Ms {
+		patch["retention_ms"] = s.Retention.Ms
+	}
+	if wakes || s.Retention.Bytes != was.Retention.Bytes {
+		patch["retention_bytes"] = s.Retention.Bytes
+	}
+	if s.Retention.Unread != was.Retention.Unread {
 		patch["retention_unread"] = nil
 	}
 	text, _ := json.Marshal(patch) // strings and numbers always encode
 	return text
 }
 
-func (c *conn) logInert(topic string, set configs) {
+// logUnmet logs what a client asked of a topic and does not get. replicas is the requested replication factor, or 0.
+func (c *conn) logUnmet(topic string, s metadata.TopicSettings, replicas int) {
+	set, log := configs(s.Kafka.Map()), c.s.opts.Logger
 	if names := set.inert(); len(names) > 0 {
-		c.s.opts.Logger.Info("Kafka topic configs are stored but have no effect", logevent.KafkaConfigInert.Attr(), "topic", topic, "configs", strings.Join(names, ","))
+		log.Info("Kafka topic configs are stored but have no effect", logevent.KafkaConfigInert.Attr(),
+			"topic", topic, "configs", strings.Join(names, ","))
+	}
+	if nodes := len(c.s.nodes()); replicas > nodes || set.minInSync() > c.majority() {
+		log.Warn("a Kafka client asked for more replicas than the topic gets", logevent.KafkaFewerReplicas.Attr(),
+			"topic", topic, "requested_replication_factor", max(replicas, nodes), "replication_factor", nodes,
+			"requested_min_insync_replicas", max(set.minInSync(), c.majority()), "min_insync_replicas", c.majority())
 	}
 }

@@ -1,114 +1,96 @@
 package kafka
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// The topic configs that have an effect.
+// The topic configs that have an effect. Package metadata validates all configs and maps them to native settings.
 const (
-	retentionMs     = "retention.ms"
-	retentionBytes  = "retention.bytes"
-	maxMessageBytes = "max.message.bytes"
-	cleanupPolicy   = "cleanup.policy"
+	retentionMs     = metadata.ConfigRetentionMs
+	retentionBytes  = metadata.ConfigRetentionBytes
+	maxMessageBytes = metadata.ConfigMaxMessageBytes
+	cleanupPolicy   = metadata.ConfigCleanupPolicy
 )
 
-// inertConfigs are Kafka's other topic configs. They are stored and reported back, because tools insist on that, but change nothing.
-var inertConfigs = []string{
-	"compression.gzip.level", "compression.lz4.level", "compression.type", "compression.zstd.level", "delete.retention.ms", "file.delete.delay.ms",
-	"flush.messages", "flush.ms", "follower.replication.throttled.replicas", "index.interval.bytes", "leader.replication.throttled.replicas",
-	"local.retention.bytes", "local.retention.ms", "max.compaction.lag.ms", "message.downconversion.enable", "message.format.version",
-	"message.timestamp.after.max.ms", "message.timestamp.before.max.ms", "message.timestamp.difference.max.ms", "message.timestamp.type",
-	"min.cleanable.dirty.ratio", "min.compaction.lag.ms", "min.insync.replicas", "preallocate", "remote.log.copy.disable",
-	"remote.log.delete.on.disable", "remote.storage.enable", "segment.bytes", "segment.index.bytes", "segment.jitter.ms", "segment.ms",
-	"unclean.leader.election.enable",
-}
-
-// configs are the Kafka configs that are set on a topic.
+// configs are Kafka configs by name.
 type configs map[string]string
 
-// configsOf is the reverse of applyTo. Retention may also have been set natively.
-func configsOf(s metadata.TopicSettings) configs {
-	c := configs(s.Kafka.Map())
-	for name, limit := range map[string]uint64{retentionMs: s.Retention.Ms, retentionBytes: s.Retention.Bytes} {
-		if limit > 0 {
-			c[name] = strconv.FormatUint(limit, 10)
-		}
-	}
-	return c
-}
-
-// set restores the default if value is nil.
-func (c configs) set(name string, value *string) {
-	if delete(c, name); value != nil {
-		c[name] = strings.TrimSpace(*value)
+// topicDefaults returns the configs that are reported for a topic that does not set them.
+func topicDefaults(majority int) configs {
+	return configs{
+		retentionMs: "-1", retentionBytes: "-1", maxMessageBytes: strconv.Itoa(batch.MaxLen), cleanupPolicy: "delete",
+		metadata.ConfigTimestampType: "CreateTime", metadata.ConfigMinInSyncReplicas: strconv.Itoa(majority),
+		"compression.type": "producer", "unclean.leader.election.enable": "false",
 	}
 }
 
-func splitList(value string) []string {
-	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == ' ' })
-}
-
-// applyTo checks c and replaces the retention and the Kafka configs in s.
-func (c configs) applyTo(s *metadata.TopicSettings) (err error) {
-	for _, name := range slices.Sorted(maps.Keys(c)) {
-		if err := checkConfig(name, c[name]); err != nil {
-			return err
-		}
-	}
-	stored := maps.Clone(c)
-	// Nothing is compacted, so a topic that is only to be compacted keeps everything.
-	policy, named := c[cleanupPolicy]
-	deletes := !named || slices.Contains(splitList(policy), "delete")
-	limit := func(name string, least, most int64) uint64 {
-		n, err := strconv.ParseInt(c[name], 10, 64)
-		if err != nil || !deletes || n < 0 || n > most {
-			return 0
-		}
-		delete(stored, name)
-		return uint64(max(n, least))
-	}
-	r := &s.Retention
-	r.Ms, r.Bytes = limit(retentionMs, metadata.MinRetentionMs, metadata.MaxRetentionMs), limit(retentionBytes, 1, metadata.MaxRetentionBytes)
-	r.Unread = r.Unread && r.Limited()
-	s.Kafka, err = metadata.NewKafkaConfigs(stored)
-	return err
-}
-
-func checkConfig(name, value string) error {
-	n, err := strconv.ParseInt(value, 10, 64)
-	switch name {
-	case retentionMs, retentionBytes:
-		if err != nil || n < -1 {
-			return fmt.Errorf("%s is %.40q: use a whole number, or -1 for no limit", name, value)
-		}
-	case maxMessageBytes:
-		if err != nil || n < 0 {
-			return fmt.Errorf("%s is %.40q: use a number of bytes", name, value)
-		}
-	case cleanupPolicy:
-		if slices.ContainsFunc(splitList(value), func(p string) bool { return p != "delete" && p != "compact" }) {
-			return fmt.Errorf("%s is %.40q: use delete, compact or both", name, value)
-		}
+// edit applies one operation of IncrementalAlterConfigs.
+func (c configs) edit(op kmsg.IncrementalAlterConfigOp, name string, value *string) refusal {
+	switch {
+	case op == kmsg.IncrementalAlterConfigOpDelete:
+		delete(c, name)
+	case value == nil || op < 0 || op > kmsg.IncrementalAlterConfigOpSubtract:
+		return refuse(api.ErrInvalidRequest, "the operation on %.80q is unknown or has no value", name)
+	case op == kmsg.IncrementalAlterConfigOpSet:
+		c[name] = *value
+	case metadata.ConfigTypeOf(name) != metadata.ConfigList:
+		return refuse(api.ErrInvalidConfig, "append and subtract apply only to lists, and %.80q is not one", name)
 	default:
-		if !slices.Contains(inertConfigs, name) {
-			return fmt.Errorf("%.80q is not a Kafka topic config", name)
+		current, named := c[name]
+		if !named && name == cleanupPolicy {
+			current = "delete"
 		}
+		list, items := metadata.SplitConfigList(current), metadata.SplitConfigList(*value)
+		if op == kmsg.IncrementalAlterConfigOpAppend {
+			list = append(list, items...) // validation drops repeated items
+		} else {
+			list = slices.DeleteFunc(list, func(item string) bool { return slices.Contains(items, item) })
+		}
+		c[name] = strings.Join(list, ",")
 	}
-	return nil
+	return refusal{}
+}
+
+// minInSync returns the value of min.insync.replicas, or 0 if it is not set.
+func (c configs) minInSync() int {
+	n, _ := strconv.Atoi(c[metadata.ConfigMinInSyncReplicas])
+	return n
 }
 
 // inert returns the names of the configs in c that do not do what they do in Kafka.
 func (c configs) inert() (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
-		if slices.Contains(inertConfigs, name) || name == cleanupPolicy && strings.Contains(c[name], "compact") {
+		switch name {
+		case retentionMs, retentionBytes, maxMessageBytes, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas:
+		case cleanupPolicy:
+			if strings.Contains(c[name], "compact") {
+				names = append(names, name)
+			}
+		default:
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+// repeated returns the keys that occur more than once among items.
+func repeated[T any, K comparable](items []T, key func(T) K) map[K]bool {
+	seen, again := map[K]bool{}, map[K]bool{}
+	for _, item := range items {
+		k := key(item)
+		if seen[k] {
+			again[k] = true
+		}
+		seen[k] = true
+	}
+	return again
 }

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
@@ -35,11 +36,22 @@ func (c *conn) leader() endpoint {
 	return endpoint{id: -1, port: -1}
 }
 
-func (c *conn) clusterID() string { return base64.RawURLEncoding.EncodeToString(c.View.ClusterID[:]) }
+// origin is the cluster id that Kafka clients see. Unlike the native one, it survives a move by a final backup.
+func (c *conn) origin() [16]byte {
+	if r := c.View.Registry; r != nil {
+		return cmp.Or(r.Origin(), c.View.ClusterID)
+	}
+	return c.View.ClusterID
+}
+
+func (c *conn) clusterID() string {
+	id := c.origin()
+	return base64.RawURLEncoding.EncodeToString(id[:])
+}
 
 // topicUUID differs between a topic and any later one with its name or id. It is zero, which means none, until the cluster has an id.
 func (c *conn) topicUUID(t *coord.Topic) (id [16]byte) {
-	if cluster := c.View.ClusterID; cluster != id {
+	if cluster := c.origin(); cluster != id {
 		sum := sha256.Sum256(be.AppendUint64(be.AppendUint16(cluster[:], t.ID), t.Incarnation))
 		copy(id[:], sum[:])
 	}
@@ -79,8 +91,22 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 		for _, t := range c.visibleTopics() {
 			resp.Topics = append(resp.Topics, c.describeTopic(t))
 		}
-		return resp
+	} else {
+		resp.Topics = c.describeNamed(req)
 	}
+	if req.IncludeClusterAuthorizedOperations {
+		resp.AuthorizedOperations = clusterOperations(c.Session)
+	}
+	for i := range resp.Topics {
+		if t := &resp.Topics[i]; req.IncludeTopicAuthorizedOperations && t.Topic != nil && *t.Topic != "" {
+			t.AuthorizedOperations = topicOperations(c.Session, *t.Topic)
+		}
+	}
+	return resp
+}
+
+// describeNamed describes the topics that a request lists, and creates them if both sides allow it.
+func (c *conn) describeNamed(req *kmsg.MetadataRequest) (topics []kmsg.MetadataResponseTopic) {
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	create := c.s.opts.AutoCreate && (req.AllowAutoTopicCreation || req.Version < 4)
@@ -94,16 +120,16 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 			if asked.Topic = new(byUUID[asked.TopicID]); *asked.Topic == "" {
 				out := kmsg.NewMetadataResponseTopic()
 				out.Topic, out.TopicID, out.ErrorCode = asked.Topic, asked.TopicID, c.ifLeading(api.ErrUnknownTopicID, api.ErrLeaderNotAvailable)
-				resp.Topics = append(resp.Topics, out)
+				topics = append(topics, out)
 				continue
 			}
 		}
 		if asked.Topic != nil && !seen[*asked.Topic] {
 			seen[*asked.Topic] = true
-			resp.Topics = append(resp.Topics, c.describeName(ctx, *asked.Topic, create))
+			topics = append(topics, c.describeName(ctx, *asked.Topic, create))
 		}
 	}
-	return resp
+	return topics
 }
 
 func (c *conn) ifLeading(code, otherwise int16) int16 {
@@ -182,8 +208,11 @@ func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCo
 	return out
 }
 
-func (c *conn) describeCluster(*kmsg.DescribeClusterRequest) kmsg.Response {
+func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClusterResponse()
+	if req.IncludeClusterAuthorizedOperations {
+		resp.ClusterAuthorizedOperations = clusterOperations(c.Session)
+	}
 	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leader().id
 	for _, n := range c.endpoints() {
 		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: n.id, Host: n.host, Port: n.port})

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -23,6 +25,8 @@ const (
 	deleteOp = "topic.delete"
 )
 
+const errInvalidReplicaAssignment int16 = 39
+
 // refusal is the error of one topic in an administrative response. The zero value is success.
 type refusal struct {
 	code int16
@@ -32,6 +36,8 @@ type refusal struct {
 func refuse(code int16, format string, args ...any) refusal {
 	return refusal{code, new(fmt.Sprintf(format, args...))}
 }
+
+var namedTwice = refuse(api.ErrInvalidRequest, "the request names this topic more than once")
 
 // mayManage checks what every change of a topic needs.
 func (c *conn) mayManage(name string) refusal {
@@ -99,10 +105,19 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	resp := kmsg.NewPtrCreateTopicsResponse()
+	twice := repeated(req.Topics, func(t kmsg.CreateTopicsRequestTopic) string { return t.Topic })
+	answered := map[string]bool{}
 	for i := range req.Topics {
 		out := kmsg.NewCreateTopicsResponseTopic()
 		out.Topic, out.Configs = req.Topics[i].Topic, []kmsg.CreateTopicsResponseTopicConfig{}
-		t, r := c.createTopic(ctx, &req.Topics[i], req.ValidateOnly)
+		if answered[out.Topic] {
+			continue
+		}
+		answered[out.Topic] = true
+		t, r := (*coord.Topic)(nil), namedTwice
+		if !twice[out.Topic] {
+			t, r = c.createTopic(ctx, &req.Topics[i], req.ValidateOnly)
+		}
 		if out.ErrorCode, out.ErrorMessage = r.code, r.text; r.code == 0 {
 			out.NumPartitions, out.ReplicationFactor = int32(t.Partitions), int16(len(c.s.nodes()))
 			if t.ID != 0 {
@@ -119,32 +134,32 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 
 // createTopic returns the new topic. Its id is 0 if it was only validated, or has been deleted again.
 func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestTopic, validateOnly bool) (*coord.Topic, refusal) {
-	name, partitions := asked.Topic, int(asked.NumPartitions)
+	name := asked.Topic
 	if r := c.mayManage(name); r.code != 0 {
 		return nil, r
 	}
-	if partitions == -1 {
-		partitions = cmp.Or(len(asked.ReplicaAssignment), c.s.opts.DefaultPartitions)
-	}
 	exists := refuse(api.ErrTopicAlreadyExists, "topic %.249q already exists", name)
-	switch t, _ := c.Topic(name); {
-	case !api.ValidTopic(name):
+	if !api.ValidTopic(name) {
 		return nil, refuse(api.ErrInvalidTopic, "use 1 to %d ASCII letters, digits, '_', '-' and '.', with '.' only between other characters", api.MaxTopicLen)
-	case t != nil:
+	} else if t, _ := c.Topic(name); t != nil {
 		return nil, exists
-	case partitions < 1 || partitions > metadata.MaxPartitionsPerTopic:
-		return nil, refuse(api.ErrInvalidPartitions, "use 1 to %d partitions, or -1 for the default", metadata.MaxPartitionsPerTopic)
-	case asked.ReplicationFactor == 0 || asked.ReplicationFactor < -1:
-		return nil, refuse(api.ErrInvalidReplicationFactor, "use -1 or a positive replication factor; either means all nodes")
 	}
 	wanted := configs{}
 	for _, e := range asked.Configs {
-		wanted.set(e.Name, e.Value)
+		if e.Value == nil {
+			return nil, refuse(api.ErrInvalidConfig, "%.80q has no value", e.Name)
+		}
+		wanted[e.Name] = *e.Value // the last one counts, as in Kafka
 	}
-	t := &coord.Topic{Name: name, Partitions: uint16(partitions), Settings: metadata.TopicSettings{MaxKeyBytes: batch.MaxKeyLen}}
-	if err := wanted.applyTo(&t.Settings); err != nil {
+	settings, err := metadata.TopicSettings{MaxKeyBytes: batch.MaxKeyLen}.WithKafkaConfigs(wanted)
+	if err != nil {
 		return nil, refuse(api.ErrInvalidConfig, "%v", err)
 	}
+	partitions, r := c.partitionCount(asked)
+	if r.code != 0 {
+		return nil, r
+	}
+	t := &coord.Topic{Name: name, Partitions: partitions, Settings: settings}
 	if validateOnly {
 		return t, refusal{}
 	}
@@ -156,9 +171,47 @@ func (c *conn) createTopic(ctx context.Context, asked *kmsg.CreateTopicsRequestT
 	} else if r.code != 0 {
 		return nil, r
 	}
-	c.logInert(name, wanted)
+	c.logUnmet(name, settings, int(asked.ReplicationFactor))
 	created, _ := c.Topic(name)
 	return cmp.Or(created, t), refusal{}
+}
+
+// partitionCount checks the layout that a client asks for. Whatever it is, every node gets every partition.
+func (c *conn) partitionCount(asked *kmsg.CreateTopicsRequestTopic) (uint16, refusal) {
+	n, assigned := int(asked.NumPartitions), asked.ReplicaAssignment
+	if n == -1 {
+		n = cmp.Or(len(assigned), c.s.opts.DefaultPartitions)
+	}
+	switch {
+	case len(assigned) > 0 && (asked.NumPartitions != -1 || asked.ReplicationFactor != -1):
+		return 0, refuse(api.ErrInvalidRequest, "with a replica assignment, the partition count and replication factor must be -1")
+	case asked.ReplicationFactor == 0 || asked.ReplicationFactor < -1:
+		return 0, refuse(api.ErrInvalidReplicationFactor, "use -1 or a positive replication factor; either means all nodes")
+	case n < 1 || n > metadata.MaxPartitionsPerTopic:
+		return 0, refuse(api.ErrInvalidPartitions, "use 1 to %d partitions, or -1 for the default", metadata.MaxPartitionsPerTopic)
+	}
+	seen := make([]bool, len(assigned))
+	for _, a := range assigned {
+		if a.Partition < 0 || int(a.Partition) >= n || seen[a.Partition] {
+			return 0, refuse(errInvalidReplicaAssignment, "assign each of the partitions 0 to %d once", n-1)
+		}
+		seen[a.Partition] = true
+		if !c.distinctNodes(a.Replicas) || len(a.Replicas) != len(assigned[0].Replicas) {
+			return 0, refuse(errInvalidReplicaAssignment, "partition %d needs distinct broker ids, as many as the others", a.Partition)
+		}
+	}
+	return uint16(n), refusal{}
+}
+
+// distinctNodes reports whether ids names one or more nodes, each once.
+func (c *conn) distinctNodes(ids []int32) bool {
+	named := 0
+	for _, n := range c.s.nodes() {
+		if slices.Contains(ids, n.id) {
+			named++
+		}
+	}
+	return named > 0 && named == len(ids)
 }
 
 // autoCreate creates a topic for a Metadata request.
@@ -182,21 +235,45 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
 	}
 	resp := kmsg.NewPtrDeleteTopicsResponse()
-	var byUUID map[[16]byte]string
+	type target struct {
+		name string
+		id   [16]byte
+	}
+	byUUID := sync.OnceValue(c.namesByUUID)
+	// A topic that the request has by name and by id has the same target twice.
+	targetOf := func(t kmsg.DeleteTopicsRequestTopic) target {
+		if t.Topic != nil {
+			return target{*t.Topic, t.TopicID}
+		} else if name, ok := byUUID()[t.TopicID]; ok {
+			return target{name: name}
+		}
+		return target{id: t.TopicID}
+	}
+	twice, answered := repeated(req.Topics, targetOf), map[target]bool{}
 	for _, asked := range req.Topics {
-		r := refusal{code: c.ifLeading(api.ErrUnknownTopicID, api.ErrNotController)}
-		if asked.Topic == nil {
-			if byUUID == nil {
-				byUUID = c.namesByUUID()
-			}
-			if name, ok := byUUID[asked.TopicID]; ok {
-				asked.Topic = &name
+		t, hasID := targetOf(asked), asked.TopicID != [16]byte{}
+		if answered[t] {
+			continue
+		}
+		answered[t] = true
+		out := kmsg.DeleteTopicsResponseTopic{Topic: asked.Topic, TopicID: asked.TopicID}
+		var r refusal
+		switch {
+		case hasID == (asked.Topic != nil):
+			r = refuse(api.ErrInvalidRequest, "give either the topic's name or its id")
+		case twice[t]:
+			r = namedTwice
+		case hasID && t.name == "":
+			r.code = c.ifLeading(api.ErrUnknownTopicID, api.ErrNotController)
+		default:
+			out.Topic = &t.name
+			topic, _ := c.Topic(t.name)
+			if r = c.deleteTopic(ctx, t.name); r.code == 0 && topic != nil {
+				out.TopicID = c.topicUUID(topic)
 			}
 		}
-		if asked.Topic != nil {
-			r = c.deleteTopic(ctx, *asked.Topic)
-		}
-		resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: asked.Topic, TopicID: asked.TopicID, ErrorCode: r.code, ErrorMessage: r.text})
+		out.ErrorCode, out.ErrorMessage = r.code, r.text
+		resp.Topics = append(resp.Topics, out)
 	}
 	return resp
 }

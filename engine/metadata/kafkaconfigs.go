@@ -1,0 +1,194 @@
+package metadata
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// The Kafka topic configs that the broker acts on or reports a figure for.
+const (
+	ConfigRetentionMs       = "retention.ms"
+	ConfigRetentionBytes    = "retention.bytes"
+	ConfigMaxMessageBytes   = "max.message.bytes"
+	ConfigCleanupPolicy     = "cleanup.policy"
+	ConfigTimestampType     = "message.timestamp.type"
+	ConfigMinInSyncReplicas = "min.insync.replicas"
+)
+
+// ConfigType is the type of a Kafka config, numbered as in Kafka's DescribeConfigs. It is 0 for an unknown name.
+type ConfigType int8
+
+// The types of Kafka's topic configs.
+const (
+	ConfigBool   ConfigType = 1
+	ConfigString ConfigType = 2
+	ConfigInt    ConfigType = 3
+	ConfigLong   ConfigType = 5
+	ConfigDouble ConfigType = 6
+	ConfigList   ConfigType = 7
+)
+
+// configRule describes the valid values of a config.
+type configRule struct {
+	kind ConfigType
+	// valid describes the values for an error message.
+	valid string
+	// canonical returns the one spelling of a value that is stored, or false if the value is invalid.
+	canonical func(value string) (string, bool)
+}
+
+// configRules has the topic configs of Apache Kafka 4.4.
+var configRules = map[string]configRule{
+	ConfigCleanupPolicy:     {ConfigList, "delete, compact or both, separated by a comma", cleanupPolicies},
+	ConfigMaxMessageBytes:   integer(ConfigInt, 0, protocol.MaxBatchLen),
+	ConfigMinInSyncReplicas: integer(ConfigInt, 1, math.MaxInt32),
+	ConfigRetentionBytes:    atLeast(math.MinInt64),
+	ConfigRetentionMs:       atLeast(-1),
+	ConfigTimestampType:     oneOf("CreateTime", "LogAppendTime"),
+
+	"compression.gzip.level":                  oneLevelOf("-1", "1", "2", "3", "4", "5", "6", "7", "8", "9"),
+	"compression.lz4.level":                   integer(ConfigInt, 1, 17),
+	"compression.type":                        oneOf("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"),
+	"compression.zstd.level":                  integer(ConfigInt, -1<<17, 22),
+	"delete.retention.ms":                     atLeast(0),
+	"errors.deadletterqueue.group.enable":     boolean,
+	"file.delete.delay.ms":                    atLeast(0),
+	"flush.messages":                          atLeast(1),
+	"flush.ms":                                atLeast(0),
+	"follower.replication.throttled.replicas": replicaList,
+	"index.interval.bytes":                    integer(ConfigInt, 0, math.MaxInt32),
+	"leader.replication.throttled.replicas":   replicaList,
+	"local.retention.bytes":                   atLeast(-2),
+	"local.retention.ms":                      atLeast(-2),
+	"max.compaction.lag.ms":                   atLeast(1),
+	"message.timestamp.after.max.ms":          atLeast(0),
+	"message.timestamp.before.max.ms":         atLeast(0),
+	"min.cleanable.dirty.ratio":               {ConfigDouble, "a number from 0 to 1", ratio},
+	"min.compaction.lag.ms":                   atLeast(0),
+	"preallocate":                             boolean,
+	"remote.copy.lag.bytes":                   atLeast(-1),
+	"remote.copy.lag.ms":                      atLeast(-1),
+	"remote.log.copy.disable":                 boolean,
+	"remote.log.delete.on.disable":            boolean,
+	"remote.storage.enable":                   {ConfigBool, "false, because there is no tiered storage", folded("false")},
+	"segment.bytes":                           integer(ConfigInt, 1<<20, math.MaxInt32),
+	"segment.index.bytes":                     integer(ConfigInt, 4, math.MaxInt32),
+	"segment.jitter.ms":                       atLeast(0),
+	"segment.ms":                              atLeast(1),
+	"unclean.leader.election.enable":          boolean,
+
+	// Kafka 4 dropped these. Tools written for Kafka 3 still send them.
+	"message.downconversion.enable":       boolean,
+	"message.format.version":              {ConfigString, "a Kafka version, such as 3.0", kafkaVersion},
+	"message.timestamp.difference.max.ms": atLeast(0),
+}
+
+var (
+	boolean     = configRule{ConfigBool, "true or false", folded("true", "false")}
+	replicaList = configRule{ConfigList, "*, or a list of partition:broker", replicas}
+)
+
+func integer(kind ConfigType, least, most int64) configRule {
+	return configRule{kind, fmt.Sprintf("a whole number from %d to %d", least, most), func(v string) (string, bool) {
+		n, err := strconv.ParseInt(v, 10, 64)
+		return strconv.FormatInt(n, 10), err == nil && least <= n && n <= most
+	}}
+}
+
+func atLeast(least int64) configRule { return integer(ConfigLong, least, math.MaxInt64) }
+
+func oneOf(words ...string) configRule {
+	return configRule{ConfigString, "one of " + strings.Join(words, ", "), func(v string) (string, bool) {
+		return v, slices.Contains(words, v)
+	}}
+}
+
+func oneLevelOf(levels ...string) configRule {
+	rule := oneOf(levels...)
+	rule.kind = ConfigInt
+	return rule
+}
+
+// folded accepts the words in any case.
+func folded(words ...string) func(string) (string, bool) {
+	return func(v string) (string, bool) {
+		v = strings.ToLower(v)
+		return v, slices.Contains(words, v)
+	}
+}
+
+func ratio(v string) (string, bool) {
+	f, err := strconv.ParseFloat(v, 64)
+	return v, err == nil && 0 <= f && f <= 1
+}
+
+func kafkaVersion(v string) (string, bool) {
+	major, rest, _ := strings.Cut(v, ".")
+	return v, isDigits(major) && rest != "" && isDigits(rest[:1])
+}
+
+func isDigits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+
+func cleanupPolicies(v string) (string, bool) {
+	list := SplitConfigList(v)
+	unknown := func(policy string) bool { return policy != "delete" && policy != "compact" }
+	return strings.Join(list, ","), !slices.ContainsFunc(list, unknown)
+}
+
+func replicas(v string) (string, bool) {
+	list := SplitConfigList(v)
+	return strings.Join(list, ","), v == "*" || !slices.ContainsFunc(list, func(pair string) bool {
+		partition, broker, _ := strings.Cut(pair, ":")
+		return !isDigits(partition) || !isDigits(broker)
+	})
+}
+
+// SplitConfigList returns the distinct elements of a config of type ConfigList, in order.
+func SplitConfigList(value string) (list []string) {
+	if value = strings.TrimSpace(value); value == "" {
+		return nil
+	}
+	seen := map[string]bool{}
+	for item := range strings.SplitSeq(value, ",") {
+		if item = strings.TrimSpace(item); !seen[item] {
+			list, seen[item] = append(list, item), true
+		}
+	}
+	return list
+}
+
+// ConfigTypeOf returns the type of a Kafka topic config.
+func ConfigTypeOf(name string) ConfigType { return configRules[name].kind }
+
+// checkConfigs validates configs and rewrites their values canonically. Values that the topic already has are
+// exempt: earlier versions checked less, and what they stored must not block other changes.
+func checkConfigs(configs map[string]string, current KafkaConfigs) error {
+	had, changed := current.Map(), map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(configs)) {
+		if old, ok := had[name]; ok && old == configs[name] {
+			continue
+		}
+		rule, known := configRules[name]
+		if !known {
+			return fmt.Errorf("%.80q is not a Kafka topic config", name)
+		}
+		value, ok := rule.canonical(strings.TrimSpace(configs[name]))
+		if !ok {
+			return fmt.Errorf("%s is %.40q: use %s", name, configs[name], rule.valid)
+		}
+		configs[name], changed[name] = value, true
+	}
+	const minLag, maxLag = "min.compaction.lag.ms", "max.compaction.lag.ms"
+	least, _ := strconv.ParseInt(configs[minLag], 10, 64) // 0 if it is not set
+	most, err := strconv.ParseInt(configs[maxLag], 10, 64)
+	if err == nil && least > most && (changed[minLag] || changed[maxLag]) {
+		return fmt.Errorf("%s is %d, which is above %s, %d", minLag, least, maxLag, most)
+	}
+	return nil
+}
