@@ -40,6 +40,8 @@ const ringEntries = 256
 
 // Engine is a running broker. Create it with Open, end it with Close.
 type Engine struct {
+	beginnings beginnings
+
 	opts    Options
 	log     *slog.Logger
 	started time.Time
@@ -731,6 +733,7 @@ func (s engineStore) Expire(journal int, e *wal.Expiry) {
 
 func (s engineStore) Trim(topic, partition uint16, first wal.Sequence) {
 	l, inc := s.e.stores[s.e.place(topic, partition)], s.e.coord.Incarnation(topic)
+	s.e.beginnings.raise(partitionStream(topic, partition), inc, first)
 	l.do(func() { l.trim(partitionStream(topic, partition), inc, first) })
 }
 

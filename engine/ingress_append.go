@@ -14,6 +14,8 @@ type Append struct {
 	Partition uint16
 	// Batch is a validated batch. If it is nil, nothing is stored and only Committed and Last are reported.
 	Batch []byte
+	// Flags are added to the record's. The feature level must allow them.
+	Flags uint16
 	// Durability overrides the topic's unless it is zero.
 	Durability protocol.Durability
 	// Producer is zero for a publish without deduplication.
@@ -22,6 +24,8 @@ type Append struct {
 
 	// First is the sequence of the batch's first message.
 	First uint64
+	// TimeMs is the record's timestamp or, if Resent, that of the partition's last record.
+	TimeMs uint64
 	// Resent is set if the batch was taken for a duplicate and not stored. The caller must settle Doubt before it
 	// reports success.
 	Resent bool

@@ -291,7 +291,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		case r.typed != nil:
 			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.window, key, r.typed.Producer.position(), uint64(r.count))
 			if r.typed.Resent = v == producer.Duplicate; r.typed.Resent {
-				r.typed.Doubt = w.Doubt(r.producerSeq)
+				r.typed.Doubt, r.typed.TimeMs = w.Doubt(r.producerSeq), part.lastMs
 			}
 		case r.op == protocol.OpPubBatch:
 			w, v, seq = s.dedup.CheckBatch(part.window, key, r.producerSeq, uint64(r.count))
@@ -323,6 +323,10 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 	}
 	if r.op == protocol.OpPubBatch {
 		s.record.Flags = wal.FlagBatch
+	}
+	if r.typed != nil {
+		s.record.Flags |= r.typed.Flags
+		r.typed.TimeMs = ms
 	}
 	if r.redriven {
 		s.record.Flags |= wal.FlagRedriven

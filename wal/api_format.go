@@ -100,6 +100,12 @@ const (
 	FlagDelayed = format.FlagDelayed
 	// FlagBatch says that the value is a batch of messages; see Record.Count.
 	FlagBatch = format.FlagBatch
+	// FlagCreateTime says that every producer time in a batch is meant as it is, 0 included.
+	FlagCreateTime = format.FlagCreateTime
+	// FlagAppendTime says that Kafka consumers get the record's timestamp in place of the producer times.
+	FlagAppendTime = format.FlagAppendTime
+	// FlagExcessHeaders says that some message of a batch has headers that only Kafka consumers get.
+	FlagExcessHeaders = format.FlagExcessHeaders
 	// MaxReplFlags is the largest value of replication_flags.
 	MaxReplFlags = format.MaxReplFlags
 )

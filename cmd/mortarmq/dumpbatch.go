@@ -59,7 +59,7 @@ func (d *dumper) withMessage(fields fieldList, m *batch.Message) fieldList {
 		fields = fields.with("produced_at", unixMs(uint64(m.TimeMs)))
 	}
 	var headers list
-	for name, value := range m.Headers.All() {
+	for name, value := range m.Headers.Unfold().All() {
 		switch string(name) {
 		case batch.TagHeader:
 			fields = fields.with("tag", string(value))

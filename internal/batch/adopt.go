@@ -18,75 +18,106 @@ var (
 type Limits struct {
 	// KeyLen is the longest key. RawLen is the longest decompressed body, and counts as MaxRawLen if it is above that.
 	KeyLen, RawLen int
+	// ExcessHeaders allows headers beyond MaxHeaders and MaxHeadersLen.
+	ExcessHeaders bool
 }
 
-// Adopt makes a batch of a body that a Kafka producer encoded, without changing the body. value holds HeaderLen bytes of any content, which
-// are overwritten, and then the body. The caller sets Codec, Count and BaseTimeMs in h, and Adopt derives the rest. It sets h.RawLen to the
-// bytes that it decompressed even if it fails.
+// Adopt makes a batch of a body that a Kafka producer encoded. value holds HeaderLen bytes of any content, which are
+// overwritten, and then the body. The caller sets Codec, Count and BaseTimeMs in h, and Adopt derives the rest. It sets
+// h.RawLen to the bytes that it decompressed even if it fails.
 //
-// The result passes ValidateStored. It is value itself unless a message has a tag. *scratch is grown for decompression.
-func Adopt(value []byte, h *Header, limits Limits, scratch *[]byte) ([]byte, error) {
+// The result passes ValidateStored. It is value itself unless a message has a tag or excess headers; folded reports the
+// latter. *scratch is grown for decompression.
+func Adopt(value []byte, h *Header, limits Limits, scratch *[]byte) (_ []byte, folded bool, err error) {
 	switch {
 	case !h.Codec.Readable():
-		return nil, fmt.Errorf("%w: %v is unknown", ErrCompression, h.Codec)
+		return nil, false, fmt.Errorf("%w: %v is unknown", ErrCompression, h.Codec)
 	case h.Count <= 0:
-		return nil, invalid("the message count is %d", h.Count)
+		return nil, false, invalid("the message count is %d", h.Count)
 	case h.Count > MaxCount:
-		return nil, overLimit("the batch's message count", h.Count, MaxCount)
+		return nil, false, overLimit("the batch's message count", h.Count, MaxCount)
 	case len(value) > MaxLen:
-		return nil, overLimit("the batch's size in bytes", len(value), MaxLen)
+		return nil, false, overLimit("the batch's size in bytes", len(value), MaxLen)
 	}
 	body := value[HeaderLen:]
 	if h.Codec != None {
-		limit := min(limits.RawLen, MaxRawLen)
-		raw, err := h.Codec.inflate((*scratch)[:0], body, limit)
-		if h.RawLen = len(raw); cap(raw) > cap(*scratch) {
-			*scratch = raw
+		if body, err = h.inflateForeign(body, min(limits.RawLen, MaxRawLen), scratch); err != nil {
+			return nil, false, err
 		}
-		if errors.Is(err, errTooLong) {
-			h.RawLen = MaxRawLen
-			return nil, &Error{protocol.CodeBatchTooLarge, fmt.Sprintf("the batch or its compression window exceeds %d bytes when decompressed", limit)}
-		} else if err != nil {
-			return nil, fmt.Errorf("%w as %v: %w", ErrCompression, h.Codec, err)
-		}
-		body = raw
 	}
 	h.RawLen = len(body)
-	tags, err := h.derive(body, limits.KeyLen)
+	tags, excess, err := h.derive(body, limits)
 	if err != nil {
-		return nil, err
+		return nil, false, err
+	}
+	if excess {
+		value, err = foldBatch(body, h)
+		return value, err == nil, err
 	}
 	if h.TagsLen = tags.len(); h.TagsLen > 0 {
 		if n := max(len(value), HeaderLen+h.RawLen) + h.TagsLen; n > MaxLen {
-			return nil, overLimit("the batch's size in bytes with its tags", n, MaxLen)
+			return nil, false, overLimit("the batch's size in bytes with its tags", n, MaxLen)
 		}
 		value = slices.Concat(value[:HeaderLen], tags.index, tags.entries, value[HeaderLen:])
 	}
 	h.seal(value)
-	return value, nil
+	return value, false, nil
+}
+
+// inflateForeign decompresses a Kafka producer's body, and sets h.RawLen to the bytes that this took.
+func (h *Header) inflateForeign(body []byte, limit int, scratch *[]byte) (raw []byte, err error) {
+	switch h.Codec {
+	case LZ4:
+		err = CheckLZ4(body)
+	case Zstd:
+		narrowZstdWindows(body)
+	case None, Gzip, Snappy:
+	}
+	if err == nil {
+		raw, err = h.Codec.inflate((*scratch)[:0], body, limit)
+	}
+	if h.RawLen = len(raw); cap(raw) > cap(*scratch) {
+		*scratch = raw
+	}
+	if errors.Is(err, errTooLong) {
+		h.RawLen = MaxRawLen
+		return nil, &Error{protocol.CodeBatchTooLarge, fmt.Sprintf("the batch exceeds %d bytes when decompressed", limit)}
+	} else if err != nil {
+		return nil, fmt.Errorf("%w as %v: %w", ErrCompression, h.Codec, err)
+	}
+	return raw, nil
 }
 
 // derive checks the messages of body, sets PayloadLen and MaxTimeMs, and returns the tags section.
-func (h *Header) derive(body []byte, maxKey int) (tags tagWriter, err error) {
+// excess reports that some headers have to be folded.
+func (h *Header) derive(body []byte, limits Limits) (tags tagWriter, excess bool, err error) {
 	var m Message
+	maxKey := limits.KeyLen
 	h.PayloadLen = 0
 	for i := range h.Count {
 		n, index := decodeMessage(body, h, &m)
 		if n == 0 || index != int64(i) {
-			return tags, invalid("message %d of %d, at byte %d of the body, is missing or malformed", i, h.Count, h.RawLen-len(body))
+			return tags, false, invalid("message %d of %d, at byte %d of the body, is missing or malformed",
+				i, h.Count, h.RawLen-len(body))
 		}
 		if len(m.Key) > maxKey {
-			return tags, fmt.Errorf("message %d: %w: it has %d bytes, and the topic's max_key_bytes is %d", i, ErrKeyTooLong, len(m.Key), maxKey)
+			return tags, false, fmt.Errorf("message %d: %w: it has %d bytes, and the topic's max_key_bytes is %d",
+				i, ErrKeyTooLong, len(m.Key), maxKey)
 		}
-		tag, err := m.check(MaxKeyLen)
+		tag, err := m.check(MaxKeyLen, unboundedHeaders)
 		if err != nil {
-			return tags, fmt.Errorf("message %d: %w", i, err)
+			return tags, false, fmt.Errorf("message %d: %w", i, err)
+		}
+		if err := m.Headers.checkLimits(); err != nil {
+			if excess = true; !limits.ExcessHeaders {
+				return tags, false, fmt.Errorf("message %d: %w until feature level 3 is finalized", i, err)
+			}
 		}
 		if tag != nil && tags.index == nil {
 			tags.index = make([]byte, i, h.Count)
 		}
 		if tags.index != nil && !tags.add(tag, MaxRawLen) {
-			return tags, overLimit("the number of distinct tags", MaxTags+1, MaxTags)
+			return tags, false, overLimit("the number of distinct tags", MaxTags+1, MaxTags)
 		}
 		if i == 0 || m.TimeMs > h.MaxTimeMs {
 			h.MaxTimeMs = m.TimeMs
@@ -95,7 +126,7 @@ func (h *Header) derive(body []byte, maxKey int) (tags tagWriter, err error) {
 		body = body[n:]
 	}
 	if len(body) != 0 {
-		return tags, invalid("count is %d, but %d bytes follow that many messages", h.Count, len(body))
+		return tags, false, invalid("count is %d, but %d bytes follow that many messages", h.Count, len(body))
 	}
-	return tags, nil
+	return tags, excess, nil
 }

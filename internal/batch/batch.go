@@ -12,6 +12,8 @@
 //	length | attributes u8 (=0) | time - base_time | index in the batch | key_len | key | value_len | value
 //	| header_count | header_count * (name_len | name | value_len | value)
 //
+// A stored message from a Kafka producer may end with excess headers; see excess.go.
+//
 // tags repeats the messages' tags so that they can be read without decompressing. It is empty if no message has one. Otherwise it holds
 // one byte per message (0 for no tag, n for the nth entry), then entries of tag_len u8 | tag in order of first use.
 package batch
@@ -162,15 +164,15 @@ func Validate(value []byte, scratch *[]byte) (Header, error) {
 	if len(value) >= HeaderLen && value[0] == Version && !Codec(value[1]).Valid() {
 		return Header{}, unsupported(Codec(value[1]))
 	}
-	return validate(value, protocol.MaxKeyLen, scratch)
+	return validate(value, protocol.MaxKeyLen, boundedHeaders, scratch)
 }
 
 // ValidateStored is Validate for a batch that a Kafka producer may have written.
 func ValidateStored(value []byte, scratch *[]byte) (Header, error) {
-	return validate(value, MaxKeyLen, scratch)
+	return validate(value, MaxKeyLen, foldedHeaders, scratch)
 }
 
-func validate(value []byte, maxKey int, scratch *[]byte) (Header, error) {
+func validate(value []byte, maxKey int, form headerForm, scratch *[]byte) (Header, error) {
 	h, body, err := open(value, scratch)
 	if err != nil {
 		return h, err
@@ -192,7 +194,7 @@ func validate(value []byte, maxKey int, scratch *[]byte) (Header, error) {
 		if n == 0 || index != int64(i) {
 			return h, invalid("message %d, at byte %d of the body, is malformed", i, h.RawLen-len(body))
 		}
-		tag, err := m.check(maxKey)
+		tag, err := m.check(maxKey, form)
 		if err != nil {
 			return h, fmt.Errorf("message %d: %w", i, err)
 		}

@@ -35,12 +35,12 @@ func AppendHeader(dst []byte, name string, value []byte) []byte {
 
 // With returns the list with one more header at its end. It is built in buf, which must not overlap h.
 func (h Headers) With(buf []byte, name string, value []byte) Headers {
-	count, off := readVarint(h, 0)
+	count, visible, excess := h.split()
 	buf = AppendHeaderCount(buf[:0], int(count)+1)
-	return AppendHeader(append(buf, h[max(off, 0):]...), name, value)
+	return append(AppendHeader(append(buf, visible...), name, value), excess...)
 }
 
-// All yields names and values in order, the reserved ones included. It stops at a malformed header.
+// All yields names and values in order, the reserved ones included and the excess left out. It stops at a malformed header.
 func (h Headers) All() iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
 		for n, off := readVarint(h, 0); n > 0; n-- {
@@ -63,15 +63,31 @@ func (h Headers) Get(name string) []byte {
 	return nil
 }
 
-// check verifies a list that is not empty and returns its tag.
-func (h Headers) check() (tag []byte, err error) {
-	count, off := readVarint(h, 0)
+// headerForm says which lists of headers are valid.
+type headerForm uint8
+
+const (
+	boundedHeaders   headerForm = iota // within MaxHeaders and MaxHeadersLen
+	unboundedHeaders                   // as Kafka producers send them
+	foldedHeaders                      // as stored: with excess headers, and with those that the broker adds
+)
+
+func (h Headers) checkLimits() error {
 	if len(h) > MaxHeadersLen {
-		return nil, overLimit("the headers' size in bytes", len(h), MaxHeadersLen)
+		return overLimit("the headers' size in bytes", len(h), MaxHeadersLen)
 	}
-	if count > MaxHeaders {
-		return nil, overLimit("the header count", count, MaxHeaders)
+	if count, _ := readVarint(h, 0); count > MaxHeaders {
+		return overLimit("the header count", count, MaxHeaders)
 	}
+	return nil
+}
+
+// check verifies a list that is not empty and returns its tag.
+func (h Headers) check(form headerForm) (tag []byte, err error) {
+	if err := h.checkLimits(); err != nil && form == boundedHeaders {
+		return nil, err
+	}
+	count, off := readVarint(h, 0)
 	var name, value, id []byte
 	for i := range count {
 		name, off = readBytes(h, off)
@@ -89,6 +105,9 @@ func (h Headers) check() (tag []byte, err error) {
 		if err != nil {
 			return nil, err
 		}
+	}
+	if form == foldedHeaders && count >= 0 && off > 0 && off < len(h) {
+		return tag, checkExcess(h[off:], count)
 	}
 	if count <= 0 || off != len(h) {
 		return nil, invalid("the header count %d does not match the headers", count)

@@ -27,16 +27,16 @@ type Message struct {
 // Check returns an error if m may not be published. A message that passes still fits in a batch of one after a dead-letter envelope has been
 // added to its value.
 func (m *Message) Check() error {
-	_, err := m.check(protocol.MaxKeyLen)
+	_, err := m.check(protocol.MaxKeyLen, boundedHeaders)
 	return err
 }
 
-func (m *Message) check(maxKey int) (tag []byte, err error) {
+func (m *Message) check(maxKey int, form headerForm) (tag []byte, err error) {
 	if len(m.Key) > maxKey {
 		return nil, overLimit("the key's size in bytes", len(m.Key), maxKey)
 	}
 	if len(m.Headers) > 0 {
-		if tag, err = m.Headers.check(); err != nil {
+		if tag, err = m.Headers.check(form); err != nil {
 			return nil, err
 		}
 	}

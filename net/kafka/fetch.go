@@ -54,6 +54,8 @@ type fetchPart struct {
 	// first and maxBytes are what the request asks for.
 	first    uint64
 	maxBytes int
+	// lastEpoch is the leader epoch of the last record that the client has, or negative.
+	lastEpoch int32
 	// room is how many more bytes it may get. It is 0 when the partition is finished.
 	room  int
 	atEnd bool
@@ -89,6 +91,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		resp.ErrorCode = api.ErrFetchSessionIDNotFound
 		return resp
 	}
+	mergeFetchRepeats(req)
 	c.planFetch(req, resp)
 	c.useReadAhead()
 	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
@@ -116,13 +119,15 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	waits := req.MaxWaitMillis > 0 && req.MinBytes > 0
 	resp.Topics = make([]kmsg.FetchResponseTopic, len(req.Topics))
 	for i, asked := range req.Topics {
-		t, code := c.ledTopic(asked.Topic, access.Read)
-		resp.Topics[i].Topic, resp.Topics[i].Partitions = asked.Topic, make([]kmsg.FetchResponseTopicPartition, len(asked.Partitions))
+		t, code := c.fetchedTopic(req.Version, &req.Topics[i])
+		resp.Topics[i].Topic, resp.Topics[i].TopicID = asked.Topic, asked.TopicID
+		resp.Topics[i].Partitions = make([]kmsg.FetchResponseTopicPartition, len(asked.Partitions))
 		for k, p := range asked.Partitions {
 			out := &resp.Topics[i].Partitions[k]
 			out.Default()
 			out.Partition, out.HighWatermark, out.RecordBatches = p.Partition, -1, []byte{}
-			if out.ErrorCode = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch); out.ErrorCode == 0 && p.FetchOffset < 0 {
+			out.ErrorCode = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
+			if out.ErrorCode == 0 && (p.FetchOffset < 0 || int64(p.LastFetchedEpoch) > int64(c.View.Epoch)) {
 				out.ErrorCode = api.ErrOffsetOutOfRange
 			}
 			if out.ErrorCode != 0 {
@@ -130,7 +135,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 				continue
 			}
 			part := fetchPart{out: out, first: uint64(p.FetchOffset) + 1, maxBytes: max(int(p.PartitionMaxBytes), 1)}
-			part.room = part.maxBytes
+			part.room, part.lastEpoch = part.maxBytes, p.LastFetchedEpoch
 			part.read = engine.Read{Topic: t, Partition: uint16(p.Partition), From: part.first, Sink: &f.reads}
 			if w := f.watches[part.key()]; waits && w != nil && w.from == part.read.From && w.armed.Load() {
 				part.atEnd = true
@@ -261,9 +266,15 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 		if !c.stillLeads() {
 			return api.ErrNotLeaderOrFollower
 		}
-		return api.ErrOffsetOutOfRange
+		if p.lastEpoch < 0 || r.Result.Start > r.From {
+			return api.ErrOffsetOutOfRange
+		}
+		// The client has records that the log does not. It is told at once where to truncate.
+		p.out.DivergingEpoch.Epoch, p.out.DivergingEpoch.EndOffset = p.lastEpoch, int64(r.Result.Last)
+		p.room, f.failed = 0, true
 	}
 	if len(r.Records) > 0 {
+		encoder.AppendTime = usesAppendTime(r.Topic)
 		p.buf = growBuffer(p.buf, len(r.Records))
 		p.out.RecordBatches = *p.buf // the previous buffer may be back in its pool
 		before := len(*p.buf)

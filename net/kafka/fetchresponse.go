@@ -11,7 +11,7 @@ import (
 const copyBelow = 16 << 10
 
 // encodeFetch returns the parts of a Fetch response, which are slices of *buf and the larger RecordBatches. kmsg would copy those too.
-// It leaves out what is never offered: sessions, aborted transactions and tagged fields.
+// It leaves out what is never offered: sessions, aborted transactions and most tagged fields.
 func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse) (parts net.Buffers) {
 	resp.SetVersion(h.version)
 	e := appender{b: *buf, flexible: resp.IsFlexible()}
@@ -26,7 +26,11 @@ func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse) (parts net.Buf
 	e.length(len(resp.Topics))
 	start, external := 0, 0
 	for _, t := range resp.Topics {
-		e.string(t.Topic)
+		if h.version >= fetchByTopicID {
+			e.b = append(e.b, t.TopicID[:]...)
+		} else {
+			e.string(t.Topic)
+		}
 		e.length(len(t.Partitions))
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
@@ -47,7 +51,7 @@ func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse) (parts net.Buf
 				parts = append(parts, e.b[start:], p.RecordBatches)
 				start, external = len(e.b), external+len(p.RecordBatches)
 			}
-			e.noTags()
+			e.partitionTags(p)
 		}
 		e.noTags()
 	}
@@ -89,4 +93,16 @@ func (a *appender) noTags() {
 	if a.flexible {
 		a.b = append(a.b, 0)
 	}
+}
+
+func (a *appender) partitionTags(p *kmsg.FetchResponseTopicPartition) {
+	if !a.flexible || p.DivergingEpoch.EndOffset < 0 {
+		a.noTags()
+		return
+	}
+	const count, divergingEpochTag, size = 1, 0, 4 + 8 + 1
+	a.b = append(a.b, count, divergingEpochTag, size)
+	a.int32(p.DivergingEpoch.Epoch)
+	a.int64(p.DivergingEpoch.EndOffset)
+	a.noTags()
 }

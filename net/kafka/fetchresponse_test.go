@@ -11,10 +11,13 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 	resp := kmsg.NewPtrFetchResponse()
 	resp.ThrottleMillis, resp.ErrorCode, resp.SessionID = 1, 2, 3
 	for _, sizes := range [][]int{{copyBelow, 0, copyBelow - 1, 3 * copyBelow}, {}, {5, copyBelow}} {
-		topic := kmsg.FetchResponseTopic{Topic: "orders"[:len(sizes)]}
+		topic := kmsg.FetchResponseTopic{Topic: "orders"[:len(sizes)], TopicID: [16]byte{9, byte(len(sizes))}}
 		for i, size := range sizes {
 			p := kmsg.NewFetchResponseTopicPartition()
 			p.Partition, p.ErrorCode, p.HighWatermark, p.LastStableOffset, p.LogStartOffset = int32(i), 4, 1<<40, 6, 7
+			if i == 1 {
+				p.DivergingEpoch.Epoch, p.DivergingEpoch.EndOffset = 8, 0
+			}
 			p.RecordBatches = bytes.Repeat([]byte{byte(i + 1)}, size)
 			topic.Partitions = append(topic.Partitions, p)
 		}

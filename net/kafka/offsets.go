@@ -77,10 +77,16 @@ func (c *conn) measure(extents []extent) {
 
 func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 	var extents []extent
-	for _, asked := range req.Topics {
+	repeated := mergeListOffsetsRepeats(req)
+	for i, asked := range req.Topics {
 		t, code := c.ledTopic(asked.Topic, access.Describe)
 		for _, p := range asked.Partitions {
-			extents = append(extents, extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)})
+			e := extent{topic: t, partition: uint16(p.Partition)}
+			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
+			if repeated[partitionRef{i, p.Partition}] && code != api.ErrTopicAuthorizationFailed {
+				e.code = api.ErrInvalidRequest
+			}
+			extents = append(extents, e)
 		}
 	}
 	c.measure(extents)

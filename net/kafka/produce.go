@@ -15,9 +15,11 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
@@ -53,6 +55,8 @@ type producedBatch struct {
 	records   []byte // in the frame
 	size      int
 	count     int
+	// appendTime is set if the topic has LogAppendTime.
+	appendTime bool
 	// code and text are set if the batch was refused before it reached the engine.
 	code int16
 	text string
@@ -83,6 +87,7 @@ func (c *conn) readProduce(h header, size int) (err error) {
 		}
 		c.Refresh()
 	}
+	r.batches = mergeProduceRepeats(r.batches)
 	r.submit()
 	return nil
 }
@@ -186,16 +191,32 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 		defer inflateBuffers.Put(scratch)
 	}
 	var p record.Produced
-	err := p.Adopt(records, batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable}, scratch)
+	flagged := feature.Level(c.View.Registry.FeatureLevel()) >= feature.KafkaRecords.Level
+	limits := batch.Limits{KeyLen: t.Settings.KeyLimit(), RawLen: *inflatable, ExcessHeaders: flagged}
+	err := p.Adopt(records, limits, scratch)
 	if *inflatable -= p.RawLen; err != nil {
 		return err
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
+	if b.appendTime = usesAppendTime(t); flagged {
+		b.Flags = recordFlags(b.appendTime, p.Folded)
+	}
 	if from := p.Producer; from.ID >= 0 {
 		id := uint64(from.ID) | engine.KafkaProducerBit
 		b.Producer = engine.EpochProducer{ID: id, Epoch: uint16(from.Epoch), Sequence: uint32(from.Sequence)}
 	}
 	return nil
+}
+
+func recordFlags(appendTime, folded bool) uint16 {
+	flags := wal.FlagCreateTime
+	if appendTime {
+		flags = wal.FlagAppendTime
+	}
+	if folded {
+		flags |= wal.FlagExcessHeaders
+	}
+	return flags
 }
 
 // Appended implements engine.AppendSink.
@@ -234,8 +255,13 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 		if b.code == api.ErrOutOfOrderSequenceNumber {
 			b.text = outOfOrder
 		}
+		if b.code == 0 || b.code == api.ErrOutOfOrderSequenceNumber || b.code == api.ErrInvalidProducerEpoch {
+			out.LogStartOffset = int64(r.engine.FirstSequence(b.Topic, b.Partition)) - 1
+		}
 		if out.ErrorCode = b.code; b.code == 0 {
-			out.BaseOffset = int64(b.First) - 1
+			if out.BaseOffset = int64(b.First) - 1; b.appendTime {
+				out.LogAppendTime = int64(appendTimeOf(r.engine, b))
+			}
 			counters.producedMessages.Add(uint64(b.count))
 			counters.producedBytes.Add(uint64(b.size))
 		} else {
@@ -260,8 +286,11 @@ func tooLarge(format string, args ...any) error {
 
 func batchError(err error) int16 {
 	switch {
-	case errors.Is(err, record.ErrCorrupt), errors.Is(err, batch.ErrCompression):
+	case errors.Is(err, record.ErrCorrupt):
 		return api.ErrCorruptMessage
+	case errors.Is(err, batch.ErrCompression):
+		// As from Kafka. Clients would retry CORRUPT_MESSAGE, in vain: the checksum was right.
+		return api.ErrUnknownServerError
 	case errors.Is(err, protocol.CodeBatchTooLarge):
 		return api.ErrMessageTooLarge
 	}

@@ -57,8 +57,8 @@ func TestProduce_RefusesBadBatchesAndStoresNothing(t *testing.T) {
 		"null records":      {"t", nil, api.ErrCorruptMessage},
 		"truncated":         {"t", good[:len(good)-1], api.ErrCorruptMessage},
 		"flipped bit":       {"t", flipped, api.ErrCorruptMessage},
-		"not gzip":          {"t", edited(func(b *kmsg.RecordBatch) { b.Attributes = 1 }), api.ErrCorruptMessage},
-		"unknown codec":     {"t", edited(func(b *kmsg.RecordBatch) { b.Attributes = 6 }), api.ErrCorruptMessage},
+		"not gzip":          {"t", edited(func(b *kmsg.RecordBatch) { b.Attributes = 1 }), api.ErrUnknownServerError},
+		"unknown codec":     {"t", edited(func(b *kmsg.RecordBatch) { b.Attributes = 6 }), api.ErrUnknownServerError},
 		"two batches":       {"t", slices.Concat(good, good), api.ErrInvalidRecord},
 		"old format":        {"t", edited(func(b *kmsg.RecordBatch) { b.Magic = 1 }), api.ErrInvalidRecord},
 		"transactional":     {"t", edited(func(b *kmsg.RecordBatch) { b.Attributes = 0x10 }), api.ErrInvalidRecord},
@@ -97,9 +97,12 @@ func TestProduce_RefusesBadBatchesAndStoresNothing(t *testing.T) {
 
 func TestProduce_BoundsDecompressionPerRequest(t *testing.T) {
 	c := startBroker(t, Options{}).dial()
-	c.create("t", 1)
+	c.create("t", 200)
 	req := produceRequest("t", 0, encode("zstd", []message{{value: make([]byte, 15<<20)}}))
-	req.Topics[0].Partitions = slices.Repeat(req.Topics[0].Partitions, 2000)
+	req.Topics[0].Partitions = slices.Repeat(req.Topics[0].Partitions, 200)
+	for i := range req.Topics[0].Partitions {
+		req.Topics[0].Partitions[i].Partition = int32(i)
+	}
 	for i, p := range ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions {
 		if fits := i < maxInflatedBytes/(15<<20); fits && p.ErrorCode != 0 || !fits && p.ErrorCode != api.ErrMessageTooLarge {
 			t.Fatalf("batch %d: error %d", i, p.ErrorCode)

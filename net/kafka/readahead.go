@@ -94,7 +94,7 @@ func (c *conn) useReadAhead() {
 	// The high watermark may have moved since, and so may the start of the log.
 	c.readExtents(expected)
 	for _, p := range expected {
-		run, ok := a.runs[p.key()] // a request may name a partition twice
+		run, ok := a.runs[p.key()]
 		if p.read.From = p.first; !ok || p.read.Code != 0 || p.read.Result.Oldest > run.from {
 			continue
 		}

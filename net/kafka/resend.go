@@ -31,8 +31,18 @@ func confirmResend(e *engine.Engine, b *producedBatch) int16 {
 	return 0
 }
 
-// storedBatch is the range of a record's sequences.
-type storedBatch struct{ first, last uint64 }
+// appendTimeOf returns when a batch was stored. If a duplicate's original cannot be read, a later record's time is used.
+func appendTimeOf(e *engine.Engine, b *producedBatch) uint64 {
+	if b.Resent {
+		if stored, code := lookUpBatch(e, b.Topic, b.Partition, b.First); code == 0 {
+			return stored.timeMs
+		}
+	}
+	return b.TimeMs
+}
+
+// storedBatch is the range of a record's sequences, and its timestamp.
+type storedBatch struct{ first, last, timeMs uint64 }
 
 // lookUpBatch finds the record that holds a committed sequence. Any goroutine may call it.
 func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence uint64) (storedBatch, int16) {
@@ -55,5 +65,5 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	}
 	var rec wal.Record
 	wal.PeekRecord(r.Records, &rec)
-	return storedBatch{uint64(rec.Sequence), uint64(rec.Last())}, 0
+	return storedBatch{uint64(rec.Sequence), uint64(rec.Last()), rec.TimestampMs}, 0
 }

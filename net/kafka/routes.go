@@ -42,7 +42,7 @@ func (s *Server) addRoutes() {
 	serve(s, 0, 1, (*conn).saslHandshake)
 	serve(s, 0, 2, (*conn).saslAuthenticate)
 	serve(s, 0, 4, (*conn).initProducerID)
-	serve(s, 4, 12, (*conn).fetch)
+	serve(s, 4, fetchByTopicID, (*conn).fetch)
 	serve(s, 0, 7, (*conn).listOffsets)
 	serve(s, 0, 4, (*conn).offsetForLeaderEpoch)
 	serve(s, 0, 12, (*conn).metadata)

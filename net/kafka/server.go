@@ -28,10 +28,12 @@ type Server struct {
 	conns    map[*conn]struct{}
 	maxConns int
 
-	groups   *groups.Coordinator
-	memory   *memory
-	times    timeIndexes
-	counters counters
+	groups *groups.Coordinator
+	memory *memory
+	times  timeIndexes
+
+	directory topicDirectory
+	counters  counters
 	// altering serializes changes of topic configs, which read the current ones first.
 	altering sync.Mutex
 	lastWarn atomic.Int64

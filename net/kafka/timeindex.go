@@ -28,6 +28,8 @@ type timeIndexes struct {
 type timeIndex struct {
 	busy  chan struct{}
 	spans []timeSpan
+	// appendTime is the topic's timestamp type when the spans were read.
+	appendTime bool
 }
 
 // timeSpan describes the sequences from first up to but not including end.
@@ -69,6 +71,9 @@ func (c *conn) findTime(ctx context.Context, e *extent, timeMs int64) (record.Ma
 		defer func() { <-s.index.busy }()
 	case <-ctx.Done():
 		return record.Match{}, api.ErrRequestTimedOut
+	}
+	if s.encoder.AppendTime = usesAppendTime(e.topic); s.encoder.AppendTime != s.index.appendTime {
+		s.index.spans, s.index.appendTime = nil, s.encoder.AppendTime
 	}
 	s.trim()
 	if timeMs == maxTimestamp {

@@ -57,7 +57,17 @@ const (
 	// FlagBatch says that the value is a batch of messages; see Record.Count.
 	FlagBatch uint16 = 1 << 4
 
-	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch
+	// The Kafka listener sets the following flags on batches, from feature level 3.
+
+	// FlagCreateTime says that every producer time is meant as it is, 0 included.
+	FlagCreateTime uint16 = 1 << 8
+	// FlagAppendTime says that Kafka consumers get the record's timestamp in place of the producer times.
+	FlagAppendTime uint16 = 1 << 9
+	// FlagExcessHeaders says that some message has excess headers; see package batch.
+	FlagExcessHeaders uint16 = 1 << 10
+
+	KnownFlags = FlagKey | FlagTombstone | FlagRedriven | FlagDelayed | FlagBatch |
+		FlagCreateTime | FlagAppendTime | FlagExcessHeaders
 
 	// delayBits are those of the number in a delay.
 	delayBits = 20
@@ -70,7 +80,7 @@ var Castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Record is one message, batch of messages, ledger event or metadata mutation as it stands in a log.
 type Record struct {
-	// Flags holds FlagTombstone, FlagRedriven and FlagBatch; FlagKey follows from Key.
+	// Flags holds the flags above; FlagKey follows from Key, and FlagDelayed from DelayMs.
 	Flags       uint16
 	Sequence    Sequence
 	ProducerID  uint64

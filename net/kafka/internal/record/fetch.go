@@ -12,10 +12,10 @@ import (
 // Encoder turns stored records into Kafka batches. The zero value is ready to use.
 type Encoder struct {
 	decoder
-	// builder collects messages that have to be encoded again. They begin at sequence first, which was stored in epoch.
+	// builder collects messages that have to be encoded again. They begin at sequence first.
 	builder batch.Builder
 	first   wal.Sequence
-	epoch   wal.Epoch
+	origin  origin
 	headers []byte
 }
 
@@ -33,21 +33,47 @@ func (e *Encoder) Append(dst, records []byte, from uint64, limit int, force bool
 		if err != nil {
 			return dst, from, err
 		}
-		verbatim := rec.Flags&wal.FlagBatch != 0 && rec.DelayMs == 0 && !mixedTimes(&h)
+		source := e.sourceOf(&rec, &h)
+		latest, known := source.latest(&rec, &h)
+		verbatim := known && keepsBody(&rec, &h)
 		if !force && len(dst)+e.pending()+sizeOf(&rec, &h, verbatim) > limit {
 			break
 		}
 		if verbatim {
-			if h.MaxTimeMs <= 0 {
-				h.BaseTimeMs, h.MaxTimeMs = int64(rec.TimestampMs), int64(rec.TimestampMs)
+			if h.MaxTimeMs = latest; source == producerTimeIfSet {
+				h.BaseTimeMs = latest
 			}
-			dst = appendBatch(e.flush(dst), rec.Sequence, rec.LeaderEpoch, &h, rec.Value[batch.HeaderLen+h.TagsLen:])
+			body := rec.Value[batch.HeaderLen+h.TagsLen:]
+			dst = appendBatch(e.flush(dst), rec.Sequence, originOf(&rec, source), &h, body)
 		} else if dst, err = e.rebuild(dst, &rec, &h); err != nil {
 			return dst, from, err
 		}
 		next = uint64(rec.Last()) + 1
 	}
 	return e.flush(dst), next, nil
+}
+
+// keepsBody reports whether Kafka consumers can be sent a record's body as it is stored.
+func keepsBody(rec *wal.Record, h *batch.Header) bool {
+	if rec.Flags&(wal.FlagBatch|wal.FlagExcessHeaders) != wal.FlagBatch || rec.DelayMs > 0 {
+		return false
+	}
+	// Earlier releases stored LZ4 frames at which the Java client stops.
+	return h.Codec != batch.LZ4 || batch.CheckLZ4(rec.Value[batch.HeaderLen+h.TagsLen:]) == nil
+}
+
+// origin is what the messages of a Kafka batch have in common.
+type origin struct {
+	epoch wal.Epoch
+	// appendedMs is 0 unless the timestamp type is LogAppendTime.
+	appendedMs uint64
+}
+
+func originOf(rec *wal.Record, source timeSource) origin {
+	if source == appendTime {
+		return origin{rec.LeaderEpoch, rec.TimestampMs}
+	}
+	return origin{epoch: rec.LeaderEpoch}
 }
 
 // sizeOf returns the most that a record adds to the output.
@@ -73,14 +99,18 @@ func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header) ([]byte,
 	if rec.DelayMs > 0 {
 		due = strconv.AppendUint(digits[:0], rec.TimestampMs+uint64(rec.DelayMs), 10)
 	}
+	from := originOf(rec, e.sourceOf(rec, h))
 	err := e.each(rec, h, func(seq wal.Sequence, m batch.Message) {
+		if rec.Flags&wal.FlagExcessHeaders != 0 {
+			m.Headers = m.Headers.Unfold()
+		}
 		if due != nil {
 			m.Headers = m.Headers.With(e.headers, batch.DueHeader, due)
 			e.headers = m.Headers
 		}
 		// Retention leaves gaps around delayed messages, and a batch cannot have any.
-		if n := e.builder.Count(); n == 0 || seq != e.first+wal.Sequence(n) || rec.LeaderEpoch != e.epoch || !e.builder.Add(&m) {
-			dst, e.first, e.epoch = e.flush(dst), seq, rec.LeaderEpoch
+		if n := e.builder.Count(); n == 0 || seq != e.first+wal.Sequence(n) || from != e.origin || !e.builder.Add(&m) {
+			dst, e.first, e.origin = e.flush(dst), seq, from
 			e.builder.Add(&m) // an empty builder has room for any stored message and one small header
 		}
 	})
@@ -89,18 +119,21 @@ func (e *Encoder) rebuild(dst []byte, rec *wal.Record, h *batch.Header) ([]byte,
 
 func (e *Encoder) flush(dst []byte) []byte {
 	if h, body := e.builder.Body(); h.Count > 0 {
-		dst = appendBatch(dst, e.first, e.epoch, &h, body)
+		dst = appendBatch(dst, e.first, e.origin, &h, body)
 		e.builder.Reset()
 	}
 	return dst
 }
 
-func appendBatch(dst []byte, first wal.Sequence, epoch wal.Epoch, h *batch.Header, body []byte) []byte {
-	start := len(dst)
+func appendBatch(dst []byte, first wal.Sequence, from origin, h *batch.Header, body []byte) []byte {
+	start, attributes := len(dst), uint16(h.Codec)
+	if from.appendedMs != 0 {
+		attributes |= logAppendTime
+	}
 	dst = be.AppendUint64(dst, uint64(first)-1)
 	dst = be.AppendUint32(dst, uint32(headerLen-lengthEnd+len(body)))
-	dst = append(be.AppendUint32(dst, uint32(epoch)), magic, 0, 0, 0, 0)
-	dst = be.AppendUint32(be.AppendUint16(dst, uint16(h.Codec)), uint32(h.Count-1))
+	dst = append(be.AppendUint32(dst, uint32(from.epoch)), magic, 0, 0, 0, 0)
+	dst = be.AppendUint32(be.AppendUint16(dst, attributes), uint32(h.Count-1))
 	dst = be.AppendUint64(be.AppendUint64(dst, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))
 	dst = be.AppendUint32(be.AppendUint16(be.AppendUint64(dst, math.MaxUint64), math.MaxUint16), math.MaxUint32) // no producer
 	dst = append(be.AppendUint32(dst, uint32(h.Count)), body...)

@@ -24,6 +24,7 @@ const (
 	magic     = 2
 
 	codecMask     = 0x07
+	logAppendTime = 0x08
 	transactional = 0x10
 	control       = 0x20
 )
@@ -54,6 +55,8 @@ type Produced struct {
 	Batch []byte
 	batch.Header
 	Producer Producer
+	// Folded is set if some message has excess headers.
+	Folded bool
 }
 
 // Compressed reports whether Adopt may have to decompress records.
@@ -90,6 +93,6 @@ func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (
 	}
 	// The producer's max_time is not used: some clients leave it unset.
 	p.Header = batch.Header{Codec: batch.Codec(attributes & codecMask), Count: int(count), BaseTimeMs: int64(be.Uint64(records[27:]))}
-	p.Batch, err = batch.Adopt(records[headerLen-batch.HeaderLen:], &p.Header, limits, scratch)
+	p.Batch, p.Folded, err = batch.Adopt(records[headerLen-batch.HeaderLen:], &p.Header, limits, scratch)
 	return err
 }

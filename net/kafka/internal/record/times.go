@@ -8,7 +8,15 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A message's Kafka timestamp is its producer time or, if it has none, the time at which it was stored.
+// timeSource says what the Kafka timestamps of a record's messages are.
+type timeSource uint8
+
+const (
+	producerTime timeSource = iota // as sent, 0 and -1 included
+	appendTime                     // the record's timestamp, marked as LogAppendTime
+	// producerTimeIfSet is the record's timestamp in place of 0, by which a native producer means no time.
+	producerTimeIfSet
+)
 
 // headerOf returns the header of a batch record, or the equivalent for a single message.
 func headerOf(rec *wal.Record) (batch.Header, error) {
@@ -18,13 +26,36 @@ func headerOf(rec *wal.Record) (batch.Header, error) {
 	return batch.ParseHeader(rec.Value)
 }
 
-// mixedTimes reports whether the header shows that only some messages have a producer time.
-func mixedTimes(h *batch.Header) bool { return h.BaseTimeMs <= 0 && h.BaseTimeMs != h.MaxTimeMs }
+// latest returns the latest timestamp of a record. known is false if only some messages have a producer time.
+func (s timeSource) latest(rec *wal.Record, h *batch.Header) (timeMs int64, known bool) {
+	if s == producerTime {
+		return h.MaxTimeMs, true
+	}
+	return int64(rec.TimestampMs), s == appendTime || h.MaxTimeMs == 0
+}
 
-type decoder struct{ inflated []byte }
+type decoder struct {
+	// AppendTime is set if the topic has LogAppendTime now. That decides for the records whose flags do not: native
+	// ones, and those stored below feature level 3.
+	AppendTime bool
+	inflated   []byte
+}
+
+func (d *decoder) sourceOf(rec *wal.Record, h *batch.Header) timeSource {
+	switch {
+	case rec.Flags&wal.FlagCreateTime != 0:
+		return producerTime
+	case rec.Flags&wal.FlagAppendTime != 0 || d.AppendTime:
+		return appendTime
+	case h.BaseTimeMs != 0:
+		return producerTime
+	}
+	return producerTimeIfSet
+}
 
 // each visits the messages of rec, with their Kafka timestamps.
 func (d *decoder) each(rec *wal.Record, h *batch.Header, visit func(wal.Sequence, batch.Message)) error {
+	source := d.sourceOf(rec, h)
 	m := batch.Message{Value: rec.Value, TimeMs: int64(rec.TimestampMs)}
 	if rec.Flags&wal.FlagBatch == 0 {
 		if len(rec.Key) > 0 {
@@ -42,7 +73,7 @@ func (d *decoder) each(rec *wal.Record, h *batch.Header, visit func(wal.Sequence
 		if n == 0 {
 			return fmt.Errorf("%w: the message at sequence %d is malformed", ErrCorrupt, seq)
 		}
-		if body = body[n:]; m.TimeMs <= 0 {
+		if body = body[n:]; source == appendTime || source == producerTimeIfSet && m.TimeMs == 0 {
 			m.TimeMs = int64(rec.TimestampMs)
 		}
 		visit(seq, m)
@@ -67,11 +98,8 @@ func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match
 		if err != nil {
 			return found, latest, err
 		}
-		newest := h.MaxTimeMs
-		if newest <= 0 {
-			newest = int64(rec.TimestampMs)
-		}
-		if uint64(rec.Sequence) >= from && !mixedTimes(&h) && (newest < timeMs || found.Sequence != 0) {
+		newest, known := d.sourceOf(&rec, &h).latest(&rec, &h)
+		if uint64(rec.Sequence) >= from && known && (newest < timeMs || found.Sequence != 0) {
 			latest = max(latest, newest)
 			continue
 		}

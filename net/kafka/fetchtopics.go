@@ -1,0 +1,65 @@
+package kafka
+
+import (
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// fetchByTopicID is the first version of Fetch that names topics by id.
+const fetchByTopicID = 13
+
+// topicDirectory finds topics by their Kafka id, without hashing every topic for each Fetch.
+type topicDirectory struct{ latest atomic.Pointer[topicNames] }
+
+// topicNames has the names of a registry's topics.
+type topicNames struct {
+	registry *coord.Registry
+	cluster  [16]byte
+	byID     map[[16]byte]string
+}
+
+// name returns the name of the topic that has an id in c's view, or "".
+func (d *topicDirectory) name(c *conn, id [16]byte) string {
+	registry, names := c.View.Registry, d.latest.Load()
+	if registry == nil || id == [16]byte{} {
+		return ""
+	}
+	if names != nil {
+		name := names.byID[id]
+		if names.registry == registry && names.cluster == c.View.ClusterID {
+			return name
+		}
+		if t, ok := registry.ByName(name); ok && c.topicUUID(t) == id {
+			return name
+		}
+	}
+	names = &topicNames{registry, c.View.ClusterID, map[[16]byte]string{}}
+	for _, t := range registry.Topics() {
+		if api.ValidTopic(t.Name) {
+			names.byID[c.topicUUID(t)] = t.Name
+		}
+	}
+	d.latest.Store(names)
+	return names.byID[id]
+}
+
+// fetchedTopic is ledTopic for a topic of a Fetch.
+func (c *conn) fetchedTopic(version int16, asked *kmsg.FetchRequestTopic) (*coord.Topic, int16) {
+	if version < fetchByTopicID {
+		return c.ledTopic(asked.Topic, access.Read)
+	}
+	switch name := c.s.directory.name(c, asked.TopicID); {
+	case name != "":
+		return c.ledTopic(name, access.Read)
+	case !c.View.Writable:
+		return nil, api.ErrNotLeaderOrFollower
+	case c.View.Registry.Quarantined():
+		return nil, api.ErrKafkaStorageError
+	}
+	return nil, api.ErrUnknownTopicID
+}

@@ -1,0 +1,117 @@
+package kafka
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A request may name a topic or a partition twice. As in Kafka, the response has each once, where it first appeared.
+// Produce and Fetch use a partition's last entry, and ListOffsets refuses the partition.
+
+// topicRef is how a request names a topic: by name or by id.
+type topicRef struct {
+	name string
+	id   [16]byte
+}
+
+// positions records where the topics and partitions of one request first appeared.
+type positions struct {
+	topics     map[topicRef]int
+	partitions map[partitionRef]int
+}
+
+// partitionRef is a partition of the topic at some position.
+type partitionRef struct {
+	topic int
+	index int32
+}
+
+var positionPool = sync.Pool{New: func() any { return &positions{map[topicRef]int{}, map[partitionRef]int{}} }}
+
+func (p *positions) release() {
+	clear(p.topics)
+	clear(p.partitions)
+	positionPool.Put(p)
+}
+
+// firstAt returns the position recorded for key, after recording next if there was none.
+func firstAt[K comparable](seen map[K]int, key K, next int) int {
+	if at, ok := seen[key]; ok {
+		return at
+	}
+	seen[key] = next
+	return next
+}
+
+// mergeRepeats rewrites topics to have each topic once and each partition's last entry. It returns the partitions that
+// were repeated.
+func mergeRepeats[T, P any](
+	topics *[]T, describe func(*T) (topicRef, *[]P), index func(*P) int32,
+) (repeated map[partitionRef]bool) {
+	seen := positionPool.Get().(*positions)
+	defer seen.release()
+	all := *topics
+	*topics = all[:0]
+	for i := range all {
+		ref, list := describe(&all[i])
+		entries, at := *list, firstAt(seen.topics, ref, len(*topics))
+		if at == len(*topics) {
+			*list = entries[:0:len(entries)]
+			*topics = append(*topics, all[i])
+		}
+		_, kept := describe(&(*topics)[at])
+		for k := range entries {
+			key := partitionRef{at, index(&entries[k])}
+			if first := firstAt(seen.partitions, key, len(*kept)); first < len(*kept) {
+				if (*kept)[first] = entries[k]; repeated == nil {
+					repeated = map[partitionRef]bool{}
+				}
+				repeated[key] = true
+			} else {
+				*kept = append(*kept, entries[k])
+			}
+		}
+	}
+	return repeated
+}
+
+func mergeFetchRepeats(req *kmsg.FetchRequest) {
+	describe := func(t *kmsg.FetchRequestTopic) (topicRef, *[]kmsg.FetchRequestTopicPartition) {
+		return topicRef{t.Topic, t.TopicID}, &t.Partitions
+	}
+	mergeRepeats(&req.Topics, describe, func(p *kmsg.FetchRequestTopicPartition) int32 { return p.Partition })
+}
+
+func mergeListOffsetsRepeats(req *kmsg.ListOffsetsRequest) (repeated map[partitionRef]bool) {
+	describe := func(t *kmsg.ListOffsetsRequestTopic) (topicRef, *[]kmsg.ListOffsetsRequestTopicPartition) {
+		return topicRef{name: t.Topic}, &t.Partitions
+	}
+	return mergeRepeats(&req.Topics, describe, func(p *kmsg.ListOffsetsRequestTopicPartition) int32 { return p.Partition })
+}
+
+// mergeProduceRepeats returns each partition's last batch, with the batches of a topic together.
+func mergeProduceRepeats(batches []producedBatch) []producedBatch {
+	if len(batches) < 2 {
+		return batches
+	}
+	seen := positionPool.Get().(*positions)
+	defer seen.release()
+	kept, scattered, previous := batches[:0], false, 0
+	for i := range batches {
+		b := &batches[i]
+		topic := firstAt(seen.topics, topicRef{name: b.topic}, len(seen.topics))
+		if first := firstAt(seen.partitions, partitionRef{topic, b.partition}, len(kept)); first < len(kept) {
+			kept[first] = *b
+		} else {
+			kept, scattered, previous = append(kept, *b), scattered || topic < previous, topic
+		}
+	}
+	if scattered {
+		slices.SortStableFunc(kept, func(a, b producedBatch) int {
+			return seen.topics[topicRef{name: a.topic}] - seen.topics[topicRef{name: b.topic}]
+		})
+	}
+	return kept
+}
