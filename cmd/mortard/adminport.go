@@ -44,6 +44,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 			logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
 	}
 	gate := &httpapi.Gate{Access: b.access, Hosts: c.AdminHosts, ClientCertificates: c.knowsClients()}
+	gate.Slots.Connections = adminShare(fileLimit())
 	nodes := func() map[int]string {
 		addrs := map[int]string{}
 		for _, p := range b.source.currentPeers() {
@@ -61,6 +62,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 		},
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
+	o.Connections = gate.Slots.Connections
 	if c.AdminAuth {
 		o.Authorizer = gate
 	}

@@ -9,14 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
 )
 
 // File descriptors that neither segment files nor client connections may take.
 const (
-	// processFiles covers the standard streams, the runtime, the directory lock, listeners, the 16 connections that may be in the middle of a
-	// refusal, and an allowance of 16 for admin requests.
-	processFiles = 48
+	// processFiles covers the standard streams, the runtime, the directory lock, listeners, and the 16 connections that
+	// may be in the middle of a refusal.
+	processFiles = 32
 	// loopFiles covers an event loop's poller and wake-up descriptors, and its sendfile workers.
 	loopFiles = 6
 	// shardFiles covers, besides the journal files, a shard's rings, its checkpoint, 16 sendfile ranges, and the files that its reads and writes are opening.
@@ -30,30 +31,36 @@ const (
 	minSegmentFiles = 64
 	// minClientFiles keeps a broker usable under a limit that is too low for its worst case.
 	minClientFiles = 48
+	// minAdminFiles is the lowest connection limit of the admin port.
+	minAdminFiles = 16
 	// maxFileLimit stands in for an unlimited RLIMIT_NOFILE.
 	maxFileLimit = 1 << 22
 )
 
 // fileBudget divides the process's file descriptors.
-type fileBudget struct{ reserved, segments, clients int }
+type fileBudget struct{ reserved, segments, admin, clients int }
 
-func (b fileBudget) total() int { return b.reserved + b.segments + b.clients }
+func (b fileBudget) total() int { return b.reserved + b.segments + b.admin + b.clients }
 
 // fileBudget returns shares that add up to limit, or to more if the limit is too low.
 func (c *Config) fileBudget(limit, shards int) fileBudget {
 	b := fileBudget{
 		reserved: processFiles + c.EventLoops*loopFiles + shards*(shardFiles+c.JournalMaxFiles),
 		segments: max(segmentShare(limit), shards*minSegmentFiles),
+		admin:    adminShare(limit),
 	}
 	if c.clustered() {
 		b.reserved += peerFiles
 	}
-	b.clients = max(limit-b.reserved-b.segments, minClientFiles)
+	b.clients = max(limit-b.reserved-b.segments-b.admin, minClientFiles)
 	return b
 }
 
 // segmentShare is how many descriptors the engine may divide among its shards for segment files.
 func segmentShare(limit int) int { return max(min(limit, 1<<20)/8, minSegmentFiles) }
+
+// adminShare is how many connections the admin port may have.
+func adminShare(limit int) int { return min(max(limit/8, minAdminFiles), admin.MaxConnections) }
 
 func fileLimit() int {
 	var limit unix.Rlimit
@@ -105,7 +112,8 @@ func (b *broker) tryFit(srv *client.Server) bool {
 	budget := b.config.fileBudget(limit, shards)
 	connections := srv.SetDescriptorBudget(b.shareFiles(budget.clients))
 	b.log.Info("resources assigned", logevent.BrokerResources.Attr(), "shards", shards, "event_loops", b.config.EventLoops, "gomaxprocs", runtime.GOMAXPROCS(0),
-		"file_limit", limit, "reserved_files", budget.reserved, "segment_files", budget.segments, "max_connections", connections)
+		"file_limit", limit, "reserved_files", budget.reserved, "segment_files", budget.segments, "max_connections", connections,
+		"max_admin_connections", budget.admin)
 	if budget.total() > limit {
 		b.log.Warn("the open-file limit is too low; raise it with ulimit -n or LimitNOFILE", logevent.BrokerFileLimitLow.Attr(),
 			"file_limit", limit, "needed", budget.total())

@@ -8,11 +8,11 @@ func TestFileBudget_AddsUp(t *testing.T) {
 		limit, shards int
 		want          fileBudget
 	}{
-		{Default(), 1024, 1, fileBudget{166, 128, 730}},
-		{Default(), 1024, 4, fileBudget{502, 256, 266}},
-		{Default(), 65536, 1, fileBudget{166, 8192, 57178}},
-		{clusterConfig(), 65536, 1, fileBudget{246, 8192, 57098}},
-		{Default(), maxFileLimit, 1, fileBudget{166, 1 << 17, 4063066}},
+		{Default(), 1024, 1, fileBudget{150, 128, 128, 618}},
+		{Default(), 1024, 4, fileBudget{486, 256, 128, 154}},
+		{Default(), 65536, 1, fileBudget{150, 8192, 1024, 56170}},
+		{clusterConfig(), 65536, 1, fileBudget{230, 8192, 1024, 56090}},
+		{Default(), maxFileLimit, 1, fileBudget{150, 1 << 17, 1024, 4062058}},
 	} {
 		c.config.EventLoops = 1
 		if got := c.config.fileBudget(c.limit, c.shards); got != c.want || got.total() != c.limit {
@@ -21,7 +21,7 @@ func TestFileBudget_AddsUp(t *testing.T) {
 	}
 	c := Default()
 	c.EventLoops = 1
-	if got, want := c.fileBudget(100, 1), (fileBudget{166, 64, minClientFiles}); got != want {
+	if got, want := c.fileBudget(100, 1), (fileBudget{150, 64, minAdminFiles, minClientFiles}); got != want {
 		t.Errorf("under a limit that is too low: got %+v, want %+v", got, want)
 	}
 }

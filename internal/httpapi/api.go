@@ -24,9 +24,9 @@ const Prefix = "/api/v1"
 
 // Limits; docs/reference/limits.md lists them.
 const (
-	maxRequests = 128
+	maxRequests = 256
 	// maxWaiting leaves room for other requests beside those that wait for messages.
-	maxWaiting   = 96
+	maxWaiting   = 192
 	maxBodyBytes = 4 << 20
 	// maxPageBytes ends a list of messages once its keys and values reach it.
 	maxPageBytes   = 4 << 20
@@ -50,7 +50,6 @@ type API struct {
 	opts      Options
 	mux       *http.ServeMux
 	spec      huma.API
-	slots     chan struct{}
 	waiting   chan struct{}
 	receivers receivers
 	overview  overviewCache
@@ -65,7 +64,7 @@ func New(opts Options) *API {
 	config.Servers = []*huma.Server{{URL: Prefix}}
 	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
 	config.Security = []map[string][]string{{"token": {}}}
-	a := &API{opts: opts, mux: http.NewServeMux(), slots: make(chan struct{}, maxRequests), waiting: make(chan struct{}, maxWaiting)}
+	a := &API{opts: opts, mux: http.NewServeMux(), waiting: make(chan struct{}, maxWaiting)}
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
 	a.mux.HandleFunc("/", a.notFound)
 	a.addRoutes()
@@ -118,13 +117,12 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, refusal)
 		return
 	}
-	select {
-	case a.slots <- struct{}{}:
-		defer func() { <-a.slots }()
-	default:
-		writeProblem(w, problem(http.StatusServiceUnavailable, "%d requests are in progress, which is the limit: retry later", maxRequests))
+	release, refusal := a.opts.Gate.Slots.reserve(who.User(), r)
+	if refusal != nil {
+		writeProblem(w, refusal)
 		return
 	}
+	defer release()
 	a.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))
 }
 

@@ -26,6 +26,7 @@ type Gate struct {
 	Hosts []string
 	// ClientCertificates means that the client port requires a certificate, so a request from another host needs one too.
 	ClientCertificates bool
+	Slots              Slots
 }
 
 // caller is the authenticated sender of a request.
@@ -117,6 +118,10 @@ func (g *Gate) Authorize(w http.ResponseWriter, r *http.Request, scope admin.Sco
 		case admin.ScopeState:
 		}
 		if err == nil {
+			// Without a free slot the request is served all the same, but its connection may be evicted.
+			if release, full := g.Slots.reserve(who.User(), r); full == nil {
+				context.AfterFunc(r.Context(), release)
+			}
 			return who.sees, true
 		}
 		refusal = problemOf(err)

@@ -19,16 +19,16 @@ func TestGate_RequestsFromOtherHosts(t *testing.T) {
 	verified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{}}}
 	for _, c := range []struct {
 		name     string
-		gate     Gate
+		gate     *Gate
 		remote   string
 		tls      *tls.ConnectionState
 		admitted bool
 	}{
-		{"loopback without tokens", Gate{Access: open}, "[::1]:1", nil, true},
-		{"remote without tokens", Gate{Access: open}, "192.0.2.1:1", nil, false},
-		{"remote with a token", Gate{Access: tokens}, "192.0.2.1:1", nil, true},
-		{"remote without the required certificate", Gate{Access: tokens, ClientCertificates: true}, "192.0.2.1:1", new(tls.ConnectionState), false},
-		{"remote with it", Gate{Access: tokens, ClientCertificates: true}, "192.0.2.1:1", verified, true},
+		{"loopback without tokens", &Gate{Access: open}, "[::1]:1", nil, true},
+		{"remote without tokens", &Gate{Access: open}, "192.0.2.1:1", nil, false},
+		{"remote with a token", &Gate{Access: tokens}, "192.0.2.1:1", nil, true},
+		{"remote without the required certificate", &Gate{Access: tokens, ClientCertificates: true}, "192.0.2.1:1", new(tls.ConnectionState), false},
+		{"remote with it", &Gate{Access: tokens, ClientCertificates: true}, "192.0.2.1:1", verified, true},
 	} {
 		r := httptest.NewRequest(http.MethodGet, "http://localhost/api/v1/topics", nil) // never sent
 		r.RemoteAddr, r.TLS = c.remote, c.tls

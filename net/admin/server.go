@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,16 +18,22 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // snapshotTimeout bounds how long a request waits for the broker's state.
 const snapshotTimeout = 5 * time.Second
 
+// MaxConnections is the default for Options.Connections.
+const MaxConnections = 1024
+
 // Options configures a Server.
 type Options struct {
 	// Addr is the TCP address to listen on, host:port; port 0 picks a free one.
 	Addr string
+	// Connections bounds the open connections. At the limit a new one evicts another; see connlimit.Listener.
+	Connections int
 	// Source is the broker; required.
 	Source Source
 	// Metrics switches /metrics on.
@@ -57,7 +64,8 @@ func New(opts Options) *Server {
 	s := &Server{opts: opts, served: make(chan error, 1)}
 	s.http = &http.Server{
 		Handler: s.routes(),
-		// Profiles take as long as they are asked to, so there is no limit on the answers.
+		// Profiles and long polls take as long as they are asked to, so the listener bounds each write instead.
+		ConnContext:    connlimit.ConnContext,
 		ReadTimeout:    10 * time.Second,
 		IdleTimeout:    time.Minute,
 		MaxHeaderBytes: 16 << 10,
@@ -73,7 +81,7 @@ func (s *Server) Start(ctx context.Context) error {
 		return fmt.Errorf("admin port: listening on %q: %w", s.opts.Addr, err)
 	}
 	s.listener = listener
-	listener = strayListener{listener}
+	listener = connlimit.NewListener(strayListener{listener}, cmp.Or(s.opts.Connections, MaxConnections))
 	if s.opts.TLS != nil {
 		listener = tls.NewListener(listener, s.opts.TLS)
 	}

@@ -77,6 +77,7 @@ type conn struct {
 	outstanding atomic.Int64  // copy of out.bytes
 	pulls       atomic.Int32
 	inStats     atomic.Bool // a STATS request is in progress
+	evicted     atomic.Bool // the loop must close it at once, see loopCloser
 	refused     atomic.Bool // final is set: the loop takes no more in
 	login       atomic.Pointer[login]
 	bytesIn     atomic.Uint64

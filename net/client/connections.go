@@ -104,7 +104,7 @@ func (s *Server) LocalDialer(remote string) func(ctx context.Context, network, a
 		}
 		ours, theirs, err := socketPair()
 		if err != nil {
-			s.connections.Add(-1)
+			s.freeSlot()
 			return nil, err
 		}
 		c := &conn{addr: remote, transport: transportHTTP}

@@ -48,6 +48,7 @@ func (c *conn) authenticate(token []byte, version uint8) bool {
 		return false
 	}
 	c.session = session
+	c.srv.limit.unauthenticated.Remove(c.evictor())
 	c.login.Store(&login{session.User(), version})
 	if !session.Fixed() {
 		c.grants = &grants{session: session, generation: generation}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -24,6 +25,10 @@ const (
 type connLimit struct {
 	max      atomic.Int64
 	refusals atomic.Int32
+	// local counts the connections of LocalDialer, whose second end is a descriptor of this process too.
+	local           atomic.Int64
+	unauthenticated connlimit.Evictable
+	freed           chan struct{} // signaled when a connection has closed
 }
 
 // beginRefusal takes a slot if one is free; endRefusal must follow then.
@@ -56,22 +61,46 @@ func (s *Server) SetDescriptorBudget(n int) int {
 
 // connectionsFor returns how many connections fit into a number of file descriptors, at least 1.
 func (o *Options) connectionsFor(descriptors int) int {
-	if o.TLS != nil || o.WSAddr != "" {
+	if o.relayed() {
 		descriptors /= relayDescriptors
 	}
 	return max(descriptors, 1)
 }
 
+// relayed reports whether connections may need relays.
+func (o *Options) relayed() bool { return o.TLS != nil || o.WSAddr != "" }
+
 // room counts a new connection and reports whether it is within the limit.
 func (s *Server) room() bool {
-	if limit := s.limit.max.Load(); s.connections.Add(1) > limit {
-		s.connections.Add(-1)
+	if !s.takeSlot() && !s.evictUnauthenticated() {
+		limit := s.limit.max.Load()
 		s.rejected.Add(1)
 		s.warn(logevent.ClientLimitReached, "connection refused: connection limit reached", slog.Int64("limit", limit))
 		return false
 	}
 	s.accepted.Add(1)
 	return true
+}
+
+// takeSlot counts a connection unless that would exceed the limit. freeSlot undoes it.
+func (s *Server) takeSlot() bool {
+	limit := s.limit.max.Load()
+	if !s.opts.relayed() { // otherwise every connection is budgeted with enough descriptors
+		limit -= s.limit.local.Load()
+	}
+	if s.connections.Add(1) > limit {
+		s.connections.Add(-1)
+		return false
+	}
+	return true
+}
+
+func (s *Server) freeSlot() {
+	s.connections.Add(-1)
+	select {
+	case s.limit.freed <- struct{}{}:
+	default:
+	}
 }
 
 // turnAway answers the CONNECT of a connection over the limit with a retriable error, and closes it. It does not block.

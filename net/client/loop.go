@@ -203,6 +203,12 @@ func (l *loop) open(c *conn) {
 	l.srv.served.Add(1)
 	c.opened, c.heard, c.progress = l.now, l.now, l.now
 	l.srv.roster.add(c)
+	switch c.transport {
+	case transportTCP:
+		l.srv.limit.unauthenticated.Add(c.evictor(), c.addr)
+	case transportHTTP:
+		l.srv.limit.local.Add(1)
+	}
 	l.wheel.schedule(c, c.due())
 	if l.stopping {
 		l.beginStop(c)
@@ -237,7 +243,7 @@ func (l *loop) settle(c *conn) bool {
 			l.flush()
 		}
 	}
-	if !c.write() {
+	if c.evicted.Load() || !c.write() {
 		return false
 	}
 	l.wheel.schedule(c, c.due())
@@ -304,6 +310,10 @@ func (l *loop) closed(c *conn) {
 	l.conns--
 	l.srv.served.Add(-1)
 	l.srv.roster.remove(c)
+	l.srv.limit.unauthenticated.Remove(c.evictor())
+	if c.transport == transportHTTP {
+		l.srv.limit.local.Add(-1)
+	}
 	l.wheel.remove(c)
 	l.srv.poller.forget(c)
 	c.release()

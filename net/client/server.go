@@ -115,6 +115,7 @@ func New(opts Options) (*Server, error) {
 	s.topics, _ = opts.Handler.(TopicResolver)
 	s.noSendfile.Store(opts.NoSendfile)
 	s.limit.max.Store(int64(opts.MaxConnections))
+	s.limit.freed = make(chan struct{}, 1)
 	s.frames.partial.limit, s.frames.stranger.limit, s.frames.owned.limit = opts.PartialBytes, strangerBytes, opts.OwnedBytes
 	return s, nil
 }
@@ -306,7 +307,7 @@ func (s *Server) enroll(nc net.Conn, c *conn) {
 // discount is called when c is not served any more. One with relays counts until they have ended.
 func (s *Server) discount(c *conn) {
 	if c.outer == nil {
-		s.connections.Add(-1)
+		s.freeSlot()
 	}
 }
 

@@ -22,13 +22,15 @@ func (s *Server) welcome(nc *net.TCPConn) {
 	v := &guest{nc: nc}
 	if !s.guests.add(v) {
 		_ = nc.Close()
-		s.connections.Add(-1)
+		s.freeSlot()
 		return
 	}
+	s.limit.unauthenticated.Add(nc, nc.RemoteAddr().String())
 	go func() {
 		defer s.guests.leave(v)
+		defer s.limit.unauthenticated.Remove(nc)
 		if !s.receive(v) {
-			s.connections.Add(-1)
+			s.freeSlot()
 		}
 	}()
 }

@@ -97,6 +97,9 @@ func (l wsListener) Accept() (net.Conn, error) {
 			_ = nc.Close()
 			continue
 		}
+		if !c.refused {
+			l.srv.limit.unauthenticated.Add(c.TCPConn, nc.RemoteAddr().String())
+		}
 		if l.srv.opts.TLS == nil {
 			return c, nil
 		}
@@ -127,7 +130,8 @@ func (c *countedConn) Close() error {
 		if c.refused {
 			c.srv.limit.endRefusal()
 		} else {
-			c.srv.connections.Add(-1)
+			c.srv.limit.unauthenticated.Remove(c.TCPConn)
+			c.srv.freeSlot()
 		}
 	})
 	return c.TCPConn.Close()

@@ -1,0 +1,116 @@
+package connlimit
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// writeTimeout is how long a peer may take to read writePiece bytes. A limit on the whole response would cut off
+	// long polls and profiles.
+	writeTimeout = 30 * time.Second
+	writePiece   = 64 << 10
+)
+
+// Listener bounds the connections of an HTTP server, and closes those that stop reading. At the limit, a new connection
+// evicts one that no handler has protected; see Protect.
+type Listener struct {
+	net.Listener
+	limit        int64
+	writeTimeout time.Duration
+	open         atomic.Int64
+	evictable    Evictable
+}
+
+// NewListener limits inner to limit connections, plus the one that is being accepted.
+func NewListener(inner net.Listener, limit int) *Listener {
+	return &Listener{Listener: inner, limit: int64(limit), writeTimeout: writeTimeout}
+}
+
+// Accept implements net.Listener.
+func (l *Listener) Accept() (net.Conn, error) {
+	for {
+		inner, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		if l.open.Load() >= l.limit && !l.evictable.Evict() && l.open.Load() >= l.limit {
+			_ = inner.Close() // every connection is protected
+			continue
+		}
+		c := &conn{Conn: inner, listener: l, opened: time.Now()}
+		l.open.Add(1)
+		c.protect(0)
+		return c, nil
+	}
+}
+
+type conn struct {
+	net.Conn
+	listener *Listener
+	opened   time.Time
+
+	mu          sync.Mutex
+	closed      bool
+	protections int
+}
+
+// protect changes the number of protections, and keeps the connection evictable while it has none.
+func (c *conn) protect(change int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.protections += change; c.protections > 0 || c.closed {
+		c.listener.evictable.Remove(c)
+	} else {
+		c.listener.evictable.add(c, c.RemoteAddr().String(), c.opened)
+	}
+}
+
+// Write implements net.Conn.
+func (c *conn) Write(b []byte) (written int, err error) {
+	for written < len(b) && err == nil {
+		_ = c.SetWriteDeadline(time.Now().Add(c.listener.writeTimeout)) // a closed connection fails the write
+		var n int
+		n, err = c.Conn.Write(b[written:min(len(b), written+writePiece)])
+		written += n
+	}
+	return written, err
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	err := c.Conn.Close()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.closed {
+		c.closed = true
+		c.listener.evictable.Remove(c)
+		c.listener.open.Add(-1)
+	}
+	return err
+}
+
+type connKey struct{}
+
+// ConnContext is for http.Server.ConnContext. Protect needs it.
+func ConnContext(ctx context.Context, c net.Conn) context.Context {
+	if secured, ok := c.(*tls.Conn); ok {
+		c = secured.NetConn()
+	}
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// Protect exempts a request's connection from eviction until release is called. The caller must protect fewer
+// connections at a time than the Listener's limit, or new ones are refused.
+func Protect(ctx context.Context) (release func()) {
+	c, ok := ctx.Value(connKey{}).(*conn)
+	if !ok {
+		return func() {}
+	}
+	c.protect(1)
+	return func() { c.protect(-1) }
+}
