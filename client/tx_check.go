@@ -27,7 +27,7 @@ const (
 type TxCheck struct {
 	Handle     TxHandle
 	PreparedAt time.Time // by the broker's clock
-	Checks     int       // sent by the current leader, this one included
+	Checks     int       // made by the current leader, this one included
 	Key, Value []byte
 	Properties Properties
 }
@@ -36,7 +36,8 @@ type TxCheck struct {
 // very handle, and TxRollback only if it can never commit. While the work may still be running, it must answer TxUndecided or prevent the
 // commit. An error or a panic is logged and counts as TxUndecided.
 //
-// Up to 8 checks of a TxProducer run at once, each with a context that ends after 30 s.
+// Up to 8 checks of a TxProducer run at once, each with a context that ends after 30 s. A check that waits for its
+// turn does not count against TxProducerOptions.MaxChecks.
 type TxChecker func(ctx context.Context, check TxCheck) (TxDecision, error)
 
 const (
@@ -121,7 +122,15 @@ func (p *TxProducer) startCheckers(check TxChecker) {
 		p.checkers.Go(func() {
 			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
 				h := TxHandle{Topic: s.topic.Name, Partition: p.first + m.Partition, Group: s.groupName, ID: m.ID}
-				if err := p.answer(ctx, check, h, &m); err != nil && ctx.Err() == nil && !errors.Is(err, ErrClosed) {
+				decision, err := runChecker(ctx, check, h, &m)
+				if decision != TxUndecided {
+					limited, cancel := context.WithTimeout(ctx, txCheckTimeout)
+					_, err = p.end(limited, h, decision)
+					cancel()
+				} else if ctx.Err() == nil {
+					s.undecided(&m)
+				}
+				if err != nil && ctx.Err() == nil && !errors.Is(err, ErrClosed) {
 					s.client.cfg.logger.Warn("transaction check failed", "transaction", h.String(), "checks", m.Checks, "error", err)
 				}
 				s.checks.answered(m.ID)
@@ -130,15 +139,15 @@ func (p *TxProducer) startCheckers(check TxChecker) {
 	}
 }
 
-// answer runs the application's checker and sends its decision.
-func (p *TxProducer) answer(ctx context.Context, check TxChecker, h TxHandle, m *protocol.TxCheck) (err error) {
+// runChecker runs the application's checker. With an error the decision is TxUndecided.
+func runChecker(ctx context.Context, check TxChecker, h TxHandle, m *protocol.TxCheck) (_ TxDecision, err error) {
 	header, err := batch.Validate(m.Batch, nil)
 	if err != nil {
-		return err
+		return TxUndecided, err
 	}
 	body, err := batch.Inflate(m.Batch, nil)
 	if err != nil {
-		return err
+		return TxUndecided, err
 	}
 	var message batch.Message
 	batch.NextMessage(body, &header, &message)
@@ -154,13 +163,10 @@ func (p *TxProducer) answer(ctx context.Context, check TxChecker, h TxHandle, m 
 		Key: message.Key, Value: message.Value, Properties: rawPropertiesOf(&message).decode(),
 	})
 	switch {
-	case err != nil || decision == TxUndecided:
-		return err
-	case decision != TxCommit && decision != TxRollback:
-		return fmt.Errorf("the checker returned the unknown decision %d", decision)
+	case err != nil:
+		return TxUndecided, err
+	case decision > TxRollback:
+		return TxUndecided, fmt.Errorf("the checker returned the unknown decision %d", decision)
 	}
-	limited, cancel = context.WithTimeout(ctx, txCheckTimeout)
-	defer cancel()
-	_, err = p.end(limited, h, decision)
-	return err
+	return decision, nil
 }

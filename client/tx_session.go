@@ -27,8 +27,10 @@ type txCall struct {
 	done  chan struct{} // gets one element when result or err is set
 	// abandoned: the caller has left. Guarded by txSession.mu.
 	abandoned bool
-	result    txResult
-	err       error
+	// oneWay: nobody waits for the response, and the request belongs to one connection.
+	oneWay bool
+	result txResult
+	err    error
 
 	// Memory for encoding a message.
 	builder        batch.Builder
@@ -66,6 +68,7 @@ type txSession struct {
 	mu        sync.Mutex
 	out       outbox
 	connected bool
+	answers   bool          // the connection has protocol.FeatureTxAnswers
 	calls     ring[*txCall] // unanswered, in the order in which they were or will be sent
 	idleTicks int
 	// Why the last attempt failed and why the session ended.
@@ -162,13 +165,25 @@ func (s *txSession) write(frame []byte) {
 }
 
 func (s *txSession) listen() {
-	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.group}
-	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil)})
+	m := protocol.TxListen{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Group: s.group, Answers: s.answers}
+	s.send(&txCall{op: protocol.OpTxListen, frame: m.AppendFrame(nil), oneWay: true})
+}
+
+// undecided tells a broker that expects it that a check ran without a decision. Until then the check does not count.
+func (s *txSession) undecided(check *protocol.TxCheck) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.connected && s.answers {
+		m := protocol.TxEnd{
+			TopicID: check.TopicID, Incarnation: s.incarnation, Partition: check.Partition, ID: check.ID, Group: s.group,
+		}
+		s.send(&txCall{op: protocol.OpTxEnd, frame: m.AppendFrame(nil), oneWay: true})
+	}
 }
 
 // finish hands an answer to a call that was taken from calls.
 func (s *txSession) finish(call *txCall, result txResult, err error) {
-	if call.op != protocol.OpTxListen {
+	if !call.oneWay {
 		<-s.slots
 		call.result, call.err = result, err
 		call.done <- struct{}{}
@@ -178,7 +193,7 @@ func (s *txSession) finish(call *txCall, result txResult, err error) {
 // dropUnwanted forgets, between connections, the calls that nobody waits for. The lock is held.
 func (s *txSession) dropUnwanted() {
 	for range s.calls.len() {
-		if call := s.calls.pop(); call.abandoned || call.op == protocol.OpTxListen {
+		if call := s.calls.pop(); call.abandoned || call.oneWay {
 			s.finish(call, txResult{}, nil)
 		} else {
 			s.calls.push(call)
@@ -194,7 +209,7 @@ func (s *txSession) serve(_ context.Context, l *link) (progress bool, err error)
 	s.out.reset()
 	written := s.out.start(l)
 	s.dropUnwanted()
-	s.connected = true
+	s.connected, s.answers = true, l.broker.Features.Has(protocol.FeatureTxAnswers)
 	for i := range s.calls.len() {
 		s.write((*s.calls.at(i)).frame)
 	}

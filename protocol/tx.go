@@ -72,7 +72,7 @@ func (id *TxID) Decode(result []byte) error {
 // TxDecision is what a producer decides about a transaction.
 type TxDecision uint8
 
-// The decisions. TxUndecided is never sent: it leaves the transaction pending.
+// The decisions. TxUndecided leaves the transaction pending, and is sent only after a TxListen with Answers.
 const (
 	TxUndecided TxDecision = iota
 	TxCommit
@@ -132,8 +132,8 @@ type TxEnd struct {
 	Incarnation uint64 // or UnknownIncarnation
 	Partition   uint16
 	ID          TxID
-	Decision    TxDecision // TxCommit or TxRollback
-	Group       []byte     // aliases the decoded payload
+	Decision    TxDecision
+	Group       []byte // aliases the decoded payload
 }
 
 // AppendFrame appends the whole TX_END frame.
@@ -149,8 +149,8 @@ func (m *TxEnd) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpTxEnd}
 	m.TopicID, m.Incarnation, m.Partition = r.u32("topic_id"), r.u64("incarnation"), r.u16("partition")
 	r.array("id", m.ID[:])
-	if m.Decision = TxDecision(r.u8("decision")); m.Decision != TxCommit && m.Decision != TxRollback {
-		r.fail("decision", r.off-1, "must be 1 (commit) or 2 (roll back)")
+	if m.Decision = TxDecision(r.u8("decision")); m.Decision > TxRollback {
+		r.fail("decision", r.off-1, "must be 0 (undecided), 1 (commit) or 2 (roll back)")
 	}
 	m.Group = r.txName("group", 1)
 	return r.end()
@@ -178,27 +178,38 @@ type TxListen struct {
 	TopicID     uint32
 	Incarnation uint64 // or UnknownIncarnation
 	Group       []byte // aliases the decoded payload
+	// Answers promises a TxEnd for every check, with TxUndecided if need be. It needs FeatureTxAnswers, and is encoded
+	// as a trailing byte of 1.
+	Answers bool
 }
 
 // AppendFrame appends the whole TX_LISTEN frame.
 func (m *TxListen) AppendFrame(dst []byte) []byte {
-	dst = appendHeader(dst, OpTxListen, 4+8+1+len(m.Group))
-	return appendTxName(be.AppendUint64(be.AppendUint32(dst, m.TopicID), m.Incarnation), OpTxListen, "group", m.Group)
+	var tail []byte
+	if m.Answers {
+		tail = []byte{1}
+	}
+	dst = appendHeader(dst, OpTxListen, 4+8+1+len(m.Group)+len(tail))
+	dst = be.AppendUint64(be.AppendUint32(dst, m.TopicID), m.Incarnation)
+	return append(appendTxName(dst, OpTxListen, "group", m.Group), tail...)
 }
 
 // Decode reads a TX_LISTEN payload.
 func (m *TxListen) Decode(payload []byte) error {
 	r := reader{b: payload, op: OpTxListen}
 	m.TopicID, m.Incarnation, m.Group = r.u32("topic_id"), r.u64("incarnation"), r.txName("group", 1)
+	if m.Answers = r.err == nil && r.off < len(payload) && payload[r.off] == 1; m.Answers {
+		r.u8("answers")
+	}
 	return r.end()
 }
 
-// TxCheck asks a producer about a pending transaction. It answers with TxEnd, or not at all. Slices alias the decoded payload.
+// TxCheck asks a producer about a pending transaction. It answers with TxEnd; see TxListen.Answers. Slices alias the decoded payload.
 type TxCheck struct {
 	TopicID    uint32
 	Partition  uint16
 	ID         TxID
-	Checks     uint16 // sent by this leader, this one included
+	Checks     uint16 // made by this leader, this one included; a repeat has the same number
 	PreparedMs uint64 // Unix milliseconds
 	Group      []byte
 	Batch      []byte

@@ -15,7 +15,7 @@ func txSamples() []interface{ Decode([]byte) error } {
 	return []interface{ Decode([]byte) error }{
 		&TxPrepare{7, 2, 1, id.Token(), 500, TxSchedule{100, 200, 3, MaxTxWaitMs}, group, []byte("batch")},
 		&TxEnd{7, 2, 1, id, TxRollback, group},
-		&TxListen{7, 2, group},
+		&TxListen{7, 2, group, false},
 		&TxCheck{7, 1, id, 4, 1_700_000_000_000, group, []byte("batch")},
 		&TxList{AllTopics, id, group},
 		&id,
@@ -68,7 +68,7 @@ func TestTx_DecodeRefusesFieldsOutOfRange(t *testing.T) {
 		"max_checks":        &TxPrepare{Schedule: TxSchedule{100, 100, 0, 100}, Group: group},
 		"timeout_ms":        &TxPrepare{Schedule: TxSchedule{100, 100, 1, MaxTxWaitMs + 1}, Group: group},
 		"delay_ms":          &TxPrepare{DelayMs: MaxDelayMs + 1},
-		"decision":          &TxEnd{Group: group},
+		"decision":          &TxEnd{Decision: 3, Group: group},
 		"group":             &TxListen{},
 	} {
 		var bad *PayloadError
@@ -92,4 +92,16 @@ func FuzzDecodeTx(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestTx_ListenCarriesThePromiseToAnswer(t *testing.T) {
+	payload := txPayload(t, &TxListen{Group: []byte("checkout"), Answers: true})
+	var m TxListen
+	if err := m.Decode(payload); err != nil || !m.Answers {
+		t.Errorf("decoded %+v, error %v", m, err)
+	}
+	payload[len(payload)-1] = 2
+	if err := m.Decode(payload); !errors.Is(err, CodeMalformedPayload) {
+		t.Errorf("an unknown trailing byte: error %v", err)
+	}
 }

@@ -267,8 +267,13 @@ func (l *txLoad) ended(tx *simTx, decision protocol.TxDecision, result []byte, e
 func (l *txLoad) listen() {
 	w, c := l.s.w, l.dial()
 	if c != nil {
-		c.push = func(_ protocol.Op, payload []byte, _ sending) { l.checked(payload) }
-		c.ask(protocol.OpTxListen, (&protocol.TxListen{TopicID: uint32(l.topic), Group: []byte(txGroup)}).AppendFrame(nil), func([]byte, error) {})
+		m := protocol.TxListen{TopicID: uint32(l.topic), Group: []byte(txGroup), Answers: w.chance(0.5)}
+		c.push = func(_ protocol.Op, payload []byte, _ sending) {
+			if undecided := l.checked(payload); undecided != nil && m.Answers {
+				c.ask(protocol.OpTxEnd, undecided.AppendFrame(nil), func([]byte, error) {})
+			}
+		}
+		c.ask(protocol.OpTxListen, m.AppendFrame(nil), func([]byte, error) {})
 	}
 	w.after(w.between(100*time.Millisecond, 1500*time.Millisecond), func() {
 		if c.close(); !l.s.quiet {
@@ -277,11 +282,12 @@ func (l *txLoad) listen() {
 	})
 }
 
-func (l *txLoad) checked(payload []byte) {
+// checked handles a TX_CHECK. It returns the answer if that is undecided.
+func (l *txLoad) checked(payload []byte) *protocol.TxEnd {
 	var m protocol.TxCheck
 	if err := m.Decode(payload); err != nil {
 		l.s.w.fail("a malformed TX_CHECK: %v", err)
-		return
+		return nil
 	}
 	token := m.ID.Token()
 	tx := l.all[binary.BigEndian.Uint64(token[4:])]
@@ -291,5 +297,7 @@ func (l *txLoad) checked(payload []byte) {
 	if l.disclosed(tx, m.ID); tx.plan == planDie {
 		l.s.w.count(txChecked)
 		l.end(tx, protocol.TxCommit+protocol.TxDecision(tx.number%2))
+		return nil
 	}
+	return &protocol.TxEnd{TopicID: m.TopicID, Partition: m.Partition, ID: m.ID, Group: m.Group}
 }

@@ -71,6 +71,7 @@ type transactions struct {
 	// Every pending transaction is in one of these heaps. Those in overdue wait for their turn to be dead-lettered.
 	timers, overdue container.Heap[*transaction]
 	letters         txLetters
+	index           txIndex
 	totals          TxStats
 	key             []byte // scratch
 }
@@ -98,12 +99,14 @@ func (t *transactions) add(row txRow) *transaction {
 	tx := &transaction{txRow: row}
 	t.open[tx.key] = tx
 	t.bytes += tx.size()
+	t.index.add(tx)
 	return tx
 }
 
 func (t *transactions) remove(tx *transaction) {
 	delete(t.open, tx.key)
 	t.bytes -= tx.size()
+	t.index.changed()
 }
 
 // tick does what is due and returns when to call it again, or 0.
@@ -254,6 +257,8 @@ func (t *transactions) onEnd(r *Request, m *protocol.TxEnd) {
 	w := txWaiter{r.Client, r.Req, m.Decision}
 	t.key = appendTxKey(t.key[:0], m.ID.Token(), topic, m.Partition, m.Group)
 	switch tx := t.open[string(t.key)]; {
+	case m.Decision == protocol.TxUndecided:
+		t.onUndecided(r, m, tx)
 	case tx == nil || tx.id != m.ID || tx.state == txPreparing:
 		if id, outcome, sequence, ok := d.storedOutcome(t.key); ok && id == m.ID {
 			t.answerEnded(&w, outcome, sequence)
@@ -265,6 +270,7 @@ func (t *transactions) onEnd(r *Request, m *protocol.TxEnd) {
 	case tx.state == txEnding && tx.outcome == txCommitted && m.Decision == protocol.TxRollback && mutant.Is("tx-decided-twice"):
 		t.answerEnded(&w, txRolledBack, 0)
 	default:
+		tx.asked.answered(r.Client, m.Decision, d.now)
 		if t.wait(tx, w); tx.state == txPending {
 			t.decide(tx, txOutcome(m.Decision))
 		}

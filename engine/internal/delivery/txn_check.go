@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -10,8 +9,6 @@ import (
 )
 
 const (
-	// maxTxListens bounds the topics and producer groups that one connection answers checks for.
-	maxTxListens = 64
 	// txTimersPerTurn bounds the checks of one turn, so that deliveries go on during a burst of them.
 	txTimersPerTurn = 256
 	// txCongestedPause is how long a check waits when every producer's connection is congested.
@@ -22,6 +19,9 @@ const (
 type txTimer struct {
 	due, deadline time.Duration
 	checks        uint16
+	// asked is the latest check. turn counts checks and their repeats, to rotate them among the producers.
+	asked txQuestion
+	turn  uint16
 	// unasked: a check was due when no producer was connected.
 	unasked bool
 	heap    *container.Heap[*transaction]
@@ -68,7 +68,7 @@ func (t *transactions) runTimers(now time.Duration) {
 		switch _, live := t.liveTopic(&tx.txScope); {
 		case !live:
 			t.decide(tx, txRolledBack)
-		case now >= tx.deadline || tx.checks >= tx.schedule.MaxChecks:
+		case now >= tx.deadline || tx.checks >= tx.schedule.MaxChecks && !tx.asked.waits(now):
 			tx.scheduleIn(&t.overdue, now)
 		default:
 			tx.scheduleIn(&t.timers, min(now+t.check(tx), tx.deadline))
@@ -76,21 +76,29 @@ func (t *transactions) runTimers(now time.Duration) {
 	}
 }
 
-// check asks a producer about tx and returns the time until the next check. Only a check that is sent counts. Successive checks of a
-// transaction go to successive producers, so one that hangs cannot use them all up.
+// check asks a producer about tx and returns the time until the next check. A check that no producer has got to is repeated
+// without being counted again. Successive checks of a transaction go to successive producers, so one that hangs cannot use them all up.
 func (t *transactions) check(tx *transaction) time.Duration {
-	d, producers := t.d, t.d.s.txProducers.byScope[tx.txScope]
-	if tx.unasked = len(producers) == 0; tx.unasked {
+	d, group := t.d, t.d.s.txProducers.byScope[tx.txScope]
+	if tx.unasked = group == nil; tx.unasked {
 		return millis(tx.schedule.TimeoutMs) // onListen brings it forward
 	}
-	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.checks)
-	for i := range producers {
-		c := producers[(first+i)%len(producers)]
+	first := int(be.Uint16(tx.id[len(tx.id)-2:])) + int(tx.turn)
+	for i := range group.producers {
+		p := group.producers[(first+i)%len(group.producers)]
+		c := p.client
 		if c.Outstanding() > OutboundPause {
 			continue
 		}
-		tx.checks++
-		t.totals.Checks++
+		tx.turn++
+		switch {
+		case !tx.asked.waits(d.now):
+			tx.checks++
+			t.totals.Checks++
+			tx.asked.put(p, d.now)
+		case tx.asked.producer.closed:
+			tx.asked.put(p, d.now)
+		}
 		m := protocol.TxCheck{
 			TopicID: uint32(tx.topic), Partition: tx.partition, ID: tx.id, Checks: tx.checks, PreparedMs: tx.preparedMs,
 			Group: []byte(tx.group), Batch: tx.batch(),
@@ -110,51 +118,4 @@ func (t *transactions) hasten(matches func(*transaction) bool) {
 			tx.scheduleIn(&t.timers, t.d.now)
 		}
 	}
-}
-
-// txProducers are the connections that answer checks. They change only during a pause.
-type txProducers struct {
-	byScope  map[txScope][]Client
-	byClient map[uint64][]txScope
-}
-
-func newTxProducers() txProducers {
-	return txProducers{make(map[txScope][]Client), make(map[uint64][]txScope)}
-}
-
-func (t *transactions) onListen(r *Request, m *protocol.TxListen) {
-	topic, ok := t.topicFor(r, m.TopicID, m.Incarnation, 0)
-	if !ok {
-		return
-	}
-	p, scope, id := &t.d.s.txProducers, txScope{topic.ID, topic.Incarnation, string(m.Group)}, r.Client.ID()
-	switch {
-	case slices.Contains(p.byClient[id], scope):
-	case len(p.byClient[id]) == maxTxListens:
-		t.refuse(r, protocol.CodeTxLimit, fmt.Sprintf("a connection answers checks for at most %d topics and producer groups: open another one", maxTxListens))
-		return
-	default:
-		p.byScope[scope], p.byClient[id] = append(p.byScope[scope], r.Client), append(p.byClient[id], scope)
-		if len(p.byScope[scope]) == 1 {
-			for _, d := range t.d.s.loops {
-				d.txns.hasten(func(tx *transaction) bool { return tx.unasked && tx.txScope == scope })
-			}
-		}
-	}
-	t.d.answerOK(r.Client, r.Req, r.Op)
-}
-
-// AnswersChecks reports whether a connection has sent TX_LISTEN. Only the coordinator calls it, at any time.
-func (s *Service) AnswersChecks(c Client) bool { return len(s.txProducers.byClient[c.ID()]) > 0 }
-
-// ForgetProducer sends no more checks to a connection that has closed.
-func (s *Service) ForgetProducer(c Client) {
-	p := &s.txProducers
-	for _, scope := range p.byClient[c.ID()] {
-		p.byScope[scope] = slices.DeleteFunc(p.byScope[scope], func(other Client) bool { return other.ID() == c.ID() })
-		if len(p.byScope[scope]) == 0 {
-			delete(p.byScope, scope)
-		}
-	}
-	delete(p.byClient, c.ID())
 }

@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -57,32 +56,4 @@ func (t *transactions) onList(r *Request, m *protocol.TxList) {
 	}
 	r.Client.Complete(r.Req, result.AppendOK(nil))
 	t.d.flushLater(r.Client)
-}
-
-// pendingPage selects the transactions for a TX_LIST. It sorts no more than two pages at a time, because deliveries are paused.
-func (s *Service) pendingPage(m *protocol.TxList) (page []*transaction) {
-	var last *transaction // of a full page: what comes after it is not needed
-	cut := func() {
-		slices.SortFunc(page, func(a, b *transaction) int { return a.id.Compare(b.id) })
-		if len(page) >= protocol.MaxTxListLen {
-			page, last = page[:protocol.MaxTxListLen], page[protocol.MaxTxListLen-1]
-		}
-	}
-	for _, d := range s.loops {
-		for _, tx := range d.txns.open {
-			wanted := tx.state != txPreparing && tx.id.Compare(m.After) > 0 && (last == nil || tx.id.Compare(last.id) < 0) &&
-				(m.TopicID == protocol.AllTopics || m.TopicID == uint32(tx.topic)) && (len(m.Group) == 0 || string(m.Group) == tx.group)
-			if !wanted {
-				continue
-			}
-			if _, live := d.txns.liveTopic(&tx.txScope); live {
-				page = append(page, tx)
-			}
-			if len(page) == 2*protocol.MaxTxListLen {
-				cut()
-			}
-		}
-	}
-	cut()
-	return page
 }
