@@ -10,6 +10,8 @@ import (
 
 // consumer is a member of a group. It handles what it gets in one way or another, and joins again when its connection ends.
 type consumer struct {
+	leases []*lease // in a shared group, those that may still be live
+
 	w     *world
 	r     *record
 	g     *group
@@ -99,7 +101,7 @@ func (c *consumer) begin(to replica.NodeID) {
 		sub.Flags, sub.Settings = sub.Flags|protocol.SubFlagSettings, j.settings()
 	}
 	if c.g.isShared() {
-		sub.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
+		sub.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches | protocol.SubFlagLeases
 		if c.w.chance(0.7) {
 			sub.Flags |= protocol.SubFlagStream
 			c.pulling = true // so that it never does
@@ -301,7 +303,7 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 	}
 	d := c.g.delivery(c.sub.MemberID, m, p, id, sent)
 	if c.g.jobs != nil {
-		c.jobDelivered(p, id, sent)
+		c.jobDelivered(p, id, m.Attempt, sent)
 	}
 	refused, forGood := poisonous(id)
 	switch refused = refused && c.g.picky; {
@@ -315,6 +317,10 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 		// It is forgotten, and its lease runs out.
 	case c.w.chance(0.01):
 		c.refuse(m, d, protocol.NackRetryNow)
+	case c.g.isShared() && c.w.chance(0.05):
+		c.release(m)
+	case c.g.isShared() && m.Attempt == maxAttempts-1 && c.w.chance(0.3):
+		// Forgotten too, which makes it a suspect.
 	case c.g.isShared() && c.w.chance(0.3):
 		c.work(*m, d)
 	default:
@@ -340,6 +346,9 @@ func (d *delivered) confirm(now time.Duration) {
 }
 
 func (c *consumer) refuse(m *protocol.Msg, d *delivered, reason protocol.NackReason) {
+	if c.g.isShared() && m.Attempt == maxAttempts-1 {
+		c.g.jobs.refusedBeforeLast[place{m.TopicID, m.Partition, m.Sequence}] = true
+	}
 	c.answering(m)
 	c.ask(protocol.OpNack, (&protocol.Nack{
 		SubscriptionID: c.sub.SubscriptionID, TopicID: m.TopicID, Partition: m.Partition, Sequence: m.Sequence,

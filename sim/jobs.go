@@ -29,6 +29,8 @@ type jobs struct {
 	shared bool
 	tags   []string
 	leases map[place]*lease
+	// refusedBeforeLast has the messages whose last attempt may follow a NACK, and so are not known to be suspects.
+	refusedBeforeLast map[place]bool
 	// pausedAt is when a pause was confirmed, and pausedIn the newest epoch at that time. pausedAt is 0 once anybody has asked to resume.
 	pausedAt time.Duration
 	pausedIn replica.Epoch
@@ -43,6 +45,7 @@ type lease struct {
 	session  *session
 	sent     sending
 	answered bool
+	suspect  bool
 }
 
 // live reports whether a lease must still hold for the leader that sends another delivery.
@@ -53,7 +56,7 @@ func (l *lease) live(next sending) bool {
 func (s *scenario) beginJobs() {
 	w := s.w
 	g := newGroup(w, "jobs", s.topic, w.chance(0.5))
-	g.jobs = &jobs{r: s.r, shared: w.chance(0.75), leases: map[place]*lease{}}
+	g.jobs = &jobs{r: s.r, shared: w.chance(0.75), leases: map[place]*lease{}, refusedBeforeLast: map[place]bool{}}
 	if !g.jobs.shared || w.chance(0.5) {
 		for range 1 + w.rng.IntN(5) {
 			g.jobs.tags = append(g.jobs.tags, tagOf(w.rng.Uint64()))
@@ -134,7 +137,7 @@ func (s *scenario) keepResumed(g *group) {
 }
 
 // jobDelivered checks a delivery against the group's settings.
-func (c *consumer) jobDelivered(p place, id [2]uint64, sent sending) {
+func (c *consumer) jobDelivered(p place, id [2]uint64, attempt uint16, sent sending) {
 	w, g, j := c.w, c.g, c.g.jobs
 	if !g.wants(id) {
 		w.fail("group %s gets %d of partition %d, which does not match its tags", g.name, p.seq, p.partition)
@@ -149,6 +152,7 @@ func (c *consumer) jobDelivered(p place, id [2]uint64, sent sending) {
 		w.fail("group %s: %d of partition %d has two live leases, %v apart", g.name, p.seq, p.partition, sent.at-l.sent.at)
 	}
 	j.leases[p] = &lease{holder: c, session: c.s, sent: sent}
+	c.checkAlone(p, j.leases[p], attempt)
 	if l := j.leases[place{p.topic, p.partition, p.seq - 1}]; l != nil && l.holder != c && l.live(sent) {
 		w.count(leasesShared)
 	}

@@ -46,6 +46,7 @@ var Mutants = []Mutant{
 	{"batch-replayed-as-one", "recovery and followers count a batch as one message of its producer", "refused as overlapping"},
 	{"batch-not-deduplicated", "a resent batch is stored again", otherSequence},
 	{"shared-leases-released", "a member that leaves a shared group releases the leases of another", "has two live leases"},
+	{"suspect-not-alone", "a last attempt after a lost consumer goes to a busy member", "holds a suspect beside"},
 	{"filter-skips-rest-of-batch", "a tag filter skips the rest of a batch after one message that does not match", "group jobs never received"},
 	{"pause-forgotten", "a new leader delivers to a paused group", "although it is paused"},
 	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},

@@ -218,7 +218,7 @@ func (c *Cursor) restore(now time.Duration, wallMs uint64, fx *Effects) {
 		case done, leased, acking, failing, dropping, scheduling, exhausted, parking, burying: // only a live book has them
 		}
 	}
-	if e := c.nextRetry(); e != nil && c.due(e) <= now {
+	if e := c.nextRetry(); e != nil && c.due(e) <= now || c.SuspectDue(now) {
 		fx.ready(c)
 	}
 	c.rearm(now)

@@ -26,6 +26,8 @@ type Book struct {
 	tables  [MaxTableID]Table
 	// sectionBytes is the expected size of the next snapshot's sections.
 	sectionBytes int
+
+	ended []EndedLeases // see TakeEnded
 }
 
 // NewBook makes an empty book, to be filled by Load and Apply and brought to life by Restore. The books of one goroutine

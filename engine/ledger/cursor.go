@@ -43,6 +43,8 @@ type Cursor struct {
 	delays bool
 	trial  Sequence // the last suspect that was handed out
 	moves  int      // STARTs and FORGETs that are queued or proposed
+	// suspectsOnly is set from SelectForSuspects to the next Select.
+	suspectsOnly bool
 
 	places [agendas]place
 }
@@ -200,6 +202,9 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if !c.Recorded() || c.owner == (Owner{}) || c.blocked() {
 		return 0, 0, false
 	}
+	if c.suspectsOnly {
+		return c.peekSuspect(now)
+	}
 	if e := c.nextRetry(); e != nil && c.due(e) <= now {
 		return e.seq, e.failures + 1, true
 	}
@@ -211,19 +216,6 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	}
 	c.held = true
 	return 0, 0, false
-}
-
-// suspect tells whether e is about to be delivered for the last time after its consumer was lost with it. That uses up an attempt
-// of everything the consumer had been sent, while it may have died over one message. So suspects are delivered one at
-// a time: who dies again takes that one to the dead letters, and not a window of others with it.
-func (c *Cursor) suspect(e *entry) bool {
-	return e.failures > 0 && int(e.failures)+1 == c.opts.MaxAttempts && (e.reason == ReasonConnection || e.reason == ReasonExpired)
-}
-
-// onTrial tells whether a suspect is with its consumer, or how that ended is not on record yet.
-func (c *Cursor) onTrial() bool {
-	e := c.win.get(c.trial)
-	return e != nil && (e.state == leased || e.state == acking || e.state == failing)
 }
 
 // release reports the cursor as ready if a fresh message was held back and need not be any more.
@@ -302,7 +294,7 @@ func (c *Cursor) firstFailed() *entry {
 		c.aside.Push(c.retry[0])
 		c.retry.Pop()
 	}
-	if len(c.aside) > 0 && !c.onTrial() {
+	if len(c.aside) > 0 && !c.opts.Shared && !c.onTrial() {
 		if s := c.firstOf(&c.aside); s != nil && (e == nil || c.aside[0].Before(c.retry[0])) {
 			return s
 		}
@@ -752,6 +744,7 @@ func (c *Cursor) leave(pos uint64) {
 	c.book.room.of(e.state).open--
 	if e.state == leased {
 		c.win.unlease(pos)
+		c.noteEnded(pos)
 	}
 }
 
@@ -763,6 +756,12 @@ func (c *Cursor) finish(pos uint64) {
 
 // empty closes all messages.
 func (c *Cursor) empty() {
+	if c.counts[leased] > 0 {
+		l := c.win.allLeases()
+		for pos, ok := l.next(); ok; pos, ok = l.next() {
+			c.noteEnded(pos)
+		}
+	}
 	c.book.room.handed.open -= c.handedOut()
 	c.book.room.deferred.open -= int(c.counts[deferred])
 	c.win.reset()
@@ -798,7 +797,7 @@ func (c *Cursor) expire(now time.Duration) {
 // offerRetries reports the cursor as ready if a retry is due, and sets the timer. The retry may have become due since the
 // last Tick, which would not look for it any more once the timer is set to something later.
 func (c *Cursor) offerRetries(now time.Duration, fx *Effects) {
-	if e := c.nextRetry(); e != nil && c.due(e) <= now {
+	if e := c.nextRetry(); e != nil && c.due(e) <= now || c.SuspectDue(now) {
 		fx.ready(c)
 	}
 	c.rearm(now)
@@ -821,6 +820,9 @@ func (c *Cursor) rearm(now time.Duration) {
 	}
 	if failed != nil && failed.at > now {
 		wake = min(wake, failed.at)
+	}
+	if e := c.firstSuspect(); e != nil && e.at > now {
+		wake = min(wake, e.at)
 	}
 	if late != nil && c.due(late) > now {
 		delay = late.at

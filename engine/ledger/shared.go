@@ -6,7 +6,7 @@ import "iter"
 // leases themselves, so a shared cursor has the same records and snapshots as any other.
 
 // Select names the member of a shared cursor on whose behalf Peek, Take, Ack, Nack, Lost and Return act. Unlike Own it ends no lease.
-func (c *Cursor) Select(o Owner) { c.owner = o }
+func (c *Cursor) Select(o Owner) { c.owner, c.suspectsOnly = o, false }
 
 // holds reports whether the lease at pos belongs to the present owner.
 func (c *Cursor) holds(pos uint64) bool { return !c.opts.Shared || c.win.holder(pos) == c.owner.Member }

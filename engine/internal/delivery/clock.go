@@ -28,6 +28,8 @@ type Clock struct {
 	mu        sync.Mutex
 	real, now time.Duration
 	frozen    bool
+	// blindUntil is the monotonic time until which stoodStill reports true.
+	blindUntil time.Duration
 }
 
 // Read returns the monotonic time, the clock's own time and the wall clock in Unix milliseconds.
@@ -40,6 +42,9 @@ func (c *Clock) Read() (real, now time.Duration, wallMs uint64) {
 	}
 	if !c.frozen {
 		c.now += step - lost
+	}
+	if c.frozen || lost > 0 {
+		c.blindUntil = real + maxLate
 	}
 	c.real, now = real, c.now
 	c.mu.Unlock()
@@ -58,6 +63,14 @@ func (c *Clock) Rest(promised *bool, will bool) {
 		c.resting.Add(-1)
 	}
 	*promised = will
+}
+
+// stoodStill reports whether the clock stands still, or did so recently that the broker may still be learning what
+// happened meanwhile.
+func (c *Clock) stoodStill() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.frozen || c.real < c.blindUntil
 }
 
 func (c *Clock) freeze(frozen bool) {

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/protocol"
@@ -18,6 +19,9 @@ type consumer struct {
 	pool  *pool      // nil unless the group is shared; the member then owns no partition
 	seat  seat
 	lease time.Duration // the last one that it was told
+	proxy bool          // sub.Proxy, which other loops may read without the lock
+	// held counts its leases. Those that ended count until the end of their loop's turn.
+	held atomic.Int32
 
 	// mu guards the rest, and the fields of its readers that say where they wait.
 	mu     sync.Mutex
@@ -42,6 +46,7 @@ type consumer struct {
 	pullSlots         [maxWaitingPulls]pull  // their memory
 	queued            bool                   // in a Loop.turn, or on its way there
 	paused            bool                   // its connection has enough to send; Writable wakes it
+	alone             bool                   // it holds a suspect, or one waits for it; see isolated
 }
 
 // wants tells whether anything may be sent to it now.

@@ -31,6 +31,8 @@ type groupDelivery struct {
 	boxes       []*letterBox
 	// owners are the consumers that have partitions, by ownership epoch.
 	owners map[uint64]*consumer
+	// members are the open subscriptions, by member.
+	members map[uint64]*consumer
 }
 
 // readerSet are the readers, one for each partition of the topic, that the members of a group share; in a broadcast group,
@@ -118,6 +120,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 	g := &groupDelivery{
 		id: m.ID, topic: m.Topic, broadcast: m.Settings.Broadcast, looks: looks(m.Name),
 		letterTopic: protocol.DLQPrefix + m.Name, boxes: make([]*letterBox, len(s.loops)), owners: make(map[uint64]*consumer),
+		members: make(map[uint64]*consumer),
 	}
 	s.configure(g, &m.Settings)
 	if mutant.Is("pause-forgotten") {

@@ -215,6 +215,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	l := d.ledger
 	next = max(l.book.Tick(now, &l.fx), 0)
 	d.effects(l)
+	d.countEnded()
 	d.tickTimers()
 	d.resume()
 	d.spend()

@@ -44,6 +44,7 @@ type reader struct {
 	at       int    // place in con.readers
 	draining bool   // being revoked: nothing new is delivered
 
+	suspected  bool // in its pool's suspects
 	listed     bool // in con.ready, between prev and next
 	prev, next *reader
 	short      int    // its place in con.short + 1, 0 = not there

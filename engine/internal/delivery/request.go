@@ -185,6 +185,9 @@ func (d *Loop) onCredit(r *Request) {
 		count = m.Count
 		con.credit.resize(count)
 	}
+	if con.pool != nil && con.credit.count == 0 {
+		con.pool.spare(con)
+	}
 	res := con.credit.result(count, bytes)
 	d.frame = res.AppendOK(d.frame[:0])
 	r.Client.Complete(r.Req, d.frame)

@@ -58,6 +58,7 @@ const (
 	stopTurn           // others are next
 	stopElsewhere      // the next partition is another loop's
 	stopPaused         // the connection has enough to send
+	stopBusy           // the next message is a suspect, and the consumer holds others
 )
 
 // serveTurn sends to every consumer in turn, each at most once.
@@ -99,7 +100,7 @@ func (d *Loop) serve(con *consumer) int {
 			con.paused = true
 		case stopTurn, stopElsewhere:
 			d.enqueue(con)
-		case stopNone, stopEmpty, stopReading, stopCredit, stopShort, stopLimit:
+		case stopNone, stopEmpty, stopReading, stopCredit, stopShort, stopLimit, stopBusy:
 		}
 		break
 	}
@@ -155,7 +156,7 @@ func (d *Loop) answerPull(p *pull, why stop, big *reader) bool {
 		if !p.hurried && !late {
 			return false
 		}
-	case stopNone, stopShort, stopElsewhere:
+	case stopNone, stopShort, stopElsewhere, stopBusy:
 		return false
 	}
 	d.finish(p, 0, "")
@@ -171,6 +172,9 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 	for con.ready.n > 0 {
 		if d.full(con) {
 			return stopPaused, nil
+		}
+		if con.alone && con.isolated() {
+			return stopEmpty, nil
 		}
 		if d.saves(con) {
 			return stopCredit, nil
@@ -194,6 +198,9 @@ func (d *Loop) fill(con *consumer, p *pull, budget *int) (why stop, big *reader)
 		case stopCredit, stopLimit, stopTurn:
 			con.list(rd)
 			return why, nil
+		case stopBusy:
+			con.alone = true
+			con.ready.pushFirst(rd)
 		case stopNone, stopOversize, stopPaused, stopElsewhere:
 			con.list(rd)
 		}
@@ -249,6 +256,10 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		if share == 0 {
 			return stopNone
 		}
+		suspect := attempt > 1 && rd.cur.Suspect(seq)
+		if suspect && !con.idle() {
+			return stopBusy
+		}
 		if con.sub.Refs {
 			if sent, why, referred := d.refer(con, rd, p, seq); referred {
 				if why != stopNone {
@@ -288,7 +299,9 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		if why != stopNone {
 			return why
 		}
-		share -= sent.count
+		if share -= sent.count; suspect {
+			con.alone, share = true, 0
+		}
 		if con.charge(rd, p, sent, budget) {
 			return stopLimit
 		}
@@ -298,6 +311,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 // charge accounts for messages that were sent, and reports whether the PULL has all that it asked for.
 func (con *consumer) charge(rd *reader, p *pull, sent amount, budget *int) (complete bool) {
 	con.credit.take(sent)
+	con.held.Add(int32(sent.count))
 	con.fed(rd, sent.bytes)
 	*budget -= int(sent.bytes) + int(sent.count)*protocol.MsgFrameLen(0, 0)
 	if p == nil {
@@ -322,7 +336,9 @@ func (d *Loop) deferMessage(rd *reader, seq ledger.Sequence, left time.Duration)
 
 // drained gives back what a reader needs only while it has something to deliver.
 func (d *Loop) drained(rd *reader) {
-	d.dropPlace(&rd.old)
+	if !rd.suspected {
+		d.dropPlace(&rd.old)
+	}
 	d.dropBelow(&rd.cold, wal.Sequence(rd.cur.Next()))
 	d.dropBelow(&rd.ahead, wal.Sequence(rd.cur.Next()))
 }

@@ -23,6 +23,7 @@ type pool struct {
 	ready []readyList
 	// first and last are the ends of the line.
 	first, last *consumer
+	suspects    suspects
 }
 
 // seat is a member's place in a pool, guarded by pool.mu.
@@ -75,6 +76,9 @@ func (p *pool) source(con *consumer) (journal int, ok bool) {
 func (p *pool) loopFor(d *Loop, con *consumer) *Loop {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if len(p.suspects.readers) > 0 && con.idle() {
+		return p.suspects.readers[0].loop
+	}
 	if journal, ok := p.source(con); ok {
 		return d.s.loops[journal]
 	}
@@ -82,19 +86,27 @@ func (p *pool) loopFor(d *Loop, con *consumer) *Loop {
 }
 
 // take returns a ready reader of d for a member, or the reason why there is none. With stopEmpty the member is in line.
-func (p *pool) take(d *Loop, con *consumer) (*reader, stop) {
+// With suspect the reader is for sendSuspect, and otherwise putBack follows.
+func (p *pool) take(d *Loop, con *consumer) (rd *reader, suspect bool, why stop) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.leaveLine(con)
+	due := len(p.suspects.readers) > 0
+	if due && con.idle() {
+		if rd = p.suspects.readers[0]; rd.loop != d {
+			return nil, false, stopElsewhere
+		}
+		return rd, true, stopNone
+	}
 	switch journal, ok := p.source(con); {
-	case !ok:
+	case due && p.suspects.drains(con), !ok:
 		p.joinLine(con)
-		return nil, stopEmpty
+		return nil, false, stopEmpty
 	case journal != d.journal:
 		con.seat.journal = journal
-		return nil, stopElsewhere
+		return nil, false, stopElsewhere
 	default:
-		return p.ready[journal].pop(), stopNone
+		return p.ready[journal].pop(), false, stopNone
 	}
 }
 
@@ -129,11 +141,20 @@ func (p *pool) add(rd *reader) bool {
 	return true
 }
 
-// next takes the first member out of the line if a reader is ready.
+// next takes the first member out of the line for which there may be a message.
 func (p *pool) next() *consumer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	for con := p.first; con != nil && len(p.suspects.readers) > 0; con = con.seat.behind {
+		if con.idle() {
+			p.leaveLine(con)
+			return con
+		}
+	}
 	con := p.first
+	if con != nil && con == p.suspects.draining {
+		con = con.seat.behind
+	}
 	if con == nil {
 		return nil
 	}
@@ -170,18 +191,26 @@ func (d *Loop) fillShared(con *consumer, p *pull, budget *int) stop {
 		if before == 0 {
 			return stopCredit
 		}
-		rd, why := con.pool.take(d, con)
+		if con.isolated() {
+			return stopEmpty
+		}
+		rd, suspect, why := con.pool.take(d, con)
 		if rd == nil {
 			return why
 		}
-		rd.selectMember(con)
-		why = d.sendFrom(con, rd, p, budget)
+		if suspect {
+			why = d.sendSuspect(con, rd, p, budget)
+		} else {
+			rd.selectMember(con)
+			why = d.sendFrom(con, rd, p, budget)
+			con.pool.listSuspect(rd, rd.suspectDue())
+		}
 		if why == stopReading && rd.fault != "" && !rd.told && con.sub.Stream {
 			rd.told = true
 			d.pushErr(con, protocol.CodeInternal, rd.fault)
 		}
 		sent := con.credit.count < before
-		switch yields := con.pool.putBack(con, rd, why, sent); {
+		switch yields := !suspect && con.pool.putBack(con, rd, why, sent); {
 		case why == stopLimit:
 			return stopLimit
 		case why == stopShort:
@@ -243,6 +272,7 @@ func (s *Service) joinPool(con *consumer) {
 func (s *Service) leavePool(con *consumer, graceful bool) {
 	g := con.group
 	g.pool.leaveLine(con)
+	g.pool.suspects.spare(con)
 	g.pool.members--
 	delete(g.owners, con.sharedEpoch())
 	for rd := range g.readers() {
@@ -259,7 +289,7 @@ func (s *Service) leavePool(con *consumer, graceful bool) {
 			}
 			graceful = true
 		}
-		if graceful || s.stopping.Load() {
+		if graceful || s.excuses(rd) {
 			rd.cur.Return()
 			rd.loop.wake(rd)
 		} else {

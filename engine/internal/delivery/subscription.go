@@ -71,6 +71,7 @@ func (s *Service) OpenSub(sub *Subscription) {
 	if g == nil {
 		return
 	}
+	g.members[sub.Member], sub.consumer.proxy = sub.consumer, sub.Proxy
 	if sub.consumer.set = g.set(sub.Member); g.pool != nil {
 		s.joinPool(sub.consumer)
 	}
@@ -93,6 +94,12 @@ func (s *Service) CloseSub(sub *Subscription, graceful bool) {
 		s.leavePool(con, graceful)
 	}
 	con.sub = nil
+	for _, d := range s.loops {
+		d.countEnded() // now, so that these do not count for the member's next subscription
+	}
+	if g := con.group; g != nil && g.members[sub.Member] == con {
+		delete(g.members, sub.Member)
+	}
 }
 
 // Own lets sub receive a partition under an ownership epoch.
@@ -140,7 +147,7 @@ func (d *Loop) detach(rd *reader, graceful bool) {
 	if con == nil {
 		return
 	}
-	if graceful || rd.group.broadcast || d.s.stopping.Load() {
+	if graceful || rd.group.broadcast || d.s.excuses(rd) {
 		rd.cur.Return()
 	} else {
 		rd.cur.Lost(d.now)
@@ -162,10 +169,18 @@ func (d *Loop) detach(rd *reader, graceful bool) {
 	d.dropCold(rd)
 }
 
+// excuses reports whether a lost connection costs a reader's messages no attempt. A broker that stops, has no quorum or
+// has just been paused is the likely cause, and a cursor that is being moved records nothing.
+func (s *Service) excuses(rd *reader) bool {
+	return s.stopping.Load() || s.cfg.Clock.stoodStill() || !rd.cur.Recorded()
+}
+
 // wake notes that a partition may have something to deliver.
 func (d *Loop) wake(rd *reader) {
-	if p := rd.group.pool; p != nil && p.add(rd) {
-		d.rouse(p)
+	if p := rd.group.pool; p != nil {
+		if news := p.listSuspect(rd, rd.suspectDue()); p.add(rd) || news {
+			d.rouse(p)
+		}
 	}
 	if rd.con == nil || rd.draining {
 		return
