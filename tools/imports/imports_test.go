@@ -113,10 +113,11 @@ func TestImports_PointDown(t *testing.T) {
 	for _, p := range all {
 		name := strings.TrimPrefix(p.ImportPath, module)
 		may, restricted := allowed[name]
+		history := strings.HasPrefix(name, "tests/history")
 		for _, i := range p.Imports {
 			dep, ours := strings.CutPrefix(i, module)
-			if strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg") && name != "bench" {
-				t.Errorf("%s imports %s: only bench may use a Kafka client", name, i)
+			if strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg") && name != "bench" && !history {
+				t.Errorf("%s imports %s: only bench and the history test may use a Kafka client", name, i)
 			}
 			if !ours {
 				continue

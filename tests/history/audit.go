@@ -1,0 +1,189 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/dlq"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// auditor reads the state of the brokers, with the working tree's Go client.
+type auditor struct {
+	plan  *Plan
+	site  *site
+	admin *admin
+	rec   *recorder
+}
+
+// status is what the leaders report.
+type status struct {
+	views []check.View
+	// unfinished counts the messages of each group that are neither acknowledged nor given up.
+	unfinished map[string]uint64
+	// missing are the groups that a replica group lacks.
+	missing []string
+	// last is each partition's last sequence, of a plain topic.
+	last map[int]uint64
+}
+
+func (s *status) addViews(source, group string, values map[string]string) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		s.views = append(s.views, check.View{Setting: check.Setting{Group: group, Name: name}, Source: source, Value: values[name]})
+	}
+}
+
+func (a *auditor) status(ctx context.Context) (*status, error) {
+	s := &status{unfinished: map[string]uint64{}, last: map[int]uint64{}}
+	for _, g := range a.site.groups {
+		if err := a.addShare(s, g); err != nil {
+			return nil, err
+		}
+	}
+	if a.plan.spread() {
+		return s, nil
+	}
+	settings, err := a.admin.kafkaSettings(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.addViews("Kafka's DescribeConfigs", "", settings)
+	for _, g := range filter(a.plan.groups, func(g *groupPlan) bool { return g.kind == offsetGroup }) {
+		offsets, err := a.admin.committed(ctx, g.name)
+		if err != nil {
+			return nil, err
+		}
+		for partition, last := range s.last {
+			s.unfinished[g.name] += last - min(offsets[partition], last)
+		}
+	}
+	return s, nil
+}
+
+func (a *auditor) addShare(s *status, g *replicaGroup) error {
+	if err := g.probe(); err != nil {
+		return err
+	}
+	var report stat.Report
+	if err := g.nodes[g.lastLeader()].daemon().FetchJSON("/stats?leader=required&topic="+topic, &report); err != nil {
+		return err
+	}
+	for _, t := range report.Topics {
+		s.addViews(g.name, "", topicSettings(&t))
+		for _, p := range t.PartitionStats {
+			s.last[p.Partition] = when(p.Depth > 0, p.LastSeq) // nobody commits in a partition that is trimmed to nothing
+		}
+	}
+	for _, planned := range filter(a.plan.groups, (*groupPlan).native) {
+		i := slices.IndexFunc(report.Groups, func(g stat.Group) bool { return g.Group == planned.name && g.Settings != nil })
+		if i < 0 {
+			s.missing = append(s.missing, fmt.Sprintf("%s lacks %s", g.name, planned.name))
+			continue
+		}
+		group := report.Groups[i]
+		s.addViews(g.name, planned.name, groupSettings(group.Settings))
+		s.unfinished[planned.name] += max(group.InFlight+group.Waiting, min(group.Lag, 1))
+	}
+	return nil
+}
+
+func (a *auditor) dial(ctx context.Context) (*client.Client, error) {
+	return client.Dial(ctx, a.site.groups[0].list(clientPort), client.WithLogger(nil),
+		client.WithReadPreference(client.ReadLeader), client.WithBackoff(pollPause, time.Second))
+}
+
+func (a *auditor) pendingTransactions(ctx context.Context) (n int, err error) {
+	if a.plan.checkers() == nil {
+		return 0, nil
+	}
+	c, err := a.dial(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	for _, err := range c.PendingTxs(ctx, client.TxFilter{Topic: topic}) {
+		if n++; err != nil {
+			return 0, err
+		}
+	}
+	return n, nil
+}
+
+// read returns the dead letters and the log.
+func (a *auditor) read(ctx context.Context) (final check.Final, err error) {
+	c, err := a.dial(ctx)
+	if err != nil {
+		return final, err
+	}
+	defer c.Close()
+	for _, g := range filter(a.plan.groups, func(g *groupPlan) bool { return g.kind != offsetGroup }) {
+		name := "$dlq." + g.name
+		_, err := readAll(ctx, c, name, func(m client.StoredMessage) error {
+			l, err := dlq.Decode(name, m)
+			if err == nil {
+				final.Letters = append(final.Letters, check.Letter{
+					Content: contentOf(l.Key, l.Value, l.Properties), Group: g.name, Reason: l.Envelope.Reason.String(),
+					Sequence: l.Envelope.Sequence, Attempts: int(l.Envelope.Attempts), Written: m.StoredAt.Sub(a.rec.start),
+				})
+			}
+			return err
+		})
+		if err != nil && !errors.Is(err, client.ErrUnknownTopic) {
+			return final, err
+		}
+	}
+	final.Removed, err = readAll(ctx, c, topic, func(m client.StoredMessage) error {
+		final.Log = append(final.Log, check.Entry{
+			Content: contentOf(m.Key, m.Value, m.Properties), At: check.Position{Partition: int(m.Partition), Sequence: m.Sequence},
+		})
+		return nil
+	})
+	return final, err
+}
+
+// readAll reads a topic to its end, and returns how many messages each partition has lost to retention.
+func readAll(
+	ctx context.Context, c *client.Client, name string, each func(client.StoredMessage) error,
+) (removed map[int]uint64, err error) {
+	r, err := c.NewReader(ctx, name, client.ReaderOptions{StopAtEnd: true})
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	removed = map[int]uint64{}
+	for _, p := range r.Ranges() {
+		removed[int(p.Partition)] = max(p.Start, 1) - 1
+	}
+	for err == nil {
+		var m client.StoredMessage
+		if m, err = r.Next(ctx); err == nil {
+			err = each(m)
+		}
+	}
+	return removed, when(!errors.Is(err, io.EOF), err)
+}
+
+func contentOf(key, value []byte, p client.Properties) check.Content {
+	header, _ := p.Header("h")
+	return check.Content{Key: string(key), Header: string(header), Value: string(value)}
+}
+
+// checkSums requires every group's counters to add up on its leader.
+func (a *auditor) checkSums() error {
+	for _, g := range a.site.groups {
+		if err := g.probe(); err != nil {
+			return err
+		}
+		if _, err := g.nodes[g.lastLeader()].daemon().CheckSums(); err != nil {
+			return err
+		}
+	}
+	return nil
+}

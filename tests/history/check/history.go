@@ -1,0 +1,198 @@
+// Package check decides whether a recorded history keeps the broker's promises. It is pure, and knows nothing of
+// protocols: a client appears only through what it promises and what it was told.
+//
+// No rule bounds how long anything may take. Times only order events, on the one clock of the process that recorded them.
+package check
+
+import (
+	"strings"
+	"time"
+)
+
+// Time counts from the start of the run. Zero means that the event did not happen.
+type Time = time.Duration
+
+// History is what the clients of one topic did and were told, and what the brokers held at the end.
+type History struct {
+	// Spread is set for a topic in several replica groups.
+	Spread bool
+	// Messages are in the order in which they were sent.
+	Messages     []*Message
+	Groups       []*Group
+	Jobs         []*Job
+	Changes      []Change
+	Disturbances []Disturbance
+	Rollbacks    []Rollback
+	Final
+	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
+	Incidents []Violation
+}
+
+// Final is the state of the brokers at the end.
+type Final struct {
+	// Log is ordered by sequence within each partition.
+	Log []Entry
+	// Removed counts the messages that retention took from the start of each partition.
+	Removed map[int]uint64
+	Letters []Letter
+	Views   []View
+}
+
+// Content is what must arrive unchanged. Value starts with the message's id and a colon.
+type Content struct{ Key, Header, Value string }
+
+// ID returns the id of the message.
+func (c Content) ID() string {
+	id, _, _ := strings.Cut(c.Value, ":")
+	return id[:min(len(id), 40)]
+}
+
+// Position is a place in the log. A client that is not told reports Partition -1 or Sequence 0.
+type Position struct {
+	Partition int
+	Sequence  uint64
+}
+
+// Producer is one life of a producing process, with what its library promises.
+type Producer struct {
+	Name string
+	// Once stores a message at most once, and Ordered stores the confirmed ones of a key or partition in order.
+	Once, Ordered bool
+	// Persistent retries until a message is confirmed or refused.
+	Persistent bool
+	// SharesRefusals may report the refusal of an oversized message or batch for other messages too.
+	SharesRefusals bool
+}
+
+// Outcome is what a producer was told.
+type Outcome string
+
+// The outcomes. Only Confirmed says whether the message is stored.
+const (
+	Unknown   Outcome = ""
+	Confirmed Outcome = "confirmed"
+	Refused   Outcome = "refused" // as too large
+	Failed    Outcome = "failed"
+)
+
+// Decision is the fate of a transactional message. Its producer and its checker always agree on it.
+type Decision string
+
+// The decisions.
+const (
+	NoTransaction Decision = ""
+	Commit        Decision = "commit"
+	Abort         Decision = "abort"
+	Undecided     Decision = "undecided"
+)
+
+// Message is one publish.
+type Message struct {
+	Content
+	Producer *Producer `json:"-"`
+	Delay    time.Duration
+	// Oversized is above the topic's limit, so it must be refused.
+	Oversized bool
+	Decision  Decision
+	// Abandoned is prepared and left to the checker. Confirmed then refers to the prepare.
+	Abandoned bool
+
+	Sent, Answered Time
+	Outcome        Outcome
+	Error          string
+	At             Position
+}
+
+// Group is a consumer group, or the producer group whose checks decide transactions.
+type Group struct {
+	Name string
+	// Checker marks the producer group. Its jobs are checks.
+	Checker bool
+	// Shared is a work queue.
+	Shared bool
+	// ByOffset commits positions instead of single messages, as Kafka's groups do. It has no attempts or delays, is
+	// always in order, and does not hold back retention.
+	ByOffset bool
+	// Created is when a client was told that the group exists, and Started when its first worker was launched.
+	Created, Started Time
+}
+
+// Result is how a handler ended.
+type Result string
+
+// The results.
+const (
+	Interrupted Result = "" // its worker was killed first
+	Succeeded   Result = "ack"
+	Errored     Result = "nack"
+	Rejected    Result = "reject"
+	Crashed     Result = "crash" // the job killed its worker
+)
+
+// Job is one run of a handler. Ended is recorded before the worker learns the result.
+type Job struct {
+	Content
+	At            Position
+	Group, Worker string
+	// Attempt is the broker's count, from 1, or 0 if there is none.
+	Attempt int
+	Result  Result
+	// Acknowledged is when the worker reported that the broker had confirmed its acknowledgement.
+	WorkerStarted, Started, Ended, Acknowledged Time
+}
+
+// Entry is a stored message.
+type Entry struct {
+	Content
+	At Position
+}
+
+// Letter is a dead letter.
+type Letter struct {
+	Content
+	Group, Reason string
+	// Sequence is the message's in its partition.
+	Sequence uint64
+	Attempts int
+	Written  Time
+}
+
+// Disturbance is a period in which deliveries could fail through no fault of a handler: a kill, a failover, or a process
+// that did not run, whether it was frozen on purpose or the machine was overloaded.
+type Disturbance struct {
+	What     string
+	From, To Time
+	// Group is the only one affected; empty means all.
+	Group string
+	// Attempts is the most that it can cost a message.
+	Attempts int
+	// Culprit is the id of the message that killed its worker, if that is what happened.
+	Culprit string
+}
+
+// Rollback is a restore that discarded what happened after a backup began, until the restored brokers served.
+type Rollback struct{ From, To Time }
+
+// Setting names a setting of a group, or of the topic if Group is empty.
+type Setting struct{ Group, Name string }
+
+// The settings that rules depend on. Values are in the form of the broker's JSON, or of Kafka's configs.
+const (
+	RetentionMs   = "retention_ms"
+	CleanupPolicy = "cleanup.policy"
+	Ordered       = "ordered"
+)
+
+// Change is a request to give a setting a value. Initial values are changes too.
+type Change struct {
+	Setting
+	Value string
+	// Told is when the request was confirmed, or a description showed the value. Without it the outcome is unknown.
+	Told Time
+}
+
+// View is the value of a setting as one replica group or interface reports it.
+type View struct {
+	Setting
+	Source, Value string
+}

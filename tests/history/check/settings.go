@@ -1,0 +1,49 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+)
+
+// valuesSince returns the values that a setting may have had at t or later. A request with an unknown outcome may take
+// effect at any time.
+func valuesSince(changes []Change, s Setting, t Time) (values []string) {
+	var current []string
+	for _, c := range changes {
+		switch {
+		case c.Setting != s:
+		case c.Told != 0 && c.Told <= t:
+			current = []string{c.Value}
+		default:
+			values = append(values, c.Value)
+		}
+	}
+	return append(values, current...)
+}
+
+// CheckSettings requires all views of a setting to agree, on a value that the changes allow. Replica groups converge
+// in the background, so a recorder calls it until it finds nothing.
+func CheckSettings(changes []Change, views []View) (violations []Violation) {
+	const end = Time(1<<63 - 1)
+	first := map[Setting]View{}
+	for _, v := range views {
+		other, seen := first[v.Setting]
+		if !seen {
+			first[v.Setting] = v
+		}
+		text := fmt.Sprintf("%s reports %s = %s", v.Source, v.Setting, v.Value)
+		if allowed := valuesSince(changes, v.Setting, end); len(allowed) > 0 && !slices.Contains(allowed, v.Value) {
+			violations = append(violations, Violation{Settings, fmt.Sprintf("%s, but clients were told %v", text, allowed)})
+		} else if seen && other.Value != v.Value {
+			violations = append(violations, Violation{Settings, fmt.Sprintf("%s, and %s %s", text, other.Source, other.Value)})
+		}
+	}
+	return violations
+}
+
+func (s Setting) String() string {
+	if s.Group == "" {
+		return s.Name
+	}
+	return s.Name + " of " + s.Group
+}

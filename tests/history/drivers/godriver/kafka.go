@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// kafkaClient has shorter pauses and timeouts than the defaults, so that it reacts within a fault.
+func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(append(opts,
+		kgo.SeedBrokers(strings.Split(s.options["server"], ",")...),
+		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, func() string {
+			return time.Now().Format("15:04:05.000000 ")
+		})),
+		kgo.MetadataMinAge(100*time.Millisecond), kgo.RequestTimeoutOverhead(time.Second),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }))...)
+}
+
+func produceKafka(s *session) error {
+	codecs := map[string]kgo.CompressionCodec{
+		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
+		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+	}
+	opts := []kgo.Opt{
+		kgo.DefaultProduceTopic(s.options["topic"]), kgo.ProducerBatchCompression(codecs[s.options["compression"]]),
+		kgo.ProduceRequestTimeout(time.Second),
+		// The default of 4 would be used up within a fault, at these short pauses.
+		kgo.UnknownTopicRetries(100),
+	}
+	if s.options["idempotent"] == "false" {
+		opts = append(opts, kgo.DisableIdempotentWrite())
+	}
+	c, err := s.kafkaClient(opts...)
+	if err != nil {
+		return err
+	}
+	s.say("ready")
+	for m := range s.messages {
+		r := &kgo.Record{Value: []byte(m.value)}
+		if m.key != "" {
+			r.Key = []byte(m.key)
+		}
+		if m.header != "" {
+			r.Headers = []kgo.RecordHeader{{Key: headerName, Value: []byte(m.header)}}
+		}
+		c.Produce(context.Background(), r, func(r *kgo.Record, err error) {
+			switch {
+			case errors.Is(err, kerr.MessageTooLarge):
+				s.fail("refused", m.id, err)
+			case err != nil:
+				s.fail("failed", m.id, err)
+			default:
+				s.say("ok", m.id, r.Partition, r.Offset+1)
+			}
+		})
+	}
+	return nil
+}
+
+func consumeKafka(s *session) error {
+	balancers := map[string]kgo.GroupBalancer{
+		"range": kgo.RangeBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer(),
+	}
+	c, err := s.kafkaClient(kgo.ConsumerGroup(s.options["group"]), kgo.ConsumeTopics(s.options["topic"]),
+		kgo.Balancers(balancers[s.options["assignor"]]), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.SessionTimeout(3*time.Second), kgo.RebalanceTimeout(6*time.Second),
+		kgo.HeartbeatInterval(300*time.Millisecond), kgo.FetchMaxWait(500*time.Millisecond))
+	if err != nil {
+		return err
+	}
+	defer c.CloseAllowingRebalance()
+	s.say("ready")
+	for ; s.running.Err() == nil; c.AllowRebalance() {
+		fetches := c.PollRecords(s.running, 50)
+		fetches.EachError(func(_ string, _ int32, err error) { log.Print(err) })
+		var tokens []int
+		for _, r := range fetches.Records() {
+			j := job{Partition: int(r.Partition), Sequence: int(r.Offset + 1), Key: string(r.Key), Value: string(r.Value)}
+			for _, h := range r.Headers {
+				if h.Key == headerName {
+					j.Header = string(h.Value)
+				}
+			}
+			token, _ := s.handle(j)
+			tokens = append(tokens, token)
+		}
+		if err := c.CommitRecords(context.Background(), fetches.Records()...); err != nil {
+			log.Print(err)
+			continue
+		}
+		for _, token := range tokens {
+			s.say("acked", token)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,178 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// fault is something that goes wrong for a while.
+type fault struct {
+	name string
+	// weight is how likely a step of the plan is to have the fault; 0 rules it out.
+	weight func(p *Plan) int
+	// victims, if set, returns the groups whose workers it can hit. It then disturbs only one of those.
+	victims func(p *Plan) []*groupPlan
+	// harmless faults cannot cost a message an attempt. Any other can cost one, and more while a process stalls.
+	harmless bool
+	// alone rules out a change in the same step.
+	alone bool
+	// inject calls hold while the fault lasts, and then repairs it. The run waits until all brokers are healthy.
+	inject func(ctx context.Context, r *run, s *step, hold func()) error
+}
+
+func always(weight int) func(*Plan) int { return func(*Plan) int { return weight } }
+
+func inCluster(weight int) func(*Plan) int {
+	return func(p *Plan) int { return when(p.nodes > 1, weight) }
+}
+
+func whenSpread(weight int) func(*Plan) int {
+	return func(p *Plan) int { return when(p.spread(), weight) }
+}
+
+var faults = []*fault{
+	{name: "nothing", weight: always(1), harmless: true, inject: func(_ context.Context, _ *run, _ *step, hold func()) error {
+		hold()
+		return nil
+	}},
+	{name: "kill the leader", weight: always(4), inject: onNodes(leader, kill)},
+	{name: "restart the leader", weight: always(1), inject: onNodes(leader, restart)},
+	{name: "freeze the leader", weight: always(3), inject: onNodes(leader, freeze)},
+	{name: "kill a follower", weight: inCluster(1), inject: onNodes(aFollower, kill)},
+	{name: "freeze a follower", weight: inCluster(1), inject: onNodes(aFollower, freeze)},
+	{name: "kill both followers", weight: inCluster(1), inject: onNodes(followers, kill)},
+	{name: "transfer leadership", weight: inCluster(3), inject: transfer},
+	{name: "kill the replica group", inject: onNodes(allNodes, kill), weight: func(p *Plan) int {
+		return inCluster(1)(p) + whenSpread(12)(p)
+	}},
+	{name: "kill etcd", weight: whenSpread(2), harmless: true, inject: killEtcd},
+	{name: "kill the controller", weight: whenSpread(2), harmless: true, inject: killController},
+	workerFault("kill a worker", 3, (*workers).kill, hogs),
+	workerFault("freeze a worker", 2, (*workers).freeze, hogs),
+	workerFault("stop a worker", 3, (*workers).stop),
+	{name: "kill a producer", weight: always(1), inject: killProducer},
+	{name: "move by a final backup", weight: always(2), alone: true, inject: move},
+	{name: "restore an older backup", weight: always(2), alone: true, inject: rollBack},
+}
+
+// The selectors of onNodes.
+func leader(nodes []*node, leader, _ int) []*node { return nodes[leader : leader+1] }
+
+func allNodes(nodes []*node, _, _ int) []*node { return nodes }
+
+func followers(nodes []*node, leader, _ int) []*node {
+	return slices.Delete(slices.Clone(nodes), leader, leader+1)
+}
+
+func aFollower(nodes []*node, leader, pick int) []*node {
+	others := followers(nodes, leader, pick)
+	return []*node{others[pick%len(others)]}
+}
+
+// The actions of onNodes.
+func kill(n *node) (undo func() error, err error) {
+	n.daemon().Kill()
+	return n.launch, nil
+}
+
+func restart(n *node) (undo func() error, err error) {
+	return n.launch, n.daemon().Stop(harness.DefaultStopTimeout)
+}
+
+func freeze(n *node) (undo func() error, err error) {
+	return func() error { return n.daemon().Signal(syscall.SIGCONT) }, n.daemon().Signal(syscall.SIGSTOP)
+}
+
+func onNodes(
+	selector func(nodes []*node, leader, pick int) []*node, action func(*node) (undo func() error, err error),
+) func(context.Context, *run, *step, func()) error {
+	return func(_ context.Context, r *run, s *step, hold func()) (err error) {
+		g := r.site.groups[s.replicaGroup]
+		for _, n := range selector(g.nodes, g.lastLeader(), s.pick) {
+			undo, failure := action(n)
+			if failure != nil {
+				return failure
+			}
+			defer func() { err = errors.Join(err, undo()) }()
+		}
+		hold()
+		return nil
+	}
+}
+
+func transfer(ctx context.Context, r *run, s *step, hold func()) error {
+	g := r.site.groups[s.replicaGroup]
+	target := aFollower(g.nodes, g.lastLeader(), s.pick)[0]
+	_, _ = r.site.mortarmq(ctx, g, "leader", "transfer", fmt.Sprint(target.id)) // a follower that lags may be refused
+	hold()
+	return nil
+}
+
+func killEtcd(_ context.Context, r *run, _ *step, hold func()) error {
+	r.site.etcd.kill()
+	hold()
+	return r.site.startEtcd()
+}
+
+func killController(_ context.Context, r *run, _ *step, hold func()) error {
+	r.site.controller.kill()
+	hold()
+	return r.site.startController()
+}
+
+// workerFault hits a worker of a group that runs from the start and has no job with one of these behaviors.
+func workerFault(name string, weight int, hit func(w *workers, pick int, hold func()), except ...behavior) *fault {
+	victims := func(p *Plan) []*groupPlan {
+		return filter(p.groups, func(g *groupPlan) bool {
+			return len(g.workers) > 0 && !g.midway && !g.late && !slices.ContainsFunc(except, g.has)
+		})
+	}
+	return &fault{
+		name: name, victims: victims, weight: func(p *Plan) int { return when(len(victims(p)) > 0, weight) },
+		inject: func(_ context.Context, r *run, s *step, hold func()) error {
+			hit(r.workers[s.victims], s.pick, hold)
+			return nil
+		},
+	}
+}
+
+func killProducer(_ context.Context, r *run, s *step, hold func()) error {
+	r.producers[s.pick%len(r.producers)].replace()
+	hold()
+	return nil
+}
+
+// move replaces a replica group by a copy at the same addresses. Nothing may be lost.
+func move(ctx context.Context, r *run, s *step, hold func()) error {
+	g, dir := r.site.groups[s.replicaGroup], filepath.Join(r.site.dir, fmt.Sprint("backup-", r.rec.now()))
+	if err := r.site.backUp(ctx, g, dir, "--final"); err != nil {
+		return err
+	}
+	hold()
+	g.kill()
+	return r.site.restore(ctx, g, dir)
+}
+
+// rollBack restores a backup after the replica group has gone on for a while.
+func rollBack(ctx context.Context, r *run, s *step, hold func()) error {
+	from := r.rec.now()
+	g, dir := r.site.groups[s.replicaGroup], filepath.Join(r.site.dir, fmt.Sprint("backup-", from))
+	if err := r.site.backUp(ctx, g, dir); err != nil {
+		return err
+	}
+	hold()
+	g.kill()
+	// The manual has Kafka's clients restarted, since offsets are reused.
+	resume := r.suspendClients(kafkaPort)
+	err := r.site.restore(ctx, g, dir)
+	r.rec.update(func(h *check.History) { h.Rollbacks = append(h.Rollbacks, check.Rollback{From: from, To: r.rec.now()}) })
+	resume()
+	return err
+}

@@ -1,0 +1,105 @@
+package history
+
+import (
+	"flag"
+	"fmt"
+	"reflect"
+	"testing"
+)
+
+var commit = flag.String("commit", "", "test the programs and clients of this commit instead of the working tree")
+
+// runSeeds runs each seed as a parallel subtest.
+func runSeeds(t *testing.T, basic bool, seeds ...uint64) {
+	t.Parallel()
+	programs, err := Build(t.Context(), *commit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(programs.Close)
+	for _, seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			r, err := programs.Run(t.Context(), NewPlan(seed, basic), 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if t.Log(r); len(r.Violations) > 0 {
+				t.Fail()
+			}
+		})
+	}
+}
+
+func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) { runSeeds(t, true, 3, 6) }
+
+func TestPlan_DependsOnlyOnTheSeed(t *testing.T) {
+	for seed := range uint64(20) {
+		a, b := NewPlan(seed, false), NewPlan(seed, false)
+		if a.String() != b.String() || !reflect.DeepEqual(a.producers[0].waves, b.producers[0].waves) {
+			t.Fatalf("seed %d has two plans:\n%s\n%s", seed, a, b)
+		}
+	}
+}
+
+func TestPlan_AnyLapOfSeedsFeaturesEveryDriver(t *testing.T) {
+	lap := uint64(len(topologies))
+	for first := uint64(0); first < 30*lap; first += lap {
+		plain, spread := map[*driver]bool{}, map[*driver]bool{}
+		for seed := first; seed < first+lap; seed++ {
+			p := &Plan{Seed: seed, topology: topologies[seed%lap]}
+			d := p.featuredDriver()
+			plain[d], spread[d] = plain[d] || !p.spread(), spread[d] || p.spread()
+		}
+		for _, d := range drivers {
+			if d.has(consumes) && (!plain[d] || d.has(spreads) && !spread[d]) {
+				t.Fatalf("seeds %d to %d leave out %s: lengthen the list of topologies", first, first+lap-1, d.name)
+			}
+		}
+	}
+}
+
+func TestPlan_AHundredSeedsUseEveryTableEntry(t *testing.T) {
+	used := map[any]bool{}
+	for seed := range uint64(100) {
+		p := NewPlan(seed, false)
+		for _, c := range p.clients() {
+			used[c.driver] = true
+		}
+		for _, s := range p.steps {
+			used[s.fault], used[s.change] = true, true
+		}
+		for _, g := range p.groups {
+			for _, b := range g.special {
+				used[b] = true
+			}
+		}
+	}
+	want := map[string]any{}
+	for _, d := range drivers {
+		want[d.name] = d
+	}
+	for _, f := range faults {
+		want[f.name] = f
+	}
+	for _, c := range changes {
+		want[c.name] = c
+	}
+	for _, b := range []behavior{failsOnce, poisoned, rejected, slow, hogs, crashes} {
+		want[string(b)] = b
+	}
+	for name, entry := range want {
+		if !used[entry] {
+			t.Errorf("no plan has %q", name)
+		}
+	}
+}
+
+func TestPlan_BasicOnesNeedOnlyGo(t *testing.T) {
+	for seed := range uint64(30) {
+		p := NewPlan(seed, true)
+		if p.spread() || len(filter(p.clients(), func(c clientPlan) bool { return c.driver.has(external) })) > 0 {
+			t.Fatalf("seed %d:\n%s", seed, p)
+		}
+	}
+}

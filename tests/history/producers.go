@@ -1,0 +1,100 @@
+package history
+
+import (
+	"errors"
+	"strings"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// producer sends the messages of a producerPlan, and records their outcomes.
+type producer struct {
+	*producerPlan
+	sessions *sessions
+	rec      *recorder
+	// checkers answers the checks that a transactional producer gets.
+	checkers *workers
+
+	mu      sync.Mutex
+	session *session
+	life    *check.Producer
+	// open are the messages that the current session has not answered, by id.
+	open map[string]*check.Message
+}
+
+// start begins a new life. What the last one left open stays unknown.
+func (p *producer) start() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	life, open, group := p.driver.promises, map[string]*check.Message{}, p.name
+	if p.options["idempotent"] == "false" {
+		life.Once, life.Ordered = false, false
+	}
+	if p.driver.has(transactions) {
+		group = p.checkers.name
+	}
+	p.session = p.sessions.start(p.name, "produce", group, p.clientPlan, func(s *session, fields []string) error {
+		if fields[0] == "job" {
+			return p.checkers.listen(s, fields)
+		}
+		return p.answered(open, fields)
+	})
+	life.Name = p.session.name
+	p.life, p.open = &life, open
+}
+
+func (p *producer) kill() {
+	p.mu.Lock()
+	s := p.session
+	p.mu.Unlock()
+	s.kill()
+}
+
+func (p *producer) replace() {
+	p.kill()
+	p.start()
+}
+
+func (p *producer) send(b burst) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, m := range b {
+		m.Producer, m.Sent, p.open[m.ID()] = p.life, p.rec.now(), &m
+		p.rec.update(func(h *check.History) { h.Messages = append(h.Messages, &m) })
+		decision := string(m.Decision)
+		if m.Abandoned {
+			decision = "abandon"
+		}
+		p.session.say("send", m.ID(), m.Key, m.Header, millis(m.Delay), decision, m.Value)
+	}
+}
+
+func (p *producer) answered(open map[string]*check.Message, fields []string) (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	m := open[fields[1]]
+	if m == nil {
+		return errors.New("no such message is waiting for an outcome")
+	}
+	delete(open, fields[1])
+	p.rec.update(func(*check.History) {
+		switch m.Answered = p.rec.now(); {
+		case fields[0] == "ok" && len(fields) == 4:
+			m.Outcome = check.Confirmed
+			m.At, err = parsePosition(fields[2], fields[3])
+		case fields[0] == string(check.Refused), fields[0] == string(check.Failed):
+			m.Outcome, m.Error = check.Outcome(fields[0]), strings.Join(fields[2:], " ")
+		default:
+			err = errors.New("unknown outcome")
+		}
+	})
+	return err
+}
+
+// waiting returns the current session's name and how many outcomes it owes.
+func (p *producer) waiting() (name string, count int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.session.name, len(p.open)
+}

@@ -1,0 +1,82 @@
+package history
+
+import (
+	"log"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// recorder holds the history of a run, and its clock.
+type recorder struct {
+	start time.Time
+	log   *log.Logger
+
+	mu      sync.Mutex
+	history check.History
+}
+
+func (r *recorder) now() check.Time { return time.Since(r.start) }
+
+// update runs f with the lock that guards the history and all that it points to.
+func (r *recorder) update(f func(h *check.History)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f(&r.history)
+}
+
+func (r *recorder) incident(rule check.Rule, err error) {
+	if err == nil {
+		return
+	}
+	r.log.Printf("%s: %v", rule, err)
+	r.update(func(h *check.History) {
+		h.Incidents = append(h.Incidents, check.Violation{Rule: rule, Text: err.Error()})
+	})
+}
+
+// disturbed records a disturbance that ends now.
+func (r *recorder) disturbed(d check.Disturbance) {
+	d.To = r.now()
+	r.update(func(h *check.History) { h.Disturbances = append(h.Disturbances, d) })
+}
+
+func (r *recorder) updateGroup(name string, f func(g *check.Group)) {
+	r.update(func(h *check.History) {
+		for _, g := range h.Groups {
+			if g.Name == name {
+				f(g)
+			}
+		}
+	})
+}
+
+func (r *recorder) groupCreated(name string) {
+	r.updateGroup(name, func(g *check.Group) { g.Created = r.now() })
+}
+
+const (
+	// pulsePeriod is how often a running process shows that it runs.
+	pulsePeriod = 200 * time.Millisecond
+	// longestGap is the longest time between two beats that cannot let a lease expire. Clients renew after a third.
+	longestGap = shortestLease / 2
+)
+
+// pulse records the stalls of a process, from the gaps between its signs of life. A stall of the test itself shows
+// as one of every process.
+type pulse struct {
+	rec         *recorder
+	name, group string
+	last        check.Time
+}
+
+func (p *pulse) beat() {
+	now := p.rec.now()
+	if gap := now - p.last; p.last != 0 && gap > longestGap {
+		p.rec.disturbed(check.Disturbance{
+			What: p.name + " stalled", From: p.last, Group: p.group, Attempts: 1 + int(gap/shortestLease),
+		})
+	}
+	p.last = now
+}

@@ -1,0 +1,86 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// DefaultPatience is how long a run may go without progress. It only ends a run that hangs.
+const DefaultPatience = 90 * time.Second
+
+// examplesPerRule bounds a report; the run's directory has all violations.
+const examplesPerRule = 3
+
+// Result is the verdict on one seed.
+type Result struct {
+	Plan       *Plan
+	Violations []check.Violation
+	// Dir has the logs, the data and the history of a run with violations.
+	Dir string
+
+	commit, totals string
+}
+
+// Run carries out a plan and checks its history. patience may be 0 for DefaultPatience. An error says that there is no
+// verdict.
+func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) (*Result, error) {
+	dir, err := os.MkdirTemp("", fmt.Sprintf("mortarmq-history-%d-", plan.Seed))
+	if err != nil {
+		return nil, err
+	}
+	began := time.Now()
+	h, complete, err := record(ctx, p, plan, dir, cmp.Or(patience, DefaultPatience))
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
+	if complete {
+		r.Violations = check.Check(h)
+	}
+	if len(r.Violations) == 0 {
+		return r, os.RemoveAll(dir)
+	}
+	r.Dir = dir
+	text, err := json.MarshalIndent(map[string]any{"Violations": r.Violations, "History": h}, "", " ")
+	return r, errors.Join(err, os.WriteFile(filepath.Join(dir, "history.json"), text, 0o600))
+}
+
+func totals(h *check.History, took time.Duration) string {
+	var confirmed, removed uint64
+	for _, m := range h.Messages {
+		confirmed += when(m.Outcome == check.Confirmed, uint64(1))
+	}
+	for _, n := range h.Removed {
+		removed += n
+	}
+	return fmt.Sprintf("%d of %d confirmed, %d expired, %d jobs, %d dead letters, %d disturbances, %.0f s",
+		confirmed, len(h.Messages), removed, len(h.Jobs), len(h.Letters), len(h.Disturbances), took.Seconds())
+}
+
+// String is one line for a clean run. Otherwise it has the plan, examples of each rule's violations, and how to replay.
+func (r *Result) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "seed %d: %s (%s; %s)", r.Plan.Seed, cmp.Or(when(r.Dir != "", "FAILED"), "ok"), r.Plan.Summary(), r.totals)
+	if len(r.Violations) == 0 {
+		return b.String()
+	}
+	fmt.Fprintf(&b, "\n%s", r.Plan)
+	counts := map[check.Rule]int{}
+	for _, v := range r.Violations {
+		if counts[v.Rule]++; counts[v.Rule] <= examplesPerRule {
+			fmt.Fprintf(&b, "- %s\n", v)
+		}
+	}
+	fmt.Fprintf(&b, "violations: %v\nlogs: %s\nreplay: go run ./tests/history/cmd/history --first %d --repeat 5%s%s",
+		counts, r.Dir, r.Plan.Seed, when(r.Plan.Basic, " --basic"), when(r.commit != "", " --commit "+r.commit))
+	return strings.ReplaceAll(b.String(), "\n", "\n    ")
+}

@@ -1,0 +1,306 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+const (
+	// burstPause separates the bursts of a wave before a fault. During a fault they fill its time.
+	burstPause = 40 * time.Millisecond
+	// changeGrace is how much longer a fault lasts if its change has not ended.
+	changeGrace = 3 * time.Second
+	settlePause = 200 * time.Millisecond
+)
+
+// run carries out a Plan.
+type run struct {
+	plan     *Plan
+	patience time.Duration
+
+	rec       *recorder
+	site      *site
+	admin     *admin
+	auditor   *auditor
+	sessions  *sessions
+	producers []*producer
+	workers   map[*groupPlan]*workers
+}
+
+// record runs a plan with its files in dir, and returns what happened. complete is false if the run broke off before
+// the log was read; only the incidents count then.
+func record(ctx context.Context, programs *Programs, p *Plan, dir string, patience time.Duration) (
+	h *check.History, complete bool, err error,
+) {
+	file, err := os.Create(filepath.Join(dir, "run.log"))
+	if err != nil {
+		return nil, false, err
+	}
+	defer file.Close()
+	rec := &recorder{start: time.Now(), log: log.New(file, "", log.Lmicroseconds), history: check.History{Spread: p.spread()}}
+	rec.log.Printf("seed %d:\n%s", p.Seed, p)
+
+	running, cancel := context.WithCancel(ctx)
+	r := &run{plan: p, patience: patience, rec: rec, site: newSite(programs, p, dir, rec.log)}
+	r.admin, r.sessions = &admin{r.site, rec}, &sessions{ctx: running, site: r.site, rec: rec}
+	r.auditor, r.workers = &auditor{p, r.site, r.admin, rec}, map[*groupPlan]*workers{}
+	var probes sync.WaitGroup
+	for _, n := range r.site.nodes() {
+		probes.Go(func() { r.watch(running, n) })
+	}
+	err = r.perform(running)
+	rec.incident(check.Broken, errors.Join(err, r.site.crashed()))
+	// Jobs that are still running must not count as finished, so their drivers go first.
+	r.sessions.killAll()
+	cancel()
+	r.sessions.readers.Wait()
+	r.site.close()
+	probes.Wait()
+	return &rec.history, err == nil, ctx.Err()
+}
+
+// watch records the stalls of a broker.
+func (r *run) watch(ctx context.Context, n *node) {
+	for alive := (pulse{rec: r.rec, name: n.name}); sleep(ctx, pulsePeriod); alive.beat() {
+		if d := n.daemon(); d != nil {
+			_, _, _ = d.Health() // only its duration matters
+		}
+	}
+}
+
+// within bounds a phase of the run.
+func (r *run) within(ctx context.Context, phase func(context.Context) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, r.patience, fmt.Errorf("gave up after %v", r.patience))
+	defer cancel()
+	return phase(ctx)
+}
+
+func (r *run) perform(ctx context.Context) error {
+	if err := r.within(ctx, r.setUp); err != nil {
+		return err
+	}
+	if err := r.within(ctx, r.sessions.awaitReady); err != nil {
+		return err
+	}
+	for i, s := range r.plan.steps {
+		r.sendWave(ctx, 2*i, 0, burstPause)
+		if err := r.within(ctx, func(ctx context.Context) error { return r.step(ctx, s, 2*i+1) }); err != nil {
+			return fmt.Errorf("step %d: %w", i, err)
+		}
+	}
+	r.sendWave(ctx, 2*len(r.plan.steps), 0, burstPause)
+	if r.plan.mayTrim() {
+		if err := r.within(ctx, r.provokeRetention); err != nil {
+			return err
+		}
+	}
+	for _, g := range filter(r.plan.groups, func(g *groupPlan) bool { return g.late }) {
+		r.workers[g].start()
+	}
+	return r.finish(ctx)
+}
+
+func (r *run) setUp(ctx context.Context) error {
+	if err := r.site.start(ctx); err != nil {
+		return err
+	}
+	if err := r.admin.createTopic(ctx, r.plan); err != nil {
+		return err
+	}
+	for _, g := range r.plan.groups {
+		r.workers[g] = newWorkers(r.plan, g, r.sessions)
+		if g.native() && !g.midway {
+			if err := r.admin.createGroup(ctx, g); err != nil {
+				return err
+			}
+		}
+		if !g.midway && !g.late {
+			r.workers[g].start()
+		}
+	}
+	for _, plan := range r.plan.producers {
+		p := &producer{producerPlan: plan, sessions: r.sessions, rec: r.rec, checkers: r.workers[r.plan.checkers()]}
+		p.start()
+		r.producers = append(r.producers, p)
+	}
+	return nil
+}
+
+func (r *run) sendBurst(wave, i int) {
+	for _, p := range r.producers {
+		p.send(p.waves[wave][i])
+	}
+}
+
+func (r *run) sendWave(ctx context.Context, wave, from int, pause time.Duration) {
+	for i := from; i < burstsPerWave; i++ {
+		r.sendBurst(wave, i)
+		sleep(ctx, pause)
+	}
+}
+
+// step injects a fault while the first burst of a wave is in flight, and sends the others while it lasts.
+func (r *run) step(ctx context.Context, s *step, wave int) error {
+	var changeErr error
+	var changing sync.WaitGroup
+	hold := func() {
+		grace, changed := context.WithTimeout(ctx, s.hold+changeGrace)
+		changing.Go(func() {
+			defer changed()
+			if s.change != nil {
+				changeErr = s.change.apply(ctx, r, s)
+			}
+		})
+		r.sendWave(ctx, wave, 1, s.hold/(burstsPerWave-1))
+		<-grace.Done()
+		r.rec.log.Print("repairing")
+	}
+	r.rec.log.Printf("at %v: %s", r.rec.now(), s)
+	from := r.rec.now()
+	r.sendBurst(wave, 0)
+	sleep(ctx, time.Duration(s.pick)*time.Millisecond)
+	err := s.fault.inject(ctx, r, s, hold)
+	if err == nil {
+		err = r.site.awaitHealthy(ctx)
+	}
+	if d := (check.Disturbance{What: s.fault.name, From: from, Attempts: 1}); !s.fault.harmless {
+		if s.victims != nil {
+			d.Group = s.victims.name
+		}
+		r.rec.disturbed(d)
+	}
+	changing.Wait()
+	return errors.Join(err, changeErr)
+}
+
+// suspendClients kills the drivers on a port, and returns a function that starts their successors.
+func (r *run) suspendClients(p port) (resume func()) {
+	var starts []func()
+	for _, producer := range filter(r.producers, func(c *producer) bool { return c.driver.port == p }) {
+		producer.kill()
+		starts = append(starts, producer.start)
+	}
+	for _, w := range r.workers {
+		for _, s := range w.using(p) {
+			s.kill()
+			starts = append(starts, func() { w.replace(s) })
+		}
+	}
+	return func() {
+		for _, start := range starts {
+			start()
+		}
+	}
+}
+
+// provokeRetention lets the last messages expire and replaces the leaders, because a new leader applies retention at
+// once and then only every 30 s.
+func (r *run) provokeRetention(ctx context.Context) error {
+	sleep(ctx, shortRetention+settlePause)
+	r.rec.log.Print("killing the leaders to provoke retention")
+	defer r.rec.disturbed(check.Disturbance{What: "provoke retention", From: r.rec.now(), Attempts: 1})
+	for _, g := range r.site.groups {
+		n := g.nodes[g.lastLeader()]
+		n.daemon().Kill()
+		if err := n.launch(); err != nil {
+			return err
+		}
+	}
+	defer sleep(ctx, 2*settlePause)
+	return r.site.awaitHealthy(ctx)
+}
+
+// finish waits until nothing is left to do, and reads the final state. A publish that failed may still be stored
+// late and retention may trim, so it reads until a quiet moment lies between two equal logs.
+func (r *run) finish(ctx context.Context) error {
+	var previous *check.Final
+	for {
+		views, stuck := r.settle(ctx)
+		var final check.Final
+		err := r.within(ctx, func(ctx context.Context) error {
+			return retry(ctx, "reading the log", func() (err error) {
+				final, err = r.auditor.read(ctx)
+				return errors.Join(err, when(!stuck, r.auditor.checkSums()))
+			})
+		})
+		if err != nil {
+			return err
+		}
+		if stuck || previous != nil && len(previous.Log) == len(final.Log) && maps.Equal(previous.Removed, final.Removed) {
+			final.Views = views
+			r.rec.update(func(h *check.History) { h.Final = final })
+			return nil
+		}
+		previous = &final
+	}
+}
+
+// settle waits while the run makes progress, and records an incident if it stops before all is done.
+func (r *run) settle(ctx context.Context) (views []check.View, stuck bool) {
+	seen := map[string]bool{}
+	for progress := time.Now(); ; {
+		var left []string
+		err := r.within(ctx, func(ctx context.Context) (err error) {
+			left, views, err = r.remaining(ctx)
+			return err
+		})
+		state := strings.Join(left, "; ")
+		switch {
+		case err != nil:
+			state = err.Error()
+		case len(left) == 0:
+			return views, false
+		case !seen[state]:
+			r.rec.log.Printf("at %v: %s", r.rec.now(), state)
+			seen[state], progress = true, time.Now()
+		}
+		if time.Since(progress) > r.patience || r.site.crashed() != nil || !sleep(ctx, settlePause) {
+			r.rec.incident(check.Stuck, fmt.Errorf("no progress for %v: %s", time.Since(progress).Round(time.Second), state))
+			return views, true
+		}
+	}
+}
+
+// remaining lists what is still to happen. It asks in the order in which work flows, so an empty list is final.
+func (r *run) remaining(ctx context.Context) (left []string, views []check.View, err error) {
+	for _, p := range r.producers {
+		if name, n := p.waiting(); n > 0 {
+			left = append(left, fmt.Sprintf("%s has %d publishes without an outcome", name, n))
+		}
+	}
+	if n, err := r.auditor.pendingTransactions(ctx); err != nil {
+		return nil, nil, err
+	} else if n > 0 {
+		left = append(left, fmt.Sprintf("%d transactions are pending", n))
+	}
+	published := len(left) == 0
+	s, err := r.auditor.status(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, g := range r.plan.groups {
+		n, w := s.unfinished[g.name], r.workers[g]
+		if n > 0 {
+			left = append(left, fmt.Sprintf("%s has %d unfinished messages%s", g.name, n, when(w.held() > 0, " and a busy worker")))
+		}
+		if published && n <= w.held() {
+			w.release()
+		}
+	}
+	r.rec.update(func(h *check.History) {
+		for _, v := range check.CheckSettings(h.Changes, s.views) {
+			left = append(left, v.Text)
+		}
+	})
+	return append(left, s.missing...), s.views, nil
+}

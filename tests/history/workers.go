@@ -1,0 +1,218 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// longestJob bounds every handler that does not hog its worker, for drivers that must name their lease in advance.
+const longestJob = 4 * time.Second
+
+// workers runs the handlers of a group, for whichever driver processes it has.
+type workers struct {
+	*groupPlan
+	sessions *sessions
+	rec      *recorder
+	// decisions are the results of the checks of transactions, by message id.
+	decisions map[string]check.Result
+	// release ends the job that hogs its worker.
+	release func()
+	hogging context.Context
+
+	mu sync.Mutex
+	// current has the newest session of each of the plan's workers, once they have started.
+	current []*session
+	runs    map[string]int // by message id
+	hog     *session
+}
+
+func newWorkers(p *Plan, g *groupPlan, ss *sessions) *workers {
+	w := &workers{
+		groupPlan: g, sessions: ss, rec: ss.rec, runs: map[string]int{}, decisions: map[string]check.Result{},
+	}
+	w.hogging, w.release = context.WithCancel(ss.ctx)
+	results := map[check.Decision]check.Result{
+		check.Commit: check.Succeeded, check.Abort: check.Rejected, check.Undecided: check.Errored,
+	}
+	for _, producer := range p.producers {
+		for _, m := range slices.Concat(slices.Concat(producer.waves...)...) {
+			w.decisions[m.ID()] = results[m.Decision]
+		}
+	}
+	w.rec.update(func(h *check.History) {
+		h.Groups = append(h.Groups, &check.Group{
+			Name: g.name, Checker: g.kind == checkerGroup, Shared: g.kind == sharedGroup, ByOffset: g.kind == offsetGroup,
+		})
+	})
+	return w
+}
+
+func (w *workers) launch(c clientPlan) *session {
+	w.rec.updateGroup(w.name, func(g *check.Group) {
+		if g.Started == 0 {
+			g.Started = w.rec.now()
+		}
+	})
+	longest := longestJob + when(w.has(hogs), 30*time.Minute)
+	return w.sessions.start(w.name, "consume", w.name, c, w.listen, "longest_job_ms="+millis(longest))
+}
+
+func (w *workers) start() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, c := range w.workers {
+		w.current = append(w.current, w.launch(c))
+	}
+}
+
+// visit has one worker join the group and leave it.
+func (w *workers) visit(ctx context.Context) error {
+	s := w.launch(w.workers[0])
+	if err := s.awaitReady(ctx); err != nil {
+		return err
+	}
+	w.rec.groupCreated(w.name)
+	s.stop()
+	select {
+	case <-s.exited:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// replace starts a successor, unless s has one.
+func (w *workers) replace(s *session) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if i := slices.Index(w.current, s); i >= 0 {
+		w.current[i] = w.launch(w.workers[i])
+	}
+}
+
+// choose prefers the worker that is hogged.
+func (w *workers) choose(pick int) *session {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if slices.Contains(w.current, w.hog) {
+		return w.hog
+	}
+	return w.current[pick%len(w.current)]
+}
+
+func (w *workers) kill(pick int, hold func()) {
+	s := w.choose(pick)
+	s.kill()
+	hold()
+	w.replace(s)
+}
+
+func (w *workers) stop(pick int, hold func()) {
+	s := w.choose(pick)
+	s.stop()
+	hold()
+	w.replace(s)
+}
+
+func (w *workers) freeze(pick int, hold func()) {
+	s := w.choose(pick)
+	s.signal(syscall.SIGSTOP)
+	hold()
+	s.signal(syscall.SIGCONT)
+}
+
+// using returns the current sessions on a port.
+func (w *workers) using(p port) []*session {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return filter(w.current, func(s *session) bool { return s.driver.port == p })
+}
+
+// held counts the messages that cannot finish before release.
+func (w *workers) held() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for id, b := range w.special {
+		if b == hogs && w.runs[id] == 1 && w.hogging.Err() == nil {
+			return 1
+		}
+	}
+	return 0
+}
+
+func (w *workers) listen(s *session, fields []string) (err error) {
+	token := fields[1]
+	if fields[0] == "acked" {
+		w.rec.update(func(*check.History) {
+			if j := s.jobs[token]; j != nil {
+				j.Acknowledged = w.rec.now()
+			}
+		})
+		return nil
+	}
+	if fields[0] != "job" || len(fields) != 8 {
+		return errors.New("not a job")
+	}
+	j := &check.Job{Group: w.name, Worker: s.name, WorkerStarted: s.started, Started: w.rec.now()}
+	j.Content = check.Content{Key: present(fields[5]), Header: present(fields[6]), Value: present(fields[7])}
+	if j.At, err = parsePosition(fields[2], fields[3]); err != nil {
+		return err
+	}
+	if j.Attempt, err = strconv.Atoi(fields[4]); err != nil {
+		return err
+	}
+	w.rec.update(func(h *check.History) { h.Jobs, s.jobs[token] = append(h.Jobs, j), j })
+	w.sessions.readers.Go(func() { w.handle(s, token, j) })
+	return nil
+}
+
+// handle is the handler. Its result is recorded first, so that whatever the broker does next comes later in the history.
+func (w *workers) handle(s *session, token string, j *check.Job) {
+	result := w.work(s, j.ID())
+	if result == check.Rejected && w.kind != checkerGroup && !s.driver.has(rejects) {
+		result = check.Errored
+	}
+	if !s.running() {
+		return
+	}
+	w.rec.update(func(*check.History) { j.Result, j.Ended = result, w.rec.now() })
+	if result != check.Crashed {
+		s.say(string(result), token)
+		return
+	}
+	s.kill()
+	w.rec.disturbed(check.Disturbance{What: s.name + " crashed", From: j.Started, Group: w.name, Attempts: 1, Culprit: j.ID()})
+	w.replace(s)
+}
+
+func (w *workers) work(s *session, id string) check.Result {
+	w.mu.Lock()
+	w.runs[id]++
+	first, b := w.runs[id] == 1, w.special[id]
+	if b == hogs && first {
+		w.hog = s
+	}
+	w.mu.Unlock()
+	if b == crashes {
+		return check.Crashed
+	}
+	sleep(w.sessions.ctx, w.jobTime+when(b == slow, w.slowTime))
+	switch {
+	case w.kind == checkerGroup:
+		return w.decisions[id]
+	case b == hogs && first:
+		<-w.hogging.Done()
+	case b == poisoned, b == failsOnce && first:
+		return check.Errored
+	case b == rejected:
+		return check.Rejected
+	}
+	return check.Succeeded
+}
