@@ -20,6 +20,9 @@ const (
 	maxTimestamp   = -3
 )
 
+// maxTimestampSince is the first version of ListOffsets that has maxTimestamp.
+const maxTimestampSince = 7
+
 // pastTheEnd is a sequence from which a read returns only the partition's extent.
 const pastTheEnd = math.MaxInt64
 
@@ -83,8 +86,12 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 		for _, p := range asked.Partitions {
 			e := extent{topic: t, partition: uint16(p.Partition)}
 			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
-			if repeated[partitionRef{i, p.Partition}] && code != api.ErrTopicAuthorizationFailed {
+			switch {
+			case code == api.ErrTopicAuthorizationFailed:
+			case repeated[partitionRef{i, p.Partition}]:
 				e.code = api.ErrInvalidRequest
+			case p.Timestamp < maxTimestamp, p.Timestamp == maxTimestamp && req.Version < maxTimestampSince:
+				e.code = api.ErrUnsupportedVersion
 			}
 			extents = append(extents, e)
 		}
@@ -117,8 +124,6 @@ func (c *conn) findOffset(ctx context.Context, e *extent, timestamp int64) (reco
 		return record.Match{Sequence: e.last + 1, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	case timestamp == earliestOffset:
 		return record.Match{Sequence: e.oldest, TimeMs: -1, Epoch: c.View.Epoch}, 0
-	case timestamp < maxTimestamp:
-		return record.Match{}, api.ErrUnsupportedVersion
 	}
 	return c.findTime(ctx, e, timestamp)
 }

@@ -38,7 +38,7 @@ var (
 var (
 	// ErrCorrupt means that the bytes are not what the producer encoded.
 	ErrCorrupt = errors.New("corrupt record batch")
-	// ErrUnsupported means an intact batch that the broker does not take.
+	// ErrUnsupported means a batch that arrived as it was sent, and that the broker does not take.
 	ErrUnsupported = errors.New("unsupported record batch")
 )
 
@@ -67,15 +67,17 @@ func Compressed(records []byte) bool {
 // Adopt verifies the records of one partition and converts them, overwriting their header. See batch.Adopt for limits and scratch.
 func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (err error) {
 	*p = Produced{}
-	if len(records) > magicAt && records[magicAt] != magic {
-		return fmt.Errorf("%w: it has format %d; use a client for Kafka 0.11 or later", ErrUnsupported, records[magicAt])
-	}
-	if len(records) < headerLen {
-		return fmt.Errorf("%w: %d bytes are too few for its header", ErrCorrupt, len(records))
+	// An incomplete batch is not ErrCorrupt: the request arrived whole, so sending it again would not help.
+	if len(records) <= magicAt {
+		return fmt.Errorf("%w: %d bytes are too few for its header", ErrUnsupported, len(records))
 	}
 	switch size := lengthEnd + int64(int32(be.Uint32(records[8:]))); {
-	case size < headerLen || size > int64(len(records)):
-		return fmt.Errorf("%w: its length says %d bytes, but there are %d", ErrCorrupt, size, len(records))
+	case size > int64(len(records)):
+		return fmt.Errorf("%w: its length says %d bytes, but there are %d", ErrUnsupported, size, len(records))
+	case records[magicAt] < magic:
+		return fmt.Errorf("%w: it has format %d; use a client for Kafka 0.11 or later", ErrUnsupported, records[magicAt])
+	case records[magicAt] > magic || size < headerLen:
+		return fmt.Errorf("%w: it has format %d and %d bytes", ErrCorrupt, records[magicAt], size)
 	case size < int64(len(records)):
 		return fmt.Errorf("%w: a request may have only one batch for each partition", ErrUnsupported)
 	case be.Uint32(records[magicAt+1:]) != crc32.Checksum(records[crcEnd:], castagnoli):
