@@ -42,13 +42,14 @@ var (
 	SpreadTopics    = Feature{"spread-topics", 2, "routes: a topic's partitions are placed over several replica groups"}
 	WriteFence      = Feature{"write-fence", 2, "backup --final: writes are refused until the fence is lifted"}
 	MovedTopicIDs   = Feature{"moved-topic-ids", 3, "Kafka's topic ids and cluster id survive backup --final and restore"}
+	KafkaRecords    = Feature{"kafka-records", 3, "Kafka batches keep their timestamp type, and headers above 64 KiB"}
 )
 
 // All returns the features above Base, ordered by level.
 func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
-		SpreadTopics, WriteFence, MovedTopicIDs,
+		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords,
 	}
 }
 
