@@ -181,6 +181,8 @@ type NodeStatus struct {
 	// Behind says that a follower has yet to get what was committed without it, since its start or since it fell behind what the
 	// leader has in memory. It counts all the same, with what it has.
 	Behind bool
+	// Refilling says that the node's data is incomplete: it is not a voter yet, or catches up from the leader's files.
+	Refilling bool
 	// FullDisks are the disks that are nearly full, as far as this node knows: a leader of all, the others of their own.
 	FullDisks FullDisks
 	// Diverged says that this node and a leader have committed different things (0x6009): nothing more is taken from it.
@@ -586,6 +588,7 @@ func (n *Node) publish() {
 	if h := n.nodes[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr
 	}
+	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isInFlux))
 	n.publishReads(&st)
 	was := n.status.Load()
 	if st == *was {

@@ -15,6 +15,8 @@ type View struct {
 	Engine *Engine
 	// Writable reports that it also holds its lease. Only then is it certain that a topic or offset that is missing here does not exist.
 	Writable bool
+	// Refilling is NodeStatus.Refilling. Registry may then lack anything.
+	Refilling bool
 	// Registry is nil while the node has no open data. On a follower it may be behind.
 	Registry *coord.Registry
 	// Leader is the leader's node_id, which is one less than its replica.NodeID, or -1 if none is known. It is 0 on a standalone broker.
@@ -33,6 +35,7 @@ func (e *Engine) View() View {
 func (n *Node) View() View {
 	st, id := n.Status(), n.Handshake()
 	v := View{Engine: n.serving.Load(), Leader: -1, Epoch: uint32(st.Epoch), ClusterID: id.ClusterID}
+	v.Refilling = st.Refilling
 	if v.Engine != nil {
 		v.Registry = v.Engine.coord.Registry()
 		v.Writable = st.Serving && !st.Frozen && v.Registry.FeatureLevel() >= id.FeatureLevel

@@ -71,7 +71,7 @@ func (b *broker) startKafka(secure *tls.Config) error {
 		TLS: secure, TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
 	}
 	if b.node != nil {
-		o.Broker, o.Nodes = b.node.Node, c.kafkaNodes()
+		o.Broker, o.Nodes, o.Cluster = b.node.Node, c.kafkaNodes(), kafkaCluster{b.node.transport}
 	}
 	if o.Addr == auto {
 		o.Addr = autoKafkaAddr

@@ -31,8 +31,9 @@ type node struct {
 // NewIngress implements client.Handler.
 func (n node) NewIngress() client.Ingress { return n.Node.NewIngress() }
 
-// openNode joins the cluster that the configuration names. The node reports the result of healthy to its peers.
-func openNode(ctx context.Context, c *Config, healthy func() bool, log *slog.Logger) (*node, error) {
+// openNode joins the cluster that the configuration names. The node reports the health of s to its peers, and s
+// serves their calls.
+func openNode(ctx context.Context, c *Config, s *source, log *slog.Logger) (*node, error) {
 	secret, err := c.secret()
 	if err != nil {
 		return nil, err
@@ -41,9 +42,10 @@ func openNode(ctx context.Context, c *Config, healthy func() bool, log *slog.Log
 		log.Warn("the peer secret is world-readable; run chmod o-r on it", logevent.ConfigSecretReadable.Attr(), "peer_secret_file", c.PeerSecretFile)
 	}
 	in := new(inbound)
+	healthy := func() bool { ok, _ := s.Healthy(); return ok }
 	t, err := peer.New(peer.Options{
 		Self: replicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.others(), ClientAddrs: c.clientAddrs(), Name: nodeName, Secret: secret, TLS: c.PeerTLS,
-		Identity: in.identity, Healthy: healthy, Handler: in, Logger: log,
+		Identity: in.identity, Healthy: healthy, Serve: s.serveForwarded, Handler: in, Logger: log,
 	})
 	if err != nil {
 		return nil, err

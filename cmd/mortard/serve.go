@@ -203,8 +203,7 @@ func tellState(ctx context.Context, log *slog.Logger, healthy func() (ok bool, s
 func (b *broker) open(ctx context.Context) (client.Handler, error) {
 	var err error
 	if b.config.clustered() {
-		healthy := func() bool { ok, _ := b.source.Healthy(); return ok }
-		if b.node, err = openNode(ctx, b.config, healthy, b.log); err != nil {
+		if b.node, err = openNode(ctx, b.config, b.source, b.log); err != nil {
 			return nil, err
 		}
 		b.source.node.Store(b.node)

@@ -92,4 +92,9 @@
 // FETCH_END, or by BEHIND. CATCHUP is answered by RECORDS, SKIP and SNAPSHOT in any order and CATCHUP_DONE, which the asking node
 // acknowledges in between with CATCHUP_ACK; see Flow. CATCHUP_CANCEL in their place ends it early. A connection that breaks
 // ends all transfers on it.
+//
+// # Lane bulk: CALL and REPLY
+//
+// Since version 6 a node can send another an opaque request, such as a forwarded Kafka request. Both frames are id u64,
+// declined u8, message. They belong to no transfer. Only a REPLY may be declined, and then has no message.
 package peerwire

@@ -17,7 +17,7 @@ const (
 )
 
 // CurrentVersion is the highest version that this build speaks.
-const CurrentVersion = 5
+const CurrentVersion = 6
 
 // FeatureVersion is the first version whose messages carry feature levels.
 const FeatureVersion = 5
@@ -84,6 +84,8 @@ const (
 	KindCatchupCancel Kind = 57
 	KindBehind        Kind = 58
 	KindTrimmed       Kind = 59
+	KindCall          Kind = 60 // since CallVersion
+	KindReply         Kind = 61
 )
 
 var kindNames = map[Kind]string{
@@ -92,7 +94,7 @@ var kindNames = map[Kind]string{
 	KindReject: "REJECT", KindFetch: "FETCH", KindFetched: "FETCHED", KindFetchEnd: "FETCH_END", KindCatchup: "CATCHUP",
 	KindRecords: "RECORDS", KindSkip: "SKIP", KindSnapshot: "SNAPSHOT", KindCatchupDone: "CATCHUP_DONE",
 	KindCatchupAck: "CATCHUP_ACK", KindCatchupCancel: "CATCHUP_CANCEL", KindBehind: "BEHIND", KindTrimmed: "TRIMMED",
-	KindStatus: "STATUS",
+	KindStatus: "STATUS", KindCall: "CALL", KindReply: "REPLY",
 }
 
 // String returns the kind's name.
@@ -112,7 +114,7 @@ const (
 	Control Lane = iota
 	// Log carries APPEND, FLUSHED and REJECT.
 	Log
-	// Bulk carries FETCH, CATCHUP and their answers.
+	// Bulk carries FETCH, CATCHUP, CALL and their answers.
 	Bulk
 	// Lanes is their number.
 	Lanes
@@ -213,6 +215,6 @@ func (l Lane) Carries(k Kind) bool {
 	case l == Log:
 		return k >= KindAppend && k <= KindReject
 	default:
-		return l == Bulk && k >= KindFetch && k <= KindTrimmed
+		return l == Bulk && k >= KindFetch && k <= KindReply
 	}
 }

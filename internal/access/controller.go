@@ -132,7 +132,11 @@ func (c *Controller) Reloaded() <-chan struct{} { return c.current.Load().replac
 // Authenticate returns the session of a token, or logs that the token is unknown. The time that the lookup takes depends on the token's
 // digest, which tells nothing about any valid token.
 func (c *Controller) Authenticate(token []byte, from Origin) (*Session, bool) {
-	s := &Session{c: c, from: from, digest: sha256.Sum256(token)}
+	return c.session(sha256.Sum256(token), from)
+}
+
+func (c *Controller) session(digest Digest, from Origin) (*Session, bool) {
+	s := &Session{c: c, from: from, digest: digest}
 	if !c.required || c.static[s.digest] {
 		s.name, s.fixed = c.unlisted.Name, true
 		return s, true

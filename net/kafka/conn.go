@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -195,23 +196,43 @@ func (c *conn) begin(h header, frame []byte, flexible bool) cursor {
 	return body
 }
 
+// decode sets up c.Call for a request and decodes it.
+func (c *conn) decode(h header, frame []byte) (kmsg.Request, error) {
+	req := kmsg.RequestForKey(h.key)
+	req.SetVersion(h.version)
+	if body := c.begin(h, frame, req.IsFlexible()); body.bad || req.ReadFrom(body.rest) != nil {
+		return nil, badRequest("%s version %d is malformed", kmsg.NameForKey(h.key), h.version)
+	}
+	return req, nil
+}
+
+func overLimit(h header) error {
+	return badRequest("%s exceeds a limit; see docs/reference/limits.md", kmsg.NameForKey(h.key))
+}
+
 // handle serves any request but Produce.
 func (c *conn) handle(h header, r route, frame []byte) error {
 	if kmsg.Key(h.key) == kmsg.ApiVersions {
 		return c.respond(c.s.apiVersions(h)) // nothing in its body matters
 	}
-	req := kmsg.RequestForKey(h.key)
-	req.SetVersion(h.version)
-	if body := c.begin(h, frame, req.IsFlexible()); body.bad || req.ReadFrom(body.rest) != nil {
-		return badRequest("%s version %d is malformed", kmsg.NameForKey(h.key), h.version)
+	req, err := c.decode(h, frame)
+	if err != nil {
+		return err
+	} else if c.View.Refilling {
+		return errNoData
+	}
+	switch response, relayed, err := c.forward(forwarded[kmsg.Key(h.key)], frame); {
+	case err != nil:
+		return err
+	case relayed && len(response) == 0:
+		return overLimit(h)
+	case relayed:
+		return c.write(response)
 	}
 	defer c.fetcher.release()
 	resp := r.serve(c, req)
 	if resp == nil {
-		if err := c.Context.Err(); err != nil {
-			return err
-		}
-		return badRequest("%s exceeds a limit; see docs/reference/limits.md", kmsg.NameForKey(h.key))
+		return cmp.Or(c.Context.Err(), overLimit(h))
 	}
 	if err := c.respond(h, resp); err != nil || c.login.step != rejected {
 		return err

@@ -19,6 +19,8 @@ import (
 )
 
 const (
+	// transport names the listener in the audit log.
+	transport = "kafka"
 	saslPlain = "PLAIN"
 	// tlsHello begins a TLS connection. As the first byte of a size it would exceed maxProduceBytes.
 	tlsHello = 0x16
@@ -93,7 +95,7 @@ func (c *conn) admit(h header, r route) error {
 }
 
 func (c *conn) authenticate(token []byte) bool {
-	session, ok := c.s.opts.Access.Authenticate(token, access.Origin{Addr: c.tcp.RemoteAddr().String(), Transport: "kafka"})
+	session, ok := c.s.opts.Access.Authenticate(token, access.Origin{Addr: c.tcp.RemoteAddr().String(), Transport: transport})
 	if ok {
 		c.Session, c.login.step = session, loggedIn
 		c.login.session.Store(session)

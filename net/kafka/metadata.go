@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-// Every node answers the requests in this file. The leader is the controller, and leads every partition and group.
+// Every node answers or forwards the requests in this file. The leader is the controller, and leads every partition and group.
 
 func (c *conn) endpoints() []endpoint {
 	if n := c.s.nodes()[0]; n.host == "" {
@@ -84,15 +84,16 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	}
 	resp := kmsg.NewPtrMetadataResponse()
 	resp.ClusterID, resp.ControllerID = new(c.clusterID()), c.leader().id
-	for _, n := range c.endpoints() {
+	where := c.placement()
+	for _, n := range where.brokers {
 		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.host, Port: n.port})
 	}
 	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
 		for _, t := range c.visibleTopics() {
-			resp.Topics = append(resp.Topics, c.describeTopic(t))
+			resp.Topics = append(resp.Topics, c.describeTopic(t, where))
 		}
 	} else {
-		resp.Topics = c.describeNamed(req)
+		resp.Topics = c.describeNamed(req, where)
 	}
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = clusterOperations(c.Session)
@@ -106,7 +107,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 }
 
 // describeNamed describes the topics that a request lists, and creates them if both sides allow it.
-func (c *conn) describeNamed(req *kmsg.MetadataRequest) (topics []kmsg.MetadataResponseTopic) {
+func (c *conn) describeNamed(req *kmsg.MetadataRequest, where placement) (topics []kmsg.MetadataResponseTopic) {
 	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
 	defer cancel()
 	create := c.s.opts.AutoCreate && (req.AllowAutoTopicCreation || req.Version < 4)
@@ -126,7 +127,7 @@ func (c *conn) describeNamed(req *kmsg.MetadataRequest) (topics []kmsg.MetadataR
 		}
 		if asked.Topic != nil && !seen[*asked.Topic] {
 			seen[*asked.Topic] = true
-			topics = append(topics, c.describeName(ctx, *asked.Topic, create))
+			topics = append(topics, c.describeName(ctx, *asked.Topic, create, where))
 		}
 	}
 	return topics
@@ -139,7 +140,7 @@ func (c *conn) ifLeading(code, otherwise int16) int16 {
 	return otherwise
 }
 
-func (c *conn) describeName(ctx context.Context, name string, create bool) kmsg.MetadataResponseTopic {
+func (c *conn) describeName(ctx context.Context, name string, create bool, where placement) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic = &name
 	t, code := c.Topic(name)
@@ -154,18 +155,15 @@ func (c *conn) describeName(ctx context.Context, name string, create bool) kmsg.
 	if out.ErrorCode = code; code != 0 {
 		return out
 	}
-	return c.describeTopic(t)
+	return c.describeTopic(t, where)
 }
 
-// describeTopic lists every node as an in-sync replica: a write needs a majority of them, and any majority elects a leader that has it.
-func (c *conn) describeTopic(t *coord.Topic) kmsg.MetadataResponseTopic {
+func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID = &t.Name, c.topicUUID(t)
 	p := kmsg.MetadataResponseTopicPartition{Leader: c.leader().id, LeaderEpoch: int32(c.View.Epoch)}
-	for _, n := range c.s.nodes() {
-		p.Replicas = append(p.Replicas, n.id)
-	}
-	if p.ISR = p.Replicas; p.Leader < 0 {
+	p.Replicas, p.ISR, p.OfflineReplicas = where.replicas, where.inSync, where.offline
+	if p.Leader < 0 {
 		p.ErrorCode, p.LeaderEpoch = api.ErrLeaderNotAvailable, noEpoch
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.Partitions)
@@ -210,11 +208,19 @@ func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCo
 
 func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClusterResponse()
+	const brokers, controllers = 1, 2
+	if req.Version > 0 && req.EndpointType != brokers {
+		resp.ErrorCode, resp.ErrorMessage = errUnsupportedEndpointType, new("this port serves only the endpoint type of brokers")
+		if req.EndpointType == controllers {
+			resp.ErrorCode = errMismatchedEndpointType
+		}
+		return resp
+	}
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = clusterOperations(c.Session)
 	}
 	resp.ClusterID, resp.ControllerID = c.clusterID(), c.leader().id
-	for _, n := range c.endpoints() {
+	for _, n := range c.placement().brokers {
 		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: n.id, Host: n.host, Port: n.port})
 	}
 	return resp

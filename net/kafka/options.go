@@ -34,6 +34,8 @@ type Options struct {
 	Access *access.Controller
 	// Nodes lists all nodes, this one included. Empty means a standalone broker with id 0.
 	Nodes []Node
+	// Cluster is nil for a standalone broker.
+	Cluster Cluster
 	// TLS, if set, is required of clients unless TLSOptional is set too.
 	TLS         *tls.Config
 	TLSOptional bool

@@ -110,7 +110,7 @@ func (s *Server) accept() {
 			continue
 		}
 		c := newConn(s, tcp)
-		if !s.admit(c) {
+		if s.opts.Broker.View().Refilling || !s.admit(c) {
 			_ = tcp.Close() // the protocol has no way to say why
 			continue
 		}

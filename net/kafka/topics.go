@@ -25,7 +25,12 @@ const (
 	deleteOp = "topic.delete"
 )
 
-const errInvalidReplicaAssignment int16 = 39
+// Error codes that only administrative requests have.
+const (
+	errInvalidReplicaAssignment int16 = 39
+	errMismatchedEndpointType   int16 = 114
+	errUnsupportedEndpointType  int16 = 115
+)
 
 // refusal is the error of one topic in an administrative response. The zero value is success.
 type refusal struct {

@@ -34,9 +34,12 @@ type Options struct {
 	TLS bool
 	// Identity says what this node is at the moment of a handshake. It is called from any goroutine.
 	Identity func() Identity
-	// Healthy is polled every PingInterval, and its result is sent to the peers with this node's connections (see Transport.Neighbors). It must not
-	// block. If it is nil, no reports are sent.
+	// Healthy is polled at least every PingInterval, and its result is sent to the peers with this node's connections
+	// (see Transport.Neighbors). It must not block. If it is nil, no reports are sent.
 	Healthy func() bool
+	// Serve responds to another node's Transport.Call, on a goroutine of its own. It returns false if it did nothing. A
+	// response above peerwire.MaxCallBytes counts as that too. If Serve is nil, calls are declined.
+	Serve func(ctx context.Context, request []byte) (response []byte, served bool)
 	// Handler takes what arrives.
 	Handler Handler
 	// Logger gets a line when a node comes, goes, or is refused, and one per lane at level debug; default slog.Default().

@@ -40,6 +40,7 @@ type session struct {
 	done chan struct{} // closed with the connection
 
 	status atomic.Pointer[peerwire.Status] // the peer's latest report
+	calls  calls
 
 	closing atomic.Bool
 	reason  error // why it was closed; set before done is closed
@@ -284,6 +285,8 @@ func (s *session) dispatch(k peerwire.Kind, body []byte, p *Payload) error {
 			return err
 		}
 		s.status.Store(status)
+	case peerwire.KindCall, peerwire.KindReply:
+		return s.receiveCall(k, body)
 	case peerwire.KindAppend:
 		data, err := peerwire.DecodeAppend(body, &s.append)
 		if err != nil {

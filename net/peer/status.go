@@ -43,9 +43,12 @@ func (t *Transport) Neighbors() []Neighbor {
 	return list
 }
 
+// recoverySpeedup is how much more often an unhealthy node reports, so that its peers learn promptly of its recovery.
+const recoverySpeedup = 5
+
 // reportStatus sends STATUS to the peers every PingInterval until the transport is closed. A report that is lost is replaced by the next.
 func (t *Transport) reportStatus() {
-	tick := time.NewTicker(t.opt.PingInterval)
+	tick := time.NewTicker(max(t.opt.PingInterval/recoverySpeedup, 1))
 	defer tick.Stop()
 	for {
 		select {
@@ -54,6 +57,11 @@ func (t *Transport) reportStatus() {
 		case <-tick.C:
 		}
 		status := peerwire.Status{Healthy: t.opt.Healthy()}
+		if status.Healthy {
+			tick.Reset(t.opt.PingInterval)
+		} else {
+			tick.Reset(max(t.opt.PingInterval/recoverySpeedup, 1))
+		}
 		for _, n := range t.Neighbors() {
 			if n.Connected {
 				status.Connected = append(status.Connected, n.ID)

@@ -11,7 +11,7 @@ import (
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
 var nextVersion = []harness.Change{
-	{File: "engine/peerwire/frame.go", Old: "CurrentVersion = 5\n", New: "CurrentVersion = 6\n"},
+	{File: "engine/peerwire/frame.go", Old: "CurrentVersion = 6\n", New: "CurrentVersion = 7\n"},
 	{File: "wal/internal/format/checkpoint.go", Old: "CheckpointVersion = 1\n", New: "CheckpointVersion = 2\n"},
 }
 

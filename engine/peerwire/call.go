@@ -1,0 +1,37 @@
+package peerwire
+
+import (
+	"encoding/binary"
+	"fmt"
+)
+
+// CallVersion is the first version with CALL and REPLY.
+const CallVersion = 6
+
+const callLen = 8 + 1
+
+// MaxCallBytes is the largest message of a CALL or REPLY.
+const MaxCallBytes = MaxBody - callLen
+
+// Call is what precedes the message in a CALL or REPLY.
+type Call struct {
+	// ID is chosen by the caller, and repeated in the reply.
+	ID uint64
+	// Declined, in a reply, says that the call had no effect and there is no message.
+	Declined bool
+}
+
+// AppendCall appends the encoding of c to b. The message follows it.
+func AppendCall(b []byte, c Call) []byte {
+	return appendFlag(binary.BigEndian.AppendUint64(b, c.ID), c.Declined)
+}
+
+// DecodeCall decodes the body of a CALL or REPLY. The message refers to b.
+func DecodeCall(k Kind, b []byte) (c Call, message []byte, err error) {
+	r := reader{b: b}
+	c = Call{ID: r.u64(), Declined: r.flag()}
+	if r.bad || c.Declined && (k == KindCall || len(r.b) > 0) {
+		return Call{}, nil, fmt.Errorf("%w: %v", ErrBody, k)
+	}
+	return c, r.b, nil
+}

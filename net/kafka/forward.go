@@ -1,0 +1,149 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+)
+
+// Clients send Metadata and administrative requests to any broker, and retry at the same one. A follower therefore
+// passes them to the leader, which serves them with the caller's rights, and relays the response. It answers from its
+// own copy only if that fails, and then calls no topic unknown.
+//
+// A forwarded request is the digest of the caller's token, the caller's address as a Kafka string, and the request
+// without its size. The response is Kafka's with its size, or empty if the request exceeds a limit.
+
+// forwarding says how a follower treats a request.
+type forwarding uint8
+
+const (
+	notForwarded forwarding = iota
+	// forwardedRead may be repeated. That includes Metadata that creates topics.
+	forwardedRead
+	// forwardedChange reaches a leader at most once.
+	forwardedChange
+)
+
+var forwarded = map[kmsg.Key]forwarding{
+	kmsg.Metadata: forwardedRead, kmsg.DescribeCluster: forwardedRead, kmsg.DescribeConfigs: forwardedRead,
+	kmsg.CreateTopics: forwardedChange, kmsg.DeleteTopics: forwardedChange,
+	kmsg.AlterConfigs: forwardedChange, kmsg.IncrementalAlterConfigs: forwardedChange,
+}
+
+// These close a connection, which sends the client to another broker.
+var (
+	errOutcomeUnknown = errors.New("the leader did not respond to a forwarded change")
+	errNoData         = errors.New("this node's data is incomplete")
+)
+
+// forward returns the leader's response to a request. If relayed is false, the request has changed nothing and this
+// node must answer it, with the refreshed c.View.
+func (c *conn) forward(kind forwarding, frame []byte) (response []byte, relayed bool, err error) {
+	cluster := c.s.opts.Cluster
+	if cluster == nil || kind == notForwarded || c.View.Writable {
+		return nil, false, nil
+	}
+	request := append(appendIdentity(nil, c.Session.Identity()), frame...)
+	patience, cancel := context.WithTimeout(c.Context, leaderWait)
+	defer cancel()
+	for !c.View.Writable {
+		if c.View.Leader >= 0 {
+			response, err = c.askLeader(patience, kind, request)
+			if err == nil {
+				return response, true, nil
+			} else if errors.Is(err, ErrCannotForward) {
+				break
+			} else if kind == forwardedChange && !errors.Is(err, ErrDeclined) {
+				return nil, false, errOutcomeUnknown
+			}
+		}
+		// An election is worth waiting for only if this node can take part in it.
+		waited := reachesMajority(cluster.Peers()) && sleep(patience, leaderPoll) == nil
+		if c.Refresh(); !waited {
+			break
+		}
+	}
+	if c.View.Registry == nil || c.View.Refilling {
+		return nil, false, errNoData
+	}
+	return nil, false, nil
+}
+
+// askLeader forwards a request once. A read ends with patience, or as soon as another node leads.
+func (c *conn) askLeader(patience context.Context, kind forwarding, request []byte) ([]byte, error) {
+	leader := c.View.Leader
+	if kind == forwardedChange {
+		ctx, cancel := context.WithTimeout(c.Context, workTimeout+leaderWait)
+		defer cancel()
+		return c.s.opts.Cluster.Forward(ctx, leader, request)
+	}
+	ctx, cancel := context.WithCancel(patience)
+	defer cancel()
+	go func() {
+		for sleep(ctx, leaderPoll) == nil {
+			if c.s.opts.Broker.View().Leader != leader {
+				cancel()
+			}
+		}
+	}()
+	return c.s.opts.Cluster.Forward(ctx, leader, request)
+}
+
+// ServeForwarded serves a request that another node's Cluster.Forward has sent. It reports false, and does nothing,
+// if this node does not lead, does not know the caller or cannot read the request.
+func (s *Server) ServeForwarded(ctx context.Context, request []byte) (response []byte, served bool) {
+	in := cursor{rest: request}
+	digest, addr := in.take(int64(len(access.Digest{}))), in.string()
+	frame := in.rest
+	h := header{in.int16(), in.int16(), in.int32()}
+	r := s.routes[h.key]
+	if in.bad || forwarded[kmsg.Key(h.key)] == notForwarded || h.version < r.min || h.version > r.max ||
+		len(frame) > maxRequestBytes {
+		return nil, false
+	}
+	session, known := s.opts.Access.Resume(access.Identity{Digest: access.Digest(digest), Addr: string(addr)}, transport)
+	if !known {
+		return nil, false
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.ctx, cancel)()
+	if len(frame) > smallRequestBytes {
+		held := charge{s.memory.decoded, int64(len(frame)) * decodedFactor}
+		if !held.budget.TryAcquire(held.bytes) {
+			return nil, false
+		}
+		defer held.release()
+	}
+	c := &conn{s: s}
+	c.Context, c.Broker, c.Session = ctx, s.opts.Broker, session
+	req, err := c.decode(h, frame)
+	if err != nil || !c.View.Writable {
+		return nil, false
+	}
+	if resp := r.serve(c, req); resp != nil {
+		response = appendResponse(nil, h, resp)
+	}
+	return response, true
+}
+
+func appendIdentity(dst []byte, id access.Identity) []byte {
+	return append(be.AppendUint16(append(dst, id.Digest[:]...), uint16(len(id.Addr))), id.Addr...)
+}
+
+func reachesMajority(peers []Peer) bool {
+	connected := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return !p.Connected })
+	return 2*(len(connected)+1) > len(peers)+1
+}
+
+const (
+	// leaderWait is how long a follower waits for an election, and for the leader's response to a read. It is below
+	// the 5 s that command-line clients wait for Metadata.
+	leaderWait = 4 * time.Second
+	leaderPoll = 20 * time.Millisecond
+)

@@ -1,0 +1,161 @@
+package kafka
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+var threeNodes = []Node{{0, "127.0.0.1:1"}, {1, "127.0.0.1:2"}, {2, "127.0.0.1:3"}}
+
+// fakeCluster has fixed peers, and forwards to leader.
+type fakeCluster struct {
+	peers  []Peer
+	leader *Server
+	// failures are the results of the next calls.
+	failures chan error
+}
+
+func (f *fakeCluster) Peers() []Peer { return f.peers }
+
+func (f *fakeCluster) Forward(ctx context.Context, _ int, request []byte) ([]byte, error) {
+	select {
+	case err := <-f.failures:
+		return nil, err
+	default:
+	}
+	if response, served := f.leader.ServeForwarded(ctx, request); served {
+		return response, nil
+	}
+	return nil, ErrDeclined
+}
+
+// follower is node 1, whose copy of the metadata stays empty. Node 0 leads, and node 2 is dead.
+type follower struct {
+	*testBroker
+	cluster   *fakeCluster
+	refilling atomic.Bool
+}
+
+func (f *follower) View() engine.View {
+	return engine.View{Registry: new(coord.Registry), Refilling: f.refilling.Load()}
+}
+
+func startFollower(t *testing.T, o Options) *follower {
+	o.Nodes, o.Cluster = threeNodes, &fakeCluster{peers: []Peer{{1, true, true}, {2, false, true}}}
+	leader := startBroker(t, o)
+	f := &follower{cluster: &fakeCluster{[]Peer{{0, true, true}, {2, false, true}}, leader.kafka, make(chan error, 4)}}
+	o.Addr, o.Broker, o.Cluster, o.Logger = "127.0.0.1:0", f, f.cluster, slog.New(slog.DiscardHandler)
+	o.Access = leader.kafka.opts.Access
+	f.testBroker = &testBroker{t: t, kafka: must(Listen(o))}
+	t.Cleanup(func() { _ = f.kafka.Shutdown(context.Background()) })
+	return f
+}
+
+func TestFollower_AnswersAsTheLeaderWouldWithTheCallersRights(t *testing.T) {
+	o := withUsers()
+	o.AutoCreate = true
+	f := startFollower(t, o)
+	admin, producer := f.dial().logIn("admin"), f.dial().logIn("producer")
+	auto := metadataRequest("orders.auto")
+	auto.AllowAutoTopicCreation = true
+	const denied, unknown = api.ErrTopicAuthorizationFailed, api.ErrUnknownTopicOrPartition
+	remove := &kmsg.DeleteTopicsRequest{TopicNames: []string{"orders"}}
+	for i, step := range []struct {
+		c    *testConn
+		req  kmsg.Request
+		want int16
+	}{
+		{producer, metadataRequest("orders"), unknown},
+		{producer, describeRequest("orders"), unknown},
+		{producer, createRequest("orders", 1), denied},
+		{admin, createRequest("other", 1), denied},
+		{admin, createRequest("orders", 1), 0},
+		{producer, describeRequest("orders"), 0},
+		{producer, replaceRequest("orders", retentionMs, "5000"), denied},
+		{admin, replaceRequest("orders", retentionMs, "5000"), 0},
+		{admin, editRequest("orders", kmsg.IncrementalAlterConfigOpSet, retentionMs, "x"), api.ErrInvalidConfig},
+		{producer, auto, unknown},
+		{admin, auto, 0},
+		{producer, remove, denied},
+		{admin, remove, 0},
+		{producer, metadataRequest("orders"), unknown},
+	} {
+		if got := slices.Max(step.c.codes(step.req)); got != step.want {
+			t.Errorf("step %d, %s: error %d, want %d", i, kmsg.NameForKey(step.req.Key()), got, step.want)
+		}
+	}
+	m := ask[*kmsg.MetadataResponse](producer, auto)
+	p, cluster := m.Topics[0].Partitions[0], ask[*kmsg.DescribeClusterResponse](producer, &kmsg.DescribeClusterRequest{})
+	if len(m.Brokers) != 2 || len(cluster.Brokers) != 2 || len(p.Replicas) != 3 ||
+		!slices.Equal(p.ISR, []int32{0, 1}) || !slices.Equal(p.OfflineReplicas, []int32{2}) {
+		t.Errorf("with node 2 dead: brokers %+v, partition %+v", m.Brokers, p)
+	}
+}
+
+func TestFollower_RepeatsOnlyWhatIsSafeToRepeat(t *testing.T) {
+	f := startFollower(t, Options{})
+	c := f.dial()
+	for i, step := range []struct {
+		failure error
+		req     kmsg.Request
+		want    int16
+	}{
+		{ErrDeclined, createRequest("t", 1), 0},
+		{io.EOF, metadataRequest("t"), 0},
+		{ErrCannotForward, metadataRequest("t"), api.ErrLeaderNotAvailable},
+		{ErrCannotForward, createRequest("u", 1), api.ErrNotController},
+	} {
+		f.cluster.failures <- step.failure
+		if got := slices.Max(c.codes(step.req)); got != step.want {
+			t.Errorf("step %d: error %d, want %d", i, got, step.want)
+		}
+	}
+	f.cluster.failures <- io.EOF
+	c.send(&kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}})
+	c.expectClosed("a change with an unknown outcome")
+	if f.dial().config("t", cleanupPolicy) == "" {
+		t.Error("the deletion was sent again")
+	}
+}
+
+func TestFollower_ClosesConnectionsWhileItIsRefilled(t *testing.T) {
+	f := startFollower(t, Options{})
+	c := f.dial()
+	c.create("t", 1)
+	f.refilling.Store(true)
+	c.send(&kmsg.MetadataRequest{})
+	c.expectClosed("an open connection")
+	f.dial().expectClosed("a new connection")
+}
+
+func TestServeForwarded_DeclinesAnythingButAForwardedRequestOfAKnownUser(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root, _ := b.kafka.opts.Access.Authenticate([]byte("root"), access.Origin{Addr: "127.0.0.1:1"})
+	wrap := func(id access.Identity, req kmsg.Request) []byte {
+		return append(appendIdentity(nil, id), new(testConn).frame(req)[sizeLen:]...)
+	}
+	valid := wrap(root.Identity(), createRequest("t", 1))
+	bad := [][]byte{wrap(access.Identity{}, createRequest("t", 1)), wrap(root.Identity(), fetchRequest("t", 0))}
+	for n := range len(valid) - 1 {
+		bad = append(bad, valid[:n])
+	}
+	for _, request := range bad {
+		if _, served := b.kafka.ServeForwarded(b.ctx(), request); served {
+			t.Errorf("served %x", request)
+		}
+	}
+	if _, served := b.kafka.ServeForwarded(b.ctx(), valid); !served {
+		t.Error("the valid request was declined")
+	}
+}

@@ -1,0 +1,128 @@
+package peer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/replica"
+)
+
+const (
+	// maxCalls bounds the calls from one connection that are served at once. Further ones are declined.
+	maxCalls = 64
+	// replyPause is the time between attempts to queue a reply while the bulk lane is full.
+	replyPause = 10 * time.Millisecond
+)
+
+// Errors of Transport.Call after which the request has certainly had no effect.
+var (
+	ErrNoCalls  = errors.New("the node runs a version without calls")
+	ErrDeclined = errors.New("the node is not connected, is busy or declined the call")
+)
+
+// calls are the calls in progress on one connection of the bulk lane, in both directions.
+type calls struct {
+	// waiting maps the id of an outgoing call to its chan reply. Ids are random, so that a late reply to a call of an
+	// earlier connection or process matches nothing.
+	waiting sync.Map
+	serving atomic.Int32
+}
+
+type reply struct {
+	message  []byte
+	declined bool
+}
+
+// Call sends a request to a peer's Options.Serve and returns the response. The request is sent at most once, and must
+// not change afterwards. After an error other than ErrNoCalls and ErrDeclined, it may have been served.
+func (t *Transport) Call(ctx context.Context, to replica.NodeID, request []byte) ([]byte, error) {
+	l := t.link(to, peerwire.Bulk)
+	if l == nil || len(request) > peerwire.MaxCallBytes {
+		return nil, ErrDeclined
+	}
+	l.mu.Lock()
+	s := l.current
+	l.mu.Unlock()
+	if s == nil {
+		return nil, ErrDeclined
+	} else if s.peer.Version < peerwire.CallVersion {
+		return nil, ErrNoCalls
+	}
+	id, replied := rand.Uint64(), make(chan reply, 1)
+	s.calls.waiting.Store(id, replied)
+	defer s.calls.waiting.Delete(id)
+	if !l.queue.putCall(peerwire.KindCall, peerwire.Call{ID: id}, request) {
+		return nil, ErrDeclined
+	}
+	select {
+	case r := <-replied:
+		if r.declined {
+			return nil, ErrDeclined
+		}
+		return r.message, nil
+	case <-s.done:
+		return nil, fmt.Errorf("calling node %s: the connection ended", t.name(to))
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// receiveCall handles a CALL or REPLY. body is borrowed.
+func (s *session) receiveCall(k peerwire.Kind, body []byte) error {
+	c, message, err := peerwire.DecodeCall(k, body)
+	switch t := s.link.t; {
+	case err != nil:
+		return err
+	case k == peerwire.KindReply:
+		if replied, ok := s.calls.waiting.LoadAndDelete(c.ID); ok {
+			replied.(chan reply) <- reply{bytes.Clone(message), c.Declined}
+		}
+	case t.opt.Serve == nil || s.calls.serving.Load() >= maxCalls:
+		// If the lane is full as well, the caller runs into its deadline.
+		s.link.queue.putCall(peerwire.KindReply, peerwire.Call{ID: c.ID, Declined: true}, nil)
+	default:
+		s.calls.serving.Add(1)
+		request := bytes.Clone(message)
+		t.running.Go(func() {
+			defer s.calls.serving.Add(-1)
+			s.serveCall(c.ID, request)
+		})
+	}
+	return nil
+}
+
+func (s *session) serveCall(id uint64, request []byte) {
+	t := s.link.t
+	response, served := t.opt.Serve(t.ctx, request)
+	if !served || len(response) > peerwire.MaxCallBytes {
+		response, served = nil, false
+	}
+	for !s.closing.Load() && !s.link.queue.putCall(peerwire.KindReply, peerwire.Call{ID: id, Declined: !served}, response) {
+		t.pause(replyPause)
+	}
+}
+
+// putCall queues a CALL or REPLY if there is room and the connection's version has those frames.
+func (q *queue) putCall(k peerwire.Kind, c peerwire.Call, message []byte) bool {
+	head := peerwire.AppendCall(nil, c)
+	q.mu.Lock()
+	if q.version < peerwire.CallVersion {
+		q.mu.Unlock()
+		return false
+	}
+	f := q.reserveLocked(int64(peerwire.HeaderLen + len(head) + len(message)))
+	if f == nil {
+		return false
+	}
+	copy(f.head[peerwire.HeaderLen:], head)
+	f.set(q.version, k, len(head), message, nil)
+	q.commit()
+	return true
+}
