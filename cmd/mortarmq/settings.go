@@ -25,6 +25,7 @@ var (
 	topicSettings = []setting{
 		{flag: "durability", key: "durability"},
 		{flag: "index", key: "index", keptBySet: true},
+		{flag: "kafka-config", key: "kafka", keptBySet: true},
 		{flag: "max-key-bytes", key: "max_key_bytes", keptBySet: true},
 		{flag: "retention", key: "retention_ms"},
 		{flag: "retention-bytes", key: "retention_bytes"},

@@ -30,16 +30,17 @@ type topicStats struct {
 	PartitionNum uint16 `json:"partitions"`
 	Durability   string `json:"durability"`
 	// What is missing is not limited.
-	RetentionMs     uint64           `json:"retention_ms,omitempty"`
-	RetentionBytes  uint64           `json:"retention_bytes,omitempty"`
-	RetentionUnread string           `json:"retention_unread,omitempty"`
-	Index           bool             `json:"index,omitempty"`
-	MaxKeyBytes     uint16           `json:"max_key_bytes,omitempty"`
-	CreatedEpoch    uint32           `json:"created_epoch"`
-	Produced        uint64           `json:"produced"`
-	Bytes           uint64           `json:"bytes"`
-	Partitions      []partitionStats `json:"partition_stats"`
-	RetentionHolds  []retentionHold  `json:"retention_holds,omitempty"`
+	RetentionMs     uint64            `json:"retention_ms,omitempty"`
+	RetentionBytes  uint64            `json:"retention_bytes,omitempty"`
+	RetentionUnread string            `json:"retention_unread,omitempty"`
+	Index           bool              `json:"index,omitempty"`
+	MaxKeyBytes     uint16            `json:"max_key_bytes,omitempty"`
+	Kafka           map[string]string `json:"kafka,omitempty"`
+	CreatedEpoch    uint32            `json:"created_epoch"`
+	Produced        uint64            `json:"produced"`
+	Bytes           uint64            `json:"bytes"`
+	Partitions      []partitionStats  `json:"partition_stats"`
+	RetentionHolds  []retentionHold   `json:"retention_holds,omitempty"`
 	// Of a spread topic.
 	Placement   []stat.Share       `json:"placement,omitempty"`
 	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`

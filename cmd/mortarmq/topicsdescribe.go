@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -37,6 +39,7 @@ func (a *app) topicsDescribe() *cobra.Command {
   retention_ms, retention_bytes, retention_unread          likewise, if retention is limited
   index                                                    true, if the topic is indexed
   max_key_bytes                                            followed by the value, if it is above 255
+  kafka_config                                             followed by name=value, for each Kafka config
   replica_group   name, first partition, number of partitions; only for a spread topic
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
   group       name, state, lag, connected members
@@ -85,6 +88,7 @@ func (a *app) describeTopic(t topicDetail) error {
 		a.note("group %q (%s) keeps retention from removing %s (%s); if it is no longer needed, run: mortarmq groups delete %s --topic '%s'",
 			h.Group, countOf(h.Members, "member"), countOf(int(h.Messages), "message"), byteCount(h.Bytes), h.Group, t.Name)
 	}
+	a.noteDormant(t.Name, cleanupSettings{t.RetentionMs, t.RetentionBytes, t.Kafka})
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "name\t%s\nid\t%d\nstate\t%s\npartitions\t%d\ndurability\t%s\ncreated_epoch\t%d\n",
 		t.Name, t.ID, t.State, t.PartitionNum, t.Durability, t.CreatedEpoch)
@@ -102,6 +106,9 @@ func (a *app) describeTopic(t topicDetail) error {
 	}
 	if t.MaxKeyBytes > 0 {
 		fmt.Fprintf(&b, "max_key_bytes\t%d\n", t.MaxKeyBytes)
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.Kafka)) {
+		fmt.Fprintf(&b, "kafka_config\t%s=%s\n", name, t.Kafka[name])
 	}
 	if a.tabular() {
 		return a.showTopic(b.Bytes(), t)

@@ -20,6 +20,7 @@ type topicSettingsFlags struct {
 	bytes                         uint64
 	index                         bool
 	maxKey                        uint16
+	kafka                         kafkaConfigEdits
 }
 
 func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
@@ -30,6 +31,8 @@ func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
 	f.StringVar(&s.retention, "retention", "", "remove messages older than this `duration`; 0 keeps them forever")
 	f.Uint64Var(&s.bytes, "retention-bytes", 0, "remove the oldest messages of a partition beyond this size; 0 is no limit")
 	f.StringVar(&s.unread, "retention-unread", "", "what retention does with messages that a group has not finished: keep or delete")
+	f.StringArrayVar((*[]string)(&s.kafka), "kafka-config", nil,
+		"set a Kafka topic config, given as `name=value`, or restore its default, given as name; repeatable")
 	acceptSize(f, "retention-bytes")
 	a.keywords(c, "durability", "memory", "local", "quorum")
 	a.keywords(c, "retention-unread", "keep", "delete")
@@ -49,6 +52,9 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 	}
 	if f.Changed("max-key-bytes") {
 		settings["max_key_bytes"] = s.maxKey
+	}
+	if len(s.kafka) > 0 {
+		settings["kafka"] = s.kafka.applyTo(nil)
 	}
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
@@ -102,7 +108,7 @@ func (a *app) topicsSet() *cobra.Command {
 		Short: "Replace all of a topic's settings",
 		Long: `Replace all settings of a topic or dead-letter topic. Settings that you omit return to their defaults,
 and each such change is reported on standard error. To keep them, use 'topics update'.
---index and --max-key-bytes change only if you give them.
+--index, --max-key-bytes and Kafka configs change only if you give them.
 
 A shorter retention permanently removes messages within a minute or two.
 
@@ -122,7 +128,7 @@ Columns: result (set).`,
 			wish = []byte("{}")
 		}
 		return a.replaceSettings(ctx, c.Flags(), topicSettings, args[0], "", func(ctx context.Context, c *client.Client) error {
-			return a.topicError(args[0], c.SetTopic(ctx, args[0], wish))
+			return a.changeTopic(ctx, c, args[0], wish, settings.kafka, c.SetTopic)
 		})
 	})
 	return c

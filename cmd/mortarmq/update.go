@@ -41,7 +41,7 @@ Columns: result (updated).`,
 			return err
 		}
 		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
-			return a.updated(a.topicError(args[0], c.UpdateTopic(ctx, args[0], patch)))
+			return a.updated(a.changeTopic(ctx, c, args[0], patch, settings.kafka, c.UpdateTopic))
 		})
 	})
 	return c

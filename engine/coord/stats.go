@@ -79,6 +79,8 @@ type TopicStats struct {
 	Index bool
 	// MaxKeyBytes is 0 unless it allows keys above protocol.MaxKeyLen.
 	MaxKeyBytes uint16
+	// Kafka has its Kafka configs, whose cleanup.policy can suspend Retention.
+	Kafka metadata.KafkaConfigs
 	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.
 	RetentionHolds []RetentionHold
 	// Produced counts committed publishes without duplicates, ProducedBytes their keys and values; Delivered counts

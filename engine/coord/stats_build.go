@@ -83,7 +83,7 @@ func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
 		ID: t.ID, Incarnation: c.Incarnation(t.ID), Name: t.Name, Partitions: t.Partitions, State: "active", CreatedEpoch: t.CreatedEpoch,
 		Durability: t.Settings.EffectiveDurability().String(), Retention: c.retentionOf(t), Parts: make([]PartitionStats, t.Partitions),
 		RetentionHolds: c.retention.holds.byTopic[t.Name], Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes,
-		Route: c.meta.Routes().Find(t.Name),
+		Kafka: t.Settings.Kafka, Route: c.meta.Routes().Find(t.Name),
 	}
 	if c.topics.deleting[t.ID] {
 		ts.State = "deleting"

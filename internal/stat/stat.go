@@ -21,6 +21,9 @@ type Topic struct {
 	Dropped         uint64 `json:"dropped"`
 	DLQ             uint64 `json:"dlq"`
 
+	// Kafka has the Kafka configs that are set. Retention is dormant while their cleanup.policy lacks "delete".
+	Kafka map[string]string `json:"kafka,omitempty"`
+
 	PartitionStats []Partition `json:"partition_stats,omitempty"` // /stats only
 
 	// RetentionHolds is ordered by size, largest first. Only the leader reports it.

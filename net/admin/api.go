@@ -55,6 +55,9 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(), Index: t.Index,
 		MaxKeyBytes: t.MaxKeyBytes, Spread: spreadOf(t),
 	}
+	if t.Kafka != "" {
+		v.Kafka = t.Kafka.Map()
+	}
 	for _, h := range t.RetentionHolds {
 		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{Group: h.Group, Messages: h.Messages, Bytes: h.Bytes, Members: h.Members})
 	}
