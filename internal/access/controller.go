@@ -44,6 +44,8 @@ type Controller struct {
 	required  bool
 	strangers limiter // failed authentications
 
+	temporary temporaryGroups
+
 	updating sync.Mutex
 	current  atomic.Pointer[snapshot]
 

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Digest is the SHA-256 of a token.
@@ -58,8 +56,11 @@ type Need struct {
 	Topic, Group string
 }
 
-// Allows reports whether the user's grants cover n.
-func (u *User) Allows(n Need) bool {
+// Allows reports whether the user's grants cover n. It takes a temporary group to be the user's own.
+func (u *User) Allows(n Need) bool { return u.allows(n, temporary(n.Group)) }
+
+// allows is Allows; own says that n's group is a temporary group of this user.
+func (u *User) allows(n Need, own bool) bool {
 	switch n.Action {
 	case Unrestricted:
 		return u.Publish.all() && u.Consume.all() && u.Admin.all() && u.Groups.all()
@@ -70,13 +71,13 @@ func (u *User) Allows(n Need) bool {
 	case Read:
 		return u.Consume.Match(n.Topic)
 	case Join:
-		return u.joins(n)
+		return u.joins(n, own)
 	case UseGroup:
 		return len(u.Consume) > 0 && u.Groups.Match(n.Group)
 	case DescribeGroup, CreateGroup:
-		return u.joins(n) || u.Admin.Match(n.Topic)
+		return u.joins(n, own) || u.Admin.Match(n.Topic)
 	case ManageGroup:
-		return u.Admin.Match(n.Topic) || temporary(n.Group) && u.joins(n)
+		return u.Admin.Match(n.Topic) || own && u.joins(n, own)
 	case ManageTopic:
 		return u.Admin.Match(n.Topic)
 	case ManageCluster:
@@ -87,12 +88,9 @@ func (u *User) Allows(n Need) bool {
 	return false
 }
 
-func (u *User) joins(n Need) bool {
-	return u.Consume.Match(n.Topic) && (u.Groups.Match(n.Group) || temporary(n.Group))
+func (u *User) joins(n Need, own bool) bool {
+	return u.Consume.Match(n.Topic) && (u.Groups.Match(n.Group) || own)
 }
-
-// temporary reports whether a group is one that the command line creates and deletes to read a topic once.
-func temporary(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
 
 // lacks names the grant that the user would need for n, which it does not allow. topic is how to refer to n.Topic.
 func (u *User) lacks(n Need, topic string) string {

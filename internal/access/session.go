@@ -64,7 +64,7 @@ func (s *Session) Revoked() bool {
 }
 
 // Allowed reports whether the user may do n. It logs nothing, so it suits filtering a list.
-func (s *Session) Allowed(n Need) bool { return s.principal().Allows(n) }
+func (s *Session) Allowed(n Need) bool { return s.principal().allows(n, s.ownsTemporary(n)) }
 
 // Check returns nil if the user may do n, and otherwise Deny(op, n).
 func (s *Session) Check(op string, n Need) error {

@@ -27,6 +27,10 @@ func (o *observers) add(req uint64, f observer) {
 	if o.byReq == nil {
 		o.byReq = map[uint64]observer{}
 	}
+	if first := o.byReq[req]; first != nil {
+		second := f
+		f = func(response []byte) []byte { return second(first(response)) }
+	}
 	o.byReq[req] = f
 	o.count.Store(int32(len(o.byReq)))
 }
@@ -78,7 +82,13 @@ func (c *conn) auditDeclare(req uint64, payload []byte) {
 		return
 	}
 	change := access.Change{Op: op, Topic: need.Topic, Group: need.Group, Detail: describeDeclare(&m, op)}
+	if c.grants == nil {
+		c.claimGroup(req, protocol.OpDeclare, need) // full rights have no limit, so it succeeds
+	}
 	c.observers.add(req, func(response []byte) []byte {
+		if response != nil && errorCode(response) == 0 {
+			c.forgetDeleted(op, need)
+		}
 		switch code := errorCode(response); {
 		case response == nil:
 			change.Unconfirmed = "the connection closed before the response"

@@ -106,6 +106,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 	}
 	switch {
 	case g.session.Allowed(r.Need):
+		if !c.claimGroup(req, op, r.Need) {
+			return false
+		}
 		if r.standing {
 			g.remember(r.Need, op)
 		}

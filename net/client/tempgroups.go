@@ -1,0 +1,37 @@
+package client
+
+import (
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// claimGroup records who owns the temporary group that an allowed request can create. It answers the request if it
+// returns false.
+func (c *conn) claimGroup(req uint64, op protocol.Op, need access.Need) bool {
+	if need.Action != access.Join && need.Action != access.CreateGroup {
+		return true
+	}
+	settle, err := c.session.ClaimGroup(need)
+	if err != nil {
+		c.Complete(req, deniedFrame(op, err))
+		return false
+	}
+	if settle != nil {
+		c.observers.add(req, func(response []byte) []byte {
+			code := errorCode(response)
+			settle(code == 0 || mayHaveCommitted(createGroup, code))
+			return response
+		})
+	}
+	return true
+}
+
+// forgetDeleted releases the temporary groups that a successful DECLARE has deleted.
+func (c *conn) forgetDeleted(change string, need access.Need) {
+	switch change {
+	case deleteGroup:
+		c.srv.access.ForgetGroup(need.Topic, need.Group)
+	case deleteTopic:
+		c.srv.access.ForgetTopic(need.Topic)
+	}
+}
