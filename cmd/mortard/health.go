@@ -45,10 +45,29 @@ func holdRemarks(holds []coord.RetentionHold) (remarks []string) {
 	return remarks
 }
 
+// holdCount is holdRemarks without the names.
+func holdCount(holds []coord.RetentionHold) []string {
+	switch len(holds) {
+	case 0:
+		return nil
+	case 1:
+		return []string{"1 group blocks retention; see /topics"}
+	}
+	return []string{fmt.Sprintf("%d groups block retention; see /topics", len(holds))}
+}
+
+// describeHolds names topics and groups only where /topics lists them to everybody anyway.
+func (s *source) describeHolds(holds []coord.RetentionHold) []string {
+	if s.privateNames {
+		return holdCount(holds)
+	}
+	return holdRemarks(holds)
+}
+
 func (n *node) mesh() *mesh { return newMesh(n.id, n.transport.Neighbors()) }
 
 // health is what /healthz says of a node of a cluster.
-func (n *node) health() (ok bool, state string) {
+func (n *node) health(describeHolds func([]coord.RetentionHold) []string) (ok bool, state string) {
 	st := n.Status()
 	if e := n.Engine(); e != nil {
 		if ok, state = e.Healthy(); !ok {
@@ -56,7 +75,7 @@ func (n *node) health() (ok bool, state string) {
 		}
 		ok, state = clusterHealth(&st, state)
 		if ok {
-			state = withRemarks(state, append(n.mesh().cuts(), holdRemarks(e.RetentionHolds())...))
+			state = withRemarks(state, append(n.mesh().cuts(), describeHolds(e.RetentionHolds())...))
 		}
 		return ok, state + alone(&st, ok, n.transport.Missing())
 	}

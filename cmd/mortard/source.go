@@ -18,6 +18,8 @@ import (
 
 // source tells the admin port about the broker, from before there is an engine until after it has closed.
 type source struct {
+	privateNames bool // the health text, which needs no token, must not name topics or groups
+
 	nodeID   int
 	nodes    int // of the cluster; 1 on its own
 	version  string
@@ -32,6 +34,7 @@ type source struct {
 
 func newSource(c *Config) *source {
 	s := &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
+	s.privateNames = c.AdminAuth
 	s.peers.Store(&c.Peers)
 	return s
 }
@@ -46,7 +49,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	case s.stopping.Load():
 		return false, "stopping"
 	case n != nil && s.client.Load() != nil:
-		return n.health()
+		return n.health(s.describeHolds)
 	case e == nil:
 		return false, "starting: the data directory is being recovered"
 	case s.client.Load() == nil:
@@ -54,7 +57,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	}
 	if ok, state = e.Healthy(); ok {
 		state = "single node, " + state // who has set up three must see that they are none
-		state = withRemarks(state, holdRemarks(e.RetentionHolds()))
+		state = withRemarks(state, s.describeHolds(e.RetentionHolds()))
 	}
 	return ok, state
 }
