@@ -5,11 +5,12 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 	"time"
 )
 
-// Quota is how much CPU time a control group's processes may use in each period (cgroup v2, cpu.max). Once it is used
+// Quota is how much CPU time a control group's processes may use in each period (cgroup v1 or v2). Once it is used
 // up all their threads stand still until the next period begins: for milliseconds, whatever they are doing.
 type Quota struct {
 	Time, Period time.Duration
@@ -23,28 +24,42 @@ func CPUQuota(root fs.FS) (q Quota, ok bool) {
 	if err != nil {
 		return q, false
 	}
-	group, found := "", false
 	for line := range strings.Lines(string(own)) {
-		if rest, is := strings.CutPrefix(strings.TrimSpace(line), "0::"); is {
-			group, found = path.Clean("/"+rest), true
+		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
+		controllers, group, found := strings.Cut(line, ":")
+		if controllers != "" && !slices.Contains(strings.Split(controllers, ","), "cpu") {
+			continue
 		}
-	}
-	for ; found; group = path.Dir(group) {
-		limit, err := fs.ReadFile(root, path.Join("sys/fs/cgroup", group, "cpu.max"))
-		var us, period int64
-		if err == nil {
-			if n, _ := fmt.Sscan(string(limit), &us, &period); n == 2 && us > 0 && period > 0 { // "max": no quota
-				here := Quota{time.Duration(us) * time.Microsecond, time.Duration(period) * time.Microsecond, group}
-				if !ok || here.Processors() < q.Processors() {
-					q, ok = here, true
-				}
+		// A container may have only its own group mounted, at the root, so a missing directory ends nothing.
+		for group = path.Clean("/" + group); found; group, found = path.Dir(group), group != "/" {
+			if here, limited := quotaOf(root, controllers, group); limited && (!ok || here.Processors() < q.Processors()) {
+				q, ok = here, true
 			}
-		}
-		if group == "/" {
-			break
 		}
 	}
 	return q, ok
+}
+
+// quotaOf reads one group's own quota. controllers is empty for cgroup v2.
+func quotaOf(root fs.FS, controllers, group string) (q Quota, ok bool) {
+	read := func(mount, file string) string {
+		text, _ := fs.ReadFile(root, path.Join("sys/fs/cgroup", mount, group, file))
+		return string(text)
+	}
+	limits := []string{read("", "cpu.max")}
+	if controllers != "" {
+		limits = nil
+		for _, mount := range []string{controllers, "cpu", "cpu,cpuacct"} { // distributions name it differently
+			limits = append(limits, read(mount, "cpu.cfs_quota_us")+" "+read(mount, "cpu.cfs_period_us"))
+		}
+	}
+	for _, limit := range limits {
+		var us, period int64
+		if n, _ := fmt.Sscan(limit, &us, &period); n == 2 && us > 0 && period > 0 { // "max" and -1 mean no quota
+			return Quota{time.Duration(us) * time.Microsecond, time.Duration(period) * time.Microsecond, group}, true
+		}
+	}
+	return q, false
 }
 
 // Processors is how many can be busy all the time.
