@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -30,7 +31,24 @@ func TestInteropDashboard_QueriesReturnData(t *testing.T) {
 			"exp_samples": []object{{"labels": "{}", "value": 1}},
 		})
 	}
-	raw, err := json.Marshal(object{"tests": []object{{"interval": "1m", "input_series": series, "promql_expr_test": cases}}})
+	// Scraping by annotation puts other pods into the job. Of these targets only the broker that is down is unhealthy.
+	mixed := []object{
+		{"series": `up{job="pods",instance="well"}`, "values": "1x10"},
+		{"series": `mortarmq_healthy{job="pods",instance="well"}`, "values": "1x10"},
+		{"series": `up{job="pods",instance="down"}`, "values": "1 1 0x8"},
+		{"series": `mortarmq_healthy{job="pods",instance="down"}`, "values": "1 1 stale"},
+		{"series": `up{job="pods",instance="replaced"}`, "values": "1 1 stale"},
+		{"series": `mortarmq_healthy{job="pods",instance="replaced"}`, "values": "1 1 stale"},
+		{"series": `up{job="pods",instance="other-pod"}`, "values": "1x10"},
+		{"series": `up{job="pods",instance="other-pod-down"}`, "values": "0x10"},
+	}
+	queries := dashboardQueries(t)
+	unhealthy := queries[slices.IndexFunc(queries, func(q dashboardQuery) bool { return q.legend == "Unhealthy nodes" })]
+	counted := object{"interval": "1m", "input_series": mixed, "promql_expr_test": []object{{
+		"expr":      strings.ReplaceAll(unhealthy.expr, "$job", "pods"),
+		"eval_time": "10m", "exp_samples": []object{{"labels": "{}", "value": 1}},
+	}}}
+	raw, err := json.Marshal(object{"tests": []object{{"interval": "1m", "input_series": series, "promql_expr_test": cases}, counted}})
 	if err != nil {
 		t.Fatal(err)
 	}
