@@ -77,5 +77,5 @@ func (a *app) write(b []byte) error {
 
 // note writes to standard error.
 func (a *app) note(format string, args ...any) {
-	fmt.Fprintf(a.stderr, "mortarctl: %s\n", cli.AppendEscaped(nil, fmt.Appendf(nil, format, args...)))
+	fmt.Fprintf(a.stderr, "mortarctl: %s\n", cli.EscapeFor(a.stderr, cli.EscapeControls(fmt.Sprintf(format, args...))))
 }

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/cli"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -348,7 +350,14 @@ func (d *dumper) line(offset int64, what string, fields fieldList) error {
 	if d.json {
 		return all.writeJSON(d.out, d.terminal)
 	}
-	return all.writeText(d.out)
+	if !d.terminal {
+		return all.writeText(d.out)
+	}
+	var text bytes.Buffer
+	w := bufio.NewWriter(&text)
+	_, _ = all.writeText(w), w.Flush() // to memory
+	_, err := d.out.Write(cli.AppendEscaped(nil, text.Bytes()))
+	return outputError(err)
 }
 
 func logType(k wal.StreamKind) string {

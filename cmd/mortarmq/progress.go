@@ -64,14 +64,17 @@ func (e errorLines) Write(b []byte) (int, error) {
 	e.clear()
 	e.a.line.Lock()
 	defer e.a.line.Unlock()
-	return e.a.stderr.Write(b)
+	if _, err := fmt.Fprint(e.a.stderr, cli.EscapeFor(e.a.stderr, string(b))); err != nil {
+		return 0, err
+	}
+	return len(b), nil
 }
 
 // show replaces the progress line.
 func (e errorLines) show(status string) {
 	e.a.line.Lock()
 	defer e.a.line.Unlock()
-	fmt.Fprint(e.a.stderr, clearLine+status)
+	fmt.Fprint(e.a.stderr, clearLine+cli.EscapeFor(e.a.stderr, status))
 	e.a.lineShown = true
 }
 

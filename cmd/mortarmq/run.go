@@ -64,11 +64,11 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	}
 	if f := (*failure)(nil); errors.As(err, &f) {
 		if !errors.Is(err, errReaderGone) {
-			fmt.Fprintf(stderr, "mortarmq: %s\n", errorText(err))
+			fmt.Fprintf(stderr, "mortarmq: %s\n", cli.EscapeFor(stderr, errorText(err)))
 		}
 		return f.code
 	}
-	fmt.Fprintf(stderr, "mortarmq: %v\n", err)
+	fmt.Fprintf(stderr, "mortarmq: %s\n", cli.EscapeFor(stderr, err.Error()))
 	// Everything that did not come out of a command is about the command line.
 	fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
 	return exitUsage

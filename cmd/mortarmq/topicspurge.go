@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/cli"
 )
 
 // purgeRow is the result of topics purge.
@@ -76,7 +77,7 @@ func (a *app) purge(ctx context.Context, c *client.Client, topic string, opts cl
 
 // confirm asks a question on standard error. Anything but yes, including an interrupt, means no.
 func (a *app) confirm(ctx context.Context, question string) bool {
-	fmt.Fprintf(a.stderr, "%s [y/N] ", question)
+	fmt.Fprintf(a.stderr, "%s [y/N] ", cli.EscapeFor(a.stderr, question))
 	answer := make(chan string, 1)
 	go func() { // a read from a terminal cannot be interrupted
 		line, _ := bufio.NewReader(a.stdin).ReadString('\n')
