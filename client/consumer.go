@@ -36,7 +36,7 @@ const (
 // cancelled with the cause ErrPartitionRevoked and another member gets the message. An error returned after that costs no attempt.
 type Handler func(ctx context.Context, m *Message) error
 
-// Consumer is a member of a group that reads one topic, over a connection of its own. Use either Run or Messages.
+// Consumer is a member of a group that reads one topic, over a connection of its own. Use one of Run, Messages and Receive.
 //
 // The broker assigns partitions to the members. Messages of a partition are handed out in order, unless the group is
 // Shared. Everything about the membership (notices, heartbeats, credit, leases, reconnecting) happens in the background.
@@ -52,6 +52,8 @@ type Consumer struct {
 
 	spread *spreadConsumer // nil unless the topic is a spread one
 	share  consumerShare
+	slots  *slots // a member of a spread topic has the whole's
+	seat   *seat  // nil unless the group is shared
 
 	detachment *detachment // nil without ContinueWithoutLeader
 	prefetch   *prefetcher // nil until the leader refers a backlog to a follower; the session's goroutine sets it under mu
@@ -128,6 +130,7 @@ type answer struct {
 	reason  protocol.NackReason
 	flags   uint16
 	ranged  uint16          // how many messages share its ACK_RANGES; 0 if it has a frame of its own
+	release bool            // a NACK that uses up no attempt
 	again   bool            // it was refused for the moment; counted in stuck
 	refusal *protocol.Error // the last one, if so
 	held    uint64          // ticks since the lease was renewed
@@ -216,6 +219,7 @@ func (c *Client) newConsumer(t Topic, group string, opts *ConsumerOptions) *Cons
 	k := &Consumer{client: c, opts: *opts, topic: t, group: group, joined: make(chan struct{}), messages: make(chan *Message, takeBatch),
 		parts: map[uint16]*assigned{}, lanes: opts.lanes(), seed: maphash.MakeSeed(), left: make(chan struct{}), quiet: make(chan struct{}),
 		lost: map[lostAck]struct{}{}}
+	k.slots = newSlots(opts.SharedCreditCount)
 	k.assumeLease(opts.Lease)
 	k.takers.L, k.called.L = &k.mu, &k.mu
 	k.abandoned, k.abandon = context.WithCancel(context.Background())
@@ -292,6 +296,8 @@ func (k *Consumer) Run(ctx context.Context, h Handler) error {
 	working, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(k.abandoned, cancel)()
+	k.slots.addStream(1)
+	context.AfterFunc(working, func() { k.slots.addStream(-1) })
 	var wg sync.WaitGroup
 	for range k.opts.Concurrency {
 		if !k.join() {
@@ -348,12 +354,14 @@ func (k *Consumer) process(ctx, working context.Context, h Handler, work *lane, 
 	i, acked := 0, 0
 	for ; i < len(batch) && ctx.Err() == nil && !part.stop.Load() && !k.stop.Load(); i++ {
 		m := batch[i]
-		if !m.Active() {
+		if !m.Active() || !m.turn.CompareAndSwap(0, begun) {
 			continue
 		}
-		m.turn.Store(begun)
 		work.at.Store(m)
 		err := k.call(scope, h, m)
+		if k.seat != nil {
+			k.seat.handlerReturned(m)
+		}
 		if err == nil && k.opts.CumulativeAcks {
 			continue
 		}
@@ -403,6 +411,7 @@ func (k *Consumer) Messages() <-chan *Message {
 			close(k.messages)
 			return
 		}
+		k.slots.addStream(1)
 		go func() {
 			defer k.processes.Done()
 			defer close(k.messages)
@@ -423,11 +432,17 @@ func (k *Consumer) feed() {
 		}
 		i, stopped := 0, false
 		for ; i < n && !stopped && !work.part.stop.Load(); i++ {
-			if !batch[i].Active() {
-				continue
+			shared := work.part.consumer.shared
+			if shared {
+				k.slots.awaitRoom(batch[i], k.left) // a message in the channel cannot be released
 			}
 			turn := k.handed.Load() + 1
-			batch[i].turn.Store(turn)
+			if !batch[i].Active() || !batch[i].turn.CompareAndSwap(0, turn) {
+				continue
+			}
+			if shared {
+				k.slots.hand()
+			}
 			select {
 			case k.messages <- batch[i]:
 				k.handed.Store(turn)
@@ -466,6 +481,7 @@ func (k *Consumer) emptyChannel() {
 // messages may be delivered again.
 func (k *Consumer) Close(ctx context.Context) error {
 	early := ctx.Err() != nil
+	k.slots.update(nil, func() { k.slots.closed = true })
 	k.beginClose()
 	if k.spread != nil {
 		return k.spread.close(ctx, early)

@@ -140,7 +140,12 @@ func (k *Consumer) renewLeases(part *assigned) {
 		}
 		m = next
 	}
-	for i := range part.lanes { // nobody takes them while a handler is stuck
+	part.dropEnded()
+}
+
+// dropEnded removes ended messages from the front of the queues, where nobody takes them while the handlers are busy.
+func (part *assigned) dropEnded() {
+	for i := range part.lanes {
 		for queue := &part.lanes[i].queue; queue.len() > 0 && !(*queue.at(0)).Active(); {
 			queue.pop()
 		}

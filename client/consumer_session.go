@@ -78,6 +78,9 @@ func (k *Consumer) subscribe(l *link) error {
 		if leases {
 			m.Flags |= protocol.SubFlagLeases
 		}
+		if leases && k.opts.Proxy {
+			m.Flags |= protocol.SubFlagProxy
+		}
 		if batched && l.broker.Features.Has(protocol.FeatureFollowerReads) && k.client.cfg.reads != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
 		}
@@ -121,8 +124,8 @@ func (k *Consumer) subscribe(l *link) error {
 		if k.opts.Broadcast && !k.closing {
 			clear(k.lost) // the broker does not tell the position of a member: they would count as lost for ever
 		}
-		if k.shared && !k.closing {
-			k.credit.sendWindow() // a shared group sends nothing before
+		if k.shared {
+			k.credit.fit() // a shared group sends nothing before
 		}
 		k.pull() // after a rejoin there is something to pull at once
 		return nil
@@ -404,6 +407,9 @@ func (k *Consumer) ended(err error) {
 	}
 	k.stopLocked()
 	k.callRevokeAll(true)
+	if k.seat != nil {
+		k.seat.close()
+	}
 	k.over = true
 	k.called.Broadcast()
 	k.mu.Unlock()

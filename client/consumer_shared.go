@@ -26,7 +26,7 @@ func (k *Consumer) becomeShared(refusal error) bool {
 	if k.shared || k.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
 		return false
 	}
-	k.shared, k.lanes, k.credit.windowCount = true, 1, k.opts.SharedCreditCount
+	k.shared, k.lanes, k.seat = true, 1, newSeat(k)
 	return true
 }
 

@@ -72,6 +72,7 @@ func (s *spreadConsumer) join(ctx context.Context, share *Client, slot *shareSlo
 	k := share.newConsumer(t, s.whole.group, &opts)
 	k.share = consumerShare{replicaGroup: slot.group, first: slot.first, consumerID: s.id, fromOldest: fromOldest}
 	k.share.foreign = s.whole.client.foreignDeadLetters(s.members.route(), slot.index)
+	k.slots = s.whole.slots
 	if err := k.open(ctx, route); err != nil {
 		return nil, err
 	}

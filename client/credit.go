@@ -37,12 +37,14 @@ type creditAccount struct {
 	held        bool // credit waits for answers, see answered
 	sent        ring[creditSent]
 	again       bool // a whole window was refused, for the moment
+	// In a shared group: open says that the broker has been given a window, stale that it refused the latest size.
+	open, stale bool
 }
 
 // creditSent is a CREDIT without an answer.
 type creditSent struct {
 	count, bytes int
-	set          bool // a whole window
+	mode         protocol.CreditMode
 }
 
 func (a *creditAccount) init(k *Consumer) {
@@ -61,7 +63,38 @@ func (a *creditAccount) init(k *Consumer) {
 // reset starts the window of a new subscription. Nothing is owed.
 func (a *creditAccount) reset() {
 	a.moreCount, a.moreBytes, a.sent = 0, 0, ring[creditSent]{}
+	if a.k.shared {
+		a.windowCount, a.open, a.stale = 0, false, false
+		a.moreCount = 2 * a.k.opts.SharedCreditCount // sent before the broker saw that the window shrank
+	}
 	a.refill()
+}
+
+// fit makes the window in a shared group match the free slots, and reports whether credit is to be returned.
+//
+// A broker without protocol.FeatureLeases cannot resize a window. It gets the whole one, no credit back while no slot
+// is free, and an empty one when the application stops.
+func (a *creditAccount) fit() bool {
+	k := a.k
+	count, stopped := k.seat.window()
+	switch {
+	case !a.open && count > 0:
+		if a.open, a.windowCount = true, count; !k.negotiated {
+			a.windowCount, a.moreBytes = k.opts.SharedCreditCount, a.windowBytes
+		}
+		a.refill()
+		a.sendWindow()
+	case !a.open:
+	case k.negotiated && (count != a.windowCount || a.stale):
+		a.leftCount, a.windowCount, a.stale = a.leftCount+count-a.windowCount, count, false
+		a.send(&protocol.Credit{SubscriptionID: k.subID, MembershipEpoch: k.joinEp, Mode: protocol.CreditResize,
+			Count: uint16(count)})
+	case !k.negotiated && stopped:
+		a.open, a.windowCount = false, 0
+		a.refill()
+		a.sendWindow()
+	}
+	return count > 0
 }
 
 func (a *creditAccount) refill() {
@@ -118,7 +151,7 @@ func (a *creditAccount) answered() {
 // answers, until half of those have come: more messages would only make that queue longer.
 func (a *creditAccount) flush() {
 	a.due = false
-	if a.k.stuck >= a.windowCount || a.k.shared && a.k.closing { // what came now would be kept from the other members until LEAVE
+	if a.k.shared && !a.fit() || a.k.stuck >= a.windowCount {
 		return
 	}
 	limit := maxUnanswered
@@ -146,7 +179,7 @@ func (a *creditAccount) raise() {
 	a.windowBytes = max(a.windowBytes, largestMessage)
 	a.refill()
 	for i := range a.sent.len() {
-		*a.sent.at(i) = creditSent{set: a.sent.at(i).set} // what is refused of it now is in the new window
+		*a.sent.at(i) = creditSent{mode: a.sent.at(i).mode} // what is refused of it now is in the new window
 	}
 	a.sendWindow()
 }
@@ -159,8 +192,10 @@ func (a *creditAccount) told(refusal *protocol.Error) {
 	c := a.sent.pop()
 	switch {
 	case refusal == nil || !refusal.Code.Retriable():
-	case c.set:
+	case c.mode == protocol.CreditSet:
 		a.again = true
+	case c.mode == protocol.CreditResize:
+		a.stale = true
 	default:
 		a.count, a.bytes = a.count+c.count, a.bytes+c.bytes
 		a.leftCount, a.leftBytes = a.leftCount-c.count, a.leftBytes-c.bytes
@@ -185,6 +220,6 @@ func (a *creditAccount) send(m *protocol.Credit) {
 	if a.k.gone {
 		return
 	}
-	a.sent.push(creditSent{int(m.Count), int(m.Bytes), m.Mode == protocol.CreditSet})
+	a.sent.push(creditSent{int(m.Count), int(m.Bytes), m.Mode})
 	a.k.send(func(dst []byte) []byte { return m.AppendFrame(dst) })
 }

@@ -106,7 +106,7 @@ func (k *Consumer) ackTogether(part *assigned, batch []*Message) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, m := range batch {
-		if m.turn.Load() == begun {
+		if m.turn.Load() >= returned {
 			k.late(m)
 		}
 	}

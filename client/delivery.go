@@ -47,6 +47,9 @@ func (k *Consumer) end(m *Message, done bool) {
 		m.next.prev = m.prev
 	}
 	m.prev, m.next = nil, nil
+	if k.seat != nil {
+		k.seat.ended(m)
+	}
 	if k.live {
 		k.credit.add(int(m.cost))
 	}
@@ -120,6 +123,9 @@ func (k *Consumer) request(a answer) {
 	} else {
 		nack := protocol.Nack{SubscriptionID: k.subID, TopicID: k.topic.ID, Partition: m.part.id, Sequence: m.Sequence,
 			DeliveryID: m.deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
+		if a.release {
+			nack.Flags = protocol.NackFlagRelease
+		}
 		c.buf = nack.AppendFrame(c.buf)
 	}
 	c.refs--
@@ -269,6 +275,9 @@ func (k *Consumer) deliver(d *delivery, m *batch.Stored) error {
 		part.tail.next, msg.prev = msg, part.tail
 	}
 	part.tail = msg
+	if k.seat != nil {
+		k.seat.arrived()
+	}
 	l := k.lane(part, msg)
 	l.queue.push(msg)
 	if k.opts.CumulativeAcks {

@@ -116,6 +116,9 @@ func (k *Consumer) giveBack(l *lane, rest []*Message) {
 			l.queue.pushFront(m)
 		}
 	}
+	if k.shared && k.live && len(rest) > 0 {
+		k.credit.flushSoon() // which finds out whether they have to be released
+	}
 	k.settleRevoke(l.part)
 	k.offer(l)
 }

@@ -153,8 +153,14 @@ func (k *Consumer) onTick() (waits bool) {
 	return k.beats > 0 || k.answers.len() > 0
 }
 
-// begun is the turn of a message that a handler works on.
-const begun = math.MaxUint64
+// The turns of a message other than 0, for one that waits, and its number among those that went to the channel.
+const (
+	begun    = math.MaxUint64 - iota // a handler works on it, or did outside a shared group
+	returned                         // in a shared group: its handler has returned
+	orphaned                         // in a shared group: its delivery has ended, but its handler has not
+	skipped                          // in a shared group: its delivery ended before anybody took it
+	received                         // Receive has returned it
+)
 
 // waits reports whether the application has not got to a message yet. How long that takes is not the message's fault: its lease
 // must not run out meanwhile, or a window's worth of messages would use up its attempts behind a slow handler.
@@ -162,7 +168,7 @@ func (k *Consumer) waits(m *Message) bool {
 	switch turn := m.turn.Load(); turn {
 	case 0:
 		return true
-	case begun:
+	case begun, returned, orphaned, skipped, received:
 		return false
 	default: // the last ones that went to the channel are still in it
 		feeder := cmp.Or(k.share.whole, k)

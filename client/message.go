@@ -37,7 +37,7 @@ type Message struct {
 	deliveryID     uint64
 	ownershipEpoch uint64
 	cost           uint32
-	turn           atomic.Uint64 // 0, begun, or the message's number among those that went to the channel; see waits
+	turn           atomic.Uint64 // how far the application has got with it; see begun
 	born           uint64        // tick at which the application got it, as far as it has
 	renewed        uint64        // tick of the last PROGRESS, or of the delivery
 	ended          atomic.Bool

@@ -205,14 +205,18 @@ type ConsumerOptions struct {
 	// CreditCount and CreditBytes are the window: how many messages, and how many bytes of keys and values, the broker
 	// may have sent that the application has not finished. The defaults are 256 and 2 MiB, the most 65 535 and 64 MiB.
 	// They bound the consumer's memory. A message larger than CreditBytes raises the window once to 17 MiB. A consumer that dies
-	// uses up an attempt of all that it had been sent, begun or not; the broker delivers those one at a time before the last one.
+	// uses up an attempt of all that it had been sent, begun or not; for their last attempt the broker delivers each alone.
 	// Without Pull, a window of 256 or more messages may be exceeded by one batch. A message from a batch counts with its headers and framing.
 	CreditCount int
 	CreditBytes int
 	// SharedCreditCount replaces CreditCount in a shared group, where a message that waits in this consumer is kept from the other members.
 	// The default is CreditCount if that is set, and otherwise Concurrency. Raise it for handlers that take less than a round trip, and to
-	// hold several messages from Messages at once. See Consumer.Shared.
+	// hold several messages from Messages or Receive at once. It covers all shares of a spread topic together, and counts
+	// handlers that are still running after their delivery has ended. See Consumer.Shared.
 	SharedCreditCount int
+	// Proxy says that the consumer only passes messages on to workers that fail independently of it, as a gateway does.
+	// The broker then does not hold back other messages while it has one on its last attempt.
+	Proxy bool
 	// Pull asks for messages with PULL requests, one at a time, instead of having the broker send them as long as there is
 	// credit. It costs a round trip for each batch, and is for brokers or networks that do not take kindly to pushes.
 	Pull bool

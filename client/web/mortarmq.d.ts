@@ -83,7 +83,10 @@ export interface SubscribeOptions {
   credit?: number | undefined;
   /** A new group starts with the next message instead of the oldest. */
   latest?: boolean | undefined;
-  /** The group's lease in milliseconds, so that the client renews in time: at least 1,000, by default 30,000. */
+  /**
+   * Rarely needed, since the broker tells the group's lease: an upper bound on it in milliseconds, at least 1,000.
+   * With a broker that predates this, the default is 3,000.
+   */
   lease?: number | undefined;
   /** The subscription from a lost connection. Its partitions resume at once, without waiting for the old member to expire. */
   rejoin?: Subscription | undefined;

@@ -17,9 +17,11 @@ var Op = {
   CONTROL_ACK: 14,
   CREDIT: 15,
   PUB_BATCH: 16,
-  MSG_BATCH: 17
+  MSG_BATCH: 17,
+  LEASE: 35
 };
 var DELIVERS_BATCHES = 2;
+var TELLS_LEASES = 512;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
 var NO_TOPIC = "$none";
@@ -28,6 +30,9 @@ var STREAM = 1;
 var REJOIN = 8;
 var PLAIN_BATCHES = 32 | 64;
 var SHARED = 256;
+var LEASES = 1024;
+var RELEASE = 1;
+var Credit = { SET: 0, ADD: 1, RESIZE: 2 };
 var REVOKE = 1;
 var PROGRESS = 1;
 var MAX_KEY = 255;
@@ -415,7 +420,8 @@ function sleep(ms) {
 }
 
 // src/subscription.js
-var Subscription = class {
+var UNTOLD_LEASE = 3e3;
+var Subscription = class _Subscription {
   /**
    * @param {Connection} connection
    * @param {string} topic
@@ -424,14 +430,17 @@ var Subscription = class {
    * @param {SubscribeOptions} options
    */
   constructor(connection, topic, group, handler, options) {
-    const { credit = 64, latest = false, lease = 3e4 } = options;
+    const { credit = 64, latest = false, lease } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
     this.connection = connection;
     this.handler = handler;
     this.credit = within("credit", credit, 1, 65535);
     this.shared = false;
     this.sharedCredit = options.credit ?? 1;
-    this.lease = within("lease in ms", lease, 1e3, 4294967295);
+    this.leaseOption = lease === void 0 ? void 0 : within("lease in ms", lease, 1e3, 4294967295);
+    this.lease = Infinity;
+    this.negotiated = false;
+    this.predecessor = options.rejoin instanceof _Subscription ? options.rejoin.partitions : void 0;
     this.topic = topic;
     this.group = bytes("group name", group, MAX_KEY);
     this.latest = latest;
@@ -456,10 +465,44 @@ var Subscription = class {
   joined(connection, r) {
     [this.connection, this.lost, this.open] = [connection, /* @__PURE__ */ new Map(), /* @__PURE__ */ new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
+    this.negotiated = (connection.features & TELLS_LEASES) !== 0;
+    if (!this.negotiated) this.follow(this.leaseOption ?? UNTOLD_LEASE);
   }
-  /** Grants the credit, before which a shared group sends nothing. */
-  openWindow() {
-    this.connection.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 0], [2, this.sharedCredit], [4, CREDIT_BYTES], [4, 0]));
+  /**
+   * Takes the group's lease. Open messages have deadlines from the previous one, so they are renewed at once.
+   * @param {number} lease in ms
+   */
+  follow(lease) {
+    this.lease = Math.min(lease, this.leaseOption ?? lease);
+    if (this.lease / 4 < this.connection.pace) this.connection.lookEvery(this.lease / 4);
+    for (const o of this.open) o.renewed = -Infinity;
+    this.renew(performance.now());
+  }
+  /**
+   * @param {number} mode
+   * @param {number} count
+   * @param {number} size
+   */
+  creditFrame(mode, count, size) {
+    return frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, mode], [2, count], [4, size], [4, 0]);
+  }
+  /** Grants the credit, before which a shared group sends nothing. Handlers of a lost connection keep their share of it. */
+  async openWindow() {
+    const mq = this.connection;
+    const running = [...this.partitions.values(), ...this.predecessor?.values() ?? []];
+    let free = this.sharedCredit - running.length;
+    const grant = (mode, count) => {
+      if (!this.leaving && !mq.over) return mq.tell(Op.CREDIT, this.creditFrame(mode, Math.max(count, 0), CREDIT_BYTES));
+    };
+    if (!this.negotiated) {
+      if (free <= 0) await Promise.race(running);
+      await grant(Credit.SET, this.sharedCredit);
+      return;
+    }
+    let granted = grant(Credit.SET, free);
+    for (const handler of running) {
+      handler.then(() => granted = Promise.resolve(granted).then(() => grant(Credit.RESIZE, ++free)));
+    }
   }
   /** Lets handlers run, once the caller of subscribe has its result. */
   start() {
@@ -468,6 +511,7 @@ var Subscription = class {
   }
   /** close leaves the group when the handlers have ended, or after 4 s, so that others take over at once. A handler that waits for it waits for itself. */
   async close() {
+    if (this.shared && !this.leaving) this.connection.tell(Op.CREDIT, this.creditFrame(Credit.SET, 0, 0));
     this.leaving = true;
     await soon(Promise.all(this.partitions.values()));
     await this.connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
@@ -509,6 +553,7 @@ var Subscription = class {
     this.partitions.set(lane, before.then(async () => {
       if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
         this.open.delete(o);
+        if (this.shared && this.negotiated) mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, RELEASE]));
       } else {
         let end;
         try {
@@ -521,7 +566,7 @@ var Subscription = class {
         end.then(() => this.open.delete(o));
       }
       this.partitions.delete(o);
-      if (!this.leaving) mq.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 1], [2, 1], [4, size], [4, 0]));
+      if (!this.leaving) mq.tell(Op.CREDIT, this.creditFrame(Credit.ADD, 1, size));
     }));
   }
 };
@@ -573,6 +618,7 @@ var Connection = class {
     this.subscriptions = /* @__PURE__ */ new Map();
     this.joining = 0;
     this.early = /* @__PURE__ */ new Map();
+    this.earlyLeases = /* @__PURE__ */ new Map();
     this.closed = new Promise((resolve) => this.ended = resolve);
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
     socket.onerror = null;
@@ -685,9 +731,8 @@ var Connection = class {
   async join(sub, member, recreate = true) {
     const known = this.topic(sub.topic);
     const t = await known;
-    if (sub.lease / 4 < this.pace) this.lookEvery(sub.lease / 4);
     const ask = (...tail) => {
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0);
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) | (this.features & TELLS_LEASES ? LEASES : 0);
       const f = frame(
         Op.SUB,
         [2, sub.group.length],
@@ -705,6 +750,8 @@ var Connection = class {
         const early = this.early.get(sub.member);
         if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
         this.subscriptions.set(sub.id, sub);
+        const lease = this.earlyLeases.get(sub.id);
+        if (lease) sub.follow(lease);
       }).catch((err) => {
         if (err.code !== SHARED_GROUP || sub.shared) throw err;
         sub.shared = true;
@@ -723,7 +770,10 @@ var Connection = class {
       if (codeOf(err) === UNKNOWN_TOPIC) this.forget(sub.topic, known);
       throw err;
     } finally {
-      if (--this.joining === 0) this.early.clear();
+      if (--this.joining === 0) {
+        this.early.clear();
+        this.earlyLeases.clear();
+      }
     }
   }
   /** close ends the connection. Subscriptions should be closed before: messages whose handlers have not ended come again. */
@@ -861,6 +911,12 @@ var Connection = class {
           this.giveUp(new ConnectionError(`a delivery is corrupt and was not acknowledged: ${err}`));
         }
         break;
+      case Op.LEASE: {
+        const [id, lease] = [r.u16(), r.u32()];
+        if (this.joining > 0) this.earlyLeases.set(id, lease);
+        this.subscriptions.get(id)?.follow(lease);
+        break;
+      }
       case Op.NOTICE:
         this.notice(r);
         break;

@@ -13,13 +13,35 @@ type jobGate struct {
 	changed                   sync.Cond
 	limit, running, succeeded uint64
 	closed                    bool
+	// wanted is told how many more jobs may succeed, the running ones included, or 0 once the gate is closed.
+	wanted func(int)
 }
 
 // newJobGate takes 0 for no limit.
-func newJobGate(limit uint64) *jobGate {
-	g := &jobGate{limit: cmp.Or(limit, math.MaxUint64)}
+func newJobGate(limit uint64, wanted func(int)) *jobGate {
+	g := &jobGate{limit: cmp.Or(limit, math.MaxUint64), wanted: wanted}
 	g.changed.L = &g.mu
+	g.tell()
 	return g
+}
+
+func (g *jobGate) tell() {
+	if g.closed {
+		g.wanted(0)
+	} else {
+		g.wanted(int(min(g.limit-g.succeeded, math.MaxInt32)))
+	}
+}
+
+// tryEnter is enter without the wait.
+func (g *jobGate) tryEnter() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.closed || g.running+g.succeeded >= g.limit {
+		return false
+	}
+	g.running++
+	return true
 }
 
 // enter waits until a job may start. It reports false if the gate is closed or ctx has ended; otherwise leave must follow.
@@ -43,6 +65,7 @@ func (g *jobGate) leave(succeeded bool) bool {
 	g.running--
 	if succeeded {
 		g.succeeded++
+		g.tell()
 	}
 	g.changed.Broadcast()
 	return g.succeeded == g.limit
@@ -53,6 +76,7 @@ func (g *jobGate) close() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.closed = true
+	g.tell()
 	g.changed.Broadcast()
 	return g.running
 }

@@ -71,7 +71,7 @@ type worker struct {
 
 // runWorker runs jobs until there is a reason to stop, and then lets the running ones finish.
 func runWorker(ctx context.Context, m *member) error {
-	w := &worker{member: m, jobs: newJobGate(m.o.count), done: make(chan error, 1)}
+	w := &worker{member: m, jobs: newJobGate(m.o.count, m.consumer.Limit), done: make(chan error, 1)}
 	handling, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	var handlers sync.WaitGroup
@@ -103,8 +103,13 @@ func (w *worker) stop(reason error) {
 
 // handle is the client.Handler.
 func (w *worker) handle(ctx context.Context, m *client.Message) error {
-	if !w.jobs.enter(ctx) {
-		return giveBack(ctx)
+	if ctx.Err() != nil || !w.jobs.tryEnter() {
+		if w.release(m) {
+			return nil
+		}
+		if !w.jobs.enter(ctx) {
+			return giveBack(ctx)
+		}
 	}
 	err := w.runJob(ctx, m)
 	if err != nil && readerGone(w.stdout) {
@@ -112,7 +117,9 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 	}
 	if errors.As(err, new(*failure)) { // every later job would fail too, and the topic would end up dead-lettered
 		w.stop(err)
-		w.jobs.leave(false)
+		if w.jobs.leave(false); w.release(m) {
+			return nil
+		}
 		return giveBack(ctx)
 	}
 	if w.jobs.leave(err == nil) {
@@ -123,6 +130,10 @@ func (w *worker) handle(ctx context.Context, m *client.Message) error {
 	}
 	return err
 }
+
+// release passes a job that this worker does not run to the other members of a shared group, and reports whether it
+// could. The handler's result is then ignored.
+func (w *worker) release(m *client.Message) bool { return w.consumer.Shared() && m.Release() == nil }
 
 // giveBack is the result of a handler that returns its message without using up an attempt.
 func giveBack(ctx context.Context) error {

@@ -3,7 +3,9 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -44,9 +46,6 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
 		return out, invalid("%v", err)
 	}
-	if err := a.checkLease(ctx, &in.GroupPath); err != nil {
-		return out, err
-	}
 	select {
 	case a.waiting <- struct{}{}:
 		defer func() { <-a.waiting }()
@@ -62,46 +61,81 @@ func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult,
 	if err != nil {
 		return out, err
 	}
+	messages, err := gather(ctx, k, in.Max, time.Duration(in.WaitMs)*time.Millisecond)
+	if err != nil {
+		releaseAll(messages)
+		return out, err
+	}
+	if len(messages) > 1 && k.Shared() {
+		messages = a.isolateLastAttempt(ctx, &in.GroupPath, messages)
+	}
 	out.Messages = []receivedMessage{}
-	wait := time.NewTimer(time.Duration(in.WaitMs) * time.Millisecond)
-	defer wait.Stop()
-	for size := 0; len(out.Messages) < in.Max && size < maxPageBytes; {
-		select {
-		case m, open := <-k.Messages():
-			if !open {
-				return out, cmp.Or(k.Err(), errStopping)
-			}
-			if !m.Active() {
-				continue
-			}
-			p := m.Properties()
-			out.Messages = append(out.Messages, receivedMessage{
-				r.lease(m, time.Duration(in.LeaseMs)*time.Millisecond), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven,
-				msgjson.ContentOf(m.Key, m.Value, p),
-			})
-			size += sizeOf(m.Key, m.Value, p)
-			wait.Reset(gatherTime)
-		case <-wait.C:
-			return out, nil
-		case <-ctx.Done():
-			return out, ctx.Err()
-		}
+	for _, m := range messages {
+		out.Messages = append(out.Messages, receivedMessage{
+			r.lease(m, time.Duration(in.LeaseMs)*time.Millisecond), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven,
+			msgjson.ContentOf(m.Key, m.Value, m.Properties()),
+		})
 	}
 	return out, nil
 }
 
-// checkLease refuses a group whose lease is too short, as far as this node knows it.
-func (a *API) checkLease(ctx context.Context, p *GroupPath) error {
-	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Topic: p.Topic, Group: p.Group})
-	if err != nil {
-		return nil // the leader may still serve the request
-	}
-	for _, g := range snap.Groups() {
-		if g.State != "deleting" && g.Settings.LeaseMs < minGroupLease.Milliseconds() {
-			return problem(http.StatusConflict, "the group's lease is %d ms: raise it to at least %v to receive over HTTP", g.Settings.LeaseMs, minGroupLease)
+// gather takes up to most messages. It waits for the first one, and gatherTime for each further one. With an error the
+// messages are still the caller's to end.
+func gather(ctx context.Context, k *client.Consumer, most int, wait time.Duration) ([]*client.Message, error) {
+	messages, n := make([]*client.Message, most), 0
+	for size := 0; n < most && size < maxPageBytes; wait = gatherTime {
+		bounded, cancel := context.WithTimeout(ctx, wait)
+		got, err := k.Receive(bounded, messages[n:])
+		cancel()
+		for _, m := range messages[n : n+got] {
+			size += sizeOf(m.Key, m.Value, m.Properties())
+		}
+		switch n += got; {
+		case err == nil:
+		case errors.Is(err, client.ErrClosed):
+			return messages[:n], errStopping
+		case errors.Is(err, context.DeadlineExceeded):
+			return messages[:n], ctx.Err()
+		default:
+			return messages[:n], err
 		}
 	}
-	return nil
+	return messages[:n], ctx.Err()
+}
+
+// releaseAll gives back messages that no script has seen.
+func releaseAll(messages []*client.Message) {
+	for _, m := range messages {
+		if errors.Is(m.Release(), client.ErrBrokerTooOld) {
+			_ = m.Nack(protocol.NackRetryNow) // if the delivery has ended, the broker redelivers it anyway
+		}
+	}
+}
+
+// isolateLastAttempt reduces messages to one, if it has failed before and is on its last attempt. A script that dies of
+// one message fails its whole response, and must not take the others to the dead letters.
+func (a *API) isolateLastAttempt(ctx context.Context, p *GroupPath, messages []*client.Message) []*client.Message {
+	last := slices.MaxFunc(messages, func(a, b *client.Message) int { return cmp.Compare(a.Attempt, b.Attempt) })
+	if last.Attempt == 1 || int(last.Attempt) != a.maxAttempts(ctx, p) {
+		return messages
+	}
+	return slices.DeleteFunc(messages, func(m *client.Message) bool {
+		return m != last && !errors.Is(m.Release(), client.ErrBrokerTooOld)
+	})
+}
+
+// maxAttempts returns the group's setting, or 0 if it has none or this node does not know it.
+func (a *API) maxAttempts(ctx context.Context, p *GroupPath) int {
+	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Topic: p.Topic, Group: p.Group})
+	if err != nil {
+		return 0
+	}
+	for _, g := range snap.Groups() {
+		if g.State != "deleting" {
+			return g.Settings.MaxAttempts
+		}
+	}
+	return 0
 }
 
 type ackRequest struct {

@@ -14,14 +14,13 @@ import (
 
 const (
 	maxReceivers = 256
-	// receiverCredit bounds the unacknowledged messages of a receiver, including those that no request has taken yet.
+	// receiverCredit bounds the unacknowledged messages of a receiver. Outside a shared group that includes those that no
+	// request has taken yet.
 	receiverCredit = 100
 	// receiverIdle is how long a receiver without requests and leases stays in its group.
 	receiverIdle = 5 * time.Second
 	// maxLease is above the largest lease_ms of a receive.
 	maxLease = 2 * time.Hour
-	// minGroupLease is the shortest lease that the Go client can renew in time. Receivers assume it, so they work with any longer one.
-	minGroupLease = 3 * time.Second
 )
 
 var errStopping = errors.New("the broker is stopping")
@@ -132,7 +131,7 @@ func (r *receiver) join(ctx context.Context, dial func(context.Context) (*client
 	if err != nil {
 		return nil, err
 	}
-	k, err := c.NewConsumer(ctx, r.key.topic, r.key.group, client.ConsumerOptions{CreditCount: receiverCredit, Lease: minGroupLease, MaxProcessing: maxLease})
+	k, err := c.NewConsumer(ctx, r.key.topic, r.key.group, client.ConsumerOptions{CreditCount: receiverCredit, Proxy: true, MaxProcessing: maxLease})
 	if err != nil {
 		_ = c.Close() // always nil
 		return nil, err

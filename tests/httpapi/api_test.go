@@ -132,12 +132,9 @@ func TestAPI_ReceiptOutlastsTheGroupsLease(t *testing.T) {
 	t.Parallel()
 	c := callerOf(t, start(t, map[string]any{}), "")
 	c.ok("PUT topics/t", `{"partitions":1}`)
-	c.ok("PUT topics/t/groups/hasty", `{"settings":{"lease_ms":1000}}`)
-	c.refused("POST topics/t/groups/hasty/receive", "", http.StatusConflict, "at least 3s")
-
-	c.ok("PUT topics/t/groups/g", `{"settings":{"lease_ms":6000}}`)
+	c.ok("PUT topics/t/groups/g", `{"settings":{"lease_ms":2500}}`)
 	c.ok("POST topics/t/messages", `{"messages":[{"value":"x"}]}`)
 	got := c.ok("POST topics/t/groups/g/receive?wait_ms=30000&lease_ms=600000", "", "messages.#=1")
-	c.ok("POST topics/t/groups/g/receive?wait_ms=8000", "", "messages.#=0")
+	c.ok("POST topics/t/groups/g/receive?wait_ms=4000", "", "messages.#=0")
 	c.ok("POST topics/t/groups/g/ack", got.receipt(), "count=1")
 }

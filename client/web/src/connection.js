@@ -5,8 +5,9 @@ import { Outgoing } from "./outgoing.js";
 import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
 import {
-  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, LOOKUP, MAX_KEY, NO_TOPIC, Op,
-  PLAIN_BATCHES, REJOIN, REVOKE, Reader, SHARED, SHARED_GROUP, STREAM, UNKNOWN_GROUP, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, LEASES, LOOKUP,
+  MAX_KEY, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, REVOKE, Reader, SHARED, SHARED_GROUP, STREAM, TELLS_LEASES,
+  UNKNOWN_GROUP, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { Data, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
@@ -59,6 +60,8 @@ export class Connection {
     this.joining = 0; // SUBs without an answer, which may wait behind another request's
     /** @type {Map<bigint, Pick<Subscription, "membership" | "assignment" | "lost" | "partitions">>} */
     this.early = new Map(); // what notices say to their members meanwhile
+    /** @type {Map<number, number>} */
+    this.earlyLeases = new Map(); // likewise the leases, by subscription id
     /** closed settles with a ConnectionError, or the broker's last error, when the connection has ended. */
     this.closed = new Promise((resolve) => (this.ended = resolve));
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
@@ -182,13 +185,13 @@ export class Connection {
   async join(sub, member, recreate = true) {
     const known = this.topic(sub.topic);
     const t = await known;
-    if (sub.lease / 4 < this.pace) this.lookEvery(sub.lease / 4);
     /**
      * @param {...Field} tail
      * @returns {Promise<unknown>}
      */
     const ask = (...tail) => {
-      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0);
+      const flags = STREAM | (tail.length > 0 ? REJOIN : 0) | (this.features & DELIVERS_BATCHES ? PLAIN_BATCHES : 0) | (sub.shared ? SHARED : 0) |
+        (this.features & TELLS_LEASES ? LEASES : 0);
       const f = frame(Op.SUB, [2, sub.group.length], sub.group, [2, t.id], [2, ANY_PARTITION], [1, sub.latest ? 1 : 0],
         [2, sub.credit], [4, CREDIT_BYTES], [2, flags], ...tail);
       return this.request(Op.SUB, f, (r) => { // at once: messages may follow in the same piece
@@ -196,6 +199,8 @@ export class Connection {
         const early = this.early.get(sub.member);
         if (early) [sub.membership, sub.assignment, sub.lost] = [early.membership, early.assignment, early.lost];
         this.subscriptions.set(sub.id, sub);
+        const lease = this.earlyLeases.get(sub.id);
+        if (lease) sub.follow(lease);
       }).catch((err) => {
         if (err.code !== SHARED_GROUP || sub.shared) throw err;
         sub.shared = true;
@@ -214,7 +219,10 @@ export class Connection {
       if (codeOf(err) === UNKNOWN_TOPIC) this.forget(sub.topic, known);
       throw err;
     } finally {
-      if (--this.joining === 0) this.early.clear();
+      if (--this.joining === 0) {
+        this.early.clear();
+        this.earlyLeases.clear();
+      }
     }
   }
 
@@ -358,6 +366,12 @@ export class Connection {
           this.giveUp(new ConnectionError(`a delivery is corrupt and was not acknowledged: ${err}`));
         }
         break;
+      case Op.LEASE: {
+        const [id, lease] = [r.u16(), r.u32()];
+        if (this.joining > 0) this.earlyLeases.set(id, lease);
+        this.subscriptions.get(id)?.follow(lease);
+        break;
+      }
       case Op.NOTICE:
         this.notice(r);
         break;

@@ -1,11 +1,15 @@
 // A member of a group: runs handlers, acknowledges and renews leases.
 
 import { soon } from "./timers.js";
-import { BrokerError, CREDIT_BYTES, MAX_KEY, Op, PROGRESS, bytes, frame, within } from "./wire.js";
+import {
+  BrokerError, CREDIT_BYTES, Credit, MAX_KEY, Op, PROGRESS, RELEASE, TELLS_LEASES, bytes, frame, within,
+} from "./wire.js";
 /** @import { Message, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { Delivery } from "./incoming.js" */
 /** @import { Field, Reader } from "./wire.js" */
+
+const UNTOLD_LEASE = 3000; // ms that a lease is taken to last if the broker does not tell it
 
 export class Subscription {
   /**
@@ -16,14 +20,17 @@ export class Subscription {
    * @param {SubscribeOptions} options
    */
   constructor(connection, topic, group, handler, options) {
-    const { credit = 64, latest = false, lease = 30000 } = options;
+    const { credit = 64, latest = false, lease } = options;
     if (typeof handler !== "function") throw new TypeError("the handler must be a function");
     this.connection = connection;
     this.handler = handler;
     this.credit = within("credit", credit, 1, 0xffff);
     this.shared = false;
     this.sharedCredit = options.credit ?? 1;
-    this.lease = within("lease in ms", lease, 1000, 0xffffffff);
+    this.leaseOption = lease === undefined ? undefined : within("lease in ms", lease, 1000, 0xffffffff);
+    this.lease = Infinity; // until it has joined
+    this.negotiated = false; // whether the connection has TELLS_LEASES
+    this.predecessor = options.rejoin instanceof Subscription ? options.rejoin.partitions : undefined;
     this.topic = topic;
     this.group = bytes("group name", group, MAX_KEY);
     this.latest = latest;
@@ -52,11 +59,48 @@ export class Subscription {
   joined(connection, r) {
     [this.connection, this.lost, this.open] = [connection, new Map(), new Set()];
     [this.id, this.member, this.membership, this.assignment] = [r.u16(), r.u64(), r.u32(), r.u32()];
+    this.negotiated = (connection.features & TELLS_LEASES) !== 0;
+    if (!this.negotiated) this.follow(this.leaseOption ?? UNTOLD_LEASE);
   }
 
-  /** Grants the credit, before which a shared group sends nothing. */
-  openWindow() {
-    this.connection.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 0], [2, this.sharedCredit], [4, CREDIT_BYTES], [4, 0]));
+  /**
+   * Takes the group's lease. Open messages have deadlines from the previous one, so they are renewed at once.
+   * @param {number} lease in ms
+   */
+  follow(lease) {
+    this.lease = Math.min(lease, this.leaseOption ?? lease);
+    if (this.lease / 4 < this.connection.pace) this.connection.lookEvery(this.lease / 4);
+    for (const o of this.open) o.renewed = -Infinity;
+    this.renew(performance.now());
+  }
+
+  /**
+   * @param {number} mode
+   * @param {number} count
+   * @param {number} size
+   */
+  creditFrame(mode, count, size) {
+    return frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, mode], [2, count], [4, size], [4, 0]);
+  }
+
+  /** Grants the credit, before which a shared group sends nothing. Handlers of a lost connection keep their share of it. */
+  async openWindow() {
+    const mq = this.connection;
+    const running = [...this.partitions.values(), ...(this.predecessor?.values() ?? [])];
+    let free = this.sharedCredit - running.length;
+    /** @type {(mode: number, count: number) => Promise<void> | undefined} */
+    const grant = (mode, count) => {
+      if (!this.leaving && !mq.over) return mq.tell(Op.CREDIT, this.creditFrame(mode, Math.max(count, 0), CREDIT_BYTES));
+    };
+    if (!this.negotiated) { // the window cannot grow later
+      if (free <= 0) await Promise.race(running);
+      await grant(Credit.SET, this.sharedCredit);
+      return;
+    }
+    let granted = grant(Credit.SET, free); // one at a time, since a busy broker has them repeated
+    for (const handler of running) {
+      handler.then(() => (granted = Promise.resolve(granted).then(() => grant(Credit.RESIZE, ++free))));
+    }
   }
 
   /** Lets handlers run, once the caller of subscribe has its result. */
@@ -67,6 +111,7 @@ export class Subscription {
 
   /** close leaves the group when the handlers have ended, or after 4 s, so that others take over at once. A handler that waits for it waits for itself. */
   async close() {
+    if (this.shared && !this.leaving) this.connection.tell(Op.CREDIT, this.creditFrame(Credit.SET, 0, 0));
     this.leaving = true;
     await soon(Promise.all(this.partitions.values()));
     await this.connection.request(Op.HEARTBEAT, this.heartbeat(1)).catch((err) => {
@@ -113,6 +158,7 @@ export class Subscription {
       // What is skipped comes to another member, or to whoever connects next.
       if (this.leaving || mq.over || (this.lost.get(partition) ?? -1n) >= ownership) {
         this.open.delete(o);
+        if (this.shared && this.negotiated) mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, RELEASE]));
       } else {
         let end;
         try {
@@ -125,7 +171,7 @@ export class Subscription {
         end.then(() => this.open.delete(o));
       }
       this.partitions.delete(o);
-      if (!this.leaving) mq.tell(Op.CREDIT, frame(Op.CREDIT, [2, this.id], [4, this.membership], [8, 0], [1, 1], [2, 1], [4, size], [4, 0]));
+      if (!this.leaving) mq.tell(Op.CREDIT, this.creditFrame(Credit.ADD, 1, size));
     }));
   }
 }

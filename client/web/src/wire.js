@@ -2,9 +2,10 @@
 
 export const Op = {
   CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15,
-  PUB_BATCH: 16, MSG_BATCH: 17,
+  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35,
 };
 export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
+export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
 export const ANY_PARTITION = 0xffff;
 export const LOOKUP = 2; // flag of DECLARE: create nothing
 export const NO_TOPIC = "$none"; // no topic can have that name, and only a leader with a majority knows that there is none
@@ -13,6 +14,9 @@ export const STREAM = 1; // flag of SUB: messages come without being asked for
 export const REJOIN = 8; // flag of SUB: it is for a member that has lost its connection
 export const PLAIN_BATCHES = 32 | 64; // flags of SUB: deliver stored records, decompressed by the broker
 export const SHARED = 256; // flag of SUB: the group is a shared one
+export const LEASES = 1024; // flag of SUB: use what TELLS_LEASES offers
+export const RELEASE = 1; // flag of NACK: no attempt is used up
+export const Credit = { SET: 0, ADD: 1, RESIZE: 2 }; // modes of CREDIT
 export const REVOKE = 1; // kind of NOTICE
 export const PROGRESS = 1; // flag of ACK: the message is being worked on
 export const MAX_KEY = 255;

@@ -1,0 +1,238 @@
+package client
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// surplusGrace is how long a message that nobody can start is kept before it is released to the group.
+	surplusGrace = 20 * time.Millisecond
+	// turnGrace is how long a free slot is kept for a share that had to release a message.
+	turnGrace = 50 * time.Millisecond
+)
+
+// slots counts how many messages of a shared group the application can take, from which the credit window follows. The
+// members of a spread topic have one between them: each offers the free slots to its replica group, and releases what
+// arrives after another has filled them.
+//
+// Its lock may be taken with a consumer's, never the other way round.
+type slots struct {
+	mu     sync.Mutex
+	most   int // ConsumerOptions.SharedCreditCount
+	limit  int // see Consumer.Limit
+	closed bool
+	// streams counts the calls of Run and Messages, which want all slots. asked is the room of waiting Receive calls.
+	streams, asked int
+	// used counts unfinished messages, and handlers that are still at a message whose delivery has ended. handed counts
+	// those of the messages that left through Messages or Receive.
+	used, handed int
+	freed        chan struct{} // signals that used has fallen
+
+	seats []*seat
+	// owed are the seats that have released a message, and so get the next free slots. Otherwise the nearest replica
+	// group would win every race for as long as it has a backlog.
+	owed  []*seat
+	turns *time.Timer // ends the first one's turn; nil unless it is running
+}
+
+func newSlots(most int) *slots {
+	return &slots{most: most, limit: math.MaxInt, freed: make(chan struct{}, 1)}
+}
+
+// capacity is how many slots there are. It needs s.mu.
+func (s *slots) capacity() int {
+	switch {
+	case s.closed:
+		return 0
+	case s.streams > 0:
+		return min(s.most, s.limit)
+	default:
+		return min(s.most, s.limit, s.asked+s.handed)
+	}
+}
+
+// update applies a change and has the seats follow it, except for by, which does so itself. by may be nil.
+func (s *slots) update(by *seat, change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+	for _, seat := range s.seats {
+		if seat != by {
+			seat.follow.Reset(0)
+		}
+	}
+	if len(s.owed) > 0 && s.turns == nil && s.used < s.capacity() {
+		s.turns = time.AfterFunc(turnGrace, func() { s.update(nil, s.endTurn) })
+	}
+}
+
+func (s *slots) endTurn() {
+	if s.turns = nil; len(s.owed) > 0 && s.used < s.capacity() {
+		s.owed = slices.Delete(s.owed, 0, 1)
+	}
+}
+
+func (s *slots) forgive(seat *seat) {
+	if at := slices.Index(s.owed, seat); at >= 0 {
+		s.owed = slices.Delete(s.owed, at, at+1)
+	}
+}
+
+func (s *slots) free() {
+	s.used--
+	select {
+	case s.freed <- struct{}{}:
+	default:
+	}
+}
+
+func (s *slots) addStream(n int) { s.update(nil, func() { s.streams += n }) }
+
+func (s *slots) hand() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.handed++
+}
+
+// overfull reports whether there are more messages than slots.
+func (s *slots) overfull() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.used > s.capacity()
+}
+
+// awaitRoom waits until the application has a slot for m, m has ended, or stop is closed.
+func (s *slots) awaitRoom(m *Message, stop <-chan struct{}) {
+	for m.Active() {
+		s.mu.Lock()
+		room := s.handed < s.most
+		s.mu.Unlock()
+		if room {
+			return
+		}
+		select {
+		case <-s.freed:
+		case <-stop:
+			return
+		}
+	}
+}
+
+// seat is one connection's part in the slots. The consumer's lock guards it.
+type seat struct {
+	k     *Consumer
+	slots *slots
+	held  int // its unfinished messages
+	// follow brings the credit window up to date. shed releases the surplus, if shedding.
+	follow, shed *time.Timer
+	shedding     bool
+}
+
+func newSeat(k *Consumer) *seat {
+	t := &seat{k: k, slots: k.slots}
+	locked := func(f func()) *time.Timer {
+		return time.AfterFunc(math.MaxInt64, func() {
+			k.mu.Lock()
+			defer k.mu.Unlock()
+			f()
+		})
+	}
+	t.shed = locked(t.releaseSurplus)
+	t.follow = locked(func() {
+		if k.live {
+			k.credit.flushSoon()
+		}
+	})
+	t.slots.update(t, func() { t.slots.seats = append(t.slots.seats, t) })
+	return t
+}
+
+func (t *seat) close() {
+	s := t.slots
+	s.update(t, func() {
+		s.seats = slices.DeleteFunc(s.seats, func(other *seat) bool { return other == t })
+		s.forgive(t)
+	})
+	t.follow.Stop()
+	t.shed.Stop()
+}
+
+// window returns the credit window that fills the free slots, and whether the application has stopped taking messages.
+func (t *seat) window() (count int, stopped bool) {
+	s := t.slots
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	reserved := slices.Index(s.owed, t)
+	if reserved < 0 {
+		reserved = len(s.owed)
+	}
+	t.watchSurplus()
+	return max(s.capacity()-(s.used-t.held)-reserved, 0), s.closed || s.limit == 0
+}
+
+// watchSurplus starts the grace period if there are more messages than slots. It needs slots.mu.
+func (t *seat) watchSurplus() {
+	if !t.shedding && t.held > 0 && t.slots.used > t.slots.capacity() {
+		t.shedding = true
+		t.shed.Reset(surplusGrace)
+	}
+}
+
+// arrived takes a slot for a new message, even if none is free.
+func (t *seat) arrived() {
+	t.held++
+	t.slots.update(t, func() {
+		t.slots.used++
+		t.slots.forgive(t)
+		t.watchSurplus()
+	})
+}
+
+// ended frees a message's slot, unless a handler is still at it: see handlerReturned.
+func (t *seat) ended(m *Message) {
+	t.held--
+	if !m.turn.CompareAndSwap(0, skipped) && m.turn.CompareAndSwap(begun, orphaned) {
+		return
+	}
+	t.slots.update(t, func() {
+		if turn := m.turn.Load(); turn != 0 && turn <= received {
+			t.slots.handed--
+		}
+		t.slots.free()
+	})
+}
+
+// handlerReturned frees m's slot if its delivery ended under the handler. It does not need the consumer's lock.
+func (t *seat) handlerReturned(m *Message) {
+	if m.turn.Swap(returned) == orphaned {
+		t.slots.update(nil, t.slots.free)
+	}
+}
+
+// releaseSurplus gives back the newest messages that have no slot and have not been started.
+func (t *seat) releaseSurplus() {
+	k, s := t.k, t.slots
+	if t.shedding = false; !k.negotiated || k.gone {
+		return
+	}
+	for _, part := range k.parts {
+		for m := part.tail; m != nil && s.overfull(); {
+			previous := m.prev
+			if m.turn.CompareAndSwap(0, skipped) {
+				k.release(m)
+				s.update(t, t.claimTurn)
+			}
+			m = previous
+		}
+		part.dropEnded()
+	}
+}
+
+func (t *seat) claimTurn() {
+	if s := t.slots; len(s.seats) > 1 && !slices.Contains(s.owed, t) {
+		s.owed = append(s.owed, t)
+	}
+}
