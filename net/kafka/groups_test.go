@@ -49,6 +49,20 @@ func TestGroups_RightsCoverEveryTopicOfAGroup(t *testing.T) {
 	}
 }
 
+func TestGroups_DescriptionHasTheCallersOperations(t *testing.T) {
+	b := startBroker(t, withUsers())
+	root := b.dial().logIn("root")
+	root.create("orders", 1)
+	root.receiveAfter(commitRequest("billing", "orders"))
+	describe := &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"billing"}, IncludeAuthorizedOperations: true}
+	for user, mayDelete := range map[string]bool{"root": true, "consumer": false} {
+		set := ask[*kmsg.DescribeGroupsResponse](b.dial().logIn(user), describe).Groups[0].AuthorizedOperations
+		if set&(1<<kmsg.ACLOperationRead) == 0 || (set&(1<<kmsg.ACLOperationDelete) != 0) != mayDelete {
+			t.Errorf("%s has the operations %b", user, set)
+		}
+	}
+}
+
 // Members that wait for a rebalance must not hold the request memory that the others need to join it.
 func TestGroups_WaitingJoinsDoNotExhaustRequestMemory(t *testing.T) {
 	b := startBroker(t, Options{})

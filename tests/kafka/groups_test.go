@@ -107,7 +107,7 @@ func TestOffsets_ChangesSurviveRestartsAndEndWithTheirTopic(t *testing.T) {
 	b.cli("topics", "delete", "orders")
 	b.createTopic("orders", 2)
 	w.equal(w.fetch(8, "billing", "orders", 0).Offset, int64(-1))
-	w.equal(len(w.list(4)), 0)
+	w.equal(w.list(4, "Empty"), []string{"audit", "billing"}) // as in Kafka, until a later sweep
 }
 
 func TestGroups_WaitingJoinDoesNotDelayShutdown(t *testing.T) {

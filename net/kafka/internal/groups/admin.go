@@ -28,7 +28,7 @@ type summary struct {
 // summarize describes a group from its offsets and, unless g is nil, its members.
 func summarize(name string, g *liveGroup, o *offsets, index topicIndex) summary {
 	s := summary{name: name, topics: o.topics(name, index)}
-	if s.exists = len(s.topics) > 0; s.exists {
+	if s.exists = o.groups[name] != nil; s.exists {
 		s.protocolType = o.groups[name].protocolType
 	}
 	if g != nil {
@@ -93,11 +93,27 @@ func (co *Coordinator) describeGroups(c *api.Call, req *kmsg.DescribeGroupsReque
 		}
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		if out.Group, out.ErrorCode = name, code; code == 0 {
-			s.describe(&out)
+			if s.describe(&out); req.IncludeAuthorizedOperations {
+				out.AuthorizedOperations = s.operations(c)
+			}
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
 	return resp
+}
+
+// operations returns the caller's rights on the group as a bit set of Kafka's ACL operations.
+func (s *summary) operations(c *api.Call) (set int32) {
+	for action, operations := range map[access.Action]int32{
+		access.DescribeGroup: 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs,
+		access.Join:          1 << kmsg.ACLOperationRead,
+		access.ManageGroup:   1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationAlterConfigs,
+	} {
+		if _, missing := missingRight(c, action, s.name, s.topics); !missing {
+			set |= operations
+		}
+	}
+	return set
 }
 
 func (s *summary) describe(out *kmsg.DescribeGroupsResponseGroup) {
@@ -108,8 +124,8 @@ func (s *summary) describe(out *kmsg.DescribeGroupsResponseGroup) {
 	out.State, out.ProtocolType = s.state.String(), s.protocolType
 	for _, m := range s.members {
 		member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.MemberID, InstanceID: nullable(m.InstanceID), ClientID: m.ClientID, ClientHost: "/" + m.Host}
-		if s.state == membership.Stable {
-			out.Protocol, member.ProtocolMetadata, member.MemberAssignment = s.protocol, m.Metadata, m.Assignment
+		if member.MemberAssignment = m.Assignment; s.state == membership.Stable {
+			out.Protocol, member.ProtocolMetadata = s.protocol, m.Metadata
 		}
 		out.Members = append(out.Members, member)
 	}
@@ -135,7 +151,7 @@ func (co *Coordinator) listGroups(c *api.Call, req *kmsg.ListGroupsRequest) kmsg
 	}
 	states := map[string]bool{}
 	for _, state := range req.StatesFilter {
-		states[strings.ToLower(state)] = true
+		states[strings.ToLower(strings.TrimSpace(state))] = true
 	}
 	for _, s := range all {
 		_, hidden := missingRight(c, access.DescribeGroup, s.name, s.topics)
@@ -169,7 +185,7 @@ func (co *Coordinator) deleteGroup(c *api.Call, name string) int16 {
 		case len(s.members) > 0:
 			code = codeNonEmptyGroup
 		default:
-			if o.remove(name, everything); g != nil {
+			if o.removeGroup(name); g != nil {
 				t.forget(g)
 			}
 		}

@@ -3,6 +3,7 @@ package groups
 import (
 	"cmp"
 	"time"
+	"unicode/utf16"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -40,6 +41,7 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 	resp, commits := kmsg.NewPtrOffsetCommitResponse(), map[partition]offset{}
 	t, refused := co.enter(c, req.Group)
 	var reset []string // topics
+	var located []*kmsg.OffsetCommitResponseTopicPartition
 	for _, rt := range req.Topics {
 		action := access.Join
 		if req.Generation < 0 && c.Session.Allowed(access.Need{Action: access.ManageGroup, Topic: rt.Topic, Group: req.Group}) {
@@ -48,41 +50,57 @@ func (co *Coordinator) offsetCommit(c *api.Call, req *kmsg.OffsetCommitRequest) 
 		}
 		denied := authorize(c, action, req.Group, rt.Topic)
 		topic, missing := c.Topic(rt.Topic)
-		out := kmsg.OffsetCommitResponseTopic{Topic: rt.Topic}
-		for _, rp := range rt.Partitions {
+		out := make([]kmsg.OffsetCommitResponseTopicPartition, len(rt.Partitions))
+		for i, rp := range rt.Partitions {
 			p, code := locate(topic, cmp.Or(denied, refused, missing), rp.Partition)
-			if code == 0 && len(text(rp.Metadata)) > maxMetadataBytes {
-				code = codeOffsetMetadataTooLarge
+			if out[i].Partition, out[i].ErrorCode = rp.Partition, code; code != 0 {
+				continue
 			}
-			if code == 0 {
+			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
+				out[i].ErrorCode = codeOffsetMetadataTooLarge
+			} else {
 				commits[p] = offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)}
 			}
-			out.Partitions = append(out.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: rp.Partition, ErrorCode: code})
 		}
-		resp.Topics = append(resp.Topics, out)
+		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})
 	}
-	if len(commits) == 0 {
+	if len(located) == 0 {
 		return resp
 	}
 	code := t.commit(req.Group, identity(req.MemberID, req.InstanceID), req.Generation, commits)
 	// A consumer that assigns partitions itself commits the same way, all the time. Only a user who cannot be one is audited.
 	for _, topic := range reset {
-		if code == 0 && !c.Session.Allowed(access.Need{Action: access.Join, Topic: topic, Group: req.Group}) {
+		if code == 0 && len(commits) > 0 && !c.Session.Allowed(access.Need{Action: access.Join, Topic: topic, Group: req.Group}) {
 			c.Session.Changed(access.Change{Op: "group.reset", Topic: topic, Group: req.Group, Detail: "protocol=kafka"})
 		}
 	}
-	for _, out := range resp.Topics {
-		for i := range out.Partitions {
-			out.Partitions[i].ErrorCode = cmp.Or(out.Partitions[i].ErrorCode, code)
-		}
+	for _, out := range located {
+		out.ErrorCode = cmp.Or(code, out.ErrorCode)
 	}
 	return resp
+}
+
+func tooLong(metadata string) bool {
+	units := 0
+	for _, r := range metadata {
+		units += utf16.RuneLen(r)
+	}
+	return units > maxMetadataLen
+}
+
+// exists reports whether a group has, or lately had, members or offsets. The caller holds mu.
+func (t *term) exists(group string, o *offsets) bool {
+	return t.groups[group] != nil || o.groups[group] != nil
 }
 
 // commit returns 0 when the offsets are committed.
 func (t *term) commit(group string, id membership.Identity, generation int32, commits map[partition]offset) int16 {
 	var refused int16
 	failed := t.withOffsets(func(o *offsets) {
+		if generation >= 0 && !t.exists(group, o) {
+			refused = int16(membership.IllegalGeneration)
+			return
+		}
 		var protocolType string
 		refused = t.askLocked(group, func(g *membership.Group, now time.Duration) membership.Code {
 			protocolType, _ = g.Protocol()
@@ -107,8 +125,10 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 		return resp
 	}
 	doomed := map[string][]partition{} // by topic
+	authorized := false
 	for _, rt := range req.Topics {
 		denied := authorize(c, access.ManageGroup, req.Group, rt.Topic)
+		authorized = authorized || denied == 0
 		topic, missing := c.Topic(rt.Topic)
 		out := kmsg.OffsetDeleteResponseTopic{Topic: rt.Topic}
 		for _, rp := range rt.Partitions {
@@ -120,7 +140,7 @@ func (co *Coordinator) offsetDelete(c *api.Call, req *kmsg.OffsetDeleteRequest) 
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	if len(doomed) == 0 {
+	if !authorized {
 		return resp
 	}
 	subscribed, code := t.deleteOffsets(req.Group, doomed)
@@ -148,9 +168,15 @@ func (t *term) deleteOffsets(group string, doomed map[string][]partition) (subsc
 	subscribed = map[string]bool{}
 	failed := t.withOffsets(func(o *offsets) {
 		g := t.groups[group]
-		if g == nil && o.groups[group] == nil {
+		if !t.exists(group, o) {
 			code = codeGroupIDNotFound
 			return
+		}
+		if g != nil && g.State() != membership.Empty {
+			if protocolType, _ := g.Protocol(); protocolType != consumerProtocol {
+				code = codeNonEmptyGroup // there is no telling what its members read
+				return
+			}
 		}
 		gone := map[partition]bool{}
 		for topic, partitions := range doomed {

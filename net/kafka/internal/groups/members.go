@@ -70,7 +70,12 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	if j.InstanceID != "" && !validName(j.InstanceID) {
 		return refusal(api.ErrInvalidRequest)
 	}
-	if !validName(req.ProtocolType) || slices.ContainsFunc(req.Protocols, func(p kmsg.JoinGroupRequestProtocol) bool { return !validName(p.Name) }) {
+	// As in Kafka, a wrong timeout creates no group, while a missing protocol type leaves an empty one.
+	if !j.ValidTimeout() {
+		return refusal(int16(membership.InvalidSessionTimeout))
+	}
+	invalid := func(p kmsg.JoinGroupRequestProtocol) bool { return !validName(p.Name) }
+	if req.ProtocolType != "" && !validName(req.ProtocolType) || slices.ContainsFunc(req.Protocols, invalid) {
 		return refusal(int16(membership.InconsistentProtocol))
 	}
 	for _, p := range req.Protocols {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxMetadataBytes bounds the text of a committed offset.
-	maxMetadataBytes = 4096
+	// maxMetadataLen bounds the text of a committed offset, in UTF-16 code units as Kafka counts it.
+	maxMetadataLen = 4096
 	// maxOffsetBytes bounds all offsets. A group or an offset counts as rowOverhead plus its group's name and its own text.
 	maxOffsetBytes = 64 << 20
 	rowOverhead    = 96
@@ -109,6 +109,9 @@ func (o *offsets) topics(group string, index topicIndex) []string {
 // commit stores offsets, all or none. It reports false if they would exceed maxOffsetBytes. An empty protocolType keeps the stored one.
 func (o *offsets) commit(group, protocolType string, commits map[partition]offset) bool {
 	old, growth := o.of(group), 0
+	if old == nil && len(commits) == 0 {
+		growth = cost(group, "")
+	}
 	for p, c := range commits {
 		if was, ok := old[p]; ok {
 			growth += len(c.metadata) - len(was.metadata)
@@ -145,7 +148,7 @@ func (o *offsets) touch(group, protocolType string) {
 	}
 }
 
-// remove deletes the offsets for which gone is true, and the group with its last one.
+// remove deletes the offsets for which gone is true. The group outlives its last offset until a sweep finds it idle.
 func (o *offsets) remove(group string, gone func(partition) bool) {
 	g := o.groups[group]
 	if g == nil {
@@ -158,26 +161,31 @@ func (o *offsets) remove(group string, gone func(partition) bool) {
 			o.unsent = append(o.unsent, coord.Row{Key: offsetKey(group, p)})
 		}
 	}
-	if len(g.partitions) == 0 {
+}
+
+// removeGroup deletes a group with its offsets.
+func (o *offsets) removeGroup(group string) {
+	if g := o.groups[group]; g != nil {
+		o.remove(group, func(partition) bool { return true })
 		delete(o.groups, group)
 		o.bytes -= cost(group, g.protocolType)
 		o.unsent = append(o.unsent, coord.Row{Key: groupKey(group)})
 	}
 }
 
-func everything(partition) bool { return true }
-
 // sweep deletes the offsets of deleted topics and, if expire is set, of idle groups, whose names it returns.
 func (o *offsets) sweep(index topicIndex, inUse func(group string) bool, expire bool) (expired []string) {
 	for name, g := range o.groups {
+		o.remove(name, func(p partition) bool { return p.in(index) == nil })
 		switch {
 		case inUse(name):
 			o.touch(name, "")
+		case len(g.partitions) == 0 && time.Since(g.active) >= activeRefresh:
+			o.removeGroup(name)
 		case expire && time.Since(g.active) > retention+activeRefresh+sweepEvery: // active lags by as much
-			o.remove(name, everything)
+			o.removeGroup(name)
 			expired = append(expired, name)
 		}
-		o.remove(name, func(p partition) bool { return p.in(index) == nil })
 	}
 	return expired
 }

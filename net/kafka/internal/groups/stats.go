@@ -76,7 +76,8 @@ func collect(ctx context.Context, t *term, table table, index topicIndex, q coor
 		names = groupNames(live, o)
 	}
 	for _, name := range names {
-		if s := summarize(name, live[name], o, index); s.exists && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
+		s := summarize(name, live[name], o, index)
+		if (live[name] != nil || len(s.topics) > 0) && (q.Topic == "" || slices.Contains(s.topics, q.Topic)) {
 			reports = append(reports, report{s, maps.Clone(o.of(name))})
 		}
 	}

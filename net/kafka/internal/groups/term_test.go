@@ -237,10 +237,48 @@ func TestOffsets_OfADeletedTopicAreSweptEvenIfItsIDIsReused(t *testing.T) {
 	})
 }
 
+func TestOffsets_AGroupOutlivesItsLastOffset(t *testing.T) {
+	withRig(t, func(r *rig) {
+		remove := func() int16 {
+			_, code := r.deleteOffsets("g", map[string][]partition{"orders": {first}})
+			return code
+		}
+		r.set("g", 5)
+		expect(r, remove(), 0)
+		r.sweep(func() topicIndex { return r.topics })
+		expect(r, remove(), 0)
+		expect(r, r.get("g"), -1)
+		r.pass(activeRefresh, func() {})
+		expect(r, remove(), codeGroupIDNotFound)
+		expect(r, len(r.table.rows)+r.offsets.bytes, 0)
+	})
+}
+
+func TestOffsets_OfOtherProtocolTypesStayWhileThereAreMembers(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.await("g", true, func(g *membership.Group, now time.Duration, ticket membership.Ticket) {
+			g.Join(now, membership.Join{
+				Ticket: ticket, NewID: "m", ProtocolType: "connect", Protocols: []membership.Protocol{{Name: "default"}},
+				SessionTimeout: time.Minute,
+			})
+		})
+		_, code := r.deleteOffsets("g", map[string][]partition{"orders": {first}})
+		expect(r, code, codeNonEmptyGroup)
+	})
+}
+
+func TestOffsets_AMemberOfAnUnknownGroupCannotCommit(t *testing.T) {
+	withRig(t, func(r *rig) {
+		code := r.commit("g", membership.Identity{MemberID: "m"}, 3, map[partition]offset{first: {next: 5}})
+		expect(r, membership.Code(code), membership.IllegalGeneration)
+		expect(r, len(r.table.rows), 0)
+	})
+}
+
 func TestOffsets_AtTheLimitOnlyGrowthIsRefused(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.set("g", 1)
-		large, text := map[partition]offset{}, strings.Repeat("x", maxMetadataBytes)
+		large, text := map[partition]offset{}, strings.Repeat("x", maxMetadataLen)
 		for i := range uint16(maxOffsetBytes / cost("large", text)) {
 			large[partition{topic: 1, index: i}] = offset{metadata: text}
 		}

@@ -12,6 +12,8 @@ type Group struct {
 	generation             int32
 	protocolType, protocol string
 	leader                 *member
+	// subscriptions has the Topics with which each member entered this generation.
+	subscriptions [][]string
 
 	members    []*member // in the order of arrival
 	byID       map[string]*member
@@ -100,11 +102,12 @@ func (g *Group) Topics() []string {
 	return slices.Sorted(maps.Keys(topics))
 }
 
-// Subscribed reports whether a member may be reading the topic.
+// Subscribed reports whether a member may be reading the topic. A new subscription counts from the next generation:
+// until then its member has the old partitions.
 func (g *Group) Subscribed(topic string) bool {
-	return slices.ContainsFunc(g.members, func(m *member) bool {
-		_, found := slices.BinarySearch(m.Topics, topic)
-		return found || m.Topics == nil
+	return slices.ContainsFunc(g.subscriptions, func(topics []string) bool {
+		_, found := slices.BinarySearch(topics, topic)
+		return found || topics == nil
 	})
 }
 
@@ -140,6 +143,9 @@ func (g *Group) Commit(now time.Duration, id Identity, generation int32) Code {
 // Leave removes a member. A static one may be named by its instance id alone.
 func (g *Group) Leave(now time.Duration, id Identity) Code {
 	if g.withdraw(id.MemberID) {
+		if g.state != Empty {
+			g.rebalance(now) // as Kafka does
+		}
 		return OK
 	}
 	if m := g.byInstance[id.InstanceID]; m != nil && id.MemberID == "" {

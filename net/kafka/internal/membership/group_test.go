@@ -202,9 +202,28 @@ func TestGroup_StaticMemberRestartsWithoutARebalance(t *testing.T) {
 
 	s.join(Identity{InstanceID: "b"}, func(j *Join) { j.Topics = []string{"refunds"} })
 	s.expect(s.State(), PreparingRebalance)
-	s.expect(s.Subscribed("refunds"), true)
 	s.expect(s.Leave(s.now, Identity{InstanceID: "b"}), OK)
+}
+
+func TestGroup_SubscriptionsChangeWithTheGeneration(t *testing.T) {
+	s := newScript(t)
+	ids := s.stable("", "")
+	s.join(ids[1], func(j *Join) { j.Topics, j.Protocols[0].Metadata = []string{"refunds"}, []byte("refunds") })
 	s.expect(s.Subscribed("refunds"), false)
+	s.join(ids[0])
+	s.expect(s.Subscribed("refunds"), true)
+	s.Leave(s.now, ids[1])
+	s.expect(s.Subscribed("refunds"), true)
+	s.join(ids[0])
+	s.expect(s.Subscribed("refunds"), false)
+}
+
+func TestGroup_SoleMemberChangesItsProtocolInTwoSteps(t *testing.T) {
+	s := newScript(t)
+	id := s.stable("")[0]
+	s.reply(s.join(id, offering("sticky")), InconsistentProtocol)
+	s.reply(s.join(id, offering("range", "sticky")), OK)
+	s.expect(s.reply(s.join(id, offering("sticky")), OK).Protocol, "sticky")
 }
 
 func TestGroup_ChoosesTheCommonProtocolThatMostPrefer(t *testing.T) {
@@ -253,7 +272,7 @@ func TestGroup_AssignmentsMustFitTheBudget(t *testing.T) {
 	s := newScript(t)
 	id := s.stable("")[0]
 	s.join(id)
-	s.budget.Limit = s.budget.Used
+	s.budget.Limit = s.budget.Used - 1
 	s.reply(s.sync(id), UnknownServerError)
 	s.expect(s.State(), PreparingRebalance)
 }

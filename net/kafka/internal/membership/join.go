@@ -23,6 +23,11 @@ func (j *Join) size() int {
 	return n
 }
 
+// ValidTimeout reports whether the session timeout is within the limits.
+func (j *Join) ValidTimeout() bool {
+	return j.SessionTimeout >= MinSessionTimeout && j.SessionTimeout <= MaxSessionTimeout
+}
+
 func (j *Join) metadata(protocol string) (metadata []byte, supported bool) {
 	for _, p := range j.Protocols {
 		if p.Name == protocol {
@@ -55,8 +60,11 @@ func (g *Group) Join(now time.Duration, j Join) {
 
 // admit checks a request and returns the member that it continues, or nil for a new one.
 func (g *Group) admit(j *Join) (m *member, code Code) {
-	if j.SessionTimeout < MinSessionTimeout || j.SessionTimeout > MaxSessionTimeout {
+	if !j.ValidTimeout() {
 		return nil, InvalidSessionTimeout
+	}
+	if !g.compatible(j) {
+		return nil, InconsistentProtocol
 	}
 	growth := j.size()
 	switch _, issued := g.issued[j.MemberID]; {
@@ -75,27 +83,24 @@ func (g *Group) admit(j *Join) (m *member, code Code) {
 		j.InstanceID = m.InstanceID // a request may omit it
 		growth = j.size() - m.size()
 	}
-	switch {
-	case !g.compatible(j, m):
-		return nil, InconsistentProtocol
-	case !g.fits(growth):
+	if !g.fits(growth) {
 		return nil, GroupFull
 	}
 	return m, OK
 }
 
-// compatible reports whether j shares a protocol with all members other than self.
-func (g *Group) compatible(j *Join, self *member) bool {
+// compatible reports whether j shares a protocol with all members. As in Kafka, its sender's earlier Join counts too.
+func (g *Group) compatible(j *Join) bool {
 	if j.ProtocolType == "" || len(j.Protocols) > MaxProtocols || len(g.members) > 0 && j.ProtocolType != g.protocolType {
 		return false
 	}
-	return slices.ContainsFunc(j.Protocols, func(p Protocol) bool { return g.supported(p.Name, self) })
+	return slices.ContainsFunc(j.Protocols, func(p Protocol) bool { return g.supported(p.Name) })
 }
 
-func (g *Group) supported(protocol string, except *member) bool {
+func (g *Group) supported(protocol string) bool {
 	return !slices.ContainsFunc(g.members, func(m *member) bool {
 		_, ok := m.metadata(protocol)
-		return !ok && m != except
+		return !ok
 	})
 }
 

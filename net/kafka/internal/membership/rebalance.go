@@ -8,6 +8,9 @@ import (
 
 // rebalance starts a join phase unless one is running, and completes it if it can.
 func (g *Group) rebalance(now time.Duration) {
+	if g.state == CompletingRebalance {
+		g.dropAssignments()
+	}
 	if g.state != PreparingRebalance {
 		g.state = PreparingRebalance
 		g.startPhase(now)
@@ -56,23 +59,24 @@ func (g *Group) advance(now time.Duration) {
 	g.nextGeneration()
 	g.state, g.protocol = CompletingRebalance, g.vote()
 	for _, m := range g.members {
-		g.charge(-len(m.assignment))
-		m.assignment, m.synced = nil, false
-	}
-	for _, m := range g.members {
-		if m.joining != 0 {
+		if m.synced = false; m.joining != 0 {
 			g.replies = append(g.replies, g.welcome(now, m))
 		}
 	}
 }
 
-func (g *Group) nextGeneration() { g.generation = g.generation%math.MaxInt32 + 1 }
+func (g *Group) nextGeneration() {
+	g.generation, g.subscriptions = g.generation%math.MaxInt32+1, nil
+	for _, m := range g.members {
+		g.subscriptions = append(g.subscriptions, m.Topics)
+	}
+}
 
 // vote picks, among the protocols that all members support, the one that most prefer. The oldest member breaks ties.
 func (g *Group) vote() string {
 	votes := map[string]int{}
 	for _, p := range g.members[0].Protocols {
-		if g.supported(p.Name, nil) {
+		if g.supported(p.Name) {
 			votes[p.Name] = 0
 		}
 	}
@@ -122,6 +126,7 @@ func (g *Group) Sync(now time.Duration, s Sync) {
 
 // assign installs the leader's assignments. A member that it omits gets an empty one.
 func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
+	g.dropAssignments()
 	size := 0
 	for _, m := range g.members {
 		size += len(assignments[m.MemberID])
@@ -138,6 +143,14 @@ func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
 		if m.assignment = assignments[m.MemberID]; m.syncing != 0 {
 			g.deliver(now, m)
 		}
+	}
+}
+
+// dropAssignments ends the previous generation's assignments, which are shown until the leader syncs or fails to.
+func (g *Group) dropAssignments() {
+	for _, m := range g.members {
+		g.charge(-len(m.assignment))
+		m.assignment = nil
 	}
 }
 
