@@ -1,0 +1,136 @@
+//go:build interop
+
+package differential
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+const (
+	noLimit = 8 << 20
+	// zstdFetch is the first version of Fetch whose clients can read zstd.
+	zstdFetch = 10
+)
+
+// currentEpoch is what a client believes the leader epoch to be: unknown, right, or ahead of the broker.
+func (r *run) currentEpoch() int32 { return pick[int32](r, -1, -1, -1, -1, 0, 0, 0, 0, 0, 1) }
+
+func (r *run) fetchRequest() *kmsg.FetchRequest {
+	req := anyVersion(r, kmsg.NewPtrFetchRequest())
+	req.MaxBytes, req.IsolationLevel = noLimit, int8(r.IntN(2))
+	return req
+}
+
+func addFetch(req *kmsg.FetchRequest, from partition, offset int64) *kmsg.FetchRequestTopicPartition {
+	if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != from.topic.name {
+		req.Topics = append(req.Topics, kmsg.FetchRequestTopic{Topic: from.topic.name, TopicID: from.topic.id})
+	}
+	p := kmsg.NewFetchRequestTopicPartition()
+	p.Partition, p.FetchOffset, p.PartitionMaxBytes = from.index, offset, noLimit
+	t := &req.Topics[len(req.Topics)-1]
+	t.Partitions = append(t.Partitions, p)
+	return &t.Partitions[len(t.Partitions)-1]
+}
+
+func fetch(r *run) {
+	req, situation := r.fetchRequest(), ""
+	for _, from := range r.somePartitions() {
+		end := from.topic.ends[from.index]
+		offset := max(0, end-r.Int64N(12))
+		if r.chance(25) {
+			offset = pick(r, 0, end, end+1, end+1000, -1, r.Int64N(end+1))
+		}
+		p := addFetch(req, from, offset)
+		p.CurrentLeaderEpoch = r.currentEpoch()
+		if r.chance(20) {
+			p.LastFetchedEpoch = pick[int32](r, 0, 0, 0, 1)
+		}
+	}
+	switch n := r.IntN(100); {
+	case n < 9:
+		req.MaxBytes, situation = pick[int32](r, 0, 1, 300, 1000), smallFetchLimit
+	case n < 14:
+		req.Topics[0].Partitions[0].PartitionMaxBytes, situation = pick[int32](r, 0, 1, 300, 1000), smallFetchLimit
+	case n < 17:
+		req.SessionEpoch, situation = 0, newFetchSession
+	case n < 19:
+		req.SessionID, req.SessionEpoch, situation = 12345, 1, "unknown session"
+	case n < 25:
+		if t := pick(r, r.topics...); t.formerID != [16]byte{} {
+			req.Topics, situation = nil, "id of a deleted topic"
+			addFetch(req, partition{&topic{name: t.name, id: t.formerID}, 0}, 0)
+		}
+	}
+	if situation == smallFetchLimit && (len(req.Topics) > 1 || len(req.Topics[0].Partitions) > 1) {
+		situation = sharedFetchLimit
+	}
+	r.askIn(situation, req)
+}
+
+// fetchWaiting waits at the end of a partition for a batch, which arrives before or after the request.
+func fetchWaiting(r *run) {
+	at := r.partition()
+	if at.topic.limited {
+		return
+	}
+	req := r.fetchRequest()
+	req.MinBytes, req.MaxWaitMillis = 1, timeoutMs/2
+	addFetch(req, at, at.topic.ends[at.index])
+	waiting := r.send("consumer", "waiting", req)
+	r.produceOdd(at, oddBatch{edit: editDraft(func(d *draft) { d.Attributes = 0 })})
+	r.collect(waiting)
+}
+
+// fetchEverything compares the complete logs.
+func (r *run) fetchEverything() {
+	for _, t := range r.topics {
+		for index := range t.partitions {
+			req := since(r, zstdFetch, r.fetchRequest())
+			addFetch(req, partition{t, index}, 0)
+			r.ask(req)
+		}
+	}
+}
+
+func listOffsets(r *run) {
+	const latest, earliest, largestTimestamp = -1, -2, -3
+	req := anyVersion(r, kmsg.NewPtrListOffsetsRequest())
+	req.IsolationLevel, req.TimeoutMillis = int8(r.IntN(2)), timeoutMs
+	for _, in := range r.somePartitions() {
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.CurrentLeaderEpoch = in.index, r.currentEpoch()
+		p.Timestamp = pick(r, latest, earliest, largestTimestamp, r.timestamp(), r.timestamp(), r.timestamp(), baseTime+timeSpan)
+		if p.Timestamp == largestTimestamp && in.topic.stamped {
+			p.Timestamp = latest // it would depend on which batches arrived in the same millisecond
+		}
+		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != in.topic.name {
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: in.topic.name})
+		}
+		t := &req.Topics[len(req.Topics)-1]
+		t.Partitions = append(t.Partitions, p)
+	}
+	if t := &req.Topics[0]; r.chance(3) {
+		t.Partitions = append(t.Partitions, t.Partitions[0])
+		r.askIn("partition named twice", req)
+		return
+	}
+	r.ask(req)
+}
+
+func offsetForLeaderEpoch(r *run) {
+	req, in := anyVersion(r, kmsg.NewPtrOffsetForLeaderEpochRequest()), r.somePartitions()[0]
+	req.ReplicaID = -1
+	req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: in.topic.name, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{
+		{Partition: in.index, CurrentLeaderEpoch: r.currentEpoch(), LeaderEpoch: pick[int32](r, 0, 0, 0, -1, 1)},
+	}}}
+	r.ask(req)
+}
+
+// deleteRecords asks for no change, so that the logs stay the same.
+func deleteRecords(r *run) {
+	req, in := anyVersion(r, kmsg.NewPtrDeleteRecordsRequest()), r.partition()
+	req.Topics = []kmsg.DeleteRecordsRequestTopic{{
+		Topic: in.topic.name, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: in.index}},
+	}}
+	r.ask(req)
+}

@@ -1,0 +1,348 @@
+package differential
+
+// The situations that generators name and that known refers to.
+const (
+	aboveKafkasDefaultLimit = "batch above 1 MiB"
+	autoCreation            = "automatic creation"
+	brokerConfig            = "broker config"
+	emptyGroupID            = "empty group id"
+	futureTimestamp         = "timestamp a day ahead"
+	groupNamedTwice         = "group named twice"
+	hugeHeader              = "headers above 64 KiB"
+	moreReplicasThanNodes   = "more replicas than nodes"
+	newFetchSession         = "new session"
+	noKeyOnCompactedTopic   = "no key on a compacted topic"
+	oddDots                 = "odd dots"
+	repeatedSequence        = "repeated sequence"
+	restartWithNewTopics    = "restart with new topics"
+	sharedFetchLimit        = "small limit for several partitions"
+	shortSessionTimeout     = "short session timeout"
+	smallFetchLimit         = "small limit"
+	transactionalBatch      = "transactional batch"
+	transactionalID         = "transactional id"
+	zstdInOldVersion        = "zstd in an old version"
+)
+
+// Parts of patterns.
+const (
+	partitionCode = "Topics.Partitions.ErrorCode"
+	batchesField  = "Topics.Partitions.Batches"
+	configAPIs    = "CreateTopics|DescribeConfigs"
+	configsField  = "(Topics|Resources).Configs"
+	// notSetOnTopic is a config's source: a number in CreateTopics, and a name in DescribeConfigs.
+	notSetOnTopic = "(3|4|5|DYNAMIC_DEFAULT_BROKER_CONFIG|STATIC_BROKER_CONFIG|DEFAULT_CONFIG)"
+	element       = `\{.*\}`
+	number        = `\d+`
+)
+
+// known is the list of the differences from Kafka. None may lose, repeat or reorder a message, or leave a client stuck.
+var known = []knownDifference{
+	// What is not offered.
+	{
+		what:   "ApiVersions",
+		kafka:  "all of Kafka's APIs and features",
+		ours:   "fewer APIs, other ranges of versions, no features",
+		reason: "Clients use what both sides have. Old versions stay for old clients.",
+		patterns: []pattern{
+			{api: "ApiVersions", field: "ApiKeys|SupportedFeatures|FinalizedFeatures", kafka: element, ours: absent},
+			{api: "ApiVersions", field: "ApiKeys.(Min|Max)Version", kafka: number, ours: number},
+			{api: "ApiVersions", field: "FinalizedFeaturesEpoch", kafka: number, ours: "-1|" + number, arbitrary: true},
+		},
+	},
+	{
+		what:   "Looking for a transaction coordinator",
+		kafka:  "names one",
+		ours:   "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
+		reason: "Kafka transactions are not offered. Clients report this error at once.",
+		patterns: []pattern{
+			{
+				api: "FindCoordinator", situation: transactionalID, field: "(Coordinators.)?ErrorCode",
+				kafka: "0", ours: "53",
+			},
+		},
+	},
+	{
+		what:   "A transactional batch without a transactional id",
+		kafka:  "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
+		ours:   "INVALID_RECORD",
+		reason: "Kafka transactions are not offered. Clients retry neither error.",
+		patterns: []pattern{
+			{api: "Produce", situation: transactionalBatch, field: partitionCode, kafka: "53", ours: "87"},
+		},
+	},
+	{
+		what:   "Deleting records; adding partitions",
+		kafka:  "done",
+		ours:   "POLICY_VIOLATION",
+		reason: "Not offered.",
+		patterns: []pattern{
+			{api: "DeleteRecords", field: partitionCode, kafka: "0", ours: "44"},
+			{api: "CreatePartitions", field: "Topics.ErrorCode", kafka: "0", ours: "44"},
+		},
+	},
+	{
+		what:     "SASL on a listener that needs no login",
+		kafka:    "ILLEGAL_SASL_STATE",
+		ours:     "PLAIN is offered",
+		reason:   "Clients can be given their tokens before the broker requires them.",
+		patterns: []pattern{{api: "SASLHandshake", field: "ErrorCode", kafka: "34", ours: "0|33"}},
+	},
+
+	// Producing.
+	{
+		what:   "A record without a key on a compacted topic",
+		kafka:  "INVALID_RECORD",
+		ours:   "stored",
+		reason: "Programs written against earlier releases may rely on it.",
+		patterns: []pattern{
+			{api: "Produce", situation: noKeyOnCompactedTopic, field: partitionCode, kafka: "87", ours: "0"},
+		},
+	},
+	{
+		what:   "A timestamp more than an hour ahead",
+		kafka:  "INVALID_TIMESTAMP",
+		ours:   "stored",
+		reason: "Programs written against earlier releases may rely on it.",
+		patterns: []pattern{
+			{api: "Produce", situation: futureTimestamp, field: partitionCode, kafka: "32", ours: "0"},
+		},
+	},
+	{
+		what:   "The default of `max.message.bytes`",
+		kafka:  "1 MiB",
+		ours:   "16 MiB",
+		reason: "Kafka clients and native clients have the same limit.",
+		patterns: []pattern{
+			{api: "Produce", situation: aboveKafkasDefaultLimit, field: partitionCode, kafka: "10", ours: "0"},
+			{
+				api: configAPIs, field: configsField + `\[max.message.bytes\].Value`,
+				kafka: `"1048588"`, ours: `"16777088"`,
+			},
+		},
+	},
+	{
+		what:   "zstd in Produce before version 7",
+		kafka:  "UNSUPPORTED_COMPRESSION_TYPE",
+		ours:   "stored",
+		reason: "The batch is valid, and a producer's version says nothing about the consumers.",
+		patterns: []pattern{
+			{api: "Produce", situation: zstdInOldVersion, field: partitionCode, kafka: "76", ours: "0"},
+		},
+	},
+	{
+		what:   "The append time in the response to a repeated batch",
+		kafka:  "the stored batch's largest timestamp",
+		ours:   "none, with CreateTime",
+		reason: "It is the response that the first attempt got. The offset is the same as in Kafka.",
+		patterns: []pattern{
+			{
+				api: "Produce", situation: repeatedSequence, field: "Topics.Partitions.LogAppendTime",
+				kafka: number, ours: "-1",
+			},
+		},
+	},
+
+	// Fetching.
+	{
+		what:   "Opening a fetch session",
+		kafka:  "opened, while there is space",
+		ours:   "declined",
+		reason: "Clients then name all their partitions in each request.",
+		patterns: []pattern{
+			{
+				api: "Fetch", situation: newFetchSession, field: "SessionID",
+				kafka: number, ours: number, arbitrary: true,
+			},
+		},
+	},
+	{
+		what:   "The producer id, epoch and sequence of a fetched batch",
+		kafka:  "the producer's",
+		ours:   "-1",
+		reason: "Consumers need them only for transactions.",
+		patterns: []pattern{
+			{api: "Fetch", field: batchesField + ".Producer", kafka: `"\d+/\d+/\d+"`, ours: `"-1/-1/-1"`},
+		},
+	},
+	{
+		what:   "A fetch that reaches its size limit",
+		kafka:  "fills it in the order of the partitions",
+		ours:   "may end earlier or include other partitions; one that gets no turn reports a wrong offset in a later fetch",
+		reason: "Partitions are read in parallel. The first batch is returned whatever its size, as in Kafka.",
+		patterns: []pattern{
+			{
+				api: "Fetch", situation: smallFetchLimit, field: batchesField + `\[[1-9]\d*\]`,
+				kafka: element, ours: absent,
+			},
+			{
+				api: "Fetch", situation: sharedFetchLimit, field: batchesField,
+				kafka: element + "|" + absent, ours: element + "|" + absent,
+			},
+			{api: "Fetch", situation: sharedFetchLimit, field: partitionCode, kafka: "1", ours: "0"},
+		},
+	},
+	{
+		what:   "Fetching a batch in which a record has more than 64 KiB of headers",
+		kafka:  "compressed as it was sent",
+		ours:   "uncompressed",
+		reason: "Such a batch is stored in a form that native clients can read, and converted back.",
+		patterns: []pattern{
+			{api: "Fetch", situation: hugeHeader, field: batchesField + ".Attributes", kafka: "[1-4]", ours: "0"},
+		},
+	},
+
+	// Topics and configs.
+	{
+		what:   "Topic names such as `.a`, `a.` and `a..b`",
+		kafka:  "created",
+		ours:   "INVALID_TOPIC_EXCEPTION",
+		reason: "Native topic names have a dot only between other characters.",
+		patterns: []pattern{
+			{api: "CreateTopics", situation: oddDots, field: "Topics.ErrorCode", kafka: "0", ours: "17"},
+		},
+	},
+	{
+		what:   "A replication factor or `min.insync.replicas` above the number of nodes",
+		kafka:  "the topic or its writes are refused",
+		ours:   "accepted with a warning in the log; the true figures are reported",
+		reason: "Development setups rely on it. Every node has every partition, and a write needs a majority.",
+		patterns: []pattern{
+			{api: "CreateTopics", situation: moreReplicasThanNodes, field: "Topics.ErrorCode", kafka: "38", ours: "0"},
+			{api: "Produce", situation: moreReplicasThanNodes, field: partitionCode, kafka: "19", ours: "0"},
+			{api: configAPIs, field: configsField + `\[min.insync.replicas\].Value`, kafka: `"2"`, ours: `"1"`},
+		},
+	},
+	{
+		what:   "Metadata that creates a topic",
+		kafka:  "UNKNOWN_TOPIC_OR_PARTITION at first",
+		ours:   "the new topic",
+		reason: "It saves the client a retry.",
+		patterns: []pattern{
+			{api: "Metadata", situation: autoCreation, field: "Topics.ErrorCode", kafka: "3", ours: "0"},
+		},
+	},
+	{
+		what:     "The id of a topic that is only validated",
+		kafka:    "a random one",
+		ours:     "none",
+		reason:   "No such topic exists.",
+		patterns: []pattern{{api: "CreateTopics", field: "Topics.TopicID", kafka: `"validated\d+#1"`, ours: `""`}},
+	},
+	{
+		what:     "A new topic's config given as `FALSE`",
+		kafka:    "echoed, and later described as `false`",
+		ours:     "`false` at once",
+		reason:   "Both responses have the stored value.",
+		patterns: []pattern{{api: "CreateTopics", field: configsField + ".Value", kafka: `"FALSE"`, ours: `"false"`}},
+	},
+	{
+		what:   "The default of `retention.ms`",
+		kafka:  "7 days",
+		ours:   "no limit",
+		reason: "Nothing is deleted unless somebody asks for it.",
+		patterns: []pattern{
+			{api: configAPIs, field: configsField + `\[retention.ms\].Value`, kafka: `"604800000"`, ours: `"-1"`},
+		},
+	},
+	{
+		what:   "Describing configs",
+		kafka:  "all, with the broker configs that they derive from",
+		ours:   "those that are set or have an effect, without synonyms",
+		reason: "Kafka's other configs and their layers of defaults mean nothing here.",
+		patterns: []pattern{
+			{
+				api: configAPIs, field: configsField,
+				kafka: `\{.* Source:` + notSetOnTopic + ` IsSensitive.*\}`, ours: absent,
+			},
+			{api: configAPIs, field: configsField + ".Source", kafka: notSetOnTopic, ours: "5|DEFAULT_CONFIG"},
+			{api: "DescribeConfigs", field: configsField + ".ConfigSynonyms", kafka: element, ours: absent},
+		},
+	},
+	{
+		what:   "Broker configs",
+		kafka:  "typed; some can be changed",
+		ours:   "strings; a change gets POLICY_VIOLATION",
+		reason: "They report mortard's configuration, which is in its file.",
+		patterns: []pattern{
+			{
+				api: "DescribeConfigs", situation: brokerConfig, field: configsField + ".ConfigType",
+				kafka: "BOOLEAN|INT", ours: "STRING",
+			},
+			{
+				api: "IncrementalAlterConfigs", situation: brokerConfig, field: "Resources.ErrorCode",
+				kafka: "0", ours: "44",
+			},
+		},
+	},
+	{
+		what:   "DescribeLogDirs",
+		kafka:  "the batches' sizes and the disk's capacity",
+		ours:   "the files' sizes; no capacity",
+		reason: "The storage format is another one. The metrics have the free space.",
+		patterns: []pattern{
+			{api: "DescribeLogDirs", field: "Dirs.Topics.Partitions.Size", kafka: number, ours: number},
+			{
+				api: "DescribeLogDirs", field: "Dirs.(Total|Usable)Bytes",
+				kafka: number, ours: "-1|" + number, arbitrary: true,
+			},
+		},
+	},
+
+	// Groups.
+	{
+		what:   "A static member restarts with other topics",
+		kafka:  "it gets its old partitions",
+		ours:   "the group rebalances",
+		reason: "Otherwise nobody would read the new topics until something else causes a rebalance.",
+		patterns: []pattern{
+			{api: "JoinGroup", situation: restartWithNewTopics, field: "Generation", kafka: "1", ours: "2"},
+			{api: "JoinGroup", situation: restartWithNewTopics, field: "SkipAssignment", kafka: "true", ours: "false"},
+		},
+	},
+	{
+		what:   "The client id of a static member that has restarted",
+		kafka:  "that of its first process",
+		ours:   "the current one",
+		reason: "Operators look for the process that is running.",
+		patterns: []pattern{
+			{
+				api: "DescribeGroups", field: `Groups.Members\[static\d+#([2-9]|\d\d+)\].ClientID`,
+				kafka: `"m\d+"`, ours: `"m\d+"`,
+			},
+		},
+	},
+	{
+		what:   "A session timeout from 1 to 6 seconds",
+		kafka:  "INVALID_SESSION_TIMEOUT, by default",
+		ours:   "accepted",
+		reason: "Kafka's lower limit is a setting. There is no such setting here, so the limit is low.",
+		patterns: []pattern{
+			{api: "JoinGroup", situation: shortSessionTimeout, field: "ErrorCode", kafka: "26", ours: "79"},
+		},
+	},
+	{
+		what:   "An empty group id",
+		kafka:  "may have offsets, though no members",
+		ours:   "INVALID_GROUP_ID",
+		reason: "A group needs a name in metrics, grants and the CLI. Kafka's own consumer refuses it too.",
+		patterns: []pattern{
+			{
+				api: "DescribeGroups|OffsetFetch", situation: emptyGroupID, field: "(.*[.])?ErrorCode",
+				kafka: "0", ours: "24",
+			},
+			{api: "DeleteGroups", situation: emptyGroupID, field: "Groups.ErrorCode", kafka: "69", ours: "24"},
+		},
+	},
+	{
+		what:   "A group named twice in DescribeGroups or OffsetFetch",
+		kafka:  "listed twice",
+		ours:   "listed once",
+		reason: "A small request must not cause a huge response.",
+		patterns: []pattern{
+			{
+				api: "DescribeGroups|OffsetFetch", situation: groupNamedTwice, field: `Groups\[\w+ \(2\)\]`,
+				kafka: element, ours: absent,
+			},
+		},
+	},
+}

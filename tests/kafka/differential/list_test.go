@@ -1,0 +1,102 @@
+package differential
+
+import (
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/doctest"
+)
+
+// knownDifference is a row of the manual's table, with the patterns by which the test recognizes it.
+type knownDifference struct {
+	what, kafka, ours, reason string
+	patterns                  []pattern
+}
+
+// pattern matches a difference. Its strings are regular expressions for the whole text. An empty situation stands for
+// any. field is a path such as Topics.Partitions.ErrorCode; it may keep the key of its last list, as in Configs[name].
+type pattern struct {
+	api, situation, field, kafka, ours string
+	// arbitrary is set if two Kafkas differ as well.
+	arbitrary bool
+}
+
+var (
+	listKey  = regexp.MustCompile(`\[[^\]]*\]`)
+	compiled sync.Map
+)
+
+func withoutKeys(field string) string { return listKey.ReplaceAllString(field, "") }
+
+func matches(expr, text string) bool {
+	re, ok := compiled.Load(expr)
+	if !ok {
+		re = regexp.MustCompile("^(?:" + expr + ")$")
+		compiled.Store(expr, re)
+	}
+	return re.(*regexp.Regexp).MatchString(text)
+}
+
+func (p *pattern) matches(api, situation string, d difference) bool {
+	last := max(0, strings.LastIndex(d.field, "["))
+	return matches(p.api, api) && (p.situation == "" || matches(p.situation, situation)) &&
+		(matches(p.field, withoutKeys(d.field)) || matches(p.field, withoutKeys(d.field[:last])+d.field[last:])) &&
+		matches(p.kafka, d.kafka) && matches(p.ours, d.ours)
+}
+
+func findKnown(api, situation string, d difference) *pattern {
+	for _, k := range known {
+		for i := range k.patterns {
+			if p := &k.patterns[i]; p.matches(api, situation, d) {
+				return p
+			}
+		}
+	}
+	return nil
+}
+
+func TestPattern_ExcusesOnlyItsOwnDifference(t *testing.T) {
+	p := pattern{api: "Produce", situation: "odd", field: `Topics.Configs\[a\].Value`, kafka: "87", ours: "0"}
+	const field = "Topics[t].Configs[a].Value"
+	if !p.matches("Produce", "odd", difference{field, "87", "0"}) {
+		t.Error("the pattern does not match its difference")
+	}
+	for name, matched := range map[string]bool{
+		"API":           p.matches("Fetch", "odd", difference{field, "87", "0"}),
+		"situation":     p.matches("Produce", "", difference{field, "87", "0"}),
+		"key":           p.matches("Produce", "odd", difference{"Topics[t].Configs[b].Value", "87", "0"}),
+		"Kafka's value": p.matches("Produce", "odd", difference{field, "870", "0"}),
+		"own value":     p.matches("Produce", "odd", difference{field, "87", "10"}),
+	} {
+		if matched {
+			t.Errorf("the pattern matches another %s", name)
+		}
+	}
+}
+
+const introduction = `# Differences from Apache Kafka
+
+<!-- Generated from tests/kafka/differential/known_test.go by "make docs". -->
+
+A test in ` + "`make interop`" + ` sends the same generated requests to one node of Apache Kafka 4.4.0 and to one of MortarMQ, in
+every version of every API that both serve, and compares the responses. This page lists every difference that it finds.
+The test fails on any other, and on an entry that no longer occurs.
+
+It does not compare error messages, throttle times, the order of topics and the like, the other fields of a failed
+entry, or the ids and addresses that a broker chooses. It does not cover authentication, expiring sessions or failover.
+See also [what is not offered](../guides/kafka.md#what-is-not-offered) and the [limits](limits.md).
+
+`
+
+func TestReferenceKafkaDifferences(t *testing.T) {
+	page := introduction + doctest.Header("Request", "Kafka", "MortarMQ", "Reason")
+	for _, k := range known {
+		if k.reason == "" || len(k.patterns) == 0 {
+			t.Errorf("%s: an entry needs a reason and a pattern", k.what)
+		}
+		page += doctest.Row(k.what, k.kafka, k.ours, k.reason)
+	}
+	doctest.Check(t, "../../docs/reference/kafka-differences.md", page)
+}
