@@ -3,7 +3,6 @@ package history
 import (
 	"context"
 	"os/exec"
-	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 	"github.com/mortarmq/mortarmq/tests/history/check"
@@ -85,7 +84,7 @@ var drivers = []*driver{
 	goClient,
 	{
 		name: "go-tx", port: clientPort, features: transactions | delays | spreads,
-		promises: check.Producer{Once: true}, command: goDriver,
+		promises: check.Producer{Once: true, Persistent: true}, command: goDriver,
 	},
 	{
 		name: "cli", port: clientPort, features: consumes | delays | spreads, promises: singleShot,
@@ -100,7 +99,7 @@ var drivers = []*driver{
 		consume: choices{"concurrency": concurrency},
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			// Before version 22, Node.js has a WebSocket only if asked.
-			return exec.CommandContext(ctx, "node", "--experimental-websocket", p.source("driver.mjs"), p.jsClient), nil
+			return exec.CommandContext(ctx, "node", "--experimental-websocket", p.path("driver.mjs"), p.path("client.mjs")), nil
 		},
 	},
 	{
@@ -113,7 +112,7 @@ var drivers = []*driver{
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			p.compiling.Lock()
 			defer p.compiling.Unlock()
-			program, err := jvm.Compile(ctx, p.source("Driver.java"))
+			program, err := jvm.Compile(ctx, p.path("Driver.java"))
 			return program.Command(ctx), err
 		},
 	},
@@ -122,11 +121,11 @@ var drivers = []*driver{
 		produce: kafkaProduce, consume: kafkaConsume,
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			// Debian's python3-confluent-kafka is installed for this interpreter only.
-			return exec.CommandContext(ctx, "/usr/bin/python3", p.source("driver.py")), nil
+			return exec.CommandContext(ctx, "/usr/bin/python3", p.path("driver.py")), nil
 		},
 	},
 }
 
 func goDriver(ctx context.Context, p *Programs, name string) (*exec.Cmd, error) {
-	return exec.CommandContext(ctx, filepath.Join(p.driverDir, "godriver"), name), nil
+	return exec.CommandContext(ctx, p.path("godriver"), name), nil
 }

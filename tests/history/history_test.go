@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"reflect"
+	"slices"
 	"testing"
 )
 
@@ -31,7 +32,35 @@ func runSeeds(t *testing.T, basic bool, seeds ...uint64) {
 	}
 }
 
-func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) { runSeeds(t, true, 3, 6) }
+// firstSeed returns the first seed whose plan is wanted. Unlike a number, that survives changes to the tables.
+func firstSeed(t *testing.T, basic bool, wanted func(*Plan) bool) uint64 {
+	t.Helper()
+	for seed := range uint64(5000) {
+		if wanted(NewPlan(seed, basic)) {
+			return seed
+		}
+	}
+	t.Fatal("no seed has such a plan")
+	return 0
+}
+
+func (p *Plan) suffers(fault string) bool {
+	return slices.ContainsFunc(p.steps, func(s *step) bool { return s.fault.name == fault })
+}
+
+func (p *Plan) producesWith(driver string) bool {
+	return slices.ContainsFunc(p.producers, func(c *producerPlan) bool { return c.driver.name == driver })
+}
+
+func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) {
+	transactionsInAFailover := firstSeed(t, true, func(p *Plan) bool {
+		return p.nodes > 1 && len(p.steps) == 2 && p.suffers("kill the leader") && p.producesWith("go-tx")
+	})
+	kafkaInAMove := firstSeed(t, true, func(p *Plan) bool {
+		return p.nodes == 1 && len(p.steps) == 2 && p.suffers("move by a final backup") && p.groups[0].kind == offsetGroup
+	})
+	runSeeds(t, true, transactionsInAFailover, kafkaInAMove)
+}
 
 func TestPlan_DependsOnlyOnTheSeed(t *testing.T) {
 	for seed := range uint64(20) {

@@ -4,11 +4,16 @@ package history
 
 import "testing"
 
-// One lap of the topologies features every driver.
+// Any lap of seeds features every driver on every kind of topic. This one also has JavaScript publish and consume
+// through a failover.
 func TestInteropHistory_EveryDriverKeepsEveryPromise(t *testing.T) {
+	lap := uint64(len(topologies))
+	seed := firstSeed(t, false, func(p *Plan) bool {
+		return p.nodes > 1 && p.featuredDriver().name == "js" && p.suffers("kill the leader")
+	})
 	var seeds []uint64
-	for seed := range uint64(len(topologies)) {
-		seeds = append(seeds, seed)
+	for i := range lap {
+		seeds = append(seeds, seed-seed%lap+i)
 	}
 	runSeeds(t, false, seeds...)
 }

@@ -16,45 +16,62 @@ import (
 
 const goDriverPackage = "./tests/history/drivers/godriver"
 
-// Programs are the brokers, tools and client libraries under test.
+// Programs are the brokers, tools and drivers under test. They are a copy, so the tree may change during a long run.
 type Programs struct {
-	root, commit     string
-	bin, driverDir   string
-	jsClient, tmpDir string
-	compiling        sync.Mutex
+	root, commit, dir string
+	compiling         sync.Mutex
 }
 
-// Build builds the programs of a commit in git's history, or of the working tree if commit is empty. For the working
-// tree it takes those in the directory that harness.BinariesVariable names, if that is set. The caller closes them.
-func Build(ctx context.Context, commit string) (_ *Programs, err error) {
-	p := &Programs{commit: commit}
+// Build builds the programs and client libraries of a commit in git's history, or of the working tree if commit is
+// empty. For the working tree it takes the programs in the directory that harness.BinariesVariable names, if that is
+// set. The caller closes the result.
+func Build(ctx context.Context, commit string) (p *Programs, err error) {
+	p = &Programs{commit: commit}
 	if p.root, err = harness.RepoRoot(); err != nil {
 		return nil, err
 	}
-	if p.tmpDir, err = os.MkdirTemp("", "mortarmq-history-bin-"); err != nil {
+	if p.dir, err = os.MkdirTemp("", "mortarmq-history-bin-"); err != nil {
 		return nil, err
 	}
-	defer func() {
-		if err != nil {
-			p.Close()
-		}
-	}()
-	tree, built := p.root, os.Getenv(harness.BinariesVariable)
-	p.bin, p.driverDir = p.tmpDir, p.tmpDir
-	packages := []string{goDriverPackage, "./cmd/mortard", "./cmd/mortarmq", "./cmd/mortarctl"}
-	if commit != "" {
-		if tree, err = p.checkOut(ctx); err != nil {
-			return nil, err
-		}
-		p.bin = filepath.Join(tree, "bin")
-		p.driverDir = p.bin
-	} else if built != "" {
-		p.bin, packages = built, packages[:1]
+	if err := p.build(ctx); err != nil {
+		p.Close()
+		return nil, err
 	}
-	p.jsClient = filepath.Join(tree, "client", "web", "mortarmq.js")
-	args := append([]string{"build", "-buildvcs=false", "-o", p.driverDir + "/"}, packages...)
+	return p, nil
+}
+
+func (p *Programs) build(ctx context.Context) (err error) {
+	tree, built := p.root, os.Getenv(harness.BinariesVariable)
+	if p.commit != "" {
+		if tree, err = p.checkOut(ctx); err != nil {
+			return err
+		}
+		built = ""
+	}
+	copies := map[string]string{"client.mjs": filepath.Join(tree, "client", "web", "mortarmq.js")}
+	args := []string{"build", "-buildvcs=false", "-o", p.dir + "/", goDriverPackage}
+	for _, program := range []string{"mortard", "mortarmq", "mortarctl"} {
+		if _, err := os.Stat(filepath.Join(built, program)); built != "" && err == nil {
+			copies[program] = filepath.Join(built, program)
+		} else {
+			args = append(args, "./cmd/"+program)
+		}
+	}
+	scripts, err := filepath.Glob(filepath.Join(p.root, "tests", "history", "drivers", "*.*"))
+	if err != nil {
+		return err
+	}
+	for _, script := range scripts {
+		copies[filepath.Base(script)] = script
+	}
+	for name, from := range copies {
+		// A file that this process had open for writing could not be executed while another fork still holds it.
+		if _, err := output(ctx, tree, "cp", from, p.path(name)); err != nil {
+			return err
+		}
+	}
 	_, err = output(ctx, tree, "go", args...)
-	return p, err
+	return err
 }
 
 // checkOut returns a cached copy of the commit's tree, with the working tree's Go driver in it.
@@ -68,7 +85,7 @@ func (p *Programs) checkOut(ctx context.Context) (string, error) {
 		return "", err
 	}
 	hash = strings.TrimSpace(hash)
-	tree, archive := filepath.Join(cache, "mortarmq-history", hash), filepath.Join(p.tmpDir, "tree.tar")
+	tree, archive := filepath.Join(cache, "mortarmq-history", hash), filepath.Join(p.dir, "tree.tar")
 	driver := filepath.Join(tree, goDriverPackage)
 	if err := os.MkdirAll(tree, 0o750); err != nil {
 		return "", err
@@ -83,13 +100,9 @@ func (p *Programs) checkOut(ctx context.Context) (string, error) {
 }
 
 // Close removes what Build made, except the cached tree of a commit.
-func (p *Programs) Close() { _ = os.RemoveAll(p.tmpDir) }
+func (p *Programs) Close() { _ = os.RemoveAll(p.dir) }
 
-func (p *Programs) path(program string) string { return filepath.Join(p.bin, program) }
-
-func (p *Programs) source(name string) string {
-	return filepath.Join(p.root, "tests", "history", "drivers", name)
-}
+func (p *Programs) path(program string) string { return filepath.Join(p.dir, program) }
 
 // output runs a program and returns its standard output, also after an error.
 func output(ctx context.Context, dir, program string, args ...string) (string, error) {

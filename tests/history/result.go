@@ -33,6 +33,11 @@ type Result struct {
 // Run carries out a plan and checks its history. patience may be 0 for DefaultPatience. An error says that there is no
 // verdict.
 func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) (*Result, error) {
+	for _, c := range plan.clients() { // compiling must not use up the run's patience
+		if _, err := c.driver.command(ctx, p, c.driver.name); err != nil {
+			return nil, err
+		}
+	}
 	dir, err := os.MkdirTemp("", fmt.Sprintf("mortarmq-history-%d-", plan.Seed))
 	if err != nil {
 		return nil, err

@@ -155,10 +155,14 @@ func (s *site) awaitHealthy(ctx context.Context) error {
 }
 
 func (s *site) backUp(ctx context.Context, g *replicaGroup, dir string, flags ...string) error {
-	return retry(ctx, "backing up "+g.name, func() error {
+	err := retry(ctx, "backing up "+g.name, func() error {
 		_, err := s.mortarmq(ctx, g, append([]string{"backup", dir}, flags...)...)
 		return err
 	})
+	if err == nil {
+		_, err = s.run(ctx, "mortarmq", []string{"backup", "verify", dir})
+	}
+	return err
 }
 
 // restore replaces the data of a replica group that has been killed, and starts it.

@@ -12,7 +12,7 @@ const (
 	// messageLimit is the max.message.bytes of a limited topic. Oversized values exceed it even when compressed, and
 	// stay below the clients' own limits so that they reach the broker.
 	messageLimit   = 512 << 10
-	oversizedBytes = 900 << 10
+	oversizedBytes = 990_000
 
 	burstsPerWave = 5
 )
@@ -67,10 +67,10 @@ func (p *Plan) addWaves(d dice, producer *producerPlan) {
 			var b burst
 			switch silent--; {
 			case silent >= 0:
-			case refused && (producer.count == 0 || d.chance(3)):
-				b = p.newBurst(d, producer, d.between(60, 120), true)
+			case refused && (producer.count == 0 || d.chance(2)):
+				b = p.newBurst(d, producer, d.between(60, 100), true)
 				b[0].Oversized, b[0].Value = true, b[0].ID()+":"+oversizedFiller()
-			case d.chance(4):
+			case d.chance(3):
 				b = p.newBurst(d, producer, d.between(30, 80), d.chance(50))
 			default:
 				b = p.newBurst(d, producer, d.between(1, 5), false)
