@@ -40,7 +40,7 @@ const (
 	needsAllNodes
 	// external needs more than Go.
 	external
-	// costly takes seconds of CPU time to start, so only the seeds that feature it use it.
+	// costly takes seconds of CPU time, so only the seeds that feature it use it.
 	costly
 )
 
@@ -87,7 +87,7 @@ var drivers = []*driver{
 		promises: check.Producer{Once: true, Persistent: true}, command: goDriver,
 	},
 	{
-		name: "cli", port: clientPort, features: consumes | delays | spreads, promises: singleShot,
+		name: "cli", port: clientPort, features: consumes | delays | spreads | costly, promises: singleShot,
 		produce: choices{"compression": codecs}, consume: choices{"concurrency": concurrency}, command: goDriver,
 	},
 	{

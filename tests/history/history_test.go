@@ -48,13 +48,17 @@ func (p *Plan) suffers(fault string) bool {
 	return slices.ContainsFunc(p.steps, func(s *step) bool { return s.fault.name == fault })
 }
 
+func (p *Plan) failsOverInASurge() bool {
+	return p.nodes > 1 && slices.ContainsFunc(p.steps, func(s *step) bool { return s.fault.name == "kill the leader" && s.surge })
+}
+
 func (p *Plan) producesWith(driver string) bool {
 	return slices.ContainsFunc(p.producers, func(c *producerPlan) bool { return c.driver.name == driver })
 }
 
 func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) {
 	transactionsInAFailover := firstSeed(t, true, func(p *Plan) bool {
-		return p.nodes > 1 && len(p.steps) == 2 && p.suffers("kill the leader") && p.producesWith("go-tx")
+		return len(p.steps) == 2 && p.failsOverInASurge() && p.producesWith("go-tx")
 	})
 	kafkaInAMove := firstSeed(t, true, func(p *Plan) bool {
 		return p.nodes == 1 && len(p.steps) == 2 && p.suffers("move by a final backup") && p.groups[0].kind == offsetGroup

@@ -9,7 +9,7 @@ import "testing"
 func TestInteropHistory_EveryDriverKeepsEveryPromise(t *testing.T) {
 	lap := uint64(len(topologies))
 	seed := firstSeed(t, false, func(p *Plan) bool {
-		return p.nodes > 1 && p.featuredDriver().name == "js" && p.suffers("kill the leader")
+		return p.featuredDriver().name == "js" && p.failsOverInASurge()
 	})
 	var seeds []uint64
 	for i := range lap {

@@ -82,6 +82,8 @@ type step struct {
 	fault  *fault
 	change *change
 	hold   time.Duration
+	// surge has many messages in flight when the fault begins.
+	surge bool
 	// replicaGroup and victims are what the fault hits, and pick chooses among nodes, workers or producers.
 	replicaGroup, pick int
 	victims            *groupPlan
@@ -122,7 +124,7 @@ func NewPlan(seed uint64, basic bool) *Plan {
 	if basic {
 		p.replicaGroups = 1
 	}
-	p.shards, p.partitions = d.between(1, 2), p.replicaGroups*d.between(1, 4/p.replicaGroups)
+	p.shards, p.partitions = oneOf(d, 1, 1, 2), p.replicaGroups*d.between(1, 4/p.replicaGroups)
 	if p.compacted = !p.spread() && d.chance(15); !p.compacted && d.chance(20*p.replicaGroups) {
 		p.retention = shortRetention
 	}
@@ -234,7 +236,7 @@ func (g *groupPlan) has(b behavior) bool {
 func (g *groupPlan) native() bool { return g.kind != offsetGroup && g.kind != checkerGroup }
 
 func (p *Plan) addStep(d dice) {
-	s := &step{hold: d.millis(200, 2000), replicaGroup: d.IntN(p.replicaGroups), pick: d.IntN(6)}
+	s := &step{hold: d.millis(200, 2000), replicaGroup: d.IntN(p.replicaGroups), pick: d.IntN(6), surge: d.chance(15)}
 	if p.spread() && d.chance(50) {
 		s.replicaGroup = 1 // commands go to the first, and can only half succeed while another is away
 	}
@@ -310,7 +312,7 @@ func (s *step) String() string {
 	if s.victims != nil {
 		target = s.victims.name
 	}
-	text := fmt.Sprintf("%s (%s) for %v", s.fault.name, target, s.hold)
+	text := fmt.Sprintf("%s (%s) for %v", s.fault.name, target, s.hold) + when(s.surge, " in a surge")
 	if s.change != nil {
 		text += ", and " + s.change.name
 	}

@@ -18,6 +18,9 @@ const goDriverPackage = "./tests/history/drivers/godriver"
 
 // Programs are the brokers, tools and drivers under test. They are a copy, so the tree may change during a long run.
 type Programs struct {
+	// Broker is the path of mortard. A caller may replace it, for example by one with the race detector.
+	Broker string
+
 	root, commit, dir string
 	compiling         sync.Mutex
 }
@@ -37,6 +40,7 @@ func Build(ctx context.Context, commit string) (p *Programs, err error) {
 		p.Close()
 		return nil, err
 	}
+	p.Broker = p.path("mortard")
 	return p, nil
 }
 

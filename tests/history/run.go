@@ -78,9 +78,10 @@ func (r *run) watch(ctx context.Context, n *node) {
 	}
 }
 
-// within bounds a phase of the run.
+// within bounds a phase of the run, which may start several processes one after another.
 func (r *run) within(ctx context.Context, phase func(context.Context) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, r.patience, fmt.Errorf("gave up after %v", r.patience))
+	limit := 3 * r.patience
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("gave up after %v", limit))
 	defer cancel()
 	return phase(ctx)
 }

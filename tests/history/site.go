@@ -72,7 +72,7 @@ func newSite(programs *Programs, p *Plan, dir string, log *log.Logger) *site {
 				config["node_id"], config["peers"] = n.id, peers
 			}
 			n.options = harness.Options{
-				Binary: programs.path("mortard"), DataDir: filepath.Join(dir, n.name), Config: config,
+				Binary: programs.Broker, DataDir: filepath.Join(dir, n.name), Config: config,
 				ClientAddr: n.addrs[clientPort], AdminAddr: n.addrs[adminPort], Kafka: true, KafkaAddr: n.addrs[kafkaPort],
 			}
 		}

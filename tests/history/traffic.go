@@ -61,17 +61,17 @@ func (p *Plan) addWaves(d dice, producer *producerPlan) {
 	p.limited = p.limited || refused
 	// A producer's first batches are special, so some producers begin in the middle of a fault.
 	silent := when(producer != p.producers[0] && d.chance(30), burstsPerWave+1)
-	for range 2*len(p.steps) + 1 {
+	for w := range 2*len(p.steps) + 1 {
 		var wave []burst
-		for range burstsPerWave {
+		for i := range burstsPerWave {
 			var b burst
 			switch silent--; {
 			case silent >= 0:
 			case refused && (producer.count == 0 || d.chance(2)):
 				b = p.newBurst(d, producer, d.between(60, 100), true)
 				b[0].Oversized, b[0].Value = true, b[0].ID()+":"+oversizedFiller()
-			case d.chance(3):
-				b = p.newBurst(d, producer, d.between(30, 80), d.chance(50))
+			case d.chance(2), w%2 == 1 && i == 0 && p.steps[w/2].surge:
+				b = p.newBurst(d, producer, d.between(50, 90), d.chance(50))
 			default:
 				b = p.newBurst(d, producer, d.between(1, 5), false)
 			}

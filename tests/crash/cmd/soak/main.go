@@ -1,7 +1,8 @@
 // Command soak runs scenarios with ever new seeds until its time is over or a promise is found broken: a cluster whose leaders
 // are killed (package tests/cluster), which is to take writes again as soon as is promised, a broker that is killed again and again
-// (package tests/crash), a group whose members are, and clients that do as they like (package tests/groups), in turn. On a failure
-// it prints the seed, with which SEED=<seed> and --only repeat the workload, and keeps the data directory.
+// (package tests/crash), a group whose members are, clients that do as they like (package tests/groups), and the history test
+// with the drivers that need only Go (package tests/history), in turn. On a failure it prints the seed, with which
+// SEED=<seed> and --only repeat the workload, and keeps the data directory.
 package main
 
 import (
@@ -24,6 +25,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/crash"
 	"github.com/mortarmq/mortarmq/tests/groups"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/history"
 )
 
 func main() {
@@ -45,10 +47,12 @@ type soak struct {
 	race   bool
 	out    io.Writer
 	logf   func(format string, args ...any)
+
+	programs *history.Programs // nil until needed
 }
 
 // kinds are the scenarios, by the names that --only takes.
-var kinds = []string{"failover", "crash", "groups", "hostile"}
+var kinds = []string{"failover", "crash", "groups", "hostile", "history"}
 
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("soak", flag.ContinueOnError)
@@ -93,6 +97,11 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if *verbose {
 		k.logf = func(format string, args ...any) { fmt.Fprintf(out, "  "+format+"\n", args...) }
 	}
+	defer func() {
+		if k.programs != nil {
+			k.programs.Close()
+		}
+	}()
 	end := time.Now().Add(*duration)
 	for n := 0; n < len(list) || (!fixed && time.Now().Before(end)); n++ {
 		if !fixed {
@@ -119,6 +128,8 @@ func (k *soak) scenario(ctx context.Context, kind string, seed uint64, data stri
 	switch kind {
 	case "failover":
 		return k.failover(ctx, seed, data)
+	case "history":
+		return k.history(ctx, seed)
 	case "hostile":
 		s := groups.VariedHostile(seed)
 		s.Binary, s.DataDir, s.Logf = k.binary, data, k.logf
@@ -163,6 +174,24 @@ func (k *soak) failover(ctx context.Context, seed uint64, data string) error {
 		return nil // the race detector makes brokers several times slower, and nothing is promised of such
 	}
 	return r.Slow()
+}
+
+// history runs a seed of the history test, on programs that it builds at the first call.
+func (k *soak) history(ctx context.Context, seed uint64) (err error) {
+	if k.programs == nil {
+		if k.programs, err = history.Build(ctx, ""); err != nil {
+			return err
+		}
+		k.programs.Broker = k.binary
+	}
+	r, err := k.programs.Run(ctx, history.NewPlan(seed, true), 0)
+	if err != nil {
+		return err
+	}
+	if fmt.Fprintln(k.out, "history,", r); len(r.Violations) > 0 {
+		return fmt.Errorf("the history has %d violations", len(r.Violations))
+	}
+	return nil
 }
 
 // seedOf reads SEED of the environment; fixed tells that there is one.
