@@ -22,3 +22,19 @@ func (m *Record) delayMs() (uint32, error) {
 	}
 	return uint32(ms), nil
 }
+
+// dueMs returns DeliverAt in Unix milliseconds, rounded up, or 0 if it is not set.
+func (m *Record) dueMs() uint64 {
+	if m.DeliverAt.IsZero() {
+		return 0
+	}
+	return uint64(max(m.DeliverAt.Add(time.Millisecond-1).UnixMilli(), 0))
+}
+
+// withDue returns the flags of a frame, and by how much its due time makes it longer. Without accepted it has only the delay.
+func (o *pubOptions) withDue(accepted bool) (flags uint16, extra int) {
+	if !accepted || o.dueMs == 0 {
+		return o.flags, 0
+	}
+	return o.flags | protocol.PubFlagDue, protocol.PubDueLen
+}

@@ -12,7 +12,7 @@ import (
 const (
 	maxDraftCount = 1024
 	// maxDraftLen lets a frame fit in one of the outbox's reusable chunks.
-	maxDraftLen           = chunkSize - protocol.PubBatchHeaderLen
+	maxDraftLen           = chunkSize - protocol.PubBatchHeaderLen - protocol.PubDueLen
 	maxCompressedDraftLen = 128 << 10 // before compression
 )
 
@@ -28,6 +28,7 @@ type sender struct {
 type pubOptions struct {
 	flags   uint16
 	delayMs uint32
+	dueMs   uint64 // what delayMs was computed for, or 0
 }
 
 // outgoing is a checked message. It borrows the Record's memory.

@@ -22,8 +22,9 @@ type Record struct {
 	// Delay is for how long after the message was stored groups don't get it: at most protocol.MaxDelayMs milliseconds (40 days). It is rounded up,
 	// to a millisecond and from 17 minutes on by up to two millionths. Those behind the message don't wait, but in ordered groups.
 	Delay time.Duration
-	// DeliverAt, if set, takes the place of Delay. The call turns it into a delay by this host's clock, so the message is later by the time that it
-	// takes to be stored. A time in the past means no delay.
+	// DeliverAt, if set, takes the place of Delay. Messages of a partition with the same DeliverAt are delivered in order. A time in
+	// the past means no delay. Below feature level 3, or if this host's clock is minutes off, it becomes a delay by this host's clock: each
+	// message is then later by the time that it takes to be stored.
 	DeliverAt time.Time
 	// Tag is not sent; it comes back in Result.Tag.
 	Tag uint64

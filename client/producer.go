@@ -192,7 +192,7 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
 	}
 	out := outgoing{
-		pubOptions: pubOptions{p.flags, delay}, needsBatch: p.opts.Compression != CompressionNone,
+		pubOptions: pubOptions{flags: p.flags, delayMs: delay}, needsBatch: p.opts.Compression != CompressionNone,
 		sender: sender{future, f, m.Tag, protocol.PubFrameLen(len(m.Key), len(m.Value))},
 	}
 	if len(m.Key) > 0 {
@@ -207,6 +207,7 @@ func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f fun
 	if delay > 0 {
 		out.flags |= protocol.PubFlagDelay
 		out.size += protocol.PubDelayLen
+		out.dueMs = m.dueMs()
 	}
 	if m.Properties.any() {
 		buf := headerBuffers.Get().(*[]byte)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -26,13 +27,15 @@ var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
 // batcher is the state of a session's batching, guarded by the Producer's lock. There is no timer: messages gather in drafts only until the
 // connection's writer is free.
 type batcher struct {
-	framing framing
-	window  int              // messages in flight per partition
-	ready   ring[*partition] // those with a draft for the writer
+	framing  framing
+	dueTimes bool             // every node accepts PubFlagDue
+	window   int              // messages in flight per partition
+	ready    ring[*partition] // those with a draft for the writer
 }
 
 // adopt sets the framing for a new connection.
 func (s *producerSession) adopt(l *link) {
+	s.batcher.dueTimes = feature.Level(l.broker.FeatureLevel) >= feature.DueTimes.Level
 	switch b := &s.batcher; {
 	case l.broker.Features.Has(protocol.FeaturePublishBatch):
 		b.framing, b.window = batches, s.opts.BatchWindow
@@ -149,9 +152,10 @@ func (s *producerSession) sendDraft(part *partition, d *draft) {
 	if d.sealed {
 		size = len(d.compressed)
 	}
+	flags, extra := d.withDue(s.batcher.dueTimes)
 	pub := protocol.PubBatch{TopicID: uint32(s.local.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
-		Flags: d.flags, DelayMs: d.delayMs}
-	e := entry{part: part, size: protocol.PubBatchHeaderLen + size, batch: d.senders}
+		Flags: flags, DelayMs: d.delayMs, DueMs: d.dueMs}
+	e := entry{part: part, size: protocol.PubBatchHeaderLen + extra + size, batch: d.senders}
 	e.chunk, e.off = s.out.reserve(e.size)
 	if head := pub.AppendHeader(e.chunk.buf, size); d.sealed {
 		e.chunk.buf = append(head, d.compressed...)
@@ -163,8 +167,11 @@ func (s *producerSession) sendDraft(part *partition, d *draft) {
 }
 
 func (s *producerSession) sendSingle(part *partition, m *batch.Message, options pubOptions, from sender) {
-	pub := protocol.Pub{TopicID: s.local.ID, Partition: part.id, Flags: options.flags, DelayMs: options.delayMs, Key: m.Key, Value: m.Value}
-	e := entry{part: part, size: from.size, single: from}
+	flags, extra := options.withDue(s.batcher.dueTimes)
+	pub := protocol.Pub{
+		TopicID: s.local.ID, Partition: part.id, Flags: flags, DelayMs: options.delayMs, DueMs: options.dueMs, Key: m.Key, Value: m.Value,
+	}
+	e := entry{part: part, size: from.size + extra, single: from}
 	e.chunk, e.off = s.out.reserve(e.size)
 	e.chunk.buf = pub.AppendFrame(e.chunk.buf)
 	e.number()

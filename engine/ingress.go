@@ -27,6 +27,7 @@ type pubRequest struct {
 	producerID  uint64
 	producerSeq uint64
 	incarnation uint64 // of the topic
+	dueMs       uint64 // what delayMs was computed for, or 0
 	off         uint32 // of the key in data; the value follows it
 	valueLen    uint32
 	keyLen      uint16
@@ -123,7 +124,7 @@ func (in *Ingress) publish(r *pubRequest, p *protocol.Pub, own coord.Releaser) {
 	if d == protocol.DurabilityTopic {
 		d = topic.Durability
 	}
-	r.producerID, r.producerSeq = p.ProducerID, p.ProducerSeq
+	r.producerID, r.producerSeq, r.dueMs = p.ProducerID, p.ProducerSeq, p.DueMs
 	r.keyLen, r.valueLen, r.owned = uint16(len(p.Key)), uint32(len(p.Value)), -1
 	r.topic, r.incarnation, r.partition = p.TopicID, topic.Incarnation, partition
 	r.durability, r.redriven, r.delayMs = d, p.Flags&protocol.PubFlagRedriven != 0, p.DelayMs

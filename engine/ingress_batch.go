@@ -19,7 +19,7 @@ func (in *Ingress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch
 	}
 	in.publish(&r, &protocol.Pub{
 		TopicID: uint16(p.TopicID), Partition: p.Partition, ProducerID: p.ProducerID, ProducerSeq: p.ProducerSeq,
-		Flags: p.Flags, DelayMs: p.DelayMs, Value: p.Batch,
+		Flags: p.Flags, DelayMs: p.DelayMs, DueMs: p.DueMs, Value: p.Batch,
 	}, own)
 }
 

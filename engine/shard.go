@@ -54,6 +54,7 @@ type partition struct {
 	last, committed wal.Sequence
 	// lastMs is the timestamp of the last record; timestamps never decrease.
 	lastMs uint64
+	due    dueTimes
 	// window is the producer window last used: mostly the next publish is of the same producer.
 	window *producer.Window
 	// refusal is the answer to every publish where the partition's files are quarantined, otherwise empty: its

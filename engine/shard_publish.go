@@ -313,10 +313,10 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		return true
 	}
 	keyBytes, value := b.payload(r)
-	ms := max(s.nowMs, part.lastMs)
+	ms, delayMs := part.due.place(s.nowMs, part.lastMs, r.delayMs, r.dueMs)
 	s.record = wal.Record{
 		Sequence: part.last + 1, ProducerID: r.producerID, ProducerSeq: r.producerSeq,
-		TimestampMs: ms, LeaderEpoch: s.epoch, DelayMs: r.delayMs, Key: keyBytes, Value: value,
+		TimestampMs: ms, LeaderEpoch: s.epoch, DelayMs: delayMs, Key: keyBytes, Value: value,
 	}
 	if len(keyBytes) > 0 {
 		s.record.Flags = wal.FlagKey

@@ -18,7 +18,7 @@ const (
 	// MinOverdraftWindow is the smallest credit window, in messages, that a MSG_BATCH may overdraw.
 	MinOverdraftWindow = 256
 
-	// PubBatchHeaderLen is the size of a PUB_BATCH frame without its batch.
+	// PubBatchHeaderLen is the size of a PUB_BATCH frame without its batch and a due time.
 	PubBatchHeaderLen = HeaderSize + 4 + 8 + 2 + 8 + 8 + 2 + 4
 	// MsgBatchHeaderLen is the size of a MSG_BATCH frame without its records.
 	MsgBatchHeaderLen = HeaderSize + 2 + 4 + 2 + 8 + 4 + 8 + 2 + 8
@@ -36,6 +36,7 @@ type PubBatch struct {
 	Flags       uint16 // as in Pub
 	DelayMs     uint32 // 1 to MaxDelayMs with PubFlagDelay, otherwise 0
 	Batch       []byte // aliases the decoded payload
+	DueMs       uint64 // with PubFlagDue
 }
 
 // Durability returns what the publisher asked for.
@@ -48,14 +49,14 @@ func (m *PubBatch) AppendFrame(dst []byte) []byte {
 
 // AppendHeader appends the frame without m.Batch. The caller sends batchLen bytes after it.
 func (m *PubBatch) AppendHeader(dst []byte, batchLen int) []byte {
-	dst = appendHeader(dst, OpPubBatch, PubBatchHeaderLen-HeaderSize+batchLen)
+	dst = appendHeader(dst, OpPubBatch, PubBatchHeaderLen-HeaderSize+dueLen(m.Flags)+batchLen)
 	dst = be.AppendUint32(dst, m.TopicID)
 	dst = be.AppendUint64(dst, m.Incarnation)
 	dst = be.AppendUint16(dst, m.Partition)
 	dst = be.AppendUint64(dst, m.ProducerID)
 	dst = be.AppendUint64(dst, m.ProducerSeq)
 	dst = be.AppendUint16(dst, m.Flags)
-	return be.AppendUint32(dst, m.DelayMs)
+	return appendDue(be.AppendUint32(dst, m.DelayMs), m.Flags, m.DueMs)
 }
 
 // Decode reads a PUB_BATCH payload. It does not check the batch, because a bad one must not cost the connection.
@@ -68,10 +69,11 @@ func (m *PubBatch) Decode(payload []byte) error {
 	}
 	m.ProducerID = r.u64("producer_id")
 	m.ProducerSeq = r.u64("producer_seq")
-	m.Flags = r.flags("flags", PubFlagDurability|PubFlagRedriven|PubFlagDelay)
+	m.Flags = r.flags("flags", pubFlags)
 	if m.DelayMs = r.u32("delay_ms"); (m.DelayMs != 0) != (m.Flags&PubFlagDelay != 0) || m.DelayMs > MaxDelayMs {
 		r.fail("delay_ms", r.off-4, "must be 1 to 3456000000 (40 days) with the DELAY flag, and 0 without it")
 	}
+	m.DueMs = r.due(m.Flags)
 	m.Batch = r.rest()
 	return r.end()
 }

@@ -57,7 +57,8 @@
 //
 // flags of PUB: bits 0-1 the durability asked for, bit 2 (REDRIVEN) says that the message is put back from a dead-letter
 // topic. That is stored with it, and bit 2 of its MSG's flags says so. With bit 3 (DELAY) groups get the message no sooner than delay_ms, 1 to
-// 3 456 000 000 (40 days), after it was stored; those behind it don't wait, but in ordered groups.
+// 3 456 000 000 (40 days), after it was stored; those behind it don't wait, but in ordered groups. With bit 5 (DUE), in PUB_BATCH too,
+// due_ms u64 follows delay_ms; see PubFlagDue.
 //
 // # Topic settings in DECLARE
 //

@@ -141,7 +141,7 @@ func (m *Pub) AppendFrame(dst []byte) []byte {
 	tail := 0
 	if m.Flags&PubFlagDelay != 0 {
 		must(OpPub, "delay", int(m.DelayMs), MaxDelayMs)
-		tail = PubDelayLen
+		tail = PubDelayLen + dueLen(m.Flags)
 	}
 	dst = appendHeader(dst, OpPub, pubLayout+len(m.Key)+len(m.Value)+tail)
 	dst = be.AppendUint16(dst, m.TopicID)
@@ -154,7 +154,7 @@ func (m *Pub) AppendFrame(dst []byte) []byte {
 	dst = be.AppendUint32(dst, uint32(len(m.Value)))
 	dst = append(dst, m.Value...)
 	if tail > 0 {
-		dst = be.AppendUint32(dst, m.DelayMs)
+		dst = appendDue(be.AppendUint32(dst, m.DelayMs), m.Flags, m.DueMs)
 	}
 	return dst
 }
@@ -173,7 +173,7 @@ func (m *Pub) Decode(payload []byte) error {
 	m.ProducerID = be.Uint64(h[4:])
 	m.ProducerSeq = be.Uint64(h[12:])
 	m.Flags = be.Uint16(h[20:])
-	r.checkFlags(m.Flags, PubFlagDurability|PubFlagRedriven|PubFlagDelay, "flags", 20)
+	r.checkFlags(m.Flags, pubFlags, "flags", 20)
 	m.Key = r.bytes("key", int(be.Uint16(h[22:])), 0, MaxKeyLen, 2)
 	m.Value = r.bytes("value", int(r.u32("value_len")), 0, MaxValueLen, 4)
 	if m.DelayMs = 0; m.Flags&PubFlagDelay != 0 {
@@ -181,6 +181,7 @@ func (m *Pub) Decode(payload []byte) error {
 			r.fail("delay_ms", r.off-4, "must be 1 to 3456000000, which is 40 days")
 		}
 	}
+	m.DueMs = r.due(m.Flags)
 	return r.end()
 }
 

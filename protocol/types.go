@@ -186,6 +186,7 @@ type Pub struct {
 	Key         []byte
 	Value       []byte
 	DelayMs     uint32 // 1 to MaxDelayMs, with PubFlagDelay
+	DueMs       uint64 // with PubFlagDue
 }
 
 // MaxDelayMs is the longest delay of a message: 40 days.

@@ -43,13 +43,14 @@ var (
 	WriteFence      = Feature{"write-fence", 2, "backup --final: writes are refused until the fence is lifted"}
 	MovedTopicIDs   = Feature{"moved-topic-ids", 3, "Kafka's topic ids and cluster id survive backup --final and restore"}
 	KafkaRecords    = Feature{"kafka-records", 3, "Kafka batches keep their timestamp type, and headers above 64 KiB"}
+	DueTimes        = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
 )
 
 // All returns the features above Base, ordered by level.
 func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
-		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords,
+		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes,
 	}
 }
 

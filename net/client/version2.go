@@ -112,8 +112,10 @@ func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
 
 // validateBatch checks the batch in a PUB_BATCH payload. Any goroutine.
 func validateBatch(payload []byte) error {
+	var m protocol.PubBatch
+	_ = m.Decode(payload) // publishBatch has checked it
 	scratch := inflated.Get()
-	header, err := batch.Validate(payload[protocol.PubBatchHeaderLen-protocol.HeaderSize:], &scratch.B)
+	header, err := batch.Validate(m.Batch, &scratch.B)
 	scratch.B = scratch.B[:min(header.RawLen, cap(scratch.B))] // the pool learns the usual size from the length
 	inflated.Put(scratch)
 	return err

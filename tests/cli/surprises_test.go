@@ -1,6 +1,11 @@
 package cli
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+)
 
 func TestGroupsReset_SaysWhatHappensToDelayedMessages(t *testing.T) {
 	t.Parallel()
@@ -26,4 +31,20 @@ func TestGroups_RefuseTagExpressions(t *testing.T) {
 	wantError(t, d, 4, "give the group no tags", "groups", "create", "x", "--topic", "t", "--tags", "*")
 	wantError(t, d, 4, "--tags a,b", "groups", "update", "w", "--topic", "t", "--tags", "paid || sent")
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "w", "--exit-empty"), "x\n")
+}
+
+func TestPub_AtGivesAllMessagesOneDueTime(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, "")
+	at := time.Now().Add(24 * time.Hour).Truncate(time.Second)
+	for _, codec := range []string{"none", "zstd"} {
+		run(t, d, 0, numberedLines(20), "pub", "t", "--key", "k", "--rate", "200", "--compression", codec, "--at", at.Format(time.RFC3339))
+	}
+	r := openReader(t, d.ClientAddr, client.ReaderOptions{From: client.Earliest()})
+	for range 40 {
+		m, err := r.Next(t.Context())
+		if due := m.StoredAt.Add(m.Delay); err != nil || !due.Equal(at) {
+			t.Fatalf("message %d is due at %v, want %v; error %v", m.Sequence, due, at, err)
+		}
+	}
 }

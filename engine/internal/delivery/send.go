@@ -325,7 +325,7 @@ func (con *consumer) charge(rd *reader, p *pull, sent amount, budget *int) (comp
 // deferMessage has seq wait for left. It reports false if there is no room for that, which stops the partition for now.
 func (d *Loop) deferMessage(rd *reader, seq ledger.Sequence, left time.Duration) bool {
 	if rd.cur.MayDefer(seq) {
-		rd.cur.Defer(seq, ledger.DeliveryID(d.takeIDs(1)), left, d.now, d.wallMs)
+		rd.cur.Defer(seq, ledger.DeliveryID(d.takeIDs(1)), d.timers.steady(left, d.real, d.wallMs), d.now, d.wallMs)
 		return true
 	}
 	d.warnOfDelays(rd)

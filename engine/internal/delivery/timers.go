@@ -22,6 +22,10 @@ const (
 	// A reader looks at its spans at least every maxTimerWait, because the wall clock may be changed, and at most every minTimerWait.
 	minTimerWait = 10 * time.Millisecond
 	maxTimerWait = 10 * time.Second
+	// spanLagMs is how long spans wait for deferred messages with the same due time, whose deadlines the ledger rounds up.
+	spanLagMs = 20
+	// maxClockJitter is how much the distance between the clocks may shrink before the wall clock is taken to have been set.
+	maxClockJitter = 50 * time.Millisecond
 	// scheduleCost is what each message that is added to a span takes of a turn, in bytes, and scheduleRun how many are added in a row.
 	scheduleCost = 64
 	scheduleRun  = 1024
@@ -62,6 +66,18 @@ type timerState struct {
 	store   timerStore
 	// expiring has the readers with removed messages that are still to be dropped.
 	expiring agenda[*reader]
+	// clockGap is the largest recent distance from the wall clock to real time; see steady.
+	clockGap time.Duration
+}
+
+// steady corrects what is left of a delay for the wall clock's missing fraction of a millisecond. Without that, a message could get
+// an earlier deadline than one that was deferred before it for the same time.
+func (t *timerState) steady(left, real time.Duration, wallMs uint64) time.Duration {
+	gap := real - time.Duration(wallMs)*time.Millisecond
+	if gap > t.clockGap || gap < t.clockGap-maxClockJitter {
+		t.clockGap = gap
+	}
+	return left + t.clockGap - gap
 }
 
 func newTimerState(cfg *Config) timerState {
@@ -160,6 +176,9 @@ func (d *Loop) fire(rd *reader) {
 		}
 	}
 	wallMs := d.wallMs
+	if deferred, _ := cur.Resident(); deferred > 0 {
+		wallMs -= spanLagMs
+	}
 	if mutant.Is("fired-early") {
 		wallMs += 1000
 	}

@@ -1,0 +1,34 @@
+package engine
+
+import (
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// dueTimes turns the due times that publishers ask for into the timestamps and delays of one partition's records, such that
+// messages for the same time become due in the order of their sequences.
+type dueTimes struct {
+	// askedMs is the latest due time that was asked for, and givenMs the one that its latest record got.
+	askedMs, givenMs uint64
+}
+
+// place returns a record's timestamp and delay. lastMs is the partition's latest timestamp; dueMs is 0 for a plain delay.
+//
+// A record stores a long delay rounded up. To hit the due time all the same, its timestamp is moved back by the excess. Where
+// another record is in the way of that, the message is due a little later, and so are those that follow for the same time.
+func (d *dueTimes) place(nowMs, lastMs uint64, delayMs uint32, dueMs uint64) (timestampMs uint64, delay uint32) {
+	nowMs = max(nowMs, lastMs)
+	if plain := nowMs + uint64(delayMs); dueMs == 0 || max(plain, dueMs)-min(plain, dueMs) > protocol.MaxDueSkewMs {
+		return nowMs, delayMs
+	}
+	if dueMs != d.askedMs {
+		d.askedMs, d.givenMs = dueMs, dueMs
+	}
+	if d.givenMs <= nowMs {
+		return nowMs, 1 // still a delay, so that it does not overtake the messages that are just becoming due
+	}
+	delay = wal.RoundDelay(uint32(d.givenMs - nowMs))
+	timestampMs = max(lastMs, d.givenMs-uint64(delay))
+	d.givenMs = timestampMs + uint64(delay)
+	return timestampMs, delay
+}

@@ -1,0 +1,30 @@
+package delivery
+
+import (
+	"testing"
+	"time"
+)
+
+// The wall clock has whole milliseconds and the loop's clock has not, and the first messages wait in the window while the others
+// wait in spans.
+func TestDelay_MessagesDueTogetherComeInOrder(t *testing.T) {
+	for phase := range 40 {
+		r := newTimerRig(t)
+		r.d.timers.limits.resident, r.d.timers.limits.crowded = 8, 8
+		base := r.now + time.Duration(phase)*time.Millisecond/2
+		due := r.wallMs + 2000
+		for i := range 16 {
+			r.now, r.wallMs = base+time.Duration(i)*time.Millisecond+time.Duration(1-i%2)*900*time.Microsecond, due-2000+uint64(i)
+			r.publish(time.Duration(due-r.wallMs) * time.Millisecond)
+			r.commit()
+		}
+		r.groups[0].ordered = true // only has consume check the order
+		for r.pass(1950 * time.Millisecond); r.wallMs < due+100; r.pass(time.Millisecond) {
+			r.commit()
+			r.consume()
+		}
+		if left := len(r.groups[0].owed); left != 0 {
+			t.Fatalf("%d messages have not come", left)
+		}
+	}
+}
