@@ -29,7 +29,8 @@ func (b *beginnings) raise(id wal.StreamID, incarnation uint64, first wal.Sequen
 	}
 }
 
-// FirstSequence returns the lowest sequence of a partition that retention and purges have left. Any goroutine may call it.
+// FirstSequence returns the lowest sequence of a partition that retention and purges have left.
+// Any goroutine may call it.
 func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
 	e.beginnings.mu.RLock()
 	defer e.beginnings.mu.RUnlock()

@@ -40,7 +40,8 @@ func (h Headers) With(buf []byte, name string, value []byte) Headers {
 	return append(AppendHeader(append(buf, visible...), name, value), excess...)
 }
 
-// All yields names and values in order, the reserved ones included and the excess left out. It stops at a malformed header.
+// All yields names and values in order, the reserved ones included and the excess left out.
+// It stops at a malformed header.
 func (h Headers) All() iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
 		for n, off := readVarint(h, 0); n > 0; n-- {

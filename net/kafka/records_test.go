@@ -132,10 +132,12 @@ func TestProduce_StoresOnlyFramesThatEveryConsumerReads(t *testing.T) {
 	r := must(b.client().NewReader(b.ctx(), "t", client.ReaderOptions{}))
 	skippable := []byte{0x50, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 'x'}
 	raw := batches(t, encode("none", values("hello")))[0].Records
-	linked := slices.Concat([]byte{0x04, 0x22, 0x4d, 0x18, 0x40, 0x40, 0xc0, byte(len(raw)), 0, 0, 0x80}, raw, make([]byte, 4))
+	linkedHeader := []byte{0x04, 0x22, 0x4d, 0x18, 0x40, 0x40, 0xc0}
+	linked := slices.Concat(linkedHeader, []byte{byte(len(raw)), 0, 0, 0x80}, raw, make([]byte, 4))
 	if got := must(io.ReadAll(lz4.NewReader(bytes.NewReader(linked)))); !bytes.Equal(got, raw) {
 		t.Fatal("the frame with linked blocks is not valid LZ4")
 	}
+	wideLater := slices.Concat(codecs["zstd"].compress(raw[:3]), skippable, zstdFrame(raw[3:], 27))
 	for name, tc := range map[string]struct {
 		codec  string
 		body   []byte
@@ -149,7 +151,7 @@ func TestProduce_StoresOnlyFramesThatEveryConsumerReads(t *testing.T) {
 		"no end mark":      {"lz4", bytes.TrimSuffix(lz4Frame(raw, lz4.ChecksumOption(false)), make([]byte, 4)), false},
 		"level 20":         {"zstd", zstdFrame(raw, 25), true},
 		"level 22":         {"zstd", zstdFrame(raw, 27), true},
-		"wide later frame": {"zstd", slices.Concat(codecs["zstd"].compress(raw[:3]), skippable, zstdFrame(raw[3:], 27)), true},
+		"wide later frame": {"zstd", wideLater, true},
 		"cut frame":        {"zstd", zstdFrame(raw, 25)[:8], false},
 	} {
 		_, code := c.produce("t", encode(tc.codec, values("hello"), func(b *kmsg.RecordBatch) { b.Records = tc.body }))
@@ -182,7 +184,8 @@ func TestExcessHeaders_ReachKafkaConsumersOnly(t *testing.T) {
 		}
 	}
 	expect("a reader's message", must(must(native.NewReader(ctx, "t", client.ReaderOptions{})).Next(ctx)).Properties)
-	m := receive(t, must(native.NewConsumer(ctx, "t", "g", client.ConsumerOptions{GroupSettings: []byte(`{"max_attempts":1}`)})))
+	once := client.ConsumerOptions{GroupSettings: []byte(`{"max_attempts":1}`)}
+	m := receive(t, must(native.NewConsumer(ctx, "t", "g", once)))
 	expect("a delivery", m.Properties())
 	_ = m.Nack(protocol.NackRetryLater)
 	r, err := native.NewReader(ctx, "$dlq.g", client.ReaderOptions{})
@@ -197,7 +200,8 @@ func TestListOffsets_RefusesSpecialTimesThatItsVersionLacks(t *testing.T) {
 	for version, timestamp := range map[int16]int64{6: maxTimestamp, 7: maxTimestamp - 1} {
 		req := offsetRequest("missing", timestamp)
 		req.Version = version
-		if code := ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions[0].ErrorCode; code != api.ErrUnsupportedVersion {
+		code := ask[*kmsg.ListOffsetsResponse](c, req).Topics[0].Partitions[0].ErrorCode
+		if code != api.ErrUnsupportedVersion {
 			t.Errorf("version %d: error %d", version, code)
 		}
 	}

@@ -19,11 +19,14 @@ func TestRepeats_EachTopicAndPartitionIsAnsweredOnce(t *testing.T) {
 		partition int32
 		values    []string
 		offset    int64
-	}{{"t", 0, []string{"a"}, 9}, {"u", 0, []string{"b"}, 0}, {"t", 1, []string{"c"}, 0}, {"t", 0, []string{"d", "e"}, 0}} {
+	}{
+		{"t", 0, []string{"a"}, 9}, {"u", 0, []string{"b"}, 0}, {"t", 1, []string{"c"}, 0}, {"t", 0, []string{"d", "e"}, 0},
+	} {
 		p := produceRequest(entry.topic, entry.partition, encode("none", values(entry.values...))).Topics[0]
 		f, o := fetchRequest(entry.topic, entry.offset).Topics[0], offsetRequest(entry.topic, latestOffset).Topics[0]
 		f.Partitions[0].Partition, o.Partitions[0].Partition = entry.partition, entry.partition
-		produce.Topics, fetch.Topics, offsets.Topics = append(produce.Topics, p), append(fetch.Topics, f), append(offsets.Topics, o)
+		produce.Topics, fetch.Topics = append(produce.Topics, p), append(fetch.Topics, f)
+		offsets.Topics = append(offsets.Topics, o)
 	}
 	if got := ask[*kmsg.ProduceResponse](c, produce).Topics; len(got) != 2 || len(got[0].Partitions) != 2 {
 		t.Fatalf("Produce: %+v", got)
@@ -42,7 +45,8 @@ func TestRepeats_EachTopicAndPartitionIsAnsweredOnce(t *testing.T) {
 		t.Errorf("Fetch: %q in %d topics", stored, len(fetched))
 	}
 	got := ask[*kmsg.ListOffsetsResponse](c, offsets).Topics
-	if p := got[0].Partitions; len(got) != 2 || len(p) != 2 || p[0].ErrorCode != api.ErrInvalidRequest || p[1].Offset != 1 {
+	p := got[0].Partitions
+	if len(got) != 2 || len(p) != 2 || p[0].ErrorCode != api.ErrInvalidRequest || p[1].Offset != 1 {
 		t.Errorf("ListOffsets: %+v", got)
 	}
 }

@@ -31,7 +31,8 @@ func confirmResend(e *engine.Engine, b *producedBatch) int16 {
 	return 0
 }
 
-// appendTimeOf returns when a batch was stored. If a duplicate's original cannot be read, a later record's time is used.
+// appendTimeOf returns when a batch was stored.
+// If a duplicate's original cannot be read, a later record's time is used.
 func appendTimeOf(e *engine.Engine, b *producedBatch) uint64 {
 	if b.Resent {
 		if stored, code := lookUpBatch(e, b.Topic, b.Partition, b.First); code == 0 {

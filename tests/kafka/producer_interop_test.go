@@ -13,7 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 )
 
-// The producer has several batches in flight when the first is refused. The outcome depends on timing, hence the rounds.
+// The producer has several batches in flight when the first is refused.
+// The outcome depends on timing, hence the rounds.
 func TestInteropJavaProducer_GoesOnInOrderAfterItsFirstRecordIsRefused(t *testing.T) {
 	t.Parallel()
 	const rounds, records = 10, 999

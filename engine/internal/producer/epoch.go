@@ -88,7 +88,7 @@ func (w *Window) recent() []run { return w.runs[max(len(w.runs)-recentBatches, 0
 // adjacent batches, and leaving out what is not committed makes older runs recent again.
 func (w *Window) mayBeJoined(r run) bool { return r.pseq <= w.restored && r.n > 1 }
 
-// keepsBatchesApart reports whether the producer may be a Kafka producer, each of whose recent batches needs its own run.
+// keepsBatchesApart reports whether the producer may be a Kafka producer, whose recent batches need a run each.
 func (w *Window) keepsBatchesApart() bool { return w.batches && w.key.Producer&KafkaBit != 0 }
 
 // extend adds a run, and returns by how many the runs have grown.
