@@ -24,8 +24,10 @@ type txTimer struct {
 	turn  uint16
 	// unasked: a check was due when no producer was connected.
 	unasked bool
-	heap    *container.Heap[*transaction]
-	place   int // in heap, plus 1
+	// owed: it was inherited, and its timeout starts again, once, if it passes while a check is waiting.
+	owed  bool
+	heap  *container.Heap[*transaction]
+	place int // in heap, plus 1
 }
 
 // Before implements container.HeapItem.
@@ -57,7 +59,7 @@ func (t *transactions) startTimers(tx *transaction, inherited bool) {
 		age := millis(min(t.d.wallMs-min(tx.preparedMs, t.d.wallMs), uint64(s.TimeoutMs)))
 		left = max(left-age, min(left, millis(s.CheckAfterMs)+millis(s.CheckIntervalMs)))
 	}
-	tx.state, tx.deadline = txPending, now+left
+	tx.state, tx.deadline, tx.owed = txPending, now+left, inherited
 	tx.scheduleIn(&t.timers, min(now+millis(s.CheckAfterMs), tx.deadline))
 }
 
@@ -65,6 +67,9 @@ func (t *transactions) startTimers(tx *transaction, inherited bool) {
 func (t *transactions) runTimers(now time.Duration) {
 	for n := 0; n < txTimersPerTurn && len(t.timers) > 0 && t.timers[0].due <= now; n++ {
 		tx := t.timers[0]
+		if tx.owed && now >= tx.deadline && tx.asked.waits(now) {
+			tx.owed, tx.deadline = false, now+millis(tx.schedule.TimeoutMs)
+		}
 		switch _, live := t.liveTopic(&tx.txScope); {
 		case !live:
 			t.decide(tx, txRolledBack)

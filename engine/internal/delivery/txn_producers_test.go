@@ -108,3 +108,18 @@ func TestTx_ListingFollowsChangesBetweenPagesWithoutSortingAgain(t *testing.T) {
 		t.Errorf("listed %d of %d transactions, or out of order", len(listed), n+2*(3-1))
 	}
 }
+
+func TestTx_ACheckThatWaitsOutlastsATimeoutThatPassedDuringAnOutage(t *testing.T) {
+	x := newTxRig(t)
+	id := x.prepare(1)
+	x.pass(59 * time.Second)
+	x.crash()
+	x.listenAndAnswer()
+	for range 10 {
+		x.pass(time.Second)
+		x.settle()
+	}
+	commit := x.end(id, protocol.TxCommit)
+	x.settle()
+	x.wantAnswer(commit, nil)
+}
