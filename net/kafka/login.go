@@ -99,6 +99,7 @@ func (c *conn) authenticate(token []byte) bool {
 	if ok {
 		c.Session, c.login.step = session, loggedIn
 		c.login.session.Store(session)
+		c.s.unauthenticated.Remove(slot{c})
 	}
 	return ok
 }

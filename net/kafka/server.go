@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
 )
@@ -27,6 +28,8 @@ type Server struct {
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
 	maxConns int
+
+	unauthenticated connlimit.Evictable
 
 	groups *groups.Coordinator
 	memory *memory
@@ -109,6 +112,7 @@ func (s *Server) accept() {
 			_ = sleep(s.ctx, 50*time.Millisecond)
 			continue
 		}
+		s.evictIfFull()
 		c := newConn(s, tcp)
 		if s.opts.Broker.View().Refilling || !s.admit(c) {
 			_ = tcp.Close() // the protocol has no way to say why
@@ -116,9 +120,7 @@ func (s *Server) accept() {
 		}
 		s.running.Go(func() {
 			c.serve()
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			delete(s.conns, c)
+			_ = slot{c}.Close() // serve has closed the socket
 		})
 	}
 }
@@ -136,6 +138,9 @@ func (s *Server) admit(c *conn) bool {
 	}
 	s.counters.accepted.Add(1)
 	s.conns[c] = struct{}{}
+	if c.mustLogIn() {
+		s.unauthenticated.Add(slot{c}, c.tcp.RemoteAddr().String())
+	}
 	return true
 }
 
