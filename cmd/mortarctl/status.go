@@ -94,7 +94,7 @@ func problemsOf(r *control.Registry, controllers []string) (problems []string) {
 	for _, name := range slices.Sorted(maps.Keys(r.Topics)) {
 		if t := r.Topics[name]; t.Growing != "" && !t.Delete && r.Groups[t.Growing].Health == control.Down {
 			problems = append(problems, fmt.Sprintf("topic %q waits for replica group %q, which is down, to take its share; until then its route changes nowhere: "+
-				"start that group, replace it with 'mortarctl groups update --restored', or give the topic up with 'mortarctl topics delete --force'", name, t.Growing))
+				"start that group, or replace it with 'mortarctl groups update --restored'", name, t.Growing))
 		}
 	}
 	return problems

@@ -229,7 +229,7 @@ func TestStrayTopic_IsReportedAndDeletedOnlyOnRequest(t *testing.T) {
 	w.add("a")
 	w.want("t", "active b:4", "a")
 	w.wantNothingDeleted()
-	wantText(t, w.registry().Groups["a"].Problems, "--stray-on a")
+	wantText(t, w.registry().Groups["a"].Problems, "another spread topic of this name, which is kept")
 
 	wantText(t, w.try(func(r *Registry) (Change, error) { return r.DeleteStray(w.groups["b"].routes()[0]) }), "no other topic")
 	w.request(func(r *Registry) (Change, error) { return r.DeleteStray(w.groups["a"].routes()[0]) })

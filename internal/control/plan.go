@@ -51,6 +51,9 @@ func plan(r *Registry, views map[string]*view, newID func() uint64) []step {
 	if steps := p.adopt(); len(steps) > 0 {
 		return steps
 	}
+	if steps := p.adoptSuccessors(); len(steps) > 0 {
+		return steps
+	}
 	var steps []step
 	for _, name := range sortedKeys(r.Topics) {
 		steps = append(steps, p.advanceTopic(r.Topics[name]))
@@ -127,10 +130,7 @@ func (p *planner) adopt() []step {
 	for _, name := range sortedKeys(newest) {
 		r, t := &Route{newest[name]}, p.Topics[name]
 		if t.Route == nil { // a request under this name was not meant for the topic that has turned up
-			t = Topic{Name: name}
-			for _, s := range r.Shares {
-				t.Placement.Groups = append(t.Placement.Groups, s.Group)
-			}
+			t = adopted(r)
 		}
 		t.Delete = t.Delete || r.State == protocol.RouteDeleting
 		change := t.withRoute(r).put()
@@ -234,7 +234,8 @@ func (p *planner) problems(v *view) (problems []string) {
 		}
 		text := fmt.Sprintf("topic %q: %v", o.topic, o.refusal)
 		if held, ok := v.held[o.topic]; ok && t.Route != nil && held.ID != t.Route.ID {
-			text = fmt.Sprintf("topic %q: the group has another spread topic of this name; 'mortarctl topics delete --stray-on %s' deletes that one", o.topic, v.group.Name)
+			text = fmt.Sprintf("topic %q: the group has another spread topic of this name, which is kept; %s",
+				o.topic, p.obstacle(t.Route, &held))
 		} else if reason := p.distrust(v.group.Name, &held); reason != "" {
 			text = fmt.Sprintf("topic %q: the group has a newer route, which is not adopted because %s", o.topic, reason)
 		}
