@@ -204,20 +204,32 @@ func (s *Store) Write(ctx context.Context, revision int64, writes map[string][]b
 	return resp.Header.Revision, nil
 }
 
-// Wait implements control.Store.
+// Wait implements control.Store. It keeps one watch, because etcd's client logs in again for each one that it opens.
 func (s *Store) Wait(ctx context.Context, revision int64) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	recheck := time.NewTicker(recheckInterval)
+	defer recheck.Stop()
+	var watch clientv3.WatchChan
 	for {
 		resp, err := s.txn(ctx, clientv3.OpGet(s.revisionKey()))
 		if err != nil || revisionOf(resp) != revision {
 			return err
 		}
-		watchCtx, cancel := context.WithTimeout(ctx, recheckInterval)
-		if event := <-s.client.Watch(watchCtx, s.revisionKey(), clientv3.WithRev(resp.Header.Revision+1)); len(event.Events) == 0 {
-			<-watchCtx.Done() // a watch that fails at once must not turn this into a busy loop
+		if watch == nil {
+			watch = s.client.Watch(ctx, s.revisionKey(), clientv3.WithRev(resp.Header.Revision+1))
 		}
-		cancel()
-		if ctx.Err() != nil {
-			return ctx.Err()
+		for woken := false; !woken; {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-recheck.C:
+				woken = true
+			case event, open := <-watch:
+				if woken = len(event.Events) > 0; !open {
+					watch = nil // it is reopened after the next tick, so a watch that keeps failing is no busy loop
+				}
+			}
 		}
 	}
 }
