@@ -541,6 +541,9 @@ func (c *Client) tryCall(ctx context.Context, l **link, way *search, frame []byt
 	if !used.v2 && (op == protocol.OpRoute || op == protocol.OpSetRoute) { // the broker would close the connection
 		return nil, used.addr, errNoRoutes
 	}
+	if op == protocol.OpDefinition && !used.broker.Features.Has(protocol.FeatureDefinitions) {
+		return nil, used.addr, errNoDefinitions
+	}
 	stop := context.AfterFunc(ctx, used.close)
 	stopDoubting := c.doubtFrom(quietLimit, used)
 	_, err = used.nc.Write(frame)

@@ -4,37 +4,95 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/mortarmq/mortarmq/internal/definition"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// createAtLatest creates the group if it is new and starts at the latest messages. That fixes a position in every share, so all must respond.
-// The founding shares come last: whoever finds the group in one of them knows that a share without it is newer than the group.
+// errGroupNotDefined makes a member try again, because only the first share can create a group.
+var errGroupNotDefined = errors.New("the topic's first share does not have the consumer group yet")
+
+func (s *spreadConsumer) part(route *Route) definedPart {
+	return s.whole.client.definedPart(route, protocol.DefinitionNewGroup, s.whole.group)
+}
+
+// createAtLatest creates the group if it is new and starts at the latest messages. That fixes a position in every
+// share, so all must respond. The shares that decide whether the group exists come last: the authority, or without one
+// the founding shares. Whoever finds the group there knows that a share without it is newer than the group.
 func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 	if opts := &s.whole.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
 		return nil
 	}
-	settings, err := s.whole.client.findGroup(ctx, s.members.awaitedRoute(), s.whole.group)
-	if settings != nil {
+	part, deciding := s.part(s.members.route()), 1
+	defined, exists, err := part.find(ctx)
+	if err == nil && !defined {
+		var settings []byte
+		settings, err = s.whole.client.findGroup(ctx, s.members.awaitedRoute(), s.whole.group)
+		exists, deciding = settings != nil, foundingShares(s.members.route())
+	}
+	if exists {
 		return nil
 	}
+	s.creating = true
+	defer func() { s.creating = false }()
 	if err == nil {
-		s.creating = true
-		if err = s.members.openNow(ctx, foundingShares(s.members.route())); err == nil {
-			err = s.members.openNow(ctx, 0)
-		}
-		s.creating = false
+		err = s.members.openNow(ctx, deciding)
+	}
+	if err == nil {
+		err = s.members.openNow(ctx, 0)
+	}
+	if err == nil && defined { // so far the followers have only reserved it
+		err = part.eachFollower(ctx, func(ctx context.Context, _ int, share *Client) error {
+			if _, err := part.provide(ctx, share, nil); !errors.Is(err, definition.ErrIndependent) {
+				return err
+			}
+			return nil
+		})
 	}
 	return explainLatest(err)
 }
 
-// inherit gives opts the group's settings if joining a share would create the group there, and reports whether to start at the oldest message.
+// inherit keeps a member from creating the group in a share with other settings than it has elsewhere. It reports
+// whether to start at the oldest message.
 func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *shareSlot[Consumer], opts *ConsumerOptions) (fromOldest bool, err error) {
-	route := s.members.route()
-	if s.creating || slot.index < foundingShares(route) && !isDeadLetterTopic(route.Topic) {
+	if s.creating {
 		return false, nil
 	}
-	fromOldest = slot.late || !opts.Broadcast
+	route := s.members.route()
+	added := slot.index >= foundingShares(route) || isDeadLetterTopic(route.Topic)
+	fromOldest = added && (slot.late || !opts.Broadcast)
+	// A limit lets the next attempt find a group that the controller has brought meanwhile.
+	limit := share.cfg.dialTimeout
+	if opts.ContinueWithoutLeader {
+		limit = min(limit, joinGrace)
+	}
+	bounded, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	exists, err := s.part(route).provide(bounded, share, func() {
+		select {
+		case <-s.members.view.Load().slots[0].opened: // that member creates a new group
+		case <-time.After(joinGrace / 2):
+		case <-bounded.Done():
+		}
+	})
+	switch {
+	case errors.Is(err, definition.ErrIndependent):
+		return fromOldest, s.inheritSettings(ctx, share, slot, opts, added)
+	case ended(bounded) != nil && ctx.Err() == nil && opts.ContinueWithoutLeader:
+		return fromOldest, nil
+	case err == nil && !exists && slot.index > 0:
+		err = errGroupNotDefined
+	}
+	return fromOldest, err
+}
+
+// inheritSettings gives opts the group's settings if joining an independent share would create the group there. Only
+// an added share must wait for them.
+func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slot *shareSlot[Consumer],
+	opts *ConsumerOptions, added bool,
+) (err error) {
+	route := s.members.route()
 	bounded, cancel := context.WithTimeout(ctx, share.cfg.dialTimeout)
 	defer cancel()
 	if !opts.ContinueWithoutLeader {
@@ -43,23 +101,24 @@ func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *share
 	_, err = share.groupSettings(bounded, route.Topic, s.whole.group)
 	switch {
 	case bounded.Err() != nil && ctx.Err() == nil: // no leader: the member continues without one
-		return fromOldest, nil
+		return nil
 	case !errors.Is(err, ErrUnknownGroup):
-		return fromOldest, err
+		return err
 	}
-	if isDeadLetterTopic(route.Topic) { // any of its shares may be empty or down, so the others are only worth a short wait
+	optional := !added || isDeadLetterTopic(route.Topic)
+	if optional { // the other shares may lack the group or be down, so they are only worth a short wait
 		ctx, cancel = context.WithTimeout(ctx, joinGrace/2)
 		defer cancel()
 	}
-	answered := isDeadLetterTopic(route.Topic)
+	answered := optional
 	err = s.whole.client.askFounders(ctx, route, s.whole.group, slot.index, func(settings []byte) bool {
 		if answered = true; settings != nil {
 			opts.GroupSettings = settings
 		}
-		return settings != nil || !isDeadLetterTopic(route.Topic)
+		return settings != nil || !optional
 	})
 	if answered {
-		return fromOldest, nil
+		return nil
 	}
-	return false, fmt.Errorf("read the group's settings: %w", err)
+	return fmt.Errorf("read the group's settings: %w", err)
 }

@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/definition"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// declareSpread carries out a DECLARE on a spread topic. Changes go to every share.
+// declareSpread carries out a DECLARE on a spread topic. Changes go to the authority, or to every share if there is none.
 func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *protocol.Declare) (Topic, error) {
 	t, deletes := spreadTopic(r), m.Flags&protocol.DeclareFlagDelete != 0
 	switch {
@@ -32,10 +33,17 @@ func (c *Client) declareSpread(ctx context.Context, r *Route, what string, m *pr
 		absent[i] = local.Created
 		return err
 	}
-	var err error
-	if m.Flags&protocol.DeclareFlagGroup != 0 {
+	part := c.changedPart(r, m)
+	defined, groupExists, err := part.find(ctx)
+	switch {
+	case err != nil:
+		return t, fmt.Errorf("%s %q: %w", what, r.Topic, err)
+	case defined:
+		err = part.declare(ctx, m, groupExists, send)
+		absent = absent[:1]
+	case m.Flags&protocol.DeclareFlagGroup != 0:
 		err = c.declareSpreadGroup(ctx, r, m, send)
-	} else {
+	default:
 		err = c.EachShare(ctx, *r, send)
 	}
 	if t.Created = slices.Contains(absent, true); deletes {
@@ -78,7 +86,11 @@ func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target
 		if only >= 0 && only != i {
 			return nil
 		}
-		if err = c.inheritGroup(ctx, r, i, share, group); err == nil {
+		_, err = c.definedPart(r, protocol.DefinitionNewGroup, group).provide(ctx, share, nil)
+		if errors.Is(err, definition.ErrIndependent) {
+			err = c.inheritGroup(ctx, r, i, share, group)
+		}
+		if err == nil {
 			moves[i], err = share.ResetGroup(ctx, r.Topic, group, target, opts)
 		}
 		first := uint16(r.FirstPartition(i))

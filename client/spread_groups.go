@@ -10,7 +10,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// A consumer group exists separately in each replica group. In a share that was added after the group was created, it must start as if it had
+// This file serves topics without a definition (see definedPart): those below feature level 3, and dead-letter topics.
+//
+// There, a consumer group exists separately in each replica group. In a share that was added after the group was created, it must start as if it had
 // always been there: with the settings that it has in the founding shares, and before the share's first message. The controller sees to that with
 // CopyGroups. Consumers and administration calls do the same where they find a group missing.
 

@@ -7,3 +7,6 @@ func (e *Engine) Shards() int { return len(e.shards) }
 
 // RetentionHolds returns the groups that keep retention from removing messages, largest first. It never blocks. Any goroutine.
 func (e *Engine) RetentionHolds() []coord.RetentionHold { return e.coord.RetentionHolds() }
+
+// UnconfirmedShares is coord.Coordinator.UnconfirmedShares.
+func (e *Engine) UnconfirmedShares() int { return e.coord.UnconfirmedShares() }

@@ -38,6 +38,7 @@ var opNames = [...]string{
 	OpTransfer:   "TRANSFER",
 	OpStats:      "STATS",
 	OpLease:      "LEASE",
+	OpDefinition: "DEFINITION",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

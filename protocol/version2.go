@@ -25,8 +25,9 @@ const (
 	OpTransfer
 	OpStats
 	OpLease
+	OpDefinition
 
-	lastOpV2 = OpLease
+	lastOpV2 = OpDefinition
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
@@ -53,6 +54,7 @@ const (
 	FeatureTransfer                           // TRANSFER
 	FeatureLeases                             // SubFlagLeases, SubFlagProxy, LEASE, NackFlagRelease and CreditResize
 	FeatureTxAnswers                          // TxListen.Answers, and TX_END with TxUndecided
+	FeatureDefinitions                        // DEFINITION
 )
 
 // Has reports whether f includes all of want.

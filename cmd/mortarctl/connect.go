@@ -169,10 +169,10 @@ func (b *brokerFlags) options() ([]client.Option, error) {
 }
 
 // dial connects to a replica group. Each call reads the credentials again.
-func (b *brokerFlags) dial(ctx context.Context, g control.Group) (control.Conn, error) {
+func (b *brokerFlags) dial(ctx context.Context, g control.Group, more ...client.Option) (control.Conn, error) {
 	opts, err := b.options()
 	if err != nil {
 		return control.Conn{}, err
 	}
-	return control.Dial(ctx, g, opts...)
+	return control.Dial(ctx, g, append(opts, more...)...)
 }

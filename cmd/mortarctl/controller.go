@@ -11,13 +11,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/internal/control"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // campaignPause is the time between a failure and the next campaign.
 const campaignPause = time.Second
+
+// maxMonitorConns bounds the connections to --listen. Idle ones are evicted.
+const maxMonitorConns = 64
 
 // The states that /healthz reports.
 const (
@@ -32,7 +37,7 @@ func (a *app) runCommand() *cobra.Command {
 		Short: "Run the controller",
 		Long: `Run the controller until it is interrupted. Run two or more: etcd elects one, and another takes over
 about 5 seconds after it dies. The controller has no data of its own and may be killed at any time.
-Publishing and consuming do not depend on it.
+Publishing and consuming do not depend on it, but retention of spread topics does.
 
 It logs to standard error. It reads token, password and certificate files again whenever it reconnects.
 
@@ -55,6 +60,8 @@ type candidate struct {
 	name    string
 	log     *slog.Logger
 	monitor *monitor
+	// definitions outlasts a campaign, so that shares converge while etcd is away.
+	definitions *control.Definitions
 }
 
 func (a *app) runController(ctx context.Context, listen string) error {
@@ -66,6 +73,11 @@ func (a *app) runController(ctx context.Context, listen string) error {
 	}
 	host, _ := os.Hostname() // the name is only for display
 	c := &candidate{app: a, name: fmt.Sprintf("%s/%d", host, os.Getpid()), log: slog.New(slog.NewTextHandler(a.stderr, nil)), monitor: newMonitor()}
+	c.definitions = control.NewDefinitions(func(ctx context.Context, g control.Group) (control.DefinitionConn, error) {
+		// A new leader holds deliveries back until it is reached, so the pauses are short.
+		return c.brokers.dial(ctx, g, client.WithBackoff(100*time.Millisecond, 500*time.Millisecond))
+	}, c.log)
+	defer c.definitions.Stop()
 	if listen != "" {
 		l, err := net.Listen("tcp", listen)
 		if err != nil {
@@ -73,7 +85,7 @@ func (a *app) runController(ctx context.Context, listen string) error {
 		}
 		server := &http.Server{Handler: c.monitor.handler(), ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10}
 		defer server.Close()
-		go func() { _ = server.Serve(l) }() // it ends with Close
+		go func() { _ = server.Serve(connlimit.NewListener(l, maxMonitorConns)) }() // it ends with Close
 	}
 	for {
 		err := c.campaign(ctx)
@@ -99,7 +111,12 @@ func (c *candidate) campaign(ctx context.Context) error {
 	controller := &control.Controller{Store: store, Log: c.log, Observer: c.monitor, Dial: func(ctx context.Context, g control.Group) (control.Broker, error) {
 		return c.brokers.dial(ctx, g)
 	}}
-	return store.Campaign(ctx, c.name, func() { c.monitor.setState(stateStandby) }, func(ctx context.Context) error {
+	controller.Definitions = c.definitions
+	standby := func() {
+		c.definitions.Stop() // etcd is back, and the elected controller has the current registry
+		c.monitor.setState(stateStandby)
+	}
+	return store.Campaign(ctx, c.name, standby, func(ctx context.Context) error {
 		c.monitor.setState(stateElected)
 		c.log.Info("controller elected", logevent.ControlElected.Attr(), "name", c.name)
 		return controller.Run(ctx)

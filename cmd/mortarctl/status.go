@@ -85,6 +85,9 @@ func problemsOf(r *control.Registry, controllers []string) (problems []string) {
 				problems = append(problems, fmt.Sprintf("replica group %q refuses %s", name, problem))
 			}
 		}
+		for _, lag := range g.Lagging {
+			problems = append(problems, fmt.Sprintf("replica group %q lags on %s", name, lag))
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Load())) {
 		if _, ok := r.Groups[name]; !ok {

@@ -64,6 +64,14 @@ func (s *source) describeHolds(holds []coord.RetentionHold) []string {
 	return holdRemarks(holds)
 }
 
+// shareRemarks counts the shares of spread topics that keep expired messages until their definition is confirmed.
+func shareRemarks(unconfirmed int) []string {
+	if unconfirmed == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("spread topics whose retention waits for the controller: %d", unconfirmed)}
+}
+
 func (n *node) mesh() *mesh { return newMesh(n.id, n.transport.Neighbors()) }
 
 // health is what /healthz says of a node of a cluster.
@@ -76,6 +84,7 @@ func (n *node) health(describeHolds func([]coord.RetentionHold) []string) (ok bo
 		ok, state = clusterHealth(&st, state)
 		if ok {
 			state = withRemarks(state, append(n.mesh().cuts(), describeHolds(e.RetentionHolds())...))
+			state = withRemarks(state, shareRemarks(e.UnconfirmedShares()))
 		}
 		return ok, state + alone(&st, ok, n.transport.Missing())
 	}

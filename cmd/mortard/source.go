@@ -58,6 +58,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	if ok, state = e.Healthy(); ok {
 		state = "single node, " + state // who has set up three must see that they are none
 		state = withRemarks(state, s.describeHolds(e.RetentionHolds()))
+		state = withRemarks(state, shareRemarks(e.UnconfirmedShares()))
 	}
 	return ok, state
 }

@@ -94,6 +94,8 @@ func (a *app) brokerError(err error) error {
 		return &failure{exitRefused, err}
 	case errors.Is(err, client.ErrKeyTooLarge), errors.Is(err, client.ErrValueTooLarge):
 		return &failure{exitUsage, err}
+	case errors.As(err, new(*client.ShareError)): // --server is not at fault
+		return unreachablef("%w; check that replica group with 'mortarctl status'", err)
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
 		return unreachablef("%w: no response from %s within %v; check --server, or raise --timeout", err, a.server, a.timeout)
 	case tlsAdvice(err) != "":

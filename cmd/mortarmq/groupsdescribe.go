@@ -84,6 +84,7 @@ group is left out and named on standard error, and the exit code is 3.`,
 		if err != nil {
 			return err
 		}
+		a.noteLagging(g.Lagging)
 		if settings {
 			return a.printSettings(g)
 		}

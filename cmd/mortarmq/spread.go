@@ -49,6 +49,13 @@ func (a *app) noteSkipped(skipped []stat.Unreachable) {
 	}
 }
 
+// noteLagging names the replica groups in which other settings may apply than those shown.
+func (a *app) noteLagging(lagging []stat.Lagging) {
+	for _, l := range lagging {
+		a.note("replica group %q lags: %s", l.ReplicaGroup, l.Reason)
+	}
+}
+
 // collect puts q to every replica group that it concerns. cluster is the admin port's, which must be that of c.
 func (a *app) collect(ctx context.Context, c *client.Client, cluster string, q protocol.Stats) (*spread.Collection, error) {
 	if id := c.ClusterID(); hex.EncodeToString(id[:]) != cluster {

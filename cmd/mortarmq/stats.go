@@ -44,6 +44,7 @@ type topicStats struct {
 	// Of a spread topic.
 	Placement   []stat.Share       `json:"placement,omitempty"`
 	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`
+	Lagging     []stat.Lagging     `json:"lagging,omitempty"`
 }
 
 // retentionHold is data that is past the topic's retention, but kept because a group has not finished it.
@@ -77,6 +78,7 @@ type groupStats struct {
 	Partitions []groupPartStats `json:"partitions"`
 
 	Unreachable []stat.Unreachable `json:"unreachable"`
+	Lagging     []stat.Lagging     `json:"lagging,omitempty"`
 }
 
 type groupPartStats struct {

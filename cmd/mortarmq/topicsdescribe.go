@@ -47,7 +47,8 @@ func (a *app) topicsDescribe() *cobra.Command {
 Groups that keep retention from removing messages are named on standard error. With --json the result
 is one object, which lists them under retention_holds.
 
-The partitions of an unreachable replica group are left out. It is named on standard error, and the exit code is 3.`,
+The partitions of an unreachable replica group are left out. It is named on standard error, and the exit code is 3.
+So is a replica group that lags behind the topic's settings and groups, but with exit code 0; --json lists it under lagging.`,
 		Example: `  mortarmq topics describe orders
   mortarmq topics describe orders | awk '$1 == "partition" {sum += $4} END {print sum}'
   mortarmq topics describe orders --json`,
@@ -66,6 +67,7 @@ The partitions of an unreachable replica group are left out. It is named on stan
 		if t == nil {
 			return noTopic(args[0])
 		}
+		a.noteLagging(t.Lagging)
 		return cmp.Or(a.describeTopic(topicDetail{*t, topicGroups(s)}), incomplete(t.Unreachable))
 	})
 	return c

@@ -192,6 +192,8 @@ type Coordinator struct {
 	fence     writeFence
 	ids       idAllocator
 
+	definitions shareDefinitions
+
 	sessions    map[uint64]*session
 	lastSession *session
 	byHandle    map[uint64]*subscription // live subscriptions and those that wait to become it
@@ -221,6 +223,7 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 		byHandle: make(map[uint64]*subscription),
 		refs:     make(map[uint64]pendingRequest),
 	}
+	c.definitions.init(c)
 	c.inbox = mpsc.New[event](c.sleeper.Wake)
 	c.registry.Store(&Registry{})
 	c.clock = &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Logger: opts.Logger}
@@ -415,6 +418,9 @@ func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
 	c.recycleIDs()
 	next, due = c.tickGroups()
 	if at, limited := c.retain(); limited && (!due || at < next) {
+		next, due = at, true
+	}
+	if at, holding := c.definitions.deliveries.tick(); holding && (!due || at < next) {
 		next, due = at, true
 	}
 	return next, due && c.frozen == ""

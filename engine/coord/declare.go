@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"strings"
@@ -216,6 +217,13 @@ func (c *Coordinator) changeTopic(d *declaration, t *metadata.Topic) {
 	if err == nil && !c.opts.KnowRetention() { // nor the change itself
 		err = c.checkRetention(&metadata.TopicSettings{Retention: metadata.Retention{Ms: 1}})
 	}
+	if err == nil && c.definitions.follows(t) {
+		if bytes.Equal(settings.AppendJSON(nil), t.Settings.AppendJSON(nil)) {
+			c.declared(d, t, true, nil)
+			return
+		}
+		err = c.definitions.checkChange(t)
+	}
 	if err != nil {
 		c.declared(d, nil, false, err)
 		return
@@ -272,6 +280,7 @@ func (c *Coordinator) topicDeleted(topic uint16) {
 	}
 	c.control().TopicDeleted(topic)
 	delete(c.retention.limits, topic) // a search in progress must not trim the next topic with this id
+	c.definitions.forget(topic)
 	c.store.DropTopic(topic)
 }
 

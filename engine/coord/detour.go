@@ -62,6 +62,9 @@ func affectsDelivery(op protocol.Op, payload []byte) bool {
 	case protocol.OpDeclare:
 		var m protocol.Declare
 		return m.Decode(payload) != nil || m.Flags&(protocol.DeclareFlagLookup|protocol.DeclareFlagLocate) == 0
+	case protocol.OpDefinition:
+		var m protocol.Definition
+		return m.Decode(payload) != nil || len(m.Write) > 0
 	case protocol.OpRoute:
 		return false
 	default:

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -98,8 +99,21 @@ func (c *Coordinator) proposeGroup(key groupKey, m metadata.Mutation, committed 
 	return nil
 }
 
-// createGroup proposes a new group; done is called when it is there or can't be.
+// createGroup is proposeNewGroup for a client's request.
 func (c *Coordinator) createGroup(key groupKey, w *groupWish, done func(err error)) error {
+	if err := c.definitions.checkNewGroup(c.meta.Topic(key.topic), w.policy); err != nil {
+		return err
+	}
+	if w.settings != nil {
+		if err := cmp.Or(c.checkGroupFeatures(w.settings), metadata.CheckNewTags(w.settings.Tags, nil)); err != nil {
+			return err
+		}
+	}
+	return c.proposeNewGroup(key, w, done)
+}
+
+// proposeNewGroup proposes a new group; done is called when it is there or can't be.
+func (c *Coordinator) proposeNewGroup(key groupKey, w *groupWish, done func(err error)) error {
 	changes := &c.groups.changes
 	if err := c.meta.CheckCreateGroup(key.name, key.topic, changes.creating, changes.assignments); err != nil {
 		return err
@@ -113,9 +127,6 @@ func (c *Coordinator) createGroup(key groupKey, w *groupWish, done func(err erro
 		m.Settings = *w.settings
 	}
 	if err := c.checkGroupFeatures(&m.Settings); err != nil {
-		return err
-	}
-	if err := metadata.CheckNewTags(m.Settings.Tags, nil); err != nil {
 		return err
 	}
 	partitions := int(c.meta.Topic(key.topic).Partitions)
@@ -157,26 +168,33 @@ func (c *Coordinator) changeGroup(key groupKey, g *metadata.Group, settings *met
 	if err := c.checkGroupFeatures(settings); err != nil {
 		return err
 	}
-	if err := metadata.CheckNewTags(settings.Tags, g.Settings.Tags); err != nil {
-		return err
-	}
-	id := g.ID
-	return c.proposeGroup(key, &metadata.GroupChanged{Group: id, Settings: *settings}, func() error {
-		c.step(c.groups.byID[id], &group.Event{
-			Kind: group.Configure, Strategy: strategy(settings.Strategy), MaxMembers: c.maxMembers(settings),
-			Handover: settings.Handover, IdleExpiry: idleExpiry(settings),
-		})
-		c.control().GroupConfigured(id)
-		subs := c.groups.byID[id].subs
-		for _, handle := range slices.Sorted(maps.Keys(subs)) {
-			c.paused().TellLease(&subs[handle].Subscription)
-		}
+	return c.proposeGroup(key, &metadata.GroupChanged{Group: g.ID, Settings: *settings}, func() error {
+		c.configureGroup(g)
 		return nil
 	}, done)
 }
 
+// configureGroup applies a group's committed settings.
+func (c *Coordinator) configureGroup(g *metadata.Group) {
+	c.step(c.groups.byID[g.ID], &group.Event{
+		Kind: group.Configure, Strategy: strategy(g.Settings.Strategy), MaxMembers: c.maxMembers(&g.Settings),
+		Handover: g.Settings.Handover, IdleExpiry: c.idleExpiry(g),
+	})
+	c.control().GroupConfigured(g.ID)
+	subs := c.groups.byID[g.ID].subs
+	for _, handle := range slices.Sorted(maps.Keys(subs)) {
+		c.paused().TellLease(&subs[handle].Subscription)
+	}
+}
+
 // deleteGroup proposes the end of a group. Its members are told at once: nothing more of them may be proposed behind it.
 func (c *Coordinator) deleteGroup(key groupKey, g *metadata.Group, done func(err error)) error {
+	why := fmt.Errorf("group %.64q was deleted: SUB again to recreate it: %w", g.Name, protocol.CodeUnknownGroup)
+	return c.removeGroup(key, g, why, done)
+}
+
+// removeGroup is deleteGroup with the error that the members get.
+func (c *Coordinator) removeGroup(key groupKey, g *metadata.Group, why error, done func(err error)) error {
 	id := g.ID
 	err := c.proposeGroup(key, &metadata.GroupDeleted{Group: id}, func() error {
 		c.groups.remove(c.groups.byID[id])
@@ -185,7 +203,7 @@ func (c *Coordinator) deleteGroup(key groupKey, g *metadata.Group, done func(err
 		return nil
 	}, done)
 	if err == nil {
-		c.closeGroup(id, fmt.Errorf("group %.64q was deleted: SUB again to recreate it: %w", g.Name, protocol.CodeUnknownGroup))
+		c.closeGroup(id, why)
 	}
 	return err
 }
@@ -297,6 +315,9 @@ func (c *Coordinator) startDeclareGroup(d *declaration) error {
 		done(c.missing(nil))
 		return nil
 	case d.flags&protocol.DeclareFlagDelete != 0:
+		if err := c.definitions.checkDeletion(t, g); err != nil {
+			return err
+		}
 		return c.deleteGroup(key, g, done)
 	case g == nil && (d.group.update || d.flags&protocol.DeclareFlagLookup != 0):
 		return c.missing(fmt.Errorf("group %.64q does not exist on topic %.64q: create it or subscribe first: %w", key.name, d.name, protocol.CodeUnknownGroup))
@@ -318,6 +339,15 @@ func (c *Coordinator) startDeclareGroup(d *declaration) error {
 		if err != nil {
 			return err
 		}
+		if c.definitions.follows(t) && settings.Equal(&g.Settings) {
+			done(nil)
+			return nil
+		}
+		err = cmp.Or(g.CheckSetGroup(&settings), metadata.CheckNewTags(settings.Tags, g.Settings.Tags),
+			c.definitions.checkChange(t))
+		if err != nil {
+			return err
+		}
 		return c.changeGroup(key, g, &settings, done)
 	case d.flags&protocol.DeclareFlagDescribe != 0:
 		c.describe(d, t, g.Settings.AppendJSON(nil))
@@ -325,6 +355,7 @@ func (c *Coordinator) startDeclareGroup(d *declaration) error {
 	default:
 		if d.flags&protocol.DeclareFlagLookup == 0 {
 			c.groupUsed(g.ID)
+			c.definitions.credit(c.refs[d.ref].client, t, g.Name)
 		}
 		done(c.checkSameGroup(w, g))
 		return nil

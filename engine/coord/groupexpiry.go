@@ -11,7 +11,7 @@ func (c *Coordinator) expireGroup(h *groupHost) {
 	key := groupKey{g.Name, g.Topic}
 	_, changing := c.groups.changes.waiting[key] // the change may remove the expiry
 	_, starting := c.groups.starting[g.ID]       // its first member may be waiting
-	if changing || starting {
+	if changing || starting || c.definitions.checkDeletion(c.meta.Topic(g.Topic), g) != nil {
 		return
 	}
 	topic, idle := c.meta.Topic(g.Topic).Name, h.m.Idle(c.now)

@@ -99,7 +99,7 @@ func (c *Coordinator) host(g *metadata.Group) {
 		Group: g.ID, Topic: g.Topic, MaxMembers: c.maxMembers(&g.Settings), Strategy: strategy(g.Settings.Strategy),
 		Broadcast: g.Settings.Broadcast, Shared: g.Settings.Shared,
 		MemberBase: uint64(g.ID) << memberBaseShift, NoticeBase: uint64(c.epoch) << noticeBaseShift,
-		Handover: g.Settings.Handover, IdleExpiry: idleExpiry(&g.Settings), Share: c.shareOf(g.Topic),
+		Handover: g.Settings.Handover, IdleExpiry: c.idleExpiry(g), Share: c.shareOf(g.Topic),
 	}, st)
 	c.groups.add(h)
 	c.reschedule(h)
@@ -120,11 +120,14 @@ func (c *Coordinator) maxMembers(s *metadata.GroupSettings) int {
 }
 
 // idleExpiry keeps a paused group from expiring: whoever paused it means to resume it.
-func idleExpiry(s *metadata.GroupSettings) time.Duration {
-	if s.Paused {
+func (c *Coordinator) idleExpiry(g *metadata.Group) time.Duration {
+	switch {
+	case c.meta.Topic(g.Topic).Reserves(g):
+		return reservationExpiry
+	case g.Settings.Paused:
 		return 0
 	}
-	return s.IdleExpiry
+	return g.Settings.IdleExpiry
 }
 
 func strategy(s metadata.Strategy) group.Strategy {

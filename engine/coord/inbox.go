@@ -232,6 +232,8 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 		c.handleDeclare(r, payload)
 	case protocol.OpSetRoute:
 		c.handleSetRoute(r, payload)
+	case protocol.OpDefinition:
+		c.definitions.handle(r, payload)
 	case protocol.OpSub:
 		c.handleSub(r, payload)
 	case protocol.OpHeartbeat:

@@ -52,6 +52,9 @@ func (h loopHost) CannotFollow(journal int, err error) { h.c.cannotFollow(journa
 func (h loopHost) Meta() *metadata.State               { return h.c.meta }
 func (h loopHost) Writable() error                     { return h.c.writable() }
 
+// Withholds implements delivery.Withholder.
+func (h loopHost) Withholds(g *metadata.Group) bool { return h.c.definitions.deliveries.holds(g) }
+
 func (h loopHost) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
 	h.c.ensureSystemTopic(name, partitions, func(topic uint16, err error) {
 		h.c.paused()

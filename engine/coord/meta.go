@@ -134,7 +134,7 @@ func (c *Coordinator) fold(rec *wal.Record) error {
 		c.publishRegistry()
 	case metadata.TypeGroupCreated, metadata.TypeGroupDeleted, metadata.TypeMemberJoined, metadata.TypeMemberLeft,
 		metadata.TypeAssigned, metadata.TypeLeaderChanged, metadata.TypeGroupChanged, metadata.TypeTopicTrimmed, metadata.TypeTopicIDsReleased,
-		metadata.TypeWriteFence:
+		metadata.TypeWriteFence, metadata.TypeDefinitionStamped:
 	}
 	return nil
 }

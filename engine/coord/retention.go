@@ -133,7 +133,19 @@ func (c *Coordinator) trim(e *wal.Expiry) {
 		clear(r.limits)
 		c.publishHolds()
 	}
-	if len(e.Found) == 0 || !c.mayTrim(t, limits) {
+	switch {
+	case len(e.Found) == 0 || !c.mayTrim(t, limits):
+	case c.definitions.follows(t):
+		c.definitions.trims.hold(t, e, limits)
+	default:
+		c.startTrim(t, e, limits)
+	}
+}
+
+// startTrim sets aside the delayed messages in what a store has found under limits, and then proposes the trim.
+func (c *Coordinator) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
+	r := &c.retention
+	if !c.mayTrim(t, limits) {
 		return
 	}
 	if e.KeepDelayed && e.CopyAfterMs == 0 && c.paused().TimersEnabled() {

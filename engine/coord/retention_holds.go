@@ -85,6 +85,7 @@ func (x *retentionHolds) attribute(needed map[uint16]wal.Sequence, held []wal.He
 
 // publishHolds ends a retention check: what it found replaces the previous result.
 func (c *Coordinator) publishHolds() {
+	c.definitions.trims.report()
 	x := &c.retention.holds
 	if len(x.found) == 0 && len(x.byTopic) == 0 {
 		return

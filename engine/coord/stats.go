@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/definition"
 )
 
 // Query says what a picture of the state is to have. Nothing is delivered while it is taken, and topics and groups may have many
@@ -97,6 +98,10 @@ type TopicStats struct {
 	Incarnation uint64
 	// Route is set if the topic is a share of a spread topic. All other fields describe only the share.
 	Route *metadata.Route
+	// Definition summarizes a share's copy of the definition. RetentionWait is how long retention has waited for its
+	// confirmation, and 0 while that is normal.
+	Definition    definition.Status
+	RetentionWait time.Duration
 }
 
 // PartitionStats describes one partition of a topic: its messages are FirstSeq to LastSeq, 0 where it never had any. Depth is the largest one of its groups.

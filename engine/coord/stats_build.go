@@ -85,6 +85,9 @@ func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
 		RetentionHolds: c.retention.holds.byTopic[t.Name], Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes,
 		Kafka: t.Settings.Kafka, Route: c.meta.Routes().Find(t.Name),
 	}
+	if ts.Route != nil {
+		ts.Definition, ts.RetentionWait = c.definitions.status(t, ts.Route), c.definitions.trims.wait(t.ID)
+	}
 	if c.topics.deleting[t.ID] {
 		ts.State = "deleting"
 	}

@@ -160,6 +160,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 		m = &TopicIDsReleased{Count: r.u16()}
 	case TypeRouteChanged:
 		m = r.routeChanged()
+	case TypeDefinitionStamped:
+		m = r.definitionStamped()
 	default:
 		if r.err == nil {
 			return nil, fmt.Errorf("unknown mutation type %d: %w", t, ErrMalformed)

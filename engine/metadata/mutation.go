@@ -21,10 +21,9 @@ const (
 	TypeFeatureLevel
 	TypeTopicIDsReleased
 	TypeRouteChanged
+	TypeDefinitionStamped
+	TypeWriteFence
 )
-
-// TypeWriteFence follows the two numbers that are reserved for routes.
-const TypeWriteFence Type = 16
 
 func (t Type) String() string {
 	switch t {
@@ -58,6 +57,8 @@ func (t Type) String() string {
 		return "topic ids released"
 	case TypeRouteChanged:
 		return "route changed"
+	case TypeDefinitionStamped:
+		return "definition stamped"
 	default:
 		return "unknown"
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Snapshot, version 1 to 4 (the payload of an MMMS file; integers big-endian, str as in a mutation):
+// Snapshot, version 1 to 5 (the payload of an MMMS file; integers big-endian, str as in a mutation):
 //
 //	u8 version | mutation_id u64 | leader_epoch u32 | leader u16 | last topic u16 | last group u16
 //	topics u32, each: id u16, partitions u16, created epoch u32, name str, settings str
@@ -20,6 +20,7 @@ import (
 //	           then the trimmed list of version 2 if anything was trimmed
 //	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
 //	           ids of deleted routes, a u32 count of u64; then the routes' owner, 16 bytes
+//	version 5: version 4 with stamps after the routes: a u32 count of the fields of DefinitionStamped, sorted by topic name
 //
 // Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
 // Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.
@@ -37,12 +38,16 @@ const (
 	levelVersion = 3
 	// routesVersion is that of a snapshot that has routes, or remembers deleted ones.
 	routesVersion = 4
+	// stampsVersion is that of a snapshot in which a share has a Stamp.
+	stampsVersion = 5
 )
 
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
-	trimmed := s.trimmed()
+	trimmed, stamps := s.trimmed(), s.stamps()
 	switch {
+	case len(stamps) > 0:
+		dst = append(dst, stampsVersion)
 	case !s.routes.empty():
 		dst = append(dst, routesVersion)
 	case s.level != 0:
@@ -74,7 +79,7 @@ func (s *State) AppendSnapshot(dst []byte) []byte {
 		dst = s.appendOrigin(s.ids.appendSnapshot(be.AppendUint16(dst, s.levelField())))
 	}
 	if !s.routes.empty() {
-		dst = s.routes.appendSnapshot(dst)
+		dst = append(s.routes.appendSnapshot(dst), stamps...)
 	}
 	return append(dst, trimmed...)
 }
@@ -151,8 +156,8 @@ func (g *Group) appendSnapshot(dst []byte) []byte {
 func DecodeSnapshot(b []byte) (*State, error) {
 	r := reader{b: b}
 	v := r.u8()
-	if r.err == nil && (v < Version || v > routesVersion) {
-		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, routesVersion, ErrMalformed)
+	if r.err == nil && (v < Version || v > stampsVersion) {
+		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, stampsVersion, ErrMalformed)
 	}
 	s := NewState()
 	s.lastID, s.epoch, s.leader = r.u64(), r.u32(), r.u16()
@@ -182,8 +187,11 @@ func DecodeSnapshot(b []byte) (*State, error) {
 			s.readOrigin(&r)
 		}
 	}
-	if v == routesVersion {
+	if v >= routesVersion {
 		s.readRoutes(&r)
+	}
+	if v >= stampsVersion {
+		s.readStamps(&r)
 	}
 	if r.err == nil && (v == trimmedVersion || v >= levelVersion && len(r.b) > 0) {
 		s.readTrimmed(&r)
@@ -278,4 +286,4 @@ func (g *Group) isMemberOrNobody(id uint64) bool {
 }
 
 // NewestSnapshot returns the highest snapshot version that DecodeSnapshot reads.
-func NewestSnapshot() uint8 { return routesVersion }
+func NewestSnapshot() uint8 { return stampsVersion }

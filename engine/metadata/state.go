@@ -26,6 +26,11 @@ type Topic struct {
 	CreatedEpoch uint32 // leader epoch of the mutation that created it
 	Name         string
 	Settings     TopicSettings
+	Stamp        Stamp
+
+	// changed is LastRedefined, and digest caches State.Digest.
+	changed uint64
+	digest  string
 
 	// firsts has the oldest message of each partition; nil: nothing was trimmed yet.
 	firsts []uint64
@@ -55,6 +60,8 @@ type Group struct {
 	CreatedEpoch uint32
 	Name         string
 	Settings     GroupSettings
+	// DefinedID is the group's id in the definition of a spread topic, or 0.
+	DefinedID uint64
 
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
@@ -210,6 +217,8 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 		}
 	case *RouteChanged:
 		err = s.routeChanged(epoch, m)
+	case *DefinitionStamped:
+		err = s.definitionStamped(m)
 	case *GroupCreated:
 		err = s.groupCreated(epoch, m)
 	case *GroupDeleted:
@@ -308,6 +317,7 @@ func (s *State) topicChanged(m *TopicChanged) error {
 	s.countLimited(t, -1)
 	t.Settings = m.Settings
 	s.countLimited(t, 1)
+	s.redefined(t)
 	return nil
 }
 
@@ -353,7 +363,7 @@ func (s *State) groupCreated(epoch uint32, m *GroupCreated) error {
 	}
 	s.addGroup(&Group{
 		ID: m.Group, Topic: m.Topic, Policy: m.Policy, CreatedEpoch: epoch, Name: m.Name, Settings: m.Settings,
-		Parts: make([]Part, t.Partitions),
+		Parts: make([]Part, t.Partitions), DefinedID: s.redefined(t),
 	})
 	s.lastGroup = max(s.lastGroup, m.Group)
 	return nil
@@ -384,6 +394,7 @@ func (s *State) groupDeleted(m *GroupDeleted) error {
 	}
 	s.removeGroup(g)
 	s.topics[g.Topic].groups.removed()
+	s.redefined(s.topics[g.Topic])
 	return nil
 }
 
@@ -396,6 +407,7 @@ func (s *State) groupChanged(m *GroupChanged) error {
 		return invalid("group %d changes its broadcast or shared setting", m.Group)
 	}
 	g.Settings = m.Settings
+	s.redefined(s.topics[g.Topic])
 	return nil
 }
 

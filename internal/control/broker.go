@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -37,6 +38,15 @@ func (c Conn) Ping(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// ShareDefinition implements definition.Share.
+func (c Conn) ShareDefinition(ctx context.Context, m protocol.Definition) ([]byte, error) {
+	result, err := c.Client.ShareDefinition(ctx, m)
+	if errors.Is(err, protocol.CodeFeatureNotEnabled) { // nothing may have been sent, so an upgrade would go unnoticed
+		err = cmp.Or(c.Ping(ctx), err)
+	}
+	return result, err
 }
 
 // Refused reports whether err is a broker's final answer, as opposed to a failure that leaves the outcome unknown or may pass.

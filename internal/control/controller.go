@@ -25,6 +25,8 @@ type Controller struct {
 	Log   *slog.Logger
 	// Observer may be nil.
 	Observer Observer
+	// Definitions, if not nil, follows the registry. Run does not stop it.
+	Definitions *Definitions
 }
 
 // Observer follows a running controller. Its methods are called concurrently, never after Run has returned, and must not block.
@@ -53,6 +55,9 @@ func (c *Controller) Run(ctx context.Context) error {
 	for err == nil {
 		if c.Observer != nil {
 			c.Observer.RegistryChanged(r)
+		}
+		if c.Definitions != nil {
+			c.Definitions.Follow(r)
 		}
 		for name, w := range workers {
 			if _, ok := r.Groups[name]; !ok {
@@ -131,7 +136,7 @@ func (c *Controller) apply(ctx context.Context, r *Registry, steps []step) (*Reg
 
 // sync runs the syncer of one group, and reports each view that has news.
 func (c *Controller) sync(ctx context.Context, name string, registries <-chan *Registry, reports chan<- *view) {
-	s := &syncer{dial: c.Dial}
+	s := &syncer{dial: c.Dial, definitions: c.Definitions}
 	defer s.disconnect()
 	var r *Registry
 	var probe <-chan time.Time

@@ -10,5 +10,7 @@
 // A route is committed to the registry before any broker sees it, and SET_ROUTE is idempotent. The controller therefore keeps nothing that
 // it cannot rebuild, and may be killed at any point. A deposed controller cannot write to the registry, and brokers refuse its older epochs.
 //
+// Topic settings and consumer groups are not in the registry. [Definitions] carries them between the shares.
+//
 // Data is deleted only on request. A route that a broker has and the registry lacks is adopted, so losing etcd loses no topic.
 package control

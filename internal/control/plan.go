@@ -201,7 +201,7 @@ func (p *planner) advanceGroup(g Group) step {
 		}
 		g.Leaving = p.load[g.Name] == 0 // an adopted route has a share here
 	}
-	g.Health, g.Problems = Up, p.problems(v)
+	g.Health, g.Problems, g.Lagging = Up, p.problems(v), v.lagging
 	if v.down != nil {
 		g.Health = Down
 		if before.Health == Down {
@@ -216,7 +216,11 @@ func (p *planner) advanceGroup(g Group) step {
 		return s.logs(slog.LevelWarn, logevent.ControlRouteRefused, "replica group refuses routes", "group", g.Name, "problems", g.Problems)
 	case g.Health != before.Health:
 		return s.logs(slog.LevelInfo, logevent.ControlGroupUp, "replica group is up", "group", g.Name)
-	case g.Leaving != before.Leaving || len(g.Problems) != len(before.Problems):
+	case len(g.Lagging) > 0 && len(before.Lagging) == 0:
+		return s.logs(slog.LevelWarn, logevent.ControlShareLags, "shares lag behind their topics' definitions",
+			"group", g.Name, "topics", g.Lagging)
+	case g.Leaving != before.Leaving || len(g.Problems) != len(before.Problems),
+		!slices.Equal(g.Lagging, before.Lagging):
 		return s
 	}
 	return step{}
@@ -241,6 +245,11 @@ func (p *planner) problems(v *view) (problems []string) {
 		}
 		problems = append(problems, clip(text))
 	}
+	return shorten(problems)
+}
+
+// shorten bounds a list of problems for the registry.
+func shorten(problems []string) []string {
 	if extra := len(problems) - maxProblems; extra > 0 {
 		problems = append(problems[:maxProblems], fmt.Sprintf("and %d more", extra))
 	}

@@ -49,9 +49,11 @@ type Group struct {
 	// Leaving asks the controller to take all routes off the group and then drop this record.
 	Leaving bool `json:"leaving,omitempty"`
 
-	// Health and Problems are the controller's latest observation.
+	// Health, Problems and Lagging are the controller's latest observation. Lagging describes the shares that do not
+	// have their topic's definition.
 	Health   Health   `json:"health,omitempty"`
 	Problems []string `json:"problems,omitempty"`
+	Lagging  []string `json:"lagging,omitempty"`
 }
 
 // Health says whether the controller reaches a group's leader. It is empty until the controller has tried.

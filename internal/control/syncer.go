@@ -27,6 +27,8 @@ type view struct {
 	held map[string]protocol.TopicRoute
 	// offers has the outcome for each route of the registry that the pass covered, by route id.
 	offers map[uint64]offer
+	// lagging is the group's Group.Lagging.
+	lagging []string
 }
 
 // offer is the outcome of bringing a group in line with one epoch of a route.
@@ -45,6 +47,7 @@ func (v *view) describes(g *Group) bool {
 // repeats reports whether the view would lead to the same plan as the one before it.
 func (v *view) repeats(before *view) bool {
 	return before != nil && v.revision == before.revision && (v.down == nil) == (before.down == nil) &&
+		slices.Equal(v.lagging, before.lagging) &&
 		maps.EqualFunc(v.held, before.held, func(a, b protocol.TopicRoute) bool { return a.ID == b.ID && a.Epoch == b.Epoch }) &&
 		maps.EqualFunc(v.offers, before.offers, func(a, b offer) bool { return (a.refusal == nil) == (b.refusal == nil) })
 }
@@ -58,6 +61,8 @@ type syncer struct {
 	// claimed is set once the group has been sent a route on this connection. Until it takes one, a restored group answers no query for a route.
 	claimed bool
 	last    *view
+	// definitions may be nil.
+	definitions *Definitions
 }
 
 // pass brings the group in line with r as far as it can.
@@ -83,6 +88,9 @@ func (s *syncer) pass(ctx context.Context, r *Registry, g Group) *view {
 		v.down, v.offers = err, nil
 	}
 	v.held = maps.Clone(s.held)
+	if s.definitions != nil {
+		v.lagging = s.definitions.lagging(g.Name)
+	}
 	s.last = v
 	return v
 }
@@ -133,6 +141,7 @@ func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 		case holder && share.ClusterID != v.group.ClusterID:
 			continue // a restored group would store this as another group's share; the next epoch has its new id
 		case !ok || !held.Equal(&t.Route.TopicRoute):
+			s.defineNew(ctx, t.Route, held.State, v.group.Name)
 			err = s.set(ctx, t.Route.TopicRoute, t.Settings)
 		case !s.claimed:
 			if err = s.set(ctx, held, nil); Refused(err) {
@@ -146,7 +155,7 @@ func (s *syncer) offerTopics(ctx context.Context, r *Registry, v *view) error {
 			s.listed = time.Time{} // the group may have a route that is not in the copy
 		}
 		if err == nil && holder && t.Growing != "" && t.ExtendedTo == v.group.ClusterID { // a restored share must not wait for other groups
-			err = s.copyGroups(ctx, r, t.Route)
+			err = s.fillShare(ctx, r, t.Route, t.Route.ShareOf(v.group.ClusterID))
 		}
 		v.offers[t.Route.ID] = offer{topic: name, epoch: t.Route.Epoch, refusal: err}
 	}

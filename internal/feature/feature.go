@@ -46,11 +46,15 @@ var (
 	DueTimes        = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
 )
 
+// SpreadDefinitions gives each spread topic one definition, which its first share owns.
+var SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
+
 // All returns the features above Base, ordered by level.
 func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes,
+		SpreadDefinitions,
 	}
 }
 

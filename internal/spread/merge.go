@@ -65,7 +65,7 @@ func (c *Collection) Merge() (topics []stat.Topic, groups []stat.Group) {
 		}
 		for _, name := range slices.Sorted(maps.Keys(names)) {
 			g := m.group(r, name)
-			g.Unreachable = t.Unreachable
+			g.Unreachable, g.Lagging = t.Unreachable, t.Lagging
 			groups = append(groups, g)
 		}
 	}
@@ -103,7 +103,7 @@ func (m *merger) topic(r stat.Route) stat.Topic {
 			break
 		}
 	}
-	sum.Name, sum.State, sum.Placement = r.Topic, r.State, r.Shares
+	sum.Name, sum.State, sum.Placement, sum.Lagging = r.Topic, r.State, r.Shares, m.lagging(r)
 	for _, s := range r.Shares {
 		sum.Partitions += uint16(s.Partitions)
 		sum.PartitionStats = append(sum.PartitionStats, m.partitions(r, s)...)

@@ -34,6 +34,23 @@ type Share struct {
 	Partitions     int    `json:"partitions"`
 }
 
+// Definition describes a share's copy of its spread topic's settings and consumer groups.
+type Definition struct {
+	// Role is "authority", "follower" or "independent".
+	Role    string `json:"role"`
+	Version uint64 `json:"version"`
+	// Digest is equal on shares that agree.
+	Digest string `json:"digest"`
+	// RetentionWaitMs is set once retention has waited too long for the copy to be confirmed.
+	RetentionWaitMs int64 `json:"retention_wait_ms,omitempty"`
+}
+
+// Lagging names a replica group whose share does not have, or cannot confirm, the definition of its spread topic.
+type Lagging struct {
+	ReplicaGroup string `json:"replica_group"`
+	Reason       string `json:"reason"`
+}
+
 // Unreachable names a replica group that is missing from a result.
 type Unreachable struct {
 	ReplicaGroup string `json:"replica_group"`

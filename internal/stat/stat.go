@@ -30,10 +30,12 @@ type Topic struct {
 	RetentionHolds []RetentionHold `json:"retention_holds,omitempty"`
 
 	// Spread is set for a share of a spread topic. All other fields then describe only the share, with local partition numbers.
-	Spread *Spread `json:"spread,omitempty"`
+	Spread     *Spread     `json:"spread,omitempty"`
+	Definition *Definition `json:"definition,omitempty"`
 	// Placement is set instead for a whole spread topic. Its figures lack the replica groups in Unreachable.
 	Placement   []Share       `json:"placement,omitempty"`
 	Unreachable []Unreachable `json:"unreachable,omitempty"`
+	Lagging     []Lagging     `json:"lagging,omitempty"`
 }
 
 // RetentionHold is a group whose unacknowledged messages keep retention from removing part of a Topic.
@@ -85,6 +87,8 @@ type Group struct {
 
 	// Unreachable names the replica groups of a spread topic that the figures lack.
 	Unreachable []Unreachable `json:"unreachable,omitempty"`
+	// Lagging is that of the Topic.
+	Lagging []Lagging `json:"lagging,omitempty"`
 }
 
 // GroupSettings are the settings that apply to a Group, its own and the broker's, under the names that SUB and DECLARE have

@@ -58,6 +58,7 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 	if t.Kafka != "" {
 		v.Kafka = t.Kafka.Map()
 	}
+	v.Definition = definitionOf(t)
 	for _, h := range t.RetentionHolds {
 		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{Group: h.Group, Messages: h.Messages, Bytes: h.Bytes, Members: h.Members})
 	}

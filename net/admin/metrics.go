@@ -67,6 +67,7 @@ var (
 	groupMembers   = gauge("group_members", "Members of the group, including those that are reconnecting.", "topic", "group")
 	groupPaused    = gauge("group_paused", "1 while the group is paused.", "topic", "group")
 	groupIdle      = gauge("group_idle_seconds", "Time for which the current leader has seen the group without members.", "topic", "group")
+	retentionWait  = gauge("topic_retention_wait_seconds", "How long a share of a spread topic has kept expired messages because the controller has not confirmed its definition; 0 below 10 s and on a follower node.", "topic")
 	groupHeld      = gauge("group_retention_held_bytes", "Bytes past the topic's retention limit that are kept for this group. Always 0 on a follower.", "topic", "group")
 	groupHandovers = counter("group_handover_timeouts_total", "Partition handovers that timed out waiting for the previous owner.", "topic", "group")
 
@@ -219,6 +220,9 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	e.emit(topicBytes, float64(t.ProducedBytes), t.Name)
 	e.emit(timerSpans, float64(t.TimerSpans), t.Name)
 	e.emit(timerStored, float64(t.TimerStored), t.Name)
+	if t.Route != nil {
+		e.emit(retentionWait, t.RetentionWait.Seconds(), t.Name)
+	}
 	for _, h := range t.RetentionHolds {
 		e.emit(groupHeld, float64(h.Bytes), t.Name, h.Group)
 	}

@@ -15,3 +15,13 @@ func spreadOf(t *coord.TopicStats) *stat.Spread {
 		FirstPartition: r.FirstPartition(r.Local), Partitions: r.Partitions(),
 	}
 }
+
+func definitionOf(t *coord.TopicStats) *stat.Definition {
+	if t.Route == nil {
+		return nil
+	}
+	d := &t.Definition
+	return &stat.Definition{
+		Role: string(d.Role), Version: d.Version, Digest: d.Digest, RetentionWaitMs: t.RetentionWait.Milliseconds(),
+	}
+}

@@ -137,6 +137,14 @@ var operations = []struct {
 	{"look a route up", wire(&protocol.RouteQuery{Topic: "orders.eu"}), anyGrant},
 	{"list routes", wire(&protocol.RouteQuery{List: true, Topic: "orders.eu"}), "operator almostRoot"},
 	{"set a route", wire(&protocol.SetRoute{Route: protocol.TopicRoute{Topic: "orders.eu"}}), "operator almostRoot"},
+	{"list definitions", definitionFrame(protocol.DefinitionList, ""), "operator almostRoot"},
+	{"read a definition", definitionFrame(protocol.DefinitionWhole, ""), "operator almostRoot"},
+	{"write a definition", definitionFrame(protocol.DefinitionWhole, "{}"), "operator almostRoot"},
+	{"read defined settings", definitionFrame(protocol.DefinitionSettings, ""), anyGrant},
+	{"write defined settings", definitionFrame(protocol.DefinitionSettings, "{}"), admins},
+	{"read a defined group", definitionFrame(protocol.DefinitionGroup, ""), members + " " + admins},
+	{"write a defined group", definitionFrame(protocol.DefinitionGroup, "{}"), admins},
+	{"create a defined group", definitionFrame(protocol.DefinitionNewGroup, "{}"), members + " " + admins},
 
 	{"transfer leadership", bareFrame(protocol.OpTransfer), "operator almostRoot"},
 
@@ -221,4 +229,8 @@ func TestAccess_TheTableListsEveryOperation(t *testing.T) {
 			}
 		}
 	}
+}
+
+func definitionFrame(scope protocol.DefinitionScope, write string) []byte {
+	return wire(&protocol.Definition{Scope: scope, Topic: "orders.eu", Group: "billing", Write: []byte(write)})
 }

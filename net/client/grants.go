@@ -121,7 +121,7 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		return true
 	case op == protocol.OpDeclare:
 		return c.mayDeclareAnyway(req, payload)
-	case op == protocol.OpRoute: // the request has the topic's name
+	case op == protocol.OpRoute, op == protocol.OpDefinition: // the request has the topic's name
 		c.Complete(req, deniedFrame(op, g.session.Deny(op.String(), r.Need)))
 		return false
 	default:

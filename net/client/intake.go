@@ -213,7 +213,7 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 	case protocol.OpDeclare, protocol.OpAck, protocol.OpNack, protocol.OpPull, protocol.OpHeartbeat,
 		protocol.OpControlAck, protocol.OpCredit, protocol.OpAckRanges, protocol.OpFetch, protocol.OpPrefetched,
 		protocol.OpQuery, protocol.OpTrace, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxList, protocol.OpTxListen,
-		protocol.OpRoute, protocol.OpSetRoute, protocol.OpBackup, protocol.OpTransfer, protocol.OpStats:
+		protocol.OpRoute, protocol.OpSetRoute, protocol.OpDefinition, protocol.OpBackup, protocol.OpTransfer, protocol.OpStats:
 		c.control(op, payload)
 	}
 	return false
@@ -308,6 +308,9 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	}
 	if op == protocol.OpSetRoute {
 		c.auditSetRoute(req, payload)
+	}
+	if op == protocol.OpDefinition {
+		c.auditDefinition(req, payload)
 	}
 	if op == protocol.OpPull {
 		c.pulled, c.pull = true, req

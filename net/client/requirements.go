@@ -105,6 +105,10 @@ func requirementOf(op protocol.Op, payload []byte) (requirement, error) {
 		return requirement{Need: access.Need{Action: access.Describe, Topic: m.Topic}}, nil
 	case protocol.OpSetRoute: // not a topic's administrator: a route tells clients where to send their tokens
 		return requirement{Need: access.Need{Action: access.ManageCluster}}, nil
+	case protocol.OpDefinition:
+		var m protocol.Definition
+		err := m.Decode(payload)
+		return requirement{Need: definitionNeed(&m)}, err
 	case protocol.OpStats:
 		return requirement{open: true}, nil // its result has only what the user may describe
 	case protocol.OpTransfer:

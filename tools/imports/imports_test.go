@@ -33,6 +33,7 @@ var allowed = map[string][]string{
 	"internal/contexts":        {"client", "internal/textio"},
 	"internal/cli":             {"internal/parse"},
 	"internal/control":         {"client", "protocol", "internal/spread"},
+	"internal/definition":      {"protocol"},
 	"internal/stat":            {"protocol"},
 	"internal/spread":          {"client", "protocol", "internal/stat"},
 	"internal/nocow":           {},
@@ -78,7 +79,7 @@ var allowed = map[string][]string{
 }
 
 // shared packages may be imported from any layer.
-var shared = []string{"internal/access", "internal/connlimit", "internal/logevent", "internal/feature", "internal/serial", "internal/batch", "internal/container", "engine/internal/incarnation"}
+var shared = []string{"internal/access", "internal/connlimit", "internal/logevent", "internal/feature", "internal/serial", "internal/definition", "internal/batch", "internal/container", "engine/internal/incarnation"}
 
 // pure packages do no I/O, have no goroutines, and know no time but what they are given. The Makefile's ALONE has them, too.
 var pure = []string{"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap", "engine/replica", "engine/peerwire", "net/kafka/internal/membership"}

@@ -213,6 +213,7 @@ func (s *Service) GroupConfigured(group uint16) {
 func (s *Service) configure(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // new ones, because the cursors keep theirs
 	g.opts, g.handover, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
+	g.paused = g.paused || s.withheld(g.id)
 }
 
 // GroupStarted reports whether it is committed where the group starts in each partition. The members of a broadcast group start one by one.

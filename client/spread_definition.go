@@ -1,0 +1,142 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/mortarmq/mortarmq/internal/definition"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// errNoDefinitions stands for the response of a broker that lacks DEFINITION.
+var errNoDefinitions = &Error{Code: protocol.CodeFeatureNotEnabled,
+	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
+
+// ShareDefinition sends a DEFINITION to the Client's own replica group, and returns the result. Like SetRoute, it is
+// the controller's call.
+func (c *Client) ShareDefinition(ctx context.Context, m protocol.Definition) ([]byte, error) {
+	if max(len(m.Topic), len(m.Group)) > math.MaxUint8 || len(m.Write) > protocol.MaxDefinitionLen {
+		return nil, fmt.Errorf("definition of %.64q: names have at most %d bytes, and a definition %d",
+			m.Topic, math.MaxUint8, protocol.MaxDefinitionLen)
+	}
+	return c.call(ctx, m.AppendFrame(nil))
+}
+
+// definedPart is the settings or one consumer group of a spread topic. A change is made in the first share, the
+// authority, and then carried to the others. The controller does the same for shares that the client does not reach.
+type definedPart struct {
+	definition.Part
+	client *Client
+}
+
+func (c *Client) definedPart(r *Route, scope protocol.DefinitionScope, group string) definedPart {
+	return definedPart{definition.Part{Route: r, Scope: scope, Group: group}, c}
+}
+
+// changedPart returns the part that a DECLARE changes.
+func (c *Client) changedPart(r *Route, m *protocol.Declare) definedPart {
+	switch {
+	case m.Flags&protocol.DeclareFlagGroup == 0:
+		return c.definedPart(r, protocol.DefinitionSettings, "")
+	case m.Flags&(protocol.DeclareFlagUpdate|protocol.DeclareFlagDelete) == 0:
+		return c.definedPart(r, protocol.DefinitionNewGroup, string(m.Group))
+	}
+	return c.definedPart(r, protocol.DefinitionGroup, string(m.Group))
+}
+
+// find reads the part from the first share that can tell whether the topic has a definition, and whether the group
+// exists. A follower that lacks the group cannot, because it may lag.
+func (p definedPart) find(ctx context.Context) (defined, groupExists bool, err error) {
+	shares := p.client.meetGroups(p.Route)
+	if isDeadLetterTopic(p.Route.Topic) || len(shares) == 0 {
+		return false, false, nil
+	}
+	found, err := firstAnswer(ctx, shares, func(ctx context.Context, share *Client) (definition.Copy, error) {
+		c, err := p.Read(ctx, share)
+		if err == nil && share != shares[0] && c.Status.Role == definition.Follower && len(c.Definition.Groups) == 0 {
+			err = definition.ErrNoAuthority
+		}
+		return c, err
+	})
+	if err != nil {
+		return false, false, p.authorityError(err)
+	}
+	return found.Status.Role != definition.Independent, len(found.Definition.Groups) > 0, nil
+}
+
+func (p definedPart) authorityError(err error) error {
+	return &ShareError{p.Route.Shares[0].Group,
+		fmt.Errorf("the authority for the settings and consumer groups of %q: %w", p.Route.Topic, err)}
+}
+
+// declare carries out a DECLARE, which send sends to one share.
+func (p definedPart) declare(ctx context.Context, m *protocol.Declare, groupExists bool, send shareFunc) error {
+	c, r := p.client, p.Route
+	authority, err := c.ShareClient(r.Shares[0])
+	if err != nil {
+		return err
+	}
+	if p.Scope == protocol.DefinitionNewGroup && m.StartPolicy == protocol.StartLatest && !groupExists {
+		err := p.eachFollower(ctx, func(ctx context.Context, i int, share *Client) error {
+			if err := send(ctx, i, share); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+				return err
+			}
+			return nil // an earlier attempt has reserved it; the authority decides on the settings
+		})
+		if err != nil {
+			return explainLatest(err)
+		}
+	}
+	if err := send(ctx, 0, authority); err != nil {
+		return &ShareError{r.Shares[0].Group, err}
+	}
+	err = p.eachFollower(ctx, func(ctx context.Context, i int, share *Client) error {
+		if _, err := p.Carry(ctx, authority, share); !errors.Is(err, definition.ErrIndependent) {
+			return err
+		}
+		return send(ctx, i, share)
+	})
+	if err != nil {
+		return fmt.Errorf("the change is recorded, and the controller will complete it: %w", err)
+	}
+	return nil
+}
+
+// shareFunc is what EachShare calls.
+type shareFunc = func(ctx context.Context, i int, share *Client) error
+
+func (p definedPart) eachFollower(ctx context.Context, f shareFunc) error {
+	return p.client.EachShare(ctx, *p.Route, func(ctx context.Context, i int, share *Client) error {
+		if i == 0 {
+			return nil
+		}
+		return f(ctx, i, share)
+	})
+}
+
+// provide makes sure that a share which follows the definition has the group, if the authority has it. It returns
+// definition.ErrIndependent for any other share. before, if not nil, is called before the authority is asked.
+func (p definedPart) provide(ctx context.Context, share *Client, before func()) (exists bool, err error) {
+	if isDeadLetterTopic(p.Route.Topic) {
+		return false, definition.ErrIndependent
+	}
+	local, err := p.client.definedPart(p.Route, protocol.DefinitionGroup, p.Group).Read(ctx, share)
+	switch {
+	case err != nil:
+		return false, err
+	case local.Status.Role == definition.Independent:
+		return false, definition.ErrIndependent
+	case local.Status.Role == definition.Authority || len(local.Definition.Groups) > 0:
+		return len(local.Definition.Groups) > 0, nil
+	case before != nil:
+		before()
+	}
+	authority, err := p.client.ShareClient(p.Route.Shares[0])
+	if err != nil {
+		return false, err
+	}
+	d, err := p.Carry(ctx, authority, share)
+	return len(d.Groups) > 0, err
+}

@@ -1,0 +1,150 @@
+//go:build interop
+
+package scaleout
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/control/etcdstore"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// mortarmqAt runs the command line against a standalone group. It returns both streams and the exit code.
+func mortarmqAt(t *testing.T, g *harness.ReplicaGroup, line string) (output string, code int) {
+	t.Helper()
+	args := append([]string{"--server", g.Addr(), "--admin", g.Broker.AdminAddr, "--timeout", patience.String()},
+		strings.Fields(line)...)
+	out, err := exec.CommandContext(t.Context(), filepath.Join(bin, "mortarmq"), args...).CombinedOutput()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return string(out), exit.ExitCode()
+	}
+	check(t, err)
+	return string(out), 0
+}
+
+func TestInteropScaleOut_AShareThatMissedAChangeIsShownAndConvergesWithoutEtcd(t *testing.T) {
+	t.Parallel()
+	etcd, groups := newEtcd(t).start(), startGroups(t, 2, false)
+	ctl := ctl{t, []string{"--etcd", etcd.addr}}
+	controller := ctl.controller()
+	ctl.add(groups...)
+	ctl.do("topics create t --groups g0,g1 --partitions 2")
+	missChange := func(line string) {
+		t.Helper()
+		groups[1].Kill()
+		await(t, "the change is recorded", func() bool {
+			out, code := mortarmqAt(t, groups[0], line+" --timeout 1s")
+			recorded := strings.Contains(out, "the change is recorded")
+			if code != 3 || recorded && (!strings.Contains(out, `group "g1"`) || strings.Contains(out, groups[0].Addr())) {
+				t.Fatalf("%s: exit code %d:\n%s", line, code, out)
+			}
+			return recorded
+		})
+	}
+	lags := func(line string) bool {
+		t.Helper()
+		out, code := mortarmqAt(t, groups[0], line)
+		if code != 0 {
+			t.Fatalf("%s: exit code %d:\n%s", line, code, out)
+		}
+		return strings.Contains(out, `replica group "g1" lags`)
+	}
+
+	missChange("groups create g --topic t --ordered")
+	ctl.want("status", 5, `replica group "g1" lags on topic "t"`)
+	etcd.kill()
+	check(t, groups[1].Restart(t.Context()))
+	await(t, "the share has converged", func() bool { return !lags("topics describe t") })
+
+	controller.kill()
+	missChange("topics update t --retention 30d")
+	check(t, groups[1].Restart(t.Context()))
+	if !lags("topics describe t") || !lags("groups describe g --topic t") {
+		t.Error("describe does not show the share that lags")
+	}
+	etcd.start()
+	ctl.controller()
+	await(t, "the share has converged", func() bool { return !lags("topics describe t") })
+	ctl.do("status")
+}
+
+func TestInteropScaleOut_AnOlderSnapshotKeepsATopicThatWasCreatedAgain(t *testing.T) {
+	t.Parallel()
+	ctx, etcd, groups := t.Context(), newEtcd(t).start(), startGroups(t, 2, false)
+	ctl := ctl{t, []string{"--etcd", etcd.addr}}
+	controller := ctl.controller()
+	ctl.add(groups...)
+	ctl.do("topics create t --groups g0,g1 --partitions 2")
+	kv := etcdClient(t, etcd, nil)
+	snapshot, err := kv.Get(ctx, "/mortarmq/registry/", clientv3.WithPrefix())
+	check(t, err)
+	ctl.do("topics delete t")
+	ctl.do("topics create t --groups g0,g1 --partitions 4")
+	p, err := dial(t, groups[0]).NewProducer(ctx, "t", client.ProducerOptions{})
+	check(t, err)
+	for i := range 100 {
+		p.SendAsync(ctx, client.Record{Key: []byte{byte(i)}, Value: []byte("kept")})
+	}
+	check(t, p.Close(ctx))
+
+	controller.kill()
+	_, err = kv.Delete(ctx, "/mortarmq/", clientv3.WithPrefix())
+	check(t, err)
+	for _, record := range snapshot.Kvs {
+		_, err := kv.Put(ctx, string(record.Key), string(record.Value))
+		check(t, err)
+	}
+	ctl.controller()
+	ctl.want("topics list", 0, "t\tactive\t4\t")
+	ctl.do("status")
+	if out, code := mortarmqAt(t, groups[0], "sub t --group g --exit-empty"); strings.Count(out, "kept\n") != 100 {
+		t.Errorf("exit code %d:\n%s", code, out)
+	}
+}
+
+func TestInteropScaleOut_AnIdleStoreKeepsOneWatchAndOneLogin(t *testing.T) {
+	t.Parallel()
+	ctx, etcd := t.Context(), newEtcd(t)
+	etcd.extraFlags = []string{"--bcrypt-cost", "4"}
+	ctl{t, []string{"--etcd", etcd.start().addr}}.do("groups list")
+	admin, ok := etcdClient(t, etcd, nil), func(_ any, err error) { check(t, err) }
+	ok(admin.RoleAdd(ctx, "root"))
+	ok(admin.UserAdd(ctx, "root", "password"))
+	ok(admin.UserGrantRole(ctx, "root", "root"))
+	ok(admin.AuthEnable(ctx))
+	calls := func(method string) string {
+		resp, err := http.Get("http://" + etcd.addr + "/metrics")
+		check(t, err)
+		defer resp.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		check(t, err)
+		return string(regexp.MustCompile(`grpc_server_started_total\{grpc_method="` + method + `".* (\d+)`).FindSubmatch(text)[1])
+	}
+	store, err := etcdstore.Open(ctx, etcdstore.Config{Endpoints: []string{etcd.addr}, User: "root", Password: "password"})
+	check(t, err)
+	defer store.Close()
+	waiting, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- store.Wait(waiting, 0) }()
+	await(t, "the watch is open", func() bool { return calls("Watch") != "0" })
+	logins, watches := calls("Authenticate"), calls("Watch")
+	time.Sleep(5 * time.Second) // two rechecks
+	if l, w := calls("Authenticate"), calls("Watch"); l != logins || w != watches {
+		t.Errorf("logins rose from %s to %s, and watches from %s to %s", logins, l, watches, w)
+	}
+	ok(store.Write(ctx, 0, map[string][]byte{"k": []byte("v")}))
+	check(t, <-done)
+}
