@@ -89,6 +89,7 @@ type deployment struct {
 	t             *testing.T
 	release       *version // the release under comparison, whose command line drives the deployment
 	dir           string
+	launched      *version // of the node that was launched last
 	server, admin string
 	kafka         []string // each node's Kafka address, if the release has that listener
 	ws            []string // each node's WebSocket address
@@ -145,7 +146,7 @@ func (d *deployment) close() {
 // launch starts node i without waiting for it.
 func (d *deployment) launch(i int, v *version) {
 	d.t.Helper()
-	d.config["listen_ws"] = d.ws[i]
+	d.config["listen_ws"], d.launched = d.ws[i], v
 	if d.cluster != nil {
 		d.cluster.Install(i, v.mortard)
 		check(d.t, d.cluster.Launch(i))

@@ -15,7 +15,7 @@ const (
 // A level2State is the stored state that came with feature level 2: batches, the key index, filtered, paused and shared
 // groups, transactions, the timer store and what Kafka clients store. Its topics and groups begin with prefix.
 type level2State struct {
-	prefix             string
+	prefix, tag        string
 	batches            []string
 	committed, pending string // transaction handles
 	kafka              *kafkaState
@@ -29,12 +29,15 @@ func (s *level2State) run(d *deployment, command string) string {
 }
 
 func writeLevel2(d *deployment, prefix string) *level2State {
-	s := &level2State{prefix: prefix}
+	s := &level2State{prefix: prefix, tag: "sent"}
+	if d.launched == d.release {
+		s.tag = "*" // later versions refuse this filter, but a stored one keeps its literal meaning
+	}
 	s.batches = publishBatches(d, prefix+"-batches")
 	for _, command := range []string{
 		"topics create @-jobs --partitions 1 --index",
 		"groups create @-shared --topic @-jobs --shared --max-members 7 --lease 5m --idle-expiry 30d",
-		"groups create @-tagged --topic @-jobs --tags paid,* --handover 1m",
+		"groups create @-tagged --topic @-jobs --handover 1m --tags paid," + s.tag,
 		"pub @-jobs 1 2 3 --key early --tag paid --id first --header trace=7f --compression zstd",
 		"pub @-jobs 4 5 6 --key late --tag other",
 		"sub @-jobs --group @-shared --count 2",
@@ -123,7 +126,7 @@ func (s *level2State) finish(d *deployment) {
 	}
 	d.awaitGroup(s.prefix+"-jobs", s.prefix+"-shared", sharedJobs, 0)
 
-	s.run(d, "pub @-jobs 7 --tag *") // a stored filter takes * literally
+	s.run(d, "pub @-jobs 7 --tag "+s.tag)
 	s.run(d, "groups resume @-tagged --topic @-jobs")
 	want("sub @-jobs --group @-tagged --exit-empty", "1\n2\n3\n7\n")
 	s.run(d, "groups pause @-tagged --topic @-jobs")
