@@ -87,7 +87,6 @@ func (c *conn) readProduce(h header, size int) (err error) {
 		}
 		c.Refresh()
 	}
-	r.batches = mergeProduceRepeats(r.batches)
 	r.submit()
 	return nil
 }

@@ -98,12 +98,9 @@ func TestProduce_RefusesBadBatchesAndStoresNothing(t *testing.T) {
 
 func TestProduce_BoundsDecompressionPerRequest(t *testing.T) {
 	c := startBroker(t, Options{}).dial()
-	c.create("t", 200)
+	c.create("t", 1)
 	req := produceRequest("t", 0, encode("zstd", []message{{value: make([]byte, 15<<20)}}))
-	req.Topics[0].Partitions = slices.Repeat(req.Topics[0].Partitions, 200)
-	for i := range req.Topics[0].Partitions {
-		req.Topics[0].Partitions[i].Partition = int32(i)
-	}
+	req.Topics[0].Partitions = slices.Repeat(req.Topics[0].Partitions, 2000)
 	for i, p := range ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions {
 		if fits := i < maxInflatedBytes/(15<<20); fits && p.ErrorCode != 0 || !fits && p.ErrorCode != api.ErrMessageTooLarge {
 			t.Fatalf("batch %d: error %d", i, p.ErrorCode)

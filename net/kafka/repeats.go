@@ -1,14 +1,14 @@
 package kafka
 
 import (
-	"slices"
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A request may name a topic or a partition twice. As in Kafka, the response has each once, where it first appeared.
-// Produce and Fetch use a partition's last entry, and ListOffsets refuses the partition.
+// Fetch uses a partition's last entry, and ListOffsets refuses the partition. Produce differs on purpose: it stores and
+// answers every entry, where Kafka reports success and drops all but the last.
 
 // topicRef is how a request names a topic: by name or by id.
 type topicRef struct {
@@ -89,29 +89,4 @@ func mergeListOffsetsRepeats(req *kmsg.ListOffsetsRequest) (repeated map[partiti
 		return topicRef{name: t.Topic}, &t.Partitions
 	}
 	return mergeRepeats(&req.Topics, describe, func(p *kmsg.ListOffsetsRequestTopicPartition) int32 { return p.Partition })
-}
-
-// mergeProduceRepeats returns each partition's last batch, with the batches of a topic together.
-func mergeProduceRepeats(batches []producedBatch) []producedBatch {
-	if len(batches) < 2 {
-		return batches
-	}
-	seen := positionPool.Get().(*positions)
-	defer seen.release()
-	kept, scattered, previous := batches[:0], false, 0
-	for i := range batches {
-		b := &batches[i]
-		topic := firstAt(seen.topics, topicRef{name: b.topic}, len(seen.topics))
-		if first := firstAt(seen.partitions, partitionRef{topic, b.partition}, len(kept)); first < len(kept) {
-			kept[first] = *b
-		} else {
-			kept, scattered, previous = append(kept, *b), scattered || topic < previous, topic
-		}
-	}
-	if scattered {
-		slices.SortStableFunc(kept, func(a, b producedBatch) int {
-			return seen.topics[topicRef{name: a.topic}] - seen.topics[topicRef{name: b.topic}]
-		})
-	}
-	return kept
 }

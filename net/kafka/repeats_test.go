@@ -8,7 +8,7 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 )
 
-func TestRepeats_EachTopicAndPartitionIsAnsweredOnce(t *testing.T) {
+func TestRepeats_AreAllStoredAndReadOnce(t *testing.T) {
 	c := startBroker(t, Options{}).dial()
 	c.create("t", 2)
 	c.create("u", 1)
@@ -28,7 +28,7 @@ func TestRepeats_EachTopicAndPartitionIsAnsweredOnce(t *testing.T) {
 		produce.Topics, fetch.Topics = append(produce.Topics, p), append(fetch.Topics, f)
 		offsets.Topics = append(offsets.Topics, o)
 	}
-	if got := ask[*kmsg.ProduceResponse](c, produce).Topics; len(got) != 2 || len(got[0].Partitions) != 2 {
+	if got := ask[*kmsg.ProduceResponse](c, produce).Topics; len(got) != 3 || got[2].Partitions[1].BaseOffset != 1 {
 		t.Fatalf("Produce: %+v", got)
 	}
 	var stored string
@@ -41,7 +41,7 @@ func TestRepeats_EachTopicAndPartitionIsAnsweredOnce(t *testing.T) {
 			stored += ","
 		}
 	}
-	if len(fetched) != 2 || stored != "de,c,b," {
+	if len(fetched) != 2 || stored != "ade,c,b," {
 		t.Errorf("Fetch: %q in %d topics", stored, len(fetched))
 	}
 	got := ask[*kmsg.ListOffsetsResponse](c, offsets).Topics
