@@ -39,18 +39,13 @@ type receiveResult struct {
 }
 
 func keyOf(ctx context.Context, p *GroupPath) receiverKey {
-	return receiverKey{callerOf(ctx).token, p.Topic, p.Group}
+	who := callerOf(ctx)
+	return receiverKey{who.User(), who.token, p.Topic, p.Group}
 }
 
 func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult, err error) {
 	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
 		return out, invalid("%v", err)
-	}
-	select {
-	case a.waiting <- struct{}{}:
-		defer func() { <-a.waiting }()
-	default:
-		return out, problem(http.StatusServiceUnavailable, "%d receives are waiting, which is the limit: retry later", maxWaiting)
 	}
 	r, err := a.receivers.acquire(keyOf(ctx, &in.GroupPath))
 	if err != nil {

@@ -4,16 +4,17 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"net/http"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 const (
-	maxReceivers = 256
+	// maxReceivers is divided among the users; one alone gets half.
+	maxReceivers = 512
 	// receiverCredit bounds the unacknowledged messages of a receiver. Outside a shared group that includes those that no
 	// request has taken yet.
 	receiverCredit = 100
@@ -25,12 +26,13 @@ const (
 
 var errStopping = errors.New("the broker is stopping")
 
-type receiverKey struct{ token, topic, group string }
+type receiverKey struct{ user, token, topic, group string }
 
 // receivers holds one group member for each token, topic and group that HTTP clients receive from. Requests share it.
 type receivers struct {
 	mu     sync.Mutex
 	byKey  map[receiverKey]*receiver
+	shares connlimit.Shares
 	closed bool
 }
 
@@ -62,9 +64,10 @@ func (rs *receivers) acquire(key receiverKey) (*receiver, error) {
 	case rs.closed:
 		return nil, errStopping
 	case r != nil:
-	case len(rs.byKey) >= maxReceivers:
-		return nil, problem(http.StatusServiceUnavailable, "this node receives for %d combinations of token, topic and group, which is the limit: retry later", maxReceivers)
 	default:
+		if held, ok := rs.shares.Acquire(key.user, maxReceivers); !ok {
+			return nil, shareUsedUp(key.user, held, maxReceivers, "receivers (one for each token, topic and group)")
+		}
 		r = &receiver{all: rs, key: key, leases: map[string]lease{}}
 		r.idle = time.AfterFunc(receiverIdle, r.expire)
 		if rs.byKey == nil {
@@ -163,6 +166,7 @@ func (r *receiver) expire() {
 	unused := r.users == 0 && len(r.leases) == 0 && r.all.byKey[r.key] == r
 	if unused {
 		delete(r.all.byKey, r.key)
+		r.all.shares.Release(r.key.user)
 	}
 	r.all.mu.Unlock()
 	if unused {
