@@ -26,6 +26,7 @@ type slots struct {
 	closed bool
 	// streams counts the calls of Run and Messages, which want all slots. asked is the room of waiting Receive calls.
 	streams, asked int
+	streamed       bool // streams has been above 0
 	// used counts unfinished messages, and handlers that are still at a message whose delivery has ended. handed counts
 	// those of the messages that left through Messages or Receive.
 	used, handed int
@@ -89,7 +90,7 @@ func (s *slots) free() {
 	}
 }
 
-func (s *slots) addStream(n int) { s.update(nil, func() { s.streams += n }) }
+func (s *slots) addStream(n int) { s.update(nil, func() { s.streams, s.streamed = s.streams+n, true }) }
 
 func (s *slots) hand() {
 	s.mu.Lock()
@@ -170,7 +171,8 @@ func (t *seat) window() (count int, stopped bool) {
 		reserved = len(s.owed)
 	}
 	t.watchSurplus()
-	return max(s.capacity()-(s.used-t.held)-reserved, 0), s.closed || s.limit == 0
+	stopped = s.closed || s.limit == 0 || s.streamed && s.capacity() == 0
+	return max(s.capacity()-(s.used-t.held)-reserved, 0), stopped
 }
 
 // watchSurplus starts the grace period if there are more messages than slots. It needs slots.mu.
