@@ -24,15 +24,20 @@ type change struct {
 }
 
 const (
+	// maxGroups keeps a run cheap: every group handles every message.
+	maxGroups     = 4
 	longRetention = 30 * 24 * time.Hour
 	// tuningConfig is a Kafka config that has no effect.
 	tuningConfig = "segment.ms"
 )
 
 var changes = []*change{
-	{name: "create a group", weight: always(3), plan: planNewGroup, apply: createGroup},
+	{name: "no change", weight: always(1), apply: func(context.Context, *run, *step) error { return nil }},
+	{name: "create a group", plan: planNewGroup, apply: createGroup, weight: func(p *Plan) int {
+		return when(len(p.groups) < maxGroups, 3)
+	}},
 	{name: "subscribe to a new group", plan: planImplicitGroup, apply: subscribeOnce, weight: func(p *Plan) int {
-		return 1 + when(p.mayTrim(), 3)
+		return when(len(p.groups) < maxGroups, 1+when(p.mayTrim(), 3))
 	}},
 	retentionChange("lengthen the retention", longRetention, false),
 	retentionChange("shorten the retention", shortRetention, false),

@@ -50,7 +50,10 @@ func (p *Programs) build(ctx context.Context) (err error) {
 		if tree, err = p.checkOut(ctx); err != nil {
 			return err
 		}
-		built = ""
+		built = filepath.Join(tree, "bin") // kept, so that the next run need not link again
+		if _, err := output(ctx, tree, "go", "build", "-buildvcs=false", "-o", built+"/", "./cmd/..."); err != nil {
+			return err
+		}
 	}
 	copies := map[string]string{"client.mjs": filepath.Join(tree, "client", "web", "mortarmq.js")}
 	args := []string{"build", "-buildvcs=false", "-o", p.dir + "/", goDriverPackage}

@@ -85,7 +85,7 @@ func (r *Result) String() string {
 			fmt.Fprintf(&b, "- %s\n", v)
 		}
 	}
-	fmt.Fprintf(&b, "violations: %v\nlogs: %s\nreplay: go run ./tests/history/cmd/history --first %d --repeat 5%s%s",
-		counts, r.Dir, r.Plan.Seed, when(r.Plan.Basic, " --basic"), when(r.commit != "", " --commit "+r.commit))
+	fmt.Fprintf(&b, "violations: %v\nlogs: %s\nreplay: go run ./tests/history/cmd/history --repeat 5%s%s %d",
+		counts, r.Dir, when(r.Plan.Basic, " --basic"), when(r.commit != "", " --commit "+r.commit), r.Plan.Seed)
 	return strings.ReplaceAll(b.String(), "\n", "\n    ")
 }

@@ -1,8 +1,9 @@
-// Command history runs seeds of the history test, and exits with 1 if any breaks a promise. See
-// docs/internals/history-test.md.
+// Command history runs seeds of the history test, and exits with 1 if any breaks a promise. Arguments are seeds to run
+// in place of --first and --seeds. See docs/internals/history-test.md.
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -20,8 +22,10 @@ import (
 	"github.com/mortarmq/mortarmq/tests/history"
 )
 
+const maxSeeds = 1_000_000
+
 type options struct {
-	first, seeds     uint64
+	seeds            []uint64
 	repeat, parallel int
 	commit           string
 	basic, plans     bool
@@ -30,8 +34,8 @@ type options struct {
 
 func main() {
 	var o options
-	flag.Uint64Var(&o.first, "first", rand.Uint64N(1e9), "the first seed; a random one unless given")
-	flag.Uint64Var(&o.seeds, "seeds", 1, "how many consecutive seeds to run")
+	first := flag.Uint64("first", rand.Uint64N(1e9), "the first seed; a random one unless given")
+	count := flag.Uint64("seeds", 1, "how many consecutive seeds to run")
 	flag.IntVar(&o.repeat, "repeat", 1, "how often to run each seed")
 	flag.IntVar(&o.parallel, "parallel", 4, "how many seeds run at once")
 	flag.StringVar(&o.commit, "commit", "", "test the programs and clients of this commit instead of the working tree")
@@ -39,9 +43,18 @@ func main() {
 	flag.BoolVar(&o.plans, "plans", false, "print the plans and run nothing")
 	flag.DurationVar(&o.patience, "patience", history.DefaultPatience, "how long a run may go without progress")
 	flag.Parse()
-	if flag.NArg() > 0 || o.seeds == 0 || o.repeat < 1 || o.parallel < 1 || o.patience <= 0 {
-		fmt.Fprintln(os.Stderr, "history: it takes only flags, and --seeds, --repeat, --parallel and --patience must be positive")
-		os.Exit(2)
+	if *count == 0 || *count > maxSeeds || o.repeat < 1 || o.parallel < 1 || o.patience <= 0 {
+		usage("--seeds must be 1 to %d, and --repeat, --parallel and --patience positive", maxSeeds)
+	}
+	for _, arg := range flag.Args() {
+		seed, err := strconv.ParseUint(arg, 10, 64)
+		if err != nil {
+			usage("%q is not a seed: give flags first, then any seeds as numbers", arg)
+		}
+		o.seeds = append(o.seeds, seed)
+	}
+	for i := uint64(0); flag.NArg() == 0 && i < *count; i++ {
+		o.seeds = append(o.seeds, *first+i)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	err := run(ctx, &o, os.Stdout)
@@ -51,10 +64,15 @@ func main() {
 	}
 }
 
+func usage(format string, args ...any) {
+	fmt.Fprintf(os.Stderr, "history: "+format+"\n", args...)
+	os.Exit(2)
+}
+
 func run(ctx context.Context, o *options, out io.Writer) error {
 	if o.plans {
-		for i := range o.seeds {
-			fmt.Fprintf(out, "seed %d: %s\n", o.first+i, history.NewPlan(o.first+i, o.basic))
+		for _, seed := range o.seeds {
+			fmt.Fprintf(out, "seed %d: %s\n", seed, history.NewPlan(seed, o.basic))
 		}
 		return nil
 	}
@@ -65,11 +83,12 @@ func run(ctx context.Context, o *options, out io.Writer) error {
 	defer programs.Close()
 	var mu sync.Mutex
 	var failed []uint64
-	runs, ctx := errgroup.WithContext(ctx)
+	runs, running := errgroup.WithContext(ctx)
 	runs.SetLimit(o.parallel)
-	for i := uint64(0); i < o.seeds*uint64(o.repeat) && ctx.Err() == nil; i++ {
+	total := len(o.seeds) * o.repeat
+	for i := 0; i < total && running.Err() == nil; i++ {
 		runs.Go(func() error {
-			r, err := programs.Run(ctx, history.NewPlan(o.first+i/uint64(o.repeat), o.basic), o.patience)
+			r, err := programs.Run(running, history.NewPlan(o.seeds[i/o.repeat], o.basic), o.patience)
 			if err != nil {
 				return err
 			}
@@ -81,12 +100,12 @@ func run(ctx context.Context, o *options, out io.Writer) error {
 			return nil
 		})
 	}
-	if err := runs.Wait(); err != nil {
+	if err := cmp.Or(runs.Wait(), ctx.Err()); err != nil {
 		return err
 	}
 	if slices.Sort(failed); len(failed) > 0 {
-		return fmt.Errorf("%d of %d runs failed: seeds %v", len(failed), o.seeds*uint64(o.repeat), failed)
+		return fmt.Errorf("%d of %d runs failed: seeds %v", len(failed), total, failed)
 	}
-	fmt.Fprintf(out, "seeds %d to %d are clean\n", o.first, o.first+o.seeds-1)
+	fmt.Fprintf(out, "all %d runs are clean\n", total)
 	return nil
 }
