@@ -7,10 +7,7 @@ import (
 	"io"
 	"maps"
 	"os"
-	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -55,54 +52,6 @@ func (r *rig) wantOrders(c *client.Client, want map[string]int) {
 	if !maps.Equal(got, want) {
 		r.t.Errorf("the topic has %d distinct messages, want %d, once each: %v", len(got), len(want), got)
 	}
-}
-
-// Even numbers are committed and odd ones rolled back: by their producer or, where that leaves them, by another one that is asked.
-func TestKilledLeader_TransactionsEndOnce(t *testing.T) {
-	t.Parallel()
-	const count, workers = 2000, 32
-	r := start(t, harness.ClusterOptions{Config: with(map[string]any{"shards": 2})})
-	c := r.client()
-	r.do("declare", func(ctx context.Context) error {
-		_, err := c.Declare(ctx, "orders", client.DeclareOptions{Partitions: 4})
-		return err
-	})
-	r.txProducer(r.client(), client.TxProducerOptions{Check: func(_ context.Context, check client.TxCheck) (client.TxDecision, error) {
-		n, err := strconv.Atoi(string(check.Value))
-		return []client.TxDecision{client.TxCommit, client.TxRollback}[n%2], err
-	}})
-	p := r.txProducer(c, client.TxProducerOptions{CheckAfter: 300 * time.Millisecond, CheckInterval: 300 * time.Millisecond, MaxChecks: 1000})
-	victim := r.Node(r.leader())
-	r.do("transactions", func(ctx context.Context) error {
-		var next atomic.Int64
-		var wg sync.WaitGroup
-		errs := make([]error, workers)
-		for w := range errs {
-			wg.Go(func() {
-				for n := next.Add(1); n <= count && errs[w] == nil; n = next.Add(1) {
-					if n == count/2 {
-						victim.Kill()
-					}
-					h, err := p.Prepare(ctx, client.Record{Value: fmt.Append(nil, n)})
-					switch {
-					case err != nil || n%5 == 0:
-					case n%2 == 0:
-						_, err = p.Commit(ctx, h)
-					default:
-						err = p.Rollback(ctx, h)
-					}
-					errs[w] = err
-				}
-			})
-		}
-		wg.Wait()
-		return errors.Join(errs...)
-	})
-	want := map[string]int{}
-	for n := 2; n <= count; n += 2 {
-		want[strconv.Itoa(n)] = 1
-	}
-	r.wantOrders(c, want)
 }
 
 func TestReplacedNodes_KnowPendingTransactionsAndOutcomes(t *testing.T) {

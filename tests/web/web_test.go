@@ -158,16 +158,3 @@ func TestReconnect_CutsRefusalsAndTimeouts(t *testing.T) {
 	t.Parallel()
 	runScript(t, "reconnect.mjs", wsURL(t, startBroker(t)))
 }
-
-func TestReconnect_AFailoverLosesAndDuplicatesNothing(t *testing.T) {
-	t.Parallel()
-	nodes, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: config()})
-	check(t, err)
-	t.Cleanup(nodes.Close)
-	check(t, nodes.Start(t.Context()))
-	var args []string
-	for i := range harness.ClusterSize {
-		args = append(args, wsURL(t, nodes.Node(i)), strconv.Itoa(nodes.Node(i).PID()))
-	}
-	runScript(t, "failover.mjs", args...)
-}

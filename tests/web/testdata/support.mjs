@@ -54,9 +54,8 @@ export function faultyNetwork() {
  * Publishes and consumes count messages, half of them with properties, and checks that each is stored once and in order.
  * @param {import("../../../client/web/mortarmq.js").Connection} mq
  * @param {number} count
- * @param {(i: number) => void} confirmed
  */
-export async function stream(mq, count, confirmed = () => {}) {
+export async function stream(mq, count) {
   await mq.create("stream", 2);
   const values = Array.from({ length: count }, (_, i) => i);
   const sequenceOf = (i) => BigInt((i >> 1) + 1);
@@ -65,7 +64,6 @@ export async function stream(mq, count, confirmed = () => {}) {
   await Promise.all(values.map(async (i) => {
     const { sequence } = await mq.publish("stream", String(i), { partition: i % 2, tag: i % 4 < 2 ? "t" : "" });
     assert.equal(sequence, sequenceOf(i));
-    confirmed(i);
   }));
   await until(() => received.size === count);
   assert.deepEqual(values.map((i) => received.get(i)), values.map(sequenceOf));
