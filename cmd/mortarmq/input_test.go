@@ -49,6 +49,15 @@ func TestPub_ReadsFilesAsPeopleSaveThem(t *testing.T) {
 		{"silenced", "--text=false", "\uFEFFa\r\n", "=\uFEFFa\r|", ""},
 		{"text", "--text", utf16File("a \r\n\r\n😀"), "=a |=😀|", ""},
 		{"JSON", "--format JSON", utf16File(`{"partition":7,"key":"a\tb","value":"1\n"}` + "\r\n\r\n" + `{"key_base64":"/w==","value":""}`), "a\tb=1\n|\xff=|", ""},
+		{"JSON array", "--format json", "[\n {\"key\": 7,\n  \"value\": {\"a\": 1}},\n {\"value\": 2}\n]\n", `7={"a":1}|=2|`, ""},
+		{"JSON unknown field", "--format json", strings.Repeat(`{"value":"x","kye":"k"}`+"\n", 2), "=x|=x|", `line 1: the unknown field "kye"`},
+		{"quoted keys", "--key-separator ,", "a,1\n\"b, c\",2\n\"d\",3\n", `a=1|"b= c",2|"d"=3|`, "line 2 has the key"},
+		{"quoted value", "--key-separator ,", "a,\"1,300\"\n", `a="1,300"|`, "quotes are part of the value"},
+		{"spaces", "--key-separator :", "a: 1\nb :2\n", "a= 1|b =2|", "spaces are part"},
+		{"title and empty row", "--key-separator ;", "sep=;\na;1\n;\n", "sep==|a=1|=|", "a title or an empty row"},
+		{"trailing separator", `--key-separator \t`, "a\t1\t\n", "a=1\t|", "separator at the end"},
+		{"quotes silenced", "--key-separator , --text=false", "\"a\",1\n", `"a"=1|`, ""},
+		{"JSON with CR", "--format json", `{"value":1}` + "\r" + `{"value":2}`, "=1|=2|", ""},
 		{"JSON escapes", "--format json", `{"value":"\ufffd\ud83d\ude00\\ud800"}`, "=\uFFFD😀\\ud800|", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -67,9 +76,9 @@ func TestPub_ReadsFilesAsPeopleSaveThem(t *testing.T) {
 func TestPub_BadJSONNamesTheLineAndTheCause(t *testing.T) {
 	startBroker(t, 1)
 	for line, cause := range map[string]string{
-		`{`: "expected one JSON object", `[]`: "expected one JSON object", `{"id":1}`: `the object has no "value"`,
-		`{"value":"","headers":{}}`: `"headers" is a JSON object`, `{"value":"","headers":[{"a":"b"}]}`: `header 1 has no "name"`,
-		`{"value":{}}`: `"value" is a JSON object`, `{"value":"","value_base64":""}`: "the object has both",
+		`{`: "expected one JSON object", `[1]`: "expected one JSON object", `{"id":1}`: `the object has no "value"`,
+		`{"value":"","headers":7}`: `"headers" is 7`, `{"value":"","headers":[{"a":"b"}]}`: `header 1 has no "name"`,
+		`{"value":"","tag":{}}`: `"tag" is {}`, `{"value":"","value_base64":""}`: "the object has both",
 		`{"value_base64":"!"}`: `"value_base64": illegal`, `{"value":"\udc80"}`: "a string is not valid Unicode",
 		"{\"value\":\"\xe9\"}": "not valid UTF-8",
 	} {
@@ -82,10 +91,10 @@ func FuzzMessageJSON(f *testing.F) {
 	f.Add([]byte("\x1b]0;\a\u009b\x7f\uFFFD\\ud800"), []byte("\xff\x00\r"))
 	f.Add([]byte(nil), []byte(`{"value":"x"}`))
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		_, _ = msgjson.DecodeLine(value) // must not panic
+		_, _ = msgjson.Decode(value) // must not panic
 		for _, terminal := range []bool{false, true} {
 			line := formatter(formatJSON).escapedIf(terminal)(nil, &received{StoredMessage: client.StoredMessage{Key: key, Value: value}})
-			if r, err := msgjson.DecodeLine(line); err != nil || !bytes.Equal(r.Key, key) || !bytes.Equal(r.Value, value) {
+			if r, err := msgjson.Decode(line); err != nil || !bytes.Equal(r.Key, key) || !bytes.Equal(r.Value, value) {
 				t.Fatalf("%s decodes as %q, %q, %v", line, r.Key, r.Value, err)
 			}
 		}

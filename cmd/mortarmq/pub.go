@@ -71,17 +71,24 @@ needs no newline. If the input has a byte order mark, UTF-16 or CRLF line ending
 --text converts such input to clean UTF-8 lines, and --text=false silences the warning.
 
 With --key-separator, blank lines are skipped and a byte order mark turns on --text. The separator
-'\t' means a tab on every line that has no literal \t.
+'\t' means a tab on every line that has no literal \t. The line is not read as CSV: quotes,
+spaces around the separator and empty rows are published as they are, with a warning.
 
---format json reads the output of 'sub --json' or 'dlq export' and restores keys, values and
-properties exactly. It needs a value, uses these fields and ignores all others:
+--format json reads JSON objects: one per line, indented, or in an array. It restores keys, values and
+properties exactly from the output of 'sub --json' or 'dlq export', and ignores the other fields there,
+such as partition. Each message needs a value. An unknown field gets a warning.
 
-  key or key_base64, value or value_base64, tag, id, produced_at (RFC 3339)    strings
-  headers                 a list such as [{"name":"trace","value":"7f"}]; a header without a value is null
+  key, value              a string; any other JSON stands for its own text
+                          (key_base64 and value_base64 take binary data)
+  tag, id                 a string or a number
+  headers                 {"trace":"7f"}, [["trace","7f"]] or [{"name":"trace","value":"7f"}]
+  produced_at             a time with a zone, or Unix seconds or milliseconds
+  delay_ms                up to 40 days
   null_value, empty_key   true to tell a null value from an empty one, and an empty key from none
 
---header adds to a line's own headers; --tag and --id replace its own. A message may have 1024 headers
-of 64 KiB in all. On an upgraded broker, properties and --compression require 'cluster finalize'.
+--header adds to a line's own headers; --tag, --id, --delay and --at replace its own. A message may have
+1024 headers of 64 KiB in all. On an upgraded broker, properties and --compression
+require 'cluster finalize'.
 
 pub exits with 0 once the broker has acknowledged every message. Temporary failures are retried for
 2 minutes, or for --timeout if given. After an error or an invalid line, pub reports how many
@@ -371,7 +378,10 @@ func (r *publishing) sendOne(ctx context.Context, m client.Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	m.Delay, m.DeliverAt, m.Tag = r.o.wait, r.o.due, uint64(len(m.Key)+len(m.Value))
+	if r.o.delay != "" || r.o.at != "" {
+		m.Delay, m.DeliverAt = r.o.wait, r.o.due
+	}
+	m.Tag = uint64(len(m.Key) + len(m.Value))
 	if err := r.p.SendFunc(ctx, m, r.answered); err != nil {
 		return err
 	}

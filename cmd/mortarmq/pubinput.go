@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -23,22 +24,38 @@ type pubInput struct {
 	argument              int           // how many arguments were read
 	note                  func(format string, args ...any)
 	warnedText, warnedTab bool
+	keyed                 keyedChecker
+	objects               msgjson.Splitter // with --format json
+	warnedFields          []string
 }
 
 func newPubInput(o *pubOptions, source io.Reader, note func(string, ...any)) *pubInput {
-	return &pubInput{o: o, key: []byte(o.key), separator: []byte(o.keySeparator), source: source, note: note, warnedText: o.raw}
+	in := &pubInput{o: o, key: []byte(o.key), separator: []byte(o.keySeparator), source: source, note: note, warnedText: o.raw}
+	in.objects.Read = func() ([]byte, uint64, error) {
+		line, err := in.read()
+		return line, in.number(), err
+	}
+	return in
 }
 
 // next returns the next message, valid until the next call, and io.EOF after the last one.
 func (in *pubInput) next() (r client.Record, err error) {
-	text, err := in.read()
+	var text []byte
+	if in.o.format == "json" {
+		text, err = in.objects.Next()
+	} else {
+		text, err = in.read()
+	}
 	switch {
+	case errors.Is(err, msgjson.ErrSyntax):
 	case err != nil:
 		return r, err
 	case in.o.format == "json":
-		r, err = msgjson.DecodeLine(text)
+		r, err = in.decode(text)
 	case len(in.separator) > 0:
-		r.Key, r.Value, err = in.split(text)
+		if r.Key, r.Value, err = in.split(text); err == nil && !in.o.raw {
+			in.checkKeyed(r.Key, r.Value)
+		}
 	default:
 		r.Key, r.Value = in.key, text
 	}
@@ -54,12 +71,50 @@ func (in *pubInput) next() (r client.Record, err error) {
 	return r, nil
 }
 
-// position names the argument or line that was read last.
-func (in *pubInput) position() string {
-	if in.lines == nil {
-		return fmt.Sprintf("value %d", in.argument)
+// maxFieldWarnings is how many unknown JSON fields get a warning.
+const maxFieldWarnings = 10
+
+// decode reads a JSON message, and warns once about each unknown field.
+func (in *pubInput) decode(text []byte) (client.Record, error) {
+	m, err := msgjson.Decode(text)
+	if errors.Is(err, msgjson.ErrNoValue) {
+		err = fmt.Errorf("the object %w: omit --format json to publish each line as it is", err)
 	}
-	return fmt.Sprintf("line %d", in.lines.Number())
+	for _, name := range m.Unknown {
+		if err == nil && len(in.warnedFields) < maxFieldWarnings && !slices.Contains(in.warnedFields, name) {
+			in.warnedFields = append(in.warnedFields, name)
+			in.note("warning: %s: %s", in.position(), msgjson.UnknownWarning(name))
+		}
+	}
+	return m.Record, err
+}
+
+// checkKeyed warns about a line that is probably not meant as it was split.
+func (in *pubInput) checkKeyed(key, value []byte) {
+	if cause := in.keyed.check(key, value, in.separator); cause != "" {
+		in.note("warning: %s has the key %.64q and the value %.32q: %s; clean the input or use --format json, "+
+			"or silence this warning with --text=false", in.position(), key, value, cause)
+	}
+}
+
+// number is that of the argument or line that was read last.
+func (in *pubInput) number() uint64 {
+	if in.lines == nil {
+		return uint64(in.argument)
+	}
+	return in.lines.Number()
+}
+
+// position names the argument or line on which the latest message begins.
+func (in *pubInput) position() string {
+	unit, number := "line", in.number()
+	if in.lines == nil {
+		unit = "value"
+	}
+	if in.o.format == "json" {
+		number = in.objects.Line()
+	}
+	return fmt.Sprint(unit, " ", number)
 }
 
 // read returns the next argument or line that holds a message.
@@ -81,7 +136,7 @@ func (in *pubInput) read() ([]byte, error) {
 		if len(in.separator) > 0 && textio.Blank(line) && !bytes.Contains(line, in.separator) {
 			continue
 		}
-		if !in.warnedText {
+		if !in.warnedText && in.o.format != "json" {
 			in.checkLine(line)
 		}
 		return line, nil

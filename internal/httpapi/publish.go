@@ -2,17 +2,28 @@ package httpapi
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
-	"time"
+	"reflect"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-type newMessage struct {
-	msgjson.Content
-	DelayMs int64 `json:"delay_ms,omitempty" minimum:"0" maximum:"3456000000" doc:"Groups get the message this long after it is stored"`
+// maxWarnings bounds the warnings in one response.
+const maxWarnings = 10
+
+// newMessage keeps a message's text for msgjson.Decode.
+type newMessage struct{ json.RawMessage }
+
+// Schema describes the message in the OpenAPI document.
+func (newMessage) Schema(r huma.Registry) *huma.Schema {
+	return r.Schema(reflect.TypeFor[msgjson.NewMessage](), true, "")
 }
 
 type publishRequest struct {
@@ -22,12 +33,12 @@ type publishRequest struct {
 
 type publishInput struct {
 	TopicPath
-	Body    publishRequest
-	RawBody []byte
+	Body publishRequest
 }
 
 type publishResult struct {
 	Messages []position `json:"messages" doc:"In the order of the request"`
+	Warnings []string   `json:"warnings,omitempty" doc:"About fields that were ignored; the messages are stored all the same"`
 }
 
 type position struct {
@@ -35,33 +46,36 @@ type position struct {
 	Sequence  uint64 `json:"sequence"`
 }
 
-// records converts every message before any is sent, so that an invalid one stores nothing.
-func (in *publishInput) records() ([]client.Record, error) {
-	if !msgjson.ValidUnicode(in.RawBody) {
-		return nil, invalid("%v", msgjson.ErrInvalidUnicode)
+// records converts every message before any is sent, so that an invalid one stores nothing. It warns once about each ignored field.
+func (in *publishInput) records() (records []client.Record, warnings []string, err error) {
+	var warned []string
+	for i, text := range in.Body.Messages {
+		m, err := msgjson.Decode(text.RawMessage)
+		if err == nil {
+			err = m.Validate()
+		}
+		if errors.Is(err, msgjson.ErrNoValue) {
+			return nil, nil, invalid("message %d %v", i+1, err)
+		} else if err != nil {
+			return nil, nil, invalid("message %d: %v", i+1, err)
+		}
+		for _, name := range slices.Concat(m.Unknown, m.Ignored) {
+			if len(warned) < maxWarnings && !slices.Contains(warned, name) {
+				warned = append(warned, name)
+				warnings = append(warnings, fmt.Sprintf("message %d: %s", i+1, msgjson.UnknownWarning(name)))
+			}
+		}
+		records = append(records, m.Record)
 	}
-	records := make([]client.Record, len(in.Body.Messages))
-	for i, m := range in.Body.Messages {
-		if !m.HasValue() {
-			return nil, invalid(`message %d has no "value" or "value_base64"`, i+1)
-		}
-		r, err := m.Record()
-		if r.Delay = time.Duration(m.DelayMs) * time.Millisecond; err == nil {
-			err = r.Validate()
-		}
-		if err != nil {
-			return nil, invalid("message %d: %v", i+1, err)
-		}
-		records[i] = r
-	}
-	return records, nil
+	return records, warnings, nil
 }
 
 func publish(ctx context.Context, c *client.Client, in *publishInput) (result publishResult, err error) {
-	records, err := in.records()
+	records, warnings, err := in.records()
 	if err != nil {
 		return result, err
 	}
+	result.Warnings = warnings
 	var opts client.ProducerOptions
 	partition := in.Body.Partition
 	if partition != nil {

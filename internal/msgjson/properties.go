@@ -1,7 +1,6 @@
 package msgjson
 
 import (
-	"fmt"
 	"strconv"
 	"time"
 
@@ -51,26 +50,3 @@ func Time(t time.Time) string {
 
 // UnixMilli is Time for Unix milliseconds.
 func UnixMilli(ms uint64) string { return Time(time.UnixMilli(int64(ms))) }
-
-// Decode is the inverse of PropertiesOf.
-func (j *Properties) Decode() (p client.Properties, err error) {
-	p = client.Properties{Tag: j.Tag, ID: j.ID, NullValue: j.NullValue, EmptyKey: j.EmptyKey}
-	if ms, notNumber := strconv.ParseInt(j.ProducedAt, 10, 64); notNumber == nil && Time(time.UnixMilli(ms)) == j.ProducedAt {
-		p.Time = time.UnixMilli(ms)
-	} else if j.ProducedAt != "" {
-		if p.Time, err = time.Parse(time.RFC3339Nano, j.ProducedAt); err != nil {
-			return p, fmt.Errorf(`"produced_at" is %.64q: use a time such as 2026-01-31T12:00:00Z`, j.ProducedAt)
-		}
-	}
-	for i, h := range j.Headers {
-		if h.Name == nil {
-			return p, fmt.Errorf(`header %d has no "name"`, i+1)
-		}
-		value, err := fieldBytes("value", h.Value, h.ValueBase64)
-		if err != nil {
-			return p, fmt.Errorf("header %d: %w", i+1, err)
-		}
-		p.Headers = append(p.Headers, client.Header{Name: *h.Name, Value: value})
-	}
-	return p, nil
-}

@@ -1,0 +1,111 @@
+package msgjson
+
+import (
+	"errors"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestDecode_TakesTheFormsThatPeopleWrite(t *testing.T) {
+	const header, noon = `"headers":[{"name":"b","value":"7"},{"name":"a"}]`, `"produced_at":"2026-01-31T12:00:00Z"`
+	for written, plain := range map[string]string{
+		`"value":{ "id": 12345678901234567890, "a": "<" }`:   `"value":"{\"id\":12345678901234567890,\"a\":\"<\"}"`,
+		`"Value":1.50,"KEY":7,"id":8,"tag":9`:                `"value":"1.50","key":"7","id":"8","tag":"9"`,
+		`"value":null,"key":null,"headers":null`:             `"null_value":"true"`,
+		`"value":null,"value_base64":"_-8"`:                  `"value_base64":"/+8="`,
+		`"value":"","headers":{"b":7,"a":null}`:              `"value":"",` + header,
+		`"value":"","headers":[["b","7"],{"key":"a"}]`:       `"value":"",` + header,
+		`"value":"","produced_at":1769860800`:                `"value":"",` + noon,
+		`"value":"","produced_at":"1769860800000"`:           `"value":"",` + noon,
+		`"value":"","produced_at":"2026-01-31 13:00 +01:00"`: `"value":"",` + noon,
+		`"value":"","delay_ms":"3.6e6"`:                      `"value":"","delay_ms":3600000`,
+	} {
+		got, err := Decode([]byte("{" + written + "}"))
+		want, plainErr := Decode([]byte("{" + plain + "}"))
+		got.Properties.Time = got.Properties.Time.UTC()
+		if err != nil || plainErr != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s gives %+v, %v; want %+v, %v", written, got, err, want, plainErr)
+		}
+	}
+}
+
+func TestDecode_ReadsEveryFieldAndNamesTheOthers(t *testing.T) {
+	m, err := Decode([]byte(`{"key":"k","value":"v\n","tag":"t","id":"i","delay_ms":1500,"produced_at":"1970-01-01T00:00:02Z",
+		"headers":[{"name":"h","value":"","val":1}],"delay":"5m","partition":3}`))
+	p := m.Properties
+	if err != nil || string(m.Key)+string(m.Value)+p.Tag+p.ID != "kv\nti" || m.Delay.Seconds() != 1.5 || p.Time.Unix() != 2 ||
+		len(p.Headers) != 1 || p.Headers[0].Name != "h" || p.Headers[0].Value == nil {
+		t.Errorf("got %+v, %v", m, err)
+	}
+	if !slices.Equal(m.Unknown, []string{"delay", "headers.val"}) || !slices.Equal(m.Ignored, []string{"partition"}) {
+		t.Errorf("unknown %q, ignored %q", m.Unknown, m.Ignored)
+	}
+}
+
+func TestDecode_RefusesWhatIsAmbiguous(t *testing.T) {
+	for field, cause := range map[string]string{
+		`"headers":{"name":"a","value":"b"}`: "one header or two", `"headers":{"a":["1","2"]}`: "is a list",
+		`"headers":["a","b"]`: "header 1 is", `"headers":[null]`: "header 1 has no", `"tag":["a"]`: "single string",
+		`"produced_at":"2026-01-31 12:00"`: "zone", `"produced_at":20260131`: "zone", `"produced_at":"5m"`: "zone",
+		`"delay_ms":"1h"`: "milliseconds", `"delay_ms":"NaN"`: "milliseconds", `"delay_ms":3456000001`: "40 days",
+		`"empty_key":"maybe"`: "true or false", `"key_base64":1234`: "not a string",
+	} {
+		if _, err := Decode([]byte(`{"value":"",` + field + "}")); err == nil || !strings.Contains(err.Error(), cause) {
+			t.Errorf("%s gives %v, want %q", field, err, cause)
+		}
+	}
+}
+
+func split(text string) (objects []string, line uint64, err error) {
+	lines, number := strings.Split(text, "\n"), uint64(0)
+	s := Splitter{Read: func() ([]byte, uint64, error) {
+		if int(number) == len(lines) {
+			return nil, 0, io.EOF
+		}
+		number++
+		return []byte(lines[number-1]), number, nil
+	}}
+	for {
+		object, err := s.Next()
+		if err != nil {
+			return objects, s.Line(), err
+		}
+		objects = append(objects, string(object))
+	}
+}
+
+func TestSplitter_FindsObjectsAndTheLineOfAnError(t *testing.T) {
+	for _, c := range []struct {
+		text, want string
+		badLine    uint64
+	}{
+		{"{}\n{} {}\n[]", "{}|{}|{}", 0},
+		{"[{\"a\":\"}\\\"\"},\n{\"b\":\n{\"c\":[{}]}\n}]", "{\"a\":\"}\\\"\"}|{\"b\":\n{\"c\":[{}]}\n}", 0},
+		{"{}\n{\"a\":1\n{}\n{}", "{}", 2},
+		{"{}\n{\"a\":\"x\n\"}", "{}", 2},
+		{"[{},\n{}", "{}|{}", 2},
+		{"{}\n[[{}]]", "{}", 2},
+		{"title\n{}", "", 1},
+	} {
+		objects, line, err := split(c.text)
+		if strings.Join(objects, "|") != c.want || errors.Is(err, ErrSyntax) != (c.badLine != 0) || c.badLine != 0 && line != c.badLine {
+			t.Errorf("%q gives %q and %v on line %d", c.text, objects, err, line)
+		}
+	}
+}
+
+func FuzzSplitAndDecode(f *testing.F) {
+	f.Add(`[{"value":{"a":[1]},"headers":{"a":null}},` + "\n" + `{"value":null,"headers":[["a",1],{"key":"b"}],"produced_at":1e9}]`)
+	f.Fuzz(func(t *testing.T, text string) {
+		objects, _, _ := split(text)
+		for _, object := range objects {
+			if !strings.Contains(text, object) {
+				t.Fatalf("%q is not in the input", object)
+			}
+			_, _ = Decode([]byte(object)) // must not panic
+		}
+	})
+}
