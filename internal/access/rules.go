@@ -74,7 +74,9 @@ func (u *User) allows(n Need, own bool) bool {
 		return u.joins(n, own)
 	case UseGroup:
 		return len(u.Consume) > 0 && u.Groups.Match(n.Group)
-	case DescribeGroup, CreateGroup:
+	case DescribeGroup:
+		return u.joins(n, own) || u.Admin.Match(n.Topic) || tracksRedrive(n) && u.Consume.Match(n.Topic)
+	case CreateGroup:
 		return u.joins(n, own) || u.Admin.Match(n.Topic)
 	case ManageGroup:
 		return u.Admin.Match(n.Topic) || own && u.joins(n, own)

@@ -14,7 +14,7 @@ import (
 
 // RedriveGroup is the consumer group that redrives letters. It acknowledges a letter once its message is stored again, so a redrive can be
 // interrupted and repeated. It NACKs the letters that a run does not select, which leaves them for another run.
-const RedriveGroup = "mortarmq.redrive"
+const RedriveGroup = protocol.RedriveGroup
 
 const (
 	// redriveSettings give a letter the most attempts possible, and return a NACKed one soon.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestGroupsReset_SaysWhatHappensToDelayedMessages(t *testing.T) {
@@ -47,4 +48,32 @@ func TestPub_AtGivesAllMessagesOneDueTime(t *testing.T) {
 			t.Fatalf("message %d is due at %v, want %v; error %v", m.Sequence, due, at, err)
 		}
 	}
+}
+
+func TestDLQ_ReadersSeeWhatOthersHaveRedriven(t *testing.T) {
+	t.Parallel()
+	config := newAuthFile(t, map[string]string{"billing": `"consume": ["t", "$dlq.billing"], "groups": ["billing"]`}).config()
+	config["admin_auth"] = true
+	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: config})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { d.Kill() }) // the usual end reads the metrics without a token
+	for _, command := range []string{
+		"topics create t --partitions 1", "groups create billing --topic t --max-attempts 1", "pub t a b",
+		"sub t --group billing --exec false --exit-empty", "dlq redrive billing --limit 1",
+	} {
+		run(t, d, 0, "", as("root", command)...)
+	}
+	wantOutput(t, pickColumns(run(t, d, 0, "", as("billing", "dlq list billing --state open")...), 0), "2\n")
+	wantError(t, d, 4, "mortarmq.redrive", as("billing", "dlq redrive billing")...)
+}
+
+func TestPub_FlagsReplaceTheDelayOfAJSONLine(t *testing.T) {
+	t.Parallel()
+	d := startQueue(t, "")
+	const line = `{"value":"x","delay_ms":60000}`
+	run(t, d, 0, line, "pub", "t", "--format", "json")
+	run(t, d, 0, line, "pub", "t", "--format", "json", "--delay", "0s")
+	wantStates(t, d, "w", "delayed", "waiting")
 }
