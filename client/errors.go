@@ -25,6 +25,10 @@ const (
 	ErrUnknownDelivery     = protocol.CodeUnknownDelivery
 )
 
+// ErrInvalidGroupSettings matches the refusal of settings that no group can have. Such an error also matches
+// protocol.CodeGroupExistsMismatch, which without it means that the group exists with other settings.
+var ErrInvalidGroupSettings = protocol.ErrInvalidGroupSettings
+
 // Errors that arise in the library itself.
 var (
 	// ErrClosed is returned after Close, and given to what was still unanswered then.

@@ -93,8 +93,8 @@ func (a *API) addRoutes() {
 	handle(a, "GET /groups", "list-groups", anyGrant, "List consumer groups", a.listGroups)
 	handle(a, "GET /kafka-groups", "list-kafka-groups", anyGrant, "List Kafka consumer groups with their lag in each topic", a.listKafkaGroups)
 	handle(a, "GET "+group, "get-group", needs(access.DescribeGroup), "Show a group with its settings, members and positions", a.getGroup)
-	handle(a, "PUT "+group, "create-group", needs(access.CreateGroup), "Create a group unless it exists", connected(a, createGroup))
-	handle(a, "PATCH "+group, "update-group", needs(access.ManageGroup), "Change the named settings of a group, such as paused", connected(a, updateGroup))
+	handle(a, "PUT "+group, "create-group", needs(access.CreateGroup), "Create a group unless it exists", connected(a, a.createGroup))
+	handle(a, "PATCH "+group, "update-group", needs(access.ManageGroup), "Change the named settings of a group, such as paused", connected(a, a.updateGroup))
 	handle(a, "DELETE "+group, "delete-group", needs(access.ManageGroup), "Delete a group with its positions", connected(a, deleteGroup))
 	handle(a, "POST "+group+"/reset", "reset-group", needs(access.ManageGroup), "Move a group, or preview the move", connected(a, resetGroup))
 

@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -76,7 +78,7 @@ func noGroup(in *GroupPath) error {
 
 type newGroup struct {
 	Start    string          `json:"start,omitempty" enum:"earliest,latest" doc:"Default: earliest"`
-	Settings json.RawMessage `json:"settings,omitempty" doc:"An object of group settings, such as shared, tags or max_attempts"`
+	Settings json.RawMessage `json:"settings,omitempty" doc:"An object of group settings, such as shared, tags or max_attempts. The settings that a GET returns are accepted"`
 }
 
 type createGroupInput struct {
@@ -84,18 +86,26 @@ type createGroupInput struct {
 	Body *newGroup
 }
 
-func createGroup(ctx context.Context, c *client.Client, in *createGroupInput) (Outcome, error) {
-	var opts client.GroupOptions
-	if in.Body != nil {
-		opts.Settings = in.Body.Settings
-		if in.Body.Start == "latest" {
-			opts.Start = protocol.StartLatest
-		}
-	}
-	if err := checkSettings(opts.Settings); err != nil {
+func (a *API) createGroup(ctx context.Context, c *client.Client, in *createGroupInput) (Outcome, error) {
+	body := cmp.Or(in.Body, &newGroup{})
+	s, err := readSettings(body.Settings)
+	if err != nil {
 		return Outcome{}, err
 	}
+	opts, start := client.GroupOptions{Settings: s.declared}, cmp.Or(body.Start, s.start)
+	if s.start != "" && s.start != start {
+		return Outcome{}, invalid("start is %s, but %s in the settings: keep one", start, s.start)
+	}
+	if start == "latest" {
+		opts.Start = protocol.StartLatest
+	}
 	now, err := c.DeclareGroup(ctx, in.Topic, in.Group, opts)
+	// To the broker, a setting that is left to its default differs from one that has the default's value.
+	if errors.Is(err, protocol.CodeGroupExistsMismatch) && !errors.Is(err, client.ErrInvalidGroupSettings) {
+		if g, missing := a.getGroup(ctx, &in.GroupPath); missing == nil && g.Settings != nil && sameSettings(body.Settings, g.Settings) {
+			err = nil
+		}
+	}
 	return created(now), err
 }
 
@@ -104,11 +114,21 @@ type updateGroupInput struct {
 	Body settingsPatch
 }
 
-func updateGroup(ctx context.Context, c *client.Client, in *updateGroupInput) (Outcome, error) {
-	if err := checkSettings(in.Body.Settings); err != nil {
+func (a *API) updateGroup(ctx context.Context, c *client.Client, in *updateGroupInput) (Outcome, error) {
+	s, err := readSettings(in.Body.Settings)
+	if err != nil {
 		return Outcome{}, err
 	}
-	return Outcome{"updated"}, c.UpdateGroup(ctx, in.Topic, in.Group, in.Body.Settings)
+	if s.start != "" {
+		g, err := a.getGroup(ctx, &in.GroupPath)
+		if err != nil {
+			return Outcome{}, err
+		}
+		if g.Settings != nil && g.Settings.Start != s.start {
+			return Outcome{}, invalid("start is where the group began, and cannot be changed: reset the group instead")
+		}
+	}
+	return Outcome{"updated"}, c.UpdateGroup(ctx, in.Topic, in.Group, s.declared)
 }
 
 func deleteGroup(ctx context.Context, c *client.Client, in *GroupPath) (Outcome, error) {

@@ -89,11 +89,16 @@ type listLettersInput struct {
 	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
 }
 
+type deadLetter struct {
+	dlq.DeadLetter
+	ProducerIDStr string `json:"producer_id_str,omitempty" doc:"producer_id in decimal; the number may exceed 2^53"`
+}
+
 type letterPage struct {
-	Letters   []dlq.DeadLetter `json:"dead_letters"`
-	Next      uint64           `json:"next,omitempty" doc:"Present while there may be more: the value of from for the next page"`
-	NextGroup string           `json:"next_replica_group,omitempty" doc:"With spread topics: the value of from_replica_group for the next page"`
-	Open      uint64           `json:"open" doc:"Dead letters that have not been redriven, whatever the filter"`
+	Letters   []deadLetter `json:"dead_letters"`
+	Next      uint64       `json:"next,omitempty" doc:"Present while there may be more: the value of from for the next page"`
+	NextGroup string       `json:"next_replica_group,omitempty" doc:"With spread topics: the value of from_replica_group for the next page"`
+	Open      uint64       `json:"open" doc:"Dead letters that have not been redriven, whatever the filter"`
 	Coverage
 }
 
@@ -106,7 +111,7 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 	if err != nil {
 		return letterPage{}, err
 	}
-	out := letterPage{Letters: []dlq.DeadLetter{}, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
+	out := letterPage{Letters: []deadLetter{}, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
 	for _, s := range stores.List {
 		out.Open += s.Open
 	}
@@ -125,7 +130,7 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 				return dlq.Stop
 			}
 			if f.Match(l) {
-				out.Letters = append(out.Letters, l.JSON())
+				out.Letters = append(out.Letters, deadLetter{l.JSON(), stat.IDString(l.Envelope.ProducerID)})
 				size += sizeOf(l.Key, l.Value, l.Properties)
 			}
 			return nil

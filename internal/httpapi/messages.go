@@ -9,6 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // findTime is how long one find request searches before it returns a continuation token.
@@ -141,6 +142,7 @@ type groupTrace struct {
 	State       string `json:"state"`
 	Paused      bool   `json:"paused,omitempty"`
 	Member      uint64 `json:"member,omitempty"`
+	MemberStr   string `json:"member_str,omitempty" doc:"member in decimal; the number may exceed 2^53"`
 	Addr        string `json:"addr,omitempty"`
 	Failures    int    `json:"failures,omitempty"`
 	LastFailure string `json:"last_failure,omitempty"`
@@ -152,7 +154,9 @@ func trace(ctx context.Context, c *client.Client, in *traceInput) (messageTrace,
 	t, err := c.Trace(ctx, in.Topic, in.Partition, in.Sequence, client.TraceOptions{Group: in.Group})
 	out := messageTrace{StoredAt: msgjson.Time(t.StoredAt), DueAt: msgjson.Time(t.DueAt), Removed: t.Removed, Groups: []groupTrace{}, Omitted: t.Omitted}
 	for _, g := range t.Groups {
-		out.Groups = append(out.Groups, groupTrace{g.Group, g.State.String(), g.Paused, g.Member, g.Addr, g.Failures, g.LastFailure, msgjson.Time(g.At), g.DeadLetter})
+		out.Groups = append(out.Groups, groupTrace{
+			g.Group, g.State.String(), g.Paused, g.Member, stat.IDString(g.Member), g.Addr, g.Failures, g.LastFailure, msgjson.Time(g.At), g.DeadLetter,
+		})
 	}
 	return out, err
 }

@@ -33,6 +33,7 @@ var invalidInput = []error{client.ErrKeyTooLarge, client.ErrValueTooLarge, clien
 // problemOf maps an error to a response. A refusal by the broker has the name of its error code as the title.
 func problemOf(err error) *huma.ErrorModel {
 	var known *huma.ErrorModel
+	var refusal *client.Error
 	code, refused := protocol.CodeOf(err)
 	switch {
 	case errors.As(err, &known):
@@ -43,6 +44,8 @@ func problemOf(err error) *huma.ErrorModel {
 		return problem(http.StatusNotFound, "%v", err)
 	case errors.As(err, new(dlq.Refusal)):
 		return problem(http.StatusConflict, "%v", err)
+	case errors.Is(err, client.ErrInvalidGroupSettings) && errors.As(err, &refusal):
+		return problem(http.StatusUnprocessableEntity, "%s", refusal.Message)
 	case refused:
 		p := problem(statusOf(code), "%s", strings.TrimSuffix(err.Error(), ": "+code.Error()))
 		p.Title = code.Name()

@@ -115,6 +115,7 @@ type GroupSettings struct {
 // Member is a member of a Group, and an element of /groups/NAME.
 type Member struct {
 	Member          uint64 `json:"member"`
+	MemberStr       string `json:"member_str,omitempty" doc:"member in decimal; the number may exceed 2^53"`
 	AssignmentEpoch uint32 `json:"assignment_epoch"`
 	OwnershipEpoch  uint64 `json:"ownership_epoch"`
 	Lag             uint64 `json:"lag"`
@@ -130,6 +131,7 @@ type Member struct {
 type GroupPartition struct {
 	Partition      int    `json:"partition"`
 	Member         uint64 `json:"member"`
+	MemberStr      string `json:"member_str,omitempty" doc:"member in decimal, unless it is 0; the number may exceed 2^53"`
 	OwnershipEpoch uint64 `json:"ownership_epoch"`
 	Installed      bool   `json:"installed"`
 	AckFloor       uint64 `json:"ack_floor"`

@@ -84,13 +84,13 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 	for _, m := range g.Members {
 		v.Members = append(v.Members, Member{
 			Member: m.ID, AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch, Lag: m.Lag, InstalledEpoch: m.InstalledEpoch,
-			Connected: m.Connected, Addr: m.Addr, InFlight: m.InFlight,
+			Connected: m.Connected, Addr: m.Addr, InFlight: m.InFlight, MemberStr: stat.IDString(m.ID),
 		})
 	}
 	for i, p := range g.Parts {
 		part := GroupPartition{
 			Partition: i, Member: p.Member, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed,
-			AckFloor: p.AckFloor, LastSeq: p.LastSeq, Lag: p.Lag, InFlight: p.InFlight,
+			AckFloor: p.AckFloor, LastSeq: p.LastSeq, Lag: p.Lag, InFlight: p.InFlight, MemberStr: stat.IDString(p.Member),
 		}
 		for _, r := range p.Unsettled {
 			part.Unsettled = append(part.Unsettled, Range{First: uint64(r.First), Last: uint64(r.Last)})
