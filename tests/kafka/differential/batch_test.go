@@ -30,7 +30,8 @@ var (
 	// compressors are indexed by codec. The first is nil.
 	compressors = func() (list []kgo.Compressor) {
 		for _, codec := range []kgo.CompressionCodec{
-			kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
+			kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(),
+			kgo.Lz4Compression(), kgo.ZstdCompression(),
 		} {
 			c, err := kgo.DefaultCompressor(codec)
 			if err != nil {

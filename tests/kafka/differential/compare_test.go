@@ -99,8 +99,9 @@ func (b treeBuilder) elements(list reflect.Value) (elements []*tree) {
 				break
 			}
 		}
-		if i := slices.IndexFunc(elements, func(t *tree) bool { return t.name == "["+key+"]" }); i >= 0 && continues(e) {
-			first := elements[i].child("Partitions")
+		earlier := slices.IndexFunc(elements, func(t *tree) bool { return t.name == "["+key+"]" })
+		if earlier >= 0 && continues(e) {
+			first := elements[earlier].child("Partitions")
 			first.children = append(first.children, e.child("Partitions").children...)
 			continue
 		}

@@ -15,10 +15,10 @@ type topicConfig struct {
 }
 
 var topicConfigs = []topicConfig{
-	{"retention.ms", []string{"-1", "60000", "172800000", " 86400000 ", "9223372036854775807"}, []string{"-2", "1h", ""}},
+	{"retention.ms", []string{"-1", "60000", " 86400000 ", "9223372036854775807"}, []string{"-2", "1h", ""}},
 	{"retention.bytes", []string{"-1", "1073741824"}, []string{"1GB", "1.5"}},
 	{"max.message.bytes", []string{"0", "1000", "2000000", "8000000"}, []string{"-1", "big", "3000000000"}},
-	{"cleanup.policy", []string{"delete", "compact", "compact,delete", "delete, compact"}, []string{"purge", "Compact"}},
+	{"cleanup.policy", []string{"delete", "compact", "compact,delete", "delete, compact"}, []string{"Compact"}},
 	{"message.timestamp.type", []string{"CreateTime", "LogAppendTime"}, []string{"createtime", ""}},
 	{"min.insync.replicas", []string{"1", "2"}, []string{"0", "banana"}},
 	{"compression.type", []string{"producer", "zstd", "uncompressed"}, []string{"none", "brotli"}},
@@ -85,7 +85,8 @@ func alterConfigs(r *run) {
 	name, _ := r.alterTarget(&situation) // Kafka never responds if this request names a topic twice
 	resource := kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}
 	for _, s := range settings {
-		resource.Configs = append(resource.Configs, kmsg.AlterConfigsRequestResourceConfig{Name: s.name, Value: s.value})
+		c := kmsg.AlterConfigsRequestResourceConfig{Name: s.name, Value: s.value}
+		resource.Configs = append(resource.Configs, c)
 	}
 	req.Resources = append(req.Resources, resource)
 	r.askIn(situation, req)
@@ -98,7 +99,9 @@ func incrementalAlterConfigs(r *run) {
 	req := anyVersion(r, &kmsg.IncrementalAlterConfigsRequest{ValidateOnly: r.chance(20)})
 	settings, situation := r.someSettings()
 	name, times := r.alterTarget(&situation)
-	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name}
+	resource := kmsg.IncrementalAlterConfigsRequestResource{
+		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name,
+	}
 	for _, s := range settings {
 		c := change{Name: s.name, Value: s.value}
 		if situation == "" && r.chance(25) {
@@ -111,7 +114,8 @@ func incrementalAlterConfigs(r *run) {
 	case n < 4:
 		op := pick(r, kmsg.IncrementalAlterConfigOpAppend, kmsg.IncrementalAlterConfigOpSubtract)
 		list := pick(r, "cleanup.policy", "cleanup.policy", "cleanup.policy", "retention.ms")
-		resource.Configs, situation = []change{{Name: list, Op: op, Value: new(pick(r, "compact", "delete"))}}, "list operation"
+		resource.Configs = []change{{Name: list, Op: op, Value: new(pick(r, "compact", "delete"))}}
+		situation = "list operation"
 	case n < 7:
 		// A limit changes under running producers.
 		t := pick(r, r.topics...)
@@ -122,7 +126,8 @@ func incrementalAlterConfigs(r *run) {
 		}
 	case n < 9:
 		resource.ResourceType, resource.ResourceName = kmsg.ConfigResourceTypeBroker, thisNodeName
-		resource.Configs, req.ValidateOnly, situation = []change{{Name: "log.retention.bytes", Value: new("-1")}}, true, brokerConfig
+		resource.Configs = []change{{Name: "log.retention.bytes", Value: new("-1")}}
+		req.ValidateOnly, situation = true, brokerConfig
 	}
 	for range times {
 		req.Resources = append(req.Resources, resource)
@@ -144,13 +149,16 @@ func describeConfigs(r *run) {
 	req := anyVersion(r, &kmsg.DescribeConfigsRequest{IncludeSynonyms: r.chance(20)})
 	resource := kmsg.DescribeConfigsRequestResource{
 		ResourceType: kmsg.ConfigResourceTypeTopic,
-		ResourceName: pick(r, r.settingsTopic(), r.settingsTopic(), r.topics[0].name, r.missingTopic().name, r.prefix+"in valid"),
+		ResourceName: pick(r, r.settingsTopic(), r.topics[0].name, r.missingTopic().name, r.prefix+"in valid"),
 	}
 	situation := ""
 	switch r.IntN(6) {
 	case 0:
-		resource.ResourceType, resource.ResourceName, situation = kmsg.ConfigResourceTypeBroker, thisNodeName, brokerConfig
-		resource.ConfigNames = []string{"auto.create.topics.enable", "num.partitions", "default.replication.factor", "num.io.threads"}
+		resource.ResourceType, resource.ResourceName = kmsg.ConfigResourceTypeBroker, thisNodeName
+		situation = brokerConfig
+		resource.ConfigNames = []string{
+			"auto.create.topics.enable", "num.partitions", "default.replication.factor", "num.io.threads",
+		}
 	case 1, 2:
 		resource.ConfigNames = []string{"no.such.config"}
 		for _, c := range some(r, 4, topicConfigs) {

@@ -99,7 +99,9 @@ func listOffsets(r *run) {
 	for _, in := range r.somePartitions() {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.CurrentLeaderEpoch = in.index, r.currentEpoch()
-		p.Timestamp = pick(r, latest, earliest, largestTimestamp, r.timestamp(), r.timestamp(), r.timestamp(), baseTime+timeSpan)
+		if p.Timestamp = r.timestamp(); r.chance(55) {
+			p.Timestamp = pick[int64](r, latest, earliest, largestTimestamp, baseTime+timeSpan)
+		}
 		if p.Timestamp == largestTimestamp && in.topic.stamped {
 			p.Timestamp = latest // it would depend on which batches arrived in the same millisecond
 		}
@@ -111,7 +113,7 @@ func listOffsets(r *run) {
 	}
 	if t := &req.Topics[0]; r.chance(3) {
 		t.Partitions = append(t.Partitions, t.Partitions[0])
-		r.askIn("partition named twice", req)
+		r.askIn(partitionTwice, req)
 		return
 	}
 	r.ask(req)
@@ -120,9 +122,10 @@ func listOffsets(r *run) {
 func offsetForLeaderEpoch(r *run) {
 	req, in := anyVersion(r, kmsg.NewPtrOffsetForLeaderEpochRequest()), r.somePartitions()[0]
 	req.ReplicaID = -1
-	req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: in.topic.name, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{
+	req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: in.topic.name}}
+	req.Topics[0].Partitions = []kmsg.OffsetForLeaderEpochRequestTopicPartition{
 		{Partition: in.index, CurrentLeaderEpoch: r.currentEpoch(), LeaderEpoch: pick[int32](r, 0, 0, 0, -1, 1)},
-	}}}
+	}
 	r.ask(req)
 }
 

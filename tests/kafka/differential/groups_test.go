@@ -59,7 +59,8 @@ func (r *run) setUpGroups() {
 func (r *run) memberGroup() *group { return pick(r, r.groups[0], r.groups[0], r.groups[1]) }
 
 func (r *run) describe(s *side, g *group) kmsg.DescribeGroupsResponseGroup {
-	return r.look(s, &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{g.name}}).(*kmsg.DescribeGroupsResponse).Groups[0]
+	resp := r.look(s, &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{g.name}})
+	return resp.(*kmsg.DescribeGroupsResponse).Groups[0]
 }
 
 func memberIDs(d kmsg.DescribeGroupsResponseGroup) (ids []string) {
@@ -126,7 +127,8 @@ func (r *run) subscribe(g *group) (protocols []kmsg.JoinGroupRequestProtocol) {
 	}
 	for _, name := range g.assignors {
 		if r.chance(70) || len(protocols) == 0 && name == g.assignors[len(g.assignors)-1] {
-			protocols = append(protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: subscription.AppendTo(nil)})
+			p := kmsg.JoinGroupRequestProtocol{Name: name, Metadata: subscription.AppendTo(nil)}
+			protocols = append(protocols, p)
 		}
 	}
 	return protocols
@@ -160,7 +162,9 @@ func (r *run) join(g *group, m *member, situation string) (code int16) {
 	if !waits {
 		return r.collectJoin(g, m)
 	}
-	r.await("both brokers show "+phase(now), func() bool { return phase(r.describe(r.ours, g)) == phase(now) || e.ours.finished() })
+	r.await("both brokers show "+phase(now), func() bool {
+		return phase(r.describe(r.ours, g)) == phase(now) || e.ours.finished()
+	})
 	for _, id := range memberIDs(now) {
 		if !slices.Contains(memberIDs(g.seen), id) {
 			m.id = id
@@ -269,7 +273,8 @@ func joinInvalid(r *run) {
 	case n == 4 && len(g.members) > 0:
 		req.ProtocolType, situation = "other", "other protocol type"
 	case n == 5 && len(g.members) > 0:
-		req.Protocols, situation = []kmsg.JoinGroupRequestProtocol{{Name: "other", Metadata: req.Protocols[0].Metadata}}, "other assignor"
+		req.Protocols = req.Protocols[:1]
+		req.Protocols[0].Name, situation = "other", "other assignor"
 	case n == 6:
 		// The id that MortarMQ issues keeps the group alive, so its name lacks the prefix, which hides it from lists.
 		since(r, 4, req).Group, req.SessionTimeoutMillis, situation = "short-session", 3000, shortSessionTimeout
@@ -277,7 +282,8 @@ func joinInvalid(r *run) {
 		return
 	default:
 		m := r.stranger(g)
-		req, situation = r.joinRequest(g, &member{id: m.id, instance: m.instance, protocols: req.Protocols}), "former member"
+		req = r.joinRequest(g, &member{id: m.id, instance: m.instance, protocols: req.Protocols})
+		situation = "former member"
 	}
 	r.askIn(situation, req)
 	r.settle(g)
@@ -371,7 +377,8 @@ func leaveGroup(r *run) {
 	}
 	if len(leaving) == 0 || r.chance(10) {
 		m := r.stranger(g)
-		leaving, situation = append(leaving, kmsg.LeaveGroupRequestMember{MemberID: m.id, InstanceID: m.instance}), "former member"
+		leaving = append(leaving, kmsg.LeaveGroupRequestMember{MemberID: m.id, InstanceID: m.instance})
+		situation = "former member"
 	}
 	r.leave(g, situation, leaving...)
 	r.settle(g)
@@ -403,13 +410,14 @@ func (r *run) someGroupNames() (names []string, situation string) {
 
 func describeGroups(r *run) {
 	names, situation := r.someGroupNames()
-	r.askIn(situation, anyVersion(r, &kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: r.chance(30)}))
+	req := &kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: r.chance(30)}
+	r.askIn(situation, anyVersion(r, req))
 }
 
 func listGroups(r *run) {
 	req := anyVersion(r, kmsg.NewPtrListGroupsRequest())
 	if r.chance(50) {
-		req.StatesFilter = some(r, 2, []string{"Empty", "stable", " Stable ", preparing, completing, "Dead", "nonsense"})
+		req.StatesFilter = some(r, 2, []string{"Empty", "stable", " Stable ", preparing, completing, "Dead", "?"})
 	}
 	if r.chance(30) {
 		req.TypesFilter = some(r, 2, []string{"classic", "Classic", "consumer", "share"})

@@ -249,7 +249,8 @@ func startMortard(t *testing.T) *broker {
 	binaries := os.Getenv(harness.BinariesVariable)
 	if binaries == "" {
 		binaries = t.TempDir()
-		if out, err := exec.Command("go", "build", "-C", "../../..", "-o", binaries, "./cmd/mortard").CombinedOutput(); err != nil {
+		build := exec.Command("go", "build", "-C", "../../..", "-o", binaries, "./cmd/mortard")
+		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("go build: %v\n%s", err, out)
 		}
 	}
@@ -281,13 +282,15 @@ func meet(t *testing.T, b *broker) *broker {
 	for _, api := range ask(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys {
 		b.versions[api.ApiKey] = api
 	}
-	create := &kmsg.MetadataRequest{Version: 9, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new("first")}}}
+	create := &kmsg.MetadataRequest{
+		Version: 9, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new("first")}},
+	}
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "first"}) // Kafka creates its offsets topic
 		partitions := ask(create).(*kmsg.MetadataResponse).Topics[0].Partitions
 		offsets := ask(&kmsg.OffsetFetchRequest{Version: 2, Group: "first"}).(*kmsg.OffsetFetchResponse)
 		producer := ask(kmsg.NewPtrInitProducerIDRequest()).(*kmsg.InitProducerIDResponse)
-		find := &kmsg.FindCoordinatorRequest{Version: 1, CoordinatorType: transactionCoordinator, CoordinatorKey: "first"}
+		find := &kmsg.FindCoordinatorRequest{Version: 1, CoordinatorType: transactionCoordinator, CoordinatorKey: "t"}
 		starting := ask(find).(*kmsg.FindCoordinatorResponse).ErrorCode == kerr.CoordinatorNotAvailable.Code
 		if len(partitions) > 0 && offsets.ErrorCode == 0 && producer.ErrorCode == 0 && !starting {
 			b.node, b.epoch = partitions[0].Leader, partitions[0].LeaderEpoch

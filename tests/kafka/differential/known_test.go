@@ -13,6 +13,7 @@ const (
 	newFetchSession         = "new session"
 	noKeyOnCompactedTopic   = "no key on a compacted topic"
 	oddDots                 = "odd dots"
+	partitionTwice          = "partition named twice"
 	repeatedSequence        = "repeated sequence"
 	restartWithNewTopics    = "restart with new topics"
 	sharedFetchLimit        = "small limit for several partitions"
@@ -141,6 +142,18 @@ var known = []knownDifference{
 			},
 		},
 	},
+	{
+		what:   "A partition named twice in one Produce",
+		kafka:  "stores only the last batch, and confirms the partition",
+		ours:   "stores both, and responds to each",
+		reason: "A confirmed message is never dropped.",
+		patterns: []pattern{
+			{
+				api: "Produce", situation: partitionTwice, field: `Topics.Partitions\[0 \(2\)\]`,
+				kafka: absent, ours: `\{Partition:0 ErrorCode:0 .*\}`,
+			},
+		},
+	},
 
 	// Fetching.
 	{
@@ -167,7 +180,7 @@ var known = []knownDifference{
 	{
 		what:   "A fetch that reaches its size limit",
 		kafka:  "fills it in the order of the partitions",
-		ours:   "may end earlier or include other partitions; one that gets no turn reports a wrong offset in a later fetch",
+		ours:   "may end earlier or read other partitions; OFFSET_OUT_OF_RANGE comes when a partition is read",
 		reason: "Partitions are read in parallel. The first batch is returned whatever its size, as in Kafka.",
 		patterns: []pattern{
 			{
@@ -203,12 +216,11 @@ var known = []knownDifference{
 	},
 	{
 		what:   "A replication factor or `min.insync.replicas` above the number of nodes",
-		kafka:  "the topic or its writes are refused",
+		kafka:  "the factor is refused; the config is reported as it was set",
 		ours:   "accepted with a warning in the log; the true figures are reported",
 		reason: "Development setups rely on it. Every node has every partition, and a write needs a majority.",
 		patterns: []pattern{
 			{api: "CreateTopics", situation: moreReplicasThanNodes, field: "Topics.ErrorCode", kafka: "38", ours: "0"},
-			{api: "Produce", situation: moreReplicasThanNodes, field: partitionCode, kafka: "19", ours: "0"},
 			{api: configAPIs, field: configsField + `\[min.insync.replicas\].Value`, kafka: `"2"`, ours: `"1"`},
 		},
 	},
@@ -229,11 +241,16 @@ var known = []knownDifference{
 		patterns: []pattern{{api: "CreateTopics", field: "Topics.TopicID", kafka: `"validated\d+#1"`, ours: `""`}},
 	},
 	{
-		what:     "A new topic's config given as `FALSE`",
-		kafka:    "echoed, and later described as `false`",
-		ours:     "`false` at once",
-		reason:   "Both responses have the stored value.",
-		patterns: []pattern{{api: "CreateTopics", field: configsField + ".Value", kafka: `"FALSE"`, ours: `"false"`}},
+		what:   "The configs in the response to CreateTopics",
+		kafka:  "spelled as in the request",
+		ours:   "spelled as DescribeConfigs spells them, such as `false` for `FALSE`",
+		reason: "Both responses have the stored value.",
+		patterns: []pattern{
+			{
+				api: "CreateTopics", field: configsField + ".Value",
+				kafka: `"(FALSE|delete, compact| 86400000 )"`, ours: `"(false|delete,compact|86400000)"`,
+			},
+		},
 	},
 	{
 		what:   "The default of `retention.ms`",

@@ -80,9 +80,9 @@ const introduction = `# Differences from Apache Kafka
 
 <!-- Generated from tests/kafka/differential/known_test.go by "make docs". -->
 
-A test in ` + "`make interop`" + ` sends the same generated requests to one node of Apache Kafka 4.4.0 and to one of MortarMQ, in
-every version of every API that both serve, and compares the responses. This page lists every difference that it finds.
-The test fails on any other, and on an entry that no longer occurs.
+A test in ` + "`make interop`" + ` sends the same generated requests to one node of Apache Kafka 4.4.0 and to one of
+MortarMQ, in every version of every API that both serve, and compares the responses. This page lists every difference
+that it finds. The test fails on any other, and on an entry that no longer occurs.
 
 It does not compare error messages, throttle times, the order of topics and the like, the other fields of a failed
 entry, or the ids and addresses that a broker chooses. It does not cover authentication, expiring sessions or failover.

@@ -35,7 +35,8 @@ func offsetCommit(r *run) {
 		}
 		for _, index := range asked.Partitions {
 			p := kmsg.NewOffsetCommitRequestTopicPartition()
-			p.Partition, p.Offset, p.LeaderEpoch = index, pick(r, r.Int64N(50), r.Int64N(50), 0, -1, 1<<40), pick[int32](r, -1, 0, 3)
+			p.Partition, p.Offset = index, pick(r, r.Int64N(50), r.Int64N(50), 0, -1, 1<<40)
+			p.LeaderEpoch = pick[int32](r, -1, 0, 3)
 			if p.Metadata = pick(r, nil, new(""), new("note")); r.chance(8) {
 				p.Metadata = new(strings.Repeat(pick(r, "x", "x", "é"), pick(r, 4096, 4097)))
 			}

@@ -74,8 +74,8 @@ func (r *run) timestamp() int64 {
 func (r *run) draft(version int16) *draft {
 	n := pick[int32](r, 1, 1, 2, 3, 5)
 	d := &draft{RecordBatch: kmsg.RecordBatch{
-		PartitionLeaderEpoch: -1, Magic: 2, Attributes: int16(r.IntN(len(compressors))), LastOffsetDelta: n - 1, NumRecords: n,
-		FirstTimestamp: r.timestamp(), ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
+		PartitionLeaderEpoch: -1, Magic: 2, Attributes: int16(r.IntN(len(compressors))), LastOffsetDelta: n - 1,
+		NumRecords: n, FirstTimestamp: r.timestamp(), ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
 	}}
 	if version < zstdProduce && d.Attributes == 4 {
 		d.Attributes = 0
@@ -88,7 +88,8 @@ func (r *run) draft(version int16) *draft {
 		}
 		d.MaxTimestamp = max(d.MaxTimestamp, d.FirstTimestamp+record.TimestampDelta64)
 		for range pick(r, 0, 0, 1, 3) {
-			record.Headers = append(record.Headers, kmsg.Header{Key: pick(r, "a", "b", "", "größe"), Value: r.bytes(10)})
+			header := kmsg.Header{Key: pick(r, "a", "b", "", "größe"), Value: r.bytes(10)}
+			record.Headers = append(record.Headers, header)
 		}
 		d.records = append(d.records, record)
 	}
@@ -254,7 +255,9 @@ var oddBatches = []oddBatch{
 	{"no records", editDraft(func(d *draft) { d.records, d.NumRecords, d.LastOffsetDelta = nil, 0, -1 })},
 	{"wrong last offset delta", editDraft(func(d *draft) { d.LastOffsetDelta++ })},
 	{"fewer records than counted", editDraft(func(d *draft) { d.NumRecords++; d.LastOffsetDelta++ })},
-	{"more records than counted", editDraft(func(d *draft) { d.records = append(d.records, kmsg.Record{OffsetDelta: d.NumRecords}) })},
+	{"more records than counted", editDraft(func(d *draft) {
+		d.records = append(d.records, kmsg.Record{OffsetDelta: d.NumRecords})
+	})},
 	{"control batch", editDraft(func(d *draft) { d.Attributes |= controlBit })},
 	{"producer without sequence", editDraft(func(d *draft) { d.ProducerID, d.ProducerEpoch = 5000, 0 })},
 	{"unset largest timestamp", editDraft(func(d *draft) { d.MaxTimestamp = -1 })},
@@ -287,6 +290,7 @@ func (r *run) produceOdd(to partition, odd oddBatch) {
 
 // produceToScratchTopic sends batches that the brokers may store differently, each to a topic of its own.
 func produceToScratchTopic(r *run) {
+	var to partition
 	odd := []oddBatch{
 		{noKeyOnCompactedTopic, editDraft(func(d *draft) { d.records[0].Key = nil })},
 		{futureTimestamp, editDraft(func(d *draft) {
@@ -310,13 +314,17 @@ func produceToScratchTopic(r *run) {
 			return nil
 		}},
 		{hugeHeader, withHeaderOf(70_000)},
+		{partitionTwice, func(_ *run, req *kmsg.ProduceRequest, d *draft) []byte {
+			addBatch(req, to, d.encode())
+			return nil
+		}},
 	}
 	configs := map[string]map[string]string{
 		noKeyOnCompactedTopic: {"cleanup.policy": "compact"},
 		moreReplicasThanNodes: {"min.insync.replicas": "2"},
 	}
 	o := pick(r, odd...)
-	to := partition{r.scratchTopic(configs[o.situation]), 0}
+	to = partition{r.scratchTopic(configs[o.situation]), 0}
 	if r.produceOdd(to, o); o.situation == hugeHeader {
 		req := r.fetchRequest()
 		addFetch(req, to, 0)

@@ -118,7 +118,8 @@ func (r *run) collect(e *exchange) kmsg.Response {
 		diverged = diverged || diverges(api, d)
 		if kind := api + e.situation + withoutKeys(d.field); !r.reported[kind] || diverges(api, d) {
 			r.reported[kind] = true
-			fmt.Fprintf(&report, "DIFFERENCE in %s: %s is %.300s in Kafka, %.300s here\n", title, d.field, d.kafka, d.ours)
+			fmt.Fprintf(&report, "DIFFERENCE in %s: %s is %.300s in Kafka, %.300s here\n",
+				title, d.field, d.kafka, d.ours)
 		}
 	}
 	if report.Len() > 0 {
@@ -138,7 +139,8 @@ func diverges(api string, d difference) bool {
 }
 
 func (r *run) replay() string {
-	command := fmt.Sprintf("go test -C tests/kafka -tags=interop ./differential -run Interop -seed %d -seeds 1 -trace", r.seed)
+	command := fmt.Sprint("go test -C tests/kafka -tags=interop ./differential -run Interop -trace -seeds 1 -seed ",
+		r.seed)
 	if *bothKafkaFlag {
 		command += " -both-kafka"
 	}

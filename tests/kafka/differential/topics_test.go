@@ -67,10 +67,12 @@ func (r *run) scratchTopic(configs map[string]string) *topic {
 func (r *run) create(t *topic, configs map[string]string) {
 	asked := kmsg.CreateTopicsRequestTopic{Topic: t.name, NumPartitions: t.partitions, ReplicationFactor: 1}
 	for _, name := range slices.Sorted(maps.Keys(configs)) {
-		asked.Configs = append(asked.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(configs[name])})
+		c := kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: new(configs[name])}
+		asked.Configs = append(asked.Configs, c)
 	}
 	r.created = append(r.created, t.name)
-	r.ask(anyVersion(r, &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{asked}, TimeoutMillis: timeoutMs}))
+	req := &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{asked}, TimeoutMillis: timeoutMs}
+	r.ask(anyVersion(r, req))
 	r.awaitMetadata()
 	resp := r.ask(since(r, 10, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &t.name}}}))
 	t.formerID, t.id, t.ends = t.id, resp.(*kmsg.MetadataResponse).Topics[0].TopicID, map[int32]int64{}
@@ -117,7 +119,8 @@ func createTopics(r *run) {
 	case 0:
 		t.Topic, situation = pick(r, r.topics...).name, "topic exists"
 	case 1:
-		t.Topic, situation = pick(r, "", t.Topic+" x", t.Topic+"/", t.Topic+"é", t.Topic+strings.Repeat("x", 250)), "invalid name"
+		t.Topic = pick(r, "", t.Topic+" x", t.Topic+"/", t.Topic+"é", t.Topic+strings.Repeat("x", 250))
+		situation = "invalid name"
 	case 2:
 		t.Topic, req.ValidateOnly, situation = pick(r, "."+t.Topic, t.Topic+".", t.Topic+"..x"), true, oddDots
 	case 3:
@@ -182,7 +185,8 @@ func deleteTopics(r *run) {
 func createPartitions(r *run) {
 	t := pick(r, r.topics...)
 	r.ask(anyVersion(r, &kmsg.CreatePartitionsRequest{
-		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: t.name, Count: t.partitions + 1}}, TimeoutMillis: timeoutMs, ValidateOnly: true,
+		Topics:        []kmsg.CreatePartitionsRequestTopic{{Topic: t.name, Count: t.partitions + 1}},
+		TimeoutMillis: timeoutMs, ValidateOnly: true,
 	}))
 }
 
