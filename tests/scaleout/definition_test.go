@@ -130,7 +130,8 @@ func TestInteropScaleOut_AnIdleStoreKeepsOneWatchAndOneLogin(t *testing.T) {
 		defer resp.Body.Close()
 		text, err := io.ReadAll(resp.Body)
 		check(t, err)
-		return string(regexp.MustCompile(`grpc_server_started_total\{grpc_method="` + method + `".* (\d+)`).FindSubmatch(text)[1])
+		counter := regexp.MustCompile(`grpc_server_started_total\{grpc_method="` + method + `".* (\d+)`)
+		return string(counter.FindSubmatch(text)[1])
 	}
 	store, err := etcdstore.Open(ctx, etcdstore.Config{Endpoints: []string{etcd.addr}, User: "root", Password: "password"})
 	check(t, err)
