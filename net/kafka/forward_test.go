@@ -139,6 +139,26 @@ func TestFollower_ClosesConnectionsWhileItIsRefilled(t *testing.T) {
 	f.dial().expectClosed("a new connection")
 }
 
+func TestMetadata_LeavesClientsAWayToTheOtherNodes(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		leader          int
+		peers           []Peer
+		brokers, inSync int
+	}{
+		"a follower lags":   {0, []Peer{{1, true, true}, {2, true, false}}, 2, 2},
+		"after an election": {0, []Peer{{1, true, false}, {2, false, false}}, 2, 2},
+		"cut off":           {-1, []Peer{{1, false, false}, {2, false, false}}, 3, 1},
+	} {
+		c := &conn{s: &Server{opts: Options{Cluster: &fakeCluster{peers: tc.peers}}}}
+		c.s.endpoints.Store(&[]endpoint{{0, 1, "a"}, {1, 1, "b"}, {2, 1, "c"}})
+		c.View.Leader = tc.leader
+		if p := c.placement(); len(p.brokers) != tc.brokers || len(p.inSync) != tc.inSync {
+			t.Errorf("%s: %+v", name, p)
+		}
+	}
+}
+
 func TestServeForwarded_DeclinesAnythingButAForwardedRequestOfAKnownUser(t *testing.T) {
 	b := startBroker(t, withUsers())
 	root, _ := b.kafka.opts.Access.Authenticate([]byte("root"), access.Origin{Addr: "127.0.0.1:1"})

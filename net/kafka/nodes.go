@@ -30,16 +30,28 @@ type Peer struct {
 }
 
 // offline returns the ids of the nodes that are unreachable or not current. The leader is never among them.
-func (s *Server) offline(leader int) (ids []int32) {
+//
+// Followers report themselves current only a moment after an election, which is just when clients ask. A client that
+// learned of no other broker could not outlive the leader, so connected nodes count while too few are current.
+func (s *Server) offline(leader int) []int32 {
 	if s.opts.Cluster == nil {
 		return nil
 	}
-	for _, p := range s.opts.Cluster.Peers() {
-		if p.ID != leader && (!p.Connected || !p.Current) {
-			ids = append(ids, int32(p.ID))
+	var unreachable, lagging []int32
+	peers := s.opts.Cluster.Peers()
+	for _, p := range peers {
+		switch {
+		case p.ID == leader:
+		case !p.Connected:
+			unreachable = append(unreachable, int32(p.ID))
+		case !p.Current:
+			lagging = append(lagging, int32(p.ID))
 		}
 	}
-	return ids
+	if 2*(len(unreachable)+len(lagging)) > len(peers) {
+		return unreachable
+	}
+	return append(unreachable, lagging...)
 }
 
 // placement is where every partition is at one moment. A response takes it once, so that its parts agree.
@@ -52,8 +64,13 @@ func (c *conn) placement() placement {
 	p := placement{offline: c.s.offline(c.View.Leader)}
 	for _, n := range c.endpoints() {
 		p.replicas = append(p.replicas, n.id)
-		if !slices.Contains(p.offline, n.id) {
-			p.brokers, p.inSync = append(p.brokers, n), append(p.inSync, n.id)
+		online := !slices.Contains(p.offline, n.id)
+		if online {
+			p.inSync = append(p.inSync, n.id)
+		}
+		// A node without a leader may be the one that is cut off, and must not keep its clients from the others.
+		if online || c.View.Leader < 0 {
+			p.brokers = append(p.brokers, n)
 		}
 	}
 	return p

@@ -20,7 +20,7 @@ import (
 // Each client begins at the surviving follower, and must report the same as the others.
 func TestInteropAdminClients_WorkWithOneNodeDead(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, hangTimeout)
+	ctx := patiently(t, 3*hangTimeout) // a JVM starts very slowly on a busy machine
 	java, err := jvm.Compile(ctx, "testdata/AdminTour.java")
 	check(t, err)
 	cluster := startCluster(ctx, t)

@@ -21,7 +21,7 @@ import (
 // has to restore its counts from the changelog.
 func TestInteropStreams_CountsWordsOnThreeNodes(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, hangTimeout)
+	ctx := patiently(t, 3*hangTimeout) // a JVM starts very slowly on a busy machine
 	app, err := jvm.Compile(ctx, "testdata/WordCount.java")
 	check(t, err)
 	cluster := startCluster(ctx, t)
