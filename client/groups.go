@@ -55,6 +55,12 @@ type ResetOptions struct {
 type CursorMove struct {
 	Partition uint16
 	From, To  uint64
+}
+
+// ResetReport is a CursorMove with what it does to delayed messages.
+type ResetReport struct {
+	Partition uint16
+	From, To  uint64
 	// KeptDelayed counts the delayed messages up to To that the group will still get, and DroppedDelayed those that it was
 	// waiting for and will not get.
 	KeptDelayed, DroppedDelayed uint64
@@ -67,10 +73,20 @@ type CursorMove struct {
 //
 // On a spread topic it returns the moves in the replica groups that succeeded, and a *ShareError for each of the others.
 func (c *Client) ResetGroup(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]CursorMove, error) {
+	reports, err := c.ResetGroupReport(ctx, topic, group, target, opts)
+	var moves []CursorMove
+	for _, r := range reports {
+		moves = append(moves, CursorMove{r.Partition, r.From, r.To})
+	}
+	return moves, err
+}
+
+// ResetGroupReport is ResetGroup, and also tells how many delayed messages are kept or dropped.
+func (c *Client) ResetGroupReport(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]ResetReport, error) {
 	if err := validateGroup(topic, group); err != nil {
 		return nil, fmt.Errorf("reset: %w", err)
 	}
-	var moves []CursorMove
+	var moves []ResetReport
 	r, err := c.plainOrRoute(ctx, topic, func(ctx context.Context) (err error) {
 		moves, err = c.resetLocal(ctx, topic, group, target, opts)
 		return err
@@ -81,7 +97,7 @@ func (c *Client) ResetGroup(ctx context.Context, topic, group string, target Res
 	return moves, err
 }
 
-func (c *Client) resetLocal(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]CursorMove, error) {
+func (c *Client) resetLocal(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]ResetReport, error) {
 	m := protocol.Declare{
 		Topic: []byte(topic), Group: []byte(group), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
 		Reset: protocol.Reset{To: target.to, Value: target.value, Partition: protocol.AnyPartition},
@@ -113,10 +129,10 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	if err != nil {
 		return nil, fmt.Errorf("reset group %q of topic %q: %w", group, topic, err)
 	}
-	moves := make([]CursorMove, len(r.Positions))
+	moves := make([]ResetReport, len(r.Positions))
 	for i, p := range r.Positions {
 		p.Uncounted = p.Uncounted || counts && !r.Counted && p.To > p.From
-		moves[i] = CursorMove(p)
+		moves[i] = ResetReport(p)
 	}
 	return moves, nil
 }

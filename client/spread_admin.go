@@ -71,7 +71,7 @@ func hadPartitions(r *Route, n uint16) bool {
 }
 
 // resetSpread is ResetGroup on a spread topic.
-func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target ResetTarget, opts ResetOptions) ([]CursorMove, error) {
+func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target ResetTarget, opts ResetOptions) ([]ResetReport, error) {
 	only := -1
 	if opts.OnePartition {
 		share, local, ok := r.Locate(int(opts.Partition))
@@ -81,7 +81,7 @@ func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target
 		}
 		only, opts.Partition = share, local
 	}
-	moves := make([][]CursorMove, len(r.Shares))
+	moves := make([][]ResetReport, len(r.Shares))
 	err := c.EachShare(ctx, *r, func(ctx context.Context, i int, share *Client) (err error) {
 		if only >= 0 && only != i {
 			return nil
@@ -91,7 +91,7 @@ func (c *Client) resetSpread(ctx context.Context, r *Route, group string, target
 			err = c.inheritGroup(ctx, r, i, share, group)
 		}
 		if err == nil {
-			moves[i], err = share.ResetGroup(ctx, r.Topic, group, target, opts)
+			moves[i], err = share.ResetGroupReport(ctx, r.Topic, group, target, opts)
 		}
 		first := uint16(r.FirstPartition(i))
 		for j := range moves[i] {

@@ -84,7 +84,7 @@ func (a *app) resetGroup(ctx context.Context, topic, name string, target client.
 		if err := a.checkSequence(ctx, c, topic, name, "to", target, opts); err != nil {
 			return err
 		}
-		moves, err := c.ResetGroup(ctx, topic, name, target, opts)
+		moves, err := c.ResetGroupReport(ctx, topic, name, target, opts)
 		if err != nil {
 			return a.brokerError(err)
 		}
@@ -102,7 +102,7 @@ func (a *app) resetGroup(ctx context.Context, topic, name string, target client.
 }
 
 // noteDelayed says what a reset does to the delayed messages that it passes over.
-func (a *app) noteDelayed(moves []client.CursorMove, dryRun bool) {
+func (a *app) noteDelayed(moves []client.ResetReport, dryRun bool) {
 	kept, dropped, uncounted := 0, 0, false
 	for _, m := range moves {
 		kept, dropped, uncounted = kept+int(m.KeptDelayed), dropped+int(m.DroppedDelayed), uncounted || m.Uncounted

@@ -21,7 +21,7 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 	for name, next := range map[string]uint64{"forgotten": 1, "slow": 5, "current": 7, protocol.LookPrefix + "x": 1} {
 		a.do(c, declareGroup("t", name, "", 0))
 		m := protocol.Declare{Topic: []byte("t"), Group: []byte(name), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
-			Reset: protocol.Reset{To: protocol.ResetSequence, Value: next, Partition: protocol.AnyPartition}}
+			Reset: protocol.Reset{To: protocol.ResetSequence, Value: next, Partition: protocol.AnyPartition, Options: protocol.ResetDropDelayed}}
 		a.want("reset", a.do(c, m.AppendFrame(nil)), "OK RESET")
 	}
 	check := func(records int, want ...RetentionHold) {

@@ -188,7 +188,7 @@ func resetGroup(ctx context.Context, c *client.Client, in *resetInput) (resetRes
 			return resetResult{}, invalid("no partition has reached sequence %d: use latest to skip everything, or an RFC 3339 time", seq)
 		}
 	}
-	moves, err := c.ResetGroup(ctx, in.Topic, in.Group, target, opts)
+	moves, err := c.ResetGroupReport(ctx, in.Topic, in.Group, target, opts)
 	result := resetResult{Moves: make([]cursorMove, len(moves))}
 	for i, m := range moves {
 		result.Moves[i] = cursorMove(m)
