@@ -30,7 +30,7 @@ const (
 	limitConfig = "max.message.bytes"
 )
 
-// admin makes an administrator's requests, with the command line and with Kafka's protocol, and records what it is told.
+// admin makes an administrator's requests, by the command line or Kafka's protocol, and records what it is told.
 type admin struct {
 	site *site
 	rec  *recorder
@@ -80,8 +80,8 @@ func (a *admin) createGroup(ctx context.Context, g *groupPlan) error {
 		check.Ordered: strconv.FormatBool(g.kind == orderedGroup), shared: strconv.FormatBool(g.kind == sharedGroup),
 	}
 	args := []string{
-		"groups", "create", g.name, "--topic", topic, "--lease", g.lease.String(), "--max-attempts", values[maxAttempts],
-		"--retry", "20ms,50ms",
+		"groups", "create", g.name, "--topic", topic, "--lease", g.lease.String(),
+		"--max-attempts", values[maxAttempts], "--retry", "20ms,50ms",
 	}
 	if g.kind != plainGroup {
 		args = append(args, "--"+string(g.kind))
@@ -189,7 +189,9 @@ func (a *admin) alterConfig(ctx context.Context, setting, config, value string) 
 // kafkaSettings returns the topic's settings as Kafka's clients see them.
 func (a *admin) kafkaSettings(ctx context.Context) (map[string]string, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}}
+	req.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic},
+	}
 	resp, err := kafka[*kmsg.DescribeConfigsResponse](ctx, a.site, req)
 	if err != nil {
 		return nil, err

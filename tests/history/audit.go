@@ -36,7 +36,8 @@ type status struct {
 
 func (s *status) addViews(source, group string, values map[string]string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		s.views = append(s.views, check.View{Setting: check.Setting{Group: group, Name: name}, Source: source, Value: values[name]})
+		setting := check.Setting{Group: group, Name: name}
+		s.views = append(s.views, check.View{Setting: setting, Source: source, Value: values[name]})
 	}
 }
 
@@ -78,11 +79,13 @@ func (a *auditor) addShare(s *status, g *replicaGroup) error {
 	for _, t := range report.Topics {
 		s.addViews(g.name, "", topicSettings(&t))
 		for _, p := range t.PartitionStats {
-			s.last[p.Partition] = when(p.Depth > 0, p.LastSeq) // nobody commits in a partition that is trimmed to nothing
+			s.last[p.Partition] = when(p.Depth > 0, p.LastSeq) // nobody commits in an empty partition
 		}
 	}
 	for _, planned := range filter(a.plan.groups, (*groupPlan).native) {
-		i := slices.IndexFunc(report.Groups, func(g stat.Group) bool { return g.Group == planned.name && g.Settings != nil })
+		i := slices.IndexFunc(report.Groups, func(g stat.Group) bool {
+			return g.Group == planned.name && g.Settings != nil
+		})
 		if i < 0 {
 			s.missing = append(s.missing, fmt.Sprintf("%s lacks %s", g.name, planned.name))
 			continue
@@ -130,7 +133,8 @@ func (a *auditor) read(ctx context.Context) (final check.Final, err error) {
 			if err == nil {
 				final.Letters = append(final.Letters, check.Letter{
 					Content: contentOf(l.Key, l.Value, l.Properties), Group: g.name, Reason: l.Envelope.Reason.String(),
-					Sequence: l.Envelope.Sequence, Attempts: int(l.Envelope.Attempts), Written: m.StoredAt.Sub(a.rec.start),
+					Sequence: l.Envelope.Sequence, Attempts: int(l.Envelope.Attempts),
+					Written: m.StoredAt.Sub(a.rec.start),
 				})
 			}
 			return err
@@ -141,7 +145,8 @@ func (a *auditor) read(ctx context.Context) (final check.Final, err error) {
 	}
 	final.Removed, err = readAll(ctx, c, topic, func(m client.StoredMessage) error {
 		final.Log = append(final.Log, check.Entry{
-			Content: contentOf(m.Key, m.Value, m.Properties), At: check.Position{Partition: int(m.Partition), Sequence: m.Sequence},
+			Content: contentOf(m.Key, m.Value, m.Properties),
+			At:      check.Position{Partition: int(m.Partition), Sequence: m.Sequence},
 		})
 		return nil
 	})

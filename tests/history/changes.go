@@ -82,7 +82,9 @@ func retentionChange(name string, to time.Duration, byKafka bool) *change {
 }
 
 // groupChange updates a setting of a group that suits it and exists from the start.
-func groupChange(name, setting, value string, flags []string, suits func(*groupPlan) bool, note func(*groupPlan)) *change {
+func groupChange(
+	name, setting, value string, flags []string, suits func(*groupPlan) bool, note func(*groupPlan),
+) *change {
 	candidates := func(p *Plan) []*groupPlan {
 		return filter(p.groups, func(g *groupPlan) bool { return g.native() && !g.midway && suits(g) })
 	}

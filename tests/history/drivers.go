@@ -99,7 +99,8 @@ var drivers = []*driver{
 		consume: choices{"concurrency": concurrency},
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			// Before version 22, Node.js has a WebSocket only if asked.
-			return exec.CommandContext(ctx, "node", "--experimental-websocket", p.path("driver.mjs"), p.path("client.mjs")), nil
+			args := []string{"--experimental-websocket", p.path("driver.mjs"), p.path("client.mjs")}
+			return exec.CommandContext(ctx, "node", args...), nil
 		},
 	},
 	{

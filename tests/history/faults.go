@@ -38,10 +38,7 @@ func whenSpread(weight int) func(*Plan) int {
 }
 
 var faults = []*fault{
-	{name: "nothing", weight: always(1), harmless: true, inject: func(_ context.Context, _ *run, _ *step, hold func()) error {
-		hold()
-		return nil
-	}},
+	{name: "nothing", weight: always(1), harmless: true, inject: nothing},
 	{name: "kill the leader", weight: always(4), inject: onNodes(leader, kill)},
 	{name: "restart the leader", weight: always(1), inject: onNodes(leader, restart)},
 	{name: "freeze the leader", weight: always(3), inject: onNodes(leader, freeze)},
@@ -105,6 +102,11 @@ func onNodes(
 		hold()
 		return nil
 	}
+}
+
+func nothing(_ context.Context, _ *run, _ *step, hold func()) error {
+	hold()
+	return nil
 }
 
 func transfer(ctx context.Context, r *run, s *step, hold func()) error {
@@ -172,7 +174,8 @@ func rollBack(ctx context.Context, r *run, s *step, hold func()) error {
 	// The manual has Kafka's clients restarted, since offsets are reused.
 	resume := r.suspendClients(kafkaPort)
 	err := r.site.restore(ctx, g, dir)
-	r.rec.update(func(h *check.History) { h.Rollbacks = append(h.Rollbacks, check.Rollback{From: from, To: r.rec.now()}) })
+	rollback := check.Rollback{From: from, To: r.rec.now()}
+	r.rec.update(func(h *check.History) { h.Rollbacks = append(h.Rollbacks, rollback) })
 	resume()
 	return err
 }

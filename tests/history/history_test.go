@@ -49,7 +49,9 @@ func (p *Plan) suffers(fault string) bool {
 }
 
 func (p *Plan) failsOverInASurge() bool {
-	return p.nodes > 1 && slices.ContainsFunc(p.steps, func(s *step) bool { return s.fault.name == "kill the leader" && s.surge })
+	return p.nodes > 1 && slices.ContainsFunc(p.steps, func(s *step) bool {
+		return s.fault.name == "kill the leader" && s.surge
+	})
 }
 
 func (p *Plan) producesWith(driver string) bool {
@@ -61,7 +63,8 @@ func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) {
 		return len(p.steps) == 2 && p.failsOverInASurge() && p.producesWith("go-tx")
 	})
 	kafkaInAMove := firstSeed(t, true, func(p *Plan) bool {
-		return p.nodes == 1 && len(p.steps) == 2 && p.suffers("move by a final backup") && p.groups[0].kind == offsetGroup
+		return p.nodes == 1 && len(p.steps) == 2 && p.suffers("move by a final backup") &&
+			p.groups[0].kind == offsetGroup
 	})
 	runSeeds(t, true, transactionsInAFailover, kafkaInAMove)
 }

@@ -255,7 +255,9 @@ func (p *Plan) addStep(d dice) {
 
 // mayTrim reports whether the topic has a short retention at any time.
 func (p *Plan) mayTrim() bool {
-	return p.retention > 0 || slices.ContainsFunc(p.steps, func(s *step) bool { return s.change != nil && s.change.trims })
+	return p.retention > 0 || slices.ContainsFunc(p.steps, func(s *step) bool {
+		return s.change != nil && s.change.trims
+	})
 }
 
 // Summary describes the plan in one line.
@@ -280,8 +282,9 @@ func (p *Plan) clients() (all []clientPlan) {
 
 func (p *Plan) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d replica groups of %d nodes, %d shards, %d partitions, retention %v%s%s\n", p.replicaGroups, p.nodes,
-		p.shards, p.partitions, p.retention, when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"))
+	fmt.Fprintf(&b, "%d replica groups of %d nodes, %d shards, %d partitions, retention %v%s%s\n",
+		p.replicaGroups, p.nodes, p.shards, p.partitions, p.retention,
+		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"))
 	for _, producer := range p.producers {
 		fmt.Fprintf(&b, "producer %s: %s\n", producer.name, producer.clientPlan)
 	}

@@ -118,7 +118,8 @@ func output(ctx context.Context, dir, program string, args ...string) (string, e
 	cmd.Dir, cmd.Stderr, cmd.Env = dir, &stderr, environment()
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%s %s: %w: %s", filepath.Base(program), strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
+		line := filepath.Base(program) + " " + strings.Join(args, " ")
+		err = fmt.Errorf("%s: %w: %s", line, err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return string(out), err
 }

@@ -74,7 +74,8 @@ func totals(h *check.History, took time.Duration) string {
 // String is one line for a clean run. Otherwise it has the plan, examples of each rule's violations, and how to replay.
 func (r *Result) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d: %s (%s; %s)", r.Plan.Seed, cmp.Or(when(r.Dir != "", "FAILED"), "ok"), r.Plan.Summary(), r.totals)
+	verdict := cmp.Or(when(len(r.Violations) > 0, "FAILED"), "ok")
+	fmt.Fprintf(&b, "seed %d: %s (%s; %s)", r.Plan.Seed, verdict, r.Plan.Summary(), r.totals)
 	if len(r.Violations) == 0 {
 		return b.String()
 	}

@@ -47,7 +47,8 @@ func record(ctx context.Context, programs *Programs, p *Plan, dir string, patien
 		return nil, false, err
 	}
 	defer file.Close()
-	rec := &recorder{start: time.Now(), log: log.New(file, "", log.Lmicroseconds), history: check.History{Spread: p.spread()}}
+	rec := &recorder{start: time.Now(), log: log.New(file, "", log.Lmicroseconds)}
+	rec.history.Spread = p.spread()
 	rec.log.Printf("seed %d:\n%s", p.Seed, p)
 
 	running, cancel := context.WithCancel(ctx)
@@ -237,7 +238,8 @@ func (r *run) finish(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if stuck || previous != nil && len(previous.Log) == len(final.Log) && maps.Equal(previous.Removed, final.Removed) {
+		same := previous != nil && len(previous.Log) == len(final.Log) && maps.Equal(previous.Removed, final.Removed)
+		if same || stuck {
 			final.Views = views
 			r.rec.update(func(h *check.History) { h.Final = final })
 			return nil
@@ -266,7 +268,8 @@ func (r *run) settle(ctx context.Context) (views []check.View, stuck bool) {
 			seen[state], progress = true, time.Now()
 		}
 		if time.Since(progress) > r.patience || r.site.crashed() != nil || !sleep(ctx, settlePause) {
-			r.rec.incident(check.Stuck, fmt.Errorf("no progress for %v: %s", time.Since(progress).Round(time.Second), state))
+			idle := time.Since(progress).Round(time.Second)
+			r.rec.incident(check.Stuck, fmt.Errorf("no progress for %v: %s", idle, state))
 			return views, true
 		}
 	}
@@ -292,7 +295,8 @@ func (r *run) remaining(ctx context.Context) (left []string, views []check.View,
 	for _, g := range r.plan.groups {
 		n, w := s.unfinished[g.name], r.workers[g]
 		if n > 0 {
-			left = append(left, fmt.Sprintf("%s has %d unfinished messages%s", g.name, n, when(w.held() > 0, " and a busy worker")))
+			busy := when(w.held() > 0, " and a busy worker")
+			left = append(left, fmt.Sprintf("%s has %d unfinished messages%s", g.name, n, busy))
 		}
 		if published && n <= w.held() {
 			w.release()

@@ -183,7 +183,8 @@ func (s *session) read(r io.Reader, alive *pulse, listen listener) error {
 	for lines := bufio.NewReaderSize(r, 64<<10); ; {
 		line, err := lines.ReadString('\n')
 		if err != nil {
-			return nil // a kill may cut the last line
+			alive.beat() // it may have been killed in a stall
+			return nil   // a kill may cut the last line
 		}
 		switch fields := strings.Fields(line); {
 		case line == "alive\n":

@@ -60,7 +60,8 @@ func newSite(programs *Programs, p *Plan, dir string, log *log.Logger) *site {
 				n.addrs[port] = harness.LastingAddr()
 			}
 			g.nodes, peers = append(g.nodes, n), append(peers, map[string]any{
-				"node_id": id, "addr": n.addrs[peerPort], "client_addr": n.addrs[clientPort], "kafka_addr": n.addrs[kafkaPort],
+				"node_id": id, "addr": n.addrs[peerPort],
+				"client_addr": n.addrs[clientPort], "kafka_addr": n.addrs[kafkaPort],
 			})
 		}
 		for _, n := range g.nodes {
@@ -74,7 +75,8 @@ func newSite(programs *Programs, p *Plan, dir string, log *log.Logger) *site {
 			}
 			n.options = harness.Options{
 				Binary: programs.Broker, DataDir: filepath.Join(dir, n.name), Config: config,
-				ClientAddr: n.addrs[clientPort], AdminAddr: n.addrs[adminPort], Kafka: true, KafkaAddr: n.addrs[kafkaPort],
+				ClientAddr: n.addrs[clientPort], AdminAddr: n.addrs[adminPort],
+				Kafka: true, KafkaAddr: n.addrs[kafkaPort],
 			}
 		}
 		s.groups = append(s.groups, g)

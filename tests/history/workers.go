@@ -48,7 +48,8 @@ func newWorkers(p *Plan, g *groupPlan, ss *sessions) *workers {
 	}
 	w.rec.update(func(h *check.History) {
 		h.Groups = append(h.Groups, &check.Group{
-			Name: g.name, Checker: g.kind == checkerGroup, Shared: g.kind == sharedGroup, ByOffset: g.kind == offsetGroup,
+			Name: g.name, Checker: g.kind == checkerGroup,
+			Shared: g.kind == sharedGroup, ByOffset: g.kind == offsetGroup,
 		})
 	})
 	return w
@@ -173,7 +174,7 @@ func (w *workers) listen(s *session, fields []string) (err error) {
 	return nil
 }
 
-// handle is the handler. Its result is recorded first, so that whatever the broker does next comes later in the history.
+// handle is the handler. Its result is recorded first, so that the broker's reaction comes later in the history.
 func (w *workers) handle(s *session, token string, j *check.Job) {
 	result := w.work(s, j.ID())
 	if result == check.Rejected && w.kind != checkerGroup && !s.driver.has(rejects) {
@@ -188,7 +189,9 @@ func (w *workers) handle(s *session, token string, j *check.Job) {
 		return
 	}
 	s.kill()
-	w.rec.disturbed(check.Disturbance{What: s.name + " crashed", From: j.Started, Group: w.name, Attempts: 1, Culprit: j.ID()})
+	w.rec.disturbed(check.Disturbance{
+		What: s.name + " crashed", From: j.Started, Group: w.name, Attempts: 1, Culprit: j.ID(),
+	})
 	w.replace(s)
 }
 

@@ -136,6 +136,9 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 	crash := func(culprit string) edit {
 		return disturbed(Disturbance{From: 10 * s, To: 15 * s, Attempts: 3, Culprit: culprit})
 	}
+	fault := func(from, to Time, group string, attempts int) edit {
+		return disturbed(Disturbance{From: from, To: to, Group: group, Attempts: attempts})
+	}
 	expired := deadLettered("expired", Succeeded, Succeeded, Succeeded)
 	for _, c := range []struct {
 		name  string
@@ -149,7 +152,9 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"a prepared message that its checker commits is missing", Lost, []edit{decided(Commit), abandoned}},
 		{"a topic without retention is trimmed", Lost, []edit{trimmed}},
 		{"the old retention trims", Lost, []edit{retention("1000", 1), retention("2592000000", 2*s), trimmed}},
-		{"a compacted topic is trimmed", Lost, []edit{retention("1000", 1), view(CleanupPolicy, "kafka", "compact"), trimmed}},
+		{"a compacted topic is trimmed", Lost, []edit{
+			retention("1000", 1), view(CleanupPolicy, "kafka", "compact"), trimmed,
+		}},
 		{"nobody sent it", Phantom, []edit{func(h *History) { h.Messages = h.Messages[:2] }}},
 		{"a refused message is stored", Phantom, []edit{oversized, outcome(Refused)}},
 		{"an aborted message is stored", Phantom, []edit{decided(Abort)}},
@@ -169,7 +174,7 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"there are two dead letters", Duplicate, []edit{
 			deadLettered("rejected", Rejected), func(h *History) { h.Letters = append(h.Letters, h.Letters...) },
 		}},
-		{"an undecided message is published too", Duplicate, []edit{decided(Commit), givenUp(Errored), func(h *History) {
+		{"a dead letter is published too", Duplicate, []edit{decided(Commit), givenUp(Errored), func(h *History) {
 			h.Groups = append(h.Groups, &Group{Name: "tx", Checker: true})
 		}}},
 		{"a later message is stored first", Reordered, []edit{sentBeforeM2}},
@@ -195,16 +200,16 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"a message is dead-lettered unseen", Blameless, []edit{deadLettered("expired")}},
 		{"one failure uses three attempts", Blameless, []edit{deadLettered("nack", Errored)}},
 		{"nobody rejected it", Blameless, []edit{deadLettered("rejected", Errored, Errored, Errored)}},
-		{"the fault was too early", Blameless, []edit{expired, disturbed(Disturbance{From: s, To: 2 * s, Attempts: 3})}},
-		{"the fault was too late", Blameless, []edit{expired, disturbed(Disturbance{From: 21 * s, To: 22 * s, Attempts: 3})}},
-		{"the fault hit another group", Blameless, []edit{expired, disturbed(Disturbance{To: 22 * s, Group: "x", Attempts: 3})}},
-		{"one fault uses three attempts", Blameless, []edit{expired, disturbed(Disturbance{To: 22 * s, Attempts: 1})}},
+		{"the fault was too early", Blameless, []edit{expired, fault(s, 2*s, "", 3)}},
+		{"the fault was too late", Blameless, []edit{expired, fault(21*s, 22*s, "", 3)}},
+		{"the fault hit another group", Blameless, []edit{expired, fault(s, 22*s, "x", 3)}},
+		{"one fault uses three attempts", Blameless, []edit{expired, fault(s, 22*s, "", 1)}},
 		{"a work queue gives up a bystander", Blameless, []edit{shared, deadLettered("connection"), crash("m1")}},
 		{"attempts are used without a failure", Blameless, []edit{func(h *History) { h.Jobs[2].Attempt = 3 }}},
 		{"a slow checker's commits are ignored", Blameless, []edit{decided(Commit), abandoned, givenUp(Succeeded)}},
-		{"a confirmed change is undone", Settings, []edit{retention("5", s), func(h *History) { h.Views[0].Value = "0" }}},
+		{"a change is undone", Settings, []edit{retention("5", s), func(h *History) { h.Views[0].Value = "0" }}},
 		{"shares disagree after a failed change", Settings, []edit{retention("5", 0), view(RetentionMs, "g1", "0")}},
-		{"the recorder saw a hang", Stuck, []edit{func(h *History) { h.Incidents = []Violation{{Stuck, "no progress"}} }}},
+		{"the recorder saw a hang", Stuck, []edit{func(h *History) { h.Incidents = []Violation{{Rule: Stuck}} }}},
 	} {
 		if rules, violations := rulesBroken(c.edits); !slices.Equal(rules, []Rule{c.want}) {
 			t.Errorf("%s: got %v, want only %s", c.name, violations, c.want)

@@ -65,7 +65,7 @@ func (g *groupChecker) checkRedelivery(j *Job, m *Message) {
 			continue
 		}
 		if j.WorkerStarted > done.Acknowledged || j.Acknowledged > done.Acknowledged {
-			g.report(Redelivered, "%s got %s although the acknowledgement of %s was confirmed", j.Worker, m, done.Worker)
+			g.report(Redelivered, "%s got %s after the confirmed acknowledgement of %s", j.Worker, m, done.Worker)
 			return
 		}
 	}

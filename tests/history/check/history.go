@@ -1,7 +1,7 @@
 // Package check decides whether a recorded history keeps the broker's promises. It is pure, and knows nothing of
 // protocols: a client appears only through what it promises and what it was told.
 //
-// No rule bounds how long anything may take. Times only order events, on the one clock of the process that recorded them.
+// No rule bounds how long anything may take. Times only order events, all on the recorder's clock.
 package check
 
 import (
@@ -157,8 +157,8 @@ type Letter struct {
 	Written  Time
 }
 
-// Disturbance is a period in which deliveries could fail through no fault of a handler: a kill, a failover, or a process
-// that did not run, whether it was frozen on purpose or the machine was overloaded.
+// Disturbance is a period in which deliveries could fail through no fault of a handler: a kill, a failover, or a
+// process that did not run, whether it was frozen on purpose or the machine was overloaded.
 type Disturbance struct {
 	What     string
 	From, To Time

@@ -36,7 +36,8 @@ func (g *groupChecker) checkLetter(l Letter) {
 			g.report(Blameless, "%s dead-lettered %s as rejected, but no handler rejected it", g.Name, m)
 		}
 	case l.Attempts > failures+attempts(excuses)+unexplainedAttempts:
-		g.report(Blameless, "%s dead-lettered %s as %s after %d attempts, but handlers failed %d times and faults explain %d",
+		g.report(Blameless,
+			"%s dead-lettered %s as %s after %d attempts, but handlers failed %d times and faults explain %d",
 			g.Name, m, l.Reason, l.Attempts, failures, attempts(excuses))
 	case l.Reason == reasonConnection && g.Shared && !g.Spread && failures == 0 && onlyBystander(m, excuses):
 		g.report(Blameless, "%s dead-lettered %s because another job kept killing its worker", g.Name, m)

@@ -88,7 +88,7 @@ func (c *checker) checkProducerOrder() {
 		at := copies[0]
 		l, k := lane{m.Producer, at.Partition}, keyOf{m.Producer, m.Key}
 		if before := previous[l]; before != nil && c.copies[before.ID()][0].Sequence > at.Sequence {
-			c.report(Reordered, "%s is at %s, but the earlier %s is at %s", m, at, before.ID(), c.copies[before.ID()][0])
+			c.report(Reordered, "%s is at %s, but the earlier %s is at %v", m, at, before.ID(), c.copies[before.ID()])
 		}
 		if home, ok := homes[k]; ok && m.Key != "" && home != at.Partition {
 			c.report(Reordered, "%s is at %s, but its key was in partition %d", m, at, home)

@@ -33,10 +33,13 @@ func CheckSettings(changes []Change, views []View) (violations []Violation) {
 		}
 		text := fmt.Sprintf("%s reports %s = %s", v.Source, v.Setting, v.Value)
 		if allowed := valuesSince(changes, v.Setting, end); len(allowed) > 0 && !slices.Contains(allowed, v.Value) {
-			violations = append(violations, Violation{Settings, fmt.Sprintf("%s, but clients were told %v", text, allowed)})
+			text += fmt.Sprintf(", but clients were told %v", allowed)
 		} else if seen && other.Value != v.Value {
-			violations = append(violations, Violation{Settings, fmt.Sprintf("%s, and %s %s", text, other.Source, other.Value)})
+			text += fmt.Sprintf(", and %s %s", other.Source, other.Value)
+		} else {
+			continue
 		}
+		violations = append(violations, Violation{Settings, text})
 	}
 	return violations
 }

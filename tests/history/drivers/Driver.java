@@ -101,7 +101,8 @@ public final class Driver {
 
     private void consume() throws InterruptedException {
         boolean eager = options.get("assignor").equals("range");
-        config.put("partition.assignment.strategy", List.of(eager ? RangeAssignor.class : CooperativeStickyAssignor.class));
+        Class<?> assignor = eager ? RangeAssignor.class : CooperativeStickyAssignor.class;
+        config.put("partition.assignment.strategy", List.of(assignor));
         config.put("group.id", options.get("group"));
         config.put("auto.offset.reset", "earliest");
         config.put("enable.auto.commit", false);
@@ -117,7 +118,8 @@ public final class Driver {
                 for (ConsumerRecord<String, String> r : consumer.poll(Duration.ofMillis(200))) {
                     Header h = r.headers().lastHeader("h");
                     String header = h == null ? null : new String(h.value(), StandardCharsets.UTF_8);
-                    say("job", next++, r.partition(), r.offset() + 1, 0, field(r.key()), field(header), field(r.value()));
+                    say("job", next++, r.partition(), r.offset() + 1, 0,
+                            field(r.key()), field(header), field(r.value()));
                     commands.take();
                 }
                 try {

@@ -45,7 +45,8 @@ const verdicts = [];
 /** @param {import("../../../client/web/mortarmq.js").Message} m */
 async function handle(m) {
   const verdict = new Promise((resolve) => verdicts.push(resolve));
-  say("job", verdicts.length - 1, m.partition, m.sequence, m.attempt, field(m.key), field(m.header("h")), field(m.text()));
+  const content = [m.key, m.header("h"), m.text()].map(field);
+  say("job", verdicts.length - 1, m.partition, m.sequence, m.attempt, ...content);
   if ((await verdict) !== "ack") throw new Error("the job failed");
 }
 

@@ -39,7 +39,7 @@ func main() {
 	flag.IntVar(&o.repeat, "repeat", 1, "how often to run each seed")
 	flag.IntVar(&o.parallel, "parallel", 4, "how many seeds run at once")
 	flag.StringVar(&o.commit, "commit", "", "test the programs and clients of this commit instead of the working tree")
-	flag.BoolVar(&o.basic, "basic", false, "use only what needs no Java, Node.js, Python or etcd; seeds then have other plans")
+	flag.BoolVar(&o.basic, "basic", false, "do without Java, Node.js, Python and etcd; seeds then have other plans")
 	flag.BoolVar(&o.plans, "plans", false, "print the plans and run nothing")
 	flag.DurationVar(&o.patience, "patience", history.DefaultPatience, "how long a run may go without progress")
 	flag.Parse()

@@ -82,7 +82,7 @@ func consumeKafka(s *session) error {
 		fetches.EachError(func(_ string, _ int32, err error) { log.Print(err) })
 		var tokens []int
 		for _, r := range fetches.Records() {
-			j := job{Partition: int(r.Partition), Sequence: int(r.Offset + 1), Key: string(r.Key), Value: string(r.Value)}
+			j := job{int(r.Partition), int(r.Offset + 1), 0, string(r.Key), "", string(r.Value)}
 			for _, h := range r.Headers {
 				if h.Key == headerName {
 					j.Header = string(h.Value)
