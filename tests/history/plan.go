@@ -286,7 +286,8 @@ func (p *Plan) String() string {
 		p.replicaGroups, p.nodes, p.shards, p.partitions, p.retention,
 		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"))
 	for _, producer := range p.producers {
-		fmt.Fprintf(&b, "producer %s: %s\n", producer.name, producer.clientPlan)
+		fmt.Fprintf(&b, "producer %s: %s%s%s\n", producer.name, producer.clientPlan,
+			when(producer.oversizes, ", with oversized messages"), when(producer.hesitates, ", from the first fault on"))
 	}
 	for _, g := range p.groups {
 		fmt.Fprintf(&b, "group %s: %s%s%s%s, jobs of %v, %v, workers %v\n", g.name, g.kind,

@@ -23,6 +23,9 @@ type producerPlan struct {
 	name  string
 	waves [][]burst
 	count int
+	// A producer's first batches are special. One that oversizes begins with a refusal, and one that hesitates begins
+	// in the middle of the first fault.
+	oversizes, hesitates bool
 }
 
 // burst are messages that are sent at once.
@@ -57,17 +60,16 @@ func (p *Plan) addTraffic(d dice) {
 }
 
 func (p *Plan) addWaves(d dice, producer *producerPlan) {
-	refused := producer.driver.port == kafkaPort && d.chance(50)
-	p.limited = p.limited || refused
-	// A producer's first batches are special, so some producers begin in the middle of a fault.
-	silent := when(producer != p.producers[0] && d.chance(30), burstsPerWave+1)
+	producer.oversizes, producer.hesitates = producer.driver.port == kafkaPort && d.chance(50), d.chance(30)
+	p.limited = p.limited || producer.oversizes
+	silent := when(producer.hesitates, burstsPerWave+1)
 	for w := range 2*len(p.steps) + 1 {
 		var wave []burst
 		for i := range burstsPerWave {
 			var b burst
 			switch silent--; {
 			case silent >= 0:
-			case refused && (producer.count == 0 || d.chance(2)):
+			case producer.oversizes && (producer.count == 0 || d.chance(2)):
 				b = p.newBurst(d, producer, d.between(60, 100), true)
 				b[0].Oversized, b[0].Value = true, b[0].ID()+":"+oversizedFiller()
 			case d.chance(2), w%2 == 1 && i == 0 && p.steps[w/2].surge:
@@ -90,8 +92,8 @@ func (p *Plan) newBurst(d dice, producer *producerPlan, count int, oneKey bool) 
 			key = when(oneKey || p.compacted || d.chance(70), fmt.Sprint("k", d.IntN(12)))
 		}
 		size := oneOf(d, 0, 20, 200, 1000)
-		if p.mayTrim() {
-			size += 1000 // retention removes whole segments
+		if p.mayTrim() || oneKey { // to fill segments, which retention removes whole, or several batches of a partition
+			size += 1500
 		}
 		m := check.Message{Delay: delay, Content: check.Content{
 			Key: key, Header: when(d.chance(50), filler(d, 8)),
