@@ -79,7 +79,9 @@ func (a *auditor) addShare(s *status, g *replicaGroup) error {
 	for _, t := range report.Topics {
 		s.addViews(g.name, "", topicSettings(&t))
 		for _, p := range t.PartitionStats {
-			s.last[p.Partition] = when(p.Depth > 0, p.LastSeq) // nobody commits in an empty partition
+			if p.FirstSeq > 0 && p.FirstSeq <= p.LastSeq { // nobody commits in an empty partition
+				s.last[p.Partition] = p.LastSeq
+			}
 		}
 	}
 	for _, planned := range filter(a.plan.groups, (*groupPlan).native) {
