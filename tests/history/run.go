@@ -109,6 +109,10 @@ func (r *run) perform(ctx context.Context) error {
 	for _, g := range filter(r.plan.groups, func(g *groupPlan) bool { return g.late }) {
 		r.workers[g].start()
 	}
+	// A driver that is still starting makes no progress, but is not stuck.
+	if err := r.within(ctx, r.sessions.awaitReady); err != nil {
+		return err
+	}
 	return r.finish(ctx)
 }
 
