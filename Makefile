@@ -25,7 +25,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-processes soak-history soak-differential sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-interop sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -100,7 +100,7 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 UNIT = $$(go list ./... | grep -v /tests/)
 
 # Tests that need programs take those that were just built.
-unit unit-short unit-long race smoke crash crash-race kafka soak-history soak-differential docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+unit unit-short unit-long race smoke crash crash-race kafka soak-interop docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
 # test keep the default, so this isn't for `crash`.
@@ -213,9 +213,13 @@ cross: ## build the CLI for macOS and Windows
 dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VERSION=v1.2.3] [DIST_TARGETS='linux/amd64']
 	tools/dist $(NFPM) $(DIST) $(DIST_TARGETS)
 
-soak: ## stress-test failover, crashes and groups with random seeds (report in bin/failover.json): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
+soak: ## stress-test failover, crashes, groups and histories with random seeds (report in bin/failover.json): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
 	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
+
+soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
+	PATH="$(CURDIR)/$(TOOLS):$$PATH" go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
+	go test -C $(KAFKA_TESTS) -tags=uring,interop -count=1 -timeout 0 -run '^TestInterop' ./differential -seed 0 -seeds $(or $(SEEDS),200)
 
 SIM := go run ./sim/cmd/sim
 
