@@ -41,20 +41,18 @@ var (
 	Kafka           = Feature{"kafka", 2, "Kafka listener: its topic settings, groups and offsets"}
 	SpreadTopics    = Feature{"spread-topics", 2, "routes: a topic's partitions are placed over several replica groups"}
 	WriteFence      = Feature{"write-fence", 2, "backup --final: writes are refused until the fence is lifted"}
-	MovedTopicIDs   = Feature{"moved-topic-ids", 3, "Kafka's topic ids and cluster id survive backup --final and restore"}
-	KafkaRecords    = Feature{"kafka-records", 3, "Kafka batches keep their timestamp type, and headers above 64 KiB"}
-	DueTimes        = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
-)
 
-// SpreadDefinitions gives each spread topic one definition, which its first share owns.
-var SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
+	MovedTopicIDs     = Feature{"moved-topic-ids", 3, "Kafka's topic ids and cluster id survive backup --final and restore"}
+	KafkaRecords      = Feature{"kafka-records", 3, "Kafka batches keep their timestamp type, and headers above 64 KiB"}
+	DueTimes          = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
+	SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
+)
 
 // All returns the features above Base, ordered by level.
 func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
-		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes,
-		SpreadDefinitions,
+		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions,
 	}
 }
 

@@ -19,7 +19,6 @@ import (
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 const (
@@ -198,24 +197,13 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
 	if b.appendTime = usesAppendTime(t); flagged {
-		b.Flags = recordFlags(b.appendTime, p.Folded)
+		b.Flags = p.Flags(b.appendTime)
 	}
 	if from := p.Producer; from.ID >= 0 {
 		id := uint64(from.ID) | engine.KafkaProducerBit
 		b.Producer = engine.EpochProducer{ID: id, Epoch: uint16(from.Epoch), Sequence: uint32(from.Sequence)}
 	}
 	return nil
-}
-
-func recordFlags(appendTime, folded bool) uint16 {
-	flags := wal.FlagCreateTime
-	if appendTime {
-		flags = wal.FlagAppendTime
-	}
-	if folded {
-		flags |= wal.FlagExcessHeaders
-	}
-	return flags
 }
 
 // Appended implements engine.AppendSink.

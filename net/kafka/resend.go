@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
 // confirmResend returns the error code for a batch that its shard took for a duplicate. Producer state that came from
@@ -64,7 +64,6 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	case len(r.Records) == 0:
 		return storedBatch{}, api.ErrRequestTimedOut
 	}
-	var rec wal.Record
-	wal.PeekRecord(r.Records, &rec)
-	return storedBatch{uint64(rec.Sequence), uint64(rec.Last()), rec.TimestampMs}, 0
+	first, last, timeMs := record.Extent(r.Records)
+	return storedBatch{first, last, timeMs}, 0
 }

@@ -116,3 +116,22 @@ func (d *decoder) Search(records []byte, from uint64, timeMs int64) (found Match
 	}
 	return found, latest, nil
 }
+
+// Extent returns the first and last sequence and the broker's timestamp of the first of some stored records.
+func Extent(records []byte) (first, last, timeMs uint64) {
+	var rec wal.Record
+	wal.PeekRecord(records, &rec)
+	return uint64(rec.Sequence), uint64(rec.Last()), rec.TimestampMs
+}
+
+// Flags returns the record flags that say where the batch's timestamps come from and whether it has excess headers.
+func (p *Produced) Flags(appendTime bool) uint16 {
+	flags := wal.FlagCreateTime
+	if appendTime {
+		flags = wal.FlagAppendTime
+	}
+	if p.Folded {
+		flags |= wal.FlagExcessHeaders
+	}
+	return flags
+}
