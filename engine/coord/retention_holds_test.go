@@ -21,8 +21,13 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 	for name, next := range map[string]uint64{"forgotten": 1, "slow": 5, "current": 7, protocol.LookPrefix + "x": 1} {
 		a.do(c, declareGroup("t", name, "", 0))
 		m := protocol.Declare{Topic: []byte("t"), Group: []byte(name), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
-			Reset: protocol.Reset{To: protocol.ResetSequence, Value: next, Partition: protocol.AnyPartition, Options: protocol.ResetDropDelayed}}
-		a.want("reset", a.do(c, m.AppendFrame(nil)), "OK RESET")
+			Reset: protocol.Reset{To: protocol.ResetSequence, Value: next, Partition: protocol.AnyPartition}}
+		req := a.send(c, m.AppendFrame(nil))
+		for range 20 { // the search for delayed messages takes several turns
+			a.c.turn()
+			a.commit()
+		}
+		a.want("reset", c.answers[req], "OK RESET")
 	}
 	check := func(records int, want ...RetentionHold) {
 		t.Helper()
