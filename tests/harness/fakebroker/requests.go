@@ -335,6 +335,8 @@ func (b *Broker) credit(c *conn, payload []byte) error {
 	case protocol.CreditAdd:
 		s.credit = min(s.window, s.credit+int(req.Count))
 		s.creditB = min(s.windowB, s.creditB+int(req.Bytes))
+	case protocol.CreditResize: // this broker does not offer it
+		return protocol.CodeMalformedPayload
 	}
 	res := protocol.CreditResult{GrantedCount: uint16(s.credit), GrantedBytes: uint32(max(s.creditB, 0)),
 		OutstandingCount: uint16(s.window - s.credit), CreditEpoch: s.creditEpoch}
