@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 
 	"github.com/spf13/cobra"
@@ -103,6 +104,10 @@ func (a *app) declareTopic(ctx context.Context, c *client.Client, name string, o
 		return a.brokerError(err)
 	case t.Created:
 		row.Result = "created"
+		var asked cleanupSettings
+		if json.Unmarshal(opts.Settings, &asked) == nil {
+			a.noteDormant(name, asked)
+		}
 	}
 	return printRow(a, row)
 }
