@@ -241,7 +241,7 @@ func TestAPI_AnswersWhatTheCommandLineReads(t *testing.T) {
 	if len(groups) != 2 || groups[0].Group != "billing" || groups[0].Members != nil {
 		t.Errorf("groups %+v", groups)
 	}
-	if len(members) != 1 || members[0] != (Member{Member: 77, AssignmentEpoch: 4, OwnershipEpoch: 6, Lag: 2, InstalledEpoch: 3, Connected: true, Addr: "10.0.0.7:4711"}) {
+	if len(members) != 1 || members[0] != (Member{Member: 77, MemberStr: "77", AssignmentEpoch: 4, OwnershipEpoch: 6, Lag: 2, InstalledEpoch: 3, Connected: true, Addr: "10.0.0.7:4711"}) {
 		t.Errorf("members %+v", members)
 	}
 	if _, body := get(t, s, "/groups/audit?topic=audit"); strings.TrimSpace(body) != "[]" {

@@ -840,7 +840,7 @@ func TestJournal_AppendPanicsForWhatRecoveryWouldRefuse(t *testing.T) {
 		r format.Record
 	}{
 		"no sequence":       {testStreams[0], format.Record{}},
-		"unknown flag":      {testStreams[0], format.Record{Sequence: 1, Flags: 1 << 9}},
+		"unknown flag":      {testStreams[0], format.Record{Sequence: 1, Flags: 1 << 15}},
 		"replication flags": {testStreams[0], format.Record{Sequence: 1, ReplFlags: 4}},
 		"no stream":         {format.StreamID{}, format.Record{Sequence: 1}},
 		"ledger of a topic": {format.StreamID{Kind: format.Ledger, Topic: 1}, format.Record{Sequence: 1}},
