@@ -86,6 +86,9 @@ func (a *app) resetGroup(ctx context.Context, topic, name string, target client.
 		}
 		moves, err := c.ResetGroupReport(ctx, topic, name, target, opts)
 		if err != nil {
+			if len(moves) > 0 && !opts.DryRun {
+				a.note("the reset is incomplete: it took effect in %d of the partitions; repeat the command", len(moves))
+			}
 			return a.brokerError(err)
 		}
 		rows := make([]resetRow, len(moves))

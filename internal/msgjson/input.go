@@ -69,6 +69,9 @@ func Decode(text []byte) (m Message, err error) {
 	case !ValidUnicode(text):
 		return m, ErrInvalidUnicode
 	}
+	if name := repeatedField(text); name != "" {
+		return m, fmt.Errorf("has the field %.64q twice: keep one", name)
+	}
 	for name := range fields {
 		switch {
 		case isOneOf(name, inputFields...):
@@ -85,6 +88,23 @@ func Decode(text []byte) (m Message, err error) {
 		err = fmt.Errorf("%w, but has the unknown field %.64q", err, m.Unknown[0])
 	}
 	return m, err
+}
+
+// repeatedField returns an input field that a valid object has twice, in any case, or "".
+func repeatedField(text []byte) string {
+	var seen []string
+	d := json.NewDecoder(bytes.NewReader(text))
+	_, err := d.Token()
+	for err == nil && d.More() {
+		token, _ := d.Token()
+		if name, _ := token.(string); isOneOf(name, seen...) {
+			return name
+		} else if isOneOf(name, inputFields...) {
+			seen = append(seen, name)
+		}
+		err = d.Decode(new(skipped))
+	}
+	return ""
 }
 
 // ErrNoValue refuses a message that does not say what its value is. That is more likely a mistake than an empty message.

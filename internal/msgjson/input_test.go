@@ -52,6 +52,7 @@ func TestDecode_RefusesWhatIsAmbiguous(t *testing.T) {
 		`"produced_at":"2026-01-31 12:00"`: "zone", `"produced_at":20260131`: "zone", `"produced_at":"5m"`: "zone",
 		`"delay_ms":"1h"`: "milliseconds", `"delay_ms":"NaN"`: "milliseconds", `"delay_ms":3456000001`: "40 days",
 		`"empty_key":"maybe"`: "true or false", `"key_base64":1234`: "not a string",
+		`"Value":"b"`: "twice", `"delay_ms":60000,"delay_ms":0`: "twice",
 	} {
 		if _, err := Decode([]byte(`{"value":"",` + field + "}")); err == nil || !strings.Contains(err.Error(), cause) {
 			t.Errorf("%s gives %v, want %q", field, err, cause)
