@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -69,10 +70,16 @@ func leaderMetrics(t *testing.T) (text string) {
 		_, err := c.DeclareGroup(ctx, "t", "g", client.GroupOptions{})
 		return err
 	})
+	r.do("create a spread topic", func(ctx context.Context) error {
+		share := protocol.Share{Group: "a", ClusterID: c.ClusterID(), Addrs: strings.Split(r.Addrs(), ","), Partitions: 1}
+		return c.SetRoute(ctx, protocol.TopicRoute{
+			Topic: "spread", ID: 1, Epoch: 1, State: protocol.RouteActive, KeyPartitions: 1, Shares: []protocol.Share{share},
+		}, nil)
+	})
 	r.publish(c, "t", "m", 1, 100)
 	r.commitKafkaOffset("t")
 	leader := r.leader()
-	for _, late := range []string{"mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
+	for _, late := range []string{"mortarmq_topic_retention_wait_seconds", "mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
 		text = r.awaitRoute(leader, "/metrics", 200, late)
 	}
 	return text

@@ -53,7 +53,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	}
 	if next != mortard {
 		first := others(last)[0]
-		for _, version := range []string{"version=5", "version=6"} {
+		for _, version := range []string{"version=6", "version=7"} {
 			if !logged(t, r, first, "peer connected", version) {
 				t.Errorf("node %d, which was the first, has never spoken the peer protocol's %s", first, version)
 			}

@@ -41,7 +41,7 @@ func TestMakefile_SelectsTestsThatExist(t *testing.T) {
 		t.Errorf("found only %d uses of -run in the Makefile", len(runs))
 	}
 	for _, m := range runs {
-		if count(m[2], `\w*`+m[1]) == 0 {
+		if name := `\w*` + m[1]; count(m[2], name)+count("tests/kafka/"+m[2], name) == 0 {
 			t.Errorf("Makefile: no test in %s matches %s", m[2], m[1])
 		}
 	}

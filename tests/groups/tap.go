@@ -154,7 +154,7 @@ func (t *tap) received(op protocol.Op, payload []byte, list *[]event) error {
 		return t.delivered(&m, list)
 	case protocol.OpMsgBatch:
 		return t.deliveredBatch(payload, list)
-	case protocol.OpNotice:
+	case protocol.OpNotice, protocol.OpLease:
 		return nil
 	case protocol.OpOK:
 		var f protocol.OKFrame
