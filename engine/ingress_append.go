@@ -46,6 +46,8 @@ type EpochProducer struct {
 	ID       uint64 // with KafkaProducerBit
 	Epoch    uint16 // below 2^15
 	Sequence uint32 // of the first message
+	// Resume has no effect: as in Kafka, an unknown producer may always start at any sequence.
+	Resume bool
 }
 
 // AppendSink receives finished Appends, on any goroutine and possibly before Ingress.Append returns. It must not block.

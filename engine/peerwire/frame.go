@@ -8,7 +8,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// The versions of the protocol that the first release speaks; see CurrentVersion. Two nodes use the lower of their highest versions, if both speak
+// The versions of the protocol that the first release speaks; see NewestVersion. Two nodes use the lower of their highest versions, if both speak
 // it: see package net/peer. Version 2 has added to MESSAGE how much room a node's disk has. Version 3 has the frames of version 2: a node that speaks it
 // understands the mutations of the metadata that came with retention. Version 4 has added TRIMMED, and a node that speaks it knows messages with a delay.
 const (
@@ -16,8 +16,11 @@ const (
 	MaxVersion = 4
 )
 
-// CurrentVersion is the highest version that this build speaks.
-const CurrentVersion = 6
+// CurrentVersion is the highest version that the release with feature level 2 speaks. It keeps its released value.
+const CurrentVersion = 5
+
+// NewestVersion is the highest version that this build speaks. It is a function because an exported constant cannot change.
+func NewestVersion() uint8 { return 6 }
 
 // FeatureVersion is the first version whose messages carry feature levels.
 const FeatureVersion = 5

@@ -151,7 +151,7 @@ func (o *Options) setDefaults() {
 		o.Dial = (&dialer{o.DialTimeout, net.DefaultResolver.LookupIPAddr}).dial
 	}
 	if o.maxVersion == 0 {
-		o.minVersion, o.maxVersion = peerwire.DelayVersion, peerwire.CurrentVersion // older versions lack formats of the base feature level
+		o.minVersion, o.maxVersion = peerwire.DelayVersion, peerwire.NewestVersion() // older versions lack formats of the base feature level
 	}
 }
 

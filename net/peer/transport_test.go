@@ -23,7 +23,7 @@ func TestTransport_NodesConnectOnEveryLaneAndExchangeFrames(t *testing.T) {
 				continue
 			}
 			c := n.rec.wait(t, "connected", 1, connectedOn(peerwire.Log, other.id))[0]
-			if c.peer.Identity != testIdentity || c.peer.Version != peerwire.CurrentVersion {
+			if c.peer.Identity != testIdentity || c.peer.Version != peerwire.NewestVersion() {
 				t.Errorf("node %d sees node %d as %+v", n.id, other.id, c.peer)
 			}
 			a := peerwire.Append{
