@@ -3,6 +3,7 @@ package compat
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"regexp"
 	"slices"
@@ -33,6 +34,8 @@ var (
 	metricSample = regexp.MustCompile(`(?m)^\w+(\{.*\})?`)
 	// Which node has which role differs between runs.
 	nodeLabel = regexp.MustCompile(`\b(node|peer|follower)="\d+"`)
+	// The list of features grows, and measurements come and go with time and with a node's role.
+	unstableFact = regexp.MustCompile(`/features #0\.features$|(/nodes #0|\.nodes)\[\d\]\.(flush_ms|lag_bytes|round_trip_ms)$|/cluster #0\.latency`)
 )
 
 func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
@@ -80,6 +83,7 @@ func (s surface) addRoutes(t *testing.T, role, addr string, routes []string) {
 		}
 		if contentType == "application/json" {
 			s.addJSON(name, string(body), func(string) bool { return true })
+			maps.DeleteFunc(s, func(fact, _ string) bool { return unstableFact.MatchString(fact) })
 		}
 		if route == "/metrics" {
 			for _, m := range metricType.FindAllStringSubmatch(string(body), -1) {

@@ -22,7 +22,8 @@ var plantings = []struct {
 	name, tests string
 	plants      []plant
 }{
-	{"surfaces", "GoAPI|Flags|Settings_|Admin//standalone|CLI_Output//text/current_CLI_with_current|CLI_Dump|KafkaAPI|HTTPAPI", []plant{
+	{"surfaces", "(GoAPI|Flags|Settings_|CLI_Dump|HTTPAPI)/9e03f8e|Admin/9e03f8e/standalone|" +
+		"CLI_Output/9e03f8e/text/current_CLI_with_current", []plant{
 		{"client", `DefaultPort = "7188"`, `DefaultPort = "7187"`, `incompatible change .*client.DefaultPort`},
 		{"cmd/mortarmq", `"force"`, `"forced"`, `mortarmq groups reset --force: missing`},
 		{"cmd/mortarmq", `&failure{exitUsage,`, `&failure{exitLocal,`, `exit code 1, want 2`},
@@ -36,7 +37,7 @@ var plantings = []struct {
 		{"net/admin", `state("/leader"`, `state("/primary"`, `GET /leader: is "404`},
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},
-	{"storage", "TestData//standalone_stopped|Rolling/009a351/cluster|Finalize_Enables/009a351/standalone", []plant{
+	{"storage", "TestData/009a351/standalone_stopped|Rolling/009a351/cluster|Finalize_Enables/009a351/standalone", []plant{
 		{"engine/internal/producer", "Producer: s.ProducerID,", "Producer: s.ProducerID + 1,", `want deduplicated = true`},
 		{"wal/internal/format", "CheckpointVersion = 1", "CheckpointVersion = 2", `checkpoint.mqc has format version 2`},
 		{"internal/feature", "if l >= f.Level {", "if true {", `a new feature before finalize: got <nil>`},
