@@ -191,6 +191,8 @@ interop-deps:
 console-deps: interop-deps
 	npm --prefix internal/console ci
 
+# Some of these tests compile the programs from scratch, several times.
+interop-go: TEST_TIMEOUT := 40m
 interop-go: build interop-deps console-deps $(APIDIFF) $(NFPM)
 	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin:$(abspath $(BIN))" $(GOTEST) -v -tags=uring,interop -count=1 \
 		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '

@@ -73,7 +73,7 @@ func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
 			})
 		}
 		f.wantMessages(current, "idle", 0)
-		f.ctl(release, "topics delete orders --yes")
+		f.ctl(release, "topics delete orders")
 	})
 }
 
