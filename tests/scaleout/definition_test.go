@@ -41,6 +41,20 @@ func TestInteropScaleOut_AShareThatMissedAChangeIsShownAndConvergesWithoutEtcd(t
 	controller := ctl.controller()
 	ctl.add(groups...)
 	ctl.do("topics create t --groups g0,g1 --partitions 2")
+	// The controller can tell that a share lags only if it has seen it. It has once it copies a change there.
+	share := func(g *harness.ReplicaGroup) *client.Client {
+		c, err := client.Dial(t.Context(), g.Addr(), client.WithLocalShares(g.ClusterID))
+		check(t, err)
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	check(t, share(groups[0]).UpdateTopic(t.Context(), "t", []byte(`{"retention_ms":86400000}`)))
+	follower := share(groups[1])
+	await(t, "the controller has copied a change", func() bool {
+		settings, _ := follower.TopicSettings(t.Context(), "t")
+		return strings.Contains(string(settings), "86400000")
+	})
+	follower.Close()
 	missChange := func(line string) {
 		t.Helper()
 		groups[1].Kill()
