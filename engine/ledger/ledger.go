@@ -81,7 +81,7 @@ const (
 	UnknownDelivery
 	// StaleOwner means that the ownership epoch is not the partition's. Nothing changed.
 	StaleOwner
-	// Released means that the message is available again; nothing goes on record.
+	// Released means that the message is available again; nothing is persisted.
 	Released
 )
 

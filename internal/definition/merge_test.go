@@ -38,7 +38,7 @@ func TestMerge_PrefersNewerVersionsAndOtherwiseKeepsMessages(t *testing.T) {
 		"all groups": {[]Copy{
 			share(0, `{}`, `a 0 {"ordered":true}`), share(0, `{}`, `a 0 {"lease_ms":5000}`, `b 0 {"tags":["x"]}`),
 		}, `1 {}, a 1 {"ordered":true}, b 1 {"tags":["x"]}`},
-		"defaults give way, but not to a filter": {[]Copy{
+		"defaults are replaced, but not by a filter": {[]Copy{
 			share(0, `{}`, `a 0 {}`), share(0, `{}`, `a 0 {"ordered":true,"paused":true,"tags":["x"]}`),
 		}, `1 {}, a 1 {"ordered":true}`},
 		"a follower that is newer than the backup": {[]Copy{

@@ -97,7 +97,7 @@ func (s *Service) startSurvey(rs *reset) *delaySurvey {
 	return v
 }
 
-// scan goes on from a sequence. It gives way to the timers' scans after each step, because it may have a long way to go.
+// scan resumes at a sequence. It yields to the timers' scans after each step, because the range can be long.
 func (p *surveyPart) scan(from ledger.Sequence) {
 	d := p.rd.loop
 	s := &scan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit, oneStep: true}
