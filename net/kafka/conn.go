@@ -63,7 +63,17 @@ func (c *conn) serve() {
 		c.s.counters.badRequests.Add(1)
 		c.s.warn(logevent.KafkaBadRequest, "Kafka connection closed", c.remote(), slog.Any("error", err))
 	}
+	if errors.Is(err, errNoData) {
+		c.reset()
+	}
 	_ = c.nc.Close()
+}
+
+// reset turns a client away for now; the protocol has no way to say why. It must not see an orderly close: before the
+// first response, franz-go takes that for a missing TLS or SASL setting and fails its buffered records.
+func (c *conn) reset() {
+	_ = c.tcp.SetLinger(0)
+	_ = c.tcp.Close()
 }
 
 func (c *conn) remote() slog.Attr { return slog.String("remote", c.tcp.RemoteAddr().String()) }

@@ -2,11 +2,15 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -129,14 +133,30 @@ func TestFollower_RepeatsOnlyWhatIsSafeToRepeat(t *testing.T) {
 	}
 }
 
-func TestFollower_ClosesConnectionsWhileItIsRefilled(t *testing.T) {
+func TestFollower_ResetsConnectionsWhileItIsRefilled(t *testing.T) {
 	f := startFollower(t, Options{})
 	c := f.dial()
 	c.create("t", 1)
 	f.refilling.Store(true)
 	c.send(&kmsg.MetadataRequest{})
-	c.expectClosed("an open connection")
-	f.dial().expectClosed("a new connection")
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("an open connection: %v, want a reset", err)
+	}
+	expectReset(t, f.kafka)
+}
+
+// expectReset requires a new connection to be reset, which may happen before it is reported as established.
+func expectReset(t *testing.T, s *Server) {
+	t.Helper()
+	c, err := net.Dial("tcp", s.Addr().String())
+	if err == nil {
+		defer c.Close()
+		_ = c.SetDeadline(time.Now().Add(patience))
+		_, err = c.Read(make([]byte, 1))
+	}
+	if !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("a new connection: %v, want a reset", err)
+	}
 }
 
 func TestMetadata_LeavesClientsAWayToTheOtherNodes(t *testing.T) {

@@ -134,7 +134,7 @@ func TestRequests_BadFramesCloseTheConnection(t *testing.T) {
 		c.expectClosed(name)
 	}
 	b.kafka.SetMaxConnections(0)
-	b.dial().expectClosed("the connection limit")
+	expectReset(t, b.kafka)
 }
 
 // withVersion returns a copy of req.

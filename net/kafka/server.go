@@ -115,7 +115,7 @@ func (s *Server) accept() {
 		s.evictIfFull()
 		c := newConn(s, tcp)
 		if s.opts.Broker.View().Refilling || !s.admit(c) {
-			_ = tcp.Close() // the protocol has no way to say why
+			c.reset()
 			continue
 		}
 		s.running.Go(func() {
