@@ -64,6 +64,9 @@ func (d *driver) has(f feature) bool { return d.features&f == f }
 var (
 	idempotent  = check.Producer{Once: true, Ordered: true, Persistent: true}
 	batchwise   = check.Producer{Once: true, Ordered: true, Persistent: true, SharesRefusals: true}
+	renumbering = check.Producer{
+		Once: true, Ordered: true, Persistent: true, SharesRefusals: true, RenumbersAfterRefusal: true,
+	}
 	singleShot  = check.Producer{Once: true, Ordered: true}
 	mostlyTrue  = []string{"true", "true", "true", "true", "false"}
 	codecs      = []string{"none", "snappy", "zstd"}
@@ -118,7 +121,7 @@ var drivers = []*driver{
 		},
 	},
 	{
-		name: "librdkafka", port: kafkaPort, features: consumes | offsets | external, promises: batchwise,
+		name: "librdkafka", port: kafkaPort, features: consumes | offsets | external, promises: renumbering,
 		produce: kafkaProduce, consume: kafkaConsume,
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			// Debian's python3-confluent-kafka is installed for this interpreter only.

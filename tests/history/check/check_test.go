@@ -55,6 +55,19 @@ func promising(p Producer) edit { return func(h *History) { *h.Messages[0].Produ
 
 func storedTwice(h *History) { h.Log = append(h.Log, Entry{h.Log[2].Content, Position{0, 4}}) }
 
+// refusal adds an oversized message that was refused at the given time. m3 is in flight from 3 s to 4 s.
+func refusal(at Time) edit {
+	return func(h *History) {
+		h.Messages[2].Answered = 4 * s
+		h.Messages = append(h.Messages, &Message{
+			Content: Content{Value: "m4:"}, Producer: h.Messages[0].Producer, Oversized: true,
+			Sent: 2 * s, Answered: at, Outcome: Refused,
+		})
+	}
+}
+
+func renumbers(h *History) { h.Messages[0].Producer.RenumbersAfterRefusal = true }
+
 func sentBeforeM2(h *History) { h.Messages[1], h.Messages[2] = h.Messages[2], h.Messages[1] }
 
 func startedBeforeM2(h *History) { h.Jobs[2].Started = h.Jobs[1].Started - 1 }
@@ -171,6 +184,9 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 			h.Log[2].At.Sequence, h.Messages[2].At.Sequence, h.Jobs[2].At.Sequence = 4, 4, 4
 		}}},
 		{"a resend is stored", Duplicate, []edit{storedTwice}},
+		{"a resend is stored after a refusal", Duplicate, []edit{refusal(3*s + 1), storedTwice}},
+		{"a refusal precedes a repeated message", Duplicate, []edit{renumbers, refusal(3*s - 1), storedTwice}},
+		{"a refusal follows a repeated message", Duplicate, []edit{renumbers, refusal(5 * s), storedTwice}},
 		{"there are two dead letters", Duplicate, []edit{
 			deadLettered("rejected", Rejected), func(h *History) { h.Letters = append(h.Letters, h.Letters...) },
 		}},
@@ -232,6 +248,7 @@ func TestCheck_AcceptsWhatIsAllowed(t *testing.T) {
 		"an oversized message is refused":         {oversized, outcome(Refused), unstored, unhandled},
 		"a refusal hits a neighbor":               {promising(Producer{SharesRefusals: true}), outcome(Refused)},
 		"a plain producer repeats and reorders":   {promising(Producer{}), storedTwice, sentBeforeM2},
+		"a refusal renumbers a message in flight": {renumbers, refusal(3*s + 1), storedTwice},
 		"a client is not told the position":       {func(h *History) { h.Messages[2].At = Position{Partition: -1} }},
 		"a restore discards a later message":      {rollback(2*s, 4*s), unstored},
 		"a restore discards an acknowledgement":   {rollback(12*s, 14*s), again(15*s, 21*s)},

@@ -62,6 +62,9 @@ type Producer struct {
 	Persistent bool
 	// SharesRefusals may report the refusal of an oversized message or batch for other messages too.
 	SharesRefusals bool
+	// RenumbersAfterRefusal starts a new producer epoch after a refusal, and sends what is still in flight as new
+	// messages. No broker can recognize those.
+	RenumbersAfterRefusal bool
 }
 
 // Outcome is what a producer was told.

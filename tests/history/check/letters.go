@@ -19,7 +19,7 @@ func (g *groupChecker) checkLetter(l Letter) {
 	if m == nil {
 		return
 	}
-	single := m.Producer.Once && !g.rolledBack(m)
+	single := g.promisedOnce(m) && !g.rolledBack(m)
 	if single && len(g.letters[m.ID()]) > 1 {
 		g.report(Duplicate, "%s has several dead letters for %s", g.Name, m)
 	}

@@ -25,7 +25,7 @@ func (c *checker) checkLog() {
 func (c *checker) checkPublishes() {
 	for _, m := range c.Messages {
 		copies := c.copies[m.ID()]
-		if len(copies) > 1 && m.Producer.Once {
+		if len(copies) > 1 && c.promisedOnce(m) {
 			c.report(Duplicate, "%s is stored at %v", m, copies)
 		}
 		switch {
@@ -42,6 +42,15 @@ func (c *checker) checkPublishes() {
 			c.report(Lost, "%s was confirmed at %s, but is not stored", m, m.At)
 		}
 	}
+}
+
+// promisedOnce reports whether m's producer has promised to store it at most once.
+func (c *checker) promisedOnce(m *Message) bool {
+	refusedMeanwhile := func(r *Message) bool {
+		return r.Producer == m.Producer && r.Outcome == Refused &&
+			r.Answered > m.Sent && (m.Outcome == Unknown || r.Answered <= m.Answered)
+	}
+	return m.Producer.Once && !(m.Producer.RenumbersAfterRefusal && slices.ContainsFunc(c.Messages, refusedMeanwhile))
 }
 
 // trimmed reports whether a message that was confirmed at this position may be among the removed ones.

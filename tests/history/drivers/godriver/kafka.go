@@ -19,6 +19,8 @@ func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, func() string {
 			return time.Now().Format("15:04:05.000000 ")
 		})),
+		// By default a broker that dies before its first response on a connection counts as a configuration error.
+		kgo.AlwaysRetryEOF(),
 		kgo.MetadataMinAge(100*time.Millisecond), kgo.RequestTimeoutOverhead(time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }))...)
 }
