@@ -200,11 +200,13 @@ func (s *scenario) verify(bound time.Duration) {
 			return
 		}
 		if !ends[leader.id] {
-			ends[leader.id] = true
 			got := s.readAll(leader, fmt.Sprintf("%s%d", readers, round), bound)
 			if w.failed != "" {
 				return
+			} else if got == nil {
+				continue
 			}
+			ends[leader.id] = true
 			s.check(leader, got)
 			if first == nil {
 				first = got
@@ -266,9 +268,11 @@ func (s *scenario) leader(bound time.Duration) *host {
 	return found
 }
 
-// readAll reads every partition from its start.
+// readAll reads every partition from its start. It returns nil if h is the victim and steps down meanwhile, as a leader
+// with damaged files does. The reader acknowledges nothing, so the next leader would only retry what it has seen.
 func (s *scenario) readAll(h *host, name string, bound time.Duration) map[place][2]uint64 {
 	w := s.w
+	steppedDown := func() bool { return h.victim && (h.node == nil || !h.node.Status().Serving) }
 	c := newConsumer(w, s.r, newGroup(w, name, s.topic, false))
 	c.reader = true
 	c.begin(h.id)
@@ -277,9 +281,11 @@ func (s *scenario) readAll(h *host, name string, bound time.Duration) map[place]
 		if c.got != last {
 			last, since = c.got, w.now
 		}
-		return len(c.seen) >= len(s.r.at) && w.now-since > 700*time.Millisecond
+		return steppedDown() || len(c.seen) >= len(s.r.at) && w.now-since > 700*time.Millisecond
 	})
-	c.stop()
+	if c.stop(); steppedDown() {
+		return nil
+	}
 	return c.seen
 }
 
