@@ -67,6 +67,7 @@ var (
 	renumbering = check.Producer{
 		Once: true, Ordered: true, Persistent: true, SharesRefusals: true, RenumbersAfterRefusal: true,
 	}
+	cautious    = check.Producer{Once: true, Ordered: true, Persistent: true, FailsWhenForgotten: true}
 	singleShot  = check.Producer{Once: true, Ordered: true}
 	mostlyTrue  = []string{"true", "true", "true", "true", "false"}
 	codecs      = []string{"none", "snappy", "zstd"}
@@ -98,7 +99,7 @@ var drivers = []*driver{
 		promises: singleShot, command: goDriver,
 	},
 	{
-		name: "js", port: webSocketPort, features: consumes | delays | needsAllNodes | external, promises: idempotent,
+		name: "js", port: webSocketPort, features: consumes | delays | needsAllNodes | external, promises: cautious,
 		consume: choices{"concurrency": concurrency},
 		command: func(ctx context.Context, p *Programs, _ string) (*exec.Cmd, error) {
 			// Before version 22, Node.js has a WebSocket only if asked.

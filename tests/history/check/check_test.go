@@ -68,6 +68,14 @@ func refusal(at Time) edit {
 
 func renumbers(h *History) { h.Messages[0].Producer.RenumbersAfterRefusal = true }
 
+func cautious(h *History) { h.Messages[0].Producer.FailsWhenForgotten = true }
+
+// failsInAFault has m3 fail after a fault that began while it was in flight.
+func failsInAFault(h *History) {
+	h.Messages[2].Outcome, h.Messages[2].Answered = Failed, 5*s
+	disturbed(Disturbance{From: 4 * s, To: 5 * s})(h)
+}
+
 func sentBeforeM2(h *History) { h.Messages[1], h.Messages[2] = h.Messages[2], h.Messages[1] }
 
 func startedBeforeM2(h *History) { h.Jobs[2].Started = h.Jobs[1].Started - 1 }
@@ -198,6 +206,9 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 			h.Log[2].At, h.Messages[2].At, h.Jobs[2].At = Position{1, 1}, Position{1, 1}, Position{1, 1}
 		}}},
 		{"a retrying producer fails", GaveUp, []edit{outcome(Failed)}},
+		{"a cautious producer fails without a restore", GaveUp, []edit{cautious, failsInAFault}},
+		{"a cautious producer fails without a fault", GaveUp, []edit{cautious, rollback(s, 2*s), outcome(Failed)}},
+		{"another producer fails after a restore", GaveUp, []edit{rollback(s, 2*s), failsInAFault}},
 		{"a small message is refused", GaveUp, []edit{outcome(Refused), unstored, unhandled}},
 		{"a group skips a message", Unfinished, []edit{unhandled}},
 		{"a failed job is not retried", Unfinished, []edit{func(h *History) { h.Jobs[2].Result = Errored }}},
@@ -249,6 +260,7 @@ func TestCheck_AcceptsWhatIsAllowed(t *testing.T) {
 		"a refusal hits a neighbor":               {promising(Producer{SharesRefusals: true}), outcome(Refused)},
 		"a plain producer repeats and reorders":   {promising(Producer{}), storedTwice, sentBeforeM2},
 		"a refusal renumbers a message in flight": {renumbers, refusal(3*s + 1), storedTwice},
+		"a forgotten producer fails in a fault":   {cautious, rollback(s, 2*s), failsInAFault},
 		"a client is not told the position":       {func(h *History) { h.Messages[2].At = Position{Partition: -1} }},
 		"a restore discards a later message":      {rollback(2*s, 4*s), unstored},
 		"a restore discards an acknowledgement":   {rollback(12*s, 14*s), again(15*s, 21*s)},

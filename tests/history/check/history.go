@@ -65,6 +65,9 @@ type Producer struct {
 	// RenumbersAfterRefusal starts a new producer epoch after a refusal, and sends what is still in flight as new
 	// messages. No broker can recognize those.
 	RenumbersAfterRefusal bool
+	// FailsWhenForgotten fails a message that may be stored, instead of sending it under a new id, if the broker has
+	// lost the producer's earlier messages.
+	FailsWhenForgotten bool
 }
 
 // Outcome is what a producer was told.

@@ -30,7 +30,7 @@ func (c *checker) checkPublishes() {
 		}
 		switch {
 		case m.Outcome == Refused && !m.Oversized && !m.Producer.SharesRefusals,
-			m.Outcome == Failed && m.Producer.Persistent && !c.rolledBack(m):
+			m.Outcome == Failed && m.Producer.Persistent && !c.rolledBack(m) && !c.forgottenInDoubt(m):
 			c.report(GaveUp, "%s failed: %s", m, m.Error)
 		case !c.promised(m), slices.ContainsFunc(copies, m.At.matches):
 		case c.trimmed(m.At) && c.mayExpire(m):
@@ -51,6 +51,15 @@ func (c *checker) promisedOnce(m *Message) bool {
 			r.Answered > m.Sent && (m.Outcome == Unknown || r.Answered <= m.Answered)
 	}
 	return m.Producer.Once && !(m.Producer.RenumbersAfterRefusal && slices.ContainsFunc(c.Messages, refusedMeanwhile))
+}
+
+// forgottenInDoubt reports whether m may fail because a restore discarded an earlier message of its producer, and a
+// fault then left open whether m was stored.
+func (c *checker) forgottenInDoubt(m *Message) bool {
+	discarded := func(e *Message) bool { return e.Producer == m.Producer && e.Sent < m.Sent && c.rolledBack(e) }
+	interrupts := func(d Disturbance) bool { return d.Group == "" && d.From > m.Sent && d.From < m.Answered }
+	return m.Producer.FailsWhenForgotten &&
+		slices.ContainsFunc(c.Messages, discarded) && slices.ContainsFunc(c.Disturbances, interrupts)
 }
 
 // trimmed reports whether a message that was confirmed at this position may be among the removed ones.
