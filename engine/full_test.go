@@ -42,6 +42,11 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 		e := mustOpen(t, o)
 		p := newPeer(t, e)
 		topic := p.declare("t", 1).TopicID
+		// The engine learns of this kind of full disk from its first failed segment write.
+		eventually(t, "the engine notices the full disk", func() bool {
+			time.Sleep(time.Millisecond)
+			return e.room() < 0
+		})
 		if _, err := p.publishN(topic, messages, 1); code(err) != protocol.CodeStorageHighWatermark {
 			t.Fatalf("start %d: a publish on a full disk: %v, want 0x4004", start, err)
 		}
