@@ -25,7 +25,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-interop sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke after-smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-interop sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -52,28 +52,36 @@ $(BIN)/etcd: tools/etcd/go.mod tools/etcd/go.sum
 	GOFLAGS= go -C tools/etcd build -ldflags='-s -w' -o $(abspath $@) go.etcd.io/etcd/server/v3
 	@touch $@
 
-build-plain: ## build and vet every package without io_uring
+# Only package ring has files that depend on the tag; `make lint` vets the others.
+build-plain: ## build every package without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
-	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./...
+	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./ring/...
 
 run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092) with its data in ./data
 	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(MORTAR_CONFIG)$(findstring -config,$(ARGS)),,--listen-kafka auto) $(ARGS)
 
 check: build build-plain lint unit-short ## build, lint and run the short unit tests
 
-test: check ring-plain sim-short smoke compat-api ## run the quick test suite
+# The make that it starts adds to GOFLAGS again.
+BESIDE = GOFLAGS='$(PLAIN_GOFLAGS)' tools/beside
+
+test: build build-plain lint ## run the quick test suite
+	$(BESIDE) 'sim-short compat-api' unit-short ring-plain smoke
 	@echo "make test: everything passed"
 
 # The rest: what `make test` has run already is skipped here, and only here.
-test-long: SKIP_SMOKE = -skip '$(SMOKE_PATTERN)'
-test-long: unit-long unit-plain race fuzz sim crash kafka compat ## run the tests that `make test` leaves out or shortens
+test-long: ## run the tests that `make test` leaves out or shortens
+	$(BESIDE) sim unit-long unit-plain race fuzz after-smoke compat
 	@echo "make test-long: everything passed"
+
+after-smoke: SKIP_SMOKE = -skip '$(SMOKE_PATTERN)'
+after-smoke: crash kafka
 
 # $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
 define install
 @mkdir -p $(TOOLS)
 @for try in 1 2 3 4 5; do \
-	GOFLAGS= GOBIN=$(CURDIR)/$(TOOLS) go install $(1)@$(2) && exit 0; \
+	GOFLAGS='$(filter -gcflags=%,$(GOFLAGS))' GOGC=400 GOBIN=$(CURDIR)/$(TOOLS) go install $(1)@$(2) && exit 0; \
 	echo "$(notdir $(1)) could not be installed (try $$try of 5)"; sleep 5; \
 done; exit 1
 @mv $(TOOLS)/$(notdir $(1)) $@
@@ -105,10 +113,13 @@ unit unit-short unit-long race smoke crash crash-race kafka soak-interop docs in
 # Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
 # test keep the default, so this isn't for `crash`.
 unit unit-short unit-long unit-plain race sim sim-short sim-long: export GOGC = 400
+# It also saves the compiler and the linters a fifth of their time.
+build build-race build-plain lint fuzz cross compat-api: export GOGC = 400
 
 # Tests that run beside each other spend their time waiting: for leases, elections, retries. Those with processes are heavier.
 PARALLEL := -parallel 8 -p 2
-unit unit-short unit-long unit-plain race: PARALLEL := -parallel 16 -p 3
+unit unit-short unit-long unit-plain: PARALLEL := -parallel 16 -p 5
+race: PARALLEL := -parallel 16 -p 3
 
 # `make lint` has run vet.
 GOTEST = go test -vet=off $(PARALLEL) -timeout $(TEST_TIMEOUT)

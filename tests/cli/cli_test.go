@@ -38,6 +38,9 @@ func TestMain(m *testing.M) {
 }
 
 func buildCLI(dir string) (string, error) {
+	if built := os.Getenv(harness.BinariesVariable); built != "" {
+		return filepath.Join(built, "mortarmq"), nil
+	}
 	path := filepath.Join(dir, "mortarmq")
 	out, err := exec.Command("go", "build", "-o", path, "github.com/mortarmq/mortarmq/cmd/mortarmq").CombinedOutput()
 	if err != nil {
