@@ -118,8 +118,8 @@ build build-race build-plain lint fuzz cross compat-api: export GOGC = 400
 
 # Tests that run beside each other spend their time waiting: for leases, elections, retries. Those with processes are heavier.
 PARALLEL := -parallel 8 -p 2
-unit unit-short unit-long unit-plain: PARALLEL := -parallel 16 -p 5
-race: PARALLEL := -parallel 16 -p 3
+unit unit-long unit-plain race: PARALLEL := -parallel 16 -p 3
+unit-short: PARALLEL := -parallel 16 -p 5
 
 # `make lint` has run vet.
 GOTEST = go test -vet=off $(PARALLEL) -timeout $(TEST_TIMEOUT)
