@@ -62,7 +62,7 @@ run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092) with its da
 
 check: build build-plain lint unit-short ## build, lint and run the short unit tests
 
-# The make that it starts adds to GOFLAGS again.
+# The inner make adds the io_uring flags itself.
 BESIDE = GOFLAGS='$(PLAIN_GOFLAGS)' tools/beside
 
 test: build build-plain lint ## run the quick test suite
@@ -113,7 +113,7 @@ unit unit-short unit-long race smoke crash crash-race kafka soak-interop docs in
 # Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
 # test keep the default, so this isn't for `crash`.
 unit unit-short unit-long unit-plain race sim sim-short sim-long: export GOGC = 400
-# It also saves the compiler and the linters a fifth of their time.
+# It also saves the compiler a fifth of its time.
 build build-race build-plain lint fuzz cross compat-api: export GOGC = 400
 
 # Tests that run beside each other spend their time waiting: for leases, elections, retries. Those with processes are heavier.
