@@ -83,7 +83,10 @@ func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 	}
 	log := int(b.Log)
 	n.post(log, &replicaEvent{kind: evStored, step: func() {
-		if e.shards[log].repl.log.Behind(b.Epoch, b.Base) {
+		r := e.shards[log].repl
+		// If the log has the base, the leader has missed the last FLUSHED and sends no rounds until it is repeated.
+		r.acked = peerwire.Flushed{}
+		if r.log.Behind(b.Epoch, b.Base) {
 			n.do(func() {
 				if n.machine.State().Promised != epoch {
 					return // the log was resumed

@@ -36,6 +36,13 @@ func TestSim_NothingAcknowledgedIsLost(t *testing.T) {
 	}
 }
 
+// In this run a deposed leader joins with an outdated log end, and its first FLUSHED reaches the new leader too early.
+func TestSim_AFollowerRepeatsAFlushedThatTheLeaderMissed(t *testing.T) {
+	if r := Run(Options{Seed: 108261, Logs: -1}); r.Failure != "" {
+		t.Errorf("%s\n%s", r.Failure, r.Trace)
+	}
+}
+
 // TestSim_SeveralLogs has two journals on each node.
 func TestSim_SeveralLogs(t *testing.T) {
 	o := ManyOptions{First: 1, Count: seedsHere / 2, Run: Options{Logs: 2}}
