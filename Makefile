@@ -104,8 +104,10 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
-# Tests that start mortard processes live under tests/ and run in `crash`.
+# Tests that start mortard processes run in `crash`. They live under tests/, or under cmd/PROGRAM/tests/ if they need
+# that program's internal packages.
 UNIT = $$(go list ./... | grep -v /tests/)
+PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # Tests that need programs take those that were just built.
 unit unit-short unit-long race smoke crash crash-race kafka soak-interop docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
@@ -138,7 +140,7 @@ unit-long: build
 
 # The build tag decides about package ring only, and so about those that do their disk operations with its backends.
 unit-plain: ## run the disk-related unit tests without io_uring
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... ./engine ./cmd/...
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... ./engine $$(go list ./cmd/... | grep -v /tests/)
 
 ring-plain:
 	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/...
@@ -163,11 +165,11 @@ smoke: build ## run a selection of the process tests, and one Kafka round trip
 	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 -run '$(SMOKE_PATTERN)' .
 
 crash: build ## test real broker processes: kill -9, restarts, corrupt data, the CLI and the manual
-	$(GOTEST) -count=1 $(SKIP_SMOKE) $$(go list ./tests/... | grep -v /tests/compat)
+	$(GOTEST) -count=1 $(SKIP_SMOKE) $$(go list $(PROCESSES) | grep -v /tests/compat)
 
 crash-race: PARALLEL := -parallel 6 -p 2
 crash-race: build build-race ## repeat the process tests with the race detector
-	$(GOTEST) -race -count=1 -short $$(go list ./tests/... | grep -vE '/tests/(compat|docs)')
+	$(GOTEST) -race -count=1 -short $$(go list $(PROCESSES) | grep -vE '/tests/(compat|docs)')
 
 kafka: build ## run franz-go, sarama and kafka-go against real brokers
 	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 $(SKIP_SMOKE) ./...
@@ -200,7 +202,7 @@ interop-deps:
 	tools/interop-deps $(TOOLS)
 
 console-deps: interop-deps
-	npm --prefix internal/console ci
+	npm --prefix cmd/mortard/internal/console ci
 
 # Some of these tests compile the programs from scratch, several times.
 interop-go: TEST_TIMEOUT := 40m
@@ -215,8 +217,8 @@ lint-js: console-deps ## lint and type-check the JavaScript client and the conso
 	npm --prefix client/web ci
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
-	npm --prefix internal/console run lint
-	npm --prefix internal/console run typecheck
+	npm --prefix cmd/mortard/internal/console run lint
+	npm --prefix cmd/mortard/internal/console run typecheck
 
 cross: ## build the CLI for macOS and Windows
 	for target in darwin/arm64 windows/amd64; do \

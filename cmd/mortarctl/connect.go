@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/control"
-	"github.com/mortarmq/mortarmq/internal/control/etcdstore"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/internal/control"
-	"github.com/mortarmq/mortarmq/internal/control/etcdstore"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
 )
 
 // The exit codes. 0 to 4 match those of mortarmq.

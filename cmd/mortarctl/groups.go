@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/cli"
-	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 )
 
 func TestRun_ExplainsBadInput(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 )
 
 func describe(name, help string, labels ...string) *prometheus.Desc {

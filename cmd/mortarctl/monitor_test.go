@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
 

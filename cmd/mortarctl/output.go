@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 )
 
 // list is an array in JSON, and one column otherwise.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/mortarmq/mortarmq/internal/control"
-	"github.com/mortarmq/mortarmq/internal/control/etcdstore"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
 )
 
 // diagnosisTimeout is the extra time for finding out why a request timed out.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/control"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 )
 
 func TestProblems_NameAnExtensionThatWaitsForADeadGroup(t *testing.T) {

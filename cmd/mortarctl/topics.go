@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/engine/metadata"
-	"github.com/mortarmq/mortarmq/internal/cli"
-	"github.com/mortarmq/mortarmq/internal/control"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	goclient "github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/console"
-	"github.com/mortarmq/mortarmq/internal/httpapi"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/console"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/mortarmq/mortarmq/internal/endsignal"
+	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
 )
 
 // Exit statuses. A broker that was stopped by a signal and closed in order exits with 0.

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
-	"github.com/mortarmq/mortarmq/internal/cgroup"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/version"
 	"github.com/mortarmq/mortarmq/net/admin"

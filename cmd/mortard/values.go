@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	units "github.com/mortarmq/mortarmq/internal/parse"
+	units "github.com/mortarmq/mortarmq/cmd/internal/parse"
 )
 
 // unit says how to read the keys that end in suffix. Every int64 setting has one.

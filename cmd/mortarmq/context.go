@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/mortarmq/mortarmq/internal/contexts"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
 )
 
 // contextRow is a line of context list.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/mortarmq/mortarmq/internal/contexts"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/dlq"
+	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
 )
 
 func TestLetterError_ExitCodes(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/cli"
-	"github.com/mortarmq/mortarmq/internal/dlq"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
 )
 
 // cleanupTimeout bounds what is tidied up after a run, however it ended.

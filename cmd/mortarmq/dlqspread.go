@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/dlq"
+	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
 )
 
 // errNoReplicaGroups refuses --replica-group where it would select nothing.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"os"
 
-	"github.com/mortarmq/mortarmq/internal/doctor"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
 )
 
 func (a *app) examine(ctx context.Context, dir string) ([]doctor.Finding, error) {

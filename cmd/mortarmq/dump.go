@@ -14,7 +14,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/wal"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 )
 
 // dumpOptions are the flags of dump.

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 )
 
 // fieldList is a line of dump: names and values in order.

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/cli"
-	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 )
 
 // findPageTime is how long one call searches at most, so that results appear as they are found and --timeout applies to each.

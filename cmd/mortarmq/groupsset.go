@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/cli"
-	"github.com/mortarmq/mortarmq/internal/parse"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/parse"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

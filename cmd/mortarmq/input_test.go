@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/cli"
-	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 

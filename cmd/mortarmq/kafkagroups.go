@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // kafkaPartitionRow is a line of groups describe for a Kafka group.
@@ -21,10 +21,10 @@ type kafkaPartitionRow struct {
 	Host      string `json:"host"`
 }
 
-func (r *groupRow) isKafka() bool { return strings.HasPrefix(r.State, kafkastat.StatePrefix) }
+func (r *groupRow) isKafka() bool { return strings.HasPrefix(r.State, stat.KafkaStatePrefix) }
 
 // kafkaOnly is the error of findGroup for a name that only a Kafka group has.
-type kafkaOnly struct{ group *kafkastat.Group }
+type kafkaOnly struct{ group *stat.KafkaGroup }
 
 func (e *kafkaOnly) Error() string {
 	return fmt.Sprintf("%q is a Kafka group, which has offsets but no settings: see 'mortarmq groups describe --kafka'", e.group.Group)
@@ -42,7 +42,7 @@ func (a *app) describeKafkaGroup(ctx context.Context, name, topic string) error 
 	return a.printKafkaGroup(&s.KafkaGroups[0])
 }
 
-func (a *app) printKafkaGroup(g *kafkastat.Group) error {
+func (a *app) printKafkaGroup(g *stat.KafkaGroup) error {
 	hosts := map[string]string{}
 	for _, m := range g.Members {
 		hosts[m.ID] = m.Host

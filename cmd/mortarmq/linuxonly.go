@@ -6,7 +6,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/mortarmq/mortarmq/internal/doctor"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
 )
 
 // These commands need the broker or its storage code, which only build for Linux.

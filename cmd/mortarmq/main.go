@@ -8,7 +8,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/mortarmq/mortarmq/internal/endsignal"
+	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
 )
 
 func main() {

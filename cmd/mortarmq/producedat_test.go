@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 )
 
 // A producer that sends microseconds by mistake must not make its topic impossible to copy.

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 )
 
 // propertyFlags are the flags of pub that give every message properties.

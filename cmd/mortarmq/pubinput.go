@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/internal/textio"
 	"github.com/mortarmq/mortarmq/protocol"
 )

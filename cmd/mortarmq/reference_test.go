@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/mortarmq/mortarmq/internal/cli/clitest"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/restore"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/backup"
-	"github.com/mortarmq/mortarmq/internal/restore"
 )
 
 // restoreRow is the result of restore.

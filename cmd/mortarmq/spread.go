@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/spread"
+	"github.com/mortarmq/mortarmq/cmd/internal/spread"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/kafkastat"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
@@ -19,7 +18,7 @@ type statsAnswer struct {
 	scope
 	Topics      []topicStats      `json:"topics"`
 	Groups      []groupStats      `json:"groups"`
-	KafkaGroups []kafkastat.Group `json:"kafka_groups"`
+	KafkaGroups []stat.KafkaGroup `json:"kafka_groups"`
 }
 
 // topicStats is a topic in detail. With those of its groups it is what topics describe --json prints.

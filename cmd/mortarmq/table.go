@@ -3,7 +3,7 @@ package main
 import (
 	"strings"
 
-	"github.com/mortarmq/mortarmq/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 )
 
 // tablePage is how many streamed rows are held back to size the columns.

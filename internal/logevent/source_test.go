@@ -15,7 +15,8 @@ import (
 )
 
 // brokerDirs hold the code that writes the broker's log.
-var brokerDirs = []string{"cmd/mortard", "engine", "internal", "net", "ring", "wal"}
+var brokerDirs = []string{"cmd/internal", "cmd/mortarctl/internal", "cmd/mortard", "cmd/mortarmq/internal/restore",
+	"engine", "internal", "net", "ring", "wal"}
 
 // logsAtInfoOrAbove recognizes the methods of slog.Logger by name and number of arguments. A level that is computed counts as high enough.
 func logsAtInfoOrAbove(call *ast.CallExpr) bool {

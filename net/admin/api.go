@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/kafkastat"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
@@ -180,7 +179,7 @@ func (s *Server) stats(w http.ResponseWriter, r *http.Request) {
 	answer := struct {
 		Topics []Topic           `json:"topics"`
 		Groups []Group           `json:"groups"`
-		Kafka  []kafkastat.Group `json:"kafka_groups,omitempty"`
+		Kafka  []stat.KafkaGroup `json:"kafka_groups,omitempty"`
 	}{[]Topic{}, groupsOf(snap.Coord, topic, group, true), snap.Kafka}
 	if topic != "" {
 		answer.Topics = topicsOf(snap.Coord, topic, true)

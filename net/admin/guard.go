@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // Scope says what a route reveals.
@@ -52,7 +52,7 @@ func withVisibleKafkaGroups(snap *Snapshot, f *coord.Filter) *Snapshot {
 	visible := *snap
 	visible.Kafka = nil
 	for _, g := range snap.Kafka {
-		g.Topics = slices.DeleteFunc(slices.Clone(g.Topics), func(t kafkastat.Topic) bool { return !f.Keep(t.Topic, g.Group) })
+		g.Topics = slices.DeleteFunc(slices.Clone(g.Topics), func(t stat.KafkaTopic) bool { return !f.Keep(t.Topic, g.Group) })
 		if len(g.Topics) > 0 || f.Keep("*", g.Group) {
 			visible.Kafka = append(visible.Kafka, g)
 		}

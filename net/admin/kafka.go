@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 var (
@@ -14,9 +14,9 @@ var (
 	kafkaRebalances = counter("kafka_group_rebalances_total", "Rebalances of a Kafka group. Only the leader reports it.", "group")
 )
 
-func (e *emitter) kafkaGroups(groups []kafkastat.Group) {
+func (e *emitter) kafkaGroups(groups []stat.KafkaGroup) {
 	for _, g := range groups {
-		if g.State != kafkastat.StateUnknown {
+		if g.State != stat.KafkaStateUnknown {
 			e.emit(kafkaMembers, float64(len(g.Members)), g.Group)
 			e.emit(kafkaRebalances, float64(g.Generation), g.Group)
 		}
@@ -28,9 +28,9 @@ func (e *emitter) kafkaGroups(groups []kafkastat.Group) {
 }
 
 // withKafkaGroups adds an element for each Kafka group and topic to the list of /groups. The state tells them from native groups.
-func withKafkaGroups(list []Group, groups []kafkastat.Group) []Group {
+func withKafkaGroups(list []Group, groups []stat.KafkaGroup) []Group {
 	for _, g := range groups {
-		row := Group{Group: g.Group, State: kafkastat.StatePrefix + g.State}
+		row := Group{Group: g.Group, State: stat.KafkaStatePrefix + g.State}
 		if len(g.Topics) == 0 {
 			list = append(list, row)
 		}

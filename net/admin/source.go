@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // Source is what the admin port reports on. Its methods may be called from any goroutine.
@@ -46,7 +46,7 @@ type Snapshot struct {
 	Placement coord.RouteView
 	ClusterID [16]byte
 	// Kafka holds the Kafka groups, if groups were asked for and the Kafka listener is on.
-	Kafka []kafkastat.Group
+	Kafka []stat.KafkaGroup
 	// Storage counts what the shards and their stores do.
 	Storage []Counter
 	// Peers counts what the connections to the other nodes do.

@@ -33,7 +33,7 @@ var plantings = []struct {
 		{"cmd/mortard", `"./data"`, `"./store"`, `data-dir: is "./store"`},
 		{"cmd/mortard", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
 		{"cmd/mortarctl", `"etcd-prefix"`, `"etcd-root"`, `mortarctl status --etcd-prefix: missing`},
-		{"internal/httpapi", `"GET /connections"`, `"GET /clients"`, `OpenAPI get /connections: missing`},
+		{"cmd/mortard/internal/httpapi", `"GET /connections"`, `"GET /clients"`, `OpenAPI get /connections: missing`},
 		{"net/admin", `state("/leader"`, `state("/primary"`, `GET /leader: is "404`},
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/dlq"
+	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
@@ -131,11 +131,12 @@ func (a *auditor) read(ctx context.Context) (final check.Final, err error) {
 	for _, g := range filter(a.plan.groups, func(g *groupPlan) bool { return g.kind != offsetGroup }) {
 		name := "$dlq." + g.name
 		_, err := readAll(ctx, c, name, func(m client.StoredMessage) error {
-			l, err := dlq.Decode(name, m)
+			var e deadletter.Envelope
+			value, err := e.Decode(m.Value)
 			if err == nil {
 				final.Letters = append(final.Letters, check.Letter{
-					Content: contentOf(l.Key, l.Value, l.Properties), Group: g.name, Reason: l.Envelope.Reason.String(),
-					Sequence: l.Envelope.Sequence, Attempts: int(l.Envelope.Attempts),
+					Content: contentOf(m.Key, value, m.Properties), Group: g.name, Reason: e.Reason.String(),
+					Sequence: e.Sequence, Attempts: int(e.Attempts),
 					Written: m.StoredAt.Sub(a.rec.start),
 				})
 			}

@@ -20,8 +20,8 @@ import (
 // markup must stay text wherever the console shows it. It is also a valid name.
 const markup = `<img/src=x/onerror=alert(1)&"'`
 
-// TestInteropConsole drives the console in Chromium; internal/console/test/tour.js has the steps. MORTARMQ_SCREENSHOTS names a directory for
-// a picture of each page.
+// TestInteropConsole drives the console in Chromium; cmd/mortard/internal/console/test/tour.js has the steps.
+// MORTARMQ_SCREENSHOTS names a directory for a picture of each page.
 func TestInteropConsole(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -36,7 +36,7 @@ func TestInteropConsole(t *testing.T) {
 	runShop(ctx, t, c)
 
 	tour := exec.CommandContext(ctx, "node", "test/tour.js")
-	tour.Dir = "../../internal/console"
+	tour.Dir = "../../cmd/mortard/internal/console"
 	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=ops", "LEADER_ID="+strconv.Itoa(leader),
 		"LEADER_PID="+strconv.Itoa(cluster.Node(leader).PID()), "LEADER="+cluster.Node(leader).AdminAddr, "FOLLOWER="+cluster.Node((leader+1)%3).AdminAddr)
 	if out, err := tour.CombinedOutput(); err != nil {
@@ -90,7 +90,7 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 	}()
 }
 
-// internal/console/test/spread.js has the steps.
+// cmd/mortard/internal/console/test/spread.js has the steps.
 func TestInteropConsoleOnASpreadTopic(t *testing.T) {
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)
@@ -105,7 +105,7 @@ func TestInteropConsoleOnASpreadTopic(t *testing.T) {
 	api.eventually("GET dead-letters/billing", "open=2")
 
 	tour := exec.CommandContext(t.Context(), "node", "test/spread.js")
-	tour.Dir = "../../internal/console"
+	tour.Dir = "../../cmd/mortard/internal/console"
 	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "TOKEN=root", "ADMIN="+groups[0].Broker.AdminAddr, "OTHER_PID="+strconv.Itoa(groups[1].Broker.PID()))
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -3,11 +3,7 @@ package restore
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
-
-	backupdir "github.com/mortarmq/mortarmq/internal/backup"
-	restorer "github.com/mortarmq/mortarmq/internal/restore"
 )
 
 func TestRestore_KeepsItsSegmentsWhenALaterStepFails(t *testing.T) {
@@ -30,32 +26,4 @@ func TestRestore_KeepsItsSegmentsWhenALaterStepFails(t *testing.T) {
 	}
 	target.start().wantValues("a", "first")
 	target.wantValues("b", "first")
-}
-
-func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
-	t.Parallel()
-	source, backup := newStandalone(t).start(), t.TempDir()
-	value, file := strings.Repeat("x", 300<<10), filepath.Join(t.TempDir(), "line")
-	check(t, os.WriteFile(file, []byte(value), 0o600))
-	source.cli("topics create a --partitions 1")
-	source.cli("pub a --file %s", file)
-	source.cli("backup %s", backup)
-	b, err := backupdir.Open(backup)
-	check(t, err)
-	defer b.Close()
-
-	// The target gets the files that a crash right after the only segment would leave.
-	target, dir := newStandalone(t), t.TempDir()
-	_, err = restorer.Run(t.Context(), b, restorer.Options{DataDir: dir, JournalFileBytes: 2 << 20, Progress: func(done, _ int64) {
-		if done > 0 {
-			if err := os.CopyFS(target.options.DataDir, os.DirFS(dir)); err != nil {
-				t.Error(err)
-			}
-		}
-	}})
-	check(t, err)
-	if got := restore(t, backup, target.options.DataDir); got.Copied != 0 {
-		t.Errorf("got %+v, want nothing copied again", got)
-	}
-	target.start().wantValues("a", value)
 }

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/control"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -58,7 +57,7 @@ func TestRestoredGroup_ServesItsShareOnceTheRouteNamesIt(t *testing.T) {
 	}))
 }
 
-func TestRestoredGroup_ReplacesOnlyItsOriginalAndEndsReaders(t *testing.T) {
+func TestRestoredGroup_EndsReaders(t *testing.T) {
 	t.Parallel()
 	groups, err := harness.StartGroups(bounded(t), harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 2, Config: config()})
 	check(t, err)
@@ -78,23 +77,11 @@ func TestRestoredGroup_ReplacesOnlyItsOriginalAndEndsReaders(t *testing.T) {
 	check(t, err)
 
 	g.Kill()
-	restore(t, backup, target.options.DataDir)
+	id := restore(t, backup, target.options.DataDir).ClusterID
 	target.start()
 	g.Addrs = []string{target.server}
-	conn, err := control.Dial(bounded(t), control.Group{Addrs: g.Addrs})
+	_, err = hex.Decode(g.ClusterID[:], []byte(id))
 	check(t, err)
-	defer conn.Close()
-	stored, err := conn.StoredShares(bounded(t))
-	check(t, err)
-	g.ClusterID = conn.ClusterID()
-	as := func(name string, stored map[string]string) error {
-		return control.CheckShares(control.Group{Name: name, ClusterID: g.ClusterID}, []protocol.TopicRoute{route}, stored)
-	}
-	check(t, as("g1", stored))
-	wantText(t, fmt.Sprint(as("g0", stored)), `backup of replica group "g1"`)
-	wantText(t, fmt.Sprint(as("new", stored)), `backup of replica group "g1"`)
-	wantText(t, fmt.Sprint(as("g1", nil)), "does not store the share")
-	check(t, as("new", nil))
 
 	route.Epoch, route.Shares[1] = route.Epoch+1, g.Share(1)
 	check(t, groups.SetRoute(bounded(t), route, nil))

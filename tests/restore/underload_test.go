@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/dlq"
+	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -164,9 +164,10 @@ func verifyRestored(t *testing.T, backup string, before, whole history) {
 	}
 	letters := map[position]int{}
 	for _, m := range readAll(t, c, "$dlq.billing") {
-		letter, err := dlq.Decode("$dlq.billing", m)
+		var e deadletter.Envelope
+		_, err := e.Decode(m.Value)
 		check(t, err)
-		letters[position{letter.Envelope.Partition, letter.Envelope.Sequence}]++
+		letters[position{e.Partition, e.Sequence}]++
 	}
 	for at := range stored {
 		if at.rejected() && letters[at] != 1 {

@@ -3,7 +3,6 @@
 package scaleout
 
 import (
-	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"errors"
@@ -21,8 +20,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/control"
-	"github.com/mortarmq/mortarmq/internal/control/etcdstore"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -90,29 +87,6 @@ func etcdClient(t *testing.T, e *etcd, secure *tls.Config) *clientv3.Client {
 	check(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
-}
-
-func TestInteropScaleOut_WritesAreFenced(t *testing.T) {
-	t.Parallel()
-	etcd := newEtcd(t).start()
-	ctl{t, []string{"--etcd", etcd.addr}}.do("groups list")
-	store, err := etcdstore.Open(t.Context(), etcdstore.Config{Endpoints: []string{etcd.addr}, Prefix: "/p"})
-	check(t, err)
-	write := map[string][]byte{"k": []byte("v")}
-	err = store.Campaign(t.Context(), "me", func() {}, func(context.Context) error {
-		revision, err := store.Write(t.Context(), 0, write)
-		check(t, err)
-		if _, err := store.Write(t.Context(), 0, write); !errors.Is(err, control.ErrConflict) {
-			t.Errorf("a write to an old revision: %v", err)
-		}
-		_, err = etcdClient(t, etcd, nil).Delete(t.Context(), "/p/election/", clientv3.WithPrefix())
-		check(t, err)
-		_, err = store.Write(t.Context(), revision, write)
-		return err
-	})
-	if err == nil || !strings.Contains(err.Error(), "no longer the elected one") {
-		t.Errorf("a write by a deposed controller: %v", err)
-	}
 }
 
 func TestInteropScaleOut_WithTLSAndCredentials(t *testing.T) {

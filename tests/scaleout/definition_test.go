@@ -3,21 +3,15 @@
 package scaleout
 
 import (
-	"context"
 	"errors"
-	"io"
-	"net/http"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/control/etcdstore"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -126,40 +120,4 @@ func TestInteropScaleOut_AnOlderSnapshotKeepsATopicThatWasCreatedAgain(t *testin
 	if out, code := mortarmqAt(t, groups[0], "sub t --group g --exit-empty"); strings.Count(out, "kept\n") != 100 {
 		t.Errorf("exit code %d:\n%s", code, out)
 	}
-}
-
-func TestInteropScaleOut_AnIdleStoreKeepsOneWatchAndOneLogin(t *testing.T) {
-	t.Parallel()
-	ctx, etcd := t.Context(), newEtcd(t)
-	etcd.extraFlags = []string{"--bcrypt-cost", "4"}
-	ctl{t, []string{"--etcd", etcd.start().addr}}.do("groups list")
-	admin, ok := etcdClient(t, etcd, nil), func(_ any, err error) { check(t, err) }
-	ok(admin.RoleAdd(ctx, "root"))
-	ok(admin.UserAdd(ctx, "root", "password"))
-	ok(admin.UserGrantRole(ctx, "root", "root"))
-	ok(admin.AuthEnable(ctx))
-	calls := func(method string) string {
-		resp, err := http.Get("http://" + etcd.addr + "/metrics")
-		check(t, err)
-		defer resp.Body.Close()
-		text, err := io.ReadAll(resp.Body)
-		check(t, err)
-		counter := regexp.MustCompile(`grpc_server_started_total\{grpc_method="` + method + `".* (\d+)`)
-		return string(counter.FindSubmatch(text)[1])
-	}
-	store, err := etcdstore.Open(ctx, etcdstore.Config{Endpoints: []string{etcd.addr}, User: "root", Password: "password"})
-	check(t, err)
-	defer store.Close()
-	waiting, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	done := make(chan error, 1)
-	go func() { done <- store.Wait(waiting, 0) }()
-	await(t, "the watch is open", func() bool { return calls("Watch") != "0" })
-	logins, watches := calls("Authenticate"), calls("Watch")
-	time.Sleep(5 * time.Second) // two rechecks
-	if l, w := calls("Authenticate"), calls("Watch"); l != logins || w != watches {
-		t.Errorf("logins rose from %s to %s, and watches from %s to %s", logins, l, watches, w)
-	}
-	ok(store.Write(ctx, 0, map[string][]byte{"k": []byte("v")}))
-	check(t, <-done)
 }

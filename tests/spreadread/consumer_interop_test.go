@@ -15,17 +15,17 @@ func TestInteropConsumer_OutlivesAThreeNodeReplicaGroup(t *testing.T) { outliveR
 
 func TestInteropConsumer_HungHandlerGivesUpEveryShare(t *testing.T) {
 	r := newRig(t, harness.GroupsOptions{}, 1, 1)
-	r.publish(1, 0)
+	r.Publish(1, 0)
 	release := make(chan struct{})
-	k := r.consume("g", client.ConsumerOptions{Lease: 3 * time.Second, MaxProcessing: time.Second}, func(ctx context.Context, _ *client.Message) error {
+	k := r.Consume("g", client.ConsumerOptions{Lease: 3 * time.Second, MaxProcessing: time.Second}, func(ctx context.Context, _ *client.Message) error {
 		select {
 		case <-release:
-		case <-r.ctx.Done():
+		case <-r.Ctx.Done():
 		}
 		return nil
 	})
-	r.await("the member has both partitions", func() bool { return len(k.Partitions()) == 2 })
-	r.await("the member has left both replica groups", func() bool { return len(k.Partitions()) == 0 })
+	r.Await("the member has both partitions", func() bool { return len(k.Partitions()) == 2 })
+	r.Await("the member has left both replica groups", func() bool { return len(k.Partitions()) == 0 })
 	close(release)
-	r.await("the member is back", func() bool { return len(k.Partitions()) == 2 })
+	r.Await("the member is back", func() bool { return len(k.Partitions()) == 2 })
 }

@@ -14,50 +14,51 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/spreadtest"
 )
 
 func TestDeadLetters_AConsumerOutlastsRefusalsByOtherReplicaGroups(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
-	r, dir := &rig{T: t, ctx: ctx}, t.TempDir()
+	r, dir := &rig{&spreadtest.Rig{T: t, Ctx: ctx}}, t.TempDir()
 	digest := func(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }
 	// allow gives a replica group one user, whose token is its name.
 	allow := func(group int, user, consume string) string {
 		path := filepath.Join(dir, fmt.Sprint("users", group))
 		text := fmt.Appendf(nil, `{"users": [{"name": %q, "token_digests": [%q], "consume": [%q], "groups": ["*"]}]}`, user, digest(user), consume)
-		r.ok(errors.Join(os.WriteFile(path+".new", text, 0o600), os.Rename(path+".new", path)))
+		r.OK(errors.Join(os.WriteFile(path+".new", text, 0o600), os.Rename(path+".new", path)))
 		return path
 	}
 	for i, user := range []string{"audit", "nobody"} {
 		groups, err := harness.StartGroups(ctx, harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 1, Token: "root", Config: map[string]any{
 			"journal_file_bytes": 4 << 20, "auth_file": allow(i, user, "$dlq.g"), "auth_token_digests": []string{digest("root")},
 		}})
-		r.ok(err)
+		r.OK(err)
 		t.Cleanup(groups.Close)
 		groups[0].Name = fmt.Sprint("g", i)
-		r.groups = append(r.groups, groups[0])
+		r.Groups = append(r.Groups, groups[0])
 	}
 	dial := func(token string) *client.Client {
-		c, err := client.Dial(ctx, r.groups[0].Addr(), client.WithToken(token), client.WithLogger(nil), client.WithBackoff(20*time.Millisecond, 200*time.Millisecond))
-		r.ok(err)
+		c, err := client.Dial(ctx, r.Groups[0].Addr(), client.WithToken(token), client.WithLogger(nil), client.WithBackoff(20*time.Millisecond, 200*time.Millisecond))
+		r.OK(err)
 		t.Cleanup(func() { c.Close() })
 		return c
 	}
 	var err error
-	r.route, err = r.groups.Spread(ctx, topic, 1, 1)
-	r.ok(err)
-	r.client = dial("root")
+	r.Route, err = r.Groups.Spread(ctx, topic, 1, 1)
+	r.OK(err)
+	r.Client = dial("root")
 	audit := dial("audit")
 	if _, err := audit.NewConsumer(ctx, "$dlq.g", "audit", client.ConsumerOptions{}); !errors.Is(err, client.ErrUnknownTopic) {
 		t.Errorf("before the first dead letter: %v", err)
 	}
-	r.consume("g", client.ConsumerOptions{}, func(context.Context, *client.Message) error { return client.ErrReject })
-	r.publish(1, 0, 1)
-	r.awaitAcknowledged("g", 2)
+	r.Consume("g", client.ConsumerOptions{}, func(context.Context, *client.Message) error { return client.ErrReject })
+	r.Publish(1, 0, 1)
+	r.AwaitAcknowledged("g", 2)
 
 	k, err := audit.NewConsumer(ctx, "$dlq.g", "audit", client.ConsumerOptions{Start: protocol.StartLatest})
-	r.ok(err)
+	r.OK(err)
 	defer k.Close(ctx)
 	receive := func(partition uint16) {
 		t.Helper()
@@ -66,15 +67,15 @@ func TestDeadLetters_AConsumerOutlastsRefusalsByOtherReplicaGroups(t *testing.T)
 			if m == nil || m.Partition != partition {
 				t.Fatalf("received %+v, want a message of partition %d; the consumer's error is %v", m, partition, k.Err())
 			}
-			r.ok(m.AckSync(ctx))
+			r.OK(m.AckSync(ctx))
 		case <-ctx.Done():
 			t.Fatalf("no message of partition %d", partition)
 		}
 	}
 	goesOnWithoutG1 := func() {
 		t.Helper()
-		r.await("g1 is unreachable", func() bool { return slices.Equal(k.Unreachable(), []string{"g1"}) })
-		r.publish(1, 0)
+		r.Await("g1 is unreachable", func() bool { return slices.Equal(k.Unreachable(), []string{"g1"}) })
+		r.Publish(1, 0)
 		receive(0)
 	}
 	goesOnWithoutG1() // which does not know the token
@@ -82,10 +83,10 @@ func TestDeadLetters_AConsumerOutlastsRefusalsByOtherReplicaGroups(t *testing.T)
 	receive(1)
 	allow(1, "audit", "other")
 	goesOnWithoutG1()
-	r.publish(1, 1)
+	r.Publish(1, 1)
 	allow(1, "audit", "$dlq.g")
 	receive(1)
 
 	allow(0, "audit", "other")
-	r.await("the consumer's own group ends it", func() bool { return errors.Is(k.Err(), client.ErrAccessDenied) })
+	r.Await("the consumer's own group ends it", func() bool { return errors.Is(k.Err(), client.ErrAccessDenied) })
 }

@@ -14,8 +14,8 @@ import (
 )
 
 func (r *rig) txProducer(c *client.Client, opts client.TxProducerOptions) *client.TxProducer {
-	p, err := c.NewTxProducer(r.ctx, topic, "checkout", opts)
-	r.ok(err)
+	p, err := c.NewTxProducer(r.Ctx, topic, "checkout", opts)
+	r.OK(err)
 	r.Cleanup(func() { p.Close() })
 	return p
 }
@@ -24,10 +24,10 @@ func (r *rig) txProducer(c *client.Client, opts client.TxProducerOptions) *clien
 func (r *rig) prepareEverywhere(opts client.TxProducerOptions) map[client.TxHandle]bool {
 	var partition uint16
 	opts.Route = func([]byte, uint16) uint16 { return partition }
-	p, handles := r.txProducer(r.client, opts), map[client.TxHandle]bool{}
-	for ; int(partition) < r.route.Partitions(); partition++ {
-		h, err := p.Prepare(r.ctx, client.Record{Value: fmt.Append(nil, partition)})
-		if r.ok(err); h.Partition != partition {
+	p, handles := r.txProducer(r.Client, opts), map[client.TxHandle]bool{}
+	for ; int(partition) < r.Route.Partitions(); partition++ {
+		h, err := p.Prepare(r.Ctx, client.Record{Value: fmt.Append(nil, partition)})
+		if r.OK(err); h.Partition != partition {
 			r.Fatalf("handle %v for partition %d", h, partition)
 		}
 		handles[h] = true
@@ -37,13 +37,13 @@ func (r *rig) prepareEverywhere(opts client.TxProducerOptions) map[client.TxHand
 
 func TestTx_HandlesFindTheirReplicaGroup(t *testing.T) {
 	r := newRig(t, harness.GroupsOptions{Count: 3}, 1, 2)
-	older := r.txProducer(r.dial(1), client.TxProducerOptions{})
-	r.grow(2)
+	older := r.txProducer(r.Dial(1), client.TxProducerOptions{})
+	r.Grow(2)
 	handles := r.prepareEverywhere(client.TxProducerOptions{})
 	for _, filter := range []client.TxFilter{{}, {Topic: topic}, {Group: "checkout"}} {
 		listed, n := map[client.TxHandle]bool{}, 0
-		for tx, err := range r.dial(1).PendingTxs(r.ctx, filter) {
-			r.ok(err)
+		for tx, err := range r.Dial(1).PendingTxs(r.Ctx, filter) {
+			r.OK(err)
 			listed[tx.Handle], n = true, n+1
 		}
 		if n != len(handles) || !maps.Equal(listed, handles) {
@@ -52,24 +52,24 @@ func TestTx_HandlesFindTheirReplicaGroup(t *testing.T) {
 	}
 	for h := range handles {
 		parsed, err := client.ParseTxHandle(h.String())
-		r.ok(err)
-		_, err = older.Commit(r.ctx, parsed)
-		r.ok(err)
-		if err := older.Rollback(r.ctx, h); !errors.Is(err, client.ErrTxCommitted) {
+		r.OK(err)
+		_, err = older.Commit(r.Ctx, parsed)
+		r.OK(err)
+		if err := older.Rollback(r.Ctx, h); !errors.Is(err, client.ErrTxCommitted) {
 			t.Errorf("rolling back %v after its commit: %v", h, err)
 		}
 	}
-	reader, err := r.client.NewReader(r.ctx, topic, client.ReaderOptions{})
-	r.ok(err)
-	r.read(reader, r.tally(), 5)
-	if _, err := older.Commit(r.ctx, client.TxHandle{Topic: topic, Group: "checkout", Partition: 5}); !errors.Is(err, protocol.CodeUnknownPartition) {
+	reader, err := r.Client.NewReader(r.Ctx, topic, client.ReaderOptions{})
+	r.OK(err)
+	r.read(reader, r.Tally(), 5)
+	if _, err := older.Commit(r.Ctx, client.TxHandle{Topic: topic, Group: "checkout", Partition: 5}); !errors.Is(err, protocol.CodeUnknownPartition) {
 		t.Errorf("a partition beyond the last share: %v", err)
 	}
 	for i := range 20 {
 		key := fmt.Append(nil, "key", i)
-		h, err := older.Prepare(r.ctx, client.Record{Key: key})
-		if r.ok(err); int(h.Partition) != r.route.KeyPartition(key) {
-			t.Errorf("key %s went to partition %d, want %d", key, h.Partition, r.route.KeyPartition(key))
+		h, err := older.Prepare(r.Ctx, client.Record{Key: key})
+		if r.OK(err); int(h.Partition) != r.Route.KeyPartition(key) {
+			t.Errorf("key %s went to partition %d, want %d", key, h.Partition, r.Route.KeyPartition(key))
 		}
 	}
 }
@@ -77,15 +77,15 @@ func TestTx_HandlesFindTheirReplicaGroup(t *testing.T) {
 func TestTx_ChecksComeFromAllShares(t *testing.T) {
 	r := newRig(t, harness.GroupsOptions{}, 1, 2)
 	handles := r.prepareEverywhere(client.TxProducerOptions{CheckAfter: 100 * time.Millisecond, CheckInterval: 100 * time.Millisecond, MaxChecks: 10_000})
-	r.txProducer(r.client, client.TxProducerOptions{Check: func(_ context.Context, c client.TxCheck) (client.TxDecision, error) {
+	r.txProducer(r.Client, client.TxProducerOptions{Check: func(_ context.Context, c client.TxCheck) (client.TxDecision, error) {
 		if !handles[c.Handle] {
 			t.Errorf("asked about %v", c.Handle)
 		}
 		return client.TxCommit, nil
 	}})
-	reader, err := r.client.NewReader(r.ctx, topic, client.ReaderOptions{})
-	r.ok(err)
-	r.read(reader, r.tally(), 3)
+	reader, err := r.Client.NewReader(r.Ctx, topic, client.ReaderOptions{})
+	r.OK(err)
+	r.read(reader, r.Tally(), 3)
 }
 
 func TestTx_KeylessAvoidADeadReplicaGroupAndHandlesWaitForIt(t *testing.T) {
@@ -96,21 +96,21 @@ func TestTx_KeylessAvoidADeadReplicaGroupAndHandlesWaitForIt(t *testing.T) {
 			waiting = h
 		}
 	}
-	r.groups[1].Kill()
-	p := r.txProducer(r.client, client.TxProducerOptions{})
+	r.Groups[1].Kill()
+	p := r.txProducer(r.Client, client.TxProducerOptions{})
 	for range 20 {
-		h, err := p.Prepare(r.ctx, client.Record{})
-		if r.ok(err); h.Partition != 0 {
+		h, err := p.Prepare(r.Ctx, client.Record{})
+		if r.OK(err); h.Partition != 0 {
 			t.Fatalf("prepared %v", h)
 		}
 	}
-	r.refusedBy("g1", func(ctx context.Context) error { return p.Rollback(ctx, waiting) })
-	r.refusedBy("g1", func(ctx context.Context) (err error) {
-		for _, err = range r.client.PendingTxs(ctx, client.TxFilter{}) {
+	r.RefusedBy("g1", func(ctx context.Context) error { return p.Rollback(ctx, waiting) })
+	r.RefusedBy("g1", func(ctx context.Context) (err error) {
+		for _, err = range r.Client.PendingTxs(ctx, client.TxFilter{}) {
 		}
 		return err
 	})
-	r.ok(r.groups[1].Restart(r.ctx))
-	_, err := p.Commit(r.ctx, waiting)
-	r.ok(err)
+	r.OK(r.Groups[1].Restart(r.Ctx))
+	_, err := p.Commit(r.Ctx, waiting)
+	r.OK(err)
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/kafkastat"
+	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
 )
 
@@ -20,7 +20,7 @@ type report struct {
 }
 
 // Stats describes the groups, sorted by name, as far as q's Topic and Group select them. e is this node's engine, whether or not it leads.
-func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]kafkastat.Group, error) {
+func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Query) ([]stat.KafkaGroup, error) {
 	index := co.view().Registry
 	if index == nil {
 		return nil, nil
@@ -39,10 +39,10 @@ func (co *Coordinator) Stats(ctx context.Context, e *engine.Engine, q coord.Quer
 	for i := range stats.Coord.Topics {
 		topics[stats.Coord.Topics[i].Name] = &stats.Coord.Topics[i]
 	}
-	list := make([]kafkastat.Group, len(reports))
+	list := make([]stat.KafkaGroup, len(reports))
 	for i, r := range reports {
 		if list[i] = r.stats(topics); t == nil {
-			list[i].State = kafkastat.StateUnknown
+			list[i].State = stat.KafkaStateUnknown
 		}
 	}
 	return list, nil
@@ -84,10 +84,10 @@ func collect(ctx context.Context, t *term, table table, index topicIndex, q coor
 	return reports, nil
 }
 
-func (r *report) stats(topics map[string]*coord.TopicStats) kafkastat.Group {
-	g := kafkastat.Group{
+func (r *report) stats(topics map[string]*coord.TopicStats) stat.KafkaGroup {
+	g := stat.KafkaGroup{
 		Group: r.name, State: "rebalancing", ProtocolType: r.protocolType, Protocol: r.protocol, Generation: r.generation,
-		Members: []kafkastat.Member{}, Topics: []kafkastat.Topic{},
+		Members: []stat.KafkaMember{}, Topics: []stat.KafkaTopic{},
 	}
 	switch r.state {
 	case membership.Empty:
@@ -97,7 +97,7 @@ func (r *report) stats(topics map[string]*coord.TopicStats) kafkastat.Group {
 	default:
 	}
 	for _, m := range r.members {
-		g.Members = append(g.Members, kafkastat.Member{ID: m.MemberID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host})
+		g.Members = append(g.Members, stat.KafkaMember{ID: m.MemberID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host})
 	}
 	owners := r.owners(topics)
 	for _, name := range r.topics {
@@ -105,16 +105,16 @@ func (r *report) stats(topics map[string]*coord.TopicStats) kafkastat.Group {
 		if t == nil {
 			continue
 		}
-		out := kafkastat.Topic{Topic: name, Partitions: []kafkastat.Partition{}}
+		out := stat.KafkaTopic{Topic: name, Partitions: []stat.KafkaPartition{}}
 		for i, bounds := range t.Parts {
 			p := partition{t.Incarnation, t.ID, uint16(i)}
-			stat := kafkastat.Partition{Partition: i, Committed: noOffset.next, End: int64(bounds.LastSeq), Member: owners[p]}
+			row := stat.KafkaPartition{Partition: i, Committed: noOffset.next, End: int64(bounds.LastSeq), Member: owners[p]}
 			o, committed := r.offsets[p]
 			if committed && o.next >= 0 {
-				stat.Committed, stat.Lag = o.next, uint64(max(stat.End-max(o.next, int64(bounds.FirstSeq)-1), 0))
+				row.Committed, row.Lag = o.next, uint64(max(row.End-max(o.next, int64(bounds.FirstSeq)-1), 0))
 			}
-			if committed || stat.Member != "" {
-				out.Partitions = append(out.Partitions, stat)
+			if committed || row.Member != "" {
+				out.Partitions = append(out.Partitions, row)
 			}
 		}
 		g.Topics = append(g.Topics, out)

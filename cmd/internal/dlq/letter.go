@@ -1,0 +1,130 @@
+// Package dlq reads and redrives dead letters. The command line and the HTTP API share it.
+package dlq
+
+import (
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
+
+// The states of a Letter.
+const (
+	StateOpen     = "open"
+	StateRedriven = "redriven"
+)
+
+// Refusal is an error that repeating the operation would not fix.
+type Refusal string
+
+func (e Refusal) Error() string { return string(e) }
+
+// Letter is one dead-lettered message.
+type Letter struct {
+	Sequence    uint64 // in the dead-letter topic
+	Envelope    deadletter.Envelope
+	Incarnation uint64 // of the source topic
+	Key, Value  []byte
+	Properties  client.Properties
+	// Redriven is set by the reader of the letter, from the progress of RedriveGroup.
+	Redriven bool
+	// ReplicaGroup holds the letter; it is empty unless some topic is spread. Spread says that the letter comes from a spread topic or from
+	// another replica group than the reader's.
+	ReplicaGroup string
+	Spread       bool
+
+	firstPartition uint16 // of the source topic's share
+}
+
+// Partition returns the source partition as clients number it. That of the Envelope is local to the replica group.
+func (l *Letter) Partition() uint16 { return l.firstPartition + l.Envelope.Partition }
+
+// Decode takes apart a message of a dead-letter topic.
+func Decode(topic string, m client.StoredMessage) (*Letter, error) {
+	l := &Letter{Sequence: m.Sequence, Incarnation: m.ProducerSeq, Key: m.Key, Properties: m.Properties}
+	var err error
+	if l.Value, err = l.Envelope.Decode(m.Value); err != nil {
+		return nil, Refusal(fmt.Sprintf("cannot decode message %d of %s: %v; a newer version may be required", m.Sequence, topic, err))
+	}
+	l.Properties.NullValue = l.Envelope.Flags&deadletter.FlagTombstone != 0 && len(l.Value) == 0
+	return l, nil
+}
+
+// State returns StateOpen or StateRedriven.
+func (l *Letter) State() string {
+	if l.Redriven {
+		return StateRedriven
+	}
+	return StateOpen
+}
+
+// DeadLetter is the JSON form of a Letter.
+type DeadLetter struct {
+	Sequence     uint64 `json:"sequence"`
+	Topic        string `json:"topic"`
+	TopicID      uint16 `json:"topic_id"`
+	Partition    uint16 `json:"partition"`
+	Source       uint64 `json:"source_sequence"`
+	Reason       string `json:"reason"`
+	Attempts     uint16 `json:"attempts"`
+	Published    string `json:"published"`
+	Ended        string `json:"ended"`
+	ProducerID   uint64 `json:"producer_id"`
+	ProducerSeq  uint64 `json:"producer_seq"`
+	State        string `json:"state"`
+	ReplicaGroup string `json:"replica_group,omitempty"`
+	msgjson.Content
+}
+
+// JSON converts l.
+func (l *Letter) JSON() DeadLetter {
+	e := &l.Envelope
+	return DeadLetter{
+		Sequence: l.Sequence, Topic: string(e.Topic), TopicID: e.TopicID, Partition: l.Partition(), Source: e.Sequence, ReplicaGroup: l.ReplicaGroup,
+		Reason: e.Reason.String(), Attempts: e.Attempts, Published: msgjson.UnixMilli(e.PublishedMs), Ended: msgjson.UnixMilli(e.EndedMs),
+		ProducerID: e.ProducerID, ProducerSeq: e.ProducerSeq, State: l.State(), Content: msgjson.ContentOf(l.Key, l.Value, l.Properties),
+	}
+}
+
+// Filter selects letters. A zero field matches all of them.
+type Filter struct {
+	Sequence     uint64
+	Topic        string
+	Key          *string
+	Reason       deadletter.Reason
+	State        string
+	Since, Until time.Time // when the message was dead-lettered; Until is exclusive
+}
+
+// Match reports whether l passes every condition.
+func (f *Filter) Match(l *Letter) bool {
+	ended := time.UnixMilli(int64(l.Envelope.EndedMs))
+	return (f.Sequence == 0 || f.Sequence == l.Sequence) &&
+		(f.Topic == "" || f.Topic == string(l.Envelope.Topic)) &&
+		(f.Key == nil || *f.Key == string(l.Key)) &&
+		(f.Reason == 0 || f.Reason == l.Envelope.Reason) &&
+		(f.State == "" || f.State == l.State()) &&
+		(f.Since.IsZero() || !ended.Before(f.Since)) &&
+		(f.Until.IsZero() || ended.Before(f.Until))
+}
+
+// MatchRedrive is Match for a redrive. It takes the message of an undecided transaction only if f asks for it by sequence or reason, because
+// its work may have been rolled back.
+func (f *Filter) MatchRedrive(l *Letter) bool {
+	return f.Match(l) && (l.Envelope.Reason != deadletter.ReasonUndecided || f.Sequence != 0 || f.Reason != 0)
+}
+
+// record returns the message to republish. That of an undecided transaction has yet to serve its delay.
+func (l *Letter) record() client.Record {
+	r := client.Record{Key: l.Key, Value: l.Value, Properties: l.Properties, Redriven: true}
+	if text, ok := l.Properties.Header(batch.DelayHeader); ok && l.Envelope.Reason == deadletter.ReasonUndecided {
+		if ms, err := strconv.ParseUint(string(text), 10, 32); err == nil {
+			r.Delay = time.Duration(ms) * time.Millisecond
+		}
+	}
+	return r
+}

@@ -1,0 +1,261 @@
+package msgjson
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// NewMessage is a message to publish, as people and programs write it. Every Content is one. Each field takes several JSON
+// types, so Decode converts them itself. Names match in any case, and null counts as absent except in value.
+type NewMessage struct {
+	_ struct{} `additionalProperties:"true"`
+
+	Key         json.RawMessage `json:"key,omitempty" doc:"A string; any other JSON stands for its own text"`
+	KeyBase64   json.RawMessage `json:"key_base64,omitempty" doc:"A string: a binary key"`
+	Value       json.RawMessage `json:"value,omitempty" doc:"A string; null for a null value; any other JSON stands for its own text"`
+	ValueBase64 json.RawMessage `json:"value_base64,omitempty" doc:"A string: a binary value"`
+	Headers     json.RawMessage `json:"headers,omitempty" doc:"An object, a list of [name, value] pairs, or a list of objects with name and value or value_base64"`
+	Tag         json.RawMessage `json:"tag,omitempty" doc:"A string or a number"`
+	ID          json.RawMessage `json:"id,omitempty" doc:"A string or a number; it does not deduplicate"`
+	ProducedAt  json.RawMessage `json:"produced_at,omitempty" doc:"A time with a zone, or Unix seconds (10 digits) or milliseconds (13 digits)"`
+	DelayMs     json.RawMessage `json:"delay_ms,omitempty" doc:"A number up to 3456000000: groups get the message this long after it is stored"`
+	NullValue   json.RawMessage `json:"null_value,omitempty" doc:"true: the value is null, not empty"`
+	EmptyKey    json.RawMessage `json:"empty_key,omitempty" doc:"true: the key is empty, not absent"`
+}
+
+var (
+	inputFields = strings.Fields("key key_base64 value value_base64 headers tag id produced_at delay_ms null_value empty_key")
+	// outputFields describe a stored message or a dead letter where MortarMQ prints one.
+	outputFields = strings.Fields(`topic topic_id partition sequence source_sequence attempt attempts time stored_at published ended
+		producer_id producer_id_str producer_seq redriven reason state replica_group receipt`)
+)
+
+// Message is a decoded NewMessage.
+type Message struct {
+	client.Record
+	// Unknown and Ignored name, in order, the fields that have no effect. Those in Ignored are part of MortarMQ's own output.
+	Unknown, Ignored []string
+}
+
+// skipped is a JSON value that is not looked at.
+type skipped struct{}
+
+func (*skipped) UnmarshalJSON([]byte) error { return nil }
+
+// Decode reads a NewMessage from the text of one JSON object. The result does not refer to text.
+func Decode(text []byte) (m Message, err error) {
+	var in NewMessage
+	var fields map[string]skipped
+	if err = json.Unmarshal(text, &fields); err == nil {
+		err = json.Unmarshal(text, &in)
+	}
+	switch wrongType := (*json.UnmarshalTypeError)(nil); {
+	case errors.As(err, &wrongType):
+		return m, fmt.Errorf("expected one JSON object per message, found a JSON %s", wrongType.Value)
+	case err != nil:
+		return m, fmt.Errorf("expected one JSON object per message: %w", err)
+	case !ValidUnicode(text):
+		return m, ErrInvalidUnicode
+	}
+	if name := repeatedField(text); name != "" {
+		return m, fmt.Errorf("has the field %.64q twice: keep one", name)
+	}
+	for name := range fields {
+		switch {
+		case isOneOf(name, inputFields...):
+		case slices.Contains(outputFields, name):
+			m.Ignored = append(m.Ignored, name)
+		default:
+			m.Unknown = append(m.Unknown, name)
+		}
+	}
+	err = m.fill(&in)
+	slices.Sort(m.Ignored)
+	slices.Sort(m.Unknown)
+	if m.Unknown = slices.Compact(m.Unknown); errors.Is(err, ErrNoValue) && len(m.Unknown) > 0 {
+		err = fmt.Errorf("%w, but has the unknown field %.64q", err, m.Unknown[0])
+	}
+	return m, err
+}
+
+// repeatedField returns an input field that a valid object has twice, in any case, or "".
+func repeatedField(text []byte) string {
+	var seen []string
+	d := json.NewDecoder(bytes.NewReader(text))
+	_, err := d.Token()
+	for err == nil && d.More() {
+		token, _ := d.Token()
+		if name, _ := token.(string); isOneOf(name, seen...) {
+			return name
+		} else if isOneOf(name, inputFields...) {
+			seen = append(seen, name)
+		}
+		err = d.Decode(new(skipped))
+	}
+	return ""
+}
+
+// ErrNoValue refuses a message that does not say what its value is. That is more likely a mistake than an empty message.
+var ErrNoValue = errors.New(`has no "value" or "value_base64"`)
+
+// UnknownWarning is the warning about one of Message.Unknown.
+func UnknownWarning(name string) string {
+	advice := "the fields are " + strings.Join(inputFields, ", ")
+	if lower := strings.ToLower(name); strings.Contains(lower, "delay") || strings.HasPrefix(lower, "deliver") {
+		advice = `to delay a message, use "delay_ms"`
+	} else if strings.HasPrefix(name, "headers.") {
+		advice = "a header has a name, and a value or value_base64"
+	}
+	return fmt.Sprintf("the unknown field %.64q is ignored; %s", name, advice)
+}
+
+func (m *Message) fill(in *NewMessage) (err error) {
+	p := &m.Properties
+	if p.NullValue, err = flag("null_value", in.NullValue); err != nil {
+		return err
+	}
+	if absent(in.Value) && absent(in.ValueBase64) && !p.NullValue {
+		if in.Value == nil {
+			return ErrNoValue
+		}
+		p.NullValue = true
+	}
+	if m.Key, err = textOrBinary("key", in.Key, in.KeyBase64); err != nil {
+		return err
+	}
+	if m.Value, err = textOrBinary("value", in.Value, in.ValueBase64); err != nil {
+		return err
+	}
+	if p.EmptyKey, err = flag("empty_key", in.EmptyKey); err != nil {
+		return err
+	}
+	if p.Tag, err = scalar("tag", in.Tag); err != nil {
+		return err
+	}
+	if p.ID, err = scalar("id", in.ID); err != nil {
+		return err
+	}
+	if p.Time, err = producedAt(in.ProducedAt); err != nil {
+		return err
+	}
+	if m.Delay, err = delay(in.DelayMs); err != nil {
+		return err
+	}
+	return m.fillHeaders(in.Headers)
+}
+
+func isOneOf(name string, names ...string) bool {
+	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+}
+
+// The functions below take valid JSON, or nil for a missing field.
+
+func absent(v json.RawMessage) bool { return v == nil || v[0] == 'n' }
+
+// textOf returns a string's content, nil for null, and the compact text of any other JSON. Numbers keep their digits.
+func textOf(v json.RawMessage) []byte {
+	switch {
+	case absent(v):
+		return nil
+	case v[0] != '"':
+		var b bytes.Buffer
+		_ = json.Compact(&b, v)
+		return b.Bytes()
+	case bytes.IndexByte(v, '\\') < 0:
+		return v[1 : len(v)-1]
+	}
+	var s string
+	_ = json.Unmarshal(v, &s)
+	return []byte(s)
+}
+
+func scalar(name string, v json.RawMessage) (string, error) {
+	if !absent(v) && (v[0] == '{' || v[0] == '[') {
+		return "", fmt.Errorf("%q is %.64s: use a single string or number", name, textOf(v))
+	}
+	return string(textOf(v)), nil
+}
+
+func flag(name string, v json.RawMessage) (bool, error) {
+	if absent(v) {
+		return false, nil
+	}
+	set, err := strconv.ParseBool(string(textOf(v)))
+	if err != nil {
+		return false, fmt.Errorf("%q is %.64q: use true or false", name, textOf(v))
+	}
+	return set, nil
+}
+
+// textOrBinary is the inverse of textOrBase64. It also takes the URL alphabet, and base64 without padding.
+func textOrBinary(name string, text, encoded json.RawMessage) ([]byte, error) {
+	switch {
+	case absent(encoded):
+		return textOf(text), nil
+	case !absent(text):
+		return nil, fmt.Errorf("the object has both %q and %q: keep one", name, name+"_base64")
+	case encoded[0] != '"':
+		return nil, fmt.Errorf("%q is not a string", name+"_base64")
+	}
+	s := string(textOf(encoded))
+	b, err := base64.StdEncoding.DecodeString(s)
+	if err == nil {
+		return b, nil
+	}
+	// Strict, or most text that was truncated or never encoded would pass.
+	for _, other := range []*base64.Encoding{base64.URLEncoding, base64.RawStdEncoding, base64.RawURLEncoding} {
+		if b, err := other.Strict().DecodeString(s); err == nil {
+			return b, nil
+		}
+	}
+	return nil, fmt.Errorf("%q: %w", name+"_base64", err)
+}
+
+func delay(v json.RawMessage) (time.Duration, error) {
+	if absent(v) {
+		return 0, nil
+	}
+	ms, err := strconv.ParseFloat(strings.TrimSpace(string(textOf(v))), 64)
+	if err != nil || math.IsNaN(ms) || ms < 0 || ms > protocol.MaxDelayMs {
+		return 0, fmt.Errorf(`"delay_ms" is %.64q: use 0 to %d milliseconds, which is 40 days`, textOf(v), int64(protocol.MaxDelayMs))
+	}
+	return time.Duration(math.Ceil(ms)) * time.Millisecond, nil
+}
+
+// producedAt is the inverse of Time. It takes a Unix time where the number of digits tells the unit, from 2001 to 2286.
+func producedAt(v json.RawMessage) (time.Time, error) {
+	s := string(textOf(v))
+	if s == "" {
+		return time.Time{}, nil
+	}
+	if ms, err := strconv.ParseInt(s, 10, 64); err == nil && Time(time.UnixMilli(ms)) == s {
+		return time.UnixMilli(ms), nil
+	}
+	if t, err := time.Parse(time.RFC3339Nano, s); err == nil {
+		return t, nil
+	}
+	switch n, err := strconv.ParseFloat(strings.TrimSpace(s), 64); {
+	case err == nil && 1e9 <= n && n < 1e10:
+		return time.UnixMilli(int64(math.Round(n * 1000))), nil
+	case err == nil && 1e12 <= n && n < 1e13:
+		return time.UnixMilli(int64(n)), nil
+	}
+	if strings.Contains(s, ":") { // which rules out an age
+		if t, local, err := parse.Time(s, time.Time{}); err == nil && !local {
+			return t, nil
+		}
+	}
+	return time.Time{}, fmt.Errorf(`"produced_at" is %.64q: use a time with a zone, such as 2026-01-31T12:00:00Z`, s)
+}

@@ -1,0 +1,171 @@
+package httpapi
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/admin"
+	netclient "github.com/mortarmq/mortarmq/net/client"
+)
+
+// overviewAge is how long requests share the statistics of all topics and groups, so that open consoles do not multiply their cost.
+const overviewAge = time.Second
+
+type overviewCache struct {
+	mu    sync.Mutex
+	taken time.Time
+	snap  *admin.Snapshot
+	err   error
+}
+
+func (a *API) sharedSnapshot(ctx context.Context) (*admin.Snapshot, time.Time, error) {
+	c := &a.overview
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.taken) >= overviewAge {
+		c.snap, c.err = a.snapshot(context.WithoutCancel(ctx), coord.Everything)
+		c.taken = time.Now()
+	}
+	return c.snap, c.taken, c.err
+}
+
+type cluster struct {
+	Time         string      `json:"time" doc:"When the figures were taken"`
+	User         string      `json:"user"`
+	NodeID       int         `json:"node_id" doc:"The node that responded"`
+	Version      string      `json:"version"`
+	UptimeS      int64       `json:"uptime_s"`
+	IOBackend    string      `json:"io_backend"`
+	Healthy      bool        `json:"healthy"`
+	State        string      `json:"state"`
+	LeaderID     int         `json:"leader_id" doc:"-1 if no leader is known"`
+	LeaderEpoch  uint32      `json:"leader_epoch"`
+	QuorumState  string      `json:"quorum_state" enum:"healthy,soft,read_only"`
+	FeatureLevel uint16      `json:"feature_level"`
+	Connections  int64       `json:"connections"`
+	Nodes        []nodeState `json:"nodes" doc:"Empty on a standalone broker"`
+	Totals       totals      `json:"totals" doc:"Over the topics and groups that the caller may see"`
+	Latency      *latency    `json:"latency,omitempty" doc:"From publish to acknowledgement over the last minute; only the leader has it"`
+	View
+}
+
+type nodeState struct {
+	NodeID      int      `json:"node_id"`
+	ClientAddr  string   `json:"client_addr"`
+	Reachable   bool     `json:"reachable" doc:"From the node that responded"`
+	DiskFull    bool     `json:"disk_full"`
+	LagBytes    *float64 `json:"lag_bytes,omitempty" doc:"The leader reports all nodes, a follower only itself"`
+	FlushMs     *float64 `json:"flush_ms,omitempty"`
+	RoundTripMs *float64 `json:"round_trip_ms,omitempty"`
+}
+
+type totals struct {
+	Topics       int    `json:"topics"`
+	Groups       int    `json:"groups"`
+	Published    uint64 `json:"published" doc:"Since this node started, like bytes, acknowledged and dead_lettered"`
+	Bytes        uint64 `json:"bytes"`
+	Acknowledged uint64 `json:"acknowledged"`
+	DeadLettered uint64 `json:"dead_lettered"`
+	Due          uint64 `json:"due" doc:"Messages that are due and not acknowledged"`
+}
+
+type latency struct {
+	P50Ms float64 `json:"p50_ms"`
+	P99Ms float64 `json:"p99_ms"`
+}
+
+func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
+	snap, taken, err := a.sharedSnapshot(ctx)
+	if snap == nil {
+		return cluster{}, err
+	}
+	who := callerOf(ctx)
+	out := cluster{
+		Time: msgjson.Time(taken), User: who.User(), NodeID: snap.NodeID, Version: snap.Version, UptimeS: int64(snap.Uptime.Seconds()), IOBackend: snap.IOBackend,
+		LeaderID: -1, QuorumState: snap.Quorum.String(), Connections: snap.Connections, Nodes: a.nodes(snap), View: View{true},
+	}
+	out.Healthy, out.State = a.opts.Source.Healthy()
+	if s := snap.Coord; s != nil { // nil while the node recovers its data
+		out.LeaderID, out.LeaderEpoch, out.FeatureLevel, out.Stale = snap.LeaderID, s.Epoch, s.FeatureLevel, stale(snap)
+		out.Totals = totalsOf(who, s)
+		if s.E2E.Count > 0 {
+			out.Latency = &latency{s.E2E.P50Ms, s.E2E.P99Ms}
+		}
+	}
+	return out, nil
+}
+
+func totalsOf(who *caller, s *coord.Stats) (sum totals) {
+	for i := range s.Topics {
+		if t := &s.Topics[i]; who.sees(t.Name, "") {
+			sum.Topics++
+			sum.Published += t.Produced
+			sum.Bytes += t.ProducedBytes
+			sum.Acknowledged += t.Delivered
+			sum.DeadLettered += t.DLQ
+		}
+	}
+	for i := range s.Groups {
+		if g := &s.Groups[i]; who.sees(g.Topic, g.Name) {
+			sum.Groups++
+			sum.Due += g.Due
+		}
+	}
+	return sum
+}
+
+// nodes collects each node's figures from the peer metrics. Of several shards or lanes, the worst counts.
+func (a *API) nodes(snap *admin.Snapshot) []nodeState {
+	list := []nodeState{}
+	addrs := a.opts.Nodes()
+	for _, id := range slices.Sorted(maps.Keys(addrs)) {
+		worst := func(metric string, scale float64) (value *float64) {
+			for _, c := range snap.Peers {
+				if c.Name == metric && c.Peer == strconv.Itoa(id) && (value == nil || c.Value*scale > *value) {
+					value = new(c.Value * scale)
+				}
+			}
+			return value
+		}
+		set := func(metric string) bool { v := worst(metric, 1); return v != nil && *v > 0 }
+		list = append(list, nodeState{
+			NodeID: id, ClientAddr: addrs[id], Reachable: id == snap.NodeID || set("mortarmq_peer_connected"), DiskFull: set("mortarmq_disk_full"),
+			LagBytes: worst("mortarmq_replica_lag_bytes", 1), FlushMs: worst("mortarmq_replica_flush_seconds", 1000), RoundTripMs: worst("mortarmq_peer_round_trip_seconds", 1000),
+		})
+	}
+	return list
+}
+
+type connectionList struct {
+	Connections []connection `json:"connections" doc:"Oldest first"`
+	Total       int          `json:"total"`
+}
+
+type connection struct {
+	ID        uint64 `json:"id"`
+	Addr      string `json:"addr"`
+	User      string `json:"user" doc:"Empty until the client has authenticated"`
+	Transport string `json:"transport"`
+	Version   uint8  `json:"protocol_version"`
+	AgeS      int64  `json:"age_s"`
+	BytesIn   uint64 `json:"bytes_in"`
+	BytesOut  uint64 `json:"bytes_out"`
+}
+
+func (a *API) listConnections(_ context.Context, in *Paging) (connectionList, error) {
+	all := slices.DeleteFunc(a.opts.Connections(), func(c netclient.Connection) bool {
+		return !strings.Contains(c.Addr, in.Contains) && !strings.Contains(c.User, in.Contains)
+	})
+	out := connectionList{Connections: []connection{}, Total: len(all)}
+	for _, c := range page(all, *in) {
+		out.Connections = append(out.Connections, connection{c.ID, c.Addr, c.User, c.Transport, c.Version, int64(c.Age.Seconds()), c.BytesIn, c.BytesOut})
+	}
+	return out, nil
+}

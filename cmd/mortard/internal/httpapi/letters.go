@@ -1,0 +1,235 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// maxLettersScanned bounds the work of one list request whose filter matches little.
+	maxLettersScanned = 100_000
+	// redriveTimeout bounds one redrive. Its progress is kept, so it can be repeated.
+	redriveTimeout = 2 * time.Minute
+)
+
+func readsLetters(_, group string) (access.Need, bool) {
+	return access.Need{Action: access.Read, Topic: letterTopic(group)}, true
+}
+
+// redrivesLetters is not all that a redrive needs: the client port also checks each publish to a source topic.
+func redrivesLetters(_, group string) (access.Need, bool) {
+	return access.Need{Action: access.Join, Topic: letterTopic(group), Group: dlq.RedriveGroup}, true
+}
+
+// LetterQuery selects dead letters.
+type LetterQuery struct {
+	Sequence     uint64 `query:"sequence" doc:"Only the dead letter with this sequence"`
+	Topic        string `query:"topic" doc:"Only messages from this topic"`
+	Key          string `query:"key"`
+	Reason       string `query:"reason" doc:"nack, expired, connection, rejected or undecided"`
+	Since        string `query:"since" doc:"Dead-lettered at or after an RFC 3339 time, or an age such as 90m"`
+	Until        string `query:"until"`
+	ReplicaGroup string `query:"replica_group" maxLength:"255" doc:"With spread topics: only this replica group. Each numbers its own dead letters"`
+}
+
+func (q *LetterQuery) filter(state string) (f dlq.Filter, err error) {
+	f = dlq.Filter{Sequence: q.Sequence, Topic: q.Topic, State: state}
+	if q.Key != "" {
+		f.Key = &q.Key
+	}
+	if q.Reason != "" {
+		if f.Reason, err = deadletter.ParseReason(q.Reason); err != nil {
+			return f, invalid("%v", err)
+		}
+	}
+	f.Since, f.Until, err = parseRange(q.Since, q.Until)
+	return f, err
+}
+
+// letterStores finds a group's dead-letter topic: in this replica group or, with spread topics, in all of them or in the one that q names.
+func (a *API) letterStores(ctx context.Context, c *client.Client, group string, q *LetterQuery) (dlq.Stores, error) {
+	if err := protocol.ValidateGroup([]byte(group)); err != nil {
+		return dlq.Stores{}, invalid("%v", err)
+	}
+	topic := letterTopic(group)
+	snap, err := a.snapshot(ctx, coord.Query{Topics: true, Groups: true, Unsettled: true, Topic: topic, Group: dlq.RedriveGroup})
+	switch {
+	case err != nil:
+		return dlq.Stores{}, err
+	case snap.Placement.Spans(topic):
+		all, err := a.collect(ctx, c, snap, dlq.Query(topic))
+		if err != nil {
+			return dlq.Stores{}, err
+		}
+		return dlq.SpreadStores(ctx, c, topic, all, q.ReplicaGroup, q.Topic)
+	case q.ReplicaGroup != "":
+		return dlq.Stores{}, invalid("replica_group was given, but there are no spread topics: omit it")
+	}
+	return dlq.Stores{List: []*dlq.Store{dlq.NewStore(c, topic, &stat.Report{Topics: snap.Topics(), Groups: snap.Groups()})}}, nil
+}
+
+type listLettersInput struct {
+	Group string `path:"group" maxLength:"255"`
+	LetterQuery
+	State     string `query:"state" enum:"open,redriven"`
+	From      uint64 `query:"from" doc:"The sequence to start at"`
+	FromGroup string `query:"from_replica_group" maxLength:"255" doc:"With spread topics: the replica group to start in"`
+	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
+}
+
+type deadLetter struct {
+	dlq.DeadLetter
+	ProducerIDStr string `json:"producer_id_str,omitempty" doc:"producer_id in decimal; the number may exceed 2^53"`
+}
+
+type letterPage struct {
+	Letters   []deadLetter `json:"dead_letters"`
+	Next      uint64       `json:"next,omitempty" doc:"Present while there may be more: the value of from for the next page"`
+	NextGroup string       `json:"next_replica_group,omitempty" doc:"With spread topics: the value of from_replica_group for the next page"`
+	Open      uint64       `json:"open" doc:"Dead letters that have not been redriven, whatever the filter"`
+	Coverage
+}
+
+func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLettersInput) (letterPage, error) {
+	f, err := in.filter(in.State)
+	if err != nil {
+		return letterPage{}, err
+	}
+	stores, err := a.letterStores(ctx, c, in.Group, &in.LetterQuery)
+	if err != nil {
+		return letterPage{}, err
+	}
+	out := letterPage{Letters: []deadLetter{}, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
+	for _, s := range stores.List {
+		out.Open += s.Open
+	}
+	start := slices.IndexFunc(stores.List, func(s *dlq.Store) bool { return in.FromGroup == "" || s.ReplicaGroup == in.FromGroup })
+	if start < 0 {
+		return out, out.missing(invalid("from_replica_group is %q: use the value of next_replica_group", in.FromGroup))
+	}
+	scanned, size, from := 0, 0, in.From
+	for _, s := range stores.List[start:] {
+		err = s.Each(ctx, max(from, f.Sequence, 1), requestTimeout, func(l *dlq.Letter) error {
+			if f.Sequence != 0 && l.Sequence > f.Sequence {
+				return dlq.Stop
+			}
+			if scanned++; scanned > maxLettersScanned || size >= maxPageBytes || len(out.Letters) == in.Limit {
+				out.Next, out.NextGroup = l.Sequence, s.ReplicaGroup
+				return dlq.Stop
+			}
+			if f.Match(l) {
+				out.Letters = append(out.Letters, deadLetter{l.JSON(), stat.IDString(l.Envelope.ProducerID)})
+				size += sizeOf(l.Key, l.Value, l.Properties)
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, dlq.Stop) {
+			return out, err
+		}
+		if from = 0; out.Next != 0 {
+			break
+		}
+	}
+	return out, nil
+}
+
+type redriveInput struct {
+	Group string `path:"group" maxLength:"255"`
+	LetterQuery
+	Limit  uint64 `query:"limit" doc:"Default: all"`
+	DryRun bool   `query:"dry_run" doc:"Count what would happen, and change nothing"`
+}
+
+type redriveResult struct {
+	Redriven uint64 `json:"redriven"`
+	Left     uint64 `json:"left" doc:"Filtered out, or beyond the limit"`
+	Failed   uint64 `json:"failed" doc:"Kept because they could not be republished"`
+	Unknown  uint64 `json:"unknown,omitempty" doc:"Of the failed ones, those that timed out and may have been republished"`
+	Error    string `json:"error,omitempty" doc:"The cause of the first failure"`
+	Coverage
+}
+
+func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult, err error) {
+	f, err := in.filter(dlq.StateOpen)
+	if err != nil {
+		return out, err
+	}
+	if f.Sequence != 0 {
+		in.Limit = 1
+	}
+	timeout := redriveTimeout
+	if in.DryRun {
+		timeout = requestTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	c, err := a.dial(ctx)
+	if err != nil {
+		return out, err
+	}
+	defer c.Close()
+	stores, err := a.letterStores(ctx, c, in.Group, &in.LetterQuery)
+	if err == nil {
+		err = stores.CheckUnique(f.Sequence)
+	}
+	if err != nil {
+		return out, err
+	}
+	var r dlq.Result
+	if in.DryRun {
+		r, err = previewRedrive(ctx, stores.List, &f, in.Limit)
+	} else {
+		run := dlq.Redrive{Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit, Timeout: requestTimeout, PublishTimeout: requestTimeout}
+		if r, err = run.RunEach(ctx, stores.List); err != nil {
+			err = fmt.Errorf("the redrive stopped after %d messages; repeat it to continue, unless another one is running: %w", r.Redriven, err)
+		}
+	}
+	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
+	if r.FirstFailure != nil {
+		out.Error = r.FirstFailure.Error()
+	}
+	return out, err
+}
+
+func previewRedrive(ctx context.Context, stores []*dlq.Store, f *dlq.Filter, limit uint64) (r dlq.Result, err error) {
+	var open uint64
+	for _, s := range stores {
+		if open += s.Open; err != nil {
+			continue
+		}
+		origins := dlq.Origins{Client: s.Client}
+		err = s.Each(ctx, max(f.Sequence, s.Progress.AckFloor+1), requestTimeout, func(l *dlq.Letter) error {
+			if !f.MatchRedrive(l) {
+				return nil
+			}
+			switch err := origins.Check(ctx, l); {
+			case errors.As(err, new(dlq.Refusal)), errors.Is(err, protocol.CodeAccessDenied):
+				r.Failed, r.FirstFailure = r.Failed+1, cmp.Or(r.FirstFailure, err)
+			case err != nil:
+				return err
+			default:
+				r.Redriven++
+			}
+			if r.Redriven+r.Failed == limit {
+				return dlq.Stop
+			}
+			return nil
+		})
+	}
+	if r.Left = open - min(open, r.Redriven+r.Failed); errors.Is(err, dlq.Stop) {
+		err = nil
+	}
+	return r, err
+}

@@ -1,0 +1,162 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"io"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// findTime is how long one find request searches before it returns a continuation token.
+const findTime = 3 * time.Second
+
+type storedMessage struct {
+	Partition uint16 `json:"partition"`
+	Sequence  uint64 `json:"sequence"`
+	StoredAt  string `json:"stored_at"`
+	DelayMs   int64  `json:"delay_ms,omitempty"`
+	Redriven  bool   `json:"redriven,omitempty"`
+	msgjson.Content
+}
+
+func storedMessageOf(m *client.StoredMessage) storedMessage {
+	return storedMessage{m.Partition, m.Sequence, msgjson.Time(m.StoredAt), m.Delay.Milliseconds(), m.Redriven, msgjson.ContentOf(m.Key, m.Value, m.Properties)}
+}
+
+// sizeOf is what a message counts against maxPageBytes.
+func sizeOf(key, value []byte, p client.Properties) int {
+	n := len(key) + len(value)
+	for _, h := range p.Headers {
+		n += len(h.Name) + len(h.Value)
+	}
+	return n
+}
+
+type browseInput struct {
+	TopicPath
+	Partition uint16 `path:"partition" maximum:"65534"`
+	From      string `query:"from" maxLength:"64" default:"earliest" doc:"earliest, latest, a sequence, an RFC 3339 time, or an age such as 90m"`
+	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
+}
+
+type messagePage struct {
+	Messages []storedMessage `json:"messages"`
+	Next     uint64          `json:"next" doc:"The value of from for the next page"`
+	Last     uint64          `json:"last" doc:"The partition's last sequence"`
+}
+
+func browse(ctx context.Context, c *client.Client, in *browseInput) (messagePage, error) {
+	from, err := parsePosition("from", in.From)
+	if err != nil {
+		return messagePage{}, err
+	}
+	r, err := c.NewReader(ctx, in.Topic, client.ReaderOptions{From: from, Partitions: []uint16{in.Partition}, StopAtEnd: true})
+	if err != nil {
+		return messagePage{}, err
+	}
+	defer r.Close()
+	span := r.Ranges()[0]
+	out := messagePage{Messages: []storedMessage{}, Next: span.Start, Last: span.Last}
+	for size := 0; len(out.Messages) < in.Limit && size < maxPageBytes; {
+		m, err := r.Next(ctx)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return out, err
+		}
+		out.Messages, out.Next = append(out.Messages, storedMessageOf(&m)), m.Sequence+1
+		size += sizeOf(m.Key, m.Value, m.Properties)
+	}
+	return out, nil
+}
+
+type findInput struct {
+	TopicPath
+	Key       string `query:"key"`
+	KeyBase64 string `query:"key_base64" doc:"For a key that is not text"`
+	ID        string `query:"id" doc:"The message id. Give either a key or an id"`
+	Since     string `query:"since" doc:"An RFC 3339 time, or an age such as 90m"`
+	Until     string `query:"until"`
+	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
+	Continue  string `query:"continue" doc:"From the previous response"`
+}
+
+type findResult struct {
+	Messages   []storedMessage `json:"messages"`
+	Continue   string          `json:"continue,omitempty" doc:"Present while the search is incomplete: repeat the request with it"`
+	Indexed    bool            `json:"indexed"`
+	Scanned    uint64          `json:"scanned" doc:"Messages read without the index"`
+	TimerStore bool            `json:"timer_store,omitempty" doc:"Delayed messages may be missing: retention has moved some to the timer store, which is not searched"`
+	View
+}
+
+func find(ctx context.Context, c *client.Client, in *findInput) (out findResult, err error) {
+	opts := client.FindOptions{ID: in.ID, Limit: in.Limit, Continue: in.Continue, MaxTime: findTime}
+	switch {
+	case in.Key != "" && in.KeyBase64 != "":
+		return out, invalid("give key or key_base64, not both")
+	case in.Key != "":
+		opts.Key = []byte(in.Key)
+	case in.KeyBase64 != "":
+		if opts.Key, err = base64.StdEncoding.DecodeString(in.KeyBase64); err != nil {
+			return out, invalid("key_base64: %v", err)
+		}
+	}
+	if opts.Since, opts.Until, err = parseRange(in.Since, in.Until); err != nil {
+		return out, err
+	}
+	found, err := c.Find(ctx, in.Topic, opts)
+	out = findResult{
+		Messages: make([]storedMessage, len(found.Messages)), Continue: found.Continue, Indexed: found.Indexed, Scanned: found.Scanned,
+		TimerStore: found.TimerStore, View: View{found.Stale},
+	}
+	for i := range found.Messages {
+		out.Messages[i] = storedMessageOf(&found.Messages[i])
+	}
+	return out, err
+}
+
+type traceInput struct {
+	TopicPath
+	Partition uint16 `path:"partition" maximum:"65534"`
+	Sequence  uint64 `path:"sequence" minimum:"1"`
+	Group     string `query:"group" maxLength:"255" doc:"Default: all groups, which needs a grant for all of them"`
+}
+
+type messageTrace struct {
+	StoredAt string       `json:"stored_at,omitempty"`
+	DueAt    string       `json:"due_at,omitempty"`
+	Removed  bool         `json:"removed,omitempty" doc:"Retention has removed the message"`
+	Groups   []groupTrace `json:"groups"`
+	Omitted  int          `json:"omitted,omitempty" doc:"Groups beyond the limit of one response"`
+}
+
+type groupTrace struct {
+	Group       string `json:"group"`
+	State       string `json:"state"`
+	Paused      bool   `json:"paused,omitempty"`
+	Member      uint64 `json:"member,omitempty"`
+	MemberStr   string `json:"member_str,omitempty" doc:"member in decimal; the number may exceed 2^53"`
+	Addr        string `json:"addr,omitempty"`
+	Failures    int    `json:"failures,omitempty"`
+	LastFailure string `json:"last_failure,omitempty"`
+	At          string `json:"at,omitempty" doc:"When the state will change, or when the message was dead-lettered"`
+	DeadLetter  uint64 `json:"dead_letter,omitempty" doc:"The sequence in the group's dead-letter topic"`
+}
+
+func trace(ctx context.Context, c *client.Client, in *traceInput) (messageTrace, error) {
+	t, err := c.Trace(ctx, in.Topic, in.Partition, in.Sequence, client.TraceOptions{Group: in.Group})
+	out := messageTrace{StoredAt: msgjson.Time(t.StoredAt), DueAt: msgjson.Time(t.DueAt), Removed: t.Removed, Groups: []groupTrace{}, Omitted: t.Omitted}
+	for _, g := range t.Groups {
+		out.Groups = append(out.Groups, groupTrace{
+			g.Group, g.State.String(), g.Paused, g.Member, stat.IDString(g.Member), g.Addr, g.Failures, g.LastFailure, msgjson.Time(g.At), g.DeadLetter,
+		})
+	}
+	return out, err
+}

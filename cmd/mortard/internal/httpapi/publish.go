@@ -1,0 +1,103 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxWarnings bounds the warnings in one response.
+const maxWarnings = 10
+
+// newMessage keeps a message's text for msgjson.Decode.
+type newMessage struct{ json.RawMessage }
+
+// Schema describes the message in the OpenAPI document.
+func (newMessage) Schema(r huma.Registry) *huma.Schema {
+	return r.Schema(reflect.TypeFor[msgjson.NewMessage](), true, "")
+}
+
+type publishRequest struct {
+	Messages  []newMessage `json:"messages" minItems:"1" maxItems:"1000" nullable:"false"`
+	Partition *uint16      `json:"partition,omitempty" maximum:"65534" doc:"Default: by key, or in turn"`
+}
+
+type publishInput struct {
+	TopicPath
+	Body publishRequest
+}
+
+type publishResult struct {
+	Messages []position `json:"messages" doc:"In the order of the request"`
+	Warnings []string   `json:"warnings,omitempty" doc:"About fields that were ignored; the messages are stored all the same"`
+}
+
+type position struct {
+	Partition uint16 `json:"partition"`
+	Sequence  uint64 `json:"sequence"`
+}
+
+// records converts every message before any is sent, so that an invalid one stores nothing. It warns once about each ignored field.
+func (in *publishInput) records() (records []client.Record, warnings []string, err error) {
+	var warned []string
+	for i, text := range in.Body.Messages {
+		m, err := msgjson.Decode(text.RawMessage)
+		if err == nil {
+			err = m.Validate()
+		}
+		if errors.Is(err, msgjson.ErrNoValue) {
+			return nil, nil, invalid("message %d %v", i+1, err)
+		} else if err != nil {
+			return nil, nil, invalid("message %d: %v", i+1, err)
+		}
+		for _, name := range slices.Concat(m.Unknown, m.Ignored) {
+			if len(warned) < maxWarnings && !slices.Contains(warned, name) {
+				warned = append(warned, name)
+				warnings = append(warnings, fmt.Sprintf("message %d: %s", i+1, msgjson.UnknownWarning(name)))
+			}
+		}
+		records = append(records, m.Record)
+	}
+	return records, warnings, nil
+}
+
+func publish(ctx context.Context, c *client.Client, in *publishInput) (result publishResult, err error) {
+	records, warnings, err := in.records()
+	if err != nil {
+		return result, err
+	}
+	result.Warnings = warnings
+	var opts client.ProducerOptions
+	partition := in.Body.Partition
+	if partition != nil {
+		opts.Route = func([]byte, uint16) uint16 { return *partition }
+	}
+	p, err := c.NewProducer(ctx, in.Topic, opts)
+	if err != nil {
+		return result, err
+	}
+	if n := p.Topic().Partitions; partition != nil && *partition >= n {
+		return result, fmt.Errorf("partition %d is outside 0..%d: %w", *partition, n-1, protocol.CodeUnknownPartition)
+	}
+	futures := make([]*client.Future, len(records))
+	for i, r := range records {
+		futures[i] = p.SendAsync(ctx, r)
+	}
+	for i, f := range futures {
+		r, err := f.Wait(ctx)
+		if err != nil {
+			return result, fmt.Errorf("%d of %d messages are stored, and the rest may or may not be: %w", i, len(records), err)
+		}
+		result.Messages = append(result.Messages, position{r.Partition, r.Sequence})
+	}
+	return result, nil
+}

@@ -1,0 +1,186 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// gatherTime is how long a receive waits for each further message once it has one.
+const gatherTime = 10 * time.Millisecond
+
+type receiveInput struct {
+	GroupPath
+	Max     int `query:"max" minimum:"1" maximum:"100" default:"1"`
+	WaitMs  int `query:"wait_ms" minimum:"100" maximum:"30000" default:"2000" doc:"How long to wait for the first message"`
+	LeaseMs int `query:"lease_ms" minimum:"100" maximum:"3600000" default:"30000" doc:"Time to acknowledge; after it the attempt has failed"`
+}
+
+type receivedMessage struct {
+	Receipt   string `json:"receipt" doc:"Pass it to ack or nack, on the same node and with the same token"`
+	Partition uint16 `json:"partition"`
+	Sequence  uint64 `json:"sequence"`
+	Attempt   uint16 `json:"attempt"`
+	StoredAt  string `json:"stored_at"`
+	Redriven  bool   `json:"redriven,omitempty"`
+	msgjson.Content
+}
+
+type receiveResult struct {
+	Messages []receivedMessage `json:"messages"`
+}
+
+func keyOf(ctx context.Context, p *GroupPath) receiverKey {
+	who := callerOf(ctx)
+	return receiverKey{who.User(), who.token, p.Topic, p.Group}
+}
+
+func (a *API) receive(ctx context.Context, in *receiveInput) (out receiveResult, err error) {
+	if err := protocol.ValidateGroup([]byte(in.Group)); err != nil {
+		return out, invalid("%v", err)
+	}
+	r, err := a.receivers.acquire(keyOf(ctx, &in.GroupPath))
+	if err != nil {
+		return out, err
+	}
+	defer r.release()
+	k, err := r.join(ctx, a.dial)
+	if err != nil {
+		return out, err
+	}
+	messages, err := gather(ctx, k, in.Max, time.Duration(in.WaitMs)*time.Millisecond)
+	if err != nil {
+		releaseAll(messages)
+		return out, err
+	}
+	if len(messages) > 1 && k.Shared() {
+		messages = a.isolateLastAttempt(ctx, &in.GroupPath, messages)
+	}
+	out.Messages = []receivedMessage{}
+	for _, m := range messages {
+		out.Messages = append(out.Messages, receivedMessage{
+			r.lease(m, time.Duration(in.LeaseMs)*time.Millisecond), m.Partition, m.Sequence, m.Attempt, msgjson.Time(m.StoredAt()), m.Redriven,
+			msgjson.ContentOf(m.Key, m.Value, m.Properties()),
+		})
+	}
+	return out, nil
+}
+
+// gather takes up to most messages. It waits for the first one, and gatherTime for each further one. With an error the
+// messages are still the caller's to end.
+func gather(ctx context.Context, k *client.Consumer, most int, wait time.Duration) ([]*client.Message, error) {
+	messages, n := make([]*client.Message, most), 0
+	for size := 0; n < most && size < maxPageBytes; wait = gatherTime {
+		bounded, cancel := context.WithTimeout(ctx, wait)
+		got, err := k.Receive(bounded, messages[n:])
+		cancel()
+		for _, m := range messages[n : n+got] {
+			size += sizeOf(m.Key, m.Value, m.Properties())
+		}
+		switch n += got; {
+		case err == nil:
+		case errors.Is(err, client.ErrClosed):
+			return messages[:n], errStopping
+		case errors.Is(err, context.DeadlineExceeded):
+			return messages[:n], ctx.Err()
+		default:
+			return messages[:n], err
+		}
+	}
+	return messages[:n], ctx.Err()
+}
+
+// releaseAll gives back messages that no script has seen.
+func releaseAll(messages []*client.Message) {
+	for _, m := range messages {
+		if errors.Is(m.Release(), client.ErrBrokerTooOld) {
+			_ = m.Nack(protocol.NackRetryNow) // if the delivery has ended, the broker redelivers it anyway
+		}
+	}
+}
+
+// isolateLastAttempt reduces messages to one, if it has failed before and is on its last attempt. A script that dies of
+// one message fails its whole response, and must not take the others to the dead letters.
+func (a *API) isolateLastAttempt(ctx context.Context, p *GroupPath, messages []*client.Message) []*client.Message {
+	last := slices.MaxFunc(messages, func(a, b *client.Message) int { return cmp.Compare(a.Attempt, b.Attempt) })
+	if last.Attempt == 1 || int(last.Attempt) != a.maxAttempts(ctx, p) {
+		return messages
+	}
+	return slices.DeleteFunc(messages, func(m *client.Message) bool {
+		return m != last && !errors.Is(m.Release(), client.ErrBrokerTooOld)
+	})
+}
+
+// maxAttempts returns the group's setting, or 0 if it has none or this node does not know it.
+func (a *API) maxAttempts(ctx context.Context, p *GroupPath) int {
+	snap, err := a.snapshot(ctx, coord.Query{Groups: true, Topic: p.Topic, Group: p.Group})
+	if err != nil {
+		return 0
+	}
+	for _, g := range snap.Groups() {
+		if g.State != "deleting" {
+			return g.Settings.MaxAttempts
+		}
+	}
+	return 0
+}
+
+type ackRequest struct {
+	Receipts []string `json:"receipts" maxItems:"100" nullable:"false"`
+}
+
+type ackInput struct {
+	GroupPath
+	Body ackRequest
+}
+
+type nackInput struct {
+	GroupPath
+	Then string `query:"then" enum:"retry,retry-now,dead-letter" default:"retry" doc:"retry follows the group's schedule"`
+	Body ackRequest
+}
+
+type settled struct {
+	Count int `json:"count"`
+}
+
+func (a *API) ack(ctx context.Context, in *ackInput) (settled, error) {
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(ctx context.Context, m *client.Message) error { return m.AckSync(ctx) })
+}
+
+var nackReasons = map[string]protocol.NackReason{"retry": protocol.NackRetryLater, "retry-now": protocol.NackRetryNow, "dead-letter": protocol.NackReject}
+
+func (a *API) nack(ctx context.Context, in *nackInput) (settled, error) {
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(_ context.Context, m *client.Message) error { return m.Nack(nackReasons[in.Then]) })
+}
+
+// settle ends the deliveries of all valid receipts, concurrently so that they share a commit. Any other receipt makes the request fail.
+func (a *API) settle(ctx context.Context, p *GroupPath, receipts []string, end func(context.Context, *client.Message) error) (settled, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	messages, done := a.receivers.redeem(keyOf(ctx, p), receipts)
+	defer done()
+	results := make(chan error)
+	for _, m := range messages {
+		go func() { results <- end(ctx, m) }()
+	}
+	var out settled
+	for range messages {
+		if <-results == nil {
+			out.Count++
+		}
+	}
+	if out.Count < len(receipts) {
+		return out, problem(http.StatusConflict, "%d of %d receipts were not confirmed: they are unknown, used or expired, or the partition or the leader has moved; "+
+			"unfinished messages are delivered again", len(receipts)-out.Count, len(receipts))
+	}
+	return out, nil
+}

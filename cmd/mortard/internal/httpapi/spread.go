@@ -1,0 +1,68 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/spread"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/net/admin"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// shareTimeout is how long another replica group has to report. It covers an election.
+const shareTimeout = 3 * time.Second
+
+// Coverage says which replica groups are missing from a response.
+type Coverage struct {
+	Unreachable []stat.Unreachable `json:"unreachable,omitempty" doc:"Replica groups that did not respond; what they hold is left out"`
+	Skipped     []stat.Unreachable `json:"skipped_replica_groups,omitempty" doc:"For dead letters: replica groups that did not respond, but hold none of the topics concerned"`
+}
+
+// collect puts q to every replica group that it concerns, with the caller's rights. This node answers for its own.
+func (a *API) collect(ctx context.Context, c *client.Client, base *admin.Snapshot, q protocol.Stats) (*spread.Collection, error) {
+	q.Routes = true
+	home, err := admin.Report(ctx, a.opts.Source, base, q, callerOf(ctx).sees)
+	if err != nil {
+		return nil, err
+	}
+	return spread.Collect(ctx, c, home, q, shareTimeout), nil
+}
+
+// wholeTopics are the spread and dead-letter topics that a request concerns, over all replica groups. It is zero if there are none.
+type wholeTopics struct {
+	topics []stat.Topic
+	groups []stat.Group
+	Coverage
+}
+
+// whole collects a topic and a group; "" stands for all. Without spread topics it does nothing.
+func (a *API) whole(ctx context.Context, base *admin.Snapshot, topic, group string) (w wholeTopics, err error) {
+	if !base.Placement.Spans(topic) {
+		return w, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	c, err := a.dial(ctx)
+	if err != nil {
+		return w, err
+	}
+	defer c.Close()
+	all, err := a.collect(ctx, c, base, protocol.Stats{Topic: topic, Group: group})
+	if err != nil {
+		return w, err
+	}
+	w.topics, w.groups = all.Merge()
+	w.Coverage = Coverage{all.Unreachable(), all.Skipped()}
+	return w, nil
+}
+
+// missing returns notFound, unless an unreachable replica group may have what was asked for.
+func (c Coverage) missing(notFound error) error {
+	if err := spread.Incomplete(c.Unreachable); err != nil {
+		return problem(http.StatusServiceUnavailable, "%v", err)
+	}
+	return notFound
+}

@@ -1,0 +1,64 @@
+package restore
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/restore"
+	"github.com/mortarmq/mortarmq/internal/backup"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+var mortard, mortarmq string
+
+func TestMain(m *testing.M) {
+	harness.Main(m, harness.Programs{"mortard": &mortard, "mortarmq": &mortarmq})
+}
+
+func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
+	// start runs a broker, and returns a function that runs mortarmq against it.
+	start := func(dataDir string) func(args ...string) string {
+		d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: dataDir,
+			Config: map[string]any{"shards": 2, "journal_file_bytes": 4 << 20, "segment_max_bytes": 64 << 10}})
+		harness.Check(t, err)
+		t.Cleanup(d.Kill)
+		return func(args ...string) string {
+			return harness.Run(t, mortarmq, append(args, "--timeout=2m", "--server", d.ClientAddr)...)
+		}
+	}
+	source, backupDir := start(filepath.Join(t.TempDir(), "data")), t.TempDir()
+	value, file := strings.Repeat("x", 300<<10), filepath.Join(t.TempDir(), "line")
+	harness.Check(t, os.WriteFile(file, []byte(value), 0o600))
+	source("topics", "create", "a", "--partitions", "1")
+	source("pub", "a", "--file", file)
+	source("backup", backupDir)
+	b, err := backup.Open(backupDir)
+	harness.Check(t, err)
+	defer b.Close()
+
+	// The target gets the files that a crash right after the only segment would leave.
+	target, dir := filepath.Join(t.TempDir(), "data"), t.TempDir()
+	snapshot := func(done, _ int64) {
+		if done > 0 {
+			if err := os.CopyFS(target, os.DirFS(dir)); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	_, err = restore.Run(t.Context(), b, restore.Options{DataDir: dir, JournalFileBytes: 2 << 20, Progress: snapshot})
+	harness.Check(t, err)
+
+	var result struct {
+		Copied int64 `json:"copied_bytes"`
+	}
+	out := harness.Run(t, mortarmq, "restore", backupDir, "--data-dir", target, "--journal-file-bytes=4MiB", "--json")
+	if harness.Check(t, json.Unmarshal([]byte(out), &result)); result.Copied != 0 {
+		t.Errorf("got %s, want nothing copied again", out)
+	}
+	if got := start(target)("sub", "a", "--group", "g", "--exit-empty"); got != value+"\n" {
+		t.Errorf("read %d bytes, want the one message of %d bytes", len(got), len(value))
+	}
+}

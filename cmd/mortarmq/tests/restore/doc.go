@@ -1,0 +1,2 @@
+// Package restore tests interrupted restores against real broker processes.
+package restore

@@ -1,5 +1,0 @@
-//go:build !race
-
-package spreadread
-
-const raceEnabled = false
