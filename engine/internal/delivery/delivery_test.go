@@ -192,7 +192,7 @@ func TestDelivery_KeepsMessagesOfTopicsThatItHasNotHeardOfWhileStandingBy(t *tes
 	}
 	const later, deleted = 7, 8
 	round(later)
-	if r.d.known(later, 0) != nil {
+	if r.d.parts.get(later, 0) != nil {
 		t.Error("a node that leads keeps messages of a topic that does not exist")
 	}
 	r.s.state.Standby = true
@@ -204,10 +204,10 @@ func TestDelivery_KeepsMessagesOfTopicsThatItHasNotHeardOfWhileStandingBy(t *tes
 	r.s.state.Standby = false
 	r.publishTopics()
 	r.s.Recovered()
-	if p := r.d.known(later, 0); p == nil || p.First != 1 || p.Last != 1 || p.letters {
+	if p := r.d.parts.get(later, 0); p == nil || p.First != 1 || p.Last != 1 || p.letters {
 		t.Errorf("the partition of a topic that was heard of later is %+v", p)
 	}
-	if r.d.known(deleted, 0) != nil {
+	if r.d.parts.get(deleted, 0) != nil {
 		t.Error("a partition of a topic that does not exist is kept")
 	}
 }
@@ -652,7 +652,7 @@ func TestDelivery_TailKeepsWhatIsNotWritten(t *testing.T) {
 	if r.d.tail.Bytes() > 64<<10 || r.d.tail.Bytes() < 32<<10 {
 		t.Fatalf("%d bytes are kept", r.d.tail.Bytes())
 	}
-	p := r.d.known(rigTopic, 0)
+	p := r.d.parts.get(rigTopic, 0)
 	if len(slices.Collect(p.Runs(0))) != r.d.tail.Rounds() || p.InTail(1) || !p.InTail(100) {
 		t.Fatal("the partition's runs are not those of the rounds")
 	}
@@ -701,7 +701,7 @@ func TestDelivery_ColdMessagesComeFromDiskAndThenFromTheTail(t *testing.T) {
 	if m := cl.want(1)[0]; m.Sequence != 11 || m.Attempt != 2 {
 		t.Fatalf("redelivered %d, attempt %d", m.Sequence, m.Attempt)
 	}
-	if r.d.coldBytes != 0 || len(r.d.reads) != 0 {
+	if r.d.coldBytes != 0 || len(r.d.reads.pending) != 0 {
 		t.Fatal("a chunk is kept")
 	}
 }
@@ -854,7 +854,7 @@ func TestDelivery_ReadForNobodyGivesItsMemoryBack(t *testing.T) {
 	s.Ended = protocol.CodeUnknownMember
 	r.s.CloseSub(s, true)
 	r.reads()
-	if r.pool.InUse() != before || r.d.coldBytes != 0 || len(r.d.reads) != 0 {
+	if r.pool.InUse() != before || r.d.coldBytes != 0 || len(r.d.reads.pending) != 0 {
 		t.Fatal("memory is kept")
 	}
 }
@@ -1261,7 +1261,7 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 		r.round()
 		for i := range uint64(n) {
 			req.Req, req.Op = i, protocol.OpAck
-			ack.Sequence, ack.DeliveryID = sequence-n+1+i, uint64(rigEpoch)<<40|(r.d.deliveries-n+1+i)
+			ack.Sequence, ack.DeliveryID = sequence-n+1+i, uint64(rigEpoch)<<40|(r.d.ids.last-n+1+i)
 			frame = ack.AppendFrame(frame[:0])
 			r.d.request(&req, frame[protocol.HeaderSize:])
 		}
@@ -1276,8 +1276,8 @@ func TestDelivery_DeliverAndAckDoNotAllocate(t *testing.T) {
 		cycle()
 	}
 	allocs := testing.AllocsPerRun(100, cycle)
-	if f := uint64(rd.cur.Floor()); f != sequence || r.d.deliveries != sequence {
-		t.Fatalf("floor %d and %d deliveries of %d", f, r.d.deliveries, sequence)
+	if f := uint64(rd.cur.Floor()); f != sequence || r.d.ids.last != sequence {
+		t.Fatalf("floor %d and %d deliveries of %d", f, r.d.ids.last, sequence)
 	}
 	if allocs > n/10 { // the fake journal makes its rounds and records anew
 		t.Fatalf("%v allocations for %d deliveries and ACKs", allocs, n)

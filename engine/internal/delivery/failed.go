@@ -67,13 +67,13 @@ func (s *Service) refuseLong(code protocol.ErrorCode, text string) {
 	for _, rs := range resets {
 		rs.done(nil, fmt.Errorf("%s: %w", text, code))
 	}
-	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.office.open > 0 }) {
+	if !slices.ContainsFunc(s.loops, func(d *Loop) bool { return d.letters.open > 0 }) {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
 		for rd := range s.groups[id].readers() {
 			for _, seq := range slices.Sorted(maps.Keys(rd.letters)) {
-				rd.loop.answerLetter(rd.letters[seq], code, text)
+				rd.loop.letters.respond(rd.letters[seq], code, text)
 			}
 		}
 	}

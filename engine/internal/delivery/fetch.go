@@ -105,6 +105,6 @@ func (d *Loop) configureFetcher() {
 
 // readForFetch implements logread.Fetcher.Read.
 func (d *Loop) readForFetch(r *wal.ReadRequest) {
-	r.Done = d.postRead
+	r.Done = d.reads.done
 	d.s.cfg.Store.Read(d.journal, r)
 }

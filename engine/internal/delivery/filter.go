@@ -98,7 +98,7 @@ func (d *Loop) skipUnmatched(rd *reader, seq ledger.Sequence) int {
 	if n == 0 {
 		return 0
 	}
-	rd.cur.Filter(seq, n, ledger.DeliveryID(d.takeIDs(uint32(n))))
+	rd.cur.Filter(seq, n, ledger.DeliveryID(d.ids.take(uint32(n))))
 	if rd.sample.seq == seq {
 		rd.sample = sample{}
 	}

@@ -26,9 +26,9 @@ type groupDelivery struct {
 	pool      *pool      // nil unless the group is shared
 	// sets is the group's one set of readers; in a broadcast group, one for each member, by member.
 	sets []*readerSet
-	// letterTopic names its dead-letter topic. boxes are by journal; each belongs to that loop and is nil until it is needed.
-	letterTopic string
-	boxes       []*letterBox
+	// letterTopic names its dead-letter topic. letterQueues are by journal, each that loop's and nil until first used.
+	letterTopic  string
+	letterQueues []*letterQueue
 	// owners are the consumers that have partitions, by ownership epoch.
 	owners map[uint64]*consumer
 	// members are the open subscriptions, by member.
@@ -81,9 +81,12 @@ func (s *readerSet) hasStarted() bool {
 	return true
 }
 
+// groupTable has the groups by id. It changes only during a pause.
+type groupTable map[uint16]*groupDelivery
+
 // reader returns the reader of a partition for a member of a group, nil if the group or member is gone.
-func (s *Service) reader(group uint16, member uint64, partition uint16) *reader {
-	g := s.groups[group]
+func (t groupTable) reader(group uint16, member uint64, partition uint16) *reader {
+	g := t[group]
 	if g == nil {
 		return nil
 	}
@@ -94,8 +97,8 @@ func (s *Service) reader(group uint16, member uint64, partition uint16) *reader 
 }
 
 // readerOf returns the reader that a cursor belongs to, nil if its group or member is gone.
-func (s *Service) readerOf(k ledger.Key) *reader {
-	if rd := s.reader(k.Group, k.Member, k.Partition); rd != nil && rd.cur.Key() == k {
+func (t groupTable) readerOf(k ledger.Key) *reader {
+	if rd := t.reader(k.Group, k.Member, k.Partition); rd != nil && rd.cur.Key() == k {
 		return rd
 	}
 	return nil
@@ -119,8 +122,8 @@ func (s *Service) openGroup(m *metadata.Group) {
 	}
 	g := &groupDelivery{
 		id: m.ID, topic: m.Topic, broadcast: m.Settings.Broadcast, looks: looks(m.Name),
-		letterTopic: protocol.DLQPrefix + m.Name, boxes: make([]*letterBox, len(s.loops)), owners: make(map[uint64]*consumer),
-		members: make(map[uint64]*consumer),
+		letterTopic: protocol.DLQPrefix + m.Name, letterQueues: make([]*letterQueue, len(s.loops)),
+		owners: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
 	}
 	s.configure(g, &m.Settings)
 	if mutant.Is("pause-forgotten") {
@@ -172,7 +175,7 @@ func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.Start
 func (s *Service) closeSet(set *readerSet) {
 	for _, rd := range set.readers {
 		rd.loop.detach(rd, true)
-		rd.loop.abandon(rd)
+		rd.loop.letters.abandon(rd)
 		rd.part.settled = add(rd.part.settled, rd.cur.Stats().Run)
 		rd.loop.ledger.book.Forget(rd.cur)
 		rd.part.removeReader(rd)

@@ -44,7 +44,7 @@ type event struct {
 	resume   func() // of a search
 	client   Client
 	con      *consumer
-	letter   letterPlace
+	letter   letterKey
 	do       func()
 }
 
@@ -140,7 +140,7 @@ func (d *Loop) receive() {
 		case evServe:
 			d.turn.Push(ev.con)
 		case evLetterStored:
-			d.letterStored(ev.letter)
+			d.letters.committed(ev.letter)
 		case evDo:
 			ev.do()
 		}
@@ -176,7 +176,7 @@ func (s *Service) Interrupt(c Client) { s.Home(c).interrupt(c) }
 // ReadDone takes a finished read that came through the coordinator.
 func (s *Service) ReadDone(req *wal.ReadRequest) {
 	for _, d := range s.loops {
-		if r := d.reads[req.Tag]; r != nil && &r.req == req {
+		if r := d.reads.pending[req.Tag]; r != nil && &r.req == req {
 			d.readDone(req)
 			return
 		}

@@ -212,40 +212,23 @@ func (d *Loop) settle(l *ledgerLog, n int, code protocol.ErrorCode) {
 			}
 			continue
 		}
-		if code, text, hold := d.endOfMessage(&a); !hold {
-			d.answerNow(&a, code, text)
-		}
+		d.letters.nackCommitted(&a)
 	}
-}
-
-// answerNow answers an ACK or NACK: with OK, or with code.
-func (d *Loop) answerNow(a *answer, code protocol.ErrorCode, text string) {
-	if code != 0 {
-		d.answerErr(a.client, a.req, a.op, code, text)
-		return
-	}
-	if a.op == protocol.OpAckRanges {
-		d.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(d.frame[:0])
-		a.client.Complete(a.req, d.frame)
-		d.flushLater(a.client)
-		return
-	}
-	d.answerOK(a.client, a.req, a.op)
 }
 
 // effects carries out what the ledger asks for.
 func (d *Loop) effects(l *ledgerLog) {
 	for _, cur := range l.fx.Ready {
-		if rd := d.s.readerOf(cur.Key()); rd != nil {
-			d.adopt(rd)
+		if rd := d.s.groups.readerOf(cur.Key()); rd != nil {
+			rd.adopt()
 			d.wake(rd)
 		}
 	}
 	for i := range l.fx.Exhausted {
-		d.exhausted(&l.fx.Exhausted[i])
+		d.letters.exhausted(&l.fx.Exhausted[i])
 	}
 	for i := range l.fx.Parked {
-		d.parked(&l.fx.Parked[i])
+		d.letters.parked(&l.fx.Parked[i])
 	}
 	l.fx.Reset()
 }

@@ -18,8 +18,8 @@ import (
 
 // Loop delivers the partitions of one journal. Drive it with Run or with Step.
 //
-// Events only change state and queue consumers. Messages are sent, and ledger records proposed, at the end of a turn, so everything that
-// arrived together shares one record and one flush per connection.
+// Events only change state and queue consumers. Messages are sent, and ledger records proposed, at the end of a turn,
+// so everything that arrived together shares one record and one flush per connection.
 type Loop struct {
 	s       *Service
 	host    Host
@@ -29,15 +29,15 @@ type Loop struct {
 	responder
 	driver
 
-	// real, now and wallMs are the Clock's at the start of the turn.
-	real, now time.Duration
-	wallMs    uint64
-	summoned  bool // see exclusive
+	turnTime
+	pause pauseRequest
 
 	ledger  *ledgerLog
-	office  letterOffice
-	latency latency
+	letters deadLetters
+	delays  delays
+	parcels timerStore
 	txns    *transactions
+	latency latency
 
 	parts      partitionTable
 	tail       logread.Tail
@@ -45,27 +45,43 @@ type Loop struct {
 	fetcher    logread.Fetcher
 	searches   searches
 	load       loadMeter
+	reads      storeReads
+	scans      scanner
 	coldReads
-	timers timerState
 
-	turn    container.Deque[*consumer] // those that may be sent something
+	turn    container.Deque[*consumer] // consumers that may be sent something
 	saving  agenda[*consumer]          // see consumer.saves
 	waiting pullTimers
-	// deliveries is the number of the last delivery, deliveriesEnd the last one of the loop's block.
-	deliveries, deliveriesEnd uint64
+	ids     deliveryIDs
 
 	scratch
 }
 
-// coldReads is the state of a loop's reads from the store.
+// turnTime is what the Clock read at the start of the turn.
+type turnTime struct {
+	real, now time.Duration
+	wallMs    uint64
+}
+
+// topicSource is the part of Host that looks up and creates topics.
+type topicSource interface {
+	Topic(id uint16) (Topic, bool)
+	EnsureTopic(name string, partitions uint16, done func(topic uint16, err error))
+}
+
+// tableWriter reads and writes the keyed tables of a journal's ledger.
+type tableWriter interface {
+	Table(id ledger.TableID) *ledger.Table
+	Write(w *Write) error
+}
+
+// coldReads is the state of the reads from disk for consumers.
 type coldReads struct {
-	reads      map[uint64]*coldRead
-	readTag    uint64
 	spareReads []*coldRead
 	stalled    agenda[*reader]
-	// coldBytes is the memory of chunks that wait to be delivered. Above coldLimit nothing is read ahead and reads are small.
+	// coldBytes is the memory of chunks that wait to be delivered. Above coldLimit nothing is read ahead and reads are
+	// small.
 	coldBytes, coldLimit int64
-	postRead             func(*wal.ReadRequest) // bound once, so that a read allocates nothing
 }
 
 // scratch is memory that is reused from message to message.
@@ -96,7 +112,7 @@ type driver struct {
 	unflushed unflushed
 }
 
-// unflushed says which journals have proposals that they were not told of.
+// unflushed says which journals have proposals that are not flushed yet.
 type unflushed struct{ own, others bool }
 
 func newLoop(s *Service, journal int) *Loop {
@@ -105,11 +121,33 @@ func newLoop(s *Service, journal int) *Loop {
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
 		s: s, host: cfg.Host, log: cfg.Logger, journal: journal, tailBudget: cfg.TailBytes / int64(n),
-		ledger: newLedgerLog(journal, cfg.Seed, room), office: newLetterOffice(), timers: newTimerState(cfg),
+		ledger: newLedgerLog(journal, cfg.Seed, room),
+		pause:  pauseRequest{paused: &s.paused, summon: cfg.Host.Summon},
+		ids:    deliveryIDs{shared: &s.deliveryIDs, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
-	d.coldReads = coldReads{reads: make(map[uint64]*coldRead), coldLimit: int64(max(coldBudget/n, minColdBudget)), postRead: d.queueRead}
-	d.office.proposal = uint64(journal) // and then in steps of n, so that no two loops use the same
+	d.coldLimit = int64(max(coldBudget/n, minColdBudget))
+	d.reads = storeReads{store: cfg.Store, done: d.queueRead, pending: make(map[uint64]*coldRead)}
+	d.scans = scanner{parts: &d.parts, reads: &d.reads}
+	d.letters = deadLetters{
+		journal: journal, journals: n, log: d.log, clock: &d.turnTime, topics: cfg.Host, partition: s.partition,
+		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushed: &d.unflushed, reads: &d.reads,
+		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
+		proposed: make(map[letterKey]*deadLetter), proposal: uint64(journal),
+	}
+	limits := usualTimers
+	if cfg.TinyTimers {
+		limits = tinyTimers
+	}
+	d.delays = delays{
+		limits: limits, clock: &d.turnTime, groups: s.groups, ids: &d.ids, scans: &d.scans, stalled: &d.stalled,
+		spansEnabled: s.TimersEnabled, resume: d.spanRead,
+		indexes: dueIndexes{budget: max(limits.indexKeys/n, limits.indexKeys/4)},
+	}
+	d.parcels = timerStore{
+		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: cfg.Host,
+		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: d, reads: &d.reads, scans: &d.scans,
+	}
 	d.fetcher.Read = d.readForFetch
 	d.searches.init(d)
 	d.txns = newTransactions(d)
@@ -156,8 +194,8 @@ func (d *Loop) Step() time.Duration {
 	return next
 }
 
-// Lend runs a turn on the caller's thread if something is queued and Run's goroutine sleeps: waking it takes longer than a few requests
-// do. Flushing the journals is left to the caller. Any goroutine may call it.
+// Lend runs a turn on the caller's thread if something is queued and Run's goroutine sleeps: waking it takes longer
+// than a few requests do. Flushing the journals is left to the caller. Any goroutine may call it.
 func (d *Loop) Lend() {
 	if d.inbox.Empty() {
 		return
@@ -205,7 +243,7 @@ func (d *Loop) takeTurn() (next time.Duration, proposed unflushed) {
 func (d *Loop) readClock() {
 	behind := d.real - d.now
 	d.real, d.now, d.wallMs = d.s.cfg.Clock.Read()
-	if missed := d.real - d.now - behind; missed > 0 && !d.s.state.Standby { // a leader begins with what the wall clock says
+	if missed := d.real - d.now - behind; missed > 0 && !d.s.state.Standby { // a new leader starts from the wall clock
 		d.ledger.book.LeftOut(missed)
 	}
 }
@@ -216,13 +254,14 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	next = max(l.book.Tick(now, &l.fx), 0)
 	d.effects(l)
 	d.countEnded()
-	d.tickTimers()
+	d.scans.tick()
+	d.delays.tick()
 	d.resume()
 	d.spend()
 	d.expirePulls()
 	d.serveTurn()
 	d.fetcher.Step(d.real, d.wallMs)
-	next = earliest(next, d.serveLetters(now))
+	next = earliest(next, d.letters.tick(now))
 	next = earliest(next, d.txns.tick(now))
 	next = earliest(next, d.dueReal())
 	d.propose(l)
@@ -251,11 +290,11 @@ func (d *Loop) dueFrozen() (next time.Duration, due bool) {
 	return next, next != 0
 }
 
-// dueReal returns when something is due by real time, which never stands still, or 0: waiting PULLs, fetches and stalled readers.
+// dueReal returns when a PULL, a fetch or a stalled reader is due, or 0. They use real time, which never stops.
 func (d *Loop) dueReal() time.Duration {
 	_, pull := d.waiting.first()
 	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
-	if at = earliest(at, d.timers.next(d.real)); at == 0 {
+	if at = earliest(at, d.delays.next()); at == 0 {
 		return 0
 	}
 	return max(at-d.real+d.now, d.now, 1)

@@ -9,13 +9,15 @@ import (
 	"sort"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Retention removes whole segments, but a delayed message has to outlive its neighbours. Before a trim, the leader copies such records
-// unchanged into parcels. A parcel is one record of TimerTopic, in the journal of its source, and one row of parcelTable; both are committed
-// together. Replication, recovery, catch-up and backup treat them like any other record and row.
+// Retention removes whole segments, but a delayed message has to outlive its neighbours. Before a trim, the leader
+// copies such records unchanged into parcels. A parcel is one record of TimerTopic, in the journal of its source, and
+// one row of parcelTable; both are committed together. Replication, recovery, catch-up and backup treat them like any
+// other record and row.
 
 // TimerTopic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
 const TimerTopic = "$timers"
@@ -66,29 +68,28 @@ func decodeParcel(key string, value []byte) (pc parcel, ok bool) {
 	return pc, be.Uint64(k[4:]) == uint64(pc.span.First) && v[8] <= 1 && pc.span.Count > 0 && pc.at > 0
 }
 
-// loadParcels gives the partitions their parcels when the node begins to lead.
-func (d *Loop) loadParcels() {
-	if t := d.host.Meta().TopicByName(TimerTopic); t != nil {
-		d.useTimerTopic(t.ID)
+// load gives the partitions their parcels when the node begins to lead.
+func (ts *timerStore) load(meta *metadata.State) {
+	if t := meta.TopicByName(TimerTopic); t != nil {
+		ts.useTopic(t.ID)
 	}
 	var owners []*partition
-	ts := &d.timers.store
-	for key, value := range d.Table(parcelTable).All() {
+	for key, value := range ts.tables.Table(parcelTable).All() {
 		pc, ok := decodeParcel(key, value)
 		if !ok || ts.part == nil {
 			ts.garbage = append(ts.garbage, key)
 			continue
 		}
-		if t, ok := d.host.Topic(pc.topic); ok && t.Incarnation == pc.incarnation && pc.partition < t.Partitions {
-			p := d.partition(pc.topic, pc.partition)
+		if t, ok := ts.topics.Topic(pc.topic); ok && t.Incarnation == pc.incarnation && pc.partition < t.Partitions {
+			p := ts.partition(pc.topic, pc.partition)
 			if p.parcels = append(p.parcels, &pc); len(p.parcels) == 1 {
 				owners = append(owners, p)
 			}
 		}
 	}
 	if len(ts.garbage) > 0 {
-		d.log.Error("the ledger names parcels that the timer store does not have; their delayed messages are lost", logevent.TimerParcelsLost.Attr(),
-			slog.Int("journal", d.journal), slog.Int("parcels", len(ts.garbage)))
+		ts.log.Error("the ledger names parcels that the timer store does not have; their delayed messages are lost",
+			logevent.TimerParcelsLost.Attr(), slog.Int("journal", ts.journal), slog.Int("parcels", len(ts.garbage)))
 	}
 	for _, p := range owners {
 		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.span.First, b.span.First) })
@@ -97,12 +98,13 @@ func (d *Loop) loadParcels() {
 
 // parcelsBetween returns the parcels that reach from and begin before to.
 func (p *partition) parcelsBetween(from, to wal.Sequence) []*parcel {
-	list := p.parcels[sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].span.Last >= sequence(from) }):]
+	list := p.parcels
+	list = list[sort.Search(len(list), func(i int) bool { return list[i].span.Last >= sequence(from) }):]
 	return list[:sort.Search(len(list), func(i int) bool { return list[i].span.First >= sequence(to) })]
 }
 
-// parcelFrom returns the first parcel with a removed message at or after seq, or nil. Parcels at or after First are not in use: their
-// trim is not committed, and may never be.
+// parcelFrom returns the first parcel with a removed message at or after seq, or nil. Parcels at or after First are not
+// in use: their trim is not committed, and may never be.
 func (p *partition) parcelFrom(seq wal.Sequence) *parcel {
 	if seq >= p.First {
 		return nil
@@ -121,8 +123,8 @@ func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
 	return max(seq, p.begin())
 }
 
-// startSince returns where a group starts that wants everything stored at or after a time. found is the first such message in the
-// segments. A parcel is taken whole if any of its messages qualifies.
+// startSince returns where a group starts that wants everything stored at or after a time. found is the first such
+// message in the segments. A parcel is taken whole if any of its messages qualifies.
 func (p *partition) startSince(ms uint64, found wal.Sequence) wal.Sequence {
 	for _, pc := range p.parcelsBetween(0, p.begin()) {
 		if pc.span.StoredMs >= ms {
@@ -132,8 +134,9 @@ func (p *partition) startSince(ms uint64, found wal.Sequence) wal.Sequence {
 	return max(found, p.begin())
 }
 
-// adopt takes a cursor that is before the start of its partition past the removed messages, with a span for each parcel.
-func (d *Loop) adopt(rd *reader) {
+// adopt takes a cursor that is before the start of its partition past the removed messages, with a span for each
+// parcel.
+func (rd *reader) adopt() {
 	p, next := rd.part, wal.Sequence(rd.cur.Next())
 	if len(p.parcels) == 0 || next >= p.First || rd.cur.Skipping() {
 		return
@@ -153,30 +156,8 @@ func (d *Loop) adopt(rd *reader) {
 	rd.cur.Adopt(spans, to)
 }
 
-// read starts r, which is a read of p. Where retention has removed that part of p, it reads the next parcel instead.
-func (d *Loop) read(p *partition, r *coldRead) {
-	r.part, r.from, r.parcel = p, r.req.From, p.parcelFrom(r.req.From)
-	if r.parcel != nil {
-		if r.req.After != nil {
-			r.req.After.Release()
-		}
-		store := d.timers.store.part
-		r.req = wal.ReadRequest{
-			Stream: wal.StreamID{Kind: wal.Messages, Topic: store.topic, Partition: store.id},
-			From:   r.parcel.at, MaxBytes: 1, Done: r.req.Done, Tag: r.req.Tag,
-		}
-	}
-	d.reads[r.req.Tag] = r
-	d.s.cfg.Store.Read(p.journal, &r.req)
-}
-
-// readThen reads p from a sequence and lends the result to then.
-func (d *Loop) readThen(p *partition, from wal.Sequence, size int, then func(*wal.Chunk, error)) {
-	d.readLetters(p, from, size, &coldRead{then: then})
-}
-
-// unpack makes a finished read look as if it had come from its partition. A record that is being moved is reported like a lack of memory,
-// after which every caller tries again shortly.
+// unpack makes a finished read look as if it had come from its partition. A record that is being moved is reported like
+// a lack of memory, after which every caller tries again shortly.
 func (r *coldRead) unpack() {
 	req := &r.req
 	at, chunk := req.From, req.Chunk

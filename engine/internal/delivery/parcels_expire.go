@@ -12,15 +12,15 @@ import (
 // maxMoved is the most parcels that one retention check moves to the end of TimerTopic.
 const maxMoved = 1024
 
-// ExpireParcels applies a topic's retention to its parcels. One stays until all its messages have expired and every group has finished
-// them. Without e.KeepDelayed none stays.
+// ExpireParcels applies a topic's retention to its parcels. One stays until all its messages have expired and every
+// group has finished them. Without e.KeepDelayed none stays.
 func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) {
 	for i := range t.Partitions {
 		p := s.known(t.ID, i)
 		if p == nil || len(p.parcels) == 0 {
 			continue
 		}
-		dropped := s.loops[p.journal].dropParcels(p, func(pc *parcel) bool {
+		dropped := s.loops[p.journal].parcels.drop(p, func(pc *parcel) bool {
 			cutoffMs := e.BeforeMs
 			if e.Bytes > 0 && (pc.bySize || e.BeforeMs == 0) {
 				cutoffMs = e.NowMs
@@ -36,30 +36,30 @@ func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) {
 // needs reports whether a group that retention waits for may still get a message of the parcel.
 func (p *partition) needs(pc *parcel) bool {
 	return slices.ContainsFunc(p.readers, func(rd *reader) bool {
-		return !rd.group.looks && (!rd.cur.Recorded() || rd.cur.Next() <= pc.span.Last || rd.cur.MayHold(pc.span.First, pc.span.Last))
+		return !rd.group.looks &&
+			(!rd.cur.Recorded() || rd.cur.Next() <= pc.span.Last || rd.cur.MayHold(pc.span.First, pc.span.Last))
 	})
 }
 
-// TidyParcels deletes the rows of parcels that are not in use, and returns with what the partitions of TimerTopic may begin.
+// TidyParcels deletes the rows of unused parcels, and returns where the partitions of TimerTopic may begin.
 func (s *Service) TidyParcels() (found []wal.Beginning) {
 	for _, d := range s.loops {
-		if ts := &d.timers.store; ts.part != nil && d.ledger.err == nil {
-			found = append(found, wal.Beginning{Partition: ts.part.id, First: d.tidyParcels()})
+		if ts := &d.parcels; ts.part != nil && d.ledger.err == nil {
+			found = append(found, wal.Beginning{Partition: ts.part.id, First: ts.tidy()})
 		}
 	}
 	return found
 }
 
-// tidyParcels returns the oldest record of the timer store that a committed row refers to.
-func (d *Loop) tidyParcels() wal.Sequence {
-	ts := &d.timers.store
+// tidy returns the oldest record of the timer store that a committed row refers to.
+func (ts *timerStore) tidy() wal.Sequence {
 	first := ts.part.Last + 1
 	var live []*parcel
 	var garbage []string
-	for key, value := range d.Table(parcelTable).All() {
+	for key, value := range ts.tables.Table(parcelTable).All() {
 		row, _ := decodeParcel(key, value)
 		first = min(first, row.at)
-		if pc := d.inUse(&row); pc != nil {
+		if pc := ts.inUse(&row); pc != nil {
 			live = append(live, pc)
 		} else {
 			garbage = append(garbage, key) // also those of deleted topics
@@ -68,11 +68,11 @@ func (d *Loop) tidyParcels() wal.Sequence {
 	if ts.tasks.Len() == 0 {
 		ts.garbage = garbage
 		ts.run(func() {
-			d.deleteGarbage(func(err error) {
+			ts.deleteGarbage(func(err error) {
 				if err != nil {
 					live = nil
 				}
-				d.moveParcels(stragglers(live, ts.part.Last))
+				ts.move(stragglers(live, ts.part.Last))
 			})
 		})
 	}
@@ -80,16 +80,18 @@ func (d *Loop) tidyParcels() wal.Sequence {
 }
 
 // inUse returns the parcel that a partition has for a row, or nil.
-func (d *Loop) inUse(row *parcel) *parcel {
-	if p := d.known(row.topic, row.partition); p != nil {
-		if list := p.parcelsBetween(wal.Sequence(row.span.First), wal.Sequence(row.span.First)+1); len(list) > 0 && *list[0] == *row {
+func (ts *timerStore) inUse(row *parcel) *parcel {
+	if p := ts.parts.get(row.topic, row.partition); p != nil {
+		first := wal.Sequence(row.span.First)
+		if list := p.parcelsBetween(first, first+1); len(list) > 0 && *list[0] == *row {
 			return list[0]
 		}
 	}
 	return nil
 }
 
-// stragglers returns the oldest parcels, as far as they keep more expired records in the timer store than there are parcels in use.
+// stragglers returns the oldest parcels, as far as they keep more expired records in the timer store than there are
+// parcels in use.
 func stragglers(live []*parcel, last wal.Sequence) []*parcel {
 	slices.SortFunc(live, func(a, b *parcel) int { return cmp.Compare(a.at, b.at) })
 	n := 0
@@ -99,29 +101,28 @@ func stragglers(live []*parcel, last wal.Sequence) []*parcel {
 	return live[:n]
 }
 
-// moveParcels writes parcels again at the end of the timer store, and ends the task. After an error the next retention check tries again.
-func (d *Loop) moveParcels(list []*parcel) {
-	ts := &d.timers.store
+// move rewrites parcels at the end of the timer store, and ends the task. The next retention check retries a failure.
+func (ts *timerStore) move(list []*parcel) {
 	if len(list) == 0 || ts.tasks.Len() > 1 { // a trim is waiting
 		ts.endTask()
 		return
 	}
 	pc := list[0]
-	d.readThen(ts.part, pc.at, 1, func(c *wal.Chunk, err error) {
-		if err != nil || c == nil || c.First != pc.at || d.inUse(pc) != pc {
+	ts.reads.from(ts.part, pc.at, 1, &coldRead{then: func(c *wal.Chunk, err error) {
+		if err != nil || c == nil || c.First != pc.at || ts.inUse(pc) != pc {
 			ts.endTask()
 			return
 		}
 		var rec wal.Record
 		wal.PeekRecord(c.Bytes(), &rec)
-		d.writeParcel(pc, bytes.Clone(rec.Value), func(err error) {
+		ts.writeParcel(pc, bytes.Clone(rec.Value), func(err error) {
 			if err != nil {
 				ts.endTask()
 				return
 			}
-			d.moveParcels(list[1:])
+			ts.move(list[1:])
 		})
-	})
+	}})
 }
 
 // TimerStats are a topic's numbers for delays at scale. Only the leader has them.

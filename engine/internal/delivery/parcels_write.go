@@ -17,7 +17,7 @@ import (
 const (
 	// maxParcels bounds the parcels of a journal. At the limit delayed messages hold back their segments.
 	maxParcels = 1 << 18
-	// maxCopyTime is how long copying may go on before the trim is made up to where it has come.
+	// maxCopyTime bounds a copy. The trim then removes only what has been copied.
 	maxCopyTime = 20 * time.Second
 	// maxDeletes is the most rows that one write deletes.
 	maxDeletes = 4096
@@ -29,11 +29,23 @@ var (
 	errNoTimerTopic   = errors.New("topic " + TimerTopic + " does not exist yet")
 )
 
-// timerStore is a leader's state of the parcels in one journal. Its tasks run one after the other, each with one write under way.
+// timerStore is a leader's state of one journal's parcels. Its tasks run in order, each with one write in flight.
 type timerStore struct {
+	journal     int
+	parcelBytes int
+	log         *slog.Logger
+	clock       *turnTime
+	topics      topicSource
+	place       func(topic, partition uint16) int
+	parts       *partitionTable
+	partition   func(topic, id uint16) *partition // adds it to parts on first use
+	tables      tableWriter
+	reads       *storeReads
+	scans       *scanner
+
 	part        *partition // of TimerTopic; nil until that exists
 	incarnation uint64
-	// garbage are the keys of rows whose parcels are not in use any more. They are deleted before anything else is written.
+	// garbage has the row keys of unused parcels. Those rows are deleted before anything else is written.
 	garbage []string
 	tasks   container.Deque[func()] // the first one is running
 	warned  time.Duration
@@ -51,21 +63,22 @@ func (ts *timerStore) endTask() {
 	}
 }
 
-func (d *Loop) useTimerTopic(id uint16) {
-	t, _ := d.host.Topic(id)
+func (ts *timerStore) useTopic(id uint16) {
+	t, _ := ts.topics.Topic(id)
 	for i := range t.Partitions {
-		if d.s.cfg.Place(id, i) == d.journal {
-			d.timers.store.part, d.timers.store.incarnation = d.partition(id, i), t.Incarnation
+		if ts.place(id, i) == ts.journal {
+			ts.part, ts.incarnation = ts.partition(id, i), t.Incarnation
+			ts.reads.parcels = wal.StreamID{Kind: wal.Messages, Topic: id, Partition: i}
 			return
 		}
 	}
 }
 
-// dropParcels takes the parcels for which drop is true out of use, and reports whether there were any.
-func (d *Loop) dropParcels(p *partition, drop func(*parcel) bool) bool {
-	ts, before := &d.timers.store, len(p.parcels)
+// drop takes the matching parcels out of use, and reports whether there were any.
+func (ts *timerStore) drop(p *partition, matches func(*parcel) bool) bool {
+	before := len(p.parcels)
 	p.parcels = slices.DeleteFunc(p.parcels, func(pc *parcel) bool {
-		if !drop(pc) {
+		if !matches(pc) {
 			return false
 		}
 		ts.garbage = append(ts.garbage, string(pc.key()))
@@ -75,7 +88,7 @@ func (d *Loop) dropParcels(p *partition, drop func(*parcel) bool) bool {
 }
 
 // writeThen calls then with the outcome of w.
-func (d *Loop) writeThen(w *Write, then func(error)) {
+func (ts *timerStore) writeThen(w *Write, then func(error)) {
 	w.Done = func(r *Refusal) {
 		if r != nil {
 			then(r)
@@ -83,14 +96,13 @@ func (d *Loop) writeThen(w *Write, then func(error)) {
 			then(nil)
 		}
 	}
-	if err := d.Write(w); err != nil {
+	if err := ts.tables.Write(w); err != nil {
 		then(err)
 	}
 }
 
 // deleteGarbage deletes the rows of dropped parcels.
-func (d *Loop) deleteGarbage(then func(error)) {
-	ts := &d.timers.store
+func (ts *timerStore) deleteGarbage(then func(error)) {
 	n := min(len(ts.garbage), maxDeletes)
 	if n == 0 {
 		ts.garbage = nil
@@ -101,19 +113,19 @@ func (d *Loop) deleteGarbage(then func(error)) {
 	for _, key := range ts.garbage[:n] {
 		w.Changes.Delete(parcelTable, []byte(key))
 	}
-	d.writeThen(w, func(err error) {
+	ts.writeThen(w, func(err error) {
 		if err != nil {
 			then(err)
 			return
 		}
 		ts.garbage = ts.garbage[n:]
-		d.deleteGarbage(then)
+		ts.deleteGarbage(then)
 	})
 }
 
 // writeParcel commits a parcel's records and its row, and then sets pc.at.
-func (d *Loop) writeParcel(pc *parcel, records []byte, then func(error)) {
-	ts, key := &d.timers.store, pc.key()
+func (ts *timerStore) writeParcel(pc *parcel, records []byte, then func(error)) {
+	key := pc.key()
 	if ts.part == nil {
 		then(errNoTimerTopic)
 		return
@@ -121,11 +133,12 @@ func (d *Loop) writeParcel(pc *parcel, records []byte, then func(error)) {
 	w := new(Write)
 	w.Changes.Put(parcelTable, key, pc.value())
 	w.Messages = []WriteMessage{{
-		Topic: ts.part.topic, Partition: ts.part.id, Incarnation: ts.incarnation, Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
+		Topic: ts.part.topic, Partition: ts.part.id, Incarnation: ts.incarnation,
+		Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
 	}}
-	d.writeThen(w, func(err error) {
+	ts.writeThen(w, func(err error) {
 		if err == nil {
-			value, _ := d.Table(parcelTable).Get(key)
+			value, _ := ts.tables.Table(parcelTable).Get(key)
 			stored, _ := decodeParcel(string(key), value)
 			pc.at = stored.at
 		}
@@ -135,7 +148,7 @@ func (d *Loop) writeParcel(pc *parcel, records []byte, then func(error)) {
 
 // copyJob copies the delayed records that the trim of one topic would remove from one journal.
 type copyJob struct {
-	d     *Loop
+	store *timerStore
 	topic Topic
 	found []wal.Beginning
 	// ranges are still to be copied, by partition and then oldest first.
@@ -147,23 +160,24 @@ type copyJob struct {
 	records []byte
 }
 
-// KeepDelayed prepares the trim that a store has found: it copies the delayed messages that have to stay. done gets the beginnings that are
-// safe then, which may be fewer or earlier. It is called during this pause or later on a loop.
+// KeepDelayed prepares the trim that a store has found: it copies the delayed messages that have to stay. done gets the
+// beginnings that are safe then, which may be fewer or earlier. It is called during this pause or later on a loop.
 func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	t, _ := s.cfg.Host.Topic(e.Topic)
-	d := s.loopOf(e.Topic, e.Found[0].Partition)
-	ts, job := &d.timers.store, &copyJob{d: d, topic: t, found: e.Found, done: done}
+	ts := &s.loopOf(e.Topic, e.Found[0].Partition).parcels
+	job := &copyJob{store: ts, topic: t, found: e.Found, done: done}
 	for _, b := range e.Found {
-		if p := d.known(e.Topic, b.Partition); p != nil { // these are left from a trim that was given up
-			d.dropParcels(p, func(pc *parcel) bool { return pc.span.First >= sequence(p.begin()) })
+		if p := ts.parts.get(e.Topic, b.Partition); p != nil { // these are left from a trim that was abandoned
+			ts.drop(p, func(pc *parcel) bool { return pc.span.First >= sequence(p.begin()) })
 		}
 	}
 	for _, r := range e.Delayed {
-		p := d.known(e.Topic, r.Partition)
+		p := ts.parts.get(e.Topic, r.Partition)
 		if p == nil || mutant.Is("delayed-not-copied") {
 			continue
 		}
-		if r.First = max(r.First, p.begin()); r.First < r.Next && (r.DueMs >= r.CutoffMs || p.mayBeHeld(r.First, r.Next-1)) {
+		r.First = max(r.First, p.begin())
+		if r.First < r.Next && (r.DueMs >= r.CutoffMs || p.mayBeHeld(r.First, r.Next-1)) {
 			job.ranges = append(job.ranges, r)
 		}
 	}
@@ -179,13 +193,13 @@ func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 				done(job.found)
 				return
 			}
-			d.useTimerTopic(id)
+			ts.useTopic(id)
 			ts.run(job.start)
 		})
 	}
 }
 
-// mayBeHeld reports whether a group that retention waits for may have passed a message from first to last and not finished it.
+// mayBeHeld reports whether a group that retention waits for may have passed, but not finished, a message in the range.
 func (p *partition) mayBeHeld(first, last wal.Sequence) bool {
 	return slices.ContainsFunc(p.readers, func(rd *reader) bool {
 		return !rd.group.looks && rd.cur.MayHold(sequence(first), sequence(last))
@@ -205,8 +219,8 @@ func (p *partition) held(rec *wal.Record) bool {
 }
 
 func (j *copyJob) start() {
-	j.deadline = j.d.real + maxCopyTime
-	j.d.deleteGarbage(func(err error) {
+	j.deadline = j.store.clock.real + maxCopyTime
+	j.store.deleteGarbage(func(err error) {
 		if err != nil {
 			j.found, j.ranges = nil, nil
 		}
@@ -216,20 +230,21 @@ func (j *copyJob) start() {
 
 // fill collects the records of the next parcel.
 func (j *copyJob) fill() {
-	d := j.d
+	ts := j.store
 	var p *partition
 	if len(j.ranges) > 0 {
-		p = d.known(j.topic.ID, j.ranges[0].Partition)
+		p = ts.parts.get(j.topic.ID, j.ranges[0].Partition)
 	}
-	if t, ok := d.host.Topic(j.topic.ID); len(j.ranges) > 0 && (p == nil || !ok || t.Incarnation != j.topic.Incarnation) {
+	t, ok := ts.topics.Topic(j.topic.ID)
+	if len(j.ranges) > 0 && (p == nil || !ok || t.Incarnation != j.topic.Incarnation) {
 		j.found, j.ranges = nil, nil
 	}
-	if len(j.ranges) > 0 && d.real >= j.deadline {
+	if len(j.ranges) > 0 && ts.clock.real >= j.deadline {
 		j.giveUp(j.ranges[0].First, nil)
 	}
 	if len(j.ranges) == 0 {
 		j.done(j.found)
-		d.timers.store.endTask()
+		ts.endTask()
 		return
 	}
 	r := &j.ranges[0]
@@ -237,7 +252,7 @@ func (j *copyJob) fill() {
 	s.visit = func(rec *wal.Record) bool { return dueMs(rec) < r.CutoffMs && !p.held(rec) || j.add(r, rec) }
 	s.done = func(err error) { j.filled(p, s.next, err) }
 	j.parcel, j.records = nil, j.records[:0]
-	d.startScan(s)
+	ts.scans.start(s)
 }
 
 // add reports whether the record fits the parcel.
@@ -252,7 +267,7 @@ func (j *copyJob) add(r *wal.DelayedRange, rec *wal.Record) bool {
 			topic: j.topic.ID, partition: r.Partition, incarnation: j.topic.Incarnation, bySize: r.BySize,
 			span: ledger.NewSpan(first, last, rec.TimestampMs, dueMs(rec)),
 		}
-	case at+size > j.d.timers.limits.parcelBytes || last-j.parcel.span.First >= ledger.MaxSpanWidth:
+	case at+size > j.store.parcelBytes || last-j.parcel.span.First >= ledger.MaxSpanWidth:
 		return false
 	default:
 		j.parcel.span.Add(first, last, rec.TimestampMs, dueMs(rec))
@@ -284,7 +299,7 @@ func (j *copyJob) filled(p *partition, next wal.Sequence, err error) {
 		j.fill()
 	}
 	switch {
-	case j.d.known(p.topic, p.id) != p: // the topic was deleted
+	case !j.store.parts.has(p): // the topic was deleted
 		j.fill()
 	case err != nil:
 		written(err)
@@ -292,21 +307,23 @@ func (j *copyJob) filled(p *partition, next wal.Sequence, err error) {
 		written(errTooLarge)
 	case pc == nil:
 		written(nil)
-	case j.d.Table(parcelTable).Len() >= maxParcels:
+	case j.store.tables.Table(parcelTable).Len() >= maxParcels:
 		written(errTooManyParcels)
 	default:
-		j.d.writeParcel(pc, j.records, written)
+		j.store.writeParcel(pc, j.records, written)
 	}
 }
 
 // giveUp ends the job. The trims stop before what has not been copied, which begins at safe in the first range.
 func (j *copyJob) giveUp(safe wal.Sequence, err error) {
-	d := j.d
+	ts := j.store
 	j.ranges[0].First = safe
-	if ts := &d.timers.store; err != nil && !errors.Is(err, wal.ErrNoMemory) && (ts.warned == 0 || d.real-ts.warned >= time.Hour) {
-		ts.warned = max(d.real, 1)
-		d.log.Warn("cannot copy delayed messages to the timer store; keeping their segments", logevent.TimerCopyFailed.Attr(),
-			slog.String("topic", j.topic.Name), slog.Int("partition", int(j.ranges[0].Partition)), slog.Uint64("sequence", uint64(safe)), slog.Any("err", err))
+	if err != nil && !errors.Is(err, wal.ErrNoMemory) && (ts.warned == 0 || ts.clock.real-ts.warned >= time.Hour) {
+		ts.warned = max(ts.clock.real, 1)
+		ts.log.Warn("cannot copy delayed messages to the timer store; keeping their segments",
+			logevent.TimerCopyFailed.Attr(), slog.String("topic", j.topic.Name),
+			slog.Int("partition", int(j.ranges[0].Partition)), slog.Uint64("sequence", uint64(safe)),
+			slog.Any("err", err))
 	}
 	limits := make(map[uint16]wal.Sequence)
 	for _, r := range slices.Backward(j.ranges) {

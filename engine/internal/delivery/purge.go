@@ -44,7 +44,7 @@ func (s *Service) DropParcels(t *metadata.Topic, done func(error)) {
 		for _, rd := range p.readers {
 			rd.cur.CloseSpan()
 		}
-		if s.loops[p.journal].dropParcels(p, func(*parcel) bool { return true }) {
+		if s.loops[p.journal].parcels.drop(p, func(*parcel) bool { return true }) {
 			s.Expire(t.ID, i)
 		}
 	}
@@ -62,13 +62,13 @@ func (s *Service) DropParcels(t *metadata.Topic, done func(error)) {
 		}
 	}
 	for _, d := range s.loops {
-		ts := &d.timers.store
+		ts := &d.parcels
 		if len(ts.garbage) == 0 { // which also holds the rows that an earlier attempt failed to delete
 			finish(nil)
 			continue
 		}
 		ts.run(func() {
-			d.deleteGarbage(func(err error) {
+			ts.deleteGarbage(func(err error) {
 				finish(err)
 				ts.endTask()
 			})
@@ -87,7 +87,7 @@ func (d *Loop) dropRemoved(rd *reader, seq ledger.Sequence) bool {
 	if seq < rd.cur.Next() {
 		return rd.cur.Discard(seq)
 	}
-	d.adopt(rd)
+	rd.adopt()
 	rd.cur.Skip(sequence(rd.part.trimmed))
 	return false
 }

@@ -36,7 +36,7 @@ type reader struct {
 	group *groupDelivery
 	place int // in part.readers
 	// letters are its messages on their way to the dead-letter topic, until they are stored there; nil if there are none.
-	letters map[ledger.Sequence]*letter
+	letters map[ledger.Sequence]*deadLetter
 
 	// The owner, while it is connected.
 	con      *consumer
@@ -64,7 +64,7 @@ type reader struct {
 	// blocked is when to look again, in real time, at its spans or at a message that there is no room to defer; 0, or over: no need.
 	blocked  time.Duration
 	firing   *scan // see fireInOrder
-	expiring bool  // in timerState.expiring
+	expiring bool  // in delays.expiring
 	// needed is what retention was last told. Whatever is unfinished before it is a delayed message, even if it has become due since.
 	needed wal.Sequence
 	// fault tells why the last read failed, as consumers are told; empty if it didn't. told: the streaming one was.
@@ -83,25 +83,6 @@ type reader struct {
 type sample struct {
 	seq   ledger.Sequence
 	since uint64 // the record's timestamp in Unix milliseconds
-}
-
-// coldRead is a read under way.
-type coldRead struct {
-	req   wal.ReadRequest
-	rd    *reader // nil: nobody waits any more
-	place *logread.Cold
-	// letter and search are set where the read is for a dead letter, reset where it finds a time in partition index.
-	letter *letter
-	search *groupDelivery
-	reset  *reset
-	index  int
-	size   int64 // that it counts with in coldBytes
-	// then, if set, borrows the result.
-	then func(*wal.Chunk, error)
-	// part and from say what is wanted. With parcel set, req reads that instead.
-	part   *partition
-	from   wal.Sequence
-	parcel *parcel
 }
 
 func sequence(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
@@ -195,12 +176,8 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 	} else {
 		r = new(coldRead)
 	}
-	d.readTag++
 	r.rd, r.place = rd, place
-	r.req = wal.ReadRequest{
-		Stream: wal.StreamID{Kind: wal.Messages, Topic: rd.part.topic, Partition: rd.part.id},
-		From:   seq, MaxBytes: size, Done: d.postRead, Tag: d.readTag,
-	}
+	r.req = wal.ReadRequest{Stream: rd.part.stream(), From: seq, MaxBytes: size}
 	if size == wal.DefaultReadBytes && d.coldBytes < d.coldLimit/2 {
 		r.req.DiskBytes = wal.MaxReadBytes
 	}
@@ -215,7 +192,7 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 	r.size = int64(max(size, r.req.DiskBytes))
 	d.coldBytes += r.size
 	rd.read = r
-	d.read(rd.part, r)
+	d.reads.start(rd.part, r)
 }
 
 // readDone takes a finished read.
@@ -234,11 +211,11 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 	if d.fetcher.ReadDone(req, d.real, d.wallMs) {
 		return
 	}
-	r := d.reads[req.Tag]
+	r := d.reads.pending[req.Tag]
 	if r == nil || &r.req != req {
 		return
 	}
-	delete(d.reads, req.Tag)
+	delete(d.reads.pending, req.Tag)
 	d.coldBytes -= r.size
 	if r.part != nil {
 		r.unpack()
@@ -250,10 +227,10 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 		}
 		return
 	case r.letter != nil:
-		d.letterRead(r.letter, req.Chunk, req.Err)
+		d.letters.messageRead(r.letter, req.Chunk, req.Err)
 		return
 	case r.search != nil:
-		d.searched(r.search, req.Chunk, req.Err)
+		d.letters.searchRead(r.search, req.Chunk, req.Err)
 		return
 	case r.reset != nil:
 		d.s.timeFound(r.reset, r.index, req.Chunk, req.Err)
@@ -298,6 +275,22 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 			d.gone(rd, place, from, chunk.First)
 		}
 		d.wake(rd)
+	}
+}
+
+// spanRead resumes a reader that has waited for a span's range to be read.
+func (d *Loop) spanRead(rd *reader, at wal.Sequence, err error) {
+	switch {
+	case d.s.groups.readerOf(rd.cur.Key()) != rd:
+	case err == nil:
+		if rd.fault != "" {
+			rd.withOwner(func() { rd.setFault("") })
+		}
+		d.wake(rd)
+	case errors.Is(err, wal.ErrNoMemory):
+		d.stall(rd, readPause)
+	default:
+		rd.withOwner(func() { d.unreadable(rd, at, err) })
 	}
 }
 
@@ -370,7 +363,7 @@ func (d *Loop) gone(rd *reader, place *logread.Cold, from, first wal.Sequence) {
 		rd.cur.Discard(sequence(from))
 		return
 	}
-	d.adopt(rd)
+	rd.adopt()
 	rd.cur.Skip(sequence(first))
 }
 

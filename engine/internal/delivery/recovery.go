@@ -80,7 +80,7 @@ func (s *Service) Recovered() {
 	for _, d := range s.loops {
 		d.readClock()
 		d.matchTopics()
-		d.loadParcels()
+		d.parcels.load(d.host.Meta())
 	}
 	for _, g := range s.cfg.Host.Meta().Groups() {
 		s.openGroup(g)
@@ -88,7 +88,7 @@ func (s *Service) Recovered() {
 	for _, d := range s.loops {
 		l := d.ledger
 		for _, cur := range slices.Clone(l.book.Cursors()) {
-			if s.readerOf(cur.Key()) == nil {
+			if s.groups.readerOf(cur.Key()) == nil {
 				l.book.Forget(cur) // its group or member is gone, and the broker died before the ledger knew
 			}
 		}
@@ -140,7 +140,7 @@ func (d *Loop) checkEnd(rd *reader) {
 	}
 	log.Error("group cursor was beyond the end of its partition: messages are missing; redelivering what remains after its ack floor",
 		logevent.CursorRewound.Attr())
-	d.abandon(rd)
+	d.letters.abandon(rd)
 	rd.cur.Truncate(last)
 }
 

@@ -89,15 +89,12 @@ func (s *Service) findFloors(rs *reset) {
 			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.Last)
 		case protocol.ResetTime:
 			rs.reading++
-			d := s.loops[p.journal]
-			d.readTag++
 			r := &coldRead{reset: rs, index: i}
 			r.req = wal.ReadRequest{
 				Stream:   wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id},
-				MaxBytes: 1, ByTime: true, TimeMs: rs.to.Value, Done: s.cfg.Host.ReadDone, Tag: d.readTag,
+				MaxBytes: 1, ByTime: true, TimeMs: rs.to.Value, Done: s.cfg.Host.ReadDone,
 			}
-			d.reads[r.req.Tag] = r
-			s.cfg.Store.Read(p.journal, &r.req)
+			s.loops[p.journal].reads.submit(p.journal, r)
 			// This stands if the segments have nothing so late. By the time they say so, these rounds may have left the tail.
 			floor = p.FirstSince(rs.to.Value) - 1
 		}
@@ -177,12 +174,12 @@ func (s *Service) timeFound(rs *reset, i int, chunk *wal.Chunk, err error) {
 // move queues the moves of all cursors.
 func (s *Service) move(rs *reset, kept []ledger.Kept) {
 	for i, rd := range rs.readers {
-		rd.loop.abandon(rd)
+		rd.loop.letters.abandon(rd)
 		rd.loop.dropCold(rd)
 		rd.reported, rd.sample, rd.needed = 0, sample{}, 0
 		rd.cur.SeekKeeping(ledger.Sequence(rs.positions[i].To), kept[i])
 		if rs.positions[i].KeptDelayed > 0 {
-			rd.loop.expire(rd) // a purge may have overtaken the survey
+			rd.loop.delays.expire(rd) // a purge may have overtaken the survey
 		}
 	}
 	s.resets = append(s.resets, rs)

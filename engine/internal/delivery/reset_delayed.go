@@ -19,8 +19,8 @@ const (
 
 var errSurveyAbandoned = errors.New("the reset has ended")
 
-// delaySurvey finds the delayed messages that a reset passes over and that the group is still waiting for. The reset keeps
-// them or reports how many it drops. Each loop scans its own partitions, one after the other, outside a pause.
+// delaySurvey finds the delayed messages that a reset passes over and that the group is still waiting for. The reset
+// keeps them or reports how many it drops. Each loop scans its own partitions, one after the other, outside a pause.
 type delaySurvey struct {
 	keep bool
 	// sinceMs is the due time from which an unfinished message counts. With untried, so does one that has become due
@@ -31,12 +31,15 @@ type delaySurvey struct {
 	deadline  time.Duration
 	abandoned bool
 	parts     []*surveyPart
+	summon    func() // Host.Summon
 }
 
 // surveyPart is the survey of one partition. It belongs to the reader's loop until done is set.
 type surveyPart struct {
 	*delaySurvey
 	rd          *reader
+	scans       *scanner // of the reader's loop
+	clock       *turnTime
 	index       int // in the reset's positions
 	first, last ledger.Sequence
 	next        *surveyPart // of the same loop
@@ -59,7 +62,7 @@ func (s *Service) startSurvey(rs *reset) *delaySurvey {
 	to, d := &rs.to, s.loops[0]
 	v := &delaySurvey{
 		keep:    to.To != protocol.ResetLatest && to.Options&protocol.ResetDropDelayed == 0,
-		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence,
+		sinceMs: d.wallMs, untried: to.To == protocol.ResetSequence, summon: s.cfg.Host.Summon,
 	}
 	moves := to.Options&protocol.ResetDryRun == 0
 	if rs.g.looks || to.Options&protocol.ResetCountDelayed == 0 && (!v.keep || !moves) {
@@ -73,12 +76,15 @@ func (s *Service) startSurvey(rs *reset) *delaySurvey {
 	}
 	heads := make([]*surveyPart, len(s.loops))
 	for i, rd := range rs.readers {
-		p := &surveyPart{delaySurvey: v, rd: rd, index: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To)}
+		p := &surveyPart{
+			delaySurvey: v, rd: rd, scans: &rd.loop.scans, clock: &rd.loop.turnTime,
+			index: i, first: rd.cur.Floor() + 1, last: ledger.Sequence(rs.positions[i].To),
+		}
 		if p.first > p.last {
 			continue
 		}
 		if s.TimersEnabled() {
-			p.block = rd.loop.timers.limits.block
+			p.block = rd.loop.delays.limits.block
 			for p.block < ledger.MaxSpanWidth && (p.last-p.first)/p.block > ledger.MaxKeptParts/4 {
 				p.block *= 2
 			}
@@ -97,9 +103,8 @@ func (s *Service) startSurvey(rs *reset) *delaySurvey {
 	return v
 }
 
-// scan resumes at a sequence. It yields to the timers' scans after each step, because the range can be long.
+// scan resumes at a sequence. It yields to other scans after each step, because the range can be long.
 func (p *surveyPart) scan(from ledger.Sequence) {
-	d := p.rd.loop
 	s := &scan{part: p.rd.part, next: wal.Sequence(from), last: wal.Sequence(p.last), visit: p.visit, oneStep: true}
 	if s.dueMs = max(p.sinceMs, 1); p.untried {
 		s.dueMs = 1
@@ -110,8 +115,8 @@ func (p *surveyPart) scan(from ledger.Sequence) {
 		} else if err != nil {
 			p.err = err
 		}
-		if p.err == nil && s.next <= s.last && !p.over() && d.known(s.part.topic, s.part.id) == s.part {
-			d.startScan(s)
+		if p.err == nil && s.next <= s.last && !p.over() && p.scans.parts.has(s.part) {
+			p.scans.start(s)
 			return
 		}
 		if p.err == nil && s.next <= s.last {
@@ -119,11 +124,11 @@ func (p *surveyPart) scan(from ledger.Sequence) {
 		}
 		p.finish()
 	}
-	d.startScan(s)
+	p.scans.start(s)
 }
 
 func (p *surveyPart) over() bool {
-	return p.abandoned || p.deadline != 0 && p.rd.loop.real >= p.deadline
+	return p.abandoned || p.deadline != 0 && p.clock.real >= p.deadline
 }
 
 // finish starts the loop's next partition, or asks for the pause in which the reset goes on.
@@ -136,7 +141,7 @@ func (p *surveyPart) finish() {
 		}
 		next.done, next.err = true, errSurveyAbandoned
 	}
-	p.rd.loop.host.Summon()
+	p.summon()
 }
 
 func (p *surveyPart) visit(rec *wal.Record) bool {
@@ -187,7 +192,8 @@ func (p *surveyPart) addToSpan(seq ledger.Sequence, storedMs, dueMs uint64) erro
 	}
 	if len(p.kept.Spans) == ledger.MaxKeptParts {
 		return fmt.Errorf("partition %d has delayed messages in more than %d ranges, which a reset cannot keep: "+
-			"choose an earlier position, or %s: %w", p.rd.part.id, ledger.MaxKeptParts, dropAdvice, protocol.CodeGroupExistsMismatch)
+			"choose an earlier position, or %s: %w", p.rd.part.id, ledger.MaxKeptParts, dropAdvice,
+			protocol.CodeGroupExistsMismatch)
 	}
 	s := ledger.NewSpan(seq, seq, storedMs, dueMs)
 	s.Adopted, p.leftOutMs = inParcel, 0

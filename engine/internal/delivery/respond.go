@@ -49,3 +49,18 @@ func (x *responder) refuseMalformed(r *Request, err error) {
 	r.Client.CompleteLast(r.Req, x.frame)
 	x.flushLater(r.Client)
 }
+
+// answerNow responds to an ACK or NACK with code, where 0 is OK.
+func (x *responder) answerNow(a *answer, code protocol.ErrorCode, text string) {
+	if code != 0 {
+		x.answerErr(a.client, a.req, a.op, code, text)
+		return
+	}
+	if a.op == protocol.OpAckRanges {
+		x.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(x.frame[:0])
+		a.client.Complete(a.req, x.frame)
+		x.flushLater(a.client)
+		return
+	}
+	x.answerOK(a.client, a.req, a.op)
+}

@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"strings"
-	"time"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -45,7 +44,7 @@ func (s *Service) needs(rd *reader) wal.Sequence {
 	if !s.TimersEnabled() {
 		return wal.Sequence(rd.cur.Floor()) + 1
 	}
-	rd.loop.adopt(rd)
+	rd.adopt()
 	from := wal.Sequence(rd.cur.Needs(sequence(max(rd.part.First, rd.needed))))
 	if rd.cur.Recorded() {
 		rd.needed = from
@@ -74,33 +73,7 @@ func (s *Service) Expire(topic, partition uint16) {
 		return
 	}
 	for _, rd := range p.readers {
-		rd.loop.expire(rd)
-	}
-}
-
-// expireAgain is how soon a cursor is looked at again that could not drop all removed messages.
-const expireAgain = 50 * time.Millisecond
-
-// expire drops the removed messages of one reader. Those that are in flight, or in a ledger record that is not committed
-// yet, cannot be dropped now, so it repeats until none is left.
-func (d *Loop) expire(rd *reader) {
-	oldest := sequence(rd.part.First)
-	if pc := rd.part.parcelFrom(0); pc != nil {
-		oldest = pc.span.First
-	}
-	rd.cur.Expire(oldest)
-	d.adopt(rd)
-	if !rd.expiring && !rd.cur.Expired(oldest) {
-		rd.expiring = true
-		d.timers.expiring.add(d.real+expireAgain, rd)
-	}
-}
-
-func (d *Loop) resumeExpiry() {
-	for rd, ok := d.timers.expiring.due(d.real); ok; rd, ok = d.timers.expiring.due(d.real) {
-		if rd.expiring = false; d.s.readerOf(rd.cur.Key()) == rd {
-			d.expire(rd)
-		}
+		rd.loop.delays.expire(rd)
 	}
 }
 

@@ -229,7 +229,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 	if next := con.ready.head; next != nil && next.loop != d {
 		floor = *budget - handoffBytes
 	}
-	d.serveTimers(rd)
+	d.delays.serve(rd)
 	for share := rd.share(); ; {
 		switch {
 		case *budget <= 0:
@@ -239,7 +239,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		}
 		seq, attempt, ok := rd.cur.Peek(d.now)
 		if !ok {
-			d.serveTimers(rd)
+			d.delays.serve(rd)
 			d.drained(rd)
 			return stopEmpty
 		}
@@ -276,7 +276,7 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			return stopReading
 		}
 		if d.hit.Record.DelayMs > 0 { // before the filter: a span must see every delayed message in its range
-			if cost := d.schedule(rd, seq); cost > 0 {
+			if cost := d.delays.schedule(rd, seq, &d.hit); cost > 0 {
 				*budget -= cost
 				continue
 			}
@@ -325,11 +325,11 @@ func (con *consumer) charge(rd *reader, p *pull, sent amount, budget *int) (comp
 // deferMessage has seq wait for left. It reports false if there is no room for that, which stops the partition for now.
 func (d *Loop) deferMessage(rd *reader, seq ledger.Sequence, left time.Duration) bool {
 	if rd.cur.MayDefer(seq) {
-		rd.cur.Defer(seq, ledger.DeliveryID(d.takeIDs(1)), d.timers.steady(left, d.real, d.wallMs), d.now, d.wallMs)
+		rd.cur.Defer(seq, ledger.DeliveryID(d.ids.take(1)), d.delays.steady(left), d.now, d.wallMs)
 		return true
 	}
 	d.warnOfDelays(rd)
-	d.lookAgain(rd, min(left, maxTimerWait)) // its own time may come before there is room, or spans may be enabled
+	d.delays.wakeAfter(rd, min(left, maxTimerWait)) // its own time may come before there is room, or spans may be enabled
 	d.drained(rd)
 	return false
 }
@@ -351,24 +351,6 @@ func (d *Loop) warnOfDelays(rd *reader) {
 	d.log.Warn("delayed-message limit reached; the group gets no new messages from this partition until some are due",
 		logevent.DelayLimitReached.Attr(),
 		slog.Int("group", int(rd.cur.Key().Group)), slog.Int("topic", int(rd.part.topic)), slog.Int("partition", int(rd.part.id)), slog.Uint64("delayed", rd.cur.Stats().Deferred))
-}
-
-// deliveryIDEpochBits is how many bits of a delivery id, at the top, hold the leader epoch.
-const deliveryIDEpochBits = 24
-
-// deliveryIDBlock is how many delivery ids a loop takes from the shared counter at once, more than any frame needs.
-const deliveryIDBlock = 1 << 20
-
-// takeIDs returns the first of count consecutive delivery ids. They are unique in the broker and rise within a loop, as cumulative ACKs
-// require, also where the counter runs into the epoch's bits.
-func (d *Loop) takeIDs(count uint32) uint64 {
-	if d.deliveries+uint64(count) > d.deliveriesEnd {
-		d.deliveriesEnd = d.s.deliveryIDs.Add(deliveryIDBlock)
-		d.deliveries = d.deliveriesEnd - deliveryIDBlock
-	}
-	first := d.deliveries + 1
-	d.deliveries += uint64(count)
-	return uint64(d.s.state.Epoch)<<(64-deliveryIDEpochBits) + first
 }
 
 // delayedWarning is how long it takes until the log says again that a group has too many delayed messages.
@@ -426,7 +408,7 @@ func (d *Loop) sendNext(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 
 // lease puts count messages under a lease and returns the first one's delivery id. since is when that one became deliverable.
 func (d *Loop) lease(rd *reader, first ledger.Sequence, count uint32, attempt uint16, since uint64) uint64 {
-	id := d.takeIDs(count)
+	id := d.ids.take(count)
 	rd.cur.TakeRun(first, int(count), ledger.DeliveryID(id), d.now)
 	if rd.sample.seq == 0 && attempt == 1 {
 		rd.sample = sample{seq: first, since: since}

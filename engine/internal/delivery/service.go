@@ -1,17 +1,18 @@
-// Package delivery sends messages to consumers and keeps the delivery ledger, with one Loop for each journal. A loop owns the journal's
-// cursors, tail cache, cold reads and fetches. It takes committed rounds, ACK, NACK, ACK_RANGES, FETCH, CREDIT and PULL through its own inbox,
-// so the message path does not involve the coordinator.
+// Package delivery sends messages to consumers and keeps the delivery ledger, with one Loop for each journal. A loop
+// owns the journal's cursors, tail cache, cold reads and fetches. It takes committed rounds, ACK, NACK, ACK_RANGES,
+// FETCH, CREDIT and PULL through its own inbox, so the message path does not involve the coordinator.
 //
 // State is guarded in one of three ways:
 //
-//   - Partitions, readers and dead-letter work belong to their loop.
-//   - A consumer's credit, PULLs and ready partitions span loops and are guarded by consumer.mu. The loop of its next ready partition serves
-//     it and then passes it on, so partitions share credit in strict rotation and a PULL's OK follows the messages of all loops.
-//   - Groups, subscriptions, ownership and State change only while the coordinator has paused all loops. Pause first handles what the loops
-//     have queued, so a LEAVE, a CONTROL_ACK or a disconnect never overtakes an earlier ACK.
+//   - Partitions, readers, dead letters, delays and transactions belong to their loop.
+//   - A consumer's credit, PULLs and ready partitions span loops and are guarded by consumer.mu. The loop of its next
+//     ready partition serves it and then passes it on, so partitions share credit in strict rotation and a PULL's OK
+//     follows the messages of all loops.
+//   - Groups, subscriptions, ownership and State change only while the coordinator has paused all loops. Pause first
+//     handles what the loops have queued, so a LEAVE, a CONTROL_ACK or a disconnect never overtakes an earlier ACK.
 //
-// Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.driving, Service.gate, consumer.mu,
-// and then either pool.mu or pullTimers.mu.
+// Methods of Service require a pause unless they say otherwise. Locks are taken in the order Loop.driving,
+// Service.gate, consumer.mu, and then either pool.mu or pullTimers.mu.
 package delivery
 
 import (
@@ -38,7 +39,7 @@ type Config struct {
 	// Lease and MaxAttempts apply to groups without settings of their own.
 	Lease       time.Duration
 	MaxAttempts int
-	// DrainTime is how long leases are kept alive after a group's handover time, while their partition is being revoked.
+	// DrainTime is how long leases outlast a group's handover time while their partition is being revoked.
 	DrainTime   time.Duration
 	PollMaxWait time.Duration
 	// MaxOpen and TailBytes are divided among the loops.
@@ -75,26 +76,27 @@ type Service struct {
 	gate        sync.RWMutex
 	paused      bool
 	state       State
-	groups      map[uint16]*groupDelivery
+	groups      groupTable
 	clients     map[uint64][]*Subscription // by client id, then by subscription id - 1
 	txProducers txProducers
 	// awaited: the coordinator waits for a ledger record.
 	awaited bool
-	// resets are those whose moves are not committed, and surveying those that look for delayed messages first. resetting
-	// counts all that are in progress.
+	// resets are those whose moves are not committed, and surveying those that look for delayed messages first.
+	// resetting counts all that are in progress.
 	resets    []*reset
 	surveying []*reset
 	resetting int
 	refuseAt  time.Duration // when RefuseACKs may walk through all groups again
 
-	deliveryIDs    atomic.Uint64 // the end of the last block, see Loop.takeIDs
+	deliveryIDs    atomic.Uint64 // the end of the last block, see deliveryIDs
 	stopping       atomic.Bool
 	streamingUntil atomic.Int64
 }
 
 // New returns a service before recovery.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, groups: make(map[uint16]*groupDelivery), clients: make(map[uint64][]*Subscription), txProducers: newTxProducers()}
+	s := &Service{cfg: cfg, groups: make(groupTable), clients: make(map[uint64][]*Subscription)}
+	s.txProducers = newTxProducers()
 	for journal := range cfg.Sleepers {
 		s.loops = append(s.loops, newLoop(s, journal))
 	}
@@ -108,8 +110,8 @@ func (s *Service) loopOf(topic, partition uint16) *Loop {
 	return s.loops[s.cfg.Place(topic, partition)]
 }
 
-// Pause waits for the turns in progress, keeps the loops from starting others and handles what they have queued. It does not wait for a
-// disk. Only the coordinator calls it, and may repeat it before Resume.
+// Pause waits for the turns in progress, keeps the loops from starting others and handles what they have queued. It
+// does not wait for a disk. Only the coordinator calls it, and may repeat it before Resume.
 func (s *Service) Pause() {
 	if !s.paused {
 		s.gate.Lock()
@@ -127,9 +129,9 @@ func (s *Service) Paused() bool { return s.paused }
 func (s *Service) Attend() {
 	s.finishResets()
 	for _, d := range s.loops {
-		if d.summoned {
-			d.summoned = false
-			d.serveLetters(d.now)
+		if d.pause.requested {
+			d.pause.requested = false
+			d.letters.tick(d.now)
 			d.txns.moveLetters(d.now)
 		}
 	}
@@ -144,13 +146,21 @@ func (s *Service) Resume(awaited bool) {
 	}
 }
 
-// exclusive reports whether the loop may touch the metadata and other loops' state. If not, it asks for a pause in which to try again.
-func (d *Loop) exclusive() bool {
-	if !d.s.paused && !d.summoned {
-		d.summoned = true
-		d.host.Summon()
+// pauseRequest lets a loop's parts ask for a pause.
+type pauseRequest struct {
+	paused    *bool
+	summon    func() // Host.Summon
+	requested bool   // until Service.Attend
+}
+
+// Exclusive reports whether the caller may touch the metadata and other loops' state. If not, it requests a pause in
+// which to retry.
+func (p *pauseRequest) Exclusive() bool {
+	if !*p.paused && !p.requested {
+		p.requested = true
+		p.summon()
 	}
-	return d.s.paused
+	return *p.paused
 }
 
 // SetState replaces the state.
@@ -162,12 +172,12 @@ func (s *Service) SetState(st State) {
 	s.cfg.Clock.freeze(st.Frozen != "")
 }
 
-// Stopping reports that connections are about to close because the broker stops, which costs their messages no attempt. Any goroutine may
-// call it.
+// Stopping reports that connections are about to close because the broker stops, which costs their messages no attempt.
+// Any goroutine may call it.
 func (s *Service) Stopping() { s.stopping.Store(true) }
 
 const (
-	// streamBytes is how much has to be sent in one turn for a stream, and streamRest how long it counts for one afterwards.
+	// A turn that sends streamBytes makes Streaming report true for streamRest.
 	streamBytes = 64 << 10
 	streamRest  = 10 * time.Millisecond
 )

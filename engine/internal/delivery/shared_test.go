@@ -147,7 +147,7 @@ func TestFilter_DeliversExactlyTheMatchingMessages(t *testing.T) {
 			r.pass(deliverDelay)
 			r.commit()
 		}
-		s := r.s.reader(jobsGroup, 0, 0).cur.Stats()
+		s := r.s.groups.reader(jobsGroup, 0, 0).cur.Stats()
 		if !slices.Equal(got, []uint64{3, 6, 7, 10}) || s.Skipped != 9 || s.Dropped != 0 || s.Floor != 13 {
 			t.Errorf("ordered %t: got %v, %+v", ordered, got, s)
 		}

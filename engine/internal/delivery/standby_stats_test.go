@@ -36,7 +36,7 @@ func TestStandbyStats_TellWhatTheLeaderTells(t *testing.T) {
 		t.Errorf("leading:     %+v\nstanding by: %+v", led, stoodBy)
 	}
 	// Nobody tells the cursors of what comes while standing by.
-	r.d.known(rigTopic, 0).Last += 7
+	r.d.parts.get(rigTopic, 0).Last += 7
 	late := picture(r.s.StandbyStats)
 	if late.Published != led.Published+7 || late.Waiting != led.Waiting+7 || late.Parts[0].Lag != led.Parts[0].Lag+7 {
 		t.Errorf("with seven messages more: %+v, before: %+v", late, stoodBy)

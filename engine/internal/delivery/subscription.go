@@ -125,7 +125,7 @@ func (s *Service) Own(sub *Subscription, partition uint16, ownershipEpoch uint64
 
 // Drain stops new deliveries of a partition that is being revoked; what is in flight may still be acknowledged.
 func (s *Service) Drain(group uint16, member uint64, partition uint16, ownershipEpoch uint64) {
-	if rd := s.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
+	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
 		rd.draining = true
 		rd.cur.Drain(rd.loop.now + rd.group.handover + s.cfg.DrainTime)
 		rd.con.unready(rd)
@@ -135,7 +135,7 @@ func (s *Service) Drain(group uint16, member uint64, partition uint16, ownership
 
 // Disown ends an ownership. What is in flight returns: as a failed attempt unless graceful.
 func (s *Service) Disown(group uint16, member uint64, partition uint16, ownershipEpoch uint64, graceful bool) {
-	if rd := s.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
+	if rd := s.groups.reader(group, member, partition); rd != nil && rd.con != nil && rd.epoch == ownershipEpoch {
 		rd.loop.detach(rd, graceful)
 	}
 }

@@ -83,7 +83,7 @@ func TestSuspects_ExpiryAndResetEndTheIsolation(t *testing.T) {
 	w.want(0)
 	r.pass(time.Minute)
 	w.wantAttempt(1)
-	r.s.reader(jobsGroup, 0, 0).cur.Seek(2)
+	r.s.groups.reader(jobsGroup, 0, 0).cur.Seek(2)
 	r.turn()
 	r.commit()
 	if n := w.sub.consumer.held.Load(); n != 0 {

@@ -94,6 +94,19 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 	}
 }
 
+// letterCommitted passes a committed record of the dead-letter topic p to the loop of the original message.
+func (d *Loop) letterCommitted(p *partition, rec *wal.Record) {
+	key, ok := d.letters.decode(p, rec)
+	if !ok {
+		return
+	}
+	if source := d.s.loopOf(key.topic, key.partition); source != d {
+		source.inbox.Push(event{kind: evLetterStored, letter: key})
+		return
+	}
+	d.letters.committed(key)
+}
+
 // begin returns the sequence with which those begin that want everything.
 func (p *partition) begin() wal.Sequence { return max(p.First, p.going, 1) }
 
@@ -166,15 +179,18 @@ func (t partitionTable) forget(topic uint16) {
 	t[topic] = nil
 }
 
-// known returns the partition if anything is known of it, nil otherwise.
-func (d *Loop) known(topic, id uint16) *partition {
-	if int(topic) < len(d.parts) {
-		if parts := d.parts[topic]; int(id) < len(parts) {
+// get returns the partition if anything is known of it, nil otherwise.
+func (t partitionTable) get(topic, id uint16) *partition {
+	if int(topic) < len(t) {
+		if parts := t[topic]; int(id) < len(parts) {
 			return parts[id]
 		}
 	}
 	return nil
 }
+
+// has reports whether p is still in the table, which ends when its topic is deleted.
+func (t partitionTable) has(p *partition) bool { return t.get(p.topic, p.id) == p }
 
 func (p *partition) addReader(rd *reader) {
 	rd.place = len(p.readers)
@@ -192,7 +208,7 @@ func (p *partition) removeReader(rd *reader) {
 // partition returns the partition, which is made on first use; nil if there is no such topic. While this node stands by it may
 // not have heard of the topic yet: the metadata is in another log than the messages of some partitions. Then recovered decides.
 func (d *Loop) partition(topic, id uint16) *partition {
-	p := d.known(topic, id)
+	p := d.parts.get(topic, id)
 	if p == nil {
 		t, ok := d.host.Topic(topic)
 		if (!ok || id >= t.Partitions) && !d.s.state.Standby {
@@ -204,7 +220,7 @@ func (d *Loop) partition(topic, id uint16) *partition {
 	return p
 }
 
-func (s *Service) known(topic, id uint16) *partition { return s.loopOf(topic, id).known(topic, id) }
+func (s *Service) known(topic, id uint16) *partition { return s.loopOf(topic, id).parts.get(topic, id) }
 func (s *Service) partition(topic, id uint16) *partition {
 	return s.loopOf(topic, id).partition(topic, id)
 }

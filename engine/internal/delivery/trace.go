@@ -73,7 +73,7 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		},
 		Done: func(err error) {
 			if err == nil && t.result.StoredAtMs == 0 && t.part.parcelFrom(seq) != nil {
-				d.readThen(t.part, seq, 1, t.parcelRead)
+				d.reads.from(t.part, seq, 1, &coldRead{then: t.parcelRead})
 				return
 			}
 			later(func() { t.messageRead(err) })

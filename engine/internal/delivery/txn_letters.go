@@ -74,7 +74,7 @@ func (t *transactions) moveLetters(now time.Duration) time.Duration {
 			t.parkLot()
 		}
 	}
-	if l.busy || t.d.summoned {
+	if l.busy || t.d.pause.requested {
 		return 0
 	}
 	return max(l.retryAt, now, 1)
@@ -86,7 +86,7 @@ func (t *transactions) letterTopic(tx *transaction) (Topic, bool) {
 	if topic, ok := t.d.host.Topic(l.topic); ok && topic.Name == name {
 		return topic, true
 	}
-	if t.d.exclusive() {
+	if t.d.pause.Exclusive() {
 		l.busy = true
 		t.d.host.EnsureTopic(name, 1, func(id uint16, err error) {
 			if l.busy, l.topic = false, id; err == nil {
@@ -94,7 +94,7 @@ func (t *transactions) letterTopic(tx *transaction) (Topic, bool) {
 			}
 			t.letterFailed(tx, err)
 			if tx.state == txPending && tx.place != 0 { // let other groups go first
-				tx.scheduleIn(&t.timers, t.d.now+maxLetterPause)
+				tx.scheduleIn(&t.timers, t.d.now+maxLetterBackoff)
 			}
 		})
 	}

@@ -11,7 +11,7 @@ func (s *Service) UnsettledRanges(group uint16, member uint64, t Topic) (all []p
 	each := protocol.MaxUnsettledRanges / int(t.Partitions)
 	for id := range t.Partitions {
 		d := s.loopOf(t.ID, id)
-		cur, p := d.ledger.book.Cursor(ledger.Key{Group: group, Topic: t.ID, Partition: id, Member: member}), d.known(t.ID, id)
+		cur, p := d.ledger.book.Cursor(ledger.Key{Group: group, Topic: t.ID, Partition: id, Member: member}), d.parts.get(t.ID, id)
 		if cur == nil || p == nil || !cur.Recorded() {
 			continue
 		}

@@ -238,7 +238,7 @@ func (w *letterRun) sums() {
 		}
 		w.floors[i] = floor
 	}
-	if n := w.d.office.active; n < 0 || n > maxActiveLetters {
+	if n := w.d.letters.active; n < 0 || n > maxActiveLetters {
 		w.fatalf("%d letters under way", n)
 	}
 }
@@ -309,7 +309,7 @@ func (w *letterRun) drain() {
 		}
 		w.pass(time.Second)
 	}
-	w.fatalf("not at the end: %+v, office %+v", w.stats(), w.d.office)
+	w.fatalf("not at the end: %+v, dead letters %+v", w.stats(), w.d.letters)
 }
 
 // finished checks the end: each message is either acknowledged or in a letter.
@@ -327,7 +327,7 @@ func (w *letterRun) finished() {
 			w.fatalf("the rejection %d of %v was answered with 0x0031, and it has %d letters in the end", req, name, w.lettered[name])
 		}
 	}
-	if o := &w.d.office; o.open+len(o.written)+o.active+len(o.stuck) != 0 || o.bytes != 0 {
+	if o := &w.d.letters; o.open+len(o.proposed)+o.active+len(o.unreadable) != 0 || o.bytes != 0 {
 		w.fatalf("something is left: %+v", o)
 	}
 	w.disconnect(true)

@@ -78,7 +78,7 @@ func (r *timerRig) owe(g *owedGroup, from uint64) {
 	}
 	for _, pc := range r.d.partition(rigTopic, 0).parcelsBetween(0, r.store.oldest) {
 		var rec wal.Record
-		for it := wal.Records(r.store.letters[r.d.timers.store.part.topic][pc.at-1].Value); it.Next(&rec); {
+		for it := wal.Records(r.store.letters[r.d.parcels.part.topic][pc.at-1].Value); it.Next(&rec); {
 			if uint64(rec.Sequence) >= from {
 				g.owed[uint64(rec.Sequence)] = true
 			}
@@ -144,7 +144,7 @@ func (r *timerRig) settle() {
 			}
 		}
 		// A group that starts inside a parcel knows its numbers only approximately until it has read the parcel.
-		cur := r.s.reader(g.id, 0, 0).cur
+		cur := r.s.groups.reader(g.id, 0, 0).cur
 		s, inexact := cur.Stats(), false
 		if span, ok := cur.SpanAt(s.Floor + 1); ok {
 			inexact = span.Adopted
@@ -164,7 +164,7 @@ func (r *timerRig) retain(abandon bool) {
 	e := &wal.Expiry{Topic: rigTopic, Bytes: 1, NowMs: r.wallMs, KeepDelayed: true}
 	r.s.ExpireParcels(topic, e)
 	for _, b := range r.s.TidyParcels() {
-		clear(r.store.letters[r.d.timers.store.part.topic][:b.First-1])
+		clear(r.store.letters[r.d.parcels.part.topic][:b.First-1])
 	}
 	needed := r.s.Needed(topic, false)
 	if needed == nil || needed[0] <= p.begin() {
@@ -250,11 +250,11 @@ func TestTimers_EveryGroupGetsWhatIsDueAndNothingElse(t *testing.T) {
 			r.retain(false)
 			r.pass(indexSweepEvery)
 			r.settle()
-			if rows, indexes := r.d.Table(parcelTable).Len(), len(r.d.timers.indexes.all); rows != 0 || indexes != 0 {
+			if rows, indexes := r.d.Table(parcelTable).Len(), len(r.d.delays.indexes.all); rows != 0 || indexes != 0 {
 				t.Errorf("%d parcels and %d indexes are left", rows, indexes)
 			}
 			for _, g := range r.groups {
-				if s := r.s.reader(g.id, 0, 0).cur.Stats(); len(g.owed) != 0 || s.Depth != 0 || s.Acked != uint64(s.Last-s.Start) {
+				if s := r.s.groups.reader(g.id, 0, 0).cur.Stats(); len(g.owed) != 0 || s.Depth != 0 || s.Acked != uint64(s.Last-s.Start) {
 					t.Errorf("group %d is owed %d messages and has %+v", g.id, len(g.owed), s)
 				}
 			}
@@ -317,7 +317,7 @@ func TestTimers_OneLongDelayDoesNotPinTheTimerStore(t *testing.T) {
 	}
 	r.retain(false)
 	r.settle()
-	if store, first := r.d.timers.store.part, r.s.TidyParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
+	if store, first := r.d.parcels.part, r.s.TidyParcels()[0].First; store.Last < 20 || store.Last-first > 3 {
 		t.Errorf("the timer store has to keep %d to %d", first, store.Last)
 	}
 	r.crash()

@@ -89,8 +89,8 @@ func TestLetters_FifthFailureMovesTheMessageOnce(t *testing.T) {
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 || g.Waiting != 0 || g.Lag != 0 {
 		t.Fatalf("%+v", g)
 	}
-	if r.d.office.open+len(r.d.office.written)+r.d.office.active != 0 || r.d.office.bytes != 0 {
-		t.Fatalf("something is left: %+v", r.d.office)
+	if r.d.letters.open+len(r.d.letters.proposed)+r.d.letters.active != 0 || r.d.letters.bytes != 0 {
+		t.Fatalf("something is left: %+v", r.d.letters)
 	}
 	r.restart()
 	if g := r.stats(); g.Acknowledged != 1 || g.Dropped != 1 || g.DLQ != 1 {
@@ -150,7 +150,7 @@ func TestLetters_UnreadableMessageIsKeptAndTriedAgain(t *testing.T) {
 	r.reads()
 	cl.wantAnswer(req, protocol.CodeDLQUnavailable)
 	r.store.err = nil
-	r.pass(maxLetterPause + time.Second)
+	r.pass(maxLetterBackoff + time.Second)
 	r.reads()
 	r.commit()
 	r.wantLetters("1 rejected x1")
@@ -201,7 +201,7 @@ func TestLetters_UnwritableTopicKeepsTheMessageAndOnlyTheWritingIsRetried(t *tes
 			r.commit()
 			cl.want(0)
 			broken(r, false)
-			r.pass(maxLetterPause)
+			r.pass(maxLetterBackoff)
 			for range 3 {
 				r.commit()
 				r.reads()
@@ -296,7 +296,7 @@ func TestLetters_FailedSearchRestsAndIsReported(t *testing.T) {
 		t.Errorf("the topic was read %d times in a minute", r.store.done)
 	}
 	r.store.err = nil
-	r.pass(maxLetterPause)
+	r.pass(maxLetterBackoff)
 	r.reads()
 	r.commit()
 	r.wantLetters("1 rejected x1", "2 rejected x1")
@@ -430,8 +430,8 @@ func TestLetters_WorkIsBounded(t *testing.T) {
 	}
 	r.turn()
 	for len(r.journal.proposals)+len(r.journal.letters) > 0 {
-		if n := len(r.journal.letters); n > maxActiveLetters || r.d.office.active > maxActiveLetters {
-			t.Fatalf("%d letters are proposed, %d under way", n, r.d.office.active)
+		if n := len(r.journal.letters); n > maxActiveLetters || r.d.letters.active > maxActiveLetters {
+			t.Fatalf("%d letters are proposed, %d under way", n, r.d.letters.active)
 		}
 		r.round()
 		r.turn()
@@ -466,7 +466,7 @@ func TestLetters_DeletedGroupLeavesNothing(t *testing.T) {
 	for _, q := range reqs {
 		cl.wantAnswer(q, nil)
 	}
-	if o := &r.d.office; o.open+len(o.written)+o.active+len(o.lettering) != 0 || o.bytes != 0 {
+	if o := &r.d.letters; o.open+len(o.proposed)+o.active+len(o.queued) != 0 || o.bytes != 0 {
 		t.Fatalf("something is left: %+v", o)
 	}
 }
@@ -508,8 +508,8 @@ func TestLetters_SearchEndsWithItsGroup(t *testing.T) {
 	r.reads()
 	for range 100 {
 		r.pass(time.Second)
-		if n := r.reads(); n > 0 || len(r.d.office.lettering) > 0 {
-			t.Fatalf("%d more reads, %d groups with letters", n, len(r.d.office.lettering))
+		if n := r.reads(); n > 0 || len(r.d.letters.queued) > 0 {
+			t.Fatalf("%d more reads, %d groups with letters", n, len(r.d.letters.queued))
 		}
 	}
 	if r.meta.TopicByName("$dlq.g") != nil {
@@ -679,7 +679,7 @@ func TestLetters_LargeOnesAreFewAtATime(t *testing.T) {
 	r.turn()
 	for j := r.journal; len(j.proposals)+len(j.letters) > 0; r.turn() {
 		r.round()
-		if got := r.d.office.bytes; got >= letterBudget+2<<20 {
+		if got := r.d.letters.bytes; got >= letterBudget+2<<20 {
 			t.Fatalf("%d bytes of letters are proposed", got)
 		}
 	}

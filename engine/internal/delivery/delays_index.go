@@ -11,15 +11,15 @@ import (
 const (
 	// indexSweepEvery is how often indexes that no group can use are dropped.
 	indexSweepEvery = 5 * time.Second
-	// indexOverhead is what an index costs besides its keys, in keys. Each index may keep one minIndexShare-th of the budget.
+	// indexOverhead is an index's fixed cost, in keys. Each index may keep 1/minIndexShare of the budget.
 	indexOverhead = 32
 	minIndexShare = 1 << 17
-	// maxUnsorted is how many keys an index collects before it gives up the later half.
+	// maxUnsorted is how many keys an index collects before it discards the later half.
 	maxUnsorted = 1 << 17
 )
 
-// dueIndex lists the delayed messages of a range in the order of their turns. It is a cache: all groups with a span of that range share it,
-// and when memory is short it keeps only the earliest turns, after which the range is read again.
+// dueIndex lists the delayed messages of a range in the order of their turns. It is a cache: all groups with a span of
+// that range share it, and when memory is short it keeps only the earliest turns, after which the range is read again.
 type dueIndex struct {
 	indexRange
 	// keys are all turns from from up to, and excluding, until.
@@ -44,19 +44,19 @@ func (x *dueIndex) covers(s *ledger.Span) bool {
 	return s.First == x.first && s.Last == x.last && s.Adopted == x.adopted && x.from <= s.Next && s.Next < x.until
 }
 
-func (x *dueIndex) sequence(t ledger.Turn) ledger.Sequence {
-	return (&ledger.Span{First: x.first}).Sequence(t)
+func (x *dueIndex) sequence(turn ledger.Turn) ledger.Sequence {
+	return (&ledger.Span{First: x.first}).Sequence(turn)
 }
 
 func (x *dueIndex) add(rec *wal.Record) bool {
 	s := ledger.Span{First: x.first}
 	for seq := max(sequence(rec.Sequence), x.first); seq <= min(sequence(rec.Last()), x.last); seq++ {
-		switch t := s.Turn(seq, dueMs(rec)); {
-		case t < x.from:
-		case t >= x.until:
+		switch turn := s.Turn(seq, dueMs(rec)); {
+		case turn < x.from:
+		case turn >= x.until:
 			x.leaveOut(seq)
 		default:
-			if x.keys = append(x.keys, t); len(x.keys) == maxUnsorted {
+			if x.keys = append(x.keys, turn); len(x.keys) == maxUnsorted {
 				slices.Sort(x.keys)
 				x.cut(maxUnsorted / 2)
 			}
@@ -76,15 +76,17 @@ func (x *dueIndex) cut(n int) {
 	if n >= len(x.keys) {
 		return
 	}
-	for _, t := range x.keys[n:] {
-		x.leaveOut(x.sequence(t))
+	for _, turn := range x.keys[n:] {
+		x.leaveOut(x.sequence(turn))
 	}
 	x.until, x.keys = x.keys[n], slices.Clone(x.keys[:n])
 }
 
-// due appends to fired, by sequence, the span's first most messages that were due before wallMs. oldest and next describe the others, as
-// Cursor.Fire wants it.
-func (x *dueIndex) due(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (_ []ledger.Sequence, oldest ledger.Sequence, next ledger.Turn) {
+// due appends to fired, by sequence, the span's earliest messages that were due before wallMs, up to most. oldest and
+// next describe the others, for Cursor.Fire.
+func (x *dueIndex) due(s *ledger.Span, wallMs uint64, most int, fired []ledger.Sequence) (
+	_ []ledger.Sequence, oldest ledger.Sequence, next ledger.Turn,
+) {
 	i, _ := slices.BinarySearch(x.keys, s.Next)
 	rest := x.keys[i:]
 	for ; len(rest) > 0; rest = rest[1:] {
@@ -112,7 +114,7 @@ func (x *dueIndex) due(s *ledger.Span, wallMs uint64, most int, fired []ledger.S
 	return fired, oldest, next
 }
 
-// lowestUse returns the earliest turn that a group may still look up, or false if no group has a span that the index covers.
+// lowestUse returns the earliest turn that a group may still look up, or false if the index covers no group's span.
 func (x *dueIndex) lowestUse() (lowest ledger.Turn, used bool) {
 	lowest = ledger.LastTurn
 	for _, rd := range x.part.readers {
@@ -127,26 +129,26 @@ func (x *dueIndex) lowestUse() (lowest ledger.Turn, used bool) {
 type dueIndexes struct {
 	all     []*dueIndex
 	byRange map[indexRange][]*dueIndex
-	// cost and budget count keys. Where many small indexes exceed the budget, excess puts off the next attempt to get below it.
+	// cost and budget count keys. If many small indexes exceed the budget, excess postpones the next shrink.
 	cost, budget, excess int
 	sweepAt              time.Duration
 	fired                []ledger.Sequence // scratch
 }
 
-// indexOf returns the index for a sealed span. If there is none yet it returns nil, and the reader is woken when there is.
-func (d *Loop) indexOf(rd *reader, s *ledger.Span) *dueIndex {
-	xs, key := &d.timers.indexes, indexRange{rd.part, s.First, s.Last, s.Adopted}
+// indexOf returns the index for a sealed span, or nil and wakes the reader once the index is built.
+func (t *delays) indexOf(rd *reader, s *ledger.Span) *dueIndex {
+	xs, key := &t.indexes, indexRange{rd.part, s.First, s.Last, s.Adopted}
 	var x *dueIndex
 	if i := slices.IndexFunc(xs.byRange[key], func(x *dueIndex) bool { return x.covers(s) }); i >= 0 {
 		x = xs.byRange[key][i]
 	} else {
-		x = d.newIndex(key, s.Next)
+		x = t.newIndex(key, s.Next)
 	}
 	if x.scan == nil {
 		return x
 	}
 	if len(x.waiting) == 0 {
-		d.startScan(x.scan)
+		t.scans.start(x.scan)
 	}
 	if !slices.Contains(x.waiting, rd) {
 		x.waiting = append(x.waiting, rd)
@@ -154,8 +156,8 @@ func (d *Loop) indexOf(rd *reader, s *ledger.Span) *dueIndex {
 	return nil
 }
 
-func (d *Loop) newIndex(key indexRange, from ledger.Turn) *dueIndex {
-	xs, x := &d.timers.indexes, &dueIndex{indexRange: key, from: from, until: ledger.LastTurn}
+func (t *delays) newIndex(key indexRange, from ledger.Turn) *dueIndex {
+	xs, x := &t.indexes, &dueIndex{indexRange: key, from: from, until: ledger.LastTurn}
 	x.scan = &scan{part: key.part, next: wal.Sequence(key.first), last: wal.Sequence(key.last), visit: x.add}
 	x.scan.done = func(err error) {
 		waiting, at := x.waiting, x.scan.next
@@ -167,11 +169,11 @@ func (d *Loop) newIndex(key indexRange, from ledger.Turn) *dueIndex {
 			}
 		}
 		for _, rd := range waiting {
-			d.spanRead(rd, at, err)
+			t.resume(rd, at, err)
 		}
 	}
 	if xs.byRange == nil {
-		xs.byRange, xs.sweepAt = make(map[indexRange][]*dueIndex), d.real+indexSweepEvery
+		xs.byRange, xs.sweepAt = make(map[indexRange][]*dueIndex), t.clock.real+indexSweepEvery
 	}
 	xs.all, xs.byRange[key] = append(xs.all, x), append(xs.byRange[key], x)
 	return x

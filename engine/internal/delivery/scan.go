@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// maxScans is how many scans of a loop run at once. Each has one read under way.
+	// maxScans is how many scans of a loop run at once. Each has one read in flight.
 	maxScans = 2
 	// scanBytes is how much of the tail a scan looks at in one turn.
 	scanBytes = 512 << 10
@@ -19,9 +19,11 @@ const (
 type scan struct {
 	part       *partition
 	next, last wal.Sequence
-	// visit borrows a record, which may reach beyond the range if it is a batch. If it returns false the scan ends with next at that record.
+	// visit borrows a record, which may reach beyond the range if it is a batch. If it returns false the scan ends with
+	// next at that record.
 	visit func(*wal.Record) bool
-	// done is never called from within startScan. After an error the scan may be started again and continues; wal.ErrNoMemory is temporary.
+	// done is never called from within start. After an error the scan may be started again and continues;
+	// wal.ErrNoMemory is temporary.
 	done    func(error)
 	reading bool
 	// dueMs, if set, lets the scan leave out records that are due earlier.
@@ -30,32 +32,34 @@ type scan struct {
 	oneStep bool
 }
 
-// scanQueue holds a loop's scans, which run in order.
-type scanQueue struct {
+// scanner runs a loop's scans in order.
+type scanner struct {
+	parts  *partitionTable
+	reads  *storeReads
 	active []*scan
 	queued container.Deque[*scan]
 }
 
-func (q *scanQueue) runnable() bool {
-	return q.queued.Len() > 0 && len(q.active) < maxScans || slices.ContainsFunc(q.active, func(s *scan) bool { return !s.reading })
+func (q *scanner) runnable() bool {
+	return q.queued.Len() > 0 && len(q.active) < maxScans ||
+		slices.ContainsFunc(q.active, func(s *scan) bool { return !s.reading })
 }
 
-func (d *Loop) startScan(s *scan) { d.timers.scans.queued.Push(s) }
+func (q *scanner) start(s *scan) { q.queued.Push(s) }
 
-// stepScans takes one step with each scan that does not wait for the disk.
-func (d *Loop) stepScans() {
-	q := &d.timers.scans
+// tick takes one step with each scan that does not wait for the disk.
+func (q *scanner) tick() {
 	for q.queued.Len() > 0 && len(q.active) < maxScans {
 		q.active = append(q.active, q.queued.Pop())
 	}
 	for i := len(q.active) - 1; i >= 0; i-- { // a scan that ends leaves the list
 		if s := q.active[i]; !s.reading {
-			d.stepScan(s)
+			q.step(s)
 		}
 	}
 }
 
-func (d *Loop) stepScan(s *scan) {
+func (q *scanner) step(s *scan) {
 	p := s.part
 	if s.next < p.First {
 		if pc := p.parcelFrom(s.next); pc == nil || wal.Sequence(pc.span.First) > s.last {
@@ -63,10 +67,10 @@ func (d *Loop) stepScan(s *scan) {
 		}
 	}
 	switch {
-	case s.next > s.last || d.known(p.topic, p.id) != p:
-		d.endScan(s, nil)
+	case s.next > s.last || !q.parts.has(p):
+		q.end(s, nil)
 	case s.next >= p.First && p.InTail(s.next):
-		d.scanTail(s)
+		q.scanTail(s)
 	default:
 		s.reading = true
 		r := &coldRead{then: func(c *wal.Chunk, err error) {
@@ -74,28 +78,27 @@ func (d *Loop) stepScan(s *scan) {
 			switch {
 			case err == nil && c == nil && s.next < p.First: // removed meanwhile; the next step passes over it
 			case err == nil && c == nil:
-				d.endScan(s, wal.ErrNoMemory) // it has left the tail a moment ago
+				q.end(s, wal.ErrNoMemory) // it has left the tail a moment ago
 			case err != nil || !s.take(c.Bytes()) || s.oneStep:
-				d.endScan(s, err)
+				q.end(s, err)
 			}
 		}}
-		d.readTag++
-		r.req = wal.ReadRequest{Stream: p.stream(), From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.dueMs, Done: d.postRead, Tag: d.readTag}
-		d.read(p, r)
+		r.req = wal.ReadRequest{Stream: p.stream(), From: s.next, MaxBytes: wal.DefaultReadBytes, DueMs: s.dueMs}
+		q.reads.start(p, r)
 	}
 }
 
-func (d *Loop) scanTail(s *scan) {
+func (q *scanner) scanTail(s *scan) {
 	var pos logread.Position
 	var hit logread.Hit
 	for seen := 0; seen < scanBytes && s.part.InTail(s.next); seen += len(hit.Data) {
 		if s.part.Find(&pos, s.next, &hit); !s.take(hit.Data) {
-			d.endScan(s, nil)
+			q.end(s, nil)
 			return
 		}
 	}
 	if s.oneStep {
-		d.endScan(s, nil)
+		q.end(s, nil)
 	}
 }
 
@@ -103,7 +106,8 @@ func (d *Loop) scanTail(s *scan) {
 func (s *scan) take(data []byte) bool {
 	var rec wal.Record
 	for it := wal.Records(data); s.next <= s.last && it.Next(&rec); {
-		if s.next = max(s.next, rec.Sequence); s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.visit(&rec) {
+		s.next = max(s.next, rec.Sequence)
+		if s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.visit(&rec) {
 			return false
 		}
 		s.next = max(s.next, rec.Last()+1)
@@ -111,8 +115,7 @@ func (s *scan) take(data []byte) bool {
 	return s.next <= s.last
 }
 
-func (d *Loop) endScan(s *scan, err error) {
-	q := &d.timers.scans
+func (q *scanner) end(s *scan, err error) {
 	q.active = slices.DeleteFunc(q.active, func(o *scan) bool { return o == s })
 	s.done(err)
 }

@@ -1,0 +1,175 @@
+package delivery
+
+import (
+	"errors"
+	"log/slog"
+
+	"github.com/valyala/bytebufferpool"
+
+	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// write reads the message of an active letter whose EXHAUSTED is committed, and proposes the dead letter.
+func (x *deadLetters) write(l *deadLetter) {
+	switch p, seq := l.rd.part, wal.Sequence(l.seq); {
+	case p.removed(seq):
+		l.state = letterReading // so that finish frees its active slot
+		x.messageRead(l, nil, nil)
+	case p.InTail(seq):
+		p.Find(&l.rd.hot, seq, &x.hit)
+		x.propose(l, &x.hit.Record)
+	default:
+		l.state = letterReading
+		x.reads.from(p, seq, retryReadBytes, &coldRead{letter: l})
+	}
+}
+
+// messageRead takes the result of reading a letter's message from disk, and releases chunk.
+func (x *deadLetters) messageRead(l *deadLetter, chunk *wal.Chunk, err error) {
+	p, seq := l.rd.part, wal.Sequence(l.seq)
+	first := p.First
+	if chunk != nil {
+		defer chunk.Release()
+		first = chunk.First
+	}
+	switch topic, partition, sequence := l.logAttrs(); {
+	case l.state == letterFinished:
+	case p.removed(seq), err == nil && seq < first:
+		x.log.Warn("retention removed a message before it could be dead-lettered",
+			logevent.DeadLetterSourceRemoved.Attr(), topic, partition, sequence)
+		l.rd.cur.Drop(l.seq)
+		x.finish(l, 0)
+	case err != nil || chunk == nil:
+		x.active--
+		l.state = letterQueued
+		pause := readPause
+		if err != nil && !errors.Is(err, wal.ErrNoMemory) {
+			pause = maxLetterBackoff
+			x.log.Error("cannot read a message to dead-letter it; keeping the message",
+				logevent.DeadLetterReadFailed.Attr(), topic, partition, sequence, slog.Any("err", err))
+			x.respond(l, protocol.CodeDLQUnavailable, textUnwritable)
+		}
+		x.unreadable.add(x.clock.now+pause, l)
+	default:
+		cold := logread.NewCold(chunk)
+		cold.Find(seq, &x.hit)
+		x.propose(l, &x.hit.Record)
+	}
+}
+
+func (x *deadLetters) keyOf(l *deadLetter) letterKey {
+	return letterKey{x.queueOf(l.rd.group).target.topic, l.rd.part.topic, l.rd.part.id, uint64(l.seq)}
+}
+
+// propose sends the dead letter of a message in rec, which is borrowed, to the journal.
+func (x *deadLetters) propose(l *deadLetter, rec *wal.Record) {
+	p, m := l.rd.part, &x.message
+	topic, ok := x.topics.Topic(p.topic)
+	if !ok || !l.rd.cur.Parked(l.seq) {
+		x.finish(l, 0) // the topic was deleted, or the cursor moved
+		return
+	}
+	if err := x.expander.Read(&p.Partition, rec, wal.Sequence(l.seq), m); err != nil {
+		x.messageRead(l, nil, err)
+		return
+	}
+	e := deadletter.Envelope{
+		TopicID: p.topic, Partition: p.id, Sequence: uint64(l.seq), Topic: []byte(topic.Name),
+		ProducerID: rec.ProducerID, ProducerSeq: m.ProducerSeq, PublishedMs: rec.TimestampMs, EndedMs: l.endedMs,
+		Attempts: uint16(min(l.failures, 1<<16-1)), Reason: deadletter.Reason(l.reason),
+		Flags: rec.Flags & wal.FlagTombstone,
+	}
+	if rec.Flags&wal.FlagBatch != 0 && m.Value == nil {
+		e.Flags |= deadletter.FlagTombstone
+	}
+	x.envelope = e.AppendHeader(x.envelope[:0])
+	x.proposal += uint64(x.journals)
+	l.state, l.proposal = letterProposed, x.proposal
+	l.bytes = int64(wal.RecordSize(len(m.Key), len(x.envelope)+len(m.Value)+len(m.Headers)))
+	x.bytes += l.bytes
+	key := x.keyOf(l)
+	if old := x.proposed[key]; old != nil && old != l {
+		x.finish(old, 0) // it is of a deleted group of the same name; either commit will do for l
+	}
+	x.proposed[key], x.unflushed.others = l, true
+	if err := x.proposeRecord(l.proposal, key.target, topic, m.Message, rec); err != nil {
+		x.refused(l, err.Error())
+	}
+}
+
+// proposeRecord proposes x.envelope followed by m. A message from a batch stays a batch, to keep its properties. The
+// record is never older than the original, whatever this node's clock says; TRACE relies on that.
+func (x *deadLetters) proposeRecord(id uint64, target uint16, source Topic, m batch.Message, orig *wal.Record) error {
+	log, ok := x.proposer.(recordLog)
+	if !ok {
+		return x.proposer.ProposeMessage(target, 0, id, m.Key, x.envelope, m.Value)
+	}
+	buf, flags := bytebufferpool.Get(), orig.Flags&wal.FlagBatch
+	defer bytebufferpool.Put(buf)
+	buf.B = append(append(buf.B, x.envelope...), m.Value...)
+	if flags != 0 {
+		m.Value = buf.B
+		if len(m.Key) > protocol.MaxKeyLen { // version 1 consumers must be able to read dead letters
+			m.Key, m.Headers = nil, m.Headers.With(nil, batch.KeyHeader, m.Key)
+		}
+		x.builder.Reset()
+		if !x.builder.Add(&m) {
+			return wal.ErrRecordTooLarge
+		}
+		m.Key, buf.B = nil, x.builder.Finish(buf.B[:0], batch.None)
+	}
+	return log.ProposeRecord(target, 0, id, &wal.Record{
+		Flags: flags, ProducerSeq: source.Incarnation, TimestampMs: orig.TimestampMs, Key: m.Key, Value: buf.B,
+	})
+}
+
+// decode returns the key of the dead letter in rec, a record of the dead-letter topic p.
+func (x *deadLetters) decode(p *partition, rec *wal.Record) (key letterKey, ok bool) {
+	if x.expander.Read(&p.Partition, rec, rec.Sequence, &x.message) != nil {
+		return key, false
+	}
+	var e deadletter.Envelope
+	_, err := e.Decode(x.message.Value)
+	return letterKey{p.topic, e.TopicID, e.Partition, e.Sequence}, err == nil
+}
+
+// committed finishes the message whose dead letter is committed.
+func (x *deadLetters) committed(key letterKey) {
+	if l := x.proposed[key]; l != nil {
+		q := x.queueOf(l.rd.group)
+		q.failing, q.backoff = false, 0
+		l.rd.cur.Drop(l.seq)
+		x.finish(l, 0)
+	}
+}
+
+// Refused reports that a proposed dead letter was not stored.
+func (s *Service) Refused(proposal uint64, reason string) {
+	x := &s.loops[proposal%uint64(len(s.loops))].letters
+	for _, l := range x.proposed {
+		if l.proposal == proposal {
+			x.refused(l, reason)
+			return
+		}
+	}
+}
+
+// refused queues a letter again that the journal did not take.
+func (x *deadLetters) refused(l *deadLetter, reason string) {
+	x.endProposal(l)
+	x.respond(l, protocol.CodeDLQUnavailable, textUnwritable)
+	x.enqueue(l)
+	x.backOff(l.rd.group, reason)
+}
+
+func (x *deadLetters) endProposal(l *deadLetter) {
+	delete(x.proposed, x.keyOf(l))
+	x.active--
+	x.bytes -= l.bytes
+	l.bytes = 0
+}

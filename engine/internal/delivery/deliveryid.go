@@ -1,0 +1,29 @@
+package delivery
+
+import "sync/atomic"
+
+const (
+	// deliveryIDEpochBits is how many of a delivery id's top bits hold the leader epoch.
+	deliveryIDEpochBits = 24
+	// deliveryIDBlock is how many ids a loop takes from the shared counter at once. No frame needs more.
+	deliveryIDBlock = 1 << 20
+)
+
+// deliveryIDs issues one loop's delivery ids. They are unique in the broker and rise within a loop, as cumulative ACKs
+// require, even when the counter overflows into the epoch's bits.
+type deliveryIDs struct {
+	shared    *atomic.Uint64 // the end of the last block of any loop
+	state     *State
+	last, end uint64 // the last id issued, and the end of its block
+}
+
+// take returns the first of count consecutive ids.
+func (x *deliveryIDs) take(count uint32) uint64 {
+	if x.last+uint64(count) > x.end {
+		x.end = x.shared.Add(deliveryIDBlock)
+		x.last = x.end - deliveryIDBlock
+	}
+	first := x.last + 1
+	x.last += uint64(count)
+	return uint64(x.state.Epoch)<<(64-deliveryIDEpochBits) + first
+}
