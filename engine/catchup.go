@@ -250,7 +250,7 @@ func (n *Node) ask(log int, c *catching) {
 		c.transfer = peerwire.Transfer{}
 		c.drop()
 	}
-	c.trial, c.little, c.size = n.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing), false, 0 // a repair frees space first
+	c.trial, c.little, c.size = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing), false, 0 // a repair frees space first
 	if c.trial && n.now() < c.trialAt {
 		c.trial = false
 		c.again = n.now() + catchupRetry
@@ -304,10 +304,10 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log, "err", err)
 	}
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
-	if !n.reopening { // as it is when another log was complete a moment ago: this one is, too, on the disk
+	if !n.reopener.active { // as it is when another log was complete a moment ago: this one is, too, on the disk
 		n.reopen(len(n.engine.Load().shards))
 	}
-	n.afterOpen = append(n.afterOpen, func() {
+	n.reopener.whenOpen(func() {
 		// The log ends behind the floor now.
 		if err := wal.RemoveCatchupFile(waiter{n.disk}, n.shardDir(log), log); err != nil {
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(), "log", log, "err", err)
@@ -346,10 +346,7 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 		}
 		next = min(next, c.again)
 	}
-	for _, s := range slices.Clone(n.supplies) {
-		next = min(next, s.step(now))
-	}
-	return next
+	return min(next, n.source.step(now))
 }
 
 func (n *Node) logCount() int {
@@ -363,16 +360,11 @@ func (n *Node) logCount() int {
 func (n *Node) bulkCatchup(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Catchup:
-		n.supply(ev.from, f)
+		// A newly elected node catches up from those that have promised it the epoch.
+		legitimate := n.led != 0 || n.machine.State().Candidate == ev.from
+		n.source.request(ev.from, f, legitimate, !n.logs.peek(f.Log).unfinished)
 	case *peerwire.CatchupAck:
-		if s := n.supplyOf(ev.from, f.Transfer); s != nil {
-			if err := s.flow.Acked(f.Bytes); err != nil {
-				n.log.Error("follower acknowledged catch-up data that was not sent", logevent.CatchupInvalidAck.Attr(), "peer", n.nameOf(ev.from), "err", err)
-				s.cancel("invalid acknowledgements")
-				return
-			}
-			s.again = 0
-		}
+		n.source.acknowledged(ev.from, f)
 	case *peerwire.Records, *peerwire.Skip, *peerwire.Snapshot, *peerwire.CatchupDone, *peerwire.CatchupCancel:
 		n.fillFrame(ev)
 	default:

@@ -62,9 +62,6 @@ const stallAfter = 2 * time.Second
 // resignFor is how long a leader that ends waits for what is on its way to commit.
 const resignFor = time.Second
 
-// answerFor is how long a leader that hands over goes on at least, so that what its clients have sent before is answered.
-const answerFor = 100 * time.Millisecond
-
 // A leader is silent when it has missed silentBeats heartbeats; what it says then is believed after doubtBeats. A node that ran all
 // the time has read what came when it came: at most the network has held something up, and then that comes within burstFor.
 const (
@@ -109,16 +106,13 @@ type Node struct {
 	pool    *ring.Pool
 	file    *wal.ReplicaFile
 	machine *replica.Node
-	formed  bool // there is an engine, or one is being opened
-	// reopening: the engine was closed and is being opened; deferred are the outputs that wait for it.
-	reopening  bool
-	reopenedAt time.Duration // when that began
-	// tryAgain has the engine opened anew once more, at tryAt: the disk is full. nil: nothing waits for that.
-	tryAgain func()
-	tryAt    time.Duration
-	tryIn    time.Duration // how long it has waited the last time
-	deferred []replica.Output
-	led      replica.Epoch // the epoch that the engine leads or led in
+
+	reopener reopener
+	disks    diskMonitor
+	source   catchupSource
+	shutdown shutdown
+
+	led replica.Epoch // the epoch that the engine leads or led in
 	// deposed: the engine has led and won't be opened anew before a restart. It still follows and vouches for rounds, but it counts
 	// sequences that were never committed, and so can't say what it lacks.
 	deposed bool
@@ -126,41 +120,19 @@ type Node struct {
 	opened  gather
 	probing gather
 	logs    logStates
-	// supplies are the bulk transfers to followers.
-	supplies []*supply
-	// whole is what was read of damaged partitions without finding damage; spoiled says until when nobody looks again whether a node that
-	// catches up lacks something that is damaged here.
-	whole   map[lacked]span
-	spoiled map[laggard]time.Duration
 	// heardAt is when the leader's last heartbeat was taken; until doubtUntil none is believed to be recent. thawedAt is when the
 	// control loop has run again after it was frozen.
 	heardAt, doubtUntil, thawedAt time.Duration
 	// diverged: a log of this node and the leader's differ where they are committed.
 	diverged  bool
 	hopefulAt time.Duration // when another node could last be expected to take over for damaged logs
-	afterOpen []func()
 	lastFetch uint32
 	stalled   bool
-	space     replica.Space    // of this node's disk, as the machine knows it
-	fullPeers []replica.NodeID // the followers of this leader whose disks are full
-	toldAt    time.Duration    // when they were told what is trimmed
-	broken    bool             // the disk has failed, for as long as this process lives
-	// slowDisks were reported and are not as fast as the others again; disksSeen is when that was looked at.
-	slowDisks map[slowDisk]bool
-	disksSeen time.Duration
-	// outpaced is since when this leader's own disk is one of them, 0 if it isn't.
-	outpaced time.Duration
-	progress replica.Progress
-	spare    []nodeEvent
-	nap      nap // of a stepped node
-	// leaving: it hands over between leaveAt and leaveBy, and leads and follows no more; closing: it ends, too.
-	leaving          bool
-	leaveAt, leaveBy time.Duration
-
-	closing bool
-	ended   bool
-	closeBy time.Duration
-	err     error
+	broken    bool // the disk has failed, for as long as this process lives
+	progress  replica.Progress
+	spare     []nodeEvent
+	nap       nap // of a stepped node
+	err       error
 }
 
 // NodeStatus is what the node is at the moment, for operators.
@@ -245,10 +217,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	if err := o.Engine.Validate(); err != nil {
 		return nil, err
 	}
-	n := &Node{
-		opts: o, log: o.Engine.Logger, done: make(chan struct{}),
-		whole: map[lacked]span{}, spoiled: map[laggard]time.Duration{}, slowDisks: map[slowDisk]bool{},
-	}
+	n := &Node{opts: o, log: o.Engine.Logger, done: make(chan struct{})}
 	n.ages = coord.NewAgeClock(n.now, n.opts.Engine.wallMs)
 	for _, info := range o.Nodes {
 		n.ids = append(n.ids, info.ID)
@@ -258,6 +227,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
 	n.inbox = mpsc.New[nodeEvent](n.device.wake)
+	n.reopener = reopener{log: n.log, stepped: o.Engine.Stepped, deliver: n.deliverEngine}
 	n.status.Store(&NodeStatus{Role: "starting"})
 	if o.Engine.Stepped {
 		return n, n.open()
@@ -280,9 +250,9 @@ func (n *Node) run(ready chan<- error) {
 		return
 	}
 	ready <- nil
-	for !n.ended {
+	for !n.shutdown.ended {
 		progress, next := n.turn()
-		if progress || n.ended || !n.inbox.Sleep() {
+		if progress || n.shutdown.ended || !n.inbox.Sleep() {
 			continue
 		}
 		timeout := max(next-n.now(), 0)
@@ -361,12 +331,8 @@ const lookEvery = 50 * time.Millisecond
 func (n *Node) look() {
 	e := n.engine.Load()
 	if e == nil {
-		if n.tryAgain != nil && n.now() >= n.tryAt {
-			again := n.tryAgain
-			n.tryAgain = nil
-			again()
-		}
-		if n.reopening && !n.stalled && n.now()-n.reopenedAt > stallAfter {
+		n.reopener.retry(n.now())
+		if !n.stalled && n.reopener.slow(n.now()) {
 			n.stalled = true
 			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open", logevent.ReopenSlow.Attr(), "after", stallAfter)
 			n.machine.DiskStalled(n.now(), true)
@@ -389,9 +355,9 @@ func (n *Node) look() {
 	if n.logs.any((*logState).isRepairing) {
 		n.repair(e)
 	}
-	n.lookAtDisks(e)
-	n.lookAtSpace(e)
-	n.tellTrimmed(e)
+	n.disks.compareSpeeds(n.now(), e.shards, n.serving.Load() != nil)
+	n.disks.updateSpace(n.now(), e.room())
+	n.disks.sendTrimmed(n.now(), e.coord)
 	if stalled != n.stalled {
 		n.stalled = stalled
 		if stalled {
@@ -447,11 +413,11 @@ func (n *Node) handle(ev *nodeEvent) {
 	case nodeDo:
 		ev.do()
 	case nodeReopened:
-		n.reopened(ev)
+		n.reopened(ev.engine, ev.err)
 	case nodeLeave:
-		n.leaving, n.leaveAt, n.leaveBy = true, now+answerFor, now+resignFor
+		n.shutdown.beginHandOver(now)
 	case nodeClose:
-		n.closing, n.closeBy = true, now+resignFor
+		n.shutdown.beginClose(now)
 	}
 }
 
@@ -470,7 +436,7 @@ func (n *Node) carryOut() {
 				if f, follows := o.(replica.FollowLeader); follows {
 					n.leader.Store(n.nodes[f.Leader]) // clients needn't wait for the logs
 				}
-				n.deferred = append(n.deferred, o)
+				n.reopener.postpone(o)
 				continue
 			}
 			n.carry(o)
@@ -530,7 +496,7 @@ func (n *Node) carry(o replica.Output) {
 	case replica.SetQuorum:
 		n.setQuorum(o)
 	case replica.SetRoom:
-		n.setRoom(o)
+		n.disks.setRoom(o, n.engine.Load().shards)
 	case replica.StartCatchup:
 		// It may have waited while another catch-up ended: the machine would hear nothing of the end of this one, and follow
 		// nobody behind it.
@@ -582,8 +548,8 @@ func (n *Node) publish() {
 	leader, epoch := n.machine.Leader()
 	st := NodeStatus{
 		Epoch: epoch, Role: n.machine.Role(), Standing: n.machine.Standing(),
-		Cluster: n.machine.State().Cluster, Serving: n.serving.Load() != nil && n.machine.Serving(n.now()), Reopening: n.reopening, Behind: n.reopening || n.logs.any((*logState).isLacking) || n.now() < n.doubtUntil, Diverged: n.diverged, Failed: n.broken || n.err != nil || n.machine.Failed(), Stalled: n.stalled,
-		Quorum: n.status.Load().Quorum, FullDisks: n.fullDisks(),
+		Cluster: n.machine.State().Cluster, Serving: n.serving.Load() != nil && n.machine.Serving(n.now()), Reopening: n.reopener.active, Behind: n.reopener.active || n.logs.any((*logState).isLacking) || n.now() < n.doubtUntil, Diverged: n.diverged, Failed: n.broken || n.err != nil || n.machine.Failed(), Stalled: n.stalled,
+		Quorum: n.status.Load().Quorum, FullDisks: n.disks.full(),
 	}
 	if h := n.nodes[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr

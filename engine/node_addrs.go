@@ -29,3 +29,14 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 	n.nodes = hints
 	n.reads.shared.Addrs.Store(&addrs)
 }
+
+// nameOf returns what operators call a node; any goroutine.
+func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }
+
+func names(name func(replica.NodeID) string, ids []replica.NodeID) []string {
+	list := make([]string, len(ids))
+	for i, id := range ids {
+		list[i] = name(id)
+	}
+	return list
+}

@@ -3,9 +3,41 @@ package engine
 import (
 	"context"
 	"errors"
+	"time"
 )
 
-// How a node ends: it hands over, resigns and gives everything back.
+// minHandOver is how long a leader that hands over keeps leading at least, so that it responds to what its clients have
+// already sent.
+const minHandOver = 100 * time.Millisecond
+
+// shutdown decides when a node that is handing over or closing resigns, and when its control loop ends.
+type shutdown struct {
+	// leaving: the node resigns between leaveAt and leaveBy, and neither leads nor follows again.
+	leaving          bool
+	leaveAt, leaveBy time.Duration
+	// closing: the node resigns by closeBy, and then its control loop has ended.
+	closing, ended bool
+	closeBy        time.Duration
+}
+
+func (s *shutdown) beginHandOver(now time.Duration) {
+	s.leaving, s.leaveAt, s.leaveBy = true, now+minHandOver, now+resignFor
+}
+
+func (s *shutdown) beginClose(now time.Duration) { s.closing, s.closeBy = true, now+resignFor }
+
+func (s *shutdown) begun() bool { return s.leaving || s.closing }
+
+// resignDue reports whether the node should resign now. serving is the engine that takes requests, or nil.
+func (s *shutdown) resignDue(now time.Duration, serving *Engine) bool {
+	if s.closing {
+		return !s.ended && (serving == nil || now >= s.closeBy || serving.settled())
+	}
+	return s.leaving && serving != nil && now >= s.leaveAt && (now >= s.leaveBy || serving.settled())
+}
+
+// resigned ends a closing node, unless it must wait for an engine that is being opened.
+func (s *shutdown) resigned(opening bool) { s.ended = s.closing && !opening }
 
 // Close ends the node: it stops leading, which lets another one take over at once, and closes the engine. The clients'
 // connections must be closed before, the transport behind it.
@@ -20,34 +52,19 @@ func (n *Node) Close(ctx context.Context) error {
 	return n.err
 }
 
-// closeStep goes on with the end: what is on its way commits, then this node resigns and gives its engine up.
+// closeStep advances a hand-over or a close: once what is in flight has committed, the node resigns.
 func (n *Node) closeStep() {
-	if n.leaving && !n.closing {
-		n.leave()
-		return
-	}
-	if !n.closing || n.ended {
-		return
-	}
-	if e := n.serving.Load(); e != nil && n.now() < n.closeBy && !e.settled() {
+	if !n.shutdown.begun() || !n.shutdown.resignDue(n.now(), n.serving.Load()) {
 		return
 	}
 	n.machine.Resign(n.now())
 	n.carryOut()
-	n.ended = !n.reopening || n.tryAgain != nil
+	n.shutdown.resigned(n.reopener.opening())
 }
 
 // HandOver has this node stop leading as soon as everything that it has taken is committed, so that another one leads while it
 // still takes leave of its clients. It doesn't wait; Close is to follow. Any goroutine.
 func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeLeave}) }
-
-// leave hands over once that costs nobody anything.
-func (n *Node) leave() {
-	if e := n.serving.Load(); e != nil && n.now() >= n.leaveAt && (n.now() >= n.leaveBy || e.settled()) {
-		n.machine.Resign(n.now())
-		n.carryOut()
-	}
-}
 
 // settled tells whether everything that was taken is committed. It looks in the order in which a publish moves on: queued, gathering, in the log.
 func (e *Engine) settled() bool {
@@ -72,7 +89,7 @@ func (n *Node) end() {
 			l.catchup.drop()
 		}
 	}
-	n.dropSupplies(func(*supply) bool { return true })
+	n.source.reset()
 	n.inbox.Close()
 	for _, ev := range n.inbox.Drain(nil) {
 		if ev.payload != nil {

@@ -484,7 +484,7 @@ func TestNode_DamagedFilesAreKeptWhereNobodyCanReplaceThem(t *testing.T) {
 	c.start(lags)
 	c.eventually("the damaged node has looked at what the other one lacks", func() bool {
 		spoiled := make(chan bool, 1)
-		c.nodes[hurt].do(func() { spoiled <- len(c.nodes[hurt].spoiled) > 0 })
+		c.nodes[hurt].do(func() { spoiled <- len(c.nodes[hurt].source.corruptUntil) > 0 })
 		return <-spoiled
 	})
 	time.Sleep(time.Second)

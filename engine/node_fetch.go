@@ -128,7 +128,7 @@ func (n *Node) fetchBehind(f *fetch, base, committed replica.Point) {
 			case n.logs.at(log).fetch != f || f.id != id || !n.machine.Fetches(f.out.Epoch):
 			case has:
 				n.askRounds(f)
-			case n.logCount() == 1, n.space.Full:
+			case n.logCount() == 1, n.disks.space.Full:
 				n.failFetch(f, errTooFar)
 			default:
 				n.fetchInBulk(f, committed)

@@ -156,9 +156,9 @@ func TestNode_ACancelledTransferIsTheOneThatWasAskedFor(t *testing.T) {
 	const peer = replica.NodeID(2)
 	transfer := peerwire.Transfer{Log: 0, ID: 7}
 	n := &Node{logs: logStates{{catchup: &catching{transfer: transfer, out: replica.StartCatchup{Leader: peer}}}}}
-	n.supplies = []*supply{{n: n, key: supplyKey{peer, transfer}}}
+	n.source.senders = []*sender{{src: &n.source, receiver: receiver{peer: peer}, transfer: transfer}}
 	n.bulkCatchup(&nodeEvent{from: peer, frame: &peerwire.CatchupCancel{Transfer: transfer, Reason: "it leads no more"}})
-	if len(n.supplies) != 1 || n.supplies[0].done {
+	if len(n.source.senders) != 1 || n.source.senders[0].done {
 		t.Error("what this node sends was ended by the one that it asks")
 	}
 }

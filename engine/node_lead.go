@@ -73,7 +73,7 @@ func (n *Node) fencedAll() {
 		// is for the engine that is opened anew: this one would forget whom it follows.
 		n.serving.Store(nil) // also where it had stopped serving before
 		n.engine.Load().coord.Depose(notLeading(n.knownLeader()).text)
-		if n.broken || n.leaving {
+		if n.broken || n.shutdown.leaving {
 			// A disk that has failed is read again by a restart, and until then the node says so. One that leaves needs no engine.
 			n.led, n.deposed = 0, true
 			return
@@ -116,7 +116,7 @@ func (n *Node) openedAll() {
 
 func (n *Node) follow(o replica.FollowLeader) {
 	n.leader.Store(n.nodes[o.Leader])
-	if n.leaving {
+	if n.shutdown.leaving {
 		return // its engine was deposed
 	}
 	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in quick succession.

@@ -14,8 +14,6 @@ type logState struct {
 	lacking bool
 	// fetch is set while a newly elected node fetches missing rounds.
 	fetch *fetch
-	// limit throttles publishers, in bytes per second, while a follower catches up; 0 is unlimited.
-	limit uint64
 
 	// catchup is set while the log catches up in bulk.
 	catchup *catching

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -117,7 +116,7 @@ func (n *Node) start(state replica.Persistent) error {
 		if err != nil {
 			return err
 		}
-		n.formed = true
+		n.reopener.formed = true
 		n.lacksAll(int(state.Logs))
 		n.engine.Store(e)
 		if !n.alone() {
@@ -134,8 +133,17 @@ func (n *Node) start(state replica.Persistent) error {
 		return errors.Join(err, n.closeEngine(n.engine.Load()))
 	}
 	n.machine, n.diverged = m, state.Diverged
+	n.disks = diskMonitor{
+		log: n.log, machine: m, self: n.opts.Self, ids: n.ids, name: n.opts.Name, peers: n.opts.Peers,
+		reserve: n.opts.Engine.spaceReserve(), slow: map[slowDisk]bool{},
+	}
+	n.source = catchupSource{
+		log: n.log, now: n.now, do: n.do, name: n.opts.Name, peers: n.opts.Peers,
+		engine: &n.engine, led: &n.led, backed: m.Backed,
+		verified: map[verifiedKey]span{}, corruptUntil: map[receiver]time.Duration{}, limits: map[int]uint64{},
+	}
 	if e := n.engine.Load(); e != nil {
-		n.lookAtSpace(e)
+		n.disks.updateSpace(n.now(), e.room())
 	}
 	for log, l := range n.logs {
 		if !l.unfinished {
@@ -269,114 +277,6 @@ func closeWithPatience(e *Engine, patience time.Duration) error {
 	})
 	defer said.Stop()
 	return e.Close(context.Background())
-}
-
-// reopen closes the engine and opens it anew, on a goroutine of its own; outputs for the logs wait until it is open.
-func (n *Node) reopen(logs int) {
-	known := n.logsKnown(logs, n.formed)
-	n.formed, n.reopening, n.reopenedAt, n.led = true, true, n.now(), 0
-	n.lacksAll(logs)
-	n.dropSupplies(func(*supply) bool { return true })
-	clear(n.whole)
-	clear(n.spoiled)
-	old := n.engine.Swap(nil)
-	n.serving.Store(nil)
-	var scrubbed []wal.ScrubStats // what was found is often the reason
-	n.openAnew(func() (*Engine, error) {
-		if err := n.closeEngine(old); err != nil {
-			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
-		}
-		if old != nil {
-			for i := range old.stores {
-				scrubbed = append(scrubbed, old.scrubbed(i))
-			}
-			old = nil
-		}
-		if err := n.withDevice(n.emptied); err != nil {
-			return nil, err
-		}
-		e, err := n.openEngine(logs, &known)
-		if e != nil {
-			e.scrubbedBefore = scrubbed
-		}
-		return e, err
-	})
-}
-
-// emptied returns an error if the files of this node were removed while it runs. What it would begin anew there had no promises beside
-// it, which the next start refuses.
-func (n *Node) emptied(d Device) error {
-	state := filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName)
-	there, err := exists(d, state)
-	if there || err != nil {
-		return err
-	}
-	return fmt.Errorf("%s is gone: this node's files were removed while it was running; restart it with an empty data directory to resync from its peers", state)
-}
-
-// openAnew opens the engine with open, on a goroutine of its own.
-func (n *Node) openAnew(open func() (*Engine, error)) {
-	again := func() nodeEvent {
-		e, err := open() // which may use rings of its own
-		return nodeEvent{kind: nodeReopened, engine: e, err: err, do: func() { n.openAnew(open) }}
-	}
-	if n.opts.Engine.Stepped {
-		n.inbox.Push(again())
-		return
-	}
-	go func() {
-		runtime.LockOSThread()
-		ev := again()
-		if !n.inbox.Push(ev) && ev.engine != nil {
-			_ = n.closeEngine(ev.engine) // the node has ended meanwhile
-		}
-	}()
-}
-
-// openRetry is how long a node waits at first before it tries again to open its engine on a full disk, openRetryMost at last: every
-// attempt may write a round into the journals.
-const (
-	openRetry     = 5 * time.Second
-	openRetryMost = time.Minute
-)
-
-func (n *Node) reopened(ev *nodeEvent) {
-	if wal.NoSpace(ev.err) {
-		n.log.Error("cannot open the engine on a full disk; this node is unavailable until its data directory has free space", logevent.ReopenDiskFull.Attr(), "err", ev.err)
-		n.tryIn = min(max(2*n.tryIn, openRetry), openRetryMost)
-		n.tryAgain, n.tryAt = ev.do, n.now()+n.tryIn
-		return
-	}
-	n.reopening, n.tryIn = false, 0
-	if ev.err != nil {
-		n.log.Error("cannot open the engine; this node is unavailable until it is repaired and restarted", logevent.ReopenFailed.Attr(), "err", ev.err)
-		n.err = ev.err
-		n.machine.DiskFailed(n.now())
-		return
-	}
-	e := ev.engine
-	n.engine.Store(e)
-	// The machine knows the logs as fenced at what it has promised.
-	promised := n.machine.State().Promised
-	n.postAll(replicaEvent{kind: evFence, epoch: promised, refusal: notLeading(n.leader.Load()), fenced: func(replica.End) {}})
-	for log := range e.shards {
-		n.callOff(log)
-	}
-	for _, f := range n.afterOpen {
-		f()
-	}
-	n.afterOpen = nil
-	n.resumeTransfers()
-	deferred := n.deferred
-	n.deferred = nil
-	for _, o := range deferred {
-		if n.engine.Load() != nil {
-			n.carry(o)
-		} else {
-			n.deferred = append(n.deferred, o)
-		}
-	}
-	n.carryOut()
 }
 
 func persistentOf(s wal.ReplicaState) replica.Persistent {

@@ -29,7 +29,7 @@ func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 	case peerwire.Control:
 		n.inbox.Push(nodeEvent{kind: nodeDisconnected, from: from})
 	case peerwire.Bulk:
-		n.do(func() { n.dropSupplies(func(s *supply) bool { return s.key.peer == from }) })
+		n.do(func() { n.source.drop(func(s *sender) bool { return s.peer == from }) })
 	case peerwire.Log, peerwire.Lanes: // what was under way is sent again
 	}
 }
@@ -126,7 +126,9 @@ func (n *Node) bulk(ev *nodeEvent) {
 			n.behind(ev.from, f)
 		}
 	case *peerwire.Trimmed:
-		n.trimmed(ev.from, f)
+		if e := n.engine.Load(); e != nil {
+			n.disks.applyTrimmed(ev.from, f, e.coord)
+		}
 	default:
 		n.bulkCatchup(ev)
 	}

@@ -67,7 +67,7 @@ func (n *Node) giveWay() {
 	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].used.Load() > n.opts.Engine.journalBytes()/2:
 		// It fills up, as there is no checkpoint without metadata: then this node would take nothing more.
 	case n.machine.Needed():
-		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.supplied() {
+		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.source.progressing() {
 			n.hopefulAt = n.now()
 		}
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.hopefulAt > hopeFor {
@@ -92,11 +92,6 @@ func (n *Node) giveWay() {
 
 // hopeFor is for how long publishes to a damaged partition wait after the last sign that another node could take over.
 const hopeFor = 2 * time.Second
-
-// supplied tells whether a follower gets what it lacks, and so may be able to take over soon.
-func (n *Node) supplied() bool {
-	return slices.ContainsFunc(n.supplies, func(s *supply) bool { return s.cut.ok && n.spoiled[s.to()] == 0 })
-}
 
 func (n *Node) metadataDamaged() bool {
 	e := n.engine.Load()

@@ -53,7 +53,7 @@ func (c *trio) taken(id replica.NodeID) uint64 {
 // space returns what a node has last found out about its disk.
 func (c *trio) space(id replica.NodeID) replica.Space {
 	found := make(chan replica.Space, 1)
-	c.nodes[id].do(func() { found <- c.nodes[id].space })
+	c.nodes[id].do(func() { found <- c.nodes[id].disks.space })
 	return <-found
 }
 

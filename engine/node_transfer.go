@@ -64,8 +64,8 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	_, epoch := n.machine.Leader()
 	switch {
 	case !slices.Contains(n.ids, to):
-		refuseTransfer(c, req, &refusal{protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.names(n.ids))})
-	case n.serving.Load() == nil || n.leaving || n.closing:
+		refuseTransfer(c, req, &refusal{protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, names(n.opts.Name, n.ids))})
+	case n.serving.Load() == nil || n.shutdown.begun():
 		refuseTransfer(c, req, notLeading(n.leaderHint()))
 	case !n.machine.Serving(n.now()):
 		refuseTransfer(c, req, &refusal{protocol.CodeReadOnlyDegraded, noMajority + ": try again later"})
@@ -91,7 +91,7 @@ func (n *Node) stepTransfer() (urgent bool) {
 	}
 	flushed, err := n.machine.NomineeReady(now)
 	switch _, epoch := n.machine.Leader(); {
-	case epoch != t.epoch || !n.machine.Serving(now) || n.leaving || n.closing:
+	case epoch != t.epoch || !n.machine.Serving(now) || n.shutdown.begun():
 		n.abortTransfer(notLeading(nil))
 	case t.draining == nil && err == nil:
 		t.redirect.Store(n.nodes[t.to])

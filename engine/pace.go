@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/replica"
-	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // A disk that is much slower than it was hurts nobody in a cluster, as the others are a majority without it, so nobody would
@@ -70,105 +69,6 @@ func (c *chase) goesOn(now time.Duration, index, last replica.Index) bool {
 	c.on = index < last && took < c.leg
 	c.upTo, c.began, c.leg = last, now, took
 	return true // this round was waited for
-}
-
-const (
-	// A node is out of step when it takes outOfStep times as long as the median of all nodes and longer than minOutOfStep, and
-	// until it takes less than inStep times as long.
-	outOfStep, inStep = 10, 4
-	minOutOfStep      = 2 * time.Millisecond
-)
-
-// judgePaces returns which of the nodes with these paces are out of step; was says which were. Where less than three are known
-// nobody can tell which one is slow.
-func judgePaces(paces []time.Duration, was []bool) []bool {
-	known := slices.DeleteFunc(slices.Clone(paces), func(d time.Duration) bool { return d == 0 })
-	slow := make([]bool, len(paces))
-	if len(known) < 3 {
-		return slow
-	}
-	slices.Sort(known)
-	median := known[len(known)/2]
-	for i, d := range paces {
-		limit := outOfStep * median
-		if was[i] {
-			limit = inStep * median
-		}
-		slow[i] = d > max(limit, minOutOfStep)
-	}
-	return slow
-}
-
-// lookAtDisks tells the operator of disks that are slow, and of those that are not any more; a leader whose own is slow hands over. It
-// allocates, and so is called now and then only.
-func (n *Node) lookAtDisks(e *Engine) {
-	now := n.now()
-	if now-n.disksSeen < judgeDisksEvery {
-		return
-	}
-	n.disksSeen = now
-	if n.serving.Load() == nil {
-		clear(n.slowDisks) // the next leader tells
-		n.outpaced = 0
-		return
-	}
-	own, fastest := false, n.opts.Self
-	for log, s := range e.shards {
-		r := s.repl
-		ids := append([]replica.NodeID{r.self}, r.others...)
-		paces := make([]time.Duration, len(ids))
-		was := make([]bool, len(ids))
-		for i, id := range ids {
-			paces[i], was[i] = r.paces[i].get(), n.slowDisks[slowDisk{log, id}]
-		}
-		for i, slow := range judgePaces(paces, was) {
-			if slow == was[i] {
-				continue
-			}
-			attrs := []any{"slow_node", n.nameOf(ids[i]), "log", log, "takes", paces[i], "nodes", n.names(ids), "take", paces}
-			if slow {
-				n.slowDisks[slowDisk{log, ids[i]}] = true
-				n.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network", append(attrs, logevent.NodeSlow.Attr())...)
-			} else {
-				delete(n.slowDisks, slowDisk{log, ids[i]})
-				n.log.Info("a slow node persists rounds as fast as its peers again", append(attrs, logevent.NodeSpeedRecovered.Attr())...)
-			}
-		}
-		if n.slowDisks[slowDisk{log, n.opts.Self}] {
-			own, fastest = true, ids[slices.Index(paces, slices.Min(paces))]
-		}
-	}
-	switch {
-	case !own:
-		n.outpaced = 0
-	case n.outpaced == 0:
-		n.outpaced = now
-	case now-n.outpaced >= outpacedFor:
-		n.machine.Outpaced(now, fastest)
-	}
-}
-
-// outpacedFor is how long a leader's disk is much slower than the others' before it hands over.
-const outpacedFor = 3 * time.Second
-
-// judgeDisksEvery is how often a leader compares the disks.
-const judgeDisksEvery = time.Second
-
-// slowDisk names what is slow.
-type slowDisk struct {
-	log  int
-	node replica.NodeID
-}
-
-// nameOf returns what operators call a node; any goroutine.
-func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }
-
-func (n *Node) names(ids []replica.NodeID) []string {
-	list := make([]string, len(ids))
-	for i, id := range ids {
-		list[i] = n.nameOf(id)
-	}
-	return list
 }
 
 // ReplicaStats is how far a node of the cluster is with a log, as its leader sees it.

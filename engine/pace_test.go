@@ -54,7 +54,7 @@ func TestChase_NothingIsMeasuredBeforeAFollowerKeepsUp(t *testing.T) {
 	}{
 		{"nothing to get", 0, ms, ms / 5, ms, 10 * ms},
 		{"much to get", 3000, ms, ms / 5, ms, time.Second},
-		{"it is hardly faster than the leader", 3000, ms, ms * 9 / 10, outOfStep * ms, 30 * time.Second},
+		{"it is hardly faster than the leader", 3000, ms, ms * 9 / 10, slowFactor * ms, 30 * time.Second},
 		{"each round takes long", 3000, 50 * ms, ms / 5, 50 * ms, time.Second},
 		{"it falls ever further behind", 100, 2 * ms, 2 * ms, time.Hour, time.Second},
 	} {

@@ -557,3 +557,5 @@ func (r *replication) release() {
 		r.history.Front().r.Release()
 	}
 }
+
+func (s *shard) post(ev *replicaEvent) { s.inbox.Push(message{kind: msgReplica, replica: ev}) }

@@ -2,18 +2,11 @@ package engine
 
 import (
 	"cmp"
-	"fmt"
 	"math"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/peerwire"
-	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 // What room the disk has for messages, and what a node of a cluster does about it. Ledger and metadata are taken as long as the
@@ -136,127 +129,4 @@ func (r *replication) hold(ev *replicaEvent) bool {
 	}
 	r.log.Doubt() // it lacks what the others commit
 	return true
-}
-
-// lookAtSpace tells the machine, and operators, how much room this node's disk has. A disk that was full has room again when there is
-// some more than it takes, or it would be full and not in turn.
-func (n *Node) lookAtSpace(e *Engine) {
-	room := e.room()
-	space := replica.Space{Full: room < 0 || n.space.Full && room < n.opts.Engine.spaceReserve()/2}
-	if room > 0 && room < math.MaxInt64 {
-		space.Room = uint64(room)
-	}
-	if space == n.space {
-		return
-	}
-	if space.Full != n.space.Full {
-		if space.Full {
-			n.log.Warn("this node's disk is nearly full; free space in its data directory", logevent.NodeDiskFull.Attr())
-		} else {
-			n.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", room)
-		}
-	}
-	n.space = space
-	n.machine.SetSpace(n.now(), space)
-}
-
-// setRoom has publishes refused while no majority has room for them.
-func (n *Node) setRoom(o replica.SetRoom) {
-	n.fullPeers = o.Full
-	var f *refusal
-	if !o.Room {
-		f = &refusal{protocol.CodeStorageHighWatermark, fmt.Sprintf(
-			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; publishing resumes automatically",
-			strings.Join(n.names(o.Full), ", "))}
-	}
-	shards := n.engine.Load().shards
-	switch was := shards[0].repl.noRoom.Load(); {
-	case f != nil && was == nil:
-		n.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(), "full", n.names(o.Full))
-	case f == nil && was != nil:
-		n.log.Info("publishes are accepted again: a majority of the nodes has free space", logevent.MajorityDiskRecovered.Attr())
-	}
-	for _, s := range shards {
-		s.repl.noRoom.Store(f)
-	}
-}
-
-// tellEvery is how often a leader tells followers whose disks are full what is trimmed.
-const tellEvery = 5 * time.Second
-
-// tellTrimmed has followers whose disks are full remove what retention has removed.
-func (n *Node) tellTrimmed(e *Engine) {
-	now := n.now()
-	if len(n.fullPeers) == 0 || now < n.toldAt+tellEvery || !n.machine.Serving(now) {
-		return
-	}
-	n.toldAt = now
-	_, epoch := n.machine.Leader()
-	peers := slices.Clone(n.fullPeers)
-	e.coord.Beginnings(func(list []coord.Beginning) {
-		for part := range slices.Chunk(list, peerwire.MaxBeginnings) {
-			f := &peerwire.Trimmed{Epoch: epoch, Parts: make([]peerwire.Beginning, len(part))}
-			for i, b := range part {
-				f.Parts[i] = peerwire.Beginning{Topic: b.Topic, Partition: b.Partition, First: uint64(b.First)}
-			}
-			for _, id := range peers {
-				n.opts.Peers.Bulk(id, f, nil, nil) // where that has no room it is told again
-			}
-		}
-	})
-}
-
-// trimmed takes a leader's word for what is trimmed, if this node's disk is full.
-func (n *Node) trimmed(from replica.NodeID, f *peerwire.Trimmed) {
-	leader, epoch := n.machine.Leader()
-	e := n.engine.Load()
-	if from != leader || f.Epoch != epoch || e == nil || !n.space.Full {
-		return
-	}
-	list := make([]coord.Beginning, len(f.Parts))
-	for i, b := range f.Parts {
-		list[i] = coord.Beginning{Topic: b.Topic, Partition: b.Partition, First: wal.Sequence(b.First)}
-	}
-	e.coord.Relieve(list)
-}
-
-// FullDisks are the nodes whose disks are nearly full, ascending, and 0 behind them.
-type FullDisks [replica.MaxNodes]replica.NodeID
-
-// Has reports whether a node is among them.
-func (f *FullDisks) Has(id replica.NodeID) bool { return slices.Contains(f[:], id) }
-
-// List returns them.
-func (f *FullDisks) List() []replica.NodeID {
-	return slices.DeleteFunc(slices.Clone(f[:]), func(id replica.NodeID) bool { return id == 0 })
-}
-
-// fullDisks returns what this node knows: a leader of all, the others of themselves.
-func (n *Node) fullDisks() (full FullDisks) {
-	leader, _ := n.machine.Leader()
-	i := 0
-	for _, id := range n.ids {
-		if id == n.opts.Self && n.space.Full || leader == n.opts.Self && slices.Contains(n.fullPeers, id) {
-			full[i] = id
-			i++
-		}
-	}
-	return full
-}
-
-// DiskStats says whether a node's disk is nearly full.
-type DiskStats struct {
-	Node replica.NodeID
-	Full bool
-}
-
-// Disks returns what this node knows of disks: a leader of all, the others of their own. Any goroutine.
-func (n *Node) Disks() (list []DiskStats) {
-	st := n.Status()
-	for _, id := range n.ids {
-		if id == n.opts.Self || st.Serving {
-			list = append(list, DiskStats{id, st.FullDisks.Has(id)})
-		}
-	}
-	return list
 }

@@ -1,0 +1,241 @@
+package engine
+
+import (
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// A slow disk in a cluster goes unnoticed until another node fails, because the others commit without it. The leader
+// therefore compares how long rounds take to reach each node's disk, its own included.
+const (
+	// A node is slow once it takes slowFactor times the median of all nodes and more than minSlowPace, and until it takes
+	// less than recoveredFactor times the median.
+	slowFactor, recoveredFactor = 10, 4
+	minSlowPace                 = 2 * time.Millisecond
+	// slowLeaderFor is how long a leader's own disk must be slow before it hands over.
+	slowLeaderFor = 3 * time.Second
+	// compareEvery is how often a leader compares the disks.
+	compareEvery = time.Second
+	// sendTrimsEvery is how often a leader tells followers with full disks what retention has removed.
+	sendTrimsEvery = 5 * time.Second
+)
+
+// diskMonitor tracks the speed and free space of the cluster's disks, and reports them to the state machine and to
+// operators. It belongs to the control loop.
+type diskMonitor struct {
+	log     *slog.Logger
+	machine *replica.Node
+	self    replica.NodeID
+	ids     []replica.NodeID
+	name    func(replica.NodeID) string
+	peers   Peers
+	reserve int64 // Options.SpaceReserve
+
+	space       replica.Space    // of this node's disk, as last reported to the state machine
+	fullPeers   []replica.NodeID // on a leader, the nodes whose disks are full
+	trimsSentAt time.Duration
+
+	slow       map[slowDisk]bool // reported as slow and not recovered
+	comparedAt time.Duration
+	slowSince  time.Duration // when this leader's own disk became slow, or 0
+}
+
+type slowDisk struct {
+	log  int
+	node replica.NodeID
+}
+
+// lookAtDisks tells the operator of disks that are slow, and of those that are not any more; a leader whose own is slow hands over. It
+// allocates, and so is called now and then only.
+func (m *diskMonitor) compareSpeeds(now time.Duration, shards []*shard, serving bool) {
+	if now-m.comparedAt < compareEvery {
+		return
+	}
+	m.comparedAt = now
+	if !serving {
+		clear(m.slow) // the next leader tells
+		m.slowSince = 0
+		return
+	}
+	own, fastest := false, m.self
+	for log, s := range shards {
+		r := s.repl
+		ids := append([]replica.NodeID{r.self}, r.others...)
+		paces := make([]time.Duration, len(ids))
+		was := make([]bool, len(ids))
+		for i, id := range ids {
+			paces[i], was[i] = r.paces[i].get(), m.slow[slowDisk{log, id}]
+		}
+		for i, slow := range judgePaces(paces, was) {
+			if slow == was[i] {
+				continue
+			}
+			attrs := []any{"slow_node", m.name(ids[i]), "log", log, "takes", paces[i], "nodes", names(m.name, ids), "take", paces}
+			if slow {
+				m.slow[slowDisk{log, ids[i]}] = true
+				m.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network", append(attrs, logevent.NodeSlow.Attr())...)
+			} else {
+				delete(m.slow, slowDisk{log, ids[i]})
+				m.log.Info("a slow node persists rounds as fast as its peers again", append(attrs, logevent.NodeSpeedRecovered.Attr())...)
+			}
+		}
+		if m.slow[slowDisk{log, m.self}] {
+			own, fastest = true, ids[slices.Index(paces, slices.Min(paces))]
+		}
+	}
+	switch {
+	case !own:
+		m.slowSince = 0
+	case m.slowSince == 0:
+		m.slowSince = now
+	case now-m.slowSince >= slowLeaderFor:
+		m.machine.Outpaced(now, fastest)
+	}
+}
+
+// judgePaces returns which of the nodes with these paces are out of step; was says which were. Where less than three are known
+// nobody can tell which one is slow.
+func judgePaces(paces []time.Duration, was []bool) []bool {
+	known := slices.DeleteFunc(slices.Clone(paces), func(d time.Duration) bool { return d == 0 })
+	slow := make([]bool, len(paces))
+	if len(known) < 3 {
+		return slow
+	}
+	slices.Sort(known)
+	median := known[len(known)/2]
+	for i, d := range paces {
+		limit := slowFactor * median
+		if was[i] {
+			limit = recoveredFactor * median
+		}
+		slow[i] = d > max(limit, minSlowPace)
+	}
+	return slow
+}
+
+// lookAtSpace tells the machine, and operators, how much room this node's disk has. A disk that was full has room again when there is
+// some more than it takes, or it would be full and not in turn.
+func (m *diskMonitor) updateSpace(now time.Duration, room int64) {
+	space := replica.Space{Full: room < 0 || m.space.Full && room < m.reserve/2}
+	if room > 0 && room < math.MaxInt64 {
+		space.Room = uint64(room)
+	}
+	if space == m.space {
+		return
+	}
+	if space.Full != m.space.Full {
+		if space.Full {
+			m.log.Warn("this node's disk is nearly full; free space in its data directory", logevent.NodeDiskFull.Attr())
+		} else {
+			m.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", room)
+		}
+	}
+	m.space = space
+	m.machine.SetSpace(now, space)
+}
+
+// setRoom has publishes refused while no majority has room for them.
+func (m *diskMonitor) setRoom(o replica.SetRoom, shards []*shard) {
+	m.fullPeers = o.Full
+	var f *refusal
+	if !o.Room {
+		f = &refusal{protocol.CodeStorageHighWatermark, fmt.Sprintf(
+			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; publishing resumes automatically",
+			strings.Join(names(m.name, o.Full), ", "))}
+	}
+	switch was := shards[0].repl.noRoom.Load(); {
+	case f != nil && was == nil:
+		m.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(), "full", names(m.name, o.Full))
+	case f == nil && was != nil:
+		m.log.Info("publishes are accepted again: a majority of the nodes has free space", logevent.MajorityDiskRecovered.Attr())
+	}
+	for _, s := range shards {
+		s.repl.noRoom.Store(f)
+	}
+}
+
+// tellTrimmed has followers whose disks are full remove what retention has removed.
+func (m *diskMonitor) sendTrimmed(now time.Duration, c *coord.Coordinator) {
+	if len(m.fullPeers) == 0 || now < m.trimsSentAt+sendTrimsEvery || !m.machine.Serving(now) {
+		return
+	}
+	m.trimsSentAt = now
+	_, epoch := m.machine.Leader()
+	peers := slices.Clone(m.fullPeers)
+	c.Beginnings(func(list []coord.Beginning) {
+		for part := range slices.Chunk(list, peerwire.MaxBeginnings) {
+			f := &peerwire.Trimmed{Epoch: epoch, Parts: make([]peerwire.Beginning, len(part))}
+			for i, b := range part {
+				f.Parts[i] = peerwire.Beginning{Topic: b.Topic, Partition: b.Partition, First: uint64(b.First)}
+			}
+			for _, id := range peers {
+				m.peers.Bulk(id, f, nil, nil) // where that has no room it is told again
+			}
+		}
+	})
+}
+
+// trimmed takes a leader's word for what is trimmed, if this node's disk is full.
+func (m *diskMonitor) applyTrimmed(from replica.NodeID, f *peerwire.Trimmed, c *coord.Coordinator) {
+	leader, epoch := m.machine.Leader()
+	if from != leader || f.Epoch != epoch || !m.space.Full {
+		return
+	}
+	list := make([]coord.Beginning, len(f.Parts))
+	for i, b := range f.Parts {
+		list[i] = coord.Beginning{Topic: b.Topic, Partition: b.Partition, First: wal.Sequence(b.First)}
+	}
+	c.Relieve(list)
+}
+
+// fullDisks returns what this node knows: a leader of all, the others of themselves.
+func (m *diskMonitor) full() (full FullDisks) {
+	leader, _ := m.machine.Leader()
+	i := 0
+	for _, id := range m.ids {
+		if id == m.self && m.space.Full || leader == m.self && slices.Contains(m.fullPeers, id) {
+			full[i] = id
+			i++
+		}
+	}
+	return full
+}
+
+// FullDisks are the nodes whose disks are nearly full, ascending, and 0 behind them.
+type FullDisks [replica.MaxNodes]replica.NodeID
+
+// Has reports whether a node is among them.
+func (f *FullDisks) Has(id replica.NodeID) bool { return slices.Contains(f[:], id) }
+
+// List returns them.
+func (f *FullDisks) List() []replica.NodeID {
+	return slices.DeleteFunc(slices.Clone(f[:]), func(id replica.NodeID) bool { return id == 0 })
+}
+
+// DiskStats says whether a node's disk is nearly full.
+type DiskStats struct {
+	Node replica.NodeID
+	Full bool
+}
+
+// Disks returns what this node knows of disks: a leader of all, the others of their own. Any goroutine.
+func (n *Node) Disks() (list []DiskStats) {
+	st := n.Status()
+	for _, id := range n.ids {
+		if id == n.opts.Self || st.Serving {
+			list = append(list, DiskStats{id, st.FullDisks.Has(id)})
+		}
+	}
+	return list
+}

@@ -1,0 +1,178 @@
+package engine
+
+import (
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Bounds of the pause before another attempt to open the engine on a full disk. It doubles each time, because every
+// attempt may write a round to the journals.
+const (
+	minOpenRetry = 5 * time.Second
+	maxOpenRetry = time.Minute
+)
+
+// reopener opens a node's engine off the control loop, retries while the disk is full, and holds the work that needs the
+// engine meanwhile. It belongs to the control loop.
+type reopener struct {
+	log     *slog.Logger
+	stepped bool
+	// deliver passes the result of an attempt to the control loop, which calls finish.
+	deliver func(*Engine, error)
+
+	formed bool // an engine has been opened, or is being opened
+	active bool // the engine is being opened
+	began  time.Duration
+	open   func() (*Engine, error)
+	// waiting: the disk was full, and the next attempt is due at retryAt, after a pause of backoff.
+	waiting          bool
+	retryAt, backoff time.Duration
+	// outputs and afterOpen wait for the engine.
+	outputs   []replica.Output
+	afterOpen []func()
+}
+
+// begin makes the first attempt to open the engine with open.
+func (r *reopener) begin(now time.Duration, open func() (*Engine, error)) {
+	r.formed, r.active, r.began, r.open = true, true, now, open
+	r.attempt()
+}
+
+func (r *reopener) attempt() {
+	open := r.open
+	if r.stepped {
+		r.deliver(open())
+		return
+	}
+	go func() {
+		runtime.LockOSThread() // open uses rings of its own
+		r.deliver(open())
+	}()
+}
+
+// retry makes another attempt if one is due.
+func (r *reopener) retry(now time.Duration) {
+	if r.waiting && now >= r.retryAt {
+		r.waiting = false
+		r.attempt()
+	}
+}
+
+// finish takes the result of an attempt and reports whether it is final.
+func (r *reopener) finish(now time.Duration, err error) bool {
+	if wal.NoSpace(err) {
+		r.log.Error("cannot open the engine on a full disk; this node is unavailable until its data directory has free space",
+			logevent.ReopenDiskFull.Attr(), "err", err)
+		r.backoff = min(max(2*r.backoff, minOpenRetry), maxOpenRetry)
+		r.waiting, r.retryAt = true, now+r.backoff
+		return false
+	}
+	r.active, r.backoff = false, 0
+	return true
+}
+
+// opening reports whether an attempt is running.
+func (r *reopener) opening() bool { return r.active && !r.waiting }
+
+// slow reports whether opening has taken so long that the disk counts as stalled.
+func (r *reopener) slow(now time.Duration) bool { return r.active && now-r.began > stallAfter }
+
+func (r *reopener) postpone(o replica.Output) { r.outputs = append(r.outputs, o) }
+
+func (r *reopener) whenOpen(f func()) { r.afterOpen = append(r.afterOpen, f) }
+
+// takeWaiting returns and forgets the work that has waited for the engine.
+func (r *reopener) takeWaiting() (afterOpen []func(), outputs []replica.Output) {
+	afterOpen, outputs = r.afterOpen, r.outputs
+	r.afterOpen, r.outputs = nil, nil
+	return afterOpen, outputs
+}
+
+// reopen closes the engine and opens it anew, on a goroutine of its own; outputs for the logs wait until it is open.
+func (n *Node) reopen(logs int) {
+	known := n.logsKnown(logs, n.reopener.formed)
+	n.led = 0
+	n.lacksAll(logs)
+	n.source.reset()
+	old := n.engine.Swap(nil)
+	n.serving.Store(nil)
+	var scrubbed []wal.ScrubStats // what was found is often the reason
+	n.reopener.begin(n.now(), func() (*Engine, error) {
+		if err := n.closeEngine(old); err != nil {
+			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
+		}
+		if old != nil {
+			for i := range old.stores {
+				scrubbed = append(scrubbed, old.scrubbed(i))
+			}
+			old = nil
+		}
+		if err := n.withDevice(n.emptied); err != nil {
+			return nil, err
+		}
+		e, err := n.openEngine(logs, &known)
+		if e != nil {
+			e.scrubbedBefore = scrubbed
+		}
+		return e, err
+	})
+}
+
+// emptied returns an error if the files of this node were removed while it runs. What it would begin anew there had no promises beside
+// it, which the next start refuses.
+func (n *Node) emptied(d Device) error {
+	state := filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName)
+	there, err := exists(d, state)
+	if there || err != nil {
+		return err
+	}
+	return fmt.Errorf("%s is gone: this node's files were removed while it was running; restart it with an empty data directory to resync from its peers", state)
+}
+
+// deliverEngine passes the result of opening the engine to the control loop. Any goroutine may call it.
+func (n *Node) deliverEngine(e *Engine, err error) {
+	if !n.inbox.Push(nodeEvent{kind: nodeReopened, engine: e, err: err}) {
+		_ = n.closeEngine(e) // the node has ended meanwhile
+	}
+}
+
+// reopened puts a new engine in place and carries out what has waited for it.
+func (n *Node) reopened(e *Engine, err error) {
+	if !n.reopener.finish(n.now(), err) {
+		return
+	}
+	if err != nil {
+		n.log.Error("cannot open the engine; this node is unavailable until it is repaired and restarted",
+			logevent.ReopenFailed.Attr(), "err", err)
+		n.err = err
+		n.machine.DiskFailed(n.now())
+		return
+	}
+	n.engine.Store(e)
+	// The state machine assumes that the logs are fenced at the epoch that it has promised.
+	promised := n.machine.State().Promised
+	n.postAll(replicaEvent{kind: evFence, epoch: promised, refusal: notLeading(n.leader.Load()), fenced: func(replica.End) {}})
+	for log := range e.shards {
+		n.callOff(log)
+	}
+	afterOpen, outputs := n.reopener.takeWaiting()
+	for _, f := range afterOpen {
+		f()
+	}
+	n.resumeTransfers()
+	for _, o := range outputs {
+		if n.engine.Load() != nil {
+			n.carry(o)
+		} else {
+			n.reopener.postpone(o)
+		}
+	}
+	n.carryOut()
+}

@@ -1,0 +1,608 @@
+package engine
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
+	"github.com/mortarmq/mortarmq/engine/peerwire"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// catchupSource sends other nodes, in bulk, what their logs lack. It reads segments and paces itself so that live traffic
+// keeps its latency. It belongs to the control loop.
+type catchupSource struct {
+	log   *slog.Logger
+	now   func() time.Duration
+	do    func(func()) // runs a function on the control loop
+	name  func(replica.NodeID) string
+	peers Peers
+	// engine is the node's current engine. All transfers end before it is replaced.
+	engine *atomic.Pointer[Engine]
+	led    *replica.Epoch            // the epoch that the engine leads or led in
+	backed func(replica.NodeID) bool // replica.Node.Backed
+
+	senders []*sender
+	// verified holds the ranges of damaged partitions that were read without error.
+	verified map[verifiedKey]span
+	// corruptUntil is when to check again a receiver that needs records that are corrupt here.
+	corruptUntil map[receiver]time.Duration
+	// limits throttle the publishers of each log, in bytes per second; 0 is unlimited.
+	limits map[int]uint64
+}
+
+// sender is one transfer of one log to one node.
+type sender struct {
+	src *catchupSource
+	receiver
+	transfer peerwire.Transfer
+	shards   []*shard
+	coord    *coord.Coordinator
+	// have is what the follower's streams go on with; plan what they are to reach, up to next.
+	have map[wal.StreamID]uint64
+	more bool
+	plan []peerwire.Position
+	next int
+	cut  logCut
+	// checked: what the follower lacks of damaged partitions was found whole, or some of it was sent already.
+	checked bool
+	// incarnations is the table that the transfer began with; nil before it is sent.
+	incarnations *incarnation.Table
+	flow         peerwire.Flow
+	// busy: an answer of a shard, a store or the coordinator is to come. chunk and out wait to be sent.
+	busy  bool
+	chunk *wal.Chunk
+	out   []outPiece
+	// parts is how many parts of the answer there are so needsAnotherPass; a chunk has the last one's number.
+	parts uint32
+	again time.Duration // when to look again, without anything to wait for
+	done  bool
+	// behind is what lay behind the cut at the end of the last pass.
+	behind int64
+	// joining: everything was sent. Pace and limit are kept until joinDeadline, or until the follower is in the live stream.
+	joining      bool
+	joinDeadline time.Duration
+	// baseLatency is the commit latency when the transfer began; sent and sentBytes are the records sent and their bytes.
+	baseLatency, adjustedAt time.Duration
+	sent, sentBytes         uint64
+}
+
+// outPiece is a frame that waits for room.
+type outPiece struct {
+	frame   peerwire.BulkFrame
+	payload []byte
+}
+
+// readPiece is how much is read of a segment at once, snapshotPiece how much of a snapshot goes into a frame.
+const (
+	readPiece     = 1 << 20
+	snapshotPiece = 1 << 20
+	sendPause     = 100 * time.Millisecond
+)
+
+// adjustEvery is how often the pace is looked at.
+const adjustEvery = 100 * time.Millisecond
+
+// maxSenders bounds the transfers of one node at a time: each log of each follower has one.
+const maxSenders = 2 * maxShards
+
+// request takes one frame of a catch-up request. A new transfer is refused unless this node is a legitimate source and its
+// own log is complete.
+func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legitimate, complete bool) {
+	s := src.find(from, c.Transfer)
+	if s == nil {
+		e := src.engine.Load()
+		s = &sender{src: src, receiver: receiver{from, int(c.Log)}, transfer: c.Transfer, have: map[wal.StreamID]uint64{}}
+		earlier := func(old *sender) bool { return old != s && old.receiver == s.receiver }
+		reason := ""
+		switch {
+		case e == nil || s.log >= len(e.shards) || !legitimate || len(src.senders) >= maxSenders:
+			reason = "this node is not the leader and did not vote for the requester"
+		case !complete:
+			reason = "this node's log is incomplete: its own catch-up has not finished"
+		}
+		if reason != "" {
+			src.drop(earlier)
+			src.peers.Bulk(from, &peerwire.CatchupCancel{Transfer: c.Transfer, Reason: reason}, nil, nil)
+			return
+		}
+		s.shards, s.coord = e.shards, e.coord
+		s.baseLatency = s.shards[s.log].repl.latency.get()
+		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].joining {
+			s.flow = src.senders[i].flow.Again()
+		}
+		src.senders = append(src.senders, s)
+		src.drop(earlier)
+		src.log.Info("sending bulk catch-up data to a follower", logevent.CatchupSending.Attr(),
+			"peer", src.name(from), "log", s.log)
+	}
+	for _, p := range c.Positions {
+		s.have[streamID(p.Stream)] = p.Next
+	}
+	if s.more = c.More; !s.more {
+		s.takeCut()
+	}
+}
+
+// acknowledged opens a transfer's window.
+func (src *catchupSource) acknowledged(from replica.NodeID, f *peerwire.CatchupAck) {
+	s := src.find(from, f.Transfer)
+	if s == nil {
+		return
+	}
+	if err := s.flow.Acked(f.Bytes); err != nil {
+		src.log.Error("follower acknowledged catch-up data that was not sent", logevent.CatchupInvalidAck.Attr(),
+			"peer", src.name(from), "err", err)
+		s.cancel("invalid acknowledgements")
+		return
+	}
+	s.again = 0
+}
+
+// step advances all transfers and returns when to call it again.
+func (src *catchupSource) step(now time.Duration) time.Duration {
+	next := wal.Never
+	for _, s := range slices.Clone(src.senders) {
+		next = min(next, s.step(now))
+	}
+	return next
+}
+
+// progressing reports whether a follower is getting what it lacks, and so may be able to take over soon.
+func (src *catchupSource) progressing() bool {
+	return slices.ContainsFunc(src.senders, func(s *sender) bool { return s.cut.ok && src.corruptUntil[s.receiver] == 0 })
+}
+
+// reset ends all transfers and forgets what is known about the engine's files.
+func (src *catchupSource) reset() {
+	src.drop(func(*sender) bool { return true })
+	clear(src.verified)
+	clear(src.corruptUntil)
+}
+
+func streamID(s peerwire.Stream) wal.StreamID {
+	return wal.StreamID{Kind: wal.StreamKind(s.Kind), Topic: s.Topic, Partition: s.Partition}
+}
+
+// find returns the transfer to a peer, nil if there is none.
+func (src *catchupSource) find(peer replica.NodeID, t peerwire.Transfer) *sender {
+	for _, s := range src.senders {
+		if s.peer == peer && s.transfer == t {
+			return s
+		}
+	}
+	return nil
+}
+
+// drop ends those transfers for which drop returns true.
+func (src *catchupSource) drop(match func(*sender) bool) {
+	var dropped []int
+	src.senders = slices.DeleteFunc(src.senders, func(s *sender) bool {
+		if !match(s) {
+			return false
+		}
+		s.done = true
+		dropped = append(dropped, s.log)
+		if s.chunk != nil {
+			s.chunk.Release()
+			s.chunk = nil
+		}
+		return true
+	})
+	for _, log := range dropped {
+		src.throttle(log)
+	}
+}
+
+// end ends the transfer.
+func (s *sender) end() { s.src.drop(func(o *sender) bool { return o == s }) }
+
+// then has f run on the control loop, unless the transfer has ended.
+func (s *sender) then(f func()) {
+	s.src.do(func() {
+		s.busy = false
+		if !s.done {
+			f()
+		}
+	})
+}
+
+// takeCut begins a pass: up to the newest point that is in the segments.
+func (s *sender) takeCut() {
+	s.busy = true
+	s.shards[s.log].post(&replicaEvent{kind: evCut, cut: func(c logCut) {
+		s.then(func() {
+			if !c.ok {
+				s.again = s.src.now() + sendPause // the store writes out soon
+				return
+			}
+			if s.incarnations != nil && !s.incarnations.Equal(c.incarnations) {
+				s.cancel("topic ids were reused during the transfer")
+				return
+			}
+			s.cut, s.plan, s.next = c, c.partitions, 0
+		})
+	}})
+}
+
+// step goes on as needsAnotherPass as it can, and returns when to look again.
+func (s *sender) step(now time.Duration) (next time.Duration) {
+	if s.joining {
+		if now >= s.joinDeadline || s.joined() {
+			s.end()
+			return wal.Never
+		}
+		return now + adjustEvery
+	}
+	for !s.busy && !s.done {
+		if s.again > now {
+			return s.again
+		}
+		s.again = 0
+		if now-s.adjustedAt >= adjustEvery {
+			s.adjustedAt = now
+			s.adjustRate(now)
+		}
+		if !s.send(now) {
+			return s.again
+		}
+		switch {
+		case s.done:
+		case s.more:
+			return wal.Never
+		case !s.cut.ok:
+			s.takeCut()
+		case !s.checked:
+			s.verify()
+		case s.incarnations == nil:
+			s.sendIncarnations()
+		case s.next < len(s.plan):
+			s.read()
+		default:
+			s.finish()
+		}
+	}
+	return wal.Never
+}
+
+// adjustRate looks at the pace, and has publishers slow down where none is enough.
+func (s *sender) adjustRate(now time.Duration) {
+	if s.sent == 0 || !s.cut.ok {
+		return
+	}
+	published := s.shards[s.log].repl.progress.bytes()
+	s.flow.Progress(now, s.gap()+uint64(max(published-s.cut.upTo, 0)), uint64(published), s.slowsCommits())
+	s.src.throttle(s.log)
+}
+
+// throttle limits what is published to a log to what the followers that catch up to it allow.
+func (src *catchupSource) throttle(log int) {
+	limit := uint64(0)
+	for _, s := range src.senders {
+		if l := s.flow.Limit(); s.log == log && l > 0 && (limit == 0 || l < limit) {
+			limit = l
+		}
+	}
+	if limit == src.limits[log] {
+		return
+	}
+	if src.limits[log] == 0 {
+		src.log.Warn("follower cannot catch up at the current publish rate; throttling publishers", logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
+	} else if limit == 0 {
+		src.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(), "log", log)
+	}
+	src.limits[log] = limit
+	if e := src.engine.Load(); e != nil {
+		e.shards[log].post(&replicaEvent{kind: evStored, step: func() { e.shards[log].repl.limit = limit }})
+	}
+}
+
+// slowsCommits tells whether slow rounds of live traffic take longer than before the transfer: half as long again and more.
+func (s *sender) slowsCommits() bool {
+	return s.shards[s.log].repl.latency.get() > s.baseLatency*3/2+time.Millisecond/2
+}
+
+// gap estimates the bytes that are still to be sent up to the cut.
+func (s *sender) gap() uint64 {
+	if s.sent == 0 {
+		return 0
+	}
+	records := uint64(0)
+	for _, p := range s.plan[min(s.next, len(s.plan)):] {
+		if have := max(s.have[streamID(p.Stream)], 1); have < p.Next {
+			records += p.Next - have
+		}
+	}
+	return uint64(float64(records) * float64(s.sentBytes) / float64(s.sent)) // a compressed message may take less than a byte
+}
+
+// send sends what waits; false means that it has to wait on, and again says for how long (wal.Never: for the follower).
+func (s *sender) send(now time.Duration) bool {
+	for s.chunk != nil || len(s.out) > 0 {
+		room, wait := s.flow.Room(now)
+		if room <= 0 {
+			s.again = now + wait
+			if wait == 0 {
+				s.again = now + sendPause // an acknowledgement looks sooner
+			}
+			return false
+		}
+		if c := s.chunk; c != nil {
+			f := &peerwire.Records{
+				Part:   peerwire.Part{Transfer: s.transfer, Number: s.parts},
+				Stream: s.plan[s.next].Stream, First: uint64(c.First), Count: uint32(c.Count),
+			}
+			if !s.src.peers.Bulk(s.peer, f, c.Bytes(), c) {
+				s.again = now + sendPause/10
+				return false
+			}
+			s.flow.Sent(len(c.Bytes()))
+			s.sent, s.sentBytes = s.sent+uint64(c.Count), s.sentBytes+uint64(len(c.Bytes()))
+			s.have[c.Stream] = uint64(c.Last()) + 1
+			s.chunk = nil
+			continue
+		}
+		p := s.out[0]
+		if !s.src.peers.Bulk(s.peer, p.frame, p.payload, nil) {
+			s.again = now + sendPause/10
+			return false
+		}
+		s.flow.Sent(len(p.payload))
+		if s.out = s.out[1:]; len(s.out) == 0 {
+			if _, last := p.frame.(*peerwire.CatchupDone); last {
+				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(), "peer", s.src.name(s.peer), "log", s.log, "point", s.cut.point)
+				s.join()
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// join waits for the follower to open its engine anew, which keeps it from taking rounds of any log.
+func (s *sender) join() {
+	s.joining, s.joinDeadline = true, s.src.now()+pinFor
+	s.again = s.joinDeadline
+	for i, shard := range s.shards {
+		if i != s.log {
+			shard.post(&replicaEvent{kind: evStored, step: func() { shard.repl.keepFor(s.peer) }})
+		}
+	}
+}
+
+// joined tells whether the follower has got its log from the live stream.
+func (s *sender) joined() bool {
+	return s.shards[s.log].repl.progress.flushed(s.peer) >= s.cut.point.Index
+}
+
+const (
+	// verifyPause comes behind each piece of a damaged partition that is only read.
+	verifyPause = 5 * time.Millisecond
+	// corruptRetry is after how long it is looked again at what turned out to be damaged.
+	corruptRetry = 30 * time.Second
+)
+
+// verify reads what the follower lacks of partitions that are damaged on either node, before anything is sent: with the first frame it
+// gives up what it has, and its own damaged files may be whole where this node's aren't. Where the third node has everything that isn't needed.
+func (s *sender) verify() {
+	if s.src.backed(s.peer) {
+		s.checked = true
+		return
+	}
+	to := s.receiver
+	if until := s.src.corruptUntil[to]; s.src.now() < until {
+		s.again = until
+		return
+	}
+	for _, p := range s.plan {
+		id := streamID(p.Stream)
+		if have, listed := s.have[id]; !slices.Contains(s.cut.damaged, id) && (!listed || have > 0) {
+			continue
+		}
+		known := verifiedKey{to, id}
+		from, whole := max(s.have[id], 1), s.src.verified[known]
+		if whole.from <= from && from < whole.next {
+			from = whole.next
+		} else {
+			whole = span{from, from}
+		}
+		if from >= p.Next {
+			continue
+		}
+		s.busy = true
+		s.request(id, from, func(chunk *wal.Chunk, _ uint64, err error) {
+			switch {
+			case errors.Is(err, wal.ErrCorrupt):
+				s.src.corruptUntil[to] = s.src.now() + corruptRetry
+				s.src.log.Error("a peer needs messages that are damaged on this node; it must catch up from the third node", logevent.CatchupSourceDamaged.Attr(),
+					"peer", s.src.name(s.peer), "log", s.log, "err", err)
+				s.cut = logCut{}
+			case err != nil:
+				s.readFailed(id, err)
+			case chunk == nil:
+				s.src.verified[known] = span{whole.from, p.Next} // the rest is in memory
+			default:
+				s.src.verified[known] = span{whole.from, uint64(chunk.Last()) + 1}
+				chunk.Release()
+				s.again = s.src.now() + verifyPause
+			}
+		})
+		return
+	}
+	s.checked = true
+}
+
+// receiver is a node that catches up to a log.
+type receiver struct {
+	peer replica.NodeID
+	log  int
+}
+
+// verifiedKey is a partition of which one lacks something.
+type verifiedKey struct {
+	by receiver
+	id wal.StreamID
+}
+
+// span are the records from from up to next, without it.
+type span struct{ from, next uint64 }
+
+// sendIncarnations opens the transfer with the table that its records belong to. An empty table is not sent.
+func (s *sender) sendIncarnations() {
+	s.incarnations = new(s.cut.incarnations)
+	if !s.incarnations.Empty() {
+		s.piece(peerwire.SnapshotIncarnations, 0, s.incarnations.Append(nil))
+	}
+}
+
+// read reads the next records of the plan.
+func (s *sender) read() {
+	p := s.plan[s.next]
+	id := streamID(p.Stream)
+	from := max(s.have[id], 1)
+	if from >= p.Next {
+		s.next++
+		return
+	}
+	s.busy = true
+	s.request(id, from, func(chunk *wal.Chunk, oldest uint64, err error) { s.readDone(id, from, oldest, chunk, err) })
+}
+
+// request reads records of a partition; then gets them, and the oldest sequence that there is, on the control loop, unless the transfer has
+// ended.
+func (s *sender) request(id wal.StreamID, from uint64, then func(chunk *wal.Chunk, oldest uint64, err error)) {
+	req := &wal.ReadRequest{Stream: id, From: wal.Sequence(from), MaxBytes: readPiece, Salvage: true}
+	req.Done = func(req *wal.ReadRequest) {
+		chunk, oldest, err := req.Chunk, uint64(req.Oldest), req.Err
+		s.src.do(func() {
+			s.busy = false
+			if s.done {
+				if chunk != nil {
+					chunk.Release()
+				}
+				return
+			}
+			then(chunk, oldest, err)
+		})
+	}
+	if !s.shards[s.log].store.inbox.Push(storeMessage{kind: storeRead, read: req}) {
+		s.cancel("the engine is being reopened")
+	}
+}
+
+// readDone takes what was read.
+func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
+	switch {
+	case err != nil:
+		s.readFailed(id, err)
+	case chunk == nil && oldest > from: // nothing of before is left
+		s.skip(id, oldest)
+	case chunk == nil:
+		s.next++ // the rest is in memory, and comes with the live stream
+	default:
+		if first := uint64(chunk.First); first > from {
+			s.skip(id, first)
+			chunk.Release() // it is read again behind the skip
+			return
+		}
+		s.part()
+		s.chunk = chunk
+	}
+}
+
+// skip has the follower's partition go on with a later record.
+func (s *sender) skip(id wal.StreamID, next uint64) {
+	s.out = append(s.out, outPiece{frame: &peerwire.Skip{Part: s.part(), Stream: s.plan[s.next].Stream, Next: next}})
+	s.have[id] = next
+}
+
+// readFailed waits with a partition that can't be read now.
+func (s *sender) readFailed(id wal.StreamID, err error) {
+	if errors.Is(err, wal.ErrNoMemory) {
+		s.coord.FreeMemory(s.log)
+	}
+	s.src.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id, "err", err)
+	s.again = s.src.now() + sendPause
+	if errors.Is(err, wal.ErrCorrupt) {
+		s.again = s.src.now() + corruptRetry
+		s.src.corruptUntil[s.receiver] = s.again
+	}
+}
+
+// part begins the next frame; they are sent in this order.
+func (s *sender) part() peerwire.Part {
+	s.parts++
+	return peerwire.Part{Transfer: s.transfer, Number: s.parts}
+}
+
+// cancel ends the transfer from this side.
+func (s *sender) cancel(reason string) {
+	s.src.peers.Bulk(s.peer, &peerwire.CatchupCancel{Transfer: s.transfer, Reason: reason}, nil, nil)
+	s.end()
+}
+
+// finish looks whether the live stream can go on behind the cut, and sends the snapshots if so; otherwise another pass brings
+// what has come meanwhile.
+func (s *sender) finish() {
+	s.busy = true
+	point := s.cut.point
+	s.shards[s.log].post(&replicaEvent{kind: evCut, index: point.Index, cut: func(c logCut) {
+		s.then(func() {
+			if !c.ok || c.point != point || !s.incarnations.Equal(c.incarnations) || s.needsAnotherPass() {
+				s.cut = logCut{}
+				return
+			}
+			s.cut.windows, s.cut.commit = c.windows, c.commit
+			for _, p := range c.dropped {
+				if max(s.have[streamID(p.Stream)], 1) < p.Next {
+					s.out = append(s.out, outPiece{frame: &peerwire.Skip{Part: s.part(), Stream: p.Stream, Next: p.Next}})
+				}
+			}
+			s.snapshots()
+		})
+	}})
+}
+
+// needsAnotherPass tells whether so much was published behind the cut that the follower might lose the rest of it before it has joined, and another pass
+// makes it less.
+func (s *sender) needsAnotherPass() bool {
+	r, was := s.shards[s.log].repl, s.behind
+	s.behind = r.progress.bytes() - s.cut.upTo
+	return s.behind > r.keepBytes && (was == 0 || s.behind < was-was/4)
+}
+
+// snapshots asks the coordinator for its state, which is not older than the cut.
+func (s *sender) snapshots() {
+	s.busy = true
+	s.coord.Snapshot(s.log, func(sn coord.Snapshots, err error) {
+		s.then(func() {
+			if err != nil {
+				s.cancel(err.Error())
+				return
+			}
+			if s.log == 0 {
+				s.piece(peerwire.SnapshotMetadata, sn.MutationID, sn.Metadata)
+			}
+			s.piece(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
+			s.piece(peerwire.SnapshotWindows, uint64(s.cut.point.Index), s.cut.windows)
+			s.out = append(s.out, outPiece{frame: &peerwire.CatchupDone{Part: s.part(), Point: s.cut.point, Commit: s.cut.commit}})
+		})
+	})
+}
+
+// piece queues a snapshot in pieces.
+func (s *sender) piece(what uint8, position uint64, b []byte) {
+	total := uint64(len(b))
+	for off := 0; off == 0 || off < len(b); off += snapshotPiece {
+		s.out = append(s.out, outPiece{
+			frame:   &peerwire.Snapshot{Part: s.part(), What: what, Epoch: *s.src.led, Position: position, Offset: uint64(off), Total: total},
+			payload: b[off:min(off+snapshotPiece, len(b))],
+		})
+	}
+}
