@@ -26,7 +26,8 @@ func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
 		harness.Check(t, err)
 		t.Cleanup(d.Kill)
 		return func(args ...string) string {
-			return harness.Run(t, mortarmq, append(args, "--timeout=2m", "--server", d.ClientAddr)...)
+			args = append(args, "--timeout=2m", "--server", d.ClientAddr, "--admin", d.AdminAddr)
+			return harness.Run(t, mortarmq, args...)
 		}
 	}
 	source, backupDir := start(filepath.Join(t.TempDir(), "data")), t.TempDir()
