@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -72,7 +73,7 @@ func (b *pubBatch) recycle() {
 type Ingress struct {
 	eng     *Engine
 	batches []*pubBatch // by shard
-	control *coord.Batch
+	router  *port.Router
 	// turn spreads messages without key and producer over the partitions.
 	turn uint32
 	// lent: a batch for a shard was left to Lend; lentControl: one for the coordinator.
@@ -83,7 +84,7 @@ type Ingress struct {
 
 // NewIngress returns the intake for one event loop.
 func (e *Engine) NewIngress() *Ingress {
-	return &Ingress{eng: e, batches: make([]*pubBatch, len(e.shards))}
+	return &Ingress{eng: e, batches: make([]*pubBatch, len(e.shards)), router: e.coord.NewRouter()}
 }
 
 // Publish takes a PUB. p and what it points to are borrowed: key and value are copied before it returns. The answer
@@ -214,20 +215,15 @@ func (in *Ingress) refuse(r *pubRequest, own coord.Releaser, code protocol.Error
 	}
 }
 
-// Request takes any request that is the coordinator's: DECLARE, SUB, ACK, NACK, PULL, HEARTBEAT, CONTROL_ACK, CREDIT.
-// The payload is borrowed (copied). It is decoded there; a malformed one shuts the connection.
+// Request takes any request but a publish, and copies its payload. The request's owner decodes it, and closes the
+// connection if it is malformed.
 func (in *Ingress) Request(c coord.Client, req uint64, op protocol.Op, payload []byte) {
-	if op == protocol.OpBackup {
+	if port.OwnerOf(op) == port.Backups {
 		in.eng.backups.request(c, req, payload)
 		return
 	}
-	if in.control == nil {
-		in.control = coord.GetBatch()
-	}
-	in.control.Add(c, req, op, payload)
-	if len(in.control.Data) >= batchBytes || len(in.control.Requests) >= batchRequests {
-		in.flushControl()
-	}
+	in.router.Add(c, req, op, payload)
+	in.flushControlIfFull()
 }
 
 // Interrupt ends c's waiting PULLs: another request arrived behind them. It takes effect in order with Request.
@@ -274,12 +270,11 @@ func (in *Ingress) handOver(sh *shard, b *pubBatch) {
 	}
 }
 
-func (in *Ingress) flushControl() {
-	if b := in.control; b != nil {
-		in.control = nil
-		if in.eng.coord.Submit(b) {
-			in.lentControl = true
-		}
+func (in *Ingress) flushControl() { in.lentControl = in.router.Submit() || in.lentControl }
+
+func (in *Ingress) flushControlIfFull() {
+	if requests, bytes := in.router.Pending(); requests >= batchRequests || bytes >= batchBytes {
+		in.flushControl()
 	}
 }
 

@@ -2,7 +2,7 @@ package engine
 
 import (
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -84,12 +84,12 @@ func (i *nodeIngress) Request(c coord.Client, req uint64, op protocol.Op, payloa
 	if i.n.early.add(c, req, op, payload) {
 		return
 	}
-	if op == protocol.OpTransfer {
+	if port.OwnerOf(op) == port.Node {
 		i.n.requestTransfer(c, req, payload)
 		return
 	}
 	e := i.n.serving.Load()
-	if e == nil && delivery.IsRead(op, payload) {
+	if e == nil && port.IsRead(op, payload) {
 		e = i.n.readEngine()
 	}
 	if in := i.of(e); in != nil {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -41,7 +41,7 @@ type message struct {
 	index    uint16 // of the partition
 	batch    *pubBatch
 	proposal *proposal
-	write    *delivery.Write
+	write    *port.Write
 	round    wal.RoundNumber
 	replica  *replicaEvent
 	do       func()

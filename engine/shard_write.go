@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -14,14 +14,14 @@ import (
 // writeQueue is a shard's backlog of atomic writes: a ledger record and messages that share a round. They wait and are refused like
 // publishes, so they never hold up acknowledgements.
 type writeQueue struct {
-	container.Deque[*delivery.Write]
+	container.Deque[*port.Write]
 	// missed: the first write did not fit the last round, and opens the next one.
 	missed  bool
 	appends []wal.Append // scratch
 }
 
 // ProposeWrite queues a write without waking the shard. It reports false if the shard has stopped.
-func (l engineLog) ProposeWrite(journal int, w *delivery.Write) bool {
+func (l engineLog) ProposeWrite(journal int, w *port.Write) bool {
 	return l.e.shards[journal].inbox.PushQuietly(message{kind: msgWrite, write: w})
 }
 
@@ -53,7 +53,7 @@ func (s *shard) encodeWrites() {
 }
 
 // appendWrite returns neither a refusal nor wait if w is in the gathering round.
-func (s *shard) appendWrite(w *delivery.Write) (_ *delivery.Refusal, wait bool) {
+func (s *shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	if r := s.checkWrite(w); r != nil {
 		return r, false
 	}
@@ -74,7 +74,7 @@ func (s *shard) appendWrite(w *delivery.Write) (_ *delivery.Refusal, wait bool) 
 		}
 		return nil, false
 	case errors.Is(err, wal.ErrRecordTooLarge):
-		return &delivery.Refusal{Code: protocol.CodeInternal, Text: err.Error(), Message: -1}, false
+		return &port.Refusal{Code: protocol.CodeInternal, Text: err.Error(), Message: -1}, false
 	}
 	s.writes.missed = errors.Is(err, wal.ErrRoundFull)
 	s.appendFailed(err)
@@ -85,28 +85,28 @@ func (s *shard) appendWrite(w *delivery.Write) (_ *delivery.Refusal, wait bool) 
 }
 
 // checkWrite returns why the shard or one of w's partitions takes no records, or nil.
-func (s *shard) checkWrite(w *delivery.Write) *delivery.Refusal {
+func (s *shard) checkWrite(w *port.Write) *port.Refusal {
 	if f := s.refusal(); f != nil {
 		return f.ofWrite()
 	}
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		if s.gone.has(m.Topic) || m.Incarnation != s.recycler.of(m.Topic) {
-			return &delivery.Refusal{Code: protocol.CodeUnknownTopic, Text: deletedText, Message: i}
+			return &port.Refusal{Code: protocol.CodeUnknownTopic, Text: deletedText, Message: i}
 		}
 		switch text := s.partitionOf(m.Topic, m.Partition).refusal; {
 		case text == "":
 		case s.repl != nil && !s.repl.goesOn.Load():
-			return &delivery.Refusal{Code: protocol.CodeReadOnlyDegraded, Text: givesWayText, Message: i}
+			return &port.Refusal{Code: protocol.CodeReadOnlyDegraded, Text: givesWayText, Message: i}
 		default:
-			return &delivery.Refusal{Code: protocol.CodeInternal, Text: text, Message: i}
+			return &port.Refusal{Code: protocol.CodeInternal, Text: text, Message: i}
 		}
 	}
 	return nil
 }
 
 // appendAll assigns sequences to the records of w and appends them. On an error it takes the sequences back.
-func (s *shard) appendAll(w *delivery.Write) error {
+func (s *shard) appendAll(w *port.Write) error {
 	list, value, nowMs := s.writes.appends[:0], w.Changes.Bytes(), s.eng.wallMs()
 	for i := range w.Messages {
 		m := &w.Messages[i]
@@ -140,6 +140,6 @@ func (s *shard) appendAll(w *delivery.Write) error {
 	return err
 }
 
-func (r *refusal) ofWrite() *delivery.Refusal {
-	return &delivery.Refusal{Code: r.code, Text: r.text, Message: -1}
+func (r *refusal) ofWrite() *port.Refusal {
+	return &port.Refusal{Code: r.code, Text: r.text, Message: -1}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
@@ -135,13 +136,13 @@ type Coordinator struct {
 	journals  int
 	logger    *slog.Logger
 
-	registry atomic.Pointer[Registry]
+	registry *port.Topics
 	// trouble is why some of what it should do is not done before a restart; nil: there is nothing.
 	trouble atomic.Pointer[string]
 
 	inbox *mpsc.Queue[event]
 	// driving is held by whoever runs a turn: Run's goroutine, which lets go of it while it sleeps, or who lends it a thread.
-	// It guards everything below but the two counters.
+	// It guards everything below but the backlog.
 	driving sync.Mutex
 	// lendable: Run's goroutine sleeps, until wakeAt unless it is woken.
 	lendable bool
@@ -152,9 +153,7 @@ type Coordinator struct {
 	spare []event
 	// sleeper is what Run's goroutine sleeps on.
 	sleeper Sleeper
-	// queuedRequests and queuedBytes count what waits in the inbox, see Submit.
-	queuedRequests atomic.Int64
-	queuedBytes    atomic.Int64
+	backlog port.Backlog
 
 	// real and now are set at the start of each turn of the loop. now is the clock of leases, sessions and retries:
 	// real less the time for which it was frozen, see Freeze, or the process did not run.
@@ -225,14 +224,14 @@ func New(opts Options, log Log, store Store, place Placement, journals int) *Coo
 	}
 	c.definitions.init(c)
 	c.inbox = mpsc.New[event](c.sleeper.Wake)
-	c.registry.Store(&Registry{})
+	c.registry = port.NewTopics(opts.ClusterID, c.ids.freedAt)
 	c.clock = &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Logger: opts.Logger}
 	c.newLoops()
 	return c
 }
 
 // Registry returns the present picture of the topics. Any goroutine may call it.
-func (c *Coordinator) Registry() *Registry { return c.registry.Load() }
+func (c *Coordinator) Registry() *Registry { return c.registry.Registry() }
 
 // Trouble says why deliveries have stopped, or this node can't lead, before it is restarted; empty if neither is so. Any goroutine.
 func (c *Coordinator) Trouble() string {
@@ -243,14 +242,6 @@ func (c *Coordinator) Trouble() string {
 }
 
 func (c *Coordinator) troubled(text string) { c.trouble.Store(&text) }
-
-// Sleeper is how the coordinator's goroutine waits, see ring.Sleeper.
-type Sleeper interface {
-	// Wake ends the present or the next Sleep. Any goroutine.
-	Wake()
-	// Sleep waits for Wake, or for timeout; negative: for ever. It may return early.
-	Sleep(timeout time.Duration)
-}
 
 // Run serves until ctx is done; it is the coordinator's goroutine. What is queued then is handled once more; what comes
 // later is refused. It returns nil then, and an error only where the coordinator can't go on.

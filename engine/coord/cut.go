@@ -79,7 +79,7 @@ func (c *Coordinator) cut() (*Cut, error) {
 		cut.Ledgers = append(cut.Ledgers, CutLedger{position, cursors})
 	}
 	for _, t := range c.meta.Topics() {
-		topic := c.topicOf(t)
+		topic := c.registry.Describe(c.meta, t.ID)
 		cut.Topics = append(cut.Topics, topic)
 		for i := range t.Partitions {
 			oldest, last := loops.Extent(t.ID, i)

@@ -3,22 +3,12 @@ package coord
 import (
 	"slices"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
-	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Rounds and delivery requests normally go straight to their loop. Two rules keep them in the order that a single inbox would give:
-//
-//   - The coordinator does not overtake the loops: before it touches delivery it pauses them, which handles what they have queued.
-//   - The loops do not overtake the coordinator: while its inbox holds a barrier, such as a CONTROL_ACK, a metadata round or Depose, their
-//     input takes a detour through that inbox, where it is a barrier in turn.
-
-// Bounds of a batch that its submitter may handle in the coordinator's place, see Lend.
-const (
-	lentRequests = 32
-	lentBytes    = 8 << 10
-)
+// Rounds, like requests, normally go straight to their delivery loop. They take a detour through the coordinator's
+// inbox while it holds a barrier, such as a CONTROL_ACK, a metadata round or Depose. port.Router gives the rules.
 
 func (c *Coordinator) detouring() bool { return c.barriers.Load() > 0 }
 
@@ -32,69 +22,40 @@ func (c *Coordinator) barrier(ev event) event {
 // post queues a barrier and reports false if the coordinator has ended.
 func (c *Coordinator) post(ev event) bool { return c.inbox.Push(c.barrier(ev)) }
 
-// Submit hands over a batch of requests; the batch belongs to the coordinator afterwards. If it reports lend, the batch is
-// small and nobody was woken for it: the caller calls Lend soon.
+// NewRouter returns a router for the requests of one goroutine.
+func (c *Coordinator) NewRouter() *port.Router {
+	return port.NewRouter(port.Layout{Journals: c.journals, Place: c.placement}, requestInboxes{c})
+}
+
+// Submit routes a batch of requests and takes ownership of it. If it reports lend, the batch is small and nobody was
+// woken for it, so the caller must call Lend soon.
 func (c *Coordinator) Submit(b *Batch) (lend bool) {
-	ordered, router, kept := c.detouring(), c.loops.Router(), b.Requests[:0]
+	router := c.NewRouter()
 	for _, r := range b.Requests {
-		if !ordered && delivery.Handles(r.Op) {
-			router.Add(delivery.Request{Client: r.Client, Req: r.Req, Op: r.Op}, b.Payload(&r))
-			continue
-		}
-		ordered = ordered || affectsDelivery(r.Op, b.Payload(&r))
-		kept = append(kept, r)
+		router.Add(r.Client, r.Req, r.Op, b.Payload(&r))
 	}
-	clear(b.Requests[len(kept):])
-	b.Requests = kept
-	if lend = router.Submit(); len(kept) == 0 {
-		PutBatch(b)
-		return lend
-	}
-	return c.submit(b, ordered) || lend
+	PutBatch(b)
+	return router.Submit()
 }
 
-// affectsDelivery is false for the requests that clients send routinely and that change nothing for the loops.
-func affectsDelivery(op protocol.Op, payload []byte) bool {
-	switch op {
-	case protocol.OpHeartbeat:
-		var m protocol.Heartbeat
-		return m.Decode(payload) != nil || m.State != protocol.MemberActive
-	case protocol.OpDeclare:
-		var m protocol.Declare
-		return m.Decode(payload) != nil || m.Flags&(protocol.DeclareFlagLookup|protocol.DeclareFlagLocate) == 0
-	case protocol.OpDefinition:
-		var m protocol.Definition
-		return m.Decode(payload) != nil || len(m.Write) > 0
-	case protocol.OpRoute:
-		return false
-	default:
-		return true
-	}
+// requestInboxes implements port.Inboxes.
+type requestInboxes struct{ c *Coordinator }
+
+func (x requestInboxes) Detouring() bool { return x.c.detouring() }
+
+func (x requestInboxes) ToLoop(journal int, b *Batch) bool {
+	return x.c.loops.Loops()[journal].Submit(b)
 }
 
-// submit queues requests for the coordinator itself.
-func (c *Coordinator) submit(b *Batch, ordered bool) (lend bool) {
-	requests, bytes := int64(len(b.Requests)), int64(len(b.Data))
-	n, size := c.queuedRequests.Add(requests), c.queuedBytes.Add(bytes)
-	if n > maxQueuedRequests || size > maxQueuedBytes {
-		c.queuedRequests.Add(-requests)
-		c.queuedBytes.Add(-bytes)
-		refuse(b, protocol.CodeBackpressure, "")
-		return false
-	}
-	ev := event{kind: evBatch, batch: b}
-	if ordered {
+// ToCoordinator never handles a barrier inline, because that would make the submitter's thread wait for a pause.
+func (x requestInboxes) ToCoordinator(b *Batch, barrier bool) bool {
+	c, ev := x.c, event{kind: evBatch, batch: b}
+	if barrier {
 		ev = c.barrier(ev)
 	}
-	var ok bool
-	// Ordered requests usually wait for a pause, which the submitter's thread must not.
-	if !ordered && requests <= lentRequests && bytes <= lentBytes {
-		ok, lend = c.inbox.Offer(ev)
-	} else {
-		ok = c.inbox.Push(ev)
-	}
-	if !ok {
-		refuse(b, protocol.CodeReadOnlyDegraded, "the broker is shutting down: reconnect and send again")
+	queued, lend := port.Submit(c.inbox, &c.backlog, ev, b, !barrier)
+	if barrier && !queued {
+		c.barriers.Add(-1)
 	}
 	return lend
 }

@@ -91,18 +91,18 @@ type quietClient struct{ stubClient }
 
 func (*quietClient) Complete(uint64, []byte) {}
 
-func TestSubmit_AllocatesNothingPerRequest(t *testing.T) {
+func TestRouter_AllocatesNothingPerRequest(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector makes sync.Pool drop items")
 	}
 	b, c := newBench(t), &quietClient{}
 	ack := (&protocol.Ack{SubscriptionID: 1}).AppendFrame(nil)[protocol.HeaderSize:]
+	router := b.c.NewRouter()
 	perRun := testing.AllocsPerRun(200, func() {
-		batch := GetBatch()
 		for range 64 {
-			batch.Add(c, 1, protocol.OpAck, ack)
+			router.Add(c, 1, protocol.OpAck, ack)
 		}
-		b.c.Submit(batch)
+		router.Submit()
 		b.c.turn()
 	})
 	// The pool may lose a batch to a garbage collection now and then.

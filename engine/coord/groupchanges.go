@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/group"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -221,7 +222,7 @@ func (c *Coordinator) closeGroup(id uint16, why error) {
 	if _, starting := c.groups.starting[id]; starting {
 		c.groupStarted(id, why)
 	}
-	c.step(c.groups.byID[id], &group.Event{Kind: group.Close, Code: code, Text: withoutCode(why, code)})
+	c.step(c.groups.byID[id], &group.Event{Kind: group.Close, Code: code, Text: port.ErrorText(why, code)})
 }
 
 // startGroups lets members into the groups whose starts are on record by now.

@@ -6,16 +6,10 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
-)
-
-// Bounds of what waits in the inbox. Beyond them requests are answered with 0x4001; rounds, reads and closed connections
-// are never refused: their number is bounded where they come from.
-const (
-	maxQueuedRequests = 1 << 16
-	maxQueuedBytes    = 64 << 20
 )
 
 // ErrClosed is returned by what needs the coordinator's goroutine after it has ended.
@@ -72,18 +66,6 @@ type event struct {
 type question struct {
 	query  Query
 	answer chan<- *Stats
-}
-
-// refuse answers every request of a batch with an error, on the caller's goroutine.
-func refuse(b *Batch, code protocol.ErrorCode, text string) {
-	var frame []byte
-	for i := range b.Requests {
-		r := &b.Requests[i]
-		frame = protocol.AppendErr(frame[:0], code, r.Op, text)
-		r.Client.Complete(r.Req, frame)
-		r.Client.Flush()
-	}
-	PutBatch(b)
 }
 
 // do runs f on the coordinator's goroutine.
@@ -192,15 +174,13 @@ func (c *Coordinator) handle(ev *event) {
 }
 
 func (c *Coordinator) batch(b *Batch) {
-	c.queuedRequests.Add(-int64(len(b.Requests)))
-	c.queuedBytes.Add(-int64(len(b.Data)))
 	for i := range b.Requests {
 		r := &b.Requests[i]
 		if c.read(r, b.Payload(r)) {
 			continue
 		}
 		if c.standby || c.deposed {
-			c.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, "this node does not lead the cluster")
+			c.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 			continue
 		}
 		c.request(r, b.Payload(r))
@@ -209,7 +189,10 @@ func (c *Coordinator) batch(b *Batch) {
 			c.refuseJoiner(c.lastHandle, c.writable())
 		}
 	}
-	PutBatch(b)
+	for i := range b.Reads {
+		c.paused().Read(&b.Reads[i])
+	}
+	c.backlog.Done(b)
 }
 
 // round feeds a committed round to delivery first: a topic's deletion in the same round comes after its messages.
@@ -244,13 +227,12 @@ func (c *Coordinator) request(r *Request, payload []byte) {
 		c.answerErr(r.Client, r.Req, r.Op, protocol.CodeTransferRefused, "this is a standalone broker, so there is no other node to transfer the leadership to")
 	case protocol.OpControlAck:
 		c.handleControlAck(r, payload)
-	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges, protocol.OpPull, protocol.OpCredit, protocol.OpFetch, protocol.OpQuery,
-		protocol.OpPrefetched, protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
-		c.paused().Request(&delivery.Request{Client: r.Client, Req: r.Req, Op: r.Op}, payload)
-	case protocol.OpConnect, protocol.OpPub, protocol.OpPing, protocol.OpErr, protocol.OpOK, protocol.OpMsg, protocol.OpNotice:
-		c.misrouted(r)
 	default:
-		c.misrouted(r)
+		if owner := port.OwnerOf(r.Op); owner == port.Loop || owner == port.PausedLoop {
+			c.paused().Request(r, payload)
+		} else {
+			c.misrouted(r)
+		}
 	}
 }
 
@@ -268,10 +250,10 @@ func (c *Coordinator) refuseErr(client Client, req uint64, op protocol.Op, err e
 		return
 	}
 	if code.Closes() {
-		c.frame = protocol.AppendErr(c.frame[:0], code, op, withoutCode(err, code))
+		c.frame = protocol.AppendErr(c.frame[:0], code, op, port.ErrorText(err, code))
 		client.CompleteLast(req, c.frame)
 		c.flushLater(client)
 		return
 	}
-	c.answerErr(client, req, op, code, withoutCode(err, code))
+	c.answerErr(client, req, op, code, port.ErrorText(err, code))
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -24,9 +24,9 @@ type Row struct {
 func (c *Coordinator) WriteKafkaRows(rows []Row, done func(error)) {
 	var once sync.Once
 	finish := func(err error) { once.Do(func() { done(err) }) }
-	w := &delivery.Write{
+	w := &port.Write{
 		Essential: true,
-		Done: func(r *delivery.Refusal) {
+		Done: func(r *port.Refusal) {
 			if r != nil {
 				finish(r)
 				return

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -31,7 +32,7 @@ func (c *Coordinator) enforceKeyLimit(t *metadata.Topic) {
 		if err := checkKeyLimit(t, s); err != nil && !s.open {
 			c.refuseJoiner(handle, err)
 		} else if err != nil {
-			c.endSub(s, protocol.CodeKeysTooLong, withoutCode(err, protocol.CodeKeysTooLong), true)
+			c.endSub(s, protocol.CodeKeysTooLong, port.ErrorText(err, protocol.CodeKeysTooLong), true)
 			if h := c.groups.byID[s.Group]; h != nil {
 				c.step(h, groupSessionClosed(handle))
 			}

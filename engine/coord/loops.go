@@ -57,14 +57,14 @@ type loopControl struct {
 // newLoops creates the delivery loops.
 func (c *Coordinator) newLoops() {
 	o := &c.opts
-	sleepers := make([]delivery.Sleeper, c.journals)
+	sleepers := make([]Sleeper, c.journals)
 	for j := range sleepers {
 		if sleepers[j] = c.sleeper; o.LoopSleepers != nil {
 			sleepers[j] = o.LoopSleepers[j]
 		}
 	}
 	c.loops = delivery.New(delivery.Config{
-		Host: loopHost{c}, Log: c.log, Store: c.store, Clock: c.clock, Logger: c.logger, Place: c.placement, Sleepers: sleepers,
+		Host: loopHost{c}, Topics: c.registry, Log: c.log, Store: c.store, Clock: c.clock, Logger: c.logger, Place: c.placement, Sleepers: sleepers,
 		Lease: o.DeliveryLease, MaxAttempts: o.DeliveryMaxAttempts, DrainTime: drainTime + drainMargin, PollMaxWait: o.PollMaxWait,
 		MaxOpen: o.MaxOpen, TailBytes: o.TailBytes, Seed: o.Seed, Replicated: !c.onlyCopy(), Replica: o.Replica,
 		TinyTimers: o.TinyTimers,

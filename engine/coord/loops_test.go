@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -201,7 +202,7 @@ func TestLoops_ADeadLetterCrossesJournals(t *testing.T) {
 
 func TestLoops_RefuseRequestsBeyondTheirBound(t *testing.T) {
 	w := newTwoLoops(t, 0, 0)
-	w.queue(slices.Repeat([][]byte{oneCredit}, maxQueuedRequests)...)
+	w.queue(slices.Repeat([][]byte{oneCredit}, port.MaxQueuedRequests)...)
 	w.want("one too many", w.cl.answers[w.queue(oneCredit)], "ERR 0x4001")
 	w.loopsOnly()
 	w.want("afterwards", w.do(w.cl, oneCredit), "OK CREDIT")

@@ -187,49 +187,24 @@ func (c *Coordinator) Quarantine(reason string) {
 	c.quarantined = reason
 	c.shareState()
 	c.logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(), "reason", reason)
-	c.registry.Store(&Registry{quarantined: reason})
+	c.registry.Quarantine(reason)
 }
 
 // publishRegistry gives the event loops the present topics.
-func (c *Coordinator) publishRegistry() {
-	r := &Registry{last: c.meta.LastTopic(), level: c.meta.FeatureLevel(), routes: new(c.meta.Routes()), routeOwner: c.meta.RouteOwner()}
-	r.origin = c.meta.Origin()
-	for _, t := range c.meta.Topics() {
-		page := &r.pages[t.ID/registryPage]
-		if *page == nil {
-			*page = new([registryPage]*Topic)
-		}
-		(*page)[t.ID%registryPage] = c.topicOf(t)
-		r.setName(t.Name, (*page)[t.ID%registryPage])
-	}
-	c.registry.Store(r)
-}
+func (c *Coordinator) publishRegistry() { c.registry.Load(c.meta) }
 
 // publishTopic gives the event loops the topic that has come or gone with a mutation.
 func (c *Coordinator) publishTopic(m metadata.Mutation) {
 	switch m := m.(type) {
 	case *metadata.TopicCreated:
-		c.registry.Store(c.registry.Load().with(m.Topic, c.topicOf(c.meta.Topic(m.Topic))))
+		c.registry.Update(c.meta, m.Topic)
 	case *metadata.TopicDeleted:
-		c.registry.Store(c.without(c.registry.Load(), m.Topic))
+		c.ids.deletedAt[m.Topic] = serial.Next()
+		c.registry.Update(c.meta, m.Topic)
 	case *metadata.RouteChanged:
 		c.publishRoute(m)
 	case *metadata.TopicChanged:
-		c.registry.Store(c.registry.Load().with(m.Topic, c.topicOf(c.meta.Topic(m.Topic))))
-	}
-}
-
-// without notes the deletion of a topic and returns the registry without it.
-func (c *Coordinator) without(r *Registry, topic uint16) *Registry {
-	c.ids.deletedAt[topic] = serial.Next()
-	return r.with(topic, nil)
-}
-
-func (c *Coordinator) topicOf(t *metadata.Topic) *Topic {
-	return &Topic{
-		ID: t.ID, Name: t.Name, Partitions: t.Partitions, Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index,
-		Incarnation: c.Incarnation(t.ID), idFreedAt: max(c.ids.deletedAt[t.ID], c.ids.startedAt), Settings: t.Settings,
-		Route: c.meta.Routes().Find(t.Name),
+		c.registry.Update(c.meta, m.Topic)
 	}
 }
 

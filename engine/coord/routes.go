@@ -3,12 +3,11 @@ package coord
 import (
 	"cmp"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -99,17 +98,16 @@ func (c *Coordinator) proposeFor(d *declaration, m metadata.Mutation, done func(
 	return nil
 }
 
-// publishRoute gives the event loops a changed route together with its share.
+// publishRoute publishes a changed route together with its share.
 func (c *Coordinator) publishRoute(m *metadata.RouteChanged) {
-	next := *c.registry.Load()
-	next.routes, next.routeOwner = new(c.meta.Routes()), c.meta.RouteOwner()
-	r := &next
+	var id uint16
 	if deleted, ok := m.Share.(*metadata.TopicDeleted); ok {
-		r = c.without(r, deleted.Topic)
+		id = deleted.Topic
+		c.ids.deletedAt[id] = serial.Next()
 	} else if t := c.meta.TopicByName(m.Route.Topic); t != nil {
-		r = r.with(t.ID, c.topicOf(t))
+		id = t.ID
 	}
-	c.registry.Store(r)
+	c.registry.UpdateRoute(c.meta, id)
 }
 
 // queryRoutes puts the response to a ROUTE into c.frame.
@@ -127,7 +125,7 @@ func (c *Coordinator) queryRoutes(payload []byte) error {
 	case m.List:
 		result = routePage(c.meta.Routes().After(m.Topic))
 	case isLetterTopic(m.Topic):
-		result.Groups, err = shareHolders(c.meta.Routes()), c.checkNotCopy(nil)
+		result.Groups, err = port.ShareHolders(c.meta.Routes()), c.checkNotCopy(nil)
 	case route != nil:
 		result.Routes, err = []protocol.TopicRoute{route.TopicRoute}, c.checkNotCopy(route)
 	case role != protocol.NodeLeading: // the client would take a route that has not arrived yet for a deleted one
@@ -163,18 +161,4 @@ func routePage(routes metadata.RouteTable) (page protocol.RouteResult) {
 		page.Routes = append(page.Routes, r.TopicRoute)
 	}
 	return page
-}
-
-// shareHolders returns the replica groups that hold a share of an active route, as protocol.RouteResult.Groups describes them.
-func shareHolders(routes metadata.RouteTable) []protocol.Share {
-	groups := map[string]protocol.Share{}
-	for _, r := range routes {
-		for _, s := range r.Shares {
-			if _, seen := groups[s.Group]; !seen && r.State == protocol.RouteActive && len(groups) < protocol.MaxRouteGroups {
-				s.Partitions = 1
-				groups[s.Group] = s
-			}
-		}
-	}
-	return slices.SortedFunc(maps.Values(groups), func(a, b protocol.Share) int { return strings.Compare(a.Group, b.Group) })
 }

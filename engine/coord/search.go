@@ -1,7 +1,5 @@
 package coord
 
-import "github.com/mortarmq/mortarmq/engine/internal/delivery"
-
 // SearchStats counts the searches in one journal's partitions since the start.
 type SearchStats struct {
 	// Queries and Traces are accepted QUERY and TRACE requests.
@@ -17,7 +15,7 @@ func (c *Coordinator) SearchStats(journal int) SearchStats {
 
 // handleTrace starts a TRACE. It needs pauses, because it reads the metadata and partitions of several loops.
 func (c *Coordinator) handleTrace(r *Request, payload []byte) {
-	c.paused().Trace(&delivery.Request{Client: r.Client, Req: r.Req, Op: r.Op}, payload, func(step func()) {
+	c.paused().Trace(r, payload, func(step func()) {
 		c.do(func() {
 			c.paused()
 			step()

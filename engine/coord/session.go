@@ -1,10 +1,6 @@
 package coord
 
-import (
-	"strings"
-
-	"github.com/mortarmq/mortarmq/protocol"
-)
+import "github.com/mortarmq/mortarmq/protocol"
 
 // open makes sure that a client that sends something has a session.
 func (c *Coordinator) open(client Client) *session {
@@ -94,9 +90,4 @@ func (c *Coordinator) detach(s *subscription) {
 	if h := c.groups.byID[s.Group]; h != nil {
 		delete(h.subs, s.handle)
 	}
-}
-
-// withoutCode is err's text without that of the code it wraps, which travels beside it.
-func withoutCode(err error, code protocol.ErrorCode) string {
-	return strings.TrimSuffix(strings.TrimSuffix(err.Error(), code.Error()), ": ")
 }

@@ -4,15 +4,16 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Reads that any healthy node of a cluster serves; see delivery.IsRead. They open no session and write nothing.
+// Reads that any healthy node of a cluster serves; see port.IsRead. They open no session and write nothing.
 
 // read serves a request if it is one of those, and reports whether it was.
 func (c *Coordinator) read(r *Request, payload []byte) bool {
-	if c.deposed || !delivery.IsRead(r.Op, payload) {
+	if c.deposed || !port.IsRead(r.Op, payload) {
 		return false
 	}
 	var err error
@@ -24,7 +25,7 @@ func (c *Coordinator) read(r *Request, payload []byte) bool {
 	case protocol.OpSub:
 		err = c.unsettled(r, payload)
 	default:
-		c.paused().Request(&delivery.Request{Client: r.Client, Req: r.Req, Op: r.Op}, payload)
+		c.paused().Request(r, payload)
 		return true
 	}
 	if err != nil {
@@ -100,10 +101,10 @@ func (c *Coordinator) unsettled(r *Request, payload []byte) error {
 	if !ok {
 		return errUnknownHere
 	}
-	if t.stale(r.Client) {
-		return fmt.Errorf("%s: %w", staleIDText, protocol.CodeMutationFenced)
+	if port.IsStale(t, r.Client) {
+		return fmt.Errorf("%s: %w", port.StaleIDText, protocol.CodeMutationFenced)
 	}
-	if err := checkShare(t.Route, r.Client); err != nil {
+	if err := port.CheckShare(t.Route, r.Client); err != nil {
 		return err
 	}
 	for p := range t.Partitions {
@@ -118,7 +119,7 @@ func (c *Coordinator) unsettled(r *Request, payload []byte) error {
 	if !g.Settings.Broadcast {
 		m.MemberID = 0
 	}
-	result := protocol.UnsettledResult{Ranges: c.paused().UnsettledRanges(g.ID, m.MemberID, delivery.Topic{ID: t.ID, Partitions: t.Partitions})}
+	result := protocol.UnsettledResult{Ranges: c.paused().UnsettledRanges(g.ID, m.MemberID, *t)}
 	c.frame = result.AppendOK(c.frame[:0])
 	c.opts.Replica.Detached.Add(1)
 	return nil

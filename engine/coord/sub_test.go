@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -376,7 +377,7 @@ func TestGroup_HalfAcceptedBatchStopsMetadata(t *testing.T) {
 func TestSubmit_BeyondTheBoundGetsBackpressure(t *testing.T) {
 	b, c := withTopic(t, 1)
 	big := GetBatch()
-	for i := range maxQueuedRequests {
+	for i := range port.MaxQueuedRequests {
 		big.Add(c, uint64(1000+i), protocol.OpDeclare, nil)
 	}
 	b.c.Submit(big)

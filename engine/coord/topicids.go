@@ -48,6 +48,9 @@ func newIDAllocator(store Store, journals int) idAllocator {
 	}
 }
 
+// freedAt returns the serial number at which an id was last freed.
+func (a *idAllocator) freedAt(id uint16) uint64 { return max(a.deletedAt[id], a.startedAt) }
+
 // reserveShare is the fraction of all ids below which the supply is refilled.
 const reserveShare = 16
 
@@ -170,28 +173,6 @@ func (c *Coordinator) followDeletion(topic uint16) {
 		}
 	}
 	c.store.DropTopic(topic)
-}
-
-// RefuseStale guards against a client that still means an earlier topic by t's id. If the connection is older than that topic's deletion, it
-// answers the request with an error, closes the connection and returns true. Clients look their topics up again when they reconnect.
-func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
-	if !t.stale(c) {
-		return false
-	}
-	c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMutationFenced, op, staleIDText))
-	c.Flush()
-	return true
-}
-
-const staleIDText = "this topic id was reused after the connection was opened: reconnect and look the topic up again"
-
-// stale reports whether the connection is older than the deletion of an earlier topic with t's id.
-func (t *Topic) stale(c Client) bool {
-	if t.Incarnation == 0 {
-		return false
-	}
-	conn, ok := c.(interface{ Serial() uint64 })
-	return ok && conn.Serial() <= t.idFreedAt
 }
 
 // handleIncarnation answers a DECLARE with the INCARNATION flag.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
@@ -107,7 +108,7 @@ type deadLetters struct {
 	partition         func(topic, id uint16) *partition // of any journal; needs a pause
 	groups            groupTable
 	ledger            *ledgerLog
-	proposer          Log
+	proposer          port.Log
 	unflushed         *unflushed
 	reads             *storeReads
 	replies           *responder

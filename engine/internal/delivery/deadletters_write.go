@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -105,7 +106,7 @@ func (x *deadLetters) propose(l *deadLetter, rec *wal.Record) {
 // proposeRecord proposes x.envelope followed by m. A message from a batch stays a batch, to keep its properties. The
 // record is never older than the original, whatever this node's clock says; TRACE relies on that.
 func (x *deadLetters) proposeRecord(id uint64, target uint16, source Topic, m batch.Message, orig *wal.Record) error {
-	log, ok := x.proposer.(recordLog)
+	log, ok := x.proposer.(port.RecordLog)
 	if !ok {
 		return x.proposer.ProposeMessage(target, 0, id, m.Key, x.envelope, m.Value)
 	}

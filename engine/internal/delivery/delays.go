@@ -94,7 +94,9 @@ func (t *delays) steady(left time.Duration) time.Duration {
 }
 
 // TimersEnabled reports whether the feature level allows spans and parcels. Any goroutine may call it.
-func (s *Service) TimersEnabled() bool { return s.cfg.Host.FeatureLevel() >= feature.TimerStore.Level }
+func (s *Service) TimersEnabled() bool {
+	return s.cfg.Topics.FeatureLevel() >= feature.TimerStore.Level
+}
 
 // tick repeats unfinished expiries and drops unused indexes.
 func (t *delays) tick() {

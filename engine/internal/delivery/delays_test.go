@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -19,7 +20,7 @@ type parcelJournal struct {
 	store *fakeStore
 }
 
-func (j parcelJournal) ProposeWrite(_ int, w *Write) bool {
+func (j parcelJournal) ProposeWrite(_ int, w *port.Write) bool {
 	for _, m := range w.Messages {
 		j.letterTopic, j.letters = m.Topic, append(j.letters, wal.Record{Value: slices.Clone(m.Record.Value)})
 		binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(len(j.store.letters[m.Topic])+len(j.letters)))

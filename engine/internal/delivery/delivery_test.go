@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -391,7 +392,7 @@ func TestDelivery_ReaderThatDoesNotReadIsPausedAndOthersAreNot(t *testing.T) {
 	for range n {
 		r.publish(0, make([]byte, size))
 	}
-	if stuck.outstanding > OutboundPause+size+1000 {
+	if stuck.outstanding > port.OutboundPause+size+1000 {
 		t.Fatalf("%d bytes are outstanding", stuck.outstanding)
 	}
 	good.want(n)
@@ -416,7 +417,7 @@ func TestDelivery_ConnectionThatDrainsMeanwhileIsNotPaused(t *testing.T) {
 	cl, s := r.subscribe(rigGroup, true, func(s *Subscription) { s.WindowCount = 0 })
 	r.publish(0, values(20)...)
 	r.publish(1, values(20)...)
-	cl.outstanding, cl.drains = OutboundPause-10, true // Writable never comes: it was never above
+	cl.outstanding, cl.drains = port.OutboundPause-10, true // Writable never comes: it was never above
 	cl.credit(s, protocol.CreditSet, 100, 100_000)
 	r.turn()
 	cl.want(40)
@@ -430,7 +431,7 @@ func TestDelivery_LargeValuesAreNotCopiedAndKeepTheirRound(t *testing.T) {
 	cl, _ := r.subscribe(rigGroup, true, nil)
 	cl.stuck = true
 	before := r.pool.InUse()
-	big := bytes.Repeat([]byte("x"), ZeroCopyMin)
+	big := bytes.Repeat([]byte("x"), port.ZeroCopyMin)
 	rd := r.publish(0, big)
 	r.d.written(rd.Number)
 	if r.d.tail.Bytes() != 0 {
@@ -958,7 +959,7 @@ func TestDelivery_DeletedGroupAndTopicLeaveNothingBehind(t *testing.T) {
 	r.s.CloseSub(s, true)
 	r.s.GroupDeleted(rigGroup)
 	r.s.TopicDeleted(rigTopic)
-	clear(r.topics)
+	r.publishTopics(&metadata.TopicDeleted{Topic: rigTopic})
 	r.turn()
 	r.commit()
 	cl.wantAnswer(req, nil)
@@ -1138,7 +1139,7 @@ func TestDelivery_PullOfAConnectionThatDoesNotReadIsAnsweredInTime(t *testing.T)
 	req := cl.pull(s, func(p *protocol.Pull) { p.WaitMs = 500 })
 	r.turn()
 	cl.wantAnswer(req, errNoAnswer)
-	if cl.outstanding > OutboundPause+100_000 {
+	if cl.outstanding > port.OutboundPause+100_000 {
 		t.Fatalf("%d bytes are outstanding", cl.outstanding)
 	}
 	r.pass(time.Second)

@@ -4,6 +4,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -15,54 +17,69 @@ const (
 	isolatedText    = "this node has lost its leader, so its data may be outdated: use another node"
 )
 
-// onFetch checks a FETCH and hands it to the fetcher.
-func (d *Loop) onFetch(r *Request, m *protocol.Fetch) {
-	p := d.readable(r, m.TopicID, m.Incarnation, m.Partition, m.Accept)
-	if p == nil {
-		return
+// onRead starts a FETCH that was given as values. Only a leader serves those.
+func (d *Loop) onRead(r *port.Read) {
+	if !d.s.state.serving() {
+		r.Sink.Fail(0, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+	} else if refusal := d.startFetch(r.Sink, nil, 0, &r.Fetch); refusal != nil {
+		r.Sink.Fail(0, refusal.Code, refusal.Text)
+	}
+}
+
+// startFetch hands a FETCH to the fetcher, or returns why not. client is nil unless the FETCH came as a frame.
+func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *protocol.Fetch) *port.Refusal {
+	p, refusal := d.readable(client, m.TopicID, m.Incarnation, m.Partition, m.Accept)
+	if refusal != nil {
+		return refusal
 	}
 	atEnd := m.Start != protocol.FetchFromSequence || wal.Sequence(max(m.Position, 1)) > p.Last
 	if frozen := d.s.state.Frozen; frozen != "" && atEnd && m.Accept == protocol.NodeLeading {
-		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, frozen) // without a quorum, this node cannot know where the partition ends
-		return
+		// Without a quorum, this node cannot know where the partition ends.
+		return port.Refused(protocol.CodeReadOnlyDegraded, frozen)
 	}
 	wait := min(time.Duration(m.WaitMs)*time.Millisecond, d.s.cfg.PollMaxWait)
-	d.fetcher.Start(d.host.FetchConn(r.Client), r.Req, m, &p.Partition, d.real+wait)
+	d.fetcher.Start(sink, req, m, &p.Partition, d.real+wait)
+	return nil
 }
 
-// readable returns the partition that a read without a group names, or refuses the request and returns nil. accept is the least current role
-// that the client takes.
-func (d *Loop) readable(r *Request, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole) *partition {
-	refuse := func(code protocol.ErrorCode, text string) { d.answerErr(r.Client, r.Req, r.Op, code, text) }
+// readable returns the partition that a read without a group names, or why it cannot be read. accept is the least
+// current role that the client takes.
+func (d *Loop) readable(
+	client Client, topic uint32, incarnation uint64, id uint16, accept protocol.NodeRole,
+) (*partition, *port.Refusal) {
 	st := &d.s.state
 	role, _ := d.s.cfg.Replica.Role()
-	t, ok := d.host.Topic(uint16(topic))
-	ok = ok && t.Name != TimerTopic && topic <= math.MaxUint16 && (incarnation == protocol.UnknownIncarnation || incarnation == t.Incarnation)
+	t, ok := d.topics.Registry().Topic(uint16(topic))
+	unnamed := incarnation == protocol.UnknownIncarnation
+	ok = ok && t.Name != TimerTopic && topic <= math.MaxUint16 && (unnamed || incarnation == t.Incarnation)
 	switch {
 	case !d.servesReads():
-		refuse(protocol.CodeCatchupRequired, NotReadableText)
+		return nil, port.Refused(protocol.CodeCatchupRequired, NotReadableText)
 	case role == protocol.NodeIsolated && accept == protocol.NodeFollowing:
-		refuse(protocol.CodeCatchupRequired, isolatedText)
+		return nil, port.Refused(protocol.CodeCatchupRequired, isolatedText)
 	case st.Quarantined:
-		refuse(protocol.CodeMetadataQuarantined, "")
-	case st.Standby && (!ok || d.host.JournalIncarnation(d.journal, t.ID) != t.Incarnation): // each journal follows at its own pace
-		refuse(protocol.CodeCatchupRequired, UnknownHereText)
-	case !ok && st.Frozen != "": // another leader may have created it
-		refuse(protocol.CodeReadOnlyDegraded, st.Frozen)
+		return nil, port.Refused(protocol.CodeMetadataQuarantined, "")
+	case st.Standby && (!ok || d.host.JournalIncarnation(d.journal, t.ID) != t.Incarnation):
+		return nil, port.Refused(protocol.CodeCatchupRequired, UnknownHereText) // each journal follows at its own pace
+	case !ok && st.Frozen != "":
+		return nil, port.Refused(protocol.CodeReadOnlyDegraded, st.Frozen) // another leader may have created it
 	case !ok:
-		refuse(protocol.CodeUnknownTopic, "the topic was deleted or never existed; look it up again")
-	case incarnation == protocol.UnknownIncarnation && d.host.RefuseStale(t.ID, r.Client, r.Req, r.Op):
-	case d.host.RefuseShare(t.ID, r.Client, r.Req, r.Op):
-	case id >= t.Partitions:
-		refuse(protocol.CodeUnknownPartition, "")
-	default:
-		p := d.partition(t.ID, id)
-		if !p.damaged {
-			return p
-		}
-		refuse(protocol.CodeInternal, faultText(p, p.begin(), wal.ErrCorrupt))
+		return nil, port.Refused(protocol.CodeUnknownTopic, "the topic was deleted or never existed; look it up again")
+	case unnamed && port.IsStale(t, client):
+		return nil, port.Refused(protocol.CodeMutationFenced, port.StaleIDText)
 	}
-	return nil
+	if err := port.CheckShare(t.Route, client); err != nil {
+		code, _ := protocol.CodeOf(err)
+		return nil, port.Refused(code, port.ErrorText(err, code))
+	}
+	if id >= t.Partitions {
+		return nil, port.Refused(protocol.CodeUnknownPartition, "")
+	}
+	p := d.partition(t.ID, id)
+	if p.damaged {
+		return nil, port.Refused(protocol.CodeInternal, faultText(p, p.begin(), wal.ErrCorrupt))
+	}
+	return p, nil
 }
 
 // servesReads reports whether the loop's partitions may be read. A leader has checks of its own.

@@ -116,7 +116,7 @@ func (s *Service) GroupCreated(group, topic uint16, policy protocol.StartPolicy)
 
 // openGroup makes a group's readers: a broadcast group's are those of its members.
 func (s *Service) openGroup(m *metadata.Group) {
-	if _, ok := s.cfg.Host.Topic(m.Topic); !ok {
+	if _, ok := s.cfg.Topics.Topic(m.Topic); !ok {
 		s.cfg.Logger.Error("the group's topic is missing; not serving the group", logevent.GroupTopicMissing.Attr(), slog.Int("group", int(m.ID)), slog.Int("topic", int(m.Topic)))
 		return
 	}
@@ -145,7 +145,7 @@ func (s *Service) openGroup(m *metadata.Group) {
 // openSet makes readers. A cursor that the ledger does not have starts where the policy says: it is new, or the broker died
 // before its START was on record, when nothing can have been delivered yet and no member has been let in.
 func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.StartPolicy) {
-	t, ok := s.cfg.Host.Topic(g.topic)
+	t, ok := s.cfg.Topics.Topic(g.topic)
 	if !ok {
 		return
 	}

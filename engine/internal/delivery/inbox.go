@@ -4,16 +4,16 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 // intake is a loop's inbox. Any goroutine may call the exported methods of Loop in this file.
 type intake struct {
-	inbox *mpsc.Queue[event]
-	spare []event
-	// queuedRequests and queuedBytes count the requests in the inbox. Other events are bounded where they come from.
-	queuedRequests, queuedBytes atomic.Int64
+	inbox   *mpsc.Queue[event]
+	spare   []event
+	backlog port.Backlog
 	// freeing: an evFreeMemory is queued.
 	freeing atomic.Bool
 }
@@ -37,7 +37,7 @@ const (
 
 type event struct {
 	kind     eventKind
-	requests *requestBatch
+	requests *port.Batch
 	round    *wal.Round
 	number   wal.RoundNumber
 	read     *wal.ReadRequest
@@ -61,6 +61,12 @@ type Inbox interface {
 // Inbox returns the loop's inbox.
 func (d *Loop) Inbox() Inbox { return d.inbox }
 
+// Submit queues a batch of requests; see port.Inboxes.
+func (d *Loop) Submit(b *port.Batch) (lend bool) {
+	_, lend = port.Submit(d.inbox, &d.backlog, event{kind: evRequests, requests: b}, b, true)
+	return lend
+}
+
 // CommitRound queues a committed round, with one reference, without waking the loop. It reports whether somebody waits for the round.
 func (d *Loop) CommitRound(r *wal.Round) (urgent bool) {
 	urgent = slices.ContainsFunc(r.Entries, func(e wal.Entry) bool { return e.Stream.Kind != wal.Messages })
@@ -83,7 +89,7 @@ func (d *Loop) FreeMemory() {
 	}
 }
 
-// Writable reports that a client's outstanding bytes fell below OutboundPause.
+// Writable reports that a client's outstanding bytes fell below port.OutboundPause.
 func (d *Loop) Writable(c Client) { d.inbox.Push(event{kind: evWritable, client: c}) }
 
 // Interrupt ends a client's waiting PULLs. The loop must be the client's Home, so that the PULLs come first.
@@ -168,7 +174,12 @@ func (d *Loop) written(n wal.RoundNumber) {
 func (s *Service) Round(journal int, r *wal.Round) { s.loops[journal].round(r) }
 
 // Request handles a request that came through the coordinator. payload is borrowed.
-func (s *Service) Request(r *Request, payload []byte) { s.route(r, payload).request(r, payload) }
+func (s *Service) Request(r *Request, payload []byte) {
+	s.loops[s.layout.LoopOf(r.Client, r.Op, payload)].request(r, payload)
+}
+
+// Read starts a read that came through the coordinator.
+func (s *Service) Read(r *port.Read) { s.loopOf(uint16(r.Fetch.TopicID), r.Fetch.Partition).onRead(r) }
 
 // Interrupt is Loop.Interrupt for PULLs that came through the coordinator.
 func (s *Service) Interrupt(c Client) { s.Home(c).interrupt(c) }

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -55,7 +56,7 @@ type ledgerLog struct {
 	proposed container.Deque[proposed]
 	gathered int
 	// writes are proposed and neither committed nor refused, in order. They share the numbering of proposal.
-	writes []*Write
+	writes []*port.Write
 
 	position     wal.Sequence // the last record folded
 	sinceBytes   int          // folded since the last checkpoint

@@ -3,11 +3,13 @@ package delivery
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -23,6 +25,7 @@ import (
 type Loop struct {
 	s       *Service
 	host    Host
+	topics  *port.Topics
 	log     *slog.Logger
 	journal int
 	intake
@@ -38,6 +41,8 @@ type Loop struct {
 	parcels timerStore
 	txns    *transactions
 	latency latency
+	// writeRefused is bound once, so that a write allocates nothing.
+	writeRefused func(*port.Write, *port.Refusal)
 
 	parts      partitionTable
 	tail       logread.Tail
@@ -63,16 +68,16 @@ type turnTime struct {
 	wallMs    uint64
 }
 
-// topicSource is the part of Host that looks up and creates topics.
-type topicSource interface {
-	Topic(id uint16) (Topic, bool)
-	EnsureTopic(name string, partitions uint16, done func(topic uint16, err error))
+// topicSource looks up topics and creates the broker's own.
+type topicSource struct {
+	*port.Topics
+	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error)) // see Host
 }
 
 // tableWriter reads and writes the keyed tables of a journal's ledger.
 type tableWriter interface {
 	Table(id ledger.TableID) *ledger.Table
-	Write(w *Write) error
+	Write(w *port.Write) error
 }
 
 // coldReads is the state of the reads from disk for consumers.
@@ -120,7 +125,7 @@ func newLoop(s *Service, journal int) *Loop {
 	// However many loops there are, one partition can still reach ledger.MaxDeferred.
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
-		s: s, host: cfg.Host, log: cfg.Logger, journal: journal, tailBudget: cfg.TailBytes / int64(n),
+		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal, tailBudget: cfg.TailBytes / int64(n),
 		ledger: newLedgerLog(journal, cfg.Seed, room),
 		pause:  pauseRequest{paused: &s.paused, summon: cfg.Host.Summon},
 		ids:    deliveryIDs{shared: &s.deliveryIDs, state: &s.state},
@@ -129,8 +134,9 @@ func newLoop(s *Service, journal int) *Loop {
 	d.coldLimit = int64(max(coldBudget/n, minColdBudget))
 	d.reads = storeReads{store: cfg.Store, done: d.queueRead, pending: make(map[uint64]*coldRead)}
 	d.scans = scanner{parts: &d.parts, reads: &d.reads}
+	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.letters = deadLetters{
-		journal: journal, journals: n, log: d.log, clock: &d.turnTime, topics: cfg.Host, partition: s.partition,
+		journal: journal, journals: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
 		groups: s.groups, ledger: d.ledger, proposer: cfg.Log, unflushed: &d.unflushed, reads: &d.reads,
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
 		proposed: make(map[letterKey]*deadLetter), proposal: uint64(journal),
@@ -145,10 +151,13 @@ func newLoop(s *Service, journal int) *Loop {
 		indexes: dueIndexes{budget: max(limits.indexKeys/n, limits.indexKeys/4)},
 	}
 	d.parcels = timerStore{
-		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: cfg.Host,
+		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
 		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: d, reads: &d.reads, scans: &d.scans,
 	}
 	d.fetcher.Read = d.readForFetch
+	d.writeRefused = func(w *port.Write, r *port.Refusal) {
+		d.Do(func() { d.endWrite(slices.Index(d.ledger.writes, w), r) })
+	}
 	d.searches.init(d)
 	d.txns = newTransactions(d)
 	return d
@@ -186,7 +195,7 @@ func (d *Loop) Step() time.Duration {
 	next, proposed := d.takeTurn()
 	d.s.gate.RUnlock()
 	// A flush may write to the disk on this thread, which a pause must not wait for.
-	if one, ok := d.s.cfg.Log.(journalLog); ok && proposed == (unflushed{own: true}) {
+	if one, ok := d.s.cfg.Log.(port.JournalLog); ok && proposed == (unflushed{own: true}) {
 		one.FlushJournal(d.journal)
 	} else if proposed != (unflushed{}) {
 		d.s.cfg.Log.Flush()

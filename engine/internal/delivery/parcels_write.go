@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -88,8 +89,8 @@ func (ts *timerStore) drop(p *partition, matches func(*parcel) bool) bool {
 }
 
 // writeThen calls then with the outcome of w.
-func (ts *timerStore) writeThen(w *Write, then func(error)) {
-	w.Done = func(r *Refusal) {
+func (ts *timerStore) writeThen(w *port.Write, then func(error)) {
+	w.Done = func(r *port.Refusal) {
 		if r != nil {
 			then(r)
 		} else {
@@ -109,7 +110,7 @@ func (ts *timerStore) deleteGarbage(then func(error)) {
 		then(nil)
 		return
 	}
-	w := &Write{Essential: true}
+	w := &port.Write{Essential: true}
 	for _, key := range ts.garbage[:n] {
 		w.Changes.Delete(parcelTable, []byte(key))
 	}
@@ -130,9 +131,9 @@ func (ts *timerStore) writeParcel(pc *parcel, records []byte, then func(error)) 
 		then(errNoTimerTopic)
 		return
 	}
-	w := new(Write)
+	w := new(port.Write)
 	w.Changes.Put(parcelTable, key, pc.value())
-	w.Messages = []WriteMessage{{
+	w.Messages = []port.WriteMessage{{
 		Topic: ts.part.topic, Partition: ts.part.id, Incarnation: ts.incarnation,
 		Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
 	}}
@@ -163,7 +164,7 @@ type copyJob struct {
 // KeepDelayed prepares the trim that a store has found: it copies the delayed messages that have to stay. done gets the
 // beginnings that are safe then, which may be fewer or earlier. It is called during this pause or later on a loop.
 func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
-	t, _ := s.cfg.Host.Topic(e.Topic)
+	t, _ := s.cfg.Topics.Topic(e.Topic)
 	ts := &s.loopOf(e.Topic, e.Found[0].Partition).parcels
 	job := &copyJob{store: ts, topic: t, found: e.Found, done: done}
 	for _, b := range e.Found {

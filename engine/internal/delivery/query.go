@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -75,7 +76,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 	if q.skipsParcels(p) {
 		q.flags |= protocol.QueryFlagTimerStore
 	}
-	if t, _ := d.host.Topic(p.topic); t.Index {
+	if t, _ := d.topics.Topic(p.topic); t.Index {
 		q.flags |= protocol.QueryFlagIndexed
 		if q.search.Keys = (&wal.KeyLookup{Hash: wal.HashKey(q.Term)}); q.By == protocol.QueryByID {
 			q.search.Keys.Hash = wal.HashID(q.Term)
@@ -101,14 +102,16 @@ func (q *query) skipsParcels(p *partition) bool {
 // partition returns the partition to search, or responds with an error and returns nil.
 func (q *query) partition() *partition {
 	d, r := q.d, &q.request
-	if r.Client.Outstanding() > OutboundPause {
+	if r.Client.Outstanding() > port.OutboundPause {
 		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeBackpressure, "the connection has unread data; read it before the next QUERY")
 		return nil
 	}
 	if st := &d.s.state; st.Standby || st.Frozen != "" {
 		q.flags |= protocol.QueryFlagStale
 	}
-	return d.readable(r, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
+	p, refusal := d.readable(r.Client, q.TopicID, q.Incarnation, q.Partition, protocol.NodeIsolated)
+	d.refuseRead(r, refusal)
+	return p
 }
 
 // visit compares a message itself: the index only has hashes.
@@ -159,7 +162,7 @@ func (q *query) respond(err error) {
 	if q.count > 0 {
 		m := protocol.Records{TopicID: q.TopicID, Partition: q.Partition}
 		d.frame = m.AppendHeader(d.frame[:0], len(q.records))
-		d.host.PushValue(r.Client, d.frame, q.records, collected{})
+		r.Client.PushValue(d.frame, q.records, collected{})
 	}
 	result := protocol.QueryResult{Flags: q.flags, Next: uint64(s.From), To: uint64(s.To), Scanned: s.Scanned}
 	d.frame = result.AppendOK(d.frame[:0])

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -117,7 +118,7 @@ func (w *deliveryRun) run(steps int) {
 		case k < 20:
 			size := w.rnd.IntN(300)
 			if w.rnd.IntN(10) == 0 {
-				size = ZeroCopyMin + w.rnd.IntN(5000)
+				size = port.ZeroCopyMin + w.rnd.IntN(5000)
 			}
 			w.publish(uint16(w.rnd.IntN(3)), make([]byte, size))
 		case k < 30:

@@ -2,12 +2,13 @@ package delivery
 
 import (
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 // storeReads starts a loop's reads from the store and tracks those in flight. Loop.readDone takes the results.
 type storeReads struct {
-	store   Store
+	store   port.Store
 	done    func(*wal.ReadRequest) // bound once, so that a read allocates nothing
 	parcels wal.StreamID           // the journal's partition of TimerTopic, once there are parcels
 	pending map[uint64]*coldRead   // by tag

@@ -109,7 +109,7 @@ func (s *Service) Recovered() {
 // matchTopics drops the recovered partitions of deleted topics and marks those of dead-letter topics.
 func (d *Loop) matchTopics() {
 	for id, parts := range d.parts {
-		t, ok := d.host.Topic(uint16(id))
+		t, ok := d.topics.Topic(uint16(id))
 		if !ok {
 			d.parts.forget(uint16(id))
 			continue

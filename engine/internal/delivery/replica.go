@@ -41,21 +41,3 @@ func (r *Replica) Role() (role protocol.NodeRole, readable bool) {
 	}
 	return protocol.NodeFollowing, false
 }
-
-// IsRead reports whether a node that does not lead may serve a request. Clients ask for that explicitly, except with QUERY and ROUTE, because they
-// find the leader by being refused elsewhere. A malformed request is no read.
-func IsRead(op protocol.Op, payload []byte) bool {
-	switch op {
-	case protocol.OpFetch:
-		var m protocol.Fetch
-		return m.Decode(payload) == nil && m.Accept != protocol.NodeLeading
-	case protocol.OpDeclare:
-		var m protocol.Declare
-		return m.Decode(payload) == nil && m.Flags == protocol.DeclareFlagLocate
-	case protocol.OpSub:
-		var m protocol.Sub
-		return m.Decode(payload) == nil && m.Flags&protocol.SubFlagFollower != 0
-	default:
-		return op == protocol.OpQuery || op == protocol.OpRoute
-	}
-}

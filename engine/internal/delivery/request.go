@@ -4,11 +4,33 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// request handles a request for which Handles is true. payload is borrowed.
+// requests handles a batch from the inbox.
+func (d *Loop) requests(b *port.Batch) {
+	for i := range b.Requests {
+		r := &b.Requests[i]
+		if payload := b.Payload(r); d.s.state.serving() || port.IsRead(r.Op, payload) {
+			d.request(r, payload)
+		} else {
+			d.answerErr(r.Client, r.Req, r.Op, protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+		}
+	}
+	for i := range b.Reads {
+		d.onRead(&b.Reads[i])
+	}
+	d.backlog.Done(b)
+}
+
+// settles reports whether requests with op need a commit.
+func settles(op protocol.Op) bool {
+	return op == protocol.OpAck || op == protocol.OpNack || op == protocol.OpAckRanges
+}
+
+// request handles one request. payload is borrowed.
 func (d *Loop) request(r *Request, payload []byte) {
 	if st := &d.s.state; (st.Failed != "" || st.Frozen != "") && settles(r.Op) {
 		d.answerErr(r.Client, r.Req, r.Op, protocol.CodeReadOnlyDegraded, cmp.Or(st.Failed, st.Frozen))
@@ -27,7 +49,7 @@ func (d *Loop) request(r *Request, payload []byte) {
 	case protocol.OpFetch:
 		var m protocol.Fetch
 		if err = m.Decode(payload); err == nil {
-			d.onFetch(r, &m)
+			d.refuseRead(r, d.startFetch(frameSink{r.Client, &d.frame}, r.Client, r.Req, &m))
 		}
 	case protocol.OpQuery:
 		err = d.onQuery(r, payload)

@@ -11,17 +11,9 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// levelHost is a rig at a given feature level.
-type levelHost struct {
-	Host
-	level feature.Level
-}
-
-func (h levelHost) FeatureLevel() feature.Level { return h.level }
-
 func newTimerRigAt(t testing.TB, level feature.Level) *timerRig {
 	r := newTimerRig(t)
-	r.opts.Host = levelHost{r.rig, level}
+	r.level = level
 	r.crash()
 	return r
 }

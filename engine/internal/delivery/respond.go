@@ -1,6 +1,9 @@
 package delivery
 
-import "github.com/mortarmq/mortarmq/protocol"
+import (
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/protocol"
+)
 
 // responder completes requests and flushes each connection once per turn.
 type responder struct {
@@ -63,4 +66,17 @@ func (x *responder) answerNow(a *answer, code protocol.ErrorCode, text string) {
 		return
 	}
 	x.answerOK(a.client, a.req, a.op)
+}
+
+// refuseRead responds with refusal unless it is nil. A stale topic id closes the connection; see Topic.RefuseStale.
+func (x *responder) refuseRead(r *Request, refusal *port.Refusal) {
+	switch {
+	case refusal == nil:
+	case refusal.Code == protocol.CodeMutationFenced:
+		x.frame = protocol.AppendErr(x.frame[:0], refusal.Code, r.Op, refusal.Text)
+		r.Client.CompleteLast(r.Req, x.frame)
+		r.Client.Flush()
+	default:
+		x.answerErr(r.Client, r.Req, r.Op, refusal.Code, refusal.Text)
+	}
 }

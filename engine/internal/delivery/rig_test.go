@@ -11,9 +11,10 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
@@ -33,7 +34,7 @@ type rig struct {
 	opts    Config
 	s       *Service
 	d       *Loop
-	topics  map[uint16]Topic
+	level   feature.Level
 	trouble string
 	meta    *metadata.State
 	pool    *ring.Pool
@@ -49,6 +50,7 @@ type rig struct {
 
 // fakeJournal takes proposals and commits them in rounds.
 type fakeJournal struct {
+	port.Log  // for the methods that delivery does not call
 	number    wal.RoundNumber
 	sequence  wal.Sequence // of the ledger
 	proposals []wal.Record
@@ -84,15 +86,16 @@ func (j *fakeJournal) ProposeLedger(_ int, proposal uint64, value []byte) error 
 
 // fakeStore holds the messages that are on disk, and the reads that were asked for.
 type fakeStore struct {
-	records   map[uint16][]wal.Record // by partition
-	letters   map[uint16][]wal.Record // stored dead letters, by topic
-	oldest    wal.Sequence
-	until     wal.Sequence // the last one on disk; 0: all are
-	reads     []*wal.ReadRequest
-	done      int
-	err       error
-	snapshots [][]byte
-	position  uint64
+	port.Store                         // for the methods that delivery does not call
+	records    map[uint16][]wal.Record // by partition
+	letters    map[uint16][]wal.Record // stored dead letters, by topic
+	oldest     wal.Sequence
+	until      wal.Sequence // the last one on disk; 0: all are
+	reads      []*wal.ReadRequest
+	done       int
+	err        error
+	snapshots  [][]byte
+	position   uint64
 }
 
 func (s *fakeStore) Read(_ int, req *wal.ReadRequest) { s.reads = append(s.reads, req) }
@@ -115,12 +118,13 @@ func newRig(t testing.TB, partitions uint16, adjust func(*Config)) *rig {
 	r := &rig{
 		t: t, now: time.Second, wallMs: 1_700_000_000_000, epoch: rigEpoch,
 		pool: ring.NewPool(1 << 30), journal: &fakeJournal{}, store: &fakeStore{records: map[uint16][]wal.Record{}, letters: map[uint16][]wal.Record{}},
-		meta: metadata.NewState(),
+		meta: metadata.NewState(), level: tablesLevel,
 	}
 	r.opts = Config{
-		Host: r, Log: r.journal, Store: r.store, Logger: slog.New(slog.DiscardHandler), Place: func(uint16, uint16) int { return 0 }, Sleepers: []Sleeper{r},
+		Host: r, Log: r.journal, Store: r.store, Logger: slog.New(slog.DiscardHandler), Place: func(uint16, uint16) int { return 0 }, Sleepers: []port.Sleeper{r},
 		Lease: 30 * time.Second, MaxAttempts: 5, DrainTime: drainTime, PollMaxWait: 5 * time.Second, MaxOpen: ledger.DefaultMaxOpen, TailBytes: 64 << 20, Seed: 1,
 	}
+	r.opts.Topics = port.NewTopics(func() (id [16]byte) { return id }, func(uint16) uint64 { return 0 })
 	if adjust != nil {
 		adjust(&r.opts)
 	}
@@ -149,36 +153,34 @@ func (r *rig) start() {
 	r.publishTopics()
 }
 
-// publishTopics has Topic show what the metadata says.
-func (r *rig) publishTopics() {
-	r.topics = map[uint16]Topic{}
-	for _, t := range r.meta.Topics() {
-		r.topics[t.ID] = Topic{ID: t.ID, Partitions: t.Partitions, Name: t.Name}
+// publishTopics publishes the rig's metadata, after changes that only the registry sees, at the rig's feature level.
+func (r *rig) publishTopics(changes ...metadata.Mutation) {
+	meta, err := metadata.DecodeSnapshot(r.meta.AppendSnapshot(nil))
+	if r.level > 1 {
+		changes = append(changes, &metadata.FeatureLevel{Level: uint16(r.level)})
 	}
+	for _, m := range changes {
+		if err == nil {
+			err = meta.Apply(meta.MutationID()+1, uint32(r.epoch), m)
+		}
+	}
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.opts.Topics.Load(meta)
 }
 
 // The rig is the service's Host and Sleeper.
 
-func (r *rig) Topic(id uint16) (Topic, bool)       { t, ok := r.topics[id]; return t, ok }
 func (*rig) JournalIncarnation(int, uint16) uint64 { return 0 }
-
-func (r *rig) RefuseShare(uint16, Client, uint64, protocol.Op) bool { return false }
-func (r *rig) RefuseStale(uint16, Client, uint64, protocol.Op) bool { return false }
-func (r *rig) PushOwned(c Client, frames []byte, owner Releaser) {
-	c.(*fakeClient).PushOwned(frames, owner)
-}
-func (r *rig) PushValue(c Client, head, value []byte, owner Releaser) {
-	c.(*fakeClient).PushValue(head, value, owner)
-}
-func (r *rig) FetchConn(Client) logread.Conn { panic("the rig sends no FETCH") }
-func (r *rig) Summon()                       {}
-func (r *rig) ReadDone(*wal.ReadRequest)     { panic("the fake store answers by itself") }
-func (r *rig) Troubled(text string)          { r.trouble = text }
-func (r *rig) CannotFollow(_ int, err error) { r.t.Error(err) }
-func (r *rig) Meta() *metadata.State         { return r.meta }
-func (r *rig) Writable() error               { return nil }
-func (r *rig) Wake()                         {}
-func (r *rig) Sleep(time.Duration)           {}
+func (r *rig) Summon()                             {}
+func (r *rig) ReadDone(*wal.ReadRequest)           { panic("the fake store answers by itself") }
+func (r *rig) Troubled(text string)                { r.trouble = text }
+func (r *rig) CannotFollow(_ int, err error)       { r.t.Error(err) }
+func (r *rig) Meta() *metadata.State               { return r.meta }
+func (r *rig) Writable() error                     { return nil }
+func (r *rig) Wake()                               {}
+func (r *rig) Sleep(time.Duration)                 {}
 
 // EnsureTopic creates dead-letter topics at once.
 func (r *rig) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
@@ -393,22 +395,23 @@ func (r *rig) addGroup(id uint16, policy protocol.StartPolicy) {
 
 // fakeClient is a connection that keeps what it is sent.
 type fakeClient struct {
-	rig     *rig
-	id      uint64
-	answers map[uint64][]byte // by request
-	req     uint64
-	in      []byte // pushed
-	msgs    []protocol.Msg
-	errs    []protocol.ErrFrame
-	flushes int
-	pushes  int
-	bytes   int
-	pulls   atomic.Int32
-	last    uint64 // the request whose answer closes the connection
+	port.Client // for the methods that delivery does not call
+	rig         *rig
+	id          uint64
+	answers     map[uint64][]byte // by request
+	req         uint64
+	in          []byte // pushed
+	msgs        []protocol.Msg
+	errs        []protocol.ErrFrame
+	flushes     int
+	pushes      int
+	bytes       int
+	pulls       atomic.Int32
+	last        uint64 // the request whose answer closes the connection
 	// stuck: the socket takes nothing; what is pushed stays outstanding, with the memory that it lies in.
 	stuck       bool
 	outstanding int
-	owned       []Releaser
+	owned       []port.Releaser
 	counting    bool // only count
 	drains      bool // what is outstanding leaves while more is pushed
 	values      int  // pushed without a copy
@@ -450,18 +453,18 @@ func (c *fakeClient) Push(frames []byte) {
 	}
 }
 
-func (c *fakeClient) PushOwned(frames []byte, owner Releaser) {
+func (c *fakeClient) PushOwned(frames []byte, owner port.Releaser) {
 	c.Push(frames)
 	c.keep(owner)
 }
 
-func (c *fakeClient) PushValue(head, value []byte, owner Releaser) {
+func (c *fakeClient) PushValue(head, value []byte, owner port.Releaser) {
 	c.values++
 	c.Push(append(bytes.Clone(head), value...))
 	c.keep(owner)
 }
 
-func (c *fakeClient) keep(owner Releaser) {
+func (c *fakeClient) keep(owner port.Releaser) {
 	if c.stuck {
 		c.owned = append(c.owned, owner)
 		return

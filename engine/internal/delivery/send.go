@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -435,10 +436,10 @@ func (d *Loop) sendMsg(con *consumer, rd *reader, seq ledger.Sequence, attempt u
 
 // sendFrame queues a frame in two pieces. A large body with an owner is sent from where it lies; everything else is copied.
 func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) {
-	if owner != nil && len(body) >= ZeroCopyMin {
+	if owner != nil && len(body) >= port.ZeroCopyMin {
 		d.flushOut(con)
 		owner.Retain()
-		d.host.PushValue(con.sub.Client, head, body, owner)
+		con.sub.Client.PushValue(head, body, owner)
 		d.flushLater(con.sub.Client)
 		return
 	}
@@ -452,13 +453,13 @@ func (d *Loop) sendFrame(con *consumer, head, body []byte, owner logread.Owner) 
 }
 
 // full tells whether the consumer's connection has enough to send. What was gathered is pushed before the question is
-// settled: Writable follows only if the connection itself has seen more than OutboundPause.
+// settled: Writable follows only if the connection itself has seen more than port.OutboundPause.
 func (d *Loop) full(con *consumer) bool {
 	client := con.sub.Client
-	if d.out != nil && client.Outstanding()+len(d.out.b) > OutboundPause {
+	if d.out != nil && client.Outstanding()+len(d.out.b) > port.OutboundPause {
 		d.flushOut(con)
 	}
-	return client.Outstanding() > OutboundPause
+	return client.Outstanding() > port.OutboundPause
 }
 
 // flushOut pushes the frames that were gathered for a consumer.
@@ -471,7 +472,7 @@ func (d *Loop) flushOut(con *consumer) {
 		client.Push(d.out.b)
 		d.out.b = d.out.b[:0]
 	} else {
-		d.host.PushOwned(client, d.out.b, d.out)
+		client.PushOwned(d.out.b, d.out)
 		d.out = nil
 	}
 	d.flushLater(client)

@@ -21,20 +21,21 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
 // Config configures a Service. Every field but Replica is required.
 type Config struct {
 	Host   Host
-	Log    Log
-	Store  Store
+	Topics *port.Topics
+	Log    port.Log
+	Store  port.Store
 	Clock  *Clock
 	Logger *slog.Logger
-	// Place returns the journal of a partition.
-	Place func(topic, partition uint16) int
+	Place  port.Placement
 	// Sleepers has an element for each journal. Loops that are driven by Step may share one.
-	Sleepers []Sleeper
+	Sleepers []port.Sleeper
 
 	// Lease and MaxAttempts apply to groups without settings of their own.
 	Lease       time.Duration
@@ -69,8 +70,9 @@ func (st *State) serving() bool { return !st.Standby && !st.Detached }
 
 // Service is the delivery loops of a broker and what they share.
 type Service struct {
-	cfg   Config
-	loops []*Loop
+	cfg    Config
+	layout port.Layout
+	loops  []*Loop
 
 	// gate is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
 	gate        sync.RWMutex
@@ -97,6 +99,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, groups: make(groupTable), clients: make(map[uint64][]*Subscription)}
 	s.txProducers = newTxProducers()
+	s.layout = port.Layout{Journals: len(cfg.Sleepers), Place: cfg.Place}
 	for journal := range cfg.Sleepers {
 		s.loops = append(s.loops, newLoop(s, journal))
 	}
@@ -105,6 +108,9 @@ func New(cfg Config) *Service {
 
 // Loops returns the loops, by journal. Any goroutine may call it.
 func (s *Service) Loops() []*Loop { return s.loops }
+
+// Home returns the loop for a client's requests that name no partition. Any goroutine may call it.
+func (s *Service) Home(c Client) *Loop { return s.loops[s.layout.Home(c)] }
 
 func (s *Service) loopOf(topic, partition uint16) *Loop {
 	return s.loops[s.cfg.Place(topic, partition)]

@@ -210,7 +210,7 @@ func (p *partition) removeReader(rd *reader) {
 func (d *Loop) partition(topic, id uint16) *partition {
 	p := d.parts.get(topic, id)
 	if p == nil {
-		t, ok := d.host.Topic(topic)
+		t, ok := d.topics.Topic(topic)
 		if (!ok || id >= t.Partitions) && !d.s.state.Standby {
 			return nil
 		}

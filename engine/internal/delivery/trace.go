@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -98,11 +99,14 @@ func (t *trace) parcelRead(c *wal.Chunk, err error) {
 func (t *trace) check() bool {
 	switch st := &t.s.state; {
 	case !st.serving():
-		t.refuse(protocol.CodeStaleLeaderEpoch, "this node does not lead the cluster")
+		t.refuse(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 	case st.Frozen != "": // another leader may have moved on
 		t.refuse(protocol.CodeReadOnlyDegraded, st.Frozen)
 	default:
-		t.part = t.s.loopOf(uint16(t.TopicID), t.Partition).readable(&t.request, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
+		d := t.s.loopOf(uint16(t.TopicID), t.Partition)
+		p, refusal := d.readable(t.request.Client, t.TopicID, t.Incarnation, t.Partition, protocol.NodeLeading)
+		d.refuseRead(&t.request, refusal)
+		t.part = p
 		return t.part != nil
 	}
 	return false
@@ -250,7 +254,7 @@ func (t *trace) findLetters(i int) {
 // message was stored: it still has an older letter, or as many of this partition as the cursor has written.
 func (t *trace) searchLetters(row *traceRow, p *partition, then func()) {
 	var letters uint64
-	source, _ := t.s.cfg.Host.Topic(t.part.topic)
+	source, _ := t.s.cfg.Topics.Topic(t.part.topic)
 	s := &logread.Search{Partition: &p.Partition, Stream: p.stream(), To: p.Last, Budget: t.budget}
 	if at := t.result.StoredAtMs; at > letterSkewMs {
 		s.SinceMs = at - letterSkewMs

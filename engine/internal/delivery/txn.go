@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -169,12 +170,12 @@ func (t *transactions) topicFor(r *Request, id uint32, incarnation uint64, parti
 	if !t.serves(r) {
 		return Topic{}, false
 	}
-	topic, ok := t.d.host.Topic(uint16(id))
+	topic, ok := t.d.topics.Topic(uint16(id))
 	switch {
 	case !ok || id > math.MaxUint16 || incarnation != protocol.UnknownIncarnation && incarnation != topic.Incarnation:
 		t.refuse(r, protocol.CodeUnknownTopic, "the topic was deleted or never existed; deleting a topic rolls back its pending transactions")
-	case incarnation == protocol.UnknownIncarnation && t.d.host.RefuseStale(topic.ID, r.Client, r.Req, r.Op):
-	case t.d.host.RefuseShare(topic.ID, r.Client, r.Req, r.Op):
+	case incarnation == protocol.UnknownIncarnation && topic.RefuseStale(r.Client, r.Req, r.Op):
+	case t.d.topics.RefuseShare(&topic, r.Client, r.Req, r.Op):
 	case topic.Name[0] == '$':
 		t.refuse(r, protocol.CodeInvalidTopic, "topic names that begin with '$' are reserved for the broker: use another topic")
 	case partition >= topic.Partitions:
@@ -187,7 +188,7 @@ func (t *transactions) topicFor(r *Request, id uint32, incarnation uint64, parti
 
 // liveTopic returns the topic of a scope unless it was deleted.
 func (t *transactions) liveTopic(s *txScope) (Topic, bool) {
-	topic, ok := t.d.host.Topic(s.topic)
+	topic, ok := t.d.topics.Topic(s.topic)
 	return topic, ok && topic.Incarnation == s.incarnation
 }
 
@@ -222,23 +223,23 @@ func (t *transactions) onPrepare(r *Request, m *protocol.TxPrepare) {
 }
 
 // admit checks a new transaction, whose key is in t.key, against the rules and limits.
-func (t *transactions) admit(m *protocol.TxPrepare) *Refusal {
+func (t *transactions) admit(m *protocol.TxPrepare) *port.Refusal {
 	var err error
 	switch {
 	case len(m.Batch) > protocol.MaxTxBatchLen:
 		text := fmt.Sprintf("the message takes %d bytes; a transactional message is limited to %d", len(m.Batch), protocol.MaxTxBatchLen)
-		return &Refusal{Code: protocol.CodeBatchTooLarge, Text: text}
+		return &port.Refusal{Code: protocol.CodeBatchTooLarge, Text: text}
 	case len(t.open) >= maxPendingTx || t.bytes+len(t.key)+txPendingLen+len(m.Batch) > maxPendingTxBytes:
 		t.totals.Refused++
 		text := fmt.Sprintf("this shard has %d pending transactions of %d bytes, and the limits are %d and %d: commit or roll back some (mortarmq tx list)",
 			len(t.open), t.bytes, maxPendingTx, maxPendingTxBytes)
-		return &Refusal{Code: protocol.CodeTxLimit, Text: text}
+		return &port.Refusal{Code: protocol.CodeTxLimit, Text: text}
 	}
 	if err = protocol.ValidateGroup(m.Group); err == nil {
 		err = checkTxBatch(m.Batch)
 	}
 	if code, refused := protocol.CodeOf(err); refused {
-		return &Refusal{Code: code, Text: err.Error()}
+		return &port.Refusal{Code: code, Text: err.Error()}
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -92,7 +93,7 @@ func (t *transactions) check(tx *transaction) time.Duration {
 	for i := range group.producers {
 		p := group.producers[(first+i)%len(group.producers)]
 		c := p.client
-		if c.Outstanding() > OutboundPause {
+		if c.Outstanding() > port.OutboundPause {
 			continue
 		}
 		tx.turn++

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -83,7 +84,7 @@ func (t *transactions) moveLetters(now time.Duration) time.Duration {
 // letterTopic returns the dead-letter topic for tx if it is known. Otherwise it has the topic looked up or created.
 func (t *transactions) letterTopic(tx *transaction) (Topic, bool) {
 	l, name := &t.letters, protocol.DLQPrefix+tx.group
-	if topic, ok := t.d.host.Topic(l.topic); ok && topic.Name == name {
+	if topic, ok := t.d.topics.Topic(l.topic); ok && topic.Name == name {
 		return topic, true
 	}
 	if t.d.pause.Exclusive() {
@@ -111,15 +112,15 @@ func (t *transactions) letterFailed(tx *transaction, err error) {
 }
 
 // writeStep proposes one of the loop's own steps and calls then once it has committed.
-func (t *transactions) writeStep(w *Write, then func()) {
+func (t *transactions) writeStep(w *port.Write, then func()) {
 	t.letters.busy, w.Essential = true, true
-	w.Done = func(refusal *Refusal) { t.stepEnded(refusal, then) }
+	w.Done = func(refusal *port.Refusal) { t.stepEnded(refusal, then) }
 	if refusal := t.d.write(w); refusal != nil {
 		w.Done(refusal)
 	}
 }
 
-func (t *transactions) stepEnded(refusal *Refusal, then func()) {
+func (t *transactions) stepEnded(refusal *port.Refusal, then func()) {
 	l := &t.letters
 	if l.busy = false; refusal == nil {
 		then()
@@ -144,7 +145,7 @@ func (t *transactions) parkLot() {
 		l.lot, size = append(l.lot, tx), size+tx.size()
 		l.manifest = append(be.AppendUint16(be.AppendUint16(l.manifest, tx.checks), uint16(len(tx.key))), tx.key...)
 	}
-	w := &Write{Stalled: func(code protocol.ErrorCode, text string) {
+	w := &port.Write{Stalled: func(code protocol.ErrorCode, text string) {
 		for _, tx := range l.lot {
 			t.refuseWaiters(tx, code, text)
 		}
@@ -188,15 +189,15 @@ func (t *transactions) restoreLetters() error {
 func (t *transactions) storeLot(letters Topic) {
 	l, source, target := &t.letters, t.d, t.d.s.loopOf(letters.ID, 0)
 	key, manifest := []byte{'r', byte(source.journal)}, l.manifest
-	w := new(Write)
+	w := new(port.Write)
 	w.Changes.Put(txLetterTable, key, manifest)
 	for _, tx := range l.lot {
 		if topic, ok := t.liveTopic(&tx.txScope); ok { // deleting the topic discards the message
 			record := wal.Record{Flags: wal.FlagBatch, ProducerSeq: topic.Incarnation, Value: t.letterOf(tx, topic, be.Uint64(manifest))}
-			w.Messages = append(w.Messages, WriteMessage{Topic: letters.ID, Incarnation: letters.Incarnation, Record: record})
+			w.Messages = append(w.Messages, port.WriteMessage{Topic: letters.ID, Incarnation: letters.Incarnation, Record: record})
 		}
 	}
-	w.Done = func(refusal *Refusal) {
+	w.Done = func(refusal *port.Refusal) {
 		source.Do(func() { t.stepEnded(refusal, t.lotStored) })
 	}
 	l.busy = true
@@ -245,7 +246,7 @@ func withHeader(m batch.Message, name, value string) batch.Message {
 }
 
 func (t *transactions) closeLot() {
-	l, w := &t.letters, new(Write)
+	l, w := &t.letters, new(port.Write)
 	w.Changes.Delete(txLetterTable, txManifestKey)
 	for _, tx := range l.lot {
 		tx.putOutcome(&w.Changes, txDeadLettered)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -152,7 +154,7 @@ func TestTx_ARefusedCommitLeavesItPendingAndSparesTheOthers(t *testing.T) {
 	first, second := x.prepare(1), x.prepare(2)
 	spared, refused := x.end(first, protocol.TxCommit), x.end(second, protocol.TxCommit)
 	x.turn()
-	x.j.refuseFirst(&Refusal{protocol.CodeInternal, "quarantined", 1})
+	x.j.refuseFirst(&port.Refusal{protocol.CodeInternal, "quarantined", 1})
 	x.settle()
 	x.wantAnswer(spared, nil)
 	x.wantAnswer(refused, protocol.CodeInternal)
@@ -260,7 +262,7 @@ func (x *txRig) wantLetter(id protocol.TxID, checks uint16) {
 	var e deadletter.Envelope
 	value, err := e.Decode(letter.Value)
 	if err != nil || string(value) != "value" || e.Reason != deadletter.ReasonUndecided || e.Attempts != checks ||
-		x.topics[m.Topic].Name != "$dlq.checkout" || string(letter.Headers.Get(txHeader)) != id.String() {
+		x.meta.Topic(m.Topic).Name != "$dlq.checkout" || string(letter.Headers.Get(txHeader)) != id.String() {
 		x.t.Fatalf("topic %d got %q in %+v with headers %q: %v", m.Topic, value, e, letter.Headers, err)
 	}
 	if stats := x.s.TxStats(); stats.Pending != 0 {
@@ -301,7 +303,7 @@ func TestTx_StaysDecidableWithoutADeadLetterTopic(t *testing.T) {
 func TestTx_DeletingTheTopicRollsBack(t *testing.T) {
 	x := newTxRig(t)
 	x.prepare(1)
-	delete(x.topics, rigTopic)
+	x.publishTopics(&metadata.TopicDeleted{Topic: rigTopic})
 	x.s.TopicDeleted(rigTopic)
 	x.settle()
 	if stats := x.s.TxStats(); stats.Pending != 0 || stats.RolledBack != 1 {

@@ -3,6 +3,7 @@ package delivery
 import (
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -29,7 +30,7 @@ type txQueue struct {
 
 // txWrite is a Write and the transactions in it.
 type txWrite struct {
-	Write
+	port.Write
 	list  []*transaction
 	bytes int
 }
@@ -55,8 +56,8 @@ func (t *transactions) newWrite(q *txQueue) *txWrite {
 		q.spare[last], q.spare = nil, q.spare[:last]
 		return w
 	}
-	w := &txWrite{Write: Write{Essential: q.essential}}
-	w.Done = func(refusal *Refusal) { t.written(q, w, refusal) }
+	w := &txWrite{Write: port.Write{Essential: q.essential}}
+	w.Done = func(refusal *port.Refusal) { t.written(q, w, refusal) }
 	w.Stalled = func(code protocol.ErrorCode, text string) {
 		for _, tx := range w.list {
 			t.refuseWaiters(tx, code, text)
@@ -78,11 +79,13 @@ func (t *transactions) encode(w *txWrite, tx *transaction) {
 	}
 	// The record has no producer id, so it does not disturb the partition's deduplication windows.
 	record := wal.Record{Flags: wal.FlagBatch, DelayMs: tx.delayMs, Value: tx.batch()}
-	w.Messages = append(w.Messages, WriteMessage{tx.topic, tx.partition, tx.incarnation, record, sequenceAt})
+	w.Messages = append(w.Messages, port.WriteMessage{
+		Topic: tx.topic, Partition: tx.partition, Incarnation: tx.incarnation, Record: record, SequenceAt: sequenceAt,
+	})
 }
 
 // written follows a write that has committed or was refused.
-func (t *transactions) written(q *txQueue, w *txWrite, refusal *Refusal) {
+func (t *transactions) written(q *txQueue, w *txWrite, refusal *port.Refusal) {
 	message := -1
 	for _, tx := range w.list {
 		commits := tx.state == txEnding && tx.outcome == txCommitted
@@ -127,7 +130,7 @@ func (t *transactions) advance(tx *transaction) {
 }
 
 // revert takes a transaction back to its stored state after a refusal.
-func (t *transactions) revert(tx *transaction, refusal *Refusal) {
+func (t *transactions) revert(tx *transaction, refusal *port.Refusal) {
 	t.refuseWaiters(tx, refusal.Code, refusal.Text)
 	if tx.state == txPreparing {
 		t.remove(tx)

@@ -6,18 +6,16 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-func (r *rig) FeatureLevel() feature.Level { return tablesLevel }
-
 // writeJournal is a fakeJournal that takes writes. It accepts or refuses them when the test says so.
 type writeJournal struct {
 	*fakeJournal
-	queued   []*Write
-	messages []WriteMessage // of the accepted writes
+	queued   []*port.Write
+	messages []port.WriteMessage // of the accepted writes
 }
 
 func newWriteRig(t testing.TB) (*rig, *writeJournal) {
@@ -26,7 +24,7 @@ func newWriteRig(t testing.TB) (*rig, *writeJournal) {
 	return r, j
 }
 
-func (j *writeJournal) ProposeWrite(_ int, w *Write) bool {
+func (j *writeJournal) ProposeWrite(_ int, w *port.Write) bool {
 	j.queued = append(j.queued, w)
 	return true
 }
@@ -44,7 +42,7 @@ func (j *writeJournal) accept() {
 	j.queued = nil
 }
 
-func (j *writeJournal) refuseFirst(r *Refusal) {
+func (j *writeJournal) refuseFirst(r *port.Refusal) {
 	j.queued[0].Refuse(r)
 	j.queued = j.queued[1:]
 }
@@ -53,8 +51,8 @@ func TestWrite_EndsOnceAndSurvivesARestart(t *testing.T) {
 	r, j := newWriteRig(t)
 	var events []string
 	put := func(key string) error {
-		w := &Write{Stalled: func(protocol.ErrorCode, string) { events = append(events, key+" stalled") }}
-		w.Done = func(refusal *Refusal) {
+		w := &port.Write{Stalled: func(protocol.ErrorCode, string) { events = append(events, key+" stalled") }}
+		w.Done = func(refusal *port.Refusal) {
 			if _, stored := r.d.Table(3).Get([]byte(key)); stored != (refusal == nil) {
 				t.Errorf("%s: stored is %t, refusal is %v", key, stored, refusal)
 			}
@@ -72,7 +70,7 @@ func TestWrite_EndsOnceAndSurvivesARestart(t *testing.T) {
 		t.Errorf("a write without a quorum: error %v", err)
 	}
 	r.s.SetState(State{})
-	j.refuseFirst(&Refusal{protocol.CodeStorageHighWatermark, "", -1})
+	j.refuseFirst(&port.Refusal{protocol.CodeStorageHighWatermark, "", -1})
 	j.accept()
 	r.commit() // the round overtakes the refusal
 	if want := []string{"refused stalled", "kept stalled", "kept done", "refused done"}; !slices.Equal(events, want) {

@@ -19,22 +19,23 @@ const (
 	maxFetches          = 1 << 16
 	maxPartitionFetches = 1024
 	maxFetchReads       = 32
-	// gatherBelow is the size below which records from several rounds are copied into one frame instead of being sent from where they lie.
+	// gatherBelow is the size below which records from several rounds are copied together, not sent in place.
 	gatherBelow = 16 << 10
-	// fetchPause is how long a fetch waits for a read slot, for memory or for its connection to drain. After fetchGrace beyond its deadline
-	// it is answered without records.
+	// fetchPause is how long a fetch waits for a read slot, for memory or for its connection to drain. After
+	// fetchGrace beyond its deadline it ends without records.
 	fetchPause = time.Millisecond
 	fetchGrace = time.Second
 )
 
-// Conn is the client connection of a FETCH. Values must be comparable.
-type Conn interface {
-	// Respond completes a request and has the connection flushed. The frame is copied.
-	Respond(req uint64, frame []byte)
-	// Send queues head, which is copied, and records, which stay valid until owner is released.
-	Send(head, records []byte, owner interface{ Release() })
+// Sink receives the outcome of a FETCH: at most one Send or SendFile, and then Finish, or else Fail. Values must be
+// comparable, and are equal for the fetches of one connection.
+type Sink interface {
+	// Send passes records, which stay valid until owner is released.
+	Send(from wal.StreamID, records []byte, owner interface{ Release() })
 	// SendFile is Send for a range of a file. It is called only if SendsFiles is true.
-	SendFile(head []byte, file *wal.FileRange)
+	SendFile(from wal.StreamID, file *wal.FileRange)
+	Finish(req uint64, result protocol.FetchResult)
+	Fail(req uint64, code protocol.ErrorCode, text string)
 	SendsFiles() bool
 	// Congested reports whether the connection already has enough to send.
 	Congested() bool
@@ -54,11 +55,10 @@ type Fetcher struct {
 	reading []*fetch
 	now     time.Duration
 	wallMs  uint64
-	frame   []byte
 }
 
 type fetch struct {
-	conn     Conn
+	sink     Sink
 	req      uint64
 	part     *Partition
 	read     wal.ReadRequest // Stream, MaxBytes and the position, whether or not the store is asked
@@ -75,20 +75,19 @@ func (f *fetch) Moved(place int)      { f.place = place }
 func (x *Fetcher) Open() int { return x.open }
 
 // Start takes a request for p. It is served by the next Step, or waits for records until deadline.
-func (x *Fetcher) Start(conn Conn, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
+func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, deadline time.Duration) {
 	refusal := ""
 	switch {
 	case x.open >= maxFetches || len(p.fetches) >= maxPartitionFetches:
 		refusal = "too many FETCH requests are waiting; retry later"
-	case slices.ContainsFunc(p.fetches, func(f *fetch) bool { return f.conn == conn }):
+	case slices.ContainsFunc(p.fetches, func(f *fetch) bool { return f.sink == sink }):
 		refusal = "this connection already has a FETCH for the partition; wait for its response"
 	}
 	if refusal != "" {
-		x.frame = protocol.AppendErr(x.frame[:0], protocol.CodeBackpressure, protocol.OpFetch, refusal)
-		conn.Respond(req, x.frame)
+		sink.Fail(req, protocol.CodeBackpressure, refusal)
 		return
 	}
-	f := &fetch{conn: conn, req: req, part: p, deadline: deadline, read: wal.ReadRequest{
+	f := &fetch{sink: sink, req: req, part: p, deadline: deadline, read: wal.ReadRequest{
 		Stream:   wal.StreamID{Kind: wal.Messages, Topic: uint16(m.TopicID), Partition: m.Partition},
 		MaxBytes: int(min(max(m.MaxBytes, 1), wal.MaxReadBytes)),
 	}}
@@ -157,14 +156,14 @@ func (x *Fetcher) serve(f *fetch) {
 		x.sleep(f, f.deadline)
 	case r.From > p.Last:
 		x.finish(f, r.From)
-	case f.conn.Congested():
+	case f.sink.Congested():
 		x.retry(f)
 	case !r.ByTime && p.InTail(r.From):
 		x.sendTail(f)
 	case len(x.reading) >= cmp.Or(x.MaxReads, maxFetchReads):
 		x.retry(f)
 	default:
-		r.AllowFile = !r.ByTime && f.conn.SendsFiles()
+		r.AllowFile = !r.ByTime && f.sink.SendsFiles()
 		x.reading = append(x.reading, f)
 		x.Read(r)
 	}
@@ -204,7 +203,8 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 		file.Release()
 	case f.answered:
 	case errors.Is(err, wal.ErrCorrupt):
-		x.fail(f, protocol.CodeInternal, "the partition's files are damaged and are not served until repaired; see the broker's log")
+		x.fail(f, protocol.CodeInternal,
+			"the partition's files are damaged and are not served until repaired; see the broker's log")
 	case errors.Is(err, wal.ErrNoMemory):
 		x.retry(f)
 	case err != nil:
@@ -212,7 +212,8 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 	case file != nil:
 		r.From = max(r.From, file.First)
 		next := file.Last + 1
-		f.conn.SendFile(x.head(f, int(file.Length)), file)
+		x.count(int(file.Length))
+		f.sink.SendFile(r.Stream, file)
 		x.finish(f, next)
 	case chunk != nil && chunk.Last() < r.From: // a time before what retention has left
 		chunk.Release()
@@ -221,7 +222,7 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 	case chunk != nil:
 		r.From = max(r.From, chunk.First)
 		next := chunk.Last() + 1
-		f.conn.Send(x.head(f, len(chunk.Bytes())), chunk.Bytes(), chunk)
+		x.send(f, chunk.Bytes(), chunk)
 		x.finish(f, next)
 	case r.ByTime: // later than everything in the segments
 		r.ByTime, r.From = false, f.part.FirstSince(r.TimeMs)
@@ -249,7 +250,7 @@ func (x *Fetcher) sendTail(f *fetch) {
 	records, next := hit.take(max(limit, hit.Size))
 	if len(records) >= gatherBelow {
 		hit.Owner.Retain()
-		f.conn.Send(x.head(f, len(records)), records, hit.Owner)
+		x.send(f, records, hit.Owner)
 		x.finish(f, next)
 		return
 	}
@@ -258,34 +259,37 @@ func (x *Fetcher) sendTail(f *fetch) {
 		p.Find(&pos, next, &hit)
 		records, next = hit.take(limit - len(buf.B))
 	}
-	f.conn.Send(x.head(f, len(buf.B)), buf.B, (*gathered)(buf))
+	x.send(f, buf.B, (*gathered)(buf))
 	x.finish(f, next)
 }
 
-func (x *Fetcher) head(f *fetch, length int) []byte {
+func (x *Fetcher) send(f *fetch, records []byte, owner interface{ Release() }) {
+	x.count(len(records))
+	f.sink.Send(f.read.Stream, records, owner)
+}
+
+func (x *Fetcher) count(sent int) {
 	if x.Sent != nil {
-		x.Sent.Add(uint64(length))
+		x.Sent.Add(uint64(sent))
 	}
-	m := protocol.Records{TopicID: uint32(f.read.Stream.Topic), Partition: f.read.Stream.Partition}
-	x.frame = m.AppendHeader(x.frame[:0], length)
-	return x.frame
 }
 
 func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
-	result := protocol.FetchResult{
-		Start: uint64(f.read.From), Next: uint64(next), Oldest: uint64(min(max(f.part.First, 1), f.read.From)), Last: uint64(f.part.Last), NowMs: x.wallMs,
-	}
-	x.respond(f, result.AppendOK(x.frame[:0]))
+	x.close(f)
+	f.sink.Finish(f.req, protocol.FetchResult{
+		Start: uint64(f.read.From), Next: uint64(next), NowMs: x.wallMs,
+		Oldest: uint64(min(max(f.part.First, 1), f.read.From)), Last: uint64(f.part.Last),
+	})
 }
 
 func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
-	x.respond(f, protocol.AppendErr(x.frame[:0], code, protocol.OpFetch, text))
+	x.close(f)
+	f.sink.Fail(f.req, code, text)
 }
 
-func (x *Fetcher) respond(f *fetch, frame []byte) {
-	x.frame, f.answered = frame, true
+func (x *Fetcher) close(f *fetch) {
+	f.answered = true
 	x.open--
 	i := slices.Index(f.part.fetches, f)
 	f.part.fetches = slices.Delete(f.part.fetches, i, i+1)
-	f.conn.Respond(f.req, frame)
 }

@@ -11,18 +11,14 @@ import (
 
 // refusals is a connection that expects only errors.
 type refusals struct {
-	Conn
+	Sink
 	codes []protocol.ErrorCode
 }
 
 func (c *refusals) SendsFiles() bool { return false }
 func (c *refusals) Congested() bool  { return false }
 
-func (c *refusals) Respond(_ uint64, frame []byte) {
-	var e protocol.ErrFrame
-	e.Decode(frame[protocol.HeaderSize:])
-	c.codes = append(c.codes, e.Code)
-}
+func (c *refusals) Fail(_ uint64, code protocol.ErrorCode, _ string) { c.codes = append(c.codes, code) }
 
 // Responses are ordered, so a FETCH that a deposed leader left unanswered would block its connection.
 func TestFetcher_RefuseAnswersEveryFetchOnce(t *testing.T) {

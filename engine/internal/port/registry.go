@@ -1,4 +1,4 @@
-package coord
+package port
 
 import (
 	"hash/maphash"
@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Topic is what a publish needs to know of a topic. Immutable.
+// Topic is an immutable description of a topic.
 type Topic struct {
 	ID         uint16
 	Name       string
@@ -18,11 +18,11 @@ type Topic struct {
 	Durability protocol.Durability
 	// Index: the topic has an index by key and message id.
 	Index bool
-	// Incarnation is 0 unless an earlier topic had the same id. idFreedAt orders that one's deletion among the connections.
+	// Incarnation is 0 unless an earlier topic had the same id. idFreedAt is the serial number of its deletion.
 	Incarnation uint64
 	idFreedAt   uint64
 	Settings    metadata.TopicSettings
-	// Route is set if the topic is a share of a spread topic; see Coordinator.RefuseShare.
+	// Route is set if the topic is a share of a spread topic; see CheckShare.
 	Route *metadata.Route
 }
 
@@ -33,13 +33,13 @@ const nameBuckets = 256
 
 var nameSeed = maphash.MakeSeed()
 
-// Registry is an immutable picture of the topics, for the event loops. Two pictures share the pages that are the same in
-// both, so that a new topic costs the same whatever the number of topics.
+// Registry is an immutable snapshot of the topics. Snapshots share their unchanged pages, so the cost of a change does
+// not depend on the number of topics.
 type Registry struct {
 	pages [1 << 16 / registryPage]*[registryPage]*Topic // by id; nil where there is none
 	// names holds the same topics by the hash of their name, each bucket sorted by name.
 	names [nameBuckets]*[]*Topic
-	// quarantined says why no topic is known, where the metadata can't be trusted; otherwise it is empty.
+	// quarantined says why the metadata cannot be trusted, or is empty.
 	quarantined string
 	last        uint16 // the highest id that a topic has had
 	level       uint16
@@ -93,7 +93,7 @@ func (r *Registry) search(name string) (bucket uint64, topics []*Topic, i int, f
 	return bucket, topics, i, found
 }
 
-// setName makes name mean t, or nothing if t is nil, in a registry that is not published yet. It copies the bucket.
+// setName maps name to t, or removes it if t is nil, in an unpublished registry. It copies the bucket.
 func (r *Registry) setName(name string, t *Topic) {
 	bucket, topics, i, found := r.search(name)
 	next := append(make([]*Topic, 0, len(topics)+1), topics[:i]...)
@@ -107,16 +107,16 @@ func (r *Registry) setName(name string, t *Topic) {
 	r.names[bucket] = &next
 }
 
-// Deleted reports whether the id belonged to a topic that is no more.
+// Deleted reports whether the id belonged to a deleted topic.
 func (r *Registry) Deleted(id uint16) bool {
 	_, exists := r.Topic(id)
 	return id != 0 && id <= r.last && !exists
 }
 
-// Quarantined reports whether the metadata can't be trusted: no topic is known, and a publish gets 0x2004.
+// Quarantined reports whether the metadata cannot be trusted: no topic is known, and a publish gets 0x2004.
 func (r *Registry) Quarantined() bool { return r.quarantined != "" }
 
-// QuarantineReason says why the metadata can't be trusted, "" where it can.
+// QuarantineReason says why the metadata cannot be trusted, or "".
 func (r *Registry) QuarantineReason() string { return r.quarantined }
 
 // Topics returns all topics in the order of their ids.
@@ -135,7 +135,7 @@ func (r *Registry) Topics() []*Topic {
 	return all
 }
 
-// with returns the picture in which id is t, or nobody where t is nil.
+// with returns a copy in which id is t, or is unused if t is nil.
 func (r *Registry) with(id uint16, t *Topic) *Registry {
 	next, page := *r, new([registryPage]*Topic)
 	next.last = max(next.last, id)

@@ -1,0 +1,66 @@
+package engine
+
+import (
+	"context"
+	"math"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Declare carries out a DECLARE of a topic and waits for its commit. A refusal is a *protocol.Error. If ctx ends first,
+// the change may still take effect.
+func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (protocol.DeclareResult, error) {
+	d, in := &declareClient{done: make(chan struct{})}, e.NewIngress()
+	in.Request(d, 0, protocol.OpDeclare, m.AppendFrame(nil)[protocol.HeaderSize:])
+	if in.Flush() {
+		in.Lend()
+	}
+	select {
+	case <-d.done:
+		return d.result, d.err
+	case <-ctx.Done():
+		return protocol.DeclareResult{}, ctx.Err()
+	}
+}
+
+// declareClient stands in for a connection during one DECLARE, and decodes the response. It implements coord.Client.
+type declareClient struct {
+	result protocol.DeclareResult
+	err    error
+	done   chan struct{}
+}
+
+// ID is the same for all, because they have no subscriptions. They share one session, which is never closed.
+func (*declareClient) ID() uint64   { return math.MaxUint64 }
+func (*declareClient) Addr() string { return "internal" }
+
+func (d *declareClient) Complete(_ uint64, frame []byte) {
+	defer close(d.done)
+	payload := frame[protocol.HeaderSize:]
+	if protocol.Op(frame[protocol.LengthSize]) == protocol.OpOK {
+		var ok protocol.OKFrame
+		if d.err = ok.Decode(payload); d.err == nil {
+			d.err = d.result.Decode(ok.Result)
+		}
+		return
+	}
+	var refusal protocol.ErrFrame
+	if d.err = refusal.Decode(payload); d.err == nil {
+		d.err = refusal.Err()
+	}
+}
+
+func (d *declareClient) CompleteLast(req uint64, frame []byte)        { d.Complete(req, frame) }
+func (d *declareClient) CompleteRun(req uint64, frames []byte, _ int) { d.Complete(req, frames) }
+
+// The rest concerns subscriptions and sockets.
+
+func (*declareClient) Push([]byte)                                  {}
+func (*declareClient) PushOwned(_ []byte, owner coord.Releaser)     { owner.Release() }
+func (*declareClient) PushValue(_, _ []byte, owner coord.Releaser)  { owner.Release() }
+func (*declareClient) Flush()                                       {}
+func (*declareClient) Outstanding() int                             { return 0 }
+func (*declareClient) Pulls() *atomic.Int32                         { return new(atomic.Int32) }
+func (*declareClient) Shut(protocol.ErrorCode, protocol.Op, string) {}

@@ -1,0 +1,48 @@
+package delivery
+
+import (
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// frameSink is the logread.Sink of a native connection: it encodes the outcome of a FETCH as frames.
+type frameSink struct {
+	client Client
+	frame  *[]byte // the loop's scratch buffer
+}
+
+func (s frameSink) Finish(req uint64, result protocol.FetchResult) {
+	s.respond(req, result.AppendOK((*s.frame)[:0]))
+}
+
+func (s frameSink) Fail(req uint64, code protocol.ErrorCode, text string) {
+	s.respond(req, protocol.AppendErr((*s.frame)[:0], code, protocol.OpFetch, text))
+}
+
+func (s frameSink) respond(req uint64, frame []byte) {
+	*s.frame = frame
+	s.client.Complete(req, frame)
+	s.client.Flush()
+}
+
+func (s frameSink) Send(from wal.StreamID, records []byte, owner interface{ Release() }) {
+	s.client.PushValue(s.head(from, len(records)), records, owner)
+}
+
+func (s frameSink) SendFile(from wal.StreamID, f *wal.FileRange) {
+	s.client.(port.FileSender).PushFile(s.head(from, int(f.Length)), f.FD, f.Offset, f.Length, f)
+}
+
+func (s frameSink) head(from wal.StreamID, length int) []byte {
+	m := protocol.Records{TopicID: uint32(from.Topic), Partition: from.Partition}
+	*s.frame = m.AppendHeader((*s.frame)[:0], length)
+	return *s.frame
+}
+
+func (s frameSink) SendsFiles() bool {
+	files, ok := s.client.(port.FileSender)
+	return ok && files.SendsFiles()
+}
+
+func (s frameSink) Congested() bool { return s.client.Outstanding() > port.OutboundPause }

@@ -1,0 +1,70 @@
+package port
+
+import (
+	"strings"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// OutboundPause is the number of outstanding pushed bytes above which delivery to a connection pauses.
+	OutboundPause = 1 << 20
+	// ZeroCopyMin is the size in bytes from which a message's value is sent in place instead of being copied.
+	ZeroCopyMin = 16 << 10
+)
+
+// Client is the broker's handle on one client connection; the network layer implements it. Any goroutine may call any
+// method. None blocks, and all do nothing once the connection is closed.
+type Client interface {
+	// ID is unique for the life of the process.
+	ID() uint64
+	// Addr is the client's address, for operators.
+	Addr() string
+	// Complete sets the response to request req: a whole OK or ERR frame, which is copied. Responses leave in request
+	// order, whatever the order of the calls. Each request is completed exactly once.
+	Complete(req uint64, frame []byte)
+	// CompleteRun is Complete for req and the requests that follow it. frames holds responses of size bytes each.
+	CompleteRun(req uint64, frames []byte, size int)
+	// CompleteLast is Complete with an ERR that closes the connection. Later requests get no response.
+	CompleteLast(req uint64, frame []byte)
+	// Push queues a copy of whole frames (MSG, NOTICE, ERR) that need not wait for earlier responses.
+	Push(frames []byte)
+	// PushOwned is Push without the copy. owner.Release is called once, when the bytes have left or the connection is
+	// gone, and frames stays valid until then.
+	PushOwned(frames []byte, owner Releaser)
+	// PushValue queues one frame in two adjacent pieces: head is copied, and value is treated as in PushOwned.
+	PushValue(head, value []byte, owner Releaser)
+	// Flush hands what was queued to the socket. Call it once per batch, not per frame.
+	Flush()
+	// Outstanding is the number of pushed bytes that the socket has not taken yet. Above OutboundPause the sender
+	// stops until Coordinator.Writable is called.
+	Outstanding() int
+	// Pulls counts the connection's waiting PULLs. Delivery updates it, and the event loop reads it to know whether a
+	// request interrupts one.
+	Pulls() *atomic.Int32
+	// Shut sends the responses that are ready and then an ERR, and closes the connection.
+	Shut(code protocol.ErrorCode, op protocol.Op, text string)
+}
+
+// Releaser is memory with a reference count.
+type Releaser interface{ Release() }
+
+// FileSender is an optional interface of a Client that can send from a file without copying it to user space.
+type FileSender interface {
+	// SendsFiles reports whether PushFile may be called. It is false for TLS and WebSocket connections.
+	SendsFiles() bool
+	// PushFile is Client.PushValue for n bytes of a file.
+	PushFile(head []byte, fd int, off, n int64, owner Releaser)
+}
+
+// RouteFollower is an optional interface of a Client. Without it, a client cannot use spread topics.
+type RouteFollower interface {
+	// FollowsRoutes reports whether the client set protocol.ConnectFlagRoutes.
+	FollowsRoutes() bool
+}
+
+// ErrorText returns err's text without that of the code it wraps, because an ERR frame carries the code separately.
+func ErrorText(err error, code protocol.ErrorCode) string {
+	return strings.TrimSuffix(strings.TrimSuffix(err.Error(), code.Error()), ": ")
+}

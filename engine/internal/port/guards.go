@@ -1,0 +1,79 @@
+package port
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// StaleIDText is sent with 0x2006 to a connection for which IsStale holds.
+const StaleIDText = "this topic id was reused after the connection was opened: reconnect and look the topic up again"
+
+// IsStale reports whether a connection is older than the deletion of an earlier topic with t's id.
+func IsStale(t *Topic, c Client) bool {
+	if t.Incarnation == 0 {
+		return false
+	}
+	conn, ok := c.(interface{ Serial() uint64 })
+	return ok && conn.Serial() <= t.idFreedAt
+}
+
+// RefuseStale guards against a client that still means an earlier topic by t's id. If the connection is older than that
+// topic's deletion, it responds with an error, closes the connection and returns true. Clients look their topics up
+// again when they reconnect.
+func (t *Topic) RefuseStale(c Client, req uint64, op protocol.Op) bool {
+	if !IsStale(t, c) {
+		return false
+	}
+	c.CompleteLast(req, protocol.AppendErr(nil, protocol.CodeMutationFenced, op, StaleIDText))
+	c.Flush()
+	return true
+}
+
+// CheckShare returns why a client may not use the local share of a route, or nil. r is nil for a plain topic.
+//
+// A share is a local topic that holds part of a spread topic. A client that took it for the whole topic would hash keys
+// wrongly and miss messages, so every request that names a topic, by name or by id, passes this check.
+func CheckShare(r *metadata.Route, client Client) error {
+	if r == nil {
+		return nil
+	}
+	switch f, ok := client.(RouteFollower); {
+	case !ok || !f.FollowsRoutes():
+		return fmt.Errorf("topic %.64q is spread over replica groups, and this client does not follow routes: "+
+			"use a current release of the Go client or of mortarmq, or the HTTP API: %w",
+			r.Topic, protocol.CodeSpreadTopic)
+	case r.State == protocol.RouteDeleting:
+		return fmt.Errorf("spread topic %.64q is being deleted: %w", r.Topic, protocol.CodeUnknownTopic)
+	case r.Local == metadata.NoShare:
+		return fmt.Errorf("this replica group holds no share of spread topic %.64q: read its route again: %w",
+			r.Topic, protocol.CodeSpreadTopic)
+	case r.State == protocol.RoutePlacing:
+		return fmt.Errorf("spread topic %.64q is still being placed: try again later: %w",
+			r.Topic, protocol.CodeRouteNotActive)
+	}
+	return nil
+}
+
+// RefuseShare responds with an error and returns true if t is a share that the client may not use in this way.
+func (x *Topics) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
+	r := t.Route
+	if r == nil {
+		return false
+	}
+	err := CheckShare(r, client)
+	publishes := op == protocol.OpPub || op == protocol.OpPubBatch || op == protocol.OpTxPrepare
+	if err == nil && publishes && r.Shares[r.Local].ClusterID != x.clusterID() {
+		err = fmt.Errorf("this replica group was restored from a backup, and the route of topic %.64q still names "+
+			"the original: register the restored group as %q with mortarctl: %w",
+			r.Topic, r.Shares[r.Local].Group, protocol.CodeRouteConflict)
+	}
+	if err == nil {
+		return false
+	}
+	code, _ := protocol.CodeOf(err)
+	client.Complete(req, protocol.AppendErr(nil, code, op, ErrorText(err, code)))
+	client.Flush()
+	return true
+}

@@ -1,0 +1,123 @@
+package port
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// MaxQueuedRequests and MaxQueuedBytes bound one inbox. Requests beyond them are refused with 0x4001.
+	MaxQueuedRequests = 1 << 16
+	MaxQueuedBytes    = 64 << 20
+	// inlineRequests and inlineBytes bound a batch that may be handled on its submitter's thread.
+	inlineRequests = 32
+	inlineBytes    = 8 << 10
+	// maxPooledBytes keeps a batch that once held a huge frame out of the pool.
+	maxPooledBytes = 1 << 20
+)
+
+// Texts of refusals that several parts send.
+const (
+	ShuttingDownText = "the broker is shutting down: reconnect and send again"
+	NotLeaderText    = "this node does not lead the cluster"
+)
+
+// Request is one request of a client.
+type Request struct {
+	Client Client
+	// Req identifies the request in Client.Complete.
+	Req uint64
+	Op  protocol.Op
+	// Off and Len locate the payload in the batch's Data.
+	Off, Len uint32
+}
+
+// Read is a FETCH that is given and answered as values instead of frames. Fetch.Incarnation must be known.
+type Read struct {
+	Fetch protocol.Fetch
+	Sink  logread.Sink
+}
+
+// Batch carries the requests of one readable event to one inbox: one hand-over, one lock, one wake-up.
+type Batch struct {
+	Requests []Request
+	Data     []byte
+	// Reads are used only inside the engine.
+	Reads []Read
+}
+
+var batches = sync.Pool{New: func() any { return new(Batch) }}
+
+// GetBatch returns an empty batch from the pool.
+func GetBatch() *Batch { return batches.Get().(*Batch) }
+
+// PutBatch returns a batch to the pool. The caller must not use it afterwards.
+func PutBatch(b *Batch) {
+	clear(b.Requests) // the pool must not keep clients alive
+	clear(b.Reads)
+	b.Requests, b.Data, b.Reads = b.Requests[:0], b.Data[:0], b.Reads[:0]
+	if cap(b.Data) <= maxPooledBytes {
+		batches.Put(b)
+	}
+}
+
+// Add appends a request and copies its payload.
+func (b *Batch) Add(c Client, req uint64, op protocol.Op, payload []byte) {
+	r := Request{Client: c, Req: req, Op: op, Off: uint32(len(b.Data)), Len: uint32(len(payload))}
+	b.Requests, b.Data = append(b.Requests, r), append(b.Data, payload...)
+}
+
+// Payload returns the payload of one of the batch's requests. It is valid until PutBatch.
+func (b *Batch) Payload(r *Request) []byte { return b.Data[r.Off : r.Off+r.Len : r.Off+r.Len] }
+
+func (b *Batch) count() int { return len(b.Requests) + len(b.Reads) }
+
+// Queue is the part of an mpsc.Queue that Submit needs.
+type Queue[E any] interface {
+	Push(E) (open bool)
+	Offer(E) (open, asleep bool)
+}
+
+// Submit queues event, which carries b, or refuses b's requests if the inbox is full or closed. With mayInline, a small
+// batch does not wake a sleeping owner; Submit then reports lend, and the caller must have the inbox handled soon.
+func Submit[E any](inbox Queue[E], load *Backlog, event E, b *Batch, mayInline bool) (queued, lend bool) {
+	code, text := protocol.CodeReadOnlyDegraded, ShuttingDownText
+	switch n, size := load.requests.Add(int64(b.count())), load.bytes.Add(int64(len(b.Data))); {
+	case n > MaxQueuedRequests || size > MaxQueuedBytes:
+		code, text = protocol.CodeBackpressure, ""
+	case mayInline && b.count() <= inlineRequests && len(b.Data) <= inlineBytes:
+		queued, lend = inbox.Offer(event)
+	default:
+		queued = inbox.Push(event)
+	}
+	if !queued {
+		refuse(b, code, text)
+		load.Done(b)
+	}
+	return queued, lend
+}
+
+func refuse(b *Batch, code protocol.ErrorCode, text string) {
+	var frame []byte
+	for _, r := range b.Requests {
+		frame = protocol.AppendErr(frame[:0], code, r.Op, text)
+		r.Client.Complete(r.Req, frame)
+		r.Client.Flush()
+	}
+	for _, r := range b.Reads {
+		r.Sink.Fail(0, code, text)
+	}
+}
+
+// Backlog counts the requests in one inbox. Its other events are bounded where they come from.
+type Backlog struct{ requests, bytes atomic.Int64 }
+
+// Done uncounts a submitted batch and returns it to the pool.
+func (x *Backlog) Done(b *Batch) {
+	x.requests.Add(-int64(b.count()))
+	x.bytes.Add(-int64(len(b.Data)))
+	PutBatch(b)
+}

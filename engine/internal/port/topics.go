@@ -1,0 +1,85 @@
+package port
+
+import (
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
+)
+
+// Topics holds the current Registry. Any goroutine may read it, and only the coordinator changes it.
+type Topics struct {
+	current   atomic.Pointer[Registry]
+	clusterID func() [16]byte
+	freedAt   func(id uint16) uint64
+}
+
+// NewTopics starts with an empty registry. clusterID returns this replica group's id, on any goroutine. freedAt returns
+// the serial number at which a topic id was last freed.
+func NewTopics(clusterID func() [16]byte, freedAt func(id uint16) uint64) *Topics {
+	x := &Topics{clusterID: clusterID, freedAt: freedAt}
+	x.current.Store(&Registry{})
+	return x
+}
+
+// Registry returns the current registry.
+func (x *Topics) Registry() *Registry { return x.current.Load() }
+
+// Topic returns a copy of a topic, or the zero value and false.
+func (x *Topics) Topic(id uint16) (Topic, bool) {
+	if t, ok := x.Registry().Topic(id); ok {
+		return *t, true
+	}
+	return Topic{}, false
+}
+
+// FeatureLevel returns the finalized feature level.
+func (x *Topics) FeatureLevel() feature.Level { return feature.Level(x.Registry().FeatureLevel()) }
+
+// Quarantine hides all topics.
+func (x *Topics) Quarantine(reason string) { x.current.Store(&Registry{quarantined: reason}) }
+
+// Load publishes all of meta.
+func (x *Topics) Load(meta *metadata.State) {
+	r := &Registry{
+		last: meta.LastTopic(), level: meta.FeatureLevel(), origin: meta.Origin(),
+		routes: new(meta.Routes()), routeOwner: meta.RouteOwner(),
+	}
+	for _, t := range meta.Topics() {
+		page := &r.pages[t.ID/registryPage]
+		if *page == nil {
+			*page = new([registryPage]*Topic)
+		}
+		(*page)[t.ID%registryPage] = x.Describe(meta, t.ID)
+		r.setName(t.Name, (*page)[t.ID%registryPage])
+	}
+	x.current.Store(r)
+}
+
+// Update publishes the creation, change or deletion of one topic.
+func (x *Topics) Update(meta *metadata.State, id uint16) {
+	x.current.Store(x.Registry().with(id, x.Describe(meta, id)))
+}
+
+// UpdateRoute publishes a changed route together with its local topic, whose id is 0 if there is none.
+func (x *Topics) UpdateRoute(meta *metadata.State, id uint16) {
+	r := new(*x.Registry())
+	r.routes, r.routeOwner = new(meta.Routes()), meta.RouteOwner()
+	if id != 0 {
+		r = r.with(id, x.Describe(meta, id))
+	}
+	x.current.Store(r)
+}
+
+// Describe returns a topic as meta has it, or nil if there is none.
+func (x *Topics) Describe(meta *metadata.State, id uint16) *Topic {
+	t := meta.Topic(id)
+	if t == nil {
+		return nil
+	}
+	return &Topic{
+		ID: id, Name: t.Name, Partitions: t.Partitions, Settings: t.Settings, Route: meta.Routes().Find(t.Name),
+		Durability: t.Settings.EffectiveDurability(), Index: t.Settings.Index,
+		Incarnation: meta.Incarnations().Of(id), idFreedAt: x.freedAt(id),
+	}
+}

@@ -1,0 +1,67 @@
+package port
+
+import (
+	"cmp"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Write changes the keyed tables of a journal's ledger and appends messages to that journal's partitions. It is stored
+// in one round, so it is atomic across crashes and elections. From its proposal until Done it belongs to the journal,
+// as does the memory that its messages alias.
+type Write struct {
+	// Changes must not be empty.
+	Changes  ledger.Changes
+	Messages []WriteMessage
+	// Essential writes are accepted on a nearly full disk, like acknowledgements. They are small and have no messages.
+	Essential bool
+	// Done is called on the delivery loop: with nil once the write is committed and applied, or with the reason why
+	// none of it was stored.
+	Done func(*Refusal)
+	// Stalled, if set, is called on the loop when the write cannot commit for now, so that waiting requests can get a
+	// response. Done may still follow.
+	Stalled func(code protocol.ErrorCode, text string)
+
+	proposal uint64
+	refused  func(*Write, *Refusal)
+}
+
+// WriteMessage is a record for a partition. The journal sets its sequence, timestamp and epoch, and does not
+// deduplicate it.
+type WriteMessage struct {
+	Topic, Partition uint16
+	Incarnation      uint64
+	Record           wal.Record
+	// SequenceAt, unless 0, is where in Changes.Bytes the journal puts the record's sequence, as a big-endian u64.
+	SequenceAt int
+}
+
+// Prepare is called by the loop that proposes w. Refuse passes its argument to refused.
+func (w *Write) Prepare(proposal uint64, refused func(*Write, *Refusal)) {
+	w.proposal, w.refused = proposal, refused
+}
+
+// Proposal returns the number that the write's ledger record carries as its producer sequence.
+func (w *Write) Proposal() uint64 { return w.proposal }
+
+// Refuse is how the journal hands back a write that it did not store. Any goroutine may call it.
+func (w *Write) Refuse(r *Refusal) { w.refused(w, r) }
+
+// Refusal says why a Write was not stored.
+type Refusal struct {
+	Code protocol.ErrorCode
+	Text string
+	// Message is the index of the message whose partition is the cause, or -1.
+	Message int
+}
+
+// Refused returns a refusal that no single message caused.
+func Refused(code protocol.ErrorCode, text string) *Refusal { return &Refusal{code, text, -1} }
+
+// Error returns the text.
+func (r *Refusal) Error() string { return cmp.Or(r.Text, r.Code.Text()) }
+
+// Unwrap returns the code.
+func (r *Refusal) Unwrap() error { return r.Code }
