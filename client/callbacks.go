@@ -24,8 +24,8 @@ func (k *Consumer) callAssign(part *assigned) {
 
 // callRevoke has OnRevoke called for a partition that OnAssign was called for. A call that waits hears, too, that the partition is lost.
 func (k *Consumer) callRevoke(part *assigned, lost bool) {
-	for i := range k.calls.len() {
-		if c := k.calls.at(i); lost && c.part == part && c.revoke {
+	for i := range k.calls.Len() {
+		if c := k.calls.At(i); lost && c.part == part && c.revoke {
 			c.lost = true
 		}
 	}
@@ -45,7 +45,7 @@ func (k *Consumer) callRevokeAll(lost bool) {
 func (k *Consumer) callLater(c callback) {
 	c.part.calls++
 	k.due++
-	k.calls.push(c)
+	k.calls.Push(c)
 	k.called.Broadcast()
 }
 
@@ -67,13 +67,13 @@ func (k *Consumer) runCallbacks() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for {
-		for k.calls.len() == 0 {
+		for k.calls.Len() == 0 {
 			if k.over {
 				return
 			}
 			k.called.Wait()
 		}
-		c := k.calls.pop()
+		c := k.calls.Take()
 		k.mu.Unlock()
 		switch {
 		case c.revoke && k.opts.OnRevoke != nil:

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -85,12 +86,12 @@ type Consumer struct {
 	pulling bool // a PULL is unanswered
 	out     outbox
 	acks    ackGatherer
-	answers ring[answer]         // ACKs and NACKs without an answer, in the order sent
-	retry   []answer             // refused for the moment, sent again at the next tick
-	stuck   int                  // ACKs and NACKs that were refused for the moment and have not succeeded since
-	lost    map[lostAck]struct{} // ACKs that went with a connection, or came too late for it, and have not been repeated
-	beats   int                  // heartbeats without an answer
-	left    chan struct{}        // closed when closing is set
+	answers container.Deque[answer] // ACKs and NACKs without an answer, in the order sent
+	retry   []answer                // refused for the moment, sent again at the next tick
+	stuck   int                     // ACKs and NACKs that were refused for the moment and have not succeeded since
+	lost    map[lostAck]struct{}    // ACKs that went with a connection, or came too late for it, and have not been repeated
+	beats   int                     // heartbeats without an answer
+	left    chan struct{}           // closed when closing is set
 	subID   uint16
 	member  uint64 // 0: not a member
 	joinEp  uint32 // the newest membership_epoch
@@ -98,7 +99,7 @@ type Consumer struct {
 	said    string // what the broker said last of messages that it can't deliver
 
 	// Callbacks. over: the session has ended, nothing will be added.
-	calls  ring[callback]
+	calls  container.Deque[callback]
 	due    int           // calls and the one that is made at present
 	called sync.Cond     // waited on by runCallbacks for work, by Close for its end
 	quiet  chan struct{} // closed at the end of runCallbacks
@@ -109,7 +110,7 @@ type Consumer struct {
 	lanes  int       // of each partition
 	shared bool      // see Shared
 	seed   maphash.Seed
-	ready  ring[*lane]
+	ready  container.Deque[*lane]
 	tick   uint64 // seconds connected
 	leaseTerms
 
@@ -591,7 +592,7 @@ func (k *Consumer) awaitAnswers(ctx context.Context) {
 	defer k.wakeAtEnd(ctx, &k.takers)()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for k.live && k.answers.len()+len(k.acks.parts)+len(k.retry) > 0 && ctx.Err() == nil {
+	for k.live && k.answers.Len()+len(k.acks.parts)+len(k.retry) > 0 && ctx.Err() == nil {
 		k.takers.Wait()
 	}
 }
@@ -637,7 +638,7 @@ func (k *Consumer) leave(ctx context.Context) error {
 func (k *Consumer) unconfirmed() error {
 	k.flushAcks()
 	n, cause := len(k.lost), ErrConnectionLost
-	if k.answers.len() > 0 {
+	if k.answers.Len() > 0 {
 		cause = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)
 	}
 	count := func(a *answer) {
@@ -648,8 +649,8 @@ func (k *Consumer) unconfirmed() error {
 			cause = a.refusal
 		}
 	}
-	for i := range k.answers.len() {
-		count(k.answers.at(i))
+	for i := range k.answers.Len() {
+		count(k.answers.At(i))
 	}
 	for i := range k.retry {
 		count(&k.retry[i])

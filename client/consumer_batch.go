@@ -114,7 +114,7 @@ func (k *Consumer) sendRanges(messages []*Message) (n int) {
 	c.refs--
 	k.out.wake()
 	for _, m := range messages[:n] {
-		k.answers.push(answer{m: m, op: protocol.OpAck, ranged: uint16(n), held: k.tick - m.renewed})
+		k.answers.Push(answer{m: m, op: protocol.OpAck, ranged: uint16(n), held: k.tick - m.renewed})
 	}
 	return n
 }

@@ -64,7 +64,7 @@ func (k *Consumer) stopFastRenewal() {
 
 // renewAll renews every lease that is still wanted, unless the broker is far behind with its responses.
 func (k *Consumer) renewAll() {
-	if k.answers.len() >= maxUnanswered {
+	if k.answers.Len() >= maxUnanswered {
 		return
 	}
 	for _, part := range k.parts {
@@ -146,8 +146,8 @@ func (k *Consumer) renewLeases(part *assigned) {
 // dropEnded removes ended messages from the front of the queues, where nobody takes them while the handlers are busy.
 func (part *assigned) dropEnded() {
 	for i := range part.lanes {
-		for queue := &part.lanes[i].queue; queue.len() > 0 && !(*queue.at(0)).Active(); {
-			queue.pop()
+		for queue := &part.lanes[i].queue; queue.Len() > 0 && !(*queue.Front()).Active(); {
+			queue.Take()
 		}
 	}
 }

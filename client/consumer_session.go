@@ -218,8 +218,8 @@ func (k *Consumer) disconnect() {
 	}
 	k.emptyChannel()
 	k.cancelOrphans()
-	for k.answers.len() > 0 {
-		k.retry = append(k.retry, k.answers.pop())
+	for k.answers.Len() > 0 {
+		k.retry = append(k.retry, k.answers.Take())
 	}
 	for _, a := range k.retry {
 		if a.final() {

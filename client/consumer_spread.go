@@ -212,15 +212,15 @@ func (k *Consumer) attach(whole *Consumer) {
 	context.AfterFunc(k.abandoned, whole.abandon)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for k.share.whole = whole; k.ready.len() > 0; {
-		whole.offerFromMember(k.ready.pop())
+	for k.share.whole = whole; k.ready.Len() > 0; {
+		whole.offerFromMember(k.ready.Take())
 	}
 }
 
 func (k *Consumer) offerFromMember(l *lane) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.ready.push(l)
+	k.ready.Push(l)
 	k.takers.Signal()
 }
 

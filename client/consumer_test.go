@@ -1140,7 +1140,7 @@ func TestConsumer_CumulativeAcksNeverCoverARejectThatIsRefusedForTheMoment(t *te
 	eventually(t, b, "the reject has its answer", func() bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		return len(b.nacks) == 1 && len(k.retry) == 0 && k.answers.len() == 0
+		return len(b.nacks) == 1 && len(k.retry) == 0 && k.answers.Len() == 0
 	})
 	close(goOn)
 	eventually(t, b, "messages are acknowledged together again", func() bool {

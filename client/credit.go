@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -35,7 +36,7 @@ type creditAccount struct {
 	armed       bool
 	due         bool // the writer is to flush
 	held        bool // credit waits for answers, see answered
-	sent        ring[creditSent]
+	sent        container.Deque[creditSent]
 	again       bool // a whole window was refused, for the moment
 	// In a shared group: open says that the broker has been given a window, stale that it refused the latest size.
 	open, stale bool
@@ -62,7 +63,7 @@ func (a *creditAccount) init(k *Consumer) {
 
 // reset starts the window of a new subscription. Nothing is owed.
 func (a *creditAccount) reset() {
-	a.moreCount, a.moreBytes, a.sent = 0, 0, ring[creditSent]{}
+	a.moreCount, a.moreBytes, a.sent = 0, 0, container.Deque[creditSent]{}
 	if a.k.shared {
 		a.windowCount, a.open, a.stale = 0, false, false
 		a.moreCount = 2 * a.k.opts.SharedCreditCount // sent before the broker saw that the window shrank
@@ -142,7 +143,7 @@ func (a *creditAccount) flushSoon() {
 
 // answered continues what flush held back, when enough answers have come.
 func (a *creditAccount) answered() {
-	if a.held && a.k.answers.len() <= maxUnanswered/2 {
+	if a.held && a.k.answers.Len() <= maxUnanswered/2 {
 		a.flush()
 	}
 }
@@ -158,7 +159,7 @@ func (a *creditAccount) flush() {
 	if a.held {
 		limit = maxUnanswered/2 + 1
 	}
-	if a.held = a.k.answers.len() >= limit; a.held {
+	if a.held = a.k.answers.Len() >= limit; a.held {
 		return
 	}
 	for a.count > 0 || a.bytes > 0 {
@@ -178,18 +179,18 @@ func (a *creditAccount) raise() {
 	a.moreCount, a.moreBytes = a.windowCount, a.windowBytes
 	a.windowBytes = max(a.windowBytes, largestMessage)
 	a.refill()
-	for i := range a.sent.len() {
-		*a.sent.at(i) = creditSent{mode: a.sent.at(i).mode} // what is refused of it now is in the new window
+	for i := range a.sent.Len() {
+		*a.sent.At(i) = creditSent{mode: a.sent.At(i).mode} // what is refused of it now is in the new window
 	}
 	a.sendWindow()
 }
 
 // told takes the answer to the oldest CREDIT. A broker that has too much to do refuses some: that is returned once more, with the next tick.
 func (a *creditAccount) told(refusal *protocol.Error) {
-	if a.sent.len() == 0 {
+	if a.sent.Len() == 0 {
 		return
 	}
-	c := a.sent.pop()
+	c := a.sent.Take()
 	switch {
 	case refusal == nil || !refusal.Code.Retriable():
 	case c.mode == protocol.CreditSet:
@@ -220,6 +221,6 @@ func (a *creditAccount) send(m *protocol.Credit) {
 	if a.k.gone {
 		return
 	}
-	a.sent.push(creditSent{int(m.Count), int(m.Bytes), m.Mode})
+	a.sent.Push(creditSent{int(m.Count), int(m.Bytes), m.Mode})
 	a.k.send(func(dst []byte) []byte { return m.AppendFrame(dst) })
 }

@@ -20,8 +20,8 @@ func (k *Consumer) clear(part *assigned) {
 		k.end(part.head, false)
 	}
 	for i := range part.lanes {
-		for queue := &part.lanes[i].queue; queue.len() > 0; {
-			queue.pop()
+		for queue := &part.lanes[i].queue; queue.Len() > 0; {
+			queue.Take()
 		}
 	}
 }
@@ -131,7 +131,7 @@ func (k *Consumer) request(a answer) {
 	c.refs--
 	k.out.wake()
 	a.held, a.ranged = k.tick-m.renewed, 0
-	k.answers.push(a)
+	k.answers.Push(a)
 }
 
 func (k *Consumer) progress(m *Message) error {
@@ -151,11 +151,11 @@ func (k *Consumer) renew(m *Message) {
 }
 
 func (k *Consumer) acknowledged(op protocol.Op, refusal *protocol.Error) error {
-	if k.answers.len() == 0 || k.answers.at(0).requestOp() != op {
+	if k.answers.Len() == 0 || k.answers.Front().requestOp() != op {
 		return fmt.Errorf("client: unexpected response to %v: no such request is in flight", op)
 	}
-	for range max(k.answers.at(0).ranged, 1) {
-		k.settleAnswer(k.answers.pop(), refusal)
+	for range max(k.answers.Front().ranged, 1) {
+		k.settleAnswer(k.answers.Take(), refusal)
 	}
 	k.credit.answered()
 	return nil
@@ -209,7 +209,7 @@ func (k *Consumer) settleAnswer(a answer, refusal *protocol.Error) {
 	if a.reason == protocol.NackReject {
 		a.m.part.rejects--
 	}
-	if k.closing && k.answers.len() == 0 {
+	if k.closing && k.answers.Len() == 0 {
 		k.takers.Broadcast()
 	}
 }
@@ -279,7 +279,7 @@ func (k *Consumer) deliver(d *delivery, m *batch.Stored) error {
 		k.seat.arrived()
 	}
 	l := k.lane(part, msg)
-	l.queue.push(msg)
+	l.queue.Push(msg)
 	if k.opts.CumulativeAcks {
 		part.unsettled.arrived(m.Sequence)
 	}

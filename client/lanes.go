@@ -5,6 +5,8 @@ import (
 	"hash/maphash"
 	"slices"
 	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/internal/container"
 )
 
 // lanesPerHandler is how many lanes a partition has for each handler with ConsumerOptions.ParallelKeys, up to maxLanes: more
@@ -18,7 +20,7 @@ const (
 // leave it in the order of their delivery.
 type lane struct {
 	part   *assigned
-	queue  ring[*Message]
+	queue  container.Deque[*Message]
 	busy   bool                    // a process has messages of it
 	queued bool                    // in ready
 	at     atomic.Pointer[Message] // the message that the process has begun last; nil if it has none of the lane
@@ -56,11 +58,11 @@ func (k *Consumer) take(ctx context.Context, batch []*Message) (*lane, int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for ctx.Err() == nil && !k.closing {
-		if k.ready.len() == 0 {
+		if k.ready.Len() == 0 {
 			k.takers.Wait()
 			continue
 		}
-		l, n := k.ready.pop(), 0
+		l, n := k.ready.Take(), 0
 		if k.spread == nil {
 			l, n = k.claim(l, batch)
 		} else {
@@ -80,8 +82,8 @@ func (k *Consumer) claim(l *lane, batch []*Message) (*lane, int) {
 		return nil, 0 // offered again when they are done
 	}
 	n := 0
-	for n < k.takeLimit(len(batch)) && l.queue.len() > 0 {
-		if m := l.queue.pop(); m.Active() {
+	for n < k.takeLimit(len(batch)) && l.queue.Len() > 0 {
+		if m := l.queue.Take(); m.Active() {
 			batch[n] = m
 			n++
 		}
@@ -113,7 +115,7 @@ func (k *Consumer) giveBack(l *lane, rest []*Message) {
 		case l.part.revoke != nil:
 			k.end(m, false)
 		default:
-			l.queue.pushFront(m)
+			l.queue.PushFront(m)
 		}
 	}
 	if k.shared && k.live && len(rest) > 0 {
@@ -125,7 +127,7 @@ func (k *Consumer) giveBack(l *lane, rest []*Message) {
 
 // offer makes a lane ready if it has something for a process.
 func (k *Consumer) offer(l *lane) {
-	if l.busy || l.queued || l.part.calls > 0 || l.queue.len() == 0 {
+	if l.busy || l.queued || l.part.calls > 0 || l.queue.Len() == 0 {
 		return
 	}
 	l.queued = true
@@ -133,7 +135,7 @@ func (k *Consumer) offer(l *lane) {
 		whole.offerFromMember(l)
 		return
 	}
-	k.ready.push(l)
+	k.ready.Push(l)
 	k.takers.Signal()
 }
 

@@ -304,8 +304,8 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 	unanswered := func(n int) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		for k.answers.len() < n {
-			k.answers.push(answer{m: &Message{part: &assigned{}}, op: protocol.OpAck})
+		for k.answers.Len() < n {
+			k.answers.Push(answer{m: &Message{part: &assigned{}}, op: protocol.OpAck})
 		}
 	}
 	answer := func(n int) {

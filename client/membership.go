@@ -46,8 +46,8 @@ func (k *Consumer) notice(n *protocol.Notice) {
 	revoke := *n
 	part.setRevoke(&revoke)
 	for i := range part.lanes {
-		for queue := &part.lanes[i].queue; queue.len() > 0; { // nobody has begun these
-			k.end(queue.pop(), false)
+		for queue := &part.lanes[i].queue; queue.Len() > 0; { // nobody has begun these
+			k.end(queue.Take(), false)
 		}
 	}
 	k.beginHandover(part)
@@ -110,12 +110,12 @@ func (k *Consumer) heartbeat(state protocol.MemberState) {
 // inquire sends an ACK that fits no delivery, where no other is on its way. A leader that has lost its majority, and so may not be the
 // leader any more, goes on answering heartbeats and PULLs, but no ACK: a consumer without messages would stay with it for ever.
 func (k *Consumer) inquire() {
-	if k.answers.len() > 0 {
+	if k.answers.Len() > 0 {
 		return
 	}
 	m := protocol.Ack{SubscriptionID: k.subID, TopicID: k.topic.ID, Flags: protocol.AckFlagProgress}
 	k.send(m.AppendFrame)
-	k.answers.push(answer{op: protocol.OpAck})
+	k.answers.Push(answer{op: protocol.OpAck})
 }
 
 // onTick is called every second of a connection. It reports whether the broker owes an answer.
@@ -150,7 +150,7 @@ func (k *Consumer) onTick() (waits bool) {
 	if !k.gone && k.share.wholeHangs() {
 		k.leaveForNow()
 	}
-	return k.beats > 0 || k.answers.len() > 0
+	return k.beats > 0 || k.answers.Len() > 0
 }
 
 // The turns of a message other than 0, for one that waits, and its number among those that went to the channel.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -47,7 +48,7 @@ type referral struct {
 	id    uint32
 	epoch uint64
 	next  uint64 // to fetch
-	runs  ring[prefetchedRun]
+	runs  container.Deque[prefetchedRun]
 	final bool // nothing more is fetched, and the leader has been told
 }
 
@@ -112,8 +113,8 @@ func (p *prefetcher) drop(ended func(*referral) bool) {
 		if !ended(r) {
 			return false
 		}
-		for r.runs.len() > 0 {
-			p.memory -= r.runs.pop().memory
+		for r.runs.Len() > 0 {
+			p.memory -= r.runs.Take().memory
 		}
 		r.final = true
 		return true
@@ -122,10 +123,10 @@ func (p *prefetcher) drop(ended func(*referral) bool) {
 
 // deliver hands out prefetched messages that the leader has leased.
 func (p *prefetcher) deliver(m *protocol.MsgRef) error {
-	i := slices.IndexFunc(p.referrals, func(r *referral) bool { return r.part.id == m.Partition && r.id == m.Referral && r.runs.len() > 0 })
+	i := slices.IndexFunc(p.referrals, func(r *referral) bool { return r.part.id == m.Partition && r.id == m.Referral && r.runs.Len() > 0 })
 	var run *prefetchedRun
 	if i >= 0 {
-		run = p.referrals[i].runs.at(0)
+		run = p.referrals[i].runs.Front()
 	}
 	if run == nil || run.messages[0].Sequence != m.Sequence || len(run.messages) < int(m.Count) {
 		return fmt.Errorf("client: MSG_REF names %d messages from sequence %d of partition %d, which were not prefetched", m.Count, m.Sequence, m.Partition)
@@ -139,7 +140,7 @@ func (p *prefetcher) deliver(m *protocol.MsgRef) error {
 		d.id++
 	}
 	if run.messages = run.messages[m.Count:]; len(run.messages) == 0 {
-		p.memory -= p.referrals[i].runs.pop().memory
+		p.memory -= p.referrals[i].runs.Take().memory
 		p.signal()
 	}
 	return nil
@@ -170,14 +171,14 @@ func (p *prefetcher) run(ctx context.Context) {
 func (p *prefetcher) next() (r *referral, maxBytes int) {
 	p.k.mu.Lock()
 	defer p.k.mu.Unlock()
-	p.drop(func(r *referral) bool { return r.part.fenced >= r.epoch || r.final && r.runs.len() == 0 })
+	p.drop(func(r *referral) bool { return r.part.fenced >= r.epoch || r.final && r.runs.Len() == 0 })
 	for range p.referrals {
 		p.turn++
 		switch r := p.referrals[p.turn%len(p.referrals)]; {
-		case r.final || r.runs.len() >= prefetchRuns:
+		case r.final || r.runs.Len() >= prefetchRuns:
 		case p.memory < prefetchMemory:
 			return r, min(max(prefetchMemory/prefetchRuns/len(p.referrals), minPrefetchBytes), maxFetchBytes)
-		case r.runs.len() == 0:
+		case r.runs.Len() == 0:
 			p.tell(r, 0, 0) // other partitions hold the memory, and this one must not wait for them
 		}
 	}
@@ -250,7 +251,7 @@ func (p *prefetcher) report(r *referral, f fetched) {
 	}
 	if n > 0 {
 		cost := (bytes + n - 1) / n
-		r.runs.push(prefetchedRun{f.messages[:n], cost, f.memory})
+		r.runs.Push(prefetchedRun{f.messages[:n], cost, f.memory})
 		r.next += uint64(n)
 		p.memory += f.memory
 		p.tell(r, n, cost)

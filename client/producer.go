@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -43,16 +44,16 @@ type Producer struct {
 	unheard  *unheard     // since the last Flush
 
 	// Telling the senders of answered messages; see unlock.
-	calling int           // those who are being told at present
-	idle    sync.Cond     // calling has dropped to 0
-	untold  bool          // finished has a failure
-	failing bool          // some of their messages have failed: nothing is sent until that is told
-	delayed ring[delayed] // accepted meanwhile
-	calls   int           // numbers those times
-	places  int           // how many messages beyond the limits are accepted meanwhile
-	watched bool          // a timer looks whether they wait for those who wait for room
-	stall   *time.Timer   // that one
-	widened int           // how many times it has found that: the limits are wider until they are told
+	calling int                      // those who are being told at present
+	idle    sync.Cond                // calling has dropped to 0
+	untold  bool                     // finished has a failure
+	failing bool                     // some of their messages have failed: nothing is sent until that is told
+	delayed container.Deque[delayed] // accepted meanwhile
+	calls   int                      // numbers those times
+	places  int                      // how many messages beyond the limits are accepted meanwhile
+	watched bool                     // a timer looks whether they wait for those who wait for room
+	stall   *time.Timer              // that one
+	widened int                      // how many times it has found that: the limits are wider until they are told
 }
 
 // NewProducer returns a Producer for an existing topic; ErrUnknownTopic if Declare never created it. When the topic is deleted, publishes fail
@@ -259,7 +260,7 @@ func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 	if m.future != nil {
 		ctx = context.WithoutCancel(ctx) // the caller may end it now
 	}
-	p.delayed.push(delayed{m.clone(), part, ctx})
+	p.delayed.Push(delayed{m.clone(), part, ctx})
 	return nil
 }
 
@@ -382,17 +383,17 @@ func (p *Producer) route(key []byte, size int) (*partition, error) {
 // sendDelayed sends what was accepted while failures were told, in order, but for that whose context has ended since: those are failures as
 // well. Nothing waits until they are told, or a steady stream of them would keep everything else from being sent.
 func (p *Producer) sendDelayed() {
-	for n := p.delayed.len(); n > 0; n-- {
-		d := p.delayed.pop()
+	for n := p.delayed.Len(); n > 0; n-- {
+		d := p.delayed.Take()
 		if err := cmp.Or(d.ctx.Err(), d.part.session.endErr); err != nil {
 			d.part.session.complete(d.part, &d.sender, Result{}, fmt.Errorf("publish to %q: %w before it was sent", p.topic.Name, err))
 			continue
 		}
-		p.delayed.push(d)
+		p.delayed.Push(d)
 	}
 	p.failing = false
-	for p.delayed.len() > 0 {
-		d := p.delayed.pop()
+	for p.delayed.Len() > 0 {
+		d := p.delayed.Take()
 		d.part.session.accept(d.part, &d.outgoing)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -28,9 +29,9 @@ var errNeedsBatches = &Error{Code: protocol.CodeFeatureNotEnabled,
 // connection's writer is free.
 type batcher struct {
 	framing  framing
-	dueTimes bool             // every node accepts PubFlagDue
-	window   int              // messages in flight per partition
-	ready    ring[*partition] // those with a draft for the writer
+	dueTimes bool                        // every node accepts PubFlagDue
+	window   int                         // messages in flight per partition
+	ready    container.Deque[*partition] // those with a draft for the writer
 }
 
 // adopt sets the framing for a new connection.
@@ -62,8 +63,8 @@ func (b *batcher) admits(part *partition, count int) bool {
 // accept queues m behind the other messages of its partition.
 func (s *producerSession) accept(part *partition, m *outgoing) {
 	b := &s.batcher
-	if n := part.fresh.len(); n > 0 {
-		if d := *part.fresh.at(n - 1); s.joins(d, m) && d.add(m) {
+	if n := part.fresh.Len(); n > 0 {
+		if d := *part.fresh.At(n - 1); s.joins(d, m) && d.add(m) {
 			return
 		}
 	} else if alone := b.framing != batches || m.size > maxDraftLen/2; alone && !m.needsBatch && b.asSingles(1) && b.admits(part, 1) {
@@ -75,7 +76,7 @@ func (s *producerSession) accept(part *partition, m *outgoing) {
 	if !d.add(m) {
 		panic("client: a checked message does not fit in an empty batch")
 	}
-	part.fresh.push(d)
+	part.fresh.Push(d)
 	s.schedule(part)
 }
 
@@ -93,10 +94,10 @@ func (s *producerSession) joins(d *draft, m *outgoing) bool {
 
 // sendable returns part's first draft if it may be sent now.
 func (b *batcher) sendable(part *partition) *draft {
-	if part.fresh.len() == 0 {
+	if part.fresh.Len() == 0 {
 		return nil
 	}
-	d := *part.fresh.at(0)
+	d := *part.fresh.Front()
 	if !b.admits(part, d.builder.Count()) || d.needsBatch && b.framing == singlesOnly {
 		return nil
 	}
@@ -110,7 +111,7 @@ func (s *producerSession) schedule(part *partition) {
 	}
 	if !part.scheduled {
 		part.scheduled = true
-		s.batcher.ready.push(part)
+		s.batcher.ready.Push(part)
 	}
 	s.out.requestFill()
 }
@@ -118,8 +119,8 @@ func (s *producerSession) schedule(part *partition) {
 // sendDrafts is the outbox's fill function. It returns after compressing one draft, so that the broker can work on that during the next.
 func (s *producerSession) sendDrafts() {
 	b := &s.batcher
-	for compressed := false; b.ready.len() > 0 && !compressed; {
-		part := b.ready.pop()
+	for compressed := false; b.ready.Len() > 0 && !compressed; {
+		part := b.ready.Take()
 		part.scheduled = false
 		d := b.sendable(part)
 		if compressed = d != nil && !d.sealed && s.opts.Compression != CompressionNone; compressed {
@@ -129,11 +130,11 @@ func (s *producerSession) sendDrafts() {
 			s.mu.Lock()
 		}
 		if d != nil && d == b.sendable(part) { // a refusal may have arrived while the lock was released
-			s.sendDraft(part, part.fresh.pop())
+			s.sendDraft(part, part.fresh.Take())
 		}
 		s.schedule(part)
 	}
-	if b.ready.len() > 0 {
+	if b.ready.Len() > 0 {
 		s.out.requestFill()
 	}
 }
@@ -180,14 +181,14 @@ func (s *producerSession) sendSingle(part *partition, m *batch.Message, options 
 
 // failDraft fails part's first draft. That is not recycled, because the writer may be compressing it.
 func (s *producerSession) failDraft(part *partition, err error) {
-	for _, from := range *part.fresh.pop().senders {
+	for _, from := range *part.fresh.Take().senders {
 		s.complete(part, &from, Result{}, err)
 	}
 }
 
 // failUnsendable fails the drafts that a version 1 connection cannot carry, once the messages before them have their results.
 func (s *producerSession) failUnsendable(part *partition) {
-	for s.batcher.framing == singlesOnly && part.inflight+part.held.len() == 0 && part.fresh.len() > 0 && (*part.fresh.at(0)).needsBatch {
+	for s.batcher.framing == singlesOnly && part.inflight+part.held.Len() == 0 && part.fresh.Len() > 0 && (*part.fresh.Front()).needsBatch {
 		s.failDraft(part, fmt.Errorf("publish to %q: %w", s.topic.Name, errNeedsBatches))
 	}
 }
@@ -197,15 +198,15 @@ func (s *producerSession) failSentBatches(addr string) {
 	err := fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, &Error{Code: protocol.CodeFeatureNotEnabled,
 		Message: "its batch cannot be resent to " + addr + ", which supports only protocol version 1"})
 	for _, part := range s.owned {
-		for n := part.held.len(); n > 0; n-- {
-			if e := part.held.pop(); e.batch != nil {
+		for n := part.held.Len(); n > 0; n-- {
+			if e := part.held.Take(); e.batch != nil {
 				s.finish(&e, Result{}, err)
 			} else {
-				part.held.push(e)
+				part.held.Push(e)
 			}
 		}
 	}
-	for n := s.inflight.len(); n > 0; n-- {
+	for n := s.inflight.Len(); n > 0; n-- {
 		if e := s.popInflight(); e.batch != nil {
 			e.part.probing = false
 			s.finish(&e, Result{}, err)

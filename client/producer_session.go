@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -40,7 +41,7 @@ type producerSession struct {
 	// Guarded by the Producer's lock.
 	owned    []*partition
 	turn     int // the index in owned that the next message without key goes to
-	inflight ring[entry]
+	inflight container.Deque[entry]
 	backlog  int  // unanswered messages
 	bytes    int  // of those
 	stuck    bool // it was logged that messages are not taken
@@ -114,8 +115,8 @@ type partition struct {
 	unanswered int    // in flight, held and fresh
 	inflight   int    // messages
 	frames     int    // that carry them
-	held       ring[entry]
-	fresh      ring[*draft]
+	held       container.Deque[entry]
+	fresh      container.Deque[*draft]
 	scheduled  bool // in batcher.ready
 	holding    bool
 	renew      bool // number what is held anew, under a new producer id
@@ -158,13 +159,13 @@ func (e *entry) count() int {
 }
 
 func (s *producerSession) pushInflight(e entry) {
-	s.inflight.push(e)
+	s.inflight.Push(e)
 	e.part.inflight += e.count()
 	e.part.frames++
 }
 
 func (s *producerSession) popInflight() entry {
-	e := s.inflight.pop()
+	e := s.inflight.Take()
 	e.part.inflight -= e.count()
 	e.part.frames--
 	return e
@@ -177,10 +178,10 @@ func (s *producerSession) hold(e entry) {
 	s.out.release(e.chunk)
 	e.chunk, e.off = own, 0
 	e.again = true
-	if held := &e.part.held; held.len() > 0 && e.seq < held.at(0).seq {
-		held.pushFront(e) // it was sent alone
+	if held := &e.part.held; held.Len() > 0 && e.seq < held.Front().seq {
+		held.PushFront(e) // it was sent alone
 	} else {
-		held.push(e)
+		held.Push(e)
 	}
 }
 
@@ -195,9 +196,9 @@ func (s *producerSession) transmit(e entry) {
 
 // resend sends what a partition holds. A broker that has refused it twice is asked with the first message alone: it may take none for hours.
 func (s *producerSession) resend(part *partition) {
-	if part.probing = part.failures > 1 && part.held.len() > 1 && !part.renew; part.probing {
+	if part.probing = part.failures > 1 && part.held.Len() > 1 && !part.renew; part.probing {
 		part.pause = false
-		s.transmit(part.held.pop())
+		s.transmit(part.held.Take())
 		s.out.wake()
 		return
 	}
@@ -207,17 +208,17 @@ func (s *producerSession) resend(part *partition) {
 		s.renumber(&part.held)
 	}
 	part.renew, part.pause, part.holding = false, false, false
-	for part.held.len() > 0 {
-		s.transmit(part.held.pop())
+	for part.held.Len() > 0 {
+		s.transmit(part.held.Take())
 	}
 	s.schedule(part)
 	s.out.wake()
 }
 
 // renumber gives what is in queue new sequences.
-func (s *producerSession) renumber(queue *ring[entry]) {
-	for i := range queue.len() {
-		e := queue.at(i)
+func (s *producerSession) renumber(queue *container.Deque[entry]) {
+	for i := range queue.Len() {
+		e := queue.At(i)
 		e.again = false
 		e.number()
 	}
@@ -280,11 +281,11 @@ func (s *producerSession) giveUp(part *partition, cause error) {
 
 // failAll fails what a partition holds.
 func (s *producerSession) failAll(part *partition, err error) {
-	for part.held.len() > 0 {
-		e := part.held.pop()
+	for part.held.Len() > 0 {
+		e := part.held.Take()
 		s.finish(&e, Result{}, err)
 	}
-	for part.fresh.len() > 0 {
+	for part.fresh.Len() > 0 {
 		s.failDraft(part, err)
 	}
 }
@@ -335,8 +336,8 @@ func (s *producerSession) serve(_ context.Context, l *link) (progress bool, err 
 	}
 	s.served = true
 	s.mu.Lock()
-	for i := range s.inflight.len() {
-		if e := s.inflight.at(i); e.chunk.written > e.off { // what was accepted since has not been sent
+	for i := range s.inflight.Len() {
+		if e := s.inflight.At(i); e.chunk.written > e.off { // what was accepted since has not been sent
 			e.again = true
 		}
 	}
@@ -404,7 +405,7 @@ func (s *producerSession) bind(l *link) error {
 func (s *producerSession) waits() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.inflight.len() > 0
+	return s.inflight.Len() > 0
 }
 
 // patience is since when a message has been the oldest one without an answer.
@@ -419,11 +420,11 @@ type patience struct {
 func (s *producerSession) outwaited(oldest *patience, addr string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.inflight.len() == 0 {
+	if s.inflight.Len() == 0 {
 		*oldest = patience{}
 		return nil
 	}
-	if e := s.inflight.at(0); e.part != oldest.part || e.seq != oldest.seq {
+	if e := s.inflight.Front(); e.part != oldest.part || e.seq != oldest.seq {
 		*oldest = patience{part: e.part, seq: e.seq, since: time.Now()}
 		return nil
 	}
@@ -432,8 +433,8 @@ func (s *producerSession) outwaited(oldest *patience, addr string) error {
 		return nil
 	}
 	err := fmt.Errorf("%s has not answered a publish for %v", addr, waited.Round(time.Millisecond))
-	for i := range s.inflight.len() {
-		if part := s.inflight.at(i).part; part.since.IsZero() || part.since.After(oldest.since) {
+	for i := range s.inflight.Len() {
+		if part := s.inflight.At(i).part; part.since.IsZero() || part.since.After(oldest.since) {
 			part.since, part.last = oldest.since, err
 		}
 	}
@@ -443,7 +444,7 @@ func (s *producerSession) outwaited(oldest *patience, addr string) error {
 // repeat puts everything unanswered into the new stream: first what was in flight, then what was held, which for each
 // partition is the order of its sequences.
 func (s *producerSession) repeat() {
-	for n := s.inflight.len(); n > 0; n-- {
+	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
 		e.part.probing = false
 		if e.part.holding { // behind a refused one: it must not overtake
@@ -532,7 +533,7 @@ func (s *producerSession) unexpected(op protocol.Op) error {
 }
 
 func (s *producerSession) stored(result []byte) error {
-	if s.inflight.len() == 0 {
+	if s.inflight.Len() == 0 {
 		return s.unexpected(protocol.OpOK)
 	}
 	var r protocol.PubResult
@@ -569,7 +570,7 @@ func (s *producerSession) refused(refusal *protocol.Error) error {
 		}
 		return nil
 	}
-	if s.inflight.len() == 0 {
+	if s.inflight.Len() == 0 {
 		return s.unexpected(protocol.OpErr)
 	}
 	if code.Closes() && code != protocol.CodeMalformedPayload {
@@ -680,7 +681,7 @@ func (s *producerSession) down(cause error) error {
 func (s *producerSession) abandon(cause error) {
 	s.out.reset() // there is no writer, and the next connection begins with a new stream
 	now := time.Now()
-	for n := s.inflight.len(); n > 0; n-- {
+	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
 		if now.Sub(e.part.since) <= s.opts.DeliveryTimeout {
 			s.pushInflight(e)
@@ -710,7 +711,7 @@ func (s *producerSession) ended(err error) {
 		s.warn("publishing to this replica group has ended; the others continue", "topic", s.topic.Name, "cause", err)
 	}
 	err = fmt.Errorf("publish to %q: %w; the message may be stored", s.topic.Name, err)
-	for s.inflight.len() > 0 {
+	for s.inflight.Len() > 0 {
 		e := s.popInflight()
 		s.hold(e) // behind what is held of its partition: they are told in order
 	}

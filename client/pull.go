@@ -29,7 +29,7 @@ func (k *Consumer) pulled(refusal *protocol.Error) {
 	switch {
 	case refusal == nil:
 		k.pull()
-	case refusal.Code == protocol.CodeNoCredit && k.credit.sent.len() > 0:
+	case refusal.Code == protocol.CodeNoCredit && k.credit.sent.Len() > 0:
 		k.pull() // credit was returned while this PULL was in flight, so nothing else would ask again
 	case refusal.Code == protocol.CodeMessageExceedsCredit:
 		k.raiseCredit(refusal)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -52,7 +53,7 @@ const (
 type checkQueue struct {
 	mu      sync.Mutex
 	arrived sync.Cond
-	waiting ring[protocol.TxCheck]
+	waiting container.Deque[protocol.TxCheck]
 	bytes   int
 	known   map[protocol.TxID]bool // waiting or being answered
 	closed  bool
@@ -72,10 +73,10 @@ func (q *checkQueue) push(payload []byte) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.known[m.ID] && q.waiting.len() < maxQueuedChecks && q.bytes < maxQueuedCheckBytes {
+	if !q.known[m.ID] && q.waiting.Len() < maxQueuedChecks && q.bytes < maxQueuedCheckBytes {
 		q.known[m.ID] = true
 		q.bytes += len(m.Batch)
-		q.waiting.push(m)
+		q.waiting.Push(m)
 		q.arrived.Signal()
 	}
 	return nil
@@ -85,13 +86,13 @@ func (q *checkQueue) push(payload []byte) error {
 func (q *checkQueue) pop() (protocol.TxCheck, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for q.waiting.len() == 0 && !q.closed {
+	for q.waiting.Len() == 0 && !q.closed {
 		q.arrived.Wait()
 	}
 	if q.closed {
 		return protocol.TxCheck{}, false
 	}
-	m := q.waiting.pop()
+	m := q.waiting.Take()
 	q.bytes -= len(m.Batch)
 	return m, true
 }

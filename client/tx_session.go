@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -68,8 +69,8 @@ type txSession struct {
 	mu        sync.Mutex
 	out       outbox
 	connected bool
-	answers   bool          // the connection has protocol.FeatureTxAnswers
-	calls     ring[*txCall] // unanswered, in the order in which they were or will be sent
+	answers   bool                     // the connection has protocol.FeatureTxAnswers
+	calls     container.Deque[*txCall] // unanswered, in the order in which they were or will be sent
 	idleTicks int
 	// Why the last attempt failed and why the session ended.
 	trouble, err error
@@ -146,7 +147,7 @@ func (s *txSession) abandon(ctx context.Context, call *txCall, last error) error
 
 // send queues a call, and writes it if there is a connection. The lock is held.
 func (s *txSession) send(call *txCall) {
-	if s.calls.push(call); s.connected {
+	if s.calls.Push(call); s.connected {
 		s.write(call.frame)
 	}
 }
@@ -192,11 +193,11 @@ func (s *txSession) finish(call *txCall, result txResult, err error) {
 
 // dropUnwanted forgets, between connections, the calls that nobody waits for. The lock is held.
 func (s *txSession) dropUnwanted() {
-	for range s.calls.len() {
-		if call := s.calls.pop(); call.abandoned || call.oneWay {
+	for range s.calls.Len() {
+		if call := s.calls.Take(); call.abandoned || call.oneWay {
 			s.finish(call, txResult{}, nil)
 		} else {
-			s.calls.push(call)
+			s.calls.Push(call)
 		}
 	}
 }
@@ -210,8 +211,8 @@ func (s *txSession) serve(_ context.Context, l *link) (progress bool, err error)
 	written := s.out.start(l)
 	s.dropUnwanted()
 	s.connected, s.answers = true, l.broker.Features.Has(protocol.FeatureTxAnswers)
-	for i := range s.calls.len() {
-		s.write((*s.calls.at(i)).frame)
+	for i := range s.calls.Len() {
+		s.write((*s.calls.At(i)).frame)
 	}
 	if s.checks != nil {
 		s.listen()
@@ -262,7 +263,7 @@ func (s *txSession) bind(l *link) error {
 func (s *txSession) keepAlive(l *link) {
 	s.mu.Lock()
 	s.idleTicks++
-	owed := s.calls.len() > 0
+	owed := s.calls.Len() > 0
 	switch {
 	case owed:
 	case s.checks != nil && s.idleTicks >= relistenTicks:
@@ -287,18 +288,18 @@ func (s *txSession) receive(l *link) (served bool, err error) {
 	}
 	s.mu.Lock()
 	expected := protocol.OpConnect // which nothing answers any more
-	if s.calls.len() > 0 {
-		expected = (*s.calls.at(0)).op
+	if s.calls.Len() > 0 {
+		expected = (*s.calls.Front()).op
 	}
 	payload, answered, err := answerTo(expected, op, payload)
 	var refusal *Error
 	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
 		(!s.client.leaves(refusal) || refusal.Code == protocol.CodeMalformedPayload)
-	if !answered && !refused || s.calls.len() == 0 {
+	if !answered && !refused || s.calls.Len() == 0 {
 		s.mu.Unlock()
 		return false, err
 	}
-	call := s.calls.pop()
+	call := s.calls.Take()
 	s.trouble, s.idleTicks = nil, 0
 	s.mu.Unlock()
 	if refused {
@@ -346,8 +347,8 @@ func (s *txSession) down(err error) error {
 func (s *txSession) ended(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.err = err; s.calls.len() > 0; {
-		s.finish(s.calls.pop(), txResult{}, err)
+	for s.err = err; s.calls.Len() > 0; {
+		s.finish(s.calls.Take(), txResult{}, err)
 	}
 }
 

@@ -54,3 +54,21 @@ func TestDeque_MatchesASlice(t *testing.T) {
 		}
 	}
 }
+
+func TestDeque_PushFrontKeepsOrderAndTakeKeepsCapacity(t *testing.T) {
+	var q Deque[int]
+	cycle := func() {
+		for i := range 500 {
+			q.PushFront(499 - i) // wraps around position 0 and grows the ring
+			q.Push(500 + i)
+		}
+		for want := range 1000 {
+			if got := q.Take(); got != want {
+				t.Fatalf("took %d, want %d", got, want)
+			}
+		}
+	}
+	if n := testing.AllocsPerRun(3, cycle); n != 0 || q.Len() != 0 {
+		t.Errorf("%v allocations per cycle, %d elements left", n, q.Len())
+	}
+}

@@ -34,11 +34,26 @@ func (q *Deque[T]) Push(v T) {
 	*q.Back() = v
 }
 
-// Pop removes and returns the oldest element.
-func (q *Deque[T]) Pop() (v T) {
+// PushFront adds an element at the front. Popped falls by one, modulo 2^64.
+func (q *Deque[T]) PushFront(v T) {
+	if q.Len() == len(q.ring) {
+		q.resize(max(8, 2*len(q.ring)))
+	}
+	q.head--
+	*q.Front() = v
+}
+
+// Take is Pop without shrinking the ring, so a bounded queue that fills and drains all the time never allocates.
+func (q *Deque[T]) Take() (v T) {
 	p := q.Front()
 	v, *p = *p, v
 	q.head++
+	return v
+}
+
+// Pop removes and returns the oldest element.
+func (q *Deque[T]) Pop() T {
+	v := q.Take()
 	if len(q.ring) > keptCapacity && q.Len() < len(q.ring)/4 {
 		q.resize(len(q.ring) / 2)
 	}
