@@ -2,15 +2,11 @@ package client
 
 import (
 	"context"
-	"errors"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-// errAside ends a connection that the session gives up by itself: the member has left its group because a handler hangs, or a read moves to
-// another node. That is no failure of the node, and the session connects again at once.
-var errAside = errors.New("client: the session gave up its connection")
 
 // hung returns a message whose handler counts as hung, nil if there is none. Its delivery is long over then, but the partition waits
 // for the handler, with everything in it. In a broadcast group nobody else could take that over, and the member's position would be
@@ -33,7 +29,7 @@ func (k *Consumer) hung() *Message {
 
 // stepAside leaves the group, so that other members get the partitions.
 func (k *Consumer) stepAside(m *Message) {
-	k.client.cfg.logger.Error("a handler is stuck; leaving the group until it returns", "topic", m.Topic, "group", k.group,
+	k.client.cfg.Logger.Error("a handler is stuck; leaving the group until it returns", "topic", m.Topic, "group", k.group,
 		"partition", m.Partition, "sequence", m.Sequence, "attempt", m.Attempt, "for", time.Duration(k.tick-m.born)*time.Second)
 	k.leaveForNow()
 }
@@ -45,9 +41,9 @@ func (k *Consumer) leaveForNow() {
 
 // awaitHandlers waits until no handler is at work, or the session has to end.
 func (k *Consumer) awaitHandlers(ctx context.Context) {
-	for sleep(ctx, k.client.cfg.tick) == nil {
+	for link.Sleep(ctx, k.client.cfg.Tick) == nil {
 		if k.idle() {
-			k.client.cfg.logger.Warn("the stuck handler returned; rejoining the group", "topic", k.topic.Name, "group", k.group)
+			k.client.cfg.Logger.Warn("the stuck handler returned; rejoining the group", "topic", k.topic.Name, "group", k.group)
 			return
 		}
 	}

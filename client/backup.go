@@ -11,7 +11,7 @@ import (
 // Backup sends one BACKUP request to the leader and returns its result. It is the building block of "mortarmq backup", which most users
 // should run instead. The user needs the admin grant on all topics.
 func (c *Client) Backup(ctx context.Context, request protocol.Backup) ([]byte, error) {
-	result, err := c.call(ctx, request.AppendFrame(nil))
+	result, err := c.link.Call(ctx, request.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeUnknownOp) {
 		return nil, fmt.Errorf("online backup: %w", ErrBrokerTooOld)
 	}

@@ -168,7 +168,7 @@ func TestClient_DeclareObeysItsContext(t *testing.T) {
 func TestClient_ACallThatKeepsTryingHoldsUpNoOther(t *testing.T) {
 	b := newFakeBroker(t)
 	b.addTopic("orders", 1)
-	const pause = 50 * time.Second // less than callPatience
+	const pause = 50 * time.Second // less than link.CallTimeout
 	c := dialFake(t, b, WithBackoff(pause, pause))
 	refused := make(chan struct{}, 1)
 	b.hook(func(_ *fakeConn, op protocol.Op, payload []byte) ([]byte, bool, bool) {
@@ -201,7 +201,7 @@ func TestClient_ACallThatKeepsTryingHoldsUpNoOther(t *testing.T) {
 
 func TestClient_CloseEndsACallThatKeepsTrying(t *testing.T) {
 	b := newFakeBroker(t)
-	const pause = 50 * time.Second // less than callPatience
+	const pause = 50 * time.Second // less than link.CallTimeout
 	c := dialFake(t, b, WithBackoff(pause, pause))
 	refused := make(chan struct{})
 	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {

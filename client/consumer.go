@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -62,7 +63,7 @@ type Consumer struct {
 	cancel    context.CancelFunc
 	done      chan struct{} // the session has ended
 	joined    chan struct{} // closed with the first successful SUB, or at the end
-	link      *link         // belongs to the session's goroutine
+	conn      *link.Conn    // belongs to the session's goroutine
 	binding   topicBinding  // likewise
 	joinOnce  sync.Once
 	abandoned context.Context // ends when nothing that handlers return counts any more
@@ -84,7 +85,7 @@ type Consumer struct {
 	// The connection. Guarded by mu like everything below.
 	live    bool
 	pulling bool // a PULL is unanswered
-	out     outbox
+	out     link.Outbox
 	acks    ackGatherer
 	answers container.Deque[answer] // ACKs and NACKs without an answer, in the order sent
 	retry   []answer                // refused for the moment, sent again at the next tick
@@ -230,9 +231,9 @@ func (c *Client) newConsumer(t Topic, group string, opts *ConsumerOptions) *Cons
 // open starts the session and waits until the broker has accepted the member. reads is as from lookUpForConsumer.
 func (k *Consumer) open(ctx context.Context, reads *readRoute) (err error) {
 	k.detachment = newDetachment(k, reads)
-	k.out.init(&k.mu, k.fill)
+	k.out.Init(&k.mu, k.fill)
 	k.credit.init(k)
-	if k.cancel, k.done, err = k.client.start(k); err != nil {
+	if k.cancel, k.done, err = k.client.link.Start(k); err != nil {
 		return err
 	}
 	go k.runCallbacks()
@@ -247,7 +248,7 @@ func (k *Consumer) open(ctx context.Context, reads *readRoute) (err error) {
 		<-k.done
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		return outOfTime(ctx.Err(), k.trouble)
+		return link.WithLastError(ctx.Err(), k.trouble)
 	}
 }
 
@@ -384,7 +385,7 @@ func (k *Consumer) conclude(m *Message, err error) {
 		_ = m.Ack() // if it has ended otherwise there is nothing to do: the broker knows
 		return
 	}
-	k.client.cfg.logger.Warn("message failed", "topic", m.Topic, "group", k.group, "partition", m.Partition, "sequence", m.Sequence,
+	k.client.cfg.Logger.Warn("message failed", "topic", m.Topic, "group", k.group, "partition", m.Partition, "sequence", m.Sequence,
 		"attempt", m.Attempt, "error", err)
 	reason := protocol.NackRetryLater
 	if errors.Is(err, ErrReject) {

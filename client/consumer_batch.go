@@ -55,7 +55,7 @@ func (k *Consumer) ack(m *Message) {
 	if len(m.part.acks) == 0 {
 		k.acks.parts = append(k.acks.parts, m.part)
 		if !k.sparesLeader() { // otherwise it leaves with the message's credit
-			k.out.requestFill()
+			k.out.RequestFill()
 		}
 	}
 	m.part.acks = append(m.part.acks, m)
@@ -109,10 +109,9 @@ func (k *Consumer) sendRanges(messages []*Message) (n int) {
 	}
 	frame := protocol.AckRanges{SubscriptionID: k.subID, TopicID: uint32(k.topic.ID), Partition: first.part.id,
 		OwnershipEpoch: first.ownershipEpoch, Runs: runs}
-	c, _ := k.out.reserve(frame.FrameLen())
-	c.buf = frame.AppendFrame(c.buf)
-	c.refs--
-	k.out.wake()
+	c, _ := k.out.Reserve(frame.FrameLen())
+	c.Buf = frame.AppendFrame(c.Buf)
+	k.out.Commit(c)
 	for _, m := range messages[:n] {
 		k.answers.Push(answer{m: m, op: protocol.OpAck, ranged: uint16(n), held: k.tick - m.renewed})
 	}

@@ -38,7 +38,7 @@ func (g *gatedConsumer) push(t *testing.T, m *protocol.MsgBatch) []*Message {
 }
 
 func (g *gatedConsumer) ackAll(t *testing.T, messages []*Message) {
-	g.gate.during(t, g.broker, &g.out, func() {
+	g.gate.during(t, g.broker, &g.mu, &g.out, func() {
 		for _, m := range messages {
 			if err := m.Ack(); err != nil {
 				t.Error(err)
@@ -75,7 +75,7 @@ func TestAckRanges_SkipANackAndRepayTheOverdraft(t *testing.T) {
 func TestAckRanges_AreSplitByPartitionAndPrecedeLaterRequests(t *testing.T) {
 	k := newGatedConsumer(t, ConsumerOptions{})
 	x, y := k.push(t, msgBatch(0, 3)), k.push(t, msgBatch(1, 2))
-	k.gate.during(t, k.broker, &k.out, func() {
+	k.gate.during(t, k.broker, &k.mu, &k.out, func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		for _, m := range []*Message{x[0], y[0], x[2], y[1]} {
@@ -109,7 +109,7 @@ func TestAckRanges_AreRetriedAfterBackpressure(t *testing.T) {
 func TestAckRanges_LostWithTheConnectionAreReported(t *testing.T) {
 	k := newGatedConsumer(t, ConsumerOptions{})
 	messages := k.push(t, msgBatch(0, 10))
-	k.gate.during(t, k.broker, &k.out, func() {
+	k.gate.during(t, k.broker, &k.mu, &k.out, func() {
 		for _, m := range messages[:9] {
 			_ = m.Ack()
 		}

@@ -43,7 +43,7 @@ func (k *Consumer) leaseTold(lease time.Duration) {
 	if k.fast = nil; lease >= minLease {
 		return
 	}
-	interval := time.Duration(float64(k.client.cfg.tick) * lease.Seconds() / 4)
+	interval := time.Duration(float64(k.client.cfg.Tick) * lease.Seconds() / 4)
 	var timer *time.Timer
 	timer = time.AfterFunc(interval, func() {
 		k.mu.Lock()
@@ -115,7 +115,7 @@ func (k *Consumer) learnLease(held uint64) {
 	if held < shorter {
 		text = "the group's lease is too short to be renewed in time, so messages may be redelivered during processing; set it to 3 s or more"
 	}
-	k.client.cfg.logger.Warn(text,
+	k.client.cfg.Logger.Warn(text,
 		"topic", k.topic.Name, "group", k.group, "expected", time.Duration(k.lease)*time.Second, "now", time.Duration(shorter)*time.Second)
 	k.lease, k.renewAfter = shorter, min(k.renewAfter, shorter/3)
 }
@@ -131,7 +131,7 @@ func (k *Consumer) renewLeases(part *assigned) {
 		switch idle := k.tick - m.renewed; {
 		case idle >= k.lease:
 			if !waits {
-				k.client.cfg.logger.Warn("processing exceeded ConsumerOptions.MaxProcessing; the broker will redeliver the message",
+				k.client.cfg.Logger.Warn("processing exceeded ConsumerOptions.MaxProcessing; the broker will redeliver the message",
 					"topic", m.Topic, "group", k.group, "partition", m.Partition, "sequence", m.Sequence, "attempt", m.Attempt)
 			}
 			k.end(m, k.opts.Broadcast)

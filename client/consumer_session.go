@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -19,14 +20,13 @@ func (k *Consumer) send(encode func(dst []byte) []byte) {
 		return
 	}
 	k.flushAcks()
-	c, _ := k.out.reserve(maxFrame)
-	c.buf = encode(c.buf)
-	c.refs-- // nothing is repeated on another connection
-	k.out.wake()
+	c, _ := k.out.Reserve(maxFrame)
+	c.Buf = encode(c.Buf)
+	k.out.Commit(c) // nothing is repeated on another connection
 }
 
 // serve is one connection's life: join or rejoin, then handle what the broker sends.
-func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error) {
+func (k *Consumer) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	if progress, err := k.detachment.serve(ctx, l); err != nil {
 		return progress, err
 	}
@@ -40,22 +40,22 @@ func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error
 		return false, err
 	}
 	k.joinOnce.Do(func() { close(k.joined) })
-	l.ready()
-	k.link = l // only read by this goroutine
-	written := k.out.start(l)
-	ticker := newTicker(k.client.cfg.tick, func() {
+	l.Ready()
+	k.conn = l // only read by this goroutine
+	written := k.out.Start(l)
+	ticker := newTicker(k.client.cfg.Tick, func() {
 		if k.onTick() {
-			k.client.owes(l)
+			k.client.link.Waiting(l)
 		}
 	})
 	err = k.read(l)
 	ticker.stop()
 	k.stopFastRenewal()
-	l.close()
+	l.Close()
 	k.stopPrefetching()
 	k.disconnect()
 	<-written
-	if errors.Is(err, errAside) {
+	if errors.Is(err, link.ErrReconnect) {
 		k.forgetMember()
 		k.awaitHandlers(ctx)
 	}
@@ -63,10 +63,10 @@ func (k *Consumer) serve(ctx context.Context, l *link) (progress bool, err error
 }
 
 // subscribe sends SUB and installs its answer.
-func (k *Consumer) subscribe(l *link) error {
+func (k *Consumer) subscribe(l *link.Conn) error {
 	settings := k.opts.GroupSettings
-	batched := l.broker.Features.Has(protocol.FeatureDeliver)
-	leases := batched && l.broker.Features.Has(protocol.FeatureLeases)
+	batched := l.Broker.Features.Has(protocol.FeatureDeliver)
+	leases := batched && l.Broker.Features.Has(protocol.FeatureLeases)
 	for {
 		m := k.subRequest(settings)
 		if m == nil {
@@ -81,27 +81,27 @@ func (k *Consumer) subscribe(l *link) error {
 		if leases && k.opts.Proxy {
 			m.Flags |= protocol.SubFlagProxy
 		}
-		if batched && l.broker.Features.Has(protocol.FeatureFollowerReads) && k.client.cfg.reads != ReadLeader {
+		if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) && k.client.options.reads != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
 		}
-		if _, err := l.nc.Write(m.AppendFrame(nil)); err != nil {
+		if _, err := l.Write(m.AppendFrame(nil)); err != nil {
 			return fmt.Errorf("subscribe: %w", err)
 		}
-		result, err := l.answer(protocol.OpSub)
+		result, err := l.Await(protocol.OpSub)
 		if err != nil {
 			if k.becomeShared(err) {
 				continue
 			}
 			if m.Flags&protocol.SubFlagRejoin != 0 && errors.Is(err, protocol.CodeUnknownMember) {
 				if k.opts.Broadcast {
-					k.client.cfg.logger.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start",
+					k.client.cfg.Logger.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start",
 						"topic", k.topic.Name, "group", k.group)
 				}
 				k.forgetMember() // too late: join as a new member
 				continue
 			}
 			if m.Flags&protocol.SubFlagSettings != 0 && k.hasJoined() && errors.Is(err, protocol.CodeGroupExistsMismatch) {
-				k.client.cfg.logger.Warn("the group's settings have changed; rejoining with its current settings",
+				k.client.cfg.Logger.Warn("the group's settings have changed; rejoining with its current settings",
 					"topic", k.topic.Name, "group", k.group, "refusal", err)
 				settings = nil
 				continue
@@ -114,7 +114,7 @@ func (k *Consumer) subscribe(l *link) error {
 		}
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		k.out.reset()
+		k.out.Reset()
 		k.acks.enabled = batched
 		k.leaseConnected(leases, k.opts.Lease)
 		k.credit.reset()
@@ -207,7 +207,7 @@ func (k *Consumer) disconnect() {
 	defer k.mu.Unlock()
 	k.flushAcks() // into answers, where they count as lost
 	k.live = false
-	k.out.halt()
+	k.out.Halt()
 	for _, part := range k.parts {
 		for m := part.head; m != nil; m = m.next {
 			m.cut = true
@@ -232,18 +232,18 @@ func (k *Consumer) disconnect() {
 }
 
 // read handles frames until the connection breaks. The lock is taken once per batch of received frames.
-func (k *Consumer) read(l *link) error {
+func (k *Consumer) read(l *link.Conn) error {
 	for {
-		op, payload, err := l.next()
+		op, payload, err := l.Next()
 		if err != nil {
 			return err
 		}
 		k.mu.Lock()
 		for {
-			if err = k.frame(op, payload); err != nil || !l.buffered() {
+			if err = k.frame(op, payload); err != nil || !l.Buffered() {
 				break
 			}
-			if op, payload, err = l.next(); err != nil {
+			if op, payload, err = l.Next(); err != nil {
 				break
 			}
 		}
@@ -318,12 +318,12 @@ func (k *Consumer) answered(op protocol.Op, refusal *protocol.Error) error {
 		case protocol.CodeUnknownGroup, protocol.CodeUnknownTopic: // deleted
 			return refusal
 		default:
-			if refusal.Code.Closes() || elsewhere(refusal) || fatal(refusal) {
+			if refusal.Code.Closes() || link.IsRedirect(refusal) || link.IsFatal(refusal) {
 				return refusal
 			}
 		}
-		k.client.refused(k.link, refusal.Code)
-		k.detachment.refused(k.link, refusal)
+		k.client.link.Refused(k.conn, refusal.Code)
+		k.detachment.refused(k.conn, refusal)
 	}
 	switch op {
 	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
@@ -345,9 +345,9 @@ func (k *Consumer) answered(op protocol.Op, refusal *protocol.Error) error {
 	case protocol.OpHeartbeat:
 		k.beats--
 		if k.beats == 0 && k.aside { // no heartbeat follows LEAVE
-			return errAside
+			return link.ErrReconnect
 		}
-		if k.closing && k.gone && refusal != nil && k.client.leaves(refusal) {
+		if k.closing && k.gone && refusal != nil && k.client.link.ShouldLeave(refusal) {
 			return refusal // LEAVE is not on record: whoever leads next is told again
 		}
 		if k.closing && k.gone && refusal != nil && refusal.Code == protocol.CodeBackpressure && k.beats <= 0 {
@@ -363,19 +363,19 @@ func (k *Consumer) answered(op protocol.Op, refusal *protocol.Error) error {
 	default: // CONTROL_ACK: nothing depends on its answer
 	}
 	if refusal != nil {
-		k.client.cfg.logger.Debug("request refused", "topic", k.topic.Name, "group", k.group, "error", refusal)
+		k.client.cfg.Logger.Debug("request refused", "topic", k.topic.Name, "group", k.group, "error", refusal)
 	}
 	return nil
 }
 
 // down is told that there is no connection. A refusal of SUB that does not pass by itself ends the consumer; a new one
 // takes any refusal that waiting does not help against as an answer.
-func (k *Consumer) down(err error) error {
+func (k *Consumer) Down(err error) error {
 	k.mu.Lock()
-	k.trouble = telling(k.trouble, err)
+	k.trouble = link.MostInformative(k.trouble, err)
 	k.mu.Unlock()
 	code, refused := protocol.CodeOf(err)
-	if !refused || fatal(err) || elsewhere(err) { // another node may take it
+	if !refused || link.IsFatal(err) || link.IsRedirect(err) { // another node may take it
 		return nil
 	}
 	if !k.hasJoined() && !code.Retriable() {
@@ -390,17 +390,17 @@ func (k *Consumer) down(err error) error {
 }
 
 // owner implements session.
-func (k *Consumer) owner() []any { return []any{"topic", k.topic.Name, "group", k.group} }
+func (k *Consumer) LogAttrs() []any { return []any{"topic", k.topic.Name, "group", k.group} }
 
 // urgent implements session: a broadcast group's position is its member's, whom the broker keeps for seconds.
-func (k *Consumer) urgent() bool {
+func (k *Consumer) Urgent() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.opts.Broadcast && k.member != 0
 }
 
 // ended is the end of the session.
-func (k *Consumer) ended(err error) {
+func (k *Consumer) Ended(err error) {
 	k.mu.Lock()
 	if !errors.Is(err, ErrClosed) {
 		k.err = err
@@ -423,13 +423,13 @@ func (k *Consumer) ended(err error) {
 func (k *Consumer) undelivered(cause error) {
 	if text := cause.Error(); text != k.said {
 		k.said = text
-		k.client.cfg.logger.Error("messages can't be delivered", "topic", k.topic.Name, "group", k.group, "cause", cause)
+		k.client.cfg.Logger.Error("messages can't be delivered", "topic", k.topic.Name, "group", k.group, "cause", cause)
 	}
 }
 
 // raiseCredit makes room for a message that is larger than the whole window.
 func (k *Consumer) raiseCredit(cause error) {
-	k.client.cfg.logger.Warn("raising the credit window for a large message", "topic", k.topic.Name, "group", k.group,
+	k.client.cfg.Logger.Warn("raising the credit window for a large message", "topic", k.topic.Name, "group", k.group,
 		"cause", cause)
 	k.credit.raise()
 }

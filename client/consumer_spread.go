@@ -44,7 +44,7 @@ func (c *Client) newSpreadConsumer(ctx context.Context, route *Route, group stri
 	if err == nil {
 		grace := joinGrace
 		if opts.Broadcast { // what is published before a member has joined may never reach it
-			grace = max(grace, c.cfg.dialTimeout)
+			grace = max(grace, c.cfg.DialTimeout)
 		}
 		s.members.start(true)
 		err = s.members.awaitAny(ctx, grace)

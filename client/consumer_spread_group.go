@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/definition"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -63,7 +64,7 @@ func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *share
 	added := slot.index >= foundingShares(route) || isDeadLetterTopic(route.Topic)
 	fromOldest = added && (slot.late || !opts.Broadcast)
 	// A limit lets the next attempt find a group that the controller has brought meanwhile.
-	limit := share.cfg.dialTimeout
+	limit := share.cfg.DialTimeout
 	if opts.ContinueWithoutLeader {
 		limit = min(limit, joinGrace)
 	}
@@ -79,7 +80,7 @@ func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *share
 	switch {
 	case errors.Is(err, definition.ErrIndependent):
 		return fromOldest, s.inheritSettings(ctx, share, slot, opts, added)
-	case ended(bounded) != nil && ctx.Err() == nil && opts.ContinueWithoutLeader:
+	case link.ContextErr(bounded) != nil && ctx.Err() == nil && opts.ContinueWithoutLeader:
 		return fromOldest, nil
 	case err == nil && !exists && slot.index > 0:
 		err = errGroupNotDefined
@@ -93,7 +94,7 @@ func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slo
 	opts *ConsumerOptions, added bool,
 ) (err error) {
 	route := s.members.route()
-	bounded, cancel := context.WithTimeout(ctx, share.cfg.dialTimeout)
+	bounded, cancel := context.WithTimeout(ctx, share.cfg.DialTimeout)
 	defer cancel()
 	if !opts.ContinueWithoutLeader {
 		bounded = ctx

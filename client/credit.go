@@ -135,7 +135,7 @@ func (a *creditAccount) add(bytes int) {
 // flushSoon leaves the flush to the writer where ACKs are gathered, because a CREDIT now would cut their ranges short.
 func (a *creditAccount) flushSoon() {
 	if a.due = a.k.acks.enabled; a.due {
-		a.k.out.requestFill()
+		a.k.out.RequestFill()
 	} else {
 		a.flush()
 	}

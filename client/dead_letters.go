@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -34,10 +35,9 @@ func deniesClient(err error) bool {
 	return errors.Is(err, ErrAuthFailed) || errors.Is(err, ErrAccessDenied)
 }
 
-// outlastsDenial reports whether a session keeps reconnecting after err, which would otherwise end it.
-func outlastsDenial(s session, err error) bool {
-	k, ok := s.(*Consumer)
-	return ok && k.share.foreign && k.hasJoined() && deniesClient(err)
+// OutlastsDenial implements link.DenialTolerant.
+func (k *Consumer) OutlastsDenial(err error) bool {
+	return k.share.foreign && k.hasJoined() && deniesClient(err)
 }
 
 // DeadLetterShares returns the replica groups that may hold a dead-letter topic such as "$dlq.billing", or nil if no topic is spread.
@@ -56,7 +56,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	if !isDeadLetterTopic(topic) {
 		return nil, fmt.Errorf("%q is not a dead-letter topic: %w", topic, ErrInvalidTopic)
 	}
-	if c.cfg.localShares {
+	if c.cfg.LocalShares {
 		return nil, nil
 	}
 	result, err := firstAnswer(ctx, c.routeSources(topic), func(ctx context.Context, group *Client) (protocol.RouteResult, error) {
@@ -71,7 +71,7 @@ func (c *Client) DeadLetterShares(ctx context.Context, topic string) ([]Share, e
 	shares := result.Groups
 	c.groups.readdress(shares...)
 	if own := c.ClusterID(); !slices.ContainsFunc(shares, func(s Share) bool { return s.ClusterID == own }) {
-		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.nodes.given()), Partitions: 1})
+		shares = append(shares, Share{Group: ownGroupName, ClusterID: own, Addrs: slices.Clone(c.link.Nodes.Given()), Partitions: 1})
 	}
 	return shares, nil
 }
@@ -101,8 +101,8 @@ func (c *Client) followShares(route *Route, changed func(*Route, error)) (stop f
 		return c.followRoute(route, changed)
 	}
 	ctx, cancel := context.WithCancel(c.ctx)
-	c.spawn(func() {
-		for sleep(ctx, routePollTicks*c.cfg.tick) == nil {
+	c.link.Go(func() {
+		for link.Sleep(ctx, routePollTicks*c.cfg.Tick) == nil {
 			shares, _ := c.DeadLetterShares(ctx, route.Topic) // after an error the known groups stay
 			shares = slices.DeleteFunc(shares, func(s Share) bool {
 				return slices.ContainsFunc(route.Shares, func(known Share) bool { return known.Group == s.Group || known.ClusterID == s.ClusterID })

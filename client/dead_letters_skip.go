@@ -37,7 +37,7 @@ func (c *Client) skippedShares(ctx context.Context, route *Route) (skipped map[i
 	for i, s := range route.Shares {
 		if problems[i] != nil && unrelated[s.Group] {
 			skipped[i] = true
-			c.cfg.logger.Warn("continuing without an unreachable replica group that holds none of the consumer group's topics",
+			c.cfg.Logger.Warn("continuing without an unreachable replica group that holds none of the consumer group's topics",
 				"topic", route.Topic, "replica_group", s.Group, "error", problems[i])
 		}
 	}

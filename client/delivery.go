@@ -115,21 +115,20 @@ func (k *Consumer) request(a answer) {
 	}
 	k.flushAcks()
 	m := a.m
-	c, _ := k.out.reserve(maxFrame)
+	c, _ := k.out.Reserve(maxFrame)
 	if a.op == protocol.OpAck {
 		ack := protocol.Ack{SubscriptionID: k.subID, TopicID: k.topic.ID, Partition: m.part.id, Sequence: m.Sequence,
 			DeliveryID: m.deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
-		c.buf = ack.AppendFrame(c.buf)
+		c.Buf = ack.AppendFrame(c.Buf)
 	} else {
 		nack := protocol.Nack{SubscriptionID: k.subID, TopicID: k.topic.ID, Partition: m.part.id, Sequence: m.Sequence,
 			DeliveryID: m.deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
 		if a.release {
 			nack.Flags = protocol.NackFlagRelease
 		}
-		c.buf = nack.AppendFrame(c.buf)
+		c.Buf = nack.AppendFrame(c.Buf)
 	}
-	c.refs--
-	k.out.wake()
+	k.out.Commit(c)
 	a.held, a.ranged = k.tick-m.renewed, 0
 	k.answers.Push(a)
 }
@@ -180,7 +179,7 @@ func (k *Consumer) settleAnswer(a answer, refusal *protocol.Error) {
 		a.tell(nil)
 	case refusal.Code == protocol.CodeDLQUnavailable:
 		// The message is given up, which is on record; the broker itself goes on trying to write its dead letter.
-		k.client.cfg.logger.Warn("dead-letter write failed; the broker will retry", "topic", k.topic.Name, "partition", a.m.Partition,
+		k.client.cfg.Logger.Warn("dead-letter write failed; the broker will retry", "topic", k.topic.Name, "partition", a.m.Partition,
 			"sequence", a.m.Sequence, "error", refusal)
 		a.tell(refusal)
 	case refusal.Code.Retriable() && a.flags&protocol.AckFlagProgress == 0:
@@ -192,7 +191,7 @@ func (k *Consumer) settleAnswer(a answer, refusal *protocol.Error) {
 		k.retry = append(k.retry, a) // the credit account bounds it
 		return
 	default:
-		k.client.cfg.logger.Debug("delivery not ended", "topic", k.topic.Name, "partition", a.m.Partition,
+		k.client.cfg.Logger.Debug("delivery not ended", "topic", k.topic.Name, "partition", a.m.Partition,
 			"sequence", a.m.Sequence, "error", refusal)
 		if a.again { // a cluster that has lost its majority may still commit what it refuses
 			a.tell(fmt.Errorf("an earlier attempt got a temporary error and may still have been committed: %w", refusal))

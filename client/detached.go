@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/detached"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -66,15 +67,15 @@ func (k *Consumer) Detached() bool {
 func (d *detachment) active() bool { return d != nil && d.backlog != nil }
 
 // serve reads from l's node if that is isolated. It returns a nil error, with the consumer attached, if the session is to subscribe there.
-func (d *detachment) serve(ctx context.Context, l *link) (progress bool, err error) {
+func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	if d == nil {
 		return false, nil
 	}
-	k, at := d.k, &readLink{link: l}
-	if l.broker.Features.Has(protocol.FeatureFollowerReads) {
+	k, at := d.k, &readLink{Conn: l}
+	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
 		at, err = d.route.admit(l)
 	} else if d.active() {
-		err = l.leads()
+		err = l.CheckLeader()
 	}
 	switch {
 	case err != nil:
@@ -83,7 +84,7 @@ func (d *detachment) serve(ctx context.Context, l *link) (progress bool, err err
 		d.attach()
 		return false, nil
 	case !at.holds(&k.topic, &k.binding):
-		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.addr, k.topic.Name)
+		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.Addr, k.topic.Name)
 	}
 	k.binding = at.binding
 	if !d.active() {
@@ -92,10 +93,10 @@ func (d *detachment) serve(ctx context.Context, l *link) (progress bool, err err
 		}
 	}
 	k.joinOnce.Do(func() { close(k.joined) })
-	l.ready()
+	l.Ready()
 	ctx, stop := k.client.untilLeader(ctx, at)
 	defer stop(nil)
-	defer newTicker(k.client.cfg.keepalive, func() { _, _ = l.nc.Write(protocol.AppendPing(nil)) }).stop() // the next fetch finds any fault
+	defer newTicker(k.client.cfg.Keepalive, func() { _, _ = l.Write(protocol.AppendPing(nil)) }).stop() // the next fetch finds any fault
 	err = d.read(ctx, at)
 	return true, cmp.Or(context.Cause(ctx), err)
 }
@@ -108,7 +109,7 @@ func (d *detachment) detach(at *readLink) error {
 		return errLeft
 	}
 	m.Flags |= protocol.SubFlagBatches | protocol.SubFlagFollower
-	payload, err := at.roundTrip(protocol.OpSub, m.AppendFrame(nil))
+	payload, err := at.RoundTrip(protocol.OpSub, m.AppendFrame(nil))
 	var result protocol.UnsettledResult
 	if err == nil {
 		err = result.Decode(payload)
@@ -116,8 +117,8 @@ func (d *detachment) detach(at *readLink) error {
 	if err != nil {
 		return fmt.Errorf("continue without a leader: %w", err)
 	}
-	k.client.cfg.logger.Warn("the cluster has no leader; continuing from one node without exclusive ownership or acknowledgements",
-		"topic", k.topic.Name, "group", k.group, "node", at.addr)
+	k.client.cfg.Logger.Warn("the cluster has no leader; continuing from one node without exclusive ownership or acknowledgements",
+		"topic", k.topic.Name, "group", k.group, "node", at.Addr)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for id := range k.topic.Partitions {
@@ -153,7 +154,7 @@ func (d *detachment) read(ctx context.Context, at *readLink) error {
 	for ctx.Err() == nil {
 		r, ok := d.backlog.Next(uint64(time.Now().Add(skew).UnixMilli()))
 		if !ok {
-			_ = sleep(ctx, detachedPoll)
+			_ = link.Sleep(ctx, detachedPoll)
 			continue
 		}
 		// Short ranges are common, and the rest of a response would be wasted.
@@ -224,18 +225,18 @@ func (d *detachment) takes(a *answer) bool {
 
 // refused leaves a leader that refuses ACKs once it has become isolated. Leaving sooner would cost the messages in flight an attempt at every
 // short loss of the quorum. It does not block.
-func (d *detachment) refused(l *link, refusal *Error) {
-	if d == nil || !withoutQuorum(refusal.Code) || !l.broker.Features.Has(protocol.FeatureFollowerReads) || d.checking.Swap(true) {
+func (d *detachment) refused(l *link.Conn, refusal *Error) {
+	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.Broker.Features.Has(protocol.FeatureFollowerReads) || d.checking.Swap(true) {
 		return
 	}
 	c := d.k.client
-	c.wg.Go(func() {
+	c.link.Go(func() {
 		defer d.checking.Store(false)
-		if at, err := c.openReadLink(c.ctx, l.addr, d.k.topic.Name); err == nil {
-			if at.close(); at.role == protocol.NodeIsolated {
-				l.leave(refusal)
+		if at, err := c.openReadLink(c.ctx, l.Addr, d.k.topic.Name); err == nil {
+			if at.Close(); at.role == protocol.NodeIsolated {
+				l.Abort(refusal)
 			}
 		}
-		_ = sleep(c.ctx, scoutEvery/2)
+		_ = link.Sleep(c.ctx, link.ScoutEvery/2)
 	})
 }

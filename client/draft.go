@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -12,7 +13,7 @@ import (
 const (
 	maxDraftCount = 1024
 	// maxDraftLen lets a frame fit in one of the outbox's reusable chunks.
-	maxDraftLen           = chunkSize - protocol.PubBatchHeaderLen - protocol.PubDueLen
+	maxDraftLen           = link.ChunkSize - protocol.PubBatchHeaderLen - protocol.PubDueLen
 	maxCompressedDraftLen = 128 << 10 // before compression
 )
 

@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -32,7 +33,7 @@ var ErrInvalidGroupSettings = protocol.ErrInvalidGroupSettings
 // Errors that arise in the library itself.
 var (
 	// ErrClosed is returned after Close, and given to what was still unanswered then.
-	ErrClosed = errors.New("client: closed")
+	ErrClosed = link.ErrClosed
 	// ErrKeyTooLarge refuses a key of more than protocol.MaxKeyLen bytes before anything is sent.
 	ErrKeyTooLarge = errors.New("client: the key is longer than 255 bytes")
 	// ErrDelay refuses a delay before anything is sent.
@@ -40,7 +41,7 @@ var (
 	// ErrValueTooLarge refuses a value of more than protocol.MaxValueLen bytes before anything is sent.
 	ErrValueTooLarge = errors.New("client: the value is longer than 16776192 bytes")
 	// ErrNoTLS says that WithTLS was given, and the broker speaks none.
-	ErrNoTLS = errors.New("client: the broker does not speak TLS (see its tls_cert_file setting)")
+	ErrNoTLS = link.ErrNoTLS
 	// ErrDeliveryTimeout ends a publish that got no final answer within ProducerOptions.DeliveryTimeout. The broker may
 	// or may not have stored it. It wraps the last error.
 	ErrDeliveryTimeout = errors.New("client: delivery timed out; the message may or may not be stored")
@@ -57,18 +58,3 @@ var (
 	// count, and the broker delivers the message again if it does not.
 	ErrConnectionLost = errors.New("client: connection lost")
 )
-
-// fatal reports whether reconnecting to the same node cannot help: it does not accept this client, or serves nobody until
-// an operator has repaired it.
-func fatal(err error) bool {
-	code, ok := protocol.CodeOf(err)
-	if !ok {
-		return false
-	}
-	switch code {
-	case protocol.CodeAuthFailed, protocol.CodeUnsupportedVersion, protocol.CodeUnknownOp, protocol.CodeMetadataQuarantined:
-		return true
-	default:
-		return false
-	}
-}

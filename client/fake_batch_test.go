@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -153,22 +154,24 @@ func (c gatedConn) Write(b []byte) (int, error) {
 }
 
 // during calls f while the outbox's writer is stuck in a write.
-func (g *writeGate) during(tb testing.TB, b *fakeBroker, o *outbox, f func()) {
+func (g *writeGate) during(tb testing.TB, b *fakeBroker, mu *sync.Mutex, o *link.Outbox, f func()) {
 	tb.Helper()
 	await := func(what string, cond func() bool) {
 		eventually(tb, b, what, func() bool {
-			o.mu.Lock()
-			defer o.mu.Unlock()
+			mu.Lock()
+			defer mu.Unlock()
 			return cond()
 		})
 	}
 	var sent uint64
 	await("the writer is idle", func() bool {
-		sent = o.sent
-		return o.idle && g.TryLock()
+		sent = o.Stats().Writes
+		return o.Stats().Idle && g.TryLock()
 	})
 	defer g.Unlock()
-	o.link.check.send(protocol.AppendPing(nil))
-	await("the writer is blocked", func() bool { return o.sent > sent })
+	mu.Lock()
+	o.Send(protocol.AppendPing(nil))
+	mu.Unlock()
+	await("the writer is blocked", func() bool { return o.Stats().Writes > sent })
 	f()
 }

@@ -14,7 +14,7 @@ import (
 // Every node must be running and upgraded; otherwise the error matches protocol.CodeFeatureNotEnabled.
 func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
 	request := protocol.Declare{Flags: protocol.DeclareFlagFinalize}
-	payload, err := c.call(ctx, request.AppendFrame(nil))
+	payload, err := c.link.Call(ctx, request.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag
 		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "the broker supports only feature level 1; upgrade every node, then try again"}
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -182,8 +183,8 @@ func (f *finder) runPlain(l *readLink) error {
 
 // run continues the search on a connection.
 func (f *finder) run(l *readLink) error {
-	if !l.broker.Features.Has(protocol.FeatureQuery) {
-		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.addr)
+	if !l.Broker.Features.Has(protocol.FeatureQuery) {
+		return fmt.Errorf("%w: %s cannot search", ErrBrokerTooOld, l.Addr)
 	}
 	if f.invalid = f.bind(l); f.invalid != nil {
 		return nil // another node would not help
@@ -241,17 +242,17 @@ func (f *finder) seek(l *readLink, p uint16) bool {
 func (f *finder) ask(l *readLink) (r protocol.QueryResult, err error) {
 	q := &f.query
 	q.Partition, q.From, q.To, q.Limit = f.at.Partition, f.at.From, f.at.To, uint16(f.opts.Limit-len(f.result.Messages))
-	if _, err := l.nc.Write(q.AppendFrame(nil)); err != nil {
+	if _, err := l.Write(q.AppendFrame(nil)); err != nil {
 		return r, err
 	}
 	var frame protocol.Records
 	var result []byte
 	for answered := false; !answered; {
-		op, payload, err := l.next()
+		op, payload, err := l.Next()
 		if err == nil && op == protocol.OpRecords {
 			err = frame.Decode(bytes.Clone(payload))
 		} else if err == nil {
-			result, answered, err = answerTo(protocol.OpQuery, op, payload)
+			result, answered, err = link.MatchResponse(protocol.OpQuery, op, payload)
 		}
 		if err != nil {
 			return r, err

@@ -118,9 +118,9 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	if counts && opts.DropDelayed {
 		m.Reset.Options |= protocol.ResetDropDelayed
 	}
-	result, err := c.call(ctx, m.AppendFrame(nil))
+	result, err := c.link.Call(ctx, m.AppendFrame(nil))
 	if counts && errors.Is(err, protocol.CodeMalformedPayload) { // an older broker
-		result, err = c.call(ctx, plain.AppendFrame(nil))
+		result, err = c.link.Call(ctx, plain.AppendFrame(nil))
 	}
 	var r protocol.ResetResult
 	if err == nil {

@@ -73,7 +73,7 @@ func (k *Consumer) fetchHandover() {
 	k.fetchingHandover = false
 	if err != nil {
 		if !k.closing && !errors.Is(err, ErrClosed) {
-			k.client.cfg.logger.Warn("cannot read the group's handover_ms; using the default", "topic", k.topic.Name, "group", k.group, "error", err)
+			k.client.cfg.Logger.Warn("cannot read the group's handover_ms; using the default", "topic", k.topic.Name, "group", k.group, "error", err)
 		}
 		return
 	}
@@ -105,7 +105,7 @@ func (c *Client) handoverLimit(ctx context.Context, topic, group string) (time.D
 func (c *Client) groupSettings(ctx context.Context, topic, group string) ([]byte, error) {
 	m := protocol.Declare{Topic: []byte(topic), Group: []byte(group),
 		Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
-	result, err := c.call(ctx, m.AppendFrame(nil))
+	result, err := c.link.Call(ctx, m.AppendFrame(nil))
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func (k *Consumer) expireHandover(part *assigned) {
 	}
 	k.stats.HandoverTimeouts++
 	cancelled := k.cancelHandlers(part)
-	k.client.cfg.logger.Warn("partition handover timed out; unfinished messages will be redelivered. Raise the group's handover_ms to wait longer",
+	k.client.cfg.Logger.Warn("partition handover timed out; unfinished messages will be redelivered. Raise the group's handover_ms to wait longer",
 		"topic", k.topic.Name, "group", k.group, "partition", k.share.first+part.id, "waited", time.Since(h.since).Round(time.Millisecond), "handlers_cancelled", cancelled)
 }
 
@@ -149,7 +149,7 @@ func (k *Consumer) cancelOrphans() {
 	}
 	for _, part := range k.parts {
 		if n := k.cancelHandlers(part); n > 0 {
-			k.client.cfg.logger.Warn("group membership lost; cancelling running handlers",
+			k.client.cfg.Logger.Warn("group membership lost; cancelling running handlers",
 				"topic", k.topic.Name, "group", k.group, "partition", k.share.first+part.id, "handlers_cancelled", n)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
 )
 
 func TestHandshake_OnlyAGivenAddressMayChangeTheClusterID(t *testing.T) {
@@ -12,16 +14,16 @@ func TestHandshake_OnlyAGivenAddressMayChangeTheClusterID(t *testing.T) {
 	given.inspect(func() { given.v2.ClusterID[0] = 1 })
 	hinted.inspect(func() { hinted.v2.ClusterID[0] = 2 })
 	c := dialFake(t, given)
-	if _, err := c.openLink(ctx, hinted.addr(), time.Minute); err == nil || !strings.Contains(err.Error(), "another cluster") || fatal(err) {
+	if _, err := c.link.Open(ctx, hinted.addr(), time.Minute); err == nil || !strings.Contains(err.Error(), "another cluster") || link.IsFatal(err) {
 		t.Fatalf("hinted address of another cluster: %v", err)
 	}
 	given.inspect(func() { given.v2.ClusterID[0] = 2 })
 	for _, b := range []*fakeBroker{given, hinted} {
-		l, err := c.openLink(ctx, b.addr(), time.Minute)
+		l, err := c.link.Open(ctx, b.addr(), time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.close()
+		l.Close()
 	}
 }
 

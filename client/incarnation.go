@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -29,7 +31,7 @@ func (c *Client) localIncarnation(ctx context.Context, name string) (uint64, err
 		return 0, fmt.Errorf("look up: %w", err)
 	}
 	request := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagIncarnation}
-	payload, err := c.call(ctx, request.AppendFrame(nil))
+	payload, err := c.link.Call(ctx, request.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag, and never reuses an id
 		_, err = c.lookUpLocal(ctx, name)
 		return 0, err
@@ -60,8 +62,8 @@ func (b *topicBinding) incarnation() uint64 {
 
 // bindTopic is checkTopic that also learns the topic's incarnation or, once b has it, compares it. On a session's first connection there
 // is nothing to check unless the broker reuses ids.
-func (c *Client) bindTopic(l *link, t *Topic, b *topicBinding, first bool) error {
-	reusesIDs := feature.Level(l.broker.FeatureLevel) >= feature.IDReuse.Level
+func (c *Client) bindTopic(l *link.Conn, t *Topic, b *topicBinding, first bool) error {
+	reusesIDs := feature.Level(l.Broker.FeatureLevel) >= feature.IDReuse.Level
 	if first && !reusesIDs {
 		return nil
 	}
@@ -80,9 +82,56 @@ func (c *Client) bindTopic(l *link, t *Topic, b *topicBinding, first bool) error
 	case !b.known || r.Incarnation == b.number:
 		*b = topicBinding{true, r.Incarnation}
 		return nil
-	case l.leads() != nil: // this node may be a former leader with outdated metadata
-		return fmt.Errorf("topic %q has incarnation %d at %s, expected %d", t.Name, r.Incarnation, l.addr, b.number)
+	case l.CheckLeader() != nil: // this node may be a former leader with outdated metadata
+		return fmt.Errorf("topic %q has incarnation %d at %s, expected %d", t.Name, r.Incarnation, l.Addr, b.number)
 	default:
 		return &otherTopic{fmt.Sprintf("topic %q was deleted and recreated", t.Name)}
 	}
+}
+
+// errOtherTopic ends a session whose topic is another one now.
+var errOtherTopic = errors.New("the topic was deleted or replaced")
+
+// otherTopic is errOtherTopic and ErrUnknownTopic, whose own text would say that there is no such topic.
+type otherTopic struct{ text string }
+
+func (e *otherTopic) Error() string { return e.text }
+func (*otherTopic) Unwrap() []error { return []error{errOtherTopic, ErrUnknownTopic} }
+
+// checkTopic asks, on a connection on which nothing else is going on yet, whether a topic has the id by which it is known here. Messages
+// carry nothing else. On a broker that was restored from a backup, or was made anew, another topic may have it.
+func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
+	result, err := c.lookUpOn(l, t, protocol.DeclareFlagLookup)
+	if err != nil {
+		return err
+	}
+	var r protocol.DeclareResult
+	if err := r.Decode(result); err != nil {
+		return err
+	}
+	if r.TopicID != t.ID && l.CheckLeader() != nil {
+		// This node may be a former leader with outdated metadata.
+		return fmt.Errorf("topic %q has id %d at %s, expected %d", t.Name, r.TopicID, l.Addr, t.ID)
+	}
+	if r.TopicID != t.ID || r.Partitions != t.Partitions {
+		return &otherTopic{fmt.Sprintf("topic %q was recreated, or the broker's data was replaced: it has id %d and %d partitions, expected id %d and %d partitions",
+			t.Name, r.TopicID, r.Partitions, t.ID, t.Partitions)}
+	}
+	return nil
+}
+
+// lookUpOn sends a DECLARE with flags for a session's topic and returns the result.
+func (c *Client) lookUpOn(l *link.Conn, t *Topic, flags uint16) ([]byte, error) {
+	defer func(was time.Duration) { l.Silence = was }(l.Silence)
+	l.Silence = min(l.Silence, c.cfg.DialTimeout)
+	defer c.link.Watch(l)()
+	m := protocol.Declare{Topic: []byte(t.Name), Flags: flags}
+	result, err := l.RoundTrip(protocol.OpDeclare, m.AppendFrame(nil))
+	if errors.Is(err, ErrUnknownTopic) {
+		return nil, fmt.Errorf("topic %q no longer exists: %w: %w", t.Name, errOtherTopic, err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look up %q: %w", t.Name, err)
+	}
+	return result, nil
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -341,16 +340,6 @@ func held(k *Consumer) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.credit.held
-}
-
-func TestLink_SaysHowLongTheBrokerWasSilent(t *testing.T) {
-	here, there := net.Pipe()
-	defer func() { _ = there.Close() }()
-	l := &link{nc: here, addr: "broker:1", silence: 20 * time.Millisecond, buf: make([]byte, readBuffer)}
-	defer l.close()
-	if _, _, err := l.next(); err == nil || !strings.Contains(err.Error(), "broker:1: the broker sent nothing for 20ms") {
-		t.Errorf("a silent broker: %v", err)
-	}
 }
 
 // The connection breaks before LEAVE is answered, as it does when the leader changes: it is sent again on the next one.

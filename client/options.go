@@ -10,79 +10,35 @@ import (
 	"net"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// config is what the Options set. It does not change after Dial.
+// config is what the Options set.
 type config struct {
-	token       []byte
-	logger      *slog.Logger
-	dialTimeout time.Duration
-	keepalive   time.Duration
-	silence     time.Duration // a connection without a frame for so long is dead
-	tick        time.Duration // a second; shorter in tests
-	backoffMin  time.Duration
-	backoffMax  time.Duration
-	dial        func(ctx context.Context, network, addr string) (net.Conn, error)
-	tls         *tls.Config // nil: none
-	reads       ReadPreference
-	localShares bool     // see WithLocalShares
-	clusterID   [16]byte // the only one to accept; zero for any
-}
-
-// Times of a connection. It counts as dead after silences keepalives without a frame from the broker, but not sooner than
-// minSilence.
-const (
-	singleKeepalive  = 15 * time.Second
-	clusterKeepalive = 5 * time.Second
-	silences         = 3
-	minSilence       = 5 * time.Second
-)
-
-func defaultConfig() config {
-	return config{
-		logger:      slog.Default(),
-		dialTimeout: 5 * time.Second,
-		tick:        time.Second,
-		backoffMin:  500 * time.Millisecond,
-		backoffMax:  30 * time.Second,
-	}
-}
-
-// complete fills in what is missing; some defaults depend on the number of nodes.
-func (c *config) complete(nodes int) {
-	if c.dial == nil {
-		c.dial = (&net.Dialer{}).DialContext
-	}
-	if c.keepalive == 0 {
-		c.keepalive = singleKeepalive
-		if nodes > 1 { // there is somewhere else to go
-			c.keepalive = clusterKeepalive
-		}
-	}
-	if c.silence == 0 {
-		c.silence = max(silences*c.keepalive, minSilence)
-	}
+	link  link.Config
+	reads ReadPreference
 }
 
 // validate reports every problem at once.
-func (c *config) validate() error {
+func (c *Client) validate() error {
+	cfg := c.cfg
 	var problems []error
-	if len(c.token) > 0xFFFF {
-		problems = append(problems, fmt.Errorf("the token has %d bytes, the limit is 65535", len(c.token)))
+	if len(cfg.Token) > 0xFFFF {
+		problems = append(problems, fmt.Errorf("the token has %d bytes, the limit is 65535", len(cfg.Token)))
 	}
-	if c.reads > ReadFollower {
-		problems = append(problems, fmt.Errorf("unknown read preference %d", c.reads))
+	if c.options.reads > ReadFollower {
+		problems = append(problems, fmt.Errorf("unknown read preference %d", c.options.reads))
 	}
-	if c.dialTimeout <= 0 {
-		problems = append(problems, fmt.Errorf("the dial timeout %v is not positive", c.dialTimeout))
+	if cfg.DialTimeout <= 0 {
+		problems = append(problems, fmt.Errorf("the dial timeout %v is not positive", cfg.DialTimeout))
 	}
-	if c.keepalive <= 0 || c.keepalive > 40*time.Second {
-		problems = append(problems, fmt.Errorf("the keepalive %v is outside 0..40s: the broker closes after 45s of silence", c.keepalive))
+	if cfg.Keepalive <= 0 || cfg.Keepalive > 40*time.Second {
+		problems = append(problems, fmt.Errorf("the keepalive %v is outside 0..40s: the broker closes after 45s of silence", cfg.Keepalive))
 	}
-	if c.backoffMin <= 0 || c.backoffMax < c.backoffMin {
-		problems = append(problems, fmt.Errorf("the backoff %v..%v is not a range", c.backoffMin, c.backoffMax))
+	if cfg.BackoffMin <= 0 || cfg.BackoffMax < cfg.BackoffMin {
+		problems = append(problems, fmt.Errorf("the backoff %v..%v is not a range", cfg.BackoffMin, cfg.BackoffMax))
 	}
 	return errors.Join(problems...)
 }
@@ -91,7 +47,7 @@ func (c *config) validate() error {
 type Option func(*config)
 
 // WithToken sets the token for CONNECT. The default is none, which a broker without configured tokens accepts.
-func WithToken(token string) Option { return func(c *config) { c.token = []byte(token) } }
+func WithToken(token string) Option { return func(c *config) { c.link.Token = []byte(token) } }
 
 // WithTLS has connections speak TLS. The broker's certificate must be valid for the host in its address, of each node of a cluster, or for
 // c.ServerName; a nil c is the default configuration, which trusts the machine's certificate authorities. c is not to be changed
@@ -100,7 +56,7 @@ func WithTLS(c *tls.Config) Option {
 	if c == nil {
 		c = new(tls.Config)
 	}
-	return func(cfg *config) { cfg.tls = c }
+	return func(cfg *config) { cfg.link.TLS = c }
 }
 
 // WithLogger sets where errors of handlers, connection losses, retries and refusals are reported. The default is slog.Default; nil discards
@@ -109,28 +65,28 @@ func WithLogger(l *slog.Logger) Option {
 	if l == nil {
 		l = slog.New(slog.DiscardHandler)
 	}
-	return func(c *config) { c.logger = l }
+	return func(c *config) { c.link.Logger = l }
 }
 
 // WithDialTimeout bounds one attempt to connect and authenticate. The default is 5 s.
-func WithDialTimeout(d time.Duration) Option { return func(c *config) { c.dialTimeout = d } }
+func WithDialTimeout(d time.Duration) Option { return func(c *config) { c.link.DialTimeout = d } }
 
 // WithKeepalive sets after how long without a request a PING is sent, at most 40 s: the broker closes a connection after
 // 45 s of silence. A broker that has sent nothing for three times as long, and at least 5 s, counts as dead. The default
 // is 15 s, and 5 s where Dial was given several nodes.
-func WithKeepalive(d time.Duration) Option { return func(c *config) { c.keepalive = d } }
+func WithKeepalive(d time.Duration) Option { return func(c *config) { c.link.Keepalive = d } }
 
 // WithBackoff sets the first and the longest pause between attempts to reconnect, and between retries of what the
 // broker asked to retry. The pause doubles each time and has some randomness. The default is 500 ms and 30 s. Of several
 // nodes each is tried once before a pause. While a cluster elects its leader the pauses are 200 ms, later up to 1 s, if those
 // are not shorter.
 func WithBackoff(first, longest time.Duration) Option {
-	return func(c *config) { c.backoffMin, c.backoffMax = first, longest }
+	return func(c *config) { c.link.BackoffMin, c.link.BackoffMax = first, longest }
 }
 
 // WithDialer replaces the function that opens TCP connections, for proxies and tests. nil is the default, net.Dialer.
 func WithDialer(dial func(ctx context.Context, network, addr string) (net.Conn, error)) Option {
-	return func(c *config) { c.dial = dial }
+	return func(c *config) { c.link.Dial = dial }
 }
 
 // ProducerOptions are a Producer's settings. The zero value is ready to use.

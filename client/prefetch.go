@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -81,7 +82,7 @@ func (k *Consumer) messageRef(payload []byte) error {
 
 func newPrefetcher(k *Consumer) *prefetcher {
 	ctx, cancel := context.WithCancel(k.client.ctx)
-	p := &prefetcher{k: k, leader: k.link.addr, wake: make(chan struct{}, 1), cancel: cancel}
+	p := &prefetcher{k: k, leader: k.conn.Addr, wake: make(chan struct{}, 1), cancel: cancel}
 	p.done.Go(func() { p.run(ctx) })
 	return p
 }
@@ -149,14 +150,14 @@ func (p *prefetcher) deliver(m *protocol.MsgRef) error {
 // run fetches for one referral after the other until ctx ends.
 func (p *prefetcher) run(ctx context.Context) {
 	defer p.hangUp()
-	idle := time.NewTicker(p.k.client.cfg.tick)
+	idle := time.NewTicker(p.k.client.cfg.Tick)
 	defer idle.Stop()
 	for ctx.Err() == nil {
 		if r, maxBytes := p.next(); r != nil {
 			p.report(r, p.fetch(ctx, r, maxBytes))
 			continue
 		}
-		if time.Since(p.usedAt) > controlIdle {
+		if time.Since(p.usedAt) > link.IdleTimeout {
 			p.hangUp()
 		}
 		select {
@@ -200,7 +201,7 @@ func (p *prefetcher) fetch(ctx context.Context, r *referral, maxBytes int) (f fe
 	p.hangUp()
 	p.failedAt = p.usedAt
 	if ctx.Err() == nil {
-		p.k.client.cfg.logger.Info("no follower serves the backlog; reading it from the leader", "topic", p.k.topic.Name, "group", p.k.group, "error", err)
+		p.k.client.cfg.Logger.Info("no follower serves the backlog; reading it from the leader", "topic", p.k.topic.Name, "group", p.k.group, "error", err)
 	}
 	return fetched{}
 }
@@ -216,24 +217,24 @@ func (p *prefetcher) connect(ctx context.Context) error {
 		return err
 	}
 	if !at.holds(&p.k.topic, &p.k.binding) {
-		at.close()
+		at.Close()
 		return errOtherTopic
 	}
 	if at.role != protocol.NodeFollowing { // a load balancer may have picked one
-		defer at.close()
+		defer at.Close()
 		if at, err = c.openFollower(ctx, at); err != nil {
 			return err
 		}
 	}
-	at.silence = followerTimeout
-	p.follower, p.unwatch = at, context.AfterFunc(ctx, at.close)
+	at.Silence = followerTimeout
+	p.follower, p.unwatch = at, context.AfterFunc(ctx, at.Close)
 	return nil
 }
 
 func (p *prefetcher) hangUp() {
 	if p.follower != nil {
 		p.unwatch()
-		p.follower.close()
+		p.follower.Close()
 		p.follower = nil
 	}
 }

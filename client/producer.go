@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -154,7 +155,7 @@ func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 		p.mu.Lock()
 		cause := p.trouble()
 		p.mu.Unlock()
-		return Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, outOfTime(ctx.Err(), cause))
+		return Result{}, fmt.Errorf("publish to %q: %w; the message may be stored", p.topic.Name, link.WithLastError(ctx.Err(), cause))
 	}
 }
 
@@ -231,7 +232,7 @@ func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 		return err
 	}
 	if part, err = p.awaitRoom(ctx, part, m.size, p.balances(key)); err != nil {
-		return fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, outOfTime(err, p.trouble()))
+		return fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, link.WithLastError(err, p.trouble()))
 	}
 	if err := ctx.Err(); err != nil { // looked at last: a failure that was told may have ended it
 		return fmt.Errorf("publish to %q: %w before anything was sent", p.topic.Name, err)
@@ -471,7 +472,7 @@ func (p *Producer) Flush(ctx context.Context) error {
 	before := p.unheard // another Flush may end first, and begin anew
 	for p.count+p.calling > 0 {
 		if err := p.wait(ctx); err != nil {
-			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name, p.count+p.calling, outOfTime(err, p.trouble()))
+			return fmt.Errorf("flush %q: %d messages are still in flight: %w", p.topic.Name, p.count+p.calling, link.WithLastError(err, p.trouble()))
 		}
 	}
 	now := p.unheard

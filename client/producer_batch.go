@@ -3,6 +3,7 @@ package client
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/feature"
@@ -35,16 +36,16 @@ type batcher struct {
 }
 
 // adopt sets the framing for a new connection.
-func (s *producerSession) adopt(l *link) {
-	s.batcher.dueTimes = feature.Level(l.broker.FeatureLevel) >= feature.DueTimes.Level
+func (s *producerSession) adopt(l *link.Conn) {
+	s.batcher.dueTimes = feature.Level(l.Broker.FeatureLevel) >= feature.DueTimes.Level
 	switch b := &s.batcher; {
-	case l.broker.Features.Has(protocol.FeaturePublishBatch):
+	case l.Broker.Features.Has(protocol.FeaturePublishBatch):
 		b.framing, b.window = batches, s.opts.BatchWindow
-	case l.v2:
+	case l.V2:
 		b.framing, b.window = singlesByDefault, s.opts.MaxInFlight
 	default:
 		b.framing, b.window = singlesOnly, s.opts.MaxInFlight
-		s.failSentBatches(l.addr)
+		s.failSentBatches(l.Addr)
 	}
 }
 
@@ -69,7 +70,7 @@ func (s *producerSession) accept(part *partition, m *outgoing) {
 		}
 	} else if alone := b.framing != batches || m.size > maxDraftLen/2; alone && !m.needsBatch && b.asSingles(1) && b.admits(part, 1) {
 		s.sendSingle(part, &m.Message, m.pubOptions, m.sender) // saves the copy into a draft
-		s.out.wake()
+		s.out.Wake()
 		return
 	}
 	d := newDraft(m.pubOptions)
@@ -113,7 +114,7 @@ func (s *producerSession) schedule(part *partition) {
 		part.scheduled = true
 		s.batcher.ready.Push(part)
 	}
-	s.out.requestFill()
+	s.out.RequestFill()
 }
 
 // sendDrafts is the outbox's fill function. It returns after compressing one draft, so that the broker can work on that during the next.
@@ -135,7 +136,7 @@ func (s *producerSession) sendDrafts() {
 		s.schedule(part)
 	}
 	if b.ready.Len() > 0 {
-		s.out.requestFill()
+		s.out.RequestFill()
 	}
 }
 
@@ -157,11 +158,11 @@ func (s *producerSession) sendDraft(part *partition, d *draft) {
 	pub := protocol.PubBatch{TopicID: uint32(s.local.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
 		Flags: flags, DelayMs: d.delayMs, DueMs: d.dueMs}
 	e := entry{part: part, size: protocol.PubBatchHeaderLen + extra + size, batch: d.senders}
-	e.chunk, e.off = s.out.reserve(e.size)
-	if head := pub.AppendHeader(e.chunk.buf, size); d.sealed {
-		e.chunk.buf = append(head, d.compressed...)
+	e.chunk, e.off = s.out.Reserve(e.size)
+	if head := pub.AppendHeader(e.chunk.Buf, size); d.sealed {
+		e.chunk.Buf = append(head, d.compressed...)
 	} else {
-		e.chunk.buf = d.builder.Finish(head, batch.None)
+		e.chunk.Buf = d.builder.Finish(head, batch.None)
 	}
 	e.number()
 	s.pushInflight(e)
@@ -173,8 +174,8 @@ func (s *producerSession) sendSingle(part *partition, m *batch.Message, options 
 		TopicID: s.local.ID, Partition: part.id, Flags: flags, DelayMs: options.delayMs, DueMs: options.dueMs, Key: m.Key, Value: m.Value,
 	}
 	e := entry{part: part, size: from.size + extra, single: from}
-	e.chunk, e.off = s.out.reserve(e.size)
-	e.chunk.buf = pub.AppendFrame(e.chunk.buf)
+	e.chunk, e.off = s.out.Reserve(e.size)
+	e.chunk.Buf = pub.AppendFrame(e.chunk.Buf)
 	e.number()
 	s.pushInflight(e)
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -33,7 +34,7 @@ type producerSession struct {
 
 	cancel  context.CancelFunc
 	done    chan struct{} // the session has ended
-	link    *link         // belongs to the session's goroutine, like served: there was a connection before
+	conn    *link.Conn    // belongs to the session's goroutine, like served: there was a connection before
 	served  bool
 	local   Topic        // as the group knows it; changes only while there is no writer
 	binding topicBinding // likewise
@@ -45,7 +46,7 @@ type producerSession struct {
 	backlog  int  // unanswered messages
 	bytes    int  // of those
 	stuck    bool // it was logged that messages are not taken
-	out      outbox
+	out      link.Outbox
 	batcher  batcher
 	endErr   error // why the session ended
 }
@@ -53,24 +54,24 @@ type producerSession struct {
 // addSession starts a session for the next local.Partitions partitions of the topic. The caller holds the lock.
 func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err error) {
 	s := &producerSession{Producer: p, client: c, share: share, local: local, owned: make([]*partition, local.Partitions)}
-	s.out.init(&p.mu, s.sendDrafts)
+	s.out.Init(&p.mu, s.sendDrafts)
 	s.batcher.window = p.opts.MaxInFlight
 	s.turn = rand.IntN(len(s.owned)) // many short-lived producers spread as well as one that lives long
 	id := p.newProducerID()
 	for i := range s.owned {
 		s.owned[i] = &partition{session: s, id: uint16(i), global: uint16(len(p.parts) + i), producerID: id, next: 1}
 	}
-	if s.cancel, s.done, err = c.start(s); err == nil {
+	if s.cancel, s.done, err = c.link.Start(s); err == nil {
 		p.sessions, p.parts = append(p.sessions, s), append(p.parts, s.owned...)
 	}
 	return err
 }
 
-// owner implements session.
-func (s *producerSession) owner() []any { return []any{"producer", s.topic.Name} }
+// LogAttrs implements link.Session.
+func (s *producerSession) LogAttrs() []any { return []any{"producer", s.topic.Name} }
 
-// urgent implements session.
-func (s *producerSession) urgent() bool { return false }
+// Urgent implements link.Session.
+func (s *producerSession) Urgent() bool { return false }
 
 // shunFor is how long messages without key avoid a partition that the broker can't take any for.
 const shunFor = 10 * time.Second
@@ -133,7 +134,7 @@ type partition struct {
 // entry is an unanswered PUB or PUB_BATCH.
 type entry struct {
 	part   *partition
-	chunk  *chunk // holds its frame at off
+	chunk  *link.Chunk // holds its frame at off
 	off    int
 	size   int
 	seq    uint64    // of its first message
@@ -149,7 +150,7 @@ type delayed struct {
 	ctx  context.Context
 }
 
-func (e *entry) frame() []byte { return e.chunk.buf[e.off : e.off+e.size] }
+func (e *entry) frame() []byte { return e.chunk.Buf[e.off : e.off+e.size] }
 
 func (e *entry) count() int {
 	if e.batch == nil {
@@ -174,8 +175,8 @@ func (s *producerSession) popInflight() entry {
 // hold puts e into its partition's queue, with its frame in memory of its own: a chunk is shared with messages that are
 // answered long before.
 func (s *producerSession) hold(e entry) {
-	own := &chunk{buf: append(make([]byte, 0, e.size), e.frame()...), refs: 1}
-	s.out.release(e.chunk)
+	own := link.NewChunk(e.frame())
+	s.out.Release(e.chunk)
 	e.chunk, e.off = own, 0
 	e.again = true
 	if held := &e.part.held; held.Len() > 0 && e.seq < held.Front().seq {
@@ -188,9 +189,9 @@ func (s *producerSession) hold(e entry) {
 // transmit appends e's frame to the stream.
 func (s *producerSession) transmit(e entry) {
 	old, frame := e.chunk, e.frame()
-	e.chunk, e.off = s.out.reserve(e.size)
-	e.chunk.buf = append(e.chunk.buf, frame...)
-	s.out.release(old)
+	e.chunk, e.off = s.out.Reserve(e.size)
+	e.chunk.Buf = append(e.chunk.Buf, frame...)
+	s.out.Release(old)
 	s.pushInflight(e)
 }
 
@@ -199,7 +200,7 @@ func (s *producerSession) resend(part *partition) {
 	if part.probing = part.failures > 1 && part.held.Len() > 1 && !part.renew; part.probing {
 		part.pause = false
 		s.transmit(part.held.Take())
-		s.out.wake()
+		s.out.Wake()
 		return
 	}
 	if part.renew {
@@ -212,7 +213,7 @@ func (s *producerSession) resend(part *partition) {
 		s.transmit(part.held.Take())
 	}
 	s.schedule(part)
-	s.out.wake()
+	s.out.Wake()
 }
 
 // renumber gives what is in queue new sequences.
@@ -258,7 +259,7 @@ func (s *producerSession) settle(part *partition) {
 	}
 	part.resending = true
 	code, _ := protocol.CodeOf(part.last)
-	pause := s.client.cfg.refusalBackoff(code, part.failures)
+	pause := s.client.cfg.RefusalBackoff(code, part.failures)
 	part.failures++
 	time.AfterFunc(pause, func() {
 		s.mu.Lock()
@@ -292,7 +293,7 @@ func (s *producerSession) failAll(part *partition, err error) {
 
 // finish ends the messages of e. r is the result of the first.
 func (s *producerSession) finish(e *entry, r Result, err error) {
-	s.out.release(e.chunk)
+	s.out.Release(e.chunk)
 	if e.batch == nil {
 		s.complete(e.part, &e.single, r, err)
 		return
@@ -326,22 +327,22 @@ func (s *producerSession) complete(part *partition, from *sender, r Result, err 
 	s.finished = append(s.finished, completion{future: from.future, f: from.f, result: r, err: err})
 }
 
-// serve is one connection's life: everything unanswered is sent again, then answers are read.
-func (s *producerSession) serve(_ context.Context, l *link) (progress bool, err error) {
+// Serve is one connection's life: everything unanswered is sent again, then answers are read.
+func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool, err error) {
 	if err := s.bind(l); err != nil {
 		return false, err
 	}
 	if s.served || s.share != nil {
-		l.ready()
+		l.Ready()
 	}
 	s.served = true
 	s.mu.Lock()
 	for i := range s.inflight.Len() {
-		if e := s.inflight.At(i); e.chunk.written > e.off { // what was accepted since has not been sent
+		if e := s.inflight.At(i); e.chunk.Written(e.off) { // what was accepted since has not been sent
 			e.again = true
 		}
 	}
-	s.out.reset()
+	s.out.Reset()
 	s.adopt(l)
 	if s.share != nil {
 		s.share.health.connect()
@@ -350,35 +351,35 @@ func (s *producerSession) serve(_ context.Context, l *link) (progress bool, err 
 	s.broadcast()
 	s.unlock(nil)
 
-	s.link = l // only read by this goroutine
-	written := s.out.start(l)
+	s.conn = l // only read by this goroutine
+	written := s.out.Start(l)
 	var before uint64
-	keepalive := newTicker(s.client.cfg.keepalive/2, func() { // a PING keeps the next time from sending one
+	keepalive := newTicker(s.client.cfg.Keepalive/2, func() { // a PING keeps the next time from sending one
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.out.sent == before {
+		if s.out.Stats().Writes == before {
 			s.ping()
 		}
-		before = s.out.sent
+		before = s.out.Stats().Writes
 	})
 	var oldest patience
-	watch := newTicker(s.client.cfg.tick, func() {
+	watch := newTicker(s.client.cfg.Tick, func() {
 		if s.waits() {
-			s.client.owes(l)
+			s.client.link.Waiting(l)
 		}
 		if s.share != nil {
 			s.wakeSenders()
 		}
-		if err := s.outwaited(&oldest, l.addr); err != nil {
-			l.leave(err)
+		if err := s.outwaited(&oldest, l.Addr); err != nil {
+			l.Abort(err)
 		}
 	})
 	progress, err = s.read(l)
 	watch.stop()
 	keepalive.stop()
-	l.close()
+	l.Close()
 	s.mu.Lock()
-	s.out.halt()
+	s.out.Halt()
 	s.batcher.framing = disconnected
 	if s.share != nil {
 		s.share.health.disconnect()
@@ -390,7 +391,7 @@ func (s *producerSession) serve(_ context.Context, l *link) (progress bool, err 
 }
 
 // bind checks that l reaches the session's topic.
-func (s *producerSession) bind(l *link) error {
+func (s *producerSession) bind(l *link.Conn) error {
 	if s.share != nil {
 		return s.bindShare(l)
 	}
@@ -459,17 +460,16 @@ func (s *producerSession) repeat() {
 }
 
 func (s *producerSession) ping() {
-	c, _ := s.out.reserve(protocol.HeaderSize)
-	c.buf = protocol.AppendPing(c.buf)
-	c.refs--
-	s.out.wake()
+	c, _ := s.out.Reserve(protocol.HeaderSize)
+	c.Buf = protocol.AppendPing(c.Buf)
+	s.out.Commit(c)
 }
 
 // read takes answers until the connection breaks. The lock is taken per batch of received frames.
-func (s *producerSession) read(l *link) (progress bool, err error) {
+func (s *producerSession) read(l *link.Conn) (progress bool, err error) {
 	var done []completion
 	for {
-		op, payload, err := l.next()
+		op, payload, err := l.Next()
 		if err != nil {
 			return progress, err
 		}
@@ -479,17 +479,17 @@ func (s *producerSession) read(l *link) (progress bool, err error) {
 			if ok, err = s.answer(op, payload); ok {
 				progress = true
 			}
-			if err != nil || !l.buffered() {
+			if err != nil || !l.Buffered() {
 				break
 			}
-			if op, payload, err = l.next(); err != nil {
+			if op, payload, err = l.Next(); err != nil {
 				break
 			}
 		}
 		s.broadcast()
 		done = s.unlock(done)
 		if progress {
-			l.ready()
+			l.Ready()
 		}
 		if err != nil {
 			return progress, err
@@ -499,7 +499,7 @@ func (s *producerSession) read(l *link) (progress bool, err error) {
 
 // warn has unlock log something, like a completion: the logger may publish with this Producer.
 func (s *producerSession) warn(text string, args ...any) {
-	s.finished = append(s.finished, completion{f: func(Result, error) { s.client.cfg.logger.Warn(text, args...) }})
+	s.finished = append(s.finished, completion{f: func(Result, error) { s.client.cfg.Logger.Warn(text, args...) }})
 }
 
 // answer handles one frame from the broker. stored says that a message was stored. An error means that the connection
@@ -560,10 +560,10 @@ func (s *producerSession) stored(result []byte) error {
 // refused handles an ERR.
 func (s *producerSession) refused(refusal *protocol.Error) error {
 	code := refusal.Code
-	if elsewhere(refusal) {
+	if link.IsRedirect(refusal) {
 		return refusal // everything unanswered goes to the leader
 	}
-	s.client.refused(s.link, code)
+	s.client.link.Refused(s.conn, code)
 	if !publishes(refusal.RequestOp) {
 		if code.Closes() {
 			return refusal
@@ -629,7 +629,7 @@ func (s *producerSession) fail(part *partition, cause error) {
 		part.since = time.Now()
 	}
 	part.last = cause
-	if !s.stuck && time.Since(part.since) > tellAfter {
+	if !s.stuck && time.Since(part.since) > link.LogAfter {
 		s.stuck = true
 		s.warn("publishes are failing, retrying", "topic", s.topic.Name, "for", time.Since(part.since).Round(time.Second), "cause", cause)
 	}
@@ -648,8 +648,8 @@ func (s *producerSession) calm(part *partition) {
 	part.failures, part.since, part.last = 0, time.Time{}, nil
 }
 
-// down is called while there is no connection. Partitions that fail for too long give up.
-func (s *producerSession) down(cause error) error {
+// Down is called while there is no connection. Partitions that fail for too long give up.
+func (s *producerSession) Down(cause error) error {
 	if cause == nil {
 		cause = ErrConnectionLost
 	}
@@ -679,7 +679,7 @@ func (s *producerSession) down(cause error) error {
 
 // abandon gives up the unanswered messages of the partitions whose time is over; there is no connection.
 func (s *producerSession) abandon(cause error) {
-	s.out.reset() // there is no writer, and the next connection begins with a new stream
+	s.out.Reset() // there is no writer, and the next connection begins with a new stream
 	now := time.Now()
 	for n := s.inflight.Len(); n > 0; n-- {
 		e := s.popInflight()
@@ -697,8 +697,8 @@ func (s *producerSession) abandon(cause error) {
 	s.broadcast()
 }
 
-// ended fails all that is unanswered. The Producer ends with its last session.
-func (s *producerSession) ended(err error) {
+// Ended fails all that is unanswered. The Producer ends with its last session.
+func (s *producerSession) Ended(err error) {
 	s.mu.Lock()
 	err = cmp.Or(s.err, err)
 	s.endErr = err

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -81,7 +82,7 @@ func (p *Producer) grow(r *Route) error {
 
 // awaitShares waits for the first connection, and then briefly for the others, so that a short-lived Producer spreads its messages too.
 func (p *Producer) awaitShares(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
 	for !slices.ContainsFunc(p.sessions, func(s *producerSession) bool { return s.share.health.connected }) {
 		if p.closed {
@@ -94,7 +95,7 @@ func (p *Producer) awaitShares(ctx context.Context) error {
 					causes = append(causes, s.share.name(s.share.lastErr))
 				}
 			}
-			return fmt.Errorf("no replica group is available: %w", outOfTime(err, errors.Join(causes...)))
+			return fmt.Errorf("no replica group is available: %w", link.WithLastError(err, errors.Join(causes...)))
 		}
 	}
 	grace, cancel := context.WithTimeout(ctx, hedgeDelay)
@@ -115,10 +116,10 @@ func (p *Producer) balance(size int) *partition {
 
 // bindShare checks that l reaches the leader of the session's share, and on the first connection learns the share's topic id. No message is
 // risked on a group that fails this probe.
-func (s *producerSession) bindShare(l *link) error {
-	defer func(was time.Duration) { l.silence = was }(l.silence)
-	l.silence = min(l.silence, s.client.cfg.dialTimeout)
-	if err := l.leads(); err != nil {
+func (s *producerSession) bindShare(l *link.Conn) error {
+	defer func(was time.Duration) { l.Silence = was }(l.Silence)
+	l.Silence = min(l.Silence, s.client.cfg.DialTimeout)
+	if err := l.CheckLeader(); err != nil {
 		return err
 	}
 	if err := s.checkRoute(l); err != nil {
@@ -144,9 +145,9 @@ func (s *producerSession) bindShare(l *link) error {
 
 // checkRoute returns an error unless l's group has the session's share in use. The group may only be behind the others, so the error does not end
 // the session; followRoute finds out whether the topic is gone.
-func (s *producerSession) checkRoute(l *link) error {
+func (s *producerSession) checkRoute(l *link.Conn) error {
 	var answer protocol.RouteResult
-	result, err := l.roundTrip(protocol.OpRoute, (&protocol.RouteQuery{Topic: s.topic.Name}).AppendFrame(nil))
+	result, err := l.RoundTrip(protocol.OpRoute, (&protocol.RouteQuery{Topic: s.topic.Name}).AppendFrame(nil))
 	if err == nil {
 		err = answer.Decode(result)
 	}
@@ -155,11 +156,11 @@ func (s *producerSession) checkRoute(l *link) error {
 	}
 	if len(answer.Routes) == 1 {
 		r := &answer.Routes[0]
-		if r.ID == s.spread.route.Load().ID && r.State == protocol.RouteActive && r.ShareOf(l.broker.ClusterID) == s.share.index {
+		if r.ID == s.spread.route.Load().ID && r.State == protocol.RouteActive && r.ShareOf(l.Broker.ClusterID) == s.share.index {
 			return nil
 		}
 	}
-	return &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("%s has no active share of topic %q", l.addr, s.topic.Name)}
+	return &Error{Code: protocol.CodeRouteNotActive, Message: fmt.Sprintf("%s has no active share of topic %q", l.Addr, s.topic.Name)}
 }
 
 // shareDown notes why the session has no connection. The group may have moved, or the topic may be gone.

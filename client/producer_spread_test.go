@@ -11,11 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // quickPolls shortens the time between two polls of a route.
-func quickPolls(c *config) { c.tick = 5 * time.Millisecond }
+func quickPolls(c *config) { c.link.Tick = 5 * time.Millisecond }
 
 // spreadProducerOn returns a producer that is connected to every share.
 func spreadProducerOn(t *testing.T, groups fakeGroups, opts ProducerOptions) *Producer {
@@ -34,7 +35,7 @@ func spreadProducerOn(t *testing.T, groups fakeGroups, opts ProducerOptions) *Pr
 func waitUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for ctx := testContext(t); !cond(); {
-		if sleep(ctx, time.Millisecond) != nil {
+		if link.Sleep(ctx, time.Millisecond) != nil {
 			t.Fatalf("gave up waiting until %s", what)
 		}
 	}

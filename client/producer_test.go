@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -1122,13 +1123,13 @@ func TestProducer_ForgetsWhatItGivesUpWithoutAConnection(t *testing.T) {
 	}
 	b.close()
 	for range 5 {
-		if _, err := p.Send(testContext(t), Record{Value: make([]byte, 2*chunkSize)}); !errors.Is(err, ErrDeliveryTimeout) {
+		if _, err := p.Send(testContext(t), Record{Value: make([]byte, 2*link.ChunkSize)}); !errors.Is(err, ErrDeliveryTimeout) {
 			t.Errorf("%v", err)
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n := len(p.sessions[0].out.queue); n > 1 {
+	if n := p.sessions[0].out.Stats().Queued; n > 1 {
 		t.Errorf("%d buffers wait for a connection, and nobody for what is in them", n)
 	}
 }

@@ -47,7 +47,7 @@ func (c *Client) purgeLocal(ctx context.Context, topic string, opts PurgeOptions
 	var payload []byte
 	err := protocol.ValidateDelete(request.Topic)
 	if err == nil {
-		payload, err = c.call(ctx, request.AppendFrame(nil))
+		payload, err = c.link.Call(ctx, request.AppendFrame(nil))
 	}
 	if errors.Is(err, protocol.CodeMalformedPayload) { // the first release does not know the flag
 		err = &protocol.Error{Code: protocol.CodeFeatureNotEnabled, Message: "the broker is too old to purge topics; upgrade it"}

@@ -16,7 +16,7 @@ func TestRoute_RetiredAddressesAreForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 		inner, _ := c.ShareClient(old)
-		inner.nodes.promote(old.Addrs[0])
+		inner.link.Nodes.Promote(old.Addrs[0])
 		groups.change(func(r *Route) {
 			if r.Shares[1].Addrs = next.Addrs; restored {
 				r.Shares[1].ClusterID = next.ClusterID
@@ -26,9 +26,7 @@ func TestRoute_RetiredAddressesAreForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _ = c.ShareClient(old) // as the cached route of another topic does
-		inner.nodes.mu.Lock()
-		got := inner.nodes.all()
-		inner.nodes.mu.Unlock()
+		got := inner.link.Nodes.Known()
 		if !slices.Equal(got, next.Addrs) {
 			t.Errorf("restored %v: the client tries %v, want %v", restored, got, next.Addrs)
 		}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
@@ -118,7 +119,7 @@ func (c *Client) openReader(ctx context.Context, t Topic, reads *readRoute, opts
 	f := newFetcher(c, t, opts)
 	f.route, f.first, f.ahead = reads, first, ahead
 	r := &Reader{name: t.Name, pages: f.pages, fetcher: f}
-	if r.cancel, r.done, err = c.start(f); err != nil {
+	if r.cancel, r.done, err = c.link.Start(f); err != nil {
 		return nil, err
 	}
 	select {
@@ -127,7 +128,7 @@ func (c *Client) openReader(ctx context.Context, t Topic, reads *readRoute, opts
 		return nil, f.err
 	case <-ctx.Done():
 		_ = r.Close()
-		return nil, outOfTime(ctx.Err(), f.trouble)
+		return nil, link.WithLastError(ctx.Err(), f.trouble)
 	}
 	r.ranges, r.stale = f.ranges, f.stale
 	for _, p := range f.ranges {

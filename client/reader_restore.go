@@ -23,7 +23,7 @@ func (f *fetcher) checkMarks(l *readLink) error {
 			m.Partition, m.Position = c.Partition, c.mark.timeMs+1
 			frames = m.AppendFrame(frames)
 		}
-		if _, err := l.nc.Write(frames); err != nil {
+		if _, err := l.Write(frames); err != nil {
 			return err
 		}
 		for _, c := range cursors {
@@ -33,7 +33,7 @@ func (f *fetcher) checkMarks(l *readLink) error {
 				return err
 			case r.Start >= c.mark.next:
 			case l.role != protocol.NodeLeading:
-				return fmt.Errorf("%s belongs to another cluster than before and lacks messages, and no leader is reachable to tell whether they are lost", l.addr)
+				return fmt.Errorf("%s belongs to another cluster than before and lacks messages, and no leader is reachable to tell whether they are lost", l.Addr)
 			default:
 				return fmt.Errorf("partition %d differs from sequence %d on: %w", f.first+c.Partition, r.Start, ErrRestored)
 			}

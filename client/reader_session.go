@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -106,15 +107,15 @@ func (f *fetcher) release(c *readCursor) bool {
 	return f.schedule(c)
 }
 
-func (f *fetcher) serve(ctx context.Context, l *link) (progress bool, err error) {
-	if !l.broker.Features.Has(protocol.FeatureFetch) {
-		if err := l.leads(); err != nil {
+func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
+	if !l.Broker.Features.Has(protocol.FeatureFetch) {
+		if err := l.CheckLeader(); err != nil {
 			return false, err // during an upgrade the leader may be newer
 		}
-		return false, fmt.Errorf("%w: %s cannot read without a group", ErrBrokerTooOld, l.addr)
+		return false, fmt.Errorf("%w: %s cannot read without a group", ErrBrokerTooOld, l.Addr)
 	}
-	at := &readLink{link: l}
-	if l.broker.Features.Has(protocol.FeatureFollowerReads) {
+	at := &readLink{Conn: l}
+	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
 		if at, err = f.route.admit(l); err != nil {
 			return false, err
 		}
@@ -127,8 +128,8 @@ func (f *fetcher) serve(ctx context.Context, l *link) (progress bool, err error)
 		defer stop(nil)
 	}
 	err = f.route.divert(ctx, at, func(from *readLink) (err error) {
-		from.ready = l.ready
-		s := newFetchStream(f, from.link)
+		from.Ready = l.Ready
+		s := newFetchStream(f, from.Conn)
 		s.accept = from.role
 		progress, err = s.run(ctx)
 		return err
@@ -139,10 +140,10 @@ func (f *fetcher) serve(ctx context.Context, l *link) (progress bool, err error)
 // bind checks that the topic is still the same. Only a leader knows for sure that it is not.
 func (f *fetcher) bind(l *readLink) error {
 	if l.role == protocol.NodeLeading {
-		return f.client.bindTopic(l.link, &f.topic, &f.binding, false)
+		return f.client.bindTopic(l.Conn, &f.topic, &f.binding, false)
 	}
 	if !l.holds(&f.topic, &f.binding) {
-		return fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.addr, f.topic.Name)
+		return fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.Addr, f.topic.Name)
 	}
 	f.binding = l.binding
 	return nil
@@ -154,11 +155,11 @@ func (f *fetcher) prepare(l *readLink) (err error) {
 		return err
 	}
 	if f.ranges != nil {
-		if l.broker.ClusterID != f.cluster {
+		if l.Broker.ClusterID != f.cluster {
 			err = f.checkMarks(l)
 		}
 		if err == nil {
-			f.cluster = l.broker.ClusterID
+			f.cluster = l.Broker.ClusterID
 		}
 		return err
 	}
@@ -172,7 +173,7 @@ func (f *fetcher) prepare(l *readLink) (err error) {
 		f.ranges = append(f.ranges, c.PartitionRange)
 		f.schedule(c)
 	}
-	f.cursors, f.stale, f.cluster = cursors, l.role != protocol.NodeLeading, l.broker.ClusterID
+	f.cursors, f.stale, f.cluster = cursors, l.role != protocol.NodeLeading, l.Broker.ClusterID
 	close(f.positioned)
 	return nil
 }
@@ -188,7 +189,7 @@ func (f *fetcher) locate(l *readLink, cursors []*readCursor, partitions []uint16
 	for _, m.Partition = range partitions {
 		frames = m.AppendFrame(frames)
 	}
-	if _, err := l.nc.Write(frames); err != nil {
+	if _, err := l.Write(frames); err != nil {
 		return nil, err
 	}
 	for _, partition := range partitions {
@@ -213,7 +214,7 @@ func (f *fetcher) locate(l *readLink, cursors []*readCursor, partitions []uint16
 
 // awaitResult returns the result of the oldest FETCH on l, and drops its records.
 func (f *fetcher) awaitResult(l *readLink) (protocol.FetchResult, error) {
-	result, err := l.answer(protocol.OpFetch)
+	result, err := l.Await(protocol.OpFetch)
 	if err != nil {
 		return protocol.FetchResult{}, err
 	}
@@ -235,7 +236,7 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uin
 		return
 	}
 	if first > c.next {
-		f.client.cfg.logger.Warn("retention removed messages before they were read", "topic", f.topic.Name, "partition", f.first+c.Partition,
+		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name, "partition", f.first+c.Partition,
 			"from", c.next, "count", first-c.next)
 	}
 	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next), end: min(next, f.end(c.PartitionRange))}
@@ -245,18 +246,18 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uin
 	f.pages <- p
 }
 
-func (f *fetcher) down(err error) error {
-	f.trouble = telling(f.trouble, err)
+func (f *fetcher) Down(err error) error {
+	f.trouble = link.MostInformative(f.trouble, err)
 	var refusal *Error
 	switch {
 	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld), errors.Is(err, ErrRestored):
 		return err
-	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() && !f.client.leaves(refusal):
+	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() && !f.client.link.ShouldLeave(refusal):
 		return err
 	}
 	return nil
 }
 
-func (f *fetcher) ended(err error) { f.err = err }
-func (f *fetcher) owner() []any    { return []any{"reader", f.topic.Name} }
-func (f *fetcher) urgent() bool    { return false }
+func (f *fetcher) Ended(err error) { f.err = err }
+func (f *fetcher) LogAttrs() []any { return []any{"reader", f.topic.Name} }
+func (f *fetcher) Urgent() bool    { return false }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -25,7 +26,7 @@ var errUnrequested = errors.New("client: the broker responded to a FETCH that wa
 // a quiet partition. RECORDS frames do not, so a request counts as complete when its records arrive.
 type fetchStream struct {
 	*fetcher
-	link    *link
+	conn    *link.Conn
 	accept  protocol.NodeRole
 	results chan *fetchRequest // the requests whose result is due, oldest first
 
@@ -35,8 +36,8 @@ type fetchStream struct {
 
 type fetchRequest struct{ cursor *readCursor }
 
-func newFetchStream(f *fetcher, l *link) *fetchStream {
-	return &fetchStream{fetcher: f, link: l, results: make(chan *fetchRequest, maxFetchResults), open: map[uint16]*fetchRequest{}}
+func newFetchStream(f *fetcher, l *link.Conn) *fetchStream {
+	return &fetchStream{fetcher: f, conn: l, results: make(chan *fetchRequest, maxFetchResults), open: map[uint16]*fetchRequest{}}
 }
 
 // run fetches until the connection fails, and then returns the cursors of incomplete requests to the fetcher.
@@ -44,13 +45,13 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var writer sync.WaitGroup
 	writer.Go(func() { s.request(ctx) })
-	watch := newTicker(s.client.cfg.tick, s.keepAlive)
+	watch := newTicker(s.client.cfg.Tick, s.keepAlive)
 	for err = s.receive(); err == nil; err = s.receive() {
 		progress = true
-		s.link.ready()
+		s.conn.Ready()
 	}
 	cancel()
-	s.link.close()
+	s.conn.Close()
 	watch.stop()
 	writer.Wait()
 	for _, r := range s.open {
@@ -87,9 +88,9 @@ func (s *fetchStream) request(ctx context.Context) {
 }
 
 func (s *fetchStream) write(frames []byte) {
-	s.link.asks()
-	if _, err := s.link.nc.Write(frames); err != nil {
-		s.link.leave(err)
+	s.conn.MarkSent()
+	if _, err := s.conn.Write(frames); err != nil {
+		s.conn.Abort(err)
 	}
 }
 
@@ -97,22 +98,22 @@ func (s *fetchStream) write(frames []byte) {
 func (s *fetchStream) keepAlive() {
 	switch {
 	case len(s.results) > 0:
-		s.client.owes(s.link)
-	case s.link.quiet() >= s.client.cfg.keepalive:
+		s.client.link.Waiting(s.conn)
+	case s.conn.Quiet() >= s.client.cfg.Keepalive:
 		s.write(protocol.AppendPing(nil))
 	}
 }
 
 // receive handles one frame.
 func (s *fetchStream) receive() error {
-	op, payload, err := s.link.next()
+	op, payload, err := s.conn.Next()
 	if err != nil {
 		return err
 	}
 	if op == protocol.OpRecords {
 		return s.onRecords(payload)
 	}
-	result, answered, err := answerTo(protocol.OpFetch, op, payload)
+	result, answered, err := link.MatchResponse(protocol.OpFetch, op, payload)
 	if err != nil || !answered {
 		return err
 	}

@@ -7,12 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // awaitingResponse returns a Reader of sequences 1 to 5 and its stream, on which the first request is in flight.
 func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
-	c := &Client{cfg: config{logger: slog.New(slog.NewTextHandler(log, nil))}}
+	c := &Client{cfg: &link.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}}
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
 	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, next: 1})
 	s := newFetchStream(f, nil)
@@ -25,7 +26,7 @@ func TestReader_OvertakenByRetentionWarnsAndEnds(t *testing.T) {
 	var log strings.Builder
 	r, s := awaitingResponse(t, &log)
 	frame := (&protocol.FetchResult{Start: 9, Next: 9, Oldest: 9, Last: 8}).AppendOK(nil)
-	result, _, err := answerTo(protocol.OpFetch, protocol.OpOK, frame[protocol.HeaderSize:])
+	result, _, err := link.MatchResponse(protocol.OpFetch, protocol.OpOK, frame[protocol.HeaderSize:])
 	if err := errors.Join(err, s.onResult(result)); err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -32,8 +33,8 @@ const (
 func WithReadPreference(p ReadPreference) Option { return func(c *config) { c.reads = p } }
 
 const (
-	// leaderGrace is how long a read looks for the leader before it settles for a node that expects one. It outlasts an election and hintGrace.
-	leaderGrace = hintGrace + time.Second
+	// leaderGrace is how long a read looks for the leader before it settles for a node that expects one. It outlasts an election and link.HintGrace.
+	leaderGrace = link.HintGrace + time.Second
 	// followerTimeout bounds the attempt to connect to a follower, which is never the only way. followerRest is the pause after a failure.
 	followerTimeout = 2 * time.Second
 	followerRest    = 10 * time.Second
@@ -43,7 +44,7 @@ const (
 
 // readLink is a connection to a node that serves reads of a topic.
 type readLink struct {
-	*link
+	*link.Conn
 	topic   Topic
 	binding topicBinding
 	role    protocol.NodeRole
@@ -56,12 +57,12 @@ func (l *readLink) holds(t *Topic, b *topicBinding) bool {
 }
 
 // locate looks a topic up on a connection on which nothing else is going on. A broker without follower reads responds only if it leads.
-func (c *Client) locate(l *link, name string) (*readLink, error) {
-	defer func(was time.Duration) { l.silence = was }(l.silence)
-	l.silence = min(l.silence, c.cfg.dialTimeout)
-	defer c.doubtFrom(quietLimit, l)()
+func (c *Client) locate(l *link.Conn, name string) (*readLink, error) {
+	defer func(was time.Duration) { l.Silence = was }(l.Silence)
+	l.Silence = min(l.Silence, c.cfg.DialTimeout)
+	defer c.link.Watch(l)()
 	ask := func(flags uint16, into interface{ Decode([]byte) error }) error {
-		result, err := l.roundTrip(protocol.OpDeclare, (&protocol.Declare{Topic: []byte(name), Flags: flags}).AppendFrame(nil))
+		result, err := l.RoundTrip(protocol.OpDeclare, (&protocol.Declare{Topic: []byte(name), Flags: flags}).AppendFrame(nil))
 		if err == nil {
 			err = into.Decode(result)
 		}
@@ -70,19 +71,19 @@ func (c *Client) locate(l *link, name string) (*readLink, error) {
 		}
 		return nil
 	}
-	if l.broker.Features.Has(protocol.FeatureFollowerReads) {
+	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
 		var r protocol.LocateResult
 		err := ask(protocol.DeclareFlagLocate, &r)
 		return &readLink{l, Topic{ID: uint16(r.TopicID), Name: name, Partitions: r.Partitions}, topicBinding{true, r.Incarnation}, r.Role, r.Addrs}, err
 	}
 	var t protocol.DeclareResult
 	var inc protocol.IncarnationResult
-	reusesIDs := feature.Level(l.broker.FeatureLevel) >= feature.IDReuse.Level
+	reusesIDs := feature.Level(l.Broker.FeatureLevel) >= feature.IDReuse.Level
 	err := ask(protocol.DeclareFlagLookup, &t)
 	if err == nil && reusesIDs {
 		err = ask(protocol.DeclareFlagIncarnation, &inc)
 	}
-	return &readLink{link: l, topic: Topic{ID: t.TopicID, Name: name, Partitions: t.Partitions}, binding: topicBinding{reusesIDs, inc.Incarnation}}, err
+	return &readLink{Conn: l, topic: Topic{ID: t.TopicID, Name: name, Partitions: t.Partitions}, binding: topicBinding{reusesIDs, inc.Incarnation}}, err
 }
 
 // readRoute decides which node serves the reads of one session or call. It belongs to one goroutine at a time.
@@ -102,12 +103,12 @@ type readRoute struct {
 }
 
 func (c *Client) newReadRoute(topic string) *readRoute {
-	return &readRoute{client: c, topic: topic, pref: c.cfg.reads}
+	return &readRoute{client: c, topic: topic, pref: c.options.reads}
 }
 
 // admit looks the topic up at l's node and accepts the node or returns why the search must go on. A node that does not lead is turned down at
 // least once, so that every other node is tried first.
-func (r *readRoute) admit(l *link) (*readLink, error) {
+func (r *readRoute) admit(l *link.Conn) (*readLink, error) {
 	at, err := r.client.locate(l, r.topic)
 	if err != nil {
 		return nil, err
@@ -116,24 +117,24 @@ func (r *readRoute) admit(l *link) (*readLink, error) {
 		if len(r.passed) == 0 {
 			r.since = time.Now()
 		}
-		if !slices.Contains(r.passed, l.addr) {
-			r.passed = append(r.passed, l.addr)
+		if !slices.Contains(r.passed, l.Addr) {
+			r.passed = append(r.passed, l.Addr)
 		}
 		// The refusal names the leader. If there is none, the node was elected just now.
-		return nil, cmp.Or(l.leads(), error(protocol.CodeStaleLeaderEpoch))
+		return nil, cmp.Or(l.CheckLeader(), error(protocol.CodeStaleLeaderEpoch))
 	}
 	if at.role == protocol.NodeLeading {
 		r.reset()
 	} else if !r.warned && !r.isolatedOnly {
 		r.warned = true
-		r.client.cfg.logger.Warn("no leader is reachable; reading from a node that may lack the newest messages", "topic", r.topic, "node", l.addr)
+		r.client.cfg.Logger.Warn("no leader is reachable; reading from a node that may lack the newest messages", "topic", r.topic, "node", l.Addr)
 	}
 	return at, nil
 }
 
 func (r *readRoute) settlesFor(at *readLink) bool {
 	switch {
-	case r.pref == ReadLeader || !slices.Contains(r.passed, at.addr):
+	case r.pref == ReadLeader || !slices.Contains(r.passed, at.Addr):
 		return false
 	case at.role == protocol.NodeIsolated:
 		return true
@@ -145,7 +146,7 @@ func (r *readRoute) settlesFor(at *readLink) bool {
 // reset follows contact with a leader.
 func (r *readRoute) reset() { r.passed, r.warned = nil, false }
 
-// divert calls use with at or, if that is the leader and the preference says so, with a follower. When the follower fails it returns errAside,
+// divert calls use with at or, if that is the leader and the preference says so, with a follower. When the follower fails it returns link.ErrReconnect,
 // and the next attempt stays with the leader.
 func (r *readRoute) divert(ctx context.Context, at *readLink, use func(*readLink) error) error {
 	if r.pref != ReadFollower || at.role != protocol.NodeLeading || len(at.addrs) < 2 || time.Since(r.followersFailed) < followerRest {
@@ -153,47 +154,47 @@ func (r *readRoute) divert(ctx context.Context, at *readLink, use func(*readLink
 	}
 	follower, err := r.client.openFollower(ctx, at)
 	if err == nil {
-		at.close()
-		defer follower.close()
-		defer context.AfterFunc(ctx, follower.close)()
+		at.Close()
+		defer follower.Close()
+		defer context.AfterFunc(ctx, follower.Close)()
 		if err = use(follower); err == nil || ctx.Err() != nil {
 			return err
 		}
 	}
 	r.followersFailed = time.Now()
-	r.client.cfg.logger.Warn("reading from a follower failed; using the leader", "topic", r.topic, "error", err)
-	return errAside
+	r.client.cfg.Logger.Warn("reading from a follower failed; using the leader", "topic", r.topic, "error", err)
+	return link.ErrReconnect
 }
 
 // openFollower connects to a healthy follower of the leader, chosen at random.
 func (c *Client) openFollower(ctx context.Context, leader *readLink) (*readLink, error) {
 	var problems []error
-	for _, addr := range followerAddrs(c.nodes.given(), leader.addr, leader.nc.RemoteAddr().String(), leader.addrs) {
+	for _, addr := range followerAddrs(c.link.Nodes.Given(), leader.Addr, leader.RemoteAddr(), leader.addrs) {
 		at, err := c.openReadLink(ctx, addr, leader.topic.Name)
 		if err == nil {
-			if at.role == protocol.NodeFollowing && at.broker.ClusterID == leader.broker.ClusterID && at.holds(&leader.topic, &leader.binding) {
+			if at.role == protocol.NodeFollowing && at.Broker.ClusterID == leader.Broker.ClusterID && at.holds(&leader.topic, &leader.binding) {
 				return at, nil
 			}
-			at.close()
+			at.Close()
 			err = fmt.Errorf("%s is not a current follower", addr)
 		}
 		problems = append(problems, err)
 	}
-	return nil, &unreachable{problems}
+	return nil, &link.Unreachable{Problems: problems}
 }
 
 // openReadLink connects to one node, in whatever role, and looks the topic up there.
 func (c *Client) openReadLink(ctx context.Context, addr, topic string) (*readLink, error) {
-	ctx, cancel := context.WithTimeout(ctx, min(c.cfg.dialTimeout, followerTimeout))
+	ctx, cancel := context.WithTimeout(ctx, min(c.cfg.DialTimeout, followerTimeout))
 	defer cancel()
-	l, err := c.openLink(ctx, addr, c.cfg.dialTimeout)
+	l, err := c.link.Open(ctx, addr, c.cfg.DialTimeout)
 	if err != nil {
 		return nil, err
 	}
-	stop := context.AfterFunc(ctx, l.close)
+	stop := context.AfterFunc(ctx, l.Close)
 	at, err := c.locate(l, topic)
 	if !stop() || err != nil {
-		l.close()
+		l.Close()
 		return nil, cmp.Or(err, ctx.Err())
 	}
 	return at, nil
@@ -209,7 +210,7 @@ func followerAddrs(given []string, dialed, remote string, advertised []string) [
 		return list
 	}
 	list := shuffled(given, nil)
-	if len(given) < clusterSize && len(advertised) > 0 && (advertised[0] == dialed || advertised[0] == remote) {
+	if len(given) < link.ClusterSize && len(advertised) > 0 && (advertised[0] == dialed || advertised[0] == remote) {
 		list = append(list, shuffled(advertised[1:], given)...)
 	}
 	if len(list) == 0 {
@@ -218,33 +219,16 @@ func followerAddrs(given []string, dialed, remote string, advertised []string) [
 	return list
 }
 
-// untilLeader is for a session that has settled for a node that does not lead. It keeps looking for a leader, and when it finds one it closes
-// the connection and ends the returned context with the cause errAside. Call it on a session's goroutine.
+// untilLeader is link.Link.UntilLeader for a session that has settled for a node that does not lead.
 func (c *Client) untilLeader(ctx context.Context, at *readLink) (context.Context, context.CancelCauseFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	every := scoutEvery
 	if at.role == protocol.NodeFollowing {
-		every = unreachableLeaderEvery
+		return c.link.UntilLeader(ctx, at.Conn, unreachableLeaderEvery)
 	}
-	c.wg.Go(func() {
-		for way := c.newSearch(); sleep(ctx, every) == nil; way.round() {
-			for addr := way.next(); addr != "" && ctx.Err() == nil; addr = way.next() {
-				_, err := c.ask(addr, way.timeout())
-				if err == nil {
-					c.nodes.promote(addr)
-					cancel(errAside)
-					at.leave(errAside)
-					return
-				}
-				way.failed(addr, false, err)
-			}
-		}
-	})
-	return ctx, cancel
+	return c.link.UntilLeader(ctx, at.Conn, link.ScoutEvery)
 }
 
 // readFrom calls use with a connection to a node that serves reads of a topic. After a broken connection or a refusal that another attempt can
-// mend it calls use again, possibly for another node, until ctx ends or callPatience has passed since the first failure.
+// mend it calls use again, possibly for another node, until ctx ends or link.CallTimeout has passed since the first failure.
 func (c *Client) readFrom(ctx context.Context, topic string, use func(*readLink) error) error {
 	route := c.newReadRoute(topic)
 	return route.call(ctx, func(ctx context.Context, at *readLink) error { return route.divert(ctx, at, use) })
@@ -271,14 +255,14 @@ func (r *readRoute) call(caller context.Context, use func(context.Context, *read
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
 	s := &readCall{route: r, use: use}
-	c.run(ctx, s)
+	c.link.Run(ctx, s)
 	switch {
 	case s.done:
 		return nil
 	case c.ctx.Err() != nil:
 		return ErrClosed
-	case ended(caller) != nil:
-		return outOfTime(ended(caller), s.trouble)
+	case link.ContextErr(caller) != nil:
+		return link.WithLastError(link.ContextErr(caller), s.trouble)
 	default:
 		return s.err
 	}
@@ -295,7 +279,7 @@ type readCall struct {
 
 var errReadDone = errors.New("client: the read is done")
 
-func (s *readCall) serve(ctx context.Context, l *link) (progress bool, err error) {
+func (s *readCall) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	at, err := s.route.admit(l)
 	if err == nil {
 		err = s.use(ctx, at)
@@ -304,20 +288,20 @@ func (s *readCall) serve(ctx context.Context, l *link) (progress bool, err error
 	return false, cmp.Or(err, errReadDone)
 }
 
-func (s *readCall) down(err error) error {
+func (s *readCall) Down(err error) error {
 	code, refused := protocol.CodeOf(err)
-	if s.done || errors.Is(err, ErrBrokerTooOld) || refused && !fatal(err) && !elsewhere(err) && !code.Retriable() {
+	if s.done || errors.Is(err, ErrBrokerTooOld) || refused && !link.IsFatal(err) && !link.IsRedirect(err) && !code.Retriable() {
 		return err
 	}
-	s.trouble = telling(s.trouble, err)
+	s.trouble = link.MostInformative(s.trouble, err)
 	if s.giveUpAt.IsZero() {
-		s.giveUpAt = time.Now().Add(callPatience)
+		s.giveUpAt = time.Now().Add(link.CallTimeout)
 	} else if time.Now().After(s.giveUpAt) {
 		return s.trouble
 	}
 	return nil
 }
 
-func (s *readCall) ended(err error) { s.err = err }
-func (s *readCall) owner() []any    { return []any{"topic", s.route.topic} }
-func (s *readCall) urgent() bool    { return true }
+func (s *readCall) Ended(err error) { s.err = err }
+func (s *readCall) LogAttrs() []any { return []any{"topic", s.route.topic} }
+func (s *readCall) Urgent() bool    { return true }

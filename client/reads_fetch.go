@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -28,18 +29,18 @@ func (l *readLink) fetch(partition uint16, from uint64, maxBytes int) (f fetched
 	m := protocol.Fetch{
 		TopicID: uint32(l.topic.ID), Incarnation: l.binding.incarnation(), Partition: partition, Position: from, MaxBytes: uint32(maxBytes), Accept: l.role,
 	}
-	if _, err := l.nc.Write(m.AppendFrame(nil)); err != nil {
+	if _, err := l.Write(m.AppendFrame(nil)); err != nil {
 		return f, err
 	}
 	for {
-		op, payload, err := l.next()
+		op, payload, err := l.Next()
 		if err == nil && op == protocol.OpRecords {
 			err = f.decode(payload, from)
 		}
 		if err != nil {
 			return f, err
 		}
-		result, answered, err := answerTo(protocol.OpFetch, op, payload)
+		result, answered, err := link.MatchResponse(protocol.OpFetch, op, payload)
 		if err == nil && answered {
 			err = f.FetchResult.Decode(result)
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -44,7 +45,7 @@ func TestReadRoute_SettlesOnlyAfterLookingForTheLeader(t *testing.T) {
 		{"only the leader", readRoute{passed: passed, since: long, pref: ReadLeader}, protocol.NodeIsolated, false},
 		{"a consumer while there is a leader", readRoute{passed: passed, since: long, isolatedOnly: true}, protocol.NodeFollowing, false},
 	} {
-		if got := c.route.settlesFor(&readLink{link: &link{addr: "a:1"}, role: c.role}); got != c.want {
+		if got := c.route.settlesFor(&readLink{Conn: &link.Conn{Addr: "a:1"}, role: c.role}); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -23,15 +24,11 @@ func (e *ShareError) Unwrap() error { return e.Err }
 // WithLocalShares makes a Client see only the replica group that it dials, like one from ShareClient. It refuses nodes that report another
 // cluster id, unless clusterID is zero. It is for tools: a Producer on such a Client hashes keys over the local partitions only.
 func WithLocalShares(clusterID [16]byte) Option {
-	return func(c *config) { c.localShares, c.clusterID = true, clusterID }
+	return func(c *config) { c.link.LocalShares, c.link.ClusterID = true, clusterID }
 }
 
 // ClusterID returns the id that the Client's own replica group last reported. It is zero if the group has none.
-func (c *Client) ClusterID() [16]byte {
-	c.nodes.mu.Lock()
-	defer c.nodes.mu.Unlock()
-	return c.nodes.cluster
-}
+func (c *Client) ClusterID() [16]byte { return c.link.Nodes.ClusterID() }
 
 // ShareClient returns a Client for the replica group that holds a share. It sees the share as a plain topic with local partition numbers, and that
 // group's own dead-letter topics, consumer groups and transactions. A Producer on it hashes keys over the local partitions only, so use
@@ -56,10 +53,10 @@ func (c *Client) ShareClient(s Share) (*Client, error) {
 		return inner, nil // s may be outdated; only the brokers' answers change the addresses
 	}
 	cfg := c.options
-	cfg.localShares, cfg.clusterID, cfg.logger = true, s.ClusterID, cfg.logger.With("replica_group", s.Group)
+	cfg.link.LocalShares, cfg.link.ClusterID = true, s.ClusterID
+	cfg.link.Logger = cfg.link.Logger.With("replica_group", s.Group)
 	inner := newClient(c.ctx, cfg, addrs)
 	inner.owned = true
-	inner.control <- nil
 	if g.byID == nil {
 		g.byID = map[[16]byte]*Client{}
 	}
@@ -104,8 +101,8 @@ func (c *Client) openShare(ctx context.Context, s Share, open func(context.Conte
 		if failed != nil {
 			failed(&ShareError{s.Group, err})
 		}
-		if end := sleep(ctx, backoff(c.cfg.backoffMin, min(c.cfg.backoffMax, maxRefusalPause), attempt)); end != nil {
-			return &ShareError{s.Group, outOfTime(end, err)}
+		if end := link.Sleep(ctx, c.cfg.RetryBackoff(attempt)); end != nil {
+			return &ShareError{s.Group, link.WithLastError(end, err)}
 		}
 	}
 }
@@ -116,13 +113,13 @@ func shareMayRecover(err error) bool {
 	if !refused {
 		return !errors.Is(err, ErrClosed)
 	}
-	return code.Retriable() || elsewhere(err) || withoutQuorum(code) || code == protocol.CodeUnknownTopic || code == protocol.CodeSpreadTopic
+	return code.Retriable() || link.IsRedirect(err) || link.IsNoQuorum(code) || code == protocol.CodeUnknownTopic || code == protocol.CodeSpreadTopic
 }
 
 // meetGroups returns the clients of r's shares, and so makes their groups known as sources of routes. There are none after Close.
 func (c *Client) meetGroups(r *Route) []*Client {
 	var clients []*Client
-	for i := 0; i < len(r.Shares) && !c.cfg.localShares; i++ {
+	for i := 0; i < len(r.Shares) && !c.cfg.LocalShares; i++ {
 		if inner, err := c.ShareClient(r.Shares[i]); err == nil {
 			clients = append(clients, inner)
 		}
@@ -152,7 +149,7 @@ func (g *replicaGroups) readdress(shares ...Share) {
 			continue // ShareClient reports it
 		}
 		for _, inner := range g.all() {
-			inner.nodes.readdress(s.ClusterID, addrs)
+			inner.link.Nodes.Readdress(s.ClusterID, addrs)
 		}
 	}
 }
@@ -174,19 +171,15 @@ func (g *replicaGroups) replace(from, to Share) {
 		return
 	}
 	if addrs, err := parseAddrs(strings.Join(to.Addrs, ",")); err == nil {
-		inner.nodes.readdress(from.ClusterID, addrs) // before its sessions reconnect
+		inner.link.Nodes.Readdress(from.ClusterID, addrs) // before its sessions reconnect
 	}
 	if g.byID[to.ClusterID] == nil {
 		g.byID[to.ClusterID] = inner
 	}
-	if !inner.nodes.pin(to.ClusterID) {
+	if !inner.link.Nodes.Pin(to.ClusterID) {
 		return
 	}
-	inner.scout.links.Range(func(l, _ any) bool {
-		l.(*link).leave(fmt.Errorf("replica group %q has a new cluster id", to.Group))
-		return true
-	})
-	inner.dropControl()
+	inner.link.Disconnect(fmt.Errorf("replica group %q has a new cluster id", to.Group))
 }
 
 func (g *replicaGroups) close() {

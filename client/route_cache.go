@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -93,7 +94,7 @@ func reportShares(before, next *Route, moved func(from, to Share)) {
 // error that matches ErrUnknownTopic. r must come from plainOrRoute. stop does not wait for a call in progress.
 func (c *Client) followRoute(r *Route, changed func(*Route, error)) (stop func()) {
 	ctx, stop := context.WithCancel(c.ctx)
-	c.spawn(func() {
+	c.link.Go(func() {
 		defer stop()
 		e := c.subscribe(r)
 		defer c.unsubscribe(e)
@@ -129,7 +130,7 @@ func (c *Client) subscribe(r *Route) *routeEntry {
 	if e.followers++; e.followers == 1 {
 		var ctx context.Context
 		ctx, e.stopPolling = context.WithCancel(c.ctx)
-		c.spawn(func() { c.pollRoute(ctx, r.Topic, e.refresh) })
+		c.link.Go(func() { c.pollRoute(ctx, r.Topic, e.refresh) })
 	}
 	return e
 }
@@ -147,7 +148,7 @@ func (c *Client) unsubscribe(e *routeEntry) {
 func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan struct{}) {
 	for turn := rand.IntN(protocol.MaxShares); ; turn++ {
 		select {
-		case <-time.After((routePollTicks - 1) * c.cfg.tick):
+		case <-time.After((routePollTicks - 1) * c.cfg.Tick):
 		case <-refresh:
 		case <-ctx.Done():
 			return
@@ -159,9 +160,9 @@ func (c *Client) pollRoute(ctx context.Context, topic string, refresh <-chan str
 		shares := c.meetGroups(known)
 		at := turn % max(len(shares), 1)
 		if _, err := c.fetchRoute(ctx, topic, slices.Concat(shares[at:], shares[:at], []*Client{c})); err != nil && ctx.Err() == nil {
-			c.cfg.logger.Warn("route refresh failed; keeping the previous route", "topic", topic, "error", err)
+			c.cfg.Logger.Warn("route refresh failed; keeping the previous route", "topic", topic, "error", err)
 		}
-		if sleep(ctx, c.cfg.tick) != nil {
+		if link.Sleep(ctx, c.cfg.Tick) != nil {
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -19,10 +20,6 @@ type Share = protocol.Share
 
 // ErrNotSpread reports that a name has no route: it belongs to a plain topic, or to none.
 var ErrNotSpread = errors.New("client: not a spread topic")
-
-// errNoRoutes stands for the response of a broker that supports only protocol version 1.
-var errNoRoutes = &Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: `spread topics need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
 
 // Route returns the route of a spread topic, in any state, or ErrNotSpread. If the Client's own replica group does not respond, it asks the
 // groups that it knows from earlier routes.
@@ -51,7 +48,7 @@ func (c *Client) Routes(ctx context.Context) ([]Route, error) {
 				return nil, err
 			}
 			if !page.More {
-				if len(all) > 0 && !c.cfg.localShares { // a restored copy lists its routes for the controller, but c must not follow them
+				if len(all) > 0 && !c.cfg.LocalShares { // a restored copy lists its routes for the controller, but c must not follow them
 					_, err = group.queryRoute(ctx, all[0].Topic)
 				}
 				return all, err
@@ -82,7 +79,7 @@ func (c *Client) SetRoute(ctx context.Context, r Route, settings []byte) error {
 		err = fmt.Errorf("the settings are %d bytes long; the limit is %d", len(settings), math.MaxUint16)
 	}
 	if err == nil {
-		_, err = c.call(ctx, (&protocol.SetRoute{Route: r, Settings: settings}).AppendFrame(nil))
+		_, err = c.link.Call(ctx, (&protocol.SetRoute{Route: r, Settings: settings}).AppendFrame(nil))
 	}
 	if err != nil {
 		return fmt.Errorf("set the route of %q: %w", r.Topic, err)
@@ -99,10 +96,10 @@ func spreadTopic(r *Route) Topic { return Topic{Name: r.Topic, Partitions: uint1
 // plainOrRoute calls plain, which uses topic at c's own replica group, unless the topic is known to be spread. It returns either the topic's
 // active route, or nil and the result of plain. It waits for a topic that is being placed. The context of plain may end when plain returns.
 func (c *Client) plainOrRoute(ctx context.Context, topic string, plain func(context.Context) error) (*Route, error) {
-	if c.cfg.localShares || !canSpread(topic) {
+	if c.cfg.LocalShares || !canSpread(topic) {
 		return nil, plain(ctx)
 	}
-	deadline := time.Now().Add(callPatience)
+	deadline := time.Now().Add(link.CallTimeout)
 	for attempt := 0; ; attempt++ {
 		var last error
 		if c.routes.get(topic) == nil {
@@ -128,8 +125,8 @@ func (c *Client) plainOrRoute(ctx context.Context, topic string, plain func(cont
 		if time.Now().After(deadline) {
 			return nil, last
 		}
-		if err := sleep(ctx, c.cfg.electionBackoff(attempt)); err != nil {
-			return nil, outOfTime(err, last)
+		if err := link.Sleep(ctx, c.cfg.ElectionBackoff(attempt)); err != nil {
+			return nil, link.WithLastError(err, last)
 		}
 	}
 }
@@ -167,7 +164,7 @@ func (c *Client) routeSources(topic string) []*Client {
 
 // fetchRoute asks sources for a topic's route, updates the cache and returns the newest route known. That is nil if the topic has none.
 func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client) (*Route, error) {
-	if c.cfg.localShares {
+	if c.cfg.LocalShares {
 		return c.queryRoute(ctx, topic)
 	}
 	known := c.routes.get(topic)
@@ -175,7 +172,7 @@ func (c *Client) fetchRoute(ctx context.Context, topic string, sources []*Client
 	if err == nil && known != nil && (r == nil || r.ID != known.ID) {
 		// This ends the topic's producers and consumers, so do not take it from a lagging follower or a group that has just been registered.
 		r, err = firstAnswer(ctx, append(c.meetGroups(known), c), func(ctx context.Context, group *Client) (*Route, error) {
-			if _, err := group.call(ctx, leadQuestion); err != nil && !errors.Is(err, ErrUnknownTopic) {
+			if _, err := group.link.Call(ctx, link.LeaderProbe); err != nil && !errors.Is(err, ErrUnknownTopic) {
 				return nil, err
 			}
 			return group.queryRoute(ctx, topic)
@@ -202,7 +199,7 @@ func (c *Client) queryRoute(ctx context.Context, topic string) (*Route, error) {
 
 func (c *Client) queryRoutes(ctx context.Context, query protocol.RouteQuery) (protocol.RouteResult, error) {
 	var result protocol.RouteResult
-	payload, err := c.call(ctx, query.AppendFrame(nil))
+	payload, err := c.link.Call(ctx, query.AppendFrame(nil))
 	switch {
 	case err == nil:
 		err = result.Decode(payload)

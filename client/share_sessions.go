@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
 )
 
 // joinGrace is how long opening a spread topic waits for the other replica groups when one is enough to begin with.
@@ -103,7 +105,7 @@ func (s *shareSessions[T]) try(ctx context.Context, share *Client, slot *shareSl
 	session, err := s.open(ctx, share, slot)
 	denied := (s.skipDenials || slot.skipped) && deniesClient(err) && s.client.foreignDeadLetters(s.route(), slot.index)
 	if !slot.denied.Swap(denied) && denied {
-		s.client.cfg.logger.Warn("continuing without a replica group that denies access", "topic", s.route().Topic, "replica_group", slot.group, "error", err)
+		s.client.cfg.Logger.Warn("continuing without a replica group that denies access", "topic", s.route().Topic, "replica_group", slot.group, "error", err)
 	}
 	switch {
 	case denied:
@@ -161,7 +163,7 @@ func (s *shareSessions[T]) grow(route *Route, err error) {
 // keep opens a share if necessary and serves its session.
 func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
 	for slot.session.Load() == nil {
-		if slot.unneeded || (slot.absent.Load() || slot.denied.Load()) && sleep(s.ctx, deadLetterPollTicks*s.client.cfg.tick) != nil {
+		if slot.unneeded || (slot.absent.Load() || slot.denied.Load()) && link.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.Tick) != nil {
 			return
 		}
 		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
@@ -177,7 +179,7 @@ func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
 
 // awaitAny waits until every share has responded, or until grace has passed or ctx has ended and at least one is open.
 func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, callPatience)
+	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
 	for timer := time.After(grace); ; {
 		open, missing, denied := s.census()
@@ -192,7 +194,7 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 		case len(missing) == 0:
 			return nil
 		case open > 0 && (timer == nil || ctx.Err() != nil):
-			s.client.cfg.logger.Warn("continuing without some replica groups until they respond", "topic", s.route().Topic, "replica_groups", missing)
+			s.client.cfg.Logger.Warn("continuing without some replica groups until they respond", "topic", s.route().Topic, "replica_groups", missing)
 			return nil
 		case ctx.Err() != nil:
 			return fmt.Errorf("no response from replica groups %s: %w", strings.Join(missing, ", "), ctx.Err())

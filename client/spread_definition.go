@@ -10,10 +10,6 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// errNoDefinitions stands for the response of a broker that lacks DEFINITION.
-var errNoDefinitions = &Error{Code: protocol.CodeFeatureNotEnabled,
-	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
-
 // ShareDefinition sends a DEFINITION to the Client's own replica group, and returns the result. Like SetRoute, it is
 // the controller's call.
 func (c *Client) ShareDefinition(ctx context.Context, m protocol.Definition) ([]byte, error) {
@@ -21,7 +17,7 @@ func (c *Client) ShareDefinition(ctx context.Context, m protocol.Definition) ([]
 		return nil, fmt.Errorf("definition of %.64q: names have at most %d bytes, and a definition %d",
 			m.Topic, math.MaxUint8, protocol.MaxDefinitionLen)
 	}
-	return c.call(ctx, m.AppendFrame(nil))
+	return c.link.Call(ctx, m.AppendFrame(nil))
 }
 
 // definedPart is the settings or one consumer group of a spread topic. A change is made in the first share, the

@@ -15,7 +15,7 @@ func (c *Client) ShareStats(ctx context.Context, q protocol.Stats) ([]byte, erro
 	if max(len(q.Topic), len(q.Group)) > math.MaxUint8 {
 		return nil, fmt.Errorf("statistics: a name is longer than %d bytes: %w", math.MaxUint8, ErrInvalidTopic)
 	}
-	result, err := c.call(ctx, q.AppendFrame(nil))
+	result, err := c.link.Call(ctx, q.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeUnknownOp) {
 		err = ErrBrokerTooOld
 	}

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"time"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
 )
 
 // ticker calls a function at intervals, on a goroutine of its own.
@@ -16,7 +18,7 @@ func newTicker(interval time.Duration, f func()) *ticker {
 	t := &ticker{cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(t.done)
-		for sleep(ctx, interval) == nil {
+		for link.Sleep(ctx, interval) == nil {
 			f()
 		}
 	}()

@@ -16,7 +16,7 @@ func (c *Client) TopicSettings(ctx context.Context, name string) ([]byte, error)
 	err := protocol.ValidateLookup([]byte(name))
 	if err == nil {
 		request := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagLookup | protocol.DeclareFlagDescribe}
-		payload, err = c.call(ctx, request.AppendFrame(nil))
+		payload, err = c.link.Call(ctx, request.AppendFrame(nil))
 	}
 	if errors.Is(err, protocol.CodeMalformedPayload) {
 		err = ErrBrokerTooOld

@@ -118,7 +118,7 @@ func (c *Client) traceLocal(ctx context.Context, t Topic, m *protocol.Trace, fir
 	if err := checkPartitions([]uint16{m.Partition}, int(t.Partitions)); err != nil {
 		return r, err
 	}
-	result, err := c.call(ctx, m.AppendFrame(nil))
+	result, err := c.link.Call(ctx, m.AppendFrame(nil))
 	if errors.Is(err, protocol.CodeUnknownOp) {
 		return r, fmt.Errorf("%w: it cannot trace messages", ErrBrokerTooOld)
 	}

@@ -35,7 +35,7 @@ func (c *Client) TransferLeader(ctx context.Context, nodeID int) (Leadership, er
 	request := (&protocol.Transfer{NodeID: uint16(nodeID)}).AppendFrame(nil)
 	// A leader that resigns cannot know who wins the election, so the request is repeated until the node itself responds.
 	for resigned := 0; resigned < maxResignations; resigned++ {
-		payload, err := c.call(ctx, request)
+		payload, err := c.link.Call(ctx, request)
 		if errors.Is(err, protocol.CodeUnknownOp) {
 			err = fmt.Errorf("%w: it cannot transfer leadership; stopping the leader also hands over", ErrBrokerTooOld)
 		}

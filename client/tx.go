@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -149,7 +150,7 @@ func (c *Client) openTxProducer(ctx context.Context, t Topic, group string, opts
 	}
 	s := newTxSession(c, t, group, opts.Check != nil)
 	p := &TxProducer{first: first, session: s, opts: *opts, schedule: schedule}
-	if p.cancel, p.done, err = c.start(s); err != nil {
+	if p.cancel, p.done, err = c.link.Start(s); err != nil {
 		return nil, err
 	}
 	select {
@@ -158,7 +159,7 @@ func (c *Client) openTxProducer(ctx context.Context, t Topic, group string, opts
 		return nil, s.err
 	case <-ctx.Done():
 		_ = p.Close()
-		return nil, outOfTime(ctx.Err(), s.trouble)
+		return nil, link.WithLastError(ctx.Err(), s.trouble)
 	}
 	if opts.Check != nil {
 		p.startCheckers(opts.Check)

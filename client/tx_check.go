@@ -132,7 +132,7 @@ func (p *TxProducer) startCheckers(check TxChecker) {
 					s.undecided(&m)
 				}
 				if err != nil && ctx.Err() == nil && !errors.Is(err, ErrClosed) {
-					s.client.cfg.logger.Warn("transaction check failed", "transaction", h.String(), "checks", m.Checks, "error", err)
+					s.client.cfg.Logger.Warn("transaction check failed", "transaction", h.String(), "checks", m.Checks, "error", err)
 				}
 				s.checks.answered(m.ID)
 			}

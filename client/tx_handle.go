@@ -86,7 +86,7 @@ func (c *Client) listTxs(ctx context.Context, topicID uint32, group string, yiel
 	request := protocol.TxList{TopicID: topicID, Group: []byte(group)}
 	for {
 		var page protocol.TxListResult
-		payload, err := c.call(ctx, request.AppendFrame(nil))
+		payload, err := c.link.Call(ctx, request.AppendFrame(nil))
 		if errors.Is(err, protocol.CodeUnknownOp) {
 			return errNoTransactions
 		}

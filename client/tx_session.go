@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -67,7 +68,7 @@ type txSession struct {
 	slots       chan struct{} // one element for each application call in calls
 
 	mu        sync.Mutex
-	out       outbox
+	out       link.Outbox
 	connected bool
 	answers   bool                     // the connection has protocol.FeatureTxAnswers
 	calls     container.Deque[*txCall] // unanswered, in the order in which they were or will be sent
@@ -81,7 +82,7 @@ func newTxSession(c *Client, t Topic, group string, listens bool) *txSession {
 	if listens {
 		s.checks = newCheckQueue()
 	}
-	s.out.init(&s.mu, nil)
+	s.out.Init(&s.mu, nil)
 	return s
 }
 
@@ -96,14 +97,14 @@ func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 		// The broker offers a feature level a moment before it has committed it.
 		code, _ := protocol.CodeOf(err)
 		if err == nil || !code.Retriable() && code != protocol.CodeFeatureNotEnabled {
-			if cap(call.frame) <= chunkSize {
+			if cap(call.frame) <= link.ChunkSize {
 				txCalls.Put(call)
 			}
 			return result, err
 		}
 		last = err
-		if err := sleep(ctx, s.client.cfg.refusalBackoff(code, attempt)); err != nil {
-			return txResult{}, outOfTime(err, last)
+		if err := link.Sleep(ctx, s.client.cfg.RefusalBackoff(code, attempt)); err != nil {
+			return txResult{}, link.WithLastError(err, last)
 		}
 	}
 }
@@ -111,7 +112,7 @@ func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 // roundTrip returns nil when call has its answer. last is the previous one.
 func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) error {
 	if err := ctx.Err(); err != nil {
-		return outOfTime(err, last)
+		return link.WithLastError(err, last)
 	}
 	select {
 	case s.slots <- struct{}{}:
@@ -142,13 +143,13 @@ func (s *txSession) abandon(ctx context.Context, call *txCall, last error) error
 	if call.abandoned = true; s.trouble != nil {
 		last = s.trouble
 	}
-	return outOfTime(ctx.Err(), last)
+	return link.WithLastError(ctx.Err(), last)
 }
 
 // send queues a call, and writes it if there is a connection. The lock is held.
 func (s *txSession) send(call *txCall) {
 	if s.calls.Push(call); s.connected {
-		s.write(call.frame)
+		s.out.Send(call.frame)
 	}
 }
 
@@ -156,13 +157,6 @@ func (s *txSession) isConnected() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.connected
-}
-
-func (s *txSession) write(frame []byte) {
-	c, _ := s.out.reserve(len(frame))
-	c.buf = append(c.buf, frame...)
-	c.refs-- // the call keeps its own copy
-	s.out.wake()
 }
 
 func (s *txSession) listen() {
@@ -202,47 +196,47 @@ func (s *txSession) dropUnwanted() {
 	}
 }
 
-func (s *txSession) serve(_ context.Context, l *link) (progress bool, err error) {
+func (s *txSession) Serve(_ context.Context, l *link.Conn) (progress bool, err error) {
 	if err := s.bind(l); err != nil {
 		return false, err
 	}
 	s.mu.Lock()
-	s.out.reset()
-	written := s.out.start(l)
+	s.out.Reset()
+	written := s.out.Start(l)
 	s.dropUnwanted()
-	s.connected, s.answers = true, l.broker.Features.Has(protocol.FeatureTxAnswers)
+	s.connected, s.answers = true, l.Broker.Features.Has(protocol.FeatureTxAnswers)
 	for i := range s.calls.Len() {
-		s.write((*s.calls.At(i)).frame)
+		s.out.Send((*s.calls.At(i)).frame)
 	}
 	if s.checks != nil {
 		s.listen()
 	}
 	s.mu.Unlock()
-	watch := newTicker(s.client.cfg.tick, func() { s.keepAlive(l) })
+	watch := newTicker(s.client.cfg.Tick, func() { s.keepAlive(l) })
 	for err == nil {
 		var served bool
 		if served, err = s.receive(l); served {
 			progress = true
-			l.ready()
+			l.Ready()
 		}
 	}
-	l.close()
+	l.Close()
 	watch.stop()
 	s.mu.Lock()
 	s.connected = false
-	s.out.halt()
+	s.out.Halt()
 	s.mu.Unlock()
 	<-written
 	return progress, err
 }
 
 // bind checks that a new connection has transactions and the same topic as before.
-func (s *txSession) bind(l *link) error {
-	if !l.broker.Features.Has(protocol.FeatureTransactions) {
-		if err := l.leads(); err != nil {
+func (s *txSession) bind(l *link.Conn) error {
+	if !l.Broker.Features.Has(protocol.FeatureTransactions) {
+		if err := l.CheckLeader(); err != nil {
 			return err // during an upgrade the leader may be newer
 		}
-		if !l.v2 {
+		if !l.V2 {
 			return errNoTransactions
 		}
 		return fmt.Errorf("transactions need feature level 2; upgrade every node, then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
@@ -260,7 +254,7 @@ func (s *txSession) bind(l *link) error {
 	return nil
 }
 
-func (s *txSession) keepAlive(l *link) {
+func (s *txSession) keepAlive(l *link.Conn) {
 	s.mu.Lock()
 	s.idleTicks++
 	owed := s.calls.Len() > 0
@@ -268,18 +262,18 @@ func (s *txSession) keepAlive(l *link) {
 	case owed:
 	case s.checks != nil && s.idleTicks >= relistenTicks:
 		s.listen()
-	case l.quiet() >= s.client.cfg.keepalive:
-		s.write(protocol.AppendPing(nil))
+	case l.Quiet() >= s.client.cfg.Keepalive:
+		s.out.Send(protocol.AppendPing(nil))
 	}
 	s.mu.Unlock()
 	if owed {
-		s.client.owes(l)
+		s.client.link.Waiting(l)
 	}
 }
 
 // receive handles one frame, and reports whether it was the broker's OK to a call.
-func (s *txSession) receive(l *link) (served bool, err error) {
-	op, payload, err := l.next()
+func (s *txSession) receive(l *link.Conn) (served bool, err error) {
+	op, payload, err := l.Next()
 	if err != nil {
 		return false, err
 	}
@@ -291,10 +285,10 @@ func (s *txSession) receive(l *link) (served bool, err error) {
 	if s.calls.Len() > 0 {
 		expected = (*s.calls.Front()).op
 	}
-	payload, answered, err := answerTo(expected, op, payload)
+	payload, answered, err := link.MatchResponse(expected, op, payload)
 	var refusal *Error
 	refused := errors.As(err, &refusal) && refusal.RequestOp == expected && expected != protocol.OpTxListen &&
-		(!s.client.leaves(refusal) || refusal.Code == protocol.CodeMalformedPayload)
+		(!s.client.link.ShouldLeave(refusal) || refusal.Code == protocol.CodeMalformedPayload)
 	if !answered && !refused || s.calls.Len() == 0 {
 		s.mu.Unlock()
 		return false, err
@@ -303,7 +297,7 @@ func (s *txSession) receive(l *link) (served bool, err error) {
 	s.trouble, s.idleTicks = nil, 0
 	s.mu.Unlock()
 	if refused {
-		s.client.refused(l, refusal.Code)
+		s.client.link.Refused(l, refusal.Code)
 		s.finish(call, txResult{}, err)
 		return false, nil
 	}
@@ -326,10 +320,10 @@ func (s *txSession) decode(op protocol.Op, payload []byte) (r txResult, err erro
 	return r, err
 }
 
-func (s *txSession) down(err error) error {
+func (s *txSession) Down(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.trouble = telling(s.trouble, err)
+	s.trouble = link.MostInformative(s.trouble, err)
 	s.dropUnwanted()
 	var refusal *Error
 	switch {
@@ -338,13 +332,13 @@ func (s *txSession) down(err error) error {
 	case !errors.As(err, &refusal) && errors.Is(err, protocol.CodeFeatureNotEnabled): // from bind
 		return err
 	case refusal != nil && refusal.RequestOp == protocol.OpTxListen && refusal.Code != protocol.CodeFeatureNotEnabled &&
-		!refusal.Code.Retriable() && !s.client.leaves(refusal):
+		!refusal.Code.Retriable() && !s.client.link.ShouldLeave(refusal):
 		return err
 	}
 	return nil
 }
 
-func (s *txSession) ended(err error) {
+func (s *txSession) Ended(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.err = err; s.calls.Len() > 0; {
@@ -352,5 +346,7 @@ func (s *txSession) ended(err error) {
 	}
 }
 
-func (s *txSession) owner() []any { return []any{"topic", s.topic.Name, "producer_group", s.groupName} }
-func (s *txSession) urgent() bool { return false }
+func (s *txSession) LogAttrs() []any {
+	return []any{"topic", s.topic.Name, "producer_group", s.groupName}
+}
+func (s *txSession) Urgent() bool { return false }

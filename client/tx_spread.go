@@ -178,7 +178,7 @@ func (l *txLister) list(ctx context.Context, c *Client) error {
 		}
 	}
 	var routes []Route
-	if !c.cfg.localShares {
+	if !c.cfg.LocalShares {
 		var err error
 		if routes, err = c.Routes(ctx); err != nil {
 			return err

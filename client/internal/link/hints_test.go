@@ -1,4 +1,4 @@
-package client
+package link
 
 import (
 	"testing"
@@ -7,7 +7,7 @@ import (
 
 func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testing.T) {
 	const far, other, local = "mq2:7188", "mq1:7188", "127.0.0.1:7188"
-	// A round is what each given address names, "" if it is down or knows no leader. Rounds are half of hintGrace apart.
+	// A round is what each given address names, "" if it is down or knows no leader. Rounds are HintGrace/2 apart.
 	for name, tt := range map[string]struct {
 		rounds [][]string
 		want   string // after the last round; nothing before
@@ -39,7 +39,7 @@ func TestUnlistedHints_AreFollowedOnlyWhenNoGivenAddressCanBeTheLeader(t *testin
 				t.Errorf("%s, round %d: chose %q, want %q", name, i, got, want)
 			}
 			u.endRound()
-			now = now.Add(hintGrace / 2)
+			now = now.Add(HintGrace / 2)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package client
+package link
 
 import (
 	"errors"
@@ -8,9 +8,9 @@ import (
 )
 
 // What a node has said is reported, not that another one was down after that.
-func TestTelling_PrefersWhatANodeSays(t *testing.T) {
-	readOnly := &Error{Code: protocol.CodeMetadataReadOnly}
-	moved := &Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=2 10.0.0.3:7188"}
+func TestMostInformative_PrefersWhatANodeSays(t *testing.T) {
+	readOnly := &protocol.Error{Code: protocol.CodeMetadataReadOnly}
+	moved := &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=2 10.0.0.3:7188"}
 	down, leaderDown := errors.New("connect to 10.0.0.2:7188: refused"), errors.New("connect to 10.0.0.3:7188: refused")
 	for name, c := range map[string]struct {
 		failures []error
@@ -27,7 +27,7 @@ func TestTelling_PrefersWhatANodeSays(t *testing.T) {
 	} {
 		var last error
 		for _, err := range c.failures {
-			last = telling(last, err)
+			last = MostInformative(last, err)
 		}
 		for _, err := range c.want {
 			if !errors.Is(last, err) {
@@ -42,9 +42,9 @@ func TestTelling_PrefersWhatANodeSays(t *testing.T) {
 
 func TestCallFailures_KeepTheRefusalOfTheLeaderThatFollowersName(t *testing.T) {
 	const leader, follower = "10.0.0.3:7188", "10.0.0.1:7188"
-	fenced := &Error{Code: protocol.CodeMetadataReadOnly}
-	toLeader := &Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=2 " + leader}
-	toAnother := &Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=1 10.0.0.2:7188"}
+	fenced := &protocol.Error{Code: protocol.CodeMetadataReadOnly}
+	toLeader := &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=2 " + leader}
+	toAnother := &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: "leader=1 10.0.0.2:7188"}
 	var failures callFailures
 	for i, step := range []struct {
 		addr      string

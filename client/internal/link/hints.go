@@ -1,4 +1,4 @@
-package client
+package link
 
 import (
 	"net"
@@ -7,22 +7,23 @@ import (
 )
 
 const (
-	// hintGrace is how long nodes must keep naming an unlisted leader before it is tried without the agreement of all given addresses. It is
-	// three default leases, after which followers no longer name a leader that has died.
-	hintGrace = 3 * time.Second
-	// clusterSize is the number of given addresses that is taken to be a whole cluster.
-	clusterSize = 3
+	// HintGrace is how long nodes must keep naming an unlisted leader before it is tried without the agreement of all
+	// given addresses. It is three default leases, after which followers no longer name a leader that has died.
+	HintGrace = 3 * time.Second
+	// ClusterSize is the number of given addresses that is taken to be a whole cluster.
+	ClusterSize = 3
 )
 
-// unlistedHints decides when a search may follow a leader hint to an address that Dial was not given.
+// unlistedHints decides when a search may follow a leader hint to an address that the Link was not given.
 //
-// A hint is the leader's address as the cluster knows it. Behind forwarded ports or NAT it may reach an unrelated broker, and protocol
-// version 1 cannot tell the two apart. So a hint is followed only when the leader is not behind one of the given addresses:
+// A hint is the leader's address as the cluster knows it. Behind forwarded ports or NAT it may reach an unrelated
+// broker, and protocol version 1 cannot tell the two apart. So a hint is followed only when the leader is not behind
+// one of the given addresses:
 //
 //   - Every given address names it. No node names itself, so none of them is that leader.
-//   - Some given addresses are down or know no leader, and the hint has outlasted hintGrace. Until then one of them may be the
-//     named node, just elected or just dead. This does not apply to a loopback hint when a whole cluster was given: the likely
-//     cause is then a broken port forward, and the hint would reach whatever runs on the client's own machine.
+//   - Some given addresses are down or know no leader, and the hint has outlasted HintGrace. Until then one of them may
+//     be the named node, just elected or just dead. This does not apply to a loopback hint when a whole cluster was
+//     given: the likely cause is then a broken port forward, and the hint would reach the client's own machine.
 type unlistedHints struct {
 	round []hint               // heard in this round
 	since map[string]time.Time // by leader: when it was first named, if every round since has named it
@@ -47,7 +48,7 @@ func (u *unlistedHints) choose(given, tried []string) (leader string, unanimous 
 			return h.leader, true
 		}
 		since, held := u.since[h.leader]
-		if held && h.at.Sub(since) >= hintGrace && (len(given) < clusterSize || !isLoopback(h.leader)) {
+		if held && h.at.Sub(since) >= HintGrace && (len(given) < ClusterSize || !isLoopback(h.leader)) {
 			return h.leader, false
 		}
 	}

@@ -1,0 +1,70 @@
+package link
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Pauses while nodes respond but none leads. An election takes a second or two, so the first quickElections pauses are
+// at most twice electionPause; later ones double up to maxElectionPause. Shorter times in Config take precedence.
+const (
+	electionPause    = 100 * time.Millisecond
+	maxElectionPause = time.Second
+	quickElections   = 12
+)
+
+// backoff is the pause before attempt n (from 0): BackoffMin * 2^n plus up to 25% of jitter, at most BackoffMax.
+func (c *Config) backoff(n int) time.Duration { return backoff(c.BackoffMin, c.BackoffMax, n) }
+
+// ElectionBackoff is the pause before attempt n while a cluster elects a leader. It stays short for the usual length of
+// an election, because a pause that had doubled a few times would outlast the rest of it.
+func (c *Config) ElectionBackoff(n int) time.Duration {
+	first, longest := min(c.BackoffMin, electionPause), min(c.BackoffMax, maxElectionPause)
+	if n >= quickElections {
+		return backoff(first, longest, n-quickElections+2)
+	}
+	d := min(2*first, longest)
+	if n == 0 {
+		d = first
+	}
+	return d + rand.N(d/4+1)
+}
+
+// maxRefusalPause bounds the pause after a refusal. The broker is up, and accepts the request as soon as it can.
+const maxRefusalPause = 2 * time.Second
+
+// RefusalBackoff is the pause before retry n of a request that was refused with code.
+func (c *Config) RefusalBackoff(code protocol.ErrorCode, n int) time.Duration {
+	if IsNoQuorum(code) {
+		return c.ElectionBackoff(n) // a new leader may be opening its epoch
+	}
+	return c.RetryBackoff(n)
+}
+
+// RetryBackoff is the pause before retry n of a request that a reachable broker could not serve.
+func (c *Config) RetryBackoff(n int) time.Duration {
+	return backoff(c.BackoffMin, min(c.BackoffMax, maxRefusalPause), n)
+}
+
+func backoff(first, longest time.Duration, n int) time.Duration {
+	d := longest
+	if n < 32 && first<<n < longest && first<<n > 0 {
+		d = first << n
+	}
+	return min(d+rand.N(d/4+1), longest)
+}
+
+// Sleep waits for d, or returns the error of ctx if that ends first.
+func Sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

@@ -1,0 +1,60 @@
+package link
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"time"
+)
+
+// Config says how a Link connects and retries. It does not change after New.
+type Config struct {
+	Token       []byte
+	Logger      *slog.Logger
+	DialTimeout time.Duration
+	Keepalive   time.Duration
+	Silence     time.Duration // a connection that receives nothing for this long is dead
+	Tick        time.Duration // one second; shorter in tests
+	BackoffMin  time.Duration
+	BackoffMax  time.Duration
+	Dial        func(ctx context.Context, network, addr string) (net.Conn, error)
+	TLS         *tls.Config // nil for plain TCP
+	LocalShares bool        // the broker is to treat its shares of spread topics as plain topics
+	ClusterID   [16]byte    // the only one to accept; zero for any
+	DefaultPort string      // suggested when an address turns out to be an admin port
+}
+
+const (
+	singleKeepalive  = 15 * time.Second
+	clusterKeepalive = 5 * time.Second
+	// The default Silence is missedKeepalives times Keepalive, but at least minSilence.
+	missedKeepalives = 3
+	minSilence       = 5 * time.Second
+)
+
+// DefaultConfig returns the defaults that do not depend on the number of nodes. New fills in the others.
+func DefaultConfig() Config {
+	return Config{
+		Logger:      slog.Default(),
+		DialTimeout: 5 * time.Second,
+		Tick:        time.Second,
+		BackoffMin:  500 * time.Millisecond,
+		BackoffMax:  30 * time.Second,
+	}
+}
+
+func (c *Config) complete(nodes int) {
+	if c.Dial == nil {
+		c.Dial = (&net.Dialer{}).DialContext
+	}
+	if c.Keepalive == 0 {
+		c.Keepalive = singleKeepalive
+		if nodes > 1 { // there is another node to fail over to
+			c.Keepalive = clusterKeepalive
+		}
+	}
+	if c.Silence == 0 {
+		c.Silence = max(missedKeepalives*c.Keepalive, minSilence)
+	}
+}

@@ -1,0 +1,185 @@
+package link
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// IdleTimeout is how long an unused connection is kept. The broker waits longer, so it needs no keepalive.
+	IdleTimeout = 10 * time.Second
+	// CallTimeout is how long Call keeps retrying, unless its context ends first.
+	CallTimeout = time.Minute
+)
+
+// errNoRoutes stands for the response of a broker that supports only protocol version 1.
+var errNoRoutes = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
+	Message: `spread topics need feature level 2: upgrade every node, then run "mortarmq cluster finalize"`}
+
+// errNoDefinitions stands for the response of a broker that lacks DEFINITION.
+var errNoDefinitions = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
+	Message: "the broker is too old for the definitions of spread topics; upgrade it"}
+
+// Call sends one idempotent request over the control connection and returns its result. It retries after broken
+// connections, redirects and retriable refusals until ctx ends or CallTimeout has passed. Other calls may use the
+// connection between two attempts.
+func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
+	ctx, cancel := context.WithCancel(ctx) // also ends with the Link, because Stop waits for the connection
+	defer cancel()
+	defer context.AfterFunc(ln.ctx, cancel)()
+	deadline := time.Now().Add(CallTimeout)
+	walk := ln.newSearch()
+	var failures callFailures
+	for {
+		conn, err := ln.takeControl(ctx)
+		switch {
+		case errors.Is(err, ErrClosed):
+			return nil, err
+		case err != nil:
+			return nil, WithLastError(err, failures.last)
+		}
+		reused := conn != nil
+		result, addr, err := ln.tryCall(ctx, &conn, walk, frame)
+		result = bytes.Clone(result) // it points into the connection's buffer, which the next call reuses
+		closed := conn == nil
+		ln.giveControl(conn)
+		if err == nil {
+			return result, nil
+		}
+		if ln.ctx.Err() != nil {
+			return nil, ErrClosed
+		}
+		if end := ContextErr(ctx); end != nil {
+			return nil, WithLastError(end, failures.last)
+		}
+		code, refused := protocol.CodeOf(err)
+		failures.add(addr, err)
+		switch {
+		case !refused && reused:
+			continue // the old connection was dead; a new one is opened at once
+		case refused && !IsFatal(err) && !IsRedirect(err) && !code.Retriable():
+			return nil, err
+		}
+		if closed {
+			walk.failed(addr, refused, err)
+			if walk.next() != "" {
+				continue
+			}
+			if end := walk.fatalErr(); end != nil {
+				return nil, end
+			}
+		}
+		walk.waitFor(err)
+		pause := walk.pause()
+		if time.Now().Add(pause).After(deadline) {
+			return nil, failures.last
+		}
+		if ctxErr := Sleep(ctx, pause); ctxErr != nil && ln.ctx.Err() == nil {
+			return nil, WithLastError(ctxErr, failures.last)
+		}
+	}
+}
+
+// tryCall makes one attempt and returns the address that it tried. It opens *conn if that is nil, and closes and clears
+// it if it is of no further use.
+func (ln *Link) tryCall(
+	ctx context.Context, conn **Conn, walk *search, frame []byte,
+) (result []byte, addr string, err error) {
+	if *conn == nil {
+		addr = walk.begin()
+		opened, err := ln.Open(ctx, addr, walk.timeout())
+		if err != nil {
+			return nil, addr, err
+		}
+		*conn = opened
+	}
+	used, op := *conn, protocol.Op(frame[protocol.LengthSize])
+	if !used.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute) { // the broker would close the connection
+		return nil, used.Addr, errNoRoutes
+	}
+	if op == protocol.OpDefinition && !used.Broker.Features.Has(protocol.FeatureDefinitions) {
+		return nil, used.Addr, errNoDefinitions
+	}
+	stop := context.AfterFunc(ctx, used.Close)
+	stopWatching := ln.Watch(used)
+	_, err = used.nc.Write(frame)
+	if err == nil {
+		result, err = used.Await(op)
+	}
+	stopWatching()
+	if !stop() {
+		*conn = nil // ctx has ended, the connection is closed
+	}
+	if err == nil {
+		return result, used.Addr, nil
+	}
+	var refusal *protocol.Error
+	if !errors.As(err, &refusal) || ln.ShouldLeave(refusal) || IsNoQuorum(refusal.Code) {
+		used.Close()
+		*conn = nil
+	}
+	return nil, used.Addr, err
+}
+
+// ShouldLeave reports whether a refused request must be retried on a new connection, to another node if there is one.
+func (ln *Link) ShouldLeave(refusal *protocol.Error) bool {
+	return refusal.Code.Closes() || IsFatal(refusal) || IsRedirect(refusal) ||
+		(IsNoQuorum(refusal.Code) && len(ln.Nodes.Known()) > 1)
+}
+
+// takeControl waits for its turn on the control connection, which is nil if none is open.
+func (ln *Link) takeControl(ctx context.Context) (*Conn, error) {
+	select {
+	case conn := <-ln.control:
+		if ln.ctx.Err() == nil {
+			return conn, nil
+		}
+		ln.control <- conn
+	case <-ctx.Done():
+	}
+	if ln.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	return nil, ctx.Err()
+}
+
+// giveControl ends a turn. conn is nil if the connection was closed.
+func (ln *Link) giveControl(conn *Conn) {
+	ln.idle.Reset(IdleTimeout)
+	ln.control <- conn
+}
+
+// dropControl closes the control connection unless it is in use.
+func (ln *Link) dropControl() {
+	select {
+	case conn := <-ln.control:
+		if conn != nil {
+			conn.Close()
+		}
+		ln.control <- nil
+	default: // in use
+	}
+}
+
+// callFailures keeps the most informative failure of a call's attempts.
+type callFailures struct {
+	last error
+	// refusedBy is the node that refused for its own reason, such as a write fence. A redirect to it adds nothing.
+	refusedBy string
+}
+
+func (f *callFailures) add(addr string, err error) {
+	if f.refusedBy != "" && leaderOf(err) == f.refusedBy {
+		return
+	}
+	f.last = MostInformative(f.last, err)
+	if code, refused := protocol.CodeOf(err); refused && code != protocol.CodeStaleLeaderEpoch {
+		f.refusedBy = addr
+	} else if refused || addr == f.refusedBy {
+		f.refusedBy = ""
+	}
+}

@@ -1,0 +1,134 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Package client exports these two errors and documents them for its users.
+var (
+	ErrClosed = errors.New("client: closed")
+	ErrNoTLS  = errors.New("client: the broker does not speak TLS (see its tls_cert_file setting)")
+)
+
+// ErrReconnect ends a connection that the session gives up by choice, for example to read from another node. The node
+// has not failed, so the session connects again at once.
+var ErrReconnect = errors.New("client: the session gave up its connection")
+
+// IsFatal reports whether reconnecting to the same node cannot help: it rejects this client, or needs repair.
+func IsFatal(err error) bool {
+	code, ok := protocol.CodeOf(err)
+	if !ok {
+		return false
+	}
+	switch code {
+	case protocol.CodeAuthFailed, protocol.CodeUnsupportedVersion, protocol.CodeUnknownOp,
+		protocol.CodeMetadataQuarantined:
+		return true
+	default:
+		return false
+	}
+}
+
+// IsRedirect reports whether err comes from a node that cannot serve because another one leads, or will.
+func IsRedirect(err error) bool {
+	code, ok := protocol.CodeOf(err)
+	return ok && (code == protocol.CodeStaleLeaderEpoch || code == protocol.CodeCatchupRequired)
+}
+
+// IsNoQuorum reports whether code comes from a leader that has lost its followers. Either they are down, or it is
+// isolated and another node leads.
+func IsNoQuorum(code protocol.ErrorCode) bool {
+	switch code {
+	case protocol.CodeQuorumLost, protocol.CodeReadOnlyDegraded, protocol.CodeInSyncReplicasNotEnough,
+		protocol.CodeLeaseExpired, protocol.CodeMetadataReadOnly:
+		return true
+	default:
+		return false
+	}
+}
+
+// leaderOf returns the address in a follower's refusal, "leader=<node_id> <host:port>", or "" if there is none.
+func leaderOf(err error) string {
+	var refusal *protocol.Error
+	if !errors.As(err, &refusal) || refusal.Code != protocol.CodeStaleLeaderEpoch {
+		return ""
+	}
+	_, rest, _ := strings.Cut(refusal.Message, "leader=")
+	words := strings.Fields(rest)
+	if len(words) < 2 {
+		return ""
+	}
+	host, port, err := net.SplitHostPort(words[1])
+	if err != nil || host == "" || !ValidPort(port) {
+		return ""
+	}
+	return words[1]
+}
+
+// Unreachable holds the errors of connecting to each of several nodes.
+type Unreachable struct{ Problems []error }
+
+func (u *Unreachable) Error() string {
+	var b strings.Builder
+	b.WriteString("could not connect to any node")
+	for i, err := range u.Problems {
+		b.WriteString([]string{": ", "; "}[min(i, 1)])
+		b.WriteString(err.Error())
+	}
+	return b.String()
+}
+
+func (u *Unreachable) Unwrap() []error { return u.Problems }
+
+// MostInformative returns which of two successive failures to report. A node's refusal says more than that another node
+// is down, unless the refusal named that node as the leader.
+func MostInformative(last, later error) error {
+	_, refused := protocol.CodeOf(later)
+	m := (*deadLeader)(nil)
+	if refused && errors.As(last, &m) && m.refusal.Error() == later.Error() {
+		return last // the same redirect; the leader is presumably still down
+	}
+	if _, said := protocol.CodeOf(last); refused || !said {
+		return later
+	}
+	leader := leaderOf(last)
+	if leader == "" || later == nil || !strings.Contains(later.Error(), leader) {
+		return last
+	}
+	if errors.As(last, &m) {
+		last = m.refusal
+	}
+	return &deadLeader{last, later}
+}
+
+// deadLeader is a redirect to a leader that cannot be reached.
+type deadLeader struct{ refusal, cause error }
+
+func (m *deadLeader) Error() string {
+	return fmt.Sprintf("%v, which can't be reached: %v", m.refusal, m.cause)
+}
+
+func (m *deadLeader) Unwrap() []error { return []error{m.refusal, m.cause} }
+
+// WithLastError adds the failure of the last attempt, if any, to the error of a context that has ended.
+func WithLastError(ctxErr, last error) error {
+	if last == nil {
+		return ctxErr
+	}
+	return fmt.Errorf("%w; the last attempt: %w", ctxErr, last)
+}
+
+// ContextErr is ctx.Err without waiting for the context's timer: a connection may notice the deadline first.
+func ContextErr(ctx context.Context) error {
+	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && !time.Now().Before(deadline) {
+		return context.DeadlineExceeded
+	}
+	return ctx.Err()
+}

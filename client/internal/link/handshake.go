@@ -1,0 +1,113 @@
+package link
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Open connects to addr and authenticates within timeout. Each connection negotiates its own protocol version, because
+// the nodes of a cluster are upgraded one at a time.
+func (ln *Link) Open(caller context.Context, addr string, timeout time.Duration) (*Conn, error) {
+	ctx, cancel := context.WithTimeout(caller, timeout)
+	defer cancel()
+	conn, err := connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion2)
+	if errors.Is(err, protocol.CodeUnsupportedVersion) {
+		conn, err = connect(ctx, &ln.cfg, addr, timeout, protocol.WireVersion)
+	}
+	if err == nil {
+		if err = ln.Nodes.checkCluster(conn); err == nil {
+			return conn, nil
+		}
+		conn.Close()
+	}
+	switch { // only the end of the caller's context may look like a context error
+	case caller.Err() != nil:
+		err = caller.Err()
+	case ctx.Err() != nil:
+		err = fmt.Errorf("no response within %v: %w", timeout, os.ErrDeadlineExceeded)
+	}
+	return nil, fmt.Errorf("connect to %s: %w", addr, err)
+}
+
+// connect opens one connection with the given protocol version.
+func connect(ctx context.Context, cfg *Config, addr string, timeout time.Duration, version uint8) (*Conn, error) {
+	nc, err := cfg.Dial(ctx, "tcp", addr)
+	if err == nil && cfg.TLS != nil {
+		nc, err = secure(ctx, cfg.TLS, nc, addr)
+	}
+	if err != nil {
+		return nil, err
+	}
+	conn := &Conn{nc: nc, Addr: addr, Silence: timeout, buf: make([]byte, readBuffer), defaultPort: cfg.DefaultPort}
+	defer context.AfterFunc(ctx, conn.Close)()
+	request := protocol.Connect{Version: version, Token: cfg.Token}
+	if cfg.LocalShares && version == protocol.WireVersion2 {
+		request.Flags = protocol.ConnectFlagRoutes
+	}
+	result, err := conn.RoundTrip(protocol.OpConnect, request.AppendFrame(nil))
+	// A version 1 server that ignores the version, such as an application's mock, sends an empty result.
+	if conn.V2 = version == protocol.WireVersion2 && len(result) > 0; conn.V2 && err == nil {
+		err = conn.Broker.Decode(result)
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	conn.Silence = cfg.Silence
+	return conn, nil
+}
+
+// checkCluster learns the cluster id from the given addresses, where a restore may change it, and refuses any other
+// address that reports a different one. A version 1 broker reports none; see unlistedHints. A pinned id never changes
+// this way.
+func (n *Nodes) checkCluster(conn *Conn) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	var none [16]byte
+	switch id := conn.Broker.ClusterID; {
+	case n.pinned:
+		if id != n.cluster {
+			return fmt.Errorf("the node belongs to another cluster (id %x, expected %x): "+
+				"check the replica group's addresses", id, n.cluster)
+		}
+	case slices.Contains(n.addrs, conn.Addr):
+		if id != none {
+			n.cluster = id
+		}
+	case conn.V2 && n.cluster != none && id != n.cluster:
+		return fmt.Errorf("the advertised leader address reaches another cluster (id %x, expected %x): "+
+			"give the client an address for every node", id, n.cluster)
+	}
+	return nil
+}
+
+// secure performs the TLS handshake, and closes nc if that fails.
+func secure(ctx context.Context, c *tls.Config, nc net.Conn, addr string) (net.Conn, error) {
+	if c.ServerName == "" {
+		host, _, err := net.SplitHostPort(addr)
+		if err != nil {
+			host = addr
+		}
+		c = c.Clone()
+		c.ServerName = host
+	}
+	conn := tls.Client(nc, c)
+	err := conn.HandshakeContext(ctx)
+	if err == nil {
+		return conn, nil
+	}
+	_ = nc.Close()
+	var other tls.RecordHeaderError
+	if errors.As(err, &other) {
+		return nil, fmt.Errorf("%w: %w", ErrNoTLS, err)
+	}
+	return nil, fmt.Errorf("TLS: %w", err)
+}

@@ -1,0 +1,111 @@
+// Package link connects a client to one replica group. It finds the leader, authenticates, and reconnects after a
+// failure. It knows nothing of topics, producers or consumers.
+//
+// Link.Call sends single requests over a shared control connection. Longer work implements Session and gets a
+// connection of its own, a Conn, which it reads itself and usually writes through an Outbox.
+package link
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// Link is a client's access to one replica group. It is safe for concurrent use.
+type Link struct {
+	Nodes Nodes
+
+	cfg    Config
+	ctx    context.Context // ends with Stop
+	cancel context.CancelFunc
+	scout  scout
+
+	mu     sync.Mutex // orders the start of goroutines with Stop
+	closed bool
+	wg     sync.WaitGroup
+
+	control chan *Conn // holds the control connection, or nil if none is open; empty while a call is using it
+	idle    *time.Timer
+}
+
+// New returns a Link to the nodes at addrs that ends with ctx. It connects on first use.
+func New(ctx context.Context, cfg Config, addrs []string) *Link {
+	ln := &Link{cfg: cfg, control: make(chan *Conn, 1)}
+	ln.cfg.complete(len(addrs))
+	ln.Nodes.addrs = addrs
+	ln.Nodes.Pin(cfg.ClusterID)
+	ln.ctx, ln.cancel = context.WithCancel(ctx)
+	ln.control <- nil
+	ln.idle = time.AfterFunc(IdleTimeout, ln.dropControl)
+	return ln
+}
+
+// Config returns the configuration with all defaults filled in. The caller must not change it.
+func (ln *Link) Config() *Config { return &ln.cfg }
+
+// Context returns a context that ends with the Link.
+func (ln *Link) Context() context.Context { return ln.ctx }
+
+// Connect opens the control connection of a new Link, before any other use. It tries each node once.
+func (ln *Link) Connect(ctx context.Context) error {
+	<-ln.control
+	conn, err := ln.dialAny(ctx)
+	ln.giveControl(conn)
+	return err
+}
+
+func (ln *Link) dialAny(ctx context.Context) (*Conn, error) {
+	var problems []error
+	s := ln.newSearch()
+	for addr := s.next(); addr != "" && ctx.Err() == nil; addr = s.next() {
+		conn, err := ln.Open(ctx, addr, s.timeout())
+		if err == nil {
+			return conn, nil
+		}
+		s.failed(addr, false, err)
+		problems = append(problems, err)
+	}
+	switch len(problems) {
+	case 0:
+		return nil, fmt.Errorf("client: %w", ctx.Err())
+	case 1:
+		return nil, problems[0]
+	default:
+		return nil, &Unreachable{problems}
+	}
+}
+
+// Go runs f on a goroutine that Wait waits for, unless the Link has stopped. f must return when Context ends.
+func (ln *Link) Go(f func()) {
+	ln.mu.Lock()
+	defer ln.mu.Unlock()
+	if !ln.closed {
+		ln.wg.Go(f)
+	}
+}
+
+// Disconnect closes the connections of all sessions, whose reads fail with cause, and an idle control connection.
+func (ln *Link) Disconnect(cause error) {
+	ln.scout.conns.Range(func(conn, _ any) bool {
+		conn.(*Conn).Abort(cause)
+		return true
+	})
+	ln.dropControl()
+}
+
+// Stop ends all sessions and calls, and closes the control connection.
+func (ln *Link) Stop() {
+	ln.mu.Lock()
+	ln.closed = true
+	ln.mu.Unlock()
+	ln.cancel()
+	ln.idle.Stop()
+	if conn := <-ln.control; conn != nil {
+		conn.Close()
+	}
+	ln.control <- nil
+}
+
+// Wait waits, after Stop, for the goroutines of the Link and its sessions.
+func (ln *Link) Wait() { ln.wg.Wait() }

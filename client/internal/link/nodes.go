@@ -1,0 +1,103 @@
+package link
+
+import (
+	"slices"
+	"strconv"
+	"sync"
+)
+
+// Nodes is what a Link knows of its replica group: a single broker, or the nodes of a cluster.
+type Nodes struct {
+	mu     sync.Mutex
+	addrs  []string // given to New or Readdress; replaced, never changed in place
+	at     int      // the one in addrs to try first
+	leader string   // named by a node that does not lead; tried before all others
+	former string   // a leader that could not be used and is not in addrs; tried after all others
+
+	cluster [16]byte // the id last reported at one of addrs; zero if none
+	pinned  bool     // cluster came from a route, and every node must report it
+}
+
+// Given returns the configured addresses, which the caller must not change.
+func (n *Nodes) Given() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.addrs
+}
+
+// ClusterID returns the id that the replica group last reported, or zero.
+func (n *Nodes) ClusterID() [16]byte {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.cluster
+}
+
+// Readdress replaces the addresses if they belong to the pinned cluster. The old ones are forgotten, because CONNECT
+// sends the token before the cluster id can be checked.
+func (n *Nodes) Readdress(cluster [16]byte, addrs []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if cluster == n.cluster && !slices.Equal(addrs, n.addrs) {
+		n.addrs, n.at, n.leader, n.former = addrs, 0, "", ""
+	}
+}
+
+// Pin sets the only cluster id to accept, or any if it is zero, and reports whether the id has changed.
+func (n *Nodes) Pin(id [16]byte) (changed bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	changed = id != n.cluster
+	n.cluster, n.pinned = id, id != [16]byte{}
+	return changed
+}
+
+// Known returns the known nodes in the order in which they are tried. One may appear twice.
+func (n *Nodes) Known() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.all()
+}
+
+// all is Known for a caller that holds the lock.
+func (n *Nodes) all() []string {
+	var list []string
+	if n.leader != "" {
+		list = append(list, n.leader)
+	}
+	list = append(append(list, n.addrs[n.at:]...), n.addrs[:n.at]...)
+	if n.former != "" {
+		list = append(list, n.former)
+	}
+	return list
+}
+
+// demote makes the next attempt go elsewhere.
+func (n *Nodes) demote(addr string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.leader == addr {
+		n.leader = ""
+		if !slices.Contains(n.addrs, addr) {
+			n.former = addr
+		}
+	}
+	if n.addrs[n.at] == addr {
+		n.at = (n.at + 1) % len(n.addrs)
+	}
+}
+
+// Promote makes the next attempt go to addr, which is said to lead.
+func (n *Nodes) Promote(addr string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.leader = addr
+	if n.former == addr {
+		n.former = ""
+	}
+}
+
+// ValidPort reports whether port is a number from 1 to 65535.
+func ValidPort(port string) bool {
+	n, err := strconv.Atoi(port)
+	return err == nil && n >= 1 && n <= 65535
+}

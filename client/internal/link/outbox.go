@@ -1,0 +1,243 @@
+package link
+
+import (
+	"io"
+	"net"
+	"runtime"
+	"sync"
+)
+
+const (
+	ChunkSize     = 64 << 10 // frames are gathered into buffers of this size; a larger frame gets one of its own
+	maxFreeChunks = 64       // empty buffers kept for reuse
+	maxWritev     = 16       // buffers per write
+)
+
+// Chunk is a buffer of whole frames. Its array never moves, so the writer can send one part while senders append to it.
+// It is reused when it has no references.
+type Chunk struct {
+	Buf     []byte
+	written int // how much of Buf the writer has taken
+	refs    int // one for each frame kept for resending, and one while the writer writes it
+}
+
+// NewChunk returns a chunk that holds only a copy of frame, with one reference.
+func NewChunk(frame []byte) *Chunk {
+	return &Chunk{Buf: append(make([]byte, 0, len(frame)), frame...), refs: 1}
+}
+
+// Written reports whether the writer has taken the byte at off.
+func (c *Chunk) Written(off int) bool { return c.written > off }
+
+// Outbox is a session's stream of outgoing frames. Senders append under the session's lock, which guards every method
+// but Init and Start. One writer goroutine per connection sends all that has accumulated in one system call.
+type Outbox struct {
+	mu     *sync.Mutex // the session's
+	cond   sync.Cond   // the writer waits on it
+	conn   *Conn
+	idle   bool     // the writer waits
+	stop   bool     // the writer must end
+	queue  []*Chunk // with unwritten bytes, oldest first; the last may be the current one
+	cur    *Chunk   // appended to
+	free   []*Chunk
+	sent   uint64 // writes begun
+	buffer net.Buffers
+
+	// fill appends frames that the session has been batching. The writer calls it under the lock after RequestFill.
+	fill    func()
+	fillDue bool
+}
+
+// Init sets the session's lock and its fill function, which may be nil if RequestFill is never called.
+func (o *Outbox) Init(mu *sync.Mutex, fill func()) {
+	o.mu, o.fill = mu, fill
+	o.cond.L = mu
+}
+
+// Reserve returns a chunk to whose Buf the caller must append a frame of up to n bytes, at off. The caller gets a
+// reference, which it drops with Commit or, if it keeps the frame for resending, with Release.
+func (o *Outbox) Reserve(n int) (c *Chunk, off int) {
+	if o.cur == nil || cap(o.cur.Buf)-len(o.cur.Buf) < n {
+		full := o.cur
+		o.cur = o.take(n)
+		if full != nil {
+			o.recycle(full)
+		}
+	}
+	c = o.cur
+	if c.written == len(c.Buf) { // not in the queue
+		o.queue = append(o.queue, c)
+	}
+	c.refs++
+	return c, len(c.Buf)
+}
+
+// Commit ends a Reserve for a frame that need not be kept for resending, and wakes the writer.
+func (o *Outbox) Commit(c *Chunk) {
+	c.refs--
+	o.Wake()
+}
+
+// Send copies a frame to the stream.
+func (o *Outbox) Send(frame []byte) {
+	c, _ := o.Reserve(len(frame))
+	c.Buf = append(c.Buf, frame...)
+	o.Commit(c)
+}
+
+// Stats describes the writer.
+func (o *Outbox) Stats() OutboxStats {
+	return OutboxStats{Writes: o.sent, Queued: len(o.queue), Idle: o.idle}
+}
+
+// OutboxStats is the result of Outbox.Stats.
+type OutboxStats struct {
+	Writes uint64 // begun so far
+	Queued int    // chunks with unwritten bytes
+	Idle   bool   // the writer waits for frames
+}
+
+func (o *Outbox) take(n int) *Chunk {
+	if n > ChunkSize {
+		return &Chunk{Buf: make([]byte, 0, n)}
+	}
+	if last := len(o.free) - 1; last >= 0 {
+		c := o.free[last]
+		o.free = o.free[:last]
+		return c
+	}
+	return &Chunk{Buf: make([]byte, 0, ChunkSize)}
+}
+
+// Release drops a reference.
+func (o *Outbox) Release(c *Chunk) {
+	c.refs--
+	o.recycle(c)
+}
+
+// recycle keeps c for reuse if nobody needs it any more.
+func (o *Outbox) recycle(c *Chunk) {
+	if c.refs != 0 || c == o.cur || c.written != len(c.Buf) {
+		return
+	}
+	if cap(c.Buf) == ChunkSize && len(o.free) < maxFreeChunks {
+		c.Buf, c.written = c.Buf[:0], 0
+		o.free = append(o.free, c)
+	}
+}
+
+// Wake makes the writer look for unwritten bytes.
+func (o *Outbox) Wake() {
+	if o.idle {
+		o.idle = false
+		o.conn.MarkSent()
+		o.cond.Signal()
+	}
+}
+
+// RequestFill makes the writer call fill before its next write.
+func (o *Outbox) RequestFill() {
+	o.fillDue = true
+	o.Wake()
+}
+
+// Reset discards everything unwritten, for a new connection. Chunks with references stay valid. No writer may be
+// running.
+func (o *Outbox) Reset() {
+	for _, c := range o.queue {
+		c.written = len(c.Buf)
+	}
+	clear(o.queue)
+	o.queue = o.queue[:0]
+	o.cur = nil
+	o.stop = false
+	o.idle = false
+}
+
+// write sends what is appended to w until Halt or an error.
+func (o *Outbox) write(w io.Writer) error {
+	var taken [maxWritev]*Chunk
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for {
+		for len(o.queue) == 0 && !o.fillDue && !o.stop {
+			o.idle = true
+			o.cond.Wait()
+			if !o.stop { // let other senders append, so that one write serves all
+				o.mu.Unlock()
+				runtime.Gosched()
+				o.mu.Lock()
+			}
+		}
+		o.idle = false
+		if o.stop {
+			return nil
+		}
+		if o.fillDue {
+			o.fillDue = false
+			o.fill()
+		}
+		n := min(len(o.queue), maxWritev)
+		if n == 0 {
+			continue
+		}
+		o.buffer = o.buffer[:0]
+		for i, c := range o.queue[:n] {
+			taken[i] = c
+			c.refs++
+			o.buffer = append(o.buffer, c.Buf[c.written:])
+			c.written = len(c.Buf)
+		}
+		rest := copy(o.queue, o.queue[n:])
+		clear(o.queue[rest:])
+		o.queue = o.queue[:rest]
+		o.sent++
+		whole := o.buffer
+		o.mu.Unlock()
+		var err error
+		if n == 1 {
+			_, err = w.Write(whole[0])
+		} else {
+			rest := whole // WriteTo consumes it
+			_, err = rest.WriteTo(w)
+		}
+		o.mu.Lock()
+		for i, c := range taken[:n] {
+			o.Release(c)
+			taken[i] = nil
+		}
+		clear(whole)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// Start writes to conn on a new goroutine until Halt or an error. An error closes conn, so that its reader reports it.
+// written is closed when the goroutine has ended.
+func (o *Outbox) Start(conn *Conn) (written chan struct{}) {
+	o.conn = conn
+	written = make(chan struct{})
+	conn.check.send = func(frame []byte) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		select {
+		case <-written: // the outbox may serve another connection by now
+		default:
+			o.Send(frame)
+		}
+	}
+	go func() {
+		defer close(written)
+		if err := o.write(conn.nc); err != nil {
+			conn.Close()
+		}
+	}()
+	return written
+}
+
+// Halt ends the writer after its current write.
+func (o *Outbox) Halt() {
+	o.stop = true
+	o.cond.Broadcast()
+}

@@ -1,0 +1,67 @@
+package link
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// probeTopic cannot exist: only the broker creates names that begin with '$', and it never uses this one.
+const probeTopic = "$none"
+
+var (
+	// LeaderProbe looks up probeTopic. Only a leader with a quorum responds that it does not exist; one that has lost
+	// its majority, and may have been replaced, cannot know.
+	LeaderProbe = (&protocol.Declare{Topic: []byte(probeTopic), Flags: protocol.DeclareFlagLookup}).AppendFrame(nil)
+	// pong is the payload of the OK to a PING, which sessions ignore.
+	pong = protocol.AppendOKEmpty(nil, protocol.OpPing)[protocol.HeaderSize:]
+)
+
+// CheckLeader returns nil if the node leads and has a quorum. No other request may be in flight.
+func (c *Conn) CheckLeader() error {
+	_, err := c.nc.Write(LeaderProbe)
+	if err == nil {
+		_, err = c.Await(protocol.OpDeclare)
+	}
+	if code, refused := protocol.CodeOf(err); refused && code == protocol.CodeUnknownTopic {
+		return nil
+	}
+	return err
+}
+
+// leaderCheck sends LeaderProbe on a connection that a session is using. Behind a load balancer that is the only way to
+// reach the session's node. Sessions send no DECLARE once their Outbox runs, so the response is unambiguous.
+type leaderCheck struct {
+	send  func(frame []byte) // set by Outbox.Start
+	reply atomic.Pointer[chan protocol.ErrorCode]
+}
+
+// confirms reports whether the node responds within quietLimit that it leads and has a quorum.
+func (q *leaderCheck) confirms(ctx context.Context) bool {
+	reply := make(chan protocol.ErrorCode, 1)
+	q.reply.Store(&reply)
+	q.send(LeaderProbe)
+	select {
+	case code := <-reply:
+		return code == protocol.CodeUnknownTopic
+	case <-time.After(quietLimit):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// takes reports whether the payload of an ERR is the response to confirms, and passes it on if so.
+func (q *leaderCheck) takes(payload []byte) bool {
+	reply := q.reply.Load()
+	var refusal protocol.ErrFrame
+	if reply == nil || refusal.Decode(payload) != nil || refusal.RequestOp != protocol.OpDeclare {
+		return false
+	}
+	select {
+	case *reply <- refusal.Code:
+	default: // a late response to an earlier probe took its place
+	}
+	return true
+}

@@ -1,0 +1,24 @@
+package link
+
+import (
+	"io"
+	"testing"
+)
+
+// Two searches share what is known of the leader. One is about to try the leader that it was told of when the other is
+// told of an earlier one again. The first must not be left without an address.
+func TestSearch_BeginsAnewWhenOthersLeaveNothingToTry(t *testing.T) {
+	cfg := DefaultConfig()
+	n := &Nodes{addrs: []string{"a:1"}}
+	s := &search{nodes: n, cfg: &cfg}
+	s.failed("a:1", true, io.EOF)
+	s.failed("b:1", true, io.EOF)
+	n.Promote("c:1")
+	if addr := s.begin(); addr != "c:1" {
+		t.Fatalf("%q is tried, the leader is c:1", addr)
+	}
+	n.Promote("b:1") // by the other search
+	if addr := s.begin(); addr != "b:1" {
+		t.Errorf("%q is tried, the leader is b:1", addr)
+	}
+}

@@ -1,0 +1,141 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Session is work that outlives its connections, such as a producer's. Run calls its methods on one goroutine.
+type Session interface {
+	// Serve uses conn until it breaks. progress reports useful work, which resets the backoff. After ErrReconnect the
+	// next connection is opened at once.
+	Serve(ctx context.Context, conn *Conn) (progress bool, err error)
+	// Down is told why there is no connection, after each failed attempt and then every tick of a pause. Returning an
+	// error ends the session.
+	Down(err error) error
+	// Ended is called once, at the end of the session.
+	Ended(err error)
+	// LogAttrs returns the keys and values that identify the session in the log.
+	LogAttrs() []any
+	// Urgent reports that the broker will soon forget the session's state, so pauses must stay short.
+	Urgent() bool
+}
+
+// DenialTolerant is a Session that may keep reconnecting although the broker denies its token or access.
+type DenialTolerant interface{ OutlastsDenial(err error) bool }
+
+func outlastsDenial(s Session, err error) bool {
+	tolerant, ok := s.(DenialTolerant)
+	return ok && tolerant.OutlastsDenial(err)
+}
+
+// urgentPause is the longest pause of an urgent session.
+const urgentPause = time.Second
+
+// Run keeps s connected until ctx ends or reconnecting cannot help.
+func (ln *Link) Run(ctx context.Context, s Session) {
+	walk := ln.newSearch()
+	var out outage
+	for {
+		addr := walk.begin()
+		conn, err := ln.Open(ctx, addr, walk.timeout())
+		opened, worked := err == nil, false
+		if opened {
+			since := time.Now()
+			conn.Ready = func() {
+				if !worked {
+					worked = true
+					out.ends(ctx, ln.cfg.Logger, s, addr)
+				}
+			}
+			ln.scout.conns.Store(conn, nil)
+			stop := context.AfterFunc(ctx, conn.Close)
+			var progress bool
+			progress, err = s.Serve(ctx, conn)
+			stop()
+			conn.Close()
+			ln.scout.conns.Delete(conn)
+			if progress || time.Since(since) > ln.cfg.BackoffMax {
+				walk.succeeded()
+			} else if time.Since(since) > minAttempt {
+				walk.unlisted.since = nil // the node may have led an idle session meanwhile
+			}
+		}
+		if ctx.Err() != nil {
+			s.Ended(ErrClosed)
+			return
+		}
+		if errors.Is(err, ErrReconnect) {
+			continue
+		}
+		if errors.Is(err, protocol.CodeAccessDenied) && !outlastsDenial(s, err) { // reconnecting cannot help
+			s.Ended(err)
+			return
+		}
+		if end := s.Down(err); end != nil {
+			s.Ended(end)
+			return
+		}
+		walk.failed(addr, opened, err)
+		if worked {
+			out.begins(ctx, ln.cfg.Logger, s, addr, err)
+		} else {
+			out.continues(ctx, ln.cfg.Logger, s, err)
+		}
+		if walk.next() != "" {
+			continue
+		}
+		if end := walk.fatalErr(); end != nil && !outlastsDenial(s, end) {
+			s.Ended(end)
+			return
+		}
+		pause := walk.pause()
+		if pause > urgentPause && s.Urgent() {
+			pause = urgentPause*3/4 + rand.N(urgentPause/4)
+		}
+		if end := ln.rest(ctx, s, pause, err); end != nil {
+			s.Ended(end)
+			return
+		}
+	}
+}
+
+// rest waits for pause. That may outlast the session's deadlines, so it calls Down every tick. An error ends the
+// session.
+func (ln *Link) rest(ctx context.Context, s Session, pause time.Duration, cause error) error {
+	for end := time.Now().Add(pause); ; {
+		left := time.Until(end)
+		if Sleep(ctx, min(left, ln.cfg.Tick)) != nil {
+			return ErrClosed
+		}
+		if left <= ln.cfg.Tick {
+			return nil
+		}
+		if err := s.Down(cause); err != nil {
+			return err
+		}
+	}
+}
+
+// Start runs s on a new goroutine until cancel is called or the Link stops. done is closed when s has ended.
+func (ln *Link) Start(s Session) (cancel context.CancelFunc, done chan struct{}, err error) {
+	ln.mu.Lock()
+	defer ln.mu.Unlock()
+	if ln.closed {
+		return nil, nil, ErrClosed
+	}
+	ctx, cancel := context.WithCancel(ln.ctx)
+	done = make(chan struct{})
+	ln.wg.Add(1)
+	go func() {
+		defer ln.wg.Done()
+		defer close(done)
+		defer cancel()
+		ln.Run(ctx, s)
+	}()
+	return cancel, done, nil
+}
