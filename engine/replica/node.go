@@ -497,7 +497,8 @@ func (n *Node) complete(except *peerState) bool {
 
 // whole reports whether a node follows this leader, counts, and has caught up with it.
 func (n *Node) whole(p *peerState) bool {
-	return p.standing == Voter && n.follows(p) && !slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.met })
+	return p.standing == Voter && p.follows(n.now, &n.cfg) &&
+		!slices.ContainsFunc(p.logs, func(l peerLog) bool { return !l.met })
 }
 
 // Connected says that messages reach a peer again: a leader asks where its logs end.

@@ -43,21 +43,21 @@ func (n *Node) heardSpace(p *peerState, s Space) {
 	p.space = s
 }
 
-// follows reports whether a follower is there and flushes what it is sent: whether new rounds can count on it now.
-func (n *Node) follows(p *peerState) bool {
-	if !p.bound || n.now-p.heard > n.cfg.Lease {
+// follows reports whether a follower is connected and flushes what it is sent, so that new rounds can count on it.
+func (p *peerState) follows(now time.Duration, cfg *Config) bool {
+	if !p.bound || now-p.heard > cfg.Lease {
 		return false
 	}
 	for k := range p.logs {
-		if l := &p.logs[k]; l.behind && n.now-l.markAt > n.cfg.QuorumTimeout {
+		if l := &p.logs[k]; l.behind && now-l.markAt > cfg.QuorumTimeout {
 			return false
 		}
 	}
 	return true
 }
 
-// crowded reports whether a follower has no room: for anything, or for what it has yet to flush.
-func (n *Node) crowded(p *peerState) bool {
+// full reports whether a follower's disk is full, or will be once it has flushed what it was sent.
+func (p *peerState) full() bool {
 	return p.space.Full || p.space.Room > 0 && p.owed() > p.space.Room
 }
 
@@ -71,9 +71,9 @@ func (n *Node) updateRoom() {
 	full := l.scratch[:0]
 	for i := range n.peers {
 		switch p := &n.peers[i]; {
-		case n.crowded(p):
+		case p.full():
 			full = append(full, p.id)
-		case n.follows(p):
+		case p.follows(n.now, &n.cfg):
 			with++
 		}
 	}
@@ -97,7 +97,7 @@ func (n *Node) makeWay() {
 	var to *peerState
 	for i := range n.peers {
 		p := &n.peers[i]
-		if p.standing != Voter || !n.follows(p) || p.space.Full || p.space.Room < n.cfg.MinRoom {
+		if p.standing != Voter || !p.follows(n.now, &n.cfg) || p.space.Full || p.space.Room < n.cfg.MinRoom {
 			return
 		}
 		if to == nil || p.space.Room > to.space.Room {
@@ -125,7 +125,7 @@ func (n *Node) Relieve(now time.Duration) (soon bool) {
 		switch p := &n.peers[i]; {
 		case n.whole(p) && !p.space.Full:
 			to = p
-		case p.standing == Voter && n.follows(p): // it may have to be heard first
+		case p.standing == Voter && p.follows(n.now, &n.cfg): // it may have to be heard first
 			pending = true
 		case p.bound && n.now-p.heard <= n.cfg.Lease:
 			lacking = true
