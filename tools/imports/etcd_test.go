@@ -21,7 +21,7 @@ func TestImports_OnlyTheControllerLinksEtcd(t *testing.T) {
 	}
 	for path := range imports {
 		name := strings.TrimPrefix(path, module)
-		if want := name == "cmd/mortarctl" || name == "internal/control/etcdstore"; linksEtcd(path) != want {
+		if want := name == "cmd/mortarctl" || name == "cmd/mortarctl/internal/control/etcdstore"; linksEtcd(path) != want {
 			t.Errorf("%s links etcd or gRPC: %v, want %v", name, !want, want)
 		}
 	}

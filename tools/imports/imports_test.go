@@ -4,10 +4,12 @@ package imports
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -24,67 +26,89 @@ type pkg struct {
 	GoFiles    []string
 }
 
-// allowed lists, per package, the packages of this module that it may import directly.
-var allowed = map[string][]string{
-	"protocol":                 {},
-	"ring":                     {"internal/nocow"},
-	"internal/cgroup":          {},
-	"internal/doctor":          {"internal/cgroup"},
-	"internal/contexts":        {"client", "internal/textio"},
-	"internal/cli":             {"internal/parse"},
-	"internal/control":         {"client", "protocol", "internal/spread"},
-	"internal/definition":      {"protocol"},
-	"internal/stat":            {"protocol"},
-	"internal/spread":          {"client", "protocol", "internal/stat"},
-	"internal/nocow":           {},
-	"internal/mutant":          {},
-	"internal/logevent":        {},
-	"internal/feature":         {"protocol"},
-	"internal/access":          {"protocol", "internal/textio"},
-	"internal/backup":          {"protocol"},
-	"internal/testca":          {},
-	"wal":                      {"ring", "protocol", "internal/mutant", "wal/internal/format", "wal/internal/diskio", "wal/internal/journal", "wal/internal/inspect", "wal/internal/image"},
-	"wal/internal/format":      {"protocol", "ring", "internal/mutant"},
-	"wal/internal/diskio":      {"ring", "wal/internal/format"},
-	"wal/internal/journal":     {"ring", "wal/internal/format", "wal/internal/diskio", "internal/mutant"},
-	"wal/internal/inspect":     {"ring", "wal/internal/format", "wal/internal/journal"},
-	"wal/internal/image":       {"ring", "wal/internal/format", "wal/internal/diskio", "wal/internal/journal"},
-	"internal/restore":         {"wal", "engine", "engine/ledger", "engine/metadata", "engine/replica", "internal/backup"},
-	"wal/internal/waltest":     {"ring", "wal/internal/format"},
-	"wal/simdisk":              {"wal", "ring"},
-	"engine":                   {"protocol", "ring", "wal", "engine/coord", "engine/internal/delivery", "engine/internal/producer", "engine/dedupsnap", "engine/mpsc", "engine/replica", "engine/peerwire", "internal/backup", "internal/mutant", "internal/nocow"},
-	"engine/internal/logread":  {"protocol", "wal"},
-	"engine/coord":             {"engine/internal/logread", "protocol", "wal", "ring", "engine/group", "engine/ledger", "engine/metadata", "engine/mpsc", "engine/internal/delivery", "internal/mutant"},
-	"engine/group":             {"protocol"},
-	"engine/internal/delivery": {"protocol", "wal", "ring", "engine/ledger", "engine/metadata", "engine/mpsc", "engine/deadletter", "engine/internal/logread", "internal/batch", "internal/mutant"},
-	"engine/ledger":            {"protocol"},
-	"engine/metadata":          {"protocol"},
-	"engine/mpsc":              {},
-	"engine/deadletter":        {"protocol"},
-	"engine/dedupsnap":         {},
-	"engine/replica":           {"protocol", "internal/mutant"},
-	"engine/peerwire":          {"engine/replica"},
-	"client":                   {"protocol", "internal/detached", "internal/stat"},
-	"internal/detached":        {"protocol", "internal/mutant"},
-	"net/client":               {"protocol", "engine/coord"},
-	"net/admin":                {"protocol", "internal/kafkastat", "internal/stat", "engine/coord", "engine"},
-	"engine/internal/producer": {"protocol", "wal", "engine/dedupsnap", "internal/mutant"},
-	"net/peer":                 {"engine/peerwire", "engine/replica"},
-
-	"net/kafka":                     {"protocol", "engine", "engine/coord", "engine/metadata", "internal/access", "internal/kafkastat", "net/kafka/internal/api", "net/kafka/internal/groups", "net/kafka/internal/record"},
-	"net/kafka/internal/api":        {"engine", "engine/coord", "internal/access"},
-	"net/kafka/internal/groups":     {"engine", "engine/coord", "internal/access", "internal/kafkastat", "net/kafka/internal/api", "net/kafka/internal/membership"},
-	"net/kafka/internal/membership": {},
-	"net/kafka/internal/record":     {"wal"},
+// layers lists, for each top-level folder, the other folders that its packages may import. The lower ones come first.
+var layers = map[string]string{
+	"protocol": "",
+	"internal": "protocol",
+	"client":   "protocol internal",
+	"ring":     "protocol internal",
+	"wal":      "protocol internal ring",
+	"engine":   "protocol internal ring wal",
+	"net":      "protocol internal ring wal engine",
+	"cmd":      "protocol internal ring wal engine net client",
+	"sim":      "protocol internal ring wal engine",
+	"tests":    "protocol internal ring wal engine net client",
+	"bench":    "protocol internal ring wal engine net client tests",
+	"tools":    "",
 }
 
-// shared packages may be imported from any layer.
-var shared = []string{"internal/access", "internal/connlimit", "internal/logevent", "internal/feature", "internal/serial", "internal/definition", "internal/batch", "internal/container", "engine/internal/incarnation"}
+// allowed narrows that for the packages that it names: besides protocol and internal/, they may import only these.
+// Every package under ring, wal, engine and net must be listed.
+var allowed = map[string]string{
+	"ring": "",
 
-// pure packages do no I/O, have no goroutines, and know no time but what they are given. The Makefile's ALONE has them, too.
-var pure = []string{"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap", "engine/replica", "engine/peerwire", "net/kafka/internal/membership"}
+	"wal/internal/format":  "ring",
+	"wal/internal/diskio":  "ring wal/internal/format",
+	"wal/internal/waltest": "ring wal/internal/format",
+	"wal/internal/journal": "ring wal/internal/format wal/internal/diskio",
+	"wal/internal/inspect": "ring wal/internal/format wal/internal/journal",
+	"wal/internal/image":   "ring wal/internal/format wal/internal/diskio wal/internal/journal",
+	"wal": "ring wal/internal/format wal/internal/diskio wal/internal/journal wal/internal/inspect " +
+		"wal/internal/image",
+	"wal/simdisk": "ring wal",
 
-var impure = []string{"os", "net", "sync", "sync/atomic", "syscall", "log", "log/slog", "math/rand", "context", "io/fs", "golang.org/x/sys/unix"}
+	"engine/mpsc":                 "",
+	"engine/group":                "",
+	"engine/ledger":               "",
+	"engine/replica":              "",
+	"engine/deadletter":           "",
+	"engine/internal/incarnation": "",
+	"engine/peerwire":             "engine/replica",
+	"engine/metadata":             "engine/internal/incarnation",
+	"engine/dedupsnap":            "engine/internal/incarnation",
+	"engine/internal/logread":     "wal",
+	"engine/internal/producer":    "wal engine/dedupsnap",
+	"engine/internal/port":        "wal engine/ledger engine/metadata engine/internal/logread",
+	"engine/internal/txn":         "wal engine/ledger engine/deadletter engine/internal/port",
+	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
+		"engine/internal/logread engine/internal/port engine/internal/txn",
+	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
+		"engine/internal/incarnation engine/internal/producer engine/internal/port",
+	"engine/coord": "wal engine/mpsc engine/group engine/ledger engine/metadata engine/internal/incarnation " +
+		"engine/internal/port engine/internal/txn engine/internal/delivery",
+	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
+		"engine/internal/incarnation engine/internal/producer engine/internal/port engine/internal/shard " +
+		"engine/internal/delivery",
+
+	"net/peer":                      "engine/peerwire engine/replica",
+	"net/client":                    "engine/coord",
+	"net/admin":                     "engine engine/coord",
+	"net/kafka/internal/membership": "",
+	"net/kafka/internal/record":     "wal",
+	"net/kafka/internal/api":        "engine engine/coord",
+	"net/kafka/internal/groups":     "engine engine/coord net/kafka/internal/api net/kafka/internal/membership",
+	"net/kafka": "engine engine/coord engine/metadata net/kafka/internal/api net/kafka/internal/groups " +
+		"net/kafka/internal/record",
+
+	"cmd/internal/cgroup":            "",
+	"cmd/internal/cli":               "cmd/internal/parse",
+	"cmd/internal/spread":            "client",
+	"cmd/mortarctl/internal/control": "client cmd/internal/spread",
+	"cmd/mortarmq/internal/contexts": "client",
+	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup",
+	"cmd/mortarmq/internal/restore":  "wal engine engine/ledger engine/metadata engine/replica",
+}
+
+// pure packages do no I/O, start no goroutines and read no clock. The Makefile's ALONE lists them too.
+var pure = []string{
+	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
+	"engine/replica", "engine/peerwire", "net/kafka/internal/membership",
+}
+
+var impure = []string{
+	"os", "net", "sync", "sync/atomic", "syscall", "log", "log/slog", "math/rand", "context", "io/fs",
+	"golang.org/x/sys/unix",
+}
 
 func list(t *testing.T) []pkg {
 	t.Helper()
@@ -106,33 +130,76 @@ func list(t *testing.T) []pkg {
 	}
 }
 
+func folder(path string) string {
+	top, _, _ := strings.Cut(path, "/")
+	return top
+}
+
+func among(words, word string) bool { return slices.Contains(strings.Fields(words), word) }
+
+// forbids returns why a package of this module may not import another, or "".
+func forbids(name, dep string) string {
+	from, to := folder(name), folder(dep)
+	may, narrowed := allowed[name]
+	switch {
+	case from != to && !among(layers[from], to):
+		return fmt.Sprintf("%s/ may import only itself and [%s]", from, layers[from])
+	case from == "bench" && to == "tests" && !strings.HasPrefix(dep, "tests/harness"):
+		return "of tests/, benchmarks may use only the harness"
+	case narrowed && to != "protocol" && to != "internal" && !among(may, dep):
+		return fmt.Sprintf("it may import only protocol, internal/ and [%s]", may)
+	}
+	return ""
+}
+
 func TestImports_PointDown(t *testing.T) {
 	all := list(t)
 	if len(all) < 10 {
 		t.Fatalf("go list found %d packages", len(all))
 	}
+	missing := maps.Clone(allowed)
 	for _, p := range all {
 		name := strings.TrimPrefix(p.ImportPath, module)
-		may, restricted := allowed[name]
-		history := strings.HasPrefix(name, "tests/history")
+		delete(missing, name)
+		if _, ok := layers[folder(name)]; !ok {
+			t.Errorf("%s is in a new top-level folder: add it to layers", name)
+		}
+		if _, ok := allowed[name]; !ok && among("ring wal engine net", folder(name)) {
+			t.Errorf("%s is new: list what it may import in allowed", name)
+		}
 		for _, i := range p.Imports {
-			dep, ours := strings.CutPrefix(i, module)
-			if strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg") && name != "bench" && !history {
+			kafkaClient := strings.HasPrefix(i, "github.com/twmb/franz-go/") && !strings.HasSuffix(i, "/kmsg")
+			if kafkaClient && folder(name) != "bench" && !strings.HasPrefix(name, "tests/history") {
 				t.Errorf("%s imports %s: only bench and the history test may use a Kafka client", name, i)
 			}
-			if !ours {
-				continue
+			if dep, ours := strings.CutPrefix(i, module); ours && forbids(name, dep) != "" {
+				t.Errorf("%s imports %s, but %s", name, dep, forbids(name, dep))
 			}
-			if restricted && !slices.Contains(may, dep) && !slices.Contains(shared, dep) {
-				t.Errorf("%s imports %s: allowed are %v", name, dep, may)
-			}
-			if strings.HasPrefix(dep, "bench") && !strings.HasPrefix(name, "bench") {
-				t.Errorf("%s imports %s: nobody imports bench", name, dep)
-			}
-			harness := dep == "tests/harness" && strings.HasPrefix(name, "bench") // it starts and stops brokers for both
-			if strings.HasPrefix(dep, "cmd/") || (strings.HasPrefix(dep, "tests/") && !strings.HasPrefix(name, "tests/") && !harness) {
-				t.Errorf("%s imports %s", name, dep)
-			}
+		}
+	}
+	for name := range missing {
+		t.Errorf("allowed lists %s, which does not exist", name)
+	}
+}
+
+func TestImports_RulesRefuseUpwardImports(t *testing.T) {
+	for _, c := range [][2]string{
+		{"protocol", "internal/batch"},
+		{"internal/stat", "client"},
+		{"internal/new", "engine/metadata"},
+		{"client/internal/link", "wal"},
+		{"wal", "engine/ledger"},
+		{"engine", "net/peer"},
+		{"engine/internal/port", "engine/internal/delivery"},
+		{"engine/internal/txn", "engine/internal/delivery"},
+		{"engine/internal/shard", "engine/coord"},
+		{"net/admin", "cmd/internal/spread"},
+		{"cmd/mortard", "tests/harness"},
+		{"tests/cluster", "bench"},
+		{"bench", "tests/cluster"},
+	} {
+		if forbids(c[0], c[1]) == "" {
+			t.Errorf("%s may import %s", c[0], c[1])
 		}
 	}
 }
