@@ -50,8 +50,8 @@ func (d *Loop) refuseLedger(l *ledgerLog, code protocol.ErrorCode, text string) 
 		d.answerNow(&a, code, text)
 	}
 	l.gathered = 0
-	d.stallWrites(code, text)
-	d.txns.refuseQueued(code, text)
+	d.tables.stall(code, text)
+	d.txns.RefuseQueued(code, text)
 	for i := range l.proposed.Len() {
 		l.proposed.At(i).answers = 0
 	}

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -55,8 +54,6 @@ type ledgerLog struct {
 	answers  container.Deque[answer]
 	proposed container.Deque[proposed]
 	gathered int
-	// writes are proposed and neither committed nor refused, in order. They share the numbering of proposal.
-	writes []*port.Write
 
 	position     wal.Sequence // the last record folded
 	sinceBytes   int          // folded since the last checkpoint
@@ -186,8 +183,8 @@ func (d *Loop) foldRecord(l *ledgerLog, rec *wal.Record) {
 	d.effects(l)
 	if l.proposed.Len() > 0 && l.proposed.Front().id == rec.ProducerSeq {
 		d.settle(l, l.proposed.Pop().answers, 0)
-	} else if len(l.writes) > 0 {
-		d.writeCommitted(rec.ProducerSeq)
+	} else if len(d.tables.writes) > 0 {
+		d.tables.committed(rec.ProducerSeq)
 	}
 }
 
@@ -199,7 +196,7 @@ func (d *Loop) distrust(l *ledgerLog, err error) {
 		logevent.LedgerInconsistent.Attr(), slog.Any("err", err))
 	d.settle(l, l.answers.Len(), protocol.CodeInternal)
 	l.gathered, l.lazyUntil = 0, 0
-	d.stallWrites(protocol.CodeInternal, "")
+	d.tables.stall(protocol.CodeInternal, "")
 }
 
 // settle answers the n oldest: with OK, or with code.

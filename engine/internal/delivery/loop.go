@@ -3,13 +3,13 @@ package delivery
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/batch"
@@ -36,13 +36,12 @@ type Loop struct {
 	pause pauseRequest
 
 	ledger  *ledgerLog
+	tables  tableWriter
 	letters deadLetters
 	delays  delays
 	parcels timerStore
-	txns    *transactions
+	txns    *txn.Manager
 	latency latency
-	// writeRefused is bound once, so that a write allocates nothing.
-	writeRefused func(*port.Write, *port.Refusal)
 
 	parts      partitionTable
 	tail       logread.Tail
@@ -62,11 +61,14 @@ type Loop struct {
 	scratch
 }
 
-// turnTime is what the Clock read at the start of the turn.
+// turnTime is what the Clock read at the start of the turn. It implements txn.Clock.
 type turnTime struct {
 	real, now time.Duration
 	wallMs    uint64
 }
+
+func (t *turnTime) Now() time.Duration { return t.now }
+func (t *turnTime) WallMs() uint64     { return t.wallMs }
 
 // topicSource looks up topics and creates the broker's own.
 type topicSource struct {
@@ -74,18 +76,11 @@ type topicSource struct {
 	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error)) // see Host
 }
 
-// tableWriter reads and writes the keyed tables of a journal's ledger.
-type tableWriter interface {
-	Table(id ledger.TableID) *ledger.Table
-	Write(w *port.Write) error
-}
-
 // coldReads is the state of the reads from disk for consumers.
 type coldReads struct {
 	spareReads []*coldRead
 	stalled    agenda[*reader]
-	// coldBytes is the memory of chunks that wait to be delivered. Above coldLimit nothing is read ahead and reads are
-	// small.
+	// coldBytes is the memory of undelivered chunks. Above coldLimit nothing is read ahead and reads are small.
 	coldBytes, coldLimit int64
 }
 
@@ -125,15 +120,20 @@ func newLoop(s *Service, journal int) *Loop {
 	// However many loops there are, one partition can still reach ledger.MaxDeferred.
 	room := ledger.NewRoom(max(cfg.MaxOpen/n, min(cfg.MaxOpen, 2*ledger.MaxDeferred)))
 	d := &Loop{
-		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal, tailBudget: cfg.TailBytes / int64(n),
-		ledger: newLedgerLog(journal, cfg.Seed, room),
-		pause:  pauseRequest{paused: &s.paused, summon: cfg.Host.Summon},
-		ids:    deliveryIDs{shared: &s.deliveryIDs, state: &s.state},
+		s: s, host: cfg.Host, topics: cfg.Topics, log: cfg.Logger, journal: journal,
+		tailBudget: cfg.TailBytes / int64(n),
+		ledger:     newLedgerLog(journal, cfg.Seed, room),
+		pause:      pauseRequest{paused: &s.paused, summon: cfg.Host.Summon},
+		ids:        deliveryIDs{shared: &s.deliveryIDs, state: &s.state},
 	}
 	d.inbox = mpsc.New[event](cfg.Sleepers[journal].Wake)
 	d.coldLimit = int64(max(coldBudget/n, minColdBudget))
 	d.reads = storeReads{store: cfg.Store, done: d.queueRead, pending: make(map[uint64]*coldRead)}
 	d.scans = scanner{parts: &d.parts, reads: &d.reads}
+	d.tables = tableWriter{
+		ledger: d.ledger, state: &s.state, topics: cfg.Topics, proposer: cfg.Log, unflushed: &d.unflushed, post: d.Do,
+		refused: d.tables.onRefusal,
+	}
 	topics := topicSource{cfg.Topics, cfg.Host.EnsureTopic}
 	d.letters = deadLetters{
 		journal: journal, journals: n, log: d.log, clock: &d.turnTime, topics: topics, partition: s.partition,
@@ -152,14 +152,12 @@ func newLoop(s *Service, journal int) *Loop {
 	}
 	d.parcels = timerStore{
 		journal: journal, parcelBytes: limits.parcelBytes, log: d.log, clock: &d.turnTime, topics: topics,
-		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: d, reads: &d.reads, scans: &d.scans,
+		place: cfg.Place, parts: &d.parts, partition: d.partition, tables: &d.tables, reads: &d.reads,
+		scans: &d.scans,
 	}
+	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
 	d.fetcher.Read = d.readForFetch
-	d.writeRefused = func(w *port.Write, r *port.Refusal) {
-		d.Do(func() { d.endWrite(slices.Index(d.ledger.writes, w), r) })
-	}
 	d.searches.init(d)
-	d.txns = newTransactions(d)
 	return d
 }
 
@@ -271,7 +269,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.serveTurn()
 	d.fetcher.Step(d.real, d.wallMs)
 	next = earliest(next, d.letters.tick(now))
-	next = earliest(next, d.txns.tick(now))
+	next = earliest(next, d.txns.Tick(now))
 	next = earliest(next, d.dueReal())
 	d.propose(l)
 	if l.checkpointDue() {

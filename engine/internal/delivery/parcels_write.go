@@ -40,7 +40,7 @@ type timerStore struct {
 	place       func(topic, partition uint16) int
 	parts       *partitionTable
 	partition   func(topic, id uint16) *partition // adds it to parts on first use
-	tables      tableWriter
+	tables      *tableWriter
 	reads       *storeReads
 	scans       *scanner
 
@@ -97,8 +97,8 @@ func (ts *timerStore) writeThen(w *port.Write, then func(error)) {
 			then(nil)
 		}
 	}
-	if err := ts.tables.Write(w); err != nil {
-		then(err)
+	if r := ts.tables.Propose(w); r != nil {
+		then(r)
 	}
 }
 

@@ -94,7 +94,7 @@ func (s *Service) Recovered() {
 		}
 		l.book.Restore(d.now, d.wallMs, &l.fx)
 		d.effects(l)
-		if err := d.txns.restore(); err != nil {
+		if err := d.txns.Restore(); err != nil {
 			d.distrust(l, fmt.Errorf("journal %d: %w", d.journal, err))
 		}
 	}

@@ -71,7 +71,7 @@ func (d *Loop) request(r *Request, payload []byte) {
 			d.onCredit(r)
 		}
 	case protocol.OpTxPrepare, protocol.OpTxEnd, protocol.OpTxListen, protocol.OpTxList:
-		err = d.txns.request(r, payload)
+		err = d.txns.Handle(r, payload)
 	default:
 		err = protocol.CodeUnknownOp
 	}

@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// responder completes requests and flushes each connection once per turn.
+// responder completes requests and flushes each connection once per turn. It implements txn.Replies.
 type responder struct {
 	dirty  []Client
 	listed map[uint64]bool // the ids in dirty
@@ -32,17 +32,25 @@ func (x *responder) flush() {
 	x.dirty = x.dirty[:0]
 }
 
+func (x *responder) Reply(client Client, req uint64, frame []byte) {
+	client.Complete(req, frame)
+	x.flushLater(client)
+}
+
+func (x *responder) Push(client Client, frame []byte) {
+	client.Push(frame)
+	x.flushLater(client)
+}
+
 func (x *responder) answerOK(client Client, req uint64, op protocol.Op) {
 	x.frame = protocol.AppendOKEmpty(x.frame[:0], op)
-	client.Complete(req, x.frame)
-	x.flushLater(client)
+	x.Reply(client, req, x.frame)
 }
 
 // answerErr responds with an ERR. An empty text stands for the code's default.
 func (x *responder) answerErr(client Client, req uint64, op protocol.Op, code protocol.ErrorCode, text string) {
 	x.frame = protocol.AppendErr(x.frame[:0], code, op, text)
-	client.Complete(req, x.frame)
-	x.flushLater(client)
+	x.Reply(client, req, x.frame)
 }
 
 // refuseMalformed responds to a request that could not be decoded, and closes its connection.
@@ -61,8 +69,7 @@ func (x *responder) answerNow(a *answer, code protocol.ErrorCode, text string) {
 	}
 	if a.op == protocol.OpAckRanges {
 		x.frame = (&protocol.AckRangesResult{Unknown: a.unknown}).AppendOK(x.frame[:0])
-		a.client.Complete(a.req, x.frame)
-		x.flushLater(a.client)
+		x.Reply(a.client, a.req, x.frame)
 		return
 	}
 	x.answerOK(a.client, a.req, a.op)

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -75,12 +76,12 @@ type Service struct {
 	loops  []*Loop
 
 	// gate is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
-	gate        sync.RWMutex
-	paused      bool
-	state       State
-	groups      groupTable
-	clients     map[uint64][]*Subscription // by client id, then by subscription id - 1
-	txProducers txProducers
+	gate    sync.RWMutex
+	paused  bool
+	state   State
+	groups  groupTable
+	clients map[uint64][]*Subscription // by client id, then by subscription id - 1
+	txns    *txn.Service
 	// awaited: the coordinator waits for a ledger record.
 	awaited bool
 	// resets are those whose moves are not committed, and surveying those that look for delayed messages first.
@@ -98,8 +99,11 @@ type Service struct {
 // New returns a service before recovery.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, groups: make(groupTable), clients: make(map[uint64][]*Subscription)}
-	s.txProducers = newTxProducers()
 	s.layout = port.Layout{Journals: len(cfg.Sleepers), Place: cfg.Place}
+	s.txns = txn.New(txn.Config{
+		Topics: cfg.Topics, EnsureTopic: cfg.Host.EnsureTopic, Place: cfg.Place, Logger: cfg.Logger,
+		Replicated: cfg.Replicated,
+	})
 	for journal := range cfg.Sleepers {
 		s.loops = append(s.loops, newLoop(s, journal))
 	}
@@ -108,6 +112,18 @@ func New(cfg Config) *Service {
 
 // Loops returns the loops, by journal. Any goroutine may call it.
 func (s *Service) Loops() []*Loop { return s.loops }
+
+// Transactions returns the broker's transactional messages. Any goroutine may call it.
+func (s *Service) Transactions() *txn.Service { return s.txns }
+
+// AnswersChecks is documented in package txn.
+func (s *Service) AnswersChecks(c Client) bool { return s.txns.AnswersChecks(c) }
+
+// ForgetProducer is documented in package txn.
+func (s *Service) ForgetProducer(c Client) { s.txns.ForgetProducer(c) }
+
+// TxStats is txn.Service.Stats.
+func (s *Service) TxStats() txn.Stats { return s.txns.Stats() }
 
 // Home returns the loop for a client's requests that name no partition. Any goroutine may call it.
 func (s *Service) Home(c Client) *Loop { return s.loops[s.layout.Home(c)] }
@@ -138,7 +154,7 @@ func (s *Service) Attend() {
 		if d.pause.requested {
 			d.pause.requested = false
 			d.letters.tick(d.now)
-			d.txns.moveLetters(d.now)
+			d.txns.MoveLetters(d.now)
 		}
 	}
 }
@@ -152,7 +168,7 @@ func (s *Service) Resume(awaited bool) {
 	}
 }
 
-// pauseRequest lets a loop's parts ask for a pause.
+// pauseRequest lets a loop's parts ask for a pause. It implements txn.Pause.
 type pauseRequest struct {
 	paused    *bool
 	summon    func() // Host.Summon
@@ -168,6 +184,8 @@ func (p *pauseRequest) Exclusive() bool {
 	}
 	return *p.paused
 }
+
+func (p *pauseRequest) Requested() bool { return p.requested }
 
 // SetState replaces the state.
 func (s *Service) SetState(st State) {

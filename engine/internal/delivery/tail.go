@@ -232,6 +232,6 @@ func (s *Service) TopicDropped(journal int, topic uint16) { s.loops[journal].par
 func (s *Service) TopicDeleted(topic uint16) {
 	for journal := range s.loops {
 		s.TopicDropped(journal, topic)
-		s.loops[journal].txns.hasten(func(tx *transaction) bool { return tx.topic == topic }) // to roll them back
 	}
+	s.txns.TopicDeleted(topic)
 }

@@ -9,78 +9,101 @@ import (
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // tablesLevel is the feature level from which keyed tables may be written.
 const tablesLevel feature.Level = 2
 
 // Table returns a keyed table of the loop's ledger. Call it in the loop's turn or during a pause.
-func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.ledger.book.Table(id) }
+func (d *Loop) Table(id ledger.TableID) *ledger.Table { return d.tables.Table(id) }
 
-// Write proposes w. Call it in the loop's turn or during a pause. The writes of a loop commit in order, except for those that are refused.
-// An error is a *port.Refusal, and Done is not called then.
+// Write proposes w. Call it in the loop's turn or during a pause. The writes of a loop commit in order, except for
+// those that are refused. An error is a *port.Refusal, and Done is not called then.
 func (d *Loop) Write(w *port.Write) error {
-	if r := d.write(w); r != nil {
+	if r := d.tables.Propose(w); r != nil {
 		return r
 	}
 	return nil
 }
 
-func (d *Loop) write(w *port.Write) *port.Refusal {
-	if r := d.unwritable(); r != nil {
+// tableWriter reads and writes the keyed tables of a journal's ledger. It implements txn.Ledger.
+type tableWriter struct {
+	ledger    *ledgerLog
+	state     *State
+	topics    *port.Topics
+	proposer  port.Log
+	unflushed *unflushed
+	post      func(func()) bool                // Loop.Do
+	refused   func(*port.Write, *port.Refusal) // onRefusal, bound once so that a write allocates nothing
+	// writes are proposed and neither committed nor refused, in order. They are numbered by ledger.proposal.
+	writes []*port.Write
+}
+
+func (x *tableWriter) Table(id ledger.TableID) *ledger.Table { return x.ledger.book.Table(id) }
+func (x *tableWriter) Position() (wal.Epoch, wal.Sequence)   { return x.state.Epoch, x.ledger.position }
+func (x *tableWriter) Do(f func()) bool                      { return x.post(f) }
+
+func (x *tableWriter) Propose(w *port.Write) *port.Refusal {
+	if r := x.Unwritable(); r != nil {
 		return r
 	}
-	l := d.ledger
+	l := x.ledger
 	if n := w.Changes.Len(); n == 0 || n > ledger.MaxChanges {
-		return port.Refused(protocol.CodeInternal, fmt.Sprintf("a ledger write of %d bytes is outside 1..%d", n, ledger.MaxChanges))
+		text := fmt.Sprintf("a ledger write of %d bytes is outside 1..%d", n, ledger.MaxChanges)
+		return port.Refused(protocol.CodeInternal, text)
 	}
 	if err := l.book.Reserve(&w.Changes); err != nil {
 		return port.Refused(protocol.CodeQuotaExceeded, err.Error())
 	}
 	l.proposal++
-	w.Prepare(l.proposal, d.writeRefused)
-	if log, ok := d.s.cfg.Log.(port.WriteLog); !ok || !log.ProposeWrite(d.journal, w) {
+	w.Prepare(l.proposal, x.refused)
+	if log, ok := x.proposer.(port.WriteLog); !ok || !log.ProposeWrite(l.journal, w) {
 		l.book.Release(&w.Changes)
 		return port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
-	l.writes, d.unflushed.own = append(l.writes, w), true
+	x.writes, x.unflushed.own = append(x.writes, w), true
 	return nil
 }
 
-// unwritable returns why the loop cannot write at the moment, or nil.
-func (d *Loop) unwritable() *port.Refusal {
-	switch st := &d.s.state; {
+func (x *tableWriter) Unwritable() *port.Refusal {
+	switch st := x.state; {
 	case !st.serving():
 		return port.Refused(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
 	case st.Failed != "" || st.Frozen != "":
 		return port.Refused(protocol.CodeReadOnlyDegraded, cmp.Or(st.Failed, st.Frozen))
 	case st.Quarantined:
 		return port.Refused(protocol.CodeMetadataQuarantined, "")
-	case d.ledger.err != nil:
+	case x.ledger.err != nil:
 		return port.Refused(protocol.CodeInternal, "")
-	case d.topics.FeatureLevel() < tablesLevel:
+	case x.topics.FeatureLevel() < tablesLevel:
 		return port.Refused(protocol.CodeFeatureNotEnabled, "")
 	}
 	return nil
 }
 
-// writeCommitted follows a ledger record that has been applied. Refusals of earlier writes may still be on their way.
-func (d *Loop) writeCommitted(proposal uint64) {
-	if i := slices.IndexFunc(d.ledger.writes, func(w *port.Write) bool { return w.Proposal() == proposal }); i >= 0 {
-		d.endWrite(i, nil)
+// committed follows a ledger record that has been applied. Refusals of earlier writes may still be queued.
+func (x *tableWriter) committed(proposal uint64) {
+	if i := slices.IndexFunc(x.writes, func(w *port.Write) bool { return w.Proposal() == proposal }); i >= 0 {
+		x.end(i, nil)
 	}
 }
 
-func (d *Loop) endWrite(i int, r *port.Refusal) {
-	l := d.ledger
-	w := l.writes[i]
-	l.writes = slices.Delete(l.writes, i, i+1)
-	l.book.Release(&w.Changes)
+// onRefusal takes back a write that the journal did not store. Any goroutine may call it.
+func (x *tableWriter) onRefusal(w *port.Write, r *port.Refusal) {
+	x.post(func() { x.end(slices.Index(x.writes, w), r) })
+}
+
+func (x *tableWriter) end(i int, r *port.Refusal) {
+	w := x.writes[i]
+	x.writes = slices.Delete(x.writes, i, i+1)
+	x.ledger.book.Release(&w.Changes)
 	w.Done(r)
 }
 
-func (d *Loop) stallWrites(code protocol.ErrorCode, text string) {
-	for _, w := range d.ledger.writes {
+// stall tells the writes in flight that they cannot commit for now.
+func (x *tableWriter) stall(code protocol.ErrorCode, text string) {
+	for _, w := range x.writes {
 		if w.Stalled != nil {
 			w.Stalled(code, text)
 		}

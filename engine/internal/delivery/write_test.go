@@ -1,7 +1,6 @@
 package delivery
 
 import (
-	"encoding/binary"
 	"errors"
 	"slices"
 	"testing"
@@ -14,8 +13,7 @@ import (
 // writeJournal is a fakeJournal that takes writes. It accepts or refuses them when the test says so.
 type writeJournal struct {
 	*fakeJournal
-	queued   []*port.Write
-	messages []port.WriteMessage // of the accepted writes
+	queued []*port.Write
 }
 
 func newWriteRig(t testing.TB) (*rig, *writeJournal) {
@@ -29,14 +27,9 @@ func (j *writeJournal) ProposeWrite(_ int, w *port.Write) bool {
 	return true
 }
 
-// accept proposes the ledger records of the queued writes. Messages are numbered in the order of their acceptance.
+// accept proposes the ledger records of the queued writes.
 func (j *writeJournal) accept() {
 	for _, w := range j.queued {
-		for _, m := range w.Messages {
-			if j.messages = append(j.messages, m); m.SequenceAt != 0 {
-				binary.BigEndian.PutUint64(w.Changes.Bytes()[m.SequenceAt:], uint64(len(j.messages)))
-			}
-		}
 		j.proposals = append(j.proposals, wal.Record{ProducerSeq: w.Proposal(), Value: slices.Clone(w.Changes.Bytes())})
 	}
 	j.queued = nil

@@ -1,4 +1,4 @@
-package delivery
+package txn
 
 import (
 	"time"
@@ -10,53 +10,53 @@ import (
 )
 
 const (
-	// txWriteBytes is the size at which a write takes no more transactions.
-	txWriteBytes = 128 << 10
-	// txFlightBytes is how much a queue may have at the journal before it waits. It leaves room in the rounds for publishes.
-	txFlightBytes = 512 << 10
-	// maxSpareTxWrites is how many finished writes a queue keeps for their memory.
-	maxSpareTxWrites = 8
-	// txRetryPause is how long the broker waits before it repeats a write of its own that was refused.
-	txRetryPause = time.Second
+	// writeBytes is the size at which a write takes no more transactions.
+	writeBytes = 128 << 10
+	// maxFlightBytes bounds a queue's uncommitted bytes, to leave space in the rounds for publishes.
+	maxFlightBytes = 512 << 10
+	// maxSpareWrites is how many finished writes a queue keeps for their memory.
+	maxSpareWrites = 8
+	// retryPause is how long the broker waits before it repeats a write of its own that was refused.
+	retryPause = time.Second
 )
 
-// txQueue holds transactions whose next state is to be written. Those of one turn share a write.
-type txQueue struct {
+// writeQueue holds transactions whose next state is to be written. Those of one turn share a write.
+type writeQueue struct {
 	container.Deque[*transaction]
 	essential   bool
 	flightBytes int
-	spare       []*txWrite
+	spare       []*sharedWrite
 }
 
-// txWrite is a Write and the transactions in it.
-type txWrite struct {
+// sharedWrite is a Write and the transactions in it.
+type sharedWrite struct {
 	port.Write
 	list  []*transaction
 	bytes int
 }
 
 // flush proposes what is queued.
-func (t *transactions) flush(q *txQueue) {
-	for q.Len() > 0 && q.flightBytes < txFlightBytes {
+func (t *Manager) flush(q *writeQueue) {
+	for q.Len() > 0 && q.flightBytes < maxFlightBytes {
 		w := t.newWrite(q)
-		for q.Len() > 0 && w.bytes < txWriteBytes {
+		for q.Len() > 0 && w.bytes < writeBytes {
 			t.encode(w, q.Pop())
 		}
-		w.Changes.Trim(txOutcomeTable, keptTxOutcomes)
+		w.Changes.Trim(outcomeTable, keptOutcomes)
 		q.flightBytes += w.bytes
-		if refusal := t.d.write(&w.Write); refusal != nil {
+		if refusal := t.Ledger.Propose(&w.Write); refusal != nil {
 			w.Done(refusal)
 		}
 	}
 }
 
-func (t *transactions) newWrite(q *txQueue) *txWrite {
+func (t *Manager) newWrite(q *writeQueue) *sharedWrite {
 	if last := len(q.spare) - 1; last >= 0 {
 		w := q.spare[last]
 		q.spare[last], q.spare = nil, q.spare[:last]
 		return w
 	}
-	w := &txWrite{Write: port.Write{Essential: q.essential}}
+	w := &sharedWrite{Write: port.Write{Essential: q.essential}}
 	w.Done = func(refusal *port.Refusal) { t.written(q, w, refusal) }
 	w.Stalled = func(code protocol.ErrorCode, text string) {
 		for _, tx := range w.list {
@@ -67,14 +67,14 @@ func (t *transactions) newWrite(q *txQueue) *txWrite {
 }
 
 // encode adds the next state of tx to w.
-func (t *transactions) encode(w *txWrite, tx *transaction) {
+func (t *Manager) encode(w *sharedWrite, tx *transaction) {
 	w.list, w.bytes = append(w.list, tx), w.bytes+tx.size()
-	if tx.state == txPreparing {
-		w.Changes.Put(txPendingTable, []byte(tx.key), tx.value)
+	if tx.state == preparing {
+		w.Changes.Put(pendingTable, []byte(tx.key), tx.value)
 		return
 	}
 	sequenceAt := tx.putOutcome(&w.Changes, tx.outcome)
-	if tx.outcome != txCommitted {
+	if tx.outcome != committed {
 		return
 	}
 	// The record has no producer id, so it does not disturb the partition's deduplication windows.
@@ -85,10 +85,10 @@ func (t *transactions) encode(w *txWrite, tx *transaction) {
 }
 
 // written follows a write that has committed or was refused.
-func (t *transactions) written(q *txQueue, w *txWrite, refusal *port.Refusal) {
+func (t *Manager) written(q *writeQueue, w *sharedWrite, refusal *port.Refusal) {
 	message := -1
 	for _, tx := range w.list {
-		commits := tx.state == txEnding && tx.outcome == txCommitted
+		commits := tx.state == ending && tx.outcome == committed
 		if commits {
 			message++
 		}
@@ -102,7 +102,7 @@ func (t *transactions) written(q *txQueue, w *txWrite, refusal *port.Refusal) {
 		}
 	}
 	q.flightBytes -= w.bytes
-	if w.bytes <= 2*txWriteBytes && len(q.spare) < maxSpareTxWrites {
+	if w.bytes <= 2*writeBytes && len(q.spare) < maxSpareWrites {
 		clear(w.list)
 		clear(w.Messages)
 		w.Changes.Reset()
@@ -111,38 +111,38 @@ func (t *transactions) written(q *txQueue, w *txWrite, refusal *port.Refusal) {
 }
 
 // advance follows the commit of a transaction's row or outcome.
-func (t *transactions) advance(tx *transaction) {
-	if tx.state == txPreparing {
-		tx.value, _ = t.d.Table(txPendingTable).Get([]byte(tx.key)) // keep one copy
+func (t *Manager) advance(tx *transaction) {
+	if tx.state == preparing {
+		tx.value, _ = t.Ledger.Table(pendingTable).Get([]byte(tx.key)) // keep one copy
 		t.totals.Prepared++
 		t.startTimers(tx, false)
-		tx.answerWaiters(func(w *txWaiter) { t.answerPrepared(w, tx.id) })
+		tx.answerWaiters(func(w *waiter) { t.answerPrepared(w, tx.id) })
 		return
 	}
-	_, _, sequence, _ := t.d.storedOutcome([]byte(tx.key))
-	if tx.outcome == txCommitted {
+	_, _, sequence, _ := t.storedOutcome([]byte(tx.key))
+	if tx.outcome == committed {
 		t.totals.Committed++
 	} else {
 		t.totals.RolledBack++
 	}
-	tx.answerWaiters(func(w *txWaiter) { t.answerEnded(w, tx.outcome, sequence) })
+	tx.answerWaiters(func(w *waiter) { t.answerEnded(w, tx.outcome, sequence) })
 	t.remove(tx)
 }
 
 // revert takes a transaction back to its stored state after a refusal.
-func (t *transactions) revert(tx *transaction, refusal *port.Refusal) {
+func (t *Manager) revert(tx *transaction, refusal *port.Refusal) {
 	t.refuseWaiters(tx, refusal.Code, refusal.Text)
-	if tx.state == txPreparing {
+	if tx.state == preparing {
 		t.remove(tx)
 		return
 	}
-	tx.state = txPending
-	tx.scheduleIn(&t.timers, max(tx.due, t.d.now+txRetryPause))
+	tx.state = pending
+	tx.scheduleIn(&t.timers, max(tx.due, t.Clock.Now()+retryPause))
 }
 
-// refuseQueued answers the requests whose transactions wait for a write. Those in a write hear from Write.Stalled.
-func (t *transactions) refuseQueued(code protocol.ErrorCode, text string) {
-	for _, q := range []*txQueue{&t.writes, &t.rollbacks} {
+// RefuseQueued answers the requests whose transactions wait for a write. Those in a write hear from Write.Stalled.
+func (t *Manager) RefuseQueued(code protocol.ErrorCode, text string) {
+	for _, q := range []*writeQueue{&t.writes, &t.rollbacks} {
 		for i := range q.Len() {
 			t.refuseWaiters(*q.At(i), code, text)
 		}

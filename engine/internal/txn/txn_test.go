@@ -1,79 +1,28 @@
-package delivery
+package txn_test
 
 import (
-	"bytes"
-	"errors"
+	"encoding/binary"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
-
-// txRig is a rig with a producer's connection.
-type txRig struct {
-	*rig
-	j *writeJournal
-	*txConn
-}
-
-// txConn is a connection that keeps the checks it is sent.
-type txConn struct {
-	*fakeClient
-	checks []protocol.TxCheck
-}
 
 var (
 	txGroup    = []byte("checkout")
 	txSchedule = protocol.TxSchedule{CheckAfterMs: 1000, CheckIntervalMs: 2000, MaxChecks: 2, TimeoutMs: 60_000}
 )
 
-func newTxRig(t *testing.T) *txRig {
-	r, j := newWriteRig(t)
-	x := &txRig{rig: r, j: j}
-	x.txConn = x.connect()
-	return x
-}
-
-func (x *txRig) connect() *txConn {
-	x.handle++
-	return &txConn{fakeClient: &fakeClient{rig: x.rig, id: x.handle, answers: map[uint64][]byte{}}}
-}
-
-func (c *txConn) Push(frame []byte) {
-	var m protocol.TxCheck
-	if err := m.Decode(bytes.Clone(frame[protocol.HeaderSize:])); err != nil {
-		c.rig.t.Fatal(err)
-	}
-	c.checks = append(c.checks, m)
-}
-
-func (c *txConn) ask(m interface{ AppendFrame([]byte) []byte }) uint64 {
-	frame := m.AppendFrame(nil)
-	c.req++
-	c.rig.d.readClock()
-	c.rig.d.request(&Request{Client: c, Req: c.req, Op: protocol.Op(frame[protocol.LengthSize])}, frame[protocol.HeaderSize:])
-	return c.req
-}
-
-// result decodes the OK to a request.
-func (c *txConn) result(req uint64, into interface{ Decode([]byte) error }) {
-	c.rig.t.Helper()
-	c.wantAnswer(req, nil)
-	var ok protocol.OKFrame
-	if err := errors.Join(ok.Decode(c.answers[req][protocol.HeaderSize:]), into.Decode(ok.Result)); err != nil {
-		c.rig.t.Fatal(err)
-	}
-}
-
-func (c *txConn) end(id protocol.TxID, decision protocol.TxDecision) uint64 {
+func (c *conn) end(id protocol.TxID, decision protocol.TxDecision) uint64 {
 	return c.ask(&protocol.TxEnd{TopicID: rigTopic, ID: id, Decision: decision, Group: txGroup})
 }
 
-func (c *txConn) listen() {
+func (c *conn) listen() {
 	c.wantAnswer(c.ask(&protocol.TxListen{TopicID: rigTopic, Group: txGroup}), nil)
 }
 
@@ -83,38 +32,18 @@ func txPrepare(n uint32, values ...[]byte) *protocol.TxPrepare {
 		b.Add(&batch.Message{Value: v})
 	}
 	m := &protocol.TxPrepare{TopicID: rigTopic, Schedule: txSchedule, Group: txGroup, Batch: b.Finish(nil, batch.None)}
-	be.PutUint32(m.Token[:], n)
+	binary.BigEndian.PutUint32(m.Token[:], n)
 	return m
 }
 
-// writeOnce commits the writes of the next turns, and reports whether there were any.
-func (x *txRig) writeOnce() bool {
-	x.turn()
-	x.turn()
-	wrote := len(x.j.queued) > 0
-	x.j.accept()
-	x.commit()
-	return wrote
-}
-
-func (x *txRig) settle() {
-	for x.writeOnce() {
-	}
-}
-
-func (x *txRig) crash() {
-	x.j.queued = nil
-	x.restart()
-}
-
-func (x *txRig) prepare(n uint32) (id protocol.TxID) {
+func (x *rig) prepare(n uint32) (id protocol.TxID) {
 	req := x.ask(txPrepare(n, []byte("value")))
 	x.settle()
 	x.result(req, &id)
 	return id
 }
 
-func (x *txRig) wantMessages(n int) {
+func (x *rig) wantMessages(n int) {
 	x.t.Helper()
 	if len(x.j.messages) != n {
 		x.t.Fatalf("%d messages were appended, want %d", len(x.j.messages), n)
@@ -122,7 +51,7 @@ func (x *txRig) wantMessages(n int) {
 }
 
 func TestTx_TheFirstDecisionWinsWhileItIsInFlight(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	id := x.prepare(1)
 	if again := x.prepare(1); again != id {
 		t.Fatalf("a repeated prepare got %v, the first %v", again, id)
@@ -146,15 +75,16 @@ func TestTx_TheFirstDecisionWinsWhileItIsInFlight(t *testing.T) {
 		t.Fatalf("a prepare after the commit got %v, the first %v", again, id)
 	}
 	x.wantMessages(1)
-	x.wantAnswer(x.ask(&protocol.TxEnd{TopicID: rigTopic, ID: id, Decision: protocol.TxCommit, Group: []byte("other")}), protocol.CodeTxUnknown)
+	other := &protocol.TxEnd{TopicID: rigTopic, ID: id, Decision: protocol.TxCommit, Group: []byte("other")}
+	x.wantAnswer(x.ask(other), protocol.CodeTxUnknown)
 }
 
 func TestTx_ARefusedCommitLeavesItPendingAndSparesTheOthers(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	first, second := x.prepare(1), x.prepare(2)
 	spared, refused := x.end(first, protocol.TxCommit), x.end(second, protocol.TxCommit)
 	x.turn()
-	x.j.refuseFirst(&port.Refusal{protocol.CodeInternal, "quarantined", 1})
+	x.j.refuseFirst(&port.Refusal{Code: protocol.CodeInternal, Text: "quarantined", Message: 1})
 	x.settle()
 	x.wantAnswer(spared, nil)
 	x.wantAnswer(refused, protocol.CodeInternal)
@@ -169,7 +99,7 @@ func TestTx_ARefusedCommitLeavesItPendingAndSparesTheOthers(t *testing.T) {
 }
 
 func TestTx_LimitsRefuseAndOutcomesAreForgotten(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	first := x.prepare(0)
 	x.end(first, protocol.TxCommit)
 	x.settle()
@@ -199,14 +129,14 @@ func TestTx_LimitsRefuseAndOutcomesAreForgotten(t *testing.T) {
 	}
 	empty(large)
 	for round := range uint32(2) {
-		ids := fill((round+1)<<20, maxPendingTx+1, []byte{})
-		if stats := x.s.TxStats(); len(ids) != maxPendingTx || stats.Pending != maxPendingTx {
-			t.Fatalf("%d were prepared and %d are pending, want %d", len(ids), stats.Pending, maxPendingTx)
+		ids := fill((round+1)<<20, txn.MaxPending+1, []byte{})
+		if stats := x.txns.Stats(); len(ids) != txn.MaxPending || stats.Pending != txn.MaxPending {
+			t.Fatalf("%d were prepared and %d are pending, want %d", len(ids), stats.Pending, txn.MaxPending)
 		}
 		empty(ids)
 	}
-	if n := x.d.Table(txOutcomeTable).Len(); n != keptTxOutcomes || x.d.txns.bytes != 0 {
-		t.Fatalf("%d outcomes are kept and %d bytes pending", n, x.d.txns.bytes)
+	if n := x.s.Loops()[0].Table(txn.OutcomeTable).Len(); n != txn.KeptOutcomes || x.txns.OpenBytes() != 0 {
+		t.Fatalf("%d outcomes are kept and %d bytes pending", n, x.txns.OpenBytes())
 	}
 	// A very late copy of the first prepare must not let a late copy of its commit publish the message again.
 	if x.prepare(0) == first {
@@ -217,13 +147,15 @@ func TestTx_LimitsRefuseAndOutcomesAreForgotten(t *testing.T) {
 }
 
 func TestTx_BadPreparesAreRefused(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	for want, spoil := range map[protocol.ErrorCode]func(*protocol.TxPrepare){
 		protocol.CodeUnknownTopic:     func(m *protocol.TxPrepare) { m.Incarnation = 5 },
 		protocol.CodeUnknownPartition: func(m *protocol.TxPrepare) { m.Partition = 1 },
 		protocol.CodeMalformedPayload: func(m *protocol.TxPrepare) { m.Group = []byte("$dlq") },
 		protocol.CodeBadBatch:         func(m *protocol.TxPrepare) { m.Batch = txPrepare(1, nil, nil).Batch },
-		protocol.CodeBatchTooLarge:    func(m *protocol.TxPrepare) { m.Batch = txPrepare(1, make([]byte, protocol.MaxTxBatchLen)).Batch },
+		protocol.CodeBatchTooLarge: func(m *protocol.TxPrepare) {
+			m.Batch = txPrepare(1, make([]byte, protocol.MaxTxBatchLen)).Batch
+		},
 	} {
 		m := txPrepare(1, []byte("value"))
 		spoil(m)
@@ -235,14 +167,14 @@ func TestTx_BadPreparesAreRefused(t *testing.T) {
 }
 
 func TestTx_ChecksWaitForAProducerAndGoToEachInTurn(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	id := x.prepare(1)
 	x.pass(30 * time.Second)
 	gone, hung, live := x.connect(), x.connect(), x.connect()
-	for _, c := range []*txConn{gone, hung, live} {
+	for _, c := range []*conn{gone, hung, live} {
 		c.listen()
 	}
-	x.s.ForgetProducer(gone)
+	x.txns.ForgetProducer(gone)
 	x.turn()
 	x.pass(2 * time.Second)
 	if len(gone.checks) != 0 || len(hung.checks) != 1 || len(live.checks) != 1 || live.checks[0].ID != id {
@@ -254,25 +186,25 @@ func TestTx_ChecksWaitForAProducerAndGoToEachInTurn(t *testing.T) {
 	x.wantLetter(id, 2)
 }
 
-func (x *txRig) wantLetter(id protocol.TxID, checks uint16) {
+func (x *rig) wantLetter(id protocol.TxID, checks uint16) {
 	x.t.Helper()
 	x.wantMessages(1)
 	m := x.j.messages[0]
-	letter := (&txRow{value: append(make([]byte, txPendingLen), m.Record.Value...)}).message()
+	letter := txn.OnlyMessage(m.Record.Value)
 	var e deadletter.Envelope
 	value, err := e.Decode(letter.Value)
 	if err != nil || string(value) != "value" || e.Reason != deadletter.ReasonUndecided || e.Attempts != checks ||
-		x.meta.Topic(m.Topic).Name != "$dlq.checkout" || string(letter.Headers.Get(txHeader)) != id.String() {
+		x.meta.Topic(m.Topic).Name != "$dlq.checkout" || string(letter.Headers.Get(txn.IDHeader)) != id.String() {
 		x.t.Fatalf("topic %d got %q in %+v with headers %q: %v", m.Topic, value, e, letter.Headers, err)
 	}
-	if stats := x.s.TxStats(); stats.Pending != 0 {
+	if stats := x.txns.Stats(); stats.Pending != 0 {
 		x.t.Fatalf("%d are still pending", stats.Pending)
 	}
 }
 
 func TestTx_OneDeadLetterWhereverTheBrokerDies(t *testing.T) {
 	for writes := range 4 {
-		x := newTxRig(t)
+		x := newRig(t)
 		id := x.prepare(1)
 		x.pass(time.Minute)
 		for range writes {
@@ -290,7 +222,7 @@ func TestTx_OneDeadLetterWhereverTheBrokerDies(t *testing.T) {
 }
 
 func TestTx_StaysDecidableWithoutADeadLetterTopic(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	id := x.prepare(1)
 	x.noTopics = protocol.CodeQuotaExceeded
 	x.pass(time.Minute)
@@ -301,24 +233,24 @@ func TestTx_StaysDecidableWithoutADeadLetterTopic(t *testing.T) {
 }
 
 func TestTx_DeletingTheTopicRollsBack(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	x.prepare(1)
-	x.publishTopics(&metadata.TopicDeleted{Topic: rigTopic})
-	x.s.TopicDeleted(rigTopic)
+	x.apply(&metadata.TopicDeleted{Topic: rigTopic})
+	x.paused(func() { x.s.TopicDeleted(rigTopic) })
 	x.settle()
-	if stats := x.s.TxStats(); stats.Pending != 0 || stats.RolledBack != 1 {
+	if stats := x.txns.Stats(); stats.Pending != 0 || stats.RolledBack != 1 {
 		t.Errorf("stats %+v", stats)
 	}
 	x.wantMessages(0)
 }
 
 func TestTx_WaitersAreAnsweredWhenTheQuorumIsLost(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	id := x.prepare(1)
 	inFlight := x.end(id, protocol.TxCommit)
 	x.turn()
 	queued := x.ask(txPrepare(2, nil))
-	x.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, "no quorum")
+	x.paused(func() { x.s.RefuseWaiting(protocol.CodeReadOnlyDegraded, "no quorum") })
 	x.wantAnswer(inFlight, protocol.CodeReadOnlyDegraded)
 	x.wantAnswer(queued, protocol.CodeReadOnlyDegraded)
 	x.settle() // the quorum is back, and the commit counts after all
@@ -327,7 +259,7 @@ func TestTx_WaitersAreAnsweredWhenTheQuorumIsLost(t *testing.T) {
 
 func TestTx_ListPagesThroughAll(t *testing.T) {
 	const n = 2*protocol.MaxTxListLen + 100
-	x := newTxRig(t)
+	x := newRig(t)
 	for i := range uint32(n) {
 		x.ask(txPrepare(i, nil))
 	}
@@ -345,7 +277,8 @@ func TestTx_ListPagesThroughAll(t *testing.T) {
 		seen, more = seen+len(page.Entries), len(page.Entries) == protocol.MaxTxListLen
 	}
 	var other protocol.TxListResult
-	if x.result(x.ask(&protocol.TxList{TopicID: rigTopic, Group: []byte("other")}), &other); seen != n || len(other.Entries) != 0 {
+	x.result(x.ask(&protocol.TxList{TopicID: rigTopic, Group: []byte("other")}), &other)
+	if seen != n || len(other.Entries) != 0 {
 		t.Errorf("listed %d of %d, and %d of another group", seen, n, len(other.Entries))
 	}
 }

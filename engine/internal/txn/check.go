@@ -1,4 +1,4 @@
-package delivery
+package txn
 
 import (
 	"slices"
@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	// txTimersPerTurn bounds the checks of one turn, so that deliveries go on during a burst of them.
-	txTimersPerTurn = 256
-	// txCongestedPause is how long a check waits when every producer's connection is congested.
-	txCongestedPause = 250 * time.Millisecond
+	// timersPerTurn bounds the checks of one turn, so that deliveries go on during a burst of them.
+	timersPerTurn = 256
+	// congestedPause is how long a check waits when every producer's connection is congested.
+	congestedPause = 250 * time.Millisecond
 )
 
-// txTimer is a pending transaction's schedule, on the clock that stops while there is no quorum.
-type txTimer struct {
+// timer is a pending transaction's schedule, on the clock that stops while there is no quorum.
+type timer struct {
 	due, deadline time.Duration
 	checks        uint16
 	// asked is the latest check. turn counts checks and their repeats, to rotate them among the producers.
-	asked txQuestion
+	asked openCheck
 	turn  uint16
 	// unasked: a check was due when no producer was connected.
 	unasked bool
@@ -51,29 +51,29 @@ func (tx *transaction) scheduleIn(heap *container.Heap[*transaction], due time.D
 
 func millis[N uint32 | uint64](ms N) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// startTimers makes tx pending. An inherited transaction is as old as the wall clock says, but its producers always get time for one check:
-// the broker may have been down for longer than the timeout.
-func (t *transactions) startTimers(tx *transaction, inherited bool) {
-	s, now := &tx.schedule, t.d.now
+// startTimers makes tx pending. An inherited transaction is as old as the wall clock says, but its producers always get
+// time for one check: the broker may have been down for longer than the timeout.
+func (t *Manager) startTimers(tx *transaction, inherited bool) {
+	s, now := &tx.schedule, t.Clock.Now()
 	left := millis(s.TimeoutMs)
 	if inherited {
-		age := millis(min(t.d.wallMs-min(tx.preparedMs, t.d.wallMs), uint64(s.TimeoutMs)))
+		age := millis(min(tx.ageMs(t.Clock.WallMs()), uint64(s.TimeoutMs)))
 		left = max(left-age, min(left, millis(s.CheckAfterMs)+millis(s.CheckIntervalMs)))
 	}
-	tx.state, tx.deadline, tx.owed = txPending, now+left, inherited
+	tx.state, tx.deadline, tx.owed = pending, now+left, inherited
 	tx.scheduleIn(&t.timers, min(now+millis(s.CheckAfterMs), tx.deadline))
 }
 
 // runTimers sends the checks that are due, and gives up on transactions that are out of checks or time.
-func (t *transactions) runTimers(now time.Duration) {
-	for n := 0; n < txTimersPerTurn && len(t.timers) > 0 && t.timers[0].due <= now; n++ {
+func (t *Manager) runTimers(now time.Duration) {
+	for n := 0; n < timersPerTurn && len(t.timers) > 0 && t.timers[0].due <= now; n++ {
 		tx := t.timers[0]
 		if tx.owed && now >= tx.deadline && tx.asked.waits(now) {
 			tx.owed, tx.deadline = false, now+millis(tx.schedule.TimeoutMs)
 		}
-		switch _, live := t.liveTopic(&tx.txScope); {
+		switch _, live := t.liveTopic(&tx.scope); {
 		case !live:
-			t.decide(tx, txRolledBack)
+			t.decide(tx, rolledBack)
 		case now >= tx.deadline || tx.checks >= tx.schedule.MaxChecks && !tx.asked.waits(now):
 			tx.scheduleIn(&t.overdue, now)
 		default:
@@ -82,10 +82,11 @@ func (t *transactions) runTimers(now time.Duration) {
 	}
 }
 
-// check asks a producer about tx and returns the time until the next check. A check that no producer has got to is repeated
-// without being counted again. Successive checks of a transaction go to successive producers, so one that hangs cannot use them all up.
-func (t *transactions) check(tx *transaction) time.Duration {
-	d, group := t.d, t.d.s.txProducers.byScope[tx.txScope]
+// check asks a producer about tx and returns the time until the next check. A check that no producer has got to is
+// repeated without being counted again. Successive checks of a transaction go to successive producers, so one that
+// hangs cannot use them all up.
+func (t *Manager) check(tx *transaction) time.Duration {
+	group, now := t.producers.byScope[tx.scope], t.Clock.Now()
 	if tx.unasked = group == nil; tx.unasked {
 		return millis(tx.schedule.TimeoutMs) // onListen brings it forward
 	}
@@ -98,30 +99,29 @@ func (t *transactions) check(tx *transaction) time.Duration {
 		}
 		tx.turn++
 		switch {
-		case !tx.asked.waits(d.now):
+		case !tx.asked.waits(now):
 			tx.checks++
 			t.totals.Checks++
-			tx.asked.put(p, d.now)
+			tx.asked.put(p, now)
 		case tx.asked.producer.closed:
-			tx.asked.put(p, d.now)
+			tx.asked.put(p, now)
 		}
 		m := protocol.TxCheck{
-			TopicID: uint32(tx.topic), Partition: tx.partition, ID: tx.id, Checks: tx.checks, PreparedMs: tx.preparedMs,
-			Group: []byte(tx.group), Batch: tx.batch(),
+			TopicID: uint32(tx.topic), Partition: tx.partition, ID: tx.id, Checks: tx.checks,
+			PreparedMs: tx.preparedMs, Group: []byte(tx.group), Batch: tx.batch(),
 		}
-		d.frame = m.AppendFrame(d.frame[:0])
-		c.Push(d.frame)
-		d.flushLater(c)
+		t.frame = m.AppendFrame(t.frame[:0])
+		t.Replies.Push(c, t.frame)
 		return millis(tx.schedule.CheckIntervalMs)
 	}
-	return txCongestedPause
+	return congestedPause
 }
 
 // hasten makes the timers of the matching transactions due.
-func (t *transactions) hasten(matches func(*transaction) bool) {
+func (t *Manager) hasten(matches func(*transaction) bool) {
 	for _, tx := range slices.Clone(t.timers) {
 		if matches(tx) {
-			tx.scheduleIn(&t.timers, t.d.now)
+			tx.scheduleIn(&t.timers, t.Clock.Now())
 		}
 	}
 }

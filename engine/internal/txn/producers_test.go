@@ -1,22 +1,23 @@
-package delivery
+package txn_test
 
 import (
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/txn"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // prepareMany prepares the transactions numbered first to first+n-1.
-func (x *txRig) prepareMany(first, n uint32) {
+func (x *rig) prepareMany(first, n uint32) {
 	for i := range n {
 		x.ask(txPrepare(first+i, []byte("value")))
 	}
 	x.settle()
 }
 
-func (c *txConn) listenAndAnswer() {
+func (c *conn) listenAndAnswer() {
 	c.wantAnswer(c.ask(&protocol.TxListen{TopicID: rigTopic, Group: txGroup, Answers: true}), nil)
 }
 
@@ -24,7 +25,7 @@ func (c *txConn) listenAndAnswer() {
 func TestTx_ChecksThatWaitInAProducersQueueDoNotCount(t *testing.T) {
 	const n = 200
 	for _, answers := range []bool{false, true} {
-		x := newTxRig(t)
+		x := newRig(t)
 		x.prepareMany(0, n)
 		if answers {
 			x.listenAndAnswer()
@@ -32,21 +33,21 @@ func TestTx_ChecksThatWaitInAProducersQueueDoNotCount(t *testing.T) {
 			x.listen()
 		}
 		x.pass(time.Second)
-		for running := range slices.Chunk(slices.Clone(x.checks), txCheckers) {
+		for running := range slices.Chunk(slices.Clone(x.checks), txn.AssumedCheckers) {
 			x.pass(time.Second)
 			for _, check := range running {
 				x.end(check.ID, protocol.TxCommit)
 			}
 			x.settle()
 		}
-		if s := x.s.TxStats(); s.Committed != n || s.DeadLettered != 0 {
+		if s := x.txns.Stats(); s.Committed != n || s.DeadLettered != 0 {
 			t.Errorf("answers %t: %+v", answers, s)
 		}
 	}
 }
 
 func TestTx_OnlyAnUndecidedOrSilentProducerUsesUpChecks(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	id := x.prepare(1)
 	for range 5 {
 		short := x.connect()
@@ -55,7 +56,7 @@ func TestTx_OnlyAnUndecidedOrSilentProducerUsesUpChecks(t *testing.T) {
 		if len(short.checks) != 1 || short.checks[0].Checks != 1 {
 			t.Fatalf("after producers that left without answering: %+v", short.checks)
 		}
-		x.s.ForgetProducer(short)
+		x.txns.ForgetProducer(short)
 	}
 	x.listenAndAnswer()
 	for range txSchedule.MaxChecks {
@@ -66,17 +67,17 @@ func TestTx_OnlyAnUndecidedOrSilentProducerUsesUpChecks(t *testing.T) {
 	x.settle()
 	x.wantLetter(id, 2)
 
-	x = newTxRig(t)
+	x = newRig(t)
 	m := txPrepare(1, []byte("value"))
 	m.Schedule.TimeoutMs = protocol.MaxTxWaitMs
 	req := x.ask(m)
 	x.settle()
 	x.result(req, &id)
 	x.wantAnswer(x.end(id, protocol.TxUndecided), protocol.CodeMalformedPayload)
-	x.txConn = x.connect()
+	x.conn = x.connect()
 	x.listenAndAnswer()
 	for range 3 {
-		x.pass(txSilence)
+		x.pass(txn.MaxSilence)
 	}
 	x.settle()
 	x.wantLetter(id, 2)
@@ -84,7 +85,7 @@ func TestTx_OnlyAnUndecidedOrSilentProducerUsesUpChecks(t *testing.T) {
 
 func TestTx_ListingFollowsChangesBetweenPagesWithoutSortingAgain(t *testing.T) {
 	const n = 2*protocol.MaxTxListLen + 10
-	x := newTxRig(t)
+	x := newRig(t)
 	x.prepareMany(0, n)
 	query := protocol.TxList{TopicID: protocol.AllTopics}
 	var listed []protocol.TxID
@@ -97,11 +98,10 @@ func TestTx_ListingFollowsChangesBetweenPagesWithoutSortingAgain(t *testing.T) {
 		if len(result.Entries) < protocol.MaxTxListLen {
 			break
 		}
-		index := &x.d.txns.index
-		x.end(index.entries[n-1-page].id, protocol.TxRollback)
+		x.end(x.txns.IndexEntry(n-1-page), protocol.TxRollback)
 		x.prepareMany(uint32(n+3*page), 3)
-		if index.sorted < n {
-			t.Fatalf("only %d entries of the index are still in order", index.sorted)
+		if x.txns.IndexSorted() < n {
+			t.Fatalf("only %d entries of the index are still in order", x.txns.IndexSorted())
 		}
 	}
 	if len(listed) != n+2*(3-1) || !slices.IsSortedFunc(listed, protocol.TxID.Compare) {
@@ -110,7 +110,7 @@ func TestTx_ListingFollowsChangesBetweenPagesWithoutSortingAgain(t *testing.T) {
 }
 
 func TestTx_ACheckThatWaitsOutlastsATimeoutThatPassedDuringAnOutage(t *testing.T) {
-	x := newTxRig(t)
+	x := newRig(t)
 	id := x.prepare(1)
 	x.pass(59 * time.Second)
 	x.crash()

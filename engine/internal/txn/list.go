@@ -1,0 +1,107 @@
+package txn
+
+import (
+	"slices"
+	"sort"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// listIndex orders a journal's transactions by id for TX_LIST. It is built by the first listing and dropped after as
+// many changes as it has entries, so a broker on which nobody lists pays nothing. Entries hold keys, not the
+// transactions, so that those which have ended pin no message.
+type listIndex struct {
+	entries []indexEntry // nil until it is built
+	sorted  int          // leading entries that are in order
+	left    int          // changes until it is dropped
+}
+
+type indexEntry struct {
+	id  protocol.TxID
+	key string
+}
+
+func (x *listIndex) add(tx *transaction) {
+	if x.changed(); x.entries != nil {
+		x.entries = append(x.entries, indexEntry{tx.id, tx.key})
+	}
+}
+
+func (x *listIndex) changed() {
+	if x.left--; x.left <= 0 {
+		*x = listIndex{}
+	}
+}
+
+// after returns the entries that follow id, in order. Some may be of transactions that have ended.
+func (x *listIndex) after(id protocol.TxID, open map[string]*transaction) []indexEntry {
+	if x.entries == nil {
+		x.entries, x.left = make([]indexEntry, 0, len(open)), len(open)+protocol.MaxTxListLen
+		for key, tx := range open {
+			x.entries = append(x.entries, indexEntry{tx.id, key})
+		}
+	}
+	byID := func(a, b indexEntry) int { return a.id.Compare(b.id) }
+	if added := x.entries[x.sorted:]; len(added) > 0 { // new ids are nearly always the highest
+		from, _ := slices.BinarySearchFunc(x.entries[:x.sorted], slices.MinFunc(added, byID), byID)
+		slices.SortFunc(x.entries[from:], byID)
+		x.sorted = len(x.entries)
+	}
+	return x.entries[sort.Search(len(x.entries), func(i int) bool { return x.entries[i].id.Compare(id) > 0 }):]
+}
+
+// pendingPage selects the transactions for a TX_LIST by merging the indexes of all journals.
+func (t *Manager) pendingPage(m *protocol.TxList) (page []*transaction) {
+	rest := make([][]indexEntry, len(t.peers))
+	for i, peer := range t.peers {
+		rest[i] = peer.index.after(m.After, peer.open)
+	}
+	for len(page) < protocol.MaxTxListLen {
+		first := -1
+		for i := range rest {
+			if len(rest[i]) > 0 && (first < 0 || rest[i][0].id.Compare(rest[first][0].id) < 0) {
+				first = i
+			}
+		}
+		if first < 0 {
+			break
+		}
+		e := rest[first][0]
+		rest[first] = rest[first][1:]
+		// A prepare that was refused and repeated may have two entries.
+		tx := t.peers[first].open[e.key]
+		if tx != nil && tx.id == e.id && t.lists(tx, m) && (page == nil || page[len(page)-1] != tx) {
+			page = append(page, tx)
+		}
+	}
+	return page
+}
+
+// lists reports whether a TX_LIST asks for tx.
+func (t *Manager) lists(tx *transaction, m *protocol.TxList) bool {
+	_, live := t.liveTopic(&tx.scope)
+	return live && tx.state != preparing && (m.TopicID == protocol.AllTopics || m.TopicID == uint32(tx.topic)) &&
+		(len(m.Group) == 0 || string(m.Group) == tx.group)
+}
+
+// onList answers with the next page of the pending transactions of all journals.
+func (t *Manager) onList(r *port.Request, m *protocol.TxList) {
+	if m.TopicID == protocol.AllTopics {
+		if !t.serves(r) {
+			return
+		}
+	} else if _, ok := t.topicFor(r, m.TopicID, protocol.UnknownIncarnation, 0); !ok {
+		return
+	}
+	var result protocol.TxListResult
+	for _, tx := range t.pendingPage(m) {
+		topic, _ := t.liveTopic(&tx.scope)
+		message := tx.message()
+		result.Entries = append(result.Entries, protocol.TxEntry{
+			ID: tx.id, Partition: tx.partition, Checks: tx.checks, PreparedMs: tx.preparedMs,
+			ValueLen: uint32(len(message.Value)), Topic: []byte(topic.Name), Group: []byte(tx.group), Key: message.Key,
+		})
+	}
+	t.Replies.Reply(r.Client, r.Req, result.AppendOK(nil))
+}

@@ -1,0 +1,218 @@
+package txn
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Handle handles a transaction request. TX_LISTEN and TX_LIST need a pause. An error means that the request is
+// malformed, and the caller responds to it.
+func (t *Manager) Handle(r *port.Request, payload []byte) (err error) {
+	switch r.Op {
+	case protocol.OpTxPrepare:
+		var m protocol.TxPrepare
+		if err = m.Decode(payload); err == nil {
+			t.onPrepare(r, &m)
+		}
+	case protocol.OpTxEnd:
+		var m protocol.TxEnd
+		if err = m.Decode(payload); err == nil {
+			err = t.onEnd(r, &m)
+		}
+	case protocol.OpTxListen:
+		var m protocol.TxListen
+		if err = m.Decode(payload); err == nil {
+			t.onListen(r, &m)
+		}
+	default:
+		var m protocol.TxList
+		if err = m.Decode(payload); err == nil {
+			t.onList(r, &m)
+		}
+	}
+	return err
+}
+
+func (t *Manager) refuse(r *port.Request, code protocol.ErrorCode, text string) {
+	t.reply(r.Client, r.Req, protocol.AppendErr(t.frame[:0], code, r.Op, text))
+}
+
+// serves reports whether the loop can take transaction requests, and answers the request if not.
+func (t *Manager) serves(r *port.Request) bool {
+	refusal := t.Ledger.Unwritable()
+	if refusal != nil {
+		t.refuse(r, refusal.Code, refusal.Text)
+	}
+	return refusal == nil
+}
+
+// topicFor finds the topic that a request names, or answers the request.
+func (t *Manager) topicFor(r *port.Request, id uint32, incarnation uint64, partition uint16) (port.Topic, bool) {
+	if !t.serves(r) {
+		return port.Topic{}, false
+	}
+	topic, ok := t.Topics.Topic(uint16(id))
+	switch {
+	case !ok || id > math.MaxUint16 || incarnation != protocol.UnknownIncarnation && incarnation != topic.Incarnation:
+		t.refuse(r, protocol.CodeUnknownTopic,
+			"the topic was deleted or never existed; deleting a topic rolls back its pending transactions")
+	case incarnation == protocol.UnknownIncarnation && topic.RefuseStale(r.Client, r.Req, r.Op):
+	case t.Topics.RefuseShare(&topic, r.Client, r.Req, r.Op):
+	case topic.Name[0] == '$':
+		t.refuse(r, protocol.CodeInvalidTopic,
+			"topic names that begin with '$' are reserved for the broker: use another topic")
+	case partition >= topic.Partitions:
+		t.refuse(r, protocol.CodeUnknownPartition, "")
+	default:
+		return topic, true
+	}
+	return port.Topic{}, false
+}
+
+func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
+	topic, ok := t.topicFor(r, m.TopicID, m.Incarnation, m.Partition)
+	if !ok {
+		return
+	}
+	w := waiter{client: r.Client, req: r.Req}
+	t.key = appendKey(t.key[:0], m.Token, topic, m.Partition, m.Group)
+	if tx := t.open[string(t.key)]; tx != nil && tx.state == preparing {
+		t.wait(tx, w)
+		return
+	} else if tx != nil {
+		t.answerPrepared(&w, tx.id)
+		return
+	}
+	if id, _, _, ended := t.storedOutcome(t.key); ended {
+		t.answerPrepared(&w, id)
+		return
+	}
+	if err := t.admit(m); err != nil {
+		t.refuse(r, err.Code, err.Text)
+		return
+	}
+	// A token can be prepared again only after its outcome was forgotten. The position, and so the id, differs by then.
+	epoch, position := t.Ledger.Position()
+	id := protocol.NewTxID(uint32(epoch), uint32(position), m.Token)
+	tx := t.add(decodeRow(string(t.key), pendingValue(id, t.Clock.WallMs(), m)))
+	t.wait(tx, w)
+	t.writes.Push(tx)
+}
+
+// admit checks a new transaction, whose key is in t.key, against the rules and limits.
+func (t *Manager) admit(m *protocol.TxPrepare) *port.Refusal {
+	var err error
+	switch {
+	case len(m.Batch) > protocol.MaxTxBatchLen:
+		text := fmt.Sprintf("the message takes %d bytes; a transactional message is limited to %d",
+			len(m.Batch), protocol.MaxTxBatchLen)
+		return &port.Refusal{Code: protocol.CodeBatchTooLarge, Text: text}
+	case len(t.open) >= maxPending || t.bytes+len(t.key)+pendingLen+len(m.Batch) > maxPendingBytes:
+		t.totals.Refused++
+		text := fmt.Sprintf("this shard has %d pending transactions of %d bytes, and the limits are %d and %d: "+
+			"commit or roll back some (mortarmq tx list)", len(t.open), t.bytes, maxPending, maxPendingBytes)
+		return &port.Refusal{Code: protocol.CodeTxLimit, Text: text}
+	}
+	if err = protocol.ValidateGroup(m.Group); err == nil {
+		err = checkBatch(m.Batch)
+	}
+	if code, refused := protocol.CodeOf(err); refused {
+		return &port.Refusal{Code: code, Text: err.Error()}
+	}
+	return nil
+}
+
+func (t *Manager) onEnd(r *port.Request, m *protocol.TxEnd) error {
+	if epoch, _ := t.Ledger.Position(); t.Replicated && m.ID.Epoch() > uint32(epoch) {
+		// This node may have been replaced without knowing it, and must not call the transaction unknown.
+		t.refuse(r, protocol.CodeMutationFenced,
+			"the transaction id is from a later leader epoch than this node knows: retry, and check the handle")
+		return nil
+	}
+	topic, ok := t.topicFor(r, m.TopicID, m.Incarnation, m.Partition)
+	if !ok {
+		return nil
+	}
+	w := waiter{r.Client, r.Req, m.Decision}
+	t.key = appendKey(t.key[:0], m.ID.Token(), topic, m.Partition, m.Group)
+	switch tx := t.open[string(t.key)]; {
+	case m.Decision == protocol.TxUndecided:
+		return t.onUndecided(r, m, tx)
+	case tx == nil || tx.id != m.ID || tx.state == preparing:
+		if id, result, sequence, ok := t.storedOutcome(t.key); ok && id == m.ID {
+			t.answerEnded(&w, result, sequence)
+		} else {
+			t.refuse(r, protocol.CodeTxUnknown, "")
+		}
+	case tx.state == parked:
+		t.answerEnded(&w, deadLettered, 0)
+	case tx.state == ending && tx.outcome == committed && m.Decision == protocol.TxRollback &&
+		mutant.Is("tx-decided-twice"):
+		t.answerEnded(&w, rolledBack, 0)
+	default:
+		tx.asked.answered(r.Client, m.Decision, t.Clock.Now())
+		if t.wait(tx, w); tx.state == pending {
+			t.decide(tx, outcome(m.Decision))
+		}
+	}
+	return nil
+}
+
+// wait has w answered when the transaction's write ends.
+func (t *Manager) wait(tx *transaction, w waiter) {
+	if len(tx.waiters) == maxWaiters {
+		t.answerErr(&w, protocol.CodeBackpressure, "too many requests are waiting for this transaction: retry")
+		return
+	}
+	tx.waiters = append(tx.waiters, w)
+}
+
+// answerWaiters calls answer for each request that waits for tx, and forgets them.
+func (tx *transaction) answerWaiters(answer func(*waiter)) {
+	for i := range tx.waiters {
+		answer(&tx.waiters[i])
+	}
+	clear(tx.waiters)
+	tx.waiters = tx.waiters[:0]
+}
+
+func (t *Manager) refuseWaiters(tx *transaction, code protocol.ErrorCode, text string) {
+	tx.answerWaiters(func(w *waiter) { t.answerErr(w, code, text) })
+}
+
+// reply responds with frame, which was built in t.frame.
+func (t *Manager) reply(c port.Client, req uint64, frame []byte) {
+	t.frame = frame
+	t.Replies.Reply(c, req, frame)
+}
+
+func (t *Manager) answerErr(w *waiter, code protocol.ErrorCode, text string) {
+	op := protocol.OpTxEnd
+	if w.decision == protocol.TxUndecided {
+		op = protocol.OpTxPrepare
+	}
+	t.reply(w.client, w.req, protocol.AppendErr(t.frame[:0], code, op, text))
+}
+
+func (t *Manager) answerPrepared(w *waiter, id protocol.TxID) {
+	t.reply(w.client, w.req, id.AppendOK(t.frame[:0]))
+}
+
+// conflicts are the answers to a decision that differs from the outcome.
+var conflicts = map[outcome]protocol.ErrorCode{
+	committed:    protocol.CodeTxCommitted,
+	rolledBack:   protocol.CodeTxRolledBack,
+	deadLettered: protocol.CodeTxDeadLettered,
+}
+
+func (t *Manager) answerEnded(w *waiter, result outcome, sequence uint64) {
+	if outcome(w.decision) != result {
+		t.answerErr(w, conflicts[result], "")
+		return
+	}
+	t.reply(w.client, w.req, (&protocol.TxEndResult{Sequence: sequence}).AppendOK(t.frame[:0]))
+}

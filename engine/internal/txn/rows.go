@@ -1,0 +1,139 @@
+package txn
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Transactions are rows in the ledger of their partition's journal. Integers are big-endian.
+//
+//	key       token [12] | topic u16 | incarnation u64 | partition u16 | producer group
+//	pending   id [20] | prepared_ms u64 | delay_ms u32 | check_after_ms u32 | check_interval_ms u32 |
+//	          max_checks u16 | timeout_ms u32 | batch
+//	outcome   id [20] | outcome u8 | sequence u64
+//
+// The key holds everything that a request names, so a request for another topic or group finds nothing. deadletters.go
+// describes the third table.
+const (
+	pendingTable ledger.TableID = 1
+	outcomeTable ledger.TableID = 2
+	letterTable  ledger.TableID = 11
+
+	keyLen     = 12 + 2 + 8 + 2
+	pendingLen = 20 + 8 + 4 + 4 + 4 + 2 + 4
+	outcomeLen = 20 + 1 + 8
+)
+
+var (
+	be     = binary.BigEndian
+	errRow = errors.New("a row of the transaction tables is malformed")
+)
+
+// outcome is how a transaction ended. The values are stored.
+type outcome uint8
+
+const (
+	committed    = outcome(protocol.TxCommit)
+	rolledBack   = outcome(protocol.TxRollback)
+	deadLettered = outcome(3)
+)
+
+// scope is a topic and one of its producer groups.
+type scope struct {
+	topic       uint16
+	incarnation uint64
+	group       string
+}
+
+// row is a decoded row of the pending table.
+type row struct {
+	key string
+	scope
+	partition uint16
+
+	value      []byte
+	id         protocol.TxID
+	preparedMs uint64
+	delayMs    uint32
+	schedule   protocol.TxSchedule
+}
+
+func appendKey(dst []byte, token protocol.TxToken, topic port.Topic, partition uint16, group []byte) []byte {
+	dst = be.AppendUint64(be.AppendUint16(append(dst, token[:]...), topic.ID), topic.Incarnation)
+	return append(be.AppendUint16(dst, partition), group...)
+}
+
+func pendingValue(id protocol.TxID, preparedMs uint64, m *protocol.TxPrepare) []byte {
+	b := append(make([]byte, 0, pendingLen+len(m.Batch)), id[:]...)
+	b = be.AppendUint32(be.AppendUint64(b, preparedMs), m.DelayMs)
+	b = be.AppendUint32(be.AppendUint32(b, m.Schedule.CheckAfterMs), m.Schedule.CheckIntervalMs)
+	b = be.AppendUint32(be.AppendUint16(b, m.Schedule.MaxChecks), m.Schedule.TimeoutMs)
+	return append(b, m.Batch...)
+}
+
+// decodeRow keeps key and value, which are at least keyLen and pendingLen bytes long.
+func decodeRow(key string, value []byte) row {
+	k := []byte(key[:keyLen])
+	return row{
+		key: key, scope: scope{be.Uint16(k[12:]), be.Uint64(k[14:]), key[keyLen:]},
+		partition: be.Uint16(k[22:]), value: value, id: protocol.TxID(value),
+		preparedMs: be.Uint64(value[20:]), delayMs: be.Uint32(value[28:]),
+		schedule: protocol.TxSchedule{
+			CheckAfterMs: be.Uint32(value[32:]), CheckIntervalMs: be.Uint32(value[36:]),
+			MaxChecks: be.Uint16(value[40:]), TimeoutMs: be.Uint32(value[42:]),
+		},
+	}
+}
+
+// validRow checks a stored row before decodeRow.
+func validRow(key string, value []byte) bool {
+	return len(key) > keyLen && len(value) > pendingLen && checkBatch(value[pendingLen:]) == nil
+}
+
+// checkBatch checks that b is a valid, uncompressed batch of one message.
+func checkBatch(b []byte) error {
+	h, err := batch.ParseHeader(b)
+	switch {
+	case err != nil:
+		return err
+	case h.Count != 1 || h.Codec != batch.None:
+		return &batch.Error{Code: protocol.CodeBadBatch, Reason: "a transaction holds one uncompressed message"}
+	}
+	_, err = batch.Validate(b, nil)
+	return err
+}
+
+func (r *row) size() int     { return len(r.key) + len(r.value) }
+func (r *row) batch() []byte { return r.value[pendingLen:] }
+
+func (r *row) ageMs(wallMs uint64) uint64 { return wallMs - min(r.preparedMs, wallMs) }
+
+// message decodes the prepared message. It aliases the row.
+func (r *row) message() (m batch.Message) {
+	h, _ := batch.ParseHeader(r.batch()) // checked by checkBatch
+	batch.NextMessage(r.batch()[batch.HeaderLen+h.TagsLen:], &h, &m)
+	return m
+}
+
+// putOutcome replaces the pending row by an outcome, and returns the offset of its sequence in c.
+func (r *row) putOutcome(c *ledger.Changes, result outcome) (sequenceAt int) {
+	var value [outcomeLen]byte
+	value[copy(value[:], r.id[:])] = byte(result)
+	c.Delete(pendingTable, []byte(r.key))
+	c.Put(outcomeTable, []byte(r.key), value[:])
+	return c.Len() - 8
+}
+
+// storedOutcome looks up how the transaction with a key ended.
+func (t *Manager) storedOutcome(key []byte) (id protocol.TxID, result outcome, sequence uint64, ok bool) {
+	value, _ := t.Ledger.Table(outcomeTable).Get(key)
+	if len(value) != outcomeLen {
+		return id, 0, 0, false
+	}
+	return protocol.TxID(value), outcome(value[20]), be.Uint64(value[21:]), true
+}

@@ -1,0 +1,103 @@
+// Package txn implements transactional messages. A Manager runs in each delivery loop, for that loop's journal.
+//
+// A transactional message waits in the ledger's pending table, where no reader can see it. A commit is one write that
+// appends the message to its partition, deletes the pending row and stores the outcome, so the message appears exactly
+// once whenever the broker dies.
+//
+//	preparing ──▶ pending ──▶ ending ──▶ committed or rolled back
+//	                 ▲──refused──┘ └──▶ parked ──▶ dead-lettered
+//
+// Only the leader has this state; it builds it from the tables when it starts to lead. The package has no locks: state
+// that spans journals changes only during a pause, when the coordinator has stopped all loops.
+package txn
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Config is what the managers of all journals share.
+type Config struct {
+	Topics *port.Topics
+	// EnsureTopic creates a topic unless it exists. It needs a pause, and calls done once, in that or a later one.
+	EnsureTopic func(name string, partitions uint16, done func(topic uint16, err error))
+	Place       port.Placement
+	Logger      *slog.Logger
+	Replicated  bool // there may be a newer leader
+}
+
+// Journal is what a Manager needs from the loop that runs it.
+type Journal struct {
+	Ledger  Ledger
+	Clock   Clock
+	Replies Replies
+	Pause   Pause
+}
+
+// Ledger reads and writes the keyed tables of a journal's ledger.
+type Ledger interface {
+	Table(id ledger.TableID) *ledger.Table
+	// Propose starts a write. If it returns a refusal, w.Done is not called.
+	Propose(w *port.Write) *port.Refusal
+	// Unwritable returns why nothing can be written at the moment, or nil.
+	Unwritable() *port.Refusal
+	// Position returns the leader epoch and the last ledger record that was applied.
+	Position() (wal.Epoch, wal.Sequence)
+	// Do runs f where it may call the other methods, unless the loop has stopped. Any goroutine may call it.
+	Do(f func()) bool
+}
+
+// Clock is the time at the start of the loop's turn.
+type Clock interface {
+	Now() time.Duration // stops while there is no quorum
+	WallMs() uint64
+}
+
+// Replies sends frames, which are borrowed, and flushes their connections at the end of the turn.
+type Replies interface {
+	Reply(c port.Client, req uint64, frame []byte)
+	Push(c port.Client, frame []byte)
+}
+
+// Pause asks for a pause, in which the loop calls Manager.MoveLetters.
+type Pause interface {
+	// Exclusive reports whether the loops are paused, and requests a pause if not.
+	Exclusive() bool
+	Requested() bool
+}
+
+// Service is the transactions of a broker.
+type Service struct {
+	cfg       Config
+	managers  []*Manager // by journal
+	producers producerTable
+}
+
+// New returns a service without journals.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, producers: producerTable{make(map[scope]*producerGroup), make(map[uint64][]scope)}}
+}
+
+// Add returns the manager of the next journal. Add all journals, in order, before anything else is called.
+func (s *Service) Add(j Journal) *Manager {
+	t := &Manager{
+		Config: s.cfg, Journal: j, number: len(s.managers), producers: &s.producers,
+		open: make(map[string]*transaction), rollbacks: writeQueue{essential: true},
+	}
+	s.managers = append(s.managers, t)
+	for _, m := range s.managers {
+		m.peers = s.managers
+	}
+	return t
+}
+
+// TopicDeleted has the pending transactions of a topic rolled back. It needs a pause.
+func (s *Service) TopicDeleted(topic uint16) {
+	for _, t := range s.managers {
+		t.hasten(func(tx *transaction) bool { return tx.topic == topic })
+	}
+}
