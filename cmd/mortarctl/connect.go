@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
 	"github.com/mortarmq/mortarmq/internal/textio"
@@ -47,19 +48,19 @@ func (t tlsFlags) config() (*tls.Config, error) {
 	if t.ca != "" {
 		text, err := textio.ReadFile(t.ca)
 		if err != nil {
-			return nil, failf(exitUsage, "--%s-ca: %w", t.name, err)
+			return nil, exit.Usagef("--%s-ca: %w", t.name, err)
 		}
 		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(text) {
-			return nil, failf(exitUsage, "--%s-ca: no PEM certificate found in %s", t.name, t.ca)
+			return nil, exit.Usagef("--%s-ca: no PEM certificate found in %s", t.name, t.ca)
 		}
 	}
 	if (t.cert == "") != (t.key == "") {
-		return nil, failf(exitUsage, "--%[1]s-cert and --%[1]s-key must be used together", t.name)
+		return nil, exit.Usagef("--%[1]s-cert and --%[1]s-key must be used together", t.name)
 	}
 	if t.cert != "" {
 		pair, err := textio.LoadKeyPair(t.cert, t.key)
 		if err != nil {
-			return nil, failf(exitUsage, "--%[1]s-cert, --%[1]s-key: %[2]w", t.name, err)
+			return nil, exit.Usagef("--%[1]s-cert, --%[1]s-key: %[2]w", t.name, err)
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
@@ -74,10 +75,10 @@ func readSecret(flag, file, env string) (string, error) {
 	}
 	secret, err := textio.ReadSecret(file)
 	if err != nil {
-		return "", failf(exitUsage, "--%s: %w", flag, err)
+		return "", exit.Usagef("--%s: %w", flag, err)
 	}
 	if secret.Text == "" {
-		return "", failf(exitUsage, "--%s: %s must have one line of text", flag, file)
+		return "", exit.Usagef("--%s: %s must have one line of text", flag, file)
 	}
 	return secret.Text, nil
 }
@@ -88,7 +89,7 @@ func splitAddrs(flag, list, defaultPort string) ([]string, error) {
 	for addr := range strings.SplitSeq(list, ",") {
 		addr, err := client.CompleteAddr(strings.TrimSpace(addr), defaultPort)
 		if err != nil {
-			return nil, failf(exitUsage, "--%s: %w", flag, err)
+			return nil, exit.Usagef("--%s: %w", flag, err)
 		}
 		addrs = append(addrs, addr)
 	}
@@ -112,7 +113,7 @@ func (e *etcdFlags) add(f *pflag.FlagSet) {
 
 func (e *etcdFlags) config() (c etcdstore.Config, err error) {
 	if e.endpoints == "" {
-		return c, failf(exitUsage, "etcd's address is missing: give it with --etcd or MORTARCTL_ETCD")
+		return c, exit.Usagef("etcd's address is missing: give it with --etcd or MORTARCTL_ETCD")
 	}
 	secure := e.tls
 	secure.on = secure.on || strings.Contains(e.endpoints, "https://")
@@ -120,7 +121,7 @@ func (e *etcdFlags) config() (c etcdstore.Config, err error) {
 		return c, err
 	}
 	if c.TLS != nil && strings.Contains(e.endpoints, "http://") {
-		return c, failf(exitUsage, "--etcd has an http:// address although TLS is on: use https://, or omit the scheme")
+		return c, exit.Usagef("--etcd has an http:// address although TLS is on: use https://, or omit the scheme")
 	}
 	if c.Endpoints, err = splitAddrs("etcd", strings.NewReplacer("https://", "", "http://", "").Replace(e.endpoints), defaultEtcdPort); err != nil {
 		return c, err
@@ -129,7 +130,7 @@ func (e *etcdFlags) config() (c etcdstore.Config, err error) {
 		return c, err
 	}
 	if (e.user == "") != (c.Password == "") {
-		return c, failf(exitUsage, "--etcd-user and a password (--etcd-password-file or MORTARCTL_ETCD_PASSWORD) must be used together")
+		return c, exit.Usagef("--etcd-user and a password (--etcd-password-file or MORTARCTL_ETCD_PASSWORD) must be used together")
 	}
 	c.User, c.Prefix = e.user, cmp.Or(e.prefix, "/mortarmq/")
 	return c, nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -104,7 +105,7 @@ Columns: result (updated or unchanged).`,
 		}
 		updated, err := s.request(ctx, func(r *control.Registry) (control.Change, error) {
 			if old, ok := r.Groups[g.Name]; ok && *restored && old.ClusterID != g.ClusterID && s.answers(ctx, old) {
-				return nil, failf(exitRefused, "the original of replica group %q still answers at %s; stop all its nodes first", g.Name, strings.Join(old.Addrs, ","))
+				return nil, exit.Refusedf("the original of replica group %q still answers at %s; stop all its nodes first", g.Name, strings.Join(old.Addrs, ","))
 			}
 			return r.UpdateGroup(g, held, *restored)
 		})
@@ -123,7 +124,7 @@ func (s session) identify(ctx context.Context, name, server string) (g control.G
 		return g, nil, err
 	}
 	if err := g.Validate(); err != nil {
-		return g, nil, &failure{exitUsage, err}
+		return g, nil, exit.With(exit.Usage, err)
 	}
 	if _, err := s.brokers.options(); err != nil {
 		return g, nil, err
@@ -141,7 +142,7 @@ func (s session) identify(ctx context.Context, name, server string) (g control.G
 		return g, nil, groupError(g, err)
 	}
 	if g.ClusterID = conn.ClusterID(); g.ClusterID == (control.ClusterID{}) {
-		return g, nil, failf(exitRefused, "the brokers at %s cannot hold spread topics yet; upgrade them and run 'mortarmq cluster finalize'", server)
+		return g, nil, exit.Refusedf("the brokers at %s cannot hold spread topics yet; upgrade them and run 'mortarmq cluster finalize'", server)
 	}
 	stored, err := conn.StoredShares(ctx)
 	if err != nil {
@@ -166,7 +167,7 @@ func (s session) checkOneCluster(ctx context.Context, g control.Group) error {
 		id := control.ClusterID(conn.ClusterID())
 		conn.Close()
 		if id != g.ClusterID && id != (control.ClusterID{}) {
-			return failf(exitRefused, "--server mixes clusters: %s belongs to %v, another address to %v; list the nodes of one cluster", addr, id, g.ClusterID)
+			return exit.Refusedf("--server mixes clusters: %s belongs to %v, another address to %v; list the nodes of one cluster", addr, id, g.ClusterID)
 		}
 	}
 	return nil
@@ -230,7 +231,7 @@ Columns: result (removed or not_found).`,
 			return err
 		}
 		if _, stays := r.Groups[name]; stays {
-			return failf(exitRefused, "replica group %q was not removed: it turned out to hold a share, or was added again", name)
+			return exit.Refusedf("replica group %q was not removed: it turned out to hold a share, or was added again", name)
 		}
 		return printRow(a, result(found, "removed", "not_found"))
 	})

@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/version"
 )
 
@@ -43,14 +43,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	cli.InitBuiltins(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
-		return exitDone
+		return exit.OK
 	}
 	a.note("%v", err)
-	if f := (*failure)(nil); errors.As(err, &f) {
-		return f.code
+	if exit.HasCode(err) {
+		return exit.Code(err)
 	}
 	fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
-	return exitUsage
+	return exit.Usage
 }
 
 func (a *app) root() *cobra.Command {
@@ -64,7 +64,7 @@ times out stays recorded, and repeating a command is harmless.
 Results go to standard output: as a table on a terminal, tab-separated without a header otherwise, or
 as JSON with --json. Warnings and errors go to standard error.
 
-The token needs the admin grant on all topics, in every replica group.` + exitCodeHelp(),
+The token needs the admin grant on all topics, in every replica group.` + exit.Help(exitMeanings),
 		Example: `  export MORTARCTL_ETCD=etcd-1:2379,etcd-2:2379,etcd-3:2379
   mortarctl groups add g1 --server mq-1,mq-2,mq-3
   mortarctl topics create orders --partitions 12`,

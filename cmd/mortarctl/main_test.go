@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 )
 
@@ -21,22 +22,22 @@ func TestRun_ExplainsBadInput(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"status", "--etcd or MORTARCTL_ETCD", exitUsage},
-		{"topic list", "did you mean topics", exitUsage},
-		{"topics create", "NAME is missing", exitUsage},
-		{"topics create a*", "a*", exitUsage},
-		{"topics create t --partitions 70000", "use 1 to 65534", exitUsage},
-		{"topics create t --partitions many", "a whole number", exitUsage},
-		{"topics create t --groups=", "--groups is empty", exitUsage},
-		{"topics create t --groups a --spread 2", "[spread groups]", exitUsage},
-		{`topics create t --settings {"retention":1}`, "--settings", exitUsage},
-		{"groups add g", `"server"`, exitUsage},
-		{"groups add g/1 --server ETCD --etcd ETCD", "replica group name", exitUsage},
-		{"run --etcd ETCD --token-file MISSING", "--token-file", exitUsage},
-		{"run --etcd ETCD --etcd-user u", "must be used together", exitUsage},
-		{"run --etcd ETCD --etcd-tls-cert MISSING", "must be used together", exitUsage},
-		{"run --etcd http://ETCD --etcd-tls", "although TLS is on", exitUsage},
-		{"topics list --etcd ETCD --timeout 50ms", "keep working without etcd", exitUnreachable},
+		{"status", "--etcd or MORTARCTL_ETCD", exit.Usage},
+		{"topic list", "did you mean topics", exit.Usage},
+		{"topics create", "NAME is missing", exit.Usage},
+		{"topics create a*", "a*", exit.Usage},
+		{"topics create t --partitions 70000", "use 1 to 65534", exit.Usage},
+		{"topics create t --partitions many", "a whole number", exit.Usage},
+		{"topics create t --groups=", "--groups is empty", exit.Usage},
+		{"topics create t --groups a --spread 2", "[spread groups]", exit.Usage},
+		{`topics create t --settings {"retention":1}`, "--settings", exit.Usage},
+		{"groups add g", `"server"`, exit.Usage},
+		{"groups add g/1 --server ETCD --etcd ETCD", "replica group name", exit.Usage},
+		{"run --etcd ETCD --token-file MISSING", "--token-file", exit.Usage},
+		{"run --etcd ETCD --etcd-user u", "must be used together", exit.Usage},
+		{"run --etcd ETCD --etcd-tls-cert MISSING", "must be used together", exit.Usage},
+		{"run --etcd http://ETCD --etcd-tls", "although TLS is on", exit.Usage},
+		{"topics list --etcd ETCD --timeout 50ms", "keep working without etcd", exit.Unreachable},
 	} {
 		var stdout, stderr strings.Builder
 		code := run(t.Context(), strings.Fields(places.Replace(c.args)), &stdout, &stderr)

@@ -21,20 +21,17 @@ func (l list) MarshalJSON() ([]byte, error) { return json.Marshal(append([]strin
 // oneCell keeps a text within its column of piped output.
 var oneCell = strings.NewReplacer("\t", " ", "\n", " ")
 
-// printRows prints structs as a table, as lines of tab-separated fields, or as a JSON array. whenEmpty takes the place of an empty table.
+// printRows prints structs as a table, as lines of tab-separated fields, or as a JSON array. whenEmpty takes the place
+// of an empty table.
 func printRows[T any](a *app, rows []T, whenEmpty string) error {
 	if a.json {
 		return a.printJSON(append([]T{}, rows...))
 	}
 	if a.terminal {
-		t := cli.TableOf[T]()
-		for _, row := range rows {
-			t.AddStruct(row)
-		}
 		if len(rows) == 0 {
 			a.note("%s", whenEmpty)
 		}
-		return a.write(t.Render())
+		return a.write(cli.Render(rows))
 	}
 	var b bytes.Buffer
 	for _, row := range rows {
@@ -56,13 +53,11 @@ func printRow[T any](a *app, row T) error {
 }
 
 func (a *app) printJSON(v any) error {
-	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(v); err != nil {
+	line, err := cli.JSON(v)
+	if err != nil {
 		return err
 	}
-	return a.write(b.Bytes())
+	return a.write(line)
 }
 
 func (a *app) write(b []byte) error {

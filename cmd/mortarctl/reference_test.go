@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
 
@@ -38,7 +39,7 @@ func TestReferenceMortarctl(t *testing.T) {
 	}
 	b.WriteString(metricsReference())
 	for _, c := range commands {
-		clitest.WriteReference(&b, c, exitCodeHelp())
+		clitest.WriteReference(&b, c, exit.Help(exitMeanings))
 	}
 	doctest.Check(t, "docs/reference/mortarctl.md", b.String())
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control/etcdstore"
 )
@@ -62,5 +63,5 @@ func (s session) await(ctx context.Context, done func(*control.Registry) bool) (
 	if problems := problemsOf(r, controllers); len(problems) > 0 {
 		cause = strings.Join(problems[:min(len(problems), 3)], "; ")
 	}
-	return nil, failf(exitUnreachable, "the request is recorded but was not finished within %v: %s", s.timeout, cause)
+	return nil, exit.Unreachablef("the request is recorded but was not finished within %v: %s", s.timeout, cause)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 )
 
@@ -68,7 +69,7 @@ func showStatus(ctx context.Context, s session, _ []string) error {
 			s.note("%s", problem)
 		}
 	}
-	return failf(exitDegraded, "problems found: %d", len(row.Problems))
+	return exit.With(exitDegraded, fmt.Errorf("problems found: %d", len(row.Problems)))
 }
 
 // problemsOf lists what needs an operator's attention.

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarctl/internal/control"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -118,7 +119,7 @@ func (s session) createTopic(ctx context.Context, want control.Topic) error {
 		return err
 	}
 	if t.Route == nil {
-		return failf(exitRefused, "topic %q was not created, and its placement was rolled back: %s", t.Name, t.Failure)
+		return exit.Refusedf("topic %q was not created, and its placement was rolled back: %s", t.Name, t.Failure)
 	}
 	if err := t.Matches(&want); err != nil { // the controller may have adopted a topic of this name instead
 		return err
@@ -137,7 +138,7 @@ func (s session) awaitTopic(ctx context.Context, name string, done func(*control
 	}
 	t, ok := r.Topics[name]
 	if !ok || t.Delete {
-		return t, failf(exitRefused, "topic %q was deleted in the meantime", name)
+		return t, exit.Refusedf("topic %q was deleted in the meantime", name)
 	}
 	return t, nil
 }
@@ -181,7 +182,7 @@ Columns: result (extended or existed), partitions, shares.`,
 			return err
 		}
 		if _, ok := t.Share(group); !ok {
-			return failf(exitRefused, "topic %q was not extended: %s", name, t.Failure)
+			return exit.Refusedf("topic %q was not extended: %s", name, t.Failure)
 		}
 		return s.printPlaced(&t, result(extended, "extended", "existed"))
 	})
@@ -211,7 +212,7 @@ func (s session) currentSettings(ctx context.Context, r *control.Registry, t *co
 		}
 	}
 	if len(failures) == 0 {
-		return nil, failf(exitUnreachable, "the settings of topic %q cannot be read, because all its replica groups are down", t.Name)
+		return nil, exit.Unreachablef("the settings of topic %q cannot be read, because all its replica groups are down", t.Name)
 	}
 	return nil, fmt.Errorf("reading the settings of topic %q: %w", t.Name, errors.Join(failures...))
 }
@@ -240,7 +241,7 @@ Columns: result (deleted or not_found).`,
 				return s.deleteStray(ctx, r, name, *strayOn)
 			}
 			if len(r.Groups)+len(r.Topics) == 0 { // as after etcd lost its data, when not_found would be wrong
-				return nil, failf(exitRefused, "no replica group is registered, so no topic is known; add them with 'mortarctl groups add'")
+				return nil, exit.Refusedf("no replica group is registered, so no topic is known; add them with 'mortarctl groups add'")
 			}
 			return r.DeleteTopic(name, *force), nil
 		})

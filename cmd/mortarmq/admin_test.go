@@ -1,22 +1,17 @@
 package main
 
 import (
-	"bytes"
-	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -65,7 +60,7 @@ func startAdmin(t *testing.T) string {
 
 // The columns of the reading commands, and their order, are a contract.
 func TestAdmin_GoldenColumns(t *testing.T) {
-	t.Setenv(envAdmin, startAdmin(t))
+	t.Setenv(invocation.EnvAdmin, startAdmin(t))
 	for _, c := range []struct{ args, tsv, json string }{
 		{"topics list", "events\t1\tdeleting\t9\norders\t12\tactive\t3\n",
 			`[{"name":"events","partitions":1,"state":"deleting","created_epoch":9},{"name":"orders","partitions":12,"state":"active","created_epoch":3}]`},
@@ -96,9 +91,9 @@ func TestAdmin_GoldenColumns(t *testing.T) {
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			args := strings.Fields(c.args)
-			mortarmq(t, "", args...).want(t, exitDone, c.tsv)
+			mortarmq(t, "", args...).want(t, exit.OK, c.tsv)
 			r := mortarmq(t, "", append(args, "--json")...)
-			r.want(t, exitDone, c.json+"\n")
+			r.want(t, exit.OK, c.json+"\n")
 			if !json.Valid([]byte(r.stdout)) {
 				t.Errorf("no JSON: %s", r.stdout)
 			}
@@ -107,22 +102,22 @@ func TestAdmin_GoldenColumns(t *testing.T) {
 }
 
 func TestAdmin_RefusalsSayWhatToDo(t *testing.T) {
-	t.Setenv(envAdmin, startAdmin(t))
+	t.Setenv(invocation.EnvAdmin, startAdmin(t))
 	for _, c := range []struct {
 		args  string
 		code  int
 		about string
 	}{
-		{"groups describe nobody", exitRefused, "groups list"},
-		{"groups describe billing", exitUsage, "--topic"},
-		{"groups describe mail --topic events", exitRefused, `of topic "events"`},
-		{"groups list --topic other", exitRefused, `there is no topic "other": see 'mortarmq topics list'`},
-		{"topics describe other", exitRefused, "topics list"},
-		{"groups delete billing --topic orders", exitRefused, "has 1 member, 1 connected"},
-		{"dlq list nobody", exitRefused, "groups list"},
-		{"dlq show nobody 1", exitRefused, "groups list"},
-		{"dlq export nobody", exitRefused, "groups list"},
-		{"dlq redrive nobody", exitRefused, "groups list"},
+		{"groups describe nobody", exit.Refused, "groups list"},
+		{"groups describe billing", exit.Usage, "--topic"},
+		{"groups describe mail --topic events", exit.Refused, `of topic "events"`},
+		{"groups list --topic other", exit.Refused, `there is no topic "other": see 'mortarmq topics list'`},
+		{"topics describe other", exit.Refused, "topics list"},
+		{"groups delete billing --topic orders", exit.Refused, "has 1 member, 1 connected"},
+		{"dlq list nobody", exit.Refused, "groups list"},
+		{"dlq show nobody 1", exit.Refused, "groups list"},
+		{"dlq export nobody", exit.Refused, "groups list"},
+		{"dlq redrive nobody", exit.Refused, "groups list"},
 	} {
 		r := mortarmq(t, "", strings.Fields(c.args)...)
 		r.want(t, c.code, "")
@@ -133,7 +128,7 @@ func TestAdmin_RefusalsSayWhatToDo(t *testing.T) {
 }
 
 func TestAdmin_DescribeTellsOfTheGroupAsAWhole(t *testing.T) {
-	t.Setenv(envAdmin, startAdmin(t))
+	t.Setenv(invocation.EnvAdmin, startAdmin(t))
 	r := mortarmq(t, "", "groups", "describe", "billing", "--topic", "orders")
 	for _, part := range []string{"stable", "1 connected member,", "total lag 22, at most 17 in a partition", "max_attempts 5", "retry_delays_ms 1000,5000, strategy sticky",
 		"\n0          3                   20   17   41      10.0.0.7:4711\n1          7                   12   5    -       -\n"} {
@@ -160,13 +155,13 @@ func TestAdmin_TheFirstNodeThatAnswersIsGoodEnough(t *testing.T) {
 		http.Error(w, "node 0 does not lead: ask node 2", http.StatusMisdirectedRequest)
 	}))
 	defer follower.Close()
-	mortarmq(t, "", "leader", "get", "--admin", dead+","+busy.URL+", "+alive).want(t, exitDone, "0\t12\thealthy\n")
-	mortarmq(t, "", "groups", "describe", "mail", "--settings", "--admin", follower.URL+","+alive).want(t, exitDone, "")
+	mortarmq(t, "", "leader", "get", "--admin", dead+","+busy.URL+", "+alive).want(t, exit.OK, "0\t12\thealthy\n")
+	mortarmq(t, "", "groups", "describe", "mail", "--settings", "--admin", follower.URL+","+alive).want(t, exit.OK, "")
 	mute, release := muteServer(t)
 	defer release()
-	mortarmq(t, "", "leader", "get", "--admin", mute+","+alive).want(t, exitDone, "0\t12\thealthy\n")
+	mortarmq(t, "", "leader", "get", "--admin", mute+","+alive).want(t, exit.OK, "0\t12\thealthy\n")
 	r := mortarmq(t, "", "leader", "get", "--admin", dead+","+busy.URL)
-	r.want(t, exitUnreachable, "")
+	r.want(t, exit.Unreachable, "")
 	if !strings.Contains(r.stderr, dead) || !strings.Contains(r.stderr, "still starting") {
 		t.Errorf("the error does not tell of both nodes: %s", r.stderr)
 	}
@@ -188,27 +183,16 @@ func TestAdmin_ListsAreTheLeadersWhereSomebodyLeads(t *testing.T) {
 	for nodes, want := range map[string]string{
 		follower + "," + leader: "new", leader + "," + follower: "new", follower: "old", follower + "," + node(false, "older"): "old",
 	} {
-		mortarmq(t, "", "topics", "list", "--admin", nodes).want(t, exitDone, want+"\t0\t\t0\n")
+		mortarmq(t, "", "topics", "list", "--admin", nodes).want(t, exit.OK, want+"\t0\t\t0\n")
 	}
 }
 
 func TestAdmin_TheClientPortIsRecognised(t *testing.T) {
 	startBroker(t, 1)
-	r := mortarmq(t, "", "topics", "list", "--admin", os.Getenv(envServer))
-	r.want(t, exitUnreachable, "")
+	r := mortarmq(t, "", "topics", "list", "--admin", os.Getenv(invocation.EnvServer))
+	r.want(t, exit.Unreachable, "")
 	if !strings.Contains(r.stderr, "client port") {
 		t.Errorf("the error is %s", r.stderr)
-	}
-}
-
-func TestAdmin_APortCanBeLeftOut(t *testing.T) {
-	for given, want := range map[string]string{
-		"node-1": "node-1:7190", "node-1:8000": "node-1:8000", "http://node-1/": "node-1:7190", "::1": "[::1]:7190",
-	} {
-		a := app{admin: given}
-		if hosts, err := a.adminHosts(); err != nil || len(hosts) != 1 || hosts[0] != want {
-			t.Errorf("%s is %v, %v, want %s", given, hosts, err, want)
-		}
 	}
 }
 
@@ -219,10 +203,10 @@ func TestAdmin_OtherServersAreNotTrusted(t *testing.T) {
 		body   string
 		code   int
 	}{
-		{"no JSON", http.StatusOK, "<html>", exitRefused},
-		{"other JSON", http.StatusOK, `"hello"`, exitRefused},
-		{"an error page", http.StatusInternalServerError, strings.Repeat("x", 10_000), exitRefused},
-		{"busy", http.StatusServiceUnavailable, "the broker does not answer", exitUnreachable},
+		{"no JSON", http.StatusOK, "<html>", exit.Refused},
+		{"other JSON", http.StatusOK, `"hello"`, exit.Refused},
+		{"an error page", http.StatusInternalServerError, strings.Repeat("x", 10_000), exit.Refused},
+		{"busy", http.StatusServiceUnavailable, "the broker does not answer", exit.Unreachable},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -239,6 +223,18 @@ func TestAdmin_OtherServersAreNotTrusted(t *testing.T) {
 	}
 }
 
+// What a script's variable was meant to say must not be taken for everything.
+func TestFlags_EmptyOnesDoNotChooseEverything(t *testing.T) {
+	for _, args := range [][]string{
+		{"dlq", "redrive", "g", "--topic", ""}, {"dlq", "redrive", "g", "--reason", ""}, {"dlq", "list", "g", "--since", ""},
+		{"sub", "orders", "--group", ""}, {"groups", "reset", "g", "--topic", "orders", "--to", "1", "--partition", "-1"},
+	} {
+		if r := mortarmq(t, "", args...); r.code != exit.Usage || r.stdout != "" {
+			t.Errorf("%q: exit code %d, %s%s", args, r.code, r.stdout, r.stderr)
+		}
+	}
+}
+
 // muteServer accepts requests and answers none before release: a machine that hangs.
 func muteServer(t *testing.T) (addr string, release func()) {
 	t.Helper()
@@ -251,137 +247,4 @@ func muteServer(t *testing.T) (addr string, release func()) {
 	}))
 	t.Cleanup(s.Close)
 	return s.URL, sync.OnceFunc(func() { close(over) })
-}
-
-// Without --admin the broker's own admin port is asked, not that of another one on this machine.
-func TestAdmin_BelongsToTheServer(t *testing.T) {
-	for server, want := range map[string]string{
-		"": "127.0.0.1:7190", "localhost": "127.0.0.1:7190", "127.0.0.1:17188,127.0.0.1:17198": "127.0.0.1:17190 127.0.0.1:17200",
-		"192.0.2.7": "192.0.2.7:7190", "[::1]:9000": "127.0.0.1:9002",
-	} {
-		a := &app{server: cmp.Or(server, defaultServer)}
-		if got, err := a.adminHosts(); err != nil || strings.Join(got, " ") != want {
-			t.Errorf("--server %q: %v, %v; want %s", server, got, err, want)
-		}
-	}
-}
-
-// Without a leader --timeout is how long that is waited for, also where a node hangs, and the end says why.
-func TestStats_GivesUpInTime(t *testing.T) {
-	mute, release := muteServer(t)
-	defer release()
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "node 1 does not lead, and knows no leader at the moment", http.StatusMisdirectedRequest)
-	}))
-	defer s.Close()
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for _, nodes := range []string{s.URL + "," + s.URL, mute + "," + s.URL, s.URL + "," + mute} {
-		wg.Go(func() {
-			a := &app{admin: nodes, timeout: 3 * time.Second}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			_, err := a.stats(ctx, "orders", "")
-			if err == nil || !strings.Contains(err.Error(), "no leader is known") || ctx.Err() != nil {
-				t.Errorf("%s: %v", nodes, err)
-			}
-		})
-	}
-}
-
-// A leader that is cut off from the others doesn't know that another one leads. What it knows counts where nobody else answers.
-func TestAdmin_PrefersALeaderWithAMajority(t *testing.T) {
-	leader := func(id int, majority string) *httptest.Server {
-		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set(majorityHeader, majority)
-			if id == 0 {
-				http.Error(w, "it is new", http.StatusNotFound)
-				return
-			}
-			_, _ = fmt.Fprintf(w, `{"leader_id":%d}`, id)
-		}))
-		t.Cleanup(s.Close)
-		return s
-	}
-	old, now, lacks := leader(1, "lost"), leader(2, ""), leader(0, "lost")
-	mute, release := muteServer(t)
-	defer release()
-	for nodes, want := range map[string]int{
-		old.URL + "," + now.URL: 2, now.URL + "," + old.URL: 2, old.URL: 1, old.URL + "," + mute: 1, old.URL + ",127.0.0.1:1": 1,
-		lacks.URL + "," + now.URL: 2,
-	} {
-		var said bytes.Buffer
-		a := &app{admin: nodes, timeout: 10 * time.Second, stderr: &said}
-		var row leaderRow
-		if _, err := a.fetchNewest(t.Context(), "/leader", nil, &row); err != nil || row.LeaderID != want {
-			t.Errorf("%s: node %d leads, %v; want %d", nodes, row.LeaderID, err, want)
-		}
-		if warned := strings.Contains(said.String(), "may be stale"); warned != (want == 1) {
-			t.Errorf("%s: node %d is said to lead with %q", nodes, want, said.String())
-		}
-	}
-	// What it doesn't know may exist.
-	a := &app{admin: lacks.URL, timeout: 10 * time.Second}
-	if err := a.fetch(t.Context(), "/leader", nil, new(leaderRow)); !errors.Is(err, errNotFound) || !strings.Contains(err.Error(), "may be stale") {
-		t.Errorf("a node without a majority doesn't know it: %v", err)
-	}
-}
-
-// What only the leader knows is asked for again while there is none.
-func TestStats_WaitsForAnElection(t *testing.T) {
-	var asked atomic.Int32
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked.Add(1) <= 4 {
-			http.Error(w, "node 1 does not lead, and knows no leader at the moment", http.StatusMisdirectedRequest)
-			return
-		}
-		_, _ = io.WriteString(w, `{"topics":[{"name":"orders"}],"groups":[]}`)
-	}))
-	defer s.Close()
-	a := &app{admin: s.URL + "," + s.URL, timeout: defaultTimeout}
-	if got, err := a.stats(t.Context(), "orders", ""); err != nil || len(got.Topics) != 1 {
-		t.Errorf("%+v, %v", got, err)
-	}
-}
-
-func TestStats_SettledIsWhatAGroupHasDone(t *testing.T) {
-	var p groupPartStats
-	if err := json.Unmarshal([]byte(`{"last_seq":9,"unsettled":[{"first":2,"last":3},{"first":6,"last":6},{"first":8,"last":8}]}`), &p); err != nil {
-		t.Fatal(err)
-	}
-	for seq := uint64(1); seq <= 10; seq++ {
-		if want := seq == 1 || seq == 4 || seq == 5 || seq == 7 || seq == 9; p.settled(seq) != want { // 10 came later
-			t.Errorf("message %d counts as settled: %t", seq, !want)
-		}
-	}
-}
-
-// The variables belong together: a broker that is named on the command line has another admin port than theirs.
-func TestAdmin_TheVariableIsNotForAServerOnTheCommandLine(t *testing.T) {
-	t.Setenv(envServer, "127.0.0.1:1000")
-	t.Setenv(envAdmin, "127.0.0.1:1002")
-	for args, want := range map[string]string{
-		"": "127.0.0.1:1002", "--server 127.0.0.1:2000": "127.0.0.1:2002", "--server 127.0.0.1:2000 --admin 127.0.0.1:3000": "127.0.0.1:3000",
-	} {
-		a := &app{}
-		root := a.root()
-		if err := root.ParseFlags(strings.Fields(args)); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := a.adminHosts(); err != nil || strings.Join(got, " ") != want {
-			t.Errorf("%q: %v, %v; want %s", args, got, err, want)
-		}
-	}
-}
-
-// What a script's variable was meant to say must not be taken for everything.
-func TestFlags_EmptyOnesDoNotChooseEverything(t *testing.T) {
-	for _, args := range [][]string{
-		{"dlq", "redrive", "g", "--topic", ""}, {"dlq", "redrive", "g", "--reason", ""}, {"dlq", "list", "g", "--since", ""},
-		{"sub", "orders", "--group", ""}, {"groups", "reset", "g", "--topic", "orders", "--to", "1", "--partition", "-1"},
-	} {
-		if r := mortarmq(t, "", args...); r.code != exitUsage || r.stdout != "" {
-			t.Errorf("%q: exit code %d, %s%s", args, r.code, r.stdout, r.stderr)
-		}
-	}
 }

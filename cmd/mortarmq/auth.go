@@ -8,6 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -31,10 +34,11 @@ func (l patternList) String() string { return cmp.Or(strings.Join(l, " "), "-") 
 
 // matching returns the patterns that match name, or all of them if name is empty.
 func matching(patterns access.Patterns, name string) patternList {
-	return slices.DeleteFunc(append(patternList{}, patterns...), func(p string) bool { return name != "" && !(access.Patterns{p}).Match(name) })
+	return slices.DeleteFunc(append(patternList{}, patterns...),
+		func(p string) bool { return name != "" && !(access.Patterns{p}).Match(name) })
 }
 
-func (a *app) authCommand() *cobra.Command {
+func authCommand(inv *invocation.Invocation) *cobra.Command {
 	var topic string
 	check := &cobra.Command{
 		Use:   "check FILE",
@@ -46,29 +50,30 @@ Columns: name, tokens, publish, consume, groups, admin, publish_bytes_per_second
 consume_bytes_per_second. An empty list is "-", and a rate of 0 means no quota.`,
 		Example: `  mortarmq auth check users.json
   mortarmq auth check users.json --topic orders.eu`,
-		Args:              names(1),
+		Args:              cli.Names(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
 	check.Flags().StringVar(&topic, "topic", "", "show only the users and patterns that give access to this topic")
-	check.RunE = does(func(_ context.Context, args []string) error {
+	check.RunE = cli.Action(func(_ context.Context, args []string) error {
 		if err := protocol.ValidateLookup([]byte(topic)); err != nil && check.Flags().Changed("topic") {
-			return usagef("--topic: %w", err)
+			return exit.Usagef("--topic: %w", err)
 		}
 		rules, err := access.Load(args[0])
 		if err != nil {
-			return usagef("%w", err)
+			return exit.Usagef("%w", err)
 		}
 		if len(rules.Users) == 0 {
-			a.note("warning: the file has no users, so only the tokens in auth_token_digests can connect")
+			inv.Note("warning: the file has no users, so only the tokens in auth_token_digests can connect")
 		}
 		var rows []userRow
 		for _, u := range rules.Users {
 			if topic == "" || u.Allows(access.Need{Action: access.Describe, Topic: topic}) {
-				rows = append(rows, userRow{u.Name, len(u.TokenDigests), matching(u.Publish, topic), matching(u.Consume, topic),
-					matching(u.Groups, ""), matching(u.Admin, topic), u.PublishRate, u.ConsumeRate})
+				rows = append(rows, userRow{u.Name, len(u.TokenDigests), matching(u.Publish, topic),
+					matching(u.Consume, topic), matching(u.Groups, ""), matching(u.Admin, topic),
+					u.PublishRate, u.ConsumeRate})
 			}
 		}
-		return printRows(a, rows)
+		return invocation.PrintRows(inv, rows)
 	})
-	return group("auth", "Work with the broker's auth file", check)
+	return cli.Group("auth", "Work with the broker's auth file", check)
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -30,7 +33,7 @@ func backupRowOf(m *backup.Manifest, copied int64) backupRow {
 	return backupRow{m.ClusterID, m.Created.UTC().Format(time.RFC3339), m.Final, m.Messages(), m.Bytes(), copied}
 }
 
-func (a *app) backupCommand() *cobra.Command {
+func backupCommand(inv *invocation.Invocation) *cobra.Command {
 	var final bool
 	cmd := &cobra.Command{
 		Use:   "backup DIR",
@@ -49,61 +52,63 @@ after a restart, until "mortarmq backup unfence". A second pass copies the rest.
 
 Columns: cluster_id, created, final, messages, bytes, copied_bytes.`,
 		Example: "  mortarmq backup /backup/mortarmq\n  mortarmq backup /backup/mortarmq --final",
-		Args:    names(1),
-		RunE:    does(func(ctx context.Context, args []string) error { return a.backup(ctx, args[0], final) }),
+		Args:    cli.Names(1),
+		RunE: cli.Action(func(ctx context.Context, args []string) error {
+			return takeBackup(ctx, inv, args[0], final)
+		}),
 	}
 	cmd.Flags().BoolVar(&final, "final", false, "fence the source's writes before the last increment")
-	cmd.AddCommand(a.backupVerify(), a.backupUnfence())
+	cmd.AddCommand(backupVerify(inv), backupUnfence(inv))
 	return cmd
 }
 
 // backupSource gives each request the timeout, and its errors an exit code.
 type backupSource struct {
-	a *app
-	c *client.Client
+	inv *invocation.Invocation
+	c   *client.Client
 }
 
 func (s backupSource) Backup(ctx context.Context, request protocol.Backup) ([]byte, error) {
-	ctx, cancel := s.a.requestContext(ctx)
+	ctx, cancel := s.inv.RequestContext(ctx)
 	defer cancel()
 	result, err := s.c.Backup(ctx, request)
-	return result, s.a.brokerError(err)
+	return result, s.inv.BrokerError(err)
 }
 
-func (a *app) backup(ctx context.Context, dir string, final bool) error {
-	c, err := a.dial(ctx)
+func takeBackup(ctx context.Context, inv *invocation.Invocation, dir string, final bool) error {
+	c, err := inv.Dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	var status backupStatus
-	stop := a.progress(status.String)
-	result, err := backup.Take(ctx, dir, backupSource{a, c}, backup.Options{Final: final, Progress: status.set})
+	stop := inv.Progress(status.String)
+	result, err := backup.Take(ctx, dir, backupSource{inv, c}, backup.Options{Final: final, Progress: status.set})
 	stop()
 	if fenced := (*backup.FencedError)(nil); errors.As(err, &fenced) {
-		a.note(`the source may be fenced: run this command again, or "mortarmq backup unfence"`)
+		inv.Note(`the source may be fenced: run this command again, or "mortarmq backup unfence"`)
 	}
 	if err != nil {
 		return backupError(err)
 	}
 	for _, problem := range result.Damaged {
-		a.note("%v; this run has repaired it", problem)
+		inv.Note("%v; this run has repaired it", problem)
 	}
 	if result.Final {
-		a.note(`the source is fenced and refuses writes until "mortarmq backup unfence"`)
+		inv.Note(`the source is fenced and refuses writes until "mortarmq backup unfence"`)
 	}
-	return printRow(a, backupRowOf(&result.Manifest, result.Copied))
+	return invocation.PrintRow(inv, backupRowOf(&result.Manifest, result.Copied))
 }
 
 // backupError gives an error of package backup its exit code.
 func backupError(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):
-		return errInterrupted
+		return invocation.ErrInterrupted
 	case errors.Is(err, backup.ErrChanged):
 		return fmt.Errorf("%w; run this command again", err)
 	case errors.Is(err, backup.ErrNotBackup), errors.Is(err, backup.ErrOtherSource), errors.Is(err, fs.ErrNotExist):
-		return &failure{exitUsage, err}
+		return exit.With(exit.Usage, err)
 	}
 	return err
 }
@@ -124,12 +129,12 @@ func (s *backupStatus) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.now.Checking {
-		return progressBar(s.now.Done, s.now.Total) + " verifying the previous backup"
+		return cli.ProgressBar(s.now.Done, s.now.Total) + " verifying the previous backup"
 	}
-	return fmt.Sprintf("%s %s copied", progressBar(s.now.Done, s.now.Total), byteCount(uint64(s.now.Copied)))
+	return fmt.Sprintf("%s %s copied", cli.ProgressBar(s.now.Done, s.now.Total), cli.Bytes(uint64(s.now.Copied)))
 }
 
-func (a *app) backupVerify() *cobra.Command {
+func backupVerify(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify DIR",
 		Short: "Check a backup, without a broker",
@@ -138,8 +143,8 @@ and exits with 1. The next "mortarmq backup" into DIR repairs such files.
 
 Columns: cluster_id, created, final, messages, bytes, copied_bytes (always 0).`,
 		Example: "  mortarmq backup verify /backup/mortarmq",
-		Args:    names(1),
-		RunE: does(func(ctx context.Context, args []string) error {
+		Args:    cli.Names(1),
+		RunE: cli.Action(func(ctx context.Context, args []string) error {
 			b, err := backup.Open(args[0])
 			if err != nil {
 				return backupError(err)
@@ -147,18 +152,20 @@ Columns: cluster_id, created, final, messages, bytes, copied_bytes (always 0).`,
 			defer b.Close()
 			var done atomic.Int64
 			total := uint64(b.Bytes())
-			stop := a.progress(func() string { return progressBar(uint64(done.Load()), total) + " of " + byteCount(total) })
+			stop := inv.Progress(func() string {
+				return cli.ProgressBar(uint64(done.Load()), total) + " of " + cli.Bytes(total)
+			})
 			err = b.Verify(ctx, func(n int64) { done.Add(n) })
 			stop()
 			if err != nil {
 				return backupError(err)
 			}
-			return printRow(a, backupRowOf(&b.Manifest, 0))
+			return invocation.PrintRow(inv, backupRowOf(&b.Manifest, 0))
 		}),
 	}
 }
 
-func (a *app) backupUnfence() *cobra.Command {
+func backupUnfence(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "unfence",
 		Short: "Let a broker accept writes again after a final backup",
@@ -167,13 +174,13 @@ func (a *app) backupUnfence() *cobra.Command {
 Stop any broker that was restored from the final backup first. Otherwise both accept writes, and clients that know
 both addresses split their messages between them.`,
 		Example: "  mortarmq backup unfence",
-		Args:    names(0),
-		RunE: does(func(ctx context.Context, _ []string) error {
-			return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+		Args:    cli.Names(0),
+		RunE: cli.Action(func(ctx context.Context, _ []string) error {
+			return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 				if _, err := c.Backup(ctx, protocol.Backup{Action: protocol.BackupUnfence}); err != nil {
-					return a.brokerError(err)
+					return inv.BrokerError(err)
 				}
-				a.hint("the broker accepts writes")
+				inv.Hint("the broker accepts writes")
 				return nil
 			})
 		}),

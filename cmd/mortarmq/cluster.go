@@ -1,59 +1,14 @@
 package main
 
 import (
-	"context"
-
 	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/devcluster"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
-// devDefaultPort is the default of cluster dev's --port.
-const devDefaultPort = 7188
-
-func (a *app) clusterCommand() *cobra.Command {
-	return group("cluster", "Inspect the cluster, manage feature levels, or run a local cluster", a.clusterStatus(), a.clusterFeatures(), a.clusterFinalize(), a.clusterDev())
-}
-
-// devMaxGroups bounds --groups: each replica group is three brokers on this machine.
-const devMaxGroups = 8
-
-// devOptions are the flags of cluster dev.
-type devOptions struct {
-	dir                      string
-	mortard, mortarctl, etcd string
-	port, groups             int
-}
-
-func (a *app) clusterDev() *cobra.Command {
-	var o devOptions
-	c := &cobra.Command{
-		Use:   "dev",
-		Short: "Run a local three-node cluster (Linux only)",
-		Long: `Run three mortard processes on loopback until Ctrl-C. Linux only.
-
-The first two lines set MORTAR_SERVER and MORTAR_ADMIN; paste them into another terminal. The state of
-the nodes follows, as a live table on a terminal and otherwise as one line per change.
-
-To see a failover, kill a node (kill -9 PID) or pause it (kill -STOP PID). A node that exits is
-restarted after 5 seconds. Kafka clients use ports 9092 to 9094 or, with another --port, each node's
-client port +6.
-
-With --groups 2 or more, run that many replica groups, named g1, g2 and so on, with etcd and the
-controller mortarctl. A third line sets MORTARCTL_ETCD. Spread topics can be created once the
-controller's state says that all groups are registered.
-
-Columns: node, pid, client, admin, state.`,
-		Example: `  mortarmq cluster dev
-  mortarmq cluster dev --dir ./cluster --port 17188
-  mortarmq cluster dev --groups 2`,
-		Args: cobra.NoArgs,
-	}
-	f := c.Flags()
-	f.StringVar(&o.dir, "dir", "", "`directory` that keeps data and logs between runs (default: temporary, removed on exit)")
-	f.IntVar(&o.port, "port", devDefaultPort, "first node's client port; peer and admin are +1 and +2, other nodes +10 and +20; 0 picks free ports")
-	f.StringVar(&o.mortard, "mortard", "", "`path` of the broker executable (default: next to mortarmq, or in PATH)")
-	f.IntVar(&o.groups, "groups", 1, "number of replica groups, 1 to 8; each takes the next 30 ports, etcd +3 and +4, the controller +5")
-	f.StringVar(&o.mortarctl, "mortarctl", "", "`path` of the controller executable, for --groups (default: next to mortarmq, or in PATH)")
-	f.StringVar(&o.etcd, "etcd", "", "`path` of the etcd executable, for --groups (default: next to mortarmq, or in PATH)")
-	c.RunE = does(func(ctx context.Context, _ []string) error { return a.runDev(ctx, o) })
-	return c
+func clusterCommand(inv *invocation.Invocation) *cobra.Command {
+	return cli.Group("cluster", "Inspect the cluster, manage feature levels, or run a local cluster",
+		clusterStatus(inv), clusterFeatures(inv), clusterFinalize(inv), devcluster.Command(inv))
 }

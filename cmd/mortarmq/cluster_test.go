@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
@@ -19,7 +21,7 @@ func startCluster(t *testing.T) *fakebroker.Cluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	t.Setenv(envServer, c.Addrs())
+	t.Setenv(invocation.EnvServer, c.Addrs())
 	return c
 }
 
@@ -30,7 +32,7 @@ func TestCluster_CommandsFindTheLeader(t *testing.T) {
 	cluster.Kill(2)
 	for _, nodes := range []string{cluster.Addrs(), cluster.Addr(2) + ", " + cluster.Addr(0), cluster.Addr(0)} {
 		r := mortarmq(t, "", "topics", "create", "t", "--partitions", "1", "--server", nodes)
-		if r.code != exitDone || !strings.HasSuffix(r.stdout, "ed\t1\n") {
+		if r.code != exit.OK || !strings.HasSuffix(r.stdout, "ed\t1\n") {
 			t.Errorf("with %s: exit code %d, %q, %s", nodes, r.code, r.stdout, r.stderr)
 		}
 	}
@@ -41,10 +43,10 @@ func TestCluster_CommandsFindTheLeader(t *testing.T) {
 	input.WriteString(want.String())
 	moves := &movingReader{r: strings.NewReader(input.String()), move: func(i int) { cluster.Lead(i % 2) }}
 	var stdout, stderr lockedBuffer
-	if code := run(t.Context(), []string{"pub", "t"}, moves, &stdout, &stderr); code != exitDone || !strings.HasPrefix(stdout.String(), "3000\t") {
+	if code := run(t.Context(), []string{"pub", "t"}, moves, &stdout, &stderr); code != exit.OK || !strings.HasPrefix(stdout.String(), "3000\t") {
 		t.Fatalf("exit code %d, %q, %s", code, stdout.String(), stderr.String())
 	}
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "3000").want(t, exitDone, want.String())
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "3000").want(t, exit.OK, want.String())
 }
 
 // movingReader reads a little at a time and calls move between.
@@ -64,7 +66,7 @@ func TestCluster_WithoutALeaderTheErrorSaysSo(t *testing.T) {
 	cluster := startCluster(t)
 	cluster.Lead(-1)
 	r := mortarmq(t, "", "topics", "create", "t", "--timeout", "3s")
-	r.want(t, exitUnreachable, "")
+	r.want(t, exit.Unreachable, "")
 	if !strings.Contains(r.stderr, "not the leader") {
 		t.Errorf("the error is %s", r.stderr)
 	}
@@ -92,13 +94,13 @@ func startFollower(t *testing.T) string {
 
 // Looking works against any node: one that doesn't lead tells what is on record.
 func TestCluster_AnyNodeTellsOfTopicsAndGroups(t *testing.T) {
-	t.Setenv(envAdmin, startFollower(t))
+	t.Setenv(invocation.EnvAdmin, startFollower(t))
 	for args, first := range map[string]string{
 		"topics list": "events\t1", "topics describe orders": "name\torders", "groups list": "billing\tevents", "groups list --topic orders": "billing\t",
 		"groups describe mail": "1\t2\t3\t4", "leader get": "0\t12", "broker status": "0\t3601",
 	} {
 		r := mortarmq(t, "", strings.Fields(args)...)
-		if r.code != exitDone || !strings.HasPrefix(r.stdout, first) {
+		if r.code != exit.OK || !strings.HasPrefix(r.stdout, first) {
 			t.Errorf("%s: exit code %d, %q, %s", args, r.code, r.stdout, r.stderr)
 		}
 		if says := strings.Contains(r.stderr, "a follower responded"); says != strings.Contains(args, "describe") {
@@ -116,8 +118,11 @@ func TestCluster_ALeaderOutOfReachIsNamed(t *testing.T) {
 		{follower, "topics describe orders", "node 0 (mq0.example:7188) is the leader: run this command on its host"},
 	} {
 		r := mortarmq(t, "", append(strings.Fields(c.args), "--admin", c.admin)...)
-		if r.code != exitDone || !strings.Contains(r.stderr, c.says) {
+		if r.code != exit.OK || !strings.Contains(r.stderr, c.says) {
 			t.Errorf("%s: exit code %d, %s", c.args, r.code, r.stderr)
 		}
 	}
 }
+
+// leaderHeader is the header in which a follower names the leader.
+const leaderHeader = "Mortarmq-Leader"

@@ -3,15 +3,13 @@
 package main
 
 import (
-	"fmt"
 	"net"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 )
 
 // program writes a script that takes mortard's place.
@@ -28,7 +26,7 @@ func TestClusterDev_ANodeThatDoesNotStartEndsItWithItsLog(t *testing.T) {
 	temp := t.TempDir()
 	t.Setenv("TMPDIR", temp)
 	r := mortarmq(t, "", "cluster", "dev", "--port", "0", "--mortard", program(t, "echo bad luck >&2; exit 3"))
-	if r.code != exitLocal || !strings.Contains(r.stderr, "did not start: exit status 3") || !strings.Contains(r.stderr, "bad luck") {
+	if r.code != exit.Local || !strings.Contains(r.stderr, "did not start: exit status 3") || !strings.Contains(r.stderr, "bad luck") {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}
 	if left, err := os.ReadDir(temp); err != nil || len(left) > 0 {
@@ -39,11 +37,11 @@ func TestClusterDev_ANodeThatDoesNotStartEndsItWithItsLog(t *testing.T) {
 func TestClusterDev_NamesWhatIsInTheWay(t *testing.T) {
 	sleeping := program(t, "exec sleep 60")
 	r := mortarmq(t, "", "cluster", "dev", "--port", "65520", "--mortard", sleeping)
-	if r.code != exitUsage || !strings.Contains(r.stderr, "--port") {
+	if r.code != exit.Usage || !strings.Contains(r.stderr, "--port") {
 		t.Errorf("a port that is too high: exit code %d, %s", r.code, r.stderr)
 	}
 	r = mortarmq(t, "", "cluster", "dev", "--port", "0", "--mortard", filepath.Join(t.TempDir(), "mortard"))
-	if r.code != exitUsage || !strings.Contains(r.stderr, "--mortard") {
+	if r.code != exit.Usage || !strings.Contains(r.stderr, "--mortard") {
 		t.Errorf("no such program: exit code %d, %s", r.code, r.stderr)
 	}
 	taken := t.TempDir()
@@ -51,7 +49,7 @@ func TestClusterDev_NamesWhatIsInTheWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = mortarmq(t, "", "cluster", "dev", "--port", "0", "--mortard", sleeping, "--dir", taken)
-	if r.code != exitUsage || !strings.Contains(r.stderr, "the data directory of a broker") {
+	if r.code != exit.Usage || !strings.Contains(r.stderr, "the data directory of a broker") {
 		t.Errorf("a broker's data directory: exit code %d, %s", r.code, r.stderr)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -61,78 +59,7 @@ func TestClusterDev_NamesWhatIsInTheWay(t *testing.T) {
 	defer l.Close()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	r = mortarmq(t, "", "cluster", "dev", "--port", port, "--mortard", sleeping)
-	if want := map[bool]int{true: exitUsage, false: exitLocal}[len(port) == 5 && port > "65513"]; r.code != want || !strings.Contains(r.stderr, "--port") {
+	if want := map[bool]int{true: exit.Usage, false: exit.Local}[len(port) == 5 && port > "65513"]; r.code != want || !strings.Contains(r.stderr, "--port") {
 		t.Errorf("a port that is taken: exit code %d, %s", r.code, r.stderr)
-	}
-}
-
-func TestClusterDev_KafkaPortsFollowThePortFlag(t *testing.T) {
-	for first, want := range map[int][devNodes]int{7188: {9092, 9093, 9094}, 17188: {17194, 17204, 17214}, 0: {}} {
-		for node, port := range want {
-			if got := kafkaPortOf(node, first); got != port {
-				t.Errorf("--port %d: node %d has Kafka port %d, want %d", first, node, got, port)
-			}
-		}
-	}
-}
-
-func TestClusterDev_TableLinesUp(t *testing.T) {
-	got := string(devTable([]devRow{
-		{0, 17, "127.0.0.1:7188", "127.0.0.1:7190", "leader of epoch 2, quorum healthy, serving"},
-		{1, 0, "127.0.0.1:17198", "127.0.0.1:17200", "ended: signal: killed"},
-	}))
-	want := "NODE  PID  CLIENT           ADMIN            STATE\x1b[K\n" +
-		"0     17   127.0.0.1:7188   127.0.0.1:7190   leader of epoch 2, quorum healthy, serving\x1b[K\n" +
-		"1     -    127.0.0.1:17198  127.0.0.1:17200  ended: signal: killed\x1b[K\n"
-	if got != want {
-		t.Errorf("got\n%q\nwant\n%q", got, want)
-	}
-}
-
-func TestClusterDev_ReportsRegistrationErrorsOnlyOnceTheGroupAndEtcdAreUp(t *testing.T) {
-	var etcdUp, groupUp atomic.Bool
-	health := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintf(w, `{"health": "%t", "healthy": %t}`, etcdUp.Load(), groupUp.Load())
-	}))
-	defer health.Close()
-	addr := health.Listener.Addr().String()
-	c := &devControl{mortarctl: program(t, "echo refused; exit 3"), endpoint: addr}
-	c.addGroup([]*devNode{{admin: addr}})
-	for _, up := range [][2]bool{{false, false}, {true, false}, {false, true}} {
-		etcdUp.Store(up[0])
-		groupUp.Store(up[1])
-		if c.tryRegister(t.Context(), 0) || c.registration.Load() != nil {
-			t.Fatalf("registration was attempted with etcd up: %t, group up: %t", up[0], up[1])
-		}
-	}
-	etcdUp.Store(true)
-	for c.registration.Load() == nil { // a health check may time out
-		if c.tryRegister(t.Context(), 0) {
-			t.Fatal("a failed registration counts as done")
-		}
-	}
-	if got := *c.registration.Load(); !strings.HasPrefix(got, "registering g1: ") {
-		t.Errorf("the state is %q", got)
-	}
-}
-
-func TestClusterDev_HidesDialErrorsOfPeersThatAreStarting(t *testing.T) {
-	const (
-		waiting = "waiting for the other nodes to form the cluster"
-		refused = waiting + ": node 2 (127.0.0.1:7209): dial tcp 127.0.0.1:7209: connect: connection refused"
-		secret  = waiting + ": node 2 (127.0.0.1:7209): node 2 does not know the secret"
-	)
-	for name, c := range map[string]struct {
-		cluster     devCluster
-		state, want string
-	}{
-		"terminal":         {devCluster{app: &app{terminal: true}}, refused, waiting},
-		"several groups":   {devCluster{app: new(app), control: new(devControl)}, refused, waiting},
-		"one group, piped": {devCluster{app: new(app)}, refused, refused},
-		"another error":    {devCluster{app: &app{terminal: true}}, secret, secret},
-	} {
-		if got := c.cluster.shorten(c.state); got != c.want {
-			t.Errorf("%s: got %q, want %q", name, got, c.want)
-		}
 	}
 }

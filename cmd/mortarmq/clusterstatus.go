@@ -4,17 +4,20 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
-// statusPatience is how long cluster status waits for a node unless --timeout is given.
-const statusPatience = 3 * time.Second
+// statusTimeout is how long cluster status waits for a node unless --timeout is given.
+const statusTimeout = 3 * time.Second
 
 // The values of the health column.
 const (
@@ -56,34 +59,7 @@ type nodeRow struct {
 	State    string   `json:"state"`
 }
 
-// nodeReport is what one admin address has answered.
-type nodeReport struct {
-	host   string
-	err    error
-	broker struct {
-		NodeID  int64  `json:"node_id"`
-		Version string `json:"version"`
-		Healthy bool   `json:"healthy"`
-		State   string `json:"state"`
-		Fenced  bool   `json:"writes_fenced"`
-	}
-	leader     leaderRow
-	noMajority bool
-	peers      []peerReport
-}
-
-// peerReport is an element of /nodes.
-type peerReport struct {
-	NodeID    int64  `json:"node_id"`
-	Connected bool   `json:"connected"`
-	LagBytes  *int64 `json:"lag_bytes"`
-}
-
-func (r *nodeReport) leads() bool {
-	return int64(r.leader.LeaderID) == r.broker.NodeID && !r.noMajority
-}
-
-func (a *app) clusterStatus() *cobra.Command {
+func clusterStatus(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show the role, health, version and lag of every node",
@@ -98,104 +74,60 @@ Columns: node, admin, role (leader, follower, standalone or unknown), health (he
 connected or unreachable), version, lag_bytes, state.`,
 		Example: `  mortarmq cluster status --admin node-1,node-2,node-3
   mortarmq cluster status --context prod --json`,
-		Args: names(0),
-		RunE: does(a.showClusterStatus),
+		Args: cli.Names(0),
+		RunE: cli.Action(func(ctx context.Context, _ []string) error { return showClusterStatus(ctx, inv) }),
 	}
 }
 
-func (a *app) showClusterStatus(ctx context.Context, _ []string) error {
-	hosts, err := a.adminHosts()
+func showClusterStatus(ctx context.Context, inv *invocation.Invocation) error {
+	if !inv.Given("timeout") {
+		inv.Timeout = statusTimeout
+	}
+	reports, err := admin.New(inv).Nodes(ctx)
 	if err != nil {
 		return err
 	}
-	web, err := a.adminClient()
-	if err != nil {
-		return err
-	}
-	if !a.global.Changed("timeout") {
-		a.timeout = statusPatience
-	}
-	asking, cancel := a.requestContext(ctx)
-	defer cancel()
-	seen := map[string]bool{}
-	hosts = slices.DeleteFunc(hosts, func(host string) bool {
-		repeated := seen[host]
-		seen[host] = true
-		return repeated
-	})
-	reports := make([]*nodeReport, len(hosts))
-	var wg sync.WaitGroup
-	for i, host := range hosts {
-		wg.Go(func() { reports[i] = askNode(asking, web, host) })
-	}
-	if wg.Wait(); ctx.Err() != nil {
-		return errInterrupted
-	}
-	responded := slices.ContainsFunc(reports, func(r *nodeReport) bool { return r.err == nil })
+	responded := slices.ContainsFunc(reports, func(r *admin.NodeReport) bool { return r.Err == nil })
 	for _, r := range reports {
-		if !responded && errors.As(r.err, new(*failure)) { // such as a refused token
-			return r.err
+		if !responded && exit.HasCode(r.Err) { // such as a refused token
+			return r.Err
 		}
-		if r.err != nil {
-			a.note("%v", r.err)
+		if r.Err != nil {
+			inv.Note("%v", r.Err)
 		}
 	}
-	if slices.ContainsFunc(reports, func(r *nodeReport) bool { return r.broker.Fenced }) {
-		a.note(fencedNote)
+	if slices.ContainsFunc(reports, func(r *admin.NodeReport) bool { return r.Broker.Fenced }) {
+		inv.Note(fencedNote)
 	}
-	if err := printRows(a, nodeRows(reports)); err != nil || responded {
+	if err := invocation.PrintRows(inv, nodeRows(reports)); err != nil || responded {
 		return err
 	}
-	return unreachablef("no node reported its status")
-}
-
-func askNode(ctx context.Context, web *adminClient, host string) *nodeReport {
-	r := &nodeReport{host: host}
-	get := func(path string, v any) error {
-		answer, err := getAdmin(ctx, web, web.scheme+"://"+host+path)
-		if err != nil {
-			return err
-		}
-		r.noMajority = r.noMajority || answer.noMajority
-		if err := json.Unmarshal(answer.body, v); err != nil {
-			return refusedf("%s is not a compatible MortarMQ admin port: %w", host, err)
-		}
-		return nil
-	}
-	if r.err = get("/broker", &r.broker); r.err == nil {
-		r.err = get("/leader", &r.leader)
-	}
-	if r.err == nil {
-		if err := get("/nodes", &r.peers); !errors.Is(err, errNotFound) { // older brokers lack the route
-			r.err = err
-		}
-	}
-	return r
+	return exit.Unreachablef("no node reported its status")
 }
 
 // nodeRows returns one row for each node, ordered by id.
-func nodeRows(reports []*nodeReport) (rows []nodeRow) {
-	var answered []*nodeReport
+func nodeRows(reports []*admin.NodeReport) (rows []nodeRow) {
+	var answered []*admin.NodeReport
 	var silent []string
 	for _, r := range reports {
-		if r.err != nil {
-			silent = append(silent, r.host)
+		if r.Err != nil {
+			silent = append(silent, r.Host)
 			continue
 		}
 		answered = append(answered, r)
-		rows = append(rows, r.row())
+		rows = append(rows, ownRow(r))
 	}
-	// The newest leader knows most, so it comes first.
-	rank := func(r *nodeReport) int64 {
-		if r.leads() {
-			return int64(r.leader.LeaderEpoch)
+	// The newest leader has the most accurate view, so it comes first.
+	rank := func(r *admin.NodeReport) int64 {
+		if r.Leads() {
+			return int64(r.Leader.LeaderEpoch)
 		}
 		return -1
 	}
-	slices.SortStableFunc(answered, func(a, b *nodeReport) int { return cmp.Compare(rank(b), rank(a)) })
+	slices.SortStableFunc(answered, func(a, b *admin.NodeReport) int { return cmp.Compare(rank(b), rank(a)) })
 	for _, r := range answered {
-		for _, p := range r.peers {
-			rows = r.addPeer(rows, p)
+		for _, p := range r.Peers {
+			rows = addPeer(rows, r, p)
 		}
 	}
 	switch hearsay := rows[len(answered):]; {
@@ -203,7 +135,8 @@ func nodeRows(reports []*nodeReport) (rows []nodeRow) {
 		hearsay[0].Admin = silent[0]
 	case len(hearsay) == 0: // otherwise these addresses belong to those rows, in an unknown order
 		for _, host := range silent {
-			rows = append(rows, nodeRow{Admin: host, Role: "unknown", Health: healthUnreachable, State: "no status from this address"})
+			rows = append(rows,
+				nodeRow{Admin: host, Role: "unknown", Health: healthUnreachable, State: "no status from this address"})
 		}
 	}
 	slices.SortStableFunc(rows, func(a, b nodeRow) int { return cmp.Compare(a.Node.order(), b.Node.order()) })
@@ -218,35 +151,37 @@ func (o optional) order() uint64 {
 	return uint64(o.value)
 }
 
-func (r *nodeReport) row() nodeRow {
-	row := nodeRow{Node: optional{r.broker.NodeID, true}, Admin: r.host, Role: "follower", Health: healthBad, Version: r.broker.Version, State: r.broker.State}
-	if r.broker.Healthy {
+func ownRow(r *admin.NodeReport) nodeRow {
+	row := nodeRow{Node: optional{r.Broker.NodeID, true}, Admin: r.Host, Role: "follower", Health: healthBad,
+		Version: r.Broker.Version, State: r.Broker.State}
+	if r.Broker.Healthy {
 		row.Health = healthGood
 	}
 	switch {
-	case r.leader.Nodes == 1:
+	case r.Leader.Nodes == 1:
 		row.Role = "standalone"
-	case r.leads():
+	case r.Leads():
 		row.Role = "leader"
-	case r.leader.LeaderID < 0 || r.noMajority:
+	case r.Leader.LeaderID < 0 || r.NoMajority:
 		row.Role = "unknown"
 	}
 	return row
 }
 
-// addPeer adds what r knows about a node to what the rows do not say yet.
-func (r *nodeReport) addPeer(rows []nodeRow, p peerReport) []nodeRow {
+// addPeer fills the gaps in rows with r's view of a peer.
+func addPeer(rows []nodeRow, r *admin.NodeReport, p admin.PeerReport) []nodeRow {
 	id := optional{p.NodeID, true}
 	i := slices.IndexFunc(rows, func(row nodeRow) bool { return row.Node == id })
 	if i < 0 {
-		i, rows = len(rows), append(rows, nodeRow{Node: id, Role: "unknown", Health: healthUnreachable, State: "no responding node is connected to it"})
+		i, rows = len(rows), append(rows, nodeRow{Node: id, Role: "unknown", Health: healthUnreachable,
+			State: "no responding node is connected to it"})
 	}
 	row := &rows[i]
 	if row.Health == healthUnreachable && p.Connected {
-		row.Health, row.State = healthConnected, "as seen by node "+strconv.FormatInt(r.broker.NodeID, 10)
-		if int64(r.leader.LeaderID) == p.NodeID {
+		row.Health, row.State = healthConnected, "as seen by node "+strconv.FormatInt(r.Broker.NodeID, 10)
+		if int64(r.Leader.LeaderID) == p.NodeID {
 			row.Role = "leader"
-		} else if r.leader.LeaderID >= 0 && !r.noMajority {
+		} else if r.Leader.LeaderID >= 0 && !r.NoMajority {
 			row.Role = "follower"
 		}
 	}

@@ -5,11 +5,13 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // contextRow is a line of context list.
@@ -25,36 +27,27 @@ type contextRow struct {
 	TLSKey    string `json:"tls_key,omitempty" column:"-"`
 }
 
-func (contextRow) whenEmpty() string {
+func (contextRow) WhenEmpty() string {
 	return "no contexts; save one with 'mortarmq context add NAME --server HOST'"
 }
 
-func (a *app) contextCommand() *cobra.Command {
-	return group("context", "Save and select connection settings", a.contextAdd(), a.contextUse(), a.contextList(), a.contextRemove())
-}
-
-func loadContexts() (f *contexts.File, path string, err error) {
-	if path, err = contexts.Path(); err == nil {
-		f, err = contexts.Load(path)
-	}
-	if err != nil {
-		return nil, "", usagef("%w", err)
-	}
-	return f, path, nil
+func contextCommand(inv *invocation.Invocation) *cobra.Command {
+	return cli.Group("context", "Save and select connection settings", contextAdd(inv), contextUse(inv),
+		contextList(inv), contextRemove(inv))
 }
 
 // changeContexts saves what change does to the contexts file, and prints its result.
-func (a *app) changeContexts(change func(*contexts.File) (result string, err error)) error {
+func changeContexts(inv *invocation.Invocation, change func(*contexts.File) (result string, err error)) error {
 	path, err := contexts.Path()
 	if err != nil {
-		return usagef("%w", err)
+		return exit.Usagef("%w", err)
 	}
 	unlock, err := contexts.Lock(path)
 	if err != nil {
 		return fmt.Errorf("saving contexts: %w", err)
 	}
 	defer unlock()
-	f, _, err := loadContexts()
+	f, _, err := invocation.LoadContexts()
 	if err != nil {
 		return err
 	}
@@ -65,25 +58,10 @@ func (a *app) changeContexts(change func(*contexts.File) (result string, err err
 	if err := f.Save(path); err != nil {
 		return fmt.Errorf("saving contexts: %w", err)
 	}
-	return printRow(a, settingRow{result})
+	return invocation.PrintRow(inv, settingRow{result})
 }
 
-func noContext(name string) error {
-	return usagef("there is no context %q: see 'mortarmq context list'", name)
-}
-
-func contextNames(context.Context) (names []string, err error) {
-	f, _, err := loadContexts()
-	if err != nil {
-		return nil, err
-	}
-	for _, c := range f.Contexts {
-		names = append(names, c.Name)
-	}
-	return names, nil
-}
-
-func (a *app) contextAdd() *cobra.Command {
+func contextAdd(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "add NAME --server ADDRESS",
 		Short: "Save connection settings under a name",
@@ -97,20 +75,20 @@ give --admin if the admin port needs a token.
 Columns: result (added or replaced).`,
 		Example: `  mortarmq context add local --server 127.0.0.1 --use
   mortarmq context add prod --server mq1,mq2,mq3 --admin https://mq1,https://mq2,https://mq3 --token-file prod.token --tls`,
-		Args: names(1),
+		Args: cli.Names(1),
 	}
 	use := c.Flags().Bool("use", false, "also make it the current context")
 	replace := c.Flags().Bool("replace", false, "replace a context of the same name")
-	c.RunE = does(func(_ context.Context, args []string) error {
-		added, err := a.contextFromFlags(args[0])
+	c.RunE = cli.Action(func(_ context.Context, args []string) error {
+		added, err := inv.ContextFromFlags(args[0])
 		if err != nil {
 			return err
 		}
-		return a.changeContexts(func(f *contexts.File) (string, error) {
+		return changeContexts(inv, func(f *contexts.File) (string, error) {
 			result := "added"
 			if f.Find(added.Name) != nil {
 				if result = "replaced"; !*replace {
-					return "", usagef("context %q exists: add --replace, or use another name", added.Name)
+					return "", exit.Usagef("context %q exists: add --replace, or use another name", added.Name)
 				}
 			}
 			if f.Put(added); *use {
@@ -122,46 +100,11 @@ Columns: result (added or replaced).`,
 	return c
 }
 
-func (a *app) contextFromFlags(name string) (c contexts.Context, err error) {
-	switch {
-	case a.global.Changed("token"):
-		return c, usagef("a context does not store a token: save it in a file and use --token-file")
-	case !a.global.Changed("server"):
-		return c, usagef("--server is required")
-	}
-	c = contexts.Context{Name: name, Server: a.server, TLS: a.tls.on}
-	if a.global.Changed("admin") {
-		if _, err := a.listedAdminHosts(); err != nil {
-			return c, err
-		}
-		c.Admin = a.admin
-	}
-	for _, file := range []struct {
-		flag string
-		to   *string
-	}{{"token-file", &c.TokenFile}, {"tls-ca", &c.TLSCA}, {"tls-cert", &c.TLSCert}, {"tls-key", &c.TLSKey}} {
-		flag := a.global.Lookup(file.flag)
-		if !flag.Changed {
-			continue
-		}
-		if _, err = os.Stat(flag.Value.String()); err == nil {
-			*file.to, err = filepath.Abs(flag.Value.String())
-		}
-		if err != nil {
-			return c, usagef("--%s: %w", file.flag, err)
-		}
-	}
-	if err := c.Validate(); err != nil {
-		return c, usagef("%w", err)
-	}
-	return c, nil
-}
-
-func (a *app) contextUse() *cobra.Command {
+func contextUse(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "use [NAME]",
 		Short: "Select the context for later commands",
-		Long: `Make a context the current one. --context and ` + envContext + ` select another for one command or shell.
+		Long: `Make a context the current one. --context and ` + invocation.EnvContext + ` select another for one command or shell.
 
 Flags and environment variables override a context's settings. If they name a server that is not in the
 context, none of its settings apply.
@@ -170,23 +113,24 @@ Columns: result (selected or cleared).`,
 		Example: `  mortarmq context use prod
   mortarmq context use --none`,
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: a.completeWith(contextNames),
+		ValidArgsFunction: cli.CompleteArg(invocation.ContextNames),
 	}
 	none := c.Flags().Bool("none", false, "select no context")
-	c.RunE = does(func(_ context.Context, args []string) error {
+	c.RunE = cli.Action(func(_ context.Context, args []string) error {
 		if *none == (len(args) == 1) {
-			return usagef("give either a context's name or --none")
+			return exit.Usagef("give either a context's name or --none")
 		}
-		return a.changeContexts(func(f *contexts.File) (string, error) {
+		return changeContexts(inv, func(f *contexts.File) (string, error) {
 			if f.Current = ""; *none {
 				return "cleared", nil
 			}
 			if f.Current = args[0]; f.Find(f.Current) == nil {
-				return "", noContext(f.Current)
+				return "", invocation.NoContext(f.Current)
 			}
-			for _, name := range []string{envContext, envServer, envAdmin, envToken, envTLSCA} {
+			for _, name := range []string{invocation.EnvContext, invocation.EnvServer, invocation.EnvAdmin,
+				invocation.EnvToken, invocation.EnvTLSCA} {
 				if os.Getenv(name) != "" {
-					a.note("warning: %s is set and overrides the context", name)
+					inv.Note("warning: %s is set and overrides the context", name)
 				}
 			}
 			return "selected", nil
@@ -195,7 +139,7 @@ Columns: result (selected or cleared).`,
 	return c
 }
 
-func (a *app) contextList() *cobra.Command {
+func contextList(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List contexts",
@@ -203,27 +147,28 @@ func (a *app) contextList() *cobra.Command {
 
 Columns: name, current, server, admin, tls, token_file.`,
 		Example: `  mortarmq context list`,
-		Args:    names(0),
-		RunE: does(func(context.Context, []string) error {
-			f, _, err := loadContexts()
+		Args:    cli.Names(0),
+		RunE: cli.Action(func(context.Context, []string) error {
+			f, _, err := invocation.LoadContexts()
 			if err != nil {
 				return err
 			}
-			selected := cmp.Or(a.context.name, f.Current)
+			selected := cmp.Or(inv.ContextName(), f.Current)
 			if selected != "" && f.Find(selected) == nil {
-				a.note("warning: the selected context %q does not exist; choose one with 'mortarmq context use'", selected)
+				inv.Note("warning: the selected context %q does not exist; choose one with 'mortarmq context use'",
+					selected)
 			}
 			var rows []contextRow
 			for _, c := range f.Contexts {
 				rows = append(rows, contextRow{c.Name, c.Name == selected, c.Server, c.Admin,
 					c.TLS || c.TLSCA != "" || c.TLSCert != "", c.TokenFile, c.TLSCA, c.TLSCert, c.TLSKey})
 			}
-			return printRows(a, rows)
+			return invocation.PrintRows(inv, rows)
 		}),
 	}
 }
 
-func (a *app) contextRemove() *cobra.Command {
+func contextRemove(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a context",
@@ -231,12 +176,12 @@ func (a *app) contextRemove() *cobra.Command {
 
 Columns: result (removed).`,
 		Example:           `  mortarmq context remove staging`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeWith(contextNames),
-		RunE: does(func(_ context.Context, args []string) error {
-			return a.changeContexts(func(f *contexts.File) (string, error) {
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(invocation.ContextNames),
+		RunE: cli.Action(func(_ context.Context, args []string) error {
+			return changeContexts(inv, func(f *contexts.File) (string, error) {
 				if f.Find(args[0]) == nil {
-					return "", noContext(args[0])
+					return "", invocation.NoContext(args[0])
 				}
 				f.Remove(args[0])
 				return "removed", nil

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -23,18 +25,18 @@ func TestAdmin_LeaderHintIsNeverDialed(t *testing.T) {
 		w.Header().Set(leaderHeader, "1 "+other)
 		w.WriteHeader(http.StatusMisdirectedRequest)
 	})
-	mortarmq(t, "", "leader", "get", "--admin", follower+","+startAdmin(t)).want(t, exitDone, "0\t12\thealthy\n")
-	mortarmq(t, "", "topics", "describe", "orders", "--admin", follower).says(t, exitUnreachable, "returned 421")
+	mortarmq(t, "", "leader", "get", "--admin", follower+","+startAdmin(t)).want(t, exit.OK, "0\t12\thealthy\n")
+	mortarmq(t, "", "topics", "describe", "orders", "--admin", follower).says(t, exit.Unreachable, "returned 421")
 }
 
 func TestTopicsDescribe_NamesTheGroupThatHoldsRetention(t *testing.T) {
 	const holds = `"retention_holds":[{"group":"old","messages":7,"bytes":2048,"members":0}]`
-	t.Setenv(envAdmin, serveAdmin(t, func(w http.ResponseWriter, _ *http.Request) {
+	t.Setenv(invocation.EnvAdmin, serveAdmin(t, func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `{"topics":[{"name":"t","id":1,"state":"active","partitions":1,"durability":"local",`+holds+`}]}`)
 	}))
 	r := mortarmq(t, "", "topics", "describe", "t")
-	r.want(t, exitDone, "name\tt\nid\t1\nstate\tactive\npartitions\t1\ndurability\tlocal\ncreated_epoch\t0\n")
-	r.says(t, exitDone, `group "old" (0 members) keeps retention from removing 7 messages (2.0 KiB)`)
+	r.want(t, exit.OK, "name\tt\nid\t1\nstate\tactive\npartitions\t1\ndurability\tlocal\ncreated_epoch\t0\n")
+	r.says(t, exit.OK, `group "old" (0 members) keeps retention from removing 7 messages (2.0 KiB)`)
 	if r := mortarmq(t, "", "topics", "describe", "t", "--json"); !strings.Contains(r.stdout, holds) {
 		t.Errorf("JSON output %s", r.stdout)
 	}
@@ -55,7 +57,7 @@ func TestRun_ConnectionLimitIsNamed(t *testing.T) {
 		}
 	}()
 	r := mortarmq(t, "", "pub", "t", "x", "--server", ln.Addr().String())
-	if r.says(t, exitUnreachable, "connection limit reached"); strings.Contains(r.stderr, "is a broker running") {
+	if r.says(t, exit.Unreachable, "connection limit reached"); strings.Contains(r.stderr, "is a broker running") {
 		t.Errorf("misleading advice: %s", r.stderr)
 	}
 }

@@ -14,8 +14,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -23,23 +27,27 @@ import (
 
 // letterRow is a line of dlq list and of redrive's dry run.
 type letterRow struct {
-	Sequence  uint64  `json:"sequence"` // of the letter
-	Topic     string  `json:"topic"`
-	Partition uint16  `json:"partition"`
-	Source    uint64  `json:"source_sequence"`
-	Reason    string  `json:"reason"`
-	Attempts  uint16  `json:"attempts"`
-	Ended     string  `json:"ended"`
-	Key       payload `json:"key"`
-	Bytes     int     `json:"value_bytes"`
-	State     string  `json:"state"`
+	Sequence  uint64      `json:"sequence"` // in the dead-letter topic
+	Topic     string      `json:"topic"`
+	Partition uint16      `json:"partition"`
+	Source    uint64      `json:"source_sequence"`
+	Reason    string      `json:"reason"`
+	Attempts  uint16      `json:"attempts"`
+	Ended     string      `json:"ended"`
+	Key       cli.Payload `json:"key"`
+	Bytes     int         `json:"value_bytes"`
+	State     string      `json:"state"`
 
 	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
 	spread       bool   `column:"-"`
 }
 
-// extraColumn adds the replica group. A line for a plain topic of the broker that was asked has it only on a terminal.
-func (r letterRow) extraColumn(terminal bool) (name, value string) {
+func (letterRow) WhenEmpty() string {
+	return "no matching dead letters; a message becomes one when it is rejected or has used all its attempts"
+}
+
+// ExtraColumn adds the replica group. For a plain topic of the queried broker, it does so only on a terminal.
+func (r letterRow) ExtraColumn(terminal bool) (name, value string) {
 	if r.ReplicaGroup == "" || !terminal && !r.spread {
 		return "", ""
 	}
@@ -49,20 +57,21 @@ func (r letterRow) extraColumn(terminal bool) (name, value string) {
 func rowOfLetter(l *dlq.Letter) letterRow {
 	return letterRow{
 		Sequence: l.Sequence, Topic: string(l.Envelope.Topic), Partition: l.Partition(), Source: l.Envelope.Sequence,
-		Reason: l.Envelope.Reason.String(), Attempts: l.Envelope.Attempts, Ended: msgjson.UnixMilli(l.Envelope.EndedMs), Key: payload{bytes: l.Key}, Bytes: len(l.Value),
+		Reason: l.Envelope.Reason.String(), Attempts: l.Envelope.Attempts, Ended: msgjson.UnixMilli(l.Envelope.EndedMs),
+		Key: cli.Payload{Bytes: l.Key}, Bytes: len(l.Value),
 		State: l.State(), ReplicaGroup: l.ReplicaGroup, spread: l.Spread,
 	}
 }
 
-// letterFilter chooses letters.
+// letterFilter selects dead letters.
 type letterFilter struct {
 	dlq.Filter
 	key, reason, since, until string // as given
 	replicaGroup              string
-	// unique: Sequence must name a single letter, although each replica group numbers its own.
+	// unique requires Sequence to name a single dead letter, although each replica group numbers its own.
 	unique bool
 
-	// ofTopic: a letter of topic has come, whatever else was asked for.
+	// ofTopic records that a dead letter from Topic was seen, whether or not it matched the other conditions.
 	ofTopic bool
 	// unreachable names the replica groups that could not be searched.
 	unreachable []stat.Unreachable
@@ -79,35 +88,36 @@ func (f *letterFilter) flags(fs *pflag.FlagSet) {
 }
 
 func (f *letterFilter) replicaGroupFlag(fs *pflag.FlagSet) {
-	fs.StringVar(&f.replicaGroup, "replica-group", "", "with spread topics: only the dead letters in the replica group of this `name`")
+	fs.StringVar(&f.replicaGroup, "replica-group", "",
+		"with spread topics: only the dead letters in the replica group of this `name`")
 }
 
-// stateFlag is for those who look at letters: a redrive is about open ones only.
-func (f *letterFilter) stateFlag(a *app, c *cobra.Command) {
+// stateFlag adds --state. A redrive has no such flag, because it handles only open dead letters.
+func (f *letterFilter) stateFlag(c *cobra.Command) {
 	c.Flags().StringVar(&f.State, "state", "", "only this state: open or redriven")
-	a.keywords(c, "state", dlq.StateOpen, dlq.StateRedriven)
+	cli.Keywords(c, "state", dlq.StateOpen, dlq.StateRedriven)
 }
 
-// parse checks the flags; fs says whether a key was given, for it may be empty.
-func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
+// parse checks the flags. fs tells an empty key from none.
+func (f *letterFilter) parse(inv *invocation.Invocation, fs *pflag.FlagSet) error {
 	if fs.Changed("sequence") && f.Sequence == 0 {
-		return usagef("--sequence is 0: sequences start at 1")
+		return exit.Usagef("--sequence is 0: sequences start at 1")
 	}
 	if fs.Changed("key") {
 		f.Key = &f.key
 	}
 	for _, name := range []string{"reason", "since", "until", "replica-group"} {
-		if fs.Changed(name) && fs.Lookup(name).Value.String() == "" { // a variable that isn't set would choose everything
-			return usagef("--%s is empty: omit it to select all messages", name)
+		if fs.Changed(name) && fs.Lookup(name).Value.String() == "" { // an unset variable would select everything
+			return exit.Usagef("--%s is empty: omit it to select all messages", name)
 		}
 	}
 	if f.State != "" && f.State != dlq.StateOpen && f.State != dlq.StateRedriven {
-		return usagef("--state is %q: use %s or %s", f.State, dlq.StateOpen, dlq.StateRedriven)
+		return exit.Usagef("--state is %q: use %s or %s", f.State, dlq.StateOpen, dlq.StateRedriven)
 	}
 	var err error
 	if f.reason != "" {
 		if f.Reason, err = deadletter.ParseReason(strings.ToLower(f.reason)); err != nil {
-			return usagef("--%w", err)
+			return exit.Usagef("--%w", err)
 		}
 	}
 	for _, p := range []struct {
@@ -117,7 +127,7 @@ func (f *letterFilter) parse(a *app, fs *pflag.FlagSet) error {
 		if p.text == "" {
 			continue
 		}
-		if *p.t, err = a.parseTime(p.flag, p.text); err != nil {
+		if *p.t, err = inv.ParseTime(p.flag, p.text); err != nil {
 			return err
 		}
 	}
@@ -131,24 +141,25 @@ func (f *letterFilter) match(l *dlq.Letter) bool {
 
 func (f *letterFilter) matchRedrive(l *dlq.Letter) bool { return f.match(l) && f.MatchRedrive(l) }
 
-// checkTopic is an error if none of a group's letters is of the topic that was asked for, because that does not exist. Letters of one that
-// was deleted are as good as others.
-func (a *app) checkTopic(ctx context.Context, f *letterFilter, group string) error {
+// checkTopic fails if the selected topic has no dead letters and does not exist. Dead letters of a deleted topic can
+// still be selected.
+func checkTopic(ctx context.Context, inv *invocation.Invocation, f *letterFilter, group string) error {
 	if f.Topic == "" || f.ofTopic || len(f.unreachable) > 0 {
 		return nil
 	}
-	_, err := a.askLeader(ctx, about(f.Topic, group))
-	if errors.Is(err, errNotFound) {
-		return noTopic(f.Topic)
+	_, err := admin.New(inv).LocalStats(ctx, f.Topic, group)
+	if errors.Is(err, admin.ErrNotFound) {
+		return invocation.NoTopic(f.Topic)
 	}
 	return err
 }
 
-func (a *app) dlqCommand() *cobra.Command {
-	return group("dlq", "Inspect, redrive and export dead letters", a.dlqList(), a.dlqShow(), a.dlqRedrive(), a.dlqExport())
+func dlqCommand(inv *invocation.Invocation) *cobra.Command {
+	return cli.Group("dlq", "Inspect, redrive and export dead letters", dlqList(inv), dlqShow(inv),
+		dlqRedrive(inv), dlqExport(inv))
 }
 
-func (a *app) dlqList() *cobra.Command {
+func dlqList(inv *invocation.Invocation) *cobra.Command {
 	var f letterFilter
 	c := &cobra.Command{
 		Use:   "list GROUP",
@@ -163,34 +174,34 @@ replica group is named on standard error, and the exit code is 3 unless it holds
 		Example: `  mortarmq dlq list billing --since 2h
   mortarmq dlq list billing --state open
   mortarmq dlq list billing --topic orders --reason rejected --json`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f.flags(c.Flags())
-	f.stateFlag(a, c)
-	c.RunE = does(func(ctx context.Context, args []string) error {
-		if err := f.parse(a, c.Flags()); err != nil {
+	f.stateFlag(c)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		if err := f.parse(inv, c.Flags()); err != nil {
 			return err
 		}
-		out := newRowWriter[letterRow](a)
-		err := a.eachLetter(ctx, args[0], &f, 1, func(_ *client.Client, l *dlq.Letter) error {
+		out := invocation.NewRowWriter[letterRow](inv)
+		err := eachLetter(ctx, inv, args[0], &f, 1, func(_ *client.Client, l *dlq.Letter) error {
 			if !f.match(l) {
 				return nil
 			}
-			return out.row(rowOfLetter(l))
+			return out.Row(rowOfLetter(l))
 		})
 		if err == nil {
-			err = a.checkTopic(ctx, &f, args[0])
+			err = checkTopic(ctx, inv, &f, args[0])
 		}
 		if err != nil {
-			return cmp.Or(out.flush(), err)
+			return cmp.Or(out.Flush(), err)
 		}
-		return f.finish(out.end())
+		return f.finish(out.End())
 	})
 	return c
 }
 
-func (a *app) dlqExport() *cobra.Command {
+func dlqExport(inv *invocation.Invocation) *cobra.Command {
 	var f letterFilter
 	c := &cobra.Command{
 		Use:   "export GROUP",
@@ -199,30 +210,30 @@ func (a *app) dlqExport() *cobra.Command {
 Bytes that are not UTF-8 appear as key_base64 or value_base64. 'pub --format json' reads this format.`,
 		Example: `  mortarmq dlq export billing > letters.jsonl
   mortarmq dlq export billing --key customer-7 | jq -r .value`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f.flags(c.Flags())
-	f.stateFlag(a, c)
-	c.RunE = does(func(ctx context.Context, args []string) error {
-		if err := f.parse(a, c.Flags()); err != nil {
+	f.stateFlag(c)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		if err := f.parse(inv, c.Flags()); err != nil {
 			return err
 		}
-		err := a.eachLetter(ctx, args[0], &f, 1, func(_ *client.Client, l *dlq.Letter) error {
+		err := eachLetter(ctx, inv, args[0], &f, 1, func(_ *client.Client, l *dlq.Letter) error {
 			if !f.match(l) {
 				return nil
 			}
-			return a.printJSON(l.JSON())
+			return inv.PrintJSON(l.JSON())
 		})
 		if err != nil {
 			return err
 		}
-		return f.finish(a.checkTopic(ctx, &f, args[0]))
+		return f.finish(checkTopic(ctx, inv, &f, args[0]))
 	})
 	return c
 }
 
-func (a *app) dlqShow() *cobra.Command {
+func dlqShow(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show GROUP SEQUENCE",
 		Short: "Show one dead letter",
@@ -231,63 +242,86 @@ func (a *app) dlqShow() *cobra.Command {
 Columns: name, value.`,
 		Example: `  mortarmq dlq show billing 17
   mortarmq dlq show billing 17 --json`,
-		Args:              names(2),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(2),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f := letterFilter{unique: true}
 	f.replicaGroupFlag(c.Flags())
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		seq, err := strconv.ParseUint(args[1], 10, 63)
 		if err != nil || seq == 0 {
-			return usagef("the sequence is %q: use a whole number of at least 1", args[1])
+			return exit.Usagef("the sequence is %q: use a whole number of at least 1", args[1])
 		}
 		found := false
 		f.Sequence = seq
-		err = a.eachLetter(ctx, args[0], &f, seq, func(_ *client.Client, l *dlq.Letter) error {
+		err = eachLetter(ctx, inv, args[0], &f, seq, func(_ *client.Client, l *dlq.Letter) error {
 			if l.Sequence != seq {
 				return dlq.Stop
 			}
 			found = true
-			if err := a.show(l); err != nil {
+			if err := showLetter(inv, l); err != nil {
 				return err
 			}
 			return dlq.Stop
 		})
 		if err = f.finish(err); err == nil && !found {
-			err = refusedf("group %q has no dead letter with sequence %d: see 'mortarmq dlq list %s'", args[0], seq, args[0])
+			err = exit.Refusedf("group %q has no dead letter with sequence %d: see 'mortarmq dlq list %s'",
+				args[0], seq, args[0])
 		}
 		return err
 	})
 	return c
 }
 
-func (a *app) show(l *dlq.Letter) error {
-	if a.json {
-		return a.printJSON(l.JSON())
+func showLetter(inv *invocation.Invocation, l *dlq.Letter) error {
+	if inv.JSON {
+		return inv.PrintJSON(l.JSON())
 	}
 	var b bytes.Buffer
 	for _, line := range [][2]any{
-		{"sequence", l.Sequence}, {"topic", string(l.Envelope.Topic)}, {"topic_id", l.Envelope.TopicID}, {"partition", l.Partition()},
-		{"source_sequence", l.Envelope.Sequence}, {"reason", l.Envelope.Reason}, {"attempts", l.Envelope.Attempts},
+		{"sequence", l.Sequence}, {"topic", string(l.Envelope.Topic)}, {"topic_id", l.Envelope.TopicID},
+		{"partition", l.Partition()}, {"source_sequence", l.Envelope.Sequence},
+		{"reason", l.Envelope.Reason}, {"attempts", l.Envelope.Attempts},
 		{"published", msgjson.UnixMilli(l.Envelope.PublishedMs)}, {"ended", msgjson.UnixMilli(l.Envelope.EndedMs)},
 		{"producer_id", l.Envelope.ProducerID}, {"producer_seq", l.Envelope.ProducerSeq}, {"state", l.State()},
-		{"key", payload{bytes: l.Key}}, {"value", payload{bytes: l.Value}},
+		{"key", cli.Payload{Bytes: l.Key}}, {"value", cli.Payload{Bytes: l.Value}},
 	} {
 		fmt.Fprintf(&b, "%v\t%v\n", line[0], line[1])
 	}
 	if l.Spread {
 		fmt.Fprintf(&b, "replica_group\t%s\n", l.ReplicaGroup)
 	}
-	for _, f := range propertyFields(l.Properties) {
-		fmt.Fprintf(&b, "%s\t%v\n", f.name, f.value)
+	writeProperties(&b, l.Properties)
+	return inv.WritePairs(b.Bytes())
+}
+
+// writeProperties writes a line with a name and a value for each property that a message has.
+func writeProperties(b *bytes.Buffer, p client.Properties) {
+	for _, h := range p.Headers {
+		if h.Value == nil {
+			fmt.Fprintf(b, "header\t%q=null\n", h.Name)
+		} else {
+			fmt.Fprintf(b, "header\t%q=%q\n", h.Name, h.Value)
+		}
 	}
-	return a.writePairs(b.Bytes())
+	if p.Tag != "" {
+		fmt.Fprintf(b, "tag\t%q\n", p.Tag)
+	}
+	if p.ID != "" {
+		fmt.Fprintf(b, "id\t%q\n", p.ID)
+	}
+	if !p.Time.IsZero() {
+		fmt.Fprintf(b, "produced_at\t%s\n", msgjson.Time(p.Time))
+	}
+	if p.NullValue {
+		b.WriteString("null_value\ttrue\n")
+	}
 }
 
 // deadLetterTopic is the name of a group's dead-letter topic.
 func deadLetterTopic(group string) (string, error) {
 	if err := protocol.ValidateGroup([]byte(group)); err != nil {
-		return "", usagef("%w", err)
+		return "", exit.Usagef("%w", err)
 	}
 	return protocol.DLQPrefix + group, nil
 }

@@ -5,24 +5,27 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 func TestLetterError_ExitCodes(t *testing.T) {
-	a := &app{timeout: defaultTimeout}
+	inv := &invocation.Invocation{Timeout: 10 * time.Second}
 	unconfirmed := fmt.Errorf("%w: connection lost", dlq.ErrUnconfirmed)
 	for _, c := range []struct {
 		err  error
 		want int
 	}{
-		{context.Canceled, exitLocal},
-		{errors.Join(context.Canceled, unconfirmed), exitLocal},
-		{unconfirmed, exitUnreachable},
-		{dlq.ErrSilence, exitUnreachable},
-		{dlq.Refusal("the source topic was deleted"), exitRefused},
+		{context.Canceled, exit.Local},
+		{errors.Join(context.Canceled, unconfirmed), exit.Local},
+		{unconfirmed, exit.Unreachable},
+		{dlq.ErrSilence, exit.Unreachable},
+		{dlq.Refusal("the source topic was deleted"), exit.Refused},
 	} {
-		if f := (*failure)(nil); !errors.As(a.letterError(c.err), &f) || f.code != c.want {
+		if f := (*exit.Error)(nil); !errors.As(letterError(inv, c.err), &f) || f.Code != c.want {
 			t.Errorf("%v: got %+v, want exit code %d", c.err, f, c.want)
 		}
 	}

@@ -9,17 +9,21 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // redriveRow is the result of dlq redrive.
 type redriveRow struct {
 	Redriven uint64 `json:"redriven"`
 	Left     uint64 `json:"left"`   // did not match, or were beyond the limit
-	Failed   uint64 `json:"failed"` // could not be put back
+	Failed   uint64 `json:"failed"` // could not be redriven
 }
 
-func (a *app) dlqRedrive() *cobra.Command {
+func dlqRedrive(inv *invocation.Invocation) *cobra.Command {
 	f := letterFilter{unique: true}
 	var dryRun bool
 	var limit uint64
@@ -41,44 +45,44 @@ Columns: redriven, left (filtered out or over the limit), failed (for example, t
 or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`,
 		Example: `  mortarmq dlq redrive billing --dry-run
   mortarmq dlq redrive billing --reason expired --since 24h --limit 100`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f.flags(c.Flags())
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "list what would be redriven without changing anything")
 	c.Flags().Uint64Var(&limit, "limit", 0, "redrive at most this many messages (default: all)")
-	c.RunE = does(func(ctx context.Context, args []string) error {
-		if err := f.parse(a, c.Flags()); err != nil {
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		if err := f.parse(inv, c.Flags()); err != nil {
 			return err
 		}
 		if f.Sequence != 0 {
 			limit = 1
 		}
 		if dryRun {
-			return a.listRedrive(ctx, args[0], &f, limit)
+			return listRedrive(ctx, inv, args[0], &f, limit)
 		}
-		var patience time.Duration
+		var publishTimeout time.Duration
 		if c.Flags().Changed("timeout") {
-			patience = a.timeout
+			publishTimeout = inv.Timeout
 		}
-		return a.redrive(ctx, args[0], &f, limit, patience)
+		return redrive(ctx, inv, args[0], &f, limit, publishTimeout)
 	})
 	return c
 }
 
-// listRedrive lists what a redrive would put back.
-func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, limit uint64) error {
+// listRedrive lists what a redrive would republish.
+func listRedrive(ctx context.Context, inv *invocation.Invocation, group string, f *letterFilter, limit uint64) error {
 	var origins dlq.Origins
-	out, listed, stuck := newRowWriter[letterRow](a), uint64(0), 0
-	var why error // of the first one that can't be put back
-	err := a.eachLetter(ctx, group, f, 1, func(c *client.Client, l *dlq.Letter) error {
+	out, listed, stuck := invocation.NewRowWriter[letterRow](inv), uint64(0), 0
+	var why error // of the first dead letter that cannot be redriven
+	err := eachLetter(ctx, inv, group, f, 1, func(c *client.Client, l *dlq.Letter) error {
 		if c != origins.Client {
 			origins = dlq.Origins{Client: c}
 		}
 		if l.Redriven || !f.matchRedrive(l) {
 			return nil
 		}
-		ctx, cancel := a.requestContext(ctx)
+		ctx, cancel := inv.RequestContext(ctx)
 		defer cancel()
 		switch err := origins.Check(ctx, l); {
 		case errors.As(err, new(dlq.Refusal)):
@@ -87,9 +91,9 @@ func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, li
 			}
 			return nil
 		case err != nil:
-			return a.brokerError(err)
+			return inv.BrokerError(err)
 		}
-		if err := out.row(rowOfLetter(l)); err != nil {
+		if err := out.Row(rowOfLetter(l)); err != nil {
 			return err
 		}
 		if listed++; listed == limit {
@@ -98,68 +102,71 @@ func (a *app) listRedrive(ctx context.Context, group string, f *letterFilter, li
 		return nil
 	})
 	if err == nil {
-		err = a.checkTopic(ctx, f, group)
+		err = checkTopic(ctx, inv, f, group)
 	}
-	if err = cmp.Or(out.flush(), err); err != nil {
+	if err = cmp.Or(out.Flush(), err); err != nil {
 		return err
 	}
 	if stuck > 0 {
-		a.note("%d more cannot be redriven; first error: %v", stuck, why)
+		inv.Note("%d more cannot be redriven; first error: %v", stuck, why)
 	}
-	return f.finish(out.end())
+	return f.finish(out.End())
 }
 
-func (a *app) redrive(ctx context.Context, group string, f *letterFilter, limit uint64, patience time.Duration) error {
+func redrive(ctx context.Context, inv *invocation.Invocation, group string, f *letterFilter, limit uint64,
+	publishTimeout time.Duration) error {
 	topic, err := deadLetterTopic(group)
 	if err != nil {
 		return err
 	}
 	r := dlq.Redrive{
-		Topic: topic, Match: f.matchRedrive, Limit: limit, Timeout: a.timeout, PublishTimeout: patience,
+		Topic: topic, Match: f.matchRedrive, Limit: limit, Timeout: inv.Timeout, PublishTimeout: publishTimeout,
 		Backlog: func(ctx context.Context) (last, open uint64, err error) {
-			if last, open, err = a.openLetters(ctx, group, topic); err == nil && f.replicaGroup != "" {
+			if last, open, err = openLetters(ctx, inv, group, topic); err == nil && f.replicaGroup != "" {
 				err = errNoReplicaGroups
 			}
 			return last, open, err
 		},
 	}
-	result, err := r.Run(ctx, a.dial)
+	result, err := r.Run(ctx, inv.Dial)
 	if s := (*spreadLetters)(nil); errors.As(err, &s) {
-		result, err = a.redriveSpread(ctx, s.cluster, group, f, &r)
+		result, err = redriveSpread(ctx, inv, s.cluster, group, f, &r)
 	}
 	if err != nil {
-		return a.letterError(err)
+		return letterError(inv, err)
 	}
-	if err := a.checkTopic(ctx, f, group); err != nil {
+	if err := checkTopic(ctx, inv, f, group); err != nil {
 		return err
 	}
-	if err := printRow(a, redriveRow{result.Redriven, result.Left, result.Failed}); err != nil {
+	if err := invocation.PrintRow(inv, redriveRow{result.Redriven, result.Left, result.Failed}); err != nil {
 		return err
 	}
-	if missing := incomplete(f.unreachable); missing != nil && result.Failed > 0 {
-		a.note("%v", missing)
+	if missing := admin.Incomplete(f.unreachable); missing != nil && result.Failed > 0 {
+		inv.Note("%v", missing)
 	}
 	if result.Unknown > 0 {
-		return unreachablef("%d of the failed messages timed out and may have been republished; a rerun could duplicate them, "+
-			"so check their topics first and consider a longer --timeout: %w", result.Unknown, result.FirstFailure)
+		return exit.Unreachablef("%d of the failed messages timed out and may have been republished; "+
+			"a rerun could duplicate them, so check their topics first and consider a longer --timeout: %w",
+			result.Unknown, result.FirstFailure)
 	}
 	if result.Failed > 0 {
-		return refusedf("%d dead letters could not be redriven and are kept; first error: %w", result.Failed, result.FirstFailure)
+		return exit.Refusedf("%d dead letters could not be redriven and are kept; first error: %w",
+			result.Failed, result.FirstFailure)
 	}
 	return f.finish(nil)
 }
 
-// openLetters returns the last sequence of a dead-letter topic and how many letters up to it were not put back.
-func (a *app) openLetters(ctx context.Context, group, topic string) (last, open uint64, err error) {
-	first, last, err := a.letters(ctx, group, topic)
+// openLetters returns a dead-letter topic's last sequence and how many dead letters up to it are not redriven.
+func openLetters(ctx context.Context, inv *invocation.Invocation, group, topic string) (last, open uint64, err error) {
+	first, last, err := letterRange(ctx, inv, group, topic)
 	if err != nil || last == 0 {
 		return 0, 0, err
 	}
-	s, err := a.stats(ctx, topic, dlq.RedriveGroup)
+	s, err := admin.New(inv).Stats(ctx, topic, dlq.RedriveGroup)
 	if err != nil {
 		return 0, 0, err
 	}
-	if g, ok := s.group(topic, dlq.RedriveGroup); ok {
+	if g, ok := s.Group(topic, dlq.RedriveGroup); ok {
 		return last, min(last-first+1, g.InFlight+g.Waiting), nil
 	}
 	return last, last - first + 1, nil

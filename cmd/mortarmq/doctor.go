@@ -9,12 +9,13 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // packagedDataDir is the data directory of an installed broker.
 const packagedDataDir = "/var/lib/mortarmq"
 
-func (a *app) doctorCommand() *cobra.Command {
+func doctorCommand(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor [DIR]",
 		Short: "Check that this host is ready for a broker (Linux only)",
@@ -32,18 +33,18 @@ Columns: check, status (ok, warning or failed), detail, remedy.`,
   mortarmq doctor /mnt/nvme/mortarmq --json`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),
-		RunE: does(func(ctx context.Context, args []string) error {
+		RunE: cli.Action(func(ctx context.Context, args []string) error {
 			dir := "."
 			if len(args) == 1 {
 				dir = args[0]
 			} else if _, err := os.Stat(packagedDataDir); err == nil {
 				dir = packagedDataDir
 			}
-			findings, err := a.examine(ctx, dir)
+			findings, err := examine(ctx, inv, dir)
 			if err != nil {
 				return err
 			}
-			if err := a.printFindings(findings); err != nil {
+			if err := printFindings(inv, findings); err != nil {
 				return err
 			}
 			for _, f := range findings {
@@ -57,9 +58,9 @@ Columns: check, status (ok, warning or failed), detail, remedy.`,
 }
 
 // printFindings puts the remedies below the table on a terminal, because they are too long for a column.
-func (a *app) printFindings(findings []doctor.Finding) error {
-	if !a.tabular() {
-		return printRows(a, findings)
+func printFindings(inv *invocation.Invocation, findings []doctor.Finding) error {
+	if !inv.Tabular() {
+		return invocation.PrintRows(inv, findings)
 	}
 	t := cli.NewTable("CHECK", "STATUS", "DETAIL")
 	var remedies []byte
@@ -68,5 +69,5 @@ func (a *app) printFindings(findings []doctor.Finding) error {
 			remedies = fmt.Appendf(remedies, "\n%s: %s\n", f.Check, f.Remedy)
 		}
 	}
-	return a.write(append(t.Render(), remedies...))
+	return inv.Write(append(t.Render(), remedies...))
 }

@@ -4,19 +4,21 @@ import (
 	"context"
 	"os"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/doctor"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
-func (a *app) examine(ctx context.Context, dir string) ([]doctor.Finding, error) {
+func examine(ctx context.Context, inv *invocation.Invocation, dir string) ([]doctor.Finding, error) {
 	if info, err := os.Stat(dir); err != nil {
-		return nil, usagef("%w: name the data directory, or the directory that will hold it", err)
+		return nil, exit.Usagef("%w: name the data directory, or the directory that will hold it", err)
 	} else if !info.IsDir() {
-		return nil, usagef("%q is not a directory", dir)
+		return nil, exit.Usagef("%q is not a directory", dir)
 	}
-	a.hint("checking this host and the directory %q", dir)
+	inv.Hint("checking this host and the directory %q", dir)
 	findings := doctor.Run(ctx, dir)
 	if ctx.Err() != nil {
-		return nil, errInterrupted
+		return nil, invocation.ErrInterrupted
 	}
 	return findings, nil
 }

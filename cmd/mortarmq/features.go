@@ -7,10 +7,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-func (a *app) clusterFeatures() *cobra.Command {
+func clusterFeatures(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "features",
 		Short: "Show the feature level and the features that it enables",
@@ -22,42 +26,44 @@ until you run "mortarmq cluster finalize".
 Columns: name, level, state (enabled or disabled), summary. The current level and any node that blocks finalizing
 are reported on standard error. --json includes both.`,
 		Example: "  mortarmq cluster features\n  mortarmq cluster features --json",
-		Args:    names(0),
-		RunE: does(func(ctx context.Context, _ []string) error {
+		Args:    cli.Names(0),
+		RunE: cli.Action(func(ctx context.Context, _ []string) error {
 			var status feature.Status
-			_, err := a.fetchNewest(ctx, "/features", nil, &status)
-			if errors.Is(err, errNotFound) {
-				return refusedf("the broker predates feature levels, so its data is at level %d; upgrade every node to use newer features", feature.Base)
+			_, err := admin.New(inv).FetchNewest(ctx, "/features", nil, &status)
+			if errors.Is(err, admin.ErrNotFound) {
+				return exit.Refusedf("the broker predates feature levels, so its data is at level %d; "+
+					"upgrade every node to use newer features", feature.Base)
 			}
 			if err != nil {
 				return err
 			}
-			if a.json {
-				return a.printJSON(status)
+			if inv.JSON {
+				return inv.PrintJSON(status)
 			}
-			a.noteLevel(&status)
-			return printRows(a, status.Features)
+			noteLevel(inv, &status)
+			return invocation.PrintRows(inv, status.Features)
 		}),
 	}
 }
 
-func (a *app) noteLevel(s *feature.Status) {
+func noteLevel(inv *invocation.Invocation, s *feature.Status) {
 	if s.Level >= s.Supported {
-		a.note("feature level %d, the newest that this broker supports", s.Level)
+		inv.Note("feature level %d, the newest that this broker supports", s.Level)
 		return
 	}
-	a.note(`feature level %d; when every node is upgraded, "mortarmq cluster finalize" raises it to %d`, s.Level, s.Supported)
+	inv.Note(`feature level %d; when every node is upgraded, "mortarmq cluster finalize" raises it to %d`,
+		s.Level, s.Supported)
 	for _, n := range s.Nodes {
 		switch {
 		case !n.Reachable:
-			a.note("node %d is unreachable", n.NodeID)
+			inv.Note("node %d is unreachable", n.NodeID)
 		case feature.Level(n.Supported) < s.Supported:
-			a.note("node %d supports only level %d", n.NodeID, n.Supported)
+			inv.Note("node %d supports only level %d", n.NodeID, n.Supported)
 		}
 	}
 }
 
-func (a *app) clusterFinalize() *cobra.Command {
+func clusterFinalize(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "finalize",
 		Short: "Enable the newest feature level after an upgrade (ends rollback)",
@@ -68,21 +74,21 @@ Stored messages are not rewritten, and clients stay connected. Running it again 
 
 Columns: feature_level.`,
 		Example: "  mortarmq cluster finalize",
-		Args:    names(0),
-		RunE: does(func(ctx context.Context, _ []string) error {
+		Args:    cli.Names(0),
+		RunE: cli.Action(func(ctx context.Context, _ []string) error {
 			var row struct {
 				Level uint16 `json:"feature_level"`
 			}
-			err := a.request(ctx, func(ctx context.Context, c *client.Client) (err error) {
+			err := inv.Request(ctx, func(ctx context.Context, c *client.Client) (err error) {
 				if row.Level, err = c.Finalize(ctx); err != nil {
-					return a.brokerError(err)
+					return inv.BrokerError(err)
 				}
 				return nil
 			})
 			if err != nil {
 				return err
 			}
-			return printRow(a, row)
+			return invocation.PrintRow(inv, row)
 		}),
 	}
 }

@@ -5,6 +5,10 @@ import (
 	"errors"
 
 	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // groupRow is a line of groups list.
@@ -15,12 +19,16 @@ type groupRow struct {
 	State string `json:"state"`
 }
 
+func (groupRow) WhenEmpty() string {
+	return "no consumer groups; 'mortarmq sub TOPIC --group NAME' creates one"
+}
+
 // leaderRow is the result of leader get.
 type leaderRow struct {
 	LeaderID    int    `json:"leader_id"`
 	LeaderEpoch uint32 `json:"leader_epoch"`
 	QuorumState string `json:"quorum_state"`
-	// Nodes is how many the cluster has, 1 for a single node; 0 where the broker doesn't say.
+	// Nodes is the cluster's size: 1 for a standalone broker, 0 if the broker does not report it.
 	Nodes int `json:"nodes,omitempty" column:"-"`
 }
 
@@ -30,7 +38,7 @@ type brokerRow struct {
 	UptimeS     int64  `json:"uptime_s"`
 	Connections int64  `json:"connections"`
 	Version     string `json:"version"`
-	// How the broker reaches the disk, "io_uring" or "pread", and why not io_uring.
+	// IOBackend is "io_uring" or "pread". IOReason says why io_uring is not in use.
 	IOBackend string `json:"io_backend" column:"-"`
 	IOReason  string `json:"io_reason,omitempty" column:"-"`
 
@@ -38,9 +46,10 @@ type brokerRow struct {
 }
 
 // fencedNote is the status commands' warning about a broker that is healthy but takes no writes.
-const fencedNote = "writes are fenced by a final backup: use the broker that was restored from it, or run 'mortarmq backup unfence'"
+const fencedNote = "writes are fenced by a final backup: use the broker that was restored from it, " +
+	"or run 'mortarmq backup unfence'"
 
-func (a *app) groupsCommand() *cobra.Command {
+func groupsCommand(inv *invocation.Invocation) *cobra.Command {
 	var topic string
 	list := &cobra.Command{
 		Use:   "list",
@@ -55,22 +64,25 @@ Columns: group, topic, lag, state.`,
 		Args: cobra.NoArgs,
 	}
 	list.Flags().StringVar(&topic, "topic", "", "list only the groups of this topic")
-	a.completeFlag(list, "topic", a.topicNames)
-	list.RunE = does(func(ctx context.Context, _ []string) error {
-		list, err := a.listGroups(ctx, topic)
+	cli.CompleteFlag(list, "topic", admin.New(inv).TopicNames)
+	list.RunE = cli.Action(func(ctx context.Context, _ []string) error {
+		list, err := admin.New(inv).Groups(ctx, topic)
 		switch {
-		case errors.Is(err, errNotFound):
-			return noTopic(topic)
+		case errors.Is(err, admin.ErrNotFound):
+			return invocation.NoTopic(topic)
 		case err != nil:
 			return err
 		}
-		return list.print(a)
+		return admin.PrintListing(inv, list, func(g *admin.Group) groupRow {
+			return groupRow{g.Group, g.Topic, g.Lag, g.State}
+		})
 	})
-	return group("groups", "Manage consumer groups", list, a.groupsDescribe(),
-		a.groupsCreate(), a.groupsUpdate(), a.groupsSet(), a.groupsPause(), a.groupsResume(), a.groupsReset(), a.groupsDelete())
+	return cli.Group("groups", "Manage consumer groups", list, groupsDescribe(inv),
+		groupsCreate(inv), groupsUpdate(inv), groupsSet(inv), groupsPause(inv), groupsResume(inv), groupsReset(inv),
+		groupsDelete(inv))
 }
 
-func (a *app) leaderCommand() *cobra.Command {
+func leaderCommand(inv *invocation.Invocation) *cobra.Command {
 	get := &cobra.Command{
 		Use:   "get",
 		Short: "Show the current leader",
@@ -81,20 +93,20 @@ Columns: leader_id (-1 if no leader is known), leader_epoch, quorum_state.`,
   mortarmq leader get --admin node-1,node-2,node-3`,
 		Args: cobra.NoArgs,
 	}
-	get.RunE = does(func(ctx context.Context, _ []string) error {
+	get.RunE = cli.Action(func(ctx context.Context, _ []string) error {
 		var row leaderRow
-		if _, err := a.fetchNewest(ctx, "/leader", nil, &row); err != nil {
+		if _, err := admin.New(inv).FetchNewest(ctx, "/leader", nil, &row); err != nil {
 			return err
 		}
-		if row.Nodes == 1 && !a.json {
-			a.note("this is a standalone broker, not a cluster")
+		if row.Nodes == 1 && !inv.JSON {
+			inv.Note("this is a standalone broker, not a cluster")
 		}
-		return printRow(a, row)
+		return invocation.PrintRow(inv, row)
 	})
-	return group("leader", "Show or transfer the cluster's leadership", get, a.leaderTransfer())
+	return cli.Group("leader", "Show or transfer the cluster's leadership", get, leaderTransfer(inv))
 }
 
-func (a *app) brokerCommand() *cobra.Command {
+func brokerCommand(inv *invocation.Invocation) *cobra.Command {
 	status := &cobra.Command{
 		Use:   "status",
 		Short: "Show a broker's uptime, connections and version",
@@ -106,15 +118,15 @@ Columns: node_id, uptime_s, connections, version.`,
   mortarmq broker status --json`,
 		Args: cobra.NoArgs,
 	}
-	status.RunE = does(func(ctx context.Context, _ []string) error {
+	status.RunE = cli.Action(func(ctx context.Context, _ []string) error {
 		var row brokerRow
-		if err := a.fetch(ctx, "/broker", nil, &row); err != nil {
+		if err := admin.New(inv).Fetch(ctx, "/broker", nil, &row); err != nil {
 			return err
 		}
 		if row.WritesFenced {
-			a.note(fencedNote)
+			inv.Note(fencedNote)
 		}
-		return printRow(a, row)
+		return invocation.PrintRow(inv, row)
 	})
-	return group("broker", "Inspect a broker", status)
+	return cli.Group("broker", "Inspect a broker", status)
 }

@@ -14,6 +14,11 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // memberRow is a line of groups describe.
@@ -25,18 +30,22 @@ type memberRow struct {
 	ReplicaGroup    string `json:"replica_group,omitempty" column:"-"`
 }
 
+func (memberRow) WhenEmpty() string {
+	return "the group has no members; 'mortarmq sub TOPIC --group NAME' joins it"
+}
+
 // groupPartition is a line of groups describe --partitions.
 type groupPartition struct {
 	Partition int    `json:"partition"`
-	AckFloor  uint64 `json:"ack_floor"` // everything up to it is done
+	AckFloor  uint64 `json:"ack_floor"` // all messages up to it are finished
 	LastSeq   uint64 `json:"last_seq"`
 	Lag       uint64 `json:"lag"`
-	Member    uint64 `json:"member"` // 0 where nobody owns it
+	Member    uint64 `json:"member"` // 0 if unassigned
 
 	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
 }
 
-func (a *app) groupsDescribe() *cobra.Command {
+func groupsDescribe(inv *invocation.Invocation) *cobra.Command {
 	var topic string
 	var partitions, settings, kafka bool
 	c := &cobra.Command{
@@ -59,36 +68,38 @@ group is left out and named on standard error, and the exit code is 3.`,
 		Example: `  mortarmq groups describe billing
   mortarmq groups describe billing --partitions --json
   mortarmq groups describe billing --topic orders --settings`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads; required if several topics have a group of this name")
+	c.Flags().StringVar(&topic, "topic", "",
+		"topic that the group reads; required if several topics have a group of this name")
 	c.Flags().BoolVar(&partitions, "partitions", false, "list the partitions instead of the members")
 	c.Flags().BoolVar(&settings, "settings", false, "list the settings instead of the members")
-	c.Flags().BoolVar(&kafka, "kafka", false, "describe the Kafka group of this name, even if there is also a native one")
-	a.completeFlag(c, "topic", a.topicNames)
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	c.Flags().BoolVar(&kafka, "kafka", false,
+		"describe the Kafka group of this name, even if there is also a native one")
+	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if partitions && settings {
-			return usagef("--partitions and --settings cannot be used together")
+			return exit.Usagef("--partitions and --settings cannot be used together")
 		}
 		if kafka && settings {
-			return usagef("--kafka and --settings cannot be used together: a Kafka group has no settings")
+			return exit.Usagef("--kafka and --settings cannot be used together: a Kafka group has no settings")
 		}
 		if kafka {
-			return a.describeKafkaGroup(ctx, args[0], topic)
+			return describeKafkaGroup(ctx, inv, args[0], topic)
 		}
-		g, err := a.findGroup(ctx, args[0], topic)
+		g, err := findGroup(ctx, inv, args[0], topic)
 		if only := (*kafkaOnly)(nil); errors.As(err, &only) && !settings {
-			return a.printKafkaGroup(only.group)
+			return printKafkaGroup(inv, only.group)
 		}
 		if err != nil {
 			return err
 		}
-		a.noteLagging(g.Lagging)
+		noteLagging(inv, g.Lagging)
 		if settings {
-			return a.printSettings(g)
+			return printSettings(inv, g)
 		}
-		if !a.json {
+		if !inv.JSON {
 			more := ""
 			if g.Delayed > 0 {
 				more = fmt.Sprintf(", %d of them delayed", g.Delayed)
@@ -96,42 +107,43 @@ group is left out and named on standard error, and the exit code is 3.`,
 			if g.Skipped > 0 {
 				more += fmt.Sprintf(", %d skipped by the tag filter", g.Skipped)
 			}
-			a.note("group %q of topic %q is %s: %s, total lag %d, at most %d in a partition, %d in flight, %d waiting%s%s", g.Group, g.Topic, g.State,
-				countOf(g.connected(), "connected member"), g.totalLag(), g.Lag, g.InFlight, g.Waiting, more, g.settingsText())
+			inv.Note("group %q of topic %q is %s: %s, total lag %d, at most %d in a partition, %d in flight, "+
+				"%d waiting%s%s", g.Group, g.Topic, g.State, cli.Count(g.Connected(), "connected member"),
+				totalLag(g), g.Lag, g.InFlight, g.Waiting, more, settingsText(g))
 		}
 		if partitions {
-			return cmp.Or(printRows(a, g.partitionRows()), incomplete(g.Unreachable))
+			return cmp.Or(invocation.PrintRows(inv, partitionRows(g)), admin.Incomplete(g.Unreachable))
 		}
-		if !a.json {
-			a.showPartitions(g)
+		if !inv.JSON {
+			showPartitions(inv, g)
 		}
-		return cmp.Or(printRows(a, g.memberRows()), incomplete(g.Unreachable))
+		return cmp.Or(invocation.PrintRows(inv, memberRows(g)), admin.Incomplete(g.Unreachable))
 	})
 	return c
 }
 
-// findGroup returns the group of a name; topic may be empty where no other one is called so.
-func (a *app) findGroup(ctx context.Context, name, topic string) (*groupStats, error) {
-	s, err := a.look(ctx, topic, name)
+// findGroup returns the group with a name. topic may be empty if the name is unique.
+func findGroup(ctx context.Context, inv *invocation.Invocation, name, topic string) (*admin.Group, error) {
+	s, err := admin.New(inv).Describe(ctx, topic, name)
 	switch {
 	case err == nil && len(s.Groups) == 0 && len(s.KafkaGroups) > 0:
-		return nil, refusedf("%w", &kafkaOnly{&s.KafkaGroups[0]})
-	case err == nil && len(s.Groups) == 0 && len(s.unreachable) > 0:
-		return nil, incomplete(s.unreachable)
-	case (errors.Is(err, errNotFound) || err == nil && len(s.Groups) == 0) && topic != "":
-		return nil, refusedf("there is no group %q of topic %q: see 'mortarmq groups list'", name, topic)
-	case errors.Is(err, errNotFound), err == nil && len(s.Groups) == 0:
-		return nil, refusedf("there is no group %q: see 'mortarmq groups list'", name)
+		return nil, exit.Refusedf("%w", &kafkaOnly{&s.KafkaGroups[0]})
+	case err == nil && len(s.Groups) == 0 && len(s.Unreachable) > 0:
+		return nil, admin.Incomplete(s.Unreachable)
+	case (errors.Is(err, admin.ErrNotFound) || err == nil && len(s.Groups) == 0) && topic != "":
+		return nil, exit.Refusedf("there is no group %q of topic %q: see 'mortarmq groups list'", name, topic)
+	case errors.Is(err, admin.ErrNotFound), err == nil && len(s.Groups) == 0:
+		return nil, exit.Refusedf("there is no group %q: see 'mortarmq groups list'", name)
 	case err != nil:
 		return nil, err
 	case len(s.Groups) > 1:
-		return nil, usagef("several topics have a group %q: choose one with --topic", name)
+		return nil, exit.Usagef("several topics have a group %q: choose one with --topic", name)
 	}
 	return &s.Groups[0], nil
 }
 
 // showPartitions draws a table for people; --partitions is for programs.
-func (a *app) showPartitions(g *groupStats) {
+func showPartitions(inv *invocation.Invocation, g *admin.Group) {
 	type memberKey struct {
 		replicaGroup string
 		id           uint64
@@ -141,10 +153,10 @@ func (a *app) showPartitions(g *groupStats) {
 		addrs[memberKey{m.ReplicaGroup, m.Member}] = m.Addr
 	}
 	nobody := "-"
-	if plain(g.settings()["shared"]) == "true" {
+	if plain(settingsOf(g)["shared"]) == "true" {
 		nobody = "shared"
 	}
-	w := tabwriter.NewWriter(a.stderr, 0, 0, 2, ' ', 0)
+	w := tabwriter.NewWriter(inv.Stderr, 0, 0, 2, ' ', 0)
 	header := "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM"
 	if len(g.Partitions) > 0 && g.Partitions[0].ReplicaGroup != "" {
 		header += "\tREPLICA GROUP"
@@ -155,49 +167,50 @@ func (a *app) showPartitions(g *groupStats) {
 		if p.Member != 0 {
 			member = strconv.FormatUint(p.Member, 10)
 		}
-		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s", p.Partition, p.AckFloor, p.LastSeq, p.Lag, member, cmp.Or(addrs[memberKey{p.ReplicaGroup, p.Member}], "-"))
+		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s", p.Partition, p.AckFloor, p.LastSeq, p.Lag, member,
+			cmp.Or(addrs[memberKey{p.ReplicaGroup, p.Member}], "-"))
 		if p.ReplicaGroup != "" {
 			fmt.Fprint(w, "\t", p.ReplicaGroup)
 		}
 		fmt.Fprintln(w)
 	}
-	_ = w.Flush() // as with all that is no result
+	_ = w.Flush() // write errors on standard error are ignored
 }
 
 // totalLag is the lag of all partitions together; Lag is the largest one.
-func (g *groupStats) totalLag() (n uint64) {
+func totalLag(g *admin.Group) (n uint64) {
 	for _, p := range g.Partitions {
 		n += p.Lag
 	}
 	return n
 }
 
-func (g *groupStats) partitionRows() []groupPartition {
+func partitionRows(g *admin.Group) []groupPartition {
 	var rows []groupPartition
 	for _, p := range g.Partitions {
-		rows = append(rows, p.groupPartition)
+		rows = append(rows, groupPartition{p.Partition, p.AckFloor, p.LastSeq, p.Lag, p.Member, p.ReplicaGroup})
 	}
 	return rows
 }
 
-func (g *groupStats) memberRows() []memberRow {
+func memberRows(g *admin.Group) []memberRow {
 	var rows []memberRow
 	for _, m := range g.Members {
-		rows = append(rows, m.memberRow)
+		rows = append(rows, memberRow{m.Member, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.ReplicaGroup})
 	}
 	return rows
 }
 
-// settings returns the group's settings by name. Brokers that do not tell them have none.
-func (g *groupStats) settings() map[string]json.RawMessage {
+// settingsOf returns the group's settings by name, or nil if the broker does not report them.
+func settingsOf(g *admin.Group) map[string]json.RawMessage {
 	var settings map[string]json.RawMessage
-	_ = json.Unmarshal(g.Settings, &settings) // an answer that is no object has none either
+	_ = json.Unmarshal(g.Settings, &settings) // anything but an object means none
 	return settings
 }
 
 // settingsText is the end of a sentence about the group.
-func (g *groupStats) settingsText() string {
-	settings := g.settings()
+func settingsText(g *admin.Group) string {
+	settings := settingsOf(g)
 	if settings == nil {
 		return ""
 	}
@@ -231,25 +244,17 @@ func plain(raw json.RawMessage) string {
 	}
 }
 
-func (a *app) printSettings(g *groupStats) error {
-	settings := g.settings()
-	if a.json {
+func printSettings(inv *invocation.Invocation, g *admin.Group) error {
+	settings := settingsOf(g)
+	if inv.JSON {
 		if settings == nil {
 			settings = map[string]json.RawMessage{} // {}, not null
 		}
-		return a.printJSON(settings)
+		return inv.PrintJSON(settings)
 	}
 	var b bytes.Buffer
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		fmt.Fprintf(&b, "%s\t%s\n", name, plain(settings[name]))
 	}
-	return a.writePairs(b.Bytes())
-}
-
-// countOf is a number with what it counts.
-func countOf(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return inv.WritePairs(b.Bytes())
 }

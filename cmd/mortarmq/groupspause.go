@@ -6,10 +6,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
-func (a *app) groupsPause() *cobra.Command {
-	return a.pauseCommand("paused", (*client.Client).PauseGroup, &cobra.Command{
+func groupsPause(inv *invocation.Invocation) *cobra.Command {
+	return pauseCommand(inv, "paused", (*client.Client).PauseGroup, &cobra.Command{
 		Use:   "pause GROUP --topic TOPIC",
 		Short: "Stop deliveries to a group",
 		Long: `Stop deliveries to a consumer group until 'groups resume', across restarts and failovers. Members stay
@@ -21,8 +24,8 @@ Columns: result (paused).`,
 	})
 }
 
-func (a *app) groupsResume() *cobra.Command {
-	return a.pauseCommand("resumed", (*client.Client).ResumeGroup, &cobra.Command{
+func groupsResume(inv *invocation.Invocation) *cobra.Command {
+	return pauseCommand(inv, "resumed", (*client.Client).ResumeGroup, &cobra.Command{
 		Use:   "resume GROUP --topic TOPIC",
 		Short: "Resume deliveries to a paused group",
 		Long: `Resume deliveries to a paused consumer group. A group that is not paused is left as it is.
@@ -33,19 +36,20 @@ Columns: result (resumed).`,
 }
 
 // pauseCommand completes the command that pauses or resumes a group.
-func (a *app) pauseCommand(result string, change func(*client.Client, context.Context, string, string) error, c *cobra.Command) *cobra.Command {
-	c.Args, c.ValidArgsFunction = names(1), a.completeGroups
+func pauseCommand(inv *invocation.Invocation, result string,
+	change func(*client.Client, context.Context, string, string) error, c *cobra.Command) *cobra.Command {
+	c.Args, c.ValidArgsFunction = cli.Names(1), cli.CompleteArg(admin.New(inv).GroupNames)
 	topic := c.Flags().String("topic", "", "topic that the group reads (required)")
-	a.completeFlag(c, "topic", a.topicNames)
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if *topic == "" {
 			return missingTopic()
 		}
-		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 			if err := change(c, ctx, *topic, args[0]); err != nil {
-				return a.settingsError(err)
+				return settingsError(inv, err)
 			}
-			return printRow(a, settingRow{result})
+			return invocation.PrintRow(inv, settingRow{result})
 		})
 	})
 	return c

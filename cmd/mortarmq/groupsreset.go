@@ -8,6 +8,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -22,7 +27,7 @@ type resetRow struct {
 	Uncounted      bool   `json:"uncounted,omitempty" column:"-"`
 }
 
-func (a *app) groupsReset() *cobra.Command {
+func groupsReset(inv *invocation.Invocation) *cobra.Command {
 	var topic, to string
 	var partition int
 	var force, dryRun, dropDelayed bool
@@ -44,8 +49,8 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 		Example: `  mortarmq groups reset billing --topic orders --to earliest --dry-run
   mortarmq groups reset billing --topic orders --to 90m
   mortarmq groups reset billing --topic orders --to 1234 --partition 3 --force`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f := c.Flags()
 	f.StringVar(&topic, "topic", "", "topic that the group reads (required)")
@@ -54,19 +59,19 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 	f.BoolVar(&force, "force", false, "move the group even if it has members")
 	f.BoolVar(&dryRun, "dry-run", false, "show the result without changing anything")
 	f.BoolVar(&dropDelayed, "drop-delayed", false, "also skip the delayed messages before the new position")
-	a.completeFlag(c, "topic", a.topicNames)
-	a.keywords(c, "to", "earliest", "latest")
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
+	cli.Keywords(c, "to", "earliest", "latest")
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {
-			return usagef("--topic is missing: name the topic that the group reads")
+			return exit.Usagef("--topic is missing: name the topic that the group reads")
 		}
 		if to == "" {
-			return usagef("--to is missing: use earliest, latest, a sequence number or a time")
+			return exit.Usagef("--to is missing: use earliest, latest, a sequence number or a time")
 		}
 		if f.Changed("partition") && (partition < 0 || partition >= protocol.AnyPartition) {
-			return usagef("--partition is %d: use 0 to %d", partition, protocol.AnyPartition-1)
+			return exit.Usagef("--partition is %d: use 0 to %d", partition, protocol.AnyPartition-1)
 		}
-		target, err := a.parseTarget("to", to)
+		target, err := messages.ParsePosition(inv, "to", to)
 		if err != nil {
 			return err
 		}
@@ -74,38 +79,41 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 		if partition >= 0 {
 			opts.OnePartition, opts.Partition = true, uint16(partition)
 		}
-		return a.resetGroup(ctx, topic, args[0], target, opts)
+		return resetGroup(ctx, inv, topic, args[0], target, opts)
 	})
 	return c
 }
 
-func (a *app) resetGroup(ctx context.Context, topic, name string, target client.ResetTarget, opts client.ResetOptions) error {
-	err := a.request(ctx, func(ctx context.Context, c *client.Client) error {
-		if err := a.checkSequence(ctx, c, topic, name, "to", target, opts); err != nil {
+func resetGroup(ctx context.Context, inv *invocation.Invocation, topic, name string, target client.ResetTarget,
+	opts client.ResetOptions) error {
+	err := inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
+		if err := messages.CheckSequence(ctx, inv, c, topic, name, "to", target, opts); err != nil {
 			return err
 		}
 		moves, err := c.ResetGroupReport(ctx, topic, name, target, opts)
 		if err != nil {
 			if len(moves) > 0 && !opts.DryRun {
-				a.note("the reset is incomplete: it took effect in %d of the partitions; repeat the command", len(moves))
+				inv.Note("the reset is incomplete: it took effect in %d of the partitions; repeat the command",
+					len(moves))
 			}
-			return a.brokerError(err)
+			return inv.BrokerError(err)
 		}
 		rows := make([]resetRow, len(moves))
 		for i, m := range moves {
 			rows[i] = resetRow(m)
 		}
-		a.noteDelayed(moves, opts.DryRun)
-		return printRows(a, rows)
+		noteDelayed(inv, moves, opts.DryRun)
+		return invocation.PrintRows(inv, rows)
 	})
 	if errors.Is(err, client.ErrUnknownGroup) {
-		return refusedf("%w; for a Kafka group, use a Kafka admin client such as 'kafka-consumer-groups.sh --reset-offsets'", err)
+		return exit.Refusedf(
+			"%w; for a Kafka group, use a Kafka admin client such as 'kafka-consumer-groups.sh --reset-offsets'", err)
 	}
 	return err
 }
 
 // noteDelayed says what a reset does to the delayed messages that it passes over.
-func (a *app) noteDelayed(moves []client.ResetReport, dryRun bool) {
+func noteDelayed(inv *invocation.Invocation, moves []client.ResetReport, dryRun bool) {
 	kept, dropped, uncounted := 0, 0, false
 	for _, m := range moves {
 		kept, dropped, uncounted = kept+int(m.KeptDelayed), dropped+int(m.DroppedDelayed), uncounted || m.Uncounted
@@ -115,19 +123,20 @@ func (a *app) noteDelayed(moves []client.ResetReport, dryRun bool) {
 		keeps, drops = "would keep", "would drop"
 	}
 	if kept > 0 {
-		a.note("%s %s before the new position, to be delivered when due", keeps, countOf(kept, "delayed message"))
+		inv.Note("%s %s before the new position, to be delivered when due", keeps, cli.Count(kept, "delayed message"))
 	}
 	switch {
 	case uncounted && dropped == 0:
-		a.note("warning: %s any delayed messages before the new position; the broker could not count them", drops)
+		inv.Note("warning: %s any delayed messages before the new position; the broker could not count them", drops)
 	case uncounted:
-		a.note("warning: %s at least %s that the group has not received", drops, countOf(dropped, "delayed message"))
+		inv.Note("warning: %s at least %s that the group has not received",
+			drops, cli.Count(dropped, "delayed message"))
 	case dropped > 0:
-		a.note("warning: %s %s that the group has not received", drops, countOf(dropped, "delayed message"))
+		inv.Note("warning: %s %s that the group has not received", drops, cli.Count(dropped, "delayed message"))
 	}
 }
 
-func (a *app) groupsDelete() *cobra.Command {
+func groupsDelete(inv *invocation.Invocation) *cobra.Command {
 	var topic string
 	var force bool
 	c := &cobra.Command{
@@ -140,62 +149,66 @@ A group with members is only deleted with --force. The check for members uses th
 
 Columns: result (deleted or not_found; both exit with 0).`,
 		Example:           `  mortarmq groups delete billing --topic orders`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
 	c.Flags().BoolVar(&force, "force", false, "delete the group even if it has members, ending their subscriptions")
-	a.completeFlag(c, "topic", a.topicNames)
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {
 			return missingTopic()
 		}
 		if !force {
-			if err := a.checkUnused(ctx, topic, args[0]); err != nil {
+			if err := checkUnused(ctx, inv, topic, args[0]); err != nil {
 				return err
 			}
 		}
-		return a.deleteGroup(ctx, topic, args[0])
+		return deleteGroup(ctx, inv, topic, args[0])
 	})
 	return c
 }
 
-func missingTopic() error { return usagef("--topic is missing: name the topic that the group reads") }
+func missingTopic() error {
+	return exit.Usagef("--topic is missing: name the topic that the group reads")
+}
 
-// checkUnused is an error if a group has members. One that does not exist has none.
-func (a *app) checkUnused(ctx context.Context, topic, name string) error {
-	if err := a.checkAdmin(ctx, topic, name); err != nil {
+// checkUnused fails if the group exists and has members.
+func checkUnused(ctx context.Context, inv *invocation.Invocation, topic, name string) error {
+	if err := admin.New(inv).CheckSameBroker(ctx, topic, name); err != nil {
 		return err
 	}
-	s, err := a.stats(ctx, topic, name)
-	if errors.Is(err, errNotFound) {
+	s, err := admin.New(inv).Stats(ctx, topic, name)
+	if errors.Is(err, admin.ErrNotFound) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("cannot check whether group %q has members (--force skips the check): %w", name, err)
 	}
-	g, ok := s.group(topic, name)
+	g, ok := s.Group(topic, name)
 	if !ok || len(g.Members) == 0 {
 		return nil
 	}
-	// Behind a restart or a failover those who are at work may have yet to connect again.
-	return refusedf("group %q of topic %q has %s, %d connected: stop them first (a crashed member expires within seconds), or use --force",
-		name, topic, countOf(len(g.Members), "member"), g.connected())
+	// After a restart or failover, live members may not have reconnected yet.
+	return exit.Refusedf("group %q of topic %q has %s, %d connected: "+
+		"stop them first (a crashed member expires within seconds), or use --force",
+		name, topic, cli.Count(len(g.Members), "member"), g.Connected())
 }
 
-func (a *app) deleteGroup(ctx context.Context, topic, name string) error {
-	return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+func deleteGroup(ctx context.Context, inv *invocation.Invocation, topic, name string) error {
+	return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 		existed, err := c.DeleteGroup(ctx, topic, name)
-		noTopic := errors.Is(err, protocol.CodeUnknownTopic)
-		if err != nil && !noTopic {
-			return a.brokerError(err)
+		unknownTopic := errors.Is(err, protocol.CodeUnknownTopic)
+		if err != nil && !unknownTopic {
+			return inv.BrokerError(err)
 		}
 		switch {
-		case noTopic:
-			a.note("there is no topic %q", topic)
+		case unknownTopic:
+			inv.Note("there is no topic %q", topic)
 		case !existed:
-			a.note("topic %q has no group %q; for a Kafka group, use a Kafka admin client such as 'kafka-consumer-groups.sh --delete'", topic, name)
+			inv.Note("topic %q has no group %q; for a Kafka group, "+
+				"use a Kafka admin client such as 'kafka-consumer-groups.sh --delete'", topic, name)
 		}
-		return printRow(a, deletion(existed))
+		return invocation.PrintRow(inv, deletion(existed))
 	})
 }

@@ -12,7 +12,10 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -21,7 +24,7 @@ type groupResultRow struct {
 	Result string `json:"result"` // created, existed or mismatch
 }
 
-// strategies are the ways to spread partitions over members.
+// strategies are the partition assignment strategies.
 var strategies = []string{"sticky", "averagely", "circle"}
 
 // groupSettingsFlags are a group's settings as flags.
@@ -35,27 +38,33 @@ type groupSettingsFlags struct {
 
 func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&s.broadcast, "broadcast", false, "deliver every message to every member, without retries")
-	f.BoolVar(&s.shared, "shared", false, "let any number of members take single messages from all partitions, in no order")
+	f.BoolVar(&s.shared, "shared", false,
+		"let any number of members take single messages from all partitions, in no order")
 	s.addChangeable(f)
 }
 
 func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
 	f.StringVar(&s.strategy, "strategy", "", "partition assignment strategy: sticky, averagely or circle")
 	f.Uint16Var(&s.maxAttempts, "max-attempts", 0, "delivery attempts before a message is dead-lettered")
-	f.Uint16Var(&s.maxMembers, "max-members", 0, "member limit; 0 is the partition count but at least 10, or 1000 with --broadcast and 10000 with --shared")
-	f.StringSliceVar(&s.tags, "tags", nil, "deliver only messages with one of these comma-separated `tags`, and skip all others")
-	f.BoolVar(&s.ordered, "ordered", false, "deliver a partition's next message only after the previous one is finished")
+	f.Uint16Var(&s.maxMembers, "max-members", 0,
+		"member limit; 0 is the partition count but at least 10, or 1000 with --broadcast and 10000 with --shared")
+	f.StringSliceVar(&s.tags, "tags", nil,
+		"deliver only messages with one of these comma-separated `tags`, and skip all others")
+	f.BoolVar(&s.ordered, "ordered", false,
+		"deliver a partition's next message only after the previous one is finished")
 	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or a list such as 1s,10s,1m")
 	f.Var(cli.Duration{Value: &s.lease}, "lease", "how long a delivery may stay unacknowledged, 1s to 12h")
-	f.Var(cli.Duration{Value: &s.handover}, "handover", "how long a rebalance waits for running handlers, 1s to 12h; 0 is 3 to 4 seconds")
-	f.Var(cli.Duration{Value: &s.idleExpiry}, "idle-expiry", "delete the group and its position after this long without members; 0 is never")
+	f.Var(cli.Duration{Value: &s.handover}, "handover",
+		"how long a rebalance waits for running handlers, 1s to 12h; 0 is 3 to 4 seconds")
+	f.Var(cli.Duration{Value: &s.idleExpiry}, "idle-expiry",
+		"delete the group and its position after this long without members; 0 is never")
 }
 
-// complete has the shell offer the values that there are.
-func (s *groupSettingsFlags) complete(a *app, c *cobra.Command) {
-	a.completeFlag(c, "topic", a.topicNames)
-	a.keywords(c, "strategy", strategies...)
-	a.keywords(c, "retry", "exponential", "rocketmq")
+// complete registers shell completion for the flags.
+func (s *groupSettingsFlags) complete(inv *invocation.Invocation, c *cobra.Command) {
+	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
+	cli.Keywords(c, "strategy", strategies...)
+	cli.Keywords(c, "retry", "exponential", "rocketmq")
 }
 
 // json returns the settings for create and set, nil if none was given.
@@ -77,7 +86,7 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 	settings := namedSettings{}
 	if f.Changed("strategy") {
 		if !slices.Contains(strategies, s.strategy) {
-			return nil, usagef("--strategy is %q: use %s", s.strategy, strings.Join(strategies, ", "))
+			return nil, exit.Usagef("--strategy is %q: use %s", s.strategy, strings.Join(strategies, ", "))
 		}
 		settings["strategy"] = s.strategy
 	}
@@ -98,11 +107,13 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 	}
 	if f.Changed("tags") {
 		if len(s.tags) == 0 {
-			return nil, usagef("--tags is empty: is a shell variable unset? To remove a filter, use 'groups update --unset tags'")
+			return nil, exit.Usagef(
+				"--tags is empty: is a shell variable unset? To remove a filter, use 'groups update --unset tags'")
 		}
 		for _, tag := range s.tags {
 			if strings.TrimSpace(tag) != tag {
-				return nil, usagef("--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
+				return nil, exit.Usagef(
+					"--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
 			}
 		}
 		settings["tags"] = s.tags
@@ -125,7 +136,8 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 		for _, text := range strings.Split(s.retry, ",") {
 			d, err := parse.Duration(text)
 			if err != nil {
-				return nil, usagef("--retry is %q: use exponential, rocketmq, or a list of durations such as 1s,10s,1m", s.retry)
+				return nil, exit.Usagef(
+					"--retry is %q: use exponential, rocketmq, or a list of durations such as 1s,10s,1m", s.retry)
 			}
 			delays = append(delays, d.Milliseconds())
 		}
@@ -134,7 +146,7 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 	return settings, nil
 }
 
-func (a *app) groupsCreate() *cobra.Command {
+func groupsCreate(inv *invocation.Invocation) *cobra.Command {
 	var topic, from string
 	var settings groupSettingsFlags
 	c := &cobra.Command{
@@ -157,20 +169,21 @@ Columns: result (created, existed or mismatch).`,
   mortarmq groups create billing --topic orders --ordered --retry 1s,10s,30s --max-attempts 10
   mortarmq groups create workers --topic jobs --shared
   mortarmq groups create refunds --topic orders --tags returned,cancelled`,
-		Args: names(1),
+		Args: cli.Names(1),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
 	c.Flags().StringVar(&from, "from", "earliest", "where the group starts: earliest or latest")
 	settings.add(c.Flags())
-	settings.complete(a, c)
-	a.keywords(c, "from", "earliest", "latest")
-	c.RunE = does(func(ctx context.Context, args []string) error {
-		start, ok := map[string]protocol.StartPolicy{"earliest": protocol.StartEarliest, "latest": protocol.StartLatest}[from]
+	settings.complete(inv, c)
+	cli.Keywords(c, "from", "earliest", "latest")
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		starts := map[string]protocol.StartPolicy{"earliest": protocol.StartEarliest, "latest": protocol.StartLatest}
+		start, ok := starts[from]
 		switch {
 		case topic == "":
 			return missingTopic()
 		case !ok:
-			return usagef("--from is %q: use earliest or latest", from)
+			return exit.Usagef("--from is %q: use earliest or latest", from)
 		}
 		wish, err := settings.json(c.Flags())
 		if err != nil {
@@ -179,101 +192,101 @@ Columns: result (created, existed or mismatch).`,
 		if !c.Flags().Changed("from") {
 			from = ""
 		}
-		return a.createGroup(ctx, topic, args[0], from, client.GroupOptions{Start: start, Settings: wish})
+		return createGroup(ctx, inv, topic, args[0], from, client.GroupOptions{Start: start, Settings: wish})
 	})
 	return c
 }
 
-// createGroup creates a group, or compares one that exists with what was asked for; from is empty where any start will do.
-func (a *app) createGroup(ctx context.Context, topic, name, from string, opts client.GroupOptions) error {
+// createGroup creates a group, or compares an existing one with the request. An empty from matches any start.
+func createGroup(ctx context.Context, inv *invocation.Invocation, topic, name, from string,
+	opts client.GroupOptions) error {
 	created := false
-	err := a.request(ctx, func(ctx context.Context, c *client.Client) (err error) {
+	err := inv.Request(ctx, func(ctx context.Context, c *client.Client) (err error) {
 		created, err = c.DeclareGroup(ctx, topic, name, opts)
 		return err
 	})
 	if err == nil && !created && from != "" {
-		if began := a.groupBegan(ctx, topic, name); began != "" && began != from {
-			if err := printRow(a, groupResultRow{"mismatch"}); err != nil {
+		if began := groupBegan(ctx, inv, topic, name); began != "" && began != from {
+			if err := invocation.PrintRow(inv, groupResultRow{"mismatch"}); err != nil {
 				return err
 			}
-			return refusedf("group %q of topic %q was created with --from %s, not %s: omit --from, or move it with "+
-				"'mortarmq groups reset %s --topic %s --to %s'", name, topic, began, from, name, topic, from)
+			return exit.Refusedf(
+				"group %q of topic %q was created with --from %s, not %s: omit --from, or move it with "+
+					"'mortarmq groups reset %s --topic %s --to %s'", name, topic, began, from, name, topic, from)
 		}
 	}
-	return a.groupCreated(ctx, topic, name, created, err)
+	return groupCreated(ctx, inv, topic, name, created, err)
 }
 
-// groupBegan returns where a group that exists began, earliest or latest; DECLARE doesn't compare that. It is empty for a broadcast group,
-// each member of which begins for itself, and where nobody can tell.
-func (a *app) groupBegan(ctx context.Context, topic, name string) string {
-	s, query := new(statsAnswer), about(topic, name)
-	_, err := a.fetchNewest(ctx, "/stats", query, s)
-	if err == nil {
-		s, err = a.widen(ctx, s, query)
-	}
+// groupBegan returns an existing group's start, earliest or latest, which DECLARE does not compare. It is empty if
+// unknown, and for a broadcast group, whose members each have their own start.
+func groupBegan(ctx context.Context, inv *invocation.Invocation, topic, name string) string {
+	s, err := admin.New(inv).NewestStats(ctx, topic, name)
 	if err != nil {
-		a.note("cannot compare --from with the start of group %q: %v", name, err)
+		inv.Note("cannot compare --from with the start of group %q: %v", name, err)
 		return ""
 	}
-	g, ok := s.group(topic, name)
+	g, ok := s.Group(topic, name)
 	if !ok {
 		return ""
 	}
-	settings := g.settings()
+	settings := settingsOf(g)
 	if plain(settings["broadcast"]) == "true" {
 		return ""
 	}
 	return plain(settings["start"])
 }
 
-// groupCreated prints how the creation of a group went.
-func (a *app) groupCreated(ctx context.Context, topic, name string, created bool, err error) error {
+// groupCreated prints the result of creating a group.
+func groupCreated(ctx context.Context, inv *invocation.Invocation, topic, name string, created bool, err error) error {
 	row := groupResultRow{"existed"}
 	switch {
 	case errors.Is(err, protocol.CodeGroupExistsMismatch):
-		if exists, existsErr := a.groupExists(ctx, topic, name); existsErr == nil && exists && !impossible(err) {
-			if err := printRow(a, groupResultRow{"mismatch"}); err != nil {
+		if exists, existsErr := groupExists(ctx, inv, topic, name); existsErr == nil && exists && !impossible(err) {
+			if err := invocation.PrintRow(inv, groupResultRow{"mismatch"}); err != nil {
 				return err
 			}
-			return refusedf("%w; see 'mortarmq groups describe %s --topic %s --settings', and change settings with 'mortarmq groups update %s --topic %s'",
+			return exit.Refusedf("%w; see 'mortarmq groups describe %s --topic %s --settings', "+
+				"and change settings with 'mortarmq groups update %s --topic %s'",
 				err, name, topic, name, topic)
 		}
-		return a.settingsError(err)
+		return settingsError(inv, err)
 	case err != nil:
-		return a.brokerError(err)
+		return inv.BrokerError(err)
 	case created:
 		row.Result = "created"
 	}
-	return printRow(a, row)
+	return invocation.PrintRow(inv, row)
 }
 
-// impossible tells whether err refuses settings that no group can have. Its code is that of settings which an existing group doesn't have.
+// impossible reports whether err rejects invalid settings. A mismatch with an existing group has the same code.
 func impossible(err error) bool {
 	var refusal *client.Error
-	return errors.As(err, &refusal) && refusal.Code == protocol.CodeGroupExistsMismatch && strings.HasPrefix(refusal.Message, "group settings: ")
+	return errors.As(err, &refusal) && refusal.Code == protocol.CodeGroupExistsMismatch &&
+		strings.HasPrefix(refusal.Message, "group settings: ")
 }
 
-// settingsError is brokerError that leaves the code out where it would speak of a group that exists.
-func (a *app) settingsError(err error) error {
+// settingsError is BrokerError, but omits an error code that would wrongly suggest an existing group.
+func settingsError(inv *invocation.Invocation, err error) error {
 	var refusal *client.Error
 	if impossible(err) && errors.As(err, &refusal) {
-		return refusedf("%s", refusal.Message)
+		return exit.Refusedf("%s", refusal.Message)
 	}
-	return a.brokerError(err)
+	return inv.BrokerError(err)
 }
 
-// groupExists tells a group with other settings from settings that no group can have.
-func (a *app) groupExists(ctx context.Context, topic, name string) (bool, error) {
-	list, err := a.listGroups(ctx, topic)
-	for _, r := range list.rows {
-		if r.Group == name && !r.isKafka() {
+// groupExists helps to tell a settings mismatch from invalid settings.
+func groupExists(ctx context.Context, inv *invocation.Invocation, topic, name string) (bool, error) {
+	list, err := admin.New(inv).Groups(ctx, topic)
+	for _, r := range list.Rows {
+		if r.Group == name && !r.IsKafka() {
 			return true, nil
 		}
 	}
 	return false, err
 }
 
-func (a *app) groupsSet() *cobra.Command {
+func groupsSet(inv *invocation.Invocation) *cobra.Command {
 	var topic string
 	var settings groupSettingsFlags
 	c := &cobra.Command{
@@ -289,13 +302,13 @@ Members stay connected. New settings apply from the next attempt; a new strategy
 Columns: result (set).`,
 		Example: `  mortarmq groups set billing --topic orders --ordered --max-attempts 10
   mortarmq groups set billing --topic orders    # restore the defaults`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
 	settings.add(c.Flags())
-	settings.complete(a, c)
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	settings.complete(inv, c)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {
 			return missingTopic()
 		}
@@ -306,9 +319,10 @@ Columns: result (set).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
-		return a.replaceSettings(ctx, c.Flags(), groupSettings, topic, args[0], func(ctx context.Context, c *client.Client) error {
-			return a.settingsError(c.SetGroup(ctx, topic, args[0], wish))
-		})
+		return replaceSettings(ctx, inv, c.Flags(), groupSettings, topic, args[0],
+			func(ctx context.Context, c *client.Client) error {
+				return settingsError(inv, c.SetGroup(ctx, topic, args[0], wish))
+			})
 	})
 	return c
 }

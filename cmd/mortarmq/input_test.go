@@ -1,18 +1,13 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
-	"unicode"
 	"unicode/utf16"
-	"unicode/utf8"
 
-	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -63,12 +58,12 @@ func TestPub_ReadsFilesAsPeopleSaveThem(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			startBroker(t, 1)
 			r := mortarmq(t, c.input, strings.Fields("pub t --json "+c.flags)...)
-			r.says(t, exitDone, c.warning)
+			r.says(t, exit.OK, c.warning)
 			n := uint64(strings.Count(c.want, "|"))
 			if pubRowOf(t, r).Acknowledged != n || strings.Count(r.stderr, "\n") > 1 {
 				t.Fatalf("%+v, want %d messages and at most one warning", r, n)
 			}
-			mortarmq(t, "", "sub", "t", "--group", "g", "--count", fmt.Sprint(n), "--format", "%k=%v|").want(t, exitDone, c.want)
+			mortarmq(t, "", "sub", "t", "--group", "g", "--count", fmt.Sprint(n), "--format", "%k=%v|").want(t, exit.OK, c.want)
 		})
 	}
 }
@@ -82,27 +77,8 @@ func TestPub_BadJSONNamesTheLineAndTheCause(t *testing.T) {
 		`{"value_base64":"!"}`: `"value_base64": illegal`, `{"value":"\udc80"}`: "a string is not valid Unicode",
 		"{\"value\":\"\xe9\"}": "not valid UTF-8",
 	} {
-		mortarmq(t, "\n"+line, "pub", "t", "--format", "json").says(t, exitUsage, "line 2: "+cause)
+		mortarmq(t, "\n"+line, "pub", "t", "--format", "json").says(t, exit.Usage, "line 2: "+cause)
 	}
-}
-
-// The JSON form restores any key and value, even as printed to a terminal, and no control character reaches a terminal.
-func FuzzMessageJSON(f *testing.F) {
-	f.Add([]byte("\x1b]0;\a\u009b\x7f\uFFFD\\ud800"), []byte("\xff\x00\r"))
-	f.Add([]byte(nil), []byte(`{"value":"x"}`))
-	f.Fuzz(func(t *testing.T, key, value []byte) {
-		_, _ = msgjson.Decode(value) // must not panic
-		for _, terminal := range []bool{false, true} {
-			line := formatter(formatJSON).escapedIf(terminal)(nil, &received{StoredMessage: client.StoredMessage{Key: key, Value: value}})
-			if r, err := msgjson.Decode(line); err != nil || !bytes.Equal(r.Key, key) || !bytes.Equal(r.Value, value) {
-				t.Fatalf("%s decodes as %q, %q, %v", line, r.Key, r.Value, err)
-			}
-		}
-		shown := cli.AppendEscaped(nil, value)
-		if !utf8.Valid(shown) || bytes.ContainsFunc(shown, func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\n' }) {
-			t.Fatalf("a terminal gets %q", shown)
-		}
-	})
 }
 
 func TestToken_UntidyFilesWorkWithEitherDigest(t *testing.T) {
@@ -111,16 +87,16 @@ func TestToken_UntidyFilesWorkWithEitherDigest(t *testing.T) {
 	}
 	for _, content := range []string{"\uFEFFsecret\n", "secret\n# team a\n", "secret \r\n", utf16File("secret\r\n")} {
 		file := writeFile(t, "token", content)
-		create("secret", file).says(t, exitDone, "")
-		create(strings.TrimRight(content, "\r\n"), file).says(t, exitDone, "")
+		create("secret", file).says(t, exit.OK, "")
+		create(strings.TrimRight(content, "\r\n"), file).says(t, exit.OK, "")
 	}
-	create("secret", writeFile(t, "token", "")).says(t, exitRefused, "is empty")
+	create("secret", writeFile(t, "token", "")).says(t, exit.Refused, "is empty")
 	file := writeFile(t, "token", "old\nsecret\n")
-	create("secret", file).says(t, exitRefused, "has 2 lines")
+	create("secret", file).says(t, exit.Refused, "has 2 lines")
 	if err := os.Truncate(file, 3<<30); err != nil {
 		t.Fatal(err)
 	}
-	create("secret", file).says(t, exitUsage, "the limit is 1 MiB")
-	mortarmq(t, "", "pub", "t", "x", "--server", harness.LastingAddr(), "--tls-ca", file).says(t, exitUsage, "the limit is 16 MiB")
-	mortarmq(t, utf16File("secret\r\n"), "hash-token").want(t, exitDone, mortarmq(t, "", "hash-token", "secret").stdout)
+	create("secret", file).says(t, exit.Usage, "the limit is 1 MiB")
+	mortarmq(t, "", "pub", "t", "x", "--server", harness.LastingAddr(), "--tls-ca", file).says(t, exit.Usage, "the limit is 16 MiB")
+	mortarmq(t, utf16File("secret\r\n"), "hash-token").want(t, exit.OK, mortarmq(t, "", "hash-token", "secret").stdout)
 }

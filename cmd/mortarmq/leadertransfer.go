@@ -8,6 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // transferRow is the result of leader transfer.
@@ -17,7 +20,7 @@ type transferRow struct {
 	Moved       bool   `json:"moved"`
 }
 
-func (a *app) leaderTransfer() *cobra.Command {
+func leaderTransfer(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer NODE",
 		Short: "Make another node the leader",
@@ -30,20 +33,20 @@ Running it again is harmless. It needs the admin grant.
 Columns: leader_id, leader_epoch, moved (false if NODE was already the leader).`,
 		Example: "  mortarmq leader transfer 1",
 		Args:    cobra.ExactArgs(1),
-		RunE: does(func(ctx context.Context, args []string) error {
+		RunE: cli.Action(func(ctx context.Context, args []string) error {
 			node, err := strconv.ParseUint(args[0], 10, 16)
 			if err != nil || node == math.MaxUint16 {
-				return usagef("NODE is %q: give a node_id, as listed by 'mortarmq cluster status'", args[0])
+				return exit.Usagef("NODE is %q: give a node_id, as listed by 'mortarmq cluster status'", args[0])
 			}
 			var result client.Leadership
-			err = a.request(ctx, func(ctx context.Context, c *client.Client) (err error) {
+			err = inv.Request(ctx, func(ctx context.Context, c *client.Client) (err error) {
 				result, err = c.TransferLeader(ctx, int(node))
-				return a.brokerError(err)
+				return inv.BrokerError(err)
 			})
 			if err != nil {
 				return err
 			}
-			return printRow(a, transferRow{int(node), result.Epoch, result.Moved})
+			return invocation.PrintRow(inv, transferRow{int(node), result.Epoch, result.Moved})
 		}),
 	}
 }

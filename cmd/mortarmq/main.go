@@ -1,18 +1,124 @@
-// Command mortarmq is the command-line client of MortarMQ: it creates topics, publishes and reads messages, tells how a
-// broker is doing, and looks into the files of a data directory. Writes go over the client protocol, reads over the
-// broker's admin HTTP interface.
+// Command mortarmq is MortarMQ's command-line client. It manages topics and groups, publishes and reads messages,
+// reports broker status and inspects data files. Changes use the client port, and status queries the admin port.
 package main
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"syscall"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/dump"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
+	"github.com/mortarmq/mortarmq/internal/version"
 )
 
 func main() {
-	// A closed output becomes a write error, so the command can clean up. signal.Ignore would be inherited by sub --exec's commands.
+	// Turn a closed output into a write error, so that the command can clean up. signal.Ignore would be inherited by
+	// the commands of sub --exec.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	os.Exit(run(endsignal.Context(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+}
+
+// run executes one command line and returns the exit code. Canceling ctx shuts the command down cleanly.
+func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	inv := &invocation.Invocation{Stdin: stdin, Stdout: stdout, Stderr: stderr, Terminal: cli.IsTerminal(stdout)}
+	root := rootCommand(inv)
+	root.SetArgs(args)
+	root.SetIn(stdin)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	cli.InitBuiltins(root)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return exit.OK
+	}
+	if exit.HasCode(err) {
+		if !errors.Is(err, invocation.ErrReaderGone) {
+			fmt.Fprintf(stderr, "mortarmq: %s\n", cli.EscapeFor(stderr, invocation.ErrorText(err)))
+		}
+		return exit.Code(err)
+	}
+	fmt.Fprintf(stderr, "mortarmq: %s\n", cli.EscapeFor(stderr, err.Error()))
+	// An error without an exit code comes from parsing the command line.
+	fmt.Fprintf(stderr, "Run '%s --help' for usage.\n", cmd.CommandPath())
+	return exit.Usage
+}
+
+func rootCommand(inv *invocation.Invocation) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "mortarmq",
+		Short: "Command-line client for the MortarMQ message broker",
+		Long: `mortarmq publishes and consumes messages, manages topics and consumer groups, and reports broker status.
+
+Results go to standard output: as a table on a terminal, tab-separated without a header otherwise, or
+as JSON with --json. Warnings and errors go to standard error.
+
+Messages and changes use the client port (--server); status queries use the admin port (--admin).
+For a cluster, list all nodes in both. Set --admin if ports are forwarded or remapped: the default,
+the client port plus 2, may then belong to another broker.
+
+Flag values:
+
+  duration   500ms, 90s, 36h, 7d, 1d12h, 2w (a day is 24 hours)
+  size       1048576, 64MiB (powers of 1024), 1.5GB (powers of 1000)
+  time       2026-01-31T12:00:00Z; an age such as 90m; 2026-01-31 or '2026-01-31 12:00' in local time
+
+Token files (up to 1 MiB) and PEM files (up to 16 MiB) may be UTF-8 or UTF-16. If a token is refused as
+saved, it is tried again without byte order mark, surrounding white space and # comment lines.` + exit.Help(exitMeanings),
+		Example: `  mortarmq topics create orders
+  mortarmq pub orders 'first order'
+  mortarmq sub orders --group billing --exit-empty`,
+		Version:       version.Name(),
+		SilenceUsage:  true,
+		SilenceErrors: true,
+
+		PersistentPreRunE: noEmptyFlags,
+		Args:              cli.KnownCommand,
+		RunE:              cli.NeedsCommand,
+	}
+	root.SetVersionTemplate(versionText())
+	root.SetFlagErrorFunc(cli.FlagError)
+	inv.AddFlags(root)
+	root.AddCommand(
+		backupCommand(inv), topicsCommand(inv), groupsCommand(inv), leaderCommand(inv), brokerCommand(inv),
+		messages.PubCommand(inv), messages.SubCommand(inv), messages.FindCommand(inv), messages.TraceCommand(inv),
+		dlqCommand(inv), txCommand(inv), messages.BenchCommand(inv), clusterCommand(inv),
+		contextCommand(inv), doctorCommand(inv), restoreCommand(inv), dump.Command(inv), authCommand(inv),
+		hashTokenCommand(inv), versionCommand(inv),
+	)
+	return root
+}
+
+// exitMeanings documents the exit codes, for the help and the reference.
+var exitMeanings = []string{
+	exit.OK:          "Success. This includes interrupting sub or cluster dev.",
+	exit.Local:       "Local failure: a read or write error, closed output, an interrupt, or damage found by dump.",
+	exit.Usage:       "Invalid arguments or input, including a missing file.",
+	exit.Unreachable: "The broker is unreachable, is at its connection limit, or did not respond in time.",
+	exit.Refused:     "The request was refused, for example for a wrong token or a missing grant.",
+}
+
+// noEmptyFlags rejects an empty value for flags where it is always a mistake.
+func noEmptyFlags(cmd *cobra.Command, _ []string) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		switch f.Name {
+		case "server", "admin", "context", "topic", "group", "key-separator", "file", "from", "delay",
+			"exec", "tag", "id":
+			if err == nil && f.Value.String() == "" {
+				err = fmt.Errorf("--%s is empty: is a shell variable unset?", f.Name)
+			}
+		}
+	})
+	return err
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -14,10 +13,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
 
@@ -39,7 +38,7 @@ func startBroker(t *testing.T, partitions uint16) *fakebroker.Broker {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.Crash)
-	t.Setenv(envServer, addr)
+	t.Setenv(invocation.EnvServer, addr)
 	c, err := client.Dial(t.Context(), addr)
 	if err != nil {
 		t.Fatal(err)
@@ -93,11 +92,11 @@ func TestPubSub_FileComesBackByteForByte(t *testing.T) {
 				r = mortarmq(t, text, "pub", "t", "--json")
 			}
 			row := pubRowOf(t, r)
-			if r.code != exitDone || row.Acknowledged != lines || row.Bytes != uint64(len(text))-lines {
+			if r.code != exit.OK || row.Acknowledged != lines || row.Bytes != uint64(len(text))-lines {
 				t.Fatalf("exit code %d, %+v, want %d lines; errors: %s", r.code, row, lines, r.stderr)
 			}
 			r = mortarmq(t, "", "sub", "t", "--group", "g", "--count", fmt.Sprint(lines))
-			if r.code != exitDone || r.stdout != text {
+			if r.code != exit.OK || r.stdout != text {
 				t.Errorf("exit code %d, %d bytes came back, want %d; errors: %s", r.code, len(r.stdout), len(text), r.stderr)
 			}
 		})
@@ -107,12 +106,12 @@ func TestPubSub_FileComesBackByteForByte(t *testing.T) {
 func TestPub_ArgumentsAndLastLineWithoutNewline(t *testing.T) {
 	startBroker(t, 1)
 	r := mortarmq(t, "ignored", "pub", "t", "a", "", "c c")
-	if r.code != exitDone || !strings.HasPrefix(r.stdout, "3\t4\t") {
+	if r.code != exit.OK || !strings.HasPrefix(r.stdout, "3\t4\t") {
 		t.Errorf("exit code %d, output %q, errors %s", r.code, r.stdout, r.stderr)
 	}
 	mortarmq(t, "d\ne", "pub", "t")
 	mortarmq(t, "", "pub", "t", "--file", "-")
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "5").want(t, exitDone, "a\n\nc c\nd\ne\n")
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "5").want(t, exit.OK, "a\n\nc c\nd\ne\n")
 }
 
 func TestPub_KeysComeFromTheMessageOrTheFlag(t *testing.T) {
@@ -132,10 +131,10 @@ func TestPub_PartitionOverridesTheKey(t *testing.T) {
 	startBroker(t, 4)
 	mortarmq(t, "a:1\nb:2\nc:3\n4\n", "pub", "t", "--partition", "2")
 	r := mortarmq(t, "", "pub", "t", "--partition", "4", "x")
-	if r.want(t, exitUsage, ""); !strings.Contains(r.stderr, "0 to 3") {
+	if r.want(t, exit.Usage, ""); !strings.Contains(r.stderr, "0 to 3") {
 		t.Errorf("the error does not tell what is possible: %s", r.stderr)
 	}
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "4", "--format", `%p %s\n`).want(t, exitDone, "2 1\n2 2\n2 3\n2 4\n")
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "4", "--format", `%p %s\n`).want(t, exit.OK, "2 1\n2 2\n2 3\n2 4\n")
 }
 
 func TestPub_BadLineStopsAndSaysHowManyWereAcknowledged(t *testing.T) {
@@ -152,7 +151,7 @@ func TestPub_BadLineStopsAndSaysHowManyWereAcknowledged(t *testing.T) {
 		r := mortarmq(t, c.input, append([]string{"pub", "t", "--json"}, c.args...)...)
 		row := pubRowOf(t, r)
 		said := fmt.Sprintf("%d of the %d messages", row.Acknowledged, row.Acknowledged)
-		if r.code != exitUsage || !strings.Contains(r.stderr, c.about) || !strings.Contains(r.stderr, said) {
+		if r.code != exit.Usage || !strings.Contains(r.stderr, c.about) || !strings.Contains(r.stderr, said) {
 			t.Errorf("%s: exit code %d, %+v, errors %s", c.name, r.code, row, r.stderr)
 		}
 	}
@@ -162,7 +161,7 @@ func TestPub_RetriesWhatTheBrokerRefusesForTheMoment(t *testing.T) {
 	b := startBroker(t, 2)
 	b.SetFaults(fakebroker.Faults{RefuseEvery: 40})
 	r := mortarmq(t, strings.Repeat("x\n", 100), "pub", "t", "--json")
-	if row := pubRowOf(t, r); r.code != exitDone || row.Acknowledged != 100 {
+	if row := pubRowOf(t, r); r.code != exit.OK || row.Acknowledged != 100 {
 		t.Errorf("exit code %d, %+v, errors %s", r.code, row, r.stderr)
 	}
 }
@@ -193,7 +192,7 @@ func TestPub_LostBrokerExitsWith3AndTheCount(t *testing.T) {
 	if _, err := b.Start(); err != nil { // the clean-up closes it
 		t.Fatal(err)
 	}
-	if code != exitUnreachable || row.Acknowledged >= 100 || !strings.Contains(stderr.String(), fmt.Sprintf("%d of the ", row.Acknowledged)) {
+	if code != exit.Unreachable || row.Acknowledged >= 100 || !strings.Contains(stderr.String(), fmt.Sprintf("%d of the ", row.Acknowledged)) {
 		t.Errorf("exit code %d, %+v, errors %s", code, row, stderr.String())
 	}
 }
@@ -207,7 +206,7 @@ func TestPub_InterruptReportsWhatIsAcknowledged(t *testing.T) {
 	if err := json.Unmarshal([]byte(stdout.String()), &row); err != nil {
 		t.Fatalf("output %q", stdout.String())
 	}
-	if code != exitLocal || row.Acknowledged == 0 || !strings.Contains(stderr.String(), "interrupted") {
+	if code != exit.Local || row.Acknowledged == 0 || !strings.Contains(stderr.String(), "interrupted") {
 		t.Errorf("exit code %d, %+v, errors %s", code, row, stderr.String())
 	}
 }
@@ -216,42 +215,17 @@ func TestPub_OutputThatCannotBeWrittenExitsWith1(t *testing.T) {
 	startBroker(t, 1)
 	var stderr lockedBuffer
 	code := run(t.Context(), []string{"pub", "t", "v"}, nil, failingWriter{}, &stderr)
-	if said := stderr.String(); code != exitLocal || strings.Contains(said, "--server") || !strings.Contains(said, "1 of the 1 messages") {
+	if said := stderr.String(); code != exit.Local || strings.Contains(said, "--server") || !strings.Contains(said, "1 of the 1 messages") {
 		t.Errorf("exit code %d: %s", code, said)
-	}
-}
-
-func TestPacer_SpreadsMessages(t *testing.T) {
-	start := time.Now()
-	p := newPacer(1000, start)
-	for range 51 {
-		if err := p.wait(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if took := time.Since(start); took < 45*time.Millisecond { // a lower bound: no machine is too slow for it
-		t.Errorf("51 messages at 1000/s took %v", took)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	p = newPacer(0.001, time.Now())
-	_ = p.wait(ctx)
-	if err := p.wait(ctx); err == nil {
-		t.Error("an ended context does not end the wait")
-	}
-	p = newPacer(1e-12, time.Now()) // once in 30,000 years
-	_ = p.wait(ctx)
-	if err := p.wait(ctx); err == nil {
-		t.Error("the lowest rates are no rate")
 	}
 }
 
 func TestSub_CountLeavesTheRestToTheGroup(t *testing.T) {
 	startBroker(t, 1)
 	mortarmq(t, "1\n2\n3\n4\n5\n", "pub", "t")
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "2").want(t, exitDone, "1\n2\n")
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "3").want(t, exitDone, "3\n4\n5\n")
-	mortarmq(t, "", "sub", "t", "--group", "h", "--count", "1").want(t, exitDone, "1\n")
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "2").want(t, exit.OK, "1\n2\n")
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "3").want(t, exit.OK, "3\n4\n5\n")
+	mortarmq(t, "", "sub", "t", "--group", "h", "--count", "1").want(t, exit.OK, "1\n")
 }
 
 func TestSub_InterruptAcknowledgesWhatWasPrinted(t *testing.T) {
@@ -260,14 +234,14 @@ func TestSub_InterruptAcknowledgesWhatWasPrinted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	out := &cancelingWriter{after: "3\n", cancel: cancel}
 	var stderr lockedBuffer
-	if code := run(ctx, []string{"sub", "t", "--group", "g"}, nil, out, &stderr); code != exitDone {
+	if code := run(ctx, []string{"sub", "t", "--group", "g"}, nil, out, &stderr); code != exit.OK {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
 	if out.b.String() != "1\n2\n3\n" {
 		t.Errorf("output %q", out.b.String())
 	}
 	mortarmq(t, "4\n", "pub", "t")
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "1").want(t, exitDone, "4\n")
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "1").want(t, exit.OK, "4\n")
 }
 
 // What was printed and can't be acknowledged is printed again by the next run: that is no success.
@@ -276,23 +250,9 @@ func TestSub_TellsWhenItsLastAcksAreNotOnRecord(t *testing.T) {
 	mortarmq(t, "1\n2\n3\n", "pub", "t")
 	out := &cancelingWriter{after: "3\n", cancel: b.Crash}
 	var stderr lockedBuffer
-	if code := run(t.Context(), []string{"sub", "t", "--group", "g", "--count", "3"}, nil, out, &stderr); code != exitUnreachable ||
+	if code := run(t.Context(), []string{"sub", "t", "--group", "g", "--count", "3"}, nil, out, &stderr); code != exit.Unreachable ||
 		!strings.Contains(stderr.String(), "may be delivered again") || strings.Contains(stderr.String(), "--") {
 		t.Errorf("exit code %d: %s", code, stderr.String())
-	}
-}
-
-// --timeout has no part in how long Close waits for ACKs, and the address was the right one.
-func TestSub_UnconfirmedACKsAreNoMatterOfTheArguments(t *testing.T) {
-	for _, cause := range []error{client.ErrConnectionLost, context.DeadlineExceeded} {
-		err := (&app{}).closeError(fmt.Errorf("2 ACKs: %w", cause))
-		if f := (*failure)(nil); !errors.As(err, &f) || f.code != exitUnreachable || err.Error() != "2 ACKs: "+cause.Error() {
-			t.Errorf("%v", err)
-		}
-	}
-	refusal := &client.Error{Code: protocol.CodeReadOnlyDegraded}
-	if f := (*failure)(nil); !errors.As((&app{}).closeError(refusal), &f) || f.code != exitRefused {
-		t.Errorf("a refusal: %v", f)
 	}
 }
 
@@ -311,22 +271,14 @@ func (w *cancelingWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// As in `mortarmq sub ... | less`, which reads on when its user does.
-func TestSub_APausedReaderCostsNoAttempts(t *testing.T) {
-	opts, err := new(app).consumerOptions(&subOptions{group: "g", from: "earliest"})
-	if err != nil || opts.MaxProcessing < 365*24*time.Hour {
-		t.Errorf("messages are given up after %v, %v", opts.MaxProcessing, err)
-	}
-}
-
 func TestSub_NothingIsAcknowledgedThatWasNotWritten(t *testing.T) {
 	startBroker(t, 1)
 	mortarmq(t, "1\n2\n3\n", "pub", "t")
 	var stderr lockedBuffer
-	if code := run(t.Context(), []string{"sub", "t", "--group", "g"}, nil, failingWriter{}, &stderr); code != exitLocal {
+	if code := run(t.Context(), []string{"sub", "t", "--group", "g"}, nil, failingWriter{}, &stderr); code != exit.Local {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
-	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "3").want(t, exitDone, "1\n2\n3\n")
+	mortarmq(t, "", "sub", "t", "--group", "g", "--count", "3").want(t, exit.OK, "1\n2\n3\n")
 }
 
 // exitEmptyAdmin is the admin interface of a topic with these last sequences. Its ack floors are floor().
@@ -349,7 +301,7 @@ func exitEmptyAdmin(t *testing.T, last []uint64, floor func() []uint64) {
 		})
 	}))
 	t.Cleanup(s.Close)
-	t.Setenv(envAdmin, s.URL)
+	t.Setenv(invocation.EnvAdmin, s.URL)
 }
 
 func TestSub_ExitEmptyEndsWhenEverythingIsAcknowledged(t *testing.T) {
@@ -364,7 +316,7 @@ func TestSub_ExitEmptyEndsWhenEverythingIsAcknowledged(t *testing.T) {
 	exitEmptyAdmin(t, []uint64{n}, func() []uint64 { return []uint64{uint64(strings.Count(out.String(), "\n"))} })
 	var stderr lockedBuffer
 	code := run(t.Context(), []string{"sub", "t", "--group", "g", "--exit-empty"}, nil, &out, &stderr)
-	if code != exitDone || out.String() != want.String() {
+	if code != exit.OK || out.String() != want.String() {
 		t.Errorf("exit code %d, %d bytes, errors %s", code, len(out.String()), stderr.String())
 	}
 }
@@ -379,7 +331,7 @@ func TestSub_ExitEmptyWaitsForTheSlowestPartition(t *testing.T) {
 		return []uint64{3, 1}
 	})
 	r := mortarmq(t, "", "sub", "t", "--group", "g", "--exit-empty")
-	r.want(t, exitDone, "")
+	r.want(t, exit.OK, "")
 	if polls.Load() < 4 {
 		t.Errorf("it ended after %d polls", polls.Load())
 	}
@@ -389,45 +341,15 @@ func TestSub_ExitEmptyOfAnUnknownTopic(t *testing.T) {
 	startBroker(t, 1)
 	exitEmptyAdmin(t, nil, func() []uint64 { return nil })
 	r := mortarmq(t, "", "sub", "missing", "--group", "g", "--exit-empty")
-	r.want(t, exitRefused, "")
+	r.want(t, exit.Refused, "")
 	if !strings.Contains(r.stderr, "topics create missing") {
 		t.Errorf("the error does not say what to do: %s", r.stderr)
 	}
 }
 
-func TestRanges_AgreeWithASet(t *testing.T) {
-	r := rand.New(rand.NewPCG(7, 7))
-	for range 200 {
-		var got ranges
-		want := map[uint64]bool{}
-		for range 300 {
-			seq := 1 + r.Uint64N(60)
-			if got.add(seq) == want[seq] {
-				t.Fatalf("add(%d) disagrees; runs %v", seq, got.runs)
-			}
-			want[seq] = true
-			if first := 1 + r.Uint64N(60); r.IntN(4) == 0 {
-				gone := seqRange{first, first + r.Uint64N(9)}
-				got.remove(gone)
-				for seq := gone.first; seq <= gone.last; seq++ {
-					delete(want, seq)
-				}
-			}
-			for i := 1; i < len(got.runs); i++ {
-				if got.runs[i].first <= got.runs[i-1].last+1 {
-					t.Fatalf("runs %v are not apart", got.runs)
-				}
-			}
-		}
-	}
-}
-
-func TestRanges_AreBounded(t *testing.T) {
-	var got ranges
-	for seq := uint64(0); seq < 4*maxRanges; seq += 2 {
-		got.add(seq)
-	}
-	if len(got.runs) != maxRanges || got.add(4*maxRanges-2) {
-		t.Errorf("%d runs", len(got.runs))
-	}
+// pubRow is the summary of pub.
+type pubRow struct {
+	Acknowledged uint64      `json:"acknowledged"`
+	Bytes        uint64      `json:"bytes"`
+	Seconds      json.Number `json:"seconds"`
 }

@@ -9,14 +9,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli/clitest"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 )
 
 func TestReferenceCLI(t *testing.T) {
-	for _, name := range []string{envServer, envAdmin, envTLSCA, envContext} {
+	for _, name := range []string{invocation.EnvServer, invocation.EnvAdmin, invocation.EnvTLSCA, invocation.EnvContext} {
 		t.Setenv(name, "") // they would show up as defaults
 	}
-	commands := clitest.Documented(new(app).root())
+	commands := clitest.Documented(rootCommand(new(invocation.Invocation)))
 	var b strings.Builder
 	b.WriteString("# Command-line reference\n\n<!-- Generated from cmd/mortarmq by `make docs`. Do not edit. -->\n\n" +
 		"The flags of [`mortarmq`](#mortarmq) apply to every command.\n\n" + doctest.Header("Command", "Purpose"))
@@ -30,11 +32,11 @@ func TestReferenceCLI(t *testing.T) {
 		b.WriteString(doctest.Row(strconv.Itoa(code), meaning))
 	}
 	for _, c := range commands {
-		clitest.WriteReference(&b, c, exitCodeHelp())
+		clitest.WriteReference(&b, c, exit.Help(exitMeanings))
 	}
 	doctest.Check(t, "docs/reference/cli.md", b.String())
 }
 
 func TestHelp_EveryCommandHasExamplesThatParse(t *testing.T) {
-	clitest.CheckExamples(t, func() *cobra.Command { return new(app).root() })
+	clitest.CheckExamples(t, func() *cobra.Command { return rootCommand(new(invocation.Invocation)) })
 }

@@ -4,6 +4,10 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // restoreOptions are the flags of restore.
@@ -15,7 +19,7 @@ type restoreOptions struct {
 	journalFileBytes int64
 }
 
-func (a *app) restoreCommand() *cobra.Command {
+func restoreCommand(inv *invocation.Invocation) *cobra.Command {
 	var o restoreOptions
 	c := &cobra.Command{
 		Use:   "restore DIR --data-dir D",
@@ -34,21 +38,23 @@ directory of an interrupted restore; run the command again to finish it.
 Columns: cluster_id, backup_time, final, copied_bytes, kept_bytes.`,
 		Example: `  mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq
   mortarmq restore /backup/mortarmq --data-dir /var/lib/mortarmq --node-id 0`,
-		Args:              names(1),
+		Args:              cli.Names(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveFilterDirs),
 	}
 	f := c.Flags()
 	f.StringVar(&o.dataDir, "data-dir", "", "the data `directory` to create (required)")
 	f.IntVar(&o.nodeID, "node-id", 0, "restore the cluster node with this node_id (default: a standalone broker)")
-	f.StringVar(&o.clusterName, "cluster-name", "", "a `name` that goes into the cluster id, to tell apart several restores of one backup")
-	f.Int64Var(&o.journalFileBytes, "journal-file-bytes", 0, "the broker's journal_file_bytes, if it is not the default")
-	acceptSize(f, "journal-file-bytes")
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	f.StringVar(&o.clusterName, "cluster-name", "",
+		"a `name` that goes into the cluster id, to tell apart several restores of one backup")
+	f.Int64Var(&o.journalFileBytes, "journal-file-bytes", 0,
+		"the broker's journal_file_bytes, if it is not the default")
+	cli.AcceptSize(f, "journal-file-bytes")
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		o.clustered = f.Changed("node-id")
 		if err := o.validate(); err != nil {
 			return err
 		}
-		return a.restore(ctx, args[0], &o)
+		return runRestore(ctx, inv, args[0], &o)
 	})
 	return c
 }
@@ -58,11 +64,11 @@ func (o *restoreOptions) validate() error {
 	const maxNodeID = 65534
 	switch size := o.journalFileBytes; {
 	case o.dataDir == "":
-		return usagef("--data-dir is required: name the directory to restore into")
+		return exit.Usagef("--data-dir is required: name the directory to restore into")
 	case o.nodeID < 0 || o.nodeID > maxNodeID:
-		return usagef("--node-id is %d: use the node's node_id, 0 to %d", o.nodeID, maxNodeID)
+		return exit.Usagef("--node-id is %d: use the node's node_id, 0 to %d", o.nodeID, maxNodeID)
 	case size != 0 && (size < 2<<20 || size > 1<<30 || size%4096 != 0):
-		return usagef("--journal-file-bytes is %d: use 2MiB to 1GiB, in multiples of 4KiB", size)
+		return exit.Usagef("--journal-file-bytes is %d: use 2MiB to 1GiB, in multiples of 4KiB", size)
 	}
 	return nil
 }

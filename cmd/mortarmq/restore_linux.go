@@ -8,6 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/restore"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/backup"
@@ -22,10 +25,10 @@ type restoreRow struct {
 	KeptBytes   int64  `json:"kept_bytes"`
 }
 
-func (a *app) restore(ctx context.Context, from string, o *restoreOptions) error {
+func runRestore(ctx context.Context, inv *invocation.Invocation, from string, o *restoreOptions) error {
 	b, err := backup.Open(from)
 	if errors.Is(err, backup.ErrNotBackup) || errors.Is(err, fs.ErrNotExist) {
-		return usagef("%w", err)
+		return exit.Usagef("%w", err)
 	} else if err != nil {
 		return err
 	}
@@ -41,7 +44,9 @@ func (a *app) restore(ctx context.Context, from string, o *restoreOptions) error
 	if o.clustered {
 		options.Node = replica.NodeID(o.nodeID + 1)
 	}
-	stop := a.progress(func() string { return "restoring " + progressBar(uint64(done.Load()), uint64(total.Load())) })
+	stop := inv.Progress(func() string {
+		return "restoring " + cli.ProgressBar(uint64(done.Load()), uint64(total.Load()))
+	})
 	result, err := restore.Run(ctx, b, options)
 	stop()
 	if errors.Is(err, context.Canceled) {
@@ -50,10 +55,10 @@ func (a *app) restore(ctx context.Context, from string, o *restoreOptions) error
 		return err
 	}
 	if o.clustered {
-		a.hint("start all three nodes once each is restored; they must show the same cluster id")
+		inv.Hint("start all three nodes once each is restored; they must show the same cluster id")
 	}
-	return printRow(a, restoreRow{
-		ClusterID: hex.EncodeToString(result.ClusterID[:]), BackupTime: b.Created.UTC().Format(time.RFC3339), Final: b.Final,
-		CopiedBytes: result.Copied, KeptBytes: result.Kept,
+	return invocation.PrintRow(inv, restoreRow{
+		ClusterID: hex.EncodeToString(result.ClusterID[:]), BackupTime: b.Created.UTC().Format(time.RFC3339),
+		Final: b.Final, CopiedBytes: result.Copied, KeptBytes: result.Kept,
 	})
 }

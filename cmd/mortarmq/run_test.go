@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -59,8 +61,8 @@ func (l *lockedBuffer) String() string {
 }
 
 func TestRun_BadArgumentsExitWith2(t *testing.T) {
-	t.Setenv(envServer, harness.LastingAddr()) // whatever gets as far as connecting exits with 3
-	t.Setenv(envAdmin, harness.LastingAddr())
+	t.Setenv(invocation.EnvServer, harness.LastingAddr()) // whatever gets as far as connecting exits with 3
+	t.Setenv(invocation.EnvAdmin, harness.LastingAddr())
 	pipe := filepath.Join(t.TempDir(), "pipe")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 		t.Fatal(err)
@@ -156,7 +158,7 @@ func TestRun_BadArgumentsExitWith2(t *testing.T) {
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			r := mortarmq(t, "", strings.Fields(c.args)...)
-			r.want(t, exitUsage, "")
+			r.want(t, exit.Usage, "")
 			if !strings.Contains(r.stderr, c.about) {
 				t.Errorf("the error does not name %q: %s", c.about, r.stderr)
 			}
@@ -172,7 +174,7 @@ func TestRun_UnreachableBrokerExitsWith3(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			r := mortarmq(t, "", append(strings.Fields(args), "--server", addr, "--admin", addr)...)
-			r.want(t, exitUnreachable, "")
+			r.want(t, exit.Unreachable, "")
 			if !strings.Contains(r.stderr, addr) {
 				t.Errorf("the error does not name %s: %s", addr, r.stderr)
 			}
@@ -187,7 +189,7 @@ func TestRun_SilentBrokerExitsWith3(t *testing.T) {
 	}
 	defer ln.Close()
 	r := mortarmq(t, "", "topics", "create", "t", "--server", ln.Addr().String(), "--timeout", "50ms")
-	r.want(t, exitUnreachable, "")
+	r.want(t, exit.Unreachable, "")
 	if !strings.Contains(r.stderr, "--timeout") {
 		t.Errorf("the error does not say what to do: %s", r.stderr)
 	}
@@ -195,7 +197,7 @@ func TestRun_SilentBrokerExitsWith3(t *testing.T) {
 
 func TestRun_HelpAndCompletion(t *testing.T) {
 	for _, args := range []string{"--help", "pub --help", "help sub", "completion bash"} {
-		if r := mortarmq(t, "", strings.Fields(args)...); r.code != exitDone || r.stdout == "" {
+		if r := mortarmq(t, "", strings.Fields(args)...); r.code != exit.OK || r.stdout == "" {
 			t.Errorf("%s: exit code %d, output %q", args, r.code, r.stdout)
 		}
 	}
@@ -203,14 +205,14 @@ func TestRun_HelpAndCompletion(t *testing.T) {
 
 func TestHashToken_ArgumentAndInputAgree(t *testing.T) {
 	const digest = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad" // FIPS 180-2, appendix B.1
-	mortarmq(t, "", "hash-token", "abc").want(t, exitDone, digest+"\n")
-	mortarmq(t, "abc\n", "hash-token").want(t, exitDone, digest+"\n")
-	mortarmq(t, "abc", "hash-token", "--json").want(t, exitDone, `{"sha256":"`+digest+"\"}\n")
+	mortarmq(t, "", "hash-token", "abc").want(t, exit.OK, digest+"\n")
+	mortarmq(t, "abc\n", "hash-token").want(t, exit.OK, digest+"\n")
+	mortarmq(t, "abc", "hash-token", "--json").want(t, exit.OK, `{"sha256":"`+digest+"\"}\n")
 }
 
 func TestVersion_PrintsThreeColumns(t *testing.T) {
 	r := mortarmq(t, "", "version")
-	if r.code != exitDone || strings.Count(r.stdout, "\t") != 2 {
+	if r.code != exit.OK || strings.Count(r.stdout, "\t") != 2 {
 		t.Errorf("exit code %d, output %q", r.code, r.stdout)
 	}
 	var v map[string]string
@@ -222,7 +224,7 @@ func TestVersion_PrintsThreeColumns(t *testing.T) {
 func TestVersion_FlagSaysTheSame(t *testing.T) {
 	r := mortarmq(t, "", "--version")
 	for _, part := range []string{"mortarmq ", "commit: ", "go1."} {
-		if r.code != exitDone || !strings.Contains(r.stdout, part) {
+		if r.code != exit.OK || !strings.Contains(r.stdout, part) {
 			t.Errorf("exit code %d, no %q in %q", r.code, part, r.stdout)
 		}
 	}
@@ -235,7 +237,7 @@ func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrShortWrite }
 
 func TestRun_OutputThatCannotBeWrittenExitsWith1(t *testing.T) {
 	var stderr bytes.Buffer
-	if code := run(t.Context(), []string{"version"}, nil, failingWriter{}, &stderr); code != exitLocal {
+	if code := run(t.Context(), []string{"version"}, nil, failingWriter{}, &stderr); code != exit.Local {
 		t.Errorf("exit code %d: %s", code, &stderr)
 	}
 }

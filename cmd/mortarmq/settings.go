@@ -13,6 +13,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
 // setting is a changeable setting of a topic or a group.
@@ -67,53 +70,51 @@ type settingRow struct {
 	Result string `json:"result"` // set or updated
 }
 
-// replaceSettings runs set, and reports each omitted setting that changed. Defaults depend on the broker's configuration, so it
-// compares the values before and after. group is empty for a topic.
-func (a *app) replaceSettings(ctx context.Context, f *pflag.FlagSet, all []setting, topic, group string, set func(context.Context, *client.Client) error) error {
+// replaceSettings runs set, and reports each omitted setting that changed. Defaults depend on the broker's
+// configuration, so it compares the values before and after. group is empty for a topic.
+func replaceSettings(ctx context.Context, inv *invocation.Invocation, f *pflag.FlagSet, all []setting,
+	topic, group string, set func(context.Context, *client.Client) error) error {
 	var before, after map[string]string
-	if a.checkAdmin(ctx, topic, group) == nil {
-		before = a.currentSettings(ctx, topic, group)
+	if admin.New(inv).CheckSameBroker(ctx, topic, group) == nil {
+		before = currentSettings(ctx, inv, topic, group)
 	}
-	if err := a.request(ctx, set); err != nil {
+	if err := inv.Request(ctx, set); err != nil {
 		return err
 	}
 	if before != nil {
-		after = a.currentSettings(ctx, topic, group)
+		after = currentSettings(ctx, inv, topic, group)
 	}
 	omitted := slices.DeleteFunc(slices.Clone(all), func(s setting) bool { return s.keptBySet || f.Changed(s.flag) })
 	const advice = "use 'update' instead of 'set' to keep omitted settings"
 	if after == nil && len(omitted) > 0 {
-		a.note("reset to their defaults: --%s (previous values unknown; check --admin); %s", strings.Join(flagNames(omitted), ", --"), advice)
+		inv.Note("reset to their defaults: --%s (previous values unknown; check --admin); %s",
+			strings.Join(flagNames(omitted), ", --"), advice)
 	}
 	for _, s := range omitted {
 		if after != nil && before[s.key] != after[s.key] {
-			a.note("--%s was reset from %s to %s; %s", s.flag, before[s.key], after[s.key], advice)
+			inv.Note("--%s was reset from %s to %s; %s", s.flag, before[s.key], after[s.key], advice)
 		}
 	}
-	return printRow(a, settingRow{"set"})
+	return invocation.PrintRow(inv, settingRow{"set"})
 }
 
-// currentSettings returns the settings in effect by key, written as flag values, or nil if the admin port does not report them.
-func (a *app) currentSettings(ctx context.Context, topic, group string) map[string]string {
-	ctx, cancel := a.sideContext(ctx)
-	defer cancel()
-	s, err := a.leaderStats(ctx, about(topic, group))
-	if err == nil {
-		s, err = a.widen(ctx, s, about(topic, group))
-	}
+// currentSettings returns the settings in effect by key, written as flag values, or nil if the admin port does not
+// report them.
+func currentSettings(ctx context.Context, inv *invocation.Invocation, topic, group string) map[string]string {
+	s, err := admin.New(inv).QuickStats(ctx, topic, group)
 	if err != nil {
 		return nil
 	}
-	if g, ok := s.group(topic, group); ok {
-		return g.flagValues()
+	if g, ok := s.Group(topic, group); ok {
+		return groupFlagValues(g)
 	}
-	if t, ok := s.topic(topic); ok && group == "" {
-		return t.flagValues()
+	if t, ok := s.Topic(topic); ok && group == "" {
+		return topicFlagValues(t)
 	}
 	return nil
 }
 
-func (t *topicStats) flagValues() map[string]string {
+func topicFlagValues(t *stat.Topic) map[string]string {
 	values := map[string]string{
 		"durability": t.Durability, "retention_unread": cmp.Or(t.RetentionUnread, "keep"),
 		"retention_ms": "0 (forever)", "retention_bytes": "0 (no limit)",
@@ -127,7 +128,7 @@ func (t *topicStats) flagValues() map[string]string {
 	return values
 }
 
-func (g *groupStats) flagValues() map[string]string {
+func groupFlagValues(g *admin.Group) map[string]string {
 	var durations struct {
 		Lease  uint64   `json:"lease_ms"`
 		Delays []uint64 `json:"retry_delays_ms"`
@@ -136,7 +137,7 @@ func (g *groupStats) flagValues() map[string]string {
 		return nil
 	}
 	values := map[string]string{}
-	for key, raw := range g.settings() {
+	for key, raw := range settingsOf(g) {
 		values[key] = plain(raw)
 	}
 	values["lease_ms"] = formatMs(durations.Lease)

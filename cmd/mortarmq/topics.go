@@ -8,6 +8,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
@@ -35,20 +39,20 @@ type topicRow struct {
 	Partitions   uint16 `json:"partitions"`
 	State        string `json:"state"`
 	CreatedEpoch uint32 `json:"created_epoch"`
-	// Placement is that of a spread topic.
+	// Placement is set for a spread topic.
 	Placement []stat.Share `json:"placement,omitempty" column:"-"`
 }
 
-func (a *app) topicsCommand() *cobra.Command {
-	c := group("topics", "Manage topics", a.topicsCreate(), a.topicsUpdate(), a.topicsSet(), a.topicsDelete(), a.topicsPurge(), a.topicsList(), a.topicsDescribe())
+func (topicRow) WhenEmpty() string { return "no topics; create one with 'mortarmq topics create NAME'" }
+
+func topicsCommand(inv *invocation.Invocation) *cobra.Command {
+	c := cli.Group("topics", "Manage topics", topicsCreate(inv), topicsUpdate(inv), topicsSet(inv), topicsDelete(inv),
+		topicsPurge(inv), topicsList(inv), topicsDescribe(inv))
 	c.SuggestFor = []string{"list", "create", "declare"}
 	return c
 }
 
-// maxPartitions is the most that a topic can have; 0xFFFF on the wire asks for routing.
-const maxPartitions = 0xFFFF - 1
-
-func (a *app) topicsCreate() *cobra.Command {
+func topicsCreate(inv *invocation.Invocation) *cobra.Command {
 	var partitions int
 	var settings topicSettingsFlags
 	c := &cobra.Command{
@@ -63,56 +67,62 @@ Columns: result (created, existed or mismatch), topic_id.`,
 		Example: `  mortarmq topics create orders --partitions 12
   mortarmq topics create clicks --retention 7d
   mortarmq topics create metrics --partitions 4 --durability local --retention-bytes 1GiB --retention-unread delete`,
-		Args: names(1),
+		Args: cli.Names(1),
 	}
-	c.Flags().IntVar(&partitions, "partitions", 0, "number of partitions, which cannot be changed later (default: the broker's setting)")
-	settings.add(a, c)
-	c.RunE = does(func(ctx context.Context, args []string) error {
-		if partitions < 0 || partitions > maxPartitions {
-			return usagef("--partitions is %d: use 1 to %d, or 0 for the broker's default", partitions, maxPartitions)
+	c.Flags().IntVar(&partitions, "partitions", 0,
+		"number of partitions, which cannot be changed later (default: the broker's setting)")
+	settings.add(c)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		if partitions < 0 || partitions > invocation.MaxPartitions {
+			return exit.Usagef("--partitions is %d: use 1 to %d, or 0 for the broker's default",
+				partitions, invocation.MaxPartitions)
 		}
 		wish, err := settings.json(c.Flags(), args[0])
 		if err != nil {
 			return err
 		}
-		return a.createTopic(ctx, args[0], client.DeclareOptions{Partitions: uint16(partitions), Settings: wish})
+		return createTopic(ctx, inv, args[0], client.DeclareOptions{Partitions: uint16(partitions), Settings: wish})
 	})
 	return c
 }
 
-func (a *app) createTopic(ctx context.Context, name string, opts client.DeclareOptions) error {
-	return a.request(ctx, func(ctx context.Context, c *client.Client) error { return a.declareTopic(ctx, c, name, opts) })
+func createTopic(ctx context.Context, inv *invocation.Invocation, name string, opts client.DeclareOptions) error {
+	return inv.Request(ctx,
+		func(ctx context.Context, c *client.Client) error { return declareTopic(ctx, inv, c, name, opts) })
 }
 
-func (a *app) declareTopic(ctx context.Context, c *client.Client, name string, opts client.DeclareOptions) error {
+func declareTopic(ctx context.Context, inv *invocation.Invocation, c *client.Client, name string,
+	opts client.DeclareOptions) error {
 	t, err := c.Declare(ctx, name, opts)
 	row := createRow{Result: "existed", TopicID: t.ID}
 	switch {
 	case errors.Is(err, client.ErrTopicExistsMismatch):
 		existing, lookErr := c.Lookup(ctx, name)
 		if lookErr != nil {
-			return a.brokerError(lookErr)
+			return inv.BrokerError(lookErr)
 		}
-		if err := printRow(a, createRow{"mismatch", existing.ID}); err != nil {
+		if err := invocation.PrintRow(inv, createRow{"mismatch", existing.ID}); err != nil {
 			return err
 		}
 		if opts.Partitions == 0 || opts.Partitions == existing.Partitions {
-			return refusedf("%w; omit the settings, change them with 'mortarmq topics update', or use another name", err)
+			return exit.Refusedf(
+				"%w; omit the settings, change them with 'mortarmq topics update', or use another name", err)
 		}
-		return refusedf("topic %q exists with %d partitions, not %d: omit --partitions, or use another name", name, existing.Partitions, opts.Partitions)
+		return exit.Refusedf("topic %q exists with %d partitions, not %d: omit --partitions, or use another name",
+			name, existing.Partitions, opts.Partitions)
 	case err != nil:
-		return a.brokerError(err)
+		return inv.BrokerError(err)
 	case t.Created:
 		row.Result = "created"
 		var asked cleanupSettings
 		if json.Unmarshal(opts.Settings, &asked) == nil {
-			a.noteDormant(name, asked)
+			noteDormant(inv, name, asked)
 		}
 	}
-	return printRow(a, row)
+	return invocation.PrintRow(inv, row)
 }
 
-func (a *app) topicsDelete() *cobra.Command {
+func topicsDelete(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delete NAME",
 		Short: "Delete a topic with its messages and groups",
@@ -121,33 +131,29 @@ Its files are removed in the background.
 
 Columns: result (deleted or not_found; both exit with 0).`,
 		Example:           `  mortarmq topics delete orders`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeTopics,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
-	c.RunE = does(func(ctx context.Context, args []string) error {
-		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 			_, err := c.Lookup(ctx, args[0])
 			if err == nil {
 				err = c.DeleteTopic(ctx, args[0])
 			}
 			missing := errors.Is(err, client.ErrUnknownTopic)
 			if err != nil && !missing {
-				return a.brokerError(err)
+				return inv.BrokerError(err)
 			}
 			if missing {
-				a.note("there is no topic %q", args[0])
+				inv.Note("there is no topic %q", args[0])
 			}
-			return printRow(a, deletion(!missing))
+			return invocation.PrintRow(inv, deletion(!missing))
 		})
 	})
 	return c
 }
 
-func noTopic(name string) error {
-	return refusedf("there is no topic %q: see 'mortarmq topics list'", name)
-}
-
-func (a *app) topicsList() *cobra.Command {
+func topicsList(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "list",
 		Short: "List topics",
@@ -159,12 +165,15 @@ Columns: name, partitions, state, created_epoch.`,
   mortarmq topics list --json`,
 		Args: cobra.NoArgs,
 	}
-	c.RunE = does(func(ctx context.Context, _ []string) error {
-		list, err := a.listTopics(ctx)
+	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
+		list, err := admin.New(inv).Topics(ctx)
 		if err != nil {
 			return err
 		}
-		return list.print(a)
+		return admin.PrintListing(inv, list, func(t *stat.Topic) topicRow {
+			return topicRow{Name: t.Name, Partitions: t.Partitions, State: t.State, CreatedEpoch: t.CreatedEpoch,
+				Placement: t.Placement}
+		})
 	})
 	return c
 }

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -127,26 +129,26 @@ func (b *topicBroker) declare(payload []byte) ([]byte, error) {
 
 func TestTopics_CreateAndDelete(t *testing.T) {
 	b := startTopicBroker(t, "")
-	t.Setenv(envServer, b.addr)
-	mortarmq(t, "", "topics", "create", "other").want(t, exitDone, "created\t1\n")
-	mortarmq(t, "", "topics", "create", "orders", "--partitions", "8").want(t, exitDone, "created\t2\n")
-	mortarmq(t, "", "topics", "create", "orders", "--partitions", "8").want(t, exitDone, "existed\t2\n")
-	mortarmq(t, "", "topics", "create", "orders").want(t, exitDone, "existed\t2\n")
+	t.Setenv(invocation.EnvServer, b.addr)
+	mortarmq(t, "", "topics", "create", "other").want(t, exit.OK, "created\t1\n")
+	mortarmq(t, "", "topics", "create", "orders", "--partitions", "8").want(t, exit.OK, "created\t2\n")
+	mortarmq(t, "", "topics", "create", "orders", "--partitions", "8").want(t, exit.OK, "existed\t2\n")
+	mortarmq(t, "", "topics", "create", "orders").want(t, exit.OK, "existed\t2\n")
 
 	r := mortarmq(t, "", "topics", "create", "orders", "--partitions", "3")
-	r.want(t, exitRefused, "mismatch\t2\n")
+	r.want(t, exit.Refused, "mismatch\t2\n")
 	if !strings.Contains(r.stderr, "8 partitions") {
 		t.Errorf("the error does not tell the real count: %s", r.stderr)
 	}
-	mortarmq(t, "", "topics", "create", "orders", "--json").want(t, exitDone, `{"result":"existed","topic_id":2}`+"\n")
-	mortarmq(t, "", "topics", "delete", "orders").want(t, exitDone, "deleted\n")
-	mortarmq(t, "", "topics", "delete", "orders").want(t, exitDone, "not_found\n")
-	mortarmq(t, "", "topics", "delete", "orders", "--json").want(t, exitDone, `{"result":"not_found"}`+"\n")
+	mortarmq(t, "", "topics", "create", "orders", "--json").want(t, exit.OK, `{"result":"existed","topic_id":2}`+"\n")
+	mortarmq(t, "", "topics", "delete", "orders").want(t, exit.OK, "deleted\n")
+	mortarmq(t, "", "topics", "delete", "orders").want(t, exit.OK, "not_found\n")
+	mortarmq(t, "", "topics", "delete", "orders", "--json").want(t, exit.OK, `{"result":"not_found"}`+"\n")
 }
 
 func TestTopics_CreateSendsTheDurability(t *testing.T) {
 	b := startTopicBroker(t, "")
-	mortarmq(t, "", "topics", "create", "quick", "--durability", "memory", "--server", b.addr).want(t, exitDone, "created\t1\n")
+	mortarmq(t, "", "topics", "create", "quick", "--durability", "memory", "--server", b.addr).want(t, exit.OK, "created\t1\n")
 	if got := b.settings["quick"]; got != `{"durability":"memory"}` {
 		t.Errorf("the settings were %q", got)
 	}
@@ -154,11 +156,11 @@ func TestTopics_CreateSendsTheDurability(t *testing.T) {
 
 func TestTopics_CreateWithAnotherDurabilityNamesTheDurability(t *testing.T) {
 	b := startTopicBroker(t, "")
-	t.Setenv(envServer, b.addr)
-	mortarmq(t, "", "topics", "create", "quick", "--partitions", "4", "--durability", "memory").want(t, exitDone, "created\t1\n")
+	t.Setenv(invocation.EnvServer, b.addr)
+	mortarmq(t, "", "topics", "create", "quick", "--partitions", "4", "--durability", "memory").want(t, exit.OK, "created\t1\n")
 	for _, partitions := range []string{"0", "4"} {
 		r := mortarmq(t, "", "topics", "create", "quick", "--partitions", partitions, "--durability", "local")
-		r.want(t, exitRefused, "mismatch\t1\n")
+		r.want(t, exit.Refused, "mismatch\t1\n")
 		if !strings.Contains(r.stderr, "omit the settings") || strings.Contains(r.stderr, "--partitions") {
 			t.Errorf("--partitions %s: %s", partitions, r.stderr)
 		}
@@ -169,7 +171,7 @@ func TestTopics_InvalidNameIsRefused(t *testing.T) {
 	b := startTopicBroker(t, "")
 	for _, command := range []string{"create", "delete"} {
 		r := mortarmq(t, "", "topics", command, "a..b", "--server", b.addr)
-		r.want(t, exitRefused, "")
+		r.want(t, exit.Refused, "")
 		if !strings.Contains(r.stderr, "empty token") {
 			t.Errorf("%s: %s", command, r.stderr)
 		}
@@ -178,16 +180,16 @@ func TestTopics_InvalidNameIsRefused(t *testing.T) {
 
 func TestToken_ComesFromFlagFileOrEnvironment(t *testing.T) {
 	b := startTopicBroker(t, "secret")
-	t.Setenv(envServer, b.addr)
+	t.Setenv(invocation.EnvServer, b.addr)
 	file := writeFile(t, "token", "secret\n")
 	wrong := mortarmq(t, "", "topics", "create", "t")
-	wrong.want(t, exitRefused, "")
+	wrong.want(t, exit.Refused, "")
 	if !strings.Contains(wrong.stderr, "AUTH_FAILED") {
 		t.Errorf("the error is %s", wrong.stderr)
 	}
-	mortarmq(t, "", "topics", "create", "t", "--token", "secret").want(t, exitDone, "created\t1\n")
-	mortarmq(t, "", "topics", "create", "t", "--token-file", file).want(t, exitDone, "existed\t1\n")
-	t.Setenv(envToken, "secret")
-	mortarmq(t, "", "topics", "create", "t").want(t, exitDone, "existed\t1\n")
-	mortarmq(t, "", "topics", "create", "t", "--token", "wrong").want(t, exitRefused, "")
+	mortarmq(t, "", "topics", "create", "t", "--token", "secret").want(t, exit.OK, "created\t1\n")
+	mortarmq(t, "", "topics", "create", "t", "--token-file", file).want(t, exit.OK, "existed\t1\n")
+	t.Setenv(invocation.EnvToken, "secret")
+	mortarmq(t, "", "topics", "create", "t").want(t, exit.OK, "existed\t1\n")
+	mortarmq(t, "", "topics", "create", "t", "--token", "wrong").want(t, exit.Refused, "")
 }

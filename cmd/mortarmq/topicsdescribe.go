@@ -12,13 +12,63 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// topicDetail is what topics describe --json prints.
+// topicDetail is what topics describe --json prints. Scripts rely on its fields and their order, which differ from
+// those of stat.Topic.
 type topicDetail struct {
-	topicStats
-	Groups []topicGroup `json:"groups"`
+	Name         string `json:"name"`
+	ID           uint16 `json:"id"`
+	State        string `json:"state"`
+	PartitionNum uint16 `json:"partitions"`
+	Durability   string `json:"durability"`
+	// A limit that is not set is omitted.
+	RetentionMs     uint64               `json:"retention_ms,omitempty"`
+	RetentionBytes  uint64               `json:"retention_bytes,omitempty"`
+	RetentionUnread string               `json:"retention_unread,omitempty"`
+	Index           bool                 `json:"index,omitempty"`
+	MaxKeyBytes     uint16               `json:"max_key_bytes,omitempty"`
+	Kafka           map[string]string    `json:"kafka,omitempty"`
+	CreatedEpoch    uint32               `json:"created_epoch"`
+	Produced        uint64               `json:"produced"`
+	Bytes           uint64               `json:"bytes"`
+	Partitions      []partitionStats     `json:"partition_stats"`
+	RetentionHolds  []stat.RetentionHold `json:"retention_holds,omitempty"`
+	// Only a spread topic has these.
+	Placement   []stat.Share       `json:"placement,omitempty"`
+	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`
+	Lagging     []stat.Lagging     `json:"lagging,omitempty"`
+	Groups      []topicGroup       `json:"groups"`
+}
+
+func newTopicDetail(t *stat.Topic, groups []admin.Group) topicDetail {
+	d := topicDetail{
+		Name: t.Name, ID: t.ID, State: t.State, PartitionNum: t.Partitions, Durability: t.Durability,
+		RetentionMs: t.RetentionMs, RetentionBytes: t.RetentionBytes, RetentionUnread: t.RetentionUnread,
+		Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka, CreatedEpoch: t.CreatedEpoch,
+		Produced: t.Produced, Bytes: t.Bytes, RetentionHolds: t.RetentionHolds,
+		Placement: t.Placement, Unreachable: t.Unreachable, Lagging: t.Lagging, Groups: []topicGroup{},
+	}
+	for _, p := range t.PartitionStats {
+		d.Partitions = append(d.Partitions, partitionStats(p))
+	}
+	for _, g := range groups {
+		d.Groups = append(d.Groups, topicGroup{g.Group, g.State, g.Lag, g.Connected()})
+	}
+	return d
+}
+
+// partitionStats is a stat.Partition as a row of a table.
+type partitionStats struct {
+	Partition int    `json:"partition"`
+	FirstSeq  uint64 `json:"first_seq"`
+	LastSeq   uint64 `json:"last_seq"`
+	Depth     uint64 `json:"depth"`
+
+	ReplicaGroup string `json:"replica_group,omitempty" column:"-"`
 }
 
 // topicGroup is a group of a topic.
@@ -29,7 +79,7 @@ type topicGroup struct {
 	Members int    `json:"members"`
 }
 
-func (a *app) topicsDescribe() *cobra.Command {
+func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "describe NAME",
 		Short: "Show a topic's settings, partitions and groups",
@@ -52,45 +102,45 @@ So is a replica group that lags behind the topic's settings and groups, but with
 		Example: `  mortarmq topics describe orders
   mortarmq topics describe orders | awk '$1 == "partition" {sum += $4} END {print sum}'
   mortarmq topics describe orders --json`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeTopics,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
-	c.RunE = does(func(ctx context.Context, args []string) error {
-		s, err := a.look(ctx, args[0], "")
-		if err != nil && !errors.Is(err, errNotFound) {
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		s, err := admin.New(inv).Describe(ctx, args[0], "")
+		if err != nil && !errors.Is(err, admin.ErrNotFound) {
 			return err
 		}
-		var t *topicStats
+		var t *stat.Topic
 		if err == nil {
-			t, _ = s.topic(args[0])
+			t, _ = s.Topic(args[0])
 		}
 		if t == nil {
-			return noTopic(args[0])
+			return invocation.NoTopic(args[0])
 		}
-		a.noteLagging(t.Lagging)
-		return cmp.Or(a.describeTopic(topicDetail{*t, topicGroups(s)}), incomplete(t.Unreachable))
+		noteLagging(inv, t.Lagging)
+		return cmp.Or(describeTopic(inv, newTopicDetail(t, s.Groups)), admin.Incomplete(t.Unreachable))
 	})
 	return c
 }
 
-func topicGroups(s *statsAnswer) []topicGroup {
-	list := []topicGroup{}
-	for i := range s.Groups {
-		g := &s.Groups[i]
-		list = append(list, topicGroup{g.Group, g.State, g.Lag, g.connected()})
+// noteLagging names the replica groups in which other settings may apply than those shown.
+func noteLagging(inv *invocation.Invocation, lagging []stat.Lagging) {
+	for _, l := range lagging {
+		inv.Note("replica group %q lags: %s", l.ReplicaGroup, l.Reason)
 	}
-	return list
 }
 
-func (a *app) describeTopic(t topicDetail) error {
-	if a.json {
-		return a.printJSON(t)
+func describeTopic(inv *invocation.Invocation, t topicDetail) error {
+	if inv.JSON {
+		return inv.PrintJSON(t)
 	}
 	for _, h := range t.RetentionHolds {
-		a.note("group %q (%s) keeps retention from removing %s (%s); if it is no longer needed, run: mortarmq groups delete %s --topic '%s'",
-			h.Group, countOf(h.Members, "member"), countOf(int(h.Messages), "message"), byteCount(h.Bytes), h.Group, t.Name)
+		inv.Note("group %q (%s) keeps retention from removing %s (%s); if it is no longer needed, run: "+
+			"mortarmq groups delete %s --topic '%s'",
+			h.Group, cli.Count(h.Members, "member"), cli.Count(int(h.Messages), "message"),
+			cli.Bytes(h.Bytes), h.Group, t.Name)
 	}
-	a.noteDormant(t.Name, cleanupSettings{t.RetentionMs, t.RetentionBytes, t.Kafka})
+	noteDormant(inv, t.Name, cleanupSettings{t.RetentionMs, t.RetentionBytes, t.Kafka})
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "name\t%s\nid\t%d\nstate\t%s\npartitions\t%d\ndurability\t%s\ncreated_epoch\t%d\n",
 		t.Name, t.ID, t.State, t.PartitionNum, t.Durability, t.CreatedEpoch)
@@ -112,8 +162,8 @@ func (a *app) describeTopic(t topicDetail) error {
 	for _, name := range slices.Sorted(maps.Keys(t.Kafka)) {
 		fmt.Fprintf(&b, "kafka_config\t%s=%s\n", name, t.Kafka[name])
 	}
-	if a.tabular() {
-		return a.showTopic(b.Bytes(), t)
+	if inv.Tabular() {
+		return showTopic(inv, b.Bytes(), t)
 	}
 	for _, s := range t.Placement {
 		fmt.Fprintf(&b, "replica_group\t%s\t%d\t%d\n", s.ReplicaGroup, s.FirstPartition, s.Partitions)
@@ -124,32 +174,21 @@ func (a *app) describeTopic(t topicDetail) error {
 	for _, g := range t.Groups {
 		fmt.Fprintf(&b, "group\t%s\t%s\t%d\t%d\n", g.Group, g.State, g.Lag, g.Members)
 	}
-	return a.write(b.Bytes())
+	return inv.Write(b.Bytes())
 }
 
 // showTopic prints a topic's settings, placement, partitions and groups as tables.
-func (a *app) showTopic(settings []byte, t topicDetail) error {
-	if err := a.writePairs(settings); err != nil {
+func showTopic(inv *invocation.Invocation, settings []byte, t topicDetail) error {
+	if err := inv.WritePairs(settings); err != nil {
 		return err
-	}
-	partitions, groups := cli.TableOf[partitionStats](), cli.TableOf[topicGroup]()
-	for _, p := range t.Partitions {
-		partitions.AddStruct(p)
 	}
 	out := []byte("\n")
 	if len(t.Placement) > 0 {
-		shares := cli.TableOf[stat.Share]()
-		for _, s := range t.Placement {
-			shares.AddStruct(s)
-		}
-		out = append(append(out, shares.Render()...), '\n')
+		out = append(append(out, cli.Render(t.Placement)...), '\n')
 	}
-	out = append(out, partitions.Render()...)
-	for _, g := range t.Groups {
-		groups.AddStruct(g)
-	}
+	out = append(out, cli.Render(t.Partitions)...)
 	if len(t.Groups) > 0 {
-		out = append(append(out, '\n'), groups.Render()...)
+		out = append(append(out, '\n'), cli.Render(t.Groups)...)
 	}
-	return a.write(out)
+	return inv.Write(out)
 }

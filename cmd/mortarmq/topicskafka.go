@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // kafkaConfigEdits are the values of --kafka-config: NAME=VALUE sets a config, and NAME alone restores its default.
@@ -42,8 +43,10 @@ func readCleanupSettings(ctx context.Context, c *client.Client, topic string) (s
 	return s, err
 }
 
-// keepOthers adds the topic's other Kafka configs to settings, a JSON object, because the broker replaces them as a whole.
-func (e kafkaConfigEdits) keepOthers(ctx context.Context, c *client.Client, topic string, settings []byte) ([]byte, error) {
+// keepOthers adds the topic's other Kafka configs to settings, a JSON object, because the broker replaces them as a
+// whole.
+func (e kafkaConfigEdits) keepOthers(ctx context.Context, c *client.Client, topic string,
+	settings []byte) ([]byte, error) {
 	if len(e) == 0 {
 		return settings, nil
 	}
@@ -70,27 +73,26 @@ func (e kafkaConfigEdits) keepOthers(ctx context.Context, c *client.Client, topi
 }
 
 // noteDormant says so if a topic has retention limits that its cleanup policy suspends.
-func (a *app) noteDormant(topic string, s cleanupSettings) {
+func noteDormant(inv *invocation.Invocation, topic string, s cleanupSettings) {
 	policy, named := s.Kafka["cleanup.policy"]
 	if named && !strings.Contains(policy, "delete") && s.RetentionMs|s.RetentionBytes != 0 {
-		a.note("retention removes nothing while cleanup.policy is %q; to apply it, run: "+
+		inv.Note("retention removes nothing while cleanup.policy is %q; to apply it, run: "+
 			"mortarmq topics update '%s' --kafka-config cleanup.policy=compact,delete", policy, topic)
 	}
 }
 
 // changeTopic runs set or update.
-func (a *app) changeTopic(ctx context.Context, c *client.Client, topic string, settings []byte, edits kafkaConfigEdits,
-	change func(context.Context, string, []byte) error,
-) error {
+func changeTopic(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic string, settings []byte,
+	edits kafkaConfigEdits, change func(context.Context, string, []byte) error) error {
 	settings, err := edits.keepOthers(ctx, c, topic, settings)
 	if err == nil {
 		err = change(ctx, topic, settings)
 	}
 	if err != nil {
-		return a.topicError(topic, err)
+		return inv.TopicError(topic, err)
 	}
 	if now, err := readCleanupSettings(ctx, c, topic); err == nil { // the change has succeeded in any case
-		a.noteDormant(topic, now)
+		noteDormant(inv, topic, now)
 	}
 	return nil
 }

@@ -1,16 +1,15 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
 // purgeRow is the result of topics purge.
@@ -19,7 +18,7 @@ type purgeRow struct {
 	Messages uint64 `json:"messages"`
 }
 
-func (a *app) topicsPurge() *cobra.Command {
+func topicsPurge(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "purge TOPIC",
 		Short: "Remove all messages from a topic",
@@ -34,59 +33,45 @@ Columns: result (purged or dry_run), messages.`,
 		Example: `  mortarmq topics purge orders --dry-run
   mortarmq topics purge orders --yes
   mortarmq topics purge '$dlq.billing'`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeTopics,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
 	dryRun := c.Flags().Bool("dry-run", false, "count the messages without removing them")
 	yes := c.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		topic := args[0]
-		broker, err := a.dial(ctx)
+		broker, err := inv.Dial(ctx)
 		if err != nil {
 			return err
 		}
 		defer broker.Close()
-		n, err := a.purge(ctx, broker, topic, client.PurgeOptions{DryRun: true})
+		n, err := purge(ctx, inv, broker, topic, client.PurgeOptions{DryRun: true})
 		if err != nil {
 			return err
 		}
-		a.note("purging permanently removes all messages of topic %q on %s (now %d); its groups and sequence numbers stay", topic, a.server, n)
+		inv.Note("purging permanently removes all messages of topic %q on %s (now %d); "+
+			"its groups and sequence numbers stay", topic, inv.Server, n)
 		if *dryRun {
-			return printRow(a, purgeRow{"dry_run", n})
+			return invocation.PrintRow(inv, purgeRow{"dry_run", n})
 		}
-		if !*yes && a.typed() && !a.confirm(ctx, "Purge the topic?") {
+		if !*yes && inv.Interactive() && !inv.Confirm(ctx, "Purge the topic?") {
 			return errors.New("canceled; nothing was removed")
 		}
-		if n, err = a.purge(ctx, broker, topic, client.PurgeOptions{}); err != nil {
+		if n, err = purge(ctx, inv, broker, topic, client.PurgeOptions{}); err != nil {
 			return err
 		}
-		return printRow(a, purgeRow{"purged", n})
+		return invocation.PrintRow(inv, purgeRow{"purged", n})
 	})
 	return c
 }
 
-func (a *app) purge(ctx context.Context, c *client.Client, topic string, opts client.PurgeOptions) (uint64, error) {
-	ctx, cancel := a.requestContext(ctx)
+func purge(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic string,
+	opts client.PurgeOptions) (uint64, error) {
+	ctx, cancel := inv.RequestContext(ctx)
 	defer cancel()
 	result, err := c.PurgeTopic(ctx, topic, opts)
 	if errors.Is(err, client.ErrUnknownTopic) {
-		return 0, noTopic(topic)
+		return 0, invocation.NoTopic(topic)
 	}
-	return result.Messages, a.brokerError(err)
-}
-
-// confirm asks a question on standard error. Anything but yes, including an interrupt, means no.
-func (a *app) confirm(ctx context.Context, question string) bool {
-	fmt.Fprintf(a.stderr, "%s [y/N] ", cli.EscapeFor(a.stderr, question))
-	answer := make(chan string, 1)
-	go func() { // a read from a terminal cannot be interrupted
-		line, _ := bufio.NewReader(a.stdin).ReadString('\n')
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case <-ctx.Done():
-		return false
-	case word := <-answer:
-		return word == "y" || word == "yes"
-	}
+	return result.Messages, inv.BrokerError(err)
 }

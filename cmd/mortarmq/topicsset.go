@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"time"
 
@@ -10,7 +9,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -23,26 +27,29 @@ type topicSettingsFlags struct {
 	kafka                         kafkaConfigEdits
 }
 
-func (s *topicSettingsFlags) add(a *app, c *cobra.Command) {
+func (s *topicSettingsFlags) add(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&s.durability, "durability", "", "default durability of publishes: memory, local or quorum")
 	f.BoolVar(&s.index, "index", false, "index messages by key and id, for 'mortarmq find'")
-	f.Uint16Var(&s.maxKey, "max-key-bytes", 0, "longest key from Kafka producers, 255 to 65535; it cannot be lowered, and above 255 it excludes consumers of protocol version 1")
+	f.Uint16Var(&s.maxKey, "max-key-bytes", 0, "longest key from Kafka producers, 255 to 65535; "+
+		"it cannot be lowered, and above 255 it excludes consumers of protocol version 1")
 	f.StringVar(&s.retention, "retention", "", "remove messages older than this `duration`; 0 keeps them forever")
-	f.Uint64Var(&s.bytes, "retention-bytes", 0, "remove the oldest messages of a partition beyond this size; 0 is no limit")
-	f.StringVar(&s.unread, "retention-unread", "", "what retention does with messages that a group has not finished: keep or delete")
+	f.Uint64Var(&s.bytes, "retention-bytes", 0,
+		"remove the oldest messages of a partition beyond this size; 0 is no limit")
+	f.StringVar(&s.unread, "retention-unread", "",
+		"what retention does with messages that a group has not finished: keep or delete")
 	f.StringArrayVar((*[]string)(&s.kafka), "kafka-config", nil,
 		"set a Kafka topic config, given as `name=value`, or restore its default, given as name; repeatable")
-	acceptSize(f, "retention-bytes")
-	a.keywords(c, "durability", "memory", "local", "quorum")
-	a.keywords(c, "retention-unread", "keep", "delete")
+	cli.AcceptSize(f, "retention-bytes")
+	cli.Keywords(c, "durability", "memory", "local", "quorum")
+	cli.Keywords(c, "retention-unread", "keep", "delete")
 }
 
 // named returns the settings that were given. The broker checks them.
 func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSettings, error) {
 	settings := namedSettings{}
 	if s.durability != "" {
-		if _, err := parseDurability(s.durability); err != nil {
+		if _, err := messages.ParseDurability(s.durability); err != nil {
 			return nil, err
 		}
 		settings["durability"] = s.durability
@@ -59,10 +66,11 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
 		if err != nil || d != 0 && d < time.Millisecond { // it would round to "forever"
-			return nil, usagef("--retention is %q: use a duration such as 36h or 7d, or 0 to keep messages forever", s.retention)
+			return nil, exit.Usagef(
+				"--retention is %q: use a duration such as 36h or 7d, or 0 to keep messages forever", s.retention)
 		}
 		if d == 0 && strings.HasPrefix(topic, protocol.DLQPrefix) {
-			d = forGood // 0 is the broker's default there
+			d = forever // 0 is the broker's default there
 		}
 		settings["retention_ms"] = d.Milliseconds()
 	}
@@ -71,7 +79,7 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 	}
 	if f.Changed("retention-unread") {
 		if s.unread != "keep" && s.unread != "delete" {
-			return nil, usagef("--retention-unread is %q: use keep or delete", s.unread)
+			return nil, exit.Usagef("--retention-unread is %q: use keep or delete", s.unread)
 		}
 		settings["retention_unread"] = s.unread
 	}
@@ -84,24 +92,17 @@ func (s *topicSettingsFlags) json(f *pflag.FlagSet, topic string) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	if f.Changed("retention-unread") && strings.HasPrefix(topic, protocol.DLQPrefix) && !f.Changed("retention") && !f.Changed("retention-bytes") {
-		return nil, usagef("on a dead-letter topic, --retention-unread requires --retention or --retention-bytes")
+	if f.Changed("retention-unread") && strings.HasPrefix(topic, protocol.DLQPrefix) && !f.Changed("retention") &&
+		!f.Changed("retention-bytes") {
+		return nil, exit.Usagef("on a dead-letter topic, --retention-unread requires --retention or --retention-bytes")
 	}
 	return settings.json()
 }
 
-// forGood is the longest retention there is.
-const forGood = 100 * 365 * 24 * time.Hour
+// forever is the longest possible retention.
+const forever = 100 * 365 * 24 * time.Hour
 
-// topicError is brokerError for a change to a topic.
-func (a *app) topicError(topic string, err error) error {
-	if errors.Is(err, client.ErrUnknownTopic) {
-		return noTopic(topic)
-	}
-	return a.brokerError(err)
-}
-
-func (a *app) topicsSet() *cobra.Command {
+func topicsSet(inv *invocation.Invocation) *cobra.Command {
 	var settings topicSettingsFlags
 	c := &cobra.Command{
 		Use:   "set NAME [settings]",
@@ -115,11 +116,11 @@ A shorter retention permanently removes messages within a minute or two.
 Columns: result (set).`,
 		Example: `  mortarmq topics set orders --retention 7d --durability local
   mortarmq topics set orders    # restore all defaults`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeTopics,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
-	settings.add(a, c)
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	settings.add(c)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		wish, err := settings.json(c.Flags(), args[0])
 		if err != nil {
 			return err
@@ -127,9 +128,10 @@ Columns: result (set).`,
 		if wish == nil {
 			wish = []byte("{}")
 		}
-		return a.replaceSettings(ctx, c.Flags(), topicSettings, args[0], "", func(ctx context.Context, c *client.Client) error {
-			return a.changeTopic(ctx, c, args[0], wish, settings.kafka, c.SetTopic)
-		})
+		return replaceSettings(ctx, inv, c.Flags(), topicSettings, args[0], "",
+			func(ctx context.Context, c *client.Client) error {
+				return changeTopic(ctx, inv, c, args[0], wish, settings.kafka, c.SetTopic)
+			})
 	})
 	return c
 }

@@ -10,24 +10,29 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // txRow is a line of tx list.
 type txRow struct {
-	Handle    string  `json:"handle"`
-	Topic     string  `json:"topic"`
-	Partition uint16  `json:"partition"`
-	Group     string  `json:"producer_group"`
-	Prepared  string  `json:"prepared"`
-	Checks    int     `json:"checks"`
-	Key       payload `json:"key"`
-	Bytes     int     `json:"value_bytes"`
+	Handle    string      `json:"handle"`
+	Topic     string      `json:"topic"`
+	Partition uint16      `json:"partition"`
+	Group     string      `json:"producer_group"`
+	Prepared  string      `json:"prepared"`
+	Checks    int         `json:"checks"`
+	Key       cli.Payload `json:"key"`
+	Bytes     int         `json:"value_bytes"`
 }
 
-func (a *app) txCommand() *cobra.Command {
-	c := group("tx", "Prepare, list, commit and roll back transactional messages", a.txPrepare(), a.txList(), a.txCommit(), a.txRollback())
+func txCommand(inv *invocation.Invocation) *cobra.Command {
+	c := cli.Group("tx", "Prepare, list, commit and roll back transactional messages", txPrepare(inv), txList(inv),
+		txCommit(inv), txRollback(inv))
 	c.SuggestFor = []string{"transaction", "transactions"}
 	return c
 }
@@ -35,35 +40,37 @@ func (a *app) txCommand() *cobra.Command {
 // txPrepareOptions are the flags of tx prepare.
 type txPrepareOptions struct {
 	group, key string
-	properties propertyFlags
+	properties messages.PropertyFlags
 	delay      time.Duration
 	producer   client.TxProducerOptions
 }
 
 func (o *txPrepareOptions) check() error {
 	if o.group == "" {
-		return usagef("--producer-group is required: it names the producers that may decide the transaction")
+		return exit.Usagef("--producer-group is required: it names the producers that may decide the transaction")
 	}
 	if err := protocol.ValidateGroup([]byte(o.group)); err != nil {
-		return usagef("--producer-group: %w", err)
+		return exit.Usagef("--producer-group: %w", err)
 	}
 	for _, f := range []struct {
 		name  string
 		value time.Duration
-	}{{"check-after", o.producer.CheckAfter}, {"check-interval", o.producer.CheckInterval}, {"decide-within", o.producer.Timeout}} {
+	}{{"check-after", o.producer.CheckAfter}, {"check-interval", o.producer.CheckInterval},
+		{"decide-within", o.producer.Timeout}} {
 		if ms := f.value.Milliseconds(); ms < protocol.MinTxWaitMs || ms > protocol.MaxTxWaitMs {
-			return usagef("--%s is %v: use 100ms to 7d", f.name, f.value)
+			return exit.Usagef("--%s is %v: use 100ms to 7d", f.name, f.value)
 		}
 	}
 	if n := o.producer.MaxChecks; n < 1 || n > math.MaxUint16 {
-		return usagef("--max-checks is %d: use 1 to %d", n, math.MaxUint16)
+		return exit.Usagef("--max-checks is %d: use 1 to %d", n, math.MaxUint16)
 	}
 	return nil
 }
 
-func (a *app) txPrepare() *cobra.Command {
+func txPrepare(inv *invocation.Invocation) *cobra.Command {
 	o := txPrepareOptions{producer: client.TxProducerOptions{
-		CheckAfter: client.DefaultTxCheckAfter, CheckInterval: client.DefaultTxCheckInterval, Timeout: client.DefaultTxTimeout,
+		CheckAfter: client.DefaultTxCheckAfter, CheckInterval: client.DefaultTxCheckInterval,
+		Timeout: client.DefaultTxTimeout,
 	}}
 	c := &cobra.Command{
 		Use:   "prepare TOPIC VALUE",
@@ -77,35 +84,39 @@ Columns: handle.`,
 		Example: `  handle=$(mortarmq tx prepare orders '{"id":17}' --producer-group checkout)
   mortarmq tx prepare orders paid --producer-group checkout --key customer-7 --decide-within 10m`,
 		Args:              cobra.MatchAll(cli.AtLeastOne, valueFollows),
-		ValidArgsFunction: a.completeTopics,
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
 	f := c.Flags()
 	f.StringVar(&o.group, "producer-group", "", "the `group` whose producers may decide the transaction (required)")
 	f.StringVar(&o.key, "key", "", "the message's key")
-	o.properties.add(f)
+	o.properties.Add(f)
 	f.Var(cli.Duration{Value: &o.delay}, "delay", "delay delivery by this long after the commit, up to 40d")
 	f.Var(cli.Duration{Value: &o.producer.CheckAfter}, "check-after", "time until the producer group is first asked")
 	f.Var(cli.Duration{Value: &o.producer.CheckInterval}, "check-interval", "time between checks")
-	f.IntVar(&o.producer.MaxChecks, "max-checks", client.DefaultTxMaxChecks, "dead-letter the message after this many unanswered checks")
-	f.Var(cli.Duration{Value: &o.producer.Timeout}, "decide-within", "dead-letter the message if it is undecided after this long, up to 7d")
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	f.IntVar(&o.producer.MaxChecks, "max-checks", client.DefaultTxMaxChecks,
+		"dead-letter the message after this many unanswered checks")
+	f.Var(cli.Duration{Value: &o.producer.Timeout}, "decide-within",
+		"dead-letter the message if it is undecided after this long, up to 7d")
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if err := o.check(); err != nil {
 			return err
 		}
 		m := client.Record{Key: []byte(o.key), Value: []byte(args[1]), Delay: o.delay}
-		o.properties.apply(&m.Properties)
-		return a.withTxProducer(ctx, args[0], o.group, o.producer, func(ctx context.Context, p *client.TxProducer) error {
-			h, err := p.Prepare(ctx, m)
-			if errors.Is(err, client.ErrTxTooLarge) || errors.Is(err, client.ErrDelay) || errors.Is(err, client.ErrInvalidProperties) {
-				return usagef("%w", err)
-			}
-			if err != nil {
-				return a.brokerError(err)
-			}
-			return printRow(a, struct {
-				Handle string `json:"handle"`
-			}{h.String()})
-		})
+		o.properties.Apply(&m.Properties)
+		return withTxProducer(ctx, inv, args[0], o.group, o.producer,
+			func(ctx context.Context, p *client.TxProducer) error {
+				h, err := p.Prepare(ctx, m)
+				if errors.Is(err, client.ErrTxTooLarge) || errors.Is(err, client.ErrDelay) ||
+					errors.Is(err, client.ErrInvalidProperties) {
+					return exit.Usagef("%w", err)
+				}
+				if err != nil {
+					return inv.BrokerError(err)
+				}
+				return invocation.PrintRow(inv, struct {
+					Handle string `json:"handle"`
+				}{h.String()})
+			})
 	})
 	return c
 }
@@ -115,18 +126,19 @@ func valueFollows(cmd *cobra.Command, args []string) error {
 	if len(args) == 2 {
 		return nil
 	}
-	return names(2)(cmd, args)
+	return cli.Names(2)(cmd, args)
 }
 
 // withTxProducer calls do with a producer that answers no checks, within the time of one request.
-func (a *app) withTxProducer(ctx context.Context, topic, group string, opts client.TxProducerOptions, do func(context.Context, *client.TxProducer) error) error {
+func withTxProducer(ctx context.Context, inv *invocation.Invocation, topic, group string, opts client.TxProducerOptions,
+	do func(context.Context, *client.TxProducer) error) error {
 	if err := protocol.ValidateTopic([]byte(topic)); err != nil {
-		return usagef("%w", err)
+		return exit.Usagef("%w", err)
 	}
-	return a.request(ctx, func(ctx context.Context, c *client.Client) error {
+	return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 		p, err := c.NewTxProducer(ctx, topic, group, opts)
 		if err != nil {
-			return a.brokerError(err)
+			return inv.BrokerError(err)
 		}
 		defer p.Close()
 		return do(ctx, p)
@@ -134,19 +146,21 @@ func (a *app) withTxProducer(ctx context.Context, topic, group string, opts clie
 }
 
 // txDecide runs a command whose argument is a handle.
-func (a *app) txDecide(decide func(context.Context, *client.TxProducer, client.TxHandle) error) func(*cobra.Command, []string) error {
-	return does(func(ctx context.Context, args []string) error {
+func txDecide(inv *invocation.Invocation,
+	decide func(context.Context, *client.TxProducer, client.TxHandle) error) func(*cobra.Command, []string) error {
+	return cli.Action(func(ctx context.Context, args []string) error {
 		h, err := client.ParseTxHandle(args[0])
 		if err != nil {
-			return usagef("%w; 'mortarmq tx list' prints the handles", err)
+			return exit.Usagef("%w; 'mortarmq tx list' prints the handles", err)
 		}
-		return a.withTxProducer(ctx, h.Topic, h.Group, client.TxProducerOptions{}, func(ctx context.Context, p *client.TxProducer) error {
-			return decide(ctx, p, h)
-		})
+		return withTxProducer(ctx, inv, h.Topic, h.Group, client.TxProducerOptions{},
+			func(ctx context.Context, p *client.TxProducer) error {
+				return decide(ctx, p, h)
+			})
 	})
 }
 
-func (a *app) txCommit() *cobra.Command {
+func txCommit(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:   "commit HANDLE",
 		Short: "Publish a prepared message",
@@ -155,13 +169,13 @@ A transaction that was rolled back or dead-lettered is refused.
 
 Columns: topic, partition, sequence.`,
 		Example: `  mortarmq tx commit "$handle"`,
-		Args:    names(1),
-		RunE: a.txDecide(func(ctx context.Context, p *client.TxProducer, h client.TxHandle) error {
+		Args:    cli.Names(1),
+		RunE: txDecide(inv, func(ctx context.Context, p *client.TxProducer, h client.TxHandle) error {
 			sequence, err := p.Commit(ctx, h)
 			if err != nil {
-				return a.brokerError(err)
+				return inv.BrokerError(err)
 			}
-			return printRow(a, struct {
+			return invocation.PrintRow(inv, struct {
 				Topic     string `json:"topic"`
 				Partition uint16 `json:"partition"`
 				Sequence  uint64 `json:"sequence"`
@@ -170,7 +184,7 @@ Columns: topic, partition, sequence.`,
 	}
 }
 
-func (a *app) txRollback() *cobra.Command {
+func txRollback(inv *invocation.Invocation) *cobra.Command {
 	return &cobra.Command{
 		Use:        "rollback HANDLE",
 		SuggestFor: []string{"abort"},
@@ -180,19 +194,19 @@ dead-lettered is refused.
 
 Columns: handle.`,
 		Example: `  mortarmq tx rollback "$handle"`,
-		Args:    names(1),
-		RunE: a.txDecide(func(ctx context.Context, p *client.TxProducer, h client.TxHandle) error {
+		Args:    cli.Names(1),
+		RunE: txDecide(inv, func(ctx context.Context, p *client.TxProducer, h client.TxHandle) error {
 			if err := p.Rollback(ctx, h); err != nil {
-				return a.brokerError(err)
+				return inv.BrokerError(err)
 			}
-			return printRow(a, struct {
+			return invocation.PrintRow(inv, struct {
 				Handle string `json:"handle"`
 			}{h.String()})
 		}),
 	}
 }
 
-func (a *app) txList() *cobra.Command {
+func txList(inv *invocation.Invocation) *cobra.Command {
 	var filter client.TxFilter
 	c := &cobra.Command{
 		Use:   "list [TOPIC]",
@@ -202,32 +216,35 @@ func (a *app) txList() *cobra.Command {
 Columns: handle, topic, partition, producer_group, prepared, checks (sent by the current leader), key, value_bytes.`,
 		Example: `  mortarmq tx list
   mortarmq tx list orders --producer-group checkout --json`,
-		Args:              func(cmd *cobra.Command, args []string) error { return names(min(len(args), 1))(cmd, args) },
-		ValidArgsFunction: a.completeTopics,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return cli.Names(min(len(args), 1))(cmd, args)
+		},
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
 	c.Flags().StringVar(&filter.Group, "producer-group", "", "only transactions of this producer `group`")
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if err := protocol.ValidateGroup([]byte(filter.Group)); err != nil && c.Flags().Changed("producer-group") {
-			return usagef("--producer-group: %w", err)
+			return exit.Usagef("--producer-group: %w", err)
 		}
 		if len(args) > 0 {
 			filter.Topic = args[0]
 		}
 		var rows []txRow
-		err := a.request(ctx, func(ctx context.Context, c *client.Client) error {
+		err := inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
 			for tx, err := range c.PendingTxs(ctx, filter) {
 				if err != nil {
-					return a.brokerError(err)
+					return inv.BrokerError(err)
 				}
 				h := tx.Handle
-				rows = append(rows, txRow{h.String(), h.Topic, h.Partition, h.Group, msgjson.Time(tx.PreparedAt), tx.Checks, payload{bytes: tx.Key}, tx.ValueLen})
+				rows = append(rows, txRow{h.String(), h.Topic, h.Partition, h.Group, msgjson.Time(tx.PreparedAt),
+					tx.Checks, cli.Payload{Bytes: tx.Key}, tx.ValueLen})
 			}
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		return printRows(a, rows)
+		return invocation.PrintRows(inv, rows)
 	})
 	return c
 }

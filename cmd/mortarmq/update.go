@@ -9,9 +9,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
 
-func (a *app) topicsUpdate() *cobra.Command {
+func topicsUpdate(inv *invocation.Invocation) *cobra.Command {
 	var settings topicSettingsFlags
 	c := &cobra.Command{
 		Use:   "update NAME",
@@ -26,12 +30,12 @@ Columns: result (updated).`,
   mortarmq topics update orders --index
   mortarmq topics update orders --unset retention-bytes
   mortarmq topics update '$dlq.billing' --retention 0    # keep dead letters forever`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeTopics,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
-	settings.add(a, c)
-	unset := a.unsetFlag(c, topicSettings)
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	settings.add(c)
+	unset := unsetFlag(c, topicSettings)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		named, err := settings.named(c.Flags(), args[0])
 		if err != nil {
 			return err
@@ -40,14 +44,14 @@ Columns: result (updated).`,
 		if err != nil {
 			return err
 		}
-		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
-			return a.updated(a.changeTopic(ctx, c, args[0], patch, settings.kafka, c.UpdateTopic))
+		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
+			return updated(inv, changeTopic(ctx, inv, c, args[0], patch, settings.kafka, c.UpdateTopic))
 		})
 	})
 	return c
 }
 
-func (a *app) groupsUpdate() *cobra.Command {
+func groupsUpdate(inv *invocation.Invocation) *cobra.Command {
 	var topic string
 	var settings groupSettingsFlags
 	c := &cobra.Command{
@@ -63,14 +67,14 @@ Columns: result (updated).`,
 		Example: `  mortarmq groups update billing --topic orders --lease 60s --handover 5m
   mortarmq groups update billing --topic orders --ordered=false --unset lease,retry
   mortarmq groups update trial --topic orders --idle-expiry 7d`,
-		Args:              names(1),
-		ValidArgsFunction: a.completeGroups,
+		Args:              cli.Names(1),
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
 	settings.addChangeable(c.Flags())
-	settings.complete(a, c)
-	unset := a.unsetFlag(c, groupSettings)
-	c.RunE = does(func(ctx context.Context, args []string) error {
+	settings.complete(inv, c)
+	unset := unsetFlag(c, groupSettings)
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if topic == "" {
 			return missingTopic()
 		}
@@ -82,16 +86,17 @@ Columns: result (updated).`,
 		if err != nil {
 			return err
 		}
-		return a.request(ctx, func(ctx context.Context, c *client.Client) error {
-			return a.updated(a.settingsError(c.UpdateGroup(ctx, topic, args[0], patch)))
+		return inv.Request(ctx, func(ctx context.Context, c *client.Client) error {
+			return updated(inv, settingsError(inv, c.UpdateGroup(ctx, topic, args[0], patch)))
 		})
 	})
 	return c
 }
 
-func (a *app) unsetFlag(c *cobra.Command, all []setting) *[]string {
-	unset := c.Flags().StringSlice("unset", nil, "restore the defaults of these settings, given as comma-separated flag `names`")
-	a.completeFlag(c, "unset", choices(flagNames(all)...))
+func unsetFlag(c *cobra.Command, all []setting) *[]string {
+	unset := c.Flags().StringSlice("unset", nil,
+		"restore the defaults of these settings, given as comma-separated flag `names`")
+	cli.CompleteFlag(c, "unset", cli.Choices(flagNames(all)...))
 	return unset
 }
 
@@ -102,22 +107,22 @@ func (s namedSettings) patch(all []setting, unset []string) ([]byte, error) {
 		i := slices.Index(flags, strings.TrimSpace(name))
 		switch {
 		case i < 0:
-			return nil, usagef("--unset: unknown setting %q: use %s", name, strings.Join(flags, ", "))
+			return nil, exit.Usagef("--unset: unknown setting %q: use %s", name, strings.Join(flags, ", "))
 		case s[all[i].key] != nil:
-			return nil, usagef("--%s and --unset %[1]s cannot be used together", flags[i])
+			return nil, exit.Usagef("--%s and --unset %[1]s cannot be used together", flags[i])
 		}
 		patch[all[i].key] = nil
 	}
 	if len(patch) == 0 {
-		return nil, usagef("nothing to update: give --%s or --unset", strings.Join(flags, ", --"))
+		return nil, exit.Usagef("nothing to update: give --%s or --unset", strings.Join(flags, ", --"))
 	}
 	return patch.json()
 }
 
 // updated reports the result of an update.
-func (a *app) updated(err error) error {
+func updated(inv *invocation.Invocation, err error) error {
 	if err != nil {
 		return err
 	}
-	return printRow(a, settingRow{"updated"})
+	return invocation.PrintRow(inv, settingRow{"updated"})
 }

@@ -26,9 +26,9 @@ var plantings = []struct {
 		"CLI_Output/9e03f8e/text/current_CLI_with_current", []plant{
 		{"client", `DefaultPort = "7188"`, `DefaultPort = "7187"`, `incompatible change .*client.DefaultPort`},
 		{"cmd/mortarmq", `"force"`, `"forced"`, `mortarmq groups reset --force: missing`},
-		{"cmd/mortarmq", `&failure{exitUsage,`, `&failure{exitLocal,`, `exit code 1, want 2`},
+		{"cmd/internal/exit", `With(Usage,`, `With(Local,`, `exit code 1, want 2`},
 		{"cmd/mortarmq", "type topicRow struct {", "type topicRow struct {\nID int `json:\"id\"`", `"topics list": is`},
-		{"cmd/mortarmq", `"next_sequence"`, `"next"`, `dump --json.*next_sequence: missing`},
+		{"cmd/mortarmq/internal/dump", `"next_sequence"`, `"next"`, `dump --json.*next_sequence: missing`},
 		{"cmd/mortard", `"poll_max_wait_ms"`, `"poll_wait_ms"`, `exit code with key poll_max_wait_ms: is "2"`},
 		{"cmd/mortard", `"./data"`, `"./store"`, `data-dir: is "./store"`},
 		{"cmd/mortard", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},

@@ -130,3 +130,12 @@ func Columns(of any) (values []any) {
 	}
 	return values
 }
+
+// Render returns structs as a table.
+func Render[T any](rows []T) []byte {
+	t := TableOf[T]()
+	for _, row := range rows {
+		t.AddStruct(row)
+	}
+	return t.Render()
+}

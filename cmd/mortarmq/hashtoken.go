@@ -1,0 +1,88 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/textio"
+)
+
+// digestRow is the result of hash-token.
+type digestRow struct {
+	SHA256 string `json:"sha256"`
+}
+
+func hashTokenCommand(inv *invocation.Invocation) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "hash-token [TOKEN]",
+		Short: "Print a token's digest for the broker's configuration",
+		Long: `Print the SHA-256 digest of a token, for the broker's auth_file or auth_token_digests.
+
+Without an argument, the token is the first line of standard input, which keeps it out of the process
+list. A byte order mark is not part of the token.
+
+Columns: sha256.`,
+		Example: `  mortarmq hash-token < token.txt`,
+		Args:    cobra.MaximumNArgs(1),
+	}
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		token := ""
+		switch {
+		case len(args) == 1:
+			token = args[0]
+		case inv.Interactive():
+			var err error
+			if token, err = inv.AskSecret(ctx, "token (input is hidden): "); err != nil {
+				return err
+			}
+		default:
+			var err error
+			if token, err = firstLineToken(inv); err != nil {
+				return err
+			}
+		}
+		switch {
+		case token == "":
+			return exit.Usagef("the token is empty: give one as the argument or on standard input")
+		case len(token) > invocation.MaxTokenLen:
+			return exit.Usagef("the token is longer than %d bytes", invocation.MaxTokenLen)
+		}
+		sum := sha256.Sum256([]byte(token))
+		return invocation.PrintRow(inv, digestRow{hex.EncodeToString(sum[:])})
+	})
+	return c
+}
+
+// firstLineToken reads a token from the first line of standard input. Tokens may be binary, so the input is only
+// decoded if it announces an encoding.
+func firstLineToken(inv *invocation.Invocation) (string, error) {
+	encoding, r := textio.Sniff(inv.Stdin)
+	lines := textio.RawLines(r, invocation.MaxTokenLen+len("\r"))
+	if encoding.BOM {
+		inv.Note("the input is %s with a byte order mark; hashing the token as UTF-8 without it", encoding.Charset)
+		lines = textio.TextLines(r, encoding, invocation.MaxTokenLen)
+	}
+	line, err := lines.Next()
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", invocation.InputError(err)
+	}
+	token := strings.TrimRight(string(line), "\r")
+	switch {
+	case !encoding.BOM && encoding.Charset != textio.UTF8:
+		inv.Note("warning: the input looks like %s but is hashed byte for byte; save it as UTF-8", encoding.Charset)
+	case strings.HasPrefix(token, "#"):
+		inv.Note("warning: the first line looks like a comment but is hashed as the token")
+	case strings.TrimSpace(token) != token:
+		inv.Note("warning: the white space around the token is hashed as part of it")
+	}
+	return token, nil
+}

@@ -1,0 +1,90 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/url"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// Listing is the response of /topics or /groups.
+type Listing[T any] struct {
+	Scope
+	Rows []T
+	// stale says why the rows come from a follower; see FetchNewest.
+	stale string
+}
+
+func (l *Listing[T]) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, &l.Rows) }
+
+// PrintListing prints each element of l as a row, and reports what l lacks.
+func PrintListing[T, Row any](inv *invocation.Invocation, l Listing[T], row func(*T) Row) error {
+	if l.stale != "" {
+		inv.Note("a follower responded, so this list may be stale or incomplete: %s", l.stale)
+	}
+	NoteSkipped(inv, l.skipped)
+	rows := make([]Row, len(l.Rows))
+	for i := range rows {
+		rows[i] = row(&l.Rows[i])
+	}
+	return cmp.Or(invocation.PrintRows(inv, rows), Incomplete(l.Unreachable))
+}
+
+// Topics lists all topics.
+func (c Client) Topics(ctx context.Context) (l Listing[stat.Topic], err error) {
+	if l.stale, err = c.FetchNewest(ctx, "/topics", url.Values{}, &l); err != nil || l.Cluster == "" {
+		return l, err
+	}
+	whole, replaces, err := c.wholeTopics(ctx, &l.Scope, nil)
+	if err != nil {
+		return l, err
+	}
+	l.Rows = append(slices.DeleteFunc(l.Rows, func(t stat.Topic) bool { return replaces(t.Name) }), whole.Topics...)
+	slices.SortStableFunc(l.Rows, func(a, b stat.Topic) int { return cmp.Compare(a.Name, b.Name) })
+	return l, nil
+}
+
+// Groups lists the groups of a topic, or of all if topic is empty.
+func (c Client) Groups(ctx context.Context, topic string) (l Listing[Group], err error) {
+	query := statsQuery(topic, "")
+	if l.stale, err = c.FetchNewest(ctx, "/groups", query, &l); err != nil || l.Cluster == "" {
+		return l, err
+	}
+	whole, replaces, err := c.wholeTopics(ctx, &l.Scope, query)
+	if err != nil {
+		return l, err
+	}
+	if topic != "" && len(whole.Topics) == 0 {
+		return l, cmp.Or(Incomplete(l.Unreachable), ErrNotFound)
+	}
+	replaced := func(g Group) bool { return replaces(g.Topic) && !g.IsKafka() }
+	l.Rows = append(slices.DeleteFunc(l.Rows, replaced), whole.Groups...)
+	slices.SortStableFunc(l.Rows,
+		func(a, b Group) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic)) })
+	return l, nil
+}
+
+// TopicNames lists the topics, for shell completion.
+func (c Client) TopicNames(ctx context.Context) ([]string, error) {
+	list, err := c.Topics(ctx)
+	names := make([]string, len(list.Rows))
+	for i, r := range list.Rows {
+		names[i] = r.Name
+	}
+	return names, err
+}
+
+// GroupNames lists the consumer groups, for shell completion.
+func (c Client) GroupNames(ctx context.Context) ([]string, error) {
+	list, err := c.Groups(ctx, "")
+	names := make([]string, len(list.Rows))
+	for i, r := range list.Rows {
+		names[i] = r.Group
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}

@@ -1,0 +1,70 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// Report is the response of /stats.
+type Report struct {
+	Scope       `json:"-"`
+	Topics      []stat.Topic      `json:"topics"`
+	Groups      []Group           `json:"groups"`
+	KafkaGroups []stat.KafkaGroup `json:"kafka_groups"`
+}
+
+// Topic finds a topic by name.
+func (s *Report) Topic(name string) (*stat.Topic, bool) {
+	for i := range s.Topics {
+		if s.Topics[i].Name == name {
+			return &s.Topics[i], true
+		}
+	}
+	return nil, false
+}
+
+// Group finds a consumer group by topic and name.
+func (s *Report) Group(topic, name string) (*Group, bool) {
+	for i := range s.Groups {
+		if s.Groups[i].Group == name && s.Groups[i].Topic == topic {
+			return &s.Groups[i], true
+		}
+	}
+	return nil, false
+}
+
+// Group is a stat.Group whose settings stay undecoded, so that commands show exactly those that the broker has, also if
+// it is older or newer.
+type Group struct {
+	statGroup
+	Settings json.RawMessage `json:"settings"`
+}
+
+// statGroup is an alias that keeps the embedded field from hiding stat.Group's field Group.
+type statGroup = stat.Group
+
+// Connected counts the connected members. A consumer of a spread topic joins in each replica group, but counts once.
+func (g *Group) Connected() (n int) {
+	counts := map[string]int{}
+	for _, m := range g.Members {
+		if m.Connected {
+			counts[m.ReplicaGroup]++
+			n = max(n, counts[m.ReplicaGroup])
+		}
+	}
+	return n
+}
+
+// Settled reports whether a message is finished, in a partition that Client.Unsettled returned.
+func Settled(p *stat.GroupPartition, seq uint64) bool {
+	i, _ := slices.BinarySearchFunc(p.Unsettled, seq,
+		func(r stat.Range, seq uint64) int { return cmp.Compare(r.Last, seq) })
+	return seq <= p.LastSeq && (i == len(p.Unsettled) || seq < p.Unsettled[i].First)
+}
+
+// IsKafka reports whether an element of /groups is a Kafka group.
+func (g *Group) IsKafka() bool { return strings.HasPrefix(g.State, stat.KafkaStatePrefix) }

@@ -1,0 +1,55 @@
+package admin
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/textio"
+)
+
+// transport sends requests to the admin port. It sends the token only to a port that asks for one.
+type transport struct {
+	http   *http.Client
+	scheme string
+	token  func() (textio.Secret, error)
+	// exposesToken means that the client port uses TLS and the admin port does not.
+	exposesToken bool
+}
+
+func (c Client) transport() (*transport, error) {
+	secure, err := c.inv.TLSConfig()
+	if err != nil {
+		return nil, err
+	}
+	t := &transport{http: http.DefaultClient, scheme: "http", token: c.inv.AdminToken, exposesToken: secure != nil}
+	if !c.inv.AdminGuessed() && strings.Contains(c.inv.Admin, "https://") {
+		https := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true}
+		t.http, t.scheme, t.exposesToken = &http.Client{Transport: https}, "https", false
+	}
+	return t, nil
+}
+
+func (t *transport) do(req *http.Request) (*http.Response, error) {
+	resp, err := t.http.Do(req)
+	if err != nil || resp.StatusCode != http.StatusUnauthorized {
+		return resp, err
+	}
+	token, err := t.token()
+	if err == nil && token.Text == "" {
+		return resp, nil
+	}
+	_ = resp.Body.Close()
+	switch {
+	case err != nil:
+		return nil, err
+	case t.exposesToken && !invocation.IsLocalHost(req.URL.Hostname()):
+		return nil, exit.Usagef("%s asks for the token but does not use TLS, unlike the client port: "+
+			"set admin_tls on the broker and use --admin https://%[1]s", req.URL.Host)
+	}
+	req.Header.Set("Authorization", "Bearer "+token.Text)
+	direct := *t.http // a redirect could take the token to another port
+	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return direct.Do(req)
+}

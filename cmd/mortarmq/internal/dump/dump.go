@@ -1,0 +1,405 @@
+//go:build linux
+
+package dump
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+func run(ctx context.Context, inv *invocation.Invocation, o *options, paths []string) error {
+	d := &dumper{o: o, json: inv.JSON, terminal: inv.Terminal, out: bufio.NewWriterSize(inv.Stdout, 64<<10)}
+	err := d.paths(ctx, paths)
+	if flushErr := d.out.Flush(); err == nil && flushErr != nil {
+		err = invocation.OutputError(flushErr)
+	}
+	if err == nil && d.damaged > 0 {
+		err = fmt.Errorf("%d of %d files are damaged", d.damaged, d.files)
+	}
+	return err
+}
+
+// dumper prints files.
+type dumper struct {
+	o        *options
+	json     bool
+	terminal bool
+	out      *bufio.Writer
+
+	inflated []byte // scratch for compressed batches
+
+	files, damaged int
+	// brokerFiles counts the files that a broker wrote. unrelated means that the current file is not one of them.
+	brokerFiles int
+	unrelated   bool
+	// path is the current file. corrupt means that it has damage, and walked that it was found in a directory.
+	path    string
+	corrupt bool
+	walked  bool
+	// journals are those of the current directory tree. current is the one that the current file belongs to.
+	journals map[string]*journalSummary
+	current  *journalSummary
+}
+
+func (d *dumper) paths(ctx context.Context, paths []string) error {
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		if err != nil {
+			return exit.Usagef("%w", err)
+		}
+		if !info.IsDir() && !info.Mode().IsRegular() { // opening a pipe would block
+			return exit.Usagef("%s is not a regular file", path)
+		}
+		if !info.IsDir() {
+			if err := d.file(ctx, path, false); err != nil {
+				return err
+			}
+			continue
+		}
+		brokerFiles := d.brokerFiles
+		d.journals = nil
+		err = filepath.WalkDir(path+"/.", func(path string, entry fs.DirEntry, err error) error {
+			if entry != nil && entry.IsDir() && entry.Name() == "lost+found" {
+				return fs.SkipDir // it exists at a mount point, and only root may read it
+			}
+			if err != nil || !entry.Type().IsRegular() {
+				return err
+			}
+			return d.file(ctx, path, true)
+		})
+		if err == nil {
+			err = d.checkJournals()
+		}
+		if err == nil && d.brokerFiles == brokerFiles {
+			err = fmt.Errorf("no broker files found in %s: check that it is the data directory and is mounted", path)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// file prints one file. If it was found inside a directory, it need not be a broker's file.
+func (d *dumper) file(ctx context.Context, path string, inside bool) error {
+	d.path, d.corrupt, d.walked, d.unrelated = path, false, inside, false
+	d.files++
+	var stop error // an error that ends the whole dump
+	err := wal.Inspect(path, func(f wal.Finding) error {
+		if stop = d.finding(f); ctx.Err() != nil {
+			stop = invocation.ErrInterrupted
+		}
+		return stop
+	})
+	switch {
+	case err == nil || stop != nil:
+	case inside && errors.Is(err, fs.ErrNotExist): // a running broker has removed it meanwhile
+		d.files--
+		return nil
+	default: // such as a bad sector; the other files are still printed
+		stop = d.damage(&wal.Damage{Err: err})
+	}
+	if d.corrupt {
+		d.damaged++
+	}
+	if !d.unrelated {
+		d.brokerFiles++
+	}
+	return stop
+}
+
+// finding prints one result of wal.Inspect.
+func (d *dumper) finding(f wal.Finding) error {
+	d.note(f)
+	switch f := f.(type) {
+	case *wal.LogFound:
+		return d.print(0, logType(f.Stream.Kind), stream(f.Stream).with("journal", f.Journal, "base_sequence", f.Base,
+			"created", unixMs(f.CreatedMs)))
+	case *wal.RecordFound:
+		return d.record(f)
+	case *wal.PaddingFound:
+		return d.print(f.Offset, "padding", fieldList{}.with("length", f.Length))
+	case *wal.IndexFound:
+		return d.index(f)
+	case *wal.KeyRunFound:
+		return d.print(f.Offset, "key_run", stream(f.Stream).with("first_sequence", f.First, "last_sequence", f.Last,
+			"time", unixMs(f.FirstMs), "entries", f.Entries, "buckets", f.Buckets, "length", f.Length))
+	case *wal.CheckpointFound:
+		return d.print(0, "checkpoint", fieldList{}.with("next_sequence", f.Next, "durable_offset", f.Offset))
+	case *wal.TableFound:
+		return d.table(f)
+	case *wal.MarkFound:
+		return d.print(f.Offset, "mark", fieldList{}.with("slot", f.Slot, "journal", f.Journal,
+			"generation", f.Generation, "epoch", f.Epoch, "round", f.Round, "sum", hex64(f.Sum)))
+	case *wal.ReplicaFound:
+		return d.replica(f)
+	case *wal.CatchupFound:
+		return d.catchup(f)
+	case *wal.SnapshotFound:
+		return d.snapshot(f)
+	case *wal.JournalFound:
+		return d.print(0, "journal", fieldList{}.with("journal", f.Journal, "number", f.Number, "bytes", f.FileBytes))
+	case *wal.RoundFound:
+		return d.round(f)
+	case *wal.UnusedFound:
+		what := "leftover" // rounds from before the file was reused
+		if f.Zero {
+			what = "zeros"
+		}
+		return d.print(f.Offset, what, fieldList{}.with("length", f.Length))
+	case *wal.Damage:
+		return d.damage(f)
+	}
+	return nil
+}
+
+func (d *dumper) damage(f *wal.Damage) error {
+	if d.walked && errors.Is(f.Err, wal.ErrUnknownFormat) {
+		d.unrelated = true
+		return d.print(0, "other", fieldList{}.with("bytes", f.Length))
+	}
+	if d.unfinished() {
+		return d.print(f.Offset, "unfinished", fieldList{}.with("bytes", f.Length))
+	}
+	d.corrupt = true
+	fields := fieldList{}
+	reason := f.Err
+	if corrupt := (*wal.CorruptionError)(nil); errors.As(f.Err, &corrupt) {
+		if corrupt.Stream.Kind != 0 {
+			fields = stream(corrupt.Stream)
+		}
+		if corrupt.Sequence != 0 {
+			fields = fields.with("sequence", corrupt.Sequence)
+		}
+		if corrupt.Round != 0 {
+			fields = fields.with("round", corrupt.Round)
+		}
+		reason = corrupt.Cause
+	}
+	if f.Length > 0 {
+		fields = fields.with("skipped_bytes", f.Length)
+	}
+	return d.line(f.Offset, "damage", fields.with("reason", reason.Error()))
+}
+
+// unfinished reports whether the file has not been renamed into place. A full disk or a crash can leave such a file
+// incomplete. The broker never reads it, so that is not damage.
+func (d *dumper) unfinished() bool { return filepath.Ext(d.path) == ".tmp" }
+
+// bad reports a record or snapshot whose checksum is valid but whose content cannot be decoded.
+func (d *dumper) bad(offset int64, err error) error {
+	if d.unfinished() {
+		return d.print(offset, "unfinished", fieldList{})
+	}
+	d.corrupt = true
+	return d.line(offset, "damage", fieldList{}.with("reason", err.Error()))
+}
+
+func (d *dumper) index(f *wal.IndexFound) error {
+	known := 0
+	for _, s := range f.Sums {
+		if s != 0 {
+			known++
+		}
+	}
+	fields := stream(f.Stream).with("base_sequence", f.Base, "covered", f.Covered, "entries", len(f.Entries),
+		"sums", known, "blocks", len(f.Sums))
+	if err := d.print(0, "index", fields); err != nil {
+		return err
+	}
+	for _, e := range f.Entries {
+		err := d.print(int64(e.Offset), "entry", fieldList{}.with("sequence", e.Sequence, "time", unixMs(e.TimestampMs),
+			"length", e.Length))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *dumper) table(f *wal.TableFound) error {
+	fields := fieldList{}.with("slot", f.Slot, "current", f.Current, "journal", f.Journal, "generation", f.Generation,
+		"epoch", f.Epoch, "round", f.Round, "commit", f.Commit)
+	if f.Log.Index > 0 {
+		fields = fields.with("log_index", f.Log.Index, "log_epoch", f.Log.Epoch)
+	}
+	err := d.print(f.Offset, "table", fields.with("rows", len(f.Rows)))
+	if err != nil || !f.Current {
+		return err
+	}
+	for _, r := range f.Rows {
+		err := d.print(f.Offset, "row", stream(r.Stream).with("next_sequence", r.Next, "base_sequence", r.Base,
+			"durable_offset", r.Offset))
+		if err != nil {
+			return err
+		}
+	}
+	for _, b := range f.Begins {
+		if err := d.print(f.Offset, "begin", stream(b.Stream).with("first_sequence", b.First)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *dumper) round(f *wal.RoundFound) error {
+	what := "round"
+	switch {
+	case f.Stale:
+		what = "old_round"
+	case f.Start:
+		what = "start_round"
+	}
+	fields := fieldList{}.with("round", f.Number, "epoch", f.Epoch, "length", f.Length, "flushed", f.Flushed,
+		"committed", f.Committed, "entries", len(f.Entries), "records", f.Records)
+	if p := f.Position; p != nil {
+		fields = fields.with("log_index", p.Point.Index, "log_epoch", p.Point.Epoch, "log_prev_epoch", p.Prev,
+			"log_commit", p.Commit)
+		if p.Flags&wal.OpeningRound != 0 {
+			fields = fields.with("opening", true)
+		}
+		if p.Flags&wal.CatchupRound != 0 {
+			fields = fields.with("catchup", true)
+		}
+	}
+	return d.print(f.Offset, what, fields)
+}
+
+// recordFields describes a record's header.
+func recordFields(id wal.StreamID, r *wal.Record) fieldList {
+	fields := stream(id).with("sequence", r.Sequence, "epoch", r.LeaderEpoch, "time", unixMs(r.TimestampMs))
+	if r.ProducerID != 0 || r.ProducerSeq != 0 {
+		fields = fields.with("producer_id", r.ProducerID, "producer_seq", r.ProducerSeq)
+	}
+	if r.Flags&wal.FlagRedriven != 0 {
+		fields = fields.with("redriven", true)
+	}
+	if r.DelayMs > 0 {
+		fields = fields.with("delayed_until", unixMs(r.TimestampMs+uint64(r.DelayMs)))
+	}
+	if r.Flags&wal.FlagTombstone != 0 {
+		fields = fields.with("tombstone", true)
+	}
+	if r.ReplFlags != 0 {
+		fields = fields.with("replication_flags", r.ReplFlags)
+	}
+	return fields
+}
+
+func (d *dumper) record(f *wal.RecordFound) error {
+	if d.o.check && f.Stream.Kind == wal.Messages && f.Record.Flags&wal.FlagBatch == 0 {
+		return nil // the checksum is valid, and the value is opaque
+	}
+	r := f.Record
+	fields := recordFields(f.Stream, r)
+	switch f.Stream.Kind {
+	case wal.Ledger:
+		return d.ledgerRecord(f, fields)
+	case wal.Metadata:
+		return d.metadataRecord(f, fields)
+	case wal.Messages, wal.Replica:
+	}
+	if r.Flags&wal.FlagBatch != 0 {
+		return d.batch(f, fields)
+	}
+	if len(r.Key) > 0 {
+		fields = fields.with("key", d.clip(r.Key))
+	}
+	return d.print(f.Offset, "record", fields.with("value_bytes", len(r.Value), "value", d.clip(r.Value)))
+}
+
+func (d *dumper) replica(f *wal.ReplicaFound) error {
+	s := &f.State
+	return d.print(f.Offset, "node_state", fieldList{}.with("slot", f.Slot, "generation", f.Generation, "node", s.Node,
+		"cluster", fmt.Sprintf("%x", s.Cluster), "logs", s.Logs, "promised_epoch", s.Promised, "candidate", s.Candidate,
+		"forming", s.Forming, "learner", s.Learner, "suspect", s.Suspect, "alone", s.Alone, "diverged", s.Diverged))
+}
+
+func (d *dumper) catchup(f *wal.CatchupFound) error {
+	s := &f.State
+	return d.print(f.Offset, "catchup", fieldList{}.with("slot", f.Slot, "generation", f.Generation, "leader", s.Leader,
+		"epoch", s.Epoch, "from_index", s.From.Index, "from_epoch", s.From.Epoch, "target_index", s.Target.Index,
+		"target_epoch", s.Target.Epoch, "begun", unixMs(s.BegunMs), "streams", s.Streams, "streams_done", s.StreamsDone,
+		"records", s.Records, "bytes", s.Bytes, "metadata", s.Metadata, "cursors", s.Cursors, "windows", s.Windows))
+}
+
+// clip truncates a key or value to --max-value.
+func (d *dumper) clip(b []byte) cli.Payload {
+	if d.o.maxValue >= 0 && len(b) > d.o.maxValue {
+		return cli.Payload{Bytes: b[:d.o.maxValue], Clipped: true}
+	}
+	return cli.Payload{Bytes: b}
+}
+
+// print prints a line, except with --check.
+func (d *dumper) print(offset int64, what string, fields fieldList) error {
+	if d.o.check {
+		return nil
+	}
+	return d.line(offset, what, fields)
+}
+
+func (d *dumper) line(offset int64, what string, fields fieldList) error {
+	all := slices.Concat(fieldList{{"file", d.path}, {"offset", offset}, {"type", what}}, fields)
+	if d.json {
+		return all.writeJSON(d.out, d.terminal)
+	}
+	if !d.terminal {
+		return all.writeText(d.out)
+	}
+	var text bytes.Buffer
+	w := bufio.NewWriter(&text)
+	_, _ = all.writeText(w), w.Flush() // to memory
+	_, err := d.out.Write(cli.AppendEscaped(nil, text.Bytes()))
+	return invocation.OutputError(err)
+}
+
+func logType(k wal.StreamKind) string {
+	switch k {
+	case wal.Ledger:
+		return "ledger"
+	case wal.Metadata:
+		return "metadata_log"
+	case wal.Messages, wal.Replica:
+	}
+	return "segment"
+}
+
+// stream returns the fields that identify a stream.
+func stream(id wal.StreamID) fieldList {
+	switch id.Kind {
+	case wal.Ledger:
+		return fieldList{{"stream", "ledger"}}
+	case wal.Metadata:
+		return fieldList{{"stream", "metadata"}}
+	case wal.Replica:
+		return fieldList{{"stream", "position"}}
+	case wal.Messages:
+	}
+	return fieldList{{"topic_id", id.Topic}, {"partition", id.Partition}}
+}
+
+func unixMs(ms uint64) string {
+	if ms > maxUnixMs {
+		return fmt.Sprintf("%d ms", ms)
+	}
+	return time.UnixMilli(int64(ms)).UTC().Format("2006-01-02T15:04:05.000Z")
+}
+
+// maxUnixMs is the end of the year 9999, the last one that RFC 3339 can write.
+const maxUnixMs = 253402300799999
+
+func hex64(v uint64) string { return fmt.Sprintf("%016x", v) }

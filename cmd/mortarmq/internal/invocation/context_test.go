@@ -1,0 +1,81 @@
+package invocation
+
+import (
+	"fmt"
+	"io"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/contexts"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// isolateContexts gives the test an empty configuration directory and returns a token file.
+func isolateContexts(t *testing.T) string {
+	dir := t.TempDir()
+	t.Setenv("XDG_CONFIG_HOME", dir)
+	for _, name := range []string{EnvContext, EnvServer, EnvAdmin, EnvToken, EnvTLSCA} {
+		t.Setenv(name, "")
+	}
+	token := filepath.Join(dir, "token")
+	if err := os.WriteFile(token, []byte("secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return token
+}
+
+func saveContexts(t *testing.T, current string, list ...contexts.Context) {
+	path, err := contexts.Path()
+	harness.Check(t, err)
+	harness.Check(t, (&contexts.File{Current: current, Contexts: list}).Save(path))
+}
+
+// parsed returns an invocation with these global flags.
+func parsed(t *testing.T, flags string) *Invocation {
+	inv, root := &Invocation{Stderr: io.Discard}, new(cobra.Command)
+	inv.AddFlags(root)
+	harness.Check(t, root.ParseFlags(strings.Fields(flags)))
+	return inv
+}
+
+func TestContext_FlagsAndEnvironmentWin(t *testing.T) {
+	token := isolateContexts(t)
+	saveContexts(t, "a", contexts.Context{Name: "b", Server: "three"},
+		contexts.Context{Name: "a", Server: "one,two", Admin: "adm", TLS: true, TokenFile: token})
+	for _, c := range []struct{ flags, env, value, want string }{
+		{"", EnvToken, "", "one,two [adm:7190] secret true"},
+		{"--server two:7188", EnvToken, "", "two:7188 [adm:7190] secret true"},
+		{"--tls=false --admin other", EnvToken, "mine", "one,two [other:7190] mine false"},
+		{"--server one,other --admin x", EnvToken, "", "one,other [x:7190]  false"},
+		{"--context a --admin x", EnvServer, "other", "other [x:7190]  false"},
+		{"--admin x", EnvContext, "b", "three [x:7190]  false"},
+		{"--context a", EnvContext, "b", "one,two [adm:7190] secret true"},
+	} {
+		t.Run(c.flags, func(t *testing.T) {
+			t.Setenv(c.env, c.value)
+			inv := parsed(t, c.flags)
+			hosts, err := inv.AdminHosts()
+			secret, _ := inv.readToken()
+			if got := fmt.Sprintf("%s %v %s %v", inv.Server, hosts, secret.Text, inv.tls.on); err != nil || got != c.want {
+				t.Errorf("got %q, %v; want %q", got, err, c.want)
+			}
+		})
+	}
+}
+
+func TestContext_TokenDoesNotFollowAReferral(t *testing.T) {
+	saveContexts(t, "a", contexts.Context{Name: "a", Server: harness.LastingAddr(), TokenFile: isolateContexts(t)})
+	other := httptest.NewServer(nil)
+	defer other.Close()
+	inv := parsed(t, "")
+	harness.Check(t, inv.useContext())
+	_, err := inv.dialTCP(t.Context(), "tcp", other.Listener.Addr().String())
+	if err == nil || !strings.Contains(err.Error(), "does not name") {
+		t.Errorf("a referral to another address: %v", err)
+	}
+}

@@ -1,0 +1,112 @@
+package invocation
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// MaxTokenLen is the longest token that the wire format allows, in bytes.
+const MaxTokenLen = 1<<16 - 1
+
+// RequestContext bounds one request.
+func (inv *Invocation) RequestContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, inv.Timeout)
+}
+
+// Dial connects to the broker.
+func (inv *Invocation) Dial(ctx context.Context) (*client.Client, error) {
+	if err := inv.useContext(); err != nil {
+		return nil, err
+	}
+	for addr := range strings.SplitSeq(inv.Server, ",") {
+		if _, err := client.CompleteAddr(strings.TrimSpace(addr), client.DefaultPort); err != nil {
+			return nil, exit.Usagef("--server: %w", err)
+		}
+	}
+	token, err := inv.readToken()
+	if err != nil {
+		return nil, err
+	}
+	logger := slog.New(slog.NewTextHandler(lineWriter{inv},
+		&slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: withoutTime}))
+	ctx, cancel := inv.RequestContext(ctx)
+	defer cancel()
+	opts := []client.Option{client.WithLogger(logger), client.WithDialTimeout(min(inv.Timeout, 5*time.Second)),
+		client.WithReadPreference(inv.readFrom.value)}
+	opts = append(opts, client.WithDialer(inv.dialTCP))
+	if secure, err := inv.TLSConfig(); err != nil {
+		return nil, err
+	} else if secure != nil {
+		opts = append(opts, client.WithTLS(secure))
+	}
+	return inv.dialWithToken(ctx, token, opts)
+}
+
+// Request calls do with a connected client. Connecting and do share one --timeout.
+func (inv *Invocation) Request(ctx context.Context, do func(ctx context.Context, c *client.Client) error) error {
+	ctx, cancel := inv.RequestContext(ctx)
+	defer cancel()
+	c, err := inv.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return do(ctx, c)
+}
+
+func withoutTime(groups []string, attr slog.Attr) slog.Attr {
+	if len(groups) == 0 && attr.Key == slog.TimeKey {
+		return slog.Attr{}
+	}
+	return attr
+}
+
+// readToken returns the token from the flag, the file or the environment, in this order.
+func (inv *Invocation) readToken() (textio.Secret, error) {
+	switch {
+	case inv.token != "" && inv.tokenFile != "":
+		return textio.Secret{}, exit.Usagef("--token and --token-file cannot be used together")
+	case inv.tokenFile == "":
+		return textio.ParseSecret([]byte(cmp.Or(inv.token, os.Getenv(EnvToken)))), nil
+	}
+	token, err := textio.ReadSecret(inv.tokenFile)
+	if err != nil {
+		return token, exit.Usagef("--token-file: %w", err)
+	}
+	if token.Raw = bytes.TrimRight(token.Raw, "\r\n"); len(token.Raw) > MaxTokenLen {
+		return token, exit.Usagef("--token-file: %s has %d bytes; the limit for a token is %d",
+			inv.tokenFile, len(token.Raw), MaxTokenLen)
+	}
+	return token, nil
+}
+
+// dialWithToken first sends the token as it was saved, because the broker may hold the digest of exactly those bytes.
+// If that is refused, it sends the token without what an editor added.
+func (inv *Invocation) dialWithToken(ctx context.Context, token textio.Secret,
+	opts []client.Option) (*client.Client, error) {
+	c, err := client.Dial(ctx, inv.Server, append(opts, client.WithToken(string(token.Raw)))...)
+	if errors.Is(err, protocol.CodeAuthFailed) && token.Text != "" && token.Text != string(token.Raw) {
+		c, err = client.Dial(ctx, inv.Server, append(opts, client.WithToken(token.Text))...)
+	}
+	switch {
+	case !errors.Is(err, protocol.CodeAuthFailed):
+	case len(token.Raw) == 0 && inv.tokenFile != "":
+		err = fmt.Errorf("%w; %s is empty", err, inv.tokenFile)
+	case token.Quirks != "":
+		err = fmt.Errorf("%w; %s has %s: it should be one line of UTF-8 with only the token",
+			err, cmp.Or(inv.tokenFile, "the value given"), token.Quirks)
+	}
+	return c, inv.BrokerError(err)
+}

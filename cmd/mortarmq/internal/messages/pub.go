@@ -1,0 +1,418 @@
+// Package messages implements the commands that write and read messages: pub, sub, find, trace and bench.
+package messages
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
+	"github.com/mortarmq/mortarmq/cmd/internal/parse"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// pubOptions are the flags of pub.
+type pubOptions struct {
+	topic        string
+	values       []string
+	file         string
+	key          string
+	keySeparator string
+	properties   PropertyFlags
+	compression  client.Compression
+	format       string
+	text         bool
+	raw          bool // --text=false: never decode and never warn
+	partition    int  // -1: by key
+	rate         float64
+	durability   string
+	delay        string
+	wait         time.Duration // delay, parsed
+	at           string
+	due          time.Time // at, parsed
+	// deliveryTimeout is how long failed publishes are retried. 0 is the client library's default.
+	deliveryTimeout time.Duration
+	quiet           bool // show no progress, because the user is typing
+}
+
+// pubRow is the summary of pub.
+type pubRow struct {
+	Acknowledged uint64      `json:"acknowledged"`
+	Bytes        uint64      `json:"bytes"`
+	Seconds      json.Number `json:"seconds"`
+}
+
+// pubWindow is how many messages may be in flight per partition when the broker accepts batches.
+const pubWindow = 32 << 10
+
+// closeTimeout bounds the shutdown of a producer or consumer.
+const closeTimeout = 5 * time.Second
+
+// PubCommand returns the command pub.
+func PubCommand(inv *invocation.Invocation) *cobra.Command {
+	var o pubOptions
+	c := &cobra.Command{
+		Use:        "pub TOPIC [VALUE...]",
+		SuggestFor: []string{"publish", "produce", "send"},
+		Short:      "Publish messages",
+		Long: `Publish each VALUE, or else each line of --file or standard input, as one message. Messages with the
+same key keep their order; messages without a key are spread over the partitions.
+
+Lines are published byte for byte, including carriage returns, NULs and empty lines. The last line
+needs no newline. If the input has a byte order mark, UTF-16 or CRLF line endings, pub warns:
+--text converts such input to clean UTF-8 lines, and --text=false silences the warning.
+
+With --key-separator, blank lines are skipped and a byte order mark turns on --text. The separator
+'\t' means a tab on every line that has no literal \t. The line is not read as CSV: quotes,
+spaces around the separator and empty rows are published as they are, with a warning.
+
+--format json reads JSON objects: one per line, indented, or in an array. It restores keys, values and
+properties exactly from the output of 'sub --json' or 'dlq export', and ignores the other fields there,
+such as partition. Each message needs a value. An unknown field gets a warning.
+
+  key, value              a string; any other JSON stands for its own text
+                          (key_base64 and value_base64 take binary data)
+  tag, id                 a string or a number
+  headers                 {"trace":"7f"}, [["trace","7f"]] or [{"name":"trace","value":"7f"}]
+  produced_at             a time with a zone, or Unix seconds or milliseconds
+  delay_ms                up to 40 days
+  null_value, empty_key   true to tell a null value from an empty one, and an empty key from none
+
+--header adds to a line's own headers; --tag, --id, --delay and --at replace its own. A message may have
+1024 headers of 64 KiB in all. On an upgraded broker, properties and --compression
+require 'cluster finalize'.
+
+pub exits with 0 once the broker has acknowledged every message. Temporary failures are retried for
+2 minutes, or for --timeout if given. After an error or an invalid line, pub reports how many
+messages were acknowledged; they are the first ones of each partition.
+
+Columns: acknowledged, bytes (of keys and values), seconds.`,
+		Example: `  mortarmq pub orders '{"id":1}' '{"id":2}' --key customer-7
+  mortarmq pub lines --file words.txt --compression zstd
+  mortarmq pub orders paid --header trace=7f --tag payment --id order-17
+  mortarmq pub events --file export.tsv --text --key-separator '\t'
+  mortarmq pub reminders 'pay the invoice' --delay 7d
+  mortarmq pub reminders 'the meeting starts' --at '2027-01-31 09:00'
+  mortarmq dlq export billing | mortarmq pub repairs --format json`,
+		Args:              cli.AtLeastOne,
+		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
+	}
+	f := c.Flags()
+	f.StringVar(&o.file, "file", "", "publish the lines of this `file`; - is standard input")
+	f.StringVar(&o.key, "key", "", "key for every message")
+	f.StringVar(&o.keySeparator, "key-separator", "",
+		"split each line into key and value at the first occurrence of this string")
+	f.StringVar(&o.format, "format", "value",
+		"what a line holds: value, or json as written by 'sub --json' and 'dlq export'")
+	f.BoolVar(&o.text, "text", false,
+		"decode UTF-16 and drop byte order marks, trailing carriage returns and blank lines")
+	f.IntVar(&o.partition, "partition", -1, "publish to this partition regardless of the key")
+	f.Float64Var(&o.rate, "rate", 0, "maximum messages per second (default: no limit)")
+	f.StringVar(&o.durability, "durability", "",
+		"durability required for an acknowledgement: memory, local or quorum (default: the topic's)")
+	f.StringVar(&o.delay, "delay", "", "delay delivery by this `duration`, up to 40d")
+	f.StringVar(&o.at, "at", "",
+		"deliver at this `time`, such as '2027-01-31 09:00' (local) or 2027-01-31T09:00:00Z, up to 40 days ahead")
+	o.properties.Add(f)
+	f.Func("compression", "compress batches with this `codec`: none, zstd or snappy (default: none)",
+		func(s string) (err error) {
+			o.compression, err = client.ParseCompression(s)
+			return err
+		})
+	cli.Keywords(c, "compression", "none", "zstd", "snappy")
+	cli.Keywords(c, "durability", "memory", "local", "quorum")
+	cli.Keywords(c, "format", "value", "json")
+	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
+		o.topic, o.values = args[0], args[1:]
+		o.raw = f.Changed("text") && !o.text
+		if c.Flags().Changed("timeout") {
+			o.deliveryTimeout = inv.Timeout
+		}
+		return pub(ctx, inv, &o)
+	})
+	return c
+}
+
+// ParseDurability reads the value of --durability.
+func ParseDurability(s string) (protocol.Durability, error) {
+	switch s {
+	case "":
+		return protocol.DurabilityTopic, nil
+	case "memory":
+		return protocol.DurabilityMemory, nil
+	case "local":
+		return protocol.DurabilityLocal, nil
+	case "quorum":
+		return protocol.DurabilityQuorum, nil
+	}
+	return 0, exit.Usagef("--durability is %q: use memory, local or quorum", s)
+}
+
+// check validates the options before anything is sent.
+func (o *pubOptions) check() error {
+	if o.delay != "" {
+		var err error
+		o.wait, err = parse.Duration(o.delay)
+		if err != nil || o.wait < 0 || o.wait > protocol.MaxDelayMs*time.Millisecond {
+			return exit.Usagef("--delay is %q: use a duration up to 40 days, such as 90s, 36h or 7d", o.delay)
+		}
+	}
+	switch {
+	case o.format != "value" && o.format != "json":
+		return exit.Usagef("--format is %q: use value or json", o.format)
+	case o.format == "json" && (o.key != "" || o.keySeparator != ""):
+		return exit.Usagef("--format json takes keys from the input: omit --key and --key-separator")
+	case o.key != "" && o.keySeparator != "":
+		return exit.Usagef("--key and --key-separator cannot be used together")
+	case len(o.key) > protocol.MaxKeyLen:
+		return exit.Usagef("--key has %d bytes; the limit is %d", len(o.key), protocol.MaxKeyLen)
+	case len(o.values) > 0 && o.file != "":
+		return exit.Usagef("VALUE arguments and --file cannot be used together")
+	case o.partition < -1 || o.partition >= protocol.AnyPartition:
+		return exit.Usagef("--partition is %d: use 0 to %d", o.partition, protocol.AnyPartition-1)
+	case o.rate < 0 || math.IsNaN(o.rate) || math.IsInf(o.rate, 0):
+		return exit.Usagef("--rate is %v: use a number of messages per second, or 0 for as fast as possible", o.rate)
+	}
+	return nil
+}
+
+// parseAt sets o.due from --at.
+func (o *pubOptions) parseAt(now time.Time, note func(format string, args ...any)) error {
+	if o.at == "" {
+		return nil
+	}
+	if o.delay != "" {
+		return exit.Usagef("--at and --delay cannot be used together")
+	}
+	due, local, err := parse.Time(o.at, now)
+	_, notDuration := parse.Duration(strings.TrimSuffix(strings.TrimSpace(o.at), " ago"))
+	if err != nil || notDuration == nil {
+		return exit.Usagef("--at is %q: use a time such as '2027-01-31 09:00' or 2027-01-31T09:00:00Z, "+
+			"or give a duration to --delay", o.at)
+	}
+	switch {
+	case due.Sub(now) > protocol.MaxDelayMs*time.Millisecond:
+		return exit.Usagef("--at is %q: use a time up to 40 days ahead", o.at)
+	case due.Before(now):
+		note("warning: %s is in the past, so the messages are delivered at once", due.Format(time.RFC3339))
+	case local:
+		note("--at has no time zone; delivering at %s", due.Format(time.RFC3339))
+	}
+	o.due = due
+	return nil
+}
+
+// openInput opens the source of the lines to publish.
+func openInput(inv *invocation.Invocation, file string) (io.ReadCloser, error) {
+	if file == "" || file == "-" {
+		return io.NopCloser(inv.Stdin), nil
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, exit.Usagef("--file: %w", err)
+	}
+	return f, nil
+}
+
+func pub(ctx context.Context, inv *invocation.Invocation, o *pubOptions) error {
+	if err := o.check(); err != nil {
+		return err
+	}
+	if err := o.parseAt(time.Now(), inv.Note); err != nil {
+		return err
+	}
+	durability, err := ParseDurability(o.durability)
+	if err != nil {
+		return err
+	}
+	source, err := openInput(inv, o.file)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	opening, cancel := inv.RequestContext(ctx)
+	defer cancel()
+	c, err := inv.Dial(opening)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	p, err := openProducer(opening, inv, c, o, durability)
+	if err != nil {
+		return err
+	}
+	if len(o.values) == 0 && (o.file == "" || o.file == "-") && inv.Interactive() {
+		inv.Hint("publishing each line that you type; press Ctrl-D to finish")
+		o.quiet = true
+	}
+	if len(o.values) == 1 {
+		if info, err := os.Stat(o.values[0]); err == nil && info.Mode().IsRegular() {
+			inv.Hint("publishing the text %q; use --file to publish the lines of that file", o.values[0])
+		}
+	}
+	return publishAll(ctx, inv, p, o, newPubInput(o, source, inv.Note))
+}
+
+func openProducer(ctx context.Context, inv *invocation.Invocation, c *client.Client, o *pubOptions,
+	d protocol.Durability) (*client.Producer, error) {
+	opts := client.ProducerOptions{Durability: d, DeliveryTimeout: o.deliveryTimeout, Compression: o.compression,
+		BatchWindow: pubWindow}
+	if o.partition >= 0 {
+		opts.Route = func([]byte, uint16) uint16 { return uint16(o.partition) }
+	}
+	p, err := c.NewProducer(ctx, o.topic, opts)
+	if err != nil {
+		return nil, inv.BrokerError(err)
+	}
+	if last := int(p.Topic().Partitions) - 1; o.partition > last {
+		return nil, exit.Usagef("--partition is %d, but topic %q has partitions 0 to %d", o.partition, o.topic, last)
+	}
+	return p, nil
+}
+
+// publishing is a run of pub.
+type publishing struct {
+	o        *pubOptions
+	p        *client.Producer
+	sent     atomic.Uint64
+	acked    atomic.Uint64
+	bytes    atomic.Uint64 // of acknowledged messages
+	start    time.Time
+	onResult func(client.Result, error)
+	cancel   context.CancelCauseFunc
+}
+
+// publishAll publishes all input, waits for the acknowledgements and prints the summary.
+func publishAll(ctx context.Context, inv *invocation.Invocation, p *client.Producer, o *pubOptions,
+	in *pubInput) error {
+	sendCtx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	r := &publishing{o: o, p: p, start: time.Now(), cancel: cancel}
+	r.onResult = r.record
+	stopProgress := func() {}
+	if !o.quiet {
+		stopProgress = inv.Progress(func() string { return r.status() })
+	}
+	err := r.sendUntil(sendCtx, in)
+	if flushErr := flush(ctx, inv, p); err == nil {
+		err = flushErr
+	}
+	if cause := context.Cause(sendCtx); cause != nil && ctx.Err() == nil {
+		err = cause // report the refusal, not the cancellation that it caused
+	}
+	stopProgress()
+	row := pubRow{r.acked.Load(), r.bytes.Load(), decimal(time.Since(r.start).Seconds(), 3)}
+	if printErr := invocation.PrintRow(inv, row); err == nil {
+		err = printErr
+	}
+	if err != nil {
+		return r.incomplete(inv.BrokerError(err))
+	}
+	return nil
+}
+
+// sendUntil is send, but returns when ctx is canceled even if it is blocked reading a terminal.
+func (r *publishing) sendUntil(ctx context.Context, in *pubInput) error {
+	sent := make(chan error, 1)
+	go func() { sent <- r.send(ctx, in) }()
+	select {
+	case err := <-sent:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// record counts the result of a publish. It runs on the producer's goroutine.
+func (r *publishing) record(res client.Result, err error) {
+	if err != nil {
+		r.cancel(err)
+		return
+	}
+	r.acked.Add(1)
+	r.bytes.Add(res.Tag)
+}
+
+// flush waits for the messages in flight and closes p. After an interrupt it waits only briefly.
+func flush(ctx context.Context, inv *invocation.Invocation, p *client.Producer) error {
+	err := p.Flush(ctx)
+	limit := closeTimeout
+	if ctx.Err() != nil {
+		limit = time.Second
+	}
+	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	if closeErr := p.Close(bounded); err == nil {
+		err = closeErr
+	}
+	return err
+}
+
+// incomplete adds to err how many messages were acknowledged.
+func (r *publishing) incomplete(err error) error {
+	return exit.OrLocal(fmt.Errorf("%w; %d of the %d messages sent to %q were acknowledged",
+		err, r.acked.Load(), r.sent.Load(), r.o.topic))
+}
+
+// send publishes the input without waiting for acknowledgements.
+func (r *publishing) send(ctx context.Context, in *pubInput) error {
+	pace := newPacer(r.o.rate, r.start)
+	for {
+		m, err := in.next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if err := pace.wait(ctx); err != nil {
+			return err
+		}
+		if err := r.sendOne(ctx, m); errors.Is(err, client.ErrInvalidProperties) {
+			return exit.Usagef("%s: %w", in.position(), err)
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+func (r *publishing) sendOne(ctx context.Context, m client.Record) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if r.o.delay != "" || r.o.at != "" {
+		m.Delay, m.DeliverAt = r.o.wait, r.o.due
+	}
+	m.Tag = uint64(len(m.Key) + len(m.Value))
+	if err := r.p.SendFunc(ctx, m, r.onResult); err != nil {
+		return err
+	}
+	r.sent.Add(1)
+	return nil
+}
+
+// status is the progress line.
+func (r *publishing) status() string {
+	acked, n := r.acked.Load(), r.bytes.Load()
+	elapsed := time.Since(r.start).Seconds()
+	return fmt.Sprintf("%d messages, %s, %.0f messages/s", acked, cli.Bytes(n), float64(acked)/elapsed)
+}
+
+// decimal formats v with a fixed number of decimals, for both text and JSON.
+func decimal(v float64, digits int) json.Number {
+	return json.Number(strconv.FormatFloat(v, 'f', digits, 64))
+}
