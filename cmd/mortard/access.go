@@ -2,39 +2,19 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"os"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/admin"
 )
 
-// hasTokens reports whether clients need a token.
-func (c *Config) hasTokens() bool { return len(c.AuthTokenDigests) > 0 || c.AuthFile != "" }
-
-// accessRules loads auth_file; it returns nil if there is none.
-func (c *Config) accessRules() (*access.Rules, error) {
-	if c.AuthFile == "" {
-		return nil, nil
-	}
-	if info, err := os.Stat(c.AuthFile); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("auth_file: %s is not a regular file, so it could not be reloaded", c.AuthFile)
-	}
-	rules, err := access.Load(c.AuthFile)
-	if err != nil {
-		return nil, fmt.Errorf("auth_file: %w", err)
-	}
-	return rules, nil
-}
-
 // startAccess creates the controller that all listeners share, and watches auth_file until b.stopAccess is called.
 func (b *broker) startAccess(ctx context.Context) error {
-	digests, err := b.config.digests()
+	digests, err := b.config.Digests()
 	if err != nil {
 		return err
 	}
-	rules, err := b.config.accessRules()
+	rules, err := b.config.AccessRules()
 	if err != nil {
 		return err
 	}

@@ -7,14 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 
 	goclient "github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/console"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/client"
+	"github.com/mortarmq/mortarmq/net/peer"
 )
 
 // adminPort is the admin port's server with the HTTP API that it serves.
@@ -23,28 +24,15 @@ type adminPort struct {
 	api *httpapi.API
 }
 
-// adminProblems checks the settings of the admin port.
-func (c *Config) adminProblems() (problems []error) {
-	if c.AdminTLS && c.TLSCertFile == "" {
-		problems = append(problems, errors.New("admin_tls needs tls_cert_file and tls_key_file"))
-	}
-	for _, host := range c.AdminHosts {
-		if host == "" || strings.ContainsAny(host, ":/* ") {
-			problems = append(problems, fmt.Errorf("admin_hosts has %q: give DNS names without scheme, port or wildcard", host))
-		}
-	}
-	return problems
-}
-
 // startAdmin opens the admin port. secure is the client port's TLS configuration, or nil.
 func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 	c := b.config
-	if !isLoopback(c.ListenAdmin) && !c.AdminAuth {
+	if !peer.Loopback(c.ListenAdmin) && !c.AdminAuth {
 		b.log.Warn("statistics, metrics and profiles on the admin port are open to the network; set admin_auth to protect them",
 			logevent.ConfigAdminExposed.Attr(), "listen_admin", c.ListenAdmin)
 	}
-	gate := &httpapi.Gate{Access: b.access, Hosts: c.AdminHosts, ClientCertificates: c.knowsClients()}
-	gate.Slots.Connections = adminShare(fileLimit())
+	gate := &httpapi.Gate{Access: b.access, Hosts: c.AdminHosts, ClientCertificates: c.RequiresClientCerts()}
+	gate.Slots.Connections = config.AdminShare(config.FileLimit())
 	nodes := func() map[int]string {
 		addrs := map[int]string{}
 		for _, p := range b.source.currentPeers() {
@@ -94,7 +82,7 @@ func (b *broker) consoleURL() string {
 
 // apiDialer connects the HTTP API to this node within the process, and to other nodes and replica groups through their client ports.
 type apiDialer struct {
-	config *Config
+	config *config.Config
 	source *source
 	secure *tls.Config
 }

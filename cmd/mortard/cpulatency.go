@@ -12,11 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
-
-// systemLatency as cpu_latency_us leaves idle processors to the system's settings.
-const systemLatency = -1
 
 const (
 	// latencyFile takes the longest time that an idle processor may take to wake, in microseconds, for as long as it is open
@@ -45,7 +43,7 @@ type latencyKeeper struct {
 
 // keepLatency starts to do so, until the context ends. Where the system doesn't let it the broker runs without.
 func keepLatency(ctx context.Context, micros int64, log *slog.Logger) {
-	if micros == systemLatency {
+	if micros == config.SystemLatency {
 		return
 	}
 	k := &latencyKeeper{open: openLatency, micros: int32(micros), log: log}

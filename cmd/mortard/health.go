@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -119,7 +120,7 @@ func clusterHealth(st *engine.NodeStatus, serving string) (ok bool, state string
 	if full := st.FullDisks.List(); len(full) > 0 {
 		names := make([]string, len(full))
 		for i, id := range full {
-			names[i] = nodeName(id)
+			names[i] = config.NodeName(id)
 		}
 		state += "; disks nearly full: " + strings.Join(names, ", ")
 	}

@@ -4,12 +4,13 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/coord"
 )
 
 func TestHealth_OnlyCountsRetentionHoldsWithAdminAuth(t *testing.T) {
 	holds := []coord.RetentionHold{{Topic: "payroll", Group: "audit"}, {Topic: "payroll", Group: "bank"}}
-	c := Default()
+	c := config.Default()
 	if got := newSource(&c).describeHolds(holds); !slices.Equal(got, holdRemarks(holds)) {
 		t.Errorf("without admin_auth: %q", got)
 	}

@@ -5,65 +5,21 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"slices"
 	"syscall"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/kafka"
 )
 
-// With listen_kafka set to auto, the broker listens on autoKafkaAddr if that is free.
-const auto = "auto"
-
-var autoKafkaAddr = "127.0.0.1:9092"
-
-// checkKafka reports every problem with the keys of the Kafka listener.
-func (c *Config) checkKafka() (errs []error) {
-	fail := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
-	if c.ListenKafka == off {
-		return nil
-	}
-	if c.ListenKafka == auto {
-		if c.clustered() || c.KafkaAddr != "" {
-			fail("listen_kafka is auto, which is for a standalone broker without kafka_addr: use host:port")
-		}
-		return errs
-	}
-	if err := checkAddr(c.ListenKafka); err != nil {
-		fail("listen_kafka is %q: use host:port, such as %s, or auto or off", c.ListenKafka, autoKafkaAddr)
-	} else if !c.accessUnknown && !c.hasTokens() && !c.knowsClients() && !isLoopback(c.ListenKafka) {
-		fail("listen_kafka is %q, which others can reach, and no tokens are configured, so anybody could use the broker: "+
-			"add a token, require client certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1", c.ListenKafka)
-	}
-	for _, l := range []struct{ key, addr string }{
-		{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin}, {"listen_ws", c.ListenWS}, {"listen_peer", c.ListenPeer},
-	} {
-		if clash(c.ListenKafka, l.addr) && (l.key != "listen_peer" || c.clustered()) {
-			fail("listen_kafka is %q and %s %q: use two ports", c.ListenKafka, l.key, l.addr)
-		}
-	}
-	if c.KafkaAddr != "" && c.clustered() {
-		fail("kafka_addr is set, but so is peers: give each element of peers its own kafka_addr instead")
-	} else if err := checkRemoteAddr(c.KafkaAddr); c.KafkaAddr != "" && err != nil {
-		fail("kafka_addr is %q: %w", c.KafkaAddr, err)
-	}
-	for i, p := range c.Peers {
-		if p.KafkaAddr == "" {
-			fail("peers[%d].kafka_addr is missing: with listen_kafka, every node needs the address at which Kafka clients reach it", i)
-		} else if err := checkRemoteAddr(p.KafkaAddr); err != nil {
-			fail("peers[%d].kafka_addr is %q: %w", i, p.KafkaAddr, err)
-		} else if first := slices.IndexFunc(c.Peers, func(q Peer) bool { return q.KafkaAddr == p.KafkaAddr }); first != i {
-			fail("peers[%d].kafka_addr and peers[%d].kafka_addr are both %s: they must be unique", first, i, p.KafkaAddr)
-		}
-	}
-	return errs
-}
+// autoKafkaAddr is a variable so that tests can use a free port.
+var autoKafkaAddr = config.AutoKafkaAddr
 
 // startKafka opens the Kafka port if it is configured.
 func (b *broker) startKafka(secure *tls.Config) error {
 	c := b.config
-	if c.ListenKafka == off {
+	if c.ListenKafka == config.Off {
 		return nil
 	}
 	o := kafka.Options{
@@ -71,14 +27,14 @@ func (b *broker) startKafka(secure *tls.Config) error {
 		TLS: secure, TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
 	}
 	if b.node != nil {
-		o.Broker, o.Nodes, o.Cluster = b.node.Node, c.kafkaNodes(), kafkaCluster{b.node.transport}
+		o.Broker, o.Nodes, o.Cluster = b.node.Node, kafkaNodes(c), kafkaCluster{b.node.transport}
 	}
-	if o.Addr == auto {
+	if o.Addr == config.Auto {
 		o.Addr = autoKafkaAddr
 	}
 	srv, err := kafka.Listen(o)
 	switch {
-	case c.ListenKafka == auto && errors.Is(err, syscall.EADDRINUSE):
+	case c.ListenKafka == config.Auto && errors.Is(err, syscall.EADDRINUSE):
 		b.log.Warn("the Kafka port is taken; continuing without the Kafka listener", logevent.KafkaPortTaken.Attr(), "addr", o.Addr)
 	case err != nil:
 		return fmt.Errorf("%w (%sthe address is listen_kafka, --listen-kafka)", err, taken(err))
@@ -88,7 +44,7 @@ func (b *broker) startKafka(secure *tls.Config) error {
 	return nil
 }
 
-func (c *Config) kafkaNodes() (nodes []kafka.Node) {
+func kafkaNodes(c *config.Config) (nodes []kafka.Node) {
 	for _, p := range c.Peers {
 		nodes = append(nodes, kafka.Node{ID: p.NodeID, Addr: p.KafkaAddr})
 	}

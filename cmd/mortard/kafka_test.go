@@ -9,40 +9,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-)
 
-func TestCheckKafka(t *testing.T) {
-	peers := func(addrs ...string) (list []Peer) {
-		for _, addr := range addrs {
-			list = append(list, Peer{KafkaAddr: addr})
-		}
-		return list
-	}
-	for _, tc := range []struct {
-		listen, addr string
-		peers        []Peer
-		want         string
-	}{
-		{off, "", peers("", "", ""), ""},
-		{auto, "", nil, ""},
-		{"127.0.0.1:9092", "broker.example:19092", nil, ""},
-		{"127.0.0.1:9092", "", peers("a:1", "b:1", "c:1"), ""},
-		{"9092", "", nil, "use host:port"},
-		{"0.0.0.0:9092", "", nil, "anybody could use the broker"},
-		{"127.0.0.1:7190", "", nil, "use two ports"},
-		{"127.0.0.1:9092", "0.0.0.0:9092", nil, "wildcard"},
-		{"127.0.0.1:9092", "a:1", peers("a:1", "b:1", "c:1"), "its own kafka_addr"},
-		{"127.0.0.1:9092", "", peers("a:1", "", "c:1"), "peers[1].kafka_addr is missing"},
-		{"127.0.0.1:9092", "", peers("a:1", "b:1", "a:1"), "must be unique"},
-		{auto, "", peers("a:1", "b:1", "c:1"), "standalone"},
-	} {
-		c := Default()
-		c.ListenKafka, c.KafkaAddr, c.Peers = tc.listen, tc.addr, tc.peers
-		if errs := c.checkKafka(); tc.want == "" && len(errs) > 0 || tc.want != "" && (len(errs) != 1 || !strings.Contains(errs[0].Error(), tc.want)) {
-			t.Errorf("%+v: %v", tc, errs)
-		}
-	}
-}
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+)
 
 func TestRun_KafkaListenerFollowsItsSettings(t *testing.T) {
 	d := startDaemon(t, t.TempDir(), "--listen-kafka", "127.0.0.1:0", "--kafka-addr", "broker.example:19092", "--kafka-auto-create",
@@ -77,7 +46,7 @@ func TestRun_AutoGoesOnWithoutATakenKafkaPort(t *testing.T) {
 	defer taken.Close()
 	defer func(addr string) { autoKafkaAddr = addr }(autoKafkaAddr)
 	autoKafkaAddr = taken.Addr().String()
-	d := startDaemon(t, t.TempDir(), "--listen-kafka", auto)
+	d := startDaemon(t, t.TempDir(), "--listen-kafka", config.Auto)
 	defer d.end(t)
 	if d.ready.Kafka != "" || !strings.Contains(d.stderr.String(), "kafka.port_taken") {
 		t.Errorf("the Kafka address is %q, and the log says %s", d.ready.Kafka, d.stderr.String())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/net/kafka"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
@@ -23,7 +24,7 @@ func (k kafkaCluster) Peers() (peers []kafka.Peer) {
 
 // Forward implements kafka.Cluster.
 func (k kafkaCluster) Forward(ctx context.Context, node int, request []byte) ([]byte, error) {
-	response, err := k.transport.Call(ctx, replicaID(node), request)
+	response, err := k.transport.Call(ctx, config.ReplicaID(node), request)
 	switch {
 	case errors.Is(err, peer.ErrNoCalls):
 		err = kafka.ErrCannotForward

@@ -18,6 +18,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
@@ -303,17 +304,17 @@ func checkNames(t *testing.T, at string, value any, want reflect.Type) {
 }
 
 // settings returns the configuration of each pod, with a secret that can be read.
-func (m *manifests) settings(t *testing.T) []Config {
+func (m *manifests) settings(t *testing.T) []config.Config {
 	t.Helper()
-	all := make([]Config, m.set.Spec.Replicas)
+	all := make([]config.Config, m.set.Spec.Replicas)
 	for i := range all {
 		name := fmt.Sprintf("%s-%d.json", m.set.Metadata.Name, i)
 		text, ok := m.config.Data[name]
 		if !ok {
 			t.Fatalf("the ConfigMap has no %s", name)
 		}
-		all[i] = Default()
-		if err := all[i].parseFile([]byte(text)); err != nil {
+		all[i] = config.Default()
+		if err := all[i].ParseFile([]byte(text)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -353,7 +354,7 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 			}
 		}
 		for k, p := range c.Peers {
-			want := Peer{k, fmt.Sprintf("%s:%d", host(k), ports["peer"]), fmt.Sprintf("%s:%d", host(k), ports["client"]), ""}
+			want := config.Peer{k, fmt.Sprintf("%s:%d", host(k), ports["peer"]), fmt.Sprintf("%s:%d", host(k), ports["client"]), ""}
 			if p != want {
 				t.Errorf("node %d knows %+v, not %+v", i, p, want)
 			}
@@ -466,3 +467,14 @@ func TestKubernetes_AMajorityStaysWhileOneNodeGoes(t *testing.T) {
 		t.Errorf("the image's user is not %s", user)
 	}
 }
+
+func secretFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+const goodSecret = "0123456789abcdef0123456789abcdef"

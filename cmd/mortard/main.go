@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/endsignal"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 )
 
 // Exit statuses. A broker that was stopped by a signal and closed in order exits with 0.
@@ -26,7 +27,7 @@ func main() {
 	signal.Ignore(syscall.SIGPIPE) // the broker outlives whoever reads its log
 	if err := run(endsignal.Context(), os.Args[1:], os.Stdout, os.Stderr); err != nil {
 		fmt.Fprintf(os.Stderr, "mortard: %s\n", strings.ReplaceAll(err.Error(), "\n", "\nmortard: "))
-		var usage *usageError
+		var usage *config.UsageError
 		if errors.As(err, &usage) {
 			os.Exit(exitUsage)
 		}
@@ -36,22 +37,30 @@ func main() {
 
 // run is the whole program; it returns when the context has ended and everything is closed.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
-	inv, err := parse(args, os.Environ(), stdout)
+	inv, err := config.Parse(args, os.Environ(), stdout)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		return nil
 	case err != nil:
 		return err
-	case inv.version:
+	case inv.Version:
 		_, err := io.WriteString(stdout, versionText())
 		return err
-	case inv.check:
-		for _, text := range inv.warnings {
+	case inv.Check:
+		for _, text := range inv.Warnings {
 			fmt.Fprintf(stderr, "mortard: %s\n", text)
 		}
 		_, err := fmt.Fprintf(stdout, "the configuration is valid: %s, clients at %s, admin at %s, data in %s\n",
-			inv.config.part(), inv.config.ListenClient, inv.config.ListenAdmin, inv.config.DataDir)
+			describeNode(&inv.Config), inv.Config.ListenClient, inv.Config.ListenAdmin, inv.Config.DataDir)
 		return err
 	}
 	return serve(ctx, inv, stdout, stderr)
+}
+
+// describeNode says whether the broker is standalone or part of a cluster.
+func describeNode(c *config.Config) string {
+	if !c.Clustered() {
+		return "a single node"
+	}
+	return fmt.Sprintf("node %d of %d, peers at %s", c.NodeID, len(c.Peers), c.ListenPeer)
 }

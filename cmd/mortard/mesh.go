@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/peer"
@@ -58,7 +59,7 @@ func reported(by peer.Neighbor, to replica.NodeID) linkState {
 }
 
 func (l meshLink) String() string {
-	return fmt.Sprintf("link between nodes %s and %s", nodeName(l.a), nodeName(l.b))
+	return fmt.Sprintf("link between nodes %s and %s", config.NodeName(l.a), config.NodeName(l.b))
 }
 
 // has reports whether any link of a node is in the given state.
@@ -99,7 +100,7 @@ func (m *mesh) clusterReady() (ok bool, remarks []string) {
 		default:
 			continue
 		}
-		remarks = append(remarks, "node "+nodeName(p.ID)+" "+remark)
+		remarks = append(remarks, "node "+config.NodeName(p.ID)+" "+remark)
 	}
 	return ok, remarks
 }
@@ -119,7 +120,7 @@ func (m *mesh) counters() (list []admin.Counter) {
 			continue
 		}
 		c := admin.Counter{
-			Name: "mortarmq_cluster_link_up", Gauge: true, Link: nodeName(l.a) + "-" + nodeName(l.b),
+			Name: "mortarmq_cluster_link_up", Gauge: true, Link: config.NodeName(l.a) + "-" + config.NodeName(l.b),
 			Help: "1 while the two nodes are connected on every lane. Each node reports all links whose state it knows.",
 		}
 		if l.state == linkUp {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
@@ -12,7 +13,7 @@ func TestMesh_TellsACutLinkFromAStoppedNode(t *testing.T) {
 	reports := func(healthy bool, nodes ...int) peer.Neighbor {
 		s := &peerwire.Status{Healthy: healthy}
 		for _, n := range nodes {
-			s.Connected = append(s.Connected, replicaID(n))
+			s.Connected = append(s.Connected, config.ReplicaID(n))
 		}
 		return peer.Neighbor{Connected: true, Seen: true, Status: s}
 	}
@@ -41,8 +42,8 @@ func TestMesh_TellsACutLinkFromAStoppedNode(t *testing.T) {
 		{"second node restarts to upgrade", older, lost, false, true, "nodes 0 and 2"},
 		{"cut from an older node", older, reports(true, 0), false, true, "nodes 1 and 2"},
 	} {
-		c.node1.ID, c.node2.ID = replicaID(1), replicaID(2)
-		m := newMesh(replicaID(0), []peer.Neighbor{c.node1, c.node2})
+		c.node1.ID, c.node2.ID = config.ReplicaID(1), config.ReplicaID(2)
+		m := newMesh(config.ReplicaID(0), []peer.Neighbor{c.node1, c.node2})
 		cluster, remarks := m.clusterReady()
 		cuts := strings.Join(m.cuts(), "; ")
 		if cluster != c.cluster || m.joined() != c.joined || !strings.Contains(cuts, c.cut) || (cuts == "") != (c.cut == "") {

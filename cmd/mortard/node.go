@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -33,8 +34,8 @@ func (n node) NewIngress() client.Ingress { return n.Node.NewIngress() }
 
 // openNode joins the cluster that the configuration names. The node reports the health of s to its peers, and s
 // serves their calls.
-func openNode(ctx context.Context, c *Config, s *source, log *slog.Logger) (*node, error) {
-	secret, err := c.secret()
+func openNode(ctx context.Context, c *config.Config, s *source, log *slog.Logger) (*node, error) {
+	secret, err := c.Secret()
 	if err != nil {
 		return nil, err
 	}
@@ -44,21 +45,22 @@ func openNode(ctx context.Context, c *Config, s *source, log *slog.Logger) (*nod
 	in := new(inbound)
 	healthy := func() bool { ok, _ := s.Healthy(); return ok }
 	t, err := peer.New(peer.Options{
-		Self: replicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.others(), ClientAddrs: c.clientAddrs(), Name: nodeName, Secret: secret, TLS: c.PeerTLS,
+		Self: config.ReplicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.Others(), ClientAddrs: c.ClientAddrs(),
+		Name: config.NodeName, Secret: secret, TLS: c.PeerTLS,
 		Identity: in.identity, Healthy: healthy, Serve: s.serveForwarded, Handler: in, Logger: log,
 	})
 	if err != nil {
 		return nil, err
 	}
 	o := engine.NodeOptions{
-		Engine: c.engineOptions(log), Self: replicaID(c.NodeID), Name: nodeName, Rank: c.rank(), Peers: t,
+		Engine: c.EngineOptions(log), Self: config.ReplicaID(c.NodeID), Name: config.NodeName, Rank: c.Rank(), Peers: t,
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
-		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.nodeInfos(),
+		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.NodeInfos(),
 	}
 	n, err := engine.OpenNode(o)
 	if err != nil {
-		return nil, c.openError(err)
+		return nil, openError(c, err)
 	}
 	in.node.Store(n)
 	if err := t.Start(ctx); err != nil {
@@ -70,20 +72,13 @@ func openNode(ctx context.Context, c *Config, s *source, log *slog.Logger) (*nod
 	return &node{n, o.Self, t}, nil
 }
 
-func (c *Config) nodeInfos() (nodes []engine.NodeInfo) {
-	for _, p := range c.Peers {
-		nodes = append(nodes, engine.NodeInfo{ID: replicaID(p.NodeID), ClientAddr: p.ClientAddr})
-	}
-	return nodes
-}
-
 // openError says what keeps the node from its data directory.
-func (c *Config) openError(err error) error {
+func openError(c *config.Config, err error) error {
 	other := (*wal.OtherNodeError)(nil)
 	if !errors.As(err, &other) {
 		return fmt.Errorf("opening %s: %w", c.DataDir, err)
 	}
-	owner := nodeName(replica.NodeID(other.Node))
+	owner := config.NodeName(replica.NodeID(other.Node))
 	return fmt.Errorf("data_dir: %s belongs to node %s, and this is node %d: nodes cannot exchange data directories; "+
 		"use this node's directory or an empty one, or set node_id to %s if the id is wrong", c.DataDir, owner, c.NodeID, owner)
 }

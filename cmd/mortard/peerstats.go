@@ -3,6 +3,7 @@ package main
 import (
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/net/peer"
@@ -30,7 +31,7 @@ func peerCounters(lanes []peer.LaneStats, refused uint64) []admin.Counter {
 			{Name: "mortarmq_peer_refused_total", Help: "Frames not queued because the lane was disconnected or full. Replication resends them.", Value: float64(s.Refused)},
 			{Name: "mortarmq_peer_round_trip_seconds", Help: "Latest round-trip time, measured while the lane is idle.", Gauge: true, Value: s.RoundTrip.Seconds()},
 		} {
-			c.Peer, c.Lane = nodeName(s.Peer), s.Lane.String()
+			c.Peer, c.Lane = config.NodeName(s.Peer), s.Lane.String()
 			list = append(list, c)
 		}
 	}
@@ -45,7 +46,7 @@ func replicaCounters(shard int, list []engine.ReplicaStats) (counters []admin.Co
 			{Name: "mortarmq_replica_flush_seconds", Help: "Running median of the time until a round is durable on the node. The leader reports all nodes, a follower only itself.", Gauge: true, Value: list[i].Pace.Seconds()},
 			{Name: "mortarmq_replica_lag_bytes", Help: "Journal bytes not yet durable on the node. The leader reports all nodes, a follower only itself.", Gauge: true, Value: float64(list[i].LagBytes)},
 		} {
-			c.Shard, c.Peer = strconv.Itoa(shard), nodeName(list[i].Node)
+			c.Shard, c.Peer = strconv.Itoa(shard), config.NodeName(list[i].Node)
 			counters = append(counters, c)
 		}
 	}
@@ -57,7 +58,7 @@ const diskFullHelp = "1 while the node's disk is too full to accept messages. Th
 // diskCounters tells /metrics whose disks are nearly full.
 func diskCounters(disks []engine.DiskStats) (counters []admin.Counter) {
 	for _, d := range disks {
-		c := admin.Counter{Name: "mortarmq_disk_full", Help: diskFullHelp, Gauge: true, Peer: nodeName(d.Node)}
+		c := admin.Counter{Name: "mortarmq_disk_full", Help: diskFullHelp, Gauge: true, Peer: config.NodeName(d.Node)}
 		if d.Full {
 			c.Value = 1
 		}

@@ -3,38 +3,37 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"os"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
-// reloadEvery is how often a cluster node reads its configuration file. It cannot wait for SIGHUP, which stops the broker.
+// reloadEvery is how often a cluster node reads its configuration file. It cannot wait for SIGHUP, which stops the
+// broker.
 const reloadEvery = time.Second
 
-// peersWatcher applies changes to the addresses in the configuration file's peers. It compares contents, not modification times, which also
-// catches the swapped symbolic link of a Kubernetes ConfigMap.
+// peersWatcher applies changes to the addresses in the configuration file's peers. It compares contents, not
+// modification times, which also catches the swapped symbolic link of a Kubernetes ConfigMap.
 type peersWatcher struct {
 	b       *broker
 	path    string
-	started Config // what the file alone said at the start
-	text    []byte // last read
-	failure string // last logged
+	started config.Config // what the file alone said at the start
+	text    []byte        // last read
+	failure string        // last logged
 }
 
 // watchPeers runs until ctx ends. It returns at once unless peers came from a file that can be read again.
-func (b *broker) watchPeers(ctx context.Context, inv *invocation) {
-	if info, err := os.Stat(inv.file); b.node == nil || inv.peersOverridden || err != nil || !info.Mode().IsRegular() {
+func (b *broker) watchPeers(ctx context.Context, inv *config.Invocation) {
+	if info, err := os.Stat(inv.File); b.node == nil || inv.PeersOverridden || err != nil || !info.Mode().IsRegular() {
 		return
 	}
-	w := peersWatcher{b: b, path: inv.file, started: Default(), text: inv.text}
-	_ = w.started.parseFile(inv.text) // the broker has started with it
+	w := peersWatcher{b: b, path: inv.File, started: config.Default(), text: inv.Text}
+	_ = w.started.ParseFile(inv.Text) // the broker has started with it
 	tick := time.NewTicker(reloadEvery)
 	defer tick.Stop()
 	for {
@@ -60,16 +59,17 @@ func (w *peersWatcher) poll() {
 		w.failure = ""
 	case err.Error() != w.failure:
 		w.failure = err.Error()
-		w.b.log.Error("configuration reload failed; keeping the previous peers", logevent.ConfigReloadFailed.Attr(), "file", w.path, "error", err)
+		w.b.log.Error("configuration reload failed; keeping the previous peers", logevent.ConfigReloadFailed.Attr(),
+			"file", w.path, "error", err)
 	}
 }
 
 func (w *peersWatcher) reload(text []byte) error {
-	file := Default()
-	if err := file.parseFile(text); err != nil {
+	file := config.Default()
+	if err := file.ParseFile(text); err != nil {
 		return err
 	}
-	next, err := w.b.config.withPeers(file.Peers)
+	next, err := w.b.config.WithPeers(file.Peers)
 	if err != nil {
 		return err
 	}
@@ -79,40 +79,27 @@ func (w *peersWatcher) reload(text []byte) error {
 	}
 	for _, p := range next.Peers {
 		if !slices.Contains(before, p) {
-			w.b.log.Info("peer addresses reloaded", logevent.PeersReloaded.Attr(), "peer", p.NodeID, "addr", p.Addr, "client_addr", p.ClientAddr, "kafka_addr", p.KafkaAddr)
+			w.b.log.Info("peer addresses reloaded", logevent.PeersReloaded.Attr(), "peer", p.NodeID, "addr", p.Addr,
+				"client_addr", p.ClientAddr, "kafka_addr", p.KafkaAddr)
 		}
 	}
-	var pending []string
-	for _, s := range settings {
-		if s.key != "peers" && !reflect.DeepEqual(s.field(&file), s.field(&w.started)) {
-			pending = append(pending, s.key)
-		}
-	}
+	pending := slices.DeleteFunc(file.ChangedKeys(&w.started), func(key string) bool { return key == "peers" })
 	if len(pending) > 0 {
-		w.b.log.Info("changed settings apply at the next restart", logevent.ConfigNeedsRestart.Attr(), "keys", strings.Join(pending, ","))
+		w.b.log.Info("changed settings apply at the next restart", logevent.ConfigNeedsRestart.Attr(),
+			"keys", strings.Join(pending, ","))
 	}
 	return nil
 }
 
-// withPeers returns a copy of the running configuration with other addresses for the same nodes, if that is valid.
-func (c *Config) withPeers(peers []Peer) (*Config, error) {
-	next := *c
-	next.Peers = peers
-	if !slices.Equal(next.nodeIDs(), c.nodeIDs()) {
-		return nil, fmt.Errorf("peers must list the same %d node_ids as at the start: only their addresses can change while the broker runs", len(c.Peers))
-	}
-	return &next, errors.Join(slices.Concat(next.checkPeers(), next.checkKafka())...)
-}
-
 // setPeers passes the addresses in c to everything that dials or advertises them.
-func (b *broker) setPeers(c *Config) error {
-	if err := b.node.transport.SetAddrs(c.others(), c.clientAddrs()); err != nil {
+func (b *broker) setPeers(c *config.Config) error {
+	if err := b.node.transport.SetAddrs(c.Others(), c.ClientAddrs()); err != nil {
 		return err
 	}
-	b.node.SetClientAddrs(c.nodeInfos())
+	b.node.SetClientAddrs(c.NodeInfos())
 	b.source.peers.Store(&c.Peers)
 	if srv := b.source.kafka.Load(); srv != nil {
-		return srv.SetNodes(c.kafkaNodes())
+		return srv.SetNodes(kafkaNodes(c))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/cgroup"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -35,7 +36,7 @@ const (
 
 // broker is the running process.
 type broker struct {
-	config *Config
+	config *config.Config
 	log    *slog.Logger
 	lock   *dirLock
 	source *source
@@ -49,19 +50,19 @@ type broker struct {
 }
 
 // serve runs the broker until the context ends.
-func serve(ctx context.Context, inv *invocation, stdout, stderr io.Writer) error {
-	level, err := parseLevel(inv.config.LogLevel)
+func serve(ctx context.Context, inv *config.Invocation, stdout, stderr io.Writer) error {
+	level, err := config.ParseLevel(inv.Config.LogLevel)
 	if err != nil {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level}))
-	for _, text := range inv.warnings {
+	for _, text := range inv.Warnings {
 		log.Warn(text, logevent.ConfigWarning.Attr())
 	}
-	b := &broker{config: &inv.config, log: log, source: newSource(&inv.config)}
+	b := &broker{config: &inv.Config, log: log, source: newSource(&inv.Config)}
 	err = b.start(ctx)
 	if err == nil {
-		err = b.announce(stdout, inv.readyFile)
+		err = b.announce(stdout, inv.ReadyFile)
 	}
 	if err == nil {
 		there, cancel := context.WithCancelCause(ctx)
@@ -104,11 +105,11 @@ func (b *broker) start(ctx context.Context) error {
 	if err := b.startAccess(ctx); err != nil {
 		return err
 	}
-	secure, err := c.tlsConfig(b.log)
+	secure, err := c.TLSConfig(b.log)
 	if err != nil {
 		return err
 	}
-	if c.ListenAdmin != off {
+	if c.ListenAdmin != config.Off {
 		if err := b.startAdmin(ctx, secure); err != nil {
 			return err
 		}
@@ -121,7 +122,7 @@ func (b *broker) start(ctx context.Context) error {
 		Addr: c.ListenClient, Loops: c.EventLoops, Access: b.access, Logger: b.log, Handler: serves, TLS: secure, TLSOptional: c.TLSOptional,
 		NoSendfile: !c.Sendfile, Stats: admin.Stats(b.source),
 	}
-	if c.ListenWS != off {
+	if c.ListenWS != config.Off {
 		o.WSAddr, o.WSOrigins = c.ListenWS, c.WSOrigins
 	}
 	srv, err := client.New(o)
@@ -140,7 +141,7 @@ func (b *broker) start(ctx context.Context) error {
 	}
 	b.client = srv
 	b.source.client.Store(srv)
-	if !c.hasTokens() && !c.knowsClients() {
+	if !c.HasTokens() && !c.RequiresClientCerts() {
 		b.log.Warn("no tokens are configured: any local client has full access", logevent.ConfigNoTokens.Attr(), "key", "auth_token_digests")
 	}
 	attrs := []any{"client", srv.Addr().String(), "admin", b.adminAddr(), "took", time.Since(began).Round(time.Millisecond)}
@@ -202,16 +203,16 @@ func tellState(ctx context.Context, log *slog.Logger, healthy func() (ok bool, s
 // open opens the engine, or joins the cluster, and returns what serves the clients.
 func (b *broker) open(ctx context.Context) (client.Handler, error) {
 	var err error
-	if b.config.clustered() {
+	if b.config.Clustered() {
 		if b.node, err = openNode(ctx, b.config, b.source, b.log); err != nil {
 			return nil, err
 		}
 		b.source.node.Store(b.node)
 		return *b.node, nil
 	}
-	o := b.config.engineOptions(b.log)
+	o := b.config.EngineOptions(b.log)
 	if o.Shards == 0 && b.lock.holdsNothing() {
-		o.Shards = thisHost.newShards(b.config, freeDisk(o.DataDir))
+		o.Shards = b.config.NewShards()
 	}
 	if b.engine, err = engine.Open(o); err != nil {
 		return nil, fmt.Errorf("opening %s: %w", b.config.DataDir, err)
@@ -222,7 +223,7 @@ func (b *broker) open(ctx context.Context) (client.Handler, error) {
 
 func (b *broker) adminAddr() string {
 	if b.admin == nil {
-		return off
+		return config.Off
 	}
 	return b.admin.Addr().String()
 }

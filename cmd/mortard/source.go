@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/version"
@@ -28,11 +29,11 @@ type source struct {
 	node     atomic.Pointer[node]          // of one of a cluster
 	client   atomic.Pointer[client.Server]
 	kafka    atomic.Pointer[kafka.Server]
-	peers    atomic.Pointer[[]Peer]
+	peers    atomic.Pointer[[]config.Peer]
 	stopping atomic.Bool
 }
 
-func newSource(c *Config) *source {
+func newSource(c *config.Config) *source {
 	s := &source{nodeID: c.NodeID, nodes: max(len(c.Peers), 1), version: version.Name(), began: time.Now()}
 	s.privateNames = c.AdminAuth
 	s.peers.Store(&c.Peers)
@@ -40,7 +41,7 @@ func newSource(c *Config) *source {
 }
 
 // currentPeers returns the setting peers as last reloaded.
-func (s *source) currentPeers() []Peer { return *s.peers.Load() }
+func (s *source) currentPeers() []config.Peer { return *s.peers.Load() }
 
 // Healthy implements admin.Source.
 func (s *source) Healthy() (ok bool, state string) {

@@ -1,4 +1,6 @@
-package main
+// Package config defines the broker's settings. It loads them from a file, the environment and flags, validates them,
+// and derives what the other parts need from them.
+package config
 
 import (
 	"cmp"
@@ -9,19 +11,19 @@ import (
 	"log/slog"
 	"math"
 	"net"
-	"slices"
+	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/client"
 	"github.com/mortarmq/mortarmq/net/peer"
 )
 
-// Config holds every key of the configuration, in the units that the keys' names end with. It does not change after
-// the start.
+// Config holds every setting, in the unit that ends its key. It does not change after startup.
 type Config struct {
 	NodeID         int
 	Peers          []Peer
@@ -47,7 +49,7 @@ type Config struct {
 	PollMaxWaitMs           int64
 	CreditInitialCount      int
 	MetadataSnapshotRecords int
-	// DLQRetentionMs is for how long dead-letter topics keep their messages that have no retention of their own; 0: for good.
+	// DLQRetentionMs is the retention of dead-letter topics that set none. 0 is forever.
 	DLQRetentionMs int64
 	MetricsEnabled bool
 	LogLevel       string
@@ -56,7 +58,7 @@ type Config struct {
 	AuthFile         string
 	PeerSecretFile   string
 	PeerTLS          bool
-	// TLSCertFile and TLSKeyFile make the client port speak TLS. TLSClientCAFile has clients show a certificate, too.
+	// TLSCertFile and TLSKeyFile enable TLS for clients. TLSClientCAFile also requires client certificates.
 	TLSCertFile     string
 	TLSKeyFile      string
 	TLSClientCAFile string
@@ -74,19 +76,19 @@ type Config struct {
 	IOBackend  string
 	EventLoops int
 	Sendfile   bool
-	// CPULatencyUs is how long an idle processor may take to wake while the broker is busy; -1: as the system has it.
+	// CPULatencyUs bounds the CPU wake-up latency while the broker is busy, unless it is SystemLatency.
 	CPULatencyUs      int64
 	JournalFileBytes  int64
 	JournalMaxFiles   int
 	JournalQueueDepth int
 	CommitIntervalUs  int64
 	PinShards         bool
-	// ScrubBytesPerSecond is how fast each shard reads its full segments in the background; 0: not at all.
+	// ScrubBytesPerSecond is the rate at which each shard verifies its full segments. 0 disables that.
 	ScrubBytesPerSecond int64
 	MemoryBytes         int64
 	TailBytes           int64
 
-	// accessUnknown: what the file says about who may reach the client port was not understood.
+	// accessUnknown means that a setting which controls access to the client port could not be parsed.
 	accessUnknown bool
 }
 
@@ -98,21 +100,21 @@ type Peer struct {
 	KafkaAddr  string `json:"kafka_addr,omitempty"`
 }
 
-// peerKeys are those of a Peer in a file.
+// peerKeys are the JSON keys of a Peer.
 var peerKeys = []string{"node_id", "addr", "client_addr", "kafka_addr"}
 
-// off switches a listener off.
-const off = "off"
+// Off is the address that disables a listener.
+const Off = "off"
 
-// Default returns the defaults of the specification.
+// Default returns the default configuration.
 func Default() Config {
 	e := engine.DefaultOptions("./data")
 	return Config{
 		ListenClient:            "0.0.0.0:7188",
 		ListenPeer:              "0.0.0.0:7189",
 		ListenAdmin:             "127.0.0.1:7190",
-		ListenWS:                off,
-		ListenKafka:             off,
+		ListenWS:                Off,
+		ListenKafka:             Off,
 		WSOrigins:               []string{"http://localhost", "http://127.0.0.1", "http://[::1]"},
 		DataDir:                 e.DataDir,
 		SegmentMaxBytes:         e.SegmentMaxBytes,
@@ -135,7 +137,7 @@ func Default() Config {
 		IOBackend:               e.IOBackend,
 		EventLoops:              thisHost.eventLoops(),
 		Sendfile:                true,
-		CPULatencyUs:            systemLatency,
+		CPULatencyUs:            SystemLatency,
 		JournalFileBytes:        e.JournalFileBytes,
 		JournalMaxFiles:         e.JournalMaxFiles,
 		JournalQueueDepth:       max(e.JournalQueueDepth, 1),
@@ -154,48 +156,57 @@ func (c *Config) Validate() error {
 	}
 	check(c.NodeID >= 0 && c.NodeID <= 65535, "node_id is %d: use 0 to 65535", c.NodeID)
 	for _, l := range []struct{ key, addr string }{
-		{"listen_client", c.ListenClient}, {"listen_peer", c.ListenPeer}, {"listen_admin", c.ListenAdmin}, {"listen_ws", c.ListenWS},
+		{"listen_client", c.ListenClient}, {"listen_peer", c.ListenPeer}, {"listen_admin", c.ListenAdmin},
+		{"listen_ws", c.ListenWS},
 	} {
-		if l.addr == off && (l.key == "listen_admin" || l.key == "listen_ws") {
+		if l.addr == Off && (l.key == "listen_admin" || l.key == "listen_ws") {
 			continue
 		}
 		if err := checkAddr(l.addr); err != nil {
 			errs = append(errs, fmt.Errorf("%s is %q: %w", l.key, l.addr, err))
 		}
 	}
-	check(!clash(c.ListenClient, c.ListenAdmin), "listen_client is %q and listen_admin %q: use two ports", c.ListenClient, c.ListenAdmin)
-	check(!clash(c.ListenClient, c.ListenWS), "listen_client is %q and listen_ws %q: use two ports", c.ListenClient, c.ListenWS)
-	check(!clash(c.ListenAdmin, c.ListenWS), "listen_admin is %q and listen_ws %q: use two ports", c.ListenAdmin, c.ListenWS)
+	check(!clash(c.ListenClient, c.ListenAdmin), "listen_client is %q and listen_admin %q: use two ports",
+		c.ListenClient, c.ListenAdmin)
+	check(!clash(c.ListenClient, c.ListenWS), "listen_client is %q and listen_ws %q: use two ports",
+		c.ListenClient, c.ListenWS)
+	check(!clash(c.ListenAdmin, c.ListenWS), "listen_admin is %q and listen_ws %q: use two ports",
+		c.ListenAdmin, c.ListenWS)
 	errs = append(errs, c.adminProblems()...)
 	for i, origin := range c.WSOrigins {
 		if err := client.CheckOrigin(origin); err != nil {
 			errs = append(errs, fmt.Errorf("ws_origins[%d]: %w", i, err))
 		}
 	}
-	_, err := parseLevel(c.LogLevel)
+	_, err := ParseLevel(c.LogLevel)
 	check(err == nil, "log_level is %q: use debug, info, warn or error", c.LogLevel)
 	check(c.DeliveryMaxAttempts <= 65535, "delivery_max_attempts is %d: use at most 65535", c.DeliveryMaxAttempts)
-	check(c.DeliveryLeaseMs <= maxLeaseMs, "delivery_lease_ms is %d: use at most %d (a week)", c.DeliveryLeaseMs, maxLeaseMs)
+	check(c.DeliveryLeaseMs <= maxLeaseMs, "delivery_lease_ms is %d: use at most %d (a week)",
+		c.DeliveryLeaseMs, maxLeaseMs)
 	check(c.PollMaxWaitMs <= 65535, "poll_max_wait_ms is %d: use at most 65535", c.PollMaxWaitMs)
 	check(c.EventLoops >= 1 && c.EventLoops <= 256, "event_loops is %d: use 1 to 256", c.EventLoops)
-	check(c.CPULatencyUs >= systemLatency && c.CPULatencyUs <= maxLatencyUs, "cpu_latency_us is %d: use 0 to %d, or -1 to leave it to the system", c.CPULatencyUs, maxLatencyUs)
-	if _, err := c.digests(); err != nil {
+	check(c.CPULatencyUs >= SystemLatency && c.CPULatencyUs <= maxLatencyUs,
+		"cpu_latency_us is %d: use 0 to %d, or -1 to leave it to the system", c.CPULatencyUs, maxLatencyUs)
+	if _, err := c.Digests(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := c.accessRules(); err != nil {
+	if _, err := c.AccessRules(); err != nil {
 		errs = append(errs, err)
 	}
-	if _, err := c.tlsConfig(nil); err != nil {
+	if _, err := c.TLSConfig(nil); err != nil {
 		errs = append(errs, err)
 	}
 	for _, l := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_ws", c.ListenWS}} {
-		check(c.accessUnknown || c.hasTokens() || c.knowsClients() || isLoopback(l.addr) || checkAddr(l.addr) != nil,
+		check(c.accessUnknown || c.HasTokens() || c.RequiresClientCerts() || peer.Loopback(l.addr) ||
+			checkAddr(l.addr) != nil,
 			"%s is %q, which others can reach, and auth_token_digests is empty, so anybody could use the broker: "+
-				"add a digest (mortarmq hash-token prints it), set auth_file, require client certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1", l.key, l.addr)
+				"add a digest (mortarmq hash-token prints it), set auth_file, "+
+				"require client certificates (tls_client_ca_file, without tls_optional), or listen on 127.0.0.1",
+			l.key, l.addr)
 	}
 	errs = append(errs, c.checkCluster()...)
 	errs = append(errs, c.checkKafka()...)
-	options := c.engineOptions(nil)
+	options := c.EngineOptions(nil)
 	if err := options.Validate(); err != nil {
 		errs = append(errs, err)
 	}
@@ -207,16 +218,18 @@ const (
 	maxLatencyUs = 1_000_000
 )
 
-// digests decodes auth_token_digests.
-func (c *Config) digests() ([][sha256.Size]byte, error) {
+// Digests decodes auth_token_digests.
+func (c *Config) Digests() ([][sha256.Size]byte, error) {
 	var list [][sha256.Size]byte
 	var errs []error
 	for i, text := range c.AuthTokenDigests {
 		text = strings.TrimSpace(text)
 		var d [sha256.Size]byte
-		if n, err := hex.Decode(d[:], []byte(text[:min(len(text), 2*len(d))])); err != nil || n != len(d) || len(text) != 2*len(d) {
-			// The text may be a token that was put there by mistake, so it is not repeated.
-			errs = append(errs, fmt.Errorf("auth_token_digests[%d] is not a SHA-256 in hex (64 digits): mortarmq hash-token prints it", i))
+		n, err := hex.Decode(d[:], []byte(text[:min(len(text), 2*len(d))]))
+		if err != nil || n != len(d) || len(text) != 2*len(d) {
+			// Do not echo the text: it may be a token that was put there by mistake.
+			errs = append(errs, fmt.Errorf(
+				"auth_token_digests[%d] is not a SHA-256 in hex (64 digits): mortarmq hash-token prints it", i))
 			continue
 		}
 		list = append(list, d)
@@ -224,20 +237,21 @@ func (c *Config) digests() ([][sha256.Size]byte, error) {
 	return list, errors.Join(errs...)
 }
 
-// engineOptions is the engine's part.
-func (c *Config) engineOptions(log *slog.Logger) engine.Options {
+// EngineOptions returns the engine's part of the configuration.
+func (c *Config) EngineOptions(log *slog.Logger) engine.Options {
 	o := engine.DefaultOptions(c.DataDir)
 	o.Shards = c.Shards
 	o.SegmentMaxBytes = c.SegmentMaxBytes
 	o.JournalFileBytes = c.JournalFileBytes
 	o.JournalMaxFiles = c.JournalMaxFiles
 	o.JournalQueueDepth = c.JournalQueueDepth
-	o.CommitInterval = time.Duration(min(max(c.CommitIntervalUs, math.MinInt32), math.MaxInt32)) * time.Microsecond // no overflow
+	// The limits prevent an overflow.
+	o.CommitInterval = time.Duration(min(max(c.CommitIntervalUs, math.MinInt32), math.MaxInt32)) * time.Microsecond
 	o.PinShards = c.PinShards
 	o.ScrubBytes = c.ScrubBytesPerSecond
 	o.MemoryBytes = c.MemoryBytes
 	o.TailBytes = cmp.Or(c.TailBytes, thisHost.tailBytes(c))
-	o.MaxOpenFiles = segmentShare(fileLimit())
+	o.MaxOpenFiles = segmentShare(FileLimit())
 	o.PartitionDefaultCount = c.PartitionDefaultCount
 	o.DeliveryMaxAttempts = c.DeliveryMaxAttempts
 	o.DeliveryLease = time.Duration(min(c.DeliveryLeaseMs, maxLeaseMs)) * time.Millisecond
@@ -261,18 +275,17 @@ func checkAddr(addr string) error {
 	return nil
 }
 
-// clash reports whether nobody can listen on both addresses. Names are not resolved.
+// clash reports whether two listen addresses conflict. Names are not resolved.
 func clash(a, b string) bool {
 	hostA, portA, errA := net.SplitHostPort(a)
 	hostB, portB, errB := net.SplitHostPort(b)
 	everywhere := func(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
-	return errA == nil && errB == nil && portA == portB && portA != "0" && (hostA == hostB || everywhere(hostA) || everywhere(hostB))
+	return errA == nil && errB == nil && portA == portB && portA != "0" &&
+		(hostA == hostB || everywhere(hostA) || everywhere(hostB))
 }
 
-// isLoopback reports whether only this machine can reach addr. Names other than localhost are not resolved.
-func isLoopback(addr string) bool { return peer.Loopback(addr) }
-
-func parseLevel(text string) (slog.Level, error) {
+// ParseLevel reads the value of log_level.
+func ParseLevel(text string) (slog.Level, error) {
 	switch keyword(text) {
 	case "debug":
 		return slog.LevelDebug, nil
@@ -287,41 +300,37 @@ func parseLevel(text string) (slog.Level, error) {
 	}
 }
 
-// nearest returns the candidate that is most like word, "" if none is much like it.
-func nearest(word string, candidates []string) string {
-	best, bestDistance := "", max(2, len(word)/2)+1
-	for _, c := range candidates {
-		if d := distance(strings.ToLower(word), c); d < bestDistance {
-			best, bestDistance = c, d
+// SystemLatency is the cpu_latency_us that leaves the system's setting alone.
+const SystemLatency = -1
+
+// adminProblems checks the settings of the admin port.
+func (c *Config) adminProblems() (problems []error) {
+	if c.AdminTLS && c.TLSCertFile == "" {
+		problems = append(problems, errors.New("admin_tls needs tls_cert_file and tls_key_file"))
+	}
+	for _, host := range c.AdminHosts {
+		if host == "" || strings.ContainsAny(host, ":/* ") {
+			problems = append(problems,
+				fmt.Errorf("admin_hosts has %q: give DNS names without scheme, port or wildcard", host))
 		}
 	}
-	return best
+	return problems
 }
 
-// meant returns the key or flag that somebody probably had in mind who wrote word: one that begins with it, or is nearly the same.
-func meant(word string, candidates []string) string {
-	if i := slices.IndexFunc(candidates, func(c string) bool { return strings.HasPrefix(c, strings.ToLower(word)) }); len(word) > 3 && i >= 0 {
-		return candidates[i]
-	}
-	return nearest(word, candidates)
-}
+// HasTokens reports whether clients need a token.
+func (c *Config) HasTokens() bool { return len(c.AuthTokenDigests) > 0 || c.AuthFile != "" }
 
-// distance is Levenshtein's: the number of bytes to insert, delete or replace.
-func distance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
+// AccessRules loads auth_file; it returns nil if there is none.
+func (c *Config) AccessRules() (*access.Rules, error) {
+	if c.AuthFile == "" {
+		return nil, nil
 	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := 1
-			if a[i] == b[j] {
-				cost = 0
-			}
-			diagonal, row[j+1] = row[j+1], min(row[j+1]+1, row[j]+1, diagonal+cost)
-		}
+	if info, err := os.Stat(c.AuthFile); err == nil && !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("auth_file: %s is not a regular file, so it could not be reloaded", c.AuthFile)
 	}
-	return row[len(b)]
+	rules, err := access.Load(c.AuthFile)
+	if err != nil {
+		return nil, fmt.Errorf("auth_file: %w", err)
+	}
+	return rules, nil
 }

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"errors"
@@ -12,24 +12,24 @@ import (
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
-// invocation is what the command line and the environment ask for.
-type invocation struct {
-	config    Config
-	file      string // "" = none
-	check     bool
-	version   bool
-	readyFile string
-	warnings  []string // what is odd and may still be meant
+// Invocation is the result of parsing the command line and the environment.
+type Invocation struct {
+	Config    Config
+	File      string // the configuration file, if any
+	Check     bool
+	Version   bool
+	ReadyFile string
+	Warnings  []string // suspicious settings that may be intended
 
-	text            []byte // of file
-	peersOverridden bool   // by a flag or a variable
+	Text            []byte // the content of File
+	PeersOverridden bool   // by a flag or a variable
 }
 
-// usageError is a mistake in the arguments or the configuration.
-type usageError struct{ err error }
+// UsageError is a mistake in the arguments or the configuration.
+type UsageError struct{ err error }
 
-func (e *usageError) Error() string { return e.err.Error() }
-func (e *usageError) Unwrap() error { return e.err }
+func (e *UsageError) Error() string { return e.err.Error() }
+func (e *UsageError) Unwrap() error { return e.err }
 
 // override is a value from a flag or a variable.
 type override struct {
@@ -38,24 +38,24 @@ type override struct {
 	from    string
 }
 
-// parse puts the configuration together: defaults, file, variables, flags, each stronger than the one before. environ holds
-// the variables as "NAME=value". --help writes to help and returns flag.ErrHelp.
-func parse(args, environ []string, help io.Writer) (*invocation, error) {
-	inv := &invocation{config: Default()}
+// Parse builds the configuration from the defaults, the file, the variables and the flags, each overriding the
+// previous. environ has the form of os.Environ. --help writes to help and returns flag.ErrHelp.
+func Parse(args, environ []string, help io.Writer) (*Invocation, error) {
+	inv := &Invocation{Config: Default()}
 	var fromFlags []override
 	flags := flag.NewFlagSet("mortard", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
-	flags.StringVar(&inv.file, "config", "", "read the configuration from `FILE` (MORTAR_CONFIG)")
-	flags.BoolVar(&inv.check, "check-config", false, "check the configuration and exit")
-	flags.BoolVar(&inv.version, "version", false, "print the version and exit")
-	flags.StringVar(&inv.readyFile, "ready-file", "", "write the addresses to `FILE` when the broker is ready")
+	flags.StringVar(&inv.File, "config", "", "read the configuration from `FILE` (MORTAR_CONFIG)")
+	flags.BoolVar(&inv.Check, "check-config", false, "check the configuration and exit")
+	flags.BoolVar(&inv.Version, "version", false, "print the version and exit")
+	flags.StringVar(&inv.ReadyFile, "ready-file", "", "write the addresses to `FILE` when the broker is ready")
 	for i := range settings {
 		s := &settings[i]
 		note := func(text string) error {
 			fromFlags = append(fromFlags, override{s, text, "--" + s.flag()})
 			return nil
 		}
-		if _, isBool := s.field(&inv.config).(*bool); isBool {
+		if _, isBool := s.field(&inv.Config).(*bool); isBool {
 			flags.BoolFunc(s.flag(), s.help, note)
 		} else {
 			flags.Func(s.flag(), s.help, note)
@@ -66,39 +66,41 @@ func parse(args, environ []string, help io.Writer) (*invocation, error) {
 		usage(flags, help)
 		return nil, err
 	case err != nil:
-		return nil, &usageError{suggestFlag(err, flags)}
+		return nil, &UsageError{suggestFlag(err, flags)}
 	case flags.NArg() > 0:
-		return nil, &usageError{fmt.Errorf("unexpected argument %q: mortard takes flags only (mortard --help)", flags.Arg(0))}
+		return nil, &UsageError{
+			fmt.Errorf("unexpected argument %q: mortard takes flags only (mortard --help)", flags.Arg(0))}
 	}
-	if inv.version {
-		return inv, nil // told whatever the configuration is like
+	if inv.Version {
+		return inv, nil // even if the configuration is invalid
 	}
-	if inv.file == "" {
-		inv.file, _ = lookup(environ, configVariable)
+	if inv.File == "" {
+		inv.File, _ = lookup(environ, configVariable)
 	}
 	if err := inv.load(fromFlags, environ); err != nil {
-		return nil, &usageError{err}
+		return nil, &UsageError{err}
 	}
 	return inv, nil
 }
 
-// aloneClient is where clients are served if neither a file, nor tokens, nor an address were given.
-const aloneClient = "127.0.0.1:7188"
+// loopbackClient is the client address if no file, tokens or address were given.
+const loopbackClient = "127.0.0.1:7188"
 
-func (inv *invocation) load(fromFlags []override, environ []string) error {
+func (inv *Invocation) load(fromFlags []override, environ []string) error {
 	errs := inv.checkVariables(environ)
-	c := &inv.config
-	if inv.file != "" {
-		text, err := textio.ReadFile(inv.file)
+	c := &inv.Config
+	if inv.File != "" {
+		text, err := textio.ReadFile(inv.File)
 		if err != nil {
 			return fmt.Errorf("configuration: %w", err)
 		}
-		inv.text = text
+		inv.Text = text
 		if !utf8.Valid(text) {
-			inv.warnings = append(inv.warnings, inv.file+" is not valid UTF-8, so paths with non-ASCII characters are misread")
+			inv.Warnings = append(inv.Warnings,
+				inv.File+" is not valid UTF-8, so paths with non-ASCII characters are misread")
 		}
-		if err := c.parseFile(text); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", inv.file, err))
+		if err := c.ParseFile(text); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", inv.File, err))
 		}
 	}
 	var overrides []override
@@ -108,33 +110,33 @@ func (inv *invocation) load(fromFlags []override, environ []string) error {
 		}
 	}
 	overrides = append(overrides, fromFlags...)
-	listenGiven := inv.file != ""
+	listenGiven := inv.File != ""
 	for _, o := range overrides {
 		listenGiven = listenGiven || o.setting.key == "listen_client"
-		inv.peersOverridden = inv.peersOverridden || o.setting.key == "peers"
+		inv.PeersOverridden = inv.PeersOverridden || o.setting.key == "peers"
 		if err := o.setting.set(c, o.text); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", o.from, err))
 		}
 	}
-	// Tried out on a laptop, the broker must not be open to the network.
-	if !listenGiven && !c.hasTokens() && !c.knowsClients() {
-		c.ListenClient = aloneClient
+	// A broker that is started without configuration must not be open to the network.
+	if !listenGiven && !c.HasTokens() && !c.RequiresClientCerts() {
+		c.ListenClient = loopbackClient
 	}
-	// What a wrong key or value was to set has its default here, which is valid. Of a broken file the rest isn't known.
-	var broken *brokenFile
+	// A setting that failed to parse keeps its valid default. After a malformed file, validation would mislead.
+	var broken *malformedError
 	if err := errors.Join(errs...); !errors.As(err, &broken) {
 		errs = append(errs, c.Validate())
-		inv.warnings = append(inv.warnings, c.secretWarnings()...)
+		inv.Warnings = append(inv.Warnings, c.secretWarnings()...)
 	}
 	return errors.Join(errs...)
 }
 
-// Variables that are no settings. The others are the command line's.
 const (
 	variablePrefix = "MORTAR_"
 	configVariable = variablePrefix + "CONFIG"
 )
 
+// otherVariables are not settings. All but configVariable belong to the command-line client.
 var otherVariables = []string{configVariable, "MORTAR_SERVER", "MORTAR_ADMIN", "MORTAR_TOKEN", "MORTAR_TLS_CA"}
 
 // lookup returns the last value of a variable.
@@ -147,10 +149,9 @@ func lookup(environ []string, name string) (value string, ok bool) {
 	return value, ok
 }
 
-// checkVariables finds MORTAR_ variables that nothing reads. One that is nearly a setting is a mistake, which would have the
-// broker run with something else than what was meant; others may be somebody else's (Kubernetes sets MORTAR_PORT for a
-// service called mortar) and are only warned of.
-func (inv *invocation) checkVariables(environ []string) []error {
+// checkVariables finds unknown MORTAR_ variables. One that resembles a setting is an error, since the broker would run
+// with an unintended value. Others get a warning: Kubernetes sets MORTAR_PORT for a service named mortar.
+func (inv *Invocation) checkVariables(environ []string) []error {
 	known := slices.Clone(otherVariables)
 	for i := range settings {
 		known = append(known, settings[i].variable())
@@ -163,10 +164,12 @@ func (inv *invocation) checkVariables(environ []string) []error {
 			continue
 		}
 		if near := nearest(rest, settingKeys()); near != "" {
-			errs = append(errs, fmt.Errorf("unknown variable: %s (did you mean %s%s?)", name, variablePrefix, strings.ToUpper(near)))
+			errs = append(errs, fmt.Errorf("unknown variable: %s (did you mean %s%s?)",
+				name, variablePrefix, strings.ToUpper(near)))
 			continue
 		}
-		inv.warnings = append(inv.warnings, fmt.Sprintf("ignoring unknown variable %s: mortard --help lists the settings", name))
+		inv.Warnings = append(inv.Warnings,
+			fmt.Sprintf("ignoring unknown variable %s: mortard --help lists the settings", name))
 	}
 	return errs
 }
@@ -195,7 +198,7 @@ func suggestFlag(err error, flags *flag.FlagSet) error {
 		}
 	})
 	name = strings.TrimPrefix(name, "-")
-	if near := meant(name, names); near != "" {
+	if near := suggest(name, names); near != "" {
 		return fmt.Errorf("unknown flag: --%s (did you mean --%s?)", name, near)
 	}
 	return fmt.Errorf("unknown flag: --%s (mortard --help lists the flags)", name)
@@ -219,7 +222,7 @@ Flags:
 			name = ""
 			value := display(settings[i].field(&defaults))
 			if settings[i].key == "listen_client" {
-				value = fmt.Sprintf("%s, or %s with a configuration file or tokens", aloneClient, value)
+				value = fmt.Sprintf("%s, or %s with a configuration file or tokens", loopbackClient, value)
 			}
 			help = fmt.Sprintf("%s\n        %s (default %s)", help, settings[i].values, value)
 		}
@@ -230,7 +233,7 @@ Flags:
 	})
 }
 
-// display shows a field's value as a flag would be given.
+// display formats a field's value as it is written in a flag.
 func display(field any) string {
 	switch f := field.(type) {
 	case *string:

@@ -1,8 +1,11 @@
-package main
+package config
 
-import "strings"
+import (
+	"reflect"
+	"strings"
+)
 
-// setting is one configuration key. It is also a flag, with dashes, and a MORTAR_ variable, in capitals. The end of the key names its unit.
+// setting is one configuration key, whose suffix names its unit. It is also a flag and a MORTAR_ variable.
 type setting struct {
 	key    string
 	values string            // what is accepted; a test checks numeric ranges against Config.Validate
@@ -14,7 +17,8 @@ type setting struct {
 var settings = []setting{
 	{"node_id", "0 to 65535", func(c *Config) any { return &c.NodeID },
 		"this node's id in peers and in reports; at most 65534 in a cluster"},
-	{"peers", "3 objects with node_id, addr, client_addr and, with listen_kafka, kafka_addr", func(c *Config) any { return &c.Peers },
+	{"peers", "3 objects with node_id, addr, client_addr and, with listen_kafka, kafka_addr",
+		func(c *Config) any { return &c.Peers },
 		"all nodes of the cluster, including this one; empty for a standalone broker"},
 	{"leader_priority", "node ids", func(c *Config) any { return &c.LeaderPriority },
 		"preferred leaders first; they start elections sooner. Other nodes follow in the order of peers"},
@@ -29,7 +33,8 @@ var settings = []setting{
 	{"partition_default_count", "1 to 65534", func(c *Config) any { return &c.PartitionDefaultCount },
 		"partitions of a topic that is created without a count"},
 	{"delivery_max_attempts", "1 to 65535", func(c *Config) any { return &c.DeliveryMaxAttempts },
-		"failed deliveries before a message is dead-lettered, unless the group sets a maximum; groups with the rocketmq retry schedule default to 17, ordered groups to no limit"},
+		"failed deliveries before a message is dead-lettered, unless the group sets a maximum; " +
+			"groups with the rocketmq retry schedule default to 17, ordered groups to no limit"},
 	{"delivery_lease_ms", "1ms to 7d", func(c *Config) any { return &c.DeliveryLeaseMs },
 		"time to acknowledge a message before it is redelivered"},
 	{"poll_max_wait_ms", "1ms to 65535ms", func(c *Config) any { return &c.PollMaxWaitMs },
@@ -45,9 +50,11 @@ var settings = []setting{
 	{"listen_ws", "host:port or off", func(c *Config) any { return &c.ListenWS },
 		"address for WebSocket clients"},
 	{"listen_kafka", "host:port, auto or off", func(c *Config) any { return &c.ListenKafka },
-		"address for Kafka clients, with the TLS and tokens of listen_client; auto uses 127.0.0.1:9092 if that port is free"},
+		"address for Kafka clients, with the TLS and tokens of listen_client; " +
+			"auto uses 127.0.0.1:9092 if that port is free"},
 	{"kafka_addr", "host:port", func(c *Config) any { return &c.KafkaAddr },
-		"address that a standalone broker advertises to Kafka clients; by default the one that the client connected to. A cluster has it in peers"},
+		"address that a standalone broker advertises to Kafka clients; " +
+			"by default the one that the client connected to. A cluster has it in peers"},
 	{"kafka_auto_create", "true or false", func(c *Config) any { return &c.KafkaAutoCreate },
 		"create a topic when a Kafka client asks for it and allows that"},
 	{"listen_admin", "host:port or off", func(c *Config) any { return &c.ListenAdmin },
@@ -55,13 +62,16 @@ var settings = []setting{
 	{"admin_tls", "true or false", func(c *Config) any { return &c.AdminTLS },
 		"serve the admin port over HTTPS, with tls_cert_file"},
 	{"admin_auth", "true or false", func(c *Config) any { return &c.AdminAuth },
-		"require a token for statistics, metrics and profiles too, as the HTTP API always does; health probes stay open"},
+		"require a token for statistics, metrics and profiles too, as the HTTP API always does; " +
+			"health probes stay open"},
 	{"admin_hosts", "DNS names", func(c *Config) any { return &c.AdminHosts },
 		"names by which the HTTP API may be reached, besides IP addresses and localhost"},
 	{"ws_origins", "scheme://host[:port] or *", func(c *Config) any { return &c.WSOrigins },
-		"browser origins that may open a WebSocket; the defaults match any port, and an empty list refuses every client"},
+		"browser origins that may open a WebSocket; the defaults match any port, " +
+			"and an empty list refuses every client"},
 	{"auth_token_digests", "SHA-256 in hex", func(c *Config) any { return &c.AuthTokenDigests },
-		"digests of client tokens with full rights (see mortarmq hash-token); without these or auth_file, any token is accepted"},
+		"digests of client tokens with full rights (see mortarmq hash-token); without these or auth_file, " +
+			"any token is accepted"},
 	{"auth_file", "path", func(c *Config) any { return &c.AuthFile },
 		"JSON file of users with their tokens, grants and quotas; reloaded when it changes (see mortarmq auth check)"},
 	{"peer_secret_file", "path", func(c *Config) any { return &c.PeerSecretFile },
@@ -79,7 +89,8 @@ var settings = []setting{
 	{"lease_heartbeat_ms", "at least 10ms", func(c *Config) any { return &c.LeaseHeartbeatMs },
 		"interval between renewals of the leader's lease; at most a quarter of lease_ms"},
 	{"lease_ms", "four heartbeats to 1h", func(c *Config) any { return &c.LeaseMs },
-		"time without a lease renewal before another node may lead, and so roughly the failover time; stop all nodes before changing it"},
+		"time without a lease renewal before another node may lead, and so roughly the failover time; " +
+			"stop all nodes before changing it"},
 	{"quorum_timeout_ms", "1ms to 1h", func(c *Config) any { return &c.QuorumTimeoutMs },
 		"how long a publish waits for a quorum before the cluster becomes read-only (0x6002)"},
 	{"follower_soft_gap_ms", "1ms to 1h", func(c *Config) any { return &c.FollowerSoftGapMs },
@@ -89,11 +100,14 @@ var settings = []setting{
 	{"follower_hard_gap_ms", "1ms to 1h", func(c *Config) any { return &c.FollowerHardGapMs },
 		"how long all followers may be unreachable before writes fail with 0x6003 instead of 0x6002"},
 	{"follower_offload_bytes", "0 or more", func(c *Config) any { return &c.FollowerOffloadBytes },
-		"bytes per second, committed or read from disk in one shard, above which the leader moves backlog consumers to a follower; 0 never moves them"},
+		"bytes per second, committed or read from disk in one shard, " +
+			"above which the leader moves backlog consumers to a follower; 0 never moves them"},
 	{"dlq_retention_ms", "1s to 36500d, or 0", func(c *Config) any { return &c.DLQRetentionMs },
 		"retention of dead-letter topics that set none; 0 keeps their messages forever"},
 	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },
-		"number of journals, fixed when the data directory is created; 0 keeps the existing number, and gives a new standalone broker one for every four cores, as far as memory, disk and descriptors allow. A new cluster takes the setting of its lowest node id, or 1"},
+		"number of journals, fixed when the data directory is created; 0 keeps the existing number, " +
+			"and gives a new standalone broker one for every four cores, as far as memory, " +
+			"disk and descriptors allow. A new cluster takes the setting of its lowest node id, or 1"},
 	{"io_backend", "auto, uring or pread", func(c *Config) any { return &c.IOBackend },
 		"disk I/O interface; auto falls back to pread where io_uring is unavailable, while uring refuses to start"},
 	{"event_loops", "1 to 256", func(c *Config) any { return &c.EventLoops },
@@ -101,25 +115,40 @@ var settings = []setting{
 	{"sendfile", "true or false", func(c *Config) any { return &c.Sendfile },
 		"send cached backlogs to readers straight from their files; not used with TLS or WebSocket"},
 	{"cpu_latency_us", "-1 to 1s", func(c *Config) any { return &c.CPULatencyUs },
-		"maximum CPU wake-up latency while the broker is busy; 0 keeps CPUs from sleeping, -1 keeps the system's setting"},
+		"maximum CPU wake-up latency while the broker is busy; 0 keeps CPUs from sleeping, " +
+			"-1 keeps the system's setting"},
 	{"journal_file_bytes", "2MiB to 1GiB, in multiples of 4KiB", func(c *Config) any { return &c.JournalFileBytes },
 		"size of a new journal file; a larger message waits for a file of its own"},
 	{"journal_max_files", "2 to 1024", func(c *Config) any { return &c.JournalMaxFiles },
 		"maximum journal files per shard; two are created at first, the rest on demand"},
 	{"commit_interval_us", "0 to 1ms", func(c *Config) any { return &c.CommitIntervalUs },
-		"minimum time between small group commits of a standalone broker; fewer flushes for a host that throttles them, at a higher median latency"},
+		"minimum time between small group commits of a standalone broker; " +
+			"fewer flushes for a host that throttles them, at a higher median latency"},
 	{"journal_queue_depth", "0 to 64", func(c *Config) any { return &c.JournalQueueDepth },
-		"journal writes that a shard may have in flight; 0 means the default. More than one makes group commits smaller, so measure first"},
+		"journal writes that a shard may have in flight; 0 means the default. " +
+			"More than one makes group commits smaller, so measure first"},
 	{"pin_shards", "true or false", func(c *Config) any { return &c.PinShards },
-		"pin the thread of each shard to one of the process's CPUs, in order; choose the CPUs with taskset or a cpuset"},
+		"pin the thread of each shard to one of the process's CPUs, in order; " +
+			"choose the CPUs with taskset or a cpuset"},
 	{"scrub_bytes_per_second", "64KiB to 16GiB, or 0", func(c *Config) any { return &c.ScrubBytesPerSecond },
 		"rate at which each shard reads full segments in the background to detect corruption; 0 disables scrubbing"},
 	{"memory_bytes", "at least 96MiB", func(c *Config) any { return &c.MemoryBytes },
 		"maximum off-heap memory per shard"},
 	{"tail_bytes", "at least 1MiB and at most half of memory_bytes, or 0", func(c *Config) any { return &c.TailBytes },
-		"cache of recent messages for consumers; 0 uses 1/32 of the host's or cgroup's memory, up to a quarter of memory_bytes"},
+		"cache of recent messages for consumers; 0 uses 1/32 of the host's or cgroup's memory, " +
+			"up to a quarter of memory_bytes"},
 }
 
 func flagOf(key string) string      { return strings.ReplaceAll(key, "_", "-") }
 func (s *setting) flag() string     { return flagOf(s.key) }
 func (s *setting) variable() string { return variablePrefix + strings.ToUpper(s.key) }
+
+// ChangedKeys returns the keys whose values differ in c and other.
+func (c *Config) ChangedKeys(other *Config) (keys []string) {
+	for _, s := range settings {
+		if !reflect.DeepEqual(s.field(c), s.field(other)) {
+			keys = append(keys, s.key)
+		}
+	}
+	return keys
+}

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"crypto/tls"
@@ -14,11 +14,11 @@ import (
 	"github.com/mortarmq/mortarmq/internal/textio"
 )
 
-// knowsClients tells whether clients have to show a certificate.
-func (c *Config) knowsClients() bool { return c.TLSClientCAFile != "" && !c.TLSOptional }
+// RequiresClientCerts reports whether clients must present a certificate.
+func (c *Config) RequiresClientCerts() bool { return c.TLSClientCAFile != "" && !c.TLSOptional }
 
-// tlsConfig returns what the client port's TLS is to be like, nil if it is to have none.
-func (c *Config) tlsConfig(log *slog.Logger) (*tls.Config, error) {
+// TLSConfig returns the client port's TLS configuration, or nil if TLS is off.
+func (c *Config) TLSConfig(log *slog.Logger) (*tls.Config, error) {
 	if c.TLSCertFile == "" && c.TLSKeyFile == "" {
 		if c.TLSClientCAFile != "" || c.TLSOptional {
 			return nil, errors.New("tls_client_ca_file and tls_optional need tls_cert_file and tls_key_file")
@@ -47,31 +47,32 @@ func (c *Config) tlsConfig(log *slog.Logger) (*tls.Config, error) {
 	return t, nil
 }
 
-// lookAgain is how long a certificate is taken for the newest one.
-const lookAgain = 10 * time.Second
+// recheckInterval is how often the certificate files are checked for changes.
+const recheckInterval = 10 * time.Second
 
-// certificate is the broker's own. Where its files have changed they are read again, so that a renewal takes no restart.
+// certificate is the broker's certificate. It reloads changed files, so that a renewal needs no restart.
 type certificate struct {
 	certFile, keyFile string
 	log               *slog.Logger
 
 	mu      sync.Mutex
 	current *tls.Certificate
-	looked  time.Time
-	changed [2]time.Time // the files' times of modification when they were read
+	checked time.Time
+	changed [2]time.Time // the files' modification times when they were read
 }
 
 // get implements tls.Config.GetCertificate.
 func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.looked) < lookAgain {
+	if time.Since(c.checked) < recheckInterval {
 		return c.current, nil
 	}
-	c.looked = time.Now()
+	c.checked = time.Now()
 	if c.times() != c.changed {
 		if err := c.load(); err != nil {
-			c.log.Error("TLS certificate reload failed; keeping the previous certificate", logevent.CertificateReloadFailed.Attr(), "error", err)
+			c.log.Error("TLS certificate reload failed; keeping the previous certificate",
+				logevent.CertificateReloadFailed.Attr(), "error", err)
 		} else {
 			c.log.Info("TLS certificate reloaded", logevent.CertificateReloaded.Attr(), "tls_cert_file", c.certFile)
 		}
@@ -79,15 +80,15 @@ func (c *certificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return c.current, nil
 }
 
-// load reads the files.
 func (c *certificate) load() error {
 	times := c.times()
 	pair, err := textio.LoadKeyPair(c.certFile, c.keyFile)
 	if err != nil {
-		return fmt.Errorf("tls_cert_file is %s and tls_key_file %s: expected a PEM certificate and its matching private key: %w",
+		return fmt.Errorf(
+			"tls_cert_file is %s and tls_key_file %s: expected a PEM certificate and its matching private key: %w",
 			c.certFile, c.keyFile, err)
 	}
-	c.current, c.changed, c.looked = &pair, times, time.Now()
+	c.current, c.changed, c.checked = &pair, times, time.Now()
 	return nil
 }
 

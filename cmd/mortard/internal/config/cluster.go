@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"bytes"
@@ -10,69 +10,63 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/textio"
+	"github.com/mortarmq/mortarmq/net/peer"
 )
 
 const (
-	// maxNodeID is the largest node_id in a cluster: replica.NodeID has one more, since 0 is nobody there.
+	// maxNodeID is the largest node_id in a cluster. replica.NodeID adds one, because it reserves 0.
 	maxNodeID = 65534
-	// minSecret and maxSecret bound the peers' secret in bytes. A shorter one could be guessed from a recorded handshake.
+	// minSecret and maxSecret bound the peer secret, in bytes. A shorter one could be guessed from a handshake.
 	minSecret = 16
 	maxSecret = 4096
 	// maxClusterMs bounds every timeout of the cluster.
 	maxClusterMs = 3600 * 1000
 )
 
-// clustered reports whether this broker is one of several.
-func (c *Config) clustered() bool { return len(c.Peers) > 0 }
+// Clustered reports whether the broker is a cluster node.
+func (c *Config) Clustered() bool { return len(c.Peers) > 0 }
 
-// part says what this broker is a part of.
-func (c *Config) part() string {
-	if !c.clustered() {
-		return "a single node"
-	}
-	return fmt.Sprintf("node %d of %d, peers at %s", c.NodeID, len(c.Peers), c.ListenPeer)
-}
+// ReplicaID converts a node_id to replication's id.
+func ReplicaID(nodeID int) replica.NodeID { return replica.NodeID(nodeID + 1) }
 
-// replicaID turns a node_id into the number that replication knows the node by.
-func replicaID(nodeID int) replica.NodeID { return replica.NodeID(nodeID + 1) }
-
-// nodeName is how people know a node.
-func nodeName(id replica.NodeID) string { return strconv.Itoa(int(id) - 1) }
+// NodeName formats replication's id as the node_id that users know.
+func NodeName(id replica.NodeID) string { return strconv.Itoa(int(id) - 1) }
 
 // nodeIDs returns every node of the cluster, ascending.
 func (c *Config) nodeIDs() []replica.NodeID {
 	ids := make([]replica.NodeID, len(c.Peers))
 	for i, p := range c.Peers {
-		ids[i] = replicaID(p.NodeID)
+		ids[i] = ReplicaID(p.NodeID)
 	}
 	slices.Sort(ids)
 	return ids
 }
 
-// others returns the peer addresses of the other nodes.
-func (c *Config) others() map[replica.NodeID]string {
+// Others returns the peer addresses of the other nodes.
+func (c *Config) Others() map[replica.NodeID]string {
 	addrs := make(map[replica.NodeID]string)
 	for _, p := range c.Peers {
 		if p.NodeID != c.NodeID {
-			addrs[replicaID(p.NodeID)] = p.Addr
+			addrs[ReplicaID(p.NodeID)] = p.Addr
 		}
 	}
 	return addrs
 }
 
-// clientAddrs returns where clients reach each node.
-func (c *Config) clientAddrs() map[replica.NodeID]string {
+// ClientAddrs returns the client address of every node.
+func (c *Config) ClientAddrs() map[replica.NodeID]string {
 	addrs := make(map[replica.NodeID]string, len(c.Peers))
 	for _, p := range c.Peers {
-		addrs[replicaID(p.NodeID)] = p.ClientAddr
+		addrs[ReplicaID(p.NodeID)] = p.ClientAddr
 	}
 	return addrs
 }
 
-// rank is this node's place among the preferred leaders, from 0: in leader_priority, and behind those in peers' order.
-func (c *Config) rank() int {
+// Rank returns this node's position among the preferred leaders: leader_priority first, then the order of peers.
+func (c *Config) Rank() int {
 	order := slices.Clone(c.LeaderPriority)
 	for _, p := range c.Peers {
 		if !slices.Contains(order, p.NodeID) {
@@ -82,9 +76,9 @@ func (c *Config) rank() int {
 	return max(slices.Index(order, c.NodeID), 0)
 }
 
-// secret reads the peers' secret, nil where there is none. White space around it doesn't count, since editors add it. The file is not
-// decoded: nodes of every version must derive the same secret from it.
-func (c *Config) secret() ([]byte, error) {
+// Secret reads the peer secret, or returns nil if there is none. Surrounding white space is ignored, since editors add
+// it. The file is not decoded, because nodes of every version must derive the same secret from it.
+func (c *Config) Secret() ([]byte, error) {
 	if c.PeerSecretFile == "" {
 		return nil, nil
 	}
@@ -94,13 +88,14 @@ func (c *Config) secret() ([]byte, error) {
 	}
 	text := bytes.TrimSpace(file.Raw)
 	if len(text) < minSecret || len(text) > maxSecret {
-		return nil, fmt.Errorf("peer_secret_file: %s holds a secret of %d bytes: use %d to %d, the same on all nodes (openssl rand -hex 32)",
+		return nil, fmt.Errorf("peer_secret_file: %s holds a secret of %d bytes: use %d to %d, "+
+			"the same on all nodes (openssl rand -hex 32)",
 			c.PeerSecretFile, len(text), minSecret, maxSecret)
 	}
 	return text, nil
 }
 
-// secretWarnings names what an editor may have added to the secret, which then differs from a clean copy on another node.
+// secretWarnings reports what an editor may have added to the secret, making it differ from other nodes' copies.
 func (c *Config) secretWarnings() []string {
 	if info, err := os.Stat(c.PeerSecretFile); err != nil || !info.Mode().IsRegular() {
 		return nil
@@ -109,54 +104,62 @@ func (c *Config) secretWarnings() []string {
 	if err != nil || file.Quirks == "" || file.Text == string(bytes.TrimSpace(file.Raw)) {
 		return nil
 	}
-	return []string{fmt.Sprintf("peer_secret_file %s has %s; all of it is part of the secret, so every node needs a byte-for-byte copy", c.PeerSecretFile, file.Quirks)}
+	return []string{fmt.Sprintf("peer_secret_file %s has %s; all of it is part of the secret, "+
+		"so every node needs a byte-for-byte copy", c.PeerSecretFile, file.Quirks)}
 }
 
-// checkCluster reports every problem with the keys that are for clusters.
+// checkCluster reports every problem with the cluster settings.
 func (c *Config) checkCluster() []error {
 	errs := c.checkTimeouts()
-	if !c.clustered() {
+	if !c.Clustered() {
 		if len(c.LeaderPriority) > 0 {
-			errs = append(errs, errors.New("leader_priority is set, but peers is not: remove it for a standalone broker"))
+			errs = append(errs,
+				errors.New("leader_priority is set, but peers is not: remove it for a standalone broker"))
 		}
 		if c.PeerSecretFile != "" {
-			errs = append(errs, errors.New("peer_secret_file is set, but peers is not: leave it out, or list all nodes in peers"))
+			errs = append(errs,
+				errors.New("peer_secret_file is set, but peers is not: leave it out, or list all nodes in peers"))
 		}
 		if c.PeerTLS {
-			errs = append(errs, errors.New("peer_tls is set, but peers is not: leave it out, or list all nodes in peers (for client TLS, use tls_cert_file)"))
+			errs = append(errs, errors.New("peer_tls is set, but peers is not: leave it out, "+
+				"or list all nodes in peers (for client TLS, use tls_cert_file)"))
 		}
 		return errs
 	}
 	errs = append(errs, c.checkPeers()...)
-	for _, l := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin}, {"listen_ws", c.ListenWS}} {
+	for _, l := range []struct{ key, addr string }{{"listen_client", c.ListenClient}, {"listen_admin", c.ListenAdmin},
+		{"listen_ws", c.ListenWS}} {
 		if clash(c.ListenPeer, l.addr) {
 			errs = append(errs, fmt.Errorf("listen_peer is %q and %s %q: use two ports", c.ListenPeer, l.key, l.addr))
 		}
 	}
 	for i, id := range c.LeaderPriority {
 		if !slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.NodeID == id }) {
-			errs = append(errs, fmt.Errorf("leader_priority[%d] is %d, which is not the node_id of one of the peers", i, id))
+			errs = append(errs,
+				fmt.Errorf("leader_priority[%d] is %d, which is not the node_id of one of the peers", i, id))
 		}
 		if slices.Index(c.LeaderPriority, id) != i {
 			errs = append(errs, fmt.Errorf("leader_priority names node %d twice", id))
 		}
 	}
-	if _, err := c.secret(); err != nil {
+	if _, err := c.Secret(); err != nil {
 		errs = append(errs, err)
 	}
 	if c.PeerSecretFile == "" {
 		open := []string{}
 		for i, p := range c.Peers {
-			if !isLoopback(p.Addr) {
+			if !peer.Loopback(p.Addr) {
 				open = append(open, fmt.Sprintf("peers[%d].addr is %q", i, p.Addr))
 			}
 		}
-		if len(open) == 0 && !isLoopback(c.ListenPeer) {
+		if len(open) == 0 && !peer.Loopback(c.ListenPeer) {
 			open = append(open, fmt.Sprintf("listen_peer is %q", c.ListenPeer))
 		}
 		if len(open) > 0 {
-			errs = append(errs, fmt.Errorf("%s, which others can reach, and there is no peer_secret_file, so anybody could join the cluster: "+
-				"set it to a file with a secret that all nodes share (openssl rand -hex 32), or use 127.0.0.1", open[0]))
+			errs = append(errs, fmt.Errorf(
+				"%s, which others can reach, and there is no peer_secret_file, so anybody could join the cluster: "+
+					"set it to a file with a secret that all nodes share (openssl rand -hex 32), or use 127.0.0.1",
+				open[0]))
 		}
 	}
 	return errs
@@ -165,11 +168,13 @@ func (c *Config) checkCluster() []error {
 // checkPeers reports every problem with peers itself.
 func (c *Config) checkPeers() []error {
 	var errs []error
-	if len(c.Peers) != replica.MaxNodes && len(c.Peers) != 1 { // one: see engine, checkAlone
-		errs = append(errs, fmt.Errorf("peers names %d nodes: a cluster has %d, this one among them", len(c.Peers), replica.MaxNodes))
+	if len(c.Peers) != replica.MaxNodes && len(c.Peers) != 1 { // for a single peer, see checkAlone in engine
+		errs = append(errs, fmt.Errorf("peers names %d nodes: a cluster has %d, this one among them",
+			len(c.Peers), replica.MaxNodes))
 	}
 	if !slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.NodeID == c.NodeID }) {
-		errs = append(errs, fmt.Errorf("peers does not name this node, whose node_id is %d: name all nodes, the same on each", c.NodeID))
+		errs = append(errs, fmt.Errorf(
+			"peers does not name this node, whose node_id is %d: name all nodes, the same on each", c.NodeID))
 	}
 	seen := make(map[string]string)
 	once := func(i int, key, value string) {
@@ -194,17 +199,18 @@ func (c *Config) checkPeers() []error {
 		}
 	}
 	if _, port, err := net.SplitHostPort(c.ListenPeer); err == nil && port == "0" {
-		errs = append(errs, fmt.Errorf("listen_peer is %q: the other nodes must know the port, so choose one", c.ListenPeer))
+		errs = append(errs,
+			fmt.Errorf("listen_peer is %q: the other nodes must know the port, so choose one", c.ListenPeer))
 	}
 	return errs
 }
 
-// checkRemoteAddr checks an address that other machines are to connect to.
+// checkRemoteAddr checks an address that other machines connect to.
 func checkRemoteAddr(addr string) error {
 	if err := checkAddr(addr); err != nil {
 		return err
 	}
-	host, port, _ := net.SplitHostPort(addr) // checked
+	host, port, _ := net.SplitHostPort(addr) // checkAddr has validated it
 	if ip, err := netip.ParseAddr(host); host == "" || (err == nil && ip.IsUnspecified()) {
 		return errors.New("a wildcard address is not reachable: use the node's host name or IP address")
 	}
@@ -214,7 +220,7 @@ func checkRemoteAddr(addr string) error {
 	return nil
 }
 
-// checkTimeouts reports every problem with the cluster's times, in single nodes too: they are the same file but for peers.
+// checkTimeouts checks the replication limits. It applies to a standalone broker too, which may share the file.
 func (c *Config) checkTimeouts() []error {
 	var errs []error
 	for _, ms := range []struct {
@@ -239,4 +245,23 @@ func (c *Config) checkTimeouts() []error {
 		errs = append(errs, fmt.Errorf("follower_soft_gap_bytes is %d: use 1 or more", c.FollowerSoftGapBytes))
 	}
 	return errs
+}
+
+// NodeInfos returns the nodes as the engine advertises them.
+func (c *Config) NodeInfos() (nodes []engine.NodeInfo) {
+	for _, p := range c.Peers {
+		nodes = append(nodes, engine.NodeInfo{ID: ReplicaID(p.NodeID), ClientAddr: p.ClientAddr})
+	}
+	return nodes
+}
+
+// WithPeers returns a copy of c with new addresses for the same nodes, and any problems with them.
+func (c *Config) WithPeers(peers []Peer) (*Config, error) {
+	next := *c
+	next.Peers = peers
+	if !slices.Equal(next.nodeIDs(), c.nodeIDs()) {
+		return nil, fmt.Errorf("peers must list the same %d node_ids as at the start: "+
+			"only their addresses can change while the broker runs", len(c.Peers))
+	}
+	return &next, errors.Join(slices.Concat(next.checkPeers(), next.checkKafka())...)
 }

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"encoding/binary"
@@ -52,12 +52,12 @@ func TestInput_TypedValuesMeanTheSameInFlagsVariablesAndJSON(t *testing.T) {
 			"variable": {environ: env(s.variable(), c.text)},
 			"file":     {args: []string{"--config", configFile(t, fmt.Sprintf(`{"listen_client": "127.0.0.1:1", %q: %q}`, c.key, c.text))}},
 		} {
-			inv, err := parse(in.args, in.environ, io.Discard)
+			inv, err := Parse(in.args, in.environ, io.Discard)
 			if err != nil {
 				if c.problem == "" || !strings.Contains(err.Error(), c.problem) || !strings.Contains(err.Error(), c.key) {
 					t.Errorf("%s %+v: %v", from, c, err)
 				}
-			} else if got := display(s.field(&inv.config)); got != c.want {
+			} else if got := display(s.field(&inv.Config)); got != c.want {
 				t.Errorf("%s %+v: got %s", from, c, got)
 			}
 		}
@@ -65,8 +65,8 @@ func TestInput_TypedValuesMeanTheSameInFlagsVariablesAndJSON(t *testing.T) {
 }
 
 func TestInput_ListsMayBeJSON(t *testing.T) {
-	inv, err := parse([]string{"--ws-origins", `["http://[::1]", "*"]`}, nil, io.Discard)
-	if err != nil || !slices.Equal(inv.config.WSOrigins, []string{"http://[::1]", "*"}) {
+	inv, err := Parse([]string{"--ws-origins", `["http://[::1]", "*"]`}, nil, io.Discard)
+	if err != nil || !slices.Equal(inv.Config.WSOrigins, []string{"http://[::1]", "*"}) {
 		t.Errorf("%+v, %v", inv, err)
 	}
 }
@@ -85,13 +85,13 @@ func TestSettings_StatedRangesAreEnforced(t *testing.T) {
 			if bound == "" {
 				continue
 			}
-			inv, err := parse([]string{"--" + s.flag(), bound}, nil, io.Discard)
+			inv, err := Parse([]string{"--" + s.flag(), bound}, nil, io.Discard)
 			if err != nil {
 				t.Fatalf("%s = %s: %v", s.key, bound, err)
 			}
-			field := reflect.ValueOf(s.field(&inv.config)).Elem()
+			field := reflect.ValueOf(s.field(&inv.Config)).Elem()
 			field.SetInt(field.Int() + outward)
-			if inv.config.Validate() == nil {
+			if inv.Config.Validate() == nil {
 				t.Errorf("%s = %d is accepted, but the range is %s", s.key, field.Int(), s.values)
 			}
 		}
@@ -110,7 +110,7 @@ func TestInput_ConfigurationAndPEMFilesInAnyEncoding(t *testing.T) {
 			}
 			args = append(args, name, configFile(t, savedAs(string(pem))[form]))
 		}
-		if inv, err := parse(args, nil, io.Discard); err != nil || inv.config.DataDir != "/données" {
+		if inv, err := Parse(args, nil, io.Discard); err != nil || inv.Config.DataDir != "/données" {
 			t.Errorf("%s: %+v, %v", form, inv, err)
 		}
 	}
@@ -127,7 +127,7 @@ func TestInput_PeerSecretKeepsItsBytesAndNamesWhatAnEditorAdded(t *testing.T) {
 		{wide, wide, "UTF-16"},
 	} {
 		config := Config{PeerSecretFile: secretFile(t, c.file)}
-		if got, err := config.secret(); err != nil || string(got) != c.want {
+		if got, err := config.Secret(); err != nil || string(got) != c.want {
 			t.Errorf("%q: secret %q, %v", c.file, got, err)
 		}
 		warning := strings.Join(config.secretWarnings(), "")
@@ -145,7 +145,7 @@ func TestInput_HugeFilesAreRefusedWithTheLimit(t *testing.T) {
 	cert, key := testca.New(t).Issue("broker")
 	peers, _ := json.Marshal(clusterConfig().Peers)
 	for _, name := range []string{"--config", "--peer-secret-file", "--tls-cert-file", "--tls-key-file", "--tls-client-ca-file"} {
-		_, err := parse([]string{"--peers", string(peers), "--tls-cert-file", cert, "--tls-key-file", key, name, huge}, nil, io.Discard)
+		_, err := Parse([]string{"--peers", string(peers), "--tls-cert-file", cert, "--tls-key-file", key, name, huge}, nil, io.Discard)
 		if !errors.Is(err, textio.ErrTooLarge) || !strings.Contains(err.Error(), "the limit is") {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -164,7 +164,7 @@ func TestInput_JSONMistakesAreNamedWithTheirLine(t *testing.T) {
 		head + "\u00a0\"lease_ms\": 500}":      `line 4: .*U\+00A0`,
 		head + strings.Repeat(`"x": 1,`, 1000): "too many problems",
 	} {
-		_, err := parse([]string{"--config", configFile(t, text)}, nil, io.Discard)
+		_, err := Parse([]string{"--config", configFile(t, text)}, nil, io.Discard)
 		if err == nil || !regexp.MustCompile(want).MatchString(err.Error()) {
 			t.Errorf("%q: got %v, want %s", shorten(text), err, want)
 		}

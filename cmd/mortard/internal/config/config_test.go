@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"bytes"
@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"strconv"
 	"strings"
 	"testing"
 
@@ -85,14 +84,14 @@ func TestParse_FlagsOverrideVariablesOverrideTheFile(t *testing.T) {
 		"listen_client": "127.0.0.1:1", "listen_admin": "127.0.0.1:2", "data_dir": "/file",
 		"delivery_max_attempts": 7, "metrics_enabled": false, "ws_origins": [], "auth_token_digests": ["`+digest+`"]
 	}`)
-	inv, err := parse(
+	inv, err := Parse(
 		[]string{"--config", path, "--data-dir=/flag", "--metrics-enabled", "--delivery-lease-ms", "1000"},
 		env("MORTAR_DATA_DIR", "/variable", "MORTAR_LISTEN_ADMIN", "127.0.0.1:3", "MORTAR_SERVER", "not ours"),
 		os.Stderr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := inv.config
+	c := inv.Config
 	if c.DataDir != "/flag" || c.ListenAdmin != "127.0.0.1:3" || c.ListenClient != "127.0.0.1:1" ||
 		c.DeliveryMaxAttempts != 7 || !c.MetricsEnabled || c.DeliveryLeaseMs != 1000 || len(c.WSOrigins) != 0 ||
 		len(c.AuthTokenDigests) != 1 || c.PartitionDefaultCount != 4 {
@@ -102,8 +101,8 @@ func TestParse_FlagsOverrideVariablesOverrideTheFile(t *testing.T) {
 
 func TestParse_ConfigFileFromTheEnvironment(t *testing.T) {
 	path := configFile(t, `{"listen_client": "127.0.0.1:1"}`)
-	inv, err := parse(nil, env("MORTAR_CONFIG", path), os.Stderr)
-	if err != nil || inv.config.ListenClient != "127.0.0.1:1" {
+	inv, err := Parse(nil, env("MORTAR_CONFIG", path), os.Stderr)
+	if err != nil || inv.Config.ListenClient != "127.0.0.1:1" {
 		t.Errorf("%v", err)
 	}
 }
@@ -118,12 +117,12 @@ func TestParse_AWrongKeyOrValueIsOneProblem(t *testing.T) {
 		`{"listen_https": "127.0.0.1:7188", "listen_client": "127.0.0.1:1"}`:              "did you mean listen_",
 		`{"listen_client": "0.0.0.0:7188", "log_level": "info", "auth_token_digests":[]}`: "which others can reach",
 	} {
-		_, err := parse([]string{"--config", configFile(t, text)}, env(), os.Stderr)
+		_, err := Parse([]string{"--config", configFile(t, text)}, env(), os.Stderr)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
-	if _, err := parse([]string{"--listen", "x"}, env(), os.Stderr); err == nil || !strings.Contains(err.Error(), "--listen-client?") {
+	if _, err := Parse([]string{"--listen", "x"}, env(), os.Stderr); err == nil || !strings.Contains(err.Error(), "--listen-client?") {
 		t.Errorf("%v", err)
 	}
 }
@@ -142,8 +141,8 @@ func TestParse_ReportsEveryProblemOfTheFileAtOnce(t *testing.T) {
 		"data_dir": "/a",
 		"data_dir": "/b"
 	}`)
-	_, err := parse([]string{"--config", path, "--event-loops", "0", "--poll-max-wait-ms", "soon"}, env(), os.Stderr)
-	var usage *usageError
+	_, err := Parse([]string{"--config", path, "--event-loops", "0", "--poll-max-wait-ms", "soon"}, env(), os.Stderr)
+	var usage *UsageError
 	if !errors.As(err, &usage) {
 		t.Fatalf("error %v", err)
 	}
@@ -163,8 +162,8 @@ func TestParse_ReportsEveryProblemOfTheFileAtOnce(t *testing.T) {
 }
 
 func TestParse_AByteOrderMarkIsNoPartOfTheFile(t *testing.T) {
-	inv, err := parse([]string{"--config", configFile(t, "\ufeff"+`{"listen_client": "127.0.0.1:1"}`)}, env(), os.Stderr)
-	if err != nil || inv.config.ListenClient != "127.0.0.1:1" {
+	inv, err := Parse([]string{"--config", configFile(t, "\ufeff"+`{"listen_client": "127.0.0.1:1"}`)}, env(), os.Stderr)
+	if err != nil || inv.Config.ListenClient != "127.0.0.1:1" {
 		t.Errorf("%v", err)
 	}
 }
@@ -181,7 +180,7 @@ func TestConfig_TwoListenersNeedTwoPorts(t *testing.T) {
 		{"127.0.0.1:0", "127.0.0.1:0", true},
 		{"127.0.0.1:7190", "off", true},
 	} {
-		_, err := parse([]string{"--listen-client", c.client, "--listen-admin", c.admin}, env(), os.Stderr)
+		_, err := Parse([]string{"--listen-client", c.client, "--listen-admin", c.admin}, env(), os.Stderr)
 		if (err == nil) != c.ok || (err != nil && !strings.Contains(err.Error(), "use two ports")) {
 			t.Errorf("%s and %s: %v", c.client, c.admin, err)
 		}
@@ -197,12 +196,12 @@ func TestParse_BrokenFiles(t *testing.T) {
 		`{"listen_client": "127.0.0.1:1"} x`:  "unexpected text after",
 		`{"listen_client": "127.0.0.1:1"} {}`: "unexpected text after",
 	} {
-		_, err := parse([]string{"--config", configFile(t, text)}, env(), os.Stderr)
+		_, err := Parse([]string{"--config", configFile(t, text)}, env(), os.Stderr)
 		if err == nil || !strings.Contains(err.Error(), part) || strings.Contains(err.Error(), "auth_token_digests") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
-	if _, err := parse([]string{"--config", "/does/not/exist"}, env(), os.Stderr); !errors.Is(err, os.ErrNotExist) {
+	if _, err := Parse([]string{"--config", "/does/not/exist"}, env(), os.Stderr); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a missing file: %v", err)
 	}
 }
@@ -216,13 +215,13 @@ func TestParse_Flags(t *testing.T) {
 		{"serve", "unexpected argument"},
 		{"--config", "flag needs an argument"},
 	} {
-		_, err := parse(strings.Fields(c.args), env(), os.Stderr)
+		_, err := Parse(strings.Fields(c.args), env(), os.Stderr)
 		if err == nil || !strings.Contains(err.Error(), c.part) {
 			t.Errorf("%s: %v", c.args, err)
 		}
 	}
 	var out bytes.Buffer
-	if _, err := parse([]string{"--help"}, env(), &out); !errors.Is(err, flag.ErrHelp) {
+	if _, err := Parse([]string{"--help"}, env(), &out); !errors.Is(err, flag.ErrHelp) {
 		t.Errorf("--help: %v", err)
 	}
 	for i := range settings {
@@ -230,15 +229,15 @@ func TestParse_Flags(t *testing.T) {
 			t.Errorf("--help does not name --%s", settings[i].flag())
 		}
 	}
-	alone, err := parse(nil, env(), os.Stderr)
-	if err != nil || !strings.Contains(out.String(), "(default "+alone.config.ListenClient+", or") {
+	alone, err := Parse(nil, env(), os.Stderr)
+	if err != nil || !strings.Contains(out.String(), "(default "+alone.Config.ListenClient+", or") {
 		t.Errorf("--help does not tell where a broker without arguments listens: %v", err)
 	}
-	if _, err := parse(nil, env("MORTAR_SHARDS", "x"), os.Stderr); err == nil || !strings.Contains(err.Error(), "MORTAR_SHARDS") {
+	if _, err := Parse(nil, env("MORTAR_SHARDS", "x"), os.Stderr); err == nil || !strings.Contains(err.Error(), "MORTAR_SHARDS") {
 		t.Errorf("a bad variable: %v", err)
 	}
 	token := configFile(t, `{"auth_token_digests": "a-token"}`)
-	if _, err := parse([]string{"--config", token}, env(), os.Stderr); err == nil || strings.Contains(err.Error(), "a-token") {
+	if _, err := Parse([]string{"--config", token}, env(), os.Stderr); err == nil || strings.Contains(err.Error(), "a-token") {
 		t.Errorf("a token in the place of digests: %v", err)
 	}
 }
@@ -269,11 +268,11 @@ func TestParse_OpenToTheNetworkOnlyWithTokens(t *testing.T) {
 		{"clients with certificates, and others", secure("--listen-client", ":7188", "--tls-client-ca-file", ca.File, "--tls-optional"), ""},
 		{"a name by flag", []string{"--listen-client", "broker.example:7188"}, ""},
 	} {
-		inv, err := parse(c.args, env(), os.Stderr)
+		inv, err := Parse(c.args, env(), os.Stderr)
 		switch {
 		case c.want == "" && (err == nil || !strings.Contains(err.Error(), "auth_token_digests is empty")):
 			t.Errorf("%s: not refused: %v", c.name, err)
-		case c.want != "" && (err != nil || inv.config.ListenClient != c.want):
+		case c.want != "" && (err != nil || inv.Config.ListenClient != c.want):
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
@@ -321,29 +320,6 @@ func TestValidate_ReportsEveryProblemAtOnce(t *testing.T) {
 	}
 }
 
-func TestLockDir_SecondBrokerIsToldWhoHoldsIt(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
-	first, err := lockDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = lockDir(dir)
-	if err == nil || !strings.Contains(err.Error(), "in use by process "+strconv.Itoa(os.Getpid())) {
-		t.Errorf("second lock: %v", err)
-	}
-	if err := first.unlock(); err != nil {
-		t.Fatal(err)
-	}
-	again, err := lockDir(dir)
-	if err != nil {
-		t.Fatalf("after the first has gone: %v", err)
-	}
-	_ = again.unlock()
-	if _, err := lockDir("/proc/nowhere"); err == nil || !strings.Contains(err.Error(), "data_dir") {
-		t.Errorf("an impossible directory: %v", err)
-	}
-}
-
 func TestParse_VariablesThatNothingReads(t *testing.T) {
 	for _, c := range []struct{ name, suggestion string }{
 		{"MORTAR_DATADIR", "MORTAR_DATA_DIR"},
@@ -351,7 +327,7 @@ func TestParse_VariablesThatNothingReads(t *testing.T) {
 		{"MORTAR_LOGLEVEL", "MORTAR_LOG_LEVEL"},
 		{"MORTAR_data_dir", "MORTAR_DATA_DIR"},
 	} {
-		_, err := parse(nil, env(c.name, "x"), os.Stderr)
+		_, err := Parse(nil, env(c.name, "x"), os.Stderr)
 		if err == nil || !strings.Contains(err.Error(), c.name) || !strings.Contains(err.Error(), c.suggestion+"?") {
 			t.Errorf("%s: %v", c.name, err)
 		}
@@ -362,11 +338,11 @@ func TestParse_VariablesThatNothingReads(t *testing.T) {
 	for _, name := range service {
 		pairs = append(pairs, name, "x")
 	}
-	inv, err := parse(nil, env(pairs...), os.Stderr)
+	inv, err := Parse(nil, env(pairs...), os.Stderr)
 	if err != nil {
 		t.Fatalf("a service of Kubernetes: %v", err)
 	}
-	if len(inv.warnings) != len(service) || !strings.Contains(inv.warnings[0], service[0]) {
-		t.Errorf("warnings %q", inv.warnings)
+	if len(inv.Warnings) != len(service) || !strings.Contains(inv.Warnings[0], service[0]) {
+		t.Errorf("warnings %q", inv.Warnings)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"bytes"
@@ -12,23 +12,24 @@ import (
 	"unicode/utf8"
 )
 
-// commentKey may stand in the file and says nothing.
+// commentKey is ignored in a file.
 const commentKey = "_comment"
 
-// maxProblems bounds the report on a file that is JSON but no configuration.
+// maxProblems bounds the report on a JSON file that is not a configuration.
 const maxProblems = 50
 
-// parseFile applies the UTF-8 text of a configuration file to c. It reports every problem at once.
-func (c *Config) parseFile(text []byte) error {
+// ParseFile applies the UTF-8 text of a configuration file to c. It reports every problem at once.
+func (c *Config) ParseFile(text []byte) error {
 	dec := json.NewDecoder(bytes.NewReader(text))
 	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
-		return &brokenFile{errors.Join(errors.New("the file must hold one JSON object"), syntaxCause(text, err))}
+		return &malformedError{errors.Join(errors.New("the file must hold one JSON object"), syntaxCause(text, err))}
 	}
 	var errs []error
 	seen := make(map[string]bool)
 	for dec.More() {
 		if len(errs) >= maxProblems {
-			return &brokenFile{errors.Join(append(errs, errors.New("too many problems: check that this is a mortard configuration"))...)}
+			return &malformedError{errors.Join(append(errs,
+				errors.New("too many problems: check that this is a mortard configuration"))...)}
 		}
 		t, err := dec.Token()
 		if err != nil {
@@ -48,14 +49,15 @@ func (c *Config) parseFile(text []byte) error {
 		seen[key] = true
 		about := key
 		if i := slices.IndexFunc(settings, func(s setting) bool { return s.key == key }); i < 0 {
-			about = meant(key, settingKeys())
+			about = suggest(key, settingKeys())
 			err = unknownKey(key, about)
 		} else {
 			err = settings[i].setJSON(c, raw)
 		}
 		if err != nil {
 			errs = append(errs, err)
-			c.accessUnknown = c.accessUnknown || about == "listen_client" || about == "auth_token_digests" || about == "auth_file" || about == "tls_client_ca_file"
+			c.accessUnknown = c.accessUnknown || about == "listen_client" || about == "auth_token_digests" ||
+				about == "auth_file" || about == "tls_client_ca_file"
 		}
 	}
 	if _, err := dec.Token(); err != nil {
@@ -75,11 +77,11 @@ func syntaxCause(text []byte, err error) error {
 	return syntaxError(text, err)
 }
 
-// brokenFile is the error of a file of which not every key is known, because it isn't JSON.
-type brokenFile struct{ err error }
+// malformedError is the error of a file that could not be read to its end, so that some keys are unknown.
+type malformedError struct{ err error }
 
-func (e *brokenFile) Error() string { return e.err.Error() }
-func (e *brokenFile) Unwrap() error { return e.err }
+func (e *malformedError) Error() string { return e.err.Error() }
+func (e *malformedError) Unwrap() error { return e.err }
 
 // syntaxError adds the line to an error of the JSON decoder.
 func syntaxError(text []byte, err error) error {
@@ -88,12 +90,13 @@ func syntaxError(text []byte, err error) error {
 	if errors.As(err, &syntax) && errors.As(json.Unmarshal(text, new(json.RawMessage)), &syntax) {
 		at := max(syntax.Offset-1, 0)
 		line := 1 + bytes.Count(text[:at], []byte("\n"))
-		return &brokenFile{fmt.Errorf("line %d: not valid JSON: %w%s", line, syntax, syntaxHint(text[:at], text[at:]))}
+		return &malformedError{fmt.Errorf("line %d: not valid JSON: %w%s",
+			line, syntax, syntaxHint(text[:at], text[at:]))}
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return &brokenFile{errors.New("not valid JSON: the file ends too early")}
+		return &malformedError{errors.New("not valid JSON: the file ends too early")}
 	}
-	return &brokenFile{fmt.Errorf("not valid JSON: %w", err)}
+	return &malformedError{fmt.Errorf("not valid JSON: %w", err)}
 }
 
 // syntaxHint recognizes the usual mistakes of hand-written JSON from the text on either side of a syntax error.
@@ -113,7 +116,7 @@ func syntaxHint(before, after []byte) string {
 	return ""
 }
 
-// unknownKey is the error about a key that doesn't exist; near is the one that was probably meant, if any.
+// unknownKey is the error for an unknown key. near is the probably intended one, if any.
 func unknownKey(key, near string) error {
 	if near != "" {
 		return fmt.Errorf("unknown key: %s (did you mean %s?)", key, near)

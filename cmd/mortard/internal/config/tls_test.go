@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"bytes"
@@ -27,7 +27,7 @@ func TestTLSConfig_SaysWhatIsWrong(t *testing.T) {
 		"tls_cert_file is /none":               {TLSCertFile: "/none", TLSKeyFile: key},
 		"no PEM certificate found in " + empty: {TLSCertFile: cert, TLSKeyFile: key, TLSClientCAFile: empty},
 	} {
-		if _, err := c.tlsConfig(nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := c.TLSConfig(nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", want, err)
 		}
 	}
@@ -53,7 +53,7 @@ func TestCertificate_HalfARenewalChangesNothing(t *testing.T) {
 		if err := os.Chtimes(to, later, later); err != nil {
 			t.Fatal(err)
 		}
-		c.looked = time.Time{}
+		c.checked = time.Time{}
 		got, err := c.get(nil)
 		if err != nil || (got == first) != (i == 0) {
 			t.Errorf("after %d files: %v, the one from before: %v", i+1, err, got == first)

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"bytes"
@@ -75,7 +75,7 @@ func (s *setting) setJSON(c *Config, raw json.RawMessage) error {
 			}
 			return fmt.Errorf("%s: unknown key: %s%s: %s", s.key, key, hint, s.wants(c))
 		}
-		if s.key == "auth_token_digests" { // it may be a token that was put there by mistake
+		if s.key == "auth_token_digests" { // do not echo what may be a token
 			return fmt.Errorf("%s has the wrong type: %s", s.key, s.wants(c))
 		}
 		return fmt.Errorf("%s is %s: %s", s.key, shorten(string(raw)), s.wants(c))
@@ -151,7 +151,7 @@ func splitList(text string) []string {
 	return list
 }
 
-// wants says what a value must look like.
+// wants describes the expected form of a value.
 func (s *setting) wants(c *Config) string {
 	switch s.field(c).(type) {
 	case *bool:

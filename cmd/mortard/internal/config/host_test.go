@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"io"
@@ -51,11 +51,11 @@ func TestMemoryLimit_IsTheLowestOfTheCgroups(t *testing.T) {
 }
 
 func TestHost_SettingsOverrideTheDefaults(t *testing.T) {
-	inv, err := parse(strings.Fields("--tail-bytes 5MiB --journal-queue-depth 2 --pin-shards --commit-interval-us 700"), nil, io.Discard)
+	inv, err := Parse(strings.Fields("--tail-bytes 5MiB --journal-queue-depth 2 --pin-shards --commit-interval-us 700"), nil, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o := inv.config.engineOptions(nil); o.TailBytes != 5<<20 || o.JournalQueueDepth != 2 || !o.PinShards || o.CommitInterval.Microseconds() != 700 {
+	if o := inv.Config.EngineOptions(nil); o.TailBytes != 5<<20 || o.JournalQueueDepth != 2 || !o.PinShards || o.CommitInterval.Microseconds() != 700 {
 		t.Errorf("%+v", o)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"io/fs"
@@ -19,14 +19,15 @@ type host struct {
 	files  int
 }
 
-// thisHost is read before the broker changes GOMAXPROCS, whose default follows the CPU affinity and the cgroup's CPU limit.
-var thisHost = host{cores: runtime.GOMAXPROCS(0), memory: min(installedMemory(), memoryLimit(os.DirFS("/"))), files: fileLimit()}
+// thisHost is read before the broker changes GOMAXPROCS, whose default reflects CPU affinity and the cgroup's limit.
+var thisHost = host{cores: runtime.GOMAXPROCS(0), memory: min(installedMemory(), memoryLimit(os.DirFS("/"))),
+	files: FileLimit()}
 
 // eventLoops gives the client port a third of the cores; shards and delivery need the rest.
 func (h host) eventLoops() int { return min((h.cores+2)/3, 16) }
 
-// newShards chooses the shards of a new standalone data directory: one for every four cores. Fully grown, they must fit into half of the memory and
-// a quarter of the free disk space, and leave most descriptors to clients.
+// newShards chooses the shards of a new standalone data directory: one for every four cores. Fully grown, they must fit
+// into half of the memory and a quarter of the free disk space, and leave most descriptors to clients.
 func (h host) newShards(c *Config, freeDisk int64) int {
 	byMemory := h.memory / 2 / c.MemoryBytes
 	byDisk := freeDisk / 4 / (c.JournalFileBytes * int64(c.JournalMaxFiles))
@@ -53,7 +54,7 @@ func freeDisk(dir string) int64 {
 	return int64(st.Bavail) * st.Bsize
 }
 
-// memoryLimit returns the lowest limit of the process's cgroup (v1 or v2) and its ancestors, or math.MaxInt64. root is the file system.
+// memoryLimit returns the lowest limit of the process's cgroup (v1 or v2) and its ancestors, or math.MaxInt64.
 func memoryLimit(root fs.FS) int64 {
 	limit := int64(math.MaxInt64)
 	own, _ := fs.ReadFile(root, "proc/self/cgroup")
@@ -70,3 +71,9 @@ func memoryLimit(root fs.FS) int64 {
 	}
 	return limit
 }
+
+// Cores returns how many CPUs the process may use.
+func Cores() int { return thisHost.cores }
+
+// NewShards returns the number of shards that this host suggests for a new standalone data directory.
+func (c *Config) NewShards() int { return thisHost.newShards(c, freeDisk(c.DataDir)) }
