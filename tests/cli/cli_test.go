@@ -19,34 +19,7 @@ import (
 var mortard, mortarmq string
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "mortarmq-cli-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		if mortard, err = harness.BuildMortard(dir, false); err == nil {
-			mortarmq, err = buildCLI(dir)
-		}
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
-}
-
-func buildCLI(dir string) (string, error) {
-	if built := os.Getenv(harness.BinariesVariable); built != "" {
-		return filepath.Join(built, "mortarmq"), nil
-	}
-	path := filepath.Join(dir, "mortarmq")
-	out, err := exec.Command("go", "build", "-o", path, "github.com/mortarmq/mortarmq/cmd/mortarmq").CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("building mortarmq: %w\n%s", err, out)
-	}
-	return path, nil
+	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq})
 }
 
 func start(t *testing.T, dataDir string) *harness.Daemon {

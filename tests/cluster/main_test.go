@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -19,23 +18,7 @@ import (
 var mortard string
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "mortarmq-cluster-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		if raceEnabled {
-			// A broker that finds a race ends at once, so that it is noticed although some brokers here end by a kill.
-			os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
-		}
-		if mortard, err = harness.BuildMortard(dir, raceEnabled); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
+	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
 }
 
 // small keeps three brokers from filling a small machine.

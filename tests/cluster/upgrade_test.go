@@ -22,7 +22,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	next := mortard
 	if !testing.Short() {
 		var err error
-		if next, err = harness.BuildSuccessor(t.TempDir(), raceEnabled, nextVersion...); err != nil {
+		if next, err = harness.BuildSuccessor(t.TempDir(), harness.Race, nextVersion...); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -182,7 +182,7 @@ func (ds *dataset) publish(first, last uint64, duplicates bool) {
 	for sequence := first; sequence <= last; sequence++ {
 		for partition := range uint16(partitions) {
 			var r protocol.PubResult
-			eventually(t, func() (err error) { // a small journal on a busy disk applies backpressure
+			harness.Eventually(t, patience, func() (err error) { // a small journal on a busy disk applies backpressure
 				r, err = conn.Publish(ds.message(partition, sequence))
 				return err
 			})

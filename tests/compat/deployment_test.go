@@ -35,18 +35,6 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// eventually retries attempt until it succeeds.
-func eventually(t *testing.T, attempt func() error) {
-	t.Helper()
-	ctx := bounded(t)
-	for err := attempt(); err != nil; err = attempt() {
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-}
-
 // A result is what a finished program reported.
 type result struct {
 	stdout, stderr string
@@ -171,7 +159,7 @@ func (d *deployment) startAll(v *version) {
 func (d *deployment) awaitHealthy() {
 	d.t.Helper()
 	for i, n := range d.nodes {
-		eventually(d.t, func() error {
+		harness.Eventually(d.t, patience, func() error {
 			check(d.t, n.Crashed())
 			ok, state, err := n.Health()
 			if err == nil && !ok {
@@ -263,7 +251,7 @@ func (d *deployment) dial() *client.Client {
 // awaitGroup waits until a group has acknowledged and dead-lettered exactly these numbers of messages.
 func (d *deployment) awaitGroup(topic, group string, acknowledged, dead uint64) {
 	d.t.Helper()
-	eventually(d.t, func() error {
+	harness.Eventually(d.t, patience, func() error {
 		g, err := d.nodes[d.leader()].GroupStats(topic, group)
 		if err == nil && (g.Acknowledged != acknowledged || g.DLQ != dead) {
 			err = fmt.Errorf("got %+v, want %d acknowledged and %d dead-lettered", g, acknowledged, dead)
@@ -275,7 +263,7 @@ func (d *deployment) awaitGroup(topic, group string, acknowledged, dead uint64) 
 // awaitStored waits until node i has exactly this number of messages of a topic.
 func (d *deployment) awaitStored(i int, topic string, want uint64) {
 	d.t.Helper()
-	eventually(d.t, func() error {
+	harness.Eventually(d.t, patience, func() error {
 		n, err := d.nodes[i].Stored(topic)
 		if err == nil && n != want {
 			err = fmt.Errorf("node %d has %d messages of %s, want %d", i, n, topic, want)

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
@@ -121,7 +122,7 @@ func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
 
 		d.cli(current, "cluster finalize").output(t)
 		replaceWith(release)
-		eventually(t, func() error {
+		harness.Eventually(t, patience, func() error {
 			if !strings.Contains(d.nodes[d.leader()].Log()+d.nodes[i].Log(), "does not support feature level") {
 				return errors.New("no node has logged that the release was refused")
 			}
@@ -155,7 +156,7 @@ func (d *deployment) useNewFeatures(topic string) (errs []error) {
 // awaitLevel waits until `cluster features` shows the level as finalized, and as persisted on every node.
 func (d *deployment) awaitLevel(want feature.Level) {
 	d.t.Helper()
-	eventually(d.t, func() error {
+	harness.Eventually(d.t, patience, func() error {
 		var status feature.Status
 		check(d.t, json.Unmarshal([]byte(d.cli(current, "cluster features --json").output(d.t)), &status))
 		persisted := 0

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 const (
@@ -46,7 +47,7 @@ func writeKafka(d *deployment, topic string) *kafkaState {
 	commit := &kmsg.OffsetCommitRequest{Version: 7, Group: topic, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
 		Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5, Metadata: new("note")}},
 	}}}
-	eventually(d.t, func() error {
+	harness.Eventually(d.t, patience, func() error {
 		return kafkaError(askKafka[*kmsg.OffsetCommitResponse](d, commit).Topics[0].Partitions[0].ErrorCode)
 	})
 	s.described = s.describe(d)
@@ -73,7 +74,7 @@ func (s *kafkaState) produce(d *deployment, n int32) {
 		Topic: s.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b.AppendTo(nil)}},
 	}}}
 	var r kmsg.ProduceResponseTopicPartition
-	eventually(d.t, func() error {
+	harness.Eventually(d.t, patience, func() error {
 		r = askKafka[*kmsg.ProduceResponse](d, req).Topics[0].Partitions[0]
 		return kafkaError(r.ErrorCode)
 	})
@@ -93,7 +94,7 @@ func (s *kafkaState) describe(d *deployment) surface {
 		facts["config "+c.Name] = *c.Value
 	}
 	offsets := &kmsg.OffsetFetchRequest{Version: 5, Group: s.topic}
-	eventually(d.t, func() error {
+	harness.Eventually(d.t, patience, func() error {
 		r := askKafka[*kmsg.OffsetFetchResponse](d, offsets)
 		for _, topic := range r.Topics {
 			p := topic.Partitions[0]
@@ -106,7 +107,7 @@ func (s *kafkaState) describe(d *deployment) surface {
 			Topic: s.topic, Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: n * recordsPerBatch, PartitionMaxBytes: 1 << 20}},
 		}}}
 		var b kmsg.RecordBatch
-		eventually(d.t, func() error {
+		harness.Eventually(d.t, patience, func() error {
 			return b.ReadFrom(askKafka[*kmsg.FetchResponse](d, fetch).Topics[0].Partitions[0].RecordBatches)
 		})
 		facts[fmt.Sprint("batch at ", b.FirstOffset)] = fmt.Sprintf("%d %q", b.FirstTimestamp, b.Records)

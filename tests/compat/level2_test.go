@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 const (
@@ -73,7 +75,7 @@ func (s *level2State) awaitCounts(d *deployment) {
 	d.t.Helper()
 	d.awaitGroup(s.prefix+"-jobs", s.prefix+"-shared", 2, 0)
 	d.awaitGroup(s.prefix+"-later", s.prefix+"-timers", 1, 0)
-	eventually(d.t, func() error {
+	harness.Eventually(d.t, patience, func() error {
 		metrics := d.get("/metrics")
 		series := fmt.Sprintf("mortarmq_topic_timer_store_messages{topic=%q} 1\n", s.prefix+"-parked")
 		if !strings.Contains(metrics, series) {

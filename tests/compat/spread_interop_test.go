@@ -36,7 +36,7 @@ func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
 		// Each version finds the messages that the one before it left, and nothing else.
 		verify := func(cli *version) {
 			t.Helper()
-			eventually(t, func() error {
+			harness.Eventually(t, patience, func() error {
 				if r := f.tryCtl(cli, "status"); r.code != 0 {
 					return fmt.Errorf("mortarctl status: %+v", r)
 				}
@@ -64,7 +64,7 @@ func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
 		f.ctl(release, "groups add g2 --server "+added.server)
 		f.ctl(release, "topics extend orders g2")
 		for _, g := range append(f.groups, added) {
-			eventually(t, func() error {
+			harness.Eventually(t, patience, func() error {
 				stats := strings.ReplaceAll(g.get("/stats?topic=orders"), " ", "")
 				if !strings.Contains(stats, `"retention_ms":3456000000`) || !strings.Contains(stats, `"max_attempts":9`) {
 					return fmt.Errorf("a share lacks the new settings: %s", stats)

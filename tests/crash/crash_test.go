@@ -16,10 +16,10 @@ import (
 var buildDir string
 
 // mortard builds the binary under test, once; with the race detector where the tests have it.
-var mortard = sync.OnceValues(func() (string, error) { return harness.BuildMortard(buildDir, raceEnabled) })
+var mortard = sync.OnceValues(func() (string, error) { return harness.BuildMortard(buildDir, harness.Race) })
 
 func TestMain(m *testing.M) {
-	if raceEnabled {
+	if harness.Race {
 		// A broker that finds a race ends at once, so that it is noticed although most brokers here end by a kill.
 		os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
 	}

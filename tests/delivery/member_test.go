@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"sync"
 	"testing"
@@ -17,23 +16,7 @@ import (
 var mortard string
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "mortarmq-delivery-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		if raceEnabled {
-			// A broker that finds a race ends at once, which is noticed although most brokers here end by a kill.
-			os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
-		}
-		if mortard, err = harness.BuildMortard(dir, raceEnabled); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
+	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
 }
 
 // start starts a broker whose leases don't run out while a test looks, however slow the machine is.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -23,23 +22,7 @@ var mortard string
 
 func TestMain(m *testing.M) {
 	RunIfMember()
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "mortarmq-groups-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		if raceEnabled {
-			// A broker that finds a race ends at once, which is noticed although most brokers here end by a kill.
-			os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
-		}
-		if mortard, err = harness.BuildMortard(dir, raceEnabled); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
+	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
 }
 
 const (

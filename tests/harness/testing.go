@@ -9,11 +9,16 @@ import (
 	"time"
 )
 
-// Programs maps the name of a program under cmd/ to the variable that receives the path of its binary.
-type Programs map[string]*string
+// Programs has the variables that receive the paths of the programs that a package's tests need.
+type Programs struct {
+	Mortard *string
+	CLI     *string // nil if mortarmq is not needed
+	// Race builds mortard with the race detector.
+	Race bool
+}
 
 // Main builds programs from the working tree, or finds them through BinariesVariable, and runs the tests. It is the
-// body of a TestMain. If the tests run with the race detector, so does mortard, and it exits at the first race.
+// body of a TestMain.
 func Main(m *testing.M, programs Programs) {
 	code, err := buildAndRun(m, programs)
 	if err != nil {
@@ -29,11 +34,17 @@ func buildAndRun(m *testing.M, programs Programs) (code int, err error) {
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
-	if err := os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0"); err != nil {
+	if programs.Race {
+		// Exit at the first race. Many brokers are killed, and would never report it through their exit status.
+		if err := os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0"); err != nil {
+			return 0, err
+		}
+	}
+	if *programs.Mortard, err = BuildMortard(dir, programs.Race); err != nil {
 		return 0, err
 	}
-	for name, path := range programs {
-		if *path, err = build(dir, "./cmd/"+name, name, Race && name == "mortard"); err != nil {
+	if programs.CLI != nil {
+		if *programs.CLI, err = build(dir, "./cmd/mortarmq", "mortarmq", false); err != nil {
 			return 0, err
 		}
 	}
@@ -55,6 +66,18 @@ func Await(t testing.TB, limit time.Duration, what string, done func() bool) {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out waiting until %s", what)
 		}
+	}
+}
+
+// Eventually retries attempt until it succeeds, and ends the test with its error if that takes longer than limit.
+func Eventually(t testing.TB, limit time.Duration, attempt func() error) {
+	t.Helper()
+	deadline := time.Now().Add(limit)
+	for err := attempt(); err != nil; err = attempt() {
+		if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+		time.Sleep(20 * time.Millisecond)
 	}
 }
 

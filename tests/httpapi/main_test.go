@@ -23,15 +23,7 @@ const patience = 2 * time.Minute
 var mortard string
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "mortarmq-httpapi-")
-	if err == nil {
-		defer os.RemoveAll(dir)
-		mortard, err = harness.BuildMortard(dir, false)
-	}
-	if err != nil {
-		panic(err)
-	}
-	m.Run()
+	harness.Main(m, harness.Programs{Mortard: &mortard})
 }
 
 func check(t *testing.T, err error) {

@@ -101,7 +101,7 @@ func testFinalBackup(t *testing.T, s *site, disturb func()) {
 			time.Sleep(time.Millisecond)
 		}
 	})
-	eventually(t, func() error {
+	harness.Eventually(t, patience, func() error {
 		for kind := range kinds {
 			if _, ok := acknowledged.Load(kind); !ok || offset.Load() == 0 {
 				return fmt.Errorf("no acknowledgement for %s, or for a Kafka offset", kind)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestFence_ShowsInStatusWhileTheBrokerStaysHealthy(t *testing.T) {
@@ -18,7 +20,7 @@ func TestFence_ShowsInStatusWhileTheBrokerStaysHealthy(t *testing.T) {
 				t.Errorf("fenced: %v, but %s status warns %q", fenced, command, stderr)
 			}
 		}
-		eventually(t, func() error {
+		harness.Eventually(t, patience, func() error {
 			if ok, state, err := s.daemon.Health(); err != nil {
 				return err
 			} else if !ok || strings.Contains(state, "fenced") != fenced {

@@ -21,33 +21,7 @@ import (
 var mortard, mortarmq string
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "mortarmq-restore-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
-		if mortard, err = harness.BuildMortard(dir, raceEnabled); err == nil {
-			mortarmq, err = buildCLI(dir)
-		}
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
-}
-
-func buildCLI(dir string) (string, error) {
-	if built := os.Getenv(harness.BinariesVariable); built != "" {
-		return filepath.Join(built, "mortarmq"), nil
-	}
-	if out, err := exec.Command("go", "build", "-o", dir, "github.com/mortarmq/mortarmq/cmd/mortarmq").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building mortarmq: %w\n%s", err, out)
-	}
-	return filepath.Join(dir, "mortarmq"), nil
+	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq, Race: harness.Race})
 }
 
 // patience turns a hang into a failure. No test asserts on speed.
@@ -63,18 +37,6 @@ func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// eventually retries attempt until it succeeds.
-func eventually(t *testing.T, attempt func() error) {
-	t.Helper()
-	ctx := bounded(t)
-	for err := attempt(); err != nil; err = attempt() {
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(20 * time.Millisecond)
 	}
 }
 
@@ -199,7 +161,7 @@ func (c *cluster) log(node int) string {
 
 func (c *cluster) awaitLog(node int, text string) {
 	c.t.Helper()
-	eventually(c.t, func() error {
+	harness.Eventually(c.t, patience, func() error {
 		if log := c.log(node); !strings.Contains(log, text) {
 			return fmt.Errorf("node %d has not logged %q:\n%s", node, text, log)
 		}
@@ -225,7 +187,7 @@ func dial(t *testing.T, addrs string) *client.Client {
 // onAnyNode retries attempt on every node until it succeeds on one.
 func (s *site) onAnyNode(attempt func(*harness.Daemon) error) {
 	s.t.Helper()
-	eventually(s.t, func() (err error) {
+	harness.Eventually(s.t, patience, func() (err error) {
 		for _, d := range s.nodes() {
 			if err = attempt(d); err == nil {
 				break

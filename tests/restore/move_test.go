@@ -50,7 +50,7 @@ func startLoad(t *testing.T, addrs string) *load {
 func (l *load) awaitProgress() {
 	l.t.Helper()
 	want := l.acked.Load() + 64
-	eventually(l.t, func() error {
+	harness.Eventually(l.t, patience, func() error {
 		select {
 		case err := <-l.done:
 			l.t.Fatalf("the producer failed: %v", err)

@@ -121,7 +121,7 @@ func (tr *traffic) snapshot() history {
 func (tr *traffic) awaitProgress(t *testing.T) (h history) {
 	t.Helper()
 	want := len(tr.snapshot().handled) + 100
-	eventually(t, func() error {
+	harness.Eventually(t, patience, func() error {
 		if h = tr.snapshot(); len(h.handled) < want {
 			return fmt.Errorf("the consumer is stuck after %d messages", len(h.handled))
 		}
@@ -189,7 +189,7 @@ func drain(t *testing.T, s *standalone, c *client.Client) map[position]bool {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go consumer.Run(ctx, rest.handle)
-	eventually(t, func() error {
+	harness.Eventually(t, patience, func() error {
 		sums, err := s.daemon.GroupStats("orders", "billing")
 		if err == nil && sums.Lag+sums.InFlight+sums.Waiting > 0 {
 			err = fmt.Errorf("the group has not finished: %+v", sums)
@@ -231,7 +231,7 @@ func TestBackupUnderLoad_ClusterWithAFailoverWhileFenced(t *testing.T) {
 	leader, err := source.Leader(bounded(t))
 	check(t, err)
 	source.Node(leader).Kill()
-	eventually(t, func() error { return wantFenced(source.ClientAddr((leader+1)%3), source.ClientAddr((leader+2)%3)) })
+	harness.Eventually(t, patience, func() error { return wantFenced(source.ClientAddr((leader+1)%3), source.ClientAddr((leader+2)%3)) })
 	source.cli("backup %s", backup)
 	if again := source.cli("backup verify %s", backup); strings.Fields(again)[2] != "true" || strings.Fields(fenced)[2] != "true" {
 		t.Errorf("want two final backups, got:\n%s%s", fenced, again)
@@ -249,7 +249,7 @@ func (s *site) awaitMetric(name string, value int) {
 	s.t.Helper()
 	line := regexp.MustCompile(fmt.Sprintf(`(?m)^%s(\{.*\})? %d$`, name, value))
 	for _, d := range s.nodes() {
-		eventually(s.t, func() error {
+		harness.Eventually(s.t, patience, func() error {
 			if text, err := metrics(d); !line.Match(text) {
 				return errors.Join(err, fmt.Errorf("%s does not report %s %d", d.AdminAddr, name, value))
 			}

@@ -3,7 +3,6 @@ package routes
 import (
 	"context"
 	"errors"
-	"os"
 	"testing"
 	"time"
 
@@ -17,15 +16,7 @@ const hangTimeout = 4 * time.Minute
 var mortard string
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "mortarmq-routes")
-	if err != nil {
-		panic(err)
-	}
-	defer os.RemoveAll(dir)
-	if mortard, err = harness.BuildMortard(dir, raceEnabled); err != nil {
-		panic(err)
-	}
-	m.Run()
+	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
 }
 
 func check(t *testing.T, err error) {

@@ -11,7 +11,9 @@ const topic = spreadtest.Topic
 
 var mortard string
 
-func TestMain(m *testing.M) { harness.Main(m, harness.Programs{"mortard": &mortard}) }
+func TestMain(m *testing.M) {
+	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
+}
 
 type rig struct{ *spreadtest.Rig }
 

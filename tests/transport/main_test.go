@@ -2,8 +2,6 @@ package transport
 
 import (
 	"context"
-	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -18,18 +16,7 @@ const patience = 3 * time.Minute
 var mortard string
 
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "mortarmq-transport-")
-		if err == nil {
-			defer os.RemoveAll(dir)
-			mortard, err = harness.BuildMortard(dir, false)
-		}
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
+	harness.Main(m, harness.Programs{Mortard: &mortard})
 }
 
 func check(t *testing.T, err error) {

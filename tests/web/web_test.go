@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"reflect"
@@ -25,15 +24,7 @@ const patience = 150 * time.Second
 var mortard string
 
 func TestMain(m *testing.M) {
-	dir, err := os.MkdirTemp("", "mortarmq-web-")
-	if err == nil {
-		defer os.RemoveAll(dir)
-		mortard, err = harness.BuildMortard(dir, false)
-	}
-	if err != nil {
-		panic(err)
-	}
-	m.Run()
+	harness.Main(m, harness.Programs{Mortard: &mortard})
 }
 
 func check(t *testing.T, err error) {

@@ -13,5 +13,5 @@ const patience = 3 * time.Minute
 var mortard, mortarmq string
 
 func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{"mortard": &mortard, "mortarmq": &mortarmq})
+	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq, Race: harness.Race})
 }

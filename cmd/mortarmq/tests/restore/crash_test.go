@@ -15,7 +15,7 @@ import (
 var mortard, mortarmq string
 
 func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{"mortard": &mortard, "mortarmq": &mortarmq})
+	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq, Race: harness.Race})
 }
 
 func TestRestore_KeepsItsSegmentsAfterACrash(t *testing.T) {
