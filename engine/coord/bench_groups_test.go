@@ -20,7 +20,7 @@ func BenchmarkGroup_HeartbeatsOfManyGroups(b *testing.B) {
 				clients[i] = c
 				x.do(c, sub(fmt.Sprint("g", i), 1))
 				x.confirm(c)
-				s := x.c.lookup(c).subs[0]
+				s := x.c.sessions.lookup(c).subs[0]
 				beats[i] = heartbeat(s.ID, s.Member, s.MembershipEpoch, s.AssignmentEpoch, protocol.MemberActive)
 			}
 			x.records = nil

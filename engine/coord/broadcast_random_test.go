@@ -222,10 +222,10 @@ func (r *radio) end() {
 		}
 	}
 	d := r.c.loops
-	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.groups.changes.assignments != 0 || len(r.c.groups.arrivals) != 0 {
-		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.groups.changes.assignments)
+	if n := len(slices.Collect(d.Cursors())); n != 2*members || r.c.members.reservedCursors != 0 || len(r.c.members.arrivals) != 0 {
+		r.fail("%d cursors for %d members, %d reserved", n, members, r.c.members.reservedCursors)
 	}
-	for _, g := range r.c.statistics(Everything).Groups {
+	for _, g := range r.c.stats.build(Everything).Groups {
 		if g.Published != g.Acknowledged+g.Dropped+g.InFlight+g.Waiting || g.DLQ != 0 || g.Waiting != 0 || g.InFlight != 0 {
 			r.fail("stats %+v", g)
 		}
@@ -241,7 +241,7 @@ func TestBroadcast_RandomLivesHearEverythingOnce(t *testing.T) {
 		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
 			r := &radio{airwave: newAirwave(t), rnd: rand.New(rand.NewPCG(uint64(seed), 11))}
 			r.run(200)
-			if live := r.c.statistics(Everything).Groups; len(live) > 0 && slices.ContainsFunc(live[0].Members, func(m MemberStats) bool { return m.Lag != 0 }) {
+			if live := r.c.stats.build(Everything).Groups; len(live) > 0 && slices.ContainsFunc(live[0].Members, func(m MemberStats) bool { return m.Lag != 0 }) {
 				t.Errorf("members are behind: %+v", live[0].Members)
 			}
 		})

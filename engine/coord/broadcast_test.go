@@ -36,7 +36,7 @@ func TestBroadcast_KindsDoNotMixInOneGroup(t *testing.T) {
 	b.want("another lease", b.do(c, subWith("later", `{"broadcast":true,"lease_ms":6000}`)), "ERR 0x2002")
 	b.want("reset", b.do(c, (&protocol.Declare{Topic: []byte("t"), Group: []byte("later"), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset,
 		Reset: protocol.Reset{Partition: protocol.AnyPartition, Options: protocol.ResetForce}}).AppendFrame(nil)), "OK RESET") // by the stub
-	if n := b.c.groups.changes.assignments; n != 0 {
+	if n := b.c.members.reservedCursors; n != 0 {
 		t.Errorf("%d cursors are reserved for nobody", n)
 	}
 }
@@ -90,7 +90,7 @@ func TestBroadcast_MemberThatIsNotLetInLeavesNothing(t *testing.T) {
 			end(b)
 		}
 		b.want(name, c.answers[req], "ERR 0x2003")
-		if n := len(b.c.groups.arrivals) + len(b.c.byHandle) + len(b.c.refs) + b.c.groups.changes.assignments; n != 0 {
+		if n := len(b.c.members.arrivals) + len(b.c.members.byHandle) + len(b.c.sessions.pending) + b.c.members.reservedCursors; n != 0 {
 			t.Errorf("%s: something is left", name)
 		}
 	}
@@ -242,7 +242,7 @@ func TestBroadcast_EveryMemberGetsEveryMessageFromWhereItBegan(t *testing.T) {
 	a.publish(1)
 	one.want("both get", one.hear(acked), "p0.2#1 p1.2#1")
 	two.want("both get", two.hear(nil), "p0.2#1 p1.2#1") // and does not acknowledge
-	s := a.c.statistics(Everything).Groups[0]
+	s := a.c.stats.build(Everything).Groups[0]
 	if s.Published != 6 || s.Acknowledged != 4 || s.InFlight != 2 || s.Waiting != 0 || s.Dropped != 0 || s.Lag != 1 {
 		t.Errorf("stats %+v", s)
 	}
@@ -272,7 +272,7 @@ func TestBroadcast_CursorBelongsToTheMemberAcrossConnectionsAndRestarts(t *testi
 	one, two = a.listen(0, one.member), a.listen(protocol.StartLatest, two.member)
 	one.want("after the restart", one.hear(acked), "p0.4#1 p1.4#1")
 	two.want("after the restart", two.hear(nil), "p0.3#1 p0.4#1 p1.3#1 p1.4#1")
-	for cur := range a.c.paused().Cursors() {
+	for cur := range a.c.pauser.paused().Cursors() {
 		if want := map[uint64]uint64{one.member: 4, two.member: 2}[cur.Key().Member]; uint64(cur.Floor()) != want {
 			t.Errorf("the cursor of %v is at %d, want %d", cur.Key(), cur.Floor(), want)
 		}
@@ -298,7 +298,7 @@ func TestBroadcast_NoMessageIsTriedTwiceOrBuried(t *testing.T) {
 		}
 	}
 	one.want("after everything failed", one.hear(nil), "")
-	s := a.c.statistics(Everything)
+	s := a.c.stats.build(Everything)
 	if g := s.Groups[0]; g.Dropped != 8 || g.DLQ != 0 || g.Acknowledged != 8 || g.Lag != 0 || g.Retries != 0 {
 		t.Errorf("stats %+v", g)
 	}

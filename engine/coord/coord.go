@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"context"
 	"io"
 	"log/slog"
 	"sync"
@@ -9,20 +8,21 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
-	"github.com/mortarmq/mortarmq/wal"
+	"github.com/mortarmq/mortarmq/internal/serial"
 )
 
 // Options configures a Coordinator. Zero values stand for the defaults in parentheses.
 type Options struct {
 	// NodeID is recorded in the leader-change mutation of each start.
 	NodeID uint16
-	// PartitionDefaultCount is the partition count of a DECLARE that leaves it open (4).
+	// PartitionDefaultCount is the partition count of a DECLARE that names none (4).
 	PartitionDefaultCount int
-	// TopicIDs is how many topic ids are given out before any is reused (metadata.MaxTopicID).
+	// TopicIDs is how many topic ids are assigned before any is reused (metadata.MaxTopicID).
 	TopicIDs int
 	// TinyTimers is engine.Options.TinyTimers.
 	TinyTimers bool
@@ -32,54 +32,56 @@ type Options struct {
 	DeliveryMaxAttempts int
 	// DeliveryLease is how long a delivery may stay unacknowledged (30 s).
 	DeliveryLease time.Duration
-	// MaxOpen is how many messages may be in flight or wait for another attempt, over all groups and partitions (4 Mi); see
-	// ledger.Room. As many again may be delayed.
+	// MaxOpen is how many messages may be in flight or wait for another attempt, over all groups and partitions (4 Mi);
+	// see ledger.Room. As many again may be delayed.
 	MaxOpen int
 	// PollMaxWait bounds wait_ms of PULL (5 s).
 	PollMaxWait time.Duration
-	// CreditInitialCount is the window of a SUB that names none (256 messages); its bytes keep the ratio of 256 messages
-	// to 2 MiB.
+	// CreditInitialCount is the window of a SUB that names none (256 messages). Its bytes are 8 KiB for each message.
 	CreditInitialCount int
-	// MetadataSnapshotRecords (8192) and MetadataSnapshotBytes (64 MiB) bound the metadata log behind its snapshot.
+	// MetadataSnapshotRecords (8192) and MetadataSnapshotBytes (64 MiB) bound the metadata log after its snapshot.
 	MetadataSnapshotRecords int
 	MetadataSnapshotBytes   int64
-	// RetentionEvery is how often it is looked for messages that topics don't keep (30 s).
+	// RetentionEvery is the interval of retention checks (30 s).
 	RetentionEvery time.Duration
-	// DLQRetention is for how long dead-letter topics keep their messages that have no retention of their own; 0: for good.
+	// DLQRetention is the retention of dead-letter topics that have none of their own (unlimited).
 	DLQRetention time.Duration
-	// KnowRetention tells whether all nodes of the cluster understand the mutations that came with retention. Until they do nothing is
-	// removed, and no topic gets one. nil: they do.
+	// KnowRetention reports whether all nodes understand the mutations that came with retention (they do). Until then
+	// nothing is removed, and no topic gets a retention.
 	KnowRetention func() bool
-	// RaiseLevel starts persisting the newest supported feature level on every node and returns that level, also with an error. LevelPersisted
-	// reports the outcome. The error wraps the code to answer with. nil: the level cannot be raised.
+	// RaiseLevel starts persisting the newest supported feature level on every node and returns that level, also with
+	// an error, which wraps a response code. LevelPersisted reports the outcome. nil: the level cannot be raised.
 	RaiseLevel func() (level uint16, err error)
 	// ClusterID returns the id that clients are told, or zero while there is none. Any goroutine calls it.
 	ClusterID func() [16]byte
-	// Ages is what the age of messages is measured by; nil: by Now and WallMs, as far as they are known since New.
+	// Ages measures the age of messages (a new clock over Now and WallMs).
 	Ages *AgeClock
-	// TailBytes is how much of the recently committed rounds delivery may keep in memory once they are written (64 MiB).
+	// TailBytes is how much of the committed rounds delivery may keep in memory once they are written (64 MiB).
 	TailBytes int64
-	// Standby has Run stand by: another node leads, see Lead.
+	// Standby starts the coordinator as a follower; see Lead.
 	Standby bool
 	// Alone says, with Standby, that no other node has what is missing here.
 	Alone bool
 	// Replica lets a cluster node serve reads in every role; nil on a standalone broker.
 	Replica *delivery.Replica
-	// Seed feeds the jitter of retries; 0 takes one from the clock.
+	// Seed feeds the jitter of retries (from the clock).
 	Seed uint64
 	// Now is the monotonic time (since New) and WallMs the wall clock in Unix milliseconds (the machine's).
 	Now    func() time.Duration
 	WallMs func() uint64
-	// Sleeper is what Run's goroutine sleeps on; nil means a channel. Its owner closes it after Run.
+	// Sleeper is what Run's goroutine sleeps on (a channel). Its owner closes it after Run.
 	Sleeper Sleeper
-	// LoopSleepers, one for each journal, have Run give every delivery loop a goroutine. Log and Store must then be safe for concurrent use.
-	// Without them the loops take their turns on the coordinator's goroutine.
+	// LoopSleepers, one for each journal, have Run give every delivery loop a goroutine. Log and Store must then be
+	// safe for concurrent use. Without them the loops take their turns on the coordinator's goroutine.
 	LoopSleepers []Sleeper
 	// LoopStarted, if set, is called first on each of those goroutines.
 	LoopStarted func(journal int)
 	// Logger receives what an operator should know (nothing is logged).
 	Logger *slog.Logger
 }
+
+// onlyCopy reports whether no other node has the data.
+func (o *Options) onlyCopy() bool { return !o.Standby || o.Alone }
 
 func (o *Options) setDefaults() {
 	setDefault(&o.TopicIDs, metadata.MaxTopicID)
@@ -125,347 +127,145 @@ func setDefault[T comparable](v *T, def T) {
 	}
 }
 
-// Coordinator owns the metadata and the groups, and directs the delivery loops. Create it with New, recover it (Restore*,
-// Replay*, SetBounds, Epoch, Recovered), then Run it, or step it: Begin, Turn as often as there is something to do, End. The inputs (Submit, CommitRound, Closed and so on) may be called
-// from any goroutine; everything unexported belongs to Run's.
+// Coordinator owns the metadata and the groups, and directs the delivery loops. Create it with New and recover it
+// (Restore*, Replay*, SetBounds, Epoch, Recovered). Then Run it, or step it with Begin, Turn and End. Any goroutine may
+// call its inputs, such as Submit, CommitRound and Closed.
+//
+// The Coordinator itself runs the turns, dispatches events and changes roles. Its parts do the rest.
 type Coordinator struct {
-	opts      Options
-	log       Log
-	store     Store
-	placement Placement
-	journals  int
-	logger    *slog.Logger
+	opts   Options
+	layout port.Layout
+	store  Store
 
-	registry *port.Topics
-	// trouble is why some of what it should do is not done before a restart; nil: there is nothing.
-	trouble atomic.Pointer[string]
+	// Any goroutine may use these.
+	topics   *port.Topics
+	mailbox  *mailbox
+	loops    *delivery.Service // the methods that need a pause are reached through pauser
+	inboxes  inboxes           // the coordinator's own, then those of the loops
+	clock    *delivery.Clock
+	noRoom   []atomic.Bool // by journal: a NoRoom is queued
+	stopping atomic.Bool   // the broker is closing its connections
 
-	inbox *mpsc.Queue[event]
-	// driving is held by whoever runs a turn: Run's goroutine, which lets go of it while it sleeps, or who lends it a thread.
-	// It guards everything below but the backlog.
-	driving sync.Mutex
-	// lendable: Run's goroutine sleeps, until wakeAt unless it is woken.
-	lendable bool
-	wakeAt   time.Duration
-	// proposed: something was proposed since the journals were last told.
-	proposed bool
+	// driving is held by whoever runs a turn: Run's goroutine, except while it sleeps, or a caller of Lend. It guards
+	// everything below that is not atomic.
+	driving    sync.Mutex
+	asleep     bool // Run's goroutine sleeps, until wakeAt at the latest
+	wakeAt     time.Duration
+	resting    bool    // Run will start the next turn within MaxRest
+	concurrent bool    // the loops have goroutines
+	events     []event // those being handled
+	fence      writeFence
 
-	spare []event
-	// sleeper is what Run's goroutine sleeps on.
-	sleeper Sleeper
-	backlog port.Backlog
-
-	// real and now are set at the start of each turn of the loop. now is the clock of leases, sessions and retries:
-	// real less the time for which it was frozen, see Freeze, or the process did not run.
-	real, now time.Duration
-	// resting says that Run has the next turn follow within MaxRest.
-	resting bool
-	// frozen is why nothing can be committed for the time being; empty: it can.
-	frozen string
-	epoch  wal.Epoch
-
-	loopControl
-	// stopping: a connection that ends now does so because the broker does.
-	stopping atomic.Bool
-
-	meta      *metadata.State
-	proposals proposals
-	// metaRecords and metaBytes count what the metadata log holds above its last snapshot.
-	metaRecords int
-	metaBytes   int64
-	// quarantined, readOnly and logFailed say why metadata can't be served or changed; empty: it can.
-	quarantined string
-	readOnly    string
-	logFailed   string
-	// standby: another node leads; standbyErr is why this one can't. deposed: it led once.
-	standby, deposed bool
-	// silenced are the journals of which nothing is folded or written down any more.
-	silenced   []bool
-	noRoom     []atomic.Bool // NoRoom was called for the journal and not seen to
-	standbyErr error
-
-	topics    topicChanges
-	groups    groupHosts
-	retention retention
-	finalizer finalizer
-	fence     writeFence
-	ids       idAllocator
-
-	definitions shareDefinitions
-
-	sessions    map[uint64]*session
-	lastSession *session
-	byHandle    map[uint64]*subscription // live subscriptions and those that wait to become it
-	lastHandle  uint64
-	refs        map[uint64]pendingRequest // requests that are not answered yet, see reference
-	lastRef     uint64
-	dirty       []*session
-	frame       []byte // scratch for one answer
+	status      *status
+	meta        *metadata.State
+	pauser      *pauser
+	sessions    *sessions
+	metaLog     *metaLog
+	features    *features
+	ids         *topicIDs
+	retention   *retention
+	members     *membership
+	held        *heldDeliveries
+	subscriber  *subscriber
+	catalog     *catalog
+	definitions *definitions
+	reader      *reader
+	stats       *statsBuilder
+	host        *loopHost
 }
 
 // New returns a coordinator for a broker with the given number of journals, before recovery.
 func New(opts Options, log Log, store Store, place Placement, journals int) *Coordinator {
 	opts.setDefaults()
 	c := &Coordinator{
-		opts: opts, log: log, store: store, placement: place, journals: journals, logger: opts.Logger, silenced: make([]bool, journals),
+		opts: opts, layout: port.Layout{Journals: journals, Place: place}, store: store,
+		mailbox: &mailbox{queue: mpsc.New[event](opts.Sleeper.Wake)},
+		clock:   &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Logger: opts.Logger},
 		noRoom:  make([]atomic.Bool, journals),
-		sleeper: opts.Sleeper,
-		standby: opts.Standby,
+		status:  &status{standby: opts.Standby, silenced: make([]bool, journals)},
 		meta:    metadata.NewState(),
-		topics:  newTopicChanges(),
-		ids:     newIDAllocator(store, journals),
-		groups:  newGroupHosts(),
-
-		retention: retention{proposed: make(map[uint16]int), limits: make(map[uint16]metadata.Retention)},
-
-		sessions: make(map[uint64]*session),
-		byHandle: make(map[uint64]*subscription),
-		refs:     make(map[uint64]pendingRequest),
+		pauser:  &pauser{},
 	}
-	c.definitions.init(c)
-	c.inbox = mpsc.New[event](c.sleeper.Wake)
-	c.registry = port.NewTopics(opts.ClusterID, c.ids.freedAt)
-	c.clock = &delivery.Clock{Monotonic: opts.Now, WallMs: opts.WallMs, Logger: opts.Logger}
-	c.newLoops()
+	c.newParts(log)
+	c.newLoops(log)
 	return c
 }
 
-// Registry returns the present picture of the topics. Any goroutine may call it.
-func (c *Coordinator) Registry() *Registry { return c.registry.Registry() }
+// newParts creates the parts from the bottom up: each receives only earlier ones. The two calls in the other direction
+// are membership's expire and failLog.
+func (c *Coordinator) newParts(journals Log) {
+	opts, status, meta, loops, place, do := &c.opts, c.status, c.meta, c.pauser, c.layout.Place, c.mailbox.do
+	changes := &topicChanges{byName: changeQueue[string]{}, deleting: map[uint16]bool{}}
+	shares := &shareRules{opts: opts, meta: meta, writing: map[uint16]bool{}}
+	c.sessions = &sessions{opts: opts, byID: map[uint64]*session{}, pending: map[uint64]caller{}}
+	log := &metaLog{opts: opts, status: status, meta: meta, log: journals, store: c.store,
+		deletedAt: map[uint16]uint64{}, startedAt: serial.Next()}
+	c.topics = port.NewTopics(opts.ClusterID, log.freedAt)
+	c.metaLog, log.topics = log, c.topics
+	c.features = &features{opts: opts, status: status, meta: meta, log: log}
+	recycler, _ := c.store.(Recycler)
+	c.ids = &topicIDs{opts: opts, status: status, meta: meta, log: log, place: place, recycler: recycler,
+		adopted: make([]incarnation.Table, c.layout.Journals), reserved: map[uint16]bool{}}
 
-// Trouble says why deliveries have stopped, or this node can't lead, before it is restarted; empty if neither is so. Any goroutine.
+	c.retention = &retention{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
+		changes: changes, ids: c.ids, shares: shares, do: do, journals: c.layout.Journals,
+		limits: map[uint16]metadata.Retention{}, trimming: map[uint16]int{},
+		holds: retentionHolds{opts: opts, status: status, meta: meta},
+		held:  heldTrims{opts: opts, status: status, meta: meta, place: place, byTopic: map[uint16][]heldTrim{}}}
+	c.members = &membership{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
+		byID: map[uint16]*groupHost{}, byTopic: map[uint16]map[uint16]*groupHost{},
+		byHandle: map[uint64]*subscription{}, starting: changeQueue[uint16]{}}
+	c.held = &heldDeliveries{status: status, meta: meta, loops: loops, members: c.members, confirmed: map[uint16]bool{}}
+	groups := &groupCatalog{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
+		topicChanges: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
+		changes: changeQueue[groupKey]{}, reused: map[uint16]bool{}}
+	c.members.expire, c.members.failLog = groups.expire, c.failLog
+
+	c.subscriber = &subscriber{opts: opts, status: status, meta: meta, topics: c.topics, changes: changes,
+		members: c.members, groups: groups}
+	c.catalog = &catalog{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
+		sessions: c.sessions, changes: changes, features: c.features, ids: c.ids, shares: shares,
+		retention: c.retention, members: c.members, held: c.held, groups: groups, do: do}
+	c.definitions = &definitions{opts: opts, status: status, meta: meta, log: log, sessions: c.sessions,
+		changes: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
+		held: c.held, groups: groups}
+	c.reader = &reader{opts: opts, status: status, meta: meta, topics: c.topics, loops: loops, sessions: c.sessions,
+		changes: changes, ids: c.ids}
+	c.stats = &statsBuilder{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
+		changes: changes, retention: c.retention, members: c.members, definitions: c.definitions}
+	c.host = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
+		held: c.held, catalog: c.catalog}
+}
+
+func (c *Coordinator) newLoops(log Log) {
+	o := &c.opts
+	sleepers := make([]Sleeper, c.layout.Journals)
+	for j := range sleepers {
+		if sleepers[j] = o.Sleeper; o.LoopSleepers != nil {
+			sleepers[j] = o.LoopSleepers[j]
+		}
+	}
+	c.loops = delivery.New(delivery.Config{
+		Host: c.host, Topics: c.topics, Log: log, Store: c.store, Clock: c.clock, Logger: o.Logger,
+		Place: c.layout.Place, Sleepers: sleepers, Lease: o.DeliveryLease, MaxAttempts: o.DeliveryMaxAttempts,
+		DrainTime: drainTime + drainMargin, PollMaxWait: o.PollMaxWait, MaxOpen: o.MaxOpen, TailBytes: o.TailBytes,
+		Seed: o.Seed, Replicated: !o.onlyCopy(), Replica: o.Replica, TinyTimers: o.TinyTimers,
+	})
+	c.pauser.service, c.pauser.deliverer = c.loops, c.loops
+	c.mailbox.loops, c.inboxes = c.loops.Loops(), inboxes{c.mailbox.queue}
+	for _, l := range c.loops.Loops() {
+		c.inboxes = append(c.inboxes, l.Inbox())
+	}
+	c.shareState()
+}
+
+// Registry returns the current snapshot of the topics. Any goroutine may call it.
+func (c *Coordinator) Registry() *Registry { return c.topics.Registry() }
+
+// Trouble returns why this node cannot deliver or lead until it is restarted, or "". Any goroutine may call it.
 func (c *Coordinator) Trouble() string {
-	if text := c.trouble.Load(); text != nil {
+	if text := c.host.trouble.Load(); text != nil {
 		return *text
 	}
 	return ""
-}
-
-func (c *Coordinator) troubled(text string) { c.trouble.Store(&text) }
-
-// Run serves until ctx is done; it is the coordinator's goroutine. What is queued then is handled once more; what comes
-// later is refused. It returns nil then, and an error only where the coordinator can't go on.
-func (c *Coordinator) Run(ctx context.Context) error {
-	defer context.AfterFunc(ctx, c.sleeper.Wake)()
-	c.driving.Lock()
-	defer c.driving.Unlock()
-	c.Begin()
-	stopLoops, inbox := c.runLoops(ctx), c.inboxes
-	if c.concurrent {
-		inbox = inbox[:1]
-	}
-	for {
-		next, due := c.turn()
-		c.clock.Rest(&c.resting, due)
-		c.tellJournals()
-		if ctx.Err() != nil {
-			stopLoops()
-			c.End()
-			return nil
-		}
-		if due && next <= c.now || !inbox.Sleep() {
-			continue
-		}
-		timeout := time.Duration(-1)
-		c.wakeAt = wal.Never
-		if due {
-			timeout = min(max(next-c.now-(c.opts.Now()-c.real), 0), MaxRest)
-			c.wakeAt = next
-		}
-		c.lendable = true
-		c.driving.Unlock()
-		c.sleeper.Sleep(timeout)
-		c.driving.Lock()
-		c.lendable = false
-		inbox.Awake()
-	}
-}
-
-// Lend runs a turn on the caller's thread if Run's goroutine sleeps: waking it takes longer than what a few requests or a
-// small round take to handle. The journals are not told of what is proposed, that is left to the caller. If the goroutine
-// is awake Lend does nothing, and what is queued is handled there. The same goes for each delivery loop. Any goroutine.
-func (c *Coordinator) Lend() {
-	if !c.inbox.Empty() {
-		c.lend()
-	}
-	for _, l := range c.loops.Loops() {
-		l.Lend()
-	}
-}
-
-// lend is Lend for the coordinator's own inbox.
-func (c *Coordinator) lend() {
-	if !c.driving.TryLock() {
-		c.inbox.Nudge()
-		return
-	}
-	if !c.lendable {
-		c.driving.Unlock()
-		c.inbox.Nudge()
-		return
-	}
-	next, due := c.turn()
-	c.proposed = false
-	early := due && next < c.wakeAt
-	c.driving.Unlock()
-	if early {
-		c.inbox.Rouse() // to sleep less long
-		return
-	}
-	c.inbox.Nudge() // for what was queued quietly meanwhile
-}
-
-// tellJournals wakes the journals for what was proposed.
-func (c *Coordinator) tellJournals() {
-	if c.proposed {
-		c.proposed = false
-		c.log.Flush()
-	}
-}
-
-// End handles what is queued once more and refuses what comes later. It comes after the last Turn.
-func (c *Coordinator) End() {
-	for _, in := range c.inboxes {
-		in.Close()
-	}
-	c.turn()
-	c.tellJournals()
-	c.paused().Close()
-	c.resumeLoops()
-}
-
-// Turn handles everything that is queued and due, and returns after how long something will be due next; negative: nothing
-// will.
-func (c *Coordinator) Turn() (next time.Duration) {
-	at, due := c.turn()
-	c.tellJournals()
-	if !due || at == wal.Never {
-		return -1
-	}
-	return max(at-c.now, 0)
-}
-
-// Queued reports whether something waits for the next turn.
-func (c *Coordinator) Queued() bool { return !c.inboxes.all(delivery.Inbox.Empty) }
-
-// Inbox is what wakes a coordinator that is driven by Turn.
-func (c *Coordinator) Inbox() interface {
-	Sleep() bool
-	Asleep() bool
-	Awake()
-} {
-	return &c.inboxes
-}
-
-// Begin comes before the first turn.
-func (c *Coordinator) Begin() {
-	c.readClocks()
-	c.trimAll()
-	if c.standby {
-		c.publishRegistry()
-		return
-	}
-	c.proposeLeader()
-}
-
-// MaxRest is how long Run sleeps while something is due later.
-const MaxRest = delivery.MaxRest
-
-// readClocks sets what a turn takes for the time.
-func (c *Coordinator) readClocks() { c.real, c.now, _ = c.clock.Read() }
-
-// maxPasses bounds how often one turn goes back for what was queued meanwhile.
-const maxPasses = 8
-
-// turn handles everything that is queued and due, and returns when something will be due next (false: nothing will). Delivery loops without
-// goroutines take their turns here, in the order of their journals.
-func (c *Coordinator) turn() (next time.Duration, due bool) {
-	for range maxPasses {
-		if next, due = c.ownTurn(); c.concurrent {
-			break
-		}
-		for _, l := range c.loops.Loops() {
-			if at := l.Step(); at != wal.Never && (!due || at-c.real+c.now < next) {
-				next, due = at-c.real+c.now, true
-			}
-		}
-		if !c.Queued() {
-			break
-		}
-	}
-	return next, due
-}
-
-// ownTurn is turn for metadata and membership.
-func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
-	defer c.flush()
-	defer c.resumeLoops()
-	c.readClocks()
-	c.receive()
-	if c.standby || c.deposed {
-		return 0, false
-	}
-	c.proposeLevel()
-	c.recycleIDs()
-	next, due = c.tickGroups()
-	if at, limited := c.retain(); limited && (!due || at < next) {
-		next, due = at, true
-	}
-	if at, holding := c.definitions.deliveries.tick(); holding && (!due || at < next) {
-		next, due = at, true
-	}
-	return next, due && c.frozen == ""
-}
-
-// receive handles the queued events. It goes back for the input that took a detour while it waited for a pause: left for the next turn, that
-// would cause another pause, and so on for as long as the load lasts.
-func (c *Coordinator) receive() {
-	for range maxPasses {
-		c.spare, c.caughtUp = c.inbox.Drain(c.spare), false
-		for i := range c.spare {
-			if c.handle(&c.spare[i]); c.spare[i].barrier {
-				c.barriers.Add(-1)
-			}
-		}
-		if !c.loops.Paused() || !c.detouring() {
-			return
-		}
-	}
-}
-
-// Streaming reports whether consumers are being sent much at the moment, which waits while a delivery loop's thread, or the event
-// loop's, writes to the disk: neither is to be lent then. Any goroutine.
-func (c *Coordinator) Streaming() bool { return c.loops.Streaming() }
-
-// flush hands the frames of this turn to the sockets, once per connection.
-func (c *Coordinator) flush() {
-	for i, ss := range c.dirty {
-		ss.dirty = false
-		ss.client.Flush()
-		c.dirty[i] = nil
-	}
-	c.dirty = c.dirty[:0]
-}
-
-// channelSleeper is the Sleeper of tests and of who turns the coordinator himself.
-type channelSleeper chan struct{}
-
-func (s channelSleeper) Wake() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-func (s channelSleeper) Sleep(timeout time.Duration) {
-	var expired <-chan time.Time
-	if timeout >= 0 {
-		timer := time.NewTimer(timeout)
-		defer timer.Stop()
-		expired = timer.C
-	}
-	select {
-	case <-s:
-	case <-expired:
-	}
 }

@@ -9,8 +9,9 @@ import (
 
 // Cut is the committed state of the metadata, every ledger and every partition at one instant.
 //
-// It is taken in one pause of the delivery loops. A record in one journal that depends on a record in another, such as the end of a dead
-// letter or a topic's first message, is proposed only after that one was applied here. A cut therefore never has an effect without its cause.
+// It is taken in one pause of the delivery loops. A record in one journal that depends on a record in another, such as
+// the end of a dead letter or a topic's first message, is proposed only after that one was applied here. A cut
+// therefore never has an effect without its cause.
 type Cut struct {
 	Epoch        uint32
 	FeatureLevel uint16
@@ -38,15 +39,21 @@ type CutPartition struct {
 
 // Cut takes a cut on the leader. done runs once, on any goroutine, unless the coordinator stops first.
 func (c *Coordinator) Cut(done func(*Cut, error)) {
-	c.do(func() {
-		err := c.leading()
+	c.mailbox.do(func() {
+		err := c.status.leading()
 		switch {
 		case err != nil:
-		case c.onlyCopy():
+		case c.opts.onlyCopy():
 			done(c.cut())
 		default:
 			// A commit proves that no other node has been elected and has acknowledged messages that are missing here.
-			err = c.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func() { c.do(func() { done(c.cut()) }) }, func(err error) { done(nil, err) })
+			err = c.metaLog.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func(err error) {
+				if err != nil {
+					done(nil, err)
+					return
+				}
+				c.mailbox.do(func() { done(c.cut()) })
+			})
 		}
 		if err != nil {
 			done(nil, err)
@@ -54,32 +61,25 @@ func (c *Coordinator) Cut(done func(*Cut, error)) {
 	})
 }
 
-// leading returns an error unless this node leads and trusts its metadata.
-func (c *Coordinator) leading() error {
-	if c.standby || c.deposed {
-		return fmt.Errorf("this node does not lead the cluster: %w", protocol.CodeStaleLeaderEpoch)
-	}
-	return c.servable()
-}
-
 func (c *Coordinator) cut() (*Cut, error) {
-	if err := c.leading(); err != nil {
+	if err := c.status.leading(); err != nil {
 		return nil, err
 	}
-	loops := c.paused()
+	loops := c.pauser.paused()
 	cut := &Cut{
-		Epoch: uint32(c.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
+		Epoch: uint32(c.status.epoch), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
 		MutationID: c.meta.MutationID(), Metadata: c.meta.AppendUnfencedSnapshot(nil), LastTopic: c.meta.LastTopic(),
 	}
-	for journal := range c.journals {
+	for journal := range c.layout.Journals {
 		cursors, position, ok := loops.Snapshot(journal)
 		if !ok {
-			return nil, fmt.Errorf("the delivery ledger of shard %d is inconsistent: see the broker's log: %w", journal, protocol.CodeBackupSourceDamaged)
+			return nil, fmt.Errorf("the delivery ledger of shard %d is inconsistent: see the broker's log: %w",
+				journal, protocol.CodeBackupSourceDamaged)
 		}
 		cut.Ledgers = append(cut.Ledgers, CutLedger{position, cursors})
 	}
 	for _, t := range c.meta.Topics() {
-		topic := c.registry.Describe(c.meta, t.ID)
+		topic := c.topics.Describe(c.meta, t.ID)
 		cut.Topics = append(cut.Topics, topic)
 		for i := range t.Partitions {
 			oldest, last := loops.Extent(t.ID, i)

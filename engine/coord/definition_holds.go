@@ -23,7 +23,11 @@ const (
 // heldTrims keeps what retention has found in followers until their definition is confirmed. The confirmation must
 // have been read from the authority after the finding, because a follower cannot know that it has missed a change.
 type heldTrims struct {
-	c       *Coordinator
+	opts   *Options
+	status *status
+	meta   *metadata.State
+	place  Placement
+
 	byTopic map[uint16][]heldTrim // oldest first, at most one for each journal
 	last    uint64                // the number of the newest
 	// overdue counts the topics that had waited for longer than trimPatience at the last retention check.
@@ -39,80 +43,76 @@ type heldTrim struct {
 	limits  metadata.Retention
 }
 
-func (h *heldTrims) init(c *Coordinator) { h.c, h.byTopic = c, map[uint16][]heldTrim{} }
-
 func (h *heldTrims) waiting(topic uint16) bool { return len(h.byTopic[topic]) > 0 }
 
 func (h *heldTrims) drop(topic uint16) { delete(h.byTopic, topic) }
 
 // hold keeps a finding. An earlier one stays in its place, so that frequent checks cannot outrun the confirmations.
 func (h *heldTrims) hold(t *metadata.Topic, e *wal.Expiry, limits metadata.Retention) {
-	journal := h.c.placement(t.ID, e.Found[0].Partition)
+	journal := h.place(t.ID, e.Found[0].Partition)
 	moves := func(b wal.Beginning) bool { return uint64(b.First) > t.First(b.Partition) }
 	held := func(x heldTrim) bool { return x.journal == journal }
 	if slices.ContainsFunc(e.Found, moves) && !slices.ContainsFunc(h.byTopic[t.ID], held) {
 		h.last++
-		h.byTopic[t.ID] = append(h.byTopic[t.ID], heldTrim{h.last, h.c.real, journal, e, limits})
+		h.byTopic[t.ID] = append(h.byTopic[t.ID], heldTrim{h.last, h.status.real, journal, e, limits})
 	}
 }
 
-// release carries out a topic's trims up to the given number.
-func (h *heldTrims) release(t *metadata.Topic, upTo uint64) {
-	c, held := h.c, h.byTopic[t.ID]
-	if len(held) == 0 || c.retention.proposed[t.ID] > 0 {
-		return
+// take removes and returns a topic's trims up to the given number.
+func (h *heldTrims) take(topic uint16, upTo uint64) []heldTrim {
+	held, n := h.byTopic[topic], 0
+	for n < len(held) && held[n].number <= upTo {
+		n++
 	}
-	if h.wait(t.ID) > 0 {
-		c.retention.next = 0 // more has expired meanwhile
+	if h.byTopic[topic] = held[n:]; n == len(held) {
+		h.drop(topic)
 	}
-	for ; len(held) > 0 && held[0].number <= upTo; held = held[1:] {
-		c.startTrim(t, held[0].expiry, held[0].limits)
-	}
-	if h.byTopic[t.ID] = held; len(held) == 0 {
-		h.drop(t.ID)
-	}
+	return held[:n]
 }
 
 // wait returns how long a topic's retention has waited, or 0 if that is less than trimPatience.
 func (h *heldTrims) wait(topic uint16) time.Duration {
-	if held := h.byTopic[topic]; len(held) > 0 && h.c.real-held[0].since >= trimPatience {
-		return h.c.real - held[0].since
+	if held := h.byTopic[topic]; len(held) > 0 && h.status.real-held[0].since >= trimPatience {
+		return h.status.real - held[0].since
 	}
 	return 0
 }
 
 // report publishes and logs the topics that wait for too long.
 func (h *heldTrims) report() {
-	c := h.c
 	var overdue []uint16
 	if len(h.byTopic) > 0 {
-		overdue = slices.DeleteFunc(slices.Sorted(maps.Keys(h.byTopic)), func(id uint16) bool { return h.wait(id) == 0 })
+		overdue = slices.Sorted(maps.Keys(h.byTopic))
+		overdue = slices.DeleteFunc(overdue, func(id uint16) bool { return h.wait(id) == 0 })
 	}
-	if h.overdue.Store(int64(len(overdue))); len(overdue) == 0 || c.real < h.quietUntil {
+	if h.overdue.Store(int64(len(overdue))); len(overdue) == 0 || h.status.real < h.quietUntil {
 		return
 	}
-	h.quietUntil = c.real + holdLogEvery
-	c.logger.Warn("retention of spread topics waits for the controller to confirm their definition; "+
+	h.quietUntil = h.status.real + holdLogEvery
+	h.opts.Logger.Warn("retention of spread topics waits for the controller to confirm their definition; "+
 		"check \"mortarctl status\"", logevent.RetentionUnconfirmed.Attr(),
-		"topics", len(overdue), "topic", c.meta.Topic(overdue[0]).Name, "waiting", h.wait(overdue[0]))
+		"topics", len(overdue), "topic", h.meta.Topic(overdue[0]).Name, "waiting", h.wait(overdue[0]))
 }
 
 // UnconfirmedShares returns the number of shares whose retention waits for a confirmation of their definition. Only
 // the leader knows it. Any goroutine may call it.
-func (c *Coordinator) UnconfirmedShares() int { return int(c.definitions.trims.overdue.Load()) }
+func (c *Coordinator) UnconfirmedShares() int { return int(c.retention.held.overdue.Load()) }
 
 // heldDeliveries stops deliveries under settings that may not be the definition's. A reserved group delivers nothing.
 // A follower that has just got a leader may have missed changes, so it waits for a confirmation, though not for long:
 // consuming must go on without the authority and the controller.
 type heldDeliveries struct {
-	c         *Coordinator
-	confirmed map[uint16]bool // by topic, until the grace is over
-	begun     bool
-	over      bool
-	until     time.Duration
+	status  *status
+	meta    *metadata.State
+	loops   *pauser
+	members *membership
+
+	confirmed   map[uint16]bool // by topic, until the grace is over
+	begun, over bool
+	until       time.Duration
 }
 
-func (h *heldDeliveries) init(c *Coordinator) { h.c, h.confirmed = c, map[uint16]bool{} }
+func (h *heldDeliveries) forget(topic uint16) { delete(h.confirmed, topic) }
 
 func (h *heldDeliveries) waiting(t *metadata.Topic) bool {
 	return !h.over && t.Stamp.Follows() && !h.confirmed[t.ID]
@@ -120,7 +120,7 @@ func (h *heldDeliveries) waiting(t *metadata.Topic) bool {
 
 // holds reports whether a group's deliveries are held back.
 func (h *heldDeliveries) holds(g *metadata.Group) bool {
-	t := h.c.meta.Topic(g.Topic)
+	t := h.meta.Topic(g.Topic)
 	return t != nil && (t.Reserves(g) || h.waiting(t))
 }
 
@@ -130,8 +130,8 @@ func (h *heldDeliveries) confirm(t *metadata.Topic) {
 		return
 	}
 	h.confirmed[t.ID] = true
-	for _, g := range h.c.groups.ofTopic(t.ID) {
-		h.c.control().GroupConfigured(g.id)
+	for _, g := range h.members.ofTopic(t.ID) {
+		h.loops.control().GroupConfigured(g.id)
 	}
 }
 
@@ -140,14 +140,14 @@ func (h *heldDeliveries) tick() (next time.Duration, due bool) {
 	if h.over {
 		return 0, false
 	}
-	c, first := h.c, !h.begun
+	first := !h.begun
 	if first {
-		h.begun, h.until = true, c.now+confirmationGrace
-	} else if c.now < h.until {
+		h.begun, h.until = true, h.status.now+confirmationGrace
+	} else if h.status.now < h.until {
 		return h.until, true
 	}
-	for _, route := range c.meta.Routes() {
-		if t := c.meta.TopicByName(route.Topic); t != nil && h.waiting(t) {
+	for _, route := range h.meta.Routes() {
+		if t := h.meta.TopicByName(route.Topic); t != nil && h.waiting(t) {
 			if first {
 				return h.until, true
 			}

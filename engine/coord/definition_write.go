@@ -15,8 +15,7 @@ const maxDefinitionSteps = 4
 // definitionWrite takes a share to a target, one step at a time. Other changes of the topic wait or are refused until
 // it ends.
 type definitionWrite struct {
-	c      *Coordinator
-	ref    uint64 // in Coordinator.refs
+	ref    uint64 // of the parked request
 	topic  *metadata.Topic
 	target *metadata.Target
 	// whole: the target is the whole definition, which confirms the held trims up to trim.
@@ -31,88 +30,85 @@ type definitionWrite struct {
 	err     error
 }
 
-func (w *definitionWrite) start() {
-	w.c.topics.waiting[w.topic.Name], w.c.definitions.writing[w.topic.ID] = nil, true
-	w.next()
-}
-
-// next proposes the next step, or ends the write.
-func (w *definitionWrite) next() {
-	c, t := w.c, w.topic
-	step := c.meta.NextStep(t, w.target)
-	if w.steps++; step != nil && w.steps > maxDefinitionSteps {
-		w.err = fmt.Errorf("topic %.64q cannot store this definition as it is: %w", t.Name, protocol.CodeInvalidRoute)
-	}
-	if step == nil || w.err != nil {
-		w.end()
-		return
-	}
-	w.changed = w.changed || step.Redefines()
-	w.pending++
-	defer w.done(nil)
-	for _, g := range step.Delete {
-		w.proposed(c.deleteGroup(groupKey{g.Name, t.ID}, g, w.done))
-	}
-	for _, g := range step.Replace { // its members may mean the new group, so they are not told that it is gone
-		why := fmt.Errorf("group %.64q was created again: SUB again: %w", g.Name, protocol.CodeUnknownMember)
-		w.proposed(c.removeGroup(groupKey{g.Name, t.ID}, g, why, w.done))
-	}
-	for _, g := range step.Create {
-		wish := groupWish{name: g.Name, policy: protocol.StartEarliest, settings: &g.Settings}
-		w.proposed(c.proposeNewGroup(groupKey{g.Name, t.ID}, &wish, w.done))
-	}
-	for _, g := range step.Change {
-		w.proposed(c.changeGroup(groupKey{g.Name, t.ID}, c.meta.GroupByName(g.Name, t.ID), &g.Settings, w.done))
-	}
-	if step.Settings != nil {
-		w.proposed(c.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func() {
-			c.definitions.trims.drop(t.ID)
-			c.retention.next = 0
-			c.enforceKeyLimit(t)
-			w.done(nil)
-		}, w.done))
-	}
-	if m := step.Stamp; m != nil {
-		w.proposed(c.propose(m, func() {
-			for _, g := range m.Groups { // they were reservations
-				c.configureGroup(c.meta.Group(g.Group))
-			}
-			w.done(nil)
-		}, w.done))
-	}
-}
-
-// proposed notes the result of proposing a mutation, whose callback is done.
+// proposed records the result of proposing one of a step's mutations.
 func (w *definitionWrite) proposed(err error) {
 	if w.err = cmp.Or(w.err, err); err == nil {
 		w.pending++
 	}
 }
 
-func (w *definitionWrite) done(err error) {
-	w.err = cmp.Or(w.err, err)
-	if w.pending--; w.pending == 0 {
-		w.next()
+// nextStep proposes a write's next step, or ends the write.
+func (d *definitions) nextStep(w *definitionWrite) {
+	t := w.topic
+	step := d.meta.NextStep(t, w.target)
+	if w.steps++; step != nil && w.steps > maxDefinitionSteps {
+		w.err = fmt.Errorf("topic %.64q cannot store this definition as it is: %w", t.Name, protocol.CodeInvalidRoute)
+	}
+	if step == nil || w.err != nil {
+		d.endWrite(w)
+		return
+	}
+	done := func(err error) {
+		w.err = cmp.Or(w.err, err)
+		if w.pending--; w.pending == 0 {
+			d.nextStep(w)
+		}
+	}
+	w.changed = w.changed || step.Redefines()
+	w.pending++
+	defer done(nil)
+	for _, g := range step.Delete {
+		w.proposed(d.groups.delete(g, done))
+	}
+	for _, g := range step.Replace { // its members may mean the new group, so they are not told that it is gone
+		why := fmt.Errorf("group %.64q was created again: SUB again: %w", g.Name, protocol.CodeUnknownMember)
+		w.proposed(d.groups.deleteWith(g, why, done))
+	}
+	for _, g := range step.Create {
+		spec := groupSpec{name: g.Name, policy: protocol.StartEarliest, settings: &g.Settings}
+		w.proposed(d.groups.create(t.ID, &spec, done))
+	}
+	for _, g := range step.Change {
+		w.proposed(d.groups.change(d.meta.GroupByName(g.Name, t.ID), &g.Settings, done))
+	}
+	if step.Settings != nil {
+		w.proposed(d.log.propose(&metadata.TopicChanged{Topic: t.ID, Settings: *step.Settings}, func(err error) {
+			if err == nil {
+				d.retention.held.drop(t.ID)
+				d.retention.checkSoon()
+				d.members.enforceKeyLimit(t)
+			}
+			done(err)
+		}))
+	}
+	if m := step.Stamp; m != nil {
+		w.proposed(d.log.propose(m, func(err error) {
+			if err == nil {
+				for _, g := range m.Groups { // they were reservations
+					d.members.configure(d.meta.Group(g.Group))
+				}
+			}
+			done(err)
+		}))
 	}
 }
 
-func (w *definitionWrite) end() {
-	c, d, t := w.c, &w.c.definitions, w.topic
-	delete(d.writing, t.ID)
-	if p, waits := c.refs[w.ref]; waits {
-		delete(c.refs, w.ref)
+func (d *definitions) endWrite(w *definitionWrite) {
+	t := w.topic
+	delete(d.shares.writing, t.ID)
+	if from, ok := d.sessions.take(w.ref); ok {
 		err := w.err
 		if err == nil {
-			d.credit(p.client, t, w.newGroup)
-			err = d.respond(p, definition.Result{Changed: w.changed})
+			d.shares.credit(from.client, t, w.newGroup)
+			err = d.respond(from, definition.Result{Changed: w.changed})
 		}
 		if err != nil {
-			c.refuseErr(p.client, p.req, p.op, err)
+			d.sessions.refuse(from, err)
 		}
 	}
-	c.resume(t.Name)
+	d.changes.finish(t.Name)
 	if w.whole && w.err == nil {
-		d.deliveries.confirm(t)
-		d.trims.release(t, w.trim)
+		d.held.confirm(t)
+		d.retention.confirm(t, w.trim)
 	}
 }

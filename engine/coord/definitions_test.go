@@ -234,18 +234,18 @@ func TestFollower_ReportsRetentionThatWaits(t *testing.T) {
 	s := newSpreadBench(t, 2, oneMinute).settle()
 	b := s.shares[1]
 	var log bytes.Buffer
-	b.c.logger = slog.New(slog.NewTextHandler(&log, nil))
+	b.c.opts.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	b.publish(6)
 	for range 3 {
 		b.look(4)
 	}
-	wait, records := b.c.statistics(Everything).Topics[0].RetentionWait, string(logevent.RetentionUnconfirmed)
+	wait, records := b.c.stats.build(Everything).Topics[0].RetentionWait, string(logevent.RetentionUnconfirmed)
 	if wait < time.Minute || b.c.UnconfirmedShares() != 1 || strings.Count(log.String(), records) != 1 {
 		t.Errorf("has waited %v, %d shares, log:\n%s", wait, b.c.UnconfirmedShares(), &log)
 	}
 	s.settle()
 	b.answer()
-	if wait := b.c.statistics(Everything).Topics[0].RetentionWait; wait != 0 || b.c.UnconfirmedShares() != 0 {
+	if wait := b.c.stats.build(Everything).Topics[0].RetentionWait; wait != 0 || b.c.UnconfirmedShares() != 0 {
 		t.Errorf("after the confirmation it has waited %v, %d shares", wait, b.c.UnconfirmedShares())
 	}
 }
@@ -421,7 +421,7 @@ func TestAppoint_MergesIndependentSharesAndKeepsTheirCursors(t *testing.T) {
 	}
 	b.ask(declareGroup("t", "late", "", 0)) // it is still independent
 	s.settle().want(`{"retention_ms":90000} both{"ordered":true} late{} second{}`)
-	if g := b.c.statistics(Query{Groups: true, Group: "both"}).Groups[0]; g.Acknowledged != 1 {
+	if g := b.c.stats.build(Query{Groups: true, Group: "both"}).Groups[0]; g.Acknowledged != 1 {
 		t.Errorf("the group has lost its position: %+v", g)
 	}
 }

@@ -71,8 +71,8 @@ func FuzzRequests(f *testing.F) {
 
 // deliver puts the real delivery in the stub's place.
 func (b *bench) deliver() {
-	b.c.delivery = b.c.loops
-	b.c.control().Recovered()
+	b.c.pauser.deliverer = b.c.loops
+	b.c.pauser.control().Recovered()
 }
 
 // publish commits n messages to partition 0 of a topic, as a shard would.
@@ -130,7 +130,7 @@ func TestCoordinator_StreamsAcknowledgesAndEndsWithTheTopic(t *testing.T) {
 	b.commit()
 	b.want("ACK", c.answers[req], "OK ACK")
 	b.want("ACK again", b.do(c, ack(1)), "ERR 0x0023")
-	g := b.c.statistics(Everything).Groups[0]
+	g := b.c.stats.build(Everything).Groups[0]
 	if g.Lag != 1 || g.InFlight != 1 || g.Acknowledged != 1 || g.Parts[0].AckFloor != 1 {
 		t.Errorf("group %+v", g)
 	}
@@ -138,7 +138,7 @@ func TestCoordinator_StreamsAcknowledgesAndEndsWithTheTopic(t *testing.T) {
 	b.want("ACK of a deleted topic's", b.do(c, ack(2)), "ERR 0x0008")
 	b.want("create again", b.do(c, declare("t", 1, 0)), "OK DECLARE id=2")
 	b.want("SUB", b.do(c, sub("g", 2)), "OK SUB sub=2")
-	if g := b.c.statistics(Everything).Groups; len(g) != 1 || g[0].Lag != 0 || g[0].TopicID != 2 {
+	if g := b.c.stats.build(Everything).Groups; len(g) != 1 || g[0].Lag != 0 || g[0].TopicID != 2 {
 		t.Errorf("groups %+v", g)
 	}
 }

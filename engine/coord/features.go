@@ -10,71 +10,100 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// finalizer commits a feature level to the metadata log once every node has persisted it.
-type finalizer struct {
-	persisted atomic.Uint32
+// features checks requests against the finalized feature level, and finalizes a new one once every node persisted it.
+type features struct {
+	opts   *Options
+	status *status
+	meta   *metadata.State
+	log    *metaLog
+
+	persisted atomic.Uint32 // the level that every node has persisted
 	proposing bool
-}
-
-// featureLevel returns the finalized feature level. Nothing of a higher level may be proposed.
-func (c *Coordinator) featureLevel() feature.Level { return feature.Level(c.meta.FeatureLevel()) }
-
-// require is feature.Level.Require for a request. A level that is about to be committed, as just after a new broker's start, is worth a retry.
-func (c *Coordinator) require(f feature.Feature) error {
-	level := c.featureLevel()
-	if level < f.Level && feature.Level(c.finalizer.persisted.Load()) >= f.Level {
-		return fmt.Errorf("feature level %d is still being committed; try again: %w", f.Level, protocol.CodeBackpressure)
-	}
-	return level.Require(f)
 }
 
 // FeatureLevel returns the feature level of the replayed metadata. Call it before Run; afterwards Stats has the level.
 func (c *Coordinator) FeatureLevel() uint16 { return c.meta.FeatureLevel() }
 
-// LevelPersisted reports that every node has persisted a feature level, so that a leader may finalize it. Any goroutine may call it.
+// LevelPersisted reports that every node has persisted a feature level, so that a leader may finalize it. Any goroutine
+// may call it.
 func (c *Coordinator) LevelPersisted(level uint16) {
-	if c.finalizer.persisted.Swap(uint32(level)) < uint32(level) {
-		c.do(func() {}) // every turn calls proposeLevel
+	if c.features.persisted.Swap(uint32(level)) < uint32(level) {
+		c.mailbox.do(func() {}) // every turn calls proposeLevel
 	}
 }
 
-// proposeLevel finalizes the level that every node has persisted, if it is new. A refused proposal is repeated in a later turn.
-func (c *Coordinator) proposeLevel() {
-	f := &c.finalizer
+// level returns the finalized feature level. Nothing of a higher level may be proposed.
+func (f *features) level() feature.Level { return feature.Level(f.meta.FeatureLevel()) }
+
+// require is feature.Level.Require for a request. The error is retriable if the level is about to be committed, as it
+// is just after a new broker starts.
+func (f *features) require(need feature.Feature) error {
+	if f.level() < need.Level && feature.Level(f.persisted.Load()) >= need.Level {
+		return fmt.Errorf("feature level %d is still being committed; try again: %w",
+			need.Level, protocol.CodeBackpressure)
+	}
+	return f.level().Require(need)
+}
+
+// checkTopic refuses settings, which may be nil, that a binary of the current level could not read.
+func (f *features) checkTopic(s *metadata.TopicSettings) error {
+	if s != nil && (s.MaxKeyBytes != 0 || s.Kafka != "") {
+		return f.require(feature.Kafka)
+	}
+	if s != nil && s.Index {
+		return f.require(feature.KeyIndex)
+	}
+	return nil
+}
+
+// checkGroup refuses settings that a binary of the current level could not read.
+func (f *features) checkGroup(s *metadata.GroupSettings) error {
+	for _, need := range []struct {
+		used    bool
+		feature feature.Feature
+	}{
+		{s.Handover != 0, feature.GroupHandover},
+		{s.IdleExpiry != 0, feature.GroupIdleExpiry},
+		{s.Shared || s.MaxMembers != 0, feature.SharedGroups},
+		{len(s.Tags) > 0, feature.TagFilters},
+		{s.Paused, feature.GroupPause},
+	} {
+		if !need.used {
+			continue
+		}
+		if err := f.require(need.feature); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// proposeLevel finalizes the persisted level if it is new. A refused proposal is repeated in a later turn.
+func (f *features) proposeLevel() {
 	level := uint16(f.persisted.Load())
-	if level <= c.meta.FeatureLevel() || f.proposing {
+	if level <= f.meta.FeatureLevel() || f.proposing {
 		return
 	}
-	committed := func() {
-		f.proposing = false
-		c.logger.Info("feature level finalized", logevent.LevelFinalized.Attr(), "feature_level", level)
-	}
-	f.proposing = c.propose(&metadata.FeatureLevel{Level: level}, committed, func(error) { f.proposing = false }) == nil
+	f.proposing = f.log.propose(&metadata.FeatureLevel{Level: level}, func(err error) {
+		if f.proposing = false; err == nil {
+			f.opts.Logger.Info("feature level finalized", logevent.LevelFinalized.Attr(), "feature_level", level)
+		}
+	}) == nil
 }
 
-// handleFinalize answers a DECLARE with the FINALIZE flag. It keeps no state: the client repeats the request until the level is committed, on this
-// leader or on the next.
-func (c *Coordinator) handleFinalize(r *Request) {
-	if err := c.finalize(); err != nil {
-		c.refuseErr(r.Client, r.Req, r.Op, err)
-		return
-	}
-	result := protocol.FinalizeResult{Level: c.meta.FeatureLevel()}
-	c.frame = result.AppendOK(c.frame[:0])
-	r.Client.Complete(r.Req, c.frame)
-	c.flushLater(r.Client)
-}
-
-func (c *Coordinator) finalize() error {
-	if err := c.writable(); err != nil || c.opts.RaiseLevel == nil {
+// finalize returns nil once the newest level is committed. It keeps no state: the client repeats its request until
+// then, on this leader or the next.
+func (f *features) finalize() error {
+	if err := f.status.writable(); err != nil || f.opts.RaiseLevel == nil {
 		return err
 	}
-	target, err := c.opts.RaiseLevel()
+	target, err := f.opts.RaiseLevel()
 	switch {
-	case target <= c.meta.FeatureLevel():
+	case target <= f.meta.FeatureLevel():
 		return nil
 	case err != nil:
 		return err
 	}
-	return fmt.Errorf("feature level %d is still being persisted on the nodes; try again: %w", target, protocol.CodeBackpressure)
+	return fmt.Errorf("feature level %d is still being persisted on the nodes; try again: %w",
+		target, protocol.CodeBackpressure)
 }

@@ -10,10 +10,11 @@ import (
 )
 
 // FencedText is the reason that writers get from a fenced broker.
-const FencedText = "writes are fenced by a final backup: use the broker that was restored from it, or run \"mortarmq backup unfence\""
+const FencedText = "writes are fenced by a final backup: use the broker that was restored from it, " +
+	"or run \"mortarmq backup unfence\""
 
-// writeFence applies the metadata's write fence on a leader. A fenced broker behaves like a leader without a quorum: it is frozen and
-// refuses publishes. Clients, including released ones, then keep their messages, retry, and look for a leader at their other addresses.
+// writeFence is the metadata's write fence on a leader. A fenced broker is frozen and refuses publishes, like a leader
+// without a quorum. Clients, including released ones, then keep their messages, retry and look for another leader.
 type writeFence struct {
 	on atomic.Bool
 	// stalled is the other reason to be frozen: the text of the last Freeze.
@@ -31,16 +32,18 @@ func (f *writeFence) reason() string {
 // Fenced reports whether publishes must be refused. Any goroutine may call it.
 func (c *Coordinator) Fenced() bool { return c.fence.on.Load() }
 
-// SetFence sets or lifts the fence. done runs once, on any goroutine, unless the coordinator stops first. After an error the change may
-// still commit.
+// SetFence sets or lifts the fence. done runs once, on any goroutine, unless the coordinator stops first. After an
+// error the change may still commit.
 func (c *Coordinator) SetFence(on bool, done func(error)) {
-	c.do(func() {
-		err := c.leading()
+	c.mailbox.do(func() {
+		err := cmp.Or(c.status.leading(), c.features.require(feature.WriteFence))
 		if err == nil {
-			err = c.require(feature.WriteFence)
-		}
-		if err == nil {
-			err = c.propose(&metadata.WriteFence{On: on}, func() { c.applyFence(); done(nil) }, done)
+			err = c.metaLog.propose(&metadata.WriteFence{On: on}, func(err error) {
+				if err == nil {
+					c.applyFence()
+				}
+				done(err)
+			})
 		}
 		if err != nil {
 			done(err)
@@ -55,18 +58,10 @@ func (c *Coordinator) applyFence() {
 		return
 	}
 	if on {
-		c.logger.Warn("writes are fenced by a final backup; \"mortarmq backup unfence\" lifts the fence", logevent.WritesFenced.Attr())
+		c.opts.Logger.Warn("writes are fenced by a final backup; \"mortarmq backup unfence\" lifts the fence",
+			logevent.WritesFenced.Attr())
 	} else {
-		c.logger.Info("the write fence was lifted", logevent.WritesUnfenced.Attr())
+		c.opts.Logger.Info("the write fence was lifted", logevent.WritesUnfenced.Attr())
 	}
 	c.freeze(c.fence.stalled)
-}
-
-// admit is writable for a mutation. The fence lets through those that start an epoch or lift it.
-func (c *Coordinator) admit(m metadata.Mutation) error {
-	exempt := m.Type() == metadata.TypeLeaderChanged || m.Type() == metadata.TypeWriteFence
-	if exempt && c.frozen == FencedText && c.logFailed == "" {
-		return c.servable()
-	}
-	return c.writable()
 }

@@ -8,63 +8,62 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Freeze tells that nothing can be committed for the time being, and why; an empty text ends it. Meanwhile ACK and NACK
-// get 0x6002, what would change metadata 0x2003, both with the text; PULL goes on up to what is committed. The clock of
-// leases, sessions and retries stands still: nobody is punished for what could not be put on record.
-func (c *Coordinator) Freeze(text string) {
-	c.post(event{kind: evFreeze, text: text})
-}
+// Freeze reports that nothing can be committed for now, and why; an empty text ends that. Meanwhile ACK and NACK get
+// 0x6002 and metadata changes get 0x2003, both with the text. PULL continues up to what is committed. The clock of
+// leases, sessions and retries stops, so that nothing expires because it could not be committed.
+func (c *Coordinator) Freeze(text string) { c.mailbox.do(func() { c.freeze(text) }) }
 
-// freeze answers, too, whoever waits for a commit: a connection's later answers wait behind that one. What they asked for may
-// still be committed, and is carried out then.
+// freeze also refuses the requests that wait for a commit, because they hold up their connections' later responses.
+// What they asked for may still commit, and is carried out then.
 func (c *Coordinator) freeze(text string) {
 	c.fence.stalled = text
 	text = c.fence.reason()
-	c.frozen = text
+	c.status.frozen = text
 	if c.shareState(); text == "" {
 		return
 	}
-	c.control().RefuseWaiting(protocol.CodeReadOnlyDegraded, text)
-	c.refuseChanges(c.writable())
+	c.pauser.control().RefuseWaiting(protocol.CodeReadOnlyDegraded, text)
+	c.refuseChanges(c.status.writable())
 }
 
-// crowded answers who waits for a journal that has no room left, see NoRoom.
-func (c *Coordinator) crowded(journal int, text string) {
-	c.paused().RefuseACKs(journal, protocol.CodeStorageHighWatermark, text)
-	if journal == 0 || len(c.groups.starting) > 0 { // the metadata is in the first one, the start of a group in that of each partition
+// NoRoom reports that a journal cannot take a record of the coordinator's until there is free space on the disk. ACKs
+// and NACKs that wait are refused with 0x4004 and the text, because they hold up their connections' later responses.
+// They may still take effect.
+func (c *Coordinator) NoRoom(journal int, text string) {
+	if !c.noRoom[journal].Swap(true) {
+		c.mailbox.post(event{kind: evNoRoom, journal: journal, text: text})
+	}
+}
+
+func (c *Coordinator) journalFull(journal int, text string) {
+	c.noRoom[journal].Store(false)
+	c.pauser.paused().RefuseACKs(journal, protocol.CodeStorageHighWatermark, text)
+	// The metadata is in journal 0, but a group's start is in the journal of each partition.
+	if journal == 0 || len(c.members.starting) > 0 {
 		c.refuseChanges(fmt.Errorf("%s: %w", text, protocol.CodeStorageHighWatermark))
 	}
 }
 
-// refuseChanges answers who waits for a change of the metadata.
+// refuseChanges refuses the requests that wait for a change of the metadata.
 func (c *Coordinator) refuseChanges(err error) {
-	for _, ref := range slices.Sorted(maps.Keys(c.refs)) {
-		c.refuseWaiter(ref, err)
+	for _, ref := range slices.Sorted(maps.Keys(c.sessions.pending)) {
+		c.sessions.refuseParked(ref, err)
 	}
-	for _, handle := range slices.Sorted(maps.Keys(c.byHandle)) {
-		c.refuseJoiner(handle, err)
-	}
-}
-
-// refuseWaiter answers a DECLARE or a LEAVE that waits for a commit.
-func (c *Coordinator) refuseWaiter(ref uint64, err error) {
-	if p, ok := c.refs[ref]; ok && p.sub == nil {
-		delete(c.refs, ref)
-		c.refuseErr(p.client, p.req, p.op, err)
+	for _, handle := range slices.Sorted(maps.Keys(c.members.byHandle)) {
+		c.members.refuseJoiner(handle, err)
 	}
 }
 
-// refuseJoiner answers a SUB that waits for a commit. If it becomes a member all the same, the next leader knows one that never comes, and has
-// nothing.
-func (c *Coordinator) refuseJoiner(handle uint64, err error) {
-	s := c.byHandle[handle]
-	if s == nil || s.open {
+// LogFailed reports that a journal has failed, so nothing more will commit. Requests that wait for a commit get 0x2003.
+func (c *Coordinator) LogFailed(reason string) { c.mailbox.do(func() { c.failLog(reason) }) }
+
+func (c *Coordinator) failLog(reason string) {
+	if c.status.logFailed != "" {
 		return
 	}
-	s.gone = true
-	if h := c.groups.byID[s.Group]; h != nil {
-		c.step(h, groupSessionClosed(handle))
-	}
-	c.dropSub(s)
-	c.refuseErr(s.client, s.req, protocol.OpSub, err)
+	c.status.logFailed = reason
+	c.shareState()
+	c.metaLog.failPending(c.status.writable())
+	c.pauser.control().Failed(protocol.CodeReadOnlyDegraded, journalFailed)
+	c.members.failStarts()
 }

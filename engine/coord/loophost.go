@@ -1,30 +1,47 @@
 package coord
 
 import (
+	"sync/atomic"
+
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// loopHost implements delivery.Host.
-type loopHost struct{ c *Coordinator }
+// loopHost implements delivery.Host and delivery.Withholder.
+type loopHost struct {
+	opts    *Options
+	status  *status
+	meta    *metadata.State
+	mailbox *mailbox
+	loops   *pauser
+	ids     *topicIDs
+	held    *heldDeliveries
+	catalog *catalog
 
-func (h loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
-	return h.c.ids.adopted[journal].Of(topic)
+	trouble atomic.Pointer[string] // see Coordinator.Trouble
 }
 
-func (h loopHost) Summon()                             { h.c.inbox.Push(event{kind: evSummon}) }
-func (h loopHost) ReadDone(req *wal.ReadRequest)       { h.c.ReadDone(req) }
-func (h loopHost) Troubled(text string)                { h.c.troubled(text) }
-func (h loopHost) CannotFollow(journal int, err error) { h.c.cannotFollow(journal, err) }
-func (h loopHost) Meta() *metadata.State               { return h.c.meta }
-func (h loopHost) Writable() error                     { return h.c.writable() }
+func (h *loopHost) JournalIncarnation(journal int, topic uint16) uint64 {
+	return h.ids.adopted[journal].Of(topic)
+}
 
-// Withholds implements delivery.Withholder.
-func (h loopHost) Withholds(g *metadata.Group) bool { return h.c.definitions.deliveries.holds(g) }
+func (h *loopHost) Summon()                          { h.mailbox.queue.Push(event{kind: evSummon}) }
+func (h *loopHost) ReadDone(req *wal.ReadRequest)    { h.mailbox.readDone(req) }
+func (h *loopHost) Troubled(text string)             { h.trouble.Store(&text) }
+func (h *loopHost) Meta() *metadata.State            { return h.meta }
+func (h *loopHost) Writable() error                  { return h.status.writable() }
+func (h *loopHost) Withholds(g *metadata.Group) bool { return h.held.holds(g) }
 
-func (h loopHost) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
-	h.c.ensureSystemTopic(name, partitions, func(topic uint16, err error) {
-		h.c.paused()
+func (h *loopHost) CannotFollow(journal int, err error) {
+	h.Troubled("this node failed to apply committed records and cannot become leader: see its log")
+	h.opts.Logger.Error("failed to apply committed records; this node cannot become leader until it is resynced",
+		logevent.FollowerApplyFailed.Attr(), "journal", journal, "err", err)
+}
+
+func (h *loopHost) EnsureTopic(name string, partitions uint16, done func(uint16, error)) {
+	h.catalog.ensureSystemTopic(name, partitions, func(topic uint16, err error) {
+		h.loops.paused()
 		done(topic, err)
 	})
 }

@@ -3,7 +3,6 @@ package coord
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/group"
@@ -11,14 +10,14 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// drainTime is how long an owner that gives a partition back has for it, after the group's handover time. Its leases last drainMargin
-// longer, so that a loop does not expire them just before the coordinator takes the partition.
+// drainTime is how long an owner has to give a partition back, after the group's handover time. Its leases last
+// drainMargin longer, so that a loop does not expire them just before the coordinator takes the partition.
 const (
 	drainTime   = group.RevokeTimeout
 	drainMargin = time.Second
 )
 
-// deliverer is the part of delivery.Service through which topics, groups and members take effect. Tests of membership record its calls.
+// deliverer is the part of delivery.Service through which topics, groups and members take effect. Tests replace it.
 type deliverer interface {
 	OpenSub(s *delivery.Subscription)
 	CloseSub(s *delivery.Subscription, graceful bool)
@@ -41,83 +40,53 @@ type deliverer interface {
 	GroupStats(g *delivery.GroupStats)
 }
 
-// loopControl is the coordinator's hold on the delivery loops.
-type loopControl struct {
-	loops    *delivery.Service
-	delivery deliverer // loops, except in tests
-	clock    *delivery.Clock
-	// inboxes are the coordinator's own and then those of the loops.
-	inboxes inboxes
-	// barriers counts the queued events that input for the loops must not overtake; see detour.go. Any goroutine uses it.
-	barriers atomic.Int64
-	// concurrent: the loops have goroutines. caughtUp: they are paused and have handled what came before the events at hand.
-	concurrent, caughtUp bool
+// pauser gives the coordinator exclusive access to the delivery loops. The first use in a turn pauses them until the
+// turn ends, so a turn that does not need them, as for heartbeats, does not disturb them.
+type pauser struct {
+	service   *delivery.Service
+	deliverer deliverer // service, except in tests
+	// caughtUp: the loops are paused and have handled everything that was queued before the current events.
+	caughtUp bool
 }
 
-// newLoops creates the delivery loops.
-func (c *Coordinator) newLoops() {
-	o := &c.opts
-	sleepers := make([]Sleeper, c.journals)
-	for j := range sleepers {
-		if sleepers[j] = c.sleeper; o.LoopSleepers != nil {
-			sleepers[j] = o.LoopSleepers[j]
-		}
+func (p *pauser) paused() *delivery.Service {
+	if !p.caughtUp {
+		p.caughtUp = true
+		p.service.Pause()
 	}
-	c.loops = delivery.New(delivery.Config{
-		Host: loopHost{c}, Topics: c.registry, Log: c.log, Store: c.store, Clock: c.clock, Logger: c.logger, Place: c.placement, Sleepers: sleepers,
-		Lease: o.DeliveryLease, MaxAttempts: o.DeliveryMaxAttempts, DrainTime: drainTime + drainMargin, PollMaxWait: o.PollMaxWait,
-		MaxOpen: o.MaxOpen, TailBytes: o.TailBytes, Seed: o.Seed, Replicated: !c.onlyCopy(), Replica: o.Replica,
-		TinyTimers: o.TinyTimers,
-	})
-	c.delivery, c.inboxes, c.caughtUp = c.loops, inboxes{c.inbox}, false
-	for _, l := range c.loops.Loops() {
-		c.inboxes = append(c.inboxes, l.Inbox())
-	}
-	c.shareState()
-}
-
-// paused returns delivery, paused until the end of the turn. A turn that does not call it, as for heartbeats, does not disturb the loops.
-func (c *Coordinator) paused() *delivery.Service {
-	if !c.caughtUp {
-		c.caughtUp = true
-		c.loops.Pause()
-	}
-	return c.loops
+	return p.service
 }
 
 // control is paused for the methods of deliverer.
-func (c *Coordinator) control() deliverer {
-	c.paused()
-	return c.delivery
+func (p *pauser) control() deliverer {
+	p.paused()
+	return p.deliverer
 }
 
 // resumeLoops ends the turn's pause, if there is one.
 func (c *Coordinator) resumeLoops() {
-	if c.caughtUp = false; c.loops.Paused() {
-		c.loops.Resume(len(c.groups.starting)+len(c.groups.arrivals) > 0)
+	if c.pauser.caughtUp = false; c.loops.Paused() {
+		c.loops.Resume(c.members.awaitsLedger())
 	}
 }
 
 // attend continues the work that waits for ledger records or spans loops.
 func (c *Coordinator) attend() {
-	c.paused().Attend()
-	if len(c.groups.starting) > 0 {
-		c.startGroups()
-	}
-	if len(c.groups.arrivals) > 0 {
-		c.letIn()
-	}
+	c.pauser.paused().Attend()
+	c.members.checkStarts()
 }
 
-// shareState follows every change of the fields that it reads.
+// shareState copies the status to the loops. It must follow every change of the fields that it reads.
 func (c *Coordinator) shareState() {
+	s := c.status
 	st := delivery.State{
-		Epoch: c.epoch, Standby: c.standby, Detached: c.deposed || c.standbyErr != nil, Quarantined: c.quarantined != "", Frozen: c.frozen,
+		Epoch: s.epoch, Standby: s.standby, Detached: s.deposed || s.standbyErr != nil,
+		Quarantined: s.quarantined != "", Frozen: s.frozen,
 	}
-	if c.logFailed != "" {
+	if s.logFailed != "" {
 		st.Failed = journalFailed
 	}
-	c.paused().SetState(st)
+	c.pauser.paused().SetState(st)
 }
 
 // runLoops gives each loop a goroutine, if the options ask for that. stop waits for them after ctx has ended.
@@ -125,14 +94,12 @@ func (c *Coordinator) runLoops(ctx context.Context) (stop func()) {
 	var wg sync.WaitGroup
 	for journal := range c.opts.LoopSleepers {
 		c.concurrent = true
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
+		wg.Go(func() {
 			if c.opts.LoopStarted != nil {
 				c.opts.LoopStarted(journal)
 			}
 			c.loops.Loops()[journal].Run(ctx)
-		}()
+		})
 	}
 	return func() {
 		wg.Wait()

@@ -100,7 +100,7 @@ var (
 func TestLoops_TheMessagePathDoesNotWakeTheCoordinator(t *testing.T) {
 	w := newTwoLoops(t, protocol.SubFlagStream, 0)
 	w.confirm(w.cl)
-	w.c.inbox.Sleep()
+	w.c.mailbox.queue.Sleep()
 	ms, first := w.stream(0, 0, 0, 1, 1, 1), w.cl.next+1
 	if len(ms) != 6 || ms[0].DeliveryID == ms[3].DeliveryID {
 		t.Fatalf("delivered %+v", ms)
@@ -116,14 +116,14 @@ func TestLoops_TheMessagePathDoesNotWakeTheCoordinator(t *testing.T) {
 			w.want("request", w.cl.answers[first], "OK")
 		}
 	}
-	if !w.c.inbox.Asleep() {
+	if !w.c.mailbox.queue.Asleep() {
 		t.Error("the coordinator was woken")
 	}
 	if n := strings.Count(strings.Join(w.cl.order, " "), "RECORDS"); n != 2 {
 		t.Errorf("%d fetches found their records", n)
 	}
 	w.queue(heartbeat(1, firstMember, 1, 1, protocol.MemberActive), declare("t", 0, protocol.DeclareFlagLookup))
-	detoured := w.c.detouring()
+	detoured := w.c.mailbox.Detouring()
 	if w.c.ownTurn(); detoured || w.c.Queued() {
 		t.Error("a heartbeat or a lookup disturbed the loops")
 	}
@@ -172,7 +172,7 @@ func TestLoops_KeepAConnectionsOrderWithTheCoordinator(t *testing.T) {
 		w.advance(0)
 		w.want(name+": the ACK before LEAVE", w.cl.answers[before], "OK ACK")
 		w.want(name+": the ACK after LEAVE", w.cl.answers[after], "ERR 0x0026")
-		if w.c.detouring() {
+		if w.c.mailbox.Detouring() {
 			t.Errorf("%s: the detour did not end", name)
 		}
 	}
@@ -195,7 +195,7 @@ func TestLoops_ADeadLetterCrossesJournals(t *testing.T) {
 	req := w.queue(nacked(protocol.NackReject)(&ms[1]))
 	w.loopsOnly()
 	w.want("the next NACK", w.cl.answers[req], "OK NACK")
-	if s := w.c.statistics(Everything); s.Groups[0].DLQ != 2 || s.Topics[1].Parts[0].LastSeq != 2 {
+	if s := w.c.stats.build(Everything); s.Groups[0].DLQ != 2 || s.Topics[1].Parts[0].LastSeq != 2 {
 		t.Errorf("stats: %+v", s)
 	}
 }

@@ -58,7 +58,7 @@ func (x *traffic) subscribe(c *trafficClient) {
 
 func (x *traffic) heartbeat(c *trafficClient) {
 	id := uint16(x.rng.IntN(4))
-	s := x.c.subscription(c.stubClient, id)
+	s := x.c.members.find(c.stubClient, id)
 	if s == nil {
 		x.ask(c, heartbeat(id, 1, 1, 1, protocol.MemberActive))
 		return
@@ -141,8 +141,8 @@ func (x *traffic) step(opts func(*Options)) {
 		x.now += time.Duration(x.rng.IntN(1200)) * time.Millisecond
 		x.c.turn()
 	}
-	if x.c.quarantined != "" {
-		x.t.Fatalf("the log does not fold: %s", x.c.quarantined)
+	if x.c.status.quarantined != "" {
+		x.t.Fatalf("the log does not fold: %s", x.c.status.quarantined)
 	}
 }
 
@@ -157,9 +157,9 @@ func (x *traffic) settle() {
 		x.closeClient(c.stubClient)
 	}
 	x.advance(11 * time.Second)
-	if n := len(x.c.byHandle) + len(x.c.refs) + len(x.c.sessions) + len(x.c.topics.waiting) + len(x.c.topics.deleting) + len(x.c.groups.changes.waiting) + len(x.c.groups.starting) +
-		x.c.groups.changes.creating + x.c.groups.changes.assignments +
-		x.c.topics.creating + x.c.topics.partitions + len(x.c.proposals.pending); n != 0 {
+	if n := len(x.c.members.byHandle) + len(x.c.sessions.pending) + len(x.c.sessions.byID) + len(x.c.catalog.changes.byName) + len(x.c.catalog.changes.deleting) + len(x.c.catalog.groups.changes) + len(x.c.members.starting) +
+		x.c.catalog.groups.creating + x.c.members.reservedCursors +
+		x.c.ids.creating + x.c.catalog.partitions + len(x.c.metaLog.pending); n != 0 {
 		x.t.Fatalf("%d things are left over", n)
 	}
 	for _, g := range x.c.meta.Groups() {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -23,8 +24,8 @@ const (
 // RetentionHold says that a group keeps retention from removing messages that are past their topic's limits.
 type RetentionHold struct {
 	Topic, Group string
-	// Messages counts the expired messages from the group's oldest unfinished one onward, Bytes the size of their segments. Several groups
-	// may hold the same segments.
+	// Messages counts the expired messages from the group's oldest unfinished one onward, Bytes the size of their
+	// segments. Several groups may hold the same segments.
 	Messages, Bytes uint64
 	// Members is the number of the group's members. A forgotten group has none.
 	Members int
@@ -37,14 +38,18 @@ func (h RetentionHold) String() string {
 
 // retentionHolds tracks the groups that hold retention back.
 type retentionHolds struct {
+	opts   *Options
+	status *status
+	meta   *metadata.State
+
 	found   map[uint16]RetentionHold   // by group, during a retention check
 	byTopic map[string][]RetentionHold // of the last complete check
 	all     atomic.Pointer[[]RetentionHold]
 	logged  map[[2]string]time.Duration // when, by topic and group
 }
 
-// RetentionHolds returns the groups that held retention back at the last check, most bytes first. Only the leader knows them. Any goroutine
-// may call it; the result is read-only.
+// RetentionHolds returns the groups that held retention back at the last check, most bytes first. Only the leader knows
+// them. Any goroutine may call it; the result is read-only.
 func (c *Coordinator) RetentionHolds() []RetentionHold {
 	if all := c.retention.holds.all.Load(); all != nil && !c.stopping.Load() {
 		return *all
@@ -52,19 +57,7 @@ func (c *Coordinator) RetentionHolds() []RetentionHold {
 	return nil
 }
 
-// noteHolds attributes the segments that a store had to keep to the groups that need them.
-func (c *Coordinator) noteHolds(e *wal.Expiry) {
-	for rest := e.Held; len(rest) > 0; {
-		n := 1
-		for n < len(rest) && rest[n].Partition == rest[0].Partition {
-			n++
-		}
-		c.retention.holds.attribute(c.paused().Holders(e.Topic, rest[0].Partition), rest[:n])
-		rest = rest[n:]
-	}
-}
-
-// attribute is noteHolds for one partition.
+// attribute charges the segments that a store had to keep in one partition to the groups that need them.
 func (x *retentionHolds) attribute(needed map[uint16]wal.Sequence, held []wal.HeldSegment) {
 	bytesFrom := make([]uint64, len(held)+1)
 	for i, seg := range slices.Backward(held) {
@@ -83,17 +76,15 @@ func (x *retentionHolds) attribute(needed map[uint16]wal.Sequence, held []wal.He
 	}
 }
 
-// publishHolds ends a retention check: what it found replaces the previous result.
-func (c *Coordinator) publishHolds() {
-	c.definitions.trims.report()
-	x := &c.retention.holds
+// publish replaces the previous check's result with what this one found.
+func (x *retentionHolds) publish() {
 	if len(x.found) == 0 && len(x.byTopic) == 0 {
 		return
 	}
 	var all []RetentionHold
 	for id, h := range x.found {
-		if g := c.meta.Group(id); g != nil {
-			h.Topic, h.Group, h.Members = c.meta.Topic(g.Topic).Name, g.Name, len(g.Members)
+		if g := x.meta.Group(id); g != nil {
+			h.Topic, h.Group, h.Members = x.meta.Topic(g.Topic).Name, g.Name, len(g.Members)
 			all = append(all, h)
 		}
 	}
@@ -105,33 +96,26 @@ func (c *Coordinator) publishHolds() {
 		x.byTopic[h.Topic] = append(x.byTopic[h.Topic], h)
 	}
 	x.all.Store(&all)
-	c.logHolds(all)
+	x.log(all)
 }
 
-func (c *Coordinator) logHolds(all []RetentionHold) {
-	x := &c.retention.holds
+func (x *retentionHolds) log(all []RetentionHold) {
 	if x.logged == nil {
 		x.logged = make(map[[2]string]time.Duration)
 	}
-	maps.DeleteFunc(x.logged, func(_ [2]string, at time.Duration) bool { return c.real-at >= holdLogEvery })
+	maps.DeleteFunc(x.logged, func(_ [2]string, at time.Duration) bool { return x.status.real-at >= holdLogEvery })
 	left := maxHoldLogs
 	for _, h := range all {
 		key := [2]string{h.Topic, h.Group}
 		if _, recent := x.logged[key]; recent {
 			continue
 		}
-		x.logged[key] = c.real
-		c.logger.Warn("a consumer group holds back retention; consume its backlog, or reset or delete the group", logevent.RetentionHeld.Attr(),
+		x.logged[key] = x.status.real
+		x.opts.Logger.Warn("a consumer group holds back retention; consume its backlog, or reset or delete the group",
+			logevent.RetentionHeld.Attr(),
 			"topic", h.Topic, "group", h.Group, "messages", h.Messages, "bytes", h.Bytes, "members", h.Members)
 		if left--; left == 0 {
 			return
 		}
-	}
-}
-
-// recheckHolds brings the next retention check forward after a deletion or a reset that may have ended a hold.
-func (c *Coordinator) recheckHolds(topic string) {
-	if len(c.retention.holds.byTopic[topic]) > 0 {
-		c.retention.next = 0
 	}
 }

@@ -15,7 +15,7 @@ import (
 func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 	a := newAttic(t, "keep")
 	var log bytes.Buffer
-	a.c.logger = slog.New(slog.NewTextHandler(&log, nil))
+	a.c.opts.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	a.publish(10)
 	c := a.client()
 	for name, next := range map[string]uint64{"forgotten": 1, "slow": 5, "current": 7, protocol.LookPrefix + "x": 1} {
@@ -35,7 +35,7 @@ func TestRetention_NamesTheGroupsThatHoldItBack(t *testing.T) {
 			e.Held = []wal.HeldSegment{{Next: 4, Bytes: 100}, {Next: 7, Bytes: 20}, {Partition: 1, Next: 3, Bytes: 3}}
 		}
 		a.answer()
-		if all, topic := a.c.RetentionHolds(), a.c.statistics(Everything).Topics[0].RetentionHolds; !slices.Equal(all, want) || !slices.Equal(topic, want) {
+		if all, topic := a.c.RetentionHolds(), a.c.stats.build(Everything).Topics[0].RetentionHolds; !slices.Equal(all, want) || !slices.Equal(topic, want) {
 			t.Errorf("holds %#v, of the topic %#v, want %#v", all, topic, want)
 		}
 		if n := strings.Count(log.String(), string(logevent.RetentionHeld)); n != records {

@@ -4,21 +4,12 @@ package coord
 type SearchStats struct {
 	// Queries and Traces are accepted QUERY and TRACE requests.
 	Queries, Traces uint64
-	// ScannedMessages were read by queries because no index covered them. ExaminedBytes were read or decompressed by both.
+	// ScannedMessages were read by queries because no index covered them.
+	// ExaminedBytes were read or decompressed by both.
 	ScannedMessages, ExaminedBytes uint64
 }
 
 // SearchStats returns a journal's counters. Any goroutine may call it.
 func (c *Coordinator) SearchStats(journal int) SearchStats {
 	return SearchStats(c.loops.Loops()[journal].SearchStats())
-}
-
-// handleTrace starts a TRACE. It needs pauses, because it reads the metadata and partitions of several loops.
-func (c *Coordinator) handleTrace(r *Request, payload []byte) {
-	c.paused().Trace(r, payload, func(step func()) {
-		c.do(func() {
-			c.paused()
-			step()
-		})
-	})
 }

@@ -69,7 +69,7 @@ func TestMerge_BuildsOnChangesInFlight(t *testing.T) {
 
 func TestMerge_KeepsTheRetentionOfDeadLetters(t *testing.T) {
 	b := newBench(t, func(o *Options) { o.DLQRetention = time.Hour })
-	b.c.ensureSystemTopic("$dlq.g", 1, func(uint16, error) {})
+	b.c.catalog.ensureSystemTopic("$dlq.g", 1, func(uint16, error) {})
 	b.commit()
 	for _, step := range []struct{ patch, answer, settings string }{
 		{`{"durability":"local"}`, "OK", `{"durability":"local"}`},
@@ -145,7 +145,7 @@ func TestHandover_WaitsForTheSettingAndCostsNoAttempts(t *testing.T) {
 	if ms := second.msgs; len(ms) != 2 || ms[0].Attempt != 1 || ms[1].Attempt != 1 {
 		t.Errorf("the new owner got %+v", ms)
 	}
-	if g := a.c.statistics(Everything).Groups[0]; g.HandoverTimeouts != 1 || g.Settings.Handover != 3*time.Second {
+	if g := a.c.stats.build(Everything).Groups[0]; g.HandoverTimeouts != 1 || g.Settings.Handover != 3*time.Second {
 		t.Errorf("stats: %+v", g)
 	}
 }

@@ -4,28 +4,99 @@ import (
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/definition"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
+// shareRules decides what clients may do with a share, a local topic that holds part of a spread topic. A share that
+// follows another's definition does not let clients change its copy.
+type shareRules struct {
+	opts *Options
+	meta *metadata.State
+	// writing holds the topics with a definitionWrite in progress.
+	writing map[uint16]bool
+}
+
+// GroupCreator is an optional interface of a Client whose creation of a group gives it rights over that group.
+type GroupCreator interface {
+	CreatedGroup(topic, group string)
+}
+
 // checkName is port.CheckShare for a request that has the topic's name.
-func (c *Coordinator) checkName(name string, client Client) error {
-	return port.CheckShare(c.meta.Routes().Find(name), client)
+func (s *shareRules) checkName(name string, client Client) error {
+	return port.CheckShare(s.meta.Routes().Find(name), client)
 }
 
 // checkDeclaration is port.CheckShare for a DECLARE.
-func (c *Coordinator) checkDeclaration(d *declaration) error {
-	r := c.meta.Routes().Find(d.name)
+func (s *shareRules) checkDeclaration(d *declaration) error {
+	r := s.meta.Routes().Find(d.name)
 	switch {
 	case r == nil || d.route != nil:
 		return nil
-	case d.group == nil && d.flags&protocol.DeclareFlagDelete != 0:
-		return fmt.Errorf("topic %.64q is spread over replica groups: delete it with mortarctl: %w", d.name, protocol.CodeSpreadTopic)
+	case d.group == nil && d.has(protocol.DeclareFlagDelete):
+		return fmt.Errorf("topic %.64q is spread over replica groups: delete it with mortarctl: %w",
+			d.name, protocol.CodeSpreadTopic)
 	}
-	return port.CheckShare(r, c.refs[d.ref].client)
+	return port.CheckShare(r, d.client())
 }
 
-// RefuseShare answers a request with an error, and returns true, if t is a share that the client may not use in this way. Any goroutine may
-// call it.
+// RefuseShare responds with an error, and returns true, if t is a share that the client may not use in this way. Any
+// goroutine may call it.
 func (c *Coordinator) RefuseShare(t *Topic, client Client, req uint64, op protocol.Op) bool {
-	return c.registry.RefuseShare(t, client, req, op)
+	return c.topics.RefuseShare(t, client, req, op)
+}
+
+func (s *shareRules) role(t *metadata.Topic) definition.Role {
+	if t.Stamp.Version == 0 {
+		return definition.Independent
+	}
+	return t.Stamp.Role(s.opts.ClusterID())
+}
+
+func (s *shareRules) follows(t *metadata.Topic) bool { return s.role(t) == definition.Follower }
+
+// checkChange returns why a client may not change a topic's settings or groups here, or nil. The refusal is retriable:
+// a client that sends its request to every share succeeds once the authority's change has arrived.
+func (s *shareRules) checkChange(t *metadata.Topic) error {
+	switch {
+	case s.writing[t.ID]:
+		return errBeingDefined(t)
+	case !s.follows(t):
+		return nil
+	}
+	return fmt.Errorf("this share of topic %.64q takes its settings and consumer groups from replica group %q, "+
+		"and has not received this change; check \"mortarctl status\": %w",
+		t.Name, s.meta.Routes().Find(t.Name).Shares[0].Group, protocol.CodeBackpressure)
+}
+
+// checkNewGroup is checkChange for the creation of a group. A follower may reserve the position of a group that starts
+// at the latest messages.
+func (s *shareRules) checkNewGroup(t *metadata.Topic, policy protocol.StartPolicy) error {
+	if policy == protocol.StartLatest && !s.writing[t.ID] {
+		return nil
+	}
+	return s.checkChange(t)
+}
+
+// checkDeletion is checkChange for the deletion of a group. A reservation belongs to this share alone.
+func (s *shareRules) checkDeletion(t *metadata.Topic, g *metadata.Group) error {
+	if t.Reserves(g) && !s.writing[t.ID] {
+		return nil
+	}
+	return s.checkChange(t)
+}
+
+// credit counts a client that asks a follower for a new group as its creator, as long as nobody has joined the group.
+// The controller may have been faster than the client.
+func (s *shareRules) credit(client Client, t *metadata.Topic, group string) {
+	creator, ok := client.(GroupCreator)
+	if g := s.meta.GroupByName(group, t.ID); ok && g != nil && g.LastMember == 0 && s.follows(t) {
+		creator.CreatedGroup(t.Name, group)
+	}
+}
+
+func errBeingDefined(t *metadata.Topic) error {
+	return fmt.Errorf("this share of topic %.64q is receiving its definition; try again: %w",
+		t.Name, protocol.CodeBackpressure)
 }

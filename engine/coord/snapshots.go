@@ -2,8 +2,7 @@ package coord
 
 import "errors"
 
-// Snapshots is the state that a node which catches up goes on from: what the records up to the positions have made. The
-// slices are the receiver's.
+// Snapshots is the state from which a node that catches up continues. The receiver owns the slices.
 type Snapshots struct {
 	// Cursors are those of the journal asked for, up to the ledger record LedgerPosition.
 	Cursors        []byte
@@ -16,18 +15,17 @@ type Snapshots struct {
 // errNoSnapshots is returned where the state can't be trusted.
 var errNoSnapshots = errors.New("cannot send a snapshot: the metadata or the ledger is unavailable on this node")
 
-// Snapshot has done called, on the coordinator's goroutine, with the state that everything committed so far, of the rounds
-// handed to CommitRound, has made.
+// Snapshot calls done, on the coordinator's goroutine, with the state after all rounds given to CommitRound so far.
 func (c *Coordinator) Snapshot(journal int, done func(Snapshots, error)) {
-	if !c.post(event{kind: evSnapshot, journal: journal, snapshot: done}) {
+	if !c.mailbox.post(event{kind: evDo, do: func() { done(c.snapshots(journal)) }}) {
 		done(Snapshots{}, ErrClosed)
 	}
 }
 
 func (c *Coordinator) snapshots(journal int) (Snapshots, error) {
-	cursors, position, ok := c.paused().Snapshot(journal)
-	if !ok || c.quarantined != "" || c.standbyErr != nil {
+	cursors, position, ok := c.pauser.paused().Snapshot(journal)
+	if !ok || c.status.quarantined != "" || c.status.standbyErr != nil {
 		return Snapshots{}, errNoSnapshots
 	}
-	return Snapshots{Cursors: cursors, LedgerPosition: position, Metadata: c.meta.AppendSnapshot(nil), MutationID: c.meta.MutationID()}, nil
+	return Snapshots{cursors, position, c.meta.AppendSnapshot(nil), c.meta.MutationID()}, nil
 }

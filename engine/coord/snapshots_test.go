@@ -28,13 +28,12 @@ func TestSnapshots_AreRefusedOfAJournalThatIsBeingFilled(t *testing.T) {
 		if _, err := c.snapshots(1 - filled); err != nil {
 			t.Errorf("of journal %d, while journal %d is being filled: %v", 1-filled, filled, err)
 		}
-		var served error
-		c.lead(1, func(err error) { served = err })
+		served := c.lead(1)
 		if !errors.Is(served, errSilenced) {
 			t.Errorf("it leads: %v", served)
 		}
-		c.metaRecords = c.opts.MetadataSnapshotRecords
-		c.saveMetadata()
+		c.metaLog.records = c.opts.MetadataSnapshotRecords
+		c.metaLog.snapshotIfDue()
 		c.End()
 		if n := len(store.snapshots); n != 1+filled {
 			t.Errorf("%d snapshots are written while journal %d is being filled", n, filled)

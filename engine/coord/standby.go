@@ -3,6 +3,7 @@ package coord
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -11,81 +12,78 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A coordinator stands by while another node leads the cluster: it folds the rounds that are committed, exactly as recovery
-// does with those it finds on the disk, and serves nobody. Standing by is a recovery that goes on; Lead ends it.
+// A coordinator is on standby while another node leads the cluster. It applies committed rounds just as recovery
+// applies those on the disk, and serves only reads. Standby is a recovery that continues until Lead ends it.
 
-// Lead tells, once and after the last round of earlier epochs was given to CommitRound, that this node leads from now on
-// in the epoch e. served is called on the coordinator's goroutine when requests can be handled, with the error that keeps
-// them from it otherwise.
+// Lead reports that this node leads in epoch e. Call it once, after CommitRound has had the last round of earlier
+// epochs. served is called on the coordinator's goroutine when requests can be handled, or with the reason why not.
 func (c *Coordinator) Lead(e wal.Epoch, served func(error)) {
-	c.post(event{kind: evLead, epoch: e, served: served})
+	c.mailbox.do(func() { served(c.lead(e)) })
 }
 
-// Depose tells that this node leads no more: whoever waits for a commit is answered, all connections with a session are
-// closed with 0x6005 and the text, which names the leader where it is known. Nothing is served afterwards; what is
-// committed is not folded any more either, since what was proposed here may never be. The engine is opened anew.
-func (c *Coordinator) Depose(text string) {
-	c.post(event{kind: evDepose, text: text})
-}
+// Depose reports that this node no longer leads. Requests that wait for a commit fail, and every connection with a
+// session is closed with 0x6005 and the text, which names the leader if it is known. Afterwards nothing is served or
+// applied, because what was proposed here may never commit. The engine must be reopened.
+func (c *Coordinator) Depose(text string) { c.mailbox.do(func() { c.depose(text) }) }
 
-// Silence tells that a journal is being filled from another node: what is folded here of it is of no use any more, and nothing
-// is written down. Of other journals the coordinator goes on knowing everything, so that it can hand that on. The engine is opened
-// anew when the journal is full.
+// Silence reports that a journal is being resynced from another node, so its state here is obsolete and is not saved.
+// The coordinator keeps following the other journals, so that it can still send their state. The engine is reopened
+// when the resync ends.
 func (c *Coordinator) Silence(journal int) {
-	c.post(event{kind: evSilence, journal: journal})
+	c.mailbox.do(func() {
+		c.status.silenced[journal] = true
+		c.pauser.paused().Silence(journal)
+	})
 }
 
-// errSilenced is why a coordinator whose journals are being filled can't lead.
 var errSilenced = errors.New("this node is resyncing a log from another node")
 
-// lead ends standing by.
-func (c *Coordinator) lead(e wal.Epoch, served func(error)) {
-	if !c.standby {
-		served(fmt.Errorf("the coordinator is already the leader in epoch %d", c.epoch))
-		return
+func (c *Coordinator) lead(e wal.Epoch) error {
+	if !c.status.standby {
+		return fmt.Errorf("the coordinator is already the leader in epoch %d", c.status.epoch)
 	}
-	c.epoch = e
-	if slices.Contains(c.silenced, true) {
-		served(errSilenced)
-		return
+	c.status.epoch = e
+	if slices.Contains(c.status.silenced, true) {
+		return errSilenced
 	}
-	if err := errors.Join(c.standbyErr, c.paused().Err()); err != nil {
-		served(err)
-		return
+	if err := errors.Join(c.status.standbyErr, c.pauser.paused().Err()); err != nil {
+		return err
 	}
-	c.standby = false
+	c.status.standby = false
 	c.shareState()
 	if err := c.Recovered(); err != nil {
-		served(err)
-		return
+		return err
 	}
 	c.proposeLeader()
-	served(nil)
+	return nil
 }
 
-// depose ends serving.
+// proposeLeader opens this leader's epoch in the metadata log.
+func (c *Coordinator) proposeLeader() {
+	err := c.metaLog.propose(&metadata.LeaderChanged{Node: c.opts.NodeID}, func(error) {})
+	if err != nil && c.status.quarantined == "" {
+		c.opts.Logger.Error("failed to record the leader epoch", logevent.EpochWriteFailed.Attr(), "err", err)
+	}
+	c.features.proposeLevel()
+}
+
 func (c *Coordinator) depose(text string) {
-	if c.deposed {
+	if c.status.deposed {
 		return
 	}
-	c.deposed = true
+	c.status.deposed = true
 	c.Stopping()
 	c.shareState()
-	c.logHasFailed(text)
-	ids := make([]uint64, 0, len(c.sessions))
-	for id := range c.sessions {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	for _, id := range ids {
-		c.sessions[id].client.Shut(protocol.CodeStaleLeaderEpoch, 0, text)
+	c.failLog(text)
+	for _, id := range slices.Sorted(maps.Keys(c.sessions.byID)) {
+		c.sessions.byID[id].client.Shut(protocol.CodeStaleLeaderEpoch, 0, text)
 	}
 }
 
-// follow applies a committed round while standing by. What can't be applied is kept as the reason why this node can't lead.
+// follow applies a committed round on standby. A record that cannot be applied keeps this node from leading.
 func (c *Coordinator) follow(journal int, r *wal.Round) {
 	defer r.Release()
-	if c.standbyErr != nil || c.silenced[journal] {
+	if c.status.standbyErr != nil || c.status.silenced[journal] {
 		return
 	}
 	var rec wal.Record
@@ -96,30 +94,21 @@ func (c *Coordinator) follow(journal int, r *wal.Round) {
 		}
 		for data := r.Data(e); len(data) > 0; {
 			data = data[wal.PeekRecord(data, &rec):]
-			if c.standbyErr = c.followMetadata(&rec); c.standbyErr != nil {
+			if c.status.standbyErr = c.followMetadata(&rec); c.status.standbyErr != nil {
 				c.shareState()
-				c.cannotFollow(journal, c.standbyErr)
+				c.host.CannotFollow(journal, c.status.standbyErr)
 				return
 			}
 		}
 	}
-	c.paused().Round(journal, r)
-	c.saveMetadata()
+	c.pauser.paused().Round(journal, r)
+	c.metaLog.snapshotIfDue()
 }
 
-// cannotFollow reports a committed record that could not be applied. Any goroutine may call it.
-func (c *Coordinator) cannotFollow(journal int, err error) {
-	c.troubled("this node failed to apply committed records and cannot become leader: see its log")
-	c.logger.Error("failed to apply committed records; this node cannot become leader until it is resynced",
-		logevent.FollowerApplyFailed.Attr(), "journal", journal, "err", err)
-}
-
-// followMetadata folds a record of the metadata log and carries out what it means for the files.
-//
-// What a catch-up brought may come once more with the live stream: a snapshot can be newer than the point it was sent for.
+// followMetadata applies a record of the metadata log and removes the files that it makes obsolete.
 func (c *Coordinator) followMetadata(rec *wal.Record) error {
-	if c.quarantined == "" && uint64(rec.Sequence) <= c.meta.MutationID() {
-		return nil
+	if c.status.quarantined == "" && uint64(rec.Sequence) <= c.meta.MutationID() {
+		return nil // a catch-up's snapshot can be ahead of the live stream
 	}
 	if err := c.ReplayMetadata(rec); err != nil {
 		return err
@@ -132,60 +121,18 @@ func (c *Coordinator) followMetadata(rec *wal.Record) error {
 		case *metadata.TopicDeleted:
 			c.followDeletion(m.Topic)
 		case *metadata.TopicTrimmed:
-			c.trimmed(m)
+			c.retention.applyTrim(m)
 		}
 	}
 	return nil
 }
 
-// standbyGroups adds the groups to a picture that is taken while standing by: from the metadata and the ledgers. The depth of a
-// topic is known by all of its groups.
-func (c *Coordinator) standbyGroups(s *Stats, q *Query) {
-	topics := make(map[uint16]*TopicStats, len(s.Topics))
-	for i := range s.Topics {
-		topics[s.Topics[i].ID] = &s.Topics[i]
-	}
-	for _, g := range c.meta.Groups() {
-		t, wanted := topics[g.Topic], c.wanted(g, q)
-		if t == nil && !wanted {
-			continue
-		}
-		gs := c.standbyGroup(g)
-		c.countGroup(&gs, q)
-		gs.ownedLag()
-		if t != nil {
-			for i := range min(len(t.Parts), len(gs.Parts)) {
-				t.Parts[i].Depth = max(t.Parts[i].Depth, gs.Parts[i].Lag)
-			}
-		}
-		if wanted {
-			s.Groups = append(s.Groups, gs)
+// followDeletion drops a deleted topic, except in journals that already hold the id's next topic.
+func (c *Coordinator) followDeletion(topic uint16) {
+	for journal, table := range c.ids.adopted {
+		if table.Of(topic) <= c.ids.incarnation(topic) {
+			c.pauser.paused().TopicDropped(journal, topic)
 		}
 	}
-}
-
-// standbyGroup is what the metadata says of a group.
-func (c *Coordinator) standbyGroup(g *metadata.Group) GroupStats {
-	gs := GroupStats{
-		ID: g.ID, Name: g.Name, TopicID: g.Topic, Topic: c.meta.Topic(g.Topic).Name, State: "stable",
-		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch, Settings: c.groupSettings(g),
-		Parts: make([]GroupPartitionStats, len(g.Parts)),
-	}
-	for i, p := range g.Parts {
-		gs.Parts[i] = GroupPartitionStats{Member: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Owner == p.Target}
-		if p.Owner != p.Target {
-			gs.State = "rebalancing"
-		}
-	}
-	if len(g.Members) == 0 {
-		gs.State = "empty"
-	}
-	for _, m := range g.Members {
-		ms := MemberStats{ID: m.ID, AssignmentEpoch: g.AssignmentEpoch, InstalledEpoch: g.AssignmentEpoch}
-		if g.Settings.Broadcast || g.Settings.Shared {
-			ms.OwnershipEpoch = uint64(m.JoinEpoch)
-		}
-		gs.Members = append(gs.Members, ms)
-	}
-	return gs
+	c.store.DropTopic(topic)
 }

@@ -8,7 +8,7 @@ import (
 
 // ledgerCommitted is what a loop reports when a ledger record commits while the coordinator waits for one.
 func (b *bench) ledgerCommitted() {
-	loopHost{b.c}.Summon()
+	b.c.host.Summon()
 	b.c.turn()
 }
 
@@ -43,7 +43,7 @@ func TestSub_ThatWaitsForAStartIsAnsweredIfThereIsNone(t *testing.T) {
 		b.commit()
 		c.end(b, cl)
 		b.want(name, cl.answers[req], c.want)
-		if len(b.c.groups.starting)+len(b.c.byHandle)+len(b.c.refs) != 0 {
+		if len(b.c.members.starting)+len(b.c.members.byHandle)+len(b.c.sessions.pending) != 0 {
 			t.Errorf("%s: something is left over", name)
 		}
 	}

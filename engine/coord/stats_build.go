@@ -1,63 +1,197 @@
 package coord
 
 import (
+	"cmp"
+
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// statistics takes the picture that Stats promises.
-func (c *Coordinator) statistics(q Query) *Stats {
+// statsBuilder collects Stats from the other parts, and changes none of them.
+type statsBuilder struct {
+	opts        *Options
+	status      *status
+	meta        *metadata.State
+	log         *metaLog
+	loops       *pauser
+	sessions    *sessions
+	changes     *topicChanges
+	retention   *retention
+	members     *membership
+	definitions *definitions
+}
+
+func (b *statsBuilder) build(q Query) *Stats {
 	s := &Stats{
-		Epoch: uint32(c.epoch), MutationID: c.meta.MutationID(), FeatureLevel: c.meta.FeatureLevel(), Fenced: c.meta.Fenced(),
-		MetadataState: "ok", Sessions: len(c.sessions),
+		Epoch: uint32(b.status.epoch), MutationID: b.meta.MutationID(), FeatureLevel: b.meta.FeatureLevel(),
+		Fenced: b.meta.Fenced(), MetadataState: "ok", Sessions: len(b.sessions.byID),
 	}
 	defer func() { // last, so that the loops keep running while names are compared
-		s.E2E, s.Transactions = Quantiles(c.paused().EndToEnd()), TxStats(c.paused().TxStats())
+		s.E2E = Quantiles(b.loops.paused().EndToEnd())
+		s.Transactions = TxStats(b.loops.paused().Transactions().Stats())
 	}()
-	switch {
-	case c.quarantined != "":
-		s.MetadataState, s.MetadataReason = "quarantined", c.quarantined
+	if b.status.quarantined != "" {
+		s.MetadataState, s.MetadataReason = "quarantined", b.status.quarantined
 		return s
-	case c.logFailed != "":
-		s.MetadataState, s.MetadataReason = "read_only", c.logFailed
-	case c.readOnly != "":
-		s.MetadataState, s.MetadataReason = "read_only", c.readOnly
 	}
-	for _, t := range c.meta.Topics() {
+	if reason := cmp.Or(b.status.logFailed, b.log.readOnly); reason != "" {
+		s.MetadataState, s.MetadataReason = "read_only", reason
+	}
+	for _, t := range b.meta.Topics() {
 		if q.Topics && t.Name != delivery.TimerTopic && q.keeps(t.Name, "") {
-			s.Topics = append(s.Topics, c.topicStats(t))
+			s.Topics = append(s.Topics, b.topic(t))
 		}
 	}
-	if c.standby {
-		c.standbyGroups(s, &q)
+	if b.status.standby {
+		b.addStandbyGroups(s, &q)
 		return s
 	}
-	for _, g := range c.meta.Groups() {
-		if h := c.groups.byID[g.ID]; h != nil && c.wanted(g, &q) {
-			s.Groups = append(s.Groups, c.groupStats(g, h, &q))
+	for _, g := range b.meta.Groups() {
+		if h := b.members.byID[g.ID]; h != nil && b.wanted(g, &q) {
+			s.Groups = append(s.Groups, b.group(g, h, &q))
 		}
 	}
 	return s
 }
 
-// countGroup fills in what delivery knows of a group.
-func (c *Coordinator) countGroup(g *GroupStats, q *Query) {
+func (b *statsBuilder) wanted(g *metadata.Group, q *Query) bool {
+	return q.Groups && (q.Group == "" || q.Group == g.Name) && q.keeps(b.meta.Topic(g.Topic).Name, g.Name)
+}
+
+func (b *statsBuilder) topic(t *metadata.Topic) TopicStats {
+	ts := TopicStats{
+		ID: t.ID, Incarnation: b.meta.Incarnations().Of(t.ID), Name: t.Name, Partitions: t.Partitions, State: "active",
+		CreatedEpoch: t.CreatedEpoch, Durability: t.Settings.EffectiveDurability().String(),
+		Retention: b.retention.limitsOf(t), RetentionHolds: b.retention.holds.byTopic[t.Name],
+		Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes, Kafka: t.Settings.Kafka,
+		Route: b.meta.Routes().Find(t.Name), Parts: make([]PartitionStats, t.Partitions),
+	}
+	if ts.Route != nil {
+		ts.Definition, ts.RetentionWait = b.definitions.statusOf(t, ts.Route), b.retention.held.wait(t.ID)
+	}
+	if b.changes.deleting[t.ID] {
+		ts.State = "deleting"
+	}
+	n := delivery.TopicStats{ID: t.ID, Parts: make([]delivery.PartitionStats, t.Partitions)}
+	b.loops.paused().TopicStats(&n)
+	ts.Produced, ts.ProducedBytes, ts.Delivered = n.Produced, n.ProducedBytes, n.Delivered
+	ts.Dropped, ts.DLQ, ts.TimerSpans, ts.TimerStored = n.Dropped, n.DLQ, n.Timers.Spans, n.Timers.Stored
+	for i, p := range n.Parts {
+		ts.Parts[i] = PartitionStats(p)
+	}
+	return ts
+}
+
+// group describes a group on the leader.
+func (b *statsBuilder) group(g *metadata.Group, h *groupHost, q *Query) GroupStats {
+	gs := b.newGroup(g)
+	gs.HandoverTimeouts, gs.Idle = h.handoverTimeouts, h.m.Idle(b.status.now)
+	gs.MembershipEpoch, gs.AssignmentEpoch = h.m.Epochs()
+	for i, p := range h.m.Parts() {
+		gs.Parts[i] = GroupPartitionStats{Member: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed}
+	}
+	members := h.m.Members()
+	switch {
+	case b.changes.deleting[g.Topic]:
+		gs.State = "deleting"
+	case len(members) == 0:
+		gs.State = "empty"
+	case !h.m.Settled():
+		gs.State = "rebalancing"
+	}
+	addrs := make(map[uint64]string, len(h.subs))
+	for _, s := range h.subs {
+		addrs[s.Member] = s.client.Addr()
+	}
+	for _, m := range members {
+		ms := MemberStats{ID: m.ID, AssignmentEpoch: gs.AssignmentEpoch, InstalledEpoch: m.InstalledEpoch}
+		if h.broadcast || g.Settings.Shared {
+			ms.OwnershipEpoch = uint64(m.JoinEpoch)
+		}
+		if m.Connected {
+			ms.Connected, ms.Addr = true, addrs[m.ID]
+		}
+		gs.Members = append(gs.Members, ms)
+	}
+	b.addDelivery(&gs, q)
+	return gs
+}
+
+// addStandbyGroups adds the groups on a follower. A topic's depth comes from all of its groups, wanted or not.
+func (b *statsBuilder) addStandbyGroups(s *Stats, q *Query) {
+	topics := make(map[uint16]*TopicStats, len(s.Topics))
+	for i := range s.Topics {
+		topics[s.Topics[i].ID] = &s.Topics[i]
+	}
+	for _, g := range b.meta.Groups() {
+		t, wanted := topics[g.Topic], b.wanted(g, q)
+		if t == nil && !wanted {
+			continue
+		}
+		gs := b.standbyGroup(g, q)
+		if t != nil {
+			for i := range min(len(t.Parts), len(gs.Parts)) {
+				t.Parts[i].Depth = max(t.Parts[i].Depth, gs.Parts[i].Lag)
+			}
+		}
+		if wanted {
+			s.Groups = append(s.Groups, gs)
+		}
+	}
+}
+
+// standbyGroup describes a group from the metadata and the ledgers alone.
+func (b *statsBuilder) standbyGroup(g *metadata.Group, q *Query) GroupStats {
+	gs := b.newGroup(g)
+	gs.MembershipEpoch, gs.AssignmentEpoch = g.MembershipEpoch, g.AssignmentEpoch
+	for i, p := range g.Parts {
+		installed := p.Owner == p.Target
+		gs.Parts[i] = GroupPartitionStats{Member: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Installed: installed}
+		if !installed {
+			gs.State = "rebalancing"
+		}
+	}
+	if len(g.Members) == 0 {
+		gs.State = "empty"
+	}
+	for _, m := range g.Members {
+		ms := MemberStats{ID: m.ID, AssignmentEpoch: g.AssignmentEpoch, InstalledEpoch: g.AssignmentEpoch}
+		if g.Settings.Broadcast || g.Settings.Shared {
+			ms.OwnershipEpoch = uint64(m.JoinEpoch)
+		}
+		gs.Members = append(gs.Members, ms)
+	}
+	b.addDelivery(&gs, q)
+	return gs
+}
+
+func (b *statsBuilder) newGroup(g *metadata.Group) GroupStats {
+	return GroupStats{
+		ID: g.ID, Name: g.Name, TopicID: g.Topic, Topic: b.meta.Topic(g.Topic).Name, State: "stable",
+		Settings: b.groupSettings(g), Parts: make([]GroupPartitionStats, len(g.Parts)),
+	}
+}
+
+// addDelivery fills in what the delivery loops know of a group.
+func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
 	n := delivery.GroupStats{
 		ID: g.ID, TopicID: g.TopicID, Broadcast: g.Settings.Broadcast,
-		Members: make([]delivery.MemberStats, len(g.Members)), Parts: make([]delivery.GroupPartitionStats, len(g.Parts)),
+		Members: make([]delivery.MemberStats, len(g.Members)),
+		Parts:   make([]delivery.GroupPartitionStats, len(g.Parts)),
 	}
-	for i := range g.Members {
-		n.Members[i].ID = g.Members[i].ID
+	memberAt := make(map[uint64]int, len(g.Members))
+	for i, m := range g.Members {
+		n.Members[i].ID, memberAt[m.ID] = m.ID, i
 	}
-	if c.standby {
-		c.paused().StandbyStats(&n)
+	if b.status.standby {
+		b.loops.paused().StandbyStats(&n)
 	} else {
-		c.control().GroupStats(&n)
+		b.loops.control().GroupStats(&n)
 	}
 	if q.Unsettled {
-		c.paused().Unsettled(&n)
+		b.loops.paused().Unsettled(&n)
 	}
 	g.Lag, g.InFlight, g.Waiting, g.Delayed, g.Due = n.Lag, n.InFlight, n.Waiting, n.Delayed, n.Due
 	g.Published, g.Acknowledged, g.Dropped, g.DLQ, g.Retries = n.Published, n.Acknowledged, n.Dropped, n.DLQ, n.Retries
@@ -69,99 +203,25 @@ func (c *Coordinator) countGroup(g *GroupStats, q *Query) {
 	}
 	for i, from := range n.Parts {
 		p := &g.Parts[i]
-		p.AckFloor, p.LastSeq, p.Lag, p.InFlight, p.Unsettled = from.AckFloor, from.LastSeq, from.Lag, from.InFlight, from.Unsettled
+		p.AckFloor, p.LastSeq, p.Lag = from.AckFloor, from.LastSeq, from.Lag
+		p.InFlight, p.Unsettled = from.InFlight, from.Unsettled
 	}
-}
-
-// wanted tells whether a picture is to have the group.
-func (c *Coordinator) wanted(g *metadata.Group, q *Query) bool {
-	return q.Groups && (q.Group == "" || q.Group == g.Name) && q.keeps(c.meta.Topic(g.Topic).Name, g.Name)
-}
-
-func (c *Coordinator) topicStats(t *metadata.Topic) TopicStats {
-	ts := TopicStats{
-		ID: t.ID, Incarnation: c.Incarnation(t.ID), Name: t.Name, Partitions: t.Partitions, State: "active", CreatedEpoch: t.CreatedEpoch,
-		Durability: t.Settings.EffectiveDurability().String(), Retention: c.retentionOf(t), Parts: make([]PartitionStats, t.Partitions),
-		RetentionHolds: c.retention.holds.byTopic[t.Name], Index: t.Settings.Index, MaxKeyBytes: t.Settings.MaxKeyBytes,
-		Kafka: t.Settings.Kafka, Route: c.meta.Routes().Find(t.Name),
-	}
-	if ts.Route != nil {
-		ts.Definition, ts.RetentionWait = c.definitions.status(t, ts.Route), c.definitions.trims.wait(t.ID)
-	}
-	if c.topics.deleting[t.ID] {
-		ts.State = "deleting"
-	}
-	n := delivery.TopicStats{ID: t.ID, Parts: make([]delivery.PartitionStats, t.Partitions)}
-	c.paused().TopicStats(&n)
-	ts.Produced, ts.ProducedBytes, ts.Delivered, ts.Dropped, ts.DLQ = n.Produced, n.ProducedBytes, n.Delivered, n.Dropped, n.DLQ
-	ts.TimerSpans, ts.TimerStored = n.Timers.Spans, n.Timers.Stored
-	for i, p := range n.Parts {
-		ts.Parts[i] = PartitionStats(p)
-	}
-	return ts
-}
-
-func (c *Coordinator) groupStats(g *metadata.Group, h *groupHost, q *Query) GroupStats {
-	gs := GroupStats{
-		ID: g.ID, Name: g.Name, TopicID: g.Topic, Topic: c.meta.Topic(g.Topic).Name,
-		Parts: make([]GroupPartitionStats, len(g.Parts)), HandoverTimeouts: h.handoverTimeouts, Idle: h.m.Idle(c.now),
-	}
-	gs.MembershipEpoch, gs.AssignmentEpoch = h.m.Epochs()
-	gs.Settings = c.groupSettings(g)
-	for i, p := range h.m.Parts() {
-		gs.Parts[i] = GroupPartitionStats{Member: p.Owner, OwnershipEpoch: p.OwnershipEpoch, Installed: p.Installed}
-	}
-	members := h.m.Members()
-	switch {
-	case c.topics.deleting[g.Topic]:
-		gs.State = "deleting"
-	case len(members) == 0:
-		gs.State = "empty"
-	case h.m.Settled():
-		gs.State = "stable"
-	default:
-		gs.State = "rebalancing"
-	}
-	addrs := make(map[uint64]string, len(h.subs))
-	for _, s := range h.subs {
-		addrs[s.Member] = s.client.Addr()
-	}
-	for _, m := range members {
-		ms := MemberStats{ID: m.ID, Connected: m.Connected, AssignmentEpoch: gs.AssignmentEpoch, InstalledEpoch: m.InstalledEpoch}
-		if h.broadcast || g.Settings.Shared {
-			ms.OwnershipEpoch = uint64(m.JoinEpoch)
-		}
-		if m.Connected {
-			ms.Addr = addrs[m.ID]
-		}
-		gs.Members = append(gs.Members, ms)
-	}
-	c.countGroup(&gs, q)
-	gs.ownedLag()
-	return gs
-}
-
-// ownedLag gives the members the lag and the ownership epoch of what they own.
-func (g *GroupStats) ownedLag() {
-	at := make(map[uint64]int, len(g.Members))
-	for i := range g.Members {
-		at[g.Members[i].ID] = i
-	}
-	for _, p := range g.Parts {
-		if i, ok := at[p.Member]; ok {
+	for _, p := range g.Parts { // a member has the highest lag and ownership epoch of its partitions
+		if i, ok := memberAt[p.Member]; ok {
 			m := &g.Members[i]
 			m.Lag, m.OwnershipEpoch = max(m.Lag, p.Lag), max(m.OwnershipEpoch, p.OwnershipEpoch)
 		}
 	}
 }
 
-// groupSettings are a group's settings with the broker's in the places of those that it leaves open.
-func (c *Coordinator) groupSettings(g *metadata.Group) GroupSettings {
+// groupSettings returns a group's settings with the broker's defaults filled in.
+func (b *statsBuilder) groupSettings(g *metadata.Group) GroupSettings {
 	s := &g.Settings
 	v := GroupSettings{
-		Strategy: s.Strategy.String(), Broadcast: s.Broadcast, Ordered: s.Ordered, MaxAttempts: s.Attempts(c.opts.DeliveryMaxAttempts),
-		Lease: c.opts.DeliveryLease, Retry: s.Retry.String(), StartLatest: g.Policy == protocol.StartLatest,
-		Handover: s.Handover, IdleExpiry: s.IdleExpiry, Shared: s.Shared, Paused: s.Paused, MaxMembers: int(s.MaxMembers), Tags: s.Tags,
+		Strategy: s.Strategy.String(), Broadcast: s.Broadcast, Ordered: s.Ordered, Shared: s.Shared, Paused: s.Paused,
+		MaxAttempts: s.Attempts(b.opts.DeliveryMaxAttempts), Lease: b.opts.DeliveryLease, Retry: s.Retry.String(),
+		StartLatest: g.Policy == protocol.StartLatest, Handover: s.Handover, IdleExpiry: s.IdleExpiry,
+		MaxMembers: int(s.MaxMembers), Tags: s.Tags,
 	}
 	if s.Shared {
 		v.Strategy = ""
@@ -171,11 +231,8 @@ func (c *Coordinator) groupSettings(g *metadata.Group) GroupSettings {
 	}
 	if s.Broadcast {
 		v.Strategy, v.Retry = "", ""
-		return v
-	}
-	o := ledger.DefaultOptions()
-	if v.RetryDelays = s.RetryDelays(); v.RetryDelays == nil {
-		v.RetryDelays = o.Backoff
+	} else if v.RetryDelays = s.RetryDelays(); v.RetryDelays == nil {
+		v.RetryDelays = ledger.DefaultOptions().Backoff
 	}
 	return v
 }

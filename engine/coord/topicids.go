@@ -1,14 +1,12 @@
 package coord
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
-	"github.com/mortarmq/mortarmq/internal/serial"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -20,173 +18,157 @@ type Recycler interface {
 	DropIncarnation(journal int, topic uint16, incarnation uint64)
 }
 
-// idAllocator gives out topic ids: first those never used, then those of deleted topics. It releases deleted ids in batches, well before the
-// supply runs out, so that creating a topic does not wait for the journals.
-type idAllocator struct {
-	recycler Recycler
+// topicIDs assigns topic ids: first unused ones, then those of deleted topics. It releases deleted ids in batches, well
+// before the supply runs out, so that creating a topic does not wait for the journals.
+type topicIDs struct {
+	opts     *Options
+	status   *status
+	meta     *metadata.State
+	log      *metaLog
+	place    Placement
+	recycler Recycler // may be nil
+
 	// adopted is each journal's table as of the rounds that the coordinator has seen.
 	adopted []incarnation.Table
-	// announced is the newest incarnation sent to the journals, of which pending have yet to commit it; ready is the newest that all have.
+	// announced is the newest incarnation sent to the journals, and ready the newest that all have committed.
 	announced, ready uint64
-	pending          int
-	// checked: the metadata's table has not changed since it was compared with announced.
-	checked bool
-	// releasing: a release is proposed. starved: a request found no id.
-	releasing, starved bool
-	// proposed are the released ids whose new topics are not yet committed.
-	proposed map[uint16]bool
-	// deletedAt orders each id's last deletion among the connections; startedAt stands in for deletions before this coordinator.
-	deletedAt map[uint16]uint64
-	startedAt uint64
+	pending          int  // journals that have yet to commit announced
+	checked          bool // the metadata's table has not changed since it was compared with announced
+	releasing        bool // a release is in flight
+	starved          bool // a request found no id
+	// creating counts the topics whose creation is in flight, and reserved holds their ids.
+	creating int
+	reserved map[uint16]bool
 }
-
-func newIDAllocator(store Store, journals int) idAllocator {
-	recycler, _ := store.(Recycler)
-	return idAllocator{
-		recycler: recycler, adopted: make([]incarnation.Table, journals),
-		proposed: map[uint16]bool{}, deletedAt: map[uint16]uint64{}, startedAt: serial.Next(),
-	}
-}
-
-// freedAt returns the serial number at which an id was last freed.
-func (a *idAllocator) freedAt(id uint16) uint64 { return max(a.deletedAt[id], a.startedAt) }
 
 // reserveShare is the fraction of all ids below which the supply is refilled.
 const reserveShare = 16
 
-// allocateTopicID picks the id for a new topic. The error wraps the code to answer with.
-func (c *Coordinator) allocateTopicID(name string) (uint16, error) {
-	if fresh := int(c.meta.LastTopic()) + c.topics.creating + 1; fresh <= c.opts.TopicIDs {
+// next picks the id for a new topic. The error wraps a response code.
+func (a *topicIDs) next(name string) (uint16, error) {
+	if fresh := int(a.meta.LastTopic()) + a.creating + 1; fresh <= a.opts.TopicIDs {
 		return uint16(fresh), nil
 	}
-	if err := c.featureLevel().Require(feature.IDReuse); err != nil {
-		return 0, fmt.Errorf("all %d topic ids have been used: %w", c.opts.TopicIDs, err)
+	if err := feature.Level(a.meta.FeatureLevel()).Require(feature.IDReuse); err != nil {
+		return 0, fmt.Errorf("all %d topic ids have been used: %w", a.opts.TopicIDs, err)
 	}
-	a := &c.ids
-	if id := c.meta.ReusableTopicID(name, func(id uint16) bool { return !a.proposed[id] && c.Incarnation(id) <= a.ready }); id != 0 {
+	usable := func(id uint16) bool { return !a.reserved[id] && a.incarnation(id) <= a.ready }
+	if id := a.meta.ReusableTopicID(name, usable); id != 0 {
 		return id, nil
 	}
-	if deleted, _ := c.meta.SpareTopicIDs(); a.recycler == nil || deleted == 0 && a.ready == c.meta.Incarnations().Newest() {
-		return 0, fmt.Errorf("none of the %d topic ids is free for this name: delete another topic: %w", c.opts.TopicIDs, protocol.CodeQuotaExceeded)
+	deleted, _ := a.meta.SpareTopicIDs()
+	if a.recycler == nil || deleted == 0 && a.ready == a.meta.Incarnations().Newest() {
+		return 0, fmt.Errorf("none of the %d topic ids is free for this name: delete another topic: %w",
+			a.opts.TopicIDs, protocol.CodeQuotaExceeded)
 	}
 	a.starved = a.pending == 0 && !a.releasing
-	return 0, fmt.Errorf("the ids of deleted topics are being prepared for reuse; try again: %w", protocol.CodeBackpressure)
+	return 0, fmt.Errorf("the ids of deleted topics are being prepared for reuse; try again: %w",
+		protocol.CodeBackpressure)
 }
 
-// recycleIDs keeps the supply of ids filled. It runs in every turn of a leader.
-func (c *Coordinator) recycleIDs() {
-	a := &c.ids
-	if a.recycler == nil || a.releasing || a.pending > 0 || c.quarantined != "" {
+func (a *topicIDs) reserve(id uint16) {
+	a.creating++
+	a.reserved[id] = true
+}
+
+func (a *topicIDs) unreserve(id uint16) {
+	a.creating--
+	delete(a.reserved, id)
+}
+
+// recycle keeps the supply of ids filled. It runs in every turn of a leader.
+func (a *topicIDs) recycle() {
+	if a.recycler == nil || a.releasing || a.pending > 0 || a.status.quarantined != "" {
 		return
 	}
 	if !a.checked {
 		a.checked = true
 		// A new leader announces again, because its predecessor may not have finished.
-		if table := c.meta.Incarnations(); table.Newest() > a.announced {
-			a.announced, a.pending = table.Newest(), c.journals
+		if table := a.meta.Incarnations(); table.Newest() > a.announced {
+			a.announced, a.pending = table.Newest(), len(a.adopted)
 			a.recycler.Announce(table)
 			return
 		}
 	}
-	deleted, released := c.meta.SpareTopicIDs()
-	supply := max(c.opts.TopicIDs-int(c.meta.LastTopic()), 0) + released
-	if low := supply <= c.opts.TopicIDs/reserveShare && deleted > 2*supply; deleted == 0 || !low && !a.starved {
+	deleted, released := a.meta.SpareTopicIDs()
+	supply := max(a.opts.TopicIDs-int(a.meta.LastTopic()), 0) + released
+	if low := supply <= a.opts.TopicIDs/reserveShare && deleted > 2*supply; deleted == 0 || !low && !a.starved {
 		return
 	}
-	// Only the older half: every node has long removed those files, so followers hardly pause at the announcement.
+	// Only the older half: every node removed those files long ago, so followers hardly pause at the announcement.
 	m := &metadata.TopicIDsReleased{Count: uint16((deleted + 1) / 2)}
-	committed := func() {
-		a.releasing, a.starved, a.checked = false, false, false
-		c.logger.Info("released ids of deleted topics for reuse", logevent.IDsReleased.Attr(), "ids", m.Count)
+	a.releasing = a.log.propose(m, func(err error) {
+		if a.releasing = false; err == nil {
+			a.starved, a.checked = false, false
+			a.opts.Logger.Info("released ids of deleted topics for reuse", logevent.IDsReleased.Attr(), "ids", m.Count)
+		}
+	}) == nil
+}
+
+func (a *topicIDs) journalCommitted() {
+	if a.pending--; a.pending == 0 {
+		a.ready = a.announced
 	}
-	a.releasing = c.propose(m, committed, func(error) { a.releasing = false }) == nil
 }
 
-// IncarnationsCommitted reports that one more journal has committed the table of Recycler.Announce. Any goroutine may call it.
-func (c *Coordinator) IncarnationsCommitted() {
-	c.do(func() {
-		if c.ids.pending--; c.ids.pending == 0 {
-			c.ids.ready = c.ids.announced
-		}
-	})
-}
-
-// IncarnationsAdopted reports, in order with CommitRound, that a journal's rounds from now on belong to the incarnations in table.
-func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) {
-	c.do(func() {
-		c.paused() // the loops read the table
-		changed := c.ids.adopted[journal].Diff(table)
-		c.ids.adopted[journal] = table
-		for _, id := range changed {
-			c.paused().TopicDropped(journal, id)
-			// On a follower the metadata may be ahead: apply what it already knows of the new topics.
-			if inc := table.Of(id); c.IncarnationDeleted(id, inc) {
-				c.ids.recycler.DropIncarnation(journal, id, inc)
-			}
-		}
-		if c.standby {
-			c.trimAll()
-		}
-	})
-}
-
-// onlyCopy reports whether no other node has the data. Then a topic is created only after all journals here have adopted its incarnation.
-func (c *Coordinator) onlyCopy() bool { return !c.opts.Standby || c.opts.Alone }
-
-// RestoreIncarnations sets a journal's table after the last replay and returns the table to use. That differs only if the journal lost its
-// dedup snapshot and there is no other node to resync from.
-func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table {
-	if c.onlyCopy() && c.quarantined == "" {
+func (a *topicIDs) restore(journal int, table incarnation.Table) incarnation.Table {
+	// Without other nodes, a topic is created only after all journals have adopted its incarnation.
+	if a.opts.onlyCopy() && a.status.quarantined == "" {
 		lost := map[uint16]uint64{}
-		for _, t := range c.meta.Topics() {
-			if inc := c.Incarnation(t.ID); inc > table.Of(t.ID) {
+		for _, t := range a.meta.Topics() {
+			if inc := a.incarnation(t.ID); inc > table.Of(t.ID) {
 				lost[t.ID] = inc
 			}
 		}
 		table = table.With(lost)
 	}
-	c.ids.adopted[journal] = table
+	a.adopted[journal] = table
 	return table
+}
+
+func (a *topicIDs) incarnation(topic uint16) uint64 { return a.meta.Incarnations().Of(topic) }
+
+// journalAgrees reports whether an id means the same topic in the metadata and in a partition's journal. On a leader
+// it always does.
+func (a *topicIDs) journalAgrees(topic, partition uint16) bool {
+	return a.adopted[a.place(topic, partition)].Of(topic) == a.incarnation(topic)
+}
+
+// IncarnationsCommitted reports, on any goroutine, that one more journal has committed the table of Recycler.Announce.
+func (c *Coordinator) IncarnationsCommitted() { c.mailbox.do(c.ids.journalCommitted) }
+
+// IncarnationsAdopted reports, in order with CommitRound, that a journal's next rounds use the incarnations in table.
+func (c *Coordinator) IncarnationsAdopted(journal int, table incarnation.Table) {
+	c.mailbox.do(func() {
+		c.pauser.paused() // the loops read the table
+		changed := c.ids.adopted[journal].Diff(table)
+		c.ids.adopted[journal] = table
+		for _, id := range changed {
+			c.pauser.paused().TopicDropped(journal, id)
+			// On a follower the metadata may be ahead: apply what it already knows of the new topics.
+			if inc := table.Of(id); c.IncarnationDeleted(id, inc) {
+				c.ids.recycler.DropIncarnation(journal, id, inc)
+			}
+		}
+		if c.status.standby {
+			c.retention.reapplyTrims()
+		}
+	})
+}
+
+// RestoreIncarnations sets a journal's table after the last replay and returns the table to use. That differs only if
+// the journal lost its dedup snapshot and there is no other node to resync from.
+func (c *Coordinator) RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table {
+	return c.ids.restore(journal, table)
 }
 
 // IncarnationDeleted is TopicDeleted for one incarnation of an id.
 func (c *Coordinator) IncarnationDeleted(id uint16, inc uint64) bool {
-	if c.quarantined != "" || c.onlyCopy() && c.meta.Topic(id) != nil {
+	if c.status.quarantined != "" || c.opts.onlyCopy() && c.meta.Topic(id) != nil {
 		return false
 	}
 	return c.meta.IncarnationDeleted(id, inc)
 }
 
 // Incarnation returns the current incarnation of a topic id. Call it during recovery, or from a method of Log or Store.
-func (c *Coordinator) Incarnation(topic uint16) uint64 { return c.meta.Incarnations().Of(topic) }
-
-// journalAgrees reports whether the metadata and a partition's journal mean the same topic by an id. On a leader they always do.
-func (c *Coordinator) journalAgrees(topic, partition uint16) bool {
-	return c.ids.adopted[c.placement(topic, partition)].Of(topic) == c.Incarnation(topic)
-}
-
-// followDeletion drops a deleted topic on a follower, except in journals that already hold the id's next topic.
-func (c *Coordinator) followDeletion(topic uint16) {
-	for journal, table := range c.ids.adopted {
-		if table.Of(topic) <= c.Incarnation(topic) {
-			c.paused().TopicDropped(journal, topic)
-		}
-	}
-	c.store.DropTopic(topic)
-}
-
-// handleIncarnation answers a DECLARE with the INCARNATION flag.
-func (c *Coordinator) handleIncarnation(r *Request, name string) {
-	t, err := c.meta.TopicByName(name), cmp.Or(c.servable(), c.checkName(name, r.Client))
-	if err == nil && t == nil {
-		err = c.missing(unknownTopic(name))
-	}
-	if err != nil {
-		c.refuseErr(r.Client, r.Req, r.Op, err)
-		return
-	}
-	result := protocol.IncarnationResult{Incarnation: c.Incarnation(t.ID)}
-	c.frame = result.AppendOK(c.frame[:0])
-	r.Client.Complete(r.Req, c.frame)
-	c.flushLater(r.Client)
-}
+func (c *Coordinator) Incarnation(topic uint16) uint64 { return c.ids.incarnation(topic) }

@@ -51,7 +51,7 @@ func TestDeclareGroup_CreatesFindsChangesAndDeletes(t *testing.T) {
 		b.want(step.what+", delivery", b.d.take(), step.delivery)
 	}
 	b.want("no topic", b.do(c, declareGroup("x", "g", "", 0)), "ERR 0x0008")
-	if n := len(b.c.groups.changes.waiting) + b.c.groups.changes.creating + b.c.groups.changes.assignments; n != 0 {
+	if n := len(b.c.catalog.groups.changes) + b.c.catalog.groups.creating + b.c.members.reservedCursors; n != 0 {
 		t.Errorf("%d changes are left over", n)
 	}
 }
@@ -63,8 +63,13 @@ func TestDeclareGroup_TakesIDsOfDeletedGroupsWhenAllWereUsed(t *testing.T) {
 	for _, name := range []string{"a", "b", "c", "d"} { // 1 to 4
 		b.do(c, declareGroup("t", name, "", 0))
 	}
-	failed := func(err error) { t.Error(err) }
-	if err := b.c.propose(&metadata.GroupCreated{Group: metadata.MaxGroupID, Topic: 1, Name: "z"}, func() {}, failed); err != nil {
+	done := func(err error) {
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	last := &metadata.GroupCreated{Group: metadata.MaxGroupID, Topic: 1, Name: "z"}
+	if err := b.c.metaLog.propose(last, done); err != nil {
 		t.Fatal(err)
 	}
 	b.commit()
@@ -72,7 +77,7 @@ func TestDeclareGroup_TakesIDsOfDeletedGroupsWhenAllWereUsed(t *testing.T) {
 		b.do(c, declareGroup("t", name, "", protocol.DeclareFlagDelete))
 	}
 	b.d.groups = []uint16{2}
-	b.c.groups.changes.lastReused = metadata.MaxGroupID - 1
+	b.c.catalog.groups.lastReused = metadata.MaxGroupID - 1
 	b.d.take()
 	one, two := b.send(c, declareGroup("t", "new", "", 0)), b.send(c, declareGroup("t", "newer", "", 0))
 	b.commit()
@@ -141,8 +146,8 @@ func TestDeleteGroup_BehindTheDeletionOfItsTopicIsRefused(t *testing.T) {
 	b.send(c, declare("t", 0, protocol.DeclareFlagDelete))
 	b.want("delete", c.answers[b.send(c, declareGroup("t", "g", "", protocol.DeclareFlagDelete))], "")
 	b.commit()
-	if b.c.quarantined != "" {
-		t.Fatal(b.c.quarantined)
+	if b.c.status.quarantined != "" {
+		t.Fatal(b.c.status.quarantined)
 	}
 	b.want("afterwards", b.do(c, declareGroup("t", "g", "", protocol.DeclareFlagDelete)), "ERR 0x0008")
 }
@@ -162,8 +167,8 @@ func TestSub_SettingsMakeTheGroupOrMustBeItsOwn(t *testing.T) {
 // owners tells who owns each partition, members numbered from 0.
 func (b *bench) owners(group uint16) string {
 	var s strings.Builder
-	first := b.c.groups.byID[group].m.Members()[0].ID
-	for _, p := range b.c.groups.byID[group].m.Parts() {
+	first := b.c.members.byID[group].m.Members()[0].ID
+	for _, p := range b.c.members.byID[group].m.Parts() {
 		fmt.Fprintf(&s, "%d", p.Owner-first)
 	}
 	return s.String()

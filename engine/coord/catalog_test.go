@@ -69,7 +69,7 @@ func TestDeclare_ExistingMissingAndMismatchedTopics(t *testing.T) {
 	if local, _ := b.c.Registry().Topic(3); local.Durability != protocol.DurabilityLocal {
 		t.Errorf("topic s has durability %v", local.Durability)
 	}
-	if len(b.c.topics.waiting) != 0 || b.c.topics.creating != 0 || b.c.topics.partitions != 0 || len(b.c.topics.deleting) != 0 {
+	if len(b.c.catalog.changes.byName) != 0 || b.c.ids.creating != 0 || b.c.catalog.partitions != 0 || len(b.c.catalog.changes.deleting) != 0 {
 		t.Errorf("something of the changes is left: %+v", b.c.topics)
 	}
 	if b.want("dropped", b.d.take(), "topic- t1"); len(b.store.dropped) != 1 || b.store.dropped[0] != 1 {
@@ -111,7 +111,7 @@ func TestDeclare_SystemTopicsAreTheBrokersToMake(t *testing.T) {
 	b := newBench(t)
 	var got []string
 	for range 2 {
-		b.c.ensureSystemTopic("$dlq.g", 1, func(topic uint16, err error) {
+		b.c.catalog.ensureSystemTopic("$dlq.g", 1, func(topic uint16, err error) {
 			if err != nil {
 				t.Error(err)
 			}
@@ -128,7 +128,7 @@ func TestDeclare_SystemTopicsAreTheBrokersToMake(t *testing.T) {
 	b.want("delete", b.do(cl, declare("$other", 0, protocol.DeclareFlagDelete)), "ERR 0x000B")
 	b.want("delete a dead-letter topic", b.do(cl, declare("$dlq.g", 0, protocol.DeclareFlagDelete)), "OK DECLARE id=1")
 	b.want("lookup", b.do(cl, declare("$dlq.g", 0, protocol.DeclareFlagLookup)), "ERR 0x0008")
-	b.c.ensureSystemTopic("$dlq.g", 1, func(topic uint16, err error) {
+	b.c.catalog.ensureSystemTopic("$dlq.g", 1, func(topic uint16, err error) {
 		if topic != 2 || err != nil {
 			t.Errorf("made anew as %d, %v", topic, err)
 		}
@@ -141,12 +141,12 @@ func TestDeclare_ReadOnlyLogAnswersAndRecovers(t *testing.T) {
 	c := b.client()
 	b.log.failAt = 1
 	b.want("refused", b.do(c, declare("t", 1, 0)), "ERR 0x2003")
-	if s := b.c.statistics(Everything); s.MetadataState != "read_only" || s.MetadataReason == "" {
+	if s := b.c.stats.build(Everything); s.MetadataState != "read_only" || s.MetadataReason == "" {
 		t.Errorf("state %q, %q", s.MetadataState, s.MetadataReason)
 	}
 	b.log.fail = nil
 	b.want("accepted", b.do(c, declare("t", 1, 0)), "OK DECLARE id=1")
-	if s := b.c.statistics(Everything); s.MetadataState != "ok" {
+	if s := b.c.stats.build(Everything); s.MetadataState != "ok" {
 		t.Errorf("state %q", s.MetadataState)
 	}
 }
@@ -186,7 +186,7 @@ func TestMetadata_BadRecordQuarantinesInsteadOfGuessing(t *testing.T) {
 	if r := b.c.Registry(); !r.Quarantined() || len(r.Topics()) != 0 {
 		t.Error("topics of quarantined metadata are still served")
 	}
-	if s := b.c.statistics(Everything); s.MetadataState != "quarantined" || len(s.Topics) != 0 {
+	if s := b.c.stats.build(Everything); s.MetadataState != "quarantined" || len(s.Topics) != 0 {
 		t.Errorf("statistics %+v", s)
 	}
 }
@@ -202,7 +202,7 @@ func TestMetadata_SnapshotsBoundTheLog(t *testing.T) {
 	}
 	// A restart from the snapshot and the records above it knows the same.
 	r := New(Options{}, b.log, b.store, nil, 1)
-	r.delivery = &stubDelivery{}
+	r.pauser.deliverer = &stubDelivery{}
 	if err := r.RestoreMetadata(10, b.store.data); err != nil {
 		t.Fatal(err)
 	}

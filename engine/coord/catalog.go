@@ -1,0 +1,261 @@
+package coord
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// catalog serves DECLARE and SET_ROUTE. It creates, changes, purges and deletes topics and their routes, and passes
+// requests about groups to groupCatalog.
+//
+// A method that takes a declaration either returns an error, which its caller responds with, or sees to the response.
+type catalog struct {
+	opts      *Options
+	status    *status
+	meta      *metadata.State
+	log       *metaLog
+	store     Store
+	loops     *pauser
+	sessions  *sessions
+	changes   *topicChanges
+	features  *features
+	ids       *topicIDs
+	shares    *shareRules
+	retention *retention
+	members   *membership
+	held      *heldDeliveries
+	groups    *groupCatalog
+	do        func(func()) // runs a function on the coordinator's goroutine
+
+	// partitions and routes are what the proposals in flight add to the metadata. They count toward its limits.
+	partitions int
+	routes     metadata.RouteUsage
+}
+
+func (c *catalog) handleDeclare(from caller, payload []byte) error {
+	var m protocol.Declare
+	switch err := m.Decode(payload); {
+	case err != nil:
+		return err
+	case m.Flags&protocol.DeclareFlagFinalize != 0:
+		return c.handleFinalize(from)
+	case m.Flags&protocol.DeclareFlagIncarnation != 0:
+		return c.handleIncarnation(from, string(m.Topic))
+	case m.Flags&protocol.DeclareFlagReset != 0:
+		return c.groups.handleReset(from, &m)
+	}
+	d := &declaration{sessions: c.sessions, name: string(m.Topic), partitions: m.Partitions, flags: m.Flags}
+	d.ref = c.sessions.park(from)
+	err := d.parse(&m)
+	if err == nil {
+		err = c.declare(d)
+	}
+	d.failOn(err)
+	return nil
+}
+
+func (c *catalog) handleFinalize(from caller) error {
+	if err := c.features.finalize(); err != nil {
+		return err
+	}
+	result := protocol.FinalizeResult{Level: c.meta.FeatureLevel()}
+	c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+	return nil
+}
+
+func (c *catalog) handleIncarnation(from caller, name string) error {
+	if err := cmp.Or(c.status.readable(), c.shares.checkName(name, from.client)); err != nil {
+		return err
+	}
+	t := c.meta.TopicByName(name)
+	if t == nil {
+		return c.status.missing(unknownTopic(name))
+	}
+	result := protocol.IncarnationResult{Incarnation: c.ids.incarnation(t.ID)}
+	c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+	return nil
+}
+
+// ensureSystemTopic creates one of the broker's own topics, whose names start with '$', unless it exists with that
+// partition count. done is called once, possibly before this returns; its error wraps a code.
+func (c *catalog) ensureSystemTopic(name string, partitions uint16, done func(topic uint16, err error)) {
+	d := &declaration{sessions: c.sessions, name: name, partitions: partitions, system: done}
+	d.failOn(c.declare(d))
+}
+
+// declare carries out a declaration, now or after the topic's change in flight.
+func (c *catalog) declare(d *declaration) error {
+	if err := cmp.Or(c.status.readable(), d.validateName()); err != nil {
+		return err
+	}
+	lookup := d.has(protocol.DeclareFlagLookup)
+	if !lookup && c.changes.byName.wait(d.name, func(error) {
+		if d.awaited() {
+			d.failOn(c.declare(d))
+		}
+	}) {
+		return nil
+	}
+	if err := c.shares.checkDeclaration(d); err != nil {
+		return err
+	}
+	switch t := c.meta.TopicByName(d.name); {
+	case d.route != nil:
+		return c.setRoute(d, t)
+	case d.group != nil:
+		return c.groups.declare(d)
+	case d.has(protocol.DeclareFlagDelete):
+		return c.deleteTopic(d, t)
+	case d.has(protocol.DeclareFlagPurge):
+		return c.purgeTopic(d, t)
+	case d.has(protocol.DeclareFlagUpdate):
+		return c.changeTopic(d, t)
+	case lookup && (t == nil || c.changes.deleting[t.ID]):
+		return c.status.missing(unknownTopic(d.name))
+	case t == nil:
+		return c.createTopic(d)
+	case d.has(protocol.DeclareFlagDescribe):
+		d.describe(t, t.Settings.AppendJSON(nil))
+	default:
+		d.respond(t, true, t.CheckSameTopic(d.partitions, d.settings))
+	}
+	return nil
+}
+
+func (c *catalog) createTopic(d *declaration) error {
+	if d.partitions == 0 {
+		d.partitions = uint16(c.opts.PartitionDefaultCount)
+	}
+	check := c.meta.CheckCreateTopic
+	if d.system != nil {
+		check = c.meta.CheckCreateSystemTopic
+	}
+	err := check(d.name, d.partitions, c.ids.creating, c.partitions)
+	if err == nil && d.settings != nil && d.settings.Retention != (metadata.Retention{}) {
+		err = c.retention.checkSupported()
+	}
+	if err = cmp.Or(err, c.features.checkTopic(d.settings)); err != nil {
+		return err
+	}
+	id, err := c.ids.next(d.name)
+	if err != nil {
+		return err
+	}
+	m := &metadata.TopicCreated{Topic: id, Partitions: d.partitions, Name: d.name}
+	if d.settings != nil {
+		m.Settings = *d.settings
+	}
+	err = c.propose(d, m, func(err error) {
+		c.ids.unreserve(id)
+		c.partitions -= int(m.Partitions)
+		d.respond(c.meta.Topic(id), false, err)
+	})
+	if err == nil {
+		c.ids.reserve(id)
+		c.partitions += int(m.Partitions)
+	}
+	return err
+}
+
+// changeTopic updates the settings of t, which is nil if the topic does not exist.
+func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
+	if t == nil {
+		return c.status.missing(unknownTopic(d.name))
+	}
+	settings, err := c.updatedSettings(d, t)
+	if err == nil {
+		err = cmp.Or(t.CheckSameTopic(d.partitions, nil), t.CheckChange(settings), c.features.checkTopic(&settings))
+	}
+	if err == nil {
+		err = c.retention.checkSupported() // the mutation came with retention
+	}
+	if err == nil && c.shares.follows(t) {
+		if bytes.Equal(settings.AppendJSON(nil), t.Settings.AppendJSON(nil)) {
+			d.respond(t, true, nil)
+			return nil
+		}
+		err = c.shares.checkChange(t)
+	}
+	if err != nil {
+		return err
+	}
+	return c.propose(d, &metadata.TopicChanged{Topic: t.ID, Settings: settings}, func(err error) {
+		c.retention.checkSoon()
+		c.members.enforceKeyLimit(t)
+		d.respond(t, true, err)
+	})
+}
+
+// updatedSettings returns the settings that t has after the UPDATE d.
+func (c *catalog) updatedSettings(d *declaration, t *metadata.Topic) (metadata.TopicSettings, error) {
+	if !d.has(protocol.DeclareFlagMerge) {
+		return d.settings.Inherit(t.Settings, d.patch), nil
+	}
+	if !d.patch.NamesRetention() {
+		return t.Settings.Merge(d.patch)
+	}
+	// A dead-letter topic's default retention applies only as a whole, so the parts not named must be stored.
+	base := t.Settings
+	base.Retention = c.retention.limitsOf(t)
+	s, err := base.Merge(d.patch)
+	if err == nil && !s.Retention.Limited() && c.opts.DLQRetention > 0 && isDeadLetterTopic(t.Name) {
+		err = fmt.Errorf("without a limit of its own, dead-letter topic %.64q would delete messages after the "+
+			"broker's default of %v: give it a long retention_ms, or restore the default with "+
+			"\"mortarmq topics set\": %w", t.Name, c.opts.DLQRetention, protocol.CodeInvalidTopic)
+	}
+	return s, err
+}
+
+// deleteTopic deletes t. Deleting a topic that does not exist (nil) succeeds.
+func (c *catalog) deleteTopic(d *declaration, t *metadata.Topic) error {
+	if t == nil {
+		d.respond(nil, false, c.status.missing(nil))
+		return nil
+	}
+	if isDeadLetterTopic(t.Name) && !c.loops.paused().LetGo(t) {
+		return fmt.Errorf("dead-letter messages are being written to topic %.64q: retry the deletion shortly: %w",
+			t.Name, protocol.CodeBackpressure)
+	}
+	err := c.propose(d, &metadata.TopicDeleted{Topic: t.ID}, func(err error) {
+		delete(c.changes.deleting, t.ID)
+		if err == nil {
+			c.members.removeTopic(t.ID)
+			c.loops.control().TopicDeleted(t.ID)
+			c.retention.forget(t.ID)
+			c.held.forget(t.ID)
+			c.store.DropTopic(t.ID)
+			c.retention.recheckHolds(t.Name)
+		}
+		d.respond(t, true, err)
+	})
+	if err == nil {
+		c.changes.deleting[t.ID] = true
+		c.members.closeTopic(t) // nothing about its groups may be proposed after the deletion
+	}
+	return err
+}
+
+// propose is metaLog.propose for a change of d's topic. Later requests for the topic wait until done has run. For a
+// SET_ROUTE the same mutation carries the route, and m may be nil.
+func (c *catalog) propose(d *declaration, m metadata.Mutation, done func(error)) error {
+	var added metadata.RouteUsage
+	if d.route != nil {
+		m, added = &metadata.RouteChanged{Route: *d.route.planned, Owner: c.opts.ClusterID(), Share: m}, d.route.added
+	}
+	err := c.log.propose(m, func(err error) {
+		c.routes.Routes -= added.Routes
+		c.routes.Bytes -= added.Bytes
+		done(err)
+		c.changes.finish(d.name)
+	})
+	if err == nil {
+		c.routes.Routes += added.Routes
+		c.routes.Bytes += added.Bytes
+		c.changes.byName.begin(d.name)
+	}
+	return err
+}

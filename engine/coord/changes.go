@@ -1,0 +1,49 @@
+package coord
+
+// changeQueue allows one change in flight for each topic or group. A key is present while its change is, and holds the
+// requests that wait. They run after the commit, so they see the newest settings and cannot overwrite each other.
+type changeQueue[K comparable] map[K][]func(error)
+
+func (q changeQueue[K]) begin(key K) { q[key] = nil }
+
+func (q changeQueue[K]) busy(key K) bool {
+	_, busy := q[key]
+	return busy
+}
+
+// wait has next called when the change in flight has ended. It reports false, and does nothing, if there is none.
+func (q changeQueue[K]) wait(key K, next func(error)) bool {
+	waiting, busy := q[key]
+	if busy {
+		q[key] = append(waiting, next)
+	}
+	return busy
+}
+
+// end ends a change and returns the requests that waited for it.
+func (q changeQueue[K]) end(key K) []func(error) {
+	waiting := q[key]
+	delete(q, key)
+	return waiting
+}
+
+// resume runs waiting requests with the outcome of a change, until another change begins. The rest wait for that one.
+func (q changeQueue[K]) resume(key K, waiting []func(error), err error) {
+	for i, next := range waiting {
+		if later, busy := q[key]; busy {
+			q[key] = append(waiting[i:], later...)
+			return
+		}
+		next(err)
+	}
+}
+
+// topicChanges are the changes of topics that are in flight. Parts check it before they propose anything about a topic.
+type topicChanges struct {
+	byName changeQueue[string]
+	// deleting holds the ids of topics whose deletion is in flight. Nothing about them may be proposed after it.
+	deleting map[uint16]bool
+}
+
+// finish ends the change of a topic and resumes the requests that waited for it.
+func (t *topicChanges) finish(name string) { t.byName.resume(name, t.byName.end(name), nil) }

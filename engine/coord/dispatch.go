@@ -1,0 +1,133 @@
+package coord
+
+import (
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// handle passes an event to the part that it concerns.
+func (c *Coordinator) handle(ev *event) {
+	switch ev.kind {
+	case evBatch:
+		c.handleBatch(ev.batch)
+	case evRound:
+		switch {
+		case c.status.deposed:
+			ev.round.Release()
+		case c.status.standby:
+			c.follow(ev.journal, ev.round)
+		default:
+			c.handleRound(ev.journal, ev.round)
+		}
+	case evSummon:
+		c.attend()
+	case evNoRoom:
+		c.journalFull(ev.journal, ev.text)
+	case evRead:
+		c.pauser.paused().ReadDone(ev.read)
+	case evClosed:
+		c.handleClosed(ev.client)
+	case evInterrupt:
+		c.pauser.paused().Interrupt(ev.client)
+	case evRefused:
+		c.pauser.paused().Refused(ev.id, ev.text)
+	case evDo:
+		ev.do()
+	}
+}
+
+// handleRound gives a round to delivery first, because a topic's deletion comes after its messages in the same round.
+func (c *Coordinator) handleRound(journal int, r *wal.Round) {
+	c.pauser.paused().Round(journal, r)
+	for i := range r.Entries {
+		if e := &r.Entries[i]; e.Stream.Kind == wal.Metadata {
+			if err := c.metaLog.commit(r, e); err != nil {
+				c.Quarantine(err.Error())
+				c.metaLog.failPending(c.status.readable())
+			}
+		}
+	}
+	c.attend()
+	r.Release()
+}
+
+func (c *Coordinator) handleBatch(b *Batch) {
+	for i := range b.Requests {
+		r := &b.Requests[i]
+		switch payload := b.Payload(r); {
+		case !c.status.deposed && port.IsRead(r.Op, payload):
+			if err := c.reader.handle(r, payload); err != nil {
+				c.sessions.refuse(callerOf(r), err)
+			}
+		case !c.status.isLeader():
+			c.sessions.respondErr(callerOf(r), protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+		default:
+			if err := c.handleRequest(r, payload); err != nil {
+				c.sessions.refuse(callerOf(r), err)
+			}
+			if c.status.frozen != "" { // the request must not wait for a commit
+				c.sessions.refuseParked(c.sessions.lastRef, c.status.writable())
+				c.members.refuseJoiner(c.subscriber.lastHandle, c.status.writable())
+			}
+		}
+	}
+	for i := range b.Reads {
+		c.pauser.paused().Read(&b.Reads[i])
+	}
+	c.mailbox.backlog.Done(b)
+}
+
+// handleRequest serves a request on the leader, or returns the error to respond with. payload is borrowed.
+func (c *Coordinator) handleRequest(r *Request, payload []byte) error {
+	c.sessions.open(r.Client)
+	switch from := callerOf(r); r.Op {
+	case protocol.OpDeclare:
+		return c.catalog.handleDeclare(from, payload)
+	case protocol.OpSetRoute:
+		return c.catalog.handleSetRoute(from, payload)
+	case protocol.OpDefinition:
+		return c.definitions.handle(from, payload)
+	case protocol.OpSub:
+		return c.subscriber.handle(from, payload)
+	case protocol.OpHeartbeat:
+		return c.members.handleHeartbeat(from, payload)
+	case protocol.OpControlAck:
+		return c.members.handleControlAck(from, payload)
+	case protocol.OpTrace: // every step needs a pause, because it reads the metadata and partitions of several loops
+		c.pauser.paused().Trace(r, payload, func(step func()) {
+			c.mailbox.do(func() {
+				c.pauser.paused()
+				step()
+			})
+		})
+	case protocol.OpTransfer: // a cluster node handles it itself
+		c.sessions.respondErr(from, protocol.CodeTransferRefused,
+			"this is a standalone broker, so there is no other node to transfer the leadership to")
+	default:
+		if owner := port.OwnerOf(r.Op); owner == port.Loop || owner == port.PausedLoop {
+			c.pauser.paused().Request(r, payload)
+			break
+		}
+		c.sessions.respondErr(from, protocol.CodeInternal, "diagnostic: coord-op")
+		c.opts.Logger.Error("the coordinator received an unexpected operation", logevent.UnexpectedOperation.Attr(),
+			"op", r.Op)
+	}
+	return nil
+}
+
+func (c *Coordinator) handleClosed(client Client) {
+	ss := c.sessions.lookup(client)
+	if ss == nil {
+		return
+	}
+	if len(ss.subs) > 0 {
+		c.pauser.paused().ForgetClient(client)
+	}
+	if c.loops.Transactions().AnswersChecks(client) {
+		c.pauser.paused().Transactions().ForgetProducer(client)
+	}
+	c.members.disconnect(ss)
+	c.sessions.remove(client)
+}

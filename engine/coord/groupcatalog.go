@@ -1,0 +1,274 @@
+package coord
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// groupCatalog creates, changes, resets and deletes consumer groups. A method with a done parameter calls it once,
+// later, unless the method returns an error.
+type groupCatalog struct {
+	opts         *Options
+	status       *status
+	meta         *metadata.State
+	log          *metaLog
+	loops        *pauser
+	sessions     *sessions
+	topicChanges *topicChanges
+	features     *features
+	shares       *shareRules
+	retention    *retention
+	members      *membership
+
+	changes changeQueue[groupKey]
+	// creating counts the groups whose creation is in flight. reused holds those of their ids that deleted groups had.
+	creating   int
+	reused     map[uint16]bool
+	lastReused uint16
+}
+
+type groupKey struct {
+	name  string
+	topic uint16
+}
+
+// declare carries out the DECLARE of a group, now or after the group's change in flight. It sees to the response
+// unless it returns an error.
+func (c *groupCatalog) declare(d *declaration) error {
+	t := c.meta.TopicByName(d.name)
+	if t == nil || c.topicChanges.deleting[t.ID] {
+		return c.status.missing(unknownTopic(d.name))
+	}
+	if err := t.CheckSameTopic(d.partitions, nil); err != nil {
+		return err
+	}
+	if c.changes.wait(groupKey{d.group.name, t.ID}, func(err error) {
+		if err == nil && d.awaited() {
+			err = c.declare(d)
+		}
+		d.failOn(err)
+	}) {
+		return nil
+	}
+	g := c.meta.GroupByName(d.group.name, t.ID)
+	done := func(err error) { d.respond(t, g != nil, err) }
+	switch {
+	case d.has(protocol.DeclareFlagDelete) && g == nil:
+		done(c.status.missing(nil))
+	case d.has(protocol.DeclareFlagDelete):
+		if err := c.shares.checkDeletion(t, g); err != nil {
+			return err
+		}
+		return c.delete(g, done)
+	case g == nil && d.has(protocol.DeclareFlagUpdate|protocol.DeclareFlagLookup):
+		return c.status.missing(fmt.Errorf("group %.64q does not exist on topic %.64q: "+
+			"create it or subscribe first: %w", d.group.name, d.name, protocol.CodeUnknownGroup))
+	case g == nil:
+		return c.createAndStart(t.ID, d.group, done)
+	case d.has(protocol.DeclareFlagUpdate):
+		return c.update(d, t, g, done)
+	case d.has(protocol.DeclareFlagDescribe):
+		d.describe(t, g.Settings.AppendJSON(nil))
+	default:
+		if !d.has(protocol.DeclareFlagLookup) {
+			c.members.used(g.ID)
+			c.shares.credit(d.client(), t, g.Name)
+		}
+		done(c.checkSame(d.group, g))
+	}
+	return nil
+}
+
+// checkSame checks the settings of w, if it has any, against those of an existing group.
+func (c *groupCatalog) checkSame(w *groupSpec, g *metadata.Group) error {
+	if w.settings == nil {
+		return nil
+	}
+	s := w.settings.Inherit(&g.Settings, w.patch)
+	return cmp.Or(c.features.checkGroup(w.settings), g.CheckSameGroup(&s))
+}
+
+// createAndStart is createForClient, but calls done only when the group's start is committed as well.
+func (c *groupCatalog) createAndStart(topic uint16, w *groupSpec, done func(error)) error {
+	return c.createForClient(topic, w, func(err error) {
+		g := c.meta.GroupByName(w.name, topic)
+		if err != nil || g == nil {
+			done(err)
+			return
+		}
+		c.members.whenStarted(g.ID, func(err error) {
+			if errors.Is(err, protocol.CodeUnknownGroup) || errors.Is(err, protocol.CodeUnknownTopic) {
+				err = nil // it was created, and has been deleted since
+			}
+			done(err)
+		})
+	})
+}
+
+// createForClient is create with the checks that only a client's request needs.
+func (c *groupCatalog) createForClient(topic uint16, w *groupSpec, done func(error)) error {
+	if err := c.shares.checkNewGroup(c.meta.Topic(topic), w.policy); err != nil {
+		return err
+	}
+	if w.settings != nil {
+		if err := cmp.Or(c.features.checkGroup(w.settings), metadata.CheckNewTags(w.settings.Tags, nil)); err != nil {
+			return err
+		}
+	}
+	return c.create(topic, w, done)
+}
+
+func (c *groupCatalog) create(topic uint16, w *groupSpec, done func(error)) error {
+	if err := c.meta.CheckCreateGroup(w.name, topic, c.creating, c.members.reservedCursors); err != nil {
+		return err
+	}
+	id, err := c.nextID()
+	if err != nil {
+		return err
+	}
+	m := &metadata.GroupCreated{Group: id, Topic: topic, Policy: w.policy, Name: w.name}
+	if m.Settings.Broadcast, m.Settings.Shared = w.broadcast, w.shared; w.settings != nil {
+		m.Settings = *w.settings
+	}
+	if err := c.features.checkGroup(&m.Settings); err != nil {
+		return err
+	}
+	cursors := int(c.meta.Topic(topic).Partitions)
+	if m.Settings.Broadcast {
+		cursors = 0 // they belong to its members
+	}
+	created := func() error {
+		if c.topicChanges.deleting[topic] {
+			return deletedTopic(topic) // the group is about to go with it
+		}
+		c.members.host(c.meta.Group(id))
+		c.loops.control().GroupCreated(id, topic, m.Policy)
+		c.members.awaitStart(id)
+		return nil
+	}
+	err = c.propose(groupKey{w.name, topic}, m, created, func(err error) {
+		c.creating--
+		delete(c.reused, id)
+		c.members.reservedCursors -= cursors
+		done(err)
+	})
+	if err != nil {
+		return err
+	}
+	c.creating++
+	if id <= c.meta.LastGroup() {
+		c.reused[id], c.lastReused = true, id
+	}
+	c.members.reservedCursors += cursors
+	return nil
+}
+
+func (c *groupCatalog) nextID() (uint16, error) {
+	if c.lastReused == 0 {
+		// Member ids contain the group's, so the same ones should not be reused after every restart.
+		c.lastReused = uint16(c.meta.MutationID())
+	}
+	id := c.meta.FreeGroup(c.creating-len(c.reused), c.lastReused, func(id uint16) bool {
+		return c.reused[id] || c.loops.control().KnowsGroup(id)
+	})
+	if id == 0 {
+		return 0, fmt.Errorf("all group ids are in use and deleted groups are still being cleaned up: try again: %w",
+			protocol.CodeBackpressure)
+	}
+	return id, nil
+}
+
+// update carries out a client's UPDATE. It calls done at once if a follower share has nothing to change.
+func (c *groupCatalog) update(d *declaration, t *metadata.Topic, g *metadata.Group, done func(error)) (err error) {
+	var s metadata.GroupSettings
+	if !d.has(protocol.DeclareFlagMerge) {
+		s = d.group.settings.Inherit(&g.Settings, d.group.patch)
+	} else if s, err = g.Settings.Merge(d.group.patch); err != nil {
+		return err
+	}
+	if c.shares.follows(t) && s.Equal(&g.Settings) {
+		done(nil)
+		return nil
+	}
+	err = cmp.Or(g.CheckSetGroup(&s), metadata.CheckNewTags(s.Tags, g.Settings.Tags), c.shares.checkChange(t))
+	if err != nil {
+		return err
+	}
+	return c.change(g, &s, done)
+}
+
+func (c *groupCatalog) change(g *metadata.Group, s *metadata.GroupSettings, done func(error)) error {
+	if err := cmp.Or(g.CheckSetGroup(s), c.features.checkGroup(s)); err != nil {
+		return err
+	}
+	return c.propose(groupKey{g.Name, g.Topic}, &metadata.GroupChanged{Group: g.ID, Settings: *s}, func() error {
+		c.members.configure(g)
+		return nil
+	}, done)
+}
+
+func (c *groupCatalog) delete(g *metadata.Group, done func(error)) error {
+	why := fmt.Errorf("group %.64q was deleted: SUB again to recreate it: %w", g.Name, protocol.CodeUnknownGroup)
+	return c.deleteWith(g, why, done)
+}
+
+// deleteWith deletes a group. Its members get the error why at once, because nothing about them may be proposed later.
+func (c *groupCatalog) deleteWith(g *metadata.Group, why error, done func(error)) error {
+	err := c.propose(groupKey{g.Name, g.Topic}, &metadata.GroupDeleted{Group: g.ID}, func() error {
+		c.members.remove(g.ID)
+		c.retention.recheckHolds(c.meta.Topic(g.Topic).Name)
+		return nil
+	}, done)
+	if err == nil {
+		c.members.close(g.ID, why)
+	}
+	return err
+}
+
+// expire deletes a group that has been idle for its idle_expiry_ms. If it cannot now, the state machine asks again.
+func (c *groupCatalog) expire(id uint16, idle time.Duration) {
+	g := c.meta.Group(id)
+	t := c.meta.Topic(g.Topic)
+	// A change may remove the expiry, and the first member of a starting group may be waiting.
+	if c.changes.busy(groupKey{g.Name, t.ID}) || c.members.starting.busy(id) || c.shares.checkDeletion(t, g) != nil {
+		return
+	}
+	_ = c.delete(g, func(err error) { // a metadata log that refuses writes is reported elsewhere
+		if err == nil {
+			c.opts.Logger.Warn("idle consumer group expired and was deleted", logevent.GroupExpired.Attr(),
+				"group", g.Name, "topic", t.Name, "idle", idle)
+		}
+	})
+}
+
+// propose proposes a change of a group. After the commit, committed runs first, then done, then the waiting requests.
+func (c *groupCatalog) propose(key groupKey, m metadata.Mutation, committed func() error, done func(error)) error {
+	err := c.log.propose(m, func(err error) {
+		waiting := c.changes.end(key)
+		if err == nil {
+			err = committed()
+		}
+		done(err)
+		c.changes.resume(key, waiting, err)
+	})
+	if err == nil {
+		c.changes.begin(key)
+	}
+	return err
+}
+
+// changingAnyOf reports whether a group of the topic has a change in flight.
+func (c *groupCatalog) changingAnyOf(topic uint16) bool {
+	for key := range c.changes {
+		if key.topic == topic {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,59 @@
+package coord
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// groupSpec is what a SUB or DECLARE says about the group that it names.
+type groupSpec struct {
+	name     string
+	policy   protocol.StartPolicy
+	settings *metadata.GroupSettings // nil if it has none, or with MERGE
+	patch    metadata.Patch          // the settings that the request names
+	// broadcast must match the group's kind, with or without settings. shared is the SHARED flag of a SUB.
+	broadcast, shared bool
+}
+
+// specOf reads what a SUB says about its group. BROADCAST and SHARED are settings that have flags of their own.
+func specOf(m *protocol.Sub) (*groupSpec, error) {
+	w := &groupSpec{name: string(m.Group), policy: m.StartPolicy}
+	w.broadcast, w.shared = m.Flags&protocol.SubFlagBroadcast != 0, m.Flags&protocol.SubFlagShared != 0
+	if m.Flags&protocol.SubFlagSettings == 0 {
+		return w, (&metadata.GroupSettings{Broadcast: w.broadcast, Shared: w.shared}).Validate()
+	}
+	return w, w.parseSettings(m.Settings)
+}
+
+// parseSettings reads the complete settings of a SUB or DECLARE.
+func (w *groupSpec) parseSettings(b []byte) error {
+	s, err := metadata.ParseGroupSettings(b)
+	if err != nil {
+		return err
+	}
+	if w.patch, err = metadata.ParseGroupPatch(b); err != nil {
+		return err
+	}
+	s.Broadcast, s.Shared = s.Broadcast || w.broadcast, s.Shared || w.shared
+	w.settings, w.broadcast = &s, s.Broadcast
+	return s.Validate()
+}
+
+// checkShared checks that a SUB has the SHARED flag if and only if its group is shared. g is nil for a new group.
+func (w *groupSpec) checkShared(g *metadata.Group) error {
+	shared := w.shared || w.settings != nil && w.settings.Shared
+	if g != nil {
+		shared = g.Settings.Shared
+	}
+	switch {
+	case shared == w.shared:
+		return nil
+	case shared:
+		return fmt.Errorf("group %.64q is a shared group, which needs protocol version 2 and the SHARED flag: "+
+			"upgrade the client or use another group: %w", w.name, protocol.CodeSharedGroup)
+	}
+	return fmt.Errorf("group %.64q is not a shared group: subscribe without SHARED, or as another group: %w",
+		w.name, protocol.CodeGroupExistsMismatch)
+}

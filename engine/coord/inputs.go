@@ -1,0 +1,102 @@
+package coord
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Any goroutine may call the methods in this file.
+
+// NewRouter returns a router for the requests of one goroutine.
+func (c *Coordinator) NewRouter() *port.Router { return port.NewRouter(c.layout, c.mailbox) }
+
+// Submit routes a batch of requests and takes ownership of it. If it reports lend, the batch is small and nobody was
+// woken for it, so the caller must call Lend soon.
+func (c *Coordinator) Submit(b *Batch) (lend bool) {
+	router := c.NewRouter()
+	for _, r := range b.Requests {
+		router.Add(r.Client, r.Req, r.Op, b.Payload(&r))
+	}
+	PutBatch(b)
+	return router.Submit()
+}
+
+// CommitRound queues a journal's next committed round, with one reference. It does not wake the delivery loop, because
+// a wake-up for every round would cost publishers too much. Nudge or NudgeJournal must follow: at once if it reports
+// that somebody waits for the round, otherwise within a few milliseconds.
+func (c *Coordinator) CommitRound(journal int, r *wal.Round) (urgent bool) {
+	isMetadata := func(e wal.Entry) bool { return e.Stream.Kind == wal.Metadata }
+	if !c.mailbox.Detouring() && !slices.ContainsFunc(r.Entries, isMetadata) {
+		return c.loops.Loops()[journal].CommitRound(r)
+	}
+	if !c.mailbox.post(event{kind: evRound, journal: journal, round: r}) {
+		r.Release()
+	}
+	return true
+}
+
+// Interrupt ends a client's waiting PULLs, because another request arrived after them. Submit earlier requests first.
+func (c *Coordinator) Interrupt(client Client) {
+	if c.mailbox.Detouring() {
+		c.mailbox.post(event{kind: evInterrupt, client: client})
+		return
+	}
+	c.loops.Home(client).Interrupt(client)
+}
+
+// Nudge wakes the coordinator and the delivery loops for what was queued without waking them.
+func (c *Coordinator) Nudge() {
+	for _, in := range c.inboxes {
+		in.Nudge()
+	}
+}
+
+// NudgeJournal is Nudge for the rounds of one journal.
+func (c *Coordinator) NudgeJournal(journal int) { c.loops.Loops()[journal].Inbox().Nudge() }
+
+// Written reports that a journal's rounds up to n are in their segments.
+func (c *Coordinator) Written(journal int, n wal.RoundNumber) { c.loops.Loops()[journal].Written(n) }
+
+// FreeMemory has a journal's delivery loop release memory, because an append found none.
+func (c *Coordinator) FreeMemory(journal int) { c.loops.Loops()[journal].FreeMemory() }
+
+// Writable reports that a client's outstanding bytes fell below OutboundPause.
+func (c *Coordinator) Writable(client Client) { c.loops.Home(client).Writable(client) }
+
+// ReadDone returns a finished cold read.
+func (c *Coordinator) ReadDone(req *wal.ReadRequest) { c.mailbox.readDone(req) }
+
+// Closed reports that a connection is gone. Nothing of that client may be submitted afterwards.
+func (c *Coordinator) Closed(client Client) {
+	c.mailbox.queue.Push(event{kind: evClosed, client: client})
+}
+
+// Stopping reports that the broker is about to close all connections. Their messages in flight return without using an
+// attempt, as after a restart. Call it before the first one is closed.
+func (c *Coordinator) Stopping() {
+	c.stopping.Store(true)
+	c.loops.Stopping()
+}
+
+// Refused reports that a proposed message was not stored and will not be.
+func (c *Coordinator) Refused(proposal uint64, reason string) {
+	c.mailbox.post(event{kind: evRefused, id: proposal, text: reason})
+}
+
+// Stats returns a snapshot of the state that q asks for.
+func (c *Coordinator) Stats(ctx context.Context, q Query) (*Stats, error) {
+	result := make(chan *Stats, 1)
+	if !c.mailbox.queue.Push(event{kind: evDo, do: func() { result <- c.stats.build(q) }}) { // not a barrier
+		return nil, ErrClosed
+	}
+	select {
+	case s := <-result:
+		return s, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("waiting for the coordinator's statistics: %w", ctx.Err())
+	}
+}

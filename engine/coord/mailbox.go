@@ -1,0 +1,85 @@
+package coord
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/mpsc"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// mailbox is the coordinator's inbox. Any goroutine may use it. It implements port.Inboxes.
+//
+// Rounds and requests normally go straight to their delivery loop. They take a detour through this inbox while it
+// holds a barrier, such as a CONTROL_ACK, a metadata round or Depose. port.Router gives the rules.
+type mailbox struct {
+	queue    *mpsc.Queue[event]
+	loops    []*delivery.Loop
+	backlog  port.Backlog
+	barriers atomic.Int64 // queued events that later input must not overtake
+}
+
+type eventKind uint8
+
+const (
+	evBatch eventKind = iota
+	evRound
+	evSummon
+	evNoRoom
+	evRead
+	evClosed
+	evInterrupt
+	evRefused
+	evDo // any event that is rare enough to afford a closure
+)
+
+// event is one item of the inbox.
+type event struct {
+	kind    eventKind
+	barrier bool // it is counted in mailbox.barriers
+	journal int
+	batch   *Batch
+	round   *wal.Round
+	read    *wal.ReadRequest
+	client  Client
+	text    string
+	id      uint64
+	do      func()
+}
+
+// ErrClosed is returned by calls that need the coordinator's goroutine after it has ended.
+var ErrClosed = errors.New("the coordinator has stopped")
+
+// post queues a barrier and reports false if the coordinator has ended.
+func (m *mailbox) post(ev event) bool {
+	m.barriers.Add(1)
+	ev.barrier = true
+	return m.queue.Push(ev)
+}
+
+// do runs f on the coordinator's goroutine, as a barrier.
+func (m *mailbox) do(f func()) { m.post(event{kind: evDo, do: f}) }
+
+func (m *mailbox) readDone(req *wal.ReadRequest) {
+	if !m.post(event{kind: evRead, read: req}) {
+		delivery.Discard(req)
+	}
+}
+
+func (m *mailbox) Detouring() bool { return m.barriers.Load() > 0 }
+
+func (m *mailbox) ToLoop(journal int, b *Batch) bool { return m.loops[journal].Submit(b) }
+
+// ToCoordinator never handles a barrier inline, because that would make the submitter's thread wait for a pause.
+func (m *mailbox) ToCoordinator(b *Batch, barrier bool) bool {
+	if barrier {
+		m.barriers.Add(1)
+	}
+	queued, lend := port.Submit(m.queue, &m.backlog, event{kind: evBatch, batch: b, barrier: barrier}, b, !barrier)
+	if barrier && !queued {
+		m.barriers.Add(-1)
+	}
+	return lend
+}

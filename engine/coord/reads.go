@@ -1,0 +1,200 @@
+package coord
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// reader serves the reads that any healthy node answers; see port.IsRead. They open no session and write nothing.
+type reader struct {
+	opts     *Options
+	status   *status
+	meta     *metadata.State
+	topics   *port.Topics
+	loops    *pauser
+	sessions *sessions
+	changes  *topicChanges
+	ids      *topicIDs
+}
+
+var errUnknownHere = fmt.Errorf("%s: %w", delivery.UnknownHereText, protocol.CodeCatchupRequired)
+
+// handle serves a read, or returns the error to respond with.
+func (r *reader) handle(req *Request, payload []byte) error {
+	switch from := callerOf(req); req.Op {
+	case protocol.OpDeclare:
+		return r.locate(from, payload)
+	case protocol.OpRoute:
+		return r.queryRoutes(from, payload)
+	case protocol.OpSub:
+		return r.unsettled(from, payload)
+	default:
+		r.loops.paused().Request(req, payload)
+		return nil
+	}
+}
+
+// role returns this node's role, or why it serves no reads. The node may not have published yet that the coordinator
+// leads or is frozen.
+func (r *reader) role() (protocol.NodeRole, error) {
+	switch role, readable := r.opts.Replica.Role(); {
+	case !r.status.standby && r.status.frozen == "":
+		return protocol.NodeLeading, r.status.readable()
+	case !readable || r.status.standbyErr != nil || r.status.quarantined != "":
+		return 0, fmt.Errorf("%s: %w", delivery.NotReadableText, protocol.CodeCatchupRequired)
+	default:
+		return max(role, protocol.NodeFollowing), nil
+	}
+}
+
+// locate serves a DECLARE with LOCATE.
+func (r *reader) locate(from caller, payload []byte) error {
+	var m protocol.Declare
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	name := string(m.Topic)
+	role, err := r.role()
+	err = cmp.Or(protocol.ValidateLookup(m.Topic), err, port.CheckShare(r.meta.Routes().Find(name), from.client))
+	t := r.meta.TopicByName(name)
+	switch {
+	case err != nil:
+		return err
+	case name == delivery.TimerTopic:
+		return protocol.ValidateTopic(m.Topic)
+	case t == nil && role != protocol.NodeLeading:
+		return errUnknownHere
+	case t == nil || r.changes.deleting[t.ID]:
+		return r.status.missing(unknownTopic(name))
+	}
+	result := protocol.LocateResult{
+		TopicID: uint32(t.ID), Incarnation: r.ids.incarnation(t.ID), Partitions: t.Partitions, Role: role,
+	}
+	if r.opts.Replica != nil {
+		result.Addrs = *r.opts.Replica.Addrs.Load()
+	}
+	r.sessions.respond(from, result.AppendOK(r.sessions.buffer()))
+	return nil
+}
+
+// unsettled serves a SUB with FOLLOWER.
+func (r *reader) unsettled(from caller, payload []byte) error {
+	var m protocol.Sub
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	switch role, err := r.role(); {
+	case err != nil:
+		return err
+	case role != protocol.NodeIsolated:
+		return fmt.Errorf("this node has a leader or expects one: "+
+			"subscribe at the leader, without the FOLLOWER flag: %w", protocol.CodeStaleLeaderEpoch)
+	}
+	t, ok := r.topics.Registry().Topic(m.TopicID)
+	if !ok {
+		return errUnknownHere
+	}
+	if port.IsStale(t, from.client) {
+		return fmt.Errorf("%s: %w", port.StaleIDText, protocol.CodeMutationFenced)
+	}
+	if err := port.CheckShare(t.Route, from.client); err != nil {
+		return err
+	}
+	for p := range t.Partitions {
+		if !r.ids.journalAgrees(t.ID, p) {
+			return errUnknownHere
+		}
+	}
+	g := r.meta.GroupByName(string(m.Group), t.ID)
+	if why := needsLeader(g, &m); why != "" {
+		return fmt.Errorf("group %q cannot be read without a leader: %s; restore a majority of the nodes: %w",
+			m.Group, why, protocol.CodeReadOnlyDegraded)
+	}
+	if !g.Settings.Broadcast {
+		m.MemberID = 0
+	}
+	result := protocol.UnsettledResult{Ranges: r.loops.paused().UnsettledRanges(g.ID, m.MemberID, *t)}
+	r.opts.Replica.Detached.Add(1)
+	r.sessions.respond(from, result.AppendOK(r.sessions.buffer()))
+	return nil
+}
+
+// needsLeader returns why a group's guarantees cannot be kept without a leader, or "". g may be nil.
+func needsLeader(g *metadata.Group, m *protocol.Sub) string {
+	switch {
+	case g == nil:
+		return "this node does not know it"
+	case g.Settings.Ordered:
+		return "it is ordered"
+	case g.Settings.Shared:
+		return "it is shared"
+	case g.Settings.Paused:
+		return "it is paused"
+	case len(g.Settings.Tags) > 0:
+		return "it has a tag filter"
+	case g.Settings.Broadcast != (m.Flags&protocol.SubFlagBroadcast != 0):
+		return "its broadcast setting differs from the consumer's"
+	case g.Settings.Broadcast && m.MemberID == 0:
+		return "a new member of a broadcast group has no position"
+	default:
+		return ""
+	}
+}
+
+// queryRoutes serves a ROUTE.
+func (r *reader) queryRoutes(from caller, payload []byte) error {
+	var m protocol.RouteQuery
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	role, err := r.role()
+	if err != nil {
+		return err
+	}
+	var result protocol.RouteResult
+	switch route := r.meta.Routes().Find(m.Topic); {
+	case m.List:
+		result = routePage(r.meta.Routes().After(m.Topic))
+	case isDeadLetterTopic(m.Topic):
+		result.Groups, err = port.ShareHolders(r.meta.Routes()), r.checkNotCopy(nil)
+	case route != nil:
+		result.Routes, err = []protocol.TopicRoute{route.TopicRoute}, r.checkNotCopy(route)
+	case role != protocol.NodeLeading: // the client would take a route that has not arrived yet for a deleted one
+		err = errUnknownHere
+	}
+	if err == nil {
+		r.sessions.respond(from, result.AppendOK(r.sessions.buffer()))
+	}
+	return err
+}
+
+// checkNotCopy keeps a restored copy from sending its clients to the original deployment. route may be nil.
+func (r *reader) checkNotCopy(route *metadata.Route) error {
+	cluster := r.opts.ClusterID()
+	foreign := route != nil && route.Local != metadata.NoShare && route.Shares[route.Local].ClusterID != cluster
+	switch {
+	case !foreign && !r.meta.RouteOwner().Copied(cluster):
+		return nil
+	case cluster == [16]byte{}:
+		return errUnknownHere
+	}
+	return fmt.Errorf("this replica group was restored from a backup, and its routes lead to the original deployment: "+
+		"if it replaces the original, run \"mortarctl groups update --restored\": %w", protocol.CodeRouteConflict)
+}
+
+func routePage(routes metadata.RouteTable) (page protocol.RouteResult) {
+	size := 0
+	for _, r := range routes {
+		if size += r.EncodedLen(); size > protocol.MaxRoutePageLen {
+			page.More = true
+			break
+		}
+		page.Routes = append(page.Routes, r.TopicRoute)
+	}
+	return page
+}

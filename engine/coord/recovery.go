@@ -1,0 +1,140 @@
+package coord
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Quarantine stops serving the metadata, because its log cannot be trusted, until an operator repairs it and restarts
+// the broker. Recovery may call it before Run; afterwards only the coordinator does.
+func (c *Coordinator) Quarantine(reason string) {
+	if c.status.quarantined != "" {
+		return
+	}
+	c.status.quarantined = reason
+	c.shareState()
+	c.opts.Logger.Error("metadata is quarantined and no longer served", logevent.MetadataUnavailable.Attr(),
+		"reason", reason)
+	c.topics.Quarantine(reason)
+}
+
+// RestoreMetadata starts from a snapshot that includes the mutations up to position. snapshot is borrowed. An error
+// quarantines the metadata.
+func (c *Coordinator) RestoreMetadata(position uint64, snapshot []byte) error {
+	err := c.metaLog.restore(position, snapshot)
+	if err != nil {
+		c.Quarantine(err.Error())
+	}
+	return err
+}
+
+// ReplayMetadata applies one record of the metadata log. r is borrowed. An error quarantines the metadata.
+func (c *Coordinator) ReplayMetadata(r *wal.Record) error {
+	if c.status.quarantined != "" {
+		return fmt.Errorf("metadata record %d after a bad one: %w", r.Sequence, errors.New(c.status.quarantined))
+	}
+	err := c.metaLog.apply(r)
+	if err != nil {
+		c.Quarantine(err.Error())
+	}
+	return err
+}
+
+// RestoreLedger starts a journal's ledger from a cursor snapshot, which is borrowed, of the events up to position.
+func (c *Coordinator) RestoreLedger(journal int, position uint64, snapshot []byte) error {
+	return c.pauser.paused().Restore(journal, position, snapshot)
+}
+
+// ReplayLedger applies one record of a journal's ledger. r is borrowed.
+func (c *Coordinator) ReplayLedger(journal int, r *wal.Record) error {
+	return c.pauser.paused().Replay(journal, r)
+}
+
+// SetBounds reports which committed records of a partition recovery found.
+func (c *Coordinator) SetBounds(topic, partition uint16, first, last wal.Sequence) {
+	c.pauser.paused().Bounds(topic, partition, first, last)
+}
+
+// SetDamaged reports, after SetBounds, that a partition is quarantined, so its end is uncertain.
+func (c *Coordinator) SetDamaged(topic, partition uint16) {
+	c.pauser.paused().Damaged(topic, partition)
+}
+
+// CheckIDs verifies, between the last replay and Recovered, that the metadata has assigned every topic id with messages
+// (up to lastTopic) and every group id with cursors. Otherwise the metadata is older than the data (wal.ErrCorrupt):
+// ids would be assigned twice, and cursors would be mistaken for those of deleted groups.
+func (c *Coordinator) CheckIDs(lastTopic uint16) error {
+	const advice = "restore the newest metadata, or the whole data directory from one backup"
+	if c.status.quarantined != "" {
+		return nil
+	}
+	for journal, table := range c.ids.adopted {
+		if !c.status.standby && table.Newest() > c.meta.MutationID() {
+			return fmt.Errorf("%w: journal %d has reused topic ids that the metadata has not released, "+
+				"so the metadata is older than the data; "+advice, wal.ErrCorrupt, journal)
+		}
+	}
+	if lastTopic > c.meta.LastTopic() {
+		return fmt.Errorf("%w: messages exist for topic id %d, but the metadata has assigned ids only up to %d: "+
+			"it is older than the data; "+advice+"; to start empty, move the directory away",
+			wal.ErrCorrupt, lastTopic, c.meta.LastTopic())
+	}
+	for cur := range c.pauser.paused().Cursors() {
+		if k := cur.Key(); k.Group > c.meta.LastGroup() || k.Topic > c.meta.LastTopic() {
+			return fmt.Errorf("%w: the ledger has a cursor of %v, but the metadata has assigned only group ids "+
+				"up to %d and topic ids up to %d: it is older than the ledger; "+advice,
+				wal.ErrCorrupt, k, c.meta.LastGroup(), c.meta.LastTopic())
+		}
+	}
+	return nil
+}
+
+// LastTopic returns the highest topic id that the replayed metadata has assigned.
+func (c *Coordinator) LastTopic() uint16 { return c.meta.LastTopic() }
+
+// TopicDeleted reports whether the metadata replayed so far has deleted a topic with this id; false in quarantine.
+func (c *Coordinator) TopicDeleted(id uint16) bool {
+	return c.status.quarantined == "" && c.meta.TopicDeleted(id)
+}
+
+// Epoch sets the leader epoch that this start has opened.
+func (c *Coordinator) Epoch(e wal.Epoch) {
+	c.status.epoch = e
+	c.shareState()
+}
+
+// RestoreTail takes over a reference to a committed round that recovery could not write to its segments because the
+// disk is full. Consumers get its messages from memory. Call it between Recovered and Run, in journal order.
+func (c *Coordinator) RestoreTail(journal int, r *wal.Round) {
+	c.pauser.paused().RestoreTail(journal, r)
+	r.Release()
+}
+
+// Recovered ends recovery, after the last replay. Messages that were in flight return without using an attempt.
+func (c *Coordinator) Recovered() error {
+	c.readClocks()
+	if c.status.quarantined != "" {
+		return nil // the groups are unknown, so no cursor may be taken for that of a deleted one
+	}
+	c.topics.Load(c.meta)
+	c.retention.eachTrimmed(func(topic, partition uint16, first wal.Sequence) {
+		c.pauser.paused().Begins(topic, partition, first)
+	})
+	for _, g := range c.meta.Groups() {
+		c.members.host(g)
+	}
+	c.pauser.control().Recovered()
+	c.retention.eachTrimmed(func(topic, partition uint16, _ wal.Sequence) {
+		c.pauser.paused().Expire(topic, partition)
+	})
+	for _, g := range c.meta.Groups() {
+		if !c.pauser.control().GroupStarted(g.ID) {
+			c.members.awaitStart(g.ID)
+		}
+	}
+	c.applyFence()
+	return nil
+}

@@ -1,0 +1,167 @@
+package coord
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// sessions tracks the connections and responds to their requests. It flushes each connection once per turn.
+type sessions struct {
+	opts *Options
+
+	byID  map[uint64]*session
+	last  *session // of the last lookup
+	dirty []*session
+	// pending holds the requests that wait for their response, by reference.
+	pending map[uint64]caller
+	lastRef uint64
+	frame   []byte // scratch
+}
+
+// session is the state of one connection.
+type session struct {
+	client Client
+	subs   []*subscription // by subscription id - 1; a free slot is nil
+	dirty  bool            // it is in sessions.dirty
+}
+
+// caller identifies a request that needs a response.
+type caller struct {
+	client Client
+	req    uint64
+	op     protocol.Op
+	sub    *subscription // set for a SUB that has reached its group's state machine
+}
+
+func callerOf(r *Request) caller { return caller{client: r.Client, req: r.Req, op: r.Op} }
+
+// open returns a client's session, which it creates if necessary.
+func (s *sessions) open(client Client) *session {
+	if ss := s.lookup(client); ss != nil {
+		return ss
+	}
+	s.last = &session{client: client}
+	s.byID[client.ID()] = s.last
+	return s.last
+}
+
+// lookup returns a client's session, or nil.
+func (s *sessions) lookup(client Client) *session {
+	if s.last != nil && s.last.client == client {
+		return s.last
+	}
+	ss := s.byID[client.ID()]
+	if ss != nil {
+		s.last = ss
+	}
+	return ss
+}
+
+func (s *sessions) remove(client Client) {
+	delete(s.byID, client.ID())
+	s.last = nil
+}
+
+// park returns a reference to a request that may have to wait for its response.
+func (s *sessions) park(from caller) uint64 {
+	s.lastRef++
+	s.pending[s.lastRef] = from
+	return s.lastRef
+}
+
+// take removes a parked request. It reports false if the request already has a response, as after a freeze.
+func (s *sessions) take(ref uint64) (caller, bool) {
+	from, ok := s.pending[ref]
+	delete(s.pending, ref)
+	return from, ok
+}
+
+// refuseParked refuses a parked request, unless it is a SUB; see membership.refuseJoiner.
+func (s *sessions) refuseParked(ref uint64, err error) {
+	if from, ok := s.pending[ref]; ok && from.sub == nil {
+		delete(s.pending, ref)
+		s.refuse(from, err)
+	}
+}
+
+// buffer returns the memory in which to build the frame for the next respond or push.
+func (s *sessions) buffer() []byte { return s.frame[:0] }
+
+func (s *sessions) respond(to caller, frame []byte) {
+	s.frame = frame
+	to.client.Complete(to.req, frame)
+	s.flushLater(to.client)
+}
+
+func (s *sessions) push(client Client, frame []byte) {
+	s.frame = frame
+	client.Push(frame)
+	s.flushLater(client)
+}
+
+func (s *sessions) respondOK(to caller) { s.respond(to, protocol.AppendOKEmpty(s.buffer(), to.op)) }
+
+// respondErr responds with an ERR frame. An empty text stands for the code's default text.
+func (s *sessions) respondErr(to caller, code protocol.ErrorCode, text string) {
+	s.respond(to, protocol.AppendErr(s.buffer(), code, to.op, text))
+}
+
+// refuse responds with the code that err wraps, and then closes the connection if the code demands it.
+func (s *sessions) refuse(to caller, err error) {
+	switch code, ok := protocol.CodeOf(err); {
+	case !ok:
+		s.opts.Logger.Error("a request failed without an error code", logevent.MissingErrorCode.Attr(),
+			"op", to.op, "err", err)
+		s.respondErr(to, protocol.CodeInternal, "diagnostic: coord-code")
+	case code.Closes():
+		s.frame = protocol.AppendErr(s.buffer(), code, to.op, port.ErrorText(err, code))
+		to.client.CompleteLast(to.req, s.frame)
+		s.flushLater(to.client)
+	default:
+		s.respondErr(to, code, port.ErrorText(err, code))
+	}
+}
+
+// flushLater has a client flushed at the end of the turn. It must follow every Complete and Push.
+func (s *sessions) flushLater(client Client) {
+	if ss := s.lookup(client); ss == nil {
+		client.Flush()
+	} else if !ss.dirty {
+		ss.dirty = true
+		s.dirty = append(s.dirty, ss)
+	}
+}
+
+// flush hands the turn's frames to the sockets.
+func (s *sessions) flush() {
+	for i, ss := range s.dirty {
+		ss.dirty = false
+		ss.client.Flush()
+		s.dirty[i] = nil
+	}
+	s.dirty = s.dirty[:0]
+}
+
+// maxSubscriptions bounds the subscriptions of one connection, including ended ones that it has not closed.
+const maxSubscriptions = 1024
+
+// addSub gives a subscription its id on the connection. It reports false if there is none left.
+func (ss *session) addSub(s *subscription) bool {
+	free := slices.Index(ss.subs, nil)
+	switch {
+	case free >= 0:
+	case len(ss.subs) < maxSubscriptions:
+		free = len(ss.subs)
+		ss.subs = append(ss.subs, nil)
+	default: // the client has been told of an ended subscription, or will never ask for it
+		if free = slices.IndexFunc(ss.subs, func(old *subscription) bool { return old.Ended != 0 }); free < 0 {
+			return false
+		}
+	}
+	ss.subs[free] = s
+	s.ID = uint16(free + 1)
+	return true
+}

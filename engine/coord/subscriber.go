@@ -1,0 +1,158 @@
+package coord
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+const (
+	// bytesPerMessage is the ratio of the default credit window: 2 MiB for 256 messages.
+	bytesPerMessage = 8 << 10
+	// maxWindowBytes caps a window's bytes. Its count has 16 bits on the wire.
+	maxWindowBytes = 64 << 20
+)
+
+var (
+	errNobodyToRejoin = fmt.Errorf("REJOIN needs a member's id: SUB without REJOIN: %w", protocol.CodeUnknownMember)
+	// A member that was disconnected when its group was deleted must learn of that, and not recreate the group.
+	errNoGroupToRejoin = fmt.Errorf("the group was deleted: SUB without REJOIN creates a new one: %w",
+		protocol.CodeUnknownGroup)
+)
+
+// subscriber serves SUB. It checks the request, has the group created if necessary, and passes it on to membership.
+type subscriber struct {
+	opts    *Options
+	status  *status
+	meta    *metadata.State
+	topics  *port.Topics
+	changes *topicChanges
+	members *membership
+	groups  *groupCatalog
+
+	lastHandle uint64
+}
+
+// handle starts a SUB. Unless it returns an error, the response follows the commit.
+func (b *subscriber) handle(from caller, payload []byte) error {
+	var m protocol.Sub
+	if err := m.Decode(payload); err != nil {
+		return err
+	}
+	if err := protocol.ValidateGroup(m.Group); err != nil {
+		return err
+	}
+	if t, ok := b.topics.Registry().Topic(m.TopicID); ok &&
+		(t.RefuseStale(from.client, from.req, from.op) || b.topics.RefuseShare(t, from.client, from.req, from.op)) {
+		return nil
+	}
+	if err := b.checkTopic(m.TopicID); err != nil {
+		return err
+	}
+	if m.Flags&protocol.SubFlagRejoin != 0 && m.MemberID == 0 {
+		return errNobodyToRejoin
+	}
+	w, err := specOf(&m)
+	if err != nil {
+		return err
+	}
+	s := b.newSub(from, &m)
+	if err := b.members.add(s); err != nil {
+		return err
+	}
+	if err = b.enroll(s, w); err != nil {
+		b.members.dropSub(s)
+	}
+	return err
+}
+
+// checkTopic returns why a topic cannot be subscribed to, or nil.
+func (b *subscriber) checkTopic(id uint16) error {
+	if err := b.status.readable(); err != nil {
+		return err
+	}
+	switch t := b.meta.Topic(id); {
+	case b.meta.TopicDeleted(id):
+		return deletedTopic(id)
+	case t == nil || t.Name == delivery.TimerTopic:
+		return b.status.missing(fmt.Errorf("topic id %d does not exist: "+
+			"create the topic first (mortarmq topics create NAME): %w", id, protocol.CodeUnknownTopic))
+	case b.changes.deleting[id]:
+		return b.status.missing(deletedTopic(id))
+	}
+	return nil
+}
+
+func (b *subscriber) newSub(from caller, m *protocol.Sub) *subscription {
+	b.lastHandle++
+	credit := b.opts.CreditInitialCount
+	return &subscription{
+		client: from.client, req: from.req, handle: b.lastHandle,
+		rejoin: m.MemberID, consumer: m.ConsumerID, policy: m.StartPolicy,
+		Subscription: delivery.Subscription{
+			Client: from.client, Topic: m.TopicID,
+			Stream: m.Flags&protocol.SubFlagStream != 0, Batches: m.Flags&protocol.SubFlagBatches != 0,
+			Plain: m.Flags&protocol.SubFlagPlain != 0, Refs: m.Flags&protocol.SubFlagRefs != 0,
+			Leases: m.Flags&protocol.SubFlagLeases != 0, Proxy: m.Flags&protocol.SubFlagProxy != 0,
+			WindowCount: cmp.Or(uint32(m.CreditCount), uint32(credit)),
+			WindowBytes: min(cmp.Or(uint64(m.CreditBytes), uint64(credit)*bytesPerMessage), maxWindowBytes),
+		},
+	}
+}
+
+// enroll joins a subscription to its group. It starts over after waiting for the group's creation or another change.
+func (b *subscriber) enroll(s *subscription, w *groupSpec) error {
+	if err := b.checkTopic(s.Topic); err != nil {
+		return err
+	}
+	if err := checkKeyLimit(b.meta.Topic(s.Topic), s); err != nil {
+		return err
+	}
+	again := func(err error) {
+		if s.gone {
+			return
+		}
+		if err == nil {
+			err = b.enroll(s, w)
+		}
+		if err != nil {
+			b.members.refuseSub(s, err)
+		}
+	}
+	if b.groups.changes.wait(groupKey{w.name, s.Topic}, again) {
+		return nil
+	}
+	g := b.meta.GroupByName(w.name, s.Topic)
+	if g == nil {
+		if err := w.checkShared(nil); err != nil {
+			return err
+		}
+		if s.rejoin != 0 {
+			return b.status.missing(errNoGroupToRejoin)
+		}
+		return b.groups.createForClient(s.Topic, w, again)
+	}
+	if err := cmp.Or(g.CheckSameKind(w.broadcast), w.checkShared(g), b.groups.checkSame(w, g)); err != nil {
+		return err
+	}
+	if w.broadcast && s.rejoin == 0 {
+		if err := b.members.reserveCursors(s, len(g.Parts)); err != nil {
+			return err
+		}
+	}
+	b.members.whenStarted(g.ID, func(err error) {
+		switch {
+		case s.gone:
+			b.members.freeCursors(s)
+		case err != nil:
+			b.members.refuseSub(s, err)
+		default:
+			b.members.join(s, g.ID)
+		}
+	})
+	return nil
+}
