@@ -116,15 +116,6 @@ func (s *Service) Loops() []*Loop { return s.loops }
 // Transactions returns the broker's transactional messages. Any goroutine may call it.
 func (s *Service) Transactions() *txn.Service { return s.txns }
 
-// AnswersChecks is documented in package txn.
-func (s *Service) AnswersChecks(c Client) bool { return s.txns.AnswersChecks(c) }
-
-// ForgetProducer is documented in package txn.
-func (s *Service) ForgetProducer(c Client) { s.txns.ForgetProducer(c) }
-
-// TxStats is txn.Service.Stats.
-func (s *Service) TxStats() txn.Stats { return s.txns.Stats() }
-
 // Home returns the loop for a client's requests that name no partition. Any goroutine may call it.
 func (s *Service) Home(c Client) *Loop { return s.loops[s.layout.Home(c)] }
 
