@@ -75,11 +75,11 @@ func bench(ctx context.Context, inv *invocation.Invocation, o *benchOptions) err
 		return exit.Usagef("topic %q already exists: choose a new name, because bench deletes its topic afterwards",
 			o.topic)
 	}
-	published, err := benchPublish(ctx, inv, c, o)
+	published, err := benchPublish(ctx, c, o)
 	rows := []benchRow{published}
 	if err == nil {
 		var consumed benchRow
-		consumed, err = benchConsume(ctx, inv, c, o)
+		consumed, err = benchConsume(ctx, c, o)
 		rows = append(rows, consumed)
 	}
 	cleanUp, cancel := inv.RequestContext(context.WithoutCancel(ctx))
@@ -99,8 +99,7 @@ func newBenchRow(phase string, o *benchOptions, took time.Duration) benchRow {
 	return benchRow{phase, uint64(o.messages), decimal(s, 3), decimal(n/s, 0), decimal(n*float64(o.size)/s/1e6, 3)}
 }
 
-func benchPublish(ctx context.Context, inv *invocation.Invocation, c *client.Client,
-	o *benchOptions) (benchRow, error) {
+func benchPublish(ctx context.Context, c *client.Client, o *benchOptions) (benchRow, error) {
 	p, err := c.NewProducer(ctx, o.topic, client.ProducerOptions{BatchWindow: pubWindow})
 	if err != nil {
 		return benchRow{}, err
@@ -123,7 +122,7 @@ func benchPublish(ctx context.Context, inv *invocation.Invocation, c *client.Cli
 		err = p.Flush(ctx)
 	}
 	took := time.Since(start)
-	if closeErr := flush(ctx, inv, p); err == nil {
+	if closeErr := flush(ctx, p); err == nil {
 		err = closeErr
 	}
 	if cause := context.Cause(ctx); cause != nil {
@@ -132,8 +131,7 @@ func benchPublish(ctx context.Context, inv *invocation.Invocation, c *client.Cli
 	return newBenchRow("publish", o, took), err
 }
 
-func benchConsume(ctx context.Context, inv *invocation.Invocation, c *client.Client,
-	o *benchOptions) (benchRow, error) {
+func benchConsume(ctx context.Context, c *client.Client, o *benchOptions) (benchRow, error) {
 	start := time.Now()
 	k, err := c.NewConsumer(ctx, o.topic, "bench",
 		client.ConsumerOptions{CreditCount: subCreditMessages, CreditBytes: subCreditBytes})

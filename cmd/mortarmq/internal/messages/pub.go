@@ -308,7 +308,7 @@ func publishAll(ctx context.Context, inv *invocation.Invocation, p *client.Produ
 		stopProgress = inv.Progress(func() string { return r.status() })
 	}
 	err := r.sendUntil(sendCtx, in)
-	if flushErr := flush(ctx, inv, p); err == nil {
+	if flushErr := flush(ctx, p); err == nil {
 		err = flushErr
 	}
 	if cause := context.Cause(sendCtx); cause != nil && ctx.Err() == nil {
@@ -348,7 +348,7 @@ func (r *publishing) record(res client.Result, err error) {
 }
 
 // flush waits for the messages in flight and closes p. After an interrupt it waits only briefly.
-func flush(ctx context.Context, inv *invocation.Invocation, p *client.Producer) error {
+func flush(ctx context.Context, p *client.Producer) error {
 	err := p.Flush(ctx)
 	limit := closeTimeout
 	if ctx.Err() != nil {
