@@ -38,7 +38,7 @@ func (g *gatedConsumer) push(t *testing.T, m *protocol.MsgBatch) []*Message {
 }
 
 func (g *gatedConsumer) ackAll(t *testing.T, messages []*Message) {
-	g.gate.during(t, g.broker, &g.mu, &g.out, func() {
+	g.gate.during(t, g.broker, &g.sole().mu, &g.sole().out, func() {
 		for _, m := range messages {
 			if err := m.Ack(); err != nil {
 				t.Error(err)
@@ -75,13 +75,13 @@ func TestAckRanges_SkipANackAndRepayTheOverdraft(t *testing.T) {
 func TestAckRanges_AreSplitByPartitionAndPrecedeLaterRequests(t *testing.T) {
 	k := newGatedConsumer(t, ConsumerOptions{})
 	x, y := k.push(t, msgBatch(0, 3)), k.push(t, msgBatch(1, 2))
-	k.gate.during(t, k.broker, &k.mu, &k.out, func() {
-		k.mu.Lock()
-		defer k.mu.Unlock()
+	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().out, func() {
+		k.sole().mu.Lock()
+		defer k.sole().mu.Unlock()
 		for _, m := range []*Message{x[0], y[0], x[2], y[1]} {
-			k.ack(m)
+			k.sole().ack(m)
 		}
-		k.heartbeat(protocol.MemberActive)
+		k.sole().heartbeat(protocol.MemberActive)
 	})
 	eventually(t, k.broker, "the heartbeat has arrived", func() bool { return len(k.broker.beats) > 0 })
 	k.broker.inspect(func() {
@@ -98,7 +98,7 @@ func TestAckRanges_AreRetriedAfterBackpressure(t *testing.T) {
 	})
 	k.ackAll(t, k.push(t, msgBatch(0, 10)))
 	eventually(t, k.broker, "every ACK is repeated", func() bool {
-		k.onTick()
+		k.sole().onTick()
 		return len(k.broker.acks) == 10
 	})
 	if err := k.Close(testContext(t)); err != nil {
@@ -109,7 +109,7 @@ func TestAckRanges_AreRetriedAfterBackpressure(t *testing.T) {
 func TestAckRanges_LostWithTheConnectionAreReported(t *testing.T) {
 	k := newGatedConsumer(t, ConsumerOptions{})
 	messages := k.push(t, msgBatch(0, 10))
-	k.gate.during(t, k.broker, &k.mu, &k.out, func() {
+	k.gate.during(t, k.broker, &k.sole().mu, &k.sole().out, func() {
 		for _, m := range messages[:9] {
 			_ = m.Ack()
 		}
@@ -131,9 +131,9 @@ func TestMsgBatch_AWrongFrameEndsTheConnection(t *testing.T) {
 	} {
 		k, m := newGatedConsumer(t, ConsumerOptions{CreditCount: 10}), msgBatch(0, 3)
 		damage(m)
-		k.mu.Lock()
-		err := k.frame(protocol.OpMsgBatch, m.AppendFrame(nil)[protocol.HeaderSize:])
-		k.mu.Unlock()
+		k.sole().mu.Lock()
+		err := k.sole().onFrame(protocol.OpMsgBatch, m.AppendFrame(nil)[protocol.HeaderSize:])
+		k.sole().mu.Unlock()
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

@@ -14,21 +14,21 @@ const (
 	turnGrace = 50 * time.Millisecond
 )
 
-// slots counts how many messages of a shared group the application can take, from which the credit window follows. The
-// members of a spread topic have one between them: each offers the free slots to its replica group, and releases what
-// arrives after another has filled them.
+// slots counts how many messages of a shared group the application can take, which determines the credit window. All
+// members of a Consumer share them: each offers the free slots to its replica group, and releases what arrives after
+// another has filled them.
 //
-// Its lock may be taken with a consumer's, never the other way round.
+// Its lock may be taken under a member's, never the other way round.
 type slots struct {
 	mu     sync.Mutex
 	most   int // ConsumerOptions.SharedCreditCount
 	limit  int // see Consumer.Limit
 	closed bool
-	// streams counts the calls of Run and Messages, which want all slots. asked is the room of waiting Receive calls.
+	// streams counts the calls of Run and Messages, which want all slots. asked is what waiting Receive calls can take.
 	streams, asked int
 	streamed       bool // streams has been above 0
-	// used counts unfinished messages, and handlers that are still at a message whose delivery has ended. handed counts
-	// those of the messages that left through Messages or Receive.
+	// used counts unfinished messages, and handlers still running on a message whose delivery has ended. handed counts
+	// the unfinished messages that left through Messages or Receive.
 	used, handed int
 	freed        chan struct{} // signals that used has fallen
 
@@ -122,9 +122,9 @@ func (s *slots) awaitRoom(m *Message, stop <-chan struct{}) {
 	}
 }
 
-// seat is one connection's part in the slots. The consumer's lock guards it.
+// seat is one member's part in the slots. The member's lock guards it.
 type seat struct {
-	k     *Consumer
+	mb    *member
 	slots *slots
 	held  int // its unfinished messages
 	// follow brings the credit window up to date. shed releases the surplus, if shedding.
@@ -132,19 +132,19 @@ type seat struct {
 	shedding     bool
 }
 
-func newSeat(k *Consumer) *seat {
-	t := &seat{k: k, slots: k.slots}
+func newSeat(mb *member) *seat {
+	t := &seat{mb: mb, slots: mb.slots}
 	locked := func(f func()) *time.Timer {
 		return time.AfterFunc(math.MaxInt64, func() {
-			k.mu.Lock()
-			defer k.mu.Unlock()
+			mb.mu.Lock()
+			defer mb.mu.Unlock()
 			f()
 		})
 	}
 	t.shed = locked(t.releaseSurplus)
 	t.follow = locked(func() {
-		if k.live {
-			k.credit.flushSoon()
+		if mb.connected {
+			mb.credit.flushSoon()
 		}
 	})
 	t.slots.update(t, func() { t.slots.seats = append(t.slots.seats, t) })
@@ -193,7 +193,7 @@ func (t *seat) arrived() {
 	})
 }
 
-// ended frees a message's slot, unless a handler is still at it: see handlerReturned.
+// ended frees a message's slot, unless its handler is still running: see handlerReturned.
 func (t *seat) ended(m *Message) {
 	t.held--
 	if !m.turn.CompareAndSwap(0, skipped) && m.turn.CompareAndSwap(begun, orphaned) {
@@ -207,7 +207,7 @@ func (t *seat) ended(m *Message) {
 	})
 }
 
-// handlerReturned frees m's slot if its delivery ended under the handler. It does not need the consumer's lock.
+// handlerReturned frees m's slot if its delivery ended while the handler ran. It does not need the member's lock.
 func (t *seat) handlerReturned(m *Message) {
 	if m.turn.Swap(returned) == orphaned {
 		t.slots.update(nil, t.slots.free)
@@ -216,15 +216,15 @@ func (t *seat) handlerReturned(m *Message) {
 
 // releaseSurplus gives back the newest messages that have no slot and have not been started.
 func (t *seat) releaseSurplus() {
-	k, s := t.k, t.slots
-	if t.shedding = false; !k.negotiated || k.gone {
+	mb, s := t.mb, t.slots
+	if t.shedding = false; !mb.negotiated || mb.leaveSent {
 		return
 	}
-	for _, part := range k.parts {
+	for _, part := range mb.parts {
 		for m := part.tail; m != nil && s.overfull(); {
 			previous := m.prev
 			if m.turn.CompareAndSwap(0, skipped) {
-				k.release(m)
+				mb.release(m)
 				s.update(t, t.claimTurn)
 			}
 			m = previous

@@ -15,21 +15,21 @@ import (
 var errGroupNotDefined = errors.New("the topic's first share does not have the consumer group yet")
 
 func (s *spreadConsumer) part(route *Route) definedPart {
-	return s.whole.client.definedPart(route, protocol.DefinitionNewGroup, s.whole.group)
+	return s.client.definedPart(route, protocol.DefinitionNewGroup, s.group)
 }
 
 // createAtLatest creates the group if it is new and starts at the latest messages. That fixes a position in every
 // share, so all must respond. The shares that decide whether the group exists come last: the authority, or without one
 // the founding shares. Whoever finds the group there knows that a share without it is newer than the group.
 func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
-	if opts := &s.whole.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
+	if opts := &s.opts; opts.Start != protocol.StartLatest || opts.Broadcast || opts.ContinueWithoutLeader {
 		return nil
 	}
 	part, deciding := s.part(s.members.route()), 1
 	defined, exists, err := part.find(ctx)
 	if err == nil && !defined {
 		var settings []byte
-		settings, err = s.whole.client.findGroup(ctx, s.members.awaitedRoute(), s.whole.group)
+		settings, err = s.client.findGroup(ctx, s.members.awaitedRoute(), s.group)
 		exists, deciding = settings != nil, foundingShares(s.members.route())
 	}
 	if exists {
@@ -56,7 +56,9 @@ func (s *spreadConsumer) createAtLatest(ctx context.Context) error {
 
 // inherit keeps a member from creating the group in a share with other settings than it has elsewhere. It reports
 // whether to start at the oldest message.
-func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *shareSlot[Consumer], opts *ConsumerOptions) (fromOldest bool, err error) {
+func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *shareSlot[member],
+	opts *ConsumerOptions,
+) (fromOldest bool, err error) {
 	if s.creating {
 		return false, nil
 	}
@@ -90,7 +92,7 @@ func (s *spreadConsumer) inherit(ctx context.Context, share *Client, slot *share
 
 // inheritSettings gives opts the group's settings if joining an independent share would create the group there. Only
 // an added share must wait for them.
-func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slot *shareSlot[Consumer],
+func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slot *shareSlot[member],
 	opts *ConsumerOptions, added bool,
 ) (err error) {
 	route := s.members.route()
@@ -99,7 +101,7 @@ func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slo
 	if !opts.ContinueWithoutLeader {
 		bounded = ctx
 	}
-	_, err = share.groupSettings(bounded, route.Topic, s.whole.group)
+	_, err = share.groupSettings(bounded, route.Topic, s.group)
 	switch {
 	case bounded.Err() != nil && ctx.Err() == nil: // no leader: the member continues without one
 		return nil
@@ -112,7 +114,7 @@ func (s *spreadConsumer) inheritSettings(ctx context.Context, share *Client, slo
 		defer cancel()
 	}
 	answered := optional
-	err = s.whole.client.askFounders(ctx, route, s.whole.group, slot.index, func(settings []byte) bool {
+	err = s.client.askFounders(ctx, route, s.group, slot.index, func(settings []byte) bool {
 		if answered = true; settings != nil {
 			opts.GroupSettings = settings
 		}

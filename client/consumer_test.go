@@ -55,9 +55,9 @@ func eventually(tb testing.TB, b *fakeBroker, what string, cond func() bool) {
 func awaitReturn(tb testing.TB, b *fakeBroker, k *Consumer) {
 	tb.Helper()
 	eventually(tb, b, "the consumer is back", func() bool {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		return len(b.subs) == 2 && k.live
+		k.sole().mu.Lock()
+		defer k.sole().mu.Unlock()
+		return len(b.subs) == 2 && k.sole().connected
 	})
 }
 
@@ -584,9 +584,9 @@ func TestConsumer_TheChannelHasNoMessagesThatAreOver(t *testing.T) {
 			b.fill(b.addTopic("orders", 1), 20) // they fit into the channel
 			k := newTestConsumer(t, dialFake(t, b), ConsumerOptions{})
 			receive(t, k, 1)
-			for ctx := testContext(t); len(k.messages) < 19; time.Sleep(time.Millisecond) {
+			for ctx := testContext(t); len(k.inbox.messages) < 19; time.Sleep(time.Millisecond) {
 				if ctx.Err() != nil {
-					t.Fatalf("%d messages are in the channel", len(k.messages))
+					t.Fatalf("%d messages are in the channel", len(k.inbox.messages))
 				}
 			}
 			end(b, k)
@@ -829,10 +829,10 @@ func TestConsumer_FindsOutThatTheLeaseIsShorter(t *testing.T) {
 				c.push(c.message(&topic.partitions[0].log[0], 0, 1, 2).AppendFrame(nil))
 			})
 			receive(t, k, 1)
-			k.mu.Lock()
-			defer k.mu.Unlock()
-			if k.lease < tt.least || k.lease >= 30 {
-				t.Errorf("the lease counts as one of %d s", k.lease)
+			k.sole().mu.Lock()
+			defer k.sole().mu.Unlock()
+			if k.sole().lease < tt.least || k.sole().lease >= 30 {
+				t.Errorf("the lease counts as one of %d s", k.sole().lease)
 			}
 		})
 	}
@@ -849,10 +849,10 @@ func TestConsumer_FindsOutThatTheLeaseOfABroadcastGroupIsShorter(t *testing.T) {
 	if err := receive(t, k, 1)[0].AckSync(testContext(t)); !errors.Is(err, ErrUnknownDelivery) {
 		t.Fatal(err)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.lease >= 30 {
-		t.Errorf("the lease counts as one of %d s", k.lease)
+	k.sole().mu.Lock()
+	defer k.sole().mu.Unlock()
+	if k.sole().lease >= 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().lease)
 	}
 }
 
@@ -872,10 +872,10 @@ func TestConsumer_ARefusedAckSaysNothingAboutTheLease(t *testing.T) {
 		t.Error(err)
 	}
 	eventually(t, b, "PROGRESS was refused", func() bool { return !messages[1].Active() })
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.lease != 30 {
-		t.Errorf("the lease counts as one of %d s", k.lease)
+	k.sole().mu.Lock()
+	defer k.sole().mu.Unlock()
+	if k.sole().lease != 30 {
+		t.Errorf("the lease counts as one of %d s", k.sole().lease)
 	}
 }
 
@@ -1138,9 +1138,9 @@ func TestConsumer_CumulativeAcksNeverCoverARejectThatIsRefusedForTheMoment(t *te
 		refuse = false
 	})
 	eventually(t, b, "the reject has its answer", func() bool {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		return len(b.nacks) == 1 && len(k.retry) == 0 && k.answers.Len() == 0
+		k.sole().mu.Lock()
+		defer k.sole().mu.Unlock()
+		return len(b.nacks) == 1 && len(k.sole().retry) == 0 && k.sole().inflight.Len() == 0
 	})
 	close(goOn)
 	eventually(t, b, "messages are acknowledged together again", func() bool {

@@ -35,11 +35,6 @@ func deniesClient(err error) bool {
 	return errors.Is(err, ErrAuthFailed) || errors.Is(err, ErrAccessDenied)
 }
 
-// OutlastsDenial implements link.DenialTolerant.
-func (k *Consumer) OutlastsDenial(err error) bool {
-	return k.share.foreign && k.hasJoined() && deniesClient(err)
-}
-
 // DeadLetterShares returns the replica groups that may hold a dead-letter topic such as "$dlq.billing", or nil if no topic is spread.
 //
 // A dead letter stays in the replica group of its message. So once there are spread topics, Consumers, Readers, Find and Trace treat a

@@ -32,7 +32,7 @@ var ErrInvalidGroupSettings = protocol.ErrInvalidGroupSettings
 
 // Errors that arise in the library itself.
 var (
-	// ErrClosed is returned after Close, and given to what was still unanswered then.
+	// ErrClosed is returned after Close, and is the result of requests that were still in flight then.
 	ErrClosed = link.ErrClosed
 	// ErrKeyTooLarge refuses a key of more than protocol.MaxKeyLen bytes before anything is sent.
 	ErrKeyTooLarge = errors.New("client: the key is longer than 255 bytes")
@@ -40,21 +40,22 @@ var (
 	ErrDelay = errors.New("client: a message can be delayed by 0 to 40 days")
 	// ErrValueTooLarge refuses a value of more than protocol.MaxValueLen bytes before anything is sent.
 	ErrValueTooLarge = errors.New("client: the value is longer than 16776192 bytes")
-	// ErrNoTLS says that WithTLS was given, and the broker speaks none.
+	// ErrNoTLS reports that WithTLS was given, but the broker does not use TLS.
 	ErrNoTLS = link.ErrNoTLS
-	// ErrDeliveryTimeout ends a publish that got no final answer within ProducerOptions.DeliveryTimeout. The broker may
-	// or may not have stored it. It wraps the last error.
+	// ErrDeliveryTimeout ends a publish that got no final response within ProducerOptions.DeliveryTimeout. The broker
+	// may or may not have stored it. It wraps the last error.
 	ErrDeliveryTimeout = errors.New("client: delivery timed out; the message may or may not be stored")
-	// ErrDeliveryEnded is returned by Ack, Nack and Progress when the delivery is over already: answered before, its
-	// partition revoked, its lease expired, or its connection lost. The broker redelivers the message if it must.
+	// ErrDeliveryEnded is returned by Ack, Nack and Progress when the delivery has already ended: the message was
+	// finished, its partition revoked, its lease expired or its connection lost. The broker redelivers it if necessary.
 	ErrDeliveryEnded = errors.New("client: this delivery has already ended")
-	// ErrRestored ends a Reader that reconnects to a restored broker which lacks messages that the Reader has passed. Their sequences are
-	// reused, so continuing would skip new messages.
-	ErrRestored = errors.New("client: restored from a backup, so its sequences may have been reused; start reading again")
+	// ErrRestored ends a Reader that reconnects to a restored broker which lacks messages that the Reader has passed.
+	// Their sequences are reused, so continuing would skip new messages.
+	ErrRestored = errors.New("client: restored from a backup, so its sequences may have been reused; " +
+		"start reading again")
 	// ErrReject, returned (or wrapped) by a Handler, sends the message straight to the group's dead-letter topic.
 	ErrReject = errors.New("client: message rejected")
 
-	// ErrConnectionLost is returned by AckSync when the connection broke before the broker's answer: the ACK may or may not
-	// count, and the broker delivers the message again if it does not.
+	// ErrConnectionLost is returned by AckSync when the connection broke before the response. The ACK may or may not be
+	// committed; if it is not, the broker redelivers the message.
 	ErrConnectionLost = errors.New("client: connection lost")
 )

@@ -22,3 +22,6 @@ func StartExampleBatchBroker() string {
 	b.addTopic("orders", 1)
 	return b.addr()
 }
+
+// sole returns the member of a Consumer of a plain topic.
+func (k *Consumer) sole() *member { return k.members.sessions()[0] }

@@ -64,15 +64,15 @@ func (k *busyConsumer) revoke() {
 		c.push(n.AppendFrame(nil))
 	})
 	eventually(k.t, k.b, "the handover has begun", func() bool {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		return k.parts[0].revoke != nil && !k.fetchingHandover
+		k.sole().mu.Lock()
+		defer k.sole().mu.Unlock()
+		return k.sole().parts[0].revoke != nil && !k.sole().fetchingHandover
 	})
 }
 
 func (k *busyConsumer) ticks(n int) {
 	for range n {
-		k.onTick()
+		k.sole().onTick()
 	}
 }
 

@@ -52,10 +52,10 @@ func TestConsumer_SendsNothingAfterLeave(t *testing.T) {
 		_ = m.Ack() // as an application does that is slow to notice
 	}
 	waitTicks(k, 4)
-	if k.mu.Lock(); !k.live {
+	if k.sole().mu.Lock(); !k.sole().connected {
 		t.Error("the connection was given up")
 	}
-	k.mu.Unlock()
+	k.sole().mu.Unlock()
 	b.inspect(func() { conn.push(protocol.AppendOKEmpty(nil, protocol.OpHeartbeat)) })
 	if err := <-ended; err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestConsumer_StaysAMemberWhileCloseWaits(t *testing.T) {
 	b.inspect(func() { beats = len(b.beats) })
 	ended := make(chan error, 1)
 	go func() { ended <- k.Close(testContext(t)) }()
-	<-k.left
+	<-k.inbox.stopped
 	b.inspect(func() {
 		c := b.groups["billing"].conn
 		c.push(c.message(&topic.partitions[0].log[0], 0, 101, 1).AppendFrame(nil))
@@ -266,9 +266,9 @@ func TestConsumer_CloseTellsOfAcksThatWereLostBeforeItReconnected(t *testing.T) 
 func waitTicks(k *Consumer, n uint64) {
 	until := uint64(0)
 	for {
-		k.mu.Lock()
-		now, live := k.tick, k.live
-		k.mu.Unlock()
+		k.sole().mu.Lock()
+		now, live := k.sole().tick, k.sole().connected
+		k.sole().mu.Unlock()
 		if until == 0 {
 			until = now + n
 		}
@@ -279,7 +279,7 @@ func waitTicks(k *Consumer, n uint64) {
 	}
 }
 
-// TestCredit_IsHeldBackBehindManyUnansweredAcks leaves ACKs unanswered: from maxUnanswered on no credit is sent, and it
+// TestCredit_IsHeldBackBehindManyUnansweredAcks leaves ACKs unanswered: from maxAcksInFlight on no credit is sent, and it
 // flows again when half of them are answered.
 func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 	b := newFakeBroker(t)
@@ -294,52 +294,52 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 		return n
 	}
 	owe := func(messages int) {
-		k.mu.Lock()
-		defer k.mu.Unlock()
+		k.sole().mu.Lock()
+		defer k.sole().mu.Unlock()
 		for range messages {
-			k.credit.add(1)
+			k.sole().credit.add(1)
 		}
 	}
 	unanswered := func(n int) {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		for k.answers.Len() < n {
-			k.answers.Push(answer{m: &Message{part: &assigned{}}, op: protocol.OpAck})
+		k.sole().mu.Lock()
+		defer k.sole().mu.Unlock()
+		for k.sole().inflight.Len() < n {
+			k.sole().inflight.Push(ackRequest{m: &Message{part: &assigned{}}, op: protocol.OpAck})
 		}
 	}
 	answer := func(n int) {
-		k.mu.Lock()
-		defer k.mu.Unlock()
+		k.sole().mu.Lock()
+		defer k.sole().mu.Unlock()
 		for range n {
-			if err := k.acknowledged(protocol.OpAck, nil); err != nil {
+			if err := k.sole().onAckResponse(protocol.OpAck, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 
-	unanswered(maxUnanswered - 1)
+	unanswered(maxAcksInFlight - 1)
 	owe(creditBatchCount)
 	eventually(t, b, "credit flows below the limit", func() bool { return len(b.credits) == 1 })
-	unanswered(maxUnanswered)
+	unanswered(maxAcksInFlight)
 	owe(3 * creditBatchCount)
-	k.onTick()
-	answer(maxUnanswered/2 - 1)
-	k.onTick()
+	k.sole().onTick()
+	answer(maxAcksInFlight/2 - 1)
+	k.sole().onTick()
 	if n := credits(); n != creditBatchCount || !held(k) {
-		t.Fatalf("%d messages of credit were sent behind %d unanswered ACKs, held back: %v", n, maxUnanswered, held(k))
+		t.Fatalf("%d messages of credit were sent behind %d unanswered ACKs, held back: %v", n, maxAcksInFlight, held(k))
 	}
 	answer(1)
 	eventually(t, b, "credit flows again", func() bool { return len(b.credits) == 2 })
 	if n := credits(); n != 4*creditBatchCount || held(k) {
 		t.Errorf("%d messages of credit were returned, of %d; held back: %v", n, 4*creditBatchCount, held(k))
 	}
-	answer(maxUnanswered / 2)
+	answer(maxAcksInFlight / 2)
 }
 
 func held(k *Consumer) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.credit.held
+	k.sole().mu.Lock()
+	defer k.sole().mu.Unlock()
+	return k.sole().credit.held
 }
 
 // The connection breaks before LEAVE is answered, as it does when the leader changes: it is sent again on the next one.

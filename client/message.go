@@ -9,43 +9,44 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Message is a delivered message. Exactly one of Ack, Nack and their variants should end it; Run does that by itself.
+// Message is a delivered message. Finish it with exactly one call of Ack, AckSync, Nack or Release. Run does that for
+// you.
 //
 // Key and Value belong to the application: they stay valid and are never reused. Small messages that arrived together
-// share one block of memory, so keeping one of them keeps some 64 KiB, or its whole batch; copy what is to be kept for long.
+// share memory, so keeping one retains about 64 KiB, or its whole batch. Copy what you keep for long.
 type Message struct {
 	Topic     string
 	Partition uint16
-	// Sequence is the message's number in the partition. With Topic and Partition it names the message; a redelivery has
-	// the same.
+	// Sequence is the message's number in its partition. Topic, Partition and Sequence identify a message across
+	// redeliveries.
 	Sequence uint64
 	Key      []byte
 	Value    []byte
-	// Attempt counts from 1: one more than the attempts on record that failed.
+	// Attempt starts at 1, and is one more than the number of failed attempts that the broker has recorded.
 	Attempt     uint16
 	ProducerID  uint64
 	ProducerSeq uint64
-	// Redriven says that the message was put back from a dead-letter topic: an earlier one with the same key and value
-	// failed.
+	// Redriven reports that the message was republished from a dead-letter topic after an earlier copy failed.
 	Redriven bool
 
 	properties *rawProperties // nil if there are none
 	storedAtMs int64
 
-	consumer       *Consumer
+	member         *member
 	part           *assigned
 	deliveryID     uint64
 	ownershipEpoch uint64
 	cost           uint32
 	turn           atomic.Uint64 // how far the application has got with it; see begun
-	born           uint64        // tick at which the application got it, as far as it has
+	startedAt      uint64        // the tick at which the application got it; advances while it waits
 	renewed        uint64        // tick of the last PROGRESS, or of the delivery
 	ended          atomic.Bool
-	cut            bool     // it was the end of the connection that ended it, and no ACK has come since
+	cut            bool     // its connection was lost, and it has not been acknowledged since
 	prev, next     *Message // in part's list of unfinished messages
 }
 
-// Properties decodes the message's headers, tag, id and producer time. Header values belong to the application, like Key and Value.
+// Properties decodes the message's headers, tag, id and producer time. Header values belong to the application, like
+// Key and Value.
 func (m *Message) Properties() Properties {
 	if m.properties == nil {
 		return Properties{}
@@ -56,18 +57,18 @@ func (m *Message) Properties() Properties {
 // StoredAt returns when the broker stored the message. It is zero if the broker supports only protocol version 1.
 func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 
-// Ack says that the message is done. It is sent with others soon after, without waiting for the broker's answer: should
-// the connection break before, the broker delivers the message again. ErrDeliveryEnded means that it does so anyway, or
-// that the message was ended before.
+// Ack acknowledges the message without waiting for the broker. The ACK is sent shortly afterwards, together with
+// others; if the connection breaks first, the message is redelivered. ErrDeliveryEnded means that the message will be
+// redelivered anyway, or was already finished.
 func (m *Message) Ack() error {
-	return m.consumer.finish(m, protocol.OpAck, 0, nil)
+	return m.member.finish(m, protocol.OpAck, 0, nil)
 }
 
-// AckSync is Ack that waits until the broker has recorded it. ErrUnknownDelivery says that the broker had ended the delivery
-// before; behind a loss of the cluster's majority it may have been this very ACK that did.
+// AckSync acknowledges the message and waits until the broker has committed that. ErrUnknownDelivery means that the
+// broker had already ended the delivery. After the cluster lost its majority, this very ACK may have ended it.
 func (m *Message) AckSync(ctx context.Context) error {
 	answer := make(chan error, 1)
-	if err := m.consumer.finish(m, protocol.OpAck, 0, answer); err != nil {
+	if err := m.member.finish(m, protocol.OpAck, 0, answer); err != nil {
 		return err
 	}
 	select {
@@ -78,19 +79,38 @@ func (m *Message) AckSync(ctx context.Context) error {
 	}
 }
 
-// Nack refuses the message: protocol.NackRetryLater has it delivered again after a pause, protocol.NackRetryNow at once,
-// protocol.NackReject moves it to the group's dead-letter topic. Like Ack it doesn't wait for the answer.
+// Nack reports that the message failed, without waiting for the broker. protocol.NackRetryLater has it redelivered
+// after a pause and protocol.NackRetryNow at once. protocol.NackReject moves it to the group's dead-letter topic.
 func (m *Message) Nack(reason protocol.NackReason) error {
 	if reason > protocol.NackReject {
 		return fmt.Errorf("client: unknown reason %d for a NACK", reason)
 	}
-	return m.consumer.finish(m, protocol.OpNack, reason, nil)
+	return m.member.finish(m, protocol.OpNack, reason, nil)
 }
 
-// Progress renews the lease of a message that takes long. The library does so by itself, up to
-// ConsumerOptions.MaxProcessing; calling Progress starts that time anew.
-func (m *Message) Progress() error { return m.consumer.progress(m) }
+// Progress renews the lease of a slow message. The library does that by itself for up to ConsumerOptions.MaxProcessing;
+// calling Progress restarts that period.
+func (m *Message) Progress() error { return m.member.progress(m) }
 
-// Active reports whether the delivery is still this consumer's to finish. It turns false when the message is ended, its
-// partition is revoked or the connection is lost; then work on it is better abandoned.
+// Active reports whether this consumer can still finish the message. It becomes false when the message is finished, its
+// partition is revoked or the connection is lost. It is best to stop working on the message then.
 func (m *Message) Active() bool { return !m.ended.Load() }
+
+var errNoRelease = fmt.Errorf("%w: it cannot take a message back without using up an attempt", ErrBrokerTooOld)
+
+// Release gives back a message on which no work was started. It is available to the group again at once, without using
+// up an attempt. After ErrBrokerTooOld the consumer still has the message, and Close gives it back in the same way.
+func (m *Message) Release() error {
+	mb := m.member
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	switch {
+	case m.ended.Load() || mb.leaveSent:
+		return ErrDeliveryEnded
+	case !mb.negotiated:
+		return errNoRelease
+	}
+	mb.release(m)
+	mb.settleRevoke(m.part)
+	return nil
+}

@@ -9,14 +9,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/internal/batch"
 )
 
-// ReaderOptions are NewReader's. The zero value reads every partition from its oldest message and then waits for new ones.
+// ReaderOptions configure NewReader. The zero value reads every partition from its oldest message and then waits for
+// new ones.
 type ReaderOptions struct {
-	// From is where to start in each partition: Earliest, Latest, AtSequence or AtTime. A position that a partition does not
-	// have means its nearest end.
+	// From is where to start in each partition: Earliest, Latest, AtSequence or AtTime. A position outside the
+	// partition means its nearest end.
 	From ResetTarget
 	// Partitions are the partitions to read; empty means all.
 	Partitions []uint16
@@ -27,21 +27,21 @@ type ReaderOptions struct {
 // PartitionRange describes a partition as NewReader found it.
 type PartitionRange struct {
 	Partition uint16
-	// Start is the sequence at which the Reader starts. Last is that of the last committed message, or Start-1 if there was
-	// nothing to read.
+	// Start is the sequence at which the Reader starts. Last is that of the last committed message, or Start-1 if there
+	// was nothing to read.
 	Start, Last uint64
 }
 
 // StoredMessage is a message returned by a Reader. It needs no acknowledgement.
 //
-// Its slices belong to the application and are never reused. Messages that were fetched together share memory, about 1 MiB,
-// so copy what you keep for long.
+// Its slices belong to the application and are never reused. Messages that were fetched together share about 1 MiB of
+// memory, so copy what you keep for long.
 type StoredMessage struct {
 	Partition  uint16
 	Sequence   uint64
 	Key, Value []byte
 	Properties Properties
-	// StoredAt is the broker's time of the publish. Groups receive the message Delay after it; a Reader does not wait.
+	// StoredAt is the broker's time of the publish. Consumers receive the message Delay later; a Reader does not wait.
 	StoredAt                time.Time
 	Delay                   time.Duration
 	ProducerID, ProducerSeq uint64
@@ -49,28 +49,27 @@ type StoredMessage struct {
 	Redriven bool
 }
 
-// Reader reads the committed messages of a topic without a consumer group, in order within each partition. The broker stores
-// nothing for it, and retention does not wait for it: messages that are removed first are skipped with a warning in the log.
+// Reader reads the committed messages of a topic without a consumer group, in order within each partition. The broker
+// stores nothing for it, and retention does not wait for it: messages that are removed first are skipped with a warning
+// in the log.
 //
-// A Reader has its own connection and resumes after a reconnect without gaps or repeats. It reads ahead by one response per
-// partition: 16 MiB at most in all, unless single stored batches are larger than their share. In a cluster it uses the node that the
-// Client's ReadPreference selects, and keeps working while any one node is healthy.
+// A Reader has its own connection and resumes after a reconnect without gaps or repeats. It reads ahead by one response
+// per partition, 16 MiB at most in total, unless single stored batches are too large for that. In a cluster it uses the
+// node that the Client's ReadPreference selects, and keeps working while any one node is healthy.
 //
-// On a spread topic it has a connection to each replica group and reads at least 1 MiB ahead from each. A group that goes down holds up no
-// other. Without Partitions or StopAtEnd, a share that is added later is read from its first message.
+// On a spread topic it has a connection to each replica group and reads at least 1 MiB ahead from each. One that is
+// down does not delay the others. Without Partitions or StopAtEnd, a share that is added later is read from its first
+// message.
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
-	name   string
-	ranges []PartitionRange
-	stale  bool
-	pages  <-chan page
-	done   <-chan struct{} // closed when no more pages come
-
-	// A Reader has either spread, or fetcher and cancel.
-	spread  *spreadReader
-	fetcher *fetcher
-	cancel  context.CancelFunc
+	name     string
+	fetchers sessionSet[fetcher]
+	ranges   []PartitionRange
+	stale    bool
+	pages    <-chan page
+	done     <-chan struct{} // closed when no more pages come
+	cause    func() error    // why, after that
 
 	page    page // what is left of the response being read
 	scanner batch.Scanner
@@ -78,9 +77,10 @@ type Reader struct {
 	err     error
 }
 
-// NewReader opens a Reader and fixes its start positions: with Latest, it gets every message published after NewReader returns.
-// The error is ErrUnknownTopic if the topic does not exist, and ErrBrokerTooOld if the broker cannot read without a group.
-// On a spread topic, every replica group that holds one of the partitions must respond; a *ShareError names each that does not.
+// NewReader opens a Reader and fixes its start positions: with Latest, it gets every message published after NewReader
+// returns. The error is ErrUnknownTopic if the topic does not exist, and ErrBrokerTooOld if the broker cannot read
+// without a group. On a spread topic, every replica group that holds one of the partitions must respond; a *ShareError
+// names each that does not.
 func (c *Client) NewReader(ctx context.Context, topic string, opts ReaderOptions) (*Reader, error) {
 	r, err := c.newReader(ctx, topic, opts)
 	if err != nil {
@@ -103,64 +103,44 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 	if route != nil {
 		return c.newSpreadReader(ctx, route, opts)
 	}
-	return c.openReader(ctx, t, reads, opts, 0, readAhead)
-}
-
-// openReader reads a topic of the Client's replica group, up to ahead bytes ahead. It adds first to the partitions of messages.
-func (c *Client) openReader(ctx context.Context, t Topic, reads *readRoute, opts ReaderOptions, first uint16, ahead int) (_ *Reader, err error) {
-	if err := checkPartitions(opts.Partitions, int(t.Partitions)); err != nil {
+	f, err := c.openFetcher(ctx, t, reads, opts, 0, readAhead)
+	if err != nil {
 		return nil, err
 	}
-	if len(opts.Partitions) == 0 {
-		for p := range t.Partitions {
-			opts.Partitions = append(opts.Partitions, p)
-		}
-	}
-	f := newFetcher(c, t, opts)
-	f.route, f.first, f.ahead = reads, first, ahead
-	r := &Reader{name: t.Name, pages: f.pages, fetcher: f}
-	if r.cancel, r.done, err = c.link.Start(f); err != nil {
-		return nil, err
-	}
-	select {
-	case <-f.positioned:
-	case <-r.done:
-		return nil, f.err
-	case <-ctx.Done():
-		_ = r.Close()
-		return nil, link.WithLastError(ctx.Err(), f.trouble)
-	}
-	r.ranges, r.stale = f.ranges, f.stale
-	for _, p := range f.ranges {
-		if p.Start < f.end(p) {
-			r.open++
-		}
-	}
-	return r, nil
+	return readerOf(newSoleSession(t, f), f.pages, f.done, func() error { return f.err }), nil
 }
 
-// Topic returns what the broker said about the topic.
-func (r *Reader) Topic() Topic {
-	if r.spread != nil {
-		return spreadTopic(r.spread.shares.route())
+// readerOf returns a Reader of the open fetchers, whose responses arrive on pages.
+func readerOf(fetchers sessionSet[fetcher], pages <-chan page, done <-chan struct{}, cause func() error) *Reader {
+	r := &Reader{name: fetchers.topic().Name, fetchers: fetchers, pages: pages, done: done, cause: cause}
+	for _, f := range fetchers.sessions() {
+		r.stale = r.stale || f.stale
+		for _, p := range f.ranges {
+			if p.Start < f.end(p) {
+				r.open++
+			}
+			p.Partition += f.first
+			r.ranges = append(r.ranges, p)
+		}
 	}
-	return r.fetcher.topic
+	return r
 }
+
+// Topic describes the Reader's topic.
+func (r *Reader) Topic() Topic { return r.fetchers.topic() }
 
 // Ranges returns the Reader's partitions in order, as NewReader found them.
 func (r *Reader) Ranges() []PartitionRange { return slices.Clone(r.ranges) }
 
-// Stale reports that no leader was reachable when NewReader fixed the positions, so Ranges and StopAtEnd may miss the newest messages.
+// Stale reports that no leader was reachable when NewReader fixed the positions, so Ranges and StopAtEnd may miss the
+// newest messages.
 func (r *Reader) Stale() bool { return r.stale }
 
-// BrokerTime estimates the broker's clock from its latest response, for comparison with StoredAt. On a spread topic it is the clock of the
-// first replica group that is read.
+// BrokerTime estimates the broker's clock from its latest response, for comparison with StoredAt. On a spread topic it
+// is the clock of the first replica group that is read.
 func (r *Reader) BrokerTime() time.Time {
-	if r.spread == nil {
-		return time.Now().Add(time.Duration(r.fetcher.skew.Load()))
-	}
-	if shares := r.spread.shares.sessions(); len(shares) > 0 {
-		return shares[0].BrokerTime()
+	if fetchers := r.fetchers.sessions(); len(fetchers) > 0 {
+		return time.Now().Add(time.Duration(fetchers[0].skew.Load()))
 	}
 	return time.Now()
 }
@@ -168,8 +148,9 @@ func (r *Reader) BrokerTime() time.Time {
 // Buffered reports whether Next can return a message without waiting. If not, it is a good time to flush output.
 func (r *Reader) Buffered() bool { return r.err == nil && r.page.next < r.page.end }
 
-// Next returns the next message, waiting for one until ctx ends; the Reader stays usable after that. Any other error is final:
-// io.EOF with StopAtEnd, ErrUnknownTopic if the topic was deleted, ErrRestored, or ErrClosed. Buffered messages are returned first.
+// Next returns the next message, waiting for one until ctx ends; the Reader stays usable after that. Any other error is
+// final: io.EOF with StopAtEnd, ErrUnknownTopic if the topic was deleted, ErrRestored, or ErrClosed. Buffered messages
+// are returned first.
 func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 	for !r.Buffered() {
 		if err := r.turnPage(ctx); err != nil {
@@ -182,7 +163,8 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 		more = s.Next()
 	}
 	if !more || s.Sequence != r.page.next {
-		r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w", r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
+		r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
+			r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
 		return StoredMessage{}, r.err
 	}
 	r.page.next++
@@ -192,8 +174,9 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 // scanned returns the current message of a scanner.
 func scanned(partition uint16, s *batch.Scanner) StoredMessage {
 	return StoredMessage{
-		Partition: partition, Sequence: s.Sequence, Key: s.Key, Value: s.Value, Properties: rawPropertiesOf(&s.Message).decode(),
-		StoredAt: time.UnixMilli(s.StoredAtMs), Delay: time.Duration(s.DelayMs) * time.Millisecond,
+		Partition: partition, Sequence: s.Sequence, Key: s.Key, Value: s.Value,
+		Properties: rawPropertiesOf(&s.Message).decode(),
+		StoredAt:   time.UnixMilli(s.StoredAtMs), Delay: time.Duration(s.DelayMs) * time.Millisecond,
 		ProducerID: s.ProducerID, ProducerSeq: s.ProducerSeq, Redriven: s.Redriven,
 	}
 }
@@ -223,21 +206,14 @@ func (r *Reader) turnPage(ctx context.Context) error {
 	return nil
 }
 
-// cause returns why no more pages come.
-func (r *Reader) cause() error {
-	if r.spread != nil {
-		return r.spread.shares.err()
-	}
-	return r.fetcher.err
-}
-
 // Close closes the Reader's connection and interrupts a waiting Next. It always returns nil.
 func (r *Reader) Close() error {
-	if r.spread != nil {
-		r.spread.close()
-		return nil
-	}
-	r.cancel()
-	<-r.done
+	closeFetchers(r.fetchers)
 	return nil
+}
+
+func closeFetchers(set sessionSet[fetcher]) {
+	for _, f := range set.stop() {
+		f.close()
+	}
 }

@@ -36,8 +36,8 @@ type page struct {
 	next, end uint64
 }
 
-// fetcher is a Reader's session. It only requests what it has room for, so it keeps reading its connection however slow the
-// application is, and no send on its channels blocks except the one that takes a slot.
+// fetcher is a Reader's session with one replica group. It requests only what it can buffer, so it keeps reading its
+// connection however slow the application is. No send on its channels blocks, except the one that takes a slot.
 type fetcher struct {
 	client  *Client
 	topic   Topic
@@ -46,6 +46,8 @@ type fetcher struct {
 	route   *readRoute
 	first   uint16 // the global number of partition 0
 	ahead   int    // bytes; see readAhead
+	cancel  context.CancelFunc
+	done    chan struct{} // closed when the session has ended
 
 	positioned chan struct{} // closed when ranges is complete
 	ranges     []PartitionRange
@@ -66,6 +68,40 @@ func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
 	n := min(len(opts.Partitions), maxFetches)
 	return &fetcher{client: c, topic: t, opts: opts, positioned: make(chan struct{}),
 		idle: make(chan *readCursor, len(opts.Partitions)), pages: make(chan page, n), slots: make(chan struct{}, n)}
+}
+
+// openFetcher starts to read a topic of the Client's replica group, up to ahead bytes ahead, and waits until the start
+// positions are fixed. first is the global number of partition 0.
+func (c *Client) openFetcher(
+	ctx context.Context, t Topic, reads *readRoute, opts ReaderOptions, first uint16, ahead int,
+) (_ *fetcher, err error) {
+	if err := checkPartitions(opts.Partitions, int(t.Partitions)); err != nil {
+		return nil, err
+	}
+	if len(opts.Partitions) == 0 {
+		for p := range t.Partitions {
+			opts.Partitions = append(opts.Partitions, p)
+		}
+	}
+	f := newFetcher(c, t, opts)
+	f.route, f.first, f.ahead = reads, first, ahead
+	if f.cancel, f.done, err = c.link.Start(f); err != nil {
+		return nil, err
+	}
+	select {
+	case <-f.positioned:
+		return f, nil
+	case <-f.done:
+		return nil, f.err
+	case <-ctx.Done():
+		f.close()
+		return nil, link.WithLastError(ctx.Err(), f.trouble)
+	}
+}
+
+func (f *fetcher) close() {
+	f.cancel()
+	<-f.done
 }
 
 // end returns the first sequence of a partition that is not to be read.
@@ -143,7 +179,8 @@ func (f *fetcher) bind(l *readLink) error {
 		return f.client.bindTopic(l.Conn, &f.topic, &f.binding, false)
 	}
 	if !l.holds(&f.topic, &f.binding) {
-		return fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.Addr, f.topic.Name)
+		return fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current",
+			l.Addr, f.topic.Name)
 	}
 	f.binding = l.binding
 	return nil
@@ -181,7 +218,8 @@ func (f *fetcher) prepare(l *readLink) (err error) {
 // locate appends the cursors of some partitions. Only a time makes the broker read a record for that.
 func (f *fetcher) locate(l *readLink, cursors []*readCursor, partitions []uint16) ([]*readCursor, error) {
 	from := f.opts.From
-	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromEnd, MaxBytes: 1, Accept: l.role}
+	m := protocol.Fetch{TopicID: uint32(f.topic.ID), Incarnation: f.binding.incarnation(), Start: protocol.FetchFromEnd,
+		MaxBytes: 1, Accept: l.role}
 	if from.to == protocol.ResetTime {
 		m.Start, m.Position = protocol.FetchFromTime, from.value
 	}
@@ -199,8 +237,8 @@ func (f *fetcher) locate(l *readLink, cursors []*readCursor, partitions []uint16
 		}
 		mark := readMark{r.Last + 1, r.NowMs}
 		if from.to == protocol.ResetEarliest || from.to == protocol.ResetSequence {
-			if r.Start = max(from.value, r.Oldest, 1); l.role == protocol.NodeLeading { // elsewhere the sequence may be yet to come
-				r.Start = min(r.Start, r.Last+1)
+			if r.Start = max(from.value, r.Oldest, 1); l.role == protocol.NodeLeading {
+				r.Start = min(r.Start, r.Last+1) // on another node the sequence may be yet to come
 			}
 			r.Last = max(r.Last, r.Start-1)
 		}
@@ -228,18 +266,19 @@ func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error
 	return r, err
 }
 
-// advance moves c past a response that covers first up to next, and hands the page to the application. No message before next
-// was stored after timeMs.
+// advance moves c past a response that covers first up to next, and hands the page to the application. No message
+// before next was stored after timeMs.
 func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uint64) {
 	if next <= c.next {
 		f.release(c)
 		return
 	}
 	if first > c.next {
-		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name, "partition", f.first+c.Partition,
-			"from", c.next, "count", first-c.next)
+		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name,
+			"partition", f.first+c.Partition, "from", c.next, "count", first-c.next)
 	}
-	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next), end: min(next, f.end(c.PartitionRange))}
+	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next),
+		end: min(next, f.end(c.PartitionRange))}
 	if c.next = next; next > c.mark.next {
 		c.mark = readMark{next, timeMs}
 	}
@@ -252,7 +291,8 @@ func (f *fetcher) Down(err error) error {
 	switch {
 	case errors.Is(err, ErrUnknownTopic), errors.Is(err, ErrBrokerTooOld), errors.Is(err, ErrRestored):
 		return err
-	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() && !f.client.link.ShouldLeave(refusal):
+	case errors.As(err, &refusal) && refusal.RequestOp == protocol.OpFetch && !refusal.Code.Retriable() &&
+		!f.client.link.ShouldLeave(refusal):
 		return err
 	}
 	return nil

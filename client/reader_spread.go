@@ -8,10 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// spreadReader merges the pages of one ordinary Reader for each share. The shares that have a page take turns.
+// spreadReader merges the pages of one fetcher for each share. The shares that have a page take turns.
 type spreadReader struct {
 	opts   ReaderOptions
-	shares *shareSessions[Reader]
+	shares *shareSessions[fetcher]
 	pages  chan page
 }
 
@@ -32,14 +32,7 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 		s.close()
 		return nil, err
 	}
-	r := &Reader{spread: s, name: route.Topic, pages: s.pages, done: s.shares.ctx.Done()}
-	for _, share := range s.shares.sessions() {
-		r.open, r.stale = r.open+share.open, r.stale || share.stale
-		for _, p := range share.ranges {
-			p.Partition += share.fetcher.first
-			r.ranges = append(r.ranges, p)
-		}
-	}
+	r := readerOf(s.shares, s.pages, s.shares.ctx.Done(), s.shares.err)
 	if !opts.StopAtEnd {
 		r.open++ // more shares may come
 	}
@@ -48,7 +41,7 @@ func (c *Client) newSpreadReader(ctx context.Context, route *Route, opts ReaderO
 	return r, nil
 }
 
-func (s *spreadReader) open(ctx context.Context, share *Client, slot *shareSlot[Reader]) (*Reader, error) {
+func (s *spreadReader) open(ctx context.Context, share *Client, slot *shareSlot[fetcher]) (*fetcher, error) {
 	route, opts := s.shares.route(), s.opts
 	var wanted bool
 	if opts.Partitions, wanted = localPartitions(opts.Partitions, route, slot.index); !wanted {
@@ -62,10 +55,10 @@ func (s *spreadReader) open(ctx context.Context, share *Client, slot *shareSlot[
 	if err != nil {
 		return nil, err
 	}
-	return share.openReader(ctx, t, reads, opts, slot.first, max(readAhead/len(route.Shares), maxFetchBytes))
+	return share.openFetcher(ctx, t, reads, opts, slot.first, max(readAhead/len(route.Shares), maxFetchBytes))
 }
 
-func (s *spreadReader) forward(ctx context.Context, share *Reader) error {
+func (s *spreadReader) forward(ctx context.Context, share *fetcher) error {
 	for {
 		select {
 		case p := <-share.pages:
@@ -75,18 +68,14 @@ func (s *spreadReader) forward(ctx context.Context, share *Reader) error {
 				return ErrClosed
 			}
 		case <-share.done:
-			return share.fetcher.err
+			return share.err
 		case <-ctx.Done():
 			return ErrClosed
 		}
 	}
 }
 
-func (s *spreadReader) close() {
-	for _, share := range s.shares.stop() {
-		_ = share.Close() // always nil
-	}
-}
+func (s *spreadReader) close() { closeFetchers(s.shares) }
 
 // checkPartitions checks ascending partition numbers against a topic's count.
 func checkPartitions(partitions []uint16, count int) error {
@@ -96,8 +85,8 @@ func checkPartitions(partitions []uint16, count int) error {
 	return nil
 }
 
-// localPartitions returns which of some ascending global partitions are in a share, by their local numbers, and whether there are any. Empty means all,
-// for the argument and the result.
+// localPartitions returns the local numbers of those ascending global partitions that are in a share, and whether there
+// are any. An empty list means all partitions, in the argument and in the result.
 func localPartitions(global []uint16, route *Route, share int) (local []uint16, wanted bool) {
 	first := uint16(route.FirstPartition(share))
 	from, _ := slices.BinarySearch(global, first)

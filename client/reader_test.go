@@ -19,7 +19,7 @@ func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
 	s := newFetchStream(f, nil)
 	s.open[0] = &fetchRequest{f.acquire(t.Context())}
 	s.results <- s.open[0]
-	return &Reader{fetcher: f, pages: f.pages, open: 1}, s
+	return &Reader{pages: f.pages, open: 1}, s
 }
 
 func TestReader_OvertakenByRetentionWarnsAndEnds(t *testing.T) {

@@ -13,11 +13,41 @@ import (
 	"github.com/mortarmq/mortarmq/client/internal/link"
 )
 
-// joinGrace is how long opening a spread topic waits for the other replica groups when one is enough to begin with.
+// joinGrace is how long opening a spread topic waits for the other replica groups once one has responded.
 const joinGrace = 2 * time.Second
 
-// shareSessions keeps a session, a Consumer, Reader or TxProducer, for each share of a spread topic. It opens those of unreachable and of new
-// shares in the background. A session reconnects by itself; when one ends permanently, so does the whole set.
+// sessionSet is the sessions of a Consumer, Reader or TxProducer: a soleSession on a plain topic, and shareSessions on
+// a spread one.
+type sessionSet[T any] interface {
+	topic() Topic
+	// sessions returns the open sessions in the order of their shares. The caller must not change the slice.
+	sessions() []*T
+	// unreachable returns the sorted names of the replica groups whose session is not open, or is down.
+	unreachable(down func(*T) bool) []string
+	// stop ends the set and returns its sessions, which the caller must close. No more are opened afterwards.
+	stop() []*T
+	// joinErrors combines one result for each session that stop returned.
+	joinErrors(errs []error) error
+}
+
+// soleSession is the sessionSet of a plain topic.
+type soleSession[T any] struct {
+	of  Topic
+	all []*T // of length 1
+}
+
+func newSoleSession[T any](t Topic, session *T) soleSession[T] {
+	return soleSession[T]{t, []*T{session}}
+}
+
+func (s soleSession[T]) topic() Topic                     { return s.of }
+func (s soleSession[T]) sessions() []*T                   { return s.all }
+func (soleSession[T]) unreachable(func(*T) bool) []string { return nil }
+func (s soleSession[T]) stop() []*T                       { return s.all }
+func (soleSession[T]) joinErrors(errs []error) error      { return errs[0] }
+
+// shareSessions is the sessionSet of a spread topic, with a session for each share. It opens those of unreachable and
+// of new shares in the background. A session reconnects by itself; when one ends permanently, so does the set.
 type shareSessions[T any] struct {
 	client *Client
 	// open opens the session of a share. It returns nil and no error if the share is not needed.
@@ -46,7 +76,8 @@ type shareSlot[T any] struct {
 	group string
 	index int
 	first uint16 // the global number of the share's partition 0
-	// late: the share came into being after the set was opened, so all its messages are new. Only the goroutine that opens it uses these.
+	// late says that the share was added after the set was opened, so all its messages are new. Only the goroutine that
+	// opens the share uses these two.
 	late, unneeded bool
 	// skipped: nothing waits for this share, which is opened in the background; see skippedShares.
 	skipped bool
@@ -70,7 +101,8 @@ func (v *shareView[T]) extended(route *Route, late bool) *shareView[T] {
 	slots := v.slots[:len(v.slots):len(v.slots)]
 	for i := len(slots); i < len(route.Shares); i++ {
 		slots = append(slots, &shareSlot[T]{
-			group: route.Shares[i].Group, index: i, first: uint16(route.FirstPartition(i)), late: late, opened: make(chan struct{}),
+			group: route.Shares[i].Group, index: i, first: uint16(route.FirstPartition(i)), late: late,
+			opened: make(chan struct{}),
 		})
 	}
 	return &shareView[T]{route, slots}
@@ -78,7 +110,8 @@ func (v *shareView[T]) extended(route *Route, late bool) *shareView[T] {
 
 func (s *shareSessions[T]) route() *Route { return s.view.Load().route }
 
-// sessions returns the open sessions in the order of their shares.
+func (s *shareSessions[T]) topic() Topic { return spreadTopic(s.route()) }
+
 func (s *shareSessions[T]) sessions() (open []*T) {
 	for _, slot := range s.view.Load().slots {
 		if session := slot.session.Load(); session != nil {
@@ -88,8 +121,8 @@ func (s *shareSessions[T]) sessions() (open []*T) {
 	return open
 }
 
-// openNow opens the shares from index from on that are not open yet, and fails unless every one that is not skipped responds.
-// Call it before start.
+// openNow opens the remaining shares from index from on, and fails unless all that are not skipped respond. Call it
+// before start.
 func (s *shareSessions[T]) openNow(ctx context.Context, from int) error {
 	v := s.view.Load()
 	return s.client.EachShare(ctx, *v.route, func(ctx context.Context, i int, share *Client) error {
@@ -105,7 +138,8 @@ func (s *shareSessions[T]) try(ctx context.Context, share *Client, slot *shareSl
 	session, err := s.open(ctx, share, slot)
 	denied := (s.skipDenials || slot.skipped) && deniesClient(err) && s.client.foreignDeadLetters(s.route(), slot.index)
 	if !slot.denied.Swap(denied) && denied {
-		s.client.cfg.Logger.Warn("continuing without a replica group that denies access", "topic", s.route().Topic, "replica_group", slot.group, "error", err)
+		s.client.cfg.Logger.Warn("continuing without a replica group that denies access",
+			"topic", s.route().Topic, "replica_group", slot.group, "error", err)
 	}
 	switch {
 	case denied:
@@ -163,7 +197,8 @@ func (s *shareSessions[T]) grow(route *Route, err error) {
 // keep opens a share if necessary and serves its session.
 func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
 	for slot.session.Load() == nil {
-		if slot.unneeded || (slot.absent.Load() || slot.denied.Load()) && link.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.Tick) != nil {
+		polls := slot.absent.Load() || slot.denied.Load()
+		if slot.unneeded || polls && link.Sleep(s.ctx, deadLetterPollTicks*s.client.cfg.Tick) != nil {
 			return
 		}
 		err := s.client.openShare(s.ctx, s.route().Shares[slot.index], func(ctx context.Context, share *Client) error {
@@ -177,7 +212,7 @@ func (s *shareSessions[T]) keep(slot *shareSlot[T]) {
 	s.cancel(&ShareError{Group: slot.group, Err: s.serve(s.ctx, slot.session.Load())})
 }
 
-// awaitAny waits until every share has responded, or until grace has passed or ctx has ended and at least one is open.
+// awaitAny waits until every share has responded. Once grace has passed or ctx has ended, one open share is enough.
 func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, link.CallTimeout)
 	defer cancel()
@@ -188,13 +223,15 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 		case s.ctx.Err() != nil:
 			return s.err()
 		case len(missing) == 0 && open == 0 && len(denied) > 0:
-			return fmt.Errorf("replica groups %s deny access, and no other has this dead-letter topic: %w", strings.Join(denied, ", "), ErrUnknownTopic)
+			return fmt.Errorf("replica groups %s deny access, and no other has this dead-letter topic: %w",
+				strings.Join(denied, ", "), ErrUnknownTopic)
 		case len(missing) == 0 && open == 0:
 			return errNoDeadLetters
 		case len(missing) == 0:
 			return nil
 		case open > 0 && (timer == nil || ctx.Err() != nil):
-			s.client.cfg.Logger.Warn("continuing without some replica groups until they respond", "topic", s.route().Topic, "replica_groups", missing)
+			s.client.cfg.Logger.Warn("continuing without some replica groups until they respond",
+				"topic", s.route().Topic, "replica_groups", missing)
 			return nil
 		case ctx.Err() != nil:
 			return fmt.Errorf("no response from replica groups %s: %w", strings.Join(missing, ", "), ctx.Err())
@@ -209,7 +246,7 @@ func (s *shareSessions[T]) awaitAny(ctx context.Context, grace time.Duration) er
 	}
 }
 
-// census counts the open sessions, and names the replica groups that have not responded and those that deny the client.
+// census counts the open sessions, and names the replica groups that have not responded or that deny the client.
 func (s *shareSessions[T]) census() (open int, missing, denied []string) {
 	for _, slot := range s.view.Load().slots {
 		switch {
@@ -232,11 +269,36 @@ func (s *shareSessions[T]) err() error {
 	return context.Cause(s.ctx)
 }
 
-// stop ends the set and returns its sessions, which the caller must close. No more are opened afterwards.
 func (s *shareSessions[T]) stop() []*T {
 	s.mu.Lock()
 	s.cancel(ErrClosed)
 	s.mu.Unlock()
 	s.running.Wait()
 	return s.sessions()
+}
+
+func (s *shareSessions[T]) unreachable(down func(*T) bool) []string {
+	_, groups, denied := s.census()
+	groups = append(groups, denied...)
+	for _, slot := range s.view.Load().slots {
+		if session := slot.session.Load(); session != nil && down(session) {
+			groups = append(groups, slot.group)
+		}
+	}
+	slices.Sort(groups)
+	return slices.Compact(groups)
+}
+
+func (s *shareSessions[T]) joinErrors(errs []error) error {
+	var named []error
+	for _, slot := range s.view.Load().slots {
+		if slot.session.Load() == nil {
+			continue
+		}
+		if errs[0] != nil {
+			named = append(named, &ShareError{Group: slot.group, Err: errs[0]})
+		}
+		errs = errs[1:]
+	}
+	return errors.Join(named...)
 }

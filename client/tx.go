@@ -3,16 +3,12 @@ package client
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
-	mathrand "math/rand/v2"
-	"sync"
+	"math/rand/v2"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client/internal/link"
-	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -20,9 +16,10 @@ import (
 const (
 	// ErrTxLimit refuses Prepare because too many transactions are pending.
 	ErrTxLimit = protocol.CodeTxLimit
-	// ErrTxUnknown refuses a decision about a transaction that ended too long ago for the broker to remember how, or never existed.
+	// ErrTxUnknown refuses a decision about a transaction that never existed, or ended too long ago to be remembered.
 	ErrTxUnknown = protocol.CodeTxUnknown
-	// ErrTxCommitted, ErrTxRolledBack and ErrTxDeadLettered refuse a decision about a transaction that has ended in another way.
+	// ErrTxCommitted, ErrTxRolledBack and ErrTxDeadLettered refuse a decision about a transaction that has already
+	// ended in another way.
 	ErrTxCommitted    = protocol.CodeTxCommitted
 	ErrTxRolledBack   = protocol.CodeTxRolledBack
 	ErrTxDeadLettered = protocol.CodeTxDeadLettered
@@ -39,16 +36,16 @@ const (
 	DefaultTxTimeout       = 24 * time.Hour
 )
 
-// TxProducerOptions are NewTxProducer's. Zero values mean the defaults. Durations range from 100 ms to 7 days, and apply to the transactions
-// that this producer prepares.
+// TxProducerOptions configure NewTxProducer. Zero values mean the defaults. Durations range from 100 ms to 7 days, and
+// apply to the transactions that this producer prepares.
 type TxProducerOptions struct {
-	// Check answers the broker's questions about pending transactions of the topic and producer group, whichever process prepared them.
-	// Without it, this producer is not asked.
+	// Check answers the broker's questions about pending transactions of the topic and producer group, whichever
+	// process prepared them. Without it, this producer is not asked.
 	Check TxChecker
 	// CheckAfter is the time from Prepare to the first check, and CheckInterval the time between checks.
 	CheckAfter, CheckInterval time.Duration
-	// MaxChecks is the number of checks, up to 65,535, after which an undecided message is dead-lettered. A check counts only if a producer
-	// was connected to receive it. The count starts again when the leader changes.
+	// MaxChecks is the number of checks, up to 65,535, after which an undecided message is dead-lettered. A check
+	// counts only if a producer was connected to receive it. The count restarts when the leader changes.
 	MaxChecks int
 	// Timeout is the time after which an undecided message is dead-lettered, even if nobody could be asked.
 	Timeout time.Duration
@@ -83,7 +80,7 @@ func (o *TxProducerOptions) route(key []byte, partitions uint16) uint16 {
 	case o.Route != nil:
 		return o.Route(key, partitions)
 	case len(key) == 0:
-		return mathrand.N(partitions)
+		return rand.N(partitions)
 	case o.Murmur2:
 		return murmur2Partition(key, partitions)
 	default:
@@ -91,30 +88,48 @@ func (o *TxProducerOptions) route(key []byte, partitions uint16) uint16 {
 	}
 }
 
-// TxProducer publishes to one topic in two phases, so that a message is delivered if and only if some other work, usually a database
-// transaction, has committed. Call Prepare, do the work and store the handle with it, then call Commit or Rollback. If the process dies
-// in between, the broker asks any live producer of the same producer group: see TxChecker.
+// TxProducer publishes to one topic in two phases, so that a message is delivered if and only if some other work,
+// usually a database transaction, has committed. Call Prepare, do the work and store the handle with it, then call
+// Commit or Rollback. If the process dies in between, the broker asks any live producer of the same producer group: see
+// TxChecker.
 //
-// Its methods may be called concurrently, and concurrent calls share a connection and the broker's flushes. They wait for a quorum, and
-// retry through connection losses and elections until their context ends. After that error the outcome is unknown: repeating Commit or
-// Rollback is always safe, and a transaction that Prepare may have left behind is resolved by a check.
+// Its methods may be called concurrently, and concurrent calls share a connection and the broker's flushes. They wait
+// for a quorum, and retry through lost connections and elections until their context ends. After that error the outcome
+// is unknown: repeating Commit or Rollback is always safe, and a check resolves a transaction that Prepare may have
+// left behind.
 //
-// On a spread topic a transaction stays in the replica group of its partition, and the producer answers the checks of all groups. A message
-// without a key avoids the groups that are not connected; one with a key waits for its group.
+// On a spread topic a transaction stays in the replica group of its partition, and the producer answers the checks of
+// all replica groups. A message without a key avoids those that are not connected; one with a key waits for its own.
 type TxProducer struct {
-	spread *spreadTxProducer // if it is set, nothing else is
-
-	first    uint16 // the global number of the session's partition 0
-	session  *txSession
-	opts     TxProducerOptions
-	schedule protocol.TxSchedule
-	cancel   context.CancelFunc
-	done     chan struct{} // closed when the session has ended
-	checkers sync.WaitGroup
+	topic, group string
+	sessions     txRouter
 }
 
-// NewTxProducer returns a TxProducer for an existing topic. group names the producers that can decide each other's transactions, and follows
-// the rules for consumer group names. Transactions need feature level 2.
+// txRouter is the sessions of a TxProducer, and decides which of them serves a call.
+type txRouter interface {
+	sessionSet[txSession]
+	// choose returns the global partition for a message.
+	choose(key []byte) uint16
+	// sessionOf waits for the session that holds a partition.
+	sessionOf(ctx context.Context, partition uint16) (*txSession, error)
+	// explain returns the error to report for the result of a call to s.
+	explain(s *txSession, err error) error
+}
+
+// plainTxRouter is the txRouter of a plain topic.
+type plainTxRouter struct {
+	soleSession[txSession]
+	opts TxProducerOptions
+}
+
+func (r *plainTxRouter) choose(key []byte) uint16 { return r.opts.route(key, r.of.Partitions) }
+
+func (r *plainTxRouter) sessionOf(context.Context, uint16) (*txSession, error) { return r.all[0], nil }
+
+func (*plainTxRouter) explain(_ *txSession, err error) error { return err }
+
+// NewTxProducer returns a TxProducer for an existing topic. group names the producers that can decide each other's
+// transactions, and follows the rules for consumer group names. Transactions need feature level 2.
 func (c *Client) NewTxProducer(ctx context.Context, topic, group string, opts TxProducerOptions) (*TxProducer, error) {
 	p, err := c.newTxProducer(ctx, topic, group, &opts)
 	if err != nil {
@@ -125,7 +140,8 @@ func (c *Client) NewTxProducer(ctx context.Context, topic, group string, opts Tx
 
 func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *TxProducerOptions) (*TxProducer, error) {
 	schedule, err := opts.schedule()
-	if err = errors.Join(err, protocol.ValidateTopic([]byte(topic)), protocol.ValidateGroup([]byte(group))); err != nil {
+	err = errors.Join(err, protocol.ValidateTopic([]byte(topic)), protocol.ValidateGroup([]byte(group)))
+	if err != nil {
 		return nil, err
 	}
 	var t Topic
@@ -133,110 +149,41 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 		t, err = c.lookUpLocal(ctx, topic)
 		return err
 	})
-	switch {
-	case err != nil:
-		return nil, err
-	case route != nil:
-		return c.newSpreadTxProducer(ctx, route, group, opts, schedule)
-	default:
-		return c.openTxProducer(ctx, t, group, opts, schedule, 0)
-	}
-}
-
-// openTxProducer opens a producer for a topic of the Client's replica group. Its handles count partitions from first.
-func (c *Client) openTxProducer(ctx context.Context, t Topic, group string, opts *TxProducerOptions, schedule protocol.TxSchedule, first uint16) (_ *TxProducer, err error) {
-	if t.Partitions == 0 {
-		return nil, errors.New("the broker says that the topic has no partitions")
-	}
-	s := newTxSession(c, t, group, opts.Check != nil)
-	p := &TxProducer{first: first, session: s, opts: *opts, schedule: schedule}
-	if p.cancel, p.done, err = c.link.Start(s); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	select {
-	case <-s.ready:
-	case <-p.done:
-		return nil, s.err
-	case <-ctx.Done():
-		_ = p.Close()
-		return nil, link.WithLastError(ctx.Err(), s.trouble)
+	p := &TxProducer{topic: topic, group: group}
+	if route != nil {
+		p.sessions, err = c.newSpreadTxRouter(ctx, route, group, opts, schedule)
+		return p, err
 	}
-	if opts.Check != nil {
-		p.startCheckers(opts.Check)
-	}
-	return p, nil
+	s := newTxSession(c, t, group, schedule)
+	p.sessions = &plainTxRouter{newSoleSession(t, s), *opts}
+	return p, s.open(ctx, opts.Check)
 }
 
-// Topic returns what the broker said about the topic.
-func (p *TxProducer) Topic() Topic {
-	if p.spread != nil {
-		return spreadTopic(p.spread.shares.route())
-	}
-	return p.session.topic
-}
+// Topic describes the producer's topic.
+func (p *TxProducer) Topic() Topic { return p.sessions.topic() }
 
-// Prepare stores a message that no consumer or reader sees until it is committed. m is borrowed for the call; its Delay counts from the
-// commit, and Redriven and Tag are ignored. DeliverAt becomes a delay now, so the message is later by the time until the commit. The key
-// chooses the partition as it does for a Producer.
+// Prepare stores a message that no consumer or reader sees until it is committed. m is not retained after the call. Its
+// Delay counts from the commit, and Redriven and Tag are ignored. DeliverAt is converted to a delay now, so the message
+// is late by the time until the commit. The key chooses the partition as it does for a Producer.
 func (p *TxProducer) Prepare(ctx context.Context, m Record) (h TxHandle, err error) {
-	if p.spread != nil {
-		h, err = p.spread.prepare(ctx, &m)
-	} else {
-		h, err = p.prepare(ctx, &m, p.opts.route(m.Key, p.session.topic.Partitions))
+	partition := p.sessions.choose(m.Key)
+	s, err := p.sessions.sessionOf(ctx, partition)
+	if err == nil {
+		h, err = s.prepare(ctx, &m, partition)
+		err = p.sessions.explain(s, err)
 	}
 	if err != nil {
-		return TxHandle{}, fmt.Errorf("prepare for %q: %w", p.Topic().Name, err)
+		return TxHandle{}, fmt.Errorf("prepare for %q: %w", p.topic, err)
 	}
 	return h, nil
 }
 
-func (p *TxProducer) prepare(ctx context.Context, m *Record, partition uint16) (TxHandle, error) {
-	s := p.session
-	request := protocol.TxPrepare{TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - p.first, Schedule: p.schedule, Group: s.group}
-	_, _ = rand.Read(request.Token[:]) // never fails, by its documentation
-	call := newTxCall(protocol.OpTxPrepare)
-	if err := call.encode(&request, m); err != nil {
-		return TxHandle{}, err
-	}
-	result, err := s.do(ctx, call)
-	return TxHandle{Topic: s.topic.Name, Partition: partition, Group: s.groupName, ID: result.id}, err
-}
-
-// encode makes c the request for a message.
-func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
-	delay, err := m.delayMs()
-	switch {
-	case len(m.Key) > protocol.MaxKeyLen:
-		return fmt.Errorf("%w: %d bytes", ErrKeyTooLarge, len(m.Key))
-	case len(m.Value) > protocol.MaxTxBatchLen:
-		return fmt.Errorf("%w: the value has %d bytes", ErrTxTooLarge, len(m.Value))
-	case err != nil:
-		return err
-	case m.Delay < 0: // delayMs rounds less than a millisecond up to 0
-		return fmt.Errorf("%w: %v", ErrDelay, m.Delay)
-	}
-	message := batch.Message{Value: m.Value}
-	if len(m.Key) > 0 {
-		message.Key = m.Key
-	}
-	if m.Value == nil {
-		message.Value = []byte{}
-	}
-	if err := m.Properties.encode(&message, &c.headers); err != nil {
-		return err
-	}
-	c.builder.Reset()
-	if c.builder.Add(&message); c.builder.Len() > protocol.MaxTxBatchLen {
-		return fmt.Errorf("%w: it takes %d bytes", ErrTxTooLarge, c.builder.Len())
-	}
-	c.batch = c.builder.Finish(c.batch[:0], batch.None)
-	request.DelayMs, request.Batch = delay, c.batch
-	c.frame = request.AppendFrame(c.frame[:0])
-	return nil
-}
-
-// Commit publishes a prepared message, exactly once however often it is called, and returns its sequence in h.Partition. Messages are
-// ordered by their commits. h may come from any producer of the same topic and producer group.
+// Commit publishes a prepared message, exactly once however often it is called, and returns its sequence in
+// h.Partition. Messages are ordered by their commits. h may come from any producer of the same topic and producer
+// group.
 func (p *TxProducer) Commit(ctx context.Context, h TxHandle) (sequence uint64, err error) {
 	if sequence, err = p.end(ctx, h, TxCommit); err != nil {
 		return 0, fmt.Errorf("commit %v: %w", h, err)
@@ -253,31 +200,31 @@ func (p *TxProducer) Rollback(ctx context.Context, h TxHandle) error {
 }
 
 func (p *TxProducer) end(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
-	if p.spread != nil {
-		return p.spread.end(ctx, h, decision)
-	}
-	s := p.session
-	if err := h.belongsTo(s.topic.Name, s.groupName); err != nil {
+	if err := h.belongsTo(p.topic, p.group); err != nil {
 		return 0, err
 	}
-	request := protocol.TxEnd{
-		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition - p.first, ID: h.ID, Decision: decision, Group: s.group,
+	s, err := p.sessions.sessionOf(ctx, h.Partition)
+	if err != nil {
+		return 0, err
 	}
-	call := newTxCall(protocol.OpTxEnd)
-	call.frame = request.AppendFrame(call.frame[:0])
-	result, err := s.do(ctx, call)
-	return result.sequence, err
+	sequence, err := s.end(ctx, h, decision)
+	return sequence, p.sessions.explain(s, err)
 }
 
-// Close disconnects, cancels the running checks and waits for them, so a TxChecker must not call it. Calls in progress fail with ErrClosed.
-// Pending transactions stay pending.
+// Close disconnects, cancels the running checks and waits for them, so a TxChecker must not call it. Calls in progress
+// fail with ErrClosed. Pending transactions stay pending.
 func (p *TxProducer) Close() error {
-	if p.spread != nil {
-		p.spread.close()
-		return nil
-	}
-	p.cancel()
-	<-p.done
-	p.checkers.Wait()
+	closeTxSessions(p.sessions)
 	return nil
+}
+
+func closeTxSessions(set sessionSet[txSession]) {
+	sessions := set.stop()
+	for _, s := range sessions {
+		s.cancel() // all of them first, because their checks wait for each other
+	}
+	for _, s := range sessions {
+		<-s.done
+		s.checkers.Wait()
+	}
 }

@@ -33,18 +33,18 @@ type TxCheck struct {
 	Properties Properties
 }
 
-// TxChecker finds out what became of the work that a pending transaction belongs to. It answers TxCommit if that work committed with this
-// very handle, and TxRollback only if it can never commit. While the work may still be running, it must answer TxUndecided or prevent the
-// commit. An error or a panic is logged and counts as TxUndecided.
+// TxChecker finds out what became of the work that a pending transaction belongs to. It answers TxCommit if that work
+// committed with this very handle, and TxRollback only if it can never commit. While the work may still be running, it
+// must answer TxUndecided or prevent the commit. An error or a panic is logged and counts as TxUndecided.
 //
-// Up to 8 checks of a TxProducer run at once, each with a context that ends after 30 s. A check that waits for its
-// turn does not count against TxProducerOptions.MaxChecks.
+// Up to 8 checks of a TxProducer run at once, each with a context that ends after 30 s. A check that waits for its turn
+// does not count against TxProducerOptions.MaxChecks.
 type TxChecker func(ctx context.Context, check TxCheck) (TxDecision, error)
 
 const (
 	txCheckers     = 8
 	txCheckTimeout = 30 * time.Second
-	// maxQueuedChecks and maxQueuedCheckBytes are what one shard may have pending. Further checks are dropped, and the broker repeats them.
+	// These two are what one shard may have pending. Further checks are dropped, and the broker repeats them.
 	maxQueuedChecks     = 1 << 16
 	maxQueuedCheckBytes = 64 << 20
 )
@@ -111,28 +111,28 @@ func (q *checkQueue) close() {
 }
 
 // startCheckers answers checks until the session ends.
-func (p *TxProducer) startCheckers(check TxChecker) {
-	s := p.session
+func (s *txSession) startCheckers(check TxChecker) {
 	ctx, cancel := context.WithCancel(context.Background())
-	p.checkers.Go(func() {
-		<-p.done
+	s.checkers.Go(func() {
+		<-s.done
 		cancel()
 		s.checks.close()
 	})
 	for range txCheckers {
-		p.checkers.Go(func() {
+		s.checkers.Go(func() {
 			for m, ok := s.checks.pop(); ok; m, ok = s.checks.pop() {
-				h := TxHandle{Topic: s.topic.Name, Partition: p.first + m.Partition, Group: s.groupName, ID: m.ID}
+				h := TxHandle{Topic: s.topic.Name, Partition: s.first + m.Partition, Group: s.groupName, ID: m.ID}
 				decision, err := runChecker(ctx, check, h, &m)
 				if decision != TxUndecided {
 					limited, cancel := context.WithTimeout(ctx, txCheckTimeout)
-					_, err = p.end(limited, h, decision)
+					_, err = s.end(limited, h, decision)
 					cancel()
 				} else if ctx.Err() == nil {
 					s.undecided(&m)
 				}
 				if err != nil && ctx.Err() == nil && !errors.Is(err, ErrClosed) {
-					s.client.cfg.Logger.Warn("transaction check failed", "transaction", h.String(), "checks", m.Checks, "error", err)
+					s.client.cfg.Logger.Warn("transaction check failed",
+						"transaction", h.String(), "checks", m.Checks, "error", err)
 				}
 				s.checks.answered(m.ID)
 			}

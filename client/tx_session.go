@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync"
@@ -13,16 +14,16 @@ import (
 )
 
 const (
-	// maxTxCalls bounds a TxProducer's unanswered requests; further calls wait.
+	// maxTxCalls bounds a session's requests in flight; further calls wait.
 	maxTxCalls = 8192
-	// relistenTicks is how many ticks an idle listener waits before it repeats TX_LISTEN. A leader that was cut off answers pings, but
-	// refuses that.
+	// relistenTicks is how many ticks an idle listener waits before it repeats TX_LISTEN. An isolated leader still
+	// responds to pings, but refuses that.
 	relistenTicks = 10
 )
 
 var errNoTransactions = fmt.Errorf("%w: it has no transactional messages", ErrBrokerTooOld)
 
-// txCall is a request on its way. Every request is idempotent, so it is simply sent again on the next connection.
+// txCall is a request in flight. Every request is idempotent, so it is simply sent again on the next connection.
 type txCall struct {
 	op    protocol.Op
 	frame []byte
@@ -52,14 +53,55 @@ func newTxCall(op protocol.Op) *txCall {
 	return c
 }
 
-// txSession is a TxProducer's side of its connections.
+// encode makes c the request for a message.
+func (c *txCall) encode(request *protocol.TxPrepare, m *Record) error {
+	delay, err := m.delayMs()
+	switch {
+	case len(m.Key) > protocol.MaxKeyLen:
+		return fmt.Errorf("%w: %d bytes", ErrKeyTooLarge, len(m.Key))
+	case len(m.Value) > protocol.MaxTxBatchLen:
+		return fmt.Errorf("%w: the value has %d bytes", ErrTxTooLarge, len(m.Value))
+	case err != nil:
+		return err
+	case m.Delay < 0: // delayMs rounds less than a millisecond up to 0
+		return fmt.Errorf("%w: %v", ErrDelay, m.Delay)
+	}
+	message := batch.Message{Value: m.Value}
+	if len(m.Key) > 0 {
+		message.Key = m.Key
+	}
+	if m.Value == nil {
+		message.Value = []byte{}
+	}
+	if err := m.Properties.encode(&message, &c.headers); err != nil {
+		return err
+	}
+	c.builder.Reset()
+	if c.builder.Add(&message); c.builder.Len() > protocol.MaxTxBatchLen {
+		return fmt.Errorf("%w: it takes %d bytes", ErrTxTooLarge, c.builder.Len())
+	}
+	c.batch = c.builder.Finish(c.batch[:0], batch.None)
+	request.DelayMs, request.Batch = delay, c.batch
+	c.frame = request.AppendFrame(c.frame[:0])
+	return nil
+}
+
+// txSession is a TxProducer's session with one replica group.
 type txSession struct {
 	client    *Client
 	topic     Topic
 	binding   topicBinding
 	group     []byte
 	groupName string
+	schedule  protocol.TxSchedule
 	checks    *checkQueue // nil unless the producer answers checks
+	// On a spread topic: the share's replica group, and the global number of its partition 0.
+	replicaGroup string
+	first        uint16
+
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when the session has ended
+	checkers sync.WaitGroup
 
 	// ready is closed when the first connection serves. incarnation is set before that.
 	ready       chan struct{}
@@ -71,19 +113,72 @@ type txSession struct {
 	out       link.Outbox
 	connected bool
 	answers   bool                     // the connection has protocol.FeatureTxAnswers
-	calls     container.Deque[*txCall] // unanswered, in the order in which they were or will be sent
+	calls     container.Deque[*txCall] // without a response, in the order in which they were or will be sent
 	idleTicks int
 	// Why the last attempt failed and why the session ended.
 	trouble, err error
 }
 
-func newTxSession(c *Client, t Topic, group string, listens bool) *txSession {
-	s := &txSession{client: c, topic: t, group: []byte(group), groupName: group, ready: make(chan struct{}), slots: make(chan struct{}, maxTxCalls)}
-	if listens {
-		s.checks = newCheckQueue()
+func newTxSession(c *Client, t Topic, group string, schedule protocol.TxSchedule) *txSession {
+	s := &txSession{
+		client: c, topic: t, group: []byte(group), groupName: group, schedule: schedule,
+		ready: make(chan struct{}), slots: make(chan struct{}, maxTxCalls),
 	}
 	s.out.Init(&s.mu, nil)
 	return s
+}
+
+// open starts the session and waits until a connection serves it. check may be nil.
+func (s *txSession) open(ctx context.Context, check TxChecker) (err error) {
+	if s.topic.Partitions == 0 {
+		return errors.New("the broker says that the topic has no partitions")
+	}
+	if check != nil {
+		s.checks = newCheckQueue()
+	}
+	if s.cancel, s.done, err = s.client.link.Start(s); err != nil {
+		return err
+	}
+	select {
+	case <-s.ready:
+	case <-s.done:
+		return s.err
+	case <-ctx.Done():
+		s.cancel()
+		<-s.done
+		return link.WithLastError(ctx.Err(), s.trouble)
+	}
+	if check != nil {
+		s.startCheckers(check)
+	}
+	return nil
+}
+
+// prepare stores m in a partition, which is given by its global number.
+func (s *txSession) prepare(ctx context.Context, m *Record, partition uint16) (TxHandle, error) {
+	request := protocol.TxPrepare{
+		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: partition - s.first,
+		Schedule: s.schedule, Group: s.group,
+	}
+	_, _ = rand.Read(request.Token[:]) // never fails, by its documentation
+	call := newTxCall(protocol.OpTxPrepare)
+	if err := call.encode(&request, m); err != nil {
+		return TxHandle{}, err
+	}
+	result, err := s.do(ctx, call)
+	return TxHandle{Topic: s.topic.Name, Partition: partition, Group: s.groupName, ID: result.id}, err
+}
+
+// end commits or rolls back a transaction, and returns the sequence of a committed message.
+func (s *txSession) end(ctx context.Context, h TxHandle, decision TxDecision) (uint64, error) {
+	request := protocol.TxEnd{
+		TopicID: uint32(s.topic.ID), Incarnation: s.incarnation, Partition: h.Partition - s.first,
+		ID: h.ID, Decision: decision, Group: s.group,
+	}
+	call := newTxCall(protocol.OpTxEnd)
+	call.frame = request.AppendFrame(call.frame[:0])
+	result, err := s.do(ctx, call)
+	return result.sequence, err
 }
 
 // do sends a request until it succeeds, is refused permanently, or ctx ends. It takes call over.
@@ -109,7 +204,7 @@ func (s *txSession) do(ctx context.Context, call *txCall) (txResult, error) {
 	}
 }
 
-// roundTrip returns nil when call has its answer. last is the previous one.
+// roundTrip returns nil when call has its response. last is the refusal of the previous attempt.
 func (s *txSession) roundTrip(ctx context.Context, call *txCall, last error) error {
 	if err := ctx.Err(); err != nil {
 		return link.WithLastError(err, last)
@@ -170,13 +265,14 @@ func (s *txSession) undecided(check *protocol.TxCheck) {
 	defer s.mu.Unlock()
 	if s.connected && s.answers {
 		m := protocol.TxEnd{
-			TopicID: check.TopicID, Incarnation: s.incarnation, Partition: check.Partition, ID: check.ID, Group: s.group,
+			TopicID: check.TopicID, Incarnation: s.incarnation, Partition: check.Partition, ID: check.ID,
+			Group: s.group,
 		}
 		s.send(&txCall{op: protocol.OpTxEnd, frame: m.AppendFrame(nil), oneWay: true})
 	}
 }
 
-// finish hands an answer to a call that was taken from calls.
+// finish hands a response to a call that was taken from calls.
 func (s *txSession) finish(call *txCall, result txResult, err error) {
 	if !call.oneWay {
 		<-s.slots
@@ -239,7 +335,8 @@ func (s *txSession) bind(l *link.Conn) error {
 		if !l.V2 {
 			return errNoTransactions
 		}
-		return fmt.Errorf("transactions need feature level 2; upgrade every node, then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
+		return fmt.Errorf("transactions need feature level 2; upgrade every node, "+
+			"then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
 	}
 	first := !s.binding.known
 	if err := s.client.bindTopic(l, &s.topic, &s.binding, false); err != nil {
@@ -281,7 +378,7 @@ func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 		return false, s.checks.push(payload)
 	}
 	s.mu.Lock()
-	expected := protocol.OpConnect // which nothing answers any more
+	expected := protocol.OpConnect // matches no response
 	if s.calls.Len() > 0 {
 		expected = (*s.calls.Front()).op
 	}

@@ -129,7 +129,7 @@ func TestTxProducer_OnlyAClearAnswerDecides(t *testing.T) {
 		return TxUndecided, nil
 	}})
 	asked.Wait()
-	for q, busy := checker.session.checks, true; busy; time.Sleep(time.Millisecond) {
+	for q, busy := checker.sessions.sessions()[0].checks, true; busy; time.Sleep(time.Millisecond) {
 		q.mu.Lock()
 		busy = len(q.known) > 0
 		q.mu.Unlock()

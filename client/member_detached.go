@@ -18,25 +18,28 @@ import (
 var errDetached = &Error{Code: protocol.CodeReadOnlyDegraded, RequestOp: protocol.OpAck,
 	Message: "the consumer is reading without a leader, so nothing is recorded; the message will be delivered again"}
 
-// detachedPoll is how often a detached consumer with nothing to read looks for delayed messages that have become due.
+// detachedPoll is how often a detached member with nothing to read looks for delayed messages that have become due.
 const detachedPoll = 100 * time.Millisecond
 
-// detachment is the state of ConsumerOptions.ContinueWithoutLeader. The consumer is detached from when an isolated node tells it the group's
-// position until it finds a leader, across lost connections. Methods that the Consumer calls accept a nil receiver.
+// detachment is the state of ConsumerOptions.ContinueWithoutLeader. A member is detached from when an isolated node
+// tells it the group's position until it finds a leader, across lost connections. The methods that the member calls
+// accept a nil receiver.
 type detachment struct {
-	k        *Consumer
+	mb       *member
 	route    *readRoute
 	checking atomic.Bool   // see refused
 	room     chan struct{} // a message has ended
 
-	// backlog is nil unless the consumer is detached. Only the session's goroutine uses it, and sets it under the consumer's lock.
+	// backlog is nil unless the member is detached. Only the session's goroutine uses it, and sets it under the lock.
 	backlog *detached.Backlog
-	// count and bytes are of the unfinished messages. Guarded by the consumer's lock.
+	// count and bytes measure the unfinished messages. The member's lock guards them.
 	count, bytes int
 }
 
-// lookUpForConsumer finds a new consumer's topic. The route is nil unless the consumer may continue without a leader.
-func (c *Client) lookUpForConsumer(ctx context.Context, topic string, opts *ConsumerOptions) (Topic, *readRoute, error) {
+// lookUpForConsumer finds a new member's topic. The route is nil unless the member may continue without a leader.
+func (c *Client) lookUpForConsumer(
+	ctx context.Context, topic string, opts *ConsumerOptions,
+) (Topic, *readRoute, error) {
 	if !opts.ContinueWithoutLeader {
 		t, err := c.lookUpLocal(ctx, topic)
 		return t, nil, err
@@ -47,31 +50,22 @@ func (c *Client) lookUpForConsumer(ctx context.Context, topic string, opts *Cons
 }
 
 // newDetachment returns nil if route is.
-func newDetachment(k *Consumer, route *readRoute) *detachment {
+func newDetachment(mb *member, route *readRoute) *detachment {
 	if route == nil {
 		return nil
 	}
-	return &detachment{k: k, route: route, room: make(chan struct{}, 1)}
-}
-
-// Detached reports whether the consumer is reading without a leader; see ConsumerOptions.ContinueWithoutLeader.
-func (k *Consumer) Detached() bool {
-	if k.spread != nil {
-		return k.spread.any((*Consumer).Detached)
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.detachment.active()
+	return &detachment{mb: mb, route: route, room: make(chan struct{}, 1)}
 }
 
 func (d *detachment) active() bool { return d != nil && d.backlog != nil }
 
-// serve reads from l's node if that is isolated. It returns a nil error, with the consumer attached, if the session is to subscribe there.
+// serve reads from l's node if that is isolated. If the session is to subscribe there instead, it attaches the member
+// and returns a nil error.
 func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
 	if d == nil {
 		return false, nil
 	}
-	k, at := d.k, &readLink{Conn: l}
+	mb, at := d.mb, &readLink{Conn: l}
 	if l.Broker.Features.Has(protocol.FeatureFollowerReads) {
 		at, err = d.route.admit(l)
 	} else if d.active() {
@@ -83,28 +77,31 @@ func (d *detachment) serve(ctx context.Context, l *link.Conn) (progress bool, er
 	case at.role == protocol.NodeLeading:
 		d.attach()
 		return false, nil
-	case !at.holds(&k.topic, &k.binding):
-		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current", l.Addr, k.topic.Name)
+	case !at.holds(&mb.topic, &mb.binding):
+		return false, fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current",
+			l.Addr, mb.topic.Name)
 	}
-	k.binding = at.binding
+	mb.binding = at.binding
 	if !d.active() {
 		if err := d.detach(at); err != nil {
 			return false, err
 		}
 	}
-	k.joinOnce.Do(func() { close(k.joined) })
+	mb.joinOnce.Do(func() { close(mb.joined) })
 	l.Ready()
-	ctx, stop := k.client.untilLeader(ctx, at)
+	ctx, stop := mb.client.untilLeader(ctx, at)
 	defer stop(nil)
-	defer newTicker(k.client.cfg.Keepalive, func() { _, _ = l.Write(protocol.AppendPing(nil)) }).stop() // the next fetch finds any fault
+	ping := func() { _, _ = l.Write(protocol.AppendPing(nil)) } // the next fetch finds any fault
+	defer newTicker(mb.client.cfg.Keepalive, ping).stop()
 	err = d.read(ctx, at)
 	return true, cmp.Or(context.Cause(ctx), err)
 }
 
-// detach takes the group's position from an isolated node. A member keeps its partitions; a consumer that is none takes them all.
+// detach takes the group's position from an isolated node. A member that is in the group keeps its partitions; one that
+// is not takes them all.
 func (d *detachment) detach(at *readLink) error {
-	k := d.k
-	m := k.subRequest(nil)
+	mb := d.mb
+	m := mb.subRequest(nil)
 	if m == nil {
 		return errLeft
 	}
@@ -117,34 +114,35 @@ func (d *detachment) detach(at *readLink) error {
 	if err != nil {
 		return fmt.Errorf("continue without a leader: %w", err)
 	}
-	k.client.cfg.Logger.Warn("the cluster has no leader; continuing from one node without exclusive ownership or acknowledgements",
-		"topic", k.topic.Name, "group", k.group, "node", at.Addr)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for id := range k.topic.Partitions {
-		if part := k.part(id); k.member == 0 {
+	mb.log.Warn("the cluster has no leader; continuing from one node without exclusive ownership or acknowledgements",
+		"topic", mb.topic.Name, "group", mb.group, "node", at.Addr)
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	for id := range mb.topic.Partitions {
+		if part := mb.part(id); mb.id == 0 {
 			part.owned = true
-			k.callAssign(part)
+			mb.callAssign(part)
 		}
 	}
-	d.backlog = detached.New(slices.DeleteFunc(result.Ranges, func(r protocol.UnsettledRange) bool { return !k.part(r.Partition).owned }))
-	k.acks.enabled, k.gone = false, false
+	unowned := func(r protocol.UnsettledRange) bool { return !mb.part(r.Partition).owned }
+	d.backlog = detached.New(slices.DeleteFunc(result.Ranges, unowned))
+	mb.acks.enabled, mb.leaveSent = false, false
 	return nil
 }
 
-// attach ends the detached deliveries. The leader delivers again whatever it has no ACK for.
+// attach ends the detached deliveries. The leader redelivers whatever it has no ACK for.
 func (d *detachment) attach() {
 	if !d.active() {
 		return
 	}
-	k := d.k
-	k.disconnect()
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	mb := d.mb
+	mb.disconnect()
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
 	d.backlog = nil
-	if k.member == 0 {
-		k.dropMembership()
-		k.cancelOrphans()
+	if mb.id == 0 {
+		mb.dropMembership()
+		mb.cancelOrphans()
 	}
 }
 
@@ -182,24 +180,26 @@ func (d *detachment) read(ctx context.Context, at *readLink) error {
 
 // deliver hands out as many messages as the credit window allows, and returns the rest.
 func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []batch.Stored, err error) {
-	k := d.k
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for ; len(messages) > 0 && !k.closing && d.count < k.opts.CreditCount && d.bytes < k.opts.CreditBytes; messages = messages[1:] {
+	mb := d.mb
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	for len(messages) > 0 && !mb.closing && d.count < mb.opts.CreditCount && d.bytes < mb.opts.CreditBytes {
 		m := &messages[0]
-		if _, finished := k.lost[lostAck{partition, m.Sequence}]; finished {
+		messages = messages[1:]
+		if _, finished := mb.lost[lostAck{partition, m.Sequence}]; finished {
 			continue
 		}
 		d.count, d.bytes = d.count+1, d.bytes+m.Size
-		k.credit.refill() // no broker keeps the other side of that account
-		if err := k.deliver(&delivery{partition: partition, attempt: 1, ownershipEpoch: k.part(partition).epoch}, m); err != nil {
+		mb.credit.refill() // no broker keeps the other side of that account
+		next := delivery{partition: partition, attempt: 1, ownershipEpoch: mb.part(partition).epoch}
+		if err := mb.deliver(&next, m); err != nil {
 			return nil, err
 		}
 	}
 	return messages, nil
 }
 
-// ended frees a message's share of the window. It needs the consumer's lock.
+// ended frees a message's part of the window. It needs the member's lock.
 func (d *detachment) ended(m *Message) {
 	if !d.active() {
 		return
@@ -211,28 +211,29 @@ func (d *detachment) ended(m *Message) {
 	}
 }
 
-// takes responds to an ACK or NACK in the broker's place while the consumer is detached. It needs the consumer's lock.
-func (d *detachment) takes(a *answer) bool {
+// takes responds to an ACK or NACK in the broker's place while the member is detached. It needs the member's lock.
+func (d *detachment) takes(a *ackRequest) bool {
 	if !d.active() {
 		return false
 	}
 	if a.final() {
-		d.k.lose(a.m)
+		d.mb.noteLostAck(a.m)
 	}
-	a.tell(errDetached)
+	a.notify(errDetached)
 	return true
 }
 
-// refused leaves a leader that refuses ACKs once it has become isolated. Leaving sooner would cost the messages in flight an attempt at every
-// short loss of the quorum. It does not block.
+// refused leaves a leader that refuses ACKs once it has become isolated. Leaving sooner would cost the messages in
+// flight an attempt at every short loss of the quorum. It does not block.
 func (d *detachment) refused(l *link.Conn, refusal *Error) {
-	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.Broker.Features.Has(protocol.FeatureFollowerReads) || d.checking.Swap(true) {
+	if d == nil || !link.IsNoQuorum(refusal.Code) || !l.Broker.Features.Has(protocol.FeatureFollowerReads) ||
+		d.checking.Swap(true) {
 		return
 	}
-	c := d.k.client
+	c := d.mb.client
 	c.link.Go(func() {
 		defer d.checking.Store(false)
-		if at, err := c.openReadLink(c.ctx, l.Addr, d.k.topic.Name); err == nil {
+		if at, err := c.openReadLink(c.ctx, l.Addr, d.mb.topic.Name); err == nil {
 			if at.Close(); at.role == protocol.NodeIsolated {
 				l.Abort(refusal)
 			}

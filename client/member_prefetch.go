@@ -14,24 +14,25 @@ import (
 )
 
 const (
-	// prefetchMemory bounds what a Consumer holds of messages that it has fetched from a follower and the leader has yet to deliver. One
-	// response may exceed it.
+	// prefetchMemory bounds the messages that a member has fetched from a follower and the leader has yet to deliver.
+	// One response may exceed it.
 	prefetchMemory = 16 << 20
 	// prefetchRuns is how many responses of a partition are held, and minPrefetchBytes the smallest that is asked for.
 	prefetchRuns     = 4
 	minPrefetchBytes = 64 << 10
 )
 
-// prefetcher reads from a follower the backlogs that the leader refers there. It lives as long as one connection to the leader. The leader
-// delivers only what has been reported as fetched, so whatever goes wrong here merely has it send the data itself.
+// prefetcher reads from a follower the backlogs that the leader refers there. It lives as long as one connection to the
+// leader. The leader refers only to data that was reported as fetched, so after any failure here it simply sends the
+// data itself.
 type prefetcher struct {
-	k      *Consumer
+	mb     *member
 	leader string
 	wake   chan struct{}
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
-	// Guarded by the consumer's lock.
+	// Guarded by the member's lock.
 	referrals []*referral
 	turn      int
 	memory    int
@@ -59,48 +60,49 @@ type prefetchedRun struct {
 	cost, memory int
 }
 
-// messageRef handles a MSG_REF.
-func (k *Consumer) messageRef(payload []byte) error {
+// onMessageRef handles a MSG_REF.
+func (mb *member) onMessageRef(payload []byte) error {
 	var m protocol.MsgRef
 	if err := m.Decode(payload); err != nil {
 		return err
 	}
-	if k.prefetch == nil {
-		k.prefetch = newPrefetcher(k)
+	if mb.prefetch == nil {
+		mb.prefetch = newPrefetcher(mb)
 	}
-	p := k.prefetch
+	p := mb.prefetch
 	if m.Kind == protocol.RefDeliver {
 		return p.deliver(&m)
 	}
 	p.drop(func(r *referral) bool { return r.part.id == m.Partition })
 	if m.Kind == protocol.RefBegin {
-		p.referrals = append(p.referrals, &referral{part: k.part(m.Partition), id: m.Referral, epoch: m.OwnershipEpoch, next: m.Sequence})
+		r := &referral{part: mb.part(m.Partition), id: m.Referral, epoch: m.OwnershipEpoch, next: m.Sequence}
+		p.referrals = append(p.referrals, r)
 	}
 	p.signal()
 	return nil
 }
 
-func newPrefetcher(k *Consumer) *prefetcher {
-	ctx, cancel := context.WithCancel(k.client.ctx)
-	p := &prefetcher{k: k, leader: k.conn.Addr, wake: make(chan struct{}, 1), cancel: cancel}
+func newPrefetcher(mb *member) *prefetcher {
+	ctx, cancel := context.WithCancel(mb.client.ctx)
+	p := &prefetcher{mb: mb, leader: mb.conn.Addr, wake: make(chan struct{}, 1), cancel: cancel}
 	p.done.Go(func() { p.run(ctx) })
 	return p
 }
 
 // stopPrefetching follows the end of a connection. It must be called without the lock.
-func (k *Consumer) stopPrefetching() {
-	if p := k.prefetch; p != nil {
+func (mb *member) stopPrefetching() {
+	if p := mb.prefetch; p != nil {
 		p.cancel()
 		p.done.Wait()
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.prefetch = nil
+		mb.mu.Lock()
+		defer mb.mu.Unlock()
+		mb.prefetch = nil
 	}
 }
 
-// sparesLeader reports whether a backlog comes from a follower. ACKs and credit then wait for half a window or creditDelay, because recording
-// them is most of what the busy leader still does for this consumer.
-func (k *Consumer) sparesLeader() bool { return k.prefetch != nil && len(k.prefetch.referrals) > 0 }
+// sparesLeader reports whether a backlog comes from a follower. ACKs and credit then wait for half a window or
+// creditDelay, because recording them is most of what the busy leader still does for this member.
+func (mb *member) sparesLeader() bool { return mb.prefetch != nil && len(mb.prefetch.referrals) > 0 }
 
 func (p *prefetcher) signal() {
 	select {
@@ -124,18 +126,21 @@ func (p *prefetcher) drop(ended func(*referral) bool) {
 
 // deliver hands out prefetched messages that the leader has leased.
 func (p *prefetcher) deliver(m *protocol.MsgRef) error {
-	i := slices.IndexFunc(p.referrals, func(r *referral) bool { return r.part.id == m.Partition && r.id == m.Referral && r.runs.Len() > 0 })
+	i := slices.IndexFunc(p.referrals, func(r *referral) bool {
+		return r.part.id == m.Partition && r.id == m.Referral && r.runs.Len() > 0
+	})
 	var run *prefetchedRun
 	if i >= 0 {
 		run = p.referrals[i].runs.Front()
 	}
 	if run == nil || run.messages[0].Sequence != m.Sequence || len(run.messages) < int(m.Count) {
-		return fmt.Errorf("client: MSG_REF names %d messages from sequence %d of partition %d, which were not prefetched", m.Count, m.Sequence, m.Partition)
+		return fmt.Errorf("client: MSG_REF names %d messages from sequence %d of partition %d, which were not "+
+			"prefetched", m.Count, m.Sequence, m.Partition)
 	}
 	d := delivery{partition: m.Partition, attempt: 1, id: m.DeliveryID, ownershipEpoch: m.OwnershipEpoch}
 	for n := range m.Count {
 		run.messages[n].Size = run.cost // as the leader has charged it
-		if err := p.k.deliver(&d, &run.messages[n]); err != nil {
+		if err := p.mb.deliver(&d, &run.messages[n]); err != nil {
 			return err
 		}
 		d.id++
@@ -150,7 +155,7 @@ func (p *prefetcher) deliver(m *protocol.MsgRef) error {
 // run fetches for one referral after the other until ctx ends.
 func (p *prefetcher) run(ctx context.Context) {
 	defer p.hangUp()
-	idle := time.NewTicker(p.k.client.cfg.Tick)
+	idle := time.NewTicker(p.mb.client.cfg.Tick)
 	defer idle.Stop()
 	for ctx.Err() == nil {
 		if r, maxBytes := p.next(); r != nil {
@@ -170,8 +175,8 @@ func (p *prefetcher) run(ctx context.Context) {
 
 // next returns the referral to fetch for and how much, or nil.
 func (p *prefetcher) next() (r *referral, maxBytes int) {
-	p.k.mu.Lock()
-	defer p.k.mu.Unlock()
+	p.mb.mu.Lock()
+	defer p.mb.mu.Unlock()
 	p.drop(func(r *referral) bool { return r.part.fenced >= r.epoch || r.final && r.runs.Len() == 0 })
 	for range p.referrals {
 		p.turn++
@@ -201,22 +206,24 @@ func (p *prefetcher) fetch(ctx context.Context, r *referral, maxBytes int) (f fe
 	p.hangUp()
 	p.failedAt = p.usedAt
 	if ctx.Err() == nil {
-		p.k.client.cfg.Logger.Info("no follower serves the backlog; reading it from the leader", "topic", p.k.topic.Name, "group", p.k.group, "error", err)
+		p.mb.log.Info("no follower serves the backlog; reading it from the leader",
+			"topic", p.mb.topic.Name, "group", p.mb.group, "error", err)
 	}
 	return fetched{}
 }
 
-// connect makes sure that there is a connection to a follower. The session's own is busy, so the leader is asked on another.
+// connect opens a connection to a follower if there is none. The session's own is busy, so it asks the leader on
+// another.
 func (p *prefetcher) connect(ctx context.Context) error {
 	if p.follower != nil {
 		return nil
 	}
-	c := p.k.client
-	at, err := c.openReadLink(ctx, p.leader, p.k.topic.Name)
+	c := p.mb.client
+	at, err := c.openReadLink(ctx, p.leader, p.mb.topic.Name)
 	if err != nil {
 		return err
 	}
-	if !at.holds(&p.k.topic, &p.k.binding) {
+	if !at.holds(&p.mb.topic, &p.mb.binding) {
 		at.Close()
 		return errOtherTopic
 	}
@@ -239,14 +246,14 @@ func (p *prefetcher) hangUp() {
 	}
 }
 
-// report offers the leader what was fetched, up to the first message with a delay: only the leader may decide that one is due.
+// report offers the leader what was fetched, up to the first delayed message: only the leader decides when that is due.
 func (p *prefetcher) report(r *referral, f fetched) {
 	n, bytes := 0, 0
 	for ; n < len(f.messages) && f.messages[n].DelayMs == 0 && f.messages[0].Sequence == r.next; n++ {
 		bytes += f.messages[n].Size
 	}
-	p.k.mu.Lock()
-	defer p.k.mu.Unlock()
+	p.mb.mu.Lock()
+	defer p.mb.mu.Unlock()
 	if r.final { // it has ended meanwhile
 		return
 	}
@@ -266,7 +273,8 @@ func (p *prefetcher) report(r *referral, f fetched) {
 func (p *prefetcher) tell(r *referral, count, cost int) {
 	r.final = count == 0
 	m := protocol.Prefetched{
-		SubscriptionID: p.k.subID, TopicID: uint32(p.k.topic.ID), Partition: r.part.id, Referral: r.id, Count: uint16(count), MessageBytes: uint32(cost),
+		SubscriptionID: p.mb.subID, TopicID: uint32(p.mb.topic.ID), Partition: r.part.id, Referral: r.id,
+		Count: uint16(count), MessageBytes: uint32(cost),
 	}
-	p.k.send(m.AppendFrame)
+	p.mb.send(m.AppendFrame)
 }

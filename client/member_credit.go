@@ -9,53 +9,53 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Credit goes back to the broker in batches: whichever of these comes first, or half of the window. In a shared group, where a
-// handler may be idle for want of it, it goes back at once.
+// Credit is returned in batches, at the first of these limits or at half of the window. In a shared group, where a
+// handler may be idle for lack of credit, it is returned at once.
 const (
 	creditBatchCount = 32
 	creditBatchBytes = 1 << 20
 	creditDelay      = 20 * time.Millisecond
-	// maxUnanswered is how many ACKs and NACKs may wait for the broker's answer before credit is held back. A consumer
-	// is quicker than the broker's disk; unbounded, it would be cut off as one that does not read its answers.
-	maxUnanswered = 16 << 10
+	// maxAcksInFlight is how many ACKs and NACKs may be in flight before credit is withheld. A consumer is faster than
+	// the broker's disk; without a bound it would be disconnected for not reading its responses.
+	maxAcksInFlight = 16 << 10
 )
 
-// creditAccount counts what the broker may still send, and what finished messages have cost and the broker has not got
-// back yet. It is guarded by the consumer's lock.
+// creditAccount counts what the broker may still send, and the cost of finished messages that has not been returned
+// yet. The member's lock guards it.
 type creditAccount struct {
-	k           *Consumer
+	mb          *member
 	windowCount int
 	windowBytes int
 	leftCount   int // what the broker may still send
 	leftBytes   int
-	moreCount   int // what it may send beyond that: credit returned before the window was raised, which it saw after that
+	moreCount   int // extra allowance: credit returned before the window was raised, which the broker saw after
 	moreBytes   int
 	count       int // to be returned
 	bytes       int
 	timer       *time.Timer
 	armed       bool
 	due         bool // the writer is to flush
-	held        bool // credit waits for answers, see answered
+	held        bool // credit is withheld until ACKs get responses; see resume
 	sent        container.Deque[creditSent]
-	again       bool // a whole window was refused, for the moment
-	// In a shared group: open says that the broker has been given a window, stale that it refused the latest size.
+	again       bool // a whole window was refused temporarily
+	// In a shared group, open says that the broker has a window, and stale that it refused the latest size.
 	open, stale bool
 }
 
-// creditSent is a CREDIT without an answer.
+// creditSent is a CREDIT in flight.
 type creditSent struct {
 	count, bytes int
 	mode         protocol.CreditMode
 }
 
-func (a *creditAccount) init(k *Consumer) {
-	a.k = k
-	a.windowCount, a.windowBytes = k.opts.CreditCount, k.opts.CreditBytes
+func (a *creditAccount) init(mb *member) {
+	a.mb = mb
+	a.windowCount, a.windowBytes = mb.opts.CreditCount, mb.opts.CreditBytes
 	a.timer = time.AfterFunc(math.MaxInt64, func() {
-		k.mu.Lock()
-		defer k.mu.Unlock()
+		mb.mu.Lock()
+		defer mb.mu.Unlock()
 		a.armed = false
-		if k.live && a.count > 0 {
+		if mb.connected && a.count > 0 {
 			a.flushSoon()
 		}
 	})
@@ -64,9 +64,9 @@ func (a *creditAccount) init(k *Consumer) {
 // reset starts the window of a new subscription. Nothing is owed.
 func (a *creditAccount) reset() {
 	a.moreCount, a.moreBytes, a.sent = 0, 0, container.Deque[creditSent]{}
-	if a.k.shared {
+	if a.mb.shared {
 		a.windowCount, a.open, a.stale = 0, false, false
-		a.moreCount = 2 * a.k.opts.SharedCreditCount // sent before the broker saw that the window shrank
+		a.moreCount = 2 * a.mb.opts.SharedCreditCount // sent before the broker saw that the window shrank
 	}
 	a.refill()
 }
@@ -76,21 +76,21 @@ func (a *creditAccount) reset() {
 // A broker without protocol.FeatureLeases cannot resize a window. It gets the whole one, no credit back while no slot
 // is free, and an empty one when the application stops.
 func (a *creditAccount) fit() bool {
-	k := a.k
-	count, stopped := k.seat.window()
+	mb := a.mb
+	count, stopped := mb.seat.window()
 	switch {
 	case !a.open && count > 0:
-		if a.open, a.windowCount = true, count; !k.negotiated {
-			a.windowCount, a.moreBytes = k.opts.SharedCreditCount, a.windowBytes
+		if a.open, a.windowCount = true, count; !mb.negotiated {
+			a.windowCount, a.moreBytes = mb.opts.SharedCreditCount, a.windowBytes
 		}
 		a.refill()
 		a.sendWindow()
 	case !a.open:
-	case k.negotiated && (count != a.windowCount || a.stale):
+	case mb.negotiated && (count != a.windowCount || a.stale):
 		a.leftCount, a.windowCount, a.stale = a.leftCount+count-a.windowCount, count, false
-		a.send(&protocol.Credit{SubscriptionID: k.subID, MembershipEpoch: k.joinEp, Mode: protocol.CreditResize,
-			Count: uint16(count)})
-	case !k.negotiated && stopped:
+		a.send(&protocol.Credit{SubscriptionID: mb.subID, MembershipEpoch: mb.membershipEpoch,
+			Mode: protocol.CreditResize, Count: uint16(count)})
+	case !mb.negotiated && stopped:
 		a.open, a.windowCount = false, 0
 		a.refill()
 		a.sendWindow()
@@ -104,27 +104,29 @@ func (a *creditAccount) refill() {
 	a.held, a.again, a.due = false, false, false
 }
 
-// spend accounts for a message of the given cost. It fails if the broker sends more than it may: the window is what
-// bounds the consumer's memory. The last message may exceed what is left of the bytes, and the last batch a large window.
+// spend accounts for a received message. It fails if the broker exceeds the window, which bounds the consumer's memory.
+// The last message may exceed the remaining bytes, and the last batch may exceed a large window.
 func (a *creditAccount) spend(bytes int) error {
 	a.leftCount--
 	a.leftBytes -= bytes
 	overdraft := 0
-	if a.k.acks.enabled && !a.k.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
+	if a.mb.acks.enabled && !a.mb.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
 		overdraft = protocol.MaxBatchCount
 	}
 	if a.leftCount < -a.moreCount-overdraft || a.leftBytes < -a.moreBytes-largestMessage {
-		return fmt.Errorf("client: the broker exceeded the credit window of %d messages, %d bytes", a.windowCount, a.windowBytes)
+		return fmt.Errorf("client: the broker exceeded the credit window of %d messages, %d bytes",
+			a.windowCount, a.windowBytes)
 	}
 	return nil
 }
 
-// add takes up the cost of a message that has ended, however it did.
+// add records the cost of a message that has ended in any way.
 func (a *creditAccount) add(bytes int) {
 	a.count++
 	a.bytes += bytes
 	switch {
-	case a.k.shared, (a.count >= creditBatchCount || a.bytes >= creditBatchBytes) && !a.k.sparesLeader(), 2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
+	case a.mb.shared, (a.count >= creditBatchCount || a.bytes >= creditBatchBytes) && !a.mb.sparesLeader(),
+		2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
 		a.flushSoon()
 	case !a.armed:
 		a.armed = true
@@ -134,36 +136,36 @@ func (a *creditAccount) add(bytes int) {
 
 // flushSoon leaves the flush to the writer where ACKs are gathered, because a CREDIT now would cut their ranges short.
 func (a *creditAccount) flushSoon() {
-	if a.due = a.k.acks.enabled; a.due {
-		a.k.out.RequestFill()
+	if a.due = a.mb.acks.enabled; a.due {
+		a.mb.out.RequestFill()
 	} else {
 		a.flush()
 	}
 }
 
-// answered continues what flush held back, when enough answers have come.
-func (a *creditAccount) answered() {
-	if a.held && a.k.answers.Len() <= maxUnanswered/2 {
+// resume returns the credit that flush withheld, once enough responses have arrived.
+func (a *creditAccount) resume() {
+	if a.held && a.mb.inflight.Len() <= maxAcksInFlight/2 {
 		a.flush()
 	}
 }
 
-// flush returns what is owed, unless a whole window of ACKs waits for the broker to accept them, or very many for their
-// answers, until half of those have come: more messages would only make that queue longer.
+// flush returns the credit that is owed. It withholds it while a whole window of ACKs is being retried, or from
+// maxAcksInFlight until half of those have responses: more messages would only lengthen that queue.
 func (a *creditAccount) flush() {
 	a.due = false
-	if a.k.shared && !a.fit() || a.k.stuck >= a.windowCount {
+	if a.mb.shared && !a.fit() || a.mb.retrying >= a.windowCount {
 		return
 	}
-	limit := maxUnanswered
+	limit := maxAcksInFlight
 	if a.held {
-		limit = maxUnanswered/2 + 1
+		limit = maxAcksInFlight/2 + 1
 	}
-	if a.held = a.k.answers.Len() >= limit; a.held {
+	if a.held = a.mb.inflight.Len() >= limit; a.held {
 		return
 	}
-	for a.count > 0 || a.bytes > 0 {
-		m := protocol.Credit{SubscriptionID: a.k.subID, MembershipEpoch: a.k.joinEp, Mode: protocol.CreditAdd,
+	for mb := a.mb; a.count > 0 || a.bytes > 0; {
+		m := protocol.Credit{SubscriptionID: mb.subID, MembershipEpoch: mb.membershipEpoch, Mode: protocol.CreditAdd,
 			Count: uint16(min(a.count, math.MaxUint16)), Bytes: uint32(min(a.bytes, math.MaxUint32))}
 		a.count -= int(m.Count)
 		a.bytes -= int(m.Bytes)
@@ -171,7 +173,7 @@ func (a *creditAccount) flush() {
 		a.leftBytes = min(a.leftBytes+int(m.Bytes), a.windowBytes)
 		a.send(&m)
 	}
-	a.k.pull()
+	a.mb.pull()
 }
 
 // raise sets a window that every message fits in.
@@ -180,13 +182,13 @@ func (a *creditAccount) raise() {
 	a.windowBytes = max(a.windowBytes, largestMessage)
 	a.refill()
 	for i := range a.sent.Len() {
-		*a.sent.At(i) = creditSent{mode: a.sent.At(i).mode} // what is refused of it now is in the new window
+		*a.sent.At(i) = creditSent{mode: a.sent.At(i).mode} // if it is refused, the new window covers it
 	}
 	a.sendWindow()
 }
 
-// told takes the answer to the oldest CREDIT. A broker that has too much to do refuses some: that is returned once more, with the next tick.
-func (a *creditAccount) told(refusal *protocol.Error) {
+// onResponse handles the response to the oldest CREDIT. What an overloaded broker refuses, the next tick sends again.
+func (a *creditAccount) onResponse(refusal *protocol.Error) {
 	if a.sent.Len() == 0 {
 		return
 	}
@@ -203,7 +205,7 @@ func (a *creditAccount) told(refusal *protocol.Error) {
 	}
 }
 
-// tick returns what is owed still.
+// tick returns what is still owed.
 func (a *creditAccount) tick() {
 	if a.again {
 		a.again = false
@@ -213,14 +215,14 @@ func (a *creditAccount) tick() {
 }
 
 func (a *creditAccount) sendWindow() {
-	a.send(&protocol.Credit{SubscriptionID: a.k.subID, MembershipEpoch: a.k.joinEp, Mode: protocol.CreditSet,
+	a.send(&protocol.Credit{SubscriptionID: a.mb.subID, MembershipEpoch: a.mb.membershipEpoch, Mode: protocol.CreditSet,
 		Count: uint16(a.windowCount), Bytes: uint32(a.windowBytes)})
 }
 
 func (a *creditAccount) send(m *protocol.Credit) {
-	if a.k.gone {
+	if a.mb.leaveSent {
 		return
 	}
 	a.sent.Push(creditSent{int(m.Count), int(m.Bytes), m.Mode})
-	a.k.send(func(dst []byte) []byte { return m.AppendFrame(dst) })
+	a.mb.send(func(dst []byte) []byte { return m.AppendFrame(dst) })
 }

@@ -1,0 +1,198 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"sync"
+)
+
+// takeBatch is how many messages of a lane a worker takes at once.
+const takeBatch = 32
+
+// Handler processes a message. Returning nil acknowledges it. An error or a panic has it redelivered later, and
+// ErrReject moves it to the dead-letter topic.
+//
+// ctx ends when the context of Run does. Finish the current message if that is quick. Otherwise return ctx.Err(): the
+// message is then given back like those that were not started, without using up an attempt. ctx also ends when the
+// Consumer ends by itself, or when Close stops waiting; the handler's result is ignored then.
+//
+// When a rebalance moves the partition, the handler has the group's handover_ms to finish, or 3 to 4 s if that is not
+// set. Then ctx is cancelled with the cause ErrPartitionRevoked and another member gets the message. An error returned
+// after that does not use up an attempt.
+type Handler func(ctx context.Context, m *Message) error
+
+// Run calls h for every message, with up to ConsumerOptions.Concurrency calls at a time. It handles one message at a
+// time per partition, or per key with ConsumerOptions.ParallelKeys. A shared group has no such order.
+//
+// When ctx ends, Run waits for the running handlers and returns nil. If the consumer ends by itself, Run returns Err.
+func (k *Consumer) Run(ctx context.Context, h Handler) error {
+	defer wakeAtEnd(ctx, &k.inbox.changed)()
+	working, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(k.abandoned, cancel)()
+	k.slots.addStream(1)
+	context.AfterFunc(working, func() { k.slots.addStream(-1) })
+	var wg sync.WaitGroup
+	for range k.opts.Concurrency {
+		if !k.inbox.addWorker() {
+			break
+		}
+		wg.Go(func() {
+			defer k.inbox.workers.Done()
+			k.work(ctx, working, h)
+		})
+	}
+	wg.Wait()
+	return k.Err()
+}
+
+// work is one worker of Run. It ends with ctx; the contexts of handlers derive from working.
+func (k *Consumer) work(ctx, working context.Context, h Handler) {
+	var batch [takeBatch]*Message
+	for {
+		l, n := k.inbox.take(ctx, batch[:])
+		if l == nil {
+			return
+		}
+		k.handle(ctx, working, h, l, batch[:n])
+		clear(batch[:n])
+	}
+}
+
+// handle runs the handler on messages that were taken from a lane, and gives the lane back.
+func (k *Consumer) handle(ctx, working context.Context, h Handler, l *lane, batch []*Message) {
+	part, mb := l.part, l.part.member
+	scope := mb.handlerContext(working, part)
+	i, acked := 0, 0
+	for ; i < len(batch) && ctx.Err() == nil && !part.stop.Load() && !mb.stop.Load(); i++ {
+		m := batch[i]
+		if !m.Active() || !m.turn.CompareAndSwap(0, begun) {
+			continue
+		}
+		l.at.Store(m)
+		err := callHandler(scope, h, m)
+		if mb.seat != nil {
+			mb.seat.handlerReturned(m)
+		}
+		if err == nil && k.opts.CumulativeAcks {
+			continue
+		}
+		if stopped := ctx.Err(); stopped != nil && errors.Is(err, stopped) || interrupted(scope, err) {
+			m.turn.Store(0)
+			break
+		}
+		mb.ackTogether(part, batch[acked:i])
+		acked = i + 1
+		mb.conclude(m, err)
+	}
+	mb.ackTogether(part, batch[acked:i])
+	mb.giveBack(l, batch[i:])
+}
+
+func callHandler(ctx context.Context, h Handler, m *Message) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("the handler panicked: %v\n%s", r, debug.Stack())
+		}
+	}()
+	return h(ctx, m)
+}
+
+// Messages returns a channel of messages, for applications with their own loop. Finish each message with Ack or Nack.
+// The channel is closed when the consumer is closed or ends by itself; see Err.
+//
+// Close does not wait for messages that you have taken: finish them first, or they are redelivered. A message that has
+// waited in the channel for seconds may have moved to another member. Message.Active then reports false, and Ack
+// returns ErrDeliveryEnded.
+func (k *Consumer) Messages() <-chan *Message {
+	in := k.inbox
+	k.pump.Do(func() {
+		if !in.addWorker() {
+			close(in.messages)
+			return
+		}
+		k.slots.addStream(1)
+		go func() {
+			defer in.workers.Done()
+			defer close(in.messages)
+			k.feed()
+			in.emptyChannel()
+		}()
+	})
+	return in.messages
+}
+
+// feed is the worker that moves messages to the channel.
+func (k *Consumer) feed() {
+	in := k.inbox
+	var batch [takeBatch]*Message
+	for {
+		l, n := in.take(context.Background(), batch[:])
+		if l == nil {
+			return
+		}
+		mb, i, stopped := l.part.member, 0, false
+		for ; i < n && !stopped && !l.part.stop.Load(); i++ {
+			if mb.shared {
+				k.slots.awaitRoom(batch[i], in.stopped) // a message in the channel cannot be released
+			}
+			turn := in.handed.Load() + 1
+			if !batch[i].Active() || !batch[i].turn.CompareAndSwap(0, turn) {
+				continue
+			}
+			if mb.shared {
+				k.slots.hand()
+			}
+			select {
+			case in.messages <- batch[i]:
+				in.handed.Store(turn)
+			case <-in.stopped:
+				stopped = true
+				i--
+			}
+		}
+		mb.giveBack(l, batch[i:n])
+		clear(batch[:n])
+	}
+}
+
+// Receive waits for messages, stores up to len(into) of them in into, and returns their number. That is 0 only with an
+// error or an empty slice. Finish each message as described for Messages. Receive may be called concurrently.
+//
+// In a shared group the broker is asked only for what the waiting calls can take, so no message is withheld from other
+// members between calls. ConsumerOptions.SharedCreditCount still limits the unfinished messages.
+func (k *Consumer) Receive(ctx context.Context, into []*Message) (n int, err error) {
+	if len(into) == 0 {
+		return 0, nil
+	}
+	if !k.inbox.addWorker() {
+		return 0, cmp.Or(k.Err(), ErrClosed)
+	}
+	defer k.inbox.workers.Done()
+	defer wakeAtEnd(ctx, &k.inbox.changed)()
+	s := k.slots
+	s.update(nil, func() { s.asked += len(into) })
+	handed := 0
+	defer s.update(nil, func() { s.asked, s.handed = s.asked-len(into), s.handed+handed })
+	for n == 0 {
+		l, taken := k.inbox.take(ctx, into)
+		if l == nil {
+			return 0, cmp.Or(ctx.Err(), k.Err(), ErrClosed)
+		}
+		mb, rest := l.part.member, into[:taken]
+		for ; len(rest) > 0 && !l.part.stop.Load(); rest = rest[1:] {
+			if m := rest[0]; m.Active() && m.turn.CompareAndSwap(0, received) {
+				into[n] = m
+				n++
+			}
+		}
+		if mb.giveBack(l, rest); mb.shared {
+			handed = n
+		}
+		clear(into[n:taken])
+	}
+	return n, nil
+}

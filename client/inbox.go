@@ -1,0 +1,160 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/internal/container"
+)
+
+// inbox is where the members of a Consumer hand messages to its workers: the goroutines of Run, Messages and Receive.
+// All members offer their lanes to one queue, so shares take turns as the partitions of a plain topic do. Its lock is
+// taken once per batch of messages. A member's lock may be held while taking it, never the other way round.
+type inbox struct {
+	messages chan *Message // see Consumer.Messages
+	handed   atomic.Uint64 // how many messages were sent to it
+	hung     atomic.Pointer[hungHandler]
+	workers  sync.WaitGroup
+	stopped  chan struct{} // closed when closing is set
+
+	mu      sync.Mutex
+	changed sync.Cond
+	ready   container.Deque[*lane]
+	closing bool
+	err     error // see Consumer.Err
+}
+
+func newInbox() *inbox {
+	in := &inbox{messages: make(chan *Message, takeBatch), stopped: make(chan struct{})}
+	in.changed.L = &in.mu
+	return in
+}
+
+// offer queues a lane that has messages.
+func (in *inbox) offer(l *lane) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.ready.Push(l)
+	in.changed.Signal()
+}
+
+// take waits for a lane and moves some of its messages to batch. The caller must give the lane back to its member.
+// The lane is nil if the inbox has stopped, or if ctx has ended, for which the caller must use wakeAtEnd.
+func (in *inbox) take(ctx context.Context, batch []*Message) (*lane, int) {
+	for l := in.next(ctx); l != nil; l = in.next(ctx) {
+		if work, n := l.part.member.claim(l, batch); n > 0 {
+			return work, n
+		}
+	}
+	return nil, 0
+}
+
+func (in *inbox) next(ctx context.Context) *lane {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for ctx.Err() == nil && !in.closing {
+		if in.ready.Len() > 0 {
+			return in.ready.Take()
+		}
+		in.changed.Wait()
+	}
+	return nil
+}
+
+// moveLanes offers the queued lanes to another inbox instead.
+func (in *inbox) moveLanes(to *inbox) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for in.ready.Len() > 0 {
+		to.offer(in.ready.Take())
+	}
+}
+
+// addWorker adds one to workers, unless the inbox has stopped.
+func (in *inbox) addWorker() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if !in.closing {
+		in.workers.Add(1)
+	}
+	return !in.closing
+}
+
+// awaitWorkers waits, after stop, until the workers have returned or ctx ends.
+func (in *inbox) awaitWorkers(ctx context.Context) error {
+	finished := make(chan struct{})
+	go func() {
+		defer close(finished)
+		in.workers.Wait()
+	}()
+	select {
+	case <-finished:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// stop makes the workers return after their current messages. Only the first call counts, and records its cause.
+func (in *inbox) stop(cause error) (first bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.closing {
+		return false
+	}
+	in.closing, in.err = true, cause
+	close(in.stopped)
+	in.changed.Broadcast()
+	return true
+}
+
+// end is stop that also records a cause that arises during Close.
+func (in *inbox) end(cause error) {
+	if !in.stop(cause) {
+		in.mu.Lock()
+		defer in.mu.Unlock()
+		in.err = cause
+	}
+}
+
+// inChannel reports whether the message that was sent to the channel with this number is still in it.
+func (in *inbox) inChannel(turn uint64) bool { return turn+uint64(len(in.messages)) > in.handed.Load() }
+
+// emptyChannel removes the messages that the application has not taken yet, because they will be redelivered anyway.
+func (in *inbox) emptyChannel() {
+	for {
+		select {
+		case _, open := <-in.messages:
+			if open {
+				continue
+			}
+		default:
+		}
+		return
+	}
+}
+
+// hungHandler is the latest handler that a member found to be hung.
+type hungHandler struct {
+	lane    *lane
+	message *Message
+}
+
+// noteHung makes the other members leave their groups too, because their messages wait for the same workers.
+func (in *inbox) noteHung(l *lane, m *Message) { in.hung.Store(&hungHandler{l, m}) }
+
+// hangs reports whether a handler that any member found to be hung is still running.
+func (in *inbox) hangs() bool {
+	h := in.hung.Load()
+	return h != nil && h.lane.at.Load() == h.message
+}
+
+// wakeAtEnd wakes the goroutines that wait on cond when ctx ends, unless stop was called before.
+func wakeAtEnd(ctx context.Context, cond *sync.Cond) (stop func() bool) {
+	return context.AfterFunc(ctx, func() {
+		cond.L.Lock()
+		defer cond.L.Unlock()
+		cond.Broadcast()
+	})
+}

@@ -1,0 +1,462 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxFrame is the size of the largest frame that a member sends: SUB with a long group name.
+const maxFrame = 512
+
+// send appends the frame that encode makes to the stream. Nothing is sent after LEAVE, because the broker no longer
+// knows the member and would refuse it.
+func (mb *member) send(encode func(dst []byte) []byte) {
+	if mb.leaveSent {
+		return
+	}
+	mb.flushAcks()
+	c, _ := mb.out.Reserve(maxFrame)
+	c.Buf = encode(c.Buf)
+	mb.out.Commit(c) // nothing is repeated on another connection
+}
+
+// Serve implements link.Session. It joins or rejoins the group, then handles frames until the connection ends.
+func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err error) {
+	if progress, err := mb.detachment.serve(ctx, l); err != nil {
+		return progress, err
+	}
+	if err := mb.client.bindTopic(l, &mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
+		return false, err
+	}
+	if err := mb.subscribe(l); err != nil {
+		if errors.Is(err, errLeft) {
+			<-ctx.Done() // Close ends it
+		}
+		return false, err
+	}
+	mb.joinOnce.Do(func() { close(mb.joined) })
+	l.Ready()
+	mb.conn = l // only read by this goroutine
+	written := mb.out.Start(l)
+	ticker := newTicker(mb.client.cfg.Tick, func() {
+		if mb.onTick() {
+			mb.client.link.Waiting(l)
+		}
+	})
+	err = mb.read(l)
+	ticker.stop()
+	mb.stopFastRenewal()
+	l.Close()
+	mb.stopPrefetching()
+	mb.disconnect()
+	<-written
+	if errors.Is(err, link.ErrReconnect) {
+		mb.forgetMember()
+		mb.awaitHandlers(ctx)
+	}
+	return true, err
+}
+
+// subscribe sends SUB and applies the response.
+func (mb *member) subscribe(l *link.Conn) error {
+	settings := mb.opts.GroupSettings
+	batched := l.Broker.Features.Has(protocol.FeatureDeliver)
+	leases := batched && l.Broker.Features.Has(protocol.FeatureLeases)
+	for {
+		m := mb.subRequest(settings)
+		if m == nil {
+			return errLeft
+		}
+		if batched {
+			m.Flags |= protocol.SubFlagBatches
+		}
+		if leases {
+			m.Flags |= protocol.SubFlagLeases
+		}
+		if leases && mb.opts.Proxy {
+			m.Flags |= protocol.SubFlagProxy
+		}
+		if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) && mb.client.options.reads != ReadLeader {
+			m.Flags |= protocol.SubFlagRefs
+		}
+		if _, err := l.Write(m.AppendFrame(nil)); err != nil {
+			return fmt.Errorf("subscribe: %w", err)
+		}
+		result, err := l.Await(protocol.OpSub)
+		if err != nil {
+			if mb.becomeShared(err) {
+				continue
+			}
+			if m.Flags&protocol.SubFlagRejoin != 0 && errors.Is(err, protocol.CodeUnknownMember) {
+				if mb.opts.Broadcast {
+					mb.log.Warn("broadcast group membership expired; restarting from ConsumerOptions.Start",
+						"topic", mb.topic.Name, "group", mb.group)
+				}
+				mb.forgetMember() // too late: join as a new member
+				continue
+			}
+			if m.Flags&protocol.SubFlagSettings != 0 && mb.hasJoined() &&
+				errors.Is(err, protocol.CodeGroupExistsMismatch) {
+				mb.log.Warn("the group's settings have changed; rejoining with its current settings",
+					"topic", mb.topic.Name, "group", mb.group, "refusal", err)
+				settings = nil
+				continue
+			}
+			return fmt.Errorf("subscribe: %w", err)
+		}
+		var r protocol.SubResult
+		if err := r.Decode(result); err != nil {
+			return err
+		}
+		mb.mu.Lock()
+		defer mb.mu.Unlock()
+		mb.out.Reset()
+		mb.acks.enabled = batched
+		mb.leaseConnected(leases, mb.opts.Lease)
+		mb.credit.reset()
+		mb.subID, mb.id = r.SubscriptionID, r.MemberID
+		mb.membershipEpoch, mb.assignmentEpoch = r.MembershipEpoch, r.AssignmentEpoch
+		mb.connected, mb.leaveSent, mb.suspended, mb.pulling, mb.heartbeats = true, false, false, false, 0
+		mb.changed.Broadcast() // Close may wait for a connection
+		if mb.opts.Broadcast && !mb.closing {
+			clear(mb.lost) // the broker reports no floor for a broadcast member, so they would stay lost forever
+		}
+		if mb.shared {
+			mb.credit.fit() // a shared group sends nothing until it has a window
+		}
+		mb.pull() // after a rejoin there is something to pull at once
+		return nil
+	}
+}
+
+// hasJoined reports whether a SUB of this member was accepted before.
+func (mb *member) hasJoined() bool {
+	select {
+	case <-mb.joined:
+		return true
+	default:
+		return false
+	}
+}
+
+// errLeft ends a connection on which a closing member would join the group only to leave it.
+var errLeft = errors.New("client: the consumer has left its group")
+
+// subRequest returns the SUB to join or rejoin, or nil if the member is closing and not in the group. settings are sent
+// only when joining, because only then can the group be new.
+func (mb *member) subRequest(settings []byte) *protocol.Sub {
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	if mb.closing && mb.id == 0 {
+		return nil
+	}
+	m := &protocol.Sub{Group: []byte(mb.group), TopicID: mb.topic.ID, Partition: protocol.AnyPartition,
+		StartPolicy: mb.opts.Start, CreditCount: uint16(mb.credit.windowCount),
+		CreditBytes: uint32(mb.credit.windowBytes),
+	}
+	if mb.share.fromOldest && !mb.hasJoined() {
+		m.StartPolicy = protocol.StartEarliest
+	}
+	if mb.share.consumerID != 0 {
+		m.Flags, m.ConsumerID = m.Flags|protocol.SubFlagConsumerID, mb.share.consumerID
+	}
+	if !mb.opts.Pull {
+		m.Flags |= protocol.SubFlagStream
+	}
+	if mb.opts.Broadcast {
+		m.Flags |= protocol.SubFlagBroadcast
+	}
+	if mb.shared {
+		m.Flags |= protocol.SubFlagShared | protocol.SubFlagBatches
+	}
+	switch {
+	case mb.id != 0:
+		m.Flags |= protocol.SubFlagRejoin
+		m.MemberID = mb.id
+	case len(settings) > 0:
+		m.Flags |= protocol.SubFlagSettings
+		m.Settings = settings
+	}
+	return m
+}
+
+// forgetMember drops the membership and cancels the running handlers.
+func (mb *member) forgetMember() {
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	mb.dropMembership()
+	mb.cancelOrphans()
+}
+
+// dropMembership marks every partition as lost.
+func (mb *member) dropMembership() {
+	mb.id = 0
+	for _, part := range mb.parts {
+		part.owned = false
+	}
+	mb.callRevokeAll(true)
+	mb.changed.Broadcast()
+}
+
+// disconnect ends every delivery, because delivery ids and credit belong to the connection. The broker redelivers what
+// was not acknowledged.
+func (mb *member) disconnect() {
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	mb.flushAcks() // into inflight, where they count as lost
+	mb.connected = false
+	mb.out.Halt()
+	for _, part := range mb.parts {
+		for m := part.head; m != nil; m = m.next {
+			m.cut = true
+		}
+		mb.clear(part)
+		part.setRevoke(nil)
+		part.rejects, part.expiredAfter = 0, nil
+	}
+	if mb.share.sole {
+		mb.inbox.emptyChannel()
+	}
+	mb.cancelOrphans()
+	for mb.inflight.Len() > 0 {
+		mb.retry = append(mb.retry, mb.inflight.Take())
+	}
+	for _, a := range mb.retry {
+		if a.final() {
+			mb.noteLostAck(a.m)
+		}
+		a.notify(ErrConnectionLost)
+	}
+	mb.retry, mb.retrying = nil, 0
+	mb.changed.Broadcast()
+}
+
+// read handles frames until the connection breaks. The lock is taken once per batch of received frames.
+func (mb *member) read(l *link.Conn) error {
+	for {
+		op, payload, err := l.Next()
+		if err != nil {
+			return err
+		}
+		mb.mu.Lock()
+		for {
+			if err = mb.onFrame(op, payload); err != nil || !l.Buffered() {
+				break
+			}
+			if op, payload, err = l.Next(); err != nil {
+				break
+			}
+		}
+		mb.mu.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// onFrame handles one frame from the broker. An error ends the connection.
+func (mb *member) onFrame(op protocol.Op, payload []byte) error {
+	switch op {
+	case protocol.OpMsg:
+		var m protocol.Msg
+		if err := m.Decode(payload); err != nil {
+			return err
+		}
+		return mb.onMessage(&m)
+	case protocol.OpMsgBatch:
+		var b protocol.MsgBatch
+		if err := b.Decode(payload); err != nil {
+			return err
+		}
+		return mb.onBatch(&b)
+	case protocol.OpMsgRef:
+		return mb.onMessageRef(payload)
+	case protocol.OpLease:
+		var m protocol.Lease
+		if err := m.Decode(payload); err != nil {
+			return err
+		}
+		mb.onLease(time.Duration(m.LeaseMs) * time.Millisecond)
+		return nil
+	case protocol.OpNotice:
+		var n protocol.Notice
+		if err := n.Decode(payload); err != nil {
+			return err
+		}
+		mb.onNotice(&n)
+		return nil
+	case protocol.OpOK:
+		var ok protocol.OKFrame
+		if err := ok.Decode(payload); err != nil {
+			return err
+		}
+		if ok.RequestOp == protocol.OpAckRanges {
+			return mb.onRangesResponse(ok.Result)
+		}
+		return mb.onResponse(ok.RequestOp, nil)
+	case protocol.OpErr:
+		var refusal protocol.ErrFrame
+		if err := refusal.Decode(payload); err != nil {
+			return err
+		}
+		return mb.onResponse(refusal.RequestOp, refusal.Err())
+	default:
+		return nil // not for a consumer
+	}
+}
+
+// onResponse handles OK, for which refusal is nil, and ERR.
+func (mb *member) onResponse(op protocol.Op, refusal *protocol.Error) error {
+	if refusal != nil {
+		switch refusal.Code {
+		case protocol.CodeUnknownMember: // removed from the group: join again
+			if mb.leaveSent && op == protocol.OpPull {
+				return nil // LEAVE comes before the PULL that it ends
+			}
+			mb.dropMembership()
+			return refusal
+		case protocol.CodeUnknownGroup, protocol.CodeUnknownTopic: // deleted
+			return refusal
+		default:
+			if refusal.Code.Closes() || link.IsRedirect(refusal) || link.IsFatal(refusal) {
+				return refusal
+			}
+		}
+		mb.client.link.Refused(mb.conn, refusal.Code)
+		mb.detachment.refused(mb.conn, refusal)
+	}
+	switch op {
+	case protocol.OpAck, protocol.OpNack, protocol.OpAckRanges:
+		return mb.onAckResponse(op, refusal)
+	case protocol.OpMsg, protocol.OpMsgBatch:
+		switch {
+		case refusal == nil:
+		case refusal.Code == protocol.CodeMessageExceedsCredit:
+			mb.raiseCredit(refusal)
+			return nil
+		default:
+			mb.logUndeliverable(refusal)
+			return nil
+		}
+	case protocol.OpPull:
+		mb.onPullResponse(refusal)
+	case protocol.OpCredit:
+		mb.credit.onResponse(refusal)
+	case protocol.OpHeartbeat:
+		mb.heartbeats--
+		if mb.heartbeats == 0 && mb.suspended { // no heartbeat follows LEAVE
+			return link.ErrReconnect
+		}
+		leaveRefused := mb.closing && mb.leaveSent && refusal != nil
+		if leaveRefused && mb.client.link.ShouldLeave(refusal) {
+			return refusal // LEAVE is not committed, so it is sent again to the next leader
+		}
+		if leaveRefused && refusal.Code == protocol.CodeBackpressure && mb.heartbeats <= 0 {
+			mb.leaveSent = false // the broker has not seen it: the next tick sends it again
+			return nil
+		}
+		if mb.closing && mb.heartbeats <= 0 { // no heartbeat follows LEAVE
+			if mb.leaveSent {
+				mb.id = 0 // this was the response to LEAVE
+			}
+			mb.changed.Broadcast()
+		}
+	default: // CONTROL_ACK: nothing depends on its response
+	}
+	if refusal != nil {
+		mb.log.Debug("request refused", "topic", mb.topic.Name, "group", mb.group, "error", refusal)
+	}
+	return nil
+}
+
+// Down implements link.Session. A permanent refusal of SUB ends the member. Before it has joined for the first time, so
+// does any refusal that is not retriable.
+func (mb *member) Down(err error) error {
+	mb.mu.Lock()
+	mb.lastErr = link.MostInformative(mb.lastErr, err)
+	mb.mu.Unlock()
+	code, refused := protocol.CodeOf(err)
+	if !refused || link.IsFatal(err) || link.IsRedirect(err) { // another node may accept it
+		return nil
+	}
+	if !mb.hasJoined() && !code.Retriable() {
+		return err
+	}
+	switch code {
+	case protocol.CodeUnknownTopic, protocol.CodeMalformedPayload, protocol.CodeGroupExistsMismatch,
+		protocol.CodeUnknownGroup, protocol.CodeSharedGroup:
+		return err
+	default:
+		return nil
+	}
+}
+
+// LogAttrs implements link.Session.
+func (mb *member) LogAttrs() []any { return []any{"topic", mb.topic.Name, "group", mb.group} }
+
+// Urgent implements link.Session. A broadcast position belongs to the member, which the broker keeps only for seconds.
+func (mb *member) Urgent() bool {
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	return mb.opts.Broadcast && mb.id != 0
+}
+
+// Ended implements link.Session.
+func (mb *member) Ended(err error) {
+	mb.mu.Lock()
+	if !errors.Is(err, ErrClosed) {
+		mb.err = err
+	}
+	if mb.share.sole {
+		mb.inbox.end(mb.err) // before OnRevoke or a cancelled handler can ask for Consumer.Err
+	}
+	mb.stopLocked()
+	mb.callRevokeAll(true)
+	if mb.seat != nil {
+		mb.seat.close()
+	}
+	mb.finished = true
+	mb.callsChanged.Broadcast()
+	mb.mu.Unlock()
+	mb.abandon()
+	mb.credit.timer.Stop()
+	mb.joinOnce.Do(func() { close(mb.joined) })
+}
+
+// logUndeliverable logs that the broker has messages it cannot deliver. An operator must repair that; the member
+// continues with the other messages.
+func (mb *member) logUndeliverable(cause error) {
+	if text := cause.Error(); text != mb.undeliverable {
+		mb.undeliverable = text
+		mb.log.Error("messages can't be delivered", "topic", mb.topic.Name, "group", mb.group, "cause", cause)
+	}
+}
+
+// raiseCredit enlarges the window for a message that exceeds it.
+func (mb *member) raiseCredit(cause error) {
+	mb.log.Warn("raising the credit window for a large message", "topic", mb.topic.Name, "group", mb.group,
+		"cause", cause)
+	mb.credit.raise()
+}
+
+// becomeShared reports whether the refusal of a SUB says that the group is shared, and prepares to subscribe again. A
+// member that has joined before keeps its kind: its group was replaced by another.
+func (mb *member) becomeShared(refusal error) bool {
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	if mb.shared || mb.hasJoined() || !errors.Is(refusal, protocol.CodeSharedGroup) {
+		return false
+	}
+	mb.shared, mb.lanes, mb.seat = true, 1, newSeat(mb)
+	return true
+}
+
+// OutlastsDenial implements link.DenialTolerant.
+func (mb *member) OutlastsDenial(err error) bool {
+	return mb.share.foreign && mb.hasJoined() && deniesClient(err)
+}
