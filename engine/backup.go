@@ -143,9 +143,7 @@ func (b *backups) reserve() (uint64, *cutLease) {
 			b.e.log.Warn("backup client stopped sending requests; releasing its cut", logevent.BackupAbandoned.Attr())
 		}
 	})}
-	for _, l := range b.e.stores {
-		l.do(l.holdTrims)
-	}
+	b.e.shards.HoldTrims(1)
 	return id, b.cuts[id]
 }
 
@@ -177,9 +175,7 @@ func (b *backups) release(id uint64) bool {
 func (b *backups) drop(id uint64) {
 	b.cuts[id].expiry.Stop()
 	delete(b.cuts, id)
-	for _, l := range b.e.stores {
-		l.do(l.releaseTrims)
-	}
+	b.e.shards.HoldTrims(-1)
 }
 
 // awaitReply calls start and waits for the one reply that it arranges, which may never come if the engine closes.
@@ -216,6 +212,3 @@ func pollReply[T any](ctx context.Context, e *Engine, start func(reply func(T, e
 		}
 	}
 }
-
-// fencedRefusal answers publishes while writes are fenced.
-var fencedRefusal = &refusal{protocol.CodeReadOnlyDegraded, coord.FencedText}

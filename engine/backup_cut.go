@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -26,7 +26,7 @@ type backupCut struct {
 func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	fenced := e.coord.Fenced()
 	for _, s := range e.shards {
-		if err := s.awaitCommit(ctx); err != nil {
+		if err := e.awaitCommit(ctx, s); err != nil {
 			return nil, err
 		}
 	}
@@ -55,7 +55,7 @@ func (e *Engine) takeCut(ctx context.Context) (*backupCut, error) {
 	}
 	c := &backupCut{state: [][]byte{nil, cut.Metadata}, partitions: cut.Partitions}
 	for i, ledger := range cut.Ledgers {
-		producers, err := e.shards[i].producersAt(ctx, ends, cut.MutationID)
+		producers, err := e.producersAt(ctx, e.shards[i], ends, cut.MutationID)
 		if err != nil {
 			return nil, err
 		}
@@ -94,39 +94,31 @@ func (e *Engine) hasTopic(t *coord.Topic) bool {
 	return ok && now.Incarnation == t.Incarnation
 }
 
-// awaitCommit waits until the records that the shard has accepted so far have gone to the coordinator and the store.
-func (s *shard) awaitCommit(ctx context.Context) error {
-	var last wal.RoundNumber
-	_, err := pollReply(ctx, s.eng, func(reply func(struct{}, error)) {
-		s.do(func() {
-			if s.repl != nil && s.repl.refusal() != nil {
-				reply(struct{}{}, s.repl.refusal().err())
-				return
+// awaitCommit waits until the records that a shard has accepted so far have reached the coordinator and the store.
+func (e *Engine) awaitCommit(ctx context.Context, s *shard.Shard) error {
+	ask := s.Barrier()
+	_, err := pollReply(ctx, e, func(reply func(struct{}, error)) {
+		ask(func(passed bool, err error) {
+			if err == nil && !passed {
+				err = errNotYet
 			}
-			if last == 0 {
-				last = s.recycler.lastRound()
-			}
-			pending := s.journal.NextRound() <= last || s.inFlight.Len() > 0 && s.inFlight.Front().round <= last
-			if pending && s.failure.Load() == nil { // a failed journal commits nothing more
-				reply(struct{}{}, errNotYet)
-				return
-			}
-			reply(struct{}{}, nil)
+			reply(struct{}{}, err)
 		})
 	})
 	return err
 }
 
-// producersAt returns the shard's deduplication snapshot, taken back to the given ends of the partitions.
-func (s *shard) producersAt(ctx context.Context, ends map[wal.StreamID]wal.Sequence, mutationID uint64) ([]byte, error) {
-	return awaitReply(ctx, s.eng, func(reply func([]byte, error)) {
-		s.do(func() {
-			ids := dedupsnap.TopicIDs{Incarnations: s.recycler.saved.Incarnations}
-			if ids.Incarnations.Newest() > mutationID {
+// producersAt returns a shard's deduplication snapshot as of the given ends of the partitions.
+func (e *Engine) producersAt(
+	ctx context.Context, s *shard.Shard, ends map[wal.StreamID]wal.Sequence, mutationID uint64,
+) ([]byte, error) {
+	return awaitReply(ctx, e, func(reply func([]byte, error)) {
+		s.Producers(ends, mutationID, func(snapshot []byte, ok bool) {
+			if !ok {
 				reply(nil, errTopicsChanged)
 				return
 			}
-			reply(ids.Wrap(s.dedup.Snapshot(func(id wal.StreamID) wal.Sequence { return ends[id] })), nil)
+			reply(snapshot, nil)
 		})
 	})
 }
@@ -167,27 +159,22 @@ type recordRead struct {
 
 // start reads one piece. The reply says whether the response is full.
 func (r *recordRead) start(reply func(full bool, err error)) {
-	l := r.e.stores[r.e.place(r.p.Topic.ID, r.p.Partition)]
 	req := &wal.ReadRequest{Stream: partitionStream(r.p.Topic.ID, r.p.Partition), From: r.next, MaxBytes: readPiece}
-	req.Done = func(req *wal.ReadRequest) {
-		full, err := r.take(l, req)
-		if errors.Is(err, errNotYet) {
-			l.freeMemory() // starts writeback now
-		}
+	r.e.shardOf(r.p.Topic.ID, r.p.Partition).ReadHeld(req, func(incarnation uint64, held bool) (again bool) {
+		full, err := r.take(req, incarnation, held)
 		reply(full, err)
-	}
-	l.inbox.Push(storeMessage{kind: storeRead, read: req})
+		return errors.Is(err, errNotYet)
+	})
 }
 
-func (r *recordRead) take(l *storeLoop, req *wal.ReadRequest) (full bool, err error) {
+func (r *recordRead) take(req *wal.ReadRequest, incarnation uint64, held bool) (full bool, err error) {
 	chunk := req.Chunk
 	if chunk != nil {
 		defer chunk.Release()
 	}
-	_, kept := l.trims.deleted[r.p.Topic.ID]
-	dropped := chunk == nil && !kept && !r.e.hasTopic(r.p.Topic)
+	dropped := chunk == nil && !held && !r.e.hasTopic(r.p.Topic)
 	switch {
-	case dropped, l.incarnations.Of(r.p.Topic.ID) != r.p.Topic.Incarnation, req.Oldest > r.next, chunk != nil && chunk.First > r.next:
+	case dropped, incarnation != r.p.Topic.Incarnation, req.Oldest > r.next, chunk != nil && chunk.First > r.next:
 		return false, r.gone()
 	case errors.Is(req.Err, wal.ErrNoMemory), req.Err == nil && chunk == nil:
 		return false, errNotYet

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/internal/backup"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -54,12 +55,7 @@ func backupEngine(t *testing.T) (e *Engine, p *peer, topic uint16) {
 	return e, p, topic
 }
 
-func waitingTrims(e *Engine) int {
-	n := make(chan int)
-	l := e.stores[0]
-	l.do(func() { n <- len(l.trims.waiting) })
-	return <-n
-}
+func waitingTrims(e *Engine) int { return shard.Hooks(e.shards[0]).HeldTrims() }
 
 func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 	_, p, topic := backupEngine(t)
@@ -95,7 +91,7 @@ func TestBackup_HasTheStoredRecordsUpToItsCut(t *testing.T) {
 
 func TestBackup_KeepsPurgedSegmentsAndDeletedTopicsUntilItEnds(t *testing.T) {
 	e, p, _ := backupEngine(t)
-	if e.room() < 2*heldTrimsRoom {
+	if e.shards.Room() < 2*heldTrimsRoom {
 		t.Skip("trims are not held on a nearly full disk")
 	}
 	dir, purged := t.TempDir(), false

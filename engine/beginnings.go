@@ -39,3 +39,7 @@ func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
 	}
 	return 1
 }
+
+func partitionStream(topic, partition uint16) wal.StreamID {
+	return wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}
+}

@@ -28,7 +28,7 @@ type catching struct {
 	// floor is committed, and the log won't end before it.
 	floor replica.Point
 	// held are the frames of the transfer that have come before the log takes them.
-	held []fillFrame
+	held []heldFrame
 	// trial: this node's disk is nearly full, and nothing is taken before all of it has come, see tried. trialAt is when that may be
 	// tried the next time, size the bytes that have come; little: it is taken although the disk is nearly full.
 	trial, little bool
@@ -41,6 +41,12 @@ type catching struct {
 	// note is what follows when the catch-up is on record, where there was no space for that: tried again at noteAt.
 	note   func()
 	noteAt time.Duration
+}
+
+// heldFrame is a frame of a transfer that has arrived before the log can take it.
+type heldFrame struct {
+	frame   peerwire.BulkFrame
+	payload peerwire.Payload
 }
 
 type catchupStage uint8
@@ -77,25 +83,20 @@ const (
 // behind takes a leader's word that it has not in memory what this node's log needs next.
 func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 	leader, epoch := n.machine.Leader()
-	e := n.engine.Load()
-	if from != leader || b.Epoch != epoch || e == nil || int(b.Log) >= len(e.shards) || n.logs.peek(b.Log).catchup != nil {
+	log := int(b.Log)
+	s := n.shard(log)
+	if from != leader || b.Epoch != epoch || s == nil || n.logs.peek(b.Log).catchup != nil {
 		return
 	}
-	log := int(b.Log)
-	n.post(log, &replicaEvent{kind: evStored, step: func() {
-		r := e.shards[log].repl
-		// If the log has the base, the leader has missed the last FLUSHED and sends no rounds until it is repeated.
-		r.acked = peerwire.Flushed{}
-		if r.log.Behind(b.Epoch, b.Base) {
-			n.do(func() {
-				if n.machine.State().Promised != epoch {
-					return // the log was resumed
-				}
-				n.logs.at(log).wanted = b.Committed
-				n.machine.Behind(n.now(), log)
-			})
-		}
-	}})
+	s.Behind(b, func() {
+		n.do(func() {
+			if n.machine.State().Promised != epoch {
+				return // the log was resumed
+			}
+			n.logs.at(log).wanted = b.Committed
+			n.machine.Behind(n.now(), log)
+		})
+	})
 }
 
 // raiseFloor notes a point that the log must not end before.
@@ -156,7 +157,7 @@ func (n *Node) giveUp(log int, c *catching) {
 	n.noteCatchup(log, c, func() {
 		c.stage = catchupFills
 		switch {
-		case n.engine.Load() == nil:
+		case n.shard(log) == nil:
 			c.drop() // it is asked for again once the engine is open
 		case c.out.Leader != from:
 			n.ask(log, c)
@@ -170,7 +171,7 @@ func (n *Node) giveUp(log int, c *catching) {
 func (n *Node) fillHeld(log int, c *catching) {
 	n.beginFill(log, c, nil)
 	for _, h := range c.held {
-		n.post(log, &replicaEvent{kind: evFillFrame, peer: c.out.Leader, frame: h.frame, payload: h.payload})
+		n.shard(log).Bulk(c.out.Leader, h.frame, h.payload)
 	}
 	c.held = nil
 }
@@ -178,7 +179,7 @@ func (n *Node) fillHeld(log int, c *catching) {
 // tried takes a frame for a node whose disk is nearly full. The sender stops behind a window that nobody acknowledges, so that
 // only where little is lacking the end comes, too. Then there is room for that, and it may make some: the metadata says which
 // topics were deleted since, and of these nothing is sent.
-func (n *Node) tried(log int, c *catching, f fillFrame) {
+func (n *Node) tried(log int, c *catching, f heldFrame) {
 	c.held = append(c.held, f)
 	if f.payload != nil {
 		c.size += int64(len(f.payload.Bytes()))
@@ -186,7 +187,7 @@ func (n *Node) tried(log int, c *catching, f fillFrame) {
 	if _, last := f.frame.(*peerwire.CatchupDone); !last {
 		return
 	}
-	if n.engine.Load().room() < 2*c.size-n.opts.Engine.spaceReserve() {
+	if n.shards().Room() < 2*c.size-n.opts.Engine.spaceReserve() {
 		return // somebody else has filled the disk
 	}
 	c.trial, c.little = false, true
@@ -211,19 +212,20 @@ func (n *Node) noteCatchup(log int, c *catching, then func()) {
 		c.note, c.noteAt = then, n.now()+noteRetry
 	}
 	if c.file != nil && c.file.Err() != nil {
-		_ = c.file.Close(waiter{n.disk}) // its error is known
+		_ = c.file.Close(waiter(n.disk)) // its error is known
 		c.file = nil
 	}
 	if c.file == nil {
 		var err error
-		if c.file, err = wal.OpenCatchupFile(waiter{n.disk}, n.pool, n.shardDir(log), log); err != nil {
+		if c.file, err = wal.OpenCatchupFile(waiter(n.disk), n.pool, n.shardDir(log), log); err != nil {
 			failed(err)
 			return
 		}
 	}
 	floor := n.logs.at(log).floor
 	c.file.Save(wal.CatchupState{
-		Leader: uint16(c.out.Leader), Epoch: wal.Epoch(c.out.Epoch), Target: logPoint(floor), BegunMs: n.wallMs(),
+		Leader: uint16(c.out.Leader), Epoch: wal.Epoch(c.out.Epoch), BegunMs: n.wallMs(),
+		Target: wal.LogPoint{Epoch: wal.Epoch(floor.Epoch), Index: wal.LogIndex(floor.Index)},
 	}, func(err error) {
 		if err != nil {
 			failed(err)
@@ -276,16 +278,19 @@ func (n *Node) ask(log int, c *catching) {
 		n.beginFill(log, c, positions)
 		return
 	}
-	e := n.engine.Load()
-	n.post(log, &replicaEvent{kind: evStored, step: func() { e.shards[log].repl.ask(positions) }})
+	if s := n.shard(log); s != nil {
+		s.Positions(positions)
+	}
 }
 
 // beginFill has the shard give up what it has, if it has not yet, and take the transfer. positions gets what it has then.
 func (n *Node) beginFill(log int, c *catching, positions func([]peerwire.Position)) {
 	transfer := c.transfer
-	n.post(log, &replicaEvent{kind: evFill, peer: c.out.Leader, transfer: transfer, little: c.little, point: n.logs.at(log).floor, positions: positions,
-		done: func(err error) { n.do(func() { n.filled(log, transfer, err) }) },
-	})
+	if s := n.shard(log); s != nil {
+		s.BeginCatchup(c.out.Leader, transfer, n.logs.at(log).floor, c.little, positions, func(err error) {
+			n.do(func() { n.filled(log, transfer, err) })
+		})
+	}
 }
 
 // filled ends a transfer.
@@ -300,7 +305,7 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 	}
 	n.logs.at(log).catchup = nil
 	n.logs.at(log).repairing = false
-	if err := c.file.Close(waiter{n.disk}); err != nil {
+	if err := c.file.Close(waiter(n.disk)); err != nil {
 		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log, "err", err)
 	}
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
@@ -309,12 +314,12 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 	}
 	n.reopener.whenOpen(func() {
 		// The log ends behind the floor now.
-		if err := wal.RemoveCatchupFile(waiter{n.disk}, n.shardDir(log), log); err != nil {
+		if err := wal.RemoveCatchupFile(waiter(n.disk), n.shardDir(log), log); err != nil {
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(), "log", log, "err", err)
 		}
 		n.logs.at(log).unfinished = false
-		if e := n.engine.Load(); e != nil {
-			n.post(log, &replicaEvent{kind: evStored, step: func() { e.shards[log].repl.log.Resume() }})
+		if s := n.shard(log); s != nil {
+			s.Resume()
 		}
 		n.machine.CaughtUp(n.now(), log) // says nothing where it was for a fetch, which goes on
 	})
@@ -330,7 +335,7 @@ func (n *Node) interrupted(log int, c *catching, err error) {
 // stepCatchups repeats requests that nobody answers, and returns when to look again.
 func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
-	for log := range n.logCount() {
+	for log := range len(n.shards()) {
 		c := n.logs.at(log).catchup
 		if c != nil && c.note != nil {
 			if now >= c.noteAt {
@@ -347,13 +352,6 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 		next = min(next, c.again)
 	}
 	return min(next, n.source.step(now))
-}
-
-func (n *Node) logCount() int {
-	if e := n.engine.Load(); e != nil {
-		return len(e.shards)
-	}
-	return 0
 }
 
 // bulkCatchup handles the frames of catch-ups.
@@ -375,7 +373,7 @@ func (n *Node) bulkCatchup(ev *nodeEvent) {
 func (n *Node) fillFrame(ev *nodeEvent) {
 	t := ev.frame.Of()
 	c := n.logs.peek(t.Log).catchup
-	if c == nil || c.transfer != t || c.out.Leader != ev.from || n.engine.Load() == nil {
+	if c == nil || c.transfer != t || c.out.Leader != ev.from || n.shard(int(t.Log)) == nil {
 		return
 	}
 	c.heard = n.now()
@@ -389,14 +387,14 @@ func (n *Node) fillFrame(ev *nodeEvent) {
 	}
 	switch {
 	case c.trial && !refused:
-		n.tried(int(t.Log), c, fillFrame{ev.frame, ev.payload})
+		n.tried(int(t.Log), c, heldFrame{ev.frame, ev.payload})
 	case c.stage == catchupFills && !c.trial:
-		n.post(int(t.Log), &replicaEvent{kind: evFillFrame, peer: ev.from, frame: ev.frame, payload: ev.payload})
+		n.shard(int(t.Log)).Bulk(ev.from, ev.frame, ev.payload)
 	case refused && (c.stage == catchupAsks || c.trial):
-		n.interrupted(int(t.Log), c, fmt.Errorf("%w: %s", errFillEnded, cancel.Reason))
+		n.interrupted(int(t.Log), c, fmt.Errorf("the leader ended the transfer: %s", cancel.Reason))
 		return
 	default:
-		c.held = append(c.held, fillFrame{ev.frame, ev.payload})
+		c.held = append(c.held, heldFrame{ev.frame, ev.payload})
 		if c.stage == catchupAsks {
 			n.giveUp(int(t.Log), c)
 		}

@@ -1,25 +1,29 @@
 package engine
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
-	"github.com/mortarmq/mortarmq/wal"
 )
+
+// Peers sends to the other nodes of the cluster; *peer.Transport is one.
+type Peers = port.Peers
+
+// Releaser is memory with a reference count.
+type Releaser = peerwire.Releaser
+
+// Payload is memory that a frame from another node arrived in. It is its receiver's until Release.
+type Payload = peerwire.Payload
 
 // clusterOptions are what an engine needs to know as part of a cluster.
 type clusterOptions struct {
-	self  replica.NodeID
-	nodes []replica.NodeID // all, ascending
-	logs  int
-	peers Peers
-	// name says what operators call a node; any goroutine calls it.
-	name func(replica.NodeID) string
-	// alone: there are no others.
-	alone bool
+	*port.Cluster
+	logs int
 	// suspect puts on record that a journal's end is missing, see wal.OpenOptions.
 	suspect func(error) error
 	// random makes the keys of journal files, nil for the system's.
@@ -35,7 +39,7 @@ type clusterOptions struct {
 	ages *coord.AgeClock
 	// reads is the node's, like ages.
 	reads *delivery.Replica
-	// history is NodeOptions.HistoryBytes.
+	// history is NodeOptions.HistoryBytes, or its default.
 	history int64
 }
 
@@ -54,7 +58,7 @@ func (c *clusterOptions) node() uint16 {
 	if c == nil {
 		return 0
 	}
-	return uint16(c.self)
+	return uint16(c.Self)
 }
 
 // behindOthers tells whether records may be here before the metadata that they need: where a log catches up in bulk, or did, its
@@ -65,47 +69,13 @@ func (c *clusterOptions) behindOthers() bool {
 		slices.ContainsFunc(c.floors, func(p replica.Point) bool { return p != replica.Point{} }))
 }
 
-// join makes a recovered shard part of the cluster: idle, with what is not known to be committed pending.
-func (c *clusterOptions) join(s *shard, rec *wal.Recovery) error {
-	points := make([]replica.Point, len(rec.Pending))
-	for i, r := range rec.Pending {
-		p, _ := r.Log()
-		points[i] = replicaPoint(p)
-	}
-	log, err := replica.NewLog(c.self, c.nodes, replicaPoint(rec.Log.Committed), points)
-	if err != nil {
-		return fmt.Errorf("log %d: %w", s.id, err)
-	}
-	log.SetFloor(c.floors[s.id])
-	if c.unfinished[s.id] {
-		log.Suspend()
-	}
-	r := &replication{
-		s: s, self: c.self, log: log, peers: c.peers, logger: s.log,
-		deposed: notLeading(nil), keepBytes: c.history,
-	}
-	if r.keepBytes == 0 {
-		r.keepBytes = min(historyBytes, s.eng.opts.MemoryBytes/historyShare)
-	}
-	r.goesOn.Store(c.alone)
-	for _, id := range c.nodes {
-		if id != c.self {
-			r.others = append(r.others, id)
-		}
-	}
-	r.heard, r.paces = make([]followerState, len(r.others)), make([]pace, len(c.nodes))
-	for i, round := range rec.Pending {
-		r.sealedBytes += int64(round.Bytes())
-		s.inFlight.Push(roundAnswers{round: round.Number, repl: replicaRound{
-			r: round, point: points[i], upTo: r.sealedBytes, flushed: true,
-		}})
-	}
-	rec.Pending = nil
-	s.repl = r
-	r.report()
-	return nil
-}
+// By default a log keeps maxHistoryBytes of committed rounds for lagging followers, or 1/historyShare of its memory if that
+// is less.
+const (
+	maxHistoryBytes = 48 << 20
+	historyShare    = 8
+)
 
-func replicaPoint(p wal.LogPoint) replica.Point {
-	return replica.Point{Epoch: replica.Epoch(p.Epoch), Index: replica.Index(p.Index)}
+func (o *NodeOptions) historyBytes() int64 {
+	return cmp.Or(o.HistoryBytes, min(maxHistoryBytes, o.Engine.MemoryBytes/historyShare))
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -18,7 +19,7 @@ type busyClient struct {
 
 func (c busyClient) note(req uint64) {
 	for _, s := range c.e.shards {
-		c.busy[req] = c.busy[req] || s.journal.InFlight() > 0
+		c.busy[req] = c.busy[req] || shard.Hooks(s).InFlight() > 0
 	}
 }
 

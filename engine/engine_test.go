@@ -440,3 +440,13 @@ func TestEngine_GivesItsMemoryBack(t *testing.T) {
 		t.Errorf("%d bytes are still mapped after the end, %d of them in use", n, e.pools[0].InUse())
 	}
 }
+
+// Limits of package shard that tests of the engine depend on.
+const (
+	heldTrimsRoom  = 256 << 20
+	maxQueuedBytes = 64 << 20
+	worstWrite     = 4 * time.Millisecond
+	inlineRequests = 32
+	minSamples     = 32
+	resendAfter    = time.Second
+)

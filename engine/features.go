@@ -77,7 +77,7 @@ func (n *Node) publishLevels() {
 // FeatureLevels returns what each node last reported, this one first. Any goroutine may call it.
 func (n *Node) FeatureLevels() []replica.LevelReport {
 	reports := *n.levels.Load()
-	return reports[:len(n.ids)]
+	return reports[:len(n.cluster.Nodes)]
 }
 
 // raiseLevel starts persisting the newest level on every node, or names the node that prevents it. Any goroutine may call it.

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -48,7 +49,7 @@ func TestEngine_OpenFilesAreShared(t *testing.T) {
 		{0, 1, wal.DefaultMaxOpenFiles}, {0, 4, wal.DefaultMaxOpenFiles}, {128, 1, 128}, {128, 4, minOpenFiles},
 		{8192, 4, 2048}, {1 << 20, 1, wal.DefaultMaxOpenFiles},
 	} {
-		e := &Engine{opts: Options{MaxOpenFiles: c.limit}, stores: make([]*storeLoop, c.stores)}
+		e := &Engine{opts: Options{MaxOpenFiles: c.limit}, shards: make(shard.Set, c.stores)}
 		if got := e.openFiles(); got != c.want {
 			t.Errorf("%d descriptors for %d stores: %d each, want %d", c.limit, c.stores, got, c.want)
 		}

@@ -45,7 +45,7 @@ func TestEngine_StartsOnAFullDisk(t *testing.T) {
 		// The engine learns of this kind of full disk from its first failed segment write.
 		eventually(t, "the engine notices the full disk", func() bool {
 			time.Sleep(time.Millisecond)
-			return e.room() < 0
+			return e.shards.Room() < 0
 		})
 		if _, err := p.publishN(topic, messages, 1); code(err) != protocol.CodeStorageHighWatermark {
 			t.Fatalf("start %d: a publish on a full disk: %v, want 0x4004", start, err)
@@ -113,19 +113,6 @@ func TestEngine_RefusesACKsWhenEvenTheirReserveIsFull(t *testing.T) {
 	mustClose(t, e)
 }
 
-// A journal that is full only because the store is a moment behind is no reason to refuse ACKs, however little space there is.
-func TestShard_AFullJournalIsGivenTimeToBeEmptied(t *testing.T) {
-	t.Parallel()
-	clock := &handClock{now: time.Hour}
-	s := &shard{eng: &Engine{opts: Options{Clock: clock}}}
-	for i, want := range []bool{true, true, false, false} {
-		if got := s.makesRoom(); got != want {
-			t.Errorf("after %d halves of the time: %v", i, got)
-		}
-		clock.now += makeRoomIn / 2
-	}
-}
-
 // crashedWithEverythingInTheJournal returns the options of a broker that was killed before it wrote anything to a segment.
 func crashedWithEverythingInTheJournal(t *testing.T, messages int) Options {
 	f, o, e, p, topic := openFaulty(t)
@@ -154,8 +141,3 @@ func copyDir(t *testing.T, from, to string) {
 		t.Fatal(err)
 	}
 }
-
-type handClock struct{ now time.Duration }
-
-func (c *handClock) Now() time.Duration { return c.now }
-func (c *handClock) WallMs() uint64     { return 1 }

@@ -1,78 +1,24 @@
 package engine
 
 import (
-	"sync"
-
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Bounds of what waits between the event loops and a shard.
+// maxBatchBytes and maxBatchRequests bound a batch of requests other than publishes. A full one is handed over before its
+// event ends.
 const (
-	// maxQueuedBytes is how many bytes of publishes may wait in front of one shard; beyond it PUB gets 0x4001.
-	maxQueuedBytes = 64 << 20
-	// batchBytes is the size from which a batch is handed over before its event ends.
-	batchBytes = 256 << 10
-	// batchRequests likewise, in requests.
-	batchRequests = 4096
-	// requestCost is what a request counts against maxQueuedBytes beside its key and value.
-	requestCost = 96
+	maxBatchBytes    = 256 << 10
+	maxBatchRequests = 4096
 )
-
-// pubRequest is one publish on its way to its shard. Key and value lie in the batch's data, or in memory of their own.
-type pubRequest struct {
-	client      coord.Client
-	typed       *Append // instead of client, key and value
-	req         uint64
-	producerID  uint64
-	producerSeq uint64
-	incarnation uint64 // of the topic
-	dueMs       uint64 // what delayMs was computed for, or 0
-	off         uint32 // of the key in data; the value follows it
-	valueLen    uint32
-	keyLen      uint16
-	topic       uint16
-	partition   uint16
-	durability  protocol.Durability
-	redriven    bool
-	op          protocol.Op // OpPub, or OpPubBatch with the batch as the value
-	count       uint32      // of messages
-	delayMs     uint32
-	owned       int32 // index in pubBatch.owned, or -1
-}
-
-// ownedPub is a large publish whose bytes were handed over instead of copied.
-type ownedPub struct {
-	key, value []byte
-	owner      coord.Releaser
-}
-
-// pubBatch carries the publishes of one readable event to one shard: one hand-over, one lock, one wake-up.
-type pubBatch struct {
-	requests []pubRequest
-	data     []byte
-	owned    []ownedPub
-	bytes    int64
-}
-
-var pubBatches = sync.Pool{New: func() any { return new(pubBatch) }}
-
-func (b *pubBatch) recycle() {
-	clear(b.requests) // clients must not be kept alive
-	b.requests = b.requests[:0]
-	b.data = b.data[:0]
-	clear(b.owned)
-	b.owned = b.owned[:0]
-	b.bytes = 0
-	pubBatches.Put(b)
-}
 
 // Ingress takes the requests of one event loop, checks what can be checked without a shard, and hands them on in
 // batches. It belongs to the goroutine of its loop.
 type Ingress struct {
 	eng     *Engine
-	batches []*pubBatch // by shard
+	batches []shard.Batch // by shard
 	router  *port.Router
 	// turn spreads messages without key and producer over the partitions.
 	turn uint32
@@ -84,7 +30,7 @@ type Ingress struct {
 
 // NewIngress returns the intake for one event loop.
 func (e *Engine) NewIngress() *Ingress {
-	return &Ingress{eng: e, batches: make([]*pubBatch, len(e.shards)), router: e.coord.NewRouter()}
+	return &Ingress{eng: e, batches: make([]shard.Batch, len(e.shards)), router: e.coord.NewRouter()}
 }
 
 // Publish takes a PUB. p and what it points to are borrowed: key and value are copied before it returns. The answer
@@ -95,66 +41,34 @@ func (in *Ingress) Publish(c coord.Client, req uint64, p *protocol.Pub) {
 
 // PublishOwned is Publish without the copy: p's key and value stay valid until own.Release is called, exactly once.
 func (in *Ingress) PublishOwned(c coord.Client, req uint64, p *protocol.Pub, own coord.Releaser) {
-	in.publish(&pubRequest{client: c, req: req, op: protocol.OpPub, count: 1, incarnation: protocol.UnknownIncarnation}, p, own)
+	in.publish(c, req, protocol.OpPub, protocol.UnknownIncarnation, p, own)
 }
 
-// publish completes r from p and queues it for its shard.
-func (in *Ingress) publish(r *pubRequest, p *protocol.Pub, own coord.Releaser) {
+// publish checks a PUB or PUB_BATCH and adds it to the batch for its shard.
+func (in *Ingress) publish(
+	c coord.Client, req uint64, op protocol.Op, incarnation uint64, p *protocol.Pub, own coord.Releaser,
+) {
 	topic, partition, code, text := in.route(p)
-	var sh *shard
+	var i int
 	if code == 0 {
-		sh = in.eng.shardOf(p.TopicID, partition)
-		code, text = sh.admit()
+		i = in.eng.place(p.TopicID, partition)
+		code, text = in.eng.shards[i].Admit()
 	}
-	switch named := r.incarnation != protocol.UnknownIncarnation; {
+	switch named := incarnation != protocol.UnknownIncarnation; {
 	case topic == nil:
-	case named && r.incarnation != topic.Incarnation:
-		code, text = protocol.CodeUnknownTopic, deletedText
-	case !named && topic.RefuseStale(r.client, r.req, r.op), topic.Route != nil && in.eng.coord.RefuseShare(topic, r.client, r.req, r.op):
+	case named && incarnation != topic.Incarnation:
+		code, text = protocol.CodeUnknownTopic, port.DeletedText
+	case !named && topic.RefuseStale(c, req, op), topic.Route != nil && in.eng.coord.RefuseShare(topic, c, req, op):
 		if own != nil {
 			own.Release()
 		}
 		return
 	}
 	if code != 0 {
-		in.refuse(r, own, code, text)
+		in.refuse(c, req, op, own, code, text)
 		return
 	}
-	b := in.batchFor(sh)
-	d := protocol.Durability(p.Flags & protocol.PubFlagDurability)
-	if d == protocol.DurabilityTopic {
-		d = topic.Durability
-	}
-	r.producerID, r.producerSeq, r.dueMs = p.ProducerID, p.ProducerSeq, p.DueMs
-	r.keyLen, r.valueLen, r.owned = uint16(len(p.Key)), uint32(len(p.Value)), -1
-	r.topic, r.incarnation, r.partition = p.TopicID, topic.Incarnation, partition
-	r.durability, r.redriven, r.delayMs = d, p.Flags&protocol.PubFlagRedriven != 0, p.DelayMs
-	if own != nil {
-		r.owned = int32(len(b.owned))
-		b.owned = append(b.owned, ownedPub{key: p.Key, value: p.Value, owner: own})
-	} else {
-		r.off = uint32(len(b.data))
-		b.data = append(b.data, p.Key...)
-		b.data = append(b.data, p.Value...)
-	}
-	in.enqueue(sh, r, len(p.Key)+len(p.Value))
-}
-
-func (in *Ingress) batchFor(sh *shard) *pubBatch {
-	if in.batches[sh.id] == nil {
-		in.batches[sh.id] = pubBatches.Get().(*pubBatch)
-	}
-	return in.batches[sh.id]
-}
-
-// enqueue adds r, whose key and value have size bytes, to the shard's batch.
-func (in *Ingress) enqueue(sh *shard, r *pubRequest, size int) {
-	b := in.batchFor(sh)
-	b.requests = append(b.requests, *r)
-	b.bytes += requestCost + int64(size)
-	if b.bytes >= batchBytes || len(b.requests) >= batchRequests {
-		in.handOver(sh, b)
-	}
+	in.eng.shards[i].Publish(&in.batches[i], c, req, op, topic, partition, p, own)
 }
 
 const unknownIDText = "no topic has this id: DECLARE the topic first (mortarmq topics create NAME)"
@@ -168,8 +82,8 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 	}
 	if !ok && !registry.Deleted(p.TopicID) {
 		// While nothing can be committed the topic may have been created elsewhere: this node may have been cut off.
-		if f := in.eng.shards[0].readOnly(); f != nil {
-			return nil, 0, f.code, f.text
+		if f := in.eng.shards[0].ReadOnly(); f != nil {
+			return nil, 0, f.Code, f.Text
 		}
 	}
 	if !ok && registry.Deleted(p.TopicID) {
@@ -207,9 +121,9 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 }
 
 // refuse responds with an error and releases own, which may be nil.
-func (in *Ingress) refuse(r *pubRequest, own coord.Releaser, code protocol.ErrorCode, text string) {
-	in.scratch = protocol.AppendErr(in.scratch[:0], code, r.op, text)
-	r.client.Complete(r.req, in.scratch)
+func (in *Ingress) refuse(c coord.Client, req uint64, op protocol.Op, own coord.Releaser, code protocol.ErrorCode, text string) {
+	in.scratch = protocol.AppendErr(in.scratch[:0], code, op, text)
+	c.Complete(req, in.scratch)
 	if own != nil {
 		own.Release()
 	}
@@ -235,10 +149,8 @@ func (in *Ingress) Interrupt(c coord.Client) {
 // Flush hands over everything taken since the last one. The loop calls it at the end of each readable event. If it reports
 // lend, little was taken in and nobody was woken for it: the loop calls Lend when it has looked at its other events.
 func (in *Ingress) Flush() (lend bool) {
-	for i, b := range in.batches {
-		if b != nil {
-			in.handOver(in.eng.shards[i], b)
-		}
+	for i, s := range in.eng.shards {
+		in.lent = s.Flush(&in.batches[i]) || in.lent
 	}
 	in.flushControl()
 	return in.lent || in.lentControl
@@ -251,34 +163,13 @@ func (in *Ingress) Lend() {
 	}
 	control := in.lentControl
 	in.lent, in.lentControl = false, false
-	in.eng.lendPaced(control)
-}
-
-func (in *Ingress) handOver(sh *shard, b *pubBatch) {
-	in.batches[sh.id] = nil
-	sh.queued.Add(b.bytes)
-	ok := false
-	if in.small(sh, b) {
-		var asleep bool
-		ok, asleep = sh.inbox.Offer(message{kind: msgPublish, batch: b})
-		in.lent = in.lent || asleep
-	} else {
-		ok = sh.inbox.Push(message{kind: msgPublish, batch: b})
-	}
-	if !ok {
-		sh.refuseBatch(b, protocol.CodeReadOnlyDegraded, "the broker is shutting down: reconnect and send again")
-	}
+	in.eng.shards.RunInline(control, in.eng.opts.CommitInterval)
 }
 
 func (in *Ingress) flushControl() { in.lentControl = in.router.Submit() || in.lentControl }
 
 func (in *Ingress) flushControlIfFull() {
-	if requests, bytes := in.router.Pending(); requests >= batchRequests || bytes >= batchBytes {
+	if requests, bytes := in.router.Pending(); requests >= maxBatchRequests || bytes >= maxBatchBytes {
 		in.flushControl()
 	}
-}
-
-// small tells whether b may be seen to on the loop's thread.
-func (in *Ingress) small(sh *shard, b *pubBatch) bool {
-	return sh.lends() && len(b.requests) <= lentRequests && b.bytes <= lentBytes
 }

@@ -4,7 +4,6 @@ import (
 	"math"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -12,12 +11,11 @@ import (
 // PublishBatch takes a PUB_BATCH whose batch the caller has validated. The batch is stored as one record, whole or not at all, and gets one
 // response. If own is nil, p.Batch is copied before PublishBatch returns. Otherwise it stays valid until own.Release is called, exactly once.
 func (in *Ingress) PublishBatch(c coord.Client, req uint64, p *protocol.PubBatch, own coord.Releaser) {
-	r := pubRequest{client: c, req: req, op: protocol.OpPubBatch, count: uint32(batch.Count(p.Batch)), incarnation: p.Incarnation}
 	if code, text := in.checkBatch(p); code != 0 {
-		in.refuse(&r, own, code, text)
+		in.refuse(c, req, protocol.OpPubBatch, own, code, text)
 		return
 	}
-	in.publish(&r, &protocol.Pub{
+	in.publish(c, req, protocol.OpPubBatch, p.Incarnation, &protocol.Pub{
 		TopicID: uint16(p.TopicID), Partition: p.Partition, ProducerID: p.ProducerID, ProducerSeq: p.ProducerSeq,
 		Flags: p.Flags, DelayMs: p.DelayMs, DueMs: p.DueMs, Value: p.Batch,
 	}, own)

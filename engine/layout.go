@@ -113,7 +113,7 @@ func exists(d Device, path string) (bool, error) {
 	op := ring.Op{Kind: ring.Stat, Path: path, Done: func(*ring.Op) { done = true }}
 	d.Submit(&op)
 	for !done {
-		if err := (waiter{d}).WaitOne(); err != nil {
+		if err := waiter(d).WaitOne(); err != nil {
 			return false, err
 		}
 	}

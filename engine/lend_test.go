@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -93,9 +94,7 @@ func TestLend_ASlowDiskKeepsNoEventLoop(t *testing.T) {
 	eventually(t, "slow writes stop the lending", func() bool {
 		seq++
 		p.publishOne(topic, 1, seq)
-		s.driving.Lock()
-		defer s.driving.Unlock()
-		return s.lent.restUntil > 0
+		return shard.Hooks(s).InlinePaused()
 	})
 	if n := executed.Load(); n > 8 {
 		t.Errorf("%d slow writes were made on lent threads", n)
@@ -142,23 +141,6 @@ func TestLend_NothingIsLentWhileMuchIsDelivered(t *testing.T) {
 	})
 }
 
-func TestLend_OneSlowWriteIsForgiven(t *testing.T) {
-	var d lentDisk
-	for range 10 {
-		d.account(0, 100*time.Microsecond)
-	}
-	d.account(0, time.Minute)
-	if d.restUntil != 0 {
-		t.Error("the lending rests after one slow write")
-	}
-	for range 3 {
-		d.account(time.Second, 2*time.Millisecond)
-	}
-	if d.restUntil == 0 {
-		t.Error("it does not after several")
-	}
-}
-
 // Loops that lend their threads, the shard, the coordinator and requests of all sizes meet; each gets its answer.
 func TestLend_NoRequestIsForgotten(t *testing.T) {
 	o, executed, _ := lendingOptions(t.TempDir())
@@ -176,7 +158,7 @@ func TestLend_NoRequestIsForgotten(t *testing.T) {
 					p.declare("orders", 4)
 				case 7: // a pipeline that is too large to be lent
 					var last uint64
-					for range lentRequests * 2 {
+					for range inlineRequests * 2 {
 						last = p.send(protocol.Pub{TopicID: topic, Partition: uint16(id % 4), Value: make([]byte, 2048)})
 					}
 					flush(p.in)

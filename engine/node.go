@@ -13,6 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -80,18 +83,18 @@ const frozenAfter = time.Second
 // A node that stops leading opens its engine anew: what it had in memory of unfinished proposals is of no use any more, and
 // recovery knows how to begin.
 type Node struct {
-	opts  NodeOptions
-	log   *slog.Logger
-	ids   []replica.NodeID
-	inbox *mpsc.Queue[nodeEvent]
-	done  chan struct{}
+	opts    NodeOptions
+	log     *slog.Logger
+	cluster port.Cluster
+	inbox   *mpsc.Queue[nodeEvent]
+	done    chan struct{}
 
 	// Read by other goroutines.
 	engine   atomic.Pointer[Engine] // open
 	serving  atomic.Pointer[Engine] // takes clients' requests
 	leader   atomic.Pointer[hint]   // nil if unknown
 	status   atomic.Pointer[NodeStatus]
-	device   deviceRef
+	device   runloop.DeviceRef
 	identity identity
 	turned   atomic.Int64 // when the control loop has run last
 	ages     *coord.AgeClock
@@ -131,7 +134,7 @@ type Node struct {
 	broken    bool // the disk has failed, for as long as this process lives
 	progress  replica.Progress
 	spare     []nodeEvent
-	nap       nap // of a stepped node
+	nap       runloop.Nap // of a stepped node
 	err       error
 }
 
@@ -219,14 +222,15 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	}
 	n := &Node{opts: o, log: o.Engine.Logger, done: make(chan struct{})}
 	n.ages = coord.NewAgeClock(n.now, n.opts.Engine.wallMs)
+	n.cluster = port.Cluster{Self: o.Self, Peers: o.Peers, Name: o.Name}
 	for _, info := range o.Nodes {
-		n.ids = append(n.ids, info.ID)
+		n.cluster.Nodes = append(n.cluster.Nodes, info.ID)
 	}
-	slices.Sort(n.ids)
+	slices.Sort(n.cluster.Nodes)
 	n.reads.init(&o, n.now())
 	n.setClientAddrs(o.Nodes)
 	n.log = n.log.With("node", o.Name(o.Self))
-	n.inbox = mpsc.New[nodeEvent](n.device.wake)
+	n.inbox = mpsc.New[nodeEvent](n.device.Wake)
 	n.reopener = reopener{log: n.log, stepped: o.Engine.Stepped, deliver: n.deliverEngine}
 	n.status.Store(&NodeStatus{Role: "starting"})
 	if o.Engine.Stepped {
@@ -243,7 +247,7 @@ func OpenNode(o NodeOptions) (*Node, error) {
 
 // run is the control loop's goroutine.
 func (n *Node) run(ready chan<- error) {
-	dedicate("node")
+	runloop.Dedicate("node")
 	defer close(n.done)
 	if err := n.open(); err != nil {
 		ready <- err
@@ -341,7 +345,7 @@ func (n *Node) look() {
 	}
 	stalled := false
 	for i, s := range e.shards {
-		changed, since := s.repl.progress.take(&n.progress)
+		changed, since := s.Progress(&n.progress)
 		if changed {
 			n.machine.Progress(n.now(), i, &n.progress)
 			n.diverged = n.diverged || n.progress.Diverged
@@ -356,7 +360,7 @@ func (n *Node) look() {
 		n.repair(e)
 	}
 	n.disks.compareSpeeds(n.now(), e.shards, n.serving.Load() != nil)
-	n.disks.updateSpace(n.now(), e.room())
+	n.disks.updateSpace(n.now(), e.shards.Room())
 	n.disks.sendTrimmed(n.now(), e.coord)
 	if stalled != n.stalled {
 		n.stalled = stalled
@@ -476,11 +480,15 @@ func (n *Node) carry(o replica.Output) {
 	case replica.Lead:
 		n.lead(o.Epoch)
 	case replica.PeerJoined:
-		for i, end := range o.Ends {
-			n.post(i, &replicaEvent{kind: evJoin, peer: o.Peer, epoch: o.Epoch, instance: o.Instance, voter: o.Voter, end: end})
+		for i, s := range n.shards() {
+			if i < len(o.Ends) {
+				s.PeerJoined(o)
+			}
 		}
 	case replica.PeerLeft:
-		n.postAll(replicaEvent{kind: evLeft, peer: o.Peer})
+		for _, s := range n.shards() {
+			s.PeerLeft(o.Peer)
+		}
 	case replica.FollowLeader:
 		n.follow(o)
 	case replica.LeaderLost:
@@ -521,25 +529,26 @@ func (n *Node) hear(o *replica.LeaderCommits) {
 	}
 	n.heardAt = now
 	for i, c := range o.Commits {
-		n.post(i, &replicaEvent{kind: evCommit, epoch: o.Epoch, index: c, doubt: now < n.doubtUntil})
+		if s := n.shard(i); s != nil {
+			s.LeaderCommit(o.Epoch, c, now < n.doubtUntil)
+		}
 	}
 }
 
-// post hands an event to a shard.
-func (n *Node) post(log int, ev *replicaEvent) {
-	e := n.engine.Load()
-	if e == nil || log >= len(e.shards) {
-		return
+// shards returns the engine's shards, or none while there is no engine. Any goroutine may call it.
+func (n *Node) shards() shard.Set {
+	if e := n.engine.Load(); e != nil {
+		return e.shards
 	}
-	e.shards[log].inbox.Push(message{kind: msgReplica, replica: ev})
+	return nil
 }
 
-func (n *Node) postAll(ev replicaEvent) {
-	e := n.engine.Load()
-	for i := range e.shards {
-		c := ev
-		n.post(i, &c)
+// shard returns the shard of a log, or nil if there is no engine or no such log.
+func (n *Node) shard(log int) *shard.Shard {
+	if shards := n.shards(); log < len(shards) {
+		return shards[log]
 	}
+	return nil
 }
 
 // publish makes the node's state readable.
@@ -579,8 +588,6 @@ func (n *Node) Engine() *Engine { return n.engine.Load() }
 
 // Identity is what this node tells the others when they connect. Any goroutine.
 func (n *Node) Identity() (cluster replica.ClusterID, logs int) {
-	if e := n.engine.Load(); e != nil {
-		logs = len(e.shards)
-	}
+	logs = len(n.shards())
 	return n.status.Load().Cluster, logs
 }

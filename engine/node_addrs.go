@@ -1,9 +1,12 @@
 package engine
 
 import (
+	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // SetClientAddrs changes the addresses that clients are redirected to. nodes must have the ids of NodeOptions.Nodes. Any goroutine.
@@ -33,10 +36,19 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 // nameOf returns what operators call a node; any goroutine.
 func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }
 
-func names(name func(replica.NodeID) string, ids []replica.NodeID) []string {
-	list := make([]string, len(ids))
-	for i, id := range ids {
-		list[i] = name(id)
+// hint is where the leader is.
+type hint struct {
+	name string // as operators know the node
+	addr string // its client port
+}
+
+// String is the text of 0x6005 that client libraries follow.
+func (h *hint) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.addr) }
+
+// notLeading is the answer to clients of a node that does not lead: it names the leader where it is known.
+func notLeading(h *hint) *port.Refusal {
+	if h == nil || h.addr == "" {
+		return port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText)
 	}
-	return list
+	return port.Refused(protocol.CodeStaleLeaderEpoch, h.String())
 }

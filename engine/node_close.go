@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 )
 
 // minHandOver is how long a leader that hands over keeps leading at least, so that it responds to what its clients have
@@ -31,9 +33,9 @@ func (s *shutdown) begun() bool { return s.leaving || s.closing }
 // resignDue reports whether the node should resign now. serving is the engine that takes requests, or nil.
 func (s *shutdown) resignDue(now time.Duration, serving *Engine) bool {
 	if s.closing {
-		return !s.ended && (serving == nil || now >= s.closeBy || serving.settled())
+		return !s.ended && (serving == nil || now >= s.closeBy || serving.shards.Settled())
 	}
-	return s.leaving && serving != nil && now >= s.leaveAt && (now >= s.leaveBy || serving.settled())
+	return s.leaving && serving != nil && now >= s.leaveAt && (now >= s.leaveBy || serving.shards.Settled())
 }
 
 // resigned ends a closing node, unless it must wait for an engine that is being opened.
@@ -46,7 +48,7 @@ func (n *Node) Close(ctx context.Context) error {
 		return n.closeStepped()
 	}
 	n.inbox.Push(nodeEvent{kind: nodeClose})
-	if err := await(ctx, n.done, "the control loop"); err != nil {
+	if err := runloop.Await(ctx, n.done, "the control loop"); err != nil {
 		return err
 	}
 	return n.err
@@ -65,20 +67,6 @@ func (n *Node) closeStep() {
 // HandOver has this node stop leading as soon as everything that it has taken is committed, so that another one leads while it
 // still takes leave of its clients. It doesn't wait; Close is to follow. Any goroutine.
 func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeLeave}) }
-
-// settled tells whether everything that was taken is committed. It looks in the order in which a publish moves on: queued, gathering, in the log.
-func (e *Engine) settled() bool {
-	for _, s := range e.shards {
-		queued, g := s.queued.Load() > 0, &s.repl.progress
-		g.mu.Lock()
-		open := g.gathering.Load() || g.log.Commit < g.log.Last
-		g.mu.Unlock()
-		if queued || open {
-			return false
-		}
-	}
-	return true
-}
 
 // end closes what the control loop owns.
 func (n *Node) end() {
@@ -99,5 +87,5 @@ func (n *Node) end() {
 			e = ev.engine
 		}
 	}
-	n.err = errors.Join(n.err, n.closeEngine(e), n.file.Close(waiter{n.disk}), n.closeDevice())
+	n.err = errors.Join(n.err, n.closeEngine(e), n.file.Close(waiter(n.disk)), n.closeDevice())
 }

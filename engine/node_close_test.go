@@ -88,14 +88,14 @@ func TestNode_PublishesThatGatherBehindASlowWriteAreNotSettled(t *testing.T) {
 	})
 	_, err := p.publish(numbered(topic, 2, large))
 	// On a busy machine the write may have taken so long by now that the node has given way.
-	gaveWay := func() bool { return err != nil || n.serving.Load() != e || e.shards[0].readOnly() != nil }
-	c.eventually("the followers have committed everything", func() bool { return e.settled() || gaveWay() })
+	gaveWay := func() bool { return err != nil || n.serving.Load() != e || e.shards[0].ReadOnly() != nil }
+	c.eventually("the followers have committed everything", func() bool { return e.shards.Settled() || gaveWay() })
 	next := numbered(topic, 3, 100)
 	p.in.Publish(p.c, p.c.request(), &next)
 	flush(p.in)
-	c.eventually("the publish is taken", func() bool { return e.shards[0].queued.Load() == 0 || gaveWay() })
+	c.eventually("the publish is taken", func() bool { return e.shards[0].Stats().QueuedBytes == 0 || gaveWay() })
 	for range 5 {
-		if e.settled() && !gaveWay() {
+		if e.shards.Settled() && !gaveWay() {
 			t.Fatal("settled while a publish waits for its round")
 		}
 		time.Sleep(10 * time.Millisecond)

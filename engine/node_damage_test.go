@@ -280,7 +280,7 @@ func coldTrio(t *testing.T, messages int) (*trio, map[replica.NodeID]*faults, ui
 	c.eventually("everything is in segments", func() bool {
 		for _, n := range c.nodes {
 			for _, s := range n.Engine().shards {
-				if s.store.pending.Load() > 0 {
+				if s.Stats().PendingBytes > 0 {
 					return false
 				}
 			}
@@ -505,7 +505,7 @@ func TestNode_ALeaderWhoseDirectoryWasEmptiedStartsAgain(t *testing.T) {
 	topic := c.declare("orders", 1).TopicID
 	c.commitAll(topic, 1, 50, 1000)
 	hurt := c.leader()
-	c.eventually("everything is in files", func() bool { return c.nodes[hurt].Engine().stores[0].pending.Load() == 0 })
+	c.eventually("everything is in files", func() bool { return c.nodes[hurt].Engine().shards[0].Stats().PendingBytes == 0 })
 	files, err := filepath.Glob(filepath.Join(c.dirs[hurt], "*"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files: %v", err)

@@ -333,13 +333,13 @@ func suspectOnce(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	defer func() { _ = d.Close() }()
-	f, err := wal.OpenReplicaFile(waiter{d}, ring.NewPool(statePoolBytes), dir, 3)
+	f, err := wal.OpenReplicaFile(waiter(d), ring.NewPool(statePoolBytes), dir, 3)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := f.State()
 	s.Suspect = true
-	if err := errors.Join(f.SaveWait(waiter{d}, s), f.Close(waiter{d})); err != nil {
+	if err := errors.Join(f.SaveWait(waiter(d), s), f.Close(waiter(d))); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -36,10 +38,7 @@ const (
 type diskMonitor struct {
 	log     *slog.Logger
 	machine *replica.Node
-	self    replica.NodeID
-	ids     []replica.NodeID
-	name    func(replica.NodeID) string
-	peers   Peers
+	cluster *port.Cluster
 	reserve int64 // Options.SpaceReserve
 
 	space       replica.Space    // of this node's disk, as last reported to the state machine
@@ -58,7 +57,7 @@ type slowDisk struct {
 
 // lookAtDisks tells the operator of disks that are slow, and of those that are not any more; a leader whose own is slow hands over. It
 // allocates, and so is called now and then only.
-func (m *diskMonitor) compareSpeeds(now time.Duration, shards []*shard, serving bool) {
+func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving bool) {
 	if now-m.comparedAt < compareEvery {
 		return
 	}
@@ -68,20 +67,18 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards []*shard, serving 
 		m.slowSince = 0
 		return
 	}
-	own, fastest := false, m.self
+	own, fastest := false, m.cluster.Self
 	for log, s := range shards {
-		r := s.repl
-		ids := append([]replica.NodeID{r.self}, r.others...)
-		paces := make([]time.Duration, len(ids))
+		ids, paces := s.Paces()
 		was := make([]bool, len(ids))
 		for i, id := range ids {
-			paces[i], was[i] = r.paces[i].get(), m.slow[slowDisk{log, id}]
+			was[i] = m.slow[slowDisk{log, id}]
 		}
 		for i, slow := range judgePaces(paces, was) {
 			if slow == was[i] {
 				continue
 			}
-			attrs := []any{"slow_node", m.name(ids[i]), "log", log, "takes", paces[i], "nodes", names(m.name, ids), "take", paces}
+			attrs := []any{"slow_node", m.cluster.Name(ids[i]), "log", log, "takes", paces[i], "nodes", m.cluster.Names(ids), "take", paces}
 			if slow {
 				m.slow[slowDisk{log, ids[i]}] = true
 				m.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network", append(attrs, logevent.NodeSlow.Attr())...)
@@ -90,7 +87,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards []*shard, serving 
 				m.log.Info("a slow node persists rounds as fast as its peers again", append(attrs, logevent.NodeSpeedRecovered.Attr())...)
 			}
 		}
-		if m.slow[slowDisk{log, m.self}] {
+		if m.slow[slowDisk{log, m.cluster.Self}] {
 			own, fastest = true, ids[slices.Index(paces, slices.Min(paces))]
 		}
 	}
@@ -146,22 +143,22 @@ func (m *diskMonitor) updateSpace(now time.Duration, room int64) {
 }
 
 // setRoom has publishes refused while no majority has room for them.
-func (m *diskMonitor) setRoom(o replica.SetRoom, shards []*shard) {
+func (m *diskMonitor) setRoom(o replica.SetRoom, shards shard.Set) {
 	m.fullPeers = o.Full
-	var f *refusal
+	var f *port.Refusal
 	if !o.Room {
-		f = &refusal{protocol.CodeStorageHighWatermark, fmt.Sprintf(
+		f = port.Refused(protocol.CodeStorageHighWatermark, fmt.Sprintf(
 			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; publishing resumes automatically",
-			strings.Join(names(m.name, o.Full), ", "))}
+			strings.Join(m.cluster.Names(o.Full), ", ")))
 	}
-	switch was := shards[0].repl.noRoom.Load(); {
-	case f != nil && was == nil:
-		m.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(), "full", names(m.name, o.Full))
-	case f == nil && was != nil:
+	switch _, was := shards[0].Health(); {
+	case f != nil && !was:
+		m.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(), "full", m.cluster.Names(o.Full))
+	case f == nil && was:
 		m.log.Info("publishes are accepted again: a majority of the nodes has free space", logevent.MajorityDiskRecovered.Attr())
 	}
 	for _, s := range shards {
-		s.repl.noRoom.Store(f)
+		s.SetNoRoom(f)
 	}
 }
 
@@ -180,7 +177,7 @@ func (m *diskMonitor) sendTrimmed(now time.Duration, c *coord.Coordinator) {
 				f.Parts[i] = peerwire.Beginning{Topic: b.Topic, Partition: b.Partition, First: uint64(b.First)}
 			}
 			for _, id := range peers {
-				m.peers.Bulk(id, f, nil, nil) // where that has no room it is told again
+				m.cluster.Peers.Bulk(id, f, nil, nil) // where that has no room it is told again
 			}
 		}
 	})
@@ -203,8 +200,8 @@ func (m *diskMonitor) applyTrimmed(from replica.NodeID, f *peerwire.Trimmed, c *
 func (m *diskMonitor) full() (full FullDisks) {
 	leader, _ := m.machine.Leader()
 	i := 0
-	for _, id := range m.ids {
-		if id == m.self && m.space.Full || leader == m.self && slices.Contains(m.fullPeers, id) {
+	for _, id := range m.cluster.Nodes {
+		if id == m.cluster.Self && m.space.Full || leader == m.cluster.Self && slices.Contains(m.fullPeers, id) {
 			full[i] = id
 			i++
 		}
@@ -232,7 +229,7 @@ type DiskStats struct {
 // Disks returns what this node knows of disks: a leader of all, the others of their own. Any goroutine.
 func (n *Node) Disks() (list []DiskStats) {
 	st := n.Status()
-	for _, id := range n.ids {
+	for _, id := range n.cluster.Nodes {
 		if id == n.opts.Self || st.Serving {
 			list = append(list, DiskStats{id, st.FullDisks.Has(id)})
 		}

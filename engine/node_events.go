@@ -54,7 +54,7 @@ func (n *Node) tell(o replica.Event) {
 		attrs = append(attrs, "peer", n.nameOf(o.Peer))
 	}
 	if o.What == replica.EventDataLost {
-		attrs = append(attrs, "nodes", names(n.opts.Name, slices.DeleteFunc(slices.Clone(n.ids), func(id replica.NodeID) bool { return id == n.opts.Self })))
+		attrs = append(attrs, "nodes", n.cluster.Names(slices.DeleteFunc(slices.Clone(n.cluster.Nodes), func(id replica.NodeID) bool { return id == n.opts.Self })))
 	}
 	if o.Log >= 0 {
 		attrs = append(attrs, "log", o.Log)

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
@@ -480,7 +481,7 @@ func TestNode_AFailedLeaderCatchesUpWhenItIsRestarted(t *testing.T) {
 		return nil
 	})
 	c.eventually("a flush has failed", func() bool {
-		c.nodes[hurt].Engine().shards[0].store.inbox.Push(storeMessage{kind: storeSweep})
+		shard.Hooks(c.nodes[hurt].Engine().shards[0]).Sweep()
 		return c.nodes[hurt].Status().Failed
 	})
 	f[hurt].set(nil)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -49,24 +50,15 @@ func (n *Node) fetch(o replica.FetchLog) {
 func (n *Node) askRounds(f *fetch) {
 	n.lastFetch++
 	f.id, f.again, f.adopting, f.opened = n.lastFetch, n.now()+fetchRetry, false, 0
-	e, o, id := n.engine.Load(), f.out, f.id
-	n.post(o.Log, &replicaEvent{kind: evStored, step: func() {
-		r := e.shards[o.Log].repl
-		after := r.fetchAfter(o.Upto)
-		if after >= o.Upto.Index {
-			r.handle(n.adopted(o, id))
-			return
-		}
-		// Where the transport refuses it is asked again.
-		r.peers.Bulk(o.From, &peerwire.Fetch{Transfer: peerwire.Transfer{Log: uint16(o.Log), ID: id}, After: after, UpTo: o.Upto}, nil, nil)
-	}})
+	if s := n.shard(f.out.Log); s != nil {
+		s.RequestRounds(f.out.From, f.id, f.out.Upto, n.adopted(f))
+	}
 }
 
-// adopted is for the shard: it reports, when everything that was fetched is on this disk.
-func (n *Node) adopted(o replica.FetchLog, id uint32) *replicaEvent {
-	return &replicaEvent{kind: evAdopted, point: o.Upto, fenced: func(end replica.End) {
-		n.inbox.Push(nodeEvent{kind: nodeFetched, log: o.Log, id: id, end: end})
-	}}
+// adopted returns the callback with which a shard reports that everything fetched is on this node's disk.
+func (n *Node) adopted(f *fetch) func(replica.End) {
+	log, id := f.out.Log, f.id
+	return func(end replica.End) { n.inbox.Push(nodeEvent{kind: nodeFetched, log: log, id: id, end: end}) }
 }
 
 // fetchOf returns the fetch that a frame belongs to, nil if it isn't wanted any more.
@@ -88,16 +80,15 @@ func (n *Node) rounds(ev *nodeEvent) {
 			t.ID = f.id
 		}
 	}
-	f := n.fetchOf(ev.from, t)
-	if f == nil || n.engine.Load() == nil { // what is missing is asked for again
+	f, s := n.fetchOf(ev.from, t), n.shard(int(t.Log))
+	if f == nil || s == nil { // what is missing is asked for again
 		return
 	}
 	f.heard, f.again = now, now+fetchRetry
 	switch frame := ev.frame.(type) {
 	case *peerwire.Fetched:
 		n.machine.Fetching(now, f.out.Epoch)
-		n.post(f.out.Log, &replicaEvent{kind: evAdopt, peer: ev.from, payload: ev.payload,
-			append: peerwire.Append{Log: frame.Log, Epoch: f.out.Epoch, Prev: frame.Prev, Point: frame.Point, Commit: frame.Commit}})
+		s.Bulk(ev.from, frame, ev.payload)
 		ev.payload = nil
 	case *peerwire.FetchEnd:
 		if !frame.OK {
@@ -105,36 +96,31 @@ func (n *Node) rounds(ev *nodeEvent) {
 			return
 		}
 		f.adopting, f.again = true, 0
-		n.post(f.out.Log, n.adopted(f.out, f.id))
+		s.AwaitAdopted(f.out.Upto, n.adopted(f))
 	case *peerwire.Behind:
 		f.again = 0
-		n.fetchBehind(f, frame.Base, frame.Committed)
+		n.fetchBehind(s, f, frame.Base, frame.Committed)
 	default:
 	}
 }
 
 // fetchBehind goes on when the other node has in memory only what lies behind base: from there, if this log has that round, or
 // else with a catch-up up to something that is committed.
-func (n *Node) fetchBehind(f *fetch, base, committed replica.Point) {
-	e, log, id := n.engine.Load(), f.out.Log, f.id
-	n.post(log, &replicaEvent{kind: evStored, step: func() {
-		r := e.shards[log].repl
-		has := r.log.Has(base)
-		if has {
-			r.agreed = max(r.agreed, base.Index)
-		}
+func (n *Node) fetchBehind(s *shard.Shard, f *fetch, base, committed replica.Point) {
+	log, id := f.out.Log, f.id
+	s.Agree(base, func(has bool) {
 		n.do(func() {
 			switch {
 			case n.logs.at(log).fetch != f || f.id != id || !n.machine.Fetches(f.out.Epoch):
 			case has:
 				n.askRounds(f)
-			case n.logCount() == 1, n.disks.space.Full:
+			case len(n.shards()) == 1, n.disks.space.Full:
 				n.failFetch(f, errTooFar)
 			default:
 				n.fetchInBulk(f, committed)
 			}
 		})
-	}})
+	})
 }
 
 // fetchInBulk has the log catch up from the node that it is fetched from. floor is committed and not before that node's base.
@@ -210,7 +196,7 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 // resumeTransfers goes on with what the logs were getting when the engine was closed.
 func (n *Node) resumeTransfers() {
 	now := n.now()
-	for log := range n.logCount() {
+	for log := range len(n.shards()) {
 		if c := n.logs.at(log).catchup; c != nil && c.again != 0 {
 			c.again = now
 			if c.stage != catchupNotes {

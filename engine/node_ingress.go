@@ -41,7 +41,7 @@ func (i *nodeIngress) of(e *Engine) *Ingress {
 
 func (i *nodeIngress) refuse(c coord.Client, req uint64, op protocol.Op) {
 	f := notLeading(i.n.leaderHint())
-	i.scratch = protocol.AppendErr(i.scratch[:0], f.code, op, f.text)
+	i.scratch = protocol.AppendErr(i.scratch[:0], f.Code, op, f.Text)
 	c.Complete(req, i.scratch)
 	if k := len(i.touched); k == 0 || i.touched[k-1] != c {
 		i.touched = append(i.touched, c)

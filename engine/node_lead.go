@@ -3,6 +3,7 @@ package engine
 import (
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -40,15 +41,15 @@ func (g *gather) take(asked uint64, log int, end replica.End) bool {
 func (n *Node) fence(epoch replica.Epoch) {
 	e := n.engine.Load()
 	asked := n.fencing.begin(epoch, len(e.shards))
-	for i := range e.shards {
+	for i, s := range e.shards {
 		l := n.logs.at(i)
 		if l.catchup != nil && l.catchup.out.Epoch < epoch {
 			n.callOff(i)
 		}
 		resume := l.catchup == nil && !l.unfinished && !l.repairing
-		n.post(i, &replicaEvent{kind: evFence, epoch: epoch, resume: resume, refusal: notLeading(n.leaderHint()), fenced: func(end replica.End) {
+		s.Fence(epoch, resume, notLeading(n.leaderHint()), func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeFenced, asked: asked, log: i, end: end})
-		}})
+		})
 	}
 }
 
@@ -72,7 +73,7 @@ func (n *Node) fencedAll() {
 		// It led before. What it knows beyond what is committed is worth nothing any more. What the machine wants of the logs now
 		// is for the engine that is opened anew: this one would forget whom it follows.
 		n.serving.Store(nil) // also where it had stopped serving before
-		n.engine.Load().coord.Depose(notLeading(n.knownLeader()).text)
+		n.engine.Load().coord.Depose(notLeading(n.knownLeader()).Text)
 		if n.broken || n.shutdown.leaving {
 			// A disk that has failed is read again by a restart, and until then the node says so. One that leaves needs no engine.
 			n.led, n.deposed = 0, true
@@ -88,16 +89,11 @@ func (n *Node) lead(epoch replica.Epoch) {
 	n.led = epoch
 	n.leader.Store(n.nodes[n.opts.Self])
 	asked := n.opened.begin(epoch, len(e.shards))
-	for i := range e.shards {
-		n.post(i, &replicaEvent{kind: evLead, epoch: epoch,
-			fenced: func(end replica.End) {
-				n.inbox.Push(nodeEvent{kind: nodeLogOpened, asked: asked, log: i, end: end})
-			},
-			done: func(err error) {
-				if err != nil {
-					n.inbox.Push(nodeEvent{kind: nodeServed, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
-				}
-			},
+	for i, s := range e.shards {
+		s.Lead(epoch, func(end replica.End) {
+			n.inbox.Push(nodeEvent{kind: nodeLogOpened, asked: asked, log: i, end: end})
+		}, func(err error) {
+			n.inbox.Push(nodeEvent{kind: nodeServed, epoch: epoch, err: fmt.Errorf("log %d: %w", i, err)})
 		})
 	}
 }
@@ -121,11 +117,14 @@ func (n *Node) follow(o replica.FollowLeader) {
 	}
 	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in quick succession.
 	superseded := o.Epoch < n.machine.State().Promised
-	n.postAll(replicaEvent{kind: evFollow, epoch: o.Epoch, peer: o.Leader, instance: o.Instance, voter: o.Voter, done: func(err error) {
-		if err != nil && !superseded {
-			n.log.Error("log cannot follow the leader", logevent.FollowFailed.Attr(), "leader", n.nameOf(o.Leader), "epoch", o.Epoch, "err", err)
-		}
-	}})
+	for _, s := range n.shards() {
+		s.Follow(o, func(err error) {
+			if !superseded {
+				n.log.Error("log cannot follow the leader", logevent.FollowFailed.Attr(),
+					"leader", n.nameOf(o.Leader), "epoch", o.Epoch, "err", err)
+			}
+		})
+	}
 }
 
 func (n *Node) serve() {
@@ -133,7 +132,7 @@ func (n *Node) serve() {
 	if e == nil {
 		return
 	}
-	n.refuseWrites(e, nil)
+	e.refuseWrites(nil)
 	e.coord.Freeze("")
 	n.serving.Store(e)
 }
@@ -159,19 +158,18 @@ func (n *Node) stopServing(o replica.StopServing) {
 	if o.Why == replica.SteppedDown {
 		publish, other = "this node is no longer the leader: retry with the same producer_seq", "this node is no longer the leader: try again"
 	}
-	f := &refusal{protocol.CodeReadOnlyDegraded, publish}
+	f := port.Refused(protocol.CodeReadOnlyDegraded, publish)
 	if h := n.transfer.redirect.Load(); h != nil && o.Why == replica.SteppedDown {
 		f = notLeading(h)
 	}
-	n.refuseWrites(e, f)
+	e.refuseWrites(f)
 	e.coord.Freeze(other)
 }
 
 // refuseWrites has all shards answer publishes with f, those that wait too; nil: they are taken.
-func (n *Node) refuseWrites(e *Engine, f *refusal) {
-	for i, s := range e.shards {
-		s.repl.readOnly.Store(f)
-		n.post(i, &replicaEvent{kind: evQuorum, refusal: f})
+func (e *Engine) refuseWrites(f *port.Refusal) {
+	for _, s := range e.shards {
+		s.SetReadOnly(f)
 	}
 }
 
@@ -180,16 +178,16 @@ func (n *Node) setQuorum(o replica.SetQuorum) {
 	st.Quorum = o.State
 	n.status.Store(&st)
 	if e := n.serving.Load(); e != nil && o.State == replica.ReadOnly {
-		n.refuseWrites(e, &refusal{o.Code, noMajority + sendAgain})
+		e.refuseWrites(port.Refused(o.Code, noMajority+sendAgain))
 	}
 }
 
 func (n *Node) probe(epoch replica.Epoch) {
 	e := n.engine.Load()
 	asked := n.probing.begin(epoch, len(e.shards))
-	for i := range e.shards {
-		n.post(i, &replicaEvent{kind: evProbe, epoch: epoch, fenced: func(end replica.End) {
+	for i, s := range e.shards {
+		s.Probe(epoch, func(end replica.End) {
 			n.inbox.Push(nodeEvent{kind: nodeProbed, asked: asked, log: i, end: end})
-		}})
+		})
 	}
 }

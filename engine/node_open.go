@@ -27,13 +27,13 @@ func (n *Node) open() error {
 		return err
 	}
 	n.disk = d
-	n.device.set(d)
+	n.device.Set(d)
 	if err := foreignData(d, n.opts.Engine.DataDir); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
 	n.opts.Engine.removeCopyOnWrite(n.log)
 	n.pool = ring.NewPoolFrom(n.opts.Engine.Heap, statePoolBytes)
-	if n.file, err = wal.OpenReplicaFile(waiter{d}, n.pool, n.opts.Engine.DataDir, uint16(n.opts.Self)); err != nil {
+	if n.file, err = wal.OpenReplicaFile(waiter(d), n.pool, n.opts.Engine.DataDir, uint16(n.opts.Self)); err != nil {
 		return errors.Join(err, n.closeDevice())
 	}
 	state, err := n.checkAlone()
@@ -43,12 +43,12 @@ func (n *Node) open() error {
 	if err == nil {
 		err = n.start(persistentOf(state))
 	}
-	if err == nil && n.alone() && state != n.file.State() {
+	if err == nil && n.cluster.Alone() && state != n.file.State() {
 		// Only now that it can: otherwise the others could still take it back.
-		err = n.file.SaveWait(waiter{d}, state)
+		err = n.file.SaveWait(waiter(d), state)
 	}
 	if err != nil {
-		return errors.Join(err, n.file.Close(waiter{d}), n.closeDevice())
+		return errors.Join(err, n.file.Close(waiter(d)), n.closeDevice())
 	}
 	return nil
 }
@@ -56,18 +56,15 @@ func (n *Node) open() error {
 var errIncompleteAlone = errors.New("this node was catching up and is missing committed data, so it cannot continue alone: " +
 	"use a node that was up to date, or the newest backup")
 
-// alone tells whether the node is its whole cluster: nobody has what it lacks.
-func (n *Node) alone() bool { return len(n.ids) == 1 }
-
 // checkAlone lets the last node of a cluster whose others are gone for good go on as a cluster of one. It is one of another id from
 // then on: should the others turn out to be there, neither side takes the other's records for its own. It returns what is to be on
 // record once the engine is open.
 func (n *Node) checkAlone() (wal.ReplicaState, error) {
 	s := n.file.State()
 	switch {
-	case !n.alone() && !s.Alone:
+	case !n.cluster.Alone() && !s.Alone:
 		return s, nil
-	case !n.alone():
+	case !n.cluster.Alone():
 		return s, errors.New("this node became a single-node cluster and cannot rejoin its former peers: use an empty data directory, and republish this directory's messages to the new cluster")
 	case s.Cluster == [16]byte{} || s.Forming:
 		return s, errors.New("peers lists only this node, which is allowed only for the last surviving node of a cluster: list three nodes, or omit peers")
@@ -96,7 +93,7 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 const statePoolBytes = 1 << 20
 
 func (n *Node) closeDevice() error {
-	n.device.clear()
+	n.device.Clear()
 	return n.disk.Close()
 }
 
@@ -119,12 +116,12 @@ func (n *Node) start(state replica.Persistent) error {
 		n.reopener.formed = true
 		n.lacksAll(int(state.Logs))
 		n.engine.Store(e)
-		if !n.alone() {
+		if !n.cluster.Alone() {
 			state = persistentOf(n.file.State()) // the journals may have been found damaged
 		}
 	}
 	m, err := replica.New(replica.Config{
-		Self: n.opts.Self, Nodes: n.ids, Rank: n.opts.Rank, Logs: max(n.opts.Engine.Shards, 1), MaxLevel: n.opts.Engine.maxLevel(),
+		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank, Logs: max(n.opts.Engine.Shards, 1), MaxLevel: n.opts.Engine.maxLevel(),
 		Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease, QuorumTimeout: n.opts.QuorumTimeout, SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap, SoftGapBytes: n.opts.SoftGapBytes,
 		MinRoom: uint64(n.opts.Engine.spaceReserve()),
 		Rand:    n.opts.Random,
@@ -134,16 +131,15 @@ func (n *Node) start(state replica.Persistent) error {
 	}
 	n.machine, n.diverged = m, state.Diverged
 	n.disks = diskMonitor{
-		log: n.log, machine: m, self: n.opts.Self, ids: n.ids, name: n.opts.Name, peers: n.opts.Peers,
-		reserve: n.opts.Engine.spaceReserve(), slow: map[slowDisk]bool{},
+		log: n.log, machine: m, cluster: &n.cluster, reserve: n.opts.Engine.spaceReserve(), slow: map[slowDisk]bool{},
 	}
 	n.source = catchupSource{
-		log: n.log, now: n.now, do: n.do, name: n.opts.Name, peers: n.opts.Peers,
+		log: n.log, now: n.now, do: n.do, cluster: &n.cluster, history: n.opts.historyBytes(),
 		engine: &n.engine, led: &n.led, backed: m.Backed,
 		verified: map[verifiedKey]span{}, corruptUntil: map[receiver]time.Duration{}, limits: map[int]uint64{},
 	}
 	if e := n.engine.Load(); e != nil {
-		n.disks.updateSpace(n.now(), e.room())
+		n.disks.updateSpace(n.now(), e.shards.Room())
 	}
 	for log, l := range n.logs {
 		if !l.unfinished {
@@ -164,7 +160,7 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	switch {
 	case err == nil || !untrusted(err):
 		return e, err
-	case n.alone():
+	case n.cluster.Alone():
 		return nil, fmt.Errorf("%w (this node has no peers to resync from: restore a good copy, or see docs/operating/corruption.md)", err)
 	}
 	if err := n.suspect(err); err != nil {
@@ -189,14 +185,14 @@ func untrusted(err error) bool {
 func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
-		self: n.opts.Self, nodes: n.ids, logs: logs, peers: n.opts.Peers, name: n.nameOf,
+		Cluster: &n.cluster, logs: logs,
 		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel, ages: n.ages, reads: &n.reads.shared,
 		damaged: func(log int) { n.do(func() { n.damaged(log) }) },
-		history: n.opts.HistoryBytes, logsKnown: known,
+		history: n.opts.historyBytes(), logsKnown: known,
 	}
-	if n.alone() {
+	if n.cluster.Alone() {
 		// Damage is dealt with as on a node on its own.
-		o.cluster.alone, o.cluster.suspect, o.cluster.damaged = true, nil, func(int) {}
+		o.cluster.suspect, o.cluster.damaged = nil, func(int) {}
 	}
 	return Open(o)
 }
@@ -206,7 +202,7 @@ func (n *Node) setAside(reason error) error {
 	to := fmt.Sprintf("quarantine-%d", n.wallMs())
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes", logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
-		return wal.SetAside(waiter{d}, n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK"})
+		return wal.SetAside(waiter(d), n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK"})
 	})
 }
 
@@ -224,14 +220,14 @@ func (n *Node) withDevice(f func(Device) error) error {
 func (n *Node) readFloors(logs int) error {
 	var damaged error
 	for log := range logs {
-		st, found, err := wal.ReadCatchupState(waiter{n.disk}, n.pool, n.shardDir(log), log)
+		st, found, err := wal.ReadCatchupState(waiter(n.disk), n.pool, n.shardDir(log), log)
 		if err != nil && !errors.Is(err, wal.ErrCorrupt) {
 			return err
 		}
 		damaged = errors.Join(damaged, err)
 		if found {
 			l := n.logs.at(log)
-			l.floor, l.unfinished = replicaPoint(st.Target), true
+			l.floor, l.unfinished = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}, true
 		}
 	}
 	return damaged

@@ -18,7 +18,9 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 	case peerwire.Control:
 		n.inbox.Push(nodeEvent{kind: nodeConnected, from: from})
 	case peerwire.Log:
-		n.postShards(evConnected, from)
+		for _, s := range n.shards() {
+			s.Connected(from)
+		}
 	case peerwire.Bulk, peerwire.Lanes: // who needs something asks again
 	}
 }
@@ -37,19 +39,11 @@ func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 // Writable tells that there is room on a lane again after a send was refused.
 func (n *Node) Writable(to replica.NodeID, lane peerwire.Lane) {
 	switch lane {
-	case peerwire.Log:
-		n.postShards(evWritable, to)
-	case peerwire.Bulk:
-		n.postShards(evServeOn, to)
-	case peerwire.Control, peerwire.Lanes: // what is sent there is repeated
-	}
-}
-
-func (n *Node) postShards(kind replicaKind, peer replica.NodeID) {
-	if e := n.engine.Load(); e != nil {
-		for _, s := range e.shards {
-			s.inbox.Push(message{kind: msgReplica, replica: &replicaEvent{kind: kind, peer: peer}})
+	case peerwire.Log, peerwire.Bulk:
+		for _, s := range n.shards() {
+			s.Writable(to, lane)
 		}
+	case peerwire.Control, peerwire.Lanes: // what is sent there is repeated
 	}
 }
 
@@ -60,53 +54,36 @@ func (n *Node) Message(from replica.NodeID, m *replica.Message) {
 
 // Append takes a round, or a probe if payload is nil. a is borrowed, payload is handed over.
 func (n *Node) Append(from replica.NodeID, a *peerwire.Append, payload peerwire.Payload) {
-	ev := replicaEvents.Get().(*replicaEvent)
-	ev.kind, ev.peer, ev.append, ev.payload = evAppend, from, *a, payload
-	n.deliver(int(a.Log), ev)
+	switch shards := n.shards(); {
+	case int(a.Log) >= len(shards):
+		if payload != nil {
+			payload.Release()
+		}
+	case shards[a.Log].Round(from, a, payload):
+		shards.RunInline(false, 0)
+	}
 }
 
 // Flushed takes a follower's acknowledgement, which is borrowed.
 func (n *Node) Flushed(from replica.NodeID, f *peerwire.Flushed) {
-	ev := replicaEvents.Get().(*replicaEvent)
-	ev.kind, ev.peer, ev.epoch, ev.index, ev.instance, ev.voter = evFlushed, from, f.Epoch, f.Index, f.Instance, f.Voter
-	n.deliver(int(f.Log), ev)
+	if shards := n.shards(); int(f.Log) < len(shards) && shards[f.Log].Flushed(from, f) {
+		shards.RunInline(false, 0)
+	}
 }
 
 // Reject takes a follower's refusal, which is borrowed.
 func (n *Node) Reject(from replica.NodeID, r *peerwire.Reject) {
-	ev := replicaEvents.Get().(*replicaEvent)
-	ev.kind, ev.peer, ev.epoch, ev.instance, ev.verdict, ev.end = evReject, from, r.Epoch, r.Instance, r.Verdict, r.End
-	n.deliver(int(r.Log), ev)
-}
-
-// deliver hands a pooled event to a shard. What is small the transport's goroutine sees to itself, if the shard sleeps: see
-// lend.go.
-func (n *Node) deliver(log int, ev *replicaEvent) {
-	ok, lend := false, false
-	e := n.engine.Load()
-	if e != nil && log < len(e.shards) {
-		s, m := e.shards[log], message{kind: msgReplica, replica: ev}
-		if s.lends() && len(evPayload(ev)) <= lentBytes {
-			ok, lend = s.inbox.Offer(m)
-		} else {
-			ok = s.inbox.Push(m)
-		}
-	}
-	switch {
-	case lend:
-		e.lend(false)
-	case !ok:
-		if ev.payload != nil {
-			ev.payload.Release()
-		}
-		ev.recycle()
+	if shards := n.shards(); int(r.Log) < len(shards) && shards[r.Log].Reject(from, r) {
+		shards.RunInline(false, 0)
 	}
 }
 
 // Bulk takes a frame of the bulk lane; frame and payload are handed over.
 func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.Payload) {
 	if fetch, ok := f.(*peerwire.Fetch); ok {
-		n.deliver(int(fetch.Log), &replicaEvent{kind: evFetch, peer: from, transfer: fetch.Transfer, index: fetch.After, point: fetch.UpTo})
+		if shards := n.shards(); int(fetch.Log) < len(shards) && shards[fetch.Log].Bulk(from, f, nil) {
+			shards.RunInline(false, 0)
+		}
 		return
 	}
 	if !n.inbox.Push(nodeEvent{kind: nodeBulk, from: from, frame: f, payload: payload}) && payload != nil {

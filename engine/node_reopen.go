@@ -109,8 +109,8 @@ func (n *Node) reopen(logs int) {
 			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
 		}
 		if old != nil {
-			for i := range old.stores {
-				scrubbed = append(scrubbed, old.scrubbed(i))
+			for i := range old.shards {
+				scrubbed = append(scrubbed, old.shardStats(i).Scrub)
 			}
 			old = nil
 		}
@@ -158,7 +158,9 @@ func (n *Node) reopened(e *Engine, err error) {
 	n.engine.Store(e)
 	// The state machine assumes that the logs are fenced at the epoch that it has promised.
 	promised := n.machine.State().Promised
-	n.postAll(replicaEvent{kind: evFence, epoch: promised, refusal: notLeading(n.leader.Load()), fenced: func(replica.End) {}})
+	for _, s := range e.shards {
+		s.Fence(promised, false, notLeading(n.leader.Load()), func(replica.End) {})
+	}
 	for log := range e.shards {
 		n.callOff(log)
 	}

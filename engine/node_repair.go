@@ -21,12 +21,12 @@ func (n *Node) suspect(reason error) error {
 		s := n.file.State()
 		s.Suspect = true
 		if n.opts.Engine.Stepped {
-			return n.file.SaveWait(waiter{n.disk}, s) // an earlier save may be under way there
+			return n.file.SaveWait(waiter(n.disk), s) // an earlier save may be under way there
 		}
 		return n.withDevice(func(d Device) error {
 			n.file.SetDisk(d)
 			defer n.file.SetDisk(n.disk)
-			return n.file.SaveWait(waiter{d}, s)
+			return n.file.SaveWait(waiter(d), s)
 		})
 	}
 	saved := make(chan error, 1)
@@ -48,9 +48,6 @@ func (n *Node) damaged(log int) {
 	n.giveWay()
 }
 
-// givesWayText is the answer to publishes to a damaged partition until another node leads, or this one is found to be needed.
-const givesWayText = "the partition's files are damaged on this node and another node is taking over: retry"
-
 // giveWay has this node count for nothing until logs with damaged files were caught up with them made anew. One that the cluster
 // can't do without waits with that, since its journal is whole: what is damaged of a leader may be damaged on the others, too, or they may
 // be gone, and a follower's flushes may be what commits. So does a node that knows no leader, or is about to lead: another one may need its
@@ -64,7 +61,7 @@ func (n *Node) giveWay() {
 	case leader == 0 || n.machine.Fetches(epoch):
 		n.hopefulAt = n.now()
 		return
-	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].used.Load() > n.opts.Engine.journalBytes()/2:
+	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.journalBytes()/2:
 		// It fills up, as there is no checkpoint without metadata: then this node would take nothing more.
 	case n.machine.Needed():
 		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.source.progressing() {
@@ -72,7 +69,7 @@ func (n *Node) giveWay() {
 		}
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.hopefulAt > hopeFor {
 			for log, l := range n.logs {
-				if l.damaged && !e.shards[log].repl.goesOn.Swap(true) {
+				if l.damaged && e.shards[log].KeepLeading() {
 					n.log.Error("files are damaged and no other node can take over; continuing to lead without them", logevent.LeadingDamaged.Attr(), "log", log)
 				}
 			}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -18,11 +20,11 @@ import (
 // catchupSource sends other nodes, in bulk, what their logs lack. It reads segments and paces itself so that live traffic
 // keeps its latency. It belongs to the control loop.
 type catchupSource struct {
-	log   *slog.Logger
-	now   func() time.Duration
-	do    func(func()) // runs a function on the control loop
-	name  func(replica.NodeID) string
-	peers Peers
+	log     *slog.Logger
+	now     func() time.Duration
+	do      func(func()) // runs a function on the control loop
+	cluster *port.Cluster
+	history int64 // NodeOptions.HistoryBytes
 	// engine is the node's current engine. All transfers end before it is replaced.
 	engine *atomic.Pointer[Engine]
 	led    *replica.Epoch            // the epoch that the engine leads or led in
@@ -42,14 +44,14 @@ type sender struct {
 	src *catchupSource
 	receiver
 	transfer peerwire.Transfer
-	shards   []*shard
+	shards   shard.Set
 	coord    *coord.Coordinator
 	// have is what the follower's streams go on with; plan what they are to reach, up to next.
 	have map[wal.StreamID]uint64
 	more bool
 	plan []peerwire.Position
 	next int
-	cut  logCut
+	cut  shard.Cut
 	// checked: what the follower lacks of damaged partitions was found whole, or some of it was sent already.
 	checked bool
 	// incarnations is the table that the transfer began with; nil before it is sent.
@@ -89,6 +91,10 @@ const (
 // adjustEvery is how often the pace is looked at.
 const adjustEvery = 100 * time.Millisecond
 
+// joinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep its rounds
+// as long.
+const joinTimeout = 10 * time.Second
+
 // maxSenders bounds the transfers of one node at a time: each log of each follower has one.
 const maxSenders = 2 * maxShards
 
@@ -109,18 +115,18 @@ func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legi
 		}
 		if reason != "" {
 			src.drop(earlier)
-			src.peers.Bulk(from, &peerwire.CatchupCancel{Transfer: c.Transfer, Reason: reason}, nil, nil)
+			src.cluster.Peers.Bulk(from, &peerwire.CatchupCancel{Transfer: c.Transfer, Reason: reason}, nil, nil)
 			return
 		}
 		s.shards, s.coord = e.shards, e.coord
-		s.baseLatency = s.shards[s.log].repl.latency.get()
+		_, s.baseLatency = s.shards[s.log].Traffic()
 		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].joining {
 			s.flow = src.senders[i].flow.Again()
 		}
 		src.senders = append(src.senders, s)
 		src.drop(earlier)
 		src.log.Info("sending bulk catch-up data to a follower", logevent.CatchupSending.Attr(),
-			"peer", src.name(from), "log", s.log)
+			"peer", src.cluster.Name(from), "log", s.log)
 	}
 	for _, p := range c.Positions {
 		s.have[streamID(p.Stream)] = p.Next
@@ -138,7 +144,7 @@ func (src *catchupSource) acknowledged(from replica.NodeID, f *peerwire.CatchupA
 	}
 	if err := s.flow.Acked(f.Bytes); err != nil {
 		src.log.Error("follower acknowledged catch-up data that was not sent", logevent.CatchupInvalidAck.Attr(),
-			"peer", src.name(from), "err", err)
+			"peer", src.cluster.Name(from), "err", err)
 		s.cancel("invalid acknowledgements")
 		return
 	}
@@ -156,7 +162,7 @@ func (src *catchupSource) step(now time.Duration) time.Duration {
 
 // progressing reports whether a follower is getting what it lacks, and so may be able to take over soon.
 func (src *catchupSource) progressing() bool {
-	return slices.ContainsFunc(src.senders, func(s *sender) bool { return s.cut.ok && src.corruptUntil[s.receiver] == 0 })
+	return slices.ContainsFunc(src.senders, func(s *sender) bool { return s.hasCut() && src.corruptUntil[s.receiver] == 0 })
 }
 
 // reset ends all transfers and forgets what is known about the engine's files.
@@ -213,22 +219,24 @@ func (s *sender) then(f func()) {
 	})
 }
 
+func (s *sender) hasCut() bool { return s.cut.Point.Index != 0 }
+
 // takeCut begins a pass: up to the newest point that is in the segments.
 func (s *sender) takeCut() {
 	s.busy = true
-	s.shards[s.log].post(&replicaEvent{kind: evCut, cut: func(c logCut) {
+	s.shards[s.log].Cut(0, func(c shard.Cut) {
 		s.then(func() {
-			if !c.ok {
+			if c.Point.Index == 0 {
 				s.again = s.src.now() + sendPause // the store writes out soon
 				return
 			}
-			if s.incarnations != nil && !s.incarnations.Equal(c.incarnations) {
+			if s.incarnations != nil && !s.incarnations.Equal(c.Incarnations) {
 				s.cancel("topic ids were reused during the transfer")
 				return
 			}
-			s.cut, s.plan, s.next = c, c.partitions, 0
+			s.cut, s.plan, s.next = c, c.Partitions, 0
 		})
-	}})
+	})
 }
 
 // step goes on as needsAnotherPass as it can, and returns when to look again.
@@ -256,7 +264,7 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 		case s.done:
 		case s.more:
 			return wal.Never
-		case !s.cut.ok:
+		case !s.hasCut():
 			s.takeCut()
 		case !s.checked:
 			s.verify()
@@ -273,11 +281,12 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 
 // adjustRate looks at the pace, and has publishers slow down where none is enough.
 func (s *sender) adjustRate(now time.Duration) {
-	if s.sent == 0 || !s.cut.ok {
+	if s.sent == 0 || !s.hasCut() {
 		return
 	}
-	published := s.shards[s.log].repl.progress.bytes()
-	s.flow.Progress(now, s.gap()+uint64(max(published-s.cut.upTo, 0)), uint64(published), s.slowsCommits())
+	published, latency := s.shards[s.log].Traffic()
+	slowsCommits := latency > s.baseLatency*3/2+time.Millisecond/2
+	s.flow.Progress(now, s.gap()+uint64(max(published-s.cut.Bytes, 0)), uint64(published), slowsCommits)
 	s.src.throttle(s.log)
 }
 
@@ -299,13 +308,8 @@ func (src *catchupSource) throttle(log int) {
 	}
 	src.limits[log] = limit
 	if e := src.engine.Load(); e != nil {
-		e.shards[log].post(&replicaEvent{kind: evStored, step: func() { e.shards[log].repl.limit = limit }})
+		e.shards[log].Throttle(limit)
 	}
-}
-
-// slowsCommits tells whether slow rounds of live traffic take longer than before the transfer: half as long again and more.
-func (s *sender) slowsCommits() bool {
-	return s.shards[s.log].repl.latency.get() > s.baseLatency*3/2+time.Millisecond/2
 }
 
 // gap estimates the bytes that are still to be sent up to the cut.
@@ -338,7 +342,7 @@ func (s *sender) send(now time.Duration) bool {
 				Part:   peerwire.Part{Transfer: s.transfer, Number: s.parts},
 				Stream: s.plan[s.next].Stream, First: uint64(c.First), Count: uint32(c.Count),
 			}
-			if !s.src.peers.Bulk(s.peer, f, c.Bytes(), c) {
+			if !s.src.cluster.Peers.Bulk(s.peer, f, c.Bytes(), c) {
 				s.again = now + sendPause/10
 				return false
 			}
@@ -349,14 +353,14 @@ func (s *sender) send(now time.Duration) bool {
 			continue
 		}
 		p := s.out[0]
-		if !s.src.peers.Bulk(s.peer, p.frame, p.payload, nil) {
+		if !s.src.cluster.Peers.Bulk(s.peer, p.frame, p.payload, nil) {
 			s.again = now + sendPause/10
 			return false
 		}
 		s.flow.Sent(len(p.payload))
 		if s.out = s.out[1:]; len(s.out) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
-				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(), "peer", s.src.name(s.peer), "log", s.log, "point", s.cut.point)
+				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(), "peer", s.src.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
 				s.join()
 				return false
 			}
@@ -367,18 +371,18 @@ func (s *sender) send(now time.Duration) bool {
 
 // join waits for the follower to open its engine anew, which keeps it from taking rounds of any log.
 func (s *sender) join() {
-	s.joining, s.joinDeadline = true, s.src.now()+pinFor
+	s.joining, s.joinDeadline = true, s.src.now()+joinTimeout
 	s.again = s.joinDeadline
-	for i, shard := range s.shards {
+	for i, other := range s.shards {
 		if i != s.log {
-			shard.post(&replicaEvent{kind: evStored, step: func() { shard.repl.keepFor(s.peer) }})
+			other.KeepFor(s.peer)
 		}
 	}
 }
 
 // joined tells whether the follower has got its log from the live stream.
 func (s *sender) joined() bool {
-	return s.shards[s.log].repl.progress.flushed(s.peer) >= s.cut.point.Index
+	return s.shards[s.log].PeerFlushed(s.peer) >= s.cut.Point.Index
 }
 
 const (
@@ -402,7 +406,7 @@ func (s *sender) verify() {
 	}
 	for _, p := range s.plan {
 		id := streamID(p.Stream)
-		if have, listed := s.have[id]; !slices.Contains(s.cut.damaged, id) && (!listed || have > 0) {
+		if have, listed := s.have[id]; !slices.Contains(s.cut.Damaged, id) && (!listed || have > 0) {
 			continue
 		}
 		known := verifiedKey{to, id}
@@ -421,8 +425,8 @@ func (s *sender) verify() {
 			case errors.Is(err, wal.ErrCorrupt):
 				s.src.corruptUntil[to] = s.src.now() + corruptRetry
 				s.src.log.Error("a peer needs messages that are damaged on this node; it must catch up from the third node", logevent.CatchupSourceDamaged.Attr(),
-					"peer", s.src.name(s.peer), "log", s.log, "err", err)
-				s.cut = logCut{}
+					"peer", s.src.cluster.Name(s.peer), "log", s.log, "err", err)
+				s.cut = shard.Cut{}
 			case err != nil:
 				s.readFailed(id, err)
 			case chunk == nil:
@@ -455,7 +459,7 @@ type span struct{ from, next uint64 }
 
 // sendIncarnations opens the transfer with the table that its records belong to. An empty table is not sent.
 func (s *sender) sendIncarnations() {
-	s.incarnations = new(s.cut.incarnations)
+	s.incarnations = new(s.cut.Incarnations)
 	if !s.incarnations.Empty() {
 		s.piece(peerwire.SnapshotIncarnations, 0, s.incarnations.Append(nil))
 	}
@@ -491,7 +495,7 @@ func (s *sender) request(id wal.StreamID, from uint64, then func(chunk *wal.Chun
 			then(chunk, oldest, err)
 		})
 	}
-	if !s.shards[s.log].store.inbox.Push(storeMessage{kind: storeRead, read: req}) {
+	if !s.shards[s.log].Read(req) {
 		s.cancel("the engine is being reopened")
 	}
 }
@@ -543,7 +547,7 @@ func (s *sender) part() peerwire.Part {
 
 // cancel ends the transfer from this side.
 func (s *sender) cancel(reason string) {
-	s.src.peers.Bulk(s.peer, &peerwire.CatchupCancel{Transfer: s.transfer, Reason: reason}, nil, nil)
+	s.src.cluster.Peers.Bulk(s.peer, &peerwire.CatchupCancel{Transfer: s.transfer, Reason: reason}, nil, nil)
 	s.end()
 }
 
@@ -551,30 +555,31 @@ func (s *sender) cancel(reason string) {
 // what has come meanwhile.
 func (s *sender) finish() {
 	s.busy = true
-	point := s.cut.point
-	s.shards[s.log].post(&replicaEvent{kind: evCut, index: point.Index, cut: func(c logCut) {
+	point := s.cut.Point
+	s.shards[s.log].Cut(point.Index, func(c shard.Cut) {
 		s.then(func() {
-			if !c.ok || c.point != point || !s.incarnations.Equal(c.incarnations) || s.needsAnotherPass() {
-				s.cut = logCut{}
+			if c.Point != point || !s.incarnations.Equal(c.Incarnations) || s.needsAnotherPass() {
+				s.cut = shard.Cut{}
 				return
 			}
-			s.cut.windows, s.cut.commit = c.windows, c.commit
-			for _, p := range c.dropped {
+			s.cut.Windows, s.cut.Commit = c.Windows, c.Commit
+			for _, p := range c.Dropped {
 				if max(s.have[streamID(p.Stream)], 1) < p.Next {
 					s.out = append(s.out, outPiece{frame: &peerwire.Skip{Part: s.part(), Stream: p.Stream, Next: p.Next}})
 				}
 			}
 			s.snapshots()
 		})
-	}})
+	})
 }
 
 // needsAnotherPass tells whether so much was published behind the cut that the follower might lose the rest of it before it has joined, and another pass
 // makes it less.
 func (s *sender) needsAnotherPass() bool {
-	r, was := s.shards[s.log].repl, s.behind
-	s.behind = r.progress.bytes() - s.cut.upTo
-	return s.behind > r.keepBytes && (was == 0 || s.behind < was-was/4)
+	published, _ := s.shards[s.log].Traffic()
+	was := s.behind
+	s.behind = published - s.cut.Bytes
+	return s.behind > s.src.history && (was == 0 || s.behind < was-was/4)
 }
 
 // snapshots asks the coordinator for its state, which is not older than the cut.
@@ -590,8 +595,8 @@ func (s *sender) snapshots() {
 				s.piece(peerwire.SnapshotMetadata, sn.MutationID, sn.Metadata)
 			}
 			s.piece(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
-			s.piece(peerwire.SnapshotWindows, uint64(s.cut.point.Index), s.cut.windows)
-			s.out = append(s.out, outPiece{frame: &peerwire.CatchupDone{Part: s.part(), Point: s.cut.point, Commit: s.cut.commit}})
+			s.piece(peerwire.SnapshotWindows, uint64(s.cut.Point.Index), s.cut.Windows)
+			s.out = append(s.out, outPiece{frame: &peerwire.CatchupDone{Part: s.part(), Point: s.cut.Point, Commit: s.cut.Commit}})
 		})
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -45,7 +46,7 @@ func (f *faults) nearlyFull(full bool) {
 // taken returns how many bytes of rounds a node's log has stored.
 func (c *trio) taken(id replica.NodeID) uint64 {
 	if e := c.nodes[id].Engine(); e != nil {
-		return e.shards[0].stats.RoundBytes.Load()
+		return e.shards[0].Stats().RoundBytes
 	}
 	return 0
 }
@@ -157,7 +158,7 @@ func TestNode_DeletingATopicMakesRoomOnAFollowerThatIsBehind(t *testing.T) {
 	var next time.Time
 	c.eventually("it has everything else", func() bool {
 		if e := c.nodes[small].Engine(); e != nil && time.Now().After(next) {
-			f[small].free.Store(smallReserve/2 + e.shards[0].used.Load()) // a slow majority may have had it take some of it
+			f[small].free.Store(smallReserve/2 + e.shards[0].JournalUsed()) // a slow majority may have had it take some of it
 			tries()
 			next = time.Now().Add(5 * time.Second)
 		}
@@ -285,7 +286,7 @@ func TestNode_RetentionMakesRoomOnAFollowerThatIsFull(t *testing.T) {
 	})
 	c.eventually("the follower has removed it, too, although it has no room for what comes before that in the log", func() bool {
 		if e := c.nodes[small].Engine(); e != nil {
-			e.stores[0].inbox.Push(storeMessage{kind: storeSweep}) // or it takes two half minutes
+			shard.Hooks(e.shards[0]).Sweep() // or it takes two half minutes
 		}
 		time.Sleep(50 * time.Millisecond)
 		return stored() < many*bytes/4

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -63,14 +64,14 @@ func (n *Node) beginTransfer(c coord.Client, req uint64, nodeID uint16) {
 	t, to := &n.transfer, replica.NodeID(nodeID)+1
 	_, epoch := n.machine.Leader()
 	switch {
-	case !slices.Contains(n.ids, to):
-		refuseTransfer(c, req, &refusal{protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, names(n.opts.Name, n.ids))})
+	case !slices.Contains(n.cluster.Nodes, to):
+		refuseTransfer(c, req, port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("there is no node %d: the cluster has the nodes %v", nodeID, n.cluster.Names(n.cluster.Nodes))))
 	case n.serving.Load() == nil || n.shutdown.begun():
 		refuseTransfer(c, req, notLeading(n.leaderHint()))
 	case !n.machine.Serving(n.now()):
-		refuseTransfer(c, req, &refusal{protocol.CodeReadOnlyDegraded, noMajority + ": try again later"})
+		refuseTransfer(c, req, port.Refused(protocol.CodeReadOnlyDegraded, noMajority+": try again later"))
 	case t.to != 0:
-		refuseTransfer(c, req, &refusal{protocol.CodeBackpressure, "a transfer to node " + n.nameOf(t.to) + " is in progress: try again"})
+		refuseTransfer(c, req, port.Refused(protocol.CodeBackpressure, "a transfer to node "+n.nameOf(t.to)+" is in progress: try again"))
 	case to == n.opts.Self:
 		confirmTransfer(c, req, protocol.TransferResult{Epoch: uint32(epoch)})
 	default:
@@ -96,7 +97,7 @@ func (n *Node) stepTransfer() (urgent bool) {
 	case t.draining == nil && err == nil:
 		t.redirect.Store(n.nodes[t.to])
 		t.draining, t.deadline = n.serving.Swap(nil), now+resignFor
-	case t.draining != nil && (err != nil || now >= t.deadline || flushed && t.draining.settled()):
+	case t.draining != nil && (err != nil || now >= t.deadline || flushed && t.draining.shards.Settled()):
 		n.finishTransfer()
 	case now >= t.deadline:
 		n.abortTransfer(n.unready(err))
@@ -117,7 +118,7 @@ func (n *Node) finishTransfer() {
 }
 
 // abortTransfer ends the transfer. A node that still leads takes requests again.
-func (n *Node) abortTransfer(why *refusal) {
+func (n *Node) abortTransfer(why *port.Refusal) {
 	t := &n.transfer
 	if leader, epoch := n.machine.Leader(); t.draining != nil && leader == n.opts.Self && epoch == t.epoch {
 		n.serving.Store(n.engine.Load())
@@ -128,9 +129,9 @@ func (n *Node) abortTransfer(why *refusal) {
 	t.to, t.client, t.draining = 0, nil, nil
 }
 
-func (n *Node) unready(why error) *refusal {
-	return &refusal{protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
-		n.nameOf(n.transfer.to), why, n.nameOf(n.opts.Self))}
+func (n *Node) unready(why error) *port.Refusal {
+	return port.Refused(protocol.CodeTransferRefused, fmt.Sprintf("node %s %v; node %s remains the leader: see 'mortarmq cluster status'",
+		n.nameOf(n.transfer.to), why, n.nameOf(n.opts.Self)))
 }
 
 func confirmTransfer(c coord.Client, req uint64, result protocol.TransferResult) {
@@ -138,8 +139,8 @@ func confirmTransfer(c coord.Client, req uint64, result protocol.TransferResult)
 	c.Flush()
 }
 
-func refuseTransfer(c coord.Client, req uint64, f *refusal) {
-	c.Complete(req, protocol.AppendErr(nil, f.code, protocol.OpTransfer, f.text))
+func refuseTransfer(c coord.Client, req uint64, f *port.Refusal) {
+	c.Complete(req, protocol.AppendErr(nil, f.Code, protocol.OpTransfer, f.Text))
 	c.Flush()
 }
 

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -118,7 +119,8 @@ func DefaultOptions(dir string) Options {
 // Bounds of the options.
 const (
 	maxShards             = 64
-	minJournalFileBytes   = 2 << 20 // a round of many messages, and the file's header
+	maxCommitInterval     = time.Millisecond // as long as an inline write may keep an event loop from its sockets
+	minJournalFileBytes   = 2 << 20          // a round of many messages, and the file's header
 	maxJournalFileBytes   = 1 << 30
 	minSimulatedFileBytes = 128 << 10
 	minMemoryBytes        = 96 << 20 // a gathering and a written round of 17 MiB each, slab rounding, a cold read
@@ -134,6 +136,12 @@ const (
 
 // journalBytes is how large a journal may become.
 func (o *Options) journalBytes() int64 { return int64(o.JournalMaxFiles) * o.JournalFileBytes }
+
+// spaceReserve is the default for what messages leave free beside the journal's bytes in use, so that whatever is
+// acknowledged fits its segment later.
+const spaceReserve = 64 << 20
+
+func (o *Options) spaceReserve() int64 { return cmp.Or(o.SpaceReserve, spaceReserve) }
 
 // maxStorePending is how much committed data may wait for its segments before the shard stops taking publishes.
 func (o *Options) maxStorePending() int64 { return max(minStorePending, o.MemoryBytes/2) }

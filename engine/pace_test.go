@@ -8,74 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
-
-func TestPace_FollowsMostSamplesAndForgivesOne(t *testing.T) {
-	var p pace
-	if p.add(time.Minute); p.get() != 0 {
-		t.Error("something is known from a single sample")
-	}
-	for range 150 {
-		p.add(time.Millisecond)
-	}
-	for range 100 {
-		p.add(time.Millisecond)
-	}
-	p.add(time.Minute)
-	if d := p.get(); d < time.Millisecond || d > 1100*time.Microsecond {
-		t.Errorf("%v after a single long one", d)
-	}
-	for range 60 {
-		p.add(20 * time.Millisecond)
-	}
-	if d := p.get(); d != 20*time.Millisecond {
-		t.Errorf("%v when everything takes 20ms", d)
-	}
-	for range 100 {
-		p.add(time.Millisecond)
-	}
-	if d := p.get(); d != time.Millisecond {
-		t.Errorf("%v when everything takes 1ms again", d)
-	}
-}
-
-// A follower comes back and has rounds to get first, while a new one is sealed every millisecond.
-func TestChase_NothingIsMeasuredBeforeAFollowerKeepsUp(t *testing.T) {
-	const ms = time.Millisecond
-	for _, c := range []struct {
-		name          string
-		lacks         int
-		latency, each time.Duration // of a round that waits for nothing; between two that are written one behind the other
-		most          time.Duration // that any sample may be
-		within        time.Duration // the first one comes
-	}{
-		{"nothing to get", 0, ms, ms / 5, ms, 10 * ms},
-		{"much to get", 3000, ms, ms / 5, ms, time.Second},
-		{"it is hardly faster than the leader", 3000, ms, ms * 9 / 10, slowFactor * ms, 30 * time.Second},
-		{"each round takes long", 3000, 50 * ms, ms / 5, 50 * ms, time.Second},
-		{"it falls ever further behind", 100, 2 * ms, 2 * ms, time.Hour, time.Second},
-	} {
-		var chase chase
-		sealed := func(i int) time.Duration { return time.Duration(i-c.lacks) * ms } // it joins at 0
-		chase.begin(0, replica.Index(c.lacks))
-		first, longest, has := time.Duration(0), time.Duration(0), time.Duration(0)
-		for i := 1; i <= 60_000; i++ {
-			has = max(has+c.each, max(sealed(i), 0)+c.latency)
-			if chase.goesOn(has, replica.Index(i), replica.Index(c.lacks+int(has/ms))) {
-				continue
-			}
-			if longest = max(longest, has-sealed(i)); first == 0 {
-				first = has
-			}
-		}
-		if first == 0 || first > c.within || longest > c.most {
-			t.Errorf("%s: the first sample comes after %v, the longest is %v", c.name, first, longest)
-		}
-	}
-}
 
 func TestJudgePaces_NamesTheNodeThatIsOutOfStep(t *testing.T) {
 	const ms = time.Millisecond
@@ -167,7 +102,7 @@ func TestNode_ASlowDiskIsNamed(t *testing.T) {
 		return said.has("much more slowly than its peers", name)
 	})
 	leader := c.nodes[c.leader()].Engine()
-	if list := leader.shards[0].repl.replicas(); len(list) != 3 || list[0].Pace == 0 || list[0].LagBytes != 0 {
+	if list := leader.shards[0].Stats().Replicas; len(list) != 3 || list[0].Pace == 0 || list[0].LagBytes != 0 {
 		t.Errorf("the leader tells of %+v", list)
 	}
 	f[int(slow)].set(nil)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -83,7 +84,7 @@ func TestEngine_PurgeEmptiesTheTimerStoreAndFreesTheDisk(t *testing.T) {
 		t.Errorf("%d delayed messages are back after a restart", n)
 	}
 	eventually(t, "no segment is left", func() bool {
-		e.stores[0].inbox.Push(storeMessage{kind: storeSweep})
+		shard.Hooks(e.shards[0]).Sweep()
 		time.Sleep(o.RetentionEvery)
 		return stored(t, o) == 0
 	})

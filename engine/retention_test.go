@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -64,7 +65,7 @@ func TestEngine_KeepsAsMuchAsATopicSays(t *testing.T) {
 
 	set(`{"retention_bytes":1048576,"retention_unread":"delete"}`)
 	eventually(t, "what is beyond the limit goes", func() bool {
-		e.stores[0].inbox.Push(storeMessage{kind: storeSweep})
+		shard.Hooks(e.shards[0]).Sweep()
 		time.Sleep(10 * time.Millisecond)
 		return stored(t, o) < 3*kept
 	})

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
-	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -26,26 +26,11 @@ type Stats struct {
 	Coord  *coord.Stats
 }
 
-// ShardStats counts what one shard did since the start.
-type ShardStats struct {
-	// Rounds were committed, with Records records in RoundBytes bytes (padding included).
-	Rounds, Records, RoundBytes uint64
-	// Duplicates is how many publishes were recognised as sent before, Refused how many got an error. Evicted is how many producers'
-	// windows were dropped for want of memory.
-	Duplicates, Refused, Evicted uint64
-	// QueuedBytes wait for the shard, PendingBytes for their segments; MemoryBytes are in use off the heap. FreeBytes are
-	// left on the file system, -1 before that is known.
-	QueuedBytes, PendingBytes, MemoryBytes, FreeBytes int64
-	// CommitRing and StoreRing count the disk operations of the commit path and of everything behind it.
-	CommitRing, StoreRing ring.Stats
-	// Scrub counts what was read of full segments to find rot.
-	Scrub wal.ScrubStats
-	// Keys describes the key indexes, and Searches counts their use.
-	Keys     wal.KeyStats
-	Searches coord.SearchStats
-	// Replicas are the nodes' copies of the log, in a cluster only: on the leader those of all nodes, elsewhere this one's.
-	Replicas []ReplicaStats
-}
+// ShardStats counts what one shard has done since the start.
+type ShardStats = port.ShardStats
+
+// ReplicaStats is a node's progress with one log, as the leader sees it.
+type ReplicaStats = port.ReplicaStats
 
 // Stats asks every part of the engine for its figures; of topics and groups, for those of q.
 func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
@@ -57,30 +42,22 @@ func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 	e.mu.Lock()
 	s.Quarantined = slices.Clone(e.quarantined)
 	e.mu.Unlock()
-	s.Full = e.room() < 0
+	s.Full = e.shards.Room() < 0
 	s.Backend, s.Reason = e.Backend()
-	for i, sh := range e.shards {
-		st := ShardStats{
-			Rounds: sh.stats.Rounds.Load(), Records: sh.stats.Records.Load(), RoundBytes: sh.stats.RoundBytes.Load(),
-			Duplicates: sh.stats.Duplicates.Load(), Refused: sh.stats.Refused.Load(), Evicted: sh.stats.Evicted.Load(),
-			QueuedBytes: sh.queued.Load(), PendingBytes: sh.store.pending.Load(), FreeBytes: sh.store.free.Load(),
-			MemoryBytes: e.pools[i].InUse(), Scrub: e.scrubbed(i), Keys: sh.store.store.KeyStats(), Searches: e.coord.SearchStats(i),
-			CommitRing: sh.device.stats(), StoreRing: sh.store.device.stats(),
-		}
-		if sh.repl != nil {
-			st.Replicas = sh.repl.replicas()
-		}
+	for i := range e.shards {
+		st := e.shardStats(i)
+		st.MemoryBytes, st.Searches = e.pools[i].InUse(), e.coord.SearchStats(i)
 		s.Shards = append(s.Shards, st)
 	}
 	return s, nil
 }
 
-// scrubbed returns what scrubs of a shard's segments have done since the process began. Any goroutine.
-func (e *Engine) scrubbed(shard int) wal.ScrubStats {
-	st := *e.stores[shard].scrubbed.Load()
-	if shard < len(e.scrubbedBefore) {
-		was := &e.scrubbedBefore[shard]
-		st.Bytes, st.Damaged, st.Failed = st.Bytes+was.Bytes, st.Damaged+was.Damaged, st.Failed+was.Failed
+// shardStats returns a shard's figures, with the scrubs of the process's earlier engines added.
+func (e *Engine) shardStats(i int) ShardStats {
+	st := e.shards[i].Stats()
+	if i < len(e.scrubbedBefore) {
+		now, was := &st.Scrub, &e.scrubbedBefore[i]
+		now.Bytes, now.Damaged, now.Failed = now.Bytes+was.Bytes, now.Damaged+was.Damaged, now.Failed+was.Failed
 	}
 	return st
 }
@@ -103,18 +80,17 @@ func quarantineState(reason string, reports []wal.QuarantineReport) string {
 	return fmt.Sprintf("metadata is quarantined: %s; the next start moves its files to metadata/quarantine, with a report", reason)
 }
 
-// hangs tells whether a round has been at the disk for long. Any goroutine.
-func (s *shard) hangs() bool {
-	since := time.Duration(s.flushing.Load())
-	return since != 0 && s.eng.now()-since > stallAfter
-}
-
 func isMetadata(q wal.QuarantineReport) bool { return q.Stream.Kind == wal.Metadata }
 
 // Healthy reports whether the engine serves all that it should, and its state in words. It never blocks.
 func (e *Engine) Healthy() (ok bool, state string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	var stalled, noRoom bool
+	for _, s := range e.shards {
+		flushing, full := s.Health()
+		stalled, noRoom = stalled || flushing > stallAfter, noRoom || full
+	}
 	switch {
 	case e.closed:
 		return false, "closing"
@@ -124,15 +100,15 @@ func (e *Engine) Healthy() (ok bool, state string) {
 		return false, quarantineState(e.coord.Registry().QuarantineReason(), e.quarantined)
 	case e.coord.Trouble() != "":
 		return false, e.coord.Trouble()
-	case slices.ContainsFunc(e.shards, (*shard).hangs):
+	case stalled:
 		return false, "a disk write has stalled: publishes are waiting for it"
 	case len(e.quarantined) > 0:
 		return true, fmt.Sprintf("serving, except %d quarantined partitions", len(e.quarantined))
 	case e.coord.Fenced():
 		return true, "serving, but writes are fenced by a final backup"
-	case e.room() < 0:
+	case e.shards.Room() < 0:
 		return true, "serving, but publishes are refused: the disk is nearly full"
-	case slices.ContainsFunc(e.shards, func(s *shard) bool { return s.repl != nil && s.repl.noRoom.Load() != nil }):
+	case noRoom:
 		return true, "serving, but publishes are refused: no majority of the nodes has free space"
 	}
 	return true, "serving"

@@ -3,6 +3,8 @@ package engine
 import (
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 )
 
 // A sweep that frees nothing of the journal ends the hurry of write-outs, too, and publishers go on waiting.
@@ -10,13 +12,13 @@ func TestStoreLoop_HearsOfAFullJournalAfterEachSweep(t *testing.T) {
 	at := &cellarTime{}
 	w := openCellar(t, t.TempDir(), at, newCellarDisk(1, at))
 	defer mustClose(t, w.e)
-	l := w.e.stores[0]
+	l := shard.Hooks(w.e.shards[0])
 	for i := range 5 { // there is nothing to free but at first
-		l.journalFull()
-		if !w.until(time.Second, l.store.Hurries) {
+		l.JournalFull()
+		if !w.until(time.Second, l.Hurries) {
 			t.Fatalf("the store has not heard that the journal is full, for the time %d", i+1)
 		}
-		if !w.until(time.Minute, func() bool { return !l.store.Hurries() }) {
+		if !w.until(time.Minute, func() bool { return !l.Hurries() }) {
 			t.Fatal("no sweep ends")
 		}
 	}

@@ -1,20 +1,11 @@
 package engine
 
 import (
-	"context"
 	"errors"
-	"runtime"
-	"runtime/pprof"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/ring"
 )
-
-// dedicate locks the calling goroutine to its thread, since it sleeps in the kernel or owns a ring, and labels it with its role for profiles.
-func dedicate(role string) {
-	runtime.LockOSThread()
-	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))
-}
 
 // openSleepers returns what the coordinator and the delivery loops sleep on. A stepped engine has none.
 func (e *Engine) openSleepers(journals int) (own coord.Sleeper, loops []coord.Sleeper, err error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/delivery"
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -45,7 +46,7 @@ func TestEngine_ALongDelayDoesNotHoldBackRetention(t *testing.T) {
 	sweepUntil := func(what string, holds func() bool) {
 		t.Helper()
 		eventually(t, what, func() bool {
-			e.stores[0].inbox.Push(storeMessage{kind: storeSweep})
+			shard.Hooks(e.shards[0]).Sweep()
 			time.Sleep(10 * time.Millisecond)
 			return holds()
 		})
@@ -131,7 +132,7 @@ func TestEngine_DeletingATopicFreesItsDelayedMessages(t *testing.T) {
 	eventually(t, "the messages are copied", func() bool { time.Sleep(o.RetentionEvery); return timerStored(t, e, "t") >= 30 })
 	p.remove("t")
 	eventually(t, "no segment is left", func() bool {
-		e.stores[0].inbox.Push(storeMessage{kind: storeSweep})
+		shard.Hooks(e.shards[0]).Sweep()
 		time.Sleep(o.RetentionEvery)
 		return stored(t, o) == 0
 	})

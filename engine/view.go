@@ -42,7 +42,7 @@ func (n *Node) View() View {
 	} else if e := n.engine.Load(); e != nil {
 		v.Registry = e.coord.Registry()
 	}
-	for _, node := range n.ids {
+	for _, node := range n.cluster.Nodes {
 		if n.nameOf(node) == st.LeaderName && (node != n.opts.Self || v.Writable) {
 			v.Leader = int(node) - 1
 		}
@@ -52,7 +52,7 @@ func (n *Node) View() View {
 
 // PartitionBytes returns the size of a partition's files. Messages that are only in the journal so far do not count.
 func (e *Engine) PartitionBytes(topic, partition uint16) (n int64, err error) {
-	journal := e.shardOf(topic, partition).id
+	journal := e.place(topic, partition)
 	files, err := os.ReadDir(wal.StreamDir(e.shardDir(journal), journal, wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}))
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil

@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // FencedText is the reason that writers get from a fenced broker.
-const FencedText = "writes are fenced by a final backup: use the broker that was restored from it, " +
-	"or run \"mortarmq backup unfence\""
+const FencedText = port.FencedText
 
 // writeFence is the metadata's write fence on a leader. A fenced broker is frozen and refuses publishes, like a leader
 // without a quorum. Clients, including released ones, then keep their messages, retry and look for another leader.

@@ -1,13 +1,9 @@
 package coord
 
+import "github.com/mortarmq/mortarmq/engine/internal/port"
+
 // SearchStats counts the searches in one journal's partitions since the start.
-type SearchStats struct {
-	// Queries and Traces are accepted QUERY and TRACE requests.
-	Queries, Traces uint64
-	// ScannedMessages were read by queries because no index covered them.
-	// ExaminedBytes were read or decompressed by both.
-	ScannedMessages, ExaminedBytes uint64
-}
+type SearchStats = port.SearchStats
 
 // SearchStats returns a journal's counters. Any goroutine may call it.
 func (c *Coordinator) SearchStats(journal int) SearchStats {

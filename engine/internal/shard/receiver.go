@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"errors"
@@ -16,11 +16,11 @@ import (
 // fill is a log that catches up in bulk: what the leader sends goes through the journal to the store, in rounds that are not
 // part of the log, and snapshots take the place of the ledger's and the metadata log's past. It belongs to the shard's
 // goroutine. When the last round is flushed the engine is opened anew, so nothing here is told to the coordinator.
-type fill struct {
+type receiver struct {
 	r        *replication
 	peer     replica.NodeID
 	transfer peerwire.Transfer
-	frames   container.Deque[fillFrame]
+	frames   container.Deque[queuedFrame]
 	parts    uint32 // of the transfer that have come
 	off      int    // bytes taken of the first frame's payload
 	// waiting: the store is busy with a Skip, a Reset or an Install; resets are the partitions that begin anew first.
@@ -34,9 +34,9 @@ type fill struct {
 	last     wal.RoundNumber // newest round that the store was given
 	ending   bool            // the last round is at the disk
 	// ended is where a last round has said that the log is, 0 if there was none: what comes behind it counts from there.
-	ended  replica.Index
-	held   bool // the next record waits for room on this node's disk
-	little bool // none has to
+	ended replica.Index
+	held  bool // the next record waits for room on this node's disk
+	small bool // none has to
 	// agreed: the journal has the source's incarnations; purged: it had to drop topics for that.
 	agreed, purged bool
 	// recorded: the journal has a round of this catch-up, which tells recovery that the pending rounds before it were given up.
@@ -45,53 +45,83 @@ type fill struct {
 	done     func(error)
 }
 
-type fillFrame struct {
+type queuedFrame struct {
 	frame   peerwire.BulkFrame
 	payload peerwire.Payload
 }
 
 var (
-	errFillEnded  = errors.New("the leader ended the transfer")
-	errFillOrder  = errors.New("the leader sent records out of order")
-	errFillLost   = errors.New("part of the transfer was lost in transit")
-	errFillPurged = errors.New("topic ids were reused while this node was behind; it has removed the old topics")
-	errFillLeads  = errors.New("this node has become the leader")
+	errTransferEnded = errors.New("the leader ended the transfer")
+	errTransferOrder = errors.New("the leader sent records out of order")
+	errTransferLost  = errors.New("part of the transfer was lost in transit")
+	errTopicsPurged  = errors.New("topic ids were reused while this node was behind; it has removed the old topics")
+	errLeading       = errors.New("this node has become the leader")
 )
 
-// startFill gives up what is pending and begins to catch up, or begins again with another transfer. positions, if there is one,
-// gets what the log has.
-func (r *replication) startFill(ev *replicaEvent) {
-	if r.leading {
-		ev.done(errFillLeads)
-		return
-	}
-	f := r.fill
+// Behind takes a leader's report that it no longer has in memory what the log needs next. It calls behind if that is true.
+func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
+	s.do(func() {
+		// If the log has the base, the leader has missed the last FLUSHED and sends no rounds until it is repeated.
+		s.repl.acked = peerwire.Flushed{}
+		if s.repl.log.Behind(b.Epoch, b.Base) {
+			behind()
+		}
+	})
+}
+
+// Positions passes send where each stream would continue in a catch-up. It discards nothing.
+func (s *Shard) Positions(send func([]peerwire.Position)) {
+	s.do(func() {
+		s.repl.asked = s.positions()
+		send(s.repl.asked)
+	})
+}
+
+// Resume lets the log take rounds again after a catch-up.
+func (s *Shard) Resume() { s.do(func() { s.repl.log.Resume() }) }
+
+// BeginCatchup discards the uncommitted rounds and takes a transfer's frames from now on, replacing any earlier transfer.
+// floor must be committed and persisted. A small transfer is taken even if the disk is nearly full. positions gets where the
+// streams continue; if it is nil, the transfer must fit the last result of Positions. done gets the outcome.
+func (s *Shard) BeginCatchup(
+	from replica.NodeID, t peerwire.Transfer, floor replica.Point, small bool,
+	positions func([]peerwire.Position), done func(error),
+) {
+	s.do(func() {
+		r := s.repl
+		if r.leading {
+			done(errLeading)
+			return
+		}
+		f := r.resetReceiver(floor)
+		f.peer, f.transfer, f.small, f.done = from, t, small, done
+		if positions != nil {
+			positions(s.positions())
+		} else if err := r.fits(); err != nil {
+			f.fail(err)
+		}
+	})
+}
+
+// startFill returns the log's receiver, ready for a new transfer.
+func (r *replication) resetReceiver(floor replica.Point) *receiver {
+	f := r.receiver
 	if f == nil {
-		f = &fill{r: r, last: r.s.published}
-		r.giveUp(ev.point)
-		r.s.eng.coord.Silence(r.s.id)
-		r.fill = f
+		f = &receiver{r: r, last: r.s.published}
+		r.discardUncommitted(floor)
+		r.s.coord.Silence(r.s.id)
+		r.receiver = f
 		r.s.store.inbox.Push(storeMessage{kind: storeGiveUp})
 		f.reset()
 	}
 	f.drop()
-	f.peer, f.transfer, f.done, f.pieces = ev.peer, ev.transfer, ev.done, map[uint8][]byte{}
-	f.parts, f.durable, f.gathered, f.ending, f.held, f.little, f.err = 0, 0, 0, false, false, ev.little, nil
+	f.pieces = map[uint8][]byte{}
+	f.parts, f.durable, f.gathered, f.ending, f.held, f.err = 0, 0, 0, false, false, nil
 	f.agreed, f.purged = false, false
 	for i := range f.sealed.Len() {
 		*f.sealed.At(i) = 0 // of the transfer before
 	}
-	if ev.positions != nil {
-		ev.positions(r.s.positions())
-	} else if err := r.fits(); err != nil {
-		f.fail(err)
-	}
-}
-
-// ask has send get what the log will have when it has given up rounds for a catch-up.
-func (r *replication) ask(send func([]peerwire.Position)) {
-	r.asked = r.s.positions()
-	send(r.asked)
+	return f
 }
 
 // fits is an error if what was asked for doesn't go on with what the log has now.
@@ -112,7 +142,7 @@ func (r *replication) fits() error {
 }
 
 // giveUp forgets everything of the log that is not known to be committed. floor is committed, and durably noted.
-func (r *replication) giveUp(floor replica.Point) {
+func (r *replication) discardUncommitted(floor replica.Point) {
 	r.dropIncoming()
 	r.s.journal.Discard()
 	commit := r.log.Commit()
@@ -130,7 +160,7 @@ func (r *replication) giveUp(floor replica.Point) {
 }
 
 // positions lists how far every stream of the shard goes; 0 stands for a partition with damaged files, which begins anew with a catch-up.
-func (s *shard) positions() []peerwire.Position {
+func (s *Shard) positions() []peerwire.Position {
 	list := []peerwire.Position{{Stream: peerwire.Stream{Kind: uint8(wal.Ledger)}, Next: uint64(s.ledgerSeq) + 1}}
 	if s.id == 0 {
 		list = append(list, peerwire.Position{Stream: peerwire.Stream{Kind: uint8(wal.Metadata)}, Next: uint64(s.metaSeq) + 1})
@@ -153,7 +183,7 @@ func (s *shard) positions() []peerwire.Position {
 }
 
 // reset has partitions begin anew whose files are damaged.
-func (f *fill) reset() {
+func (f *receiver) reset() {
 	s := f.r.s
 	for topic, parts := range s.topics {
 		for i, p := range parts {
@@ -163,43 +193,39 @@ func (f *fill) reset() {
 			p.last, p.committed, p.lastMs, p.refusal, p.endLost = 0, 0, 0, "", false
 			f.resets++
 			s.store.inbox.Push(storeMessage{kind: storeReset, stream: partitionStream(uint16(topic), uint16(i)), position: 1, done: func() {
-				s.inbox.Push(message{kind: msgReplica, replica: &replicaEvent{kind: evStored, step: func() { f.resets-- }}})
+				s.do(func() { f.resets-- })
 			}})
 		}
 	}
 }
 
-func partitionStream(topic, partition uint16) wal.StreamID {
-	return wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}
-}
-
 // take queues a frame of the transfer.
-func (f *fill) take(ev *replicaEvent) {
-	if ev.frame.Of() != f.transfer || ev.peer != f.peer || f.err != nil {
-		if ev.payload != nil {
-			ev.payload.Release()
+func (f *receiver) take(pf *peerFrame) {
+	if pf.bulk.Of() != f.transfer || pf.peer != f.peer || f.err != nil {
+		if pf.payload != nil {
+			pf.payload.Release()
 		}
 		return
 	}
-	if part, ok := ev.frame.(peerwire.NumberedPart); ok {
+	if part, ok := pf.bulk.(peerwire.NumberedPart); ok {
 		if part.PartNumber() != f.parts+1 {
-			if ev.payload != nil {
-				ev.payload.Release()
+			if pf.payload != nil {
+				pf.payload.Release()
 			}
 			if part.PartNumber() > f.parts {
 				// Nothing else tells: the end would say that the log is complete without a partition or a snapshot.
-				f.fail(fmt.Errorf("%w: received part %d after part %d", errFillLost, part.PartNumber(), f.parts))
+				f.fail(fmt.Errorf("%w: received part %d after part %d", errTransferLost, part.PartNumber(), f.parts))
 			}
 			return
 		}
 		f.parts++
 	}
-	f.frames.Push(fillFrame{ev.frame, ev.payload})
+	f.frames.Push(queuedFrame{pf.bulk, pf.payload})
 }
 
 // drop forgets what is queued. Records that are in the gathering round stay there: they are counted in their partitions
 // already, and committed whoever has sent them.
-func (f *fill) drop() {
+func (f *receiver) drop() {
 	for ; f.frames.Len() > 0; f.frames.Pop() {
 		if p := f.frames.Front().payload; p != nil {
 			p.Release()
@@ -209,7 +235,7 @@ func (f *fill) drop() {
 }
 
 // fail ends the transfer; the node begins again.
-func (f *fill) fail(err error) {
+func (f *receiver) fail(err error) {
 	if f.err == nil && f.done != nil {
 		f.err = err
 		f.done(err)
@@ -217,7 +243,7 @@ func (f *fill) fail(err error) {
 }
 
 // step does what can be done now.
-func (f *fill) step() {
+func (f *receiver) step() {
 	s := f.r.s
 	for !f.waiting && f.resets == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil && !f.ending {
 		fr := f.frames.Front()
@@ -245,7 +271,7 @@ func (f *fill) step() {
 }
 
 // acknowledge tells the leader, which sends so much at a time only, that bytes of payloads are taken.
-func (f *fill) acknowledge(bytes int64) {
+func (f *receiver) acknowledge(bytes int64) {
 	if bytes > 0 {
 		f.durable += bytes
 		f.r.peers.Bulk(f.peer, &peerwire.CatchupAck{Transfer: f.transfer, Bytes: uint64(f.durable)}, nil, nil)
@@ -253,12 +279,12 @@ func (f *fill) acknowledge(bytes int64) {
 }
 
 // stalled tells whether something waits for room that no message announces.
-func (f *fill) stalled() bool {
+func (f *receiver) stalled() bool {
 	return f.frames.Len() > 0 && !f.waiting && f.resets == 0 && !f.held
 }
 
 // frame handles the first frame; false means that it has to wait.
-func (f *fill) frame(fr *fillFrame) (bool, error) {
+func (f *receiver) frame(fr *queuedFrame) (bool, error) {
 	if ok, err := f.agree(fr); !ok {
 		return false, err
 	}
@@ -272,14 +298,14 @@ func (f *fill) frame(fr *fillFrame) (bool, error) {
 	case *peerwire.CatchupDone:
 		return f.end(frame)
 	case *peerwire.CatchupCancel:
-		return false, fmt.Errorf("%w: %s", errFillEnded, frame.Reason)
+		return false, fmt.Errorf("%w: %s", errTransferEnded, frame.Reason)
 	default:
 		return true, nil
 	}
 }
 
 // agree adopts the source's incarnations before the first frame is handled; false without an error means that the frame has to wait.
-func (f *fill) agree(first *fillFrame) (ok bool, err error) {
+func (f *receiver) agree(first *queuedFrame) (ok bool, err error) {
 	if _, cancel := first.frame.(*peerwire.CatchupCancel); cancel || f.agreed {
 		return true, nil
 	}
@@ -302,18 +328,18 @@ func (f *fill) agree(first *fillFrame) (ok bool, err error) {
 		}
 	}
 	if f.purged {
-		return false, errFillPurged // the positions in the request may have been those of the old topics
+		return false, errTopicsPurged // the positions in the request may have been those of the old topics
 	}
 	f.agreed = true
 	return true, nil
 }
 
 // records appends the records of a frame.
-func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
+func (f *receiver) records(frame *peerwire.Records, b []byte) (bool, error) {
 	s := f.r.s
-	id := wal.StreamID{Kind: wal.StreamKind(frame.Stream.Kind), Topic: frame.Stream.Topic, Partition: frame.Stream.Partition}
+	id := streamID(frame.Stream)
 	if id.Kind != wal.Messages {
-		return false, fmt.Errorf("%w: received records of %v, expected a snapshot", errFillOrder, id)
+		return false, fmt.Errorf("%w: received records of %v, expected a snapshot", errTransferOrder, id)
 	}
 	if s.gone.has(id.Topic) {
 		f.gathered += int64(len(b))
@@ -327,9 +353,9 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 		case err != nil:
 			return false, fmt.Errorf("a record of %v from the leader: %w", id, err)
 		case rec.Sequence != p.last+1 && rec.Last() > p.last: // a gap, or a batch that straddles the end
-			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d", errFillOrder, rec.Sequence, id, p.last+1)
+			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d", errTransferOrder, rec.Sequence, id, p.last+1)
 		case rec.Sequence == p.last+1:
-			if f.held = !f.little && f.r.crammed(n); f.held || s.store.pending.Load() > s.eng.opts.maxStorePending() {
+			if f.held = !f.small && f.r.exceedsSpace(n); f.held || s.store.pending.Load() > s.cfg.MaxPending {
 				return false, nil
 			}
 			if err := s.journal.Append(id, &rec); err != nil {
@@ -349,16 +375,16 @@ func (f *fill) records(frame *peerwire.Records, b []byte) (bool, error) {
 }
 
 // quiet tells whether all records taken are at the store.
-func (f *fill) quiet() bool {
+func (f *receiver) quiet() bool {
 	records, _ := f.r.s.journal.Gathered()
 	return records == 0 && f.sealed.Len() == 0
 }
 
 // skip has a partition go on behind what the leader doesn't keep any more.
-func (f *fill) skip(frame *peerwire.Skip) (bool, error) {
+func (f *receiver) skip(frame *peerwire.Skip) (bool, error) {
 	s := f.r.s
 	if wal.StreamKind(frame.Stream.Kind) != wal.Messages || frame.Next == 0 {
-		return false, fmt.Errorf("%w: unexpected skip of stream kind %d to %d", errFillOrder, frame.Stream.Kind, frame.Next)
+		return false, fmt.Errorf("%w: unexpected skip of stream kind %d to %d", errTransferOrder, frame.Stream.Kind, frame.Next)
 	}
 	if s.gone.has(frame.Stream.Topic) {
 		return true, nil
@@ -376,11 +402,11 @@ func (f *fill) skip(frame *peerwire.Skip) (bool, error) {
 }
 
 // store asks the store for something and waits for it.
-func (f *fill) store(m storeMessage) {
+func (f *receiver) store(m storeMessage) {
 	s := f.r.s
 	f.waiting = true
 	m.done = func() {
-		s.inbox.Push(message{kind: msgReplica, replica: &replicaEvent{kind: evStored, step: func() { f.waiting = false }}})
+		s.do(func() { f.waiting = false })
 	}
 	s.store.inbox.Push(m)
 }
@@ -389,7 +415,7 @@ func (f *fill) store(m storeMessage) {
 const maxSnapshotBytes = 1 << 30
 
 // snapshot takes a piece of a snapshot, and installs it when it is complete.
-func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (bool, error) {
+func (f *receiver) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (bool, error) {
 	s := f.r.s
 	var b []byte
 	if payload != nil {
@@ -397,7 +423,7 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 	}
 	have := f.pieces[frame.What]
 	if frame.Total > maxSnapshotBytes || frame.Offset != uint64(len(have)) {
-		return false, fmt.Errorf("%w: received snapshot offset %d of %d bytes, expected offset %d", errFillOrder, frame.Offset, frame.Total, len(have))
+		return false, fmt.Errorf("%w: received snapshot offset %d of %d bytes, expected offset %d", errTransferOrder, frame.Offset, frame.Total, len(have))
 	}
 	complete := frame.Offset+uint64(len(b)) == frame.Total
 	if complete && !f.quiet() {
@@ -436,12 +462,12 @@ func (f *fill) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) (boo
 
 // end seals the round that says up to where the log is complete. Where damaged files are made again that may be before what was known to
 // be committed here: the rounds behind it come again.
-func (f *fill) end(frame *peerwire.CatchupDone) (bool, error) {
+func (f *receiver) end(frame *peerwire.CatchupDone) (bool, error) {
 	if !f.quiet() || f.r.s.journal.Busy() {
 		return false, nil
 	}
 	if len(f.pieces) > 0 || frame.Point.Index == 0 {
-		return false, fmt.Errorf("%w: the transfer ended with an incomplete snapshot", errFillOrder)
+		return false, fmt.Errorf("%w: the transfer ended with an incomplete snapshot", errTransferOrder)
 	}
 	p := wal.LogPosition{Point: logPoint(frame.Point), Flags: wal.CatchupRound}
 	if !f.seal(p) {
@@ -452,7 +478,7 @@ func (f *fill) end(frame *peerwire.CatchupDone) (bool, error) {
 }
 
 // seal submits what is gathered as a round that is not part of the log or, with an index, as the last one of the catch-up.
-func (f *fill) seal(p wal.LogPosition) bool {
+func (f *receiver) seal(p wal.LogPosition) bool {
 	s := f.r.s
 	if s.journal.Busy() || s.journal.Err() != nil {
 		return false
@@ -476,7 +502,7 @@ func (f *fill) seal(p wal.LogPosition) bool {
 }
 
 // flushed takes a round of the catch-up that reached the disk, borrowed.
-func (f *fill) flushed(round *wal.Round) {
+func (f *receiver) flushed(round *wal.Round) {
 	s := f.r.s
 	bytes := *f.sealed.Front()
 	f.sealed.Pop()
@@ -490,4 +516,8 @@ func (f *fill) flushed(round *wal.Round) {
 		return
 	}
 	f.acknowledge(bytes)
+}
+
+func streamID(s peerwire.Stream) wal.StreamID {
+	return wal.StreamID{Kind: wal.StreamKind(s.Kind), Topic: s.Topic, Partition: s.Partition}
 }

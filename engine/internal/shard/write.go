@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"encoding/binary"
@@ -20,13 +20,8 @@ type writeQueue struct {
 	appends []wal.Append // scratch
 }
 
-// ProposeWrite queues a write without waking the shard. It reports false if the shard has stopped.
-func (l engineLog) ProposeWrite(journal int, w *port.Write) bool {
-	return l.e.shards[journal].inbox.PushQuietly(message{kind: msgWrite, write: w})
-}
-
 // gather fills the gathering round from all backlogs.
-func (s *shard) gather() {
+func (s *Shard) gather() {
 	if s.writes.missed {
 		if records, _ := s.journal.Gathered(); records == 0 {
 			s.writes.missed = false
@@ -38,7 +33,7 @@ func (s *shard) gather() {
 }
 
 // encodeWrites appends or refuses writes until one has to wait.
-func (s *shard) encodeWrites() {
+func (s *Shard) encodeWrites() {
 	for s.writes.Len() > 0 && !(s.writes.missed && mutant.Is("write-split")) {
 		w := *s.writes.Front()
 		refusal, wait := s.appendWrite(w)
@@ -53,16 +48,16 @@ func (s *shard) encodeWrites() {
 }
 
 // appendWrite returns neither a refusal nor wait if w is in the gathering round.
-func (s *shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
+func (s *Shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 	if r := s.checkWrite(w); r != nil {
 		return r, false
 	}
-	full := s.lacksRoom()
+	full := s.spaceRefusal()
 	switch {
 	case w.Essential:
 	case full != nil:
-		return full.ofWrite(), false
-	case s.store.pending.Load() > s.eng.opts.maxStorePending(), s.repl != nil && s.repl.slowed():
+		return full, false
+	case s.store.pending.Load() > s.cfg.MaxPending, s.repl != nil && s.repl.throttled():
 		return nil, true
 	}
 	_, before := s.journal.Gathered()
@@ -74,30 +69,30 @@ func (s *shard) appendWrite(w *port.Write) (_ *port.Refusal, wait bool) {
 		}
 		return nil, false
 	case errors.Is(err, wal.ErrRecordTooLarge):
-		return &port.Refusal{Code: protocol.CodeInternal, Text: err.Error(), Message: -1}, false
+		return port.Refused(protocol.CodeInternal, err.Error()), false
 	}
 	s.writes.missed = errors.Is(err, wal.ErrRoundFull)
 	s.appendFailed(err)
 	if full != nil && errors.Is(err, wal.ErrJournalFull) {
-		return full.ofWrite(), false
+		return full, false
 	}
 	return nil, true
 }
 
 // checkWrite returns why the shard or one of w's partitions takes no records, or nil.
-func (s *shard) checkWrite(w *port.Write) *port.Refusal {
+func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 	if f := s.refusal(); f != nil {
-		return f.ofWrite()
+		return f
 	}
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		if s.gone.has(m.Topic) || m.Incarnation != s.recycler.of(m.Topic) {
-			return &port.Refusal{Code: protocol.CodeUnknownTopic, Text: deletedText, Message: i}
+			return &port.Refusal{Code: protocol.CodeUnknownTopic, Text: port.DeletedText, Message: i}
 		}
 		switch text := s.partitionOf(m.Topic, m.Partition).refusal; {
 		case text == "":
-		case s.repl != nil && !s.repl.goesOn.Load():
-			return &port.Refusal{Code: protocol.CodeReadOnlyDegraded, Text: givesWayText, Message: i}
+		case s.repl != nil && !s.repl.keepsLeading.Load():
+			return &port.Refusal{Code: protocol.CodeReadOnlyDegraded, Text: damagedLeaderText, Message: i}
 		default:
 			return &port.Refusal{Code: protocol.CodeInternal, Text: text, Message: i}
 		}
@@ -106,8 +101,8 @@ func (s *shard) checkWrite(w *port.Write) *port.Refusal {
 }
 
 // appendAll assigns sequences to the records of w and appends them. On an error it takes the sequences back.
-func (s *shard) appendAll(w *port.Write) error {
-	list, value, nowMs := s.writes.appends[:0], w.Changes.Bytes(), s.eng.wallMs()
+func (s *Shard) appendAll(w *port.Write) error {
+	list, value, nowMs := s.writes.appends[:0], w.Changes.Bytes(), s.cfg.WallMs()
 	for i := range w.Messages {
 		m := &w.Messages[i]
 		part, rec := s.partitionOf(m.Topic, m.Partition), m.Record
@@ -138,8 +133,4 @@ func (s *shard) appendAll(w *port.Write) error {
 	clear(list)
 	s.writes.appends = list
 	return err
-}
-
-func (r *refusal) ofWrite() *port.Refusal {
-	return &port.Refusal{Code: r.code, Text: r.text, Message: -1}
 }

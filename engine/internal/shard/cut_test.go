@@ -1,10 +1,10 @@
-package engine
+package shard
 
 import (
 	"slices"
 	"testing"
+	"time"
 
-	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/wal"
@@ -17,7 +17,7 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: producer.NewDedup(producer.MaxBytes)}
+	s := bareShard(new(time.Duration))
 	r := &replication{s: s, self: 1, others: []replica.NodeID{2, 3}, log: log}
 	for _, tt := range []struct {
 		name               string
@@ -32,7 +32,7 @@ func TestCut_WaitsForWhatRecoveryCouldNotWrite(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s.unwritten = tt.unwritten
 			s.store.written.Store(uint64(tt.written))
-			if c := r.cutOf(0); c.ok != tt.ok || c.ok && c.point != last {
+			if c := r.cutOf(0); (c.Point.Index != 0) != tt.ok || tt.ok && c.Point != last {
 				t.Errorf("the cut is %+v", c)
 			}
 		})
@@ -50,7 +50,7 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 	if err := log.Lead(3); err != nil {
 		t.Fatal(err)
 	}
-	s := &shard{eng: &Engine{}, store: &storeLoop{}, dedup: producer.NewDedup(producer.MaxBytes)}
+	s := bareShard(new(time.Duration))
 	r := &replication{s: s, self: 1, others: []replica.NodeID{2, 3}, log: log, oldest: 39}
 	entry := func(topic, partition uint16, first wal.Sequence) wal.Entry {
 		return wal.Entry{Stream: wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}, First: first, Count: 5}
@@ -64,7 +64,7 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 		}
 		r.history.Push(keptRound{r: &wal.Round{Entries: entries}})
 	}
-	if c := r.cutOf(39); !c.ok || len(c.dropped) > 0 {
+	if c := r.cutOf(39); c.Point.Index == 0 || len(c.Dropped) > 0 {
 		t.Errorf("before anything is deleted the cut is %+v", c)
 	}
 	s.dropped.add(dropped)
@@ -79,12 +79,12 @@ func TestCut_NamesPartitionsWithoutFilesThatRoundsGoOnWith(t *testing.T) {
 		{39, []peerwire.Position{want(dropped, 0, 26), want(dropped, 2, 41)}},
 		{40, nil},
 	} {
-		if c := r.cutOf(tt.at); !c.ok || !slices.Equal(c.dropped, tt.want) {
+		if c := r.cutOf(tt.at); c.Point.Index == 0 || !slices.Equal(c.Dropped, tt.want) {
 			t.Errorf("the cut at %d is %+v", tt.at, c)
 		}
 	}
-	r.sealing = 41
-	if c := r.cutOf(39); c.ok {
+	r.droppedIn = 41
+	if c := r.cutOf(39); c.Point.Index != 0 {
 		t.Error("there is a cut while the round that is gathering may have records of the deleted topic")
 	}
 }

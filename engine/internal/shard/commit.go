@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"errors"
@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -15,9 +15,9 @@ import (
 // The way of a round from its seal to the answers, the coordinator and the store.
 
 // answer is the OK owed to n consecutive requests of one client whose first messages got consecutive sequences.
-type answer struct {
-	client     coord.Client
-	typed      *Append // instead of client
+type response struct {
+	client     port.Client
+	typed      *port.Append // instead of client
 	part       *partition
 	req        uint64
 	seq        wal.Sequence
@@ -28,14 +28,14 @@ type answer struct {
 }
 
 // roundAnswers is what is owed when one round commits.
-type roundAnswers struct {
-	round   wal.RoundNumber
-	answers []answer
-	repl    replicaRound // in a cluster
+type roundResponses struct {
+	round     wal.RoundNumber
+	responses []response
+	repl      replicaRound // in a cluster
 }
 
 // submitRounds submits the gathering round, and in a cluster what the leader has sent, if there is any and the disk takes it.
-func (s *shard) submitRounds() {
+func (s *Shard) submitRounds() {
 	if s.repl != nil {
 		s.repl.turn()
 		return
@@ -47,7 +47,7 @@ func (s *shard) submitRounds() {
 
 // submitNext submits the gathering round behind one that has just reached the disk, before producers get their answers for that:
 // the disk would be idle meanwhile, for a sixth of the time under load. A small round waits, since the shard writes it itself.
-func (s *shard) submitNext() {
+func (s *Shard) submitNext() {
 	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes {
 		s.submitRounds()
 		s.disk.Flush()
@@ -55,21 +55,21 @@ func (s *shard) submitNext() {
 }
 
 // seal submits the gathering round.
-func (s *shard) seal() {
+func (s *Shard) seal() {
 	if s.inFlight.Len() == 0 {
-		s.flushing.Store(int64(s.eng.now()))
+		s.flushing.Store(int64(s.cfg.Now()))
 	}
 	s.gathering.round = s.journal.Seal()
 	s.inFlight.Push(s.gathering)
-	s.gathering = roundAnswers{}
+	s.gathering = roundResponses{}
 	if n := len(s.freeLists); n > 0 {
-		s.gathering.answers = s.freeLists[n-1]
+		s.gathering.responses = s.freeLists[n-1]
 		s.freeLists = s.freeLists[:n-1]
 	}
 }
 
 // appendFailed tells waiting (the round or the journal is full) from failure.
-func (s *shard) appendFailed(err error) {
+func (s *Shard) appendFailed(err error) {
 	if errors.Is(err, wal.ErrRoundFull) || errors.Is(err, wal.ErrJournalFull) || errors.Is(err, wal.ErrNoMemory) {
 		s.appendRefused(err)
 		return
@@ -78,21 +78,21 @@ func (s *shard) appendFailed(err error) {
 }
 
 // appendRefused does what helps against an append's refusal.
-func (s *shard) appendRefused(err error) {
+func (s *Shard) appendRefused(err error) {
 	switch {
 	case errors.Is(err, wal.ErrJournalFull):
 		s.store.journalFull()
 	case errors.Is(err, wal.ErrNoMemory):
 		s.store.freeMemory()
-		s.eng.coord.FreeMemory(s.id)
+		s.coord.FreeMemory(s.id)
 		if s.repl != nil {
-			s.repl.makeRoom()
+			s.repl.freeMemory()
 		}
 	}
 }
 
 // flushed runs when a round has reached the disk, in round order. The reference to r is the shard's.
-func (s *shard) flushed(r *wal.Round, err error) {
+func (s *Shard) flushed(r *wal.Round, err error) {
 	if s.repl != nil {
 		s.repl.flushed(r, err)
 		return
@@ -101,7 +101,7 @@ func (s *shard) flushed(r *wal.Round, err error) {
 	s.inFlight.Pop()
 	since := time.Duration(0)
 	if s.inFlight.Len() > 0 {
-		since = s.eng.now()
+		since = s.cfg.Now()
 	}
 	s.flushing.Store(int64(since))
 	if err != nil {
@@ -118,12 +118,12 @@ func (s *shard) flushed(r *wal.Round, err error) {
 // and store, then the producers get their answers, and only then the others are woken: they are other threads, and waking
 // one costs more than encoding a small round. The coordinator is woken where somebody waits for messages or for a record
 // of its own, the store for every nudgeBytes; the rest is told by nudge.
-func (s *shard) commit(r *wal.Round, owed *roundAnswers) {
+func (s *Shard) commit(r *wal.Round, owed *roundResponses) {
 	bytes := r.Bytes()
 	s.markCommitted(r)
 	urgent := s.publishRound(r)
-	for i := range owed.answers {
-		s.emit(&owed.answers[i])
+	for i := range owed.responses {
+		s.emit(&owed.responses[i])
 	}
 	s.keep(owed)
 	s.flushClients()
@@ -131,7 +131,7 @@ func (s *shard) commit(r *wal.Round, owed *roundAnswers) {
 }
 
 // markCommitted moves the commit points of the round's partitions.
-func (s *shard) markCommitted(r *wal.Round) {
+func (s *Shard) markCommitted(r *wal.Round) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
 		if e.Stream.Kind == wal.Messages && !s.gone.has(e.Stream.Topic) {
@@ -143,15 +143,15 @@ func (s *shard) markCommitted(r *wal.Round) {
 
 // publishRound queues a committed and flushed round, with the reference, for coordinator and store. It reports whether the
 // coordinator is to be woken at once.
-func (s *shard) publishRound(r *wal.Round) (urgent bool) {
+func (s *Shard) publishRound(r *wal.Round) (urgent bool) {
 	r.Retain()
-	urgent = s.eng.coord.CommitRound(s.id, r)
+	urgent = s.coord.CommitRound(s.id, r)
 	s.storeRound(r)
 	return urgent
 }
 
 // storeRound queues a committed and flushed round, with the reference, for the store.
-func (s *shard) storeRound(r *wal.Round) {
+func (s *Shard) storeRound(r *wal.Round) {
 	s.stats.Rounds.Add(1)
 	s.stats.Records.Add(uint64(r.Records()))
 	s.stats.RoundBytes.Add(uint64(r.Bytes()))
@@ -167,68 +167,68 @@ func (s *shard) storeRound(r *wal.Round) {
 }
 
 // announce wakes who has to know of a round of so many bytes that was queued for coordinator and store.
-func (s *shard) announce(bytes int, urgent bool) {
+func (s *Shard) announce(bytes int, urgent bool) {
 	switch {
-	case urgent && s.lent.active.Load():
-		s.lent.urgent = true
+	case urgent && s.inline.active.Load():
+		s.inline.urgent = true
 	case urgent:
-		s.eng.coord.NudgeJournal(s.id)
+		s.coord.NudgeJournal(s.id)
 	}
 	s.quietBytes += bytes
 	if s.quietBytes >= nudgeBytes {
 		s.nudge()
 	} else if s.nudgeAt == 0 {
-		s.nudgeAt = s.eng.now() + nudgeAfter
+		s.nudgeAt = s.cfg.Now() + nudgeAfter
 	}
 }
 
 // nudge wakes the coordinator and the store for the rounds that were handed over quietly.
-func (s *shard) nudge() {
+func (s *Shard) nudge() {
 	s.quietBytes, s.nudgeAt = 0, 0
-	s.eng.coord.NudgeJournal(s.id)
+	s.coord.NudgeJournal(s.id)
 	s.store.inbox.Nudge()
 }
 
-func (s *shard) keep(owed *roundAnswers) {
-	clear(owed.answers)
+func (s *Shard) keep(owed *roundResponses) {
+	clear(owed.responses)
 	if len(s.freeLists) < 4 {
-		s.freeLists = append(s.freeLists, owed.answers[:0])
+		s.freeLists = append(s.freeLists, owed.responses[:0])
 	}
-	owed.answers = nil
+	owed.responses = nil
 }
 
 // answerRun gathers the OKs of consecutive requests of a client: it locks its queue for each call.
-type answerRun struct {
-	client     coord.Client
+type responseRun struct {
+	client     port.Client
 	first, end uint64 // requests
 	frames     []byte
 }
 
 // maxAnswerRun is how many bytes of OKs are gathered at most, or a little more.
-const maxAnswerRun = 16 << 10
+const maxResponseRun = 16 << 10
 
 // emitLocal answers those who wait for this node's disk only, in a cluster: the round has reached it.
-func (s *shard) emitLocal(e *roundAnswers) {
-	local := func(a answer) bool { return a.durability == protocol.DurabilityLocal }
-	if !slices.ContainsFunc(e.answers, local) {
+func (s *Shard) emitLocal(e *roundResponses) {
+	local := func(a response) bool { return a.durability == protocol.DurabilityLocal }
+	if !slices.ContainsFunc(e.responses, local) {
 		return
 	}
-	rest := e.answers[:0]
-	for i := range e.answers {
-		if a := &e.answers[i]; a.durability == protocol.DurabilityLocal {
+	rest := e.responses[:0]
+	for i := range e.responses {
+		if a := &e.responses[i]; a.durability == protocol.DurabilityLocal {
 			s.emit(a)
 		} else {
 			rest = append(rest, *a)
 		}
 	}
-	clear(e.answers[len(rest):])
-	e.answers = rest
+	clear(e.responses[len(rest):])
+	e.responses = rest
 }
 
 // emit sends the OKs of a, at the latest with the next flushClients.
-func (s *shard) emit(a *answer) {
+func (s *Shard) emit(a *response) {
 	if a.typed != nil {
-		a.typed.finish(a.part, uint64(a.seq))
+		finishAppend(a.typed, a.part, uint64(a.seq))
 		return
 	}
 	r := &s.oks
@@ -236,7 +236,7 @@ func (s *shard) emit(a *answer) {
 		Durability: reached(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed), Flags: a.flags,
 	}
 	for i := uint64(0); i < uint64(a.n); i++ {
-		if r.client != a.client || r.end != a.req+i || len(r.frames) >= maxAnswerRun {
+		if r.client != a.client || r.end != a.req+i || len(r.frames) >= maxResponseRun {
 			s.deliverRun()
 			r.client, r.first, r.end = a.client, a.req+i, a.req+i
 		}
@@ -251,7 +251,7 @@ func (s *shard) emit(a *answer) {
 }
 
 // deliverRun passes on the OKs that were gathered.
-func (s *shard) deliverRun() {
+func (s *Shard) deliverRun() {
 	r := &s.oks
 	if r.client == nil {
 		return
@@ -270,7 +270,7 @@ func reached(asked protocol.Durability) protocol.Durability {
 }
 
 // touch remembers a client that has answers to flush. Runs of one client are the common case.
-func (s *shard) touch(c coord.Client) {
+func (s *Shard) touch(c port.Client) {
 	if n := len(s.touched); n > 0 && s.touched[n-1] == c {
 		return
 	}
@@ -278,7 +278,7 @@ func (s *shard) touch(c coord.Client) {
 }
 
 // flushClients wakes each connection that got answers, once.
-func (s *shard) flushClients() {
+func (s *Shard) flushClients() {
 	s.deliverRun()
 	for i, c := range s.touched {
 		c.Flush()
@@ -288,17 +288,17 @@ func (s *shard) flushClients() {
 }
 
 // stop refuses everything from now on; any goroutine may call it. The first reason is kept.
-func (s *shard) stop(err error) bool {
+func (s *Shard) stop(err error) bool {
 	text := "the broker's disk failed; writes are refused until it is restarted: see its log"
-	if !s.failure.CompareAndSwap(nil, &refusal{protocol.CodeReadOnlyDegraded, text}) {
+	if !s.failure.CompareAndSwap(nil, port.Refused(protocol.CodeReadOnlyDegraded, text)) {
 		return false
 	}
-	s.eng.failed(err)
+	s.cfg.Failed(err)
 	return true
 }
 
 // fail stops the shard for good: nothing more is acknowledged.
-func (s *shard) fail(err error) {
+func (s *Shard) fail(err error) {
 	if s.stop(fmt.Errorf("shard %d: %w", s.id, err)) {
 		s.log.Error("the journal failed; writes are refused until a restart; check the disk", logevent.ShardFailed.Attr(), "err", err)
 	}
@@ -309,26 +309,36 @@ func (s *shard) fail(err error) {
 }
 
 // refuseUncommitted answers everyone who waits for a commit with f. What they sent may be committed nevertheless.
-func (s *shard) refuseUncommitted(f *refusal) {
+func (s *Shard) refuseUncommitted(f *port.Refusal) {
 	s.refuseOwed(&s.gathering, f)
 	for i := range s.inFlight.Len() {
 		s.refuseOwed(s.inFlight.At(i), f)
 	}
 }
 
-func (s *shard) refuseOwed(owed *roundAnswers, f *refusal) {
-	for i := range owed.answers {
-		a := &owed.answers[i]
+func (s *Shard) refuseOwed(owed *roundResponses, f *port.Refusal) {
+	for i := range owed.responses {
+		a := &owed.responses[i]
 		if a.typed != nil {
-			a.typed.refuse(f.code, f.text, true)
+			refuseAppend(a.typed, f.Code, f.Text, true)
 			continue
 		}
-		s.frame = protocol.AppendErr(s.frame[:0], f.code, a.op, f.text)
+		s.frame = protocol.AppendErr(s.frame[:0], f.Code, a.op, f.Text)
 		for j := uint32(0); j < a.n; j++ {
 			a.client.Complete(a.req+uint64(j), s.frame)
 		}
 		s.touch(a.client)
 	}
-	clear(owed.answers)
-	owed.answers = owed.answers[:0]
+	clear(owed.responses)
+	owed.responses = owed.responses[:0]
+}
+
+func finishAppend(a *port.Append, part *partition, first uint64) {
+	a.First, a.Committed, a.Last, a.Code = first, uint64(part.committed), uint64(part.last), 0
+	a.Sink.Appended(a)
+}
+
+func refuseAppend(a *port.Append, code protocol.ErrorCode, text string, uncertain bool) {
+	a.Code, a.Text, a.Uncertain = code, text, uncertain
+	a.Sink.Appended(a)
 }

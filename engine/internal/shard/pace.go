@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"math"
@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
@@ -49,19 +50,19 @@ func (p *pace) get() time.Duration { return time.Duration(p.known.Load()) }
 // chase tells when a follower that lacked rounds keeps up again. Those that are sealed while it gets what it lacks wait behind that,
 // others behind these, so what they take says nothing of its disk. The chase goes in legs, each up to where the log ended when the one
 // before was done. They become shorter as long as the follower comes nearer; one that doesn't is as near as it gets.
-type chase struct {
+type catchupTracker struct {
 	on         bool
 	upTo       replica.Index
 	began, leg time.Duration // of the present leg, and how long the one before took
 }
 
 // begin is called when the follower is found to lack what the log has, up to last.
-func (c *chase) begin(now time.Duration, last replica.Index) {
-	*c = chase{on: true, upTo: last, began: now, leg: math.MaxInt64}
+func (c *catchupTracker) begin(now time.Duration, last replica.Index) {
+	*c = catchupTracker{on: true, upTo: last, began: now, leg: math.MaxInt64}
 }
 
 // goesOn takes that the follower has the rounds up to index on its disk while the log ends at last.
-func (c *chase) goesOn(now time.Duration, index, last replica.Index) bool {
+func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bool {
 	if !c.on || index < c.upTo {
 		return c.on
 	}
@@ -71,25 +72,16 @@ func (c *chase) goesOn(now time.Duration, index, last replica.Index) bool {
 	return true // this round was waited for
 }
 
-// ReplicaStats is how far a node of the cluster is with a log, as its leader sees it.
-type ReplicaStats struct {
-	Node replica.NodeID
-	// Pace is about how long rounds take, from being sealed, until that node has them on its disk; 0 is not known.
-	Pace time.Duration
-	// LagBytes are the bytes of rounds that it has not vouched for; of the leader itself always 0.
-	LagBytes uint64
-}
-
 // replicas returns what is known of all nodes' copies of the log: of this one's only, if it doesn't lead. Any goroutine.
-func (r *replication) replicas() []ReplicaStats {
+func (r *replication) replicas() []port.ReplicaStats {
 	r.progress.mu.Lock()
 	defer r.progress.mu.Unlock()
-	list := []ReplicaStats{{Node: r.self, Pace: r.paces[0].get()}}
+	list := []port.ReplicaStats{{Node: r.self, Pace: r.paces[0].get()}}
 	if !r.progress.log.Leading {
 		return list
 	}
 	for i, id := range r.others {
-		st := ReplicaStats{Node: id, Pace: r.paces[i+1].get()}
+		st := port.ReplicaStats{Node: id, Pace: r.paces[i+1].get()}
 		for _, p := range r.progress.log.Peers {
 			if p.Node == id {
 				st.LagBytes = p.LagBytes
@@ -103,11 +95,11 @@ func (r *replication) replicas() []ReplicaStats {
 // measure takes an acknowledgement of a follower as a sample of how long it takes, unless it is catching up.
 func (r *replication) measure(peer replica.NodeID, epoch replica.Epoch, index replica.Index) {
 	i := slices.Index(r.others, peer)
-	if i < 0 || !r.leading || epoch != r.epoch || index <= r.heard[i].measured {
+	if i < 0 || !r.leading || epoch != r.epoch || index <= r.followers[i].measured {
 		return
 	}
-	h, now := &r.heard[i], r.s.eng.now()
-	if h.chase.goesOn(now, index, r.log.Last().Index) {
+	h, now := &r.followers[i], r.s.cfg.Now()
+	if h.catchupTracker.update(now, index, r.log.Last().Index) {
 		return
 	}
 	if sealed := r.sealedAt(index); sealed != 0 {
@@ -132,6 +124,15 @@ func (r *replication) sealedAt(i replica.Index) time.Duration {
 // joined has nothing measured of a follower before it has what it lacks at the moment.
 func (r *replication) joined(peer replica.NodeID) {
 	if i := slices.Index(r.others, peer); i >= 0 && r.leading {
-		r.heard[i].chase.begin(r.s.eng.now(), r.log.Last().Index)
+		r.followers[i].catchupTracker.begin(r.s.cfg.Now(), r.log.Last().Index)
 	}
+}
+
+// Paces returns the nodes, this one first, and how long rounds take to reach each one's disk; 0 is unknown.
+func (s *Shard) Paces() (ids []replica.NodeID, paces []time.Duration) {
+	r := s.repl
+	for i := range r.paces {
+		paces = append(paces, r.paces[i].get())
+	}
+	return append([]replica.NodeID{r.self}, r.others...), paces
 }

@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -39,15 +40,15 @@ const (
 	nudgeAfter = 50 * time.Millisecond
 	nudgeBytes = 1 << 20
 	// makeRoomIn is how long ledger and metadata wait at most for a full journal of a full disk to be emptied.
-	makeRoomIn = time.Second
+	freeSpaceWait = time.Second
 )
 
 var proposals = sync.Pool{New: func() any { return new(proposal) }}
 
 // submit queues a record of the ledger or the metadata log, without waking the shard. value is copied.
-func (s *shard) submit(stream wal.StreamID, id uint64, value []byte) error {
+func (s *Shard) submit(stream wal.StreamID, id uint64, value []byte) error {
 	if f := s.failure.Load(); f != nil {
-		return f.err()
+		return errorOf(f)
 	}
 	p := proposals.Get().(*proposal)
 	p.stream, p.id, p.keyLen, p.value = stream, id, 0, append(p.value[:0], value...)
@@ -55,9 +56,9 @@ func (s *shard) submit(stream wal.StreamID, id uint64, value []byte) error {
 }
 
 // submitMessage queues a message for a partition of a system topic, without waking the shard. Key, head and value are copied.
-func (s *shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
+func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
 	if f := s.failure.Load(); f != nil {
-		return f.err()
+		return errorOf(f)
 	}
 	p := proposals.Get().(*proposal)
 	key, value := rec.Key, rec.Value
@@ -67,7 +68,7 @@ func (s *shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *
 	return s.queue(p)
 }
 
-func (s *shard) queue(p *proposal) error {
+func (s *Shard) queue(p *proposal) error {
 	if !s.inbox.PushQuietly(message{kind: msgPropose, proposal: p}) {
 		return fmt.Errorf("%w: the broker is shutting down", protocol.CodeReadOnlyDegraded)
 	}
@@ -80,48 +81,17 @@ func (p *proposal) recycle() {
 	}
 }
 
-// admit says whether a publish may queue: called by event loops.
-func (s *shard) admit() (protocol.ErrorCode, string) {
-	code, text := s.writable()
-	if code == 0 && s.queued.Load() > maxQueuedBytes {
-		s.stats.Refused.Add(1)
-		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
-	}
-	return code, text
-}
-
-// writable is admit without the bound on the queue.
-func (s *shard) writable() (protocol.ErrorCode, string) {
-	f := s.failure.Load()
-	if f == nil {
-		f = s.readOnly()
-	}
-	if f != nil {
-		s.stats.Refused.Add(1)
-		return f.code, f.text
-	}
-	return 0, ""
-}
-
-// readOnly is the answer to publishes while nothing can be committed; nil: they are taken. Any goroutine.
-func (s *shard) readOnly() *refusal {
-	if s.repl == nil {
-		return nil
-	}
-	return s.repl.readOnly.Load()
-}
-
 // encode appends from the backlogs to the gathering round until they are empty or it is full.
-func (s *shard) encode() {
-	s.nowMs = s.eng.wallMs()
-	if records, _ := s.journal.Gathered(); s.crowded && records == 0 {
-		s.crowded = false
+func (s *Shard) encode() {
+	s.nowMs = s.cfg.WallMs()
+	if records, _ := s.journal.Gathered(); s.missedRound && records == 0 {
+		s.missedRound = false
 		s.encodeBacklog(1) // or rounds that begin with proposals would keep a large message out for ever
 	}
 	for s.proposals.Len() > 0 {
 		p := *s.proposals.Front()
 		if !s.propose(p) {
-			if full := s.lacksRoom(); full != nil {
+			if full := s.spaceRefusal(); full != nil {
 				s.encodePublishes(full, math.MaxInt) // it may take until somebody makes room
 			}
 			return
@@ -133,7 +103,7 @@ func (s *shard) encode() {
 }
 
 // encodeBacklog appends up to most publishes, as far as they are taken now, or refuses them.
-func (s *shard) encodeBacklog(most int) {
+func (s *Shard) encodeBacklog(most int) {
 	if s.publishes.Len() == 0 {
 		return
 	}
@@ -141,8 +111,8 @@ func (s *shard) encodeBacklog(most int) {
 		s.refuseAll(f)
 		return
 	}
-	full := s.lacksRoom()
-	if full == nil && (s.store.pending.Load() > s.eng.opts.maxStorePending() || s.repl != nil && s.repl.slowed()) {
+	full := s.spaceRefusal()
+	if full == nil && (s.store.pending.Load() > s.cfg.MaxPending || s.repl != nil && s.repl.throttled()) {
 		return // segments or a follower fall behind: publishers wait, and are refused once the inbox is full
 	}
 	_, before := s.journal.Gathered()
@@ -154,7 +124,7 @@ func (s *shard) encodeBacklog(most int) {
 }
 
 // encodePublishes appends up to most publishes until there are none or the round is full; with full set it refuses new ones.
-func (s *shard) encodePublishes(full *refusal, most int) {
+func (s *Shard) encodePublishes(full *port.Refusal, most int) {
 	for s.publishes.Len() > 0 {
 		b := *s.publishes.Front()
 		for ; s.next < len(b.requests); s.next++ {
@@ -170,7 +140,7 @@ func (s *shard) encodePublishes(full *refusal, most int) {
 }
 
 // finishBatch drops the first batch, b, whose requests are all taken.
-func (s *shard) finishBatch(b *pubBatch) {
+func (s *Shard) finishBatch(b *pubBatch) {
 	if s.repl != nil {
 		s.repl.progress.gathering.Store(true) // before it leaves queued, see settled; the turn's report corrects it
 	}
@@ -181,7 +151,7 @@ func (s *shard) finishBatch(b *pubBatch) {
 }
 
 // propose appends a ledger or metadata record; false means that it has to wait.
-func (s *shard) propose(p *proposal) bool {
+func (s *Shard) propose(p *proposal) bool {
 	if s.failure.Load() != nil || s.repl != nil && !s.repl.leading {
 		return true // it never commits; the coordinator learns of the failure by the engine
 	}
@@ -197,11 +167,11 @@ func (s *shard) propose(p *proposal) bool {
 	}
 	if err := s.journal.Append(p.stream, &s.record); err != nil {
 		s.appendFailed(err)
-		if !errors.Is(err, wal.ErrJournalFull) || !s.spaceLow() || s.makesRoom() {
+		if !errors.Is(err, wal.ErrJournalFull) || !s.spaceLow() || s.mayFreeSpace() {
 			return false
 		}
 		// On a full disk nothing makes room in the journal: clients can't wait for it, and a shutdown not even for the record.
-		s.eng.coord.NoRoom(s.id, noRoomToAck)
+		s.coord.NoRoom(s.id, noRoomToAck)
 		return s.closing
 	}
 	s.fullSince = 0
@@ -210,28 +180,28 @@ func (s *shard) propose(p *proposal) bool {
 }
 
 // makesRoom tells whether the full journal may be emptied yet: the store was asked to, and finds space as long as there is any.
-func (s *shard) makesRoom() bool {
-	now := s.eng.now()
+func (s *Shard) mayFreeSpace() bool {
+	now := s.cfg.Now()
 	if s.fullSince == 0 {
 		s.fullSince = now
 	}
-	return now-s.fullSince < makeRoomIn
+	return now-s.fullSince < freeSpaceWait
 }
 
 // proposeMessage appends a message of the coordinator's; false means that it has to wait for the next round. What would
 // have to wait longer is refused: ledger and metadata records come behind it.
-func (s *shard) proposeMessage(p *proposal) bool {
+func (s *Shard) proposeMessage(p *proposal) bool {
 	if s.gone.has(p.stream.Topic) {
-		s.eng.coord.Refused(p.id, deletedText)
+		s.coord.Refused(p.id, port.DeletedText)
 		return true
 	}
 	part := s.partitionOf(p.stream.Topic, p.stream.Partition)
 	if part.refusal != "" {
-		s.eng.coord.Refused(p.id, part.refusal)
+		s.coord.Refused(p.id, part.refusal)
 		return true
 	}
-	if f := s.lacksRoom(); f != nil {
-		s.eng.coord.Refused(p.id, f.text)
+	if f := s.spaceRefusal(); f != nil {
+		s.coord.Refused(p.id, f.Text)
 		return true
 	}
 	ms := max(s.nowMs, part.lastMs, p.minMs)
@@ -252,7 +222,7 @@ func (s *shard) proposeMessage(p *proposal) bool {
 		return false
 	case errors.Is(err, wal.ErrJournalFull), errors.Is(err, wal.ErrNoMemory), errors.Is(err, wal.ErrRecordTooLarge):
 		s.appendRefused(err)
-		s.eng.coord.Refused(p.id, err.Error())
+		s.coord.Refused(p.id, err.Error())
 		return true
 	default:
 		s.fail(err)
@@ -261,16 +231,16 @@ func (s *shard) proposeMessage(p *proposal) bool {
 }
 
 // publish handles one PUB or PUB_BATCH; false means that it has to wait for the next round. With full set only what is stored already is answered with OK.
-func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
+func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	if s.gone.has(r.topic) || r.incarnation != s.recycler.of(r.topic) {
-		s.refuse(r, protocol.CodeUnknownTopic, deletedText)
+		s.refuse(r, protocol.CodeUnknownTopic, port.DeletedText)
 		b.release(r)
 		return true
 	}
 	part := s.partitionOf(r.topic, r.partition)
 	if part.refusal != "" {
-		if s.repl != nil && !s.repl.goesOn.Load() {
-			s.refuse(r, protocol.CodeReadOnlyDegraded, givesWayText)
+		if s.repl != nil && !s.repl.keepsLeading.Load() {
+			s.refuse(r, protocol.CodeReadOnlyDegraded, damagedLeaderText)
 		} else {
 			s.refuse(r, protocol.CodeInternal, part.refusal)
 		}
@@ -278,7 +248,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		return true
 	}
 	if r.typed != nil && r.count == 0 {
-		r.typed.finish(part, 0)
+		finishAppend(r.typed, part, 0)
 		return true
 	}
 	var key producer.Key
@@ -289,7 +259,8 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		var seq wal.Sequence
 		switch {
 		case r.typed != nil:
-			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.window, key, r.typed.Producer.position(), uint64(r.count))
+			at := producer.Position{Epoch: r.typed.Producer.Epoch, Sequence: r.typed.Producer.Sequence}
+			w, v, seq, r.producerSeq = s.dedup.CheckEpoch(part.window, key, at, uint64(r.count))
 			if r.typed.Resent = v == producer.Duplicate; r.typed.Resent {
 				r.typed.Doubt, r.typed.TimeMs = w.Doubt(r.producerSeq), part.lastMs
 			}
@@ -302,13 +273,13 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 			v, w, key.Producer = producer.Accept, nil, ^uint64(part.last)
 		}
 		if v != producer.Accept && (v != producer.Gap || full == nil) {
-			s.answerOld(part, r, v, seq)
+			s.respondOutOfOrder(part, r, v, seq)
 			b.release(r)
 			return true
 		}
 	}
 	if full != nil {
-		s.refuse(r, full.code, full.text)
+		s.refuse(r, full.Code, full.Text)
 		b.release(r)
 		return true
 	}
@@ -337,7 +308,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 			b.release(r)
 			return true
 		}
-		s.crowded = errors.Is(err, wal.ErrRoundFull)
+		s.missedRound = errors.Is(err, wal.ErrRoundFull)
 		s.appendFailed(err)
 		return false
 	}
@@ -352,7 +323,7 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 		part.window = s.dedup.Record(w, key, r.producerSeq, first)
 	}
 	b.release(r)
-	a := answer{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability}
+	a := response{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability}
 	if r.durability == protocol.DurabilityMemory {
 		s.emit(&a)
 	} else {
@@ -362,25 +333,25 @@ func (s *shard) publish(b *pubBatch, r *pubRequest, full *refusal) bool {
 }
 
 // owe notes an answer that is due when the gathering round commits, joined to the one before where they are consecutive.
-func (s *shard) owe(a answer) {
-	if n := len(s.gathering.answers); n > 0 && a.typed == nil {
-		l := &s.gathering.answers[n-1]
+func (s *Shard) owe(a response) {
+	if n := len(s.gathering.responses); n > 0 && a.typed == nil {
+		l := &s.gathering.responses[n-1]
 		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability && l.flags == a.flags &&
 			l.req+uint64(l.n) == a.req && l.seq+wal.Sequence(l.n) == a.seq {
 			l.n += a.n
 			return
 		}
 	}
-	s.gathering.answers = append(s.gathering.answers, a)
+	s.gathering.responses = append(s.gathering.responses, a)
 }
 
 // answerOld answers a publish that is not the producer's next one.
-func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
+func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
 	switch v {
 	case producer.Accept:
 	case producer.Duplicate:
 		s.stats.Duplicates.Add(1)
-		a := answer{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
+		a := response{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
 		if seq+wal.Sequence(r.count)-1 <= part.committed || r.durability == protocol.DurabilityMemory || mutant.Is("duplicate-answered-early") {
 			s.emit(&a)
 			return
@@ -393,7 +364,7 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 				s.emit(&a) // it has reached this node's disk, and waits for others
 				return
 			}
-			last.answers = append(last.answers, a)
+			last.responses = append(last.responses, a)
 			return
 		}
 		s.owe(a)
@@ -408,10 +379,10 @@ func (s *shard) answerOld(part *partition, r *pubRequest, v producer.Verdict, se
 	}
 }
 
-func (s *shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
+func (s *Shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
 	s.stats.Refused.Add(1)
 	if r.typed != nil {
-		r.typed.refuse(code, text, false)
+		refuseAppend(r.typed, code, text, false)
 		return
 	}
 	s.frame = protocol.AppendErr(s.frame[:0], code, r.op, text)
@@ -420,12 +391,12 @@ func (s *shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
 }
 
 // refuseBatch answers every request of b with an error; called by whoever holds b.
-func (s *shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
+func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 	var frame []byte
 	for i := range b.requests {
 		r := &b.requests[i]
 		if r.typed != nil {
-			r.typed.refuse(code, text, false)
+			refuseAppend(r.typed, code, text, false)
 			continue
 		}
 		frame = protocol.AppendErr(frame[:0], code, r.op, text)
@@ -438,48 +409,25 @@ func (s *shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 }
 
 // refusal is the answer to every publish at the moment, nil if there is none.
-func (s *shard) refusal() *refusal {
+func (s *Shard) refusal() *port.Refusal {
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
 		f = s.repl.refusal()
 	}
-	if f == nil && s.eng.coord.Fenced() {
+	if f == nil && s.coord.Fenced() {
 		return fencedRefusal
 	}
 	return f
 }
 
 // refuseAll answers what waits with f.
-func (s *shard) refuseAll(f *refusal) {
+func (s *Shard) refuseAll(f *port.Refusal) {
 	for s.publishes.Len() > 0 {
 		b := *s.publishes.Front()
 		for ; s.next < len(b.requests); s.next++ {
-			s.refuse(&b.requests[s.next], f.code, f.text)
+			s.refuse(&b.requests[s.next], f.Code, f.Text)
 			b.release(&b.requests[s.next])
 		}
 		s.finishBatch(b)
-	}
-}
-
-// payload returns the key and the value of r. They stay valid until release or recycle.
-func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
-	if r.typed != nil {
-		return nil, r.typed.Batch
-	}
-	if r.owned >= 0 {
-		o := &b.owned[r.owned]
-		return o.key, o.value
-	}
-	mid := r.off + uint32(r.keyLen)
-	return b.data[r.off:mid:mid], b.data[mid : mid+r.valueLen]
-}
-
-// release lets go of memory that was handed over with r.
-func (b *pubBatch) release(r *pubRequest) {
-	if r.owned >= 0 {
-		o := &b.owned[r.owned]
-		o.owner.Release()
-		*o = ownedPub{}
-		r.owned = -1
 	}
 }

@@ -1,21 +1,20 @@
-package engine
+package shard
 
 import (
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal"
 )
-
-// maxFileRanges bounds a shard's descriptors that are out for sendfile. Further readers get buffers.
-const maxFileRanges = 16
 
 // storeKind says what a message to the store's goroutine asks for.
 type storeKind uint8
@@ -53,12 +52,14 @@ type storeMessage struct {
 // storeLoop is the goroutine behind a shard's journal: it owns the segments and a ring of its own, writes committed
 // rounds out, sweeps, checkpoints, and serves cold reads, all off the commit path.
 type storeLoop struct {
-	id    int
-	eng   *Engine
+	shard *Shard
+	cfg   *Config
 	log   *slog.Logger
 	inbox *mpsc.Queue[storeMessage]
-	start chan struct{} // closed when recovery is over everywhere
-	done  chan struct{}
+	// start closes recovered, once all journals are recovered.
+	start     func()
+	recovered chan struct{}
+	done      chan struct{}
 
 	// Read by the shard.
 	written  atomic.Uint64 // the newest round that is in the segments
@@ -66,18 +67,18 @@ type storeLoop struct {
 	free     atomic.Int64  // bytes free on the file system, -1 if unknown
 	scrubbed atomic.Pointer[wal.ScrubStats]
 	// sweepBytes should be published before the next sweep is asked for, where that is more than a part of the journal.
-	sweepBytes atomic.Int64
-	sweepAsk   atomic.Bool // a sweep was asked for and has not begun
-	memoryAsk  atomic.Bool // a storeFreeMemory is in the inbox
-	hurryAsk   atomic.Bool // it was said that the journal is full, and no sweep has ended since
+	sweepBytes      atomic.Int64
+	sweepRequested  atomic.Bool // a sweep was asked for and has not begun
+	memoryRequested atomic.Bool // a storeFreeMemory is in the inbox
+	hurryRequested  atomic.Bool // it was said that the journal is full, and no sweep has ended since
 
-	device deviceRef
-	disk   Device
+	device runloop.DeviceRef
+	disk   runloop.Device
 	store  *wal.Store
 	spare  []storeMessage
 	failed bool
 	// registry is the one that the store's key indexes were last reviewed against.
-	registry *coord.Registry
+	registry *port.Registry
 	// incarnations are those of the topics in the store, see recycler.
 	incarnations incarnation.Table
 	trims        heldTrims
@@ -85,14 +86,18 @@ type storeLoop struct {
 	installed map[wal.SnapshotKind]uint64
 	// closing: write out and checkpoint; ended: that is done.
 	closing, ended bool
-	nap            nap // of a stepped engine
+	nap            runloop.Nap // of a stepped engine
 }
 
-func newStoreLoop(e *Engine, id int) *storeLoop {
-	l := &storeLoop{id: id, eng: e, log: e.log.With("store", id), start: make(chan struct{}), done: make(chan struct{}), installed: map[wal.SnapshotKind]uint64{}}
+func newStoreLoop(s *Shard) *storeLoop {
+	l := &storeLoop{
+		shard: s, cfg: s.cfg, log: s.cfg.Log.With("store", s.id),
+		recovered: make(chan struct{}), done: make(chan struct{}), installed: map[wal.SnapshotKind]uint64{},
+	}
+	l.start = sync.OnceFunc(func() { close(l.recovered) })
 	l.free.Store(-1)
 	l.scrubbed.Store(&wal.ScrubStats{})
-	l.inbox = mpsc.New[storeMessage](l.device.wake)
+	l.inbox = mpsc.New[storeMessage](l.device.Wake)
 	return l
 }
 
@@ -107,13 +112,14 @@ func (l *storeLoop) add(r *wal.Round) {
 	}
 }
 
-func (l *storeLoop) saveDedup(round wal.RoundNumber, data []byte) {
-	l.inbox.Push(storeMessage{kind: storeSnapshot, snapshotKind: wal.SnapshotDedup, position: uint64(round), epoch: wal.Epoch(l.eng.epoch.Load()), data: data})
+func (l *storeLoop) saveSnapshot(kind wal.SnapshotKind, position uint64, data []byte) {
+	epoch := wal.Epoch(l.cfg.Epoch.Load())
+	l.inbox.Push(storeMessage{kind: storeSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data})
 }
 
 // requestSweep asks for a sweep; called by the shard as often as it likes.
 func (l *storeLoop) requestSweep() {
-	if l.sweepAsk.CompareAndSwap(false, true) {
+	if l.sweepRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeSweep})
 	}
 }
@@ -121,106 +127,89 @@ func (l *storeLoop) requestSweep() {
 // journalFull asks for a sweep that publishers wait for; called by the shard as often as it likes.
 func (l *storeLoop) journalFull() {
 	l.requestSweep()
-	if l.hurryAsk.CompareAndSwap(false, true) {
+	if l.hurryRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeHurry})
 	}
 }
 
 // freeMemory asks for a write-out that publishers wait for; called by the shard as often as it likes.
 func (l *storeLoop) freeMemory() {
-	if l.memoryAsk.CompareAndSwap(false, true) {
+	if l.memoryRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeFreeMemory})
 	}
 }
 
-// opened is what recovery of one journal found.
-type opened struct {
-	journal  *wal.Journal
-	recovery *wal.Recovery
-	err      error
-}
-
-// run recovers the journal with its store, reports, waits for the start, and serves until it is closed.
-func (l *storeLoop) run(o wal.OpenOptions, h recovery, report chan<- opened) {
-	dedicate("store")
+// run is the store's goroutine. It calls open and, if that succeeds, serves from the start until it is closed.
+func (l *storeLoop) run(open func() error, opened chan<- error) {
+	runloop.Dedicate("store")
 	defer close(l.done)
-	found := l.open(o, h)
-	report <- found
-	if found.err != nil {
+	err := open()
+	opened <- err
+	if err != nil {
 		return
 	}
-	<-l.start
+	<-l.recovered
 	l.loop()
 	l.end()
 }
 
-// open recovers the journal with its store, on a ring that stays the store's.
-func (l *storeLoop) open(o wal.OpenOptions, h recovery) opened {
-	d, err := l.eng.openDevice()
+// open recovers the journal and its store, on a device that the store keeps.
+func (l *storeLoop) open(o wal.OpenOptions, h wal.Handler) (*wal.Journal, *wal.Recovery, error) {
+	d, err := l.cfg.OpenDevice()
 	if err != nil {
-		return opened{err: err}
+		return nil, nil, err
 	}
 	l.disk = d
-	l.device.set(d)
-	if total := l.eng.opts.MaxOpenFiles; total != 0 {
-		o.Store.FileLimit = max(total/len(l.eng.stores), minOpenFiles)
-	}
-	if l.eng.opts.OpenDevice == nil {
-		o.Store.MaxFileRanges = maxFileRanges
-	}
+	l.device.Set(d)
 	o.Store.Keys = l.keyOptions()
-	journal, store, recovery, err := wal.Open(o, waiter{d}, versionGuard{h})
+	journal, store, recovery, err := wal.Open(o, runloop.Waiter{Device: d}, h)
 	if err != nil {
 		l.end()
-		return opened{err: err}
+		return nil, nil, err
 	}
 	l.store = store
 	l.pending.Store(store.PendingBytes())
 	l.free.Store(store.FreeBytes())
 	l.hook()
-	return opened{journal: journal, recovery: recovery}
+	return journal, recovery, nil
 }
 
 // keyOptions lets the store index the topics that ask for it, in the disk space that messages could use.
 func (l *storeLoop) keyOptions() wal.KeyOptions {
-	sh := l.eng.shards[l.id]
 	return wal.KeyOptions{
 		Indexed: func(topic uint16) (indexed, known bool) {
-			t, ok := l.eng.coord.Registry().Topic(topic)
+			t, ok := l.cfg.Coordinator.Registry().Topic(topic)
 			return ok && t.Index, ok
 		},
-		Room: func() int64 { return sh.roomBeside(sh.used.Load()) },
+		Room: l.shard.lastRoom,
 	}
 }
 
 // end gives the ring back.
 func (l *storeLoop) end() {
-	l.device.clear()
+	l.device.Clear()
 	if err := l.disk.Close(); err != nil {
 		l.log.Error("closing the store's I/O ring failed", logevent.StorageCloseFailed.Attr(), "err", err)
 	}
 }
 
 func (l *storeLoop) hook() {
-	sh := l.eng.shards[l.id]
+	sh := l.shard
 	l.store.OnWritten(func(n wal.RoundNumber) {
 		l.written.Store(uint64(n))
-		l.eng.coord.Written(l.id, n)
+		l.cfg.Coordinator.Written(l.shard.id, n)
 	})
 	l.store.OnDurable(func(n wal.RoundNumber) {
 		sh.inbox.Push(message{kind: msgTrim, round: n})
 	})
 	l.store.OnQuarantine(func(r wal.QuarantineReport) {
-		l.eng.quarantine(r)
 		if id := r.Stream; id.Kind == wal.Messages {
 			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, index: id.Partition})
-			if c := l.eng.opts.cluster; c != nil {
-				c.damaged(l.id)
-			}
 		}
+		l.cfg.Quarantined(sh.id, r)
 	})
 	l.store.OnSweepStart(func(n wal.RoundNumber) {
-		l.sweepAsk.Store(false)
+		l.sweepRequested.Store(false)
 		sh.inbox.Push(message{kind: msgSnapshot, round: n})
 	})
 }
@@ -232,11 +221,11 @@ func (l *storeLoop) loop() {
 		if l.ended {
 			return
 		}
-		if progress || l.eng.until(next) == 0 || !l.inbox.Sleep() {
+		if progress || l.cfg.Until(next) == 0 || !l.inbox.Sleep() {
 			ring.Yield() // to the threads of the commit path
 			continue
 		}
-		if _, err := d.Wait(l.eng.until(next)); err != nil {
+		if _, err := d.Wait(l.cfg.Until(next)); err != nil {
 			l.fail(fmt.Errorf("waiting for the disk: %w", err))
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -248,11 +237,11 @@ func (l *storeLoop) loop() {
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.take()
 	l.resumeTrims()
-	if r := l.eng.coord.Registry(); r != l.registry {
+	if r := l.cfg.Coordinator.Registry(); r != l.registry {
 		l.registry = r
 		l.store.ReviewKeys()
 	}
-	next = l.store.Step(l.eng.now())
+	next = l.store.Step(l.cfg.Now())
 	l.pending.Store(l.store.PendingBytes())
 	l.free.Store(l.store.FreeBytes())
 	l.sweepBytes.Store(l.store.SweepBytes())
@@ -262,8 +251,8 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	}
 	l.check()
 	progress = l.disk.Poll() > 0
-	if l.hurryAsk.Load() && !l.store.Hurries() { // a sweep has ended; or the message has yet to be read, and comes twice
-		l.hurryAsk.Store(false)
+	if l.hurryRequested.Load() && !l.store.Hurries() { // a sweep has ended; or the message has yet to be read, and comes twice
+		l.hurryRequested.Store(false)
 	}
 	l.ended = l.closing && (l.store.Closed() || l.failed)
 	return progress, next
@@ -307,7 +296,7 @@ func (l *storeLoop) take() {
 		case storeHurry:
 			l.store.Hurry()
 		case storeFreeMemory:
-			l.memoryAsk.Store(false)
+			l.memoryRequested.Store(false)
 			l.store.FreeMemory()
 		case storeClose:
 			l.closing = true
@@ -330,5 +319,5 @@ func (l *storeLoop) fail(err error) {
 	}
 	l.failed = true
 	l.log.Error("segment writeback failed; refusing writes until restart, check the disk", logevent.StoreFailed.Attr(), "err", err)
-	l.eng.shards[l.id].stop(fmt.Errorf("store %d: %w", l.id, err))
+	l.shard.stop(fmt.Errorf("store %d: %w", l.shard.id, err))
 }

@@ -1,8 +1,6 @@
-package engine
+package shard
 
 import (
-	"slices"
-
 	"github.com/mortarmq/mortarmq/engine/dedupsnap"
 	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
 	"github.com/mortarmq/mortarmq/engine/replica"
@@ -23,7 +21,7 @@ import (
 //
 // Each journal therefore switches at one place in its own log, however far the metadata is ahead of it or behind it.
 type recycler struct {
-	s     *shard
+	s     *Shard
 	saved dedupsnap.TopicIDs
 	// adopting: the store is purging or saving.
 	adopting bool
@@ -83,7 +81,7 @@ func (r *recycler) revive(ids []uint16) {
 		s.dropped.remove(id)
 	}
 	r.adopting = false
-	s.eng.coord.IncarnationsAdopted(s.id, r.saved.Incarnations)
+	s.coord.IncarnationsAdopted(s.id, r.saved.Incarnations)
 	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
 }
 
@@ -102,7 +100,7 @@ func (r *recycler) step() {
 		r.phase = announceAdopting
 	}
 	if r.phase == announceAdopting && r.adopt(r.target) {
-		record := wal.Record{Sequence: 1, TimestampMs: s.eng.wallMs(), LeaderEpoch: s.epoch, Value: r.target.Append(nil)}
+		record := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch, Value: r.target.Append(nil)}
 		if err := s.journal.Append(wal.ControlStream(), &record); err != nil {
 			s.appendFailed(err)
 			return
@@ -111,7 +109,7 @@ func (r *recycler) step() {
 	}
 	if r.phase == announceCommitting && r.committed() {
 		r.phase = announceIdle
-		s.eng.coord.IncarnationsCommitted()
+		s.coord.IncarnationsCommitted()
 	}
 }
 
@@ -155,57 +153,7 @@ func (r *recycler) holdsBack(prev replica.Point) bool {
 	return s.inFlight.Len() > 0 && s.inFlight.Front().repl.point.Index <= commit || !r.adopt(table)
 }
 
-// PurgedRound implements wal.PurgeHistory.
-func (h recovery) PurgedRound() wal.RoundNumber {
-	return wal.RoundNumber(h.e.shards[h.journal].recycler.saved.PurgedRound)
-}
-
-// Purged implements wal.PurgeHistory.
-func (h recovery) Purged(topic uint16) bool { return h.e.shards[h.journal].recycler.of(topic) != 0 }
-
-// restoreDedup loads a dedup snapshot during recovery.
-func (s *shard) restoreDedup(data []byte) (err error) {
-	if s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data); err != nil {
-		return err
-	}
-	return s.dedup.Restore(data)
-}
-
 // deleted reports, during recovery, whether the journal's records under an id belong to a deleted topic.
 func (r *recycler) deleted(topic uint16) bool {
-	return r.s.eng.coord.IncarnationDeleted(topic, r.of(topic))
-}
-
-// recovered hands the journal's table to the coordinator and the store at the end of recovery.
-func (r *recycler) recovered() {
-	r.saved.Incarnations = r.s.eng.coord.RestoreIncarnations(r.s.id, r.saved.Incarnations)
-	r.s.store.incarnations = r.saved.Incarnations
-}
-
-// Announce implements coord.Recycler.
-func (s engineStore) Announce(table incarnation.Table) {
-	for _, sh := range s.e.shards {
-		sh.do(func() { sh.recycler.announce(table) })
-	}
-}
-
-// DropIncarnation implements coord.Recycler. The shard and the store each compare the incarnation, since either may adopt a newer one first.
-func (s engineStore) DropIncarnation(journal int, topic uint16, inc uint64) {
-	sh, l := s.e.shards[journal], s.e.stores[journal]
-	sh.do(func() {
-		if inc >= sh.recycler.of(topic) {
-			sh.forget(topic)
-		}
-	})
-	l.do(func() { l.dropTopic(topic, inc) })
-}
-
-// liftQuarantine forgets the damaged partitions of deleted topics in one journal.
-func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.quarantined = slices.DeleteFunc(e.quarantined, func(q wal.QuarantineReport) bool {
-		return q.Stream.Kind == wal.Messages && deleted(q.Stream.Topic) && e.place(q.Stream.Topic, q.Stream.Partition) == journal
-	})
-	e.noteUnserved()
+	return r.s.coord.IncarnationDeleted(topic, r.of(topic))
 }

@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"fmt"
@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
 	"github.com/mortarmq/mortarmq/engine/mpsc"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -30,7 +30,7 @@ const (
 	msgSnapshot                      // the store begins a sweep up to round and needs the producer windows
 	msgDo                            // run do
 	msgQuarantine                    // the files of a partition turned out to be damaged
-	msgReplica                       // from the other nodes, or about the shard's role among them
+	msgPeer                          // from the other nodes, or about the shard's role among them
 	msgClose                         // finish what is queued and stop
 )
 
@@ -43,7 +43,7 @@ type message struct {
 	proposal *proposal
 	write    *port.Write
 	round    wal.RoundNumber
-	replica  *replicaEvent
+	frame    *peerFrame
 	do       func()
 }
 
@@ -64,30 +64,31 @@ type partition struct {
 	endLost bool
 }
 
-const (
-	// quarantinedText answers publishes to a partition whose files are damaged.
-	quarantinedText = "this partition's files are damaged and quarantined: see the report beside them in the broker's data directory"
-	// deletedText answers publishes to a topic that was deleted while they were on their way.
-	deletedText = "the topic was deleted: DECLARE it again for a new id"
-)
+// damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one turns out to be needed.
+const damagedLeaderText = "the partition's files are damaged on this node and another node is taking over: retry"
 
-// refusal is the answer to what can't be acknowledged.
-type refusal struct {
-	code protocol.ErrorCode
-	text string
-}
+var fencedRefusal = port.Refused(protocol.CodeReadOnlyDegraded, port.FencedText)
 
-func (r *refusal) err() error { return fmt.Errorf("%w: %s", r.code, r.text) }
+// quarantinedText answers publishes to a partition whose files are damaged.
+const quarantinedText = "this partition's files are damaged and quarantined: see the report beside them in the broker's data directory"
 
-// shard appends to one journal and answers when its rounds are committed. Its state belongs to one goroutine, locked to
+func errorOf(r *port.Refusal) error { return fmt.Errorf("%w: %s", r.Code, r.Text) }
+
+// Shard appends to one journal and answers when its rounds are committed. Its state belongs to one goroutine, locked to
 // its thread; everyone else posts to the inbox.
-type shard struct {
+type Shard struct {
 	id    int
-	eng   *Engine
+	cfg   *Config
+	coord Coordinator
 	log   *slog.Logger
 	inbox *mpsc.Queue[message]
 	store *storeLoop
 	done  chan struct{}
+	// started: the shard has opened its device.
+	started bool
+	// dir holds the shard's files. fileBytes is the size of one journal file.
+	dir       string
+	fileBytes int64
 
 	// Read by other goroutines.
 	queued atomic.Int64 // bytes of publishes that wait in the inbox and the backlog
@@ -96,19 +97,19 @@ type shard struct {
 	journaled *atomic.Int64
 	// flushing is since when the oldest round is at the disk, on the engine's clock; 0: none is. In a cluster progress has that.
 	flushing atomic.Int64
-	failure  atomic.Pointer[refusal] // why nothing more is acknowledged
+	failure  atomic.Pointer[port.Refusal] // why nothing more is acknowledged
 	stats    shardStats
-	device   deviceRef
+	device   runloop.DeviceRef
 
 	// driving is held by whoever runs the shard's turns: its goroutine, or an event loop that lends its thread while the
 	// goroutine sleeps and nothing is at the disk, see lend. It guards the rest.
 	driving sync.Mutex
-	lent    lentDisk
+	inline  inlineDisk
 
 	// repl is the shard's part in a cluster, nil on a node on its own.
 	repl *replication
 
-	disk      Device
+	disk      runloop.Device
 	journal   *wal.Journal
 	dedup     *producer.Dedup
 	recycler  recycler
@@ -137,37 +138,36 @@ type shard struct {
 	writes    writeQueue                 // backlog
 	spare     []message
 
-	gathering roundAnswers                  // of the round being filled
-	inFlight  container.Deque[roundAnswers] // of the sealed rounds
-	nap       nap                           // of a stepped engine
+	gathering roundResponses                  // of the round being filled
+	inFlight  container.Deque[roundResponses] // of the sealed rounds
+	nap       runloop.Nap                     // of a stepped engine
 	// crowded: the next publish did not fit the round, and goes first in the next one.
-	crowded   bool
-	freeLists [][]answer     // emptied answer slices for reuse
-	oks       answerRun      // OKs that their client hasn't got yet
-	touched   []coord.Client // clients with answers to flush
-	frame     []byte
-	record    wal.Record
-	nowMs     uint64
+	missedRound bool
+	freeLists   [][]response  // emptied answer slices for reuse
+	oks         responseRun   // OKs that their client hasn't got yet
+	touched     []port.Client // clients with answers to flush
+	frame       []byte
+	record      wal.Record
+	nowMs       uint64
 }
 
-// shardStats are counters that other goroutines read.
-type shardStats struct {
-	Rounds, Records, RoundBytes, Duplicates, Refused, Evicted atomic.Uint64
-}
-
-func newShard(e *Engine, id int) *shard {
-	s := &shard{id: id, eng: e, log: e.log.With("shard", id), done: make(chan struct{}), journaled: new(atomic.Int64)}
-	s.dedup, s.recycler.s = producer.NewDedup(producer.MaxBytes), s
+// New returns the shard of journal id. Open comes next.
+func New(id int, cfg *Config) *Shard {
+	s := &Shard{
+		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
+		done: make(chan struct{}), journaled: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
+	}
+	s.recycler.s, s.store = s, newStoreLoop(s)
 	s.gone.add(wal.ControlStream().Topic) // it has no partitions
-	s.inbox = mpsc.New[message](s.device.wake)
+	s.inbox = mpsc.New[message](s.device.Wake)
 	return s
 }
 
 // do runs f on the shard's goroutine.
-func (s *shard) do(f func()) { s.inbox.Push(message{kind: msgDo, do: f}) }
+func (s *Shard) do(f func()) { s.inbox.Push(message{kind: msgDo, do: f}) }
 
 // partitionOf returns the state of a partition, created on first use.
-func (s *shard) partitionOf(topic, index uint16) *partition {
+func (s *Shard) partitionOf(topic, index uint16) *partition {
 	for int(topic) >= len(s.topics) {
 		s.topics = append(s.topics, nil)
 	}
@@ -185,12 +185,12 @@ func (s *shard) partitionOf(topic, index uint16) *partition {
 }
 
 // run is the shard's goroutine. ready is closed, or sent an error, when it can take requests.
-func (s *shard) run(ready chan<- error) {
-	dedicate("shard")
+func (s *Shard) run(ready chan<- error) {
+	runloop.Dedicate("shard")
 	defer close(s.done)
 	s.driving.Lock()
 	defer s.driving.Unlock()
-	if s.eng.opts.PinShards {
+	if s.cfg.Pin {
 		if err := ring.PinThread(s.id); err != nil {
 			ready <- fmt.Errorf("shard %d: %w; turn pin_shards off", s.id, err)
 			return
@@ -206,21 +206,21 @@ func (s *shard) run(ready chan<- error) {
 }
 
 // begin opens the shard's ring. What comes then belongs to one goroutine, and end comes last.
-func (s *shard) begin() error {
-	d, err := s.eng.openDevice()
+func (s *Shard) begin() error {
+	d, err := s.cfg.OpenDevice()
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", s.id, err)
 	}
 	s.disk = d
-	s.lent.on, _ = d.(executor)
-	s.device.set(d)
+	s.inline.on, _ = d.(executor)
+	s.device.Set(d)
 	s.journal.SetDisk(d)
 	s.journal.OnFlushed(s.flushed)
 	return nil
 }
 
 // giveBack closes the journal of a shard that has not begun, if it has one: another one could not be opened. Any goroutine.
-func (s *shard) giveBack() {
+func (s *Shard) closeUnstarted() {
 	if s.journal == nil {
 		return
 	}
@@ -234,41 +234,41 @@ func (s *shard) giveBack() {
 }
 
 // end closes the journal and gives the ring back.
-func (s *shard) end() {
+func (s *Shard) end() {
 	d := s.disk
 	if s.repl != nil {
 		s.repl.release()
 	}
-	if err := s.journal.Close(waiter{d}); err != nil && s.failure.Load() == nil {
+	if err := s.journal.Close(runloop.Waiter{Device: d}); err != nil && s.failure.Load() == nil {
 		s.log.Error("failed to close the journal", logevent.IOCloseFailed.Attr(), "err", err)
 	}
-	s.device.clear()
+	s.device.Clear()
 	if err := d.Close(); err != nil {
 		s.log.Error("failed to close the shard's I/O ring", logevent.IOCloseFailed.Attr(), "err", err)
 	}
 }
 
 // leave refuses what came too late, after the shard's goroutine has ended: connections may outlive the engine.
-func (s *shard) leave() {
+func (s *Shard) refuseLate() {
 	s.inbox.Close()
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
 		f = s.repl.refusal()
 	}
 	if f == nil {
-		f = &refusal{protocol.CodeReadOnlyDegraded, "the broker is shutting down: reconnect and send again"}
+		f = port.Refused(protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
 	}
 	for _, m := range s.inbox.Drain(nil) {
 		switch {
 		case m.kind == msgPublish:
-			s.refuseBatch(m.batch, f.code, f.text)
-		case m.kind == msgReplica && m.replica.payload != nil:
-			m.replica.payload.Release()
+			s.refuseBatch(m.batch, f.Code, f.Text)
+		case m.kind == msgPeer && m.frame.payload != nil:
+			m.frame.payload.Release()
 		}
 	}
 }
 
-func (s *shard) loop() {
+func (s *Shard) loop() {
 	for {
 		progress, next := s.turn()
 		if s.ended {
@@ -289,13 +289,13 @@ func (s *shard) loop() {
 
 // turn does everything that can be done without blocking. It reports whether something completed, so that there may be
 // more to do at once, and otherwise when there will be. After the last turn, ended is set.
-func (s *shard) turn() (progress bool, next time.Duration) {
+func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.take()
 	s.recycler.step()
 	s.gather()
 	s.submitRounds()
 	s.flushClients() // of publishes that do not wait for the disk: Poll may be the write
-	now := s.eng.now()
+	now := s.cfg.Now()
 	s.watchSpace()
 	next = s.journal.Step(now)
 	if s.nudgeAt != 0 {
@@ -328,30 +328,30 @@ func (s *shard) turn() (progress bool, next time.Duration) {
 
 // timeout is how long the shard may sleep: until the journal's next step, and not long while something is refused for a
 // reason that no message announces (space on the disk, the store's backlog).
-func (s *shard) timeout(next time.Duration) time.Duration {
-	d := s.eng.until(next)
-	if s.timeoutShort() && (d < 0 || d > retryRefused) {
-		d = retryRefused
+func (s *Shard) timeout(next time.Duration) time.Duration {
+	d := s.cfg.Until(next)
+	if s.mustPoll() && (d < 0 || d > pollInterval) {
+		d = pollInterval
 	}
 	return d
 }
 
 // retryRefused is after how long a shard looks again whether there is room for what waits.
-const retryRefused = 2 * time.Millisecond
+const pollInterval = 2 * time.Millisecond
 
 // timeoutShort tells whether something waits that no message announces.
-func (s *shard) timeoutShort() bool {
+func (s *Shard) mustPoll() bool {
 	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 || s.writes.Len() > 0 ||
 		s.repl != nil && s.repl.waiting()
 }
 
-func (s *shard) idle() bool {
+func (s *Shard) idle() bool {
 	records, _ := s.journal.Gathered()
 	return s.publishes.Len() == 0 && s.proposals.Len() == 0 && s.writes.Len() == 0 && records == 0 && s.journal.InFlight() == 0
 }
 
 // take moves the inbox into the backlogs.
-func (s *shard) take() {
+func (s *Shard) take() {
 	items := s.inbox.Drain(s.spare)
 	for i := range items {
 		m := &items[i]
@@ -372,8 +372,8 @@ func (s *shard) take() {
 			if !s.gone.has(m.topic) {
 				s.partitionOf(m.topic, m.index).refusal = quarantinedText
 			}
-		case msgReplica:
-			s.repl.handle(m.replica)
+		case msgPeer:
+			s.repl.handle(m.frame)
 		case msgClose:
 			s.closing = true
 		}
@@ -383,7 +383,7 @@ func (s *shard) take() {
 
 // forget drops what is kept of deleted topics. Their records that are still on their way to
 // the disk are committed and dropped with the files, publishes that come from now on are refused.
-func (s *shard) forget(topics ...uint16) {
+func (s *Shard) forget(topics ...uint16) {
 	for _, topic := range topics {
 		s.gone.add(topic)
 		s.dropped.add(topic)
@@ -395,11 +395,11 @@ func (s *shard) forget(topics ...uint16) {
 		s.repl.forgot()
 	}
 	s.dedup.DropTopics(s.gone.has)
-	s.eng.liftQuarantine(s.id, s.gone.has)
+	s.cfg.Dropped(s.id, s.gone.has)
 }
 
 // forgetUncommitted takes the producer windows back to what is committed: other messages may get the sequences behind it.
-func (s *shard) forgetUncommitted() {
+func (s *Shard) forgetUncommitted() {
 	windows := s.newWindows()
 	if err := windows.Restore(s.dedup.Snapshot(s.committed)); err != nil {
 		s.fail(err)
@@ -408,22 +408,23 @@ func (s *shard) forgetUncommitted() {
 	s.dedup = windows
 }
 
-func (s *shard) newWindows() *producer.Dedup {
+func (s *Shard) newWindows() *producer.Dedup {
 	d := producer.NewDedup(producer.MaxBytes)
 	d.Committed = s.committed
 	return d
 }
 
-// recovered takes over where the partitions end. Until then all that the windows were told is committed.
-func (s *shard) recovered() { s.dedup.Committed = s.committed }
-
 // committed returns a partition's commit point.
-func (s *shard) committed(id wal.StreamID) wal.Sequence {
+func (s *Shard) committed(id wal.StreamID) wal.Sequence {
 	return s.partitionOf(id.Topic, id.Partition).committed
 }
 
 // snapshot gives the store the producer windows as of the last committed round, which is at least round: a sweep covers
 // committed rounds only.
-func (s *shard) snapshot(round wal.RoundNumber) {
-	s.store.saveDedup(round, s.recycler.saved.Wrap(s.dedup.Snapshot(s.committed)))
+func (s *Shard) snapshot(round wal.RoundNumber) {
+	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round), s.recycler.saved.Wrap(s.dedup.Snapshot(s.committed)))
+}
+
+func partitionStream(topic, partition uint16) wal.StreamID {
+	return wal.StreamID{Kind: wal.Messages, Topic: topic, Partition: partition}
 }

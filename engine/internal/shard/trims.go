@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import "github.com/mortarmq/mortarmq/wal"
 
@@ -17,9 +17,6 @@ type heldTrim struct {
 	incarnation uint64
 	first       wal.Sequence
 }
-
-func (l *storeLoop) holdTrims()    { l.trims.holds++ }
-func (l *storeLoop) releaseTrims() { l.trims.holds-- }
 
 // trim removes a partition's segments before first, as soon as no backup needs them.
 func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence) {
@@ -49,8 +46,7 @@ func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 }
 
 func (l *storeLoop) holdsTrims() bool {
-	s := l.eng.shards[l.id]
-	return l.trims.holds > 0 && s.roomBeside(s.used.Load()) >= heldTrimsRoom
+	return l.trims.holds > 0 && l.shard.lastRoom() >= heldTrimsRoom
 }
 
 // resumeTrims carries out the removals that need not wait any longer.

@@ -1,4 +1,4 @@
-package engine
+package shard
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/peerwire"
 	"github.com/mortarmq/mortarmq/engine/replica"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -38,20 +39,20 @@ func (l *commitLatency) get() time.Duration { return time.Duration(l.ns.Load()) 
 // followerState is what a leading shard remembers of a follower between two looks.
 type followerState struct {
 	// owes: it has not vouched for all that it was sent; at is since when that is so, or when it last vouched for something.
-	owes    bool
+	unacked bool
 	at      time.Duration
-	vouched replica.Index
+	acked   replica.Index
 	// behind: it needs what is not in memory; told is when it was last told so.
 	behind bool
 	told   time.Duration
 	// measured is the newest round that says how long it takes, see measure; none does while chase is on.
-	measured replica.Index
-	chase    chase
+	measured       replica.Index
+	catchupTracker catchupTracker
 }
 
 // depose ends leading: whoever waits for a commit is answered, what was sealed stays where it is, and the producers' windows go back to what
 // is committed. Usually the engine is opened anew then, but not where a disk has failed.
-func (r *replication) depose(f *refusal) {
+func (r *replication) depose(f *port.Refusal) {
 	r.leading, r.opening, r.probing, r.opened, r.probed = false, false, false, nil, nil
 	r.deposed = f
 	r.s.refuseUncommitted(f)
@@ -60,46 +61,29 @@ func (r *replication) depose(f *refusal) {
 }
 
 // lead makes the log this node's own: what is pending of earlier epochs goes before its opening round.
-func (r *replication) lead(ev *replicaEvent) error {
-	if err := r.log.Lead(ev.epoch); err != nil {
+func (r *replication) lead(epoch replica.Epoch, opened func(replica.End)) error {
+	if err := r.log.Lead(epoch); err != nil {
 		return err
 	}
 	r.dropIncoming()
 	r.s.journal.Discard()
-	r.sealing = 0
+	r.droppedIn = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {
 		r.logger.Debug("log has rounds from earlier epochs that may be uncommitted", logevent.UncommittedTail.Attr(), "log", r.s.id, "last", last, "committed", commit)
 	}
-	r.epoch, r.leader, r.leading, r.opening = ev.epoch, 0, true, true
-	opened := ev.fenced
+	r.epoch, r.leader, r.leading, r.opening = epoch, 0, true, true
 	r.opened = func() { opened(r.log.End()) }
-	r.s.epoch = wal.Epoch(ev.epoch)
+	r.s.epoch = wal.Epoch(epoch)
 	for i := range r.s.inFlight.Len() {
 		if mutant.Is("sequence-reused") {
 			break
 		}
-		r.s.fold(r.s.inFlight.At(i).repl.r)
+		r.s.apply(r.s.inFlight.At(i).repl.r)
 	}
-	for i := range r.heard {
-		r.heard[i] = followerState{at: r.s.eng.now()}
+	for i := range r.followers {
+		r.followers[i] = followerState{at: r.s.cfg.Now()}
 	}
 	return nil
-}
-
-// connected sends again what was under way when the connection to a node ended.
-func (r *replication) connected(peer replica.NodeID) {
-	if r.leading {
-		r.log.Resend(peer)
-	} else if peer == r.leader {
-		r.acked = peerwire.Flushed{}
-	}
-}
-
-func (r *replication) setQuorum(f *refusal) {
-	r.readOnly.Store(f)
-	if f != nil && r.leading {
-		r.s.refuseUncommitted(f)
-	}
 }
 
 // seal submits the gathering round and ships it at once, so that the disks of all nodes work at the same time.
@@ -128,22 +112,22 @@ func (r *replication) seal() {
 		r.probed(point.Index)
 	}
 	r.opening, r.probing, r.probed = false, false, nil
-	r.sealed(stamp.Point, stamp.Ticket, s.gathering.answers)
-	s.gathering = roundAnswers{}
+	r.sealed(stamp.Point, stamp.Ticket, s.gathering.responses)
+	s.gathering = roundResponses{}
 	if n := len(s.freeLists); n > 0 {
-		s.gathering.answers = s.freeLists[n-1]
+		s.gathering.responses = s.freeLists[n-1]
 		s.freeLists = s.freeLists[:n-1]
 	}
 	r.ship()
 }
 
 // slowed tells whether publishes have to wait, so that a follower can catch up.
-func (r *replication) slowed() bool {
-	return r.limit > 0 && r.allowed.Fill(r.s.eng.now(), r.limit) <= 0
+func (r *replication) throttled() bool {
+	return r.limit > 0 && r.allowed.Fill(r.s.cfg.Now(), r.limit) <= 0
 }
 
 // sealed seals the gathering round, which is stamped, and notes it.
-func (r *replication) sealed(p replica.Point, ticket uint64, answers []answer) {
+func (r *replication) sealed(p replica.Point, ticket uint64, responses []response) {
 	s := r.s
 	round := s.journal.SealRound()
 	if round == nil {
@@ -153,8 +137,8 @@ func (r *replication) sealed(p replica.Point, ticket uint64, answers []answer) {
 	round.Retain()
 	r.flight.Push(ticket)
 	r.sealedBytes += int64(round.Bytes())
-	s.inFlight.Push(roundAnswers{round: round.Number, answers: answers, repl: replicaRound{
-		r: round, point: p, ticket: ticket, upTo: r.sealedBytes, sealed: s.eng.now(),
+	s.inFlight.Push(roundResponses{round: round.Number, responses: responses, repl: replicaRound{
+		r: round, point: p, ticket: ticket, upTo: r.sealedBytes, sealed: s.cfg.Now(),
 	}})
 }
 
@@ -164,7 +148,7 @@ func (r *replication) ship() {
 		for {
 			send, ok := r.log.Next(peer)
 			if !ok {
-				r.heard[i].behind = false
+				r.followers[i].behind = false
 				break
 			}
 			a := peerwire.Append{Log: uint16(r.s.id), Epoch: send.Epoch, Prev: send.Prev, Commit: send.Commit}
@@ -180,7 +164,7 @@ func (r *replication) ship() {
 				r.tellBehind(i)
 				break
 			}
-			r.heard[i].behind = false
+			r.followers[i].behind = false
 			p, _ := round.Log()
 			a.Point = replica.Point{Epoch: replica.Epoch(p.Epoch), Index: replica.Index(p.Index)}
 			if a.Point.Epoch < r.epoch && a.Point.Index > a.Commit {
@@ -198,7 +182,7 @@ func (r *replication) ship() {
 
 // tellBehind tells a follower, now and then, that it needs what is no longer in memory.
 func (r *replication) tellBehind(i int) {
-	h, now := &r.heard[i], r.s.eng.now()
+	h, now := &r.followers[i], r.s.cfg.Now()
 	if h.behind && now-h.told < resendAfter {
 		return
 	}
@@ -212,17 +196,17 @@ func (r *replication) tellBehind(i int) {
 func (r *replication) resend(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for i, peer := range r.others {
-		h := &r.heard[i]
+		h := &r.followers[i]
 		if h.behind {
 			next = min(next, h.told+resendAfter)
 		}
 		has, _ := r.log.PeerWindow(peer)
 		if !r.log.Unanswered(peer) {
-			h.owes = false
+			h.unacked = false
 			continue
 		}
-		if !h.owes || has != h.vouched {
-			h.owes, h.vouched, h.at = true, has, now
+		if !h.unacked || has != h.acked {
+			h.unacked, h.acked, h.at = true, has, now
 		}
 		if now-h.at >= resendAfter {
 			h.at = now

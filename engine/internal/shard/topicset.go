@@ -1,4 +1,4 @@
-package engine
+package shard
 
 // topicSet is a set of topic ids. It is small enough to be whole, and asked for every publish.
 type topicSet [(1 << 16) / 64]uint64

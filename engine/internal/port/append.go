@@ -1,0 +1,56 @@
+package port
+
+import (
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Append is the publish of one batch whose outcome is reported as values instead of a frame. It belongs to the engine from Ingress.Append
+// until its Sink is called.
+type Append struct {
+	Topic     *Topic
+	Partition uint16
+	// Batch is a validated batch. If it is nil, nothing is stored and only Committed and Last are reported.
+	Batch []byte
+	// Flags are added to the record's. The feature level must allow them.
+	Flags uint16
+	// Durability overrides the topic's unless it is zero.
+	Durability protocol.Durability
+	// Producer is zero for a publish without deduplication.
+	Producer EpochProducer
+	Sink     AppendSink
+
+	// First is the sequence of the batch's first message.
+	First uint64
+	// TimeMs is the record's timestamp or, if Resent, that of the partition's last record.
+	TimeMs uint64
+	// Resent is set if the batch was taken for a duplicate and not stored. The caller must settle Doubt before it
+	// reports success.
+	Resent bool
+	Doubt  producer.Doubt
+	// Committed and Last are the partition's last committed and last assigned sequences.
+	Committed, Last uint64
+	// Code and Text say why the batch was refused; Code is 0 if it was not. With Uncertain it may be committed nevertheless.
+	Code      protocol.ErrorCode
+	Text      string
+	Uncertain bool
+}
+
+// EpochProducer numbers a batch as Kafka does: sequences count from 0 in each epoch and wrap at 2^31.
+type EpochProducer struct {
+	ID       uint64 // with KafkaProducerBit
+	Epoch    uint16 // below 2^15
+	Sequence uint32 // of the first message
+	// Resume has no effect: as in Kafka, an unknown producer may always start at any sequence.
+	Resume bool
+}
+
+// AppendSink receives finished Appends, on any goroutine and possibly before Ingress.Append returns. It must not block.
+type AppendSink interface{ Appended(*Append) }
+
+// Texts of refusals that both the shards and their callers send.
+const (
+	DeletedText  = "the topic was deleted: DECLARE it again for a new id"
+	FencedText   = `writes are fenced by a final backup: use the broker that was restored from it, or run "mortarmq backup unfence"`
+	NoLeaderText = "this node is not the leader and knows no leader: an election is in progress, or no majority of the nodes is up; retry, or try another node"
+)

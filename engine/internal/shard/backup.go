@@ -1,0 +1,57 @@
+package shard
+
+import (
+	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Barrier returns a function that asks whether the records that the shard had accepted at its first call have reached the
+// coordinator and the store. The reply has an error if the node cannot commit.
+func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
+	var last wal.RoundNumber
+	return func(reply func(bool, error)) {
+		s.do(func() {
+			if s.repl != nil && s.repl.refusal() != nil {
+				reply(false, errorOf(s.repl.refusal()))
+				return
+			}
+			if last == 0 {
+				last = s.recycler.lastRound()
+			}
+			pending := s.journal.NextRound() <= last || s.inFlight.Len() > 0 && s.inFlight.Front().round <= last
+			reply(!pending || s.failure.Load() != nil, nil) // a failed journal commits nothing more
+		})
+	}
+}
+
+// Producers replies with the deduplication snapshot as of the given ends of the partitions. It fails if topic ids were
+// reused after the metadata's mutationID.
+func (s *Shard) Producers(ends map[wal.StreamID]wal.Sequence, mutationID uint64, reply func(snapshot []byte, ok bool)) {
+	s.do(func() {
+		ids := dedupsnap.TopicIDs{Incarnations: s.recycler.saved.Incarnations}
+		if ids.Incarnations.Newest() > mutationID {
+			reply(nil, false)
+			return
+		}
+		reply(ids.Wrap(s.dedup.Snapshot(func(id wal.StreamID) wal.Sequence { return ends[id] })), true)
+	})
+}
+
+// HoldTrims adds delta to the number of backups for which the stores delay trims and topic deletions.
+func (set Set) HoldTrims(delta int) {
+	for _, s := range set {
+		s.store.do(func() { s.store.trims.holds += delta })
+	}
+}
+
+// ReadHeld is Read for a backup. done replaces req.Done. It learns the topic's incarnation in the store, and whether the
+// topic's deletion is being held. If it reports that it must try again, writeback starts at once.
+func (s *Shard) ReadHeld(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
+	l, topic := s.store, req.Stream.Topic
+	req.Done = func(*wal.ReadRequest) {
+		if _, held := l.trims.deleted[topic]; done(l.incarnations.Of(topic), held) {
+			l.freeMemory()
+		}
+	}
+	s.Read(req)
+}

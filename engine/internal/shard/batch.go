@@ -1,0 +1,211 @@
+package shard
+
+import (
+	"sync"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Bounds on what waits between the event loops and a shard.
+const (
+	// maxQueuedBytes is how many bytes of publishes may wait for one shard. Further ones get 0x4001.
+	maxQueuedBytes = 64 << 20
+	// A batch with batchBytes or batchRequests is handed over before its event ends.
+	batchBytes    = 256 << 10
+	batchRequests = 4096
+	// requestCost is what a request counts against maxQueuedBytes beside its key and value.
+	requestCost = 96
+)
+
+// Batch gathers one event loop's publishes for one shard. The zero value is empty.
+type Batch struct{ pubs *pubBatch }
+
+func (b *Batch) open() *pubBatch {
+	if b.pubs == nil {
+		b.pubs = pubBatches.Get().(*pubBatch)
+	}
+	return b.pubs
+}
+
+// Publish adds an admitted PUB to b, or a PUB_BATCH whose batch is p.Value. If own is nil, key and value are copied.
+// Otherwise they must stay valid until own is released.
+func (s *Shard) Publish(
+	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub, own port.Releaser,
+) {
+	pubs := b.open()
+	r := pubRequest{
+		client: c, req: req, op: op, count: 1, topic: p.TopicID, incarnation: t.Incarnation, partition: partition,
+		producerID: p.ProducerID, producerSeq: p.ProducerSeq, dueMs: p.DueMs, delayMs: p.DelayMs,
+		keyLen: uint16(len(p.Key)), valueLen: uint32(len(p.Value)), owned: -1,
+		durability: protocol.Durability(p.Flags & protocol.PubFlagDurability),
+		redriven:   p.Flags&protocol.PubFlagRedriven != 0,
+	}
+	if r.durability == protocol.DurabilityTopic {
+		r.durability = t.Durability
+	}
+	if op == protocol.OpPubBatch {
+		r.count = uint32(batch.Count(p.Value))
+	}
+	if own != nil {
+		r.owned = int32(len(pubs.owned))
+		pubs.owned = append(pubs.owned, ownedPub{key: p.Key, value: p.Value, owner: own})
+	} else {
+		r.off = uint32(len(pubs.data))
+		pubs.data = append(pubs.data, p.Key...)
+		pubs.data = append(pubs.data, p.Value...)
+	}
+	s.enqueue(b, &r, len(p.Key)+len(p.Value))
+}
+
+// Append adds a to b, or refuses it if the shard takes no writes. It ignores the bound on the queue; see Congested.
+func (s *Shard) Append(b *Batch, a *port.Append) {
+	if code, text := s.writable(); code != 0 {
+		refuseAppend(a, code, text, false)
+		return
+	}
+	r := pubRequest{
+		typed: a, op: protocol.OpPubBatch, topic: a.Topic.ID, incarnation: a.Topic.Incarnation, partition: a.Partition,
+		producerID: a.Producer.ID, durability: a.Durability, owned: -1,
+	}
+	if r.durability == protocol.DurabilityTopic {
+		r.durability = a.Topic.Durability
+	}
+	if a.Batch != nil {
+		r.count = uint32(batch.Count(a.Batch))
+	}
+	s.enqueue(b, &r, len(a.Batch))
+}
+
+// enqueue adds r, whose key and value have size bytes.
+func (s *Shard) enqueue(b *Batch, r *pubRequest, size int) {
+	pubs := b.open()
+	pubs.requests = append(pubs.requests, *r)
+	pubs.bytes += requestCost + int64(size)
+	if pubs.bytes >= batchBytes || len(pubs.requests) >= batchRequests {
+		s.Flush(b) // too large to run inline
+	}
+}
+
+// Flush hands b's publishes to the shard. If it reports inline, the shard was not woken, and the caller must call
+// Set.RunInline soon.
+func (s *Shard) Flush(b *Batch) (inline bool) {
+	pubs := b.pubs
+	if pubs == nil {
+		return false
+	}
+	b.pubs = nil
+	s.queued.Add(pubs.bytes)
+	small := len(pubs.requests) <= inlineRequests && pubs.bytes <= inlineBytes
+	ok, inline := s.offer(message{kind: msgPublish, batch: pubs}, small)
+	if !ok {
+		s.refuseBatch(pubs, protocol.CodeReadOnlyDegraded, port.ShuttingDownText)
+	}
+	return inline
+}
+
+// Congested reports whether the shard's queue is full.
+func (s *Shard) Congested() bool { return s.queued.Load() > maxQueuedBytes }
+
+// Admit says whether a publish may queue: called by event loops.
+func (s *Shard) Admit() (protocol.ErrorCode, string) {
+	code, text := s.writable()
+	if code == 0 && s.Congested() {
+		s.stats.Refused.Add(1)
+		return protocol.CodeBackpressure, "the broker's queue is full: back off and retry"
+	}
+	return code, text
+}
+
+// writable is Admit without the bound on the queue.
+func (s *Shard) writable() (protocol.ErrorCode, string) {
+	f := s.failure.Load()
+	if f == nil {
+		f = s.ReadOnly()
+	}
+	if f != nil {
+		s.stats.Refused.Add(1)
+		return f.Code, f.Text
+	}
+	return 0, ""
+}
+
+// ReadOnly is the answer to publishes while nothing can be committed; nil: they are taken. Any goroutine.
+func (s *Shard) ReadOnly() *port.Refusal {
+	if s.repl == nil {
+		return nil
+	}
+	return s.repl.readOnly.Load()
+}
+
+// pubRequest is one publish on its way to its shard. Key and value lie in the batch's data, or in memory of their own.
+type pubRequest struct {
+	client      port.Client
+	typed       *port.Append // instead of client, key and value
+	req         uint64
+	producerID  uint64
+	producerSeq uint64
+	incarnation uint64 // of the topic
+	dueMs       uint64 // what delayMs was computed for, or 0
+	off         uint32 // of the key in data; the value follows it
+	valueLen    uint32
+	keyLen      uint16
+	topic       uint16
+	partition   uint16
+	durability  protocol.Durability
+	redriven    bool
+	op          protocol.Op // OpPub, or OpPubBatch with the batch as the value
+	count       uint32      // of messages
+	delayMs     uint32
+	owned       int32 // index in pubBatch.owned, or -1
+}
+
+// ownedPub is a large publish whose bytes were handed over instead of copied.
+type ownedPub struct {
+	key, value []byte
+	owner      port.Releaser
+}
+
+// pubBatch carries the publishes of one readable event to one shard: one hand-over, one lock, one wake-up.
+type pubBatch struct {
+	requests []pubRequest
+	data     []byte
+	owned    []ownedPub
+	bytes    int64
+}
+
+var pubBatches = sync.Pool{New: func() any { return new(pubBatch) }}
+
+func (b *pubBatch) recycle() {
+	clear(b.requests) // clients must not be kept alive
+	b.requests = b.requests[:0]
+	b.data = b.data[:0]
+	clear(b.owned)
+	b.owned = b.owned[:0]
+	b.bytes = 0
+	pubBatches.Put(b)
+}
+
+// payload returns the key and the value of r. They stay valid until release or recycle.
+func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
+	if r.typed != nil {
+		return nil, r.typed.Batch
+	}
+	if r.owned >= 0 {
+		o := &b.owned[r.owned]
+		return o.key, o.value
+	}
+	mid := r.off + uint32(r.keyLen)
+	return b.data[r.off:mid:mid], b.data[mid : mid+r.valueLen]
+}
+
+// release lets go of memory that was handed over with r.
+func (b *pubBatch) release(r *pubRequest) {
+	if r.owned >= 0 {
+		o := &b.owned[r.owned]
+		o.owner.Release()
+		*o = ownedPub{}
+		r.owned = -1
+	}
+}

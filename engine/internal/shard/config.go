@@ -1,0 +1,68 @@
+// Package shard appends to one journal, commits its rounds, replicates them, and writes them back to segments.
+//
+// Each shard has two loops. The shard's own loop holds the journal, the sequences, the producer windows and, in a cluster,
+// the replicated log. The store loop holds the segments and works off the commit path.
+//
+// The engine calls New, then Open, Restore, DropDeleted and Raise or Join for each shard, then Set.Start. From then on any
+// goroutine may call the other methods. They read atomics or post to a loop's inbox, and never wait for the loop.
+// Callbacks run on the loop and must not block.
+package shard
+
+import (
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/internal/incarnation"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Config is shared by the shards of one engine, and immutable.
+type Config struct {
+	runloop.Env
+	// Pin binds each shard's thread to a CPU.
+	Pin bool
+	// SpaceReserve is how many bytes messages leave free on the disk.
+	SpaceReserve int64
+	// MaxPending is how many committed bytes may wait for writeback before publishes have to wait.
+	MaxPending int64
+	// Epoch is the wal.Epoch that snapshots are saved with.
+	Epoch *atomic.Uint32
+
+	Coordinator Coordinator
+	// Failed reports the first failure of a shard's journal or store.
+	Failed func(error)
+	// Quarantined reports files of a journal that turned out to be damaged after recovery.
+	Quarantined func(journal int, report wal.QuarantineReport)
+	// Dropped reports that a journal no longer holds the topics for which deleted is true.
+	Dropped func(journal int, deleted func(topic uint16) bool)
+}
+
+// Coordinator is what the shards need of the coordinator; package coord documents the methods. None is called for each
+// published message.
+type Coordinator interface {
+	// Committed rounds and their memory.
+	CommitRound(journal int, r *wal.Round) (urgent bool)
+	Written(journal int, n wal.RoundNumber)
+	FreeMemory(journal int)
+	Silence(journal int)
+
+	// Wake-ups and inline execution.
+	NudgeJournal(journal int)
+	Nudge()
+	Lend()
+	Streaming() bool
+
+	// Refusals.
+	Fenced() bool
+	NoRoom(journal int, text string)
+	Refused(proposal uint64, reason string)
+
+	// Topics and the reuse of their ids.
+	Registry() *port.Registry
+	Incarnation(topic uint16) uint64
+	IncarnationDeleted(topic uint16, incarnation uint64) bool
+	IncarnationsAdopted(journal int, table incarnation.Table)
+	IncarnationsCommitted()
+	RestoreIncarnations(journal int, table incarnation.Table) incarnation.Table
+}

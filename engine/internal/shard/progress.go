@@ -1,0 +1,91 @@
+package shard
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/replica"
+)
+
+// progress is what a shard lets the control loop see of its log.
+type progress struct {
+	mu        sync.Mutex
+	log       replica.Progress
+	changed   bool
+	published int64 // replication.sealedBytes
+	// stalled is since when the oldest round that is not flushed here is at the device, on the engine's clock; 0: none is.
+	stalled time.Duration
+	// gathering: records were taken that no round of log has yet. It is set without mu, and cleared with it.
+	gathering atomic.Bool
+}
+
+// Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when the
+// oldest round that is not flushed here was submitted, or 0.
+func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Duration) {
+	g := &s.repl.progress
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if changed = g.changed; changed {
+		peers := append(p.Peers[:0], g.log.Peers...)
+		*p = g.log
+		p.Peers = peers
+		g.changed = false
+	}
+	return changed, g.stalled
+}
+
+// Traffic returns the bytes of all rounds of the log since the start, and about the 98th percentile of their commit latency.
+func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
+	g := &s.repl.progress
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.published, s.repl.latency.get()
+}
+
+// PeerFlushed returns up to where a follower has the log on its disk.
+func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
+	g := &s.repl.progress
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.log.Peers {
+		if p.Node == peer {
+			return p.Flushed
+		}
+	}
+	return 0
+}
+
+// report updates what the control loop sees.
+func (r *replication) report() {
+	p := &r.scratch
+	r.log.Progress(p)
+	for i := range p.Peers {
+		q := &p.Peers[i]
+		q.LagBytes = r.lagOf(q.Flushed)
+	}
+	stalled := time.Duration(0)
+	for f, i := &r.s.inFlight, 0; i < f.Len() && stalled == 0; i++ {
+		if e := &f.At(i).repl; !e.flushed {
+			stalled = e.sealed
+		}
+	}
+	gathered, _ := r.s.journal.Gathered()
+	g := &r.progress
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.stalled, g.published = stalled, r.sealedBytes
+	g.gathering.Store(gathered > 0)
+	if same(p, &g.log) {
+		return
+	}
+	peers := append(g.log.Peers[:0], p.Peers...)
+	g.log = *p
+	g.log.Peers, g.changed = peers, true
+}
+
+func same(a, b *replica.Progress) bool {
+	return a.Epoch == b.Epoch && a.Leading == b.Leading && a.Last == b.Last && a.Flushed == b.Flushed &&
+		a.Commit == b.Commit && a.Acked == b.Acked && a.Complete == b.Complete && a.Diverged == b.Diverged && slices.Equal(a.Peers, b.Peers)
+}

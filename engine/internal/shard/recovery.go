@@ -1,0 +1,160 @@
+package shard
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/dedupsnap"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Open recovers the journal and its store. The shard takes the producer windows and message records; other snapshots and
+// records go to h.
+func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
+	s.dir, s.fileBytes = o.Store.Dir, o.Journal.FileBytes
+	o.Deleted = s.recycler.deleted
+	open := func() (err error) {
+		s.journal, rec, err = s.store.open(o, replayer{s, h})
+		return err
+	}
+	if s.cfg.Stepped {
+		err = open()
+	} else {
+		opened := make(chan error, 1)
+		go s.store.run(open, opened)
+		err = <-opened
+	}
+	return rec, err
+}
+
+// replayer is the wal.Handler and wal.PurgeHistory of a shard's recovery.
+type replayer struct {
+	s     *Shard
+	other wal.Handler
+}
+
+func (h replayer) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) (err error) {
+	if kind != wal.SnapshotDedup {
+		return h.other.Snapshot(kind, position, data)
+	}
+	if h.s.recycler.saved, err = dedupsnap.DecodeTopicIDs(data); err != nil {
+		return err
+	}
+	return h.s.dedup.Restore(data)
+}
+
+func (h replayer) Record(id wal.StreamID, r *wal.Record, fromJournal bool) error {
+	if id.Kind != wal.Messages {
+		return h.other.Record(id, r, fromJournal)
+	}
+	if fromJournal {
+		h.s.dedup.Replay(id, r)
+	}
+	return nil
+}
+
+func (h replayer) PurgedRound() wal.RoundNumber {
+	return wal.RoundNumber(h.s.recycler.saved.PurgedRound)
+}
+
+func (h replayer) Purged(topic uint16) bool { return h.s.recycler.of(topic) != 0 }
+
+// Restore takes over the positions that Open found, once all journals are open. epoch is the highest of all journals.
+func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
+	s.epoch, s.published = epoch, rec.Committed
+	if n := len(rec.Unwritten); n > 0 {
+		s.unwritten = rec.Unwritten[n-1].Number
+	}
+	for id, last := range rec.LastSequences {
+		switch id.Kind {
+		case wal.Ledger:
+			s.ledgerSeq = last
+		case wal.Metadata:
+			s.metaSeq = last
+		case wal.Messages:
+			p := s.partitionOf(id.Topic, id.Partition)
+			p.last, p.committed, p.lastMs = last, last, rec.LastTimes[id]
+		case wal.Replica: // positions of rounds, not records
+		}
+	}
+	for _, q := range rec.Quarantined {
+		if q.Stream.Kind == wal.Messages {
+			p := s.partitionOf(q.Stream.Topic, q.Stream.Partition)
+			p.refusal, p.endLost = quarantinedText, !q.EndKnown
+		}
+	}
+	for _, topic := range rec.Dropped {
+		s.dropped.add(topic)
+	}
+	s.dedup.Committed = s.committed // until now, everything in the windows counted as committed
+	table := s.coord.RestoreIncarnations(s.id, s.recycler.saved.Incarnations)
+	s.recycler.saved.Incarnations, s.store.incarnations = table, table
+}
+
+// DropDeleted marks the topics up to lastTopic that the metadata has deleted. In a cluster their records may still arrive,
+// in rounds from before the deletion that follow the snapshot with the deletion.
+func (s *Shard) DropDeleted(lastTopic uint16) {
+	s.dedup.DropTopics(s.recycler.deleted)
+	for topic := range int(lastTopic) {
+		if id := uint16(topic + 1); s.recycler.deleted(id) {
+			s.gone.add(id)
+			s.dropped.add(id)
+			s.store.store.KnowDeleted(id)
+		}
+	}
+}
+
+// Raise makes a partition that ends before first continue at first, and reports whether it did.
+func (s *Shard) Raise(topic, partition uint16, first wal.Sequence) (raised bool, err error) {
+	p := s.partitionOf(topic, partition)
+	if p.last+1 >= first {
+		return false, nil
+	}
+	if raised, err = s.store.store.Raise(p.stream, first); raised {
+		p.last, p.committed = first-1, first-1
+	}
+	return raised, err
+}
+
+// Join makes a restored shard part of a cluster, neither leading nor following, and takes over rec.Pending. The log must
+// not end before floor, and is suspended if its catch-up is unfinished. historyBytes bounds the committed rounds that it
+// keeps in memory for lagging followers.
+func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, historyBytes int64) error {
+	points := make([]replica.Point, len(rec.Pending))
+	for i, r := range rec.Pending {
+		p, _ := r.Log()
+		points[i] = replicaPoint(p)
+	}
+	log, err := replica.NewLog(c.Self, c.Nodes, replicaPoint(rec.Log.Committed), points)
+	if err != nil {
+		return fmt.Errorf("log %d: %w", s.id, err)
+	}
+	log.SetFloor(floor)
+	if unfinished {
+		log.Suspend()
+	}
+	r := &replication{
+		s: s, self: c.Self, log: log, peers: c.Peers, nameOf: c.Name, logger: s.log,
+		deposed: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), keepBytes: historyBytes,
+	}
+	r.keepsLeading.Store(c.Alone())
+	r.others = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })
+	r.followers, r.paces = make([]followerState, len(r.others)), make([]pace, len(c.Nodes))
+	for i, round := range rec.Pending {
+		r.sealedBytes += int64(round.Bytes())
+		s.inFlight.Push(roundResponses{round: round.Number, repl: replicaRound{
+			r: round, point: points[i], upTo: r.sealedBytes, flushed: true,
+		}})
+	}
+	rec.Pending = nil
+	s.repl = r
+	r.report()
+	return nil
+}
+
+func replicaPoint(p wal.LogPoint) replica.Point {
+	return replica.Point{Epoch: replica.Epoch(p.Epoch), Index: replica.Index(p.Index)}
+}

@@ -1,0 +1,168 @@
+package shard
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/runloop"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Set is the shards of one engine, indexed by journal.
+type Set []*Shard
+
+// Start starts the loops once every shard is recovered. Close must follow, even if it fails.
+func (set Set) Start() error {
+	set.shareDisks()
+	for _, s := range set {
+		if s.unwritten != 0 {
+			s.coord.Written(s.id, s.store.store.Written())
+		}
+	}
+	for _, s := range set {
+		if err := s.start(); err != nil {
+			return err
+		}
+		s.started = true
+	}
+	for _, s := range set {
+		s.store.start()
+	}
+	return nil
+}
+
+func (s *Shard) start() error {
+	if s.cfg.Stepped {
+		return s.begin()
+	}
+	ready := make(chan error, 1)
+	go s.run(ready)
+	return <-ready
+}
+
+// Close commits what the shards have queued. Then the stores write everything back, sweep and checkpoint. It also releases
+// a set whose recovery or start has failed.
+func (set Set) Close(ctx context.Context) error {
+	if set[0].cfg.Stepped {
+		return set.closeStepped()
+	}
+	for _, s := range set {
+		s.inbox.Push(message{kind: msgClose})
+	}
+	for _, s := range set {
+		if !s.started {
+			s.closeUnstarted()
+			continue
+		}
+		if err := runloop.Await(ctx, s.done, fmt.Sprintf("shard %d", s.id)); err != nil {
+			return err
+		}
+		s.refuseLate()
+	}
+	for _, s := range set {
+		s.store.start()
+		s.store.inbox.Push(storeMessage{kind: storeClose})
+	}
+	for _, s := range set {
+		if s.store.store == nil {
+			continue
+		}
+		if err := runloop.Await(ctx, s.store.done, fmt.Sprintf("the store of shard %d", s.id)); err != nil {
+			return err
+		}
+		s.store.inbox.Close()
+	}
+	return nil
+}
+
+// closeStepped runs the last turns of stepped loops and waits on their disks.
+func (set Set) closeStepped() error {
+	for _, s := range set {
+		if !s.started {
+			s.closeUnstarted()
+			continue
+		}
+		s.closing = true
+		for !s.ended {
+			if progress, _ := s.turn(); !progress && !s.ended && s.inbox.Empty() {
+				if _, err := s.disk.Wait(pollInterval); err != nil {
+					return err
+				}
+			}
+		}
+		s.end()
+		s.refuseLate()
+	}
+	for _, s := range set {
+		l := s.store
+		if l.store == nil {
+			continue
+		}
+		l.inbox.Push(storeMessage{kind: storeClose})
+		for !l.ended {
+			if progress, next := l.turn(); !progress && !l.ended && l.inbox.Empty() {
+				if _, err := l.disk.Wait(l.cfg.Until(next)); err != nil {
+					return err
+				}
+			}
+		}
+		l.end()
+		l.inbox.Close()
+	}
+	return nil
+}
+
+// Step gives one turn to each stepped loop that has work. It reports whether there may be more to do at once, and
+// otherwise when there will be.
+func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
+	next = wal.Never
+	for _, s := range set {
+		if s.ended || !s.started {
+			continue
+		}
+		if s.nap.Ends(now, s.inbox, s.disk) {
+			more, at := s.turn()
+			if s.mustPoll() {
+				at = min(at, now+pollInterval)
+			}
+			progress = !s.nap.Begin(more, at, s.inbox) || progress
+		}
+		next = min(next, s.nap.Next)
+	}
+	for _, s := range set {
+		l := s.store
+		if l.ended || l.store == nil {
+			continue
+		}
+		if l.nap.Ends(now, l.inbox, l.disk) {
+			more, at := l.turn()
+			progress = !l.nap.Begin(more, at, l.inbox) || progress
+		}
+		next = min(next, l.nap.Next)
+	}
+	return progress, next
+}
+
+// Queued reports whether a stepped loop has something in its inbox.
+func (set Set) Queued() bool {
+	return slices.ContainsFunc(set, func(s *Shard) bool {
+		l := s.store
+		return !s.ended && !s.inbox.Empty() || !l.ended && l.store != nil && !l.inbox.Empty()
+	})
+}
+
+// Settled tells whether everything that was taken is committed. It looks in the order in which a publish moves on: queued, gathering, in the log.
+func (set Set) Settled() bool {
+	for _, s := range set {
+		queued, g := s.queued.Load() > 0, &s.repl.progress
+		g.mu.Lock()
+		open := g.gathering.Load() || g.log.Commit < g.log.Last
+		g.mu.Unlock()
+		if queued || open {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,71 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// quarantine notes what is not served any more.
+func (e *Engine) quarantine(r ...wal.QuarantineReport) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.quarantined = append(e.quarantined, r...)
+	e.noteUnserved()
+}
+
+// foundDamage takes the report of a running store.
+func (e *Engine) foundDamage(journal int, r wal.QuarantineReport) {
+	e.quarantine(r)
+	if c := e.opts.cluster; c != nil && r.Stream.Kind == wal.Messages {
+		c.damaged(journal)
+	}
+}
+
+// liftQuarantine forgets the damaged partitions of deleted topics in one journal.
+func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.quarantined = slices.DeleteFunc(e.quarantined, func(q wal.QuarantineReport) bool {
+		return q.Stream.Kind == wal.Messages && deleted(q.Stream.Topic) && e.place(q.Stream.Topic, q.Stream.Partition) == journal
+	})
+	e.noteUnserved()
+}
+
+// noteUnserved makes the quarantined partitions known to event loops. It runs under the mutex.
+func (e *Engine) noteUnserved() {
+	unserved := map[wal.StreamID]struct{}{}
+	for i := range e.quarantined {
+		if id := e.quarantined[i].Stream; id.Kind == wal.Messages {
+			unserved[id] = struct{}{}
+		}
+	}
+	e.unserved.Store(&unserved)
+}
+
+// isQuarantined tells whether a partition's files are damaged. Any goroutine.
+func (e *Engine) isQuarantined(topic, partition uint16) bool {
+	unserved := e.unserved.Load()
+	if unserved == nil {
+		return false
+	}
+	_, is := (*unserved)[partitionStream(topic, partition)]
+	return is
+}
+
+// beyondRepair returns an error, a wal.ErrCorrupt, where a node of a cluster can't get what is damaged from the others file by
+// file: a partition that begins anew needs a checkpoint, and there is none while the metadata is quarantined; and without the
+// producers' windows there would be none that could be saved.
+func (e *Engine) beyondRepair() error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.dedupLost != nil {
+		return fmt.Errorf("%w: producer deduplication state: %w", wal.ErrCorrupt, e.dedupLost)
+	}
+	i := slices.IndexFunc(e.quarantined, isMetadata)
+	if i < 0 || !slices.ContainsFunc(e.quarantined, func(q wal.QuarantineReport) bool { return !isMetadata(q) }) {
+		return nil
+	}
+	return fmt.Errorf("%w: the metadata and partitions are quarantined: %s", wal.ErrCorrupt, e.quarantined[i].Cause)
+}

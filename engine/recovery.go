@@ -1,0 +1,237 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// recovery is the wal.Handler of one journal: it folds what was on disk into the coordinator and the producer windows.
+type recovery struct {
+	coord   *coord.Coordinator
+	journal int
+}
+
+func (h recovery) Snapshot(kind wal.SnapshotKind, position uint64, data []byte) error {
+	switch kind {
+	case wal.SnapshotMetadata:
+		return h.coord.RestoreMetadata(position, data)
+	case wal.SnapshotCursors:
+		return h.coord.RestoreLedger(h.journal, position, data)
+	default:
+		return fmt.Errorf("unknown snapshot kind %d", kind)
+	}
+}
+
+func (h recovery) Record(s wal.StreamID, r *wal.Record, _ bool) error {
+	switch s.Kind {
+	case wal.Metadata:
+		return h.coord.ReplayMetadata(r)
+	case wal.Ledger:
+		return h.coord.ReplayLedger(h.journal, r)
+	default:
+		return fmt.Errorf("record has unknown stream kind %d", s.Kind)
+	}
+}
+
+// recover opens every journal in turn. The store goroutines do it, each on the ring that it keeps.
+func (e *Engine) recover() (err error) {
+	var recoveries []*wal.Recovery
+	defer func() {
+		if err == nil {
+			return
+		}
+		for _, r := range recoveries { // what nobody has taken over
+			for _, round := range slices.Concat(r.Unwritten, r.Pending) {
+				round.Release()
+			}
+		}
+	}()
+	var epoch wal.Epoch
+	for i, s := range e.shards {
+		if err := e.checkMounted(i); err != nil {
+			return err
+		}
+		r, err := s.Open(e.openOptions(i), versionGuard{recovery{e.coord, i}})
+		if err != nil {
+			return err
+		}
+		recoveries = append(recoveries, r)
+		epoch = max(epoch, r.Epoch)
+		e.report(i, r)
+	}
+	if c := e.opts.cluster; c != nil {
+		if err := e.beyondRepair(); err != nil && !c.Alone() {
+			return err
+		}
+		epoch = 0
+		for _, r := range recoveries {
+			epoch = max(epoch, r.Log.Last.Epoch)
+		}
+	}
+	e.epoch.Store(uint32(epoch))
+	lastTopic := uint16(0)
+	for i, r := range recoveries {
+		lastTopic = max(lastTopic, r.LastTopic)
+		for id, last := range r.LastSequences {
+			if id.Kind == wal.Messages {
+				e.coord.SetBounds(id.Topic, id.Partition, r.FirstSequences[id], last)
+			}
+		}
+		e.shards[i].Restore(epoch, r)
+		for _, q := range r.Quarantined {
+			e.coord.SetDamaged(q.Stream.Topic, q.Stream.Partition)
+		}
+	}
+	e.coord.Epoch(epoch)
+	if err := e.coord.CheckIDs(lastTopic); err != nil && !e.opts.cluster.behindOthers() {
+		return err
+	}
+	for _, s := range e.shards {
+		s.DropDeleted(e.coord.LastTopic())
+	}
+	if err := e.raiseTrimmed(); err != nil {
+		return err
+	}
+	if c := e.opts.cluster; c != nil {
+		for i, r := range recoveries {
+			if err := e.shards[i].Join(c.Cluster, r, c.floors[i], c.unfinished[i], c.history); err != nil {
+				return err
+			}
+		}
+		e.restoreTails(recoveries)
+		return nil // the recovery goes on until this node leads
+	}
+	if err := e.persistLevel(e.coord.FeatureLevel()); err != nil {
+		return err
+	}
+	if err := e.coord.Recovered(); err != nil {
+		return err
+	}
+	e.restoreTails(recoveries)
+	return nil
+}
+
+// checkMounted refuses a shard's directory with nothing in it once there have been topics, which the first shard's metadata tells: it is
+// the mount point of a device that isn't mounted. What is published there would be gone when it is mounted again. The other nodes of a
+// cluster have what is missing, see wal.Open.
+func (e *Engine) checkMounted(i int) error {
+	if c := e.opts.cluster; i == 0 || e.opts.Stepped || c != nil && !c.Alone() || e.coord.LastTopic() == 0 {
+		return nil
+	}
+	dir := e.shardDir(i)
+	list, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if slices.ContainsFunc(list, func(f os.DirEntry) bool { return f.Name() != "lost+found" }) {
+		return nil
+	}
+	return fmt.Errorf("%s is empty, but this broker has had topics: if a device belongs there, mount it; if its data is lost, create a file in "+
+		"that directory to start with empty partitions", dir)
+}
+
+// raiseTrimmed has partitions that end before they begin go on where they begin: what they had was trimmed, and the journal that said so was
+// lost, or never came here. Their sequences must not be given out again: what got them would be taken for trimmed. Where there are other nodes
+// these know.
+func (e *Engine) raiseTrimmed() error {
+	if c := e.opts.cluster; c != nil && !c.Alone() {
+		return nil
+	}
+	var errs []error
+	e.coord.EachTrimmed(func(topic, partition uint16, first wal.Sequence) {
+		raised, err := e.shardOf(topic, partition).Raise(topic, partition, first)
+		if raised {
+			e.coord.SetBounds(topic, partition, first, first-1)
+		}
+		errs = append(errs, err)
+	})
+	return errors.Join(errs...)
+}
+
+// restoreTails gives the coordinator what a full disk keeps from its segments.
+func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
+	for i, r := range recoveries {
+		if len(r.Unwritten) == 0 {
+			continue
+		}
+		e.log.Warn("the disk is full; publishes are refused until space is freed, and reads continue", logevent.StartedWithFullDisk.Attr(), "journal", i)
+		for _, round := range r.Unwritten {
+			e.coord.RestoreTail(i, round)
+		}
+		r.Unwritten = nil
+	}
+}
+
+// report tells the operator what the recovery of a journal found, and keeps what is not served.
+func (e *Engine) report(journal int, r *wal.Recovery) {
+	log := e.log.With("journal", journal)
+	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes, "took", r.Duration)
+	if r.Torn != nil {
+		log.Info("truncated an incomplete write at the end of the journal", logevent.TornWriteTruncated.Attr(), "what", r.Torn)
+	}
+	if r.DedupLost != nil {
+		e.dedupLost = r.DedupLost
+		log.Warn("producer deduplication state is incomplete; a resent publish from before the crash may be stored twice",
+			logevent.DedupIncomplete.Attr(), "err", r.DedupLost)
+	}
+	if c := e.opts.cluster; c != nil && (r.Metadata != nil || len(r.Quarantined) > 0) {
+		c.damaged(journal)
+	}
+	if r.Metadata != nil {
+		e.coord.Quarantine(r.Metadata.Cause)
+		e.quarantine(*r.Metadata)
+	}
+	e.quarantine(r.Quarantined...)
+	for _, q := range r.Quarantined {
+		log.Error("quarantined data is unavailable until it is repaired", logevent.StartedWithQuarantine.Attr(), "stream", q.Stream, "path", q.Path, "report", q.Report, "cause", q.Cause)
+	}
+}
+
+func (e *Engine) openOptions(i int) wal.OpenOptions {
+	dir := e.shardDir(i)
+	o := wal.OpenOptions{
+		Journal: wal.JournalOptions{
+			Dir: filepath.Join(dir, journalDir, fmt.Sprint(i)), ID: i,
+			MaxRoundBytes: e.opts.MaxRoundBytes, MaxInFlight: e.opts.JournalQueueDepth,
+			FileBytes: e.opts.JournalFileBytes, MinFiles: e.opts.JournalMinFiles, MaxFiles: e.opts.JournalMaxFiles,
+			Pool: e.pools[i], Logger: e.log.With("journal", i),
+		},
+		Store: wal.StoreOptions{
+			Dir: dir, Journal: i, SegmentMaxBytes: e.opts.SegmentMaxBytes,
+			WriteOutMost: e.opts.MemoryBytes / 4,
+			SweepMost:    e.opts.journalBytes() / 2,
+			Pool:         e.pools[i], Logger: e.log.With("journal", i), Wall: e.wallMs, MaxOpenFiles: e.openFiles(),
+			ScrubBytes: e.opts.ScrubBytes, ScrubAfter: e.opts.ScrubAfter, ScrubEvery: e.opts.ScrubEvery,
+		},
+		Now: e.now,
+	}
+	if total := e.opts.MaxOpenFiles; total != 0 {
+		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
+	}
+	if e.opts.OpenDevice == nil {
+		o.Store.MaxFileRanges = maxFileRanges
+	}
+	if o.Store.ScrubBytes == 0 {
+		o.Store.ScrubBytes = -1
+	}
+	if c := e.opts.cluster; c != nil {
+		o.Replicated, o.Alone, o.Suspect, o.Made, o.Journal.Random = true, c.Alone(), c.suspect, c.made, c.random
+	}
+	return o
+}
+
+// openFiles is a store's share of the descriptors.
+func (e *Engine) openFiles() int {
+	if e.opts.MaxOpenFiles == 0 {
+		return wal.DefaultMaxOpenFiles
+	}
+	return min(max(e.opts.MaxOpenFiles/len(e.shards), minOpenFiles), wal.DefaultMaxOpenFiles)
+}
