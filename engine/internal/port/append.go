@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Append is the publish of one batch whose outcome is reported as values instead of a frame. It belongs to the engine from Ingress.Append
-// until its Sink is called.
+// Append is the publish of one batch whose outcome is reported as values instead of a frame. It belongs to the engine
+// from Ingress.Append until its Sink is called.
 type Append struct {
 	Topic     *Topic
 	Partition uint16
@@ -30,7 +30,8 @@ type Append struct {
 	Doubt  producer.Doubt
 	// Committed and Last are the partition's last committed and last assigned sequences.
 	Committed, Last uint64
-	// Code and Text say why the batch was refused; Code is 0 if it was not. With Uncertain it may be committed nevertheless.
+	// Code and Text say why the batch was refused; Code is 0 if it was not. With Uncertain it may be committed
+	// nevertheless.
 	Code      protocol.ErrorCode
 	Text      string
 	Uncertain bool

@@ -5,18 +5,16 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// Peers sends to the other nodes of the cluster; *peer.Transport is one. Any goroutine may call it, nothing blocks. Where a
-// method returns false nothing was queued.
+// Peers sends to the other nodes of the cluster. Any goroutine may call it, and no method blocks. A method that returns
+// false has queued nothing.
 type Peers interface {
-	// Message sends a message of replica.Node.
 	Message(to replica.NodeID, m *replica.Message) bool
-	// Append sends a round, or a probe without a payload. payload belongs to owner; one reference is taken over where it
-	// returns true.
+	// Append sends a round, or a probe without a payload. If it returns true, it takes over one reference to owner.
 	Append(to replica.NodeID, a *peerwire.Append, payload []byte, owner peerwire.Releaser) bool
 	// Flushed and Reject send those frames, which are borrowed.
 	Flushed(to replica.NodeID, f *peerwire.Flushed) bool
 	Reject(to replica.NodeID, r *peerwire.Reject) bool
-	// Bulk sends a frame of the bulk lane, which is borrowed; payload and owner as in Append.
+	// Bulk sends a borrowed frame on the bulk lane. payload and owner are as in Append.
 	Bulk(to replica.NodeID, f peerwire.BulkFrame, payload []byte, owner peerwire.Releaser) bool
 }
 
@@ -32,7 +30,6 @@ type Cluster struct {
 // Alone reports whether the node has no peers.
 func (c *Cluster) Alone() bool { return len(c.Nodes) == 1 }
 
-// Names returns the names of several nodes.
 func (c *Cluster) Names(ids []replica.NodeID) []string {
 	list := make([]string, len(ids))
 	for i, id := range ids {

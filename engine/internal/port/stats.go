@@ -12,29 +12,28 @@ import (
 type ShardStats struct {
 	// Rounds were committed, with Records records in RoundBytes bytes (padding included).
 	Rounds, Records, RoundBytes uint64
-	// Duplicates is how many publishes were recognised as sent before, Refused how many got an error. Evicted is how many producers'
-	// windows were dropped for want of memory.
+	// Duplicates and Refused count publishes. Evicted counts the producer windows that were dropped to save memory.
 	Duplicates, Refused, Evicted uint64
-	// QueuedBytes wait for the shard, PendingBytes for their segments; MemoryBytes are in use off the heap. FreeBytes are
-	// left on the file system, -1 before that is known.
+	// QueuedBytes wait for the shard, PendingBytes for their segments; MemoryBytes are in use off the heap. FreeBytes
+	// are left on the file system, -1 before that is known.
 	QueuedBytes, PendingBytes, MemoryBytes, FreeBytes int64
-	// CommitRing and StoreRing count the disk operations of the commit path and of everything behind it.
+	// CommitRing and StoreRing count the disk operations of the commit path and of the store.
 	CommitRing, StoreRing ring.Stats
-	// Scrub counts what was read of full segments to find rot.
+	// Scrub counts the background reads that check closed segments for corruption.
 	Scrub wal.ScrubStats
 	// Keys describes the key indexes, and Searches counts their use.
 	Keys     wal.KeyStats
 	Searches SearchStats
-	// Replicas are the nodes' copies of the log, in a cluster only: on the leader those of all nodes, elsewhere this one's.
+	// Replicas is set only in a cluster. It has all nodes on the leader, and only this node elsewhere.
 	Replicas []ReplicaStats
 }
 
-// ReplicaStats is how far a node of the cluster is with a log, as its leader sees it.
+// ReplicaStats is a node's progress with one log, as the leader sees it.
 type ReplicaStats struct {
 	Node replica.NodeID
-	// Pace is about how long rounds take, from being sealed, until that node has them on its disk; 0 is not known.
+	// Pace is about how long a sealed round takes to reach the node's disk, or 0 if unknown.
 	Pace time.Duration
-	// LagBytes are the bytes of rounds that it has not vouched for; of the leader itself always 0.
+	// LagBytes is the size of the rounds that the node has not acknowledged. It is 0 for the leader.
 	LagBytes uint64
 }
 
@@ -42,6 +41,7 @@ type ReplicaStats struct {
 type SearchStats struct {
 	// Queries and Traces are accepted QUERY and TRACE requests.
 	Queries, Traces uint64
-	// ScannedMessages were read by queries because no index covered them. ExaminedBytes were read or decompressed by both.
+	// ScannedMessages were read by queries because no index covered them. ExaminedBytes were read or decompressed by
+	// both.
 	ScannedMessages, ExaminedBytes uint64
 }

@@ -7,25 +7,25 @@ import (
 	"github.com/mortarmq/mortarmq/ring"
 )
 
-// Device is the disk as one goroutine of the engine uses it. *ring.Ring is one; tests and simulations bring their own.
-// All methods but Wake and Stats belong to that goroutine, which is locked to its thread.
+// Device is the disk as one loop uses it. Except for Wake and Stats, its methods belong to the loop's goroutine, which
+// is locked to its thread.
 type Device interface {
 	// Submit starts an operation, see ring.Op.
 	Submit(op *ring.Op)
-	// Poll submits what is queued and runs the Done of what has completed, without blocking. It returns their number.
+	// Poll submits what is queued, calls Done for completed operations and returns their number. It does not block.
 	Poll() int
 	// Flush submits what is queued without running any Done, and may be called from one.
 	Flush()
-	// Wait is Poll that blocks until something has completed, Wake is called, or timeout has passed; negative: for ever.
+	// Wait is Poll that blocks until a completion, a Wake or the timeout, which is unlimited if negative.
 	Wait(timeout time.Duration) (int, error)
-	// Wake ends a Wait. Any goroutine.
+	// Wake ends a Wait.
 	Wake()
-	// Stats returns the counters. Any goroutine.
+	// Stats returns the counters.
 	Stats() ring.Stats
-	// Backend names how the disk is reached, Reason says why not io_uring.
+	// Backend names how the disk is accessed. Reason says why that is not io_uring.
 	Backend() string
 	Reason() string
-	// Close waits for what is in flight and gives everything back.
+	// Close waits for operations in flight and releases the device.
 	Close() error
 }
 
@@ -49,7 +49,7 @@ func (r *DeviceRef) Stats() ring.Stats {
 	return ring.Stats{}
 }
 
-// Waiter lets recovery block on a device.
+// Waiter lets synchronous code, such as recovery, block on a device.
 type Waiter struct{ Device }
 
 func (w Waiter) WaitOne() error {

@@ -2,10 +2,11 @@ package runloop
 
 import "time"
 
-// Nap is the sleep of a part between its turns. It ends with what would wake the part's goroutine, and with what was queued quietly.
+// Nap is a stepped loop's sleep between turns. It ends with anything that would wake the loop's goroutine, and also
+// with anything that was queued quietly.
 type Nap struct {
 	on   bool
-	Next time.Duration // when the part wants to be woken
+	Next time.Duration // when the loop wants its next turn
 }
 
 // sleeper is an inbox, see mpsc.Queue.
@@ -15,7 +16,7 @@ type sleeper interface {
 	Awake()
 }
 
-// ends tells whether it is time for a turn. A disk that doesn't tell whether it has completed anything has to be looked at.
+// Ends reports whether it is time for a turn. A disk that cannot report completions is always polled.
 func (z *Nap) Ends(now time.Duration, in sleeper, disk Device) bool {
 	if z.on && now < z.Next && in.Asleep() {
 		if disk == nil {
@@ -29,7 +30,7 @@ func (z *Nap) Ends(now time.Duration, in sleeper, disk Device) bool {
 	return true
 }
 
-// begin ends a turn. It returns false if there may be more to do at once.
+// Begin follows a turn. It returns false if there may be more to do at once.
 func (z *Nap) Begin(progress bool, next time.Duration, in sleeper) bool {
 	z.on, z.Next = !progress && in.Sleep(), next
 	return z.on

@@ -1,5 +1,5 @@
-// Package runloop holds what the engine's loops have in common. A loop owns a disk device and an inbox and works in turns,
-// either on a dedicated thread or stepped by a simulation.
+// Package runloop holds what the engine's loops have in common. A loop owns a disk device and an inbox and works in
+// turns, either on a dedicated thread or stepped by a simulation.
 package runloop
 
 import (
@@ -33,7 +33,7 @@ func (e *Env) Until(next time.Duration) time.Duration {
 	return max(next-e.Now(), 0)
 }
 
-// Dedicate locks the calling goroutine to its thread, since it sleeps in the kernel or owns a ring, and labels it with its role for profiles.
+// Dedicate locks a goroutine that sleeps in the kernel or owns a ring to its thread, and labels it for profiles.
 func Dedicate(role string) {
 	runtime.LockOSThread()
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("role", role)))

@@ -5,8 +5,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Barrier returns a function that asks whether the records that the shard had accepted at its first call have reached the
-// coordinator and the store. The reply has an error if the node cannot commit.
+// Barrier returns a function that asks whether the records that the shard had accepted at its first call have reached
+// the coordinator and the store. The reply has an error if the node cannot commit.
 func (s *Shard) Barrier() func(reply func(passed bool, err error)) {
 	var last wal.RoundNumber
 	return func(reply func(bool, error)) {
@@ -44,8 +44,8 @@ func (set Set) HoldTrims(delta int) {
 	}
 }
 
-// ReadHeld is Read for a backup. done replaces req.Done. It learns the topic's incarnation in the store, and whether the
-// topic's deletion is being held. If it reports that it must try again, writeback starts at once.
+// ReadHeld is Read for a backup. done replaces req.Done. It learns the topic's incarnation in the store, and whether
+// the topic's deletion is being held. If it reports that it must try again, writeback starts at once.
 func (s *Shard) ReadHeld(req *wal.ReadRequest, done func(incarnation uint64, held bool) (again bool)) {
 	l, topic := s.store, req.Stream.Topic
 	req.Done = func(*wal.ReadRequest) {

@@ -108,7 +108,7 @@ func (s *Shard) Flush(b *Batch) (inline bool) {
 // Congested reports whether the shard's queue is full.
 func (s *Shard) Congested() bool { return s.queued.Load() > maxQueuedBytes }
 
-// Admit says whether a publish may queue: called by event loops.
+// Admit returns why a publish may not be queued now, or 0.
 func (s *Shard) Admit() (protocol.ErrorCode, string) {
 	code, text := s.writable()
 	if code == 0 && s.Congested() {
@@ -131,7 +131,7 @@ func (s *Shard) writable() (protocol.ErrorCode, string) {
 	return 0, ""
 }
 
-// ReadOnly is the answer to publishes while nothing can be committed; nil: they are taken. Any goroutine.
+// ReadOnly returns the refusal for publishes while the cluster cannot commit, or nil.
 func (s *Shard) ReadOnly() *port.Refusal {
 	if s.repl == nil {
 		return nil
@@ -139,7 +139,7 @@ func (s *Shard) ReadOnly() *port.Refusal {
 	return s.repl.readOnly.Load()
 }
 
-// pubRequest is one publish on its way to its shard. Key and value lie in the batch's data, or in memory of their own.
+// pubRequest is one publish on its way to its shard. Key and value are in the batch's data or in an ownedPub.
 type pubRequest struct {
 	client      port.Client
 	typed       *port.Append // instead of client, key and value
@@ -200,7 +200,7 @@ func (b *pubBatch) payload(r *pubRequest) (key, value []byte) {
 	return b.data[r.off:mid:mid], b.data[mid : mid+r.valueLen]
 }
 
-// release lets go of memory that was handed over with r.
+// release frees the memory that was handed over with r.
 func (b *pubBatch) release(r *pubRequest) {
 	if r.owned >= 0 {
 		o := &b.owned[r.owned]

@@ -12,9 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// The way of a round from its seal to the answers, the coordinator and the store.
-
-// answer is the OK owed to n consecutive requests of one client whose first messages got consecutive sequences.
+// response is the OK owed to n consecutive requests of one client whose first messages got consecutive sequences.
 type response struct {
 	client     port.Client
 	typed      *port.Append // instead of client
@@ -27,14 +25,14 @@ type response struct {
 	durability protocol.Durability
 }
 
-// roundAnswers is what is owed when one round commits.
+// roundResponses is what is owed when one round commits.
 type roundResponses struct {
 	round     wal.RoundNumber
 	responses []response
 	repl      replicaRound // in a cluster
 }
 
-// submitRounds submits the gathering round, and in a cluster what the leader has sent, if there is any and the disk takes it.
+// submitRounds submits the gathering round, or a follower's received rounds, as far as the disk accepts them.
 func (s *Shard) submitRounds() {
 	if s.repl != nil {
 		s.repl.turn()
@@ -45,8 +43,9 @@ func (s *Shard) submitRounds() {
 	}
 }
 
-// submitNext submits the gathering round behind one that has just reached the disk, before producers get their answers for that:
-// the disk would be idle meanwhile, for a sixth of the time under load. A small round waits, since the shard writes it itself.
+// submitNext submits the gathering round as soon as the previous one is flushed, before that one's responses go out.
+// Otherwise the disk would idle for a sixth of the time under load. A small round waits, because the shard writes it
+// synchronously.
 func (s *Shard) submitNext() {
 	if _, bytes := s.journal.Gathered(); bytes > wal.DefaultInlineRoundBytes {
 		s.submitRounds()
@@ -54,7 +53,6 @@ func (s *Shard) submitNext() {
 	}
 }
 
-// seal submits the gathering round.
 func (s *Shard) seal() {
 	if s.inFlight.Len() == 0 {
 		s.flushing.Store(int64(s.cfg.Now()))
@@ -68,7 +66,7 @@ func (s *Shard) seal() {
 	}
 }
 
-// appendFailed tells waiting (the round or the journal is full) from failure.
+// appendFailed fails the shard, unless the append only has to wait for space or memory.
 func (s *Shard) appendFailed(err error) {
 	if errors.Is(err, wal.ErrRoundFull) || errors.Is(err, wal.ErrJournalFull) || errors.Is(err, wal.ErrNoMemory) {
 		s.appendRefused(err)
@@ -77,7 +75,7 @@ func (s *Shard) appendFailed(err error) {
 	s.fail(err)
 }
 
-// appendRefused does what helps against an append's refusal.
+// appendRefused asks for the journal space or the memory that an append lacked.
 func (s *Shard) appendRefused(err error) {
 	switch {
 	case errors.Is(err, wal.ErrJournalFull):
@@ -91,7 +89,7 @@ func (s *Shard) appendRefused(err error) {
 	}
 }
 
-// flushed runs when a round has reached the disk, in round order. The reference to r is the shard's.
+// flushed is called in round order when a round has reached the disk. It takes over the reference to r.
 func (s *Shard) flushed(r *wal.Round, err error) {
 	if s.repl != nil {
 		s.repl.flushed(r, err)
@@ -114,10 +112,9 @@ func (s *Shard) flushed(r *wal.Round, err error) {
 	s.commit(r, &owed)
 }
 
-// commit makes a round visible: on a single node every flushed round is committed. The round is queued for coordinator
-// and store, then the producers get their answers, and only then the others are woken: they are other threads, and waking
-// one costs more than encoding a small round. The coordinator is woken where somebody waits for messages or for a record
-// of its own, the store for every nudgeBytes; the rest is told by nudge.
+// commit makes a flushed round visible on a standalone broker. It queues the round for the coordinator and the store,
+// responds to the producers, and only then wakes the other threads, because a wake-up costs more than encoding a small
+// round.
 func (s *Shard) commit(r *wal.Round, owed *roundResponses) {
 	bytes := r.Bytes()
 	s.markCommitted(r)
@@ -130,7 +127,6 @@ func (s *Shard) commit(r *wal.Round, owed *roundResponses) {
 	s.announce(bytes, urgent)
 }
 
-// markCommitted moves the commit points of the round's partitions.
 func (s *Shard) markCommitted(r *wal.Round) {
 	for i := range r.Entries {
 		e := &r.Entries[i]
@@ -141,8 +137,8 @@ func (s *Shard) markCommitted(r *wal.Round) {
 	}
 }
 
-// publishRound queues a committed and flushed round, with the reference, for coordinator and store. It reports whether the
-// coordinator is to be woken at once.
+// publishRound hands a committed and flushed round, with its reference, to the coordinator and the store. It reports
+// whether the coordinator must be woken at once, because someone waits for the round.
 func (s *Shard) publishRound(r *wal.Round) (urgent bool) {
 	r.Retain()
 	urgent = s.coord.CommitRound(s.id, r)
@@ -150,7 +146,7 @@ func (s *Shard) publishRound(r *wal.Round) (urgent bool) {
 	return urgent
 }
 
-// storeRound queues a committed and flushed round, with the reference, for the store.
+// storeRound hands a committed and flushed round, with its reference, to the store.
 func (s *Shard) storeRound(r *wal.Round) {
 	s.stats.Rounds.Add(1)
 	s.stats.Records.Add(uint64(r.Records()))
@@ -166,7 +162,7 @@ func (s *Shard) storeRound(r *wal.Round) {
 	s.store.add(r)
 }
 
-// announce wakes who has to know of a round of so many bytes that was queued for coordinator and store.
+// announce wakes the coordinator for urgent rounds. Other wake-ups wait for nudgeBytes or nudgeAfter.
 func (s *Shard) announce(bytes int, urgent bool) {
 	switch {
 	case urgent && s.inline.active.Load():
@@ -197,17 +193,17 @@ func (s *Shard) keep(owed *roundResponses) {
 	owed.responses = nil
 }
 
-// answerRun gathers the OKs of consecutive requests of a client: it locks its queue for each call.
+// responseRun gathers the OKs for a client's consecutive requests, because each call locks the client's queue.
 type responseRun struct {
 	client     port.Client
 	first, end uint64 // requests
 	frames     []byte
 }
 
-// maxAnswerRun is how many bytes of OKs are gathered at most, or a little more.
+// maxResponseRun is the size in bytes at which a run is delivered.
 const maxResponseRun = 16 << 10
 
-// emitLocal answers those who wait for this node's disk only, in a cluster: the round has reached it.
+// emitLocal responds to the publishes of a flushed round that asked only for local durability.
 func (s *Shard) emitLocal(e *roundResponses) {
 	local := func(a response) bool { return a.durability == protocol.DurabilityLocal }
 	if !slices.ContainsFunc(e.responses, local) {
@@ -250,7 +246,6 @@ func (s *Shard) emit(a *response) {
 	}
 }
 
-// deliverRun passes on the OKs that were gathered.
 func (s *Shard) deliverRun() {
 	r := &s.oks
 	if r.client == nil {
@@ -261,7 +256,7 @@ func (s *Shard) deliverRun() {
 	r.client, r.frames = nil, r.frames[:0]
 }
 
-// reached is the durability to report: a flush on a single node is a majority's flush.
+// reached returns the durability to report. A flush on a standalone broker counts as a quorum's.
 func reached(asked protocol.Durability) protocol.Durability {
 	if asked == protocol.DurabilityTopic {
 		return protocol.DurabilityQuorum
@@ -269,7 +264,7 @@ func reached(asked protocol.Durability) protocol.Durability {
 	return asked
 }
 
-// touch remembers a client that has answers to flush. Runs of one client are the common case.
+// touch remembers a client that has responses to flush. Runs of one client are the common case.
 func (s *Shard) touch(c port.Client) {
 	if n := len(s.touched); n > 0 && s.touched[n-1] == c {
 		return
@@ -277,7 +272,7 @@ func (s *Shard) touch(c port.Client) {
 	s.touched = append(s.touched, c)
 }
 
-// flushClients wakes each connection that got answers, once.
+// flushClients flushes each connection that got responses.
 func (s *Shard) flushClients() {
 	s.deliverRun()
 	for i, c := range s.touched {
@@ -287,7 +282,7 @@ func (s *Shard) flushClients() {
 	s.touched = s.touched[:0]
 }
 
-// stop refuses everything from now on; any goroutine may call it. The first reason is kept.
+// stop refuses all further writes and reports whether err is the first failure. Any goroutine may call it.
 func (s *Shard) stop(err error) bool {
 	text := "the broker's disk failed; writes are refused until it is restarted: see its log"
 	if !s.failure.CompareAndSwap(nil, port.Refused(protocol.CodeReadOnlyDegraded, text)) {
@@ -297,7 +292,7 @@ func (s *Shard) stop(err error) bool {
 	return true
 }
 
-// fail stops the shard for good: nothing more is acknowledged.
+// fail stops the shard permanently.
 func (s *Shard) fail(err error) {
 	if s.stop(fmt.Errorf("shard %d: %w", s.id, err)) {
 		s.log.Error("the journal failed; writes are refused until a restart; check the disk", logevent.ShardFailed.Attr(), "err", err)
@@ -308,7 +303,7 @@ func (s *Shard) fail(err error) {
 	}
 }
 
-// refuseUncommitted answers everyone who waits for a commit with f. What they sent may be committed nevertheless.
+// refuseUncommitted refuses every publish that waits for a commit. Its message may still be committed.
 func (s *Shard) refuseUncommitted(f *port.Refusal) {
 	s.refuseOwed(&s.gathering, f)
 	for i := range s.inFlight.Len() {

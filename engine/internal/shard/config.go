@@ -1,10 +1,10 @@
 // Package shard appends to one journal, commits its rounds, replicates them, and writes them back to segments.
 //
-// Each shard has two loops. The shard's own loop holds the journal, the sequences, the producer windows and, in a cluster,
-// the replicated log. The store loop holds the segments and works off the commit path.
+// Each shard has two loops. The shard's own loop holds the journal, the sequences, the producer windows and, in a
+// cluster, the replicated log. The store loop holds the segments and works off the commit path.
 //
-// The engine calls New, then Open, Restore, DropDeleted and Raise or Join for each shard, then Set.Start. From then on any
-// goroutine may call the other methods. They read atomics or post to a loop's inbox, and never wait for the loop.
+// The engine calls New, then Open, Restore, DropDeleted and Raise or Join for each shard, then Set.Start. From then on
+// any goroutine may call the other methods. They read atomics or post to a loop's inbox, and never wait for the loop.
 // Callbacks run on the loop and must not block.
 package shard
 

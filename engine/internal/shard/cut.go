@@ -43,7 +43,7 @@ func (s *Shard) KeepFor(peer replica.NodeID) {
 // Throttle limits publishes to so many bytes per second while a follower catches up; 0 lifts the limit.
 func (s *Shard) Throttle(limit uint64) { s.do(func() { s.repl.limit = limit }) }
 
-// lostEnds tells whether the shard may know less of a partition than what is committed, as its files are damaged.
+// lostEnds reports whether damaged files hide where a partition's committed records end.
 func (s *Shard) lostEnds() bool {
 	for _, parts := range s.topics {
 		for _, p := range parts {
@@ -55,11 +55,10 @@ func (s *Shard) lostEnds() bool {
 	return false
 }
 
-// cutOf returns a cut at index at, or with 0 the newest there is, and keeps what lies behind it for a while.
 func (r *replication) cutOf(at replica.Index) Cut {
 	s := r.s
 	if r.receiver != nil || s.recycler.adopting || s.lostEnds() {
-		return Cut{} // not all that is committed is here
+		return Cut{} // some committed data is missing here
 	}
 	again := at > 0
 	if !again {
@@ -71,11 +70,11 @@ func (r *replication) cutOf(at replica.Index) Cut {
 			}
 		}
 		if at == 0 && r.history.Len() == 0 && written >= s.unwritten {
-			at = r.lowest() - 1 // all of it was there at the start, and recovery writes everything out that the disk has room for
+			at = r.lowest() - 1 // all rounds predate the start, and recovery has written them to segments
 		}
 	}
 	if now, n := s.cfg.Now(), r.history.Len(); at == 0 && n > 0 && (r.pin < r.oldest || now >= r.pinUntil) {
-		r.pin, r.pinUntil = r.oldest+replica.Index(n)-1, now+pinFor // it is a cut when it is written
+		r.pin, r.pinUntil = r.oldest+replica.Index(n)-1, now+pinFor // it becomes a cut once it is written
 	}
 	e, ok := r.log.EpochAt(at)
 	if at == 0 || !ok || at+1 < r.lowest() || r.log.Last().Index < r.droppedIn {
@@ -104,9 +103,8 @@ func (r *replication) cutOf(at replica.Index) Cut {
 	return c
 }
 
-// droppedBehind lists the partitions without files that have records in the rounds behind an index, and the first of these. A topic's
-// files go with its deletion, while a follower that catches up to a point before that gets every round behind it. It fails where
-// one of these is not in memory.
+// droppedBehind returns Cut.Dropped for the cut at an index, and fails if a later round is not in memory. Deleting a
+// topic removes its files, but a follower that catches up to an earlier point still gets every later round.
 func (r *replication) droppedBehind(at replica.Index) (list []peerwire.Position, ok bool) {
 	if r.s.dropped == (topicSet{}) {
 		return nil, true
@@ -134,7 +132,7 @@ func (r *replication) droppedBehind(at replica.Index) (list []peerwire.Position,
 	return list, true
 }
 
-// forgot notes that a topic was dropped. Records of it may be in the round that is gathering, which no cut can tell of.
+// forgot notes that a topic was dropped. The gathering round may hold its records, which a cut could not list.
 func (r *replication) forgot() {
 	if records, _ := r.s.journal.Gathered(); records > 0 {
 		r.droppedIn = r.log.Last().Index + 1

@@ -5,17 +5,18 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// dueTimes turns the due times that publishers ask for into the timestamps and delays of one partition's records, such that
-// messages for the same time become due in the order of their sequences.
+// dueTimes turns requested due times into the timestamps and delays of one partition's records, so that messages for
+// the same time become due in sequence order.
 type dueTimes struct {
-	// askedMs is the latest due time that was asked for, and givenMs the one that its latest record got.
+	// askedMs is the last due time requested, and givenMs the due time that its last record got.
 	askedMs, givenMs uint64
 }
 
-// place returns a record's timestamp and delay. lastMs is the partition's latest timestamp; dueMs is 0 for a plain delay.
+// place returns a record's timestamp and delay. lastMs is the partition's latest timestamp; dueMs is 0 for a plain
+// delay.
 //
-// A record stores a long delay rounded up. To hit the due time all the same, its timestamp is moved back by the excess. Where
-// another record is in the way of that, the message is due a little later, and so are those that follow for the same time.
+// A record stores a long delay rounded up, so its timestamp is moved back by the excess. If an earlier record prevents
+// that, the message is due a little later, and so are those that follow for the same time.
 func (d *dueTimes) place(nowMs, lastMs uint64, delayMs uint32, dueMs uint64) (timestampMs uint64, delay uint32) {
 	nowMs = max(nowMs, lastMs)
 	if plain := nowMs + uint64(delayMs); dueMs == 0 || max(plain, dueMs)-min(plain, dueMs) > protocol.MaxDueSkewMs {

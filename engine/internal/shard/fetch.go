@@ -9,8 +9,8 @@ import (
 
 // A newly elected node completes its log with rounds that another node has in memory. This file has both sides.
 
-// RequestRounds asks a peer for the rounds up to upTo that the log lacks, and reports to complete at once if there are none;
-// see AwaitAdopted. The caller repeats a request that gets no response.
+// RequestRounds asks a peer for the rounds up to upTo that the log lacks, and reports to complete at once if there are
+// none; see AwaitAdopted. The caller repeats a request that gets no response.
 func (s *Shard) RequestRounds(from replica.NodeID, id uint32, upTo replica.Point, complete func(replica.End)) {
 	s.do(func() {
 		r := s.repl
@@ -52,7 +52,8 @@ func (r *replication) awaitAdopted(upTo replica.Point, done func(replica.End)) {
 	r.adopted()
 }
 
-// adopted reports, once everything that a candidate fetched is flushed here or can't be any more: then another one is to lead.
+// adopted completes the pending adoption once the fetched rounds are flushed. If they cannot be, it reports a shorter
+// log, and another node has to lead.
 func (r *replication) adopted() {
 	a := r.adopting
 	if r.s.journal.Err() == nil && !r.held && (r.incoming.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
@@ -62,7 +63,7 @@ func (r *replication) adopted() {
 	a.done(r.log.End())
 }
 
-// fetchAfter returns up to where this log has what another one has that ends at upto.
+// fetchAfter returns the index up to which this log matches a peer's log that ends at upto.
 func (r *replication) fetchAfter(upto replica.Point) replica.Index {
 	last := r.log.Last()
 	if last.Epoch == upto.Epoch {
@@ -77,7 +78,7 @@ type fetchRequest struct {
 	peerwire.Fetch
 }
 
-// serveFetch sends an elected node the rounds of the log that it lacks, or says what is in memory of them.
+// serveFetch sends an elected node the rounds that it lacks, or tells it which rounds are still in memory.
 func (r *replication) serveFetch(req *fetchRequest) {
 	r.pendingFetch = nil
 	end := func(ok bool, reason string) {
@@ -105,7 +106,7 @@ func (r *replication) serveFetch(req *fetchRequest) {
 		round.Retain()
 		if !r.peers.Bulk(req.peer, &f, round.Payload(), round) {
 			round.Release()
-			rest := *req // should nobody say that there is room the other node asks again, from where it is then
+			rest := *req // without a Writable, the peer repeats its request from where it is then
 			rest.After = i - 1
 			r.pendingFetch = &rest
 			return

@@ -11,19 +11,17 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// What a shard does while another node leads: its rounds are taken, written and vouched for; and likewise those that an elected node fetches.
-
-// queue puts a round from another node in line for the journal.
+// queue adds a peer's round to the backlog for the journal. A round that it drops is sent again.
 func (r *replication) queue(pf *peerFrame) {
 	if pf.kind == frameAppend && pf.append.Epoch == r.epoch {
 		r.offered = max(r.offered, pf.append.Prev.Index, pf.append.Point.Index)
-		if r.held { // else the round says so when it is taken
+		if r.held { // otherwise take applies the commit index
 			r.log.LeaderCommit(pf.append.Epoch, pf.append.Commit)
 			r.advance()
 		}
 	}
-	// Nothing takes it while this node leads, nor during a fill, behind which the engine is opened anew. While a round waits for room on the disk, many behind it would
-	// hold up the other logs' rounds.
+	// A leader takes no rounds, and a catch-up ends by reopening the engine. A long backlog behind a round that waits
+	// for disk space would hold up the other logs.
 	if r.incoming.Len() >= maxIncoming || r.leading || r.receiver != nil || r.held && r.incoming.Len() >= maxHeld {
 		pf.drop()
 		return
@@ -31,7 +29,6 @@ func (r *replication) queue(pf *peerFrame) {
 	r.incoming.Push(pf)
 }
 
-// dropIncoming forgets what waits for the journal.
 func (r *replication) dropIncoming() {
 	for r.incoming.Len() > 0 {
 		pf := *r.incoming.Front()
@@ -41,13 +38,13 @@ func (r *replication) dropIncoming() {
 	r.held, r.neededTo = false, 0
 }
 
-// receive takes rounds of the leader, and those that a candidate fetched.
+// receive appends the leader's rounds, and those that this node has fetched, to the journal.
 func (r *replication) receive() {
 	s := r.s
 	if r.adopting != nil {
 		defer r.advance()
 	}
-	s.journal.Couple() // what has gathered while the disk was busy
+	s.journal.Couple() // write the rounds that arrived while the disk was busy together
 	defer s.journal.Uncouple()
 	for r.incoming.Len() > 0 && s.journal.Err() == nil {
 		pf := *r.incoming.Front()
@@ -67,7 +64,7 @@ func (r *replication) receive() {
 	}
 }
 
-// take handles a round or a probe from another node; false means that it has to wait for the journal.
+// take handles a peer's round or probe. It returns false if the round has to wait.
 func (r *replication) take(pf *peerFrame) bool {
 	s, a := r.s, &pf.append
 	payload := pf.bytes()
@@ -126,11 +123,11 @@ func (r *replication) refused(pf *peerFrame, v replica.Verdict) {
 				Log: uint16(r.s.id), Verdict: v.Kind, Epoch: pf.append.Epoch, Known: r.log.Epoch(), End: r.log.End(), Instance: r.instance,
 			})
 		}
-	default: // there already, or of no interest
+	default: // a duplicate, or irrelevant
 	}
 }
 
-// cut forgets the pending rounds from index on: another leader has others in their place.
+// cut discards the uncommitted rounds from an index on, because another leader has replaced them.
 func (r *replication) cut(from replica.Index) {
 	f := &r.s.inFlight
 	if f.Len() > 0 && f.Back().repl.point.Index >= from {
@@ -142,7 +139,7 @@ func (r *replication) cut(from replica.Index) {
 	}
 }
 
-// vouch tells the leader what is flushed here.
+// acknowledge tells the leader what is flushed here.
 func (r *replication) acknowledge() {
 	epoch, index := r.log.Ack()
 	if epoch == 0 || r.leader == 0 || r.receiver != nil {
@@ -152,13 +149,13 @@ func (r *replication) acknowledge() {
 	if f == r.acked {
 		return
 	}
-	if sent := f; r.peers.Flushed(r.leader, &sent) { // f itself stays off the heap: this runs every turn
+	if sent := f; r.peers.Flushed(r.leader, &sent) { // the copy keeps f off the heap: this runs every turn
 		r.acked = f
 	}
 }
 
-// fold advances sequences and producer windows by a round that another node has sealed: one that is committed, or one of an
-// earlier leader that this node appends its own behind. Doing so twice changes nothing.
+// apply advances the sequences and producer windows by a round that another node sealed: a committed one, or an earlier
+// leader's that precedes this node's own. It is idempotent.
 func (s *Shard) apply(r *wal.Round) {
 	var rec wal.Record
 	for i := range r.Entries {

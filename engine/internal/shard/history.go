@@ -7,8 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// The committed rounds that a shard keeps for others, and what it tells them of its log.
-
 // keptRound is a committed round that is kept for followers; upTo and sealed are as in replicaRound.
 type keptRound struct {
 	r      *wal.Round
@@ -29,7 +27,7 @@ func (r *replication) round(i replica.Index) *wal.Round {
 	return nil
 }
 
-// lowest returns the lowest index that is in memory; the next one to come if there is none.
+// lowest returns the lowest index in memory, or the next index if there is none.
 func (r *replication) lowest() replica.Index {
 	switch {
 	case r.history.Len() > 0:
@@ -50,13 +48,13 @@ func (r *replication) base() replica.Point {
 	return replica.Point{Epoch: replica.Epoch(round.LogPrev()), Index: lowest - 1}
 }
 
-// Rounds behind a cut are kept for pinFor for the follower that catches up to it, up to pinTimes as many as usually.
+// The rounds after a cut are kept for pinFor, even if the history grows to pinTimes its usual size.
 const (
 	pinFor   = 10 * time.Second
 	pinTimes = 3
 )
 
-// keep adds a committed round, with its reference, to those kept for followers.
+// keep adds a committed round to the history and takes over its reference.
 func (r *replication) keep(i replica.Index, round keptRound) {
 	if r.history.Len() == 0 {
 		r.oldest = i
@@ -68,7 +66,7 @@ func (r *replication) keep(i replica.Index, round keptRound) {
 	}
 }
 
-// forget lets go of the oldest round that is kept.
+// forget releases the oldest round of the history.
 func (r *replication) forget() {
 	old := r.history.Front().r
 	r.history.Pop()
@@ -77,8 +75,8 @@ func (r *replication) forget() {
 	r.oldest++
 }
 
-// makeRoom is called when there is no memory for a round: an eighth of what is kept for others goes at a time, pinned or not, as long
-// as something else doesn't hold it as well. Who lacks it catches up in bulk.
+// freeMemory releases an eighth of the history, pinned or not, but no round that the store still holds. A follower that
+// needs those rounds catches up in bulk.
 func (r *replication) freeMemory() {
 	written := wal.RoundNumber(r.s.store.written.Load())
 	least := r.kept - r.keepBytes/8
@@ -87,13 +85,13 @@ func (r *replication) freeMemory() {
 	}
 }
 
-// pinned tells whether the oldest round that is kept is kept for a follower that catches up.
+// pinned reports whether a follower that is catching up needs the oldest round of the history.
 func (r *replication) pinned() bool {
 	return r.oldest >= r.pin && r.kept < pinTimes*r.keepBytes && r.s.cfg.Now() < r.pinUntil
 }
 
-// bytesUpTo returns sealedBytes as it was behind the round at an index; of one no longer in memory, that behind the last
-// one before those.
+// bytesUpTo returns sealedBytes as of the round at an index. For a round that is no longer in memory, it returns the
+// value just before the history.
 func (r *replication) bytesUpTo(i replica.Index) int64 {
 	if f := &r.s.inFlight; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
@@ -110,11 +108,10 @@ func (r *replication) bytesUpTo(i replica.Index) int64 {
 	return r.history.At(min(int(i-r.oldest), n-1)).upTo
 }
 
-// lagOf returns how many bytes of rounds follow the one at an index: for those that are no longer in memory as many as those that are have on
-// average.
+// lagOf returns the size of the rounds after an index. Those no longer in memory count with the history's average size.
 func (r *replication) lagOf(i replica.Index) uint64 {
 	lag := r.sealedBytes - r.bytesUpTo(i)
-	if n := r.history.Len(); n > 0 && i > 0 && i < r.oldest { // of 0 nothing is known yet
+	if n := r.history.Len(); n > 0 && i > 0 && i < r.oldest { // 0 means unknown
 		kept := r.history.Back().upTo - r.history.Front().upTo + int64(r.history.Front().r.Bytes())
 		lag += kept / int64(n) * int64(r.oldest-1-i)
 	}

@@ -11,22 +11,21 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A lone publish costs a write to the disk and the wake-ups of the threads that it passes, and on idle processors these take
-// as long as the write. So an event loop that has taken in little, and finds the shard asleep, runs the shard's turn itself,
-// on its own thread: gathering, write, commit, answer, and the delivery to who waits for the message. A delivery loop does
-// the same for its ledger records. What arrives meanwhile waits in the sockets and makes the next round, as it does for a
-// shard on its own thread. Under load shards do not sleep, and nothing is lent.
+// Inline execution. On an idle machine, the thread wake-ups for a single publish take as long as its disk write. So an
+// event loop that has little work and finds the shard asleep runs the shard's turn on its own thread: it gathers,
+// writes, commits, responds and delivers. A delivery loop does the same for its ledger records. Requests that arrive
+// meanwhile wait in the sockets and form the next round. Under load the shards do not sleep, and nothing runs inline.
 
 const (
-	// lentRequests and lentBytes bound a batch that its event loop may see to in the shard's place.
+	// inlineRequests and inlineBytes bound a batch that may run inline.
 	inlineRequests = 32
 	inlineBytes    = 32 << 10
-	// lentTurns is how many turns in a row a thread is lent for, and lentPasses how often shards and coordinator are looked
-	// at in turn: an ACK takes delivery, shard, delivery. What is left then they see to themselves.
+	// inlineTurns bounds a shard's consecutive inline turns. inlinePasses bounds the alternations between coordinator
+	// and shards; an ACK takes delivery, shard, delivery. The loops' own goroutines do the rest.
 	inlineTurns  = 4
 	inlinePasses = 3
-	// slowWrite is how long writes may take on average to be made on a lent thread; where they take longer none is used for
-	// lentRest. A single write counts for worstWrite at most.
+	// If inline writes average more than slowWrite, inline execution pauses for inlinePause. One write counts for at
+	// most worstWrite.
 	slowWrite   = time.Millisecond
 	worstWrite  = 4 * time.Millisecond
 	inlinePause = 200 * time.Millisecond
@@ -37,26 +36,24 @@ type executor interface {
 	Execute(op *ring.Op)
 }
 
-// lentDisk is the disk of a shard whose turn runs on another thread than its own.
+// inlineDisk is the journal's wal.Disk during inline turns, and holds their state.
 type inlineDisk struct {
-	// on runs the operations; nil: the device has no such thing.
+	// on runs the operations. It is nil if the device cannot run them on other threads.
 	on  executor
 	ops []*ring.Op
-	// lendable: the shard's goroutine sleeps, until wakeAt unless it is woken, and nothing of the shard is at the disk.
+	// available: the shard's goroutine sleeps, at most until wakeAt, and has nothing at the disk.
 	available bool
 	wakeAt    time.Duration
-	// average is how long lent turns have taken lately; until restUntil there are none, because that was too long.
+	// average is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	average, pausedUntil time.Duration
-	// urgent: the coordinator is to be looked at for what a lent turn has committed.
+	// urgent: an inline turn has committed something that the coordinator must see at once.
 	urgent bool
-	// active: a turn runs on another thread, which looks at the inbox once more afterwards. Set by who drives.
+	// active: an inline turn is running, and its thread checks the inbox again afterwards. It is set under driving.
 	active atomic.Bool
 }
 
-// Submit implements wal.Disk.
 func (d *inlineDisk) Submit(op *ring.Op) { d.ops = append(d.ops, op) }
 
-// Poll implements wal.Disk.
 func (d *inlineDisk) Poll() (n int) {
 	for ; len(d.ops) > 0; n++ {
 		op := d.ops[0]
@@ -66,8 +63,8 @@ func (d *inlineDisk) Poll() (n int) {
 	return n
 }
 
-// wait has the shard's goroutine sleep until the disk has something, it is woken, or next has come. If it waits for the disk
-// the shard stays its own, otherwise others may run its turns meanwhile.
+// wait sleeps until a completion, a wake-up or next. Unless the shard waits for the disk, other threads may run its
+// turns meanwhile.
 func (s *Shard) wait(next time.Duration) error {
 	timeout := s.timeout(next)
 	runInline := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() && (s.repl == nil || s.repl.steady())
@@ -83,11 +80,10 @@ func (s *Shard) wait(next time.Duration) error {
 	return err
 }
 
-// lends tells whether other threads may ever run turns of the shard.
 func (s *Shard) canInline() bool { return s.inline.on != nil }
 
-// lend runs turns on the caller's thread if the shard's goroutine sleeps and something is queued. It reports whether the
-// coordinator is to be looked at for what was committed. What is left undone is seen to by the shard's goroutine.
+// runInline runs turns on the caller's thread if the shard sleeps and has something queued, and leaves the rest to the
+// shard's goroutine. It reports whether the coordinator must see what was committed at once.
 func (s *Shard) runInline() (urgent bool) {
 	if !s.canInline() {
 		s.inbox.Nudge()
@@ -116,8 +112,8 @@ func (s *Shard) runInline() (urgent bool) {
 	return urgent
 }
 
-// lentTurn is turn on another thread than the shard's. It reports whether the shard's goroutine is to be woken, for what is
-// left or to sleep less long.
+// inlineTurn is turn on the caller's thread. It reports whether to wake the shard's goroutine, because work is left or
+// an earlier deadline is due.
 func (s *Shard) inlineTurn() (rouse bool) {
 	l := &s.inline
 	now := s.cfg.Now()
@@ -133,14 +129,14 @@ func (s *Shard) inlineTurn() (rouse bool) {
 	}
 	s.journal.SetDisk(l)
 	s.submitRounds()
-	s.flushClients() // of publishes that do not wait for the disk
+	s.flushClients() // for publishes that do not wait for the disk
 	wrote := l.Poll() > 0
 	s.journal.SetDisk(s.disk)
 	began, next := now, wal.Never
 	now = s.cfg.Now()
 	if wrote {
 		l.account(now, now-began)
-		next = now + nudgeAfter // the journal's own steps are the shard's
+		next = now + nudgeAfter // only the shard's goroutine steps the journal
 	}
 	if s.repl != nil {
 		next = min(next, s.repl.afterPoll(now))
@@ -155,7 +151,7 @@ func (s *Shard) inlineTurn() (rouse bool) {
 	return s.closing || !s.idle() || s.mustPoll() || next < l.wakeAt
 }
 
-// account adds a turn that took so long to the average.
+// account adds a write's duration to the average.
 func (l *inlineDisk) account(now, took time.Duration) {
 	l.average += (min(took, worstWrite) - l.average) / 8
 	if l.average > slowWrite {
@@ -166,8 +162,8 @@ func (l *inlineDisk) account(now, took time.Duration) {
 // RunInline handles, on the caller's thread, work that was queued without a wake-up. control says that the coordinator
 // got some too.
 //
-// If that commits a round, it pauses for the rest of interval. Requests gather in the sockets meanwhile and share the next
-// flush. Holding the round open instead would wake a thread for each of them.
+// If that commits a round, it pauses for the rest of interval. Requests gather in the sockets meanwhile and share the
+// next flush. Holding the round open instead would wake a thread for each of them.
 func (set Set) RunInline(control bool, interval time.Duration) {
 	cfg := set[0].cfg
 	if interval == 0 || cfg.Stepped || cfg.Coordinator.Streaming() {
@@ -186,8 +182,6 @@ func (set Set) RunInline(control bool, interval time.Duration) {
 	}
 }
 
-// lend sees to what was handed over without waking anybody, on the caller's thread as far as that is quick. control: the
-// coordinator got something.
 func (set Set) runInline(control bool) {
 	c := set[0].coord
 	if c.Streaming() {
@@ -220,8 +214,8 @@ func (set Set) rounds() (n uint64) {
 	return n
 }
 
-// offer queues a small message without waking a sleeping shard, if turns can run inline. It then reports inline, and the
-// caller must call Set.RunInline soon.
+// offer queues a small message without waking a sleeping shard, if turns can run inline. It then reports inline, and
+// the caller must call Set.RunInline soon.
 func (s *Shard) offer(m message, small bool) (ok, inline bool) {
 	if small && s.canInline() {
 		return s.inbox.Offer(m)

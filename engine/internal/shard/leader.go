@@ -14,11 +14,9 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// What a shard does while its node leads: rounds are sealed and sent to the others, those that lag get them again.
-
-// commitLatency estimates what 98 of 100 rounds stay below, from seal to commit, in nanoseconds; any goroutine can read it. A
-// round that took longer raises the estimate by a quarter, each other one lowers it by a half per cent, so that it stands where
-// one of fifty is longer, whatever the distribution is, and follows a change within some hundred rounds.
+// commitLatency estimates the 98th percentile of the time from seal to commit. Any goroutine may read it. A slower
+// round raises the estimate by a quarter and any other lowers it by 0.5%, so it settles where one round in fifty is
+// slower, and follows a change within a few hundred rounds.
 type commitLatency struct{ ns atomic.Int64 }
 
 func (l *commitLatency) add(d time.Duration) {
@@ -36,22 +34,22 @@ func (l *commitLatency) add(d time.Duration) {
 
 func (l *commitLatency) get() time.Duration { return time.Duration(l.ns.Load()) }
 
-// followerState is what a leading shard remembers of a follower between two looks.
+// followerState is what a leading shard remembers of a follower.
 type followerState struct {
-	// owes: it has not vouched for all that it was sent; at is since when that is so, or when it last vouched for something.
+	// unacked: it has not acknowledged all that it was sent. at is when that began, or when acked last advanced.
 	unacked bool
 	at      time.Duration
 	acked   replica.Index
-	// behind: it needs what is not in memory; told is when it was last told so.
+	// behind: it needs rounds that are no longer in memory. told is when it was last told so.
 	behind bool
 	told   time.Duration
-	// measured is the newest round that says how long it takes, see measure; none does while chase is on.
+	// measured is the newest round that was sampled for its pace. None is while it is catching up.
 	measured       replica.Index
 	catchupTracker catchupTracker
 }
 
-// depose ends leading: whoever waits for a commit is answered, what was sealed stays where it is, and the producers' windows go back to what
-// is committed. Usually the engine is opened anew then, but not where a disk has failed.
+// depose ends leadership. It refuses the publishes that wait for a commit, keeps the sealed rounds, and rolls the
+// producer windows back to what is committed. The engine is then reopened, unless its disk has failed.
 func (r *replication) depose(f *port.Refusal) {
 	r.leading, r.opening, r.probing, r.opened, r.probed = false, false, false, nil, nil
 	r.deposed = f
@@ -60,7 +58,7 @@ func (r *replication) depose(f *port.Refusal) {
 	r.s.forgetUncommitted()
 }
 
-// lead makes the log this node's own: what is pending of earlier epochs goes before its opening round.
+// lead starts an epoch. The uncommitted rounds of earlier epochs precede its opening round.
 func (r *replication) lead(epoch replica.Epoch, opened func(replica.End)) error {
 	if err := r.log.Lead(epoch); err != nil {
 		return err
@@ -121,12 +119,12 @@ func (r *replication) seal() {
 	r.ship()
 }
 
-// slowed tells whether publishes have to wait, so that a follower can catch up.
+// throttled reports whether publishes must wait so that a follower can catch up.
 func (r *replication) throttled() bool {
 	return r.limit > 0 && r.allowed.Fill(r.s.cfg.Now(), r.limit) <= 0
 }
 
-// sealed seals the gathering round, which is stamped, and notes it.
+// sealed seals the stamped gathering round and tracks it as in flight.
 func (r *replication) sealed(p replica.Point, ticket uint64, responses []response) {
 	s := r.s
 	round := s.journal.SealRound()
@@ -142,7 +140,7 @@ func (r *replication) sealed(p replica.Point, ticket uint64, responses []respons
 	}})
 }
 
-// ship sends every follower what it does not have yet, as far as the transport takes it.
+// ship sends each follower the rounds that it lacks, as far as the transport accepts them.
 func (r *replication) ship() {
 	for i, peer := range r.others {
 		for {
@@ -180,7 +178,7 @@ func (r *replication) ship() {
 	}
 }
 
-// tellBehind tells a follower, now and then, that it needs what is no longer in memory.
+// tellBehind periodically tells a follower that it needs rounds that are no longer in memory.
 func (r *replication) tellBehind(i int) {
 	h, now := &r.followers[i], r.s.cfg.Now()
 	if h.behind && now-h.told < resendAfter {
@@ -192,7 +190,7 @@ func (r *replication) tellBehind(i int) {
 	}, nil, nil)
 }
 
-// resend has a follower get everything again that it has not vouched for in a while: the transport may have lost it.
+// resend repeats what a follower has not acknowledged for resendAfter, because the transport may have lost it.
 func (r *replication) resend(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for i, peer := range r.others {

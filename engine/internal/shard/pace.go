@@ -10,12 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// A disk that is much slower than it was hurts nobody in a cluster, as the others are a majority without it, so nobody would
-// notice: until one of the others fails. A leader therefore measures how long rounds take until each node has them on its
-// disk, itself included, and says which node is out of step with the others.
-
-// pace estimates the median of durations: each sample moves it by a part of itself, up or down. A single long one, as when a
-// machine stands still for a moment, says little. One goroutine adds, any may read.
+// pace estimates the median time that rounds take to reach one node's disk. Each sample moves it up or down by a
+// fraction, so a single stall has little effect. One goroutine adds, and any may read.
 type pace struct {
 	estimate int64 // nanoseconds
 	samples  int
@@ -23,9 +19,9 @@ type pace struct {
 }
 
 const (
-	// paceStep is the part of itself by which a sample moves a pace: to follow a disk that is 20 times slower takes 50 samples.
+	// A sample moves the estimate by 1/paceStep. Following a disk that becomes 20 times slower takes 50 samples.
 	paceStep = 16
-	// minSamples are what an estimate takes that is worth something.
+	// minSamples is how many samples a usable estimate needs.
 	minSamples = 32
 )
 
@@ -44,24 +40,25 @@ func (p *pace) add(d time.Duration) {
 	}
 }
 
-// get returns the estimate, 0 where it isn't known yet.
+// get returns the estimate, or 0 if there is none yet.
 func (p *pace) get() time.Duration { return time.Duration(p.known.Load()) }
 
-// chase tells when a follower that lacked rounds keeps up again. Those that are sealed while it gets what it lacks wait behind that,
-// others behind these, so what they take says nothing of its disk. The chase goes in legs, each up to where the log ended when the one
-// before was done. They become shorter as long as the follower comes nearer; one that doesn't is as near as it gets.
+// catchupTracker detects when a lagging follower has caught up. Until then new rounds queue behind old ones, so their
+// latency says nothing about its disk. It measures legs, each up to where the log ended when the previous leg finished.
+// Legs get shorter while the follower gains; once they do not, it is as close as it will get.
 type catchupTracker struct {
 	on         bool
 	upTo       replica.Index
-	began, leg time.Duration // of the present leg, and how long the one before took
+	began, leg time.Duration // when this leg began, and how long the previous one took
 }
 
-// begin is called when the follower is found to lack what the log has, up to last.
+// begin starts the first leg, which ends at last.
 func (c *catchupTracker) begin(now time.Duration, last replica.Index) {
 	*c = catchupTracker{on: true, upTo: last, began: now, leg: math.MaxInt64}
 }
 
-// goesOn takes that the follower has the rounds up to index on its disk while the log ends at last.
+// update takes a follower's flushed index and the log's last index, and reports whether the follower is still catching
+// up.
 func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bool {
 	if !c.on || index < c.upTo {
 		return c.on
@@ -69,10 +66,10 @@ func (c *catchupTracker) update(now time.Duration, index, last replica.Index) bo
 	took := now - c.began
 	c.on = index < last && took < c.leg
 	c.upTo, c.began, c.leg = last, now, took
-	return true // this round was waited for
+	return true // this round still had to queue
 }
 
-// replicas returns what is known of all nodes' copies of the log: of this one's only, if it doesn't lead. Any goroutine.
+// replicas returns ShardStats.Replicas. Any goroutine may call it.
 func (r *replication) replicas() []port.ReplicaStats {
 	r.progress.mu.Lock()
 	defer r.progress.mu.Unlock()
@@ -92,7 +89,7 @@ func (r *replication) replicas() []port.ReplicaStats {
 	return list
 }
 
-// measure takes an acknowledgement of a follower as a sample of how long it takes, unless it is catching up.
+// measure takes a follower's acknowledgement as a sample of its pace, unless it is catching up.
 func (r *replication) measure(peer replica.NodeID, epoch replica.Epoch, index replica.Index) {
 	i := slices.Index(r.others, peer)
 	if i < 0 || !r.leading || epoch != r.epoch || index <= r.followers[i].measured {
@@ -108,7 +105,7 @@ func (r *replication) measure(peer replica.NodeID, epoch replica.Epoch, index re
 	}
 }
 
-// sealedAt returns when the round at an index was sealed, 0 if that is not known any more.
+// sealedAt returns when the round at an index was sealed, or 0 if it is no longer in memory.
 func (r *replication) sealedAt(i replica.Index) time.Duration {
 	if f := &r.s.inFlight; f.Len() > 0 {
 		if first := f.Front().repl.point.Index; i >= first && i < first+replica.Index(f.Len()) {
@@ -121,7 +118,7 @@ func (r *replication) sealedAt(i replica.Index) time.Duration {
 	return 0
 }
 
-// joined has nothing measured of a follower before it has what it lacks at the moment.
+// joined suspends the measurement of a follower until it has caught up.
 func (r *replication) joined(peer replica.NodeID) {
 	if i := slices.Index(r.others, peer); i >= 0 && r.leading {
 		r.followers[i].catchupTracker.begin(r.s.cfg.Now(), r.log.Last().Index)

@@ -29,8 +29,8 @@ func (s *Shard) Reject(from replica.NodeID, f *peerwire.Reject) (inline bool) {
 	return s.deliver(pf, true)
 }
 
-// Bulk takes a request for rounds, a round that this node has requested, or a part of a catch-up. Only the first may run
-// inline.
+// Bulk takes a request for rounds, a round that this node has requested, or a part of a catch-up. Only the first may
+// run inline.
 func (s *Shard) Bulk(from replica.NodeID, frame peerwire.BulkFrame, payload peerwire.Payload) (inline bool) {
 	switch f := frame.(type) {
 	case *peerwire.Fetch:

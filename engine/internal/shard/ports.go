@@ -6,8 +6,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Ports returns the coordinator's view of the journals and of the stores. The set may be filled afterwards. trimmed hears
-// of each trim when it is requested.
+// Ports returns the coordinator's view of the journals and of the stores. The set may be filled afterwards. trimmed
+// hears of each trim when it is requested.
 func (set Set) Ports(
 	place port.Placement, trimmed func(id wal.StreamID, incarnation uint64, first wal.Sequence),
 ) (port.Log, port.Store) {

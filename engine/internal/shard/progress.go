@@ -9,20 +9,20 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// progress is what a shard lets the control loop see of its log.
+// progress is the state of a log that other goroutines read.
 type progress struct {
 	mu        sync.Mutex
 	log       replica.Progress
 	changed   bool
 	published int64 // replication.sealedBytes
-	// stalled is since when the oldest round that is not flushed here is at the device, on the engine's clock; 0: none is.
+	// stalled is when the oldest round that is not flushed here was submitted, or 0.
 	stalled time.Duration
-	// gathering: records were taken that no round of log has yet. It is set without mu, and cleared with it.
+	// gathering: accepted records are not in a sealed round yet. It is set without mu, and cleared under it.
 	gathering atomic.Bool
 }
 
-// Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when the
-// oldest round that is not flushed here was submitted, or 0.
+// Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when
+// the oldest round that is not flushed here was submitted, or 0.
 func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Duration) {
 	g := &s.repl.progress
 	g.mu.Lock()
@@ -36,7 +36,8 @@ func (s *Shard) Progress(p *replica.Progress) (changed bool, stalled time.Durati
 	return changed, g.stalled
 }
 
-// Traffic returns the bytes of all rounds of the log since the start, and about the 98th percentile of their commit latency.
+// Traffic returns the bytes of all rounds of the log since the start, and about the 98th percentile of their commit
+// latency.
 func (s *Shard) Traffic() (bytes int64, latency time.Duration) {
 	g := &s.repl.progress
 	g.mu.Lock()
@@ -57,7 +58,7 @@ func (s *Shard) PeerFlushed(peer replica.NodeID) replica.Index {
 	return 0
 }
 
-// report updates what the control loop sees.
+// report updates progress.
 func (r *replication) report() {
 	p := &r.scratch
 	r.log.Progress(p)

@@ -16,13 +16,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// The way of a publish into a round: from the queue of its batch to the journal's gathering round, and the answers that it gets without one.
-
 // proposal is a record that the coordinator wants in the journal.
 type proposal struct {
 	stream wal.StreamID
 	id     uint64
-	// value holds the key of a message, keyLen bytes, in front of its value.
+	// value holds a message's key, of keyLen bytes, followed by its value.
 	value  []byte
 	keyLen int
 	source uint64 // of a dead letter: the incarnation of its source topic
@@ -31,15 +29,14 @@ type proposal struct {
 }
 
 const (
-	// sweepDivisor: a sweep is asked for when that part of the journal was written since the last one, or later where sweeps have
-	// many files to flush.
+	// A sweep is requested after each 1/sweepDivisor of the journal, or later if sweeps have many files to flush.
 	sweepDivisor = 4
-	// maxPooledProposal keeps a proposal that once held a huge message from occupying the pool for ever.
+	// maxPooledProposal keeps a proposal that once held a huge message out of the pool.
 	maxPooledProposal = 1 << 20
 	// nudgeAfter and nudgeBytes bound how long and how much is handed over without a wake-up.
 	nudgeAfter = 50 * time.Millisecond
 	nudgeBytes = 1 << 20
-	// makeRoomIn is how long ledger and metadata wait at most for a full journal of a full disk to be emptied.
+	// freeSpaceWait is how long ledger and metadata records wait for a full journal on a full disk to be trimmed.
 	freeSpaceWait = time.Second
 )
 
@@ -55,7 +52,7 @@ func (s *Shard) submit(stream wal.StreamID, id uint64, value []byte) error {
 	return s.queue(p)
 }
 
-// submitMessage queues a message for a partition of a system topic, without waking the shard. Key, head and value are copied.
+// submitMessage is submit for a message of a system topic. Key, head and value are copied.
 func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *wal.Record) error {
 	if f := s.failure.Load(); f != nil {
 		return errorOf(f)
@@ -86,13 +83,13 @@ func (s *Shard) encode() {
 	s.nowMs = s.cfg.WallMs()
 	if records, _ := s.journal.Gathered(); s.missedRound && records == 0 {
 		s.missedRound = false
-		s.encodeBacklog(1) // or rounds that begin with proposals would keep a large message out for ever
+		s.encodeBacklog(1) // otherwise rounds that begin with proposals could starve a large message
 	}
 	for s.proposals.Len() > 0 {
 		p := *s.proposals.Front()
 		if !s.propose(p) {
 			if full := s.spaceRefusal(); full != nil {
-				s.encodePublishes(full, math.MaxInt) // it may take until somebody makes room
+				s.encodePublishes(full, math.MaxInt) // the proposal may wait until space is freed
 			}
 			return
 		}
@@ -102,7 +99,7 @@ func (s *Shard) encode() {
 	s.encodeBacklog(math.MaxInt)
 }
 
-// encodeBacklog appends up to most publishes, as far as they are taken now, or refuses them.
+// encodeBacklog appends or refuses up to most publishes, unless they have to wait.
 func (s *Shard) encodeBacklog(most int) {
 	if s.publishes.Len() == 0 {
 		return
@@ -113,7 +110,7 @@ func (s *Shard) encodeBacklog(most int) {
 	}
 	full := s.spaceRefusal()
 	if full == nil && (s.store.pending.Load() > s.cfg.MaxPending || s.repl != nil && s.repl.throttled()) {
-		return // segments or a follower fall behind: publishers wait, and are refused once the inbox is full
+		return // writeback or a follower lags: publishes wait, and are refused once the queue is full
 	}
 	_, before := s.journal.Gathered()
 	s.encodePublishes(full, most)
@@ -123,7 +120,7 @@ func (s *Shard) encodeBacklog(most int) {
 	}
 }
 
-// encodePublishes appends up to most publishes until there are none or the round is full; with full set it refuses new ones.
+// encodePublishes appends up to most publishes while they fit the round. If full is set, it refuses new messages.
 func (s *Shard) encodePublishes(full *port.Refusal, most int) {
 	for s.publishes.Len() > 0 {
 		b := *s.publishes.Front()
@@ -139,10 +136,10 @@ func (s *Shard) encodePublishes(full *port.Refusal, most int) {
 	}
 }
 
-// finishBatch drops the first batch, b, whose requests are all taken.
+// finishBatch removes the first batch, b, once all its requests are handled.
 func (s *Shard) finishBatch(b *pubBatch) {
 	if s.repl != nil {
-		s.repl.progress.gathering.Store(true) // before it leaves queued, see settled; the turn's report corrects it
+		s.repl.progress.gathering.Store(true) // before queued drops, see Settled; report corrects it
 	}
 	s.queued.Add(-b.bytes)
 	b.recycle()
@@ -150,10 +147,10 @@ func (s *Shard) finishBatch(b *pubBatch) {
 	s.next = 0
 }
 
-// propose appends a ledger or metadata record; false means that it has to wait.
+// propose appends a proposal. It returns false if the proposal has to wait.
 func (s *Shard) propose(p *proposal) bool {
 	if s.failure.Load() != nil || s.repl != nil && !s.repl.leading {
-		return true // it never commits; the coordinator learns of the failure by the engine
+		return true // it never commits; the engine tells the coordinator of the failure
 	}
 	if p.stream.Kind == wal.Messages {
 		return s.proposeMessage(p)
@@ -170,7 +167,7 @@ func (s *Shard) propose(p *proposal) bool {
 		if !errors.Is(err, wal.ErrJournalFull) || !s.spaceLow() || s.mayFreeSpace() {
 			return false
 		}
-		// On a full disk nothing makes room in the journal: clients can't wait for it, and a shutdown not even for the record.
+		// On a full disk the journal is not trimmed. Clients cannot wait for that, and a shutdown drops the record.
 		s.coord.NoRoom(s.id, noRoomToAck)
 		return s.closing
 	}
@@ -179,7 +176,7 @@ func (s *Shard) propose(p *proposal) bool {
 	return true
 }
 
-// makesRoom tells whether the full journal may be emptied yet: the store was asked to, and finds space as long as there is any.
+// mayFreeSpace reports whether the store may still trim the full journal, as it does if it finds any disk space.
 func (s *Shard) mayFreeSpace() bool {
 	now := s.cfg.Now()
 	if s.fullSince == 0 {
@@ -188,8 +185,8 @@ func (s *Shard) mayFreeSpace() bool {
 	return now-s.fullSince < freeSpaceWait
 }
 
-// proposeMessage appends a message of the coordinator's; false means that it has to wait for the next round. What would
-// have to wait longer is refused: ledger and metadata records come behind it.
+// proposeMessage appends a proposed message. It returns false if the message has to wait for the next round. One that
+// would wait longer is refused, because ledger and metadata records are queued behind it.
 func (s *Shard) proposeMessage(p *proposal) bool {
 	if s.gone.has(p.stream.Topic) {
 		s.coord.Refused(p.id, port.DeletedText)
@@ -230,7 +227,8 @@ func (s *Shard) proposeMessage(p *proposal) bool {
 	}
 }
 
-// publish handles one PUB or PUB_BATCH; false means that it has to wait for the next round. With full set only what is stored already is answered with OK.
+// publish handles one PUB or PUB_BATCH. It returns false if the request has to wait for the next round. If full is set,
+// only duplicates succeed.
 func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	if s.gone.has(r.topic) || r.incarnation != s.recycler.of(r.topic) {
 		s.refuse(r, protocol.CodeUnknownTopic, port.DeletedText)
@@ -332,7 +330,7 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 	return true
 }
 
-// owe notes an answer that is due when the gathering round commits, joined to the one before where they are consecutive.
+// owe records a response for when the gathering round commits, merged with the previous one if they are consecutive.
 func (s *Shard) owe(a response) {
 	if n := len(s.gathering.responses); n > 0 && a.typed == nil {
 		l := &s.gathering.responses[n-1]
@@ -345,7 +343,7 @@ func (s *Shard) owe(a response) {
 	s.gathering.responses = append(s.gathering.responses, a)
 }
 
-// answerOld answers a publish that is not the producer's next one.
+// respondOutOfOrder responds to a publish that is not its producer's next one.
 func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Verdict, seq wal.Sequence) {
 	switch v {
 	case producer.Accept:
@@ -356,12 +354,12 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 			s.emit(&a)
 			return
 		}
-		// The first one is still on its way to the disk; the answers of its round come before these.
+		// The original is not committed yet, so this response must not precede those of its round.
 		s.log.Debug("publish resent while the original is in flight", logevent.DuplicateInFlight.Attr())
 		if records, _ := s.journal.Gathered(); records == 0 && s.inFlight.Len() > 0 {
 			last := s.inFlight.Back()
 			if s.repl != nil && last.repl.flushed && r.durability == protocol.DurabilityLocal {
-				s.emit(&a) // it has reached this node's disk, and waits for others
+				s.emit(&a) // the original is flushed here and waits only for the followers
 				return
 			}
 			last.responses = append(last.responses, a)
@@ -390,7 +388,7 @@ func (s *Shard) refuse(r *pubRequest, code protocol.ErrorCode, text string) {
 	s.touch(r.client)
 }
 
-// refuseBatch answers every request of b with an error; called by whoever holds b.
+// refuseBatch refuses every request of b. Whoever holds b may call it, on any goroutine.
 func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 	var frame []byte
 	for i := range b.requests {
@@ -408,7 +406,7 @@ func (s *Shard) refuseBatch(b *pubBatch, code protocol.ErrorCode, text string) {
 	b.recycle()
 }
 
-// refusal is the answer to every publish at the moment, nil if there is none.
+// refusal returns why all publishes are refused now, or nil.
 func (s *Shard) refusal() *port.Refusal {
 	f := s.failure.Load()
 	if f == nil && s.repl != nil {
@@ -420,7 +418,7 @@ func (s *Shard) refusal() *port.Refusal {
 	return f
 }
 
-// refuseAll answers what waits with f.
+// refuseAll refuses the backlog of publishes.
 func (s *Shard) refuseAll(f *port.Refusal) {
 	for s.publishes.Len() > 0 {
 		b := *s.publishes.Front()

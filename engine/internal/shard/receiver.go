@@ -13,33 +13,35 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// fill is a log that catches up in bulk: what the leader sends goes through the journal to the store, in rounds that are not
-// part of the log, and snapshots take the place of the ledger's and the metadata log's past. It belongs to the shard's
-// goroutine. When the last round is flushed the engine is opened anew, so nothing here is told to the coordinator.
+// receiver takes a bulk catch-up. The source's records go through the journal to the store, in rounds that are not part
+// of the log, and snapshots replace the history of the ledger and the metadata log. The engine is reopened once the
+// last round is flushed, so the coordinator is told nothing. It belongs to the shard's goroutine.
 type receiver struct {
 	r        *replication
 	peer     replica.NodeID
 	transfer peerwire.Transfer
 	frames   container.Deque[queuedFrame]
-	parts    uint32 // of the transfer that have come
+	parts    uint32 // received in this transfer
 	off      int    // bytes taken of the first frame's payload
-	// waiting: the store is busy with a Skip, a Reset or an Install; resets are the partitions that begin anew first.
+	// waiting: the store is busy with a Skip or an Install. resets counts its pending Resets, which come first.
 	waiting bool
 	resets  int
-	// gathered are the bytes of payloads whose last record is in the gathering round; sealed those of the rounds at the disk.
+	// gathered counts the bytes of payloads that end in the gathering round, and sealed those of each round at the
+	// disk.
 	gathered int64
 	sealed   container.Deque[int64]
 	durable  int64
 	pieces   map[uint8][]byte
 	last     wal.RoundNumber // newest round that the store was given
 	ending   bool            // the last round is at the disk
-	// ended is where a last round has said that the log is, 0 if there was none: what comes behind it counts from there.
+	// ended is the log position of an earlier transfer's last round, or 0. Later rounds count from there.
 	ended replica.Index
-	held  bool // the next record waits for room on this node's disk
-	small bool // none has to
+	held  bool // the next record waits for disk space
+	small bool // records do not wait for disk space
 	// agreed: the journal has the source's incarnations; purged: it had to drop topics for that.
 	agreed, purged bool
-	// recorded: the journal has a round of this catch-up, which tells recovery that the pending rounds before it were given up.
+	// recorded: the journal has a round of this catch-up, which tells recovery that earlier uncommitted rounds were
+	// discarded.
 	recorded bool
 	err      error
 	done     func(error)
@@ -58,7 +60,8 @@ var (
 	errLeading       = errors.New("this node has become the leader")
 )
 
-// Behind takes a leader's report that it no longer has in memory what the log needs next. It calls behind if that is true.
+// Behind takes a leader's report that it no longer has in memory what the log needs next. It calls behind if that is
+// true.
 func (s *Shard) Behind(b *peerwire.Behind, behind func()) {
 	s.do(func() {
 		// If the log has the base, the leader has missed the last FLUSHED and sends no rounds until it is repeated.
@@ -80,9 +83,10 @@ func (s *Shard) Positions(send func([]peerwire.Position)) {
 // Resume lets the log take rounds again after a catch-up.
 func (s *Shard) Resume() { s.do(func() { s.repl.log.Resume() }) }
 
-// BeginCatchup discards the uncommitted rounds and takes a transfer's frames from now on, replacing any earlier transfer.
-// floor must be committed and persisted. A small transfer is taken even if the disk is nearly full. positions gets where the
-// streams continue; if it is nil, the transfer must fit the last result of Positions. done gets the outcome.
+// BeginCatchup discards the uncommitted rounds and takes a transfer's frames from now on, replacing any earlier
+// transfer. floor must be committed and persisted. A small transfer is taken even if the disk is nearly full. positions
+// gets where the streams continue; if it is nil, the transfer must fit the last result of Positions. done gets the
+// outcome.
 func (s *Shard) BeginCatchup(
 	from replica.NodeID, t peerwire.Transfer, floor replica.Point, small bool,
 	positions func([]peerwire.Position), done func(error),
@@ -103,7 +107,7 @@ func (s *Shard) BeginCatchup(
 	})
 }
 
-// startFill returns the log's receiver, ready for a new transfer.
+// resetReceiver returns the log's receiver, ready for a new transfer.
 func (r *replication) resetReceiver(floor replica.Point) *receiver {
 	f := r.receiver
 	if f == nil {
@@ -119,14 +123,14 @@ func (r *replication) resetReceiver(floor replica.Point) *receiver {
 	f.parts, f.durable, f.gathered, f.ending, f.held, f.err = 0, 0, 0, false, false, nil
 	f.agreed, f.purged = false, false
 	for i := range f.sealed.Len() {
-		*f.sealed.At(i) = 0 // of the transfer before
+		*f.sealed.At(i) = 0 // of the previous transfer
 	}
 	return f
 }
 
-// fits is an error if what was asked for doesn't go on with what the log has now.
+// fits returns an error if the positions that were requested no longer continue the log.
 func (r *replication) fits() error {
-	if r.asked == nil { // some of it may have turned out damaged since
+	if r.asked == nil { // data may have turned out damaged since
 		return errors.New("the engine was reopened after the catch-up request")
 	}
 	now := map[peerwire.Stream]uint64{}
@@ -141,7 +145,7 @@ func (r *replication) fits() error {
 	return nil
 }
 
-// giveUp forgets everything of the log that is not known to be committed. floor is committed, and durably noted.
+// discardUncommitted drops every round that is not known to be committed. floor must be committed and persisted.
 func (r *replication) discardUncommitted(floor replica.Point) {
 	r.dropIncoming()
 	r.s.journal.Discard()
@@ -159,7 +163,7 @@ func (r *replication) discardUncommitted(floor replica.Point) {
 	r.log, r.epoch, r.leader = log, 0, 0
 }
 
-// positions lists how far every stream of the shard goes; 0 stands for a partition with damaged files, which begins anew with a catch-up.
+// positions returns each stream's next sequence. 0 marks a damaged partition, which a catch-up rebuilds from the start.
 func (s *Shard) positions() []peerwire.Position {
 	list := []peerwire.Position{{Stream: peerwire.Stream{Kind: uint8(wal.Ledger)}, Next: uint64(s.ledgerSeq) + 1}}
 	if s.id == 0 {
@@ -182,7 +186,7 @@ func (s *Shard) positions() []peerwire.Position {
 	return list
 }
 
-// reset has partitions begin anew whose files are damaged.
+// reset empties the damaged partitions.
 func (f *receiver) reset() {
 	s := f.r.s
 	for topic, parts := range s.topics {
@@ -213,7 +217,7 @@ func (f *receiver) take(pf *peerFrame) {
 				pf.payload.Release()
 			}
 			if part.PartNumber() > f.parts {
-				// Nothing else tells: the end would say that the log is complete without a partition or a snapshot.
+				// Nothing else would notice: the end would declare the log complete without a partition or a snapshot.
 				f.fail(fmt.Errorf("%w: received part %d after part %d", errTransferLost, part.PartNumber(), f.parts))
 			}
 			return
@@ -223,8 +227,8 @@ func (f *receiver) take(pf *peerFrame) {
 	f.frames.Push(queuedFrame{pf.bulk, pf.payload})
 }
 
-// drop forgets what is queued. Records that are in the gathering round stay there: they are counted in their partitions
-// already, and committed whoever has sent them.
+// drop releases the queued frames. Records in the gathering round stay: their partitions already count them, and they
+// are committed whichever node sent them.
 func (f *receiver) drop() {
 	for ; f.frames.Len() > 0; f.frames.Pop() {
 		if p := f.frames.Front().payload; p != nil {
@@ -234,7 +238,7 @@ func (f *receiver) drop() {
 	f.off = 0
 }
 
-// fail ends the transfer; the node begins again.
+// fail ends the transfer. The node then requests another.
 func (f *receiver) fail(err error) {
 	if f.err == nil && f.done != nil {
 		f.err = err
@@ -242,7 +246,6 @@ func (f *receiver) fail(err error) {
 	}
 }
 
-// step does what can be done now.
 func (f *receiver) step() {
 	s := f.r.s
 	for !f.waiting && f.resets == 0 && f.frames.Len() > 0 && f.err == nil && s.journal.Err() == nil && !f.ending {
@@ -265,12 +268,12 @@ func (f *receiver) step() {
 		f.seal(wal.LogPosition{Flags: wal.CatchupRound})
 	}
 	if f.quiet() {
-		f.acknowledge(f.gathered) // no round speaks for snapshots, nor for records that were here already
+		f.acknowledge(f.gathered) // no round acknowledges snapshots or duplicate records
 		f.gathered = 0
 	}
 }
 
-// acknowledge tells the leader, which sends so much at a time only, that bytes of payloads are taken.
+// acknowledge opens the source's flow-control window by so many bytes.
 func (f *receiver) acknowledge(bytes int64) {
 	if bytes > 0 {
 		f.durable += bytes
@@ -278,12 +281,12 @@ func (f *receiver) acknowledge(bytes int64) {
 	}
 }
 
-// stalled tells whether something waits for room that no message announces.
+// stalled reports whether a frame waits for capacity, which no message announces.
 func (f *receiver) stalled() bool {
 	return f.frames.Len() > 0 && !f.waiting && f.resets == 0 && !f.held
 }
 
-// frame handles the first frame; false means that it has to wait.
+// frame handles the first queued frame. It returns false if the frame has to wait.
 func (f *receiver) frame(fr *queuedFrame) (bool, error) {
 	if ok, err := f.agree(fr); !ok {
 		return false, err
@@ -304,7 +307,8 @@ func (f *receiver) frame(fr *queuedFrame) (bool, error) {
 	}
 }
 
-// agree adopts the source's incarnations before the first frame is handled; false without an error means that the frame has to wait.
+// agree adopts the source's incarnations before the first frame is handled. It returns false without an error if the
+// frame has to wait.
 func (f *receiver) agree(first *queuedFrame) (ok bool, err error) {
 	if _, cancel := first.frame.(*peerwire.CatchupCancel); cancel || f.agreed {
 		return true, nil
@@ -319,7 +323,7 @@ func (f *receiver) agree(first *queuedFrame) (ok bool, err error) {
 	if (r.adopting || !r.saved.Incarnations.Equal(table)) && !mutant.Is("catchup-keeps-old-topics") {
 		f.purged = true
 		if !f.recorded {
-			// Otherwise recovery could replay given-up rounds, whose records belong to the old topics, after the purge.
+			// Otherwise recovery could replay discarded rounds, with records of the old topics, after the purge.
 			f.seal(wal.LogPosition{Flags: wal.CatchupRound})
 			return false, nil
 		}
@@ -334,7 +338,6 @@ func (f *receiver) agree(first *queuedFrame) (ok bool, err error) {
 	return true, nil
 }
 
-// records appends the records of a frame.
 func (f *receiver) records(frame *peerwire.Records, b []byte) (bool, error) {
 	s := f.r.s
 	id := streamID(frame.Stream)
@@ -374,13 +377,13 @@ func (f *receiver) records(frame *peerwire.Records, b []byte) (bool, error) {
 	return true, nil
 }
 
-// quiet tells whether all records taken are at the store.
+// quiet reports whether all accepted records have reached the store.
 func (f *receiver) quiet() bool {
 	records, _ := f.r.s.journal.Gathered()
 	return records == 0 && f.sealed.Len() == 0
 }
 
-// skip has a partition go on behind what the leader doesn't keep any more.
+// skip advances a partition past records that the source no longer has.
 func (f *receiver) skip(frame *peerwire.Skip) (bool, error) {
 	s := f.r.s
 	if wal.StreamKind(frame.Stream.Kind) != wal.Messages || frame.Next == 0 {
@@ -401,7 +404,7 @@ func (f *receiver) skip(frame *peerwire.Skip) (bool, error) {
 	return true, nil
 }
 
-// store asks the store for something and waits for it.
+// store sends a request to the store. The transfer pauses until it is done.
 func (f *receiver) store(m storeMessage) {
 	s := f.r.s
 	f.waiting = true
@@ -460,8 +463,8 @@ func (f *receiver) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) 
 	return true, nil
 }
 
-// end seals the round that says up to where the log is complete. Where damaged files are made again that may be before what was known to
-// be committed here: the rounds behind it come again.
+// end seals the round that records up to where the log is complete. After a repair that may be before this node's old
+// commit index; the later rounds are sent again.
 func (f *receiver) end(frame *peerwire.CatchupDone) (bool, error) {
 	if !f.quiet() || f.r.s.journal.Busy() {
 		return false, nil
@@ -477,13 +480,13 @@ func (f *receiver) end(frame *peerwire.CatchupDone) (bool, error) {
 	return true, nil
 }
 
-// seal submits what is gathered as a round that is not part of the log or, with an index, as the last one of the catch-up.
+// seal submits the gathered records as a round outside the log or, if p has an index, as the catch-up's last round.
 func (f *receiver) seal(p wal.LogPosition) bool {
 	s := f.r.s
 	if s.journal.Busy() || s.journal.Err() != nil {
 		return false
 	}
-	// Recovery has to know what of the log before the catch-up was committed: the records taken now follow those.
+	// Recovery must know how much of the old log was committed, because these records continue it.
 	commit := f.r.log.Commit()
 	if f.ended != 0 {
 		commit = min(commit, f.ended)
@@ -501,7 +504,7 @@ func (f *receiver) seal(p wal.LogPosition) bool {
 	return true
 }
 
-// flushed takes a round of the catch-up that reached the disk, borrowed.
+// flushed takes a borrowed round of the catch-up that has reached the disk.
 func (f *receiver) flushed(round *wal.Round) {
 	s := f.r.s
 	bytes := *f.sealed.Front()

@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Open recovers the journal and its store. The shard takes the producer windows and message records; other snapshots and
-// records go to h.
+// Open recovers the journal and its store. The shard takes the producer windows and message records; other snapshots
+// and records go to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
 	s.dir, s.fileBytes = o.Store.Dir, o.Journal.FileBytes
 	o.Deleted = s.recycler.deleted
@@ -94,8 +94,8 @@ func (s *Shard) Restore(epoch wal.Epoch, rec *wal.Recovery) {
 	s.recycler.saved.Incarnations, s.store.incarnations = table, table
 }
 
-// DropDeleted marks the topics up to lastTopic that the metadata has deleted. In a cluster their records may still arrive,
-// in rounds from before the deletion that follow the snapshot with the deletion.
+// DropDeleted marks the topics up to lastTopic that the metadata has deleted. In a cluster their records may still
+// arrive, in rounds from before the deletion that follow the snapshot with the deletion.
 func (s *Shard) DropDeleted(lastTopic uint16) {
 	s.dedup.DropTopics(s.recycler.deleted)
 	for topic := range int(lastTopic) {
@@ -119,9 +119,9 @@ func (s *Shard) Raise(topic, partition uint16, first wal.Sequence) (raised bool,
 	return raised, err
 }
 
-// Join makes a restored shard part of a cluster, neither leading nor following, and takes over rec.Pending. The log must
-// not end before floor, and is suspended if its catch-up is unfinished. historyBytes bounds the committed rounds that it
-// keeps in memory for lagging followers.
+// Join makes a restored shard part of a cluster, neither leading nor following, and takes over rec.Pending. The log
+// must not end before floor, and is suspended if its catch-up is unfinished. historyBytes bounds the committed rounds
+// that it keeps in memory for lagging followers.
 func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, historyBytes int64) error {
 	points := make([]replica.Point, len(rec.Pending))
 	for i, r := range rec.Pending {

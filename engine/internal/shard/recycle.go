@@ -44,8 +44,8 @@ const (
 // of returns the incarnation that the journal's records under an id belong to.
 func (r *recycler) of(topic uint16) uint64 { return r.saved.Incarnations.Of(topic) }
 
-// adopt moves the journal to a table and reports whether it is there; call it again until it is. The store must have every record of the old
-// topics by then.
+// adopt moves the journal to a table and reports whether it is there; call it again until it is. The store must have
+// every record of the old topics by then.
 func (r *recycler) adopt(table incarnation.Table) bool {
 	if r.adopting || r.saved.Incarnations.Equal(table) {
 		return !r.adopting
@@ -85,7 +85,8 @@ func (r *recycler) revive(ids []uint16) {
 	s.log.Debug("topic ids are ready for reuse in this journal", logevent.IDsRecycled.Attr(), "ids", len(ids))
 }
 
-// announce starts the leader's part. The shard has already been told of the deletions, so later rounds hold no record of the old topics.
+// announce starts the leader's part. The shard has already been told of the deletions, so later rounds hold no record
+// of the old topics.
 func (r *recycler) announce(table incarnation.Table) {
 	r.target, r.phase, r.round = table, announceDraining, r.lastRound()
 }
@@ -127,7 +128,8 @@ func (r *recycler) committed() bool {
 	return s.journal.NextRound() > r.round && (s.inFlight.Len() == 0 || s.inFlight.Front().round > r.round)
 }
 
-// holdsBack reports whether the gathered round, which another node sealed after prev, announces a table that this journal has yet to adopt.
+// holdsBack reports whether the gathered round, which another node sealed after prev, announces a table that this
+// journal has yet to adopt.
 func (r *recycler) holdsBack(prev replica.Point) bool {
 	s := r.s
 	data := s.journal.GatheredRecords(wal.ControlStream())

@@ -21,27 +21,26 @@ import (
 const (
 	// maxIncoming bounds the rounds from the leader that wait for the journal. The transport bounds their bytes.
 	maxIncoming = 1 << 14
-	// maxHeld bounds those behind one that waits for room on the disk.
+	// maxHeld bounds them while the first one waits for disk space.
 	maxHeld = 16
-	// resendAfter is after how long without an answer a follower gets everything once more that it has not vouched for.
+	// resendAfter is how long a leader waits for an acknowledgement before it sends the rounds again.
 	resendAfter = time.Second
-	// recheckRoom is how often a follower that waits for disk space checks for it.
+	// spacePollInterval is how often a follower that waits for disk space checks for it.
 	spacePollInterval = 50 * time.Millisecond
 )
 
-// replicaRound is what a shard of a cluster knows of a round beside what is owed for it.
+// replicaRound is the replication state of a round in flight.
 type replicaRound struct {
 	r      *wal.Round // with one reference
 	point  replica.Point
 	ticket uint64
 	sealed time.Duration
-	// upTo is replication.sealedBytes behind it.
+	// upTo is replication.sealedBytes including this round.
 	upTo int64
-	// flushed here; emitted: it is committed and its producers have their answers.
+	// flushed: it is on this node's disk. emitted: it is committed, and its producers have their responses.
 	flushed, emitted bool
 }
 
-// frameKind says what a peerFrame carries.
 type frameKind uint8
 
 const (
@@ -76,7 +75,6 @@ func (pf *peerFrame) recycle() {
 	framePool.Put(pf)
 }
 
-// drop releases the frame and its payload.
 func (pf *peerFrame) drop() {
 	if pf.payload != nil {
 		pf.payload.Release()
@@ -91,51 +89,49 @@ func (pf *peerFrame) bytes() []byte {
 	return pf.payload.Bytes()
 }
 
-// replication is a shard's part in a cluster: which rounds the log has, who gets them, and what is committed. Its state but
-// the atomics belongs to the shard's goroutine.
+// replication is a shard's part in a cluster: which rounds the log has, who gets them, and what is committed. Except
+// for the atomics, its state belongs to the shard's goroutine.
 //
-// Rounds that are not both committed and flushed here are in shard.inFlight, in the order of the log; behind that the newest
-// are kept in history, so that a follower that was away for a moment gets them from memory.
+// Rounds stay in Shard.inFlight, in log order, until they are both committed and flushed here. Then the newest are kept
+// in history, so that a follower that was briefly away gets them from memory.
 type replication struct {
 	s        *Shard
 	self     replica.NodeID
 	log      *replica.Log
-	fenced   replica.Epoch // nothing lower is taken
-	receiver *receiver     // catches up in bulk; nil: it doesn't
+	fenced   replica.Epoch // lower epochs are refused
+	receiver *receiver     // set during a bulk catch-up
 	peers    port.Peers
 	nameOf   func(replica.NodeID) string
 	others   []replica.NodeID
 	logger   *slog.Logger
 
 	latency commitLatency
-	// paces are how long rounds take until they are on this node's disk, and on those of others, in their order, while it leads.
+	// paces has this node's pace and then, while it leads, those of others.
 	paces []pace
-	// readOnly is the answer to publishes while nothing can be committed; nil: they are taken.
+	// readOnly refuses publishes while nothing can be committed, and noRoom while no majority has disk space.
 	readOnly atomic.Pointer[port.Refusal]
-	// noRoom is the answer to publishes while no majority has room for them; nil: one has.
 	noRoom   atomic.Pointer[port.Refusal]
 	progress progress
-	// goesOn: the node leads on without its damaged partitions. Otherwise another node is about to, and has them.
+	// keepsLeading: the node leads without its damaged partitions. Otherwise another node is about to take over.
 	keepsLeading atomic.Bool
 
 	leading  bool
 	epoch    replica.Epoch
-	leader   replica.NodeID // that is followed
+	leader   replica.NodeID // that this node follows
 	instance replica.Instance
 	voter    bool
-	// deposed is the answer to publishes while another node leads, or nobody.
+	// deposed refuses publishes while this node does not lead.
 	deposed *port.Refusal
-	// opening: the opening round is to be sealed. probing likewise, an empty round.
+	// opening and probing: the epoch's opening round, or a probe's round, must be sealed even if it is empty.
 	opening, probing bool
-	// opened is called when the opening round is committed and in the hands of the coordinator; probed with the index of an
-	// empty round that was asked for.
+	// opened and probed are the callbacks of Lead and Probe.
 	opened func()
 	probed func(replica.Index)
 
-	// unserved is what is left of an evFetch until there is room for it on the way to the other node.
+	// pendingFetch is the rest of a request that waits for room on the bulk lane.
 	pendingFetch *fetchRequest
 
-	flight  container.Deque[uint64] // tickets of the rounds at the device, 0 where there is none
+	flight  container.Deque[uint64] // tickets of the rounds at the disk; 0 for a catch-up's
 	history container.Deque[keptRound]
 	// keepBytes bounds history.
 	keepBytes int64
@@ -144,32 +140,32 @@ type replication struct {
 	// pin is the lowest round that is kept for a follower that catches up, until pinUntil.
 	pin      replica.Index
 	pinUntil time.Duration
-	// sealing is the round that is to be sealed next, if it may have records of a topic that was dropped meanwhile.
+	// droppedIn is the index of a round that was gathering when a topic was dropped, and so may hold its records.
 	droppedIn replica.Index
 	// sealedBytes adds up the bytes of all rounds of the log since the start.
 	sealedBytes int64
-	// limit is how many bytes per second may be published, 0: as many as there are; allowed is what that leaves for now.
+	// limit throttles publishes, in bytes per second, unless it is 0. allowed is its token bucket.
 	limit    uint64
 	allowed  peerwire.Bucket
 	incoming container.Deque[*peerFrame]
-	// held: the first of incoming waits for room on this node's disk; the leader has committed nothing since heldAt, when that was up to
-	// heldFor. Those up to neededTo don't wait, see waits. offered is the newest one that has come from the leader.
+	// held: the first incoming round waits for disk space. The leader's commit index has been heldFor since heldAt.
+	// Rounds up to neededTo do not wait; see waits. offered is the newest round that the leader has sent.
 	held     bool
 	heldAt   time.Duration
 	heldFor  replica.Index
 	neededTo replica.Index
 	offered  replica.Index
 	acked    peerwire.Flushed // the last FLUSHED that was sent
-	// asked are the positions that the last catch-up was asked for with.
+	// asked holds the positions in the last catch-up request.
 	asked    []peerwire.Position
-	adopting *adoption // says how far a candidate's log has to come
-	// agreed is up to where the log was found to be that of the node that this one completes it from, since it was fenced.
+	adopting *adoption
+	// agreed is the index up to which the log has matched the node that it fetches from, since the last fence.
 	agreed    replica.Index
-	followers []followerState // by others
+	followers []followerState // in the order of others
 	scratch   replica.Progress
 }
 
-// refusal is the answer to publishes at the moment.
+// refusal returns why the cluster takes no publishes here now, or nil.
 func (r *replication) refusal() *port.Refusal {
 	if !r.leading {
 		return r.deposed
@@ -202,7 +198,7 @@ func (r *replication) handle(pf *peerFrame) {
 	pf.recycle()
 }
 
-// distrust logs that another node's log contradicts this one's.
+// logDivergence logs why a peer's log could not join, if err is not nil.
 func (r *replication) logDivergence(peer replica.NodeID, err error) {
 	switch {
 	case err == nil:
@@ -214,18 +210,18 @@ func (r *replication) logDivergence(peer replica.NodeID, err error) {
 	}
 }
 
-// waiting tells whether something waits for room in the journal, which no message announces.
+// waiting reports whether something waits for journal capacity, which no message announces.
 func (r *replication) waiting() bool {
 	return r.incoming.Len() > 0 && !r.held || r.opening || r.probing || r.receiver != nil && r.receiver.stalled()
 }
 
-// calm tells that nothing goes on but rounds of the leader.
+// steady reports whether only ordinary replication is going on.
 func (r *replication) steady() bool {
 	return r.receiver == nil && r.adopting == nil && !r.opening && !r.probing
 }
 
-// turn does what can be done before the disk is polled: rounds are sealed and sent, rounds of the leader taken. The control
-// loop hears of them before: the poll may be a write that does not end.
+// turn seals and sends, or receives, rounds before the disk is polled. It reports progress before that too, because the
+// poll may be a write that hangs.
 func (r *replication) turn() {
 	defer r.report()
 	switch {
@@ -238,7 +234,7 @@ func (r *replication) turn() {
 	}
 }
 
-// flushed runs when a round has reached this node's disk. The reference to round is the shard's.
+// flushed is Shard.flushed in a cluster.
 func (r *replication) flushed(round *wal.Round, err error) {
 	defer round.Release()
 	ticket := *r.flight.Front()
@@ -268,7 +264,7 @@ func (r *replication) flushed(round *wal.Round, err error) {
 	}
 	if r.leading {
 		r.s.submitNext() // which appends to f
-		// Where nothing can be committed another node may lead by now, without this round.
+		// While this node cannot commit, another may already lead without this round.
 		if at >= 0 && !f.At(at).repl.emitted && r.readOnly.Load() == nil {
 			r.s.emitLocal(f.At(at))
 		}
@@ -276,8 +272,8 @@ func (r *replication) flushed(round *wal.Round, err error) {
 	r.advance()
 }
 
-// advance carries out what the log's commit index and this node's disk allow: producers get their answers once a majority
-// has flushed their round, and what is also on this disk goes to the coordinator and the store.
+// advance responds to the producers of committed rounds, and hands those that are also flushed here to the coordinator
+// and the store.
 func (r *replication) advance() {
 	s, commit := r.s, r.log.Commit()
 	if mutant.Is("answer-before-quorum") && r.leading {
@@ -331,7 +327,7 @@ func (r *replication) advance() {
 	}
 }
 
-// afterPoll sends what completions have made sendable, and returns when there is something to do on its own.
+// afterPoll sends what the completions allow, and returns when the next timer is due.
 func (r *replication) afterPoll(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	if r.leading {
@@ -351,7 +347,7 @@ func logPoint(p replica.Point) wal.LogPoint {
 	return wal.LogPoint{Epoch: wal.Epoch(p.Epoch), Index: wal.LogIndex(p.Index)}
 }
 
-// release gives the rounds back at the end.
+// release frees all rounds when the shard ends.
 func (r *replication) release() {
 	r.dropIncoming()
 	if r.receiver != nil {

@@ -6,10 +6,11 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// The node's control loop sets a shard's role in the cluster with these methods. They take effect in the order of the calls.
+// The node's control loop sets a shard's role in the cluster with these methods. They take effect in the order of the
+// calls.
 
-// Fence makes the log refuse lower epochs and passes done its end. A leader steps down and refuses publishes with why. With
-// resume, a log that was behind takes rounds again in a new epoch.
+// Fence makes the log refuse lower epochs and passes done its end. A leader steps down and refuses publishes with why.
+// With resume, a log that was behind takes rounds again in a new epoch.
 func (s *Shard) Fence(epoch replica.Epoch, resume bool, why *port.Refusal, done func(replica.End)) {
 	s.do(func() {
 		r := s.repl
@@ -77,8 +78,8 @@ func (s *Shard) PeerJoined(o replica.PeerJoined) {
 // PeerLeft stops replicating to a follower.
 func (s *Shard) PeerLeft(peer replica.NodeID) { s.do(func() { s.repl.log.Left(peer) }) }
 
-// LeaderCommit takes the commit index from a heartbeat. With doubt the heartbeat may be old, so the log does not count as
-// complete.
+// LeaderCommit takes the commit index from a heartbeat. With doubt the heartbeat may be old, so the log does not count
+// as complete.
 func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt bool) {
 	s.do(func() {
 		if doubt {

@@ -42,8 +42,8 @@ func (s *Shard) start() error {
 	return <-ready
 }
 
-// Close commits what the shards have queued. Then the stores write everything back, sweep and checkpoint. It also releases
-// a set whose recovery or start has failed.
+// Close commits what the shards have queued. Then the stores write everything back, sweep and checkpoint. It also
+// releases a set whose recovery or start has failed.
 func (set Set) Close(ctx context.Context) error {
 	if set[0].cfg.Stepped {
 		return set.closeStepped()
@@ -153,7 +153,8 @@ func (set Set) Queued() bool {
 	})
 }
 
-// Settled tells whether everything that was taken is committed. It looks in the order in which a publish moves on: queued, gathering, in the log.
+// Settled reports whether everything that a cluster's shards accepted is committed. It checks in the order in which a
+// publish advances: queued, gathering, in the log.
 func (set Set) Settled() bool {
 	for _, s := range set {
 		queued, g := s.queued.Load() > 0, &s.repl.progress

@@ -19,7 +19,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// messageKind says what a message in a shard's inbox asks for.
 type messageKind uint8
 
 const (
@@ -30,11 +29,10 @@ const (
 	msgSnapshot                      // the store begins a sweep up to round and needs the producer windows
 	msgDo                            // run do
 	msgQuarantine                    // the files of a partition turned out to be damaged
-	msgPeer                          // from the other nodes, or about the shard's role among them
+	msgPeer                          // a frame from another node
 	msgClose                         // finish what is queued and stop
 )
 
-// message is what a shard's inbox carries.
 type message struct {
 	kind     messageKind
 	topic    uint16
@@ -55,27 +53,26 @@ type partition struct {
 	// lastMs is the timestamp of the last record; timestamps never decrease.
 	lastMs uint64
 	due    dueTimes
-	// window is the producer window last used: mostly the next publish is of the same producer.
+	// window caches the last producer window used, because the next publish is usually from the same producer.
 	window *producer.Window
-	// refusal is the answer to every publish where the partition's files are quarantined, otherwise empty: its
-	// sequences can't be continued without knowing where they end.
+	// refusal is the error text for publishes if the partition is quarantined: its sequences cannot be continued
+	// without knowing where they end.
 	refusal string
-	// endLost: it isn't known where they end, and last and committed may be too low.
+	// endLost: the end is unknown, so last and committed may be too low.
 	endLost bool
 }
 
-// damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one turns out to be needed.
+// damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one turns out to be
+// needed.
 const damagedLeaderText = "the partition's files are damaged on this node and another node is taking over: retry"
 
 var fencedRefusal = port.Refused(protocol.CodeReadOnlyDegraded, port.FencedText)
 
-// quarantinedText answers publishes to a partition whose files are damaged.
 const quarantinedText = "this partition's files are damaged and quarantined: see the report beside them in the broker's data directory"
 
 func errorOf(r *port.Refusal) error { return fmt.Errorf("%w: %s", r.Code, r.Text) }
 
-// Shard appends to one journal and answers when its rounds are committed. Its state belongs to one goroutine, locked to
-// its thread; everyone else posts to the inbox.
+// Shard appends to one journal and responds when its rounds are committed.
 type Shard struct {
 	id    int
 	cfg   *Config
@@ -93,20 +90,20 @@ type Shard struct {
 	// Read by other goroutines.
 	queued atomic.Int64 // bytes of publishes that wait in the inbox and the backlog
 	used   atomic.Int64 // bytes of the journal in use
-	// journaled are those of all journals whose segments are on the same device.
+	// journaled is the sum of used over all journals on the same device.
 	journaled *atomic.Int64
-	// flushing is since when the oldest round is at the disk, on the engine's clock; 0: none is. In a cluster progress has that.
+	// flushing is when the oldest round in flight was submitted, or 0. A cluster uses progress.stalled instead.
 	flushing atomic.Int64
 	failure  atomic.Pointer[port.Refusal] // why nothing more is acknowledged
 	stats    shardStats
 	device   runloop.DeviceRef
 
-	// driving is held by whoever runs the shard's turns: its goroutine, or an event loop that lends its thread while the
-	// goroutine sleeps and nothing is at the disk, see lend. It guards the rest.
+	// driving guards the remaining fields. Whoever runs the shard's turns holds it: the shard's goroutine, or a thread
+	// that runs them inline.
 	driving sync.Mutex
 	inline  inlineDisk
 
-	// repl is the shard's part in a cluster, nil on a node on its own.
+	// repl is nil on a standalone broker.
 	repl *replication
 
 	disk      runloop.Device
@@ -114,38 +111,38 @@ type Shard struct {
 	dedup     *producer.Dedup
 	recycler  recycler
 	topics    [][]*partition // by topic id, by partition
-	gone      topicSet       // deleted topics, whose publishes and records may still be on their way
-	dropped   topicSet       // topics without files: those, and such whose deletion is not known to be committed any more
+	gone      topicSet       // deleted topics, whose publishes and records may still arrive
+	dropped   topicSet       // topics without files: gone, or deleted with a commit that is no longer known
 	ledgerSeq wal.Sequence   // last appended of the ledger stream
 	metaSeq   wal.Sequence   // last appended of the metadata stream
 	epoch     wal.Epoch
 	// closing: finish what is queued; ended: that is done.
 	closing, ended bool
-	// published is the newest round that coordinator and store were given.
+	// published is the newest round that the coordinator and the store were given.
 	published wal.RoundNumber
-	// unwritten is the newest round that recovery could not write to segments, because the disk was full; 0: it wrote all.
+	// unwritten is the newest round that recovery could not write to segments because the disk was full, or 0.
 	unwritten wal.RoundNumber
-	// sweepBytes were committed since a sweep was last asked for.
+	// sweepBytes were committed since the last sweep request.
 	sweepBytes int64
 	// quietBytes were handed over without a wake-up; at nudgeAt, if it is not 0, the wake-up is due.
 	quietBytes int
 	nudgeAt    time.Duration
 
 	publishes container.Deque[*pubBatch] // backlog
-	next      int                        // the request of the first batch to take next
+	next      int                        // the first batch's next request
 	proposals container.Deque[*proposal] // backlog; served before publishes
-	fullSince time.Duration              // when the journal had no room for the first of them; 0: it has
+	fullSince time.Duration              // since when the first proposal has found the journal full, or 0
 	writes    writeQueue                 // backlog
 	spare     []message
 
 	gathering roundResponses                  // of the round being filled
 	inFlight  container.Deque[roundResponses] // of the sealed rounds
 	nap       runloop.Nap                     // of a stepped engine
-	// crowded: the next publish did not fit the round, and goes first in the next one.
+	// missedRound: the next publish did not fit the round, and goes first in the next one.
 	missedRound bool
-	freeLists   [][]response  // emptied answer slices for reuse
-	oks         responseRun   // OKs that their client hasn't got yet
-	touched     []port.Client // clients with answers to flush
+	freeLists   [][]response  // emptied slices for reuse
+	oks         responseRun   // not yet passed to their client
+	touched     []port.Client // clients with responses to flush
 	frame       []byte
 	record      wal.Record
 	nowMs       uint64
@@ -163,7 +160,6 @@ func New(id int, cfg *Config) *Shard {
 	return s
 }
 
-// do runs f on the shard's goroutine.
 func (s *Shard) do(f func()) { s.inbox.Push(message{kind: msgDo, do: f}) }
 
 // partitionOf returns the state of a partition, created on first use.
@@ -184,7 +180,7 @@ func (s *Shard) partitionOf(topic, index uint16) *partition {
 	return p
 }
 
-// run is the shard's goroutine. ready is closed, or sent an error, when it can take requests.
+// run is the shard's goroutine. It sends ready the result of its start.
 func (s *Shard) run(ready chan<- error) {
 	runloop.Dedicate("shard")
 	defer close(s.done)
@@ -205,7 +201,7 @@ func (s *Shard) run(ready chan<- error) {
 	s.end()
 }
 
-// begin opens the shard's ring. What comes then belongs to one goroutine, and end comes last.
+// begin opens the shard's device. From then until end, the shard belongs to the calling goroutine.
 func (s *Shard) begin() error {
 	d, err := s.cfg.OpenDevice()
 	if err != nil {
@@ -219,7 +215,7 @@ func (s *Shard) begin() error {
 	return nil
 }
 
-// giveBack closes the journal of a shard that has not begun, if it has one: another one could not be opened. Any goroutine.
+// closeUnstarted closes the journal, if there is one, of a shard that never started. Any goroutine may call it.
 func (s *Shard) closeUnstarted() {
 	if s.journal == nil {
 		return
@@ -233,7 +229,7 @@ func (s *Shard) closeUnstarted() {
 	s.end()
 }
 
-// end closes the journal and gives the ring back.
+// end closes the journal and the device.
 func (s *Shard) end() {
 	d := s.disk
 	if s.repl != nil {
@@ -248,7 +244,7 @@ func (s *Shard) end() {
 	}
 }
 
-// leave refuses what came too late, after the shard's goroutine has ended: connections may outlive the engine.
+// refuseLate refuses what arrived after the shard's last turn. Connections may outlive the engine.
 func (s *Shard) refuseLate() {
 	s.inbox.Close()
 	f := s.failure.Load()
@@ -280,7 +276,7 @@ func (s *Shard) loop() {
 		err := s.wait(next)
 		if err != nil {
 			s.fail(fmt.Errorf("waiting for the disk: %w", err))
-			time.Sleep(10 * time.Millisecond) // it may go on like that
+			time.Sleep(10 * time.Millisecond) // the error may persist
 		}
 		s.inbox.Awake()
 		s.flushClients()
@@ -288,13 +284,13 @@ func (s *Shard) loop() {
 }
 
 // turn does everything that can be done without blocking. It reports whether something completed, so that there may be
-// more to do at once, and otherwise when there will be. After the last turn, ended is set.
+// more to do at once, and otherwise when there will be. The last turn sets ended.
 func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.take()
 	s.recycler.step()
 	s.gather()
 	s.submitRounds()
-	s.flushClients() // of publishes that do not wait for the disk: Poll may be the write
+	s.flushClients() // for publishes that do not wait for the disk: Poll may do the write
 	now := s.cfg.Now()
 	s.watchSpace()
 	next = s.journal.Step(now)
@@ -316,8 +312,8 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	if !progress && s.closing && s.idle() {
 		s.nudge()
 		if s.repl == nil && s.journal.Err() == nil {
-			// START rounds too: nothing is in flight. A round whose write failed may be on the disk all the same, but the windows
-			// don't have it: the next start takes it from there.
+			// Nothing is in flight, so the snapshot covers START rounds too. A round whose write failed may still be on
+			// the disk but is not in the windows, so the next start must replay it.
 			s.published = s.journal.NextRound() - 1
 		}
 		s.snapshot(s.published)
@@ -326,8 +322,7 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	return progress, next
 }
 
-// timeout is how long the shard may sleep: until the journal's next step, and not long while something is refused for a
-// reason that no message announces (space on the disk, the store's backlog).
+// timeout returns how long the shard may sleep.
 func (s *Shard) timeout(next time.Duration) time.Duration {
 	d := s.cfg.Until(next)
 	if s.mustPoll() && (d < 0 || d > pollInterval) {
@@ -336,10 +331,10 @@ func (s *Shard) timeout(next time.Duration) time.Duration {
 	return d
 }
 
-// retryRefused is after how long a shard looks again whether there is room for what waits.
+// pollInterval is how often a shard checks whether what waits can proceed.
 const pollInterval = 2 * time.Millisecond
 
-// timeoutShort tells whether something waits that no message announces.
+// mustPoll reports whether something waits for a condition that no message announces, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
 	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 || s.writes.Len() > 0 ||
 		s.repl != nil && s.repl.waiting()
@@ -381,8 +376,8 @@ func (s *Shard) take() {
 	s.spare = items
 }
 
-// forget drops what is kept of deleted topics. Their records that are still on their way to
-// the disk are committed and dropped with the files, publishes that come from now on are refused.
+// forget drops the state of deleted topics and refuses their publishes from now on. Their records in flight are
+// committed, and removed with the files.
 func (s *Shard) forget(topics ...uint16) {
 	for _, topic := range topics {
 		s.gone.add(topic)
@@ -398,7 +393,7 @@ func (s *Shard) forget(topics ...uint16) {
 	s.cfg.Dropped(s.id, s.gone.has)
 }
 
-// forgetUncommitted takes the producer windows back to what is committed: other messages may get the sequences behind it.
+// forgetUncommitted rolls the producer windows back to the commit points: other messages may get the later sequences.
 func (s *Shard) forgetUncommitted() {
 	windows := s.newWindows()
 	if err := windows.Restore(s.dedup.Snapshot(s.committed)); err != nil {
@@ -419,8 +414,8 @@ func (s *Shard) committed(id wal.StreamID) wal.Sequence {
 	return s.partitionOf(id.Topic, id.Partition).committed
 }
 
-// snapshot gives the store the producer windows as of the last committed round, which is at least round: a sweep covers
-// committed rounds only.
+// snapshot gives the store the producer windows as of the last committed round. That is at least round, because a sweep
+// covers only committed rounds.
 func (s *Shard) snapshot(round wal.RoundNumber) {
 	s.store.saveSnapshot(wal.SnapshotDedup, uint64(round), s.recycler.saved.Wrap(s.dedup.Snapshot(s.committed)))
 }

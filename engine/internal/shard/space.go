@@ -12,17 +12,16 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// What room the disk has for messages, and what a node of a cluster does about it. Ledger and metadata are taken as long as the
-// journal has room for them: consumers go on.
+// Messages need free disk space. Ledger and metadata records are accepted as long as the journal has room for them, so
+// consumers continue on a full disk.
 
-// noRoomToAck is the answer to an ACK or NACK where the journal's reserve for them is used up, too.
+// noRoomToAck refuses an ACK or NACK once the journal's reserve for them is used up too.
 const noRoomToAck = "the broker's disk is full and its journal has no space for acknowledgements: free space in its data directory, then retry"
 
-// noRoom is the answer to publishes that this node's disk has no room for.
 var noRoom = port.Refused(protocol.CodeStorageHighWatermark, "the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
 
-// roomBeside returns how many bytes of messages fit the disk beside this shard's journal with so many in use, and the others', whose
-// messages go to segments on the same disk; less than 0: it is nearly full.
+// roomBeside returns how many bytes of messages fit the disk if this journal uses so many. The contents of all journals
+// on the disk count, because they will go to segments. A negative result means that the disk is nearly full.
 func (s *Shard) roomBeside(used int64) int64 {
 	free := s.store.free.Load()
 	if free < 0 {
@@ -32,7 +31,7 @@ func (s *Shard) roomBeside(used int64) int64 {
 	return free - used - others - s.cfg.SpaceReserve
 }
 
-// room is roomBeside the journal as it is; for the shard's goroutine.
+// room is roomBeside for the journal's current use. It belongs to the shard's goroutine.
 func (s *Shard) room() int64 {
 	used, _ := s.journal.Usage()
 	return s.roomBeside(used)
@@ -40,8 +39,7 @@ func (s *Shard) room() int64 {
 
 func (s *Shard) spaceLow() bool { return s.room() < 0 }
 
-// lacksRoom returns the answer to publishes where there is no room for them on this node's disk, or on those of a majority; nil:
-// there is.
+// spaceRefusal returns the refusal for publishes if this node's disk, or a majority's, is nearly full, or nil.
 func (s *Shard) spaceRefusal() *port.Refusal {
 	if s.spaceLow() {
 		return noRoom
@@ -52,7 +50,7 @@ func (s *Shard) spaceRefusal() *port.Refusal {
 	return nil
 }
 
-// watchSpace lets others see how much of the journal is in use, and keeps that from growing into what messages leave free.
+// watchSpace publishes the journal's use, and keeps the journal from growing into the reserve.
 func (s *Shard) watchSpace() {
 	used, _ := s.journal.Usage()
 	if was := s.used.Load(); used != was {
@@ -77,12 +75,12 @@ func (set Set) Room() int64 {
 	return room
 }
 
-// shareDisks has the shards whose directories are on one device count what the journals of all of them hold, see shard.roomBeside.
+// shareDisks makes the shards on one device share their journaled counter.
 func (set Set) shareDisks() {
 	devices := map[uint64]*atomic.Int64{}
 	for _, s := range set {
 		var st unix.Stat_t
-		if !s.cfg.Stepped { // that is on one disk
+		if !s.cfg.Stepped { // a simulation has one disk
 			if err := unix.Stat(s.dir, &st); err != nil {
 				s.log.Warn("cannot identify the shard's device", logevent.ShardDeviceUnknown.Attr(), "err", err)
 				continue
@@ -95,31 +93,31 @@ func (set Set) shareDisks() {
 	}
 }
 
-// crammed tells whether so many bytes of messages from another node have to wait until this node's disk has room. Half of what messages
-// leave free is for what a leader has sealed before it hears that the disk is nearly full; the rest is what this node needs to start, to
-// lead and to serve reading with.
+// exceedsSpace reports whether so many bytes of a peer's messages must wait for disk space. Half of the reserve is for
+// what a leader seals before it learns that the disk is nearly full. This node needs the other half to start, lead and
+// serve reads.
 func (r *replication) exceedsSpace(bytes int) bool {
 	return r.s.room() < int64(bytes)-r.s.cfg.SpaceReserve/2
 }
 
-// lacks tells whether the log would take a round from another node: it does not while it is behind, or has that round.
+// lacks reports whether the log would accept a peer's round. It does not if it is behind or already has the round.
 func (r *replication) lacks(pf *peerFrame) bool {
 	epoch, _ := r.log.Ack()
 	return (pf.kind == frameAdopt || epoch != 0) && !r.log.Has(pf.append.Point)
 }
 
 const (
-	// neededAfter is how long a follower without room waits to hear that the others have committed a round.
+	// quorumWait is how long a follower without disk space waits to hear that the others have committed a round.
 	quorumWait = 500 * time.Millisecond
-	// neededSurely is how long it waits with what they have committed, and with the much that may come behind that: until it isn't for a
-	// heartbeat that was lost.
+	// maxQuorumWait applies to a round that they have committed, which much may follow. It is long enough to rule out a
+	// lost heartbeat.
 	maxQuorumWait = 5 * time.Second
 )
 
-// waits tells whether a round with messages, the first of those that have come, has to wait for room. It does where the others commit
-// without this node: this one lags, and what comes behind the round waits, at the leader in the end. Where they don't, what has come
-// may depend on this node, as when all disks became full at once, or the third node is gone. Then the journal has room for it; the leader
-// refuses publishes by then.
+// waits reports whether the first incoming round, which has messages, must wait for disk space. It must while the
+// others commit without this node, which then lags. If they do not, the received rounds may depend on this node, as
+// when all disks filled up at once or the third node is gone. The journal has room for those, and by then the leader
+// refuses publishes.
 func (r *replication) waits(pf *peerFrame) bool {
 	i, now, committed := pf.append.Point.Index, r.s.cfg.Now(), r.log.LeaderCommitted()
 	switch {
@@ -140,7 +138,7 @@ func (r *replication) waits(pf *peerFrame) bool {
 	return true
 }
 
-// hold tells whether a round from another node, which is gathered, has to wait for room.
+// hold reports whether the gathered round of a peer must wait for disk space.
 func (r *replication) hold(pf *peerFrame) bool {
 	if !r.s.spaceLow() || !r.s.journal.GatheredMessages() || !r.waits(pf) {
 		return false

@@ -16,7 +16,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// storeKind says what a message to the store's goroutine asks for.
 type storeKind uint8
 
 const (
@@ -44,13 +43,13 @@ type storeMessage struct {
 	epoch        wal.Epoch
 	data         []byte
 	expiry       *wal.Expiry
-	// Of a node that catches up: done runs on the store's goroutine.
+	// For a catch-up. done runs on the store's goroutine.
 	stream wal.StreamID
 	done   func()
 }
 
-// storeLoop is the goroutine behind a shard's journal: it owns the segments and a ring of its own, writes committed
-// rounds out, sweeps, checkpoints, and serves cold reads, all off the commit path.
+// storeLoop owns a shard's segments and a device of its own. It writes back committed rounds, sweeps, checkpoints and
+// serves cold reads, all off the commit path.
 type storeLoop struct {
 	shard *Shard
 	cfg   *Config
@@ -66,11 +65,11 @@ type storeLoop struct {
 	pending  atomic.Int64  // bytes committed and not yet written to segments
 	free     atomic.Int64  // bytes free on the file system, -1 if unknown
 	scrubbed atomic.Pointer[wal.ScrubStats]
-	// sweepBytes should be published before the next sweep is asked for, where that is more than a part of the journal.
+	// sweepBytes is the least number of committed bytes between sweep requests; see sweepDivisor.
 	sweepBytes      atomic.Int64
-	sweepRequested  atomic.Bool // a sweep was asked for and has not begun
+	sweepRequested  atomic.Bool // a sweep was requested and has not begun
 	memoryRequested atomic.Bool // a storeFreeMemory is in the inbox
-	hurryRequested  atomic.Bool // it was said that the journal is full, and no sweep has ended since
+	hurryRequested  atomic.Bool // the journal was reported full, and no sweep has ended since
 
 	device runloop.DeviceRef
 	disk   runloop.Device
@@ -84,7 +83,7 @@ type storeLoop struct {
 	trims        heldTrims
 	// installed are the positions of snapshots from another node, by kind.
 	installed map[wal.SnapshotKind]uint64
-	// closing: write out and checkpoint; ended: that is done.
+	// closing: write back and checkpoint; ended: that is done.
 	closing, ended bool
 	nap            runloop.Nap // of a stepped engine
 }
@@ -101,10 +100,9 @@ func newStoreLoop(s *Shard) *storeLoop {
 	return l
 }
 
-// do runs f on the store's goroutine.
 func (l *storeLoop) do(f func()) { l.inbox.Push(storeMessage{kind: storeDo, done: f}) }
 
-// add hands over a committed round with one reference. The store is not woken: see shard.handOver.
+// add hands over a committed round with one reference, without waking the store; see Shard.announce.
 func (l *storeLoop) add(r *wal.Round) {
 	l.pending.Add(int64(r.Bytes()))
 	if !l.inbox.PushQuietly(storeMessage{kind: storeAdd, round: r}) {
@@ -117,14 +115,14 @@ func (l *storeLoop) saveSnapshot(kind wal.SnapshotKind, position uint64, data []
 	l.inbox.Push(storeMessage{kind: storeSnapshot, snapshotKind: kind, position: position, epoch: epoch, data: data})
 }
 
-// requestSweep asks for a sweep; called by the shard as often as it likes.
+// requestSweep asks for a sweep. Like the two requests below, it is cheap to repeat.
 func (l *storeLoop) requestSweep() {
 	if l.sweepRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeSweep})
 	}
 }
 
-// journalFull asks for a sweep that publishers wait for; called by the shard as often as it likes.
+// journalFull asks for a sweep that publishers wait for.
 func (l *storeLoop) journalFull() {
 	l.requestSweep()
 	if l.hurryRequested.CompareAndSwap(false, true) {
@@ -132,7 +130,7 @@ func (l *storeLoop) journalFull() {
 	}
 }
 
-// freeMemory asks for a write-out that publishers wait for; called by the shard as often as it likes.
+// freeMemory asks for a writeback that publishers wait for.
 func (l *storeLoop) freeMemory() {
 	if l.memoryRequested.CompareAndSwap(false, true) {
 		l.inbox.Push(storeMessage{kind: storeFreeMemory})
@@ -185,7 +183,6 @@ func (l *storeLoop) keyOptions() wal.KeyOptions {
 	}
 }
 
-// end gives the ring back.
 func (l *storeLoop) end() {
 	l.device.Clear()
 	if err := l.disk.Close(); err != nil {
@@ -233,7 +230,7 @@ func (l *storeLoop) loop() {
 	}
 }
 
-// turn does everything that can be done without blocking, see shard.turn.
+// turn is like Shard.turn.
 func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	l.take()
 	l.resumeTrims()
@@ -251,7 +248,7 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	}
 	l.check()
 	progress = l.disk.Poll() > 0
-	if l.hurryRequested.Load() && !l.store.Hurries() { // a sweep has ended; or the message has yet to be read, and comes twice
+	if l.hurryRequested.Load() && !l.store.Hurries() { // a sweep has ended, or the request is unread and repeats
 		l.hurryRequested.Store(false)
 	}
 	l.ended = l.closing && (l.store.Closed() || l.failed)
@@ -264,7 +261,7 @@ func (l *storeLoop) take() {
 		m := &items[i]
 		switch m.kind {
 		case storeAdd:
-			if l.failed { // what it refused must not be passed over by what comes behind
+			if l.failed { // a later round must not pass one that was refused
 				m.round.Release()
 				continue
 			}
@@ -275,7 +272,7 @@ func (l *storeLoop) take() {
 			l.store.Read(m.read)
 		case storeSnapshot:
 			if m.snapshotKind != wal.SnapshotDedup && m.position < l.installed[m.snapshotKind] {
-				continue // of a coordinator that does not know of the catch-up
+				continue // from a coordinator that does not know of the catch-up
 			}
 			l.store.SaveSnapshot(m.snapshotKind, m.position, m.epoch, m.data)
 		case storeDo:
@@ -306,7 +303,7 @@ func (l *storeLoop) take() {
 	l.spare = items
 }
 
-// check passes a failure of the store on: what is in the journal is safe, but nothing can be trimmed any more.
+// check reports a failure of the store. The journal's data is safe, but the journal can no longer be trimmed.
 func (l *storeLoop) check() {
 	if err := l.store.Err(); err != nil {
 		l.fail(err)

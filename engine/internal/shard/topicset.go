@@ -1,6 +1,6 @@
 package shard
 
-// topicSet is a set of topic ids. It is small enough to be whole, and asked for every publish.
+// topicSet is a bit set over all topic ids. Every publish consults one.
 type topicSet [(1 << 16) / 64]uint64
 
 func (s *topicSet) add(topic uint16)      { s[topic/64] |= 1 << (topic % 64) }

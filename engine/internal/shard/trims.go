@@ -2,10 +2,12 @@ package shard
 
 import "github.com/mortarmq/mortarmq/wal"
 
-// heldTrimsRoom is the free space below which trims are not held back: publishes matter more than a backup, which takes a new cut.
+// heldTrimsRoom is the free space below which trims are not held back: publishes matter more than a backup, which takes
+// a new cut.
 const heldTrimsRoom = 256 << 20
 
-// heldTrims delays the removal of segments and of deleted topics while backups read them. It belongs to the store's goroutine.
+// heldTrims delays the removal of segments and of deleted topics while backups read them. It belongs to the store's
+// goroutine.
 type heldTrims struct {
 	holds   int
 	waiting map[wal.StreamID]heldTrim
@@ -31,8 +33,8 @@ func (l *storeLoop) trim(id wal.StreamID, incarnation uint64, first wal.Sequence
 	}
 }
 
-// dropTopic removes the files of a deleted topic, as soon as no backup needs them. After a crash, recovery does it. Reusing the id does not
-// wait: it purges the files by itself.
+// dropTopic removes the files of a deleted topic, as soon as no backup needs them. After a crash, recovery does it.
+// Reusing the id does not wait: it purges the files by itself.
 func (l *storeLoop) dropTopic(topic uint16, incarnation uint64) {
 	switch {
 	case incarnation < l.incarnations.Of(topic):

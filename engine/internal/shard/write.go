@@ -11,8 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// writeQueue is a shard's backlog of atomic writes: a ledger record and messages that share a round. They wait and are refused like
-// publishes, so they never hold up acknowledgements.
+// writeQueue is a shard's backlog of atomic writes: a ledger record and messages that share a round. They wait and are
+// refused like publishes, so they never hold up acknowledgements.
 type writeQueue struct {
 	container.Deque[*port.Write]
 	// missed: the first write did not fit the last round, and opens the next one.
