@@ -68,17 +68,19 @@ var allowed = map[string]string{
 	"engine/dedupsnap":            "engine/internal/incarnation",
 	"engine/internal/logread":     "wal",
 	"engine/internal/producer":    "wal engine/dedupsnap",
-	"engine/internal/port":        "wal engine/ledger engine/metadata engine/internal/logread",
-	"engine/internal/txn":         "wal engine/ledger engine/deadletter engine/internal/port",
+	"engine/internal/runloop":     "ring wal",
+	"engine/internal/port": "ring wal engine/ledger engine/metadata engine/replica engine/peerwire " +
+		"engine/internal/logread engine/internal/producer",
+	"engine/internal/txn": "wal engine/ledger engine/deadletter engine/internal/port",
 	"engine/internal/delivery": "ring wal engine/mpsc engine/ledger engine/metadata engine/deadletter " +
 		"engine/internal/logread engine/internal/port engine/internal/txn",
 	"engine/internal/shard": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap " +
-		"engine/internal/incarnation engine/internal/producer engine/internal/port",
+		"engine/internal/incarnation engine/internal/producer engine/internal/runloop engine/internal/port",
 	"engine/coord": "wal engine/mpsc engine/group engine/ledger engine/metadata engine/internal/incarnation " +
 		"engine/internal/port engine/internal/txn engine/internal/delivery",
 	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/port engine/internal/shard " +
-		"engine/internal/delivery",
+		"engine/internal/runloop engine/internal/delivery",
 
 	"net/peer":                      "engine/peerwire engine/replica",
 	"net/client":                    "engine/coord",
@@ -91,7 +93,7 @@ var allowed = map[string]string{
 		"net/kafka/internal/record",
 
 	"cmd/internal/cgroup":            "",
-	"cmd/internal/cli":               "cmd/internal/parse",
+	"cmd/internal/cli":               "cmd/internal/exit cmd/internal/parse",
 	"cmd/internal/spread":            "client",
 	"cmd/mortarctl/internal/control": "client cmd/internal/spread",
 	"cmd/mortarmq/internal/contexts": "client",
