@@ -14,36 +14,32 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// Catching up in bulk, as the control loop sees it: on a follower a catching, which asks for what its log lacks and has the
-// shard take it (fill); on the leader a supply (supply.go).
-
-// catching is a log of this node that catches up. It begins with asking, which changes nothing: a source that doesn't lead, or
-// can't read its files, or is gone leaves the log as it is. Only when something has come is it noted that the log gives up rounds,
-// and then they are.
+// catching is the control loop's side of a log that catches up in bulk. The request changes nothing, so a source that
+// does not lead, cannot read its files or is gone leaves the log intact. Only once data arrives does the node persist
+// that it discards rounds, and then discard them.
 type catching struct {
 	out      replica.StartCatchup
-	fetch    *fetch // that it is for; nil: it is for following
+	fetch    *fetch // that it serves, or nil on a follower
 	transfer peerwire.Transfer
 	stage    catchupStage
-	// floor is committed, and the log won't end before it.
+	// floor is committed, and the log must not end before it.
 	floor replica.Point
-	// held are the frames of the transfer that have come before the log takes them.
+	// held are frames that have arrived before the log can take them.
 	held []heldFrame
-	// trial: this node's disk is nearly full, and nothing is taken before all of it has come, see tried. trialAt is when that may be
-	// tried the next time, size the bytes that have come; little: it is taken although the disk is nearly full.
+	// trial: the disk is nearly full, so nothing is written until the whole transfer has arrived; see tried. trialAt is
+	// when the next trial may begin, and size the bytes received. little: the trial has succeeded.
 	trial, little bool
 	trialAt       time.Duration
 	size          int64
 	file          *wal.CatchupFile
-	// again is when the request is repeated, because nothing was heard; 0: it is not outstanding.
+	// again is when to repeat the request if nothing arrives, or 0.
 	again time.Duration
 	heard time.Duration
-	// note is what follows when the catch-up is on record, where there was no space for that: tried again at noteAt.
+	// note continues a catch-up that could not be persisted for lack of space. It is retried at noteAt.
 	note   func()
 	noteAt time.Duration
 }
 
-// heldFrame is a frame of a transfer that has arrived before the log can take it.
 type heldFrame struct {
 	frame   peerwire.BulkFrame
 	payload peerwire.Payload
@@ -52,15 +48,14 @@ type heldFrame struct {
 type catchupStage uint8
 
 const (
-	// catchupAsks: nothing is given up.
+	// catchupAsks: nothing is discarded yet.
 	catchupAsks catchupStage = iota
-	// catchupNotes: something has come, and that rounds are given up is being put on record.
+	// catchupNotes: data has arrived, and the catch-up is being persisted.
 	catchupNotes
-	// catchupFills: they are given up.
+	// catchupFills: the uncommitted rounds are discarded.
 	catchupFills
 )
 
-// drop lets go of what has come and won't be taken.
 func (c *catching) drop() {
 	for _, h := range c.held {
 		if h.payload != nil {
@@ -71,16 +66,15 @@ func (c *catching) drop() {
 }
 
 const (
-	// catchupRetry is after how much silence a follower asks again.
+	// catchupRetry is how long a follower waits in silence before it asks again.
 	catchupRetry = 5 * time.Second
-	// fillPatience is how long it waits when everything has come, and is on its way to the disk.
+	// fillPatience replaces it once everything has arrived and is being written.
 	fillPatience = time.Minute
-	// trialEvery is how often a node whose disk is nearly full finds out whether it lacks little. That costs the other node a
-	// window of what it has to send at the most.
+	// trialEvery is the pause between trials. Each costs the source at most one flow-control window.
 	trialEvery = time.Minute
 )
 
-// behind takes a leader's word that it has not in memory what this node's log needs next.
+// behind takes a leader's report that it no longer has in memory what this node's log needs next.
 func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 	leader, epoch := n.machine.Leader()
 	log := int(b.Log)
@@ -99,14 +93,13 @@ func (n *Node) behind(from replica.NodeID, b *peerwire.Behind) {
 	})
 }
 
-// raiseFloor notes a point that the log must not end before.
 func (n *Node) raiseFloor(log int, p replica.Point) {
 	if n.logs.at(log).floor.Less(p) {
 		n.logs.at(log).floor = p
 	}
 }
 
-// catchingOf returns the catch-up of a log, a new one if there is none, which must not end before floor.
+// catchingOf returns a log's catch-up, creating it if necessary, and raises its floor.
 func (n *Node) catchingOf(log int, floor replica.Point) *catching {
 	c := n.logs.at(log).catchup
 	if c == nil {
@@ -119,7 +112,7 @@ func (n *Node) catchingOf(log int, floor replica.Point) *catching {
 	return c
 }
 
-// startCatchup begins to catch up, or begins again from another leader.
+// startCatchup starts a catch-up, or restarts it from another leader.
 func (n *Node) startCatchup(o replica.StartCatchup) {
 	if n.deposed {
 		n.log.Warn("replica is too far behind; restart this node to resync it", logevent.CatchupNeedsRestart.Attr(), "log", o.Log)
@@ -132,21 +125,20 @@ func (n *Node) startCatchup(o replica.StartCatchup) {
 	n.ask(o.Log, c)
 }
 
-// callOff ends what has given up nothing and isn't wanted any more: a new epoch has begun, or the engine is another one. The log
-// goes on as it is.
+// callOff cancels a catch-up that has discarded nothing yet, because a new epoch has begun or the engine was reopened.
 func (n *Node) callOff(log int) {
 	c := n.logs.at(log).catchup
 	if c == nil || c.stage != catchupAsks {
 		return
 	}
 	n.machine.CallOff(log)
-	if !n.machine.Catching(log) { // nothing was given up before, either
+	if !n.machine.Catching(log) { // no earlier one has discarded anything either
 		c.drop()
 		n.logs.at(log).catchup = nil
 	}
 }
 
-// giveUp begins to give up rounds, now that something has come for them.
+// giveUp starts discarding rounds, now that their replacement is arriving.
 func (n *Node) giveUp(log int, c *catching) {
 	c.stage = catchupNotes
 	if c.fetch == nil {
@@ -158,7 +150,7 @@ func (n *Node) giveUp(log int, c *catching) {
 		c.stage = catchupFills
 		switch {
 		case n.shard(log) == nil:
-			c.drop() // it is asked for again once the engine is open
+			c.drop() // it is requested again once the engine is open
 		case c.out.Leader != from:
 			n.ask(log, c)
 		default:
@@ -167,7 +159,7 @@ func (n *Node) giveUp(log int, c *catching) {
 	})
 }
 
-// fillHeld has the shard take what has come so far.
+// fillHeld passes the held frames to the shard.
 func (n *Node) fillHeld(log int, c *catching) {
 	n.beginFill(log, c, nil)
 	for _, h := range c.held {
@@ -176,9 +168,9 @@ func (n *Node) fillHeld(log int, c *catching) {
 	c.held = nil
 }
 
-// tried takes a frame for a node whose disk is nearly full. The sender stops behind a window that nobody acknowledges, so that
-// only where little is lacking the end comes, too. Then there is room for that, and it may make some: the metadata says which
-// topics were deleted since, and of these nothing is sent.
+// tried takes a frame of a trial. The source stops after one unacknowledged window, so the end arrives only if little
+// is missing. There is room for that, and it may free space: the metadata names the topics that were deleted since, and
+// their records are not sent.
 func (n *Node) tried(log int, c *catching, f heldFrame) {
 	c.held = append(c.held, f)
 	if f.payload != nil {
@@ -188,7 +180,7 @@ func (n *Node) tried(log int, c *catching, f heldFrame) {
 		return
 	}
 	if n.shards().Room() < 2*c.size-n.opts.Engine.spaceReserve() {
-		return // somebody else has filled the disk
+		return // something else has filled the disk
 	}
 	c.trial, c.little = false, true
 	n.log.Info("disk nearly full; continuing catch-up because the backlog is small", logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.size)
@@ -199,7 +191,7 @@ func (n *Node) tried(log int, c *catching, f heldFrame) {
 	n.giveUp(log, c)
 }
 
-// noteCatchup puts on record that rounds of the log are given up, before they are. A disk without space for that is waited for.
+// noteCatchup persists that the log's rounds will be discarded, and then calls then. It waits out a full disk.
 func (n *Node) noteCatchup(log int, c *catching, then func()) {
 	c.note = nil
 	failed := func(err error) {
@@ -236,23 +228,22 @@ func (n *Node) noteCatchup(log int, c *catching, then func()) {
 	})
 }
 
-// noteRetry is after how long a catch-up that could not be noted is noted again.
 const noteRetry = time.Second
 
 func (n *Node) shardDir(log int) string { return (&Engine{opts: n.opts.Engine}).shardDir(log) }
 
 func (n *Node) wallMs() uint64 { return (&Engine{opts: n.opts.Engine}).wallMs() }
 
-// ask asks the leader for what the log lacks.
+// ask requests what the log lacks.
 func (n *Node) ask(log int, c *catching) {
 	if c.stage == catchupNotes {
-		return // what has come is taken first
+		return // what has arrived is taken first
 	}
-	if c.trial { // and it did not come to an end
+	if c.trial { // the last trial did not complete
 		c.transfer = peerwire.Transfer{}
 		c.drop()
 	}
-	c.trial, c.little, c.size = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing), false, 0 // a repair frees space first
+	c.trial, c.little, c.size = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing), false, 0
 	if c.trial && n.now() < c.trialAt {
 		c.trial = false
 		c.again = n.now() + catchupRetry
@@ -283,7 +274,7 @@ func (n *Node) ask(log int, c *catching) {
 	}
 }
 
-// beginFill has the shard give up what it has, if it has not yet, and take the transfer. positions gets what it has then.
+// beginFill makes the shard take the transfer; see shard.Shard.BeginCatchup.
 func (n *Node) beginFill(log int, c *catching, positions func([]peerwire.Position)) {
 	transfer := c.transfer
 	if s := n.shard(log); s != nil {
@@ -309,11 +300,11 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log, "err", err)
 	}
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
-	if !n.reopener.active { // as it is when another log was complete a moment ago: this one is, too, on the disk
+	if !n.reopener.active { // another log may have finished a moment ago; this one is on the disk too
 		n.reopen(len(n.engine.Load().shards))
 	}
 	n.reopener.whenOpen(func() {
-		// The log ends behind the floor now.
+		// The log now ends after the floor.
 		if err := wal.RemoveCatchupFile(waiter(n.disk), n.shardDir(log), log); err != nil {
 			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(), "log", log, "err", err)
 		}
@@ -321,18 +312,18 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		if s := n.shard(log); s != nil {
 			s.Resume()
 		}
-		n.machine.CaughtUp(n.now(), log) // says nothing where it was for a fetch, which goes on
+		n.machine.CaughtUp(n.now(), log) // ignored if it served a fetch, which continues
 	})
 }
 
-// interrupted has the log ask again after a while.
+// interrupted schedules another request.
 func (n *Node) interrupted(log int, c *catching, err error) {
 	n.log.Warn("bulk catch-up was interrupted; retrying", logevent.CatchupInterrupted.Attr(), "log", log, "err", err)
 	c.again = n.now() + time.Second
-	c.transfer = peerwire.Transfer{} // what comes of it still is nothing to wait for
+	c.transfer = peerwire.Transfer{} // its remaining frames are ignored
 }
 
-// stepCatchups repeats requests that nobody answers, and returns when to look again.
+// stepCatchups repeats requests that got no response, advances the source, and returns when to call it again.
 func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	next = wal.Never
 	for log := range len(n.shards()) {
@@ -354,7 +345,6 @@ func (n *Node) stepCatchups(now time.Duration) (next time.Duration) {
 	return min(next, n.source.step(now))
 }
 
-// bulkCatchup handles the frames of catch-ups.
 func (n *Node) bulkCatchup(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Catchup:
@@ -383,7 +373,7 @@ func (n *Node) fillFrame(ev *nodeEvent) {
 	}
 	cancel, refused := ev.frame.(*peerwire.CatchupCancel)
 	if c.fetch != nil && !refused {
-		n.machine.Fetching(c.heard, c.fetch.out.Epoch) // an election that nothing comes for any more ends
+		n.machine.Fetching(c.heard, c.fetch.out.Epoch) // an election ends if nothing arrives for it
 	}
 	switch {
 	case c.trial && !refused:

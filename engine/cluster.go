@@ -24,20 +24,18 @@ type Payload = peerwire.Payload
 type clusterOptions struct {
 	*port.Cluster
 	logs int
-	// suspect puts on record that a journal's end is missing, see wal.OpenOptions.
+	// suspect persists that a journal's end is missing, see wal.OpenOptions.
 	suspect func(error) error
 	// random makes the keys of journal files, nil for the system's.
 	random func() uint64
-	// failed hears of a disk that failed; any goroutine calls it.
-	failed func(error)
-	// damaged hears of files of a log that are damaged; any goroutine calls it.
+	// failed reports a failed disk, and damaged a log's corrupt files. Any goroutine may call them.
+	failed  func(error)
 	damaged func(log int)
 	logsKnown
 	// raiseLevel is Node.raiseLevel.
 	raiseLevel func() error
-	// ages is the node's: the engine may be opened several times.
-	ages *coord.AgeClock
-	// reads is the node's, like ages.
+	// ages and reads belong to the node, because they outlive an engine.
+	ages  *coord.AgeClock
 	reads *delivery.Replica
 	// history is NodeOptions.HistoryBytes, or its default.
 	history int64
@@ -47,13 +45,13 @@ type clusterOptions struct {
 type logsKnown struct {
 	// floors are the points that logs must not end before, from catch-ups that were interrupted.
 	floors []replica.Point
-	// unfinished are the logs that have given up rounds and have not got everything for them.
+	// unfinished marks the logs that have discarded rounds and not yet received their replacement.
 	unfinished []bool
-	// made: this isn't the first time that they are opened.
+	// made: the logs have been opened before.
 	made bool
 }
 
-// node is the node's number for the metadata log, 0 for a node on its own.
+// node returns the node's number for the metadata log, or 0 on a standalone broker.
 func (c *clusterOptions) node() uint16 {
 	if c == nil {
 		return 0
@@ -61,16 +59,16 @@ func (c *clusterOptions) node() uint16 {
 	return uint16(c.Self)
 }
 
-// behindOthers tells whether records may be here before the metadata that they need: where a log catches up in bulk, or did, its
-// snapshots come behind the records; and of several logs this node may have another one's newest rounds but not yet those of the
-// first, which has the metadata and is committed by the others.
+// behindOthers reports whether records may be here before their metadata. A bulk catch-up sends its snapshots after the
+// records. With several logs, this node may also have one log's newest rounds but lack those of the first log, which
+// holds the metadata and was committed by the other nodes.
 func (c *clusterOptions) behindOthers() bool {
 	return c != nil && (c.logs > 1 || slices.Contains(c.unfinished, true) ||
 		slices.ContainsFunc(c.floors, func(p replica.Point) bool { return p != replica.Point{} }))
 }
 
-// By default a log keeps maxHistoryBytes of committed rounds for lagging followers, or 1/historyShare of its memory if that
-// is less.
+// By default a log keeps maxHistoryBytes of committed rounds for lagging followers, or 1/historyShare of its memory if
+// that is less.
 const (
 	maxHistoryBytes = 48 << 20
 	historyShare    = 8

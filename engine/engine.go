@@ -57,7 +57,7 @@ type Engine struct {
 	// layout is that of a standalone broker. After Open it belongs to the coordinator's goroutine.
 	layout   layout
 	identity identity
-	// sleepers are what the coordinator's goroutine, and then each delivery loop's, sleeps on; nil with Options.Stepped.
+	// sleepers are the coordinator's and then each delivery loop's; nil with Options.Stepped.
 	sleepers []*ring.Sleeper
 
 	stopCoord  context.CancelFunc
@@ -68,13 +68,13 @@ type Engine struct {
 	mu      sync.Mutex
 	failure error // first of a shard, a store or the coordinator
 	closed  bool
-	// scrubbedBefore is what scrubs did before a node opened its engine anew. It is set before others see the engine.
+	// scrubbedBefore counts the scrubs of the node's earlier engines. It is set before others see the engine.
 	scrubbedBefore []wal.ScrubStats
 	// dedupLost says why recovery found the producers' windows incomplete. It is set before others see the engine.
 	dedupLost error
 	// quarantined is what is not served because its files are damaged.
 	quarantined []wal.QuarantineReport
-	// unserved are the partitions among it; nil: none. It is replaced, never changed.
+	// unserved is the set of quarantined partitions, or nil. It is replaced, never changed.
 	unserved atomic.Pointer[map[wal.StreamID]struct{}]
 }
 
@@ -153,8 +153,8 @@ func Open(opts Options) (*Engine, error) {
 	return e, nil
 }
 
-// shardDir is where everything of a shard lives: the first in the data directory itself, each further one in a directory
-// of its own below it, which can be a mount point of another device.
+// shardDir returns a shard's directory: the data directory for the first, and for the others a subdirectory, which can
+// be a mount point.
 func (e *Engine) shardDir(i int) string {
 	if i == 0 {
 		return e.opts.DataDir
@@ -162,7 +162,6 @@ func (e *Engine) shardDir(i int) string {
 	return filepath.Join(e.opts.DataDir, fmt.Sprintf("shard-%d", i))
 }
 
-// start sets the goroutines going once everything is recovered.
 func (e *Engine) start() error {
 	if err := e.shards.Start(); err != nil {
 		return err
@@ -184,8 +183,8 @@ func (e *Engine) start() error {
 	return nil
 }
 
-// Close ends the broker in order: the coordinator finishes what it proposed, shards commit what is queued, the stores
-// write everything out, sweep and checkpoint. The network must be closed before. Data is safe whatever it returns.
+// Close stops the broker in order: the coordinator finishes its proposals, the shards commit what is queued, and the
+// stores write back, sweep and checkpoint. Close the network first. Data is safe whatever Close returns.
 func (e *Engine) Close(ctx context.Context) error {
 	e.mu.Lock()
 	if e.closed {
@@ -211,8 +210,8 @@ func (e *Engine) Close(ctx context.Context) error {
 	return e.Err()
 }
 
-// retirePools gives the memory back that was kept for reuse, since a node of a cluster opens one engine after the other. What
-// connections still hold of recent rounds goes the same way when they let go of it.
+// retirePools frees the memory kept for reuse, because a cluster node opens one engine after another. Rounds that
+// connections still hold are freed when they are released.
 func (e *Engine) retirePools() {
 	for _, p := range e.pools {
 		p.Retire()
@@ -230,7 +229,7 @@ func (e *Engine) abandon() {
 	e.retirePools()
 }
 
-// failed keeps the first failure, for the health check, and has the coordinator refuse what can't be committed.
+// failed records the first failure for the health check, and makes the coordinator refuse what cannot be committed.
 func (e *Engine) failed(err error) {
 	e.mu.Lock()
 	first := e.failure == nil
@@ -283,11 +282,11 @@ func (e *Engine) shardOf(topic, partition uint16) *shard.Shard {
 	return e.shards[e.place(topic, partition)]
 }
 
-// Stopping tells the engine that the connections are about to be closed because the broker stops: consumers get what was
-// in flight again without a failed attempt. Close follows.
+// Stopping announces that the connections are about to be closed for a shutdown, so that their unacknowledged messages
+// are redelivered without a failed attempt. Close follows.
 func (e *Engine) Stopping() { e.coord.Stopping() }
 
-// ClientClosed tells the engine that a connection is gone. Its unanswered requests are still carried out.
+// ClientClosed tells the engine that a connection is gone. Its requests in flight are still carried out.
 func (e *Engine) ClientClosed(c coord.Client) { e.coord.Closed(c) }
 
 // ClientWritable tells the engine that a connection's outstanding bytes have drained.

@@ -33,12 +33,12 @@ type NodeInfo struct {
 
 // NodeOptions configures a Node.
 type NodeOptions struct {
-	// Engine is what the node's engine is opened with; Shards is the number of logs of a cluster that this node forms.
+	// Engine configures the node's engine. Its Shards is the number of logs if this node forms the cluster.
 	Engine Options
 	Self   replica.NodeID
-	// Name is what operators know a node by, be it one of the cluster's or not; nil: its number.
+	// Name returns what operators call a node, which need not belong to the cluster. nil means its number.
 	Name func(replica.NodeID) string
-	// Nodes are all nodes of the cluster, this one too.
+	// Nodes lists all nodes of the cluster, including this one.
 	Nodes []NodeInfo
 	// Rank is this node's place among the preferred leaders, from 0.
 	Rank int
@@ -47,41 +47,40 @@ type NodeOptions struct {
 	SoftGapBytes                                      uint64
 	// Peers sends to the other nodes.
 	Peers Peers
-	// HistoryBytes is how many bytes of committed rounds each log keeps in memory for followers that lag; one that lacks
-	// more catches up in bulk. 0 means 48 MiB, an eighth of Engine.MemoryBytes at most.
+	// HistoryBytes bounds the committed rounds that each log keeps in memory. A follower that lags further catches up
+	// in bulk. 0 means 48 MiB, or an eighth of Engine.MemoryBytes if that is less.
 	HistoryBytes int64
-	// OffloadBytes is the traffic per second and shard, committed or read from disk, from which the leader refers consumers with a backlog
-	// to a follower; 0 means never.
+	// OffloadBytes is the traffic per second and shard, committed or read from disk, above which the leader refers
+	// consumers with a backlog to a follower. 0 means never.
 	OffloadBytes int64
-	// Rejoin is called when what this node tells the others about itself (Identity) has changed; nil: nobody is told.
+	// Rejoin, if set, is called when the node's Identity has changed.
 	Rejoin func()
 	// Random is a source of random numbers that differs between nodes and starts; nil means the system's.
 	Random func() uint64
 }
 
-// stallAfter is how old a flush may become before this node gives up leading.
+// stallAfter is how long a flush may take before the node steps down.
 const stallAfter = 2 * time.Second
 
-// resignFor is how long a leader that ends waits for what is on its way to commit.
+// resignFor is how long a leader that resigns waits for its rounds in flight to commit.
 const resignFor = time.Second
 
-// A leader is silent when it has missed silentBeats heartbeats; what it says then is believed after doubtBeats. A node that ran all
-// the time has read what came when it came: at most the network has held something up, and then that comes within burstFor.
+// After silentBeats missed heartbeats, a follower takes those of the next doubtBeats for possibly old. If it was
+// running all the time, only the network can have delayed them, and those arrive within burstFor.
 const (
 	silentBeats = 5
 	doubtBeats  = 3
 	burstFor    = 300 * time.Millisecond
 )
 
-// frozenAfter is for how long the control loop, which looks every lookEvery, may not have run until its picture of the node is old.
+// frozenAfter is how long the control loop may go without a turn before the node's status counts as stale.
 const frozenAfter = time.Second
 
-// Node is a broker as one of a cluster: it carries out what replica.Node decides, with an engine that stands by, leads or is
-// being opened anew. Its control loop is a goroutine of its own, locked to its thread; what clients and other nodes send may
-// be handed in from any goroutine.
+// Node is a broker in a cluster. It carries out the decisions of replica.Node with an engine that stands by, leads or
+// is being reopened. Its control loop is a goroutine locked to its thread. Any goroutine may hand it what clients and
+// other nodes send.
 //
-// A node that stops leading opens its engine anew: what it had in memory of unfinished proposals is of no use any more, and
-// recovery knows how to begin.
+// A node that stops leading reopens its engine, so that recovery discards the state of its uncommitted proposals.
 type Node struct {
 	opts    NodeOptions
 	log     *slog.Logger
@@ -90,20 +89,20 @@ type Node struct {
 	done    chan struct{}
 
 	// Read by other goroutines.
-	engine   atomic.Pointer[Engine] // open
+	engine   atomic.Pointer[Engine] // nil while none is open
 	serving  atomic.Pointer[Engine] // takes clients' requests
 	leader   atomic.Pointer[hint]   // nil if unknown
 	status   atomic.Pointer[NodeStatus]
 	device   runloop.DeviceRef
 	identity identity
-	turned   atomic.Int64 // when the control loop has run last
+	turned   atomic.Int64 // when the control loop last ran
 	ages     *coord.AgeClock
 	levels   levelReports
 	reads    nodeReads
 	early    earlyRequests
 	transfer leaderTransfer
 
-	// The rest is the control loop's.
+	// The rest belongs to the control loop.
 	nodes   map[replica.NodeID]*hint
 	disk    Device
 	pool    *ring.Pool
@@ -116,29 +115,29 @@ type Node struct {
 	shutdown shutdown
 
 	led replica.Epoch // the epoch that the engine leads or led in
-	// deposed: the engine has led and won't be opened anew before a restart. It still follows and vouches for rounds, but it counts
-	// sequences that were never committed, and so can't say what it lacks.
+	// deposed: the engine has led and is not reopened before a restart. It still follows and acknowledges rounds, but
+	// it counts sequences that were never committed, so it cannot say what it lacks.
 	deposed bool
 	fencing gather
 	opened  gather
 	probing gather
 	logs    logStates
-	// heardAt is when the leader's last heartbeat was taken; until doubtUntil none is believed to be recent. thawedAt is when the
-	// control loop has run again after it was frozen.
+	// heardAt is when the leader's last heartbeat was handled. Until doubtUntil, heartbeats may be old. thawedAt is
+	// when the control loop last resumed after being frozen.
 	heardAt, doubtUntil, thawedAt time.Duration
-	// diverged: a log of this node and the leader's differ where they are committed.
+	// diverged: this node and the leader have committed different rounds.
 	diverged  bool
 	hopefulAt time.Duration // when another node could last be expected to take over for damaged logs
 	lastFetch uint32
 	stalled   bool
-	broken    bool // the disk has failed, for as long as this process lives
+	broken    bool // the disk has failed; only a restart clears this
 	progress  replica.Progress
 	spare     []nodeEvent
 	nap       runloop.Nap // of a stepped node
 	err       error
 }
 
-// NodeStatus is what the node is at the moment, for operators.
+// NodeStatus describes a node for operators.
 type NodeStatus struct {
 	// LeaderName and LeaderAddr say who leads, as operators and clients know it; empty if unknown.
 	LeaderName, LeaderAddr string
@@ -149,20 +148,20 @@ type NodeStatus struct {
 	Cluster                replica.ClusterID
 	Serving                bool
 	Reopening              bool
-	// Frozen says that the control loop has not run for a while: the process was suspended, or hangs. All else is from before.
+	// Frozen: the control loop has not run for a while, because the process was suspended or hangs. The rest is stale.
 	Frozen bool
-	// Stalled says that the disk has not completed a flush for long: the node doesn't lead, and vouches for nothing.
+	// Stalled: a flush has taken too long. The node does not lead, and acknowledges nothing.
 	Stalled bool
-	// Behind says that a follower has yet to get what was committed without it, since its start or since it fell behind what the
-	// leader has in memory. It counts all the same, with what it has.
+	// Behind: a follower has yet to get what was committed without it, since it started or fell behind the leader's
+	// memory. It still counts with what it has.
 	Behind bool
-	// Refilling says that the node's data is incomplete: it is not a voter yet, or catches up from the leader's files.
+	// Refilling: the node's data is incomplete. It is not a voter yet, or is catching up in bulk.
 	Refilling bool
-	// FullDisks are the disks that are nearly full, as far as this node knows: a leader of all, the others of their own.
+	// FullDisks are the nearly full disks. A leader knows of all, other nodes only of their own.
 	FullDisks FullDisks
-	// Diverged says that this node and a leader have committed different things (0x6009): nothing more is taken from it.
+	// Diverged: this node and a leader have committed different rounds (0x6009). Replication has stopped.
 	Diverged bool
-	// Failed says that the engine could not be opened, or can't serve what is committed, or that the disk has failed: this node neither
+	// Failed: the disk has failed, or the engine cannot be opened or cannot serve the committed data. The node neither
 	// leads nor votes until it is restarted.
 	Failed bool
 }
@@ -202,11 +201,11 @@ type nodeEvent struct {
 	do      func()
 }
 
-// do has f run on the control loop.
+// do runs f on the control loop.
 func (n *Node) do(f func()) { n.inbox.Push(nodeEvent{kind: nodeDo, do: f}) }
 
-// OpenNode reads what the node has promised, opens its engine if it belongs to a cluster already, and starts its control
-// loop. The transport may deliver from then on; Peers must take what is sent.
+// OpenNode reads the node's promises, opens its engine if it already belongs to a cluster, and starts its control loop.
+// The transport may deliver from then on, and Peers must be ready to send.
 func OpenNode(o NodeOptions) (*Node, error) {
 	if o.Engine.Logger == nil {
 		o.Engine.Logger = slog.Default()
@@ -245,7 +244,6 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	return n, nil
 }
 
-// run is the control loop's goroutine.
 func (n *Node) run(ready chan<- error) {
 	runloop.Dedicate("node")
 	defer close(n.done)
@@ -272,14 +270,14 @@ func (n *Node) run(ready chan<- error) {
 // failed tells the control loop that a disk has failed. Any goroutine.
 func (n *Node) failed(err error) { n.inbox.Push(nodeEvent{kind: nodeFailed, err: err}) }
 
-// now is the clock of leases: monotonic, and it goes on while the machine is suspended.
+// now is the clock of leases. It is monotonic, and keeps running while the machine is suspended.
 func (n *Node) now() time.Duration {
 	if c := n.opts.Engine.Clock; c != nil {
 		return c.Now()
 	}
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		panic(fmt.Sprintf("engine: CLOCK_BOOTTIME: %v", err)) // there since Linux 2.6.39
+		panic(fmt.Sprintf("engine: CLOCK_BOOTTIME: %v", err)) // exists since Linux 2.6.39
 	}
 	return time.Duration(ts.Nano())
 }
@@ -307,12 +305,11 @@ func (n *Node) turn() (progress bool, next time.Duration) {
 	n.publish()
 	n.closeStep()
 	n.turned.Store(int64(n.now()))
-	// A flush that hangs is seen by looking, and so is progress.
+	// Progress and stalled flushes are found by polling.
 	now := n.now()
 	return progress || len(events) > 0, max(min(next, n.machine.Deadline(), now+lookEvery), now+minPause)
 }
 
-// thaw notes that the control loop runs again, if it was frozen.
 func (n *Node) thaw() {
 	if n.frozen() {
 		n.thawedAt = n.now()
@@ -325,13 +322,13 @@ func (n *Node) frozen() bool {
 	return turned != 0 && n.now()-turned > frozenAfter
 }
 
-// minPause keeps the control loop from spinning on something that is due and can't be done.
+// minPause keeps the control loop from spinning on work that is due but blocked.
 const minPause = time.Millisecond
 
-// lookEvery bounds how old the machine's picture of the logs gets.
+// lookEvery is how often the control loop polls the logs at least.
 const lookEvery = 50 * time.Millisecond
 
-// look tells the machine how far the logs are.
+// look reports the progress of the logs and the state of the disks to the state machine.
 func (n *Node) look() {
 	e := n.engine.Load()
 	if e == nil {
@@ -351,7 +348,7 @@ func (n *Node) look() {
 			n.diverged = n.diverged || n.progress.Diverged
 			n.logs.at(i).lacking = !n.progress.Complete
 		}
-		stalled = stalled || since != 0 && e.now()-since > stallAfter && n.now()-n.thawedAt > stallAfter // it may be the process that stood still
+		stalled = stalled || since != 0 && e.now()-since > stallAfter && n.now()-n.thawedAt > stallAfter
 	}
 	if n.logs.any((*logState).isDamaged) {
 		n.giveWay()
@@ -398,7 +395,7 @@ func (n *Node) handle(ev *nodeEvent) {
 		}
 	case nodeServed:
 		if ev.epoch != n.machine.State().Promised {
-			return // it leads no more
+			return // it no longer leads
 		}
 		if ev.err != nil {
 			n.log.Error("elected leader cannot serve the committed data", logevent.LeaderCannotServe.Attr(), "epoch", ev.epoch, "err", ev.err)
@@ -425,7 +422,7 @@ func (n *Node) handle(ev *nodeEvent) {
 	}
 }
 
-// carryOut does what the machine wants done, in order. What needs the logs waits while there are none.
+// carryOut executes the state machine's outputs in order. Those for the logs wait while there is no engine.
 func (n *Node) carryOut() {
 	for {
 		outs := n.machine.Take()
@@ -435,10 +432,10 @@ func (n *Node) carryOut() {
 		for _, o := range outs {
 			if n.needsLogs(o) && n.engine.Load() == nil {
 				if _, again := o.(replica.LeaderCommits); again {
-					continue // the next heartbeat says the same
+					continue // the next heartbeat repeats it
 				}
 				if f, follows := o.(replica.FollowLeader); follows {
-					n.leader.Store(n.nodes[f.Leader]) // clients needn't wait for the logs
+					n.leader.Store(n.nodes[f.Leader]) // clients need not wait for the logs
 				}
 				n.reopener.postpone(o)
 				continue
@@ -448,7 +445,6 @@ func (n *Node) carryOut() {
 	}
 }
 
-// needsLogs tells whether an output is for the logs.
 func (n *Node) needsLogs(o replica.Output) bool {
 	switch o.(type) {
 	case replica.FenceLogs, replica.FetchLog, replica.Lead, replica.PeerJoined, replica.PeerLeft, replica.FollowLeader,
@@ -506,8 +502,8 @@ func (n *Node) carry(o replica.Output) {
 	case replica.SetRoom:
 		n.disks.setRoom(o, n.engine.Load().shards)
 	case replica.StartCatchup:
-		// It may have waited while another catch-up ended: the machine would hear nothing of the end of this one, and follow
-		// nobody behind it.
+		// The output may have waited while another catch-up ended. The state machine would then ignore the end of this
+		// one, and never follow a leader again.
 		if n.machine.Catching(o.Log) {
 			n.startCatchup(o)
 		}
@@ -516,14 +512,14 @@ func (n *Node) carry(o replica.Output) {
 	}
 }
 
-// hear takes from a heartbeat what the leader has committed. After a silence what this node knows of that is old, and so may the
-// first heartbeats be, which have waited while it was frozen: it counts as behind until it has what later ones name.
+// hear takes the commit indexes from a heartbeat. After a silence the first heartbeats may be old, having queued while
+// this node was frozen. The node counts as behind until it has what later ones report.
 func (n *Node) hear(o *replica.LeaderCommits) {
 	now, beat := n.now(), cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
 	if now-n.heardAt > silentBeats*beat {
 		doubt := doubtBeats * beat
 		if n.thawedAt <= n.heardAt {
-			doubt = min(doubt, burstFor) // there was an election, say
+			doubt = min(doubt, burstFor) // after an election, for example
 		}
 		n.doubtUntil = now + doubt
 	}
@@ -551,7 +547,7 @@ func (n *Node) shard(log int) *shard.Shard {
 	return nil
 }
 
-// publish makes the node's state readable.
+// publish updates the status that other goroutines read.
 func (n *Node) publish() {
 	n.publishLevels()
 	leader, epoch := n.machine.Leader()
@@ -569,21 +565,21 @@ func (n *Node) publish() {
 	if st == *was {
 		return
 	}
-	changed := st // st itself stays off the heap: this runs every turn
+	changed := st // the copy keeps st off the heap: this runs every turn
 	n.status.Store(&changed)
 	if st.Cluster != was.Cluster && was.Cluster != (replica.ClusterID{}) && n.opts.Rejoin != nil {
 		n.opts.Rejoin()
 	}
 }
 
-// Status returns what the node is at the moment. Any goroutine.
+// Status returns the node's current status. Any goroutine may call it.
 func (n *Node) Status() NodeStatus {
 	st := *n.status.Load()
 	st.Frozen = n.frozen()
 	return st
 }
 
-// Engine returns the engine, nil while there is none. Any goroutine.
+// Engine returns the engine, or nil while there is none. Any goroutine may call it.
 func (n *Node) Engine() *Engine { return n.engine.Load() }
 
 // Identity is what this node tells the others when they connect. Any goroutine.

@@ -9,7 +9,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// SetClientAddrs changes the addresses that clients are redirected to. nodes must have the ids of NodeOptions.Nodes. Any goroutine.
+// SetClientAddrs changes the addresses that clients are redirected to. nodes must have the ids of NodeOptions.Nodes.
+// Any goroutine.
 func (n *Node) SetClientAddrs(nodes []NodeInfo) {
 	nodes = slices.Clone(nodes)
 	n.do(func() { n.setClientAddrs(nodes) })
@@ -33,7 +34,6 @@ func (n *Node) setClientAddrs(nodes []NodeInfo) {
 	n.reads.shared.Addrs.Store(&addrs)
 }
 
-// nameOf returns what operators call a node; any goroutine.
 func (n *Node) nameOf(id replica.NodeID) string { return n.opts.Name(id) }
 
 // hint is where the leader is.
@@ -45,7 +45,7 @@ type hint struct {
 // String is the text of 0x6005 that client libraries follow.
 func (h *hint) String() string { return fmt.Sprintf("leader=%s %s", h.name, h.addr) }
 
-// notLeading is the answer to clients of a node that does not lead: it names the leader where it is known.
+// notLeading returns the refusal of a node that does not lead. It names the leader if that is known.
 func notLeading(h *hint) *port.Refusal {
 	if h == nil || h.addr == "" {
 		return port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText)

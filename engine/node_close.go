@@ -41,8 +41,8 @@ func (s *shutdown) resignDue(now time.Duration, serving *Engine) bool {
 // resigned ends a closing node, unless it must wait for an engine that is being opened.
 func (s *shutdown) resigned(opening bool) { s.ended = s.closing && !opening }
 
-// Close ends the node: it stops leading, which lets another one take over at once, and closes the engine. The clients'
-// connections must be closed before, the transport behind it.
+// Close resigns, so that another node can take over at once, and closes the engine. Close the clients' connections
+// before it, and the transport after it.
 func (n *Node) Close(ctx context.Context) error {
 	if n.opts.Engine.Stepped {
 		return n.closeStepped()
@@ -64,8 +64,8 @@ func (n *Node) closeStep() {
 	n.shutdown.resigned(n.reopener.opening())
 }
 
-// HandOver has this node stop leading as soon as everything that it has taken is committed, so that another one leads while it
-// still takes leave of its clients. It doesn't wait; Close is to follow. Any goroutine.
+// HandOver makes the node resign once everything that it has accepted is committed, so that another node leads while
+// this one disconnects its clients. It does not wait, and Close must follow. Any goroutine may call it.
 func (n *Node) HandOver() { n.inbox.Push(nodeEvent{kind: nodeLeave}) }
 
 // end closes what the control loop owns.

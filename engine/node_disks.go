@@ -21,8 +21,8 @@ import (
 // A slow disk in a cluster goes unnoticed until another node fails, because the others commit without it. The leader
 // therefore compares how long rounds take to reach each node's disk, its own included.
 const (
-	// A node is slow once it takes slowFactor times the median of all nodes and more than minSlowPace, and until it takes
-	// less than recoveredFactor times the median.
+	// A node is slow once it takes slowFactor times the median of all nodes and more than minSlowPace, and until it
+	// takes less than recoveredFactor times the median.
 	slowFactor, recoveredFactor = 10, 4
 	minSlowPace                 = 2 * time.Millisecond
 	// slowLeaderFor is how long a leader's own disk must be slow before it hands over.
@@ -55,15 +55,14 @@ type slowDisk struct {
 	node replica.NodeID
 }
 
-// lookAtDisks tells the operator of disks that are slow, and of those that are not any more; a leader whose own is slow hands over. It
-// allocates, and so is called now and then only.
+// compareSpeeds logs disks that become slow or recover, and makes a leader with a slow disk hand over.
 func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving bool) {
 	if now-m.comparedAt < compareEvery {
 		return
 	}
 	m.comparedAt = now
 	if !serving {
-		clear(m.slow) // the next leader tells
+		clear(m.slow) // the next leader reports them
 		m.slowSince = 0
 		return
 	}
@@ -101,8 +100,7 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 	}
 }
 
-// judgePaces returns which of the nodes with these paces are out of step; was says which were. Where less than three are known
-// nobody can tell which one is slow.
+// judgePaces returns which nodes are slow, given which ones were. That takes at least three known paces.
 func judgePaces(paces []time.Duration, was []bool) []bool {
 	known := slices.DeleteFunc(slices.Clone(paces), func(d time.Duration) bool { return d == 0 })
 	slow := make([]bool, len(paces))
@@ -121,8 +119,8 @@ func judgePaces(paces []time.Duration, was []bool) []bool {
 	return slow
 }
 
-// lookAtSpace tells the machine, and operators, how much room this node's disk has. A disk that was full has room again when there is
-// some more than it takes, or it would be full and not in turn.
+// updateSpace reports the room on this node's disk. A full disk recovers only with some margin, so that it does not
+// flap.
 func (m *diskMonitor) updateSpace(now time.Duration, room int64) {
 	space := replica.Space{Full: room < 0 || m.space.Full && room < m.reserve/2}
 	if room > 0 && room < math.MaxInt64 {
@@ -142,7 +140,7 @@ func (m *diskMonitor) updateSpace(now time.Duration, room int64) {
 	m.machine.SetSpace(now, space)
 }
 
-// setRoom has publishes refused while no majority has room for them.
+// setRoom refuses publishes while no majority has disk space.
 func (m *diskMonitor) setRoom(o replica.SetRoom, shards shard.Set) {
 	m.fullPeers = o.Full
 	var f *port.Refusal
@@ -162,7 +160,7 @@ func (m *diskMonitor) setRoom(o replica.SetRoom, shards shard.Set) {
 	}
 }
 
-// tellTrimmed has followers whose disks are full remove what retention has removed.
+// sendTrimmed tells followers with full disks what retention has removed.
 func (m *diskMonitor) sendTrimmed(now time.Duration, c *coord.Coordinator) {
 	if len(m.fullPeers) == 0 || now < m.trimsSentAt+sendTrimsEvery || !m.machine.Serving(now) {
 		return
@@ -177,13 +175,13 @@ func (m *diskMonitor) sendTrimmed(now time.Duration, c *coord.Coordinator) {
 				f.Parts[i] = peerwire.Beginning{Topic: b.Topic, Partition: b.Partition, First: uint64(b.First)}
 			}
 			for _, id := range peers {
-				m.cluster.Peers.Bulk(id, f, nil, nil) // where that has no room it is told again
+				m.cluster.Peers.Bulk(id, f, nil, nil) // repeated if the lane is full
 			}
 		}
 	})
 }
 
-// trimmed takes a leader's word for what is trimmed, if this node's disk is full.
+// applyTrimmed removes what the leader has trimmed, if this node's disk is full.
 func (m *diskMonitor) applyTrimmed(from replica.NodeID, f *peerwire.Trimmed, c *coord.Coordinator) {
 	leader, epoch := m.machine.Leader()
 	if from != leader || f.Epoch != epoch || !m.space.Full {
@@ -196,7 +194,6 @@ func (m *diskMonitor) applyTrimmed(from replica.NodeID, f *peerwire.Trimmed, c *
 	c.Relieve(list)
 }
 
-// fullDisks returns what this node knows: a leader of all, the others of themselves.
 func (m *diskMonitor) full() (full FullDisks) {
 	leader, _ := m.machine.Leader()
 	i := 0
@@ -209,7 +206,7 @@ func (m *diskMonitor) full() (full FullDisks) {
 	return full
 }
 
-// FullDisks are the nodes whose disks are nearly full, ascending, and 0 behind them.
+// FullDisks lists the nodes whose disks are nearly full, ascending and padded with zeros.
 type FullDisks [replica.MaxNodes]replica.NodeID
 
 // Has reports whether a node is among them.
@@ -226,7 +223,7 @@ type DiskStats struct {
 	Full bool
 }
 
-// Disks returns what this node knows of disks: a leader of all, the others of their own. Any goroutine.
+// Disks returns the state of all disks on a leader, and otherwise of this node's. Any goroutine may call it.
 func (n *Node) Disks() (list []DiskStats) {
 	st := n.Status()
 	for _, id := range n.cluster.Nodes {

@@ -11,42 +11,41 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// An elected node completes its logs from others before it leads. What another node has in memory comes as rounds (FETCH). Where
-// a log lacks what lies before those, and the cluster has one log, the election fails: the node that has more can lead. With
-// several, one may be far ahead in this log and another in that, so the log catches up in bulk from that node first, as a
-// follower does from its leader. Only then: a log that catches up gives up rounds, and depends on a single source meanwhile.
+// An elected node completes its logs from other nodes before it leads. It fetches the rounds that a peer has in memory
+// (FETCH). If a log lacks older ones and is the cluster's only log, the election fails, so that the peer can lead. With
+// several logs, different nodes may be far ahead in different ones, so the log first catches up in bulk from the peer.
+// That is the last resort, because such a log discards rounds and depends on a single source meanwhile.
 
 // fetch is one log that this node completes. It belongs to the control loop.
 type fetch struct {
 	out replica.FetchLog
-	// id is the transfer under way, first that of the first attempt; heard is when something came of it last, again when it is asked for once more, 0: not
-	// before something else happens.
+	// id is the current transfer, and first that of the first attempt. heard is when its last frame arrived. again is
+	// when to repeat the request, or 0.
 	id, first    uint32
 	heard, again time.Duration
-	// adopting: everything was sent, and is on its way to this node's disk.
+	// adopting: everything has arrived, and is being written.
 	adopting bool
-	// opened is since when the engine is being opened anew behind a catch-up, 0: it is open.
+	// opened is when the engine began to reopen after a catch-up, or 0 if it is open.
 	opened time.Duration
 }
 
 const (
-	// fetchRetry is after how much silence a FETCH is repeated, fetchPatience after how much the fetch fails.
+	// After fetchRetry of silence a FETCH is repeated, and after fetchPatience the fetch fails.
 	fetchRetry    = 500 * time.Millisecond
 	fetchPatience = 5 * time.Second
-	// fetchOpening bounds how long an election waits for the engine that is opened behind a catch-up.
+	// fetchOpening bounds how long an election waits for the engine to reopen after a catch-up.
 	fetchOpening = time.Minute
 )
 
 var errTooFar = errors.New("this node's log ends before the rounds that the peer has in memory: the peer must lead")
 
-// fetch begins to get the rounds of a log that this node lacks to lead.
 func (n *Node) fetch(o replica.FetchLog) {
 	f := &fetch{out: o, heard: n.now(), first: n.lastFetch + 1}
 	n.logs.at(o.Log).fetch = f
 	n.askRounds(f)
 }
 
-// askRounds asks for the rounds behind those that the log has in common with the other node's.
+// askRounds requests the rounds after those that the log shares with the peer's.
 func (n *Node) askRounds(f *fetch) {
 	n.lastFetch++
 	f.id, f.again, f.adopting, f.opened = n.lastFetch, n.now()+fetchRetry, false, 0
@@ -61,7 +60,7 @@ func (n *Node) adopted(f *fetch) func(replica.End) {
 	return func(end replica.End) { n.inbox.Push(nodeEvent{kind: nodeFetched, log: log, id: id, end: end}) }
 }
 
-// fetchOf returns the fetch that a frame belongs to, nil if it isn't wanted any more.
+// fetchOf returns the fetch that a frame belongs to, or nil if it is no longer wanted.
 func (n *Node) fetchOf(from replica.NodeID, t peerwire.Transfer) *fetch {
 	f := n.logs.peek(t.Log).fetch
 	if f == nil || f.id != t.ID || f.out.From != from || !n.machine.Fetches(f.out.Epoch) {
@@ -70,18 +69,18 @@ func (n *Node) fetchOf(from replica.NodeID, t peerwire.Transfer) *fetch {
 	return f
 }
 
-// rounds handles the frames that answer FETCH.
+// rounds handles the responses to FETCH.
 func (n *Node) rounds(ev *nodeEvent) {
 	now := n.now()
 	t := ev.frame.Of()
 	if _, ok := ev.frame.(*peerwire.Fetched); ok {
-		// A large round may take longer than until it is asked for again; the log knows whether it needs it.
+		// A large round may arrive after the request was repeated. The log knows whether it still needs it.
 		if f := n.logs.peek(t.Log).fetch; f != nil && f.first <= t.ID && t.ID < f.id {
 			t.ID = f.id
 		}
 	}
 	f, s := n.fetchOf(ev.from, t), n.shard(int(t.Log))
-	if f == nil || s == nil { // what is missing is asked for again
+	if f == nil || s == nil { // what is missing is requested again
 		return
 	}
 	f.heard, f.again = now, now+fetchRetry
@@ -104,8 +103,8 @@ func (n *Node) rounds(ev *nodeEvent) {
 	}
 }
 
-// fetchBehind goes on when the other node has in memory only what lies behind base: from there, if this log has that round, or
-// else with a catch-up up to something that is committed.
+// fetchBehind handles a peer that has only the rounds after base in memory. The fetch continues from there if this log
+// has that round, and otherwise with a catch-up to a committed point.
 func (n *Node) fetchBehind(s *shard.Shard, f *fetch, base, committed replica.Point) {
 	log, id := f.out.Log, f.id
 	s.Agree(base, func(has bool) {
@@ -123,7 +122,7 @@ func (n *Node) fetchBehind(s *shard.Shard, f *fetch, base, committed replica.Poi
 	})
 }
 
-// fetchInBulk has the log catch up from the node that it is fetched from. floor is committed and not before that node's base.
+// fetchInBulk starts a catch-up from the fetch's peer. floor is committed and not before that peer's base.
 func (n *Node) fetchInBulk(f *fetch, floor replica.Point) {
 	log := f.out.Log
 	c := n.catchingOf(log, floor)
@@ -132,7 +131,6 @@ func (n *Node) fetchInBulk(f *fetch, floor replica.Point) {
 	n.ask(log, c)
 }
 
-// fetched tells the machine that everything is here.
 func (n *Node) fetched(ev *nodeEvent) {
 	if f := n.logs.at(ev.log).fetch; f != nil && f.id == ev.id {
 		n.logs.at(ev.log).fetch = nil
@@ -140,15 +138,14 @@ func (n *Node) fetched(ev *nodeEvent) {
 	}
 }
 
-// failFetch gives the election up.
+// failFetch abandons the election.
 func (n *Node) failFetch(f *fetch, err error) {
 	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(), "peer", n.nameOf(f.out.From), "log", f.out.Log, "err", err)
 	n.machine.FetchFailed(n.now(), f.out.Epoch, f.out.Log)
 	n.dropFetch(f)
 }
 
-// dropFetch ends a fetch that nobody needs any more. A log that has given up rounds for it goes on with that, from the next
-// leader if there is one.
+// dropFetch ends a fetch. A log that has discarded rounds for it continues its catch-up from the next leader.
 func (n *Node) dropFetch(f *fetch) {
 	log := f.out.Log
 	n.logs.at(log).fetch = nil
@@ -163,7 +160,7 @@ func (n *Node) dropFetch(f *fetch) {
 	}
 }
 
-// stepFetches repeats what nobody answers, and returns when to look again.
+// stepFetches repeats requests that got no response, and returns when to call it again.
 func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 	next = now + fetchPatience
 	for log := range int(n.machine.State().Logs) {
@@ -193,14 +190,15 @@ func (n *Node) stepFetches(now time.Duration) (next time.Duration) {
 	return next
 }
 
-// resumeTransfers goes on with what the logs were getting when the engine was closed.
+// resumeTransfers continues the fetches and catch-ups that reopening the engine has interrupted.
 func (n *Node) resumeTransfers() {
 	now := n.now()
 	for log := range len(n.shards()) {
 		if c := n.logs.at(log).catchup; c != nil && c.again != 0 {
 			c.again = now
 			if c.stage != catchupNotes {
-				// The new engine does not take the rest of the old transfer, so its last frame must not postpone the next request.
+				// The new engine does not take the rest of the old transfer, so its last frame must not postpone the
+				// next request.
 				c.transfer = peerwire.Transfer{}
 			}
 		} else if f := n.logs.at(log).fetch; f != nil && (c == nil || c.fetch != f) {

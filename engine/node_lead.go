@@ -10,10 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// How the logs of a node are fenced, led and made to follow, and when its clients are served.
-
-// gather waits for an answer of every log. asked numbers the questions: an epoch may have several, and an answer to an earlier one
-// must not stand for that of another log.
+// gather collects a reply from every log. asked numbers the requests: an epoch may have several, and a late reply to an
+// earlier one must not count.
 type gather struct {
 	asked uint64
 	epoch replica.Epoch
@@ -21,13 +19,13 @@ type gather struct {
 	left  int
 }
 
-// begin returns the number of the question.
+// begin returns the number of the new request.
 func (g *gather) begin(epoch replica.Epoch, logs int) uint64 {
 	*g = gather{asked: g.asked + 1, epoch: epoch, ends: make([]replica.End, logs), left: logs}
 	return g.asked
 }
 
-// take notes a log's answer and reports whether it was the last one.
+// take records a log's reply and reports whether it was the last one.
 func (g *gather) take(asked uint64, log int, end replica.End) bool {
 	if asked != g.asked || g.left == 0 {
 		return false
@@ -37,7 +35,7 @@ func (g *gather) take(asked uint64, log int, end replica.End) bool {
 	return g.left == 0
 }
 
-// fence has all logs refuse lower epochs and tell their ends.
+// fence makes all logs refuse lower epochs and report their ends.
 func (n *Node) fence(epoch replica.Epoch) {
 	e := n.engine.Load()
 	asked := n.fencing.begin(epoch, len(e.shards))
@@ -53,7 +51,7 @@ func (n *Node) fence(epoch replica.Epoch) {
 	}
 }
 
-// knownLeader returns where clients find the leader, also while this node's own logs can't follow it yet; nil where nobody knows.
+// knownLeader returns the leader's address, even before this node's logs can follow it, or nil.
 func (n *Node) knownLeader() *hint {
 	if h := n.leaderHint(); h != nil {
 		return h
@@ -70,12 +68,12 @@ func (n *Node) fencedAll() {
 	}
 	n.machine.Fenced(n.now(), n.fencing.epoch, n.fencing.ends)
 	if n.led != 0 && n.fencing.epoch > n.led {
-		// It led before. What it knows beyond what is committed is worth nothing any more. What the machine wants of the logs now
-		// is for the engine that is opened anew: this one would forget whom it follows.
-		n.serving.Store(nil) // also where it had stopped serving before
+		// The engine has led, so its uncommitted state is worthless. The state machine's next outputs must go to the
+		// reopened engine, because this one would forget whom it follows.
+		n.serving.Store(nil)
 		n.engine.Load().coord.Depose(notLeading(n.knownLeader()).Text)
 		if n.broken || n.shutdown.leaving {
-			// A disk that has failed is read again by a restart, and until then the node says so. One that leaves needs no engine.
+			// A failed disk is not read again before a restart, and a node that is leaving needs no engine.
 			n.led, n.deposed = 0, true
 			return
 		}
@@ -83,7 +81,6 @@ func (n *Node) fencedAll() {
 	}
 }
 
-// lead makes this node's logs open their epoch.
 func (n *Node) lead(epoch replica.Epoch) {
 	e := n.engine.Load()
 	n.led = epoch
@@ -98,7 +95,7 @@ func (n *Node) lead(epoch replica.Epoch) {
 	}
 }
 
-// openedAll goes on when everything of earlier epochs is committed and in the coordinator's hands.
+// openedAll continues once all rounds of earlier epochs are committed and have reached the coordinator.
 func (n *Node) openedAll() {
 	e, epoch := n.engine.Load(), n.opened.epoch
 	if e == nil || epoch != n.led {
@@ -115,7 +112,8 @@ func (n *Node) follow(o replica.FollowLeader) {
 	if n.shutdown.leaving {
 		return // its engine was deposed
 	}
-	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in quick succession.
+	// The logs rightly refuse a leader whose epoch ended while the engine was being opened, as after two transfers in
+	// quick succession.
 	superseded := o.Epoch < n.machine.State().Promised
 	for _, s := range n.shards() {
 		s.Follow(o, func(err error) {
@@ -146,8 +144,8 @@ const (
 func (n *Node) stopServing(o replica.StopServing) {
 	e := n.engine.Load()
 	if o.Why == replica.SteppedDown {
-		// Its clients are sent away, which ends connections, while its logs go on until the next epoch. That is not held against what
-		// is in flight. This engine serves nobody any more: another epoch opens it anew (fencedAll).
+		// Its clients are disconnected, which must not count as a failed attempt for the messages in flight. This
+		// engine never serves again; its logs continue until the next epoch reopens it (fencedAll).
 		n.Stopping()
 		n.serving.Store(nil)
 	}
@@ -166,7 +164,6 @@ func (n *Node) stopServing(o replica.StopServing) {
 	e.coord.Freeze(other)
 }
 
-// refuseWrites has all shards answer publishes with f, those that wait too; nil: they are taken.
 func (e *Engine) refuseWrites(f *port.Refusal) {
 	for _, s := range e.shards {
 		s.SetReadOnly(f)

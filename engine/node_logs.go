@@ -17,7 +17,8 @@ type logState struct {
 
 	// catchup is set while the log catches up in bulk.
 	catchup *catching
-	// floor is the point that the log must not end before. wanted becomes the floor once the next catch-up discards anything.
+	// floor is the point that the log must not end before. wanted becomes the floor once the next catch-up discards
+	// anything.
 	floor, wanted replica.Point
 	// unfinished: a catch-up was persisted and has not ended, so the log may lack anything.
 	unfinished bool

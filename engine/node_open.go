@@ -14,8 +14,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// How a node's engine is opened, given up and opened anew.
-
 // open makes the node ready for its first turn.
 func (n *Node) open() error {
 	if err := n.opts.Engine.checkVersions(); err != nil {
@@ -44,7 +42,7 @@ func (n *Node) open() error {
 		err = n.start(persistentOf(state))
 	}
 	if err == nil && n.cluster.Alone() && state != n.file.State() {
-		// Only now that it can: otherwise the others could still take it back.
+		// Only now that the engine is open: until then the node could still rejoin its peers.
 		err = n.file.SaveWait(waiter(d), state)
 	}
 	if err != nil {
@@ -56,9 +54,8 @@ func (n *Node) open() error {
 var errIncompleteAlone = errors.New("this node was catching up and is missing committed data, so it cannot continue alone: " +
 	"use a node that was up to date, or the newest backup")
 
-// checkAlone lets the last node of a cluster whose others are gone for good go on as a cluster of one. It is one of another id from
-// then on: should the others turn out to be there, neither side takes the other's records for its own. It returns what is to be on
-// record once the engine is open.
+// checkAlone lets the last surviving node continue as a single-node cluster. It takes a new cluster id, so that neither
+// side accepts the other's records if the peers return. It returns the state to persist once the engine is open.
 func (n *Node) checkAlone() (wal.ReplicaState, error) {
 	s := n.file.State()
 	switch {
@@ -97,17 +94,17 @@ func (n *Node) closeDevice() error {
 	return n.disk.Close()
 }
 
-// start opens the engine of a node that belongs to a cluster, and makes the machine.
+// start opens the engine, if the node belongs to a cluster, and creates the state machine.
 func (n *Node) start(state replica.Persistent) error {
 	if state.Cluster != (replica.ClusterID{}) && !state.Forming {
 		err := n.readFloors(int(state.Logs))
 		if errors.Is(err, wal.ErrCorrupt) {
-			err = n.suspect(err) // it has given up rounds that it vouched for
+			err = n.suspect(err) // it has discarded rounds that it acknowledged
 		}
 		if err != nil {
 			return err
 		}
-		made := state.Promised > 1 // a cluster forms with epoch 1, and makes its logs then
+		made := state.Promised > 1 // a cluster forms with epoch 1, and creates its logs then
 		known := n.logsKnown(int(state.Logs), made)
 		e, err := n.openEngine(int(state.Logs), &known)
 		if err != nil {
@@ -145,7 +142,7 @@ func (n *Node) start(state replica.Persistent) error {
 		if !l.unfinished {
 			continue
 		}
-		// Where the log ends doesn't tell what is missing: partitions may have begun anew to be made again.
+		// The log's end does not show what is missing: partitions may have been emptied for a repair.
 		l.repairing = true
 		m.GivesUp(log)
 	}
@@ -153,8 +150,8 @@ func (n *Node) start(state replica.Persistent) error {
 	return nil
 }
 
-// openEngine opens the engine; any goroutine but one at a time. Data that can't be trusted is set aside: this node then begins
-// with nothing, which known says then, and gets everything from the others. Where there are none the start is refused, and the data left as it is.
+// openEngine opens the engine, on one goroutine at a time. It sets damaged data aside and updates known; the node then
+// resyncs from its peers. Without peers it fails, and leaves the data as it is.
 func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	e, err := n.tryEngine(logs, *known)
 	switch {
@@ -173,8 +170,9 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	return n.tryEngine(logs, *known)
 }
 
-// untrusted reports whether an engine failed to open because its data is damaged. An intact file of any newer version is not damage, and
-// neither is a file of the next version whose checksum fails, since that version may compute it differently.
+// untrusted reports whether an engine failed to open because its data is damaged. An intact file of any newer version
+// is not damage, and neither is a file of the next version whose checksum fails, since that version may compute it
+// differently.
 func untrusted(err error) bool {
 	if v := (*wal.VersionError)(nil); errors.As(err, &v) {
 		return !v.Intact && v.Version != v.Supported+1
@@ -191,13 +189,12 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 		history: n.opts.historyBytes(), logsKnown: known,
 	}
 	if n.cluster.Alone() {
-		// Damage is dealt with as on a node on its own.
+		// Damage is handled as on a standalone broker.
 		o.cluster.suspect, o.cluster.damaged = nil, func(int) {}
 	}
 	return Open(o)
 }
 
-// setAside moves the data out of the way.
 func (n *Node) setAside(reason error) error {
 	to := fmt.Sprintf("quarantine-%d", n.wallMs())
 	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes", logevent.DataSetAside.Attr(), "where", to, "err", reason)
@@ -215,8 +212,8 @@ func (n *Node) withDevice(f func(Device) error) error {
 	return errors.Join(f(d), d.Close())
 }
 
-// readFloors looks for catch-ups that were interrupted. Where one can't be read (errors.Is wal.ErrCorrupt) its log is unfinished, too,
-// but it isn't known what it must not end before.
+// readFloors finds interrupted catch-ups. If a file is corrupt (wal.ErrCorrupt), its log is unfinished too, but its
+// floor is unknown.
 func (n *Node) readFloors(logs int) error {
 	var damaged error
 	for log := range logs {
@@ -233,7 +230,7 @@ func (n *Node) readFloors(logs int) error {
 	return damaged
 }
 
-// logsKnown is a copy, for the goroutine that opens the engine.
+// logsKnown returns a copy for the goroutine that opens the engine.
 func (n *Node) logsKnown(logs int, made bool) logsKnown {
 	k := logsKnown{make([]replica.Point, logs), make([]bool, logs), made}
 	for log := range logs {
@@ -243,29 +240,29 @@ func (n *Node) logsKnown(logs int, made bool) logsKnown {
 	return k
 }
 
-// lacksAll is said of every log that is opened: the leader tells what was committed meanwhile.
+// lacksAll marks newly opened logs as incomplete until the leader reports what was committed meanwhile.
 func (n *Node) lacksAll(logs int) {
 	for log := range logs {
 		n.logs.at(log).lacking = true
 	}
 }
 
-// closeEngine ends an engine; nil is none.
+// closeEngine closes e, which may be nil.
 func (n *Node) closeEngine(e *Engine) error {
 	if e == nil {
 		return nil
 	}
 	if e.opts.Stepped {
-		return e.Close(context.Background()) // real time means nothing
+		return e.Close(context.Background()) // no real timers in a simulation
 	}
 	return closeWithPatience(e, closeEngineFor)
 }
 
-// closeEngineFor is after how long the end of an engine is told of: a disk hangs.
+// closeEngineFor is how long closing an engine may take before the hanging disk is logged.
 const closeEngineFor = 10 * time.Second
 
-// closeWithPatience ends an engine, which takes as long as its disks do: what is on its way to a disk that hangs must not reach
-// files that another engine has opened meanwhile. It logs when that takes longer than patience.
+// closeWithPatience waits for the engine's disks however long they take, because a hanging write must not reach files
+// that another engine has opened. It logs an error after patience.
 func closeWithPatience(e *Engine, patience time.Duration) error {
 	said := time.AfterFunc(patience, func() {
 		e.log.Error("engine shutdown is waiting for the disk; this node is unavailable until the disk responds or the node is restarted", logevent.CloseStalled.Attr(),

@@ -5,7 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/replica"
 )
 
-// What the transport delivers; any goroutine calls these methods.
+// The peer transport calls these methods, on any goroutine.
 
 // Speaks does nothing.
 //
@@ -21,7 +21,7 @@ func (n *Node) Connected(from replica.NodeID, lane peerwire.Lane) {
 		for _, s := range n.shards() {
 			s.Connected(from)
 		}
-	case peerwire.Bulk, peerwire.Lanes: // who needs something asks again
+	case peerwire.Bulk, peerwire.Lanes: // requests are repeated
 	}
 }
 
@@ -32,7 +32,7 @@ func (n *Node) Disconnected(from replica.NodeID, lane peerwire.Lane) {
 		n.inbox.Push(nodeEvent{kind: nodeDisconnected, from: from})
 	case peerwire.Bulk:
 		n.do(func() { n.source.drop(func(s *sender) bool { return s.peer == from }) })
-	case peerwire.Log, peerwire.Lanes: // what was under way is sent again
+	case peerwire.Log, peerwire.Lanes: // what was in flight is resent
 	}
 }
 
@@ -91,7 +91,6 @@ func (n *Node) Bulk(from replica.NodeID, f peerwire.BulkFrame, payload peerwire.
 	}
 }
 
-// bulk handles a frame of the bulk lane.
 func (n *Node) bulk(ev *nodeEvent) {
 	switch f := ev.frame.(type) {
 	case *peerwire.Fetched, *peerwire.FetchEnd:

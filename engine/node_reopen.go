@@ -19,8 +19,8 @@ const (
 	maxOpenRetry = time.Minute
 )
 
-// reopener opens a node's engine off the control loop, retries while the disk is full, and holds the work that needs the
-// engine meanwhile. It belongs to the control loop.
+// reopener opens a node's engine off the control loop, retries while the disk is full, and holds the work that needs
+// the engine meanwhile. It belongs to the control loop.
 type reopener struct {
 	log     *slog.Logger
 	stepped bool
@@ -95,7 +95,7 @@ func (r *reopener) takeWaiting() (afterOpen []func(), outputs []replica.Output) 
 	return afterOpen, outputs
 }
 
-// reopen closes the engine and opens it anew, on a goroutine of its own; outputs for the logs wait until it is open.
+// reopen closes the engine and opens a new one.
 func (n *Node) reopen(logs int) {
 	known := n.logsKnown(logs, n.reopener.formed)
 	n.led = 0
@@ -103,7 +103,7 @@ func (n *Node) reopen(logs int) {
 	n.source.reset()
 	old := n.engine.Swap(nil)
 	n.serving.Store(nil)
-	var scrubbed []wal.ScrubStats // what was found is often the reason
+	var scrubbed []wal.ScrubStats // what scrubs found is often the reason
 	n.reopener.begin(n.now(), func() (*Engine, error) {
 		if err := n.closeEngine(old); err != nil {
 			n.log.Warn("closing the engine before reopening it failed", logevent.CloseFailed.Attr(), "err", err)
@@ -125,8 +125,8 @@ func (n *Node) reopen(logs int) {
 	})
 }
 
-// emptied returns an error if the files of this node were removed while it runs. What it would begin anew there had no promises beside
-// it, which the next start refuses.
+// emptied returns an error if the node's files were removed while it runs. New journals would have no state file beside
+// them, and the next start would refuse them.
 func (n *Node) emptied(d Device) error {
 	state := filepath.Join(n.opts.Engine.DataDir, wal.ReplicaStateName)
 	there, err := exists(d, state)

@@ -7,10 +7,8 @@ import (
 	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
-// What a node does about its own data when that turns out to be damaged.
-
-// suspect puts on record that rounds may be missing that this node vouched for, before anything is written. It runs on the
-// goroutine that opens the engine.
+// suspect persists that acknowledged rounds may be missing, before anything is written. It runs on the goroutine that
+// opens the engine.
 func (n *Node) suspect(reason error) error {
 	n.log.Error("data is damaged; this node is non-voting until it has resynced", logevent.ReplicaSuspect.Attr(), "err", reason)
 	if n.machine == nil || n.opts.Engine.Stepped {
@@ -21,7 +19,7 @@ func (n *Node) suspect(reason error) error {
 		s := n.file.State()
 		s.Suspect = true
 		if n.opts.Engine.Stepped {
-			return n.file.SaveWait(waiter(n.disk), s) // an earlier save may be under way there
+			return n.file.SaveWait(waiter(n.disk), s) // an earlier save may be in flight there
 		}
 		return n.withDevice(func(d Device) error {
 			n.file.SetDisk(d)
@@ -33,12 +31,12 @@ func (n *Node) suspect(reason error) error {
 	n.do(func() {
 		n.machine.Damaged(n.now())
 		n.carryOut()
-		n.file.Save(n.file.State(), func(err error) { saved <- err }) // behind what Damaged has saved
+		n.file.Save(n.file.State(), func(err error) { saved <- err }) // after the save that Damaged caused
 	})
 	return <-saved
 }
 
-// damaged takes note of files of a log that turned out to be damaged. What is damaged of it isn't served any more.
+// damaged notes that a log has corrupt files, which are no longer served.
 func (n *Node) damaged(log int) {
 	l := n.logs.at(log)
 	if l.repairing || l.damaged {
@@ -48,10 +46,10 @@ func (n *Node) damaged(log int) {
 	n.giveWay()
 }
 
-// giveWay has this node count for nothing until logs with damaged files were caught up with them made anew. One that the cluster
-// can't do without waits with that, since its journal is whole: what is damaged of a leader may be damaged on the others, too, or they may
-// be gone, and a follower's flushes may be what commits. So does a node that knows no leader, or is about to lead: another one may need its
-// vote. Without metadata it can't lead itself, and as a follower it waits only as long as its journal has room.
+// giveWay makes this node a non-voter until its damaged logs are rebuilt. Its journal is intact, so it postpones that
+// while the cluster needs it: the other nodes may be damaged too or gone, and a follower's flushes may make the quorum.
+// It also waits while it knows no leader or is about to lead, because another node may need its vote. Without metadata
+// it cannot lead, and as a follower it waits only while its journal has room.
 func (n *Node) giveWay() {
 	metadata := n.metadataDamaged()
 	if metadata {
@@ -62,7 +60,7 @@ func (n *Node) giveWay() {
 		n.hopefulAt = n.now()
 		return
 	case metadata && leader != n.opts.Self && n.engine.Load().shards[0].JournalUsed() > n.opts.Engine.journalBytes()/2:
-		// It fills up, as there is no checkpoint without metadata: then this node would take nothing more.
+		// Without metadata there are no checkpoints, so the journal would fill up.
 	case n.machine.Needed():
 		if n.machine.Relieve(n.now()) || leader != n.opts.Self || n.source.progressing() {
 			n.hopefulAt = n.now()
@@ -87,20 +85,20 @@ func (n *Node) giveWay() {
 	}
 }
 
-// hopeFor is for how long publishes to a damaged partition wait after the last sign that another node could take over.
+// hopeFor is how long publishes to a damaged partition are retried after the last sign that another node could lead.
 const hopeFor = 2 * time.Second
 
 func (n *Node) metadataDamaged() bool {
 	e := n.engine.Load()
 	if e == nil {
-		return false // this is looked at again when it is open
+		return false // checked again once it is open
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.ContainsFunc(e.quarantined, isMetadata)
 }
 
-// repair begins to make damaged files again once there is a leader to get them from.
+// repair starts rebuilding damaged files once there is a leader to get them from.
 func (n *Node) repair(e *Engine) {
 	leader, _ := n.machine.Leader()
 	if leader == 0 || leader == n.opts.Self {

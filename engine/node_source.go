@@ -17,8 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// catchupSource sends other nodes, in bulk, what their logs lack. It reads segments and paces itself so that live traffic
-// keeps its latency. It belongs to the control loop.
+// catchupSource sends other nodes, in bulk, what their logs lack. It reads segments and paces itself so that live
+// traffic keeps its latency. It belongs to the control loop.
 type catchupSource struct {
 	log     *slog.Logger
 	now     func() time.Duration
@@ -46,31 +46,31 @@ type sender struct {
 	transfer peerwire.Transfer
 	shards   shard.Set
 	coord    *coord.Coordinator
-	// have is what the follower's streams go on with; plan what they are to reach, up to next.
+	// have holds the follower's next sequences. plan holds their targets, and next is the entry being sent.
 	have map[wal.StreamID]uint64
 	more bool
 	plan []peerwire.Position
 	next int
 	cut  shard.Cut
-	// checked: what the follower lacks of damaged partitions was found whole, or some of it was sent already.
+	// checked: what the follower lacks of damaged partitions is readable, or sending has begun.
 	checked bool
 	// incarnations is the table that the transfer began with; nil before it is sent.
 	incarnations *incarnation.Table
 	flow         peerwire.Flow
-	// busy: an answer of a shard, a store or the coordinator is to come. chunk and out wait to be sent.
+	// busy: a reply from a shard, a store or the coordinator is pending. chunk and out wait to be sent.
 	busy  bool
 	chunk *wal.Chunk
 	out   []outPiece
-	// parts is how many parts of the answer there are so needsAnotherPass; a chunk has the last one's number.
+	// parts counts the transfer's frames so far. chunk has the last number.
 	parts uint32
-	again time.Duration // when to look again, without anything to wait for
+	again time.Duration // when to step again
 	done  bool
-	// behind is what lay behind the cut at the end of the last pass.
+	// behind is how many bytes followed the cut at the end of the last pass.
 	behind int64
-	// joining: everything was sent. Pace and limit are kept until joinDeadline, or until the follower is in the live stream.
+	// joining: everything was sent. The rate limits stay until the follower is in the live stream, or joinDeadline.
 	joining      bool
 	joinDeadline time.Duration
-	// baseLatency is the commit latency when the transfer began; sent and sentBytes are the records sent and their bytes.
+	// baseLatency is the commit latency when the transfer began.
 	baseLatency, adjustedAt time.Duration
 	sent, sentBytes         uint64
 }
@@ -81,25 +81,25 @@ type outPiece struct {
 	payload []byte
 }
 
-// readPiece is how much is read of a segment at once, snapshotPiece how much of a snapshot goes into a frame.
+// readPiece is the size of a segment read, and snapshotPiece that of a snapshot's frames.
 const (
 	readPiece     = 1 << 20
 	snapshotPiece = 1 << 20
 	sendPause     = 100 * time.Millisecond
 )
 
-// adjustEvery is how often the pace is looked at.
+// adjustEvery is how often the rate is adjusted.
 const adjustEvery = 100 * time.Millisecond
 
-// joinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep its rounds
-// as long.
+// joinTimeout is how long a finished transfer waits for the follower to join the live stream. The shards keep its
+// rounds as long.
 const joinTimeout = 10 * time.Second
 
-// maxSenders bounds the transfers of one node at a time: each log of each follower has one.
+// maxSenders bounds a node's transfers: one for each log of each follower.
 const maxSenders = 2 * maxShards
 
-// request takes one frame of a catch-up request. A new transfer is refused unless this node is a legitimate source and its
-// own log is complete.
+// request takes one frame of a catch-up request. A new transfer is refused unless this node is a legitimate source and
+// its own log is complete.
 func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legitimate, complete bool) {
 	s := src.find(from, c.Transfer)
 	if s == nil {
@@ -176,7 +176,6 @@ func streamID(s peerwire.Stream) wal.StreamID {
 	return wal.StreamID{Kind: wal.StreamKind(s.Kind), Topic: s.Topic, Partition: s.Partition}
 }
 
-// find returns the transfer to a peer, nil if there is none.
 func (src *catchupSource) find(peer replica.NodeID, t peerwire.Transfer) *sender {
 	for _, s := range src.senders {
 		if s.peer == peer && s.transfer == t {
@@ -186,7 +185,7 @@ func (src *catchupSource) find(peer replica.NodeID, t peerwire.Transfer) *sender
 	return nil
 }
 
-// drop ends those transfers for which drop returns true.
+// drop ends the matching transfers.
 func (src *catchupSource) drop(match func(*sender) bool) {
 	var dropped []int
 	src.senders = slices.DeleteFunc(src.senders, func(s *sender) bool {
@@ -206,10 +205,9 @@ func (src *catchupSource) drop(match func(*sender) bool) {
 	}
 }
 
-// end ends the transfer.
 func (s *sender) end() { s.src.drop(func(o *sender) bool { return o == s }) }
 
-// then has f run on the control loop, unless the transfer has ended.
+// then runs f on the control loop, unless the transfer has ended.
 func (s *sender) then(f func()) {
 	s.src.do(func() {
 		s.busy = false
@@ -221,13 +219,13 @@ func (s *sender) then(f func()) {
 
 func (s *sender) hasCut() bool { return s.cut.Point.Index != 0 }
 
-// takeCut begins a pass: up to the newest point that is in the segments.
+// takeCut begins a pass up to the newest point that is in segments.
 func (s *sender) takeCut() {
 	s.busy = true
 	s.shards[s.log].Cut(0, func(c shard.Cut) {
 		s.then(func() {
 			if c.Point.Index == 0 {
-				s.again = s.src.now() + sendPause // the store writes out soon
+				s.again = s.src.now() + sendPause // writeback follows soon
 				return
 			}
 			if s.incarnations != nil && !s.incarnations.Equal(c.Incarnations) {
@@ -239,7 +237,7 @@ func (s *sender) takeCut() {
 	})
 }
 
-// step goes on as needsAnotherPass as it can, and returns when to look again.
+// step advances the transfer and returns when to call it again.
 func (s *sender) step(now time.Duration) (next time.Duration) {
 	if s.joining {
 		if now >= s.joinDeadline || s.joined() {
@@ -279,7 +277,7 @@ func (s *sender) step(now time.Duration) (next time.Duration) {
 	return wal.Never
 }
 
-// adjustRate looks at the pace, and has publishers slow down where none is enough.
+// adjustRate adapts the transfer's rate, and throttles publishers if no rate is enough.
 func (s *sender) adjustRate(now time.Duration) {
 	if s.sent == 0 || !s.hasCut() {
 		return
@@ -290,7 +288,7 @@ func (s *sender) adjustRate(now time.Duration) {
 	s.src.throttle(s.log)
 }
 
-// throttle limits what is published to a log to what the followers that catch up to it allow.
+// throttle sets a log's publish limit to the lowest that its transfers ask for.
 func (src *catchupSource) throttle(log int) {
 	limit := uint64(0)
 	for _, s := range src.senders {
@@ -323,17 +321,17 @@ func (s *sender) gap() uint64 {
 			records += p.Next - have
 		}
 	}
-	return uint64(float64(records) * float64(s.sentBytes) / float64(s.sent)) // a compressed message may take less than a byte
+	return uint64(float64(records) * float64(s.sentBytes) / float64(s.sent)) // a message may take less than a byte
 }
 
-// send sends what waits; false means that it has to wait on, and again says for how long (wal.Never: for the follower).
+// send sends the waiting frames. If it returns false, again says when to continue.
 func (s *sender) send(now time.Duration) bool {
 	for s.chunk != nil || len(s.out) > 0 {
 		room, wait := s.flow.Room(now)
 		if room <= 0 {
 			s.again = now + wait
 			if wait == 0 {
-				s.again = now + sendPause // an acknowledgement looks sooner
+				s.again = now + sendPause // an acknowledgement ends the pause
 			}
 			return false
 		}
@@ -369,7 +367,7 @@ func (s *sender) send(now time.Duration) bool {
 	return true
 }
 
-// join waits for the follower to open its engine anew, which keeps it from taking rounds of any log.
+// join waits while the follower reopens its engine, which keeps it from taking rounds of any log.
 func (s *sender) join() {
 	s.joining, s.joinDeadline = true, s.src.now()+joinTimeout
 	s.again = s.joinDeadline
@@ -380,20 +378,21 @@ func (s *sender) join() {
 	}
 }
 
-// joined tells whether the follower has got its log from the live stream.
+// joined reports whether the follower has reached the live stream.
 func (s *sender) joined() bool {
 	return s.shards[s.log].PeerFlushed(s.peer) >= s.cut.Point.Index
 }
 
 const (
-	// verifyPause comes behind each piece of a damaged partition that is only read.
+	// verifyPause follows each read of verify.
 	verifyPause = 5 * time.Millisecond
-	// corruptRetry is after how long it is looked again at what turned out to be damaged.
+	// corruptRetry is how long to wait before reading corrupt records again.
 	corruptRetry = 30 * time.Second
 )
 
-// verify reads what the follower lacks of partitions that are damaged on either node, before anything is sent: with the first frame it
-// gives up what it has, and its own damaged files may be whole where this node's aren't. Where the third node has everything that isn't needed.
+// verify reads what the follower lacks of partitions that are damaged on either node, before anything is sent. The
+// first frame makes the follower discard its data, and its damaged files may be intact where this node's are not. That
+// does not matter if the third node has everything.
 func (s *sender) verify() {
 	if s.src.backed(s.peer) {
 		s.checked = true
@@ -442,19 +441,18 @@ func (s *sender) verify() {
 	s.checked = true
 }
 
-// receiver is a node that catches up to a log.
+// receiver is a node that catches up on one log.
 type receiver struct {
 	peer replica.NodeID
 	log  int
 }
 
-// verifiedKey is a partition of which one lacks something.
 type verifiedKey struct {
 	by receiver
 	id wal.StreamID
 }
 
-// span are the records from from up to next, without it.
+// span is the half-open range of sequences [from, next).
 type span struct{ from, next uint64 }
 
 // sendIncarnations opens the transfer with the table that its records belong to. An empty table is not sent.
@@ -478,8 +476,8 @@ func (s *sender) read() {
 	s.request(id, from, func(chunk *wal.Chunk, oldest uint64, err error) { s.readDone(id, from, oldest, chunk, err) })
 }
 
-// request reads records of a partition; then gets them, and the oldest sequence that there is, on the control loop, unless the transfer has
-// ended.
+// request reads a partition. Unless the transfer has ended, then gets the records and the oldest stored sequence on the
+// control loop.
 func (s *sender) request(id wal.StreamID, from uint64, then func(chunk *wal.Chunk, oldest uint64, err error)) {
 	req := &wal.ReadRequest{Stream: id, From: wal.Sequence(from), MaxBytes: readPiece, Salvage: true}
 	req.Done = func(req *wal.ReadRequest) {
@@ -500,19 +498,18 @@ func (s *sender) request(id wal.StreamID, from uint64, then func(chunk *wal.Chun
 	}
 }
 
-// readDone takes what was read.
 func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk, err error) {
 	switch {
 	case err != nil:
 		s.readFailed(id, err)
-	case chunk == nil && oldest > from: // nothing of before is left
+	case chunk == nil && oldest > from: // the earlier records are trimmed
 		s.skip(id, oldest)
 	case chunk == nil:
 		s.next++ // the rest is in memory, and comes with the live stream
 	default:
 		if first := uint64(chunk.First); first > from {
 			s.skip(id, first)
-			chunk.Release() // it is read again behind the skip
+			chunk.Release() // it is read again after the skip
 			return
 		}
 		s.part()
@@ -520,13 +517,12 @@ func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk
 	}
 }
 
-// skip has the follower's partition go on with a later record.
+// skip advances the follower's partition to a later record.
 func (s *sender) skip(id wal.StreamID, next uint64) {
 	s.out = append(s.out, outPiece{frame: &peerwire.Skip{Part: s.part(), Stream: s.plan[s.next].Stream, Next: next}})
 	s.have[id] = next
 }
 
-// readFailed waits with a partition that can't be read now.
 func (s *sender) readFailed(id wal.StreamID, err error) {
 	if errors.Is(err, wal.ErrNoMemory) {
 		s.coord.FreeMemory(s.log)
@@ -539,20 +535,18 @@ func (s *sender) readFailed(id wal.StreamID, err error) {
 	}
 }
 
-// part begins the next frame; they are sent in this order.
+// part numbers the next frame. Frames are sent in this order.
 func (s *sender) part() peerwire.Part {
 	s.parts++
 	return peerwire.Part{Transfer: s.transfer, Number: s.parts}
 }
 
-// cancel ends the transfer from this side.
 func (s *sender) cancel(reason string) {
 	s.src.cluster.Peers.Bulk(s.peer, &peerwire.CatchupCancel{Transfer: s.transfer, Reason: reason}, nil, nil)
 	s.end()
 }
 
-// finish looks whether the live stream can go on behind the cut, and sends the snapshots if so; otherwise another pass brings
-// what has come meanwhile.
+// finish sends the snapshots if the live stream can continue from the cut, and otherwise starts another pass.
 func (s *sender) finish() {
 	s.busy = true
 	point := s.cut.Point
@@ -573,8 +567,8 @@ func (s *sender) finish() {
 	})
 }
 
-// needsAnotherPass tells whether so much was published behind the cut that the follower might lose the rest of it before it has joined, and another pass
-// makes it less.
+// needsAnotherPass reports whether so much follows the cut that it might leave memory before the follower has joined,
+// and passes still reduce it.
 func (s *sender) needsAnotherPass() bool {
 	published, _ := s.shards[s.log].Traffic()
 	was := s.behind

@@ -7,7 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// quarantine notes what is not served any more.
 func (e *Engine) quarantine(r ...wal.QuarantineReport) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -33,7 +32,7 @@ func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
 	e.noteUnserved()
 }
 
-// noteUnserved makes the quarantined partitions known to event loops. It runs under the mutex.
+// noteUnserved publishes the quarantined partitions to the event loops. It requires mu.
 func (e *Engine) noteUnserved() {
 	unserved := map[wal.StreamID]struct{}{}
 	for i := range e.quarantined {
@@ -54,9 +53,8 @@ func (e *Engine) isQuarantined(topic, partition uint16) bool {
 	return is
 }
 
-// beyondRepair returns an error, a wal.ErrCorrupt, where a node of a cluster can't get what is damaged from the others file by
-// file: a partition that begins anew needs a checkpoint, and there is none while the metadata is quarantined; and without the
-// producers' windows there would be none that could be saved.
+// beyondRepair returns a wal.ErrCorrupt if a cluster node cannot repair its data file by file. Rebuilding a partition
+// needs a checkpoint, and there is none while the metadata is quarantined or the producer windows are lost.
 func (e *Engine) beyondRepair() error {
 	e.mu.Lock()
 	defer e.mu.Unlock()

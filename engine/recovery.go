@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// recovery is the wal.Handler of one journal: it folds what was on disk into the coordinator and the producer windows.
+// recovery applies one journal's metadata and ledger to the coordinator.
 type recovery struct {
 	coord   *coord.Coordinator
 	journal int
@@ -41,14 +41,14 @@ func (h recovery) Record(s wal.StreamID, r *wal.Record, _ bool) error {
 	}
 }
 
-// recover opens every journal in turn. The store goroutines do it, each on the ring that it keeps.
+// recover opens the journals in turn, and restores the shards and the coordinator from them.
 func (e *Engine) recover() (err error) {
 	var recoveries []*wal.Recovery
 	defer func() {
 		if err == nil {
 			return
 		}
-		for _, r := range recoveries { // what nobody has taken over
+		for _, r := range recoveries { // rounds that nobody has taken over
 			for _, round := range slices.Concat(r.Unwritten, r.Pending) {
 				round.Release()
 			}
@@ -107,7 +107,7 @@ func (e *Engine) recover() (err error) {
 			}
 		}
 		e.restoreTails(recoveries)
-		return nil // the recovery goes on until this node leads
+		return nil // recovery continues until this node leads
 	}
 	if err := e.persistLevel(e.coord.FeatureLevel()); err != nil {
 		return err
@@ -119,9 +119,9 @@ func (e *Engine) recover() (err error) {
 	return nil
 }
 
-// checkMounted refuses a shard's directory with nothing in it once there have been topics, which the first shard's metadata tells: it is
-// the mount point of a device that isn't mounted. What is published there would be gone when it is mounted again. The other nodes of a
-// cluster have what is missing, see wal.Open.
+// checkMounted refuses an empty shard directory once the metadata has had topics. It is the mount point of a missing
+// device, and what is published there would vanish when the device returns. A cluster node resyncs instead; see
+// wal.Open.
 func (e *Engine) checkMounted(i int) error {
 	if c := e.opts.cluster; i == 0 || e.opts.Stepped || c != nil && !c.Alone() || e.coord.LastTopic() == 0 {
 		return nil
@@ -138,9 +138,9 @@ func (e *Engine) checkMounted(i int) error {
 		"that directory to start with empty partitions", dir)
 }
 
-// raiseTrimmed has partitions that end before they begin go on where they begin: what they had was trimmed, and the journal that said so was
-// lost, or never came here. Their sequences must not be given out again: what got them would be taken for trimmed. Where there are other nodes
-// these know.
+// raiseTrimmed makes partitions that end before their trim point continue there; the journal with their last records
+// was lost or never arrived. Reusing those sequences would make new messages count as trimmed. A node with peers learns
+// the ends from them.
 func (e *Engine) raiseTrimmed() error {
 	if c := e.opts.cluster; c != nil && !c.Alone() {
 		return nil
@@ -156,7 +156,7 @@ func (e *Engine) raiseTrimmed() error {
 	return errors.Join(errs...)
 }
 
-// restoreTails gives the coordinator what a full disk keeps from its segments.
+// restoreTails gives the coordinator the rounds that a full disk kept out of the segments.
 func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
 	for i, r := range recoveries {
 		if len(r.Unwritten) == 0 {
@@ -170,7 +170,7 @@ func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
 	}
 }
 
-// report tells the operator what the recovery of a journal found, and keeps what is not served.
+// report logs what a journal's recovery found, and records what is quarantined.
 func (e *Engine) report(journal int, r *wal.Recovery) {
 	log := e.log.With("journal", journal)
 	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes, "took", r.Duration)

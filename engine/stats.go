@@ -20,7 +20,7 @@ type Stats struct {
 	Failure error
 	// Quarantined are the streams that recovery refused to serve.
 	Quarantined []wal.QuarantineReport
-	// Full says that publishes are refused, as a disk has no room for them.
+	// Full says that publishes are refused because a disk is nearly full.
 	Full   bool
 	Shards []ShardStats
 	Coord  *coord.Stats
@@ -32,7 +32,7 @@ type ShardStats = port.ShardStats
 // ReplicaStats is a node's progress with one log, as the leader sees it.
 type ReplicaStats = port.ReplicaStats
 
-// Stats asks every part of the engine for its figures; of topics and groups, for those of q.
+// Stats returns the engine's figures, with those of the topics and groups that q selects.
 func (e *Engine) Stats(ctx context.Context, q coord.Query) (*Stats, error) {
 	c, err := e.coord.Stats(ctx, q)
 	if err != nil {
@@ -69,8 +69,7 @@ func (e *Engine) Backend() (name, reason string) {
 	return e.backend, e.reason
 }
 
-// quarantineState says where to look: what a start has found has a report beside the files that it moved away, what was found
-// since then hasn't yet.
+// quarantineState says where to find the report. Damage that was found since the start has none yet.
 func quarantineState(reason string, reports []wal.QuarantineReport) string {
 	for _, r := range reports {
 		if r.Stream.Kind == wal.Metadata {

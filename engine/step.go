@@ -8,11 +8,11 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// A stepped engine (Options.Stepped) has no goroutines: who opened it drives it, on one goroutine, and gives it a clock and
-// disks to match. It runs the same code as one with goroutines, turn by turn.
+// A stepped engine (Options.Stepped) has no goroutines. Its owner drives it on one goroutine, with a simulated clock
+// and disks, and it runs the same turns as any other.
 
-// Step does everything that can be done without blocking: each part of the engine that has something to do takes one turn. It reports
-// whether there may be more to do at once, and otherwise on the engine's clock when there will be; wal.Never without something to come.
+// Step gives one turn to each part of the engine that has work. It reports whether there may be more to do at once, and
+// otherwise when there will be, on the engine's clock, or wal.Never.
 func (e *Engine) Step() (progress bool, next time.Duration) {
 	now := e.now()
 	progress, next = e.shards.Step(now)
@@ -29,7 +29,7 @@ func (e *Engine) Step() (progress bool, next time.Duration) {
 	return progress || e.shards.Queued(), next // later turns may have posted to them
 }
 
-// closeStepped is Close of a stepped engine, and abandon of one that could not be opened: it waits on the disks.
+// closeStepped is Close and abandon for a stepped engine.
 func (e *Engine) closeStepped() error {
 	if e.coordBegun {
 		e.coord.End()
@@ -59,7 +59,6 @@ func (n *Node) Step() (progress bool, next time.Duration) {
 	return progress || !n.inbox.Empty(), next
 }
 
-// closeStepped is Close of a stepped node.
 func (n *Node) closeStepped() error {
 	n.machine.Resign(n.now())
 	n.carryOut()
