@@ -115,13 +115,15 @@ func (n *Node) catchingOf(log int, floor replica.Point) *catching {
 // startCatchup starts a catch-up, or restarts it from another leader.
 func (n *Node) startCatchup(o replica.StartCatchup) {
 	if n.deposed {
-		n.log.Warn("replica is too far behind; restart this node to resync it", logevent.CatchupNeedsRestart.Attr(), "log", o.Log)
+		n.log.Warn("replica is too far behind; restart this node to resync it", logevent.CatchupNeedsRestart.Attr(),
+			"log", o.Log)
 		return
 	}
 	c := n.catchingOf(o.Log, n.logs.at(o.Log).wanted)
 	n.logs.at(o.Log).wanted = replica.Point{}
 	c.out = o
-	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log, "leader", n.nameOf(o.Leader), "epoch", o.Epoch)
+	n.log.Info("replica is too far behind; catching up in bulk", logevent.CatchupStarted.Attr(), "log", o.Log,
+		"leader", n.nameOf(o.Leader), "epoch", o.Epoch)
 	n.ask(o.Log, c)
 }
 
@@ -183,7 +185,8 @@ func (n *Node) tried(log int, c *catching, f heldFrame) {
 		return // something else has filled the disk
 	}
 	c.trial, c.little = false, true
-	n.log.Info("disk nearly full; continuing catch-up because the backlog is small", logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.size)
+	n.log.Info("disk nearly full; continuing catch-up because the backlog is small",
+		logevent.FullDiskSmallCatchup.Attr(), "log", log, "bytes", c.size)
 	if c.stage == catchupFills {
 		n.fillHeld(log, c)
 		return
@@ -196,11 +199,13 @@ func (n *Node) noteCatchup(log int, c *catching, then func()) {
 	c.note = nil
 	failed := func(err error) {
 		err = fmt.Errorf("saving catch-up progress: %w", err)
-		if !slices.ContainsFunc([]error{unix.ENOSPC, unix.EDQUOT, unix.EMFILE, unix.ENFILE}, func(e error) bool { return errors.Is(err, e) }) {
+		transient := []error{unix.ENOSPC, unix.EDQUOT, unix.EMFILE, unix.ENFILE}
+		if !slices.ContainsFunc(transient, func(e error) bool { return errors.Is(err, e) }) {
 			n.failed(err)
 			return
 		}
-		n.log.Warn("cannot save catch-up progress: out of disk space or file descriptors; retrying", logevent.CatchupSaveRetried.Attr(), "log", log, "err", err)
+		n.log.Warn("cannot save catch-up progress: out of disk space or file descriptors; retrying",
+			logevent.CatchupSaveRetried.Attr(), "log", log, "err", err)
 		c.note, c.noteAt = then, n.now()+noteRetry
 	}
 	if c.file != nil && c.file.Err() != nil {
@@ -243,7 +248,8 @@ func (n *Node) ask(log int, c *catching) {
 		c.transfer = peerwire.Transfer{}
 		c.drop()
 	}
-	c.trial, c.little, c.size = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing), false, 0
+	c.little, c.size = false, 0
+	c.trial = n.disks.space.Full && (c.stage == catchupFills || !n.logs.at(log).repairing) // a repair frees space first
 	if c.trial && n.now() < c.trialAt {
 		c.trial = false
 		c.again = n.now() + catchupRetry
@@ -259,7 +265,8 @@ func (n *Node) ask(log int, c *catching) {
 	positions := func(list []peerwire.Position) {
 		for {
 			k := min(len(list), peerwire.MaxPositions)
-			n.opts.Peers.Bulk(leader, &peerwire.Catchup{Transfer: transfer, More: k < len(list), Positions: list[:k]}, nil, nil)
+			f := &peerwire.Catchup{Transfer: transfer, More: k < len(list), Positions: list[:k]}
+			n.opts.Peers.Bulk(leader, f, nil, nil)
 			if list = list[k:]; len(list) == 0 {
 				return
 			}
@@ -297,7 +304,8 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 	n.logs.at(log).catchup = nil
 	n.logs.at(log).repairing = false
 	if err := c.file.Close(waiter(n.disk)); err != nil {
-		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log, "err", err)
+		n.log.Warn("closing the catch-up progress file failed", logevent.CatchupCloseFailed.Attr(), "log", log,
+			"err", err)
 	}
 	n.log.Info("caught up in bulk", logevent.CatchupFinished.Attr(), "log", log)
 	if !n.reopener.active { // another log may have finished a moment ago; this one is on the disk too
@@ -306,7 +314,8 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 	n.reopener.whenOpen(func() {
 		// The log now ends after the floor.
 		if err := wal.RemoveCatchupFile(waiter(n.disk), n.shardDir(log), log); err != nil {
-			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(), "log", log, "err", err)
+			n.log.Warn("removing the progress file of a finished catch-up failed", logevent.CatchupCleanupFailed.Attr(),
+				"log", log, "err", err)
 		}
 		n.logs.at(log).unfinished = false
 		if s := n.shard(log); s != nil {

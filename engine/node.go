@@ -335,7 +335,8 @@ func (n *Node) look() {
 		n.reopener.retry(n.now())
 		if !n.stalled && n.reopener.slow(n.now()) {
 			n.stalled = true
-			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open", logevent.ReopenSlow.Attr(), "after", stallAfter)
+			n.log.Warn("reopening the engine is slow; this node cannot lead until it is open",
+				logevent.ReopenSlow.Attr(), "after", stallAfter)
 			n.machine.DiskStalled(n.now(), true)
 		}
 		return
@@ -348,6 +349,7 @@ func (n *Node) look() {
 			n.diverged = n.diverged || n.progress.Diverged
 			n.logs.at(i).lacking = !n.progress.Complete
 		}
+		// Right after a thaw it may be the process that stood still, not the disk.
 		stalled = stalled || since != 0 && e.now()-since > stallAfter && n.now()-n.thawedAt > stallAfter
 	}
 	if n.logs.any((*logState).isDamaged) {
@@ -362,7 +364,8 @@ func (n *Node) look() {
 	if stalled != n.stalled {
 		n.stalled = stalled
 		if stalled {
-			n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(), "after", stallAfter)
+			n.log.Error("disk flush stalled; this node cannot lead until it completes", logevent.DiskStalled.Attr(),
+				"after", stallAfter)
 		}
 		n.machine.DiskStalled(n.now(), stalled)
 	}
@@ -398,7 +401,8 @@ func (n *Node) handle(ev *nodeEvent) {
 			return // it no longer leads
 		}
 		if ev.err != nil {
-			n.log.Error("elected leader cannot serve the committed data", logevent.LeaderCannotServe.Attr(), "epoch", ev.epoch, "err", ev.err)
+			n.log.Error("elected leader cannot serve the committed data", logevent.LeaderCannotServe.Attr(),
+				"epoch", ev.epoch, "err", ev.err)
 			n.machine.DiskFailed(now)
 			return
 		}
@@ -409,7 +413,8 @@ func (n *Node) handle(ev *nodeEvent) {
 		n.bulk(ev)
 	case nodeFailed:
 		n.broken = true
-		n.log.Error("disk failed; this node neither leads nor votes until it is restarted", logevent.NodeDiskFailed.Attr(), "err", ev.err)
+		n.log.Error("disk failed; this node neither leads nor votes until it is restarted",
+			logevent.NodeDiskFailed.Attr(), "err", ev.err)
 		n.machine.DiskFailed(now)
 	case nodeDo:
 		ev.do()
@@ -467,7 +472,8 @@ func (n *Node) carry(o replica.Output) {
 			n.machine.Persisted(n.now(), o.Token)
 		})
 	case replica.FormedCluster:
-		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster), "logs", o.Logs)
+		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster),
+			"logs", o.Logs)
 		n.reopen(int(o.Logs))
 	case replica.FenceLogs:
 		n.fence(o.Epoch)
@@ -552,9 +558,12 @@ func (n *Node) publish() {
 	n.publishLevels()
 	leader, epoch := n.machine.Leader()
 	st := NodeStatus{
-		Epoch: epoch, Role: n.machine.Role(), Standing: n.machine.Standing(),
-		Cluster: n.machine.State().Cluster, Serving: n.serving.Load() != nil && n.machine.Serving(n.now()), Reopening: n.reopener.active, Behind: n.reopener.active || n.logs.any((*logState).isLacking) || n.now() < n.doubtUntil, Diverged: n.diverged, Failed: n.broken || n.err != nil || n.machine.Failed(), Stalled: n.stalled,
+		Epoch: epoch, Role: n.machine.Role(), Standing: n.machine.Standing(), Cluster: n.machine.State().Cluster,
 		Quorum: n.status.Load().Quorum, FullDisks: n.disks.full(),
+		Reopening: n.reopener.active, Stalled: n.stalled, Diverged: n.diverged,
+		Serving: n.serving.Load() != nil && n.machine.Serving(n.now()),
+		Behind:  n.reopener.active || n.logs.any((*logState).isLacking) || n.now() < n.doubtUntil,
+		Failed:  n.broken || n.err != nil || n.machine.Failed(),
 	}
 	if h := n.nodes[leader]; h != nil {
 		st.LeaderName, st.LeaderAddr = h.name, h.addr

@@ -77,13 +77,16 @@ func (m *diskMonitor) compareSpeeds(now time.Duration, shards shard.Set, serving
 			if slow == was[i] {
 				continue
 			}
-			attrs := []any{"slow_node", m.cluster.Name(ids[i]), "log", log, "takes", paces[i], "nodes", m.cluster.Names(ids), "take", paces}
+			names := m.cluster.Names(ids)
+			attrs := []any{"slow_node", names[i], "log", log, "takes", paces[i], "nodes", names, "take", paces}
 			if slow {
 				m.slow[slowDisk{log, ids[i]}] = true
-				m.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network", append(attrs, logevent.NodeSlow.Attr())...)
+				m.log.Warn("a node persists rounds much more slowly than its peers; check its disk and network",
+					append(attrs, logevent.NodeSlow.Attr())...)
 			} else {
 				delete(m.slow, slowDisk{log, ids[i]})
-				m.log.Info("a slow node persists rounds as fast as its peers again", append(attrs, logevent.NodeSpeedRecovered.Attr())...)
+				m.log.Info("a slow node persists rounds as fast as its peers again",
+					append(attrs, logevent.NodeSpeedRecovered.Attr())...)
 			}
 		}
 		if m.slow[slowDisk{log, m.cluster.Self}] {
@@ -131,7 +134,8 @@ func (m *diskMonitor) updateSpace(now time.Duration, room int64) {
 	}
 	if space.Full != m.space.Full {
 		if space.Full {
-			m.log.Warn("this node's disk is nearly full; free space in its data directory", logevent.NodeDiskFull.Attr())
+			m.log.Warn("this node's disk is nearly full; free space in its data directory",
+				logevent.NodeDiskFull.Attr())
 		} else {
 			m.log.Info("this node's disk has free space again", logevent.NodeDiskRecovered.Attr(), "bytes", room)
 		}
@@ -146,14 +150,17 @@ func (m *diskMonitor) setRoom(o replica.SetRoom, shards shard.Set) {
 	var f *port.Refusal
 	if !o.Room {
 		f = port.Refused(protocol.CodeStorageHighWatermark, fmt.Sprintf(
-			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; publishing resumes automatically",
+			"no majority of the nodes has free space: free space in the data directories of these nodes: %s; "+
+				"publishing resumes automatically",
 			strings.Join(m.cluster.Names(o.Full), ", ")))
 	}
 	switch _, was := shards[0].Health(); {
 	case f != nil && !was:
-		m.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(), "full", m.cluster.Names(o.Full))
+		m.log.Warn("publishes are refused: no majority of the nodes has free space", logevent.MajorityDiskFull.Attr(),
+			"full", m.cluster.Names(o.Full))
 	case f == nil && was:
-		m.log.Info("publishes are accepted again: a majority of the nodes has free space", logevent.MajorityDiskRecovered.Attr())
+		m.log.Info("publishes are accepted again: a majority of the nodes has free space",
+			logevent.MajorityDiskRecovered.Attr())
 	}
 	for _, s := range shards {
 		s.SetNoRoom(f)

@@ -127,7 +127,8 @@ func (n *Node) fetchInBulk(f *fetch, floor replica.Point) {
 	log := f.out.Log
 	c := n.catchingOf(log, floor)
 	c.fetch, c.out = f, replica.StartCatchup{Leader: f.out.From, Epoch: f.out.Epoch, Log: log}
-	n.log.Info("elected, but too far behind to lead; catching up in bulk first", logevent.CatchupBeforeLeading.Attr(), "log", log, "peer", n.nameOf(f.out.From), "epoch", f.out.Epoch)
+	n.log.Info("elected, but too far behind to lead; catching up in bulk first", logevent.CatchupBeforeLeading.Attr(),
+		"log", log, "peer", n.nameOf(f.out.From), "epoch", f.out.Epoch)
 	n.ask(log, c)
 }
 
@@ -140,7 +141,8 @@ func (n *Node) fetched(ev *nodeEvent) {
 
 // failFetch abandons the election.
 func (n *Node) failFetch(f *fetch, err error) {
-	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(), "peer", n.nameOf(f.out.From), "log", f.out.Log, "err", err)
+	n.log.Warn("cannot fetch the rounds that this node needs to lead", logevent.FetchError.Attr(),
+		"peer", n.nameOf(f.out.From), "log", f.out.Log, "err", err)
 	n.machine.FetchFailed(n.now(), f.out.Epoch, f.out.Log)
 	n.dropFetch(f)
 }

@@ -154,7 +154,8 @@ func (n *Node) stopServing(o replica.StopServing) {
 	}
 	publish, other := noMajority+sendAgain, noMajority+": try again later"
 	if o.Why == replica.SteppedDown {
-		publish, other = "this node is no longer the leader: retry with the same producer_seq", "this node is no longer the leader: try again"
+		publish = "this node is no longer the leader: retry with the same producer_seq"
+		other = "this node is no longer the leader: try again"
 	}
 	f := port.Refused(protocol.CodeReadOnlyDegraded, publish)
 	if h := n.transfer.redirect.Load(); h != nil && o.Why == replica.SteppedDown {

@@ -51,8 +51,8 @@ func (n *Node) open() error {
 	return nil
 }
 
-var errIncompleteAlone = errors.New("this node was catching up and is missing committed data, so it cannot continue alone: " +
-	"use a node that was up to date, or the newest backup")
+var errIncompleteAlone = errors.New("this node was catching up and is missing committed data, " +
+	"so it cannot continue alone: use a node that was up to date, or the newest backup")
 
 // checkAlone lets the last surviving node continue as a single-node cluster. It takes a new cluster id, so that neither
 // side accepts the other's records if the peers return. It returns the state to persist once the engine is open.
@@ -62,9 +62,11 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 	case !n.cluster.Alone() && !s.Alone:
 		return s, nil
 	case !n.cluster.Alone():
-		return s, errors.New("this node became a single-node cluster and cannot rejoin its former peers: use an empty data directory, and republish this directory's messages to the new cluster")
+		return s, errors.New("this node became a single-node cluster and cannot rejoin its former peers: " +
+			"use an empty data directory, and republish this directory's messages to the new cluster")
 	case s.Cluster == [16]byte{} || s.Forming:
-		return s, errors.New("peers lists only this node, which is allowed only for the last surviving node of a cluster: list three nodes, or omit peers")
+		return s, errors.New("peers lists only this node, " +
+			"which is allowed only for the last surviving node of a cluster: list three nodes, or omit peers")
 	case s.Learner:
 		return s, errIncompleteAlone
 	}
@@ -72,12 +74,14 @@ func (n *Node) checkAlone() (wal.ReplicaState, error) {
 		return s, errors.Join(err, errIncompleteAlone)
 	}
 	if s.Suspect && (s.Alone || !n.freshlyRestored()) {
-		n.log.Error("the last surviving node has a corrupt journal tail; the newest acknowledged messages may be missing", logevent.SurvivorSuspect.Attr())
+		n.log.Error("the last surviving node has a corrupt journal tail; "+
+			"the newest acknowledged messages may be missing", logevent.SurvivorSuspect.Attr())
 	}
 	s.Suspect = false
 	s.Diverged = false // there is nobody left to differ from
 	if !s.Alone {
-		n.log.Warn("continuing permanently as a single-node cluster; this node cannot rejoin its former peers", logevent.ContinuingAlone.Attr())
+		n.log.Warn("continuing permanently as a single-node cluster; this node cannot rejoin its former peers",
+			logevent.ContinuingAlone.Attr())
 		for i := 0; i < len(s.Cluster); i += 8 {
 			binary.BigEndian.PutUint64(s.Cluster[i:], n.opts.Random()|1)
 		}
@@ -118,10 +122,10 @@ func (n *Node) start(state replica.Persistent) error {
 		}
 	}
 	m, err := replica.New(replica.Config{
-		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank, Logs: max(n.opts.Engine.Shards, 1), MaxLevel: n.opts.Engine.maxLevel(),
-		Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease, QuorumTimeout: n.opts.QuorumTimeout, SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap, SoftGapBytes: n.opts.SoftGapBytes,
-		MinRoom: uint64(n.opts.Engine.spaceReserve()),
-		Rand:    n.opts.Random,
+		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank, Logs: max(n.opts.Engine.Shards, 1),
+		MaxLevel: n.opts.Engine.maxLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
+		QuorumTimeout: n.opts.QuorumTimeout, SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap,
+		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.spaceReserve()), Rand: n.opts.Random,
 	}, state, n.now())
 	if err != nil {
 		return errors.Join(err, n.closeEngine(n.engine.Load()))
@@ -158,7 +162,8 @@ func (n *Node) openEngine(logs int, known *logsKnown) (*Engine, error) {
 	case err == nil || !untrusted(err):
 		return e, err
 	case n.cluster.Alone():
-		return nil, fmt.Errorf("%w (this node has no peers to resync from: restore a good copy, or see docs/operating/corruption.md)", err)
+		return nil, fmt.Errorf("%w (this node has no peers to resync from: restore a good copy, "+
+			"or see docs/operating/corruption.md)", err)
 	}
 	if err := n.suspect(err); err != nil {
 		return nil, err
@@ -184,7 +189,8 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 	o := n.opts.Engine
 	o.cluster = &clusterOptions{
 		Cluster: &n.cluster, logs: logs,
-		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel, ages: n.ages, reads: &n.reads.shared,
+		suspect: n.suspect, failed: n.failed, random: n.opts.Random, raiseLevel: n.raiseLevel,
+		ages: n.ages, reads: &n.reads.shared,
 		damaged: func(log int) { n.do(func() { n.damaged(log) }) },
 		history: n.opts.historyBytes(), logsKnown: known,
 	}
@@ -197,7 +203,8 @@ func (n *Node) tryEngine(logs int, known logsKnown) (*Engine, error) {
 
 func (n *Node) setAside(reason error) error {
 	to := fmt.Sprintf("quarantine-%d", n.wallMs())
-	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes", logevent.DataSetAside.Attr(), "where", to, "err", reason)
+	n.log.Error("data cannot be recovered; setting it aside and resyncing from the other nodes",
+		logevent.DataSetAside.Attr(), "where", to, "err", reason)
 	return n.withDevice(func(d Device) error {
 		return wal.SetAside(waiter(d), n.opts.Engine.DataDir, to, []string{wal.ReplicaStateName, "LOCK"})
 	})
@@ -224,7 +231,8 @@ func (n *Node) readFloors(logs int) error {
 		damaged = errors.Join(damaged, err)
 		if found {
 			l := n.logs.at(log)
-			l.floor, l.unfinished = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}, true
+			l.floor = replica.Point{Epoch: replica.Epoch(st.Target.Epoch), Index: replica.Index(st.Target.Index)}
+			l.unfinished = true
 		}
 	}
 	return damaged
@@ -265,7 +273,8 @@ const closeEngineFor = 10 * time.Second
 // that another engine has opened. It logs an error after patience.
 func closeWithPatience(e *Engine, patience time.Duration) error {
 	said := time.AfterFunc(patience, func() {
-		e.log.Error("engine shutdown is waiting for the disk; this node is unavailable until the disk responds or the node is restarted", logevent.CloseStalled.Attr(),
+		e.log.Error("engine shutdown is waiting for the disk; "+
+			"this node is unavailable until the disk responds or the node is restarted", logevent.CloseStalled.Attr(),
 			"waiting", patience)
 	})
 	defer said.Stop()
@@ -275,7 +284,8 @@ func closeWithPatience(e *Engine, patience time.Duration) error {
 func persistentOf(s wal.ReplicaState) replica.Persistent {
 	return replica.Persistent{
 		Cluster: s.Cluster, Forming: s.Forming, Logs: s.Logs, Promised: replica.Epoch(s.Promised),
-		Candidate: replica.NodeID(s.Candidate), Learner: s.Learner, Suspect: s.Suspect, Diverged: s.Diverged, Level: s.Level,
+		Candidate: replica.NodeID(s.Candidate), Learner: s.Learner, Suspect: s.Suspect, Diverged: s.Diverged,
+		Level: s.Level,
 	}
 }
 

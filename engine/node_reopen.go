@@ -68,7 +68,8 @@ func (r *reopener) retry(now time.Duration) {
 // finish takes the result of an attempt and reports whether it is final.
 func (r *reopener) finish(now time.Duration, err error) bool {
 	if wal.NoSpace(err) {
-		r.log.Error("cannot open the engine on a full disk; this node is unavailable until its data directory has free space",
+		r.log.Error("cannot open the engine on a full disk; "+
+			"this node is unavailable until its data directory has free space",
 			logevent.ReopenDiskFull.Attr(), "err", err)
 		r.backoff = min(max(2*r.backoff, minOpenRetry), maxOpenRetry)
 		r.waiting, r.retryAt = true, now+r.backoff
@@ -133,7 +134,8 @@ func (n *Node) emptied(d Device) error {
 	if there || err != nil {
 		return err
 	}
-	return fmt.Errorf("%s is gone: this node's files were removed while it was running; restart it with an empty data directory to resync from its peers", state)
+	return fmt.Errorf("%s is gone: this node's files were removed while it was running; "+
+		"restart it with an empty data directory to resync from its peers", state)
 }
 
 // deliverEngine passes the result of opening the engine to the control loop. Any goroutine may call it.

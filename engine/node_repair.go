@@ -10,7 +10,8 @@ import (
 // suspect persists that acknowledged rounds may be missing, before anything is written. It runs on the goroutine that
 // opens the engine.
 func (n *Node) suspect(reason error) error {
-	n.log.Error("data is damaged; this node is non-voting until it has resynced", logevent.ReplicaSuspect.Attr(), "err", reason)
+	n.log.Error("data is damaged; this node is non-voting until it has resynced", logevent.ReplicaSuspect.Attr(),
+		"err", reason)
 	if n.machine == nil || n.opts.Engine.Stepped {
 		// The control loop waits for the engine.
 		if n.machine != nil {
@@ -68,7 +69,8 @@ func (n *Node) giveWay() {
 		if e := n.engine.Load(); e != nil && leader == n.opts.Self && n.now()-n.hopefulAt > hopeFor {
 			for log, l := range n.logs {
 				if l.damaged && e.shards[log].KeepLeading() {
-					n.log.Error("files are damaged and no other node can take over; continuing to lead without them", logevent.LeadingDamaged.Attr(), "log", log)
+					n.log.Error("files are damaged and no other node can take over; continuing to lead without them",
+						logevent.LeadingDamaged.Attr(), "log", log)
 				}
 			}
 		}

@@ -104,7 +104,7 @@ func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legi
 	s := src.find(from, c.Transfer)
 	if s == nil {
 		e := src.engine.Load()
-		s = &sender{src: src, receiver: receiver{from, int(c.Log)}, transfer: c.Transfer, have: map[wal.StreamID]uint64{}}
+		s = &sender{src: src, receiver: receiver{from, int(c.Log)}, transfer: c.Transfer}
 		earlier := func(old *sender) bool { return old != s && old.receiver == s.receiver }
 		reason := ""
 		switch {
@@ -118,7 +118,7 @@ func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legi
 			src.cluster.Peers.Bulk(from, &peerwire.CatchupCancel{Transfer: c.Transfer, Reason: reason}, nil, nil)
 			return
 		}
-		s.shards, s.coord = e.shards, e.coord
+		s.shards, s.coord, s.have = e.shards, e.coord, map[wal.StreamID]uint64{}
 		_, s.baseLatency = s.shards[s.log].Traffic()
 		if i := slices.IndexFunc(src.senders, earlier); i >= 0 && src.senders[i].joining {
 			s.flow = src.senders[i].flow.Again()
@@ -162,7 +162,8 @@ func (src *catchupSource) step(now time.Duration) time.Duration {
 
 // progressing reports whether a follower is getting what it lacks, and so may be able to take over soon.
 func (src *catchupSource) progressing() bool {
-	return slices.ContainsFunc(src.senders, func(s *sender) bool { return s.hasCut() && src.corruptUntil[s.receiver] == 0 })
+	sending := func(s *sender) bool { return s.hasCut() && src.corruptUntil[s.receiver] == 0 }
+	return slices.ContainsFunc(src.senders, sending)
 }
 
 // reset ends all transfers and forgets what is known about the engine's files.
@@ -215,6 +216,10 @@ func (s *sender) then(f func()) {
 			f()
 		}
 	})
+}
+
+func (s *sender) queue(f peerwire.BulkFrame, payload []byte) {
+	s.out = append(s.out, outPiece{f, payload})
 }
 
 func (s *sender) hasCut() bool { return s.cut.Point.Index != 0 }
@@ -300,9 +305,11 @@ func (src *catchupSource) throttle(log int) {
 		return
 	}
 	if src.limits[log] == 0 {
-		src.log.Warn("follower cannot catch up at the current publish rate; throttling publishers", logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
+		src.log.Warn("follower cannot catch up at the current publish rate; throttling publishers",
+			logevent.CatchupThrottling.Attr(), "log", log, "bytes_per_s", limit)
 	} else if limit == 0 {
-		src.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(), "log", log)
+		src.log.Info("publishers are no longer throttled for a follower", logevent.CatchupThrottleEnded.Attr(),
+			"log", log)
 	}
 	src.limits[log] = limit
 	if e := src.engine.Load(); e != nil {
@@ -358,7 +365,8 @@ func (s *sender) send(now time.Duration) bool {
 		s.flow.Sent(len(p.payload))
 		if s.out = s.out[1:]; len(s.out) == 0 {
 			if _, last := p.frame.(*peerwire.CatchupDone); last {
-				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(), "peer", s.src.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
+				s.src.log.Info("finished sending catch-up data to a follower", logevent.CatchupSent.Attr(),
+					"peer", s.src.cluster.Name(s.peer), "log", s.log, "point", s.cut.Point)
 				s.join()
 				return false
 			}
@@ -423,7 +431,8 @@ func (s *sender) verify() {
 			switch {
 			case errors.Is(err, wal.ErrCorrupt):
 				s.src.corruptUntil[to] = s.src.now() + corruptRetry
-				s.src.log.Error("a peer needs messages that are damaged on this node; it must catch up from the third node", logevent.CatchupSourceDamaged.Attr(),
+				s.src.log.Error("a peer needs messages that are damaged on this node; "+
+					"it must catch up from the third node", logevent.CatchupSourceDamaged.Attr(),
 					"peer", s.src.cluster.Name(s.peer), "log", s.log, "err", err)
 				s.cut = shard.Cut{}
 			case err != nil:
@@ -519,7 +528,7 @@ func (s *sender) readDone(id wal.StreamID, from, oldest uint64, chunk *wal.Chunk
 
 // skip advances the follower's partition to a later record.
 func (s *sender) skip(id wal.StreamID, next uint64) {
-	s.out = append(s.out, outPiece{frame: &peerwire.Skip{Part: s.part(), Stream: s.plan[s.next].Stream, Next: next}})
+	s.queue(&peerwire.Skip{Part: s.part(), Stream: s.plan[s.next].Stream, Next: next}, nil)
 	s.have[id] = next
 }
 
@@ -527,7 +536,8 @@ func (s *sender) readFailed(id wal.StreamID, err error) {
 	if errors.Is(err, wal.ErrNoMemory) {
 		s.coord.FreeMemory(s.log)
 	}
-	s.src.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id, "err", err)
+	s.src.log.Warn("cannot read the data that a follower needs", logevent.CatchupReadFailed.Attr(), "stream", id,
+		"err", err)
 	s.again = s.src.now() + sendPause
 	if errors.Is(err, wal.ErrCorrupt) {
 		s.again = s.src.now() + corruptRetry
@@ -559,7 +569,7 @@ func (s *sender) finish() {
 			s.cut.Windows, s.cut.Commit = c.Windows, c.Commit
 			for _, p := range c.Dropped {
 				if max(s.have[streamID(p.Stream)], 1) < p.Next {
-					s.out = append(s.out, outPiece{frame: &peerwire.Skip{Part: s.part(), Stream: p.Stream, Next: p.Next}})
+					s.queue(&peerwire.Skip{Part: s.part(), Stream: p.Stream, Next: p.Next}, nil)
 				}
 			}
 			s.snapshots()
@@ -590,7 +600,7 @@ func (s *sender) snapshots() {
 			}
 			s.piece(peerwire.SnapshotCursors, sn.LedgerPosition, sn.Cursors)
 			s.piece(peerwire.SnapshotWindows, uint64(s.cut.Point.Index), s.cut.Windows)
-			s.out = append(s.out, outPiece{frame: &peerwire.CatchupDone{Part: s.part(), Point: s.cut.Point, Commit: s.cut.Commit}})
+			s.queue(&peerwire.CatchupDone{Part: s.part(), Point: s.cut.Point, Commit: s.cut.Commit}, nil)
 		})
 	})
 }
@@ -599,9 +609,8 @@ func (s *sender) snapshots() {
 func (s *sender) piece(what uint8, position uint64, b []byte) {
 	total := uint64(len(b))
 	for off := 0; off == 0 || off < len(b); off += snapshotPiece {
-		s.out = append(s.out, outPiece{
-			frame:   &peerwire.Snapshot{Part: s.part(), What: what, Epoch: *s.src.led, Position: position, Offset: uint64(off), Total: total},
-			payload: b[off:min(off+snapshotPiece, len(b))],
-		})
+		s.queue(&peerwire.Snapshot{
+			Part: s.part(), What: what, Epoch: *s.src.led, Position: position, Offset: uint64(off), Total: total,
+		}, b[off:min(off+snapshotPiece, len(b))])
 	}
 }

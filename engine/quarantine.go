@@ -27,7 +27,8 @@ func (e *Engine) liftQuarantine(journal int, deleted func(topic uint16) bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.quarantined = slices.DeleteFunc(e.quarantined, func(q wal.QuarantineReport) bool {
-		return q.Stream.Kind == wal.Messages && deleted(q.Stream.Topic) && e.place(q.Stream.Topic, q.Stream.Partition) == journal
+		return q.Stream.Kind == wal.Messages && deleted(q.Stream.Topic) &&
+			e.place(q.Stream.Topic, q.Stream.Partition) == journal
 	})
 	e.noteUnserved()
 }

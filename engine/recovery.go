@@ -134,8 +134,8 @@ func (e *Engine) checkMounted(i int) error {
 	if slices.ContainsFunc(list, func(f os.DirEntry) bool { return f.Name() != "lost+found" }) {
 		return nil
 	}
-	return fmt.Errorf("%s is empty, but this broker has had topics: if a device belongs there, mount it; if its data is lost, create a file in "+
-		"that directory to start with empty partitions", dir)
+	return fmt.Errorf("%s is empty, but this broker has had topics: if a device belongs there, mount it; "+
+		"if its data is lost, create a file in that directory to start with empty partitions", dir)
 }
 
 // raiseTrimmed makes partitions that end before their trim point continue there; the journal with their last records
@@ -162,7 +162,8 @@ func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
 		if len(r.Unwritten) == 0 {
 			continue
 		}
-		e.log.Warn("the disk is full; publishes are refused until space is freed, and reads continue", logevent.StartedWithFullDisk.Attr(), "journal", i)
+		e.log.Warn("the disk is full; publishes are refused until space is freed, and reads continue",
+			logevent.StartedWithFullDisk.Attr(), "journal", i)
 		for _, round := range r.Unwritten {
 			e.coord.RestoreTail(i, round)
 		}
@@ -173,13 +174,16 @@ func (e *Engine) restoreTails(recoveries []*wal.Recovery) {
 // report logs what a journal's recovery found, and records what is quarantined.
 func (e *Engine) report(journal int, r *wal.Recovery) {
 	log := e.log.With("journal", journal)
-	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes, "took", r.Duration)
+	log.Info("recovered", logevent.JournalRecovered.Attr(), "epoch", r.Epoch, "rounds", r.Rounds, "bytes", r.Bytes,
+		"took", r.Duration)
 	if r.Torn != nil {
-		log.Info("truncated an incomplete write at the end of the journal", logevent.TornWriteTruncated.Attr(), "what", r.Torn)
+		log.Info("truncated an incomplete write at the end of the journal", logevent.TornWriteTruncated.Attr(),
+			"what", r.Torn)
 	}
 	if r.DedupLost != nil {
 		e.dedupLost = r.DedupLost
-		log.Warn("producer deduplication state is incomplete; a resent publish from before the crash may be stored twice",
+		log.Warn("producer deduplication state is incomplete; "+
+			"a resent publish from before the crash may be stored twice",
 			logevent.DedupIncomplete.Attr(), "err", r.DedupLost)
 	}
 	if c := e.opts.cluster; c != nil && (r.Metadata != nil || len(r.Quarantined) > 0) {
@@ -191,7 +195,8 @@ func (e *Engine) report(journal int, r *wal.Recovery) {
 	}
 	e.quarantine(r.Quarantined...)
 	for _, q := range r.Quarantined {
-		log.Error("quarantined data is unavailable until it is repaired", logevent.StartedWithQuarantine.Attr(), "stream", q.Stream, "path", q.Path, "report", q.Report, "cause", q.Cause)
+		log.Error("quarantined data is unavailable until it is repaired", logevent.StartedWithQuarantine.Attr(),
+			"stream", q.Stream, "path", q.Path, "report", q.Report, "cause", q.Cause)
 	}
 }
 

@@ -76,7 +76,8 @@ func quarantineState(reason string, reports []wal.QuarantineReport) string {
 			return "metadata is quarantined: see " + r.Report
 		}
 	}
-	return fmt.Sprintf("metadata is quarantined: %s; the next start moves its files to metadata/quarantine, with a report", reason)
+	return fmt.Sprintf("metadata is quarantined: %s; the next start moves its files to metadata/quarantine, "+
+		"with a report", reason)
 }
 
 func isMetadata(q wal.QuarantineReport) bool { return q.Stream.Kind == wal.Metadata }

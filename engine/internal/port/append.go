@@ -51,7 +51,9 @@ type AppendSink interface{ Appended(*Append) }
 
 // Texts of refusals that both the shards and their callers send.
 const (
-	DeletedText  = "the topic was deleted: DECLARE it again for a new id"
-	FencedText   = `writes are fenced by a final backup: use the broker that was restored from it, or run "mortarmq backup unfence"`
-	NoLeaderText = "this node is not the leader and knows no leader: an election is in progress, or no majority of the nodes is up; retry, or try another node"
+	DeletedText = "the topic was deleted: DECLARE it again for a new id"
+	FencedText  = "writes are fenced by a final backup: use the broker that was restored from it, " +
+		`or run "mortarmq backup unfence"`
+	NoLeaderText = "this node is not the leader and knows no leader: an election is in progress, " +
+		"or no majority of the nodes is up; retry, or try another node"
 )

@@ -45,6 +45,7 @@ func Await(ctx context.Context, done <-chan struct{}, what string) error {
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("closing: %s did not finish in time: %w (acknowledged data is safe in the journal)", what, ctx.Err())
+		return fmt.Errorf("closing: %s did not finish in time: %w (acknowledged data is safe in the journal)", what,
+			ctx.Err())
 	}
 }

@@ -32,7 +32,8 @@ func (b *Batch) open() *pubBatch {
 // Publish adds an admitted PUB to b, or a PUB_BATCH whose batch is p.Value. If own is nil, key and value are copied.
 // Otherwise they must stay valid until own is released.
 func (s *Shard) Publish(
-	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub, own port.Releaser,
+	b *Batch, c port.Client, req uint64, op protocol.Op, t *port.Topic, partition uint16, p *protocol.Pub,
+	own port.Releaser,
 ) {
 	pubs := b.open()
 	r := pubRequest{

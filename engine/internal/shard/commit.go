@@ -229,7 +229,8 @@ func (s *Shard) emit(a *response) {
 	}
 	r := &s.oks
 	res := protocol.PubResult{
-		Durability: reached(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed), Flags: a.flags,
+		Durability: reached(a.durability), LeaderEpoch: uint64(s.epoch), CommitSeq: uint64(a.part.committed),
+		Flags: a.flags,
 	}
 	for i := uint64(0); i < uint64(a.n); i++ {
 		if r.client != a.client || r.end != a.req+i || len(r.frames) >= maxResponseRun {
@@ -295,7 +296,8 @@ func (s *Shard) stop(err error) bool {
 // fail stops the shard permanently.
 func (s *Shard) fail(err error) {
 	if s.stop(fmt.Errorf("shard %d: %w", s.id, err)) {
-		s.log.Error("the journal failed; writes are refused until a restart; check the disk", logevent.ShardFailed.Attr(), "err", err)
+		s.log.Error("the journal failed; writes are refused until a restart; check the disk",
+			logevent.ShardFailed.Attr(), "err", err)
 	}
 	s.refuseUncommitted(s.failure.Load())
 	if s.journal.Err() != nil {

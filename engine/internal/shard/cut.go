@@ -82,12 +82,10 @@ func (r *replication) cutOf(at replica.Index) Cut {
 	}
 	r.pin, r.pinUntil = at+1, s.cfg.Now()+pinFor
 	c := Cut{Point: replica.Point{Epoch: e, Index: at}, Bytes: r.bytesUpTo(at), Commit: r.log.Commit()}
-	for topic, parts := range s.topics {
-		for i, p := range parts {
+	for _, parts := range s.topics {
+		for _, p := range parts {
 			if p != nil && p.committed > 0 {
-				c.Partitions = append(c.Partitions, peerwire.Position{
-					Stream: peerwire.Stream{Kind: uint8(wal.Messages), Topic: uint16(topic), Partition: uint16(i)}, Next: uint64(p.committed) + 1,
-				})
+				c.Partitions = append(c.Partitions, positionOf(p.stream, p.committed+1))
 				if p.refusal != "" {
 					c.Damaged = append(c.Damaged, p.stream)
 				}
@@ -124,9 +122,7 @@ func (r *replication) droppedBehind(at replica.Index) (list []peerwire.Position,
 				continue
 			}
 			seen[e.Stream] = struct{}{}
-			list = append(list, peerwire.Position{
-				Stream: peerwire.Stream{Kind: uint8(wal.Messages), Topic: e.Stream.Topic, Partition: e.Stream.Partition}, Next: uint64(e.First),
-			})
+			list = append(list, positionOf(e.Stream, e.First))
 		}
 	}
 	return list, true

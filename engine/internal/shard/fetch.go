@@ -56,7 +56,8 @@ func (r *replication) awaitAdopted(upTo replica.Point, done func(replica.End)) {
 // log, and another node has to lead.
 func (r *replication) adopted() {
 	a := r.adopting
-	if r.s.journal.Err() == nil && !r.held && (r.incoming.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
+	if r.s.journal.Err() == nil && !r.held &&
+		(r.incoming.Len() > 0 || r.log.FlushedIndex() < min(a.upTo, r.log.Last().Index)) {
 		return
 	}
 	r.adopting = nil
@@ -84,12 +85,14 @@ func (r *replication) serveFetch(req *fetchRequest) {
 	end := func(ok bool, reason string) {
 		r.peers.Bulk(req.peer, &peerwire.FetchEnd{Transfer: req.Transfer, OK: ok, Reason: reason}, nil, nil)
 	}
-	if e, ok := r.log.EpochAt(req.UpTo.Index); !ok || e != req.UpTo.Epoch || r.log.FlushedIndex() < req.UpTo.Index || r.receiver != nil {
+	if e, ok := r.log.EpochAt(req.UpTo.Index); !ok || e != req.UpTo.Epoch || r.log.FlushedIndex() < req.UpTo.Index ||
+		r.receiver != nil {
 		end(false, fmt.Sprintf("node has not flushed round %s", req.UpTo))
 		return
 	}
 	if req.After+1 < r.lowest() {
-		r.peers.Bulk(req.peer, &peerwire.Behind{Transfer: req.Transfer, Epoch: r.fenced, Base: r.base(), Committed: r.committed()}, nil, nil)
+		f := &peerwire.Behind{Transfer: req.Transfer, Epoch: r.fenced, Base: r.base(), Committed: r.committed()}
+		r.peers.Bulk(req.peer, f, nil, nil)
 		return
 	}
 	for i := req.After + 1; i <= req.UpTo.Index; i++ {

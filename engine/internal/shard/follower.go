@@ -72,7 +72,8 @@ func (r *replication) take(pf *peerFrame) bool {
 		switch err := s.journal.AppendPayload(payload); {
 		case err == nil:
 		case errors.Is(err, wal.ErrPayload):
-			r.logger.Error("rejected a malformed round from a peer", logevent.RoundMalformed.Attr(), "peer", r.nameOf(pf.peer), "point", a.Point, "err", err)
+			r.logger.Error("rejected a malformed round from a peer", logevent.RoundMalformed.Attr(),
+				"peer", r.nameOf(pf.peer), "point", a.Point, "err", err)
 			return true
 		default:
 			s.appendFailed(err)
@@ -80,7 +81,8 @@ func (r *replication) take(pf *peerFrame) bool {
 		}
 		if p := s.journal.GatheredPosition(); p.Point != logPoint(a.Point) || p.Prev != wal.Epoch(a.Prev.Epoch) {
 			s.journal.Discard()
-			r.logger.Error("rejected a round from a peer: its position differs from the announced one", logevent.RoundMismatched.Attr(), "peer", r.nameOf(pf.peer), "announced", a.Point, "is", p.Point)
+			r.logger.Error("rejected a round from a peer: its position differs from the announced one",
+				logevent.RoundMismatched.Attr(), "peer", r.nameOf(pf.peer), "announced", a.Point, "is", p.Point)
 			return true
 		}
 		if r.hold(pf) || s.recycler.holdsBack(a.Prev) {
@@ -90,7 +92,8 @@ func (r *replication) take(pf *peerFrame) bool {
 	}
 	var v replica.Verdict
 	if pf.kind == frameAdopt {
-		if v = r.log.Adopt(a.Prev, a.Point); v.Kind == replica.Accept || v.Kind == replica.Replace || v.Kind == replica.Duplicate {
+		if v = r.log.Adopt(a.Prev, a.Point); v.Kind == replica.Accept || v.Kind == replica.Replace ||
+			v.Kind == replica.Duplicate {
 			r.agreed = max(r.agreed, a.Point.Index)
 		}
 	} else {
@@ -115,12 +118,15 @@ func (r *replication) refused(pf *peerFrame, v replica.Verdict) {
 	switch v.Kind {
 	case replica.Gap, replica.Stale, replica.Divergent:
 		if v.Kind == replica.Divergent && v.Reject {
-			r.logger.Error("this node's committed log differs from the leader's; replication has stopped and this node's data must be rebuilt", logevent.Diverged.Attr(),
-				"code", protocol.CodeDivergentCommitted, "peer", r.nameOf(pf.peer), "log", r.s.id, "point", pf.append.Point, "committed", r.log.Commit())
+			r.logger.Error("this node's committed log differs from the leader's; "+
+				"replication has stopped and this node's data must be rebuilt", logevent.Diverged.Attr(),
+				"code", protocol.CodeDivergentCommitted, "peer", r.nameOf(pf.peer), "log", r.s.id,
+				"point", pf.append.Point, "committed", r.log.Commit())
 		}
 		if pf.kind == frameAppend && (v.Reject || v.Kind != replica.Gap) {
 			r.peers.Reject(pf.peer, &peerwire.Reject{
-				Log: uint16(r.s.id), Verdict: v.Kind, Epoch: pf.append.Epoch, Known: r.log.Epoch(), End: r.log.End(), Instance: r.instance,
+				Log: uint16(r.s.id), Verdict: v.Kind, Epoch: pf.append.Epoch, Known: r.log.Epoch(), End: r.log.End(),
+				Instance: r.instance,
 			})
 		}
 	default: // a duplicate, or irrelevant
@@ -131,7 +137,8 @@ func (r *replication) refused(pf *peerFrame, v replica.Verdict) {
 func (r *replication) cut(from replica.Index) {
 	f := &r.s.inFlight
 	if f.Len() > 0 && f.Back().repl.point.Index >= from {
-		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from, "last", f.Back().repl.point)
+		r.logger.Debug("uncommitted rounds truncated", logevent.TailTruncated.Attr(), "log", r.s.id, "from", from,
+			"last", f.Back().repl.point)
 	}
 	for f.Len() > 0 && f.Back().repl.point.Index >= from {
 		f.Back().repl.r.Release()

@@ -67,13 +67,13 @@ func (d *inlineDisk) Poll() (n int) {
 // turns meanwhile.
 func (s *Shard) wait(next time.Duration) error {
 	timeout := s.timeout(next)
-	runInline := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() && (s.repl == nil || s.repl.steady())
-	if runInline {
+	share := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() && (s.repl == nil || s.repl.steady())
+	if share {
 		s.inline.available, s.inline.wakeAt = true, next
 		s.driving.Unlock()
 	}
 	_, err := s.disk.Wait(timeout)
-	if runInline {
+	if share {
 		s.driving.Lock()
 		s.inline.available = false
 	}

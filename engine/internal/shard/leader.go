@@ -67,7 +67,8 @@ func (r *replication) lead(epoch replica.Epoch, opened func(replica.End)) error 
 	r.s.journal.Discard()
 	r.droppedIn = 0
 	if last, commit := r.log.Last(), r.log.Commit(); last.Index > commit {
-		r.logger.Debug("log has rounds from earlier epochs that may be uncommitted", logevent.UncommittedTail.Attr(), "log", r.s.id, "last", last, "committed", commit)
+		r.logger.Debug("log has rounds from earlier epochs that may be uncommitted", logevent.UncommittedTail.Attr(),
+			"log", r.s.id, "last", last, "committed", commit)
 	}
 	r.epoch, r.leader, r.leading, r.opening = epoch, 0, true, true
 	r.opened = func() { opened(r.log.End()) }
@@ -103,7 +104,8 @@ func (r *replication) seal() {
 	}
 	stamp, err := r.log.Seal()
 	if err != nil || stamp.Point != point {
-		s.fail(fmt.Errorf("round was sealed at %s, expected %s: %w", stamp.Point, point, errors.Join(err, replica.ErrLogState)))
+		s.fail(fmt.Errorf("round was sealed at %s, expected %s: %w", stamp.Point, point,
+			errors.Join(err, replica.ErrLogState)))
 		return
 	}
 	if r.probing && r.probed != nil {

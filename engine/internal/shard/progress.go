@@ -88,5 +88,6 @@ func (r *replication) report() {
 
 func same(a, b *replica.Progress) bool {
 	return a.Epoch == b.Epoch && a.Leading == b.Leading && a.Last == b.Last && a.Flushed == b.Flushed &&
-		a.Commit == b.Commit && a.Acked == b.Acked && a.Complete == b.Complete && a.Diverged == b.Diverged && slices.Equal(a.Peers, b.Peers)
+		a.Commit == b.Commit && a.Acked == b.Acked && a.Complete == b.Complete && a.Diverged == b.Diverged &&
+		slices.Equal(a.Peers, b.Peers)
 }

@@ -59,7 +59,8 @@ func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *
 	}
 	p := proposals.Get().(*proposal)
 	key, value := rec.Key, rec.Value
-	p.stream, p.id, p.source, p.flags, p.minMs, p.keyLen = stream, id, rec.ProducerSeq, rec.Flags, rec.TimestampMs, len(key)
+	p.stream, p.id, p.keyLen = stream, id, len(key)
+	p.source, p.flags, p.minMs = rec.ProducerSeq, rec.Flags, rec.TimestampMs
 	p.value = slices.Grow(p.value[:0], len(key)+len(head)+len(value))
 	p.value = append(append(append(p.value, key...), head...), value...)
 	return s.queue(p)
@@ -321,7 +322,9 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		part.window = s.dedup.Record(w, key, r.producerSeq, first)
 	}
 	b.release(r)
-	a := response{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability}
+	a := response{
+		client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: first, n: 1, durability: r.durability,
+	}
 	if r.durability == protocol.DurabilityMemory {
 		s.emit(&a)
 	} else {
@@ -334,8 +337,8 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 func (s *Shard) owe(a response) {
 	if n := len(s.gathering.responses); n > 0 && a.typed == nil {
 		l := &s.gathering.responses[n-1]
-		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability && l.flags == a.flags &&
-			l.req+uint64(l.n) == a.req && l.seq+wal.Sequence(l.n) == a.seq {
+		if l.client == a.client && l.op == a.op && l.part == a.part && l.durability == a.durability &&
+			l.flags == a.flags && l.req+uint64(l.n) == a.req && l.seq+wal.Sequence(l.n) == a.seq {
 			l.n += a.n
 			return
 		}
@@ -349,8 +352,12 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 	case producer.Accept:
 	case producer.Duplicate:
 		s.stats.Duplicates.Add(1)
-		a := response{client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: seq, n: 1, flags: protocol.ResultFlagDeduplicated, durability: r.durability}
-		if seq+wal.Sequence(r.count)-1 <= part.committed || r.durability == protocol.DurabilityMemory || mutant.Is("duplicate-answered-early") {
+		a := response{
+			client: r.client, typed: r.typed, part: part, req: r.req, op: r.op, seq: seq, n: 1,
+			flags: protocol.ResultFlagDeduplicated, durability: r.durability,
+		}
+		if seq+wal.Sequence(r.count)-1 <= part.committed || r.durability == protocol.DurabilityMemory ||
+			mutant.Is("duplicate-answered-early") {
 			s.emit(&a)
 			return
 		}
@@ -371,9 +378,11 @@ func (s *Shard) respondOutOfOrder(part *partition, r *pubRequest, v producer.Ver
 	case producer.Fenced:
 		s.refuse(r, protocol.CodeProducerEpochStale, "the producer has written with a newer epoch")
 	case producer.Gap:
-		s.refuse(r, protocol.CodeSeqGap, "producer_seq is ahead of what was stored: send the missing ones first (an unknown producer starts at 1)")
+		s.refuse(r, protocol.CodeSeqGap,
+			"producer_seq is ahead of what was stored: send the missing ones first (an unknown producer starts at 1)")
 	case producer.Expired:
-		s.refuse(r, protocol.CodeSeqExpired, "producer_seq is a duplicate older than the deduplication window: a producer that restarts its sequence needs a new producer_id")
+		s.refuse(r, protocol.CodeSeqExpired, "producer_seq is a duplicate older than the deduplication window: "+
+			"a producer that restarts its sequence needs a new producer_id")
 	}
 }
 

@@ -165,22 +165,19 @@ func (r *replication) discardUncommitted(floor replica.Point) {
 
 // positions returns each stream's next sequence. 0 marks a damaged partition, which a catch-up rebuilds from the start.
 func (s *Shard) positions() []peerwire.Position {
-	list := []peerwire.Position{{Stream: peerwire.Stream{Kind: uint8(wal.Ledger)}, Next: uint64(s.ledgerSeq) + 1}}
+	list := []peerwire.Position{positionOf(wal.StreamID{Kind: wal.Ledger}, s.ledgerSeq+1)}
 	if s.id == 0 {
-		list = append(list, peerwire.Position{Stream: peerwire.Stream{Kind: uint8(wal.Metadata)}, Next: uint64(s.metaSeq) + 1})
+		list = append(list, positionOf(wal.StreamID{Kind: wal.Metadata}, s.metaSeq+1))
 	}
-	for topic, parts := range s.topics {
-		for i, p := range parts {
-			if p == nil || p.last == 0 && p.refusal == "" {
-				continue
+	for _, parts := range s.topics {
+		for _, p := range parts {
+			switch {
+			case p == nil:
+			case p.refusal != "":
+				list = append(list, positionOf(p.stream, 0))
+			case p.last > 0:
+				list = append(list, positionOf(p.stream, p.last+1))
 			}
-			next := uint64(p.last) + 1
-			if p.refusal != "" {
-				next = 0
-			}
-			list = append(list, peerwire.Position{
-				Stream: peerwire.Stream{Kind: uint8(wal.Messages), Topic: uint16(topic), Partition: uint16(i)}, Next: next,
-			})
 		}
 	}
 	return list
@@ -189,14 +186,14 @@ func (s *Shard) positions() []peerwire.Position {
 // reset empties the damaged partitions.
 func (f *receiver) reset() {
 	s := f.r.s
-	for topic, parts := range s.topics {
-		for i, p := range parts {
+	for _, parts := range s.topics {
+		for _, p := range parts {
 			if p == nil || p.refusal == "" {
 				continue
 			}
 			p.last, p.committed, p.lastMs, p.refusal, p.endLost = 0, 0, 0, "", false
 			f.resets++
-			s.store.inbox.Push(storeMessage{kind: storeReset, stream: partitionStream(uint16(topic), uint16(i)), position: 1, done: func() {
+			s.store.inbox.Push(storeMessage{kind: storeReset, stream: p.stream, position: 1, done: func() {
 				s.do(func() { f.resets-- })
 			}})
 		}
@@ -314,7 +311,8 @@ func (f *receiver) agree(first *queuedFrame) (ok bool, err error) {
 		return true, nil
 	}
 	var table incarnation.Table
-	if sn, is := first.frame.(*peerwire.Snapshot); is && sn.What == peerwire.SnapshotIncarnations && first.payload != nil {
+	if sn, is := first.frame.(*peerwire.Snapshot); is && sn.What == peerwire.SnapshotIncarnations &&
+		first.payload != nil {
 		if table, _, err = incarnation.Decode(first.payload.Bytes()); err != nil {
 			return false, err
 		}
@@ -356,7 +354,8 @@ func (f *receiver) records(frame *peerwire.Records, b []byte) (bool, error) {
 		case err != nil:
 			return false, fmt.Errorf("a record of %v from the leader: %w", id, err)
 		case rec.Sequence != p.last+1 && rec.Last() > p.last: // a gap, or a batch that straddles the end
-			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d", errTransferOrder, rec.Sequence, id, p.last+1)
+			return false, fmt.Errorf("%w: received sequence %d of %v, expected %d",
+				errTransferOrder, rec.Sequence, id, p.last+1)
 		case rec.Sequence == p.last+1:
 			if f.held = !f.small && f.r.exceedsSpace(n); f.held || s.store.pending.Load() > s.cfg.MaxPending {
 				return false, nil
@@ -387,7 +386,8 @@ func (f *receiver) quiet() bool {
 func (f *receiver) skip(frame *peerwire.Skip) (bool, error) {
 	s := f.r.s
 	if wal.StreamKind(frame.Stream.Kind) != wal.Messages || frame.Next == 0 {
-		return false, fmt.Errorf("%w: unexpected skip of stream kind %d to %d", errTransferOrder, frame.Stream.Kind, frame.Next)
+		return false, fmt.Errorf("%w: unexpected skip of stream kind %d to %d",
+			errTransferOrder, frame.Stream.Kind, frame.Next)
 	}
 	if s.gone.has(frame.Stream.Topic) {
 		return true, nil
@@ -400,7 +400,7 @@ func (f *receiver) skip(frame *peerwire.Skip) (bool, error) {
 		return false, nil
 	}
 	p.last, p.committed = wal.Sequence(frame.Next-1), wal.Sequence(frame.Next-1)
-	f.store(storeMessage{kind: storeSkip, stream: partitionStream(frame.Stream.Topic, frame.Stream.Partition), position: frame.Next})
+	f.store(storeMessage{kind: storeSkip, stream: p.stream, position: frame.Next})
 	return true, nil
 }
 
@@ -426,7 +426,8 @@ func (f *receiver) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) 
 	}
 	have := f.pieces[frame.What]
 	if frame.Total > maxSnapshotBytes || frame.Offset != uint64(len(have)) {
-		return false, fmt.Errorf("%w: received snapshot offset %d of %d bytes, expected offset %d", errTransferOrder, frame.Offset, frame.Total, len(have))
+		return false, fmt.Errorf("%w: received snapshot offset %d of %d bytes, expected offset %d", errTransferOrder,
+			frame.Offset, frame.Total, len(have))
 	}
 	complete := frame.Offset+uint64(len(b)) == frame.Total
 	if complete && !f.quiet() {
@@ -442,7 +443,8 @@ func (f *receiver) snapshot(frame *peerwire.Snapshot, payload peerwire.Payload) 
 	if frame.What == peerwire.SnapshotIncarnations {
 		return true, nil // see agree
 	}
-	f.r.logger.Debug("installed a snapshot from the leader", logevent.SnapshotInstalled.Attr(), "log", s.id, "what", frame.What, "position", frame.Position)
+	f.r.logger.Debug("installed a snapshot from the leader", logevent.SnapshotInstalled.Attr(), "log", s.id,
+		"what", frame.What, "position", frame.Position)
 	m := storeMessage{kind: storeInstall, position: frame.Position, epoch: wal.Epoch(frame.Epoch), data: have}
 	switch frame.What {
 	case peerwire.SnapshotMetadata:
@@ -523,4 +525,9 @@ func (f *receiver) flushed(round *wal.Round) {
 
 func streamID(s peerwire.Stream) wal.StreamID {
 	return wal.StreamID{Kind: wal.StreamKind(s.Kind), Topic: s.Topic, Partition: s.Partition}
+}
+
+func positionOf(id wal.StreamID, next wal.Sequence) peerwire.Position {
+	stream := peerwire.Stream{Kind: uint8(id.Kind), Topic: id.Topic, Partition: id.Partition}
+	return peerwire.Position{Stream: stream, Next: uint64(next)}
 }

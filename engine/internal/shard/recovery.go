@@ -120,9 +120,9 @@ func (s *Shard) Raise(topic, partition uint16, first wal.Sequence) (raised bool,
 }
 
 // Join makes a restored shard part of a cluster, neither leading nor following, and takes over rec.Pending. The log
-// must not end before floor, and is suspended if its catch-up is unfinished. historyBytes bounds the committed rounds
-// that it keeps in memory for lagging followers.
-func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, historyBytes int64) error {
+// must not end before floor, and is suspended if its catch-up is unfinished. history bounds the bytes of committed
+// rounds that it keeps in memory for lagging followers.
+func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, unfinished bool, history int64) error {
 	points := make([]replica.Point, len(rec.Pending))
 	for i, r := range rec.Pending {
 		p, _ := r.Log()
@@ -138,7 +138,7 @@ func (s *Shard) Join(c *port.Cluster, rec *wal.Recovery, floor replica.Point, un
 	}
 	r := &replication{
 		s: s, self: c.Self, log: log, peers: c.Peers, nameOf: c.Name, logger: s.log,
-		deposed: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), keepBytes: historyBytes,
+		deposed: port.Refused(protocol.CodeStaleLeaderEpoch, port.NoLeaderText), keepBytes: history,
 	}
 	r.keepsLeading.Store(c.Alone())
 	r.others = slices.DeleteFunc(slices.Clone(c.Nodes), func(id replica.NodeID) bool { return id == c.Self })

@@ -11,11 +11,12 @@ import (
 
 // recycler lets a shard reuse the ids of deleted topics. It belongs to the shard's goroutine.
 //
-// Records carry only a topic's id, so each journal keeps a table of the incarnations that its records belong to, in its dedup snapshot. To adopt
-// another table, it purges the ids that differ, saves the table, and only then accepts records under those ids. That happens in three places:
+// Records carry only a topic's id, so each journal keeps, in its dedup snapshot, a table of the incarnations that its
+// records belong to. To adopt another table, it purges the ids that differ, saves the table, and only then accepts
+// records under those ids. That happens in three places:
 //
-//   - The leader adopts the metadata's table and appends it to the log as a control record. The coordinator gives out the ids once that record
-//     is committed in every journal.
+//   - The leader adopts the metadata's table and appends it to the log as a control record. The coordinator gives out
+//     the ids once that record is committed in every journal.
 //   - A follower adopts the table in a control record before it writes that round.
 //   - A follower that catches up in bulk adopts its source's table before it takes anything else.
 //
@@ -101,8 +102,8 @@ func (r *recycler) step() {
 		r.phase = announceAdopting
 	}
 	if r.phase == announceAdopting && r.adopt(r.target) {
-		record := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch, Value: r.target.Append(nil)}
-		if err := s.journal.Append(wal.ControlStream(), &record); err != nil {
+		rec := wal.Record{Sequence: 1, TimestampMs: s.cfg.WallMs(), LeaderEpoch: s.epoch, Value: r.target.Append(nil)}
+		if err := s.journal.Append(wal.ControlStream(), &rec); err != nil {
 			s.appendFailed(err)
 			return
 		}

@@ -203,7 +203,8 @@ func (r *replication) logDivergence(peer replica.NodeID, err error) {
 	switch {
 	case err == nil:
 	case errors.Is(err, replica.ErrDivergent):
-		r.logger.Error("a peer's committed log differs from this node's; replication to it has stopped and its data must be rebuilt", logevent.PeerDiverged.Attr(),
+		r.logger.Error("a peer's committed log differs from this node's; "+
+			"replication to it has stopped and its data must be rebuilt", logevent.PeerDiverged.Attr(),
 			"code", protocol.CodeDivergentCommitted, "peer", r.nameOf(peer), "err", err)
 	default:
 		r.logger.Debug("peer's log did not join replication", "peer", r.nameOf(peer), "err", err)

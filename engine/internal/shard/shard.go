@@ -68,7 +68,8 @@ const damagedLeaderText = "the partition's files are damaged on this node and an
 
 var fencedRefusal = port.Refused(protocol.CodeReadOnlyDegraded, port.FencedText)
 
-const quarantinedText = "this partition's files are damaged and quarantined: see the report beside them in the broker's data directory"
+const quarantinedText = "this partition's files are damaged and quarantined: " +
+	"see the report beside them in the broker's data directory"
 
 func errorOf(r *port.Refusal) error { return fmt.Errorf("%w: %s", r.Code, r.Text) }
 
@@ -336,13 +337,14 @@ const pollInterval = 2 * time.Millisecond
 
 // mustPoll reports whether something waits for a condition that no message announces, such as disk space or writeback.
 func (s *Shard) mustPoll() bool {
-	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 || s.writes.Len() > 0 ||
-		s.repl != nil && s.repl.waiting()
+	return s.closing || s.recycler.phase != announceIdle || s.publishes.Len() > 0 || s.proposals.Len() > 0 ||
+		s.writes.Len() > 0 || s.repl != nil && s.repl.waiting()
 }
 
 func (s *Shard) idle() bool {
 	records, _ := s.journal.Gathered()
-	return s.publishes.Len() == 0 && s.proposals.Len() == 0 && s.writes.Len() == 0 && records == 0 && s.journal.InFlight() == 0
+	return s.publishes.Len() == 0 && s.proposals.Len() == 0 && s.writes.Len() == 0 && records == 0 &&
+		s.journal.InFlight() == 0
 }
 
 // take moves the inbox into the backlogs.

@@ -16,9 +16,11 @@ import (
 // consumers continue on a full disk.
 
 // noRoomToAck refuses an ACK or NACK once the journal's reserve for them is used up too.
-const noRoomToAck = "the broker's disk is full and its journal has no space for acknowledgements: free space in its data directory, then retry"
+const noRoomToAck = "the broker's disk is full and its journal has no space for acknowledgements: " +
+	"free space in its data directory, then retry"
 
-var noRoom = port.Refused(protocol.CodeStorageHighWatermark, "the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
+var noRoom = port.Refused(protocol.CodeStorageHighWatermark,
+	"the broker's disk is nearly full: free space in its data directory; publishing resumes automatically")
 
 // roomBeside returns how many bytes of messages fit the disk if this journal uses so many. The contents of all journals
 // on the disk count, because they will go to segments. A negative result means that the disk is nearly full.
@@ -131,7 +133,8 @@ func (r *replication) waits(pf *peerFrame) bool {
 		r.heldAt, r.heldFor = now, committed
 	case now-r.heldAt >= quorumWait && i > committed, now-r.heldAt >= maxQuorumWait:
 		r.neededTo = max(i, r.offered)
-		r.logger.Debug("disk nearly full; continuing replication because the quorum needs this node", logevent.FullDiskNeededForQuorum.Attr(),
+		r.logger.Debug("disk nearly full; continuing replication because the quorum needs this node",
+			logevent.FullDiskNeededForQuorum.Attr(),
 			"log", r.s.id, "from", i, "to", r.neededTo, "committed", committed)
 		return false
 	}
@@ -144,7 +147,8 @@ func (r *replication) hold(pf *peerFrame) bool {
 		return false
 	}
 	if !r.held {
-		r.logger.Warn("disk nearly full; pausing replication until space is freed", logevent.FollowerDiskFull.Attr(), "log", r.s.id, "from", pf.append.Point)
+		r.logger.Warn("disk nearly full; pausing replication until space is freed", logevent.FollowerDiskFull.Attr(),
+			"log", r.s.id, "from", pf.append.Point)
 		r.held = true
 	}
 	r.log.Doubt() // it lacks what the others commit

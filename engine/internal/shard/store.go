@@ -315,6 +315,7 @@ func (l *storeLoop) fail(err error) {
 		return
 	}
 	l.failed = true
-	l.log.Error("segment writeback failed; refusing writes until restart, check the disk", logevent.StoreFailed.Attr(), "err", err)
+	l.log.Error("segment writeback failed; refusing writes until restart, check the disk", logevent.StoreFailed.Attr(),
+		"err", err)
 	l.shard.stop(fmt.Errorf("store %d: %w", l.shard.id, err))
 }
