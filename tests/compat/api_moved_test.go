@@ -20,7 +20,8 @@ type publicAPI struct {
 	// facts lists, for a name such as "./wal.Round", everything that a program may rely on.
 	facts map[string][]string
 	// moved maps the qualified name of an internal type to its public alias.
-	moved map[string]*types.TypeName
+	moved    map[string]*types.TypeName
+	packages types.Importer
 }
 
 // loadAPI reads the module in dir.
@@ -31,7 +32,7 @@ func loadAPI(dir string) (*publicAPI, error) {
 	}
 	exports := map[string]string{}
 	packages := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
-	api := &publicAPI{facts: map[string][]string{}, moved: map[string]*types.TypeName{}}
+	api := &publicAPI{facts: map[string][]string{}, moved: map[string]*types.TypeName{}, packages: packages}
 	var objects []types.Object
 	for line := range strings.Lines(list) {
 		path, file, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -53,9 +54,40 @@ func loadAPI(dir string) (*publicAPI, error) {
 		}
 	}
 	for _, o := range objects {
-		api.facts["."+strings.TrimPrefix(o.Pkg().Path(), module)+"."+o.Name()] = api.describe(o)
+		name := "." + strings.TrimPrefix(o.Pkg().Path(), module) + "." + o.Name()
+		if api.facts[name], err = api.expand(api.describe(o), nil); err != nil {
+			return nil, err
+		}
 	}
 	return api, nil
+}
+
+var internalType = regexp.MustCompile(`(` + regexp.QuoteMeta(module) + `[\w/]*/internal/[\w/]+)\.(\w+)`)
+
+// expand replaces the names of internal types that have no public alias by those types' own facts. A program can use
+// the fields and methods of such a type, but cannot name it. outer lists the types that are being expanded.
+func (a *publicAPI) expand(facts, outer []string) (all []string, err error) {
+	for _, fact := range facts {
+		unnamed := internalType.ReplaceAllString(fact, "internal")
+		all = append(all, unnamed)
+		for i, m := range internalType.FindAllStringSubmatch(fact, -1) {
+			if slices.Contains(outer, m[0]) {
+				continue
+			}
+			pkg, err := a.packages.Import(m[1])
+			if err != nil {
+				return nil, err
+			}
+			inner, err := a.expand(a.describe(pkg.Scope().Lookup(m[2])), append(slices.Clip(outer), m[0]))
+			if err != nil {
+				return nil, err
+			}
+			for _, f := range inner {
+				all = append(all, fmt.Sprintf("%s, in internal type %d: %s", unnamed, i+1, f))
+			}
+		}
+	}
+	return all, nil
 }
 
 func (a *publicAPI) describe(o types.Object) []string {

@@ -103,6 +103,11 @@ func TestGoAPI_FindsBreaksInMovedTypes(t *testing.T) {
 			want = append(want, name)
 		}
 	}
+	// Internal types without an alias are renamed, and one of them loses a field.
+	internal += "type Old struct{ A, B int }; type New struct{ A, B int }; type Short struct{ A int }\n"
+	before = strings.Replace(before, ";", `; import "`+module+`/p/internal/q"; var Renamed, Shortened []q.Old;`, 1)
+	after += "var Renamed []q.New; var Shortened []q.Short\n"
+	want = append(want, "Shortened")
 	write := func(source string) string {
 		dir := t.TempDir()
 		check(t, os.CopyFS(dir, fstest.MapFS{
