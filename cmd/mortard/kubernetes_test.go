@@ -354,7 +354,11 @@ func TestKubernetes_EachPodHasTheConfigurationOfItsNode(t *testing.T) {
 			}
 		}
 		for k, p := range c.Peers {
-			want := config.Peer{k, fmt.Sprintf("%s:%d", host(k), ports["peer"]), fmt.Sprintf("%s:%d", host(k), ports["client"]), ""}
+			want := config.Peer{
+				NodeID:     k,
+				Addr:       fmt.Sprintf("%s:%d", host(k), ports["peer"]),
+				ClientAddr: fmt.Sprintf("%s:%d", host(k), ports["client"]),
+			}
 			if p != want {
 				t.Errorf("node %d knows %+v, not %+v", i, p, want)
 			}

@@ -63,7 +63,7 @@ func TestWrite_EndsOnceAndSurvivesARestart(t *testing.T) {
 		t.Errorf("a write without a quorum: error %v", err)
 	}
 	r.s.SetState(State{})
-	j.refuseFirst(&port.Refusal{protocol.CodeStorageHighWatermark, "", -1})
+	j.refuseFirst(port.Refused(protocol.CodeStorageHighWatermark, ""))
 	j.accept()
 	r.commit() // the round overtakes the refusal
 	if want := []string{"refused stalled", "kept stalled", "kept done", "refused done"}; !slices.Equal(events, want) {

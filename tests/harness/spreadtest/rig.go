@@ -184,7 +184,7 @@ func (r *Rig) Consume(group string, opts client.ConsumerOptions, h client.Handle
 	r.OK(err)
 	var running sync.WaitGroup
 	if h != nil {
-		running.Go(func() { k.Run(r.Ctx, h) })
+		running.Go(func() { _ = k.Run(r.Ctx, h) }) // it ends with the context
 	}
 	r.Cleanup(func() {
 		k.Close(r.Ctx)
