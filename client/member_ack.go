@@ -309,7 +309,7 @@ func (mb *member) sendRanges(messages []*Message) (n int) {
 	return n
 }
 
-// rangesAcknowledged handles the OK of an ACK_RANGES.
+// onRangesResponse handles the OK of an ACK_RANGES.
 func (mb *member) onRangesResponse(result []byte) error {
 	var r protocol.AckRangesResult
 	if err := r.Decode(result); err != nil {

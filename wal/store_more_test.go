@@ -149,7 +149,7 @@ func TestStore_WritesOutAndSweepsOnItsOwn(t *testing.T) {
 	n.close()
 }
 
-// TestStore_BoundsDirtyBytesAndMemory publishes a lot without ever letting the store's flushes through at once.
+// TestStore_BoundsDirtyBytes publishes a lot without ever letting the store's flushes through at once.
 func TestStore_BoundsDirtyBytes(t *testing.T) {
 	o := smallStore(waltest.Pool(t))
 	o.Store.MaxDirtyBytes, o.Store.WriteOutBytes = 200<<10, 20<<10

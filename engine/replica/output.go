@@ -178,7 +178,7 @@ type StartCatchup struct {
 }
 
 // FormedCluster says that the cluster is formed, or that this node learned which one it belongs to, and that it is persisted:
-// the host makes Logs logs if there are none and calls Node.LogsReady. It comes before anything that needs a log.
+// the host creates Logs logs if there are none. It comes before anything that needs a log.
 type FormedCluster struct {
 	Cluster ClusterID
 	Logs    uint16
