@@ -86,21 +86,24 @@ func overLimit[N int | int64](what string, n N, limit int) error {
 }
 
 // ParseHeader reads the header of the whole batch value and checks it against the limits. It does not verify the checksum.
-func ParseHeader(value []byte) (Header, error) {
+func ParseHeader(value []byte) (Header, error) { return ParsePrefix(value, len(value)) }
+
+// ParsePrefix is ParseHeader for a batch of size bytes, of which value holds at least the header.
+func ParsePrefix(value []byte, size int) (Header, error) {
 	if len(value) < HeaderLen {
 		return Header{}, invalid("%d bytes are too few for the %d-byte header", len(value), HeaderLen)
 	}
 	u32 := func(off int) int64 { return int64(be.Uint32(value[off:])) }
 	codec, count, raw, payload, tags := Codec(value[1]), u32(2), u32(6), u32(10), u32(30)
-	body := int64(len(value)) - HeaderLen - tags
+	body := int64(size) - HeaderLen - tags
 	var err error
 	switch {
 	case value[0] != Version:
 		err = invalid("version %d is not supported", value[0])
 	case !codec.Readable():
 		err = unsupported(codec)
-	case len(value) > MaxLen:
-		err = overLimit("the batch's size in bytes", len(value), MaxLen)
+	case size > MaxLen:
+		err = overLimit("the batch's size in bytes", size, MaxLen)
 	case count > MaxCount:
 		err = overLimit("the batch's message count", count, MaxCount)
 	case body < 0:
