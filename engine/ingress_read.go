@@ -52,6 +52,20 @@ func (r *Read) Release() {
 	r.Records, r.owner = nil, nil
 }
 
+// Keep takes over the memory of Records, which then stays valid until the result is released and no longer depends on
+// r. A caller keeps no more than Engine.MaxKeptReads at once, and none for more than a few seconds.
+func (r *Read) Keep() coord.Releaser {
+	owner := r.owner
+	r.owner = nil
+	return owner
+}
+
+// MaxKeptReads returns how many reads fit in an eighth of the engine's memory, if each holds on to a whole slab.
+func (e *Engine) MaxKeptReads() int {
+	const slabBytes = 2 << 20
+	return int(e.opts.MemoryBytes / 8 / slabBytes)
+}
+
 // readOutcome implements logread.Sink without adding methods to Read.
 type readOutcome Read
 

@@ -103,6 +103,9 @@ func (b *testBroker) stop() {
 		!m.login.TryAcquire(loginBudget) || !m.fetch.TryAcquire(fetchBudget) || !m.readAhead.TryAcquire(readAheadBudget) {
 		b.t.Error("a memory budget was not given back")
 	}
+	if n := m.loans.Load(); n != 0 {
+		b.t.Errorf("%d reads were not given back to the engine", n)
+	}
 }
 
 func (b *testBroker) restart() {

@@ -260,13 +260,13 @@ func (c *conn) respond(h header, resp kmsg.Response) error {
 	return c.write(*buf)
 }
 
-func (c *conn) write(parts ...[]byte) error {
+func (c *conn) write(frames []byte) error {
 	deadline := time.Now().Add(transferTimeout)
 	if c.mustLogIn() {
 		deadline = c.login.deadline
 	}
 	_ = c.nc.SetWriteDeadline(deadline)
-	_, err := (*net.Buffers)(&parts).WriteTo(c.nc)
+	_, err := c.nc.Write(frames)
 	return err
 }
 

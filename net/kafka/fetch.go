@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"maps"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -48,9 +49,9 @@ type gathering struct {
 
 // fetchPart is one partition of a Fetch.
 type fetchPart struct {
-	out  *kmsg.FetchResponseTopicPartition
-	read engine.Read // From is the next sequence wanted
-	buf  *[]byte
+	out     *kmsg.FetchResponseTopicPartition
+	read    engine.Read // From is the next sequence wanted
+	batches *batchList  // nil until it has some
 	// first and maxBytes are what the request asks for.
 	first    uint64
 	maxBytes int
@@ -244,7 +245,7 @@ func (c *conn) readWave(wave []*fetchPart) (progress bool) {
 	for _, p := range wave {
 		from := p.read.From
 		if code := c.takeRecords(p, encoder); code != 0 {
-			if p.room = 0; p.buf == nil { // otherwise the next request gets the error
+			if p.room = 0; p.batches == nil || p.batches.Len() == 0 { // otherwise the next request gets the error
 				p.out.ErrorCode, f.failed = code, true
 			}
 		}
@@ -275,16 +276,16 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 	}
 	if len(r.Records) > 0 {
 		encoder.AppendTime = usesAppendTime(r.Topic)
-		p.buf = growBuffer(p.buf, len(r.Records))
-		p.out.RecordBatches = *p.buf // the previous buffer may be back in its pool
-		before := len(*p.buf)
-		out, next, err := encoder.Append(*p.buf, r.Records, r.From, before+min(p.room, f.limit-f.bytes), f.bytes == 0)
+		if p.batches == nil {
+			p.batches = &batchList{loans: &c.s.memory.loans}
+		}
+		before := p.batches.Len()
+		next, err := p.batches.add(encoder, r, before+min(p.room, f.limit-f.bytes), f.bytes == 0, c.maxLoans())
 		if err != nil {
 			return api.ErrKafkaStorageError
 		}
-		*p.buf, p.out.RecordBatches, r.From = out, out, next
-		added := len(out) - before
-		f.bytes += added
+		added := p.batches.Len() - before
+		r.From, f.bytes = next, f.bytes+added
 		// Another read for the small remainder would probably return a record that does not fit.
 		if p.room -= added; next < r.Result.Next || p.room < added {
 			p.room = 0
@@ -292,6 +293,15 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 	}
 	p.atEnd = r.From > r.Result.Last
 	return 0
+}
+
+// maxLoans returns how many reads the listener may hold when this connection borrows one. TLS copies anyway, and would
+// make a record of each header.
+func (c *conn) maxLoans() int {
+	if c.nc != net.Conn(c.tcp) {
+		return 0
+	}
+	return c.View.Engine.MaxKeptReads()
 }
 
 // beyondEnd reports whether a sequence lies past the next one to be assigned. A producer can know of offsets that readers do not have yet.
@@ -308,6 +318,7 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 	if wait <= 0 {
 		return false
 	}
+	f.copyBorrowed()
 	for i := range f.parts {
 		if p := &f.parts[i]; p.atEnd && p.room > 0 && !c.arm(p) {
 			poll = true
@@ -356,11 +367,20 @@ func (c *conn) arm(p *fetchPart) bool {
 	return true
 }
 
+// copyBorrowed gives the engine its memory back, before a wait whose length the client decides.
+func (g *gathering) copyBorrowed() {
+	for i := range g.parts {
+		if b := g.parts[i].batches; b != nil {
+			b.copyBorrowed()
+		}
+	}
+}
+
 // release frees the memory of a response that has been written.
 func (g *gathering) release() {
 	for i := range g.parts {
-		if buf := g.parts[i].buf; buf != nil {
-			putBuffer(buf)
+		if b := g.parts[i].batches; b != nil {
+			b.release()
 		}
 	}
 	clear(g.parts)

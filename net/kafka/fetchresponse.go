@@ -2,17 +2,20 @@ package kafka
 
 import (
 	"encoding/binary"
-	"net"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
 // copyBelow is the size below which a partition's batches are copied into the response instead of being written from where they lie.
 const copyBelow = 16 << 10
 
-// encodeFetch returns the parts of a Fetch response, which are slices of *buf and the larger RecordBatches. kmsg would copy those too.
+// encodeFetch returns the pieces of a Fetch response: slices of *buf, and the larger batches, which kmsg would copy.
+// The batches come from parts, which are in the order of resp.
 // It leaves out what is never offered: sessions, aborted transactions and most tagged fields.
-func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse) (parts net.Buffers) {
+func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse, parts []fetchPart) (frame []record.Piece) {
 	resp.SetVersion(h.version)
 	e := appender{b: *buf, flexible: resp.IsFlexible()}
 	e.int32(0) // the size
@@ -45,20 +48,27 @@ func encodeFetch(buf *[]byte, h header, resp *kmsg.FetchResponse) (parts net.Buf
 			if h.version >= 11 {
 				e.int32(p.PreferredReadReplica)
 			}
-			if e.length(len(p.RecordBatches)); len(p.RecordBatches) < copyBelow {
-				e.b = append(e.b, p.RecordBatches...)
+			var b record.Batches
+			if len(parts) > 0 && parts[0].out == p {
+				if parts[0].batches != nil {
+					b = parts[0].batches.Batches
+				}
+				parts = parts[1:]
+			}
+			if e.length(b.Len()); len(b.Borrowed) == 0 && b.Len() < copyBelow {
+				e.b = append(e.b, b.Own...)
 			} else {
-				parts = append(parts, e.b[start:], p.RecordBatches)
-				start, external = len(e.b), external+len(p.RecordBatches)
+				frame = slices.AppendSeq(append(frame, record.Piece{Data: e.b[start:]}), b.Pieces())
+				start, external = len(e.b), external+b.Len()
 			}
 			e.partitionTags(p)
 		}
 		e.noTags()
 	}
 	e.noTags()
-	*buf, parts = e.b, append(parts, e.b[start:])
-	be.PutUint32(parts[0], uint32(len(e.b)+external-sizeLen))
-	return parts
+	*buf, frame = e.b, append(frame, record.Piece{Data: e.b[start:]})
+	be.PutUint32(frame[0].Data, uint32(len(e.b)+external-sizeLen))
+	return frame
 }
 
 // appender is the counterpart of cursor.

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
 func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
@@ -23,10 +25,21 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 		}
 		resp.Topics = append(resp.Topics, topic)
 	}
+	var gathered []fetchPart
+	for _, topic := range resp.Topics {
+		for i := range topic.Partitions {
+			if p := &topic.Partitions[i]; len(p.RecordBatches) > 0 {
+				gathered = append(gathered, fetchPart{out: p, batches: &batchList{Batches: record.Batches{Own: p.RecordBatches}}})
+			}
+		}
+	}
 	served := startBroker(t, Options{}).kafka.routes[int16(kmsg.Fetch)]
 	for version := served.min; version <= served.max; version++ {
 		h := header{int16(kmsg.Fetch), version, 77}
-		parts := encodeFetch(new([]byte), h, resp)
+		var parts [][]byte
+		for _, piece := range encodeFetch(new([]byte), h, resp, gathered) {
+			parts = append(parts, piece.Data)
+		}
 		if len(parts) != 7 || !bytes.Equal(bytes.Join(parts, nil), appendResponse(nil, h, resp)) {
 			t.Errorf("version %d: the %d parts differ from kmsg's encoding, or are not 7", version, len(parts))
 		}

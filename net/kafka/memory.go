@@ -3,6 +3,7 @@ package kafka
 import (
 	"math/bits"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 )
@@ -32,6 +33,8 @@ type memory struct {
 	small, produce, huge, decoded, login, fetch, readAhead *semaphore.Weighted
 	// inflating has a token for each batch that is being decompressed.
 	inflating chan struct{}
+	// loans counts the reads whose memory responses have borrowed from the engine.
+	loans atomic.Int32
 }
 
 func newMemory() *memory {

@@ -21,7 +21,7 @@ type readAhead struct {
 
 // batchRun is the Kafka batches that answer a read at sequence from. next is the sequence after them.
 type batchRun struct {
-	buf        *[]byte
+	batches    *batchList
 	from, next uint64
 	// full is set if the run left no room for another read.
 	full bool
@@ -31,17 +31,23 @@ type batchRun struct {
 func (c *conn) respondToFetch(h header, resp *kmsg.FetchResponse) error {
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
-	frame, next := encodeFetch(buf, h, resp), c.fetcher.following()
+	sending, next := c.fetcher.gathering, c.fetcher.following()
+	out := fetchWriter{nc: c.nc, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
 	if len(next) == 0 || c.Session.ConsumeDelay() > 0 {
-		return c.write(frame...)
+		return out.write()
 	}
-	sending := c.fetcher.gathering
 	defer sending.release()
 	written := make(chan error, 1)
-	go func() { written <- c.write(frame...) }()
+	go func() { written <- out.write() }()
 	c.fetcher.gathering = gathering{parts: next, limit: sending.limit, held: charge{budget: c.s.memory.readAhead}}
 	c.readAhead()
-	return <-written
+	select {
+	case err := <-written:
+		return err
+	case <-time.After(readAheadFor):
+		c.ahead.discard()
+		return <-written
+	}
 }
 
 // following returns the reads that the next request will need, or nil if they cannot be predicted.
@@ -54,7 +60,7 @@ func (g *gathering) following() (next []fetchPart) {
 		}
 		// When partitions compete for room, the client decides whose turn is next. An oversized batch is served only if it comes first.
 		room := min(p.maxBytes, g.limit)
-		if total += room; total > g.limit || p.buf == nil || len(*p.buf) > room {
+		if total += room; total > g.limit || p.batches == nil || p.batches.Len() > room {
 			return nil
 		}
 		next = append(next, fetchPart{out: new(kmsg.FetchResponseTopicPartition), read: p.read, first: p.read.From, room: room})
@@ -72,7 +78,7 @@ func (c *conn) readAhead() {
 	}
 	for i := range f.parts {
 		if p := &f.parts[i]; p.read.From > p.first {
-			a.runs[p.key()], p.buf = batchRun{p.buf, p.first, p.read.From, p.room == 0}, nil
+			a.runs[p.key()], p.batches = batchRun{p.batches, p.first, p.read.From, p.room == 0}, nil
 		}
 	}
 	a.engine, a.held, f.held = c.View.Engine, f.held, charge{}
@@ -98,10 +104,10 @@ func (c *conn) useReadAhead() {
 		if p.read.From = p.first; !ok || p.read.Code != 0 || p.read.Result.Oldest > run.from {
 			continue
 		}
-		if size := len(*run.buf); size <= min(p.room, f.limit-f.bytes) && f.hold(f.bytes+size) {
+		if size := run.batches.Len(); size <= min(p.room, f.limit-f.bytes) && f.hold(f.bytes+size) {
 			delete(a.runs, p.key())
 			p.reportExtent()
-			p.buf, p.out.RecordBatches, p.read.From = run.buf, *run.buf, run.next
+			p.batches, p.read.From = run.batches, run.next
 			p.atEnd = run.next > p.read.Result.Last
 			f.bytes += size
 			if p.room -= size; run.full {
@@ -124,7 +130,7 @@ func (c *conn) expireReadAhead() {
 
 func (a *readAhead) discard() {
 	for _, run := range a.runs {
-		putBuffer(run.buf)
+		run.batches.release()
 	}
 	clear(a.runs)
 	a.held.release()

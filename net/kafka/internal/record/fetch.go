@@ -12,6 +12,8 @@ import (
 // Encoder turns stored records into Kafka batches. The zero value is ready to use.
 type Encoder struct {
 	decoder
+	// Borrow lets Append refer to large bodies instead of copying them. The records must then outlive the Batches.
+	Borrow bool
 	// builder collects messages that have to be encoded again. They begin at sequence first.
 	builder batch.Builder
 	first   wal.Sequence
@@ -19,10 +21,12 @@ type Encoder struct {
 	headers []byte
 }
 
-// Append appends the records from sequence from on, as far as dst stays within limit bytes. With force, the first record is appended
-// whatever its size. It returns the sequence after the last message appended. A batch is appended whole even if it begins before from.
-func (e *Encoder) Append(dst, records []byte, from uint64, limit int, force bool) (_ []byte, next uint64, err error) {
+// Append appends the records from sequence from on, as far as out stays within limit bytes. With force, the first
+// record is appended whatever its size. It returns the sequence after the last message appended. A batch is appended
+// whole even if it begins before from. After an error, out is as it was.
+func (e *Encoder) Append(out *Batches, records []byte, from uint64, limit int, force bool) (next uint64, err error) {
 	var rec wal.Record
+	b := *out
 	e.builder.Reset()
 	for next = from; len(records) > 0; force = force && next == from {
 		records = records[wal.PeekRecord(records, &rec):]
@@ -31,26 +35,61 @@ func (e *Encoder) Append(dst, records []byte, from uint64, limit int, force bool
 		}
 		h, err := headerOf(&rec)
 		if err != nil {
-			return dst, from, err
+			return from, err
 		}
 		source := e.sourceOf(&rec, &h)
 		latest, known := source.latest(&rec, &h)
 		verbatim := known && keepsBody(&rec, &h)
-		if !force && len(dst)+e.pending()+sizeOf(&rec, &h, verbatim) > limit {
+		if !force && b.Len()+e.pending()+sizeOf(&rec, &h, verbatim) > limit {
 			break
 		}
 		if verbatim {
-			if h.MaxTimeMs = latest; source == producerTimeIfSet {
-				h.BaseTimeMs = latest
-			}
-			body := rec.Value[batch.HeaderLen+h.TagsLen:]
-			dst = appendBatch(e.flush(dst), rec.Sequence, originOf(&rec, source), &h, body)
-		} else if dst, err = e.rebuild(dst, &rec, &h); err != nil {
-			return dst, from, err
+			source.setTimes(&h, latest)
+			b.Own = e.flush(b.Own)
+			e.appendStored(&b, &rec, originOf(&rec, source), &h)
+		} else if b.Own, err = e.rebuild(b.Own, &rec, &h); err != nil {
+			return from, err
 		}
 		next = uint64(rec.Last()) + 1
 	}
-	return e.flush(dst), next, nil
+	b.Own = e.flush(b.Own)
+	*out = b
+	return next, nil
+}
+
+// Copies estimates how many bytes Append adds to Batches.Own for these records.
+func (e *Encoder) Copies(records []byte) int {
+	n := len(records)
+	for rec := (wal.Record{}); e.Borrow && len(records) > 0; {
+		size := wal.PeekRecord(records, &rec)
+		if rec.Flags&wal.FlagBatch == 0 || size < MinBorrowed+wal.RecordHeaderLen+batch.HeaderLen {
+			break // the others are probably no different
+		}
+		n, records = n-size+headerLen, records[size:]
+	}
+	return n
+}
+
+// appendStored appends a batch with the body of rec.
+func (e *Encoder) appendStored(b *Batches, rec *wal.Record, from origin, h *batch.Header) {
+	head, body := rec.Value[:batch.HeaderLen+h.TagsLen], rec.Value[batch.HeaderLen+h.TagsLen:]
+	if len(body) < MinBorrowed {
+		b.Own = appendBatch(b.Own, rec.Sequence, from, h, body)
+		return
+	}
+	b.Own = appendHeader(b.Own, rec.Sequence, from, h, len(body))
+	deriveChecksum(b.Own, head, len(body))
+	if e.Borrow {
+		b.borrow(Piece{Data: body})
+	} else {
+		b.Own = append(b.Own, body...)
+	}
+}
+
+// deriveChecksum completes the header at the end of dst, for the body of the stored batch that begins with head.
+func deriveChecksum(dst, head []byte, bodyLen int) {
+	header := dst[len(dst)-headerLen:]
+	be.PutUint32(header[magicAt+1:], batch.Rechecksum(header[crcEnd:], head, bodyLen))
 }
 
 // keepsBody reports whether Kafka consumers can be sent a record's body as it is stored.
@@ -126,17 +165,23 @@ func (e *Encoder) flush(dst []byte) []byte {
 }
 
 func appendBatch(dst []byte, first wal.Sequence, from origin, h *batch.Header, body []byte) []byte {
-	start, attributes := len(dst), uint16(h.Codec)
+	start := len(dst)
+	dst = append(appendHeader(dst, first, from, h, len(body)), body...)
+	be.PutUint32(dst[start+magicAt+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
+	return dst
+}
+
+// appendHeader appends a batch's header without its checksum.
+func appendHeader(dst []byte, first wal.Sequence, from origin, h *batch.Header, bodyLen int) []byte {
+	attributes := uint16(h.Codec)
 	if from.appendedMs != 0 {
 		attributes |= logAppendTime
 	}
 	dst = be.AppendUint64(dst, uint64(first)-1)
-	dst = be.AppendUint32(dst, uint32(headerLen-lengthEnd+len(body)))
+	dst = be.AppendUint32(dst, uint32(headerLen-lengthEnd+bodyLen))
 	dst = append(be.AppendUint32(dst, uint32(from.epoch)), magic, 0, 0, 0, 0)
 	dst = be.AppendUint32(be.AppendUint16(dst, attributes), uint32(h.Count-1))
 	dst = be.AppendUint64(be.AppendUint64(dst, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))
 	dst = be.AppendUint32(be.AppendUint16(be.AppendUint64(dst, math.MaxUint64), math.MaxUint16), math.MaxUint32) // no producer
-	dst = append(be.AppendUint32(dst, uint32(h.Count)), body...)
-	be.PutUint32(dst[start+magicAt+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
-	return dst
+	return be.AppendUint32(dst, uint32(h.Count))
 }

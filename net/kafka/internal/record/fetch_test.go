@@ -26,8 +26,9 @@ func TestAppend_DecompressesLZ4ThatKafkaConsumersCannotRead(t *testing.T) {
 	old[1] = byte(batch.LZ4)
 	const crcAt = batch.HeaderLen - 4
 	be.PutUint32(old[crcAt:], crc32.Update(crc32.Checksum(old[:crcAt], castagnoli), castagnoli, old[batch.HeaderLen:]))
-	got, _, err := new(Encoder).Append(nil, stored(1, old), 1, 0, true)
-	if err != nil || !bytes.Equal(got, appendBatch(nil, 1, origin{}, &h, body)) {
-		t.Errorf("got %x, %v", got, err)
+	var got Batches
+	_, err := new(Encoder).Append(&got, stored(1, old), 1, 0, true)
+	if err != nil || !bytes.Equal(got.Own, appendBatch(nil, 1, origin{}, &h, body)) {
+		t.Errorf("got %x, %v", got.Own, err)
 	}
 }

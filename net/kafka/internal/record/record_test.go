@@ -60,7 +60,9 @@ func FuzzAdopt(f *testing.F) {
 			t.Fatalf("adopted as %+v, validated as %+v: %v", p.Header, h, err)
 		}
 		var e Encoder
-		fetched, next, err := e.Append(nil, stored(1, p.Batch), 1, 0, true)
+		var out Batches
+		next, err := e.Append(&out, stored(1, p.Batch), 1, 0, true)
+		fetched := out.Own
 		if err != nil || next != uint64(p.Count)+1 {
 			t.Fatalf("fetching %d messages ended at %d: %v", p.Count, next, err)
 		}

@@ -34,6 +34,13 @@ func (s timeSource) latest(rec *wal.Record, h *batch.Header) (timeMs int64, know
 	return int64(rec.TimestampMs), s == appendTime || h.MaxTimeMs == 0
 }
 
+// setTimes gives h the times of a Kafka batch that has the stored body.
+func (s timeSource) setTimes(h *batch.Header, latest int64) {
+	if h.MaxTimeMs = latest; s == producerTimeIfSet {
+		h.BaseTimeMs = latest
+	}
+}
+
 type decoder struct {
 	// AppendTime is set if the topic has LogAppendTime now. That decides for the records whose flags do not: native
 	// ones, and those stored below feature level 3.

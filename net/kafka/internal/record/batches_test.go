@@ -1,0 +1,120 @@
+package record
+
+import (
+	"bytes"
+	"hash/crc32"
+	"math"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// copyingAppend is the oracle: the encoder that copies every body and sums every byte.
+func copyingAppend(e *Encoder, records []byte, from uint64, limit int, force bool) (dst []byte, next uint64) {
+	var rec wal.Record
+	for next = from; len(records) > 0; force = force && next == from {
+		if records = records[wal.PeekRecord(records, &rec):]; uint64(rec.Last()) < from {
+			continue
+		}
+		h, _ := headerOf(&rec)
+		source := e.sourceOf(&rec, &h)
+		latest, known := source.latest(&rec, &h)
+		verbatim := known && keepsBody(&rec, &h)
+		if !force && len(dst)+e.pending()+sizeOf(&rec, &h, verbatim) > limit {
+			break
+		}
+		if next = uint64(rec.Last()) + 1; !verbatim {
+			dst, _ = e.rebuild(dst, &rec, &h)
+			continue
+		}
+		if h.MaxTimeMs = latest; source == producerTimeIfSet {
+			h.BaseTimeMs = latest
+		}
+		dst = append(e.flush(dst), wholeBatch(&rec, originOf(&rec, source), &h)...)
+	}
+	return e.flush(dst), next
+}
+
+func wholeBatch(rec *wal.Record, from origin, h *batch.Header) []byte {
+	body, attributes := rec.Value[batch.HeaderLen+h.TagsLen:], uint16(h.Codec)
+	if from.appendedMs != 0 {
+		attributes |= logAppendTime
+	}
+	b := be.AppendUint32(be.AppendUint64(nil, uint64(rec.Sequence)-1), uint32(headerLen-lengthEnd+len(body)))
+	b = append(be.AppendUint32(b, uint32(from.epoch)), magic, 0, 0, 0, 0)
+	b = be.AppendUint32(be.AppendUint16(b, attributes), uint32(h.Count-1))
+	b = be.AppendUint64(be.AppendUint64(b, uint64(h.BaseTimeMs)), uint64(h.MaxTimeMs))
+	b = append(b, bytes.Repeat([]byte{0xff}, 8+2+4)...)
+	b = append(be.AppendUint32(b, uint32(h.Count)), body...)
+	be.PutUint32(b[magicAt+1:], crc32.Checksum(b[crcEnd:], castagnoli))
+	return b
+}
+
+// randomRecords returns stored records of every kind, from sequence 1 on, and their last sequence.
+func randomRecords(rng *rand.Rand) (records []byte, last wal.Sequence) {
+	value := func() []byte {
+		b := make([]byte, rng.IntN(1<<rng.IntN(15)))
+		for i := range b {
+			b[i] = byte(rng.Uint32() % 64)
+		}
+		return b
+	}
+	for range 1 + rng.IntN(8) {
+		rec := wal.Record{Sequence: last + 1, TimestampMs: 1 + rng.Uint64N(1e12), LeaderEpoch: wal.Epoch(rng.IntN(3))}
+		if rng.IntN(8) == 0 {
+			rec.DelayMs = 500
+		}
+		if rng.IntN(6) == 0 {
+			rec.Value = value()
+		} else {
+			var b batch.Builder
+			timed, tagged := rng.IntN(3), rng.IntN(4) == 0
+			for i := range 1 + rng.IntN(12) {
+				m := batch.Message{Value: value(), TimeMs: int64(min(timed*i, timed) * rng.IntN(1e9))}
+				if tagged {
+					m.Headers = m.Headers.With(nil, batch.TagHeader, []byte{'a' + byte(i%3)})
+				}
+				b.Add(&m)
+			}
+			rec.Flags = wal.FlagBatch | []uint16{0, wal.FlagCreateTime, wal.FlagAppendTime}[rng.IntN(3)]
+			rec.Value = b.Finish(nil, []batch.Codec{batch.None, batch.Snappy, batch.Zstd}[rng.IntN(3)])
+		}
+		encoded := make([]byte, wal.RecordSize(0, len(rec.Value)))
+		wal.PutRecord(encoded, &rec)
+		records, last = append(records, encoded...), rec.Last()
+	}
+	return records, last
+}
+
+func TestAppend_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
+	rng, borrowed := rand.New(rand.NewPCG(1, 2)), 0
+	for round := range 400 {
+		records, last := randomRecords(rng)
+		from, force, limit := 1+rng.Uint64N(uint64(last)), rng.IntN(2) == 0, math.MaxInt
+		if rng.IntN(2) == 0 {
+			limit = rng.IntN(len(records))
+		}
+		e := Encoder{decoder: decoder{AppendTime: rng.IntN(4) == 0}}
+		want, wantNext := copyingAppend(&e, records, from, limit, force)
+		for _, e.Borrow = range []bool{false, true} {
+			var out Batches
+			next, err := e.Append(&out, records, from, limit, force)
+			var got []byte
+			for piece := range out.Pieces() {
+				got = append(got, piece.Data...)
+			}
+			if err != nil || next != wantNext || out.Len() != len(want) || !bytes.Equal(got, want) {
+				t.Fatalf("round %d, borrowing %v: %d bytes up to %d, want %d up to %d (error: %v)",
+					round, e.Borrow, len(got), next, len(want), wantNext, err)
+			}
+			if borrowed += len(out.Borrowed); !e.Borrow && len(out.Borrowed) > 0 {
+				t.Fatalf("round %d borrowed without permission", round)
+			}
+		}
+	}
+	if borrowed < 100 {
+		t.Errorf("only %d bodies were borrowed", borrowed)
+	}
+}
