@@ -19,9 +19,88 @@ func (c *Cursor) roomInRow() int {
 
 // TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
+	if first == c.next && count > 1 && !c.opts.Shared {
+		c.Take(first, delivery, now)
+		c.takeMore(count - 1)
+		return
+	}
 	for i := range count {
 		c.Take(first+Sequence(i), delivery+DeliveryID(i), now)
 	}
+}
+
+// takeMore leases the n messages after the fresh one that was just taken, on the same terms.
+func (c *Cursor) takeMore(n int) {
+	c.win.extendLease(n)
+	c.next += Sequence(n)
+	c.delivered += uint64(n)
+	c.counts[leased] += int32(n)
+	c.book.room.of(leased).open += n
+	q := c.events()
+	q.delivers[len(q.delivers)-1].count += uint32(n)
+}
+
+// extendLease appends n entries that continue the sequence and delivery id of the last one, which is leased.
+func (w *window) extendLease(n int) {
+	size := len(w.ring)
+	for size < int(w.tail-w.head)+n {
+		size *= 2
+	}
+	if size > len(w.ring) {
+		w.resize(size)
+	}
+	e := *w.at(w.tail - 1)
+	for end := w.tail + uint64(n); w.tail < end; {
+		entries, m, places := w.underMark(w.tail, end)
+		for i := range entries {
+			e.seq++
+			e.delivery++
+			entries[i] = e
+		}
+		w.lease(w.tail) // the first has the lowest bounds
+		m.leased |= places
+		w.tail += uint64(len(entries))
+	}
+	w.live += n
+}
+
+// underMark returns the entries from pos that share its mark, but none from end on, with that mark and their bits.
+func (w *window) underMark(pos, end uint64) (entries []entry, m *mark, places uint64) {
+	slot := pos & uint64(len(w.ring)-1)
+	n := min(end-pos, markPlaces-slot%markPlaces, uint64(len(w.ring))-slot)
+	return w.ring[slot : slot+n], &w.marks[slot/markPlaces], (1<<n - 1) << (slot % markPlaces)
+}
+
+// ackLeading acknowledges the messages of a run up to the first that is not under its lease, and returns their number.
+func (c *Cursor) ackLeading(first Sequence, count int, delivery DeliveryID) (n int) {
+	start, ok := c.win.find(first)
+	if !ok || c.opts.Shared {
+		return 0
+	}
+	for end := min(start+uint64(count), c.win.tail); start+uint64(n) < end; {
+		entries, m, _ := c.win.underMark(start+uint64(n), end)
+		i := 0
+		for ; i < len(entries); i++ {
+			e := &entries[i]
+			if e.state != leased || e.seq != first+Sequence(n+i) || e.delivery != delivery+DeliveryID(n+i) {
+				end = 0
+				break
+			}
+			e.state = acking
+		}
+		_, _, places := c.win.underMark(start+uint64(n), start+uint64(n+i))
+		m.leased &^= places
+		n += i
+	}
+	if n > 0 {
+		c.counts[leased] -= int32(n)
+		c.counts[acking] += int32(n)
+		c.noteEnded(start)
+		c.book.ended[len(c.book.ended)-1].Count += int32(n - 1)
+		q := c.events()
+		q.acks = extend(q.acks, run{first, uint32(n)})
+	}
+	return n
 }
 
 // AckRun is Ack for count messages with consecutive sequences and delivery ids. It returns how many of them were in flight.
@@ -29,7 +108,8 @@ func (c *Cursor) AckRun(first Sequence, count int, delivery DeliveryID, epoch ui
 	if c.fence(epoch) != Settling {
 		return 0
 	}
-	for i := 0; i < count && first+Sequence(i) < c.next && c.counts[leased] > 0; i++ {
+	acked = c.ackLeading(first, count, delivery)
+	for i := acked; i < count && first+Sequence(i) < c.next && c.counts[leased] > 0; i++ {
 		if pos, ok := c.leasedAt(first+Sequence(i), delivery+DeliveryID(i)); ok {
 			c.set(pos, acking)
 			c.events().ack(first + Sequence(i))
