@@ -27,6 +27,10 @@ func (b *Builder) Len() int { return HeaderLen + b.tags.len() + len(b.body) }
 // The caller has checked m (Message.Check); such a message always fits in an empty batch.
 func (b *Builder) Add(m *Message) bool {
 	h := &b.header
+	if start := len(b.body); len(m.Headers) == 0 && m.TimeMs == 0 && b.addShort(m.Key, m.Value) {
+		m.Size = len(b.body) - start
+		return true
+	}
 	if h.Count == 0 {
 		h.BaseTimeMs, h.MaxTimeMs = m.TimeMs, m.TimeMs
 	}
@@ -54,6 +58,14 @@ func (b *Builder) Add(m *Message) bool {
 	h.MaxTimeMs = max(h.MaxTimeMs, m.TimeMs)
 	return true
 }
+
+// AddPlain is Add for a message without headers and time.
+func (b *Builder) AddPlain(key, value []byte) bool {
+	return b.addShort(key, value) || b.Add(&Message{Key: key, Value: value})
+}
+
+// Timed reports whether the first message has a producer time.
+func (b *Builder) Timed() bool { return b.header.BaseTimeMs > 0 }
 
 // Body returns the header and the uncompressed body of the messages added so far. The body aliases b.
 func (b *Builder) Body() (Header, []byte) { return b.header, b.body }

@@ -54,6 +54,14 @@ func NextMessage(body []byte, h *Header, m *Message) int {
 }
 
 func decodeMessage(body []byte, h *Header, m *Message) (n int, index int64) {
+	if n, index := decodeShort(body, m); n > 0 {
+		m.TimeMs = h.BaseTimeMs
+		return n, int64(index)
+	}
+	return decodeAny(body, h, m)
+}
+
+func decodeAny(body []byte, h *Header, m *Message) (n int, index int64) {
 	b, n := readBytes(body, 0)
 	if len(b) == 0 || b[0] != 0 {
 		return 0, 0

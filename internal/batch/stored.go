@@ -41,7 +41,9 @@ type Scanner struct {
 	header  Header
 	body    []byte
 	left    int // messages in body
-	err     error
+	// numbered: the batch's messages have producer sequences.
+	numbered bool
+	err      error
 }
 
 // Reset starts reading records, which it borrows.
@@ -57,7 +59,7 @@ func (s *Scanner) Next() bool {
 		return false
 	case s.left > 0:
 		s.Sequence++
-		if s.ProducerSeq != 0 {
+		if s.numbered {
 			s.ProducerSeq++
 		}
 	default:
@@ -74,6 +76,18 @@ func (s *Scanner) Next() bool {
 }
 
 func (s *Scanner) nextRecord() (err error) {
+	if err := s.readRecord(s.Keep); err != nil || !s.Batched {
+		return err
+	}
+	if s.header, s.body, err = open(s.Value, nil); err != nil {
+		return fmt.Errorf("record at sequence %d: %w", s.Sequence, err)
+	}
+	s.left, s.numbered = s.header.Count, s.ProducerSeq != 0
+	return nil
+}
+
+// readRecord verifies the next record and sets s.Stored to it, with a batch as its value. keep may be nil.
+func (s *Scanner) readRecord(keep func([]byte) []byte) error {
 	b := s.records
 	if len(b) < recordHeaderLen {
 		return invalid("a record is truncated to %d bytes", len(b))
@@ -87,8 +101,8 @@ func (s *Scanner) nextRecord() (err error) {
 		return invalid("checksum mismatch in the record at sequence %d", sequence)
 	}
 	flags, delay := be.Uint16(b[8:]), uint64(be.Uint32(b[52:])&(1<<24-1))
-	if compressed := flags&flagBatch != 0 && len(b) > keyEnd+1 && Codec(b[keyEnd+1]) != None; s.Keep != nil && !compressed {
-		b = s.Keep(b)[:size:size]
+	if compressed := flags&flagBatch != 0 && len(b) > keyEnd+1 && Codec(b[keyEnd+1]) != None; keep != nil && !compressed {
+		b = keep(b)[:size:size]
 	}
 	s.Stored = Stored{
 		Message:  Message{Value: b[keyEnd:], Size: len(b) - recordHeaderLen},
@@ -98,12 +112,6 @@ func (s *Scanner) nextRecord() (err error) {
 	}
 	if keyEnd > recordHeaderLen {
 		s.Key = b[recordHeaderLen:keyEnd:keyEnd]
-	}
-	if s.Batched {
-		if s.header, s.body, err = open(s.Value, nil); err != nil {
-			return fmt.Errorf("record at sequence %d: %w", sequence, err)
-		}
-		s.left = s.header.Count
 	}
 	return nil
 }
