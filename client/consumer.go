@@ -10,7 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Consumer reads one topic as a member of a consumer group. Get its messages with one of Run, Messages and Receive.
+// Consumer reads one topic as a member of a consumer group. Get its messages with Run, RunBatch, Messages or
+// Receive.
 //
 // The broker assigns partitions to the members. The messages of a partition arrive in order, unless the group is
 // Shared. The Consumer has its own connection, and handles assignments, heartbeats, flow control, leases and
@@ -36,6 +37,7 @@ type Consumer struct {
 // On a spread topic it returns once all replica groups have accepted the member, or after 2 s if at least one has. Only
 // creating a group with protocol.StartLatest needs them all.
 func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts ConsumerOptions) (*Consumer, error) {
+	widens := opts.CreditCount == 0
 	if err := opts.setDefaults(); err != nil {
 		return nil, fmt.Errorf("consumer for %q: %w", topic, err)
 	}
@@ -52,6 +54,7 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 		return nil, fmt.Errorf("consumer: %w", err)
 	}
 	k := &Consumer{opts: opts, inbox: newInbox(), slots: newSlots(opts.SharedCreditCount)}
+	k.inbox.widens = widens
 	k.abandoned, k.abandon = context.WithCancel(context.Background())
 	if route != nil {
 		err = k.openSpread(ctx, c, route, group)

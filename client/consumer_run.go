@@ -29,6 +29,12 @@ type Handler func(ctx context.Context, m *Message) error
 //
 // When ctx ends, Run waits for the running handlers and returns nil. If the consumer ends by itself, Run returns Err.
 func (k *Consumer) Run(ctx context.Context, h Handler) error {
+	return k.runWorkers(ctx, func(working context.Context) { k.work(ctx, working, h) })
+}
+
+// runWorkers runs ConsumerOptions.Concurrency calls of work until they return. Their handlers' contexts derive from
+// working.
+func (k *Consumer) runWorkers(ctx context.Context, work func(working context.Context)) error {
 	defer wakeAtEnd(ctx, &k.inbox.changed)()
 	working, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -42,7 +48,7 @@ func (k *Consumer) Run(ctx context.Context, h Handler) error {
 		}
 		wg.Go(func() {
 			defer k.inbox.workers.Done()
-			k.work(ctx, working, h)
+			work(working)
 		})
 	}
 	wg.Wait()
@@ -80,7 +86,7 @@ func (k *Consumer) handle(ctx, working context.Context, h Handler, l *lane, batc
 		if err == nil && k.opts.CumulativeAcks {
 			continue
 		}
-		if stopped := ctx.Err(); stopped != nil && errors.Is(err, stopped) || interrupted(scope, err) {
+		if blameless(ctx, scope, err) {
 			m.turn.Store(0)
 			break
 		}
@@ -92,7 +98,13 @@ func (k *Consumer) handle(ctx, working context.Context, h Handler, l *lane, batc
 	mb.giveBack(l, batch[i:])
 }
 
-func callHandler(ctx context.Context, h Handler, m *Message) (err error) {
+// blameless reports whether a handler's error comes from the end of Run or a revocation, and so costs no attempt.
+func blameless(run, scope context.Context, err error) bool {
+	stopped := run.Err()
+	return stopped != nil && errors.Is(err, stopped) || interrupted(scope, err)
+}
+
+func callHandler[T any](ctx context.Context, h func(context.Context, T) error, m T) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("the handler panicked: %v\n%s", r, debug.Stack())

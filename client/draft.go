@@ -17,12 +17,14 @@ const (
 	maxCompressedDraftLen = 128 << 10 // before compression
 )
 
-// sender is who waits for one message's result.
+// sender is who waits for the result of one message, or of a run of consecutive records of a SendBatch.
 type sender struct {
 	future *Future
 	f      func(Result, error)
-	tag    uint64
-	size   int // what the message counts toward MaxBufferedBytes
+	call   *batchCall
+	tag    uint64 // with call, the place of the first record
+	count  int32
+	size   int32 // what the messages count toward MaxBufferedBytes
 }
 
 // pubOptions are what the messages of a batch have in common.
@@ -53,9 +55,11 @@ type draft struct {
 	builder    batch.Builder
 	senders    *[]sender
 	needsBatch bool
-	// sealed means that the writer is compressing the draft, without the lock, or has left the result in compressed.
-	sealed     bool
-	compressed []byte
+	// extendedBy is the SendBatch that added the last message, if that is plain; see extendRun.
+	extendedBy *batchCall
+	// A sealed draft takes no more messages. While it is compressing, compressed is being written without the lock.
+	sealed, compressing bool
+	compressed          []byte
 }
 
 var (
@@ -76,7 +80,7 @@ func (d *draft) add(m *outgoing) bool {
 		return false
 	}
 	*d.senders = append(*d.senders, m.sender)
-	d.needsBatch = d.needsBatch || m.needsBatch
+	d.needsBatch, d.extendedBy = d.needsBatch || m.needsBatch, nil
 	return true
 }
 
@@ -84,7 +88,7 @@ func (d *draft) add(m *outgoing) bool {
 func (d *draft) recycle() {
 	if d.builder.Len() <= maxCompressedDraftLen {
 		d.builder.Reset()
-		d.senders, d.needsBatch, d.sealed = nil, false, false
+		d.senders, d.extendedBy, d.needsBatch, d.sealed = nil, nil, false, false
 		drafts.Put(d)
 	}
 }

@@ -15,8 +15,12 @@ type inbox struct {
 	messages chan *Message // see Consumer.Messages
 	handed   atomic.Uint64 // how many messages were sent to it
 	hung     atomic.Pointer[hungHandler]
-	workers  sync.WaitGroup
-	stopped  chan struct{} // closed when closing is set
+	// borrowers counts the running calls of RunBatch.
+	borrowers atomic.Int32
+	// widens says that ConsumerOptions.CreditCount was not set, so that RunBatch may choose the window.
+	widens  bool
+	workers sync.WaitGroup
+	stopped chan struct{} // closed when closing is set
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -59,7 +63,17 @@ func (in *inbox) next(ctx context.Context) *lane {
 		}
 		in.changed.Wait()
 	}
+	if in.ready.Len() > 0 {
+		in.changed.Signal() // this caller may have been woken for a lane that it now leaves to others
+	}
 	return nil
+}
+
+// idle reports whether no lane is queued.
+func (in *inbox) idle() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.ready.Len() == 0
 }
 
 // moveLanes offers the queued lanes to another inbox instead.

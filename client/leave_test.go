@@ -297,7 +297,7 @@ func TestCredit_IsHeldBackBehindManyUnansweredAcks(t *testing.T) {
 		k.sole().mu.Lock()
 		defer k.sole().mu.Unlock()
 		for range messages {
-			k.sole().credit.add(1)
+			k.sole().credit.add(1, 1)
 		}
 	}
 	unanswered := func(n int) {

@@ -15,7 +15,7 @@ type ackRequest struct {
 	op      protocol.Op
 	reason  protocol.NackReason
 	flags   uint16
-	ranged  uint16          // how many messages share its ACK_RANGES; 0 if it has a frame of its own
+	ranged  uint16          // how many requests share its ACK_RANGES; 0 if it has a frame of its own
 	release bool            // a NACK that uses up no attempt
 	retried bool            // it was refused temporarily; counted in member.retrying
 	refusal *protocol.Error // the last one, if so
@@ -71,6 +71,10 @@ func (a *ackRequest) requestOp() protocol.Op {
 func (mb *member) finish(m *Message, op protocol.Op, reason protocol.NackReason, waiter chan error) error {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
+	return mb.finishLocked(m, op, reason, waiter)
+}
+
+func (mb *member) finishLocked(m *Message, op protocol.Op, reason protocol.NackReason, waiter chan error) error {
 	if m.ended.Load() || mb.leaveSent { // after LEAVE, unacknowledged messages go to another member
 		if op == protocol.OpAck {
 			mb.noteLateAck(m)
@@ -98,21 +102,27 @@ func (mb *member) noteLateAck(m *Message) {
 	}
 }
 
-// isLost reports whether an ACK of m, perhaps of an earlier delivery, may not be committed.
-func (mb *member) isLost(m *Message) bool {
-	_, lost := mb.lost[lostAck{m.part.id, m.Sequence}]
-	return lost
+// notLost returns how many of m's messages have no ACK in member.lost, not even one of an earlier delivery.
+func (mb *member) notLost(m *Message) (n int) {
+	for i := range m.count() {
+		if _, lost := mb.lost[lostAck{m.part.id, m.Sequence + uint64(i)}]; !lost {
+			n++
+		}
+	}
+	return n
 }
 
 // noteLostAck records an ACK that may not be committed. If it is not, the message is redelivered and gets another.
 func (mb *member) noteLostAck(m *Message) {
 	for name := range mb.lost {
-		if len(mb.lost) < maxLost {
+		if len(mb.lost)+m.count() <= maxLost {
 			break
 		}
 		delete(mb.lost, name)
 	}
-	mb.lost[lostAck{m.part.id, m.Sequence}] = struct{}{}
+	for i := range m.count() {
+		mb.lost[lostAck{m.part.id, m.Sequence + uint64(i)}] = struct{}{}
+	}
 }
 
 // sendAck sends an ACK or NACK in a frame of its own and queues it for its response.
@@ -126,22 +136,37 @@ func (mb *member) sendAck(a ackRequest) {
 	}
 	mb.flushAcks()
 	m := a.m
+	a.held, a.ranged = mb.tick-m.renewed, 0
+	if m.more > 0 && a.op == protocol.OpAck && a.flags == 0 {
+		mb.writeRanges(m, append(mb.acks.runs[:0], m.ackRun()))
+		a.ranged = 1
+		mb.inflight.Push(a)
+		return
+	}
+	for i := range m.count() { // of a run, only renewals come here
+		mb.writeAck(&a, uint64(i))
+		mb.inflight.Push(a)
+	}
+}
+
+// writeAck appends the frame for message i of a.
+func (mb *member) writeAck(a *ackRequest, i uint64) {
+	m := a.m
+	sequence, deliveryID := m.Sequence+i, m.deliveryID+i
 	c, _ := mb.out.Reserve(maxFrame)
 	if a.op == protocol.OpAck {
-		ack := protocol.Ack{SubscriptionID: mb.subID, TopicID: mb.topic.ID, Partition: m.part.id, Sequence: m.Sequence,
-			DeliveryID: m.deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
+		ack := protocol.Ack{SubscriptionID: mb.subID, TopicID: mb.topic.ID, Partition: m.part.id, Sequence: sequence,
+			DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
 		c.Buf = ack.AppendFrame(c.Buf)
 	} else {
 		nack := protocol.Nack{SubscriptionID: mb.subID, TopicID: mb.topic.ID, Partition: m.part.id,
-			Sequence: m.Sequence, DeliveryID: m.deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
+			Sequence: sequence, DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
 		if a.release {
 			nack.Flags = protocol.NackFlagRelease
 		}
 		c.Buf = nack.AppendFrame(c.Buf)
 	}
 	mb.out.Commit(c)
-	a.held, a.ranged = mb.tick-m.renewed, 0
-	mb.inflight.Push(a)
 }
 
 func (mb *member) progress(m *Message) error {
@@ -179,7 +204,9 @@ func (mb *member) onAckResponse(op protocol.Op, refusal *protocol.Error) error {
 // settleAck applies the broker's response to one message.
 func (mb *member) settleAck(a ackRequest, refusal *protocol.Error) {
 	if len(mb.lost) > 0 && a.endsDelivery() && (refusal == nil || refusal.Code == protocol.CodeDLQUnavailable) {
-		delete(mb.lost, lostAck{a.m.part.id, a.m.Sequence})
+		for i := range a.m.count() {
+			delete(mb.lost, lostAck{a.m.part.id, a.m.Sequence + uint64(i)})
+		}
 	}
 	switch {
 	case a.m == nil: // from probeQuorum; onResponse has handled a refusal
@@ -194,7 +221,7 @@ func (mb *member) settleAck(a ackRequest, refusal *protocol.Error) {
 	case refusal.Code.Retriable() && a.flags&protocol.AckFlagProgress == 0:
 		if !a.retried {
 			a.retried = true
-			mb.retrying++
+			mb.retrying += a.m.count()
 		}
 		a.refusal = refusal
 		mb.retry = append(mb.retry, a) // the credit account bounds it
@@ -213,7 +240,7 @@ func (mb *member) settleAck(a ackRequest, refusal *protocol.Error) {
 		}
 	}
 	if a.retried {
-		mb.retrying--
+		mb.retrying -= a.m.count()
 	}
 	if a.reason == protocol.NackReject {
 		a.m.part.rejects--
@@ -245,9 +272,10 @@ func (mb *member) ack(m *Message) {
 	}
 	if len(m.part.acks) == 0 {
 		mb.acks.parts = append(mb.acks.parts, m.part)
-		if !mb.sparesLeader() { // otherwise it leaves with the message's credit
-			mb.out.RequestFill()
-		}
+	}
+	// The ACK of a run, or one that spares the leader, leaves with its credit.
+	if n := len(m.part.acks); (n == 0 || m.part.acks[n-1].more > 0) && m.more == 0 && !mb.sparesLeader() {
+		mb.out.RequestFill()
 	}
 	m.part.acks = append(m.part.acks, m)
 }
@@ -280,15 +308,15 @@ func (mb *member) flushAcks() {
 // sendRanges acknowledges as many leading messages of a partition as one frame can, and returns their number.
 func (mb *member) sendRanges(messages []*Message) (n int) {
 	first, runs := messages[0], mb.acks.runs[:0]
-	for ; n < min(len(messages), protocol.MaxBatchCount); n++ {
+	for total := 0; n < len(messages); n++ {
 		m := messages[n]
-		if m.ownershipEpoch != first.ownershipEpoch {
+		if total += m.count(); total > protocol.MaxBatchCount || m.ownershipEpoch != first.ownershipEpoch {
 			break
 		}
-		if n > 0 && m.Sequence == messages[n-1].Sequence+1 && m.deliveryID == messages[n-1].deliveryID+1 {
-			runs[len(runs)-1].Count++
+		if n > 0 && m.follows(messages[n-1]) {
+			runs[len(runs)-1].Count += uint32(m.count())
 		} else if len(runs) < protocol.MaxAckRuns {
-			runs = append(runs, protocol.AckRun{Sequence: m.Sequence, Count: 1, DeliveryID: m.deliveryID})
+			runs = append(runs, m.ackRun())
 		} else {
 			break
 		}
@@ -298,15 +326,30 @@ func (mb *member) sendRanges(messages []*Message) (n int) {
 		mb.sendAck(ackRequest{m: first, op: protocol.OpAck})
 		return n
 	}
+	mb.writeRanges(first, runs)
+	for _, m := range messages[:n] {
+		mb.inflight.Push(ackRequest{m: m, op: protocol.OpAck, ranged: uint16(n), held: mb.tick - m.renewed})
+	}
+	return n
+}
+
+// follows reports whether m continues the sequences and delivery ids of previous.
+func (m *Message) follows(previous *Message) bool {
+	n := uint64(previous.count())
+	return m.Sequence == previous.Sequence+n && m.deliveryID == previous.deliveryID+n
+}
+
+func (m *Message) ackRun() protocol.AckRun {
+	return protocol.AckRun{Sequence: m.Sequence, Count: uint32(m.count()), DeliveryID: m.deliveryID}
+}
+
+// writeRanges appends an ACK_RANGES for first's partition and ownership epoch.
+func (mb *member) writeRanges(first *Message, runs []protocol.AckRun) {
 	frame := protocol.AckRanges{SubscriptionID: mb.subID, TopicID: uint32(mb.topic.ID), Partition: first.part.id,
 		OwnershipEpoch: first.ownershipEpoch, Runs: runs}
 	c, _ := mb.out.Reserve(frame.FrameLen())
 	c.Buf = frame.AppendFrame(c.Buf)
 	mb.out.Commit(c)
-	for _, m := range messages[:n] {
-		mb.inflight.Push(ackRequest{m: m, op: protocol.OpAck, ranged: uint16(n), held: mb.tick - m.renewed})
-	}
-	return n
 }
 
 // onRangesResponse handles the OK of an ACK_RANGES.

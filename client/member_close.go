@@ -94,12 +94,23 @@ func (mb *member) failRunning() {
 	defer mb.mu.Unlock()
 	for _, part := range mb.parts {
 		for i := range part.lanes {
-			if m := part.lanes[i].at.Load(); m != nil && m.Active() {
-				mb.sendAck(ackRequest{m: m, op: protocol.OpNack, reason: protocol.NackRetryLater})
-				mb.end(m, false)
+			mb.failStarted(part.lanes[i].at.Load())
+			for _, m := range part.lanes[i].batch {
+				mb.failStarted(m)
 			}
 		}
 	}
+}
+
+// failStarted NACKs a message or a run, unless it is nil or has ended.
+func (mb *member) failStarted(m *Message) {
+	if m == nil || !m.Active() {
+		return
+	}
+	for i := range m.count() {
+		mb.sendAck(ackRequest{m: m.nth(i), op: protocol.OpNack, reason: protocol.NackRetryLater})
+	}
+	mb.end(m, false)
 }
 
 // awaitAcks waits for the responses to the last ACKs.
@@ -159,8 +170,8 @@ func (mb *member) unconfirmed() error {
 		cause = fmt.Errorf("timed out waiting for a response: %w", context.DeadlineExceeded)
 	}
 	count := func(a *ackRequest) {
-		if a.final() && !mb.isLost(a.m) {
-			n++
+		if a.final() {
+			n += mb.notLost(a.m)
 		}
 		if a.refusal != nil {
 			cause = a.refusal

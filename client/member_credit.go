@@ -18,6 +18,8 @@ const (
 	// maxAcksInFlight is how many ACKs and NACKs may be in flight before credit is withheld. A consumer is faster than
 	// the broker's disk; without a bound it would be disconnected for not reading its responses.
 	maxAcksInFlight = 16 << 10
+	// batchCredit replaces defaultCredit under RunBatch. With small messages it is about the default window of bytes.
+	batchCredit = 16 << 10
 )
 
 // creditAccount counts what the broker may still send, and the cost of finished messages that has not been returned
@@ -38,7 +40,7 @@ type creditAccount struct {
 	held        bool // credit is withheld until ACKs get responses; see resume
 	sent        container.Deque[creditSent]
 	again       bool // a whole window was refused temporarily
-	// In a shared group, open says that the broker has a window, and stale that it refused the latest size.
+	// open says that the broker has a window for a shared group, and stale that it refused the latest resize.
 	open, stale bool
 }
 
@@ -64,8 +66,9 @@ func (a *creditAccount) init(mb *member) {
 // reset starts the window of a new subscription. Nothing is owed.
 func (a *creditAccount) reset() {
 	a.moreCount, a.moreBytes, a.sent = 0, 0, container.Deque[creditSent]{}
+	a.stale = false
 	if a.mb.shared {
-		a.windowCount, a.open, a.stale = 0, false, false
+		a.windowCount, a.open = 0, false
 		a.moreCount = 2 * a.mb.opts.SharedCreditCount // sent before the broker saw that the window shrank
 	}
 	a.refill()
@@ -87,9 +90,7 @@ func (a *creditAccount) fit() bool {
 		a.sendWindow()
 	case !a.open:
 	case mb.negotiated && (count != a.windowCount || a.stale):
-		a.leftCount, a.windowCount, a.stale = a.leftCount+count-a.windowCount, count, false
-		a.send(&protocol.Credit{SubscriptionID: mb.subID, MembershipEpoch: mb.membershipEpoch,
-			Mode: protocol.CreditResize, Count: uint16(count)})
+		a.resize(count)
 	case !mb.negotiated && stopped:
 		a.open, a.windowCount = false, 0
 		a.refill()
@@ -104,10 +105,10 @@ func (a *creditAccount) refill() {
 	a.held, a.again, a.due = false, false, false
 }
 
-// spend accounts for a received message. It fails if the broker exceeds the window, which bounds the consumer's memory.
+// spend accounts for received messages. It fails if the broker exceeds the window, which bounds the consumer's memory.
 // The last message may exceed the remaining bytes, and the last batch may exceed a large window.
-func (a *creditAccount) spend(bytes int) error {
-	a.leftCount--
+func (a *creditAccount) spend(count, bytes int) error {
+	a.leftCount -= count
 	a.leftBytes -= bytes
 	overdraft := 0
 	if a.mb.acks.enabled && !a.mb.opts.Pull && a.windowCount >= protocol.MinOverdraftWindow {
@@ -120,12 +121,16 @@ func (a *creditAccount) spend(bytes int) error {
 	return nil
 }
 
-// add records the cost of a message that has ended in any way.
-func (a *creditAccount) add(bytes int) {
-	a.count++
+// add records the cost of a message or a run that has ended in any way. A run waits for a quarter of the window.
+func (a *creditAccount) add(count, bytes int) {
+	a.count += count
 	a.bytes += bytes
+	enough := a.count >= creditBatchCount || a.bytes >= creditBatchBytes
+	if count > 1 {
+		enough = 4*a.count >= a.windowCount || 4*a.bytes >= a.windowBytes
+	}
 	switch {
-	case a.mb.shared, (a.count >= creditBatchCount || a.bytes >= creditBatchBytes) && !a.mb.sparesLeader(),
+	case a.mb.shared, enough && !a.mb.sparesLeader(),
 		2*a.count >= a.windowCount, 2*a.bytes >= a.windowBytes:
 		a.flushSoon()
 	case !a.armed:
@@ -177,9 +182,30 @@ func (a *creditAccount) flush() {
 }
 
 // raise sets a window that every message fits in.
-func (a *creditAccount) raise() {
-	a.moreCount, a.moreBytes = a.windowCount, a.windowBytes
-	a.windowBytes = max(a.windowBytes, largestMessage)
+func (a *creditAccount) raise() { a.replace(a.windowCount, max(a.windowBytes, largestMessage)) }
+
+// widen sets the window for RunBatch, unless the application has chosen one.
+func (a *creditAccount) widen() {
+	switch {
+	case !a.mb.inbox.widens || a.windowCount == batchCredit:
+	case a.mb.negotiated:
+		a.resize(batchCredit)
+	default:
+		a.replace(batchCredit, a.windowBytes)
+	}
+}
+
+// resize changes the window's count and keeps what is outstanding. It needs protocol.FeatureLeases.
+func (a *creditAccount) resize(count int) {
+	a.leftCount, a.windowCount, a.stale = a.leftCount+count-a.windowCount, count, false
+	a.send(&protocol.Credit{SubscriptionID: a.mb.subID, MembershipEpoch: a.mb.membershipEpoch,
+		Mode: protocol.CreditResize, Count: uint16(count)})
+}
+
+// replace sets a larger window. The broker may already have sent a whole one of the previous size.
+func (a *creditAccount) replace(count, bytes int) {
+	a.moreCount, a.moreBytes = a.moreCount+a.windowCount, a.moreBytes+a.windowBytes
+	a.windowCount, a.windowBytes = count, bytes
 	a.refill()
 	for i := range a.sent.Len() {
 		*a.sent.At(i) = creditSent{mode: a.sent.At(i).mode} // if it is refused, the new window covers it
@@ -210,6 +236,9 @@ func (a *creditAccount) tick() {
 	if a.again {
 		a.again = false
 		a.sendWindow()
+	}
+	if a.stale && !a.mb.shared { // in a shared group, fit does this
+		a.resize(a.windowCount)
 	}
 	a.flush()
 }

@@ -33,12 +33,29 @@ func (mb *member) onBatch(b *protocol.MsgBatch) error {
 	d := delivery{partition: b.Partition, attempt: b.Attempt, id: b.DeliveryID, ownershipEpoch: b.OwnershipEpoch}
 	s := batch.Scanner{Keep: mb.keep}
 	s.Reset(b.Records)
-	n := uint32(0)
-	for ; n < b.Count && s.Next() && s.Sequence == b.Sequence+uint64(n); n++ {
-		if err := mb.deliver(&d, &s.Stored); err != nil {
+	n, runs := uint32(0), mb.keepsRuns(&d)
+	if runs {
+		mb.credit.widen()
+	}
+	for n < b.Count {
+		var run *batch.Run
+		if runs {
+			run = s.NextRun()
+		}
+		var err error
+		count := 1
+		if next := b.Sequence + uint64(n); run == nil && s.Next() && s.Sequence == next {
+			err = mb.deliver(&d, &s.Stored)
+		} else if run != nil && run.Sequence() == next && uint32(run.Count()) <= b.Count-n {
+			count = run.Count()
+			err = mb.deliverRun(&d, run)
+		} else {
+			break
+		}
+		if err != nil {
 			return err
 		}
-		d.id++
+		n, d.id = n+uint32(count), d.id+uint64(count)
 	}
 	mismatch := n != b.Count || s.Next()
 	if err := s.Err(); err != nil {
@@ -53,21 +70,10 @@ func (mb *member) onBatch(b *protocol.MsgBatch) error {
 
 // deliver queues a message for the application, which keeps the memory that m refers to.
 func (mb *member) deliver(d *delivery, m *batch.Stored) error {
-	cost := m.Size
-	if err := mb.credit.spend(cost); err != nil {
+	part, err := mb.receive(d, 1, m.Size)
+	if part == nil {
 		return err
 	}
-	part := mb.part(d.partition)
-	if !part.owned && d.ownershipEpoch > part.fenced {
-		part.owned, part.epoch = true, d.ownershipEpoch // a member that rejoined gets no notice for what it keeps
-		mb.callAssign(part)
-	}
-	if !part.owned || d.ownershipEpoch < part.epoch || part.revoke != nil {
-		mb.credit.add(cost) // sent before the broker knew; it delivers the message to the new owner
-		return nil
-	}
-	// A closing member keeps the message without handing it out: its lease must last until LEAVE, and returning its
-	// credit would only bring more messages.
 	if d.attempt > 1 {
 		mb.supersede(part, m.Sequence)
 		if held, ok := part.expiredAfter[m.Sequence]; ok {
@@ -76,45 +82,65 @@ func (mb *member) deliver(d *delivery, m *batch.Stored) error {
 		}
 	}
 	msg := carve(&mb.msgs) // set field by field, to avoid the write barriers of copying the whole struct
-	msg.Topic, msg.Partition, msg.Sequence = mb.topic.Name, mb.share.first+d.partition, m.Sequence
-	if len(m.Key) > 0 {
-		msg.Key = m.Key
+	mb.setContent(msg, m)
+	mb.enqueue(part, d, msg, m.Size)
+	return nil
+}
+
+// receive charges count messages to the credit window. It returns their partition, or nil if they are not to be kept.
+//
+// A closing member keeps messages without handing them out: their leases must last until LEAVE, and returning their
+// credit would only bring more.
+func (mb *member) receive(d *delivery, count, cost int) (*assigned, error) {
+	if err := mb.credit.spend(count, cost); err != nil {
+		return nil, err
 	}
-	if len(m.Value) > 0 {
-		msg.Value = m.Value
+	part := mb.part(d.partition)
+	if !part.owned && d.ownershipEpoch > part.fenced {
+		part.owned, part.epoch = true, d.ownershipEpoch // a member that rejoined gets no notice for what it keeps
+		mb.callAssign(part)
 	}
-	msg.Attempt, msg.ProducerID, msg.ProducerSeq = d.attempt, m.ProducerID, m.ProducerSeq
-	msg.Redriven = m.Redriven
-	msg.storedAtMs = m.StoredAtMs
+	if !part.owned || d.ownershipEpoch < part.epoch || part.revoke != nil {
+		mb.credit.add(count, cost) // sent before the broker knew; it delivers them to the new owner
+		return nil, nil
+	}
+	return part, nil
+}
+
+// setContent copies to msg what was stored.
+func (mb *member) setContent(msg *Message, m *batch.Stored) {
+	msg.Sequence, msg.Key, msg.Value = m.Sequence, nilIfEmpty(m.Key), nilIfEmpty(m.Value)
+	msg.ProducerID, msg.ProducerSeq, msg.Redriven, msg.storedAtMs = m.ProducerID, m.ProducerSeq, m.Redriven, m.StoredAtMs
 	if raw := rawPropertiesOf(&m.Message); m.Batched && raw.any() {
 		msg.properties = carve(&mb.properties)
 		*msg.properties = raw
 	}
+}
+
+// enqueue makes msg an unfinished message of part and offers it to the workers.
+func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
+	msg.Topic, msg.Partition, msg.Attempt = mb.topic.Name, mb.share.first+d.partition, d.attempt
 	msg.member, msg.part = mb, part
 	msg.deliveryID, msg.ownershipEpoch = d.id, d.ownershipEpoch
 	msg.cost, msg.startedAt, msg.renewed = uint32(cost), mb.tick, mb.tick
-	if part.tail == nil {
-		part.head = msg
-	} else {
-		part.tail.next, msg.prev = msg, part.tail
-	}
-	part.tail = msg
+	part.insert(msg, nil)
 	if mb.seat != nil {
 		mb.seat.arrived()
 	}
 	l := mb.lane(part, msg)
 	l.queue.Push(msg)
 	if mb.opts.CumulativeAcks {
-		part.unsettled.arrived(m.Sequence)
+		for i := range msg.count() {
+			part.unsettled.arrived(msg.Sequence + uint64(i))
+		}
 	}
 	mb.offer(l)
-	return nil
 }
 
 // supersede ends the older delivery of a redelivered message, whose lease has expired at the broker.
 func (mb *member) supersede(part *assigned, sequence uint64) {
 	for m := part.head; m != nil; m = m.next {
-		if m.Sequence == sequence {
+		if m.Sequence <= sequence && sequence <= m.Sequence+uint64(m.more) {
 			mb.end(m, false)
 			mb.learnLease(mb.tick - m.renewed)
 			return
@@ -172,25 +198,16 @@ func (mb *member) end(m *Message, done bool) {
 	}
 	m.ended.Store(true)
 	if mb.opts.CumulativeAcks {
-		m.part.unsettled.ended(m.Sequence, done)
+		for i := range m.count() {
+			m.part.unsettled.ended(m.Sequence+uint64(i), done)
+		}
 	}
-	part := m.part
-	if m.prev == nil {
-		part.head = m.next
-	} else {
-		m.prev.next = m.next
-	}
-	if m.next == nil {
-		part.tail = m.prev
-	} else {
-		m.next.prev = m.prev
-	}
-	m.prev, m.next = nil, nil
+	m.part.remove(m)
 	if mb.seat != nil {
 		mb.seat.ended(m)
 	}
 	if mb.connected {
-		mb.credit.add(int(m.cost))
+		mb.credit.add(m.count(), int(m.cost))
 	}
 	mb.detachment.ended(m)
 }

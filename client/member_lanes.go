@@ -24,6 +24,7 @@ type lane struct {
 	busy   bool                    // a worker has messages of it
 	queued bool                    // offered, and not yet claimed
 	at     atomic.Pointer[Message] // the message that the worker started last; nil if the lane is not busy
+	batch  []*Message              // all that a worker of RunBatch has started; at is the first
 }
 
 func (o *ConsumerOptions) lanes() int {
@@ -63,7 +64,13 @@ func (mb *member) claim(l *lane, batch []*Message) (*lane, int) {
 	}
 	n := 0
 	for n < mb.takeLimit(len(batch)) && l.queue.Len() > 0 {
-		if m := l.queue.Take(); m.Active() {
+		switch m := l.queue.Take(); {
+		case !m.Active():
+		case m.more > 0: // it arrived for RunBatch
+			for _, single := range slices.Backward(mb.split(nil, m)) {
+				l.queue.PushFront(single)
+			}
+		default:
 			batch[n] = m
 			n++
 		}
@@ -71,19 +78,24 @@ func (mb *member) claim(l *lane, batch []*Message) (*lane, int) {
 	if n == 0 {
 		return nil, 0
 	}
+	return mb.occupy(l), n
+}
+
+// occupy returns the lane that is busy with messages that were taken from l.
+func (mb *member) occupy(l *lane) *lane {
 	if mb.shared {
 		mb.offer(l)
 		l = l.part.spareLane()
 	}
 	l.busy = true
-	return l, n
+	return l
 }
 
 // giveBack ends a claim. rest are the messages that were not started.
 func (mb *member) giveBack(l *lane, rest []*Message) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	l.busy = false
+	l.busy, l.batch = false, nil
 	l.at.Store(nil)
 	if mb.shared {
 		l.part.spare = append(l.part.spare, l)

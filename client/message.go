@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -37,6 +38,8 @@ type Message struct {
 	deliveryID     uint64
 	ownershipEpoch uint64
 	cost           uint32
+	more           uint16        // further messages, if this is a run; see member_runs.go
+	run            *batch.Run    // their content, until they are finished
 	turn           atomic.Uint64 // how far the application has got with it; see begun
 	startedAt      uint64        // the tick at which the application got it; advances while it waits
 	renewed        uint64        // tick of the last PROGRESS, or of the delivery

@@ -97,13 +97,15 @@ func WithDialer(dial func(ctx context.Context, network, addr string) (net.Conn, 
 type ProducerOptions struct {
 	// Durability is requested for every publish. The zero value uses the topic's setting, whose default is quorum.
 	Durability protocol.Durability
-	// MaxInFlight is how many publishes per partition may be in flight before Send blocks. The default and maximum is
-	// protocol.ProducerWindow. All partitions together may have 32,768.
+	// MaxInFlight is how many messages per partition may be in flight before Send blocks, at most
+	// protocol.ProducerWindow (1,024). By default that is the limit, but while the broker accepts batches a partition
+	// may have more, up to 2 MiB. All partitions together may have 32,768. SendBatch waits until its partitions are
+	// below these limits, and may then queue more than can be sent at once.
 	MaxInFlight int
 	// MaxBufferedBytes bounds the memory of publishes in flight; Send blocks beyond it. The default is 64 MiB. A single
-	// larger message is accepted when nothing else is in flight. While SendFunc callbacks are running the limit is
-	// doubled, and it grows after every 10, 20, 40 ... ms that senders wait for them. On a spread topic it applies to
-	// each replica group.
+	// larger message or batch is accepted when nothing else is in flight. While SendFunc callbacks are running the
+	// limit is doubled, and it grows after every 10, 20, 40 ... ms that senders wait for them. On a spread topic it
+	// applies to each replica group.
 	MaxBufferedBytes int
 	// DeliveryTimeout is how long a partition or the connection may keep failing before its publishes in flight fail
 	// with ErrDeliveryTimeout. The default is 2 minutes.
@@ -119,8 +121,8 @@ type ProducerOptions struct {
 	// Compression compresses each batch; one that would not shrink is sent uncompressed. It needs feature level 2:
 	// below that, publishes fail with protocol.CodeFeatureNotEnabled.
 	Compression Compression
-	// BatchWindow replaces MaxInFlight while the broker accepts batches. It ranges from MaxInFlight, the default, to
-	// 32,768. Raise it to publish small messages faster to a topic with few partitions.
+	// BatchWindow replaces MaxInFlight while the broker accepts batches. It ranges from MaxInFlight to 32,768. Setting
+	// either option replaces the default window of 2 MiB with a number of messages.
 	BatchWindow int
 	// Murmur2 routes keys as Kafka's Java client and franz-go do, for topics that Kafka producers also write. Route
 	// overrides it.
@@ -128,6 +130,7 @@ type ProducerOptions struct {
 }
 
 func (o *ProducerOptions) setDefaults() error {
+	o.BatchWindow = cmp.Or(o.BatchWindow, o.MaxInFlight) // it stays 0 for a window of bytes
 	if o.MaxInFlight == 0 {
 		o.MaxInFlight = protocol.ProducerWindow
 	}
@@ -144,9 +147,8 @@ func (o *ProducerOptions) setDefaults() error {
 	if o.MaxInFlight < 1 || o.MaxInFlight > protocol.ProducerWindow {
 		p.add("option MaxInFlight %d is outside 1..%d", o.MaxInFlight, protocol.ProducerWindow)
 	}
-	if o.BatchWindow == 0 {
-		o.BatchWindow = o.MaxInFlight
-	} else if o.BatchWindow < o.MaxInFlight || o.BatchWindow > maxPublishes {
+	if o.BatchWindow != 0 && o.BatchWindow != o.MaxInFlight &&
+		(o.BatchWindow < o.MaxInFlight || o.BatchWindow > maxPublishes) {
 		p.add("option BatchWindow %d is outside %d (MaxInFlight)..%d", o.BatchWindow, o.MaxInFlight, maxPublishes)
 	}
 	if !batch.Codec(o.Compression).Valid() {
@@ -169,7 +171,7 @@ type ConsumerOptions struct {
 	// and how many bytes of keys and values, may be delivered but unfinished. The defaults are 256 and 2 MiB, and the
 	// maximums 65,535 and 64 MiB. A message from a batch counts with its headers and framing. A message larger than
 	// CreditBytes raises the window once, to 17 MiB. Without Pull, a window of 256 or more messages may be exceeded by
-	// one batch.
+	// one batch. RunBatch raises the default CreditCount to 16,384.
 	//
 	// If a consumer dies, every message in its window uses up an attempt, started or not. For its last attempt the
 	// broker delivers a message alone.

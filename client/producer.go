@@ -43,6 +43,7 @@ type Producer struct {
 	room     chan struct{}
 	finished []completion // delivered by unlock
 	unheard  *unheard     // since the last Flush
+	batches  uint64       // numbers the calls of SendBatch; see partition.routed
 
 	// Telling the senders of answered messages; see unlock.
 	calling int                      // those who are being told at present
@@ -186,83 +187,103 @@ func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, err
 
 // enqueue checks a message and queues it behind the others.
 func (p *Producer) enqueue(ctx context.Context, m *Record, future *Future, f func(Result, error)) error {
+	var headers *[]byte
+	if m.Properties.any() {
+		headers = headerBuffers.Get().(*[]byte)
+		defer headerBuffers.Put(headers)
+	}
+	var out outgoing
+	if err := p.prepare(m, &out, headers); err != nil {
+		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
+	}
+	out.future, out.f, out.tag = future, f, m.Tag
+	return p.admit(ctx, m.Key, &out)
+}
+
+// prepare checks m and fills in out, which is zero, except for who gets the result. headers is the buffer for m's
+// properties, and may be nil if it has none.
+func (p *Producer) prepare(m *Record, out *outgoing, headers *[]byte) error {
 	if err := m.checkSizes(); err != nil {
-		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
+		return err
 	}
-	delay, err := m.delayMs()
-	if err != nil {
-		return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
-	}
-	out := outgoing{
-		pubOptions: pubOptions{flags: p.flags, delayMs: delay}, needsBatch: p.opts.Compression != CompressionNone,
-		sender: sender{future, f, m.Tag, protocol.PubFrameLen(len(m.Key), len(m.Value))},
-	}
-	if len(m.Key) > 0 {
-		out.Key = m.Key
-	}
-	if out.Value = m.Value; m.Value == nil {
-		out.Value = []byte{}
-	}
+	out.flags, out.needsBatch = p.flags, p.opts.Compression != CompressionNone
+	out.count, out.size = 1, int32(protocol.PubFrameLen(len(m.Key), len(m.Value)))
+	out.Key, out.Value = m.encodedKeyValue()
 	if m.Redriven {
 		out.flags |= protocol.PubFlagRedriven
 	}
-	if delay > 0 {
-		out.flags |= protocol.PubFlagDelay
-		out.size += protocol.PubDelayLen
-		out.dueMs = m.dueMs()
+	if m.Delay != 0 || !m.DeliverAt.IsZero() {
+		delay, err := m.delayMs()
+		if err != nil {
+			return err
+		}
+		if delay > 0 {
+			out.flags |= protocol.PubFlagDelay
+			out.size += protocol.PubDelayLen
+			out.delayMs, out.dueMs = delay, m.dueMs()
+		}
 	}
-	if m.Properties.any() {
-		buf := headerBuffers.Get().(*[]byte)
-		defer headerBuffers.Put(buf)
-		if err := m.Properties.encode(&out.Message, buf); err != nil {
-			return fmt.Errorf("publish to %q: %w", p.topic.Name, err)
+	if headers != nil && m.Properties.any() {
+		if err := m.Properties.encode(&out.Message, headers); err != nil {
+			return err
 		}
 		out.needsBatch = true
-		out.size += len(out.Headers)
+		out.size += int32(len(out.Headers))
 	}
-	return p.admit(ctx, m.Key, &out)
+	return nil
 }
 
 // admit routes a message by key and accepts it once there is room.
 func (p *Producer) admit(ctx context.Context, key []byte, m *outgoing) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	part, err := p.route(key, m.size)
+	part, err := p.route(key, int(m.size))
 	if err != nil {
 		return err
 	}
-	if part, err = p.awaitRoom(ctx, part, m.size, p.balances(key)); err != nil {
-		return fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, link.WithLastError(err, p.trouble()))
+	if p.full(part, int(m.size)) {
+		var move func(*Producer, int) *partition
+		if p.balances(key) {
+			move = (*Producer).balance
+		}
+		if part, err = p.awaitRoom(ctx, part, int(m.size), move); err != nil {
+			return err
+		}
 	}
-	if err := ctx.Err(); err != nil { // looked at last: a failure that was told may have ended it
+	if err := p.refusal(ctx, part, m.needsBatch); err != nil {
+		return err
+	}
+	p.queue(ctx, part, m)
+	return nil
+}
+
+// refusal returns why a message for part cannot be accepted, or nil. It follows any wait for room, during which a
+// failure may have ended ctx.
+func (p *Producer) refusal(ctx context.Context, part *partition, needsBatch bool) error {
+	switch s, err := part.session, ctx.Err(); {
+	case err != nil:
 		return fmt.Errorf("publish to %q: %w before anything was sent", p.topic.Name, err)
-	}
-	if p.closed {
+	case p.closed:
 		return p.closedError()
-	}
-	s := part.session
-	if s.endErr != nil {
+	case s.endErr != nil:
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, s.share.name(s.endErr))
-	}
-	if m.needsBatch && s.batcher.framing == singlesOnly {
+	case needsBatch && s.batcher.framing == singlesOnly:
 		return fmt.Errorf("publish to %q: %w", p.topic.Name, errNeedsBatches)
 	}
-	part.unanswered++
-	p.count++
-	s.backlog++
-	s.bytes += m.size
-	if s.share != nil {
-		s.share.health.accepted(s.backlog)
-	}
+	return nil
+}
+
+// queue accepts a message.
+func (p *Producer) queue(ctx context.Context, part *partition, m *outgoing) {
+	part.session.charge(part, int(m.size))
 	if !p.failing {
-		s.accept(part, m)
-		return nil
+		part.session.accept(part, m)
+		return
 	}
 	if m.future != nil {
 		ctx = context.WithoutCancel(ctx) // the caller may end it now
 	}
 	p.delayed.Push(delayed{m.clone(), part, ctx})
-	return nil
 }
 
 // stallLimit is how long messages wait for room in vain while functions given to SendFunc run before more of them are taken; that doubles
@@ -278,8 +299,10 @@ const (
 // it has a lock that one of them wants, or is one of them itself. So all who wait go on after a while, and the limits are wider for the
 // rest. More is accepted then, not more sent.
 //
-// It returns the partition that takes the message: part, or if the message is movable, one of whichever replica group has room first.
-func (p *Producer) awaitRoom(ctx context.Context, part *partition, size int, movable bool) (*partition, error) {
+// It returns the partition that takes the message: part, or what move, unless that is nil, has chosen after a wait.
+func (p *Producer) awaitRoom(
+	ctx context.Context, part *partition, size int, move func(*Producer, int) *partition,
+) (*partition, error) {
 	if p.places > 0 && part.session.bytes+size <= 2*p.opts.MaxBufferedBytes && p.full(part, size) {
 		p.places--
 		return part, nil
@@ -289,10 +312,11 @@ func (p *Producer) awaitRoom(ctx context.Context, part *partition, size int, mov
 			p.watchStall()
 		}
 		if err := p.wait(ctx); err != nil {
-			return nil, err
+			err = link.WithLastError(err, p.trouble())
+			return nil, fmt.Errorf("publish to %q: too many messages in flight: %w", p.topic.Name, err)
 		}
-		if movable {
-			part = p.balance(size)
+		if move != nil {
+			part = move(p, size)
 		}
 		widened = min(widened, p.widened)
 	}
@@ -333,7 +357,7 @@ func (p *Producer) told() {
 // full reports whether a message of size bytes has to wait for answers to others.
 func (p *Producer) full(part *partition, size int) bool {
 	s, times := part.session, 1<<min(p.widened, 16)
-	return part.unanswered >= times*s.batcher.window || s.backlog >= times*maxPublishes ||
+	return s.batcher.full(part, times) || s.backlog >= times*maxPublishes ||
 		(s.backlog > 0 && s.bytes+size > (1+p.widened)*p.opts.MaxBufferedBytes)
 }
 

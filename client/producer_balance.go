@@ -88,12 +88,12 @@ func (h *groupHealth) accepted(backlog int) {
 	}
 }
 
-// completed is called for each result.
-func (h *groupHealth) completed() {
+// completed is called for the results of n messages.
+func (h *groupHealth) completed(n int) {
 	if h.ahead == 0 {
 		return
 	}
-	if h.ahead--; h.ahead > 0 {
+	if h.ahead = max(h.ahead-n, 0); h.ahead > 0 {
 		return
 	}
 	now := balanceClock()
@@ -226,5 +226,7 @@ func (s *producerSession) cost(now time.Duration) float64 { return s.share.healt
 
 // hasRoom reports whether some partition of the session is within the limits for a message of size bytes.
 func (s *producerSession) hasRoom(size int) bool {
-	return s.backlog == 0 || s.backlog < min(len(s.owned)*s.batcher.window, maxPublishes) && s.bytes+size <= s.opts.MaxBufferedBytes
+	n := len(s.owned)
+	return s.backlog == 0 || s.backlog < maxPublishes && !s.batcher.fills(s.backlog, s.bytes, n) &&
+		s.bytes+size <= s.opts.MaxBufferedBytes
 }

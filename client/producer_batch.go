@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
@@ -32,15 +33,29 @@ type batcher struct {
 	framing  framing
 	dueTimes bool                        // every node accepts PubFlagDue
 	window   int                         // messages in flight per partition
+	byBytes  bool                        // windowBytes applies as well
 	ready    container.Deque[*partition] // those with a draft for the writer
 }
+
+// windowBytes is a partition's default window where that is more than protocol.ProducerWindow messages. It holds two
+// of the broker's journal writes, so that one can fill while the other is flushed.
+const windowBytes = 2 << 20
+
+// fills reports whether count messages of size bytes in all fill n windows.
+func (b *batcher) fills(count, size, n int) bool {
+	return count >= n*b.window || b.byBytes && count >= n*protocol.ProducerWindow && size >= n*windowBytes
+}
+
+// full reports whether part's unanswered messages fill n windows.
+func (b *batcher) full(part *partition, n int) bool { return b.fills(part.unanswered, part.bytes, n) }
 
 // adopt sets the framing for a new connection.
 func (s *producerSession) adopt(l *link.Conn) {
 	s.batcher.dueTimes = feature.Level(l.Broker.FeatureLevel) >= feature.DueTimes.Level
+	s.batcher.byBytes = false
 	switch b := &s.batcher; {
 	case l.Broker.Features.Has(protocol.FeaturePublishBatch):
-		b.framing, b.window = batches, s.opts.BatchWindow
+		b.framing, b.window, b.byBytes = batches, cmp.Or(s.opts.BatchWindow, maxPublishes), s.opts.BatchWindow == 0
 	case l.V2:
 		b.framing, b.window = singlesByDefault, s.opts.MaxInFlight
 	default:
@@ -49,26 +64,35 @@ func (s *producerSession) adopt(l *link.Conn) {
 	}
 }
 
-// asSingles reports whether count messages that need no batch are sent as a PUB each. A lone one is, unless it could then fall out of the
-// broker's deduplication window, which counts messages for a PUB but frames for a PUB_BATCH.
-func (b *batcher) asSingles(count int) bool {
-	return b.framing != batches || count == 1 && b.window <= protocol.ProducerWindow
+// asSingles reports whether count messages that need no batch are sent as a PUB each. A lone one is, unless that would
+// narrow a wide window that is in use or was asked for; see admits.
+func (b *batcher) asSingles(part *partition, count int) bool {
+	return b.framing != batches ||
+		count == 1 && (b.window <= protocol.ProducerWindow || b.byBytes && part.inflight < protocol.ProducerWindow)
 }
 
 // admits reports whether count more messages of part may be sent now, so that the broker would still recognize any resend.
+// Its deduplication window counts frames for a PUB_BATCH, but messages for a PUB.
 func (b *batcher) admits(part *partition, count int) bool {
+	window := b.window
+	if part.singles > 0 {
+		window = min(window, protocol.ProducerWindow)
+	}
 	return b.framing != disconnected && !part.holding &&
-		(part.inflight == 0 || part.inflight+count <= b.window && part.frames < protocol.ProducerWindow)
+		(part.inflight == 0 || part.inflight+count <= window && part.frames < protocol.ProducerWindow)
 }
 
 // accept queues m behind the other messages of its partition.
 func (s *producerSession) accept(part *partition, m *outgoing) {
 	b := &s.batcher
-	if n := part.fresh.Len(); n > 0 {
-		if d := *part.fresh.At(n - 1); s.joins(d, m) && d.add(m) {
+	if part.fresh.Len() > 0 {
+		d := *part.fresh.Back()
+		if s.joins(d, m) && d.add(m) {
 			return
 		}
-	} else if alone := b.framing != batches || m.size > maxDraftLen/2; alone && !m.needsBatch && b.asSingles(1) && b.admits(part, 1) {
+		s.compressor.start(part, d)
+	} else if alone := b.framing != batches || m.size > maxDraftLen/2; alone && !m.needsBatch &&
+		b.asSingles(part, 1) && b.admits(part, 1) && s.inflight.Len() < maxPublishes {
 		s.sendSingle(part, &m.Message, m.pubOptions, m.sender) // saves the copy into a draft
 		s.out.Wake()
 		return
@@ -81,16 +105,37 @@ func (s *producerSession) accept(part *partition, m *outgoing) {
 	s.schedule(part)
 }
 
-// joins reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages with and without a
-// producer time stay apart, so that the Kafka listener can fill in the broker's time without decoding the batch.
-func (s *producerSession) joins(d *draft, m *outgoing) bool {
+// extendRun is charge and accept for a plain record that follows another of the same SendBatch in a draft, where the
+// two share a sender. It returns false, doing nothing, in any other case.
+func (s *producerSession) extendRun(part *partition, call *batchCall, m *Record) bool {
+	if part.fresh.Len() == 0 {
+		return false
+	}
+	d, size := *part.fresh.Back(), protocol.PubFrameLen(len(m.Key), len(m.Value))
+	if d.extendedBy != call || !s.fits(d, size) || !d.builder.AddPlain(m.encodedKeyValue()) {
+		return false
+	}
+	run := &(*d.senders)[len(*d.senders)-1]
+	run.count++
+	run.size += int32(size)
+	s.charge(part, size)
+	return true
+}
+
+// fits reports whether d has space for a message of size bytes.
+func (s *producerSession) fits(d *draft, size int) bool {
 	limit := maxDraftLen
 	if s.opts.Compression != CompressionNone {
 		limit = maxCompressedDraftLen
 	}
-	h, _ := d.builder.Body()
-	return !d.sealed && d.pubOptions == m.pubOptions && (h.BaseTimeMs > 0) == (m.TimeMs > 0) && (d.needsBatch == m.needsBatch || s.batcher.framing == batches) &&
-		d.builder.Count() < min(maxDraftCount, s.batcher.window) && d.builder.Len()+m.size <= limit
+	return d.builder.Count() < min(maxDraftCount, s.batcher.window) && d.builder.Len()+size <= limit
+}
+
+// joins reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages with and without a
+// producer time stay apart, so that the Kafka listener can fill in the broker's time without decoding the batch.
+func (s *producerSession) joins(d *draft, m *outgoing) bool {
+	return !d.sealed && d.pubOptions == m.pubOptions && d.builder.Timed() == (m.TimeMs > 0) &&
+		(d.needsBatch == m.needsBatch || s.batcher.framing == batches) && s.fits(d, int(m.size))
 }
 
 // sendable returns part's first draft if it may be sent now.
@@ -99,7 +144,7 @@ func (b *batcher) sendable(part *partition) *draft {
 		return nil
 	}
 	d := *part.fresh.Front()
-	if !b.admits(part, d.builder.Count()) || d.needsBatch && b.framing == singlesOnly {
+	if d.compressing || !b.admits(part, d.builder.Count()) || d.needsBatch && b.framing == singlesOnly {
 		return nil
 	}
 	return d
@@ -120,22 +165,24 @@ func (s *producerSession) schedule(part *partition) {
 // sendDrafts is the outbox's fill function. It returns after compressing one draft, so that the broker can work on that during the next.
 func (s *producerSession) sendDrafts() {
 	b := &s.batcher
-	for compressed := false; b.ready.Len() > 0 && !compressed; {
+	for compressed := false; b.ready.Len() > 0 && !compressed && s.inflight.Len() < maxPublishes; {
 		part := b.ready.Take()
 		part.scheduled = false
 		d := b.sendable(part)
 		if compressed = d != nil && !d.sealed && s.opts.Compression != CompressionNone; compressed {
-			d.sealed = true
-			s.mu.Unlock()
-			d.compressed = d.builder.Finish(d.compressed[:0], batch.Codec(s.opts.Compression))
-			s.mu.Lock()
+			s.compressor.compress(d)
 		}
 		if d != nil && d == b.sendable(part) { // a refusal may have arrived while the lock was released
 			s.sendDraft(part, part.fresh.Take())
 		}
 		s.schedule(part)
 	}
-	if b.ready.Len() > 0 {
+	s.resumeDrafts()
+}
+
+// resumeDrafts has the writer continue with the scheduled drafts, unless too many frames are in flight.
+func (s *producerSession) resumeDrafts() {
+	if s.batcher.ready.Len() > 0 && s.inflight.Len() < maxPublishes {
 		s.out.RequestFill()
 	}
 }
@@ -143,9 +190,17 @@ func (s *producerSession) sendDrafts() {
 // sendDraft fixes the framing of d's messages. Every resend repeats it.
 func (s *producerSession) sendDraft(part *partition, d *draft) {
 	defer d.recycle()
-	if !d.needsBatch && s.batcher.asSingles(d.builder.Count()) {
-		for i, m := range d.builder.Messages() {
-			s.sendSingle(part, &m, d.pubOptions, (*d.senders)[i])
+	if !d.needsBatch && s.batcher.asSingles(part, d.builder.Count()) {
+		senders := *d.senders
+		for _, m := range d.builder.Messages() {
+			from := senders[0]
+			if rest := &senders[0]; rest.count == 1 {
+				senders = senders[1:]
+			} else { // a run of plain records
+				from.count, from.size = 1, int32(protocol.PubFrameLen(len(m.Key), len(m.Value)))
+				rest.tag, rest.count, rest.size = rest.tag+1, rest.count-1, rest.size-from.size
+			}
+			s.sendSingle(part, &m, d.pubOptions, from)
 		}
 		recycleSenders(d.senders)
 		return
@@ -157,7 +212,7 @@ func (s *producerSession) sendDraft(part *partition, d *draft) {
 	flags, extra := d.withDue(s.batcher.dueTimes)
 	pub := protocol.PubBatch{TopicID: uint32(s.local.ID), Incarnation: s.binding.incarnation(), Partition: part.id,
 		Flags: flags, DelayMs: d.delayMs, DueMs: d.dueMs}
-	e := entry{part: part, size: protocol.PubBatchHeaderLen + extra + size, batch: d.senders}
+	e := entry{part: part, size: protocol.PubBatchHeaderLen + extra + size, count: d.builder.Count(), batch: d.senders}
 	e.chunk, e.off = s.out.Reserve(e.size)
 	if head := pub.AppendHeader(e.chunk.Buf, size); d.sealed {
 		e.chunk.Buf = append(head, d.compressed...)
@@ -173,14 +228,14 @@ func (s *producerSession) sendSingle(part *partition, m *batch.Message, options 
 	pub := protocol.Pub{
 		TopicID: s.local.ID, Partition: part.id, Flags: flags, DelayMs: options.delayMs, DueMs: options.dueMs, Key: m.Key, Value: m.Value,
 	}
-	e := entry{part: part, size: from.size + extra, single: from}
+	e := entry{part: part, size: int(from.size) + extra, count: 1, single: from}
 	e.chunk, e.off = s.out.Reserve(e.size)
 	e.chunk.Buf = pub.AppendFrame(e.chunk.Buf)
 	e.number()
 	s.pushInflight(e)
 }
 
-// failDraft fails part's first draft. That is not recycled, because the writer may be compressing it.
+// failDraft fails part's first draft. That is not recycled, because it may be being compressed.
 func (s *producerSession) failDraft(part *partition, err error) {
 	for _, from := range *part.fresh.Take().senders {
 		s.complete(part, &from, Result{}, err)

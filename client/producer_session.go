@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -49,6 +50,10 @@ type producerSession struct {
 	out      link.Outbox
 	batcher  batcher
 	endErr   error // why the session ended
+
+	compressor  compressor
+	sticky      *partition // see stickyPartition
+	stickyBytes int        // what it has had in this turn
 }
 
 // addSession starts a session for the next local.Partitions partitions of the topic. The caller holds the lock.
@@ -56,6 +61,7 @@ func (p *Producer) addSession(c *Client, local Topic, share *producerShare) (err
 	s := &producerSession{Producer: p, client: c, share: share, local: local, owned: make([]*partition, local.Partitions)}
 	s.out.Init(&p.mu, s.sendDrafts)
 	s.batcher.window = p.opts.MaxInFlight
+	s.compressor = compressor{mu: &p.mu, codec: batch.Codec(p.opts.Compression), finished: s.schedule}
 	s.turn = rand.IntN(len(s.owned)) // many short-lived producers spread as well as one that lives long
 	id := p.newProducerID()
 	for i := range s.owned {
@@ -82,14 +88,19 @@ func (s *producerSession) nextPartition() *partition {
 	var full *partition // the first that takes messages, though not now
 	for part, n := first, 1; n <= len(s.owned); part, n = s.takeTurn(), n+1 {
 		switch {
-		case part.holding || !part.shunned.IsZero() && time.Since(part.shunned) <= shunFor:
-		case part.unanswered < s.batcher.window:
+		case part.avoided():
+		case !s.batcher.full(part, 1):
 			return part
 		case full == nil:
 			full = part
 		}
 	}
 	return cmp.Or(full, first)
+}
+
+// avoided reports whether messages without a key should go to another partition.
+func (part *partition) avoided() bool {
+	return part.holding || !part.shunned.IsZero() && time.Since(part.shunned) <= shunFor
 }
 
 // takeTurn returns the partition whose turn it is.
@@ -114,8 +125,12 @@ type partition struct {
 	producerID uint64
 	next       uint64 // the next message's sequence
 	unanswered int    // in flight, held and fresh
+	bytes      int    // of those
 	inflight   int    // messages
 	frames     int    // that carry them
+	singles    int    // those of the frames that are PUBs
+	routed     uint64 // the last SendBatch that has routed a record here
+	nextPlace  place  // of the SendBatch that is being accepted
 	held       container.Deque[entry]
 	fresh      container.Deque[*draft]
 	scheduled  bool // in batcher.ready
@@ -138,6 +153,7 @@ type entry struct {
 	off    int
 	size   int
 	seq    uint64    // of its first message
+	count  int       // messages
 	single sender    // of a PUB
 	batch  *[]sender // of a PUB_BATCH; nil for a PUB
 	again  bool      // it was sent before: the broker may have it
@@ -152,23 +168,22 @@ type delayed struct {
 
 func (e *entry) frame() []byte { return e.chunk.Buf[e.off : e.off+e.size] }
 
-func (e *entry) count() int {
-	if e.batch == nil {
-		return 1
-	}
-	return len(*e.batch)
-}
-
 func (s *producerSession) pushInflight(e entry) {
 	s.inflight.Push(e)
-	e.part.inflight += e.count()
+	e.part.inflight += e.count
 	e.part.frames++
+	if e.batch == nil {
+		e.part.singles++
+	}
 }
 
 func (s *producerSession) popInflight() entry {
 	e := s.inflight.Take()
-	e.part.inflight -= e.count()
+	e.part.inflight -= e.count
 	e.part.frames--
+	if e.batch == nil {
+		e.part.singles--
+	}
 	return e
 }
 
@@ -229,7 +244,7 @@ func (s *producerSession) renumber(queue *container.Deque[entry]) {
 func (e *entry) number() {
 	part := e.part
 	e.seq = part.next
-	part.next += uint64(e.count())
+	part.next += uint64(e.count)
 	if part.producerID == 0 {
 		return
 	}
@@ -299,32 +314,56 @@ func (s *producerSession) finish(e *entry, r Result, err error) {
 		return
 	}
 	for i := range *e.batch {
-		s.complete(e.part, &(*e.batch)[i], r, err)
+		from := &(*e.batch)[i]
+		s.complete(e.part, from, r, err)
 		if r.Sequence != 0 {
-			r.Sequence++
+			r.Sequence += uint64(from.count)
 		}
 	}
 	recycleSenders(e.batch)
 }
 
-// complete ends one message; the completion is delivered by whoever unlocks.
+// charge counts an accepted message of size bytes toward the limits.
+func (s *producerSession) charge(part *partition, size int) {
+	part.unanswered++
+	part.bytes += size
+	s.count++
+	s.backlog++
+	s.bytes += size
+	if s.share != nil {
+		s.share.health.accepted(s.backlog)
+	}
+}
+
+// complete ends a sender's messages; the completion is delivered by whoever unlocks.
 func (s *producerSession) complete(part *partition, from *sender, r Result, err error) {
 	r.Partition, r.Tag = part.global, from.tag
-	part.unanswered--
-	s.count--
-	s.backlog--
-	s.bytes -= from.size
+	count, size := int(from.count), int(from.size)
+	part.unanswered -= count
+	part.bytes -= size
+	s.count -= count
+	s.backlog -= count
+	s.bytes -= size
 	if s.share != nil {
-		s.share.health.completed()
+		s.share.health.completed(count)
 	}
-	if err != nil {
+	f, failed := from.f, err != nil
+	if failed {
 		err = s.share.name(err)
+	}
+	if call := from.call; call != nil {
+		if !call.add(place(from.tag), count, r, err) {
+			return
+		}
+		f, failed = call.finish, call.failed > 0
+	}
+	if failed {
 		s.failing, s.untold = true, true
 		if from.future != nil {
 			s.unheard.fails(from.future, err)
 		}
 	}
-	s.finished = append(s.finished, completion{future: from.future, f: from.f, result: r, err: err})
+	s.finished = append(s.finished, completion{future: from.future, f: f, result: r, err: err})
 }
 
 // Serve is one connection's life: everything unanswered is sent again, then answers are read.
@@ -348,6 +387,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		s.share.health.connect()
 	}
 	s.repeat()
+	s.resumeDrafts()
 	s.broadcast()
 	s.unlock(nil)
 
@@ -486,6 +526,7 @@ func (s *producerSession) read(l *link.Conn) (progress bool, err error) {
 				break
 			}
 		}
+		s.resumeDrafts()
 		s.broadcast()
 		done = s.unlock(done)
 		if progress {

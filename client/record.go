@@ -19,6 +19,17 @@ func (m *Record) Validate() error {
 	return m.Properties.encode(&batch.Message{Key: m.Key, Value: m.Value}, new([]byte))
 }
 
+// encodedKeyValue returns the key and the value as a batch has them by default: an empty key is null, and a value never.
+func (m *Record) encodedKeyValue() (key, value []byte) {
+	if len(m.Key) > 0 {
+		key = m.Key
+	}
+	if m.Value == nil {
+		return key, []byte{}
+	}
+	return key, m.Value
+}
+
 func (m *Record) checkSizes() error {
 	if len(m.Key) > protocol.MaxKeyLen {
 		return fmt.Errorf("%w: %d bytes", ErrKeyTooLarge, len(m.Key))

@@ -9,7 +9,7 @@ import (
 
 const (
 	ChunkSize     = 64 << 10 // frames are gathered into buffers of this size; a larger frame gets one of its own
-	maxFreeChunks = 64       // empty buffers kept for reuse
+	maxFreeChunks = 128      // empty buffers kept for reuse
 	maxWritev     = 16       // buffers per write
 )
 

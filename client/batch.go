@@ -1,0 +1,121 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
+
+// BatchHandler processes a batch of messages. Returning nil acknowledges all of them, except those on which it has
+// called Fail. An error or a panic has all of them retried, each in a batch of its own, so that one bad message cannot
+// take the others to the dead-letter topic. For the same reason a returned ErrReject dead-letters only a batch of one;
+// for a larger batch it is an ordinary error.
+//
+// ctx is as for Handler. If the handler returns ctx.Err(), or any error after a revocation, the batch is given back
+// without using up an attempt. To keep what is finished, pass that error to Fail for the rest and return nil.
+type BatchHandler func(ctx context.Context, b *Batch) error
+
+// Batch is messages of one partition, in the order of their delivery.
+//
+// A Batch is borrowed: it, its Messages and their keys, values and header values are valid only until the handler
+// returns, and their memory is then reused. Copy what you keep. Programs built with -race overwrite keys and values at
+// that point, so that a mistake shows in tests.
+type Batch struct {
+	Topic     string
+	Partition uint16
+	// Messages is never empty. The handler may reorder or shorten it, which does not change what is acknowledged.
+	Messages []BatchMessage
+
+	verdict *batchVerdict
+}
+
+// Acked returns a channel that receives one value after the handler has returned: nil once the broker has committed
+// the ACK of every message that succeeded, and otherwise an error as from Message.AckSync. Call it in the handler, but
+// do not wait for it there. The channel stays valid, and need not be read.
+func (b *Batch) Acked() <-chan error {
+	v := b.verdict
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.acked = append(v.acked, make(chan error, 1))
+	return v.acked[len(v.acked)-1]
+}
+
+// BatchMessage is a message of a Batch. Its fields and methods mean the same as those of Message.
+type BatchMessage struct {
+	Sequence    uint64
+	Key         []byte
+	Value       []byte
+	ProducerID  uint64
+	ProducerSeq uint64
+	Attempt     uint16
+	Redriven    bool
+
+	index      int32 // in the batch as it was handed out
+	storedAtMs int64
+	properties rawProperties
+	verdict    *batchVerdict
+}
+
+// Properties decodes the message's headers, tag, id and producer time. Header values are borrowed, like Key and Value.
+func (m *BatchMessage) Properties() Properties { return m.properties.decode() }
+
+// StoredAt returns when the broker stored the message. It is zero if the broker supports only protocol version 1.
+func (m *BatchMessage) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
+
+// Fail has this message treated as if a Handler had returned err for it: it is retried, or dead-lettered for ErrReject.
+// The other messages are unaffected. A nil err does nothing, so m.Fail(process(m)) is enough. Any goroutine may call
+// Fail, on any copy of the message, until the handler returns.
+func (m *BatchMessage) Fail(err error) {
+	if err != nil {
+		m.verdict.fail(int(m.index), err)
+	}
+}
+
+func (m *BatchMessage) setStored(s *batch.Stored) {
+	m.Sequence, m.ProducerID, m.ProducerSeq = s.Sequence, s.ProducerID, s.ProducerSeq
+	m.Key, m.Value = nilIfEmpty(s.Key), nilIfEmpty(s.Value)
+	m.Redriven, m.storedAtMs, m.properties = s.Redriven, s.StoredAtMs, rawPropertiesOf(&s.Message)
+}
+
+func (m *BatchMessage) setMessage(s *Message) {
+	*m = BatchMessage{
+		Sequence: s.Sequence, Key: s.Key, Value: s.Value, ProducerID: s.ProducerID, ProducerSeq: s.ProducerSeq,
+		Redriven: s.Redriven, storedAtMs: s.storedAtMs,
+	}
+	if s.properties != nil {
+		m.properties = *s.properties
+	}
+}
+
+func nilIfEmpty(b []byte) []byte {
+	if len(b) == 0 {
+		return nil
+	}
+	return b
+}
+
+// batchVerdict is what a handler has said about its batch. Each batch has its own, so a late call affects no other.
+type batchVerdict struct {
+	mu     sync.Mutex
+	failed map[int]error // by index
+	acked  []chan error
+}
+
+func (v *batchVerdict) fail(index int, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.failed == nil {
+		v.failed = map[int]error{}
+	}
+	v.failed[index] = err
+}
+
+// take returns the verdict and detaches it from later calls.
+func (v *batchVerdict) take() (failed map[int]error, acked []chan error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	failed, acked, v.failed, v.acked = v.failed, v.acked, nil, nil
+	return failed, acked
+}

@@ -1,0 +1,88 @@
+package client
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sort"
+)
+
+// BatchResult has the outcome of each record of a SendBatch. It may be kept.
+type BatchResult struct {
+	count  int
+	places []place  // by record; nil if they all went to one partition, beginning at first
+	first  place    // see places
+	tags   []uint64 // by record; nil if all are 0
+	runs   []resultRun
+}
+
+// Len returns the number of records.
+func (r BatchResult) Len() int { return r.count }
+
+// At returns what Send would have returned for record i. It panics unless 0 <= i < Len.
+func (r BatchResult) At(i int) (Result, error) {
+	if i < 0 || i >= r.count {
+		panic(fmt.Sprintf("client: index %d is out of range for a batch of %d records", i, r.count))
+	}
+	at := r.first + place(i)
+	if r.places != nil {
+		at = r.places[i]
+	}
+	run := &r.runs[sort.Search(len(r.runs), func(n int) bool { return r.runs[n].first > at })-1]
+	result := run.result
+	if result.Sequence != 0 {
+		result.Sequence += uint64(at - run.first)
+	}
+	if r.tags != nil {
+		result.Tag = r.tags[i]
+	}
+	return result, run.err
+}
+
+// place identifies a record of a batch by its partition, in the top 16 bits, and its index among the batch's records
+// for that partition.
+type place uint64
+
+const placeIndexBits = 48
+
+func firstPlace(part *partition) place { return place(part.global) << placeIndexBits }
+
+func (p place) partition() int { return int(p >> placeIndexBits) }
+
+// resultRun is the outcome of the records from first up to the next run. They were sent in one frame.
+type resultRun struct {
+	first  place
+	result Result
+	err    error
+}
+
+// batchCall collects the results of one SendBatch. The Producer's lock guards it until the last one has arrived.
+type batchCall struct {
+	result BatchResult
+	left   int // records without a result
+	failed int
+	done   func(BatchResult, error)
+}
+
+// add records the outcome of count records, and reports whether they were the last.
+func (c *batchCall) add(first place, count int, r Result, err error) bool {
+	r.Tag = 0
+	c.result.runs = append(c.result.runs, resultRun{first, r, err})
+	if err != nil {
+		c.failed += count
+	}
+	c.left -= count
+	return c.left == 0
+}
+
+// finish calls done. It has the signature of a completion's function, and ignores the arguments.
+func (c *batchCall) finish(Result, error) {
+	slices.SortFunc(c.result.runs, func(a, b resultRun) int { return cmp.Compare(a.first, b.first) })
+	var err error
+	for i := 0; c.failed > 0 && err == nil; i++ {
+		if _, err = c.result.At(i); err != nil {
+			err = fmt.Errorf("%d of %d records failed, beginning with record %d: %w", c.failed, c.result.count, i, err)
+		}
+	}
+	c.done(c.result, err)
+}

@@ -1,0 +1,258 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A worker of RunBatch stops gathering at either limit. It never splits a stored batch, so it may exceed them by one.
+const (
+	gatherCount = 1024
+	gatherBytes = 1 << 20
+)
+
+// RunBatch is Run with a handler that takes many messages at a time and borrows their memory. It costs far less per
+// message. It never waits for a batch to fill: a batch is what has arrived for one partition, up to about 1,024
+// messages or 1 MiB, or one larger batch as its producer sent it. A message that is being retried comes alone.
+//
+// Order, Concurrency, ParallelKeys, leases, rebalancing and Close are as for Run, with MaxProcessing counted for the
+// whole batch. In an ordered group a batch has one message. In a shared group it has at most
+// SharedCreditCount/Concurrency, which is one by default.
+//
+// Unless ConsumerOptions.CreditCount is set, RunBatch raises that window to 16,384 messages; CreditBytes still bounds
+// the memory. While more messages are waiting, ACKs are gathered for up to 20 ms or a quarter of the window.
+func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
+	k.inbox.borrowers.Add(1)
+	defer k.inbox.borrowers.Add(-1)
+	return k.runWorkers(ctx, func(working context.Context) {
+		w := batchWorker{run: ctx, working: working, handler: h}
+		for l := k.inbox.next(ctx); l != nil; l = k.inbox.next(ctx) {
+			w.mb = l.part.member
+			if l = w.claim(l); l != nil {
+				w.handle(l)
+			}
+		}
+	})
+}
+
+// batchWorker is one goroutine of RunBatch.
+type batchWorker struct {
+	run, working context.Context // that of RunBatch, and the parent of the handlers'
+	handler      BatchHandler
+
+	// The current batch. The slices are reused.
+	mb       *member
+	claimed  []*Message // single messages and runs
+	messages []BatchMessage
+	answers  chan error // gets the responses to ACKs, if the handler has asked for them
+	awaited  int        // how many
+	unsent   error      // why an ACK was not sent
+}
+
+// claim starts the next messages of a lane that was offered, and returns the lane that is busy with them, or nil.
+func (w *batchWorker) claim(l *lane) *lane {
+	mb := w.mb
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	if l.queued = false; l.part.calls > 0 || mb.closing { // after the callbacks it is offered again
+		return nil
+	}
+	most := gatherCount
+	if mb.shared {
+		most = min(most, max(mb.opts.SharedCreditCount/mb.opts.Concurrency, 1))
+	}
+	w.claimed = w.claimed[:0]
+	for count, size := 0, 0; count < most && size < gatherBytes && l.queue.Len() > 0; {
+		m := *l.queue.Front()
+		if m.Attempt > 1 && count > 0 {
+			break
+		}
+		if l.queue.Take(); !m.Active() || !m.turn.CompareAndSwap(0, begun) {
+			continue
+		}
+		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.cost)
+		if m.Attempt > 1 {
+			break
+		}
+	}
+	if len(w.claimed) == 0 {
+		return nil
+	}
+	l = mb.occupy(l)
+	l.batch = w.claimed
+	l.at.Store(w.claimed[0])
+	return l
+}
+
+// handle runs the handler on the claimed messages, finishes them and gives the lane back.
+func (w *batchWorker) handle(l *lane) {
+	mb := w.mb
+	scope, verdict := mb.handlerContext(w.working, l.part), new(batchVerdict)
+	var err error
+	if w.decode(verdict); len(w.messages) > 0 {
+		b := &Batch{mb.topic.Name, w.claimed[0].Partition, slices.Clip(w.messages), verdict}
+		err = callHandler(scope, w.handler, b)
+	}
+	if mb.seat != nil {
+		for _, m := range w.claimed {
+			mb.seat.handlerReturned(m)
+		}
+	}
+	failed, acked := verdict.take()
+	if w.answers, w.awaited, w.unsent = nil, 0, nil; len(acked) > 0 {
+		w.answers = make(chan error, len(w.messages))
+	}
+	var rest []*Message
+	if err == nil && len(failed) == 0 {
+		w.ackAll()
+	} else {
+		rest = w.concludeEach(scope, err, failed)
+	}
+	if len(acked) > 0 {
+		go reportAcks(w.answers, w.awaited, w.unsent, acked)
+	}
+	mb.giveBack(l, rest)
+	clear(w.claimed)
+	clear(w.messages) // an idle worker keeps no buffers alive
+}
+
+// decode fills w.messages. A run that cannot be decoded is left out and ended.
+func (w *batchWorker) decode(verdict *batchVerdict) {
+	count := 0
+	for _, m := range w.claimed {
+		count += m.count()
+	}
+	w.messages = slices.Grow(w.messages[:0], count)[:count]
+	n := 0
+	for _, m := range w.claimed {
+		first := n
+		if m.run == nil {
+			w.messages[n].setMessage(m)
+			n++
+		} else {
+			s := m.run.Scanner()
+			for ; s.Next(); n++ {
+				w.messages[n].setStored(&s.Stored)
+			}
+			if s.Err() != nil {
+				w.mb.mu.Lock()
+				w.mb.dropMalformed(m, s.Err())
+				w.mb.mu.Unlock()
+				n = first
+			}
+		}
+		for i := first; i < n; i++ {
+			view := &w.messages[i]
+			view.Attempt, view.index, view.verdict = m.Attempt, int32(i), verdict
+		}
+	}
+	w.messages = w.messages[:n]
+}
+
+// ackAll acknowledges the whole batch and releases its buffers.
+func (w *batchWorker) ackAll() {
+	mb := w.mb
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	runs := false
+	for _, m := range w.claimed {
+		w.ack(m)
+		if poison(m); m.run != nil {
+			m.run.Release()
+			m.run, runs = nil, true
+		}
+	}
+	if runs && mb.connected && w.claimed[0].part.idle() && mb.inbox.idle() {
+		mb.credit.flushSoon()
+	}
+}
+
+// ack needs the member's lock.
+func (w *batchWorker) ack(m *Message) {
+	if err := w.mb.finishLocked(m, protocol.OpAck, 0, w.answers); err != nil {
+		w.unsent = err
+	} else {
+		w.awaited++
+	}
+}
+
+// concludeEach finishes a batch in which something has failed, and returns the messages to give back. err is the
+// handler's result, and failed has the errors of single messages.
+func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[int]error) (rest []*Message) {
+	mb := w.mb
+	var singles []*Message
+	mb.mu.Lock()
+	for _, m := range w.claimed {
+		singles = mb.split(singles, m)
+	}
+	mb.mu.Unlock()
+	if errors.Is(err, ErrReject) && len(singles) > 1 {
+		err = errors.New(err.Error())
+	}
+	var succeeded []*Message
+	logged := false
+	for i, m := range singles {
+		switch cause := cmp.Or(failed[i], err); {
+		case cause == nil:
+			succeeded = append(succeeded, m)
+			continue
+		case blameless(w.run, scope, cause):
+			m.turn.Store(0)
+			rest = append(rest, m)
+			continue
+		case failed[i] != nil || len(singles) == 1:
+			mb.conclude(m, cause)
+		default:
+			if !logged {
+				logged = true
+				mb.log.Warn("batch failed", "topic", m.Topic, "group", mb.group, "partition", m.Partition,
+					"sequence", m.Sequence, "messages", len(singles), "error", cause)
+			}
+			_ = m.Nack(protocol.NackRetryLater) // it fails only if the delivery has ended, which the broker knows
+		}
+		poison(m)
+	}
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	for _, m := range succeeded {
+		w.ack(m)
+		poison(m)
+	}
+	return rest
+}
+
+// reportAcks waits for n responses and passes the first error, or err, to the channels of Batch.Acked.
+func reportAcks(answers <-chan error, n int, err error, to []chan error) {
+	for range n {
+		err = cmp.Or(err, <-answers)
+	}
+	for _, ch := range to {
+		ch <- err
+	}
+}
+
+// poisonByte fills borrowed memory after its handler has returned, in race builds.
+const poisonByte = 0xDB
+
+// poison overwrites the keys and values of a finished message or run, in race builds.
+func poison(m *Message) {
+	if !poisonBorrowed {
+		return
+	}
+	fill := func(fields ...[]byte) {
+		for _, b := range fields {
+			for i := range b {
+				b[i] = poisonByte
+			}
+		}
+	}
+	if fill(m.Key, m.Value); m.run != nil {
+		for s := m.run.Scanner(); s.Next(); {
+			fill(s.Key, s.Value)
+		}
+	}
+}

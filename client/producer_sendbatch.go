@@ -1,0 +1,235 @@
+package client
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// SendBatch publishes records and waits for all of their results. It costs far less per message than Send or SendFunc.
+// The records are copied by the call. The error is nil if every record was stored.
+//
+// The records are accepted together or not at all. If one is invalid, or ctx ends while the call waits for space in
+// the window, nothing is sent. If ctx ends later, the records may still be stored. The result is empty in these cases.
+//
+// A batch is not a transaction. Accepted records are ordered, deduplicated and retried exactly as if each had been
+// given to SendFunc in turn, so some can fail while others, even later ones of the same partition, are stored. The
+// error then wraps the first failure, and BatchResult.At has the outcome of each record.
+//
+// A record with a key goes to its key's partition. The records without one all go to one partition, as do those of the
+// following calls until it has had 1 MiB or takes no more. ProducerOptions.Route overrides both rules. Below feature
+// level 2 the records are sent one by one, with the same guarantees.
+func (p *Producer) SendBatch(ctx context.Context, records []Record) (BatchResult, error) {
+	var (
+		result BatchResult
+		failed error
+		done   = make(chan struct{})
+	)
+	err := p.SendBatchFunc(ctx, records, func(r BatchResult, err error) {
+		result, failed = r, err
+		close(done)
+	})
+	if err != nil {
+		return BatchResult{}, err
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+		return result, failed
+	default:
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return BatchResult{}, fmt.Errorf("publish to %q: %w; the messages may be stored",
+		p.topic.Name, link.WithLastError(ctx.Err(), p.trouble()))
+}
+
+// SendBatchFunc is SendBatch without waiting for the results, so that one goroutine can keep many batches in flight.
+// It blocks only while the window is full. If it returns an error, nothing was sent and done is never called.
+//
+// Otherwise done is called once, when every record has its result, under the rules of SendFunc: it must not block.
+// Batches that use different partitions may finish out of order. For an empty batch, done is called before
+// SendBatchFunc returns.
+func (p *Producer) SendBatchFunc(ctx context.Context, records []Record, done func(BatchResult, error)) error {
+	if done == nil {
+		done = func(BatchResult, error) {}
+	}
+	if len(records) == 0 {
+		done(BatchResult{}, nil)
+		return nil
+	}
+	b := batchAdmission{p: p, records: records, call: &batchCall{left: len(records), done: done}}
+	if err := b.check(); err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := b.route(); err != nil {
+		return err
+	}
+	if err := b.awaitRoom(ctx); err != nil {
+		return err
+	}
+	b.accept(ctx)
+	return nil
+}
+
+// batchAdmission takes the records of one SendBatch into a Producer. All methods but check need the Producer's lock.
+type batchAdmission struct {
+	p       *Producer
+	records []Record
+	call    *batchCall
+
+	special     []outgoing // the records that are not plain, in order
+	size        int
+	keyless     int // the size of the records that go to the sticky partition
+	needsBatch  bool
+	partitions  []*partition // those that get records
+	keylessPart *partition
+}
+
+// plain reports whether m has only a key and a value.
+func (m *Record) plain() bool {
+	return m.Delay == 0 && !m.Redriven && m.DeliverAt.IsZero() && !m.Properties.any()
+}
+
+// sticks reports whether m goes to the sticky partition.
+func (b *batchAdmission) sticks(m *Record) bool { return len(m.Key) == 0 && b.p.opts.Route == nil }
+
+// check validates and measures the records.
+func (b *batchAdmission) check() error {
+	result := &b.call.result
+	result.count, b.needsBatch = len(b.records), b.p.opts.Compression != CompressionNone
+	for i := range b.records {
+		m := &b.records[i]
+		size := protocol.PubFrameLen(len(m.Key), len(m.Value))
+		if len(m.Key) > protocol.MaxKeyLen || len(m.Value) > protocol.MaxValueLen || !m.plain() {
+			var out outgoing
+			if err := b.p.prepare(m, &out, new([]byte)); err != nil {
+				return fmt.Errorf("publish to %q: record %d of the batch: %w", b.p.topic.Name, i, err)
+			}
+			b.special = append(b.special, out)
+			size, b.needsBatch = int(out.size), b.needsBatch || out.needsBatch
+		}
+		if b.size += size; b.sticks(m) {
+			b.keyless += size
+		}
+		if m.Tag != 0 {
+			if result.tags == nil {
+				result.tags = make([]uint64, len(b.records))
+			}
+			result.tags[i] = m.Tag
+		}
+	}
+	return nil
+}
+
+// route chooses the partitions of the records that do not go to the sticky one.
+func (b *batchAdmission) route() error {
+	if b.keyless == b.size {
+		return nil
+	}
+	places := make([]place, len(b.records))
+	b.call.result.places = places
+	b.p.batches++
+	for i := range b.records {
+		m := &b.records[i]
+		if b.sticks(m) {
+			continue
+		}
+		part, err := b.p.route(m.Key, 0)
+		if err != nil {
+			return err
+		}
+		if places[i] = firstPlace(part); part.routed != b.p.batches {
+			part.routed = b.p.batches
+			b.partitions = append(b.partitions, part)
+		}
+	}
+	return nil
+}
+
+// awaitRoom waits for each partition in turn, because busy ones may never all have space at the same moment. So a
+// batch can exceed the windows of messages. The excess waits in drafts: more is accepted, not more sent.
+func (b *batchAdmission) awaitRoom(ctx context.Context) (err error) {
+	p := b.p
+	for _, part := range b.partitions {
+		if _, err = p.awaitRoom(ctx, part, b.size, nil); err != nil {
+			return err
+		}
+	}
+	if b.keyless > 0 {
+		b.keylessPart, err = p.awaitRoom(ctx, p.stickyPartition(b.size), b.size, (*Producer).stickyPartition)
+		if err != nil {
+			return err
+		}
+		b.partitions = append(b.partitions, b.keylessPart)
+	}
+	for _, part := range b.partitions {
+		if err := p.refusal(ctx, part, b.needsBatch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// accept queues the records. The lock is held throughout, so a partition's records are consecutive.
+func (b *batchAdmission) accept(ctx context.Context) {
+	p, result := b.p, &b.call.result
+	for _, part := range b.partitions {
+		part.nextPlace = firstPlace(part)
+	}
+	if b.keylessPart != nil {
+		b.keylessPart.session.stickyBytes += b.keyless
+		result.first = firstPlace(b.keylessPart)
+	}
+	for i := range b.records {
+		m, part := &b.records[i], b.keylessPart
+		if result.places != nil {
+			if !b.sticks(m) {
+				part = p.parts[result.places[i].partition()]
+			}
+			result.places[i] = part.nextPlace
+		}
+		if plain := len(b.special) == 0 || m.plain(); !plain || !part.session.extendRun(part, b.call, m) {
+			b.startRun(ctx, part, m, plain)
+		}
+		part.nextPlace++
+	}
+}
+
+// startRun queues a record in the general way. If it is plain, extendRun can add those after it.
+func (b *batchAdmission) startRun(ctx context.Context, part *partition, m *Record, plain bool) {
+	var out outgoing
+	if plain {
+		_ = b.p.prepare(m, &out, nil) // check has seen it
+	} else {
+		out, b.special = b.special[0], b.special[1:]
+	}
+	out.call, out.tag = b.call, uint64(part.nextPlace)
+	b.p.queue(ctx, part, &out)
+	if plain && !b.p.failing && part.fresh.Len() > 0 {
+		(*part.fresh.Back()).extendedBy = b.call
+	}
+}
+
+// stickyPartition picks the partition for a batch's records without a key.
+func (p *Producer) stickyPartition(size int) *partition {
+	s := p.sessions[0]
+	if p.spread != nil {
+		s = p.spread.balancer.pick(p.sessions, size, balanceClock())
+	}
+	if part := s.sticky; part == nil || s.stickyBytes >= stickyLimit || part.avoided() || s.batcher.full(part, 1) {
+		s.sticky, s.stickyBytes = s.nextPartition(), 0
+	}
+	return s.sticky
+}
+
+// stickyLimit is how many bytes of batched records without a key go to one partition before the next takes its turn.
+// Long runs let the broker write and deliver them in large pieces.
+const stickyLimit = 1 << 20
