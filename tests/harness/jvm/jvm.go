@@ -1,6 +1,6 @@
 // Package jvm runs Java programs for the interop tests: Apache Kafka, its tools, and programs written against its
 // client and Streams libraries, at the version that pom.xml pins. It needs a JDK and Maven, which `make interop-deps`
-// installs, so only tests behind the build tag interop may call it.
+// installs, so only the benchmark and tests behind the build tag interop may call it.
 package jvm
 
 import (
@@ -21,12 +21,16 @@ import (
 // flags make a JVM start quickly and stay small. They cost peak speed, so they are not for benchmarks.
 var flags = []string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-XX:-UsePerfData", "-Xmx512m"}
 
-var jars = sync.OnceValues(func() (string, error) {
-	script, err := findUpwards(filepath.Join("tools", "kafka-jars"))
+var jars = sync.OnceValues(func() (string, error) { return Jars("tests/harness/jvm/pom.xml") })
+
+// Jars returns the directory with the jars that a POM pins; pom is a path from the repository's root. The first call on
+// a machine downloads them.
+func Jars(pom string) (string, error) {
+	script, err := findUpwards(filepath.Join("tools", "maven-jars"))
 	if err != nil {
 		return "", err
 	}
-	cmd := exec.Command(script)
+	cmd := exec.Command(script, filepath.Join(filepath.Dir(filepath.Dir(script)), pom))
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -34,7 +38,7 @@ var jars = sync.OnceValues(func() (string, error) {
 		return "", fmt.Errorf("%s: %w\n%s", script, err, &stderr)
 	}
 	return strings.TrimSpace(string(out)), nil
-})
+}
 
 // findUpwards looks for a path in the working directory and its parents. It also works from a nested module.
 func findUpwards(path string) (string, error) {
