@@ -259,8 +259,8 @@ model-long: ## run the model tests with 10000 steps per seed: make model-long [M
 
 BENCH := go run ./bench/cmd/mortarbench --mortard ./$(BIN)/mortard
 
-bench: build ## measure throughput and latency against hardware limits and other brokers: make bench [PEERS=nats,redis] [PROFILE=1] [ARGS='--quick']
-	$(BENCH) $(if $(PEERS),--peers $(PEERS)) $(if $(PROFILE),--profile) $(ARGS)
+bench: build ## compare with Kafka and RocketMQ in about 20 minutes: make bench [PEERS=kafka] [ROWS=publish-1k] [PROFILE=1] [ARGS='--quick']
+	@$(BENCH) $(if $(PEERS),--peers $(PEERS)) $(if $(ROWS),--rows $(ROWS)) $(if $(PROFILE),--profile) $(ARGS)
 
 bench-mixed: build ## chart an hour of slow consumers, retries and failovers: make bench-mixed [DURATION=10m] [ARGS='--rate 10000']
 	$(BENCH) --workloads mixed --rounds 1 --mixed-duration $(or $(DURATION),1h) $(ARGS)
@@ -268,11 +268,11 @@ bench-mixed: build ## chart an hour of slow consumers, retries and failovers: ma
 bench-groups: build ## measure the cost of rebalances, members and groups: make bench-groups [ARGS='--rounds 5 rebalance']
 	go run ./bench/cmd/groupbench --mortard ./$(BIN)/mortard $(ARGS)
 
-bench-peers: ## install the brokers to compare with: make bench-peers [PEERS='nats redis'] (Debian packages need root)
+bench-peers: ## install NATS, NSQ, Redis and RabbitMQ to compare with: make bench-peers [PEERS='nats redis'] (Debian packages need root)
 	bench/peers/install.sh $(PEERS)
 
 bench-peers-test: ## test the benchmark drivers against the installed brokers
-	MORTARMQ_PEER_TESTS=1 go test -count=1 -timeout 15m -v -run Real ./bench/peers
+	MORTARMQ_PEER_TESTS=1 go test -count=1 -timeout 30m -p 1 -v -run Real ./bench/peers ./bench
 
 bench-compare: ## compare performance with another commit: make bench-compare [BASE=ref] [ARGS='--count 20']
 	go run ./bench/cmd/benchcompare --base $(or $(BASE),HEAD) $(ARGS)

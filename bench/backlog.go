@@ -108,27 +108,31 @@ func readBacklog(pass func(*backlog, context.Context) error) func(context.Contex
 
 // quietTopic measures end-to-end latency on one topic while several groups read another one's backlog at full speed.
 func quietTopic(ctx context.Context, r *runner, s *Sample) error {
+	return withBacklog(ctx, r, s, func(m *mortardServer, b *backlog) error { return b.measureBeside(ctx, r, s, m) })
+}
+
+// measureBeside is quietTopic on a running broker.
+func (b *backlog) measureBeside(ctx context.Context, r *runner, s *Sample, m *mortardServer) error {
 	// With spare processors, the measuring goroutines do not queue behind the readers in this process's scheduler.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + backlogReaders))
-	return withBacklog(ctx, r, s, func(m *mortardServer, b *backlog) error {
-		readers, reading := newTeam(ctx)
-		for range backlogReaders {
-			readers.start(func() error {
-				for {
-					if err := cmp.Or(b.drain(reading), reading.Err()); err != nil {
-						return err
-					}
+	readers, reading := newTeam(ctx)
+	for range backlogReaders {
+		readers.start(func() error {
+			for {
+				if err := cmp.Or(b.drain(reading), reading.Err()); err != nil {
+					return err
 				}
-			})
-		}
-		began := now()
-		err := endToEndAt(ctx, r, s, m, 1, quietRate)
-		endedEarly := reading.Err() != nil
-		readers.cancel()
-		if readErr := readers.wait(); endedEarly {
-			return errors.Join(err, readErr)
-		}
-		s.Values = map[string]float64{"backlog_mb_per_s": float64(b.received.Load()) * float64(s.Size) * 1e3 / float64(now()-began)}
-		return err
-	})
+			}
+		})
+	}
+	began := now()
+	err := endToEndAt(ctx, r, s, m, 1, quietRate)
+	endedEarly := reading.Err() != nil
+	readers.cancel()
+	if readErr := readers.wait(); endedEarly {
+		return errors.Join(err, readErr)
+	}
+	read := float64(b.received.Load()) * float64(s.Size)
+	s.Values = map[string]float64{"backlog_mb_per_s": read * 1e3 / float64(now()-began)}
+	return err
 }

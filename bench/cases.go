@@ -94,6 +94,7 @@ func (c *Config) cases() []benchCase {
 			continue
 		}
 		switch w {
+		case Versus: // it has rounds of its own; see runVersus
 		case "raw":
 			l.limits()
 		case "publish":
@@ -103,6 +104,9 @@ func (c *Config) cases() []benchCase {
 		case "publish-sync":
 			for _, size := range c.OtherSizes {
 				l.limitsAgain(size)
+				if slices.Contains(c.Workloads, "raw") {
+					l.machine(floorName, size, floorLatency)
+				}
 				l.each(single, w, "", size, publish(shape{1, 1, 1}))
 			}
 		case "stalls":
@@ -282,6 +286,24 @@ func publish(sh shape) loadFunc {
 	}
 }
 
+// maxWarmups bounds how often a warm-up is repeated.
+const maxWarmups = 10
+
+// warmPublishers publishes for d. It repeats that while mortard's memory grows, because page faults slow it down.
+func warmPublishers[S sender](srv server, pubs []S, d time.Duration) error {
+	before, err := srv.usage()
+	for i := 0; i < maxWarmups && err == nil; i++ {
+		if err := runAll(pubs, stopRule{limit: d}); err != nil || len(srv.daemons()) == 0 {
+			return err
+		}
+		limit := steadyGrowth * float64(before.RSS)
+		if before, err = srv.usage(); float64(before.RSS) <= limit {
+			break
+		}
+	}
+	return err
+}
+
 // measurePublishes warms the producers up and measures them at full speed.
 func measurePublishes[S sender](r *runner, s *Sample, srv server, sh shape, pubs []S) error {
 	warm := r.cfg.Warmup
@@ -289,7 +311,7 @@ func measurePublishes[S sender](r *runner, s *Sample, srv server, sh shape, pubs
 		warm += slowWarmup // it has just started, and will be measured in other cases, too
 	}
 	if warm > 0 {
-		if err := runAll(pubs, stopRule{limit: warm}); err != nil {
+		if err := warmPublishers(srv, pubs, warm); err != nil {
 			return err
 		}
 	}

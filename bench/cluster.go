@@ -25,6 +25,7 @@ const (
 type node struct {
 	id           int
 	client, peer string
+	kafka        string // the Kafka listener, if there is one
 	dir          string
 	d            *harness.Daemon
 }
@@ -42,10 +43,16 @@ func (r *runner) newNodes(n int) []*node {
 func (r *runner) startNode(ctx context.Context, n *node, all []*node, timeout time.Duration) error {
 	config := r.config()
 	config["listen_client"] = n.client
+	if n.kafka != "" {
+		config[kafkaSetting] = n.kafka
+	}
 	if len(all) > 1 {
 		peers := make([]map[string]any, len(all))
 		for i, p := range all {
 			peers[i] = map[string]any{"node_id": p.id, "addr": p.peer, "client_addr": p.client}
+			if p.kafka != "" {
+				peers[i]["kafka_addr"] = p.kafka
+			}
 		}
 		config["node_id"], config["listen_peer"], config["peers"] = n.id, n.peer, peers
 	}
@@ -146,8 +153,17 @@ func agreed(nodes []*node) (led *node, state string) {
 
 // openCluster starts a cluster on an empty directory and finds its leader.
 func openCluster(ctx context.Context, r *runner, s *Sample, n int) (server, error) {
-	nodes := r.newNodes(n)
 	began := now()
+	m, err := r.serve(ctx, r.newNodes(n))
+	if err != nil {
+		return nil, err
+	}
+	s.StartSeconds = float64(now()-began) / 1e9
+	return m, nil
+}
+
+// serve starts nodes and finds their leader.
+func (r *runner) serve(ctx context.Context, nodes []*node) (*mortardServer, error) {
 	if err := r.startNodes(ctx, nodes); err != nil {
 		return nil, err
 	}
@@ -156,7 +172,6 @@ func openCluster(ctx context.Context, r *runner, s *Sample, n int) (server, erro
 		killNodes(nodes)
 		return nil, err
 	}
-	s.StartSeconds = float64(now()-began) / 1e9
 	m := &mortardServer{addr: led.client, group: groupName, nodes: []*harness.Daemon{led.d}}
 	for _, other := range nodes {
 		if other != led {

@@ -61,6 +61,10 @@ type Config struct {
 	Broker map[string]any
 	// Profile fetches profiles of the broker during each run.
 	Profile bool
+	// JournalForAll applies the journal settings also to the workloads of defaultJournal.
+	JournalForAll bool
+	// Versus holds the settings of the workload of that name, which ignores the sizes, rounds and times above.
+	Versus VersusConfig
 
 	// InMemory allows Dir to be on a file system in memory.
 	InMemory bool
@@ -75,7 +79,8 @@ type Config struct {
 }
 
 // Workloads are the names that Config.Workloads may hold, in the order in which they run.
-var Workloads = []string{"raw", "publish", "publish-sync", "stalls", "producers", "end-to-end", "end-to-end-max", "catchup", "partitions", "restart", "cluster", transferName, "absence", "mixed", "grants",
+var Workloads = []string{Versus, "raw", "publish", "publish-sync", "stalls", "producers", "end-to-end",
+	"end-to-end-max", "catchup", "partitions", "restart", "cluster", transferName, "absence", "mixed", "grants",
 	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster", followerBacklogName, "find", workQueueName, kafkaWorkload, "transactions", delaysName, spreadName, consoleName}
 
 // slowWorkloads run only where they are asked for by name.
@@ -85,12 +90,22 @@ var slowWorkloads = []string{"absence", "mixed"}
 // files of many partitions are flushed depends on the journal's size, and so does what a start has to read.
 var otherJournal = []string{"stalls", "catchup", "partitions", "restart", "absence", "mixed"}
 
-// DefaultConfig returns the full run of mortard alone: less than 20 minutes per round on a two-core machine.
+// defaultJournal are the workloads that leave the journal at the broker's default. A small journal is still being
+// zero-filled during a run, which would add to its latencies.
+var defaultJournal = []string{Versus, "publish-sync", "end-to-end", "quiet-topic"}
+
+func (c *Config) keepsDefaultJournal(workload string) bool {
+	return !c.JournalForAll && slices.Contains(defaultJournal, workload)
+}
+
+// DefaultConfig returns the full run of mortard alone: less than 20 minutes per round on a two-core machine. It does
+// not include Versus.
 func DefaultConfig() Config {
+	leftOut := func(w string) bool { return w == Versus || slices.Contains(slowWorkloads, w) }
 	return Config{
 		Dir:                  ".",
 		Cache:                "bench/.cache",
-		Workloads:            slices.DeleteFunc(slices.Clone(Workloads), func(w string) bool { return slices.Contains(slowWorkloads, w) }),
+		Workloads:            slices.DeleteFunc(slices.Clone(Workloads), leftOut),
 		Sizes:                []int{100, 1 << 10, 16 << 10},
 		OtherSizes:           []int{100, 1 << 10, 16 << 10},
 		ClusterSizes:         []int{100, 1 << 10, 16 << 10},
@@ -110,6 +125,7 @@ func DefaultConfig() Config {
 		AbsentBytes:          10 << 30,
 		MixedDuration:        time.Hour,
 		Broker:               map[string]any{},
+		Versus:               defaultVersus(),
 		lockPath:             LockPath,
 		limitFileBytes:       64 << 20,
 	}
@@ -126,8 +142,9 @@ func (c *Config) Compare() {
 	c.CatchupMessages = 250_000
 }
 
-// Quick shortens the run to about a minute: the figures show that everything works, not how well.
+// Quick shortens the run: the figures show that everything works, and roughly how well.
 func (c *Config) Quick() {
+	c.Versus.quick()
 	c.Rounds = 1
 	c.OtherSizes = []int{1 << 10}
 	c.Partitions = []int{1, 256}
@@ -178,6 +195,9 @@ func (c *Config) Validate() error {
 	for _, s := range slices.Concat(c.Sizes, c.OtherSizes, c.ClusterSizes, c.PartitionSizes) {
 		check(s >= stampBytes && s <= maxValueBytes, "a size is %d: use %d to %d", s, stampBytes, maxValueBytes)
 	}
+	if slices.Contains(c.Workloads, Versus) {
+		errs = append(errs, c.Versus.validate())
+	}
 	return errors.Join(errs...)
 }
 
@@ -220,6 +240,11 @@ func (c *Config) messagesFor(size int, journal int64) uint64 {
 // checkPeers reports every peer that is not installed.
 func (c *Config) checkPeers() error {
 	var errs []error
+	for _, s := range c.versusSystems() {
+		if _, err := c.install(s.name); err != nil && slices.Contains(c.Versus.Required, s.name) {
+			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
+		}
+	}
 	for _, p := range c.Peers {
 		if err := p.Missing(&PeerOptions{Cache: c.Cache}); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))

@@ -2,6 +2,10 @@
 // speaks the wire protocol itself, and measures in the same run what the hardware would allow and what other brokers make of
 // it, so that results can be given as ratios.
 //
+// The Versus workload, which is the default of mortarbench, differs from the others: it uses each broker's client
+// library (package bench/internal/load), and keeps every broker running from one warm-up through many measurements.
+// The rest of this comment describes the others.
+//
 //	Run ──► round 1..n ──► every case ──► every target in turn (A B C, A B C ...) ──► Sample ──► tables, JSON lines, report.html
 //	                        │
 //	                        ├─ limits         fio and pwritev2 loops, echo servers on gnet and on plain Go, processes of their own

@@ -48,7 +48,8 @@ func (s *echoServer) OnTraffic(c gnet.Conn) gnet.Action {
 	return gnet.None
 }
 
-// RunEchoServer serves until the process is killed, and prints its address when it listens. kind is "gnet" or "go".
+// RunEchoServer serves until the process is killed, and prints its address when it listens. kind is "gnet",
+// "go", or "floor:" and the path of a file to flush each request to.
 func RunEchoServer(kind string) error {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -57,6 +58,9 @@ func RunEchoServer(kind string) error {
 	addr := ln.Addr().String()
 	if kind != "gnet" {
 		fmt.Println(echoReady + addr)
+		if path, ok := strings.CutPrefix(kind, floorKind); ok {
+			return serveFloor(ln, path)
+		}
 		return plainEcho(ln)
 	}
 	ln.Close() // gnet opens its own; the port stays free for the moment between

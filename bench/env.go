@@ -26,9 +26,13 @@ type Environment struct {
 	FileSystem string
 	Command    string
 	Peers      []string `json:",omitempty"` // name: version, setting
+	Java       string   `json:",omitempty"`
+	// Skipped are the selected systems that cannot run, as "name: reason".
+	Skipped []string `json:",omitempty"`
 }
 
-// ReadEnvironment describes this machine, the working tree and the broker. What can't be found out is left empty.
+// ReadEnvironment describes this machine, the working tree and the brokers. It downloads the selected Java brokers if
+// necessary. What can't be found out is left empty.
 func ReadEnvironment(cfg *Config) *Environment {
 	e := &Environment{
 		Time:       time.Now().UTC().Truncate(time.Second),
@@ -46,22 +50,44 @@ func ReadEnvironment(cfg *Config) *Environment {
 	for _, p := range cfg.Peers {
 		e.Peers = append(e.Peers, fmt.Sprintf("%s: %s; %s", p.Name, p.Version(&PeerOptions{Cache: cfg.Cache}), p.About))
 	}
+	for _, s := range cfg.versusSystems() {
+		switch version, err := cfg.install(s.name); {
+		case err != nil:
+			e.Skipped = append(e.Skipped, fmt.Sprintf("%s: %v", s.name, err))
+		case version != "":
+			e.Peers = append(e.Peers, fmt.Sprintf("%s: %s; heap %d MiB", s.name, version, cfg.Versus.heapMiB()))
+			e.Java, _, _ = strings.Cut(output("java", "--version"), "\n")
+		}
+	}
 	var u unix.Utsname
 	if unix.Uname(&u) == nil {
 		e.Kernel = unix.ByteSliceToString(u.Release[:])
 	}
-	var info unix.Sysinfo_t
-	if unix.Sysinfo(&info) == nil {
-		e.MemoryMiB = int(info.Totalram * uint64(info.Unit) >> 20)
-	}
+	e.MemoryMiB = int(memoryBytes() >> 20)
 	return e
+}
+
+// memoryBytes returns the machine's memory, or 0 if it is unknown.
+func memoryBytes() int64 {
+	var info unix.Sysinfo_t
+	if unix.Sysinfo(&info) != nil {
+		return 0
+	}
+	return int64(info.Totalram * uint64(info.Unit))
 }
 
 // String is the heading of a report.
 func (e *Environment) String() string {
 	text := fmt.Sprintf("%s  commit %s  %s\n%s, %d CPUs (%s), %d MiB, Linux %s, %s\n%s",
 		e.Time.Format(time.RFC3339), e.Commit, e.Mortard, e.Go, e.CPUs, e.CPU, e.MemoryMiB, e.Kernel, e.FileSystem, e.Command)
-	return strings.Join(append([]string{text}, e.Peers...), "\n")
+	lines := append([]string{text}, e.Peers...)
+	if e.Java != "" {
+		lines = append(lines, e.Java)
+	}
+	for _, reason := range e.Skipped {
+		lines = append(lines, "not measured: "+reason)
+	}
+	return strings.Join(lines, "\n")
 }
 
 func output(name string, args ...string) string {

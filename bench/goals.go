@@ -88,12 +88,9 @@ func clusterRate(size int, peer string) func(*medians) (float64, bool) {
 	}
 }
 
-// floor is a quantile of one durable publish over the sum of what disk and network take.
-func floor(q func(*Sample) float64) func(*medians) (float64, bool) {
-	return func(m *medians) (float64, bool) {
-		sum := m.of("disk", "", machineName, journalBlock(kib), q) + m.of("echo", "", machineName, kib, q)
-		return m.of("publish-sync", "", mortardName, kib, q) / sum, !m.bad
-	}
+// overFloor is the median latency of one durable publish over that of a minimal durable server.
+func overFloor(m *medians) (float64, bool) {
+	return m.of("publish-sync", "", mortardName, kib, p50) / m.of(floorName, "", machineName, kib, p50), !m.bad
 }
 
 func partitionRate(n int) func(*medians) (float64, bool) {
@@ -111,7 +108,7 @@ var deliverP99 = orZero(func(s *Sample) *Quantiles { return s.DeliverLatency }, 
 
 // goals are those of the project. Sizes are of values; quotients are those of the medians over all rounds.
 func goals(list []*group) []goal {
-	return slices.Concat(generalGoals(list), tailGoals(), dataPathGoals(), featureGoals())
+	return slices.Concat(versusGoals(), generalGoals(list), tailGoals(), dataPathGoals(), featureGoals())
 }
 
 func featureGoals() []goal {
@@ -137,8 +134,7 @@ func generalGoals(list []*group) []goal {
 		{what: "publish 16KiB MB/s / disk write MB/s", bound: 0.25, value: func(m *medians) (float64, bool) {
 			return m.of("publish", "", mortardName, 16*kib, mbPerSec) / m.of("disk", "", machineName, bandwidthBlock, mbPerSec), !m.bad
 		}},
-		{what: "one outstanding 1KiB: p50 / (disk + echo)", value: floor(p50), bound: 1.2, most: true},
-		{what: "one outstanding 1KiB: p99 / (disk + echo)", value: floor(p99), bound: 2, most: true},
+		{what: "one outstanding 1KiB: p50 / minimal server", value: overFloor, bound: 1.15, most: true},
 		{what: "16 producers 1KiB / redis-always", bound: 1.5, value: func(m *medians) (float64, bool) {
 			return m.of("producers", "", mortardName, kib, msgsPerSec) / m.of("producers", "", "redis-always", kib, msgsPerSec), !m.bad
 		}},

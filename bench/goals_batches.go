@@ -37,7 +37,6 @@ func dataPathGoals() []goal {
 		{what: "either: 3 nodes, batch 1KiB / release", bound: 1.5, value: rateOver("batch-cluster", cluster, kib, "batch-cluster", releaseName+"-3")},
 		{what: "or: 3 nodes, batch 1KiB / disk limit", bound: 0.75, value: rateOver("batch-cluster", cluster, kib, "batch-disk-3", machineName)},
 		{what: "single publish p50 / release", bound: 1, most: true, value: overRelease("publish-sync", "", kib, p50)},
-		{what: "single publish p50 / (disk + echo)", bound: 1.3, most: true, value: floor(p50)},
 		{what: "quiet topic p99 / release", bound: 0.5, most: true, value: overRelease("quiet-topic", "", kib, p99)},
 		{what: "4 shards: coordinator's CPU share, %", bound: 5, most: true, count: true, value: func(m *medians) (float64, bool) {
 			g := find(m.list, "shards", "", mortardName, kib)

@@ -75,7 +75,13 @@ type reading struct {
 	counters map[string]float64 // by counted.name
 }
 
-func takeReading(srv server) (*reading, error) {
+// meter is what a measurement needs of a broker; see server.
+type meter interface {
+	usage() (harness.Usage, error)
+	daemons() []*harness.Daemon
+}
+
+func takeReading(srv meter) (*reading, error) {
 	c := &reading{at: now(), counters: map[string]float64{}}
 	var err error
 	if c.broker, err = srv.usage(); err != nil {
@@ -215,7 +221,7 @@ func (s *Sample) between(a, b *reading) {
 }
 
 // measure runs load, counts what completed meanwhile and takes profiles where asked.
-func (r *runner) measure(srv server, s *Sample, completed func() uint64, load func() error) error {
+func (r *runner) measure(srv meter, s *Sample, completed func() uint64, load func() error) error {
 	before, err := takeReading(srv)
 	if err != nil {
 		return err

@@ -163,7 +163,11 @@ func (m *mortardServer) kill() {
 
 // config are the keys that every broker of the present case gets.
 func (r *runner) config() map[string]any {
-	config := map[string]any{"journal_file_bytes": r.cfg.JournalFileBytes, "journal_max_files": r.cfg.journalFiles(r.workload), "log_level": "warn"}
+	config := map[string]any{"log_level": "warn"}
+	if !r.cfg.keepsDefaultJournal(r.workload) {
+		config["journal_file_bytes"] = r.cfg.JournalFileBytes
+		config["journal_max_files"] = r.cfg.journalFiles(r.workload)
+	}
 	for k, v := range r.cfg.Broker {
 		config[k] = v
 	}
@@ -195,19 +199,24 @@ func (r *runner) journalBytes() int64 {
 // startMortard starts a broker on the data directory, as it is.
 func (r *runner) startMortard(ctx context.Context, s *Sample) (*harness.Daemon, error) {
 	d, err := harness.Start(ctx, harness.Options{Binary: r.binary(), DataDir: r.dataDir(), Config: r.config(), LogPath: r.mortardLog()})
+	if err != nil {
+		return nil, r.skipIfRefused(err)
+	}
+	s.StartSeconds = d.ReadyIn.Seconds()
+	return d, nil
+}
+
+// skipIfRefused turns the error of a start into errSkipped if mortard refused one of the target's settings.
+func (r *runner) skipIfRefused(err error) error {
 	var refused *harness.StartError
 	if errors.As(err, &refused) && refused.ExitCode == wrongConfiguration && r.target != nil {
 		for key := range r.target.settings {
 			if strings.Contains(refused.Log, key) {
-				return nil, fmt.Errorf("%w: this mortard does not accept %s", errSkipped, key)
+				return fmt.Errorf("%w: this mortard does not accept %s", errSkipped, key)
 			}
 		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	s.StartSeconds = d.ReadyIn.Seconds()
-	return d, nil
+	return err
 }
 
 func (r *runner) mortardLog() string { return filepath.Join(r.cfg.Out, "mortard.log") }

@@ -1,61 +1,57 @@
 package bench
 
 import (
+	_ "embed"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
+	"text/template"
 	"time"
 )
 
+//go:embed perf.md.tmpl
+var perfText string
+
+var perfPage = template.Must(template.New("perf.md").Parse(perfText))
+
 // pageSection is a generated part of a page. It lies between "<!-- begin NAME -->" and "<!-- end NAME -->".
-type pageSection struct {
-	name   string
-	render func(env *Environment, list []*group) string
-}
+type pageSection struct{ name, text string }
 
-// featureSections are those of the page about features, which is told from the main page by its second section.
-var featureSections = []pageSection{
-	{"machine", machineSection},
-	{"features", func(_ *Environment, list []*group) string { return measuredGoals(list, featureGoals()).markdown() }},
-}
-
-// pageSections are those of the main performance page.
-var pageSections = []pageSection{
-	{"machine", machineSection},
-	{"batches", figureSection(batchFigures)},
-	{"delivery", figureSection(deliveryFigures)},
-	{"reader", figureSection(readerFigures)},
-	{"throughput", figureSection(throughputFigures)},
-	{"latency", figureSection(latencyFigures)},
-	{"cluster", figureSection(clusterFigures)},
-	{"tail", func(_ *Environment, list []*group) string { return measuredGoals(list, tailGoals()).markdown() }},
-	{"goals", func(_ *Environment, list []*group) string { return measuredGoals(list, dataPathGoals()).markdown() }},
-	{"losses", func(_ *Environment, list []*group) string { return lossSheet(list).markdown() }},
-	{"missed", func(_ *Environment, list []*group) string { return missedSheet(list).markdown() }},
-}
-
-func figureSection(figures []figure) func(*Environment, []*group) string {
-	return func(_ *Environment, list []*group) string { return figureSheet(list, figures).markdown() }
-}
-
-// UpdatePage rewrites the generated sections of the Markdown page at path, and the main page's chart NAME-latency.svg, from one run.
-// It changes nothing if the page lacks a section's markers.
+// UpdatePage regenerates a Markdown page from one run. It writes all of perf.md, and only the marked sections of
+// README.md and of the page about features. It changes nothing if the run or the page lacks something.
 func UpdatePage(path string, env *Environment, samples []Sample) error {
 	if len(samples) == 0 {
 		return errors.New("the run has no results")
 	}
+	list, name := groups(samples), filepath.Base(path)
+	if name != "perf.md" && name != "README.md" {
+		return replaceSections(path, pageSection{"machine", machineSection(env)},
+			pageSection{"features", measuredGoals(list, featureGoals()).markdown()})
+	}
+	c := &comparison{env: env, list: list}
+	if err := c.check(); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	if name == "README.md" {
+		return replaceSections(path, pageSection{"performance", c.readme()})
+	}
+	var page strings.Builder
+	if err := perfPage.Execute(&page, c); err != nil {
+		return err
+	}
+	return os.WriteFile(path, []byte(page.String()), 0o644)
+}
+
+func replaceSections(path string, sections ...pageSection) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	page, list := string(data), groups(samples)
-	sections, aboutFeatures := pageSections, strings.Contains(page, "<!-- begin features -->")
-	if aboutFeatures {
-		sections = featureSections
-	}
+	page := string(data)
 	for _, s := range sections {
 		begin, end := "<!-- begin "+s.name+" -->", "<!-- end "+s.name+" -->"
 		before, rest, _ := strings.Cut(page, begin)
@@ -63,25 +59,20 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 		if !ok {
 			return fmt.Errorf("%s has no section %q: add the lines %s and %s", path, s.name, begin, end)
 		}
-		page = before + begin + "\n" + s.render(env, list) + "\n" + end + after
-	}
-	if !aboutFeatures {
-		chart := strings.TrimSuffix(path, filepath.Ext(path)) + "-latency.svg"
-		if err := os.WriteFile(chart, []byte(latencyChart(list)), 0o644); err != nil {
-			return err
-		}
+		page = before + begin + "\n" + s.text + "\n" + end + after
 	}
 	return os.WriteFile(path, []byte(page), 0o644)
 }
 
 var (
 	// localPaths matches the program and the flags of a command line that only apply to the machine it ran on.
-	localPaths = regexp.MustCompile(`^\S+| --?(mortard|dir|out|cache)[ =]\S+`)
+	localPaths  = regexp.MustCompile(`^\S+| --?(mortard|dir|out|cache)[ =]\S+`)
+	releasePath = regexp.MustCompile(`(--?release[ =])\S+`)
 	// versionNumber finds the number in a peer's description, which starts with its name and the output of its --version.
 	versionNumber = regexp.MustCompile(`\d+(\.\d+)+`)
 )
 
-func machineSection(env *Environment, list []*group) string {
+func machineSection(env *Environment) string {
 	var b strings.Builder
 	fileSystem, _, _ := strings.Cut(env.FileSystem, " ")
 	fmt.Fprintf(&b, "Commit `%s`, measured on %s: %d CPUs (%s), %.0f GiB of memory, %s, Linux %s, %s.\n", env.Commit,
@@ -89,17 +80,25 @@ func machineSection(env *Environment, list []*group) string {
 	var peers []string
 	for _, p := range env.Peers {
 		if name, about, _ := strings.Cut(p, ": "); isPeer(name) {
-			peers = append(peers, strings.TrimSpace(name+" "+versionNumber.FindString(about)))
+			product, _, _ := strings.Cut(name, "-")
+			peer := strings.TrimSpace(product + " " + versionNumber.FindString(about))
+			if !slices.Contains(peers, peer) {
+				peers = append(peers, peer)
+			}
 		}
 	}
+	if env.Java != "" {
+		peers = append(peers, "Java "+versionNumber.FindString(env.Java))
+	}
 	if len(peers) > 0 {
-		fmt.Fprintf(&b, "Other brokers: %s.\n", strings.Join(peers, ", "))
+		fmt.Fprintf(&b, "Other software: %s.\n", strings.Join(peers, ", "))
 	}
-	fmt.Fprintf(&b, "\n```text\nmake bench ARGS='%s'\n```\n\n", strings.TrimSpace(localPaths.ReplaceAllString(env.Command, "")))
-	if limits := machineSheet(list); len(limits.rows) > 0 {
-		b.WriteString(limits.markdown())
+	command := "make bench"
+	if args := strings.TrimSpace(localPaths.ReplaceAllString(env.Command, "")); args != "" {
+		command += " ARGS='" + releasePath.ReplaceAllString(args, "${1}EARLIER_MORTARD") + "'"
 	}
-	return strings.TrimRight(b.String(), "\n") + "\n"
+	fmt.Fprintf(&b, "\n```text\n%s\n```\n", command)
+	return b.String()
 }
 
 func (s sheet) markdown() string {
@@ -112,4 +111,15 @@ func (s sheet) markdown() string {
 		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
 	}
 	return b.String()
+}
+
+// measuredGoals has those of the goals that were measured.
+func measuredGoals(list []*group, goals []goal) sheet {
+	s := sheet{columns: goalColumns}
+	for _, g := range goals {
+		if v, ok := g.spread(list); ok {
+			s.rows = append(s.rows, g.row(v))
+		}
+	}
+	return s
 }

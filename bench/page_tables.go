@@ -1,173 +1,236 @@
 package bench
 
-import "slices"
-
-// figure is one value of one case, as the performance page shows it.
-type figure struct {
-	label             string
-	workload, variant string
-	size              int
-	value             func(*Sample) float64
-	better            direction
-}
-
-// direction says which values of a figure are better.
-type direction float64
-
-const (
-	higher direction = 1
-	lower  direction = -1
+import (
+	"fmt"
+	"slices"
+	"strings"
 )
 
-func thousands(f func(*Sample) float64) func(*Sample) float64 {
-	return func(s *Sample) float64 { return f(s) / 1000 }
+// minRounds is the fewest measurements of each side from which a page claims a difference.
+const minRounds = 3
+
+// comparison provides the parts of docs/perf.md and of the README. Its exported methods are those of perf.md.tmpl.
+type comparison struct {
+	env  *Environment
+	list []*group
 }
 
-func cpuPerGB(s *Sample) float64 { return cpu(s) * 1000 / float64(s.Size) }
+func (c *comparison) check() error {
+	for _, system := range []string{mortardName, kafkaSystem} {
+		if g := find(c.list, Versus, largeRow, system, 0); g == nil || len(g.samples) < minRounds {
+			return fmt.Errorf("the run lacks %d rounds of %s in the row %s: use the results of make bench, with Java",
+				minRounds, system, largeRow)
+		}
+	}
+	return nil
+}
 
-var (
-	machineFigures = []figure{
-		{"Flushed 4 KiB write, p50, µs", "disk", "", 4 * kib, p50, lower},
-		{"Flushed 1 MiB writes, MB/s", "disk", "", bandwidthBlock, mbPerSec, higher},
-		{"Loopback echo, p50, µs", "echo", "", kib, p50, lower},
-		{"CPU time lost to pauses during writes, %", "pauses-writing", "", 0, value("percent_of_time"), lower},
-		{"Disk limit for three nodes with batches, k/s", "batch-disk-3", "", kib, thousands(msgsPerSec), higher},
-		{"Disk limit for three nodes, k/s", sharedDiskName, "", kib, thousands(msgsPerSec), higher},
-	}
-	throughputFigures = []figure{
-		{"100 B, k/s", "publish", "", 100, thousands(msgsPerSec), higher},
-		{"1 KiB, k/s", "publish", "", kib, thousands(msgsPerSec), higher},
-		{"16 KiB, k/s", "publish", "", 16 * kib, thousands(msgsPerSec), higher},
-		{"16 producers, k/s", "producers", "", kib, thousands(msgsPerSec), higher},
-		{"End to end, k/s", "end-to-end-max", "1 member", kib, thousands(msgsPerSec), higher},
-		{"CPU s per million", "publish", "", kib, cpu, lower},
-		{"Peak memory, MB", "publish", "", kib, rss, lower},
-	}
-	latencyFigures = []figure{
-		{"Publish p50, ms", "publish-sync", "", kib, thousands(p50), lower},
-		{"Publish p99, ms", "publish-sync", "", kib, thousands(p99), lower},
-		{"Delivery p99, ms", "end-to-end", "1 member", kib, thousands(deliverP99), lower},
-		{"End-to-end p50, ms", "end-to-end", "1 member", kib, thousands(p50), lower},
-		{"End-to-end p99, ms", "end-to-end", "1 member", kib, thousands(p99), lower},
-	}
-	batchFigures = []figure{
-		{"Batched 100 B, k/s", "batch", "", 100, thousands(msgsPerSec), higher},
-		{"Batched 1 KiB, k/s", "batch", "", kib, thousands(msgsPerSec), higher},
-		{"Text, k/s", "text", "uncompressed", kib, thousands(msgsPerSec), higher},
-		{"Text with zstd, k/s", "text", "zstd", kib, thousands(msgsPerSec), higher},
-	}
-	deliveryFigures = []figure{
-		{"Delivered 100 B, k/s", "batch-end-to-end", "", 100, thousands(msgsPerSec), higher},
-		{"Delivered 1 KiB, k/s", "batch-end-to-end", "", kib, thousands(msgsPerSec), higher},
-		{"Fan-out to 8 groups, k/s", "fan-out", "", kib, thousands(msgsPerSec), higher},
-		{"Backlog, MB/s", "backlog", "group", kib, mbPerSec, higher},
-		{"Backlog, Go client, MB/s", "backlog", "Go client", kib, mbPerSec, higher},
-		{"Quiet topic p99, ms", "quiet-topic", "", kib, thousands(p99), lower},
-	}
-	readerFigures = []figure{
-		{"sendfile, MB/s", "backlog", "sendfile", kib, mbPerSec, higher},
-		{"sendfile, CPU s per GB", "backlog", "sendfile", kib, cpuPerGB, lower},
-		{"Buffered, MB/s", "backlog", "buffered", kib, mbPerSec, higher},
-		{"Buffered, CPU s per GB", "backlog", "buffered", kib, cpuPerGB, lower},
-	}
-	clusterFigures = []figure{
-		{"Replicated batches, k/s", "batch-cluster", "", kib, thousands(msgsPerSec), higher},
-		{"Replicated 100 B, k/s", "cluster", "pipelined", 100, thousands(msgsPerSec), higher},
-		{"Replicated 1 KiB, k/s", "cluster", "pipelined", kib, thousands(msgsPerSec), higher},
-		{"Replicated 16 KiB, k/s", "cluster", "pipelined", 16 * kib, thousands(msgsPerSec), higher},
-		{"Replicated publish p50, ms", "cluster", "one outstanding", kib, thousands(p50), lower},
-		{"Replicated publish p99, ms", "cluster", "one outstanding", kib, thousands(p99), lower},
-	}
-)
+// ours returns MortarMQ's samples: with the batch calls where the row has them.
+func (c *comparison) ours(m *metric) *group { return m.of(c.list, batchSystem, mortardName) }
 
-// measured returns the groups that have the figure, one per system.
-func (f *figure) measured(list []*group) []*group {
-	return slices.DeleteFunc(slices.Clone(list), func(g *group) bool {
-		return g.workload != f.workload || g.variant != f.variant || g.size != f.size || g.spread(f.value).high == 0
+// score is higher for a better median.
+func (m *metric) score(g *group) float64 { return g.spread(m.value).median * float64(m.better) }
+
+// ahead reports whether a's worst measurement is better than b's best.
+func (m *metric) ahead(a, b *group) bool {
+	if min(len(a.samples), len(b.samples)) < minRounds {
+		return false
+	}
+	x, y := a.spread(m.value), b.spread(m.value)
+	if m.better == higher {
+		return x.low > y.high
+	}
+	return x.high < y.low
+}
+
+// verdict compares MortarMQ with a peer. It claims no lead within the noise, and none over a peer that was not warm.
+func (m *metric) verdict(ours, peer *group) string {
+	if peer == nil {
+		return "-"
+	}
+	ratio := quotient(ours.spread(m.value).median, peer.spread(m.value).median)
+	switch {
+	case m.ahead(peer, ours):
+		return ratio + ", worse"
+	case m.ahead(ours, peer) && !peer.unsteady():
+		return ratio + ", better"
+	default:
+		return "no clear difference"
+	}
+}
+
+func (m *metric) cell(g *group) string {
+	switch {
+	case g == nil:
+		return "-"
+	case g.unsteady() && isPeer(g.system):
+		return g.spread(m.value).String() + "‡"
+	default:
+		return g.spread(m.value).String()
+	}
+}
+
+// measuredPeers returns the other brokers that the run has.
+func (c *comparison) measuredPeers() []*system {
+	return slices.DeleteFunc(slices.Clone(systems), func(s *system) bool {
+		return !isPeer(s.name) || !slices.ContainsFunc(c.list, func(g *group) bool { return g.system == s.name })
 	})
 }
 
-// label names a group's system, with a dagger if it responds before it flushes.
-func (g *group) label() string {
-	if !g.samples[0].Durable && !isMortard(g.system) {
-		return g.system + "†"
+// table has a row for each metric that keep accepts and that both MortarMQ and Kafka have.
+func (c *comparison) table(keep func(*metric) bool) string {
+	s, peers := sheet{columns: []string{"", "MortarMQ", "Ratio to Kafka†"}}, c.measuredPeers()
+	for _, p := range peers {
+		s.columns = append(s.columns, p.title)
 	}
-	return g.system
-}
-
-// figureSheet has a row per system and a column per figure that was measured.
-func figureSheet(list []*group, figures []figure) sheet {
-	figures = slices.DeleteFunc(slices.Clone(figures), func(f figure) bool { return len(f.measured(list)) == 0 })
-	s := sheet{columns: []string{"System"}}
-	for i, f := range figures {
-		s.columns = append(s.columns, f.label)
-		for _, g := range f.measured(list) {
-			at := slices.IndexFunc(s.rows, func(row []string) bool { return row[0] == g.label() })
-			if at < 0 {
-				at = len(s.rows)
-				s.rows = append(s.rows, append([]string{g.label()}, slices.Repeat([]string{"-"}, len(figures))...))
-			}
-			s.rows[at][i+1] = g.spread(f.value).String()
-		}
-	}
-	return s
-}
-
-// machineSheet has a row per limit of the machine.
-func machineSheet(list []*group) sheet {
-	s := sheet{columns: []string{"Measurement", "Result"}}
-	for _, f := range machineFigures {
-		for _, g := range f.measured(list) {
-			s.rows = append(s.rows, []string{f.label, g.spread(f.value).String()})
-		}
-	}
-	return s
-}
-
-// lossSheet has every figure in which some peer's median is better than mortard's.
-func lossSheet(list []*group) sheet {
-	s := sheet{columns: []string{"Measurement", "mortard", "Best durable broker, if ahead", "Best other broker, if ahead"}}
-	for _, f := range slices.Concat(throughputFigures, latencyFigures, clusterFigures, batchFigures, deliveryFigures) {
-		all := f.measured(list)
-		own := slices.IndexFunc(all, func(g *group) bool { return isMortard(g.system) })
-		if own < 0 {
+	for _, m := range metrics() {
+		ours, kafka := c.ours(&m), m.of(c.list, kafkaSystem)
+		if !keep(&m) || ours == nil || kafka == nil {
 			continue
 		}
-		ours := all[own].spread(f.value).median
-		ahead := func(durable bool) string {
-			cell, best := "-", ours
-			for _, g := range all {
-				if v := g.spread(f.value).median; !isMortard(g.system) && g.samples[0].Durable == durable && (v-best)*float64(f.better) > 0 {
-					cell, best = g.label()+": "+num(v), v
+		row := []string{m.label, m.cell(ours), m.verdict(ours, kafka)}
+		for _, p := range peers {
+			row = append(row, m.cell(m.of(c.list, p.name)))
+		}
+		s.rows = append(s.rows, row)
+	}
+	return s.markdown()
+}
+
+func (m *metric) isLatency() bool { return strings.HasSuffix(m.label, ", ms") }
+
+// Machine describes the run.
+func (c *comparison) Machine() string { return machineSection(c.env) }
+
+// CPUs is the number of the machine's CPUs.
+func (c *comparison) CPUs() int { return c.env.CPUs }
+
+// Throughput is the table of rates and costs.
+func (c *comparison) Throughput() string {
+	return c.table(func(m *metric) bool { return !m.isLatency() })
+}
+
+// Latency is the table of latencies.
+func (c *comparison) Latency() string { return c.table((*metric).isLatency) }
+
+// Unsteady reports whether some peer was not warm.
+func (c *comparison) Unsteady() bool {
+	return slices.ContainsFunc(c.list, func(g *group) bool { return isPeer(g.system) && g.unsteady() })
+}
+
+// ourClients returns MortarMQ with each of its clients.
+func ourClients() []*system {
+	return slices.DeleteFunc(slices.Clone(systems), func(s *system) bool { return !isMortard(s.name) })
+}
+
+// Clients is the table of the metrics that several of MortarMQ's clients have.
+func (c *comparison) Clients() string {
+	s := versusSheet(c.list, ourClients(), func(s *system) string { return s.title }, (*metric).cell)
+	s.rows = slices.DeleteFunc(s.rows, func(row []string) bool {
+		return len(slices.DeleteFunc(slices.Clone(row[1:]), func(cell string) bool { return cell == "-" })) < 2
+	})
+	return s.markdown()
+}
+
+// Losses is the table of the metrics in which the best peer is clearly ahead of one of MortarMQ's clients.
+func (c *comparison) Losses() string {
+	s := sheet{columns: []string{"", "Best other broker", "MortarMQ"}}
+	for _, m := range metrics() {
+		var best *group
+		var winner *system
+		var losers []string
+		for _, client := range ourClients() {
+			ours, lost := m.of(c.list, client.name), false
+			for _, p := range c.measuredPeers() {
+				peer := m.of(c.list, p.name)
+				if ours == nil || peer == nil || !m.ahead(peer, ours) {
+					continue
+				}
+				if lost = true; best == nil || m.score(peer) > m.score(best) {
+					best, winner = peer, p
 				}
 			}
-			return cell
+			if lost {
+				losers = append(losers, client.title+": "+num(ours.spread(m.value).median))
+			}
 		}
-		if durable, other := ahead(true), ahead(false); durable != "-" || other != "-" {
-			s.rows = append(s.rows, []string{f.label, num(ours), durable, other})
+		if best != nil {
+			s.rows = append(s.rows, []string{m.label, winner.title + ": " + num(best.spread(m.value).median),
+				strings.Join(losers, "; ")})
 		}
 	}
-	return s
+	return s.markdown()
 }
 
-// measuredGoals has those of the goals that were measured.
-func measuredGoals(list []*group, goals []goal) sheet {
-	s := sheet{columns: goalColumns}
-	for _, g := range goals {
-		if v, ok := g.spread(list); ok {
-			s.rows = append(s.rows, g.row(v))
+// OtherBrokers is the table of the brokers that the benchmark's own generator loads, or "" if the run has none.
+func (c *comparison) OtherBrokers() string {
+	s := sheet{columns: []string{"", "Publish 100 B, k/s", "Publish 1 KiB, k/s", "Single publish p50, ms"}}
+	cell := func(workload, system string, size int, f func(*Sample) float64) string {
+		if g := find(c.list, workload, "", system, size); g != nil {
+			return g.spread(thousands(f)).String()
 		}
+		return "-"
 	}
-	return s
+	for _, g := range c.list {
+		if g.workload != "batch" || g.size != kib || g.system == releaseName {
+			continue
+		}
+		name := g.system
+		if !g.samples[0].Durable {
+			name += "†"
+		}
+		s.rows = append(s.rows, []string{name, cell("batch", g.system, 100, msgsPerSec),
+			cell("batch", g.system, kib, msgsPerSec), cell("publish-sync", g.system, kib, p50)})
+	}
+	if len(s.rows) < 2 {
+		return ""
+	}
+	return s.markdown()
 }
 
-// missedSheet has the general goals that were measured and missed.
-func missedSheet(list []*group) sheet {
-	s := sheet{columns: []string{"Missed goal", "Measured", "Target"}}
-	for _, g := range generalGoals(list) {
-		if v, ok := g.spread(list); ok && !g.met(v.median) {
-			s.rows = append(s.rows, g.row(v)[:len(s.columns)])
+// Omitted lists what the benchmark can measure but this run has not.
+func (c *comparison) Omitted() string {
+	var omitted []string
+	for _, row := range []struct{ name, what string }{
+		{sustainedRow, "a run longer than the page cache can absorb"},
+		{hugeBacklogRow, "a backlog larger than memory"},
+		{farPublishRow, "network delay"},
+		{"delivery-100000", "latency at higher rates"},
+	} {
+		if find(c.list, Versus, row.name, kafkaSystem, 0) == nil {
+			omitted = append(omitted, row.what)
 		}
 	}
-	return s
+	return strings.Join(omitted, ", ")
+}
+
+// readme is the README's section, in which a figure is bold if it is clearly the best of its row.
+func (c *comparison) readme() string {
+	s := sheet{columns: []string{"", "MortarMQ", "Kafka, not flushing", "Kafka flushing"}}
+	shown := []string{"Publish 100 B, k/s", "Publish 1 KiB, k/s", "Publish 1 KiB, three nodes, k/s",
+		"Backlog 1 KiB, MB/s", "Delivery at 2,000/s p99, ms"}
+	for _, m := range metrics() {
+		all := []*group{c.ours(&m), m.of(c.list, kafkaSystem), m.of(c.list, kafkaFlushSystem)}
+		if !slices.Contains(shown, m.label) || all[0] == nil || all[1] == nil {
+			continue
+		}
+		row := []string{m.label}
+		for _, g := range all {
+			if g == nil {
+				row = append(row, "-")
+				continue
+			}
+			text := num(g.spread(m.value).median)
+			if !slices.ContainsFunc(all, func(other *group) bool {
+				return other != nil && other != g && (!m.ahead(g, other) || isPeer(other.system) && other.unsteady())
+			}) {
+				text = "**" + text + "**"
+			}
+			row = append(row, text)
+		}
+		s.rows = append(s.rows, row)
+	}
+	return fmt.Sprintf("On %d CPUs, with batching clients, while MortarMQ flushes every message before its OK.\n"+
+		"Figures are medians, k/s is thousands of messages per second, and bold marks a lead beyond the noise.\n\n%s",
+		c.env.CPUs, s.markdown())
 }

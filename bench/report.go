@@ -207,7 +207,11 @@ type sheet struct {
 // sheets are all tables of a report: medians over the rounds with the range in parentheses.
 func sheets(samples []Sample) []sheet {
 	list := groups(samples)
-	all := []sheet{mainSheet(list), partSheet(list), stallSheet(list), detailSheet(list), perMessageSheet(list), peerSheet(list), limitSheet(list), goalSheet(list)}
+	return nonEmpty(versusSheet(list, systems, systemName, marked(spread.String)), goalSheet(list), mainSheet(list),
+		partSheet(list), stallSheet(list), detailSheet(list), perMessageSheet(list), peerSheet(list), limitSheet(list))
+}
+
+func nonEmpty(all ...sheet) []sheet {
 	return slices.DeleteFunc(all, func(s sheet) bool { return len(s.rows) == 0 })
 }
 
@@ -313,7 +317,7 @@ func perMessage(v float64) string {
 func peerSheet(list []*group) sheet {
 	s := sheet{title: "mortard / peer", columns: []string{"case", "peer", "msgs/s", "p50", "p99", "CPU s/M", "RSS"}}
 	for _, g := range list {
-		if !isMortard(g.system) {
+		if !isMortard(g.system) || g.workload == Versus {
 			continue
 		}
 		for _, other := range list {
@@ -366,8 +370,10 @@ func limitSheet(list []*group) sheet {
 }
 
 // WriteTable prints every table.
-func WriteTable(w io.Writer, samples []Sample) error {
-	for i, s := range sheets(samples) {
+func WriteTable(w io.Writer, samples []Sample) error { return writeSheets(w, sheets(samples)) }
+
+func writeSheets(w io.Writer, all []sheet) error {
+	for i, s := range all {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
@@ -417,13 +423,13 @@ func ratios(list []*group) []ratio {
 		if !isMortard(g.system) {
 			continue
 		}
-		disk, echo := find(list, "disk", "", machineName, journalBlock(g.size)), find(list, "echo", "", machineName, g.size)
+		disk := find(list, "disk", "", machineName, journalBlock(g.size))
 		big := find(list, "disk", "", machineName, bandwidthBlock)
 		switch g.workload {
 		case "publish-sync":
-			if disk != nil && echo != nil {
-				add(g.name()+": p50 / (disk p50 + echo p50)", g.spread(p50).median, disk.spread(p50).median+echo.spread(p50).median)
-				add(g.name()+": p99 / (disk p99 + echo p99)", g.spread(p99).median, disk.spread(p99).median+echo.spread(p99).median)
+			if floor := find(list, floorName, "", machineName, g.size); floor != nil {
+				add(g.name()+": p50 / minimal server's", g.spread(p50).median, floor.spread(p50).median)
+				add(g.name()+": p99 / minimal server's", g.spread(p99).median, floor.spread(p99).median)
 			}
 		case "end-to-end":
 			if disk != nil {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -38,6 +39,8 @@ type Sample struct {
 	// Rate, in messages per second, and WarmupSeconds are the settings of a fixed-rate end-to-end run.
 	Rate          float64 `json:",omitempty"`
 	WarmupSeconds float64 `json:",omitempty"`
+	// Unsteady says that a warm-up of the Versus workload ended before the broker had stopped getting faster.
+	Unsteady bool `json:",omitempty"`
 
 	Messages     uint64  `json:",omitempty"`
 	Seconds      float64 `json:",omitempty"`
@@ -139,7 +142,12 @@ func Run(ctx context.Context, cfg *Config, log io.Writer) ([]Sample, error) {
 	preciseTimers()
 	r := &runner{cfg: cfg, dir: dir, log: log, kept: map[*target]server{}}
 	defer r.endKept()
-	samples, err := r.rounds(ctx, cfg.cases())
+	var samples []Sample
+	if slices.Contains(cfg.Workloads, Versus) {
+		samples, err = r.runVersus(ctx)
+	}
+	more, moreErr := r.rounds(ctx, cfg.cases())
+	samples, err = append(samples, more...), errors.Join(err, moreErr)
 	if len(r.profiles) > 0 {
 		err = errors.Join(err, summarise(cfg.Mortard, cfg.Out, r.profiles))
 	}

@@ -101,7 +101,7 @@ func TestRun_MeasuresEveryCaseInEveryRound(t *testing.T) {
 	}{
 		{"disk", []string{machineName}}, {"echo", []string{machineName}}, {"echo-go", []string{machineName}}, {"publish", both},
 		{"publish-sync", both}, {"producers", both}, {"partitions", []string{mortardName}}, {"end-to-end", both}, {"end-to-end-max", both},
-		{"stalls", []string{mortardName}},
+		{"stalls", []string{mortardName}}, {floorName, []string{machineName}},
 	} {
 		for _, system := range want.systems {
 			for round := 1; round <= 2; round++ {

@@ -1,4 +1,5 @@
-// Command benchpage regenerates the machine description, tables and chart of docs/perf.md from the results of a mortarbench run.
+// Command benchpage regenerates pages from the results of a mortarbench run: docs/perf.md, the table in README.md, or
+// the tables in docs/perf-features.md.
 package main
 
 import (
@@ -9,17 +10,17 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: benchpage bench-results/RUN/results.jsonl docs/perf.md")
+	if len(os.Args) < 3 {
+		fmt.Fprintln(os.Stderr, "usage: benchpage bench-results/RUN/results.jsonl docs/perf.md README.md")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2]); err != nil {
+	if err := run(os.Args[1], os.Args[2:]); err != nil {
 		fmt.Fprintln(os.Stderr, "benchpage:", err)
 		os.Exit(1)
 	}
 }
 
-func run(results, page string) error {
+func run(results string, pages []string) error {
 	f, err := os.Open(results)
 	if err != nil {
 		return err
@@ -29,5 +30,10 @@ func run(results, page string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", results, err)
 	}
-	return bench.UpdatePage(page, env, samples)
+	for _, page := range pages {
+		if err := bench.UpdatePage(page, env, samples); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -18,7 +19,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/bench"
-	"github.com/mortarmq/mortarmq/bench/peers"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -59,25 +59,54 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			return err
 		}
 	}
+	if err := cfg.Validate(); err != nil {
+		return err
+	}
+	if slices.Contains(cfg.Workloads, bench.Versus) {
+		fmt.Fprintln(stderr, "preparing; the first run downloads the Java brokers")
+	}
 	env := bench.ReadEnvironment(cfg)
-	fmt.Fprintln(stderr, env)
 	if kind, _, _ := strings.Cut(env.FileSystem, " "); (kind == "tmpfs" || kind == "ramfs") && !cfg.InMemory {
 		return fmt.Errorf("%s is in memory (%s), where nothing is durable: name a directory on a disk with --dir, or add --in-memory", cfg.Dir, env.FileSystem)
 	}
-	samples, runErr := bench.Run(ctx, cfg, stderr)
-	if len(samples) == 0 {
-		return runErr
+	for _, reason := range env.Skipped {
+		fmt.Fprintln(stderr, "not measured:", reason)
 	}
-	// What was measured before an error is worth keeping.
-	err = errors.Join(writeFile(filepath.Join(cfg.Out, "results.jsonl"), func(w io.Writer) error { return bench.WriteJSONLines(w, env, samples) }),
-		writeFile(filepath.Join(cfg.Out, "report.html"), func(w io.Writer) error { return bench.WriteHTML(w, env, samples) }),
+	log, err := os.Create(filepath.Join(cfg.Out, "progress.log"))
+	if err != nil {
+		return err
+	}
+	defer log.Close() // the results do not depend on it
+	fmt.Fprintln(stderr, "measuring; progress is in", log.Name())
+	status := &statusLine{w: io.Discard}
+	if width := terminalWidth(stderr); width > 0 {
+		status = &statusLine{w: stderr, width: width - 1}
+	}
+	samples, runErr := bench.Run(ctx, cfg, io.MultiWriter(log, status))
+	status.clear()
+	if len(samples) == 0 {
+		return cmp.Or(runErr, errors.New("nothing was measured; see "+log.Name()))
+	}
+	return errors.Join(runErr, report(cfg, env, samples, stdout)) // what was measured before an error is worth keeping
+}
+
+// report writes the results' files and prints a summary.
+func report(cfg *bench.Config, env *bench.Environment, samples []bench.Sample, stdout io.Writer) error {
+	html := filepath.Join(cfg.Out, "report.html")
+	err := errors.Join(
+		writeFile(filepath.Join(cfg.Out, "results.jsonl"),
+			func(w io.Writer) error { return bench.WriteJSONLines(w, env, samples) }),
+		writeFile(html, func(w io.Writer) error { return bench.WriteHTML(w, env, samples) }),
 		writeFile(filepath.Join(cfg.Out, "table.txt"), func(w io.Writer) error {
 			fmt.Fprintf(w, "%v\n\n", env)
 			return bench.WriteTable(w, samples)
-		}),
-		bench.WriteTable(stdout, samples))
-	fmt.Fprintf(stderr, "results are in %s\n", cfg.Out)
-	return errors.Join(runErr, err)
+		}))
+	if terminalWidth(stdout) == 0 && !slices.Contains(cfg.Workloads, bench.Versus) {
+		return errors.Join(err, bench.WriteTable(stdout, samples)) // scripts read these tables from a pipe
+	}
+	err = errors.Join(err, bench.WriteSummary(stdout, samples))
+	fmt.Fprintf(stdout, "\nReport: %s\n", html)
+	return err
 }
 
 func writeFile(path string, write func(io.Writer) error) error {
@@ -103,9 +132,21 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 	}
 	fs := flag.NewFlagSet("mortarbench", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	fs.Bool("quick", false, "smoke test: short runs on small journals")
-	peerNames := fs.String("peers", "", "other brokers to compare with mortard, separated by commas: nats, nsq, redis, rabbitmq, all, or individual configurations: "+strings.Join(names(peers.All()), ", "))
-	workloads := fs.String("workloads", strings.Join(cfg.Workloads, ","), "workloads to run, separated by commas: "+strings.Join(bench.Workloads, ","))
+	fs.Bool("quick", false, "short runs: about 5 minutes for the default workload, without RocketMQ")
+	var chosen selection
+	fs.StringVar(&chosen.peers, "peers", "", "other brokers, separated by commas: kafka, rocketmq (both by default, if "+
+		"Java is installed), nats, nsq, redis, rabbitmq, all, none, or configurations: "+strings.Join(peerNames(), ", "))
+	fs.StringVar(&chosen.workloads, "workloads", bench.Versus, "workloads to run, separated by commas: "+
+		strings.Join(bench.Workloads, ",")+", or alone for all but versus, absence and mixed")
+	fs.StringVar(&chosen.rows, "rows", "", "rows of versus to run, separated by commas: all, or some of "+
+		strings.Join(bench.VersusRows(), ","))
+	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: "+
+		strings.Join(bench.VersusSystems(), ","))
+	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,
+		"longest first warm-up of a broker in versus")
+	fs.Int64Var(&cfg.Versus.BacklogBytes, "backlog-bytes", cfg.Versus.BacklogBytes, "payload of a backlog in versus")
+	fs.IntVar(&cfg.Versus.HeapMiB, "jvm-heap-mib", 0,
+		"heap of each Java broker (default: a twelfth of the memory, 1 to 6 GiB)")
 	set := fs.String("set", "", "additional mortard settings: key=value,key=value")
 	numbers(fs, "sizes", &cfg.Sizes, "value sizes of the publish runs in bytes")
 	numbers(fs, "other-sizes", &cfg.OtherSizes, "value sizes of the producers, publish-sync and end-to-end runs")
@@ -120,8 +161,9 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 	fs.BoolVar(&cfg.InMemory, "in-memory", false, "allow a --dir on tmpfs, to measure without a disk")
 	fs.StringVar(&cfg.Out, "out", "", "directory for results (default: bench-results/<time>)")
 	fs.StringVar(&cfg.Cache, "cache", cfg.Cache, "installation directory of bench/peers/install.sh")
-	fs.IntVar(&cfg.Rounds, "rounds", cfg.Rounds, "number of repetitions of all cases")
-	fs.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of timed runs, and the maximum for a peer")
+	fs.IntVar(&cfg.Rounds, "rounds", cfg.Rounds, "number of repetitions of all cases; versus has 5, or 3 with --quick")
+	fs.DurationVar(&cfg.Duration, "duration", cfg.Duration,
+		"duration of timed runs, and the maximum for a peer; versus has 2s, or 0.7s with --quick")
 	fs.DurationVar(&cfg.Warmup, "warmup", cfg.Warmup, "unmeasured warm-up before each run")
 	fs.Int64Var(&cfg.AbsentBytes, "absent-bytes", cfg.AbsentBytes, "bytes that the follower misses in the absence run")
 	fs.DurationVar(&cfg.MixedDuration, "mixed-duration", cfg.MixedDuration, "length of the mixed run")
@@ -139,9 +181,9 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 	if fs.NArg() > 0 {
 		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
-	cfg.Workloads = strings.Split(*workloads, ",")
-	var err error
-	if cfg.Peers, err = choosePeers(*peerNames); err != nil {
+	chosen.given = map[string]bool{}
+	fs.Visit(func(f *flag.Flag) { chosen.given[f.Name] = true })
+	if err := chosen.apply(&cfg); err != nil {
 		return nil, err
 	}
 	if err := parseSettings(*set, cfg.Broker); err != nil {
@@ -170,37 +212,6 @@ func numbers[N int | int64](fs *flag.FlagSet, name string, list *[]N, usage stri
 		}
 		return nil
 	})
-}
-
-func names(list []*bench.Peer) (all []string) {
-	for _, p := range list {
-		all = append(all, p.Name)
-	}
-	return all
-}
-
-// choosePeers finds peers by name or by the system's name, which is the name's beginning.
-func choosePeers(text string) ([]*bench.Peer, error) {
-	all := peers.All()
-	if text == "" {
-		return nil, nil
-	}
-	if text == "all" {
-		return all, nil
-	}
-	chosen := map[string]bool{}
-	for _, want := range strings.Split(text, ",") {
-		found := false
-		for _, name := range names(all) {
-			if name == want || strings.HasPrefix(name, want+"-") && !strings.Contains(want, "-") {
-				found, chosen[name] = true, true
-			}
-		}
-		if !found {
-			return nil, fmt.Errorf("--peers: unknown peer %q: use nats, nsq, redis, rabbitmq, all, or some of %s", want, strings.Join(names(all), ", "))
-		}
-	}
-	return slices.DeleteFunc(all, func(p *bench.Peer) bool { return !chosen[p.Name] }), nil
 }
 
 // parseSettings reads "key=value,..." into keys; values are numbers or booleans where they look like it, else strings.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/bench"
 	"github.com/mortarmq/mortarmq/bench/peers"
 )
 
@@ -57,12 +58,55 @@ func TestParse_PeersByNameAndBySystem(t *testing.T) {
 	}
 }
 
+func TestParse_SelectsWorkloadsAndSystems(t *testing.T) {
+	for _, tt := range []struct {
+		args           string
+		versus, others bool
+		java, required string
+	}{
+		{"", true, false, "kafka,kafka-flush,rocketmq-async,rocketmq-sync", ""},
+		{"--quick", true, false, "kafka,kafka-flush", ""},
+		{"--quick --peers rocketmq-sync", true, false, "rocketmq-sync", "rocketmq-sync"},
+		{"--peers none --rows idle-memory", true, false, "", ""},
+		{"--systems mortard,kafka", true, false, "kafka", "mortard,kafka"},
+		{"--peers all", true, true, "kafka,kafka-flush,rocketmq-async,rocketmq-sync", ""},
+		{"--peers kafka,nats", true, true, "kafka,kafka-flush", "kafka,kafka-flush"},
+		{"--peers nats", false, true, "", ""},
+		{"--peers none --sizes 100", false, true, "", ""},
+		{"--peers none --workloads alone", false, true, "", ""},
+	} {
+		cfg, err := parse(strings.Fields(tt.args), io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		java := slices.DeleteFunc(bench.VersusPeers(),
+			func(p string) bool { return !slices.Contains(cfg.Versus.Systems, p) })
+		if slices.Contains(cfg.Workloads, bench.Versus) != tt.versus ||
+			slices.Contains(cfg.Workloads, "publish") != tt.others ||
+			strings.Join(java, ",") != tt.java || strings.Join(cfg.Versus.Required, ",") != tt.required {
+			t.Errorf("%q: workloads %v, Java brokers %v, required %v", tt.args, cfg.Workloads, java, cfg.Versus.Required)
+		}
+	}
+}
+
+func TestStatusLine_ShowsTheLastLineOnly(t *testing.T) {
+	var screen strings.Builder
+	status := &statusLine{w: &screen, width: 8}
+	for _, text := range []string{"one ", "done\n", "second line"} {
+		io.WriteString(status, text)
+	}
+	if want := eraseLine + "one" + eraseLine + "one done" + eraseLine + "second l"; screen.String() != want {
+		t.Errorf("got %q, want %q", screen.String(), want)
+	}
+}
+
 func TestParse_RefusesNonsense(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"--sizes 1KiB", "not a number"},
 		{"--set shards", "key=value"},
 		{"extra", "unexpected argument"},
-		{"--peers kafka", "unknown peer"},
+		{"--peers pulsar", "unknown peer"},
+		{"--peers kafka --workloads publish", "add it to --workloads"},
 	} {
 		if _, err := parse(strings.Fields(tt.args), io.Discard); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", tt.args, err)

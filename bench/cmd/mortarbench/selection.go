@@ -1,0 +1,114 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/bench"
+	"github.com/mortarmq/mortarmq/bench/peers"
+)
+
+var (
+	journalFlags = []string{"journal-file-bytes", "journal-max-files"}
+	// otherFlags have no meaning for the versus workload. Without --workloads, they select the others.
+	otherFlags = []string{"sizes", "other-sizes", "cluster-sizes", "partition-sizes", "partitions", "members",
+		"restart-bytes", "warmup", "absent-bytes", "mixed-duration", "other-journal-max-files", "journal-multiple",
+		"rate", "catchup-messages"}
+)
+
+// selection holds the flags that say what to measure.
+type selection struct {
+	workloads, peers, rows, systems string
+	// given has the flags on the command line.
+	given map[string]bool
+}
+
+func (s *selection) anyGiven(flags []string) bool {
+	return slices.ContainsFunc(flags, func(name string) bool { return s.given[name] })
+}
+
+func (s *selection) apply(cfg *bench.Config) error {
+	chosen, err := choosePeers(s.peers)
+	if err != nil {
+		return err
+	}
+	cfg.Peers = slices.DeleteFunc(peers.All(), func(p *bench.Peer) bool { return !slices.Contains(chosen, p.Name) })
+	java := slices.DeleteFunc(bench.VersusPeers(), func(name string) bool { return !slices.Contains(chosen, name) })
+
+	v := &cfg.Versus
+	if s.given["peers"] {
+		v.Systems = slices.DeleteFunc(bench.VersusSystems(), func(name string) bool {
+			return slices.Contains(bench.VersusPeers(), name) && !slices.Contains(java, name)
+		})
+	}
+	if s.peers != "all" {
+		v.Required = java
+	}
+	if s.systems != "" {
+		v.Systems = strings.Split(s.systems, ",")
+		v.Required = v.Systems
+	}
+	if s.rows == "all" {
+		v.Rows = bench.VersusRows()
+	} else if s.rows != "" {
+		v.Rows = strings.Split(s.rows, ",")
+	}
+	if s.given["rounds"] {
+		v.Rounds = cfg.Rounds
+	}
+	if s.given["duration"] {
+		v.Duration = cfg.Duration
+	}
+	cfg.JournalForAll = s.anyGiven(journalFlags)
+
+	needsVersus := len(v.Required) > 0 || s.rows != ""
+	switch {
+	case s.workloads == "alone":
+		cfg.Workloads = bench.DefaultConfig().Workloads
+	case s.given["workloads"]:
+		cfg.Workloads = strings.Split(s.workloads, ",")
+	case len(cfg.Peers) == 0 && !s.anyGiven(otherFlags):
+		cfg.Workloads = []string{bench.Versus}
+	case needsVersus || len(java) > 0:
+		cfg.Workloads = append(cfg.Workloads, bench.Versus)
+	}
+	if needsVersus && !slices.Contains(cfg.Workloads, bench.Versus) {
+		return fmt.Errorf("--rows, --systems, Kafka and RocketMQ belong to the workload %s: add it to --workloads",
+			bench.Versus)
+	}
+	return nil
+}
+
+func names(list []*bench.Peer) (all []string) {
+	for _, p := range list {
+		all = append(all, p.Name)
+	}
+	return all
+}
+
+func peerNames() []string { return append(bench.VersusPeers(), names(peers.All())...) }
+
+// choosePeers finds peers by name or by the system's name, which is the name's beginning.
+func choosePeers(text string) (chosen []string, err error) {
+	all := peerNames()
+	switch text {
+	case "", "none":
+		return nil, nil
+	case "all":
+		return all, nil
+	}
+	for want := range strings.SplitSeq(text, ",") {
+		before := len(chosen)
+		for _, name := range all {
+			if name == want || strings.HasPrefix(name, want+"-") && !strings.Contains(want, "-") {
+				chosen = append(chosen, name)
+			}
+		}
+		if len(chosen) == before {
+			return nil, fmt.Errorf("--peers: unknown peer %q: use kafka, rocketmq, nats, nsq, redis, rabbitmq, all, "+
+				"none, or some of %s", want, strings.Join(all, ", "))
+		}
+	}
+	return chosen, nil
+}

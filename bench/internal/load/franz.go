@@ -1,0 +1,202 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// franz-go's settings for throughput. The runs that measure latency do not linger.
+const (
+	franzLinger      = 5 * time.Millisecond
+	franzWindowBytes = 16 << 20
+	franzFetchBytes  = 4 << 20 // per partition
+	// franzRetry replaces waits of 250 ms to 5 s, which would dominate a short job on a new topic.
+	franzRetry = 20 * time.Millisecond
+)
+
+// FranzOptions configure franz-go, a client of the Kafka protocol.
+type FranzOptions struct {
+	Addr string
+	// Replicas and Configs are those of new topics. Replicas is -1 for the broker's default.
+	Replicas int
+	Configs  map[string]string
+	// RoundTrip is added to every connection; see [Dial].
+	RoundTrip time.Duration
+}
+
+// NewFranz returns a Client that uses franz-go. Producers are idempotent, wait for all in-sync replicas and do not
+// compress.
+func NewFranz(o FranzOptions) Library { return Library{franz(o)} }
+
+type franz FranzOptions
+
+func (f franz) dial(opts ...kgo.Opt) (*kgo.Client, error) {
+	if f.RoundTrip > 0 {
+		opts = append(opts, kgo.Dialer(Dial(f.RoundTrip)))
+	}
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(f.Addr), kgo.DisableClientMetrics(),
+		kgo.MetadataMinAge(franzRetry), kgo.RetryBackoffFn(func(int) time.Duration { return franzRetry }))...)
+}
+
+func (f franz) Create(ctx context.Context, t Topic) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	c, err := f.dial()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	topic := kmsg.NewCreateTopicsRequestTopic()
+	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = t.Name, int32(t.Partitions), int16(f.Replicas)
+	for name, value := range f.Configs {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = append(req.Topics, topic)
+	resp, err := req.RequestWith(ctx, c)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+	}
+	if err != nil {
+		return fmt.Errorf("create topic %s: %w", t.Name, err)
+	}
+	for {
+		err := leadersReady(ctx, c, t)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+		c.PurgeTopicsFromClient(t.Name)
+		time.Sleep(franzRetry)
+	}
+}
+
+// leadersReady asks each partition's leader for its offset.
+func leadersReady(ctx context.Context, c *kgo.Client, t Topic) error {
+	topic := kmsg.ListOffsetsRequestTopic{Topic: t.Name}
+	for i := range t.Partitions {
+		p := kmsg.NewListOffsetsRequestTopicPartition()
+		p.Partition, p.Timestamp = int32(i), -1
+		topic.Partitions = append(topic.Partitions, p)
+	}
+	req := kmsg.NewPtrListOffsetsRequest()
+	req.Topics = append(req.Topics, topic)
+	resp, err := req.RequestWith(ctx, c)
+	if err != nil {
+		return err
+	}
+	for _, topic := range resp.Topics {
+		for _, p := range topic.Partitions {
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				return fmt.Errorf("partition %d of %s: %w", p.Partition, t.Name, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (f franz) Delete(ctx context.Context, t Topic) error {
+	c, err := f.dial()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	req := kmsg.NewPtrDeleteTopicsRequest()
+	req.TopicNames, req.Topics = []string{t.Name}, []kmsg.DeleteTopicsRequestTopic{{Topic: &t.Name}}
+	resp, err := req.RequestWith(ctx, c)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+}
+
+func (f franz) producer(_ context.Context, job Job, o *outcomes) (producer, error) {
+	linger := time.Duration(0)
+	if job.Kind == Publish {
+		linger = franzLinger
+	}
+	c, err := f.dial(kgo.DefaultProduceTopic(job.Topic.Name), kgo.RequiredAcks(kgo.AllISRAcks()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(linger),
+		kgo.MaxBufferedRecords(max(1, franzWindowBytes/job.Size)))
+	if err != nil {
+		return nil, err
+	}
+	p := &franzProducer{c: c, records: sync.Pool{New: func() any { return new(kgo.Record) }}}
+	p.done = func(r *kgo.Record, err error) {
+		p.records.Put(r)
+		o.add(1, err)
+	}
+	return p, nil
+}
+
+type franzProducer struct {
+	c       *kgo.Client
+	records sync.Pool
+	done    func(*kgo.Record, error)
+}
+
+func (p *franzProducer) send(ctx context.Context, chunk []message) error {
+	now := time.Now()
+	for _, m := range chunk {
+		r := p.records.Get().(*kgo.Record)
+		*r = kgo.Record{Key: m.key, Value: m.value, Timestamp: now}
+		p.c.Produce(ctx, r, p.done)
+	}
+	return nil
+}
+
+func (p *franzProducer) sendOne(ctx context.Context, m message) error {
+	return p.c.ProduceSync(ctx, kgo.KeySliceRecord(m.key, m.value)).FirstErr()
+}
+
+func (p *franzProducer) flush(ctx context.Context) error { return p.c.Flush(ctx) }
+
+func (p *franzProducer) close() { p.c.Close() }
+
+func (f franz) consume(ctx context.Context, job Job, s sink) error {
+	c, err := f.dial(kgo.ConsumeTopics(job.Topic.Name), kgo.ConsumerGroup(job.Group),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxPartitionBytes(franzFetchBytes),
+		kgo.WithPools(new(franzPools)),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { s.assigned() }))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for ctx.Err() == nil {
+		fetches := c.PollFetches(ctx)
+		// The client joins again after a session error, as when a new cluster is still creating its offsets topic.
+		var session *kgo.ErrGroupSession
+		if err := fetches.Err(); err != nil && !errors.Is(err, ctx.Err()) && !errors.As(err, &session) {
+			return err
+		}
+		fetches.EachRecord(func(r *kgo.Record) {
+			s.value(r.Value)
+			r.Recycle()
+		})
+	}
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	return c.CommitUncommittedOffsets(closing)
+}
+
+// franzPools lets franz-go reuse the slices into which it decodes batches.
+type franzPools struct{ records, wire sync.Pool }
+
+func (p *franzPools) GetRecords(n int) []kgo.Record   { return pooled[kgo.Record](&p.records, n) }
+func (p *franzPools) PutRecords(s []kgo.Record)       { p.records.Put(&s) }
+func (p *franzPools) GetKRecords(n int) []kmsg.Record { return pooled[kmsg.Record](&p.wire, n) }
+func (p *franzPools) PutKRecords(s []kmsg.Record)     { p.wire.Put(&s) }
+
+// pooled returns a slice of n elements. franz-go clears a slice's whole capacity, so a much larger one is dropped.
+func pooled[T any](p *sync.Pool, n int) []T {
+	if s, ok := p.Get().(*[]T); ok && cap(*s) >= n && cap(*s) <= 4*n {
+		return (*s)[:n]
+	}
+	return make([]T, n)
+}

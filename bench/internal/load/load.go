@@ -1,0 +1,74 @@
+// Package load puts the same load on different brokers through their client libraries. A [Library] adapts one library;
+// the loops that publish, consume and take the time are shared by all of them.
+package load
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
+)
+
+// Kind is a pattern of load.
+type Kind string
+
+// The kinds of load.
+const (
+	// Publish sends at full speed, for Job.Duration or until Job.Count messages are sent, whichever is set and first.
+	Publish Kind = "publish"
+	// Single sends one message at a time for Job.Duration. Latency ends at the broker's response.
+	Single Kind = "single"
+	// Deliver sends Job.Rate messages per second to a group for Job.Duration. Latency starts when a message was due
+	// and ends when the consumer has it.
+	Deliver Kind = "deliver"
+	// Drain reads Job.Count stored messages as the only member of a new group, and acknowledges them. The time runs
+	// from the assignment of partitions to the last message.
+	Drain Kind = "drain"
+)
+
+// Topic is what a job publishes to or reads.
+type Topic struct {
+	Name       string
+	Partitions int
+}
+
+// Job is one measurement. Its Kind says which fields apply.
+type Job struct {
+	Kind  Kind
+	Topic Topic
+	Group string
+	// Size is the length of a value in bytes, at least 8. Keyed gives each message one of keyCount keys.
+	Size  int
+	Keyed bool
+	Rate  float64
+	Count uint64
+	// LeadIn is load before Duration that is not timed.
+	LeadIn, Duration time.Duration
+}
+
+// Result is the outcome of a job.
+type Result struct {
+	// Messages were completed during Elapsed. Total also includes the lead-in.
+	Messages, Total uint64
+	Elapsed         time.Duration
+	// Latency is in nanoseconds. Only Single and Deliver have it.
+	Latency *hdrhistogram.Histogram
+}
+
+// Client runs jobs against one broker, one at a time.
+type Client interface {
+	// Create returns when the topic accepts messages.
+	Create(ctx context.Context, t Topic) error
+	Delete(ctx context.Context, t Topic) error
+	// Run adds completed messages to progress, which other goroutines may read.
+	Run(ctx context.Context, job Job, progress *atomic.Uint64) (Result, error)
+}
+
+// NewHistogram returns an empty histogram for Result.Latency.
+func NewHistogram() *hdrhistogram.Histogram { return hdrhistogram.New(1, int64(time.Minute), 3) }
+
+// Record adds a latency to a histogram from NewHistogram; more than a minute counts as a minute.
+func Record(h *hdrhistogram.Histogram, d time.Duration) {
+	_ = h.RecordValue(int64(min(max(d, 1), time.Minute))) // it fails only for a value out of range
+}

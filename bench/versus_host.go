@@ -1,0 +1,206 @@
+package bench
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+// jvmPeer is a running Java broker.
+type jvmPeer interface {
+	Brokers() []int
+	Alive() context.Context
+	Signal(syscall.Signal)
+	CompileTime() time.Duration
+	Kill()
+}
+
+// hostKey identifies a host.
+type hostKey struct {
+	broker string
+	nodes  int
+}
+
+func (k hostKey) String() string { return fmt.Sprint(k.broker, "-", k.nodes) }
+
+// host is a broker, of one node or three, that serves many trials. It has either mortard or jvm.
+type host struct {
+	mortard   *mortardServer
+	jvm       jvmPeer
+	kafkaAddr string
+	dir       string
+	// warm records the warm-up for each kind of load.
+	warm map[load.Kind]warmup
+}
+
+// startHost starts a broker with its default settings and its data in dir.
+func startHost(ctx context.Context, cfg *Config, key hostKey, dir string) (*host, error) {
+	log, err := filepath.Abs(filepath.Join(cfg.Out, key.String()+".log"))
+	if err != nil {
+		return nil, err
+	}
+	h := &host{warm: map[load.Kind]warmup{}}
+	if h.dir, err = filepath.Abs(dir); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return nil, err
+	}
+	o := jvmpeer.Options{Dir: h.dir, Log: log, HeapMiB: cfg.Versus.heapMiB()}
+	switch key.broker {
+	case kafkaSystem:
+		var k *jvmpeer.Kafka
+		if k, err = jvmpeer.StartKafka(ctx, o, key.nodes); err == nil {
+			h.jvm, h.kafkaAddr = k, k.Addr
+		}
+	case rocketSystem, rocketFlushSystem:
+		h.jvm, err = jvmpeer.StartRocketMQ(ctx, o, key.broker == rocketFlushSystem)
+	default:
+		err = h.startMortard(ctx, cfg, key)
+	}
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	return h, nil
+}
+
+func (v *VersusConfig) heapMiB() int {
+	return cmp.Or(v.HeapMiB, min(max(int(memoryBytes()>>20)/12, 1<<10), 6<<10))
+}
+
+func (h *host) startMortard(ctx context.Context, cfg *Config, key hostKey) error {
+	r := &runner{cfg: cfg, dir: h.dir, workload: Versus, target: &target{release: key.broker == releaseName}}
+	if key.broker == sendfileSystem {
+		r.target.settings = map[string]any{"kafka_sendfile": true}
+	}
+	nodes := r.newNodes(key.nodes)
+	if !r.target.release {
+		for _, n := range nodes {
+			n.kafka = harness.LastingAddr()
+		}
+	}
+	m, err := r.serve(ctx, nodes)
+	h.mortard, h.kafkaAddr = m, nodes[0].kafka
+	return r.skipIfRefused(err)
+}
+
+func (h *host) stop() error {
+	if h.jvm != nil {
+		h.jvm.Kill()
+	} else {
+		h.mortard.kill()
+	}
+	return os.RemoveAll(h.dir)
+}
+
+func (h *host) daemons() []*harness.Daemon {
+	if h.jvm != nil {
+		return nil
+	}
+	return h.mortard.nodes
+}
+
+func (h *host) pids() (pids []int) {
+	if h.jvm != nil {
+		return h.jvm.Brokers()
+	}
+	for _, d := range h.daemons() {
+		pids = append(pids, d.PID())
+	}
+	return pids
+}
+
+func (h *host) usage() (harness.Usage, error) { return sumUsage(h.pids()) }
+
+func (h *host) compileTime() time.Duration {
+	if h.jvm == nil {
+		return 0
+	}
+	return h.jvm.CompileTime()
+}
+
+// writtenBytes returns what the brokers have written to storage or to the page cache (proc(5), write_bytes).
+func (h *host) writtenBytes() (sum int64, err error) {
+	for _, pid := range h.pids() {
+		n, err := procValue(fmt.Sprintf("/proc/%d/io", pid), "write_bytes:")
+		if err != nil {
+			return 0, err
+		}
+		sum += n
+	}
+	return sum, nil
+}
+
+// procValue returns the number in the line of a file under /proc that starts with name.
+func procValue(path, name string) (int64, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return 0, err
+	}
+	for line := range bytes.Lines(text) {
+		if fields := bytes.Fields(line); len(fields) > 1 && string(fields[0]) == name {
+			return strconv.ParseInt(string(fields[1]), 10, 64)
+		}
+	}
+	return 0, fmt.Errorf("%s has no %s", path, name)
+}
+
+// use runs fn, whose context ends if the broker exits. A Java broker runs only meanwhile, because an idle JVM still
+// uses CPU time. Afterward, the broker's background work is given time to end, so that it slows no other broker.
+func (h *host) use(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if h.jvm != nil {
+		h.jvm.Signal(syscall.SIGCONT)
+		defer h.jvm.Signal(syscall.SIGSTOP)
+		defer context.AfterFunc(h.jvm.Alive(), func() { cancel(context.Cause(h.jvm.Alive())) })()
+	}
+	for _, d := range h.daemons() {
+		go func() {
+			select {
+			case <-d.Exited():
+				cancel(d.Crashed())
+			case <-ctx.Done():
+			}
+		}()
+	}
+	if err := fn(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return h.settle()
+}
+
+// settle flushes a Java broker's dirty pages, and waits up to a second until the broker uses no CPU time.
+func (h *host) settle() error {
+	if h.jvm != nil {
+		dir, err := os.Open(h.dir)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close()); err != nil {
+			return fmt.Errorf("flush %s: %w", h.dir, err)
+		}
+	}
+	for last, i := time.Duration(-1), 0; i < 20; i++ {
+		u, err := h.usage()
+		if err != nil || u.CPU() == last {
+			return err
+		}
+		last = u.CPU()
+		time.Sleep(50 * time.Millisecond)
+	}
+	return nil
+}

@@ -1,0 +1,108 @@
+package bench
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+)
+
+// The systems of the Versus workload, besides mortardName (the Go client, a message at a time) and releaseName.
+const (
+	batchSystem       = mortardName + "-batch"
+	franzSystem       = mortardName + "-franz"
+	sendfileSystem    = franzSystem + "-sendfile"
+	kafkaSystem       = "kafka"
+	kafkaFlushSystem  = kafkaSystem + "-flush"
+	rocketName        = "rocketmq"
+	rocketSystem      = rocketName + "-async"
+	rocketFlushSystem = rocketName + "-sync"
+)
+
+// system is a broker together with a client. Systems that name the same broker share its processes.
+type system struct {
+	name, broker string
+	// title names it in tables for users.
+	title   string
+	durable bool
+	client  func(h *host, r *row) load.Client
+}
+
+var systems = []*system{
+	{batchSystem, mortardName, "Go batches", true, goClient(true)},
+	{mortardName, mortardName, "Go per message", true, goClient(false)},
+	{franzSystem, mortardName, "franz-go", true, franzClient(nil)},
+	{sendfileSystem, sendfileSystem, "franz-go, `kafka_sendfile`", true, franzClient(nil)},
+	{releaseName, releaseName, "Earlier release", true, goClient(false)},
+	{kafkaSystem, kafkaSystem, "Kafka†", false, franzClient(nil)},
+	{kafkaFlushSystem, kafkaSystem, "Kafka flushing", true, franzClient(map[string]string{"flush.messages": "1"})},
+	{rocketSystem, rocketSystem, "RocketMQ†", false, javaClient},
+	{rocketFlushSystem, rocketFlushSystem, "RocketMQ flushing", true, javaClient},
+}
+
+func goClient(batches bool) func(*host, *row) load.Client {
+	return func(h *host, r *row) load.Client {
+		return load.NewGo(load.GoOptions{Addr: h.mortard.addr, Batches: batches, RoundTrip: r.roundTrip})
+	}
+}
+
+func franzClient(configs map[string]string) func(*host, *row) load.Client {
+	return func(h *host, r *row) load.Client {
+		return load.NewFranz(load.FranzOptions{Addr: h.kafkaAddr, Replicas: max(r.nodes, 1), Configs: configs,
+			RoundTrip: r.roundTrip})
+	}
+}
+
+func javaClient(h *host, _ *row) load.Client { return h.jvm.(*jvmpeer.RocketMQ) }
+
+// VersusSystems returns the names that VersusConfig.Systems may hold.
+func VersusSystems() (names []string) {
+	for _, s := range systems {
+		names = append(names, s.name)
+	}
+	return names
+}
+
+// VersusPeers returns those of VersusSystems that are other brokers.
+func VersusPeers() []string {
+	return slices.DeleteFunc(VersusSystems(), func(name string) bool { return !isPeer(name) })
+}
+
+// rocketFreeBytes is the disk space that a default run of both RocketMQ brokers may fill.
+const rocketFreeBytes = 30e9
+
+// installers download a Java peer, once per process, and return its version.
+var installers = map[string]func() (string, error){
+	kafkaSystem: sync.OnceValues(jvmpeer.InstallKafka),
+	rocketName:  sync.OnceValues(jvmpeer.InstallRocketMQ),
+}
+
+// install installs a system's broker if it is a Java peer, and returns its version. The error says why it cannot run.
+func (c *Config) install(name string) (version string, err error) {
+	product, _, _ := strings.Cut(name, "-")
+	switch free, err := freeBytes(c.Dir); {
+	case name == releaseName && c.Release == "":
+		return "", errors.New("no --release was given")
+	case installers[product] == nil:
+		return "", nil
+	case product == rocketName && err == nil && free < rocketFreeBytes:
+		return "", fmt.Errorf("it needs %.0f GB free in %s", rocketFreeBytes/1e9, c.Dir)
+	}
+	return installers[product]()
+}
+
+// versusSystems returns the selected systems that some selected row has.
+func (c *Config) versusSystems() []*system {
+	if !slices.Contains(c.Workloads, Versus) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(systems), func(s *system) bool {
+		return !slices.Contains(c.Versus.Systems, s.name) || len(rowNames(func(r *row) bool {
+			return slices.Contains(c.Versus.Rows, r.name) && slices.Contains(slices.Concat(r.systems, r.others), s.name)
+		})) == 0
+	})
+}

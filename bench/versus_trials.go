@@ -1,0 +1,262 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/pprof"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/bench/internal/jvmpeer"
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+)
+
+const (
+	// diskKey names, in Sample.Values, the bytes written per byte of payload.
+	diskKey = "disk_bytes_per_payload_byte"
+	// writebackDelay is longer than mortard keeps committed messages out of its segments.
+	writebackDelay = 1500 * time.Millisecond
+	// fillLimit ends the filling of a cached backlog on a slow broker.
+	fillLimit = 10 * time.Second
+)
+
+// entrant is one system in one row.
+type entrant struct {
+	row     *row
+	system  *system
+	host    *host
+	client  load.Client
+	r       *runner
+	newName func() string
+	warmup  warmup
+	// backlog is the job that reads the entrant's stored messages, once there are any.
+	backlog *load.Job
+}
+
+// trialFunc measures an entrant once.
+type trialFunc func(ctx context.Context, e *entrant, s *Sample) error
+
+// newJob returns the row's job on a new topic.
+func (e *entrant) newJob(ctx context.Context) (load.Job, error) {
+	job := e.row.job
+	job.Topic = load.Topic{Name: e.newName(), Partitions: cmp.Or(e.row.partitions, fewPartitions)}
+	job.LeadIn, job.Duration = e.r.cfg.Warmup, e.r.cfg.loadTime()
+	return job, e.client.Create(ctx, job.Topic)
+}
+
+// withJob calls fn with newJob's result, and then deletes the topic.
+func (e *entrant) withJob(ctx context.Context, fn func(load.Job) error) error {
+	job, err := e.newJob(ctx)
+	if err != nil {
+		return err
+	}
+	return errors.Join(fn(job), e.remove(ctx, job.Topic))
+}
+
+func (e *entrant) remove(ctx context.Context, t load.Topic) error {
+	if err := e.client.Delete(ctx, t); err != nil {
+		return fmt.Errorf("delete topic %s: %w", t.Name, err)
+	}
+	if k, ok := e.host.jvm.(*jvmpeer.Kafka); ok {
+		return k.AwaitDeleted(ctx, t.Name)
+	}
+	return nil
+}
+
+// measure runs a job, and repeats it with new groups until its timed parts add up to least. The rate in s is that of
+// those parts; CPU time and counters cover everything.
+func (e *entrant) measure(ctx context.Context, s *Sample, job load.Job, least time.Duration) error {
+	runtime.GC() // the garbage of the previous client is not this one's cost
+	stop, err := e.profileClient(s)
+	if err != nil {
+		return err
+	}
+	var progress atomic.Uint64
+	var sum load.Result
+	err = e.r.measure(e.host, s, progress.Load, func() error {
+		for {
+			job.Group = e.newName()
+			res, err := e.client.Run(ctx, job, &progress)
+			sum.Messages, sum.Elapsed, sum.Latency = sum.Messages+res.Messages, sum.Elapsed+res.Elapsed, res.Latency
+			if err != nil || sum.Elapsed >= least {
+				return err
+			}
+		}
+	})
+	if err := errors.Join(err, stop()); err != nil {
+		return err
+	}
+	s.MsgsPerSec = float64(sum.Messages) / sum.Elapsed.Seconds()
+	s.MBPerSec = s.MsgsPerSec * float64(s.Size) / 1e6
+	if sum.Latency != nil {
+		s.Latency = quantiles(sum.Latency)
+	}
+	return nil
+}
+
+// profileClient takes a CPU profile of this process, where the Go clients run, if profiles are wanted.
+func (e *entrant) profileClient(s *Sample) (stop func() error, err error) {
+	if !e.r.cfg.Profile {
+		return func() error { return nil }, nil
+	}
+	f, err := os.Create(filepath.Join(e.r.cfg.Out, s.fileName()+"-client-cpu.pprof"))
+	if err != nil {
+		return nil, err
+	}
+	if err := pprof.StartCPUProfile(f); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return func() error {
+		pprof.StopCPUProfile()
+		return f.Close()
+	}, nil
+}
+
+func onNewTopic(ctx context.Context, e *entrant, s *Sample) error {
+	return e.withJob(ctx, func(job load.Job) error { return e.measure(ctx, s, job, 0) })
+}
+
+func diskBytes(ctx context.Context, e *entrant, s *Sample) error {
+	return e.withJob(ctx, func(job load.Job) error {
+		before, err := e.host.writtenBytes()
+		if err != nil {
+			return err
+		}
+		if err := e.measure(ctx, s, job, 0); err != nil {
+			return err
+		}
+		time.Sleep(writebackDelay)
+		after, err := e.host.writtenBytes()
+		s.Values = map[string]float64{diskKey: float64(after-before) / float64(s.Messages) / float64(s.Size)}
+		return err
+	})
+}
+
+// sustained publishes more than the kernel lets the page cache hold unwritten.
+func sustained(ctx context.Context, e *entrant, s *Sample) error {
+	pages, err := procValue("/proc/vmstat", "nr_dirty_threshold")
+	if err != nil {
+		return fmt.Errorf("%w: %w", errSkipped, err)
+	}
+	bytes := pages * int64(os.Getpagesize()) * 5 / 4
+	if err := e.needSpace(bytes); err != nil {
+		return err
+	}
+	return e.withJob(ctx, func(job load.Job) error {
+		job.Count, job.Duration = uint64(bytes)/uint64(job.Size), 0
+		return e.measure(ctx, s, job, 0)
+	})
+}
+
+func (e *entrant) needSpace(bytes int64) error {
+	free, err := freeBytes(e.host.dir)
+	if need := bytes + bytes/2; err == nil && free < need {
+		return fmt.Errorf("%w: it needs %d MiB free, and there are %d", errSkipped, need>>20, free>>20)
+	}
+	return err
+}
+
+// fill publishes so many bytes to the topic of job, for at most limit unless that is 0, and sets job.Count.
+func (e *entrant) fill(ctx context.Context, job *load.Job, bytes int64, limit time.Duration) error {
+	res, err := e.client.Run(ctx, load.Job{Kind: load.Publish, Topic: job.Topic, Size: job.Size,
+		Count: uint64(max(1, bytes/int64(job.Size))), Duration: limit}, new(atomic.Uint64))
+	if job.Count = res.Total; err != nil {
+		return err
+	}
+	return e.host.settle()
+}
+
+// storeBacklog stores the entrant's backlog, unless it has one, and reads it twice: mortard's first read bypasses the
+// page cache, and its second fills it.
+func (e *entrant) storeBacklog(ctx context.Context) error {
+	if e.backlog != nil {
+		return nil
+	}
+	job, err := e.newJob(ctx)
+	if err != nil {
+		return err
+	}
+	e.backlog = &job
+	bytes := e.r.cfg.Versus.BacklogBytes
+	if job.Size < kib {
+		bytes /= 2
+	}
+	if _, slow := e.host.jvm.(*jvmpeer.RocketMQ); slow {
+		bytes /= 4
+	}
+	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil {
+		return err
+	}
+	for range 2 {
+		job.Group = e.newName()
+		if _, err := e.client.Run(ctx, job, new(atomic.Uint64)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cachedBacklog reads a backlog that has been read before. A slow broker's single pass may exceed the duration.
+func cachedBacklog(ctx context.Context, e *entrant, s *Sample) error {
+	if err := e.storeBacklog(ctx); err != nil {
+		return err
+	}
+	least := e.r.cfg.Duration / 2
+	if e.r.cfg.Profile {
+		least = e.r.cfg.profileTime()
+	}
+	return e.measure(ctx, s, *e.backlog, least)
+}
+
+func halfBacklog(v *VersusConfig) int64 { return v.BacklogBytes / 2 }
+
+func beyondMemory(*VersusConfig) int64 { return memoryBytes() * 9 / 8 }
+
+// firstRead reads a backlog that has just been written.
+func firstRead(volume func(*VersusConfig) int64) trialFunc {
+	return func(ctx context.Context, e *entrant, s *Sample) error {
+		bytes := volume(&e.r.cfg.Versus)
+		if err := e.needSpace(bytes); err != nil {
+			return err
+		}
+		return e.withJob(ctx, func(job load.Job) error {
+			if err := e.fill(ctx, &job, bytes, 0); err != nil {
+				return err
+			}
+			return e.measure(ctx, s, job, 0)
+		})
+	}
+}
+
+// besideReaders is the quiet-topic workload on a mortard that has been warmed up.
+func besideReaders(ctx context.Context, e *entrant, s *Sample) error {
+	if err := e.storeBacklog(ctx); err != nil {
+		return err
+	}
+	stored, err := openGoTopic(ctx, e.host.mortard.addr, e.backlog.Topic.Name, 1)
+	if err != nil {
+		return err
+	}
+	defer stored.close()
+	b := &backlog{topic: stored, count: e.backlog.Count}
+	b.groups.Store(uint64(s.Round) << 32) // each round has new groups
+	return errors.Join(b.measureBeside(ctx, e.r, s, e.host.mortard), e.remove(ctx, load.Topic{Name: topicName}))
+}
+
+// idleMemory measures a new mortard that has been idle for up to a second.
+func idleMemory(ctx context.Context, e *entrant, s *Sample) error {
+	r := &runner{cfg: e.r.cfg, dir: filepath.Join(e.r.dir, idleRow), workload: Versus,
+		target: &target{release: e.system.name == releaseName}}
+	err := r.withBroker(ctx, s, func(m *mortardServer) error {
+		time.Sleep(min(2*r.cfg.Duration, time.Second))
+		u, err := m.usage()
+		s.Values = map[string]float64{idleRSSKey: float64(u.RSS) / 1e6}
+		return err
+	})
+	return errors.Join(err, os.RemoveAll(r.dir))
+}

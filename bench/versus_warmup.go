@@ -1,0 +1,126 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/bench/internal/load"
+)
+
+const (
+	// A warm-up compares its last quarter, and at least steadyWindows windows, with as many windows before them.
+	steadyWindows = 3
+	// It ends once the speed has risen by at most restedRise and memory by at most steadyGrowth. If its time runs out
+	// first, a rise of up to steadyRise counts as noise.
+	restedRise   = 1.05
+	steadyRise   = 1.1
+	steadyGrowth = 1.02
+	// A JVM is still compiling if that takes more than compileShare of the time.
+	compileShare = 0.05
+)
+
+// warmup is the outcome of warming a broker up.
+type warmup struct {
+	took time.Duration
+	// unsteady says that the time ran out while the broker was still getting faster.
+	unsteady bool
+}
+
+func (w warmup) String() string {
+	if w.unsteady {
+		return fmt.Sprintf("not steady after %.0f s", w.took.Seconds())
+	}
+	return fmt.Sprintf("ready after %.0f s", w.took.Seconds())
+}
+
+// window is one short run of a warm-up.
+type window struct {
+	// speed is the rate, or the inverse of the median latency.
+	speed float64
+	rss   float64
+	// compiling is the CPU time of just-in-time compilers per unit of time.
+	compiling float64
+}
+
+// judge reports whether the speed has stopped rising, and whether memory and compilers have also come to rest.
+func judge(windows []window) (steady, rested bool) {
+	if len(windows) < 2*steadyWindows {
+		return false, false
+	}
+	n := max(steadyWindows, len(windows)/4)
+	last, before := windows[len(windows)-n:], windows[len(windows)-2*n:][:n]
+	median := func(windows []window, of func(window) float64) float64 {
+		var values []float64
+		for _, w := range windows {
+			values = append(values, of(w))
+		}
+		return spreadOf(values).median
+	}
+	speed, rss := func(w window) float64 { return w.speed }, func(w window) float64 { return w.rss }
+	rise := median(last, speed) / median(before, speed)
+	return rise <= steadyRise, rise <= restedRise && median(last, rss) <= steadyGrowth*median(before, rss) &&
+		median(last, func(w window) float64 { return w.compiling }) <= compileShare
+}
+
+// warmUp loads the broker until it is steady, unless that has been done. A JVM gets each kind of load. mortard gets
+// publishes, once, which bring its memory and its journal to their full size.
+func (e *entrant) warmUp(ctx context.Context) error {
+	warming, limit := *e, e.r.cfg.Versus.WarmupLimit
+	switch {
+	case e.row.job.Kind == "": // the row starts brokers of its own
+		return nil
+	case e.host.jvm == nil:
+		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
+	case len(e.host.warm) > 0:
+		limit /= 4
+	case e.row.nodes > 1:
+		limit += limit * 3 / 2
+	}
+	kind, trial := warming.row.job.Kind, onNewTopic
+	if w, ok := e.host.warm[kind]; ok {
+		e.warmup = w
+		return nil
+	}
+	// The windows are short, and take no profiles.
+	cfg := *e.r.cfg
+	cfg.Profile, cfg.Duration, cfg.Warmup = false, min(cfg.Duration, time.Second), 0
+	cfg.Versus.BacklogBytes /= 4
+	if warming.r = (&runner{cfg: &cfg}); kind == load.Drain {
+		trial = cachedBacklog
+	}
+	var windows []window
+	e.warmup.unsteady = true
+	for began := time.Now(); e.warmup.took < limit; {
+		w, err := warming.window(ctx, trial)
+		if err != nil {
+			return err
+		}
+		windows = append(windows, w)
+		steady, rested := judge(windows)
+		if e.warmup = (warmup{time.Since(began), !steady}); rested {
+			break
+		}
+	}
+	e.host.warm[kind] = e.warmup
+	if warming.backlog != nil {
+		return e.remove(ctx, warming.backlog.Topic)
+	}
+	return nil
+}
+
+func (e *entrant) window(ctx context.Context, trial trialFunc) (window, error) {
+	s, began, compiled := Sample{Size: e.row.job.Size}, time.Now(), e.host.compileTime()
+	if err := trial(ctx, e, &s); err != nil {
+		return window{}, err
+	}
+	u, err := e.host.usage()
+	w := window{speed: s.MsgsPerSec, compiling: float64(e.host.compileTime()-compiled) / float64(time.Since(began))}
+	if e.host.jvm == nil { // a JVM's heap is fixed, and the files that it maps count as its memory
+		w.rss = float64(u.RSS)
+	}
+	if s.Latency != nil {
+		w.speed = 1 / s.Latency.P50
+	}
+	return w, err
+}
