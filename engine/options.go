@@ -65,6 +65,8 @@ type Options struct {
 	IOBackend string
 	// OpenDevice opens the disk for each goroutine that uses one; nil means a ring.Ring by IOBackend.
 	OpenDevice func() (Device, error)
+	// FileLender lets the devices of OpenDevice send backlogs from their files. For simulations.
+	FileLender wal.Lender
 	// MaxFeatureLevel makes the broker act as a binary that supports no higher feature level; 0 means the newest. For tests of upgrades.
 	MaxFeatureLevel uint16
 	// TopicIDs is how many topic ids are given out before any is reused; 0 means all. For tests of id reuse.

@@ -221,8 +221,8 @@ func (e *Engine) openOptions(i int) wal.OpenOptions {
 	if total := e.opts.MaxOpenFiles; total != 0 {
 		o.Store.FileLimit = max(total/len(e.shards), minOpenFiles)
 	}
-	if e.opts.OpenDevice == nil {
-		o.Store.MaxFileRanges = maxFileRanges
+	if e.opts.OpenDevice == nil || e.opts.FileLender != nil {
+		o.Store.MaxFileRanges, o.Store.Lender = maxFileRanges, e.opts.FileLender
 	}
 	if o.Store.ScrubBytes == 0 {
 		o.Store.ScrubBytes = -1

@@ -33,6 +33,9 @@ type ReadRequest struct {
 	DueMs uint64
 	// AllowFile lets the store answer with File instead of Chunk.
 	AllowFile bool
+	// Heads, with AllowFile, asks for FileRange.Heads. The range then has the bounds of a chunk that is not in the page
+	// cache, and begins with the record that holds From.
+	Heads bool
 	// Keys, if set, asks the key index instead of the segments, and receives the result.
 	Keys *KeyLookup
 	// Done runs on the store's goroutine, never from within Store.Read. It may call Store.Read again.
@@ -43,7 +46,7 @@ type ReadRequest struct {
 	// Chunk is the result; the owner of the request owns its one reference. nil without an error means that the segments
 	// hold no such record (yet): what is newer is in memory, see Store.OnWritten.
 	Chunk *Chunk
-	// File, if set, is the result and Chunk is nil. It has at most MaxBytes. The owner of the request releases it.
+	// File, if set, is the result and Chunk is nil. Without Heads it has at most MaxBytes. The owner of the request releases it.
 	File *FileRange
 	// Oldest is the oldest record that the partition has, or will have; 0 where the store knows nothing of it. Those before are gone for good.
 	Oldest Sequence

@@ -110,9 +110,10 @@ type StoreOptions struct {
 	// FileLimit bounds the open log files, including those with unflushed writes, which MaxOpenFiles does not close: at the limit they are
 	// flushed early. Files that are being opened, read or written at that moment may exceed it. 0 means no limit.
 	FileLimit int
-	// MaxFileRanges bounds the unreleased FileRanges, each of which holds a descriptor. It must be 0 unless the disk's descriptors are the
-	// operating system's.
+	// MaxFileRanges bounds the descriptors of unreleased FileRanges; those of one segment share one. Lender makes them.
+	// It may be nil if the disk's descriptors are the operating system's.
 	MaxFileRanges int
+	Lender        Lender
 	// DirectBytes less than 0 means that nothing goes past the page cache. Reads do from four times as much on, where the records
 	// are not in there.
 	DirectBytes int64
@@ -126,6 +127,9 @@ type StoreOptions struct {
 
 // withDefaults returns o with its zero values replaced, or every problem with it.
 func (o StoreOptions) withDefaults() (StoreOptions, error) {
+	if o.Lender == nil {
+		o.Lender = osLender{}
+	}
 	setDefault(&o.SegmentMaxBytes, DefaultSegmentMaxBytes)
 	setDefault(&o.WriteOutBytes, DefaultWriteOutBytes)
 	setDefault((*int64)(&o.WriteOutEvery), int64(DefaultWriteOutEvery))

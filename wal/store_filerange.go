@@ -5,8 +5,6 @@ import (
 	"sort"
 	"sync/atomic"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
@@ -14,12 +12,12 @@ import (
 // A read with AllowFile is answered without touching the records if they are in a sealed segment, this process has written or verified
 // them, and they are in the page cache. The receiver must still check their checksums: the kernel may have reloaded them from the disk.
 // Without reading, the store knows record boundaries only at index entries and at the ends of spans, so ranges begin and end at those.
+// With ReadRequest.Heads it reads the start of each record, and a range may begin and end at any of them.
 
 const (
-	// minFileRange is the smallest range that is worth a descriptor and a system call of its own.
-	minFileRange = format.IndexBlock
-	// maxVerifiedSpans bounds the spans remembered for one open segment.
+	// maxVerifiedSpans bounds the spans remembered for one open segment. Beyond anySpans, only long ones are added.
 	maxVerifiedSpans = 256
+	anySpans         = 16
 )
 
 // FileRange is a run of whole verified records in a file, with no padding between them.
@@ -28,18 +26,26 @@ type FileRange struct {
 	FD             int
 	Offset, Length int64
 	First, Last    Sequence
+	// Heads describes each record, if ReadRequest.Heads asked for that.
+	Heads []RecordHead
 
-	lent *atomic.Int32
+	file *lentFile
+	// retained counts the references beyond the first.
+	retained atomic.Int32
 }
 
-// Release closes FD. Call it once, from any goroutine.
+// Retain adds a reference; the caller holds one already.
+func (f *FileRange) Retain() { f.retained.Add(1) }
+
+// Release drops a reference, from any goroutine. After the last one FD must not be used.
 func (f *FileRange) Release() {
-	if f.lent == nil {
+	switch n := f.retained.Add(-1); {
+	case n == -1:
+		f.FD = -1
+		f.file.release()
+	case n < -1:
 		panic("wal: file range released twice")
 	}
-	_ = unix.Close(f.FD) // nothing was written through it
-	f.lent.Add(-1)
-	f.FD, f.lent = -1, nil
 }
 
 // span locates the records [first, next) in the bytes [off, end) of a segment.
@@ -51,7 +57,7 @@ type span struct {
 // verifiedSpans are sorted, and neither overlap nor touch.
 type verifiedSpans []span
 
-// add merges s into the list. Short isolated spans are not kept.
+// add merges s into the list, if there is room.
 func (v *verifiedSpans) add(s span) {
 	list := *v
 	i := sort.Search(len(list), func(i int) bool { return list[i].end >= s.off })
@@ -60,19 +66,28 @@ func (v *verifiedSpans) add(s span) {
 		o := list[j]
 		s = span{min(s.off, o.off), max(s.end, o.end), min(s.first, o.first), max(s.next, o.next)}
 	}
-	if j > i || s.end-s.off >= minFileRange && len(list) < maxVerifiedSpans {
+	long := s.end-s.off >= format.IndexBlock
+	if j > i || s.end > s.off && len(list) < anySpans || long && len(list) < maxVerifiedSpans {
 		*v = slices.Replace(list, i, j, s)
 	}
 }
 
-// from returns at most maxBytes of the span that holds seq, beginning at the first known boundary at or after seq.
-func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s span, ok bool) {
+// find returns the span that holds seq.
+func (v verifiedSpans) find(seq Sequence) (s span, ok bool) {
 	i := sort.Search(len(v), func(i int) bool { return v[i].next > seq })
 	if i == len(v) || v[i].first > seq {
 		return s, false
 	}
+	return v[i], true
+}
+
+// from returns at most maxBytes of the span that holds seq, beginning at the first known boundary at or after seq.
+func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s span, ok bool) {
+	if s, ok = v.find(seq); !ok {
+		return s, false
+	}
 	entries := x.Entries
-	if s = v[i]; s.first < seq {
+	if s.first < seq {
 		k := sort.Search(len(entries), func(k int) bool { return entries[k].Sequence >= seq })
 		if k == len(entries) {
 			return s, false
@@ -86,7 +101,7 @@ func (v verifiedSpans) from(seq Sequence, maxBytes int64, x *format.SegIndex) (s
 		}
 		s.end, s.next = int64(entries[k-1].Offset), entries[k-1].Sequence
 	}
-	return s, s.end-s.off >= minFileRange
+	return s, s.end > s.off
 }
 
 // extend appends next to the span that a reader or the writer is collecting. After padding it first hands that span to seg.
@@ -108,33 +123,55 @@ func (seg *segment) keepVerified(s span) {
 // tryFile reports whether it has taken over the read. It then answers with a FileRange, or resumes the read as an ordinary one.
 func (t *readTask) tryFile(x *format.SegIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
-	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !seg.followed() || seg == t.st.readSeg || !s.mayLendFile() {
+	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !seg.followed() || seg == t.st.readSeg ||
+		s.o.MaxFileRanges == 0 {
 		return false
 	}
-	r, ok := seg.verified.from(t.from, int64(t.max), x)
+	var part, whole span
+	var ok bool
+	maxBytes := int64(max(t.max, min(req.DiskBytes, MaxReadBytes)))
+	if req.Heads {
+		part, whole, ok = seg.verified.around(t.from, maxBytes, x)
+		ok = ok && t.from == req.From
+	} else {
+		part, ok = seg.verified.from(t.from, int64(t.max), x)
+		ok = ok && part.end-part.off >= s.o.Lender.MinRange()
+	}
 	if !ok {
 		return false
 	}
 	t.triedFile = true
 	s.files.use(seg)
-	start := r.off &^ (ring.BlockSize - 1)
-	s.do(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: start, Size: r.end - start}, func(op *ring.Op) {
+	start := part.off &^ (ring.BlockSize - 1)
+	s.do(ring.Op{Kind: ring.Cached, FD: seg.fd, Off: start, Size: part.end - start}, func(op *ring.Op) {
 		defer s.files.release(seg)
 		switch {
-		case op.Err != nil || op.Size < r.end-start || t.st.bad != nil || !s.mayLendFile():
-		case r.first > t.from:
-			t.stop = r.first // a short chunk brings a sequential reader to the boundary
-		default:
-			if fd, err := unix.FcntlInt(uintptr(seg.fd), unix.F_DUPFD_CLOEXEC, 0); err == nil {
-				s.reads.lent.Add(1)
-				req.File = &FileRange{FD: fd, Offset: r.off, Length: r.end - r.off, First: r.first, Last: r.next - 1, lent: &s.reads.lent}
-				t.finish(nil)
-				return
+		case op.Err != nil || op.Size < part.end-start || t.st.bad != nil:
+		case req.Heads:
+			r := headReader{lender: s.o.Lender, fd: seg.fd, part: part, whole: whole}
+			if heads := r.read(t.from, maxBytes); len(heads) > 0 {
+				first, last := &heads[0], &heads[len(heads)-1]
+				t.lend(span{first.Offset, last.Offset + int64(last.Size), first.Sequence, last.Last() + 1}, heads)
 			}
+		case part.first > t.from:
+			t.stop = part.first // a short chunk brings a sequential reader to the boundary
+		default:
+			t.lend(part, nil)
 		}
-		t.locate(seg)
+		if req.File != nil {
+			t.finish(nil)
+		} else {
+			t.locate(seg)
+		}
 	})
 	return true
 }
 
-func (s *Store) mayLendFile() bool { return int(s.reads.lent.Load()) < s.o.MaxFileRanges }
+// lend makes r the result of the read, if there is a descriptor for it.
+func (t *readTask) lend(r span, heads []RecordHead) {
+	if file := t.s.reads.lent.lend(t.seg, t.s.o.Lender, t.s.o.MaxFileRanges); file != nil {
+		t.req.File = &FileRange{
+			FD: file.fd, Offset: r.off, Length: r.end - r.off, First: r.first, Last: r.next - 1, Heads: heads, file: file,
+		}
+	}
+}

@@ -153,13 +153,19 @@ func TestFileRange_CoversOnlyVerifiedCachedRecords(t *testing.T) {
 func TestFileRange_IsLimitedAndOutlivesRetentionAndTheStore(t *testing.T) {
 	r := newRangeStore(t)
 	r.readAll(1)
-	a, _ := r.read(1)
-	b, _ := r.read(1)
-	if c, _ := r.read(1); a == nil || b == nil || c != nil {
-		t.Fatalf("with a limit of two ranges: %v, %v, %v", a, b, c)
+	st := r.s.streams.get(p0)
+	r.s.o.MaxFileRanges = 1
+	b, _ := r.read(st.segs[1].base)
+	if a, _ := r.read(1); a != nil || b == nil {
+		t.Fatalf("with a limit of one descriptor: %v, %v", a, b)
 	}
 	b.Release()
-	st := r.s.streams.get(p0)
+	a, _ := r.read(1)
+	shared, _ := r.read(1)
+	if a == nil || shared == nil || shared.FD != a.FD {
+		t.Fatalf("two ranges of a segment do not share a descriptor: %v, %v", a, shared)
+	}
+	shared.Release()
 	path := st.path(st.segs[0])
 	r.s.Trim(p0, st.active.base)
 	r.until(func() bool { _, err := os.Stat(path); return diskio.NotExist(err) })

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"sort"
-	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -29,8 +28,7 @@ type readQueue struct {
 	active     int
 	starting   bool
 	digest     xxhash.Digest
-	// lent counts the file ranges that have not been released.
-	lent atomic.Int32
+	lent       lentFiles
 }
 
 // readTask is a cold read under way.
@@ -288,8 +286,30 @@ func (t *readTask) bounds(limit int64) (from, to int64) {
 	if len(t.lead) > 0 {
 		size -= format.IndexBlock // the lead takes memory, too
 	}
-	to = max(from+size, t.off+t.size)
+	to = max(t.atRecord(from, from+size), t.off+t.size)
 	return from, min((to+format.IndexBlock-1)&^(format.IndexBlock-1), limit)
+}
+
+// atRecord moves the end of a window out of a large record, whose first part would be read and verified in vain: to
+// the record's start, or to its end if it is the first one wanted.
+func (t *readTask) atRecord(from, to int64) int64 {
+	x := t.index()
+	if x == nil || t.tight || t.req.ByTime || t.req.Salvage {
+		return to
+	}
+	i := sort.Search(len(x.Entries), func(i int) bool { return int64(x.Entries[i].Offset) >= to })
+	if i == 0 {
+		return to
+	}
+	e := x.Entries[i-1]
+	switch start, end := int64(e.Offset), int64(e.Offset)+int64(e.RecordLen)+format.RecordLenBias; {
+	case end <= to:
+	case e.Sequence <= t.from:
+		return end
+	case start > max(from, t.off):
+		return start
+	}
+	return to
 }
 
 // blocks rounds n bytes up to whole blocks.

@@ -388,6 +388,7 @@ func (c *conn) send() (ok, empty, cut bool) {
 		var n int
 		c.mu.Lock()
 		l.iov, n = c.out.gather(l.iov, left)
+		beforeFile := c.out.fileAt(n)
 		empty = c.out.bytes == 0
 		if empty && c.next == c.answers.head && c.phase == phaseClosing {
 			c.cut = true // a push that comes now would find our side shut
@@ -409,20 +410,23 @@ func (c *conn) send() (ok, empty, cut bool) {
 		var err error
 		uncopied := &c.srv.sent.borrowed
 		if n > 0 {
-			sent, err = writev(c.fd, l.iov)
+			if beforeFile {
+				sent, err = writevMore(c.fd, l.iov)
+			} else {
+				sent, err = writev(c.fd, l.iov)
+			}
 			clear(l.iov)
-			left -= sent
 			l.written += sent
 		} else {
 			uncopied = &c.srv.sent.file
-			if n, sent, err = c.sendFile(); n == 0 {
+			if n, sent, err = c.sendFile(left); n == 0 {
 				return true, false, cut // the worker posts the connection again
 			}
 		}
 		if err != nil && !wouldBlock(err) {
 			return false, false, cut
 		}
-		if sent > 0 {
+		if left -= sent; sent > 0 {
 			c.progress = l.now
 			l.done = c.taken(sent, uncopied, l.done[:0])
 		}

@@ -105,6 +105,15 @@ func (q *outQueue) frontFile() (*fileSend, int) {
 	return q.segs[i].owner.(*fileSend), q.segs[i].inFile
 }
 
+// fileAt reports whether a file range begins after the first n bytes.
+func (q *outQueue) fileAt(n int) bool {
+	i := q.head
+	for ; i < len(q.segs) && q.segs[i].inFile == 0 && n >= len(q.segs[i].b); i++ {
+		n -= len(q.segs[i].b)
+	}
+	return n == 0 && i < len(q.segs) && q.segs[i].inFile > 0
+}
+
 func (q *outQueue) push(s segment) {
 	if q.head > 0 && len(q.segs) == cap(q.segs) {
 		n := copy(q.segs, q.segs[q.head:])
@@ -222,6 +231,22 @@ func (q *outQueue) drop(done []coord.Releaser) []coord.Releaser {
 func writev(fd int, iov []unix.Iovec) (int, error) {
 	for {
 		n, _, errno := unix.Syscall(unix.SYS_WRITEV, uintptr(fd), uintptr(unsafe.Pointer(&iov[0])), uintptr(len(iov)))
+		switch errno {
+		case 0:
+			return int(n), nil
+		case unix.EINTR:
+		default:
+			return 0, errno
+		}
+	}
+}
+
+// writevMore is writev for bytes that should share a packet with the next write.
+func writevMore(fd int, iov []unix.Iovec) (int, error) {
+	msg := unix.Msghdr{Iov: &iov[0]}
+	msg.SetIovlen(len(iov))
+	for {
+		n, _, errno := unix.Syscall(unix.SYS_SENDMSG, uintptr(fd), uintptr(unsafe.Pointer(&msg)), unix.MSG_MORE)
 		switch errno {
 		case 0:
 			return int(n), nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"os"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
@@ -19,8 +20,9 @@ const (
 	fileTurnBytes = 4 << 20
 )
 
-// fileSend is a range of a file in a connection's output. sendfile blocks when the page cache misses, so a worker sends it, one turn at a time,
-// and the loop accounts for each turn as it does for a writev.
+// fileSend is a range of a file in a connection's output. sendfile blocks when the page cache misses, so the loop sends
+// only what it has just found there. A worker sends the rest, one turn at a time, and the loop accounts for each turn
+// as it does for a writev.
 type fileSend struct {
 	conn  *conn
 	fd    int
@@ -66,14 +68,20 @@ func (f *fileSend) Release() {
 }
 
 // sendFile advances the file at the front of the output. It returns the result of a finished turn, or asked == 0 while a turn is in progress.
-// It runs on the loop.
-func (c *conn) sendFile() (asked, sent int, err error) {
+// It runs on the loop, which itself sends at most limit bytes.
+func (c *conn) sendFile(limit int) (asked, sent int, err error) {
 	c.mu.Lock()
 	f, left := c.out.frontFile()
 	c.mu.Unlock()
 	switch {
 	case f.asked == 0:
-		f.offset, f.asked = f.end-int64(left), min(left, fileTurnBytes)
+		f.offset, asked = f.end-int64(left), min(left, limit)
+		if inPageCache(f.fd, f.offset, asked) {
+			sent, err = f.send(c.fd, asked)
+			c.loop.written += sent
+			return asked, sent, err
+		}
+		f.asked = min(left, fileTurnBytes)
 		f.refs.Add(1)
 		c.srv.fileSenders.submit(f)
 	case f.finished.Swap(false):
@@ -83,16 +91,18 @@ func (c *conn) sendFile() (asked, sent int, err error) {
 	return 0, 0, nil
 }
 
+// inPageCache reports whether n bytes of a file are known to be in memory. Linux tells from version 6.5.
+func inPageCache(fd int, off int64, n int) bool {
+	page := int64(os.Getpagesize())
+	pages := (off+int64(n)+page-1)/page - off/page
+	var stat unix.Cachestat_t
+	err := unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
+	return err == nil && int64(stat.Cache) >= pages
+}
+
 // run implements task.
 func (f *fileSend) run() {
-	sent, err := f.turn()
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
-		f.conn.srv.noSendfile.Store(true) // the file system or a sandbox rules it out; the client's retry is served from memory
-	}
-	if err != nil && !wouldBlock(err) && !errors.Is(err, unix.EPIPE) && !errors.Is(err, unix.ECONNRESET) {
-		f.conn.srv.warn(logevent.ClientSendfileFailed, "connection closed: sendfile failed", slog.String("remote", f.conn.addr), slog.Any("error", err))
-	}
-	f.sent, f.err = max(sent, 0), err
+	f.sent, f.err = f.turn()
 	f.finished.Store(true)
 	f.conn.later()
 	f.Release()
@@ -101,17 +111,35 @@ func (f *fileSend) run() {
 func (f *fileSend) turn() (int, error) {
 	socket, err := f.conn.duplicate()
 	if err != nil {
+		f.report(err)
 		return 0, err
 	}
 	defer unix.Close(socket) //nolint:errcheck // the connection's own descriptor reports its errors
-	for {
-		n, err := unix.Sendfile(socket, f.fd, &f.offset, f.asked)
-		if n == 0 && err == nil {
-			return 0, io.ErrUnexpectedEOF
-		}
-		if !errors.Is(err, unix.EINTR) {
-			return n, err
-		}
+	return f.send(socket, f.asked)
+}
+
+// send writes up to n bytes to a socket that does not block.
+func (f *fileSend) send(socket, n int) (sent int, err error) {
+	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+		sent, err = unix.Sendfile(socket, f.fd, &f.offset, n)
+	}
+	if sent == 0 && err == nil {
+		err = io.ErrUnexpectedEOF
+	}
+	if err != nil {
+		f.report(err)
+	}
+	return max(sent, 0), err
+}
+
+func (f *fileSend) report(err error) {
+	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
+		f.conn.srv.noSendfile.Store(true) // the file system or a sandbox rules it out; the client's retry is served from memory
+	}
+	if !wouldBlock(err) && !errors.Is(err, unix.EPIPE) && !errors.Is(err, unix.ECONNRESET) {
+		// The loop may be the caller, and writing the log may block.
+		go f.conn.srv.warn(logevent.ClientSendfileFailed, "connection closed: sendfile failed",
+			slog.String("remote", f.conn.addr), slog.Any("error", err))
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -67,7 +69,10 @@ func TestSendfile_RangesArriveInOrderAmongOtherFrames(t *testing.T) {
 }
 
 func TestSendfile_TheFileOutlivesAConnectionThatClosesDuringATurn(t *testing.T) {
-	r := newFileRig(t, 1000)
+	r := newFileRig(t, 0)
+	if err := unix.Ftruncate(r.fd, 1000); err != nil { // a hole is not in the page cache, so a worker has to send it
+		t.Fatal(err)
+	}
 	resume := occupy(t, &r.server.fileSenders, fileSenders)
 	r.push(0, 1000)
 	r.r.Peek(protocol.RecordsHeaderLen)
@@ -80,6 +85,17 @@ func TestSendfile_TheFileOutlivesAConnectionThatClosesDuringATurn(t *testing.T) 
 	resume()
 	r.push(0, 1000)
 	eventually(t, "both ranges are released", func() bool { return r.released.Load() == 2 })
+}
+
+func TestSendfile_ACachedRangeNeedsNoWorker(t *testing.T) {
+	r := newFileRig(t, 1<<20)
+	if inPageCache(r.fd, 0, 1<<20) { // not before Linux 6.5
+		defer occupy(t, &r.server.fileSenders, fileSenders)()
+	}
+	r.push(5, 900_000)
+	if frame, err := r.next(); err != nil || !bytes.Equal(frame[protocol.RecordsHeaderLen:], r.data[5:900_005]) {
+		t.Fatalf("the range differs (%v)", err)
+	}
 }
 
 func TestSendfile_ATruncatedFileEndsTheConnection(t *testing.T) {

@@ -59,6 +59,16 @@ func newOffer(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt u
 	return o
 }
 
+// admits reports whether a frame that carries sent may take a whole record with header h too.
+func (o *offer) admits(sent amount, h *batch.Header, plain bool) bool {
+	if h.Count == 0 || plain && h.Codec != batch.None {
+		return false
+	}
+	total := sent.plus(h.Count, h.RawLen)
+	overdraws := h.Count > 1 && uint64(h.RawLen) <= o.overdraft && sent.plus(1, 1).within(o.credit)
+	return total.within(o.most) && (total.within(o.credit) || overdraws)
+}
+
 // sendStored sends whole records, beginning with d.hit, as far as the offer allows. It sends nothing if the first does not qualify.
 func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
 	hit := &d.hit
@@ -68,12 +78,10 @@ func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
 	records, length, since := hit.Data, 0, dueMs(&hit.Record)
 	for {
 		h := logread.Describe(&hit.Record)
-		total := sent.plus(h.Count, h.RawLen)
-		overdraws := h.Count > 1 && uint64(h.RawLen) <= o.overdraft && sent.plus(1, 1).within(o.credit)
-		if h.Count == 0 || con.sub.Plain && h.Codec != batch.None || !total.within(o.most) || !total.within(o.credit) && !overdraws {
+		if !o.admits(sent, &h, con.sub.Plain) {
 			break
 		}
-		sent, length = total, length+hit.Size
+		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
 		if !hit.Advance() || hit.Record.DelayMs > 0 || length+hit.Size > frameBytes {
 			break
 		}
@@ -115,12 +123,17 @@ func (d *Loop) sendPart(con *consumer, rd *reader, o *offer) (sent amount) {
 
 // sendRecords leases count messages and sends their records in one MSG_BATCH.
 func (d *Loop) sendRecords(con *consumer, rd *reader, o *offer, count uint32, since uint64, records []byte, owner logread.Owner) {
+	d.sendFrame(con, d.batchHead(con, rd, o, count, since, len(records)), records, owner)
+}
+
+// batchHead leases count messages and returns the start of their MSG_BATCH, whose records have length bytes.
+func (d *Loop) batchHead(con *consumer, rd *reader, o *offer, count uint32, since uint64, length int) []byte {
 	m := protocol.MsgBatch{
 		SubscriptionID: con.sub.ID, TopicID: uint32(rd.part.topic), Partition: rd.part.id, Sequence: uint64(o.seq), Count: count,
 		DeliveryID: d.lease(rd, o.seq, count, o.attempt, since), Attempt: o.attempt, OwnershipEpoch: rd.epoch,
 	}
-	d.head = m.AppendHeader(d.head[:0], len(records))
-	d.sendFrame(con, d.head, records, owner)
+	d.head = m.AppendHeader(d.head[:0], length)
+	return d.head
 }
 
 // dueMs returns when a record's messages become deliverable, in Unix milliseconds.

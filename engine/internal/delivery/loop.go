@@ -78,8 +78,9 @@ type topicSource struct {
 
 // coldReads is the state of the reads from disk for consumers.
 type coldReads struct {
-	spareReads []*coldRead
-	stalled    agenda[*reader]
+	spareReads  []*coldRead
+	stalled     agenda[*reader]
+	fileHolders agenda[*reader] // see releaseIdleFiles
 	// coldBytes is the memory of undelivered chunks. Above coldLimit nothing is read ahead and reads are small.
 	coldBytes, coldLimit int64
 }
@@ -264,6 +265,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.scans.tick()
 	d.delays.tick()
 	d.resume()
+	d.releaseIdleFiles()
 	d.spend()
 	d.expirePulls()
 	d.serveTurn()
@@ -301,7 +303,7 @@ func (d *Loop) dueFrozen() (next time.Duration, due bool) {
 func (d *Loop) dueReal() time.Duration {
 	_, pull := d.waiting.first()
 	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
-	if at = earliest(at, d.delays.next()); at == 0 {
+	if at = earliest(at, earliest(d.delays.next(), d.fileHolders.next())); at == 0 {
 		return 0
 	}
 	return max(at-d.real+d.now, d.now, 1)

@@ -56,6 +56,7 @@ type reader struct {
 	cold   logread.Cold // of the fresh messages
 	ahead  logread.Cold // what follows cold
 	old    logread.Cold // of retries
+	files  fileBacklog  // takes the place of cold and ahead for what is sent from files
 	read   *coldRead    // the one read under way
 	noMore wal.Sequence
 	// referral is nil unless its backlog was ever referred to a follower.
@@ -102,7 +103,9 @@ func (d *Loop) find(rd *reader, seq wal.Sequence) bool {
 	switch {
 	case rd.cold.Has(seq):
 		rd.cold.Find(seq, &d.hit)
-		d.readAhead(rd)
+		if rd.files.Empty() {
+			d.readAhead(rd, rd.cold.Chunk.Last()+1)
+		}
 	case rd.old.Has(seq):
 		rd.old.Find(seq, &d.hit)
 	default:
@@ -141,12 +144,12 @@ func (d *Loop) dropCold(rd *reader) {
 		rd.read.rd = nil
 		rd.read = nil
 	}
-	rd.noMore = 0
+	rd.files.Drop()
+	rd.noMore, rd.files.resumeAt = 0, 0
 }
 
-// readAhead starts to read what follows the chunk that is being delivered.
-func (d *Loop) readAhead(rd *reader) {
-	next := rd.cold.Chunk.Last() + 1
+// readAhead starts to read what follows the chunk or file range that is being delivered.
+func (d *Loop) readAhead(rd *reader, next wal.Sequence) {
 	if rd.read == nil && rd.ahead.Chunk == nil && next <= rd.part.Last && next != rd.noMore &&
 		!rd.part.InTail(next) && d.coldBytes < d.coldLimit {
 		d.startRead(rd, next, &rd.ahead, wal.DefaultReadBytes)
@@ -178,6 +181,9 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 	}
 	r.rd, r.place = rd, place
 	r.req = wal.ReadRequest{Stream: rd.part.stream(), From: seq, MaxBytes: size}
+	if place != &rd.old && rd.takesFiles(seq) {
+		r.req.AllowFile, r.req.Heads = true, true
+	}
 	if size == wal.DefaultReadBytes && d.coldBytes < d.coldLimit/2 {
 		r.req.DiskBytes = wal.MaxReadBytes
 	}
@@ -236,9 +242,12 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 		d.s.timeFound(r.reset, r.index, req.Chunk, req.Err)
 		return
 	}
-	rd, place, chunk, err, from := r.rd, r.place, req.Chunk, req.Err, req.From
+	rd, place, chunk, file, err, from := r.rd, r.place, req.Chunk, req.File, req.Err, req.From
 	*r = coldRead{}
 	d.spareReads = append(d.spareReads, r)
+	if file != nil && (rd == nil || err != nil) {
+		file.Release()
+	}
 	if rd == nil {
 		if chunk != nil {
 			chunk.Release()
@@ -257,6 +266,10 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 		d.stall(rd, readPause)
 	case err != nil:
 		rd.withOwner(func() { d.unreadable(rd, from, err) })
+	case file != nil:
+		rd.readSucceeded()
+		d.fileRead(rd, place, file)
+		d.wake(rd)
 	case chunk == nil && place != &rd.ahead && from < rd.part.First:
 		d.gone(rd, place, from, rd.part.First)
 		d.wake(rd)
@@ -266,16 +279,20 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 	case chunk == nil:
 		d.stall(rd, readPause)
 	default:
-		if rd.fault != "" {
-			rd.withOwner(func() { rd.setFault("") })
-		}
-		rd.told = false
+		rd.readSucceeded()
 		d.setPlace(place, chunk)
 		if chunk.First > from && place != &rd.ahead { // there some of the chunk before may be left to deliver
 			d.gone(rd, place, from, chunk.First)
 		}
 		d.wake(rd)
 	}
+}
+
+func (rd *reader) readSucceeded() {
+	if rd.fault != "" {
+		rd.withOwner(func() { rd.setFault("") })
+	}
+	rd.told = false
 }
 
 // spanRead resumes a reader that has waited for a span's range to be read.

@@ -261,16 +261,14 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 		if suspect && !con.idle() {
 			return stopBusy
 		}
-		if con.sub.Refs {
-			if sent, why, referred := d.refer(con, rd, p, seq); referred {
-				if why != stopNone {
-					return why
-				}
-				if con.charge(rd, p, sent, budget) {
-					return stopLimit
-				}
-				continue
+		if sent, why, handled := d.sendUnread(con, rd, p, seq, attempt); handled {
+			if why != stopNone {
+				return why
 			}
+			if con.charge(rd, p, sent, budget) {
+				return stopLimit
+			}
+			continue
 		}
 		if !d.find(rd, wal.Sequence(seq)) {
 			d.demand(rd, wal.Sequence(seq), seq == rd.cur.Next())
@@ -307,6 +305,19 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			return stopLimit
 		}
 	}
+}
+
+// sendUnread tries the ways of delivering message seq without its record in memory: by reference, and from its file.
+func (d *Loop) sendUnread(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) (amount, stop, bool) {
+	if con.sub.Refs {
+		if sent, why, referred := d.refer(con, rd, p, seq); referred {
+			return sent, why, true
+		}
+	}
+	if rd.files.Empty() {
+		return amount{}, stopNone, false
+	}
+	return d.sendFile(con, rd, p, seq, attempt)
 }
 
 // charge accounts for messages that were sent, and reports whether the PULL has all that it asked for.

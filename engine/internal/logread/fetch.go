@@ -49,6 +49,8 @@ type Fetcher struct {
 	MaxReads int
 	// Sent, if set, counts the bytes of the records sent.
 	Sent *atomic.Uint64
+	// Budget is shared with whatever else the loop sends from files.
+	Budget FileBudget
 
 	open    int
 	timers  container.Heap[*fetch] // every open fetch that has no read in progress
@@ -62,6 +64,7 @@ type fetch struct {
 	req      uint64
 	part     *Partition
 	read     wal.ReadRequest // Stream, MaxBytes and the position, whether or not the store is asked
+	file     *wal.FileRange  // a result that waits for the budget
 	deadline time.Duration
 	wakeAt   time.Duration
 	place    int
@@ -107,7 +110,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 // Committed wakes the fetches that wait for new records of p.
 func (x *Fetcher) Committed(p *Partition) {
 	for _, f := range p.fetches {
-		if f.place > 0 && f.wakeAt > 0 && f.read.From <= p.Last {
+		if f.place > 0 && f.wakeAt > 0 && f.file == nil && f.read.From <= p.Last {
 			f.wakeAt = 0
 			x.timers.Fix(f.place - 1)
 		}
@@ -146,6 +149,10 @@ func (x *Fetcher) serve(f *fetch) {
 	p, r := f.part, &f.read
 	if p.dropped {
 		x.fail(f, protocol.CodeUnknownTopic, "the topic was deleted")
+		return
+	}
+	if f.file != nil {
+		x.sendFile(f)
 		return
 	}
 	if r.From = max(r.From, p.First, 1); r.From > p.Last {
@@ -210,11 +217,12 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 	case err != nil:
 		x.fail(f, protocol.CodeInternal, "the broker could not read the partition from disk")
 	case file != nil:
-		r.From = max(r.From, file.First)
-		next := file.Last + 1
-		x.count(int(file.Length))
-		f.sink.SendFile(r.Stream, file)
-		x.finish(f, next)
+		f.file = file
+		if wait := x.Budget.Spend(now, file.Length); wait > 0 {
+			x.sleep(f, now+wait)
+		} else {
+			x.sendFile(f)
+		}
 	case chunk != nil && chunk.Last() < r.From: // a time before what retention has left
 		chunk.Release()
 		r.ByTime = false
@@ -268,6 +276,14 @@ func (x *Fetcher) send(f *fetch, records []byte, owner interface{ Release() }) {
 	f.sink.Send(f.read.Stream, records, owner)
 }
 
+func (x *Fetcher) sendFile(f *fetch) {
+	file, next := f.file, f.file.Last+1
+	f.file, f.read.From = nil, max(f.read.From, file.First)
+	x.count(int(file.Length))
+	f.sink.SendFile(f.read.Stream, file)
+	x.finish(f, next)
+}
+
 func (x *Fetcher) count(sent int) {
 	if x.Sent != nil {
 		x.Sent.Add(uint64(sent))
@@ -288,7 +304,9 @@ func (x *Fetcher) fail(f *fetch, code protocol.ErrorCode, text string) {
 }
 
 func (x *Fetcher) close(f *fetch) {
-	f.answered = true
+	if f.answered = true; f.file != nil {
+		f.file.Release()
+	}
 	x.open--
 	i := slices.Index(f.part.fetches, f)
 	f.part.fetches = slices.Delete(f.part.fetches, i, i+1)

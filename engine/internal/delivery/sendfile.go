@@ -1,0 +1,144 @@
+package delivery
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// A backlog in the page cache is sent from its files. The store reads only the heads of the records, which say enough
+// for leases and credit. The frames are those that sendStored would send.
+//
+// Only fresh messages go this way, and their consumer verifies the checksums. If the file was damaged after the store
+// verified it, the consumer disconnects. The redelivery is an ordinary read, which finds the damage.
+
+const (
+	// fileHold is how long a reader keeps ranges that it does not use. They hold a descriptor, and the disk space of a
+	// segment that has been removed.
+	fileHold = time.Second
+	// declinedRanges is for about how many ranges a reader uses ordinary reads after it had to decline one.
+	declinedRanges = 8
+)
+
+// fileBacklog is a reader's state of sending from files.
+type fileBacklog struct {
+	logread.Files
+	// resumeAt is the first sequence for which a range may be asked.
+	resumeAt wal.Sequence
+	// usedAt is when a range was last received or sent from. watched is set while the reader is in Loop.fileHolders.
+	usedAt  time.Duration
+	watched bool
+}
+
+// takesFiles reports whether a reader's fresh messages from seq on may be read as a file range. They must be going to an
+// owner that can take whole records, and the group must have an attempt to spare for a damaged one.
+func (rd *reader) takesFiles(seq wal.Sequence) bool {
+	con, g := rd.con, rd.group
+	if con == nil || con.sub == nil || seq < rd.files.resumeAt || len(rd.part.parcels) > 0 {
+		return false
+	}
+	sender, ok := con.sub.Client.(port.FileSender)
+	return ok && sender.SendsFiles() && con.sub.Batches && g.filter == nil && !g.opts.Ordered && g.opts.MaxAttempts != 1
+}
+
+// fileRead takes over the range that a read for place has returned.
+func (d *Loop) fileRead(rd *reader, place *logread.Cold, file *wal.FileRange) {
+	f := &rd.files
+	if place != &rd.ahead {
+		f.Drop()
+	}
+	f.Add(file)
+	if f.usedAt = d.real; !f.watched {
+		f.watched = true
+		d.fileHolders.add(d.real+fileHold, rd)
+	}
+}
+
+// releaseIdleFiles takes the ranges from readers that have not used them for fileHold.
+func (d *Loop) releaseIdleFiles() {
+	for rd, ok := d.fileHolders.due(d.real); ok; rd, ok = d.fileHolders.due(d.real) {
+		if f := &rd.files; !f.Empty() && d.real < f.usedAt+fileHold {
+			d.fileHolders.add(f.usedAt+fileHold, rd)
+		} else {
+			f.Drop()
+			f.watched = false
+		}
+	}
+}
+
+// sendFile tries to send a frame that begins with message seq from a file. If it does not report handled, the caller
+// goes on with the records in memory.
+func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) (
+	sent amount, why stop, handled bool,
+) {
+	if seq != rd.cur.Next() {
+		return amount{}, stopNone, false
+	}
+	file, heads := rd.files.Find(wal.Sequence(seq))
+	if file == nil {
+		return amount{}, stopNone, false
+	}
+	if rd.paused {
+		return amount{}, stopReading, true
+	}
+	if first := &heads[0]; rd.takesFiles(first.Sequence) && sequence(first.Sequence) == seq && first.DelayMs == 0 {
+		o := newOffer(con, rd, p, seq, attempt)
+		if sent, length := o.takeHeads(heads, con.sub.Plain); sent.count > 0 {
+			d.pushFile(con, rd, d.batchHead(con, rd, &o, sent.count, dueMs(&first.Record), length), file, first, length)
+			return sent, stopNone, true
+		}
+		if need := o.lacks(first); need > 0 {
+			d.one.Size = need
+			return amount{}, stopShort, true
+		}
+	}
+	rd.files.resumeAt = file.Last + 1 + declinedRanges*(file.Last+1-file.First)
+	rd.files.Drop()
+	return amount{}, stopNone, false
+}
+
+// takeHeads returns what one frame may carry of the records, and its length in bytes.
+func (o *offer) takeHeads(heads []wal.RecordHead, plain bool) (sent amount, length int) {
+	for i := range heads {
+		head := &heads[i]
+		h := logread.DescribeHead(head)
+		if i > 0 && (head.DelayMs > 0 || length+head.Size > frameBytes) || !o.admits(sent, &h, plain) {
+			break
+		}
+		sent, length = sent.plus(h.Count, h.RawLen), length+head.Size
+	}
+	return sent, length
+}
+
+// lacks returns the credit in bytes that a record waits for, or 0 if that is not why it cannot be sent whole.
+func (o *offer) lacks(head *wal.RecordHead) int {
+	switch h := logread.DescribeHead(head); {
+	case h.Count > 1 && o.overdraft > 0 && o.credit.bytes == 0:
+		return 1 // any credit will do
+	case h.Count == 1 && uint64(h.RawLen) > o.credit.bytes:
+		return h.RawLen
+	}
+	return 0
+}
+
+// pushFile queues a frame with length bytes of file from first on, pays for it, and reads ahead.
+func (d *Loop) pushFile(con *consumer, rd *reader, head []byte, file *wal.FileRange, first *wal.RecordHead, length int) {
+	client := con.sub.Client
+	d.flushOut(con)
+	file.Retain()
+	client.(port.FileSender).PushFile(head, file.FD, first.Offset, int64(length), file)
+	d.flushLater(client)
+	d.noteLoad(length)
+
+	rd.files.usedAt = d.real
+	d.dropBelow(&rd.cold, file.Last+1)
+	if d.dropBelow(&rd.ahead, file.Last+1); !rd.files.HasAhead() {
+		d.readAhead(rd, file.Last+1)
+	}
+	if wait := d.fetcher.Budget.Spend(d.real, int64(length)); wait > 0 {
+		d.stall(rd, wait)
+	}
+}

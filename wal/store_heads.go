@@ -1,0 +1,99 @@
+package wal
+
+import (
+	"sort"
+
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// headsPerMinRange bounds the heads that are read for each Lender.MinRange bytes. With smaller records, a system call
+// for each costs about as much as reading them all.
+const headsPerMinRange = 8
+
+// RecordHead describes a record of a FileRange. It is well-formed, but no checksum has been verified for it.
+type RecordHead struct {
+	// Record has no Key. Its Value is meaningful only for a batch, and ends soon after the batch's header.
+	Record
+	// Offset and Size locate the whole record in the file.
+	Offset int64
+	Size   int
+
+	buf [format.HeadLen]byte
+}
+
+// PayloadLen returns the length in bytes of the record's key and value.
+func (h *RecordHead) PayloadLen() int { return h.Size - RecordHeaderLen }
+
+// around returns the part of a verified span in which the records from seq on are looked for. It begins with a record,
+// but may end anywhere. whole is the span.
+func (v verifiedSpans) around(seq Sequence, maxBytes int64, x *format.SegIndex) (part, whole span, ok bool) {
+	if whole, ok = v.find(seq); !ok {
+		return part, whole, false
+	}
+	part = whole
+	i := sort.Search(len(x.Entries), func(i int) bool { return x.Entries[i].Sequence > seq })
+	if i > 0 && int64(x.Entries[i-1].Offset) > part.off {
+		part.off, part.first = int64(x.Entries[i-1].Offset), x.Entries[i-1].Sequence
+	}
+	end := part.off + format.IndexBlock + maxBytes
+	if i < len(x.Entries) {
+		end = max(end, int64(x.Entries[i].Offset)) // the first record may exceed maxBytes
+	}
+	part.end = min(end+format.HeadLen, whole.end)
+	return part, whole, true
+}
+
+// headReader walks over the records of a verified span in the page cache.
+type headReader struct {
+	lender Lender
+	fd     int
+	// part is what has been found in the page cache, of the span whole.
+	part, whole span
+}
+
+// read returns the heads of the records from seq on that fit in maxBytes, or of a larger first one. It returns none if
+// the records are small, or if anything is amiss: an ordinary read then finds out what.
+//
+// Each record's length and count are confirmed by the next one's sequence, or by the end of the span.
+func (r *headReader) read(seq Sequence, maxBytes int64) (heads []RecordHead) {
+	var h RecordHead
+	off, next, bytes := r.part.off, r.part.first, int64(0)
+	for n := int64(0); off < r.whole.end; n++ {
+		small := (n-headsPerMinRange)*r.lender.MinRange() > (off-r.part.off)*headsPerMinRange
+		if small || !r.at(off, &h) || h.Sequence != next {
+			return nil
+		}
+		end := off + int64(h.Size)
+		cached := end <= r.whole.end && min(end+format.HeadLen, r.whole.end) <= r.part.end // with the next head
+		if !cached || len(heads) > 0 && bytes+int64(h.Size) > maxBytes {
+			return finishHeads(heads)
+		}
+		if off, next = end, h.Last()+1; next > seq {
+			heads, bytes = append(heads, h), bytes+int64(h.Size)
+		}
+	}
+	if next != r.whole.next {
+		return nil
+	}
+	return finishHeads(heads)
+}
+
+func (r *headReader) at(off int64, h *RecordHead) bool {
+	b := h.buf[:min(format.HeadLen, r.part.end-off)]
+	n, err := r.lender.ReadCached(r.fd, b, off)
+	if err != nil || n < len(b) {
+		return false
+	}
+	h.Offset = off
+	h.Size, err = format.DecodeHead(b, &h.Record)
+	return err == nil
+}
+
+// finishHeads points the values of copied heads at their own memory.
+func finishHeads(heads []RecordHead) []RecordHead {
+	for i := range heads {
+		h := &heads[i]
+		h.Value = h.buf[RecordHeaderLen:][:len(h.Value)]
+	}
+	return heads
+}
