@@ -175,7 +175,7 @@ func (h *host) start() {
 	o.MemoryBytes, o.TailBytes = 128<<20, 1<<20
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, 500*time.Millisecond
 	o.SpaceReserve, o.TopicIDs = spaceReserve, h.w.topicIDs
-	o.TinyTimers = h.w.timers
+	o.TinyTimers, o.FileLender = h.w.timers, lender{h.disk}
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)
 	}

@@ -98,7 +98,7 @@ var requiredSituations = []string{
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
-	followerFetch, referredDelivery, detachedDelivery,
+	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 }
 
 // observer reads what a node logs.

@@ -59,6 +59,7 @@ func Run(o Options) Result {
 	}
 	w := &world{seed: o.Seed, logs: max(o.Logs, 1), rng: rand.New(rand.NewPCG(o.Seed, 1)), seen: map[string]int{}}
 	w.timers = o.Seed%timerRuns == 2
+	w.files = o.Seed%fileRuns == fileSeed
 	if o.Seed%vouchRuns == 0 {
 		w.vouched = &vouching{}
 	}
@@ -175,6 +176,9 @@ func (s *scenario) run(o Options) {
 	}
 	if w.topicIDs == 0 && w.chance(0.5) {
 		s.beginTransactions()
+	}
+	if w.files {
+		s.beginFiles()
 	}
 	s.fetch()
 	s.detach()

@@ -26,6 +26,7 @@ type world struct {
 	// delays: some messages have one, see delayOf. stepped: a wall clock was changed.
 	delays, stepped bool
 	timers          bool // see timers.go
+	files           bool // see sendfile.go
 	// moments is a checksum of when anything happened.
 	moments uint64
 	// seen counts the faults and situations that occurred.
