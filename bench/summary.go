@@ -31,7 +31,12 @@ func WriteSummary(w io.Writer, samples []Sample) error {
 				num(g.spread(msgsPerSec).median), num(g.spread(p50).median), num(g.spread(p99).median)})
 		}
 	}
-	return writeSheets(w, nonEmpty(compared, others.first(summaryRows-len(compared.rows)), missedTargets(list)))
+	missed, measured := missedTargets(list)
+	err := writeSheets(w, nonEmpty(compared, others.first(summaryRows-len(compared.rows)), missed.first(summaryMisses)))
+	if err == nil && measured > 0 {
+		_, err = fmt.Fprintf(w, "\n%d of %d measured targets are met.\n", measured-len(missed.rows), measured)
+	}
+	return err
 }
 
 // first shortens a sheet to n rows.
@@ -43,8 +48,8 @@ func (s sheet) first(n int) sheet {
 	return s
 }
 
-func missedTargets(list []*group) sheet {
-	s, measured := sheet{columns: goalColumns}, 0
+func missedTargets(list []*group) (s sheet, measured int) {
+	s = sheet{title: "Missed targets", columns: goalColumns}
 	for _, g := range goals(list) {
 		if v, ok := g.spread(list); ok {
 			if measured++; !g.met(v.median) {
@@ -52,9 +57,5 @@ func missedTargets(list []*group) sheet {
 			}
 		}
 	}
-	s.title = fmt.Sprintf("%d of %d measured targets are met. Missed", measured-len(s.rows), measured)
-	if measured > 0 && len(s.rows) == 0 {
-		s.rows = [][]string{{"none"}}
-	}
-	return s.first(summaryMisses)
+	return s, measured
 }

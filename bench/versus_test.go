@@ -90,8 +90,8 @@ func TestVersus_DefaultRunsMeasureEveryTarget(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines := strings.Split(summary.String(), "\n")
-		if len(lines) > 36 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 120 }) {
-			t.Errorf("the summary exceeds 36 lines of 120 columns:\n%s", &summary)
+		if len(lines) > 38 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 120 }) {
+			t.Errorf("the summary exceeds 38 lines of 120 columns:\n%s", &summary)
 		}
 	}
 }

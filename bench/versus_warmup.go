@@ -91,7 +91,8 @@ func (e *entrant) warmUp(ctx context.Context) error {
 	}
 	var windows []window
 	e.warmup.unsteady = true
-	for began := time.Now(); e.warmup.took < limit; {
+	// A short limit stretches, so that there are enough windows to judge.
+	for began := time.Now(); e.warmup.took < limit || len(windows) < 2*steadyWindows && e.warmup.took < 2*limit; {
 		w, err := warming.window(ctx, trial)
 		if err != nil {
 			return err

@@ -105,7 +105,7 @@ func report(cfg *bench.Config, env *bench.Environment, samples []bench.Sample, s
 		return errors.Join(err, bench.WriteTable(stdout, samples)) // scripts read these tables from a pipe
 	}
 	err = errors.Join(err, bench.WriteSummary(stdout, samples))
-	fmt.Fprintf(stdout, "\nReport: %s\n", html)
+	fmt.Fprintf(stdout, "Report: %s\n", html)
 	return err
 }
 
