@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// batchWindow is what a Go producer with default options has in flight on fewPartitions, whichever version the broker is.
+	// batchWindow is what a goSender has in flight on fewPartitions. The peers get the same.
 	batchWindow = fewPartitions * maxWindow
 	// sendChunk messages share one reading of the clock and one latency sample.
 	sendChunk = 64
@@ -60,7 +60,7 @@ type goSender struct {
 }
 
 func (t *goTopic) sender(ctx context.Context, data []byte, size int, codec client.Compression) (*goSender, error) {
-	p, err := t.c.NewProducer(ctx, t.name, client.ProducerOptions{Compression: codec})
+	p, err := t.c.NewProducer(ctx, t.name, client.ProducerOptions{Compression: codec, BatchWindow: maxWindow})
 	if err != nil {
 		return nil, err
 	}

@@ -230,7 +230,7 @@ func (c *comparison) readme() string {
 		}
 		s.rows = append(s.rows, row)
 	}
-	return fmt.Sprintf("On %d CPUs, with batching clients, while MortarMQ flushes every message before its OK.\n"+
-		"Figures are medians, k/s is thousands of messages per second, and bold marks a lead beyond the noise.\n\n%s",
+	return fmt.Sprintf("These are medians on %d CPUs, with batching clients. MortarMQ flushes every message before\n"+
+		"its OK. k/s is thousands of messages per second, and bold marks a lead beyond the noise.\n\n%s",
 		c.env.CPUs, s.markdown())
 }
