@@ -33,9 +33,12 @@ type NodeInfo struct {
 
 // NodeOptions configures a Node.
 type NodeOptions struct {
-	// Engine configures the node's engine. Its Shards is the number of logs if this node forms the cluster.
+	// Engine configures the node's engine. A new cluster gets the Shards of the nodes that set it, which must agree.
+	// An existing cluster keeps its number.
 	Engine Options
-	Self   replica.NodeID
+	// DefaultShards is the number of shards of a cluster that this node forms if no node sets one. 0 means 1.
+	DefaultShards int
+	Self          replica.NodeID
 	// Name returns what operators call a node, which need not belong to the cluster. nil means its number.
 	Name func(replica.NodeID) string
 	// Nodes lists all nodes of the cluster, including this one.
@@ -218,6 +221,9 @@ func OpenNode(o NodeOptions) (*Node, error) {
 	}
 	if err := o.Engine.Validate(); err != nil {
 		return nil, err
+	}
+	if o.DefaultShards < 0 || o.DefaultShards > maxShards {
+		return nil, fmt.Errorf("DefaultShards is %d: use 0 to %d", o.DefaultShards, maxShards)
 	}
 	n := &Node{opts: o, log: o.Engine.Logger, done: make(chan struct{})}
 	n.ages = coord.NewAgeClock(n.now, n.opts.Engine.wallMs)
@@ -474,6 +480,7 @@ func (n *Node) carry(o replica.Output) {
 	case replica.FormedCluster:
 		n.log.Info("cluster formed", logevent.ClusterFormed.Attr(), "cluster", fmt.Sprintf("%x", o.Cluster),
 			"logs", o.Logs)
+		n.checkShards(int(o.Logs))
 		n.reopen(int(o.Logs))
 	case replica.FenceLogs:
 		n.fence(o.Epoch)

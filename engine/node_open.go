@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -101,6 +102,7 @@ func (n *Node) closeDevice() error {
 // start opens the engine, if the node belongs to a cluster, and creates the state machine.
 func (n *Node) start(state replica.Persistent) error {
 	if state.Cluster != (replica.ClusterID{}) && !state.Forming {
+		n.checkShards(int(state.Logs))
 		err := n.readFloors(int(state.Logs))
 		if errors.Is(err, wal.ErrCorrupt) {
 			err = n.suspect(err) // it has discarded rounds that it acknowledged
@@ -122,7 +124,8 @@ func (n *Node) start(state replica.Persistent) error {
 		}
 	}
 	m, err := replica.New(replica.Config{
-		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank, Logs: max(n.opts.Engine.Shards, 1),
+		Self: n.opts.Self, Nodes: n.cluster.Nodes, Rank: n.opts.Rank,
+		Logs: cmp.Or(n.opts.Engine.Shards, n.opts.DefaultShards, 1), LogsRequired: n.opts.Engine.Shards != 0,
 		MaxLevel: n.opts.Engine.maxLevel(), Heartbeat: n.opts.Heartbeat, Lease: n.opts.Lease,
 		QuorumTimeout: n.opts.QuorumTimeout, SoftGap: n.opts.SoftGap, HardGap: n.opts.HardGap,
 		SoftGapBytes: n.opts.SoftGapBytes, MinRoom: uint64(n.opts.Engine.spaceReserve()), Rand: n.opts.Random,
@@ -152,6 +155,16 @@ func (n *Node) start(state replica.Persistent) error {
 	}
 	n.publish()
 	return nil
+}
+
+// checkShards reports a shards setting that the cluster contradicts. The node runs anyway: the setting applies only to
+// a new cluster, and stopping would cost this one a replica.
+func (n *Node) checkShards(logs int) {
+	if want := n.opts.Engine.Shards; want != 0 && want != logs {
+		n.log.Error("the shards setting is not applied, because the cluster's shard count cannot change; "+
+			"remove the setting or set it to the cluster's count", logevent.ShardsDiffer.Attr(),
+			"shards", want, "cluster_shards", logs)
+	}
 }
 
 // openEngine opens the engine, on one goroutine at a time. It sets damaged data aside and updates known; the node then

@@ -56,7 +56,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, log *slog.Logger
 		Engine: c.EngineOptions(log), Self: config.ReplicaID(c.NodeID), Name: config.NodeName, Rank: c.Rank(), Peers: t,
 		Heartbeat: ms(c.LeaseHeartbeatMs), Lease: ms(c.LeaseMs), QuorumTimeout: ms(c.QuorumTimeoutMs),
 		SoftGap: ms(c.FollowerSoftGapMs), SoftGapBytes: uint64(c.FollowerSoftGapBytes), HardGap: ms(c.FollowerHardGapMs),
-		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.NodeInfos(),
+		OffloadBytes: c.FollowerOffloadBytes, Rejoin: t.Reconnect, Nodes: c.NodeInfos(), DefaultShards: c.NewShards(),
 	}
 	n, err := engine.OpenNode(o)
 	if err != nil {

@@ -33,8 +33,11 @@ type Config struct {
 	// Rank is this node's place in the order of preferred leaders, from 0; it shortens the random delay before an election
 	// and decides nothing else.
 	Rank int
-	// Logs is how many logs a cluster gets that is formed by this node. A formed cluster has its own number.
+	// Logs is the number of logs of a cluster that this node forms, unless another node requires a number. An existing
+	// cluster keeps its own.
 	Logs int
+	// LogsRequired says that the operator chose Logs. A new cluster then gets that number, whichever node forms it.
+	LogsRequired bool
 	// MaxLevel is the highest feature level that this node supports; 0 stands for the base level.
 	MaxLevel uint16
 

@@ -31,14 +31,19 @@ type formSeen struct {
 	logs     uint16
 	instance Instance
 	acked    bool // it has persisted this node's Cluster
-	told     bool // that it was started with another number of logs
+	required bool // it is empty, and a new cluster must have its number of logs
+	told     bool // the conflict with that number has been reported
 }
 
 // formMessage returns a message about this node's stage; to is the other node's instance, if that is known.
 func (n *Node) formMessage(k Kind, to Instance) Message {
 	m := Message{Kind: k, Stage: n.stage(), Cluster: n.state.Cluster, Logs: n.state.Logs, Instance: n.instance, Session: uint64(to)}
 	if m.Stage == Empty {
-		m.Logs = uint16(n.cfg.Logs)
+		// Older versions do not know Confirmed here, and send and expect 1 from a node that requires nothing.
+		m.Logs, m.Confirmed = 1, n.cfg.LogsRequired
+		if n.cfg.LogsRequired {
+			m.Logs = uint16(n.cfg.Logs)
+		}
 	}
 	return m
 }
@@ -72,7 +77,12 @@ func (n *Node) receiveForming(p *peerState, m Message) {
 		}
 	case KindProbeAck:
 		if m.Session == uint64(n.instance) {
-			*seen = formSeen{known: true, stage: m.Stage, cluster: m.Cluster, logs: m.Logs, instance: m.Instance, acked: seen.acked && seen.instance == m.Instance, told: seen.told}
+			same := seen.instance == m.Instance
+			*seen = formSeen{
+				known: true, stage: m.Stage, cluster: m.Cluster, logs: m.Logs, instance: m.Instance,
+				required: m.Stage == Empty && m.Logs >= 1 && m.Logs <= MaxLogs && (m.Confirmed || m.Logs > 1),
+				acked:    seen.acked && same, told: seen.told && same,
+			}
 			n.considerForming()
 		}
 	case KindForm:
@@ -130,10 +140,6 @@ func (n *Node) considerForming() {
 	cluster, logs, acks := n.state.Cluster, n.state.Logs, 0
 	for i := range n.form.seen {
 		s := &n.form.seen[i]
-		if s.known && s.stage == Empty && int(s.logs) != n.cfg.Logs && !s.told {
-			s.told = true
-			n.event(EventLogsDiffer, n.peers[i].id, 0)
-		}
 		switch {
 		case !s.known:
 			return
@@ -150,14 +156,36 @@ func (n *Node) considerForming() {
 	switch {
 	case n.stage() == Empty:
 		if cluster == (ClusterID{}) {
+			if logs = n.agreedLogs(); logs == 0 {
+				return
+			}
 			binary.BigEndian.PutUint64(cluster[:], n.cfg.Rand()|1)
 			binary.BigEndian.PutUint64(cluster[8:], n.cfg.Rand())
-			logs = uint16(n.cfg.Logs)
 		}
 		n.become(Persistent{Cluster: cluster, Logs: logs, Forming: true, Level: n.commonLevel()})
 	case acks == len(n.peers):
 		n.become(Persistent{Cluster: n.state.Cluster, Logs: n.state.Logs, Promised: 1})
 	}
+}
+
+// agreedLogs returns the number of logs of a new cluster: the one that nodes require, or else this node's. If they
+// require different numbers it returns 0, because the choice is permanent.
+func (n *Node) agreedLogs() uint16 {
+	logs, required := uint16(n.cfg.Logs), n.cfg.LogsRequired
+	for i := range n.form.seen {
+		switch s := &n.form.seen[i]; {
+		case !s.required:
+		case !required || s.logs == logs:
+			logs, required = s.logs, true
+		default:
+			if !s.told {
+				s.told = true
+				n.event(EventLogsDiffer, n.peers[i].id, 0)
+			}
+			return 0
+		}
+	}
+	return logs
 }
 
 // joinFormed makes this node part of a cluster that another node says is formed: all had persisted its id then.

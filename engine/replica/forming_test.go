@@ -202,12 +202,68 @@ func TestForming_ElectionsWaitForIt(t *testing.T) {
 	}
 }
 
-func TestForming_NodesStartedWithDifferentNumbersOfLogsSaySo(t *testing.T) {
+func TestForming_ChoosesTheNumberOfLogs(t *testing.T) {
+	none, older := Message{Logs: 1}, Message{Logs: 5} // older versions do not set Confirmed
+	requires := func(logs uint16) Message { return Message{Logs: logs, Confirmed: true} }
+	for name, c := range map[string]struct {
+		required bool // this node's 2
+		peers    [2]Message
+		want     uint16 // 0: the cluster does not form
+	}{
+		"this node's default":             {false, [2]Message{none, none}, 2},
+		"this node's setting":             {true, [2]Message{none, requires(2)}, 2},
+		"a peer's setting":                {false, [2]Message{none, requires(1)}, 1},
+		"an older peer's setting":         {false, [2]Message{older, none}, 5},
+		"a number out of range":           {false, [2]Message{requires(MaxLogs + 1), requires(0)}, 2},
+		"a peer contradicts this node":    {true, [2]Message{requires(1), none}, 0},
+		"the peers contradict each other": {false, [2]Message{older, requires(3)}, 0},
+		"a forming that was interrupted": {
+			true, [2]Message{requires(3), {Stage: Forming, Cluster: ClusterID{1}, Logs: 4}}, 4,
+		},
+	} {
+		s := unformed(t, 1, Persistent{})
+		s.n.cfg.LogsRequired = c.required
+		for i, m := range c.peers {
+			m.Kind, m.Instance, m.Session = KindProbeAck, Instance(22+i), uint64(s.n.Instance())
+			s.recv(NodeID(2+i), m)
+		}
+		if refused := c.want == 0; s.n.State().Logs != c.want || s.saw(EventLogsDiffer) != refused ||
+			has[Persist](s) == refused {
+			t.Errorf("%s: state %+v, want %d logs", name, s.n.State(), c.want)
+		}
+	}
+}
+
+func TestForming_ResumesOnceTheSettingsAgree(t *testing.T) {
 	s := unformed(t, 1, Persistent{})
 	s.recv(2, Message{Kind: KindProbeAck, Logs: 5, Instance: 22, Session: uint64(s.n.Instance())})
 	s.tells(3, Empty, ClusterID{}, 33)
-	if !s.saw(EventLogsDiffer) || s.n.State().Logs != 2 {
-		t.Errorf("%+v", s.n.State())
+	if s.pass(5 * time.Second); has[Persist](s) {
+		t.Fatalf("formed despite the conflict: %+v", s.n.State())
+	}
+	if s.tells(2, Empty, ClusterID{}, 23); s.n.State().Logs != 2 {
+		t.Errorf("after node 2 was corrected: %+v", s.n.State())
+	}
+}
+
+func TestForming_KeepsThePersistedNumberOfLogsAfterACrash(t *testing.T) {
+	s := unformed(t, 1, Persistent{Cluster: ClusterID{1}, Logs: 7, Forming: true})
+	for _, id := range []NodeID{2, 3} {
+		s.tells(id, Empty, ClusterID{}, Instance(id))
+		s.acks(id, Instance(id))
+	}
+	if f := outputs[FormedCluster](s); len(f) != 1 || f[0].Logs != 7 {
+		t.Errorf("formed %+v, want 7 logs", f)
+	}
+}
+
+func TestForming_ReportsOnlyARequiredNumberOfLogs(t *testing.T) {
+	for required, want := range map[bool]uint16{false: 1, true: 2} {
+		s := unformed(t, 2, Persistent{})
+		s.n.cfg.LogsRequired = required
+		if m := s.n.formMessage(KindProbeAck, 11); m.Logs != want || m.Confirmed != required {
+			t.Errorf("required %v: %+v", required, m)
+		}
 	}
 }
 

@@ -12,7 +12,8 @@ const (
 	// KindProbe asks a node what it is, while the cluster isn't formed or the sender doesn't belong to it yet: Cluster,
 	// Stage, Logs and Instance of the sender.
 	KindProbe Kind = iota + 1
-	// KindProbeAck answers with the same of the answering node; Session is the instance that asked.
+	// KindProbeAck answers with the same of the answering node; Session is the instance that asked. From an empty
+	// node, Confirmed or a Logs above 1 says that a new cluster must have that many logs.
 	KindProbeAck
 	// KindForm asks a node to persist Cluster and Logs; Session is its instance when it said that it is empty.
 	KindForm

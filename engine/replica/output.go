@@ -226,7 +226,7 @@ const (
 	EventTwoLeaders
 	// EventFetchFailed: rounds of Log could not be fetched from Peer.
 	EventFetchFailed
-	// EventLogsDiffer: Peer was started with another number of logs than this node.
+	// EventLogsDiffer: Peer requires a different number of logs than another node, so the cluster does not form.
 	EventLogsDiffer
 	// EventDiskFull: Peer's disk is above its high watermark.
 	EventDiskFull
@@ -264,7 +264,7 @@ var eventNames = [...]string{
 	EventVoter:           "counts as voter",
 	EventTwoLeaders:      "two leaders in one epoch",
 	EventFetchFailed:     "fetching rounds failed",
-	EventLogsDiffer:      "peer has a different number of logs",
+	EventLogsDiffer:      "not forming, because the nodes' shards settings differ; make them equal or remove them",
 	EventDiskFull:        "a peer's disk is nearly full; free space in its data directory",
 	EventDiskRoom:        "a peer's disk has free space again",
 	EventHandsOver:       "disk nearly full; transferring leadership to a node with free space",

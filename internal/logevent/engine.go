@@ -20,7 +20,7 @@ var (
 	MajorityDataLost       = define("cluster.majority_data_lost", "Both other nodes have lost their data, so no leader can be elected. Restore their data directories, or continue with this node alone.")
 	QuorumLost             = define("cluster.quorum_lost", "Writes are refused because no majority can commit. Check the other nodes and the network.")
 	QuorumRecovered        = define("cluster.quorum_recovered", "A majority can commit again, and writes are accepted.")
-	ShardsDiffer           = define("cluster.shards_differ", "A peer has a different shard count. Use the same shards setting on every node.")
+	ShardsDiffer           = define("cluster.shards_differ", "The shards setting conflicts with another node's or with the cluster's count. Correct or remove it.")
 	SlowLeaderTransfers    = define("cluster.slow_leader_transfer", "The leader's disk is much slower than its followers' disks, so it transfers leadership. Check its disk.")
 	SteppedDown            = define("cluster.stepped_down", "The node is no longer the leader.")
 	SurvivorSuspect        = define("cluster.survivor_suspect", "The node continues alone although its journal tail was corrupt. The newest acknowledged messages may be missing; republish them if you can.")

@@ -62,7 +62,7 @@ func TestResources_ANewNodeFollowsTheShardsOfItsCluster(t *testing.T) {
 	if err := os.RemoveAll(r.DataDir(node)); err != nil {
 		t.Fatal(err)
 	}
-	delete(config, "shards")
+	config["shards"] = 0
 	r.launch(node)
 	if shards, procs := resource(t, r.Node(node), "shards"), resource(t, r.Node(node), "gomaxprocs"); shards != 2 || procs != want {
 		t.Errorf("%d shards and GOMAXPROCS %d, want 2 and %d", shards, procs, want)

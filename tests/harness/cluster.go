@@ -29,6 +29,8 @@ type ClusterOptions struct {
 	Binaries []string
 	// Via returns the address at which node from finds the peer port of node to, which listens at addr; nil is addr itself.
 	Via func(from, to int, addr string) string
+	// Env, if set, returns further environment variables ("K=V") each time a node is launched.
+	Env func(node int) []string
 	// Kafka turns the Kafka listeners on.
 	Kafka bool
 }
@@ -129,8 +131,13 @@ func (c *Cluster) Launch(i int) error {
 	if len(c.opts.Binaries) > 0 {
 		binary = c.opts.Binaries[i]
 	}
+	var env []string
+	if c.opts.Env != nil {
+		env = c.opts.Env(i)
+	}
 	d, err := Launch(Options{
 		Binary: binary, DataDir: dir, Config: config, ClientAddr: c.client[i], AdminAddr: c.admin[i], Kafka: c.opts.Kafka, KafkaAddr: c.kafka[i],
+		Env: env,
 	})
 	if err == nil {
 		c.nodes[i] = d

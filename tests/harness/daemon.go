@@ -185,7 +185,8 @@ func (d *Daemon) writeConfig(o *Options) (path string, err error) {
 		keys["listen_kafka"] = d.KafkaAddr
 	}
 	// Tests name the files of a data directory, so its layout must not depend on the host's cores. Benchmarks keep the broker's default.
-	if testing.Testing() && !exists(filepath.Join(o.DataDir, "layout.json")) && o.Config["peers"] == nil {
+	has := func(name string) bool { return exists(filepath.Join(o.DataDir, name)) }
+	if testing.Testing() && !has("layout.json") && !has("replica.mmrs") {
 		keys["shards"] = 1
 	}
 	for k, v := range o.Config {

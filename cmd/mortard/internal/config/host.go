@@ -26,7 +26,7 @@ var thisHost = host{cores: runtime.GOMAXPROCS(0), memory: min(installedMemory(),
 // eventLoops gives the client port a third of the cores; shards and delivery need the rest.
 func (h host) eventLoops() int { return min((h.cores+2)/3, 16) }
 
-// newShards chooses the shards of a new standalone data directory: one for every four cores. Fully grown, they must fit
+// newShards chooses the shards of a new broker or cluster: one for every four cores. Fully grown, they must fit
 // into half of the memory and a quarter of the free disk space, and leave most descriptors to clients.
 func (h host) newShards(c *Config, freeDisk int64) int {
 	byMemory := h.memory / 2 / c.MemoryBytes
@@ -75,5 +75,5 @@ func memoryLimit(root fs.FS) int64 {
 // Cores returns how many CPUs the process may use.
 func Cores() int { return thisHost.cores }
 
-// NewShards returns the number of shards that this host suggests for a new standalone data directory.
+// NewShards returns the number of shards that this host suggests for a new broker or cluster.
 func (c *Config) NewShards() int { return thisHost.newShards(c, freeDisk(c.DataDir)) }

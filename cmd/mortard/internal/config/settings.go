@@ -107,7 +107,8 @@ var settings = []setting{
 	{"shards", "0 to 64", func(c *Config) any { return &c.Shards },
 		"number of journals, fixed when the data directory is created; 0 keeps the existing number, " +
 			"and gives a new standalone broker one for every four cores, as far as memory, " +
-			"disk and descriptors allow. A new cluster takes the setting of its lowest node id, or 1"},
+			"disk and descriptors allow. A new cluster takes that default from its lowest node id, " +
+			"unless nodes set a number, on which they must agree"},
 	{"io_backend", "auto, uring or pread", func(c *Config) any { return &c.IOBackend },
 		"disk I/O interface; auto falls back to pread where io_uring is unavailable, while uring refuses to start"},
 	{"event_loops", "1 to 256", func(c *Config) any { return &c.EventLoops },
