@@ -20,11 +20,15 @@ type Read struct {
 	MaxBytes int
 	// Wait is how long to wait for From to be committed. The broker may wait less.
 	Wait time.Duration
-	Sink ReadSink
+	// AllowFile lets the engine answer with File instead of Records.
+	AllowFile bool
+	Sink      ReadSink
 
 	// Records holds whole stored records, valid until Release.
 	Records []byte
-	Result  protocol.FetchResult
+	// File, if set, is a range with heads, valid until Release. Whoever receives its bytes has to verify them.
+	File   *wal.FileRange
+	Result protocol.FetchResult
 	// Code is 0 unless the read failed.
 	Code protocol.ErrorCode
 
@@ -36,7 +40,7 @@ type ReadSink interface{ ReadDone(*Read) }
 
 // Read queues r for the partition's delivery loop.
 func (in *Ingress) Read(r *Read) {
-	r.owner = nil
+	r.owner, r.File = nil, nil
 	in.router.AddRead(port.Read{Sink: (*readOutcome)(r), Fetch: protocol.Fetch{
 		TopicID: uint32(r.Topic.ID), Incarnation: r.Topic.Incarnation, Partition: r.Partition, Position: r.From,
 		MaxBytes: uint32(r.MaxBytes), WaitMs: uint16(min(r.Wait.Milliseconds(), math.MaxUint16)),
@@ -44,12 +48,12 @@ func (in *Ingress) Read(r *Read) {
 	in.flushControlIfFull()
 }
 
-// Release gives back the memory of Records. It may be called more than once.
+// Release gives back Records or File. It may be called more than once.
 func (r *Read) Release() {
 	if r.owner != nil {
 		r.owner.Release()
 	}
-	r.Records, r.owner = nil, nil
+	r.Records, r.File, r.owner = nil, nil, nil
 }
 
 // Keep takes over the memory of Records, which then stays valid until the result is released and no longer depends on
@@ -87,6 +91,10 @@ func (r *readOutcome) done(code protocol.ErrorCode) {
 	r.Sink.ReadDone((*Read)(r))
 }
 
-func (*readOutcome) SendFile(wal.StreamID, *wal.FileRange) { panic("a Read takes no files") }
-func (*readOutcome) SendsFiles() bool                      { return false }
-func (*readOutcome) Congested() bool                       { return false }
+func (r *readOutcome) SendFile(_ wal.StreamID, f *wal.FileRange) {
+	r.Records, r.File, r.owner = nil, f, f
+}
+
+func (r *readOutcome) SendsFiles() bool { return r.AllowFile }
+func (*readOutcome) NeedsHeads() bool   { return true }
+func (*readOutcome) Congested() bool    { return false }

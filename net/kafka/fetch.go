@@ -32,9 +32,10 @@ var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
 // Reads never wait. When a partition has nothing more, a watch is left on it: a waiting read that only signals. Watches outlast requests, so
 // an idle partition costs the engine nothing however often the consumer asks about it.
 type fetcher struct {
-	watches map[partitionKey]*watch
-	wake    chan struct{}
-	reads   readGroup
+	watches  map[partitionKey]*watch
+	fileEnds fileEnds
+	wake     chan struct{}
+	reads    readGroup
 	gathering
 }
 
@@ -94,6 +95,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	}
 	mergeFetchRepeats(req)
 	c.planFetch(req, resp)
+	c.allowFiles()
 	c.useReadAhead()
 	deadline := time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	for {
@@ -103,6 +105,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 			break
 		}
 	}
+	c.noteFiles()
 	c.measureUnread()
 	c.Session.ChargeConsume(f.bytes)
 	c.s.counters.fetchedBytes.Add(uint64(f.bytes))
@@ -114,6 +117,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	f := &c.fetcher
 	if f.watches == nil {
 		f.watches, f.wake = map[partitionKey]*watch{}, make(chan struct{}, 1)
+		f.fileEnds = fileEnds{}
 	}
 	f.limit, f.held.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
 	// A watch may not have fired yet for a message that is already acknowledged. Only a request that waits can rely on it.
@@ -243,14 +247,14 @@ func (c *conn) readWave(wave []*fetchPart) (progress bool) {
 	encoder := encoders.Get().(*record.Encoder)
 	defer encoders.Put(encoder)
 	for _, p := range wave {
-		from := p.read.From
+		from, allowed := p.read.From, p.read.AllowFile
 		if code := c.takeRecords(p, encoder); code != 0 {
 			if p.room = 0; p.batches == nil || p.batches.Len() == 0 { // otherwise the next request gets the error
 				p.out.ErrorCode, f.failed = code, true
 			}
 		}
 		p.read.Release()
-		progress = progress || p.room == 0 || p.atEnd || p.read.From > from
+		progress = progress || p.room == 0 || p.atEnd || p.read.From > from || p.read.AllowFile != allowed
 	}
 	f.hold(f.bytes)
 	return progress
@@ -274,31 +278,48 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 		p.out.DivergingEpoch.Epoch, p.out.DivergingEpoch.EndOffset = p.lastEpoch, int64(r.Result.Last)
 		p.room, f.failed = 0, true
 	}
-	if len(r.Records) > 0 {
-		encoder.AppendTime = usesAppendTime(r.Topic)
-		if p.batches == nil {
-			p.batches = &batchList{loans: &c.s.memory.loans}
-		}
-		before := p.batches.Len()
-		next, err := p.batches.add(encoder, r, before+min(p.room, f.limit-f.bytes), f.bytes == 0, c.maxLoans())
-		if err != nil {
+	if len(r.Records) > 0 || r.File != nil {
+		if err := c.addBatches(p, encoder); err != nil {
 			return api.ErrKafkaStorageError
-		}
-		added := p.batches.Len() - before
-		r.From, f.bytes = next, f.bytes+added
-		// Another read for the small remainder would probably return a record that does not fit.
-		if p.room -= added; next < r.Result.Next || p.room < added {
-			p.room = 0
 		}
 	}
 	p.atEnd = r.From > r.Result.Last
 	return 0
 }
 
+// addBatches encodes as much of p's read as there is room for.
+func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
+	f, r := &c.fetcher, &p.read
+	if encoder.AppendTime = usesAppendTime(r.Topic); p.batches == nil {
+		p.batches = &batchList{loans: &c.s.memory.loans}
+	}
+	var next uint64
+	before := p.batches.Len()
+	limit, force := before+min(p.room, f.limit-f.bytes), f.bytes == 0
+	if r.File == nil {
+		next, err = p.batches.add(encoder, r, limit, force, c.maxLoans())
+	} else if next, r.AllowFile = p.batches.addFile(encoder, r, limit, force); !r.AllowFile {
+		return nil // the next wave reads the records themselves
+	}
+	if err != nil {
+		return err
+	}
+	added := p.batches.Len() - before
+	r.From, f.bytes = next, f.bytes+added
+	// Another read for the small remainder would probably return a record that does not fit.
+	if p.room -= added; next < r.Result.Next || p.room < added {
+		p.room = 0
+	}
+	return nil
+}
+
+// bareSocket reports whether responses are written straight to the socket, which is so if the port has no TLS.
+func (c *conn) bareSocket() bool { return c.nc == net.Conn(c.tcp) }
+
 // maxLoans returns how many reads the listener may hold when this connection borrows one. TLS copies anyway, and would
 // make a record of each header.
 func (c *conn) maxLoans() int {
-	if c.nc != net.Conn(c.tcp) {
+	if !c.bareSocket() {
 		return 0
 	}
 	return c.View.Engine.MaxKeptReads()

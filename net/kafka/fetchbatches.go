@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
+	"github.com/mortarmq/mortarmq/wal"
 )
 
 // minLoanBytes is the smallest read that is worth holding on to the engine's memory for.
@@ -19,6 +20,9 @@ type batchList struct {
 	// kept are the reads that bodies were borrowed from. They count in loans, which the whole listener shares.
 	kept  []coord.Releaser
 	loans *atomic.Int32
+	// files are the ranges that bodies lie in, and fileEnd is the sequence after the last of those.
+	files   []*wal.FileRange
+	fileEnd uint64
 }
 
 // add encodes the result of r; see record.Encoder.Append. It borrows from r unless that would exceed maxLoans.
@@ -34,6 +38,18 @@ func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool
 		b.loans.Add(-1)
 	}
 	return next, err
+}
+
+// addFile is add for a read that has returned a file range; see record.Encoder.AppendFile.
+func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force bool) (next uint64, ok bool) {
+	b.buf = growBuffer(b.buf, len(r.File.Heads)*record.HeaderLen)
+	b.Own = *b.buf
+	next, ok = e.AppendFile(&b.Batches, r.File, r.From, limit, force)
+	if *b.buf = b.Own; next > r.From {
+		r.File.Retain()
+		b.files, b.fileEnd = append(b.files, r.File), next
+	}
+	return next, ok
 }
 
 // copyBorrowed replaces the bodies that lie in the engine's memory with copies.
@@ -58,5 +74,8 @@ func (b *batchList) endLoans() {
 
 func (b *batchList) release() {
 	b.endLoans()
+	for _, f := range b.files {
+		f.Release()
+	}
 	putBuffer(b.buf)
 }

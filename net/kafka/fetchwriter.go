@@ -2,11 +2,19 @@ package kafka
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
+	"io"
+	"log/slog"
 	"net"
 	"os"
+	"slices"
+	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 )
 
@@ -16,6 +24,7 @@ const loanTimeout = time.Second
 
 // fetchWriter sends one Fetch response.
 type fetchWriter struct {
+	s        *Server
 	nc       net.Conn
 	response *gathering
 	frame    []record.Piece // what is left to send
@@ -54,19 +63,74 @@ func (w *fetchWriter) endLoans() {
 
 func (w *fetchWriter) writeUntil(deadline time.Time) error {
 	_ = w.nc.SetWriteDeadline(deadline) // a closed connection fails the write
-	return w.writeMemory()
+	if !slices.ContainsFunc(w.frame, inFile) {
+		return w.writeMemory(len(w.frame))
+	}
+	socket, err := w.nc.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		return err
+	}
+	cork(socket, 1) // or each header would be a packet
+	defer cork(socket, 0)
+	for len(w.frame) > 0 && err == nil {
+		switch i := slices.IndexFunc(w.frame, inFile); {
+		case i < 0:
+			err = w.writeMemory(len(w.frame))
+		case i > 0:
+			err = w.writeMemory(i)
+		default:
+			err = w.writeFile(socket)
+		}
+	}
+	return err
 }
 
-// writeMemory sends the frame with vectored writes.
-func (w *fetchWriter) writeMemory() error {
-	buffers := make(net.Buffers, len(w.frame))
+func inFile(p record.Piece) bool { return p.InFile > 0 }
+
+func cork(socket syscall.RawConn, on int) {
+	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_CORK, on) })
+}
+
+// writeMemory sends the next pieces with vectored writes.
+func (w *fetchWriter) writeMemory(pieces int) error {
+	buffers := make(net.Buffers, pieces)
 	for i := range buffers {
 		buffers[i] = w.frame[i].Data
 	}
-	pieces := len(buffers)
 	_, err := buffers.WriteTo(w.nc)
 	if w.frame = w.frame[pieces-len(buffers):]; len(buffers) > 0 {
 		w.frame[0].Data = buffers[0]
 	}
+	return err
+}
+
+// writeFile sends some of the next piece, which is in a file. If the page cache has lost it, only this connection waits.
+func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
+	p := &w.frame[0]
+	var n int
+	var err error
+	if err := socket.Write(func(fd uintptr) bool {
+		n, err = unix.Sendfile(int(fd), p.FD, &p.Offset, p.InFile)
+		return !errors.Is(err, unix.EAGAIN)
+	}); err != nil {
+		return err
+	}
+	switch {
+	case n > 0:
+		w.s.counters.sendfileBytes.Add(uint64(n))
+		if p.InFile -= n; p.InFile == 0 {
+			w.frame = w.frame[1:]
+		}
+		return nil
+	case errors.Is(err, unix.EINTR):
+		return nil
+	case errors.Is(err, unix.EPIPE), errors.Is(err, unix.ECONNRESET):
+		return err
+	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EPERM):
+		w.s.sendfile.Store(false) // the file system or a sandbox rules it out; the client's retry is served from memory
+	}
+	err = cmp.Or(err, io.ErrUnexpectedEOF)
+	w.s.warn(logevent.ClientSendfileFailed, "Kafka connection closed: sendfile failed",
+		slog.String("remote", w.nc.RemoteAddr().String()), slog.Any("error", err))
 	return err
 }

@@ -32,7 +32,7 @@ func (c *conn) respondToFetch(h header, resp *kmsg.FetchResponse) error {
 	buf := getBuffer(4096)
 	defer putBuffer(buf)
 	sending, next := c.fetcher.gathering, c.fetcher.following()
-	out := fetchWriter{nc: c.nc, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
+	out := fetchWriter{s: c.s, nc: c.nc, response: &sending, frame: encodeFetch(buf, h, resp, sending.parts)}
 	if len(next) == 0 || c.Session.ConsumeDelay() > 0 {
 		return out.write()
 	}

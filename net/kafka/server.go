@@ -40,6 +40,8 @@ type Server struct {
 	// altering serializes changes of topic configs, which read the current ones first.
 	altering sync.Mutex
 	lastWarn atomic.Int64
+	// sendfile is Options.Sendfile until the system refuses the call.
+	sendfile atomic.Bool
 }
 
 // Listen opens the port and serves it until Shutdown.
@@ -53,6 +55,7 @@ func Listen(o Options) (*Server, error) {
 		return nil, fmt.Errorf("opening the Kafka port: %w", err)
 	}
 	s := &Server{opts: o, listener: l.(*net.TCPListener), conns: map[*conn]struct{}{}, maxConns: defaultMaxConnections, memory: newMemory()}
+	s.sendfile.Store(o.Sendfile)
 	s.endpoints.Store(&nodes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.groups = groups.New(o.Broker.View, o.Logger)

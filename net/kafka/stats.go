@@ -12,12 +12,14 @@ type Stats struct {
 	// ProducedMessages and ProducedBytes count acknowledged batches, resends included. Sizes are as sent.
 	ProducedMessages, ProducedBytes uint64
 	RefusedBatches                  uint64
-	FetchedBytes                    uint64
+	// SendfileBytes are those of FetchedBytes that left by sendfile.
+	FetchedBytes, SendfileBytes uint64
 }
 
 type counters struct {
 	accepted, rejected, requests, badRequests, authFailures, tlsFailures atomic.Uint64
 	producedMessages, producedBytes, refusedBatches, fetchedBytes        atomic.Uint64
+	sendfileBytes                                                        atomic.Uint64
 }
 
 // Stats returns the current counts.
@@ -29,6 +31,6 @@ func (s *Server) Stats() Stats {
 		Connections: uint64(len(s.conns)), Accepted: n.accepted.Load(), Rejected: n.rejected.Load(),
 		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
-		FetchedBytes: n.fetchedBytes.Load(),
+		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
 	}
 }

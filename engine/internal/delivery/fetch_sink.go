@@ -45,4 +45,6 @@ func (s frameSink) SendsFiles() bool {
 	return ok && files.SendsFiles()
 }
 
+func (frameSink) NeedsHeads() bool { return false }
+
 func (s frameSink) Congested() bool { return s.client.Outstanding() > port.OutboundPause }

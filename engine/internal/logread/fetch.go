@@ -37,6 +37,8 @@ type Sink interface {
 	Finish(req uint64, result protocol.FetchResult)
 	Fail(req uint64, code protocol.ErrorCode, text string)
 	SendsFiles() bool
+	// NeedsHeads reports whether file ranges must have wal.FileRange.Heads.
+	NeedsHeads() bool
 	// Congested reports whether the connection already has enough to send.
 	Congested() bool
 }
@@ -171,6 +173,7 @@ func (x *Fetcher) serve(f *fetch) {
 		x.retry(f)
 	default:
 		r.AllowFile = !r.ByTime && f.sink.SendsFiles()
+		r.Heads = r.AllowFile && f.sink.NeedsHeads()
 		x.reading = append(x.reading, f)
 		x.Read(r)
 	}

@@ -2,6 +2,9 @@ package record
 
 import "iter"
 
+// HeaderLen is the length in bytes of a Kafka batch without its body.
+const HeaderLen = headerLen
+
 // MinBorrowed is the smallest body that is left where it is stored. Copying and summing a smaller one is cheaper.
 const MinBorrowed = 4 << 10
 
@@ -20,13 +23,16 @@ type Body struct {
 	at int
 }
 
-// Piece is consecutive bytes of a response.
+// Piece is consecutive bytes of a response: Data, or else InFile bytes of file FD from Offset on.
 type Piece struct {
 	Data []byte
+
+	InFile, FD int
+	Offset     int64
 }
 
 // Len returns the length in bytes.
-func (p *Piece) Len() int { return len(p.Data) }
+func (p *Piece) Len() int { return len(p.Data) + p.InFile }
 
 // Len returns the length in bytes of all batches.
 func (b *Batches) Len() int { return len(b.Own) + b.borrowedBytes }

@@ -88,6 +88,43 @@ func randomRecords(rng *rand.Rand) (records []byte, last wal.Sequence) {
 	return records, last
 }
 
+// asFile returns records as a range of a file that holds nothing else.
+func asFile(records []byte) *wal.FileRange {
+	file := new(wal.FileRange)
+	for off := 0; off < len(records); {
+		h := wal.RecordHead{Offset: int64(off)}
+		h.Size = wal.PeekRecord(records[off:], &h.Record)
+		h.Value = h.Value[:min(len(h.Value), batch.HeaderLen)]
+		file.Heads, off = append(file.Heads, h), off+h.Size
+	}
+	return file
+}
+
+func TestAppendFile_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
+	rng, accepted := rand.New(rand.NewPCG(3, 4)), 0
+	for round := range 600 {
+		records, _ := randomRecords(rng)
+		force, limit := rng.IntN(2) == 0, rng.IntN(2*len(records))
+		e := Encoder{decoder: decoder{AppendTime: rng.IntN(4) == 0}}
+		want, wantNext := copyingAppend(&e, records, 1, limit, force)
+		var out Batches
+		next, ok := e.AppendFile(&out, asFile(records), 1, limit, force)
+		if !ok {
+			want, wantNext = nil, 1
+		}
+		var got []byte
+		for piece := range out.Pieces() {
+			got = append(append(got, piece.Data...), records[piece.Offset:][:piece.InFile]...)
+		}
+		if accepted += len(out.Borrowed); next != wantNext || !bytes.Equal(got, want) {
+			t.Fatalf("round %d: %d bytes up to %d, want %d up to %d", round, len(got), next, len(want), wantNext)
+		}
+	}
+	if accepted < 50 {
+		t.Errorf("only %d bodies stayed in the file", accepted)
+	}
+}
+
 func TestAppend_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 	rng, borrowed := rand.New(rand.NewPCG(1, 2)), 0
 	for round := range 400 {

@@ -94,11 +94,16 @@ func deriveChecksum(dst, head []byte, bodyLen int) {
 
 // keepsBody reports whether Kafka consumers can be sent a record's body as it is stored.
 func keepsBody(rec *wal.Record, h *batch.Header) bool {
-	if rec.Flags&(wal.FlagBatch|wal.FlagExcessHeaders) != wal.FlagBatch || rec.DelayMs > 0 {
+	if !plainBatch(rec) {
 		return false
 	}
 	// Earlier releases stored LZ4 frames at which the Java client stops.
 	return h.Codec != batch.LZ4 || batch.CheckLZ4(rec.Value[batch.HeaderLen+h.TagsLen:]) == nil
+}
+
+// plainBatch reports whether a record is a batch whose messages need no other headers than they have.
+func plainBatch(rec *wal.Record) bool {
+	return rec.Flags&(wal.FlagBatch|wal.FlagExcessHeaders) == wal.FlagBatch && rec.DelayMs == 0
 }
 
 // origin is what the messages of a Kafka batch have in common.

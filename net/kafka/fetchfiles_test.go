@@ -1,0 +1,80 @@
+package kafka
+
+import (
+	"bytes"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// wireBytes returns the batches of topic t as they are on the wire.
+func (c *testConn) wireBytes(count int64) (batches []byte) {
+	for next := int64(0); next < count; {
+		got := c.fetch(backlogRequest(next, 1<<20))[0].RecordBatches
+		batches, next = append(batches, got...), next+int64(len(decode(c.t, got)))
+	}
+	return batches
+}
+
+// awaitSendfile fetches until the batch at offset 0 comes from its file.
+func (b *testBroker) awaitSendfile() {
+	b.await("sendfile", func() bool {
+		c, before := b.dial(), b.kafka.Stats().SendfileBytes
+		defer c.Close()
+		c.fetch(backlogRequest(0, 1))
+		return b.kafka.Stats().SendfileBytes > before
+	})
+}
+
+func TestSendfile_GivesTheBytesOfAnOrdinaryFetch(t *testing.T) {
+	b := startBroker(t, Options{Sendfile: true})
+	admin := b.dial()
+	admin.create("t", 1)
+	admin.storeBacklog(5, 'a')
+	// A batch with tags has to be read.
+	admin.store("t", encode("none", []message{{time: 1, value: make([]byte, 50_000), headers: []kmsg.Header{{Key: batch.TagHeader, Value: []byte("x")}}}}))
+	admin.storeBacklog(24, 'b')
+	b.restart() // nothing is in memory now, and nothing is verified
+	b.dial().wireBytes(30)
+	before := b.kafka.Stats().SendfileBytes
+	got := b.dial().wireBytes(30)
+	if n := b.kafka.Stats().SendfileBytes - before; n < 5*backlogValueLen {
+		t.Errorf("only %d bytes left by sendfile", n)
+	}
+	b.opts.Sendfile = false
+	b.restart()
+	for range 2 {
+		if want := b.dial().wireBytes(30); !bytes.Equal(got, want) || b.kafka.Stats().SendfileBytes != 0 {
+			t.Errorf("%d bytes from files, %d from memory; %+v", len(got), len(want), b.kafka.Stats())
+		}
+	}
+}
+
+func TestSendfile_ARepeatedFetchFindsTheDamage(t *testing.T) {
+	b := startBroker(t, Options{Sendfile: true})
+	c := b.dial()
+	c.create("t", 1)
+	c.storeBacklog(30, 'a')
+	b.awaitSendfile()
+	for _, path := range must(filepath.Glob(filepath.Join(b.dir, "topics", "1", "0", "*.mqs")))[:1] {
+		f := must(os.OpenFile(path, os.O_WRONLY, 0))
+		must(f.WriteAt([]byte("rot"), 50_000))
+		f.Close()
+	}
+	if p := c.fetch(backlogRequest(0, 1))[0]; !bytes.Contains(p.RecordBatches, []byte("rot")) || validCRC(p.RecordBatches) {
+		t.Fatalf("error %d and %d bytes, want the damaged batch with a CRC that shows it", p.ErrorCode, len(p.RecordBatches))
+	}
+	if p := c.fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {
+		t.Errorf("error %d and %d bytes", p.ErrorCode, len(p.RecordBatches))
+	}
+}
+
+func validCRC(b []byte) bool {
+	return be.Uint32(b[17:]) == crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli))
+}

@@ -1,0 +1,42 @@
+package record
+
+import (
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// AppendFile is Append for a file range with heads, whose bodies stay in the file. It appends nothing, and returns
+// ok false, if some record has to be read to be converted.
+func (e *Encoder) AppendFile(out *Batches, file *wal.FileRange, from uint64, limit int, force bool) (
+	next uint64, ok bool,
+) {
+	b := *out
+	next = from
+	for i := range file.Heads {
+		head := &file.Heads[i]
+		rec, bodyLen := &head.Record, head.PayloadLen()-batch.HeaderLen
+		h, err := batch.ParsePrefix(rec.Value, head.PayloadLen())
+		source := e.sourceOf(rec, &h)
+		latest, known := source.latest(rec, &h)
+		if err != nil || !known || !keepsUnreadBody(rec, &h) {
+			return from, false
+		}
+		if b.Len()+headerLen+bodyLen > limit && !(force && i == 0) {
+			break
+		}
+		source.setTimes(&h, latest)
+		b.Own = appendHeader(b.Own, rec.Sequence, originOf(rec, source), &h, bodyLen)
+		deriveChecksum(b.Own, rec.Value[:batch.HeaderLen], bodyLen)
+		b.borrow(Piece{FD: file.FD, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, InFile: bodyLen})
+		next = uint64(rec.Last()) + 1
+	}
+	*out = b
+	return next, true
+}
+
+// keepsUnreadBody is keepsBody for a record of which only the head is known. Deriving the checksum would need the tags.
+// A time flag shows that the listener has checked the LZ4 frame.
+func keepsUnreadBody(rec *wal.Record, h *batch.Header) bool {
+	checked := rec.Flags&(wal.FlagCreateTime|wal.FlagAppendTime) != 0
+	return plainBatch(rec) && h.TagsLen == 0 && (h.Codec != batch.LZ4 || checked)
+}
