@@ -25,6 +25,7 @@ func (b *broker) startKafka(secure *tls.Config) error {
 	o := kafka.Options{
 		Addr: c.ListenKafka, Broker: b.engine, Access: b.access, Nodes: []kafka.Node{{ID: c.NodeID, Addr: c.KafkaAddr}},
 		TLS: secure, TLSOptional: c.TLSOptional, AutoCreate: c.KafkaAutoCreate, DefaultPartitions: c.PartitionDefaultCount, Logger: b.log,
+		Sendfile: c.KafkaSendfile,
 	}
 	if b.node != nil {
 		o.Broker, o.Nodes, o.Cluster = b.node.Node, kafkaNodes(c), kafkaCluster{b.node.transport}
@@ -91,5 +92,9 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 		{Name: "mortarmq_kafka_produced_bytes_total", Help: "Bytes of the batches acknowledged to Kafka producers, as sent.", Value: float64(n.ProducedBytes)},
 		{Name: "mortarmq_kafka_refused_batches_total", Help: "Batches of Kafka producers that got an error.", Value: float64(n.RefusedBatches)},
 		{Name: "mortarmq_kafka_fetched_bytes_total", Help: "Bytes of the batches sent to Kafka consumers.", Value: float64(n.FetchedBytes)},
+		{
+			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
+			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
+		},
 	}
 }

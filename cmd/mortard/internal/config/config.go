@@ -41,6 +41,7 @@ type Config struct {
 	ListenKafka     string
 	KafkaAddr       string
 	KafkaAutoCreate bool
+	KafkaSendfile   bool
 
 	SegmentMaxBytes         int64
 	PartitionDefaultCount   int

@@ -19,6 +19,9 @@ func (c *Config) checkKafka() (errs []error) {
 	if c.ListenKafka == Off {
 		return nil
 	}
+	if c.KafkaSendfile && !c.Sendfile {
+		fail("kafka_sendfile is true, but sendfile is false: turn on both, or turn off kafka_sendfile")
+	}
 	if c.ListenKafka == Auto {
 		if c.Clustered() || c.KafkaAddr != "" {
 			fail("listen_kafka is auto, which is for a standalone broker without kafka_addr: use host:port")

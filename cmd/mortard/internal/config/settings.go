@@ -57,6 +57,9 @@ var settings = []setting{
 			"by default the one that the client connected to. A cluster has it in peers"},
 	{"kafka_auto_create", "true or false", func(c *Config) any { return &c.KafkaAutoCreate },
 		"create a topic when a Kafka client asks for it and allows that"},
+	{"kafka_sendfile", "true or false", func(c *Config) any { return &c.KafkaSendfile },
+		"send cached backlogs to Kafka consumers straight from their files; not used with TLS, " +
+			"and safe only if every consumer verifies CRCs, which librdkafka and kafka-go do not by default"},
 	{"listen_admin", "host:port or off", func(c *Config) any { return &c.ListenAdmin },
 		"address for health checks, metrics, profiles, the HTTP API and the web console"},
 	{"admin_tls", "true or false", func(c *Config) any { return &c.AdminTLS },
@@ -114,7 +117,7 @@ var settings = []setting{
 	{"event_loops", "1 to 256", func(c *Config) any { return &c.EventLoops },
 		"event loops of the client port; by default one for every three cores, at most 16"},
 	{"sendfile", "true or false", func(c *Config) any { return &c.Sendfile },
-		"send cached backlogs to readers straight from their files; not used with TLS or WebSocket"},
+		"send cached backlogs to groups and readers straight from their files; not used with TLS or WebSocket"},
 	{"cpu_latency_us", "-1 to 1s", func(c *Config) any { return &c.CPULatencyUs },
 		"maximum CPU wake-up latency while the broker is busy; 0 keeps CPUs from sleeping, " +
 			"-1 keeps the system's setting"},
