@@ -35,6 +35,8 @@ type Plan struct {
 	// The topic's initial settings. limited sets max.message.bytes.
 	retention          time.Duration
 	compacted, limited bool
+	// backlog is set if late groups read a backlog that leaves by sendfile; see backlog.go.
+	backlog bool
 
 	producers []*producerPlan
 	groups    []*groupPlan
@@ -140,6 +142,7 @@ func NewPlan(seed uint64, basic bool) *Plan {
 		p.addStep(d)
 	}
 	p.addTraffic(d)
+	p.addBacklog(d)
 	return p
 }
 
@@ -282,9 +285,9 @@ func (p *Plan) clients() (all []clientPlan) {
 
 func (p *Plan) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d replica groups of %d nodes, %d shards, %d partitions, retention %v%s%s\n",
+	fmt.Fprintf(&b, "%d replica groups of %d nodes, %d shards, %d partitions, retention %v%s%s%s\n",
 		p.replicaGroups, p.nodes, p.shards, p.partitions, p.retention,
-		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"))
+		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"), when(p.backlog, ", with a backlog"))
 	for _, producer := range p.producers {
 		fmt.Fprintf(&b, "producer %s: %s%s%s\n", producer.name, producer.clientPlan,
 			when(producer.oversizes, ", with oversized messages"), when(producer.hesitates, ", from the first fault on"))

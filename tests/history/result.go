@@ -26,6 +26,8 @@ type Result struct {
 	Violations []check.Violation
 	// Dir has the logs, the data and the history of a run with violations.
 	Dir string
+	// Sendfile is check.History.Sendfile.
+	Sendfile struct{ Native, Kafka uint64 }
 
 	commit, totals string
 }
@@ -48,6 +50,9 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
+	if r.Sendfile = h.Sendfile; plan.backlog {
+		r.totals += fmt.Sprintf("; by sendfile %d bytes native, %d Kafka", r.Sendfile.Native, r.Sendfile.Kafka)
+	}
 	if complete {
 		r.Violations = check.Check(h)
 	}

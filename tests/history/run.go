@@ -106,14 +106,22 @@ func (r *run) perform(ctx context.Context) error {
 			return err
 		}
 	}
+	startLate := r.startLate
+	if r.plan.backlog {
+		startLate = r.readBacklog
+	}
+	if err := startLate(ctx); err != nil {
+		return err
+	}
+	return r.finish(ctx)
+}
+
+func (r *run) startLate(ctx context.Context) error {
 	for _, g := range filter(r.plan.groups, func(g *groupPlan) bool { return g.late }) {
 		r.workers[g].start()
 	}
 	// A driver that is still starting makes no progress, but is not stuck.
-	if err := r.within(ctx, r.sessions.awaitReady); err != nil {
-		return err
-	}
-	return r.finish(ctx)
+	return r.within(ctx, r.sessions.awaitReady)
 }
 
 func (r *run) setUp(ctx context.Context) error {

@@ -23,6 +23,8 @@ type History struct {
 	Changes      []Change
 	Disturbances []Disturbance
 	Rollbacks    []Rollback
+	// Sendfile counts the bytes of a backlog that groups got from files. It is reported, not checked.
+	Sendfile struct{ Native, Kafka uint64 }
 	Final
 	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
 	Incidents []Violation

@@ -1,0 +1,94 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// Some plans begin with a backlog of large messages, which two late groups read after all faults: one through the Go
+// client and one through franz-go. The brokers send most of it from the files.
+const (
+	backlogMessages   = 100
+	backlogValueBytes = 30_000
+
+	nativeSendfileMetric = `mortarmq_network_path_bytes_total{path="sendfile"}`
+	kafkaSendfileMetric  = "mortarmq_kafka_sendfile_bytes_total"
+)
+
+// addBacklog comes last, so that it changes no other draw of the seed.
+func (p *Plan) addBacklog(d dice) {
+	if p.backlog = !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(30); !p.backlog {
+		return
+	}
+	p.addProducer(d, goClient)
+	producer := p.producers[len(p.producers)-1]
+	for range 2*len(p.steps) + 1 {
+		producer.waves = append(producer.waves, make([]burst, burstsPerWave))
+	}
+	for i := range backlogMessages {
+		producer.count++
+		value := messageID(producer.name, producer.count) + ":" + oversizedFiller()[i*1000:][:backlogValueBytes]
+		b := &producer.waves[0][i*burstsPerWave/backlogMessages]
+		*b = append(*b, check.Message{Content: check.Content{Key: "backlog", Value: value}})
+	}
+	native := p.addGroup(d, goClient)
+	native.kind, native.late, native.workers = plainGroup, true, native.workers[:1]
+	p.addFailures(d, native)
+	franz := drivers[slices.IndexFunc(drivers, func(d *driver) bool { return d.name == "franz-go" })]
+	kafka := p.addGroup(d, franz)
+	kafka.late, kafka.workers = true, kafka.workers[:1]
+	native.workers[0].viaFollower, kafka.workers[0].viaFollower = p.nodes > 1, p.nodes > 1
+}
+
+// configureBacklog gives a broker segments that are large enough for file ranges, and a tail that the backlog exceeds.
+func configureBacklog(config map[string]any, programs *Programs) {
+	config["segment_max_bytes"], config["tail_bytes"] = "256KiB", "1MiB"
+	if programs.commit == "" { // earlier brokers refuse the setting
+		config["kafka_sendfile"] = true
+	}
+}
+
+// readBacklog is startLate for a plan with a backlog. It records what the late groups get by sendfile.
+func (r *run) readBacklog(ctx context.Context) error {
+	// A broker sends from a file only what it has verified since its start, so the log is read first.
+	err := r.within(ctx, func(ctx context.Context) error {
+		return retry(ctx, "warming the backlog", func() error {
+			_, err := r.auditor.read(ctx)
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	native, kafka := r.site.sum(nativeSendfileMetric), r.site.sum(kafkaSendfileMetric)
+	if err := r.startLate(ctx); err != nil {
+		return err
+	}
+	if _, stuck := r.settle(ctx); stuck {
+		return fmt.Errorf("the backlog was not read within %v", r.patience)
+	}
+	native = max(r.site.sum(nativeSendfileMetric), native) - native
+	kafka = max(r.site.sum(kafkaSendfileMetric), kafka) - kafka
+	r.rec.update(func(h *check.History) { h.Sendfile.Native, h.Sendfile.Kafka = native, kafka })
+	return nil
+}
+
+// sum adds up a counter over the nodes that report it.
+func (s *site) sum(metric string) (total uint64) {
+	for _, n := range s.nodes() {
+		var text strings.Builder
+		_ = n.daemon().Fetch("/metrics", &text)
+		for line := range strings.Lines(text.String()) {
+			if value, ok := strings.CutPrefix(line, metric+" "); ok {
+				v, _ := strconv.ParseFloat(strings.TrimSpace(value), 64)
+				total += uint64(v)
+			}
+		}
+	}
+	return total
+}
