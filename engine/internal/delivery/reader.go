@@ -179,7 +179,7 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 	} else {
 		r = new(coldRead)
 	}
-	r.rd, r.place = rd, place
+	r.rd, r.place, r.began = rd, place, d.real
 	r.req = wal.ReadRequest{Stream: rd.part.stream(), From: seq, MaxBytes: size}
 	if place != &rd.old && rd.takesFiles(seq) {
 		r.req.AllowFile, r.req.Heads = true, true
@@ -243,6 +243,9 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 		return
 	}
 	rd, place, chunk, file, err, from := r.rd, r.place, req.Chunk, req.File, req.Err, req.From
+	if file != nil {
+		d.fetcher.Budget.Observe(d.real - r.began)
+	}
 	*r = coldRead{}
 	d.spareReads = append(d.spareReads, r)
 	if file != nil && (rd == nil || err != nil) {

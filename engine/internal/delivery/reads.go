@@ -1,6 +1,8 @@
 package delivery
 
 import (
+	"time"
+
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/wal"
@@ -21,6 +23,8 @@ type coldRead struct {
 	rd    *reader // nil if the result is no longer wanted
 	place *logread.Cold
 	size  int64 // what it adds to coldBytes
+	// began is when a reader asked, in real time.
+	began time.Duration
 	// letter or search is set if the read is for a dead letter, and reset if it looks up a time in partition index.
 	letter *deadLetter
 	search *groupDelivery

@@ -34,7 +34,6 @@ type partition struct {
 // addTail takes in the messages of a committed round and wakes who waits for them.
 func (d *Loop) addTail(r *wal.Round) {
 	d.keepRound(r, true, func(p *partition) {
-		d.fetcher.Budget.Live(d.real)
 		d.fetcher.Committed(&p.Partition)
 		for _, rd := range p.readers {
 			if rd.cur.Committed(sequence(p.Last)) {
@@ -75,6 +74,9 @@ func (d *Loop) keepRound(r *wal.Round, fresh bool, added func(*partition)) {
 
 // account notes the delays of records that were added to the tail. If they are fresh it also counts them and settles dead letters.
 func (d *Loop) account(p *partition, data []byte, fresh bool) {
+	if fresh {
+		d.fetcher.Budget.Live(d.real, len(data))
+	}
 	var rec wal.Record
 	for len(data) > 0 {
 		if data = data[wal.PeekRecord(data, &rec):]; rec.DelayMs > 0 {

@@ -3,31 +3,50 @@ package logread
 import "time"
 
 const (
-	// fileBytesPerSecond is the budget of a FileBudget.
-	fileBytesPerSecond = 1 << 30
 	// liveFor is how long the budget applies after a message was committed.
 	liveFor = time.Second
+	// A MiB costs delayFactor times the delay of a file read, within these bounds: 1 GiB/s down to 64 MiB/s.
+	delayFactor          = 4
+	leastCost, worstCost = time.Second / 1024, time.Second / 64
+	// Each committed byte lets catchUpFactor bytes pass free, so that readers can catch up with any publisher. At most
+	// maxFreeBytes are saved up.
+	catchUpFactor = 4
+	maxFreeBytes  = 16 << 20
 	// budgetBurst is how far senders may get ahead of the budget before they wait. It saves wake-ups.
 	budgetBurst = time.Millisecond
+	// maxBudgetWait keeps fetches and retries timely however many senders there are.
+	maxBudgetWait = 250 * time.Millisecond
 )
 
 // FileBudget paces the bytes that one delivery loop sends from files while there is live traffic. Such bytes cost the
 // loop almost nothing, so nothing else would stop backlog readers from filling the CPUs and the network.
 //
+// The rate follows the machine's load. Getting a file range from the store involves no disk, so its delay is mostly that
+// of waking two threads, which live messages suffer too.
+//
 // Senders pay after they send. Each then waits for its own bytes and all earlier ones, which gives them equal shares.
 type FileBudget struct {
 	liveUntil, paidAt time.Duration
+	delay             time.Duration // a moving average
+	free              int64
 }
 
-// Live notes that a message has been committed.
-func (b *FileBudget) Live(now time.Duration) { b.liveUntil = now + liveFor }
+// Live notes that bytes of messages have been committed.
+func (b *FileBudget) Live(now time.Duration, bytes int) {
+	b.liveUntil, b.free = now+liveFor, min(b.free+catchUpFactor*int64(bytes), maxFreeBytes)
+}
+
+// Observe notes how long a read took that returned a file range.
+func (b *FileBudget) Observe(delay time.Duration) { b.delay += (min(delay, worstCost) - b.delay) / 4 }
 
 // Spend charges bytes, and returns how long their sender has to wait.
 func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
-	if now >= b.liveUntil {
+	free := min(b.free, bytes)
+	if b.free -= free; now >= b.liveUntil || free == bytes {
 		return 0
 	}
-	b.paidAt = max(b.paidAt, now) + time.Duration(bytes)*time.Second/fileBytesPerSecond
+	cost := min(max(delayFactor*b.delay, leastCost), worstCost)
+	b.paidAt = min(max(b.paidAt, now)+time.Duration(bytes-free)*cost>>20, now+maxBudgetWait)
 	if wait := b.paidAt - now; wait > budgetBurst {
 		return wait - budgetBurst/2
 	}

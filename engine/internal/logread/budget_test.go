@@ -6,34 +6,53 @@ import (
 	"time"
 )
 
-// spendFor lets senders send frames as fast as the budget allows, and returns how many each has sent.
-func spendFor(b *FileBudget, senders int, from, to time.Duration, live bool) []int {
+// spendFor lets senders send for a second as fast as the budget allows, and returns the MiB of each. published is in
+// bytes per second; if it is negative, there is no live traffic.
+func spendFor(senders int, delay time.Duration, published int64) []int {
 	const frame, sendTime = 256 << 10, 10 * time.Microsecond
-	frames, readyAt := make([]int, senders), slices.Repeat([]time.Duration{from}, senders)
-	for now := from; now < to; now = slices.Min(readyAt) {
-		if live {
-			b.Live(now)
+	var b FileBudget
+	var last time.Duration
+	frames, readyAt := make([]int, senders), make([]time.Duration, senders)
+	for now := last; now < time.Second; last, now = now, slices.Min(readyAt) {
+		if b.Observe(delay); published >= 0 {
+			b.Live(now, int(published*int64(now-last)/int64(time.Second)))
 		}
 		i := slices.Index(readyAt, now)
 		frames[i]++
 		readyAt[i] = now + sendTime + b.Spend(now, frame)
 	}
+	for i := range frames {
+		frames[i] /= 4
+	}
 	return frames
 }
 
-func TestFileBudget_IsSharedEquallyWhileThereIsLiveTraffic(t *testing.T) {
-	var b FileBudget
-	for i, senders := range []int{1, 4, 16} {
-		from := time.Duration(2*i+1) * time.Second
-		share := fileBytesPerSecond / (256 << 10) / senders
-		for _, n := range spendFor(&b, senders, from, from+time.Second, true) {
-			if n < share*95/100 || n > share*105/100 {
-				t.Errorf("one of %d senders sent %d frames in a second, want about %d", senders, n, share)
+func TestFileBudget_FollowsTheLoadAndIsSharedEqually(t *testing.T) {
+	for _, tc := range []struct {
+		senders   int
+		delay     time.Duration
+		published int64
+		wantMiB   int
+	}{
+		{1, 0, 0, 1024},
+		{16, 100 * time.Microsecond, 0, 64},
+		{4, time.Millisecond, 0, 62},
+		{1, time.Minute, 0, 64},
+		{1, time.Minute, 200 << 20, 4*200 + 64},
+		{1, time.Minute, -1, 25_000},
+	} {
+		for _, got := range spendFor(tc.senders, tc.delay, tc.published) {
+			if got < tc.wantMiB*9/10 || got > tc.wantMiB*11/10 {
+				t.Errorf("%+v: a sender got %d MiB", tc, got)
 			}
 		}
 	}
-	quiet := 6*time.Second + liveFor
-	if n := spendFor(&b, 1, quiet, quiet+time.Second, false)[0]; n != 100_000 {
-		t.Errorf("without live traffic the budget allowed only %d frames", n)
+}
+
+func TestFileBudget_BoundsTheWait(t *testing.T) {
+	var b FileBudget
+	b.Live(0, 0)
+	if wait := b.Spend(0, 1<<30); wait == 0 || wait > maxBudgetWait {
+		t.Errorf("the wait is %v", wait)
 	}
 }

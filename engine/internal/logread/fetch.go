@@ -69,6 +69,7 @@ type fetch struct {
 	file     *wal.FileRange  // a result that waits for the budget
 	deadline time.Duration
 	wakeAt   time.Duration
+	readAt   time.Duration // when the store was asked
 	place    int
 	answered bool
 }
@@ -174,7 +175,7 @@ func (x *Fetcher) serve(f *fetch) {
 	default:
 		r.AllowFile = !r.ByTime && f.sink.SendsFiles()
 		r.Heads = r.AllowFile && f.sink.NeedsHeads()
-		x.reading = append(x.reading, f)
+		f.readAt, x.reading = x.now, append(x.reading, f)
 		x.Read(r)
 	}
 }
@@ -221,6 +222,7 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 		x.fail(f, protocol.CodeInternal, "the broker could not read the partition from disk")
 	case file != nil:
 		f.file = file
+		x.Budget.Observe(now - f.readAt)
 		if wait := x.Budget.Spend(now, file.Length); wait > 0 {
 			x.sleep(f, now+wait)
 		} else {
