@@ -56,7 +56,7 @@ func checkVersus(t *testing.T, cfg *Config) []Sample {
 
 func TestVersus_MeasuresEveryKindOfLoad(t *testing.T) {
 	cfg := briefVersus(t, keyedRow, singleRow, deliveryRow, largeBacklogRow, farPublishRow, quietRow, idleRow)
-	cfg.Versus.Systems = []string{batchSystem, mortardName, franzSystem, releaseName}
+	cfg.Versus.Systems = slices.DeleteFunc(VersusSystems(), isPeer)
 	for _, s := range checkVersus(t, cfg) {
 		if want := uint64(cfg.Versus.BacklogBytes / kib); s.Variant == largeBacklogRow && s.Messages%want != 0 {
 			t.Errorf("%s read %d messages, which is no multiple of the backlog's %d", s.System, s.Messages, want)
