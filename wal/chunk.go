@@ -46,7 +46,8 @@ type ReadRequest struct {
 	// Chunk is the result; the owner of the request owns its one reference. nil without an error means that the segments
 	// hold no such record (yet): what is newer is in memory, see Store.OnWritten.
 	Chunk *Chunk
-	// File, if set, is the result and Chunk is nil. Without Heads it has at most MaxBytes. The owner of the request releases it.
+	// File, if set, is the result and Chunk is nil. Without Heads it has at most MaxBytes. The owner of the request
+	// releases it.
 	File *FileRange
 	// Oldest is the oldest record that the partition has, or will have; 0 where the store knows nothing of it. Those before are gone for good.
 	Oldest Sequence

@@ -171,7 +171,8 @@ func (t *readTask) tryFile(x *format.SegIndex) bool {
 func (t *readTask) lend(r span, heads []RecordHead) {
 	if file := t.s.reads.lent.lend(t.seg, t.s.o.Lender, t.s.o.MaxFileRanges); file != nil {
 		t.req.File = &FileRange{
-			FD: file.fd, Offset: r.off, Length: r.end - r.off, First: r.first, Last: r.next - 1, Heads: heads, file: file,
+			FD: file.fd, Offset: r.off, Length: r.end - r.off, First: r.first, Last: r.next - 1,
+			Heads: heads, file: file,
 		}
 	}
 }

@@ -17,7 +17,8 @@ func (anySize) MinRange() int64 { return 1 }
 func (r *rangeStore) readHeads(from Sequence, maxBytes int) *ReadRequest {
 	done := false
 	req := &ReadRequest{
-		Stream: p0, From: from, MaxBytes: maxBytes, AllowFile: true, Heads: true, Done: func(*ReadRequest) { done = true },
+		Stream: p0, From: from, MaxBytes: maxBytes, AllowFile: true, Heads: true,
+		Done: func(*ReadRequest) { done = true },
 	}
 	r.s.Read(req)
 	if r.until(func() bool { return done }); req.Chunk != nil {
@@ -44,7 +45,8 @@ func TestHeads_DescribeEveryRecordOfTheSealedSegments(t *testing.T) {
 			for i := range f.Heads {
 				h := &f.Heads[i]
 				whole := r.want(h.Sequence, h.Last())
-				if h.Offset != off || h.Size != len(whole) || !bytes.Equal(h.Value, whole[RecordHeaderLen:format.HeadLen]) {
+				value := whole[RecordHeaderLen:format.HeadLen]
+				if h.Offset != off || h.Size != len(whole) || !bytes.Equal(h.Value, value) {
 					t.Fatalf("the head of sequence %d is %+v", h.Sequence, h)
 				}
 				off += int64(h.Size)

@@ -134,7 +134,8 @@ func (f *fileSend) send(socket, n int) (sent int, err error) {
 
 func (f *fileSend) report(err error) {
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
-		f.conn.srv.noSendfile.Store(true) // the file system or a sandbox rules it out; the client's retry is served from memory
+		// The file system or a sandbox rules it out. The client's retry is served from memory.
+		f.conn.srv.noSendfile.Store(true)
 	}
 	if !wouldBlock(err) && !errors.Is(err, unix.EPIPE) && !errors.Is(err, unix.ECONNRESET) {
 		// The loop may be the caller, and writing the log may block.

@@ -26,7 +26,9 @@ type batchList struct {
 }
 
 // add encodes the result of r; see record.Encoder.Append. It borrows from r unless that would exceed maxLoans.
-func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool, maxLoans int) (next uint64, err error) {
+func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool, maxLoans int) (
+	next uint64, err error,
+) {
 	e.Borrow = int(b.loans.Add(1)) <= maxLoans && len(r.Records) >= minLoanBytes
 	b.buf = growBuffer(b.buf, e.Copies(r.Records))
 	b.Own = *b.buf

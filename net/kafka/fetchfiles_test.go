@@ -37,8 +37,8 @@ func TestSendfile_GivesTheBytesOfAnOrdinaryFetch(t *testing.T) {
 	admin := b.dial()
 	admin.create("t", 1)
 	admin.storeBacklog(5, 'a')
-	// A batch with tags has to be read.
-	admin.store("t", encode("none", []message{{time: 1, value: make([]byte, 50_000), headers: []kmsg.Header{{Key: batch.TagHeader, Value: []byte("x")}}}}))
+	tagged := []kmsg.Header{{Key: batch.TagHeader, Value: []byte("x")}} // such a batch has to be read
+	admin.store("t", encode("none", []message{{time: 1, value: make([]byte, 50_000), headers: tagged}}))
 	admin.storeBacklog(24, 'b')
 	b.restart() // nothing is in memory now, and nothing is verified
 	b.dial().wireBytes(30)
@@ -67,10 +67,11 @@ func TestSendfile_ARepeatedFetchFindsTheDamage(t *testing.T) {
 		must(f.WriteAt([]byte("rot"), 50_000))
 		f.Close()
 	}
-	if p := c.fetch(backlogRequest(0, 1))[0]; !bytes.Contains(p.RecordBatches, []byte("rot")) || validCRC(p.RecordBatches) {
-		t.Fatalf("error %d and %d bytes, want the damaged batch with a CRC that shows it", p.ErrorCode, len(p.RecordBatches))
+	p := c.fetch(backlogRequest(0, 1))[0]
+	if !bytes.Contains(p.RecordBatches, []byte("rot")) || validCRC(p.RecordBatches) {
+		t.Fatalf("error %d and %d bytes, want the damaged batch and a wrong CRC", p.ErrorCode, len(p.RecordBatches))
 	}
-	if p := c.fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {
+	if p = c.fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {
 		t.Errorf("error %d and %d bytes", p.ErrorCode, len(p.RecordBatches))
 	}
 }

@@ -29,7 +29,8 @@ func TestEncodeFetch_AgreesWithKmsgInEveryVersion(t *testing.T) {
 	for _, topic := range resp.Topics {
 		for i := range topic.Partitions {
 			if p := &topic.Partitions[i]; len(p.RecordBatches) > 0 {
-				gathered = append(gathered, fetchPart{out: p, batches: &batchList{Batches: record.Batches{Own: p.RecordBatches}}})
+				list := &batchList{Batches: record.Batches{Own: p.RecordBatches}}
+				gathered = append(gathered, fetchPart{out: p, batches: list})
 			}
 		}
 	}

@@ -104,7 +104,7 @@ func (w *fetchWriter) writeMemory(pieces int) error {
 	return err
 }
 
-// writeFile sends some of the next piece, which is in a file. If the page cache has lost it, only this connection waits.
+// writeFile sends some of the next piece, which is in a file. A miss in the page cache delays only this client.
 func (w *fetchWriter) writeFile(socket syscall.RawConn) error {
 	p := &w.frame[0]
 	var n int

@@ -88,7 +88,8 @@ func TestSendfile_DamageAfterVerificationIsFoundAndNotDelivered(t *testing.T) {
 		}
 	}
 	before := r.metric(t, sendfileBytes)
-	k, err := dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", client.ConsumerOptions{GroupSettings: []byte(`{"retry":[10]}`)})
+	options := client.ConsumerOptions{GroupSettings: []byte(`{"retry":[10]}`)}
+	k, err := dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", options)
 	check(t, err)
 	for {
 		select {

@@ -308,7 +308,9 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 }
 
 // sendUnread tries the ways of delivering message seq without its record in memory: by reference, and from its file.
-func (d *Loop) sendUnread(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) (amount, stop, bool) {
+func (d *Loop) sendUnread(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt uint16) (
+	sent amount, why stop, handled bool,
+) {
 	if con.sub.Refs {
 		if sent, why, referred := d.refer(con, rd, p, seq); referred {
 			return sent, why, true

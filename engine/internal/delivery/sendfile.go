@@ -33,8 +33,8 @@ type fileBacklog struct {
 	watched bool
 }
 
-// takesFiles reports whether a reader's fresh messages from seq on may be read as a file range. They must be going to an
-// owner that can take whole records, and the group must have an attempt to spare for a damaged one.
+// takesFiles reports whether a reader's fresh messages from seq on may be read as a file range. They must be going to
+// an owner that can take whole records, and the group must have an attempt to spare for a damaged one.
 func (rd *reader) takesFiles(seq wal.Sequence) bool {
 	con, g := rd.con, rd.group
 	if con == nil || con.sub == nil || seq < rd.files.resumeAt || len(rd.part.parcels) > 0 {
@@ -87,7 +87,8 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 	if first := &heads[0]; rd.takesFiles(first.Sequence) && sequence(first.Sequence) == seq && first.DelayMs == 0 {
 		o := newOffer(con, rd, p, seq, attempt)
 		if sent, length := o.takeHeads(heads, con.sub.Plain); sent.count > 0 {
-			d.pushFile(con, rd, d.batchHead(con, rd, &o, sent.count, dueMs(&first.Record), length), file, first, length)
+			head := d.batchHead(con, rd, &o, sent.count, dueMs(&first.Record), length)
+			d.pushFile(con, rd, head, file, first.Offset, length)
 			return sent, stopNone, true
 		}
 		if need := o.lacks(first); need > 0 {
@@ -124,12 +125,12 @@ func (o *offer) lacks(head *wal.RecordHead) int {
 	return 0
 }
 
-// pushFile queues a frame with length bytes of file from first on, pays for it, and reads ahead.
-func (d *Loop) pushFile(con *consumer, rd *reader, head []byte, file *wal.FileRange, first *wal.RecordHead, length int) {
+// pushFile queues a frame with length bytes of file from off on, pays for it, and reads ahead.
+func (d *Loop) pushFile(con *consumer, rd *reader, head []byte, file *wal.FileRange, off int64, length int) {
 	client := con.sub.Client
 	d.flushOut(con)
 	file.Retain()
-	client.(port.FileSender).PushFile(head, file.FD, first.Offset, int64(length), file)
+	client.(port.FileSender).PushFile(head, file.FD, off, int64(length), file)
 	d.flushLater(client)
 	d.noteLoad(length)
 

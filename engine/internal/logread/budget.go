@@ -21,8 +21,8 @@ const (
 // FileBudget paces the bytes that one delivery loop sends from files while there is live traffic. Such bytes cost the
 // loop almost nothing, so nothing else would stop backlog readers from filling the CPUs and the network.
 //
-// The rate follows the machine's load. Getting a file range from the store involves no disk, so its delay is mostly that
-// of waking two threads, which live messages suffer too.
+// The rate follows the machine's load. Getting a file range from the store involves no disk, so its delay is mostly
+// that of waking two threads, which live messages suffer too.
 //
 // Senders pay after they send. Each then waits for its own bytes and all earlier ones, which gives them equal shares.
 type FileBudget struct {

@@ -21,7 +21,7 @@ func (e *Encoder) AppendFile(out *Batches, file *wal.FileRange, from uint64, lim
 		if err != nil || !known || !keepsUnreadBody(rec, &h) {
 			return from, false
 		}
-		if b.Len()+headerLen+bodyLen > limit && !(force && i == 0) {
+		if b.Len()+headerLen+bodyLen > limit && (!force || i > 0) {
 			break
 		}
 		source.setTimes(&h, latest)
