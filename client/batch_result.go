@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"sync"
 )
 
 // BatchResult has the outcome of each record of a SendBatch. It may be kept.
@@ -13,7 +14,7 @@ type BatchResult struct {
 	places []place  // by record; nil if they all went to one partition, beginning at first
 	first  place    // see places
 	tags   []uint64 // by record; nil if all are 0
-	runs   []resultRun
+	runs   *resultRuns
 }
 
 // Len returns the number of records.
@@ -28,7 +29,7 @@ func (r BatchResult) At(i int) (Result, error) {
 	if r.places != nil {
 		at = r.places[i]
 	}
-	run := &r.runs[sort.Search(len(r.runs), func(n int) bool { return r.runs[n].first > at })-1]
+	run := r.runs.find(at)
 	result := run.result
 	if result.Sequence != 0 {
 		result.Sequence += uint64(at - run.first)
@@ -56,6 +57,17 @@ type resultRun struct {
 	err    error
 }
 
+// resultRuns are in the order of their arrival until the first search, because most callers need only the error.
+type resultRuns struct {
+	list   []resultRun
+	sorted sync.Once
+}
+
+func (r *resultRuns) find(at place) *resultRun {
+	r.sorted.Do(func() { slices.SortFunc(r.list, func(a, b resultRun) int { return cmp.Compare(a.first, b.first) }) })
+	return &r.list[sort.Search(len(r.list), func(i int) bool { return r.list[i].first > at })-1]
+}
+
 // batchCall collects the results of one SendBatch. The Producer's lock guards it until the last one has arrived.
 type batchCall struct {
 	result BatchResult
@@ -67,7 +79,7 @@ type batchCall struct {
 // add records the outcome of count records, and reports whether they were the last.
 func (c *batchCall) add(first place, count int, r Result, err error) bool {
 	r.Tag = 0
-	c.result.runs = append(c.result.runs, resultRun{first, r, err})
+	c.result.runs.list = append(c.result.runs.list, resultRun{first, r, err})
 	if err != nil {
 		c.failed += count
 	}
@@ -77,7 +89,6 @@ func (c *batchCall) add(first place, count int, r Result, err error) bool {
 
 // finish calls done. It has the signature of a completion's function, and ignores the arguments.
 func (c *batchCall) finish(Result, error) {
-	slices.SortFunc(c.result.runs, func(a, b resultRun) int { return cmp.Compare(a.first, b.first) })
 	var err error
 	for i := 0; c.failed > 0 && err == nil; i++ {
 		if _, err = c.result.At(i); err != nil {

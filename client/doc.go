@@ -36,6 +36,9 @@
 // busy leave together, up to 1,024 messages and 64 KiB (128 KiB before Compression). A Consumer gathers its ACKs the same way. Results,
 // leases, retries and dead letters remain per message. A Producer that was connected when the level rose batches from its next connection.
 //
+// SendBatch and SendBatchFunc publish many records with one call and one result, and RunBatch hands a handler many
+// messages at a time. They cost the least per message, and keep the same guarantees.
+//
 // Record.Properties adds headers, a tag, an id and a time, and Message.Properties returns them. With an older broker everything else works
 // as before, and only publishes with properties or compression fail.
 //
@@ -87,8 +90,8 @@
 //
 // Messages are encoded into 64 KiB buffers, where they stay until they are answered. Each has a producer id and,
 // per partition, the next producer_seq from 1; the broker drops what it has stored already. Answers come in the order of
-// the requests. At most 1 024 messages per partition are unanswered, which is what the broker can recognise, and 32 768 in all.
-// A batch is resent unchanged and recognized as one unit, so ProducerOptions.BatchWindow can allow more per partition.
+// the requests. At most 1,024 single messages or batches per partition are in flight, which is what the broker can
+// recognize: a batch is resent unchanged and counts as one unit. See ProducerOptions.MaxInFlight for the other limits.
 //
 //	             +--- OK: done
 //	in flight ---+--- lost connection: sent again first of all, in order, with the same sequence
@@ -120,5 +123,5 @@
 // # Memory
 //
 // Record's Key and Value are copied by the call. Message's Key and Value belong to the application. Nothing needs to be
-// released.
+// released. Only the messages of RunBatch are borrowed; see Batch.
 package client

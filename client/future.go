@@ -168,9 +168,34 @@ type completion struct {
 	f      func(Result, error)
 	result Result
 	err    error
+	// senders, if set, replace future and f. They have sent consecutive messages, and result is that of the first.
+	senders *[]sender
+}
+
+// count returns how many results c stands for.
+func (c *completion) count() int {
+	if c.senders != nil {
+		return len(*c.senders)
+	}
+	return 1
 }
 
 func (c *completion) deliver() {
+	if c.senders == nil {
+		c.deliverOne()
+		return
+	}
+	for i := range *c.senders {
+		from := &(*c.senders)[i]
+		c.future, c.f, c.result.Tag = from.future, from.f, from.tag
+		if c.deliverOne(); c.result.Sequence != 0 {
+			c.result.Sequence++
+		}
+	}
+	recycleSenders(c.senders)
+}
+
+func (c *completion) deliverOne() {
 	if c.future != nil {
 		c.future.finish(c.result, c.err)
 	}

@@ -322,11 +322,7 @@ func (mb *member) sendRanges(messages []*Message) (n int) {
 		}
 	}
 	mb.acks.runs = runs
-	if n == 1 {
-		mb.sendAck(ackRequest{m: first, op: protocol.OpAck})
-		return n
-	}
-	mb.writeRanges(first, runs)
+	mb.writeRanges(first, runs) // also for one message: it tells the broker that nobody waits for the response
 	for _, m := range messages[:n] {
 		mb.inflight.Push(ackRequest{m: m, op: protocol.OpAck, ranged: uint16(n), held: mb.tick - m.renewed})
 	}

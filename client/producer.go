@@ -434,7 +434,10 @@ func (p *Producer) unlock(spare []completion) []completion {
 	for len(p.finished) > 0 {
 		done := p.finished
 		p.finished, p.untold = spare[:0], false
-		p.calling, p.places = len(done), len(done)
+		for i := range done {
+			p.calling += done[i].count()
+		}
+		p.places = p.calling
 		p.calls++
 		p.mu.Unlock()
 		for i := range done {

@@ -136,6 +136,7 @@ func (b *batchAdmission) route() error {
 	}
 	places := make([]place, len(b.records))
 	b.call.result.places = places
+	b.partitions = make([]*partition, 0, min(len(b.records), len(b.p.parts))+1)
 	b.p.batches++
 	for i := range b.records {
 		m := &b.records[i]
@@ -184,6 +185,7 @@ func (b *batchAdmission) accept(ctx context.Context) {
 	for _, part := range b.partitions {
 		part.nextPlace = firstPlace(part)
 	}
+	result.runs = &resultRuns{list: make([]resultRun, 0, len(b.partitions)+b.size/maxDraftLen+1)}
 	if b.keylessPart != nil {
 		b.keylessPart.session.stickyBytes += b.keyless
 		result.first = firstPlace(b.keylessPart)

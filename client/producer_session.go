@@ -313,6 +313,9 @@ func (s *producerSession) finish(e *entry, r Result, err error) {
 		s.complete(e.part, &e.single, r, err)
 		return
 	}
+	if err == nil && s.completeTogether(e, r) {
+		return
+	}
 	for i := range *e.batch {
 		from := &(*e.batch)[i]
 		s.complete(e.part, from, r, err)
@@ -321,6 +324,22 @@ func (s *producerSession) finish(e *entry, r Result, err error) {
 		}
 	}
 	recycleSenders(e.batch)
+}
+
+// completeTogether ends the stored messages of a batch with one completion, unless any is from a SendBatch.
+func (s *producerSession) completeTogether(e *entry, r Result) bool {
+	size := 0
+	for i := range *e.batch {
+		from := &(*e.batch)[i]
+		if from.call != nil {
+			return false
+		}
+		size += int(from.size)
+	}
+	s.discharge(e.part, e.count, size)
+	r.Partition = e.part.global
+	s.finished = append(s.finished, completion{senders: e.batch, result: r})
+	return true
 }
 
 // charge counts an accepted message of size bytes toward the limits.
@@ -335,10 +354,8 @@ func (s *producerSession) charge(part *partition, size int) {
 	}
 }
 
-// complete ends a sender's messages; the completion is delivered by whoever unlocks.
-func (s *producerSession) complete(part *partition, from *sender, r Result, err error) {
-	r.Partition, r.Tag = part.global, from.tag
-	count, size := int(from.count), int(from.size)
+// discharge undoes charge for count messages of size bytes in all.
+func (s *producerSession) discharge(part *partition, count, size int) {
 	part.unanswered -= count
 	part.bytes -= size
 	s.count -= count
@@ -347,12 +364,18 @@ func (s *producerSession) complete(part *partition, from *sender, r Result, err 
 	if s.share != nil {
 		s.share.health.completed(count)
 	}
+}
+
+// complete ends a sender's messages; the completion is delivered by whoever unlocks.
+func (s *producerSession) complete(part *partition, from *sender, r Result, err error) {
+	r.Partition, r.Tag = part.global, from.tag
+	s.discharge(part, int(from.count), int(from.size))
 	f, failed := from.f, err != nil
 	if failed {
 		err = s.share.name(err)
 	}
 	if call := from.call; call != nil {
-		if !call.add(place(from.tag), count, r, err) {
+		if !call.add(place(from.tag), int(from.count), r, err) {
 			return
 		}
 		f, failed = call.finish, call.failed > 0
