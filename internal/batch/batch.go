@@ -197,11 +197,13 @@ func validate(value []byte, maxKey int, form headerForm, scratch *[]byte) (Heade
 		if n == 0 || index != int64(i) {
 			return h, invalid("message %d, at byte %d of the body, is malformed", i, h.RawLen-len(body))
 		}
-		tag, err := m.check(maxKey, form)
-		if err != nil {
-			return h, fmt.Errorf("message %d: %w", i, err)
+		var tag []byte
+		if len(m.Headers) > 0 || len(m.Key) > protocol.MaxKeyLen || len(m.Value) > protocol.MaxValueLen {
+			if tag, err = m.check(maxKey, form); err != nil {
+				return h, fmt.Errorf("message %d: %w", i, err)
+			}
 		}
-		if !tags.matches(i, tag) {
+		if (h.TagsLen > 0 || tag != nil) && !tags.matches(i, tag) {
 			return h, invalid("the tags section disagrees with message %d", i)
 		}
 		if i == 0 || m.TimeMs > latest {
