@@ -79,8 +79,11 @@ var (
 
 var goClient = &driver{
 	name: "go", port: clientPort, features: consumes | delays | rejects | spreads, promises: idempotent,
-	produce: choices{"idempotent": mostlyTrue, "compression": codecs},
-	consume: choices{"concurrency": concurrency, "ack": {"sync", "async"}, "pull": {"false", "false", "true"}},
+	produce: choices{"idempotent": mostlyTrue, "compression": codecs, "batches": {"false", "true"}},
+	consume: choices{
+		"concurrency": concurrency, "ack": {"sync", "async"}, "pull": {"false", "false", "true"},
+		"batches": {"false", "true"},
+	},
 	command: goDriver,
 }
 

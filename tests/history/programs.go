@@ -103,7 +103,11 @@ func (p *Programs) checkOut(ctx context.Context) (string, error) {
 	if _, err := output(ctx, tree, "tar", "-xf", archive); err != nil {
 		return "", err
 	}
-	return tree, errors.Join(os.RemoveAll(driver), os.CopyFS(driver, os.DirFS(filepath.Join(p.root, goDriverPackage))))
+	err = errors.Join(os.RemoveAll(driver), os.CopyFS(driver, os.DirFS(filepath.Join(p.root, goDriverPackage))))
+	if _, missing := os.Stat(filepath.Join(tree, "client", "batch.go")); err == nil && missing != nil {
+		err = os.Remove(filepath.Join(driver, "batches.go")) // that client has no SendBatch and RunBatch
+	}
+	return tree, err
 }
 
 // Close removes what Build made, except the cached tree of a commit.

@@ -1,7 +1,8 @@
 // Command godriver is the history test's driver for the Go client, franz-go, the command line and the HTTP API.
 // docs/internals/history-test.md describes its line protocol.
 //
-// It is also built against earlier commits, so it may use only what package client has had since 9e03f8e.
+// It is also built against earlier commits, so it may use only what package client has had since 9e03f8e. The
+// exception is batches.go, which is then left out.
 package main
 
 import (

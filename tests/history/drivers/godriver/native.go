@@ -8,6 +8,12 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 )
 
+// sendBatches and runBatches serve the option batches=true. They are nil in a build without batches.go.
+var (
+	sendBatches func(*session, *client.Producer) error
+	runBatches  func(*session, *client.Consumer) error
+)
+
 func (s *session) dial() *client.Client {
 	return persist(func(ctx context.Context) (*client.Client, error) {
 		return client.Dial(ctx, s.options["server"], client.WithBackoff(50*time.Millisecond, 400*time.Millisecond))
@@ -34,19 +40,25 @@ func produceNative(s *session) error {
 		})
 	})
 	s.say("ready")
+	if s.options["batches"] == "true" && sendBatches != nil {
+		return sendBatches(s, p)
+	}
 	for m := range s.messages {
-		done := func(r client.Result, err error) {
-			if err != nil {
-				s.fail("failed", m.id, err)
-			} else {
-				s.say("ok", m.id, r.Partition, r.Sequence)
-			}
-		}
+		done := func(r client.Result, err error) { s.report(m.id, r, err) }
 		if err := p.SendFunc(context.Background(), m.record(), done); err != nil {
 			done(client.Result{}, err)
 		}
 	}
 	return nil
+}
+
+// report tells the test the result of a publish.
+func (s *session) report(id string, r client.Result, err error) {
+	if err != nil {
+		s.fail("failed", id, err)
+	} else {
+		s.say("ok", id, r.Partition, r.Sequence)
+	}
 }
 
 func consumeNative(s *session) error {
@@ -62,7 +74,20 @@ func consumeNative(s *session) error {
 		_ = k.Close(context.Background()) // unconfirmed acknowledgements only cause redeliveries
 		close(closed)
 	})
-	err := k.Run(context.Background(), func(ctx context.Context, m *client.Message) error {
+	run := runSingly
+	if s.options["batches"] == "true" && runBatches != nil {
+		run = runBatches
+	}
+	err := run(s, k)
+	if s.running.Err() != nil {
+		<-closed
+		return nil
+	}
+	return errors.Join(errors.New("the consumer ended"), err)
+}
+
+func runSingly(s *session, k *client.Consumer) error {
+	return k.Run(context.Background(), func(ctx context.Context, m *client.Message) error {
 		header, _ := m.Properties().Header(headerName)
 		token, verdict := s.handle(job{
 			int(m.Partition), int(m.Sequence), int(m.Attempt), string(m.Key), string(header), string(m.Value),
@@ -77,11 +102,6 @@ func consumeNative(s *session) error {
 		}
 		return nil
 	})
-	if s.running.Err() != nil {
-		<-closed
-		return nil
-	}
-	return errors.Join(errors.New("the consumer ended"), err)
 }
 
 // produceTransactions prepares and decides messages, and passes the broker's checks to the test as jobs.
