@@ -2,6 +2,7 @@
 package messages
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -370,6 +371,30 @@ func (r *publishing) incomplete(err error) error {
 
 // send publishes the input without waiting for acknowledgements.
 func (r *publishing) send(ctx context.Context, in *pubInput) error {
+	if !r.batches() {
+		return r.sendEach(ctx, in, r.sendOne)
+	}
+	b := newPubBatch(func(records []client.Record) error { return r.sendBatch(ctx, records) })
+	in.source = b.flushingReader(in.source)
+	err := r.sendEach(ctx, in, func(_ context.Context, m client.Record) error {
+		if err := m.Validate(); err != nil { // now, while the input's position is that of m
+			return fmt.Errorf("publish to %q: %w", r.o.topic, err)
+		}
+		return b.add(m)
+	})
+	return cmp.Or(b.flush(), err)
+}
+
+// batches reports whether to use SendBatch. With several partitions that would change how lines without a key are
+// spread, and a failure in one partition would not stop the input while another has no response.
+func (r *publishing) batches() bool {
+	onePartition := r.o.partition >= 0 || r.o.key != "" || r.p.Topic().Partitions == 1
+	return onePartition && r.o.rate == 0 && r.o.format == "value"
+}
+
+func (r *publishing) sendEach(
+	ctx context.Context, in *pubInput, send func(context.Context, client.Record) error,
+) error {
 	pace := newPacer(r.o.rate, r.start)
 	for {
 		m, err := in.next()
@@ -382,7 +407,11 @@ func (r *publishing) send(ctx context.Context, in *pubInput) error {
 		if err := pace.wait(ctx); err != nil {
 			return err
 		}
-		if err := r.sendOne(ctx, m); errors.Is(err, client.ErrInvalidProperties) {
+		if r.o.delay != "" || r.o.at != "" {
+			m.Delay, m.DeliverAt = r.o.wait, r.o.due
+		}
+		m.Tag = uint64(len(m.Key) + len(m.Value))
+		if err := send(ctx, m); errors.Is(err, client.ErrInvalidProperties) {
 			return exit.Usagef("%s: %w", in.position(), err)
 		} else if err != nil {
 			return err
@@ -394,15 +423,26 @@ func (r *publishing) sendOne(ctx context.Context, m client.Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if r.o.delay != "" || r.o.at != "" {
-		m.Delay, m.DeliverAt = r.o.wait, r.o.due
-	}
-	m.Tag = uint64(len(m.Key) + len(m.Value))
 	if err := r.p.SendFunc(ctx, m, r.onResult); err != nil {
 		return err
 	}
 	r.sent.Add(1)
 	return nil
+}
+
+func (r *publishing) sendBatch(ctx context.Context, records []client.Record) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	err := r.p.SendBatchFunc(ctx, records, func(results client.BatchResult, _ error) {
+		for i := range results.Len() {
+			r.record(results.At(i))
+		}
+	})
+	if err == nil {
+		r.sent.Add(uint64(len(records)))
+	}
+	return err
 }
 
 // status is the progress line.

@@ -32,14 +32,13 @@ type subOptions struct {
 	exec         execOptions
 }
 
-// Messages are written and then acknowledged in batches, bounded by count, size and delay.
+// Messages are written and then acknowledged in batches.
 const (
-	subBatchMessages = 1024
-	subBatchBytes    = 1 << 20
-	subBatchDelay    = 5 * time.Millisecond
+	// subBatchBytes is the size of the output buffer.
+	subBatchBytes = 1 << 20
 
 	// The credit window holds several batches, so that the broker keeps sending while one is written.
-	subCreditMessages = 8 * subBatchMessages
+	subCreditMessages = 8 << 10
 	subCreditBytes    = 16 << 20
 	// subSharedCredit is smaller, because prefetched messages are unavailable to a shared group's other members.
 	subSharedCredit = 64

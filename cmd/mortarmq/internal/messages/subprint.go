@@ -1,152 +1,124 @@
 package messages
 
 import (
+	"cmp"
 	"context"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/container"
 )
 
-// subscription is a run of sub that prints. It belongs to one goroutine.
+// subscription is a run of sub that prints. Except for count, its state belongs to the one handler.
 type subscription struct {
 	*member
-	out     *printer
-	pending []*client.Message // written to out, not acknowledged
-	bytes   int               // of pending
-	count   uint64
+	out      *printer
+	count    atomic.Uint64
+	stop     context.CancelFunc // ends RunBatch
+	writeErr error
 	// printed has, by partition, the printed messages whose ACKs are unconfirmed. If one is redelivered, it is
 	// acknowledged but not printed again. A redelivery after the confirmation is printed: the group was reset.
-	printed   map[uint16]*ranges
-	confirmed chan []printedRun
-	acks      sync.WaitGroup
+	printed     map[uint16]*ranges
+	unconfirmed container.Deque[printedBatch]
+}
+
+// printedBatch is a batch whose ACKs are in flight.
+type printedBatch struct {
+	acked <-chan error
+	from  *ranges
+	runs  []seqRange
 }
 
 func newSubscription(m *member, format formatter) *subscription {
-	return &subscription{member: m, out: newPrinter(m.inv.Stdout, format), printed: map[uint16]*ranges{},
-		confirmed: make(chan []printedRun)}
+	return &subscription{member: m, out: newPrinter(m.inv.Stdout, format), printed: map[uint16]*ranges{}}
 }
 
-// printedRun is a range of consecutive messages in a partition.
-type printedRun struct {
-	partition uint16
-	seqRange
-}
-
-// follow prints messages until there is a reason to stop, and then acknowledges what it has printed.
+// follow prints and acknowledges messages until there is a reason to stop.
 func (s *subscription) follow(ctx context.Context) error {
-	ackCtx, noMoreAcks := context.WithCancel(context.WithoutCancel(ctx))
-	defer s.acks.Wait() // the ACKs must be sent before the consumer is closed
-	defer noMoreAcks()
-	messages, batch := s.consumer.Messages(), subBatchMessages
-	if s.consumer.Shared() {
-		batch = subSharedCredit / 2
-	}
-	flush := time.NewTimer(subBatchDelay)
-	flush.Stop()
-	defer flush.Stop()
+	ctx, s.stop = context.WithCancel(ctx)
+	defer s.stop()
+	done := make(chan error, 1)
+	go func() { done <- s.consumer.RunBatch(ctx, s.handle) }()
 	spare := time.NewTimer(spareAfter)
 	defer spare.Stop()
+	var endErr error
 	for {
 		select {
-		case m, ok := <-messages:
-			if !ok {
-				return s.finish(ackCtx, s.inv.BrokerError(s.consumer.Err()))
-			}
-			if len(s.pending) == 0 {
-				flush.Reset(subBatchDelay)
-			}
-			if err := s.print(m); err != nil {
-				return err
-			}
-			if s.o.count > 0 && s.count == s.o.count {
-				return s.finish(ackCtx, nil)
-			}
-			if len(s.pending) >= batch || s.bytes >= subBatchBytes {
-				if err := s.acknowledge(ackCtx); err != nil {
-					return err
-				}
-			}
-		case <-flush.C:
-			if err := s.acknowledge(ackCtx); err != nil {
-				return err
-			}
-		case runs := <-s.confirmed:
-			for _, r := range runs {
-				s.printed[r.partition].remove(r.seqRange)
-			}
+		case err := <-done:
+			return cmp.Or(s.writeErr, endErr, s.inv.BrokerError(err))
 		case <-spare.C:
-			if s.count == 0 {
+			if s.count.Load() == 0 {
 				s.tellSpare()
 			}
-		case err := <-s.ended():
-			return s.finish(ackCtx, err)
-		case <-ctx.Done():
-			return s.finish(ackCtx, nil)
+		case endErr = <-s.ended():
+			s.stop()
 		}
 	}
 }
 
-// finish acknowledges what was printed. err is the reason for stopping.
-func (s *subscription) finish(ctx context.Context, err error) error {
-	if ackErr := s.acknowledge(ctx); err == nil {
-		err = ackErr
+// handle writes a batch and flushes the output before the batch is acknowledged. Messages beyond --count, or all of
+// them after a write error, are given back without using up an attempt.
+func (s *subscription) handle(_ context.Context, b *client.Batch) error {
+	s.forgetConfirmed()
+	if s.printed[b.Partition] == nil {
+		s.printed[b.Partition] = &ranges{}
 	}
-	return err
-}
-
-func (s *subscription) print(m *client.Message) error {
-	s.pending = append(s.pending, m)
-	s.bytes += len(m.Key) + len(m.Value)
-	seen := s.printed[m.Partition]
-	if seen == nil {
-		seen = &ranges{}
-		s.printed[m.Partition] = seen
+	batch, count := printedBatch{acked: b.Acked(), from: s.printed[b.Partition]}, s.count.Load()
+	wanted := s.o.partition < 0 || int(b.Partition) == s.o.partition
+	for i := 0; i < len(b.Messages) && s.writeErr == nil; i++ {
+		m := &b.Messages[i]
+		if s.reached(count) {
+			m.Fail(context.Canceled)
+			continue
+		}
+		if batch.add(m.Sequence); wanted && batch.from.add(m.Sequence) {
+			count++
+			s.writeErr = s.out.print(received{borrowed(b.Partition, m), b.Topic, m.Attempt})
+		}
 	}
-	if s.o.partition >= 0 && int(m.Partition) != s.o.partition || !seen.add(m.Sequence) {
-		return nil
+	s.count.Store(count)
+	if s.writeErr == nil {
+		s.writeErr = s.out.flush()
 	}
-	s.count++
-	return s.out.print(received{stored(m), m.Topic, m.Attempt})
-}
-
-// acknowledge flushes the output, and only then acknowledges the messages in it.
-func (s *subscription) acknowledge(ctx context.Context) error {
-	if err := s.out.flush(); err != nil {
-		return err
+	if s.writeErr != nil || s.reached(count) {
+		s.stop() // which makes context.Canceled cost no attempt
 	}
-	if len(s.pending) > 0 {
-		s.ack(ctx)
+	if s.writeErr != nil {
+		return context.Canceled
 	}
+	s.unconfirmed.Push(batch)
 	if s.end != nil {
 		s.end.wake()
 	}
 	return nil
 }
 
-// ack acknowledges the pending messages. Responses arrive in order, so the last one confirms all.
-func (s *subscription) ack(ctx context.Context) {
-	last := s.pending[len(s.pending)-1]
-	var runs []printedRun
-	for i, m := range s.pending {
-		s.pending[i] = nil
-		if m != last && m.Ack() != nil {
-			continue // the delivery has ended; printed will recognize the redelivery
-		}
-		if n := len(runs) - 1; n >= 0 && runs[n].partition == m.Partition && runs[n].last+1 == m.Sequence {
-			runs[n].last++
-		} else {
-			runs = append(runs, printedRun{m.Partition, seqRange{m.Sequence, m.Sequence}})
+// reached reports whether count messages are all that --count asks for.
+func (s *subscription) reached(count uint64) bool { return s.o.count > 0 && count == s.o.count }
+
+func (b *printedBatch) add(sequence uint64) {
+	if n := len(b.runs) - 1; n >= 0 && b.runs[n].last+1 == sequence {
+		b.runs[n].last++
+	} else {
+		b.runs = append(b.runs, seqRange{sequence, sequence})
+	}
+}
+
+// forgetConfirmed removes from printed what the broker has confirmed.
+func (s *subscription) forgetConfirmed() {
+	for s.unconfirmed.Len() > 0 && len(s.unconfirmed.Front().acked) > 0 {
+		if b := s.unconfirmed.Take(); <-b.acked == nil {
+			for _, run := range b.runs {
+				b.from.remove(run)
+			}
 		}
 	}
-	s.pending, s.bytes = s.pending[:0], 0
-	s.acks.Go(func() {
-		if last.AckSync(ctx) != nil {
-			return
-		}
-		select {
-		case s.confirmed <- runs:
-		case <-ctx.Done():
-		}
-	})
+}
+
+// borrowed converts a message of a batch. The result is valid as long as the batch.
+func borrowed(partition uint16, m *client.BatchMessage) client.StoredMessage {
+	return client.StoredMessage{Partition: partition, Sequence: m.Sequence, Key: m.Key, Value: m.Value,
+		Properties: m.Properties(), StoredAt: m.StoredAt(), ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq,
+		Redriven: m.Redriven}
 }
