@@ -287,7 +287,8 @@ func TestRunBatch_RepeatsARangeAfterBackpressure(t *testing.T) {
 	r := startBatchRun(t, ConsumerOptions{})
 	b := r.broker
 	b.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
-		return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), op == protocol.OpAckRanges && b.seen[op] == 1, false
+		first := op == protocol.OpAckRanges && b.seen[op] == 1
+		return protocol.AppendErr(nil, protocol.CodeBackpressure, op, ""), first, false
 	})
 	r.deliver(runFrame(1, 5, 1))
 	r.next(t, 1, 5)

@@ -204,9 +204,9 @@ func (c *fakeConn) serve() {
 		}
 		buf = append(buf, tmp[:n]...)
 		c.b.mu.Lock()
-		hangUp := false
+		hangUp, rest := false, buf
 		for !hangUp {
-			op, payload, n, err := protocol.ParseFrameV2(buf)
+			op, payload, n, err := protocol.ParseFrameV2(rest)
 			if err != nil {
 				c.b.tb.Errorf("fake broker: %v", err)
 				hangUp = true
@@ -216,8 +216,9 @@ func (c *fakeConn) serve() {
 				break
 			}
 			hangUp = c.request(op, payload)
-			buf = append(buf[:0], buf[n:]...)
+			rest = rest[n:]
 		}
+		buf = append(buf[:0], rest...)
 		out := c.out
 		c.out = nil
 		c.b.mu.Unlock()

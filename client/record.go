@@ -19,7 +19,7 @@ func (m *Record) Validate() error {
 	return m.Properties.encode(&batch.Message{Key: m.Key, Value: m.Value}, new([]byte))
 }
 
-// encodedKeyValue returns the key and the value as a batch has them by default: an empty key is null, and a value never.
+// encodedKeyValue returns the key and the value as a batch has them: an empty key is null, a nil value empty.
 func (m *Record) encodedKeyValue() (key, value []byte) {
 	if len(m.Key) > 0 {
 		key = m.Key

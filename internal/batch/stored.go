@@ -101,7 +101,8 @@ func (s *Scanner) readRecord(keep func([]byte) []byte) error {
 		return invalid("checksum mismatch in the record at sequence %d", sequence)
 	}
 	flags, delay := be.Uint16(b[8:]), uint64(be.Uint32(b[52:])&(1<<24-1))
-	if compressed := flags&flagBatch != 0 && len(b) > keyEnd+1 && Codec(b[keyEnd+1]) != None; keep != nil && !compressed {
+	compressed := flags&flagBatch != 0 && len(b) > keyEnd+1 && Codec(b[keyEnd+1]) != None
+	if keep != nil && !compressed {
 		b = keep(b)[:size:size]
 	}
 	s.Stored = Stored{

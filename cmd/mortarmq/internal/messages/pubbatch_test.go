@@ -33,7 +33,8 @@ func TestPubBatch_KeepsTheOrderAndSendsBeforeItReads(t *testing.T) {
 	if err := b.add(client.Record{}); !errors.Is(err, refusal) || !errors.Is(b.flush(), refusal) {
 		t.Errorf("after a refusal: %v", err)
 	}
-	if want := [][]int{{1, 2}, {pubBatchBytes + 1}, {3}, {pubBatchBytes - 2}}; !slices.EqualFunc(sent, want, slices.Equal) {
+	want := [][]int{{1, 2}, {pubBatchBytes + 1}, {3}, {pubBatchBytes - 2}}
+	if !slices.EqualFunc(sent, want, slices.Equal) {
 		t.Errorf("got %v, want %v", sent, want)
 	}
 }
