@@ -97,6 +97,10 @@ func (c *consumer) begin(to replica.NodeID) {
 			sub.Flags |= protocol.SubFlagPlain
 		}
 	}
+	if c.g.streams && c.s.features.Has(protocol.FeatureDeliver) {
+		sub.Flags |= protocol.SubFlagBatches | protocol.SubFlagStream
+		c.pulling = true // so that it never does
+	}
 	if j := c.g.jobs; j != nil {
 		sub.Flags, sub.Settings = sub.Flags|protocol.SubFlagSettings, j.settings()
 	}

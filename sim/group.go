@@ -18,6 +18,8 @@ type group struct {
 	members []*consumer
 	// picky: some messages are refused, again and again or for good.
 	picky bool
+	// streams: its members get batches without pulling.
+	streams bool
 	// jobs is nil unless the group is shared or filtered.
 	jobs *jobs
 	// messages has everything that was delivered.

@@ -49,6 +49,7 @@ const (
 	fetchInsideBatch   = "FETCH from inside a batch"
 	tornWrite          = "torn write"
 	figuresCompared    = "counters of leaders compared"
+	roundHeld          = "ACKs held for a publish"
 	visibleCompared    = "visible message checked on disk"
 )
 
@@ -59,6 +60,7 @@ var situations = map[logevent.ID]string{
 	logevent.TailTruncated:           tailCut,
 	logevent.ReplicaSuspect:          suspectEnd,
 	logevent.DuplicateInFlight:       duplicateInFlight,
+	logevent.RoundHeld:               roundHeld,
 	logevent.JournalRecycled:         journalRecycled,
 	logevent.SnapshotInstalled:       snapshotInstalled,
 	logevent.CatchupStarted:          bulkCatchup,
@@ -92,7 +94,7 @@ var damageFound = map[logevent.ID]bool{
 var requiredSituations = []string{
 	tailAtFailover, oldEpochSent, suspectEnd, learner, duplicateInFlight, forcedRevoke, crashAroundLetter, journalRecycled, snapshotInstalled,
 	smallDisk, waitsForRoom, neededForMajority, majorityFull, handedOver, messageDoubled, messageOvertakes, tornWrite,
-	duplicateBatch, compressedBatch, rangesAcked, fetchInsideBatch,
+	duplicateBatch, compressedBatch, rangesAcked, roundHeld, fetchInsideBatch,
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,

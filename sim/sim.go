@@ -180,6 +180,9 @@ func (s *scenario) run(o Options) {
 	if w.files {
 		s.beginFiles()
 	}
+	if o.Seed%steadyRuns == steadyRuns-1 {
+		s.beginSteady()
+	}
 	s.fetch()
 	s.detach()
 	for _, h := range w.hosts {

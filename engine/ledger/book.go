@@ -152,6 +152,12 @@ func (b *Book) OnlyDelivers(limit int) bool {
 	return true
 }
 
+// Deferrable reports whether only the responses to ACKs wait for the queued events: no delivery, retry, dead letter or
+// reset does.
+func (b *Book) Deferrable() bool {
+	return b.room.handed.waiting.first() == never && !slices.ContainsFunc(b.dirty, (*queue).urgent)
+}
+
 // AppendRecord appends to dst one record with as many of the queued events as fit into MaxRecord bytes; it appends nothing
 // if there are none. The host proposes it, and hands it to Apply when it has committed. Call it until Pending is false.
 func (b *Book) AppendRecord(dst []byte, wallMs uint64) []byte {

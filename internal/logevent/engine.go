@@ -91,5 +91,6 @@ var (
 	ReopenFailed      = define("engine.reopen_failed", "The engine could not be opened. Fix the cause in the err attribute and restart the node.")
 	ReopenSlow        = define("engine.reopen_slow", "Recovery after a role change is taking long. The node cannot lead until it finishes.")
 	DuplicateInFlight = define("publish.duplicate_in_flight", "A producer resent a message that is not yet committed. It is stored once.")
+	RoundHeld         = define("publish.flush_shared", "Publishes are frequent, so ACKs wait to share their flushes. Each shard logs this once.")
 	StoreFailed       = define("storage.write_failed", "Segment writeback failed, and the broker refuses writes until it is restarted. Check the disk.")
 )

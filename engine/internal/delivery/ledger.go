@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/internal/logevent"
@@ -49,6 +50,9 @@ type ledgerLog struct {
 	proposal uint64
 	// lazyUntil is when deliveries that wait for company are put on record without it; 0: none wait.
 	lazyUntil time.Duration
+	// awaited: a client may be waiting for the response to a queued event. deferred: the last record may wait for a
+	// publish.
+	awaited, deferred bool
 	// answers wait for their records, in the order of the events: first those of the records in proposed, each with its
 	// number of answers, then gathered ones that have no record yet.
 	answers  container.Deque[answer]
@@ -87,26 +91,31 @@ func newLedgerLog(journal int, seed uint64, room *ledger.Room) *ledgerLog {
 func (l *ledgerLog) later(a answer) {
 	l.answers.Push(a)
 	l.gathered++
+	l.awaited = l.awaited || a.op != protocol.OpAckRanges // clients that wait for a confirmation send ACK
 }
 
 // propose sends what has gathered to the journal.
 func (d *Loop) propose(l *ledgerLog) {
-	for l.err == nil && l.proposed.Len() < maxProposals {
+	for l.err == nil && l.mayPropose() {
 		if !l.held {
 			if l.putOff(d.now) {
 				return
 			}
-			if l.buf = l.book.AppendRecord(l.buf[:0], d.wallMs); len(l.buf) == 0 {
+			deferrable := l.deferrable()
+			l.buf = l.book.AppendRecord(l.buf[:0], d.wallMs)
+			l.awaited = l.awaited && l.book.Pending()
+			if len(l.buf) == 0 {
 				d.withdrawn(l)
 				return
 			}
+			l.deferred = deferrable
 		}
 		if l.held = false; l.again > d.now {
 			l.held = true
 			return
 		}
 		d.unflushed.own = true
-		if err := d.s.cfg.Log.ProposeLedger(l.journal, l.proposal+1, l.buf); err != nil {
+		if err := l.submit(d.s.cfg.Log); err != nil {
 			// The events are in the record now, so it is kept. A journal that has failed for good ends the broker.
 			if !l.refused {
 				d.log.Warn("the journal refused a ledger record; retrying", logevent.LedgerWriteRefused.Attr(), slog.Int("journal", l.journal), slog.Any("err", err))
@@ -122,6 +131,24 @@ func (d *Loop) propose(l *ledgerLog) {
 		}
 		l.proposed.Push(p)
 	}
+}
+
+// deferrable reports whether the queued events may wait to share the flush of a publish.
+func (l *ledgerLog) deferrable() bool { return !l.awaited && l.book.Deferrable() }
+
+// mayPropose reports whether another record may be proposed. One that cannot wait may exceed maxProposals, because the
+// journal may be holding those before it.
+func (l *ledgerLog) mayPropose() bool {
+	n := l.proposed.Len()
+	return n < maxProposals || n == maxProposals && l.deferred && l.book.Pending() && !l.deferrable()
+}
+
+// submit hands buf to the journal.
+func (l *ledgerLog) submit(log port.Log) error {
+	if deferring, ok := log.(port.DeferringLog); ok && l.deferred {
+		return deferring.ProposeDeferrable(l.journal, l.proposal+1, l.buf)
+	}
+	return log.ProposeLedger(l.journal, l.proposal+1, l.buf)
 }
 
 // withdrawn answers those whose events were withdrawn by a move of the cursor, behind those who wait for records on their way.

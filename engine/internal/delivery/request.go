@@ -45,6 +45,9 @@ func (d *Loop) request(r *Request, payload []byte) {
 	case protocol.OpAckRanges:
 		if err = d.ranges.Decode(payload); err == nil {
 			d.onAckRanges(r)
+			if s := d.s.subscription(r.Client, d.ranges.SubscriptionID); s != nil && !s.Stream {
+				d.ledger.awaited = true // the response to its next PULL cannot overtake this one
+			}
 		}
 	case protocol.OpFetch:
 		var m protocol.Fetch

@@ -31,6 +31,13 @@ type RecordLog interface {
 	ProposeRecord(topic, partition uint16, proposal uint64, rec *wal.Record) error
 }
 
+// DeferringLog is an optional interface of a Log. Without it, every ledger record is flushed at once.
+type DeferringLog interface {
+	// ProposeDeferrable is ProposeLedger for a record that may wait briefly to share the flush of a publish. Any other
+	// proposal to the journal ends the wait.
+	ProposeDeferrable(journal int, proposal uint64, value []byte) error
+}
+
 // JournalLog is an optional interface of a Log. Without it, a delivery loop flushes every journal.
 type JournalLog interface {
 	// FlushJournal is Flush for one journal.

@@ -38,9 +38,20 @@ func (s *Shard) submitRounds() {
 		s.repl.turn()
 		return
 	}
-	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() {
+	if records, _ := s.journal.Gathered(); records > 0 && s.journal.CanSeal() && !s.holdRound(records) {
 		s.seal()
 	}
+}
+
+// holdRound decides whether the gathering round, which has records and could be sealed, waits for the next publish.
+func (s *Shard) holdRound(records int) bool {
+	h := &s.hold
+	began := !h.active
+	h.active = h.deferrable == records && len(s.gathering.responses) == 0 && !s.mustPoll() && h.expects(s.cfg.Now())
+	if h.active && began && s.stats.Held.Add(1) == 1 {
+		s.log.Debug("ACKs have begun to share the flushes of publishes", logevent.RoundHeld.Attr())
+	}
+	return h.active
 }
 
 // submitNext submits the gathering round as soon as the previous one is flushed, before that one's responses go out.
@@ -57,6 +68,7 @@ func (s *Shard) seal() {
 	if s.inFlight.Len() == 0 {
 		s.flushing.Store(int64(s.cfg.Now()))
 	}
+	s.hold.sealed()
 	s.gathering.round = s.journal.Seal()
 	s.inFlight.Push(s.gathering)
 	s.gathering = roundResponses{}
@@ -300,6 +312,7 @@ func (s *Shard) fail(err error) {
 			logevent.ShardFailed.Attr(), "err", err)
 	}
 	s.refuseUncommitted(s.failure.Load())
+	s.hold.release()
 	if s.journal.Err() != nil {
 		s.journal.Discard() // it is never written, and a shutdown would wait for it
 	}

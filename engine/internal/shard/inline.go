@@ -41,15 +41,38 @@ type inlineDisk struct {
 	// on runs the operations. It is nil if the device cannot run them on other threads.
 	on  executor
 	ops []*ring.Op
-	// available: the shard's goroutine sleeps, at most until wakeAt, and has nothing at the disk.
+	// available: the shard's goroutine sleeps, and has nothing at the disk.
 	available bool
-	wakeAt    time.Duration
+	// stepAt is when that goroutine must step the journal. wrote: an inline turn has written since it last did.
+	stepAt time.Duration
+	wrote  bool
+	alarm  alarm
 	// average is the recent duration of inline writes. No turn runs inline before pausedUntil.
 	average, pausedUntil time.Duration
 	// urgent: an inline turn has committed something that the coordinator must see at once.
 	urgent bool
 	// active: an inline turn is running, and its thread checks the inbox again afterwards. It is set under driving.
 	active atomic.Bool
+}
+
+// alarm is a sleeping goroutine's deadline, which other threads move without a lock. Moving it later costs no wake-up:
+// the sleeper finds out when its timer expires, and sleeps on.
+type alarm struct {
+	due   atomic.Int64
+	timer atomic.Int64 // when the sleeper looks at due next, at the latest
+}
+
+// move sets the deadline, and reports whether the sleeper must be woken to meet it.
+func (a *alarm) move(due time.Duration) (wake bool) {
+	a.due.Store(int64(due))
+	return int64(due) < a.timer.Load()
+}
+
+// arm returns when the sleeper must wake. It reads due again in case a concurrent move saw the previous timer.
+func (a *alarm) arm() time.Duration {
+	due := a.due.Load()
+	a.timer.Store(due)
+	return time.Duration(min(due, a.due.Load()))
 }
 
 func (d *inlineDisk) Submit(op *ring.Op) { d.ops = append(d.ops, op) }
@@ -66,18 +89,35 @@ func (d *inlineDisk) Poll() (n int) {
 // wait sleeps until a completion, a wake-up or next. Unless the shard waits for the disk, other threads may run its
 // turns meanwhile.
 func (s *Shard) wait(next time.Duration) error {
-	timeout := s.timeout(next)
+	due := min(next, s.hold.deadline(s.cfg.Now()))
+	timeout := s.timeout(due)
 	share := s.canInline() && s.journal.Idle() && timeout != 0 && !s.mustPoll() && (s.repl == nil || s.repl.steady())
-	if share {
-		s.inline.available, s.inline.wakeAt = true, next
-		s.driving.Unlock()
+	if !share {
+		_, err := s.disk.Wait(timeout)
+		return err
 	}
-	_, err := s.disk.Wait(timeout)
-	if share {
-		s.driving.Lock()
-		s.inline.available = false
-	}
+	l := &s.inline
+	l.available, l.stepAt, l.wrote = true, next, false
+	l.alarm.move(due)
+	s.driving.Unlock()
+	err := s.sleep()
+	s.driving.Lock()
+	l.available = false
 	return err
+}
+
+// sleep waits for a wake-up or the alarm, without driving. Taking that lock only to learn that the deadline has moved
+// would send a publish that arrives meanwhile through the shard's goroutine.
+func (s *Shard) sleep() error {
+	for {
+		timeout := s.cfg.Until(s.inline.alarm.arm())
+		if timeout == 0 {
+			return nil
+		}
+		if n, err := s.disk.Wait(timeout); err != nil || n > 0 || !s.inbox.Asleep() {
+			return err
+		}
+	}
 }
 
 func (s *Shard) canInline() bool { return s.inline.on != nil }
@@ -132,12 +172,13 @@ func (s *Shard) inlineTurn() (rouse bool) {
 	s.flushClients() // for publishes that do not wait for the disk
 	wrote := l.Poll() > 0
 	s.journal.SetDisk(s.disk)
-	began, next := now, wal.Never
+	began := now
 	now = s.cfg.Now()
 	if wrote {
 		l.account(now, now-began)
-		next = now + nudgeAfter // only the shard's goroutine steps the journal
+		l.scheduleStep(now, s.journal.Growing())
 	}
+	next := min(l.stepAt, s.hold.deadline(now))
 	if s.repl != nil {
 		next = min(next, s.repl.afterPoll(now))
 	}
@@ -148,7 +189,18 @@ func (s *Shard) inlineTurn() (rouse bool) {
 	if s.nudgeAt != 0 {
 		next = min(next, s.nudgeAt)
 	}
-	return s.closing || !s.idle() || s.mustPoll() || next < l.wakeAt
+	return l.alarm.move(next) || !s.idle() && !s.hold.active || s.mustPoll()
+}
+
+// scheduleStep follows an inline write, after which the shard's goroutine must step the journal within nudgeAfter. An
+// earlier step is needed only by a journal that grows: the write has put off the mark of a quiet journal.
+func (l *inlineDisk) scheduleStep(now time.Duration, growing bool) {
+	if l.wrote || growing {
+		l.stepAt = min(l.stepAt, now+nudgeAfter)
+	} else {
+		l.stepAt = now + nudgeAfter
+	}
+	l.wrote = true
 }
 
 // account adds a write's duration to the average.

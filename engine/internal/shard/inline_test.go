@@ -21,3 +21,32 @@ func TestLend_OneSlowWriteIsForgiven(t *testing.T) {
 		t.Error("it does not after several")
 	}
 }
+
+func TestAlarm_WakesOnlyForAnEarlierDeadline(t *testing.T) {
+	var a alarm
+	a.move(10)
+	if got := a.arm(); got != 10 {
+		t.Fatalf("armed for %d, want 10", got)
+	}
+	if a.move(30) || a.move(20) {
+		t.Error("a deadline after the timer wakes the sleeper")
+	}
+	if got := a.arm(); got != 20 {
+		t.Errorf("rearmed for %d, want 20", got)
+	}
+	if !a.move(15) {
+		t.Error("a deadline before the timer does not wake the sleeper")
+	}
+}
+
+func TestInline_WritesPostponeTheJournalsStepOnce(t *testing.T) {
+	const soon = 10 * time.Millisecond
+	for growing, want := range map[bool]time.Duration{false: nudgeAfter, true: soon} {
+		d := inlineDisk{stepAt: soon}
+		d.scheduleStep(0, growing)
+		d.scheduleStep(time.Millisecond, growing)
+		if d.stepAt != want {
+			t.Errorf("growing %v: the step is due at %v, want %v", growing, d.stepAt, want)
+		}
+	}
+}

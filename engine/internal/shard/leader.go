@@ -55,6 +55,7 @@ func (r *replication) depose(f *port.Refusal) {
 	r.deposed = f
 	r.s.refuseUncommitted(f)
 	r.s.journal.Discard()
+	r.s.hold.release()
 	r.s.forgetUncommitted()
 }
 
@@ -92,6 +93,9 @@ func (r *replication) seal() {
 	if s.journal.Busy() || s.journal.Err() != nil || records == 0 && !r.opening && !r.probing {
 		return
 	}
+	if records > 0 && s.holdRound(records) {
+		return
+	}
 	prev := r.log.Last()
 	point := replica.Point{Epoch: r.epoch, Index: prev.Index + 1}
 	var flags wal.RoundFlags
@@ -112,6 +116,7 @@ func (r *replication) seal() {
 		r.probed(point.Index)
 	}
 	r.opening, r.probing, r.probed = false, false, nil
+	s.hold.sealed()
 	r.sealed(stamp.Point, stamp.Ticket, s.gathering.responses)
 	s.gathering = roundResponses{}
 	if n := len(s.freeLists); n > 0 {

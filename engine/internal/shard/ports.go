@@ -21,11 +21,15 @@ type journals struct {
 }
 
 func (j *journals) ProposeMetadata(id uint64, value []byte) error {
-	return j.set[0].submit(wal.StreamID{Kind: wal.Metadata}, id, value)
+	return j.set[0].submit(wal.StreamID{Kind: wal.Metadata}, id, value, false)
 }
 
 func (j *journals) ProposeLedger(journal int, id uint64, value []byte) error {
-	return j.set[journal].submit(wal.StreamID{Kind: wal.Ledger}, id, value)
+	return j.set[journal].submit(wal.StreamID{Kind: wal.Ledger}, id, value, false)
+}
+
+func (j *journals) ProposeDeferrable(journal int, id uint64, value []byte) error {
+	return j.set[journal].submit(wal.StreamID{Kind: wal.Ledger}, id, value, true)
 }
 
 func (j *journals) ProposeMessage(topic, partition uint16, id uint64, key, head, value []byte) error {

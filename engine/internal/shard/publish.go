@@ -26,6 +26,8 @@ type proposal struct {
 	source uint64 // of a dead letter: the incarnation of its source topic
 	flags  uint16 // of a dead letter's record
 	minMs  uint64 // lower bound of a dead letter's timestamp
+	// deferrable: a ledger record that may wait for the next publish, see roundHold.
+	deferrable bool
 }
 
 const (
@@ -43,12 +45,13 @@ const (
 var proposals = sync.Pool{New: func() any { return new(proposal) }}
 
 // submit queues a record of the ledger or the metadata log, without waking the shard. value is copied.
-func (s *Shard) submit(stream wal.StreamID, id uint64, value []byte) error {
+func (s *Shard) submit(stream wal.StreamID, id uint64, value []byte, deferrable bool) error {
 	if f := s.failure.Load(); f != nil {
 		return errorOf(f)
 	}
 	p := proposals.Get().(*proposal)
 	p.stream, p.id, p.keyLen, p.value = stream, id, 0, append(p.value[:0], value...)
+	p.deferrable = deferrable
 	return s.queue(p)
 }
 
@@ -59,7 +62,7 @@ func (s *Shard) submitMessage(stream wal.StreamID, id uint64, head []byte, rec *
 	}
 	p := proposals.Get().(*proposal)
 	key, value := rec.Key, rec.Value
-	p.stream, p.id, p.keyLen = stream, id, len(key)
+	p.stream, p.id, p.keyLen, p.deferrable = stream, id, len(key), false
 	p.source, p.flags, p.minMs = rec.ProducerSeq, rec.Flags, rec.TimestampMs
 	p.value = slices.Grow(p.value[:0], len(key)+len(head)+len(value))
 	p.value = append(append(append(p.value, key...), head...), value...)
@@ -115,8 +118,11 @@ func (s *Shard) encodeBacklog(most int) {
 	}
 	_, before := s.journal.Gathered()
 	s.encodePublishes(full, most)
+	_, after := s.journal.Gathered()
+	if after > before {
+		s.hold.published(s.cfg.Now())
+	}
 	if s.repl != nil && s.repl.limit > 0 {
-		_, after := s.journal.Gathered()
 		s.repl.allowed.Take(after - before)
 	}
 }
@@ -174,6 +180,9 @@ func (s *Shard) propose(p *proposal) bool {
 	}
 	s.fullSince = 0
 	*seq++
+	if p.deferrable {
+		s.hold.deferrable++
+	}
 	return true
 }
 

@@ -124,6 +124,7 @@ func (set Set) Step(now time.Duration) (progress bool, next time.Duration) {
 		}
 		if s.nap.Ends(now, s.inbox, s.disk) {
 			more, at := s.turn()
+			at = min(at, s.hold.deadline(now))
 			if s.mustPoll() {
 				at = min(at, now+pollInterval)
 			}

@@ -138,6 +138,7 @@ type Shard struct {
 
 	gathering roundResponses                  // of the round being filled
 	inFlight  container.Deque[roundResponses] // of the sealed rounds
+	hold      roundHold                       // of the gathering round
 	nap       runloop.Nap                     // of a stepped engine
 	// missedRound: the next publish did not fit the round, and goes first in the next one.
 	missedRound bool
@@ -154,6 +155,7 @@ func New(id int, cfg *Config) *Shard {
 	s := &Shard{
 		id: id, cfg: cfg, coord: cfg.Coordinator, log: cfg.Log.With("shard", id),
 		done: make(chan struct{}), journaled: new(atomic.Int64), dedup: producer.NewDedup(producer.MaxBytes),
+		hold: newRoundHold(),
 	}
 	s.recycler.s, s.store = s, newStoreLoop(s)
 	s.gone.add(wal.ControlStream().Topic) // it has no partitions
@@ -285,7 +287,7 @@ func (s *Shard) loop() {
 }
 
 // turn does everything that can be done without blocking. It reports whether something completed, so that there may be
-// more to do at once, and otherwise when there will be. The last turn sets ended.
+// more to do at once, and otherwise when there will be, apart from the hold's deadline. The last turn sets ended.
 func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.take()
 	s.recycler.step()
@@ -364,6 +366,7 @@ func (s *Shard) take() {
 		case msgSnapshot:
 			s.snapshot(m.round)
 		case msgDo:
+			s.hold.release() // a backup or a change of role may wait for the round
 			m.do()
 		case msgQuarantine:
 			if !s.gone.has(m.topic) {

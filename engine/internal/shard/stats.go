@@ -9,14 +9,14 @@ import (
 
 // shardStats are counters that other goroutines read.
 type shardStats struct {
-	Rounds, Records, RoundBytes, Duplicates, Refused, Evicted atomic.Uint64
+	Rounds, Records, RoundBytes, Held, Duplicates, Refused, Evicted atomic.Uint64
 }
 
 // Stats returns the shard's figures, except for MemoryBytes and Searches.
 func (s *Shard) Stats() port.ShardStats {
 	c, l := &s.stats, s.store
 	st := port.ShardStats{
-		Rounds: c.Rounds.Load(), Records: c.Records.Load(), RoundBytes: c.RoundBytes.Load(),
+		Rounds: c.Rounds.Load(), Records: c.Records.Load(), RoundBytes: c.RoundBytes.Load(), HeldRounds: c.Held.Load(),
 		Duplicates: c.Duplicates.Load(), Refused: c.Refused.Load(), Evicted: c.Evicted.Load(),
 		QueuedBytes: s.queued.Load(), PendingBytes: l.pending.Load(), FreeBytes: l.free.Load(),
 		Scrub: *l.scrubbed.Load(), Keys: l.store.KeyStats(), CommitRing: s.device.Stats(), StoreRing: l.device.Stats(),

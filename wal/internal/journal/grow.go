@@ -210,6 +210,9 @@ func (j *Journal) stepGrow(now time.Duration) time.Duration {
 	return Never
 }
 
+// Growing reports whether a new file is being prepared, which takes timely calls of Step.
+func (j *Journal) Growing() bool { return j.grow.maker != nil }
+
 // grown takes over the file that was made, or waits before the next attempt.
 func (j *Journal) grown(now time.Duration) time.Duration {
 	m := j.grow.maker
