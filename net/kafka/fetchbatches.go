@@ -7,7 +7,6 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
-	"github.com/mortarmq/mortarmq/wal"
 )
 
 // minLoanBytes is the smallest read that is worth holding on to the engine's memory for.
@@ -21,7 +20,7 @@ type batchList struct {
 	kept  []coord.Releaser
 	loans *atomic.Int32
 	// files are the ranges that bodies lie in, and fileEnd is the sequence after the last of those.
-	files   []*wal.FileRange
+	files   []coord.Releaser
 	fileEnd uint64
 }
 
