@@ -70,10 +70,13 @@ func openLayout(dir string, want int, level uint16) (layout, error) {
 		return layout{}, fmt.Errorf("reading the data directory's layout: %w", err)
 	}
 	var l layout
-	if err := json.Unmarshal(b, &l); err != nil {
+	if err = json.Unmarshal(b, &l); err == nil && l.Format < 1 {
+		err = errors.New("it names no format")
+	}
+	if err != nil {
 		return layout{}, fmt.Errorf("%s is damaged (%w): it records the number of journals; restore it from a backup, or write {\"format\":1,\"journals\":N} where N is one more than the number of shard-* directories in %s", path, err, dir)
 	}
-	if l.Format < 1 || l.Format > layoutFormat {
+	if l.Format > layoutFormat {
 		return layout{}, fmt.Errorf("%s has format %d, this broker reads formats up to %d: upgrade mortard; the data was not changed", path, l.Format, layoutFormat)
 	}
 	if l.Journals < 1 || l.Journals > maxShards {

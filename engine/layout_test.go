@@ -37,3 +37,13 @@ func TestLayout_DamageIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestLayout_WithoutAFormatIsDamagedNotNewer(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, layoutFile), []byte(`{"forXXX":1,"journals":1}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openLayout(dir, 0, 1); err == nil || !strings.Contains(err.Error(), "is damaged") {
+		t.Errorf("got %v", err)
+	}
+}
