@@ -381,7 +381,15 @@ func (n *Node) fillFrame(ev *nodeEvent) {
 		c.again = c.heard + fillPatience
 	}
 	cancel, refused := ev.frame.(*peerwire.CatchupCancel)
-	if c.fetch != nil && !refused {
+	switch {
+	case c.fetch == nil:
+	case refused:
+		// Asking again could keep this node elected forever, and prevent an election that does not need this peer.
+		n.failFetch(c.fetch, fmt.Errorf("the peer ended the transfer: %s", cancel.Reason))
+		if c.stage == catchupAsks {
+			return // it was called off
+		}
+	default:
 		n.machine.Fetching(c.heard, c.fetch.out.Epoch) // an election ends if nothing arrives for it
 	}
 	switch {

@@ -130,6 +130,93 @@ func TestNode_AnElectedNodeThatIsTooFarBehindLeavesItToTheOther(t *testing.T) {
 	}
 }
 
+// laggingTrio is a stopped cluster of several logs in which node 1 has missed most messages.
+type laggingTrio struct {
+	*trio
+	said  *lines
+	topic uint16
+}
+
+const laggingMessages = 40 // per partition
+
+func newLaggingTrio(t *testing.T) laggingTrio {
+	t.Helper()
+	said := &lines{}
+	c := newTrio(t, func(o *NodeOptions) {
+		o.HistoryBytes, o.Engine.Shards = 32<<10, 2
+		o.Engine.Logger = slog.New(slog.NewTextHandler(said, nil))
+	})
+	topic := c.declare("orders", 3).TopicID
+	c.tellsTheSame("before", 1)
+	c.stop(1)
+	for seq := uint64(1); seq <= laggingMessages; seq += 10 {
+		c.publishMany(topic, seq, seq+10)
+	}
+	c.stop(2)
+	c.stop(3)
+	return laggingTrio{c, said, topic}
+}
+
+// recovers starts the intact node 2, and checks that all nodes end up with every message.
+func (c laggingTrio) recovers() {
+	c.t.Helper()
+	c.start(2)
+	for p := range uint16(3) {
+		pub := protocol.Pub{TopicID: c.topic, Partition: p, ProducerID: 9, ProducerSeq: laggingMessages + 1}
+		if next := c.commit(pub); next.Sequence != laggingMessages+1 {
+			c.t.Errorf("the next publish to partition %d: %+v", p, next)
+		}
+	}
+	for id := range c.nodes {
+		c.tellsTheSame("afterwards", id)
+	}
+}
+
+// A node without metadata votes, but cannot complete a catch-up. The node that it elects must keep its own data and
+// give up the election.
+func TestNode_AnElectedNodeDiscardsNothingForAPeerWithoutMetadata(t *testing.T) {
+	t.Parallel()
+	c := newLaggingTrio(t)
+	files, err := filepath.Glob(filepath.Join(c.dirs[3], "metadata", "mmml-*.log"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no metadata log: %v", err)
+	}
+	flip(4096+70)(t, files[0])
+	c.start(1)
+	c.start(3)
+	c.eventually("the election is given up", func() bool {
+		return c.said.has("replica.fetch_error", "cannot send a snapshot")
+	})
+	if c.noted(1) {
+		t.Error("rounds were discarded for a transfer that cannot finish")
+	}
+	c.recovers()
+}
+
+// A peer may also end a transfer after the elected node has discarded rounds for it.
+func TestNode_AnElectedNodeGivesUpWhenItsPeerEndsTheCatchUp(t *testing.T) {
+	t.Parallel()
+	c := newLaggingTrio(t)
+	var unfinished atomic.Pointer[peerwire.Transfer]
+	c.m.lose(func(f peerwire.BulkFrame) bool {
+		if _, last := f.(*peerwire.CatchupDone); !last || f.Of().Log != 0 {
+			return false
+		}
+		unfinished.Store(new(f.Of()))
+		return true
+	})
+	c.start(3)
+	c.nodes[3].refuseToLead()
+	c.start(1)
+	c.eventually("rounds are discarded", func() bool { return c.noted(1) && unfinished.Load() != nil })
+	c.eventually("the election is given up", func() bool {
+		c.nodes[1].Bulk(3, &peerwire.CatchupCancel{Transfer: *unfinished.Load(), Reason: "no ledger"}, nil)
+		return c.said.has("replica.fetch_error", "no ledger")
+	})
+	c.m.lose(nil)
+	c.recovers()
+}
+
 // publishMany publishes to three partitions the numbers from up to behind, and waits for them.
 func (c *trio) publishMany(topic uint16, from, behind uint64) {
 	c.t.Helper()

@@ -132,7 +132,7 @@ func (src *catchupSource) request(from replica.NodeID, c *peerwire.Catchup, legi
 		s.have[streamID(p.Stream)] = p.Next
 	}
 	if s.more = c.More; !s.more {
-		s.takeCut()
+		s.begin()
 	}
 }
 
@@ -223,6 +223,21 @@ func (s *sender) queue(f peerwire.BulkFrame, payload []byte) {
 }
 
 func (s *sender) hasCut() bool { return s.cut.Point.Index != 0 }
+
+// begin starts the first pass, unless the coordinator cannot supply the snapshots that end a transfer. The first frame
+// would make the receiver discard rounds for nothing.
+func (s *sender) begin() {
+	s.busy = true
+	s.coord.Snapshot(s.log, func(_ coord.Snapshots, err error) {
+		s.then(func() {
+			if err != nil {
+				s.cancel(err.Error())
+				return
+			}
+			s.takeCut()
+		})
+	})
+}
 
 // takeCut begins a pass up to the newest point that is in segments.
 func (s *sender) takeCut() {

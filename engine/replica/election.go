@@ -18,6 +18,9 @@ type election struct {
 	best     []End   // per log the highest end
 	from     []NodeID
 	missing  []bool // per log whether it is still being fetched
+	// late is not sent PREPARE before lateAt; see Node.failedSource.
+	late   NodeID
+	lateAt time.Duration
 }
 
 // eligible reports whether this node may stand for election: its logs' ends are known and hold what it knows to be committed, its disk
@@ -233,6 +236,7 @@ func (n *Node) prepare() {
 	n.elec.prepared = true
 	n.elec.deadline = n.now + n.patience()
 	n.elec.own = promise{standing: n.status, ends: n.fenceEnds}
+	n.elec.late, n.elec.lateAt, n.failedSource = n.failedSource, n.now+n.patience()/2, 0
 	if n.enough() {
 		n.win()
 		return
@@ -243,7 +247,7 @@ func (n *Node) prepare() {
 func (n *Node) sendPrepares() {
 	n.elec.resendAt = n.now + n.cfg.Heartbeat
 	for i := range n.peers {
-		if p := &n.peers[i]; !p.answered {
+		if p := &n.peers[i]; !p.answered && (p.id != n.elec.late || n.now >= n.elec.lateAt) {
 			n.send(p.id, Message{Kind: KindPrepare, Epoch: n.elec.epoch})
 		}
 	}
@@ -434,5 +438,6 @@ func (n *Node) FetchFailed(now time.Duration, epoch Epoch, log int) {
 
 func (n *Node) fetchFailed(log int) {
 	n.emit(Event{What: EventFetchFailed, Peer: n.elec.from[log], Epoch: n.elec.epoch, Log: log})
+	n.failedSource = n.elec.from[log]
 	n.giveUp()
 }

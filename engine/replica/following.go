@@ -22,6 +22,7 @@ func (n *Node) onLeader(from NodeID, m Message) {
 	following := n.leader == from
 	if m.Kind == KindInstall {
 		n.session, n.oweInstall = m.Session, true
+		n.failedSource = 0 // the sender has completed its logs
 		if following && !n.awaitFence {
 			n.awaitFence = true
 			n.emit(FenceLogs{Epoch: m.Epoch})

@@ -133,7 +133,7 @@ func (n *Node) unbind(p *peerState) {
 // leaderTick renews the lease, unless this node's own disk doesn't answer: then another one shall lead.
 func (n *Node) leaderTick() {
 	if n.role == elected && n.now >= n.elec.deadline {
-		n.giveUp()
+		n.fetchFailed(slices.Index(n.elec.missing, true)) // it would lead if no log were missing
 		return
 	}
 	if n.muffled() {

@@ -59,6 +59,9 @@ type Node struct {
 	attempt    int
 	seen       Epoch         // the highest epoch heard of
 	lostAt     time.Duration // when EventDataLost may be told next
+	// failedSource is the peer that the last fetch failed with, or 0. The next candidacy asks it late, so that it does
+	// not become the source again just by responding first. Any majority of voters holds everything committed.
+	failedSource NodeID
 
 	peers []peerState
 	elec  election

@@ -348,6 +348,40 @@ func TestNode_AnElectedNodeThatCannotFetchLetsOthersGoFirst(t *testing.T) {
 	}
 }
 
+// Two nodes may each lag in a different log behind a third that cannot supply them. They must elect one of themselves,
+// even if the third always responds first.
+func TestNode_APeerThatFailedAFetchIsAskedLate(t *testing.T) {
+	asked := func(s *solo, id NodeID) bool {
+		return slices.ContainsFunc(s.sent(KindPrepare), func(m SendMessage) bool { return m.To == id })
+	}
+	for name, fail := range map[string]func(*solo){
+		"refusal": func(s *solo) { s.do(func(now time.Duration) { s.n.FetchFailed(now, 9, 0) }) },
+		"silence": func(s *solo) { s.pass(DefaultFetchTimeout + DefaultHeartbeat) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSolo(t, formed(8))
+			s.stand()
+			s.recv(2, Message{Kind: KindPromise, Epoch: 9, Ends: []End{{Last: Point{5, 60}}, {}}})
+			fail(s)
+			s.pass(2 * DefaultLease)
+			s.clear()
+			if s.stand(); asked(s, 2) || !asked(s, 3) {
+				t.Fatalf("want PREPARE for node 3 only, got %+v", s.sent(KindPrepare))
+			}
+			for s.n.role == candidate {
+				s.pass(10 * time.Millisecond)
+			}
+			if !asked(s, 2) {
+				t.Error("node 2 is not asked although node 3 does not respond")
+			}
+			s.clear()
+			if s.stand(); !asked(s, 2) {
+				t.Error("node 2 is asked late in more than one election")
+			}
+		})
+	}
+}
+
 func TestNode_FetchesMayTakeAsLongAsTheyGoOn(t *testing.T) {
 	s := newSolo(t, formed(8))
 	s.stand()
