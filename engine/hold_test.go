@@ -236,8 +236,9 @@ func TestHold_WorksWithInlineTurns(t *testing.T) {
 	var req uint64
 	for seq := uint64(1); seq <= 60 || executed.Load() == 0; seq++ {
 		clock.ns.Add(int64(500 * time.Microsecond))
+		before := e.shardStats(0).HeldRounds // a late ACK may begin the hold as soon as the publish is done
 		p.publishOne(topic, 1, seq)
-		m, before := r.next(), e.shardStats(0).HeldRounds
+		m := r.next()
 		req = r.post(ackRangesOf(&m))
 		if seq > 30 {
 			eventually(t, "the ACK is held", func() bool {
