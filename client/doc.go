@@ -75,7 +75,7 @@
 // has a line when a connection is lost and one when there is another, and one now and then if that takes longer.
 //
 // On each later connection they look their topic up again. Messages carry nothing but its id, and on a broker that was restored from a
-// backup, or made anew, another topic may have that: then a Producer or Consumer ends with ErrUnknownTopic.
+// backup, or recreated, another topic may have that: then a Producer or Consumer ends with ErrUnknownTopic.
 //
 // When a leader refuses writes for want of a majority, or owes answers for 2.5 s, the other nodes are asked in the background whether one
 // of them leads, and only if so is it left, by all that the Client has there: if they are gone too, consumers still get from it what is

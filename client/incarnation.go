@@ -99,7 +99,7 @@ func (e *otherTopic) Error() string { return e.text }
 func (*otherTopic) Unwrap() []error { return []error{errOtherTopic, ErrUnknownTopic} }
 
 // checkTopic asks, on a connection on which nothing else is going on yet, whether a topic has the id by which it is known here. Messages
-// carry nothing else. On a broker that was restored from a backup, or was made anew, another topic may have it.
+// carry nothing else. On a broker that was restored from a backup, or was recreated, another topic may have it.
 func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
 	result, err := c.lookUpOn(l, t, protocol.DeclareFlagLookup)
 	if err != nil {
