@@ -79,3 +79,23 @@ func TestSendfile_ARepeatedFetchFindsTheDamage(t *testing.T) {
 func validCRC(b []byte) bool {
 	return be.Uint32(b[17:]) == crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli))
 }
+
+// Before version 12 nothing follows the last partition's batches.
+func TestSendfile_AResponseMayEndInAFile(t *testing.T) {
+	b := startBroker(t, Options{Sendfile: true})
+	c := b.dial()
+	c.create("t", 1)
+	c.storeBacklog(30, 'a')
+	b.awaitSendfile()
+	before := b.kafka.Stats().SendfileBytes
+	for offset := range int64(2) {
+		req := backlogRequest(offset, 1)
+		req.Version = 11
+		if p := c.fetch(req)[0]; len(decode(t, p.RecordBatches)) != 1 {
+			t.Fatalf("offset %d: error %d and %d bytes", offset, p.ErrorCode, len(p.RecordBatches))
+		}
+	}
+	if b.kafka.Stats().SendfileBytes == before {
+		t.Error("nothing left by sendfile")
+	}
+}

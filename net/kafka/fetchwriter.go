@@ -98,6 +98,9 @@ func (w *fetchWriter) writeMemory(pieces int) error {
 		buffers[i] = w.frame[i].Data
 	}
 	_, err := buffers.WriteTo(w.nc)
+	if err == nil {
+		buffers = nil // WriteTo leaves the pieces if all are empty
+	}
 	if w.frame = w.frame[pieces-len(buffers):]; len(buffers) > 0 {
 		w.frame[0].Data = buffers[0]
 	}
