@@ -10,7 +10,7 @@ import (
 // for each costs about as much as reading them all.
 const headsPerMinRange = 8
 
-// RecordHead describes a record of a FileRange. It is well-formed, but no checksum has been verified for it.
+// RecordHead describes a record of a FileRange. It is well-formed, but verified only for a batch without tags.
 type RecordHead struct {
 	// Record has no Key. Its Value is meaningful only for a batch, and ends soon after the batch's header.
 	Record

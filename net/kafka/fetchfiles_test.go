@@ -99,3 +99,19 @@ func TestSendfile_AResponseMayEndInAFile(t *testing.T) {
 		t.Error("nothing left by sendfile")
 	}
 }
+
+func TestSendfile_ADamagedRecordHeaderIsNotServed(t *testing.T) {
+	b := startBroker(t, Options{Sendfile: true})
+	c := b.dial()
+	c.create("t", 1)
+	c.storeBacklog(30, 'a')
+	b.awaitSendfile()
+	path := must(filepath.Glob(filepath.Join(b.dir, "topics", "1", "0", "*.mqs")))[0]
+	f := must(os.OpenFile(path, os.O_WRONLY, 0))
+	defer f.Close()
+	const firstRecord, epochAt = 4096, 48 // no Kafka checksum covers the leader epoch
+	must(f.WriteAt([]byte{1}, firstRecord+epochAt))
+	if p := c.fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {
+		t.Errorf("error %d and %d bytes; valid CRC: %v", p.ErrorCode, len(p.RecordBatches), validCRC(p.RecordBatches))
+	}
+}
