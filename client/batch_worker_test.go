@@ -267,6 +267,28 @@ func TestRunBatch_CloseFailsEveryMessageOfAHandlerThatOutlastsIt(t *testing.T) {
 	})
 }
 
+func TestRunBatch_ARefusedNackAtCloseKeepsTheOtherMessages(t *testing.T) {
+	r := startBatchRun(t, ConsumerOptions{})
+	r.broker.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {
+		return protocol.AppendErr(nil, protocol.CodeUnknownDelivery, op, ""), op == protocol.OpNack, false
+	})
+	r.deliver(runFrame(1, 3, 1))
+	r.next(t, 1, 3)
+	r.deliver(runFrame(4, 3, 1)) // it arrives before the refusals
+	mb := r.sole()
+	mb.failRunning()
+	waitUntil(t, "the NACKs are refused", func() bool {
+		mb.mu.Lock()
+		defer mb.mu.Unlock()
+		return mb.inflight.Len() == 0
+	})
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	if m := mb.part(0).head; m == nil || m.Sequence != 4 {
+		t.Error("the waiting messages are no longer among the unfinished ones")
+	}
+}
+
 func TestRunBatch_CloseCountsEveryAckThatWasLost(t *testing.T) {
 	r := startBatchRun(t, ConsumerOptions{})
 	r.broker.hook(func(_ *fakeConn, op protocol.Op, _ []byte) ([]byte, bool, bool) {

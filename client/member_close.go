@@ -108,7 +108,9 @@ func (mb *member) failStarted(m *Message) {
 		return
 	}
 	for i := range m.count() {
-		mb.sendAck(ackRequest{m: m.nth(i), op: protocol.OpNack, reason: protocol.NackRetryLater})
+		single := m.nth(i)
+		single.ended.Store(true) // it is not among the unfinished messages, so a refusal must not remove it from them
+		mb.sendAck(ackRequest{m: single, op: protocol.OpNack, reason: protocol.NackRetryLater})
 	}
 	mb.end(m, false)
 }
