@@ -159,8 +159,8 @@ func (w *batchWorker) ackAll() {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	runs := false
+	w.ack(w.claimed)
 	for _, m := range w.claimed {
-		w.ack(m)
 		if poison(m); m.run != nil {
 			m.run.Release()
 			m.run, runs = nil, true
@@ -171,12 +171,29 @@ func (w *batchWorker) ackAll() {
 	}
 }
 
-// ack needs the member's lock.
-func (w *batchWorker) ack(m *Message) {
-	if err := w.mb.finishLocked(m, protocol.OpAck, 0, w.answers); err != nil {
-		w.unsent = err
-	} else {
-		w.awaited++
+// ack acknowledges the batch's messages that succeeded. It needs the member's lock.
+//
+// A request with a waiter gets a frame of its own. So several are gathered without one, and get it once they are sent.
+func (w *batchWorker) ack(list []*Message) {
+	mb, waiter := w.mb, w.answers
+	together := waiter != nil && len(list) > 1 && mb.acks.enabled
+	if together {
+		mb.flushAcks() // those of other batches
+		waiter = nil
+	}
+	first := mb.inflight.Len()
+	for _, m := range list {
+		if err := mb.finishLocked(m, protocol.OpAck, 0, waiter); err != nil {
+			w.unsent = err
+		} else {
+			w.awaited++
+		}
+	}
+	if together {
+		mb.flushAcks()
+		for i := first; i < mb.inflight.Len(); i++ {
+			mb.inflight.At(i).waiter = w.answers
+		}
 	}
 }
 
@@ -218,8 +235,8 @@ func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[
 	}
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
+	w.ack(succeeded)
 	for _, m := range succeeded {
-		w.ack(m)
 		poison(m)
 	}
 	return rest

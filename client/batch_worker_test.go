@@ -169,6 +169,22 @@ func TestRunBatch_FailAffectsOnlyItsMessage(t *testing.T) {
 	}
 }
 
+func TestRunBatch_AckedSendsOneRangeForMessagesThatWereStoredSingly(t *testing.T) {
+	r := startBatchRun(t, ConsumerOptions{})
+	r.deliver(runFrame(1, 1, 1), runFrame(2, 1, 1), runFrame(3, 2, 1), runFrame(5, 1, 1))
+	acked := r.next(t, 1, 5).Acked()
+	r.results <- nil
+	if err := <-acked; err != nil {
+		t.Error(err)
+	}
+	r.broker.inspect(func() {
+		want := []protocol.AckRun{{Sequence: 1, Count: 5, DeliveryID: 5001}}
+		if got := r.broker.v2.ranges; len(got) != 1 || !slices.Equal(got[0].Runs, want) || len(r.broker.acks) > 0 {
+			t.Errorf("ranges %+v and %d single ACKs", got, len(r.broker.acks))
+		}
+	})
+}
+
 func TestRunBatch_AFailedBatchIsRetriedOneByOneAndOnlyThenRejected(t *testing.T) {
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 3, 1))
