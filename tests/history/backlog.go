@@ -55,15 +55,17 @@ func configureBacklog(config map[string]any, programs *Programs) {
 
 // readBacklog is startLate for a plan with a backlog. It records what the late groups get by sendfile.
 func (r *run) readBacklog(ctx context.Context) error {
-	// A broker sends from a file only what it has verified since its start, so the log is read first.
-	err := r.within(ctx, func(ctx context.Context) error {
-		return retry(ctx, "warming the backlog", func() error {
-			_, err := r.auditor.read(ctx)
-			return err
+	// A broker sends from a file only what is verified and cached. The first read verifies, and the second caches.
+	for range 2 {
+		err := r.within(ctx, func(ctx context.Context) error {
+			return retry(ctx, "warming the backlog", func() error {
+				_, err := r.auditor.read(ctx)
+				return err
+			})
 		})
-	})
-	if err != nil {
-		return err
+		if err != nil {
+			return err
+		}
 	}
 	native, kafka := r.site.sum(nativeSendfileMetric), r.site.sum(kafkaSendfileMetric)
 	if err := r.startLate(ctx); err != nil {
