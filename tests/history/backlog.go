@@ -10,7 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
-// Some plans begin with a backlog of large messages, which two late groups read after all faults: one through the Go
+// Some plans include a backlog of large messages, which two late groups read after all faults: one through the Go
 // client and one through franz-go. The brokers send most of it from the files.
 const (
 	backlogMessages   = 100
@@ -25,24 +25,33 @@ func (p *Plan) addBacklog(d dice) {
 	if p.backlog = !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(30); !p.backlog {
 		return
 	}
-	p.addProducer(d, goClient)
+	// Kafka consumers get only batches from files, which franz-go always stores. Native consumers get only records
+	// that they can take whole, such as the Go client's single messages.
+	franz := drivers[slices.IndexFunc(drivers, func(d *driver) bool { return d.name == "franz-go" })]
+	p.addBacklogProducer(d, goClient, 0)
+	p.addBacklogProducer(d, franz, 2*len(p.steps))
+	native := p.addGroup(d, goClient)
+	native.kind, native.late, native.workers = plainGroup, true, native.workers[:1]
+	p.addFailures(d, native)
+	kafka := p.addGroup(d, franz)
+	kafka.late, kafka.workers = true, kafka.workers[:1]
+	native.workers[0].viaFollower, kafka.workers[0].viaFollower = p.nodes > 1, p.nodes > 1
+}
+
+// addBacklogProducer adds a producer that sends a backlog in one wave.
+func (p *Plan) addBacklogProducer(d dice, driver *driver, wave int) {
+	p.addProducer(d, driver)
 	producer := p.producers[len(p.producers)-1]
+	producer.options["compression"] = "none" // the values overlap, and would shrink to fit the tail
 	for range 2*len(p.steps) + 1 {
 		producer.waves = append(producer.waves, make([]burst, burstsPerWave))
 	}
 	for i := range backlogMessages {
 		producer.count++
 		value := messageID(producer.name, producer.count) + ":" + oversizedFiller()[i*1000:][:backlogValueBytes]
-		b := &producer.waves[0][i*burstsPerWave/backlogMessages]
+		b := &producer.waves[wave][i*burstsPerWave/backlogMessages]
 		*b = append(*b, check.Message{Content: check.Content{Key: "backlog", Value: value}})
 	}
-	native := p.addGroup(d, goClient)
-	native.kind, native.late, native.workers = plainGroup, true, native.workers[:1]
-	p.addFailures(d, native)
-	franz := drivers[slices.IndexFunc(drivers, func(d *driver) bool { return d.name == "franz-go" })]
-	kafka := p.addGroup(d, franz)
-	kafka.late, kafka.workers = true, kafka.workers[:1]
-	native.workers[0].viaFollower, kafka.workers[0].viaFollower = p.nodes > 1, p.nodes > 1
 }
 
 // configureBacklog gives a broker segments that are large enough for file ranges, and a tail that the backlog exceeds.
