@@ -26,12 +26,20 @@ type FileRange struct {
 	FD             int
 	Offset, Length int64
 	First, Last    Sequence
-	// Heads describes each record, if ReadRequest.Heads asked for that.
-	Heads []RecordHead
 
-	file *lentFile
+	// heads is a pointer so that FileRange stays comparable.
+	heads *[]RecordHead
+	file  *lentFile
 	// retained counts the references beyond the first.
 	retained atomic.Int32
+}
+
+// Heads describes each record, if ReadRequest.Heads asked for that.
+func (f *FileRange) Heads() []RecordHead {
+	if f.heads == nil {
+		return nil
+	}
+	return *f.heads
 }
 
 // Retain adds a reference; the caller holds one already.
@@ -172,7 +180,7 @@ func (t *readTask) lend(r span, heads []RecordHead) {
 	if file := t.s.reads.lent.lend(t.seg, t.s.o.Lender, t.s.o.MaxFileRanges); file != nil {
 		t.req.File = &FileRange{
 			FD: file.fd, Offset: r.off, Length: r.end - r.off, First: r.first, Last: r.next - 1,
-			Heads: heads, file: file,
+			heads: &heads, file: file,
 		}
 	}
 }

@@ -37,13 +37,13 @@ func TestHeads_DescribeEveryRecordOfTheSealedSegments(t *testing.T) {
 	for _, maxBytes := range []int{1, 300 << 10} {
 		for from := Sequence(15); from < r.s.streams.get(p0).active.base; {
 			f := r.readHeads(from, maxBytes).File
-			if f == nil || f.First > from || f.Last < from || len(f.Heads) > 1 && f.Length > int64(maxBytes) {
+			if f == nil || f.First > from || f.Last < from || len(f.Heads()) > 1 && f.Length > int64(maxBytes) {
 				t.Fatalf("from %d: %+v", from, f)
 			}
 			r.checkRange(f)
 			off := f.Offset
-			for i := range f.Heads {
-				h := &f.Heads[i]
+			for i := range f.Heads() {
+				h := &f.Heads()[i]
 				whole := r.want(h.Sequence, h.Last())
 				value := whole[RecordHeaderLen:format.HeadLen]
 				if h.Offset != off || h.Size != len(whole) || !bytes.Equal(h.Value, value) {
@@ -76,7 +76,7 @@ func TestHeads_DamageIsLeftToAnOrdinaryRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			last := &f.Heads[len(f.Heads)-1]
+			last := &f.Heads()[len(f.Heads())-1]
 			_, err = file.WriteAt([]byte{r.want(last.Sequence, last.Last())[at] ^ 1}, last.Offset+at)
 			if err := errors.Join(err, file.Close()); err != nil {
 				t.Fatal(err)

@@ -43,9 +43,9 @@ func (b *batchList) add(e *record.Encoder, r *engine.Read, limit int, force bool
 
 // addFile is add for a read that has returned a file range; see record.Encoder.AppendFile.
 func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force bool) (next uint64, ok bool) {
-	b.buf = growBuffer(b.buf, len(r.File.Heads)*record.HeaderLen)
+	b.buf = growBuffer(b.buf, len(r.File.Heads())*record.HeaderLen)
 	b.Own = *b.buf
-	next, ok = e.AppendFile(&b.Batches, r.File, r.From, limit, force)
+	next, ok = e.AppendFile(&b.Batches, r.File.FD, r.File.Heads(), r.From, limit, force)
 	if *b.buf = b.Own; next > r.From {
 		r.File.Retain()
 		b.files, b.fileEnd = append(b.files, r.File), next

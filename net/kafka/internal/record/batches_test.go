@@ -88,16 +88,15 @@ func randomRecords(rng *rand.Rand) (records []byte, last wal.Sequence) {
 	return records, last
 }
 
-// asFile returns records as a range of a file that holds nothing else.
-func asFile(records []byte) *wal.FileRange {
-	file := new(wal.FileRange)
+// headsOf describes records in a file that holds nothing else.
+func headsOf(records []byte) (heads []wal.RecordHead) {
 	for off := 0; off < len(records); {
 		h := wal.RecordHead{Offset: int64(off)}
 		h.Size = wal.PeekRecord(records[off:], &h.Record)
 		h.Value = h.Value[:min(len(h.Value), batch.HeaderLen)]
-		file.Heads, off = append(file.Heads, h), off+h.Size
+		heads, off = append(heads, h), off+h.Size
 	}
-	return file
+	return heads
 }
 
 func TestAppendFile_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
@@ -108,7 +107,7 @@ func TestAppendFile_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 		e := Encoder{decoder: decoder{AppendTime: rng.IntN(4) == 0}}
 		want, wantNext := copyingAppend(&e, records, 1, limit, force)
 		var out Batches
-		next, ok := e.AppendFile(&out, asFile(records), 1, limit, force)
+		next, ok := e.AppendFile(&out, 0, headsOf(records), 1, limit, force)
 		if !ok {
 			want, wantNext = nil, 1
 		}

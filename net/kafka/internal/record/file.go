@@ -5,15 +5,15 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// AppendFile is Append for a file range with heads, whose bodies stay in the file. It appends nothing, and returns
+// AppendFile is Append for the records of a file range, whose bodies stay in fd. It appends nothing, and returns
 // ok false, if some record has to be read to be converted.
-func (e *Encoder) AppendFile(out *Batches, file *wal.FileRange, from uint64, limit int, force bool) (
+func (e *Encoder) AppendFile(out *Batches, fd int, heads []wal.RecordHead, from uint64, limit int, force bool) (
 	next uint64, ok bool,
 ) {
 	b := *out
 	next = from
-	for i := range file.Heads {
-		head := &file.Heads[i]
+	for i := range heads {
+		head := &heads[i]
 		rec, bodyLen := &head.Record, head.PayloadLen()-batch.HeaderLen
 		h, err := batch.ParsePrefix(rec.Value, head.PayloadLen())
 		source := e.sourceOf(rec, &h)
@@ -27,7 +27,7 @@ func (e *Encoder) AppendFile(out *Batches, file *wal.FileRange, from uint64, lim
 		source.setTimes(&h, latest)
 		b.Own = appendHeader(b.Own, rec.Sequence, originOf(rec, source), &h, bodyLen)
 		deriveChecksum(b.Own, rec.Value[:batch.HeaderLen], bodyLen)
-		b.borrow(Piece{FD: file.FD, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, InFile: bodyLen})
+		b.borrow(Piece{FD: fd, Offset: head.Offset + wal.RecordHeaderLen + batch.HeaderLen, InFile: bodyLen})
 		next = uint64(rec.Last()) + 1
 	}
 	*out = b
