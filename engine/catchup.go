@@ -321,7 +321,7 @@ func (n *Node) filled(log int, transfer peerwire.Transfer, err error) {
 		if s := n.shard(log); s != nil {
 			s.Resume()
 		}
-		n.machine.CaughtUp(n.now(), log) // ignored if it served a fetch, which continues
+		n.machine.CaughtUp(n.now(), log) // a fetch that it served continues
 	})
 }
 

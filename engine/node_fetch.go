@@ -37,12 +37,23 @@ const (
 	fetchOpening = time.Minute
 )
 
-var errTooFar = errors.New("this node's log ends before the rounds that the peer has in memory: the peer must lead")
+var (
+	errTooFar = errors.New("this node's log ends before the rounds that the peer has in memory: the peer must lead")
+	errNoRoom = errors.New("this node's disk is too full to finish its catch-up: free space in its data directory")
+)
 
 func (n *Node) fetch(o replica.FetchLog) {
 	f := &fetch{out: o, heard: n.now(), first: n.lastFetch + 1}
 	n.logs.at(o.Log).fetch = f
-	n.askRounds(f)
+	switch {
+	case !n.machine.Catching(o.Log):
+		n.askRounds(f)
+	case n.disks.space.Full:
+		n.failFetch(f, errNoRoom)
+	default:
+		// Rounds cannot complete a log whose catch-up is unfinished, wherever it ends.
+		n.fetchInBulk(f, n.logs.at(o.Log).floor)
+	}
 }
 
 // askRounds requests the rounds after those that the log shares with the peer's.
@@ -122,7 +133,7 @@ func (n *Node) fetchBehind(s *shard.Shard, f *fetch, base, committed replica.Poi
 	})
 }
 
-// fetchInBulk starts a catch-up from the fetch's peer. floor is committed and not before that peer's base.
+// fetchInBulk starts a catch-up from the fetch's peer. floor is committed and not before what the log discards.
 func (n *Node) fetchInBulk(f *fetch, floor replica.Point) {
 	log := f.out.Log
 	c := n.catchingOf(log, floor)
@@ -152,11 +163,11 @@ func (n *Node) dropFetch(f *fetch) {
 	log := f.out.Log
 	n.logs.at(log).fetch = nil
 	if c := n.logs.at(log).catchup; c != nil && c.fetch == f {
+		c.fetch = nil
 		if c.stage == catchupAsks {
 			n.callOff(log)
 			return
 		}
-		c.fetch = nil
 		n.machine.Behind(n.now(), log)
 		n.machine.GivesUp(log)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -215,6 +216,75 @@ func TestNode_AnElectedNodeGivesUpWhenItsPeerEndsTheCatchUp(t *testing.T) {
 	})
 	c.m.lose(nil)
 	c.recovers()
+}
+
+// The leader is lost while each follower catches up in a different log. Together they hold every message.
+func TestNode_TwoVotersWithDifferentUnfinishedLogsElectALeader(t *testing.T) {
+	t.Parallel()
+	for name, restart := range map[string]bool{"still running": false, "after a restart": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const messages = 100
+			lease := trioLease
+			c := newTrio(t, func(o *NodeOptions) { o.HistoryBytes, o.Engine.Shards, o.Lease = 32<<10, 2, lease })
+			topic := c.declare("orders", 2).TopicID
+			pub := func(partition int, seq uint64) protocol.PubResult {
+				return c.commit(protocol.Pub{
+					TopicID: topic, Partition: uint16(partition), ProducerID: 9, ProducerSeq: seq,
+					Value: make([]byte, 1000),
+				})
+			}
+			lost := c.leader()
+			followers := []replica.NodeID{lost%3 + 1, (lost+1)%3 + 1}
+			for _, id := range followers {
+				c.tellsTheSame("before", id)
+				c.nodes[id].refuseToLead()
+			}
+			lease = time.Second // shortens the wait for the last resort
+			c.m.lose(func(f peerwire.BulkFrame) bool {
+				_, last := f.(*peerwire.CatchupDone)
+				return last
+			})
+			for partition, id := range followers {
+				c.stop(id)
+				for seq := range uint64(messages) {
+					pub(partition, seq+1)
+				}
+				c.start(id)
+				c.eventually("rounds are discarded", func() bool {
+					n, unfinished := c.nodes[id], make(chan bool)
+					n.do(func() { unfinished <- n.logs.any((*logState).isUnfinished) })
+					return <-unfinished
+				})
+			}
+			c.stop(lost)
+			bystander := followers[1]
+			if restart {
+				for _, id := range followers {
+					c.stop(id)
+					c.start(id)
+				}
+				bystander = followers[0]
+			}
+			c.nodes[bystander].refuseToLead()
+			c.m.lose(nil)
+			c.dirs[lost] = t.TempDir()
+			c.start(lost)
+
+			for partition := range followers {
+				old := pub(partition, messages)
+				if old.Sequence != messages || old.Flags&protocol.ResultFlagDeduplicated == 0 {
+					t.Errorf("the last acknowledged publish to partition %d, resent: %+v", partition, old)
+				}
+				if next := pub(partition, messages+1); next.Sequence != messages+1 {
+					t.Errorf("the next publish to partition %d: %+v", partition, next)
+				}
+			}
+			for id := range c.nodes {
+				c.tellsTheSame("afterwards", id)
+			}
+		})
+	}
 }
 
 // publishMany publishes to three partitions the numbers from up to behind, and waits for them.

@@ -111,7 +111,7 @@ func (n *Node) Behind(now time.Duration, log int) {
 }
 
 // GivesUp says that rounds of a log are about to be given up for what catch-up has begun to bring: nothing ends it any more but
-// CaughtUp, and this node does not stand for election before.
+// CaughtUp, and until then this node stands for election only as a last resort.
 func (n *Node) GivesUp(log int) {
 	if n.role != leader && log >= 0 && log < len(n.cure.given) {
 		n.cure.given[log] = true

@@ -289,8 +289,9 @@ func TestNode_CatchesUpOneLogAndBeginsAgainWithAnotherLeader(t *testing.T) {
 }
 
 func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
+	const beforeLastResort = lastResortLeases*DefaultLease - DefaultHeartbeat
 	s := newSolo(t, formed(4), End{Last: Point{3, 10}, Floor: Point{4, 90}}, End{})
-	if s.pass(5 * time.Second); len(s.sent(KindPreVote)) > 0 {
+	if s.pass(beforeLastResort); len(s.sent(KindPreVote)) > 0 {
 		t.Error("it stands for election with a log that lacks what it knows to be committed")
 	}
 	s.recv(2, Message{Kind: KindPrepare, Epoch: 5})
@@ -298,8 +299,21 @@ func TestNode_DoesNotStandWhileALogIsIncomplete(t *testing.T) {
 		t.Errorf("its promise does not tell: %+v", m)
 	}
 	s.ends[0] = End{Last: Point{4, 90}, Floor: Point{4, 90}}
-	if s.pass(5 * time.Second); len(s.sent(KindPreVote)) == 0 {
+	if s.pass(beforeLastResort); len(s.sent(KindPreVote)) == 0 {
 		t.Error("it does not notice that the log is complete")
+	}
+}
+
+func TestNode_NoLastResortForASuspectOrASingleLog(t *testing.T) {
+	suspect, single := formed(4), formed(4)
+	suspect.Suspect, single.Logs = true, 1
+	for _, state := range []Persistent{suspect, single} {
+		s := newSolo(t, state, End{Last: Point{3, 10}, Floor: Point{4, 90}})
+		s.ends = s.ends[:state.Logs]
+		s.do(func(now time.Duration) { s.n.Fenced(now, 4, s.ends) })
+		if s.pass(3 * lastResortLeases * DefaultLease); !s.n.settled() || len(s.sent(KindPreVote)) > 0 {
+			t.Errorf("%+v: it stands for election with an incomplete log, or its logs are not fenced", state)
+		}
 	}
 }
 

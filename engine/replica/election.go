@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/internal/mutant"
@@ -18,15 +19,24 @@ type election struct {
 	best     []End   // per log the highest end
 	from     []NodeID
 	missing  []bool // per log whether it is still being fetched
+	// discarded marks the logs whose catch-up was unfinished when the node stood. They must come from a peer.
+	discarded []bool
 	// late is not sent PREPARE before lateAt; see Node.failedSource.
 	late   NodeID
 	lateAt time.Duration
 }
 
-// eligible reports whether this node may stand for election: its logs' ends are known and hold what it knows to be committed, its disk
-// works. A suspect is elected only where all promise and no voter can stand, see enough.
+// lastResortLeases is how many leases a voter with an incomplete log leaves the election to the other nodes.
+const lastResortLeases = 3
+
+// eligible reports whether this node may stand for election: its logs' ends are known and its disk works. A suspect is
+// elected only if all promise and no voter can stand; see enough. A voter with an incomplete log stands as a last
+// resort, because two voters may each hold the log that the other lacks.
 func (n *Node) eligible() bool {
-	return n.status != Learner && n.usable() && !n.resigned && !n.unfit && n.settled() && !n.incomplete()
+	waited := n.now >= max(n.leaseUntil, n.yieldUntil)+lastResortLeases*n.cfg.Lease
+	lastResort := waited && n.status == Voter && n.logs() > 1
+	return n.status != Learner && n.usable() && !n.resigned && !n.unfit && n.settled() &&
+		(lastResort || !n.incomplete())
 }
 
 // incomplete reports whether a log lacks what it has given up, or knows to be committed.
@@ -145,7 +155,7 @@ func (n *Node) enough() bool {
 }
 
 // grants returns how many nodes have granted what this one asks for, itself included, how many of them are voters, and whether one
-// of those should stand in place of this one, which is a suspect.
+// of those should stand in place of this one, which is a suspect or has an incomplete log.
 func (n *Node) grants() (granted, sound int, better bool) {
 	granted = 1
 	if n.status == Voter {
@@ -156,7 +166,7 @@ func (n *Node) grants() (granted, sound int, better bool) {
 			granted++
 			if p.promise.standing == Voter || mutant.Is("suspect-votes") {
 				sound++
-				better = better || n.status != Voter && !p.promise.bystands
+				better = better || (n.status != Voter || n.incomplete()) && !p.promise.bystands
 			}
 		}
 	}
@@ -208,9 +218,13 @@ func (n *Node) resign() {
 // stand makes this node a candidate for the next epoch, which it promises to itself first.
 func (n *Node) stand() {
 	if n.incomplete() {
-		n.giveUp() // a catch-up has begun to take the place of its rounds since it asked
-		return
+		if !n.eligible() {
+			n.giveUp() // a catch-up has begun to take the place of its rounds since it asked
+			return
+		}
+		n.yieldUntil = n.now + 2*n.cfg.Lease // if this attempt fails, the other incomplete voter goes first
 	}
+	n.elec.discarded = slices.Clone(n.cure.given)
 	e := max(n.seen, n.state.Promised) + 1
 	if e == 0 {
 		n.giveUp() // there is none left
@@ -345,7 +359,7 @@ func (n *Node) win() {
 				continue
 			}
 			end := p.promise.ends[k]
-			if best.Last.Less(end.Last) {
+			if best.Last.Less(end.Last) || n.elec.discarded[k] && best.Last == end.Last {
 				*best, n.elec.from[k] = end, p.id
 			}
 			if floor.Less(end.Floor) {
@@ -359,7 +373,8 @@ func (n *Node) win() {
 			return
 		}
 		// A log that ends behind a committed round, by epoch and index, has that round.
-		if best.Last.Less(floor) {
+		// The end of an unfinished log does not show what it lacks, so a peer must have at least as much.
+		if best.Last.Less(floor) || n.elec.discarded[k] && n.elec.from[k] == n.cfg.Self {
 			n.emit(Event{What: EventLosingElection, Peer: n.elec.from[k], Epoch: n.elec.epoch, Log: k, Code: protocol.CodeUncleanElectionRejected})
 			n.giveUp()
 			return

@@ -382,6 +382,44 @@ func TestNode_APeerThatFailedAFetchIsAskedLate(t *testing.T) {
 	}
 }
 
+func TestNode_AVoterWithAnUnfinishedLogStandsAsALastResort(t *testing.T) {
+	own := End{Last: Point{5, 50}, Floor: Point{5, 45}}
+	asks := func(t *testing.T, own End, peer Reason) *solo {
+		s := newSolo(t, formed(8), own)
+		s.n.GivesUp(0)
+		if s.pass(lastResortLeases*DefaultLease - DefaultHeartbeat); len(s.sent(KindPreVote)) > 0 {
+			t.Fatal("it does not let the others go first")
+		}
+		s.pass(2 * DefaultHeartbeat)
+		s.recv(2, Message{Kind: KindPreVoteAck, Session: s.n.elec.round, Granted: true, Reason: peer})
+		return s
+	}
+	if s := asks(t, own, 0); s.n.role != follower {
+		t.Errorf("it is %s although the peer can stand", s.n.Role())
+	}
+	for name, c := range map[string]struct {
+		own     End
+		peer    Point
+		elected bool
+	}{
+		"the peer is ahead":           {own, Point{5, 60}, true},
+		"the ends are equal":          {own, Point{5, 50}, true},
+		"the peer is behind":          {own, Point{5, 49}, false},
+		"the peer is below the floor": {End{Last: own.Last, Floor: Point{5, 70}}, Point{5, 60}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := asks(t, c.own, NoVote)
+			if s.n.role != candidate {
+				t.Fatalf("it is %s although the peer cannot stand", s.n.Role())
+			}
+			s.recv(2, Message{Kind: KindPromise, Epoch: 9, Reason: NoVote, Ends: []End{{Last: c.peer}, {}}})
+			if has[Lead](s) || has[FetchLog](s) != c.elected || (s.n.role == elected) != c.elected {
+				t.Errorf("it is %s after %+v", s.n.Role(), s.out)
+			}
+		})
+	}
+}
+
 func TestNode_FetchesMayTakeAsLongAsTheyGoOn(t *testing.T) {
 	s := newSolo(t, formed(8))
 	s.stand()
