@@ -1,0 +1,79 @@
+package kafkatxn
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Description is the committed state of a transactional id.
+type Description struct {
+	ID, Owner string
+	Producer  Producer
+	Timeout   time.Duration
+	State     State
+	// StartedMs is when the transaction began if it is Ongoing, and otherwise 0.
+	StartedMs uint64
+}
+
+func (e *entry) describe() Description {
+	d := Description{ID: e.id, Owner: e.owner, Producer: e.producer, Timeout: e.timeout, State: e.outcome}
+	switch {
+	case e.open:
+		d.State, d.StartedMs = Ongoing, e.activeMs
+	case e.closing && e.outcome == CompleteCommit:
+		d.State = PrepareCommit
+	case e.closing:
+		d.State = PrepareAbort
+	}
+	return d
+}
+
+// Describe returns an id's state, and the sorted partitions of its transaction.
+func (m *Machine) Describe(id string) (d Description, partitions []Partition, ok bool) {
+	e := m.ids[id]
+	if e == nil || e.producer == NoProducer {
+		return d, nil, false
+	}
+	return e.describe(), slices.SortedFunc(maps.Keys(e.ranges), comparePartitions), true
+}
+
+// List describes the ids for which keep is true, or all if keep is nil, in no particular order.
+func (m *Machine) List(keep func(Description) bool) (list []Description) {
+	for _, e := range m.ids {
+		if d := e.describe(); e.producer != NoProducer && (keep == nil || keep(d)) {
+			list = append(list, d)
+		}
+	}
+	return list
+}
+
+// Writer is an open transaction in one partition.
+type Writer struct {
+	Description
+	// First is that of its Range.
+	First uint64
+}
+
+// Writers returns the open transactions of every partition that has some, sorted by id.
+func (m *Machine) Writers() map[Partition][]Writer {
+	writers := map[Partition][]Writer{}
+	ongoing := m.List(func(d Description) bool { return d.State == Ongoing })
+	slices.SortFunc(ongoing, func(a, b Description) int { return cmp.Compare(a.ID, b.ID) })
+	for _, d := range ongoing {
+		for p, first := range m.ids[d.ID].ranges {
+			writers[p] = append(writers[p], Writer{d, first})
+		}
+	}
+	return writers
+}
+
+// Totals counts the transactions that a Machine has decided. Aborted includes TimedOut.
+type Totals struct{ Committed, Aborted, TimedOut uint64 }
+
+// Totals returns the counts so far.
+func (m *Machine) Totals() Totals { return m.totals }
+
+// IDs returns the number of transactional ids.
+func (m *Machine) IDs() int { return len(m.ids) }

@@ -1,0 +1,130 @@
+package kafkatxn
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+)
+
+// record is the stored state of a transactional id, which is the row's key. Integers are big-endian:
+//
+//	version u8 | producer i64 | epoch i16 | previous producer i64 | previous epoch i16 | timeout_ms u32
+//	| active_ms u64 | decided u64 | outcome u8 | open u8 | owner | (key | value) of each staged offset
+//
+// owner, key and value each begin with their length as a u32.
+type record struct {
+	producer Producer
+	// previous is the producer that may still claim the current epoch: it asked for it, or its transaction timed out.
+	previous Producer
+	timeout  time.Duration
+	// activeMs is when the open transaction began, or else the time of the last change.
+	activeMs uint64
+	// decided is the number of the last transaction that has ended, and outcome is how. A new producer begins with
+	// Empty, which counts as aborted.
+	decided uint64
+	outcome State
+	// open need not be stored for a transaction that has ranges.
+	open  bool
+	owner string
+	// staged is sorted by key, and never modified.
+	staged []Row
+}
+
+const (
+	recordVersion = 1
+	recordHeader  = 1 + 10 + 10 + 4 + 8 + 8 + 1 + 1
+	lengthBytes   = 4
+)
+
+var be = binary.BigEndian
+
+// current is the open transaction, or else the next one.
+func (r *record) current() Txn { return Txn{r.producer.ID, r.producer.Epoch, r.decided + 1} }
+
+// committed returns the last transaction if it committed. An id's epoch changes only once its ranges are closed.
+func (r *record) committed() (Txn, bool) {
+	return Txn{r.producer.ID, r.producer.Epoch, r.decided}, r.outcome == CompleteCommit
+}
+
+// ended returns the record after its open transaction.
+func (r record) ended(outcome State, nowMs uint64) record {
+	r.decided, r.outcome, r.open, r.staged, r.activeMs = r.decided+1, outcome, false, nil, nowMs
+	return r
+}
+
+func stagedBytes(rows []Row) (n int) {
+	for _, row := range rows {
+		n += 2*lengthBytes + len(row.Key) + len(row.Value)
+	}
+	return n
+}
+
+func (r *record) encode() []byte {
+	b := append(make([]byte, 0, recordHeader+lengthBytes+len(r.owner)+stagedBytes(r.staged)), recordVersion)
+	for _, p := range [...]Producer{r.producer, r.previous} {
+		b = be.AppendUint16(be.AppendUint64(b, uint64(p.ID)), uint16(p.Epoch))
+	}
+	b = be.AppendUint32(b, uint32(r.timeout.Milliseconds()))
+	b = append(be.AppendUint64(be.AppendUint64(b, r.activeMs), r.decided), byte(r.outcome), 0)
+	if r.open {
+		b[len(b)-1] = 1
+	}
+	b = appendField(b, r.owner)
+	for _, row := range r.staged {
+		b = appendField(appendField(b, row.Key), row.Value)
+	}
+	return b
+}
+
+func appendField[T string | []byte](b []byte, field T) []byte {
+	return append(be.AppendUint32(b, uint32(len(field))), field...)
+}
+
+func cutField(b []byte) (field, rest []byte, ok bool) {
+	if len(b) < lengthBytes || uint64(be.Uint32(b)) > uint64(len(b)-lengthBytes) {
+		return nil, nil, false
+	}
+	end := lengthBytes + int(be.Uint32(b))
+	return b[lengthBytes:end:end], b[end:], true
+}
+
+// decodeRecord keeps parts of value.
+func decodeRecord(value []byte) (record, error) {
+	if len(value) < recordHeader || value[0] != recordVersion || State(value[41]) > CompleteAbort || value[42] > 1 {
+		return record{}, fmt.Errorf("a value of %d bytes has no valid header", len(value))
+	}
+	producer := func(b []byte) Producer { return Producer{int64(be.Uint64(b)), int16(be.Uint16(b[8:]))} }
+	r := record{
+		producer: producer(value[1:]), previous: producer(value[11:]),
+		timeout:  time.Duration(be.Uint32(value[21:])) * time.Millisecond,
+		activeMs: be.Uint64(value[25:]), decided: be.Uint64(value[33:]),
+		outcome: State(value[41]), open: value[42] == 1,
+	}
+	owner, rest, ok := cutField(value[recordHeader:])
+	for r.owner = string(owner); ok && len(rest) > 0; {
+		var key, offset []byte
+		key, rest, _ = cutField(rest)
+		offset, rest, ok = cutField(rest)
+		r.staged = append(r.staged, Row{string(key), offset})
+	}
+	if !ok {
+		return record{}, fmt.Errorf("a value of %d bytes is truncated", len(value))
+	}
+	return r, nil
+}
+
+// Restored returns a row's value for a broker that is restored from a backup that was not final. Its open transaction
+// is aborted, and every producer is fenced, whatever epoch it was given after the backup. committed is the one
+// transaction of this id whose open ranges must be closed as committed, or nil.
+func Restored(value []byte) (fenced []byte, committed *Txn, err error) {
+	r, err := decodeRecord(value)
+	if err != nil {
+		return nil, nil, fmt.Errorf("restoring a transactional id: %w", err)
+	}
+	if t, ok := r.committed(); ok {
+		committed = &t
+	}
+	r = r.ended(Empty, r.activeMs)
+	r.producer.Epoch, r.previous = lastEpoch, NoProducer
+	return r.encode(), committed, nil
+}

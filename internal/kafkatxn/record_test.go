@@ -1,0 +1,64 @@
+package kafkatxn
+
+import (
+	"bytes"
+	"encoding/hex"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+)
+
+// frozenRecord is stored data. Never regenerate it.
+const frozenRecord = "01 0102030405060708 0009 1112131415161718 0008 0000ea60 0000018000000001 0000000000000005 01 01" +
+	"00000003 616e6e 00000001 6b 00000002 7631"
+
+func frozen(t testing.TB) []byte {
+	value, err := hex.DecodeString(strings.ReplaceAll(frozenRecord, " ", ""))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return value
+}
+
+func TestRecord_FrozenBytes(t *testing.T) {
+	want := record{
+		producer: Producer{0x0102030405060708, 9}, previous: Producer{0x1112131415161718, 8}, timeout: time.Minute,
+		activeMs: 0x18000000001, decided: 5, outcome: CompleteCommit, open: true, owner: "ann",
+		staged: []Row{{"k", []byte("v1")}},
+	}
+	if got, err := decodeRecord(frozen(t)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("decoded %+v: %v", got, err)
+	}
+	if got := want.encode(); !bytes.Equal(got, frozen(t)) {
+		t.Errorf("encoded %x", got)
+	}
+}
+
+func TestRecord_RefusesDamage(t *testing.T) {
+	value := frozen(t)
+	withoutOffsets := recordHeader + lengthBytes + len("ann")
+	for n := range len(value) {
+		if _, err := decodeRecord(value[:n]); (err == nil) != (n == withoutOffsets) {
+			t.Errorf("the first %d bytes: %v", n, err)
+		}
+	}
+	for _, at := range []int{0, recordHeader - 2, recordHeader - 1, recordHeader, withoutOffsets} {
+		damaged := bytes.Clone(value)
+		damaged[at] = 3
+		_, err := New(newRig(t), []Row{{"orders", damaged}}, nil)
+		if err == nil || !strings.Contains(err.Error(), "orders") {
+			t.Errorf("byte %d: %v", at, err)
+		}
+	}
+}
+
+// What decodes must encode to the same bytes.
+func FuzzRecord(f *testing.F) {
+	f.Add(frozen(f))
+	f.Fuzz(func(t *testing.T, value []byte) {
+		if r, err := decodeRecord(value); err == nil && !bytes.Equal(r.encode(), value) {
+			t.Errorf("%x became %x", value, r.encode())
+		}
+	})
+}

@@ -1,0 +1,281 @@
+package kafkatxn
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// Init gives an id to a new producer. It fences the earlier one, and responds once that one's transaction is aborted.
+// c.Producer is NoProducer, unless a running producer asks for a new epoch. freshID is a random, non-negative producer
+// id, which is used for a new transactional id or when the epochs are used up.
+func (m *Machine) Init(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
+	e, named := m.ids[c.ID], c.Producer != NoProducer
+	switch {
+	case c.ID == "" || len(c.ID) > MaxIDBytes || named && (c.Producer.ID < 0 || c.Producer.Epoch < 0):
+		done(NoProducer, InvalidRequest)
+	case timeout < time.Millisecond || timeout > MaxTimeout:
+		done(NoProducer, InvalidTimeout)
+	case e == nil:
+		m.create(c, timeout, freshID, done)
+	case !c.MayUse(e.owner):
+		done(NoProducer, NotOwner)
+	case e.busy > 0:
+		done(NoProducer, Busy)
+	case named && c.Producer == e.previous && e.producer.Epoch < lastEpoch:
+		done(e.producer, OK)
+	case named && c.Producer != e.previous && !e.heldBy(c.Producer):
+		done(NoProducer, Fenced)
+	case e.open && mutant.Is("epoch-raised-late"):
+		m.acquire(e)
+		m.store(e, e.ended(CompleteAbort, m.host.WallMs()), Write{}, func(Code) { m.Init(c, timeout, freshID, done) })
+	default:
+		m.acquire(e)
+		m.replaceProducer(e, c, timeout, freshID, Write{}, done)
+	}
+}
+
+func (e *entry) heldBy(p Producer) bool { return p == e.producer && p.Epoch < lastEpoch }
+
+func (m *Machine) create(c Caller, timeout time.Duration, freshID int64, done func(Producer, Code)) {
+	var w Write
+	if len(m.ids) >= m.maxIDs {
+		if len(m.idle) == 0 {
+			done(NoProducer, OverLimit)
+			return
+		}
+		oldest := m.idle[0]
+		m.acquire(oldest)
+		w = m.deletion(oldest)
+	}
+	e := &entry{id: c.ID, record: record{producer: NoProducer, owner: c.User}, busy: 1}
+	m.ids[e.id] = e
+	m.replaceProducer(e, c, timeout, freshID, w, done)
+}
+
+// replaceProducer stores the next producer of an acquired entry, and in the same write aborts what is open.
+func (m *Machine) replaceProducer(
+	e *entry, c Caller, timeout time.Duration, freshID int64, w Write, done func(Producer, Code),
+) {
+	next := e.record
+	if next.outcome, next.activeMs = Empty, m.host.WallMs(); e.open {
+		next = e.ended(Empty, next.activeMs)
+	}
+	if next.previous, next.timeout = c.Producer, timeout; !c.Admin {
+		next.owner = c.User
+	}
+	if e.producer == NoProducer || e.producer.Epoch >= lastEpoch-1 {
+		next.producer = Producer{ID: freshID}
+	} else {
+		next.producer.Epoch++
+	}
+	m.store(e, next, w, func(code Code) {
+		if code != OK {
+			done(NoProducer, code)
+			return
+		}
+		done(next.producer, OK)
+	})
+}
+
+// Holds returns OK if the caller is its id's current producer, and otherwise the reason. It is never Busy.
+func (m *Machine) Holds(c Caller) Code {
+	switch e := m.ids[c.ID]; {
+	case c.ID == "":
+		return InvalidRequest
+	case e == nil || e.producer == NoProducer:
+		return UnknownProducer
+	case !c.MayUse(e.owner):
+		return NotOwner
+	case e.producer.ID != c.Producer.ID:
+		return UnknownProducer
+	case !e.heldBy(c.Producer):
+		return Fenced
+	}
+	return OK
+}
+
+// holder returns the entry of a caller that Holds its id, if no change is in progress.
+func (m *Machine) holder(c Caller) (*entry, Code) {
+	e, code := m.ids[c.ID], m.Holds(c)
+	if code == OK && e.busy > 0 {
+		code = Busy
+	}
+	return e, code
+}
+
+// transacting is holder for a request that needs an open transaction.
+func (m *Machine) transacting(c Caller) (*entry, Code) {
+	e, code := m.holder(c)
+	if code == OK && !e.open {
+		code = InvalidState
+	}
+	return e, code
+}
+
+// AddPartitions lets the caller's transaction append to partitions, and begins it if necessary. After a failure some
+// of them may have been added.
+func (m *Machine) AddPartitions(c Caller, partitions []Partition, done func(Code)) {
+	e, code := m.holder(c)
+	if code != OK {
+		done(code)
+		return
+	}
+	missing := slices.DeleteFunc(slices.Clone(partitions), e.has)
+	slices.SortFunc(missing, comparePartitions)
+	switch missing = slices.Compact(missing); {
+	case len(missing) == 0:
+		done(OK)
+		return
+	case len(e.ranges)+len(missing) > MaxPartitions:
+		done(OverLimit)
+		return
+	}
+	m.acquire(e)
+	startedMs := m.startedMs(e)
+	m.host.Open(e.current(), startedMs, missing, func(open []Range, err error) {
+		for _, r := range open {
+			e.addRange(r)
+		}
+		if !e.open && len(open) > 0 {
+			e.open, e.activeMs, e.due = true, startedMs, m.host.Now()+e.timeout
+		}
+		m.release(e)
+		done(openError(err))
+	})
+}
+
+func (e *entry) has(p Partition) bool {
+	_, ok := e.ranges[p]
+	return ok
+}
+
+func comparePartitions(a, b Partition) int {
+	return cmp.Or(
+		cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Incarnation, b.Incarnation), cmp.Compare(a.Partition, b.Partition))
+}
+
+func openError(err error) Code {
+	switch {
+	case err == nil:
+		return OK
+	case errors.Is(err, protocol.CodeUnknownTopic):
+		return UnknownTopic
+	case errors.Is(err, protocol.CodeTxLimit):
+		return OverLimit
+	}
+	return Unavailable
+}
+
+// startedMs returns when the open transaction began, or else the present time.
+func (m *Machine) startedMs(e *entry) uint64 {
+	if e.open {
+		return e.activeMs
+	}
+	return m.host.WallMs()
+}
+
+// AddOffsets begins the caller's transaction if necessary, so that it can stage offsets.
+func (m *Machine) AddOffsets(c Caller, done func(Code)) {
+	e, code := m.holder(c)
+	if code != OK || e.open {
+		done(code)
+		return
+	}
+	m.acquire(e)
+	next := e.record
+	next.open, next.activeMs = true, m.host.WallMs()
+	m.store(e, next, Write{}, done)
+}
+
+// Stage adds rows that are written to the table of the Kafka groups if the caller's open transaction commits. It keeps
+// their values. They are Unstable as soon as Stage returns, unless it has failed.
+func (m *Machine) Stage(c Caller, offsets []Row, done func(Code)) {
+	e, code := m.transacting(c)
+	if code != OK || len(offsets) == 0 {
+		done(code)
+		return
+	}
+	next := e.record
+	next.staged = slices.Concat(e.staged, offsets)
+	slices.Reverse(next.staged) // the last value of a key counts
+	slices.SortStableFunc(next.staged, func(a, b Row) int { return cmp.Compare(a.Key, b.Key) })
+	next.staged = slices.CompactFunc(next.staged, func(a, b Row) bool { return a.Key == b.Key })
+	size := stagedBytes(next.staged)
+	if size > MaxStagedBytes || m.stagedBytes-stagedBytes(e.staged)+size > MaxTotalStagedBytes {
+		done(OffsetsTooLarge)
+		return
+	}
+	m.acquire(e)
+	m.store(e, next, Write{}, done)
+}
+
+// MayStage returns OK if the caller has an open transaction, and otherwise the reason.
+func (m *Machine) MayStage(c Caller) Code {
+	_, code := m.transacting(c)
+	return code
+}
+
+// Unstable returns the keys with a prefix that undecided transactions have staged.
+func (m *Machine) Unstable(prefix string) map[string]bool {
+	keys := map[string]bool{}
+	for key := range m.unstable {
+		if strings.HasPrefix(key, prefix) {
+			keys[key] = true
+		}
+	}
+	return keys
+}
+
+// End commits or aborts the caller's transaction, and responds when all its ranges are closed. Repeating the last
+// outcome succeeds.
+//
+// If End submits staged offsets to their table, it first passes them to moving, unless that is nil. The function that
+// moving returns gets the result of the write.
+func (m *Machine) End(c Caller, commit bool, moving func(offsets []Row) (stored func(error)), done func(Code)) {
+	outcome := CompleteAbort
+	if commit {
+		outcome = CompleteCommit
+	}
+	e, code := m.holder(c)
+	if code == OK && !e.open && e.outcome != outcome {
+		code = InvalidState
+	}
+	if code != OK || !e.open {
+		done(code)
+		return
+	}
+	var w Write
+	if commit && len(e.staged) > 0 {
+		if w.Offsets = e.staged; moving != nil {
+			w.Stored = moving(e.staged)
+		}
+	}
+	m.acquire(e)
+	m.store(e, e.ended(outcome, m.host.WallMs()), w, done)
+}
+
+// Abort aborts a transaction for an administrator, as if it had timed out.
+func (m *Machine) Abort(c Caller, done func(Code)) {
+	e, code := m.transacting(c)
+	if code != OK {
+		done(code)
+		return
+	}
+	m.acquire(e)
+	m.abort(e, done)
+}
+
+// MayAppend returns OK if the caller's open transaction has a partition, and otherwise the reason.
+func (m *Machine) MayAppend(c Caller, p Partition) Code {
+	e, code := m.holder(c)
+	if code == OK && !e.has(p) {
+		return InvalidState
+	}
+	return code
+}
