@@ -51,7 +51,8 @@ type StoredMessage struct {
 
 // Reader reads the committed messages of a topic without a consumer group, in order within each partition. The broker
 // stores nothing for it, and retention does not wait for it: messages that are removed first are skipped with a warning
-// in the log.
+// in the log. Sequences also have gaps where messages were compacted or their Kafka transaction was aborted. A Reader
+// waits at an open transaction.
 //
 // A Reader has its own connection and resumes after a reconnect without gaps or repeats. It reads ahead by one response
 // per partition, 16 MiB at most in total, unless single stored batches are too large for that. In a cluster it uses the
@@ -152,23 +153,26 @@ func (r *Reader) Buffered() bool { return r.err == nil && r.page.next < r.page.e
 // final: io.EOF with StopAtEnd, ErrUnknownTopic if the topic was deleted, ErrRestored, or ErrClosed. Buffered messages
 // are returned first.
 func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
-	for !r.Buffered() {
-		if err := r.turnPage(ctx); err != nil {
-			return StoredMessage{}, err
+	for {
+		for !r.Buffered() {
+			if err := r.turnPage(ctx); err != nil {
+				return StoredMessage{}, err
+			}
+		}
+		s, partition := &r.scanner, r.page.fetcher.first+r.page.cursor.Partition
+		more := s.Next()
+		for more && s.Sequence < r.page.next { // a batch is sent whole
+			more = s.Next()
+		}
+		if !more || s.Sequence != r.page.next && !r.page.gaps {
+			r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
+				r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
+			return StoredMessage{}, r.err
+		}
+		if r.page.next = s.Sequence + 1; s.Sequence < r.page.end { // the end may lie in a gap
+			return scanned(partition, s), nil
 		}
 	}
-	s, partition := &r.scanner, r.page.fetcher.first+r.page.cursor.Partition
-	more := s.Next()
-	for more && s.Sequence < r.page.next { // a batch is sent whole
-		more = s.Next()
-	}
-	if !more || s.Sequence != r.page.next {
-		r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
-			r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
-		return StoredMessage{}, r.err
-	}
-	r.page.next++
-	return scanned(partition, s), nil
 }
 
 // scanned returns the current message of a scanner.

@@ -34,6 +34,7 @@ type page struct {
 	cursor    *readCursor
 	records   []byte
 	next, end uint64
+	gaps      bool // some of them may be missing
 }
 
 // fetcher is a Reader's session with one replica group. It requests only what it can buffer, so it keeps reading its
@@ -166,7 +167,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	err = f.route.divert(ctx, at, func(from *readLink) (err error) {
 		from.Ready = l.Ready
 		s := newFetchStream(f, from.Conn)
-		s.accept = from.role
+		s.accept, s.gaps = from.role, from.Broker.Features.Has(protocol.FeatureGaps)
 		progress, err = s.run(ctx)
 		return err
 	})
@@ -268,21 +269,28 @@ func (f *fetcher) decodeResult(result []byte) (r protocol.FetchResult, err error
 
 // advance moves c past a response that covers first up to next, and hands the page to the application. No message
 // before next was stored after timeMs.
-func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uint64) {
+func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uint64, gaps bool) {
 	if next <= c.next {
 		f.release(c)
 		return
 	}
-	if first > c.next {
-		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name,
-			"partition", f.first+c.Partition, "from", c.next, "count", first-c.next)
+	if !gaps {
+		f.warnOfRemoval(c.Partition, c.next, first)
 	}
 	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next),
-		end: min(next, f.end(c.PartitionRange))}
+		end: min(next, f.end(c.PartitionRange)), gaps: gaps}
 	if c.next = next; next > c.mark.next {
 		c.mark = readMark{next, timeMs}
 	}
 	f.pages <- p
+}
+
+// warnOfRemoval logs that a partition began at oldest when it was read from an earlier sequence.
+func (f *fetcher) warnOfRemoval(partition uint16, from, oldest uint64) {
+	if oldest > from {
+		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name,
+			"partition", f.first+partition, "from", from, "count", oldest-from)
+	}
 }
 
 func (f *fetcher) Down(err error) error {

@@ -28,13 +28,17 @@ type fetchStream struct {
 	*fetcher
 	conn    *link.Conn
 	accept  protocol.NodeRole
+	gaps    bool               // the broker takes protocol.Fetch.Gaps
 	results chan *fetchRequest // the requests whose result is due, oldest first
 
 	mu   sync.Mutex
 	open map[uint16]*fetchRequest // the incomplete requests, by partition
 }
 
-type fetchRequest struct{ cursor *readCursor }
+type fetchRequest struct {
+	cursor *readCursor
+	from   uint64
+}
 
 func newFetchStream(f *fetcher, l *link.Conn) *fetchStream {
 	return &fetchStream{fetcher: f, conn: l, results: make(chan *fetchRequest, maxFetchResults), open: map[uint16]*fetchRequest{}}
@@ -62,7 +66,7 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 
 // request sends a FETCH for every cursor that becomes idle, until ctx ends.
 func (s *fetchStream) request(ctx context.Context) {
-	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.accept,
+	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.accept, Gaps: s.gaps,
 		MaxBytes: uint32(min(s.ahead/cap(s.slots), maxFetchBytes)), WaitMs: uint16(fetchWait.Milliseconds())}
 	if len(s.ranges) > maxFetches {
 		m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
@@ -70,7 +74,7 @@ func (s *fetchStream) request(ctx context.Context) {
 	var frames []byte
 	for c := s.acquire(ctx); c != nil; c = s.acquire(ctx) {
 		m.Partition, m.Position = c.Partition, c.next
-		r := &fetchRequest{c}
+		r := &fetchRequest{c, c.next}
 		s.mu.Lock()
 		s.open[c.Partition] = r
 		s.mu.Unlock()
@@ -142,7 +146,7 @@ func (s *fetchStream) onRecords(payload []byte) error {
 		}
 	}
 	delete(s.open, m.Partition)
-	s.advance(r.cursor, m.Records, first, next, lastMs)
+	s.advance(r.cursor, m.Records, first, next, lastMs, s.gaps)
 	return nil
 }
 
@@ -155,11 +159,14 @@ func (s *fetchStream) onResult(payload []byte) error {
 		return errUnrequested
 	}
 	r := <-s.results
+	if s.gaps { // only the result tells retention from a gap
+		s.warnOfRemoval(r.cursor.Partition, r.from, result.Oldest)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.open[r.cursor.Partition] == r { // it had no records
 		delete(s.open, r.cursor.Partition)
-		s.advance(r.cursor, nil, result.Start, result.Start, result.NowMs)
+		s.advance(r.cursor, nil, result.Start, result.Start, result.NowMs, s.gaps)
 	}
 	return nil
 }

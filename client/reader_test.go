@@ -17,7 +17,7 @@ func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
 	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, next: 1})
 	s := newFetchStream(f, nil)
-	s.open[0] = &fetchRequest{f.acquire(t.Context())}
+	s.open[0] = &fetchRequest{cursor: f.acquire(t.Context())}
 	s.results <- s.open[0]
 	return &Reader{pages: f.pages, open: 1}, s
 }

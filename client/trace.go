@@ -25,8 +25,9 @@ type TraceOptions struct {
 type MessageTrace struct {
 	// StoredAt is the broker's time of the publish, and DueAt when its delay expires, if it has one. Both are zero if Removed.
 	StoredAt, DueAt time.Time
-	// Removed reports that retention has removed the message from its partition.
-	Removed bool
+	// Removed reports that the message cannot be read. Retention has removed it, unless it is Compacted, which means
+	// replaced by a later message with its key, or belongs to an Aborted transaction.
+	Removed, Compacted, Aborted bool
 	// Groups is ordered by name. A broadcast group has an element for each member. Omitted counts those beyond protocol.MaxTraceGroups.
 	Groups  []GroupTrace
 	Omitted int
@@ -64,6 +65,7 @@ func (c *Client) Trace(ctx context.Context, topic string, partition uint16, sequ
 		return MessageTrace{}, fmt.Errorf("trace in %q: %w", topic, err)
 	}
 	t := MessageTrace{StoredAt: optionalTime(int64(r.StoredAtMs)), Removed: r.StoredAtMs == 0, Omitted: int(r.Omitted)}
+	t.Compacted, t.Aborted = r.Cause == protocol.TraceCompacted, r.Cause == protocol.TraceAborted
 	if r.DelayMs > 0 {
 		t.DueAt = t.StoredAt.Add(time.Duration(r.DelayMs) * time.Millisecond)
 	}
@@ -118,7 +120,10 @@ func (c *Client) traceLocal(ctx context.Context, t Topic, m *protocol.Trace, fir
 	if err := checkPartitions([]uint16{m.Partition}, int(t.Partitions)); err != nil {
 		return r, err
 	}
-	result, err := c.link.Call(ctx, m.AppendFrame(nil))
+	result, err := c.link.CallFor(ctx, func(offered protocol.Features) []byte {
+		m.Cause = offered.Has(protocol.FeatureGaps)
+		return m.AppendFrame(nil)
+	})
 	if errors.Is(err, protocol.CodeUnknownOp) {
 		return r, fmt.Errorf("%w: it cannot trace messages", ErrBrokerTooOld)
 	}

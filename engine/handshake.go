@@ -32,7 +32,7 @@ func (i *identity) handshake() protocol.ConnectResult {
 	if current := i.current.Load(); current != nil {
 		r = *current
 	}
-	r.Features = servedFeatures
+	r.Features = servedFeatures | protocol.FeatureGaps
 	if feature.Level(r.FeatureLevel) < feature.Batches.Level {
 		r.Features &^= protocol.FeaturePublishBatch
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -22,18 +23,26 @@ type Read struct {
 	Wait time.Duration
 	// AllowFile lets the engine answer with File instead of Records.
 	AllowFile bool
-	Sink      ReadSink
+	// Uncommitted shows the messages of open and aborted transactions.
+	Uncommitted bool
+	Sink        ReadSink
 
-	// Records holds whole stored records, valid until Release.
+	// Records holds whole stored records, valid until Release. Their sequences may have gaps, and so may the range from
+	// From up to Result.Next, even if there are no records.
 	Records []byte
 	// File, if set, is a range with heads, valid until Release. Whoever receives its bytes has to verify them.
 	File   *wal.FileRange
 	Result protocol.FetchResult
+	// Extent has both ends of the partition. Result.Last is Extent.End with Uncommitted, and otherwise Extent.Stable.
+	Extent ReadExtent
 	// Code is 0 unless the read failed.
 	Code protocol.ErrorCode
 
 	owner port.Releaser
 }
+
+// ReadExtent describes a partition whatever a Read sees of it.
+type ReadExtent = logread.Extent
 
 // ReadSink receives finished Reads, on any goroutine and possibly before Ingress.Read returns. It must not block.
 type ReadSink interface{ ReadDone(*Read) }
@@ -43,7 +52,7 @@ func (in *Ingress) Read(r *Read) {
 	r.owner, r.File = nil, nil
 	in.router.AddRead(port.Read{Sink: (*readOutcome)(r), Fetch: protocol.Fetch{
 		TopicID: uint32(r.Topic.ID), Incarnation: r.Topic.Incarnation, Partition: r.Partition, Position: r.From,
-		MaxBytes: uint32(r.MaxBytes), WaitMs: uint16(min(r.Wait.Milliseconds(), math.MaxUint16)),
+		MaxBytes: uint32(r.MaxBytes), WaitMs: uint16(min(r.Wait.Milliseconds(), math.MaxUint16)), Gaps: true,
 	}})
 	in.flushControlIfFull()
 }
@@ -77,8 +86,8 @@ func (r *readOutcome) Send(_ wal.StreamID, records []byte, owner interface{ Rele
 	r.Records, r.owner = records, owner
 }
 
-func (r *readOutcome) Finish(_ uint64, result protocol.FetchResult) {
-	r.Result = result
+func (r *readOutcome) Finish(_ uint64, result logread.Result) {
+	r.Result, r.Extent = result.FetchResult, result.Extent
 	r.done(0)
 }
 
@@ -95,6 +104,7 @@ func (r *readOutcome) SendFile(_ wal.StreamID, f *wal.FileRange) {
 	r.Records, r.File, r.owner = nil, f, f
 }
 
-func (r *readOutcome) SendsFiles() bool { return r.AllowFile }
-func (*readOutcome) NeedsHeads() bool   { return true }
-func (*readOutcome) Congested() bool    { return false }
+func (r *readOutcome) SendsFiles() bool       { return r.AllowFile }
+func (r *readOutcome) ReadsUncommitted() bool { return r.Uncommitted }
+func (*readOutcome) NeedsHeads() bool         { return true }
+func (*readOutcome) Congested() bool          { return false }

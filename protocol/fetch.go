@@ -24,7 +24,12 @@ type Fetch struct {
 	WaitMs      uint16 // how long to wait if there is no record yet
 	// Accept is the least current role in which a node may answer. It travels in the high four bits of the start byte.
 	Accept NodeRole
+	// Gaps lets a response continue past aborted or compacted messages. It needs FeatureGaps, and travels in bit 3 of the
+	// start byte.
+	Gaps bool
 }
+
+const fetchGaps = 1 << 3
 
 // AppendFrame appends the whole FETCH frame.
 func (m *Fetch) AppendFrame(dst []byte) []byte {
@@ -32,7 +37,11 @@ func (m *Fetch) AppendFrame(dst []byte) []byte {
 	dst = be.AppendUint32(dst, m.TopicID)
 	dst = be.AppendUint64(dst, m.Incarnation)
 	dst = be.AppendUint16(dst, m.Partition)
-	dst = append(dst, byte(m.Accept)<<4|byte(m.Start))
+	start := byte(m.Accept)<<4 | byte(m.Start)
+	if m.Gaps {
+		start |= fetchGaps
+	}
+	dst = append(dst, start)
 	dst = be.AppendUint64(dst, m.Position)
 	dst = be.AppendUint32(dst, m.MaxBytes)
 	return be.AppendUint16(dst, m.WaitMs)
@@ -45,7 +54,8 @@ func (m *Fetch) Decode(payload []byte) error {
 	m.Incarnation = r.u64("incarnation")
 	m.Partition = r.u16("partition")
 	start := r.u8("start")
-	if m.Start, m.Accept = FetchStart(start&0x0F), NodeRole(start>>4); m.Start > FetchFromEnd || m.Accept > NodeIsolated {
+	m.Gaps = start&fetchGaps != 0
+	if m.Start, m.Accept = FetchStart(start&0x07), NodeRole(start>>4); m.Start > FetchFromEnd || m.Accept > NodeIsolated {
 		r.fail("start", r.off-1, "has a start or a role outside 0..2")
 	}
 	m.Position = r.u64("position")
@@ -53,6 +63,9 @@ func (m *Fetch) Decode(payload []byte) error {
 	m.WaitMs = r.u16("wait_ms")
 	return r.end()
 }
+
+// FeatureGaps says that the broker takes Fetch.Gaps and Trace.Cause.
+const FeatureGaps Features = 1 << 14
 
 // Records carries the data of a FETCH.
 type Records struct {
@@ -87,7 +100,7 @@ type FetchResult struct {
 	Start  uint64 // the sequence that the position resolved to, at least Oldest
 	Next   uint64 // the sequence to fetch next
 	Oldest uint64 // the oldest retained sequence
-	Last   uint64 // the last committed sequence
+	Last   uint64 // the last committed sequence before any open transaction
 	NowMs  uint64 // the broker's time in Unix milliseconds
 }
 

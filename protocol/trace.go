@@ -13,18 +13,27 @@ type Trace struct {
 	Sequence    uint64
 	// Group is the only group to report, or empty for all. It aliases the decoded payload.
 	Group []byte
+	// Cause asks for TraceResult.Cause. It needs FeatureGaps.
+	Cause bool
 }
 
 // AppendFrame appends the whole TRACE frame. Group has at most MaxGroupLen bytes.
 func (m *Trace) AppendFrame(dst []byte) []byte {
 	must(OpTrace, "group", len(m.Group), MaxGroupLen)
-	dst = appendHeader(dst, OpTrace, 4+8+2+8+1+len(m.Group))
+	var flags []byte
+	if m.Cause {
+		flags = []byte{traceCause}
+	}
+	dst = appendHeader(dst, OpTrace, 4+8+2+8+1+len(m.Group)+len(flags))
 	dst = be.AppendUint32(dst, m.TopicID)
 	dst = be.AppendUint64(dst, m.Incarnation)
 	dst = be.AppendUint16(dst, m.Partition)
 	dst = be.AppendUint64(dst, m.Sequence)
-	return append(append(dst, byte(len(m.Group))), m.Group...)
+	return append(append(append(dst, byte(len(m.Group))), m.Group...), flags...)
 }
+
+// traceCause is the only flag of the optional last byte of a TRACE.
+const traceCause = 1
 
 // Decode reads a TRACE payload.
 func (m *Trace) Decode(payload []byte) error {
@@ -34,6 +43,9 @@ func (m *Trace) Decode(payload []byte) error {
 	m.Partition = r.u16("partition")
 	m.Sequence = r.u64("sequence")
 	m.Group = r.bytes("group", int(r.u8("group_len")), 0, MaxGroupLen, 1)
+	if m.Cause = r.err == nil && r.off == len(payload)-1 && payload[r.off] == traceCause; m.Cause {
+		r.u8("flags")
+	}
 	return r.end()
 }
 
@@ -53,10 +65,13 @@ const (
 	TraceFiltered                        // the group's tag filter passed over it
 	TraceSkipped                         // the group started after it, or was reset past it
 	TraceFinished                        // it will not be delivered again, but the broker can no longer tell why
+	TraceCompacted                       // a later message with its key has replaced it
+	TraceAborted                         // its transaction was aborted
 )
 
 var traceStateNames = [...]string{
 	"waiting", "delayed", "in-flight", "retrying", "dead-lettering", "acknowledged", "dead-lettered", "dropped", "filtered", "skipped", "finished",
+	"compacted", "aborted",
 }
 
 // String returns the name that the command line prints.
@@ -119,6 +134,9 @@ type TraceResult struct {
 	// Groups is ordered by name and member. Omitted counts those beyond MaxTraceGroups.
 	Groups  []TraceGroup
 	Omitted uint32
+	// Cause is TraceCompacted or TraceAborted if that is why StoredAtMs is 0 and the request has asked. It is an optional
+	// last byte.
+	Cause TraceState
 }
 
 // AppendOK appends the whole OK frame. Names and addresses have at most 255 bytes.
@@ -130,7 +148,11 @@ func (m *TraceResult) AppendOK(dst []byte) []byte {
 		must(OpTrace, "name or addr", max(len(g.Name), len(g.Addr)), MaxGroupLen)
 		size += traceGroupLen + len(g.Name) + len(g.Addr)
 	}
-	dst = appendOKHeader(dst, OpTrace, size)
+	var cause []byte
+	if m.Cause != 0 {
+		cause = []byte{byte(m.Cause)}
+	}
+	dst = appendOKHeader(dst, OpTrace, size+len(cause))
 	dst = be.AppendUint64(be.AppendUint64(dst, m.Last), m.StoredAtMs)
 	dst = be.AppendUint32(be.AppendUint32(dst, m.DelayMs), m.Omitted)
 	dst = be.AppendUint16(dst, uint16(len(m.Groups)))
@@ -142,7 +164,7 @@ func (m *TraceResult) AppendOK(dst []byte) []byte {
 		dst = append(be.AppendUint16(dst, g.Failures), byte(g.LastFailure))
 		dst = be.AppendUint64(be.AppendUint64(dst, g.AtMs), g.DeadLetter)
 	}
-	return dst
+	return append(dst, cause...)
 }
 
 // Decode reads the result.
@@ -160,6 +182,9 @@ func (m *TraceResult) Decode(result []byte) error {
 			Addr:     r.bytes("addr", int(r.u8("addr_len")), 0, MaxGroupLen, 1),
 			Failures: r.u16("failures"), LastFailure: TraceFailure(r.u8("last_failure")), AtMs: r.u64("at_ms"), DeadLetter: r.u64("dead_letter"),
 		})
+	}
+	if r.err == nil && r.off == len(result)-1 && TraceState(result[r.off]) >= TraceCompacted {
+		m.Cause = TraceState(r.u8("cause"))
 	}
 	return r.end()
 }

@@ -67,7 +67,7 @@ func (c *Cursor) applyDeliver(first Sequence, count uint32) error {
 func (c *Cursor) applyDone(it *Item, i int) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
-	if last >= c.next && (it.Kind != KindDrop || first > c.next) {
+	if last >= c.next && (it.Kind == KindAck || first > c.next) {
 		return errUnknown
 	}
 	var n Counts
@@ -94,7 +94,11 @@ func (c *Cursor) applyDone(it *Item, i int) error {
 		c.finish(pos)
 	}
 	if last >= c.next {
-		n.Dropped += uint64(last - c.next + 1)
+		if passed := uint64(last - c.next + 1); it.Kind == KindFilter {
+			n.Skipped += passed
+		} else {
+			n.Dropped += passed
+		}
 		c.next = last + 1
 		c.known = c.next
 		c.last = max(c.last, last)

@@ -230,13 +230,14 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 			}
 		}
 	case KindAck, KindDrop, KindFilter:
+		passing := c.skip != 0
 		for i := range it.Len {
 			if err := c.applyDone(it, i); err != nil {
 				return err
 			}
 		}
 		c.win.trim()
-		if it.Kind == KindDrop || c.opts.Ordered || len(c.aside) > 0 {
+		if it.Kind == KindDrop || passing || c.opts.Ordered || len(c.aside) > 0 {
 			fx.ready(c)
 			c.rearmLive(now) // another message may be the first one, or the next suspect's turn has come
 		}

@@ -65,7 +65,7 @@ func (q *queue) awaited() bool { return len(q.acks) > 0 || q.urgent() }
 
 // urgent reports whether more than the response to an ACK waits for the commit of a queued event.
 func (q *queue) urgent() bool {
-	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.parks) > 0 ||
+	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.parks) > 0 || q.cursor.skip != 0 && len(q.skips) > 0 ||
 		len(q.acks)+len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held) ||
 		len(q.acks) > 0 && len(q.cursor.aside) > 0 ||
 		len(q.timers) > 0 && (q.cursor.held || slices.ContainsFunc(q.timers, timerEvent.urgent))

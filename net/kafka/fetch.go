@@ -23,6 +23,10 @@ const (
 	pollEvery = 10 * time.Millisecond
 	// maxReadBytes bounds one read from the engine, apart from its first record.
 	maxReadBytes = 1 << 20
+	// maxGapReads is how many reads in a row one request spends on a gap.
+	maxGapReads = 64
+	// readCommitted is the isolation level that hides open and aborted transactions.
+	readCommitted = 1
 )
 
 var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
@@ -61,16 +65,20 @@ type fetchPart struct {
 	// room is how many more bytes it may get. It is 0 when the partition is finished.
 	room  int
 	atEnd bool
+	// gapReads counts the latest reads that have returned only a gap.
+	gapReads int
 }
 
 // watch waits in the engine for the next message of a partition.
 type watch struct {
 	read engine.Read
 	wake chan struct{}
-	// from, highWatermark and logStart are as of when it was armed.
-	from                    uint64
-	highWatermark, logStart int64
-	armed, refused          atomic.Bool
+	// These are as of when it was armed.
+	from                                uint64
+	uncommitted                         bool
+	highWatermark, lastStable, logStart int64
+
+	armed, refused atomic.Bool
 }
 
 // ReadDone implements engine.ReadSink.
@@ -79,6 +87,11 @@ func (w *watch) ReadDone(r *engine.Read) {
 	w.refused.Store(r.Code != 0)
 	w.armed.Store(false)
 	signal(w.wake)
+}
+
+// serves reports whether w, which may be nil, is armed and will signal by the time r has something to read.
+func (w *watch) serves(r *engine.Read) bool {
+	return w != nil && w.armed.Load() && w.from <= r.From && w.uncommitted == r.Uncommitted
 }
 
 // readGroup waits for reads and probes.
@@ -142,9 +155,10 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			part := fetchPart{out: out, first: uint64(p.FetchOffset) + 1, maxBytes: max(int(p.PartitionMaxBytes), 1)}
 			part.room, part.lastEpoch = part.maxBytes, p.LastFetchedEpoch
 			part.read = engine.Read{Topic: t, Partition: uint16(p.Partition), From: part.first, Sink: &f.reads}
-			if w := f.watches[part.key()]; waits && w != nil && w.from == part.read.From && w.armed.Load() {
+			part.read.Uncommitted = req.IsolationLevel != readCommitted
+			if w := f.watches[part.key()]; waits && w.serves(&part.read) && w.from == part.read.From {
 				part.atEnd = true
-				out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.highWatermark, w.logStart
+				out.HighWatermark, out.LastStableOffset, out.LogStartOffset = w.highWatermark, w.lastStable, w.logStart
 			}
 			f.parts = append(f.parts, part)
 		}
@@ -182,8 +196,9 @@ func (c *conn) readExtents(parts []*fetchPart) {
 }
 
 func (p *fetchPart) reportExtent() {
-	r := &p.read.Result
-	p.out.HighWatermark, p.out.LastStableOffset, p.out.LogStartOffset = int64(r.Last), int64(r.Last), int64(r.Oldest)-1
+	r := &p.read
+	p.out.HighWatermark, p.out.LastStableOffset = int64(r.Extent.End), int64(r.Extent.Stable)
+	p.out.LogStartOffset = int64(r.Result.Oldest) - 1
 }
 
 // readAll performs the reads of some partitions at once, and waits for them.
@@ -267,24 +282,43 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 		return readError(r.Code)
 	}
 	p.reportExtent()
-	if r.Result.Start > r.From || r.From > r.Result.Last+1 && c.beyondEnd(r.Topic, r.Partition, r.From) {
+	if r.Result.Oldest > r.From || r.From > r.Extent.End+1 && c.beyondEnd(r.Topic, r.Partition, r.From) {
 		if !c.stillLeads() {
 			return api.ErrNotLeaderOrFollower
 		}
-		if p.lastEpoch < 0 || r.Result.Start > r.From {
+		if p.lastEpoch < 0 || r.Result.Oldest > r.From {
 			return api.ErrOffsetOutOfRange
 		}
 		// The client has records that the log does not. It is told at once where to truncate.
-		p.out.DivergingEpoch.Epoch, p.out.DivergingEpoch.EndOffset = p.lastEpoch, int64(r.Result.Last)
+		p.out.DivergingEpoch.Epoch, p.out.DivergingEpoch.EndOffset = p.lastEpoch, int64(r.Extent.End)
 		p.room, f.failed = 0, true
 	}
 	if len(r.Records) > 0 || r.File != nil {
 		if err := c.addBatches(p, encoder); err != nil {
 			return api.ErrKafkaStorageError
 		}
+	} else if r.Result.Next > r.From {
+		c.passGap(p)
 	}
 	p.atEnd = r.From > r.Result.Last
 	return 0
+}
+
+// passGap moves p past a read that has found only aborted or compacted messages.
+//
+// Streams and Connect read until their position is the end offset, so a gap at the end gets a control batch. So does one
+// that is too long for one request. Others get none, because kafka-go hands control batches to the application.
+func (c *conn) passGap(p *fetchPart) {
+	r := &p.read
+	r.From = r.Result.Next
+	if p.gapReads++; r.From <= r.Result.Last && p.gapReads < maxGapReads {
+		return
+	}
+	if p.batches == nil {
+		p.batches = &batchList{loans: &c.s.memory.loans}
+	}
+	c.fetcher.bytes += p.batches.addMarker(r.From-1, c.View.Epoch, int64(r.Result.NowMs))
+	p.room = 0
 }
 
 // addBatches encodes as much of p's read as there is room for.
@@ -305,7 +339,7 @@ func (c *conn) addBatches(p *fetchPart, encoder *record.Encoder) (err error) {
 		return err
 	}
 	added := p.batches.Len() - before
-	r.From, f.bytes = next, f.bytes+added
+	r.From, f.bytes, p.gapReads = next, f.bytes+added, 0
 	// Another read for the small remainder would probably return a record that does not fit.
 	if p.room -= added; next < r.Result.Next || p.room < added {
 		p.room = 0
@@ -373,16 +407,18 @@ func (c *conn) awaitRecords(deadline time.Time, poll bool) bool {
 func (c *conn) arm(p *fetchPart) bool {
 	w := c.fetcher.watches[p.key()]
 	switch {
-	case w == nil || w.armed.Load() && w.from > p.read.From:
+	case w.serves(&p.read):
+		return true
+	case w == nil || w.armed.Load():
 		w = &watch{wake: c.fetcher.wake}
 		c.fetcher.watches[p.key()] = w
-	case w.armed.Load():
-		return true
 	case w.refused.Swap(false):
 		return false
 	}
-	w.from, w.highWatermark, w.logStart = p.read.From, p.out.HighWatermark, p.out.LogStartOffset
+	w.from, w.uncommitted = p.read.From, p.read.Uncommitted
+	w.highWatermark, w.lastStable, w.logStart = p.out.HighWatermark, p.out.LastStableOffset, p.out.LogStartOffset
 	w.read = engine.Read{Topic: p.read.Topic, Partition: p.read.Partition, From: w.from, MaxBytes: 1, Wait: watchFor, Sink: w}
+	w.read.Uncommitted = w.uncommitted
 	w.armed.Store(true)
 	c.intake().Read(&w.read)
 	return true

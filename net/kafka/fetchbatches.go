@@ -53,6 +53,15 @@ func (b *batchList) addFile(e *record.Encoder, r *engine.Read, limit int, force 
 	return next, ok
 }
 
+// addMarker adds a control batch and returns its length; see record.AppendMarker.
+func (b *batchList) addMarker(sequence uint64, epoch uint32, timeMs int64) int {
+	before := b.Len()
+	b.buf = growBuffer(b.buf, 2*record.HeaderLen)
+	*b.buf = record.AppendMarker(*b.buf, sequence, epoch, timeMs)
+	b.Own = *b.buf
+	return b.Len() - before
+}
+
 // copyBorrowed replaces the bodies that lie in the engine's memory with copies.
 func (b *batchList) copyBorrowed() {
 	if len(b.kept) == 0 {

@@ -32,6 +32,8 @@ type extent struct {
 	partition    uint16
 	oldest, last uint64
 	code         int16
+	// committed has last be the stable end.
+	committed bool
 }
 
 // read performs one read and waits for it.
@@ -63,7 +65,7 @@ func (c *conn) measure(extents []extent) {
 	var probed []*extent
 	for i := range extents {
 		if e := &extents[i]; e.code == 0 {
-			r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd}
+			r := engine.Read{Topic: e.topic, Partition: e.partition, From: pastTheEnd, Uncommitted: !e.committed}
 			c.read(&r)
 			e.oldest, e.last, e.code = r.Result.Oldest, r.Result.Last, readError(r.Code)
 			probes, probed = append(probes, engine.Append{Topic: e.topic, Partition: e.partition}), append(probed, e)
@@ -72,7 +74,10 @@ func (c *conn) measure(extents []extent) {
 	c.probe(probes)
 	leads := c.stillLeads()
 	for i, e := range probed {
-		if e.last = max(e.last, probes[i].Committed); !leads {
+		if !e.committed { // what the loop does not have yet may belong to an open transaction
+			e.last = max(e.last, probes[i].Committed)
+		}
+		if !leads {
 			e.code = api.ErrNotLeaderOrFollower
 		}
 	}
@@ -84,7 +89,7 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest) kmsg.Response {
 	for i, asked := range req.Topics {
 		t, code := c.ledTopic(asked.Topic, access.Describe)
 		for _, p := range asked.Partitions {
-			e := extent{topic: t, partition: uint16(p.Partition)}
+			e := extent{topic: t, partition: uint16(p.Partition), committed: req.IsolationLevel == readCommitted}
 			e.code = c.checkPartition(t, code, p.Partition, p.CurrentLeaderEpoch)
 			switch {
 			case code == api.ErrTopicAuthorizationFailed:
@@ -125,7 +130,11 @@ func (c *conn) findOffset(ctx context.Context, e *extent, timestamp int64) (reco
 	case timestamp == earliestOffset:
 		return record.Match{Sequence: e.oldest, TimeMs: -1, Epoch: c.View.Epoch}, 0
 	}
-	return c.findTime(ctx, e, timestamp)
+	found, code := c.findTime(ctx, e, timestamp)
+	if found.Sequence > e.last && e.committed {
+		return record.Match{}, code
+	}
+	return found, code
 }
 
 // offsetForLeaderEpoch tells consumers that nothing they have read was truncated. That always holds, because only committed records are read.

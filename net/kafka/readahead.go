@@ -24,7 +24,8 @@ type batchRun struct {
 	batches    *batchList
 	from, next uint64
 	// full is set if the run left no room for another read.
-	full bool
+	full        bool
+	uncommitted bool
 }
 
 // respondToFetch writes a response, and meanwhile reads what follows it.
@@ -77,8 +78,8 @@ func (c *conn) readAhead() {
 		a.runs = map[partitionKey]batchRun{}
 	}
 	for i := range f.parts {
-		if p := &f.parts[i]; p.read.From > p.first {
-			a.runs[p.key()], p.batches = batchRun{p.batches, p.first, p.read.From, p.room == 0}, nil
+		if p := &f.parts[i]; p.batches != nil && p.batches.Len() > 0 {
+			a.runs[p.key()], p.batches = batchRun{p.batches, p.first, p.read.From, p.room == 0, p.read.Uncommitted}, nil
 		}
 	}
 	a.engine, a.held, f.held = c.View.Engine, f.held, charge{}
@@ -93,7 +94,7 @@ func (c *conn) useReadAhead() {
 	}
 	var expected []*fetchPart
 	for i := range f.parts {
-		if p := &f.parts[i]; a.runs[p.key()].from == p.first {
+		if p := &f.parts[i]; a.runs[p.key()].from == p.first && a.runs[p.key()].uncommitted == p.read.Uncommitted {
 			expected = append(expected, p)
 		}
 	}

@@ -50,6 +50,7 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	var done readGroup
 	done.Add(1)
 	r := engine.Read{Topic: t, Partition: partition, From: sequence, MaxBytes: 1, Wait: time.Second, Sink: &done}
+	r.Uncommitted = true
 	in := e.NewIngress()
 	if in.Read(&r); in.Flush() {
 		in.Lend()
@@ -59,7 +60,7 @@ func lookUpBatch(e *engine.Engine, t *coord.Topic, partition uint16, sequence ui
 	switch {
 	case r.Code != 0:
 		return storedBatch{}, readError(r.Code)
-	case r.Result.Start > sequence:
+	case r.Extent.Dense > sequence, r.Result.Start > sequence:
 		return storedBatch{}, api.ErrOffsetOutOfRange
 	case len(r.Records) == 0:
 		return storedBatch{}, api.ErrRequestTimedOut

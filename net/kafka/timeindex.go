@@ -137,6 +137,7 @@ func (s *timeSearch) scan(first, end uint64, timeMs int64) (found record.Match, 
 			break
 		}
 		r := engine.Read{Topic: s.e.topic, Partition: s.e.partition, From: span.end, MaxBytes: maxReadBytes, Wait: time.Second}
+		r.Uncommitted = true // as in Kafka, whose lookups find aborted messages too
 		s.c.read(&r)
 		match, latest, err := s.encoder.Search(r.Records, r.From, timeMs)
 		found, span.latest, span.bytes, span.end = match, max(span.latest, latest), span.bytes+len(r.Records), max(span.end, r.Result.Next)

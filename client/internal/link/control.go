@@ -28,6 +28,11 @@ var errNoDefinitions = &protocol.Error{Code: protocol.CodeFeatureNotEnabled,
 // connections, redirects and retriable refusals until ctx ends or CallTimeout has passed. Other calls may use the
 // connection between two attempts.
 func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
+	return ln.CallFor(ctx, func(protocol.Features) []byte { return frame })
+}
+
+// CallFor is Call for a request that depends on the features of the broker that gets it.
+func (ln *Link) CallFor(ctx context.Context, request func(protocol.Features) []byte) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx) // also ends with the Link, because Stop waits for the connection
 	defer cancel()
 	defer context.AfterFunc(ln.ctx, cancel)()
@@ -43,7 +48,7 @@ func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
 			return nil, WithLastError(err, failures.last)
 		}
 		reused := conn != nil
-		result, addr, err := ln.tryCall(ctx, &conn, walk, frame)
+		result, addr, err := ln.tryCall(ctx, &conn, walk, request)
 		result = bytes.Clone(result) // it points into the connection's buffer, which the next call reuses
 		closed := conn == nil
 		ln.giveControl(conn)
@@ -87,7 +92,7 @@ func (ln *Link) Call(ctx context.Context, frame []byte) ([]byte, error) {
 // tryCall makes one attempt and returns the address that it tried. It opens *conn if that is nil, and closes and clears
 // it if it is of no further use.
 func (ln *Link) tryCall(
-	ctx context.Context, conn **Conn, walk *search, frame []byte,
+	ctx context.Context, conn **Conn, walk *search, request func(protocol.Features) []byte,
 ) (result []byte, addr string, err error) {
 	if *conn == nil {
 		addr = walk.begin()
@@ -97,7 +102,8 @@ func (ln *Link) tryCall(
 		}
 		*conn = opened
 	}
-	used, op := *conn, protocol.Op(frame[protocol.LengthSize])
+	used, frame := *conn, request((*conn).Broker.Features)
+	op := protocol.Op(frame[protocol.LengthSize])
 	if !used.V2 && (op == protocol.OpRoute || op == protocol.OpSetRoute) { // the broker would close the connection
 		return nil, used.Addr, errNoRoutes
 	}

@@ -82,7 +82,8 @@ func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
-		if !hit.Advance() || hit.Record.DelayMs > 0 || length+hit.Size > frameBytes {
+		if !hit.Advance() || hit.Record.DelayMs > 0 || length+hit.Size > frameBytes ||
+			!rd.part.Continues(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
 			break
 		}
 	}

@@ -135,7 +135,7 @@ func (t *delays) schedule(rd *reader, seq ledger.Sequence, hit *logread.Hit) (co
 		count := min(int(sequence(rec.Last())-cur.Next()+1), room)
 		count = cur.Schedule(count, ledger.DeliveryID(t.ids.take(uint32(count))), rec.TimestampMs, due)
 		cost += count * scheduleCost
-		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 || sequence(rec.Sequence) != cur.Next() {
+		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 || !rd.part.Continues(rec, wal.Sequence(cur.Next())) {
 			return cost
 		}
 	}

@@ -32,7 +32,7 @@ func (d *Loop) startFetch(sink logread.Sink, client Client, req uint64, m *proto
 	if refusal != nil {
 		return refusal
 	}
-	atEnd := m.Start != protocol.FetchFromSequence || wal.Sequence(max(m.Position, 1)) > p.Last
+	atEnd := m.Start != protocol.FetchFromSequence || wal.Sequence(max(m.Position, 1)) > p.Stable()
 	if frozen := d.s.state.Frozen; frozen != "" && atEnd && m.Accept == protocol.NodeLeading {
 		// Without a quorum, this node cannot know where the partition ends.
 		return port.Refused(protocol.CodeReadOnlyDegraded, frozen)

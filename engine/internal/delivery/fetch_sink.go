@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -12,7 +13,7 @@ type frameSink struct {
 	frame  *[]byte // the loop's scratch buffer
 }
 
-func (s frameSink) Finish(req uint64, result protocol.FetchResult) {
+func (s frameSink) Finish(req uint64, result logread.Result) {
 	s.respond(req, result.AppendOK((*s.frame)[:0]))
 }
 
@@ -45,6 +46,7 @@ func (s frameSink) SendsFiles() bool {
 	return ok && files.SendsFiles()
 }
 
-func (frameSink) NeedsHeads() bool { return false }
+func (frameSink) NeedsHeads() bool       { return false }
+func (frameSink) ReadsUncommitted() bool { return false }
 
 func (s frameSink) Congested() bool { return s.client.Outstanding() > port.OutboundPause }

@@ -77,7 +77,7 @@ func (f *tagFilter) within(p *partition, rec *wal.Record, seq wal.Sequence, want
 }
 
 // span counts the messages in a row, from seq on and up to limit, whose verdict is want. It goes on into the records that follow hit in memory
-// until it has enough. A delayed record ends the row.
+// until it has enough. A delayed record or a gap ends the row.
 func (f *tagFilter) span(p *partition, hit *logread.Hit, seq wal.Sequence, want bool, limit, enough int) (n int) {
 	rec, rest := hit.Record, hit.Data[hit.Size:]
 	for {
@@ -85,7 +85,7 @@ func (f *tagFilter) span(p *partition, hit *logread.Hit, seq wal.Sequence, want 
 		if n >= min(limit, enough) || seq+wal.Sequence(n) <= rec.Last() || len(rest) == 0 {
 			return n
 		}
-		if rest = rest[wal.PeekRecord(rest, &rec):]; rec.DelayMs > 0 {
+		if rest = rest[wal.PeekRecord(rest, &rec):]; rec.DelayMs > 0 || !p.Continues(&rec, seq+wal.Sequence(n)) {
 			return n
 		}
 	}

@@ -159,10 +159,10 @@ func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.Start
 		} else {
 			floor := p.startAt(0) - 1
 			if policy == protocol.StartLatest {
-				floor = p.Last
+				floor = p.Stable()
 			}
 			rd.cur = rd.loop.ledger.book.Open(k, g.opts, sequence(floor))
-			rd.cur.Committed(sequence(p.Last))
+			rd.cur.Committed(sequence(p.Stable()))
 		}
 		set.readers = append(set.readers, rd)
 		p.addReader(rd)

@@ -67,11 +67,11 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 		q.Limit = protocol.MaxQueryMessages
 	}
 	q.search = logread.Search{
-		Partition: &p.Partition, Stream: p.stream(), From: wal.Sequence(q.From), To: p.Last, SinceMs: q.SinceMs, UntilMs: q.UntilMs,
+		Partition: &p.Partition, Stream: p.stream(), From: wal.Sequence(q.From), To: p.Stable(), SinceMs: q.SinceMs, UntilMs: q.UntilMs,
 		Budget: queryBudget, Visit: q.visit, Done: q.respond,
 	}
 	if q.To != 0 {
-		q.search.To = min(p.Last, wal.Sequence(q.To))
+		q.search.To = min(q.search.To, wal.Sequence(q.To))
 	}
 	if q.skipsParcels(p) {
 		q.flags |= protocol.QueryFlagTimerStore
@@ -89,7 +89,7 @@ func (d *Loop) onQuery(r *Request, payload []byte) error {
 // skipsParcels reports whether the range may include messages in parcels. A follower knows only whether its journal has any.
 func (q *query) skipsParcels(p *partition) bool {
 	from := wal.Sequence(max(q.From, 1))
-	if from >= p.First {
+	if from >= p.First || p.Survivors != nil {
 		return false
 	}
 	if q.d.s.state.Standby {

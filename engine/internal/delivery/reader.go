@@ -90,7 +90,9 @@ func sequence(s wal.Sequence) ledger.Sequence { return ledger.Sequence(s) }
 
 // find sets d.hit to the record of seq and reports whether that is in memory.
 func (d *Loop) find(rd *reader, seq wal.Sequence) bool {
-	if rd.part.InTail(seq) {
+	if seq < rd.part.First {
+		d.dropRemovedRecords(rd)
+	} else if rd.part.InTail(seq) {
 		d.dropBelow(&rd.cold, seq)
 		d.dropBelow(&rd.ahead, seq)
 		rd.part.Find(&rd.hot, seq, &d.hit)
@@ -112,6 +114,16 @@ func (d *Loop) find(rd *reader, seq wal.Sequence) bool {
 		return false
 	}
 	return d.hit.Record.Sequence <= seq // a parcel has gaps
+}
+
+// dropRemovedRecords gives back the chunks that were read from the partition itself. Before its start they may have
+// messages that are aborted or compacted.
+func (d *Loop) dropRemovedRecords(rd *reader) {
+	for _, place := range [...]*logread.Cold{&rd.cold, &rd.ahead, &rd.old} {
+		if c := place.Chunk; c != nil && c.Stream == rd.part.stream() && c.First < rd.part.First {
+			d.dropPlace(place)
+		}
+	}
 }
 
 func (d *Loop) setPlace(p *logread.Cold, c *wal.Chunk) {

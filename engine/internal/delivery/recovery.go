@@ -101,7 +101,7 @@ func (s *Service) Recovered() {
 	for _, g := range s.groups {
 		for rd := range g.readers() {
 			rd.loop.checkEnd(rd)
-			rd.cur.Committed(sequence(rd.part.Last))
+			rd.cur.Committed(sequence(rd.part.Stable()))
 		}
 	}
 }

@@ -96,7 +96,8 @@ func (d *Loop) refer(con *consumer, rd *reader, p *pull, seq ledger.Sequence) (s
 func (d *Loop) beginReferral(con *consumer, rd *reader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
 	if d.real >= d.load.busyUntil || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.begin() ||
-		g.filter != nil || g.pool != nil || d.s.state.Frozen != "" || f != nil && d.real < f.restUntil {
+		g.filter != nil || g.pool != nil || d.s.state.Frozen != "" || f != nil && d.real < f.restUntil ||
+		rd.part.Survivors != nil || rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}
 	rd.referral = &referral{id: 1, con: con, epoch: rd.epoch, next: seq}

@@ -84,9 +84,9 @@ func (s *Service) findFloors(rs *reset) {
 		switch rs.to.To {
 		case protocol.ResetEarliest:
 		case protocol.ResetLatest:
-			floor = p.Last
+			floor = p.Stable()
 		case protocol.ResetSequence:
-			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.Last)
+			floor = min(max(wal.Sequence(max(rs.to.Value, 1)-1), lowest), p.Stable())
 		case protocol.ResetTime:
 			rs.reading++
 			r := &coldRead{reset: rs, index: i}
@@ -108,7 +108,7 @@ func (s *Service) findFloors(rs *reset) {
 		if rs.to.To == protocol.ResetTime {
 			first = rd.part.startSince(rs.to.Value, first)
 		}
-		rs.positions[i].To = uint64(rd.part.startAt(first) - 1)
+		rs.positions[i].To = uint64(rd.part.startAt(min(first, rd.part.Stable()+1)) - 1)
 	}
 	if rs.err == nil {
 		rs.survey = s.startSurvey(rs)

@@ -16,6 +16,7 @@ const (
 )
 
 // scan visits the delayed records in a range of a partition, wherever they are: in the tail, in segments or in parcels.
+// It leaves out aborted ones.
 type scan struct {
 	part       *partition
 	next, last wal.Sequence
@@ -107,7 +108,7 @@ func (s *scan) take(data []byte) bool {
 	var rec wal.Record
 	for it := wal.Records(data); s.next <= s.last && it.Next(&rec); {
 		s.next = max(s.next, rec.Sequence)
-		if s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.visit(&rec) {
+		if s.next > s.last || rec.DelayMs > 0 && rec.Last() >= s.next && !s.part.Hides(&rec) && !s.visit(&rec) {
 			return false
 		}
 		s.next = max(s.next, rec.Last()+1)

@@ -274,6 +274,10 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			d.demand(rd, wal.Sequence(seq), seq == rd.cur.Next())
 			return stopReading
 		}
+		if end := rd.part.GapEnd(&d.hit, wal.Sequence(seq)); end > wal.Sequence(seq) {
+			*budget -= rd.passGap(seq, end)
+			continue
+		}
 		if d.hit.Record.DelayMs > 0 { // before the filter: a span must see every delayed message in its range
 			if cost := d.delays.schedule(rd, seq, &d.hit); cost > 0 {
 				*budget -= cost

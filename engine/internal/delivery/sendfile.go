@@ -37,7 +37,7 @@ type fileBacklog struct {
 // an owner that can take whole records, and the group must have an attempt to spare for a damaged one.
 func (rd *reader) takesFiles(seq wal.Sequence) bool {
 	con, g := rd.con, rd.group
-	if con == nil || con.sub == nil || seq < rd.files.resumeAt || len(rd.part.parcels) > 0 {
+	if con == nil || con.sub == nil || seq < max(rd.files.resumeAt, rd.part.First) || len(rd.part.parcels) > 0 {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
@@ -84,9 +84,10 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 	if rd.paused {
 		return amount{}, stopReading, true
 	}
-	if first := &heads[0]; rd.takesFiles(first.Sequence) && sequence(first.Sequence) == seq && first.DelayMs == 0 {
+	first := &heads[0]
+	if rd.takesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) && first.DelayMs == 0 {
 		o := newOffer(con, rd, p, seq, attempt)
-		if sent, length := o.takeHeads(heads, con.sub.Plain); sent.count > 0 {
+		if sent, length := o.takeHeads(rd.part, heads, con.sub.Plain); sent.count > 0 {
 			head := d.batchHead(con, rd, &o, sent.count, dueMs(&first.Record), length)
 			d.pushFile(con, rd, head, file, first.Offset, length)
 			return sent, stopNone, true
@@ -102,11 +103,12 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 }
 
 // takeHeads returns what one frame may carry of the records, and its length in bytes.
-func (o *offer) takeHeads(heads []wal.RecordHead, plain bool) (sent amount, length int) {
+func (o *offer) takeHeads(p *partition, heads []wal.RecordHead, plain bool) (sent amount, length int) {
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)
-		if i > 0 && (head.DelayMs > 0 || length+head.Size > frameBytes) || !o.admits(sent, &h, plain) {
+		if i > 0 && (head.DelayMs > 0 || length+head.Size > frameBytes || p.Hides(&head.Record)) ||
+			!o.admits(sent, &h, plain) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+head.Size

@@ -33,14 +33,7 @@ type partition struct {
 
 // addTail takes in the messages of a committed round and wakes who waits for them.
 func (d *Loop) addTail(r *wal.Round) {
-	d.keepRound(r, true, func(p *partition) {
-		d.fetcher.Committed(&p.Partition)
-		for _, rd := range p.readers {
-			if rd.cur.Committed(sequence(p.Last)) {
-				d.wake(rd)
-			}
-		}
-	})
+	d.keepRound(r, true, d.stableMoved)
 	d.trimTail()
 }
 

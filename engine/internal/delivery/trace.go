@@ -33,9 +33,11 @@ type trace struct {
 	request Request
 	protocol.Trace
 	// later runs a function during a later pause.
-	later  func(func())
-	part   *partition
-	tag    []byte
+	later func(func())
+	part  *partition
+	tag   []byte
+	// cause is TraceCompacted or TraceAborted if that is why the message cannot be read.
+	cause  protocol.TraceState
 	budget int
 	result protocol.TraceResult
 	rows   []traceRow
@@ -66,20 +68,27 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		t.respond()
 		return
 	}
-	d.searches.Start(&logread.Search{
+	var search logread.Search
+	search = logread.Search{
 		Partition: &t.part.Partition, Stream: t.part.stream(), From: seq, To: seq, Budget: traceBudget,
 		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
 			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
 			return true
 		},
 		Done: func(err error) {
+			if search.Aborted {
+				t.cause = protocol.TraceAborted
+			} else if t.result.StoredAtMs == 0 && t.part.Survivors != nil && !t.part.removed(seq) {
+				t.cause = protocol.TraceCompacted
+			}
 			if err == nil && t.result.StoredAtMs == 0 && t.part.parcelFrom(seq) != nil {
 				d.reads.from(t.part, seq, 1, &coldRead{then: t.parcelRead})
 				return
 			}
 			later(func() { t.messageRead(err) })
 		},
-	})
+	}
+	d.searches.Start(&search)
 }
 
 // parcelRead looks for a message that retention has removed among the delayed ones that it has kept.
@@ -291,6 +300,13 @@ func (row *traceRow) ruleOut(outcome protocol.TraceState) {
 
 // conclude sets the state of a finished message. The tag filter is the weakest evidence, since it may have changed.
 func (t *trace) conclude(row *traceRow) {
+	switch {
+	case t.cause == protocol.TraceAborted, t.cause != 0 && row.State == protocol.TraceWaiting:
+		row.State = t.cause
+		return
+	case t.cause != 0 && slices.Contains(row.outcomes, protocol.TraceFiltered): // gaps count as filtered
+		row.outcomes[slices.Index(row.outcomes, protocol.TraceFiltered)] = t.cause
+	}
 	if len(row.outcomes) > 1 && slices.Contains(row.outcomes, protocol.TraceFiltered) && t.result.StoredAtMs != 0 {
 		row.Flags |= protocol.TraceFlagInferred
 		if row.ruleOut(protocol.TraceFiltered); row.Flags&protocol.TraceFlagExcluded != 0 {
@@ -306,6 +322,9 @@ func (t *trace) respond() {
 	for i := range t.rows {
 		t.conclude(&t.rows[i])
 		t.result.Groups = append(t.result.Groups, t.rows[i].TraceGroup)
+	}
+	if t.Cause {
+		t.result.Cause = t.cause
 	}
 	t.request.Client.Complete(t.request.Req, t.result.AppendOK(nil))
 	t.s.loops[0].flushLater(t.request.Client)

@@ -15,13 +15,13 @@ func (s *Service) UnsettledRanges(group uint16, member uint64, t Topic) (all []p
 		if cur == nil || p == nil || !cur.Recorded() {
 			continue
 		}
-		list := cur.Unsettled(sequence(p.Last))
+		list := cur.Unsettled(sequence(p.Stable()))
 		if len(list) > each {
 			list[each-1].Last = list[len(list)-1].Last
 			list = list[:each]
 		}
 		for _, r := range list {
-			if first, last := max(r.First, sequence(p.begin())), min(r.Last, sequence(p.Last)); first <= last {
+			if first, last := max(r.First, sequence(p.begin())), min(r.Last, sequence(p.Stable())); first <= last {
 				all = append(all, protocol.UnsettledRange{Partition: id, First: uint64(first), Last: uint64(last)})
 			}
 		}

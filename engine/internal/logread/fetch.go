@@ -34,13 +34,29 @@ type Sink interface {
 	Send(from wal.StreamID, records []byte, owner interface{ Release() })
 	// SendFile is Send for a range of a file. It is called only if SendsFiles is true.
 	SendFile(from wal.StreamID, file *wal.FileRange)
-	Finish(req uint64, result protocol.FetchResult)
+	Finish(req uint64, result Result)
 	Fail(req uint64, code protocol.ErrorCode, text string)
 	SendsFiles() bool
 	// NeedsHeads reports whether file ranges must have wal.FileRange.Heads.
 	NeedsHeads() bool
 	// Congested reports whether the connection already has enough to send.
 	Congested() bool
+	// ReadsUncommitted reports whether the reader sees open and aborted transactions.
+	ReadsUncommitted() bool
+}
+
+// Result is the outcome of a FETCH, whose Last is the end that its reader sees.
+type Result struct {
+	protocol.FetchResult
+	Extent
+}
+
+// Extent describes a partition whatever the reader sees of it.
+type Extent struct {
+	// Dense is the sequence from which records are stored as they were published.
+	Dense uint64
+	// Stable is the last sequence before the oldest open transaction, and End the last one that is stored.
+	Stable, End uint64
 }
 
 // Fetcher serves FETCH requests: reads without a group, with long polling. It writes nothing to any log.
@@ -62,9 +78,11 @@ type Fetcher struct {
 }
 
 type fetch struct {
+	view
 	sink     Sink
 	req      uint64
-	part     *Partition
+	asked    wal.Sequence    // the position as requested; 0 for a time
+	first    wal.Sequence    // Partition.First when the store was asked
 	read     wal.ReadRequest // Stream, MaxBytes and the position, whether or not the store is asked
 	file     *wal.FileRange  // a result that waits for the budget
 	deadline time.Duration
@@ -72,6 +90,7 @@ type fetch struct {
 	readAt   time.Duration // when the store was asked
 	place    int
 	answered bool
+	noFile   bool // a file range has turned out to hold records that must not be sent
 }
 
 func (f *fetch) Before(o *fetch) bool { return f.wakeAt < o.wakeAt }
@@ -93,7 +112,8 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 		sink.Fail(req, protocol.CodeBackpressure, refusal)
 		return
 	}
-	f := &fetch{sink: sink, req: req, part: p, deadline: deadline, read: wal.ReadRequest{
+	v := view{part: p, uncommitted: sink.ReadsUncommitted(), gaps: m.Gaps}
+	f := &fetch{view: v, sink: sink, req: req, deadline: deadline, read: wal.ReadRequest{
 		Stream:   wal.StreamID{Kind: wal.Messages, Topic: uint16(m.TopicID), Partition: m.Partition},
 		MaxBytes: int(min(max(m.MaxBytes, 1), wal.MaxReadBytes)),
 	}}
@@ -103,8 +123,9 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 	case protocol.FetchFromTime:
 		f.read.ByTime, f.read.TimeMs = true, m.Position
 	case protocol.FetchFromEnd:
-		f.read.From = p.Last + 1
+		f.read.From = f.end() + 1
 	}
+	f.asked = f.read.From
 	x.open++
 	p.fetches = append(p.fetches, f)
 	x.timers.Push(f)
@@ -113,7 +134,7 @@ func (x *Fetcher) Start(sink Sink, req uint64, m *protocol.Fetch, p *Partition, 
 // Committed wakes the fetches that wait for new records of p.
 func (x *Fetcher) Committed(p *Partition) {
 	for _, f := range p.fetches {
-		if f.place > 0 && f.wakeAt > 0 && f.file == nil && f.read.From <= p.Last {
+		if f.place > 0 && f.wakeAt > 0 && f.file == nil && f.read.From <= f.end() {
 			f.wakeAt = 0
 			x.timers.Fix(f.place - 1)
 		}
@@ -158,24 +179,25 @@ func (x *Fetcher) serve(f *fetch) {
 		x.sendFile(f)
 		return
 	}
-	if r.From = max(r.From, p.First, 1); r.From > p.Last {
+	end := f.end()
+	if r.From = p.NextStored(r.From); r.From > end {
 		r.ByTime = false
 	}
 	switch {
-	case r.From > p.Last && x.now < f.deadline:
+	case r.From > end && x.now < f.deadline:
 		x.sleep(f, f.deadline)
-	case r.From > p.Last:
+	case r.From > end:
 		x.finish(f, r.From)
 	case f.sink.Congested():
 		x.retry(f)
-	case !r.ByTime && p.InTail(r.From):
+	case !r.ByTime && r.From >= p.First && p.InTail(r.From):
 		x.sendTail(f)
 	case len(x.reading) >= cmp.Or(x.MaxReads, maxFetchReads):
 		x.retry(f)
 	default:
-		r.AllowFile = !r.ByTime && f.sink.SendsFiles()
+		r.AllowFile = !r.ByTime && !f.noFile && f.sink.SendsFiles()
 		r.Heads = r.AllowFile && f.sink.NeedsHeads()
-		f.readAt, x.reading = x.now, append(x.reading, f)
+		f.readAt, f.first, x.reading = x.now, p.First, append(x.reading, f)
 		x.Read(r)
 	}
 }
@@ -207,12 +229,21 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 	x.now, x.wallMs = now, wallMs
 	chunk, file, err := r.Chunk, r.File, r.Err
 	r.Chunk, r.File, r.Err = nil, nil, nil
-	switch {
-	case f.answered && chunk != nil:
-		chunk.Release()
-	case f.answered && file != nil:
-		file.Release()
-	case f.answered:
+	if file != nil && !f.whole(file.First, file.Last) {
+		f.noFile = true
+	}
+	switch outdated := f.first != f.part.First; {
+	case f.answered, outdated, file != nil && (f.noFile || f.straddles(file.First)):
+		if chunk != nil {
+			chunk.Release()
+		}
+		if file != nil {
+			f.noFile = true
+			file.Release()
+		}
+		if !f.answered {
+			x.serve(f)
+		}
 	case errors.Is(err, wal.ErrCorrupt):
 		x.fail(f, protocol.CodeInternal,
 			"the partition's files are damaged and are not served until repaired; see the broker's log")
@@ -228,23 +259,53 @@ func (x *Fetcher) ReadDone(r *wal.ReadRequest, now time.Duration, wallMs uint64)
 		} else {
 			x.sendFile(f)
 		}
-	case chunk != nil && chunk.Last() < r.From: // a time before what retention has left
+	case chunk != nil && r.ByTime && chunk.Stream == r.Stream && chunk.First < f.part.First: // a time before the start
 		chunk.Release()
-		r.ByTime = false
+		r.ByTime, r.From = false, f.part.First
 		x.serve(f)
 	case chunk != nil:
-		r.From = max(r.From, chunk.First)
-		next := chunk.Last() + 1
-		x.send(f, chunk.Bytes(), chunk)
-		x.finish(f, next)
+		if r.From = max(r.From, chunk.First); r.ByTime {
+			r.From = min(r.From, f.end()+1)
+		}
+		x.respond(f, chunk.Bytes(), chunk.First, chunk.Last()+1, chunk)
 	case r.ByTime: // later than everything in the segments
-		r.ByTime, r.From = false, f.part.FirstSince(r.TimeMs)
+		r.ByTime, r.From = false, min(max(f.part.FirstSince(r.TimeMs), f.part.First), f.end()+1)
 		x.serve(f)
 	default:
-		r.From = max(r.From, r.Oldest)
+		if f.part.Survivors == nil {
+			r.From = max(r.From, r.Oldest)
+		}
 		x.retry(f)
 	}
 	return true
+}
+
+// straddles reports whether a record that begins at first has messages that were asked for and are deleted. A batch is
+// sent whole, so the reader has to learn the new start first.
+func (f *fetch) straddles(first wal.Sequence) bool {
+	return first < f.read.From && f.asked < f.read.From
+}
+
+// respond sends what f may see of the records from first up to next. It takes over a reference to their owner.
+func (x *Fetcher) respond(f *fetch, records []byte, first, next wal.Sequence, owner interface{ Release() }) {
+	from := f.read.From
+	switch {
+	case f.straddles(first):
+		records, next = nil, from
+	case from < f.part.First || !f.whole(first, next-1):
+		s := f.sift(records, from, f.read.MaxBytes)
+		if records, next, f.read.From = s.records, s.next, s.first; s.copy != nil {
+			owner.Release()
+			owner = s.copy
+		}
+	}
+	if len(records) == 0 {
+		owner.Release()
+	} else {
+		x.count(len(records))
+		f.sink.Send(f.read.Stream, records, owner)
+	}
+	x.finish(f, next)
 }
 
 // gathered is a pooled copy of records.
@@ -260,11 +321,11 @@ func (x *Fetcher) sendTail(f *fetch) {
 	var hit Hit
 	p, limit := f.part, f.read.MaxBytes
 	p.Find(&pos, f.read.From, &hit)
+	first := hit.Record.Sequence
 	records, next := hit.take(max(limit, hit.Size))
 	if len(records) >= gatherBelow {
 		hit.Owner.Retain()
-		x.send(f, records, hit.Owner)
-		x.finish(f, next)
+		x.respond(f, records, first, next, hit.Owner)
 		return
 	}
 	buf := gatherBuffers.Get()
@@ -272,13 +333,7 @@ func (x *Fetcher) sendTail(f *fetch) {
 		p.Find(&pos, next, &hit)
 		records, next = hit.take(limit - len(buf.B))
 	}
-	x.send(f, buf.B, (*gathered)(buf))
-	x.finish(f, next)
-}
-
-func (x *Fetcher) send(f *fetch, records []byte, owner interface{ Release() }) {
-	x.count(len(records))
-	f.sink.Send(f.read.Stream, records, owner)
+	x.respond(f, buf.B, first, next, (*gathered)(buf))
 }
 
 func (x *Fetcher) sendFile(f *fetch) {
@@ -297,9 +352,16 @@ func (x *Fetcher) count(sent int) {
 
 func (x *Fetcher) finish(f *fetch, next wal.Sequence) {
 	x.close(f)
-	f.sink.Finish(f.req, protocol.FetchResult{
-		Start: uint64(f.read.From), Next: uint64(next), NowMs: x.wallMs,
-		Oldest: uint64(min(max(f.part.First, 1), f.read.From)), Last: uint64(f.part.Last),
+	p := f.part
+	oldest := min(p.Oldest(), f.read.From)
+	if p.Survivors != nil && f.asked != 0 { // what was compacted is not missing
+		oldest = min(oldest, f.asked)
+	}
+	f.sink.Finish(f.req, Result{
+		protocol.FetchResult{
+			Start: uint64(f.read.From), Next: uint64(next), Oldest: uint64(oldest), Last: uint64(f.end()), NowMs: x.wallMs,
+		},
+		Extent{Dense: uint64(p.First), Stable: uint64(p.Stable()), End: uint64(p.Last)},
 	})
 }
 

@@ -15,8 +15,9 @@ type refusals struct {
 	codes []protocol.ErrorCode
 }
 
-func (c *refusals) SendsFiles() bool { return false }
-func (c *refusals) Congested() bool  { return false }
+func (c *refusals) SendsFiles() bool       { return false }
+func (c *refusals) Congested() bool        { return false }
+func (c *refusals) ReadsUncommitted() bool { return false }
 
 func (c *refusals) Fail(_ uint64, code protocol.ErrorCode, _ string) { c.codes = append(c.codes, code) }
 

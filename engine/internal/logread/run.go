@@ -121,6 +121,14 @@ func NewCold(c *wal.Chunk) Cold {
 	return Cold{Chunk: c, run: run{owner: c, data: c.Bytes(), first: c.First, last: c.Last()}}
 }
 
+// NewSparse borrows a chunk of survivors that was read from a sequence on. For a sequence in a gap, Find returns the
+// next record.
+func NewSparse(c *wal.Chunk, from wal.Sequence) Cold {
+	cold := NewCold(c)
+	cold.run.first = min(from, c.First)
+	return cold
+}
+
 // Has reports whether the chunk holds seq.
 func (c *Cold) Has(seq wal.Sequence) bool { return c.run.has(seq) }
 

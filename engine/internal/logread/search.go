@@ -49,11 +49,12 @@ type Search struct {
 
 	// Scanned counts the messages visited without the help of an index.
 	Scanned uint64
-	// Older reports that SinceMs has ruled out a stored message.
-	Older bool
+	// Older reports that SinceMs has ruled out a stored message, and Aborted that one was left out for its transaction.
+	Older, Aborted bool
 
 	x     *Searcher
 	ended bool
+	first wal.Sequence // Partition.First when the store was last asked
 	read  wal.ReadRequest
 	cold  Cold
 	hot   Position
@@ -139,12 +140,16 @@ func (s *Search) keep(c *wal.Chunk) {
 	if s.cold = (Cold{}); c != nil {
 		s.cold = NewCold(c)
 	}
+	if c != nil && c.Stream != s.Stream && !s.read.ByTime {
+		s.cold = NewSparse(c, s.read.From)
+	}
 }
 
-// ask sends a request to the store and continues in then, unless it fails. The search holds no chunk meanwhile.
+// ask sends a request to the store and continues in then, unless it fails or compaction overtakes it. The search holds
+// no chunk meanwhile.
 func (s *Search) ask(req wal.ReadRequest, then func()) {
 	s.keep(nil)
-	s.read = req
+	s.read, s.first = req, s.Partition.First
 	s.read.Stream = s.Stream
 	s.read.Done = func(r *wal.ReadRequest) {
 		resume := func() {
@@ -153,6 +158,9 @@ func (s *Search) ask(req wal.ReadRequest, then func()) {
 				s.keep(nil)
 			case r.Err != nil:
 				s.finish(r.Err)
+			case s.first != s.Partition.First && s.Partition.Survivors != nil:
+				s.keep(nil)
+				s.begin()
 			default:
 				then()
 			}
@@ -167,7 +175,7 @@ func (s *Search) ask(req wal.ReadRequest, then func()) {
 // begin moves From to SinceMs.
 func (s *Search) begin() {
 	p := s.Partition
-	if s.From = max(s.From, p.First, 1); s.SinceMs == 0 || s.Complete() {
+	if s.From = p.NextStored(s.From); s.SinceMs == 0 || s.Complete() {
 		s.step()
 		return
 	}
@@ -176,7 +184,10 @@ func (s *Search) begin() {
 		if s.cold.Chunk != nil {
 			first = s.cold.Chunk.First
 		}
-		s.From, s.Older = max(s.From, first), first > max(p.First, 1)
+		if s.cold.Chunk == nil || s.cold.Chunk.Stream == s.Stream { // no survivor is that late
+			first = max(first, p.First)
+		}
+		s.From, s.Older = max(s.From, first), first > p.Oldest()
 		s.step()
 	})
 }
@@ -196,12 +207,12 @@ func (s *Search) step() {
 		case budget-s.Budget >= searchTurnBytes:
 			s.yield(s.step)
 			return
-		case s.Keys != nil && s.From >= s.scanTo:
+		case s.Keys != nil && s.From >= max(s.scanTo, p.First): // survivors have no index
 			s.lookUp()
 			return
-		case s.cold.Has(s.From):
+		case s.cold.Has(s.From) && (s.From >= p.First || s.cold.Chunk.Stream != s.Stream):
 			s.cold.Find(s.From, &s.hit)
-		case p.InTail(s.From):
+		case s.From >= p.First && p.InTail(s.From):
 			p.Find(&s.hot, s.From, &s.hit)
 		default:
 			s.readChunk()
@@ -214,9 +225,9 @@ func (s *Search) step() {
 	}
 }
 
-// skip moves From past what retention has removed and what the index rules out.
+// skip moves From past what is no longer stored and what the index rules out.
 func (s *Search) skip() {
-	if s.From = max(s.From, s.Partition.First); s.From >= s.indexed {
+	if s.From = s.Partition.NextStored(s.From); s.From >= s.indexed {
 		return
 	}
 	for len(s.candidates) > 0 && s.candidates[0] < s.From {
@@ -225,6 +236,7 @@ func (s *Search) skip() {
 	if s.From = s.indexed; len(s.candidates) > 0 {
 		s.From = s.candidates[0]
 	}
+	s.From = s.Partition.NextStored(s.From)
 }
 
 func (s *Search) lookUp() {
@@ -245,7 +257,9 @@ func (s *Search) readChunk() {
 		req.MaxBytes = hitReadBytes
 	}
 	s.ask(req, func() {
-		s.From = max(s.From, s.read.Oldest)
+		if s.Partition.Survivors == nil {
+			s.From = max(s.From, s.read.Oldest)
+		}
 		if s.cold.Chunk == nil && s.From == req.From {
 			s.finish(errNotReadable)
 			return
@@ -260,6 +274,15 @@ func (s *Search) readChunk() {
 // examine visits the messages of s.hit from s.From on, and reports whether the search goes on.
 func (s *Search) examine() (more bool, err error) {
 	rec := &s.hit.Record
+	if rec.Sequence > s.From { // compaction has left a gap
+		s.From = rec.Sequence
+		return true, nil
+	}
+	if s.Partition.Hides(rec) {
+		s.charge(s.hit.Size)
+		s.From, s.Aborted = rec.Last()+1, true
+		return true, nil
+	}
 	if s.UntilMs != 0 && rec.TimestampMs >= s.UntilMs {
 		s.To = s.From - 1
 		return false, nil

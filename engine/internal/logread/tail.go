@@ -12,6 +12,9 @@ import (
 type Partition struct {
 	// First is the oldest stored sequence, 0 if there never was one. Last is the newest committed one.
 	First, Last wal.Sequence
+	// Transactions is nil while none is open or aborted, and Survivors unless the partition is compacted.
+	Transactions Transactions
+	Survivors    Survivors
 
 	runs    container.Deque[run] // without gaps, up to Last
 	fetches []*fetch
@@ -20,6 +23,9 @@ type Partition struct {
 
 // Drop marks the partition of a deleted topic. Its rounds leave the tail in their turn.
 func (p *Partition) Drop() { p.runs, p.dropped = container.Deque[run]{}, true }
+
+// Dropped reports whether the topic was deleted.
+func (p *Partition) Dropped() bool { return p.dropped }
 
 // InTail reports whether a message is in memory.
 func (p *Partition) InTail(seq wal.Sequence) bool {

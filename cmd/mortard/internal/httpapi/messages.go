@@ -65,6 +65,7 @@ func browse(ctx context.Context, c *client.Client, in *browseInput) (messagePage
 	for size := 0; len(out.Messages) < in.Limit && size < maxPageBytes; {
 		m, err := r.Next(ctx)
 		if errors.Is(err, io.EOF) {
+			out.Next = max(out.Next, span.Last+1) // the partition may end with a gap
 			break
 		}
 		if err != nil {
@@ -130,11 +131,13 @@ type traceInput struct {
 }
 
 type messageTrace struct {
-	StoredAt string       `json:"stored_at,omitempty"`
-	DueAt    string       `json:"due_at,omitempty"`
-	Removed  bool         `json:"removed,omitempty" doc:"Retention has removed the message"`
-	Groups   []groupTrace `json:"groups"`
-	Omitted  int          `json:"omitted,omitempty" doc:"Groups beyond the limit of one response"`
+	StoredAt  string       `json:"stored_at,omitempty"`
+	DueAt     string       `json:"due_at,omitempty"`
+	Removed   bool         `json:"removed,omitempty" doc:"The message cannot be read: retention has removed it, or it is compacted or aborted"`
+	Compacted bool         `json:"compacted,omitempty" doc:"A later message with its key has replaced it"`
+	Aborted   bool         `json:"aborted,omitempty" doc:"Its Kafka transaction was aborted"`
+	Groups    []groupTrace `json:"groups"`
+	Omitted   int          `json:"omitted,omitempty" doc:"Groups beyond the limit of one response"`
 }
 
 type groupTrace struct {
@@ -153,6 +156,7 @@ type groupTrace struct {
 func trace(ctx context.Context, c *client.Client, in *traceInput) (messageTrace, error) {
 	t, err := c.Trace(ctx, in.Topic, in.Partition, in.Sequence, client.TraceOptions{Group: in.Group})
 	out := messageTrace{StoredAt: msgjson.Time(t.StoredAt), DueAt: msgjson.Time(t.DueAt), Removed: t.Removed, Groups: []groupTrace{}, Omitted: t.Omitted}
+	out.Compacted, out.Aborted = t.Compacted, t.Aborted
 	for _, g := range t.Groups {
 		out.Groups = append(out.Groups, groupTrace{
 			g.Group, g.State.String(), g.Paused, g.Member, stat.IDString(g.Member), g.Addr, g.Failures, g.LastFailure, msgjson.Time(g.At), g.DeadLetter,

@@ -54,6 +54,8 @@ sequence of a message. A broadcast group has a line for each member.
   filtered         the group's tag filter passed over it
   skipped          the group started after it, or was reset past it
   finished         it will not be delivered again, but the broker can no longer tell why
+  compacted        a later message with its key replaced it before the group reached it
+  aborted          its Kafka transaction was aborted
 
 Columns: group, state, detail. The detail is for people; --json has its parts as fields.`,
 		Example: `  mortarmq trace orders 2 1042
@@ -83,7 +85,12 @@ Columns: group, state, detail. The detail is for people; --json has its parts as
 }
 
 func printTrace(inv *invocation.Invocation, t *client.MessageTrace) error {
-	if t.Removed {
+	switch {
+	case t.Compacted:
+		inv.Note("compaction has removed the message from its partition")
+	case t.Aborted:
+		inv.Note("the message's transaction was aborted")
+	case t.Removed:
 		inv.Note("retention has removed the message from its partition")
 	}
 	if len(t.Groups) == 0 {

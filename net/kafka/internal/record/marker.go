@@ -1,0 +1,28 @@
+package record
+
+import (
+	"hash/crc32"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// The attributes of a control batch, and where they are in it.
+const (
+	markerAttributes = 1<<4 | 1<<5 // transactional, control
+	attributesAt     = crcEnd
+)
+
+// AppendMarker appends an ABORT control batch at a sequence that holds no visible message. Consumers move their position
+// past it and return nothing to the application.
+func AppendMarker(dst []byte, sequence uint64, epoch uint32, timeMs int64) []byte {
+	var b batch.Builder
+	// The key is version 0 and type ABORT, the value version 0 and coordinator epoch 0.
+	b.Add(&batch.Message{Key: make([]byte, 2+2), Value: make([]byte, 2+4), TimeMs: timeMs})
+	h, body := b.Body()
+	start := len(dst)
+	dst = append(appendHeader(dst, wal.Sequence(sequence), origin{epoch: wal.Epoch(epoch)}, &h, len(body)), body...)
+	be.PutUint16(dst[start+attributesAt:], markerAttributes)
+	be.PutUint32(dst[start+magicAt+1:], crc32.Checksum(dst[start+crcEnd:], castagnoli))
+	return dst
+}
