@@ -3,6 +3,7 @@ package engine
 import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Append is the publish of one batch whose outcome is reported as values instead of a frame. It belongs to the engine
@@ -21,6 +22,9 @@ const KafkaProducerBit = producer.KafkaBit
 // Append queues a for its shard. Unlike the other publishes it is not refused when the queue is full: the caller waits while Congested.
 // The partition must exist, and the feature level must allow batches.
 func (in *Ingress) Append(a *Append) {
+	if a.Transactional {
+		a.Durability = protocol.DurabilityQuorum
+	}
 	i := in.eng.place(a.Topic.ID, a.Partition)
 	in.eng.shards[i].Append(&in.batches[i], a)
 }

@@ -86,6 +86,7 @@ func (n *node) health(describeHolds func([]coord.RetentionHold) []string) (ok bo
 		if ok {
 			state = withRemarks(state, append(n.mesh().cuts(), describeHolds(e.RetentionHolds())...))
 			state = withRemarks(state, shareRemarks(e.UnconfirmedShares()))
+			state = withRemarks(state, kafkaTxRemarks(e.KafkaTxStats()))
 		}
 		return ok, state + alone(&st, ok, n.transport.Missing())
 	}

@@ -60,6 +60,7 @@ func (s *source) Healthy() (ok bool, state string) {
 		state = "single node, " + state // who has set up three must see that they are none
 		state = withRemarks(state, s.describeHolds(e.RetentionHolds()))
 		state = withRemarks(state, shareRemarks(e.UnconfirmedShares()))
+		state = withRemarks(state, kafkaTxRemarks(e.KafkaTxStats()))
 	}
 	return ok, state
 }

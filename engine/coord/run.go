@@ -87,6 +87,7 @@ func (c *Coordinator) Begin() {
 	c.retention.reapplyTrims()
 	if c.status.standby {
 		c.topics.Load(c.meta)
+		c.pauser.paused().KafkaTransactions().Follow()
 		return
 	}
 	c.proposeLeader()

@@ -56,6 +56,8 @@ type Stats struct {
 	// E2E is the time from a publish's arrival to its ACK being durable, over the last 60 s.
 	E2E          Quantiles
 	Transactions TxStats
+	// KafkaTransactions is Coordinator.KafkaTxStats.
+	KafkaTransactions KafkaTxStats
 }
 
 // Quantiles of a duration, in milliseconds. Count is the number of samples they come from.

@@ -31,6 +31,7 @@ func (b *statsBuilder) build(q Query) *Stats {
 	defer func() { // last, so that the loops keep running while names are compared
 		s.E2E = Quantiles(b.loops.paused().EndToEnd())
 		s.Transactions = TxStats(b.loops.paused().Transactions().Stats())
+		s.KafkaTransactions = KafkaTxStats(b.loops.paused().KafkaTransactions().Stats())
 	}()
 	if b.status.quarantined != "" {
 		s.MetadataState, s.MetadataReason = "quarantined", b.status.quarantined

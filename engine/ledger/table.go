@@ -28,6 +28,7 @@ type Table struct {
 	oldest, newest *row
 	bytes          int
 	reserved       growth
+	watcher        func(key string, value []byte)
 }
 
 type row struct {
@@ -41,6 +42,9 @@ type growth struct{ rows, bytes int }
 
 // Table returns a table of the book. It is empty until something is put into it.
 func (b *Book) Table(id TableID) *Table { return &b.tables[id-1] }
+
+// Watch has f called after every change of a row, also while a snapshot is loaded. value is nil for a deletion.
+func (t *Table) Watch(f func(key string, value []byte)) { t.watcher = f }
 
 // Len returns the number of rows.
 func (t *Table) Len() int { return len(t.rows) }
@@ -82,7 +86,9 @@ func (t *Table) put(key, value []byte) {
 		t.bytes += len(key)
 	}
 	t.bytes += len(value) - len(r.value)
-	r.value = bytes.Clone(value)
+	if r.value = bytes.Clone(value); t.watcher != nil {
+		t.watcher(r.key, r.value)
+	}
 }
 
 func (t *Table) remove(r *row) {
@@ -96,8 +102,10 @@ func (t *Table) remove(r *row) {
 	} else {
 		r.newer.older = r.older
 	}
-	delete(t.rows, r.key)
 	t.bytes -= len(r.key) + len(r.value)
+	if delete(t.rows, r.key); t.watcher != nil {
+		t.watcher(r.key, nil)
+	}
 }
 
 func (t *Table) apply(kind Kind, c *RowChange) {

@@ -46,13 +46,14 @@ var (
 	KafkaRecords      = Feature{"kafka-records", 3, "Kafka batches keep their timestamp type, and headers above 64 KiB"}
 	DueTimes          = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
 	SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
+	KafkaTransactions = Feature{"kafka-transactions", 3, "Kafka transactions: transactional ids, open and aborted ranges"}
 )
 
 // All returns the features above Base, ordered by level.
 func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
-		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions,
+		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
 	}
 }
 

@@ -272,6 +272,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.fetcher.Step(d.real, d.wallMs)
 	next = earliest(next, d.letters.tick(now))
 	next = earliest(next, d.txns.Tick(now))
+	next = earliest(next, d.s.kafkaTxns.Tick(d.journal, now))
 	next = earliest(next, d.dueReal())
 	d.propose(l)
 	if l.checkpointDue() {

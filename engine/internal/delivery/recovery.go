@@ -82,6 +82,7 @@ func (s *Service) Recovered() {
 		d.matchTopics()
 		d.parcels.load(d.host.Meta())
 	}
+	s.leadKafkaTransactions()
 	for _, g := range s.cfg.Host.Meta().Groups() {
 		s.openGroup(g)
 	}

@@ -13,20 +13,20 @@ import (
 func looks(group string) bool { return strings.HasPrefix(group, protocol.LookPrefix) }
 
 // Needed returns, by partition, the oldest message that a group needs, or 0. It returns nil if that is not known at the moment. With
-// unread, nothing is needed.
+// unread, groups need nothing. What follows the stable end is always needed.
 func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 	list := make([]wal.Sequence, t.Partitions)
-	if unread || mutant.Is("unread-removed") {
-		return list
-	}
 	for i := range list {
 		p := s.known(t.ID, uint16(i))
 		if p == nil {
 			continue
 		}
+		if stable := p.Stable(); stable < p.Last {
+			list[i] = stable + 1
+		}
 		for _, rd := range p.readers {
 			switch {
-			case rd.group.looks:
+			case rd.group.looks, unread, mutant.Is("unread-removed"):
 			case !rd.cur.Recorded(): // it may be on its way back
 				return nil
 			default:
@@ -56,6 +56,7 @@ func (s *Service) needs(rd *reader) wal.Sequence {
 func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
 		p.First, p.trimmed = max(p.First, first), max(p.trimmed, first)
+		s.kafkaTxns.Trimmed(topic, partition)
 	}
 }
 
@@ -82,7 +83,11 @@ func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
 	needed := make(map[uint16]wal.Sequence)
 	if p := s.known(topic, partition); p != nil {
 		for _, rd := range p.readers { // a broadcast group has one for each member
-			if from, id := s.needs(rd), rd.group.id; !rd.group.looks && (needed[id] == 0 || from < needed[id]) {
+			from, id := s.needs(rd), rd.group.id
+			if rd.group.looks || from > p.Stable() && p.Stable() < p.Last { // an open transaction is the cause
+				continue
+			}
+			if needed[id] == 0 || from < needed[id] {
 				needed[id] = from
 			}
 		}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
+	"github.com/mortarmq/mortarmq/engine/internal/txnrange"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -75,6 +76,8 @@ type Service struct {
 	layout port.Layout
 	loops  []*Loop
 
+	kafkaTxns *txnrange.Service
+
 	// gate is held for reading during a loop's turn and for writing during a pause. It guards the fields below it.
 	gate    sync.RWMutex
 	paused  bool
@@ -104,8 +107,11 @@ func New(cfg Config) *Service {
 		Topics: cfg.Topics, EnsureTopic: cfg.Host.EnsureTopic, Place: cfg.Place, Logger: cfg.Logger,
 		Replicated: cfg.Replicated,
 	})
+	s.kafkaTxns = txnrange.New(cfg.Topics, cfg.Place, cfg.Clock, cfg.Logger)
 	for journal := range cfg.Sleepers {
-		s.loops = append(s.loops, newLoop(s, journal))
+		d := newLoop(s, journal)
+		s.loops = append(s.loops, d)
+		s.kafkaTxns.Add(&d.tables, rangedPartitions{d})
 	}
 	return s
 }

@@ -18,7 +18,10 @@ type Append struct {
 	Durability protocol.Durability
 	// Producer is zero for a publish without deduplication.
 	Producer EpochProducer
-	Sink     AppendSink
+	// Transactional batches belong to the producer's open Kafka transaction, and always wait for a quorum. If it has none
+	// that includes the partition, they are refused with protocol.CodeTxUnknown. So are other batches if it has one.
+	Transactional bool
+	Sink          AppendSink
 
 	// First is the sequence of the batch's first message.
 	First uint64

@@ -15,6 +15,7 @@ type Write struct {
 	// Changes must not be empty.
 	Changes  ledger.Changes
 	Messages []WriteMessage
+	Stamps   []Stamp
 	// Essential writes are accepted on a nearly full disk, like acknowledgements. They are small and have no messages.
 	Essential bool
 	// Done is called on the delivery loop: with nil once the write is committed and applied, or with the reason why

@@ -236,7 +236,9 @@ func (s *Shard) emitLocal(e *roundResponses) {
 // emit sends the OKs of a, at the latest with the next flushClients.
 func (s *Shard) emit(a *response) {
 	if a.typed != nil {
-		finishAppend(a.typed, a.part, uint64(a.seq))
+		if !s.held.hold(s, a) {
+			finishAppend(a.typed, a.part, uint64(a.seq))
+		}
 		return
 	}
 	r := &s.oks
@@ -287,6 +289,7 @@ func (s *Shard) touch(c port.Client) {
 
 // flushClients flushes each connection that got responses.
 func (s *Shard) flushClients() {
+	s.held.release(s)
 	s.deliverRun()
 	for i, c := range s.touched {
 		c.Flush()

@@ -259,6 +259,10 @@ func (s *Shard) publish(b *pubBatch, r *pubRequest, full *port.Refusal) bool {
 		finishAppend(r.typed, part, 0)
 		return true
 	}
+	if (part.gates != nil || r.typed != nil) && !s.passGate(part, r) {
+		b.release(r)
+		return true
+	}
 	var key producer.Key
 	var w *producer.Window
 	if r.producerID != 0 {

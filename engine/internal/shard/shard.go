@@ -60,6 +60,7 @@ type partition struct {
 	refusal string
 	// endLost: the end is unknown, so last and committed may be too low.
 	endLost bool
+	gates   gates
 }
 
 // damagedLeaderText refuses publishes to a damaged partition until another node leads, or this one turns out to be
@@ -139,6 +140,7 @@ type Shard struct {
 	gathering roundResponses                  // of the round being filled
 	inFlight  container.Deque[roundResponses] // of the sealed rounds
 	hold      roundHold                       // of the gathering round
+	held      heldAppends                     // of committed rounds
 	nap       runloop.Nap                     // of a stepped engine
 	// missedRound: the next publish did not fit the round, and goes first in the next one.
 	missedRound bool

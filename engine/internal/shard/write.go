@@ -86,18 +86,31 @@ func (s *Shard) checkWrite(w *port.Write) *port.Refusal {
 	}
 	for i := range w.Messages {
 		m := &w.Messages[i]
-		if s.gone.has(m.Topic) || m.Incarnation != s.recycler.of(m.Topic) {
-			return &port.Refusal{Code: protocol.CodeUnknownTopic, Text: port.DeletedText, Message: i}
+		if code, text := s.checkPartition(m.Topic, m.Partition, m.Incarnation); code != 0 {
+			return &port.Refusal{Code: code, Text: text, Message: i}
 		}
-		switch text := s.partitionOf(m.Topic, m.Partition).refusal; {
-		case text == "":
-		case s.repl != nil && !s.repl.keepsLeading.Load():
-			return &port.Refusal{Code: protocol.CodeReadOnlyDegraded, Text: damagedLeaderText, Message: i}
-		default:
-			return &port.Refusal{Code: protocol.CodeInternal, Text: text, Message: i}
+	}
+	for _, st := range w.Stamps {
+		if code, text := s.checkPartition(st.Topic, st.Partition, st.Incarnation); code != 0 && st.Opens {
+			return port.Refused(code, text)
 		}
 	}
 	return nil
+}
+
+// checkPartition returns why a partition takes no records, or 0.
+func (s *Shard) checkPartition(topic, partition uint16, incarnation uint64) (protocol.ErrorCode, string) {
+	if s.gone.has(topic) || incarnation != s.recycler.of(topic) {
+		return protocol.CodeUnknownTopic, port.DeletedText
+	}
+	switch text := s.partitionOf(topic, partition).refusal; {
+	case text == "":
+		return 0, ""
+	case s.repl != nil && !s.repl.keepsLeading.Load():
+		return protocol.CodeReadOnlyDegraded, damagedLeaderText
+	default:
+		return protocol.CodeInternal, text
+	}
 }
 
 // appendAll assigns sequences to the records of w and appends them. On an error it takes the sequences back.
@@ -114,6 +127,7 @@ func (s *Shard) appendAll(w *port.Write) error {
 		}
 		list = append(list, wal.Append{Stream: part.stream, Record: rec})
 	}
+	s.stamp(w)
 	list = append(list, wal.Append{Stream: wal.StreamID{Kind: wal.Ledger}, Record: wal.Record{
 		Sequence: s.ledgerSeq + 1, ProducerSeq: w.Proposal(), TimestampMs: nowMs, LeaderEpoch: s.epoch, Value: value,
 	}})
@@ -124,6 +138,9 @@ func (s *Shard) appendAll(w *port.Write) error {
 	err := s.journal.AppendAll(list, w.Essential)
 	if err == nil {
 		s.ledgerSeq++
+		for i := range w.Stamps {
+			s.setGate(&w.Stamps[i].Gate, w.Stamps[i].Opens)
+		}
 	} else {
 		for i := range w.Messages {
 			m := &w.Messages[i]

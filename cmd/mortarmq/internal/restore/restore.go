@@ -158,6 +158,11 @@ func (r *restorer) readStates() ([]wal.ImageState, error) {
 			return nil, err
 		}
 	}
+	if !b.Final {
+		if err := engine.FenceKafkaTransactions(states); err != nil {
+			return nil, fmt.Errorf("cannot abort the backup's open Kafka transactions: %w", err)
+		}
+	}
 	states[0].Metadata = wal.ImageSnapshot{Position: b.MutationID, Data: meta, Filler: metadata.AppendMutation(nil, &metadata.LeaderChanged{})}
 	return states, nil
 }

@@ -1,0 +1,32 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+)
+
+const (
+	// longTransaction is the longest timeout that Apache Kafka allows by default.
+	longTransaction = 15 * time.Minute
+	// rangesWarnPercent is the share of a shard's transaction ranges from which health warns.
+	rangesWarnPercent = 75
+)
+
+// kafkaTxRemarks warns of Kafka transactions that block consumers or are about to be refused. It leaves out the
+// amounts, because every change of the text is logged.
+func kafkaTxRemarks(s coord.KafkaTxStats) (remarks []string) {
+	if s.OldestOpen > longTransaction {
+		remarks = append(remarks,
+			fmt.Sprintf("a Kafka transaction has held back consumers for over %.0f minutes", longTransaction.Minutes()))
+	}
+	const advice = "purge their topics or shorten their retention"
+	switch {
+	case s.Ranges >= s.MaxRanges:
+		remarks = append(remarks, "aborted Kafka transactions are at their limit and new ones are refused: "+advice)
+	case s.Ranges*100 >= s.MaxRanges*rangesWarnPercent:
+		remarks = append(remarks, "aborted Kafka transactions are near their limit: "+advice)
+	}
+	return remarks
+}

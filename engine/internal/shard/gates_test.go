@@ -1,0 +1,34 @@
+package shard
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+)
+
+type appendCounter int
+
+func (c *appendCounter) Appended(*port.Append) { *c++ }
+
+func TestHeldAppends_WaitUntilTheLoopHasTheirRound(t *testing.T) {
+	for name, release := range map[string]func(*Shard){
+		"the leader has flushed the round": func(s *Shard) { s.published = 7 },
+		"the leader is deposed":            func(s *Shard) { s.repl.leading = false },
+	} {
+		s := bareShard(new(time.Duration))
+		s.id, s.repl, s.published = 1, &replication{s: s, leading: true}, 6
+		s.inFlight.Push(roundResponses{round: 7, repl: replicaRound{emitted: true}})
+		s.inFlight.Push(roundResponses{round: 8})
+		var plain, transactional appendCounter
+		s.emit(&response{typed: &port.Append{Sink: &plain}, part: s.partitionOf(1, 0)})
+		s.emit(&response{typed: &port.Append{Sink: &transactional, Transactional: true}, part: s.partitionOf(1, 0)})
+		if s.flushClients(); plain != 1 || transactional != 0 {
+			t.Fatalf("%d plain and %d transactional appends are reported, want 1 and 0", plain, transactional)
+		}
+		release(s)
+		if s.flushClients(); transactional != 1 {
+			t.Errorf("%s: the append is reported %d times", name, transactional)
+		}
+	}
+}

@@ -1,0 +1,103 @@
+package txnrange
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+)
+
+// collector deletes the rows that hide nothing any more: aborted ranges that are empty or trimmed, and what deleted
+// topics have left. Open ranges are left to their transactions. Only a leader has one.
+type collector struct {
+	index      *index
+	ledger     Ledger
+	partitions Partitions
+	topics     *port.Topics
+	retries    *retries
+
+	queue container.Deque[*Partition]
+	// seen is the registry in which the partitions were last looked up.
+	seen *port.Registry
+	// busy: a write is in flight, or was refused a moment ago.
+	busy bool
+}
+
+// consider has the next step look at a partition.
+func (c *collector) consider(p *Partition) {
+	if !p.queued {
+		p.queued = true
+		c.queue.Push(p)
+	}
+}
+
+func (c *collector) step() {
+	if c.busy || len(c.index.partitions) == 0 {
+		return
+	}
+	topics := c.topics.Registry()
+	if topics.Quarantined() {
+		return // every topic would look deleted
+	}
+	if topics != c.seen {
+		for _, p := range c.index.sorted() {
+			if c.seen == nil || !exists(topics, p.ID) {
+				c.consider(p)
+			}
+		}
+		c.seen = topics
+	}
+	if c.queue.Len() > 0 {
+		c.collect(topics)
+	}
+}
+
+func (c *collector) collect(topics *port.Registry) {
+	w, room := &port.Write{Essential: true}, writeRows
+	var changed []*Partition
+	for c.queue.Len() > 0 && room > 0 {
+		p, before := c.queue.Pop(), w.Changes.Len()
+		p.queued = false
+		if room -= c.addGarbage(w, p, exists(topics, p.ID), room); w.Changes.Len() > before {
+			changed = append(changed, p)
+		}
+	}
+	if len(changed) == 0 {
+		return
+	}
+	c.busy = true
+	w.Done = func(refusal *port.Refusal) {
+		for _, p := range changed {
+			c.consider(p) // it may have more
+		}
+		if c.busy = refusal != nil; c.busy {
+			c.retries.add(func() { c.busy = false })
+		}
+	}
+	propose(c.ledger, w)
+}
+
+// addGarbage adds to w the deletion of up to most ranges of p, and returns how many rows it has changed.
+func (c *collector) addGarbage(w *port.Write, p *Partition, live bool, most int) (n int) {
+	var passed []*row
+	if !live {
+		if passed = p.endingBy(unbounded); p.Floor != 0 {
+			w.Changes.Delete(rangeTable, floorKey(p.ID))
+			n++
+		}
+	} else if start := c.partitions.Extent(p.ID).Start; start > 1 && p.AnyAborted(1, start-1) {
+		// The trim is in journal 0, so a follower may apply this write first. The floor keeps the messages hidden there.
+		if passed = p.endingBy(start - 1); len(passed) > 0 && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
+			w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
+			n++
+		}
+	}
+	for _, rows := range [][]*row{p.empty, passed} {
+		for _, r := range rows[:min(len(rows), most)] {
+			w.Changes.Delete(rangeTable, r.key())
+			n, most = n+1, most-1
+		}
+	}
+	return n
+}

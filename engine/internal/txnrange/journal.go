@@ -1,0 +1,273 @@
+package txnrange
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// MaxRanges bounds the open and aborted ranges of a journal, because every ledger checkpoint encodes them.
+	MaxRanges = 1 << 18
+	// writeRows bounds the ranges of one write.
+	writeRows = 2048
+	// retryPause is how long a write that must succeed waits after a refusal.
+	retryPause = 100 * time.Millisecond
+)
+
+// Ledger reads and writes the keyed tables of a journal's ledger.
+type Ledger interface {
+	Table(id ledger.TableID) *ledger.Table
+	// Propose starts a write. If it returns a refusal, w.Done is not called.
+	Propose(w *port.Write) *port.Refusal
+	// Do runs f where it may call the other methods, unless the loop has stopped. Any goroutine may call it.
+	Do(f func()) bool
+}
+
+// Partitions is a journal's partitions, as its delivery loop and its shard have them.
+type Partitions interface {
+	// Show makes the readers of a partition follow its rows.
+	Show(p *Partition)
+	// Extent describes a partition of a topic that exists.
+	Extent(id kafkatxn.Partition) Extent
+	// OpenGates takes effect before any later append.
+	OpenGates(gates []port.Gate)
+}
+
+// Extent is what a leader has of a partition.
+type Extent struct {
+	// Start is where the committed trims have left it, and Last its last committed sequence.
+	Start, Last wal.Sequence
+	// Damaged: it is quarantined, so Last may be too low.
+	Damaged bool
+}
+
+// journal has the ranges of one journal. Call it in the turn of that journal's loop or during a pause.
+type journal struct {
+	ledger     Ledger
+	partitions Partitions
+	topics     *port.Topics
+	index      *index
+	shown      bool
+
+	// Only a leader uses these.
+	limit       int
+	opening     int // ranges in writes that have not ended
+	overhanging int // aborted ranges that bound has yet to end
+	retries     retries
+	collector   *collector
+}
+
+// retries holds work that starts again after retryPause.
+type retries struct {
+	work []func()
+	at   time.Duration // 0 until tick has seen the work
+}
+
+func (q *retries) add(f func()) { q.work = append(q.work, f) }
+
+func (q *retries) run(now time.Duration) {
+	if q.at == 0 || now < q.at {
+		return
+	}
+	work := q.work
+	*q = retries{}
+	for _, f := range work {
+		f()
+	}
+}
+
+// next returns when run is due, or 0.
+func (q *retries) next(now time.Duration) time.Duration {
+	if q.at == 0 && len(q.work) > 0 {
+		q.at = now + retryPause
+	}
+	return q.at
+}
+
+func (j *journal) rowChanged(key string, value []byte) {
+	p := j.index.apply(key, value)
+	if p == nil || !j.shown {
+		return
+	}
+	if j.partitions.Show(p); j.collector != nil && value != nil {
+		j.collector.consider(p)
+	}
+}
+
+// show passes the recovered rows to their partitions, and from then on every change.
+func (j *journal) show() {
+	j.shown = true
+	for _, p := range j.index.sorted() {
+		j.partitions.Show(p)
+	}
+}
+
+// lead reopens the gates and returns the open ranges. A range whose outcome is decided gets its gate back too: that is
+// its state between the decision and the closing write in any term.
+func (j *journal) lead() (open []kafkatxn.Range) {
+	j.collector = &collector{index: j.index, ledger: j.ledger, partitions: j.partitions, topics: j.topics,
+		retries: &j.retries}
+	var gates []port.Gate
+	for key := range j.ledger.Table(rangeTable).All() {
+		r := j.index.rows[key]
+		if r == nil {
+			continue
+		}
+		live := exists(j.topics.Registry(), r.partition)
+		switch {
+		case !r.aborted:
+			open = append(open, r.asRange())
+		case live && j.overhangs(r):
+			j.overhanging++
+			j.bound(r)
+		default:
+			continue
+		}
+		if live {
+			gates = append(gates, r.gate())
+		}
+	}
+	if len(gates) > 0 {
+		j.partitions.OpenGates(gates)
+	}
+	return open
+}
+
+// overhangs reports whether an aborted range reaches beyond its partition, where it would hide what its producer sends
+// later. It was aborted during a quarantine or by a restore, or a repair has cut the partition short.
+func (j *journal) overhangs(r *row) bool {
+	e := j.partitions.Extent(r.partition)
+	return r.last > e.Last && r.last >= r.first && !e.Damaged
+}
+
+// bound ends an aborted range at the end of its partition, in a later turn.
+func (j *journal) bound(r *row) {
+	w := &port.Write{Essential: true}
+	r.close(w, false)
+	w.Done = func(refusal *port.Refusal) {
+		if refusal != nil {
+			j.retries.add(func() { j.bound(r) })
+			return
+		}
+		j.overhanging--
+	}
+	j.ledger.Do(func() { propose(j.ledger, w) })
+}
+
+func exists(topics *port.Registry, id kafkatxn.Partition) bool {
+	t, ok := topics.Topic(id.Topic)
+	return ok && t.Incarnation == id.Incarnation && id.Partition < t.Partitions
+}
+
+// propose reports every outcome through w.Done.
+func propose(l Ledger, w *port.Write) {
+	if refusal := l.Propose(w); refusal != nil {
+		w.Done(refusal)
+	}
+}
+
+// open gives a transaction a range in each of the partitions, which are distinct, and appends them to opened.
+func (j *journal) open(
+	t kafkatxn.Txn, startedMs uint64, ids []kafkatxn.Partition, opened []kafkatxn.Range,
+	done func([]kafkatxn.Range, error),
+) {
+	w, next := &port.Write{}, 0
+	var added []kafkatxn.Partition
+	var err error
+	for ; next < len(ids) && len(added) < writeRows; next++ {
+		r := row{partition: ids[next], txn: t, startedMs: startedMs}
+		if old := j.index.rows[string(r.key())]; old != nil && !old.aborted {
+			opened = append(opened, old.asRange())
+		} else if refusal := j.checkOpen(&r, old, len(added)); refusal != nil {
+			err = refusal
+		} else {
+			r.open(w)
+			added = append(added, r.partition)
+		}
+	}
+	if err != nil || len(added) == 0 {
+		done(opened, err)
+		return
+	}
+	j.opening += len(added)
+	w.Done = func(refusal *port.Refusal) {
+		if j.opening -= len(added); refusal != nil {
+			done(opened, refusal)
+			return
+		}
+		for _, id := range added {
+			r := row{partition: id, txn: t}
+			if stored := j.index.rows[string(r.key())]; stored != nil {
+				opened = append(opened, stored.asRange())
+			}
+		}
+		j.open(t, startedMs, ids[next:], opened, done)
+	}
+	propose(j.ledger, w)
+}
+
+// checkOpen returns why r cannot be opened in addition to so many others, or nil. old is the row that has its key.
+func (j *journal) checkOpen(r, old *row, others int) *port.Refusal {
+	p := j.index.partitions[r.partition]
+	switch {
+	case !exists(j.topics.Registry(), r.partition):
+		return port.Refused(protocol.CodeUnknownTopic, port.DeletedText)
+	case old != nil || j.overhanging > 0 || p != nil && p.hasOpen(r.txn.Producer):
+		return port.Refused(protocol.CodeBackpressure, "an earlier transaction is still being closed: retry")
+	case len(j.index.rows)+j.opening+others >= j.limit:
+		return port.Refused(protocol.CodeTxLimit, fmt.Sprintf("the shard has %d open or aborted transaction ranges, "+
+			"which is the limit: purge the topics with aborted transactions, or shorten their retention", j.limit))
+	}
+	return nil
+}
+
+// addClosing adds the end of a transaction's ranges to w, as many as fit.
+func (j *journal) addClosing(w *port.Write, o kafkatxn.Outcome) {
+	rows := j.index.rowsOf(o.Txn)
+	for _, r := range rows[:min(len(rows), writeRows)] {
+		r.close(w, o.Commit)
+	}
+}
+
+// close ends all ranges of a transaction, however long that takes.
+func (j *journal) close(o kafkatxn.Outcome, done func()) {
+	if len(j.index.rowsOf(o.Txn)) == 0 {
+		done()
+		return
+	}
+	w := &port.Write{Essential: true}
+	j.addClosing(w, o)
+	w.Done = func(refusal *port.Refusal) {
+		if refusal != nil {
+			j.retries.add(func() { j.close(o, done) })
+			return
+		}
+		j.close(o, done)
+	}
+	propose(j.ledger, w)
+}
+
+func (j *journal) trimmed(topic, partition uint16) {
+	if t, ok := j.topics.Registry().Topic(topic); ok && j.collector != nil {
+		id := kafkatxn.Partition{Topic: topic, Partition: partition, Incarnation: t.Incarnation}
+		if p := j.index.partitions[id]; p != nil {
+			j.collector.consider(p)
+		}
+	}
+}
+
+// tick does what is due and returns when to call it again, or 0.
+func (j *journal) tick(now time.Duration) time.Duration {
+	if j.collector == nil {
+		return 0
+	}
+	j.retries.run(now)
+	j.collector.step()
+	return j.retries.next(now)
+}

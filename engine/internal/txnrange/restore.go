@@ -1,0 +1,68 @@
+package txnrange
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Fence rewrites the ledger snapshots of a backup's journals so that no transaction continues after a restore. Every
+// transactional id gets a new epoch, because its producer may be in a transaction that began after the cut. Open ranges
+// are aborted unless their commit was decided; the first leader finds their ends. A snapshot that needs no change is
+// left as it is.
+func Fence(states []wal.ImageState) error {
+	committed := make(map[kafkatxn.Txn]bool)
+	for i := range states {
+		snapshot := &states[i].Cursors
+		book := ledger.NewBook(nil, nil)
+		var changes ledger.Changes
+		err := book.Load(snapshot.Data)
+		if err == nil {
+			err = fenceIDs(book, &changes, committed)
+		}
+		if err == nil {
+			err = closeRanges(book, &changes, committed)
+		}
+		if err == nil && changes.Len() > 0 {
+			if err = book.Apply(changes.Bytes(), 0, new(ledger.Effects)); err == nil {
+				snapshot.Data = book.AppendSnapshot(nil, 0, 0)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("the ledger of shard %d: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func fenceIDs(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn.Txn]bool) error {
+	for key, value := range book.Table(idTable).All() {
+		fenced, last, err := kafkatxn.Restored(value)
+		if err != nil {
+			return fmt.Errorf("transactional id %q: %w", key, err)
+		}
+		if changes.Put(idTable, []byte(key), fenced); last != nil {
+			committed[*last] = true
+		}
+	}
+	return nil
+}
+
+func closeRanges(book *ledger.Book, changes *ledger.Changes, committed map[kafkatxn.Txn]bool) error {
+	x := newIndex()
+	for key, value := range book.Table(rangeTable).All() {
+		x.apply(key, value)
+		switch r := x.rows[key]; {
+		case r == nil || r.aborted:
+		case committed[r.txn]:
+			changes.Delete(rangeTable, r.key())
+		default:
+			aborted := *r
+			aborted.aborted = true
+			changes.Put(rangeTable, r.key(), aborted.value())
+		}
+	}
+	return x.err
+}

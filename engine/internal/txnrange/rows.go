@@ -1,0 +1,131 @@
+// Package txnrange is the engine's part of Kafka transactions. A transaction's batches enter their partitions at once.
+// For each of those partitions, a ledger row records the range of sequences in which they may lie: it holds readers
+// back while the transaction is open, is deleted by a commit, and hides the batches after an abort.
+//
+// A journal indexes and writes the rows of one journal, in that journal's delivery loop. The Service runs the
+// kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md.
+package txnrange
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/internal/producer"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// The ledger tables that transactions use. The first two are only in journal 0, and others define their rows.
+const (
+	offsetTable ledger.TableID = 3
+	idTable     ledger.TableID = 4
+	// rangeTable has a row for each range, and one for each partition with a floor:
+	//
+	//	key    topic u16 | partition u16 | incarnation u64 | producer u64 | epoch u16 | number u64
+	//	value  started_ms u64 | aborted u8 | first u64 | last u64
+	//
+	//	key    topic u16 | partition u16 | incarnation u64
+	//	value  floor u64
+	rangeTable ledger.TableID = 5
+)
+
+const (
+	floorKeyLen   = 2 + 2 + 8
+	floorValueLen = 8
+	rangeKeyLen   = floorKeyLen + 8 + 2 + 8
+	rangeValueLen = 8 + 1 + 8 + 8
+	// firstFromEnd and lastFromEnd are how far before the end of a value its sequences begin.
+	firstFromEnd = 16
+	lastFromEnd  = 8
+)
+
+// unbounded is the last sequence of a range that is open, or was aborted while its partition's end was unknown.
+const unbounded wal.Sequence = port.UnknownEnd
+
+// row is a range.
+type row struct {
+	partition   kafkatxn.Partition
+	txn         kafkatxn.Txn
+	startedMs   uint64
+	aborted     bool
+	first, last wal.Sequence
+}
+
+func floorKey(p kafkatxn.Partition) []byte {
+	be := binary.BigEndian
+	return be.AppendUint64(be.AppendUint16(be.AppendUint16(make([]byte, 0, rangeKeyLen), p.Topic), p.Partition),
+		p.Incarnation)
+}
+
+func (r *row) key() []byte {
+	be := binary.BigEndian
+	b := be.AppendUint64(floorKey(r.partition), uint64(r.txn.Producer))
+	return be.AppendUint64(be.AppendUint16(b, uint16(r.txn.Epoch)), r.txn.Number)
+}
+
+func (r *row) value() []byte {
+	be := binary.BigEndian
+	b := append(be.AppendUint64(make([]byte, 0, rangeValueLen), r.startedMs), 0)
+	if r.aborted {
+		b[len(b)-1] = 1
+	}
+	return be.AppendUint64(be.AppendUint64(b, uint64(r.first)), uint64(r.last))
+}
+
+// decodePartition reads the beginning of either kind of key.
+func decodePartition(key []byte) kafkatxn.Partition {
+	be := binary.BigEndian
+	return kafkatxn.Partition{Topic: be.Uint16(key), Partition: be.Uint16(key[2:]), Incarnation: be.Uint64(key[4:])}
+}
+
+func decodeRow(key, value []byte) (r row, ok bool) {
+	if len(key) != rangeKeyLen || len(value) != rangeValueLen {
+		return r, false
+	}
+	be, k := binary.BigEndian, key[floorKeyLen:]
+	id, epoch := be.Uint64(k), be.Uint16(k[8:])
+	r = row{
+		partition: decodePartition(key),
+		txn:       kafkatxn.Txn{Producer: int64(id), Epoch: int16(epoch), Number: be.Uint64(k[10:])},
+		startedMs: be.Uint64(value), aborted: value[8] == 1,
+		first: wal.Sequence(be.Uint64(value[9:])), last: wal.Sequence(be.Uint64(value[17:])),
+	}
+	return r, id <= math.MaxInt64 && epoch <= math.MaxInt16 && value[8] <= 1 && r.first > 0 &&
+		(r.aborted || r.last == unbounded)
+}
+
+// producerID returns the id that the range's records carry.
+func (r *row) producerID() uint64 { return uint64(r.txn.Producer) | producer.KafkaBit }
+
+func (r *row) gate() port.Gate {
+	return port.Gate{
+		Topic: r.partition.Topic, Partition: r.partition.Partition, Incarnation: r.partition.Incarnation,
+		Producer: r.producerID(), Epoch: uint16(r.txn.Epoch),
+	}
+}
+
+func (r *row) asRange() kafkatxn.Range {
+	return kafkatxn.Range{Txn: r.txn, Partition: r.partition, StartedMs: r.startedMs, First: uint64(r.first)}
+}
+
+// open adds r to w as a new range, which begins where its partition ends when w is appended.
+func (r row) open(w *port.Write) {
+	r.last = unbounded
+	w.Changes.Put(rangeTable, r.key(), r.value())
+	w.Stamps = append(w.Stamps, port.Stamp{Gate: r.gate(), Opens: true, At: w.Changes.Len() - firstFromEnd})
+}
+
+// close adds the end of r to w. An aborted range ends where its partition does when w is appended.
+func (r row) close(w *port.Write, commit bool) {
+	stamp := port.Stamp{Gate: r.gate()}
+	if commit {
+		w.Changes.Delete(rangeTable, r.key())
+	} else {
+		r.aborted = true
+		w.Changes.Put(rangeTable, r.key(), r.value())
+		stamp.At = w.Changes.Len() - lastFromEnd
+	}
+	w.Stamps = append(w.Stamps, stamp)
+}

@@ -1,0 +1,165 @@
+package txnrange
+
+import (
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Clock is the time that all loops share. Any goroutine may read it.
+type Clock interface {
+	// Read returns the monotonic time, the time without the periods in which nothing could be committed, and the wall
+	// clock.
+	Read() (real, now time.Duration, wallMs uint64)
+}
+
+// Service is the Kafka transactions of a broker: the ranges of all journals and, on a leader, the coordinator.
+type Service struct {
+	topics   *port.Topics
+	place    port.Placement
+	clock    Clock
+	log      *slog.Logger
+	journals []*journal
+
+	// mu guards machine. It is taken on the delivery loops, so nothing blocks while it is held.
+	mu      sync.Mutex
+	machine *kafkatxn.Machine // nil until the node leads
+	// deadline is the machine's, or wal.Never.
+	deadline atomic.Int64
+}
+
+// New returns a service without journals.
+func New(topics *port.Topics, place port.Placement, clock Clock, log *slog.Logger) *Service {
+	s := &Service{topics: topics, place: place, clock: clock, log: log}
+	s.deadline.Store(int64(wal.Never))
+	return s
+}
+
+// Add takes the next journal. Add all journals, in order, before their ledgers are recovered.
+func (s *Service) Add(l Ledger, partitions Partitions) {
+	j := &journal{ledger: l, partitions: partitions, topics: s.topics, index: newIndex(), limit: MaxRanges}
+	l.Table(rangeTable).Watch(j.rowChanged)
+	s.journals = append(s.journals, j)
+}
+
+// Follow makes the ranges take effect on a node that does not lead. Call it in a pause after recovery, before any read.
+func (s *Service) Follow() {
+	for _, j := range s.journals {
+		j.show()
+	}
+}
+
+// Lead starts the coordinator. Call it in a pause, before groups are opened and appends accepted. It returns an error
+// for each journal whose rows cannot be trusted, and starts nothing then.
+func (s *Service) Lead() (errs map[int]error) {
+	s.Follow()
+	errs = make(map[int]error)
+	for i, j := range s.journals {
+		if j.index.err != nil {
+			errs[i] = j.index.err
+		}
+	}
+	if len(errs) > 0 {
+		return errs
+	}
+	var open []kafkatxn.Range
+	for _, j := range s.journals {
+		open = append(open, j.lead()...)
+	}
+	table := s.journals[0].ledger.Table(idTable)
+	rows := make([]kafkatxn.Row, 0, table.Len())
+	for key, value := range table.All() {
+		rows = append(rows, kafkatxn.Row{Key: key, Value: value})
+	}
+	s.locked(func() {
+		var err error
+		if s.machine, err = kafkatxn.New(host{s}, rows, open); err != nil {
+			s.machine, errs[0] = nil, fmt.Errorf("loading the Kafka transactional ids: %w", err)
+		}
+	})
+	return errs
+}
+
+// Do runs f with exclusive access to the coordinator, or returns why it does not. Any goroutine may call it.
+func (s *Service) Do(f func(*kafkatxn.Machine)) error {
+	err := s.topics.FeatureLevel().Require(feature.KafkaTransactions)
+	if err != nil {
+		return err
+	}
+	s.locked(func() {
+		if s.machine == nil {
+			err = port.Refused(protocol.CodeStaleLeaderEpoch, port.NotLeaderText)
+			return
+		}
+		f(s.machine)
+	})
+	return err
+}
+
+// locked runs f under mu, and wakes the first loop if the machine is due earlier afterwards.
+func (s *Service) locked(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f(); s.machine == nil {
+		return
+	}
+	at, due := s.machine.Deadline()
+	if !due {
+		at = wal.Never
+	}
+	if was := s.deadline.Swap(int64(at)); int64(at) < was {
+		s.journals[0].ledger.Do(func() {})
+	}
+}
+
+// Trimmed reports, in a pause, that a partition's start has moved.
+func (s *Service) Trimmed(topic, partition uint16) {
+	s.journals[s.place(topic, partition)].trimmed(topic, partition)
+}
+
+// Tick does what is due in a leader's journal, and returns when to call it again, or 0. Call it in that loop's turn.
+func (s *Service) Tick(number int, now time.Duration) time.Duration {
+	next := s.journals[number].tick(now)
+	if number > 0 {
+		return next
+	}
+	if time.Duration(s.deadline.Load()) <= now {
+		var timedOut []string
+		if s.locked(func() { timedOut = s.machine.Tick() }); len(timedOut) > 0 {
+			s.log.Warn("aborting Kafka transactions that have timed out", logevent.KafkaTxTimedOut.Attr(),
+				"transactions", len(timedOut), "first", timedOut[0])
+		}
+	}
+	if at := time.Duration(s.deadline.Load()); at != wal.Never && (next == 0 || at < next) {
+		return max(at, now, 1)
+	}
+	return next
+}
+
+// Stats is documented at coord.KafkaTxStats.
+type Stats struct {
+	OldestOpen        time.Duration
+	Ranges, MaxRanges int
+}
+
+// Stats describes the committed ranges. Any goroutine may call it.
+func (s *Service) Stats() Stats {
+	_, _, wallMs := s.clock.Read()
+	st := Stats{MaxRanges: MaxRanges}
+	for _, j := range s.journals {
+		st.Ranges = max(st.Ranges, int(j.index.ranges.Load()))
+		if ms := j.index.oldestMs.Load(); ms != 0 && ms < wallMs {
+			st.OldestOpen = max(st.OldestOpen, time.Duration(wallMs-ms)*time.Millisecond)
+		}
+	}
+	return st
+}

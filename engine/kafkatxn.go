@@ -1,0 +1,20 @@
+package engine
+
+import (
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/engine/internal/txnrange"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// KafkaTransactions runs f with the coordinator of Kafka transactions; see coord.Coordinator.KafkaTransactions.
+func (e *Engine) KafkaTransactions(f func(*kafkatxn.Machine)) error {
+	return e.coord.KafkaTransactions(f)
+}
+
+// KafkaTxStats describes the open and aborted Kafka transactions. It never blocks. Any goroutine may call it.
+func (e *Engine) KafkaTxStats() coord.KafkaTxStats { return e.coord.KafkaTxStats() }
+
+// FenceKafkaTransactions changes the shards' states from a backup that is not final, so that the restored broker has
+// no open Kafka transaction and accepts no earlier transactional producer.
+func FenceKafkaTransactions(states []wal.ImageState) error { return txnrange.Fence(states) }

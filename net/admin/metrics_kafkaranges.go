@@ -1,0 +1,18 @@
+package admin
+
+import "github.com/mortarmq/mortarmq/engine/coord"
+
+var (
+	kafkaTxOldest = gauge("kafka_transactions_oldest_open_seconds",
+		"Age of the oldest open Kafka transaction, which holds back consumers of its partitions; 0 if there is none.")
+	kafkaTxRanges = gauge("kafka_transaction_ranges",
+		"Partition ranges of open and aborted Kafka transactions, in the shard that has the most.")
+	kafkaTxMaxRanges = gauge("kafka_transaction_ranges_max",
+		"The number of such ranges at which a shard refuses new Kafka transactions.")
+)
+
+func (e *emitter) kafkaTransactions(s *coord.KafkaTxStats) {
+	e.emit(kafkaTxOldest, s.OldestOpen.Seconds())
+	e.emit(kafkaTxRanges, float64(s.Ranges))
+	e.emit(kafkaTxMaxRanges, float64(s.MaxRanges))
+}
