@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"sync/atomic"
@@ -11,7 +12,16 @@ import (
 
 // Declare carries out a DECLARE of a topic and waits for its commit. A refusal is a *protocol.Error. If ctx ends first,
 // the change may still take effect.
-func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (protocol.DeclareResult, error) {
+func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (result protocol.DeclareResult, err error) {
+	payload, err := e.DeclareRaw(ctx, m)
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	return result, err
+}
+
+// DeclareRaw is Declare for any flags. It returns the encoded result, whose type depends on them.
+func (e *Engine) DeclareRaw(ctx context.Context, m *protocol.Declare) ([]byte, error) {
 	d, in := &declareClient{done: make(chan struct{})}, e.NewIngress()
 	in.Request(d, 0, protocol.OpDeclare, m.AppendFrame(nil)[protocol.HeaderSize:])
 	if in.Flush() {
@@ -21,13 +31,13 @@ func (e *Engine) Declare(ctx context.Context, m *protocol.Declare) (protocol.Dec
 	case <-d.done:
 		return d.result, d.err
 	case <-ctx.Done():
-		return protocol.DeclareResult{}, ctx.Err()
+		return nil, ctx.Err()
 	}
 }
 
-// declareClient stands in for a connection during one DECLARE, and decodes the response. It implements coord.Client.
+// declareClient stands in for a connection during one DECLARE, and keeps the response. It implements coord.Client.
 type declareClient struct {
-	result protocol.DeclareResult
+	result []byte
 	err    error
 	done   chan struct{}
 }
@@ -41,9 +51,8 @@ func (d *declareClient) Complete(_ uint64, frame []byte) {
 	payload := frame[protocol.HeaderSize:]
 	if protocol.Op(frame[protocol.LengthSize]) == protocol.OpOK {
 		var ok protocol.OKFrame
-		if d.err = ok.Decode(payload); d.err == nil {
-			d.err = d.result.Decode(ok.Result)
-		}
+		d.err = ok.Decode(payload)
+		d.result = bytes.Clone(ok.Result)
 		return
 	}
 	var refusal protocol.ErrFrame

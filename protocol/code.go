@@ -48,6 +48,8 @@ const (
 
 	CodeTransferRefused ErrorCode = 0x0088
 
+	CodeBeyondEnd ErrorCode = 0x0090
+
 	CodeKeysTooLong ErrorCode = 0x0070
 	CodeSharedGroup ErrorCode = 0x0058
 

@@ -58,6 +58,8 @@ var codeTable = map[ErrorCode]codeInfo{
 
 	CodeTransferRefused: {name: "TRANSFER_REFUSED", text: "the node cannot take over the leadership: choose a voter that is up and has caught up; see 'mortarmq cluster status'"},
 
+	CodeBeyondEnd: {name: "BEYOND_END", text: "the sequence is beyond the end of the partition, and nothing was removed: see 'mortarmq topics describe'"},
+
 	CodeKeysTooLong: {name: "KEYS_TOO_LONG", text: "the topic allows keys above 255 bytes (max_key_bytes), which protocol version 1 cannot deliver: upgrade the client"},
 	CodeSharedGroup: {name: "SHARED_GROUP", text: "the group is a shared group, and the SUB lacks the SHARED flag: upgrade the client or use another group"},
 

@@ -34,7 +34,8 @@ func (m *Connect) Decode(payload []byte) error {
 }
 
 const declareFlags = DeclareFlagIncarnation | DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
-	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize | DeclareFlagLocate | DeclareFlagPurge | DeclareFlagDryRun
+	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize | DeclareFlagLocate | DeclareFlagPurge | DeclareFlagDryRun |
+	DeclareFlagBounds
 
 // AppendFrame appends the whole DECLARE frame, with Settings if Flags has DeclareFlagSettings, Group and StartPolicy if
 // it has DeclareFlagGroup. Topic and Settings have at most 65 535 bytes each, Group 1 to MaxGroupLen.
@@ -55,6 +56,10 @@ func (m *Declare) AppendFrame(dst []byte) []byte {
 	if reset {
 		n += resetLen
 	}
+	bounded := m.Flags&DeclareFlagBounds != 0
+	if bounded {
+		n += 2 + len(m.Bounds)*purgeBoundLen
+	}
 	dst = appendHeader(dst, OpDeclare, n)
 	dst = be.AppendUint16(dst, uint16(len(m.Topic)))
 	dst = append(dst, m.Topic...)
@@ -71,6 +76,9 @@ func (m *Declare) AppendFrame(dst []byte) []byte {
 	}
 	if reset {
 		dst = m.Reset.append(dst)
+	}
+	if bounded {
+		dst = appendBounds(dst, m.Bounds)
 	}
 	return dst
 }
@@ -103,8 +111,10 @@ func (m *Declare) Decode(payload []byte) error {
 	if m.Flags&DeclareFlagLocate != 0 && m.Flags != DeclareFlagLocate {
 		r.fail("flags", r.off-2, "asks for LOCATE, which takes no other flag")
 	}
-	if m.Flags&(DeclareFlagPurge|DeclareFlagDryRun) != 0 && (m.Flags&^DeclareFlagDryRun != DeclareFlagPurge || m.Partitions != 0) {
-		r.fail("flags", r.off-2, "sets PURGE or DRY_RUN: PURGE takes only a topic and DRY_RUN")
+	const purgeOptions = DeclareFlagDryRun | DeclareFlagBounds
+	if m.Flags&(DeclareFlagPurge|purgeOptions) != 0 &&
+		(m.Flags&^purgeOptions != DeclareFlagPurge || m.Partitions != 0) {
+		r.fail("flags", r.off-2, "sets PURGE, BOUNDS or DRY_RUN: PURGE takes only a topic, BOUNDS and DRY_RUN")
 	}
 	if m.Flags&DeclareFlagFinalize != 0 && (m.Flags != DeclareFlagFinalize || len(m.Topic) != 0 || m.Partitions != 0) {
 		r.fail("flags", r.off-2, "asks for FINALIZE, which takes no topic and no other flag")
@@ -119,6 +129,9 @@ func (m *Declare) Decode(payload []byte) error {
 	}
 	if m.Flags&DeclareFlagReset != 0 {
 		m.Reset.decode(&r)
+	}
+	if m.Bounds = nil; m.Flags&DeclareFlagBounds != 0 {
+		m.Bounds = r.bounds()
 	}
 	return r.end()
 }

@@ -67,6 +67,7 @@ const (
 	DeclareFlagReset       uint16 = 1 << 5  // the group's cursors are moved
 	DeclareFlagMerge       uint16 = 1 << 6  // with UPDATE: only the named settings change
 	DeclareFlagDescribe    uint16 = 1 << 7  // with LOOKUP: the result is a DescribeResult
+	DeclareFlagBounds      uint16 = 1 << 10 // with PURGE: only below Declare.Bounds; the result is a BoundedPurgeResult
 	DeclareFlagDryRun      uint16 = 1 << 11 // with PURGE: only count the messages
 	DeclareFlagPurge       uint16 = 1 << 12 // remove all messages of the topic; the result is a PurgeResult
 	DeclareFlagLocate      uint16 = 1 << 13 // look the topic up on any node; the result is a LocateResult
@@ -166,6 +167,8 @@ type Declare struct {
 	StartPolicy StartPolicy
 	// Reset is present when Flags has DeclareFlagReset. The answer is then a ResetResult.
 	Reset Reset
+	// Bounds is present when Flags has DeclareFlagBounds. It has 1 to 65 535 elements, which ascend by partition.
+	Bounds []PurgeBound
 }
 
 // DeclareResult is the OK result of DECLARE. For a group it has the topic's id and partitions, and tells whether the

@@ -3,11 +3,13 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
@@ -21,10 +23,13 @@ type purgeRow struct {
 func topicsPurge(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "purge TOPIC",
-		Short: "Remove all messages from a topic",
+		Short: "Remove messages from a topic",
 		Long: `Permanently remove all messages of a topic, including delayed and unacknowledged ones. The topic keeps
 its settings, its groups and its sequence numbers. Dead letters are in their own topic, which you can
 purge too. Messages that a consumer has already received are not recalled, and are not retried.
+
+With --partition, only that partition is purged, and with --before only its messages below that
+sequence. A batch of delayed messages is removed whole or not at all. Spread topics refuse both flags.
 
 If standard input is a terminal, the command asks for confirmation unless --yes is given. It needs the
 admin grant for the topic.
@@ -32,32 +37,46 @@ admin grant for the topic.
 Columns: result (purged or dry_run), messages.`,
 		Example: `  mortarmq topics purge orders --dry-run
   mortarmq topics purge orders --yes
+  mortarmq topics purge orders --partition 2 --before 5000
   mortarmq topics purge '$dlq.billing'`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
-	dryRun := c.Flags().Bool("dry-run", false, "count the messages without removing them")
-	yes := c.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
+	f := c.Flags()
+	partition := f.Uint16("partition", 0, "purge only this partition")
+	before := f.Uint64("before", 0, "with --partition: keep the messages from this `sequence` on")
+	dryRun := f.Bool("dry-run", false, "count the messages without removing them")
+	yes := f.BoolP("yes", "y", false, "do not ask for confirmation")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
-		topic := args[0]
+		scope := purgeScope{topic: args[0], text: "all messages"}
+		switch bounded := f.Changed("before"); {
+		case bounded && !f.Changed("partition"):
+			return exit.Usagef("--before needs --partition, because each partition has its own sequences")
+		case bounded:
+			scope.before = map[uint16]uint64{*partition: *before}
+			scope.text = fmt.Sprintf("the messages before sequence %d in partition %d", *before, *partition)
+		case f.Changed("partition"):
+			scope.before = map[uint16]uint64{*partition: client.PurgeAll}
+			scope.text = fmt.Sprintf("all messages in partition %d", *partition)
+		}
 		broker, err := inv.Dial(ctx)
 		if err != nil {
 			return err
 		}
 		defer broker.Close()
-		n, err := purge(ctx, inv, broker, topic, client.PurgeOptions{DryRun: true})
+		n, err := scope.purge(ctx, inv, broker, client.PurgeOptions{DryRun: true})
 		if err != nil {
 			return err
 		}
-		inv.Note("purging permanently removes all messages of topic %q on %s (now %d); "+
-			"its groups and sequence numbers stay", topic, inv.Server, n)
+		inv.Note("purging permanently removes %s of topic %q on %s (now %d); "+
+			"its groups and sequence numbers stay", scope.text, scope.topic, inv.Server, n)
 		if *dryRun {
 			return invocation.PrintRow(inv, purgeRow{"dry_run", n})
 		}
 		if !*yes && inv.Interactive() && !inv.Confirm(ctx, "Purge the topic?") {
 			return errors.New("canceled; nothing was removed")
 		}
-		if n, err = purge(ctx, inv, broker, topic, client.PurgeOptions{}); err != nil {
+		if n, err = scope.purge(ctx, inv, broker, client.PurgeOptions{}); err != nil {
 			return err
 		}
 		return invocation.PrintRow(inv, purgeRow{"purged", n})
@@ -65,13 +84,22 @@ Columns: result (purged or dry_run), messages.`,
 	return c
 }
 
-func purge(ctx context.Context, inv *invocation.Invocation, c *client.Client, topic string,
+// purgeScope is what a purge removes.
+type purgeScope struct {
+	topic  string
+	before map[uint16]uint64 // nil for the whole topic
+	text   string
+}
+
+// purge returns how many messages were removed.
+func (s purgeScope) purge(ctx context.Context, inv *invocation.Invocation, c *client.Client,
 	opts client.PurgeOptions) (uint64, error) {
 	ctx, cancel := inv.RequestContext(ctx)
 	defer cancel()
-	result, err := c.PurgeTopic(ctx, topic, opts)
-	if errors.Is(err, client.ErrUnknownTopic) {
-		return 0, invocation.NoTopic(topic)
+	if s.before == nil {
+		result, err := c.PurgeTopic(ctx, s.topic, opts)
+		return result.Messages, inv.TopicError(s.topic, err)
 	}
-	return result.Messages, inv.BrokerError(err)
+	result, err := c.PurgeBefore(ctx, s.topic, s.before, opts)
+	return result.Messages, inv.TopicError(s.topic, err)
 }

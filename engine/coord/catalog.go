@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// catalog serves DECLARE and SET_ROUTE. It creates, changes, purges and deletes topics and their routes, and passes
+// catalog serves DECLARE and SET_ROUTE. It creates, changes and deletes topics and their routes, and passes
 // requests about groups to groupCatalog.
 //
 // A method that takes a declaration either returns an error, which its caller responds with, or sees to the response.
@@ -29,7 +29,7 @@ type catalog struct {
 	members   *membership
 	held      *heldDeliveries
 	groups    *groupCatalog
-	do        func(func()) // runs a function on the coordinator's goroutine
+	purger    *purger
 
 	// partitions and routes are what the proposals in flight add to the metadata. They count toward its limits.
 	partitions int
@@ -49,7 +49,7 @@ func (c *catalog) handleDeclare(from caller, payload []byte) error {
 		return c.groups.handleReset(from, &m)
 	}
 	d := &declaration{sessions: c.sessions, name: string(m.Topic), partitions: m.Partitions, flags: m.Flags}
-	d.ref = c.sessions.park(from)
+	d.ref, d.bounds = c.sessions.park(from), m.Bounds
 	err := d.parse(&m)
 	if err == nil {
 		err = c.declare(d)
@@ -111,7 +111,7 @@ func (c *catalog) declare(d *declaration) error {
 	case d.has(protocol.DeclareFlagDelete):
 		return c.deleteTopic(d, t)
 	case d.has(protocol.DeclareFlagPurge):
-		return c.purgeTopic(d, t)
+		return c.purger.purge(d, t)
 	case d.has(protocol.DeclareFlagUpdate):
 		return c.changeTopic(d, t)
 	case lookup && (t == nil || c.changes.deleting[t.ID]):

@@ -225,7 +225,9 @@ func (c *Coordinator) newParts(journals Log) {
 		members: c.members, groups: groups}
 	c.catalog = &catalog{opts: opts, status: status, meta: meta, log: log, store: c.store, loops: loops,
 		sessions: c.sessions, changes: changes, features: c.features, ids: c.ids, shares: shares,
-		retention: c.retention, members: c.members, held: c.held, groups: groups, do: do}
+		retention: c.retention, members: c.members, held: c.held, groups: groups}
+	c.catalog.purger = &purger{status: status, meta: meta, loops: loops, changes: changes, retention: c.retention,
+		do: do}
 	c.definitions = &definitions{opts: opts, status: status, meta: meta, log: log, sessions: c.sessions,
 		changes: changes, features: c.features, shares: shares, retention: c.retention, members: c.members,
 		held: c.held, groups: groups}

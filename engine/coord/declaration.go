@@ -22,6 +22,7 @@ type declaration struct {
 	settings   *metadata.TopicSettings // nil with MERGE
 	patch      metadata.Patch          // the settings that the request names
 	group      *groupSpec              // set if it is about a group of the topic
+	bounds     []protocol.PurgeBound   // of a purge
 	route      *routeChange            // set for a SET_ROUTE
 }
 

@@ -1,54 +1,117 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// purgeTopic removes all committed messages of t, which is nil if the topic does not exist.
+// purger removes the messages of a topic, all of them or those below a bound in each partition.
 //
-// A purge is a trim to the end of every partition. The topic's parcels in the timer store would outlive a trim, so
-// their deletion commits first. A purge counts as a change of the topic, which keeps retention from writing new ones.
-func (c *catalog) purgeTopic(d *declaration, t *metadata.Topic) error {
+// A purge is a trim. The topic's parcels in the timer store would outlive a trim, so their deletion commits first. A
+// purge counts as a change of the topic, which keeps retention from starting a trim or writing new parcels.
+type purger struct {
+	status    *status
+	meta      *metadata.State
+	loops     *pauser
+	changes   *topicChanges
+	retention *retention
+	do        func(func()) // runs a function on the coordinator's goroutine
+}
+
+// purge starts the purge of t, which is nil if the topic does not exist. Unless it returns an error, it sees to the
+// response.
+func (p *purger) purge(d *declaration, t *metadata.Topic) error {
 	if t == nil {
-		return c.status.missing(unknownTopic(d.name))
+		return p.status.missing(unknownTopic(d.name))
 	}
-	dryRun := d.has(protocol.DeclareFlagDryRun)
-	if !dryRun {
-		if err := c.retention.checkPurge(t); err != nil {
-			return err
+	if err := p.check(d, t); err != nil {
+		return err
+	}
+	p.changes.byName.begin(d.name)
+	if d.has(protocol.DeclareFlagDryRun) {
+		p.align(d, t)
+	} else {
+		p.retention.whenNotTrimming(t.ID, func() { p.align(d, t) })
+	}
+	return nil
+}
+
+// check returns why the request is refused, or nil.
+func (p *purger) check(d *declaration, t *metadata.Topic) error {
+	if n := len(d.bounds); n > 0 {
+		if p.meta.Routes().Find(t.Name) != nil {
+			return fmt.Errorf("topic %.64q is spread over replica groups, so it can only be purged whole: %w",
+				t.Name, protocol.CodeSpreadTopic)
+		}
+		if last := d.bounds[n-1].Partition; last >= t.Partitions {
+			return p.status.missing(fmt.Errorf("topic %.64q has partitions 0 to %d, not %d: %w",
+				t.Name, t.Partitions-1, last, protocol.CodeUnknownPartition))
 		}
 	}
-	parts, messages, err := c.loops.paused().PlanPurge(t)
-	respond := func(err error) {
-		if err != nil {
-			d.respond(nil, false, err)
-		} else if from, ok := c.sessions.take(d.ref); ok {
-			result := protocol.PurgeResult{Messages: messages}
-			c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
-		}
-	}
-	if err != nil || dryRun {
-		respond(err)
+	if d.has(protocol.DeclareFlagDryRun) {
 		return nil
 	}
-	done := func(err error) {
-		c.retention.recheckHolds(d.name)
-		respond(err)
-		c.changes.finish(d.name)
+	return cmp.Or(p.status.writable(), p.retention.checkSupported())
+}
+
+// align settles the bounds, which may take reads from the disk.
+func (p *purger) align(d *declaration, t *metadata.Topic) {
+	if d.bounds != nil {
+		p.loops.paused().AlignBounds(t.ID, d.bounds, func(err error) { p.do(func() { p.remove(d, t, err) }) })
+		return
 	}
-	c.changes.byName.begin(d.name)
-	c.loops.paused().DropParcels(t, func(err error) {
-		c.do(func() {
+	for i := range t.Partitions {
+		d.bounds = append(d.bounds, protocol.PurgeBound{Partition: i, Before: protocol.PurgeAll})
+	}
+	p.remove(d, t, nil)
+}
+
+// remove plans the purge and commits it, unless err is set or the request has been refused meanwhile.
+func (p *purger) remove(d *declaration, t *metadata.Topic, err error) {
+	if err = cmp.Or(err, p.status.leading()); err != nil || !d.awaited() {
+		p.finish(d, t, 0, err)
+		return
+	}
+	parts, messages, err := p.loops.paused().PlanPurge(t, d.bounds)
+	if err != nil || d.has(protocol.DeclareFlagDryRun) {
+		p.finish(d, t, messages, err)
+		return
+	}
+	done := func(err error) {
+		p.retention.recheckHolds(d.name)
+		p.finish(d, t, messages, err)
+	}
+	p.loops.paused().DropParcels(t, d.bounds, func(err error) {
+		p.do(func() {
 			if err != nil {
 				done(fmt.Errorf("deleting the topic's delayed messages failed (%s); try again: %w",
 					err.Error(), protocol.CodeMetadataReadOnly))
 				return
 			}
-			c.retention.purge(t.ID, parts, done)
+			p.retention.purge(t.ID, parts, done)
 		})
 	})
-	return nil
+}
+
+// finish responds, and lets the topic's next change begin.
+func (p *purger) finish(d *declaration, t *metadata.Topic, messages uint64, err error) {
+	defer p.changes.finish(d.name)
+	d.failOn(err)
+	from, awaited := d.sessions.take(d.ref)
+	switch {
+	case !awaited:
+	case d.has(protocol.DeclareFlagBounds):
+		result := protocol.BoundedPurgeResult{Messages: messages, Starts: d.bounds}
+		for i, b := range d.bounds {
+			oldest, _ := p.loops.paused().Extent(t.ID, b.Partition)
+			result.Starts[i].Before = max(b.Before, uint64(oldest), t.First(b.Partition))
+		}
+		d.sessions.respond(from, result.AppendOK(d.sessions.buffer()))
+	default:
+		result := protocol.PurgeResult{Messages: messages}
+		d.sessions.respond(from, result.AppendOK(d.sessions.buffer()))
+	}
 }

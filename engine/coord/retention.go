@@ -47,6 +47,8 @@ type retention struct {
 	trimming map[uint16]int                // by topic: trims that are being prepared or committed
 	holds    retentionHolds
 	held     heldTrims
+
+	afterTrims map[uint16]func() // by topic; see whenNotTrimming
 }
 
 // limitsOf returns a topic's effective retention. Dead-letter topics have a default.
@@ -207,6 +209,10 @@ func (r *retention) startTrim(t *metadata.Topic, e *wal.Expiry, limits metadata.
 func (r *retention) endTrim(topic uint16) {
 	if r.trimming[topic]--; r.trimming[topic] == 0 {
 		delete(r.trimming, topic)
+		if f := r.afterTrims[topic]; f != nil {
+			delete(r.afterTrims, topic)
+			r.do(f)
+		}
 	}
 }
 

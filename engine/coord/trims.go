@@ -1,8 +1,6 @@
 package coord
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -35,14 +33,17 @@ func (r *retention) proposeTrim(t *metadata.Topic, found []wal.Beginning) {
 	}
 }
 
-// checkPurge returns why a topic cannot be purged now, or nil.
-func (r *retention) checkPurge(t *metadata.Topic) error {
-	err := cmp.Or(r.status.writable(), r.checkSupported())
-	if err == nil && r.trimming[t.ID] > 0 {
-		return fmt.Errorf("retention is removing messages of topic %.64q: retry the purge shortly: %w",
-			t.Name, protocol.CodeBackpressure)
+// whenNotTrimming calls f, now or in a later turn, when no trim of a topic is being prepared or committed. The caller
+// holds the topic's change, so there is one caller at a time, and no new trim begins.
+func (r *retention) whenNotTrimming(topic uint16, f func()) {
+	if r.trimming[topic] == 0 {
+		f()
+		return
 	}
-	return err
+	if r.afterTrims == nil {
+		r.afterTrims = map[uint16]func(){}
+	}
+	r.afterTrims[topic] = f
 }
 
 // purge commits the trims of a purge, maxTrimmed partitions at a time.

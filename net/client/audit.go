@@ -145,6 +145,9 @@ func describeDeclare(m *protocol.Declare, op string) string {
 			words = append(words, "force")
 		}
 	}
+	if len(m.Bounds) > 0 {
+		words = append(words, access.DescribeBounds(m.Bounds))
+	}
 	if len(m.Settings) > 0 {
 		words = append(words, fmt.Sprintf("settings=%.1024s", m.Settings))
 	}

@@ -144,7 +144,8 @@ const (
 func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 	const (
 		group     = protocol.DeclareFlagGroup
-		modifiers = protocol.DeclareFlagSettings | protocol.DeclareFlagMerge | protocol.DeclareFlagDescribe
+		modifiers = protocol.DeclareFlagSettings | protocol.DeclareFlagMerge | protocol.DeclareFlagDescribe |
+			protocol.DeclareFlagBounds
 	)
 	need = access.Need{Topic: string(m.Topic), Group: string(m.Group)}
 	switch m.Flags &^ modifiers {

@@ -27,18 +27,4 @@ var notOffered = []api.Route{
 		}
 		return resp
 	}),
-	api.Handle(0, 2, func(_ *api.Call, req *kmsg.DeleteRecordsRequest) kmsg.Response {
-		if len(req.Topics) > maxAdminEntries {
-			return nil
-		}
-		resp := kmsg.NewPtrDeleteRecordsResponse()
-		for _, t := range req.Topics {
-			out := kmsg.DeleteRecordsResponseTopic{Topic: t.Topic}
-			for _, p := range t.Partitions {
-				out.Partitions = append(out.Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1, ErrorCode: api.ErrPolicyViolation})
-			}
-			resp.Topics = append(resp.Topics, out)
-		}
-		return resp
-	}),
 }

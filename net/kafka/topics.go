@@ -65,21 +65,27 @@ func (c *conn) declare(ctx context.Context, op string, m *protocol.Declare) (exi
 	}
 	result, err := c.View.Engine.Declare(ctx, m)
 	c.Refresh()
-	refused, ok := errors.AsType[*protocol.Error](err)
 	change := access.Change{Op: op, Topic: string(m.Topic), Detail: string(m.Settings)}
 	if m.Partitions > 0 {
 		change.Detail = fmt.Sprintf("partitions=%d %s", m.Partitions, m.Settings)
 	}
+	if err != nil {
+		return false, c.failedChange(change, err)
+	}
+	if result.Existed != (op == createOp) { // creating what exists and deleting what does not change nothing
+		c.Session.Changed(change)
+	}
+	return result.Existed, refusal{}
+}
+
+// failedChange translates the engine's error, and audits the change if it may still take effect.
+func (c *conn) failedChange(change access.Change, err error) (r refusal) {
+	refused, ok := errors.AsType[*protocol.Error](err)
 	switch {
-	case err == nil:
-		if result.Existed != (op == createOp) { // creating what exists and deleting what does not change nothing
-			c.Session.Changed(change)
-		}
-		return result.Existed, refusal{}
 	case !ok:
 		change.Unconfirmed = "timeout"
 		c.Session.Changed(change)
-		return false, refuse(api.ErrRequestTimedOut, "the change was not committed in time; it may still take effect")
+		return refuse(api.ErrRequestTimedOut, "the change was not committed in time; it may still take effect")
 	case refused.Code == protocol.CodeMetadataReadOnly || refused.Code >= protocol.CodeQuorumLost:
 		change.Unconfirmed = refused.Code.Name()
 		c.Session.Changed(change)
@@ -89,18 +95,20 @@ func (c *conn) declare(ctx context.Context, op string, m *protocol.Declare) (exi
 		r.code = api.ErrTopicAlreadyExists
 	case protocol.CodeUnknownTopic:
 		r.code = api.ErrUnknownTopicOrPartition
+	case protocol.CodeBeyondEnd:
+		r.code = api.ErrOffsetOutOfRange
 	case protocol.CodeSpreadTopic:
 		r.code = api.ErrInvalidTopic
 	case protocol.CodeInvalidTopic:
 		r.code = api.ErrInvalidConfig
 	case protocol.CodeQuotaExceeded, protocol.CodeFeatureNotEnabled:
 		r.code = api.ErrPolicyViolation
-	case protocol.CodeStorageHighWatermark, protocol.CodeMetadataQuarantined:
+	case protocol.CodeStorageHighWatermark, protocol.CodeMetadataQuarantined, protocol.CodeInternal:
 		r.code = api.ErrKafkaStorageError
 	default:
 		r.code = api.ErrNotController
 	}
-	return false, r
+	return r
 }
 
 func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {

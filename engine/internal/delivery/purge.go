@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"fmt"
-	"sync"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/engine/metadata"
@@ -10,57 +9,59 @@ import (
 	"github.com/mortarmq/mortarmq/wal"
 )
 
-// PlanPurge returns the trims that empty a topic, and how many messages it has, including those in parcels.
-func (s *Service) PlanPurge(t *metadata.Topic) (parts []metadata.TrimmedPart, messages uint64, err error) {
-	for i := range t.Partitions {
-		p := s.known(t.ID, i)
+// PlanPurge returns the trims that remove a topic's messages below the bounds, and how many messages those are,
+// including the ones in parcels. It lowers each bound to the end of its partition.
+func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
+	parts []metadata.TrimmedPart, messages uint64, err error,
+) {
+	for i := range bounds {
+		b := &bounds[i]
+		p := s.known(t.ID, b.Partition)
 		if p == nil {
+			b.Before = 1
 			continue
 		}
 		if p.damaged {
-			return nil, 0, fmt.Errorf("partition %d is quarantined, so its end is unknown; repair it or delete the topic: %w", i, protocol.CodeInternal)
+			return nil, 0, fmt.Errorf("partition %d is quarantined, so its end is unknown; "+
+				"repair it or delete the topic: %w", p.id, protocol.CodeInternal)
 		}
+		b.Before = min(b.Before, uint64(p.purgeEnd()))
 		for _, pc := range p.parcelsBetween(0, p.First) {
-			messages += uint64(pc.span.Count)
+			if uint64(pc.span.Last) < b.Before {
+				messages += uint64(pc.span.Count)
+			}
 		}
-		if end := uint64(p.Last) + 1; end > t.First(i) {
-			parts = append(parts, metadata.TrimmedPart{Partition: i, First: end})
-			messages += end - min(max(uint64(p.First), t.First(i)), end)
+		if first := t.First(p.id); b.Before > first {
+			parts = append(parts, metadata.TrimmedPart{Partition: p.id, First: b.Before})
+			messages += b.Before - min(max(uint64(p.First), first), b.Before)
 		}
 	}
 	return parts, messages, nil
 }
 
-// DropParcels begins the purge that PlanPurge has just planned: it deletes all parcels of the topic.
-// done is called once, during this pause or later on a loop, when that is committed or has failed.
-func (s *Service) DropParcels(t *metadata.Topic, done func(error)) {
-	for i := range t.Partitions {
-		p := s.known(t.ID, i)
+// purgeEnd returns the first sequence that no purge may remove.
+func (p *partition) purgeEnd() wal.Sequence { return p.Last + 1 }
+
+// DropParcels begins the purge that PlanPurge has just planned. It deletes the parcels that are wholly below the
+// bounds, and those that an abandoned trim has left, which the purge would bring into use. done is called once, during
+// this pause or later on a loop, when that is committed or has failed.
+func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
+	for _, b := range bounds {
+		p, before := s.known(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p == nil {
 			continue
 		}
-		// A span can only be dropped whole, so messages that are published during the purge must not join one.
-		p.purged = p.Last
+		// A span can only be dropped whole, so messages that stay must not join one that goes.
+		p.purged = max(p.purged+1, before) - 1
 		for _, rd := range p.readers {
 			rd.cur.CloseSpan()
 		}
-		if s.loops[p.journal].parcels.drop(p, func(*parcel) bool { return true }) {
-			s.Expire(t.ID, i)
+		goes := func(pc *parcel) bool { return pc.span.Last < sequence(before) || pc.span.First >= sequence(p.First) }
+		if s.loops[p.journal].parcels.drop(p, goes) {
+			s.Expire(t.ID, p.id)
 		}
 	}
-	var mu sync.Mutex
-	var failure error
-	left := len(s.loops)
-	finish := func(err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if err != nil {
-			failure = err
-		}
-		if left--; left == 0 {
-			done(failure)
-		}
-	}
+	finish := afterAll(len(s.loops), done)
 	for _, d := range s.loops {
 		ts := &d.parcels
 		if len(ts.garbage) == 0 { // which also holds the rows that an earlier attempt failed to delete
@@ -78,7 +79,11 @@ func (s *Service) DropParcels(t *metadata.Topic, done func(error)) {
 
 // removed reports whether a committed trim has removed a message. Its record may still be in memory or in a segment.
 func (p *partition) removed(seq wal.Sequence) bool {
-	return seq < p.trimmed && p.parcelFrom(seq) == nil
+	if seq >= p.trimmed {
+		return false
+	}
+	pc := p.parcelFrom(seq)
+	return pc == nil || sequence(seq) < pc.span.First
 }
 
 // dropRemoved ends a removed message that a cursor offers, such as one that was with a consumer at the time of the trim. It reports whether

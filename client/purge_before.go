@@ -1,0 +1,77 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// PurgeAll stands for the end of a partition in PurgeBefore.
+const PurgeAll uint64 = protocol.PurgeAll
+
+// ErrBeyondEnd refuses a bound of PurgeBefore that is above the partition's next sequence.
+const ErrBeyondEnd = protocol.CodeBeyondEnd
+
+// PurgeBeforeResult is the result of PurgeBefore.
+type PurgeBeforeResult struct {
+	// Messages is how many messages were removed, or would be in a dry run.
+	Messages uint64
+	// Starts has the sequence at which each of the partitions begins afterwards.
+	Starts map[uint16]uint64
+}
+
+// PurgeBefore is PurgeTopic for the oldest messages of some partitions. before maps each partition to the sequence of
+// the first message to keep, or to PurgeAll. Other partitions are not changed.
+//
+// A bound at or below the start of its partition removes nothing, so the call can be repeated. A bound inside a batch
+// of delayed messages keeps that whole batch. If any bound is refused, with ErrBeyondEnd or
+// protocol.CodeUnknownPartition, nothing is removed. A spread topic is refused with protocol.CodeSpreadTopic.
+func (c *Client) PurgeBefore(
+	ctx context.Context, topic string, before map[uint16]uint64, opts PurgeOptions,
+) (PurgeBeforeResult, error) {
+	request := protocol.Declare{Topic: []byte(topic), Flags: protocol.DeclareFlagPurge | protocol.DeclareFlagBounds}
+	if opts.DryRun {
+		request.Flags |= protocol.DeclareFlagDryRun
+	}
+	for _, p := range slices.Sorted(maps.Keys(before)) {
+		request.Bounds = append(request.Bounds, protocol.PurgeBound{Partition: p, Before: before[p]})
+	}
+	var result protocol.BoundedPurgeResult
+	err := protocol.ValidateDelete(request.Topic)
+	if _, invalid := before[protocol.AnyPartition]; err == nil && (invalid || len(before) == 0) {
+		err = fmt.Errorf("name one or more partitions below %d: %w",
+			protocol.AnyPartition, protocol.CodeUnknownPartition)
+	}
+	if err == nil {
+		err = c.declarePlain(ctx, &request, &result, "it can only be purged whole")
+	}
+	if err != nil {
+		return PurgeBeforeResult{}, fmt.Errorf("purge topic %q: %w", topic, err)
+	}
+	starts := make(map[uint16]uint64, len(result.Starts))
+	for _, s := range result.Starts {
+		starts[s.Partition] = s.Before
+	}
+	return PurgeBeforeResult{result.Messages, starts}, nil
+}
+
+// declarePlain sends a DECLARE that spread topics refuse, and that earlier brokers do not know. ifSpread ends the text
+// of the refusal.
+func (c *Client) declarePlain(
+	ctx context.Context, m *protocol.Declare, result interface{ Decode([]byte) error }, ifSpread string,
+) error {
+	payload, err := c.link.Call(ctx, m.AppendFrame(nil))
+	switch {
+	case errors.Is(err, protocol.CodeMalformedPayload):
+		return fmt.Errorf("%w: upgrade every node", ErrBrokerTooOld)
+	case errors.Is(err, protocol.CodeSpreadTopic):
+		return &Error{Code: protocol.CodeSpreadTopic, Message: "the topic is spread over replica groups, so " + ifSpread}
+	case err != nil:
+		return err
+	}
+	return result.Decode(payload)
+}

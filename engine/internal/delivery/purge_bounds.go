@@ -1,0 +1,86 @@
+package delivery
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// AlignBounds prepares the bounds of a purge, in place, for PlanPurge. done is called once, during this pause or later
+// on a loop. Its error wraps a code.
+//
+// A bound inside a delayed batch moves back to the batch's first message. Retention copies such a batch into a parcel
+// whole, and no parcel may reach below the start of its partition.
+func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done func(error)) {
+	finish := afterAll(len(bounds), done)
+	for i := range bounds {
+		b, d := &bounds[i], s.loopOf(topic, bounds[i].Partition)
+		p := d.partition(topic, b.Partition)
+		if b.Before == protocol.PurgeAll || b.Before <= uint64(p.Last)+1 {
+			alignBound(&d.scans, p, b, finish)
+			continue
+		}
+		// A leader can acknowledge a publish before its loop has the round. This write commits after every such round.
+		barrier := &port.Write{Essential: true}
+		barrier.Changes.Delete(parcelTable, make([]byte, parcelKeyLen))
+		d.parcels.writeThen(barrier, func(err error) {
+			switch {
+			case err != nil && !errors.Is(err, protocol.CodeFeatureNotEnabled): // the first level has no tables
+				finish(err)
+			case b.Before > uint64(p.Last)+1:
+				finish(errBeyondEnd(p, b.Before))
+			default:
+				alignBound(&d.scans, p, b, finish)
+			}
+		})
+	}
+}
+
+func alignBound(scans *scanner, p *partition, b *protocol.PurgeBound, done func(error)) {
+	at := wal.Sequence(b.Before)
+	if at <= p.begin() || at > p.Last || p.damaged {
+		done(nil)
+		return
+	}
+	scans.start(&scan{
+		part: p, next: at, last: at,
+		visit: func(delayed *wal.Record) bool {
+			b.Before = uint64(delayed.Sequence)
+			return true
+		},
+		done: func(err error) {
+			switch {
+			case errors.Is(err, wal.ErrNoMemory):
+				err = fmt.Errorf("the broker is short of memory; try again: %w", protocol.CodeBackpressure)
+			case err != nil:
+				err = fmt.Errorf("partition %d cannot be read at sequence %d (%s); choose another bound: %w",
+					p.id, at, err.Error(), protocol.CodeInternal)
+			}
+			done(err)
+		},
+	})
+}
+
+func errBeyondEnd(p *partition, before uint64) error {
+	return fmt.Errorf("the next sequence of partition %d is %d, so %d is beyond its end, and nothing was removed: %w",
+		p.id, p.Last+1, before, protocol.CodeBeyondEnd)
+}
+
+// afterAll returns a function whose n-th call, from any goroutine, calls done with the first error.
+func afterAll(n int, done func(error)) func(error) {
+	var mu sync.Mutex
+	var failure error
+	return func(err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		failure = cmp.Or(failure, err)
+		if n--; n == 0 {
+			done(failure)
+		}
+	}
+}

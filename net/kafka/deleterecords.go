@@ -1,0 +1,110 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// purgeOp is the audit log's name for DeleteRecords.
+const purgeOp = "topic.purge"
+
+func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
+	if len(req.Topics) > maxAdminEntries {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	defer cancel()
+	mergeDeleteRecordsRepeats(req)
+	resp := kmsg.NewPtrDeleteRecordsResponse()
+	for i := range req.Topics {
+		asked := &req.Topics[i]
+		out := kmsg.DeleteRecordsResponseTopic{Topic: asked.Topic}
+		bounds, codes := c.purgeBounds(asked)
+		starts, failed := c.purge(ctx, asked.Topic, bounds)
+		for k, p := range asked.Partitions {
+			part := kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: -1}
+			if part.ErrorCode = cmp.Or(codes[k], failed); part.ErrorCode == 0 {
+				part.LowWatermark = int64(starts[uint16(p.Partition)]) - 1
+			}
+			out.Partitions = append(out.Partitions, part)
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp
+}
+
+// purgeBounds returns the bounds of the partitions that are not refused, in ascending order, and a code for each
+// partition of the request.
+func (c *conn) purgeBounds(asked *kmsg.DeleteRecordsRequestTopic) (bounds []protocol.PurgeBound, codes []int16) {
+	t, code := c.ledTopic(asked.Topic, access.ManageTopic)
+	extents := make([]extent, len(asked.Partitions))
+	for i, p := range asked.Partitions {
+		e := extent{topic: t, partition: uint16(p.Partition), code: c.checkPartition(t, code, p.Partition, noEpoch)}
+		if e.code == 0 && (c.Enabled() != nil || !t.Settings.Deletes()) {
+			e.code = api.ErrPolicyViolation
+		}
+		extents[i] = e
+	}
+	if code == 0 {
+		c.measure(extents)
+	}
+	for i, e := range extents {
+		offset := asked.Partitions[i].Offset
+		if offset == latestOffset {
+			offset = int64(e.last)
+		}
+		if e.code == 0 && (offset < 0 || uint64(offset) > e.last) {
+			e.code = api.ErrOffsetOutOfRange
+		}
+		if codes = append(codes, e.code); e.code == 0 {
+			bounds = append(bounds, protocol.PurgeBound{Partition: e.partition, Before: uint64(offset) + 1})
+		}
+	}
+	slices.SortFunc(bounds, func(a, b protocol.PurgeBound) int { return cmp.Compare(a.Partition, b.Partition) })
+	return bounds, codes
+}
+
+// purge commits and audits a bounded purge. It returns the first sequence of each partition afterwards.
+func (c *conn) purge(ctx context.Context, topic string, bounds []protocol.PurgeBound) (map[uint16]uint64, int16) {
+	if len(bounds) == 0 || ctx.Err() != nil {
+		return nil, api.ErrRequestTimedOut
+	}
+	var result protocol.BoundedPurgeResult
+	payload, err := c.View.Engine.DeclareRaw(ctx, &protocol.Declare{
+		Topic: []byte(topic), Flags: protocol.DeclareFlagPurge | protocol.DeclareFlagBounds, Bounds: bounds,
+	})
+	if err == nil {
+		err = result.Decode(payload)
+	}
+	change := access.Change{Op: purgeOp, Topic: topic, Detail: access.DescribeBounds(bounds)}
+	if err != nil {
+		code := c.failedChange(change, err).code
+		if code == api.ErrNotController { // clients send this request to the partition's leader
+			code = api.ErrNotLeaderOrFollower
+		}
+		return nil, code
+	}
+	if result.Messages > 0 { // Kafka Streams repeats the request with every commit
+		c.Session.Changed(change)
+	}
+	starts := make(map[uint16]uint64, len(bounds))
+	for _, s := range result.Starts {
+		starts[s.Partition] = s.Before
+	}
+	return starts, 0
+}
+
+// mergeDeleteRecordsRepeats keeps each partition's last entry, as Kafka does.
+func mergeDeleteRecordsRepeats(req *kmsg.DeleteRecordsRequest) {
+	describe := func(t *kmsg.DeleteRecordsRequestTopic) (topicRef, *[]kmsg.DeleteRecordsRequestTopicPartition) {
+		return topicRef{name: t.Topic}, &t.Partitions
+	}
+	mergeRepeats(&req.Topics, describe, func(p *kmsg.DeleteRecordsRequestTopicPartition) int32 { return p.Partition })
+}
