@@ -13,3 +13,6 @@ func (e *Engine) WriteKafkaRows(rows []coord.Row, done func(error)) {
 
 // KafkaRows returns the committed rows of that table.
 func (e *Engine) KafkaRows(ctx context.Context) ([]coord.Row, error) { return e.coord.KafkaRows(ctx) }
+
+// KafkaMembers returns the replicated table of the members of Kafka groups.
+func (e *Engine) KafkaMembers() coord.Table { return e.coord.KafkaMembers() }

@@ -5,27 +5,53 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/mortarmq/mortarmq/engine/internal/delivery"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// kafkaTable holds the offsets of Kafka groups, in the ledger of journal 0. The Kafka listener defines its rows.
-const kafkaTable ledger.TableID = 3
+// The tables of Kafka groups, in the ledger of journal 0. The Kafka listener defines their rows.
+const (
+	kafkaTable        ledger.TableID = 3 // offsets
+	kafkaMembersTable ledger.TableID = 8
+)
 
-// Row is a row of the Kafka listener's table. Value is never modified. In a write, a nil Value deletes the row.
+// maxEssentialRows is the largest write, in bytes, that a nearly full disk still takes.
+const maxEssentialRows = 256 << 10
+
+// Row is a row of a Table. Value is never modified. In a write, a nil Value deletes the row.
 type Row struct {
 	Key   string
 	Value []byte
 }
 
-// WriteKafkaRows stores rows atomically, after those of earlier calls. Any goroutine may call it, and it does not block. done must not block
-// either. It gets nil when the rows are committed, or an error, after which they may still commit. It is not called if the coordinator stops first.
+// Table is a replicated table that a listener owns. Any goroutine may call its methods.
+type Table struct {
+	loop *delivery.Loop
+	id   ledger.TableID
+}
+
+// KafkaMembers returns the table of the members of Kafka groups. It may be written from feature.KafkaMembers on.
+func (c *Coordinator) KafkaMembers() Table { return Table{c.loops.Loops()[0], kafkaMembersTable} }
+
+// WriteKafkaRows is Table.Write for the offsets of Kafka groups.
 func (c *Coordinator) WriteKafkaRows(rows []Row, done func(error)) {
+	Table{c.loops.Loops()[0], kafkaTable}.Write(rows, done)
+}
+
+// KafkaRows is Table.Rows for the offsets of Kafka groups.
+func (c *Coordinator) KafkaRows(ctx context.Context) ([]Row, error) {
+	return Table{c.loops.Loops()[0], kafkaTable}.Rows(ctx)
+}
+
+// Write stores rows atomically, after those of earlier calls for any table. It does not block, and done must not block
+// either. done gets nil when the rows are committed, or an error, after which they may still commit. It is not called
+// if the coordinator stops first.
+func (t Table) Write(rows []Row, done func(error)) {
 	var once sync.Once
 	finish := func(err error) { once.Do(func() { done(err) }) }
 	w := &port.Write{
-		Essential: true,
 		Done: func(r *port.Refusal) {
 			if r != nil {
 				finish(r)
@@ -37,40 +63,40 @@ func (c *Coordinator) WriteKafkaRows(rows []Row, done func(error)) {
 	}
 	for _, r := range rows {
 		if r.Value == nil {
-			w.Changes.Delete(kafkaTable, []byte(r.Key))
+			w.Changes.Delete(t.id, []byte(r.Key))
 		} else {
-			w.Changes.Put(kafkaTable, []byte(r.Key), r.Value)
+			w.Changes.Put(t.id, []byte(r.Key), r.Value)
 		}
 	}
-	loop := c.loops.Loops()[0]
+	w.Essential = w.Changes.Len() <= maxEssentialRows
 	write := func() {
-		if err := loop.Write(w); err != nil {
+		if err := t.loop.Write(w); err != nil {
 			finish(err)
 		}
 	}
-	if !loop.Do(write) {
+	if !t.loop.Do(write) {
 		finish(ErrClosed)
 	}
 }
 
-// KafkaRows returns the committed rows, on a follower too. Any goroutine may call it.
-func (c *Coordinator) KafkaRows(ctx context.Context) ([]Row, error) {
-	loop, result := c.loops.Loops()[0], make(chan []Row, 1)
+// Rows returns the committed rows, on a follower too.
+func (t Table) Rows(ctx context.Context) ([]Row, error) {
+	result := make(chan []Row, 1)
 	read := func() {
-		table := loop.Table(kafkaTable)
+		table := t.loop.Table(t.id)
 		rows := make([]Row, 0, table.Len())
 		for key, value := range table.All() {
 			rows = append(rows, Row{key, value})
 		}
 		result <- rows
 	}
-	if !loop.Do(read) {
+	if !t.loop.Do(read) {
 		return nil, ErrClosed
 	}
 	select {
 	case rows := <-result:
 		return rows, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("reading the offsets of Kafka groups: %w", ctx.Err())
+		return nil, fmt.Errorf("reading the state of Kafka groups: %w", ctx.Err())
 	}
 }

@@ -47,6 +47,7 @@ var (
 	DueTimes          = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
 	SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
 	KafkaTransactions = Feature{"kafka-transactions", 3, "Kafka transactions: transactional ids, open and aborted ranges"}
+	KafkaMembers      = Feature{"kafka-members", 3, "Kafka groups keep their members when the leader changes"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -54,6 +55,7 @@ func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
+		KafkaMembers,
 	}
 }
 

@@ -7,4 +7,6 @@ var (
 	KafkaOffsetsExpired  = define("kafka.offsets_expired", "A Kafka group had neither members nor commits for 7 days, so its offsets were deleted.")
 	KafkaOffsetsFull     = define("kafka.offsets_full", "Kafka offsets have reached their size limit, and commits that add to it are refused. Delete unused groups.")
 	KafkaOffsetsCorrupt  = define("kafka.offsets_corrupt", "A stored Kafka offset cannot be decoded, so no offsets are served. Keep the data directory and report a bug.")
+
+	KafkaMembersNotStored = define("kafka.members_not_stored", "The members of a Kafka group could not be stored or read back, usually because they exceed a size limit. The group works, but rebalances when the leader changes.")
 )

@@ -1,7 +1,6 @@
 // Package groups is the group coordinator of the Kafka listener. It serves the requests of the classic group protocol and keeps the offsets.
 //
-// Membership lives in the leader's memory; after a failover members get UNKNOWN_MEMBER_ID and join again. Offsets live in a table of the
-// ledger, which is replicated, checkpointed and recovered with it.
+// Offsets and members live in tables of the ledger, which are replicated, checkpointed and recovered with it.
 package groups
 
 import (
@@ -106,7 +105,8 @@ func (co *Coordinator) current() *term {
 	co.mu.Lock()
 	defer co.mu.Unlock()
 	var now leadership
-	if v := co.view(); !co.closed && coordinates(&v) {
+	v := co.view()
+	if !co.closed && coordinates(&v) {
 		now = leadership{v.Engine, v.Epoch}
 	}
 	if now != co.leadership {
@@ -114,7 +114,9 @@ func (co *Coordinator) current() *term {
 			co.term.end()
 		}
 		if co.leadership, co.term = now, nil; now.engine != nil {
-			co.term = newTerm(now.engine, co.log)
+			t := newTerm(now.engine, co.log)
+			co.term, t.roster = t, newRoster(now.engine.KafkaMembers(), v.ClusterID, storesMembers(now.engine), co.log)
+			co.workers.Go(func() { t.resume() }) // sessions run out even if no request comes
 		}
 	}
 	return co.term
@@ -123,6 +125,10 @@ func (co *Coordinator) current() *term {
 func coordinates(v *engine.View) bool {
 	return v.Engine != nil && v.Writable && v.Registry != nil && !v.Registry.Quarantined() &&
 		feature.Level(v.Registry.FeatureLevel()) >= feature.Kafka.Level
+}
+
+func storesMembers(e *engine.Engine) func() bool {
+	return func() bool { return feature.Level(e.View().Registry.FeatureLevel()) >= feature.KafkaMembers.Level }
 }
 
 // topics returns the current topics, or nil unless this node can be sure of them.
@@ -146,7 +152,7 @@ func (co *Coordinator) serving(c *api.Call) (*term, int16) {
 		return nil, code
 	}
 	if t := co.current(); t != nil {
-		return t, 0
+		return t, t.resume()
 	}
 	return nil, api.ErrNotCoordinator
 }

@@ -28,6 +28,8 @@ type term struct {
 	table table
 	log   *slog.Logger
 	began time.Time
+
+	roster *roster
 	// ctx is cancelled, under mu, when the term ends.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -89,6 +91,9 @@ func (t *term) step(g *liveGroup, f func(now time.Duration)) {
 	g.used = time.Now()
 	now, generation := g.used.Sub(t.began), g.Generation()
 	f(now)
+	if s, changed := g.Changed(); changed && t.ctx.Err() == nil {
+		t.roster.store(g.name, &s)
+	}
 	for _, r := range g.Replies() {
 		t.waiting[r.Ticket] <- r
 		delete(t.waiting, r.Ticket)
@@ -152,6 +157,9 @@ func (t *term) await(name string, create bool, f func(*membership.Group, time.Du
 	t.mu.Unlock()
 	select {
 	case r := <-reply:
+		if r.Code == membership.OK && !t.roster.settle(t.ctx, name) {
+			return refusal(t.unavailable())
+		}
 		return r
 	case <-t.ctx.Done():
 		return refusal(api.ErrNotCoordinator)
@@ -240,6 +248,10 @@ func (t *term) load() *offsets {
 
 // sweep removes what is no longer needed. It calls topics under mu, so that the index has the topic of every offset. A nil index skips the offsets.
 func (t *term) sweep(topics func() topicIndex) {
+	if t.resume() != 0 {
+		return
+	}
+	t.roster.settleAll(t.ctx)
 	var expired []string
 	code := t.withOffsets(func(o *offsets) {
 		if index := topics(); index != nil {

@@ -30,6 +30,7 @@ type Group struct {
 	budget  *Budget
 	bytes   int
 	replies []Reply
+	changed bool // see Changed
 }
 
 // member is a member's latest Join, with its current Identity, and its progress.
@@ -244,6 +245,7 @@ func (g *Group) evict(now time.Duration, gone func(*member) bool) {
 		return true
 	})
 	if len(g.members) < before {
+		g.changed = g.changed || g.state == Stable
 		g.rebalance(now)
 	}
 }

@@ -140,7 +140,7 @@ func (g *Group) restart(now time.Duration, m *member, j Join) {
 	oldID, sameTopics := m.MemberID, slices.Equal(m.Topics, j.Topics)
 	g.dismiss(m, FencedInstance)
 	delete(g.byID, oldID)
-	j.MemberID, g.byID[j.NewID] = j.NewID, m
+	j.MemberID, g.byID[j.NewID], g.changed = j.NewID, m, true
 	g.update(m, j)
 	// In CompletingRebalance the leader is assigning to the old id.
 	if g.state != Stable || !sameTopics || g.vote() != g.protocol {

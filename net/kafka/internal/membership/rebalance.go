@@ -42,6 +42,7 @@ func (g *Group) advance(now time.Duration) {
 	if len(g.members) == 0 {
 		g.nextGeneration()
 		g.state, g.protocol, g.leader, g.phaseEnd, g.holdUntil = Empty, "", nil, Never, 0
+		g.changed = true
 		return
 	}
 	overdue := g.phaseEnd <= now
@@ -138,7 +139,7 @@ func (g *Group) assign(now time.Duration, assignments map[string][]byte) {
 		return
 	}
 	g.charge(size)
-	g.state = Stable
+	g.state, g.changed = Stable, true
 	for _, m := range g.members {
 		if m.assignment = assignments[m.MemberID]; m.syncing != 0 {
 			g.deliver(now, m)

@@ -1,0 +1,61 @@
+package membership
+
+import "time"
+
+// Snapshot is what another coordinator needs to continue a group. Its slices are shared and never modified.
+type Snapshot struct {
+	Generation             int32
+	ProtocolType, Protocol string
+	// Rebalancing says that the members have to join again.
+	Rebalancing bool
+	// Leader is a member's id, or empty.
+	Leader string
+	// Members is empty if the group is.
+	Members []StoredMember
+}
+
+// StoredMember is a member of a Snapshot. Of its Join, only the fields that describe the member count.
+type StoredMember struct {
+	Join
+	Assignment []byte
+}
+
+// Changed returns the group's state if it has changed, since the last call, in a way that has to outlive the
+// coordinator. The owner stores it before it sends the Replies. Otherwise the next coordinator could continue an older
+// generation, whose partitions have other owners by now, or fence a static member's new process.
+//
+// That is so when the leader's assignment arrives, when a static member restarts and when the group becomes empty. The
+// first member that leaves a stable group counts too, so that the next coordinator does not wait for its session.
+func (g *Group) Changed() (s Snapshot, changed bool) {
+	if !g.changed {
+		return s, false
+	}
+	g.changed = false
+	s = Snapshot{
+		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Rebalancing: g.state != Stable,
+	}
+	for _, m := range g.members {
+		if s.Members = append(s.Members, StoredMember{m.Join, m.assignment}); m == g.leader {
+			s.Leader = m.MemberID
+		}
+	}
+	return s, true
+}
+
+// Restore continues a snapshot in a new group. Every session starts at now.
+func (g *Group) Restore(now time.Duration, s Snapshot) {
+	g.state, g.generation, g.protocolType, g.protocol = Stable, s.Generation, s.ProtocolType, s.Protocol
+	for _, stored := range s.Members {
+		m := &member{Join: stored.Join, assignment: stored.Assignment, synced: true}
+		g.members, g.byID[m.MemberID] = append(g.members, m), m
+		if m.InstanceID != "" {
+			g.byInstance[m.InstanceID] = m
+		}
+		g.subscriptions = append(g.subscriptions, m.Topics)
+		g.charge(m.size() + len(m.assignment))
+		g.touch(now, m)
+	}
+	if g.leader = g.byID[s.Leader]; s.Rebalancing || g.leader == nil {
+		g.rebalance(now)
+	}
+}
