@@ -31,8 +31,8 @@ type Topic struct {
 
 // DeclareOptions are the settings of Declare.
 type DeclareOptions struct {
-	// Partitions is the partition count of a new topic, which cannot change later. 0 accepts the count of an existing
-	// topic, and gives a new one the broker's default.
+	// Partitions is the partition count of a new topic, which only GrowTopic changes. 0 accepts the count of an
+	// existing topic, and gives a new one the broker's default.
 	Partitions uint16
 	// Settings is an optional JSON object of settings for a new topic, such as {"retention_ms":86400000}; see package
 	// protocol.
@@ -90,8 +90,8 @@ func (c *Client) close() {
 }
 
 // Declare creates a topic, or finds it if it exists. The error is ErrTopicExistsMismatch if it exists with another
-// partition count, and ErrInvalidTopic if the name is not allowed. Declare never creates a spread topic, but finds one
-// by any partition count that it has had.
+// partition count, and ErrInvalidTopic if the name is not allowed. A topic that has grown is also found by its earlier
+// counts. Declare finds a spread topic, but never creates one.
 func (c *Client) Declare(ctx context.Context, name string, opts DeclareOptions) (Topic, error) {
 	if err := protocol.ValidateTopic([]byte(name)); err != nil {
 		return Topic{}, fmt.Errorf("declare: %w", err)

@@ -60,7 +60,7 @@ func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts Cons
 		err = k.openSpread(ctx, c, route, group)
 	} else {
 		mb := newMember(c, t, group, &opts, k.slots, k.inbox)
-		mb.share.sole, k.members = true, newSoleSession(t, mb)
+		mb.share.sole, k.members = true, newSoleSession(t, &mb.grown, mb)
 		context.AfterFunc(mb.abandoned, k.abandon)
 		err = mb.open(ctx, reads)
 	}

@@ -100,6 +100,7 @@ func (*otherTopic) Unwrap() []error { return []error{errOtherTopic, ErrUnknownTo
 
 // checkTopic asks, on a connection on which nothing else is going on yet, whether a topic has the id by which it is known here. Messages
 // carry nothing else. On a broker that was restored from a backup, or was recreated, another topic may have it.
+// If the topic has grown, t gets its count.
 func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
 	result, err := c.lookUpOn(l, t, protocol.DeclareFlagLookup)
 	if err != nil {
@@ -109,9 +110,13 @@ func (c *Client) checkTopic(l *link.Conn, t *Topic) error {
 	if err := r.Decode(result); err != nil {
 		return err
 	}
-	if r.TopicID != t.ID && l.CheckLeader() != nil {
+	if (r.TopicID != t.ID || r.Partitions < t.Partitions) && l.CheckLeader() != nil {
 		// This node may be a former leader with outdated metadata.
-		return fmt.Errorf("topic %q has id %d at %s, expected %d", t.Name, r.TopicID, l.Addr, t.ID)
+		return fmt.Errorf("topic %q has id %d and %d partitions at %s, expected id %d and %d partitions",
+			t.Name, r.TopicID, r.Partitions, l.Addr, t.ID, t.Partitions)
+	}
+	if r.TopicID == t.ID && growsTopics(l) {
+		t.Partitions = max(t.Partitions, r.Partitions)
 	}
 	if r.TopicID != t.ID || r.Partitions != t.Partitions {
 		return &otherTopic{fmt.Sprintf("topic %q was recreated, or the broker's data was replaced: it has id %d and %d partitions, expected id %d and %d partitions",

@@ -37,8 +37,9 @@ type member struct {
 	done      chan struct{} // closed when the session has ended
 	joined    chan struct{} // closed by the first successful SUB, or at the end
 	joinOnce  sync.Once
-	conn      *link.Conn      // owned by the session's goroutine
-	binding   topicBinding    // likewise
+	conn      *link.Conn   // owned by the session's goroutine
+	binding   topicBinding // likewise
+	grown     partitionCount
 	abandoned context.Context // ends when the results of handlers no longer count
 	abandon   context.CancelFunc
 	stop      atomic.Bool // equals closing
@@ -172,7 +173,7 @@ func (mb *member) partitions() (ids []uint16) {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
 	if mb.shared && mb.id != 0 {
-		for id := range mb.topic.Partitions {
+		for id := range mb.grown.of(mb.topic).Partitions {
 			ids = append(ids, mb.share.first+id)
 		}
 		return ids

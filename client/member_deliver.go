@@ -156,6 +156,7 @@ func (mb *member) part(id uint16) *assigned {
 	if part == nil {
 		part = mb.newAssigned(id)
 		mb.parts[id] = part
+		mb.grown.raise(id + 1)
 	}
 	mb.recent = part
 	return part

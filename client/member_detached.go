@@ -118,7 +118,7 @@ func (d *detachment) detach(at *readLink) error {
 		"topic", mb.topic.Name, "group", mb.group, "node", at.Addr)
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	for id := range mb.topic.Partitions {
+	for id := range max(mb.grown.of(mb.topic).Partitions, at.topic.Partitions) {
 		if part := mb.part(id); mb.id == 0 {
 			part.owned = true
 			mb.callAssign(part)

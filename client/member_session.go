@@ -30,7 +30,7 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	if progress, err := mb.detachment.serve(ctx, l); err != nil {
 		return progress, err
 	}
-	if err := mb.client.bindTopic(l, &mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
+	if err := mb.grown.bind(mb.client, l, mb.topic, &mb.binding, !mb.hasJoined()); err != nil {
 		return false, err
 	}
 	if err := mb.subscribe(l); err != nil {
@@ -46,6 +46,11 @@ func (mb *member) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	ticker := newTicker(mb.client.cfg.Tick, func() {
 		if mb.onTick() {
 			mb.client.link.Waiting(l)
+		}
+		if query := mb.grown.query(l, mb.topic.ID, &mb.binding); query != nil {
+			mb.mu.Lock()
+			mb.send(func(dst []byte) []byte { return append(dst, query...) })
+			mb.mu.Unlock()
 		}
 	})
 	err = mb.read(l)
@@ -297,6 +302,9 @@ func (mb *member) onFrame(op protocol.Op, payload []byte) error {
 		}
 		if ok.RequestOp == protocol.OpAckRanges {
 			return mb.onRangesResponse(ok.Result)
+		}
+		if mb.grown.takes(op, payload) {
+			return nil
 		}
 		return mb.onResponse(ok.RequestOp, nil)
 	case protocol.OpErr:

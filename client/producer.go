@@ -32,6 +32,7 @@ type Producer struct {
 	topic  Topic
 	flags  uint16
 	spread *spreadProducer // nil on a plain topic
+	grown  partitionCount  // of a plain topic
 
 	mu       sync.Mutex
 	closed   bool  // no more Sends
@@ -103,12 +104,12 @@ func (p *Producer) newProducerID() uint64 {
 	}
 }
 
-// Topic returns what the broker said about the topic. The partition count of a spread topic rises when it gets another share.
+// Topic returns what the broker said about the topic. The partition count rises when the topic grows.
 func (p *Producer) Topic() Topic {
 	if p.spread != nil {
 		return spreadTopic(p.spread.route.Load())
 	}
-	return p.topic
+	return p.grown.of(p.topic)
 }
 
 // waiters are the futures of Send, reused because nobody else sees them.

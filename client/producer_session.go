@@ -405,6 +405,7 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		}
 	}
 	s.out.Reset()
+	s.addPartitions()
 	s.adopt(l)
 	if s.share != nil {
 		s.share.health.connect()
@@ -432,6 +433,10 @@ func (s *producerSession) Serve(_ context.Context, l *link.Conn) (progress bool,
 		}
 		if s.share != nil {
 			s.wakeSenders()
+		} else if query := s.grown.query(l, s.local.ID, &s.binding); query != nil {
+			s.mu.Lock()
+			s.out.Send(query)
+			s.mu.Unlock()
 		}
 		if err := s.outwaited(&oldest, l.Addr); err != nil {
 			l.Abort(err)
@@ -459,7 +464,7 @@ func (s *producerSession) bind(l *link.Conn) error {
 		return s.bindShare(l)
 	}
 	// Quarantined metadata may be restored: until then each publish is refused.
-	if err := s.client.bindTopic(l, &s.local, &s.binding, !s.served); !errors.Is(err, protocol.CodeMetadataQuarantined) {
+	if err := s.grown.bind(s.client, l, s.local, &s.binding, !s.served); !errors.Is(err, protocol.CodeMetadataQuarantined) {
 		return err
 	}
 	return nil
@@ -576,7 +581,10 @@ func (s *producerSession) answer(op protocol.Op, payload []byte) (stored bool, e
 			return false, err
 		}
 		if !publishes(ok.RequestOp) {
-			return false, nil // PING's
+			if s.share == nil && s.grown.takes(op, payload) {
+				s.addPartitions()
+			}
+			return false, nil
 		}
 		return true, s.stored(ok.Result)
 	case protocol.OpErr:

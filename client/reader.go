@@ -59,8 +59,9 @@ type StoredMessage struct {
 // node that the Client's ReadPreference selects, and keeps working while any one node is healthy.
 //
 // On a spread topic it has a connection to each replica group and reads at least 1 MiB ahead from each. One that is
-// down does not delay the others. Without Partitions or StopAtEnd, a share that is added later is read from its first
-// message.
+// down does not delay the others.
+//
+// Without Partitions or StopAtEnd, a partition that is added later is read from its first message.
 //
 // Next and Buffered are for one goroutine at a time; the other methods may be called from any.
 type Reader struct {
@@ -108,7 +109,7 @@ func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions
 	if err != nil {
 		return nil, err
 	}
-	return readerOf(newSoleSession(t, f), f.pages, f.done, func() error { return f.err }), nil
+	return readerOf(newSoleSession(t, &f.grown, f), f.pages, f.done, func() error { return f.err }), nil
 }
 
 // readerOf returns a Reader of the open fetchers, whose responses arrive on pages.

@@ -43,6 +43,8 @@ type fetcher struct {
 	client  *Client
 	topic   Topic
 	binding topicBinding
+	grown   partitionCount
+	grows   bool // it also reads the partitions that are added later
 	opts    ReaderOptions
 	route   *readRoute
 	first   uint16 // the global number of partition 0
@@ -55,9 +57,10 @@ type fetcher struct {
 	stale      bool          // ranges did not come from a leader
 	cursors    []*readCursor // only the session's goroutine changes them
 	cluster    [16]byte      // the id of the cluster in which the cursors are known to hold
+	width      atomic.Int32  // how many partitions it reads
 	skew       atomic.Int64  // the broker's clock minus ours
 
-	idle  chan *readCursor
+	idle  cursorQueue
 	pages chan page
 	slots chan struct{} // one element for each cursor that is in flight or in pages
 
@@ -66,9 +69,19 @@ type fetcher struct {
 }
 
 func newFetcher(c *Client, t Topic, opts ReaderOptions) *fetcher {
-	n := min(len(opts.Partitions), maxFetches)
-	return &fetcher{client: c, topic: t, opts: opts, positioned: make(chan struct{}),
-		idle: make(chan *readCursor, len(opts.Partitions)), pages: make(chan page, n), slots: make(chan struct{}, n)}
+	f := &fetcher{client: c, topic: t, opts: opts, positioned: make(chan struct{})}
+	if len(opts.Partitions) == 0 {
+		f.grows = !opts.StopAtEnd
+		for p := range t.Partitions {
+			f.opts.Partitions = append(f.opts.Partitions, p)
+		}
+	}
+	n := min(len(f.opts.Partitions), maxFetches)
+	if f.width.Store(int32(len(f.opts.Partitions))); f.grows {
+		n = maxFetches
+	}
+	f.idle.pushed, f.pages, f.slots = make(chan struct{}, 1), make(chan page, n), make(chan struct{}, n)
+	return f
 }
 
 // openFetcher starts to read a topic of the Client's replica group, up to ahead bytes ahead, and waits until the start
@@ -78,11 +91,6 @@ func (c *Client) openFetcher(
 ) (_ *fetcher, err error) {
 	if err := checkPartitions(opts.Partitions, int(t.Partitions)); err != nil {
 		return nil, err
-	}
-	if len(opts.Partitions) == 0 {
-		for p := range t.Partitions {
-			opts.Partitions = append(opts.Partitions, p)
-		}
 	}
 	f := newFetcher(c, t, opts)
 	f.route, f.first, f.ahead = reads, first, ahead
@@ -117,7 +125,7 @@ func (f *fetcher) end(p PartitionRange) uint64 {
 func (f *fetcher) schedule(c *readCursor) bool {
 	more := c.next < f.end(c.PartitionRange)
 	if more {
-		f.idle <- c
+		f.idle.push(c)
 	}
 	return more
 }
@@ -129,13 +137,11 @@ func (f *fetcher) acquire(ctx context.Context) *readCursor {
 	case <-ctx.Done():
 		return nil
 	}
-	select {
-	case c := <-f.idle:
-		return c
-	case <-ctx.Done():
+	c := f.idle.take(ctx)
+	if c == nil {
 		<-f.slots
-		return nil
 	}
+	return c
 }
 
 // release frees c's slot and schedules it.
@@ -160,7 +166,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	if err := f.prepare(at); err != nil {
 		return false, err
 	}
-	if at.role != protocol.NodeLeading {
+	if f.addCursors(); at.role != protocol.NodeLeading {
 		_, stop := f.client.untilLeader(ctx, at)
 		defer stop(nil)
 	}
@@ -177,7 +183,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 // bind checks that the topic is still the same. Only a leader knows for sure that it is not.
 func (f *fetcher) bind(l *readLink) error {
 	if l.role == protocol.NodeLeading {
-		return f.client.bindTopic(l.Conn, &f.topic, &f.binding, false)
+		return f.grown.bind(f.client, l.Conn, f.topic, &f.binding, false)
 	}
 	if !l.holds(&f.topic, &f.binding) {
 		return fmt.Errorf("%s has another topic named %q, and no leader is reachable to tell which is current",

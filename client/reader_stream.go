@@ -66,13 +66,14 @@ func (s *fetchStream) run(ctx context.Context) (progress bool, err error) {
 
 // request sends a FETCH for every cursor that becomes idle, until ctx ends.
 func (s *fetchStream) request(ctx context.Context) {
-	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.accept, Gaps: s.gaps,
-		MaxBytes: uint32(min(s.ahead/cap(s.slots), maxFetchBytes)), WaitMs: uint16(fetchWait.Milliseconds())}
-	if len(s.ranges) > maxFetches {
-		m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
-	}
+	m := protocol.Fetch{TopicID: uint32(s.topic.ID), Incarnation: s.binding.incarnation(), Accept: s.accept,
+		Gaps: s.gaps, WaitMs: uint16(fetchWait.Milliseconds())}
 	var frames []byte
 	for c := s.acquire(ctx); c != nil; c = s.acquire(ctx) {
+		width := int(s.width.Load())
+		if m.MaxBytes = uint32(min(s.ahead/min(width, maxFetches), maxFetchBytes)); width > maxFetches {
+			m.WaitMs = uint16(rotatingFetchWait.Milliseconds())
+		}
 		m.Partition, m.Position = c.Partition, c.next
 		r := &fetchRequest{c, c.next}
 		s.mu.Lock()
@@ -84,7 +85,7 @@ func (s *fetchStream) request(ctx context.Context) {
 			return
 		}
 		frames = m.AppendFrame(frames)
-		if len(s.idle) == 0 || len(s.slots) == cap(s.slots) || len(s.results) == cap(s.results) { // the next turn may block
+		if s.idle.empty() || len(s.slots) == cap(s.slots) || len(s.results) == cap(s.results) { // the next turn may block
 			s.write(frames)
 			frames = frames[:0]
 		}
@@ -100,6 +101,9 @@ func (s *fetchStream) write(frames []byte) {
 
 // keepAlive watches a broker that owes responses, and pings one that gets no requests because the application is not reading.
 func (s *fetchStream) keepAlive() {
+	if query := s.grown.query(s.conn, s.topic.ID, &s.binding); query != nil {
+		s.write(query)
+	}
 	switch {
 	case len(s.results) > 0:
 		s.client.link.Waiting(s.conn)
@@ -116,6 +120,10 @@ func (s *fetchStream) receive() error {
 	}
 	if op == protocol.OpRecords {
 		return s.onRecords(payload)
+	}
+	if s.grown.takes(op, payload) {
+		s.addCursors()
+		return nil
 	}
 	result, answered, err := link.MatchResponse(protocol.OpFetch, op, payload)
 	if err != nil || !answered {

@@ -51,9 +51,10 @@ type readLink struct {
 	addrs   []string // as in protocol.LocateResult
 }
 
-// holds reports whether the node means the same topic as a session.
+// holds reports whether the node means the same topic as a session. It may be ahead of the session, or behind.
 func (l *readLink) holds(t *Topic, b *topicBinding) bool {
-	return l.topic.ID == t.ID && l.topic.Partitions == t.Partitions && (!b.known || l.binding == *b)
+	return l.topic.ID == t.ID && (l.topic.Partitions == t.Partitions || growsTopics(l.Conn)) &&
+		(!b.known || l.binding == *b)
 }
 
 // locate looks a topic up on a connection on which nothing else is going on. A broker without follower reads responds only if it leads.

@@ -32,15 +32,16 @@ type sessionSet[T any] interface {
 
 // soleSession is the sessionSet of a plain topic.
 type soleSession[T any] struct {
-	of  Topic
-	all []*T // of length 1
+	of    Topic
+	grown *partitionCount
+	all   []*T // of length 1
 }
 
-func newSoleSession[T any](t Topic, session *T) soleSession[T] {
-	return soleSession[T]{t, []*T{session}}
+func newSoleSession[T any](t Topic, grown *partitionCount, session *T) soleSession[T] {
+	return soleSession[T]{t, grown, []*T{session}}
 }
 
-func (s soleSession[T]) topic() Topic                     { return s.of }
+func (s soleSession[T]) topic() Topic                     { return s.grown.of(s.of) }
 func (s soleSession[T]) sessions() []*T                   { return s.all }
 func (soleSession[T]) unreachable(func(*T) bool) []string { return nil }
 func (s soleSession[T]) stop() []*T                       { return s.all }

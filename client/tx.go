@@ -122,7 +122,7 @@ type plainTxRouter struct {
 	opts TxProducerOptions
 }
 
-func (r *plainTxRouter) choose(key []byte) uint16 { return r.opts.route(key, r.of.Partitions) }
+func (r *plainTxRouter) choose(key []byte) uint16 { return r.opts.route(key, r.topic().Partitions) }
 
 func (r *plainTxRouter) sessionOf(context.Context, uint16) (*txSession, error) { return r.all[0], nil }
 
@@ -158,7 +158,7 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 		return p, err
 	}
 	s := newTxSession(c, t, group, schedule)
-	p.sessions = &plainTxRouter{newSoleSession(t, s), *opts}
+	p.sessions = &plainTxRouter{newSoleSession(t, &s.grown, s), *opts}
 	return p, s.open(ctx, opts.Check)
 }
 

@@ -91,6 +91,7 @@ type txSession struct {
 	client    *Client
 	topic     Topic
 	binding   topicBinding
+	grown     partitionCount
 	group     []byte
 	groupName string
 	schedule  protocol.TxSchedule
@@ -339,7 +340,7 @@ func (s *txSession) bind(l *link.Conn) error {
 			"then run \"mortarmq cluster finalize\": %w", protocol.CodeFeatureNotEnabled)
 	}
 	first := !s.binding.known
-	if err := s.client.bindTopic(l, &s.topic, &s.binding, false); err != nil {
+	if err := s.grown.bind(s.client, l, s.topic, &s.binding, false); err != nil {
 		return err
 	}
 	if first {
@@ -353,6 +354,9 @@ func (s *txSession) bind(l *link.Conn) error {
 
 func (s *txSession) keepAlive(l *link.Conn) {
 	s.mu.Lock()
+	if query := s.grown.query(l, s.topic.ID, &s.binding); query != nil {
+		s.out.Send(query)
+	}
 	s.idleTicks++
 	owed := s.calls.Len() > 0
 	switch {
@@ -371,7 +375,7 @@ func (s *txSession) keepAlive(l *link.Conn) {
 // receive handles one frame, and reports whether it was the broker's OK to a call.
 func (s *txSession) receive(l *link.Conn) (served bool, err error) {
 	op, payload, err := l.Next()
-	if err != nil {
+	if err != nil || s.grown.takes(op, payload) {
 		return false, err
 	}
 	if op == protocol.OpTxCheck && s.checks != nil {

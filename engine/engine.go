@@ -111,6 +111,7 @@ func Open(opts Options) (*Engine, error) {
 		ClusterID:               func() [16]byte { return e.identity.handshake().ClusterID },
 		TopicIDs:                int(opts.TopicIDs),
 		TinyTimers:              opts.TinyTimers,
+		FixedCountUser:          opts.FixedCountUser,
 		Ages:                    ages,
 		Replica:                 reads,
 		Sleeper:                 sleeper,

@@ -115,6 +115,9 @@ func (in *Ingress) route(p *protocol.Pub) (topic *coord.Topic, partition uint16,
 		}
 	}
 	if partition >= topic.Partitions {
+		if f := in.eng.shards[0].ReadOnly(); f != nil { // another leader may have added it
+			return topic, 0, f.Code, f.Text
+		}
 		return topic, 0, protocol.CodeUnknownPartition, "the partition does not exist: DECLARE returns the topic's partition count"
 	}
 	return topic, partition, 0, ""

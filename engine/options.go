@@ -61,6 +61,10 @@ type Options struct {
 	// dead-letter topics keep theirs that have no retention of their own; 0: for good.
 	RetentionEvery, DLQRetention time.Duration
 
+	// FixedCountUser, if set, describes a connection that uses a topic and cannot follow added partitions, or returns
+	// "". The topic grows only by force while there is one. It must not block.
+	FixedCountUser func(id uint16, name string) string
+
 	// IOBackend is "auto", "uring" or "pread".
 	IOBackend string
 	// OpenDevice opens the disk for each goroutine that uses one; nil means a ring.Ring by IOBackend.

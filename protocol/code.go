@@ -48,7 +48,9 @@ const (
 
 	CodeTransferRefused ErrorCode = 0x0088
 
-	CodeBeyondEnd ErrorCode = 0x0090
+	CodeBeyondEnd         ErrorCode = 0x0090
+	CodeInvalidPartitions ErrorCode = 0x0091
+	CodeOutdatedClient    ErrorCode = 0x0092
 
 	CodeKeysTooLong ErrorCode = 0x0070
 	CodeSharedGroup ErrorCode = 0x0058

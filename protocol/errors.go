@@ -60,6 +60,9 @@ var codeTable = map[ErrorCode]codeInfo{
 
 	CodeBeyondEnd: {name: "BEYOND_END", text: "the sequence is beyond the end of the partition, and nothing was removed: see 'mortarmq topics describe'"},
 
+	CodeInvalidPartitions: {name: "INVALID_PARTITIONS", text: "the topic cannot have that many partitions: ask for more than it has, within docs/reference/limits.md"},
+	CodeOutdatedClient:    {name: "OUTDATED_CLIENT", text: "a client that cannot follow added partitions uses the topic: upgrade or stop it"},
+
 	CodeKeysTooLong: {name: "KEYS_TOO_LONG", text: "the topic allows keys above 255 bytes (max_key_bytes), which protocol version 1 cannot deliver: upgrade the client"},
 	CodeSharedGroup: {name: "SHARED_GROUP", text: "the group is a shared group, and the SUB lacks the SHARED flag: upgrade the client or use another group"},
 

@@ -39,6 +39,7 @@ var opNames = [...]string{
 	OpStats:      "STATS",
 	OpLease:      "LEASE",
 	OpDefinition: "DEFINITION",
+	OpPartitions: "PARTITIONS",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

@@ -35,7 +35,7 @@ func (m *Connect) Decode(payload []byte) error {
 
 const declareFlags = DeclareFlagIncarnation | DeclareFlagDelete | DeclareFlagLookup | DeclareFlagSettings | DeclareFlagGroup | DeclareFlagUpdate |
 	DeclareFlagReset | DeclareFlagMerge | DeclareFlagDescribe | DeclareFlagFinalize | DeclareFlagLocate | DeclareFlagPurge | DeclareFlagDryRun |
-	DeclareFlagBounds
+	DeclareFlagBounds | DeclareFlagGrow | DeclareFlagForce
 
 // AppendFrame appends the whole DECLARE frame, with Settings if Flags has DeclareFlagSettings, Group and StartPolicy if
 // it has DeclareFlagGroup. Topic and Settings have at most 65 535 bytes each, Group 1 to MaxGroupLen.
@@ -111,8 +111,12 @@ func (m *Declare) Decode(payload []byte) error {
 	if m.Flags&DeclareFlagLocate != 0 && m.Flags != DeclareFlagLocate {
 		r.fail("flags", r.off-2, "asks for LOCATE, which takes no other flag")
 	}
-	const purgeOptions = DeclareFlagDryRun | DeclareFlagBounds
-	if m.Flags&(DeclareFlagPurge|purgeOptions) != 0 &&
+	const purgeOptions, growOptions = DeclareFlagDryRun | DeclareFlagBounds, DeclareFlagDryRun | DeclareFlagForce
+	if m.Flags&(DeclareFlagGrow|DeclareFlagForce) != 0 {
+		if m.Flags&^growOptions != DeclareFlagGrow {
+			r.fail("flags", r.off-2, "sets GROW or FORCE: GROW allows only FORCE and DRY_RUN besides")
+		}
+	} else if m.Flags&(DeclareFlagPurge|purgeOptions) != 0 &&
 		(m.Flags&^purgeOptions != DeclareFlagPurge || m.Partitions != 0) {
 		r.fail("flags", r.off-2, "sets PURGE, BOUNDS or DRY_RUN: PURGE takes only a topic, BOUNDS and DRY_RUN")
 	}

@@ -26,8 +26,9 @@ const (
 	OpStats
 	OpLease
 	OpDefinition
+	OpPartitions
 
-	lastOpV2 = OpDefinition
+	lastOpV2 = OpPartitions
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.
@@ -55,6 +56,7 @@ const (
 	FeatureLeases                             // SubFlagLeases, SubFlagProxy, LEASE, NackFlagRelease and CreditResize
 	FeatureTxAnswers                          // TxListen.Answers, and TX_END with TxUndecided
 	FeatureDefinitions                        // DEFINITION
+	FeatureGrowth                             // PARTITIONS
 )
 
 // Has reports whether f includes all of want.

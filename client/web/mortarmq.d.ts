@@ -55,6 +55,7 @@ export interface Connection {
 
 export interface Topic {
   readonly id: number;
+  /** It rises within about 10 s when partitions are added. */
   readonly partitions: number;
 }
 

@@ -211,6 +211,7 @@ func (b *broker) open(ctx context.Context) (client.Handler, error) {
 		return *b.node, nil
 	}
 	o := b.config.EngineOptions(b.log)
+	o.FixedCountUser = b.source.fixedCountUser
 	if o.Shards == 0 && b.lock.holdsNothing() {
 		o.Shards = b.config.NewShards()
 	}

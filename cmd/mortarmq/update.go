@@ -17,28 +17,40 @@ import (
 
 func topicsUpdate(inv *invocation.Invocation) *cobra.Command {
 	var settings topicSettingsFlags
+	var grow growFlags
 	c := &cobra.Command{
 		Use:   "update NAME",
-		Short: "Change some of a topic's settings",
+		Short: "Change some of a topic's settings, or add partitions",
 		Long: `Change the named settings of a topic or dead-letter topic and keep all others. A dead-letter topic
 without a retention of its own uses the broker's dlq_retention_ms, 3 days by default.
 
 A shorter retention permanently removes messages within a minute or two.
 
+--partitions raises the partition count, which cannot be undone. Keys are then hashed over the new count,
+so a key's later messages may overtake its earlier ones. The command asks for confirmation, or needs --yes.
+It is refused while a client that cannot follow uses the topic; after --force, restart such clients.
+
 Columns: result (updated).`,
 		Example: `  mortarmq topics update orders --retention 7d
   mortarmq topics update orders --index
+  mortarmq topics update orders --partitions 12 --yes
   mortarmq topics update orders --unset retention-bytes
   mortarmq topics update '$dlq.billing' --retention 0    # keep dead letters forever`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
 	settings.add(c)
+	grow.add(c.Flags())
 	unset := unsetFlag(c, topicSettings)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		named, err := settings.named(c.Flags(), args[0])
 		if err != nil {
 			return err
+		}
+		if grows, err := grow.given(c.Flags(), len(named)+len(*unset) > 0); err != nil {
+			return err
+		} else if grows {
+			return grow.run(ctx, inv, args[0])
 		}
 		patch, err := named.patch(topicSettings, *unset)
 		if err != nil {

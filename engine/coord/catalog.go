@@ -112,6 +112,8 @@ func (c *catalog) declare(d *declaration) error {
 		return c.deleteTopic(d, t)
 	case d.has(protocol.DeclareFlagPurge):
 		return c.purger.purge(d, t)
+	case d.has(protocol.DeclareFlagGrow):
+		return c.growTopic(d, t)
 	case d.has(protocol.DeclareFlagUpdate):
 		return c.changeTopic(d, t)
 	case lookup && (t == nil || c.changes.deleting[t.ID]):

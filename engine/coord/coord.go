@@ -54,6 +54,8 @@ type Options struct {
 	RaiseLevel func() (level uint16, err error)
 	// ClusterID returns the id that clients are told, or zero while there is none. Any goroutine calls it.
 	ClusterID func() [16]byte
+	// FixedCountUser is engine.Options.FixedCountUser.
+	FixedCountUser func(id uint16, name string) string
 	// Ages measures the age of messages (a new clock over Now and WallMs).
 	Ages *AgeClock
 	// TailBytes is how much of the committed rounds delivery may keep in memory once they are written (64 MiB).

@@ -60,7 +60,8 @@ func (d *declaration) validateName() error {
 		return protocol.ValidateTopic([]byte(d.name))
 	case d.has(protocol.DeclareFlagLookup) || d.group != nil || d.system != nil:
 		return protocol.ValidateLookup([]byte(d.name))
-	case d.has(protocol.DeclareFlagDelete | protocol.DeclareFlagUpdate | protocol.DeclareFlagPurge):
+	case d.has(protocol.DeclareFlagDelete | protocol.DeclareFlagUpdate | protocol.DeclareFlagPurge |
+		protocol.DeclareFlagGrow):
 		return protocol.ValidateDelete([]byte(d.name))
 	}
 	return protocol.ValidateTopic([]byte(d.name))

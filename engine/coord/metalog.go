@@ -133,6 +133,8 @@ func (l *metaLog) publish(m metadata.Mutation) {
 		l.topics.Update(l.meta, m.Topic)
 	case *metadata.TopicChanged:
 		l.topics.Update(l.meta, m.Topic)
+	case *metadata.TopicGrown:
+		l.topics.Update(l.meta, m.Topic)
 	case *metadata.TopicDeleted:
 		l.deletedAt[m.Topic] = serial.Next()
 		l.topics.Update(l.meta, m.Topic)

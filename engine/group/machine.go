@@ -170,7 +170,7 @@ func New(now time.Duration, opts Options, st State) *Machine {
 func (m *Machine) giveAll(mb *member) {
 	mb.parts = make([]*part, m.partitions)
 	for i := range mb.parts {
-		mb.parts[i] = &part{partition: uint16(i), owner: mb.id, at: i, target: mb.id, epoch: uint64(mb.joinEpoch)}
+		mb.parts[i] = mb.broadcastPart(i)
 	}
 }
 
@@ -255,6 +255,8 @@ func (m *Machine) Step(now time.Duration, ev *Event, fx *Effects) {
 		m.tick(now, fx)
 	case Used:
 		m.idle.since = now
+	case Grow:
+		m.grow(now, ev.Partitions, fx)
 	}
 	m.trackIdle(now)
 }
@@ -264,7 +266,7 @@ func (m *Machine) stepClosed(ev *Event, fx *Effects) {
 	switch ev.Kind {
 	case Join, Rejoin, Heartbeat, Leave:
 		fx.add(Effect{Kind: Answer, Ref: ev.Ref, Session: ev.Session, Code: protocol.CodeUnknownGroup, Text: "the group was deleted: SUB again"})
-	case Touch, SessionClosed, Confirm, Committed, Refused, Configure, Close, Tick, Used:
+	case Touch, SessionClosed, Confirm, Committed, Refused, Configure, Close, Tick, Used, Grow:
 	}
 }
 

@@ -142,6 +142,8 @@ const (
 	Tick
 	// Used restarts the idle time of a group without members.
 	Used
+	// Grow tells that the topic has more partitions. Partitions.
+	Grow
 )
 
 // Event is one input of a Machine; which fields count depends on Kind.
@@ -165,6 +167,7 @@ type Event struct {
 	Text            string
 	Handover        time.Duration
 	IdleExpiry      time.Duration
+	Partitions      int
 }
 
 // EffectKind says what the owner has to do.

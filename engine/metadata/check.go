@@ -53,11 +53,13 @@ func (s *State) checkRoom(name string, partitions uint16, pendingTopics, pending
 }
 
 // CheckSameTopic checks what a DECLARE of an existing topic asks for: partitions 0, settings nil and a retention without limits
-// ask for nothing. The
+// ask for nothing. Any count from the original to the current one matches, so that programs start after growth. The
 // error wraps protocol.CodeTopicExistsMismatch.
 func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error {
-	if partitions != 0 && partitions != t.Partitions {
-		return fmt.Errorf("topic %q has %d partitions, not %d: the count is fixed, declare it with %d or 0: %w", t.Name, t.Partitions, partitions, t.Partitions, protocol.CodeTopicExistsMismatch)
+	if partitions != 0 && (partitions > t.Partitions || partitions < t.Partitions-t.Added) {
+		return fmt.Errorf("topic %q has %d partitions, not %d: declare it with %[2]d or 0, "+
+			"or add partitions (mortarmq topics update): %[4]w",
+			t.Name, t.Partitions, partitions, protocol.CodeTopicExistsMismatch)
 	}
 	if settings != nil && settings.EffectiveDurability() != t.Settings.EffectiveDurability() {
 		return fmt.Errorf("topic %q has durability %v, not %v: declare it without settings: %w", t.Name, t.Settings.EffectiveDurability(), settings.EffectiveDurability(), protocol.CodeTopicExistsMismatch)

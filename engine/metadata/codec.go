@@ -152,6 +152,8 @@ func DecodeMutation(b []byte) (Mutation, error) {
 			x.Parts[i] = TrimmedPart{Partition: r.u16(), First: r.u64()}
 		}
 		m = x
+	case TypeTopicGrown:
+		m = &TopicGrown{Topic: r.u16(), Partitions: r.u16()}
 	case TypeWriteFence:
 		m = r.writeFence()
 	case TypeFeatureLevel:

@@ -23,12 +23,15 @@ const (
 	TypeRouteChanged
 	TypeDefinitionStamped
 	TypeWriteFence
+	TypeTopicGrown
 )
 
 func (t Type) String() string {
 	switch t {
 	case TypeWriteFence:
 		return "write fence"
+	case TypeTopicGrown:
+		return "topic grown"
 	case TypeTopicCreated:
 		return "topic created"
 	case TypeTopicDeleted:

@@ -6,7 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Snapshot, version 1 to 5 (the payload of an MMMS file; integers big-endian, str as in a mutation):
+// Snapshot, version 1 to 6 (the payload of an MMMS file; integers big-endian, str as in a mutation):
 //
 //	u8 version | mutation_id u64 | leader_epoch u32 | leader u16 | last topic u16 | last group u16
 //	topics u32, each: id u16, partitions u16, created epoch u32, name str, settings str
@@ -21,6 +21,7 @@ import (
 //	version 4: version 3 with routes before the trimmed list: a u32 count of (local share u8, route str), sorted by topic; then the
 //	           ids of deleted routes, a u32 count of u64; then the routes' owner, 16 bytes
 //	version 5: version 4 with stamps after the routes: a u32 count of the fields of DefinitionStamped, sorted by topic name
+//	version 6: see grownVersion
 //
 // Version 2 is written where something was trimmed only, so that brokers that know no retention read what they can understand.
 // Topics, groups and members ascend by id, trimmed partitions by topic and number, so equal states have equal bytes.
@@ -45,7 +46,7 @@ const (
 // AppendSnapshot appends the encoding of the whole state.
 func (s *State) AppendSnapshot(dst []byte) []byte {
 	trimmed, stamps := s.trimmed(), s.stamps()
-	switch {
+	switch dst = s.appendGrowth(dst); {
 	case len(stamps) > 0:
 		dst = append(dst, stampsVersion)
 	case !s.routes.empty():
@@ -156,8 +157,11 @@ func (g *Group) appendSnapshot(dst []byte) []byte {
 func DecodeSnapshot(b []byte) (*State, error) {
 	r := reader{b: b}
 	v := r.u8()
+	if v == grownVersion {
+		return decodeGrown(b)
+	}
 	if r.err == nil && (v < Version || v > stampsVersion) {
-		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, stampsVersion, ErrMalformed)
+		return nil, fmt.Errorf("metadata snapshot has version %d, this broker reads up to version %d: upgrade it: %w", v, grownVersion, ErrMalformed)
 	}
 	s := NewState()
 	s.lastID, s.epoch, s.leader = r.u64(), r.u32(), r.u16()
@@ -286,4 +290,4 @@ func (g *Group) isMemberOrNobody(id uint64) bool {
 }
 
 // NewestSnapshot returns the highest snapshot version that DecodeSnapshot reads.
-func NewestSnapshot() uint8 { return stampsVersion }
+func NewestSnapshot() uint8 { return grownVersion }

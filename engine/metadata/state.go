@@ -27,6 +27,8 @@ type Topic struct {
 	Name         string
 	Settings     TopicSettings
 	Stamp        Stamp
+	// Added is how many of the partitions were added after the creation.
+	Added uint16
 
 	// changed is LastRedefined, and digest caches State.Digest.
 	changed uint64
@@ -62,6 +64,8 @@ type Group struct {
 	Settings     GroupSettings
 	// DefinedID is the group's id in the definition of a spread topic, or 0.
 	DefinedID uint64
+	// Added is how many partitions the topic has gained since the group was created. Policy does not apply to those.
+	Added uint16
 
 	MembershipEpoch uint32
 	AssignmentEpoch uint32
@@ -90,6 +94,7 @@ func (g *Group) Cursors() int {
 type Member struct {
 	ID        uint64
 	JoinEpoch uint32 // the membership epoch that its joining made
+	Added     uint16 // how many partitions the topic has gained since then
 }
 
 // Part is the ownership of one partition by a group. Member ids are 0 where there is nobody.
@@ -237,6 +242,8 @@ func (s *State) Apply(id uint64, epoch uint32, m Mutation) error {
 		err = s.topicChanged(m)
 	case *TopicTrimmed:
 		err = s.topicTrimmed(m)
+	case *TopicGrown:
+		err = s.topicGrown(m)
 	case *WriteFence:
 		err = s.writeFence(m)
 	case *FeatureLevel:

@@ -48,6 +48,7 @@ var (
 	SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
 	KafkaTransactions = Feature{"kafka-transactions", 3, "Kafka transactions: transactional ids, open and aborted ranges"}
 	KafkaMembers      = Feature{"kafka-members", 3, "Kafka groups keep their members when the leader changes"}
+	AddedPartitions   = Feature{"added-partitions", 3, "topics update --partitions: a topic's partition count rises"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -55,7 +56,7 @@ func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
-		KafkaMembers,
+		KafkaMembers, AddedPartitions,
 	}
 }
 

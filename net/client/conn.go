@@ -83,6 +83,7 @@ type conn struct {
 	bytesIn     atomic.Uint64
 	bytesOut    atomic.Uint64
 	observers   observers
+	uses        topicUses
 
 	// direct: the connection is open, so that whoever flushes it may write to the socket, see tryWrite. writing is held
 	// by whoever takes bytes off the queue; it is locked before mu. It guards blocked, which only the loop changes: the

@@ -205,6 +205,8 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 		if c.hasRoom(op) {
 			c.Complete(c.request(), pong)
 		}
+	case protocol.OpPartitions:
+		c.partitions(payload)
 	case protocol.OpErr:
 		c.logErr(payload)
 	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef,
@@ -246,6 +248,7 @@ func (c *conn) publish(payload []byte, buf *frameBuf) (kept bool) {
 			_ = l.pub.Decode(payload)
 		}
 	}
+	c.uses.addID(l.pub.TopicID)
 	own, ok := c.admitPublish(buf)
 	switch {
 	case !ok:
@@ -293,6 +296,7 @@ func (c *conn) control(op protocol.Op, payload []byte) {
 	if c.grants != nil && !c.mayRequest(req, op, payload) {
 		return
 	}
+	c.uses.addRequest(op, payload)
 	if op == protocol.OpBackup && !c.admitBackup(req, payload) {
 		return
 	}

@@ -133,6 +133,7 @@ const (
 	updateTopic = "topic.update"
 	deleteTopic = "topic.delete"
 	purgeTopic  = "topic.purge"
+	growTopic   = "topic.grow"
 	createGroup = "group.create"
 	updateGroup = "group.update"
 	resetGroup  = "group.reset"
@@ -145,7 +146,7 @@ func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 	const (
 		group     = protocol.DeclareFlagGroup
 		modifiers = protocol.DeclareFlagSettings | protocol.DeclareFlagMerge | protocol.DeclareFlagDescribe |
-			protocol.DeclareFlagBounds
+			protocol.DeclareFlagBounds | protocol.DeclareFlagForce
 	)
 	need = access.Need{Topic: string(m.Topic), Group: string(m.Group)}
 	switch m.Flags &^ modifiers {
@@ -159,7 +160,9 @@ func classifyDeclare(m *protocol.Declare) (need access.Need, change string) {
 		need.Action, change = access.ManageTopic, deleteTopic
 	case protocol.DeclareFlagPurge:
 		need.Action, change = access.ManageTopic, purgeTopic
-	case protocol.DeclareFlagPurge | protocol.DeclareFlagDryRun:
+	case protocol.DeclareFlagGrow:
+		need.Action, change = access.ManageTopic, growTopic
+	case protocol.DeclareFlagPurge | protocol.DeclareFlagDryRun, protocol.DeclareFlagGrow | protocol.DeclareFlagDryRun:
 		need.Action = access.ManageTopic
 	case group | protocol.DeclareFlagLookup:
 		need.Action = access.DescribeGroup

@@ -96,6 +96,7 @@ func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
 		c.rejectBatch(req, err)
 		return false
 	}
+	c.uses.addID(uint16(l.pubBatch.TopicID))
 	own, ok := c.admitPublish(buf)
 	switch {
 	case !ok:

@@ -32,8 +32,8 @@ const (
 var forwarded = map[kmsg.Key]forwarding{
 	kmsg.Metadata: forwardedRead, kmsg.DescribeCluster: forwardedRead, kmsg.DescribeConfigs: forwardedRead,
 	kmsg.CreateTopics: forwardedChange, kmsg.DeleteTopics: forwardedChange,
-	kmsg.DeleteRecords: forwardedChange,
-	kmsg.AlterConfigs:  forwardedChange, kmsg.IncrementalAlterConfigs: forwardedChange,
+	kmsg.DeleteRecords: forwardedChange, kmsg.CreatePartitions: forwardedChange,
+	kmsg.AlterConfigs: forwardedChange, kmsg.IncrementalAlterConfigs: forwardedChange,
 }
 
 // These close a connection, which sends the client to another broker.

@@ -15,16 +15,4 @@ var notOffered = []api.Route{
 	api.Handle(0, 3, func(*api.Call, *kmsg.DescribeACLsRequest) kmsg.Response {
 		return &kmsg.DescribeACLsResponse{ErrorCode: api.ErrSecurityDisabled, ErrorMessage: new("MortarMQ has no Kafka ACLs; the grants of tokens apply")}
 	}),
-	api.Handle(0, 3, func(_ *api.Call, req *kmsg.CreatePartitionsRequest) kmsg.Response {
-		if len(req.Topics) > maxAdminEntries {
-			return nil
-		}
-		resp := kmsg.NewPtrCreatePartitionsResponse()
-		for _, t := range req.Topics {
-			resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{
-				Topic: t.Topic, ErrorCode: api.ErrPolicyViolation, ErrorMessage: new("a topic's partition count is fixed; create a new topic"),
-			})
-		}
-		return resp
-	}),
 }

@@ -51,6 +51,7 @@ func (s *Server) addRoutes() {
 	serve(s, 0, 7, (*conn).createTopics)
 	serve(s, 0, 6, (*conn).deleteTopics)
 	serve(s, 0, 2, (*conn).deleteRecords)
+	serve(s, 0, 3, (*conn).createPartitions)
 	serve(s, 0, 4, (*conn).describeConfigs)
 	serve(s, 0, 2, (*conn).alterConfigs)
 	serve(s, 0, 1, (*conn).incrementalAlterConfigs)

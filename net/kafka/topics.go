@@ -95,13 +95,15 @@ func (c *conn) failedChange(change access.Change, err error) (r refusal) {
 		r.code = api.ErrTopicAlreadyExists
 	case protocol.CodeUnknownTopic:
 		r.code = api.ErrUnknownTopicOrPartition
+	case protocol.CodeInvalidPartitions:
+		r.code = api.ErrInvalidPartitions
 	case protocol.CodeBeyondEnd:
 		r.code = api.ErrOffsetOutOfRange
 	case protocol.CodeSpreadTopic:
 		r.code = api.ErrInvalidTopic
 	case protocol.CodeInvalidTopic:
 		r.code = api.ErrInvalidConfig
-	case protocol.CodeQuotaExceeded, protocol.CodeFeatureNotEnabled:
+	case protocol.CodeQuotaExceeded, protocol.CodeFeatureNotEnabled, protocol.CodeOutdatedClient:
 		r.code = api.ErrPolicyViolation
 	case protocol.CodeStorageHighWatermark, protocol.CodeMetadataQuarantined, protocol.CodeInternal:
 		r.code = api.ErrKafkaStorageError

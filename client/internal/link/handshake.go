@@ -57,6 +57,10 @@ func connect(ctx context.Context, cfg *Config, addr string, timeout time.Duratio
 	if conn.V2 = version == protocol.WireVersion2 && len(result) > 0; conn.V2 && err == nil {
 		err = conn.Broker.Decode(result)
 	}
+	if err == nil && conn.Broker.Features.Has(protocol.FeatureGrowth) {
+		// This says that the client follows added partitions. Whoever reads next skips the response, like a PING's.
+		_, err = nc.Write(new(protocol.PartitionsQuery).AppendFrame(nil))
+	}
 	if err != nil {
 		conn.Close()
 		return nil, err

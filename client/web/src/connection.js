@@ -5,14 +5,16 @@ import { Outgoing } from "./outgoing.js";
 import { Subscription } from "./subscription.js";
 import { BEAT, RETRY, SILENCE, every, sleep, soon } from "./timers.js";
 import {
-  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, LEASES, LOOKUP,
-  MAX_KEY, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, REVOKE, Reader, SHARED, SHARED_GROUP, STREAM, TELLS_LEASES,
-  UNKNOWN_GROUP, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
+  ANY_PARTITION, BUSY, BrokerError, CREDIT_BYTES, ConnectionError, DELIVERS_BATCHES, FEATURE_NOT_ENABLED, GROWS_TOPICS,
+  LEASES, LOOKUP, MAX_KEY, NO_TOPIC, Op, PLAIN_BATCHES, REJOIN, REVOKE, Reader, SHARED, SHARED_GROUP, STREAM, TELLS_LEASES,
+  UNKNOWN_GROUP, UNKNOWN_INCARNATION, UNKNOWN_MEMBER, UNKNOWN_TOPIC, bytes, codeOf, decoder, frame, within,
 } from "./wire.js";
 /** @import { Data, Message, PublishOptions, SubscribeOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
 
 /** @typedef {{ op: number, resolve: (r: Reader) => void, reject: (err: Error) => void, first: (r: Reader) => void }} Request */
+
+const RECOUNT = 10000; // milliseconds between two requests for a topic's partition count
 
 // Queue gives things back in their order. (An array's shift moves all that are behind.)
 class Queue {
@@ -67,7 +69,7 @@ export class Connection {
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
     socket.onerror = null;
     socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
-    this.heard = this.looked = this.beaten = performance.now();
+    this.heard = this.looked = this.beaten = this.counted = performance.now();
     this.lookEvery(BEAT);
   }
 
@@ -83,6 +85,17 @@ export class Connection {
       t.catch(() => this.forget(name, t));
     }
     return t;
+  }
+
+  /**
+   * Raises a topic's partition count to the broker's. Asking also tells the broker that this client follows added
+   * partitions, for which the id 0 will do.
+   * @param {{ id: number, partitions: number }} topic
+   */
+  recount(topic) {
+    if (!(this.features & GROWS_TOPICS)) return;
+    this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION]))
+      .then((r) => (topic.partitions = Math.max(topic.partitions, r.u16())), () => {});
   }
 
   /**
@@ -286,6 +299,10 @@ export class Connection {
       return;
     }
     for (const s of this.subscriptions.values()) s.renew(now);
+    if (now - this.counted >= RECOUNT) {
+      this.counted = now;
+      for (const known of this.topics.values()) known.then((t) => this.recount(t), () => {});
+    }
     if (now - this.beaten < BEAT - this.pace / 2) return;
     this.beaten = now;
     if (this.otherLeader) this.doubt(); // also the keepalive

@@ -83,6 +83,7 @@ async function open(url, token, Socket, leads = false, limit = FIND, version = 2
     c = new Connection(socket);
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, t.length], t, [4, 0]));
     if (version > 1) [c.version, c.features] = [version, result.u32()];
+    c.recount({ id: 0, partitions: 0 });
     if (leads) await c.leads();
     return c;
   } catch (e) {

@@ -1,12 +1,9 @@
 // Validates, routes and encodes a message to publish.
 
 import { encodeBatch } from "./batch.js";
-import { ANY_PARTITION, DELAY, MAX_DELAY, MAX_KEY, MAX_VALUE, Op, bytes, frame, within } from "./wire.js";
+import { ANY_PARTITION, DELAY, MAX_DELAY, MAX_KEY, MAX_VALUE, Op, UNKNOWN_INCARNATION, bytes, frame, within } from "./wire.js";
 /** @import { Data, PublishOptions, Topic } from "../mortarmq.js" */
 /** @import { Field } from "./wire.js" */
-
-// Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
-const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 
 export class Outgoing {
   /**

@@ -89,13 +89,13 @@ export class Producer {
       if (!this.session.recovers(connection, err)) flight.forEach((p) => this.fail(p, err));
       return unsettled();
     }
-    if (topic.id !== this.topic?.id || topic.partitions !== this.topic.partitions) {
+    if (topic.id !== this.topic?.id || topic.partitions < this.topic.partitions) {
       for (const p of flight) {
         if (p.message.producerSeq > 0) this.fail(p, new BrokerError(UNKNOWN_TOPIC, `the topic ${this.name} was deleted and recreated`));
       }
-      this.topic = topic;
       this.numbering.clear();
     }
+    this.topic = topic;
 
     flight = unsettled();
     const results = await Promise.allSettled(flight.map((p) => connection.send(this.name, this.number(p.message, topic))));

@@ -2,10 +2,13 @@
 
 export const Op = {
   CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15,
-  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35,
+  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37,
 };
 export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
 export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
+export const GROWS_TOPICS = 4096; // feature bit: PARTITIONS
+// Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
+export const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 export const ANY_PARTITION = 0xffff;
 export const LOOKUP = 2; // flag of DECLARE: create nothing
 export const NO_TOPIC = "$none"; // no topic can have that name, and only a leader with a majority knows that there is none

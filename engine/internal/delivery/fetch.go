@@ -15,6 +15,8 @@ const (
 	NotReadableText = "this node serves no reads while it catches up or is repaired: use another node"
 	UnknownHereText = "this node does not know the topic, but it is not the leader and may be behind: retry, or use the leader"
 	isolatedText    = "this node has lost its leader, so its data may be outdated: use another node"
+
+	partitionUnknownHereText = "this node does not know the partition, but it may be behind: retry, or use the leader"
 )
 
 // onRead starts a FETCH that was given as values. Only a leader serves those.
@@ -72,7 +74,13 @@ func (d *Loop) readable(
 		code, _ := protocol.CodeOf(err)
 		return nil, port.Refused(code, port.ErrorText(err, code))
 	}
-	if id >= t.Partitions {
+	switch { // another leader may have added the partition
+	case id < t.Partitions:
+	case st.Standby:
+		return nil, port.Refused(protocol.CodeCatchupRequired, partitionUnknownHereText)
+	case st.Frozen != "":
+		return nil, port.Refused(protocol.CodeReadOnlyDegraded, st.Frozen)
+	default:
 		return nil, port.Refused(protocol.CodeUnknownPartition, "")
 	}
 	p := d.partition(t.ID, id)

@@ -134,41 +134,51 @@ func (s *Service) openGroup(m *metadata.Group) {
 	}
 	s.groups[m.ID] = g
 	if !g.broadcast {
-		s.openSet(g, 0, m.Policy)
+		s.openSet(g, 0, m.Policy, m.Added)
 		return
 	}
 	for _, mb := range m.Members {
-		s.openSet(g, mb.ID, m.Policy)
+		s.openSet(g, mb.ID, m.Policy, mb.Added)
 	}
 }
 
 // openSet makes readers. A cursor that the ledger does not have starts where the policy says: it is new, or the broker died
 // before its START was on record, when nothing can have been delivered yet and no member has been let in.
-func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.StartPolicy) {
+// The last added partitions are younger than the set, which gets all their messages.
+func (s *Service) openSet(g *groupDelivery, member uint64, policy protocol.StartPolicy, added uint16) {
 	t, ok := s.cfg.Topics.Topic(g.topic)
 	if !ok {
 		return
 	}
 	set := &readerSet{member: member, readers: make([]*reader, 0, t.Partitions)}
 	for i := range t.Partitions {
-		p := s.partition(g.topic, i)
-		rd := &reader{part: p, loop: s.loops[p.journal], group: g}
-		k := ledger.Key{Group: g.id, Topic: g.topic, Partition: i, Member: member}
-		if rd.cur = rd.loop.ledger.book.Cursor(k); rd.cur != nil {
-			rd.cur.Configure(g.opts)
-		} else {
-			floor := p.startAt(0) - 1
-			if policy == protocol.StartLatest {
-				floor = p.Stable()
-			}
-			rd.cur = rd.loop.ledger.book.Open(k, g.opts, sequence(floor))
-			rd.cur.Committed(sequence(p.Stable()))
+		if i == t.Partitions-added && !mutant.Is("added-partition-skipped") {
+			policy = protocol.StartEarliest
 		}
-		set.readers = append(set.readers, rd)
-		p.addReader(rd)
+		s.openReader(g, set, policy)
 	}
 	at, _ := g.find(member)
 	g.sets = slices.Insert(g.sets, at, set)
+}
+
+// openReader gives a set the reader of its next partition.
+func (s *Service) openReader(g *groupDelivery, set *readerSet, policy protocol.StartPolicy) *reader {
+	p := s.partition(g.topic, uint16(len(set.readers)))
+	rd := &reader{part: p, loop: s.loops[p.journal], group: g}
+	k := ledger.Key{Group: g.id, Topic: g.topic, Partition: p.id, Member: set.member}
+	if rd.cur = rd.loop.ledger.book.Cursor(k); rd.cur != nil {
+		rd.cur.Configure(g.opts)
+	} else {
+		floor := p.startAt(0) - 1
+		if policy == protocol.StartLatest {
+			floor = p.Stable()
+		}
+		rd.cur = rd.loop.ledger.book.Open(k, g.opts, sequence(floor))
+		rd.cur.Committed(sequence(p.Stable()))
+	}
+	set.readers = append(set.readers, rd)
+	p.addReader(rd)
+	return rd
 }
 
 // closeSet ends what readers do, and forgets their cursors.
@@ -246,7 +256,7 @@ func (s *Service) KnowsGroup(group uint16) bool {
 // MemberJoined starts the cursors of a new member of a broadcast group.
 func (s *Service) MemberJoined(group uint16, member uint64, policy protocol.StartPolicy) {
 	if g := s.groups[group]; g != nil && g.set(member) == nil {
-		s.openSet(g, member, policy)
+		s.openSet(g, member, policy, 0)
 	}
 }
 

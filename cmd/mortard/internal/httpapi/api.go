@@ -84,6 +84,8 @@ func (a *API) addRoutes() {
 	handle(a, "PUT "+topic, "create-topic", needs(access.ManageTopic), "Create a topic unless it exists", connected(a, createTopic))
 	handle(a, "PATCH "+topic, "update-topic", needs(access.ManageTopic), "Change the named settings of a topic", connected(a, updateTopic))
 	handle(a, "DELETE "+topic, "delete-topic", needs(access.ManageTopic), "Delete a topic with its messages and groups", connected(a, deleteTopic))
+	handle(a, "POST "+topic+"/partitions", "add-partitions", needs(access.ManageTopic),
+		"Raise a topic's partition count, which cannot be undone", connected(a, growTopic))
 	handle(a, "POST "+topic+"/partitions/{partition}/purge", "purge-partition", needs(access.ManageTopic),
 		"Remove a partition's oldest messages, or preview that", connected(a, purgePartition))
 

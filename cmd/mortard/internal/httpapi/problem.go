@@ -64,7 +64,8 @@ func statusOf(code protocol.ErrorCode) int {
 		return http.StatusForbidden
 	case protocol.CodeUnknownTopic, protocol.CodeUnknownGroup, protocol.CodeUnknownPartition:
 		return http.StatusNotFound
-	case protocol.CodeTopicExistsMismatch, protocol.CodeGroupExistsMismatch, protocol.CodeFeatureNotEnabled, protocol.CodeGroupMemberLimit:
+	case protocol.CodeTopicExistsMismatch, protocol.CodeGroupExistsMismatch, protocol.CodeFeatureNotEnabled, protocol.CodeGroupMemberLimit,
+		protocol.CodeOutdatedClient:
 		return http.StatusConflict
 	case protocol.CodeQuotaExceeded, protocol.CodeRateLimited:
 		return http.StatusTooManyRequests

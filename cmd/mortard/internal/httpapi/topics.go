@@ -68,7 +68,7 @@ func (a *API) getTopic(ctx context.Context, in *TopicPath) (topicState, error) {
 }
 
 type newTopic struct {
-	Partitions uint16          `json:"partitions,omitempty" maximum:"65534" doc:"Fixed for the topic's life. Default: the broker's partition_default_count"`
+	Partitions uint16          `json:"partitions,omitempty" maximum:"65534" doc:"It can only be raised later. Default: the broker's partition_default_count"`
 	Settings   json.RawMessage `json:"settings,omitempty" doc:"An object of topic settings, such as retention_ms or index"`
 }
 

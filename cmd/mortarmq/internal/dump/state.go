@@ -177,6 +177,8 @@ func mutation(m metadata.Mutation) fieldList {
 		return append(routeFields(&m.Route), mutation(m.Share)...)
 	case *metadata.TopicIDsReleased:
 		return l.with("count", m.Count)
+	case *metadata.TopicGrown:
+		return l.with("topic_id", m.Topic, "partitions", m.Partitions)
 	case *metadata.WriteFence:
 		return l.with("on", m.On)
 	case *metadata.FeatureLevel:

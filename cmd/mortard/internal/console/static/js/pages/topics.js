@@ -30,7 +30,7 @@ function createTopic() {
   const index = input({ type: "checkbox" });
   dialog({
     title: "Create topic",
-    body: [field("Name", name), field("Partitions", partitions, "The count cannot change later."), field("Retention", keep), h("label", {}, index, "Index keys and ids for Find")],
+    body: [field("Name", name), field("Partitions", partitions, "The count can only be raised later."), field("Retention", keep), h("label", {}, index, "Index keys and ids for Find")],
     confirm: "Create",
     async action() {
       const settings = { retention_ms: Number(keep.value) || undefined, index: index.checked || undefined };

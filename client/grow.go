@@ -1,0 +1,135 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// The refusals of GrowTopic.
+const (
+	// ErrInvalidPartitions refuses a count below the topic's or beyond a limit, and any count for a dead-letter topic.
+	ErrInvalidPartitions = protocol.CodeInvalidPartitions
+	// ErrOutdatedClient says that a client which cannot follow added partitions uses the topic. The error names its
+	// connection.
+	ErrOutdatedClient = protocol.CodeOutdatedClient
+)
+
+// GrowOptions are the options of GrowTopic.
+type GrowOptions struct {
+	// Force adds the partitions in spite of ErrOutdatedClient. Such clients then fail, at the latest when they
+	// reconnect, and must be restarted.
+	Force bool
+	// DryRun makes every check and changes nothing.
+	DryRun bool
+}
+
+// GrowTopic raises a topic's partition count to partitions, and returns how many it has added. That is 0 if the topic
+// already has that many, which may be the work of this call's own attempt over a connection that broke. It needs the
+// admin grant, and cannot be undone.
+//
+// Stored messages stay where they are, but keys are hashed over the new count. So a key's later messages may be
+// delivered before its earlier ones. Existing groups read the new partitions from their first message. Open Producers,
+// Consumers and Readers follow within about ten seconds.
+//
+// A spread topic is refused with protocol.CodeSpreadTopic: it grows by shares, which mortarctl adds.
+func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16, opts GrowOptions) (int, error) {
+	request := protocol.Declare{Topic: []byte(topic), Partitions: partitions, Flags: protocol.DeclareFlagGrow}
+	if opts.Force {
+		request.Flags |= protocol.DeclareFlagForce
+	}
+	if opts.DryRun {
+		request.Flags |= protocol.DeclareFlagDryRun
+	}
+	var result protocol.GrowResult
+	err := protocol.ValidateDelete(request.Topic)
+	if err == nil {
+		err = c.declarePlain(ctx, &request, &result, "it grows by shares: add one with mortarctl")
+	}
+	if err != nil {
+		return 0, fmt.Errorf("add partitions to %q: %w", topic, err)
+	}
+	return int(result.Added), nil
+}
+
+// countEveryTicks is how often a session asks for its topic's partition count.
+const countEveryTicks = 10
+
+// partitionCount follows the partition count of a session's topic, which only rises. The session's Topic keeps the
+// count that it was opened with. Any goroutine may call the methods.
+type partitionCount struct {
+	highest atomic.Uint32
+	ticks   atomic.Uint32
+}
+
+// of returns t with the latest count.
+func (n *partitionCount) of(t Topic) Topic {
+	t.Partitions = max(t.Partitions, uint16(n.highest.Load()))
+	return t
+}
+
+func (n *partitionCount) raise(count uint16) {
+	for was := n.highest.Load(); was < uint32(count) && !n.highest.CompareAndSwap(was, uint32(count)); {
+		was = n.highest.Load()
+	}
+}
+
+// bind is Client.bindTopic for a topic that may have grown.
+func (n *partitionCount) bind(c *Client, l *link.Conn, t Topic, b *topicBinding, first bool) error {
+	t = n.of(t)
+	err := c.bindTopic(l, &t, b, first)
+	if err == nil {
+		n.raise(t.Partitions)
+	}
+	return err
+}
+
+// query is called every tick of a connection. It returns a PARTITIONS frame if one is due, and otherwise nil.
+func (n *partitionCount) query(l *link.Conn, topic uint16, b *topicBinding) []byte {
+	if n.ticks.Add(1)%countEveryTicks != 0 || !l.Broker.Features.Has(protocol.FeatureGrowth) {
+		return nil
+	}
+	return (&protocol.PartitionsQuery{TopicID: uint32(topic), Incarnation: b.incarnation()}).AppendFrame(nil)
+}
+
+// takes reports whether a frame is the response to a query, and notes the count if so.
+func (n *partitionCount) takes(op protocol.Op, payload []byte) bool {
+	var ok protocol.OKFrame
+	var result protocol.PartitionsResult
+	if op != protocol.OpOK || ok.Decode(payload) != nil || ok.RequestOp != protocol.OpPartitions ||
+		result.Decode(ok.Result) != nil {
+		return false
+	}
+	n.raise(result.Partitions)
+	return true
+}
+
+// growsTopics reports whether topics at l's node may have more partitions than they were created with.
+func growsTopics(l *link.Conn) bool {
+	return l.Broker.Features.Has(protocol.FeatureGrowth) &&
+		feature.Level(l.Broker.FeatureLevel) >= feature.AddedPartitions.Level
+}
+
+// addPartitions lets the Producer use the partitions that its topic has gained. The caller holds the lock. The shares
+// of a spread topic never grow.
+func (s *producerSession) addPartitions() {
+	for id := uint16(len(s.owned)); id < s.grown.of(s.local).Partitions && s.share == nil; id++ {
+		part := &partition{session: s, id: id, global: id, producerID: s.newProducerID(), next: 1}
+		s.owned, s.parts = append(s.owned, part), append(s.parts, part)
+	}
+}
+
+// addCursors lets a Reader of all partitions read those that its topic has gained, from their first message. Only the
+// session's goroutine calls it.
+func (f *fetcher) addCursors() {
+	for id := uint16(len(f.cursors)); id < f.grown.of(f.topic).Partitions && f.grows; id++ {
+		c := &readCursor{PartitionRange: PartitionRange{Partition: id, Start: 1}, next: 1}
+		f.cursors = append(f.cursors, c)
+		f.width.Add(1)
+		f.schedule(c)
+	}
+}

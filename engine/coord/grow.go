@@ -1,0 +1,107 @@
+package coord
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/group"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// FixedCountClient is an optional interface of a Client that may have been built when partition counts never changed.
+type FixedCountClient interface {
+	// AssumesFixedCount reports whether the client has not sent PARTITIONS.
+	AssumesFixedCount() bool
+}
+
+// growTopic adds partitions to t, which is nil if the topic does not exist. No data moves: the shard of a partition
+// depends only on the topic's id and its own number.
+func (c *catalog) growTopic(d *declaration, t *metadata.Topic) error {
+	if t == nil {
+		return c.status.missing(unknownTopic(d.name))
+	}
+	cursors, err := c.meta.CheckGrowth(t, d.partitions, c.partitions, c.members.reservedCursors)
+	if err != nil {
+		return err
+	}
+	result := protocol.GrowResult{DeclareResult: existing(t), Added: d.partitions - t.Partitions}
+	result.Partitions = d.partitions
+	respond := func(err error) {
+		d.failOn(err)
+		if from, awaited := c.sessions.take(d.ref); awaited {
+			c.sessions.respond(from, result.AppendOK(c.sessions.buffer()))
+		}
+	}
+	if result.Added > 0 {
+		err = c.checkGrowth(d, t)
+	}
+	if err != nil || result.Added == 0 || d.has(protocol.DeclareFlagDryRun) {
+		respond(err)
+		return nil
+	}
+	err = c.propose(d, &metadata.TopicGrown{Topic: t.ID, Partitions: d.partitions}, func(err error) {
+		c.partitions -= int(result.Added)
+		c.members.reservedCursors -= cursors
+		if err == nil {
+			c.opts.Logger.Info("partitions added; keys are now spread over all of them",
+				logevent.PartitionsAdded.Attr(), "topic", t.Name, "partitions", t.Partitions, "added", result.Added)
+			c.members.growTopic(t)
+		}
+		respond(err)
+	})
+	if err == nil {
+		c.partitions += int(result.Added)
+		c.members.reservedCursors += cursors
+	}
+	return err
+}
+
+// checkGrowth has the checks that need more than the metadata.
+func (c *catalog) checkGrowth(d *declaration, t *metadata.Topic) error {
+	if err := c.features.require(feature.AddedPartitions); err != nil {
+		return err
+	}
+	for _, g := range t.Groups() {
+		if g.Settings.Broadcast && len(g.Members)*int(d.partitions) > group.MaxBroadcastAssignments {
+			return fmt.Errorf("broadcast group %.64q has %d members, and members times partitions may not exceed %d: %w",
+				g.Name, len(g.Members), group.MaxBroadcastAssignments, protocol.CodeInvalidPartitions)
+		}
+	}
+	if c.opts.FixedCountUser == nil || d.has(protocol.DeclareFlagForce) {
+		return nil
+	}
+	if who := c.opts.FixedCountUser(t.ID, t.Name); who != "" {
+		return fmt.Errorf("%s uses topic %.64q with a client that cannot follow added partitions: upgrade or stop it, "+
+			"or use \"mortarmq topics update --partitions --force\" and then restart it: %w",
+			who, t.Name, protocol.CodeOutdatedClient)
+	}
+	return nil
+}
+
+// growTopic extends the groups of t to its new partitions. It runs in the same pause as the change, and first ends the
+// subscriptions that must not be given a partition that their client does not know.
+func (m *membership) growTopic(t *metadata.Topic) {
+	const text = "partitions were added to the topic, and this client cannot follow that: restart it"
+	for _, handle := range slices.Sorted(maps.Keys(m.byHandle)) {
+		s := m.byHandle[handle]
+		if s == nil || s.Topic != t.ID {
+			continue
+		}
+		switch old, ok := s.client.(FixedCountClient); {
+		case !ok || !old.AssumesFixedCount():
+		case s.open:
+			m.endSub(s, protocol.CodeUnknownMember, text, true)
+			m.sessionClosed(s)
+		default:
+			m.refuseJoiner(handle, fmt.Errorf("%s: %w", text, protocol.CodeOutdatedClient))
+		}
+	}
+	for _, h := range m.ofTopic(t.ID) {
+		m.loops.paused().GroupGrown(h.id)
+		m.step(h, &group.Event{Kind: group.Grow, Partitions: int(t.Partitions)})
+	}
+}

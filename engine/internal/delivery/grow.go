@@ -1,0 +1,18 @@
+package delivery
+
+import "github.com/mortarmq/mortarmq/protocol"
+
+// GroupGrown reports that partitions were added to a group's topic. The group reads them from their first message.
+func (s *Service) GroupGrown(group uint16) {
+	g := s.groups[group]
+	if g == nil {
+		return
+	}
+	t, _ := s.cfg.Topics.Topic(g.topic)
+	for _, set := range g.sets {
+		for len(set.readers) < int(t.Partitions) {
+			rd := s.openReader(g, set, protocol.StartEarliest)
+			rd.loop.wake(rd)
+		}
+	}
+}

@@ -1,0 +1,159 @@
+package metadata
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// TopicGrown raises the partition count of a topic.
+type TopicGrown struct {
+	Topic      uint16
+	Partitions uint16
+}
+
+// Type returns TypeTopicGrown.
+func (*TopicGrown) Type() Type { return TypeTopicGrown }
+
+func (m *TopicGrown) appendFields(dst []byte) []byte {
+	return be.AppendUint16(be.AppendUint16(dst, m.Topic), m.Partitions)
+}
+
+// CheckGrowth checks that a client may give t a higher partition count, and returns how many cursors that adds.
+// pendingPartitions and pendingCursors count what is proposed but not applied yet. The error wraps the code to respond
+// with.
+func (s *State) CheckGrowth(t *Topic, partitions uint16, pendingPartitions, pendingCursors int) (int, error) {
+	refuse := func(format string, args ...any) (int, error) {
+		return 0, fmt.Errorf("topic %.64q cannot have %d partitions: %s: %w",
+			t.Name, partitions, fmt.Sprintf(format, args...), protocol.CodeInvalidPartitions)
+	}
+	added, sets := int(partitions)-int(t.Partitions), 0
+	for _, g := range t.Groups() {
+		sets += g.Cursors() / len(g.Parts)
+	}
+	switch {
+	case s.Routes().Find(t.Name) != nil:
+		return 0, fmt.Errorf("topic %.64q is spread over replica groups: add a share with mortarctl: %w",
+			t.Name, protocol.CodeSpreadTopic)
+	case strings.HasPrefix(t.Name, "$"):
+		return refuse("it belongs to the broker")
+	case added < 0:
+		return refuse("it has %d, and partitions cannot be removed", t.Partitions)
+	case partitions > MaxPartitionsPerTopic:
+		return refuse("the limit is %d", MaxPartitionsPerTopic)
+	case s.partitions+pendingPartitions+added > MaxPartitions:
+		return refuse("the broker has %d and holds at most %d", s.partitions+pendingPartitions, MaxPartitions)
+	case s.CheckCursors(sets*added, pendingCursors) != nil:
+		return refuse("all groups together may read %d partitions; delete groups", MaxAssignments)
+	}
+	return sets * added, nil
+}
+
+func (s *State) topicGrown(m *TopicGrown) error {
+	t := s.topics[m.Topic]
+	switch {
+	case feature.Level(s.FeatureLevel()) < feature.AddedPartitions.Level:
+		return invalid("partitions are added at feature level %d", s.FeatureLevel())
+	case t == nil:
+		return invalid("topic %d does not exist", m.Topic)
+	case m.Partitions <= t.Partitions || m.Partitions > MaxPartitionsPerTopic:
+		return invalid("topic %d has %d partitions and cannot grow to %d", t.ID, t.Partitions, m.Partitions)
+	}
+	if err := s.plainTopic(t.Name); err != nil {
+		return err
+	}
+	added := m.Partitions - t.Partitions
+	t.Partitions, t.Added, s.partitions = m.Partitions, t.Added+added, s.partitions+int(added)
+	if t.firsts != nil {
+		t.firsts = append(t.firsts, make([]uint64, added)...)
+	}
+	for _, g := range t.Groups() {
+		s.assignments -= g.Cursors()
+		g.Parts, g.Added = append(g.Parts, make([]Part, added)...), g.Added+added
+		s.assignments += g.Cursors()
+		for i := range g.Members {
+			g.Members[i].Added += added
+		}
+	}
+	return nil
+}
+
+// A snapshot in which a topic has grown wraps one of an earlier version:
+//
+//	u8 version (6) | count u32, each: topic u16, group u16, member u64, added u16 | snapshot
+//
+// An entry is the Added of a topic (group and member are 0), of a group (member is 0) or of a member. Zeros are left
+// out. Entries ascend by their first three fields.
+const (
+	grownVersion = 6
+	grownLen     = 2 + 2 + 8 + 2
+)
+
+// appendGrowth appends that prefix, or nothing if no topic has grown.
+func (s *State) appendGrowth(dst []byte) []byte {
+	var list []byte
+	add := func(topic, group uint16, member uint64, added uint16) {
+		if added > 0 {
+			list = be.AppendUint16(be.AppendUint64(be.AppendUint16(be.AppendUint16(list, topic), group), member), added)
+		}
+	}
+	for _, t := range s.Topics() {
+		if t.Added == 0 {
+			continue
+		}
+		add(t.ID, 0, 0, t.Added)
+		for _, g := range t.Groups() {
+			add(t.ID, g.ID, 0, g.Added)
+			for _, m := range g.Members {
+				add(t.ID, g.ID, m.ID, m.Added)
+			}
+		}
+	}
+	if list == nil {
+		return dst
+	}
+	return append(be.AppendUint32(append(dst, grownVersion), uint32(len(list)/grownLen)), list...)
+}
+
+// decodeGrown is DecodeSnapshot for grownVersion.
+func decodeGrown(b []byte) (*State, error) {
+	r := reader{b: b[1:]}
+	list := reader{b: r.take(r.count(grownLen) * grownLen)}
+	if len(r.b) == 0 || r.b[0] == grownVersion {
+		r.fail("no snapshot follows the added partitions")
+	}
+	if r.err != nil {
+		return nil, fmt.Errorf("metadata snapshot (%d bytes): %w", len(b), r.err)
+	}
+	s, err := DecodeSnapshot(r.b)
+	if err != nil {
+		return nil, err
+	}
+	for len(list.b) > 0 {
+		s.setAdded(list.u16(), list.u16(), list.u64(), list.u16())
+	}
+	if !bytes.Equal(s.appendGrowth(nil), b[:len(b)-len(r.b)]) {
+		return nil, fmt.Errorf("metadata snapshot (%d bytes): the added partitions do not fit its topics: %w",
+			len(b), ErrMalformed)
+	}
+	return s, nil
+}
+
+// setAdded applies an entry of the list, unless that contradicts the state.
+func (s *State) setAdded(topic, group uint16, member uint64, added uint16) {
+	switch t, g := s.topics[topic], s.groups[group]; {
+	case t == nil || added >= t.Partitions:
+	case group == 0:
+		t.Added = added
+	case g == nil || g.Topic != topic || added > t.Added:
+	case member == 0:
+		g.Added = added
+	default:
+		if at, ok := g.member(member); ok && added <= g.Added {
+			g.Members[at].Added = added
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package client
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// maxTopicUses bounds the topics that a connection remembers. Beyond it, the connection counts as using every topic.
+const maxTopicUses = 4096
+
+var topicSeed = maphash.MakeSeed()
+
+// topicUses has the topics that a connection has used, for as long as its client may assume that partition counts never
+// change. Adding partitions would break such a client, so the engine asks first. The loop adds; any goroutine reads.
+type topicUses struct {
+	// follows: the client has sent PARTITIONS, and nothing is recorded.
+	follows atomic.Bool
+	// recent has ids that are in keys, by their low bits, so that a publish takes no lock. It belongs to the loop.
+	recent [8]uint16
+
+	mu   sync.Mutex
+	keys map[uint64]struct{} // topic ids, and hashes of topic names
+}
+
+func (u *topicUses) addID(id uint16) {
+	if slot := &u.recent[int(id)%len(u.recent)]; *slot != id {
+		*slot = id
+		u.add(uint64(id))
+	}
+}
+
+func (u *topicUses) add(key uint64) {
+	if u.follows.Load() {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.keys == nil {
+		u.keys = map[uint64]struct{}{}
+	}
+	if len(u.keys) < maxTopicUses {
+		u.keys[key] = struct{}{}
+	}
+}
+
+// addRequest records the topic of a request other than a publish. A lookup counts, because it is all that an idle
+// producer has sent on its connection.
+func (u *topicUses) addRequest(op protocol.Op, payload []byte) {
+	if u.follows.Load() {
+		return
+	}
+	switch op {
+	case protocol.OpDeclare:
+		var m protocol.Declare
+		if m.Decode(payload) == nil && m.Flags&protocol.DeclareFlagGrow == 0 {
+			u.add(maphash.Bytes(topicSeed, m.Topic))
+		}
+	case protocol.OpSub:
+		var m protocol.Sub
+		if m.Decode(payload) == nil {
+			u.addID(m.TopicID)
+		}
+	case protocol.OpFetch, protocol.OpTxPrepare, protocol.OpTxListen:
+		if len(payload) >= 4 {
+			u.addID(uint16(binary.BigEndian.Uint32(payload)))
+		}
+	default:
+	}
+}
+
+func (u *topicUses) has(id uint16, name string) bool {
+	if u.follows.Load() {
+		return false
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	_, byID := u.keys[uint64(id)]
+	_, byName := u.keys[maphash.String(topicSeed, name)]
+	return byID || byName || len(u.keys) == maxTopicUses
+}
+
+var _ coord.FixedCountClient = (*conn)(nil)
+
+// AssumesFixedCount implements coord.FixedCountClient.
+func (c *conn) AssumesFixedCount() bool { return !c.uses.follows.Load() }
+
+// partitions responds to PARTITIONS from the registry, without involving the engine.
+func (c *conn) partitions(payload []byte) {
+	var m protocol.PartitionsQuery
+	if err := m.Decode(payload); err != nil {
+		c.refuse(protocol.CodeMalformedPayload, protocol.OpPartitions, errorText(err, protocol.CodeMalformedPayload))
+		return
+	}
+	c.uses.follows.Store(true)
+	c.interruptPulls()
+	if !c.hasRoom(protocol.OpPartitions) {
+		return
+	}
+	var result protocol.PartitionsResult
+	t := c.srv.topicOf(m.TopicID, m.Incarnation)
+	if t != nil && (c.grants == nil || c.session.Allowed(access.Need{Action: access.Describe, Topic: t.Name})) {
+		result.Partitions = t.Partitions
+	}
+	c.Complete(c.request(), result.AppendOK(nil))
+}
+
+// FixedCountUser describes the oldest connection that has used a topic and cannot follow added partitions, or returns
+// "". It is for engine.Options. Any goroutine may call it.
+func (s *Server) FixedCountUser(id uint16, name string) string {
+	users := slices.DeleteFunc(s.roster.list(), func(c *conn) bool { return !c.uses.has(id, name) })
+	if len(users) == 0 {
+		return ""
+	}
+	c := slices.MinFunc(users, func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
+	text := fmt.Sprintf("connection %d from %s", c.id, c.addr)
+	if len(users) > 1 {
+		text += fmt.Sprintf(" (like %d more)", len(users)-1)
+	}
+	return text
+}

@@ -1,0 +1,98 @@
+package kafka
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// growOp is the audit log's name for CreatePartitions.
+const growOp = "topic.grow"
+
+func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response {
+	if len(req.Topics) > maxAdminEntries {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.Context, workTimeout)
+	defer cancel()
+	resp := kmsg.NewPtrCreatePartitionsResponse()
+	twice := repeated(req.Topics, func(t kmsg.CreatePartitionsRequestTopic) string { return t.Topic })
+	answered := map[string]bool{}
+	for i := range req.Topics {
+		name, r := req.Topics[i].Topic, namedTwice
+		if answered[name] {
+			continue
+		}
+		if answered[name] = true; !twice[name] {
+			r = c.checkGrowth(&req.Topics[i])
+		}
+		if r.code == 0 {
+			r = c.grow(ctx, name, uint16(req.Topics[i].Count), req.ValidateOnly)
+		}
+		resp.Topics = append(resp.Topics,
+			kmsg.CreatePartitionsResponseTopic{Topic: name, ErrorCode: r.code, ErrorMessage: r.text})
+	}
+	return resp
+}
+
+// checkGrowth checks the count and the assignment. Whatever that is, every node gets every partition.
+func (c *conn) checkGrowth(asked *kmsg.CreatePartitionsRequestTopic) refusal {
+	if r := c.mayManage(asked.Topic); r.code != 0 {
+		return r
+	}
+	t, code := c.Topic(asked.Topic)
+	if code == api.ErrInvalidTopic {
+		return refuse(code, "the topic is spread over replica groups: add a share with mortarctl")
+	} else if code != 0 {
+		return refusal{code: code}
+	}
+	switch added := int(asked.Count) - int(t.Partitions); {
+	case added <= 0 || asked.Count > metadata.MaxPartitionsPerTopic:
+		return notMore(t.Partitions)
+	case asked.Assignment != nil && len(asked.Assignment) != added:
+		return refuse(errInvalidReplicaAssignment, "assign each of the %d new partitions, or none", added)
+	}
+	for _, a := range asked.Assignment {
+		if !c.distinctNodes(a.Replicas) {
+			return refuse(errInvalidReplicaAssignment, "each new partition needs distinct broker ids")
+		}
+	}
+	return refusal{}
+}
+
+func notMore(partitions uint16) refusal {
+	return refuse(api.ErrInvalidPartitions, "the topic has %d partitions: ask for more, up to %d",
+		partitions, metadata.MaxPartitionsPerTopic)
+}
+
+// grow commits and audits a topic's new partition count.
+func (c *conn) grow(ctx context.Context, topic string, partitions uint16, validateOnly bool) refusal {
+	if ctx.Err() != nil {
+		return refusal{code: api.ErrRequestTimedOut}
+	}
+	m := protocol.Declare{Topic: []byte(topic), Partitions: partitions, Flags: protocol.DeclareFlagGrow}
+	if validateOnly {
+		m.Flags |= protocol.DeclareFlagDryRun
+	}
+	var result protocol.GrowResult
+	payload, err := c.View.Engine.DeclareRaw(ctx, &m)
+	if c.Refresh(); err == nil {
+		err = result.Decode(payload)
+	}
+	change := access.Change{Op: growOp, Topic: topic, Detail: fmt.Sprintf("partitions=%d", partitions)}
+	switch {
+	case err != nil:
+		return c.failedChange(change, err)
+	case result.Added == 0: // another request was faster
+		return notMore(partitions)
+	case !validateOnly:
+		c.Session.Changed(change)
+	}
+	return refusal{}
+}
