@@ -18,10 +18,13 @@ var Op = {
   CREDIT: 15,
   PUB_BATCH: 16,
   MSG_BATCH: 17,
-  LEASE: 35
+  LEASE: 35,
+  PARTITIONS: 37
 };
 var DELIVERS_BATCHES = 2;
 var TELLS_LEASES = 512;
+var GROWS_TOPICS = 4096;
+var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
 var NO_TOPIC = "$none";
@@ -336,7 +339,6 @@ function readMsgBatch(r) {
 }
 
 // src/outgoing.js
-var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var Outgoing = class {
   /**
    * @param {Data | null} value
@@ -572,6 +574,7 @@ var Subscription = class _Subscription {
 };
 
 // src/connection.js
+var RECOUNT = 1e4;
 var Queue = class {
   constructor() {
     this.items = [];
@@ -623,7 +626,7 @@ var Connection = class {
     socket.onmessage = (e) => this.receive(new Uint8Array(e.data));
     socket.onerror = null;
     socket.onclose = (e) => this.end(new ConnectionError(`connection closed${e.reason ? ": " + e.reason : ""}`));
-    this.heard = this.looked = this.beaten = performance.now();
+    this.heard = this.looked = this.beaten = this.counted = performance.now();
     this.lookEvery(BEAT);
   }
   /**
@@ -638,6 +641,16 @@ var Connection = class {
       t.catch(() => this.forget(name, t));
     }
     return t;
+  }
+  /**
+   * Raises a topic's partition count to the broker's. Asking also tells the broker that this client follows added
+   * partitions, for which the id 0 will do.
+   * @param {{ id: number, partitions: number }} topic
+   */
+  recount(topic) {
+    if (!(this.features & GROWS_TOPICS)) return;
+    this.request(Op.PARTITIONS, frame(Op.PARTITIONS, [4, topic.id], [8, UNKNOWN_INCARNATION])).then((r) => topic.partitions = Math.max(topic.partitions, r.u16()), () => {
+    });
   }
   /**
    * @param {string} name
@@ -834,6 +847,11 @@ var Connection = class {
       return;
     }
     for (const s of this.subscriptions.values()) s.renew(now);
+    if (now - this.counted >= RECOUNT) {
+      this.counted = now;
+      for (const known of this.topics.values()) known.then((t) => this.recount(t), () => {
+      });
+    }
     if (now - this.beaten < BEAT - this.pace / 2) return;
     this.beaten = now;
     if (this.otherLeader) this.doubt();
@@ -1017,6 +1035,7 @@ async function open(url, token, Socket, leads = false, limit = FIND, version = 2
     c = new Connection(socket);
     const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, t.length], t, [4, 0]));
     if (version > 1) [c.version, c.features] = [version, result.u32()];
+    c.recount({ id: 0, partitions: 0 });
     if (leads) await c.leads();
     return c;
   } catch (e) {
@@ -1094,13 +1113,13 @@ var Producer = class {
       if (!this.session.recovers(connection, err)) flight.forEach((p) => this.fail(p, err));
       return unsettled();
     }
-    if (topic.id !== this.topic?.id || topic.partitions !== this.topic.partitions) {
+    if (topic.id !== this.topic?.id || topic.partitions < this.topic.partitions) {
       for (const p of flight) {
         if (p.message.producerSeq > 0) this.fail(p, new BrokerError(UNKNOWN_TOPIC, `the topic ${this.name} was deleted and recreated`));
       }
-      this.topic = topic;
       this.numbering.clear();
     }
+    this.topic = topic;
     flight = unsettled();
     const results = await Promise.allSettled(flight.map((p) => connection.send(this.name, this.number(p.message, topic))));
     const blocked = /* @__PURE__ */ new Set();

@@ -47,6 +47,15 @@ func declareFrame(topic string, flags uint16) []byte {
 	return wire(&protocol.Declare{Topic: []byte(topic), Flags: flags, Settings: []byte("{}")})
 }
 
+func boundsFrame(flags uint16) []byte {
+	flags |= protocol.DeclareFlagPurge | protocol.DeclareFlagBounds
+	return wire(&protocol.Declare{Topic: []byte("orders.eu"), Flags: flags, Bounds: []protocol.PurgeBound{{Before: 2}}})
+}
+
+func growFrame(flags uint16) []byte {
+	return wire(&protocol.Declare{Topic: []byte("orders.eu"), Partitions: 9, Flags: flags | protocol.DeclareFlagGrow})
+}
+
 func groupFrame(group string, flags uint16) []byte {
 	return wire(&protocol.Declare{Topic: []byte("orders.eu"), Group: []byte(group), Flags: flags | protocol.DeclareFlagGroup, Settings: []byte("{}"),
 		Reset: protocol.Reset{Partition: protocol.AnyPartition}})
@@ -129,6 +138,11 @@ var operations = []struct {
 	{"delete dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagDelete), "operator almostRoot"},
 	{"purge a topic", declareFrame("orders.eu", protocol.DeclareFlagPurge), admins},
 	{"preview a purge", declareFrame("orders.eu", protocol.DeclareFlagPurge|protocol.DeclareFlagDryRun), admins},
+	{"purge up to a bound", boundsFrame(0), admins},
+	{"preview a purge up to a bound", boundsFrame(protocol.DeclareFlagDryRun), admins},
+	{"add partitions", growFrame(0), admins},
+	{"add partitions by force", growFrame(protocol.DeclareFlagForce), admins},
+	{"preview adding partitions", growFrame(protocol.DeclareFlagDryRun), admins},
 	{"purge dead letters", declareFrame("$dlq.billing", protocol.DeclareFlagPurge), "operator almostRoot"},
 	{"finalize", declareFrame("", protocol.DeclareFlagFinalize), "operator almostRoot"},
 

@@ -96,8 +96,10 @@ var operations = []operation{
 	{&kmsg.DescribeClusterRequest{}, everybody},
 	{&kmsg.ListPartitionReassignmentsRequest{}, everybody},
 	{&kmsg.DescribeACLsRequest{}, everybody},
-	{&kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "orders", Count: 9}}}, everybody},
-	{&kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "orders", Partitions: make([]kmsg.DeleteRecordsRequestTopicPartition, 1)}}}, everybody},
+	{&kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "orders", Count: 9}}}, "admin"},
+	{&kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{
+		Topic: "orders", Partitions: make([]kmsg.DeleteRecordsRequestTopicPartition, 1),
+	}}}, "admin"},
 }
 
 // errorCodes returns every ErrorCode in a response.

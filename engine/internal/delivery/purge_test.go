@@ -11,11 +11,12 @@ import (
 // purge does what the coordinator does, and calls meanwhile before the trim is committed.
 func (r *timerRig) purge(meanwhile func()) {
 	topic := r.meta.Topic(rigTopic)
-	parts, _, err := r.s.PlanPurge(topic)
+	bounds := []protocol.PurgeBound{{Before: protocol.PurgeAll}}
+	parts, _, err := r.s.PlanPurge(topic, bounds)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.s.DropParcels(topic, func(error) {})
+	r.s.DropParcels(topic, bounds, func(error) {})
 	meanwhile()
 	r.store.oldest = wal.Sequence(parts[0].First)
 	r.s.Begins(rigTopic, 0, r.store.oldest)
