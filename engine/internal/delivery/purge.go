@@ -39,8 +39,8 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 	return parts, messages, nil
 }
 
-// purgeEnd returns the first sequence that no purge may remove.
-func (p *partition) purgeEnd() wal.Sequence { return p.Last + 1 }
+// purgeEnd returns the first sequence that no purge may remove. Open transactions keep their messages.
+func (p *partition) purgeEnd() wal.Sequence { return p.Stable() + 1 }
 
 // DropParcels begins the purge that PlanPurge has just planned. It deletes the parcels that are wholly below the
 // bounds, and those that an abandoned trim has left, which the purge would bring into use. done is called once, during
