@@ -103,7 +103,7 @@ func (f *failover) consume(ctx context.Context, c *kgo.Client) {
 			f.consumed[r.Partition] = max(f.consumed[r.Partition], r.Offset+1)
 		}
 		f.mu.Unlock()
-		// A commit fails if a new leader does not know the member. The messages then come again.
+		// A commit may fail while the members are joining. The messages then come again.
 		if c.CommitRecords(ctx, records...) == nil {
 			f.mu.Lock()
 			for _, r := range records {

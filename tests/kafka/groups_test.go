@@ -96,14 +96,14 @@ func TestOffsets_ChangesSurviveRestartsAndEndWithTheirTopic(t *testing.T) {
 	for _, restart := range []func(){b.crash, func() { check(t, b.Stop(harness.DefaultStopTimeout)); b.start() }} {
 		restart() // from the ledger's records, then from its checkpoint
 		w = b.dial(t)
-		w.code(w.heartbeat(4, "billing", m), kerr.UnknownMemberID)
-		w.code(w.commit(8, "billing", m, "orders", 0, 9, ""), kerr.UnknownMemberID)
+		w.code(w.heartbeat(4, "billing", m), nil)
 		w.equal(w.fetch(8, "billing", "orders", 0).Offset, int64(3))
 		w.equal(w.fetch(8, "billing", "refunds", 0).Offset, int64(-1))
 		w.equal(w.describe(5, "billing").ProtocolType, "consumer")
 		w.equal(w.list(4), []string{"audit", "billing"})
 	}
 
+	w.code(w.leave(4, "billing", m), nil)
 	b.cli("topics", "delete", "orders")
 	b.createTopic("orders", 2)
 	w.equal(w.fetch(8, "billing", "orders", 0).Offset, int64(-1))

@@ -34,6 +34,10 @@ func TestSpreadTopic_IsInvalidAndOtherTopicsWork(t *testing.T) {
 				t.Errorf("%s in %s: got %v, want INVALID_TOPIC_EXCEPTION", what, g.Name, err)
 			}
 		}
+		w := dial(ctx, t, g.Broker.KafkaAddr)
+		w.code(w.createPartitions("spread", 9, false), kerr.InvalidTopicException)
+		_, code := w.deleteRecords("spread", 0, -1)
+		w.code(code, kerr.InvalidTopicException)
 		_, err = admin.CreateTopic(ctx, 1, -1, nil, "plain")
 		check(t, err)
 		check(t, c.ProduceSync(ctx, &kgo.Record{Topic: "plain"}).FirstErr())
