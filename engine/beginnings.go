@@ -30,8 +30,11 @@ func (b *beginnings) raise(id wal.StreamID, incarnation uint64, first wal.Sequen
 }
 
 // FirstSequence returns the lowest sequence of a partition that retention and purges have left.
-// Any goroutine may call it.
+// For a compacted topic it is 1. Any goroutine may call it.
 func (e *Engine) FirstSequence(t *coord.Topic, partition uint16) uint64 {
+	if t.Settings.Compacted() {
+		return 1
+	}
 	e.beginnings.mu.RLock()
 	defer e.beginnings.mu.RUnlock()
 	if b := e.beginnings.all[partitionStream(t.ID, partition)]; b.incarnation == t.Incarnation {

@@ -127,6 +127,7 @@ func Open(opts Options) (*Engine, error) {
 		CreditInitialCount:      opts.CreditInitialCount,
 		MetadataSnapshotRecords: opts.MetadataSnapshotRecords,
 		RetentionEvery:          opts.RetentionEvery,
+		SegmentBytes:            opts.SegmentMaxBytes,
 		DLQRetention:            opts.DLQRetention,
 		TailBytes:               opts.TailBytes,
 		Seed:                    opts.Seed,

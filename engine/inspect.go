@@ -10,3 +10,6 @@ func (e *Engine) RetentionHolds() []coord.RetentionHold { return e.coord.Retenti
 
 // UnconfirmedShares is coord.Coordinator.UnconfirmedShares.
 func (e *Engine) UnconfirmedShares() int { return e.coord.UnconfirmedShares() }
+
+// CompactionStalls returns the topics whose compaction is behind or has failed. It never blocks. Any goroutine.
+func (e *Engine) CompactionStalls() []coord.CompactionStall { return e.coord.CompactionStalls() }

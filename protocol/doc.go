@@ -71,6 +71,9 @@
 //	retention_ms      after how many milliseconds messages may be removed, 1000 and more; default 0: never
 //	retention_bytes   how many bytes of each partition are kept; default 0: all
 //	retention_unread  "keep" (default): not before each group has finished them; "delete": also what a group has yet to get
+//	compact           true keeps only the newest message of each key; kept if left out
+//	compact_min_lag_ms, compact_max_lag_ms, compact_tombstone_ms
+//	                  other names for the Kafka configs min.compaction.lag.ms, max.compaction.lag.ms, delete.retention.ms
 //	max_key_bytes     the longest key from a Kafka producer, 255 (default) to 65535; it never falls, and is kept if left out
 //	kafka             an object of strings: the Kafka topic configs that have no key here; kept if left out
 //

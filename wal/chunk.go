@@ -74,7 +74,7 @@ type Chunk struct {
 	// Count is the number of sequences, at least 1; a batch record covers several.
 	Count int
 
-	slab *ring.Slab
+	slab *ring.Slab // nil if data is on the heap
 	data []byte
 
 	// The records end in seg at the offset next, and rest are the bytes from there up to the end of a block, if they are in slab. For the
@@ -100,10 +100,23 @@ func (c *Chunk) String() string {
 func (c *Chunk) Bytes() []byte { return c.data }
 
 // Size returns the bytes of memory that the chunk pins.
-func (c *Chunk) Size() int { return len(c.slab.Bytes()) }
+func (c *Chunk) Size() int {
+	if c.slab == nil {
+		return len(c.data)
+	}
+	return len(c.slab.Bytes())
+}
 
 // Retain adds a reference; the caller holds one already.
-func (c *Chunk) Retain() { c.slab.Retain() }
+func (c *Chunk) Retain() {
+	if c.slab != nil {
+		c.slab.Retain()
+	}
+}
 
 // Release drops a reference; with the last one the memory is gone.
-func (c *Chunk) Release() { c.slab.Release() }
+func (c *Chunk) Release() {
+	if c.slab != nil {
+		c.slab.Release()
+	}
+}

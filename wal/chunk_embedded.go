@@ -4,6 +4,13 @@ import "errors"
 
 var errEmbeddedOrder = errors.New("embedded records are out of order")
 
+// ChunkOf returns a chunk of one verified record on the heap, which it keeps.
+func ChunkOf(stream StreamID, record []byte) *Chunk {
+	var r Record
+	PeekRecord(record, &r)
+	return &Chunk{Stream: stream, First: r.Sequence, Count: int(r.Last()-r.Sequence) + 1, data: record}
+}
+
 // Embedded returns the records that are encoded back to back in the value of the chunk's first record, from the first one that reaches from. It
 // returns nil if there is none. Their sequences ascend but may have gaps, which Count includes. The result takes over the caller's
 // reference, unless it is nil.

@@ -76,7 +76,7 @@ func shareRemarks(unconfirmed int) []string {
 func (n *node) mesh() *mesh { return newMesh(n.id, n.transport.Neighbors()) }
 
 // health is what /healthz says of a node of a cluster.
-func (n *node) health(describeHolds func([]coord.RetentionHold) []string) (ok bool, state string) {
+func (n *node) health(describeGrowth func(*engine.Engine) []string) (ok bool, state string) {
 	st := n.Status()
 	if e := n.Engine(); e != nil {
 		if ok, state = e.Healthy(); !ok {
@@ -84,7 +84,7 @@ func (n *node) health(describeHolds func([]coord.RetentionHold) []string) (ok bo
 		}
 		ok, state = clusterHealth(&st, state)
 		if ok {
-			state = withRemarks(state, append(n.mesh().cuts(), describeHolds(e.RetentionHolds())...))
+			state = withRemarks(state, append(n.mesh().cuts(), describeGrowth(e)...))
 			state = withRemarks(state, shareRemarks(e.UnconfirmedShares()))
 			state = withRemarks(state, kafkaTxRemarks(e.KafkaTxStats()))
 		}

@@ -50,7 +50,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	case s.stopping.Load():
 		return false, "stopping"
 	case n != nil && s.client.Load() != nil:
-		return n.health(s.describeHolds)
+		return n.health(s.describeGrowth)
 	case e == nil:
 		return false, "starting: the data directory is being recovered"
 	case s.client.Load() == nil:
@@ -58,7 +58,7 @@ func (s *source) Healthy() (ok bool, state string) {
 	}
 	if ok, state = e.Healthy(); ok {
 		state = "single node, " + state // who has set up three must see that they are none
-		state = withRemarks(state, s.describeHolds(e.RetentionHolds()))
+		state = withRemarks(state, s.describeGrowth(e))
 		state = withRemarks(state, shareRemarks(e.UnconfirmedShares()))
 		state = withRemarks(state, kafkaTxRemarks(e.KafkaTxStats()))
 	}

@@ -26,6 +26,10 @@ type setting struct {
 
 var (
 	topicSettings = []setting{
+		{flag: "compact", key: "compact", keptBySet: true},
+		{flag: "compact-max-lag", key: "compact_max_lag_ms", keptBySet: true},
+		{flag: "compact-min-lag", key: "compact_min_lag_ms", keptBySet: true},
+		{flag: "compact-tombstone", key: "compact_tombstone_ms", keptBySet: true},
 		{flag: "durability", key: "durability"},
 		{flag: "index", key: "index", keptBySet: true},
 		{flag: "kafka-config", key: "kafka", keptBySet: true},

@@ -32,6 +32,7 @@ type topicDetail struct {
 	Index           bool                 `json:"index,omitempty"`
 	MaxKeyBytes     uint16               `json:"max_key_bytes,omitempty"`
 	Kafka           map[string]string    `json:"kafka,omitempty"`
+	Compaction      *stat.Compaction     `json:"compaction,omitempty"`
 	CreatedEpoch    uint32               `json:"created_epoch"`
 	Produced        uint64               `json:"produced"`
 	Bytes           uint64               `json:"bytes"`
@@ -49,7 +50,7 @@ func newTopicDetail(t *stat.Topic, groups []admin.Group) topicDetail {
 		Name: t.Name, ID: t.ID, State: t.State, PartitionNum: t.Partitions, Durability: t.Durability,
 		RetentionMs: t.RetentionMs, RetentionBytes: t.RetentionBytes, RetentionUnread: t.RetentionUnread,
 		Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka, CreatedEpoch: t.CreatedEpoch,
-		Produced: t.Produced, Bytes: t.Bytes, RetentionHolds: t.RetentionHolds,
+		Produced: t.Produced, Bytes: t.Bytes, RetentionHolds: t.RetentionHolds, Compaction: t.Compaction,
 		Placement: t.Placement, Unreachable: t.Unreachable, Lagging: t.Lagging, Groups: []topicGroup{},
 	}
 	for _, p := range t.PartitionStats {
@@ -88,6 +89,8 @@ func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
   name, id, state, partitions, durability, created_epoch   followed by the value
   retention_ms, retention_bytes, retention_unread          likewise, if retention is limited
   index                                                    true, if the topic is indexed
+  compact                                                  true or false, if the topic is or was compacted
+  compacted_messages, compacted_bytes, uncompacted_bytes   likewise followed by the value
   max_key_bytes                                            followed by the value, if it is above 255
   kafka_config                                             followed by name=value, for each Kafka config
   replica_group   name, first partition, number of partitions; only for a spread topic
@@ -156,6 +159,7 @@ func describeTopic(inv *invocation.Invocation, t topicDetail) error {
 	if t.Index {
 		b.WriteString("index\ttrue\n")
 	}
+	describeCompaction(inv, &b, t.Compaction)
 	if t.MaxKeyBytes > 0 {
 		fmt.Fprintf(&b, "max_key_bytes\t%d\n", t.MaxKeyBytes)
 	}

@@ -40,6 +40,7 @@ func (s *topicSettingsFlags) add(c *cobra.Command) {
 		"what retention does with messages that a group has not finished: keep or delete")
 	f.StringArrayVar((*[]string)(&s.kafka), "kafka-config", nil,
 		"set a Kafka topic config, given as `name=value`, or restore its default, given as name; repeatable")
+	addCompactionFlags(f)
 	cli.AcceptSize(f, "retention-bytes")
 	cli.Keywords(c, "durability", "memory", "local", "quorum")
 	cli.Keywords(c, "retention-unread", "keep", "delete")
@@ -83,7 +84,7 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 		}
 		settings["retention_unread"] = s.unread
 	}
-	return settings, nil
+	return settings, settings.addCompaction(f)
 }
 
 // json returns the settings for create and set, nil if none was given.
@@ -109,7 +110,7 @@ func topicsSet(inv *invocation.Invocation) *cobra.Command {
 		Short: "Replace all of a topic's settings",
 		Long: `Replace all settings of a topic or dead-letter topic. Settings that you omit return to their defaults,
 and each such change is reported on standard error. To keep them, use 'topics update'.
---index, --max-key-bytes and Kafka configs change only if you give them.
+--index, --max-key-bytes, compaction and Kafka configs change only if you give them.
 
 A shorter retention permanently removes messages within a minute or two.
 

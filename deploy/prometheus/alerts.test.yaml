@@ -99,6 +99,18 @@ tests:
           - exp_labels: {severity: warning, topic: "t", group: "slow"}
             exp_annotations: {summary: 'group slow is falling behind on topic t'}
 
+  - name: stalled compaction is named
+    interval: 1m
+    input_series:
+      - {series: 'mortarmq_topic_compaction_stalled_partitions{topic="t"}', values: '1x20'}
+    alert_rule_test:
+      - {alertname: MortarMQCompactionStalled, eval_time: 10m, exp_alerts: []}
+      - alertname: MortarMQCompactionStalled
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: "t"}
+            exp_annotations: {summary: 'compaction of topic t is stalled; mortarmq topics describe has the reason'}
+
   - name: a forgotten group is named
     interval: 1m
     input_series:

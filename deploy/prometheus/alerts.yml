@@ -56,6 +56,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'group {{ $labels.group }} blocks retention on topic {{ $labels.topic }}; consume its backlog or delete the group'
+      - alert: MortarMQCompactionStalled
+        expr: mortarmq_topic_compaction_stalled_partitions > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'compaction of topic {{ $labels.topic }} is stalled; mortarmq topics describe has the reason'
       - alert: MortarMQDeadLetters
         expr: increase(mortarmq_topic_messages_dlq_total[10m]) > 0
         labels: {severity: warning}

@@ -31,6 +31,8 @@ type catalog struct {
 	groups    *groupCatalog
 	purger    *purger
 
+	compaction *compaction
+
 	// partitions and routes are what the proposals in flight add to the metadata. They count toward its limits.
 	partitions int
 	routes     metadata.RouteUsage
@@ -140,6 +142,10 @@ func (c *catalog) createTopic(d *declaration) error {
 	if err == nil && d.settings != nil && d.settings.Retention != (metadata.Retention{}) {
 		err = c.retention.checkSupported()
 	}
+	if err == nil && d.settings != nil {
+		*d.settings = d.settings.After(metadata.TopicSettings{})
+		err = c.compaction.checkSettings(d, nil, d.settings)
+	}
 	if err = cmp.Or(err, c.features.checkTopic(d.settings)); err != nil {
 		return err
 	}
@@ -171,6 +177,9 @@ func (c *catalog) changeTopic(d *declaration, t *metadata.Topic) error {
 	settings, err := c.updatedSettings(d, t)
 	if err == nil {
 		err = cmp.Or(t.CheckSameTopic(d.partitions, nil), t.CheckChange(settings), c.features.checkTopic(&settings))
+	}
+	if settings = settings.After(t.Settings); err == nil {
+		err = c.compaction.checkSettings(d, t, &settings)
 	}
 	if err == nil {
 		err = c.retention.checkSupported() // the mutation came with retention

@@ -44,6 +44,8 @@ type Options struct {
 	MetadataSnapshotBytes   int64
 	// RetentionEvery is the interval of retention checks (30 s).
 	RetentionEvery time.Duration
+	// SegmentBytes is the size of a full segment (64 MiB). Less than that is not worth compacting.
+	SegmentBytes int64
 	// DLQRetention is the retention of dead-letter topics that have none of their own (unlimited).
 	DLQRetention time.Duration
 	// KnowRetention reports whether all nodes understand the mutations that came with retention (they do). Until then
@@ -96,6 +98,7 @@ func (o *Options) setDefaults() {
 	setDefault(&o.MetadataSnapshotRecords, 8192)
 	setDefault(&o.MetadataSnapshotBytes, 64<<20)
 	setDefault(&o.RetentionEvery, DefaultRetentionEvery)
+	setDefault(&o.SegmentBytes, 64<<20)
 	if o.KnowRetention == nil {
 		o.KnowRetention = func() bool { return true }
 	}
@@ -166,6 +169,7 @@ type Coordinator struct {
 	features    *features
 	ids         *topicIDs
 	retention   *retention
+	compaction  *compaction
 	members     *membership
 	held        *heldDeliveries
 	subscriber  *subscriber
@@ -237,6 +241,10 @@ func (c *Coordinator) newParts(journals Log) {
 		changes: changes, ids: c.ids}
 	c.stats = &statsBuilder{opts: opts, status: status, meta: meta, log: log, loops: loops, sessions: c.sessions,
 		changes: changes, retention: c.retention, members: c.members, definitions: c.definitions}
+	c.compaction = &compaction{opts: opts, status: status, meta: meta, log: log, topics: c.topics, loops: loops,
+		changes: changes, features: c.features, retention: c.retention, do: do, inert: map[string]bool{},
+		ensure: c.catalog.ensureSystemTopic, journals: c.layout.Journals}
+	c.catalog.compaction, c.stats.compaction = c.compaction, c.compaction
 	c.host = &loopHost{opts: opts, status: status, meta: meta, mailbox: c.mailbox, loops: loops, ids: c.ids,
 		held: c.held, catalog: c.catalog}
 }

@@ -56,7 +56,7 @@ func (d *declaration) parse(m *protocol.Declare) (err error) {
 // validateName allows system topics only in lookups and for the broker itself. Dead-letter topics may also be changed.
 func (d *declaration) validateName() error {
 	switch {
-	case d.system == nil && d.name == delivery.TimerTopic:
+	case d.system == nil && delivery.IsHidden(d.name):
 		return protocol.ValidateTopic([]byte(d.name))
 	case d.has(protocol.DeclareFlagLookup) || d.group != nil || d.system != nil:
 		return protocol.ValidateLookup([]byte(d.name))

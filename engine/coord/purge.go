@@ -46,6 +46,10 @@ func (p *purger) check(d *declaration, t *metadata.Topic) error {
 			return fmt.Errorf("topic %.64q is spread over replica groups, so it can only be purged whole: %w",
 				t.Name, protocol.CodeSpreadTopic)
 		}
+		if t.Settings.Compacted() {
+			return fmt.Errorf("topic %.64q is compacted, so it can only be purged whole: %w",
+				t.Name, protocol.CodeInvalidTopic)
+		}
 		if last := d.bounds[n-1].Partition; last >= t.Partitions {
 			return p.status.missing(fmt.Errorf("topic %.64q has partitions 0 to %d, not %d: %w",
 				t.Name, t.Partitions-1, last, protocol.CodeUnknownPartition))

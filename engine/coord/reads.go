@@ -65,7 +65,7 @@ func (r *reader) locate(from caller, payload []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case name == delivery.TimerTopic:
+	case delivery.IsHidden(name):
 		return protocol.ValidateTopic(m.Topic)
 	case t == nil && role != protocol.NodeLeading:
 		return errUnknownHere

@@ -48,6 +48,8 @@ func (c *catalog) setRoute(d *declaration, t *metadata.Topic) error {
 	case t == nil && next.Local != metadata.NoShare:
 		d.partitions = next.Shares[next.Local].Partitions
 		return c.createTopic(d)
+	case t != nil && t.Settings.Compacted():
+		return metadata.ErrCompactedShare
 	case t != nil && next.Local == metadata.NoShare:
 		return c.deleteTopic(d, t)
 	}

@@ -166,6 +166,9 @@ func (c *Coordinator) ownTurn() (next time.Duration, due bool) {
 	if at, limited := c.retention.tick(); limited && (!due || at < next) {
 		next, due = at, true
 	}
+	if at, compacting := c.compaction.tick(); compacting && (!due || at < next) {
+		next, due = at, true
+	}
 	if at, holding := c.held.tick(); holding && (!due || at < next) {
 		next, due = at, true
 	}

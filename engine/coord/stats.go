@@ -84,6 +84,8 @@ type TopicStats struct {
 	MaxKeyBytes uint16
 	// Kafka has its Kafka configs, whose cleanup.policy can suspend Retention.
 	Kafka metadata.KafkaConfigs
+	// Compaction is nil unless the topic is compacted.
+	Compaction *CompactionStats
 	// RetentionHolds are this topic's part of Coordinator.RetentionHolds.
 	RetentionHolds []RetentionHold
 	// Produced counts committed publishes without duplicates, ProducedBytes their keys and values; Delivered counts

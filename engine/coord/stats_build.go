@@ -11,6 +11,7 @@ import (
 
 // statsBuilder collects Stats from the other parts, and changes none of them.
 type statsBuilder struct {
+	compaction  *compaction
 	opts        *Options
 	status      *status
 	meta        *metadata.State
@@ -41,7 +42,7 @@ func (b *statsBuilder) build(q Query) *Stats {
 		s.MetadataState, s.MetadataReason = "read_only", reason
 	}
 	for _, t := range b.meta.Topics() {
-		if q.Topics && t.Name != delivery.TimerTopic && q.keeps(t.Name, "") {
+		if q.Topics && !delivery.IsHidden(t.Name) && q.keeps(t.Name, "") {
 			s.Topics = append(s.Topics, b.topic(t))
 		}
 	}
@@ -79,6 +80,7 @@ func (b *statsBuilder) topic(t *metadata.Topic) TopicStats {
 	b.loops.paused().TopicStats(&n)
 	ts.Produced, ts.ProducedBytes, ts.Delivered = n.Produced, n.ProducedBytes, n.Delivered
 	ts.Dropped, ts.DLQ, ts.TimerSpans, ts.TimerStored = n.Dropped, n.DLQ, n.Timers.Spans, n.Timers.Stored
+	ts.Compaction = b.compaction.statsOf(t, n.Compaction)
 	for i, p := range n.Parts {
 		ts.Parts[i] = PartitionStats(p)
 	}

@@ -78,7 +78,7 @@ func (b *subscriber) checkTopic(id uint16) error {
 	switch t := b.meta.Topic(id); {
 	case b.meta.TopicDeleted(id):
 		return deletedTopic(id)
-	case t == nil || t.Name == delivery.TimerTopic:
+	case t == nil || delivery.IsHidden(t.Name):
 		return b.status.missing(fmt.Errorf("topic id %d does not exist: "+
 			"create the topic first (mortarmq topics create NAME): %w", id, protocol.CodeUnknownTopic))
 	case b.changes.deleting[id]:

@@ -50,7 +50,7 @@
 //	FORGET    7                                                the cursor is gone
 //	DEFER     8  n u32, n x (seq u64, delay_ms u32, due_ms u64)    ascending: delivered to nobody, they wait for their time
 //	FILTER    9  n u32, n x (first u64, count u32)             as ACK: delivered to nobody, since they do not match the group's tags
-//	                                                           or are a gap; like a DROP, a run may reach beyond what was delivered
+//	                                                           or are a gap, which need not have been delivered
 //
 //	item      kind u8 | table u8 | body                        of a keyed table
 //	PUT       11 key_len u16, key, value_len u32, value

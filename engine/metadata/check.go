@@ -67,6 +67,10 @@ func (t *Topic) CheckSameTopic(partitions uint16, settings *TopicSettings) error
 	if settings != nil && (settings.Retention != (Retention{}) && settings.Retention != t.Settings.Retention || settings.Index && !t.Settings.Index) {
 		return fmt.Errorf("topic %q has the settings %s, not %s: declare it without settings, or change them (mortarmq topics update): %w", t.Name, t.Settings.AppendJSON(nil), settings.AppendJSON(nil), protocol.CodeTopicExistsMismatch)
 	}
+	if settings != nil && settings.Compaction == Compacting && t.Settings.Compaction != Compacting {
+		return fmt.Errorf("topic %q is not compacted: declare it without settings, or change them "+
+			"(mortarmq topics update): %w", t.Name, protocol.CodeTopicExistsMismatch)
+	}
 	if settings != nil && settings.KeyLimit() > t.Settings.KeyLimit() {
 		return fmt.Errorf("topic %q has max_key_bytes %d, not %d: raise it (mortarmq topics update): %w", t.Name, t.Settings.KeyLimit(), settings.KeyLimit(), protocol.CodeTopicExistsMismatch)
 	}

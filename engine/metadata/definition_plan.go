@@ -61,6 +61,9 @@ func NewTarget(m *protocol.Definition, d *definition.Definition, authority [16]b
 // ask for is not refused.
 func parseDefined(b []byte) (TopicSettings, error) {
 	s, err := parseTopicSettings(b, func(*topicSettingsJSON) error { return nil })
+	if s.Compacted() {
+		return s, ErrCompactedShare
+	}
 	if _, tooLong := s.stored(); tooLong != nil {
 		return s, fmt.Errorf("topic settings: %w: %w", tooLong, protocol.CodeInvalidTopic)
 	}

@@ -24,6 +24,7 @@ type TopicSettings struct {
 	// MaxKeyBytes is 0 unless the topic allows keys above protocol.MaxKeyLen; see KeyLimit.
 	MaxKeyBytes uint16
 	Kafka       KafkaConfigs
+	Compaction  Compaction
 }
 
 // Retention says for how long a topic's messages are kept. The zero value keeps all of them for good.
@@ -61,6 +62,7 @@ const (
 
 // topicSettingsJSON is the JSON form; keys are sorted, defaults left out, so that the encoding is canonical.
 type topicSettingsJSON struct {
+	compactionJSON
 	Durability      string            `json:"durability,omitempty"`
 	Index           bool              `json:"index,omitempty"`
 	Kafka           map[string]string `json:"kafka,omitempty"`
@@ -70,7 +72,10 @@ type topicSettingsJSON struct {
 	RetentionUnread string            `json:"retention_unread,omitempty"`
 }
 
-var topicKeys = []string{"durability", "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread"}
+var topicKeys = []string{
+	"compact", "compact_max_lag_ms", "compact_min_lag_ms", "compact_tombstone_ms",
+	"durability", "index", "kafka", "max_key_bytes", "retention_bytes", "retention_ms", "retention_unread",
+}
 
 // ParseTopicSettings reads the JSON object of a DECLARE's settings tail. Unknown keys are refused. The error wraps
 // protocol.CodeInvalidTopic.
@@ -91,6 +96,7 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	var j topicSettingsJSON
 	err := parseObject(b, &j, topicKeys...)
 	if err == nil {
+		j.takeCompactionTimes()
 		err = convert(&j)
 	}
 	if err != nil {
@@ -107,7 +113,7 @@ func parseTopicSettings(b []byte, convert func(*topicSettingsJSON) error) (Topic
 	default:
 		return s, fmt.Errorf("topic settings: durability is %q: use memory, local or quorum: %w", j.Durability, protocol.CodeInvalidTopic)
 	}
-	s.Index = j.Index
+	s.Index, s.Compaction = j.Index, j.compaction()
 	s.Retention = Retention{Ms: j.RetentionMs, Bytes: j.RetentionBytes, Unread: j.RetentionUnread == unreadDelete}
 	if err := cmp.Or(j.checkRetention(), s.readKafka(&j)); err != nil {
 		return TopicSettings{}, fmt.Errorf("topic settings: %w: %w", err, protocol.CodeInvalidTopic)
@@ -120,7 +126,10 @@ func (s TopicSettings) Inherit(current TopicSettings, named Patch) TopicSettings
 	if named["index"] == nil {
 		s.Index = current.Index
 	}
-	return s.inheritKafka(current, named)
+	if named["compact"] == nil {
+		s.Compaction = current.Compaction
+	}
+	return s.inheritKafka(current, named).withTimesOf(s, named)
 }
 
 // The values of retention_unread.
@@ -158,6 +167,7 @@ func (s TopicSettings) AppendJSON(dst []byte) []byte {
 		j.Durability = d.String()
 	}
 	j.Kafka, j.MaxKeyBytes = s.Kafka.Map(), int(s.MaxKeyBytes)
+	j.compactionJSON = s.Compaction.json()
 	if s.Retention.Unread {
 		j.RetentionUnread = unreadDelete
 	}

@@ -44,6 +44,7 @@ var (
 
 	MovedTopicIDs     = Feature{"moved-topic-ids", 3, "Kafka's topic ids and cluster id survive backup --final and restore"}
 	KafkaRecords      = Feature{"kafka-records", 3, "Kafka batches keep their timestamp type, and headers above 64 KiB"}
+	Compaction        = Feature{"compaction", 3, "topic setting compact: only the newest message of each key is kept"}
 	DueTimes          = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
 	SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
 	KafkaTransactions = Feature{"kafka-transactions", 3, "Kafka transactions: transactional ids, open and aborted ranges"}
@@ -56,7 +57,7 @@ func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
-		KafkaMembers, AddedPartitions,
+		KafkaMembers, AddedPartitions, Compaction,
 	}
 }
 

@@ -24,6 +24,9 @@ type Topic struct {
 	// Kafka has the Kafka configs that are set. Retention is dormant while their cleanup.policy lacks "delete".
 	Kafka map[string]string `json:"kafka,omitempty"`
 
+	// Compaction is set if the topic is compacted.
+	Compaction *Compaction `json:"compaction,omitempty"`
+
 	PartitionStats []Partition `json:"partition_stats,omitempty"` // /stats only
 
 	// RetentionHolds is ordered by size, largest first. Only the leader reports it.

@@ -57,7 +57,7 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 	if t.Kafka != "" {
 		v.Kafka = t.Kafka.Map()
 	}
-	v.Definition = definitionOf(t)
+	v.Definition, v.Compaction = definitionOf(t), compactionOf(t.Compaction)
 	for _, h := range t.RetentionHolds {
 		v.RetentionHolds = append(v.RetentionHolds, RetentionHold{Group: h.Group, Messages: h.Messages, Bytes: h.Bytes, Members: h.Members})
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/metadata"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -40,7 +41,7 @@ func (c *conn) majority() int { return len(c.s.nodes())/2 + 1 }
 
 // topicConfigs never reports more in-sync replicas than writes wait for.
 func (c *conn) topicConfigs(t *coord.Topic) []configEntry {
-	set := configs(t.Settings.AllKafkaConfigs())
+	set := configs(t.Settings.ReportedKafkaConfigs())
 	if set.minInSync() > c.majority() {
 		set[metadata.ConfigMinInSyncReplicas] = strconv.Itoa(c.majority())
 	}
@@ -175,7 +176,7 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 	if code != 0 {
 		return refusal{code: code}
 	}
-	set := configs(t.Settings.AllKafkaConfigs())
+	set := configs(t.Settings.ReportedKafkaConfigs())
 	if ch.replace {
 		clear(set)
 	}
@@ -188,7 +189,7 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 	if err != nil {
 		return refuse(api.ErrInvalidConfig, "%v", err)
 	}
-	if validateOnly {
+	if settings = c.followPolicy(t.Settings, settings); validateOnly {
 		return refusal{}
 	}
 	_, r := c.declare(ctx, updateOp, &protocol.Declare{
@@ -199,6 +200,14 @@ func (c *conn) alter(ctx context.Context, ch configChange, validateOnly bool) re
 		c.logUnmet(ch.name, settings, 0)
 	}
 	return r
+}
+
+// followPolicy maps a new cleanup.policy to the native setting. Below feature level 3 it is only stored.
+func (c *conn) followPolicy(was, s metadata.TopicSettings) metadata.TopicSettings {
+	if feature.Level(c.View.Registry.FeatureLevel()) < feature.Compaction.Level {
+		return s
+	}
+	return s.FollowPolicy(was)
 }
 
 // configPatch names only what changes, so that a concurrent native change of other settings survives. A change of the
@@ -215,6 +224,9 @@ func configPatch(was, s metadata.TopicSettings) []byte {
 	if s.Retention.Unread != was.Retention.Unread {
 		patch["retention_unread"] = nil
 	}
+	if s.Compaction != was.Compaction {
+		patch["compact"] = s.Compaction == metadata.Compacting
+	}
 	text, _ := json.Marshal(patch) // strings and numbers always encode
 	return text
 }
@@ -222,7 +234,7 @@ func configPatch(was, s metadata.TopicSettings) []byte {
 // logUnmet logs what a client asked of a topic and does not get. replicas is the requested replication factor, or 0.
 func (c *conn) logUnmet(topic string, s metadata.TopicSettings, replicas int) {
 	set, log := configs(s.Kafka.Map()), c.s.opts.Logger
-	if names := set.inert(); len(names) > 0 {
+	if names := set.inert(s.Compaction == metadata.Compacting); len(names) > 0 {
 		log.Info("Kafka topic configs are stored but have no effect", logevent.KafkaConfigInert.Attr(),
 			"topic", topic, "configs", strings.Join(names, ","))
 	}

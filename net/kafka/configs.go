@@ -67,12 +67,16 @@ func (c configs) minInSync() int {
 }
 
 // inert returns the names of the configs in c that do not do what they do in Kafka.
-func (c configs) inert() (names []string) {
+func (c configs) inert(compacting bool) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(c)) {
 		switch name {
 		case retentionMs, retentionBytes, maxMessageBytes, metadata.ConfigTimestampType, metadata.ConfigMinInSyncReplicas:
 		case cleanupPolicy:
-			if strings.Contains(c[name], "compact") {
+			if strings.Contains(c[name], "compact") && !compacting {
+				names = append(names, name)
+			}
+		case metadata.ConfigMinCompactionLag, metadata.ConfigMaxCompactionLag, metadata.ConfigDeleteRetention:
+			if !compacting {
 				names = append(names, name)
 			}
 		default:

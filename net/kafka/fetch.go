@@ -306,8 +306,8 @@ func (c *conn) takeRecords(p *fetchPart, encoder *record.Encoder) int16 {
 
 // passGap moves p past a read that has found only aborted or compacted messages.
 //
-// Streams and Connect read until their position is the end offset, so a gap at the end gets a control batch. So does one
-// that is too long for one request. Others get none, because kafka-go hands control batches to the application.
+// Streams and Connect read until their position is the end offset, so a gap at the end gets a control batch. So does
+// one that is too long for one request. Others get none: kafka-go hands control batches to the application.
 func (c *conn) passGap(p *fetchPart) {
 	r := &p.read
 	r.From = r.Result.Next

@@ -76,6 +76,16 @@ func (c *conn) findTime(ctx context.Context, e *extent, timeMs int64) (record.Ma
 		s.index.spans, s.index.appendTime = nil, s.encoder.AppendTime
 	}
 	s.trim()
+	found := s.find(timeMs)
+	if found.Sequence == 0 && s.code == 0 && timeMs == maxTimestamp && e.topic.Settings.Compacted() {
+		s.index.spans = nil // the latest message that they know has been replaced
+		found = s.find(timeMs)
+	}
+	return found, s.code
+}
+
+// find is findTime once the index is locked.
+func (s *timeSearch) find(timeMs int64) record.Match {
 	if timeMs == maxTimestamp {
 		s.extend(math.MaxInt64)
 		for _, span := range s.index.spans {
@@ -85,11 +95,11 @@ func (c *conn) findTime(ctx context.Context, e *extent, timeMs int64) (record.Ma
 	for _, span := range s.index.spans {
 		if span.latest >= timeMs {
 			if found, _ := s.scan(span.first, span.end, timeMs); found.Sequence != 0 || s.code != 0 {
-				return found, s.code
+				return found
 			}
 		}
 	}
-	return s.extend(timeMs), s.code
+	return s.extend(timeMs)
 }
 
 // trim forgets what retention has removed.

@@ -135,7 +135,8 @@ func (t *delays) schedule(rd *reader, seq ledger.Sequence, hit *logread.Hit) (co
 		count := min(int(sequence(rec.Last())-cur.Next()+1), room)
 		count = cur.Schedule(count, ledger.DeliveryID(t.ids.take(uint32(count))), rec.TimestampMs, due)
 		cost += count * scheduleCost
-		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 || !rd.part.Continues(rec, wal.Sequence(cur.Next())) {
+		if room -= count; room == 0 || !hit.Advance() || rec.DelayMs == 0 ||
+			!rd.part.Continues(rec, wal.Sequence(cur.Next())) {
 			return cost
 		}
 	}
@@ -278,6 +279,8 @@ func (t *delays) expire(rd *reader) {
 	oldest := sequence(rd.part.First)
 	if pc := rd.part.parcelFrom(0); pc != nil {
 		oldest = pc.span.First
+	} else if rd.part.compacted != nil {
+		oldest = sequence(rd.part.removedBefore())
 	}
 	rd.cur.Expire(oldest)
 	rd.adopt()

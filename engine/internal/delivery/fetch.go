@@ -53,7 +53,7 @@ func (d *Loop) readable(
 	role, _ := d.s.cfg.Replica.Role()
 	t, ok := d.topics.Registry().Topic(uint16(topic))
 	unnamed := incarnation == protocol.UnknownIncarnation
-	ok = ok && t.Name != TimerTopic && topic <= math.MaxUint16 && (unnamed || incarnation == t.Incarnation)
+	ok = ok && !IsHidden(t.Name) && topic <= math.MaxUint16 && (unnamed || incarnation == t.Incarnation)
 	switch {
 	case !d.servesReads():
 		return nil, port.Refused(protocol.CodeCatchupRequired, NotReadableText)
@@ -63,6 +63,8 @@ func (d *Loop) readable(
 		return nil, port.Refused(protocol.CodeMetadataQuarantined, "")
 	case st.Standby && (!ok || d.host.JournalIncarnation(d.journal, t.ID) != t.Incarnation):
 		return nil, port.Refused(protocol.CodeCatchupRequired, UnknownHereText) // each journal follows at its own pace
+	case st.Standby && t.Settings.Compacted(): // its trims, parcels and files advance separately
+		return nil, port.Refused(protocol.CodeCatchupRequired, leaderOnlyText)
 	case !ok && st.Frozen != "":
 		return nil, port.Refused(protocol.CodeReadOnlyDegraded, st.Frozen) // another leader may have created it
 	case !ok:
@@ -131,5 +133,5 @@ func (d *Loop) configureFetcher() {
 // readForFetch implements logread.Fetcher.Read.
 func (d *Loop) readForFetch(r *wal.ReadRequest) {
 	r.Done = d.reads.done
-	d.s.cfg.Store.Read(d.journal, r)
+	d.reads.read(d.journal, d.parts.get(r.Stream.Topic, r.Stream.Partition), r)
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/internal/txn"
@@ -44,6 +45,7 @@ type Loop struct {
 	latency latency
 
 	parts      partitionTable
+	compactor  *compact.Store
 	tail       logread.Tail
 	tailBudget int64
 	fetcher    logread.Fetcher
@@ -159,6 +161,7 @@ func newLoop(s *Service, journal int) *Loop {
 	d.txns = s.txns.Add(txn.Journal{Ledger: &d.tables, Clock: &d.turnTime, Replies: &d.responder, Pause: &d.pause})
 	d.fetcher.Read = d.readForFetch
 	d.searches.init(d)
+	d.compactor = newCompactor(d)
 	return d
 }
 
@@ -263,6 +266,7 @@ func (d *Loop) tick(now time.Duration) (next time.Duration) {
 	d.effects(l)
 	d.countEnded()
 	d.scans.tick()
+	d.compactor.Tick()
 	d.delays.tick()
 	d.resume()
 	d.releaseIdleFiles()
@@ -303,6 +307,7 @@ func (d *Loop) dueFrozen() (next time.Duration, due bool) {
 // dueReal returns when a PULL, a fetch or a stalled reader is due, or 0. They use real time, which never stops.
 func (d *Loop) dueReal() time.Duration {
 	_, pull := d.waiting.first()
+	pull = earliest(pull, d.compactor.Next())
 	at := earliest(earliest(d.stalled.next(), d.saving.next()), earliest(d.fetcher.Next(), pull))
 	if at = earliest(at, earliest(d.delays.next(), d.fileHolders.next())); at == 0 {
 		return 0

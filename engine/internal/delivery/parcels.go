@@ -117,6 +117,9 @@ func (p *partition) parcelFrom(seq wal.Sequence) *parcel {
 
 // startAt returns where a group starts that wants everything from seq on.
 func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
+	if p.compacted != nil && p.going <= p.First {
+		return p.NextStored(seq)
+	}
 	if list := p.parcelsBetween(seq, p.begin()); len(list) > 0 {
 		return max(seq, wal.Sequence(list[0].span.First))
 	}
@@ -126,6 +129,9 @@ func (p *partition) startAt(seq wal.Sequence) wal.Sequence {
 // startSince returns where a group starts that wants everything stored at or after a time. found is the first such
 // message in the segments. A parcel is taken whole if any of its messages qualifies.
 func (p *partition) startSince(ms uint64, found wal.Sequence) wal.Sequence {
+	if p.compacted != nil {
+		return p.compacted.Since(ms, found)
+	}
 	for _, pc := range p.parcelsBetween(0, p.begin()) {
 		if pc.span.StoredMs >= ms {
 			return wal.Sequence(pc.span.First)

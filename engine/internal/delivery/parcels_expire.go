@@ -17,6 +17,9 @@ const maxMoved = 1024
 func (s *Service) ExpireParcels(t *metadata.Topic, e *wal.Expiry) {
 	for i := range t.Partitions {
 		p := s.known(t.ID, i)
+		if p != nil && p.compacted != nil {
+			p.compacted.Expire(e)
+		}
 		if p == nil || len(p.parcels) == 0 {
 			continue
 		}

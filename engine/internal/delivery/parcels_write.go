@@ -165,6 +165,10 @@ type copyJob struct {
 // beginnings that are safe then, which may be fewer or earlier. It is called during this pause or later on a loop.
 func (s *Service) KeepDelayed(e *wal.Expiry, done func([]wal.Beginning)) {
 	t, _ := s.cfg.Topics.Topic(e.Topic)
+	if t.Settings.Compacted() {
+		s.Compaction().prepareTrim(e, done)
+		return
+	}
 	ts := &s.loopOf(e.Topic, e.Found[0].Partition).parcels
 	job := &copyJob{store: ts, topic: t, found: e.Found, done: done}
 	for _, b := range e.Found {

@@ -26,6 +26,9 @@ func (s *Service) PlanPurge(t *metadata.Topic, bounds []protocol.PurgeBound) (
 				"repair it or delete the topic: %w", p.id, protocol.CodeInternal)
 		}
 		b.Before = min(b.Before, uint64(p.purgeEnd()))
+		if p.compacted != nil {
+			messages += p.compacted.Stats().Survivors
+		}
 		for _, pc := range p.parcelsBetween(0, p.First) {
 			if uint64(pc.span.Last) < b.Before {
 				messages += uint64(pc.span.Count)
@@ -46,6 +49,7 @@ func (p *partition) purgeEnd() wal.Sequence { return p.Stable() + 1 }
 // bounds, and those that an abandoned trim has left, which the purge would bring into use. done is called once, during
 // this pause or later on a loop, when that is committed or has failed.
 func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, done func(error)) {
+	done = s.Compaction().purge(t, done)
 	for _, b := range bounds {
 		p, before := s.known(t.ID, b.Partition), wal.Sequence(b.Before)
 		if p == nil {
@@ -79,7 +83,7 @@ func (s *Service) DropParcels(t *metadata.Topic, bounds []protocol.PurgeBound, d
 
 // removed reports whether a committed trim has removed a message. Its record may still be in memory or in a segment.
 func (p *partition) removed(seq wal.Sequence) bool {
-	if seq >= p.trimmed {
+	if seq >= p.removedBefore() {
 		return false
 	}
 	pc := p.parcelFrom(seq)
@@ -93,6 +97,6 @@ func (d *Loop) dropRemoved(rd *reader, seq ledger.Sequence) bool {
 		return rd.cur.Discard(seq)
 	}
 	rd.adopt()
-	rd.cur.Skip(sequence(rd.part.trimmed))
+	rd.cur.Skip(sequence(rd.part.removedBefore()))
 	return false
 }

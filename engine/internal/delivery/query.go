@@ -32,7 +32,7 @@ func (d *Loop) SearchStats() SearchStats {
 }
 
 func (x *searches) init(d *Loop) {
-	x.Read = func(r *wal.ReadRequest) { d.s.cfg.Store.Read(d.journal, r) }
+	x.Read = func(r *wal.ReadRequest) { d.reads.read(d.journal, d.parts.get(r.Stream.Topic, r.Stream.Partition), r) }
 	x.Post = func(f func()) bool { return d.inbox.Push(event{kind: evSearch, resume: f}) }
 }
 

@@ -113,7 +113,7 @@ func (d *Loop) find(rd *reader, seq wal.Sequence) bool {
 	default:
 		return false
 	}
-	return d.hit.Record.Sequence <= seq // a parcel has gaps
+	return d.hit.Record.Sequence <= seq || rd.part.compacted != nil // a parcel has gaps
 }
 
 // dropRemovedRecords gives back the chunks that were read from the partition itself. Before its start they may have
@@ -162,8 +162,14 @@ func (d *Loop) dropCold(rd *reader) {
 
 // readAhead starts to read what follows the chunk or file range that is being delivered.
 func (d *Loop) readAhead(rd *reader, next wal.Sequence) {
-	if rd.read == nil && rd.ahead.Chunk == nil && next <= rd.part.Last && next != rd.noMore &&
-		!rd.part.InTail(next) && d.coldBytes < d.coldLimit {
+	p := rd.part
+	if rd.read != nil || rd.ahead.Chunk != nil {
+		return
+	}
+	if p.compacted != nil {
+		next = p.NextStored(next)
+	}
+	if next <= p.Last && next != rd.noMore && (next < p.First || !p.InTail(next)) && d.coldBytes < d.coldLimit {
 		d.startRead(rd, next, &rd.ahead, wal.DefaultReadBytes)
 	}
 }
@@ -203,7 +209,8 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 	if size == wal.DefaultReadBytes && place == &rd.ahead && d.coldBytes <= wal.MaxReadBytes {
 		r.req.MaxBytes, r.req.DiskBytes = wal.MaxReadBytes, wal.MaxReadBytes
 	}
-	if c := rd.cold.Chunk; size == wal.DefaultReadBytes && c != nil && c.Last()+1 == seq { // a small read is to hold little memory
+	// A small read is to hold little memory.
+	if c := rd.cold.Chunk; size == wal.DefaultReadBytes && c != nil && c.Last()+1 == seq && c.Stream == r.req.Stream {
 		c.Retain()
 		r.req.After = c
 	}
@@ -285,6 +292,8 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 		rd.readSucceeded()
 		d.fileRead(rd, place, file)
 		d.wake(rd)
+	case rd.part.compacted != nil && from < rd.part.First:
+		d.survivorsRead(rd, place, chunk, from)
 	case chunk == nil && place != &rd.ahead && from < rd.part.First:
 		d.gone(rd, place, from, rd.part.First)
 		d.wake(rd)
@@ -301,6 +310,21 @@ func (d *Loop) readDone(req *wal.ReadRequest) {
 		}
 		d.wake(rd)
 	}
+}
+
+// survivorsRead takes over the result of a read before the start of a compacted partition. Unless that is a parcel, a
+// trim has overtaken the read.
+func (d *Loop) survivorsRead(rd *reader, place *logread.Cold, chunk *wal.Chunk, from wal.Sequence) {
+	switch {
+	case chunk == nil:
+	case chunk.Stream == rd.part.stream():
+		chunk.Release()
+	default:
+		rd.readSucceeded()
+		d.setPlace(place, chunk)
+		*place = logread.NewSparse(chunk, from)
+	}
+	d.wake(rd)
 }
 
 func (rd *reader) readSucceeded() {

@@ -54,12 +54,12 @@ func (x *storeReads) start(p *partition, r *coldRead) {
 		r.req = wal.ReadRequest{Stream: x.parcels, From: r.parcel.at, MaxBytes: 1}
 	}
 	r.req.Done = x.done
-	x.submit(p.journal, r)
+	x.submit(p, r)
 }
 
-// submit tags r.req and hands it to the store.
-func (x *storeReads) submit(journal int, r *coldRead) {
+// submit tags r.req, a read of p, and hands it to the store.
+func (x *storeReads) submit(p *partition, r *coldRead) {
 	x.tag++
 	r.req.Tag, x.pending[x.tag] = x.tag, r
-	x.store.Read(journal, &r.req)
+	x.read(p.journal, p, &r.req)
 }

@@ -83,6 +83,7 @@ func (s *Service) Recovered() {
 		d.parcels.load(d.host.Meta())
 	}
 	s.leadKafkaTransactions()
+	s.Compaction().load(s.cfg.Host.Meta())
 	for _, g := range s.cfg.Host.Meta().Groups() {
 		s.openGroup(g)
 	}
@@ -201,6 +202,7 @@ func (s *Service) Close() {
 			d.checkpoint(d.ledger)
 		}
 		d.refuseReads()
+		d.compactor.Close()
 		d.tail.Close()
 	}
 }

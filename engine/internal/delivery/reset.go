@@ -94,7 +94,7 @@ func (s *Service) findFloors(rs *reset) {
 				Stream:   wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.id},
 				MaxBytes: 1, ByTime: true, TimeMs: rs.to.Value, Done: s.cfg.Host.ReadDone,
 			}
-			s.loops[p.journal].reads.submit(p.journal, r)
+			s.loops[p.journal].reads.submit(p, r)
 			// This stands if the segments have nothing so late. By the time they say so, these rounds may have left the tail.
 			floor = p.FirstSince(rs.to.Value) - 1
 		}

@@ -41,7 +41,7 @@ func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 
 // needs returns the oldest message that has to stay in the partition for a reader. Delayed messages need not, if they can go into parcels.
 func (s *Service) needs(rd *reader) wal.Sequence {
-	if !s.TimersEnabled() {
+	if !s.TimersEnabled() || rd.part.compacted != nil {
 		return wal.Sequence(rd.cur.Floor()) + 1
 	}
 	rd.adopt()
@@ -55,6 +55,9 @@ func (s *Service) needs(rd *reader) wal.Sequence {
 // Begins reports that a partition has nothing before first.
 func (s *Service) Begins(topic, partition uint16, first wal.Sequence) {
 	if p := s.partition(topic, partition); p != nil {
+		if p.compacted != nil {
+			p.compacted.Begins(first)
+		}
 		p.First, p.trimmed = max(p.First, first), max(p.trimmed, first)
 		s.kafkaTxns.Trimmed(topic, partition)
 	}

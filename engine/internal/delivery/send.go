@@ -251,6 +251,12 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 			*budget -= deferCost
 			continue
 		}
+		if rd.part.compacted != nil {
+			if end := rd.part.NextStored(wal.Sequence(seq)); end > wal.Sequence(seq) {
+				*budget -= rd.passGap(seq, end)
+				continue
+			}
+		}
 		if con.credit.count == 0 {
 			return stopCredit
 		}

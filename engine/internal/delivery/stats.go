@@ -7,6 +7,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 )
 
@@ -31,6 +32,7 @@ type (
 		ID                                               uint16
 		Produced, ProducedBytes, Delivered, Dropped, DLQ uint64
 		Timers                                           TimerStats
+		Compaction                                       compact.Stats
 		Parts                                            []PartitionStats
 	}
 	PartitionStats struct{ FirstSeq, LastSeq, Depth uint64 }
@@ -222,6 +224,10 @@ func (s *Service) TopicStats(t *TopicStats) {
 			continue
 		}
 		t.Parts[i].FirstSeq, t.Parts[i].LastSeq = uint64(p.First), uint64(p.Last)
+		if p.compacted != nil && p.First > 0 {
+			t.Parts[i].FirstSeq = uint64(p.Oldest())
+			t.Compaction.Add(p.compacted.Stats())
+		}
 		t.Timers.add(p)
 		t.Produced += p.produced
 		t.ProducedBytes += p.producedBytes

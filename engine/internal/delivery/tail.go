@@ -3,6 +3,7 @@ package delivery
 import (
 	"sync/atomic"
 
+	"github.com/mortarmq/mortarmq/engine/internal/compact"
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
 	"github.com/mortarmq/mortarmq/wal"
@@ -21,8 +22,10 @@ type partition struct {
 	purged  wal.Sequence
 	delays  delayIndex
 	parcels []*parcel // by sequence; only a leader has them
-	readers []*reader
-	letters bool // it holds dead letters
+	// compacted is nil unless the topic is compacted and this node leads.
+	compacted *compact.Partition
+	readers   []*reader
+	letters   bool // it holds dead letters
 	// lettersEnd is Last for the loops that write dead letters here.
 	lettersEnd atomic.Uint64
 	damaged    bool // it is quarantined since the start: it may have more than is known
@@ -69,6 +72,9 @@ func (d *Loop) keepRound(r *wal.Round, fresh bool, added func(*partition)) {
 func (d *Loop) account(p *partition, data []byte, fresh bool) {
 	if fresh {
 		d.fetcher.Budget.Live(d.real, len(data))
+	}
+	if p.compacted != nil {
+		p.compacted.Committed(len(data), d.wallMs)
 	}
 	var rec wal.Record
 	for len(data) > 0 {

@@ -78,6 +78,10 @@ func (t *Manager) onPrepare(r *port.Request, m *protocol.TxPrepare) {
 	if !ok {
 		return
 	}
+	if m.DelayMs > 0 && topic.Settings.Compacted() {
+		t.refuse(r, protocol.CodeInvalidTopic, port.NoDelaysText)
+		return
+	}
 	w := waiter{client: r.Client, req: r.Req}
 	t.key = appendKey(t.key[:0], m.Token, topic, m.Partition, m.Group)
 	if tx := t.open[string(t.key)]; tx != nil && tx.state == preparing {

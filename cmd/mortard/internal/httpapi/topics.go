@@ -21,7 +21,7 @@ type topicList struct {
 
 type topicState struct {
 	admin.Topic
-	Stored uint64 `json:"stored" doc:"Messages that retention has not removed"`
+	Stored uint64 `json:"stored" doc:"Sequences that retention has not removed, including those of compacted and aborted messages"`
 }
 
 func (a *API) listTopics(ctx context.Context, in *Paging) (topicList, error) {
@@ -40,6 +40,10 @@ func (a *API) listTopics(ctx context.Context, in *Paging) (topicList, error) {
 
 func stateOf(who *caller, t admin.Topic) topicState {
 	t.RetentionHolds = slices.DeleteFunc(t.RetentionHolds, func(h admin.RetentionHold) bool { return !who.sees(t.Name, h.Group) })
+	if c := t.Compaction; c != nil && c.StalledGroup != "" && !who.sees(t.Name, c.StalledGroup) {
+		t.Compaction = new(*c)
+		t.Compaction.StalledGroup = ""
+	}
 	state := topicState{Topic: t}
 	for _, p := range t.PartitionStats {
 		state.Stored += p.Stored()

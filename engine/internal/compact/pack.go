@@ -1,0 +1,172 @@
+package compact
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// splitCost is the most that a message adds when it becomes a batch of its own.
+	splitCost = 128
+	// maxWeight bounds the work of rewriting a parcel, and keeps the result far below wal.MaxValueLen. Only a parcel
+	// with a single message may be heavier.
+	maxWeight = 2 << 20
+	// minCompressed is the smallest run of survivors that is compressed again.
+	minCompressed = 512
+)
+
+// weightOf returns the size in bytes of a record if all its messages were stored singly and uncompressed.
+func weightOf(rec *wal.Record) int {
+	h := logread.Describe(rec)
+	return h.RawLen + h.Count*splitCost
+}
+
+// message is a message of a record, which it borrows.
+type message struct {
+	batch.Message
+	seq       wal.Sequence
+	tombstone bool
+}
+
+// decoder reads the messages of one record after another.
+type decoder struct {
+	header   batch.Header
+	body     []byte
+	inflated []byte
+	message  message
+}
+
+// open prepares each for a record. An error matches wal.ErrCorrupt.
+func (d *decoder) open(rec *wal.Record) (err error) {
+	if rec.Flags&wal.FlagBatch == 0 {
+		return nil
+	}
+	if d.header, err = batch.ParseHeader(rec.Value); err == nil {
+		d.body, err = batch.Inflate(rec.Value, &d.inflated)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
+	}
+	return nil
+}
+
+// each visits the messages of the record that was opened last.
+func (d *decoder) each(rec *wal.Record, visit func(*message)) error {
+	m := &d.message
+	if rec.Flags&wal.FlagBatch == 0 {
+		if *m = (message{Message: batch.Message{Value: rec.Value}, seq: rec.Sequence}); len(rec.Key) > 0 {
+			m.Key, m.tombstone = rec.Key, rec.Flags&wal.FlagTombstone != 0
+		}
+		visit(m)
+		return nil
+	}
+	for seq, last, body := rec.Sequence, rec.Last(), d.body; seq <= last; seq++ {
+		n := batch.NextMessage(body, &d.header, &m.Message)
+		if n == 0 {
+			return fmt.Errorf("%w: the message at sequence %d is malformed", wal.ErrCorrupt, seq)
+		}
+		body, m.seq, m.tombstone = body[n:], seq, m.Value == nil && m.Key != nil
+		visit(m)
+	}
+	return nil
+}
+
+// packer collects survivors in drafts. A batch that loses nothing is copied as it is. Of another, each run of survivors
+// becomes a batch with the original's timestamp, epoch and producer.
+type packer struct {
+	decoder
+	// parcelBytes ends a draft, as does maxWeight. If it is 0, there is only one draft.
+	parcelBytes int
+	// tombstonesMs is what a draft with a tombstone gets as parcel.tombstonesMs.
+	tombstonesMs uint64
+	drafts       []*draft // the last one is open
+
+	kept []bool // by message of the current record
+	// run has the current run of survivors, which begins at runFirst.
+	run          batch.Builder
+	runFirst     wal.Sequence
+	runTombstone bool
+	value        []byte
+}
+
+// add packs the messages of rec for which keep is true.
+func (k *packer) add(rec *wal.Record, keep func(*message) bool) error {
+	if err := k.open(rec); err != nil {
+		return err
+	}
+	tombstone := false
+	k.kept = k.kept[:0]
+	err := k.each(rec, func(m *message) {
+		k.kept, tombstone = append(k.kept, keep(m)), tombstone || m.tombstone
+	})
+	switch {
+	case err != nil || !slices.Contains(k.kept, true):
+		return err
+	case len(k.kept) == 1 || !slices.Contains(k.kept, false) && weightOf(rec) <= maxWeight:
+		k.put(rec, tombstone)
+		return nil
+	}
+	err = k.each(rec, func(m *message) {
+		kept := k.kept[m.seq-rec.Sequence]
+		if !kept || k.run.Len()+m.Size+(k.run.Count()+1)*splitCost > maxWeight {
+			k.endRun(rec)
+		}
+		if !kept {
+			return
+		}
+		if k.run.Count() == 0 {
+			k.runFirst = m.seq
+		}
+		if !k.run.Add(&m.Message) {
+			panic("compact: a part of a batch does not fit a batch")
+		}
+		k.runTombstone = k.runTombstone || m.tombstone
+	})
+	k.endRun(rec)
+	return err
+}
+
+// endRun makes a record of the run, which comes from source.
+func (k *packer) endRun(source *wal.Record) {
+	if k.run.Count() == 0 {
+		return
+	}
+	codec := k.header.Codec
+	if k.run.Len() < minCompressed {
+		codec = batch.None
+	} else if !codec.Valid() { // the broker only reads gzip and LZ4; every Kafka client has Snappy
+		codec = batch.Snappy
+	}
+	rec := *source
+	k.value = k.run.Finish(k.value[:0], codec)
+	if rec.Sequence, rec.Value = k.runFirst, k.value; rec.ProducerSeq != 0 {
+		rec.ProducerSeq += uint64(k.runFirst - source.Sequence)
+	}
+	k.put(&rec, k.runTombstone)
+	k.run.Reset()
+	k.runTombstone = false
+}
+
+func (k *packer) put(rec *wal.Record, tombstone bool) {
+	size, weight := wal.RecordSize(len(rec.Key), len(rec.Value)), weightOf(rec)
+	if n := len(k.drafts); n == 0 || k.parcelBytes > 0 && !k.drafts[n-1].takes(size, weight, k.parcelBytes) {
+		k.drafts = append(k.drafts, &draft{parcel: parcel{first: rec.Sequence}})
+	}
+	d := k.drafts[len(k.drafts)-1]
+	d.records = slices.Grow(d.records, size)[:d.bytes+size]
+	wal.PutRecord(d.records[d.bytes:], rec)
+	d.last, d.newestMs = rec.Last(), rec.TimestampMs
+	d.messages, d.bytes, d.weight = d.messages+int(rec.Count()), d.bytes+size, d.weight+weight
+	if tombstone {
+		d.tombstonesMs = k.tombstonesMs
+	}
+}
+
+// takes reports whether the parcel has room for more.
+func (pc *parcel) takes(bytes, weight, parcelBytes int) bool {
+	return pc.bytes+bytes <= parcelBytes && pc.weight+weight <= maxWeight
+}

@@ -1,0 +1,83 @@
+package compact
+
+import (
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+func TestParcel_FrozenRow(t *testing.T) {
+	const key = "0001" + "0002" + "0000000000000004"
+	const value = "0000000000000003" + "0000000000000005" + "00000006" + "00000007" + "00000008" +
+		"0000000000000009" + "000000000000000a" + "000000000000000b" + "000000000000000c"
+	want := parcel{
+		owner: owner{1, 2, 3}, first: 4, last: 5, messages: 6, bytes: 7, weight: 8, newestMs: 9, tombstonesMs: 10,
+		offset: 11, at: 12,
+	}
+	if k, v := hex.EncodeToString(want.key()), hex.EncodeToString(want.value()); k != key || v != value {
+		t.Errorf("key %s, value %s", k, v)
+	}
+	if got, ok := decodeParcel(want.key(), want.value()); !ok || *got != want {
+		t.Errorf("decoded %+v", got)
+	}
+	for n := range valueLen {
+		if _, ok := decodeParcel(want.key(), want.value()[:n]); ok {
+			t.Errorf("decoded a value of %d bytes", n)
+		}
+	}
+}
+
+// repack packs what keep selects of some records, and checks and returns the sequences of the result.
+func repack(t *testing.T, k *packer, records []byte, keep func(*message) bool) (sequences []uint64) {
+	t.Helper()
+	var rec wal.Record
+	for it := wal.Records(records); it.Next(&rec); {
+		if err := k.add(&rec, keep); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, d := range k.drafts {
+		for it := wal.Records(d.records); it.Next(&rec); {
+			if _, err := batch.ValidateStored(rec.Value, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var s batch.Scanner
+		for s.Reset(d.records); s.Next(); sequences = append(sequences, s.Sequence) {
+			n := s.Sequence - 100
+			if string(s.Key) != fmt.Sprint(n) || s.TimeMs != int64(1+n) || s.ProducerSeq != 7+n || s.StoredAtMs != 5 {
+				t.Fatalf("sequence %d has %+v", s.Sequence, s.Stored)
+			}
+		}
+	}
+	return sequences
+}
+
+// Isolated survivors are far larger than the compressed batch that they come from.
+func TestPacker_WhatRemainsOfAParcelFitsOneRecord(t *testing.T) {
+	var b batch.Builder
+	for n := 0; b.Add(&batch.Message{Key: fmt.Append(nil, n), Value: make([]byte, 100), TimeMs: int64(1 + n)}); n++ {
+	}
+	rec := wal.Record{
+		Flags: wal.FlagBatch, Sequence: 100, ProducerID: 1, ProducerSeq: 7, TimestampMs: 5, Value: b.Finish(nil, batch.Zstd),
+	}
+	record := make([]byte, wal.RecordSize(0, len(rec.Value)))
+	wal.PutRecord(record, &rec)
+
+	first := packer{parcelBytes: usualLimits.parcelBytes}
+	all := repack(t, &first, record, func(*message) bool { return true })
+	if len(all) != b.Count() || !slices.IsSorted(all) || len(first.drafts) < 2 {
+		t.Fatalf("%d of %d messages in %d parcels", len(all), b.Count(), len(first.drafts))
+	}
+	for _, d := range first.drafts {
+		var second packer
+		odd := repack(t, &second, d.records, func(m *message) bool { return m.seq%2 == 1 })
+		if len(odd) < d.messages/2 || len(odd) > (d.messages+1)/2 || second.drafts[0].bytes > maxWeight {
+			t.Errorf("%d of %d messages remain, in %d bytes", len(odd), d.messages, second.drafts[0].bytes)
+		}
+	}
+}

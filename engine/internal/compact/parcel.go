@@ -1,0 +1,102 @@
+// Package compact keeps only the newest message of each key in a partition.
+//
+// Segments are never rewritten. The leader copies the surviving records, with their sequences, into parcels, and then
+// trims the partition. A parcel is one record of the hidden topic Topic, in the journal of its source, and one row of a
+// ledger table; both are committed together. Replication, recovery, repair and backup treat them like any other record
+// and row. Reads before the partition's start go to its parcels.
+//
+// Everything here belongs to the delivery loop of one journal, and exists only on the leader.
+package compact
+
+import (
+	"encoding/binary"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Topic is the system topic that holds parcels. It has one partition for each journal, and clients cannot see it.
+const Topic = "$compacted"
+
+// table has a row for each parcel:
+//
+//	key    topic u16 | partition u16 | first u64
+//	value  incarnation u64 | last u64 | messages u32 | bytes u32 | weight u32
+//	       | newest_ms u64 | tombstones_ms u64 | offset u64 | sequence in Topic u64
+const (
+	table    ledger.TableID = 7
+	keyLen                  = 2 + 2 + 8
+	valueLen                = 8 + 8 + 3*4 + 4*8
+)
+
+var be = binary.BigEndian
+
+// owner names a partition across deletions of topics.
+type owner struct {
+	topic, partition uint16
+	incarnation      uint64
+}
+
+// parcel describes the survivors of a range of a partition. first and last are survivors.
+type parcel struct {
+	owner
+	first, last     wal.Sequence
+	messages, bytes int
+	// weight bounds what the records can grow to when batches lose messages; see weightOf.
+	weight   int
+	newestMs uint64
+	// tombstonesMs is since when its tombstones have been the only messages of their keys, or 0 if it has none.
+	tombstonesMs uint64
+	// at is its record in Topic, and offset how many bytes of parcels were written there before it.
+	at     wal.Sequence
+	offset uint64
+
+	dropped bool
+}
+
+func (pc *parcel) key() []byte {
+	b := be.AppendUint16(make([]byte, 0, keyLen), pc.topic)
+	return be.AppendUint64(be.AppendUint16(b, pc.partition), uint64(pc.first))
+}
+
+func (pc *parcel) value() []byte {
+	b := be.AppendUint64(be.AppendUint64(make([]byte, 0, valueLen), pc.incarnation), uint64(pc.last))
+	for _, n := range [...]int{pc.messages, pc.bytes, pc.weight} {
+		b = be.AppendUint32(b, uint32(n))
+	}
+	for _, n := range [...]uint64{pc.newestMs, pc.tombstonesMs, pc.offset, uint64(pc.at)} {
+		b = be.AppendUint64(b, n)
+	}
+	return b
+}
+
+func decodeParcel(k, v []byte) (pc *parcel, ok bool) {
+	if len(k) != keyLen || len(v) != valueLen {
+		return nil, false
+	}
+	pc = &parcel{
+		owner: owner{be.Uint16(k), be.Uint16(k[2:]), be.Uint64(v)},
+		first: wal.Sequence(be.Uint64(k[4:])), last: wal.Sequence(be.Uint64(v[8:])),
+		messages: int(be.Uint32(v[16:])), bytes: int(be.Uint32(v[20:])), weight: int(be.Uint32(v[24:])),
+		newestMs: be.Uint64(v[28:]), tombstonesMs: be.Uint64(v[36:]),
+		offset: be.Uint64(v[44:]), at: wal.Sequence(be.Uint64(v[52:])),
+	}
+	return pc, 0 < pc.first && pc.first <= pc.last && pc.at > 0
+}
+
+// draft is a parcel that has not been written.
+type draft struct {
+	parcel
+	records []byte
+}
+
+// join appends the records of a later draft.
+func (d *draft) join(later *draft) {
+	if d.messages == 0 {
+		d.first = later.first
+	}
+	d.last, d.newestMs = later.last, later.newestMs
+	d.tombstonesMs = max(d.tombstonesMs, later.tombstonesMs)
+	d.messages, d.bytes, d.weight = d.messages+later.messages, d.bytes+later.bytes, d.weight+later.weight
+	d.records = append(d.records, later.records...)
+}

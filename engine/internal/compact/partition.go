@@ -1,0 +1,209 @@
+package compact
+
+import (
+	"slices"
+	"sort"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Groups is what the consumer groups of a partition mean to its compaction.
+type Groups interface {
+	// Unfinished returns the oldest message that a group has not finished, and that group. It returns a sequence after
+	// the partition's end and 0 if there is none.
+	Unfinished() (seq wal.Sequence, group uint16)
+	// Expire drops the messages before Partition.Removed.
+	Expire()
+}
+
+// Partition is the compacted part of a partition. It implements logread.Survivors.
+type Partition struct {
+	owner
+	store  *Store
+	log    *logread.Partition
+	groups Groups
+	// parcels are in order. Those at or after log.First are not in use: their trim is not committed, and may never be.
+	parcels []*parcel
+	removed wal.Sequence
+
+	// pass is queued or running, or waits for its trim.
+	pass     *pass
+	expiring bool // a task is queued for that
+	backlog
+	passes, discarded uint64
+}
+
+func (p *Partition) stream() wal.StreamID {
+	return wal.StreamID{Kind: wal.Messages, Topic: p.topic, Partition: p.partition}
+}
+
+// inUse returns the parcels before the partition's start.
+func (p *Partition) inUse() []*parcel { return p.parcels[:p.search(p.log.First)] }
+
+// search returns the index of the first parcel that reaches seq.
+func (p *Partition) search(seq wal.Sequence) int {
+	return sort.Search(len(p.parcels), func(i int) bool { return p.parcels[i].last >= seq })
+}
+
+// from returns the first parcel in use that reaches seq, or nil.
+func (p *Partition) from(seq wal.Sequence) *parcel {
+	if i := p.search(seq); i < len(p.inUse()) {
+		return p.parcels[i]
+	}
+	return nil
+}
+
+// since returns the first parcel in use with a message that was stored at or after a time, or nil.
+func (p *Partition) since(ms uint64) *parcel {
+	list := p.inUse()
+	if i := sort.Search(len(list), func(i int) bool { return list[i].newestMs >= ms }); i < len(list) {
+		return list[i]
+	}
+	return nil
+}
+
+// Next implements logread.Survivors.
+func (p *Partition) Next(seq wal.Sequence) wal.Sequence {
+	if pc := p.from(seq); pc != nil {
+		return max(seq, pc.first)
+	}
+	return p.log.First
+}
+
+// Since corrects the result of a lookup by time, which a trim may have overtaken.
+func (p *Partition) Since(ms uint64, found wal.Sequence) wal.Sequence {
+	switch pc := p.since(ms); {
+	case pc == nil:
+		return max(found, p.log.First)
+	case pc.first <= found && found <= pc.last:
+		return found
+	default:
+		return pc.first
+	}
+}
+
+// Removed returns the sequence before which retention or a purge has removed everything since this node began to lead.
+func (p *Partition) Removed() wal.Sequence { return p.removed }
+
+// Begins reports a committed trim, before the partition's start moves.
+func (p *Partition) Begins(first wal.Sequence) {
+	switch ps := p.pass; {
+	case first <= p.log.First:
+	case ps != nil && ps.stage == proposed && ps.end == first:
+		p.passes++
+		p.discarded += uint64(first-ps.first) - ps.copied
+		p.compacted(ps.bytes, first <= p.log.Last)
+	default:
+		p.removed, p.backlog = first, backlog{policy: p.policy}
+	}
+}
+
+// Clear drops all parcels and abandons the pass. Store.Sweep must succeed before the partition is trimmed, because any
+// trim brings the parcels before it into use. No pass may start in between.
+func (p *Partition) Clear() {
+	p.abandon()
+	p.drop(0, len(p.parcels))
+	p.removed = p.log.First
+}
+
+// Trimming reports whether the trim of a pass is being committed. Clear has to wait for that.
+func (p *Partition) Trimming() bool { return p.pass != nil && p.pass.stage == proposed }
+
+// abandon ends the pass, if there is one, and drops what it or an earlier one has left. Only Clear may call it while a
+// write is in flight.
+func (p *Partition) abandon() {
+	if ps := p.pass; ps != nil {
+		ps.stage, p.pass = abandoned, nil
+		if ps.writing != nil { // writes commit in order, so its row will be there to delete
+			p.store.discard(ps.writing)
+		}
+	}
+	p.drop(len(p.inUse()), len(p.parcels))
+}
+
+// drop takes the parcels from index i up to j out of use.
+func (p *Partition) drop(i, j int) {
+	for _, pc := range p.parcels[i:j] {
+		p.store.discard(pc)
+	}
+	p.parcels = slices.Delete(p.parcels, i, j)
+}
+
+// replace follows a committed write, which has deleted the rows of consecutive parcels and added pc, which may be nil.
+func (p *Partition) replace(old []*parcel, pc *parcel) {
+	i := len(p.parcels)
+	if len(old) > 0 {
+		i = p.search(old[0].first)
+	}
+	for _, gone := range old {
+		gone.dropped = true
+	}
+	if pc == nil {
+		p.parcels = slices.Delete(p.parcels, i, i+len(old))
+	} else {
+		p.parcels = slices.Replace(p.parcels, i, i+len(old), pc)
+	}
+}
+
+// Expire applies the limits of e to the parcels, oldest first. Without e.KeepDelayed it does not wait for groups.
+func (p *Partition) Expire(e *wal.Expiry) {
+	beforeMs, bytes, waits := e.BeforeMs, e.Bytes, e.KeepDelayed
+	if p.expiring || p.expired(beforeMs, bytes, waits) == 0 {
+		return
+	}
+	p.expiring = true
+	p.store.run(func() { // between passes
+		p.expiring = false
+		if n := p.expired(beforeMs, bytes, waits); n > 0 {
+			p.removed = p.parcels[n-1].last + 1
+			p.drop(0, n)
+			p.groups.Expire()
+		}
+		p.store.Sweep(func(error) { p.store.endTask() }) // Tidy retries a failure
+	})
+}
+
+// expired counts the parcels that exceed the limits.
+func (p *Partition) expired(beforeMs uint64, bytes int64, waits bool) (n int) {
+	needed := p.log.First
+	if waits {
+		needed, _ = p.groups.Unfinished()
+	}
+	total := p.committed + p.Stats().SurvivorBytes
+	for _, pc := range p.inUse() {
+		total -= uint64(pc.bytes)
+		if pc.last >= needed || pc.newestMs >= beforeMs && (bytes == 0 || total < uint64(bytes)) {
+			break
+		}
+		n++
+	}
+	return n
+}
+
+// Stats are the numbers of one partition, or their sum.
+type Stats struct {
+	// Survivors and SurvivorBytes measure the parcels. UncompactedBytes estimates the rest of the partition.
+	Survivors, SurvivorBytes, UncompactedBytes uint64
+	// Passes and Discarded, a number of messages, count since this node began to lead.
+	Passes, Discarded uint64
+}
+
+// Add adds t to s.
+func (s *Stats) Add(t Stats) {
+	s.Survivors += t.Survivors
+	s.SurvivorBytes += t.SurvivorBytes
+	s.UncompactedBytes += t.UncompactedBytes
+	s.Passes += t.Passes
+	s.Discarded += t.Discarded
+}
+
+// Stats returns the partition's numbers.
+func (p *Partition) Stats() Stats {
+	s := Stats{UncompactedBytes: p.uncompacted(), Passes: p.passes, Discarded: p.discarded}
+	for _, pc := range p.inUse() {
+		s.Survivors += uint64(pc.messages)
+		s.SurvivorBytes += uint64(pc.bytes)
+	}
+	return s
+}

@@ -1,0 +1,252 @@
+package compact
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
+	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/container"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+const (
+	// turnBytes is how much a task examines before other events have their turn. One batch may exceed it.
+	turnBytes = 256 << 10
+	// bytesPerSecond bounds what the tasks of a journal read or decompress.
+	bytesPerSecond = 64 << 20
+	// maxDeletes is the most rows that one write deletes.
+	maxDeletes = 4096
+)
+
+// limits are the sizes that shape passes and parcels.
+type limits struct{ parcelBytes, parcels, keys int }
+
+var (
+	usualLimits = limits{parcelBytes: 256 << 10, parcels: 1 << 18, keys: maxKeys}
+	// tinyLimits lets a test reach every path with a few hundred messages.
+	tinyLimits = limits{parcelBytes: 2 << 10, parcels: 1 << 10, keys: 64}
+)
+
+// ErrFull reports that a journal has as many parcels as it may.
+var ErrFull = fmt.Errorf("the shard has reached its limit of %d parcels of compacted messages", usualLimits.parcels)
+
+// Ledger is the keyed tables of a journal, and its loop.
+type Ledger interface {
+	Table(ledger.TableID) *ledger.Table
+	Propose(*port.Write) *port.Refusal
+	// Do runs f in a later turn, and reports false if there will be none. Any goroutine may call it.
+	Do(f func()) bool
+}
+
+// Config is what a Store needs of its journal.
+type Config struct {
+	Ledger Ledger
+	// Read is wal.Store.Read.
+	Read func(*wal.ReadRequest)
+	// Now returns the monotonic time of the turn.
+	Now func() time.Duration
+	// Tiny is for tests; see tinyLimits.
+	Tiny bool
+}
+
+// Store has the parcels of one journal. Its tasks run one after the other, each with one read or write in flight.
+type Store struct {
+	cfg    Config
+	limits limits
+	parts  []*Partition
+
+	// log is the journal's partition of Topic, nil until that exists. offset counts the bytes written to it.
+	log         *logread.Partition
+	stream      wal.StreamID
+	incarnation uint64
+	offset      uint64
+
+	// garbage has the dropped parcels whose rows are still to be deleted. sweepers wait for that.
+	garbage  []*parcel
+	sweepers []func(error)
+
+	tasks  container.Deque[func()] // the first one is running
+	moving bool                    // one of them is collect
+	// resume continues the running task at paidAt.
+	resume func()
+	paidAt time.Duration
+	holder *pass // has records to release
+}
+
+// NewStore returns a store without parcels.
+func NewStore(cfg Config) *Store {
+	if cfg.Tiny {
+		return &Store{cfg: cfg, limits: tinyLimits}
+	}
+	return &Store{cfg: cfg, limits: usualLimits}
+}
+
+// UseTopic names the journal's partition of Topic. It precedes Load and the first Check.
+func (s *Store) UseTopic(t *port.Topic, partition uint16, log *logread.Partition) {
+	s.log, s.incarnation = log, t.Incarnation
+	s.stream = wal.StreamID{Kind: wal.Messages, Topic: t.ID, Partition: partition}
+}
+
+// Add makes a partition a compacted one.
+func (s *Store) Add(t *port.Topic, partition uint16, log *logread.Partition, groups Groups) *Partition {
+	p := &Partition{owner: owner{t.ID, partition, t.Incarnation}, store: s, log: log, groups: groups}
+	s.parts, log.Survivors = append(s.parts, p), p
+	return p
+}
+
+var errRows = errors.New("the ledger has rows of compacted messages that are malformed or lack their topic")
+
+// Load gives the partitions their parcels when the node begins to lead. All of them have been added.
+func (s *Store) Load() error {
+	parts := make(map[owner]*Partition, len(s.parts))
+	for _, p := range s.parts {
+		parts[p.owner] = p
+	}
+	for key, value := range s.cfg.Ledger.Table(table).All() {
+		pc, ok := decodeParcel([]byte(key), value)
+		if !ok || s.log == nil {
+			return errRows
+		}
+		s.offset = max(s.offset, pc.offset+uint64(pc.bytes))
+		if p := parts[pc.owner]; p != nil {
+			p.parcels = append(p.parcels, pc)
+		} else {
+			s.discard(pc) // its topic was deleted
+		}
+	}
+	for _, p := range s.parts {
+		slices.SortFunc(p.parcels, func(a, b *parcel) int { return cmp.Compare(a.first, b.first) })
+	}
+	return nil
+}
+
+// Forget drops the partitions of deleted topics. It precedes the Add of a topic that may have reused an id.
+func (s *Store) Forget() {
+	s.parts = slices.DeleteFunc(s.parts, func(p *Partition) bool {
+		if p.log.Dropped() {
+			p.Clear()
+		}
+		return p.log.Dropped()
+	})
+}
+
+// Close releases all memory.
+func (s *Store) Close() {
+	if s.resume = nil; s.holder != nil {
+		s.holder.release()
+	}
+}
+
+// Tick continues the running task if it is due.
+func (s *Store) Tick() {
+	if f := s.resume; f != nil && s.cfg.Now() >= s.paidAt {
+		s.resume = nil
+		f()
+	}
+}
+
+// Next returns when Tick is due, or 0.
+func (s *Store) Next() time.Duration {
+	if s.resume == nil {
+		return 0
+	}
+	return max(s.paidAt, 1)
+}
+
+// spend charges the running task for bytes that it has examined.
+func (s *Store) spend(bytes int) {
+	s.paidAt = max(s.paidAt, s.cfg.Now()) + time.Duration(bytes)*time.Second/bytesPerSecond
+}
+
+// later continues the running task in a later turn, when it has paid.
+func (s *Store) later(f func()) { s.resume = f }
+
+func (s *Store) run(task func()) {
+	if s.tasks.Push(task); s.tasks.Len() == 1 {
+		s.later(task)
+	}
+}
+
+func (s *Store) endTask() {
+	if s.tasks.Pop(); s.tasks.Len() > 0 {
+		s.later(*s.tasks.Front())
+	}
+}
+
+func (s *Store) full() bool { return s.cfg.Ledger.Table(table).Len() >= s.limits.parcels }
+
+// propose calls then with the outcome of w.
+func (s *Store) propose(w *port.Write, then func(error)) {
+	w.Done = func(r *port.Refusal) {
+		if r != nil {
+			then(r)
+		} else {
+			then(nil)
+		}
+	}
+	if r := s.cfg.Ledger.Propose(w); r != nil {
+		then(r)
+	}
+}
+
+// write deletes the rows of old, and commits pc with its records unless it is nil. It keeps records until then.
+func (s *Store) write(pc *parcel, records []byte, old []*parcel, then func(error)) {
+	w := &port.Write{Essential: pc == nil}
+	for _, gone := range old {
+		w.Changes.Delete(table, gone.key())
+	}
+	if pc == nil {
+		s.propose(w, then)
+		return
+	}
+	row := *pc
+	row.offset = s.offset
+	w.Changes.Put(table, pc.key(), row.value())
+	w.Messages = []port.WriteMessage{{
+		Topic: s.stream.Topic, Partition: s.stream.Partition, Incarnation: s.incarnation,
+		Record: wal.Record{Value: records}, SequenceAt: w.Changes.Len() - 8,
+	}}
+	s.propose(w, func(err error) {
+		if err == nil {
+			value, _ := s.cfg.Ledger.Table(table).Get(pc.key())
+			pc.at, pc.offset = wal.Sequence(be.Uint64(value[valueLen-8:])), row.offset
+			s.offset += uint64(len(records))
+		}
+		then(err)
+	})
+}
+
+func (s *Store) discard(pc *parcel) {
+	pc.dropped = true
+	s.garbage = append(s.garbage, pc)
+}
+
+// Sweep deletes the rows of dropped parcels, oldest first. It does not wait for tasks. then is called once, possibly
+// before it returns.
+func (s *Store) Sweep(then func(error)) {
+	if s.sweepers = append(s.sweepers, then); len(s.sweepers) == 1 {
+		s.sweep(nil)
+	}
+}
+
+func (s *Store) sweep(err error) {
+	if n := min(len(s.garbage), maxDeletes); n > 0 && err == nil {
+		s.write(nil, nil, s.garbage[:n], func(err error) {
+			if err == nil {
+				s.garbage = slices.Delete(s.garbage, 0, n)
+			}
+			s.sweep(err)
+		})
+		return
+	}
+	waiting := s.sweepers
+	s.sweepers = nil
+	for _, then := range waiting {
+		then(err)
+	}
+}

@@ -1,0 +1,195 @@
+package delivery
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/compact"
+	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// IsHidden reports whether a topic is one of those in which the broker keeps parcels. Clients cannot see them.
+func IsHidden(topic string) bool { return topic == TimerTopic || topic == compact.Topic }
+
+const leaderOnlyText = "only the leader serves a compacted topic: use the leader"
+
+func newCompactor(d *Loop) *compact.Store {
+	cfg := &d.s.cfg
+	return compact.NewStore(compact.Config{
+		Ledger: &d.tables, Tiny: cfg.TinyTimers,
+		Read: func(r *wal.ReadRequest) { cfg.Store.Read(d.journal, r) },
+		Now:  func() time.Duration { return d.real },
+	})
+}
+
+// read is Store.Read for a partition, which may be nil. It reads the compacted part from its parcels.
+func (x *storeReads) read(journal int, p *partition, r *wal.ReadRequest) {
+	if p != nil && p.compacted != nil {
+		p.compacted.Read(r)
+	} else {
+		x.store.Read(journal, r)
+	}
+}
+
+// removedBefore returns the sequence before which retention or a purge has removed the messages that are missing.
+func (p *partition) removedBefore() wal.Sequence {
+	if p.compacted != nil {
+		return p.compacted.Removed()
+	}
+	return p.trimmed
+}
+
+// groupsOf implements compact.Groups.
+type groupsOf struct{ *partition }
+
+func (g groupsOf) Unfinished() (seq wal.Sequence, group uint16) {
+	seq = g.Last + 1
+	for _, rd := range g.readers {
+		next := wal.Sequence(rd.cur.Floor()) + 1
+		if !rd.cur.Recorded() { // it may be on its way back
+			next = 1
+		}
+		if next < seq && !rd.group.looks {
+			seq, group = next, rd.group.id
+		}
+	}
+	return seq, group
+}
+
+func (g groupsOf) Expire() {
+	for _, rd := range g.readers {
+		rd.loop.delays.expire(rd)
+	}
+}
+
+// Compaction is the compacted topics of a leader. Its methods require a pause.
+type Compaction struct{ s *Service }
+
+// Compaction returns the compacted topics.
+func (s *Service) Compaction() Compaction { return Compaction{s} }
+
+// load finds the parcels when the node begins to lead.
+func (c Compaction) load(meta *metadata.State) {
+	for _, t := range meta.Topics() {
+		if t.Name == compact.Topic {
+			c.UseTopic(t.ID)
+		} else if t.Settings.Compacted() {
+			c.Partitions(t.ID)
+		}
+	}
+	for _, d := range c.s.loops {
+		if err := d.compactor.Load(); err != nil {
+			d.distrust(d.ledger, fmt.Errorf("journal %d: %w", d.journal, err))
+		}
+	}
+}
+
+// UseTopic names compact.Topic.
+func (c Compaction) UseTopic(id uint16) {
+	t, _ := c.s.cfg.Topics.Topic(id)
+	for i := range t.Partitions {
+		p := c.s.partition(id, i)
+		c.s.loops[p.journal].compactor.UseTopic(&t, i, &p.Partition)
+	}
+}
+
+// Partitions returns the partitions of a compacted topic, by number. Forget must have followed the latest deletion of a
+// topic.
+func (c Compaction) Partitions(topic uint16) []*compact.Partition {
+	t, _ := c.s.cfg.Topics.Topic(topic)
+	list := make([]*compact.Partition, t.Partitions)
+	for i := range t.Partitions {
+		p := c.s.partition(topic, i)
+		if p.compacted == nil {
+			p.compacted = c.s.loops[p.journal].compactor.Add(&t, i, &p.Partition, groupsOf{p})
+		}
+		list[i] = p.compacted
+	}
+	return list
+}
+
+// Forget drops the parcels of deleted topics.
+func (c Compaction) Forget() {
+	for _, d := range c.s.loops {
+		d.compactor.Forget()
+	}
+}
+
+// Tidy returns where the partitions of compact.Topic may begin. It follows UseTopic.
+func (c Compaction) Tidy() (found []wal.Beginning) {
+	for _, d := range c.s.loops {
+		if d.ledger.err == nil {
+			found = append(found, d.compactor.Tidy())
+		}
+	}
+	return found
+}
+
+// CheckDelays returns an error if a topic has delayed messages that are not due, not finished, or in the timer store.
+func (c Compaction) CheckDelays(t *metadata.Topic) error {
+	for i := range t.Partitions {
+		p := c.s.known(t.ID, i)
+		if p == nil {
+			continue
+		}
+		deferred := func(rd *reader) bool { return rd.cur.Stats().Deferred > 0 }
+		if len(p.parcels) > 0 || p.delays.notDue(p.begin(), c.s.loops[p.journal].wallMs) > 0 ||
+			slices.ContainsFunc(p.readers, deferred) {
+			return fmt.Errorf("topic %.64q has delayed messages in partition %d, so it cannot be compacted: "+
+				"wait until they are delivered and have expired, or purge the topic: %w", t.Name, i, protocol.CodeInvalidTopic)
+		}
+	}
+	return nil
+}
+
+// purge drops the parcels of a topic that is being purged whole, if it is compacted. done is called when their deletion
+// has ended and the result has been called too, with the first error.
+func (c Compaction) purge(t *metadata.Topic, done func(error)) func(error) {
+	if !t.Settings.Compacted() {
+		return done
+	}
+	for i := range t.Partitions {
+		if p := c.s.known(t.ID, i); p != nil && p.compacted != nil {
+			p.compacted.Clear()
+			groupsOf{p}.Expire()
+		}
+	}
+	finish := afterAll(len(c.s.loops)+1, done)
+	for _, d := range c.s.loops {
+		d.compactor.Sweep(finish)
+	}
+	return finish
+}
+
+// prepareTrim is KeepDelayed for a compacted topic. Its parcels are older than anything that retention has found, so
+// their deletion commits first. A delayed message holds its segment back.
+func (c Compaction) prepareTrim(e *wal.Expiry, done func([]wal.Beginning)) {
+	var found []wal.Beginning
+	for _, b := range e.Found {
+		for _, r := range e.Delayed {
+			if r.Partition == b.Partition && r.DueMs >= r.CutoffMs {
+				b.First = min(b.First, r.First)
+			}
+		}
+		p := c.s.partition(e.Topic, b.Partition)
+		if unfinished, _ := (groupsOf{p}).Unfinished(); b.First <= p.First || e.KeepDelayed && unfinished < b.First {
+			continue
+		}
+		if p.compacted != nil {
+			if p.compacted.Trimming() {
+				continue
+			}
+			p.compacted.Clear()
+		}
+		found = append(found, b)
+	}
+	c.s.loopOf(e.Topic, e.Found[0].Partition).compactor.Sweep(func(err error) {
+		if err != nil {
+			found = nil
+		}
+		done(found)
+	})
+}
