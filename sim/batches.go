@@ -120,9 +120,11 @@ func (c *consumer) batchDelivered(b *protocol.MsgBatch, sent sending) {
 	for s.Reset(b.Records); s.Next() && s.Sequence == b.Sequence+n; n++ {
 		c.message(&protocol.Msg{
 			TopicID: uint16(b.TopicID), Partition: b.Partition, Sequence: s.Sequence, DeliveryID: b.DeliveryID + n, Attempt: b.Attempt,
-			OwnershipEpoch: b.OwnershipEpoch, ProducerID: s.ProducerID, ProducerSeq: s.ProducerSeq, Value: s.Value,
+			OwnershipEpoch: b.OwnershipEpoch, ProducerID: s.ProducerID, ProducerSeq: s.ProducerSeq, Key: s.Key, Value: s.Value,
 		}, sent, gather)
-		c.r.checkProperties(idOf(s.Value), &s.Message)
+		if s.Value != nil { // a tombstone has no id
+			c.r.checkProperties(idOf(s.Value), &s.Message)
+		}
 	}
 	if s.Err() != nil || n != uint64(b.Count) {
 		c.w.fail("a MSG_BATCH for %d messages from sequence %d holds %d of them (error: %v)", b.Count, b.Sequence, n, s.Err())

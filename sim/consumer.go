@@ -270,6 +270,9 @@ const deliveryCounterBits = 40
 // message checks a delivery that was sent at a time, and answers it.
 func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*protocol.Msg, *delivered)) {
 	p := place{m.TopicID, m.Partition, m.Sequence}
+	if c.r.keyed != nil {
+		c.r.keyed(m)
+	}
 	if len(m.Value) < 16 {
 		c.w.fail("partition %d delivers %d bytes at %d that nobody has published", p.partition, len(m.Value), p.seq)
 		return

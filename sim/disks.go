@@ -123,7 +123,9 @@ func (s *scenario) record(c *contents, f *wal.RecordFound, raw []byte) {
 		s.w.fail("node %d has no dead letter at %d of topic %d: %v", c.host.id, at.seq, at.topic, err)
 		return
 	}
-	s.r.checkProperties(idOf(value), &messages[0])
+	if e.TopicID != s.compacted.topic { // a tombstone has no value
+		s.r.checkProperties(idOf(value), &messages[0])
+	}
 	e.Topic = nil
 	c.letters = append(c.letters, letter{topic: at.topic, source: place{e.TopicID, e.Partition, e.Sequence}, header: e})
 }
@@ -147,7 +149,7 @@ func (s *scenario) compareDisks() *contents {
 	for _, c := range all {
 		for _, p := range sortedPlaces(first.sums) {
 			sum, ok := c.sums[p]
-			if !ok && (c.host.victim || p.topic == s.short.topic) {
+			if !ok && (c.host.victim || s.fades(p.topic)) {
 				continue
 			}
 			if sum != first.sums[p] {
@@ -156,13 +158,18 @@ func (s *scenario) compareDisks() *contents {
 			}
 		}
 		for _, p := range sortedPlaces(c.sums) {
-			if _, ok := first.sums[p]; !ok && p.topic != s.short.topic {
+			if _, ok := first.sums[p]; !ok && !s.fades(p.topic) {
 				w.fail("node %d has a record at %d of topic %d, partition %d, which node %d has not", c.host.id, p.seq, p.topic, p.partition, first.host.id)
 				return nil
 			}
 		}
 	}
 	return first
+}
+
+// fades reports whether a topic's messages are removed, which each node does at its own pace.
+func (s *scenario) fades(topic uint16) bool {
+	return topic == s.short.topic || topic == s.compacted.topic
 }
 
 func presence(there bool) string {

@@ -54,6 +54,8 @@ var Mutants = []Mutant{
 	{"delayed-not-copied", "retention removes delayed messages without copying them to the timer store", "may have been removed"},
 	{"span-ends-early", "a span of delayed messages ends when its first ones are due", "never received|may have been removed"},
 	{"fired-early", "delayed messages leave their span a second early and are delivered unchecked", "although its delay is"},
+	{"trim-before-copy", "compaction trims a partition without copying its survivors", "compacted topic has lost message"},
+	{"tombstone-dropped-early", "compaction drops a tombstone in its first pass", "has lost the tombstone|is back with message"},
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
 	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},

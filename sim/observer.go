@@ -98,6 +98,7 @@ var requiredSituations = []string{
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,
+	survivorsRead, tombstoneDropped, survivorsGrouped,
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,

@@ -22,6 +22,8 @@ type record struct {
 	reads map[place]read
 	// fades: messages are removed, so that what was acknowledged need not be on any disk when it is sent again.
 	fades bool
+	// keyed, if set, sees each delivery first; see compaction.go.
+	keyed func(*protocol.Msg)
 }
 
 // place is a sequence of a partition.

@@ -94,7 +94,8 @@ type scenario struct {
 	// topics are the names by id, at the end.
 	topics map[uint16]string
 	// short is the topic whose messages are removed, see aging.go.
-	short aging
+	short     aging
+	compacted compacted
 	// churned are the topics of reuse.go, by name.
 	churned map[string]*churned
 	upgrade upgrade
@@ -176,6 +177,9 @@ func (s *scenario) run(o Options) {
 	}
 	if w.topicIDs == 0 && w.chance(0.5) {
 		s.beginTransactions()
+	}
+	if w.topicIDs == 0 && o.Seed%compactionRuns == compactionSeed {
+		s.compacted.begin(s)
 	}
 	if w.files {
 		s.beginFiles()

@@ -149,6 +149,7 @@ func (s *scenario) serving() *host {
 // finish stops everything and compares what the nodes hold with each other and with what the clients know.
 func (s *scenario) finish() {
 	w := s.w
+	s.compacted.check()
 	s.stopGroups()
 	w.run(w.now+time.Second, nil) // the followers hear of the last commits
 	for _, h := range w.hosts {
@@ -179,6 +180,7 @@ func (s *scenario) stopGroups() {
 	for _, g := range s.groups {
 		g.stop()
 	}
+	s.compacted.stopGroups()
 	if s.short.group != nil {
 		s.short.group.stop()
 	}
