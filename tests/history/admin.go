@@ -50,6 +50,7 @@ func (a *admin) createTopic(ctx context.Context, p *Plan) error {
 	values, configs := map[string]string{check.RetentionMs: millis(p.retention)}, map[string]string{}
 	if p.compacted {
 		configs[check.CleanupPolicy] = "compact" // not among the values: a native retention may add "delete"
+		configs["max.compaction.lag.ms"] = "1000"
 	}
 	if p.limited {
 		configs[limitConfig], values[limitConfig] = strconv.Itoa(messageLimit), strconv.Itoa(messageLimit)

@@ -37,6 +37,8 @@ type Plan struct {
 	compacted, limited bool
 	// backlog is set if late groups read a backlog that leaves by sendfile; see backlog.go.
 	backlog bool
+	// survivors is set if late groups start after a compaction; see compaction.go.
+	survivors bool
 
 	producers []*producerPlan
 	groups    []*groupPlan
@@ -143,6 +145,7 @@ func NewPlan(seed uint64, basic bool) *Plan {
 	}
 	p.addTraffic(d)
 	p.addBacklog(d)
+	p.addSurvivorGroups(d)
 	return p
 }
 

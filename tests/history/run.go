@@ -48,7 +48,7 @@ func record(ctx context.Context, programs *Programs, p *Plan, dir string, patien
 	}
 	defer file.Close()
 	rec := &recorder{start: time.Now(), log: log.New(file, "", log.Lmicroseconds)}
-	rec.history.Spread = p.spread()
+	rec.history.Spread, rec.history.Compacted = p.spread(), p.compacted
 	rec.log.Printf("seed %d:\n%s", p.Seed, p)
 
 	running, cancel := context.WithCancel(ctx)
@@ -109,6 +109,8 @@ func (r *run) perform(ctx context.Context) error {
 	startLate := r.startLate
 	if r.plan.backlog {
 		startLate = r.readBacklog
+	} else if r.plan.survivors {
+		startLate = r.readSurvivors
 	}
 	if err := startLate(ctx); err != nil {
 		return err

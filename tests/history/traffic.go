@@ -84,7 +84,7 @@ func (p *Plan) addWaves(d dice, producer *producerPlan) {
 }
 
 func (p *Plan) newBurst(d dice, producer *producerPlan, count int, oneKey bool) (b burst) {
-	delay := when(producer.driver.has(delays) && d.chance(8), d.millis(100, 1500))
+	delay := when(producer.driver.has(delays) && d.chance(8) && !p.compacted, d.millis(100, 1500))
 	abandoned, key := d.chance(50), ""
 	for i := range count {
 		producer.count++

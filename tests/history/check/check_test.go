@@ -80,6 +80,9 @@ func sentBeforeM2(h *History) { h.Messages[1], h.Messages[2] = h.Messages[2], h.
 
 func startedBeforeM2(h *History) { h.Jobs[2].Started = h.Jobs[1].Started - 1 }
 
+func compacted(h *History)     { h.Compacted = true }
+func firstReplaced(h *History) { h.Log = h.Log[1:] }
+
 func trimmed(h *History) { h.Log, h.Removed[0] = nil, 3 }
 
 // retention makes a change, and has the broker report its value.
@@ -176,6 +179,10 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"a compacted topic is trimmed", Lost, []edit{
 			retention("1000", 1), view(CleanupPolicy, "kafka", "compact"), trimmed,
 		}},
+		{"compaction removes the newest message of a key", Lost, []edit{compacted, unstored}},
+		{"compaction does not wait for a group", Unfinished, []edit{
+			compacted, firstReplaced, func(h *History) { h.Jobs = h.Jobs[1:] },
+		}},
 		{"nobody sent it", Phantom, []edit{func(h *History) { h.Messages = h.Messages[:2] }}},
 		{"a refused message is stored", Phantom, []edit{oversized, outcome(Refused)}},
 		{"an aborted message is stored", Phantom, []edit{decided(Abort)}},
@@ -268,6 +275,7 @@ func TestCheck_AcceptsWhatIsAllowed(t *testing.T) {
 		"a failed change of retention applies":    {retention("1000", 0), trimmed},
 		"retention trims before it is lengthened": {retention("1000", 1), retention("2592000000", 4*s), trimmed},
 		"retention passes a Kafka group":          {retention("1000", 1), trimmed, unhandled, byOffset},
+		"compaction removes a replaced message":   {compacted, firstReplaced},
 		"retention precedes a group": {
 			retention("1000", 1), trimmed, unhandled, func(h *History) { h.Groups[0].Created = 5 * s },
 		},

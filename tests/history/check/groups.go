@@ -51,7 +51,7 @@ func (g *groupChecker) checkDelivery(j *Job, m *Message) {
 	switch {
 	case !m.publishable():
 		g.report(Phantom, "%s got %s, which was oversized or never committed", j.Worker, m)
-	case g.rolledBack(m), g.trimmed(j.At):
+	case g.rolledBack(m), g.trimmed(j.At), g.entries[j.At].ID() == "" && g.replaced(m, j.At):
 	case g.entries[j.At].ID() != m.ID():
 		g.report(Misplaced, "%s got %s at %s, where the log has %q", j.Worker, m, j.At, g.entries[j.At].ID())
 	}
@@ -81,8 +81,9 @@ func (g *groupChecker) durable(j *Job) bool {
 // checkFinished requires a success or a dead letter for everything that the group was owed.
 func (g *groupChecker) checkFinished() {
 	for _, m := range g.Messages {
-		// Retention may have removed a message before the group existed.
-		owed := len(g.copies[m.ID()]) > 0 || g.promised(m) && !g.ByOffset && m.Sent > g.Created && g.trimmed(m.At)
+		// Retention or compaction may have removed a message before the group existed.
+		owed := len(g.copies[m.ID()]) > 0 ||
+			g.promised(m) && !g.ByOffset && m.Sent > g.Created && (g.trimmed(m.At) || g.replaced(m, m.At))
 		if g.Checker {
 			owed = m.Decision == Undecided && m.Outcome == Confirmed && !g.rolledBack(m)
 		}

@@ -16,6 +16,8 @@ type Time = time.Duration
 type History struct {
 	// Spread is set for a topic in several replica groups.
 	Spread bool
+	// Compacted is set if a message may be removed once its partition has a later one with its key.
+	Compacted bool
 	// Messages are in the order in which they were sent.
 	Messages     []*Message
 	Groups       []*Group

@@ -11,7 +11,7 @@ func (c *checker) checkLog() {
 	last := map[int]uint64{}
 	for _, e := range c.Log {
 		p := e.At.Partition
-		if want := max(last[p], c.Removed[p]) + 1; e.At.Sequence != want {
+		if want := max(last[p], c.Removed[p]) + 1; e.At.Sequence < want || e.At.Sequence > want && !c.Compacted {
 			c.report(Misplaced, "the log continues with %s instead of sequence %d", e.At, want)
 		}
 		last[p] = e.At.Sequence
@@ -33,7 +33,7 @@ func (c *checker) checkPublishes() {
 			m.Outcome == Failed && m.Producer.Persistent && !c.rolledBack(m) && !c.forgottenInDoubt(m):
 			c.report(GaveUp, "%s failed: %s", m, m.Error)
 		case !c.promised(m), slices.ContainsFunc(copies, m.At.matches):
-		case c.trimmed(m.At) && c.mayExpire(m):
+		case c.trimmed(m.At) && c.mayExpire(m), c.replaced(m, m.At):
 		case len(copies) > 0:
 			c.report(Misplaced, "%s was confirmed at %s, but is stored at %v", m, m.At, copies)
 		case m.At.Sequence > 0 && m.At.Sequence <= c.Removed[m.At.Partition]:

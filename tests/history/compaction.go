@@ -1,0 +1,58 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// A compacted topic is due as soon as the brokers allow. Where no group holds it back until the end, the run waits
+// for a pass, and then starts two groups among the survivors: one through the Go client and one through franz-go.
+
+// addSurvivorGroups comes last, so that it changes no other draw of the seed.
+func (p *Plan) addSurvivorGroups(d dice) {
+	holdsBack := func(g *groupPlan) bool { return g.native() && (g.late || g.has(hogs)) }
+	if p.survivors = p.compacted && !slices.ContainsFunc(p.groups, holdsBack); !p.survivors {
+		return
+	}
+	franz := drivers[slices.IndexFunc(drivers, func(d *driver) bool { return d.name == "franz-go" })]
+	for _, driver := range []*driver{goClient, franz} {
+		g := p.addGroup(d, driver)
+		g.late, g.midway, g.workers = true, true, g.workers[:1]
+		if g.workers[0].viaFollower = p.nodes > 1; g.native() {
+			p.addFailures(d, g)
+		}
+	}
+}
+
+// readSurvivors is startLate for a plan with such groups.
+func (r *run) readSurvivors(ctx context.Context) error {
+	err := r.within(ctx, func(ctx context.Context) error {
+		if r.site.programs.commit == "" { // earlier brokers remove nothing
+			if err := retry(ctx, "waiting for compaction", r.compacted); err != nil {
+				return err
+			}
+		}
+		return r.admin.createGroup(ctx, r.plan.groups[len(r.plan.groups)-2])
+	})
+	if err != nil {
+		return err
+	}
+	return r.startLate(ctx)
+}
+
+// compacted returns an error unless a pass has been committed.
+func (r *run) compacted() error {
+	g := r.site.groups[0]
+	if err := g.probe(); err != nil {
+		return err
+	}
+	var report stat.Report
+	if err := g.nodes[g.lastLeader()].daemon().FetchJSON("/stats?leader=required&topic="+topic, &report); err != nil {
+		return err
+	}
+	done := func(t stat.Topic) bool { return t.Compaction != nil && t.Compaction.Survivors > 0 }
+	return when(!slices.ContainsFunc(report.Topics, done), errors.New("no pass has ended"))
+}
