@@ -170,6 +170,8 @@ func (c *Config) cases() []benchCase {
 			l.kafkaCases()
 		case delaysName:
 			l.delayCases()
+		case compactionName:
+			l.compactionCases()
 		case "mixed":
 			l.list = append(l.list, benchCase{workload: w, system: mortardName, durable: true, size: mixedSize, alone: mixed})
 		case "transactions":

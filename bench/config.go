@@ -81,7 +81,7 @@ type Config struct {
 // Workloads are the names that Config.Workloads may hold, in the order in which they run.
 var Workloads = []string{Versus, "raw", "publish", "publish-sync", "stalls", "producers", "end-to-end",
 	"end-to-end-max", "catchup", "partitions", "restart", "cluster", transferName, "absence", "mixed", "grants",
-	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster", followerBacklogName, "find", workQueueName, kafkaWorkload, "transactions", delaysName, spreadName, consoleName}
+	"batch", "text", "batch-end-to-end", "fan-out", "shards", "backlog", "quiet-topic", "batch-cluster", followerBacklogName, "find", workQueueName, kafkaWorkload, "transactions", delaysName, compactionName, spreadName, consoleName}
 
 // slowWorkloads run only where they are asked for by name.
 var slowWorkloads = []string{"absence", "mixed"}

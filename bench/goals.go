@@ -113,7 +113,7 @@ func goals(list []*group) []goal {
 
 func featureGoals() []goal {
 	return slices.Concat(findGoals(), workQueueGoals(), delayGoals(), transactionGoals(), followerGoals(), kafkaGoals(), grantGoals(), consoleGoals(),
-		transferGoals(), spreadGoals())
+		compactionGoals(), transferGoals(), spreadGoals())
 }
 
 // generalGoals are those for unbatched traffic, restarts and catch-up.
