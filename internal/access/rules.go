@@ -48,6 +48,8 @@ const (
 	ManageTopic                 // create, change or delete a topic: admin
 	ManageCluster               // admin on "*"
 	Transact                    // publish as a member of a producer group: publish and groups
+
+	UseTransactionalID // a request about the Kafka transactional id in Group: groups and any publish pattern
 )
 
 // Need is what a request asks for. Names that the action does not use are ignored.
@@ -86,6 +88,8 @@ func (u *User) allows(n Need, own bool) bool {
 		return u.Admin.all()
 	case Transact:
 		return u.Publish.Match(n.Topic) && u.Groups.Match(n.Group)
+	case UseTransactionalID:
+		return len(u.Publish) > 0 && u.Groups.Match(n.Group)
 	}
 	return false
 }
@@ -118,6 +122,11 @@ func (u *User) lacks(n Need, topic string) string {
 			return group
 		}
 		return `a "consume" grant`
+	case UseTransactionalID:
+		if len(u.Publish) > 0 {
+			return fmt.Sprintf(`a "groups" pattern for transactional id %.64q`, n.Group)
+		}
+		return `a "publish" grant`
 	case ManageGroup, ManageTopic:
 		return `an "admin" grant for ` + topic
 	case ManageCluster:

@@ -67,6 +67,8 @@ func TestUser_AllowsEachActionOnlyWithItsGrant(t *testing.T) {
 		ManageTopic:   "admin operator root",
 		ManageCluster: "operator root",
 		Transact:      "publisher root",
+
+		UseTransactionalID: "elsewhere publisher root",
 	}
 	for action := range Action(32) {
 		for name, u := range users {

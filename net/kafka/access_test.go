@@ -89,6 +89,16 @@ var operations = []operation{
 	{&kmsg.OffsetDeleteRequest{Group: "billing", Topics: []kmsg.OffsetDeleteRequestTopic{{
 		Topic: "orders", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, 1),
 	}}}, "admin"},
+	{initRequest("billing", 0), "producer"},
+	{(&transactor{id: "billing"}).add("orders"), "producer"},
+	{(&transactor{id: "billing"}).end(true), "producer"},
+	{(&transactor{id: "billing"}).addOffsets(), ""}, // these two need the grants of producer and consumer
+	{(&transactor{id: "billing"}).stage(0), ""},
+	{(&transactor{id: "billing"}).abortMarker(), ""},
+	{&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"billing"}}, "producer"},
+	{describeProducersRequest(), anyGrant},
+	{&kmsg.ListTransactionsRequest{}, everybody}, // filtered, see TestTransactions_AnIDBelongsToItsFirstUser
+
 	{&kmsg.ListGroupsRequest{}, everybody},      // filtered, see TestGroups_RightsCoverEveryTopicOfAGroup
 	{&kmsg.DescribeLogDirsRequest{}, everybody}, // filtered, see TestAccess_ListsShowOnlyGrantedTopics
 	{&kmsg.InitProducerIDRequest{}, everybody},
@@ -122,7 +132,8 @@ func errorCodes(v reflect.Value) (codes []int16) {
 
 func denied(resp kmsg.Response) bool {
 	return slices.ContainsFunc(errorCodes(reflect.ValueOf(resp)), func(code int16) bool {
-		return code >= api.ErrTopicAuthorizationFailed && code <= api.ErrClusterAuthorizationFailed
+		return code >= api.ErrTopicAuthorizationFailed && code <= api.ErrClusterAuthorizationFailed ||
+			code == api.ErrTransactionalIDAuthorizationFailed
 	})
 }
 

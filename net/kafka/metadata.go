@@ -194,9 +194,9 @@ func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCo
 	const group, transaction = 0, 1
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
 	switch n := c.leader(); {
-	case kind == transaction:
-		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(noTransactions)
-	case kind != group:
+	case kind == transaction && c.TransactionsEnabled() != nil:
+		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.TransactionsEnabled().Error())
+	case kind != group && kind != transaction:
 		out.ErrorCode = api.ErrInvalidRequest
 	case n.id < 0:
 		out.ErrorCode = api.ErrCoordinatorNotAvailable

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/record"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -26,18 +26,17 @@ const (
 	acksAll         = -1
 	// congestionPause is how often a connection that waits for a shard's queue looks at it again.
 	congestionPause = time.Millisecond
-	noTransactions  = "Kafka transactions are not offered: remove transactional.id"
 	outOfOrder      = "the batch is neither the producer's next one nor one of its last five"
 )
 
 // produce is a Produce request in progress.
 type produce struct {
 	header
-	c             *conn
-	engine        *engine.Engine
-	acks          int16
-	transactional bool
-	batches       []producedBatch
+	c               *conn
+	engine          *engine.Engine
+	acks            int16
+	transactionalID string
+	batches         []producedBatch
 
 	frame *[]byte
 	held  charge
@@ -56,6 +55,8 @@ type producedBatch struct {
 	count     int
 	// appendTime is set if the topic has LogAppendTime.
 	appendTime bool
+	// caller is set for a transactional batch.
+	caller *kafkatxn.Caller
 	// code and text are set if the batch was refused before it reached the engine.
 	code int16
 	text string
@@ -100,7 +101,7 @@ func (c *conn) pause(d time.Duration) error {
 // request's size limit would be gigabytes.
 func (r *produce) decode(body cursor) error {
 	if r.version >= 3 {
-		r.transactional = len(body.string()) > 0
+		r.transactionalID = string(body.string())
 	}
 	r.acks = body.int16()
 	body.int32() // the timeout; quorum_timeout_ms applies instead
@@ -143,6 +144,11 @@ func (r *produce) submit() {
 			b.code, b.text = batchError(err), err.Error()
 			continue
 		}
+		if b.Transactional {
+			if b.code, b.text = r.checkTransactional(b); b.code != 0 {
+				continue
+			}
+		}
 		if r.acks == acksAll {
 			b.Durability = protocol.DurabilityQuorum
 		}
@@ -156,8 +162,6 @@ func (r *produce) submit() {
 
 func (r *produce) checkTopic(name string) (t *coord.Topic, code int16, text string) {
 	switch t, code = r.c.ledTopic(name, access.Publish); {
-	case r.transactional:
-		return nil, api.ErrTransactionalIDAuthorizationFailed, noTransactions
 	case r.acks < acksAll || r.acks > 1:
 		return nil, api.ErrInvalidRequiredAcks, "acks must be -1, 0 or 1"
 	case code != 0:
@@ -196,6 +200,7 @@ func (c *conn) adopt(b *producedBatch, t *coord.Topic, inflatable *int) error {
 		return err
 	}
 	b.Topic, b.Partition, b.Batch, b.count = t, uint16(b.partition), p.Batch, p.Count
+	b.Transactional = p.Transactional
 	if b.appendTime = usesAppendTime(t); flagged {
 		b.Flags = p.Flags(b.appendTime)
 	}
@@ -233,7 +238,9 @@ func (r *produce) response() (resp *kmsg.ProduceResponse, ok bool) {
 		b := &r.batches[i]
 		out := kmsg.NewProduceResponseTopicPartition()
 		out.Partition, out.BaseOffset = b.partition, -1
-		if b.code == 0 {
+		if b.Code == protocol.CodeTxUnknown {
+			b.code, b.text = outsideTransaction(r.engine, b)
+		} else if b.code == 0 {
 			b.code, b.text = appendError(&b.Append), b.Text
 		}
 		if b.code == 0 && b.Resent {
@@ -303,15 +310,4 @@ func appendError(a *engine.Append) int16 {
 		return api.ErrInvalidProducerEpoch
 	}
 	return api.ErrNotEnoughReplicas
-}
-
-// initProducerID needs no state: ids are random, and a producer that asks for a new epoch gets a new id, as from Kafka.
-func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest) kmsg.Response {
-	resp := kmsg.NewPtrInitProducerIDResponse()
-	if req.TransactionalID != nil && *req.TransactionalID != "" {
-		resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = api.ErrTransactionalIDAuthorizationFailed, -1, -1
-	} else {
-		resp.ProducerID = rand.Int64()
-	}
-	return resp
 }

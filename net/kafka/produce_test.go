@@ -82,9 +82,11 @@ func TestProduce_RefusesBadBatchesAndStoresNothing(t *testing.T) {
 		}
 	}
 	for code, edit := range map[int16]func(*kmsg.ProduceRequest){
-		api.ErrInvalidRequiredAcks:                func(r *kmsg.ProduceRequest) { r.Acks = 2 },
-		api.ErrTransactionalIDAuthorizationFailed: func(r *kmsg.ProduceRequest) { r.TransactionID = new("tx") },
-		api.ErrUnknownTopicOrPartition:            func(r *kmsg.ProduceRequest) { r.Topics[0].Partitions[0].Partition = 1 << 16 },
+		api.ErrInvalidRequiredAcks: func(r *kmsg.ProduceRequest) { r.Acks = 2 },
+		api.ErrTransactionalIDAuthorizationFailed: func(r *kmsg.ProduceRequest) {
+			r.Topics[0].Partitions[0].Records = encode("none", values("a"), from(1, 0, 0), transactional)
+		},
+		api.ErrUnknownTopicOrPartition: func(r *kmsg.ProduceRequest) { r.Topics[0].Partitions[0].Partition = 1 << 16 },
 	} {
 		req := produceRequest("t", 0, good)
 		if edit(req); ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions[0].ErrorCode != code {

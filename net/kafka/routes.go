@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/transactions"
 )
 
 // route is an api.Route whose handler has the whole connection.
@@ -41,7 +42,6 @@ func (s *Server) addRoutes() {
 	}
 	serve(s, 0, 1, (*conn).saslHandshake)
 	serve(s, 0, 2, (*conn).saslAuthenticate)
-	serve(s, 0, 4, (*conn).initProducerID)
 	serve(s, 4, fetchByTopicID, (*conn).fetch)
 	serve(s, 0, 7, (*conn).listOffsets)
 	serve(s, 0, 4, (*conn).offsetForLeaderEpoch)
@@ -57,6 +57,7 @@ func (s *Server) addRoutes() {
 	serve(s, 0, 1, (*conn).incrementalAlterConfigs)
 	serve(s, 0, 4, (*conn).describeLogDirs)
 	s.mount(s.groups.Routes())
+	s.mount(transactions.Routes(s.groups))
 	s.mount(notOffered)
 }
 

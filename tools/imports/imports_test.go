@@ -93,7 +93,8 @@ var allowed = map[string]string{
 	"net/kafka/internal/api":        "engine engine/coord",
 	"net/kafka/internal/groups":     "engine engine/coord net/kafka/internal/api net/kafka/internal/membership",
 	"net/kafka": "engine engine/coord engine/metadata net/kafka/internal/api net/kafka/internal/groups " +
-		"net/kafka/internal/record",
+		"net/kafka/internal/record net/kafka/internal/transactions",
+	"net/kafka/internal/transactions": "engine/coord net/kafka/internal/api net/kafka/internal/groups",
 
 	"cmd/internal/cgroup":            "",
 	"cmd/internal/cli":               "cmd/internal/exit cmd/internal/parse",

@@ -19,7 +19,7 @@ func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) km
 		for _, g := range req.Groups {
 			if !seen[g.Group] {
 				seen[g.Group] = true
-				resp.Groups = append(resp.Groups, co.fetchGroup(c, g))
+				resp.Groups = append(resp.Groups, co.fetchGroup(c, g, req.RequireStable))
 			}
 		}
 		return resp
@@ -32,7 +32,7 @@ func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) km
 	for i, rt := range req.Topics {
 		g.Topics[i].Topic, g.Topics[i].Partitions = rt.Topic, rt.Partitions
 	}
-	fetched := co.fetchGroup(c, g)
+	fetched := co.fetchGroup(c, g, req.RequireStable)
 	resp.ErrorCode = fetched.ErrorCode
 	for _, ft := range fetched.Topics {
 		out := kmsg.OffsetFetchResponseTopic{Topic: ft.Topic}
@@ -46,11 +46,19 @@ func (co *Coordinator) offsetFetch(c *api.Call, req *kmsg.OffsetFetchRequest) km
 
 // fetchGroup returns the offsets of the requested partitions, or all of them if Topics is nil. An error of the group is repeated in each partition:
 // version 1 has no other place for it, and a client must not take it for a missing offset.
-func (co *Coordinator) fetchGroup(c *api.Call, req kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
+func (co *Coordinator) fetchGroup(
+	c *api.Call, req kmsg.OffsetFetchRequestGroup, requireStable bool,
+) kmsg.OffsetFetchResponseGroup {
 	var stored map[partition]offset
+	var staged map[string]bool
 	t, code := co.enter(c, req.Group)
 	if code == 0 {
-		code = t.withOffsets(func(o *offsets) { stored = maps.Clone(o.of(req.Group)) })
+		failed := t.withOffsets(func(o *offsets) {
+			if stored = maps.Clone(o.of(req.Group)); requireStable {
+				staged, code = unstable(c, req.Group)
+			}
+		})
+		code = cmp.Or(failed, code)
 	}
 	if req.Topics == nil && code == 0 {
 		req.Topics = describable(c, req.Group, stored)
@@ -65,17 +73,19 @@ func (co *Coordinator) fetchGroup(c *api.Call, req kmsg.OffsetFetchRequestGroup)
 		topic, missing := c.Topic(rt.Topic)
 		out := kmsg.OffsetFetchResponseGroupTopic{Topic: rt.Topic}
 		for _, index := range rt.Partitions {
-			found := noOffset
+			found, errorCode := noOffset, cmp.Or(denied, code)
 			if p, failed := locate(topic, cmp.Or(denied, code, missing), index); failed == 0 {
 				if sent[p] {
 					continue
 				}
-				if o, ok := stored[p]; ok {
+				if len(staged) > 0 && staged[offsetKey(req.Group, p)] {
+					errorCode = codeUnstableOffsetCommit
+				} else if o, ok := stored[p]; ok {
 					found, sent[p] = o, true
 				}
 			}
 			out.Partitions = append(out.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition{
-				Partition: index, Offset: found.next, LeaderEpoch: found.leaderEpoch, Metadata: &found.metadata, ErrorCode: cmp.Or(denied, code),
+				Partition: index, Offset: found.next, LeaderEpoch: found.leaderEpoch, Metadata: &found.metadata, ErrorCode: errorCode,
 			})
 		}
 		resp.Topics = append(resp.Topics, out)

@@ -113,11 +113,7 @@ func (o *offsets) commit(group, protocolType string, commits map[partition]offse
 		growth = cost(group, "")
 	}
 	for p, c := range commits {
-		if was, ok := old[p]; ok {
-			growth += len(c.metadata) - len(was.metadata)
-		} else {
-			growth += cost(group, c.metadata)
-		}
+		growth += o.growth(group, p, c)
 	}
 	if growth > 0 && o.bytes+growth > maxOffsetBytes {
 		return false

@@ -54,7 +54,8 @@ type Produced struct {
 	// Batch is in the stored format.
 	Batch []byte
 	batch.Header
-	Producer Producer
+	Producer      Producer
+	Transactional bool
 	// Folded is set if some message has excess headers.
 	Folded bool
 }
@@ -85,9 +86,12 @@ func (p *Produced) Adopt(records []byte, limits batch.Limits, scratch *[]byte) (
 	}
 	attributes, lastDelta, count := be.Uint16(records[crcEnd:]), int32(be.Uint32(records[23:])), int32(be.Uint32(records[57:]))
 	p.Producer = Producer{int64(be.Uint64(records[43:])), int16(be.Uint16(records[51:])), int32(be.Uint32(records[53:]))}
+	p.Transactional = attributes&transactional != 0
 	switch from := p.Producer; {
-	case attributes&(transactional|control) != 0:
-		return fmt.Errorf("%w: Kafka transactions are not offered", ErrUnsupported)
+	case attributes&control != 0:
+		return fmt.Errorf("%w: producers may not write control batches", ErrUnsupported)
+	case p.Transactional && from.ID < 0:
+		return fmt.Errorf("%w: it is transactional, but has no producer id", ErrUnsupported)
 	case lastDelta != count-1:
 		return fmt.Errorf("%w: it has %d records, but its last offset delta is %d", ErrUnsupported, count, lastDelta)
 	case from.ID >= 0 && (from.Epoch < 0 || from.Sequence < 0):

@@ -1,0 +1,104 @@
+package api
+
+import (
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+)
+
+const (
+	// transactionWait bounds a request for a transactional id. It is below the clients' usual request timeout.
+	transactionWait = 25 * time.Second
+	// leadershipPoll is how often a waiting request checks that this node still leads.
+	leadershipPoll = 100 * time.Millisecond
+)
+
+// TransactionsEnabled returns an error if this node leads and its feature level has no Kafka transactions. A follower's
+// level may be out of date.
+func (c *Call) TransactionsEnabled() error {
+	if !c.View.Writable {
+		return nil
+	}
+	return feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaTransactions)
+}
+
+// Transactor identifies the caller to the transaction coordinator.
+func (c *Call) Transactor(id string, producerID int64, epoch int16) kafkatxn.Caller {
+	caller := kafkatxn.Caller{ID: id, Producer: kafkatxn.Producer{ID: producerID, Epoch: epoch}}
+	if caller.Admin = c.Session.Allowed(access.Need{Action: access.ManageCluster}); !c.Session.Fixed() {
+		caller.User = c.Session.User()
+	}
+	return caller
+}
+
+// MayTransact returns 0 if the caller may use its transactional id, unless another user owns it.
+func (c *Call) MayTransact(caller kafkatxn.Caller) int16 {
+	granted := caller.Admin || c.May(access.Need{Action: access.UseTransactionalID, Group: caller.ID})
+	if !granted || c.TransactionsEnabled() != nil {
+		return ErrTransactionalIDAuthorizationFailed // clients report this one at once
+	}
+	return 0
+}
+
+// Transactions runs f with exclusive access to the transaction coordinator, or returns an error code.
+func (c *Call) Transactions(f func(*kafkatxn.Machine)) int16 {
+	switch {
+	case !c.View.Writable:
+		return ErrNotCoordinator
+	case c.View.Engine.KafkaTransactions(f) != nil:
+		return ErrCoordinatorNotAvailable
+	}
+	return 0
+}
+
+// Transact makes a request of the transaction coordinator and returns its result, after any change of the id that is in
+// progress. submit passes done to the coordinator, or returns an error code. It may be called repeatedly.
+func (c *Call) Transact(id string, submit func(done func(kafkatxn.Code)) int16) int16 {
+	deadline, result := time.Now().Add(transactionWait), make(chan kafkatxn.Code, 1)
+	done := func(code kafkatxn.Code) { result <- code }
+	for {
+		if refused := submit(done); refused != 0 {
+			return refused
+		}
+		if code := c.await(result, deadline); code != int16(kafkatxn.Busy) {
+			return code
+		}
+		code := c.Transactions(func(m *kafkatxn.Machine) { m.WhenIdle(id, func() { done(kafkatxn.OK) }) })
+		if code == 0 {
+			code = c.await(result, deadline)
+		}
+		if code != 0 {
+			return code
+		}
+	}
+}
+
+// await gives up with a code on which clients look for the coordinator and repeat their request.
+func (c *Call) await(result <-chan kafkatxn.Code, deadline time.Time) int16 {
+	poll := time.NewTicker(leadershipPoll)
+	defer poll.Stop()
+	for {
+		select {
+		case code := <-result:
+			return int16(code)
+		case <-c.Context.Done():
+			return ErrNotCoordinator
+		case now := <-poll.C:
+			if v := c.Broker.View(); !v.Writable || v.Engine != c.View.Engine {
+				return ErrNotCoordinator
+			} else if now.After(deadline) {
+				return ErrCoordinatorNotAvailable
+			}
+		}
+	}
+}
+
+// WithoutFenced replaces PRODUCER_FENCED for the requests and versions that do not have it.
+func WithoutFenced(code int16) int16 {
+	if code == int16(kafkatxn.Fenced) {
+		return ErrInvalidProducerEpoch
+	}
+	return code
+}

@@ -1,0 +1,162 @@
+package groups
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/membership"
+)
+
+// A transaction stages rows of the offsets table with the transaction coordinator, which writes them together with the
+// decision to commit. Staging, committing and the check for staged offsets all happen under the term's lock. So once a
+// member's generation has been accepted, the partition's next owner sees its offset as either unstable or committed.
+
+const codeUnstableOffsetCommit int16 = 88
+
+// TxnOffsetCommit serves the request of that name.
+func (co *Coordinator) TxnOffsetCommit(c *api.Call, req *kmsg.TxnOffsetCommitRequest) kmsg.Response {
+	resp, commits := kmsg.NewPtrTxnOffsetCommitResponse(), map[partition]offset{}
+	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	forbidden := c.MayTransact(caller)
+	t, refused := co.enter(c, req.Group)
+	var located []*kmsg.TxnOffsetCommitResponseTopicPartition
+	for _, rt := range req.Topics {
+		denied := cmp.Or(forbidden, authorize(c, access.Join, req.Group, rt.Topic))
+		topic, missing := c.Topic(rt.Topic)
+		out := make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(rt.Partitions))
+		for i, rp := range rt.Partitions {
+			p, code := locate(topic, cmp.Or(denied, refused, missing), rp.Partition)
+			if out[i].Partition, out[i].ErrorCode = rp.Partition, code; code != 0 {
+				continue
+			}
+			if located = append(located, &out[i]); tooLong(text(rp.Metadata)) {
+				out[i].ErrorCode = codeOffsetMetadataTooLarge
+			} else {
+				commits[p] = offset{rp.Offset, rp.LeaderEpoch, text(rp.Metadata)}
+			}
+		}
+		resp.Topics = append(resp.Topics, kmsg.TxnOffsetCommitResponseTopic{Topic: rt.Topic, Partitions: out})
+	}
+	if len(located) == 0 {
+		return resp
+	}
+	code := c.Transact(caller.ID, func(done func(kafkatxn.Code)) (code int16) {
+		failed := t.withOffsets(func(o *offsets) { code = stage(c, t, o, caller, req, commits, done) })
+		return cmp.Or(failed, code)
+	})
+	for _, out := range located {
+		out.ErrorCode = cmp.Or(api.WithoutFenced(code), out.ErrorCode)
+	}
+	return resp
+}
+
+// stage passes done to the transaction coordinator, or returns an error code. The caller holds t.mu.
+func stage(
+	c *api.Call, t *term, o *offsets, caller kafkatxn.Caller, req *kmsg.TxnOffsetCommitRequest,
+	commits map[partition]offset, done func(kafkatxn.Code),
+) int16 {
+	var allowed kafkatxn.Code
+	if code := c.Transactions(func(m *kafkatxn.Machine) { allowed = m.MayStage(caller) }); code != 0 {
+		return code
+	} else if allowed != kafkatxn.OK {
+		done(allowed)
+		return 0
+	}
+	if req.Generation >= 0 && !t.exists(req.Group, o) {
+		return int16(membership.IllegalGeneration)
+	}
+	var protocolType string
+	code := t.askLocked(req.Group, func(g *membership.Group, now time.Duration) membership.Code {
+		protocolType, _ = g.Protocol()
+		return admitTransactional(g, now, identity(req.MemberID, req.InstanceID), req.Generation)
+	})
+	if code != 0 {
+		return code
+	}
+	// A commit cannot be refused later, so staged offsets may take the table beyond its limit by their own.
+	if !o.fits(req.Group, commits) || !o.commit(req.Group, protocolType, nil) {
+		return codeInvalidCommitOffsetSize
+	}
+	rows := make([]kafkatxn.Row, 0, len(commits))
+	for p, next := range commits {
+		rows = append(rows, kafkatxn.Row(offsetRow(req.Group, p, next)))
+	}
+	return c.Transactions(func(m *kafkatxn.Machine) { m.Stage(caller, rows, done) })
+}
+
+// admitTransactional is Group.Commit with Kafka's two exceptions for transactions: a producer need not name a member,
+// and a member may commit before it has its new assignment.
+func admitTransactional(
+	g *membership.Group, now time.Duration, id membership.Identity, generation int32,
+) membership.Code {
+	if generation < 0 && id == (membership.Identity{}) {
+		return membership.OK
+	}
+	if code := g.Commit(now, id, generation); code != membership.RebalanceInProgress {
+		return code
+	}
+	return membership.OK
+}
+
+// fits reports whether commits would stay within maxOffsetBytes, or add nothing.
+func (o *offsets) fits(group string, commits map[partition]offset) bool {
+	growth := 0
+	for p, next := range commits {
+		growth += o.growth(group, p, next)
+	}
+	return growth <= 0 || o.bytes+growth <= maxOffsetBytes
+}
+
+func (o *offsets) growth(group string, p partition, next offset) int {
+	if was, ok := o.of(group)[p]; ok {
+		return len(next.metadata) - len(was.metadata)
+	}
+	return cost(group, next.metadata)
+}
+
+// EndTransaction commits or aborts the caller's transaction with its offsets, and returns Kafka's error code.
+func (co *Coordinator) EndTransaction(c *api.Call, caller kafkatxn.Caller, commit bool) int16 {
+	t, code := co.serving(c)
+	if code != 0 {
+		return code
+	}
+	return c.Transact(caller.ID, func(done func(kafkatxn.Code)) (code int16) {
+		failed := t.withOffsets(func(o *offsets) {
+			code = c.Transactions(func(m *kafkatxn.Machine) { m.End(caller, commit, o.adopt, done) })
+		})
+		return cmp.Or(failed, code)
+	})
+}
+
+// adopt takes note of offset rows that the transaction coordinator is about to submit. stored gets the result.
+func (o *offsets) adopt(rows []kafkatxn.Row) (stored func(error)) {
+	for _, row := range rows {
+		d, err := decodeRow(coord.Row(row))
+		if err != nil {
+			o.failed.Store(true) // loading the table again reports it
+			break
+		}
+		g := o.open(d.group, time.Time{})
+		o.touch(d.group, "")
+		o.bytes += o.growth(d.group, d.partition, d.offset)
+		g.partitions[d.partition] = d.offset
+	}
+	o.settled, stored = o.begin()
+	return stored
+}
+
+// unstable returns the keys of a group's offsets that undecided transactions have staged. The caller holds the term's
+// lock.
+func unstable(c *api.Call, group string) (keys map[string]bool, code int16) {
+	if c.TransactionsEnabled() != nil {
+		return nil, 0
+	}
+	code = c.Transactions(func(m *kafkatxn.Machine) { keys = m.Unstable(groupKey(group)) })
+	return keys, code
+}

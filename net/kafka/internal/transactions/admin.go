@@ -1,0 +1,241 @@
+package transactions
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+)
+
+// maxPatternBytes bounds the regular expression of ListTransactions, which is matched against every id.
+const maxPatternBytes = 1024
+
+// kafkaStates has the states that a filter may name. The last two do not occur here.
+var kafkaStates = []string{
+	"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead",
+}
+
+// inspect is Call.Transactions for a request that only reads. Below the feature level there is nothing to read.
+func inspect(c *api.Call, f func(*kafkatxn.Machine)) int16 {
+	if c.TransactionsEnabled() != nil {
+		return 0
+	}
+	return c.Transactions(f)
+}
+
+func listTransactions(c *api.Call, req *kmsg.ListTransactionsRequest) kmsg.Response {
+	resp := kmsg.NewPtrListTransactionsResponse()
+	keep, valid := listFilter(req)
+	if !valid {
+		resp.ErrorCode = codeInvalidRegexp
+		return resp
+	}
+	for _, state := range req.StateFilters {
+		if !slices.Contains(kafkaStates, state) {
+			resp.UnknownStateFilters = append(resp.UnknownStateFilters, state)
+		}
+	}
+	if c.View.Engine == nil && c.View.Leader >= 0 {
+		return resp // clients ask every node and merge the lists
+	}
+	var all []kafkatxn.Description
+	if inspect(c, func(m *kafkatxn.Machine) { all = m.List(nil) }) != 0 {
+		resp.ErrorCode = codeLoadInProgress // the only code on which clients repeat this request
+		return resp
+	}
+	slices.SortFunc(all, func(a, b kafkatxn.Description) int { return cmp.Compare(a.ID, b.ID) })
+	caller := c.Transactor("", -1, -1)
+	for _, d := range all {
+		granted := caller.Admin || c.Session.Allowed(access.Need{Action: access.UseTransactionalID, Group: d.ID})
+		if granted && caller.MayUse(d.Owner) && keep(d) {
+			resp.TransactionStates = append(resp.TransactionStates, kmsg.ListTransactionsResponseTransactionState{
+				TransactionalID: d.ID, ProducerID: d.Producer.ID, TransactionState: d.State.String(),
+			})
+		}
+	}
+	return resp
+}
+
+func listFilter(req *kmsg.ListTransactionsRequest) (keep func(kafkatxn.Description) bool, valid bool) {
+	var pattern *regexp.Regexp
+	if text := req.TransactionalIDPattern; text != nil && *text != "" {
+		if len(*text) > maxPatternBytes {
+			return nil, false
+		}
+		var err error
+		if pattern, err = regexp.Compile(*text); err != nil {
+			return nil, false
+		}
+		pattern.Longest()
+	}
+	states := slices.Sorted(slices.Values(req.StateFilters))
+	producers := slices.Sorted(slices.Values(req.ProducerIDFilters))
+	nowMs, longerMs := time.Now().UnixMilli(), req.DurationFilterMillis
+	return func(d kafkatxn.Description) bool {
+		return passes(states, d.State.String()) && passes(producers, d.Producer.ID) &&
+			(longerMs < 0 || d.State == kafkatxn.Ongoing && nowMs-int64(d.StartedMs) > longerMs) &&
+			(pattern == nil || pattern.FindString(d.ID) == d.ID)
+	}, true
+}
+
+// passes reports whether a sorted filter is empty or has v.
+func passes[T cmp.Ordered](filter []T, v T) bool {
+	_, found := slices.BinarySearch(filter, v)
+	return found || len(filter) == 0
+}
+
+// describeTransactions ignores repetitions of an id, so the open transactions bound the size of the response.
+func describeTransactions(c *api.Call, req *kmsg.DescribeTransactionsRequest) kmsg.Response {
+	resp, seen := kmsg.NewPtrDescribeTransactionsResponse(), map[string]bool{}
+	for _, id := range req.TransactionalIDs {
+		if !seen[id] {
+			seen[id] = true
+			resp.TransactionStates = append(resp.TransactionStates, describeTransaction(c, id))
+		}
+	}
+	return resp
+}
+
+func describeTransaction(c *api.Call, id string) kmsg.DescribeTransactionsResponseTransactionState {
+	var d kafkatxn.Description
+	var partitions []kafkatxn.Partition
+	var found bool
+	caller := c.Transactor(id, -1, -1)
+	code := c.MayTransact(caller)
+	if code == 0 {
+		code = c.Transactions(func(m *kafkatxn.Machine) { d, partitions, found = m.Describe(id) })
+	}
+	out := kmsg.DescribeTransactionsResponseTransactionState{TransactionalID: id}
+	switch {
+	case code != 0:
+		out.ErrorCode = code
+	case id == "":
+		out.ErrorCode = api.ErrInvalidRequest
+	case !found:
+		out.ErrorCode = codeIDNotFound
+	case !caller.MayUse(d.Owner):
+		out.ErrorCode = api.ErrTransactionalIDAuthorizationFailed
+	default:
+		out.State, out.TimeoutMillis = d.State.String(), int32(d.Timeout.Milliseconds())
+		out.StartTimestamp = cmp.Or(int64(d.StartedMs), -1)
+		out.ProducerID, out.ProducerEpoch = d.Producer.ID, d.Producer.Epoch
+		out.Topics = visibleTopics(c, partitions)
+	}
+	return out
+}
+
+// visibleTopics groups sorted partitions by topic, without the topics that are deleted or hidden from the caller.
+func visibleTopics(
+	c *api.Call, partitions []kafkatxn.Partition,
+) (topics []kmsg.DescribeTransactionsResponseTransactionStateTopic) {
+	for _, p := range partitions {
+		t, ok := c.View.Registry.Topic(p.Topic)
+		if !ok || t.Incarnation != p.Incarnation || !c.SeesTopic(t.Name) {
+			continue
+		}
+		if len(topics) == 0 || topics[len(topics)-1].Topic != t.Name {
+			topics = append(topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{Topic: t.Name})
+		}
+		last := &topics[len(topics)-1]
+		last.Partitions = append(last.Partitions, int32(p.Partition))
+	}
+	return topics
+}
+
+type activeProducer = kmsg.DescribeProducersResponseTopicPartitionActiveProducer
+
+// describeProducers lists the producers that have an open transaction in a partition. A repeated partition gets an
+// empty list.
+func describeProducers(c *api.Call, req *kmsg.DescribeProducersRequest) kmsg.Response {
+	var writers map[kafkatxn.Partition][]kafkatxn.Writer
+	var refused int16
+	if inspect(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+		refused = api.ErrNotLeaderOrFollower
+	}
+	resp := kmsg.NewPtrDescribeProducersResponse()
+	for _, rt := range req.Topics {
+		topic, missing := c.Topic(rt.Topic)
+		if missing = cmp.Or(refused, missing); !c.MayDescribe(rt.Topic) {
+			missing = api.ErrTopicAuthorizationFailed
+		}
+		out := make([]kmsg.DescribeProducersResponseTopicPartition, len(rt.Partitions))
+		for i, index := range rt.Partitions {
+			p, code := locate(topic, missing, index)
+			if out[i].Partition, out[i].ErrorCode = index, code; code != 0 {
+				continue
+			}
+			for _, w := range writers[p] {
+				out[i].ActiveProducers = append(out[i].ActiveProducers, activeProducer{
+					ProducerID: w.Producer.ID, ProducerEpoch: int32(w.Producer.Epoch), LastSequence: -1,
+					LastTimestamp: int64(w.StartedMs), CoordinatorEpoch: int32(c.View.Epoch),
+					CurrentTxnStartOffset: int64(w.First) - 1,
+				})
+			}
+			delete(writers, p)
+		}
+		resp.Topics = append(resp.Topics, kmsg.DescribeProducersResponseTopic{Topic: rt.Topic, Partitions: out})
+	}
+	return resp
+}
+
+// writeMarkers serves "kafka-transactions abort". Kafka would abort the transaction in the named partitions alone. Here
+// it is aborted as a whole, as if it had timed out.
+func writeMarkers(c *api.Call, req *kmsg.WriteTxnMarkersRequest) kmsg.Response {
+	var writers map[kafkatxn.Partition][]kafkatxn.Writer
+	var refused int16
+	if !c.May(access.Need{Action: access.ManageCluster}) {
+		refused = api.ErrClusterAuthorizationFailed
+	} else if inspect(c, func(m *kafkatxn.Machine) { writers = m.Writers() }) != 0 {
+		refused = api.ErrNotLeaderOrFollower
+	}
+	resp, results := kmsg.NewPtrWriteTxnMarkersResponse(), map[string]int16{} // by transactional id
+	for _, marker := range req.Markers {
+		producer := kafkatxn.Producer{ID: marker.ProducerID, Epoch: marker.ProducerEpoch}
+		abortIn := func(p kafkatxn.Partition) int16 {
+			i := slices.IndexFunc(writers[p], func(w kafkatxn.Writer) bool { return w.Producer == producer })
+			if marker.Committed || i < 0 {
+				return int16(kafkatxn.InvalidState)
+			}
+			id := writers[p][i].ID
+			if _, tried := results[id]; !tried {
+				results[id] = abort(c, id, producer)
+			}
+			return results[id]
+		}
+		out := kmsg.WriteTxnMarkersResponseMarker{ProducerID: marker.ProducerID}
+		for _, rt := range marker.Topics {
+			topic, missing := c.Topic(rt.Topic)
+			partitions := make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(rt.Partitions))
+			for i, index := range rt.Partitions {
+				p, code := locate(topic, cmp.Or(refused, missing), index)
+				if code == 0 {
+					code = abortIn(p)
+				}
+				partitions[i].Partition, partitions[i].ErrorCode = index, code
+			}
+			out.Topics = append(out.Topics, kmsg.WriteTxnMarkersResponseMarkerTopic{
+				Topic: rt.Topic, Partitions: partitions,
+			})
+		}
+		resp.Markers = append(resp.Markers, out)
+	}
+	return resp
+}
+
+func abort(c *api.Call, id string, p kafkatxn.Producer) int16 {
+	caller := c.Transactor(id, p.ID, p.Epoch)
+	code := request(c, id, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.Abort(caller, done) })
+	switch code {
+	case 0:
+		c.Session.Changed(access.Change{Op: "transaction.abort", Group: id, Detail: "protocol=kafka"})
+	case api.ErrNotCoordinator, api.ErrCoordinatorNotAvailable:
+		return api.ErrNotLeaderOrFollower
+	}
+	return api.WithoutFenced(code)
+}

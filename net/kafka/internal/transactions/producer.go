@@ -1,0 +1,154 @@
+// Package transactions serves the Kafka requests about transactions. It checks grants and names, and leaves the rest to
+// the leader's kafkatxn.Machine. Package groups has the parts that touch offsets.
+package transactions
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/kafkatxn"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/groups"
+)
+
+// Kafka's error codes for transactions, beside those of packages api and kafkatxn.
+const (
+	codeLoadInProgress        int16 = 14
+	codeOperationNotAttempted int16 = 55
+	codeIDNotFound            int16 = 105
+	codeInvalidRegexp         int16 = 128
+)
+
+// Routes returns the handlers. Later versions of the producer's requests belong to a protocol that raises the epoch
+// with every transaction, which clients use only if the broker advertises the feature transaction.version.
+func Routes(offsets *groups.Coordinator) []api.Route {
+	return []api.Route{
+		api.Handle(0, 4, initProducerID), api.Handle(0, 3, addPartitions), api.Handle(0, 3, addOffsets),
+		api.Handle(0, 3, offsets.TxnOffsetCommit),
+		api.Handle(0, 3, func(c *api.Call, req *kmsg.EndTxnRequest) kmsg.Response { return endTxn(c, req, offsets) }),
+		api.Handle(0, 2, listTransactions), api.Handle(0, 0, describeTransactions), api.Handle(0, 0, describeProducers),
+		api.Handle(1, 1, writeMarkers),
+	}
+}
+
+// request runs one of the machine's requests and waits for its result.
+func request(c *api.Call, id string, f func(m *kafkatxn.Machine, done func(kafkatxn.Code))) int16 {
+	return c.Transact(id, func(done func(kafkatxn.Code)) int16 {
+		return c.Transactions(func(m *kafkatxn.Machine) { f(m, done) })
+	})
+}
+
+// forVersion returns the code for a request that has had PRODUCER_FENCED since some version.
+func forVersion(code, version, since int16) int16 {
+	if version < since {
+		return api.WithoutFenced(code)
+	}
+	return code
+}
+
+// initProducerID needs no state without a transactional id: producer ids are random, and a producer that asks for a new
+// epoch gets a new id, as from Kafka.
+func initProducerID(c *api.Call, req *kmsg.InitProducerIDRequest) kmsg.Response {
+	resp := kmsg.NewPtrInitProducerIDResponse()
+	if req.TransactionalID == nil || *req.TransactionalID == "" {
+		resp.ProducerID = rand.Int64()
+		return resp
+	}
+	caller := c.Transactor(*req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	timeout := time.Duration(req.TransactionTimeoutMillis) * time.Millisecond
+	var given kafkatxn.Producer // read only after a result
+	code := c.MayTransact(caller)
+	if code == 0 && (!utf8.ValidString(caller.ID) || strings.ContainsFunc(caller.ID, unicode.IsControl)) {
+		code = api.ErrInvalidRequest
+	}
+	if code == 0 {
+		code = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+			m.Init(caller, timeout, rand.Int64(), func(p kafkatxn.Producer, code kafkatxn.Code) {
+				given = p
+				done(code)
+			})
+		})
+	}
+	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = forVersion(code, req.Version, 4), -1, -1
+	if code == 0 {
+		resp.ProducerID, resp.ProducerEpoch = given.ID, given.Epoch
+	}
+	return resp
+}
+
+// locate returns a partition of a topic, or the code for it. code is the outcome of looking the topic up.
+func locate(t *coord.Topic, code int16, index int32) (kafkatxn.Partition, int16) {
+	switch {
+	case code != 0:
+		return kafkatxn.Partition{}, code
+	case index < 0 || index >= int32(t.Partitions):
+		return kafkatxn.Partition{}, api.ErrUnknownTopicOrPartition
+	}
+	return kafkatxn.Partition{Topic: t.ID, Partition: uint16(index), Incarnation: t.Incarnation}, 0
+}
+
+// addPartitions adds none of the partitions if one is unknown or not granted.
+func addPartitions(c *api.Call, req *kmsg.AddPartitionsToTxnRequest) kmsg.Response {
+	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
+	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	refused := cmp.Or(c.MayTransact(caller), c.Coordinator())
+	var partitions []kafkatxn.Partition
+	var result int16
+	for _, rt := range req.Topics {
+		topic, missing := c.Topic(rt.Topic)
+		if refused == 0 && !c.May(access.Need{Action: access.Publish, Topic: rt.Topic}) {
+			missing = api.ErrTopicAuthorizationFailed
+		}
+		out := make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(rt.Partitions))
+		for i, index := range rt.Partitions {
+			p, code := locate(topic, cmp.Or(refused, missing), index)
+			if out[i].Partition, out[i].ErrorCode = index, code; code != 0 {
+				result = codeOperationNotAttempted
+			}
+			partitions = append(partitions, p)
+		}
+		resp.Topics = append(resp.Topics, kmsg.AddPartitionsToTxnResponseTopic{Topic: rt.Topic, Partitions: out})
+	}
+	if result == 0 && len(partitions) > 0 {
+		result = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) {
+			m.AddPartitions(caller, partitions, done)
+		})
+	}
+	for _, t := range resp.Topics {
+		for i := range t.Partitions {
+			t.Partitions[i].ErrorCode = cmp.Or(t.Partitions[i].ErrorCode, forVersion(result, req.Version, 2))
+		}
+	}
+	return resp
+}
+
+func addOffsets(c *api.Call, req *kmsg.AddOffsetsToTxnRequest) kmsg.Response {
+	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	code := c.MayTransact(caller)
+	if code == 0 && !c.May(access.Need{Action: access.UseGroup, Group: req.Group}) {
+		code = api.ErrGroupAuthorizationFailed
+	}
+	if code == 0 {
+		code = request(c, caller.ID, func(m *kafkatxn.Machine, done func(kafkatxn.Code)) { m.AddOffsets(caller, done) })
+	}
+	return &kmsg.AddOffsetsToTxnResponse{ErrorCode: forVersion(code, req.Version, 2)}
+}
+
+func endTxn(c *api.Call, req *kmsg.EndTxnRequest, offsets *groups.Coordinator) kmsg.Response {
+	caller := c.Transactor(req.TransactionalID, req.ProducerID, req.ProducerEpoch)
+	code := c.MayTransact(caller)
+	if code == 0 {
+		code = offsets.EndTransaction(c, caller, req.Commit)
+	}
+	resp := kmsg.NewPtrEndTxnResponse()
+	resp.ErrorCode = forVersion(code, req.Version, 2)
+	return resp
+}
