@@ -96,21 +96,5 @@ func kafkaCounters(n kafka.Stats) []admin.Counter {
 			Name: "mortarmq_kafka_sendfile_bytes_total", Value: float64(n.SendfileBytes),
 			Help: "Bytes sent to Kafka consumers straight from files; see kafka_sendfile.",
 		},
-		{
-			Name: "mortarmq_kafka_transactional_ids", Gauge: true, Value: float64(n.TransactionalIDs),
-			Help: "Transactional ids that the leader keeps; 0 on a follower.",
-		},
-		{
-			Name: "mortarmq_kafka_transactions_committed_total", Value: float64(n.Committed),
-			Help: "Kafka transactions committed since this node began to lead.",
-		},
-		{
-			Name: "mortarmq_kafka_transactions_aborted_total", Value: float64(n.Aborted),
-			Help: "Kafka transactions aborted since this node began to lead, timeouts included.",
-		},
-		{
-			Name: "mortarmq_kafka_transactions_timed_out_total", Value: float64(n.TimedOut),
-			Help: "Kafka transactions that timed out since this node began to lead.",
-		},
 	}
 }

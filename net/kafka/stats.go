@@ -1,10 +1,6 @@
 package kafka
 
-import (
-	"sync/atomic"
-
-	"github.com/mortarmq/mortarmq/internal/kafkatxn"
-)
+import "sync/atomic"
 
 // Stats counts what the listener has done since it started.
 type Stats struct {
@@ -18,8 +14,6 @@ type Stats struct {
 	RefusedBatches                  uint64
 	// SendfileBytes are those of FetchedBytes that left by sendfile.
 	FetchedBytes, SendfileBytes uint64
-	// These describe the transactions of the present leadership, and are 0 on a follower.
-	TransactionalIDs, Committed, Aborted, TimedOut uint64
 }
 
 type counters struct {
@@ -30,11 +24,6 @@ type counters struct {
 
 // Stats returns the current counts.
 func (s *Server) Stats() Stats {
-	var ids int
-	var totals kafkatxn.Totals
-	if e := s.opts.Broker.View().Engine; e != nil {
-		_ = e.KafkaTransactions(func(m *kafkatxn.Machine) { ids, totals = m.IDs(), m.Totals() }) // or there are none
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := &s.counters
@@ -43,6 +32,5 @@ func (s *Server) Stats() Stats {
 		Requests: n.requests.Load(), BadRequests: n.badRequests.Load(), AuthFailures: n.authFailures.Load(), TLSFailures: n.tlsFailures.Load(),
 		ProducedMessages: n.producedMessages.Load(), ProducedBytes: n.producedBytes.Load(), RefusedBatches: n.refusedBatches.Load(),
 		FetchedBytes: n.fetchedBytes.Load(), SendfileBytes: n.sendfileBytes.Load(),
-		TransactionalIDs: uint64(ids), Committed: totals.Committed, Aborted: totals.Aborted, TimedOut: totals.TimedOut,
 	}
 }

@@ -238,9 +238,6 @@ func TestTransactions_ATimeoutAborts(t *testing.T) {
 	}
 	p.expect(p.end(true), kerr.ProducerFenced)
 	b.expectVisible("behind it")
-	if n := b.kafka.Stats(); n.TransactionalIDs != 1 || n.Committed != 0 || n.Aborted != 1 || n.TimedOut != 1 {
-		t.Errorf("the counts are %+v", n)
-	}
 }
 
 func TestTransactions_RefuseWhatIsOutsideOne(t *testing.T) {
