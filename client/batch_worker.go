@@ -183,7 +183,7 @@ func (w *batchWorker) ack(list []*Message) {
 	}
 	first := mb.inflight.Len()
 	for _, m := range list {
-		if err := mb.finishLocked(m, protocol.OpAck, 0, waiter); err != nil {
+		if err := mb.finishLocked(ackRequest{m: m, op: protocol.OpAck, waiter: waiter}); err != nil {
 			w.unsent = err
 		} else {
 			w.awaited++
@@ -229,7 +229,7 @@ func (w *batchWorker) concludeEach(scope context.Context, err error, failed map[
 				mb.log.Warn("batch failed", "topic", m.Topic, "group", mb.group, "partition", m.Partition,
 					"sequence", m.Sequence, "messages", len(singles), "error", cause)
 			}
-			_ = m.Nack(protocol.NackRetryLater) // it fails only if the delivery has ended, which the broker knows
+			mb.fail(m, cause)
 		}
 		poison(m)
 	}

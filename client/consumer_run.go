@@ -13,7 +13,8 @@ import (
 const takeBatch = 32
 
 // Handler processes a message. Returning nil acknowledges it. An error or a panic has it redelivered later, and
-// ErrReject moves it to the dead-letter topic.
+// ErrReject moves it to the dead-letter topic. RetryAfter chooses the delay. The broker keeps the error's text; see
+// NackOptions.Error.
 //
 // ctx ends when the context of Run does. Finish the current message if that is quick. Otherwise return ctx.Err(): the
 // message is then given back like those that were not started, without using up an attempt. ctx also ends when the

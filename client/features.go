@@ -5,8 +5,21 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/mortarmq/mortarmq/client/internal/link"
 	"github.com/mortarmq/mortarmq/protocol"
 )
+
+// Features returns what the broker, or the leader of a cluster, offered when the Client connected to it.
+func (c *Client) Features(ctx context.Context) (features protocol.Features, err error) {
+	_, err = c.link.CallFor(ctx, func(offered protocol.Features) []byte {
+		features = offered
+		return link.LeaderProbe
+	})
+	if err != nil && !errors.Is(err, ErrUnknownTopic) {
+		return 0, fmt.Errorf("look up the broker's features: %w", err)
+	}
+	return features, nil
+}
 
 // Finalize raises the broker or cluster to the newest feature level that it supports and returns that level. It cannot be undone: older
 // binaries refuse the data afterwards. Calling it again is harmless.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -147,19 +148,26 @@ type GroupOptions struct {
 
 	// These fields add to Settings, and need feature level 2. Their zero values match any group that exists.
 
-	// Shared makes the group a work queue: any number of members take single messages from all partitions, in no order. It cannot be
-	// changed later.
+	// Shared makes the group a work queue: any number of members take single messages from all partitions, in no order
+	// unless Ordered is set. It cannot be changed later.
 	Shared bool
 	// MaxMembers limits the members, up to 65 535. The default is the partition count but at least 10; 1 000 in a broadcast group; and
 	// 10 000 in a shared group.
 	MaxMembers int
 	// Tags has the broker skip every message whose Properties.Tag is not one of them, including those without a tag.
 	Tags []string
+
+	// Ordered delivers a message only when those before it are finished. Without Shared that holds for each partition.
+	// With Shared it holds for each key, needs feature level 3 and cannot be changed later: any member may get any key,
+	// a failing message blocks only its own, and messages that are delayed or have no key are not ordered.
+	Ordered bool
+	// MaxAge has the broker skip messages that were stored, or became due, longer ago. It needs feature level 3.
+	MaxAge time.Duration
 }
 
 // settings returns the JSON object that o stands for, nil if it names nothing.
 func (o *GroupOptions) settings() ([]byte, error) {
-	if !o.Shared && o.MaxMembers == 0 && len(o.Tags) == 0 {
+	if !o.Shared && o.MaxMembers == 0 && len(o.Tags) == 0 && !o.Ordered && o.MaxAge == 0 {
 		return o.Settings, nil
 	}
 	var base map[string]json.RawMessage
@@ -181,6 +189,12 @@ func (o *GroupOptions) settings() ([]byte, error) {
 	if len(o.Tags) > 0 {
 		all["tags"] = o.Tags
 	}
+	if o.Ordered {
+		all["ordered"] = true
+	}
+	if o.MaxAge != 0 {
+		all["max_age_ms"] = cmp.Or(o.MaxAge.Milliseconds(), 1) // 0 would clear it
+	}
 	return json.Marshal(all)
 }
 
@@ -197,6 +211,15 @@ func (c *Client) DeclareGroup(ctx context.Context, topic, group string, opts Gro
 	}
 	t, err := c.declareGroup(ctx, "declare", topic, group, &m)
 	return err == nil && t.Created, err
+}
+
+// HasGroup reports whether a topic has a consumer group, without creating it.
+func (c *Client) HasGroup(ctx context.Context, topic, group string) (bool, error) {
+	_, err := c.declareGroup(ctx, "look up", topic, group, &protocol.Declare{Flags: protocol.DeclareFlagLookup})
+	if errors.Is(err, ErrUnknownGroup) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // SetGroup gives an existing group (else protocol.CodeUnknownGroup) other settings, as in GroupOptions; what settings leave

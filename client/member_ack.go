@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -21,6 +20,7 @@ type ackRequest struct {
 	refusal *protocol.Error // the last one, if so
 	held    uint64          // ticks since the lease was renewed
 	waiter  chan error
+	details *nackDetails // nil if there are none
 }
 
 // lostAck names the message of an ACK that may not be committed.
@@ -47,11 +47,7 @@ func (mb *member) conclude(m *Message, err error) {
 	}
 	mb.log.Warn("message failed", "topic", m.Topic, "group", mb.group, "partition", m.Partition, "sequence", m.Sequence,
 		"attempt", m.Attempt, "error", err)
-	reason := protocol.NackRetryLater
-	if errors.Is(err, ErrReject) {
-		reason = protocol.NackReject
-	}
-	_ = m.Nack(reason) // likewise
+	mb.fail(m, err)
 }
 
 func (a *ackRequest) notify(err error) {
@@ -67,29 +63,30 @@ func (a *ackRequest) requestOp() protocol.Op {
 	return a.op
 }
 
-// finish ends m for the application and tells the broker.
-func (mb *member) finish(m *Message, op protocol.Op, reason protocol.NackReason, waiter chan error) error {
+// finish ends a's message for the application and tells the broker.
+func (mb *member) finish(a ackRequest) error {
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	return mb.finishLocked(m, op, reason, waiter)
+	return mb.finishLocked(a)
 }
 
-func (mb *member) finishLocked(m *Message, op protocol.Op, reason protocol.NackReason, waiter chan error) error {
+func (mb *member) finishLocked(a ackRequest) error {
+	m := a.m
 	if m.ended.Load() || mb.leaveSent { // after LEAVE, unacknowledged messages go to another member
-		if op == protocol.OpAck {
+		if a.op == protocol.OpAck {
 			mb.noteLateAck(m)
 		}
 		return ErrDeliveryEnded
 	}
-	if reason == protocol.NackReject {
+	if a.reason == protocol.NackReject {
 		m.part.rejects++
 	}
-	if op == protocol.OpAck && waiter == nil {
+	if a.op == protocol.OpAck && a.waiter == nil {
 		mb.ack(m)
 	} else {
-		mb.sendAck(ackRequest{m: m, op: op, reason: reason, waiter: waiter})
+		mb.sendAck(a)
 	}
-	mb.end(m, op == protocol.OpAck || reason == protocol.NackReject || mb.opts.Broadcast)
+	mb.end(m, a.final() || mb.opts.Broadcast)
 	mb.settleRevoke(m.part)
 	return nil
 }
@@ -153,19 +150,24 @@ func (mb *member) sendAck(a ackRequest) {
 func (mb *member) writeAck(a *ackRequest, i uint64) {
 	m := a.m
 	sequence, deliveryID := m.Sequence+i, m.deliveryID+i
-	c, _ := mb.out.Reserve(maxFrame)
 	if a.op == protocol.OpAck {
+		c, _ := mb.out.Reserve(protocol.AckFrameLen)
 		ack := protocol.Ack{SubscriptionID: mb.subID, TopicID: mb.topic.ID, Partition: m.part.id, Sequence: sequence,
 			DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Flags: a.flags}
 		c.Buf = ack.AppendFrame(c.Buf)
-	} else {
-		nack := protocol.Nack{SubscriptionID: mb.subID, TopicID: mb.topic.ID, Partition: m.part.id,
-			Sequence: sequence, DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
-		if a.release {
-			nack.Flags = protocol.NackFlagRelease
-		}
-		c.Buf = nack.AppendFrame(c.Buf)
+		mb.out.Commit(c)
+		return
 	}
+	nack := protocol.Nack{SubscriptionID: mb.subID, TopicID: mb.topic.ID, Partition: m.part.id,
+		Sequence: sequence, DeliveryID: deliveryID, OwnershipEpoch: m.ownershipEpoch, Reason: a.reason}
+	if a.release {
+		nack.Flags = protocol.NackFlagRelease
+	}
+	if mb.acks.details {
+		a.details.addTo(&nack)
+	}
+	c, _ := mb.out.Reserve(nack.FrameLen())
+	c.Buf = nack.AppendFrame(c.Buf)
 	mb.out.Commit(c)
 }
 
@@ -253,6 +255,7 @@ func (mb *member) settleAck(a ackRequest, refusal *protocol.Error) {
 // ackGatherer collects ACKs until the connection's writer is free or another request must follow them.
 type ackGatherer struct {
 	enabled bool              // the connection has protocol.FeatureDeliver
+	details bool              // and protocol.FeatureNackDetails
 	parts   []*assigned       // those with gathered ACKs
 	runs    []protocol.AckRun // reused
 }

@@ -189,6 +189,9 @@ func (d *detachment) deliver(partition uint16, messages []batch.Stored) (rest []
 		if _, finished := mb.lost[lostAck{partition, m.Sequence}]; finished {
 			continue
 		}
+		if only := m.Headers.Get(batch.GroupHeader); m.Redriven && len(only) > 0 && string(only) != mb.group {
+			continue
+		}
 		d.count, d.bytes = d.count+1, d.bytes+m.Size
 		mb.credit.refill() // no broker keeps the other side of that account
 		next := delivery{partition: partition, attempt: 1, ownershipEpoch: mb.part(partition).epoch}

@@ -249,7 +249,7 @@ func (p *prefetcher) hangUp() {
 // report offers the leader what was fetched, up to the first delayed message: only the leader decides when that is due.
 func (p *prefetcher) report(r *referral, f fetched) {
 	n, bytes := 0, 0
-	for ; n < len(f.messages) && f.messages[n].DelayMs == 0 && f.messages[0].Sequence == r.next; n++ {
+	for ; n < len(f.messages) && !needsLeader(&f.messages[n]) && f.messages[0].Sequence == r.next; n++ {
 		bytes += f.messages[n].Size
 	}
 	p.mb.mu.Lock()
@@ -278,3 +278,6 @@ func (p *prefetcher) tell(r *referral, count, cost int) {
 	}
 	p.mb.send(m.AppendFrame)
 }
+
+// needsLeader reports whether only the leader can tell if the group gets a message now.
+func needsLeader(m *batch.Stored) bool { return m.DelayMs > 0 || m.Redriven }

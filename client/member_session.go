@@ -88,6 +88,9 @@ func (mb *member) subscribe(l *link.Conn) error {
 		}
 		if batched && l.Broker.Features.Has(protocol.FeatureFollowerReads) && mb.client.options.reads != ReadLeader {
 			m.Flags |= protocol.SubFlagRefs
+			if l.Broker.Features.Has(protocol.FeatureNackDetails) {
+				m.Flags |= protocol.SubFlagRefsSkipRedriven
+			}
 		}
 		if _, err := l.Write(m.AppendFrame(nil)); err != nil {
 			return fmt.Errorf("subscribe: %w", err)
@@ -121,7 +124,7 @@ func (mb *member) subscribe(l *link.Conn) error {
 		mb.mu.Lock()
 		defer mb.mu.Unlock()
 		mb.out.Reset()
-		mb.acks.enabled = batched
+		mb.acks.enabled, mb.acks.details = batched, l.Broker.Features.Has(protocol.FeatureNackDetails)
 		mb.leaseConnected(leases, mb.opts.Lease)
 		mb.credit.reset()
 		mb.subID, mb.id = r.SubscriptionID, r.MemberID

@@ -10,8 +10,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Message is a delivered message. Finish it with exactly one call of Ack, AckSync, Nack or Release. Run does that for
-// you.
+// Message is a delivered message. Finish it with exactly one call of Ack, Nack, one of their variants, or Release. Run
+// does that for you.
 //
 // Key and Value belong to the application: they stay valid and are never reused. Small messages that arrived together
 // share memory, so keeping one retains about 64 KiB, or its whole batch. Copy what you keep for long.
@@ -64,14 +64,14 @@ func (m *Message) StoredAt() time.Time { return optionalTime(m.storedAtMs) }
 // others; if the connection breaks first, the message is redelivered. ErrDeliveryEnded means that the message will be
 // redelivered anyway, or was already finished.
 func (m *Message) Ack() error {
-	return m.member.finish(m, protocol.OpAck, 0, nil)
+	return m.member.finish(ackRequest{m: m, op: protocol.OpAck})
 }
 
 // AckSync acknowledges the message and waits until the broker has committed that. ErrUnknownDelivery means that the
 // broker had already ended the delivery. After the cluster lost its majority, this very ACK may have ended it.
 func (m *Message) AckSync(ctx context.Context) error {
 	answer := make(chan error, 1)
-	if err := m.member.finish(m, protocol.OpAck, 0, answer); err != nil {
+	if err := m.member.finish(ackRequest{m: m, op: protocol.OpAck, waiter: answer}); err != nil {
 		return err
 	}
 	select {
@@ -85,10 +85,7 @@ func (m *Message) AckSync(ctx context.Context) error {
 // Nack reports that the message failed, without waiting for the broker. protocol.NackRetryLater has it redelivered
 // after a pause and protocol.NackRetryNow at once. protocol.NackReject moves it to the group's dead-letter topic.
 func (m *Message) Nack(reason protocol.NackReason) error {
-	if reason > protocol.NackReject {
-		return fmt.Errorf("client: unknown reason %d for a NACK", reason)
-	}
-	return m.member.finish(m, protocol.OpNack, reason, nil)
+	return m.NackWith(NackOptions{Reason: reason})
 }
 
 // Progress renews the lease of a slow message. The library does that by itself for up to ConsumerOptions.MaxProcessing;

@@ -53,6 +53,17 @@ type GroupTrace struct {
 	Paused, Excluded bool
 	// Inferred reports that State is right only if the group had its current tag filter when it reached the message.
 	Inferred bool
+	// Error is the last reason that a consumer gave for a failure (NackOptions.Error). It is known as long as Failures
+	// is, and only to users who may read the topic.
+	Error string
+	// Behind reports that the message waits for an earlier one of its key.
+	Behind bool
+	// Redriven reports that the message's dead letter has been redriven. For a message of a dead-letter topic, the
+	// group protocol.RedriveGroup reports that.
+	Redriven bool
+	// ForOthers reports that the message was redriven for another group only, and TooOld that it is now beyond the
+	// group's maximum age.
+	ForOthers, TooOld bool
 }
 
 // Trace reports the state of one message in each consumer group of its topic, all at the same moment. In a cluster it needs the leader.
@@ -74,6 +85,9 @@ func (c *Client) Trace(ctx context.Context, topic string, partition uint16, sequ
 			Group: string(g.Name), State: g.State, Member: g.Member, Addr: string(g.Addr),
 			Failures: int(g.Failures), LastFailure: g.LastFailure.String(), At: optionalTime(int64(g.AtMs)), DeadLetter: g.DeadLetter,
 			Paused: g.Flags&protocol.TraceFlagPaused != 0, Excluded: g.Flags&protocol.TraceFlagExcluded != 0, Inferred: g.Flags&protocol.TraceFlagInferred != 0,
+			Error: string(g.Error), Behind: g.Flags&protocol.TraceFlagBehind != 0,
+			Redriven:  g.Flags&protocol.TraceFlagRedriven != 0,
+			ForOthers: g.Flags&protocol.TraceFlagForOthers != 0, TooOld: g.Flags&protocol.TraceFlagTooOld != 0,
 		})
 	}
 	return t, nil
@@ -121,7 +135,7 @@ func (c *Client) traceLocal(ctx context.Context, t Topic, m *protocol.Trace, fir
 		return r, err
 	}
 	result, err := c.link.CallFor(ctx, func(offered protocol.Features) []byte {
-		m.Cause = offered.Has(protocol.FeatureGaps)
+		m.Cause, m.Errors = offered.Has(protocol.FeatureGaps), offered.Has(protocol.FeatureNackDetails)
 		return m.AppendFrame(nil)
 	})
 	if errors.Is(err, protocol.CodeUnknownOp) {

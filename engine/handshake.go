@@ -10,7 +10,7 @@ import (
 // servedFeatures are the capabilities of protocol version 2 that the engine implements.
 const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch | protocol.FeatureQuery | protocol.FeatureTransactions |
 	protocol.FeatureRoutes | protocol.FeatureBackup | protocol.FeatureLeases | protocol.FeatureTxAnswers |
-	protocol.FeatureDefinitions | protocol.FeatureGrowth
+	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureNackDetails
 
 // identity is what a broker tells clients when they connect. One goroutine updates it, and any may read it.
 //
@@ -38,6 +38,9 @@ func (i *identity) handshake() protocol.ConnectResult {
 	}
 	if feature.Level(r.FeatureLevel) < feature.Transactions.Level {
 		r.Features &^= protocol.FeatureTransactions
+	}
+	if feature.Level(r.FeatureLevel) >= feature.RedriveToGroup.Level {
+		r.Features |= protocol.FeatureRedriveToGroup
 	}
 	return r
 }

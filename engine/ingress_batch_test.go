@@ -107,7 +107,8 @@ func TestHandshake_EachDataDirectoryKeepsItsOwnID(t *testing.T) {
 	}
 	dir := t.TempDir()
 	first, again, other := handshake(dir), handshake(dir), handshake(t.TempDir())
-	if first.FeatureLevel != uint16(feature.Newest) || first.Features != servedFeatures || first != again || first.ClusterID == other.ClusterID {
+	if first.FeatureLevel != uint16(feature.Newest) || first.Features != servedFeatures|protocol.FeatureRedriveToGroup ||
+		first != again || first.ClusterID == other.ClusterID {
 		t.Errorf("first start %+v, restart %+v, another directory %+v", first, again, other)
 	}
 }

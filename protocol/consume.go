@@ -45,7 +45,7 @@ func (m *Ack) Decode(payload []byte) error {
 
 // AppendFrame appends the whole NACK frame.
 func (m *Nack) AppendFrame(dst []byte) []byte {
-	dst = appendHeader(dst, OpNack, 2+2+2+8+8+8+1+2)
+	dst = appendHeader(dst, OpNack, m.FrameLen()-HeaderSize)
 	dst = be.AppendUint16(dst, m.SubscriptionID)
 	dst = be.AppendUint16(dst, m.TopicID)
 	dst = be.AppendUint16(dst, m.Partition)
@@ -53,7 +53,7 @@ func (m *Nack) AppendFrame(dst []byte) []byte {
 	dst = be.AppendUint64(dst, m.DeliveryID)
 	dst = be.AppendUint64(dst, m.OwnershipEpoch)
 	dst = append(dst, byte(m.Reason))
-	return be.AppendUint16(dst, m.Flags)
+	return m.appendDetails(be.AppendUint16(dst, m.Flags))
 }
 
 // Decode reads a NACK payload. Reason 3 is reserved and refused.
@@ -66,7 +66,8 @@ func (m *Nack) Decode(payload []byte) error {
 	m.DeliveryID = r.u64("delivery_id")
 	m.OwnershipEpoch = r.u64("ownership_epoch")
 	m.Reason = NackReason(r.atMost("reason", uint8(NackReject)))
-	m.Flags = r.flags("flags", NackFlagRelease)
+	m.Flags = r.flags("flags", nackFlags)
+	m.decodeDetails(&r)
 	return r.end()
 }
 

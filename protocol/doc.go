@@ -29,7 +29,7 @@
 //	0x05 ACK          subscription_id u16 | topic_id u16 | partition u16 | seq u64 | delivery_id u64
 //	                  | ownership_epoch u64 | flags u16
 //	0x06 NACK         subscription_id u16 | topic_id u16 | partition u16 | seq u64 | delivery_id u64
-//	                  | ownership_epoch u64 | reason u8 | flags u16 (=0)
+//	                  | ownership_epoch u64 | reason u8 | flags u16 | [delay_ms u32] | [error_len u16 | error]
 //	0x07 PING         (empty)
 //	0x08 ERR          code u16 | request_op u8 | message_len u16 | message
 //	0x09 OK           request_op u8 | result_len u32 | result
@@ -103,21 +103,23 @@
 //
 //	strategy      "sticky" (default): as few partitions move as balance allows; "averagely", "circle": as RocketMQ does
 //	max_attempts  1 to 65535; default: the broker's delivery_max_attempts; in ordered groups none; with rocketmq 17
-//	ordered       true: a partition's next message waits until the one before is done
+//	ordered       true: a partition's next message waits until the one before is done. With shared (feature level 3): a
+//	              key's; that is permanent, and leaves attempts and retries as in an unordered group
 //	retry         "exponential" (default), "rocketmq" (not in ordered groups), or a list of up to 64 milliseconds, 10 to 86400000 (ordered:
 //	              10 to 30000, default 1000); the last one repeats
 //	lease_ms      1000 to 43200000; default: the broker's delivery_lease_ms
 //	broadcast     true: every member gets every partition, with a cursor of its own and without retries; goes with
-//	              lease_ms, idle_expiry_ms, max_members, tags and paused only
+//	              lease_ms, idle_expiry_ms, max_age_ms, max_members, tags and paused only
 //
 // More keys need feature level 2 (CodeFeatureNotEnabled). A request that omits one neither changes it nor is compared with it; 0, false or [] clears it:
 //
 //	handover_ms     1000 to 43200000: how long a rebalance waits for running handlers, before the usual 5 s to confirm a REVOKE
 //	idle_expiry_ms  1000 to 315360000000: the group and its cursors are deleted after this long without members
-//	shared          true: members lease single messages of all partitions; permanent, and excludes broadcast, ordered, strategy and handover_ms
+//	shared          true: members lease single messages of all partitions; permanent, and excludes broadcast, strategy and handover_ms
 //	max_members     1 to 65535; default: the partition count but at least 10; 1000 with broadcast; 10000 with shared
 //	tags            up to 64 strings: messages without one of these tags are skipped
 //	paused          true: nothing is delivered; what is in flight can still be settled
+//	max_age_ms      1000 to 315360000000: messages stored or due longer ago are skipped; needs feature level 3
 //
 // A member that had to abandon work confirms the REVOKE with result ERROR, which the broker counts as a handover timeout.
 //
@@ -150,7 +152,7 @@
 //	0x14 RECORDS     topic_id u32 | partition u16 | records
 //	0x15 QUERY       topic_id u32 | incarnation u64 | partition u16 | by u8 | from u64 | to u64 | since_ms u64 | until_ms u64
 //	                 | limit u16 | term_len u16 | term
-//	0x16 TRACE       topic_id u32 | incarnation u64 | partition u16 | sequence u64 | group_len u8 | group
+//	0x16 TRACE       topic_id u32 | incarnation u64 | partition u16 | sequence u64 | group_len u8 | group | [flags u8]
 //
 // The results inside an OK:
 //
@@ -161,6 +163,7 @@
 //	QUERY       flags u16 | next u64 | to u64 | scanned u64
 //	TRACE       last u64 | stored_at_ms u64 | delay_ms u32 | omitted u32 | count u16 | (name_len u8 | name | state u8 | flags u8
 //	            | member u64 | addr_len u8 | addr | failures u16 | last_failure u8 | at_ms u64 | dead_letter u64)[]
+//	            | [(error_len u16 | error)[]]
 //
 // A batch is stored whole or not at all, and takes one sequence and one producer_seq per message. A resend must have the same boundaries
 // (CodeBatchOverlap). docs/reference/protocol.md has the layout of batches and records.

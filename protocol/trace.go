@@ -1,6 +1,9 @@
 package protocol
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // MaxTraceGroups bounds the groups of a TraceResult.
 const MaxTraceGroups = 1024
@@ -15,14 +18,20 @@ type Trace struct {
 	Group []byte
 	// Cause asks for TraceResult.Cause. It needs FeatureGaps.
 	Cause bool
+	// Errors asks for TraceGroup.Error. It implies Cause and needs FeatureNackDetails. It is ignored if the user
+	// may not read the topic.
+	Errors bool
 }
 
 // AppendFrame appends the whole TRACE frame. Group has at most MaxGroupLen bytes.
 func (m *Trace) AppendFrame(dst []byte) []byte {
 	must(OpTrace, "group", len(m.Group), MaxGroupLen)
 	var flags []byte
-	if m.Cause {
+	if m.Cause || m.Errors {
 		flags = []byte{traceCause}
+	}
+	if m.Errors {
+		flags[0] |= TraceErrors
 	}
 	dst = appendHeader(dst, OpTrace, 4+8+2+8+1+len(m.Group)+len(flags))
 	dst = be.AppendUint32(dst, m.TopicID)
@@ -32,8 +41,11 @@ func (m *Trace) AppendFrame(dst []byte) []byte {
 	return append(append(append(dst, byte(len(m.Group))), m.Group...), flags...)
 }
 
-// traceCause is the only flag of the optional last byte of a TRACE.
-const traceCause = 1
+// The flags in the optional last byte of a TRACE.
+const (
+	traceCause  uint8 = 1 << iota
+	TraceErrors       // Trace.Errors
+)
 
 // Decode reads a TRACE payload.
 func (m *Trace) Decode(payload []byte) error {
@@ -43,9 +55,11 @@ func (m *Trace) Decode(payload []byte) error {
 	m.Partition = r.u16("partition")
 	m.Sequence = r.u64("sequence")
 	m.Group = r.bytes("group", int(r.u8("group_len")), 0, MaxGroupLen, 1)
-	if m.Cause = r.err == nil && r.off == len(payload)-1 && payload[r.off] == traceCause; m.Cause {
-		r.u8("flags")
+	var flags uint8
+	if r.err == nil && r.off == len(payload)-1 && payload[r.off]&^TraceErrors == traceCause {
+		flags = r.u8("flags")
 	}
+	m.Cause, m.Errors = flags&traceCause != 0, flags&TraceErrors != 0
 	return r.end()
 }
 
@@ -62,7 +76,7 @@ const (
 	TraceAcknowledged                    // a member has acknowledged it
 	TraceDeadLettered                    // it was written to the dead-letter topic
 	TraceDropped                         // it was given up without a dead letter, or retention removed it first
-	TraceFiltered                        // the group's tag filter passed over it
+	TraceFiltered                        // the group passed over it for its tag, its age or its redrive
 	TraceSkipped                         // the group started after it, or was reset past it
 	TraceFinished                        // it will not be delivered again, but the broker can no longer tell why
 	TraceCompacted                       // a later message with its key has replaced it
@@ -103,6 +117,14 @@ const (
 	TraceFlagExcluded
 	// TraceFlagInferred: the state assumes that the group had its current tag filter when it reached the message.
 	TraceFlagInferred
+	// TraceFlagBehind: it waits for an earlier message of its key.
+	TraceFlagBehind
+	// TraceFlagRedriven: its dead letter has been redriven. In a dead-letter topic, RedriveGroup has the flag.
+	TraceFlagRedriven
+	// TraceFlagForOthers: it was redriven for another group only.
+	TraceFlagForOthers
+	// TraceFlagTooOld: it is beyond the group's maximum age by now.
+	TraceFlagTooOld
 )
 
 // TraceGroup is the state of a message in one group, or for one member of a broadcast group.
@@ -120,6 +142,9 @@ type TraceGroup struct {
 	AtMs uint64
 	// DeadLetter is the sequence in the group's dead-letter topic, if the letter was found.
 	DeadLetter uint64
+	// Error is the last text of a NACK, known as long as Failures is. If any group has one, the groups are
+	// followed by error_len u16 and error for each.
+	Error []byte
 }
 
 const traceGroupLen = 1 + 1 + 1 + 8 + 1 + 2 + 1 + 8 + 8
@@ -148,6 +173,11 @@ func (m *TraceResult) AppendOK(dst []byte) []byte {
 		must(OpTrace, "name or addr", max(len(g.Name), len(g.Addr)), MaxGroupLen)
 		size += traceGroupLen + len(g.Name) + len(g.Addr)
 	}
+	explained := slices.ContainsFunc(m.Groups, func(g TraceGroup) bool { return len(g.Error) > 0 })
+	for i := 0; explained && i < len(m.Groups); i++ {
+		must(OpTrace, "error", len(m.Groups[i].Error), MaxNackError)
+		size += 2 + len(m.Groups[i].Error)
+	}
 	var cause []byte
 	if m.Cause != 0 {
 		cause = []byte{byte(m.Cause)}
@@ -163,6 +193,9 @@ func (m *TraceResult) AppendOK(dst []byte) []byte {
 		dst = append(append(dst, byte(len(g.Addr))), g.Addr...)
 		dst = append(be.AppendUint16(dst, g.Failures), byte(g.LastFailure))
 		dst = be.AppendUint64(be.AppendUint64(dst, g.AtMs), g.DeadLetter)
+	}
+	for i := 0; explained && i < len(m.Groups); i++ {
+		dst = append(be.AppendUint16(dst, uint16(len(m.Groups[i].Error))), m.Groups[i].Error...)
 	}
 	return append(dst, cause...)
 }
@@ -182,6 +215,11 @@ func (m *TraceResult) Decode(result []byte) error {
 			Addr:     r.bytes("addr", int(r.u8("addr_len")), 0, MaxGroupLen, 1),
 			Failures: r.u16("failures"), LastFailure: TraceFailure(r.u8("last_failure")), AtMs: r.u64("at_ms"), DeadLetter: r.u64("dead_letter"),
 		})
+	}
+	if r.err == nil && r.off < len(result)-1 {
+		for i := range m.Groups {
+			m.Groups[i].Error = r.bytes("error", int(r.u16("error_len")), 0, MaxNackError, 2)
+		}
 	}
 	if r.err == nil && r.off == len(result)-1 && TraceState(result[r.off]) >= TraceCompacted {
 		m.Cause = TraceState(r.u8("cause"))

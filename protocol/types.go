@@ -88,6 +88,8 @@ const (
 	SubFlagConsumerID uint16 = 1 << 9  // with BATCHES: a consumer id follows
 	SubFlagLeases     uint16 = 1 << 10 // with BATCHES: send LEASE, and accept NackFlagRelease and CreditResize
 	SubFlagProxy      uint16 = 1 << 11 // with BATCHES: the member passes messages on to workers that fail independently
+	// SubFlagRefsSkipRedriven, with BATCHES, promises that no PREFETCHED run has a redriven message.
+	SubFlagRefsSkipRedriven uint16 = 1 << 12
 
 	// NackFlagRelease returns the message to the group at once without using up an attempt. The reason is ignored.
 	NackFlagRelease uint16 = 1 << 0
@@ -250,6 +252,8 @@ type Nack struct {
 	OwnershipEpoch uint64
 	Reason         NackReason
 	Flags          uint16
+	DelayMs        uint32 // 1 to MaxNackDelayMs, with NackFlagDelay
+	Error          string // 1 to MaxNackError bytes, with NackFlagError
 }
 
 // ErrFrame is the payload of ERR. Message aliases the decoded payload.

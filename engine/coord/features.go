@@ -67,6 +67,8 @@ func (f *features) checkGroup(s *metadata.GroupSettings) error {
 		{s.Shared || s.MaxMembers != 0, feature.SharedGroups},
 		{len(s.Tags) > 0, feature.TagFilters},
 		{s.Paused, feature.GroupPause},
+		{s.ByKey(), feature.KeyOrder},
+		{s.MaxAge != 0, feature.MaxAge},
 	} {
 		if !need.used {
 			continue

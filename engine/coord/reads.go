@@ -137,6 +137,8 @@ func needsLeader(g *metadata.Group, m *protocol.Sub) string {
 		return "it is paused"
 	case len(g.Settings.Tags) > 0:
 		return "it has a tag filter"
+	case g.Settings.MaxAge != 0:
+		return "it has a maximum message age"
 	case g.Settings.Broadcast != (m.Flags&protocol.SubFlagBroadcast != 0):
 		return "its broadcast setting differs from the consumer's"
 	case g.Settings.Broadcast && m.MemberID == 0:

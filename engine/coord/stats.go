@@ -183,6 +183,8 @@ type GroupSettings struct {
 	Lease       time.Duration
 	// Handover and IdleExpiry are 0 where they are not set.
 	Handover, IdleExpiry time.Duration
+	// MaxAge is the age beyond which messages are skipped, or 0.
+	MaxAge time.Duration
 	// A shared group has no Strategy. MaxMembers is 0 where it is not set, and Tags empty without a filter.
 	Shared, Paused bool
 	MaxMembers     int

@@ -193,6 +193,9 @@ func (b *statsBuilder) addDelivery(g *GroupStats, q *Query) {
 	} else {
 		b.loops.control().GroupStats(&n)
 	}
+	if protocol.TracksRedrive(g.Topic, g.Name) {
+		n.ClearLag()
+	}
 	if q.Unsettled {
 		b.loops.paused().Unsettled(&n)
 	}
@@ -224,7 +227,7 @@ func (b *statsBuilder) groupSettings(g *metadata.Group) GroupSettings {
 		Strategy: s.Strategy.String(), Broadcast: s.Broadcast, Ordered: s.Ordered, Shared: s.Shared, Paused: s.Paused,
 		MaxAttempts: s.Attempts(b.opts.DeliveryMaxAttempts), Lease: b.opts.DeliveryLease, Retry: s.Retry.String(),
 		StartLatest: g.Policy == protocol.StartLatest, Handover: s.Handover, IdleExpiry: s.IdleExpiry,
-		MaxMembers: int(s.MaxMembers), Tags: s.Tags,
+		MaxMembers: int(s.MaxMembers), Tags: s.Tags, MaxAge: s.MaxAge,
 	}
 	if s.Shared {
 		v.Strategy = ""

@@ -5,6 +5,8 @@
 // message's value behind it, and its timestamp the time when the letter was stored. Its producer id is 0 and its
 // producer sequence is the source topic's incarnation, which is 0 unless that topic's id was reused. The package is pure.
 //
+// The last reason that a consumer gave for a failure is not in the envelope, but in the header mortarmq-error.
+//
 // # MMDL, format version 1
 //
 // All integers are big-endian, all lengths in bytes.

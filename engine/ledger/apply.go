@@ -64,7 +64,7 @@ func (c *Cursor) applyDeliver(first Sequence, count uint32) error {
 }
 
 // applyDone ends the messages of a run of an ACK, FILTER or DROP.
-func (c *Cursor) applyDone(it *Item, i int) error {
+func (c *Cursor) applyDone(it *Item, i int, now time.Duration) error {
 	first, count := it.Run(i)
 	last := first + Sequence(count) - 1
 	if last >= c.next && (it.Kind == KindAck || first > c.next) {
@@ -92,6 +92,12 @@ func (c *Cursor) applyDone(it *Item, i int) error {
 			n.Dropped++
 		}
 		c.finish(pos)
+		if e.failures > 0 {
+			c.forgetError(e.seq)
+		}
+		if c.keys != nil {
+			c.leaveChain(e.seq, now)
+		}
 	}
 	if last >= c.next {
 		if passed := uint64(last - c.next + 1); it.Kind == KindFilter {
@@ -219,9 +225,10 @@ func (c *Cursor) restore(now time.Duration, wallMs uint64, fx *Effects) {
 			c.awaitAs(p, e.state)
 		case parked:
 			fx.Parked = append(fx.Parked, Parked{c, e.seq, Sequence(e.delivery), int(e.failures), e.reason})
-		case done, leased, acking, failing, dropping, scheduling, exhausted, parking, burying: // only a live book has them
+		case done, leased, acking, failing, dropping, behind, scheduling, exhausted, parking, burying: // only a live book has them
 		}
 	}
+	c.forgetKeys()
 	if e := c.nextRetry(); e != nil && c.due(e) <= now || c.SuspectDue(now) {
 		fx.ready(c)
 	}

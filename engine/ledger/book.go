@@ -203,6 +203,10 @@ func (b *Book) Apply(value []byte, now time.Duration, fx *Effects) error {
 }
 
 func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
+	if it.Kind == KindPut && it.Row.Table == ErrorTable {
+		putError(b.Table(ErrorTable), it.Row.Key, it.Row.Value)
+		return nil
+	}
 	if it.Kind.OfTable() {
 		b.Table(it.Row.Table).apply(it.Kind, &it.Row)
 		return nil
@@ -232,12 +236,12 @@ func (b *Book) apply(it *Item, now time.Duration, fx *Effects) error {
 	case KindAck, KindDrop, KindFilter:
 		passing := c.skip != 0
 		for i := range it.Len {
-			if err := c.applyDone(it, i); err != nil {
+			if err := c.applyDone(it, i, now); err != nil {
 				return err
 			}
 		}
 		c.win.trim()
-		if it.Kind == KindDrop || passing || c.opts.Ordered || len(c.aside) > 0 {
+		if it.Kind == KindDrop || passing || c.opts.Ordered || c.keys != nil || len(c.aside) > 0 {
 			fx.ready(c)
 			c.rearmLive(now) // another message may be the first one, or the next suspect's turn has come
 		}

@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
 )
 
 // Cursor is the state of one consumer group on one partition. It belongs to a Book.
@@ -30,7 +32,8 @@ type Cursor struct {
 	delivered uint64             // deliveries made by this process
 	retried   uint64             // of them, second and later attempts
 
-	timers *timers // nil until the cursor has a span
+	timers *timers    // nil until the cursor has a span
+	keys   *keyChains // nil unless a ByKey cursor has had open messages
 
 	queue *queue        // events for the next record, nil if none
 	lease time.Duration // no lease ends before it; never if there is none
@@ -73,7 +76,7 @@ type Stats struct {
 	Depth              uint64 // Last - Floor
 	Unsettled          uint64 // Depth less what is done above the floor
 	InFlight           uint64 // delivered and not on record as acknowledged, failed or dropped
-	Retrying           uint64 // failed at least once, waiting for the next attempt or out of attempts
+	Retrying           uint64 // passed, and waiting for a consumer or a retry, or out of attempts
 	Deferred           uint64 // wait for their time, and were not delivered yet
 	Delivered, Retried uint64 // deliveries of this process and, of them, second and later attempts
 }
@@ -208,7 +211,7 @@ func (c *Cursor) Peek(now time.Duration) (seq Sequence, attempt uint16, ok bool)
 	if e := c.nextRetry(); e != nil && c.due(e) <= now {
 		return e.seq, e.failures + 1, true
 	}
-	if c.next > c.last || c.skip != 0 || c.opts.Ordered && c.win.live > 0 {
+	if c.next > c.last || c.skip != 0 || c.opts.Ordered && c.win.live > 0 || c.keysHoldFresh() {
 		return 0, 0, false
 	}
 	if c.openOrWait() {
@@ -445,6 +448,10 @@ func (c *Cursor) Ack(seq Sequence, delivery DeliveryID, epoch uint64, progress, 
 	}
 	c.set(pos, acking)
 	c.events().ack(seq)
+	if c.keys != nil && mutant.Is("key-released-early") {
+		c.leaveChain(seq, now)
+		c.book.timers.set(c, 0)
+	}
 	return Settling
 }
 
@@ -500,6 +507,19 @@ func (c *Cursor) Nack(seq Sequence, delivery DeliveryID, epoch uint64, rejected,
 	default:
 		c.fail(pos, ReasonNack, c.backoff(pos), now)
 	}
+	return Settling
+}
+
+// NackAfter is Nack for a retry after a delay of the consumer's choice.
+func (c *Cursor) NackAfter(seq Sequence, delivery DeliveryID, epoch uint64, delay, now time.Duration) Verdict {
+	if v := c.fence(epoch); v != Settling {
+		return v
+	}
+	pos, ok := c.leasedAt(seq, delivery)
+	if !ok {
+		return UnknownDelivery
+	}
+	c.fail(pos, ReasonNack, delay, now)
 	return Settling
 }
 
@@ -595,7 +615,7 @@ func (c *Cursor) Ended(seq Sequence) bool {
 	switch e.state {
 	case done, dropping, exhausted, parking, parked, burying:
 		return true
-	case leased, acking, failing, waiting, deferred, scheduling:
+	case leased, acking, failing, waiting, deferred, behind, scheduling:
 		return false
 	default:
 		return false
@@ -623,13 +643,11 @@ func (c *Cursor) Skip(first Sequence) {
 	}
 }
 
-// Discard drops an open message that is not stored any more (lost to retention) while it waits for a retry.
+// Discard drops an open message that retention has removed while it waits for a retry or for its key.
 func (c *Cursor) Discard(seq Sequence) bool {
-	pos, ok := c.openAt(seq, waiting)
-	if !ok {
-		if pos, ok = c.openAt(seq, deferred); !ok {
-			return false
-		}
+	pos, ok := c.win.find(seq)
+	if !ok || !c.Recorded() || !c.win.at(pos).state.idle() {
+		return false
 	}
 	c.set(pos, dropping)
 	c.events().drop(seq, 1)
@@ -641,7 +659,7 @@ func (c *Cursor) Discard(seq Sequence) bool {
 // back.
 func (c *Cursor) Expire(first Sequence) {
 	for pos := c.win.head; pos != c.win.tail && c.win.at(pos).seq < first; pos++ {
-		if c.win.at(pos).state.waits() {
+		if c.win.at(pos).state.idle() {
 			c.Discard(c.win.at(pos).seq)
 		}
 	}
@@ -764,7 +782,9 @@ func (c *Cursor) empty() {
 	}
 	c.book.room.handed.open -= c.handedOut()
 	c.book.room.deferred.open -= int(c.counts[deferred])
+	c.forgetErrors()
 	c.win.reset()
+	c.keys = nil
 	c.dropTimers()
 	c.retry, c.aside, c.late = c.retry[:0], c.aside[:0], c.late[:0]
 	c.counts = [burying + 1]int32{}
@@ -790,6 +810,9 @@ func (c *Cursor) expire(now time.Duration) {
 	}
 	if c.counts[waiting]+c.counts[deferred] == 0 {
 		c.retry, c.aside, c.late = nil, nil, nil
+	}
+	if c.win.live == 0 {
+		c.keys = nil
 	}
 	c.win.shrink()
 }

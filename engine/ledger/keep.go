@@ -58,7 +58,7 @@ func (w *writer) keepRanges(k Key, ranges []Range, next Sequence) {
 // Untried reports whether the group has passed a delayed message, and that waits for its first attempt.
 func (c *Cursor) Untried(seq Sequence, dueMs uint64) bool {
 	if e := c.win.get(seq); e != nil {
-		return e.failures == 0 && (e.state.waits() || e.state == scheduling)
+		return e.failures == 0 && (e.state.idle() || e.state == scheduling)
 	}
 	return c.Scheduled(seq, dueMs)
 }

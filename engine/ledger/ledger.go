@@ -117,6 +117,8 @@ type Options struct {
 	Ordered bool
 	// Shared lets several members hold leases at once; see Cursor.Select.
 	Shared bool
+	// ByKey, with Shared and without Ordered, orders the messages of each key; see Cursor.Admit.
+	ByKey bool
 	// MaxOpen bounds the messages per partition that are in flight, settling or waiting for a retry; at the bound fresh
 	// ones wait. Each needs about 50 bytes of memory. Room bounds those of all partitions together.
 	MaxOpen int

@@ -37,18 +37,19 @@ type park struct{ seq, letters Sequence }
 
 // queue holds a cursor's events until a record takes them. Their number is bounded: each concerns an open message.
 type queue struct {
-	cursor   *Cursor
-	seek     bool
-	forget   bool
-	floor    Sequence
-	delivers []deliverRun
-	defers   []deferral // of what is in delivers, here or on record
-	acks     []run
-	skips    []run
-	drops    []run
-	fails    []failure
-	parks    []park
-	timers   []timerEvent
+	cursor    *Cursor
+	seek      bool
+	forget    bool
+	floor     Sequence
+	delivers  []deliverRun
+	defers    []deferral // of what is in delivers, here or on record
+	acks      []run
+	skips     []run
+	drops     []run
+	fails     []failure
+	explained []explained // failures with a text
+	parks     []park
+	timers    []timerEvent
 	// kept are encoded items that follow the START in its record; see SeekKeeping.
 	kept        []byte
 	keptVersion byte
@@ -57,7 +58,7 @@ type queue struct {
 func (q *queue) reset() {
 	q.seek, q.forget, q.floor = false, false, 0
 	q.delivers, q.defers, q.acks, q.drops, q.fails, q.parks = q.delivers[:0], q.defers[:0], q.acks[:0], q.drops[:0], q.fails[:0], q.parks[:0]
-	q.skips, q.timers, q.kept, q.keptVersion = q.skips[:0], nil, nil, 0
+	q.skips, q.explained, q.timers, q.kept, q.keptVersion = q.skips[:0], nil, nil, nil, 0
 }
 
 // awaited reports whether a client or the cursor waits for the commit of a queued event.
@@ -65,8 +66,9 @@ func (q *queue) awaited() bool { return len(q.acks) > 0 || q.urgent() }
 
 // urgent reports whether more than the response to an ACK waits for the commit of a queued event.
 func (q *queue) urgent() bool {
-	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.parks) > 0 || q.cursor.skip != 0 && len(q.skips) > 0 ||
-		len(q.acks)+len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held) ||
+	return q.seek || q.forget || len(q.drops)+len(q.fails)+len(q.explained)+len(q.parks) > 0 ||
+		q.cursor.skip != 0 && len(q.skips) > 0 ||
+		len(q.acks)+len(q.skips) > 0 && (q.cursor.opts.Ordered || q.cursor.held || q.cursor.Behind() > 0) ||
 		len(q.acks) > 0 && len(q.cursor.aside) > 0 ||
 		len(q.timers) > 0 && (q.cursor.held || slices.ContainsFunc(q.timers, timerEvent.urgent))
 }

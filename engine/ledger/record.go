@@ -378,7 +378,7 @@ func (w *writer) take(q *queue) bool {
 	if q.skips = merge(q.skips); !w.runs(KindFilter, k, &q.skips) {
 		return false
 	}
-	if !w.failures(k, &q.fails) {
+	if !w.failures(k, &q.fails) || !w.explained(k, &q.explained) {
 		return false
 	}
 	for len(q.parks) > 0 {

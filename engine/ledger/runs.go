@@ -17,11 +17,17 @@ func (c *Cursor) roomInRow() int {
 	return int(min(Sequence(max(room, 1)), c.last-c.next+1))
 }
 
-// TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom.
+// TakeRun is Take for count messages with consecutive sequences and delivery ids. count is 1, or at most FreshRoom or
+// FreeRun.
 func (c *Cursor) TakeRun(first Sequence, count int, delivery DeliveryID, now time.Duration) {
 	if first == c.next && count > 1 && !c.opts.Shared {
 		c.Take(first, delivery, now)
 		c.takeMore(count - 1)
+		return
+	}
+	if first < c.next && count > 1 {
+		c.takeFree(first, count-1, delivery, now)
+		c.Take(first+Sequence(count-1), delivery+DeliveryID(count-1), now)
 		return
 	}
 	for i := range count {

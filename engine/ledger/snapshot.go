@@ -116,7 +116,7 @@ func (c *Cursor) appendEntry(dst []byte, e *entry, now time.Duration, wallMs uin
 	switch {
 	case e.state != deferred && e.delayed():
 		delayMs = e.delayMs
-	case e.state == deferred || e.state == waiting && e.failures > 0:
+	case e.state == deferred || e.state.idle() && e.failures > 0:
 		delayMs, due = e.delayMs, wallMs
 		if !c.book.live {
 			due = uint64(e.at)

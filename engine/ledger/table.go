@@ -108,14 +108,18 @@ func (t *Table) remove(r *row) {
 	}
 }
 
+func (t *Table) delete(key []byte) {
+	if r := t.rows[string(key)]; r != nil {
+		t.remove(r)
+	}
+}
+
 func (t *Table) apply(kind Kind, c *RowChange) {
 	switch kind {
 	case KindPut:
 		t.put(c.Key, c.Value)
 	case KindDelete:
-		if r := t.rows[string(c.Key)]; r != nil {
-			t.remove(r)
-		}
+		t.delete(c.Key)
 	default:
 		for len(t.rows) > c.Keep {
 			t.remove(t.oldest)

@@ -24,6 +24,8 @@ type Progress struct {
 	Reason   Reason
 	// At is when the lease or the deferral expires or the retry is due, on the book's clock; 0 if none applies or the retry is due at once.
 	At time.Duration
+	// Behind says that it waits for an earlier message of its key.
+	Behind bool
 }
 
 // Progress looks up a message in a live book. It changes nothing.
@@ -53,6 +55,10 @@ func (c *Cursor) Progress(seq Sequence) Progress {
 		p.Stage = StageDropping
 	case deferred:
 		p.At = c.due(e)
+	case behind:
+		if p.Behind = seq < c.keys.unread || seq >= c.keys.unreadEnd; e.failures > 0 {
+			p.Stage, p.At = StageRetrying, e.at
+		}
 	case scheduling, done:
 	}
 	return p

@@ -13,6 +13,7 @@ const (
 	dropping                // its DROP is queued or proposed
 	waiting                 // in the retry heap; at = when it is due (0: at once)
 	deferred                // the same, but it was never handed out: its time had not come
+	behind                  // an earlier message of its key is open, or its key is unknown; at = as for waiting
 	scheduling              // fresh and delayed; its SCHEDULE is queued or proposed
 	exhausted               // out of attempts, the host decides
 	parking                 // its EXHAUSTED is queued or proposed; delivery = the dead-letter topic's end
@@ -22,6 +23,9 @@ const (
 
 // waits tells whether a message in that state is offered once it is due.
 func (s state) waits() bool { return s == waiting || s == deferred }
+
+// idle tells whether a message in that state is with no consumer and has no change under way.
+func (s state) idle() bool { return s.waits() || s == behind }
 
 // entry is an open message. While records are replayed, at of one that waits is its due time on the wall clock in
 // milliseconds: only Restore knows the monotonic time that it stands for.

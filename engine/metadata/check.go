@@ -128,6 +128,10 @@ func (g *Group) CheckSetGroup(settings *GroupSettings) error {
 	if settings.Shared != g.Settings.Shared {
 		return fmt.Errorf("group %q can't change its shared setting: use another group: %w", g.Name, protocol.CodeGroupExistsMismatch)
 	}
+	if settings.ByKey() != g.Settings.ByKey() {
+		return fmt.Errorf("shared group %q can't change its ordered setting: use another group: %w",
+			g.Name, protocol.CodeGroupExistsMismatch)
+	}
 	return settings.Validate() // inherited settings may conflict with named ones
 }
 

@@ -140,7 +140,8 @@ func (s *State) NextStep(t *Topic, w *Target) *Step {
 // continues reports whether the local group g can go on as w, with its cursors.
 func (w *TargetGroup) continues(t *Topic, g *Group) bool {
 	switch {
-	case g.Settings.Broadcast != w.Settings.Broadcast || g.Settings.Shared != w.Settings.Shared:
+	case g.Settings.Broadcast != w.Settings.Broadcast || g.Settings.Shared != w.Settings.Shared,
+		g.Settings.ByKey() != w.Settings.ByKey():
 		return false
 	case t.Reserves(g): // a group that starts at the first message must not skip any
 		return w.latest || g.Policy == protocol.StartEarliest || g.Settings.Broadcast

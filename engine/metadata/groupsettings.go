@@ -73,6 +73,9 @@ const (
 	// MinIdleExpiry and MaxIdleExpiry bound how long a group that expires may be without members.
 	MinIdleExpiry = time.Second
 	MaxIdleExpiry = 10 * 365 * 24 * time.Hour
+	// MinMaxAge and MaxMaxAge bound a group's maximum message age.
+	MinMaxAge = time.Second
+	MaxMaxAge = 10 * 365 * 24 * time.Hour
 )
 
 // rocketMQDelays are those of RocketMQ's concurrent consumption.
@@ -90,7 +93,8 @@ type GroupSettings struct {
 	// Broadcast gives every member every partition, with a cursor of its own and without retries ("broadcast": true). It
 	// can't be changed later, and excludes the settings for retries and assignment.
 	Broadcast bool
-	// Ordered holds a partition's next message back until the one before is done ("ordered": true).
+	// Ordered holds a partition's next message back until the one before is done ("ordered": true). In a shared
+	// group it orders only the messages of each key, and cannot be changed later.
 	Ordered bool
 	// MaxAttempts is how many counted attempts a message gets; 0: see Attempts ("max_attempts": 1 to 65535).
 	MaxAttempts uint16
@@ -111,7 +115,15 @@ type GroupSettings struct {
 	Tags []string
 	// Paused stops new deliveries ("paused": true).
 	Paused bool
+	// MaxAge has messages skipped that were stored, or became due, longer ago; 0: none are ("max_age_ms").
+	MaxAge time.Duration
 }
+
+// ByKey reports whether the group has order per key.
+func (s *GroupSettings) ByKey() bool { return s.Ordered && s.Shared }
+
+// ByPartition reports whether a failing message blocks its whole partition.
+func (s *GroupSettings) ByPartition() bool { return s.Ordered && !s.Shared }
 
 // Attempts returns how many attempts a message gets, 0 for no maximum. broker is the broker's delivery_max_attempts.
 func (s *GroupSettings) Attempts(broker int) int {
@@ -120,7 +132,7 @@ func (s *GroupSettings) Attempts(broker int) int {
 		return 1
 	case s.MaxAttempts != 0:
 		return int(s.MaxAttempts)
-	case s.Ordered:
+	case s.ByPartition():
 		return 0
 	case s.Retry == RetryRocketMQ:
 		return len(rocketMQDelays) + 1
@@ -137,7 +149,7 @@ func (s *GroupSettings) RetryDelays() []time.Duration {
 		return rocketMQDelays
 	case s.Retry == RetryList:
 		return s.Delays
-	case s.Ordered:
+	case s.ByPartition():
 		return []time.Duration{time.Second}
 	default:
 		return nil
@@ -148,7 +160,8 @@ func (s *GroupSettings) RetryDelays() []time.Duration {
 func (s *GroupSettings) Equal(o *GroupSettings) bool {
 	return s.Strategy == o.Strategy && s.Broadcast == o.Broadcast && s.Ordered == o.Ordered && s.MaxAttempts == o.MaxAttempts &&
 		s.Lease == o.Lease && s.Retry == o.Retry && slices.Equal(s.Delays, o.Delays) && s.Handover == o.Handover && s.IdleExpiry == o.IdleExpiry &&
-		s.Shared == o.Shared && s.MaxMembers == o.MaxMembers && slices.Equal(s.Tags, o.Tags) && s.Paused == o.Paused
+		s.Shared == o.Shared && s.MaxMembers == o.MaxMembers && slices.Equal(s.Tags, o.Tags) && s.Paused == o.Paused &&
+		s.MaxAge == o.MaxAge
 }
 
 type groupSettingsJSON struct {
@@ -156,6 +169,7 @@ type groupSettingsJSON struct {
 	HandoverMs   int64           `json:"handover_ms"`
 	IdleExpiryMs int64           `json:"idle_expiry_ms"`
 	LeaseMs      *int64          `json:"lease_ms"`
+	MaxAgeMs     int64           `json:"max_age_ms"`
 	MaxAttempts  *uint16         `json:"max_attempts"`
 	MaxMembers   int64           `json:"max_members"`
 	Ordered      bool            `json:"ordered"`
@@ -167,7 +181,8 @@ type groupSettingsJSON struct {
 }
 
 var groupKeys = []string{
-	"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_attempts", "max_members", "ordered", "paused", "retry", "shared", "strategy", "tags",
+	"broadcast", "handover_ms", "idle_expiry_ms", "lease_ms", "max_age_ms", "max_attempts", "max_members", "ordered",
+	"paused", "retry", "shared", "strategy", "tags",
 }
 
 // ParseGroupSettings reads the JSON form of group settings. Unknown keys, values out of their bounds and combinations
@@ -223,6 +238,9 @@ func (s *GroupSettings) fill(j *groupSettingsJSON) error {
 	if s.IdleExpiry, err = optionalDuration("idle_expiry_ms", j.IdleExpiryMs, MinIdleExpiry, MaxIdleExpiry); err != nil {
 		return err
 	}
+	if s.MaxAge, err = optionalDuration("max_age_ms", j.MaxAgeMs, MinMaxAge, MaxMaxAge); err != nil {
+		return err
+	}
 	return s.combine()
 }
 
@@ -236,8 +254,8 @@ func optionalDuration(key string, ms int64, lo, hi time.Duration) (time.Duration
 
 // combine checks that the settings fit each other.
 func (s *GroupSettings) combine() error {
-	if s.Shared && (s.Broadcast || s.Ordered || s.Strategy != StrategySticky || s.Handover != 0) {
-		return errors.New("a shared group has no order and assigns no partitions: omit broadcast, ordered, strategy and handover_ms")
+	if s.Shared && (s.Broadcast || s.Strategy != StrategySticky || s.Handover != 0) {
+		return errors.New("a shared group assigns no partitions: omit broadcast, strategy and handover_ms")
 	}
 	if s.Broadcast && s.Handover != 0 {
 		return errors.New("a broadcast group never hands partitions over: omit handover_ms")
@@ -262,7 +280,7 @@ func (s *GroupSettings) fillRetry(raw json.RawMessage) error {
 	case len(raw) == 0 || bytes.Equal(raw, []byte(`"exponential"`)):
 		return nil
 	case bytes.Equal(raw, []byte(`"rocketmq"`)):
-		if s.Ordered {
+		if s.ByPartition() {
 			return fmt.Errorf("retry is rocketmq in an ordered group, which would block partitions for hours: use a list of delays of at most %d ms", MaxOrderedDelay.Milliseconds())
 		}
 		s.Retry = RetryRocketMQ
@@ -276,7 +294,7 @@ func (s *GroupSettings) fillRetry(raw json.RawMessage) error {
 		return fmt.Errorf("retry has %d delays: use 1 to %d", len(list), MaxRetryDelays)
 	}
 	longest, whose := MaxRetryDelay, ""
-	if s.Ordered {
+	if s.ByPartition() {
 		longest, whose = MaxOrderedDelay, " in an ordered group, where a retry blocks its partition"
 	}
 	s.Retry = RetryList
@@ -319,6 +337,10 @@ func (s *GroupSettings) AppendJSON(dst []byte) []byte {
 	if s.Lease != 0 {
 		key("lease_ms")
 		dst = strconv.AppendInt(dst, s.Lease.Milliseconds(), 10)
+	}
+	if s.MaxAge != 0 {
+		key("max_age_ms")
+		dst = strconv.AppendInt(dst, s.MaxAge.Milliseconds(), 10)
 	}
 	if s.MaxAttempts != 0 {
 		key("max_attempts")

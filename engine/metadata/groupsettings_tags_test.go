@@ -17,7 +17,7 @@ func TestGroupSettings_SharedAndTagsHaveOneStoredForm(t *testing.T) {
 		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 	for _, bad := range []string{
-		`{"shared":true,"ordered":true}`, `{"shared":true,"broadcast":true}`, `{"shared":true,"strategy":"circle"}`, `{"shared":true,"handover_ms":1000}`,
+		`{"max_age_ms":999}`, `{"shared":true,"broadcast":true}`, `{"shared":true,"strategy":"circle"}`, `{"shared":true,"handover_ms":1000}`,
 		`{"max_members":-1}`, `{"max_members":65536}`, `{"tags":"a"}`, `{"tags":[""]}`, `{"tags":["a\u001b"]}`, "{\"tags\":[\"\xff\"]}",
 		`{"tags":["` + strings.Repeat("x", 256) + `"]}`,
 	} {

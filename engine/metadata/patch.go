@@ -72,6 +72,12 @@ func (s *GroupSettings) Inherit(current *GroupSettings, named Patch) GroupSettin
 	if named["shared"] == nil {
 		out.Shared = current.Shared
 	}
+	if named["ordered"] == nil && current.ByKey() {
+		out.Ordered = true
+	}
+	if named["max_age_ms"] == nil {
+		out.MaxAge = current.MaxAge
+	}
 	if named["max_members"] == nil {
 		out.MaxMembers = current.MaxMembers
 	}

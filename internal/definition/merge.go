@@ -91,7 +91,7 @@ func harmless(text json.RawMessage) (json.RawMessage, error) {
 	if err := json.Unmarshal(text, &s); err != nil {
 		return nil, err
 	}
-	for _, key := range []string{"tags", "paused", "idle_expiry_ms"} {
+	for _, key := range []string{"tags", "paused", "idle_expiry_ms", "max_age_ms"} {
 		delete(s, key)
 	}
 	return json.Marshal(s)

@@ -50,6 +50,11 @@ var (
 	KafkaTransactions = Feature{"kafka-transactions", 3, "Kafka transactions: transactional ids, open and aborted ranges"}
 	KafkaMembers      = Feature{"kafka-members", 3, "Kafka groups keep their members when the leader changes"}
 	AddedPartitions   = Feature{"added-partitions", 3, "topics update --partitions: a topic's partition count rises"}
+
+	KeyOrder       = Feature{"key-order", 3, "group settings shared and ordered together: order per key"}
+	MaxAge         = Feature{"max-age", 3, "group setting max_age_ms: the broker skips older messages"}
+	ErrorTexts     = Feature{"error-texts", 3, "a consumer's reason for a failure is kept with the dead letter"}
+	RedriveToGroup = Feature{"redrive-to-group", 3, "dlq redrive --only-this-group: other groups skip the message"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -58,6 +63,7 @@ func All() []Feature {
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
 		KafkaMembers, AddedPartitions, Compaction,
+		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
 	}
 }
 

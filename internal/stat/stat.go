@@ -72,7 +72,7 @@ type Group struct {
 	Published       uint64 `json:"published"`
 	Acknowledged    uint64 `json:"acknowledged"`
 	Dropped         uint64 `json:"dropped"`
-	Skipped         uint64 `json:"skipped"` // by the tag filter
+	Skipped         uint64 `json:"skipped"` // by tag, by age, or because redriven for another group
 	DLQ             uint64 `json:"dlq"`
 	Retries         uint64 `json:"retries"`
 	MembershipEpoch uint32 `json:"membership_epoch"`
@@ -113,6 +113,7 @@ type GroupSettings struct {
 	MaxMembers int      `json:"max_members,omitempty"`
 	Tags       []string `json:"tags,omitempty"`
 	Paused     bool     `json:"paused,omitempty"`
+	MaxAgeMs   int64    `json:"max_age_ms,omitempty" doc:"Messages older than this are skipped"`
 }
 
 // Member is a member of a Group, and an element of /groups/NAME.

@@ -103,7 +103,7 @@ func settingsOf(s *coord.GroupSettings) *GroupSettings {
 	v := &GroupSettings{
 		Broadcast: s.Broadcast, LeaseMs: s.Lease.Milliseconds(), MaxAttempts: s.MaxAttempts, Ordered: s.Ordered, Retry: s.Retry,
 		Start: "earliest", Strategy: s.Strategy, HandoverMs: s.Handover.Milliseconds(), IdleExpiryMs: s.IdleExpiry.Milliseconds(),
-		Shared: s.Shared, MaxMembers: s.MaxMembers, Tags: s.Tags, Paused: s.Paused,
+		Shared: s.Shared, MaxMembers: s.MaxMembers, Tags: s.Tags, Paused: s.Paused, MaxAgeMs: s.MaxAge.Milliseconds(),
 	}
 	if s.StartLatest {
 		v.Start = "latest"

@@ -59,7 +59,7 @@ var (
 	groupPublished = counter("group_published_total", "Messages after the position where the group started or was last reset.", "topic", "group")
 	groupAcked     = counter("group_acknowledged_total", "Messages that the group has acknowledged.", "topic", "group")
 	groupDropped   = counter("group_dropped_total", "Messages that the group rejected or that used up their attempts.", "topic", "group")
-	groupSkipped   = counter("group_skipped_total", "Messages that did not match the group's tag filter, or were compacted or aborted.", "topic", "group")
+	groupSkipped   = counter("group_skipped_total", "Messages that the group passed over: for their tag or age, or as compacted, aborted or redriven for another group.", "topic", "group")
 	groupDLQ       = counter("group_dlq_total", "Dropped messages that were written to the dead-letter topic.", "topic", "group")
 	groupRetries   = counter("group_retries_total", "Redeliveries.", "topic", "group")
 

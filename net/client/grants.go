@@ -109,6 +109,9 @@ func (c *conn) mayRequest(req uint64, op protocol.Op, payload []byte) bool {
 		if !c.claimGroup(req, op, r.Need) {
 			return false
 		}
+		if op == protocol.OpTrace {
+			g.hideErrors(payload, r.Topic)
+		}
 		if r.standing {
 			g.remember(r.Need, op)
 		}

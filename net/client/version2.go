@@ -79,7 +79,7 @@ func (c *conn) publishBatch(payload []byte, buf *frameBuf) (kept bool) {
 	}
 	if c.grants != nil {
 		ok, known := c.mayPublish(req, op, l.pubBatch.TopicID, l.pubBatch.Incarnation, len(payload))
-		if !ok {
+		if !ok || !c.mayRedrive(req, &l.pubBatch) {
 			return false
 		}
 		if !known {

@@ -43,7 +43,7 @@ func TestGroups_FilterAndPauseAreKeptBySet(t *testing.T) {
 	wantError(t, d, 2, "--tags is empty", "groups", "create", "x", "--topic", "t", "--tags", "")
 	wantError(t, d, 2, "commas only", "groups", "create", "x", "--topic", "t", "--tags", "a, b")
 	wantError(t, d, 4, "valid UTF-8", "groups", "create", "x", "--topic", "t", "--tags", "\xff")
-	wantError(t, d, 4, "no order", "groups", "create", "x", "--topic", "t", "--shared", "--ordered")
+	wantError(t, d, 4, "assigns no partitions", "groups", "create", "x", "--topic", "t", "--shared", "--strategy", "circle")
 	wantError(t, d, 4, "does not exist", "groups", "pause", "x", "--topic", "t")
 }
 

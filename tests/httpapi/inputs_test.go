@@ -47,7 +47,7 @@ func TestAPI_GroupSettingsCanBeSentBack(t *testing.T) {
 	const invalid = http.StatusUnprocessableEntity
 	for settings, text := range map[string]string{
 		`"lease_ms":1`: "lease_ms", `"leas":1`: "unknown key", `"tags":["*"]`: "no tags", `"max_attempts":0`: "at least 1",
-		`"shared":true,"ordered":true`: "no order", `"retry":"exponential","retry_delays_ms":[5]`: "not the schedule",
+		`"shared":true,"strategy":"circle"`: "assigns no partitions", `"retry":"exponential","retry_delays_ms":[5]`: "not the schedule",
 	} {
 		c.refused("PUT topics/t/groups/new", `{"settings":{`+settings+"}}", invalid, text)
 		c.refused("PATCH topics/t/groups/g0", `{"settings":{`+settings+"}}", invalid, text)

@@ -46,6 +46,8 @@ func newOffer(con *consumer, rd *reader, p *pull, seq ledger.Sequence, attempt u
 	o := offer{seq: seq, attempt: attempt, most: amount{1, math.MaxUint64}, credit: amount{k.count, k.bytes}}
 	if seq == rd.cur.Next() {
 		o.most.count = uint32(min(rd.cur.FreshRoom(), protocol.MaxBatchCount))
+	} else if rd.group.opts.ByKey {
+		o.most.count = uint32(rd.cur.FreeRun(seq, int(min(k.count, rd.share(), admitRun))))
 	}
 	if p != nil && p.maxMsgs > 0 {
 		o.most.count = min(o.most.count, p.maxMsgs-p.msgs)
@@ -82,7 +84,7 @@ func (d *Loop) sendStored(con *consumer, rd *reader, o *offer) (sent amount) {
 			break
 		}
 		sent, length = sent.plus(h.Count, h.RawLen), length+hit.Size
-		if !hit.Advance() || hit.Record.DelayMs > 0 || length+hit.Size > frameBytes ||
+		if !hit.Advance() || beginsRow(&hit.Record) || length+hit.Size > frameBytes ||
 			!rd.part.Continues(&hit.Record, wal.Sequence(o.seq)+wal.Sequence(sent.count)) {
 			break
 		}

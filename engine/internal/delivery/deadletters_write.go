@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
@@ -88,6 +89,9 @@ func (x *deadLetters) propose(l *deadLetter, rec *wal.Record) {
 	if rec.Flags&wal.FlagBatch != 0 && m.Value == nil {
 		e.Flags |= deadletter.FlagTombstone
 	}
+	if x.topics.FeatureLevel() >= feature.ErrorTexts.Level {
+		m.Headers = letterHeaders(&m.Message, l.rd.cur.LastError(l.seq))
+	}
 	x.envelope = e.AppendHeader(x.envelope[:0])
 	x.proposal += uint64(x.journals)
 	l.state, l.proposal = letterProposed, x.proposal
@@ -113,6 +117,11 @@ func (x *deadLetters) proposeRecord(id uint64, target uint16, source Topic, m ba
 	buf, flags := bytebufferpool.Get(), orig.Flags&wal.FlagBatch
 	defer bytebufferpool.Put(buf)
 	buf.B = append(append(buf.B, x.envelope...), m.Value...)
+	if flags == 0 && len(m.Headers) > 0 { // only a batch can hold the error text
+		if flags = wal.FlagBatch; len(m.Key) == 0 {
+			m.Key = nil
+		}
+	}
 	if flags != 0 {
 		m.Value = buf.B
 		if len(m.Key) > protocol.MaxKeyLen { // version 1 consumers must be able to read dead letters

@@ -95,14 +95,18 @@ func (f *tagFilter) span(p *partition, hit *logread.Hit, seq wal.Sequence, want 
 func (d *Loop) skipUnmatched(rd *reader, seq ledger.Sequence) int {
 	limit := min(rd.cur.FilterRoom(seq), maxSkipRun)
 	n := rd.group.filter.span(rd.part, &d.hit, wal.Sequence(seq), false, limit, limit)
-	if n == 0 {
-		return 0
+	if n > 0 {
+		d.skip(rd, seq, n)
 	}
+	return n
+}
+
+// skip finishes n messages from seq on without delivering them.
+func (d *Loop) skip(rd *reader, seq ledger.Sequence, n int) {
 	rd.cur.Filter(seq, n, ledger.DeliveryID(d.ids.take(uint32(n))))
 	if rd.sample.seq == seq {
 		rd.sample = sample{}
 	}
-	return n
 }
 
 // keepMatching shortens an offer, whose first message matches the group's filter, to the messages that do.

@@ -17,13 +17,17 @@ import (
 // groupDelivery is what delivery knows of a group.
 type groupDelivery struct {
 	id, topic uint16
+	name      string
 	broadcast bool
 	looks     bool // see looks
-	opts      *ledger.Options
-	handover  time.Duration
-	paused    bool
-	filter    *tagFilter // nil if the group gets every message
-	pool      *pool      // nil unless the group is shared
+	// tracksRedrive: it is the group whose position says which dead letters were redriven. It has no backlog.
+	tracksRedrive bool
+	opts          *ledger.Options
+	handover      time.Duration
+	paused        bool
+	filter        *tagFilter // nil if the group gets every message
+	maxAgeMs      uint64     // 0 if no message is too old
+	pool          *pool      // nil unless the group is shared
 	// sets is the group's one set of readers; in a broadcast group, one for each member, by member.
 	sets []*readerSet
 	// letterTopic names its dead-letter topic. letterQueues are by journal, each that loop's and nil until first used.
@@ -116,15 +120,17 @@ func (s *Service) GroupCreated(group, topic uint16, policy protocol.StartPolicy)
 
 // openGroup makes a group's readers: a broadcast group's are those of its members.
 func (s *Service) openGroup(m *metadata.Group) {
-	if _, ok := s.cfg.Topics.Topic(m.Topic); !ok {
+	t, ok := s.cfg.Topics.Topic(m.Topic)
+	if !ok {
 		s.cfg.Logger.Error("the group's topic is missing; not serving the group", logevent.GroupTopicMissing.Attr(), slog.Int("group", int(m.ID)), slog.Int("topic", int(m.Topic)))
 		return
 	}
 	g := &groupDelivery{
-		id: m.ID, topic: m.Topic, broadcast: m.Settings.Broadcast, looks: looks(m.Name),
+		id: m.ID, topic: m.Topic, name: m.Name, broadcast: m.Settings.Broadcast, looks: looks(m.Name),
 		letterTopic: protocol.DLQPrefix + m.Name, letterQueues: make([]*letterQueue, len(s.loops)),
 		owners: make(map[uint64]*consumer), members: make(map[uint64]*consumer),
 	}
+	g.tracksRedrive = protocol.TracksRedrive(t.Name, m.Name)
 	s.configure(g, &m.Settings)
 	if mutant.Is("pause-forgotten") {
 		g.paused = false
@@ -195,8 +201,8 @@ func (s *Service) closeSet(set *readerSet) {
 // ledgerOptions are a group's delivery settings; what they leave open is the broker's.
 func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 	o := ledger.DefaultOptions()
-	o.Lease, o.Ordered, o.MaxAttempts = s.cfg.Lease, gs.Ordered, min(gs.Attempts(s.cfg.MaxAttempts), ledger.MaxAttempts)
-	o.Shared = gs.Shared
+	o.Lease, o.MaxAttempts = s.cfg.Lease, min(gs.Attempts(s.cfg.MaxAttempts), ledger.MaxAttempts)
+	o.Shared, o.Ordered, o.ByKey = gs.Shared, gs.ByPartition(), gs.ByKey()
 	if gs.Lease > 0 {
 		o.Lease = gs.Lease
 	}
@@ -226,6 +232,7 @@ func (s *Service) GroupConfigured(group uint16) {
 func (s *Service) configure(g *groupDelivery, gs *metadata.GroupSettings) {
 	opts := s.ledgerOptions(gs) // new ones, because the cursors keep theirs
 	g.opts, g.handover, g.paused, g.filter = &opts, gs.Handover, gs.Paused, newTagFilter(gs.Tags, len(s.loops))
+	g.maxAgeMs = uint64(gs.MaxAge.Milliseconds())
 	g.paused = g.paused || s.withheld(g.id)
 }
 

@@ -39,6 +39,7 @@ type Loop struct {
 	ledger  *ledgerLog
 	tables  tableWriter
 	letters deadLetters
+	keys    keyReader
 	delays  delays
 	parcels timerStore
 	txns    *txn.Manager
@@ -85,6 +86,7 @@ type coldReads struct {
 	fileHolders agenda[*reader] // see releaseIdleFiles
 	// coldBytes is the memory of undelivered chunks. Above coldLimit nothing is read ahead and reads are small.
 	coldBytes, coldLimit int64
+	keptBytes            int64 // of coldBytes, what is in keptChunks
 }
 
 // scratch is memory that is reused from message to message.
@@ -144,6 +146,7 @@ func newLoop(s *Service, journal int) *Loop {
 		replies: &d.responder, pause: &d.pause, expander: &d.expander, builder: &d.builder,
 		proposed: make(map[letterKey]*deadLetter), proposal: uint64(journal),
 	}
+	d.keys = keyReader{clock: &d.turnTime, ids: &d.ids, expander: &d.expander}
 	limits := usualTimers
 	if cfg.TinyTimers {
 		limits = tinyTimers

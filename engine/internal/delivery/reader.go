@@ -56,6 +56,7 @@ type reader struct {
 	cold   logread.Cold // of the fresh messages
 	ahead  logread.Cold // what follows cold
 	old    logread.Cold // of retries
+	kept   keptChunks   // of messages that wait for their keys
 	files  fileBacklog  // takes the place of cold and ahead for what is sent from files
 	read   *coldRead    // the one read under way
 	noMore wal.Sequence
@@ -108,6 +109,7 @@ func (d *Loop) find(rd *reader, seq wal.Sequence) bool {
 		if rd.files.Empty() {
 			d.readAhead(rd, rd.cold.Chunk.Last()+1)
 		}
+	case rd.kept.find(seq, &d.hit):
 	case rd.old.Has(seq):
 		rd.old.Find(seq, &d.hit)
 	default:
@@ -152,6 +154,7 @@ func (d *Loop) dropCold(rd *reader) {
 	d.dropPlace(&rd.cold)
 	d.dropPlace(&rd.ahead)
 	d.dropPlace(&rd.old)
+	rd.kept.drop(&d.coldReads)
 	if rd.read != nil {
 		rd.read.rd = nil
 		rd.read = nil

@@ -12,7 +12,8 @@ import (
 
 // A busy leader refers a backlog to a follower: it asks the consumer to fetch the records there, the consumer reports each run that it holds,
 // and the leader leases those messages with MSG_REF without reading them. Data comes before leases, so a slow or dead follower costs no attempt
-// and needs no recovery: the leader stops waiting and sends the records itself. Retries and delayed messages always come from the leader.
+// and needs no recovery: the leader stops waiting and sends the records itself. Retries, delayed and redriven
+// messages always come from the leader.
 
 const (
 	// referralPatience is how long a partition waits for the consumer's next run.
@@ -75,7 +76,7 @@ func (d *Loop) refer(con *consumer, rd *reader, p *pull, seq ledger.Sequence) (s
 		return amount{}, stopNone, false
 	}
 	switch f := rd.referral; {
-	case seq != f.next || rd.group.filter != nil: // a reset or retention has moved the cursor, or the group has changed
+	case seq != f.next || !d.mayRefer(con, rd.group): // the cursor was moved, or the group has changed
 		d.endReferral(rd, referralRest)
 	case f.runs.Len() > 0:
 		rd.cur.CloseSpan() // only the client says that the run has no delayed message, and a span must not rely on that
@@ -96,7 +97,7 @@ func (d *Loop) refer(con *consumer, rd *reader, p *pull, seq ledger.Sequence) (s
 func (d *Loop) beginReferral(con *consumer, rd *reader, seq ledger.Sequence) bool {
 	g, f := rd.group, rd.referral
 	if d.real >= d.load.busyUntil || rd.part.InTail(wal.Sequence(seq)) || wal.Sequence(seq) < rd.part.begin() ||
-		g.filter != nil || g.pool != nil || d.s.state.Frozen != "" || f != nil && d.real < f.restUntil ||
+		!d.mayRefer(con, g) || g.pool != nil || d.s.state.Frozen != "" || f != nil && d.real < f.restUntil ||
 		rd.part.Survivors != nil || rd.part.GapAhead(wal.Sequence(seq)) {
 		return false
 	}

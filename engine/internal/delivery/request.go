@@ -163,8 +163,7 @@ func (d *Loop) onNack(r *Request) {
 		verdict = rd.cur.Release(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch)
 		rd.loop.wake(rd)
 	default:
-		verdict = rd.cur.Nack(ledger.Sequence(m.Sequence), ledger.DeliveryID(m.DeliveryID), m.OwnershipEpoch,
-			m.Reason == protocol.NackReject, m.Reason == protocol.NackRetryNow, d.now)
+		verdict = rd.fail(m, d.topics.FeatureLevel(), d.now)
 	}
 	if rd.sample.seq == ledger.Sequence(m.Sequence) {
 		rd.sample = sample{}

@@ -26,7 +26,7 @@ func (s *Service) Needed(t *metadata.Topic, unread bool) []wal.Sequence {
 		}
 		for _, rd := range p.readers {
 			switch {
-			case rd.group.looks, unread, mutant.Is("unread-removed"):
+			case rd.group.looks, rd.group.tracksRedrive, unread, mutant.Is("unread-removed"):
 			case !rd.cur.Recorded(): // it may be on its way back
 				return nil
 			default:
@@ -87,7 +87,8 @@ func (s *Service) Holders(topic, partition uint16) map[uint16]wal.Sequence {
 	if p := s.known(topic, partition); p != nil {
 		for _, rd := range p.readers { // a broadcast group has one for each member
 			from, id := s.needs(rd), rd.group.id
-			if rd.group.looks || from > p.Stable() && p.Stable() < p.Last { // an open transaction is the cause
+			if rd.group.looks || rd.group.tracksRedrive ||
+				from > p.Stable() && p.Stable() < p.Last { // an open transaction is the cause
 				continue
 			}
 			if needed[id] == 0 || from < needed[id] {

@@ -230,6 +230,9 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 	if next := con.ready.head; next != nil && next.loop != d {
 		floor = *budget - handoffBytes
 	}
+	if why := d.learnKeys(rd, budget); why != stopNone {
+		return why
+	}
 	d.delays.serve(rd)
 	for share := rd.share(); ; {
 		switch {
@@ -296,11 +299,21 @@ func (d *Loop) sendFrom(con *consumer, rd *reader, p *pull, budget *int) stop {
 				continue
 			}
 		}
+		if n := d.skipUnwanted(rd, seq); n > 0 {
+			*budget -= n * skipCost
+			continue
+		}
 		if left := d.leftOfDelay(rd, seq); left > 0 {
 			if !d.deferMessage(rd, seq, left) {
 				return stopEmpty
 			}
 			*budget -= deferCost
+			continue
+		}
+		if rd.group.opts.ByKey && seq == rd.cur.Next() {
+			if !d.admitFresh(con, rd, budget) {
+				return stopReading
+			}
 			continue
 		}
 		sent, why := d.sendNext(con, rd, p, seq, attempt, share)
@@ -363,6 +376,7 @@ func (d *Loop) drained(rd *reader) {
 	if !rd.suspected {
 		d.dropPlace(&rd.old)
 	}
+	rd.kept.dropFinished(rd.cur, &d.coldReads)
 	d.dropBelow(&rd.cold, wal.Sequence(rd.cur.Next()))
 	d.dropBelow(&rd.ahead, wal.Sequence(rd.cur.Next()))
 }
@@ -399,7 +413,7 @@ func (d *Loop) sendNext(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 	var o offer
 	if con.sub.Batches {
 		o = newOffer(con, rd, p, seq, attempt)
-		if o.most.count = min(o.most.count, most); rd.group.filter != nil {
+		if o.most.count = min(o.most.count, most, rd.group.rowLimit(&d.hit.Record, seq)); rd.group.filter != nil {
 			d.keepMatching(rd, &o)
 		}
 		if sent := d.sendStored(con, rd, &o); sent.count > 0 {

@@ -41,7 +41,7 @@ func (rd *reader) takesFiles(seq wal.Sequence) bool {
 		return false
 	}
 	sender, ok := con.sub.Client.(port.FileSender)
-	return ok && sender.SendsFiles() && con.sub.Batches && g.filter == nil && !g.opts.Ordered && g.opts.MaxAttempts != 1
+	return ok && sender.SendsFiles() && con.sub.Batches && !g.examines() && !g.opts.Ordered && g.opts.MaxAttempts != 1
 }
 
 // fileRead takes over the range that a read for place has returned.
@@ -85,7 +85,8 @@ func (d *Loop) sendFile(con *consumer, rd *reader, p *pull, seq ledger.Sequence,
 		return amount{}, stopReading, true
 	}
 	first := &heads[0]
-	if rd.takesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) && first.DelayMs == 0 {
+	if rd.takesFiles(first.Sequence) && rd.part.Continues(&first.Record, wal.Sequence(seq)) &&
+		!beginsRow(&first.Record) {
 		o := newOffer(con, rd, p, seq, attempt)
 		if sent, length := o.takeHeads(rd.part, heads, con.sub.Plain); sent.count > 0 {
 			head := d.batchHead(con, rd, &o, sent.count, dueMs(&first.Record), length)
@@ -107,7 +108,7 @@ func (o *offer) takeHeads(p *partition, heads []wal.RecordHead, plain bool) (sen
 	for i := range heads {
 		head := &heads[i]
 		h := logread.DescribeHead(head)
-		if i > 0 && (head.DelayMs > 0 || length+head.Size > frameBytes || p.Hides(&head.Record)) ||
+		if i > 0 && (beginsRow(&head.Record) || length+head.Size > frameBytes || p.Hides(&head.Record)) ||
 			!o.admits(sent, &h, plain) {
 			break
 		}

@@ -231,6 +231,9 @@ func (rd *reader) share() uint32 {
 		return math.MaxUint32
 	}
 	backlog := uint64(max(rd.cur.Last(), rd.cur.Next()) - rd.cur.Next())
+	if rd.group.opts.ByKey {
+		backlog += uint64(rd.cur.Waiting())
+	}
 	return uint32(min(backlog/uint64(p.members)+1, math.MaxUint32))
 }
 

@@ -196,6 +196,14 @@ func (g *GroupStats) count(i int, first bool, s *ledger.Stats) {
 	}
 }
 
+// ClearLag is for the group that tracks redrives: dead letters that nobody redrives are not a backlog.
+func (g *GroupStats) ClearLag() {
+	g.Lag, g.Due = 0, 0
+	for i := range g.Parts {
+		g.Parts[i].Lag = 0
+	}
+}
+
 // memberLag notes the lag of a member of a broadcast group; 0 is none.
 func (g *GroupStats) memberLag(member, lag uint64) {
 	if at, ok := g.find(member); ok {
@@ -234,8 +242,9 @@ func (s *Service) TopicStats(t *TopicStats) {
 		n := p.settled
 		for _, rd := range p.readers {
 			cs := rd.cur.Stats()
-			n = add(n, cs.Run)
-			t.Parts[i].Depth = max(t.Parts[i].Depth, cs.Depth)
+			if n = add(n, cs.Run); !rd.group.tracksRedrive {
+				t.Parts[i].Depth = max(t.Parts[i].Depth, cs.Depth)
+			}
 		}
 		t.Delivered += n.Acked
 		t.Dropped += n.Dropped

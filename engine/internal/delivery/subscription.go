@@ -18,6 +18,8 @@ type Subscription struct {
 	Stream, Batches, Plain bool
 	// Refs: a backlog may be referred to a follower.
 	Refs bool
+	// RefsSkipRedriven: the consumer leaves redriven messages of such a backlog to the leader.
+	RefsSkipRedriven bool
 	// Leases and Proxy are the SUB flags of those names.
 	Leases, Proxy bool
 	// WindowCount and WindowBytes are the initial credit window.

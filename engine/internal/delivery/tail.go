@@ -86,6 +86,9 @@ func (d *Loop) account(p *partition, data []byte, fresh bool) {
 		if !fresh {
 			continue
 		}
+		if rec.Flags&wal.FlagRedriven != 0 {
+			d.skipOnArrival(p, &rec)
+		}
 		h := logread.Describe(&rec)
 		p.produced += uint64(h.Count)
 		p.producedBytes += uint64(h.PayloadLen)
@@ -139,6 +142,7 @@ func (d *Loop) freeMemory() {
 				continue
 			}
 			for _, rd := range p.readers {
+				rd.kept.drop(&d.coldReads)
 				rd.withOwner(func() {
 					if rd.short != 0 || rd.listed && rd.group.pool != nil || rd.con != nil && (!rd.con.wants() || rd.con.credit.count == 0) {
 						d.dropPlace(&rd.cold)

@@ -36,6 +36,8 @@ type trace struct {
 	later func(func())
 	part  *partition
 	tag   []byte
+	// onlyGroup is the group that the message was redriven for, if any.
+	onlyGroup []byte
 	// cause is TraceCompacted or TraceAborted if that is why the message cannot be read.
 	cause  protocol.TraceState
 	budget int
@@ -73,6 +75,7 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		Partition: &t.part.Partition, Stream: t.part.stream(), From: seq, To: seq, Budget: traceBudget,
 		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
 			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
+			t.onlyGroup = bytes.Clone(onlyGroup(rec))
 			return true
 		},
 		Done: func(err error) {
@@ -195,6 +198,7 @@ func (t *trace) rowOf(rd *reader, g *metadata.Group) traceRow {
 	case ledger.StageDone:
 		t.listOutcomes(rd, &row)
 	}
+	t.addDetails(&row, rd, p)
 	return row
 }
 
@@ -252,7 +256,10 @@ func (t *trace) findLetters(i int) {
 			continue
 		}
 		if p := t.s.known(topic.ID, 0); p != nil {
-			t.searchLetters(row, p, func() { t.findLetters(i + 1) })
+			t.searchLetters(row, p, func() {
+				noteRedrive(row, p)
+				t.findLetters(i + 1)
+			})
 			return
 		}
 	}
@@ -280,6 +287,7 @@ func (t *trace) searchLetters(row *traceRow, p *partition, then func()) {
 			return true
 		}
 		row.DeadLetter, row.AtMs, row.Failures, row.LastFailure = uint64(seq), rec.TimestampMs, e.Attempts, protocol.TraceFailure(e.Reason)
+		t.noteLetterError(row, m)
 		return false
 	}
 	s.Done = func(err error) {
@@ -307,7 +315,10 @@ func (t *trace) conclude(row *traceRow) {
 	case t.cause != 0 && slices.Contains(row.outcomes, protocol.TraceFiltered): // gaps count as filtered
 		row.outcomes[slices.Index(row.outcomes, protocol.TraceFiltered)] = t.cause
 	}
-	if len(row.outcomes) > 1 && slices.Contains(row.outcomes, protocol.TraceFiltered) && t.result.StoredAtMs != 0 {
+	// A message that is too old by now may have been delivered in time.
+	open := row.Flags&(protocol.TraceFlagTooOld|protocol.TraceFlagExcluded) == protocol.TraceFlagTooOld
+	if len(row.outcomes) > 1 && !open && slices.Contains(row.outcomes, protocol.TraceFiltered) &&
+		t.result.StoredAtMs != 0 {
 		row.Flags |= protocol.TraceFlagInferred
 		if row.ruleOut(protocol.TraceFiltered); row.Flags&protocol.TraceFlagExcluded != 0 {
 			row.outcomes = []protocol.TraceState{protocol.TraceFiltered}

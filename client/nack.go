@@ -1,0 +1,126 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// MaxNackDelay is the longest NackOptions.Delay.
+const MaxNackDelay = protocol.MaxNackDelayMs * time.Millisecond
+
+// NackOptions say what becomes of a message that failed, and why it failed.
+type NackOptions struct {
+	// Reason is as for Message.Nack. The zero value is protocol.NackRetryLater.
+	Reason protocol.NackReason
+	// Delay replaces the group's retry delay for this failure, which still uses up an attempt. It is at most
+	// MaxNackDelay, and needs protocol.NackRetryLater. With 0 the group's delay applies.
+	Delay time.Duration
+	// Error says what went wrong. The first KiB of a message's last one is shown by Trace and stored with its dead
+	// letter. Brokers below feature level 3 discard it.
+	Error string
+}
+
+var errNoNackDelay = fmt.Errorf("%w: it takes no delay with a NACK", ErrBrokerTooOld)
+
+// NackWith is Nack with a delay or an error text. After ErrBrokerTooOld, which only a delay causes, the consumer still
+// has the message.
+func (m *Message) NackWith(opts NackOptions) error { return m.member.nack(m, opts, nil) }
+
+// NackSync is NackWith, and waits until the broker has committed the failure and, after the last attempt, the dead
+// letter. ErrUnknownDelivery means that the broker had already ended the delivery.
+func (m *Message) NackSync(ctx context.Context, opts NackOptions) error {
+	answer := make(chan error, 1)
+	if err := m.member.nack(m, opts, answer); err != nil {
+		return err
+	}
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// RetryAfter returns an error for a Handler that has its message retried after delay, instead of the group's delay.
+// The error wraps err, which may be nil. A delay above MaxNackDelay counts as that, and one of 0 or less retries at
+// once. A broker that is too old for this uses the group's delay.
+func RetryAfter(delay time.Duration, err error) error {
+	return &retryAfter{min(delay, MaxNackDelay), err}
+}
+
+type retryAfter struct {
+	delay time.Duration
+	err   error
+}
+
+func (e *retryAfter) Unwrap() error { return e.err }
+
+func (e *retryAfter) Error() string {
+	if e.err == nil {
+		return fmt.Sprintf("retry after %v", e.delay)
+	}
+	return e.err.Error()
+}
+
+// nackDetails are the optional fields of a NACK. They are not changed once made.
+type nackDetails struct {
+	delayMs uint32
+	text    string
+}
+
+// addTo sets the fields in a frame. d may be nil.
+func (d *nackDetails) addTo(m *protocol.Nack) {
+	if d == nil {
+		return
+	}
+	if m.DelayMs = d.delayMs; d.delayMs > 0 {
+		m.Flags |= protocol.NackFlagDelay
+	}
+	if m.Error = d.text; d.text != "" {
+		m.Flags |= protocol.NackFlagError
+	}
+}
+
+func (mb *member) nack(m *Message, opts NackOptions, waiter chan error) error {
+	switch {
+	case opts.Reason > protocol.NackReject:
+		return fmt.Errorf("client: unknown reason %d for a NACK", opts.Reason)
+	case opts.Delay < 0 || opts.Delay > MaxNackDelay:
+		return fmt.Errorf("client: the delay of a NACK is %v: use 0 to %v", opts.Delay, MaxNackDelay)
+	case opts.Delay > 0 && opts.Reason != protocol.NackRetryLater:
+		return errors.New("client: a NACK with a delay needs the reason NackRetryLater")
+	}
+	a := ackRequest{m: m, op: protocol.OpNack, reason: opts.Reason, waiter: waiter}
+	if opts.Delay > 0 || opts.Error != "" {
+		ms := (opts.Delay + time.Millisecond - 1) / time.Millisecond
+		a.details = &nackDetails{uint32(ms), protocol.CleanNackError(opts.Error)}
+	}
+	mb.mu.Lock()
+	defer mb.mu.Unlock()
+	if opts.Delay > 0 && !mb.acks.details && !m.ended.Load() && !mb.detachment.active() {
+		return errNoNackDelay
+	}
+	return mb.finishLocked(a)
+}
+
+// fail refuses a message whose handler has returned err.
+func (mb *member) fail(m *Message, err error) {
+	opts := NackOptions{Error: fmt.Sprint(err)} // unlike err.Error(), it survives a nil pointer
+	var after *retryAfter
+	switch {
+	case errors.Is(err, ErrReject):
+		opts.Reason = protocol.NackReject
+	case !errors.As(err, &after):
+	case after.delay > 0:
+		opts.Delay = after.delay
+	default:
+		opts.Reason = protocol.NackRetryNow
+	}
+	if errors.Is(m.NackWith(opts), ErrBrokerTooOld) {
+		_ = m.Nack(opts.Reason) // otherwise it fails only if the delivery has ended, which the broker knows
+	}
+}

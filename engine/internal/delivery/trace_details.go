@@ -1,0 +1,54 @@
+package delivery
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// addDetails adds to a row what keeps the message from its group, and why it failed.
+func (t *trace) addDetails(row *traceRow, rd *reader, p ledger.Progress) {
+	g, r := rd.group, &t.result
+	if p.Behind {
+		row.Flags |= protocol.TraceFlagBehind
+	}
+	if g.forOthers(t.onlyGroup) {
+		row.Flags |= protocol.TraceFlagForOthers
+	}
+	if r.StoredAtMs != 0 && g.tooOld(r.StoredAtMs+uint64(r.DelayMs), rd.loop.wallMs) {
+		row.Flags |= protocol.TraceFlagTooOld
+	}
+	if t.Errors {
+		row.Error = rd.cur.LastError(ledger.Sequence(t.Sequence))
+	}
+	switch {
+	case g.tracksRedrive && p.Stage == ledger.StageDone:
+		row.Flags |= protocol.TraceFlagRedriven
+	case g.tracksRedrive && p.Stage == ledger.StageRetrying: // a redrive has left it for another
+		row.State, row.Failures, row.LastFailure, row.AtMs = protocol.TraceWaiting, 0, 0, 0
+	case p.Stage == ledger.StageDropping && row.Flags&(protocol.TraceFlagForOthers|protocol.TraceFlagTooOld) != 0:
+		row.State = protocol.TraceFiltered
+	case p.Stage == ledger.StageDone && row.Flags&protocol.TraceFlagForOthers != 0 &&
+		slices.Contains(row.outcomes, protocol.TraceFiltered):
+		row.outcomes = []protocol.TraceState{protocol.TraceFiltered}
+	}
+}
+
+// noteLetterError takes the error text from a row's dead letter.
+func (t *trace) noteLetterError(row *traceRow, letter *batch.Message) {
+	if text := letter.Headers.Get(batch.ErrorHeader); t.Errors {
+		row.Error = []byte(protocol.CleanNackError(string(text)))
+	}
+}
+
+// noteRedrive marks a row whose dead letter, in p, has been redriven. It needs a pause.
+func noteRedrive(row *traceRow, p *partition) {
+	for _, rd := range p.readers {
+		if row.DeadLetter != 0 && rd.group.tracksRedrive &&
+			rd.cur.Progress(ledger.Sequence(row.DeadLetter)).Stage == ledger.StageDone {
+			row.Flags |= protocol.TraceFlagRedriven
+		}
+	}
+}

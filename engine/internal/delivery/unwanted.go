@@ -1,0 +1,82 @@
+package delivery
+
+import (
+	"math"
+
+	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Besides what its tag filter rejects, a group skips whole records: those beyond its maximum age, and those that were
+// redriven for another group. The ledger counts them all as skipped.
+
+// beginsRow reports whether sendFrom has to look at a record itself, so that it may not follow others in a frame.
+func beginsRow(rec *wal.Record) bool { return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0 }
+
+// onlyGroup returns the group that a record was redriven for, or nothing if it is for all.
+func onlyGroup(rec *wal.Record) []byte {
+	if both := wal.FlagRedriven | wal.FlagBatch; rec.Flags&both != both {
+		return nil
+	}
+	return batch.OnlyGroup(rec.Value)
+}
+
+// forOthers reports whether a message with that result of onlyGroup is not for g.
+func (g *groupDelivery) forOthers(only []byte) bool {
+	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
+}
+
+// tooOld reports whether a message that became deliverable at dueMs is beyond the group's maximum age.
+func (g *groupDelivery) tooOld(dueMs, wallMs uint64) bool {
+	return g.maxAgeMs > 0 && dueMs+g.maxAgeMs < wallMs
+}
+
+// examines reports whether the group decides about each message by its record, which must therefore be in memory.
+func (g *groupDelivery) examines() bool { return g.filter != nil || g.maxAgeMs > 0 || g.opts.ByKey }
+
+// rowLimit returns how many messages from seq of rec on are as young as that one. Timestamps never decrease, so that is
+// all of them unless a delay has made it younger than its successors.
+func (g *groupDelivery) rowLimit(rec *wal.Record, seq ledger.Sequence) uint32 {
+	if g.maxAgeMs == 0 || rec.DelayMs == 0 {
+		return math.MaxUint32
+	}
+	return uint32(sequence(rec.Last()) - seq + 1)
+}
+
+// skipUnwanted skips the messages of d.hit from seq on if the group does not get that record. It returns their number.
+func (d *Loop) skipUnwanted(rd *reader, seq ledger.Sequence) int {
+	rec, g := &d.hit.Record, rd.group
+	since := dueMs(rec)
+	if mutant.Is("age-ignores-delay") {
+		since = rec.TimestampMs
+	}
+	if !g.tooOld(since, d.wallMs) && !g.forOthers(onlyGroup(rec)) {
+		return 0
+	}
+	n := min(rd.cur.FilterRoom(seq), int(sequence(rec.Last())-seq+1))
+	d.skip(rd, seq, n)
+	return n
+}
+
+// mayRefer reports whether a consumer may get messages that the leader has not read. Once messages can be redriven for
+// one group, that takes a client which leaves redriven ones to the leader.
+func (d *Loop) mayRefer(con *consumer, g *groupDelivery) bool {
+	return !g.examines() && (con.sub.RefsSkipRedriven || d.topics.FeatureLevel() < feature.RedriveToGroup.Level)
+}
+
+// skipOnArrival has the groups that have reached a newly committed record skip it if it was redriven for another. A
+// group without members would otherwise show it as lag.
+func (d *Loop) skipOnArrival(p *partition, rec *wal.Record) {
+	only, seq := onlyGroup(rec), sequence(rec.Sequence)
+	if rec.DelayMs > 0 || !d.s.state.serving() || d.ledger.err != nil {
+		return
+	}
+	for _, rd := range p.readers {
+		if cur := rd.cur; rd.group.forOthers(only) && cur.Next() == seq && cur.Recorded() && !cur.Skipping() {
+			d.skip(rd, seq, 1)
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package ledger
+
+import "encoding/binary"
+
+// A consumer may say why an attempt failed. The last such text of each open message is a row of ErrorTable:
+//
+//	key    group u16 | topic u16 | partition u16 | seq u64
+//	value  the text
+//
+// Its PUT is in the same record as the FAIL. No item deletes it: Apply does when the message is finished, its cursor is
+// moved or removed, or newer rows fill the table.
+
+// ErrorTable holds the error texts of failed messages. Only the ledger changes it.
+const ErrorTable TableID = 10
+
+// Bounds of a book's ErrorTable.
+const (
+	MaxErrorRows  = 1 << 18
+	MaxErrorBytes = 32 << 20
+)
+
+type errorKey [3*2 + 8]byte
+
+func errorKeyOf(k Key, seq Sequence) (key errorKey) {
+	binary.BigEndian.PutUint16(key[0:], k.Group)
+	binary.BigEndian.PutUint16(key[2:], k.Topic)
+	binary.BigEndian.PutUint16(key[4:], k.Partition)
+	binary.BigEndian.PutUint64(key[6:], uint64(seq))
+	return key
+}
+
+// explained is a queued failure with its text.
+type explained struct {
+	failure
+	text string
+}
+
+// Explain adds a text of at most a few KiB to the failure that Nack or NackAfter has just queued. The cursors of a
+// broadcast group keep none.
+func (c *Cursor) Explain(text string) {
+	if q := c.queue; text != "" && c.key.Member == 0 {
+		last := len(q.fails) - 1
+		q.explained, q.fails = append(q.explained, explained{q.fails[last], text}), q.fails[:last]
+	}
+}
+
+// LastError returns the last committed text of an open message, or nil. The caller may keep it.
+func (c *Cursor) LastError(seq Sequence) []byte {
+	key := errorKeyOf(c.key, seq)
+	text, _ := c.book.Table(ErrorTable).Get(key[:])
+	return text
+}
+
+// explained writes each failure followed by its text, and reports whether all of them found room.
+func (w *writer) explained(k Key, list *[]explained) bool {
+	const fixed = maxItemHeader + 4 + failBytes + 2 + 2 + len(errorKey{}) + 4
+	n := 0
+	for ; n < len(*list) && w.room(fixed+len((*list)[n].text), 0) > 0; n++ {
+		f := &(*list)[n]
+		w.failures(k, &[]failure{f.failure})
+		key := errorKeyOf(k, f.seq)
+		w.buf = binary.BigEndian.AppendUint16(append(w.buf, byte(KindPut), byte(ErrorTable)), uint16(len(key)))
+		w.buf = append(w.buf, key[:]...)
+		w.u32(uint32(len(f.text)))
+		w.buf = append(w.buf, f.text...)
+		w.buf[w.start] = max(w.buf[w.start], recordVersion4)
+	}
+	if *list = shift(*list, n); len(*list) > 0 {
+		return false
+	}
+	*list = nil // texts are not worth keeping for reuse
+	return true
+}
+
+// putError stores a text as the newest row, and removes the oldest ones beyond the bounds.
+func putError(t *Table, key, text []byte) {
+	t.delete(key)
+	t.put(key, text)
+	for t.Len() > MaxErrorRows || t.Bytes() > MaxErrorBytes {
+		t.remove(t.oldest)
+	}
+}
+
+// forgetError removes the text of a message that has failed.
+func (c *Cursor) forgetError(seq Sequence) {
+	key := errorKeyOf(c.key, seq)
+	c.book.Table(ErrorTable).delete(key[:])
+}
+
+// forgetErrors removes the texts of all open messages.
+func (c *Cursor) forgetErrors() {
+	for pos := c.win.head; pos != c.win.tail && c.book.Table(ErrorTable).Len() > 0; pos++ {
+		if e := c.win.at(pos); e.state != done && e.failures > 0 {
+			c.forgetError(e.seq)
+		}
+	}
+}

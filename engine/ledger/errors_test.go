@@ -1,0 +1,87 @@
+package ledger
+
+import (
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+)
+
+func (b *bench) failWith(d delivery, text string) {
+	b.c.Nack(d.seq, d.id, owner.Epoch, false, true, b.now)
+	b.c.Explain(text)
+}
+
+func (b *bench) wantError(seq Sequence, want string) {
+	b.t.Helper()
+	if got := string(b.c.LastError(seq)); got != want {
+		b.t.Fatalf("message %d has the error %.20q, want %.20q", seq, got, want)
+	}
+}
+
+func TestErrors_TheLastTextLastsAsLongAsItsMessage(t *testing.T) {
+	b := newBench(t, nil)
+	b.c.Committed(2)
+	b.failWith(b.take(), "first")
+	b.wantError(1, "")
+	b.commit()
+	b.failWith(b.take(), "second")
+	b.commit()
+	b.failWith(b.take(), "")
+	b.commit()
+	b.restart()
+	b.wantError(1, "second")
+
+	book := NewBook(rand.NewPCG(1, 1), nil)
+	if err := book.Load(b.book.AppendSnapshot(nil, b.now, b.wallMs)); err != nil {
+		t.Fatal(err)
+	}
+	b.reopen(book)
+	b.wantError(1, "second")
+	b.ack(b.take())
+	b.failWith(b.take(), "other")
+	b.commit()
+	b.wantError(1, "")
+	b.wantError(2, "other")
+	b.c.Seek(0)
+	b.commit()
+	if b.restart(); b.book.Table(ErrorTable).Len() != 0 {
+		t.Fatal("a text has outlived a reset")
+	}
+}
+
+func TestErrors_TheOldestTextsMakeRoom(t *testing.T) {
+	text := strings.Repeat("x", 1024)
+	const count = MaxErrorBytes / 1024
+	b := newBench(t, nil)
+	b.c.Committed(count)
+	var all []delivery
+	for range count {
+		all = append(all, b.take())
+	}
+	for _, d := range all {
+		b.failWith(d, text)
+	}
+	b.commit()
+	b.wantError(1, "")
+	b.wantError(count, text)
+	if n := b.book.Table(ErrorTable).Bytes(); n > MaxErrorBytes || b.c.Stats().Retrying != count {
+		t.Fatalf("%d bytes of texts, stats %+v", n, b.c.Stats())
+	}
+}
+
+func TestNackAfter_TheDelayUsesAnAttemptAndSurvivesARestart(t *testing.T) {
+	b := newBench(t, nil)
+	b.c.Committed(1)
+	d := b.take()
+	b.c.NackAfter(d.seq, d.id, owner.Epoch, time.Hour, b.now)
+	b.commit()
+	b.pass(30 * time.Minute)
+	b.restart()
+	b.pass(29 * time.Minute)
+	b.wantNothing()
+	b.pass(time.Minute + second)
+	if d := b.take(); d.attempt != 2 {
+		t.Fatalf("attempt %d", d.attempt)
+	}
+}

@@ -1,0 +1,35 @@
+package client
+
+import (
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// mayRedrive checks a PUB_BATCH that hides its message from all consumer groups but one, and answers the request if it
+// returns false. That takes the grant to redrive this group's dead letters.
+func (c *conn) mayRedrive(req uint64, p *protocol.PubBatch) bool {
+	if p.Flags&protocol.PubFlagRedriven == 0 {
+		return true
+	}
+	group := batch.OnlyGroup(p.Batch)
+	if len(group) == 0 {
+		return true
+	}
+	group = group[:min(len(group), protocol.MaxGroupLen+1)] // longer ones name no group either
+	need := access.Need{Action: access.Join, Topic: protocol.DLQPrefix + string(group), Group: protocol.RedriveGroup}
+	err := c.grants.session.Check("PUB_BATCH with "+batch.GroupHeader, need)
+	if err != nil {
+		c.Complete(req, deniedFrame(protocol.OpPubBatch, err))
+	}
+	return err == nil
+}
+
+// hideErrors rewrites a valid TRACE so that it gets no error texts, unless the user may read the topic. They often
+// quote the message.
+func (g *grants) hideErrors(payload []byte, topic string) {
+	var m protocol.Trace
+	if m.Decode(payload) == nil && m.Errors && !g.session.Allowed(access.Need{Action: access.Read, Topic: topic}) {
+		payload[len(payload)-1] &^= protocol.TraceErrors
+	}
+}
