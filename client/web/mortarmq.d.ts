@@ -46,7 +46,8 @@ export interface Connection {
   publish(topic: string, value: Data | null, options?: PublishOptions): Promise<{ sequence: bigint }>;
   /**
    * Joins a consumer group. The handler gets one message at a time per partition. The message is acknowledged when the handler returns
-   * or its promise resolves, and retried when it throws or rejects.
+   * or its promise resolves, and retried when it throws or rejects. The broker keeps the first KiB of the error's text
+   * for `mortarmq trace` and the dead letter. Throw a `RetryAfter` to choose the delay.
    */
   subscribe(topic: string, group: string, handler: (message: Message) => unknown, options?: SubscribeOptions): Promise<Subscription>;
   /** Closes the connection. Close subscriptions first, or messages whose handlers are still running are redelivered. */
@@ -129,6 +130,15 @@ export interface Message {
   text(): string;
   /** Returns the value parsed as JSON. */
   json(): unknown;
+}
+
+/**
+ * A handler throws it to have its message retried after `delay` milliseconds, from 0 to 24 hours, instead of the group's delay.
+ * It uses up an attempt like any other failure. A broker that is too old for this uses the group's delay.
+ */
+export class RetryAfter extends Error {
+  constructor(delay: number, message?: string, options?: { cause?: unknown });
+  readonly delay: number;
 }
 
 /** The broker refused a request. */

@@ -23,6 +23,7 @@ var Op = {
 };
 var DELIVERS_BATCHES = 2;
 var TELLS_LEASES = 512;
+var NACK_DETAILS = 1 << 16;
 var GROWS_TOPICS = 4096;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
@@ -35,12 +36,16 @@ var PLAIN_BATCHES = 32 | 64;
 var SHARED = 256;
 var LEASES = 1024;
 var RELEASE = 1;
+var Nack = { DELAY: 2, ERROR: 4 };
+var NackReason = { LATER: 0, NOW: 1 };
 var Credit = { SET: 0, ADD: 1, RESIZE: 2 };
 var REVOKE = 1;
 var PROGRESS = 1;
 var MAX_KEY = 255;
 var MAX_VALUE = 16 * 1024 * 1024 - 1024;
 var MAX_DELAY = 40 * 24 * 3600 * 1e3;
+var MAX_NACK_DELAY = 24 * 3600 * 1e3;
+var MAX_NACK_ERROR = 1024;
 var CREDIT_BYTES = 64 * 1024 * 1024;
 var UNKNOWN_TOPIC = 8;
 var UNKNOWN_MEMBER = 38;
@@ -386,6 +391,43 @@ var Outgoing = class {
   }
 };
 
+// src/failure.js
+var RetryAfter = class extends Error {
+  /**
+   * @param {number} delay in ms
+   * @param {string} [message]
+   * @param {ErrorOptions} [options]
+   */
+  constructor(delay, message = `retry after ${delay} ms`, options = void 0) {
+    super(message, options);
+    this.name = "RetryAfter";
+    this.delay = within("delay in ms", delay, 0, MAX_NACK_DELAY);
+  }
+};
+function errorText(err) {
+  const text2 = new Uint8Array(MAX_NACK_ERROR);
+  try {
+    return text2.subarray(0, new TextEncoder().encodeInto(String(err), text2).written);
+  } catch {
+    return text2.subarray(0, 0);
+  }
+}
+function nackFields(err, detailed) {
+  const delay = err instanceof RetryAfter ? Math.min(Math.ceil(err.delay), MAX_NACK_DELAY) : void 0;
+  const details = [];
+  let flags = 0;
+  if (detailed && delay !== void 0 && delay > 0) {
+    flags |= Nack.DELAY;
+    details.push([4, delay]);
+  }
+  const text2 = errorText(err);
+  if (detailed && text2.length > 0) {
+    flags |= Nack.ERROR;
+    details.push([2, text2.length], text2);
+  }
+  return [[1, delay === 0 ? NackReason.NOW : NackReason.LATER], [2, flags], ...details];
+}
+
 // src/timers.js
 var BEAT = 3e3;
 var GIVE_UP = 4e3;
@@ -563,7 +605,7 @@ var Subscription = class _Subscription {
           end = mq.tell(Op.ACK, frame(Op.ACK, ...ids, [2, 0]));
         } catch (err) {
           queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err));
-          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, 0]));
+          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, ...nackFields(err, (mq.features & NACK_DETAILS) !== 0)));
         }
         end.then(() => this.open.delete(o));
       }
@@ -1334,5 +1376,6 @@ async function connect(urls, { token = "", WebSocket: socketClass = globalThis.W
 export {
   BrokerError,
   ConnectionError,
+  RetryAfter,
   connect
 };

@@ -68,6 +68,8 @@ type letterFilter struct {
 	dlq.Filter
 	key, reason, since, until string // as given
 	replicaGroup              string
+	// onlyGroup is the only group that gets the messages of a redrive, or "" for all.
+	onlyGroup string
 	// unique requires Sequence to name a single dead letter, although each replica group numbers its own.
 	unique bool
 
@@ -238,6 +240,7 @@ func dlqShow(inv *invocation.Invocation) *cobra.Command {
 		Use:   "show GROUP SEQUENCE",
 		Short: "Show one dead letter",
 		Long: `Show one dead letter with its key, value and properties. SEQUENCE is the first column of 'dlq list'.
+If a consumer gave a reason for a failure, the last one is in a last row, error.
 
 Columns: name, value.`,
 		Example: `  mortarmq dlq show billing 17
@@ -291,7 +294,9 @@ func showLetter(inv *invocation.Invocation, l *dlq.Letter) error {
 	if l.Spread {
 		fmt.Fprintf(&b, "replica_group\t%s\n", l.ReplicaGroup)
 	}
-	writeProperties(&b, l.Properties)
+	if writeProperties(&b, l.Properties); l.Error != "" {
+		fmt.Fprintf(&b, "error\t%q\n", l.Error)
+	}
 	return inv.WritePairs(b.Bytes())
 }
 

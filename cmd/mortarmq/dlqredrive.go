@@ -25,7 +25,7 @@ type redriveRow struct {
 
 func dlqRedrive(inv *invocation.Invocation) *cobra.Command {
 	f := letterFilter{unique: true}
-	var dryRun bool
+	var dryRun, onlyThisGroup bool
 	var limit uint64
 	c := &cobra.Command{
 		Use:   "redrive GROUP",
@@ -34,6 +34,10 @@ func dlqRedrive(inv *invocation.Invocation) *cobra.Command {
 value and properties. Every group of that topic receives them as new messages, marked as redriven.
 The dead letters stay in the dead-letter topic. Undecided transactions are left out unless --sequence
 or --reason undecided asks for them.
+
+With --only-this-group the other groups skip the new messages, except those of undecided transactions.
+Kafka consumers and readers without a group still see them, with the header mortarmq-only-group.
+On an upgraded broker it requires 'cluster finalize'.
 
 The broker records the progress, so an interrupted redrive can be run again. If a redrive is killed,
 rerunning it may duplicate up to 256 messages. None are lost.
@@ -44,12 +48,14 @@ and the exit code is 3.
 Columns: redriven, left (filtered out or over the limit), failed (for example, the topic was deleted
 or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`,
 		Example: `  mortarmq dlq redrive billing --dry-run
+  mortarmq dlq redrive billing --only-this-group
   mortarmq dlq redrive billing --reason expired --since 24h --limit 100`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f.flags(c.Flags())
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "list what would be redriven without changing anything")
+	c.Flags().BoolVar(&onlyThisGroup, "only-this-group", false, "deliver the messages to GROUP alone")
 	c.Flags().Uint64Var(&limit, "limit", 0, "redrive at most this many messages (default: all)")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if err := f.parse(inv, c.Flags()); err != nil {
@@ -57,6 +63,9 @@ or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`
 		}
 		if f.Sequence != 0 {
 			limit = 1
+		}
+		if onlyThisGroup {
+			f.onlyGroup = args[0]
 		}
 		if dryRun {
 			return listRedrive(ctx, inv, args[0], &f, limit)
@@ -77,7 +86,7 @@ func listRedrive(ctx context.Context, inv *invocation.Invocation, group string, 
 	var why error // of the first dead letter that cannot be redriven
 	err := eachLetter(ctx, inv, group, f, 1, func(c *client.Client, l *dlq.Letter) error {
 		if c != origins.Client {
-			origins = dlq.Origins{Client: c}
+			origins = dlq.Origins{Client: c, OnlyGroup: f.onlyGroup}
 		}
 		if l.Redriven || !f.matchRedrive(l) {
 			return nil
@@ -121,6 +130,7 @@ func redrive(ctx context.Context, inv *invocation.Invocation, group string, f *l
 	}
 	r := dlq.Redrive{
 		Topic: topic, Match: f.matchRedrive, Limit: limit, Timeout: inv.Timeout, PublishTimeout: publishTimeout,
+		OnlyGroup: f.onlyGroup,
 		Backlog: func(ctx context.Context) (last, open uint64, err error) {
 			if last, open, err = openLetters(ctx, inv, group, topic); err == nil && f.replicaGroup != "" {
 				err = errNoReplicaGroups

@@ -105,7 +105,10 @@ group is left out and named on standard error, and the exit code is 3.`,
 				more = fmt.Sprintf(", %d of them delayed", g.Delayed)
 			}
 			if g.Skipped > 0 {
-				more += fmt.Sprintf(", %d skipped by the tag filter", g.Skipped)
+				more += fmt.Sprintf(", %d skipped", g.Skipped)
+				if s := settingsOf(g); s["tags"] != nil && s["max_age_ms"] == nil {
+					more += " by the tag filter"
+				}
 			}
 			inv.Note("group %q of topic %q is %s: %s, total lag %d, at most %d in a partition, %d in flight, "+
 				"%d waiting%s%s", g.Group, g.Topic, g.State, cli.Count(g.Connected(), "connected member"),

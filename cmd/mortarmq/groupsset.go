@@ -34,12 +34,13 @@ type groupSettingsFlags struct {
 	ordered, broadcast, shared  bool
 	tags                        []string
 	lease, handover, idleExpiry time.Duration
+	maxAge                      time.Duration
 }
 
 func (s *groupSettingsFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&s.broadcast, "broadcast", false, "deliver every message to every member, without retries")
 	f.BoolVar(&s.shared, "shared", false,
-		"let any number of members take single messages from all partitions, in no order")
+		"let any number of members take single messages from all partitions")
 	s.addChangeable(f)
 }
 
@@ -51,13 +52,15 @@ func (s *groupSettingsFlags) addChangeable(f *pflag.FlagSet) {
 	f.StringSliceVar(&s.tags, "tags", nil,
 		"deliver only messages with one of these comma-separated `tags`, and skip all others")
 	f.BoolVar(&s.ordered, "ordered", false,
-		"deliver a partition's next message only after the previous one is finished")
+		"deliver a partition's next message only after the previous one is finished; with --shared, a key's")
 	f.StringVar(&s.retry, "retry", "", "delays between attempts: exponential, rocketmq, or a list such as 1s,10s,1m")
 	f.Var(cli.Duration{Value: &s.lease}, "lease", "how long a delivery may stay unacknowledged, 1s to 12h")
 	f.Var(cli.Duration{Value: &s.handover}, "handover",
 		"how long a rebalance waits for running handlers, 1s to 12h; 0 is 3 to 4 seconds")
 	f.Var(cli.Duration{Value: &s.idleExpiry}, "idle-expiry",
 		"delete the group and its position after this long without members; 0 is never")
+	f.Var(cli.Duration{Value: &s.maxAge}, "max-age",
+		"skip messages that were stored, or became due, longer ago than this; 0 skips none")
 }
 
 // complete registers shell completion for the flags.
@@ -124,6 +127,9 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 	if f.Changed("idle-expiry") {
 		settings["idle_expiry_ms"] = s.idleExpiry.Milliseconds()
 	}
+	if f.Changed("max-age") {
+		settings["max_age_ms"] = (s.maxAge + time.Millisecond - 1).Milliseconds()
+	}
 	if f.Changed("lease") {
 		settings["lease_ms"] = s.lease.Milliseconds()
 	}
@@ -158,9 +164,12 @@ If the group exists with different settings, or was created with a different --f
 mismatch and the exit code is 4. Settings are compared only if you give at least one; omitted ones
 then count as their defaults. Use 'groups update' to change settings and 'groups reset' to move the group.
 
-A --retry list has up to 64 delays of 10ms to 24h, and the last one repeats. An ordered group allows
-delays up to 30s, which excludes rocketmq. --broadcast and --shared cannot be changed later. Both
-exclude --ordered, --strategy and --handover; --broadcast also excludes --retry and --max-attempts.
+A --retry list has up to 64 delays of 10ms to 24h, and the last one repeats. --ordered without --shared
+allows delays up to 30s, which excludes rocketmq. --broadcast and --shared cannot be changed later. Both
+exclude --strategy and --handover; --broadcast also excludes --ordered, --retry and --max-attempts.
+
+--shared --ordered keeps the order of each key: any member may get any key, and a failing message blocks
+only its own. Messages that are delayed or have no key are not ordered. It cannot be changed later.
 
 --tags takes up to 64 tags, which must match exactly. Messages without a tag are skipped.
 
@@ -168,6 +177,7 @@ Columns: result (created, existed or mismatch).`,
 		Example: `  mortarmq groups create billing --topic orders --from latest
   mortarmq groups create billing --topic orders --ordered --retry 1s,10s,30s --max-attempts 10
   mortarmq groups create workers --topic jobs --shared
+  mortarmq groups create accounts --topic payments --shared --ordered
   mortarmq groups create refunds --topic orders --tags returned,cancelled`,
 		Args: cli.Names(1),
 	}
@@ -294,8 +304,8 @@ func groupsSet(inv *invocation.Invocation) *cobra.Command {
 		Short: "Replace all of a group's settings",
 		Long: `Replace the settings of a consumer group. Settings that you omit return to their defaults, and each
 such change is reported on standard error. To keep them, use 'groups update'. Only --handover,
---idle-expiry, --max-members, --shared and --tags keep their values when omitted, and a paused group
-stays paused. A broadcast group needs --broadcast every time.
+--idle-expiry, --max-age, --max-members, --shared and --tags keep their values when omitted, as does
+--ordered in a shared group. A paused group stays paused. A broadcast group needs --broadcast every time.
 
 Members stay connected. New settings apply from the next attempt; a new strategy causes a rebalance.
 

@@ -42,6 +42,7 @@ var (
 		{flag: "handover", key: "handover_ms", keptBySet: true},
 		{flag: "idle-expiry", key: "idle_expiry_ms", keptBySet: true},
 		{flag: "lease", key: "lease_ms"},
+		{flag: "max-age", key: "max_age_ms", keptBySet: true},
 		{flag: "max-attempts", key: "max_attempts"},
 		{flag: "max-members", key: "max_members", keptBySet: true},
 		{flag: "ordered", key: "ordered"},

@@ -58,6 +58,7 @@ var operations = []struct{ route, body, allowed string }{
 	{"POST topics/{topic}/groups/{group}/receive?wait_ms=100", "", members},
 	{"POST topics/{topic}/groups/{group}/ack", `{"receipts":[]}`, members},
 	{"POST topics/{topic}/groups/{group}/nack", `{"receipts":[]}`, members},
+	{"POST topics/{topic}/groups/{group}/extend", `{"receipts":[]}`, members},
 	{"GET dead-letters/{group}", "", "letters monitor"},
 	{"POST dead-letters/{group}/redrive", "", "letters monitor"},
 	{"DELETE topics/{topic}/groups/{group}", "", admins},

@@ -57,7 +57,10 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 		k, err := c.NewConsumer(ctx, g[0], g[1], client.ConsumerOptions{GroupSettings: []byte(`{"max_attempts":3,"retry":[10]}`)})
 		check(t, err)
 		go k.Run(ctx, func(_ context.Context, m *client.Message) error {
-			if g[1] == markup || g[1] == "billing" && string(m.Key) == "order-1042" && !m.Redriven {
+			switch {
+			case g[1] == markup:
+				return errors.New("because " + markup)
+			case g[1] == "billing" && string(m.Key) == "order-1042" && !m.Redriven:
 				return errors.New("card declined")
 			}
 			return nil

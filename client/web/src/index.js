@@ -4,6 +4,7 @@ import { dial } from "./dial.js";
 import { Session } from "./session.js";
 import { bytes, within } from "./wire.js";
 
+export { RetryAfter } from "./failure.js";
 export { BrokerError, ConnectionError } from "./wire.js";
 
 /** @type {typeof import("../mortarmq.js").connect} */

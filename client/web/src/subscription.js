@@ -1,8 +1,9 @@
 // A member of a group: runs handlers, acknowledges and renews leases.
 
+import { nackFields } from "./failure.js";
 import { soon } from "./timers.js";
 import {
-  BrokerError, CREDIT_BYTES, Credit, MAX_KEY, Op, PROGRESS, RELEASE, TELLS_LEASES, bytes, frame, within,
+  BrokerError, CREDIT_BYTES, Credit, MAX_KEY, NACK_DETAILS, Op, PROGRESS, RELEASE, TELLS_LEASES, bytes, frame, within,
 } from "./wire.js";
 /** @import { Message, SubscribeOptions } from "../mortarmq.js" */
 /** @import { Connection } from "./connection.js" */
@@ -166,7 +167,7 @@ export class Subscription {
           end = mq.tell(Op.ACK, frame(Op.ACK, ...ids, [2, 0]));
         } catch (err) {
           queueMicrotask(() => console.error(`partition ${partition} sequence ${sequence}, attempt ${attempt}:`, err)); // which may throw, too
-          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, [1, 0], [2, 0]));
+          end = mq.tell(Op.NACK, frame(Op.NACK, ...ids, ...nackFields(err, (mq.features & NACK_DETAILS) !== 0)));
         }
         end.then(() => this.open.delete(o));
       }

@@ -6,6 +6,7 @@ export const Op = {
 };
 export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
 export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
+export const NACK_DETAILS = 1 << 16; // feature bit: the flags in Nack
 export const GROWS_TOPICS = 4096; // feature bit: PARTITIONS
 // Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
 export const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
@@ -19,12 +20,16 @@ export const PLAIN_BATCHES = 32 | 64; // flags of SUB: deliver stored records, d
 export const SHARED = 256; // flag of SUB: the group is a shared one
 export const LEASES = 1024; // flag of SUB: use what TELLS_LEASES offers
 export const RELEASE = 1; // flag of NACK: no attempt is used up
+export const Nack = { DELAY: 2, ERROR: 4 }; // flags of NACK: those fields follow
+export const NackReason = { LATER: 0, NOW: 1 };
 export const Credit = { SET: 0, ADD: 1, RESIZE: 2 }; // modes of CREDIT
 export const REVOKE = 1; // kind of NOTICE
 export const PROGRESS = 1; // flag of ACK: the message is being worked on
 export const MAX_KEY = 255;
 export const MAX_VALUE = 16 * 1024 * 1024 - 1024;
 export const MAX_DELAY = 40 * 24 * 3600 * 1000;
+export const MAX_NACK_DELAY = 24 * 3600 * 1000;
+export const MAX_NACK_ERROR = 1024;
 export const CREDIT_BYTES = 64 * 1024 * 1024; // the most that a broker grants
 export const UNKNOWN_TOPIC = 0x0008;
 export const UNKNOWN_MEMBER = 0x0026;

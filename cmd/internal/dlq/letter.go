@@ -30,6 +30,8 @@ type Letter struct {
 	Incarnation uint64 // of the source topic
 	Key, Value  []byte
 	Properties  client.Properties
+	// Error is the last reason that a consumer gave for a failure, if any.
+	Error string
 	// Redriven is set by the reader of the letter, from the progress of RedriveGroup.
 	Redriven bool
 	// ReplicaGroup holds the letter; it is empty unless some topic is spread. Spread says that the letter comes from a spread topic or from
@@ -51,6 +53,9 @@ func Decode(topic string, m client.StoredMessage) (*Letter, error) {
 		return nil, Refusal(fmt.Sprintf("cannot decode message %d of %s: %v; a newer version may be required", m.Sequence, topic, err))
 	}
 	l.Properties.NullValue = l.Envelope.Flags&deadletter.FlagTombstone != 0 && len(l.Value) == 0
+	if text, ok := m.Properties.Header(batch.ErrorHeader); ok && l.Envelope.Reason != deadletter.ReasonUndecided {
+		l.Error, l.Properties.Headers = string(text), without(m.Properties.Headers, batch.ErrorHeader)
+	}
 	return l, nil
 }
 
@@ -77,6 +82,7 @@ type DeadLetter struct {
 	ProducerSeq  uint64 `json:"producer_seq"`
 	State        string `json:"state"`
 	ReplicaGroup string `json:"replica_group,omitempty"`
+	Error        string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure"`
 	msgjson.Content
 }
 
@@ -87,6 +93,7 @@ func (l *Letter) JSON() DeadLetter {
 		Sequence: l.Sequence, Topic: string(e.Topic), TopicID: e.TopicID, Partition: l.Partition(), Source: e.Sequence, ReplicaGroup: l.ReplicaGroup,
 		Reason: e.Reason.String(), Attempts: e.Attempts, Published: msgjson.UnixMilli(e.PublishedMs), Ended: msgjson.UnixMilli(e.EndedMs),
 		ProducerID: e.ProducerID, ProducerSeq: e.ProducerSeq, State: l.State(), Content: msgjson.ContentOf(l.Key, l.Value, l.Properties),
+		Error: l.Error,
 	}
 }
 
@@ -118,9 +125,10 @@ func (f *Filter) MatchRedrive(l *Letter) bool {
 	return f.Match(l) && (l.Envelope.Reason != deadletter.ReasonUndecided || f.Sequence != 0 || f.Reason != 0)
 }
 
-// record returns the message to republish. That of an undecided transaction has yet to serve its delay.
-func (l *Letter) record() client.Record {
-	r := client.Record{Key: l.Key, Value: l.Value, Properties: l.Properties, Redriven: true}
+// record returns the message to republish, for onlyGroup unless that is "". That of an undecided transaction has yet
+// to serve its delay.
+func (l *Letter) record(onlyGroup string) client.Record {
+	r := client.Record{Key: l.Key, Value: l.Value, Properties: addressedTo(l.Properties, onlyGroup), Redriven: true}
 	if text, ok := l.Properties.Header(batch.DelayHeader); ok && l.Envelope.Reason == deadletter.ReasonUndecided {
 		if ms, err := strconv.ParseUint(string(text), 10, 32); err == nil {
 			r.Delay = time.Duration(ms) * time.Millisecond

@@ -11,13 +11,16 @@ import (
 // Origins checks that the partitions that letters came from still exist. It looks each topic up once.
 type Origins struct {
 	Client *client.Client
-	topics map[string]sourceTopic
+	// OnlyGroup is the only group that is to get the messages, or "" for all.
+	OnlyGroup string
+	topics    map[string]sourceTopic
 }
 
 type sourceTopic struct {
 	client.Topic
 	incarnation uint64
 	err         error
+	targetErr   error // from checkTarget
 }
 
 // Check returns a Refusal if l cannot be republished to its source partition. A topic that was deleted and created again does not count.
@@ -28,6 +31,9 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 	if !known {
 		if t.Topic, t.err = o.Client.Lookup(ctx, name); t.err == nil {
 			t.incarnation, t.err = o.Client.TopicIncarnation(ctx, name)
+		}
+		if t.err == nil && o.OnlyGroup != "" {
+			t.targetErr = o.checkTarget(ctx, name)
 		}
 		if o.topics == nil {
 			o.topics = map[string]sourceTopic{}
@@ -41,6 +47,8 @@ func (o *Origins) Check(ctx context.Context, l *Letter) error {
 		return t.err
 	case l.Envelope.Partition >= t.Partitions:
 		return Refusal(fmt.Sprintf("source topic %q has no partition %d: %s", name, l.Envelope.Partition, instead))
+	case o.targetOf(l) != "":
+		return t.targetErr
 	}
 	return nil
 }

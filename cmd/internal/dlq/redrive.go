@@ -37,6 +37,8 @@ type Redrive struct {
 	// Match selects the letters, and Limit bounds their number unless it is 0.
 	Match func(*Letter) bool
 	Limit uint64
+	// OnlyGroup is the only group that is to get the messages, or "" for all.
+	OnlyGroup string
 	// Backlog returns the topic's last sequence, and how many letters RedriveGroup has not finished.
 	Backlog func(context.Context) (last, open uint64, err error)
 	// Timeout bounds each request and the wait for the next letter. PublishTimeout is client.ProducerOptions.DeliveryTimeout.
@@ -106,7 +108,8 @@ func (r *run) redrive(ctx context.Context, last, open uint64) (Result, error) {
 }
 
 func (d *Redrive) newRun(c *client.Client) *run {
-	return &run{Redrive: d, origins: Origins{Client: c}, producers: map[target]*client.Producer{}, seen: map[uint64]stage{}}
+	origins := Origins{Client: c, OnlyGroup: d.OnlyGroup}
+	return &run{Redrive: d, origins: origins, producers: map[target]*client.Producer{}, seen: map[uint64]stage{}}
 }
 
 func (r *run) atLimit() bool { return r.Limit > 0 && r.selected >= r.Limit }
@@ -238,7 +241,7 @@ func (r *run) republish(ctx context.Context, m *client.Message, l *Letter) error
 		r.fail(m, err)
 		return nil
 	}
-	future := p.SendAsync(ctx, l.record())
+	future := p.SendAsync(ctx, l.record(r.origins.targetOf(l)))
 	r.pending.Go(func() {
 		if _, err := future.Wait(context.WithoutCancel(ctx)); err != nil { // bounded by PublishTimeout
 			r.fail(m, err)

@@ -105,6 +105,7 @@ func (a *API) addRoutes() {
 	handle(a, "POST "+group+"/receive", "receive", needs(access.Join), "Receive messages as a member of a group", a.receive)
 	handle(a, "POST "+group+"/ack", "acknowledge", needs(access.Join), "Acknowledge received messages", a.ack)
 	handle(a, "POST "+group+"/nack", "fail", needs(access.Join), "Have received messages retried or dead-lettered", a.nack)
+	handle(a, "POST "+group+"/extend", "extend", needs(access.Join), "Extend the leases of received messages", a.extend)
 
 	handle(a, "GET /dead-letters/{group}", "list-dead-letters", readsLetters, "List a group's dead letters", connected(a, a.listLetters))
 	handle(a, "POST /dead-letters/{group}/redrive", "redrive", redrivesLetters, "Republish dead letters, or preview that", a.redrive)

@@ -37,6 +37,7 @@ func readSettings(text json.RawMessage) (requestedSettings, error) {
 		delete(fields, "start")
 	}
 	ordered, broadcast := string(fields["ordered"]) == "true", string(fields["broadcast"]) == "true"
+	ordered = ordered && string(fields["shared"]) != "true" // order per key leaves attempts and retries as they are
 	attempts := string(fields["max_attempts"])
 	implied := attempts == "0" && ordered || attempts == "1" && broadcast
 	if implied {

@@ -131,7 +131,7 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 			}
 			if f.Match(l) {
 				out.Letters = append(out.Letters, deadLetter{l.JSON(), stat.IDString(l.Envelope.ProducerID)})
-				size += sizeOf(l.Key, l.Value, l.Properties)
+				size += sizeOf(l.Key, l.Value, l.Properties) + len(l.Error)
 			}
 			return nil
 		})
@@ -148,8 +148,9 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 type redriveInput struct {
 	Group string `path:"group" maxLength:"255"`
 	LetterQuery
-	Limit  uint64 `query:"limit" doc:"Default: all"`
-	DryRun bool   `query:"dry_run" doc:"Count what would happen, and change nothing"`
+	Limit         uint64 `query:"limit" doc:"Default: all"`
+	DryRun        bool   `query:"dry_run" doc:"Count what would happen, and change nothing"`
+	OnlyThisGroup bool   `query:"only_this_group" doc:"The topic's other groups skip the messages. Kafka consumers and readers still see them"`
 }
 
 type redriveResult struct {
@@ -188,10 +189,15 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 		return out, err
 	}
 	var r dlq.Result
+	var onlyGroup string
+	if in.OnlyThisGroup {
+		onlyGroup = in.Group
+	}
 	if in.DryRun {
-		r, err = previewRedrive(ctx, stores.List, &f, in.Limit)
+		r, err = previewRedrive(ctx, stores.List, &f, in.Limit, onlyGroup)
 	} else {
 		run := dlq.Redrive{Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit, Timeout: requestTimeout, PublishTimeout: requestTimeout}
+		run.OnlyGroup = onlyGroup
 		if r, err = run.RunEach(ctx, stores.List); err != nil {
 			err = fmt.Errorf("the redrive stopped after %d messages; repeat it to continue, unless another one is running: %w", r.Redriven, err)
 		}
@@ -203,13 +209,15 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 	return out, err
 }
 
-func previewRedrive(ctx context.Context, stores []*dlq.Store, f *dlq.Filter, limit uint64) (r dlq.Result, err error) {
+func previewRedrive(ctx context.Context, stores []*dlq.Store, f *dlq.Filter, limit uint64, onlyGroup string) (
+	r dlq.Result, err error,
+) {
 	var open uint64
 	for _, s := range stores {
 		if open += s.Open; err != nil {
 			continue
 		}
-		origins := dlq.Origins{Client: s.Client}
+		origins := dlq.Origins{Client: s.Client, OnlyGroup: onlyGroup}
 		err = s.Each(ctx, max(f.Sequence, s.Progress.AckFloor+1), requestTimeout, func(l *dlq.Letter) error {
 			if !f.MatchRedrive(l) {
 				return nil

@@ -5,11 +5,14 @@ import (
 	"encoding/base64"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // findTime is how long one find request searches before it returns a continuation token.
@@ -22,10 +25,33 @@ type storedMessage struct {
 	DelayMs   int64  `json:"delay_ms,omitempty"`
 	Redriven  bool   `json:"redriven,omitempty"`
 	msgjson.Content
+	DeadLetter *original `json:"dead_letter,omitempty" doc:"In a dead-letter topic: the original message, without its envelope"`
 }
 
-func storedMessageOf(m *client.StoredMessage) storedMessage {
-	return storedMessage{m.Partition, m.Sequence, msgjson.Time(m.StoredAt), m.Delay.Milliseconds(), m.Redriven, msgjson.ContentOf(m.Key, m.Value, m.Properties)}
+// original is the message in a dead letter.
+type original struct {
+	Topic    string `json:"topic" doc:"Where the message was published"`
+	Reason   string `json:"reason" doc:"nack, expired, connection, rejected or undecided"`
+	Attempts uint16 `json:"attempts" doc:"Failed deliveries"`
+	Error    string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure"`
+	msgjson.Content
+}
+
+func storedMessageOf(topic string, m *client.StoredMessage) storedMessage {
+	out := storedMessage{
+		Partition: m.Partition, Sequence: m.Sequence, StoredAt: msgjson.Time(m.StoredAt),
+		DelayMs: m.Delay.Milliseconds(), Redriven: m.Redriven, Content: msgjson.ContentOf(m.Key, m.Value, m.Properties),
+	}
+	if !strings.HasPrefix(topic, protocol.DLQPrefix) {
+		return out
+	}
+	if l, err := dlq.Decode(topic, *m); err == nil {
+		e := &l.Envelope
+		out.DeadLetter = &original{
+			string(e.Topic), e.Reason.String(), e.Attempts, l.Error, msgjson.ContentOf(l.Key, l.Value, l.Properties),
+		}
+	}
+	return out
 }
 
 // sizeOf is what a message counts against maxPageBytes.
@@ -71,7 +97,7 @@ func browse(ctx context.Context, c *client.Client, in *browseInput) (messagePage
 		if err != nil {
 			return out, err
 		}
-		out.Messages, out.Next = append(out.Messages, storedMessageOf(&m)), m.Sequence+1
+		out.Messages, out.Next = append(out.Messages, storedMessageOf(in.Topic, &m)), m.Sequence+1
 		size += sizeOf(m.Key, m.Value, m.Properties)
 	}
 	return out, nil
@@ -118,7 +144,7 @@ func find(ctx context.Context, c *client.Client, in *findInput) (out findResult,
 		TimerStore: found.TimerStore, View: View{found.Stale},
 	}
 	for i := range found.Messages {
-		out.Messages[i] = storedMessageOf(&found.Messages[i])
+		out.Messages[i] = storedMessageOf(in.Topic, &found.Messages[i])
 	}
 	return out, err
 }
@@ -151,6 +177,11 @@ type groupTrace struct {
 	LastFailure string `json:"last_failure,omitempty"`
 	At          string `json:"at,omitempty" doc:"When the state will change, or when the message was dead-lettered"`
 	DeadLetter  uint64 `json:"dead_letter,omitempty" doc:"The sequence in the group's dead-letter topic"`
+	Error       string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure. It needs a consume grant"`
+	Behind      bool   `json:"behind,omitempty" doc:"It waits for an earlier message of its key"`
+	Redriven    bool   `json:"redriven,omitempty" doc:"Its dead letter has been redriven. In a dead-letter topic, the group mortarmq.redrive says so"`
+	ForOthers   bool   `json:"for_others,omitempty" doc:"It was redriven for another group only"`
+	TooOld      bool   `json:"too_old,omitempty" doc:"It is now beyond the group's maximum age"`
 }
 
 func trace(ctx context.Context, c *client.Client, in *traceInput) (messageTrace, error) {
@@ -160,6 +191,7 @@ func trace(ctx context.Context, c *client.Client, in *traceInput) (messageTrace,
 	for _, g := range t.Groups {
 		out.Groups = append(out.Groups, groupTrace{
 			g.Group, g.State.String(), g.Paused, g.Member, stat.IDString(g.Member), g.Addr, g.Failures, g.LastFailure, msgjson.Time(g.At), g.DeadLetter,
+			g.Error, g.Behind, g.Redriven, g.ForOthers, g.TooOld,
 		})
 	}
 	return out, err

@@ -25,7 +25,7 @@ type receiveInput struct {
 }
 
 type receivedMessage struct {
-	Receipt   string `json:"receipt" doc:"Pass it to ack or nack, on the same node and with the same token"`
+	Receipt   string `json:"receipt" doc:"Pass it to ack, nack or extend, on the same node and with the same token"`
 	Partition uint16 `json:"partition"`
 	Sequence  uint64 `json:"sequence"`
 	Attempt   uint16 `json:"attempt"`
@@ -134,7 +134,12 @@ func (a *API) maxAttempts(ctx context.Context, p *GroupPath) int {
 }
 
 type ackRequest struct {
-	Receipts []string `json:"receipts" maxItems:"100" nullable:"false"`
+	Receipts []string `json:"receipts" maxItems:"100" nullable:"false" doc:"From receive"`
+}
+
+type nackRequest struct {
+	Receipts []string `json:"receipts" maxItems:"100" nullable:"false" doc:"From receive"`
+	Error    string   `json:"error,omitempty" doc:"Why the messages failed. Its first KiB is shown by trace and stored with a dead letter"`
 }
 
 type ackInput struct {
@@ -144,12 +149,13 @@ type ackInput struct {
 
 type nackInput struct {
 	GroupPath
-	Then string `query:"then" enum:"retry,retry-now,dead-letter" default:"retry" doc:"retry follows the group's schedule"`
-	Body ackRequest
+	Then    string `query:"then" enum:"retry,retry-now,dead-letter" default:"retry" doc:"retry follows the group's schedule"`
+	DelayMs int    `query:"delay_ms" minimum:"0" maximum:"86400000" doc:"With retry: the time until the next attempt. 0 follows the group's schedule"`
+	Body    nackRequest
 }
 
 type settled struct {
-	Count int `json:"count"`
+	Count int `json:"count" doc:"The receipts that were confirmed"`
 }
 
 func (a *API) ack(ctx context.Context, in *ackInput) (settled, error) {
@@ -159,7 +165,19 @@ func (a *API) ack(ctx context.Context, in *ackInput) (settled, error) {
 var nackReasons = map[string]protocol.NackReason{"retry": protocol.NackRetryLater, "retry-now": protocol.NackRetryNow, "dead-letter": protocol.NackReject}
 
 func (a *API) nack(ctx context.Context, in *nackInput) (settled, error) {
-	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(_ context.Context, m *client.Message) error { return m.Nack(nackReasons[in.Then]) })
+	opts := client.NackOptions{
+		Reason: nackReasons[in.Then], Delay: time.Duration(in.DelayMs) * time.Millisecond, Error: in.Body.Error,
+	}
+	if opts.Delay > 0 && opts.Reason != protocol.NackRetryLater {
+		return settled{}, invalid("delay_ms goes with then=retry, but then is %s: omit one of them", in.Then)
+	}
+	return a.settle(ctx, &in.GroupPath, in.Body.Receipts, func(_ context.Context, m *client.Message) error {
+		err := m.NackWith(opts)
+		if errors.Is(err, client.ErrBrokerTooOld) { // the leader is not upgraded yet
+			return m.Nack(opts.Reason)
+		}
+		return err
+	})
 }
 
 // settle ends the deliveries of all valid receipts, concurrently so that they share a commit. Any other receipt makes the request fail.
@@ -178,9 +196,14 @@ func (a *API) settle(ctx context.Context, p *GroupPath, receipts []string, end f
 			out.Count++
 		}
 	}
-	if out.Count < len(receipts) {
-		return out, problem(http.StatusConflict, "%d of %d receipts were not confirmed: they are unknown, used or expired, or the partition or the leader has moved; "+
-			"unfinished messages are delivered again", len(receipts)-out.Count, len(receipts))
+	return out, unconfirmed(out.Count, len(receipts))
+}
+
+// unconfirmed returns the error of a request of which not all receipts were confirmed, or nil.
+func unconfirmed(confirmed, all int) error {
+	if confirmed == all {
+		return nil
 	}
-	return out, nil
+	return problem(http.StatusConflict, "%d of %d receipts were not confirmed: they are unknown, used or expired, "+
+		"or the partition or the leader has moved; unfinished messages are delivered again", all-confirmed, all)
 }

@@ -71,6 +71,9 @@ A-Z a-z 0-9 _ . : -
 
 The lease is renewed while a command runs, however long that takes. With
 --concurrency, messages with the same key run one at a time. Commands cannot prompt on the terminal.
+The last KiB of a failed command's standard error is kept as the reason; see 'trace' and 'dlq show'. To choose
+the retry delay, end standard error with a line such as "retry-after: 30s" and exit with status 75.
+
 A command gets SIGTERM, and SIGKILL 1s later, if it exceeds --exec-timeout or its partition moves to
 another member. Use 'groups update --handover' to make a rebalance wait for long jobs.
 

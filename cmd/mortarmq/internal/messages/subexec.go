@@ -153,10 +153,14 @@ func (w *worker) runJob(ctx context.Context, m *client.Message) error {
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("it exceeded --exec-timeout %v", limit))
 		defer cancel()
 	}
+	stderr, err := newStderrTail(w.inv.Stderr)
+	if err != nil {
+		return exit.OrLocal(fmt.Errorf("--exec: starting the shell: %w", err))
+	}
 	cmd, release, err := shellCommand(ctx, w.o.exec.command)
 	if err == nil {
 		defer release()
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(m.Value), w.inv.Stdout, w.inv.Stderr
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(m.Value), w.inv.Stdout, stderr.input
 		cmd.Env, cmd.WaitDelay = jobEnvironment(w.o.group, m), killDelay
 		err = cmd.Start()
 	}
@@ -164,15 +168,16 @@ func (w *worker) runJob(ctx context.Context, m *client.Message) error {
 	if started {
 		err = cmd.Wait()
 	}
+	stopped, output := ctx.Err() != nil, stderr.finish()
 	switch {
 	case err == nil, errors.Is(err, exec.ErrWaitDelay): // status 0, but a background process still holds its input
 		return nil
-	case ctx.Err() != nil:
-		return fmt.Errorf("command stopped: %w", context.Cause(ctx))
+	case stopped:
+		return newJobError(fmt.Errorf("command stopped: %w", context.Cause(ctx)), output)
 	case !started:
 		return exit.OrLocal(fmt.Errorf("--exec: starting the shell: %w", err))
 	}
-	return fmt.Errorf("command failed: %w", err)
+	return newJobError(fmt.Errorf("command failed: %w", err), output)
 }
 
 // killDelay is the time between SIGTERM and SIGKILL.

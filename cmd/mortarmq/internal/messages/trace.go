@@ -32,6 +32,11 @@ type traceRow struct {
 	Paused      bool   `json:"paused,omitempty" column:"-"`
 	Excluded    bool   `json:"excluded,omitempty" column:"-"`
 	Inferred    bool   `json:"inferred,omitempty" column:"-"`
+	Error       string `json:"error,omitempty" column:"-"`
+	Behind      bool   `json:"behind,omitempty" column:"-"`
+	Redriven    bool   `json:"redriven,omitempty" column:"-"`
+	ForOthers   bool   `json:"for_others,omitempty" column:"-"`
+	TooOld      bool   `json:"too_old,omitempty" column:"-"`
 }
 
 // TraceCommand returns the command trace.
@@ -43,7 +48,7 @@ func TraceCommand(inv *invocation.Invocation) *cobra.Command {
 		Long: `Show the state of one message in each consumer group of its topic. 'mortarmq find' prints the partition and
 sequence of a message. A broadcast group has a line for each member.
 
-  waiting          it can be delivered
+  waiting          it can be delivered, or waits for an earlier message of its key
   delayed          its delay has not expired
   in-flight        a member is working on it
   retrying         an attempt has failed and another will follow
@@ -51,7 +56,7 @@ sequence of a message. A broadcast group has a line for each member.
   acknowledged     a member has acknowledged it
   dead-lettered    it was written to the dead-letter topic
   dropped          it was given up without a dead letter, or retention removed it first
-  filtered         the group's tag filter passed over it
+  filtered         the group passed over it for its tag or age, or because it was redriven for another group
   skipped          the group started after it, or was reset past it
   finished         it will not be delivered again, but the broker can no longer tell why
   compacted        a later message with its key replaced it before the group reached it
@@ -106,6 +111,7 @@ func printTrace(inv *invocation.Invocation, t *client.MessageTrace) error {
 			Group: g.Group, State: g.State.String(), Detail: traceDetail(g), Member: g.Member, Addr: g.Addr,
 			Failures: g.Failures, LastFailure: g.LastFailure, At: msgjson.Time(g.At), DeadLetter: g.DeadLetter,
 			Paused: g.Paused, Excluded: g.Excluded, Inferred: g.Inferred,
+			Error: g.Error, Behind: g.Behind, Redriven: g.Redriven, ForOthers: g.ForOthers, TooOld: g.TooOld,
 		})
 	}
 	return invocation.PrintRows(inv, rows)
@@ -131,5 +137,10 @@ func traceDetail(g *client.GroupTrace) string {
 	add(g.State < protocol.TraceAcknowledged && g.Paused, "the group is paused")
 	add(g.State < protocol.TraceAcknowledged && g.Excluded, "the group's tag filter does not match it")
 	add(g.Inferred, "unless the group's tags have changed since")
+	add(g.Behind, "an earlier message of its key is unfinished")
+	add(g.ForOthers, "it was redriven for another group only")
+	add(g.TooOld && g.State != protocol.TraceAcknowledged, "it is now beyond the group's maximum age")
+	add(g.Redriven, "redriven")
+	add(g.Error != "", "error: %q", g.Error)
 	return cmp.Or(strings.Join(parts, ", "), "-")
 }

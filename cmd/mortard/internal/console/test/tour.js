@@ -51,12 +51,14 @@ async function rescueAnOrder() {
   await see("acknowledged", rowOf("shipping"));
   await see("dead-lettered", rowOf("billing"));
   await see("Failed 3 times: the consumer reported a failure", rowOf("billing"));
+  await see("card declined", rowOf("billing"));
   await look("message");
   await follow("Open the dead letter");
   await rowOf("order-1042").waitFor();
   await look("dead-letters");
   await press("Redrive");
   await see("1 message will be published again", modal);
+  await see("Other groups will skip the copy", modal);
   await look("redrive");
   await press("Redrive", modal);
   await see("redriven", rowOf("order-1042"));
@@ -120,6 +122,7 @@ async function showMarkup() {
   await rowOf(MARKUP).getByRole("link").click();
   await see("<script>alert(1)</script>");
   await see("dead-lettered");
+  await see("because " + MARKUP);
   await look("markup-message");
   await follow(MARKUP, rowOf("dead-lettered"));
   await main.getByRole("heading", { name: MARKUP }).waitFor();
@@ -128,6 +131,7 @@ async function showMarkup() {
   await follow(MARKUP);
   await press("View");
   await see("<script>alert(1)</script>", modal);
+  await see("because " + MARKUP, modal);
   await look("markup-letter");
   await page.keyboard.press("Escape");
 }

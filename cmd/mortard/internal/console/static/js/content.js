@@ -52,8 +52,22 @@ export const messageTable = (topic, messages, ifEmpty) => table(messages, {
   Stored: (m) => time(m.stored_at),
   Key: (m) => preview(m.key, m.key_base64),
   Tag: (m) => preview(m.tag, undefined),
-  Value: (m) => preview(m.value, m.value_base64),
+  Value: (m) => preview(original(m).value, original(m).value_base64),
 }, ifEmpty);
+
+/**
+ * Returns the content of a message; for a dead letter, that of the message in it.
+ * @param {Message} m
+ * @returns {Content}
+ */
+export const original = (m) => m.dead_letter ?? m;
+
+/**
+ * Shows the reason that a consumer gave for a failure.
+ * @param {string | undefined} error
+ * @param {number} [length]
+ */
+export const errorView = (error, length = Infinity) => !!error && h("div", { className: "wrap" }, preview(error, undefined, length));
 
 /** @param {Content} m */
 export function contentView(m) {

@@ -65,7 +65,7 @@ export interface Group {
   dlq: number;
   retries: number;
   member_count?: number;
-  settings: { paused?: boolean; shared?: boolean; ordered: boolean; broadcast: boolean; tags?: string[]; lease_ms: number; max_attempts: number; retry?: string };
+  settings: { paused?: boolean; shared?: boolean; ordered: boolean; broadcast: boolean; tags?: string[]; lease_ms: number; max_attempts: number; retry?: string; max_age_ms?: number };
   members?: { member: string; addr?: string; connected: boolean; lag: number; replica_group?: string }[];
   partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number; replica_group?: string }[];
   unreachable?: Unreachable[];
@@ -98,6 +98,7 @@ export interface Message extends Content {
   stored_at: string;
   delay_ms?: number;
   redriven?: boolean;
+  dead_letter?: Content & { topic: string; reason: string; attempts: number; error?: string };
 }
 
 export interface MessagePage {
@@ -116,6 +117,11 @@ export interface GroupTrace {
   last_failure?: string;
   at?: string;
   dead_letter?: number;
+  error?: string;
+  behind?: boolean;
+  redriven?: boolean;
+  for_others?: boolean;
+  too_old?: boolean;
 }
 
 export interface DeadLetter extends Content {
@@ -126,6 +132,7 @@ export interface DeadLetter extends Content {
   reason: string;
   attempts: number;
   ended: string;
+  error?: string;
   state: string;
   replica_group?: string;
 }

@@ -56,8 +56,10 @@ const members = (g) => card("Members", table(g.members ?? [], {
 
 /** @param {Group} g */
 const settings = ({ settings: s }) => card("Settings", facts("facts", {
-  Delivery: s.shared ? "shared: any member, any partition" : s.broadcast ? "broadcast: every member" : s.ordered ? "ordered: one message at a time" : "one member per partition",
+  Delivery: s.shared ? `shared: any member, ${s.ordered ? "each key in order" : "any partition"}`
+    : s.broadcast ? "broadcast: every member" : s.ordered ? "ordered: one message at a time" : "one member per partition",
   Tags: s.tags?.join(", "), Lease: duration(s.lease_ms), Attempts: s.max_attempts || "unlimited", "Retry schedule": s.retry,
+  "Maximum age": s.max_age_ms ? duration(s.max_age_ms) : undefined,
 }));
 
 /** @param {Group} g */

@@ -1,5 +1,5 @@
 import { get, path, request, search } from "../api.js";
-import { contentView, explain, messageRoute, preview } from "../content.js";
+import { contentView, errorView, explain, messageRoute, preview } from "../content.js";
 import { badge, button, card, empty, h, heading, link, muted, notice, row, table } from "../dom.js";
 import { count, plural, time } from "../format.js";
 import { dialog, field, form, input, select, submitButton } from "../forms.js";
@@ -39,12 +39,12 @@ export function lettersPage({ path: { group }, query, signal }) {
         ...replicaGroupColumn(page.dead_letters),
         Message: (l) => (l.source_sequence ? link(messageRoute(l.topic, l.partition, l.source_sequence), `${l.topic} ${l.partition}/${l.source_sequence}`) : l.topic),
         Key: (l) => preview(l.key, l.key_base64),
-        Cause: (l) => h("span", { className: "wrap" }, `${plural(l.attempts, "attempt")}; ${explain(l.reason)}`),
+        Cause: (l) => h("span", { className: "wrap" }, `${plural(l.attempts, "attempt")}; ${explain(l.reason)}`, errorView(l.error, 120)),
         "Dead-lettered": (l) => time(l.ended),
         State: (l) => badge(l.state, l.state === "open" ? "bad" : "good"),
         Actions: (l) => row(
-          button("View", () => dialog({ title: `Dead letter ${l.sequence}`, body: contentView(l) })),
-          l.state === "open" && button("Redrive", () => redrive(route, { sequence: l.sequence, replica_group: l.replica_group }, list.refresh))),
+          button("View", () => dialog({ title: `Dead letter ${l.sequence}`, body: [errorView(l.error), ...contentView(l)] })),
+          l.state === "open" && button("Redrive", () => redrive(group, { sequence: l.sequence, replica_group: l.replica_group }, list.refresh))),
       }, empty("No dead letters match", page.next ? "There are more to search." : "")),
       h("div", { className: "row pager" },
         muted(`${count(page.open)} open in all`),
@@ -57,19 +57,23 @@ export function lettersPage({ path: { group }, query, signal }) {
     return hash === location.hash ? list.refresh() : (location.hash = hash);
   };
   return [
-    heading(`Dead letters of ${group}`, "", button(Object.values(filter).some(Boolean) ? "Redrive matching" : "Redrive all", () => redrive(route, filter, list.refresh), "primary")),
+    heading(`Dead letters of ${group}`, "", button(Object.values(filter).some(Boolean) ? "Redrive matching" : "Redrive all", () => redrive(group, filter, list.refresh), "primary")),
     card("", form("row", apply, field("Source topic", topic), field("Key", key), field("State", state), Object.assign(submitButton("Filter"), { className: "" })), list),
   ];
 }
 
 /**
- * @param {string} route
+ * @param {string} group
  * @param {Query} filter
  * @param {() => unknown} done
  */
-function redrive(route, filter, done) {
+function redrive(group, filter, done) {
+  const audience = select({ only: `Only ${group}`, all: "Every group of the topic" });
+  const only = () => audience.value === "only";
   /** @param {Query} options */
-  const send = (options) => /** @type {Promise<Redrive>} */ (request("POST", route + "/redrive", { query: { ...filter, ...options } }));
+  const send = (options) => /** @type {Promise<Redrive>} */ (request("POST", path`/dead-letters/${group}/redrive`, {
+    query: { ...filter, only_this_group: only(), ...options },
+  }));
   let limit = 0; // what the preview has promised
   const plan = live(new AbortController().signal, async () => {
     const { redriven, failed, error, unreachable } = await send({ dry_run: true });
@@ -78,14 +82,17 @@ function redrive(route, filter, done) {
     return [
       ...unreachableNotices({ unreachable }),
       h("p", {}, redriven
-        ? `${plural(redriven, "message")} will be published again to the original topic. Every group of that topic will receive the copy, including groups that have already processed the message.`
+        ? `${plural(redriven, "message")} will be published again to the original topic.`
         : "There is nothing to redrive."),
+      redriven > 0 && h("p", {}, only()
+        ? "Other groups will skip the copy. Kafka consumers and readers without a group will see it."
+        : "Every group of that topic will receive the copy, including groups that have already processed the message."),
       failed > 0 && notice("warn", `${plural(failed, "message")} cannot be redriven: ${error}`),
     ];
   }, { once: true });
   const submit = dialog({
     title: "Redrive dead letters?",
-    body: [plan],
+    body: [field("Deliver to", audience), plan],
     confirm: "Redrive",
     async action() {
       const { redriven, failed, error, unreachable } = await send({ limit }).finally(done);
@@ -95,4 +102,8 @@ function redrive(route, filter, done) {
     },
   });
   submit.disabled = true;
+  audience.onchange = () => {
+    submit.disabled = true;
+    plan.refresh();
+  };
 }

@@ -1,5 +1,5 @@
 import { get, path, search } from "../api.js";
-import { contentView, explain, messageTable } from "../content.js";
+import { contentView, errorView, explain, messageTable, original } from "../content.js";
 import { badge, button, card, empty, h, heading, link, notice, row, table } from "../dom.js";
 import { duration, plural, time } from "../format.js";
 import { field, form, input, submitButton } from "../forms.js";
@@ -47,9 +47,13 @@ function story(g) {
     g.member && `With member ${g.member}${g.addr ? ` at ${g.addr}` : ""}.`,
     g.failures && `Failed ${plural(g.failures, "time")}${g.last_failure ? `: ${explain(g.last_failure)}` : ""}.`,
     g.at && `${{ "in-flight": "The lease ends", retrying: "The next attempt is", delayed: "Due" }[g.state] ?? "Ended"} at ${time(g.at)}.`,
+    g.behind && "An earlier message of its key is unfinished.",
+    g.for_others && "It was redriven for another group only.",
+    g.too_old && g.state !== "acknowledged" && "It is now beyond the group's maximum age.",
   ];
   return h("span", { className: "wrap" }, parts.filter(Boolean).join(" "), " ",
-    !!g.dead_letter && link(path`/dead-letters/${g.group}` + search({ sequence: g.dead_letter }), "Open the dead letter"));
+    !!g.dead_letter && link(path`/dead-letters/${g.group}` + search({ sequence: g.dead_letter }), "Open the dead letter"),
+    errorView(g.error));
 }
 
 /** @param {Visit} visit */
@@ -59,7 +63,13 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
     /** @type {MessagePage} */
     const { messages: [m] } = await get(route, signal, { from: sequence, limit: 1 });
     if (m?.sequence !== Number(sequence)) return [empty("This message is not stored", "Retention has removed it, or it has not been published yet.")];
-    return [row(`Stored at ${time(m.stored_at)}`, !!m.delay_ms && badge(`delayed by ${duration(m.delay_ms)}`), m.redriven && badge("redriven", "warn")), ...contentView(m)];
+    const letter = m.dead_letter;
+    return [
+      row(`Stored at ${time(m.stored_at)}`, !!m.delay_ms && badge(`delayed by ${duration(m.delay_ms)}`), m.redriven && badge("redriven", "warn")),
+      letter && h("p", {}, "A dead letter from ", link(path`/topics/${letter.topic}`, letter.topic), ` after ${plural(letter.attempts, "attempt")}; ${explain(letter.reason)}.`),
+      errorView(letter?.error),
+      ...contentView(original(m)),
+    ];
   }, { once: true });
   const trace = live(signal, async () => {
     /** @type {{groups: GroupTrace[], omitted?: number}} */
@@ -67,7 +77,7 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
     return [
       table(groups, {
         Group: (g) => link(path`/groups/${topic}/${g.group}`, g.group),
-        State: (g) => row(badge(g.state, tones[g.state]), g.paused && badge("paused", "warn")),
+        State: (g) => row(badge(g.state, tones[g.state]), g.paused && badge("paused", "warn"), g.redriven && badge("redriven", "good")),
         Details: story,
       }, empty("No group reads this topic", "The message waits for the first one.")),
       !!omitted && notice("warn", `${plural(omitted, "more group")} are not shown.`),

@@ -1,0 +1,54 @@
+// What a NACK says about a handler's failure.
+
+import { MAX_NACK_DELAY, MAX_NACK_ERROR, Nack, NackReason, within } from "./wire.js";
+/** @import { Field } from "./wire.js" */
+
+/** A handler throws it to have its message retried after a delay of its own. */
+export class RetryAfter extends Error {
+  /**
+   * @param {number} delay in ms
+   * @param {string} [message]
+   * @param {ErrorOptions} [options]
+   */
+  constructor(delay, message = `retry after ${delay} ms`, options = undefined) {
+    super(message, options);
+    this.name = "RetryAfter";
+    this.delay = within("delay in ms", delay, 0, MAX_NACK_DELAY);
+  }
+}
+
+/**
+ * Returns the start of a thrown value's text, cut between characters.
+ * @param {unknown} err
+ */
+function errorText(err) {
+  const text = new Uint8Array(MAX_NACK_ERROR);
+  try {
+    return text.subarray(0, new TextEncoder().encodeInto(String(err), text).written);
+  } catch {
+    return text.subarray(0, 0); // not every value can be converted
+  }
+}
+
+/**
+ * Returns the fields of a NACK from its reason on.
+ * @param {unknown} err what the handler threw
+ * @param {boolean} detailed whether the broker has NACK_DETAILS
+ * @returns {Field[]}
+ */
+export function nackFields(err, detailed) {
+  const delay = err instanceof RetryAfter ? Math.min(Math.ceil(err.delay), MAX_NACK_DELAY) : undefined;
+  /** @type {Field[]} */
+  const details = [];
+  let flags = 0;
+  if (detailed && delay !== undefined && delay > 0) {
+    flags |= Nack.DELAY;
+    details.push([4, delay]);
+  }
+  const text = errorText(err);
+  if (detailed && text.length > 0) {
+    flags |= Nack.ERROR;
+    details.push([2, text.length], text);
+  }
+  return [[1, delay === 0 ? NackReason.NOW : NackReason.LATER], [2, flags], ...details];
+}
