@@ -47,6 +47,8 @@ type session struct {
 	// ready are answers that wait for those of earlier requests; answered counts those that were passed on.
 	ready    map[uint64]func()
 	answered uint64
+	// answeredAt is when the node sent the answer that is being passed on.
+	answeredAt time.Duration
 	// onEnd is called when the node closes the connection.
 	onEnd func()
 }
@@ -167,9 +169,9 @@ func (s *session) Complete(req uint64, frame []byte) {
 		s.w.fail("node %d responded with a malformed frame: %v", s.host.id, err)
 		return
 	}
-	disks := s.w.sends()
+	disks, at := s.w.sends(), s.w.now
 	s.ready[req] = func() {
-		s.w.heard = disks
+		s.w.heard, s.answeredAt = disks, at
 		defer func() { s.w.heard = nil }()
 		if op == protocol.OpErr {
 			var e protocol.ErrFrame

@@ -308,6 +308,10 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 	if leased := replica.Epoch(m.DeliveryID >> deliveryCounterBits); sent.follower && leased < sent.epoch {
 		sent.epoch = leased
 	}
+	if c.g.handle != nil {
+		c.g.handle(c, *m, sent)
+		return
+	}
 	d := c.g.delivery(c.sub.MemberID, m, p, id, sent)
 	if c.g.jobs != nil {
 		c.jobDelivered(p, id, m.Attempt, sent)

@@ -130,7 +130,7 @@ type referral struct {
 // acceptReferrals sets SubFlagRefs where the node offers it.
 func (c *consumer) acceptReferrals(sub *protocol.Sub) {
 	if c.referrals = map[uint16]*referral{}; c.s.features.Has(protocol.FeatureFollowerReads) {
-		sub.Flags |= protocol.SubFlagRefs
+		sub.Flags |= protocol.SubFlagRefs | protocol.SubFlagRefsSkipRedriven
 	}
 }
 
@@ -176,7 +176,7 @@ func (c *consumer) prefetch(partition uint16) {
 		if from.close(); c.timer != mine || c.referrals[partition] != r {
 			return
 		}
-		if i := slices.IndexFunc(messages, func(m batch.Stored) bool { return m.DelayMs > 0 }); i >= 0 {
+		if i := slices.IndexFunc(messages, func(m batch.Stored) bool { return m.DelayMs > 0 || m.Redriven }); i >= 0 {
 			messages = messages[:i]
 		}
 		if result.Start != r.next {

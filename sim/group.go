@@ -22,6 +22,8 @@ type group struct {
 	streams bool
 	// jobs is nil unless the group is shared or filtered.
 	jobs *jobs
+	// handle, if set, checks and answers deliveries in place of the usual rules.
+	handle handler
 	// messages has everything that was delivered.
 	messages map[place]*delivered
 	// told is the highest ownership epoch of each partition that a member heard of.
@@ -29,6 +31,8 @@ type group struct {
 	// owners says which member a partition was assigned to under an ownership epoch.
 	owners map[ownership]uint64
 }
+
+type handler func(c *consumer, m protocol.Msg, sent sending)
 
 // told is an ownership epoch that a member heard of, and who has said so when.
 type told struct {

@@ -28,6 +28,7 @@ type jobs struct {
 	r      *record
 	shared bool
 	tags   []string
+	own    []byte // the settings, if they are not just those
 	leases map[place]*lease
 	// refusedBeforeLast has the messages whose last attempt may follow a NACK, and so are not known to be suspects.
 	refusedBeforeLast map[place]bool
@@ -81,6 +82,9 @@ func (g *group) mostMembers() int {
 }
 
 func (j *jobs) settings() []byte {
+	if j.own != nil {
+		return j.own
+	}
 	settings, _ := json.Marshal(map[string]any{"shared": j.shared, "tags": j.tags}) // these types always have a JSON form
 	return settings
 }

@@ -100,6 +100,7 @@ var requiredSituations = []string{
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,
 	survivorsRead, tombstoneDropped, survivorsGrouped,
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
+	keyFollowed, keyOutlasted, oldSkipped, redrivenForSome,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 }

@@ -23,7 +23,8 @@ type producer struct {
 	limit     uint64
 	pipeline  uint64
 	pace      time.Duration
-	v2        bool // it sends batches where the node offers them
+	v2        bool    // it sends batches where the node offers them
+	queues    *queues // if set, it gives the messages their keys
 	pumping   bool
 	broken    bool            // an answer to it was an error
 	sent      map[uint64]bool // since it connected
@@ -150,9 +151,12 @@ func (p *producer) send(f framing) {
 			p.acknowledged(f, committed, res)
 		}
 	}
-	if f.batched {
+	switch {
+	case p.queues != nil:
+		p.queues.publish(s, m, f, done)
+	case f.batched:
 		s.publishBatch(batchOf(&m, f), done)
-	} else {
+	default:
 		s.publish(m, done)
 	}
 }

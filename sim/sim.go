@@ -104,6 +104,7 @@ type scenario struct {
 	storedAt map[place]int64
 	search   searches
 	txs      txLoad
+	queues   *queues // nil in most runs
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -186,6 +187,9 @@ func (s *scenario) run(o Options) {
 	}
 	if o.Seed%steadyRuns == steadyRuns-1 {
 		s.beginSteady()
+	}
+	if o.Seed%queueRuns == queueSeed && !s.upgrade.fromBase && w.topicIDs == 0 {
+		s.beginQueues()
 	}
 	s.fetch()
 	s.detach()

@@ -169,6 +169,7 @@ func (s *scenario) finish() {
 	s.checkChurned(c)
 	s.txs.check(c)
 	s.short.check(w)
+	s.queues.check()
 	s.compareFolded()
 	if w.failed == "" {
 		s.linearizable(c.messages)
@@ -181,6 +182,7 @@ func (s *scenario) stopGroups() {
 		g.stop()
 	}
 	s.compacted.stopGroups()
+	s.queues.stop()
 	if s.short.group != nil {
 		s.short.group.stop()
 	}
