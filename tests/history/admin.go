@@ -78,7 +78,8 @@ func (a *admin) createTopic(ctx context.Context, p *Plan) error {
 func (a *admin) createGroup(ctx context.Context, g *groupPlan) error {
 	values := map[string]string{
 		leaseMs: millis(g.lease), maxAttempts: strconv.Itoa(g.maxAttempts),
-		check.Ordered: strconv.FormatBool(g.kind == orderedGroup), shared: strconv.FormatBool(g.kind == sharedGroup),
+		check.Ordered: strconv.FormatBool(g.kind == orderedGroup || g.byKey),
+		shared:        strconv.FormatBool(g.kind == sharedGroup),
 	}
 	args := []string{
 		"groups", "create", g.name, "--topic", topic, "--lease", g.lease.String(),
@@ -86,6 +87,9 @@ func (a *admin) createGroup(ctx context.Context, g *groupPlan) error {
 	}
 	if g.kind != plainGroup {
 		args = append(args, "--"+string(g.kind))
+	}
+	if g.byKey {
+		args = append(args, "--ordered")
 	}
 	return retry(ctx, "creating "+g.name, func() error {
 		if !a.request(ctx, g.name, values, args...) {

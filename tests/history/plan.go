@@ -39,6 +39,8 @@ type Plan struct {
 	backlog bool
 	// survivors is set if late groups start after a compaction; see compaction.go.
 	survivors bool
+	// redriven is the group whose dead letters are redriven at the end, if any; see queues.go.
+	redriven *groupPlan
 
 	producers []*producerPlan
 	groups    []*groupPlan
@@ -75,6 +77,8 @@ type groupPlan struct {
 	midway, implicit bool
 	// late groups get their workers only after the last step.
 	late bool
+	// byKey gives a shared group order per key.
+	byKey bool
 	// jobTime is how long a handler usually takes, and slowTime how long a slow one does.
 	jobTime, slowTime time.Duration
 	// special are the messages that are not handled as usual, by id.
@@ -146,6 +150,7 @@ func NewPlan(seed uint64, basic bool) *Plan {
 	p.addTraffic(d)
 	p.addBacklog(d)
 	p.addSurvivorGroups(d)
+	p.addQueueFeatures(d)
 	return p
 }
 
@@ -296,7 +301,8 @@ func (p *Plan) String() string {
 			when(producer.oversizes, ", with oversized messages"), when(producer.hesitates, ", from the first fault on"))
 	}
 	for _, g := range p.groups {
-		fmt.Fprintf(&b, "group %s: %s%s%s%s, jobs of %v, %v, workers %v\n", g.name, g.kind,
+		fmt.Fprintf(&b, "group %s: %s%s%s%s%s%s, jobs of %v, %v, workers %v\n", g.name, g.kind,
+			when(g.byKey, " with order per key"), when(g == p.redriven, ", redriven"),
 			when(g.native() && !g.implicit, fmt.Sprintf(", lease %v, %d attempts", g.lease, g.maxAttempts)),
 			when(g.midway, ", midway"), when(g.late, ", late"), g.jobTime, g.special, g.workers)
 	}

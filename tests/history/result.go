@@ -35,6 +35,9 @@ type Result struct {
 // Run carries out a plan and checks its history. patience may be 0 for DefaultPatience. An error says that there is no
 // verdict.
 func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) (*Result, error) {
+	if p.commit != "" {
+		plan.withoutQueueFeatures()
+	}
 	for _, c := range plan.clients() { // compiling must not use up the run's patience
 		if _, err := c.driver.command(ctx, p, c.driver.name); err != nil {
 			return nil, err
@@ -52,6 +55,9 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
 	if r.Sendfile = h.Sendfile; plan.backlog {
 		r.totals += fmt.Sprintf("; by sendfile %d bytes native, %d Kafka", r.Sendfile.Native, r.Sendfile.Kafka)
+	}
+	if h.Redrive != nil {
+		r.totals += fmt.Sprintf("; %d redriven", len(h.Redrive.Copies))
 	}
 	if complete {
 		r.Violations = check.Check(h)

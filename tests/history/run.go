@@ -115,7 +115,10 @@ func (r *run) perform(ctx context.Context) error {
 	if err := startLate(ctx); err != nil {
 		return err
 	}
-	return r.finish(ctx)
+	if err := r.finish(ctx); err != nil || r.plan.redriven == nil {
+		return err
+	}
+	return r.redrive(ctx, r.plan.redriven)
 }
 
 func (r *run) startLate(ctx context.Context) error {

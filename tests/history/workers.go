@@ -31,6 +31,8 @@ type workers struct {
 	current []*session
 	runs    map[string]int // by message id
 	hog     *session
+	// repaired handlers succeed with every message.
+	repaired bool
 }
 
 func newWorkers(p *Plan, g *groupPlan, ss *sessions) *workers {
@@ -198,7 +200,7 @@ func (w *workers) handle(s *session, token string, j *check.Job) {
 func (w *workers) work(s *session, id string) check.Result {
 	w.mu.Lock()
 	w.runs[id]++
-	first, b := w.runs[id] == 1, w.special[id]
+	first, b := w.runs[id] == 1, when(!w.repaired, w.special[id])
 	if b == hogs && first {
 		w.hog = s
 	}

@@ -44,6 +44,7 @@ func Check(h *History) []Violation {
 	for _, g := range h.Groups {
 		c.checkGroup(g)
 	}
+	c.checkRedrive()
 	c.violations = append(c.violations, CheckSettings(h.Changes, h.Views)...)
 	return append(c.violations, h.Incidents...)
 }

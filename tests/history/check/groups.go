@@ -95,12 +95,21 @@ func (g *groupChecker) checkFinished() {
 }
 
 // checkOrder requires an ordered group to start a message only when the earlier ones of its partition have succeeded.
+// In a work queue that holds for each key, except for delayed messages.
 func (g *groupChecker) checkOrder() {
-	latest := map[int]*Job{} // by partition: of the first successes of the messages so far, the one that ended last
+	type lane struct {
+		partition int
+		key       string
+	}
+	latest := map[lane]*Job{} // of the first successes of the messages so far, the one that ended last
 	for _, e := range g.Log {
 		m := g.sent[e.ID()]
-		if m == nil || g.rolledBack(m) || !g.inOrder(m) {
+		if m == nil || g.rolledBack(m) || !g.inOrder(m) || g.Shared && (m.Key == "" || m.Delay > 0) {
 			continue
+		}
+		in := lane{partition: e.At.Partition}
+		if g.Shared {
+			in.key = m.Key
 		}
 		var first, success *Job
 		for _, j := range g.jobs[m.ID()] {
@@ -111,13 +120,13 @@ func (g *groupChecker) checkOrder() {
 				success = j
 			}
 		}
-		before := latest[e.At.Partition]
+		before := latest[in]
 		if first != nil && before != nil && first.Started < before.Ended {
 			g.report(Overtaken, "%s started %s at %s before %s was finished", first.Worker, m, e.At, before.At)
 		}
 		// The handler of a message that was given up may end at any time.
 		if success != nil && len(g.letters[m.ID()]) == 0 && (before == nil || success.Ended > before.Ended) {
-			latest[e.At.Partition] = success
+			latest[in] = success
 		}
 	}
 }

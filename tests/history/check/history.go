@@ -28,6 +28,8 @@ type History struct {
 	// Sendfile counts the bytes of a backlog that groups got from files. It is reported, not checked.
 	Sendfile struct{ Native, Kafka uint64 }
 	Final
+	// Redrive is nil unless the run ended with one.
+	Redrive *Redrive
 	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
 	Incidents []Violation
 }
@@ -118,7 +120,7 @@ type Group struct {
 	Name string
 	// Checker marks the producer group. Its jobs are checks.
 	Checker bool
-	// Shared is a work queue.
+	// Shared is a work queue. If it is ordered, then for each key.
 	Shared bool
 	// ByOffset commits positions instead of single messages, as Kafka's groups do. It has no attempts or delays, is
 	// always in order, and does not hold back retention.

@@ -1,0 +1,19 @@
+package history
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestHistory_OrderPerKeyAndARedriveToOneGroupSurviveLeaderKills(t *testing.T) {
+	seed := firstSeed(t, true, func(p *Plan) bool {
+		g := p.redriven
+		if g == nil || !g.byKey || g.late || p.nodes == 1 || p.backlog || len(p.steps) != 2 {
+			return false
+		}
+		another := slices.ContainsFunc(p.groups, func(o *groupPlan) bool { return o != g && o.native() })
+		viaFollower := slices.ContainsFunc(g.workers, func(w clientPlan) bool { return w.viaFollower })
+		return another && viaFollower && p.suffers("kill the leader")
+	})
+	runSeeds(t, true, seed)
+}
