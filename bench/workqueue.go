@@ -3,7 +3,9 @@ package bench
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -21,31 +23,55 @@ const (
 	queuePrefetch = 2000
 
 	slowVariant, flatOutVariant, defaultCreditVariant = "0.2 s jobs", "flat out", "flat out, default credit"
+
+	// With keys, each job has one of queueKeys at random. These suffixes follow a variant's name.
+	queueKeys                  = 1000
+	keysSuffix, keyOrderSuffix = ", 1,000 keys", ", order per key"
+)
+
+// queueOrder says what keys mean to a work queue.
+type queueOrder uint8
+
+const (
+	withoutKeys queueOrder = iota
+	keysUnordered
+	keysOrdered
 )
 
 func (l *caseList) workQueueCases() {
 	all := l.cfg.targets(1)
 	ours, flatOut := all[:1], uint64(l.cfg.CatchupMessages)
-	l.each(ours, workQueueName, slowVariant, queueSize, drainShared(slowJobs, slowJobTime, 0))
-	l.each(ours, workQueueName, defaultCreditVariant, queueSize, drainShared(max(flatOut/10, 1), 0, 0))
-	l.each(ours, workQueueName, flatOutVariant, queueSize, drainShared(flatOut, 0, queuePrefetch))
+	l.each(ours, workQueueName, slowVariant, queueSize, drainShared(slowJobs, slowJobTime, 0, withoutKeys))
+	l.each(ours, workQueueName, defaultCreditVariant, queueSize, drainShared(max(flatOut/10, 1), 0, 0, withoutKeys))
+	l.each(ours, workQueueName, flatOutVariant, queueSize, drainShared(flatOut, 0, queuePrefetch, withoutKeys))
+	for order, suffix := range []string{keysUnordered: keysSuffix, keysOrdered: keyOrderSuffix} {
+		if order := queueOrder(order); order != withoutKeys {
+			few := drainShared(max(flatOut/10, 1), 0, 0, order)
+			l.each(ours, workQueueName, defaultCreditVariant+suffix, queueSize, few)
+			l.each(ours, workQueueName, flatOutVariant+suffix, queueSize, drainShared(flatOut, 0, queuePrefetch, order))
+		}
+	}
 	l.each(slices.DeleteFunc(slices.Clone(all), func(t *target) bool { return t.name != "rabbitmq" }), workQueueName, flatOutVariant, queueSize, drainPeerQueue)
 }
 
 // drainShared measures from the moment that a shared group is resumed until the broker has confirmed every acknowledgement.
-func drainShared(jobs uint64, jobTime time.Duration, credit int) loadFunc {
+func drainShared(jobs uint64, jobTime time.Duration, credit int, order queueOrder) loadFunc {
 	return func(ctx context.Context, r *runner, s *Sample, srv server) error {
 		t, err := openGoTopic(ctx, srv.(*mortardServer).addr, topicName, 1)
 		if err != nil {
 			return err
 		}
 		defer t.close()
-		if _, err := t.c.DeclareGroup(ctx, t.name, groupName, client.GroupOptions{Shared: true, Settings: []byte(`{"paused":true}`)}); err != nil {
+		group := client.GroupOptions{Shared: true, Ordered: order == keysOrdered, Settings: []byte(`{"paused":true}`)}
+		if _, err := t.c.DeclareGroup(ctx, t.name, groupName, group); err != nil {
 			return err
 		}
 		g, err := t.sender(ctx, randomBytes(uint64(s.Round), s.Size), s.Size, client.CompressionNone)
 		if err != nil {
 			return err
+		}
+		if rng := rand.New(rand.NewPCG(uint64(s.Round), 0)); order != withoutKeys {
+			g.key = func(dst []byte, _ uint64) []byte { return strconv.AppendUint(dst, rng.Uint64N(queueKeys), 10) }
 		}
 		if err := g.Run(jobs, nil); err != nil {
 			return err
@@ -120,5 +146,17 @@ func workQueueGoals() []goal {
 			rate := func(system string) float64 { return m.of(workQueueName, flatOutVariant, system, queueSize, msgsPerSec) }
 			return rate(mortardName) / rate("rabbitmq"), !m.bad
 		}},
+		keyOrderGoal(defaultCreditVariant),
+		keyOrderGoal(flatOutVariant),
 	}
+}
+
+func keyOrderGoal(variant string) goal {
+	what := "work queue, " + variant + ": order per key / unordered"
+	return goal{what: what, bound: 0.7, value: func(m *medians) (float64, bool) {
+		rate := func(suffix string) float64 {
+			return m.of(workQueueName, variant+suffix, mortardName, queueSize, msgsPerSec)
+		}
+		return rate(keyOrderSuffix) / rate(keysSuffix), !m.bad
+	}}
 }

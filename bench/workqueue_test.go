@@ -3,6 +3,7 @@ package bench
 import (
 	"io"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
@@ -18,11 +19,12 @@ func TestRun_WorkQueueHandlesEveryJobOnce(t *testing.T) {
 	cfg.Workloads, cfg.Rounds, cfg.CatchupMessages = []string{workQueueName}, 1, 2000
 	cfg.JournalFileBytes, cfg.JournalMultiple = 4<<20, 0.1
 	samples, err := Run(t.Context(), &cfg, io.Discard)
-	if err != nil || len(samples) != 3 {
-		t.Fatalf("%d samples, want 3: %v", len(samples), err)
+	if err != nil || len(samples) != 7 {
+		t.Fatalf("%d samples, want 7: %v", len(samples), err)
 	}
 	for _, s := range samples {
-		if want := map[string]uint64{slowVariant: slowJobs, defaultCreditVariant: 200, flatOutVariant: 2000}[s.Variant]; s.Messages != want {
+		variant := strings.TrimSuffix(strings.TrimSuffix(s.Variant, keysSuffix), keyOrderSuffix)
+		if want := map[string]uint64{slowVariant: slowJobs, defaultCreditVariant: 200, flatOutVariant: 2000}[variant]; s.Messages != want {
 			t.Errorf("%s counted %d messages, want %d", s.Name(), s.Messages, want)
 		}
 	}
