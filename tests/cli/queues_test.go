@@ -88,7 +88,7 @@ func TestDLQ_TheReasonIsKeptAndARedriveCanSpareOtherGroups(t *testing.T) {
 	run(t, d, 0, "", "dlq", "redrive", "w", "--sequence", "3")
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty"), "worse\n")
 
-	run(t, d, 0, "", "groups", "delete", "w", "--topic", "t", "--yes")
+	run(t, d, 0, "", "groups", "delete", "w", "--topic", "t")
 	wantError(t, d, 4, `has no group "w"`, "dlq", "redrive", "w", "--only-this-group")
 	wantSums(t, d)
 }
