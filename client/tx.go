@@ -165,6 +165,19 @@ func (c *Client) newTxProducer(ctx context.Context, topic, group string, opts *T
 // Topic describes the producer's topic.
 func (p *TxProducer) Topic() Topic { return p.sessions.topic() }
 
+// Err returns why the producer has ended: the topic was deleted, the broker no longer accepts this client, or it was
+// closed. It is nil while the producer runs. A producer that only answers checks has no other way to find out.
+func (p *TxProducer) Err() error {
+	for _, s := range p.sessions.sessions() {
+		select {
+		case <-s.done:
+			return cmp.Or(s.err, ErrClosed)
+		default:
+		}
+	}
+	return nil
+}
+
 // Prepare stores a message that no consumer or reader sees until it is committed. m is not retained after the call. Its
 // Delay counts from the commit, and Redriven and Tag are ignored. DeliverAt is converted to a delay now, so the message
 // is late by the time until the commit. The key chooses the partition as it does for a Producer.
