@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 
 	goclient "github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
@@ -40,8 +41,9 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 		}
 		return addrs
 	}
+	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).LocalDialer}
 	api := httpapi.New(httpapi.Options{
-		Source: b.source, Gate: gate, Nodes: nodes, Dial: (&apiDialer{c, b.source, secure}).dial,
+		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial,
 		Connections: func() []client.Connection {
 			if srv := b.source.client.Load(); srv != nil {
 				return srv.Connections()
@@ -80,11 +82,14 @@ func (b *broker) consoleURL() string {
 	return scheme + "://" + addr.String() + "/ui/"
 }
 
-// apiDialer connects the HTTP API to this node within the process, and to other nodes and replica groups through their client ports.
+// apiDialer connects the HTTP API or the RocketMQ listener to this node within the process, and to other nodes and
+// replica groups through their client ports.
 type apiDialer struct {
-	config *config.Config
-	source *source
-	secure *tls.Config
+	config  *config.Config
+	source  *source
+	secure  *tls.Config
+	local   func(srv *client.Server, remote string) func(context.Context, string, string) (net.Conn, error)
+	options []goclient.Option
 }
 
 func (d *apiDialer) dial(ctx context.Context, token, remote string) (*goclient.Client, error) {
@@ -100,14 +105,15 @@ func (d *apiDialer) dial(ctx context.Context, token, remote string) (*goclient.C
 			others += "," + p.ClientAddr
 		}
 	}
-	local := srv.LocalDialer(remote)
-	return goclient.Dial(ctx, self+others, goclient.WithToken(token), goclient.WithLogger(nil),
+	local := d.local(srv, remote)
+	return goclient.Dial(ctx, self+others, append(slices.Clip(d.options),
+		goclient.WithToken(token), goclient.WithLogger(nil),
 		goclient.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr == self {
 				return local(ctx, network, addr)
 			}
 			return d.dialPeer(ctx, network, addr)
-		}))
+		}))...)
 }
 
 // dialPeer uses TLS if this node's client port does. It presents this node's certificate, and trusts the system's CAs and that certificate's chain.

@@ -51,7 +51,7 @@ func (b *broker) tryFit(srv *client.Server) bool {
 	}
 	setProcs(shards)
 	budget := b.config.FileBudget(limit, shards)
-	connections := srv.SetDescriptorBudget(b.shareFiles(budget.Clients))
+	connections := srv.SetDescriptorBudget(b.shareFiles(b.shareFilesWithRocketMQ(budget.Clients)))
 	b.log.Info("resources assigned", logevent.BrokerResources.Attr(), "shards", shards, "event_loops", b.config.EventLoops, "gomaxprocs", runtime.GOMAXPROCS(0),
 		"file_limit", limit, "reserved_files", budget.Reserved, "segment_files", budget.Segments, "max_connections", connections,
 		"max_admin_connections", budget.Admin)

@@ -132,6 +132,9 @@ func (b *broker) start(ctx context.Context) error {
 	if err := b.startKafka(secure); err != nil {
 		return err
 	}
+	if err := b.startRocketMQ(secure); err != nil {
+		return err
+	}
 	b.fitResources(ctx, srv)
 	if err := srv.Start(ctx); err != nil {
 		if o.WSAddr != "" {
@@ -150,6 +153,9 @@ func (b *broker) start(ctx context.Context) error {
 	}
 	if addr := b.kafkaAddr(); addr != "" {
 		attrs = append(attrs, "kafka", addr)
+	}
+	if addr := b.rocketMQAddr(); addr != "" {
+		attrs = append(attrs, "rocketmq", addr)
 	}
 	if e := b.source.engine.Load(); e != nil {
 		backend, _ := e.Backend()
@@ -236,6 +242,8 @@ type ready struct {
 	Admin  string `json:"admin"`
 	WS     string `json:"ws,omitempty"`
 	Kafka  string `json:"kafka,omitempty"`
+
+	RocketMQ string `json:"rocketmq,omitempty"`
 }
 
 // announce tells who waits for it that the broker serves: one line, and the file if one was asked for.
@@ -250,6 +258,9 @@ func (b *broker) announce(stdout io.Writer, path string) error {
 	}
 	if r.Kafka = b.kafkaAddr(); r.Kafka != "" {
 		line += " kafka=" + r.Kafka
+	}
+	if r.RocketMQ = b.rocketMQAddr(); r.RocketMQ != "" {
+		line += " rocketmq=" + r.RocketMQ
 	}
 	if _, err := fmt.Fprintln(stdout, line); err != nil {
 		return err
@@ -292,6 +303,7 @@ func (b *broker) stop() error {
 	if b.admin != nil {
 		b.admin.api.Close() // its receivers leave their groups through the client port
 	}
+	b.stopRocketMQ() // likewise
 	if b.client != nil {
 		if b.node != nil {
 			b.node.Stopping()

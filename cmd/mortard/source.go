@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/rocketmq"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/internal/version"
@@ -29,6 +30,7 @@ type source struct {
 	node     atomic.Pointer[node]          // of one of a cluster
 	client   atomic.Pointer[client.Server]
 	kafka    atomic.Pointer[kafka.Server]
+	rocketMQ atomic.Pointer[rocketmq.Server]
 	peers    atomic.Pointer[[]config.Peer]
 	stopping atomic.Bool
 }
@@ -79,6 +81,9 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	}
 	if srv := s.kafka.Load(); srv != nil {
 		snap.Network = append(snap.Network, kafkaCounters(srv.Stats())...)
+	}
+	if srv := s.rocketMQ.Load(); srv != nil {
+		snap.Network = append(snap.Network, rocketMQCounters(srv.Stats())...)
 	}
 	if e == nil {
 		snap.Quorum = admin.QuorumReadOnly

@@ -13,25 +13,34 @@ type Shares struct {
 
 // Acquire takes one of total slots for user and reports whether it could. held is how many the user had before.
 func (s *Shares) Acquire(user string, total int) (held int, ok bool) {
+	return s.AcquireN(user, 1, total)
+}
+
+// AcquireN is Acquire for n slots, such as bytes. It takes all or none.
+func (s *Shares) AcquireN(user string, n, total int) (held int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if held = s.byUser[user]; held >= total-s.used {
+	if held = s.byUser[user]; held+n > total-s.used {
 		return held, false
 	}
 	if s.byUser == nil {
 		s.byUser = map[string]int{}
 	}
-	s.byUser[user]++
-	s.used++
+	s.byUser[user] += n
+	s.used += n
 	return held, true
 }
 
 // Release returns a slot that user has acquired.
-func (s *Shares) Release(user string) {
+func (s *Shares) Release(user string) { s.ReleaseN(user, 1) }
+
+// ReleaseN returns n slots that user has acquired.
+func (s *Shares) ReleaseN(user string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.used--
-	if s.byUser[user]--; s.byUser[user] == 0 {
+	if s.used -= n; s.byUser[user] == n {
 		delete(s.byUser, user)
+	} else {
+		s.byUser[user] -= n
 	}
 }

@@ -21,6 +21,8 @@ const (
 	transportWS   = "ws"
 	transportWSS  = "wss"
 	transportHTTP = "http"
+
+	transportRocketMQ = "rocketmq"
 )
 
 // Connection describes an open connection.
@@ -30,7 +32,7 @@ type Connection struct {
 	// User is empty and Version 0 until CONNECT has succeeded.
 	User    string
 	Version uint8
-	// Transport is "tcp", "tls", "ws", "wss", or "http" for a connection from LocalDialer.
+	// Transport is "tcp", "tls", "ws", "wss", "http" from LocalDialer, or "rocketmq" from RocketMQDialer.
 	Transport string
 	Age       time.Duration
 	// BytesIn and BytesOut count protocol frames, without TLS or WebSocket overhead.
@@ -90,6 +92,15 @@ func (s *Server) Connections() []Connection {
 // It uses no TLS, so it also bypasses a required client certificate: where that is the only authentication, the caller must enforce it. The
 // server must have been started.
 func (s *Server) LocalDialer(remote string) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	return s.localDialer(transportHTTP, remote)
+}
+
+// RocketMQDialer is LocalDialer for the RocketMQ listener.
+func (s *Server) RocketMQDialer(remote string) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	return s.localDialer(transportRocketMQ, remote)
+}
+
+func (s *Server) localDialer(transport, remote string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, _, _ string) (net.Conn, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -107,7 +118,7 @@ func (s *Server) LocalDialer(remote string) func(ctx context.Context, network, a
 			s.freeSlot()
 			return nil, err
 		}
-		c := &conn{addr: remote, transport: transportHTTP}
+		c := &conn{addr: remote, transport: transport}
 		if s.enroll(theirs, c); c.loop == nil {
 			return nil, errors.Join(errors.New("cannot add the connection to an event loop"), ours.Close())
 		}

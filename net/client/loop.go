@@ -206,7 +206,7 @@ func (l *loop) open(c *conn) {
 	switch c.transport {
 	case transportTCP:
 		l.srv.limit.unauthenticated.Add(c.evictor(), c.addr)
-	case transportHTTP:
+	case transportHTTP, transportRocketMQ:
 		l.srv.limit.local.Add(1)
 	}
 	l.wheel.schedule(c, c.due())
@@ -311,7 +311,7 @@ func (l *loop) closed(c *conn) {
 	l.srv.served.Add(-1)
 	l.srv.roster.remove(c)
 	l.srv.limit.unauthenticated.Remove(c.evictor())
-	if c.transport == transportHTTP {
+	if c.transport == transportHTTP || c.transport == transportRocketMQ {
 		l.srv.limit.local.Add(-1)
 	}
 	l.wheel.remove(c)

@@ -63,7 +63,8 @@ func dashboardQueries(t *testing.T) (queries []dashboardQuery) {
 // leaderMetrics returns /metrics of a leader that has a topic, a group and a Kafka group.
 func leaderMetrics(t *testing.T) (text string) {
 	t.Helper()
-	r := start(t, harness.ClusterOptions{Config: patient, Kafka: true})
+	rocketMQ := func(int) []string { return []string{"MORTAR_LISTEN_ROCKETMQ=127.0.0.1:0"} }
+	r := start(t, harness.ClusterOptions{Config: patient, Kafka: true, Env: rocketMQ})
 	c := r.client()
 	r.declare(c, "t")
 	r.do("declare a group", func(ctx context.Context) error {

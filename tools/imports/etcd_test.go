@@ -15,14 +15,14 @@ func TestImports_OnlyTheControllerLinksEtcd(t *testing.T) {
 	var linksEtcd func(path string) bool
 	linksEtcd = func(path string) bool {
 		if _, known := links[path]; !known {
-			links[path] = strings.HasPrefix(path, "go.etcd.io/") || strings.HasPrefix(path, "google.golang.org/grpc") || slices.ContainsFunc(imports[path], linksEtcd)
+			links[path] = strings.HasPrefix(path, "go.etcd.io/") || slices.ContainsFunc(imports[path], linksEtcd)
 		}
 		return links[path]
 	}
 	for path := range imports {
 		name := strings.TrimPrefix(path, module)
 		if want := name == "cmd/mortarctl" || name == "cmd/mortarctl/internal/control/etcdstore"; linksEtcd(path) != want {
-			t.Errorf("%s links etcd or gRPC: %v, want %v", name, !want, want)
+			t.Errorf("%s links etcd: %v, want %v", name, !want, want)
 		}
 	}
 	for _, name := range []string{"cmd/mortard", "cmd/mortarmq", "client", "cmd/mortarctl"} {

@@ -43,6 +43,8 @@ type Config struct {
 	KafkaAutoCreate bool
 	KafkaSendfile   bool
 
+	ListenRocketMQ string
+
 	SegmentMaxBytes         int64
 	PartitionDefaultCount   int
 	DeliveryMaxAttempts     int
@@ -116,6 +118,7 @@ func Default() Config {
 		ListenAdmin:             "127.0.0.1:7190",
 		ListenWS:                Off,
 		ListenKafka:             Off,
+		ListenRocketMQ:          Off,
 		WSOrigins:               []string{"http://localhost", "http://127.0.0.1", "http://[::1]"},
 		DataDir:                 e.DataDir,
 		SegmentMaxBytes:         e.SegmentMaxBytes,
@@ -207,6 +210,7 @@ func (c *Config) Validate() error {
 	}
 	errs = append(errs, c.checkCluster()...)
 	errs = append(errs, c.checkKafka()...)
+	errs = append(errs, c.checkRocketMQ()...)
 	options := c.EngineOptions(nil)
 	if err := options.Validate(); err != nil {
 		errs = append(errs, err)

@@ -60,6 +60,9 @@ var settings = []setting{
 	{"kafka_sendfile", "true or false", func(c *Config) any { return &c.KafkaSendfile },
 		"send cached backlogs to Kafka consumers straight from their files; not used with TLS, " +
 			"and safe only if every consumer verifies CRCs, which librdkafka and kafka-go do not by default"},
+	{"listen_rocketmq", "host:port, auto or off", func(c *Config) any { return &c.ListenRocketMQ },
+		"address for RocketMQ 5 gRPC clients, with the TLS and tokens of listen_client; " +
+			"auto uses 127.0.0.1:8081 if that port is free"},
 	{"listen_admin", "host:port or off", func(c *Config) any { return &c.ListenAdmin },
 		"address for health checks, metrics, profiles, the HTTP API and the web console"},
 	{"admin_tls", "true or false", func(c *Config) any { return &c.AdminTLS },
@@ -82,7 +85,7 @@ var settings = []setting{
 	{"peer_tls", "true or false", func(c *Config) any { return &c.PeerTLS },
 		"encrypt connections between nodes; needs no certificate"},
 	{"tls_cert_file", "path", func(c *Config) any { return &c.TLSCertFile },
-		"PEM certificate chain; enables TLS on the client, WebSocket and Kafka ports"},
+		"PEM certificate chain; enables TLS on the client, WebSocket, Kafka and RocketMQ ports"},
 	{"tls_key_file", "path", func(c *Config) any { return &c.TLSKeyFile },
 		"PEM private key of the certificate"},
 	{"tls_client_ca_file", "path", func(c *Config) any { return &c.TLSClientCAFile },

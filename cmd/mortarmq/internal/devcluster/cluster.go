@@ -52,7 +52,7 @@ type process struct {
 	argv                []string
 	health              func(ctx context.Context, admin string) string
 	client, peer, admin string
-	kafka               string // empty if the cluster has no Kafka listener
+	kafka, rocketMQ     string // empty if the cluster does not have that listener
 	log                 string
 	cmd                 *exec.Cmd // nil while it is down
 	err                 error     // the result of cmd.Wait
@@ -123,6 +123,9 @@ func run(ctx context.Context, inv *invocation.Invocation, o options) (err error)
 	if d.nodes[0].kafka != "" {
 		inv.Note("Kafka clients connect to %s,%s,%s", d.nodes[0].kafka, d.nodes[1].kafka, d.nodes[2].kafka)
 	}
+	if n := d.nodes; n[0].rocketMQ != "" {
+		inv.Note("RocketMQ clients connect to %s;%s;%s", n[0].rocketMQ, n[1].rocketMQ, n[2].rocketMQ)
+	}
 	if inv.JSON {
 		fmt.Fprintf(inv.Stderr, "%s", d.exports())
 	} else if err := inv.Write(d.exports()); err != nil {
@@ -164,7 +167,10 @@ func (d *cluster) place(port, groups int) error {
 		}
 		d.nodes = append(d.nodes, n)
 	}
-	ports.held = append(ports.held, d.placeKafka(port)...)
+	ports.held = append(ports.held, kafkaListener.place(d, port)...)
+	if d.mortardHas("listen-rocketmq") {
+		ports.held = append(ports.held, rocketMQListener.place(d, port)...)
+	}
 	for g := range groups {
 		nodes, dir := d.nodes[g*groupSize:][:groupSize], d.dir
 		if g > 0 { // the first group keeps its place, so that --groups can be added to a kept directory
@@ -183,6 +189,14 @@ func (d *cluster) place(port, groups int) error {
 	processes, err := d.control.place(ports, d.dir)
 	d.nodes = append(d.nodes, processes...)
 	return err
+}
+
+// mortardHas reports whether the broker has a flag. --mortard may name an older one.
+func (d *cluster) mortardHas(flag string) bool {
+	cmd := exec.Command(d.mortard, "--help")
+	cmd.Env = ownEnvironment()
+	help, _ := cmd.CombinedOutput() // if it cannot run, starting the nodes says why
+	return bytes.Contains(help, []byte(flag))
 }
 
 // configure writes the configurations of one replica group to dir.
@@ -204,12 +218,16 @@ func (d *cluster) configure(nodes []*process, dir string) error {
 		data := filepath.Join(dir, fmt.Sprintf("node-%d", id))
 		config := data + ".json"
 		n.argv, n.log = []string{d.mortard, "--config", config}, data+".log"
-		text, err := json.MarshalIndent(map[string]any{
+		settings := map[string]any{
 			"node_id": id, "peers": peers, "listen_client": n.client, "listen_peer": n.peer, "listen_admin": n.admin,
 			"listen_kafka":       cmp.Or(n.kafka, "off"),
 			"data_dir":           data,
 			"journal_file_bytes": 20 << 20, // three nodes share one disk; the largest message fits
-		}, "", "  ")
+		}
+		if n.rocketMQ != "" {
+			settings["listen_rocketmq"] = n.rocketMQ
+		}
+		text, err := json.MarshalIndent(settings, "", "  ")
 		if err == nil {
 			err = os.WriteFile(config, append(text, '\n'), 0o600)
 		}

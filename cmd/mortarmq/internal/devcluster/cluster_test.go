@@ -18,7 +18,7 @@ import (
 func TestClusterDev_KafkaPortsFollowThePortFlag(t *testing.T) {
 	for first, want := range map[int][groupSize]int{7188: {9092, 9093, 9094}, 17188: {17194, 17204, 17214}, 0: {}} {
 		for node, port := range want {
-			if got := kafkaPortOf(node, first); got != port {
+			if got := kafkaListener.portOf(node, first); got != port {
 				t.Errorf("--port %d: node %d has Kafka port %d, want %d", first, node, got, port)
 			}
 		}

@@ -37,36 +37,44 @@ func (p *portReserver) release() {
 	}
 }
 
-const (
-	// kafkaPort is the first node's Kafka port with the default --port.
-	kafkaPort = 9092
-	// kafkaOffset is how far a node's Kafka port is above its client port with any other --port.
-	kafkaOffset = 6
+// foreignListener is the listener for another broker's clients. Only the first replica group has it.
+type foreignListener struct {
+	name string
+	// usualPort is the first node's port with the default --port.
+	usualPort int
+	// offset is how far a node's port is above its client port with any other --port.
+	offset int
+	addr   func(*process) *string
+}
+
+var (
+	kafkaListener    = foreignListener{"Kafka", 9092, 6, func(n *process) *string { return &n.kafka }}
+	rocketMQListener = foreignListener{"RocketMQ", 8081, 7, func(n *process) *string { return &n.rocketMQ }}
 )
 
-// kafkaPortOf returns a node's Kafka port. It depends on --port, so that clusters do not compete for one.
-func kafkaPortOf(node, firstPort int) int {
+// portOf returns a node's port. It depends on --port, so that clusters do not compete for one.
+func (f *foreignListener) portOf(node, firstPort int) int {
 	switch firstPort {
 	case 0:
 		return 0
 	case defaultPort:
-		return kafkaPort + node
+		return f.usualPort + node
 	}
-	return firstPort + portStep*node + kafkaOffset
+	return firstPort + portStep*node + f.offset
 }
 
-// placeKafka gives the first group Kafka ports, or none if one is taken. It returns the listeners that hold them.
-func (d *cluster) placeKafka(firstPort int) (held []net.Listener) {
+// place gives the first group its ports, or none if one is taken. It returns the listeners that hold them.
+func (f *foreignListener) place(d *cluster, firstPort int) (held []net.Listener) {
 	for i := range groupSize {
-		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(kafkaPortOf(i, firstPort))))
+		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(f.portOf(i, firstPort))))
 		if err != nil {
-			d.inv.Note("continuing without the Kafka listener: %v", err)
+			d.inv.Note("continuing without the %s listener: %v", f.name, err)
 			return held
 		}
 		held = append(held, l)
 	}
 	for i, n := range d.nodes[:groupSize] {
-		n.kafka = held[i].Addr().String()
+		*f.addr(n) = held[i].Addr().String()
 	}
 	return held
 }

@@ -1,0 +1,131 @@
+package rocketmq
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+const (
+	// defaultMaxConnections applies until SetDescriptorBudget.
+	defaultMaxConnections = 1024
+	// These two bound the memory of connections that have not made a call with a valid token. The bytes allow for a
+	// TLS handshake and one full stream window, so that a large send with a wrong token gets its refusal.
+	maxUnauthenticated      = 512
+	maxUnauthenticatedBytes = streamWindow + 32<<10
+	acceptRetryPause        = 50 * time.Millisecond
+)
+
+var errTooMuchBeforeLogin = errors.New("the client sent too much without a valid token")
+
+// listener bounds the connections. At a limit, a new connection evicts an unauthenticated one.
+type listener struct {
+	net.Listener
+	counters        *counters
+	log             *warnings
+	limit, open     atomic.Int64
+	unauthenticated connlimit.Evictable
+}
+
+func newListener(tcp net.Listener, n *counters, log *warnings) *listener {
+	l := &listener{Listener: tcp, counters: n, log: log}
+	l.limit.Store(defaultMaxConnections)
+	return l
+}
+
+// Accept implements net.Listener. It fails only after Close.
+func (l *listener) Accept() (net.Conn, error) {
+	for {
+		tcp, err := l.Listener.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return nil, err
+		}
+		if err != nil {
+			l.log.warn(logevent.ClientAcceptFailed, "accepting a RocketMQ connection failed", "error", err)
+			time.Sleep(acceptRetryPause)
+			continue
+		}
+		if l.full() || l.unauthenticated.Len() >= maxUnauthenticated {
+			l.unauthenticated.Evict()
+		}
+		if l.full() {
+			l.counters.rejected.Add(1)
+			l.log.warn(logevent.ClientLimitReached, "RocketMQ connection refused: connection limit reached",
+				"limit", l.limit.Load())
+			_ = tcp.Close()
+			continue
+		}
+		c := &conn{Conn: tcp, listener: l, remote: tcp.RemoteAddr().String()}
+		c.alive, c.closed = context.WithCancel(context.Background())
+		l.counters.accepted.Add(1)
+		l.open.Add(1)
+		l.unauthenticated.Add(c, c.remote)
+		return c, nil
+	}
+}
+
+func (l *listener) full() bool { return l.open.Load() >= l.limit.Load() }
+
+// conn is a client's connection, below TLS.
+type conn struct {
+	net.Conn
+	listener *listener
+	remote   string
+	alive    context.Context // ends with Close
+	closed   context.CancelFunc
+	closing  sync.Once
+
+	// The rest belongs to the goroutine that reads the connection.
+	peeked        []byte // read by the handshaker and not yet by gRPC or TLS
+	received      int
+	authenticated bool
+	wrongTokens   int
+	// session is that of token, the latest valid one.
+	session *access.Session
+	token   string
+}
+
+// Read implements net.Conn.
+func (c *conn) Read(b []byte) (int, error) {
+	if len(c.peeked) > 0 {
+		n := copy(b, c.peeked)
+		c.peeked = c.peeked[n:]
+		return n, nil
+	}
+	if !c.authenticated && c.received > maxUnauthenticatedBytes {
+		c.listener.counters.badRequests.Add(1)
+		c.listener.log.warn(logevent.RocketMQBadRequest, "closing a RocketMQ connection", "remote", c.remote,
+			"error", errTooMuchBeforeLogin)
+		_ = c.Close()
+		return 0, errTooMuchBeforeLogin
+	}
+	n, err := c.Conn.Read(b)
+	c.received += n
+	return n, err
+}
+
+// loggedIn lifts the limits on an unauthenticated connection.
+func (c *conn) loggedIn(session *access.Session, token string) {
+	c.authenticated, c.session, c.token = true, session, token
+	c.listener.unauthenticated.Remove(c)
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	c.closing.Do(func() {
+		c.closed()
+		c.listener.unauthenticated.Remove(c)
+		c.listener.open.Add(-1)
+	})
+	return c.Conn.Close()
+}
+
+// AuthType implements credentials.AuthInfo, which is how a call finds its connection.
+func (*conn) AuthType() string { return "mortarmq" }

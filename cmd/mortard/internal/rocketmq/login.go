@@ -1,0 +1,83 @@
+package rocketmq
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/tap"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+)
+
+// These slow down guessing: a refusal is delayed, and a connection gets only a few.
+const (
+	wrongTokenDelay = 100 * time.Millisecond
+	maxWrongTokens  = 8
+)
+
+// caller is the sender of a call.
+type caller struct {
+	*access.Session // nil if the token is not valid
+
+	conn                                 *conn
+	token, clientID, language, namespace string
+}
+
+type callerKey struct{}
+
+// gate authenticates calls.
+type gate struct {
+	access   *access.Controller
+	counters *counters
+}
+
+// identify adds the caller to a new call's context. gRPC runs it on the goroutine that reads the connection, before any
+// of the request has been read, so it must not block.
+func (g *gate) identify(ctx context.Context, info *tap.Info) (context.Context, error) {
+	from, _ := peer.FromContext(ctx)
+	c, h := from.AuthInfo.(*conn), info.Header
+	who := &caller{
+		conn: c, token: tokenOf(header(h, "authorization")), clientID: header(h, "x-mq-client-id"),
+		language: header(h, "x-mq-language"), namespace: header(h, "x-mq-namespace"),
+	}
+	who.Session = g.authenticate(c, who.token)
+	return context.WithValue(ctx, callerKey{}, who), nil
+}
+
+func (g *gate) authenticate(c *conn, token string) *access.Session {
+	if c.session != nil && c.token == token && !c.session.Revoked() {
+		return c.session
+	}
+	if c.wrongTokens == maxWrongTokens {
+		_ = c.Close() // gRPC may have read further calls already; their tokens are not looked at
+		return nil
+	}
+	session, valid := g.access.Authenticate([]byte(token), access.Origin{Addr: c.remote, Transport: "rocketmq"})
+	if !valid {
+		c.wrongTokens++
+		g.counters.authFailures.Add(1)
+		return nil
+	}
+	c.loggedIn(session, token)
+	return session
+}
+
+func header(h metadata.MD, name string) string {
+	if values := h[name]; len(values) > 0 {
+		return values[0]
+	}
+	return ""
+}
+
+// tokenOf returns the access key in "MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=..., Signature=...". The signature is
+// ignored, because a broker that has only digests of its tokens cannot verify it.
+func tokenOf(authorization string) string {
+	_, key, _ := strings.Cut(authorization, "Credential=")
+	if end := strings.LastIndex(key, ", SignedHeaders="); end >= 0 {
+		key = key[:end]
+	}
+	return strings.TrimSuffix(key, "//Rocketmq") // the Go client appends an empty region and a service
+}

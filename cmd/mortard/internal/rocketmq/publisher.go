@@ -1,0 +1,191 @@
+package rocketmq
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/access"
+)
+
+// maxEntries bounds the messages or receipts of one request.
+const maxEntries = 1024
+
+// producerOptions bound what a Producer keeps for calls that have given up.
+var producerOptions = client.ProducerOptions{MaxBufferedBytes: 16 << 20, DeliveryTimeout: 30 * time.Second}
+
+// publisher serves SendMessage, with a Producer for each token and topic.
+type publisher struct {
+	producers    *pool[*client.Producer]
+	transactions *transactions
+	counters     *counters
+}
+
+func (p *publisher) send(ctx context.Context, c *call, in *pb.SendMessageRequest) (*pb.SendMessageResponse, error) {
+	topic, transactional, err := destination(in.Messages)
+	if err != nil {
+		return nil, err
+	}
+	need := access.Need{Action: access.Publish, Topic: topic}
+	if transactional {
+		need = transactionNeed(topic)
+	}
+	if err := c.Check("RocketMQ SendMessage", need); err != nil {
+		return nil, err
+	}
+	records, err := recordsOf(in.Messages, &c.requests)
+	if err != nil {
+		return nil, err
+	}
+	var entries []*pb.SendResultEntry
+	if transactional {
+		entries, err = p.transactions.prepare(ctx, c.caller, topic, records[0])
+	} else {
+		entries, err = p.publish(ctx, c.caller, topic, records)
+	}
+	if err != nil {
+		return nil, explainTopic(topic, err)
+	}
+	for _, e := range entries {
+		if e.Status == statusOK {
+			p.counters.sent.Add(1)
+		}
+	}
+	return &pb.SendMessageResponse{Status: summarize(entries), Entries: entries}, nil
+}
+
+// destination returns the one topic of a request's messages.
+func destination(messages []*pb.Message) (topic string, transactional bool, err error) {
+	if len(messages) == 0 || len(messages) > maxEntries {
+		return "", false, refuse(pb.Code_BAD_REQUEST, "the request has %d messages: send 1 to %d", len(messages),
+			maxEntries)
+	}
+	for i, m := range messages {
+		name, err := writableTopicName(m.Topic)
+		transactional = m.GetSystemProperties().GetMessageType() == pb.MessageType_TRANSACTION
+		switch {
+		case err != nil:
+			return "", false, err
+		case i > 0 && name != topic:
+			return "", false, refuse(pb.Code_BAD_REQUEST, "the messages of one request must have the same topic")
+		case transactional && len(messages) > 1:
+			return "", false, refuse(pb.Code_BAD_REQUEST, "a transactional message must be sent alone")
+		}
+		topic = name
+	}
+	return topic, transactional, nil
+}
+
+// recordsOf converts and checks all messages before any is sent, so that an invalid one stores nothing.
+func recordsOf(messages []*pb.Message, memory *requestReader) ([]client.Record, error) {
+	records, space := make([]client.Record, len(messages)), maxBodyBytes
+	for i, m := range messages {
+		err := decodeBody(m, space, memory)
+		if err == nil {
+			records[i], err = recordOf(m)
+		}
+		if len(messages) > 1 { // the Producer checks a single one before it sends anything
+			if err = cmp.Or(err, records[i].Validate()); err != nil {
+				err = fmt.Errorf("message %d: %w", i+1, err)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		space -= len(m.Body)
+	}
+	return records, nil
+}
+
+// decodeBody decompresses m's body, which may then have at most space bytes.
+func decodeBody(m *pb.Message, space int, memory *requestReader) error {
+	switch encoding := m.GetSystemProperties().GetBodyEncoding(); encoding {
+	case pb.Encoding_IDENTITY, pb.Encoding_ENCODING_UNSPECIFIED:
+	case pb.Encoding_GZIP:
+		var err error
+		if m.Body, err = gunzip(m.Body, space+1, memory); err != nil {
+			return err
+		}
+	default:
+		return refuse(pb.Code_UNSUPPORTED, "the body encoding %v is not supported: use IDENTITY or GZIP", encoding)
+	}
+	if len(m.Body) > space {
+		return refuse(pb.Code_MESSAGE_BODY_TOO_LARGE, "the bodies of a request may have %d bytes, uncompressed",
+			maxBodyBytes)
+	}
+	return nil
+}
+
+// gunzip decompresses at most limit bytes, and reserves the memory as it goes.
+func gunzip(compressed []byte, limit int, memory *requestReader) ([]byte, error) {
+	const corrupt = "the body is not valid gzip: %v"
+	r, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		return nil, refuse(pb.Code_MESSAGE_CORRUPTED, corrupt, err)
+	}
+	var body bytes.Buffer
+	for step := 4 << 10; err == nil && body.Len() < limit; step *= 2 {
+		n := min(step, limit-body.Len())
+		if err := memory.reserve(n); err != nil {
+			return nil, err
+		}
+		_, err = io.CopyN(&body, r, int64(n))
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, refuse(pb.Code_MESSAGE_CORRUPTED, corrupt, err)
+	}
+	return body.Bytes(), nil
+}
+
+// publish stores the records in order. It returns an error only if it stored none, as far as it knows.
+func (p *publisher) publish(ctx context.Context, who *caller, topic string,
+	records []client.Record,
+) (entries []*pb.SendResultEntry, failure error) {
+	s, err := p.producers.get(ctx, who, sessionKey{token: who.token, topic: topic}, openProducer)
+	if err != nil {
+		return nil, err
+	}
+	last := len(records) - 1
+	futures := make([]*client.Future, last)
+	for i := range futures {
+		futures[i] = s.value.SendAsync(ctx, records[i])
+	}
+	entries, stored := make([]*pb.SendResultEntry, len(records)), false
+	note := func(i int, result client.Result, err error) {
+		entries[i] = entryOf(records[i].Properties.ID, result, err)
+		stored, failure = stored || err == nil, cmp.Or(failure, err)
+	}
+	result, err := s.value.Send(ctx, records[last]) // unlike a Future, it says why it timed out
+	note(last, result, err)
+	for i, f := range futures {
+		result, err := f.Wait(ctx)
+		note(i, result, err)
+	}
+	s.release(failure)
+	if !stored {
+		return nil, failure
+	}
+	return entries, nil
+}
+
+func entryOf(id string, result client.Result, err error) *pb.SendResultEntry {
+	if err != nil {
+		return &pb.SendResultEntry{Status: statusOf(err), MessageId: id}
+	}
+	if id == "" {
+		id = positionID(result.Partition, result.Sequence)
+	}
+	return &pb.SendResultEntry{Status: statusOK, MessageId: id, Offset: int64(result.Sequence) - 1}
+}
+
+func openProducer(ctx context.Context, s *session[*client.Producer]) (*client.Producer, error) {
+	return s.client.NewProducer(ctx, s.key.topic, producerOptions)
+}

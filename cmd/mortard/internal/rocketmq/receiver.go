@@ -1,0 +1,212 @@
+package rocketmq
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+const (
+	maxBatchSize      = 1024
+	maxAttemptIDBytes = 256
+	maxInvisibleTime  = 12 * time.Hour
+	// maxPushTime is how long a push consumer may keep a message, as in RocketMQ.
+	maxPushTime = 3 * time.Hour
+	// minPollTime allows for the round trip to the leader, since nothing is fetched ahead of a receive.
+	minPollTime = 100 * time.Millisecond
+	maxPollTime = time.Minute
+	// usualRequestTimeout is what Apache's clients add to their polling time to get a receive's deadline.
+	usualRequestTimeout = 3 * time.Second
+	// deadLetterPollTime is how often a missing dead-letter topic is looked for.
+	deadLetterPollTime = time.Second
+)
+
+var statusEmpty = &pb.Status{Code: pb.Code_MESSAGE_NOT_FOUND, Message: "no new message"}
+
+// receiver serves the calls of consumers: ReceiveMessage here, and those with a receipt in settle.go.
+type receiver struct {
+	stopping  context.Context
+	consumers *pool[*consumer]
+	byID      sync.Map // of the open consumers
+	counters  *counters
+}
+
+func newReceiver(stopping context.Context, b *backend, n *counters) *receiver {
+	r := &receiver{stopping: stopping, consumers: newPool[*consumer](b), counters: n}
+	r.consumers.inUse = func(k *consumer) bool { return k.unfinished() > 0 }
+	r.consumers.finish = func(k *consumer, cause error) {
+		r.byID.Delete(k.id)
+		k.close(cause)
+	}
+	return r
+}
+
+// poll is a checked ReceiveMessageRequest.
+type poll struct {
+	key       sessionKey
+	topic     *pb.Resource // as the client names it
+	tags      []string
+	batchSize int
+	invisible time.Duration
+	until     time.Time
+	attemptID string
+}
+
+func readPoll(c *call) (*poll, error) {
+	var in pb.ReceiveMessageRequest
+	defer c.requests.release()
+	if err := c.requests.read(&in); err != nil {
+		return nil, err
+	}
+	topic := in.GetMessageQueue().GetTopic()
+	sub, err := permitted(c.caller, "RocketMQ ReceiveMessage", topic, in.Group)
+	if err != nil {
+		return nil, err
+	}
+	if in.BatchSize < 1 || len(in.GetAttemptId()) > maxAttemptIDBytes {
+		return nil, refuse(pb.Code_BAD_REQUEST, "the batch size must be positive, and the attempt id at most %d bytes",
+			maxAttemptIDBytes)
+	}
+	p := &poll{
+		key:   sessionKey{token: c.token, clientID: c.clientID, topic: sub.topic, group: sub.group},
+		topic: topic, batchSize: min(int(in.BatchSize), maxBatchSize),
+		until: time.Now().Add(pollTime(c.stream.Context(), in.LongPollingTimeout)),
+	}
+	if p.tags, err = tagsOf(in.FilterExpression); err != nil {
+		return nil, err
+	}
+	if in.AutoRenew {
+		p.key.conn, p.invisible, p.attemptID = c.conn, maxPushTime, in.GetAttemptId()
+	} else if p.invisible = in.InvisibleDuration.AsDuration(); p.invisible <= 0 || p.invisible > maxInvisibleTime {
+		return nil, illegalInvisibleTime(p.invisible, maxInvisibleTime)
+	}
+	return p, nil
+}
+
+func illegalInvisibleTime(d, limit time.Duration) error {
+	return refuse(pb.Code_ILLEGAL_INVISIBLE_TIME, "the invisible duration is %v: use a positive one of at most %v",
+		d, limit)
+}
+
+// pollTime returns how long to wait for messages. The Go client does not say, so its deadline must tell.
+func pollTime(ctx context.Context, asked *durationpb.Duration) time.Duration {
+	if asked == nil {
+		return timeLeft(ctx, defaultPollTime, usualRequestTimeout)
+	}
+	return timeLeft(ctx, min(max(asked.AsDuration(), minPollTime), maxPollTime), 2*responseTime)
+}
+
+func (r *receiver) receive(c *call) error {
+	p, err := readPoll(c)
+	if err != nil {
+		return err
+	}
+	ctx := c.stream.Context()
+	ctx, cancel := context.WithTimeout(ctx, timeLeft(ctx, maxPollTime+maxCallTime, responseTime))
+	defer cancel()
+	defer context.AfterFunc(r.stopping, cancel)()
+	open := func(ctx context.Context, s *session[*consumer]) (*consumer, error) { return r.open(ctx, s, p.tags) }
+	s, err := r.consumers.get(ctx, c.caller, p.key, open)
+	if errors.Is(err, client.ErrUnknownTopic) && isDeadLetters(p.key.topic) {
+		sleep(ctx, min(time.Until(p.until), deadLetterPollTime))
+		return respond(c, nil)
+	}
+	if err != nil {
+		return explainTopic(p.key.topic, err)
+	}
+	defer s.release(nil)
+	if err := s.value.checkTags(ctx, s.client, p.tags); err != nil {
+		return err
+	}
+	return r.deliver(ctx, c, s, p)
+}
+
+func (r *receiver) open(ctx context.Context, s *session[*consumer], tags []string) (*consumer, error) {
+	member, err := subscription{s.key.topic, s.key.group}.join(ctx, s.client, tags)
+	if err != nil {
+		return nil, err
+	}
+	k := newConsumer(s.key, member, tags, r.counters)
+	r.byID.Store(k.id, k)
+	if k.pushes() {
+		k.unwatch = context.AfterFunc(s.key.conn.alive, func() {
+			if r.stopping.Err() == nil { // otherwise this node has closed the connection
+				s.end(errDisconnected)
+			}
+		})
+	}
+	return k, nil
+}
+
+func (r *receiver) deliver(ctx context.Context, c *call, s *session[*consumer], p *poll) error {
+	k := s.value
+	k.takeBackLost(p.attemptID)
+	most := min(p.batchSize, k.capacity())
+	if most <= 0 {
+		return refuse(pb.Code_TOO_MANY_REQUESTS, "this consumer has %d unacknowledged messages, which is the limit: "+
+			"acknowledge some first", maxReceipts)
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(time.Until(p.until), minPollTime))
+	defer cancel()
+	messages, err := k.poll(ctx, most)
+	if err != nil {
+		s.end(err)
+		return explainTopic(p.key.topic, err)
+	}
+	out, invisible := make([]*pb.Message, len(messages)), durationpb.New(p.invisible)
+	for i, m := range messages {
+		out[i] = deliveryOf(p.topic, m)
+		sys := out[i].SystemProperties
+		sys.ReceiptHandle, sys.InvisibleDuration = new(k.issue(m, p.invisible, p.attemptID)), invisible
+	}
+	if err := respond(c, out); err != nil { // clients discard an incomplete response
+		for i, m := range out {
+			messages[i] = k.take(m.SystemProperties.GetReceiptHandle())
+		}
+		releaseAll(messages)
+		return err
+	}
+	r.counters.delivered.Add(uint64(len(out)))
+	return nil
+}
+
+// respond sends the messages of a receive. The Python client drops them unless the time of delivery follows.
+func respond(c *call, messages []*pb.Message) error {
+	status := &pb.ReceiveMessageResponse_Status{Status: statusOK}
+	if len(messages) == 0 {
+		status.Status = statusEmpty
+	}
+	if err := c.stream.SendMsg(&pb.ReceiveMessageResponse{Content: status}); err != nil {
+		return err
+	}
+	for _, m := range messages {
+		content := &pb.ReceiveMessageResponse_Message{Message: m}
+		if err := c.stream.SendMsg(&pb.ReceiveMessageResponse{Content: content}); err != nil {
+			return err
+		}
+	}
+	now := &pb.ReceiveMessageResponse_DeliveryTimestamp{DeliveryTimestamp: timestamppb.Now()}
+	return c.stream.SendMsg(&pb.ReceiveMessageResponse{Content: now})
+}
+
+// terminate ends a client's consumers. A simple consumer's messages stay invisible for the time that it asked for.
+func (r *receiver) terminate(_ context.Context, c *call,
+	in *pb.NotifyClientTerminationRequest,
+) (*pb.NotifyClientTerminationResponse, error) {
+	own := func(key sessionKey) bool {
+		return key.token == c.token && key.clientID == c.clientID && key.group == in.GetGroup().GetName()
+	}
+	for _, s := range r.consumers.matching(own) {
+		if s.value.pushes() || s.value.unfinished() == 0 {
+			s.end(nil)
+		}
+	}
+	return &pb.NotifyClientTerminationResponse{Status: statusOK}, nil
+}

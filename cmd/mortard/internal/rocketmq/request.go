@@ -1,0 +1,157 @@
+package rocketmq
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+
+	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/mortarmq/mortarmq/internal/connlimit"
+	"github.com/mortarmq/mortarmq/internal/logevent"
+)
+
+const (
+	maxBodyBytes = 4 << 20
+	// maxRequestBytes leaves space for the properties of the largest message.
+	maxRequestBytes = maxBodyBytes + 128<<10
+	// A field of two bytes can decode to a struct of a hundred, so a request may have only so many. Each is charged
+	// fieldBytes.
+	maxFields  = 32 << 10
+	fieldBytes = 128
+	// smallRequestBytes is the size up to which the fields are not worth counting.
+	smallRequestBytes = 2 << 10
+)
+
+var errNoRequest = refuse(pb.Code_BAD_REQUEST, "the call ended without a request")
+
+// frameReader is the part of grpc-go's transport stream that reads length-prefixed messages. The public RecvMsg would
+// buffer a whole message before its length is known here, so the memory of concurrent calls could not be bounded.
+type frameReader interface {
+	ReadMessageHeader(header []byte) error
+	Read(n int) (mem.BufferSlice, error)
+}
+
+// requestReader reads a call's requests within the user's share of the node's memory. It is for one goroutine.
+type requestReader struct {
+	frames   frameReader
+	who      *caller
+	memory   *connlimit.Shares
+	reserved int
+	counters *counters
+	log      *warnings
+}
+
+func newRequestReader(ctx context.Context, who *caller, memory *connlimit.Shares, n *counters,
+	log *warnings,
+) requestReader {
+	frames := grpc.ServerTransportStreamFromContext(ctx).(frameReader)
+	return requestReader{frames: frames, who: who, memory: memory, counters: n, log: log}
+}
+
+// read decodes the next request. Its memory stays reserved until release.
+func (r *requestReader) read(request proto.Message) error {
+	var prefix [5]byte
+	if err := r.frames.ReadMessageHeader(prefix[:]); errors.Is(err, io.EOF) {
+		return errNoRequest
+	} else if err != nil {
+		return r.interrupted(err)
+	}
+	length := binary.BigEndian.Uint32(prefix[1:])
+	switch {
+	case prefix[0] != 0:
+		return r.bad(pb.Code_BAD_REQUEST, "the request uses gRPC compression: turn that off")
+	case length > maxRequestBytes:
+		return r.bad(pb.Code_MESSAGE_BODY_TOO_LARGE, "the request has %d bytes: the limit is %d, and %d for its "+
+			"message bodies", length, maxRequestBytes, maxBodyBytes)
+	}
+	if err := r.reserve(int(length)); err != nil {
+		return err
+	}
+	pieces, err := r.frames.Read(int(length))
+	if err != nil {
+		return r.interrupted(err)
+	}
+	whole := pieces.MaterializeToBuffer(mem.DefaultBufferPool())
+	pieces.Free()
+	defer whole.Free()
+	return r.decode(whole.ReadOnlyData(), request)
+}
+
+func (r *requestReader) decode(b []byte, request proto.Message) error {
+	if len(b) > smallRequestBytes {
+		fields := countFields(b, request.ProtoReflect().Descriptor(), maxFields)
+		if fields > maxFields {
+			return r.bad(pb.Code_PAYLOAD_TOO_LARGE, "the request has more than %d fields: send fewer messages or "+
+				"properties at once", maxFields)
+		}
+		if err := r.reserve(fields * fieldBytes); err != nil {
+			return err
+		}
+	}
+	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, request); err != nil {
+		return r.bad(pb.Code_BAD_REQUEST, "the request is malformed: %v", err)
+	}
+	return nil
+}
+
+// countFields returns the number of fields in an encoded message, nested ones included. It stops above limit, or where
+// b is malformed. No message of the protocol contains itself, which bounds the depth.
+func countFields(b []byte, message protoreflect.MessageDescriptor, limit int) (count int) {
+	for len(b) > 0 && count <= limit {
+		number, kind, n := protowire.ConsumeField(b)
+		if n < 0 {
+			break
+		}
+		count++
+		if field := message.Fields().ByNumber(number); field != nil && kind == protowire.BytesType {
+			_, _, tagLen := protowire.ConsumeTag(b)
+			value, _ := protowire.ConsumeBytes(b[tagLen:])
+			if field.Message() != nil {
+				count += countFields(value, field.Message(), limit-count)
+			} else if field.IsPacked() {
+				count += len(value)
+			}
+		}
+		b = b[n:]
+	}
+	return count
+}
+
+// reserve charges n more bytes to the user until release.
+func (r *requestReader) reserve(n int) error {
+	if held, ok := r.memory.AcquireN(r.who.User(), n, maxRequestMemory); !ok {
+		return refuse(pb.Code_TOO_MANY_REQUESTS, "user %q has %d bytes of requests in progress, which is its share "+
+			"of this node's %d: retry later", r.who.User(), held, maxRequestMemory)
+	}
+	r.reserved += n
+	return nil
+}
+
+func (r *requestReader) release() {
+	r.memory.ReleaseN(r.who.User(), r.reserved)
+	r.reserved = 0
+}
+
+// interrupted returns the error for a request that did not arrive whole.
+func (r *requestReader) interrupted(err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return r.bad(pb.Code_BAD_REQUEST, "the request is shorter than its length says")
+	}
+	return status.Error(codes.Canceled, err.Error())
+}
+
+func (r *requestReader) bad(code pb.Code, format string, args ...any) error {
+	err := refuse(code, format, args...)
+	r.counters.badRequests.Add(1)
+	r.log.warn(logevent.RocketMQBadRequest, "refused a RocketMQ request", "remote", r.who.conn.remote, "error", err)
+	return err
+}

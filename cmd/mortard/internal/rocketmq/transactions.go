@@ -1,0 +1,76 @@
+package rocketmq
+
+import (
+	"context"
+	"math"
+
+	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/access"
+)
+
+// producerGroup names the producer group of a topic's transactions. The protocol has none.
+func producerGroup(topic string) string { return "rocketmq." + topic }
+
+func transactionNeed(topic string) access.Need {
+	return access.Need{Action: access.Transact, Topic: topic, Group: producerGroup(topic)}
+}
+
+// transactions prepares and ends transactional messages. A transaction id is a client.TxHandle, so any node can end it.
+type transactions struct {
+	producers *pool[*client.TxProducer]
+	checks    *checks
+}
+
+func (t *transactions) producer(ctx context.Context, who *caller, topic string) (*session[*client.TxProducer], error) {
+	return t.producers.get(ctx, who, sessionKey{token: who.token, topic: topic},
+		func(ctx context.Context, s *session[*client.TxProducer]) (*client.TxProducer, error) {
+			// A check may go to a producer without a checker, so only the timeout gives up on a transaction.
+			opts := client.TxProducerOptions{MaxChecks: math.MaxUint16}
+			return s.client.NewTxProducer(ctx, topic, producerGroup(topic), opts)
+		})
+}
+
+func (t *transactions) prepare(ctx context.Context, who *caller, topic string,
+	r client.Record,
+) ([]*pb.SendResultEntry, error) {
+	s, err := t.producer(ctx, who, topic)
+	if err != nil {
+		return nil, err
+	}
+	t.checks.addTopicOfClient(who, topic) // its Settings need not list the topic
+	handle, err := s.value.Prepare(ctx, r)
+	s.release(err)
+	return []*pb.SendResultEntry{{Status: statusOK, MessageId: r.Properties.ID, TransactionId: handle.String()}}, err
+}
+
+func (t *transactions) end(ctx context.Context, c *call,
+	in *pb.EndTransactionRequest,
+) (*pb.EndTransactionResponse, error) {
+	topic, err := writableTopicName(in.Topic)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.Check("RocketMQ EndTransaction", transactionNeed(topic)); err != nil {
+		return nil, err
+	}
+	handle, err := client.ParseTxHandle(in.TransactionId)
+	if err != nil || handle.Topic != topic || handle.Group != producerGroup(topic) {
+		return nil, refuse(pb.Code_INVALID_TRANSACTION_ID, "%.100q is not the id of a transaction on topic %q",
+			in.TransactionId, topic)
+	}
+	s, err := t.producer(ctx, c.caller, topic)
+	if err != nil {
+		return nil, explainTopic(topic, err)
+	}
+	switch in.Resolution {
+	case pb.TransactionResolution_COMMIT:
+		_, err = s.value.Commit(ctx, handle)
+	case pb.TransactionResolution_ROLLBACK:
+		err = s.value.Rollback(ctx, handle)
+	default: // the checker does not know yet, and is asked again
+	}
+	s.release(err)
+	return &pb.EndTransactionResponse{Status: statusOK}, err
+}
