@@ -10,7 +10,7 @@ import (
 // servedFeatures are the capabilities of protocol version 2 that the engine implements.
 const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch | protocol.FeatureQuery | protocol.FeatureTransactions |
 	protocol.FeatureRoutes | protocol.FeatureBackup | protocol.FeatureLeases | protocol.FeatureTxAnswers |
-	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureNackDetails
+	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails
 
 // identity is what a broker tells clients when they connect. One goroutine updates it, and any may read it.
 //
@@ -32,7 +32,7 @@ func (i *identity) handshake() protocol.ConnectResult {
 	if current := i.current.Load(); current != nil {
 		r = *current
 	}
-	r.Features = servedFeatures | protocol.FeatureGaps
+	r.Features = servedFeatures
 	if feature.Level(r.FeatureLevel) < feature.Batches.Level {
 		r.Features &^= protocol.FeaturePublishBatch
 	}

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"math/rand/v2"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -18,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -161,30 +160,6 @@ func (l *keyedLog) update(settings string) error {
 	return l.native.UpdateTopic(l.ctx(), "t", []byte(settings))
 }
 
-// awaitSegments restarts the broker until it has at most so many bytes. Files go after checkpoints, which that hastens.
-func (l *keyedLog) awaitSegments(most int64) {
-	l.t.Helper()
-	l.until(fmt.Sprint("the segments have at most ", most, " bytes"), func() bool {
-		time.Sleep(100 * time.Millisecond)
-		l.restart()
-		l.connect()
-		return l.segmentBytes() <= most
-	})
-}
-
-func (l *keyedLog) segmentBytes() (total int64) {
-	_ = filepath.WalkDir(l.dir, func(path string, d fs.DirEntry, _ error) error {
-		if filepath.Ext(path) != ".mqs" || !strings.Contains(path, "topics") {
-			return nil
-		}
-		if info, err := d.Info(); err == nil { // it may have been removed meanwhile
-			total += info.Size()
-		}
-		return nil
-	})
-	return total
-}
-
 func TestCompaction_EveryKindOfReadGetsTheSurvivors(t *testing.T) {
 	l := startCompacted(t)
 	rng, names := rand.New(rand.NewPCG(1, 1)), slices.Sorted(maps.Keys(codecs))
@@ -286,28 +261,6 @@ func TestCompaction_KeepsTheMinimumLagAndCanBeStopped(t *testing.T) {
 	l.awaitSurvivors(1)
 }
 
-func TestCompaction_FreesTheDisk(t *testing.T) {
-	l := startCompacted(t)
-	must(0, l.update(`{"compact_max_lag_ms":null}`))
-	value := strings.Repeat("v", 1000)
-	for i := range 200 {
-		var pairs []string
-		for k := range 100 {
-			pairs = append(pairs, fmt.Sprint((i*100+k)*7%1000), value)
-		}
-		l.put("none", pairs...)
-	}
-	const survivors, segment = 1000 * 1000, 256 << 10
-	l.until("the passes have ended", func() bool {
-		s := l.stats()
-		return s.Discarded > 0 && s.UncompactedBytes <= 2*survivors
-	})
-	l.awaitSegments(3*survivors + segment)
-	must(0, l.native.DeleteTopic(l.ctx(), "t"))
-	l.conn.create("t", 1)
-	l.awaitSegments(0)
-}
-
 func TestCompaction_PurgeAndRetentionRemoveSurvivors(t *testing.T) {
 	for name, remove := range map[string]func(*keyedLog){
 		"purge": func(l *keyedLog) {
@@ -361,6 +314,13 @@ func TestCompaction_Refusals(t *testing.T) {
 	}
 	if err := l.update(`{"compact_min_lag_ms":-1}`); !errors.Is(err, protocol.CodeInvalidTopic) {
 		t.Errorf("a negative lag: %v", err)
+	}
+	deletion := &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
+		{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}},
+	}}
+	must(0, l.update(`{"kafka":{"cleanup.policy":"compact,delete"}}`))
+	if p := ask[*kmsg.DeleteRecordsResponse](l.conn, deletion).Topics[0].Partitions[0]; p.ErrorCode != api.ErrPolicyViolation {
+		t.Errorf("DeleteRecords: error %d", p.ErrorCode)
 	}
 	if _, err := l.native.Lookup(l.ctx(), "$compacted"); !errors.Is(err, protocol.CodeInvalidTopic) {
 		t.Errorf("looking up the store: %v", err)

@@ -83,7 +83,7 @@ var allowed = map[string]string{
 		"engine/internal/compact engine/internal/port engine/internal/txn engine/internal/delivery",
 	"engine": "ring wal engine/mpsc engine/replica engine/peerwire engine/dedupsnap engine/coord " +
 		"engine/internal/incarnation engine/internal/producer engine/internal/port engine/internal/shard " +
-		"engine/internal/runloop engine/internal/delivery engine/internal/txnrange",
+		"engine/internal/logread engine/internal/runloop engine/internal/delivery engine/internal/txnrange",
 
 	"net/peer":                      "engine/peerwire engine/replica",
 	"net/client":                    "engine/coord",

@@ -179,7 +179,7 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 		{"a compacted topic is trimmed", Lost, []edit{
 			retention("1000", 1), view(CleanupPolicy, "kafka", "compact"), trimmed,
 		}},
-		{"compaction removes the newest message of a key", Lost, []edit{compacted, unstored}},
+		{"compaction removes the newest message of a key", Lost, []edit{compacted, unstored, unhandled}},
 		{"compaction does not wait for a group", Unfinished, []edit{
 			compacted, firstReplaced, func(h *History) { h.Jobs = h.Jobs[1:] },
 		}},

@@ -1,0 +1,51 @@
+package engine
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/internal/shard"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+func TestEngine_CompactionFreesTheDisk(t *testing.T) {
+	t.Parallel()
+	const keys, size = 500, 2000
+	o := testOptions(t.TempDir())
+	o.SegmentMaxBytes, o.RetentionEvery = 256<<10, 20*time.Millisecond
+	e := mustOpen(t, o)
+	defer mustClose(t, e)
+	p := newPeer(t, e)
+	topic := p.declare("t", 1).TopicID
+	eventually(t, "the topic is compacted", func() bool {
+		_, err := p.c.answer(t, p.post(settingsFrame("t", `{"compact":true}`)))
+		return err == nil
+	})
+	update := func(rounds, keys int) {
+		for range rounds {
+			var last uint64
+			for key := range keys {
+				last = p.send(protocol.Pub{TopicID: topic, Key: fmt.Append(nil, key), Value: make([]byte, size)})
+			}
+			flush(p.in)
+			if _, err := p.result(last); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	settlesWithin := func(most int64) {
+		t.Helper()
+		eventually(t, fmt.Sprint("at most ", most, " bytes are stored"), func() bool {
+			shard.Hooks(e.shards[0]).Sweep()
+			time.Sleep(o.RetentionEvery)
+			return stored(t, o) <= most
+		})
+	}
+	update(20, keys)
+	settlesWithin(3*keys*size + o.SegmentMaxBytes)
+	update(40, keys/2) // the other keys' parcels must not keep the garbage that follows them
+	settlesWithin(3*keys*size + o.SegmentMaxBytes)
+	p.remove("t")
+	settlesWithin(0)
+}
