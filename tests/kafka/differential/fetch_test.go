@@ -86,7 +86,7 @@ func (r *run) fetchEverything() {
 	for _, t := range r.topics {
 		for index := range t.partitions {
 			req := since(r, zstdFetch, r.fetchRequest())
-			addFetch(req, partition{t, index}, 0)
+			addFetch(req, partition{t, index}, t.starts[index])
 			r.ask(req)
 		}
 	}
@@ -126,14 +126,5 @@ func offsetForLeaderEpoch(r *run) {
 	req.Topics[0].Partitions = []kmsg.OffsetForLeaderEpochRequestTopicPartition{
 		{Partition: in.index, CurrentLeaderEpoch: r.currentEpoch(), LeaderEpoch: pick[int32](r, 0, 0, 0, -1, 1)},
 	}
-	r.ask(req)
-}
-
-// deleteRecords asks for no change, so that the logs stay the same.
-func deleteRecords(r *run) {
-	req, in := anyVersion(r, kmsg.NewPtrDeleteRecordsRequest()), r.partition()
-	req.Topics = []kmsg.DeleteRecordsRequestTopic{{
-		Topic: in.topic.name, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: in.index}},
-	}}
 	r.ask(req)
 }

@@ -72,16 +72,6 @@ var known = []knownDifference{
 		},
 	},
 	{
-		what:   "Deleting records; adding partitions",
-		kafka:  "done",
-		ours:   "POLICY_VIOLATION",
-		reason: "Not offered.",
-		patterns: []pattern{
-			{api: "DeleteRecords", field: partitionCode, kafka: "0", ours: "44"},
-			{api: "CreatePartitions", field: "Topics.ErrorCode", kafka: "0", ours: "44"},
-		},
-	},
-	{
 		what:     "SASL on a listener that needs no login",
 		kafka:    "ILLEGAL_SASL_STATE",
 		ours:     "PLAIN is offered",

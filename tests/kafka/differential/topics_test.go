@@ -18,8 +18,8 @@ type topic struct {
 	name         string
 	id, formerID [16]byte
 	partitions   int32
-	// ends are the partitions' next offsets.
-	ends map[int32]int64
+	// starts and ends are the partitions' first and next offsets.
+	starts, ends map[int32]int64
 	// limited topics refuse batches above smallLimit. Stamped ones use LogAppendTime.
 	limited, stamped bool
 }
@@ -76,6 +76,7 @@ func (r *run) create(t *topic, configs map[string]string) {
 	r.awaitMetadata()
 	resp := r.ask(since(r, 10, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &t.name}}}))
 	t.formerID, t.id, t.ends = t.id, resp.(*kmsg.MetadataResponse).Topics[0].TopicID, map[int32]int64{}
+	t.starts = map[int32]int64{}
 }
 
 // partition returns one that exists.
@@ -179,15 +180,6 @@ func deleteTopics(r *run) {
 		r.ask(since(r, 4, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &t.name}}}))
 		r.createForRecords(t)
 	}
-}
-
-// createPartitions only validates, so that the topics stay the same.
-func createPartitions(r *run) {
-	t := pick(r, r.topics...)
-	r.ask(anyVersion(r, &kmsg.CreatePartitionsRequest{
-		Topics:        []kmsg.CreatePartitionsRequestTopic{{Topic: t.name, Count: t.partitions + 1}},
-		TimeoutMillis: timeoutMs, ValidateOnly: true,
-	}))
 }
 
 func metadata(r *run) {
