@@ -480,6 +480,9 @@ func (m *model) random() {
 		}
 	case r < 86 && m.rng.IntN(3) == 0:
 		m.restart()
+	case r == 86 && m.rng.IntN(6) == 0:
+		m.state.Parts = append(m.state.Parts, make([]PartState, 1+m.rng.IntN(3))...)
+		m.step(Event{Kind: Grow, Partitions: len(m.state.Parts)})
 	default:
 		m.advance(time.Duration(m.rng.IntN(1500)) * time.Millisecond)
 	}

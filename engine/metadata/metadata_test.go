@@ -34,6 +34,7 @@ var goldenMutations = []struct {
 	{"topic changed", &TopicChanged{Topic: 3, Settings: TopicSettings{Retention: Retention{Ms: 60_000}}}, "010a 0003 0016 7b22726574656e74696f6e5f6d73223a36303030307d"},
 	{"topic trimmed", &TopicTrimmed{Topic: 3, Parts: []TrimmedPart{{0, 17}, {2, 0x0102030405}}},
 		"010b 0003 00000002 0000 0000000000000011 0002 0000000102030405"},
+	{"topic grown", &TopicGrown{Topic: 3, Partitions: 0x0102}, "0111 0003 0102"},
 }
 
 func unhex(t *testing.T, s string) []byte {

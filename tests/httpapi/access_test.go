@@ -44,6 +44,8 @@ var operations = []struct{ route, body, allowed string }{
 	{"GET topics/{topic}", "", describers},
 	{"PUT topics/{topic}", "", admins},
 	{"PATCH topics/{topic}", `{"settings":{}}`, admins},
+	{"POST topics/{topic}/partitions", `{"count":2,"dry_run":true}`, admins},
+	{"POST topics/{topic}/partitions/{partition}/purge", `{"before":1}`, admins},
 	{"POST topics/{topic}/messages", `{"messages":[{"value":"x"}]}`, "publisher"},
 	{"GET topics/{topic}/partitions/{partition}/messages", "", readers},
 	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace", "", members + " " + admins},

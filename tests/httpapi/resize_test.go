@@ -1,0 +1,41 @@
+package httpapi
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestAPI_AddsPartitionsAndPurgesOne(t *testing.T) {
+	t.Parallel()
+	api := callerOf(t, start(t, map[string]any{"auth_file": authFile(t, users)}), "root")
+	const grow, purge = "POST topics/orders/partitions", "POST topics/orders/partitions/2/purge"
+	api.refused(grow, `{"count":3}`, http.StatusNotFound, "orders")
+	api.ok("PUT topics/orders", `{"partitions":1}`)
+	api.ok("PUT topics/orders/groups/billing", "")
+	// The API keeps a producer and a consumer from before the change.
+	api.ok("POST topics/orders/messages", `{"messages":[{"value":"old"}]}`)
+	r := api.eventually("POST topics/orders/groups/billing/receive", "messages.0.value=old")
+	api.ok("POST topics/orders/groups/billing/ack", r.receipt())
+	api.refused(purge, `{}`, http.StatusNotFound, "partitions 0 to 0")
+
+	api.ok(grow, `{"count":3,"dry_run":true}`, "added=2")
+	api.ok(grow, `{"count":3}`, "added=2")
+	api.ok(grow, `{"count":3}`, "added=0")
+	api.refused(grow, `{"count":2}`, http.StatusUnprocessableEntity, "cannot be removed")
+	api.ok("POST topics/orders/messages", `{"partition":2,"messages":[{"value":"a"},{"value":"b"},{"value":"c"}]}`)
+
+	api.refused(purge, `{"before":5}`, http.StatusUnprocessableEntity, "beyond its end")
+	api.ok(purge, `{"dry_run":true}`, "messages=3", "start=4")
+	api.ok(purge, `{"before":3}`, "messages=2", "start=3")
+	api.ok("GET topics/orders/partitions/2/messages", "", "messages.#=1", "messages.0.value=c")
+	api.eventually("POST topics/orders/groups/billing/receive", "messages.0.partition=2")
+}
+
+func TestAPI_SpreadTopicsRefuseGrowthAndBounds(t *testing.T) {
+	t.Parallel()
+	for _, g := range startSpread(t) {
+		api := callerOf(t, g.Broker, "root")
+		api.refused("POST topics/orders/partitions", `{"count":9}`, http.StatusUnprocessableEntity, "mortarctl")
+		api.refused("POST topics/orders/partitions/0/purge", `{}`, http.StatusUnprocessableEntity, "purged whole")
+	}
+}
