@@ -107,7 +107,10 @@ func probeCompaction(ctx context.Context, m *mortardServer, t *goTopic, quiet ti
 		defer then(p)
 		return p.RunRated(ctx, probeRate, 0, uint64(probeRate*probeRun.Seconds()))
 	}
-	// The first half lets the writeback of the updates end.
+	// The first half lets the writeback of the updates end. Both outlast the 10 s in which they cannot be compacted.
+	if quiet >= time.Second {
+		quiet = max(quiet, 6*time.Second)
+	}
 	for began := now(); err == nil && (now()-began < int64(2*quiet) || before.TotalCount() == 0); {
 		err = probe(func(p *Publisher) {
 			if now()-began >= int64(quiet) {

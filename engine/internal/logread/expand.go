@@ -44,8 +44,8 @@ func (x *Expander) TakeWork() (bytes int) {
 type batchKey struct {
 	part  *Partition
 	first wal.Sequence
-	// header tells a batch from the shorter one that compaction has made of it.
-	header [batch.HeaderLen]byte
+	// last tells a batch from the shorter one that compaction has made of it.
+	last wal.Sequence
 }
 
 type expanded struct {
@@ -71,9 +71,7 @@ func (x *Expander) Read(p *Partition, rec *wal.Record, seq wal.Sequence, m *Mess
 		m.Message = batch.Message{Key: rec.Key, Value: rec.Value, Size: len(rec.Key) + len(rec.Value)}
 		return nil
 	}
-	key := batchKey{part: p, first: rec.Sequence}
-	copy(key.header[:], rec.Value)
-	e, err := x.expand(key, rec.Value)
+	e, err := x.expand(batchKey{p, rec.Sequence, rec.Last()}, rec.Value)
 	if err != nil {
 		return fmt.Errorf("%w: batch at sequence %d: %w", wal.ErrCorrupt, rec.Sequence, err)
 	}

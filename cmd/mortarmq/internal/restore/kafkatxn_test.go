@@ -28,7 +28,7 @@ type broker struct {
 func openBroker(t *testing.T, dir string) *broker {
 	o := engine.DefaultOptions(dir)
 	o.Shards, o.JournalFileBytes, o.MemoryBytes, o.TailBytes = 2, 4<<20, 128<<20, 4<<20
-	o.Logger = slog.New(slog.DiscardHandler)
+	o.Logger, o.RetentionEvery = slog.New(slog.DiscardHandler), 20*time.Millisecond
 	e, err := engine.Open(o)
 	check(t, err)
 	t.Cleanup(func() { check(t, e.Close(context.Background())) })

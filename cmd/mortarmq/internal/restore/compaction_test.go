@@ -1,0 +1,56 @@
+package restore
+
+import (
+	"testing"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// update appends a value for each letter of keys to both partitions, and waits until so many messages survive in each.
+func (b *broker) update(keys, value string, survivors uint64) {
+	topic, _ := b.e.View().Registry.ByName("t")
+	for partition := range topic.Partitions {
+		var builder batch.Builder
+		for _, key := range []byte(keys) {
+			builder.Add(&batch.Message{Key: []byte{key}, Value: append([]byte{key}, value...)})
+		}
+		a := engine.Append{Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Sink: b}
+		b.submit(func(in *engine.Ingress) { in.Append(&a) })
+		if <-b.done; a.Code != 0 {
+			b.t.Fatalf("appending %q: %v", value, a.Code)
+		}
+	}
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		s, err := b.e.Stats(b.t.Context(), coord.Query{Topics: true})
+		check(b.t, err)
+		c := s.Coord.Topics[0].Compaction
+		if c.Survivors == 2*survivors && c.UncompactedBytes == 0 {
+			return
+		}
+		if time.Now().After(deadline) {
+			b.t.Fatalf("%+v", c)
+		}
+	}
+}
+
+func TestRestore_ACompactedTopicKeepsItsSurvivorsAndGoesOn(t *testing.T) {
+	source := openBroker(t, t.TempDir())
+	for source.e.View().Registry.FeatureLevel() < 3 {
+		time.Sleep(time.Millisecond)
+	}
+	source.request(protocol.OpDeclare, (&protocol.Declare{
+		Topic: []byte("t"), Partitions: 2, Flags: protocol.DeclareFlagSettings,
+		Settings: []byte(`{"compact":true,"compact_max_lag_ms":1}`),
+	}).AppendFrame(nil))
+	source.update("abcb", "1", 3)
+	source.update("ad", "2", 4)
+
+	b := source.restored(false)
+	b.wantVisible("c1b1a2d2")
+	b.update("be", "3", 5)
+	b.wantVisible("c1a2d2b3e3")
+}
