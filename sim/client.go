@@ -51,6 +51,8 @@ type session struct {
 	answeredAt time.Duration
 	// onEnd is called when the node closes the connection.
 	onEnd func()
+	// onOK, if set, is called at the moment when the node responds with an OK.
+	onOK func()
 }
 
 // sending is when a node has sent something, and in which epoch it was.
@@ -170,6 +172,9 @@ func (s *session) Complete(req uint64, frame []byte) {
 		return
 	}
 	disks, at := s.w.sends(), s.w.now
+	if op == protocol.OpOK && s.onOK != nil {
+		s.onOK()
+	}
 	s.ready[req] = func() {
 		s.w.heard, s.answeredAt = disks, at
 		defer func() { s.w.heard = nil }()

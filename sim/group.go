@@ -47,6 +47,9 @@ type ownership struct {
 
 // delivered is what a group's members know of a message.
 type delivered struct {
+	// sentAt is when a node sent the latest delivery.
+	sentAt time.Duration
+
 	id [2]uint64
 	// attempt is the highest one seen, at is when its delivery arrived, epoch the highest of the leaders that delivered it.
 	attempt uint16
@@ -150,6 +153,7 @@ func (g *group) delivery(member uint64, m *protocol.Msg, p place, id [2]uint64, 
 	}
 	if by.epoch >= d.epoch {
 		d.attempt, d.at, d.epoch = max(d.attempt, m.Attempt), w.now, by.epoch
+		d.sentAt = sent
 	}
 	return d
 }

@@ -55,6 +55,7 @@ var Mutants = []Mutant{
 	{"redrive-reaches-all", "a message that is redriven for one group goes to all", "was redriven for another group"},
 	{"pause-forgotten", "a new leader delivers to a paused group", "although it is paused"},
 	{"unread-removed", "retention removes messages that a group has not received", "may have been removed"},
+	{"added-partition-skipped", "a group starts an added partition by its start policy", "from-latest missed"},
 	{"key-index-gap", "a key index skips the records that were written before it was loaded", "missed the message"},
 	{"delayed-not-copied", "retention removes delayed messages without copying them to the timer store", "may have been removed"},
 	{"span-ends-early", "a span of delayed messages ends when its first ones are due", "never received|may have been removed"},

@@ -95,6 +95,7 @@ var requiredSituations = []string{
 	tailAtFailover, oldEpochSent, suspectEnd, learner, duplicateInFlight, forcedRevoke, crashAroundLetter, journalRecycled, snapshotInstalled,
 	smallDisk, waitsForRoom, neededForMajority, majorityFull, handedOver, messageDoubled, messageOvertakes, tornWrite,
 	duplicateBatch, compressedBatch, rangesAcked, roundHeld, fetchInsideBatch,
+	partitionsAdded, purgedInsideBatch, purgeMovedBack, cutAfterGrowth,
 	searchedByIndex, searchedStale, keyIndexRebuilt, tracedDeadLetter,
 	flushedCompared, visibleCompared, figuresCompared, topicDeleted, messagesRemoved, delayedMessage, versionChanged,
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,

@@ -96,6 +96,7 @@ type scenario struct {
 	// short is the topic whose messages are removed, see aging.go.
 	short     aging
 	compacted compacted
+	resized   resizing
 	// churned are the topics of reuse.go, by name.
 	churned map[string]*churned
 	upgrade upgrade
@@ -181,6 +182,9 @@ func (s *scenario) run(o Options) {
 	}
 	if w.topicIDs == 0 && o.Seed%compactionRuns == compactionSeed {
 		s.compacted.begin(s)
+	}
+	if w.topicIDs == 0 && resizes(o.Seed) {
+		s.resized.begin(s)
 	}
 	if w.files {
 		s.beginFiles()

@@ -111,6 +111,7 @@ func (s *scenario) drain(bound time.Duration) {
 	s.topics = map[uint16]string{}
 	for _, t := range stats.Topics {
 		s.topics[t.ID] = t.Name
+		s.resized.checkExtent(&t)
 		if s.deleted[t.ID] {
 			w.fail("topic %d (%s) exists although its deletion was confirmed", t.ID, t.Name)
 		}
@@ -170,6 +171,7 @@ func (s *scenario) finish() {
 	s.txs.check(c)
 	s.short.check(w)
 	s.queues.check()
+	s.resized.check()
 	s.compareFolded()
 	if w.failed == "" {
 		s.linearizable(c.messages)
@@ -183,6 +185,7 @@ func (s *scenario) stopGroups() {
 	}
 	s.compacted.stopGroups()
 	s.queues.stop()
+	s.resized.stop()
 	if s.short.group != nil {
 		s.short.group.stop()
 	}

@@ -1,0 +1,316 @@
+package sim
+
+import (
+	"errors"
+	"time"
+
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// A topic gains partitions, and loses its oldest messages up to arbitrary bounds, while there are faults.
+//
+//   - Every group that existed before gets every acknowledged message that no purge asked for. That includes the first
+//     messages of a new partition, although one group starts at the latest message.
+//   - No group and no FETCH gets a message from a leader that has confirmed its removal, or from a later one.
+//   - A confirmed count or start is never taken back.
+
+const (
+	resizedTopic    = "resized"
+	resizedProducer = 600 // plus the partition
+	busyProducer    = 610
+
+	partitionsAdded   = "partitions added"
+	purgedInsideBatch = "purge inside a batch"
+	purgeMovedBack    = "purge keeps a delayed batch"
+	cutAfterGrowth    = "power cut at a new partition's first message"
+)
+
+// resizes reports whether a seed has that topic. It draws nothing, so the other seeds stay as they are.
+func resizes(seed uint64) bool { return seed%6 >= 4 }
+
+// resizing is the state of that topic and what was said about it.
+type resizing struct {
+	s      *scenario
+	topic  uint16
+	r      *record
+	groups []*group
+	// count is the highest confirmed partition count.
+	count uint16
+	// asked is the highest bound that was ever requested, by partition.
+	asked  [partitions]uint64
+	purges []confirmedPurge
+}
+
+// confirmedPurge says that a partition begins at start, or later, after a purge with the bound before.
+type confirmedPurge struct {
+	partition     uint16
+	before, start uint64
+	by            sending
+}
+
+// begin declares the topic and its groups, and starts the load once both are confirmed.
+func (x *resizing) begin(s *scenario) {
+	w := s.w
+	x.s, x.r, x.count = s, newRecord(w), 1
+	x.r.fades = true
+	d := protocol.Declare{Topic: []byte(resizedTopic), Partitions: 1}
+	if w.chance(0.5) { // so that purges meet retention's trims and parcels
+		d.Flags, d.Settings = protocol.DeclareFlagSettings, []byte(agingSettings)
+	}
+	s.insist(d.AppendFrame(nil), func(b []byte) {
+		var res protocol.DeclareResult
+		if err := res.Decode(b); err != nil {
+			w.fail("malformed response to DECLARE: %v", err)
+			return
+		}
+		x.topic, s.created[res.TopicID] = res.TopicID, resizedTopic
+		x.addGroup("from-earliest", protocol.StartEarliest, func() {
+			x.addGroup("from-latest", protocol.StartLatest, func() {
+				x.produce(0)
+				s.often(600*time.Millisecond, x.purge)
+				s.often(300*time.Millisecond, x.fetch)
+				w.after(w.between(300*time.Millisecond, 2*time.Second), x.grow)
+			})
+		})
+	})
+}
+
+func (x *resizing) addGroup(name string, policy protocol.StartPolicy, then func()) {
+	d := protocol.Declare{
+		Topic: []byte(resizedTopic), Flags: protocol.DeclareFlagGroup, Group: []byte(name), StartPolicy: policy,
+	}
+	x.s.insist(d.AppendFrame(nil), func([]byte) {
+		g := newGroup(x.s.w, name, x.topic, false)
+		g.streams, x.groups = policy == protocol.StartLatest, append(x.groups, g)
+		if g.join(x.r); !x.s.quiet {
+			then()
+		}
+	})
+}
+
+func (x *resizing) produce(partition uint16) {
+	w := x.s.w
+	p := &producer{
+		w: w, r: x.r, id: resizedProducer + uint64(partition), topic: x.topic, partition: partition,
+		limit: messagesEach, pipeline: 8, v2: w.chance(0.8), pace: w.between(0, 500*time.Millisecond),
+	}
+	x.s.producers = append(x.s.producers, p)
+	p.begin(0)
+}
+
+// grow adds a partition. The first attempt comes while acknowledgements keep the ledger busy, and a client is already
+// trying to publish there. So the first message may commit before the groups' cursors do.
+func (x *resizing) grow() {
+	s, w, partition := x.s, x.s.w, x.count
+	if s.quiet || partition == partitions {
+		return
+	}
+	busy := &producer{w: w, r: x.r, id: busyProducer + uint64(partition), topic: x.topic, pipeline: 16}
+	s.producers = append(s.producers, busy)
+	s.burst(busy, 20)
+	w.after(w.between(2*time.Millisecond, 6*time.Millisecond), func() {
+		x.publishEarly(partition)
+		d := protocol.Declare{Topic: []byte(resizedTopic), Partitions: partition + 1, Flags: protocol.DeclareFlagGrow}
+		s.insist(d.AppendFrame(nil), func(b []byte) {
+			var res protocol.GrowResult
+			if err := res.Decode(b); err != nil || res.Partitions != d.Partitions {
+				w.fail("growth to %d partitions has the result %+v (%v)", d.Partitions, res, err)
+			}
+			w.count(partitionsAdded)
+			if x.count = d.Partitions; !s.quiet {
+				x.produce(partition)
+				w.after(w.between(500*time.Millisecond, 3*time.Second), x.grow)
+			}
+		})
+	})
+}
+
+// publishEarly repeats the first message of a partition that is being added. The power may fail when that commits.
+func (x *resizing) publishEarly(partition uint16) {
+	s, w, h := x.s, x.s.w, x.s.serving()
+	if h == nil || s.quiet {
+		return
+	}
+	c := w.dial(h)
+	if c == nil {
+		return
+	}
+	id := [2]uint64{resizedProducer + uint64(partition), 1}
+	if w.delayOf(id) > 0 {
+		return
+	}
+	x.r.framings[id] = framing{first: 1, count: 1}
+	x.r.published(id[0], id[1])
+	m := protocol.Pub{
+		TopicID: x.topic, Partition: partition, ProducerID: id[0], ProducerSeq: id[1], Value: valueOf(id[0], id[1]),
+		Flags: uint16(protocol.DurabilityQuorum),
+	}
+	if w.chance(0.5) {
+		c.onOK = func() {
+			c.onOK = nil
+			w.after(0, func() {
+				if !s.quiet && s.powerCutEverywhere(h) {
+					w.count(cutAfterGrowth)
+				}
+			})
+		}
+	}
+	for i := range time.Duration(30) {
+		w.after(i*60*time.Microsecond, func() {
+			c.publish(m, func(res protocol.PubResult, err error) {
+				if err == nil {
+					x.r.acknowledged(x.topic, partition, id[0], id[1], 0, res)
+				}
+			})
+		})
+	}
+	w.after(time.Second, c.close)
+}
+
+// purge asks the leader once. The last partition is spared, so that nothing excuses a message that a group misses.
+func (x *resizing) purge() {
+	w, h := x.s.w, x.s.serving()
+	if h == nil {
+		return
+	}
+	c, partition := w.dial(h), uint16(w.rng.IntN(int(min(x.count, partitions-1))))
+	if c == nil {
+		return
+	}
+	end, start := x.r.commits[partition]+1, x.start(partition, h)
+	before := max(start, 3) - 2 + w.rng.Uint64N(25)
+	if w.chance(0.9) {
+		before = min(before, end)
+	}
+	x.asked[partition] = max(x.asked[partition], before)
+	d := protocol.Declare{
+		Topic: []byte(resizedTopic), Flags: protocol.DeclareFlagPurge | protocol.DeclareFlagBounds,
+		Bounds: []protocol.PurgeBound{{Partition: partition, Before: before}},
+	}
+	by := sending{epoch: h.node.Status().Epoch}
+	c.ask(protocol.OpDeclare, d.AppendFrame(nil), func(b []byte, err error) {
+		if by.at = w.now; c.alive() {
+			by.epoch = h.node.Status().Epoch
+		}
+		c.close()
+		var res protocol.BoundedPurgeResult
+		switch {
+		case errors.Is(err, protocol.CodeBeyondEnd) && before <= end && h == x.s.serving():
+			w.fail("a purge before %d of partition %d is refused, although %d was committed", before, partition, end-1)
+		case err != nil:
+		case res.Decode(b) != nil:
+			w.fail("malformed response to a purge: % x", b)
+		default:
+			x.purged(confirmedPurge{partition, before, res.Starts[0].Before, by})
+		}
+	})
+}
+
+func (x *resizing) purged(p confirmedPurge) {
+	w, before := x.s.w, p.before
+	x.purges = append(x.purges, p)
+	id, known := x.r.who[place{x.topic, p.partition, before}]
+	inside := id[1] - x.r.framings[id].first
+	switch {
+	case !known || p.start > before:
+	case p.start == before && inside > 0:
+		w.count(purgedInsideBatch)
+	case p.start == before:
+	case p.start == before-inside && w.delayOf(id) > 0:
+		w.count(purgeMovedBack)
+	default:
+		w.fail("after a purge before %d, partition %d begins at %d", before, p.partition, p.start)
+	}
+}
+
+// start returns the highest start of a partition that h's epoch, or an earlier one, has confirmed.
+func (x *resizing) start(partition uint16, h *host) (start uint64) {
+	for _, p := range x.purges {
+		if p.partition == partition && p.by.epoch <= h.node.Status().Epoch {
+			start = max(start, p.start)
+		}
+	}
+	return start
+}
+
+// fetch reads at the leader from below the start. Readers take every message from their position on.
+func (x *resizing) fetch() {
+	w, h := x.s.w, x.s.serving()
+	if h == nil {
+		return
+	}
+	c := w.dial(h)
+	if c == nil || !c.features.Has(protocol.FeatureFetch) {
+		return
+	}
+	f := protocol.Fetch{
+		TopicID: uint32(x.topic), Incarnation: protocol.UnknownIncarnation, Partition: uint16(w.rng.IntN(int(x.count))),
+		Position: 1, MaxBytes: 500,
+	}
+	start := x.start(f.Partition, h)
+	c.push = func(_ protocol.Op, payload []byte, _ sending) {
+		var frame protocol.Records
+		err := frame.Decode(payload)
+		first, _, spanErr := batch.Span(frame.Records)
+		if err = errors.Join(err, spanErr); err != nil || first < start {
+			w.fail("FETCH returned sequence %d of partition %d, which was purged before %d (%v)",
+				first, f.Partition, start, err)
+		}
+	}
+	c.ask(protocol.OpFetch, f.AppendFrame(nil), func([]byte, error) { c.close() })
+}
+
+// trims reports whether a topic is this one, of which the nodes may keep different files.
+func (x *resizing) trims(topic uint16) bool { return x.s != nil && topic == x.topic }
+
+func (x *resizing) stop() {
+	for _, g := range x.groups {
+		g.stop()
+	}
+}
+
+// mayKeep reports whether groups may get a message after a purge. If retention had already moved the start past the
+// bound, delayed messages below it are in parcels, and the parcel that has the bound stays whole.
+func (x *resizing) mayKeep(p confirmedPurge, m place, id [2]uint64) bool {
+	return m.partition != p.partition || m.seq >= p.start || p.start > p.before && x.s.w.delayOf(id) > 0
+}
+
+// check compares what the groups got with what was acknowledged and purged.
+func (x *resizing) check() {
+	for _, g := range x.groups {
+		for _, p := range sortedPlaces(x.r.who) {
+			if g.messages[p] == nil && p.seq >= x.asked[p.partition] {
+				x.s.w.fail("group %s missed sequence %d of partition %d of the resized topic, which nobody purged",
+					g.name, p.seq, p.partition)
+			}
+		}
+		for _, p := range sortedPlaces(g.messages) {
+			d := g.messages[p]
+			for _, purge := range x.purges {
+				later := d.epoch >= purge.by.epoch && d.sentAt > purge.by.at
+				if later && !x.mayKeep(purge, p, d.id) {
+					x.s.w.fail("group %s got sequence %d of partition %d after a purge before %d was confirmed",
+						g.name, p.seq, p.partition, purge.before)
+				}
+			}
+		}
+	}
+}
+
+// checkExtent compares the topic with what was confirmed, once the cluster has settled.
+func (x *resizing) checkExtent(t *coord.TopicStats) {
+	if !x.trims(t.ID) {
+		return
+	}
+	if len(t.Parts) < int(x.count) {
+		x.s.w.fail("the resized topic has %d partitions, although %d were confirmed", len(t.Parts), x.count)
+		return
+	}
+	for _, p := range x.purges {
+		if first := max(t.Parts[p.partition].FirstSeq, 1); first < p.start {
+			x.s.w.fail("partition %d begins at %d after a confirmed purge before %d", p.partition, first, p.start)
+		}
+	}
+}
