@@ -44,10 +44,6 @@ func firstSeed(t *testing.T, basic bool, wanted func(*Plan) bool) uint64 {
 	return 0
 }
 
-func (p *Plan) suffers(fault string) bool {
-	return slices.ContainsFunc(p.steps, func(s *step) bool { return s.fault.name == fault })
-}
-
 func (p *Plan) failsOverInASurge() bool {
 	return p.nodes > 1 && slices.ContainsFunc(p.steps, func(s *step) bool {
 		return s.fault.name == "kill the leader" && s.surge

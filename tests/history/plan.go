@@ -151,6 +151,7 @@ func NewPlan(seed uint64, basic bool) *Plan {
 	p.addBacklog(d)
 	p.addSurvivorGroups(d)
 	p.addQueueFeatures(d)
+	p.addResizes()
 	return p
 }
 

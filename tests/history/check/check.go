@@ -31,6 +31,7 @@ const (
 	Redelivered Rule = "redelivered"
 	Blameless   Rule = "blameless"
 	Settings    Rule = "settings"
+	Resized     Rule = "resized"
 	Stuck       Rule = "stuck"
 	Broken      Rule = "broken"
 )
@@ -41,6 +42,7 @@ func Check(h *History) []Violation {
 	c.checkLog()
 	c.checkPublishes()
 	c.checkProducerOrder()
+	c.checkResizes()
 	for _, g := range h.Groups {
 		c.checkGroup(g)
 	}

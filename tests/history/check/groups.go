@@ -83,7 +83,8 @@ func (g *groupChecker) checkFinished() {
 	for _, m := range g.Messages {
 		// Retention or compaction may have removed a message before the group existed.
 		owed := len(g.copies[m.ID()]) > 0 ||
-			g.promised(m) && !g.ByOffset && m.Sent > g.Created && (g.trimmed(m.At) || g.replaced(m, m.At))
+			g.promised(m) && !g.ByOffset && m.Sent > g.Created && (g.trimmed(m.At) || g.replaced(m, m.At)) &&
+				!g.mayBePurged(m)
 		if g.Checker {
 			owed = m.Decision == Undecided && m.Outcome == Confirmed && !g.rolledBack(m)
 		}

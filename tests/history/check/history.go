@@ -23,6 +23,8 @@ type History struct {
 	Groups       []*Group
 	Jobs         []*Job
 	Changes      []Change
+	Growths      []Growth
+	Purges       []Purge
 	Disturbances []Disturbance
 	Rollbacks    []Rollback
 	// Sendfile counts the bytes of a backlog that groups got from files. It is reported, not checked.
@@ -38,7 +40,7 @@ type History struct {
 type Final struct {
 	// Log is ordered by sequence within each partition.
 	Log []Entry
-	// Removed counts the messages that retention took from the start of each partition.
+	// Removed counts the messages that retention and purges took from the start. It has every partition.
 	Removed map[int]uint64
 	Letters []Letter
 	Views   []View

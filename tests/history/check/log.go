@@ -33,7 +33,7 @@ func (c *checker) checkPublishes() {
 			m.Outcome == Failed && m.Producer.Persistent && !c.rolledBack(m) && !c.forgottenInDoubt(m):
 			c.report(GaveUp, "%s failed: %s", m, m.Error)
 		case !c.promised(m), slices.ContainsFunc(copies, m.At.matches):
-		case c.trimmed(m.At) && c.mayExpire(m), c.replaced(m, m.At):
+		case c.trimmed(m.At) && (c.mayExpire(m) || c.mayBePurged(m)), c.replaced(m, m.At):
 		case len(copies) > 0:
 			c.report(Misplaced, "%s was confirmed at %s, but is stored at %v", m, m.At, copies)
 		case m.At.Sequence > 0 && m.At.Sequence <= c.Removed[m.At.Partition]:

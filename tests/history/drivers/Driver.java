@@ -35,6 +35,7 @@ public final class Driver {
             options.put(option[0], option[1]);
         }
         config.put("bootstrap.servers", options.get("server"));
+        config.put("metadata.max.age.ms", options.getOrDefault("metadata_ms", "300000"));
         // Shorter than the defaults, so that the client reacts within a fault.
         config.put("request.timeout.ms", 1500);
         config.put("reconnect.backoff.max.ms", 400);

@@ -14,6 +14,9 @@ import (
 
 // kafkaClient has shorter pauses and timeouts than the defaults, so that it reacts within a fault.
 func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
+	if age, err := time.ParseDuration(s.options["metadata_ms"] + "ms"); err == nil {
+		opts = append(opts, kgo.MetadataMaxAge(age))
+	}
 	return kgo.NewClient(append(opts,
 		kgo.SeedBrokers(strings.Split(s.options["server"], ",")...),
 		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, func() string {

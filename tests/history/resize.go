@@ -1,0 +1,124 @@
+package history
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// The changes that add partitions and delete records, by the command line and by Kafka's requests.
+var (
+	growths = []*change{
+		{name: "add partitions", apply: grow((*admin).growByCommand)},
+		{name: "CreatePartitions", apply: grow((*admin).growByKafka)},
+	}
+	purges = []*change{
+		{name: "purge a partition", apply: purge((*admin).purgeByCommand)},
+		{name: "DeleteRecords", apply: purge((*admin).purgeByKafka)},
+	}
+)
+
+// addResizes gives those changes to some steps that have none. It has its own dice, so it changes no other draw.
+func (p *Plan) addResizes() {
+	if p.spread() || p.backlog {
+		return
+	}
+	d := dice{rand.New(rand.NewPCG(p.Seed, 1))}
+	for _, s := range p.steps {
+		switch {
+		case s.change != nil || s.fault.alone || !d.chance(60):
+		// A restore that takes partitions away ends the clients that know them.
+		case d.chance(50) && !p.grows() && !p.suffers("restore an older backup"):
+			s.change = oneOf(d, growths...)
+		case !p.compacted && p.redriven == nil:
+			s.change = oneOf(d, purges...)
+		}
+	}
+	for _, c := range p.clients() {
+		if c.driver.port == kafkaPort && p.grows() {
+			c.options["metadata_ms"] = "1000" // by default they look for new partitions every five minutes
+		}
+	}
+}
+
+func (p *Plan) suffers(fault string) bool {
+	return slices.ContainsFunc(p.steps, func(s *step) bool { return s.fault.name == fault })
+}
+
+func (p *Plan) grows() bool {
+	return slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(growths, s.change) })
+}
+
+func grow(request func(*admin, context.Context, int) error) func(context.Context, *run, *step) error {
+	return func(ctx context.Context, r *run, s *step) error {
+		g := check.Growth{Partitions: r.plan.partitions + 1 + s.pick%2, Sent: r.rec.now()}
+		err := request(r.admin, ctx, g.Partitions)
+		r.rec.log.Printf("growing to %d partitions: %v", g.Partitions, err)
+		g.Told = when(err == nil, r.rec.now())
+		r.rec.update(func(h *check.History) { h.Growths = append(h.Growths, g) })
+		return nil
+	}
+}
+
+// purge deletes what precedes one of the latest confirmed messages, so that some of it is still being handled.
+func purge(request func(*admin, context.Context, check.Position) error) func(context.Context, *run, *step) error {
+	return func(ctx context.Context, r *run, s *step) error {
+		var confirmed []*check.Message
+		r.rec.update(func(h *check.History) {
+			confirmed = filter(h.Messages, func(m *check.Message) bool {
+				return m.Outcome == check.Confirmed && m.At.Partition >= 0 && m.At.Sequence > 1 && m.Delay == 0
+			})
+		})
+		if len(confirmed) == 0 {
+			return nil
+		}
+		p := check.Purge{Before: confirmed[max(len(confirmed)-1-3*s.pick, 0)].At, Sent: r.rec.now()}
+		err := request(r.admin, ctx, p.Before)
+		r.rec.log.Printf("purging before %s: %v", p.Before, err)
+		p.Told = when(err == nil, r.rec.now())
+		r.rec.update(func(h *check.History) { h.Purges = append(h.Purges, p) })
+		return nil
+	}
+}
+
+func (a *admin) command(ctx context.Context, args ...string) error {
+	_, err := a.site.mortarmq(ctx, a.site.groups[0], append(args, "--yes", "--timeout="+requestTimeout.String())...)
+	return err
+}
+
+func (a *admin) growByCommand(ctx context.Context, partitions int) error {
+	return a.command(ctx, "topics", "update", topic, "--partitions", strconv.Itoa(partitions))
+}
+
+func (a *admin) purgeByCommand(ctx context.Context, at check.Position) error {
+	return a.command(ctx, "topics", "purge", topic,
+		"--partition", strconv.Itoa(at.Partition), "--before", strconv.FormatUint(at.Sequence, 10))
+}
+
+func (a *admin) growByKafka(ctx context.Context, partitions int) error {
+	req := kmsg.NewPtrCreatePartitionsRequest()
+	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: int32(partitions)}}
+	resp, err := kafka[*kmsg.CreatePartitionsResponse](ctx, a.site, req)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+}
+
+func (a *admin) purgeByKafka(ctx context.Context, at check.Position) error {
+	req := kmsg.NewPtrDeleteRecordsRequest()
+	req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{
+		{Partition: int32(at.Partition), Offset: int64(at.Sequence) - 1},
+	}}}
+	resp, err := kafka[*kmsg.DeleteRecordsResponse](ctx, a.site, req)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+}
