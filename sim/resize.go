@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -24,7 +25,7 @@ const (
 	partitionsAdded   = "partitions added"
 	purgedInsideBatch = "purge inside a batch"
 	purgeMovedBack    = "purge keeps a delayed batch"
-	cutAfterGrowth    = "power cut at a new partition's first message"
+	cutAfterGrowth    = "power cut right after adding a partition"
 )
 
 // resizes reports whether a seed has that topic. It draws nothing, so the other seeds stay as they are.
@@ -107,12 +108,17 @@ func (x *resizing) grow() {
 	if s.quiet || partition == partitions {
 		return
 	}
-	busy := &producer{w: w, r: x.r, id: busyProducer + uint64(partition), topic: x.topic, pipeline: 16}
-	s.producers = append(s.producers, busy)
-	s.burst(busy, 20)
+	for i := range uint64(3) {
+		busy := &producer{w: w, r: x.r, id: busyProducer + 10*uint64(partition) + i, topic: x.topic, pipeline: 16}
+		s.producers = append(s.producers, busy)
+		s.burst(busy, 16)
+	}
 	w.after(w.between(2*time.Millisecond, 6*time.Millisecond), func() {
 		x.publishEarly(partition)
 		d := protocol.Declare{Topic: []byte(resizedTopic), Partitions: partition + 1, Flags: protocol.DeclareFlagGrow}
+		if h := s.serving(); h != nil && w.chance(0.7) {
+			x.cutAfter(h, d.AppendFrame(nil))
+		}
 		s.insist(d.AppendFrame(nil), func(b []byte) {
 			var res protocol.GrowResult
 			if err := res.Decode(b); err != nil || res.Partitions != d.Partitions {
@@ -127,7 +133,24 @@ func (x *resizing) grow() {
 	})
 }
 
-// publishEarly repeats the first message of a partition that is being added. The power may fail when that commits.
+// cutAfter sends a request, and cuts the power one flush after it has succeeded.
+func (x *resizing) cutAfter(h *host, request []byte) {
+	s, w := x.s, x.s.w
+	c := w.dial(h)
+	if c == nil {
+		return
+	}
+	c.onOK = func() {
+		w.after(w.between(150*time.Microsecond, 400*time.Microsecond), func() {
+			if !s.quiet && s.powerCutEverywhere(h) {
+				w.count(cutAfterGrowth)
+			}
+		})
+	}
+	c.ask(protocol.OpDeclare, request, func([]byte, error) { c.close() })
+}
+
+// publishEarly repeats the first message of a partition that is being added.
 func (x *resizing) publishEarly(partition uint16) {
 	s, w, h := x.s, x.s.w, x.s.serving()
 	if h == nil || s.quiet {
@@ -147,20 +170,15 @@ func (x *resizing) publishEarly(partition uint16) {
 		TopicID: x.topic, Partition: partition, ProducerID: id[0], ProducerSeq: id[1], Value: valueOf(id[0], id[1]),
 		Flags: uint16(protocol.DurabilityQuorum),
 	}
-	if w.chance(0.5) {
-		c.onOK = func() {
-			c.onOK = nil
-			w.after(0, func() {
-				if !s.quiet && s.powerCutEverywhere(h) {
-					w.count(cutAfterGrowth)
-				}
-			})
-		}
-	}
-	for i := range time.Duration(30) {
-		w.after(i*60*time.Microsecond, func() {
+	var stored bool
+	for i := range time.Duration(100) {
+		w.after(i*40*time.Microsecond, func() {
+			if stored || !c.alive() {
+				return
+			}
 			c.publish(m, func(res protocol.PubResult, err error) {
 				if err == nil {
+					stored = true
 					x.r.acknowledged(x.topic, partition, id[0], id[1], 0, res)
 				}
 			})
@@ -169,13 +187,18 @@ func (x *resizing) publishEarly(partition uint16) {
 	w.after(time.Second, c.close)
 }
 
-// purge asks the leader once. The last partition is spared, so that nothing excuses a message that a group misses.
+// purge asks the leader once. It spares an added partition until every group has its first message, so that nothing
+// excuses a group that misses it.
 func (x *resizing) purge() {
 	w, h := x.s.w, x.s.serving()
 	if h == nil {
 		return
 	}
-	c, partition := w.dial(h), uint16(w.rng.IntN(int(min(x.count, partitions-1))))
+	partition := uint16(w.rng.IntN(int(x.count)))
+	if slices.ContainsFunc(x.groups, func(g *group) bool { return g.messages[place{x.topic, partition, 1}] == nil }) {
+		partition = 0
+	}
+	c := w.dial(h)
 	if c == nil {
 		return
 	}
