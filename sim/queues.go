@@ -10,17 +10,19 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// One run in queueRuns has a topic of keyed messages with two groups. keyedGroup has order per key, and fails one key
-// until it has finished all others. youngGroup has a maximum age. Some messages are redriven for youngGroup alone.
+// One run in queueRuns has a topic of keyed messages with three groups. keyedGroup has order per key, and fails one key
+// until it has finished all others. youngGroup has a maximum age. Some messages are redriven for youngGroup alone;
+// plainGroup joins late, so that it meets them in the backlogs that are sent in bulk.
 const (
 	queueRuns, queueSeed = 8, 5
 
-	queueTopic    = "accounts"
-	queueProducer = 800
+	queueTopic    = "transfers"
+	queueProducer = 450
 	queueKeys     = 7
 	failingKey    = 3
 
 	keyedGroup, youngGroup = "by-key", "young"
+	plainGroup             = "plain"
 	queueMaxAge            = time.Second
 	queueRetryDelay        = 400 * time.Millisecond
 	// queuePatience is how long the other keys may take once the faults and the publishes have ended.
@@ -84,6 +86,11 @@ func (s *scenario) beginQueues() {
 		shared := w.chance(0.5)
 		young := fmt.Sprintf(`"ordered":%t,"max_age_ms":%d`, shared && w.chance(0.5), queueMaxAge.Milliseconds())
 		q.addGroup(youngGroup, res.TopicID, shared, young, q.youngDelivery)
+		w.after(w.between(0, 6*time.Second), func() {
+			if !s.quiet {
+				q.addGroup(plainGroup, res.TopicID, false, `"max_attempts":100`, q.plainDelivery)
+			}
+		})
 		q.producer = &producer{
 			w: w, r: q.r, id: queueProducer, topic: res.TopicID, limit: messagesEach, pipeline: 12, v2: true,
 			pace: w.between(0, 400*time.Millisecond), queues: q,
@@ -271,7 +278,14 @@ func (q *queues) youngDelivery(c *consumer, m protocol.Msg, sent sending) {
 	c.ask(protocol.OpAck, ackFrame(c, &m), func([]byte) { q.youngAcked[seq] = true })
 }
 
-// watch checks both groups until the run has drained.
+func (q *queues) plainDelivery(c *consumer, m protocol.Msg, _ sending) {
+	if q.forYoungOnly(m.ProducerSeq) {
+		c.w.fail("group %s gets message %d, which was redriven for another group", plainGroup, m.ProducerSeq)
+	}
+	c.ask(protocol.OpAck, ackFrame(c, &m), func([]byte) {})
+}
+
+// watch checks the groups until the run has drained.
 func (q *queues) watch() {
 	s := q.s
 	if s.topics != nil {
