@@ -231,6 +231,9 @@ func (rd *reader) share() uint32 {
 		return math.MaxUint32
 	}
 	backlog := uint64(max(rd.cur.Last(), rd.cur.Next()) - rd.cur.Next())
+	if rd.cur.Behind() > 0 { // keys are scarce: what there is to divide is one message of each
+		backlog = uint64(rd.cur.InFlight())
+	}
 	if rd.group.opts.ByKey {
 		backlog += uint64(rd.cur.Waiting())
 	}
