@@ -113,7 +113,9 @@ func (mb *member) fail(m *Message, err error) {
 	var after *retryAfter
 	switch {
 	case errors.Is(err, ErrReject):
-		opts.Reason = protocol.NackReject
+		if opts.Reason = protocol.NackReject; opts.Error == ErrReject.Error() {
+			opts.Error = "" // it says no more than the reason
+		}
 	case !errors.As(err, &after):
 	case after.delay > 0:
 		opts.Delay = after.delay
