@@ -37,10 +37,10 @@ func redrivesLetters(_, group string) (access.Need, bool) {
 type LetterQuery struct {
 	Sequence     uint64 `query:"sequence" doc:"Only the dead letter with this sequence"`
 	Topic        string `query:"topic" doc:"Only messages from this topic"`
-	Key          string `query:"key"`
+	Key          string `query:"key" doc:"Only messages with this key"`
 	Reason       string `query:"reason" doc:"nack, expired, connection, rejected or undecided"`
 	Since        string `query:"since" doc:"Dead-lettered at or after an RFC 3339 time, or an age such as 90m"`
-	Until        string `query:"until"`
+	Until        string `query:"until" doc:"Dead-lettered before such a time or age"`
 	ReplicaGroup string `query:"replica_group" maxLength:"255" doc:"With spread topics: only this replica group. Each numbers its own dead letters"`
 }
 
@@ -83,7 +83,7 @@ func (a *API) letterStores(ctx context.Context, c *client.Client, group string, 
 type listLettersInput struct {
 	Group string `path:"group" maxLength:"255"`
 	LetterQuery
-	State     string `query:"state" enum:"open,redriven"`
+	State     string `query:"state" enum:"open,redriven" doc:"Default: both"`
 	From      uint64 `query:"from" doc:"The sequence to start at"`
 	FromGroup string `query:"from_replica_group" maxLength:"255" doc:"With spread topics: the replica group to start in"`
 	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
@@ -154,7 +154,7 @@ type redriveInput struct {
 }
 
 type redriveResult struct {
-	Redriven uint64 `json:"redriven"`
+	Redriven uint64 `json:"redriven" doc:"Messages that were republished, or with dry_run would be"`
 	Left     uint64 `json:"left" doc:"Filtered out, or beyond the limit"`
 	Failed   uint64 `json:"failed" doc:"Kept because they could not be republished"`
 	Unknown  uint64 `json:"unknown,omitempty" doc:"Of the failed ones, those that timed out and may have been republished"`

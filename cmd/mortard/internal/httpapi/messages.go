@@ -19,17 +19,17 @@ import (
 const findTime = 3 * time.Second
 
 type storedMessage struct {
-	Partition uint16 `json:"partition"`
-	Sequence  uint64 `json:"sequence"`
-	StoredAt  string `json:"stored_at"`
-	DelayMs   int64  `json:"delay_ms,omitempty"`
-	Redriven  bool   `json:"redriven,omitempty"`
+	Partition uint16 `json:"partition" doc:"Numbered from 0"`
+	Sequence  uint64 `json:"sequence" doc:"The position in the partition, from 1"`
+	StoredAt  string `json:"stored_at" doc:"The broker's time of the publish, in RFC 3339"`
+	DelayMs   int64  `json:"delay_ms,omitempty" doc:"How long after stored_at groups get it"`
+	Redriven  bool   `json:"redriven,omitempty" doc:"It was republished from a dead-letter topic"`
 	msgjson.Content
-	DeadLetter *original `json:"dead_letter,omitempty" doc:"In a dead-letter topic: the original message, without its envelope"`
+	DeadLetter *originalMessage `json:"dead_letter,omitempty" doc:"In a dead-letter topic: the original message, without its envelope"`
 }
 
-// original is the message in a dead letter.
-type original struct {
+// originalMessage is the message in a dead letter.
+type originalMessage struct {
 	Topic    string `json:"topic" doc:"Where the message was published"`
 	Reason   string `json:"reason" doc:"nack, expired, connection, rejected or undecided"`
 	Attempts uint16 `json:"attempts" doc:"Failed deliveries"`
@@ -47,7 +47,7 @@ func storedMessageOf(topic string, m *client.StoredMessage) storedMessage {
 	}
 	if l, err := dlq.Decode(topic, *m); err == nil {
 		e := &l.Envelope
-		out.DeadLetter = &original{
+		out.DeadLetter = &originalMessage{
 			string(e.Topic), e.Reason.String(), e.Attempts, l.Error, msgjson.ContentOf(l.Key, l.Value, l.Properties),
 		}
 	}
@@ -167,14 +167,14 @@ type messageTrace struct {
 }
 
 type groupTrace struct {
-	Group       string `json:"group"`
-	State       string `json:"state"`
-	Paused      bool   `json:"paused,omitempty"`
-	Member      uint64 `json:"member,omitempty"`
+	Group       string `json:"group" doc:"The consumer group"`
+	State       string `json:"state" doc:"Such as waiting, in-flight, retrying, acknowledged or dead-lettered"`
+	Paused      bool   `json:"paused,omitempty" doc:"The group is paused"`
+	Member      uint64 `json:"member,omitempty" doc:"The member that holds the message"`
 	MemberStr   string `json:"member_str,omitempty" doc:"member in decimal; the number may exceed 2^53"`
-	Addr        string `json:"addr,omitempty"`
-	Failures    int    `json:"failures,omitempty"`
-	LastFailure string `json:"last_failure,omitempty"`
+	Addr        string `json:"addr,omitempty" doc:"Where that member is connected from"`
+	Failures    int    `json:"failures,omitempty" doc:"Failed attempts"`
+	LastFailure string `json:"last_failure,omitempty" doc:"nack, expired, connection or rejected"`
 	At          string `json:"at,omitempty" doc:"When the state will change, or when the message was dead-lettered"`
 	DeadLetter  uint64 `json:"dead_letter,omitempty" doc:"The sequence in the group's dead-letter topic"`
 	Error       string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure. It needs a consume grant"`

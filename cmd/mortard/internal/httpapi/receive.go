@@ -19,23 +19,23 @@ const gatherTime = 10 * time.Millisecond
 
 type receiveInput struct {
 	GroupPath
-	Max     int `query:"max" minimum:"1" maximum:"100" default:"1"`
+	Max     int `query:"max" minimum:"1" maximum:"100" default:"1" doc:"The most messages to return"`
 	WaitMs  int `query:"wait_ms" minimum:"100" maximum:"30000" default:"2000" doc:"How long to wait for the first message"`
 	LeaseMs int `query:"lease_ms" minimum:"100" maximum:"3600000" default:"30000" doc:"Time to acknowledge; after it the attempt has failed"`
 }
 
 type receivedMessage struct {
 	Receipt   string `json:"receipt" doc:"Pass it to ack, nack or extend, on the same node and with the same token"`
-	Partition uint16 `json:"partition"`
-	Sequence  uint64 `json:"sequence"`
-	Attempt   uint16 `json:"attempt"`
-	StoredAt  string `json:"stored_at"`
-	Redriven  bool   `json:"redriven,omitempty"`
+	Partition uint16 `json:"partition" doc:"Numbered from 0"`
+	Sequence  uint64 `json:"sequence" doc:"The position in the partition, from 1"`
+	Attempt   uint16 `json:"attempt" doc:"1 for the first delivery, and one more after each failure"`
+	StoredAt  string `json:"stored_at" doc:"The broker's time of the publish, in RFC 3339"`
+	Redriven  bool   `json:"redriven,omitempty" doc:"It was republished from a dead-letter topic"`
 	msgjson.Content
 }
 
 type receiveResult struct {
-	Messages []receivedMessage `json:"messages"`
+	Messages []receivedMessage `json:"messages" doc:"Empty if none came within wait_ms"`
 }
 
 func keyOf(ctx context.Context, p *GroupPath) receiverKey {
