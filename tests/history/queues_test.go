@@ -8,7 +8,7 @@ import (
 func TestHistory_OrderPerKeyAndARedriveToOneGroupSurviveLeaderKills(t *testing.T) {
 	seed := firstSeed(t, true, func(p *Plan) bool {
 		g := p.redriven
-		if g == nil || !g.byKey || g.late || p.nodes == 1 || p.backlog || len(p.steps) != 2 {
+		if g == nil || !g.byKey || g.late || p.nodes == 1 || p.backlog {
 			return false
 		}
 		another := slices.ContainsFunc(p.groups, func(o *groupPlan) bool { return o != g && o.native() })
