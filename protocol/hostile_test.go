@@ -127,7 +127,7 @@ func TestDecode_RefusesWhatBreaksABound(t *testing.T) {
 	}{
 		{"CONNECT flags", "client_flags", OpConnect, "\x01\x00\x01\x00\x00\x00\x00\x00\x00"},
 		{"CONNECT reserved", "reserved", OpConnect, "\x01\x00\x00\x00\x00\x00\x00\x00\x01"},
-		{"DECLARE unknown flag", "flags", OpDeclare, "\x00\x01t\x00\x01\x80\x00"},
+		{"DECLARE finalize with a topic", "flags", OpDeclare, "\x00\x01t\x00\x01\x80\x00"},
 		{"DECLARE merge without update", "flags", OpDeclare, "\x00\x01t\x00\x01\x00\x40"},
 		{"DECLARE describe without a lookup", "flags", OpDeclare, "\x00\x01t\x00\x01\x00\x80"},
 		{"DECLARE reset of a topic", "flags", OpDeclare, "\x00\x01t\x00\x01\x00\x20" + string(long(12))},
