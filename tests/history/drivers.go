@@ -16,6 +16,7 @@ const (
 	adminPort
 	webSocketPort
 	kafkaPort
+	rocketMQPort
 	peerPort
 	portCount
 )

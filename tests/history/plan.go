@@ -152,6 +152,7 @@ func NewPlan(seed uint64, basic bool) *Plan {
 	p.addSurvivorGroups(d)
 	p.addQueueFeatures(d)
 	p.addResizes()
+	p.addRocketMQ(d)
 	return p
 }
 

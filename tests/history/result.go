@@ -37,6 +37,7 @@ type Result struct {
 func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) (*Result, error) {
 	if p.commit != "" {
 		plan.withoutQueueFeatures()
+		plan.withoutRocketMQ()
 	}
 	for _, c := range plan.clients() { // compiling must not use up the run's patience
 		if _, err := c.driver.command(ctx, p, c.driver.name); err != nil {

@@ -70,6 +70,9 @@ func newSite(programs *Programs, p *Plan, dir string, log *log.Logger) *site {
 				"journal_file_bytes": journalBytes, "segment_max_bytes": "64KiB", "lease_ms": 800,
 				"tail_bytes": "4MiB", // a broker faults in this much memory at its start
 			}
+			if p.usesRocketMQ() {
+				config["listen_rocketmq"] = n.addrs[rocketMQPort]
+			}
 			if p.backlog {
 				configureBacklog(config, programs)
 			}

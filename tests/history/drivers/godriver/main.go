@@ -1,8 +1,8 @@
-// Command godriver is the history test's driver for the Go client, franz-go, the command line and the HTTP API.
-// docs/internals/history-test.md describes its line protocol.
+// Command godriver is the history test's driver for the Go client, franz-go, the command line, the HTTP API and
+// the RocketMQ listener. docs/internals/history-test.md describes its line protocol.
 //
 // It is also built against earlier commits, so it may use only what package client has had since 9e03f8e. The
-// exception is batches.go, which is then left out.
+// exceptions are batches.go and rocketmq.go, which are then left out.
 package main
 
 import (
