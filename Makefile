@@ -25,7 +25,7 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke after-smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-interop sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke after-smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-interop sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare tidy clean help
 
 all: build
 
@@ -57,8 +57,10 @@ build-plain: ## build every package without io_uring
 	GOFLAGS='$(PLAIN_GOFLAGS)' go build ./...
 	GOFLAGS='$(PLAIN_GOFLAGS)' go vet ./ring/...
 
-run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092) with its data in ./data
-	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(MORTAR_CONFIG)$(findstring -config,$(ARGS)),,--listen-kafka auto) $(ARGS)
+run: CONFIGURED = $(MORTAR_CONFIG)$(findstring -config,$(ARGS))
+run: build ## start a broker on 127.0.0.1:7188 (Kafka clients: 9092, RocketMQ clients: 8081) with its data in ./data
+	./$(BIN)/mortard $(if $(MORTAR_LISTEN_KAFKA)$(CONFIGURED),,--listen-kafka auto) \
+		$(if $(MORTAR_LISTEN_ROCKETMQ)$(CONFIGURED),,--listen-rocketmq auto) $(ARGS)
 
 check: build build-plain lint unit-short ## build, lint and run the short unit tests
 
@@ -213,7 +215,8 @@ interop-go: build interop-deps console-deps $(APIDIFF) $(NFPM)
 interop-kafka: build interop-deps
 	set -o pipefail; go test -C $(KAFKA_TESTS) -vet=off -v -tags=uring,interop -parallel 3 -count=1 -timeout $(TEST_TIMEOUT) -run '^TestInterop' ./... | grep -v '^=== '
 
-lint-js: console-deps ## lint and type-check the JavaScript client and the console
+lint-js: console-deps ## lint and type-check the JavaScript client, the console and the scripts for RocketMQ's clients
+	tools/rocketmq-clients lint
 	npm --prefix client/web ci
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
@@ -268,6 +271,9 @@ bench-mixed: build ## chart an hour of slow consumers, retries and failovers: ma
 bench-groups: build ## measure the cost of rebalances, members and groups: make bench-groups [ARGS='--rounds 5 rebalance']
 	go run ./bench/cmd/groupbench --mortard ./$(BIN)/mortard $(ARGS)
 
+bench-rocketmq: build ## compare the RocketMQ listener with RocketMQ's gRPC proxy: make bench-rocketmq [ARGS='--rounds 5']
+	go run ./bench/cmd/rocketbench --mortard ./$(BIN)/mortard $(ARGS)
+
 bench-peers: ## install NATS, NSQ, Redis and RabbitMQ to compare with: make bench-peers [PEERS='nats redis'] (Debian packages need root)
 	bench/peers/install.sh $(PEERS)
 
@@ -282,6 +288,7 @@ tidy:
 	go -C $(KAFKA_TESTS) mod tidy
 	go -C examples/orders mod tidy
 	go -C tools/etcd mod tidy
+	go -C tests/harness/rocketclients/programs/goclient mod tidy
 
 clean: ## remove build output and cached tools
 	rm -rf $(BIN) $(TOOLS) dist bench/.cache

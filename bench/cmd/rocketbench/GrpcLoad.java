@@ -1,0 +1,97 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Random;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import org.apache.rocketmq.client.apis.ClientConfiguration;
+import org.apache.rocketmq.client.apis.ClientServiceProvider;
+import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
+import org.apache.rocketmq.client.apis.consumer.FilterExpression;
+import org.apache.rocketmq.client.apis.message.Message;
+import org.apache.rocketmq.client.apis.producer.Producer;
+
+/**
+ * Loads a broker through Apache's Java client for RocketMQ 5. The arguments are ENDPOINT SIZE IN_FLIGHT. It reads
+ * "send TOPIC MILLISECONDS" or "receive TOPIC COUNT", and replies with "ok MESSAGES NANOSECONDS" or exits.
+ */
+public class GrpcLoad {
+    static final ClientServiceProvider PROVIDER = ClientServiceProvider.loadService();
+
+    public static void main(String[] args) {
+        try {
+            serve(args);
+        } catch (Exception e) {
+            e.printStackTrace();
+        }
+        Runtime.getRuntime().halt(1);
+    }
+
+    static void serve(String[] args) throws Exception {
+        // The default of 3 s would fail the run at the first pause of a JVM that is still warming up.
+        ClientConfiguration configuration = ClientConfiguration.newBuilder()
+                .setEndpoints(args[0])
+                .setRequestTimeout(Duration.ofSeconds(30))
+                .build();
+        Producer producer = PROVIDER.newProducerBuilder().setClientConfiguration(configuration).build();
+        byte[] body = new byte[Integer.parseInt(args[1])];
+        new Random(1).nextBytes(body);
+        BufferedReader requests = new BufferedReader(new InputStreamReader(System.in));
+        for (String line; (line = requests.readLine()) != null; ) {
+            String[] f = line.split(" ");
+            int number = Integer.parseInt(f[2]);
+            if (f[0].equals("send")) {
+                Message message = PROVIDER.newMessageBuilder().setTopic(f[1]).setBody(body).build();
+                send(producer, message, Integer.parseInt(args[2]), number);
+            } else {
+                receive(configuration, f[1], number);
+            }
+        }
+    }
+
+    static void send(Producer producer, Message message, int inFlight, int millis) throws Exception {
+        producer.send(message); // fetches the route
+        Semaphore permits = new Semaphore(inFlight);
+        AtomicReference<Throwable> failure = new AtomicReference<>();
+        long began = System.nanoTime();
+        long count = 0;
+        for (; System.nanoTime() - began < millis * 1_000_000L && failure.get() == null; count++) {
+            permits.acquire();
+            producer.sendAsync(message).whenComplete((receipt, e) -> {
+                failure.compareAndSet(null, e);
+                permits.release();
+            });
+        }
+        permits.acquire(inFlight);
+        if (failure.get() != null) {
+            throw new IllegalStateException(failure.get());
+        }
+        System.out.println("ok " + count + " " + (System.nanoTime() - began));
+    }
+
+    /** Times a push consumer from its first message on. It stays open, because closing one waits for a long poll. */
+    static void receive(ClientConfiguration configuration, String topic, int count) throws Exception {
+        CountDownLatch left = new CountDownLatch(count);
+        AtomicLong began = new AtomicLong();
+        PROVIDER.newPushConsumerBuilder()
+                .setClientConfiguration(configuration)
+                .setConsumerGroup(topic + "-group")
+                .setSubscriptionExpressions(Map.of(topic, new FilterExpression("*")))
+                .setMessageListener(m -> {
+                    if (began.get() == 0) {
+                        began.compareAndSet(0, System.nanoTime());
+                    }
+                    left.countDown();
+                    return ConsumeResult.SUCCESS;
+                })
+                .build();
+        if (!left.await(10, TimeUnit.MINUTES)) {
+            throw new IllegalStateException(left.getCount() + " messages did not arrive");
+        }
+        System.out.println("ok " + count + " " + (System.nanoTime() - began.get()));
+    }
+}
