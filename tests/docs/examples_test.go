@@ -16,6 +16,9 @@ import (
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
+// needNamespace are the guides that run Apache's RocketMQ clients. An interop test follows them.
+var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/rocketmq-python.md"}
+
 func TestExamples_RunAsWritten(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts brokers")
@@ -50,7 +53,7 @@ func TestExamples_RunAsWritten(t *testing.T) {
 	// The guides share a broker, as they do for a reader.
 	shared := withBroker(t, bin)
 	for name, p := range pages {
-		if path.Dir(name) != "docs/guides" {
+		if path.Dir(name) != "docs/guides" || slices.Contains(needNamespace, name) {
 			continue
 		}
 		t.Run(path.Base(name), func(t *testing.T) {
@@ -99,11 +102,12 @@ func binaries(t *testing.T) string {
 // withBroker stands in for `make run`.
 func withBroker(t *testing.T, bin string) *shell {
 	t.Helper()
-	s, ws := newShell(t, bin), harness.LastingAddr()
+	s, ws, rocketMQ := newShell(t, bin), harness.LastingAddr(), harness.LastingAddr()
 	d, err := harness.Start(t.Context(), harness.Options{
 		Binary:  filepath.Join(bin, "mortard"),
 		DataDir: filepath.Join(s.dir, "data"),
 		Kafka:   true,
+		Args:    []string{"--listen-rocketmq", rocketMQ},
 		Config:  map[string]any{"listen_ws": ws, "journal_file_bytes": 8 << 20, "shards": 2}, // examples must not assume one shard
 	})
 	if err != nil {
@@ -112,6 +116,7 @@ func withBroker(t *testing.T, bin string) *shell {
 	t.Cleanup(func() { d.EndScenario(t) })
 	s.env = append(s.env, "MORTAR_SERVER="+d.ClientAddr, "MORTAR_ADMIN="+d.AdminAddr)
 	s.addrs = map[string]string{"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": ws, "127.0.0.1:9092": d.KafkaAddr}
+	s.addrs["127.0.0.1:8081"] = rocketMQ
 	return s
 }
 
