@@ -71,8 +71,7 @@ var calls = []struct {
 		return p.on("%DLQ%workers", "g").route()
 	}},
 	{"QueryAssignment", "consumer", pb.Code_OK, func(p *peer) *pb.Status {
-		return p.status(p.QueryAssignment(p.ctx,
-			&pb.QueryAssignmentRequest{Topic: p.topic, Group: p.group, Endpoints: endpoints}))
+		return p.status(p.QueryAssignment(p.ctx, p.assignmentRequest()))
 	}},
 	{"SendMessage", "publisher plain", pb.Code_OK, func(p *peer) *pb.Status {
 		return p.trySend(p.message("m")).Status

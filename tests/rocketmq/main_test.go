@@ -28,7 +28,9 @@ const patience = 2 * time.Minute
 
 var mortard, mortarmq string
 
-func TestMain(m *testing.M) { harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq}) }
+func TestMain(m *testing.M) {
+	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq, Race: harness.Race})
+}
 
 var check = harness.Check
 
@@ -167,6 +169,10 @@ func want(t *testing.T, got *pb.Status, code pb.Code) {
 func (p *peer) route() *pb.Status {
 	p.t.Helper()
 	return p.status(p.QueryRoute(p.ctx, &pb.QueryRouteRequest{Topic: p.topic, Endpoints: endpoints}))
+}
+
+func (p *peer) assignmentRequest() *pb.QueryAssignmentRequest {
+	return &pb.QueryAssignmentRequest{Topic: p.topic, Group: p.group, Endpoints: endpoints}
 }
 
 func (p *peer) message(body string, changes ...func(*pb.SystemProperties)) *pb.Message {

@@ -27,7 +27,7 @@ func TestRoute_IsOneQueueAtTheClientsOwnEndpoints(t *testing.T) {
 		q[0].Permission != pb.Permission_READ_WRITE || !proto.Equal(q[0].Broker.Endpoints, endpoints) {
 		t.Fatalf("the route is %v", q)
 	}
-	a, err := p.QueryAssignment(p.ctx, &pb.QueryAssignmentRequest{Topic: p.topic, Group: p.group, Endpoints: endpoints})
+	a, err := p.QueryAssignment(p.ctx, p.assignmentRequest())
 	want(t, p.status(a, err), pb.Code_OK)
 	if len(a.Assignments) != 1 || !proto.Equal(a.Assignments[0].MessageQueue, r.MessageQueues[0]) {
 		t.Fatalf("the assignments are %v", a.Assignments)
