@@ -30,6 +30,7 @@ type sender struct {
 // pubOptions are what the messages of a batch have in common.
 type pubOptions struct {
 	flags   uint16
+	alone   bool // the broker honors batch.GroupHeader only in a batch of one
 	delayMs uint32
 	dueMs   uint64 // what delayMs was computed for, or 0
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -229,6 +230,7 @@ func (p *Producer) prepare(m *Record, out *outgoing, headers *[]byte) error {
 			return err
 		}
 		out.needsBatch = true
+		out.alone = m.Redriven && len(out.Headers.Get(batch.GroupHeader)) > 0
 		out.size += int32(len(out.Headers))
 	}
 	return nil

@@ -134,7 +134,7 @@ func (s *producerSession) fits(d *draft, size int) bool {
 // joins reports whether m may share d. Where a batch might be refused, plain messages stay out of it. Messages with and without a
 // producer time stay apart, so that the Kafka listener can fill in the broker's time without decoding the batch.
 func (s *producerSession) joins(d *draft, m *outgoing) bool {
-	return !d.sealed && d.pubOptions == m.pubOptions && d.builder.Timed() == (m.TimeMs > 0) &&
+	return !d.sealed && !m.alone && d.pubOptions == m.pubOptions && d.builder.Timed() == (m.TimeMs > 0) &&
 		(d.needsBatch == m.needsBatch || s.batcher.framing == batches) && s.fits(d, int(m.size))
 }
 
