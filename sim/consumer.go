@@ -269,6 +269,11 @@ const deliveryCounterBits = 40
 
 // message checks a delivery that was sent at a time, and answers it.
 func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*protocol.Msg, *delivered)) {
+	if c.g.check != nil {
+		c.g.check(m)
+		acknowledge(m, &delivered{})
+		return
+	}
 	p := place{m.TopicID, m.Partition, m.Sequence}
 	if c.r.keyed != nil {
 		c.r.keyed(m)

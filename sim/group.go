@@ -24,6 +24,8 @@ type group struct {
 	jobs *jobs
 	// handle, if set, checks and answers deliveries in place of the usual rules.
 	handle handler
+	// check, if set, checks the messages of a topic that has no record. They are then acknowledged.
+	check func(*protocol.Msg)
 	// messages has everything that was delivered.
 	messages map[place]*delivered
 	// told is the highest ownership epoch of each partition that a member heard of.

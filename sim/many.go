@@ -141,7 +141,7 @@ func Required() []string {
 	for _, k := range faultKinds {
 		list = append(list, k.name)
 	}
-	return append(list, requiredSituations...)
+	return slices.Concat(list, requiredSituations, kafkaSituations)
 }
 
 // requiredPercent is in how many of a hundred seeds each of Required has to occur.

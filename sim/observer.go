@@ -78,6 +78,7 @@ var situations = map[logevent.ID]string{
 	logevent.RetentionRemoved:        messagesRemoved,
 	logevent.DeadLetterStarted:       deadLetter,
 	logevent.TxDeadLetterResumed:     txLotResumed,
+	logevent.KafkaTxTimedOut:         kafkaTimedOut,
 }
 
 // damageFound are what a node says only if its disk holds something else than was written to it, or has lost it.

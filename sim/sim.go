@@ -105,7 +105,8 @@ type scenario struct {
 	storedAt map[place]int64
 	search   searches
 	txs      txLoad
-	queues   *queues // nil in most runs
+	queues   *queues    // nil in most runs
+	kafka    *kafkaLoad // nil in most runs
 	// victim is the only host whose disk loses or falsifies what it holds; nil: none does.
 	victim *host
 }
@@ -186,6 +187,9 @@ func (s *scenario) run(o Options) {
 	if w.topicIDs == 0 && resizes(o.Seed) {
 		s.resized.begin(s)
 	}
+	if w.topicIDs == 0 && o.Seed%kafkaRuns == kafkaSeed {
+		s.beginKafkaTransactions()
+	}
 	if w.files {
 		s.beginFiles()
 	}
@@ -208,6 +212,7 @@ func (s *scenario) run(o Options) {
 	}
 	s.calm()
 	s.settle(o.Settle)
+	s.kafka.conclude(o.Settle)
 	if w.failed == "" && w.chance(0.25) {
 		s.verify(o.Settle)
 	}
