@@ -12,7 +12,7 @@ func (e *Engine) KafkaTransactions(f func(*kafkatxn.Machine)) error {
 	return e.coord.KafkaTransactions(f)
 }
 
-// KafkaTxStats describes the open and aborted Kafka transactions. It never blocks. Any goroutine may call it.
+// KafkaTxStats describes Kafka transactions without waiting for a disk. Any goroutine may call it.
 func (e *Engine) KafkaTxStats() coord.KafkaTxStats { return e.coord.KafkaTxStats() }
 
 // FenceKafkaTransactions changes the shards' states from a backup that is not final, so that the restored broker has

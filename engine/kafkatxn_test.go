@@ -191,8 +191,8 @@ func TestKafkaTxn_ReadsStopAtOpenTransactionsAndLeaveOutAbortedOnes(t *testing.T
 	}
 	p.must(p.end(true))
 	b.wantVisible(0, "value q1 value p2 p3", 6)
-	if s := b.e.KafkaTxStats(); s.Ranges != 1 || s.OldestOpen != 0 {
-		t.Errorf("got %+v, want one aborted range in each shard and nothing open", s)
+	if s := b.e.KafkaTxStats(); s.Ranges != 1 || s.OldestOpen != 0 || s.IDs != 2 || s.Committed != 1 {
+		t.Errorf("got %+v, want one aborted range in each shard, nothing open, two ids and one commit", s)
 	}
 }
 

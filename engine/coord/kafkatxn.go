@@ -6,16 +6,20 @@ import (
 	"github.com/mortarmq/mortarmq/internal/kafkatxn"
 )
 
-// KafkaTxStats describes the ranges of Kafka transactions. A transaction has one in each of its partitions. Followers
-// know them too.
+// KafkaTxStats describes Kafka transactions. Each has a range in each of its partitions, which followers know too.
 type KafkaTxStats struct {
 	// OldestOpen is the age of the oldest transaction that holds a partition's consumers back, or 0.
 	OldestOpen time.Duration
 	// Ranges counts the open and aborted ranges of the shard that has the most. At MaxRanges it refuses new ones.
 	Ranges, MaxRanges int
+
+	// Only a leader has these: the number of transactional ids, and the outcomes since it began to lead. Aborted includes
+	// TimedOut.
+	IDs                          int
+	Committed, Aborted, TimedOut uint64
 }
 
-// KafkaTxStats never waits for a loop. Any goroutine may call it.
+// KafkaTxStats needs no pause of the loops. Any goroutine may call it.
 func (c *Coordinator) KafkaTxStats() KafkaTxStats {
 	return KafkaTxStats(c.loops.KafkaTransactions().Stats())
 }

@@ -149,9 +149,12 @@ func (s *Service) Tick(number int, now time.Duration) time.Duration {
 type Stats struct {
 	OldestOpen        time.Duration
 	Ranges, MaxRanges int
+
+	IDs                          int
+	Committed, Aborted, TimedOut uint64
 }
 
-// Stats describes the committed ranges. Any goroutine may call it.
+// Stats describes what is committed. Any goroutine may call it.
 func (s *Service) Stats() Stats {
 	_, _, wallMs := s.clock.Read()
 	st := Stats{MaxRanges: MaxRanges}
@@ -161,5 +164,11 @@ func (s *Service) Stats() Stats {
 			st.OldestOpen = max(st.OldestOpen, time.Duration(wallMs-ms)*time.Millisecond)
 		}
 	}
+	s.locked(func() {
+		if s.machine != nil {
+			n := s.machine.Totals()
+			st.IDs, st.Committed, st.Aborted, st.TimedOut = s.machine.IDs(), n.Committed, n.Aborted, n.TimedOut
+		}
+	})
 	return st
 }
