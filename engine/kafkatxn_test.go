@@ -246,6 +246,23 @@ func TestKafkaTxn_ATransactionTimesOutAfterARestartWithoutAnyRequest(t *testing.
 	}
 }
 
+func TestKafkaTxn_APurgeStopsAtTheStableEndAndFreesAbortedRanges(t *testing.T) {
+	b := newTxnBroker(t, nil)
+	p := b.producer("p", time.Hour)
+	p.send(0, "aborted")
+	p.must(p.end(false))
+	p.send(0, "open")
+	publishTo(t, b.e, b.topic, 0, 3)
+	b.awaitRanges(2)
+	if n := mustPurge(t, newPeer(t, b.e), "t"); n != 1 {
+		t.Errorf("purged %d messages, want 1", n)
+	}
+	b.awaitRanges(1)
+	p.must(p.end(true))
+	b.restart(nil)
+	b.wantVisible(0, "open value", 3)
+}
+
 func TestKafkaTxn_RetentionStopsAtTheStableEnd(t *testing.T) {
 	b := newTxnBroker(t, func(o *Options) { o.SegmentMaxBytes, o.RetentionEvery = 64<<10, 20*time.Millisecond })
 	peer := newPeer(t, b.e)
