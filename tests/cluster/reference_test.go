@@ -19,8 +19,8 @@ The admin port serves these metrics at '/metrics' in the Prometheus text format,
 - **Counters restart** with the process. In a cluster, topic counters and those with a 'shard' label (except 'mortarmq_scrub_*') also restart
   when the node steps down or finishes a catch-up.
 - **Group totals survive restarts.** At any moment, published = acknowledged + dropped + skipped + in flight + waiting.
-- 'mortarmq_cluster_*', 'mortarmq_peer_*' and 'mortarmq_replica_*' exist only in a cluster, 'mortarmq_kafka_*' only with 'listen_kafka',
-  and 'mortarmq_rocketmq_*' only with 'listen_rocketmq'.
+- 'mortarmq_cluster_*', 'mortarmq_peer_*' and 'mortarmq_replica_*' exist only in a cluster, 'mortarmq_kafka_*' only with 'listen_kafka'
+  (except those of transactions), and 'mortarmq_rocketmq_*' only with 'listen_rocketmq'.
 - 'mortarmq_commit_ring_*' counts the I/O of the commit path. 'mortarmq_store_ring_*' counts the rest, including journal preallocation.
 - Until its data is open, a broker reports only uptime, health, connections and a quorum state of 2.
 
