@@ -45,12 +45,20 @@ func (b *txnBroker) restart(meanwhile func()) {
 	b.e = mustOpen(b.t, b.o)
 }
 
+func (b *txnBroker) configure(settings string) {
+	p := newPeer(b.t, b.e)
+	if _, err := p.c.answer(b.t, p.post(settingsFrame("t", settings))); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
 // ask repeats a request to the coordinator until it is not busy.
 func (b *txnBroker) ask(f func(m *kafkatxn.Machine, done func(kafkatxn.Code))) (code kafkatxn.Code) {
 	b.t.Helper()
 	eventually(b.t, "the coordinator responds", func() bool {
 		result := make(chan kafkatxn.Code, 1)
-		if err := b.e.KafkaTransactions(func(m *kafkatxn.Machine) { f(m, func(c kafkatxn.Code) { result <- c }) }); err != nil {
+		err := b.e.KafkaTransactions(func(m *kafkatxn.Machine) { f(m, func(c kafkatxn.Code) { result <- c }) })
+		if err != nil {
 			b.t.Fatal(err)
 		}
 		code = <-result
@@ -140,12 +148,14 @@ func (c appendChan) Appended(a *Append) { c <- a }
 
 func (p *txnProducer) appendValue(partition uint16, value string, transactional bool) protocol.ErrorCode {
 	var builder batch.Builder
-	builder.Add(&batch.Message{Value: []byte(value)})
+	builder.Add(&batch.Message{Key: []byte("k"), Value: []byte(value)})
 	topic, _ := p.b.e.coord.Registry().Topic(p.b.topic)
 	in, done, id := p.b.e.NewIngress(), make(appendChan, 1), p.caller.Producer
 	in.Append(&Append{
-		Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Sink: done, Transactional: transactional,
-		Producer: EpochProducer{ID: uint64(id.ID) | KafkaProducerBit, Epoch: uint16(id.Epoch), Sequence: p.sequences[partition]},
+		Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Sink: done,
+		Transactional: transactional, Producer: EpochProducer{
+			ID: uint64(id.ID) | KafkaProducerBit, Epoch: uint16(id.Epoch), Sequence: p.sequences[partition],
+		},
 	})
 	flush(in)
 	a := <-done
@@ -212,6 +222,47 @@ func TestKafkaTxn_AWaitingGroupIsWokenAndSkipsAbortedMessages(t *testing.T) {
 	})
 }
 
+func TestKafkaTxn_FindAndTraceKnowOfTransactions(t *testing.T) {
+	b := newTxnBroker(t, nil)
+	p, peer := b.producer("p", time.Hour), newPeer(t, b.e)
+	p.send(0, "first, aborted")
+	p.must(p.end(false))
+	p.send(0, "second, committed")
+	p.must(p.end(true))
+	p.send(0, "third, open")
+
+	query := protocol.Query{TopicID: uint32(b.topic), From: 1, Term: []byte("k")}
+	var result protocol.QueryResult
+	peer.decodeAnswer(peer.post(query.AppendFrame(nil)), &result)
+	found := string(peer.c.pushed)
+	has := func(value string) bool { return strings.Contains(found, value) }
+	if result.To != 2 || has("first") || !has("second") || has("third") {
+		t.Errorf("found %q up to %d, want only the second message", found, result.To)
+	}
+	trace := protocol.Trace{TopicID: uint32(b.topic), Sequence: 1, Cause: true}
+	var traced protocol.TraceResult
+	if peer.decodeAnswer(peer.post(trace.AppendFrame(nil)), &traced); traced.Cause != protocol.TraceAborted {
+		t.Errorf("the first message is traced as %+v", traced)
+	}
+}
+
+func TestKafkaTxn_CompactionKeepsTheCommittedValue(t *testing.T) {
+	b := newTxnBroker(t, func(o *Options) { o.RetentionEvery = 20 * time.Millisecond })
+	p := b.producer("p", time.Hour)
+	for _, value := range []string{"old", "committed", "aborted"} {
+		p.send(0, value)
+		p.must(p.end(value != "aborted"))
+	}
+	p.send(0, "open")
+	publishTo(t, b.e, b.topic, 0, 5)
+	b.configure(`{"compact":true,"compact_max_lag_ms":1}`)
+	b.awaitRanges(1) // the pass has trimmed the aborted range
+	b.wantVisible(0, "committed", 3)
+	p.must(p.end(false))
+	b.restart(nil)
+	b.wantVisible(0, "committed value", 5)
+}
+
 func TestKafkaTxn_GatesAdmitOnlyTheOpenTransaction(t *testing.T) {
 	b := newTxnBroker(t, nil)
 	old := b.producer("p", time.Hour)
@@ -265,10 +316,7 @@ func TestKafkaTxn_APurgeStopsAtTheStableEndAndFreesAbortedRanges(t *testing.T) {
 
 func TestKafkaTxn_RetentionStopsAtTheStableEnd(t *testing.T) {
 	b := newTxnBroker(t, func(o *Options) { o.SegmentMaxBytes, o.RetentionEvery = 64<<10, 20*time.Millisecond })
-	peer := newPeer(t, b.e)
-	if _, err := peer.c.answer(t, peer.post(settingsFrame("t", `{"retention_bytes":1,"retention_unread":"delete"}`))); err != nil {
-		t.Fatal(err)
-	}
+	b.configure(`{"retention_bytes":1,"retention_unread":"delete"}`)
 	large, p, q := strings.Repeat("x", 50<<10), b.producer("p", time.Hour), b.producer("q", time.Hour)
 	p.send(0, "open")
 	for range 8 {

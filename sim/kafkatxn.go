@@ -112,7 +112,11 @@ func (l *kafkaLoad) begin() {
 		l.risk = 0.1
 	}
 	l.group = newGroup(l.w, kafkaGroup, l.kept, false)
-	l.group.streams, l.group.check = l.w.chance(0.5), l.delivered
+	if l.group.check = l.delivered; l.w.chance(0.3) {
+		l.group.jobs = &jobs{shared: true, own: []byte(`{"shared":true,"ordered":true}`)}
+	} else {
+		l.group.streams = l.w.chance(0.5)
+	}
 	l.group.join(newRecord(l.w))
 	for i := range kafkaIDs {
 		(&kafkaProducer{l: l, w: l.w, id: fmt.Sprint("producer-", i)}).restart()
@@ -159,7 +163,7 @@ func (l *kafkaLoad) newBatch(tx *kafkaTx, at place) []byte {
 	for range 1 + l.w.rng.IntN(3) {
 		value := make([]byte, 16+l.w.rng.IntN(300))
 		binary.BigEndian.PutUint64(value, uint64(len(l.messages)))
-		b.Add(&batch.Message{Value: value})
+		b.Add(&batch.Message{Key: []byte{byte(l.w.rng.IntN(4))}, Value: value})
 		m := &kafkaMessage{tx: tx, at: at}
 		l.messages, tx.messages = append(l.messages, m), append(tx.messages, m)
 	}
@@ -221,8 +225,8 @@ func (l *kafkaLoad) appendPlain(at place) {
 	})
 }
 
-// purge empties the purged topic. Then it keeps that topic's journals busy and reads from the followers, which may learn
-// that the aborted ranges are gone before they learn of the purge.
+// purge empties the purged topic. Then it keeps that topic's journals busy and reads from the followers, which may
+// learn that the aborted ranges are gone before they learn of the purge.
 func (l *kafkaLoad) purge() {
 	h := l.s.serving()
 	if h == nil {

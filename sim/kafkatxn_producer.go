@@ -113,7 +113,8 @@ func (p *kafkaProducer) restart() {
 	p.timeout = time.Duration(500+p.w.rng.IntN(4000)) * time.Millisecond
 	p.persist(func(finish func(func())) {
 		var given kafkatxn.Producer
-		p.send(p.initRequest(p.timeout, func(got kafkatxn.Producer) { given = got }), func(code kafkatxn.Code, _ uint32) {
+		take := p.initRequest(p.timeout, func(got kafkatxn.Producer) { given = got })
+		p.send(take, func(code kafkatxn.Code, _ uint32) {
 			if code == kafkatxn.OK {
 				finish(func() {
 					p.producer, p.sequences = given, map[place]uint32{}

@@ -13,8 +13,8 @@ type KafkaTxStats struct {
 	// Ranges counts the open and aborted ranges of the shard that has the most. At MaxRanges it refuses new ones.
 	Ranges, MaxRanges int
 
-	// Only a leader has these: the number of transactional ids, and the outcomes since it began to lead. Aborted includes
-	// TimedOut.
+	// Only a leader has these: the number of transactional ids, and the outcomes since it began to lead. Aborted
+	// includes TimedOut.
 	IDs                          int
 	Committed, Aborted, TimedOut uint64
 }
@@ -26,8 +26,8 @@ func (c *Coordinator) KafkaTxStats() KafkaTxStats {
 
 // KafkaTransactions runs f on the caller's goroutine, with exclusive access to the coordinator of Kafka transactions.
 // Neither f nor the callbacks that it leaves may block, because delivery loops wait for them. The machine's writes are
-// ordered with those of WriteKafkaRows. If the node has not begun to lead, or the feature level is too low, f is not run
-// and the error wraps a protocol.ErrorCode.
+// ordered with those of WriteKafkaRows. If the node has not begun to lead, or the feature level is too low, f is not
+// run and the error wraps a protocol.ErrorCode.
 func (c *Coordinator) KafkaTransactions(f func(*kafkatxn.Machine)) error {
 	return c.loops.KafkaTransactions().Do(f)
 }

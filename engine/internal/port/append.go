@@ -18,8 +18,8 @@ type Append struct {
 	Durability protocol.Durability
 	// Producer is zero for a publish without deduplication.
 	Producer EpochProducer
-	// Transactional batches belong to the producer's open Kafka transaction, and always wait for a quorum. If it has none
-	// that includes the partition, they are refused with protocol.CodeTxUnknown. So are other batches if it has one.
+	// Transactional batches belong to the producer's open Kafka transaction, and always wait for a quorum. If it
+	// has none in the partition, they are refused with protocol.CodeTxUnknown. So are other batches if it has one.
 	Transactional bool
 	Sink          AppendSink
 

@@ -21,7 +21,7 @@ func (g gates) check(r *pubRequest) (protocol.ErrorCode, string) {
 	switch transactional := r.typed != nil && r.typed.Transactional; {
 	case mutant.Is("kafka-tx-no-gate"):
 	case !transactional && open:
-		return protocol.CodeTxUnknown, "a Kafka transaction of this producer id is open in the partition: use another id"
+		return protocol.CodeTxUnknown, "this producer id has an open Kafka transaction here: use another id"
 	case !transactional:
 	case open && epoch > r.typed.Producer.Epoch:
 		return protocol.CodeProducerEpochStale, "a newer epoch of the producer has a transaction in the partition"
@@ -94,8 +94,8 @@ func (j *journals) OpenGates(journal int, list []port.Gate) {
 
 // heldAppends delays the outcome of transactional appends until the delivery loop has been given their rounds.
 //
-// A leader responds as soon as a majority has a round, which may be before its own flush. The producer could then commit
-// through journal 0, and a backup's cut would hold the decision without the batches.
+// A leader responds as soon as a majority has a round, which may be before its own flush. The producer could then
+// commit through journal 0, and a backup's cut would hold the decision without the batches.
 type heldAppends struct{ container.Deque[heldAppend] }
 
 type heldAppend struct {

@@ -87,7 +87,7 @@ func (c *collector) addGarbage(w *port.Write, p *Partition, live bool, most int)
 			n++
 		}
 	} else if start := c.partitions.Extent(p.ID).Start; start > 1 && p.AnyAborted(1, start-1) {
-		// The trim is in journal 0, so a follower may apply this write first. The floor keeps the messages hidden there.
+		// The trim is in journal 0, so a follower may apply this write first. The floor keeps the messages hidden.
 		if passed = p.endingBy(start - 1); len(passed) > 0 && start > p.Floor && !mutant.Is("kafka-tx-no-floor") {
 			w.Changes.Put(rangeTable, floorKey(p.ID), binary.BigEndian.AppendUint64(nil, uint64(start)))
 			n++

@@ -2,7 +2,7 @@
 // For each of those partitions, a ledger row records the range of sequences in which they may lie: it holds readers
 // back while the transaction is open, is deleted by a commit, and hides the batches after an abort.
 //
-// A journal indexes and writes the rows of one journal, in that journal's delivery loop. The Service runs the
+// Each journal's rows are indexed and written in that journal's delivery loop. The Service runs the
 // kafkatxn.Machine that decides the outcomes. See docs/internals/kafka-transactions.md.
 package txnrange
 

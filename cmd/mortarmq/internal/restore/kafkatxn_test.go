@@ -97,7 +97,9 @@ func (b *broker) begin(id, value string) kafkatxn.Caller {
 		builder.Add(&batch.Message{Value: []byte(value)})
 		a := engine.Append{
 			Topic: topic, Partition: partition, Batch: builder.Finish(nil, batch.None), Transactional: true, Sink: b,
-			Producer: engine.EpochProducer{ID: uint64(c.Producer.ID) | engine.KafkaProducerBit, Epoch: uint16(c.Producer.Epoch)},
+			Producer: engine.EpochProducer{
+				ID: uint64(c.Producer.ID) | engine.KafkaProducerBit, Epoch: uint16(c.Producer.Epoch),
+			},
 		}
 		b.submit(func(in *engine.Ingress) { in.Append(&a) })
 		if <-b.done; a.Code != 0 {
