@@ -165,7 +165,7 @@ func (l *kafkaLoad) offsets(h *host) map[string]bool {
 
 // readToEnd reads a partition from one node up to its last sequence. The victim may be unable to.
 func (l *kafkaLoad) readToEnd(h *host, at place, last uint64, bound time.Duration) {
-	for end := l.w.now + bound; at.seq <= last && l.w.failed == "" && !h.victim && !h.old; {
+	for end := l.w.now + bound; at.seq <= last && l.w.failed == "" && !h.victim; {
 		if l.w.now >= end {
 			l.w.fail("the stable end of %+v on node %d does not reach the partition's end, %d", at, h.id, last)
 		}

@@ -58,7 +58,7 @@ func (p *kafkaProducer) persist(attempt func(finish func(then func()))) {
 // send makes one attempt at r.
 func (p *kafkaProducer) send(r request, done func(code kafkatxn.Code, epoch uint32)) {
 	p.l.onLeader(func(h *host, v *engine.View) {
-		_ = v.Engine.KafkaTransactions(func(m *kafkatxn.Machine) { // it fails until an upgrade is finalized
+		_ = v.Engine.KafkaTransactions(func(m *kafkatxn.Machine) { // a refusal counts as a lost request
 			r(h, m, func(code kafkatxn.Code) { p.w.after(p.l.latency(), func() { done(code, v.Epoch) }) })
 		})
 	})

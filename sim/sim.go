@@ -187,7 +187,7 @@ func (s *scenario) run(o Options) {
 	if w.topicIDs == 0 && resizes(o.Seed) {
 		s.resized.begin(s)
 	}
-	if w.topicIDs == 0 && o.Seed%kafkaRuns == kafkaSeed {
+	if w.topicIDs == 0 && o.Seed%kafkaRuns == kafkaSeed && !s.upgrade.fromBase {
 		s.beginKafkaTransactions()
 	}
 	if w.files {
