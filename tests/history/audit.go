@@ -56,6 +56,9 @@ func (a *auditor) status(ctx context.Context) (*status, error) {
 		return nil, err
 	}
 	s.addViews("Kafka's DescribeConfigs", "", settings)
+	if err := a.allowForAborts(ctx, s); err != nil {
+		return nil, err
+	}
 	for _, g := range filter(a.plan.groups, func(g *groupPlan) bool { return g.kind == offsetGroup }) {
 		offsets, err := a.admin.committed(ctx, g.name)
 		if err != nil {

@@ -153,6 +153,7 @@ func NewPlan(seed uint64, basic bool) *Plan {
 	p.addQueueFeatures(d)
 	p.addResizes()
 	p.addRocketMQ(d)
+	p.addKafkaTransactions()
 	return p
 }
 

@@ -65,6 +65,8 @@ func (p *producer) send(b burst) {
 		decision := string(m.Decision)
 		if m.Abandoned {
 			decision = "abandon"
+		} else if m.Transaction != "" && m.Transaction != m.ID() {
+			decision = "more"
 		}
 		p.session.say("send", m.ID(), m.Key, m.Header, millis(m.Delay), decision, m.Value)
 	}

@@ -44,6 +44,9 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 			return nil, err
 		}
 	}
+	if p.commit != "" {
+		plan.withoutKafkaTransactions()
+	}
 	dir, err := os.MkdirTemp("", fmt.Sprintf("mortarmq-history-%d-", plan.Seed))
 	if err != nil {
 		return nil, err

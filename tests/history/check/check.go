@@ -41,6 +41,7 @@ func Check(h *History) []Violation {
 	c := newChecker(h)
 	c.checkLog()
 	c.checkPublishes()
+	c.checkTransactions()
 	c.checkProducerOrder()
 	c.checkResizes()
 	for _, g := range h.Groups {

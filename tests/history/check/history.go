@@ -110,6 +110,8 @@ type Message struct {
 	Decision  Decision
 	// Abandoned is prepared and left to the checker. Confirmed then refers to the prepare.
 	Abandoned bool
+	// Transaction is the id of the last message of its Kafka transaction, if it is in one.
+	Transaction string
 
 	Sent, Answered Time
 	Outcome        Outcome

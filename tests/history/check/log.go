@@ -8,10 +8,12 @@ import (
 
 // checkLog requires the log to have no holes, and nothing but what was sent.
 func (c *checker) checkLog() {
-	last := map[int]uint64{}
+	last, hidden := map[int]uint64{}, c.hidden()
 	for _, e := range c.Log {
 		p := e.At.Partition
-		if want := max(last[p], c.Removed[p]) + 1; e.At.Sequence < want || e.At.Sequence > want && !c.Compacted {
+		if want := max(last[p], c.Removed[p]) + 1; e.At.Sequence > want && e.At.Sequence-want <= hidden {
+			hidden -= e.At.Sequence - want
+		} else if e.At.Sequence < want || e.At.Sequence > want && !c.Compacted {
 			c.report(Misplaced, "the log continues with %s instead of sequence %d", e.At, want)
 		}
 		last[p] = e.At.Sequence

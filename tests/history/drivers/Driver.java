@@ -104,6 +104,7 @@ public final class Driver {
         boolean eager = options.get("assignor").equals("range");
         Class<?> assignor = eager ? RangeAssignor.class : CooperativeStickyAssignor.class;
         config.put("partition.assignment.strategy", List.of(assignor));
+        config.put("isolation.level", options.getOrDefault("isolation", "read_uncommitted"));
         config.put("group.id", options.get("group"));
         config.put("auto.offset.reset", "earliest");
         config.put("enable.auto.commit", false);

@@ -28,34 +28,41 @@ func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }))...)
 }
 
-func produceKafka(s *session) error {
+func (s *session) kafkaProducer(opts ...kgo.Opt) (*kgo.Client, error) {
 	codecs := map[string]kgo.CompressionCodec{
 		"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
 		"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
 	}
-	opts := []kgo.Opt{
+	opts = append(opts,
 		kgo.DefaultProduceTopic(s.options["topic"]), kgo.ProducerBatchCompression(codecs[s.options["compression"]]),
 		kgo.ProduceRequestTimeout(time.Second),
 		// The default of 4 would be used up within a fault, at these short pauses.
-		kgo.UnknownTopicRetries(100),
-	}
+		kgo.UnknownTopicRetries(100))
 	if s.options["idempotent"] == "false" {
 		opts = append(opts, kgo.DisableIdempotentWrite())
 	}
-	c, err := s.kafkaClient(opts...)
+	return s.kafkaClient(opts...)
+}
+
+func kafkaRecord(m message) *kgo.Record {
+	r := &kgo.Record{Value: []byte(m.value)}
+	if m.key != "" {
+		r.Key = []byte(m.key)
+	}
+	if m.header != "" {
+		r.Headers = []kgo.RecordHeader{{Key: headerName, Value: []byte(m.header)}}
+	}
+	return r
+}
+
+func produceKafka(s *session) error {
+	c, err := s.kafkaProducer()
 	if err != nil {
 		return err
 	}
 	s.say("ready")
 	for m := range s.messages {
-		r := &kgo.Record{Value: []byte(m.value)}
-		if m.key != "" {
-			r.Key = []byte(m.key)
-		}
-		if m.header != "" {
-			r.Headers = []kgo.RecordHeader{{Key: headerName, Value: []byte(m.header)}}
-		}
-		c.Produce(context.Background(), r, func(r *kgo.Record, err error) {
+		c.Produce(context.Background(), kafkaRecord(m), func(r *kgo.Record, err error) {
 			switch {
 			case errors.Is(err, kerr.MessageTooLarge):
 				s.fail("refused", m.id, err)
@@ -73,9 +80,13 @@ func consumeKafka(s *session) error {
 	balancers := map[string]kgo.GroupBalancer{
 		"range": kgo.RangeBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer(),
 	}
+	isolation := kgo.ReadUncommitted()
+	if s.options["isolation"] == "read_committed" {
+		isolation = kgo.ReadCommitted()
+	}
 	c, err := s.kafkaClient(kgo.ConsumerGroup(s.options["group"]), kgo.ConsumeTopics(s.options["topic"]),
 		kgo.Balancers(balancers[s.options["assignor"]]), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-		kgo.SessionTimeout(3*time.Second), kgo.RebalanceTimeout(6*time.Second),
+		kgo.SessionTimeout(3*time.Second), kgo.RebalanceTimeout(6*time.Second), kgo.FetchIsolationLevel(isolation),
 		kgo.HeartbeatInterval(300*time.Millisecond), kgo.FetchMaxWait(500*time.Millisecond))
 	if err != nil {
 		return err

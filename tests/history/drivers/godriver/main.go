@@ -36,6 +36,8 @@ var roles = map[string]func(*session) error{
 	"http consume":     consumeHTTP,
 	"franz-go produce": produceKafka,
 	"franz-go consume": consumeKafka,
+
+	"franz-go-tx produce": produceKafkaTransactions,
 }
 
 func main() {

@@ -1,0 +1,36 @@
+package check
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestCheck_KafkaTransactions(t *testing.T) {
+	// m2 and m3 form a transaction whose producer was killed.
+	inDoubt := func(h *History) {
+		for _, m := range h.Messages[1:] {
+			m.Transaction, m.Decision, m.Outcome = "m3", Commit, Unknown
+		}
+	}
+	// m2 is a transaction of its own.
+	aborted := func(h *History) { h.Messages[1].Transaction, h.Messages[1].Decision = "m2", Abort }
+	hideM2 := func(h *History) { h.Log = slices.Delete(h.Log, 1, 2) }
+	skipM2 := func(h *History) { h.Jobs = slices.Delete(h.Jobs, 1, 2) }
+	moveM3 := func(h *History) { h.Log[1].At.Sequence, h.Jobs[1].At.Sequence, h.Messages[2].At.Sequence = 4, 4, 4 }
+	for name, c := range map[string]struct {
+		edits []edit
+		want  []Rule
+	}{
+		"all of it is stored":           {[]edit{inDoubt}, nil},
+		"none of it is stored":          {[]edit{inDoubt, unstored, unhandled, hideM2, skipM2}, nil},
+		"an abort leaves a gap":         {[]edit{aborted, hideM2, skipM2}, nil},
+		"its start is missing":          {[]edit{inDoubt, hideM2, skipM2}, []Rule{Partial}},
+		"its end is missing":            {[]edit{inDoubt, unstored, unhandled}, []Rule{Partial}},
+		"a gap exceeds what is aborted": {[]edit{aborted, hideM2, skipM2, moveM3}, []Rule{Misplaced}},
+		"a group gets what is aborted":  {[]edit{aborted, hideM2}, []Rule{Phantom}},
+	} {
+		if rules, violations := rulesBroken(c.edits); !slices.Equal(rules, c.want) {
+			t.Errorf("%s: got %v, want %v", name, violations, c.want)
+		}
+	}
+}

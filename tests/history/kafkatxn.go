@@ -1,0 +1,83 @@
+package history
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// Some plans have producers that send each burst as a Kafka transaction. Their Kafka groups use read_committed.
+var kafkaTransactor = &driver{
+	name: "franz-go-tx", port: kafkaPort, promises: idempotent,
+	produce: choices{"compression": kafkaProduce["compression"]}, command: goDriver,
+}
+
+// addKafkaTransactions has dice of its own, so that it changes no other draw of the seed.
+func (p *Plan) addKafkaTransactions() {
+	d := dice{rand.New(rand.NewPCG(p.Seed, 4))}
+	if p.spread() || p.backlog || p.compacted || !d.chance(35) {
+		return
+	}
+	for range d.between(1, 2) {
+		p.addProducer(d, kafkaTransactor)
+		producer := p.producers[len(p.producers)-1]
+		for range 2*len(p.steps) + 1 {
+			var wave []burst
+			for range burstsPerWave {
+				b := p.newBurst(d, producer, d.between(1, 8), false)
+				decision := oneOf(d, check.Commit, check.Commit, check.Abort)
+				for i := range b {
+					b[i].Decision, b[i].Transaction = decision, b[len(b)-1].ID()
+				}
+				wave = append(wave, b)
+			}
+			producer.waves = append(producer.waves, wave)
+		}
+	}
+	for _, g := range filter(p.groups, func(g *groupPlan) bool { return g.kind == offsetGroup }) {
+		for _, w := range g.workers {
+			w.options["isolation"] = "read_committed" // librdkafka's default
+		}
+	}
+}
+
+func (c *producerPlan) usesKafkaTransactions() bool { return c.driver == kafkaTransactor }
+
+func (p *Plan) hasKafkaTransactions() bool {
+	return slices.ContainsFunc(p.producers, (*producerPlan).usesKafkaTransactions)
+}
+
+// withoutKafkaTransactions is for the brokers of an earlier commit.
+func (p *Plan) withoutKafkaTransactions() {
+	p.producers = slices.DeleteFunc(p.producers, (*producerPlan).usesKafkaTransactions)
+}
+
+// allowForAborts lowers each partition's end to its last visible message, which is as far as a Kafka group commits.
+// It also reports the transactions that are open.
+func (a *auditor) allowForAborts(ctx context.Context, s *status) error {
+	if !a.plan.hasKafkaTransactions() {
+		return nil
+	}
+	req := kmsg.NewPtrListTransactionsRequest()
+	req.StateFilters = []string{"Ongoing", "PrepareCommit", "PrepareAbort"}
+	resp, err := kafka[*kmsg.ListTransactionsResponse](ctx, a.site, req)
+	if err != nil {
+		return err
+	} else if resp.ErrorCode != 0 {
+		return kerr.ErrorForCode(resp.ErrorCode)
+	}
+	for _, open := range resp.TransactionStates {
+		s.missing = append(s.missing, open.TransactionalID+" has an open Kafka transaction")
+	}
+	final, err := a.read(ctx)
+	clear(s.last)
+	for _, e := range final.Log {
+		s.last[e.At.Partition] = e.At.Sequence
+	}
+	return err
+}
