@@ -57,7 +57,7 @@ func findCoordinator(r *run) {
 	req.CoordinatorKeys = []string{req.CoordinatorKey, r.prefix + "missing"}
 	situation := ""
 	if r.chance(25) {
-		since(r, 1, req).CoordinatorType, situation = transactionCoordinator, transactionalID
+		since(r, 1, req).CoordinatorType, situation = transactionCoordinator, "transactional id"
 	}
 	r.askIn(situation, req)
 }

@@ -17,7 +17,7 @@ var notCompared = []string{"Version", "UnknownTags", "ThrottleMillis", "ErrorMes
 
 // keyFields identify an element of a list, so that the order of topics, partitions and the like does not matter.
 // Elements without such a field, as records are, are identified by their position.
-var keyFields = []string{"Topic", "Group", "MemberID", "ResourceName", "Name", "Partition", "ApiKey"}
+var keyFields = []string{"Topic", "Group", "MemberID", "ResourceName", "Name", "Partition", "ApiKey", "TransactionalID"}
 
 const absent = "absent"
 

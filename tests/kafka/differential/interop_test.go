@@ -82,6 +82,18 @@ var generators = []generator{
 	{kmsg.OffsetFetch, 16, offsetFetch},
 	{kmsg.OffsetDelete, 8, offsetDelete},
 
+	{kmsg.InitProducerID, 5, initTransactional},
+	{kmsg.AddPartitionsToTxn, 10, addPartitionsToTxn},
+	{kmsg.Produce, 14, produceTransactional},
+	{kmsg.AddOffsetsToTxn, 2, addOffsetsToTxn},
+	{kmsg.TxnOffsetCommit, 6, txnOffsetCommit},
+	{kmsg.TxnOffsetCommit, 1, commitOverStaged},
+	{kmsg.EndTxn, 6, endTxn},
+	{kmsg.ListTransactions, 2, listTransactions},
+	{kmsg.DescribeTransactions, 3, describeTransactions},
+	{kmsg.DescribeProducers, 1, abortByHand},
+	{kmsg.WriteTxnMarkers, 1, abortByHand},
+
 	{kmsg.ApiVersions, 1, apiVersions},
 	{kmsg.SASLHandshake, 1, saslHandshake},
 	{kmsg.SASLAuthenticate, 1, saslAuthenticate},
@@ -176,10 +188,12 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 	r.setUpTopics()
 	r.setUpProducers()
 	r.setUpGroups()
+	r.setUpTransactions()
 	for range stepsPerSeed {
 		pick(r, s.moves...)(r)
 	}
 	r.fetchEverything()
+	r.compareConsumers()
 }
 
 func (s *suite) checkCoverage(t *testing.T) {

@@ -20,8 +20,15 @@ const (
 	shortSessionTimeout     = "short session timeout"
 	smallFetchLimit         = "small limit"
 	transactionalBatch      = "transactional batch"
-	transactionalID         = "transactional id"
 	zstdInOldVersion        = "zstd in an old version"
+
+	abortedByHand          = "aborted by hand"
+	competingCommits       = "competing commits"
+	emptyTransactionalID   = "empty transactional id"
+	endedTransaction       = "ended transaction"
+	initWhileOpen          = "open transaction"
+	inTransaction          = "in a transaction"
+	longTransactionTimeout = "long transaction timeout"
 )
 
 // Parts of patterns.
@@ -48,27 +55,6 @@ var known = []knownDifference{
 			{api: "ApiVersions", field: "ApiKeys|SupportedFeatures|FinalizedFeatures", kafka: element, ours: absent},
 			{api: "ApiVersions", field: "ApiKeys.(Min|Max)Version", kafka: number, ours: number},
 			{api: "ApiVersions", field: "FinalizedFeaturesEpoch", kafka: number, ours: "-1|" + number, arbitrary: true},
-		},
-	},
-	{
-		what:   "Looking for a transaction coordinator",
-		kafka:  "names one",
-		ours:   "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
-		reason: "Kafka transactions are not offered. Clients report this error at once.",
-		patterns: []pattern{
-			{
-				api: "FindCoordinator", situation: transactionalID, field: "(Coordinators.)?ErrorCode",
-				kafka: "0", ours: "53",
-			},
-		},
-	},
-	{
-		what:   "A transactional batch without a transactional id",
-		kafka:  "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
-		ours:   "INVALID_RECORD",
-		reason: "Kafka transactions are not offered. Clients retry neither error.",
-		patterns: []pattern{
-			{api: "Produce", situation: transactionalBatch, field: partitionCode, kafka: "53", ours: "87"},
 		},
 	},
 	{
@@ -162,7 +148,7 @@ var known = []knownDifference{
 		what:   "The producer id, epoch and sequence of a fetched batch",
 		kafka:  "the producer's",
 		ours:   "-1",
-		reason: "Consumers need them only for transactions.",
+		reason: "Consumers need them only to drop aborted messages, which the broker does for them.",
 		patterns: []pattern{
 			{api: "Fetch", field: batchesField + ".Producer", kafka: `"\d+/\d+/\d+"`, ours: `"-1/-1/-1"`},
 		},
@@ -350,6 +336,92 @@ var known = []knownDifference{
 				api: "DescribeGroups|OffsetFetch", situation: groupNamedTwice, field: `Groups\[\w+ \(2\)\]`,
 				kafka: element, ours: absent,
 			},
+		},
+	},
+
+	// Transactions.
+	{
+		what:  "The end of a transaction",
+		kafka: "a marker takes an offset in each partition; consumers drop aborted messages",
+		ours:  "no marker takes an offset; the broker leaves aborted messages out for `read_committed`",
+		reason: "Native consumers share the log. An open transaction holds them back from when it adds the " +
+			"partition, not from its first batch.",
+		patterns: []pattern{
+			{
+				api: "Produce", situation: inTransaction, field: "Topics.Partitions.BaseOffset",
+				kafka: number, ours: number,
+			},
+		},
+	},
+	{
+		what:   "InitProducerId during a transaction",
+		kafka:  "CONCURRENT_TRANSACTIONS until it is aborted",
+		ours:   "responds when it is aborted",
+		reason: "It saves the client a retry. An id's other requests also wait for each other.",
+		patterns: []pattern{
+			{api: "InitProducerID", situation: initWhileOpen, field: "ErrorCode", kafka: "51", ours: "0"},
+		},
+	},
+	{
+		what:   "A transaction timeout from 15 minutes to 24 hours",
+		kafka:  "INVALID_TRANSACTION_TIMEOUT, by default",
+		ours:   "accepted",
+		reason: "Kafka's limit is a setting, and Flink's default timeout is an hour.",
+		patterns: []pattern{
+			{api: "InitProducerID", situation: longTransactionTimeout, field: "ErrorCode", kafka: "50", ours: "0"},
+		},
+	},
+	{
+		what:   "An empty transactional id in InitProducerId",
+		kafka:  "INVALID_REQUEST",
+		ours:   "taken for none",
+		reason: "Programs written against earlier releases may rely on it.",
+		patterns: []pattern{
+			{api: "InitProducerID", situation: emptyTransactionalID, field: "ErrorCode", kafka: "42", ours: "0"},
+		},
+	},
+	{
+		what:   "An offset that is committed while a transaction has staged another",
+		kafka:  "it stays when the transaction commits",
+		ours:   "the transaction's replaces it",
+		reason: "A transaction's offsets take effect with its messages.",
+		patterns: []pattern{
+			{api: "OffsetFetch", situation: competingCommits, field: "Topics.Partitions.Offset", kafka: "2", ours: "1"},
+		},
+	},
+	{
+		what:   "DescribeTransactions",
+		kafka:  "keeps the start time of a transaction that has ended",
+		ours:   "has it only while the transaction is open",
+		reason: "Tools use it for the age of an open transaction.",
+		patterns: []pattern{{
+			api: "DescribeTransactions", situation: endedTransaction, field: "TransactionStates.StartTimestamp",
+			kafka: number, ours: "-1",
+		}},
+	},
+	{
+		what:   "DescribeProducers",
+		kafka:  "every recent producer, with its last sequence and timestamp",
+		ours:   "those with an open transaction, with its start time and no sequence",
+		reason: "Tools use it to find open transactions.",
+		patterns: []pattern{
+			{
+				api: "DescribeProducers", situation: endedTransaction, field: "Topics.Partitions.ActiveProducers",
+				kafka: element, ours: absent,
+			},
+			{
+				api: "DescribeProducers", kafka: "-?" + number, ours: "-?" + number,
+				field: "Topics.Partitions.ActiveProducers.(LastSequence|LastTimestamp|CoordinatorEpoch)",
+			},
+		},
+	},
+	{
+		what:   "`kafka-transactions abort`",
+		kafka:  "aborts in one partition; the producer can commit the rest",
+		ours:   "aborts the whole transaction, as its timeout would",
+		reason: "A transaction stays atomic.",
+		patterns: []pattern{
+			{api: "EndTxn", situation: abortedByHand, field: "ErrorCode", kafka: "0", ours: "47|90"},
 		},
 	},
 }

@@ -33,6 +33,8 @@ type run struct {
 	topics    []*topic
 	producers []*producer
 	groups    []*group
+
+	transactions transactions
 	// created has the name of every topic that may exist.
 	created []string
 }

@@ -39,10 +39,12 @@ type side struct {
 	// aliases and actual map member ids and topic ids in the two directions.
 	aliases, actual map[string]string
 	issued          map[string]int
+	// producerIDs are those that the broker has issued, in order.
+	producerIDs []int64
 }
 
 func newSide(b *broker, prefix string) *side {
-	return &side{b, prefix, map[string]*conn{}, map[string]string{}, map[string]string{}, map[string]int{}}
+	return &side{b, prefix, map[string]*conn{}, map[string]string{}, map[string]string{}, map[string]int{}, nil}
 }
 
 func (s *side) hangUp(client string) {
@@ -143,6 +145,14 @@ func (s *side) resolve(name string, v, _ reflect.Value) {
 		if id, ok := s.actual[strings.TrimRight(string(value[:]), "\x00")]; ok {
 			v.Set(reflect.ValueOf(topicID(id)))
 		}
+	case []byte:
+		if name == "Records" {
+			s.resolveBatch(value)
+		}
+	case int64:
+		if strings.HasPrefix(name, "ProducerID") {
+			v.SetInt(s.producerID(value))
+		}
 	case int32:
 		if isEpoch(name) && value >= 0 {
 			v.SetInt(int64(value + s.epoch))
@@ -185,11 +195,18 @@ func (s *side) disguise(name string, v, owner reflect.Value) {
 			v.SetInt(9092)
 		}
 	case int64:
-		isTime := name == "Timestamp" || name == "LogAppendTime"
+		isTime := strings.HasSuffix(name, "Timestamp") || name == "LogAppendTime"
 		if isTime && time.Since(time.UnixMilli(value)).Abs() < time.Hour {
 			v.SetInt(presentTime)
-		} else if _, issued := owner.Interface().(kmsg.InitProducerIDResponse); issued && value >= 0 {
-			v.SetInt(1)
+		} else if name == "ProducerID" && value >= 0 {
+			_, issued := owner.Interface().(kmsg.InitProducerIDResponse)
+			if issued || slices.Contains(s.producerIDs, value) {
+				v.SetInt(s.producerAlias(value))
+			}
+		}
+	case []int32:
+		if name == "Partitions" {
+			slices.Sort(value)
 		}
 	default:
 		if v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Struct {
@@ -202,7 +219,11 @@ func (s *side) dropForeign(list reflect.Value) {
 	kept := list.Slice(0, 0)
 	for i := range list.Len() {
 		e := list.Index(i)
-		if name := stringField(e, "Topic") + stringField(e, "Group"); name == "" || strings.Contains(name, s.prefix) {
+		name := stringField(e, "Topic") + stringField(e, "Group")
+		if listed, ok := e.Interface().(kmsg.ListTransactionsResponseTransactionState); ok {
+			name = listed.TransactionalID
+		}
+		if name == "" || strings.Contains(name, s.prefix) {
 			kept = reflect.Append(kept, e)
 		}
 	}
