@@ -9,7 +9,7 @@ func TestVersus_RealJavaBrokers(t *testing.T) {
 	if os.Getenv("MORTARMQ_PEER_TESTS") == "" {
 		t.Skip("starts Kafka and RocketMQ; MORTARMQ_PEER_TESTS=1 (make bench-peers-test) runs it")
 	}
-	cfg := briefVersus(t, smallRow, singleRow, deliveryRow, largeBacklogRow, clusterRow)
+	cfg := briefVersus(t, smallRow, singleRow, deliveryRow, largeBacklogRow, clusterRow, transactionsRow)
 	cfg.Versus.Systems, cfg.Versus.Required = VersusPeers(), VersusPeers()
 	checkVersus(t, cfg)
 }

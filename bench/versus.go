@@ -150,7 +150,7 @@ func versusRows() []*row {
 		rows = append(rows, &row{name: fmt.Sprint("delivery-", rate), job: delivery(rate), trial: onNewTopic,
 			extra: true, others: []string{mortardName, kafkaSystem, kafkaFlushSystem}})
 	}
-	return append(rows,
+	return append(rows, kafkaTransactions(),
 		&row{name: quietRow, job: stored, trial: besideReaders, partitions: 1,
 			systems: []string{mortardName, releaseName}},
 		&row{name: idleRow, trial: idleMemory, others: []string{mortardName, releaseName}},

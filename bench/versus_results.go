@@ -37,6 +37,7 @@ func metrics() []metric {
 		{"Publish 1 KiB, three nodes, k/s", clusterRow, rate, higher},
 		{"Publish 1 KiB, 256 partitions, k/s", partitionsRow, rate, higher},
 		{"Publish 1 KiB, 2 ms away, k/s", farPublishRow, rate, higher},
+		{"Publish 1 KiB in transactions of 100, k/s", transactionsRow, rate, higher},
 		{"Backlog 100 B, MB/s", smallBacklogRow, mbPerSec, higher},
 		{"Backlog 1 KiB, MB/s", largeBacklogRow, mbPerSec, higher},
 		{"Backlog 1 KiB, first read, MB/s", firstReadRow, mbPerSec, higher},
@@ -85,6 +86,7 @@ func versusGoals() (goals []goal) {
 	rate(largeRow, batchSystem, 1.1)
 	rate(clusterRow, batchSystem, 1)
 	rate(largeRow, franzSystem, 1)
+	add("", transactionsRow, franzSystem, kafkaFlushSystem, msgsPerSec, higher, 1)
 	rate(smallBacklogRow, batchSystem, 1.3)
 	rate(largeBacklogRow, batchSystem, 1.1)
 	for _, row := range []string{smallBacklogRow, largeBacklogRow} {

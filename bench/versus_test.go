@@ -55,7 +55,8 @@ func checkVersus(t *testing.T, cfg *Config) []Sample {
 }
 
 func TestVersus_MeasuresEveryKindOfLoad(t *testing.T) {
-	cfg := briefVersus(t, keyedRow, singleRow, deliveryRow, largeBacklogRow, farPublishRow, quietRow, idleRow)
+	cfg := briefVersus(t, keyedRow, singleRow, deliveryRow, largeBacklogRow, farPublishRow, quietRow, idleRow,
+		transactionsRow)
 	cfg.Versus.Systems = slices.DeleteFunc(VersusSystems(), isPeer)
 	for _, s := range checkVersus(t, cfg) {
 		if want := uint64(cfg.Versus.BacklogBytes / kib); s.Variant == largeBacklogRow && s.Messages%want != 0 {

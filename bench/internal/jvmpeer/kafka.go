@@ -101,6 +101,8 @@ func (k *Kafka) properties(id, nodes int, controller string) []string {
 		"log.dirs=" + filepath.Join(k.dir, strconv.Itoa(id)),
 		"min.insync.replicas=" + strconv.Itoa(nodes/2+1),
 		"offsets.topic.replication.factor=" + strconv.Itoa(nodes),
+		"transaction.state.log.replication.factor=" + strconv.Itoa(nodes),
+		"transaction.state.log.min.isr=" + strconv.Itoa(nodes/2+1),
 		"group.initial.rebalance.delay.ms=0",
 		// A deleted topic's dirty pages must be dropped before another broker is measured.
 		"log.initial.task.delay.ms=100",

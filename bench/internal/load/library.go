@@ -84,6 +84,9 @@ func (l Library) Run(ctx context.Context, job Job, progress *atomic.Uint64) (Res
 	if job.Kind == Drain {
 		return l.drain(ctx, job, progress)
 	}
+	if f, ok := l.adapter.(franz); ok && job.Kind == Transact {
+		return f.transact(ctx, job, progress)
+	}
 	o := &outcomes{acked: progress}
 	p, err := l.producer(ctx, job, o)
 	if err != nil {
