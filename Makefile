@@ -149,7 +149,7 @@ ring-plain:
 
 # Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
 # minutes.
-ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|protocol|sim|sim/cmd/sim)$$
+ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|internal/kafkatxn|protocol|sim|sim/cmd/sim)$$
 
 race: build ## run the unit tests with the race detector
 	$(GOTEST) -race -short $$(go list ./... | grep -vE '/tests/|$(ALONE)')
@@ -234,6 +234,11 @@ dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VER
 soak: ## stress-test failover, crashes, groups and histories with random seeds (report in bin/failover.json): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
 	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
+	$(if $(ARGS),,$(MAKE) soak-frameworks)
+
+.PHONY: soak-frameworks
+soak-frameworks: build ## run Flink and Spring exactly once through kills; needs a JDK and Maven (make soak without ARGS includes it)
+	go test -C $(KAFKA_TESTS) -vet=off -v -tags=uring,interop -count=1 -timeout 1h -run '^TestSoak' .
 
 soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
 	PATH="$(CURDIR)/$(TOOLS):$$PATH" go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)

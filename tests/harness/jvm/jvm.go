@@ -75,6 +75,12 @@ func Tool(class string) (Program, error) {
 	return Program{classpath, class}, err
 }
 
+// ToolWith is Tool for the jars of another POM, which is a path from the repository's root.
+func ToolWith(pom, class string) (Program, error) {
+	dir, err := Jars(pom)
+	return Program{filepath.Join(dir, "*"), class}, err
+}
+
 // Compile compiles one Java source file against Kafka's jars; any warning is an error. The file has no package
 // declaration and is named after its main class. The classes are cached by the file's content.
 func Compile(ctx context.Context, source string) (Program, error) {
@@ -82,6 +88,19 @@ func Compile(ctx context.Context, source string) (Program, error) {
 	if err != nil {
 		return Program{}, err
 	}
+	return compile(ctx, dir, source)
+}
+
+// CompileWith is Compile against the jars of another POM.
+func CompileWith(ctx context.Context, pom, source string) (Program, error) {
+	dir, err := Jars(pom)
+	if err != nil {
+		return Program{}, err
+	}
+	return compile(ctx, dir, source)
+}
+
+func compile(ctx context.Context, dir, source string) (Program, error) {
 	text, err := os.ReadFile(source)
 	if err != nil {
 		return Program{}, err

@@ -1,0 +1,146 @@
+//go:build interop
+
+package kafka
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/harness/jvm"
+)
+
+const connectPOM = "tests/kafka/testdata/connect.pom.xml"
+
+// launcher returns a function that starts a Java application for pipeline.run. The test fails if it ends by itself.
+func (p *pipeline) launcher(app jvm.Program, args ...string) func() (kill func()) {
+	log, err := os.Create(filepath.Join(p.t.TempDir(), "application.log"))
+	check(p.t, err)
+	p.t.Cleanup(func() {
+		if text, _ := os.ReadFile(log.Name()); p.t.Failed() {
+			p.t.Logf("the end of the application's log:\n%s", text[max(0, len(text)-32<<10):])
+		}
+		_ = log.Close()
+	})
+	return func() func() {
+		alive, kill := context.WithCancel(p.ctx)
+		cmd := app.Command(alive, args...)
+		cmd.Stdout, cmd.Stderr = log, log
+		exited := make(chan struct{})
+		go func() {
+			defer close(exited)
+			if err := cmd.Run(); alive.Err() == nil {
+				p.fail(fmt.Errorf("the application ended with %v: %w", cmd.ProcessState, err))
+			}
+		}()
+		return func() {
+			kill()
+			<-exited
+		}
+	}
+}
+
+// The counts are in memory, so the second process restores them from the changelog, which is compacted by then. It also
+// has another transactional id, so the first one's transaction has to time out.
+func TestInteropStreams_CountsExactlyOnceThroughKills(t *testing.T) {
+	t.Parallel()
+	p := newPipeline(t)
+	app, err := jvm.Compile(p.ctx, "testdata/ExactCount.java")
+	check(t, err)
+	p.beforeKill = func() {
+		eventually(p.ctx, t, "the changelog is compacted", func() (compacted bool) {
+			starts, _ := p.admin.ListStartOffsets(p.ctx, "count-counts-changelog")
+			starts.Each(func(o kadm.ListedOffset) { compacted = compacted || o.Offset > 0 })
+			return compacted
+		})
+	}
+	p.run(1, p.launcher(app, p.cluster.KafkaAddrs(), t.TempDir()))
+}
+
+func TestInteropConnect_CopiesAFileExactlyOnceThroughKills(t *testing.T) {
+	t.Parallel()
+	p := newPipeline(t)
+	worker, err := jvm.CompileWith(p.ctx, connectPOM, "testdata/FileSource.java")
+	check(t, err)
+	file, err := os.Create(filepath.Join(t.TempDir(), "lines"))
+	check(t, err)
+	defer file.Close()
+	p.feed = func(_, value string) {
+		if _, err := file.WriteString(value + "\n"); err != nil {
+			p.fail(err)
+		}
+	}
+	p.run(1, p.launcher(worker, p.cluster.KafkaAddrs(), harness.LastingAddr(), file.Name()))
+}
+
+func TestInteropTransactionsTool_ListsDescribesAndAborts(t *testing.T) {
+	t.Parallel()
+	b := startBroker(t, nil)
+	b.createTopic("orders", 1)
+	c := newClient(t, b.addr, kgo.TransactionalID("stuck"), kgo.TransactionTimeout(hangTimeout))
+	check(t, c.BeginTransaction())
+	check(t, c.ProduceSync(b.ctx, &kgo.Record{Topic: "orders"}).FirstErr())
+	producer, _, err := c.ProducerID(b.ctx)
+	check(t, err)
+	tool, err := jvm.Tool("org.apache.kafka.tools.TransactionsCommand")
+	check(t, err)
+	for _, step := range [][2]string{
+		{"describe-producers --topic orders --partition 0", `PRODUCER\s+0\s.*\s0\s*$`},
+		{"describe --transactional-id stuck", `stuck\s+PRODUCER\s+0\s+Ongoing\s.*orders-0`},
+		{"abort --topic orders --partition 0 --start-offset 0", `^$`},
+		{"list", `stuck\s+0\s+PRODUCER\s+CompleteAbort`},
+	} {
+		out, err := tool.Output(b.ctx, append([]string{"--bootstrap-server", b.addr}, strings.Fields(step[0])...)...)
+		check(t, err)
+		want := strings.ReplaceAll(step[1], "PRODUCER", strconv.FormatInt(producer, 10))
+		if !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("%s printed\n%s", step[0], out)
+		}
+	}
+}
+
+// The tests below take too long for CI, so only "make soak" runs them.
+
+func TestSoakFlink_SinksExactlyOnceThroughKills(t *testing.T) {
+	// They find the transactions of a killed job by probing ids and by listing them.
+	for _, naming := range []string{"INCREMENTING", "POOLING"} {
+		t.Run(naming, func(t *testing.T) {
+			p := newPipeline(t)
+			job, err := jvm.CompileWith(p.ctx, "tests/kafka/testdata/flink.pom.xml", "testdata/FlinkCopy.java")
+			check(t, err)
+			p.run(*soakRounds, p.launcher(job, p.cluster.KafkaAddrs(), t.TempDir(), naming))
+		})
+	}
+}
+
+func TestSoakSpring_CopiesExactlyOnceThroughKills(t *testing.T) {
+	p := newPipeline(t)
+	app, err := jvm.CompileWith(p.ctx, "tests/kafka/testdata/spring.pom.xml", "testdata/SpringCopy.java")
+	check(t, err)
+	p.run(*soakRounds, p.launcher(app, p.cluster.KafkaAddrs()))
+}
+
+func TestSoakFranzGo_OwnTxnETL(t *testing.T) {
+	b := startBroker(t, nil)
+	cmd := exec.CommandContext(patiently(t, 3*hangTimeout), "go", "test", "-count=1", "-vet=off", "-v",
+		"-run", "^TestTxnEtl$", "github.com/twmb/franz-go/pkg/kgo")
+	cmd.Env = append(os.Environ(), "KGO_SEEDS="+b.addr, "KGO_TEST_RF=1", "KGO_TEST_RECORDS=20000", "KGO_LOG_LEVEL=none")
+	out := output(t, cmd)
+	if !strings.Contains(out, "--- PASS: TestTxnEtl/") {
+		t.Fatalf("no case of TestTxnEtl ran:\n%s", out)
+	}
+	t.Log(strings.Join(regexp.MustCompile(`--- \w+: .*`).FindAllString(out, -1), "\n"))
+}
+
+var soakRounds = flag.Int("rounds", 3, "how often the soak tests kill their application")

@@ -1,0 +1,113 @@
+//go:build interop
+
+package kafka
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/mortarmq/mortarmq/tests/harness/jvm"
+)
+
+// The test follows docs/guides/from-kafka.md, with the page's properties. An aborted transaction makes the offsets
+// differ, and the topic gains a partition during the copy.
+func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
+	t.Parallel()
+	p := newPipeline(t)
+	mirrorMaker, err := jvm.ToolWith(connectPOM, "org.apache.kafka.connect.mirror.MirrorMaker")
+	check(t, err)
+	kafka, err := jvm.StartKafka(p.ctx, t.TempDir(), nil)
+	check(t, err)
+	defer kafka.Stop()
+	manual := kgo.RecordPartitioner(kgo.ManualPartitioner())
+	source := newClient(t, kafka.Addr, p.options(kgo.TransactionalID("shop"), manual)...)
+	admin := kadm.NewClient(source)
+	_, err = admin.CreateTopic(p.ctx, 1, 1, map[string]*string{"retention.ms": new("86400000")}, "orders")
+	check(t, err)
+
+	var want []string
+	publish := func(partition int32, commit kgo.TransactionEndTry) {
+		check(t, source.BeginTransaction())
+		var positions kadm.Offsets
+		for i := range 20 {
+			r := &kgo.Record{Topic: "orders", Partition: partition, Value: fmt.Append(nil, partition, commit, i)}
+			if check(t, source.ProduceSync(p.ctx, r).FirstErr()); commit {
+				want = append(want, string(r.Value))
+			}
+			positions.AddOffset("orders", partition, r.Offset+1, -1)
+		}
+		check(t, source.EndTransaction(p.ctx, commit))
+		check(t, admin.CommitAllOffsets(p.ctx, "billing", positions))
+	}
+	copied := func() bool {
+		positions, _ := p.admin.FetchOffsets(p.ctx, "billing")
+		sum := 0
+		positions.Each(func(o kadm.OffsetResponse) { sum += int(o.At) })
+		return sum == len(want)
+	}
+	publish(0, kgo.TryAbort)
+	publish(0, kgo.TryCommit)
+	stop := p.launcher(mirrorMaker, mirrorProperties(t, kafka.Addr, p.cluster.KafkaAddrs()))()
+	defer stop()
+	eventually(p.ctx, t, "the group is at the end of the copy", copied)
+	_, err = admin.CreatePartitions(p.ctx, 1, "orders")
+	check(t, err)
+	eventually(p.ctx, t, "the producer knows the new partition", func() bool {
+		source.ForceMetadataRefresh()
+		leader, _, _ := source.PartitionLeader("orders", 1)
+		return leader >= 0
+	})
+	publish(1, kgo.TryCommit)
+	eventually(p.ctx, t, "the group is at the end of the new partition", copied)
+	stop()
+
+	after := []string{"after 0", "after 1"}
+	producer := p.client(manual)
+	for i, value := range after {
+		r := &kgo.Record{Topic: "orders", Partition: int32(i), Value: []byte(value)}
+		check(t, producer.ProduceSync(p.ctx, r).FirstErr())
+	}
+	expectValues(p.ctx, t, p.client(kgo.ConsumeTopics("orders"), kgo.ConsumerGroup("billing")), after)
+	expectValues(p.ctx, t, p.client(kgo.ConsumeTopics("orders")), append(want, after...))
+	leader, err := p.cluster.Leader(p.ctx)
+	check(t, err)
+	out := runCLI(p.ctx, t, p.cluster.Node(leader), "topics", "describe", "orders")
+	if !strings.Contains(out, "86400000") {
+		t.Errorf("the retention was not copied:\n%s", out)
+	}
+}
+
+// mirrorProperties saves the page's properties with the test's addresses, and returns the file's path.
+func mirrorProperties(t *testing.T, from, to string) string {
+	page, err := os.ReadFile(filepath.Join(root, "docs/guides/from-kafka.md"))
+	check(t, err)
+	text := regexp.MustCompile("(?s)```properties mm2.properties\n(.*?)```").FindStringSubmatch(string(page))[1]
+	text = strings.NewReplacer("kafka.example.com:9092", from, "127.0.0.1:9092", to).Replace(text)
+	for _, topic := range []string{"config", "offset", "status"} { // this Kafka has one broker
+		text += "kafka." + topic + ".storage.replication.factor = 1\n"
+	}
+	path := filepath.Join(t.TempDir(), "mm2.properties")
+	check(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// expectValues requires a consumer's first messages to have these values, in any order.
+func expectValues(ctx context.Context, t *testing.T, c *kgo.Client, want []string) {
+	t.Helper()
+	var got []string
+	for len(got) < len(want) && ctx.Err() == nil {
+		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Value)) })
+	}
+	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		t.Errorf("consumed %q, want %q", got, want)
+	}
+}
