@@ -108,7 +108,7 @@ var allowed = map[string]string{
 // pure packages do no I/O, start no goroutines and read no clock. The Makefile's ALONE lists them too.
 var pure = []string{
 	"protocol", "engine/group", "engine/ledger", "engine/metadata", "engine/deadletter", "engine/dedupsnap",
-	"engine/replica", "engine/peerwire", "net/kafka/internal/membership",
+	"engine/replica", "engine/peerwire", "net/kafka/internal/membership", "internal/kafkatxn",
 }
 
 var impure = []string{
