@@ -71,7 +71,11 @@ func (w *batchWorker) claim(l *lane) *lane {
 		if m.Attempt > 1 && count > 0 {
 			break
 		}
-		if l.queue.Take(); !m.Active() || !m.turn.CompareAndSwap(0, begun) {
+		if l.queue.Take(); m.Active() && m.lapsed != nil {
+			mb.splitFront(l, m)
+			continue
+		}
+		if !m.Active() || !m.turn.CompareAndSwap(0, begun) {
 			continue
 		}
 		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.cost)
@@ -158,9 +162,15 @@ func (w *batchWorker) ackAll() {
 	mb := w.mb
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	runs := false
-	w.ack(w.claimed)
-	for _, m := range w.claimed {
+	list, runs := w.claimed, false
+	if slices.ContainsFunc(list, func(m *Message) bool { return m.lapsed != nil }) {
+		list = nil
+		for _, m := range w.claimed {
+			list = mb.split(list, m)
+		}
+	}
+	w.ack(list)
+	for _, m := range list {
 		if poison(m); m.run != nil {
 			m.run.Release()
 			m.run, runs = nil, true

@@ -85,6 +85,17 @@ func (r *batchRun) next(t *testing.T, first uint64, count int) *Batch {
 // requireOutcome waits for exactly these ACKs and NACKs, by sequence, and for the credit of that many messages.
 func (r *batchRun) requireOutcome(t *testing.T, acked []uint64, nacked map[uint64]protocol.NackReason) {
 	t.Helper()
+	r.requireResponses(t, acked, nacked, len(acked)+len(nacked))
+}
+
+// requireAcked waits for exactly these ACKs, and for the credit of ended messages.
+func (r *batchRun) requireAcked(t *testing.T, acked []uint64, ended int) {
+	t.Helper()
+	r.requireResponses(t, acked, nil, ended)
+}
+
+func (r *batchRun) requireResponses(t *testing.T, acked []uint64, nacked map[uint64]protocol.NackReason, ended int) {
+	t.Helper()
 	b := r.broker
 	eventually(t, b, fmt.Sprint("the broker has the ACKs ", acked, " and NACKs ", nacked), func() bool {
 		var got []uint64
@@ -103,7 +114,7 @@ func (r *batchRun) requireOutcome(t *testing.T, acked []uint64, nacked map[uint6
 			}
 		}
 		slices.Sort(got)
-		return slices.Equal(got, acked) && len(b.nacks) == len(nacked) && credit == len(acked)+len(nacked) &&
+		return slices.Equal(got, acked) && len(b.nacks) == len(nacked) && credit == ended &&
 			!slices.ContainsFunc(b.nacks, func(n protocol.Nack) bool {
 				reason, ok := nacked[n.Sequence]
 				return !ok || reason != n.Reason || n.DeliveryID%5000 != n.Sequence
@@ -223,7 +234,7 @@ func TestRunBatch_WhatItGivesBackOrLeavesReachesMessagesIntact(t *testing.T) {
 	r.requireOutcome(t, sequences(1, gatherCount+3), nil)
 }
 
-func TestRunBatch_RenewsEveryLeaseAndEndsARunThatIsRedelivered(t *testing.T) {
+func TestRunBatch_RenewsEveryLeaseAndEndsOnlyTheMessageThatIsRedelivered(t *testing.T) {
 	r := startBatchRun(t, ConsumerOptions{})
 	r.deliver(runFrame(1, 3, 1))
 	acked := r.next(t, 1, 3).Acked()
@@ -233,12 +244,35 @@ func TestRunBatch_RenewsEveryLeaseAndEndsARunThatIsRedelivered(t *testing.T) {
 		return len(got) == 3 && got[2].Sequence == 3 && got[2].DeliveryID == 5003
 	})
 	r.deliver(runFrame(2, 1, 2))
-	eventually(t, r.broker, "the run's credit is returned", func() bool { return len(r.broker.credits) == 2 })
+	r.awaitArrival(t, 2)
 	r.results <- nil
 	if err := <-acked; !errors.Is(err, ErrDeliveryEnded) {
 		t.Errorf("got %v", err)
 	}
 	r.next(t, 2, 1)
+	r.requireAcked(t, []uint64{1, 3}, 3)
+}
+
+func TestRunBatch_ADamagedBatchNeverReachesTheHandler(t *testing.T) {
+	for name, damage := range map[string]func(record []byte) []byte{
+		"record header": func(record []byte) []byte { record[47]++; return record },
+		"value":         func(record []byte) []byte { record[len(record)-2]++; return record },
+		// Only the producer's checksum shows damage from before the broker made the record.
+		"value before it was stored": func(record []byte) []byte {
+			record[len(record)-2]++
+			return batchRecord(1, record[56:])
+		},
+	} {
+		r, frame := startBatchRun(t, ConsumerOptions{}), runFrame(1, 3, 1)
+		frame.Records = damage(frame.Records)
+		mb := r.sole()
+		mb.mu.Lock()
+		err := mb.onFrame(protocol.OpMsgBatch, frame.AppendFrame(nil)[protocol.HeaderSize:])
+		if err == nil || !strings.Contains(err.Error(), "checksum") || !mb.part(0).idle() {
+			t.Errorf("%s: error %v, queued: %t", name, err, !mb.part(0).idle())
+		}
+		mb.mu.Unlock()
+	}
 }
 
 func TestRunBatch_ARevocationWaitsForTheBatchAndFollowsItsAck(t *testing.T) {

@@ -80,6 +80,7 @@ type member struct {
 	recent          *assigned // the last one looked up
 	lanes           int       // per partition
 	seed            maphash.Seed
+	renewals        renewalQueue
 	leaseTerms
 	fetchingHandover, fetchingFloors bool // fetchHandover and fetchFloors are running
 
@@ -111,6 +112,7 @@ func newMember(c *Client, t Topic, group string, opts *ConsumerOptions, slots *s
 		parts: map[uint16]*assigned{}, lanes: opts.lanes(), seed: maphash.MakeSeed(),
 	}
 	mb.assumeLease(opts.Lease)
+	mb.renewals.mb = mb
 	mb.changed.L, mb.callsChanged.L = &mb.mu, &mb.mu
 	mb.abandoned, mb.abandon = context.WithCancel(context.Background())
 	return mb

@@ -12,6 +12,7 @@ import (
 // ackRequest is an ACK or NACK that has no final response yet.
 type ackRequest struct {
 	m       *Message // nil for probeQuorum
+	index   uint16   // the message of a run that a renewal is for
 	op      protocol.Op
 	reason  protocol.NackReason
 	flags   uint16
@@ -33,6 +34,8 @@ type lostAck struct {
 const maxLost = maxCreditCount
 
 func (a *ackRequest) endsDelivery() bool { return a.m != nil && a.flags&protocol.AckFlagProgress == 0 }
+
+func (a *ackRequest) renews() bool { return a.m != nil && a.flags&protocol.AckFlagProgress != 0 }
 
 // final reports whether a is meant to prevent redelivery.
 func (a *ackRequest) final() bool {
@@ -143,15 +146,16 @@ func (mb *member) sendAck(a ackRequest) {
 		mb.inflight.Push(a)
 		return
 	}
-	for i := range m.count() { // of a run, only renewals come here
-		mb.writeAck(&a, uint64(i))
-		mb.inflight.Push(a)
+	if a.renews() {
+		mb.renewals.inflight++
 	}
+	mb.writeAck(&a)
+	mb.inflight.Push(a)
 }
 
-// writeAck appends the frame for message i of a.
-func (mb *member) writeAck(a *ackRequest, i uint64) {
-	m := a.m
+// writeAck appends the frame for a.
+func (mb *member) writeAck(a *ackRequest) {
+	m, i := a.m, uint64(a.index)
 	sequence, deliveryID := m.Sequence+i, m.deliveryID+i
 	c, _ := mb.out.Reserve(maxFrame)
 	if a.op == protocol.OpAck {
@@ -176,13 +180,8 @@ func (mb *member) progress(m *Message) error {
 		return ErrDeliveryEnded
 	}
 	m.startedAt = mb.tick
-	mb.renew(m)
+	mb.renewals.add(m)
 	return nil
-}
-
-func (mb *member) renew(m *Message) {
-	mb.sendAck(ackRequest{m: m, op: protocol.OpAck, flags: protocol.AckFlagProgress})
-	m.renewed = mb.tick
 }
 
 func (mb *member) release(m *Message) {
@@ -238,6 +237,9 @@ func (mb *member) settleAck(a ackRequest, refusal *protocol.Error) {
 		if refusal.Code == protocol.CodeUnknownDelivery {
 			mb.onExpired(&a)
 		}
+	}
+	if a.renews() {
+		mb.renewals.onResponse()
 	}
 	if a.retried {
 		mb.retrying -= a.m.count()

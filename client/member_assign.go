@@ -24,6 +24,7 @@ type assigned struct {
 	spare     []*lane  // see spareLane
 	head      *Message // the unfinished messages, in the order of delivery
 	tail      *Message
+	index     sequenceIndex
 	revoke    *protocol.Notice // to be confirmed when the started messages are finished
 	revokeBy  uint64           // tick
 	stop      atomic.Bool      // revoke is set, so no further message may be started
@@ -168,6 +169,7 @@ func (mb *member) onTick() (waits bool) {
 	mb.credit.tick() // returns what was withheld while ACKs were being retried
 	mb.pull()
 	for _, part := range mb.parts {
+		part.index = sequenceIndex{}
 		mb.renewLeases(part)
 		mb.settleRevoke(part)
 	}

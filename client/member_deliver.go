@@ -139,12 +139,9 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 
 // supersede ends the older delivery of a redelivered message, whose lease has expired at the broker.
 func (mb *member) supersede(part *assigned, sequence uint64) {
-	for m := part.head; m != nil; m = m.next {
-		if m.Sequence <= sequence && sequence <= m.Sequence+uint64(m.more) {
-			mb.end(m, false)
-			mb.learnLease(mb.tick - m.renewed)
-			return
-		}
+	if m := part.index.find(part.head, sequence); m != nil {
+		mb.lapse(m, int(sequence-m.Sequence), false)
+		mb.learnLease(mb.tick - m.renewed)
 	}
 }
 

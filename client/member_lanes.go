@@ -67,9 +67,7 @@ func (mb *member) claim(l *lane, batch []*Message) (*lane, int) {
 		switch m := l.queue.Take(); {
 		case !m.Active():
 		case m.more > 0: // it arrived for RunBatch
-			for _, single := range slices.Backward(mb.split(nil, m)) {
-				l.queue.PushFront(single)
-			}
+			mb.splitFront(l, m)
 		default:
 			batch[n] = m
 			n++

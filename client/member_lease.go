@@ -63,15 +63,12 @@ func (mb *member) stopFastRenewal() {
 	mb.fast = nil
 }
 
-// renewAll renews every lease that is still wanted, unless the broker lags far behind with its responses.
+// renewAll renews every lease that is still wanted.
 func (mb *member) renewAll() {
-	if mb.inflight.Len() >= maxAcksInFlight {
-		return
-	}
 	for _, part := range mb.parts {
 		for m := part.head; m != nil; m = m.next {
 			if mb.waits(m) || !mb.overdue(m) {
-				mb.renew(m)
+				mb.renewals.add(m)
 			}
 		}
 	}
@@ -86,7 +83,7 @@ func (mb *member) overdue(m *Message) bool {
 // or the group was reset. If a renewal after a third of the lease found that out, expiry is assumed. If a late ACK did,
 // deliver decides when the message is redelivered, which never happens in a broadcast group.
 func (mb *member) onExpired(a *ackRequest) {
-	mb.end(a.m, mb.opts.Broadcast) // a broadcast group never redelivers it
+	mb.lapse(a.m, int(a.index), mb.opts.Broadcast) // a broadcast group never redelivers it
 	if a.flags&protocol.AckFlagProgress != 0 && a.held >= mb.lease/3 || mb.opts.Broadcast && !a.retried {
 		mb.learnLease(a.held)
 		return
@@ -138,7 +135,7 @@ func (mb *member) renewLeases(part *assigned) {
 			}
 			mb.end(m, mb.opts.Broadcast)
 		case idle >= mb.renewAfter && (waits || !mb.overdue(m)):
-			mb.renew(m)
+			mb.renewals.add(m)
 		}
 		m = next
 	}

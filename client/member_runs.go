@@ -1,6 +1,10 @@
 package client
 
-import "github.com/mortarmq/mortarmq/internal/batch"
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+)
 
 // While RunBatch is running, a stored batch is kept as a run: one Message that stands for all of its messages, which
 // have consecutive sequences and delivery ids and were leased together. It is queued, renewed, acknowledged and ended
@@ -8,6 +12,35 @@ import "github.com/mortarmq/mortarmq/internal/batch"
 
 // count returns how many messages m stands for.
 func (m *Message) count() int { return 1 + int(m.more) }
+
+// hasLapsed reports whether the broker has ended the delivery of message i of a run that goes on.
+func (m *Message) hasLapsed(i int) bool { return m.lapsed[i] }
+
+// holds reports whether sequence is one of m's messages and has not lapsed.
+func (m *Message) holds(sequence uint64) bool {
+	return m.Sequence <= sequence && sequence <= m.Sequence+uint64(m.more) && !m.hasLapsed(int(sequence-m.Sequence))
+}
+
+// lapse is end for message i of m. The others of a run keep their leases. A worker may be reading the run, so the
+// message is only marked, and split ends it.
+func (mb *member) lapse(m *Message, i int, done bool) {
+	if m.more > 0 && m.Active() {
+		if m.lapsed == nil {
+			m.lapsed = map[int]bool{}
+		}
+		if m.lapsed[i] = true; len(m.lapsed) < m.count() {
+			return
+		}
+	}
+	mb.end(m, done)
+}
+
+// splitFront replaces a run that was taken from the front of a lane with its messages.
+func (mb *member) splitFront(l *lane, m *Message) {
+	for _, single := range slices.Backward(mb.split(nil, m)) {
+		l.queue.PushFront(single)
+	}
+}
 
 // keepsRuns reports whether a delivery's batches are kept whole. A shared group counts slots, and ParallelKeys chooses
 // lanes, for each message.
@@ -63,6 +96,9 @@ func (mb *member) split(list []*Message, m *Message) []*Message {
 			m.part.insert(single, m)
 		}
 		m.part.remove(m)
+		for i := range m.lapsed {
+			mb.end(list[first+i], mb.opts.Broadcast)
+		}
 	}
 	return list
 }
@@ -76,6 +112,7 @@ func (mb *member) dropMalformed(m *Message, cause error) {
 
 // insert adds m to the unfinished messages before next, or at the end if that is nil.
 func (part *assigned) insert(m, next *Message) {
+	part.index.add(m)
 	if m.next = next; next == nil {
 		m.prev, part.tail = part.tail, m
 	} else {
@@ -90,6 +127,7 @@ func (part *assigned) insert(m, next *Message) {
 
 // remove takes m out of the unfinished messages.
 func (part *assigned) remove(m *Message) {
+	part.index.remove(m)
 	if m.prev == nil {
 		part.head = m.next
 	} else {

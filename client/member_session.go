@@ -232,7 +232,7 @@ func (mb *member) disconnect() {
 		}
 		a.notify(ErrConnectionLost)
 	}
-	mb.retry, mb.retrying = nil, 0
+	mb.retry, mb.retrying, mb.renewals = nil, 0, renewalQueue{mb: mb}
 	mb.changed.Broadcast()
 }
 

@@ -40,10 +40,12 @@ type Message struct {
 	cost           uint32
 	more           uint16        // further messages, if this is a run; see member_runs.go
 	run            *batch.Run    // their content, until they are finished
+	lapsed         map[int]bool  // indexes of those whose delivery the broker has ended
 	turn           atomic.Uint64 // how far the application has got with it; see begun
 	startedAt      uint64        // the tick at which the application got it; advances while it waits
 	renewed        uint64        // tick of the last PROGRESS, or of the delivery
 	ended          atomic.Bool
+	renewalDue     bool     // it waits in the renewalQueue
 	cut            bool     // its connection was lost, and it has not been acknowledged since
 	prev, next     *Message // in part's list of unfinished messages
 }
