@@ -163,6 +163,7 @@ func (r *Reader) Next(ctx context.Context) (StoredMessage, error) {
 		more = s.Next()
 	}
 	if !more || s.Sequence != r.page.next {
+		r.page.reportDamage(ctx)
 		r.err = fmt.Errorf("reader for %q: partition %d: sequence %d: %w",
 			r.name, partition, r.page.next, cmp.Or(s.Err(), errMissingRecord))
 		return StoredMessage{}, r.err

@@ -32,6 +32,7 @@ type readCursor struct {
 type page struct {
 	fetcher   *fetcher
 	cursor    *readCursor
+	node      string // the address that it came from
 	records   []byte
 	next, end uint64
 }
@@ -53,6 +54,7 @@ type fetcher struct {
 	ranges     []PartitionRange
 	stale      bool          // ranges did not come from a leader
 	cursors    []*readCursor // only the session's goroutine changes them
+	node       string        // the address of the current connection
 	cluster    [16]byte      // the id of the cluster in which the cursors are known to hold
 	skew       atomic.Int64  // the broker's clock minus ours
 
@@ -166,7 +168,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 	err = f.route.divert(ctx, at, func(from *readLink) (err error) {
 		from.Ready = l.Ready
 		s := newFetchStream(f, from.Conn)
-		s.accept = from.role
+		s.accept, f.node = from.role, from.Addr
 		progress, err = s.run(ctx)
 		return err
 	})
@@ -277,7 +279,7 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uin
 		f.client.cfg.Logger.Warn("retention removed messages before they were read", "topic", f.topic.Name,
 			"partition", f.first+c.Partition, "from", c.next, "count", first-c.next)
 	}
-	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next),
+	p := page{fetcher: f, cursor: c, node: f.node, records: records, next: max(first, c.next),
 		end: min(next, f.end(c.PartitionRange))}
 	if c.next = next; next > c.mark.next {
 		c.mark = readMark{next, timeMs}

@@ -13,8 +13,10 @@ import (
 
 // awaitingResponse returns a Reader of sequences 1 to 5 and its stream, on which the first request is in flight.
 func awaitingResponse(t *testing.T, log io.Writer) (*Reader, *fetchStream) {
-	c := &Client{cfg: &link.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}}
+	b := newBatchBroker(t)
+	c := dialFake(t, b, WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 	f := newFetcher(c, Topic{Name: "t"}, ReaderOptions{Partitions: []uint16{0}, StopAtEnd: true})
+	f.node = b.addr()
 	f.schedule(&readCursor{PartitionRange: PartitionRange{Start: 1, Last: 5}, next: 1})
 	s := newFetchStream(f, nil)
 	s.open[0] = &fetchRequest{f.acquire(t.Context())}

@@ -33,7 +33,10 @@ type batchRig struct {
 }
 
 func startBatchRig(t *testing.T) *batchRig {
-	d := startBroker(t, map[string]any{"journal_file_bytes": 4 << 20, "segment_max_bytes": 1 << 20, "tail_bytes": 1 << 20, "delivery_lease_ms": "1h"})
+	d := startBroker(t, map[string]any{
+		"journal_file_bytes": 4 << 20, "segment_max_bytes": 1 << 20, "tail_bytes": 1 << 20, "delivery_lease_ms": "1h",
+		"scrub_bytes_per_second": 0, // damage is to be found by reads
+	})
 	conn, err := harness.DialV2(d.ClientAddr, "")
 	check(t, err)
 	t.Cleanup(func() { conn.Close() })

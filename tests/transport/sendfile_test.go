@@ -71,22 +71,32 @@ func TestSendfile_GroupsThatSplitBatchesGetTheSameMessages(t *testing.T) {
 	}
 }
 
-func TestSendfile_DamageAfterVerificationIsFoundAndNotDelivered(t *testing.T) {
-	t.Parallel()
-	const damaged = 2500
-	r, ctx := startWarmBacklog(t), testContext(t)
+// damage overwrites the start of a message's value in its segment.
+func (r *batchRig) damage(t *testing.T, sequence uint64) {
 	segments, err := filepath.Glob(filepath.Join(r.DataDir, "topics", "*", "*", "*.mqs"))
 	check(t, err)
 	for _, path := range segments {
 		data, err := os.ReadFile(path)
-		if check(t, err); bytes.Contains(data, valueOf(damaged)) {
+		if check(t, err); bytes.Contains(data, valueOf(sequence)) {
 			f, err := os.OpenFile(path, os.O_WRONLY, 0)
 			check(t, err)
-			_, err = f.WriteAt([]byte("rot"), int64(bytes.Index(data, valueOf(damaged))))
+			_, err = f.WriteAt([]byte("rot"), int64(bytes.Index(data, valueOf(sequence))))
 			check(t, err)
 			check(t, f.Close())
 		}
 	}
+}
+
+func (r *batchRig) quarantined() bool {
+	reports, _ := filepath.Glob(filepath.Join(r.DataDir, "topics", "*", "*", "quarantine-*"))
+	return len(reports) > 0
+}
+
+func TestSendfile_DamageAfterVerificationIsFoundAndNotDelivered(t *testing.T) {
+	t.Parallel()
+	const damaged = 2500
+	r, ctx := startWarmBacklog(t), testContext(t)
+	r.damage(t, damaged)
 	before := r.metric(t, sendfileBytes)
 	options := client.ConsumerOptions{GroupSettings: []byte(`{"retry":[10]}`)}
 	k, err := dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", options)
@@ -102,11 +112,30 @@ func TestSendfile_DamageAfterVerificationIsFoundAndNotDelivered(t *testing.T) {
 		case <-time.After(10 * time.Millisecond):
 		}
 		check(t, ctx.Err())
-		if reports, _ := filepath.Glob(filepath.Join(r.DataDir, "topics", "*", "*", "quarantine-*")); len(reports) > 0 {
+		if r.quarantined() {
 			break
 		}
 	}
 	if r.metric(t, sendfileBytes) == before {
 		t.Error("the damage was found before anything left by sendfile")
+	}
+}
+
+func TestSendfile_AReaderThatFindsDamageHasTheBrokerFindIt(t *testing.T) {
+	t.Parallel()
+	const damaged = 12_500
+	r, ctx := startWarmBacklog(t), testContext(t)
+	r.damage(t, damaged)
+	reader, err := dial(t, r.ClientAddr).NewReader(ctx, "t", client.ReaderOptions{From: client.Earliest()})
+	check(t, err)
+	defer reader.Close()
+	for err == nil {
+		var m client.StoredMessage
+		if m, err = reader.Next(ctx); err == nil && !bytes.Equal(m.Value, valueOf(m.Sequence)) {
+			t.Fatalf("message %d is %q", m.Sequence, m.Value)
+		}
+	}
+	for t.Log(err); !r.quarantined(); time.Sleep(10 * time.Millisecond) {
+		check(t, ctx.Err())
 	}
 }
