@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/container"
 )
 
 // subscription is a run of sub that prints. Except for count, its state belongs to the one handler.
@@ -17,21 +16,11 @@ type subscription struct {
 	count    atomic.Uint64
 	stop     context.CancelFunc // ends RunBatch
 	writeErr error
-	// printed has, by partition, the printed messages whose ACKs are unconfirmed. If one is redelivered, it is
-	// acknowledged but not printed again. A redelivery after the confirmation is printed: the group was reset.
-	printed     map[uint16]*ranges
-	unconfirmed container.Deque[printedBatch]
-}
-
-// printedBatch is a batch whose ACKs are in flight.
-type printedBatch struct {
-	acked <-chan error
-	from  *ranges
-	runs  []seqRange
+	printed  printedLog
 }
 
 func newSubscription(m *member, format formatter) *subscription {
-	return &subscription{member: m, out: newPrinter(m.inv.Stdout, format), printed: map[uint16]*ranges{}}
+	return &subscription{member: m, out: newPrinter(m.inv.Stdout, format), printed: printedLog{}}
 }
 
 // follow prints and acknowledges messages until there is a reason to stop.
@@ -60,11 +49,7 @@ func (s *subscription) follow(ctx context.Context) error {
 // handle writes a batch and flushes the output before the batch is acknowledged. Messages beyond --count, or all of
 // them after a write error, are given back without using up an attempt.
 func (s *subscription) handle(_ context.Context, b *client.Batch) error {
-	s.forgetConfirmed()
-	if s.printed[b.Partition] == nil {
-		s.printed[b.Partition] = &ranges{}
-	}
-	batch, count := printedBatch{acked: b.Acked(), from: s.printed[b.Partition]}, s.count.Load()
+	printed, batch, count := s.printed.partition(b.Partition), printedBatch{acked: b.Acked()}, s.count.Load()
 	wanted := s.o.partition < 0 || int(b.Partition) == s.o.partition
 	for i := 0; i < len(b.Messages) && s.writeErr == nil; i++ {
 		m := &b.Messages[i]
@@ -72,7 +57,7 @@ func (s *subscription) handle(_ context.Context, b *client.Batch) error {
 			m.Fail(context.Canceled)
 			continue
 		}
-		if batch.add(m.Sequence); wanted && batch.from.add(m.Sequence) {
+		if batch.add(m.Sequence); wanted && printed.add(m.Sequence) {
 			count++
 			s.writeErr = s.out.print(received{borrowed(b.Partition, m), b.Topic, m.Attempt})
 		}
@@ -87,7 +72,7 @@ func (s *subscription) handle(_ context.Context, b *client.Batch) error {
 	if s.writeErr != nil {
 		return context.Canceled
 	}
-	s.unconfirmed.Push(batch)
+	printed.unconfirmed.Push(batch)
 	if s.end != nil {
 		s.end.wake()
 	}
@@ -96,25 +81,6 @@ func (s *subscription) handle(_ context.Context, b *client.Batch) error {
 
 // reached reports whether count messages are all that --count asks for.
 func (s *subscription) reached(count uint64) bool { return s.o.count > 0 && count == s.o.count }
-
-func (b *printedBatch) add(sequence uint64) {
-	if n := len(b.runs) - 1; n >= 0 && b.runs[n].last+1 == sequence {
-		b.runs[n].last++
-	} else {
-		b.runs = append(b.runs, seqRange{sequence, sequence})
-	}
-}
-
-// forgetConfirmed removes from printed what the broker has confirmed.
-func (s *subscription) forgetConfirmed() {
-	for s.unconfirmed.Len() > 0 && len(s.unconfirmed.Front().acked) > 0 {
-		if b := s.unconfirmed.Take(); <-b.acked == nil {
-			for _, run := range b.runs {
-				b.from.remove(run)
-			}
-		}
-	}
-}
 
 // borrowed converts a message of a batch. The result is valid as long as the batch.
 func borrowed(partition uint16, m *client.BatchMessage) client.StoredMessage {
