@@ -67,6 +67,7 @@ func (c *conn) serve() {
 		c.reset()
 	}
 	_ = c.nc.Close()
+	c.verifySentFiles()
 }
 
 // reset turns a client away for now; the protocol has no way to say why. It must not see an orderly close: before the

@@ -32,10 +32,10 @@ var encoders = sync.Pool{New: func() any { return new(record.Encoder) }}
 // Reads never wait. When a partition has nothing more, a watch is left on it: a waiting read that only signals. Watches outlast requests, so
 // an idle partition costs the engine nothing however often the consumer asks about it.
 type fetcher struct {
-	watches  map[partitionKey]*watch
-	fileEnds fileEnds
-	wake     chan struct{}
-	reads    readGroup
+	watches   map[partitionKey]*watch
+	sentFiles sentFiles
+	wake      chan struct{}
+	reads     readGroup
 	gathering
 }
 
@@ -117,7 +117,7 @@ func (c *conn) planFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	f := &c.fetcher
 	if f.watches == nil {
 		f.watches, f.wake = map[partitionKey]*watch{}, make(chan struct{}, 1)
-		f.fileEnds = fileEnds{}
+		f.sentFiles = sentFiles{}
 	}
 	f.limit, f.held.budget = min(max(int(req.MaxBytes), 1), maxFetchBytes), c.s.memory.fetch
 	// A watch may not have fired yet for a message that is already acknowledged. Only a request that waits can rely on it.

@@ -1,13 +1,25 @@
 package kafka
 
-// fileEnds has, for each partition whose last batches a connection sent from a file, the sequence after them.
-//
-// A consumer that asks for them again has probably found a wrong checksum. It gets an ordinary read, which verifies
-// the file and reports the damage.
-type fileEnds map[partitionKey]uint64
+import (
+	"github.com/mortarmq/mortarmq/engine"
+	"github.com/mortarmq/mortarmq/engine/coord"
+)
 
-// maxFileEnds bounds a fileEnds, which would otherwise keep every partition that a connection has stopped reading.
-const maxFileEnds = 4096
+// sentFiles has, by partition, the batches that a connection sent from files and whose successors the consumer has not
+// asked for yet.
+//
+// Only the consumer verifies them. If it finds a wrong checksum, it asks for them again or disconnects. In both cases
+// the broker reads them in the ordinary way, which verifies the file and reports the damage.
+type sentFiles map[partitionKey]sentRange
+
+// sentRange is the sequences from first up to, but not including, end.
+type sentRange struct {
+	topic      *coord.Topic
+	first, end uint64
+}
+
+// maxSentFiles bounds a sentFiles, which would otherwise keep every partition that a connection has stopped reading.
+const maxSentFiles = 4096
 
 // allowFiles lets the reads of a planned response return file ranges, where the connection can send them.
 func (c *conn) allowFiles() {
@@ -17,7 +29,9 @@ func (c *conn) allowFiles() {
 	}
 	for i := range f.parts {
 		p := &f.parts[i]
-		p.read.AllowFile = p.first >= f.fileEnds[p.key()]
+		if p.read.AllowFile = p.first >= f.sentFiles[p.key()].end; p.read.AllowFile {
+			delete(f.sentFiles, p.key())
+		}
 	}
 }
 
@@ -25,14 +39,31 @@ func (c *conn) allowFiles() {
 func (c *conn) noteFiles() {
 	f := &c.fetcher
 	for i := range f.parts {
-		switch p := &f.parts[i]; {
-		case p.batches != nil && len(p.batches.files) > 0:
-			if len(f.fileEnds) >= maxFileEnds {
-				clear(f.fileEnds)
+		if p := &f.parts[i]; p.batches != nil && len(p.batches.files) > 0 {
+			if len(f.sentFiles) >= maxSentFiles {
+				clear(f.sentFiles)
 			}
-			f.fileEnds[p.key()] = p.batches.fileEnd
-		case p.batches != nil && p.read.From >= f.fileEnds[p.key()]:
-			delete(f.fileEnds, p.key())
+			f.sentFiles[p.key()] = sentRange{p.read.Topic, p.first, p.batches.fileEnd}
+		}
+	}
+}
+
+// verifySentFiles reads the sentFiles of a connection that has ended, and drops the records. The engine reports any
+// damage that it finds.
+func (c *conn) verifySentFiles() {
+	f := &c.fetcher
+	for key, sent := range f.sentFiles {
+		p := fetchPart{read: engine.Read{
+			Topic: sent.topic, Partition: key.partition, From: sent.first, MaxBytes: maxReadBytes, Sink: &f.reads,
+		}}
+		for r := &p.read; r.From < sent.end; r.From = r.Result.Next {
+			if c.View = c.s.opts.Broker.View(); c.View.Engine == nil || c.Context.Err() != nil {
+				return
+			}
+			c.readAll([]*fetchPart{&p})
+			if r.Release(); r.Code != 0 || r.Result.Next <= r.From {
+				break
+			}
 		}
 	}
 }

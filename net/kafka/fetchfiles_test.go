@@ -22,11 +22,12 @@ func (c *testConn) wireBytes(count int64) (batches []byte) {
 	return batches
 }
 
-// awaitSendfile fetches until the batch at offset 0 comes from its file.
+// awaitSendfile fetches until the batch at offset 0 comes from its file. The connections stay open, because closing one
+// makes the broker verify the file.
 func (b *testBroker) awaitSendfile() {
 	b.await("sendfile", func() bool {
 		c, before := b.dial(), b.kafka.Stats().SendfileBytes
-		defer c.Close()
+		b.t.Cleanup(func() { c.Close() })
 		c.fetch(backlogRequest(0, 1))
 		return b.kafka.Stats().SendfileBytes > before
 	})
@@ -56,9 +57,9 @@ func TestSendfile_GivesTheBytesOfAnOrdinaryFetch(t *testing.T) {
 	}
 }
 
-func TestSendfile_ARepeatedFetchFindsTheDamage(t *testing.T) {
-	b := startBroker(t, Options{Sendfile: true})
-	c := b.dial()
+// fetchDamaged damages the first batch of a backlog, and returns a connection that has received it from its file.
+func (b *testBroker) fetchDamaged() *testConn {
+	t, c := b.t, b.dial()
 	c.create("t", 1)
 	c.storeBacklog(30, 'a')
 	b.awaitSendfile()
@@ -71,7 +72,23 @@ func TestSendfile_ARepeatedFetchFindsTheDamage(t *testing.T) {
 	if !bytes.Contains(p.RecordBatches, []byte("rot")) || validCRC(p.RecordBatches) {
 		t.Fatalf("error %d and %d bytes, want the damaged batch and a wrong CRC", p.ErrorCode, len(p.RecordBatches))
 	}
-	if p = c.fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {
+	return c
+}
+
+func TestSendfile_ARepeatedFetchFindsTheDamage(t *testing.T) {
+	c := startBroker(t, Options{Sendfile: true}).fetchDamaged()
+	if p := c.fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {
+		t.Errorf("error %d and %d bytes", p.ErrorCode, len(p.RecordBatches))
+	}
+}
+
+func TestSendfile_AClientThatDisconnectsHasTheDamageFound(t *testing.T) {
+	b := startBroker(t, Options{Sendfile: true})
+	b.fetchDamaged().Close()
+	b.await("the partition is quarantined", func() bool {
+		return len(must(filepath.Glob(filepath.Join(b.dir, "topics", "1", "0", "quarantine-*")))) > 0
+	})
+	if p := b.dial().fetch(backlogRequest(0, 1))[0]; p.ErrorCode != api.ErrKafkaStorageError {
 		t.Errorf("error %d and %d bytes", p.ErrorCode, len(p.RecordBatches))
 	}
 }
