@@ -453,6 +453,7 @@ func (c *conn) watchPinned() (still bool) {
 // copyBorrowed gives the memory of owners back to them, with the rest of the bytes copied, unless everything that they held a while ago has
 // left: a value of 16 KiB may lie in a slab a hundred times as large, and a reader that takes little would hold as many slabs as values.
 // Values that do not fit in half of MaxOutbound any more stay where they are; they are about as large as their slabs.
+// File ranges are copied too: each holds one of a few descriptors, and the disk space of a removed segment.
 func (c *conn) copyBorrowed() {
 	c.writing.Lock()
 	defer c.writing.Unlock()
@@ -462,11 +463,14 @@ func (c *conn) copyBorrowed() {
 	c.mu.Lock()
 	list := c.out.borrowedUpTo(c.srv.opts.MaxOutbound/2, nil)
 	c.mu.Unlock()
-	for i := range list { // only who holds the writing mutex takes bytes off the queue, so they stay without the other
-		list[i].b = append(make([]byte, 0, len(list[i].b)), list[i].b...)
+	copies := list[:0]
+	for _, s := range list { // bytes leave the queue only under the writing mutex, so they stay without the other
+		if s.clone() {
+			copies = append(copies, s)
+		}
 	}
 	c.mu.Lock()
-	done := c.out.replace(list, nil)
+	done := c.out.replace(copies, nil)
 	if !c.closed && !c.cut {
 		c.account()
 	}

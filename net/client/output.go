@@ -176,26 +176,39 @@ func (q *outQueue) consume(n int, done []coord.Releaser) []coord.Releaser {
 	return done
 }
 
-// borrowed is a segment in memory of an owner, and where it stands: the number of segments in use before it, which only
-// consume changes.
+// borrowed is a segment in memory of an owner or in a file, and where it stands: the number of segments in use before
+// it, which only consume changes.
 type borrowed struct {
-	b  []byte
-	at int
+	b      []byte
+	file   *fileSend // if set, the segment is the last inFile bytes of its range
+	inFile int
+	at     int
 }
 
-// borrowedUpTo appends to list the first segments that lie in memory of owners, as far as no more than limit bytes would
-// be copied ones if they were.
+// clone copies the segment's bytes. It reports false if they are in a file and not available at once.
+func (s *borrowed) clone() bool {
+	if s.file == nil {
+		s.b = append(make([]byte, 0, len(s.b)), s.b...)
+		return true
+	}
+	s.b = make([]byte, s.inFile)
+	return s.file.readRest(s.b)
+}
+
+// borrowedUpTo appends to list the first segments that lie in memory of owners or in files, as far as no more than
+// limit bytes would be copied ones if they were.
 func (q *outQueue) borrowedUpTo(limit int, list []borrowed) []borrowed {
 	room := limit - q.copied
 	for i := q.head; i < len(q.segs); i++ {
 		s := &q.segs[i]
-		if s.owner == nil || s.inFile > 0 {
+		if s.owner == nil {
 			continue
 		}
-		if room -= len(s.b); room < 0 {
+		if room -= len(s.b) + s.inFile; room < 0 {
 			break
 		}
-		list = append(list, borrowed{s.b, i - q.head})
+		file, _ := s.owner.(*fileSend)
+		list = append(list, borrowed{s.b, file, s.inFile, i - q.head})
 	}
 	return list
 }

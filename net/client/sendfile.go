@@ -97,7 +97,27 @@ func inPageCache(fd int, off int64, n int) bool {
 	pages := (off+int64(n)+page-1)/page - off/page
 	var stat unix.Cachestat_t
 	err := unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
-	return err == nil && int64(stat.Cache) >= pages
+	if err != nil || int64(stat.Cache) < pages {
+		return false
+	}
+	// cachestat also counts pages that are still being read. The kernel reads ahead in order, so the last one tells.
+	var last [1]byte
+	_, err = unix.Preadv2(fd, [][]byte{last[:]}, off+int64(n)-1, unix.RWF_NOWAIT)
+	return !errors.Is(err, unix.EAGAIN)
+}
+
+// readRest fills b with the end of the range, unless a worker is sending it or that would wait for the disk. The kernel
+// then begins to load it, so a later call succeeds. It runs on the loop.
+func (f *fileSend) readRest(b []byte) bool {
+	if f.asked > 0 {
+		return false
+	}
+	off := f.end - int64(len(b))
+	n, err := unix.Preadv2(f.fd, [][]byte{b}, off, unix.RWF_NOWAIT)
+	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) { // the range was cached when it was queued
+		n, err = unix.Pread(f.fd, b, off)
+	}
+	return err == nil && n == len(b)
 }
 
 // run implements task.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -95,6 +96,54 @@ func TestSendfile_ACachedRangeNeedsNoWorker(t *testing.T) {
 	r.push(5, 900_000)
 	if frame, err := r.next(); err != nil || !bytes.Equal(frame[protocol.RecordsHeaderLen:], r.data[5:900_005]) {
 		t.Fatalf("the range differs (%v)", err)
+	}
+}
+
+func TestSendfile_ASlowReaderDoesNotKeepFilesOpen(t *testing.T) {
+	const size = 256 << 10
+	r := newFileRig(t, 2*size)
+	if err := unix.SetsockoptInt(r.out.fd, unix.SOL_SOCKET, unix.SO_SNDBUF, 64<<10); err != nil {
+		t.Fatal(err)
+	}
+	r.tcp().SetReadBuffer(64 << 10)
+	between := msgFrame(1, 100)
+	for off := range 8 {
+		r.push(off, size)
+		r.out.Push(between)
+	}
+	r.out.Flush()
+	eventually(t, "all ranges are released", func() bool { return r.released.Load() == 8 })
+	if r.out.Outstanding() == 0 {
+		t.Fatal("the socket was never full")
+	}
+	for off := range 8 {
+		if frame, err := r.next(); err != nil || !bytes.Equal(frame[protocol.RecordsHeaderLen:], r.data[off:off+size]) {
+			t.Fatalf("range %d differs (%v)", off, err)
+		}
+		r.expect(between)
+	}
+}
+
+func TestInPageCache_ExcludesAReadInProgress(t *testing.T) {
+	const size = 128 << 10
+	r := newFileRig(t, size)
+	mapped, err := unix.Mmap(r.fd, 0, size, unix.PROT_READ, unix.MAP_SHARED)
+	if err := errors.Join(err, unix.Fsync(r.fd)); err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Munmap(mapped)
+	loaded := make([]byte, size/os.Getpagesize())
+	for range 50 {
+		unix.Fadvise(r.fd, 0, size, unix.FADV_DONTNEED)
+		unix.Fadvise(r.fd, 0, size, unix.FADV_WILLNEED)
+		cached := inPageCache(r.fd, 0, size)
+		// Unlike cachestat, mincore reports only pages whose read has finished.
+		_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&mapped[0])), size,
+			uintptr(unsafe.Pointer(&loaded[0])))
+		if errno != 0 || cached && loaded[len(loaded)-1]&1 == 0 {
+			t.Fatalf("the range counts as cached while its end is being read (mincore: %v)", errno)
+		}
+		unix.Pread(r.fd, r.data, 0) // waits for the read
 	}
 }
 
