@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/wal"
 )
 
@@ -115,11 +116,14 @@ func (o *offer) takeHeads(heads []wal.RecordHead, plain bool) (sent amount, leng
 }
 
 // lacks returns the credit in bytes that a record waits for, or 0 if that is not why it cannot be sent whole.
+//
+// Nothing confirms the size of a compressed batch with tags. A damaged one could ask for more than the whole window,
+// and would then never be read, so such a batch is left to an ordinary read.
 func (o *offer) lacks(head *wal.RecordHead) int {
 	switch h := logread.DescribeHead(head); {
 	case h.Count > 1 && o.overdraft > 0 && o.credit.bytes == 0:
 		return 1 // any credit will do
-	case h.Count == 1 && uint64(h.RawLen) > o.credit.bytes:
+	case h.Count == 1 && uint64(h.RawLen) > o.credit.bytes && (h.Codec == batch.None || h.TagsLen == 0):
 		return h.RawLen
 	}
 	return 0
