@@ -185,8 +185,14 @@ func (n *Node) agreedLogs() uint16 {
 			return 0
 		}
 	}
+	if !required && n.commonLevel() < min(n.cfg.MaxLevel, requiredLogsLevel) {
+		return 1 // an older node may have set it, and older clusters have it by default
+	}
 	return logs
 }
+
+// requiredLogsLevel is the lowest MaxLevel of the versions that say whether they require one log or nothing.
+const requiredLogsLevel = 3
 
 // joinFormed makes this node part of a cluster that another node says is formed: all had persisted its id then.
 func (n *Node) joinFormed() bool {
