@@ -154,3 +154,34 @@ func TestAppend_GivesTheBytesOfTheCopyingEncoder(t *testing.T) {
 		t.Errorf("only %d bodies were borrowed", borrowed)
 	}
 }
+
+// A checksum that the listener computed over the body would vouch for damage that happened before.
+func TestAppend_ADamagedBodyKeepsAWrongChecksum(t *testing.T) {
+	var b batch.Builder
+	b.Add(&batch.Message{Value: make([]byte, 50_000), TimeMs: 1})
+	rec := wal.Record{Sequence: 1, TimestampMs: 1, Flags: wal.FlagBatch | wal.FlagCreateTime}
+	rec.Value = b.Finish(nil, batch.None)
+	records := make([]byte, wal.RecordSize(0, len(rec.Value)))
+	wal.PutRecord(records, &rec)
+	for _, damaged := range []bool{false, true} {
+		if damaged {
+			records[len(records)/2] ^= 1
+		}
+		var copied, borrowed, inFile Batches
+		_, copyErr := new(Encoder).Append(&copied, records, 1, math.MaxInt, true)
+		_, borrowErr := (&Encoder{Borrow: true}).Append(&borrowed, records, 1, math.MaxInt, true)
+		_, ok := new(Encoder).AppendFile(&inFile, 0, headsOf(records), 1, math.MaxInt, true)
+		if copyErr != nil || borrowErr != nil || !ok {
+			t.Fatal(copyErr, borrowErr, ok)
+		}
+		for name, out := range map[string]*Batches{"copied": &copied, "borrowed": &borrowed, "in its file": &inFile} {
+			var got []byte
+			for piece := range out.Pieces() {
+				got = append(append(got, piece.Data...), records[piece.Offset:][:piece.InFile]...)
+			}
+			if valid := be.Uint32(got[magicAt+1:]) == crc32.Checksum(got[crcEnd:], castagnoli); valid == damaged {
+				t.Errorf("body %s, damaged %t: the checksum is valid: %t", name, damaged, valid)
+			}
+		}
+	}
+}
