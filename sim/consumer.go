@@ -101,6 +101,9 @@ func (c *consumer) begin(to replica.NodeID) {
 		sub.Flags |= protocol.SubFlagBatches | protocol.SubFlagStream
 		c.pulling = true // so that it never does
 	}
+	if c.g.asStored {
+		sub.Flags &^= protocol.SubFlagRefs | protocol.SubFlagPlain
+	}
 	if j := c.g.jobs; j != nil {
 		sub.Flags, sub.Settings = sub.Flags|protocol.SubFlagSettings, j.settings()
 	}

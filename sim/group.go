@@ -20,6 +20,8 @@ type group struct {
 	picky bool
 	// streams: its members get batches without pulling.
 	streams bool
+	// asStored: its members take batches from the leader itself, and compressed if they are stored so.
+	asStored bool
 	// jobs is nil unless the group is shared or filtered.
 	jobs *jobs
 	// messages has everything that was delivered.

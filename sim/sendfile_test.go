@@ -1,6 +1,11 @@
 package sim
 
-import "testing"
+import (
+	"bytes"
+	"strings"
+	"testing"
+	"time"
+)
 
 func TestSim_BacklogsAreSentFromFiles(t *testing.T) {
 	seen := map[string]int{}
@@ -19,4 +24,39 @@ func TestSim_BacklogsAreSentFromFiles(t *testing.T) {
 			t.Fail()
 		}
 	}
+}
+
+func TestSim_ADamagedFileRangeIsRefusedAndRepaired(t *testing.T) {
+	const count, damaged = 3000, 1000
+	s := formed(t)
+	w := s.w
+	w.files = true
+	p := &producer{w: w, r: s.r, id: 1, topic: s.topic, limit: count, pipeline: 4, pace: time.Millisecond, v2: true}
+	s.producers = append(s.producers, p)
+	p.begin(0)
+	w.run(w.now+20*time.Second, nil)
+
+	leader := w.leader()
+	s.victim, leader.victim = leader, true
+	for seq, hit := uint64(damaged), false; !hit; seq++ { // some are compressed
+		if seq > count {
+			t.Fatal("no segment holds a message")
+		}
+		for _, path := range leader.disk.Paths() {
+			value := valueOf(p.id, seq)
+			if at := bytes.Index(leader.disk.ReadFile(path), value); at >= 0 && strings.HasSuffix(path, ".mqs") {
+				leader.disk.Damage(path, int64(at+len(value)-1), 1)
+				hit = true
+			}
+		}
+	}
+	g := newGroup(w, "replay", s.topic, false)
+	s.groups, g.streams, g.asStored = append(s.groups, g), true, true
+	g.join(s.r)
+	w.run(w.now+5*time.Second, nil)
+	s.settles(t)
+	if w.seen[damagedByFile] == 0 || w.seen[damagedFiles] == 0 {
+		t.Errorf("the range was refused %d times and repaired %d times", w.seen[damagedByFile], w.seen[damagedFiles])
+	}
+	s.concludes(t)
 }
