@@ -71,6 +71,9 @@ func (c *Cursor) applyDone(it *Item, i int) error {
 		return errUnknown
 	}
 	var n Counts
+	if it.Kind == KindAck {
+		n.Acked = uint64(c.finishAcked(first, last))
+	}
 	pos, _ := c.win.find(first)
 	for ; pos != c.win.tail; pos++ {
 		e := c.win.at(pos)

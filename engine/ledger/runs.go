@@ -50,12 +50,14 @@ func (w *window) extendLease(n int) {
 		w.resize(size)
 	}
 	e := *w.at(w.tail - 1)
+	seq, delivery := e.seq, e.delivery
 	for end := w.tail + uint64(n); w.tail < end; {
 		entries, m, places := w.underMark(w.tail, end)
 		for i := range entries {
-			e.seq++
-			e.delivery++
-			entries[i] = e
+			p := &entries[i] // copying e right after changing it would stall the processor
+			seq, delivery = seq+1, delivery+1
+			p.seq, p.delivery, p.at = seq, delivery, e.at
+			p.delayMs, p.failures, p.state, p.reason = e.delayMs, e.failures, e.state, e.reason
 		}
 		w.lease(w.tail) // the first has the lowest bounds
 		m.leased |= places
@@ -100,6 +102,29 @@ func (c *Cursor) ackLeading(first Sequence, count int, delivery DeliveryID) (n i
 		q := c.events()
 		q.acks = extend(q.acks, run{first, uint32(n)})
 	}
+	return n
+}
+
+// finishAcked removes the acknowledged messages from first to last at the front of the window, and returns their number.
+func (c *Cursor) finishAcked(first, last Sequence) int {
+	w, start := &c.win, c.win.head
+	if start == w.tail || w.at(start).seq < first {
+		return 0
+	}
+	for w.head < w.tail {
+		entries, _, _ := w.underMark(w.head, w.tail)
+		i := 0
+		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last {
+			i++
+		}
+		if w.head += uint64(i); i < len(entries) {
+			break
+		}
+	}
+	n := int(w.head - start)
+	w.first, w.live = max(w.first, w.head), w.live-n
+	c.counts[acking] -= int32(n)
+	c.book.room.of(acking).open -= n
 	return n
 }
 
