@@ -24,7 +24,7 @@ const (
 // SharedCreditCount/Concurrency, which is one by default.
 //
 // Unless ConsumerOptions.CreditCount is set, RunBatch raises that window to 16,384 messages; CreditBytes still bounds
-// the memory. While more messages are waiting, ACKs are gathered for up to 20 ms or a quarter of the window.
+// the memory. During a backlog, ACKs are gathered for up to 20 ms or a quarter of the window.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
 	k.inbox.borrowers.Add(1)
 	defer k.inbox.borrowers.Add(-1)
@@ -177,7 +177,7 @@ func (w *batchWorker) ackAll() {
 		}
 	}
 	if runs && mb.connected && w.claimed[0].part.idle() && mb.inbox.idle() {
-		mb.credit.flushSoon()
+		mb.credit.idle()
 	}
 }
 

@@ -267,7 +267,7 @@ func TestRunBatch_ADamagedBatchNeverReachesTheHandler(t *testing.T) {
 		frame.Records = damage(frame.Records)
 		mb := r.sole()
 		mb.mu.Lock()
-		err := mb.onFrame(protocol.OpMsgBatch, frame.AppendFrame(nil)[protocol.HeaderSize:])
+		err := mb.onFrame(protocol.OpMsgBatch, frame.AppendFrame(nil)[protocol.HeaderSize:], nil)
 		if err == nil || !strings.Contains(err.Error(), "checksum") || !mb.part(0).idle() {
 			t.Errorf("%s: error %v, queued: %t", name, err, !mb.part(0).idle())
 		}

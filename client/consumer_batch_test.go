@@ -132,7 +132,7 @@ func TestMsgBatch_AWrongFrameEndsTheConnection(t *testing.T) {
 		k, m := newGatedConsumer(t, ConsumerOptions{CreditCount: 10}), msgBatch(0, 3)
 		damage(m)
 		k.sole().mu.Lock()
-		err := k.sole().onFrame(protocol.OpMsgBatch, m.AppendFrame(nil)[protocol.HeaderSize:])
+		err := k.sole().onFrame(protocol.OpMsgBatch, m.AppendFrame(nil)[protocol.HeaderSize:], nil)
 		k.sole().mu.Unlock()
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)

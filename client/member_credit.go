@@ -20,6 +20,9 @@ const (
 	maxAcksInFlight = 16 << 10
 	// batchCredit replaces defaultCredit under RunBatch. With small messages it is about the default window of bytes.
 	batchCredit = 16 << 10
+	// Runs of streamBytes that are finished within streamGap of each other are taken for a backlog.
+	streamBytes = 64 << 10
+	streamGap   = 5 * time.Millisecond
 )
 
 // creditAccount counts what the broker may still send, and the cost of finished messages that has not been returned
@@ -35,6 +38,7 @@ type creditAccount struct {
 	count       int // to be returned
 	bytes       int
 	timer       *time.Timer
+	idleAt      time.Time // when idle was last called
 	armed       bool
 	due         bool // the writer is to flush
 	held        bool // credit is withheld until ACKs get responses; see resume
@@ -137,6 +141,16 @@ func (a *creditAccount) add(count, bytes int) {
 		a.armed = true
 		a.timer.Reset(creditDelay)
 	}
+}
+
+// idle returns the credit of a consumer that has finished all its runs. One that outpaces its connection is idle after
+// every frame, and each frame's ACK would cost the broker a flush. So large runs in quick succession wait as in add.
+func (a *creditAccount) idle() {
+	now := time.Now()
+	if a.bytes < streamBytes || now.Sub(a.idleAt) >= streamGap {
+		a.flushSoon()
+	}
+	a.idleAt = now
 }
 
 // flushSoon leaves the flush to the writer where ACKs are gathered, because a CREDIT now would cut their ranges short.

@@ -29,10 +29,11 @@ func (mb *member) onMessage(m *protocol.Msg) error {
 }
 
 // onBatch handles a MSG_BATCH. No message of a record is delivered unless its checksums match.
-func (mb *member) onBatch(b *protocol.MsgBatch) error {
+func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	d := delivery{partition: b.Partition, attempt: b.Attempt, id: b.DeliveryID, ownershipEpoch: b.OwnershipEpoch}
-	s := batch.Scanner{Keep: mb.keep}
+	s := batch.Scanner{Keep: mb.keep, Owner: from}
 	s.Reset(b.Records)
+	defer s.Close()
 	n, runs := uint32(0), mb.keepsRuns(&d)
 	if runs {
 		mb.credit.widen()

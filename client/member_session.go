@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/internal/link"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -245,7 +246,7 @@ func (mb *member) read(l *link.Conn) error {
 		}
 		mb.mu.Lock()
 		for {
-			if err = mb.onFrame(op, payload); err != nil || !l.Buffered() {
+			if err = mb.onFrame(op, payload, l); err != nil || !l.Buffered() {
 				break
 			}
 			if op, payload, err = l.Next(); err != nil {
@@ -259,8 +260,8 @@ func (mb *member) read(l *link.Conn) error {
 	}
 }
 
-// onFrame handles one frame from the broker. An error ends the connection.
-func (mb *member) onFrame(op protocol.Op, payload []byte) error {
+// onFrame handles one frame from the broker, which lies in the buffer of from. An error ends the connection.
+func (mb *member) onFrame(op protocol.Op, payload []byte, from batch.Owner) error {
 	switch op {
 	case protocol.OpMsg:
 		var m protocol.Msg
@@ -273,7 +274,7 @@ func (mb *member) onFrame(op protocol.Op, payload []byte) error {
 		if err := b.Decode(payload); err != nil {
 			return err
 		}
-		return mb.onBatch(&b)
+		return mb.onBatch(&b, from)
 	case protocol.OpMsgRef:
 		return mb.onMessageRef(payload)
 	case protocol.OpLease:

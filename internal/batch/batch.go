@@ -155,8 +155,24 @@ func open(value []byte, scratch *[]byte) (Header, []byte, error) {
 	if err != nil {
 		return h, nil, err
 	}
+	if err := verify(value); err != nil {
+		return h, nil, err
+	}
+	return openVerified(value, scratch)
+}
+
+func verify(value []byte) error {
 	if want, got := be.Uint32(value[crcOffset:]), checksum(value); want != got {
-		return h, nil, invalid("checksum mismatch: the header has %#08x, the bytes give %#08x", want, got)
+		return invalid("checksum mismatch: the header has %#08x, the bytes give %#08x", want, got)
+	}
+	return nil
+}
+
+// openVerified is open for a batch whose checksum has been verified.
+func openVerified(value []byte, scratch *[]byte) (Header, []byte, error) {
+	h, err := ParseHeader(value)
+	if err != nil {
+		return h, nil, err
 	}
 	body, err := h.Codec.decompress(value[HeaderLen+h.TagsLen:], h.RawLen, scratch)
 	return h, body, err

@@ -1,9 +1,6 @@
 package batch
 
-import (
-	"hash/crc32"
-	"math/bits"
-)
+import "hash/crc32"
 
 // Rechecksum returns the CRC-32C of prefix followed by the body of a batch, without reading the body. head is the
 // batch's header and tags, and bodyLen the length of the rest. The result is derived from the batch's own checksum, so
@@ -14,17 +11,21 @@ import (
 func Rechecksum(prefix, head []byte, bodyLen int) uint32 {
 	old := crc32.Update(crc32.Checksum(head[:crcOffset], castagnoli), castagnoli, head[HeaderLen:])
 	change := old ^ crc32.Checksum(prefix, castagnoli)
-	for n := uint32(bodyLen); n != 0; n &= n - 1 {
-		change = multiply(change, bytePowers[bits.TrailingZeros32(n)])
+	for i, n := 0, uint32(bodyLen); n != 0; i, n = i+1, n>>8 {
+		change = multiply(change, bytePowers[i][byte(n)])
 	}
 	return be.Uint32(head[crcOffset:]) ^ change
 }
 
-// bytePowers[i] is x^(8·2^i). As in package crc32, the highest bit is the coefficient of x^0.
-var bytePowers = func() (powers [32]uint32) {
-	powers[0] = 1 << (31 - 8)
-	for i := 1; i < len(powers); i++ {
-		powers[i] = multiply(powers[i-1], powers[i-1])
+// bytePowers[i][n] is x^(8·n·256^i). As in package crc32, the highest bit is the coefficient of x^0.
+var bytePowers = func() (powers [4][256]uint32) {
+	step := uint32(1 << (31 - 8))
+	for i := range powers {
+		powers[i][0] = 1 << 31
+		for n := 1; n < 256; n++ {
+			powers[i][n] = multiply(powers[i][n-1], step)
+		}
+		step = multiply(powers[i][255], step)
 	}
 	return powers
 }()

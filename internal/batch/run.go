@@ -1,40 +1,17 @@
 package batch
 
-import (
-	"fmt"
-	"math/bits"
-	"sync"
-)
+import "fmt"
 
 // Run is a stored batch that has been verified and decompressed into a pooled buffer. Its messages are not decoded yet.
 type Run struct {
 	first  Stored // without a message
 	header Header
-	body   []byte
-}
-
-// Buffers of up to 1<<maxPooledBits bytes are reused. runPools[n] has those of 1<<n.
-const maxPooledBits = 21
-
-var runPools [maxPooledBits + 1]sync.Pool
-
-func newRun(size int) *Run {
-	class := bits.Len(uint(size - 1))
-	if class > maxPooledBits {
-		return &Run{body: make([]byte, 0, size)}
-	}
-	if r, ok := runPools[class].Get().(*Run); ok {
-		return r
-	}
-	return &Run{body: make([]byte, 0, 1<<class)}
+	body   []byte // in buf
+	buf    *buffer
 }
 
 // Release lets r's buffer be reused, which invalidates r and its messages. Calling it is optional.
-func (r *Run) Release() {
-	if class := bits.Len(uint(cap(r.body) - 1)); class <= maxPooledBits {
-		runPools[class].Put(r)
-	}
-}
+func (r *Run) Release() { r.buf.release() }
 
 // Sequence returns the sequence of the first message.
 func (r *Run) Sequence() uint64 { return r.first.Sequence }
@@ -68,7 +45,7 @@ func (s *Scanner) NextRun() *Run {
 	if s.err = s.readRecord(nil); s.err != nil {
 		return nil
 	}
-	r, err := unpack(s.Value)
+	r, err := s.unpack()
 	if err != nil {
 		s.err = fmt.Errorf("record at sequence %d: %w", s.Sequence, err)
 		return nil
@@ -78,22 +55,43 @@ func (s *Scanner) NextRun() *Run {
 	return r
 }
 
-func unpack(value []byte) (*Run, error) {
-	h, err := ParseHeader(value)
+// unpack returns a Run with the verified batch in s.Value.
+func (s *Scanner) unpack() (r *Run, err error) {
+	h, err := ParseHeader(s.Value)
 	if err != nil {
 		return nil, err
 	}
-	size := h.RawLen
-	if h.Codec != None {
-		size += decodeSlack
+	r = &Run{header: h, body: s.Value[HeaderLen+h.TagsLen:]}
+	switch {
+	case h.Codec != None:
+		r.buf = newBuffer(h.RawLen + decodeSlack)
+		r.body, err = h.Codec.decompress(r.body, h.RawLen, &r.buf.bytes)
+	case s.takeRecords():
+		r.buf = s.taken
+		r.buf.refs.Add(1)
+	default:
+		r.buf = newBuffer(len(r.body))
+		r.body = append(r.buf.bytes[:0], r.body...)
 	}
-	r := newRun(size)
-	_, body, err := open(value, &r.body)
-	if err != nil {
-		return nil, err
+	return r, err
+}
+
+// takeRecords reports whether s has the buffer that the records lie in. It takes it from Owner if they fill much of it.
+func (s *Scanner) takeRecords() bool {
+	const minTaken, maxWaste = 64 << 10, 4
+	if size := len(s.Value) + len(s.records); s.taken == nil && s.Owner != nil && size >= minTaken {
+		if capacity := s.Owner.BufferSize(); capacity <= min(maxWaste*size, 1<<maxPooledBits) {
+			s.taken = newBuffer(capacity)
+			s.taken.bytes = s.Owner.Exchange(s.taken.bytes)
+		}
 	}
-	// A decompressed body is in the buffer already, and copy does nothing then.
-	r.header, r.body = h, r.body[:len(body)]
-	copy(r.body, body)
-	return r, nil
+	return s.taken != nil
+}
+
+// Close lets a buffer that was taken from Owner be reused once its runs are released. The records are then invalid.
+func (s *Scanner) Close() {
+	if s.taken != nil {
+		s.taken.release()
+		s.taken = nil
+	}
 }

@@ -36,7 +36,10 @@ type Scanner struct {
 	Stored
 	// Keep, if set, copies each uncompressed record, so that messages alias the copy instead.
 	Keep func([]byte) []byte
+	// Owner, if set, saves NextRun from copying large records. Call Close afterward.
+	Owner Owner
 
+	taken   *buffer // from Owner
 	records []byte
 	header  Header
 	body    []byte
@@ -47,7 +50,7 @@ type Scanner struct {
 }
 
 // Reset starts reading records, which it borrows.
-func (s *Scanner) Reset(records []byte) { *s = Scanner{Keep: s.Keep, records: records} }
+func (s *Scanner) Reset(records []byte) { *s = Scanner{Keep: s.Keep, Owner: s.Owner, records: records} }
 
 // Err returns the error that stopped Next, if any.
 func (s *Scanner) Err() error { return s.err }
@@ -79,14 +82,32 @@ func (s *Scanner) nextRecord() (err error) {
 	if err := s.readRecord(s.Keep); err != nil || !s.Batched {
 		return err
 	}
-	if s.header, s.body, err = open(s.Value, nil); err != nil {
+	if s.header, s.body, err = openVerified(s.Value, nil); err != nil {
 		return fmt.Errorf("record at sequence %d: %w", s.Sequence, err)
 	}
 	s.left, s.numbered = s.header.Count, s.ProducerSeq != 0
 	return nil
 }
 
-// readRecord verifies the next record and sets s.Stored to it, with a batch as its value. keep may be nil.
+// verifyInRecord verifies the checksum of the batch that begins at record[at], after the record's own has matched.
+// Both cover the same body, so a large one is not read a second time.
+func verifyInRecord(record []byte, at int) error {
+	const minDerived = 8 << 10 // below this, reading the body is faster than the arithmetic
+	value := record[at:]
+	h, err := ParseHeader(value)
+	if err != nil {
+		return err
+	}
+	head := HeaderLen + h.TagsLen
+	if len(value)-head >= minDerived &&
+		Rechecksum(record[8:at+head], value[:head], len(value)-head) == be.Uint32(record[4:]) {
+		return nil
+	}
+	return verify(value)
+}
+
+// readRecord verifies the next record and its batch, and sets s.Stored to it, with the batch as its value.
+// keep may be nil.
 func (s *Scanner) readRecord(keep func([]byte) []byte) error {
 	b := s.records
 	if len(b) < recordHeaderLen {
@@ -101,6 +122,11 @@ func (s *Scanner) readRecord(keep func([]byte) []byte) error {
 		return invalid("checksum mismatch in the record at sequence %d", sequence)
 	}
 	flags, delay := be.Uint16(b[8:]), uint64(be.Uint32(b[52:])&(1<<24-1))
+	if flags&flagBatch != 0 {
+		if err := verifyInRecord(b, keyEnd); err != nil {
+			return fmt.Errorf("record at sequence %d: %w", sequence, err)
+		}
+	}
 	compressed := flags&flagBatch != 0 && len(b) > keyEnd+1 && Codec(b[keyEnd+1]) != None
 	if keep != nil && !compressed {
 		b = keep(b)[:size:size]

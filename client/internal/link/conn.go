@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/bits"
 	"net"
 	"os"
 	"sync/atomic"
@@ -15,6 +16,8 @@ import (
 const (
 	// readBuffer is the size of a connection's receive buffer. It grows for a larger frame.
 	readBuffer = 64 << 10
+	// readBeyond is how much is read beyond the end of a frame that is larger than readBuffer.
+	readBeyond = 4 << 10
 	// keepBuffer is the largest receive buffer that is kept for the next frames.
 	keepBuffer = 4 << 20
 )
@@ -94,6 +97,27 @@ func (c *Conn) Buffered() bool {
 	return err != nil || (ok && total <= c.end-c.start)
 }
 
+// BufferSize returns the capacity of the receive buffer.
+func (c *Conn) BufferSize() int { return cap(c.buf) }
+
+// Exchange returns the receive buffer, with the payload of the latest frame, and continues with spare. The capacity of
+// spare is at least BufferSize.
+func (c *Conn) Exchange(spare []byte) []byte {
+	old := c.buf
+	c.buf = spare[:cap(spare)]
+	c.start, c.end = 0, copy(c.buf, old[c.start:c.end])
+	return old
+}
+
+// bufferFor returns the size of the receive buffer for a frame of n bytes. Powers of two suit the pools of Exchange's
+// callers.
+func bufferFor(n int) int {
+	if n > keepBuffer {
+		return n + readBeyond
+	}
+	return 1 << bits.Len(uint(n-1))
+}
+
 // fill reads more bytes after an incomplete frame.
 func (c *Conn) fill() error {
 	need := protocol.HeaderSize
@@ -102,7 +126,7 @@ func (c *Conn) fill() error {
 	}
 	switch {
 	case need > len(c.buf):
-		larger := make([]byte, need+readBuffer)
+		larger := make([]byte, bufferFor(need))
 		c.end = copy(larger, c.buf[c.start:c.end])
 		c.buf, c.start = larger, 0
 	case c.start == c.end && len(c.buf) > keepBuffer:
@@ -114,7 +138,8 @@ func (c *Conn) fill() error {
 	if err := c.nc.SetReadDeadline(time.Now().Add(c.Silence)); err != nil {
 		return err
 	}
-	n, err := c.nc.Read(c.buf[c.end:])
+	// What is read beyond a large frame has to be moved afterward, so it is kept short.
+	n, err := c.nc.Read(c.buf[c.end:min(len(c.buf), max(need+readBeyond, readBuffer))])
 	c.end += n
 	if n > 0 {
 		c.receivedAt.Store(time.Now().UnixNano())
