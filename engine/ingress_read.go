@@ -64,10 +64,10 @@ func (r *Read) Keep() coord.Releaser {
 	return owner
 }
 
-// MaxKeptReads returns how many reads fit in an eighth of the engine's memory, if each holds on to a whole slab.
+// MaxKeptReads returns how many reads fit in a quarter of the engine's memory, if each holds on to a whole slab.
 func (e *Engine) MaxKeptReads() int {
 	const slabBytes = 2 << 20
-	return int(e.opts.MemoryBytes / 8 / slabBytes)
+	return int(e.opts.MemoryBytes / 4 / slabBytes)
 }
 
 // readOutcome implements logread.Sink without adding methods to Read.

@@ -63,6 +63,8 @@ const (
 	DefaultReadBytes = 512 << 10
 	// MaxReadBytes bounds a cold read, except for one larger record.
 	MaxReadBytes = 1 << 20
+	// MaxRangeBytes bounds ReadRequest.DiskBytes for a FileRange with heads, which takes no memory.
+	MaxRangeBytes = 4 << 20
 )
 
 // Chunk is a run of consecutive verified records of one partition, read from its segments. It is immutable and

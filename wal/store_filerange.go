@@ -12,7 +12,8 @@ import (
 // A read with AllowFile is answered without touching the records if they are in a sealed segment, this process has written or verified
 // them, and they are in the page cache. The receiver must still check their checksums: the kernel may have reloaded them from the disk.
 // Without reading, the store knows record boundaries only at index entries and at the ends of spans, so ranges begin and end at those.
-// With ReadRequest.Heads it reads the start of each record, and a range may begin and end at any of them.
+// With ReadRequest.Heads it reads the start of each record, and a range may begin and end at any of them. Such a range
+// may also lie in the newest segment, which is only appended to.
 
 const (
 	// maxVerifiedSpans bounds the spans remembered for one open segment. Beyond anySpans, only long ones are added.
@@ -131,13 +132,13 @@ func (seg *segment) keepVerified(s span) {
 // tryFile reports whether it has taken over the read. It then answers with a FileRange, or resumes the read as an ordinary one.
 func (t *readTask) tryFile(x *format.SegIndex) bool {
 	s, seg, req := t.s, t.seg, t.req
-	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !seg.followed() || seg == t.st.readSeg ||
-		s.o.MaxFileRanges == 0 {
+	sealed := seg.followed() && seg != t.st.readSeg
+	if !req.AllowFile || t.triedFile || req.ByTime || req.Salvage || !sealed && !req.Heads || s.o.MaxFileRanges == 0 {
 		return false
 	}
 	var part, whole span
 	var ok bool
-	maxBytes := int64(max(t.max, min(req.DiskBytes, MaxReadBytes)))
+	maxBytes := int64(max(t.max, min(req.DiskBytes, MaxRangeBytes)))
 	if req.Heads {
 		part, whole, ok = seg.verified.around(t.from, maxBytes, x)
 		ok = ok && t.from == req.From

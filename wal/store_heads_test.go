@@ -27,7 +27,7 @@ func (r *rangeStore) readHeads(from Sequence, maxBytes int) *ReadRequest {
 	return req
 }
 
-func TestHeads_DescribeEveryRecordOfTheSealedSegments(t *testing.T) {
+func TestHeads_DescribeEveryRecordOfEverySegment(t *testing.T) {
 	r := newRangeStore(t)
 	r.readAll(1)
 	if req := r.readHeads(1, 0); req.File != nil {
@@ -35,7 +35,7 @@ func TestHeads_DescribeEveryRecordOfTheSealedSegments(t *testing.T) {
 	}
 	r.s.o.Lender = anySize{}
 	for _, maxBytes := range []int{1, 300 << 10} {
-		for from := Sequence(15); from < r.s.streams.get(p0).active.base; {
+		for from := Sequence(15); from < r.s.streams.get(p0).readNext; {
 			f := r.readHeads(from, maxBytes).File
 			if f == nil || f.First > from || f.Last < from || len(f.Heads()) > 1 && f.Length > int64(maxBytes) {
 				t.Fatalf("from %d: %+v", from, f)

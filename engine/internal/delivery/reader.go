@@ -196,6 +196,9 @@ func (d *Loop) startRead(rd *reader, seq wal.Sequence, place *logread.Cold, size
 		r.req.After = c
 	}
 	r.size = int64(max(size, r.req.DiskBytes))
+	if r.req.Heads && r.req.DiskBytes > 0 && !rd.files.Empty() && !d.fetcher.Budget.Applies(d.real) {
+		r.req.DiskBytes = wal.MaxRangeBytes // a range that follows another; if it is read instead, the store reads less
+	}
 	d.coldBytes += r.size
 	rd.read = r
 	d.reads.start(rd.part, r)

@@ -36,13 +36,16 @@ func (b *FileBudget) Live(now time.Duration, bytes int) {
 	b.liveUntil, b.free = now+liveFor, min(b.free+catchUpFactor*int64(bytes), maxFreeBytes)
 }
 
+// Applies reports whether there is live traffic to protect.
+func (b *FileBudget) Applies(now time.Duration) bool { return now < b.liveUntil }
+
 // Observe notes how long a read took that returned a file range.
 func (b *FileBudget) Observe(delay time.Duration) { b.delay += (min(delay, worstCost) - b.delay) / 4 }
 
 // Spend charges bytes, and returns how long their sender has to wait.
 func (b *FileBudget) Spend(now time.Duration, bytes int64) time.Duration {
 	free := min(b.free, bytes)
-	if b.free -= free; now >= b.liveUntil || free == bytes {
+	if b.free -= free; !b.Applies(now) || free == bytes {
 		return 0
 	}
 	cost := min(max(delayFactor*b.delay, leastCost), worstCost)
