@@ -23,7 +23,8 @@ type VersusConfig struct {
 	// Rounds is how often each system is measured in a row, for Duration each time.
 	Rounds   int
 	Duration time.Duration
-	// WarmupLimit bounds a broker's first warm-up. Three nodes get 2.5 times as long, and later kinds of load a quarter.
+	// WarmupLimit bounds a broker's warm-up for one kind of load. Three nodes get 2.5 times as long, and RocketMQ a
+	// quarter after its first.
 	WarmupLimit time.Duration
 	// BacklogBytes is the payload of a backlog of 1 KiB messages. One of 100-byte messages has half as much,
 	// and RocketMQ gets a quarter of either.
@@ -34,7 +35,7 @@ type VersusConfig struct {
 
 func defaultVersus() VersusConfig {
 	return VersusConfig{Rows: rowNames(func(r *row) bool { return !r.extra }), Systems: VersusSystems(),
-		Rounds: 5, Duration: 2 * time.Second, WarmupLimit: time.Minute, BacklogBytes: 1 << 30}
+		Rounds: 5, Duration: 2 * time.Second, WarmupLimit: time.Minute, BacklogBytes: 768 << 20}
 }
 
 // quick keeps what the targets need.
@@ -117,7 +118,7 @@ func versusRows() []*row {
 		large   = load.Job{Kind: load.Publish, Size: kib}
 		stored  = load.Job{Kind: load.Drain, Size: kib}
 		clients = []string{batchSystem, mortardName, franzSystem, kafkaSystem}
-		readers = []string{batchSystem, mortardName, franzSystem, sendfileSystem, kafkaSystem}
+		readers = []string{batchSystem, franzSystem, sendfileSystem, kafkaSystem}
 		peers   = []string{kafkaFlushSystem, rocketSystem, rocketFlushSystem}
 	)
 	delivery := func(rate int) load.Job { return load.Job{Kind: load.Deliver, Size: kib, Rate: float64(rate)} }
@@ -129,8 +130,9 @@ func versusRows() []*row {
 		{name: deliveryRow, job: delivery(2000), trial: onNewTopic,
 			systems: []string{mortardName, kafkaSystem}, others: append([]string{franzSystem}, peers...)},
 		{name: smallBacklogRow, job: load.Job{Kind: load.Drain, Size: 100}, trial: cachedBacklog,
-			systems: readers, others: []string{rocketSystem}},
-		{name: largeBacklogRow, job: stored, trial: cachedBacklog, systems: readers, others: []string{rocketSystem}},
+			systems: readers, others: []string{mortardName, rocketSystem}},
+		{name: largeBacklogRow, job: stored, trial: cachedBacklog,
+			systems: readers, others: []string{mortardName, rocketSystem}},
 		{name: firstReadRow, job: stored, trial: firstRead(halfBacklog),
 			others: []string{batchSystem, franzSystem, kafkaSystem}},
 		{name: keyedRow, job: load.Job{Kind: load.Publish, Size: 100, Keyed: true}, trial: onNewTopic,

@@ -171,12 +171,26 @@ func (e *entrant) fill(ctx context.Context, job *load.Job, bytes int64, limit ti
 	return e.host.settle()
 }
 
-// storeBacklog stores the entrant's backlog, unless it has one, and reads it twice: mortard's first read bypasses the
-// page cache, and its second fills it.
-func (e *entrant) storeBacklog(ctx context.Context) error {
-	if e.backlog != nil {
-		return nil
+// cacheBacklog stores the entrant's backlog unless it has one, and reads it into the page cache. A kernel may have
+// reclaimed it since the last round.
+func (e *entrant) cacheBacklog(ctx context.Context) error {
+	if e.backlog == nil {
+		if err := e.storeBacklog(ctx); err != nil {
+			return err
+		}
 	}
+	return e.readBacklog(ctx)
+}
+
+func (e *entrant) readBacklog(ctx context.Context) error {
+	job := *e.backlog
+	job.Group = e.newName()
+	_, err := e.client.Run(ctx, job, new(atomic.Uint64))
+	return err
+}
+
+// storeBacklog stores the entrant's backlog. mortard's first read of it bypasses the page cache, and is done here.
+func (e *entrant) storeBacklog(ctx context.Context) error {
 	job, err := e.newJob(ctx)
 	if err != nil {
 		return err
@@ -189,21 +203,15 @@ func (e *entrant) storeBacklog(ctx context.Context) error {
 	if _, slow := e.host.jvm.(*jvmpeer.RocketMQ); slow {
 		bytes /= 4
 	}
-	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil {
+	if err := e.fill(ctx, &job, bytes, fillLimit); err != nil || e.host.jvm != nil {
 		return err
 	}
-	for range 2 {
-		job.Group = e.newName()
-		if _, err := e.client.Run(ctx, job, new(atomic.Uint64)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return e.readBacklog(ctx)
 }
 
 // cachedBacklog reads a backlog that has been read before. A slow broker's single pass may exceed the duration.
 func cachedBacklog(ctx context.Context, e *entrant, s *Sample) error {
-	if err := e.storeBacklog(ctx); err != nil {
+	if err := e.cacheBacklog(ctx); err != nil {
 		return err
 	}
 	least := e.r.cfg.Duration / 2
@@ -235,7 +243,7 @@ func firstRead(volume func(*VersusConfig) int64) trialFunc {
 
 // besideReaders is the quiet-topic workload on a mortard that has been warmed up.
 func besideReaders(ctx context.Context, e *entrant, s *Sample) error {
-	if err := e.storeBacklog(ctx); err != nil {
+	if err := e.cacheBacklog(ctx); err != nil {
 		return err
 	}
 	stored, err := openGoTopic(ctx, e.host.mortard.addr, e.backlog.Topic.Name, 1)

@@ -72,7 +72,7 @@ func (e *entrant) warmUp(ctx context.Context) error {
 		return nil
 	case e.host.jvm == nil:
 		warming.row = &row{job: load.Job{Kind: load.Publish, Size: kib}}
-	case len(e.host.warm) > 0:
+	case len(e.host.warm) > 0 && e.system.broker != kafkaSystem: // no target depends on it
 		limit /= 4
 	case e.row.nodes > 1:
 		limit += limit * 3 / 2

@@ -143,7 +143,7 @@ func parse(args []string, stderr io.Writer) (*bench.Config, error) {
 	fs.StringVar(&chosen.systems, "systems", "", "systems of versus to run, separated by commas: "+
 		strings.Join(bench.VersusSystems(), ","))
 	fs.DurationVar(&cfg.Versus.WarmupLimit, "warmup-limit", cfg.Versus.WarmupLimit,
-		"longest first warm-up of a broker in versus")
+		"longest warm-up of a broker for one kind of load in versus")
 	fs.Int64Var(&cfg.Versus.BacklogBytes, "backlog-bytes", cfg.Versus.BacklogBytes, "payload of a backlog in versus")
 	fs.IntVar(&cfg.Versus.HeapMiB, "jvm-heap-mib", 0,
 		"heap of each Java broker (default: a twelfth of the memory, 1 to 6 GiB)")
