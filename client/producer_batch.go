@@ -173,11 +173,25 @@ func (s *producerSession) sendDrafts() {
 			s.compressor.compress(d)
 		}
 		if d != nil && d == b.sendable(part) { // a refusal may have arrived while the lock was released
-			s.sendDraft(part, part.fresh.Take())
+			s.sendRun(part)
 		}
 		s.schedule(part)
 	}
 	s.resumeDrafts()
+}
+
+// sendRun sends part's first draft, and without compression those after it up to stickyLimit. Taking turns by draft
+// would split each of the broker's journal writes among all partitions.
+func (s *producerSession) sendRun(part *partition) {
+	for sent := 0; ; {
+		d := part.fresh.Take()
+		sent += d.builder.Len()
+		s.sendDraft(part, d)
+		if sent >= stickyLimit || s.opts.Compression != CompressionNone || s.inflight.Len() >= maxPublishes ||
+			s.batcher.sendable(part) == nil {
+			return
+		}
+	}
 }
 
 // resumeDrafts has the writer continue with the scheduled drafts, unless too many frames are in flight.
