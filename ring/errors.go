@@ -13,7 +13,7 @@ var ErrClosed = errors.New("ring is closed")
 // that errors.Is with fs.ErrNotExist, fs.ErrExist or unix.ENOSPC works.
 type OpError struct {
 	Kind Kind
-	// Path is the file's path for file-system operations, else empty; Path2 the new one of a Rename.
+	// Path is the file's path for file-system operations, else empty; Path2 the new one of a Rename or Link.
 	Path  string
 	Path2 string
 	// FD is the file for operations without a path.
@@ -55,6 +55,7 @@ var kindNames = [...]string{
 	Read: "read", Write: "write", WriteSync: "write-sync", Sync: "sync", Open: "open", Close: "close",
 	Allocate: "allocate", Truncate: "truncate", Rename: "rename", Remove: "remove", Mkdir: "mkdir",
 	SyncDir: "sync-dir", ReadDir: "read-dir", Stat: "stat", Cached: "cached", Uncache: "uncache", StatFS: "stat-fs",
+	Link: "link",
 }
 
 // String returns the kind's name as it stands in errors.
@@ -65,7 +66,7 @@ func (k Kind) String() string {
 	return "kind(" + strconv.Itoa(int(k)) + ")"
 }
 
-func (k Kind) valid() bool { return k >= Read && k <= StatFS }
+func (k Kind) valid() bool { return k >= Read && k <= Link }
 
 // data tells whether the kind goes through io_uring where there is one.
 func (k Kind) data() bool { return k >= Read && k <= Sync }

@@ -125,6 +125,8 @@ func fileOp(op *Op, refused func(path string)) {
 		err = repeat(func() error { return unix.Ftruncate(op.FD, op.Size) })
 	case Rename:
 		err = unix.Rename(op.Path, op.Path2)
+	case Link:
+		err = unix.Link(op.Path, op.Path2)
 	case Remove:
 		err = remove(op.Path)
 	case Mkdir:

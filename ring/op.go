@@ -44,6 +44,8 @@ const (
 	Uncache
 	// StatFS sets Size to the bytes available to an unprivileged writer on the file system that holds Path.
 	StatFS
+	// Link gives the file Path the further name Path2, which must not exist.
+	Link
 )
 
 // OpenFlags selects how Open opens a file. A file is always opened for reading and writing unless ReadOnly is set.

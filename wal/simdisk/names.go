@@ -15,7 +15,7 @@ import (
 // dirOp is a change of the directories that no SyncDir has covered yet.
 type dirOp struct {
 	seq  uint64
-	kind ring.Kind // Open (created), Mkdir, Rename, Remove
+	kind ring.Kind // Open (created), Link, Mkdir, Rename, Remove
 	path string
 	// path2 is a rename's new name, node what was created or renamed.
 	path2 string
@@ -78,6 +78,8 @@ func (d *Disk) applyName(f *flight) error {
 		return d.open(op, p)
 	case ring.Rename:
 		return d.rename(p, path.Clean(op.Path2))
+	case ring.Link:
+		return d.link(p, path.Clean(op.Path2))
 	case ring.Remove:
 		return d.remove(p)
 	case ring.Mkdir:
@@ -167,6 +169,21 @@ func (d *Disk) rename(from, to string) error {
 			h.path = to
 		}
 	}
+	return nil
+}
+
+func (d *Disk) link(from, to string) error {
+	n := d.names[from]
+	switch {
+	case n == nil || !d.isDir(path.Dir(to)):
+		return fs.ErrNotExist
+	case n.dir:
+		return syscall.EPERM
+	case d.names[to] != nil:
+		return fs.ErrExist
+	}
+	n.links++
+	d.change(dirOp{kind: ring.Link, path: to, node: n})
 	return nil
 }
 
