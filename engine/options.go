@@ -73,6 +73,8 @@ type Options struct {
 	TopicIDs uint16
 	// TinyTimers has a few delayed messages treated like millions. For tests.
 	TinyTimers bool
+	// TinyRuns has a few kilobytes written once, like the runs of a busy partition. For tests.
+	TinyRuns bool
 	// Clock is the time; nil means the machine's.
 	Clock Clock
 	// Stepped has the engine start no goroutines: its owner drives it with Step. For simulations.

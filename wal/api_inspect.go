@@ -88,5 +88,8 @@ type JournalFound = inspect.JournalFound
 // RoundFound is a whole round of a journal file. Its records follow as RecordFound.
 type RoundFound = inspect.RoundFound
 
+// RunFound is an entry of a round whose records lie in a run file.
+type RunFound = inspect.RunFound
+
 // UnusedFound is space of a journal file without a round: zeros, or the rest of rounds that newer ones have overwritten.
 type UnusedFound = inspect.UnusedFound

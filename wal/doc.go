@@ -37,7 +37,7 @@
 //
 //	round header (80 bytes), then the entries, then zeros up to the next boundary
 //	 0  u32 marker 4D524E44 ("MRND")
-//	 4  u8  type: 1 data, 2 START; u8 0
+//	 4  u8  type: 1 data, 2 START, 3 split; u8 0
 //	 6  u16 journal id
 //	 8  u32 length in bytes of header and entries
 //	12  u32 number of entries
@@ -55,6 +55,9 @@
 // the journal. A START round has no entries; each start of the process writes one before anything else, with an epoch and
 // a random number of its own, and it names what it follows by its number and the checksum before. The file's key is known
 // to nobody who sends values, so that no value can hold bytes that pass for a round.
+//
+// A split round has some of its records in run files, run-<number>.mmr, and only their places here; see
+// internal/journal/split_format.go and docs/internals/write-once.md.
 //
 // A START round after a tail that was cut takes the number of the first round that was cut; what lies behind it on the
 // disk neither chains to it nor carries its random number.

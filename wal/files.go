@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -238,6 +239,10 @@ func (wb *writeback) makeStreamDir(st *stream, then func()) {
 func (wb *writeback) createFile(st *stream, base Sequence) {
 	seg := newSegment(st, base)
 	path := filepath.Join(st.dir, format.LogName(st.id.Kind, base, true))
+	if st.due > 0 && st.runs[st.head].link > 0 {
+		wb.s.links.link(st, seg, path, func() { wb.createFile(st, base) })
+		return
+	}
 	flags := ring.Create | ring.Exclusive
 	if st.id.Kind != Ledger && st.takeStale(base) || st.staleActive { // the newest ledger file has no base in its name
 		st.staleActive = false
@@ -245,29 +250,52 @@ func (wb *writeback) createFile(st *stream, base Sequence) {
 	}
 	if flags&ring.Exclusive == 0 && st.id.Kind == Messages {
 		// Its index, if there is one, is of what the file was.
-		wb.s.side.removeIndex(st, base, func() { wb.openNew(st, seg, path, flags) })
+		wb.s.side.removeIndex(st, base, func() { wb.replaceStale(st, seg, path) })
 		return
 	}
 	wb.openNew(st, seg, path, flags)
+}
+
+// replaceStale makes a segment in the place of a stale one. That is unlinked and not truncated, because it may also be a
+// run file that the journal still needs.
+func (wb *writeback) replaceStale(st *stream, seg *segment, path string) {
+	if mutant.Is("stale-segment-truncated") {
+		wb.openNew(st, seg, path, ring.Create)
+		return
+	}
+	wb.s.do(ring.Op{Kind: ring.Remove, Path: path}, func(op *ring.Op) {
+		switch {
+		case op.Err == nil || diskio.NotExist(op.Err):
+			wb.openNew(st, seg, path, ring.Create|ring.Exclusive)
+		case !wb.s.lacks("remove stale segment", op.Err, func() { wb.replaceStale(st, seg, path) }):
+			wb.s.fail("remove stale segment", path, op.Err)
+			wb.chained(st)
+		}
+	})
 }
 
 func (wb *writeback) openNew(st *stream, seg *segment, path string, flags ring.OpenFlags) {
 	wb.chain(st, "create segment", ring.Op{Kind: ring.Open, Path: path, Flags: flags}, func(op *ring.Op) {
 		wb.s.files.opened(seg, op.FD)
 		st.held = seg
-		begin := func(*ring.Op) {
-			wb.s.sweep.syncDirLater(st.dir)
-			st.segs = append(st.segs, seg)
-			st.active, st.off = seg, 0
-			st.index.Start(st.id, seg.base, 0)
-			wb.chained(st)
-		}
+		begin := func(*ring.Op) { wb.beginFile(st, seg) }
 		if flags&ring.Exclusive != 0 {
 			begin(op)
 			return
 		}
 		wb.chain(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path}, begin)
 	})
+}
+
+// beginFile makes seg, whose file is open and held, the stream's active file.
+func (wb *writeback) beginFile(st *stream, seg *segment) {
+	if st.linked == 0 || !mutant.Is("linked-name-not-flushed") {
+		wb.s.sweep.syncDirLater(st.dir)
+	}
+	st.segs = append(st.segs, seg)
+	st.active, st.off = seg, 0
+	st.index.Start(st.id, seg.base, 0)
+	wb.chained(st)
 }
 
 // takeStale tells whether the file of this base is stale, and takes it out of the list.

@@ -78,6 +78,8 @@ type opener struct {
 	found bool
 	scan  bool
 	read  bool // the files were looked at
+	// removed is the round up to which the journal may lack records, because their run files are gone.
+	removed RoundNumber
 	// newest is the highest leader epoch of all that was read of the files.
 	newest Epoch
 	// badSlot says that one of the table's slots can't be read: torn by a power cut, or damaged since.
@@ -119,6 +121,7 @@ func (o *opener) open() (*Journal, error) {
 	}
 	// Files that somebody has put back may know of later starts than the journal.
 	r := journal.Replay{From: o.table.Point.Round, Round: o.round, Anew: o.anew, Above: func() Epoch { return o.newest }}
+	r.Removed = o.runsRemoved
 	if o.counted() {
 		r.Anew = o.anewCounted
 	}
@@ -156,6 +159,15 @@ func (o *opener) open() (*Journal, error) {
 	}
 	o.rec.Epoch = j.Epoch()
 	return j, nil
+}
+
+// runsRemoved refuses a table that is older than the removal of run files.
+func (o *opener) runsRemoved(upTo RoundNumber) error {
+	if o.removed = upTo; o.found && o.table.Point.Round < upTo {
+		return &CorruptionError{Path: o.s.journalDir, Round: o.table.Point.Round + 1, Cause: fmt.Errorf(
+			"rounds up to %d are in the segments, but the journal is complete only from round %d", o.table.Point.Round, upTo+1)}
+	}
+	return nil
 }
 
 // counted tells whether other nodes count on this one to have what it has vouched for.
@@ -411,14 +423,17 @@ func (o *opener) round(r *Round) error {
 func (o *opener) committed(r *Round) error {
 	o.given = r.Number
 	if !o.read {
-		o.scan = r.Number > 1 || o.purgedRound() > 0
+		o.scan = r.Number > 1 || o.purgedRound() > 0 || o.removed > 0
 		if o.scan && o.counted() {
 			return &CorruptionError{Path: filepath.Join(o.s.journalDir, format.TableFile), Round: r.Number, Cause: errNoTable}
 		}
 		if err := o.readFiles(); err != nil {
 			return err
 		}
-		o.needDedup(r.Number - 1)
+		o.needDedup(max(r.Number-1, o.removed))
+	}
+	if r.Number <= o.removed { // only without a table; a checkpoint has covered these records
+		r.Entries = slices.DeleteFunc(r.Entries, func(e Entry) bool { return e.Stream.Kind == Messages })
 	}
 	o.skipPurged(r)
 	if err := o.handOver(r); err != nil {

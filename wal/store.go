@@ -239,6 +239,7 @@ type Store struct {
 
 	// The tasks, which Step drives.
 	writer   writeback
+	links    linker
 	sweep    sweep
 	table    tableWriter
 	snaps    snapshots
@@ -274,6 +275,7 @@ func newStore(o StoreOptions, disk Disk) (*Store, error) {
 	s.files = fileCache{s: s, short: shortage{what: "out of file descriptors; closing unused files and retrying: raise LimitNOFILE (ulimit -n)",
 		over: "file descriptors are available again", whatEvent: logevent.StorageOutOfDescriptors, overEvent: logevent.StorageDescriptorsAvailable}}
 	s.free = freeSpace{s: s, bytes: -1}
+	s.links.s = s
 	s.writer = writeback{s: s, threshold: o.WriteOutBytes}
 	s.sweep = sweep{s: s, newDirs: make(map[string]struct{})}
 	s.table = tableWriter{s: s, fd: -1}
@@ -432,10 +434,13 @@ func (s *Store) nextStep() time.Duration {
 		at(s.pauseUntil)
 	}
 	// What is due already waits for something at the disk: a pass for its writes, a sweep for the pass before it.
-	if s.writer.pending > 0 && !s.writer.pass.active && s.files.dirty < s.sweep.maxDirty() {
+	waits := s.links.waits()
+	if waits {
+		at(min(s.links.since+windowWait, s.now+windowPoll))
+	} else if s.writer.pending > 0 && !s.writer.pass.active && s.files.dirty < s.sweep.maxDirty() {
 		at(s.writer.oldest + s.o.WriteOutEvery)
 	}
-	if s.sweep.hasWork() && !s.writer.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
+	if !waits && s.sweep.hasWork() && !s.writer.pass.active && s.sweep.phase == sweepIdle && !s.closing.started {
 		at(s.sweep.began + s.o.SweepEvery)
 	}
 	at(s.space.next())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/wal/internal/format"
+	"github.com/mortarmq/mortarmq/wal/internal/journal"
 )
 
 // run is a stretch of committed records that waits to be written. It holds a reference to its round.
@@ -20,6 +21,9 @@ type run struct {
 	pos int
 	// roll says that the records don't follow the ones before: they begin a new file.
 	roll bool
+	// place is where a run file has the records, if one does. link, if not 0, is how many runs from this one on make up that file.
+	place journal.Place
+	link  int
 }
 
 // stream is one stream of records and its files.
@@ -42,6 +46,9 @@ type stream struct {
 	off    int64
 	wnext  Sequence
 	index  format.IndexBuilder
+	// linked counts the runs that the active file, linkedFile, holds beyond off.
+	linked     int
+	linkedFile *journal.RunFile
 	// lastMs is the timestamp of the record before wnext.
 	lastMs uint64
 	ages   recordAges
@@ -198,8 +205,9 @@ var errGap = errors.New("records before this one are missing")
 // count, so that nothing is forgotten that the journal has. Whoever fills a store from elsewhere starts over then.
 func (s *Store) Add(r *Round) error {
 	defer r.Release()
+	s.links.note(r)
 	for i := range r.Entries {
-		if err := s.addEntry(r, &r.Entries[i]); err != nil {
+		if err := s.addEntry(r, &r.Entries[i], journal.PlaceOf(r, i)); err != nil {
 			return err
 		}
 	}
@@ -212,7 +220,7 @@ func (s *Store) Add(r *Round) error {
 	return nil
 }
 
-func (s *Store) addEntry(r *Round, e *Entry) error {
+func (s *Store) addEntry(r *Round, e *Entry, place journal.Place) error {
 	if e.Stream.Kind == Replica || e.Stream.Kind == Metadata && s.noMetadata {
 		return nil
 	}
@@ -266,7 +274,7 @@ func (s *Store) addEntry(r *Round, e *Entry) error {
 		st.runs, st.head = st.runs[:rest], 0
 	}
 	st.rolls = false
-	st.runs = append(st.runs, run{round: r, data: data, first: first, last: e.Last(), roll: roll})
+	st.runs = append(st.runs, run{round: r, data: data, first: first, last: e.Last(), roll: roll, place: place})
 	st.next = e.Last() + 1
 	if s.writer.pending == 0 {
 		s.writer.oldest = s.now

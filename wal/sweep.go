@@ -63,7 +63,10 @@ func (w *sweep) hasWork() bool {
 	return w.unswept() || len(w.s.trims.cuttings) > 0 || w.s.trims.blocked || w.s.trims.leftovers
 }
 
-func (w *sweep) due() bool { return w.wanted && w.phase == sweepIdle && !w.s.recovering }
+func (w *sweep) due() bool {
+	s := w.s
+	return w.wanted && w.phase == sweepIdle && !s.recovering && (!s.links.waits() || s.links.before.Round > w.upTo.Round)
+}
 
 func (w *sweep) stepClock() {
 	s := w.s

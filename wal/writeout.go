@@ -123,6 +123,8 @@ func (wb *writeback) passDue() bool {
 	switch {
 	case s.sweep.due():
 		return true
+	case s.links.waits():
+		return s.written.Round < s.links.before.Round && s.files.dirty < s.sweep.maxDirty()
 	case wb.pending == 0:
 		return s.written.Round < s.added.Round
 	case s.files.dirty >= s.sweep.maxDirty() && !s.recovering:
@@ -134,19 +136,26 @@ func (wb *writeback) passDue() bool {
 func (wb *writeback) beginPass(seal bool) {
 	s := wb.s
 	p := &wb.pass
-	p.active, p.seal, p.upTo = true, seal, s.added
+	upTo := s.added
+	if s.links.waits() {
+		upTo = s.links.before
+	}
+	p.active, p.seal, p.upTo = true, seal, upTo
 	p.pace = pace{
 		began: s.now, taken: wb.taken,
 		span: int64(float64(wb.pending) * paceShare), lasts: time.Duration(float64(s.o.WriteOutEvery) * paceShare),
 		piece: pieceFor(wb.taken-p.pace.taken, s.now-p.pace.began), // since the pass before began
 	}
 	p.queue, p.at = append(p.queue[:0], wb.dirtyStreams...), 0
-	for i, st := range wb.dirtyStreams {
-		st.queued, st.inPass = false, true
-		st.due = len(st.runs) - st.head
-		wb.dirtyStreams[i] = nil
+	for _, st := range wb.dirtyStreams {
+		end := len(st.runs)
+		for end > st.head && st.runs[end-1].round.Number > upTo.Round && upTo != s.added {
+			end--
+		}
+		st.queued, st.inPass, st.due = end < len(st.runs), true, end-st.head
+		s.links.mark(st)
 	}
-	wb.dirtyStreams = wb.dirtyStreams[:0]
+	wb.dirtyStreams = slices.DeleteFunc(wb.dirtyStreams, func(st *stream) bool { return !st.queued })
 	wb.threshold = max(s.o.WriteOutBytes, min(int64(len(p.queue))*streamBytes, s.o.WriteOutMost))
 	if seal {
 		wb.beginSeal()
@@ -234,6 +243,12 @@ func (wb *writeback) advanceOnce(st *stream) bool {
 		wb.discard(st)
 		wb.leavePass(st)
 		return false
+	case st.linked > 0:
+		if !wb.s.links.index(st) {
+			wb.waiting = append(wb.waiting, st)
+			return false
+		}
+		return true
 	case st.due == 0 && !(wb.pass.seal && st.active != nil && format.PadLen(st.off) > 0):
 		wb.leavePass(st)
 		return false
@@ -268,7 +283,7 @@ func (wb *writeback) rollDue(st *stream) bool {
 			limit = wb.s.o.LogRollBytes
 		}
 	}
-	return r.roll || st.off+int64(len(r.data)) > limit
+	return r.roll || r.link > 0 || st.off+int64(len(r.data)) > limit
 }
 
 // leavePass ends a stream's part in the pass; its writes may still be under way. Only advanceOnce calls it.
@@ -397,17 +412,28 @@ func (wb *writeback) padDue(st *stream, direct bool) bool {
 func (wb *writeback) fillRun(st *stream, room []byte) int {
 	r := &st.runs[st.head]
 	if r.pos == 0 && st.id.Kind == Messages {
-		lastMs, dueMs := st.index.MarkRun(r.data, st.off)
-		st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
-		st.active.writing.extend(st.active, span{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
-		wb.copied += wb.s.side.keys.observe(st, r)
-		if st.ages.writtenFrom == 0 {
-			st.ages.writtenFrom = r.first
-		}
+		wb.beginRun(st, r)
 	}
 	n := copy(room, r.data[r.pos:])
+	wb.passRun(st, r, n)
+	return n
+}
+
+// beginRun indexes the records of a partition's next run, which stands at the stream's end.
+func (wb *writeback) beginRun(st *stream, r *run) {
+	lastMs, dueMs := st.index.MarkRun(r.data, st.off)
+	st.lastMs, st.active.dueMs = max(st.lastMs, lastMs), max(st.active.dueMs, dueMs)
+	st.active.writing.extend(st.active, span{st.off, st.off + int64(len(r.data)), r.first, r.last + 1})
+	wb.copied += wb.s.side.keys.observe(st, r)
+	if st.ages.writtenFrom == 0 {
+		st.ages.writtenFrom = r.first
+	}
+}
+
+// passRun moves the stream's end past n more bytes of its next run.
+func (wb *writeback) passRun(st *stream, r *run, n int) {
 	if st.id.Kind == Messages {
-		st.index.Write(room[:n])
+		st.index.Write(r.data[r.pos : r.pos+n])
 	}
 	st.off += int64(n)
 	wb.pending -= int64(n)
@@ -422,7 +448,6 @@ func (wb *writeback) fillRun(st *stream, room []byte) int {
 			st.runs, st.head = nil, 0
 		}
 	}
-	return n
 }
 
 // hasBuffer tells whether a write buffer has room.
@@ -478,10 +503,7 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 	s.files.use(seg)
 	s.files.markDirty(seg, len(buf))
 	s.free.spend(len(buf))
-	if !st.unsealed && !wb.pass.seal {
-		st.unsealed = true
-		wb.unsealed = append(wb.unsealed, st)
-	}
+	wb.markUnsealed(st)
 	w.refs++
 	seg.writes++
 	st.inflight++
@@ -494,6 +516,14 @@ func (wb *writeback) submitPiece(st *stream, w *writeBuffer, fd int, off int64, 
 	p.op.Inline = fd == seg.fd
 	seg.buffered = seg.buffered || p.op.Inline
 	s.disk.Submit(&p.op)
+}
+
+// markUnsealed notes that the pass changes a stream's file, so that the next sweep seals it.
+func (wb *writeback) markUnsealed(st *stream) {
+	if !st.unsealed && !wb.pass.seal {
+		st.unsealed = true
+		wb.unsealed = append(wb.unsealed, st)
+	}
 }
 
 // done ends a write.
@@ -580,4 +610,5 @@ func (wb *writeback) discard(st *stream) {
 		*r = run{}
 	}
 	st.runs, st.head, st.due, st.pending = st.runs[:0], 0, 0, 0
+	st.linked, st.linkedFile = 0, nil
 }

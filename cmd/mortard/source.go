@@ -154,6 +154,8 @@ func shardCounters(shard string, s *engine.ShardStats) []admin.Counter {
 			Help: "Rounds of ACKs that waited up to 1.4 ms to share the flush of a publish."},
 		{Name: "mortarmq_shard_records_total", Help: "Records committed, including ledger and metadata records. Divide by rounds for the batch size.", Value: float64(s.Records)},
 		{Name: "mortarmq_shard_round_bytes_total", Help: "Bytes of committed rounds, padding included.", Value: float64(s.RoundBytes)},
+		{Name: "mortarmq_shard_written_once_bytes_total", Value: float64(s.WrittenOnceBytes),
+			Help: "Bytes of records that reached their segments without a second write."},
 		{Name: "mortarmq_shard_duplicates_total", Help: "Resent publishes that were deduplicated.", Value: float64(s.Duplicates)},
 		{Name: "mortarmq_shard_producers_evicted_total", Help: "Producer deduplication windows evicted at the 32 MiB limit. A resend by such a producer may be stored twice.", Value: float64(s.Evicted)},
 		{Name: "mortarmq_shard_refused_total", Help: "Publishes refused with an error.", Value: float64(s.Refused)},

@@ -46,6 +46,7 @@ var (
 	KafkaRecords      = Feature{"kafka-records", 3, "Kafka batches keep their timestamp type, and headers above 64 KiB"}
 	DueTimes          = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
 	SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
+	WriteOnce         = Feature{"write-once", 3, "large runs of a busy partition are written to the disk only once"}
 )
 
 // All returns the features above Base, ordered by level.
@@ -53,6 +54,7 @@ func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions,
+		WriteOnce,
 	}
 }
 

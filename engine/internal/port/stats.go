@@ -14,6 +14,8 @@ type ShardStats struct {
 	Rounds, Records, RoundBytes uint64
 	// HeldRounds had only ACKs and waited for a publish to share its flush.
 	HeldRounds uint64
+	// WrittenOnceBytes of records reached their segments without a second write.
+	WrittenOnceBytes uint64
 	// Duplicates and Refused count publishes. Evicted counts the producer windows that were dropped to save memory.
 	Duplicates, Refused, Evicted uint64
 	// QueuedBytes wait for the shard, PendingBytes for their segments; MemoryBytes are in use off the heap. FreeBytes

@@ -14,7 +14,7 @@ import (
 // Open recovers the journal and its store. The shard takes the producer windows and message records; other snapshots
 // and records go to h.
 func (s *Shard) Open(o wal.OpenOptions, h wal.Handler) (rec *wal.Recovery, err error) {
-	s.dir, s.fileBytes = o.Store.Dir, o.Journal.FileBytes
+	s.dir, s.fileBytes, s.runFileBytes = o.Store.Dir, o.Journal.FileBytes, o.Journal.Runs.FileBytes
 	o.Deleted = s.recycler.deleted
 	open := func() (err error) {
 		s.journal, rec, err = s.store.open(o, replayer{s, h})

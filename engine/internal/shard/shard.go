@@ -84,9 +84,9 @@ type Shard struct {
 	done  chan struct{}
 	// started: the shard has opened its device.
 	started bool
-	// dir holds the shard's files. fileBytes is the size of one journal file.
-	dir       string
-	fileBytes int64
+	// dir holds the shard's files. fileBytes is the size of one journal file, runFileBytes that of a run file.
+	dir                     string
+	fileBytes, runFileBytes int64
 
 	// Read by other goroutines.
 	queued atomic.Int64 // bytes of publishes that wait in the inbox and the backlog
@@ -295,7 +295,7 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.submitRounds()
 	s.flushClients() // for publishes that do not wait for the disk: Poll may do the write
 	now := s.cfg.Now()
-	s.watchSpace()
+	s.watchSpace(now)
 	next = s.journal.Step(now)
 	if s.nudgeAt != 0 {
 		if now >= s.nudgeAt {

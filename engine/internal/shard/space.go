@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/engine/internal/port"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -33,10 +34,19 @@ func (s *Shard) roomBeside(used int64) int64 {
 	return free - used - others - s.cfg.SpaceReserve
 }
 
+// runFileRoom is how many run files the disk must have room for. They are allocated ahead, and the free space is known
+// only with a delay.
+const runFileRoom = 16
+
+// journalUse returns the bytes in the journal that may still have to be copied to segments.
+func (s *Shard) journalUse() int64 {
+	used, _ := s.journal.Usage()
+	return used + s.journal.RunFileBytes()
+}
+
 // room is roomBeside for the journal's current use. It belongs to the shard's goroutine.
 func (s *Shard) room() int64 {
-	used, _ := s.journal.Usage()
-	return s.roomBeside(used)
+	return s.roomBeside(s.journalUse())
 }
 
 func (s *Shard) spaceLow() bool { return s.room() < 0 }
@@ -53,13 +63,17 @@ func (s *Shard) spaceRefusal() *port.Refusal {
 }
 
 // watchSpace publishes the journal's use, and keeps the journal from growing into the reserve.
-func (s *Shard) watchSpace() {
-	used, _ := s.journal.Usage()
+func (s *Shard) watchSpace(now time.Duration) {
+	used := s.journalUse()
 	if was := s.used.Load(); used != was {
 		s.journaled.Add(used - was)
 		s.used.Store(used)
 	}
-	s.journal.HoldGrowth(s.roomBeside(used) < s.fileBytes)
+	room := s.roomBeside(used)
+	s.journal.HoldGrowth(room < s.fileBytes)
+	// A follower that catches up needs the segments to reach the rounds in memory, so writeback must not wait then.
+	s.journal.AllowRunFiles(room >= runFileRoom*s.runFileBytes && (s.repl == nil || now >= s.repl.pinUntil) &&
+		feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level)
 }
 
 // lastRoom is room as of the shard's last turn. Any goroutine may call it.

@@ -64,6 +64,7 @@ type storeLoop struct {
 	written  atomic.Uint64 // the newest round that is in the segments
 	pending  atomic.Int64  // bytes committed and not yet written to segments
 	free     atomic.Int64  // bytes free on the file system, -1 if unknown
+	linked   atomic.Uint64 // bytes that were written only once
 	scrubbed atomic.Pointer[wal.ScrubStats]
 	// sweepBytes is the least number of committed bytes between sweep requests; see sweepDivisor.
 	sweepBytes      atomic.Int64
@@ -241,6 +242,7 @@ func (l *storeLoop) turn() (progress bool, next time.Duration) {
 	next = l.store.Step(l.cfg.Now())
 	l.pending.Store(l.store.PendingBytes())
 	l.free.Store(l.store.FreeBytes())
+	l.linked.Store(l.store.LinkedBytes())
 	l.sweepBytes.Store(l.store.SweepBytes())
 	if st := l.store.Scrubbed(); st != *l.scrubbed.Load() {
 		changed := st // st itself stays off the heap

@@ -211,6 +211,12 @@ func InspectBytes(path string, b []byte, visit func(Finding) error) error {
 }
 
 func (in *inspector) run() error {
+	if _, ok := journal.ParseRemovedName(filepath.Base(in.path)); ok {
+		return nil // its name is all that it says
+	}
+	if _, ok := journal.ParseRunFileName(filepath.Base(in.path)); ok {
+		return in.runFile()
+	}
 	magic, err := in.at(0, len(format.CatchupFormat.Magic))
 	if err != nil {
 		return err

@@ -31,6 +31,8 @@ type RoundFound struct {
 	Start              bool
 	Flushed, Committed format.RoundNumber
 	Entries            []format.Entry
+	// Runs are the entries whose records lie in run files. Entries and Records do not include them.
+	Runs []RunFound
 	// Records counts those of all entries but the position's.
 	Records int
 	// Position is the round's place in its replicated log; nil where it has none.
@@ -56,6 +58,8 @@ type roundScan struct {
 	// expected is where the round after the newest one starts.
 	expected int64
 	unused   UnusedFound
+	// removed is a round up to which run files are known to be gone.
+	removed format.RoundNumber
 }
 
 // journal is an MMJL file.
@@ -169,7 +173,7 @@ func (s *roundScan) round(h *journal.RoundHeader) error {
 	if err != nil {
 		return err
 	}
-	r, bad := journal.DecodeRound(b, h, s.file.Key)
+	r, runs, bad := journal.DecodeRound(b, h, s.file.Key)
 	switch {
 	case bad != nil && stale: // partly overwritten
 		return s.skip(b[:min(len(b), ring.BlockSize)], ring.BlockSize)
@@ -182,10 +186,13 @@ func (s *roundScan) round(h *journal.RoundHeader) error {
 		if err := s.checkChain(r, h, at); err != nil {
 			return err
 		}
+		if err := s.checkRuns(r.Number, runs, at); err != nil {
+			return err
+		}
 		s.newest, s.expected = h, s.off
 	}
 	found := &RoundFound{Offset: at, Length: padded, Number: r.Number, Epoch: r.Epoch, Start: r.Start, Flushed: r.Flushed,
-		Committed: r.Committed, Entries: r.Entries, Records: r.Records(), Stale: stale}
+		Committed: r.Committed, Entries: r.Entries, Runs: runsFound(runs), Records: r.Records(), Stale: stale}
 	if p, ok := r.Position(); ok {
 		found.Position = &p
 	}

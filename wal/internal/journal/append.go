@@ -228,7 +228,21 @@ func (j *Journal) Seal() format.RoundNumber {
 // submit seals r and sends it to the device, on to the next file where it doesn't fit this one. Append made sure that
 // there is a next file.
 func (j *Journal) submit(r *Round, start bool) {
-	padded := int64(format.BlockAlign(r.size))
+	j.runs.route(r, j.next)
+	stored := r.buf[:format.BlockAlign(r.size)]
+	if r.isSplit() {
+		stored = r.split.stub[:cap(r.split.stub)]
+		for i := range r.split.ops {
+			if mutant.Is("run-not-flushed") {
+				r.split.ops[i].Kind = ring.Write
+			}
+			j.disk.Submit(&r.split.ops[i])
+		}
+		if d, ok := j.disk.(interface{ Flush() }); ok {
+			d.Flush() // the device works while the checksums are computed
+		}
+	}
+	padded := int64(len(stored))
 	if padded > j.cur.Size-j.curOff {
 		j.rotate(padded)
 	}
@@ -245,7 +259,7 @@ func (j *Journal) submit(r *Round, start bool) {
 	j.flight = append(j.flight, r)
 
 	r.file = j.cur
-	r.op.Kind, r.op.FD, r.op.Off, r.op.Buf = ring.WriteSync, j.cur.fd, j.curOff, r.buf[:r.padded]
+	r.op.Kind, r.op.FD, r.op.Off, r.op.Buf = ring.WriteSync, j.cur.fd, j.curOff, stored
 	j.curOff += padded
 	j.couple(r)
 	if !j.coupling {
@@ -265,8 +279,17 @@ func (j *Journal) rotate(padded int64) {
 }
 
 // written is the Done of a round's write. Writes complete in any order; rounds count in the order of their numbers.
-func (r *Round) written(*ring.Op) {
+func (r *Round) written(op *ring.Op) {
 	j := r.journal
+	if r.isSplit() {
+		if op.Err != nil && op != &r.op {
+			j.fail("write a run file in", j.opts.Dir, op.Err)
+		}
+		if !r.split.ended(op) {
+			return
+		}
+		r.op.Err = r.split.err
+	}
 	if mutant.Is("failed-flush-ignored") {
 		r.op.Err = nil
 	}

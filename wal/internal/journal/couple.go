@@ -18,7 +18,7 @@ func (j *Journal) Uncouple() {
 func (j *Journal) couple(r *Round) {
 	if first := j.coupled; first != nil {
 		buf, n := first.op.Buf, len(first.op.Buf)
-		if r.file == first.file && r.op.Off == first.op.Off+int64(n) && cap(buf)-n >= r.padded && &buf[:n+1][n] == &r.buf[0] {
+		if !r.isSplit() && r.file == first.file && r.op.Off == first.op.Off+int64(n) && cap(buf)-n >= r.padded && &buf[:n+1][n] == &r.buf[0] {
 			first.op.Buf = buf[:n+r.padded]
 			r.carrier = first
 			j.together++
@@ -37,7 +37,7 @@ func (j *Journal) dispatch() {
 	}
 	j.coupled, j.together = nil, 0
 	// A small write that is alone at the device is done in place: the owner would only wait for it.
-	first.op.Inline = len(first.op.Buf) <= j.opts.InlineRoundBytes && j.flight[0] == first
+	first.op.Inline = len(first.op.Buf) <= j.opts.InlineRoundBytes && j.flight[0] == first && !first.isSplit()
 	j.disk.Submit(&first.op)
 }
 

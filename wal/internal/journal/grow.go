@@ -259,7 +259,7 @@ func (j *Journal) Step(now time.Duration) (next time.Duration) {
 	if j.err != nil {
 		return Never
 	}
-	return min(j.stepMark(now), j.stepGrow(now))
+	return min(j.stepMark(now), j.stepGrow(now), j.stepRuns(now))
 }
 
 // abandon makes the remaining steps clean up, unless the file is made already.

@@ -72,6 +72,8 @@ type JournalOptions struct {
 	ZeroBytesPerSec int64
 	// Stamped makes the journal a replicated log: every round ends with its position, see Stamp and AppendPayload.
 	Stamped bool
+	// Runs configures run files, which the owner must also allow; see AllowRunFiles.
+	Runs RunOptions
 	// Pool provides the rounds' memory.
 	Pool *ring.Pool
 	// Logger gets what an operator should know; nil means slog.Default().
@@ -117,6 +119,9 @@ func (o JournalOptions) withDefaults() (JournalOptions, error) {
 	if o.MinFiles < 2 || o.MaxFiles < o.MinFiles || o.MaxFiles > MaxJournalFiles {
 		bad("%d to %d files: at least 2 are needed (one is written while the other is trimmed), at most %d",
 			o.MinFiles, o.MaxFiles, MaxJournalFiles)
+	}
+	if n := o.Runs.FileBytes; n < 0 || n > format.MaxSegmentBytes || n%ring.BlockSize != 0 {
+		bad("run file size of %d bytes is not a multiple of %d up to %d", n, ring.BlockSize, int64(format.MaxSegmentBytes))
 	}
 	if o.MaxInFlight < 1 || o.MaxInFlight > MaxRoundsInFlight {
 		bad("%d rounds in flight is not between 1 and %d", o.MaxInFlight, MaxRoundsInFlight)
@@ -179,6 +184,7 @@ type Journal struct {
 
 	mark markWriter
 	grow grower
+	runs splitter
 }
 
 // fail makes the first error sticky.
@@ -252,7 +258,12 @@ func (j *Journal) CanSeal() bool {
 }
 
 // Idle tells that no operation of the journal is at the disk.
-func (j *Journal) Idle() bool { return len(j.flight) == 0 && !j.mark.busy && !j.grow.busy() }
+func (j *Journal) Idle() bool {
+	return len(j.flight) == 0 && !j.mark.busy && !j.grow.busy() && !j.runs.files.busy
+}
+
+// RunFileBytes returns the bytes that rounds occupy in run files, which Usage does not count.
+func (j *Journal) RunFileBytes() int64 { return j.runs.files.bytes }
 
 // Usage returns the bytes that rounds occupy and the bytes that the journal's prepared files hold together. Files that
 // are trimmed count as free; the file that is being written is used as far as it is written.

@@ -125,6 +125,7 @@ func (rc *recoverer) openEpoch() error {
 	if rc.Committed != nil {
 		j.committed = min(rc.Committed(), t.number)
 	}
+	rc.runs.handOver(&j.runs.files, t.number)
 	return rc.writeStart()
 }
 
@@ -132,6 +133,16 @@ func (rc *recoverer) openEpoch() error {
 // covered, a file found under a name that isn't durable: a killed process leaves its last writes in a cache, and the START
 // round's own flush covers only itself on some devices.
 func (rc *recoverer) settle() error {
+	keep := 1
+	if len(rc.firsts) == 0 || rc.tail.number < rc.runs.removed() {
+		keep = 0 // the numbers that it speaks of are given out again
+	}
+	if err := rc.runs.forgetRemovals(keep); err != nil {
+		return err
+	}
+	if err := rc.runs.flush(); err != nil {
+		return err
+	}
 	if _, err := rc.io.Run(ring.Op{Kind: ring.SyncDir, Path: rc.opts.Dir}); err != nil {
 		return &format.FailedError{Op: "flush directory", Path: rc.opts.Dir, Err: err}
 	}
@@ -239,7 +250,8 @@ func (j *Journal) Close(w diskio.Waiter) error {
 		}
 		j.grow.maker = nil
 	}
-	err := j.err
+	j.runs.stop(j.next - 1)
+	err := cmp.Or(j.err, j.runs.files.close(w))
 	for _, f := range append(append(j.full, j.cur), j.free...) {
 		if _, cerr := io.Run(ring.Op{Kind: ring.Close, FD: f.fd}); err == nil {
 			err = cerr

@@ -36,6 +36,8 @@ type found struct {
 	buf []byte
 	// bad is nil, or says why no round is there.
 	bad error
+	// joined is the whole round, with one reference, once the runs of a split one were read.
+	joined *Round
 }
 
 // at looks for a round at off of f. The error is one of the disk or of the pool; bytes that are no round are no error.
@@ -115,6 +117,9 @@ func (rd *roundReader) close() {
 
 // load makes a Round of what was found, with one reference.
 func (rd *roundReader) load(rounds *roundPool, v *found) (*Round, error) {
+	if v.joined != nil {
+		return v.joined, nil
+	}
 	r := rounds.get()
 	rd.slab.Retain()
 	r.slab, r.buf = rd.slab, v.buf

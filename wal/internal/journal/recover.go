@@ -39,6 +39,9 @@ type Recovery struct {
 type Replay struct {
 	// From is the newest round that is durable elsewhere with everything it says, as Trim was told: 0 where nothing was.
 	From format.RoundNumber
+	// Removed, if set, is told before any round that the run files of rounds up to this one may be gone. Such rounds
+	// are delivered without those records.
+	Removed func(format.RoundNumber) error
 	// Round takes every round above from, borrowed.
 	Round func(*Round) error
 	// Committed, if set, returns the newest round taken that is committed; otherwise all are.
@@ -104,8 +107,10 @@ func Recover(disk diskio.Waiter, opts JournalOptions, p Replay) (*Journal, *Reco
 		rc.j.stampRoom = stampLen
 	}
 	rc.rd = &roundReader{io: rc.io, pool: opts.Pool, journal: opts.ID}
+	rc.j.runs.opts, rc.j.runs.files.opts = &rc.j.opts, &rc.j.opts
 	err = rc.recover()
 	rc.rd.close()
+	rc.runs.close()
 	if err != nil {
 		rc.abandon()
 		return nil, nil, fmt.Errorf("recover journal %d: %w", opts.ID, err)
@@ -129,6 +134,7 @@ type recoverer struct {
 	disk diskio.Waiter
 	io   *diskio.Blocking
 	rd   *roundReader
+	runs runReader
 	Replay
 
 	j      *Journal
@@ -150,6 +156,9 @@ func (rc *recoverer) recover() error {
 		return err
 	}
 	if err := rc.readFirsts(); err != nil {
+		return err
+	}
+	if err := rc.checkRemoved(); err != nil {
 		return err
 	}
 	if err := rc.findStart(); err != nil {
@@ -191,7 +200,9 @@ func (rc *recoverer) openFiles() error {
 	if err != nil {
 		return err
 	}
+	rc.runs = runReader{opts: &rc.opts, io: rc.io, files: map[string]*RunFile{}}
 	for _, name := range op.Names {
+		rc.runs.note(name)
 		path := filepath.Join(rc.opts.Dir, name)
 		if base, tmp := strings.CutSuffix(name, format.TmpSuffix); tmp {
 			if _, ours := ParseFileName(base); ours || base == MarkName {
@@ -279,6 +290,14 @@ func (rc *recoverer) readFirsts() error {
 	return nil
 }
 
+// checkRemoved reports how far run files were removed. Without any round the record of that is void.
+func (rc *recoverer) checkRemoved() error {
+	if len(rc.firsts) == 0 || rc.runs.removed() == 0 || rc.Removed == nil {
+		return nil
+	}
+	return rc.Removed(rc.runs.removed())
+}
+
 // findStart picks the file to start reading in: the one with the round after from. First rounds of files ascend with
 // their chain, since whatever doesn't belong to it was wiped before that chain went on (see wipe).
 func (rc *recoverer) findStart() error {
@@ -333,6 +352,11 @@ func (rc *recoverer) walk() (bad error, err error) {
 		}
 		if v.bad == nil {
 			v.bad = t.follows(&v.RoundHeader)
+		}
+		if v.bad == nil && v.Split && v.Number > rc.From {
+			if v.joined, v.bad, err = rc.runs.join(&rc.j.rounds, &v); err != nil {
+				return nil, err
+			}
 		}
 		if v.bad != nil && !again {
 			// A disk may have given other bytes than those that are there. What this node has vouched for must not be cut off for that.
@@ -394,6 +418,9 @@ func (rc *recoverer) accept(v *found) error {
 		return &format.CorruptionError{Path: t.file.path, Offset: t.off, Round: v.Number, Cause: cause}
 	}
 	if v.Number == rc.mark.Round && v.Epoch == rc.mark.Epoch && v.Nonce == rc.mark.Nonce && v.Sum != rc.mark.Sum {
+		if v.joined != nil {
+			v.joined.Release()
+		}
 		return corrupt(errRoundDiffer)
 	}
 	if v.Number > rc.From {
@@ -402,12 +429,13 @@ func (rc *recoverer) accept(v *found) error {
 			return corrupt(err)
 		}
 		err = rc.Round(r)
+		bytes := r.Bytes()
 		r.Release()
 		if err != nil {
 			return err
 		}
 		rc.result.Rounds++
-		rc.result.Bytes += int64(format.BlockAlign(v.Size))
+		rc.result.Bytes += int64(bytes)
 	}
 	t.number, t.sum, t.nonce, t.epoch = v.Number, v.Sum, v.Nonce, v.Epoch
 	t.off += int64(format.BlockAlign(v.Size))
@@ -431,6 +459,12 @@ func (rc *recoverer) judge(bad error) error {
 	}
 	if t.number < rc.From {
 		return lost(rc.From, "the checkpoint table")
+	}
+	if len(rc.firsts) > 0 && t.number < rc.runs.removed() {
+		return lost(rc.runs.removed(), "the record of removed run files")
+	}
+	if errors.Is(bad, errRunFileGone) {
+		return rc.openSuspect(&format.CorruptionError{Path: t.file.path, Offset: t.off, Round: t.number + 1, Cause: bad})
 	}
 	if rc.mark.Round > t.number && rc.mark.Epoch >= t.epoch {
 		return lost(rc.mark.Round, "the mark file")
@@ -533,7 +567,7 @@ func (rc *recoverer) newestEpoch() (format.Epoch, error) {
 	return newest, nil
 }
 
-// OldestRound returns the oldest round of a journal, 0 where it has none.
+// OldestRound returns the round from which on a journal is complete, 0 where it has none.
 func OldestRound(disk diskio.Waiter, opts JournalOptions) (oldest format.RoundNumber, err error) {
 	opts, err = opts.withDefaults()
 	if err != nil {
@@ -550,6 +584,9 @@ func OldestRound(disk diskio.Waiter, opts JournalOptions) (oldest format.RoundNu
 		if oldest == 0 || h.Number < oldest {
 			oldest = h.Number
 		}
+	}
+	if oldest != 0 {
+		oldest = max(oldest, rc.runs.removed()+1)
 	}
 	return oldest, err
 }

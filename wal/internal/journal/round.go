@@ -44,6 +44,10 @@ type Round struct {
 	file    *File
 	carrier *Round // the one whose write has this one, too; nil: its own
 	landed  bool
+
+	// See split.go.
+	split  *splitWrites
+	window *Window
 }
 
 // Data returns the encoded records of one of the round's entries, back to back. PeekRecord reads them: they were
@@ -113,6 +117,10 @@ func (p *roundPool) put(r *Round) {
 	r.slab, r.buf, r.size, r.padded, r.records = nil, nil, 0, 0, 0
 	r.position, r.stamped = LogPosition{}, false
 	r.op.Buf, r.op.Err, r.journal, r.file, r.carrier, r.landed = nil, nil, nil, nil, nil, false
+	if r.window = nil; r.split != nil {
+		clear(r.split.places)
+		r.split.places = r.split.places[:0]
+	}
 	p.mu.Lock()
 	if len(p.free) < maxIdleRounds {
 		p.free = append(p.free, r)

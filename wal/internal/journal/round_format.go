@@ -17,6 +17,7 @@ const (
 
 	roundTypeData  = 1
 	roundTypeStart = 2
+	roundTypeSplit = 3
 
 	// Offsets in a round's header.
 	offRoundMarker    = 0
@@ -84,14 +85,17 @@ func (r *Round) seal(s RoundSeal) {
 	r.padded = format.BlockAlign(r.size)
 	clear(r.buf[r.size:r.padded])
 
-	h := r.buf[:r.size]
-	binary.BigEndian.PutUint32(h[offRoundMarker:], roundMarker)
-	h[offRoundType], h[offRoundType+1] = roundTypeData, 0
-	if s.Start {
-		h[offRoundType] = roundTypeStart
+	h, kind := r.buf[:r.size], byte(roundTypeData)
+	switch {
+	case s.Start:
+		kind = roundTypeStart
+	case r.isSplit():
+		h, kind = r.encodeStub(), roundTypeSplit
 	}
+	binary.BigEndian.PutUint32(h[offRoundMarker:], roundMarker)
+	h[offRoundType], h[offRoundType+1] = kind, 0
 	binary.BigEndian.PutUint16(h[offRoundJournal:], uint16(s.Journal))
-	binary.BigEndian.PutUint32(h[offRoundLen:], uint32(r.size))
+	binary.BigEndian.PutUint32(h[offRoundLen:], uint32(len(h)))
 	binary.BigEndian.PutUint32(h[offRoundEntries:], uint32(len(r.Entries)))
 	binary.BigEndian.PutUint64(h[offRoundNumber:], uint64(s.Number))
 	binary.BigEndian.PutUint64(h[offRoundPrev:], s.Prev)
@@ -144,7 +148,7 @@ var (
 
 // RoundHeader is a decoded header, not yet backed by the checksum.
 type RoundHeader struct {
-	Start              bool
+	Start, Split       bool
 	Size, Entries      int
 	Number             format.RoundNumber
 	Sum, Prev, Nonce   uint64
@@ -163,6 +167,7 @@ func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
 	}
 	h := RoundHeader{
 		Start:     b[offRoundType] == roundTypeStart,
+		Split:     b[offRoundType] == roundTypeSplit,
 		Size:      int(binary.BigEndian.Uint32(b[offRoundLen:])),
 		Entries:   int(binary.BigEndian.Uint32(b[offRoundEntries:])),
 		Number:    format.RoundNumber(binary.BigEndian.Uint64(b[offRoundNumber:])),
@@ -173,15 +178,19 @@ func PeekRoundHeader(b []byte, journal int, key uint64) (RoundHeader, error) {
 		Flushed:   format.RoundNumber(binary.BigEndian.Uint64(b[offRoundFlushed:])),
 		Committed: format.RoundNumber(binary.BigEndian.Uint64(b[offRoundCommitted:])),
 	}
+	least := entryHeaderLen + format.RecordHeaderLen
+	if h.Split {
+		least = entryHeaderLen + placeLen
+	}
 	switch {
 	case int(binary.BigEndian.Uint16(b[offRoundJournal:])) != journal:
 		return h, errRoundJournal
 	case h.Size < RoundHeaderLen || h.Size > maxRoundLen:
 		return h, errRoundLength
-	case b[offRoundType] != roundTypeData && !h.Start, b[offRoundType+1] != 0,
+	case b[offRoundType] != roundTypeData && !h.Start && !h.Split, b[offRoundType+1] != 0,
 		binary.BigEndian.Uint32(b[offRoundReserved:]) != 0,
 		h.Number == 0, h.Epoch == 0, h.Flushed >= h.Number, h.Committed >= h.Number,
-		h.Start && h.Entries != 0, h.Entries > (h.Size-RoundHeaderLen)/(entryHeaderLen+format.RecordHeaderLen):
+		h.Start && h.Entries != 0, h.Entries > (h.Size-RoundHeaderLen)/least:
 		return h, errRoundHeader
 	}
 	return h, nil
@@ -294,13 +303,17 @@ func checkEntry(b []byte, e *format.Entry) error {
 }
 
 // DecodeRound verifies and decodes the round in b, whose header is h. The round borrows b and is not reference-counted.
-func DecodeRound(b []byte, h *RoundHeader, key uint64) (*Round, error) {
+// It lacks the entries whose records lie in run files, which are returned as runs.
+func DecodeRound(b []byte, h *RoundHeader, key uint64) (*Round, []Run, error) {
 	if len(b) < h.Size {
-		return nil, errRoundShort
+		return nil, nil, errRoundShort
 	}
 	if err := verifyRound(b, h, key); err != nil {
-		return nil, err
+		return nil, nil, err
+	}
+	if h.Split {
+		return decodeStub(b, h)
 	}
 	r := &Round{buf: b}
-	return r, r.load(h)
+	return r, nil, r.load(h)
 }

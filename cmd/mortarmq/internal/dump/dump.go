@@ -275,7 +275,17 @@ func (d *dumper) round(f *wal.RoundFound) error {
 			fields = fields.with("catchup", true)
 		}
 	}
-	return d.print(f.Offset, what, fields)
+	if err := d.print(f.Offset, what, fields); err != nil || f.Stale {
+		return err
+	}
+	for _, r := range f.Runs {
+		fields := stream(r.Stream).with("first", r.First, "last", r.Last,
+			"run_file", r.File, "run_offset", r.Offset, "length", r.Length)
+		if err := d.print(f.Offset, "run", fields); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // recordFields describes a record's header.

@@ -1,0 +1,247 @@
+package journal
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// RunOptions lets a journal write the records of busy partitions to run files, which become their segments; see
+// docs/internals/write-once.md. The zero value turns that off.
+type RunOptions struct {
+	// FileBytes is the size of a run file, a multiple of ring.BlockSize.
+	FileBytes int64
+	// WindowBytes bounds the rounds of one window, which wait in memory until it ends.
+	WindowBytes int64
+	// BusyBytes is the least that a busy partition has in a window, and RunBytes the least per round on average.
+	BusyBytes int64
+	RunBytes  int
+	// BusyPercent is the least part of a window that the busy partitions must have together.
+	BusyPercent int64
+}
+
+const (
+	// WindowAge is how long a window lasts at most.
+	WindowAge = 2 * time.Second
+	// maxBusy bounds the run files of a window, and so the writes of a round.
+	maxBusy = 4
+	// maxWatched bounds the partitions whose traffic is counted.
+	maxWatched = 16
+	// A busy partition has at least 1/busyShare of a window's bytes.
+	busyShare = 8
+	// maxEnded windows may wait for a checkpoint. It bounds descriptors and the time that recovery takes.
+	maxEnded = 4
+	// MaxRunFiles bounds the open run files: spare ones, and those of the current and the ended windows.
+	MaxRunFiles = (maxEnded + 2) * maxBusy
+)
+
+// traffic is what the splitter knows of one partition in the current window.
+type traffic struct {
+	stream        format.StreamID
+	bytes, rounds int64
+	// busy: it was in the last window. file, once set, takes all its records.
+	busy bool
+	file *RunFile
+	// inRound counts its bytes in the round that is being sealed.
+	inRound int
+}
+
+// splitter decides which records go to run files.
+type splitter struct {
+	opts    *JournalOptions
+	files   runFiles
+	allowed bool
+	noLinks atomic.Bool
+
+	watched []traffic
+	busy    int // how many of them
+	// bytes counts the window's rounds, unsplit those since the last split one.
+	bytes, unsplit int64
+	// until is when the window ends; it is 0 before the next step.
+	until time.Duration
+	now   time.Duration // of the last step
+	// window is nil until a run file is in use.
+	window *Window
+}
+
+// AllowRunFiles lets the journal use run files, or stops that. The owner allows them if the feature level does and the
+// disk has ample space.
+func (j *Journal) AllowRunFiles(allowed bool) { j.runs.allowed = allowed }
+
+func (s *splitter) enabled() bool { return s.allowed && s.opts.Runs.FileBytes > 0 && !s.noLinks.Load() }
+
+// stepRuns ends a window that is too old, and keeps a spare file for each busy partition.
+func (j *Journal) stepRuns(now time.Duration) time.Duration {
+	s, next := &j.runs, Never
+	s.now = now
+	switch {
+	case len(s.watched) == 0:
+	case !s.enabled():
+		s.stop(j.next - 1)
+	case s.until != 0 && now >= s.until:
+		s.endWindow(j.next - 1)
+	}
+	if len(s.watched) > 0 {
+		if s.until == 0 {
+			s.until = now + WindowAge
+		}
+		next = s.until
+	}
+	return min(next, s.files.step(j.disk, now, j.trimmed, s.busy))
+}
+
+// stop ends the window and forgets all traffic.
+func (s *splitter) stop(last format.RoundNumber) {
+	s.watched = s.watched[:0]
+	s.endWindow(last)
+}
+
+// endWindow finishes the run files, and finds the partitions that are busy in the next window.
+func (s *splitter) endWindow(last format.RoundNumber) {
+	if w := s.window; w != nil {
+		w.last.Store(uint64(last))
+		s.files.ended = append(s.files.ended, w)
+	}
+	o, busy, together := &s.opts.Runs, s.watched[:0], int64(0)
+	// A window that ends early counts as the part of a whole one that it is.
+	part := float64(s.bytes) / float64(max(o.WindowBytes, 1))
+	if s.until != 0 {
+		part = max(part, float64(s.now-(s.until-WindowAge))/float64(WindowAge))
+	}
+	least := max(int64(float64(o.BusyBytes)*min(part, 1)), s.bytes/busyShare, 1)
+	for _, t := range s.watched {
+		if len(busy) < maxBusy && t.bytes >= least && t.bytes >= t.rounds*int64(o.RunBytes) {
+			busy = append(busy, traffic{stream: t.stream, busy: true})
+			together += t.bytes
+		}
+	}
+	if 100*together < o.BusyPercent*s.bytes {
+		busy = busy[:0]
+	}
+	s.watched, s.busy, s.bytes, s.unsplit, s.until, s.window = busy, len(busy), 0, 0, 0, nil
+}
+
+func (s *splitter) find(id format.StreamID) *traffic {
+	for i := range s.watched {
+		if s.watched[i].stream == id {
+			return &s.watched[i]
+		}
+	}
+	return nil
+}
+
+// count sets inRound, and starts to watch the partitions that have large runs in r.
+func (s *splitter) count(r *Round) {
+	for i := range s.watched {
+		s.watched[i].inRound = 0
+	}
+	for i := range r.Entries {
+		e := &r.Entries[i]
+		switch t := s.find(e.Stream); {
+		case t != nil:
+			t.inRound += int(e.Len)
+		case e.Stream.Kind == format.Messages && int(e.Len) >= s.opts.Runs.RunBytes && len(s.watched) < maxWatched:
+			s.watched = append(s.watched, traffic{stream: e.Stream, inRound: int(e.Len)})
+		}
+	}
+}
+
+// writeLen returns the length of the write that adds n bytes of records to a run file that ends at end.
+func writeLen(end int64, n int) int {
+	if end == 0 {
+		n += format.SegmentHeaderLen
+	}
+	return n + format.PadLen(int64(n))
+}
+
+func (s *splitter) fits(end int64, n int) bool {
+	return end+int64(writeLen(end, n)) <= s.opts.Runs.FileBytes
+}
+
+// full reports whether the counted round r must begin another window. One that has no use for run files ends early,
+// so that a partition that becomes busy is soon noticed.
+func (s *splitter) full(r *Round) bool {
+	o := &s.opts.Runs
+	overflows := func(t traffic) bool { return t.file != nil && !s.fits(t.file.End, t.inRound) }
+	return s.bytes+int64(r.size) > o.WindowBytes || s.unsplit >= 2*o.BusyBytes ||
+		slices.ContainsFunc(s.watched, overflows)
+}
+
+// route splits r, which gets the given number, if it has records of busy partitions.
+func (s *splitter) route(r *Round, number format.RoundNumber) {
+	if len(s.watched) == 0 && r.size < s.opts.Runs.RunBytes || !s.enabled() && s.window == nil {
+		return
+	}
+	if !s.enabled() || r.position.Flags&CatchupRound != 0 {
+		s.stop(number - 1)
+		return
+	}
+	if s.count(r); s.full(r) {
+		s.endWindow(number - 1)
+		s.count(r)
+	}
+	if len(s.watched) == 0 {
+		return
+	}
+	s.bytes += int64(r.size)
+	s.unsplit += int64(r.size)
+	var targets [maxBusy]*traffic
+	n, spare, size := 0, len(s.files.spare), 0
+	for i := range s.watched {
+		t := &s.watched[i]
+		if t.inRound == 0 {
+			continue
+		}
+		t.bytes += int64(t.inRound)
+		t.rounds++
+		switch {
+		case t.file != nil:
+			size += writeLen(t.file.End, t.inRound)
+		case t.busy && spare > 0 && len(s.files.ended) < maxEnded && s.fits(0, t.inRound):
+			spare--
+			size += writeLen(0, t.inRound)
+		default:
+			continue
+		}
+		targets[n] = t
+		n++
+	}
+	if n > 0 && !s.split(r, targets[:n], size) {
+		s.endWindow(number - 1) // a file with a gap could not become a segment
+	}
+	r.window = s.window
+}
+
+// split moves the records of targets out of the write of r, into writes of size bytes in all. It reports false if there
+// is no memory for that.
+func (s *splitter) split(r *Round, targets []*traffic, size int) bool {
+	stub := r.size
+	for i := range r.Entries {
+		if e := &r.Entries[i]; slices.ContainsFunc(targets, func(t *traffic) bool { return t.stream == e.Stream }) {
+			stub -= int(e.Len) - placeLen
+		}
+	}
+	slab := s.opts.Pool.Get(format.BlockAlign(stub) + size)
+	if slab == nil {
+		return false
+	}
+	if s.window == nil {
+		s.window = &Window{least: s.opts.Runs.BusyBytes, noLinks: &s.noLinks}
+	}
+	buf := r.beginSplit(slab, stub)
+	for _, t := range targets {
+		if t.file == nil {
+			t.file = s.files.take()
+			t.file.window, t.file.Header = s.window, format.SegmentHeader{Stream: t.stream, Journal: s.opts.ID}
+			s.window.files = append(s.window.files, t.file)
+		}
+		n := writeLen(t.file.End, t.inRound)
+		r.moveRuns(t.file, buf[:n:n])
+		buf = buf[n:]
+	}
+	s.files.bytes += int64(size)
+	s.unsplit = 0
+	return true
+}

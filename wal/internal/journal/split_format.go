@@ -1,0 +1,223 @@
+package journal
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// A split round is stored as a stub in the journal file, and runs in run files. The stub is a round of type 3. An entry
+// whose records lie in a run file has 1 in its second byte, and this in place of the records:
+//
+//	0  u32 number of the run file
+//	4  u32 offset of the records in it
+//	8  u64 xxhash64 of the records
+const (
+	placeLen      = 16
+	offEntryMoved = 1
+)
+
+// Place is where a run file has the records of an entry. File is nil if the journal file has them.
+type Place struct {
+	File *RunFile
+	Off  int64
+}
+
+// PlaceOf returns the place of r.Entries[i]. Rounds that recovery has read have none.
+func PlaceOf(r *Round, i int) Place {
+	if !r.isSplit() {
+		return Place{}
+	}
+	return r.split.places[i]
+}
+
+// WindowOf returns the window that r was sealed in, or nil if no run file was in use.
+func WindowOf(r *Round) *Window { return r.window }
+
+// splitWrites are the writes of a split round. A Round keeps them for its next use.
+type splitWrites struct {
+	places []Place // by entry; empty unless the round is split
+	// slab holds the stub and the runs until they are written.
+	slab *ring.Slab
+	stub []byte
+	ops  []ring.Op
+	// left counts the unfinished writes, the stub's included. err is the first failure.
+	left int
+	err  error
+}
+
+func (r *Round) isSplit() bool { return r.split != nil && len(r.split.places) > 0 }
+
+// beginSplit takes slab over, reserves a stub of so many bytes in it, and returns the rest.
+func (r *Round) beginSplit(slab *ring.Slab, stub int) []byte {
+	if r.split == nil {
+		r.split = &splitWrites{ops: make([]ring.Op, 0, maxBusy)}
+	}
+	w, padded := r.split, format.BlockAlign(stub)
+	w.slab, w.stub, w.ops, w.left, w.err = slab, slab.Bytes()[:stub:padded], w.ops[:0], 1, nil
+	w.places = slices.Grow(w.places, len(r.Entries))[:len(r.Entries)]
+	return slab.Bytes()[padded:]
+}
+
+// moveRuns fills buf, a whole number of blocks, with the round's records for f and makes it the next write to f.
+func (r *Round) moveRuns(f *RunFile, buf []byte) {
+	w, n := r.split, 0
+	for i := range r.Entries {
+		e := &r.Entries[i]
+		if e.Stream != f.Header.Stream {
+			continue
+		}
+		if f.End == 0 && n == 0 {
+			var first format.Record
+			format.PeekRecord(r.Data(e), &first)
+			f.Header.Base, f.Header.CreatedMs = e.First, first.TimestampMs
+			format.PutSegmentHeader(buf, &f.Header)
+			n = format.SegmentHeaderLen
+		}
+		w.places[i] = Place{File: f, Off: f.End + int64(n)}
+		n += copy(buf[n:], r.Data(e))
+		f.Bytes += int64(e.Len)
+	}
+	clear(buf[n:])
+	w.ops = append(w.ops, ring.Op{Kind: ring.WriteSync, FD: f.fd, Off: f.End, Buf: buf, Done: r.op.Done})
+	w.left++
+	if f.End += int64(len(buf)); mutant.Is("run-block-shared") && len(buf) > ring.BlockSize {
+		f.End -= ring.BlockSize
+	}
+}
+
+// encodeStub fills in the stub's entries and padding, and returns the stub.
+func (r *Round) encodeStub() []byte {
+	w := r.split
+	b := w.stub[RoundHeaderLen:cap(w.stub)]
+	for i, p := range w.places {
+		e := &r.Entries[i]
+		putEntry(b, e)
+		if p.File == nil {
+			b = b[entryHeaderLen+copy(b[entryHeaderLen:], r.Data(e)):]
+			continue
+		}
+		b[offEntryMoved] = 1
+		binary.BigEndian.PutUint32(b[entryHeaderLen:], p.File.number)
+		binary.BigEndian.PutUint32(b[entryHeaderLen+4:], uint32(p.Off))
+		binary.BigEndian.PutUint64(b[entryHeaderLen+8:], xxhash.Sum64(r.Data(e)))
+		b = b[entryHeaderLen+placeLen:]
+	}
+	clear(b)
+	return w.stub
+}
+
+// ended counts a completed write and reports whether it was the last one.
+func (w *splitWrites) ended(op *ring.Op) bool {
+	if w.err == nil {
+		w.err = op.Err
+	}
+	if w.left--; w.left > 0 {
+		return false
+	}
+	w.slab.Release()
+	w.slab, w.stub = nil, nil
+	return true
+}
+
+// Run is an entry of a split round whose records lie in a run file.
+type Run struct {
+	// Entry has the stream, the sequences and the length. Its Off is where the records belong in the whole round.
+	format.Entry
+	// File is the name of the run file, and Offset where the records begin in it.
+	File   string
+	Offset int64
+	sum    uint64
+}
+
+// Verify checks the bytes that the run file has in the run's place.
+func (run *Run) Verify(b []byte) error {
+	if got := xxhash.Sum64(b); got != run.sum {
+		return fmt.Errorf("its records at offset %d of %s: %w", run.Offset, run.File,
+			&format.ChecksumError{Want: run.sum, Got: got})
+	}
+	return nil
+}
+
+// walkStub calls visit for each entry of a verified stub, with its bytes in the stub. run is nil unless its records lie
+// in a run file.
+func walkStub(stub []byte, visit func(encoded []byte, run *Run)) error {
+	whole := int64(RoundHeaderLen)
+	for b := stub[RoundHeaderLen:]; len(b) > 0; {
+		if len(b) < entryHeaderLen {
+			return errRoundEntries
+		}
+		head := [entryHeaderLen]byte(b)
+		moved := head[offEntryMoved] == 1
+		if moved {
+			head[offEntryMoved] = 0
+		}
+		e, err := decodeEntry(head[:])
+		if err != nil {
+			return err
+		}
+		e.Off = uint32(whole) + entryHeaderLen
+		whole += entryHeaderLen + int64(e.Len)
+		n := entryHeaderLen + int64(e.Len)
+		if moved {
+			n = entryHeaderLen + placeLen
+		}
+		if whole > maxRoundLen || n > int64(len(b)) || moved && e.Stream.Kind != format.Messages {
+			return errRoundEntries
+		}
+		var run *Run
+		if place := b[entryHeaderLen:]; moved {
+			run = &Run{
+				Entry: e, File: runFileName(binary.BigEndian.Uint32(place)),
+				Offset: int64(binary.BigEndian.Uint32(place[4:])), sum: binary.BigEndian.Uint64(place[8:]),
+			}
+		}
+		visit(b[:n], run)
+		b = b[n:]
+	}
+	return nil
+}
+
+// runsOf returns the runs of a verified stub.
+func runsOf(stub []byte) (runs []Run, err error) {
+	err = walkStub(stub, func(_ []byte, run *Run) {
+		if run != nil {
+			runs = append(runs, *run)
+		}
+	})
+	return runs, err
+}
+
+// decodeStub returns the runs of a verified stub, and a round with its other entries at their offsets in b.
+func decodeStub(b []byte, h *RoundHeader) (*Round, []Run, error) {
+	var (
+		runs    []Run
+		offsets []uint32
+	)
+	r, rest, off := &Round{buf: make([]byte, RoundHeaderLen, h.Size)}, *h, RoundHeaderLen
+	err := walkStub(b[:h.Size], func(encoded []byte, run *Run) {
+		if run != nil {
+			runs = append(runs, *run)
+		} else {
+			r.buf, offsets = append(r.buf, encoded...), append(offsets, uint32(off+entryHeaderLen))
+		}
+		off += len(encoded)
+	})
+	if rest.Size, rest.Entries = len(r.buf), h.Entries-len(runs); err == nil {
+		err = r.load(&rest)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	r.buf = b
+	for i, off := range offsets {
+		r.Entries[i].Off = off
+	}
+	return r, runs, nil
+}

@@ -1,0 +1,191 @@
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
+	"github.com/mortarmq/mortarmq/ring"
+	"github.com/mortarmq/mortarmq/wal/internal/diskio"
+	"github.com/mortarmq/mortarmq/wal/internal/format"
+)
+
+// errRunFileGone is never the result of a torn write, because a run file is durable before a round refers to it.
+var errRunFileGone = errors.New("the run file is missing or too short")
+
+// runReader joins split rounds for recovery.
+type runReader struct {
+	opts *JournalOptions
+	io   *diskio.Blocking
+	// files are those in the directory, by name. The ones that were read are open.
+	files map[string]*RunFile
+	// removals are the rounds in the names of removal records. There is more than one only after a power cut.
+	removals []format.RoundNumber
+}
+
+// note takes a name in the journal's directory.
+func (rr *runReader) note(name string) {
+	if upTo, ok := ParseRemovedName(name); ok {
+		rr.removals = append(rr.removals, upTo)
+		slices.Sort(rr.removals)
+	}
+	if number, ok := ParseRunFileName(name); ok {
+		rr.files[name] = &RunFile{Path: filepath.Join(rr.opts.Dir, name), number: number, fd: -1}
+	}
+}
+
+// removed returns the round up to which run files may be gone, or 0.
+func (rr *runReader) removed() format.RoundNumber {
+	if len(rr.removals) == 0 {
+		return 0
+	}
+	return rr.removals[len(rr.removals)-1]
+}
+
+// join makes the whole round of a verified stub, with one reference. It leaves out runs whose files may be gone. bad
+// says why the round is unreadable; err is a failure of the disk or the pool.
+func (rr *runReader) join(rounds *roundPool, v *found) (r *Round, bad, err error) {
+	stub, h := v.buf[:v.Size], v.RoundHeader
+	runs, err := runsOf(stub)
+	if err != nil {
+		return nil, nil, &format.CorruptionError{Path: rr.opts.Dir, Round: h.Number, Cause: err}
+	}
+	if h.Number <= rr.removed() {
+		runs = nil
+	}
+	for i := range runs {
+		h.Size += int(runs[i].Len) - placeLen
+	}
+	slab := rr.opts.Pool.Get(format.BlockAlign(h.Size))
+	if slab == nil {
+		return nil, nil, format.ErrNoMemory
+	}
+	r = rounds.get()
+	r.slab, r.buf = slab, slab.Bytes()[:format.BlockAlign(h.Size)]
+	h.Size, h.Split = RoundHeaderLen, false
+	_ = walkStub(stub, func(encoded []byte, run *Run) { // runsOf has checked it
+		switch {
+		case run == nil:
+			h.Size += copy(r.buf[h.Size:], encoded)
+		case runs == nil:
+			h.Entries--
+		default:
+			putEntry(r.buf[h.Size:], &run.Entry)
+			h.Size += entryHeaderLen + int(run.Len)
+		}
+	})
+	for len(runs) > 0 && bad == nil && err == nil {
+		name := runs[0].File
+		elsewhere := func(run Run) bool { return run.File != name }
+		bad, err = rr.read(r.buf, slices.DeleteFunc(slices.Clone(runs), elsewhere))
+		runs = slices.DeleteFunc(runs, func(run Run) bool { return !elsewhere(run) })
+	}
+	if bad == nil && err == nil {
+		if err = r.load(&h); err == nil {
+			return r, nil, nil
+		}
+		err = &format.CorruptionError{Path: rr.opts.Dir, Round: h.Number, Cause: err}
+	}
+	r.Release()
+	return nil, bad, err
+}
+
+// read verifies the runs, which lie back to back in one file, and copies them into round.
+func (rr *runReader) read(round []byte, runs []Run) (bad, err error) {
+	f := rr.files[runs[0].File]
+	if f == nil {
+		return fmt.Errorf("%s: %w", runs[0].File, errRunFileGone), nil
+	}
+	if f.fd < 0 {
+		op, err := rr.io.Run(ring.Op{Kind: ring.Open, Path: f.Path, Flags: ring.Direct})
+		if err != nil {
+			return nil, err
+		}
+		f.fd = op.FD
+	}
+	from, length := runs[0].Offset&^(ring.BlockSize-1), int(runs[0].Offset%ring.BlockSize)
+	for i := range runs {
+		if runs[i].Offset != from+int64(length) {
+			return nil, &format.CorruptionError{Path: f.Path, Offset: runs[i].Offset, Cause: errRoundEntries}
+		}
+		length += int(runs[i].Len)
+	}
+	slab := rr.opts.Pool.Get(format.BlockAlign(length))
+	if slab == nil {
+		return nil, format.ErrNoMemory
+	}
+	defer slab.Release()
+	op, err := rr.io.Run(ring.Op{Kind: ring.Read, FD: f.fd, Off: from, Buf: slab.Bytes()[:format.BlockAlign(length)]})
+	if err != nil {
+		return nil, err
+	}
+	if op.N < length {
+		return fmt.Errorf("%s: %w", runs[0].File, errRunFileGone), nil
+	}
+	for _, run := range runs {
+		b := op.Buf[run.Offset-from:][:run.Len]
+		if bad := run.Verify(b); bad != nil && !mutant.Is("run-checksum-ignored") {
+			return bad, nil
+		}
+		copy(round[run.Off:], b)
+	}
+	return nil, nil
+}
+
+func (rr *runReader) sorted() []*RunFile {
+	var files []*RunFile
+	for _, name := range slices.Sorted(maps.Keys(rr.files)) {
+		files = append(files, rr.files[name])
+	}
+	return files
+}
+
+// forgetRemovals deletes all removal records but the newest keep. The caller flushes the directory.
+func (rr *runReader) forgetRemovals(keep int) error {
+	for ; len(rr.removals) > keep; rr.removals = rr.removals[1:] {
+		path := filepath.Join(rr.opts.Dir, removedName(rr.removals[0]))
+		if _, err := rr.io.Run(ring.Op{Kind: ring.Remove, Path: path}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// flush flushes the files that were read, because a killed process may have left its last writes in a cache.
+func (rr *runReader) flush() error {
+	for _, f := range rr.sorted() {
+		if f.fd < 0 || mutant.Is("run-file-not-settled") {
+			continue
+		}
+		if _, err := rr.io.Run(ring.Op{Kind: ring.Sync, FD: f.fd}); err != nil {
+			return &format.FailedError{Op: "flush", Path: f.Path, Err: err}
+		}
+	}
+	return nil
+}
+
+// handOver leaves the files that were found to rf, as one window that ends with the round last.
+func (rr *runReader) handOver(rf *runFiles, last format.RoundNumber) {
+	rf.removed = rr.removed()
+	if len(rr.files) == 0 {
+		return
+	}
+	w := &Window{files: rr.sorted()}
+	w.last.Store(uint64(last))
+	rf.ended = append(rf.ended, w)
+	for _, f := range w.files {
+		rf.number = max(rf.number, f.number)
+	}
+}
+
+func (rr *runReader) close() {
+	for _, f := range rr.sorted() {
+		if f.fd >= 0 {
+			_, _ = rr.io.Run(ring.Op{Kind: ring.Close, FD: f.fd}) // it was only read
+			f.fd = -1
+		}
+	}
+}

@@ -1,0 +1,56 @@
+//go:build mutants
+
+package wal
+
+import (
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/mutant"
+)
+
+// mutantInForce names the deliberate fault that the tests of this process run with.
+const mutantInForce = "MORTARMQ_MUTANT"
+
+func TestMain(m *testing.M) {
+	mutant.Choose(os.Getenv(mutantInForce))
+	os.Exit(m.Run())
+}
+
+// mutants break the rules of docs/internals/write-once.md. Each has the test that must catch it, and what its failure says.
+var mutants = []struct{ name, rule, test, by string }{
+	{"run-file-name-not-flushed", "W1", "Runs_SurvivePowerCuts", `run file is missing`},
+	{"run-not-flushed", "W2", "Runs_SurvivePowerCuts", `were acknowledged|were durable`},
+	{"run-block-shared", "W3", "Runs_SurvivePowerCuts", `were acknowledged|were durable`},
+	{"uncommitted-runs-linked", "L1", "Runs_OfAReplica", `records|sequence`},
+	{"sweep-stops-at-window", "L2", "Runs_AReset", `the reset is done`},
+	{"linked-name-not-flushed", "L3", "Runs_SurvivePowerCuts", `quarantined`},
+	{"stale-segment-truncated", "L4", "Runs_SurviveARecovery", `too short|were durable`},
+	{"run-checksum-ignored", "R1", "Runs_SurvivePowerCuts", `record_len|checksum`},
+	{"run-file-not-settled", "R3", "Runs_ThatAKilled", `were durable`},
+	{"run-file-removed-early", "R5", "Runs_SurvivePowerCuts", `complete only from|run file is missing|records`},
+	{"run-removal-not-recorded", "R6", "Runs_ThatWereRemoved", `run file is missing`},
+}
+
+// Each is a process of its own, whose test has to fail.
+func TestMutants_AreCaught(t *testing.T) {
+	for _, m := range mutants {
+		t.Run(m.name, func(t *testing.T) {
+			c := exec.Command(os.Args[0], "-test.run", m.test, "-test.failfast")
+			c.Env = append(os.Environ(), mutantInForce+"="+m.name)
+			out, err := c.CombinedOutput()
+			failed := regexp.MustCompile(`(?m)^ +\S+\.go:\d+: .*`).FindString(string(out))
+			switch {
+			case err == nil:
+				t.Errorf("rule %s: not caught", m.rule)
+			case failed == "" || !regexp.MustCompile(m.by).MatchString(failed):
+				t.Errorf("rule %s: the test fails otherwise: %s", m.rule, out)
+			default:
+				t.Logf("rule %s: caught: %s", m.rule, strings.TrimSpace(failed))
+			}
+		})
+	}
+}
