@@ -176,6 +176,7 @@ func (h *host) start() {
 	o.MetadataSnapshotRecords, o.RetentionEvery = 64, 500*time.Millisecond
 	o.SpaceReserve, o.TopicIDs = spaceReserve, h.w.topicIDs
 	o.TinyTimers, o.FileLender = h.w.timers, lender{h.disk}
+	o.TinyRuns = h.w.writesOnce()
 	if h.w.chance(0.3) {
 		o.JournalQueueDepth = 1 + h.w.rng.IntN(wal.MaxRoundsInFlight)
 	}
@@ -245,6 +246,7 @@ func (h *host) end(how string) bool {
 		return false
 	}
 	h.w.note("node %d %s", h.id, how)
+	h.lookAtRunFiles()
 	if h.letters > 0 && h.w.now-h.letterAt < time.Second {
 		h.w.count(crashAroundLetter)
 	}

@@ -61,6 +61,7 @@ var situations = map[logevent.ID]string{
 	logevent.ReplicaSuspect:          suspectEnd,
 	logevent.DuplicateInFlight:       duplicateInFlight,
 	logevent.RoundHeld:               roundHeld,
+	logevent.RunFileLinked:           runFileLinked,
 	logevent.JournalRecycled:         journalRecycled,
 	logevent.SnapshotInstalled:       snapshotInstalled,
 	logevent.CatchupStarted:          bulkCatchup,
@@ -100,6 +101,7 @@ var requiredSituations = []string{
 	upgradeFinalized, idsRecycled, staleTopicID, timerSpans, timerStored,
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
+	runFileLinked, crashWithRuns,
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 }
 

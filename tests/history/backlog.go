@@ -89,14 +89,14 @@ func (r *run) readBacklog(ctx context.Context) error {
 	return nil
 }
 
-// sum adds up a counter over the nodes that report it.
+// sum adds up a counter over its labels and the nodes that report it.
 func (s *site) sum(metric string) (total uint64) {
 	for _, n := range s.nodes() {
 		var text strings.Builder
 		_ = n.daemon().Fetch("/metrics", &text)
 		for line := range strings.Lines(text.String()) {
-			if value, ok := strings.CutPrefix(line, metric+" "); ok {
-				v, _ := strconv.ParseFloat(strings.TrimSpace(value), 64)
+			if strings.HasPrefix(line, metric+" ") || strings.HasPrefix(line, metric+"{") {
+				v, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
 				total += uint64(v)
 			}
 		}

@@ -28,6 +28,8 @@ type Result struct {
 	Dir string
 	// Sendfile is check.History.Sendfile.
 	Sendfile struct{ Native, Kafka uint64 }
+	// WrittenOnce is check.History.WrittenOnce.
+	WrittenOnce uint64
 
 	commit, totals string
 }
@@ -52,6 +54,9 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
 	if r.Sendfile = h.Sendfile; plan.backlog {
 		r.totals += fmt.Sprintf("; by sendfile %d bytes native, %d Kafka", r.Sendfile.Native, r.Sendfile.Kafka)
+	}
+	if r.WrittenOnce = h.WrittenOnce; plan.writesOnce() {
+		r.totals += fmt.Sprintf("; %d bytes written once", r.WrittenOnce)
 	}
 	if complete {
 		r.Violations = check.Check(h)

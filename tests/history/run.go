@@ -113,6 +113,7 @@ func (r *run) perform(ctx context.Context) error {
 	if err := startLate(ctx); err != nil {
 		return err
 	}
+	r.countWrittenOnce()
 	return r.finish(ctx)
 }
 

@@ -79,7 +79,7 @@ func newSite(programs *Programs, p *Plan, dir string, log *log.Logger) *site {
 			n.options = harness.Options{
 				Binary: programs.Broker, DataDir: filepath.Join(dir, n.name), Config: config,
 				ClientAddr: n.addrs[clientPort], AdminAddr: n.addrs[adminPort],
-				Kafka: true, KafkaAddr: n.addrs[kafkaPort],
+				Kafka: true, KafkaAddr: n.addrs[kafkaPort], Env: p.brokerEnv(),
 			}
 		}
 		s.groups = append(s.groups, g)

@@ -25,6 +25,8 @@ type History struct {
 	Rollbacks    []Rollback
 	// Sendfile counts the bytes of a backlog that groups got from files. It is reported, not checked.
 	Sendfile struct{ Native, Kafka uint64 }
+	// WrittenOnce counts the bytes that the brokers, since their last start, wrote only once. It is not checked either.
+	WrittenOnce uint64
 	Final
 	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
 	Incidents []Violation
