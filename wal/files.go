@@ -256,8 +256,8 @@ func (wb *writeback) createFile(st *stream, base Sequence) {
 	wb.openNew(st, seg, path, flags)
 }
 
-// replaceStale makes a segment in the place of a stale one. That is unlinked and not truncated, because it may also be a
-// run file that the journal still needs.
+// replaceStale makes a segment in the place of a stale one. That is unlinked and not truncated, because it may also
+// be a run file that the journal still needs.
 func (wb *writeback) replaceStale(st *stream, seg *segment, path string) {
 	if mutant.Is("stale-segment-truncated") {
 		wb.openNew(st, seg, path, ring.Create)

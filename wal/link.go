@@ -34,6 +34,9 @@ type linker struct {
 	window *journal.Window
 	before format.JournalPoint
 	since  time.Duration
+	// last is a round that no window taken so far ends after.
+	last       RoundNumber
+	onReleased func(RoundNumber)
 	// bytes counts the records that were linked.
 	bytes uint64
 }
@@ -41,14 +44,37 @@ type linker struct {
 // LinkedBytes returns how many bytes of records have reached their segments without being written a second time.
 func (s *Store) LinkedBytes() uint64 { return s.links.bytes }
 
+// OnRunsReleased sets the function that hears up to which round both slots of the checkpoint table cover the journal;
+// see Journal.ReleaseRunFiles.
+func (s *Store) OnRunsReleased(f func(RoundNumber)) { s.links.onReleased = f }
+
+// swept is called after a checkpoint, with the rounds that the two slots of the table cover.
+func (l *linker) swept(older, newer RoundNumber) {
+	if mutant.Is("run-file-removed-after-one-slot") {
+		older = newer
+	}
+	if l.last == 0 {
+		return
+	}
+	if older < l.last && l.last <= newer && !l.s.closing.started {
+		l.s.sweep.wanted = true // for the other slot
+	}
+	if l.onReleased != nil {
+		l.onReleased(older)
+	}
+}
+
 // note is called for each round before the store takes it.
 func (l *linker) note(r *Round) {
 	w := journal.WindowOf(r)
+	if w != nil || l.window != nil {
+		l.last = r.Number
+	}
 	if w == l.window {
 		return
 	}
 	if l.window != nil {
-		l.s.sweep.wanted = true // the journal removes its run files after a checkpoint
+		l.s.sweep.wanted = true // the journal removes its run files after two checkpoints
 	}
 	l.window, l.before, l.since = w, l.s.added, l.s.now
 }
@@ -103,7 +129,8 @@ func (l *linker) link(st *stream, seg *segment, path string, otherwise func()) {
 		wb.chain(st, "open segment", ring.Op{Kind: ring.Open, Path: path}, func(op *ring.Op) {
 			s.files.opened(seg, op.FD)
 			st.held = seg
-			wb.chain(st, "cut segment", ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: f.End}, func(*ring.Op) {
+			cut := ring.Op{Kind: ring.Truncate, FD: seg.fd, Path: path, Size: f.End}
+			wb.chain(st, "cut segment", cut, func(*ring.Op) {
 				s.files.markDirty(seg, 1) // for its length
 				s.free.spend(int(f.End))
 				wb.markUnsealed(st)

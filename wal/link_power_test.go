@@ -46,8 +46,8 @@ func TestRuns_SurvivePowerCutsAtEveryStep(t *testing.T) {
 	t.Logf("%d steps, %d power cuts, %d of them twice, %d alike", p.steps, p.crashes, p.reopens, p.skipped)
 }
 
-// TestRuns_OfAReplicaSurvivePowerCutsAtEveryStep covers runs that a later leader replaces at the end and in the middle of
-// a file, and runs that are pending across a restart and a checkpoint.
+// TestRuns_OfAReplicaSurvivePowerCutsAtEveryStep covers runs that a later leader replaces at the end and in the
+// middle of a file, and runs that are pending across a restart and a checkpoint.
 func TestRuns_OfAReplicaSurvivePowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()
 	pool := ring.NewPool(512 << 20)
@@ -90,9 +90,7 @@ func TestRuns_OfAReplicaSurvivePowerCutsAtEveryStep(t *testing.T) {
 
 	write(position(3, 10, 3, 9), p0)
 	write(position(3, 11, 3, 9), p0)
-	if f.j.RunFileBytes() == 0 {
-		t.Fatal("the pending rounds are not split")
-	}
+	f.writtenRunFile()
 	p.start(p.leave(func() *simdisk.Disk { return p.d.Crash(nil) }))
 	f = p.f
 	f.commitTo(10)

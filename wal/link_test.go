@@ -265,7 +265,8 @@ func TestRuns_SurviveACopyThatBreaksHardLinks(t *testing.T) {
 	n.linkWithoutCheckpoint(p0)
 	copied := simdisk.New(simdisk.Options{})
 	for _, p := range n.d.Paths() {
-		for _, op := range []ring.Op{{Kind: ring.Mkdir, Path: path.Dir(p)}, {Kind: ring.Open, Path: p, Flags: ring.Create}} {
+		create := []ring.Op{{Kind: ring.Mkdir, Path: path.Dir(p)}, {Kind: ring.Open, Path: p, Flags: ring.Create}}
+		for _, op := range create {
 			if _, err := diskio.NewBlocking(copied).Run(op); err != nil {
 				t.Fatal(err)
 			}
@@ -278,7 +279,9 @@ func TestRuns_SurviveACopyThatBreaksHardLinks(t *testing.T) {
 func TestRuns_ThatWereRemovedAreNotMissedWithoutTheNewestCheckpoint(t *testing.T) {
 	for name, lose := range map[string]func(n *node){
 		"whole table": func(n *node) { n.d.RemoveFile(tablePath) },
-		"newer slot":  func(n *node) { n.d.Damage(tablePath, int64(n.s.table.generation%2)*int64(n.s.table.slotBytes)+20, 1) },
+		"newer slot": func(n *node) {
+			n.d.Damage(tablePath, int64(n.s.table.generation%2)*int64(n.s.table.slotBytes)+20, 1)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, o := busyNode(t)
@@ -300,11 +303,108 @@ func TestRuns_ThatWereRemovedAreNotMissedWithoutTheNewestCheckpoint(t *testing.T
 	}
 }
 
+func TestRuns_StayWhileTheOlderSlotNeedsThem(t *testing.T) {
+	for _, replicated := range []bool{false, true} {
+		pool := ring.NewPool(256 << 20)
+		o := runStore(pool)
+		o.Replicated = replicated
+		o.Journal.FileBytes = 1 << 20 // no round is overwritten
+		d := simdisk.New(simdisk.Options{})
+		var n *node
+		publish := func() { n.publishRun(p0) }
+		if replicated {
+			f, err := openFollower(t, d, o, pool)
+			if err != nil {
+				t.Fatal(err)
+			}
+			n, publish = f.node, func() {
+				i := LogIndex(len(f.written))
+				f.write(position(1, i+1, Epoch(min(i, 1)), i), runSize, true, p0)
+				f.commitTo(i + 1)
+				f.settle()
+			}
+		} else {
+			n = openNode(t, d, o)
+		}
+		n.j.AllowRunFiles(true)
+		behind := 0 // how often the older slot was, once files had been removed
+		for range 50 {
+			if publish(); n.s.table.generation < 2 {
+				continue
+			}
+			for _, spoil := range []func([]byte){func(slot []byte) { clear(slot) }, func(slot []byte) { slot[20]++ }} {
+				left, w := d.Clone(), &n.s.table
+				table := left.ReadFile(tablePath)
+				spoil(table[int(w.generation%2)*w.slotBytes:][:w.slotBytes])
+				left.WriteFile(tablePath, table)
+				m, err := tryNode(t, left, o)
+				if err != nil {
+					t.Fatalf("without the newer slot, replicated %t: %v", replicated, err)
+				}
+				if m.s.Durable() < n.s.Durable() && n.journalFiles(removalRecords) > 0 {
+					behind++
+				}
+				// A replica does not know that its last round is committed.
+				if got := m.mustReadAll(p0, "older slot"); len(got) < len(n.acked[p0])-1 {
+					t.Fatalf("without the newer slot: %d of %d records", len(got), len(n.acked[p0]))
+				}
+				m.kill()
+			}
+		}
+		if behind == 0 {
+			t.Errorf("replicated %t: the slots never differed", replicated)
+		}
+	}
+}
+
+func TestRuns_TornInTheFirstRoundOfAFileKeepTheEpochRising(t *testing.T) {
+	pool := ring.NewPool(256 << 20)
+	o := runStore(pool)
+	o.Replicated = true // only the journal knows the epoch
+	d := simdisk.New(simdisk.Options{})
+	f, err := openFollower(t, d, o, pool)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var torn *simdisk.Disk
+	inRunFile := func(it simdisk.Item) bool { return it.InFlight && path.Ext(it.Path) == ".mmr" }
+	beginsFile := func(it simdisk.Item) bool { return path.Ext(it.Path) == ".mmj" && it.Offset == journal.FileHeaderLen }
+	d.OnStep(func(*ring.Op) {
+		items := d.Pending()
+		if torn == nil && slices.ContainsFunc(items, inRunFile) && slices.ContainsFunc(items, beginsFile) {
+			torn = d.Crash(func(_ int, it simdisk.Item) simdisk.Fate {
+				if inRunFile(it) {
+					return simdisk.Drop
+				}
+				return simdisk.Keep
+			})
+		}
+	})
+	f.j.AllowRunFiles(true)
+	for i := LogIndex(0); torn == nil; i++ {
+		if i == 100 {
+			t.Fatal("no split round began a file")
+		}
+		f.write(position(1, i+1, Epoch(min(i, 1)), i), runSize, true, p0, p0)
+		f.commitTo(i + 1)
+		f.endWindow()
+		f.sweep()
+	}
+	m, err := openFollower(t, torn, o, pool)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m.rec.Torn == nil || m.rec.Epoch <= f.j.Epoch() {
+		t.Fatalf("epoch %d follows epoch %d; torn: %v", m.rec.Epoch, f.j.Epoch(), m.rec.Torn)
+	}
+}
+
 func TestRuns_TheRecordOfRemovalsDoesNotOutliveItsJournal(t *testing.T) {
 	n, o := busyNode(t)
 	for range 12 {
 		n.publishRun(p0)
 	}
+	n.endWindow()
 	if n.close(); n.journalFiles(removalRecords) != 1 {
 		t.Fatalf("the files are %v", n.d.Paths())
 	}

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// mutants break the rules of docs/internals/write-once.md. Each has the test that must catch it, and what its failure says.
+// mutants break the rules of docs/internals/write-once.md. Each names its test, and what the failure must say.
 var mutants = []struct{ name, rule, test, by string }{
 	{"run-file-name-not-flushed", "W1", "Runs_SurvivePowerCuts", `run file is missing`},
 	{"run-not-flushed", "W2", "Runs_SurvivePowerCuts", `were acknowledged|were durable`},
@@ -30,8 +30,11 @@ var mutants = []struct{ name, rule, test, by string }{
 	{"linked-name-not-flushed", "L3", "Runs_SurvivePowerCuts", `quarantined`},
 	{"stale-segment-truncated", "L4", "Runs_SurviveARecovery", `too short|were durable`},
 	{"run-checksum-ignored", "R1", "Runs_SurvivePowerCuts", `record_len|checksum`},
+	{"missing-run-file-cut", "R2", "Runs_DamageAbove", `the start returned`},
+	{"torn-run-resets-epoch", "R2", "Runs_TornInTheFirst", `follows epoch`},
 	{"run-file-not-settled", "R3", "Runs_ThatAKilled", `were durable`},
 	{"run-file-removed-early", "R5", "Runs_SurvivePowerCuts", `complete only from|run file is missing|records`},
+	{"run-file-removed-after-one-slot", "R5", "Runs_StayWhile", `newer slot`},
 	{"run-removal-not-recorded", "R6", "Runs_ThatWereRemoved", `run file is missing`},
 }
 

@@ -165,7 +165,8 @@ func (o *opener) open() (*Journal, error) {
 func (o *opener) runsRemoved(upTo RoundNumber) error {
 	if o.removed = upTo; o.found && o.table.Point.Round < upTo {
 		return &CorruptionError{Path: o.s.journalDir, Round: o.table.Point.Round + 1, Cause: fmt.Errorf(
-			"rounds up to %d are in the segments, but the journal is complete only from round %d", o.table.Point.Round, upTo+1)}
+			"rounds up to %d are in the segments, but the journal is complete only from round %d",
+			o.table.Point.Round, upTo+1)}
 	}
 	return nil
 }

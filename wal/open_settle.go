@@ -72,6 +72,9 @@ func (o *opener) settle(found *journal.Recovery) error {
 		o.rec.Committed = o.given
 		o.gate.pending = nil
 	}
+	if found.RunFiles {
+		s.links.last = found.Last
+	}
 	s.recovering, s.unpaced = false, false
 	// What was found by scanning gets its checkpoints at once: a further start could take it for what the journal has.
 	s.sweep.wanted = o.rec.Bytes > 0 || len(s.drops.list) > 0 || o.scan && s.files.dirty > 0 ||

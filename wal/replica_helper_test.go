@@ -109,6 +109,7 @@ func openFollower(t testing.TB, d *simdisk.Disk, o OpenOptions, pool *ring.Pool)
 		f.rounds[r.Number] = r
 	})
 	n.s.OnDurable(func(upTo RoundNumber) { n.j.Trim(upTo) })
+	n.s.OnRunsReleased(n.j.ReleaseRunFiles)
 	n.s.OnSweepStart(func(RoundNumber) { n.saveDedup() })
 	n.j.Trim(n.s.Durable())
 	for _, r := range n.rec.Pending {

@@ -110,6 +110,7 @@ func tryNode(t testing.TB, d *simdisk.Disk, o OpenOptions) (*node, error) {
 		}
 	})
 	n.s.OnDurable(func(upTo RoundNumber) { n.j.Trim(upTo) })
+	n.s.OnRunsReleased(n.j.ReleaseRunFiles)
 	n.s.OnSweepStart(func(upTo RoundNumber) {
 		n.saveDedup()
 	})

@@ -102,6 +102,9 @@ func (p *storePower) check(d *simdisk.Disk, what string) {
 	if err != nil {
 		p.t.Fatalf("%s: %v", what, err)
 	}
+	if p.n != nil && m.rec.Epoch <= p.n.j.Epoch() {
+		p.t.Fatalf("%s: epoch %d follows epoch %d", what, m.rec.Epoch, p.n.j.Epoch())
+	}
 	p.compare(m, what, acked, sealed, dropped)
 	if p.crashes%16 != 0 {
 		m.kill()

@@ -21,7 +21,8 @@ const purgeCheckpoints = 3
 // purger holds the state of Purge and Revive. At most one of them runs at a time.
 type purger struct {
 	s *Store
-	// checkpoints counts those completed since Open; touched has its value when each deleted topic was last seen.
+	// checkpoints counts those completed since Open that covered every round taken;
+	// touched has its value when each deleted topic was last seen.
 	checkpoints uint64
 	touched     map[uint16]uint64
 	// afterCatchup is the value of checkpoints from which recovery begins after the newest catch-up round. The journal may have given-up

@@ -21,7 +21,8 @@ type run struct {
 	pos int
 	// roll says that the records don't follow the ones before: they begin a new file.
 	roll bool
-	// place is where a run file has the records, if one does. link, if not 0, is how many runs from this one on make up that file.
+	// place is where a run file has the records, if one does. link, if not 0, is
+	// how many runs from this one on make up that file.
 	place journal.Place
 	link  int
 }

@@ -35,6 +35,7 @@ type sweep struct {
 
 	phase    sweepPhase
 	upTo     format.JournalPoint
+	partial  bool // it stopped at a window of run files, before rounds that were taken
 	files    []*segment
 	flushes  int // how many files there were
 	dirs     []string
@@ -88,7 +89,7 @@ func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBy
 func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
-	w.phase, w.upTo = sweepWriting, upTo
+	w.phase, w.upTo, w.partial = sweepWriting, upTo, upTo != s.added
 	w.began = s.now
 	if s.onSweepStart != nil && !s.closing.started && !s.held {
 		s.onSweepStart(upTo.Round)
@@ -264,8 +265,11 @@ func (w *sweep) end(point format.JournalPoint) {
 	}
 	clear(w.rows)
 	moved := point.Round > s.durable
+	s.links.swept(s.durable, point.Round)
 	s.durable = point.Round
-	s.purger.checkpoints++
+	if !w.partial {
+		s.purger.checkpoints++
+	}
 	s.drops.swept()
 	s.restarts.swept()
 	s.pruneLogs()

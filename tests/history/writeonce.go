@@ -4,8 +4,8 @@ import "github.com/mortarmq/mortarmq/tests/history/check"
 
 const writtenOnceMetric = "mortarmq_shard_written_once_bytes_total"
 
-// writesOnce reports whether the brokers treat the plan's few messages like the large runs of a busy partition, which go
-// to run files and not through the journal. It draws nothing, so that it changes no other choice of the seed.
+// writesOnce reports whether the brokers treat the plan's few messages like the large runs of a busy partition,
+// which go to run files. It draws nothing, so that it changes no other choice of the seed.
 func (p *Plan) writesOnce() bool { return p.Seed%2 == 1 && !p.backlog }
 
 // brokerEnv returns the brokers' additional variables. Earlier brokers ignore them.

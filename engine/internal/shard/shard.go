@@ -22,15 +22,16 @@ import (
 type messageKind uint8
 
 const (
-	msgPublish    messageKind = iota // batch of publishes from an event loop
-	msgPropose                       // one record for the ledger, the metadata log or a system topic
-	msgWrite                         // a ledger record and messages for one round
-	msgTrim                          // the store made everything up to round durable
-	msgSnapshot                      // the store begins a sweep up to round and needs the producer windows
-	msgDo                            // run do
-	msgQuarantine                    // the files of a partition turned out to be damaged
-	msgPeer                          // a frame from another node
-	msgClose                         // finish what is queued and stop
+	msgPublish     messageKind = iota // batch of publishes from an event loop
+	msgPropose                        // one record for the ledger, the metadata log or a system topic
+	msgWrite                          // a ledger record and messages for one round
+	msgTrim                           // the store made everything up to round durable
+	msgReleaseRuns                    // no run file up to round is needed
+	msgSnapshot                       // the store begins a sweep up to round and needs the producer windows
+	msgDo                             // run do
+	msgQuarantine                     // the files of a partition turned out to be damaged
+	msgPeer                           // a frame from another node
+	msgClose                          // finish what is queued and stop
 )
 
 type message struct {
@@ -363,6 +364,8 @@ func (s *Shard) take() {
 			s.writes.Push(m.write)
 		case msgTrim:
 			s.journal.Trim(m.round)
+		case msgReleaseRuns:
+			s.journal.ReleaseRunFiles(m.round)
 		case msgSnapshot:
 			s.snapshot(m.round)
 		case msgDo:

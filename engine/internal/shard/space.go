@@ -38,7 +38,8 @@ func (s *Shard) roomBeside(used int64) int64 {
 // only with a delay.
 const runFileRoom = 16
 
-// journalUse returns the bytes in the journal that may still have to be copied to segments.
+// journalUse returns the bytes in the journal that may still have to be copied to segments. Run files count in full, and
+// from before they are allocated, so that the shards of a disk see each other's.
 func (s *Shard) journalUse() int64 {
 	used, _ := s.journal.Usage()
 	return used + s.journal.RunFileBytes()

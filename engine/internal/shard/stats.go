@@ -19,8 +19,8 @@ func (s *Shard) Stats() port.ShardStats {
 		Rounds: c.Rounds.Load(), Records: c.Records.Load(), RoundBytes: c.RoundBytes.Load(), HeldRounds: c.Held.Load(),
 		Duplicates: c.Duplicates.Load(), Refused: c.Refused.Load(), Evicted: c.Evicted.Load(),
 		QueuedBytes: s.queued.Load(), PendingBytes: l.pending.Load(), FreeBytes: l.free.Load(),
-		WrittenOnceBytes: l.linked.Load(),
-		Scrub:            *l.scrubbed.Load(), Keys: l.store.KeyStats(), CommitRing: s.device.Stats(), StoreRing: l.device.Stats(),
+		Scrub: *l.scrubbed.Load(), Keys: l.store.KeyStats(), WrittenOnceBytes: l.linked.Load(),
+		CommitRing: s.device.Stats(), StoreRing: l.device.Stats(),
 	}
 	if s.repl != nil {
 		st.Replicas = s.repl.replicas()

@@ -200,6 +200,9 @@ func (l *storeLoop) hook() {
 	l.store.OnDurable(func(n wal.RoundNumber) {
 		sh.inbox.Push(message{kind: msgTrim, round: n})
 	})
+	l.store.OnRunsReleased(func(n wal.RoundNumber) {
+		sh.inbox.Push(message{kind: msgReleaseRuns, round: n})
+	})
 	l.store.OnQuarantine(func(r wal.QuarantineReport) {
 		if id := r.Stream; id.Kind == wal.Messages {
 			sh.inbox.Push(message{kind: msgQuarantine, topic: id.Topic, index: id.Partition})

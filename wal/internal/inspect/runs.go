@@ -43,7 +43,8 @@ func (in *inspector) runFile() error {
 	if bad != nil {
 		return in.visit(&UnusedFound{Length: in.size, Zero: format.AllZero(head)})
 	}
-	if err := in.visit(&LogFound{Stream: h.Stream, Journal: h.Journal, Base: h.Base, CreatedMs: h.CreatedMs}); err != nil {
+	found := &LogFound{Stream: h.Stream, Journal: h.Journal, Base: h.Base, CreatedMs: h.CreatedMs}
+	if err := in.visit(found); err != nil {
 		return err
 	}
 	var rec format.Record
@@ -70,7 +71,7 @@ func (in *inspector) runFile() error {
 	return nil
 }
 
-// checkRuns verifies the runs of the round at an offset against the files beside the journal's, unless those may be gone.
+// checkRuns verifies the runs of the round at an offset against their files, unless those may be gone.
 func (s *roundScan) checkRuns(n format.RoundNumber, runs []journal.Run, at int64) error {
 	if !s.onDisk || len(runs) == 0 || n <= s.removed {
 		return nil

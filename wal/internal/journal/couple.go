@@ -18,7 +18,8 @@ func (j *Journal) Uncouple() {
 func (j *Journal) couple(r *Round) {
 	if first := j.coupled; first != nil {
 		buf, n := first.op.Buf, len(first.op.Buf)
-		if !r.isSplit() && r.file == first.file && r.op.Off == first.op.Off+int64(n) && cap(buf)-n >= r.padded && &buf[:n+1][n] == &r.buf[0] {
+		if !r.isSplit() && r.file == first.file && r.op.Off == first.op.Off+int64(n) &&
+			cap(buf)-n >= r.padded && &buf[:n+1][n] == &r.buf[0] {
 			first.op.Buf = buf[:n+r.padded]
 			r.carrier = first
 			j.together++

@@ -121,7 +121,8 @@ func (o JournalOptions) withDefaults() (JournalOptions, error) {
 			o.MinFiles, o.MaxFiles, MaxJournalFiles)
 	}
 	if n := o.Runs.FileBytes; n < 0 || n > format.MaxSegmentBytes || n%ring.BlockSize != 0 {
-		bad("run file size of %d bytes is not a multiple of %d up to %d", n, ring.BlockSize, int64(format.MaxSegmentBytes))
+		bad("run file size of %d bytes is not a multiple of %d up to %d",
+			n, ring.BlockSize, int64(format.MaxSegmentBytes))
 	}
 	if o.MaxInFlight < 1 || o.MaxInFlight > MaxRoundsInFlight {
 		bad("%d rounds in flight is not between 1 and %d", o.MaxInFlight, MaxRoundsInFlight)
@@ -262,7 +263,7 @@ func (j *Journal) Idle() bool {
 	return len(j.flight) == 0 && !j.mark.busy && !j.grow.busy() && !j.runs.files.busy
 }
 
-// RunFileBytes returns the bytes that rounds occupy in run files, which Usage does not count.
+// RunFileBytes returns the bytes that are allocated to run files, which Usage does not count.
 func (j *Journal) RunFileBytes() int64 { return j.runs.files.bytes }
 
 // Usage returns the bytes that rounds occupy and the bytes that the journal's prepared files hold together. Files that

@@ -125,6 +125,7 @@ func (rc *recoverer) openEpoch() error {
 	if rc.Committed != nil {
 		j.committed = min(rc.Committed(), t.number)
 	}
+	rc.result.RunFiles = len(rc.runs.files) > 0
 	rc.runs.handOver(&j.runs.files, t.number)
 	return rc.writeStart()
 }

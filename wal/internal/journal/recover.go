@@ -31,6 +31,8 @@ type Recovery struct {
 	Torn error
 	// Suspect is nil, or says what is missing at the journal's end although it was durable once.
 	Suspect error
+	// RunFiles tells that run files were found. They go with ReleaseRunFiles(Last).
+	RunFiles bool
 	// MarkLost tells that the mark file was missing or unreadable in both slots; it was written anew.
 	MarkLost bool
 }
@@ -333,6 +335,10 @@ func (rc *recoverer) findStart() error {
 	}
 	h := rc.firsts[start]
 	rc.tail = tail{number: h.Number - 1, sum: h.Prev, file: start, off: FileHeaderLen}
+	if h.Split && !mutant.Is("torn-run-resets-epoch") {
+		// Its runs may be torn, and then no round is accepted. It is no START round, so the one before has its epoch.
+		rc.tail.epoch, rc.tail.nonce = h.Epoch, h.Nonce
+	}
 	rc.chain = append(rc.chain, start)
 	rc.result.Oldest = max(h.Number, rc.From+1)
 	return nil
@@ -463,7 +469,7 @@ func (rc *recoverer) judge(bad error) error {
 	if len(rc.firsts) > 0 && t.number < rc.runs.removed() {
 		return lost(rc.runs.removed(), "the record of removed run files")
 	}
-	if errors.Is(bad, errRunFileGone) {
+	if errors.Is(bad, errRunFileGone) && !mutant.Is("missing-run-file-cut") {
 		return rc.openSuspect(&format.CorruptionError{Path: t.file.path, Offset: t.off, Round: t.number + 1, Cause: bad})
 	}
 	if rc.mark.Round > t.number && rc.mark.Epoch >= t.epoch {

@@ -49,7 +49,8 @@ type RunFile struct {
 	End, Bytes int64
 
 	number uint32
-	fd     int // -1 if it is not open
+	size   int64 // as allocated; 0 for a file of an earlier start
+	fd     int   // -1 if it is not open
 	window *Window
 }
 
@@ -80,7 +81,9 @@ type runFiles struct {
 	// number is the highest that a file has had, removed the round in the name of the removal record, or 0.
 	number  uint32
 	removed format.RoundNumber
-	// bytes are written to files that are not removed yet.
+	// released is the round up to which no run is needed.
+	released format.RoundNumber
+	// bytes are allocated, or about to be, for files of this start that are not removed yet.
 	bytes int64
 
 	busy bool
@@ -89,12 +92,12 @@ type runFiles struct {
 	retry  time.Duration
 }
 
-// step starts the next task: removing a window that ends at trimmed or before, or getting to want spare files.
-func (rf *runFiles) step(disk diskio.Disk, now time.Duration, trimmed format.RoundNumber, want int) time.Duration {
+// step starts the next task: removing a window that is released, or getting to want spare files.
+func (rf *runFiles) step(disk diskio.Disk, now time.Duration, want int) time.Duration {
 	if rf.failed {
 		rf.failed, rf.retry = false, now+growRetry
 	}
-	covered := len(rf.ended) > 0 && (rf.ended[0].Last() <= trimmed || mutant.Is("run-file-removed-early"))
+	covered := len(rf.ended) > 0 && (rf.ended[0].Last() <= rf.released || mutant.Is("run-file-removed-early"))
 	switch {
 	case rf.busy:
 	case len(rf.spare) > want:
@@ -134,15 +137,18 @@ func (rf *runFiles) fail(err error) {
 func (rf *runFiles) prepare(disk diskio.Disk) {
 	rf.number++
 	f := &RunFile{Path: filepath.Join(rf.opts.Dir, runFileName(rf.number)), number: rf.number}
+	f.size = rf.opts.Runs.FileBytes
+	rf.bytes += f.size
 	create := ring.Op{Kind: ring.Open, Path: f.Path, Flags: ring.Create | ring.Exclusive | ring.Direct}
 	rf.run(disk, []ring.Op{create}, func(op *ring.Op) {
 		if op.Err != nil {
+			rf.bytes -= f.size
 			rf.fail(op.Err)
 			return
 		}
 		f.fd = op.FD
 		ops := []ring.Op{
-			{Kind: ring.Allocate, FD: f.fd, Size: rf.opts.Runs.FileBytes},
+			{Kind: ring.Allocate, FD: f.fd, Size: f.size},
 			{Kind: ring.Sync, FD: f.fd},
 			{Kind: ring.SyncDir, Path: rf.opts.Dir},
 		}
@@ -223,7 +229,7 @@ func (rf *runFiles) remove(disk diskio.Disk, files []*RunFile) {
 		if op.Err != nil && !diskio.NotExist(op.Err) {
 			rf.fail(op.Err)
 		}
-		rf.bytes -= f.End
+		rf.bytes -= f.size
 		rf.remove(disk, files[1:])
 	})
 }

@@ -27,6 +27,8 @@ const (
 	WindowAge = 2 * time.Second
 	// maxBusy bounds the run files of a window, and so the writes of a round.
 	maxBusy = 4
+	// maxSplitBytes bounds a split round, because writing and recovering it takes twice its memory.
+	maxSplitBytes = 4 << 20
 	// maxWatched bounds the partitions whose traffic is counted.
 	maxWatched = 16
 	// A busy partition has at least 1/busyShare of a window's bytes.
@@ -70,6 +72,12 @@ type splitter struct {
 // disk has ample space.
 func (j *Journal) AllowRunFiles(allowed bool) { j.runs.allowed = allowed }
 
+// ReleaseRunFiles lets the journal remove the run files of rounds up to upTo. Both slots of the checkpoint table must
+// cover that round, because recovery may use either.
+func (j *Journal) ReleaseRunFiles(upTo format.RoundNumber) {
+	j.runs.files.released = max(j.runs.files.released, upTo)
+}
+
 func (s *splitter) enabled() bool { return s.allowed && s.opts.Runs.FileBytes > 0 && !s.noLinks.Load() }
 
 // stepRuns ends a window that is too old, and keeps a spare file for each busy partition.
@@ -89,7 +97,7 @@ func (j *Journal) stepRuns(now time.Duration) time.Duration {
 		}
 		next = s.until
 	}
-	return min(next, s.files.step(j.disk, now, j.trimmed, s.busy))
+	return min(next, s.files.step(j.disk, now, s.busy))
 }
 
 // stop ends the window and forgets all traffic.
@@ -174,7 +182,7 @@ func (s *splitter) route(r *Round, number format.RoundNumber) {
 	if len(s.watched) == 0 && r.size < s.opts.Runs.RunBytes || !s.enabled() && s.window == nil {
 		return
 	}
-	if !s.enabled() || r.position.Flags&CatchupRound != 0 {
+	if !s.enabled() || r.position.Flags&CatchupRound != 0 || r.size > maxSplitBytes {
 		s.stop(number - 1)
 		return
 	}
@@ -241,7 +249,6 @@ func (s *splitter) split(r *Round, targets []*traffic, size int) bool {
 		r.moveRuns(t.file, buf[:n:n])
 		buf = buf[n:]
 	}
-	s.files.bytes += int64(size)
 	s.unsplit = 0
 	return true
 }
