@@ -55,6 +55,7 @@ var Mutants = []Mutant{
 	{"span-ends-early", "a span of delayed messages ends when its first ones are due", "never received|may have been removed"},
 	{"fired-early", "delayed messages leave their span a second early and are delivered unchecked", "although its delay is"},
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
+	{"runs-below-level", "a node writes run files before their feature level is finalized", "has run files below"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
 	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},
 	{"write-split", "a transaction's message and its outcome are in different rounds", `transaction \d+ (appears \d+ times|has two outcomes)`},

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/internal/port"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/logevent"
+	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -74,7 +75,7 @@ func (s *Shard) watchSpace(now time.Duration) {
 	s.journal.HoldGrowth(room < s.fileBytes)
 	// A follower that catches up needs the segments to reach the rounds in memory, so writeback must not wait then.
 	s.journal.AllowRunFiles(room >= runFileRoom*s.runFileBytes && (s.repl == nil || now >= s.repl.pinUntil) &&
-		feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level)
+		(feature.Level(s.coord.Registry().FeatureLevel()) >= feature.WriteOnce.Level || mutant.Is("runs-below-level")))
 }
 
 // lastRoom is room as of the shard's last turn. Any goroutine may call it.
