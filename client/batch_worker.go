@@ -26,6 +26,9 @@ const (
 // Unless ConsumerOptions.CreditCount is set, RunBatch raises that window to 16,384 messages; CreditBytes still bounds
 // the memory. During a backlog, ACKs are gathered for up to 20 ms or a quarter of the window.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
+	if h == nil {
+		return errors.New("client: RunBatch needs a handler")
+	}
 	k.inbox.borrowers.Add(1)
 	defer k.inbox.borrowers.Add(-1)
 	return k.runWorkers(ctx, func(working context.Context) {

@@ -424,3 +424,10 @@ func TestInbox_ACancelledWaiterPassesItsWakeUpOn(t *testing.T) {
 		}
 	})
 }
+
+func TestRunBatch_RefusesANilHandler(t *testing.T) {
+	k := newGatedConsumer(t, ConsumerOptions{})
+	if err := k.RunBatch(testContext(t), nil); err == nil || !strings.Contains(err.Error(), "needs a handler") {
+		t.Errorf("RunBatch: %v", err)
+	}
+}
