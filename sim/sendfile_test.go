@@ -28,7 +28,7 @@ func TestSim_BacklogsAreSentFromFiles(t *testing.T) {
 
 func TestSim_ADamagedFileRangeIsRefusedAndRepaired(t *testing.T) {
 	const count, damaged = 3000, 1000
-	s := formed(t)
+	s := formedFrom(t, writeOnceRuns) // without tiny run files, whose padding leaves no long range to send
 	w := s.w
 	w.files = true
 	p := &producer{w: w, r: s.r, id: 1, topic: s.topic, limit: count, pipeline: 4, pace: time.Millisecond, v2: true}

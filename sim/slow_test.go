@@ -59,7 +59,13 @@ func TestCatchup_PublishesTakeHardlyLongerMeanwhile(t *testing.T) {
 // formed returns a cluster that has a topic, and nothing else going on.
 func formed(t *testing.T) *scenario {
 	t.Helper()
-	w := &world{seed: 1, logs: 1, rng: rand.New(rand.NewPCG(1, 1)), seen: map[string]int{}}
+	return formedFrom(t, 1)
+}
+
+// formedFrom is formed with the options that a seed selects, such as world.writesOnce.
+func formedFrom(t *testing.T, seed uint64) *scenario {
+	t.Helper()
+	w := &world{seed: seed, logs: 1, rng: rand.New(rand.NewPCG(1, 1)), seen: map[string]int{}}
 	for id := replica.NodeID(1); id <= 3; id++ {
 		w.hosts = append(w.hosts, newHost(w, id, nil))
 	}
