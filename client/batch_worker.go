@@ -24,8 +24,11 @@ const (
 // SharedCreditCount/Concurrency, which is one by default.
 //
 // Unless ConsumerOptions.CreditCount is set, RunBatch raises that window to 16,384 messages; CreditBytes still bounds
-// the memory. While more messages are waiting, ACKs are gathered for up to 20 ms or a quarter of the window.
+// the memory. During a backlog, ACKs are gathered for up to 20 ms or a quarter of the window.
 func (k *Consumer) RunBatch(ctx context.Context, h BatchHandler) error {
+	if h == nil {
+		return errors.New("client: RunBatch needs a handler")
+	}
 	k.inbox.borrowers.Add(1)
 	defer k.inbox.borrowers.Add(-1)
 	return k.runWorkers(ctx, func(working context.Context) {
@@ -71,7 +74,11 @@ func (w *batchWorker) claim(l *lane) *lane {
 		if m.Attempt > 1 && count > 0 {
 			break
 		}
-		if l.queue.Take(); !m.Active() || !m.turn.CompareAndSwap(0, begun) {
+		if l.queue.Take(); m.Active() && m.lapsed != nil {
+			mb.splitFront(l, m)
+			continue
+		}
+		if !m.Active() || !m.turn.CompareAndSwap(0, begun) {
 			continue
 		}
 		w.claimed, count, size = append(w.claimed, m), count+m.count(), size+int(m.cost)
@@ -158,16 +165,22 @@ func (w *batchWorker) ackAll() {
 	mb := w.mb
 	mb.mu.Lock()
 	defer mb.mu.Unlock()
-	runs := false
-	w.ack(w.claimed)
-	for _, m := range w.claimed {
+	list, runs := w.claimed, false
+	if slices.ContainsFunc(list, func(m *Message) bool { return m.lapsed != nil }) {
+		list = nil
+		for _, m := range w.claimed {
+			list = mb.split(list, m)
+		}
+	}
+	w.ack(list)
+	for _, m := range list {
 		if poison(m); m.run != nil {
 			m.run.Release()
 			m.run, runs = nil, true
 		}
 	}
 	if runs && mb.connected && w.claimed[0].part.idle() && mb.inbox.idle() {
-		mb.credit.flushSoon()
+		mb.credit.idle()
 	}
 }
 

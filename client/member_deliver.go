@@ -29,10 +29,11 @@ func (mb *member) onMessage(m *protocol.Msg) error {
 }
 
 // onBatch handles a MSG_BATCH. No message of a record is delivered unless its checksums match.
-func (mb *member) onBatch(b *protocol.MsgBatch) error {
+func (mb *member) onBatch(b *protocol.MsgBatch, from batch.Owner) error {
 	d := delivery{partition: b.Partition, attempt: b.Attempt, id: b.DeliveryID, ownershipEpoch: b.OwnershipEpoch}
-	s := batch.Scanner{Keep: mb.keep}
+	s := batch.Scanner{Keep: mb.keep, Owner: from}
 	s.Reset(b.Records)
+	defer s.Close()
 	n, runs := uint32(0), mb.keepsRuns(&d)
 	if runs {
 		mb.credit.widen()
@@ -139,12 +140,9 @@ func (mb *member) enqueue(part *assigned, d *delivery, msg *Message, cost int) {
 
 // supersede ends the older delivery of a redelivered message, whose lease has expired at the broker.
 func (mb *member) supersede(part *assigned, sequence uint64) {
-	for m := part.head; m != nil; m = m.next {
-		if m.Sequence <= sequence && sequence <= m.Sequence+uint64(m.more) {
-			mb.end(m, false)
-			mb.learnLease(mb.tick - m.renewed)
-			return
-		}
+	if m := part.index.find(part.head, sequence); m != nil {
+		mb.lapse(m, int(sequence-m.Sequence), false)
+		mb.learnLease(mb.tick - m.renewed)
 	}
 }
 

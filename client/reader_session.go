@@ -32,6 +32,7 @@ type readCursor struct {
 type page struct {
 	fetcher   *fetcher
 	cursor    *readCursor
+	node      string // the address that it came from
 	records   []byte
 	next, end uint64
 	gaps      bool // some of them may be missing
@@ -56,6 +57,7 @@ type fetcher struct {
 	ranges     []PartitionRange
 	stale      bool          // ranges did not come from a leader
 	cursors    []*readCursor // only the session's goroutine changes them
+	node       string        // the address of the current connection
 	cluster    [16]byte      // the id of the cluster in which the cursors are known to hold
 	width      atomic.Int32  // how many partitions it reads
 	skew       atomic.Int64  // the broker's clock minus ours
@@ -174,6 +176,7 @@ func (f *fetcher) Serve(ctx context.Context, l *link.Conn) (progress bool, err e
 		from.Ready = l.Ready
 		s := newFetchStream(f, from.Conn)
 		s.accept, s.gaps = from.role, from.Broker.Features.Has(protocol.FeatureGaps)
+		f.node = from.Addr
 		progress, err = s.run(ctx)
 		return err
 	})
@@ -283,7 +286,7 @@ func (f *fetcher) advance(c *readCursor, records []byte, first, next, timeMs uin
 	if !gaps {
 		f.warnOfRemoval(c.Partition, c.next, first)
 	}
-	p := page{fetcher: f, cursor: c, records: records, next: max(first, c.next),
+	p := page{fetcher: f, cursor: c, node: f.node, records: records, next: max(first, c.next),
 		end: min(next, f.end(c.PartitionRange)), gaps: gaps}
 	if c.next = next; next > c.mark.next {
 		c.mark = readMark{next, timeMs}

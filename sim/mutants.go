@@ -63,6 +63,7 @@ var Mutants = []Mutant{
 	{"trim-before-copy", "compaction trims a partition without copying its survivors", "compacted topic has lost message"},
 	{"tombstone-dropped-early", "compaction drops a tombstone in its first pass", "has lost the tombstone|is back with message"},
 	{"level-not-persisted", "a follower reports a feature level that it has not persisted", "has not persisted"},
+	{"runs-below-level", "a node writes run files before their feature level is finalized", "has run files below"},
 	{"announcement-ignored", "a follower takes records of a reused topic id without recycling it", wrongTopic + "|" + otherRecords},
 	{"catchup-keeps-old-topics", "a follower catches up without comparing topic incarnations", wrongTopic + "|" + otherRecords},
 	{"write-split", "a transaction's message and its outcome are in different rounds", `transaction \d+ (appears \d+ times|has two outcomes)`},

@@ -61,6 +61,7 @@ var situations = map[logevent.ID]string{
 	logevent.ReplicaSuspect:          suspectEnd,
 	logevent.DuplicateInFlight:       duplicateInFlight,
 	logevent.RoundHeld:               roundHeld,
+	logevent.RunFileLinked:           runFileLinked,
 	logevent.JournalRecycled:         journalRecycled,
 	logevent.SnapshotInstalled:       snapshotInstalled,
 	logevent.CatchupStarted:          bulkCatchup,
@@ -104,6 +105,7 @@ var requiredSituations = []string{
 	leasesShared, messagesSkipped, groupPaused, suspectDelivered, messageReleased,
 	keyFollowed, keyOutlasted, oldSkipped, redrivenForSome,
 	txCommitted, txChecked, txContradicted, txLettered, txLotResumed,
+	runFileLinked, crashWithRuns,
 	followerFetch, referredDelivery, detachedDelivery, fileDelivery, followerFile,
 }
 

@@ -35,6 +35,7 @@ type sweep struct {
 
 	phase    sweepPhase
 	upTo     format.JournalPoint
+	partial  bool // it stopped at a window of run files, before rounds that were taken
 	files    []*segment
 	flushes  int // how many files there were
 	dirs     []string
@@ -63,7 +64,10 @@ func (w *sweep) hasWork() bool {
 	return w.unswept() || len(w.s.trims.cuttings) > 0 || w.s.trims.blocked || w.s.trims.leftovers
 }
 
-func (w *sweep) due() bool { return w.wanted && w.phase == sweepIdle && !w.s.recovering }
+func (w *sweep) due() bool {
+	s := w.s
+	return w.wanted && w.phase == sweepIdle && !s.recovering && (!s.links.waits() || s.links.before.Round > w.upTo.Round)
+}
 
 func (w *sweep) stepClock() {
 	s := w.s
@@ -85,7 +89,7 @@ func (w *sweep) maxDirty() int64 { return max(w.s.o.MaxDirtyBytes, 2*w.s.SweepBy
 func (w *sweep) begin(upTo format.JournalPoint) {
 	s := w.s
 	w.wanted = false
-	w.phase, w.upTo = sweepWriting, upTo
+	w.phase, w.upTo, w.partial = sweepWriting, upTo, upTo != s.added
 	w.began = s.now
 	if s.onSweepStart != nil && !s.closing.started && !s.held {
 		s.onSweepStart(upTo.Round)
@@ -261,8 +265,11 @@ func (w *sweep) end(point format.JournalPoint) {
 	}
 	clear(w.rows)
 	moved := point.Round > s.durable
+	s.links.swept(s.durable, point.Round)
 	s.durable = point.Round
-	s.purger.checkpoints++
+	if !w.partial {
+		s.purger.checkpoints++
+	}
 	s.drops.swept()
 	s.restarts.swept()
 	s.pruneLogs()

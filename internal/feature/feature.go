@@ -47,6 +47,7 @@ var (
 	Compaction        = Feature{"compaction", 3, "topic setting compact: only the newest message of each key is kept"}
 	DueTimes          = Feature{"due-times", 3, "messages that are published for one time are delivered in order"}
 	SpreadDefinitions = Feature{"spread-definitions", 3, "the shares of a spread topic follow one definition"}
+	WriteOnce         = Feature{"write-once", 3, "large runs of a busy partition are written to the disk only once"}
 	KafkaTransactions = Feature{"kafka-transactions", 3, "Kafka transactions: transactional ids, open and aborted ranges"}
 	KafkaMembers      = Feature{"kafka-members", 3, "Kafka groups keep their members when the leader changes"}
 	AddedPartitions   = Feature{"added-partitions", 3, "topics update --partitions: a topic's partition count rises"}
@@ -62,7 +63,7 @@ func All() []Feature {
 	return []Feature{
 		IDReuse, GroupHandover, GroupIdleExpiry, Batches, KeyIndex, Transactions, SharedGroups, TagFilters, GroupPause, TimerStore, Kafka,
 		SpreadTopics, WriteFence, MovedTopicIDs, KafkaRecords, DueTimes, SpreadDefinitions, KafkaTransactions,
-		KafkaMembers, AddedPartitions, Compaction,
+		KafkaMembers, AddedPartitions, Compaction, WriteOnce,
 		KeyOrder, MaxAge, ErrorTexts, RedriveToGroup,
 	}
 }

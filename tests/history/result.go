@@ -28,6 +28,8 @@ type Result struct {
 	Dir string
 	// Sendfile is check.History.Sendfile.
 	Sendfile struct{ Native, Kafka uint64 }
+	// WrittenOnce is check.History.WrittenOnce.
+	WrittenOnce uint64
 
 	commit, totals string
 }
@@ -62,6 +64,9 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 	}
 	if h.Redrive != nil {
 		r.totals += fmt.Sprintf("; %d redriven", len(h.Redrive.Copies))
+	}
+	if r.WrittenOnce = h.WrittenOnce; plan.writesOnce() {
+		r.totals += fmt.Sprintf("; %d bytes written once", r.WrittenOnce)
 	}
 	if complete {
 		r.Violations = check.Check(h)

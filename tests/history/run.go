@@ -115,6 +115,7 @@ func (r *run) perform(ctx context.Context) error {
 	if err := startLate(ctx); err != nil {
 		return err
 	}
+	r.countWrittenOnce()
 	if err := r.finish(ctx); err != nil || r.plan.redriven == nil {
 		return err
 	}

@@ -22,15 +22,16 @@ import (
 type messageKind uint8
 
 const (
-	msgPublish    messageKind = iota // batch of publishes from an event loop
-	msgPropose                       // one record for the ledger, the metadata log or a system topic
-	msgWrite                         // a ledger record and messages for one round
-	msgTrim                          // the store made everything up to round durable
-	msgSnapshot                      // the store begins a sweep up to round and needs the producer windows
-	msgDo                            // run do
-	msgQuarantine                    // the files of a partition turned out to be damaged
-	msgPeer                          // a frame from another node
-	msgClose                         // finish what is queued and stop
+	msgPublish     messageKind = iota // batch of publishes from an event loop
+	msgPropose                        // one record for the ledger, the metadata log or a system topic
+	msgWrite                          // a ledger record and messages for one round
+	msgTrim                           // the store made everything up to round durable
+	msgReleaseRuns                    // no run file up to round is needed
+	msgSnapshot                       // the store begins a sweep up to round and needs the producer windows
+	msgDo                             // run do
+	msgQuarantine                     // the files of a partition turned out to be damaged
+	msgPeer                           // a frame from another node
+	msgClose                          // finish what is queued and stop
 )
 
 type message struct {
@@ -85,9 +86,9 @@ type Shard struct {
 	done  chan struct{}
 	// started: the shard has opened its device.
 	started bool
-	// dir holds the shard's files. fileBytes is the size of one journal file.
-	dir       string
-	fileBytes int64
+	// dir holds the shard's files. fileBytes is the size of one journal file, runFileBytes that of a run file.
+	dir                     string
+	fileBytes, runFileBytes int64
 
 	// Read by other goroutines.
 	queued atomic.Int64 // bytes of publishes that wait in the inbox and the backlog
@@ -297,7 +298,7 @@ func (s *Shard) turn() (progress bool, next time.Duration) {
 	s.submitRounds()
 	s.flushClients() // for publishes that do not wait for the disk: Poll may do the write
 	now := s.cfg.Now()
-	s.watchSpace()
+	s.watchSpace(now)
 	next = s.journal.Step(now)
 	if s.nudgeAt != 0 {
 		if now >= s.nudgeAt {
@@ -365,6 +366,8 @@ func (s *Shard) take() {
 			s.writes.Push(m.write)
 		case msgTrim:
 			s.journal.Trim(m.round)
+		case msgReleaseRuns:
+			s.journal.ReleaseRunFiles(m.round)
 		case msgSnapshot:
 			s.snapshot(m.round)
 		case msgDo:
