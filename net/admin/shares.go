@@ -83,6 +83,9 @@ func Stats(src Source) func(context.Context, protocol.Stats, func(topic, group s
 		case base.LeaderID != base.NodeID:
 			return nil, &protocol.Error{Code: protocol.CodeStaleLeaderEpoch, Message: fmt.Sprintf("leader=%d %s", base.LeaderID, base.LeaderAddr)}
 		}
+		if q.List != 0 {
+			return listPage(ctx, src, q, visible)
+		}
 		report, err := Report(ctx, src, base, q, visible)
 		if err != nil {
 			return nil, err
