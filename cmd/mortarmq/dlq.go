@@ -15,12 +15,12 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
-	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -225,7 +225,7 @@ Bytes that are not UTF-8 appear as key_base64 or value_base64. 'pub --format jso
 			if !f.match(l) {
 				return nil
 			}
-			return inv.PrintJSON(l.JSON())
+			return inv.PrintJSON(msgjson.DeadLetterOf(l))
 		})
 		if err != nil {
 			return err
@@ -278,7 +278,7 @@ Columns: name, value.`,
 
 func showLetter(inv *invocation.Invocation, l *dlq.Letter) error {
 	if inv.JSON {
-		return inv.PrintJSON(l.JSON())
+		return inv.PrintJSON(msgjson.DeadLetterOf(l))
 	}
 	var b bytes.Buffer
 	for _, line := range [][2]any{

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 )
 
 func TestLetterError_ExitCodes(t *testing.T) {

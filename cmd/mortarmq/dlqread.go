@@ -5,11 +5,11 @@ import (
 	"errors"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/messages"
+	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 )
 
 // letterVisitor gets a dead letter and a client of the replica group that holds it.

@@ -98,8 +98,7 @@ var allowed = map[string]string{
 
 	"cmd/internal/cgroup":            "",
 	"cmd/internal/cli":               "cmd/internal/exit cmd/internal/parse",
-	"cmd/internal/spread":            "client",
-	"cmd/mortarctl/internal/control": "client cmd/internal/spread",
+	"cmd/mortarctl/internal/control": "client",
 	"cmd/mortarmq/internal/contexts": "client",
 	"cmd/mortarmq/internal/doctor":   "cmd/internal/cgroup",
 	"cmd/mortarmq/internal/restore":  "wal engine engine/ledger engine/metadata engine/replica",
@@ -143,11 +142,21 @@ func folder(path string) string {
 
 func among(words, word string) bool { return slices.Contains(strings.Fields(words), word) }
 
+// clientKit is the one part of internal/ above the client: what client/admin shares with the programs.
+const clientKit = "internal/clientkit/"
+
+func mayUseClientKit(name string) bool {
+	return among("cmd tests", folder(name)) || name == "client/admin" || strings.HasPrefix(name, clientKit)
+}
+
 // forbids returns why a package of this module may not import another, or "".
 func forbids(name, dep string) string {
 	from, to := folder(name), folder(dep)
 	may, narrowed := allowed[name]
 	switch {
+	case strings.HasPrefix(name, clientKit) && among("client engine/deadletter", dep):
+	case strings.HasPrefix(dep, clientKit) && !mayUseClientKit(name):
+		return clientKit + " is built on the client, so only cmd/, tests/ and client/admin may import it"
 	case from != to && !among(layers[from], to):
 		return fmt.Sprintf("%s/ may import only itself and [%s]", from, layers[from])
 	case from == "bench" && to == "tests" && !strings.HasPrefix(dep, "tests/harness"):
@@ -199,7 +208,7 @@ func TestImports_RulesRefuseUpwardImports(t *testing.T) {
 		{"engine/internal/port", "engine/internal/delivery"},
 		{"engine/internal/txn", "engine/internal/delivery"},
 		{"engine/internal/shard", "engine/coord"},
-		{"net/admin", "cmd/internal/spread"},
+		{"net/admin", "internal/clientkit/spread"},
 		{"cmd/mortard", "tests/harness"},
 		{"tests/cluster", "bench"},
 		{"bench", "tests/cluster"},

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/mortarmq/mortarmq/cmd/internal/spread"
+	"github.com/mortarmq/mortarmq/internal/clientkit/spread"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 

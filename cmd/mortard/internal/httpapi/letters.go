@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,10 +8,11 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/cmd/internal/dlq"
+	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/clientkit/dlq"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -90,7 +90,7 @@ type listLettersInput struct {
 }
 
 type deadLetter struct {
-	dlq.DeadLetter
+	msgjson.DeadLetter
 	ProducerIDStr string `json:"producer_id_str,omitempty" doc:"producer_id in decimal; the number may exceed 2^53"`
 }
 
@@ -130,7 +130,7 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 				return dlq.Stop
 			}
 			if f.Match(l) {
-				out.Letters = append(out.Letters, deadLetter{l.JSON(), stat.IDString(l.Envelope.ProducerID)})
+				out.Letters = append(out.Letters, deadLetter{msgjson.DeadLetterOf(l), stat.IDString(l.Envelope.ProducerID)})
 				size += sizeOf(l.Key, l.Value, l.Properties) + len(l.Error)
 			}
 			return nil
@@ -188,56 +188,23 @@ func (a *API) redrive(ctx context.Context, in *redriveInput) (out redriveResult,
 	if err != nil {
 		return out, err
 	}
-	var r dlq.Result
-	var onlyGroup string
-	if in.OnlyThisGroup {
-		onlyGroup = in.Group
+	run := dlq.Redrive{
+		Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit,
+		Timeout: requestTimeout, PublishTimeout: requestTimeout,
 	}
+	if in.OnlyThisGroup {
+		run.OnlyGroup = in.Group
+	}
+	var r dlq.Result
 	if in.DryRun {
-		r, err = previewRedrive(ctx, stores.List, &f, in.Limit, onlyGroup)
-	} else {
-		run := dlq.Redrive{Topic: letterTopic(in.Group), Match: f.MatchRedrive, Limit: in.Limit, Timeout: requestTimeout, PublishTimeout: requestTimeout}
-		run.OnlyGroup = onlyGroup
-		if r, err = run.RunEach(ctx, stores.List); err != nil {
-			err = fmt.Errorf("the redrive stopped after %d messages; repeat it to continue, unless another one is running: %w", r.Redriven, err)
-		}
+		r, err = run.Preview(ctx, stores.List, f.Sequence)
+	} else if r, err = run.RunEach(ctx, stores.List); err != nil {
+		err = fmt.Errorf("the redrive stopped after %d messages; "+
+			"repeat it to continue, unless another one is running: %w", r.Redriven, err)
 	}
 	out = redriveResult{Redriven: r.Redriven, Left: r.Left, Failed: r.Failed, Unknown: r.Unknown, Coverage: Coverage{stores.Unreachable, stores.Skipped}}
 	if r.FirstFailure != nil {
 		out.Error = r.FirstFailure.Error()
 	}
 	return out, err
-}
-
-func previewRedrive(ctx context.Context, stores []*dlq.Store, f *dlq.Filter, limit uint64, onlyGroup string) (
-	r dlq.Result, err error,
-) {
-	var open uint64
-	for _, s := range stores {
-		if open += s.Open; err != nil {
-			continue
-		}
-		origins := dlq.Origins{Client: s.Client, OnlyGroup: onlyGroup}
-		err = s.Each(ctx, max(f.Sequence, s.Progress.AckFloor+1), requestTimeout, func(l *dlq.Letter) error {
-			if !f.MatchRedrive(l) {
-				return nil
-			}
-			switch err := origins.Check(ctx, l); {
-			case errors.As(err, new(dlq.Refusal)), errors.Is(err, protocol.CodeAccessDenied):
-				r.Failed, r.FirstFailure = r.Failed+1, cmp.Or(r.FirstFailure, err)
-			case err != nil:
-				return err
-			default:
-				r.Redriven++
-			}
-			if r.Redriven+r.Failed == limit {
-				return dlq.Stop
-			}
-			return nil
-		})
-	}
-	if r.Left = open - min(open, r.Redriven+r.Failed); errors.Is(err, dlq.Stop) {
-		err = nil
-	}
-	return r, err
 }

@@ -1,4 +1,5 @@
-// Package spread collects the statistics of spread topics from their replica groups and adds them up. The command line and the HTTP API share it.
+// Package spread collects the statistics of spread topics from their replica groups and adds them up. The command line,
+// the HTTP API and client/admin share it.
 package spread
 
 import (

@@ -1,0 +1,41 @@
+package dlq
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// Preview counts what RunEach would do, and changes nothing. Dead letters below the sequence from are not read.
+func (d *Redrive) Preview(ctx context.Context, stores []*Store, from uint64) (r Result, err error) {
+	var open uint64
+	for _, s := range stores {
+		if open += s.Open; err != nil {
+			continue
+		}
+		origins := Origins{Client: s.Client, OnlyGroup: d.OnlyGroup}
+		err = s.Each(ctx, max(from, s.Progress.AckFloor+1), d.Timeout, func(l *Letter) error {
+			if l.Redriven || !d.Match(l) {
+				return nil
+			}
+			switch err := origins.Check(ctx, l); {
+			case errors.As(err, new(Refusal)), errors.Is(err, client.ErrAccessDenied):
+				r.Failed, r.FirstFailure = r.Failed+1, cmp.Or(r.FirstFailure, err)
+			case err != nil:
+				return err
+			default:
+				r.Redriven++
+			}
+			if r.Redriven+r.Failed == d.Limit {
+				return Stop
+			}
+			return nil
+		})
+	}
+	if r.Left = open - min(open, r.Redriven+r.Failed); errors.Is(err, Stop) {
+		err = nil
+	}
+	return r, err
+}
