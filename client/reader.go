@@ -22,6 +22,9 @@ type ReaderOptions struct {
 	Partitions []uint16
 	// StopAtEnd makes Next return io.EOF after the messages that were committed when NewReader was called.
 	StopAtEnd bool
+	// Ranges, if not empty, replaces the other options. The Reader returns the stored messages from Start to Last of
+	// each listed partition, and then io.EOF.
+	Ranges []PartitionRange
 }
 
 // PartitionRange describes a partition as NewReader found it.
@@ -92,6 +95,10 @@ func (c *Client) NewReader(ctx context.Context, topic string, opts ReaderOptions
 }
 
 func (c *Client) newReader(ctx context.Context, topic string, opts ReaderOptions) (*Reader, error) {
+	opts, err := opts.expandRanges()
+	if err != nil {
+		return nil, err
+	}
 	var t Topic
 	reads := c.newReadRoute(topic)
 	route, err := c.routeToRead(ctx, topic, func(ctx context.Context) (err error) {

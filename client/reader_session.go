@@ -246,6 +246,9 @@ func (f *fetcher) locate(l *readLink, cursors []*readCursor, partitions []uint16
 			return nil, err
 		}
 		mark := readMark{r.Last + 1, r.NowMs}
+		if want, ok := f.opts.rangeOf(f.first + partition); ok {
+			from, r.Last = AtSequence(want.Start), min(r.Last, want.Last)
+		}
 		if from.to == protocol.ResetEarliest || from.to == protocol.ResetSequence {
 			if r.Start = max(from.value, r.Oldest, 1); l.role == protocol.NodeLeading {
 				r.Start = min(r.Start, r.Last+1) // on another node the sequence may be yet to come
