@@ -47,6 +47,7 @@ type DeclareOptions struct {
 // It prefers the given addresses to those that the nodes advertise.
 func Dial(ctx context.Context, addr string, opts ...Option) (*Client, error) {
 	cfg := config{link: link.DefaultConfig()}
+	cfg.link.Name = defaultName()
 	for _, opt := range opts {
 		opt(&cfg)
 	}

@@ -10,7 +10,8 @@ import (
 // servedFeatures are the capabilities of protocol version 2 that the engine implements.
 const servedFeatures = protocol.FeaturePublishBatch | protocol.FeatureDeliver | protocol.FeatureFetch | protocol.FeatureQuery | protocol.FeatureTransactions |
 	protocol.FeatureRoutes | protocol.FeatureBackup | protocol.FeatureLeases | protocol.FeatureTxAnswers |
-	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails
+	protocol.FeatureDefinitions | protocol.FeatureGrowth | protocol.FeatureGaps | protocol.FeatureNackDetails |
+	protocol.FeatureIdentify
 
 // identity is what a broker tells clients when they connect. One goroutine updates it, and any may read it.
 //

@@ -40,6 +40,7 @@ var opNames = [...]string{
 	OpLease:      "LEASE",
 	OpDefinition: "DEFINITION",
 	OpPartitions: "PARTITIONS",
+	OpIdentify:   "IDENTIFY",
 }
 
 // Valid reports whether op is one of the fifteen operations of version 1.

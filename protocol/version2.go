@@ -27,8 +27,9 @@ const (
 	OpLease
 	OpDefinition
 	OpPartitions
+	OpIdentify
 
-	lastOpV2 = OpPartitions
+	lastOpV2 = OpIdentify
 )
 
 // ValidV2 reports whether op is an operation of version 1 or 2.

@@ -17,6 +17,8 @@ type segment struct {
 	base Sequence
 	// end is the length of a full segment in bytes, where known; 0 otherwise.
 	end int64
+	// measured stands in for an unknown end in statistics; see Unmeasured.
+	measured measuredSize
 	// createdMs is when the file was begun, in Unix milliseconds, where that is known: the records before it are no younger.
 	createdMs uint64
 	// dueMs is the latest due time among the delayed records seen so far, or 0; see recordAges.

@@ -118,6 +118,8 @@ type stream struct {
 	reported bool
 	// endLost: records may be missing at the end of a quarantined partition, and it isn't known how many.
 	endLost bool
+	// measured is the size of a quarantined partition's directory; see Unmeasured.
+	measured measuredSize
 }
 
 // streamTable finds streams: those of messages by topic and partition, since each entry of each round looks for one.

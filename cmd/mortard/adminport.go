@@ -43,13 +43,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 	}
 	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).LocalDialer}
 	api := httpapi.New(httpapi.Options{
-		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial,
-		Connections: func() []client.Connection {
-			if srv := b.source.client.Load(); srv != nil {
-				return srv.Connections()
-			}
-			return nil
-		},
+		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial, Connections: b.source.connections,
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
 	o.Connections = gate.Slots.Connections
@@ -92,7 +86,7 @@ type apiDialer struct {
 	options []goclient.Option
 }
 
-func (d *apiDialer) dial(ctx context.Context, token, remote string) (*goclient.Client, error) {
+func (d *apiDialer) dial(ctx context.Context, token, remote string, opts ...goclient.Option) (*goclient.Client, error) {
 	srv := d.source.client.Load()
 	if srv == nil {
 		return nil, errors.New("the broker is starting")
@@ -106,7 +100,7 @@ func (d *apiDialer) dial(ctx context.Context, token, remote string) (*goclient.C
 		}
 	}
 	local := d.local(srv, remote)
-	return goclient.Dial(ctx, self+others, append(slices.Clip(d.options),
+	return goclient.Dial(ctx, self+others, append(slices.Concat(d.options, opts),
 		goclient.WithToken(token), goclient.WithLogger(nil),
 		goclient.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr == self {

@@ -97,6 +97,7 @@ func (s *source) Snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, 
 	if err != nil {
 		return nil, err
 	}
+	e.MeasureTopics(ctx, st.Coord.Topics)
 	if srv := s.kafka.Load(); srv != nil && q.Groups {
 		if snap.Kafka, err = srv.Groups(ctx, e, q); err != nil {
 			return nil, err

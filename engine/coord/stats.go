@@ -96,6 +96,13 @@ type TopicStats struct {
 	// TimerSpans counts the ranges in which groups have delayed messages waiting, and TimerStored the delayed messages that are kept before
 	// the partitions' FirstSeq. Both are 0 on a follower.
 	TimerSpans, TimerStored uint64
+	// Messages counts what is stored, including the messages that compaction and the timer store keep, and those of
+	// aborted transactions.
+	Messages uint64
+	// DiskBytes is the size of this node's copy, including Parcels. It is 0 until Engine.MeasureTopics sets it.
+	DiskBytes uint64
+	// Parcels are its parts of the hidden topics in which compaction and the timer store keep messages.
+	Parcels []ParcelShare
 	// Parts has one element per partition, in order.
 	Parts []PartitionStats
 	// Incarnation is 0 unless an earlier topic had the same id.
@@ -106,6 +113,15 @@ type TopicStats struct {
 	// confirmation, and 0 while that is normal.
 	Definition    definition.Status
 	RetentionWait time.Duration
+}
+
+// ParcelShare is a topic's part of one journal's partition of a hidden topic.
+type ParcelShare struct {
+	// Topic is the id of the hidden topic.
+	Topic   uint16
+	Journal int
+	// Fraction is between 0 and 1.
+	Fraction float64
 }
 
 // PartitionStats describes one partition of a topic: its messages are FirstSeq to LastSeq, 0 where it never had any. Depth is the largest one of its groups.
@@ -157,6 +173,8 @@ type MemberStats struct {
 	Connected bool
 	// Addr is where a connected member is; empty while standing by.
 	Addr string
+	// Client is the name that a connected member's client has given itself, and User whom it has authenticated as.
+	Client, User string
 	// AssignmentEpoch is that of the group's target, InstalledEpoch what the member has confirmed.
 	AssignmentEpoch uint32
 	InstalledEpoch  uint32

@@ -43,6 +43,9 @@ func (b *statsBuilder) build(q Query) *Stats {
 	}
 	for _, t := range b.meta.Topics() {
 		if q.Topics && !delivery.IsHidden(t.Name) && q.keeps(t.Name, "") {
+			if len(s.Topics) == 0 {
+				b.loops.paused().CountParcels(b.meta, b.status.real)
+			}
 			s.Topics = append(s.Topics, b.topic(t))
 		}
 	}
@@ -80,7 +83,10 @@ func (b *statsBuilder) topic(t *metadata.Topic) TopicStats {
 	b.loops.paused().TopicStats(&n)
 	ts.Produced, ts.ProducedBytes, ts.Delivered = n.Produced, n.ProducedBytes, n.Delivered
 	ts.Dropped, ts.DLQ, ts.TimerSpans, ts.TimerStored = n.Dropped, n.DLQ, n.Timers.Spans, n.Timers.Stored
-	ts.Compaction = b.compaction.statsOf(t, n.Compaction)
+	ts.Compaction, ts.Messages = b.compaction.statsOf(t, n.Compaction), n.Messages
+	for _, part := range n.Parcels {
+		ts.Parcels = append(ts.Parcels, ParcelShare(part))
+	}
 	for i, p := range n.Parts {
 		ts.Parts[i] = PartitionStats(p)
 	}
@@ -104,17 +110,20 @@ func (b *statsBuilder) group(g *metadata.Group, h *groupHost, q *Query) GroupSta
 	case !h.m.Settled():
 		gs.State = "rebalancing"
 	}
-	addrs := make(map[uint64]string, len(h.subs))
+	clients := make(map[uint64]Client, len(h.subs))
 	for _, s := range h.subs {
-		addrs[s.Member] = s.client.Addr()
+		clients[s.Member] = s.client
 	}
 	for _, m := range members {
 		ms := MemberStats{ID: m.ID, AssignmentEpoch: gs.AssignmentEpoch, InstalledEpoch: m.InstalledEpoch}
 		if h.broadcast || g.Settings.Shared {
 			ms.OwnershipEpoch = uint64(m.JoinEpoch)
 		}
-		if m.Connected {
-			ms.Connected, ms.Addr = true, addrs[m.ID]
+		if ms.Connected = m.Connected; m.Connected && clients[m.ID] != nil {
+			ms.Addr = clients[m.ID].Addr()
+			if named, ok := clients[m.ID].(NamedClient); ok {
+				ms.Client, ms.User = named.Names()
+			}
 		}
 		gs.Members = append(gs.Members, ms)
 	}

@@ -13,6 +13,8 @@ type (
 	FileSender = port.FileSender
 	// RouteFollower is an optional interface of a Client. Without it, a client cannot use spread topics.
 	RouteFollower = port.RouteFollower
+	// NamedClient is an optional interface of a Client, for statistics.
+	NamedClient = port.NamedClient
 	// Releaser is memory with a reference count.
 	Releaser = port.Releaser
 	// Request is one request of a client.

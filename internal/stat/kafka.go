@@ -27,6 +27,7 @@ type KafkaMember struct {
 	InstanceID string `json:"instance_id,omitempty"`
 	ClientID   string `json:"client_id"`
 	Host       string `json:"host"`
+	User       string `json:"user,omitempty" doc:"The user that joined; empty after a failover until it joins again"`
 }
 
 // KafkaTopic is a topic in which a KafkaGroup has offsets or assignments.

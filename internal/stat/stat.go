@@ -21,6 +21,9 @@ type Topic struct {
 	Dropped         uint64 `json:"dropped"`
 	DLQ             uint64 `json:"dlq"`
 
+	Messages  uint64 `json:"messages" doc:"Messages that are stored now, including those of aborted transactions"`
+	DiskBytes uint64 `json:"disk_bytes" doc:"Bytes that one copy of its messages and indexes takes on disk"`
+
 	// Kafka has the Kafka configs that are set. Retention is dormant while their cleanup.policy lacks "delete".
 	Kafka map[string]string `json:"kafka,omitempty"`
 
@@ -127,6 +130,9 @@ type Member struct {
 	Connected       bool   `json:"connected"`
 	Addr            string `json:"addr,omitempty"`      // of the client's connection
 	InFlight        uint64 `json:"in_flight,omitempty"` // in a shared group
+
+	Client string `json:"client,omitempty" maxLength:"128" doc:"The name that a connected member's client gives itself"`
+	User   string `json:"user,omitempty" doc:"The user that a connected member has authenticated as"`
 
 	ReplicaGroup string `json:"replica_group,omitempty"` // of a whole spread topic
 }

@@ -52,7 +52,7 @@ func topicOf(t *coord.TopicStats, parts bool) Topic {
 		Durability: t.Durability, Produced: t.Produced, Bytes: t.ProducedBytes,
 		Delivered: t.Delivered, Dropped: t.Dropped, DLQ: t.DLQ,
 		RetentionMs: t.Retention.Ms, RetentionBytes: t.Retention.Bytes, RetentionUnread: t.Retention.UnreadText(), Index: t.Index,
-		MaxKeyBytes: t.MaxKeyBytes, Spread: spreadOf(t),
+		MaxKeyBytes: t.MaxKeyBytes, Spread: spreadOf(t), Messages: t.Messages, DiskBytes: t.DiskBytes,
 	}
 	if t.Kafka != "" {
 		v.Kafka = t.Kafka.Map()
@@ -84,6 +84,7 @@ func groupOf(g *coord.GroupStats, detail bool) Group {
 		v.Members = append(v.Members, Member{
 			Member: m.ID, AssignmentEpoch: m.AssignmentEpoch, OwnershipEpoch: m.OwnershipEpoch, Lag: m.Lag, InstalledEpoch: m.InstalledEpoch,
 			Connected: m.Connected, Addr: m.Addr, InFlight: m.InFlight, MemberStr: stat.IDString(m.ID),
+			Client: m.Client, User: m.User,
 		})
 	}
 	for i, p := range g.Parts {

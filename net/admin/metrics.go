@@ -43,6 +43,9 @@ var (
 	dlq        = counter("topic_messages_dlq_total", "Messages that reached a dead-letter topic.", "topic")
 	topicBytes = counter("topic_bytes_total", "Keys and values of committed publishes, in bytes.", "topic")
 
+	topicMessages = gauge("topic_messages", "Messages that are stored, including those of aborted transactions.", "topic")
+	topicDisk     = gauge("topic_disk_bytes", "Size of the topic's messages and indexes on this node's disk.", "topic")
+
 	timerSpans  = gauge("topic_timer_spans", "Sequence ranges in which groups have delayed messages waiting on disk. Always 0 on a follower.", "topic")
 	timerStored = gauge("topic_timer_store_messages", "Delayed messages that the timer store keeps after retention removed their segments. Always 0 on a follower.", "topic")
 
@@ -219,6 +222,8 @@ func (e *emitter) topic(t *coord.TopicStats) {
 	e.emit(dropped, float64(t.Dropped), t.Name)
 	e.emit(dlq, float64(t.DLQ), t.Name)
 	e.emit(topicBytes, float64(t.ProducedBytes), t.Name)
+	e.emit(topicMessages, float64(t.Messages), t.Name)
+	e.emit(topicDisk, float64(t.DiskBytes), t.Name)
 	e.emit(timerSpans, float64(t.TimerSpans), t.Name)
 	e.emit(timerStored, float64(t.TimerStored), t.Name)
 	e.compaction(t)

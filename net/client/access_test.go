@@ -226,7 +226,7 @@ func TestConnections_ListsEveryTransport(t *testing.T) {
 		t.Fatalf("got %+v", list)
 	}
 	for i, c := range list {
-		if want := (Connection{c.ID, c.Addr, "member", protocol.WireVersion2, transports[i], c.Age, in, out}); c != want || c.Age <= 0 {
+		if want := (Connection{c.ID, c.Addr, "member", protocol.WireVersion2, "", transports[i], c.Age, in, out}); c != want || c.Age <= 0 {
 			t.Errorf("got %+v, want %+v", c, want)
 		}
 		_ = peers[i].conn.Close()

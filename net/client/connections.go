@@ -32,6 +32,8 @@ type Connection struct {
 	// User is empty and Version 0 until CONNECT has succeeded.
 	User    string
 	Version uint8
+	// Client is the name that the client has given itself, if any; see protocol.Identify.
+	Client string
 	// Transport is "tcp", "tls", "ws", "wss", "http" from LocalDialer, or "rocketmq" from RocketMQDialer.
 	Transport string
 	Age       time.Duration
@@ -39,9 +41,10 @@ type Connection struct {
 	BytesIn, BytesOut uint64
 }
 
-// login is what CONNECT has established.
+// login is what CONNECT and IDENTIFY have established.
 type login struct {
 	user    string
+	client  string
 	version uint8
 }
 
@@ -79,7 +82,7 @@ func (s *Server) Connections() []Connection {
 	for i, c := range conns {
 		list[i] = Connection{ID: c.id, Addr: c.addr, Transport: c.transport, Age: now - c.opened, BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load()}
 		if l := c.login.Load(); l != nil {
-			list[i].User, list[i].Version = l.user, l.version
+			list[i].User, list[i].Client, list[i].Version = l.user, l.client, l.version
 		}
 	}
 	slices.SortFunc(list, func(a, b Connection) int { return cmp.Compare(a.ID, b.ID) })

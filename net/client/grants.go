@@ -49,7 +49,7 @@ func (c *conn) authenticate(token []byte, version uint8) bool {
 	}
 	c.session = session
 	c.srv.limit.unauthenticated.Remove(c.evictor())
-	c.login.Store(&login{session.User(), version})
+	c.login.Store(&login{user: session.User(), version: version})
 	if !session.Fixed() {
 		c.grants = &grants{session: session, generation: generation}
 	}

@@ -207,6 +207,8 @@ func (c *conn) frame(op protocol.Op, payload []byte, buf *frameBuf) (kept bool) 
 		}
 	case protocol.OpPartitions:
 		c.partitions(payload)
+	case protocol.OpIdentify:
+		c.identify(payload)
 	case protocol.OpErr:
 		c.logErr(payload)
 	case protocol.OpOK, protocol.OpMsg, protocol.OpNotice, protocol.OpMsgBatch, protocol.OpRecords, protocol.OpTxCheck, protocol.OpMsgRef,

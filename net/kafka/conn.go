@@ -15,6 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // errBadRequest marks what closes a connection because Kafka has no response for it.
@@ -34,6 +35,7 @@ type conn struct {
 	in *bufio.Reader
 
 	login    login
+	listing  listing
 	pipeline pipeline
 	fetcher  fetcher
 	ahead    readAhead
@@ -199,6 +201,7 @@ func (c *conn) begin(h header, frame []byte, flexible bool) cursor {
 	body := cursor{rest: frame[minRequestLen:]}
 	if id := body.string(); string(id) != c.ClientID { // never compact
 		c.ClientID = string(id)
+		c.listing.client.Store(new(protocol.CleanClientName(c.ClientID)))
 	}
 	body.flexible = flexible
 	body.skipTags()

@@ -139,7 +139,7 @@ func (s *Server) admit(c *conn) bool {
 		s.warn(logevent.ClientLimitReached, "Kafka connection refused: connection limit reached", slog.Int("limit", s.maxConns))
 		return false
 	}
-	s.counters.accepted.Add(1)
+	c.listing.id, c.listing.opened = s.counters.accepted.Add(1), time.Now()
 	s.conns[c] = struct{}{}
 	if c.mustLogIn() {
 		s.unauthenticated.Add(slot{c}, c.tcp.RemoteAddr().String())

@@ -11,6 +11,7 @@ import (
 // Config says how a Link connects and retries. It does not change after New.
 type Config struct {
 	Token       []byte
+	Name        string // for IDENTIFY, or empty
 	Logger      *slog.Logger
 	DialTimeout time.Duration
 	Keepalive   time.Duration

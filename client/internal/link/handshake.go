@@ -57,9 +57,8 @@ func connect(ctx context.Context, cfg *Config, addr string, timeout time.Duratio
 	if conn.V2 = version == protocol.WireVersion2 && len(result) > 0; conn.V2 && err == nil {
 		err = conn.Broker.Decode(result)
 	}
-	if err == nil && conn.Broker.Features.Has(protocol.FeatureGrowth) {
-		// This says that the client follows added partitions. Whoever reads next skips the response, like a PING's.
-		_, err = nc.Write(new(protocol.PartitionsQuery).AppendFrame(nil))
+	if frames := introduction(cfg, conn.Broker.Features); err == nil && len(frames) > 0 {
+		_, err = nc.Write(frames)
 	}
 	if err != nil {
 		conn.Close()
@@ -67,6 +66,18 @@ func connect(ctx context.Context, cfg *Config, addr string, timeout time.Duratio
 	}
 	conn.Silence = cfg.Silence
 	return conn, nil
+}
+
+// introduction returns what the client says of itself after CONNECT.
+func introduction(cfg *Config, offered protocol.Features) (frames []byte) {
+	if cfg.Name != "" && offered.Has(protocol.FeatureIdentify) {
+		frames = (&protocol.Identify{Name: cfg.Name}).AppendFrame(frames)
+	}
+	if offered.Has(protocol.FeatureGrowth) {
+		// This says that the client follows added partitions. Whoever reads next skips the response, like a PING's.
+		frames = new(protocol.PartitionsQuery).AppendFrame(frames)
+	}
+	return frames
 }
 
 // checkCluster learns the cluster id from the given addresses, where a restore may change it, and refuses any other

@@ -44,6 +44,8 @@ type Loop struct {
 	parcels timerStore
 	txns    *txn.Manager
 	latency latency
+	// censuses are those of compact.Topic and TimerTopic.
+	censuses [2]census
 
 	parts      partitionTable
 	compactor  *compact.Store

@@ -31,6 +31,8 @@ type (
 	TopicStats struct {
 		ID                                               uint16
 		Produced, ProducedBytes, Delivered, Dropped, DLQ uint64
+		Messages                                         uint64
+		Parcels                                          []ParcelShare
 		Timers                                           TimerStats
 		Compaction                                       compact.Stats
 		Parts                                            []PartitionStats
@@ -226,6 +228,7 @@ func (g *GroupStats) find(member uint64) (at int, ok bool) {
 
 // TopicStats fills in the counters of t.
 func (s *Service) TopicStats(t *TopicStats) {
+	s.addParcels(t)
 	for i := range t.Parts {
 		p := s.known(t.ID, uint16(i))
 		if p == nil {
@@ -235,6 +238,9 @@ func (s *Service) TopicStats(t *TopicStats) {
 		if p.compacted != nil && p.First > 0 {
 			t.Parts[i].FirstSeq = uint64(p.Oldest())
 			t.Compaction.Add(p.compacted.Stats())
+		}
+		if first := max(p.First, 1); p.Last >= first {
+			t.Messages += uint64(p.Last + 1 - first)
 		}
 		t.Timers.add(p)
 		t.Produced += p.produced

@@ -64,6 +64,12 @@ type RouteFollower interface {
 	FollowsRoutes() bool
 }
 
+// NamedClient is an optional interface of a Client, for statistics.
+type NamedClient interface {
+	// Names returns what the client calls itself and the user that it has authenticated as. Either may be empty.
+	Names() (client, user string)
+}
+
 // ErrorText returns err's text without that of the code it wraps, because an ERR frame carries the code separately.
 func ErrorText(err error, code protocol.ErrorCode) string {
 	return strings.TrimSuffix(strings.TrimSuffix(err.Error(), code.Error()), ": ")

@@ -66,6 +66,7 @@ type storeLoop struct {
 	free     atomic.Int64  // bytes free on the file system, -1 if unknown
 	linked   atomic.Uint64 // bytes that were written only once
 	scrubbed atomic.Pointer[wal.ScrubStats]
+	usage    diskUsage
 	// sweepBytes is the least number of committed bytes between sweep requests; see sweepDivisor.
 	sweepBytes      atomic.Int64
 	sweepRequested  atomic.Bool // a sweep was requested and has not begun

@@ -38,7 +38,7 @@ type Options struct {
 	Source admin.Source
 	Gate   *Gate
 	// Dial connects to the broker or its cluster on behalf of the HTTP client at remote.
-	Dial func(ctx context.Context, token, remote string) (*client.Client, error)
+	Dial func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
 	// Connections lists this node's client connections.
 	Connections func() []netclient.Connection
 	// Nodes returns the client address of each node of a cluster, by id.

@@ -73,6 +73,8 @@ type totals struct {
 	Bytes        uint64 `json:"bytes"`
 	Acknowledged uint64 `json:"acknowledged"`
 	DeadLettered uint64 `json:"dead_lettered"`
+	Messages     uint64 `json:"messages" doc:"Messages that are stored now"`
+	DiskBytes    uint64 `json:"disk_bytes" doc:"Bytes that the topics take on this node's disk"`
 	Due          uint64 `json:"due" doc:"Messages that are due and not acknowledged"`
 }
 
@@ -110,6 +112,8 @@ func totalsOf(who *caller, s *coord.Stats) (sum totals) {
 			sum.Bytes += t.ProducedBytes
 			sum.Acknowledged += t.Delivered
 			sum.DeadLettered += t.DLQ
+			sum.Messages += t.Messages
+			sum.DiskBytes += t.DiskBytes
 		}
 	}
 	for i := range s.Groups {
@@ -152,6 +156,7 @@ type connection struct {
 	ID        uint64 `json:"id"`
 	Addr      string `json:"addr"`
 	User      string `json:"user" doc:"Empty until the client has authenticated"`
+	Client    string `json:"client" maxLength:"128" doc:"The client's own name, Kafka or RocketMQ client id, or User-Agent"`
 	Transport string `json:"transport"`
 	Version   uint8  `json:"protocol_version"`
 	AgeS      int64  `json:"age_s"`
@@ -161,11 +166,14 @@ type connection struct {
 
 func (a *API) listConnections(_ context.Context, in *Paging) (connectionList, error) {
 	all := slices.DeleteFunc(a.opts.Connections(), func(c netclient.Connection) bool {
-		return !strings.Contains(c.Addr, in.Contains) && !strings.Contains(c.User, in.Contains)
+		return !strings.Contains(c.Addr, in.Contains) && !strings.Contains(c.User, in.Contains) &&
+			!strings.Contains(c.Client, in.Contains)
 	})
 	out := connectionList{Connections: []connection{}, Total: len(all)}
 	for _, c := range page(all, *in) {
-		out.Connections = append(out.Connections, connection{c.ID, c.Addr, c.User, c.Transport, c.Version, int64(c.Age.Seconds()), c.BytesIn, c.BytesOut})
+		out.Connections = append(out.Connections, connection{
+			c.ID, c.Addr, c.User, c.Client, c.Transport, c.Version, int64(c.Age.Seconds()), c.BytesIn, c.BytesOut,
+		})
 	}
 	return out, nil
 }

@@ -32,7 +32,7 @@ type Gate struct {
 // caller is the authenticated sender of a request.
 type caller struct {
 	*access.Session
-	token, remote string
+	token, remote, userAgent string
 }
 
 type callerKey struct{}
@@ -69,7 +69,7 @@ func (g *Gate) admit(r *http.Request) (*caller, *huma.ErrorModel) {
 	if !session.HasGrants() {
 		return nil, problemOf(session.Deny("HTTP", access.Need{Action: access.Describe, Topic: "*"}))
 	}
-	return &caller{session, token, r.RemoteAddr}, nil
+	return &caller{session, token, r.RemoteAddr, r.UserAgent()}, nil
 }
 
 func (g *Gate) checkSender(r *http.Request) *huma.ErrorModel {

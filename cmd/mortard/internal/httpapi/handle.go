@@ -61,7 +61,7 @@ func connected[In, Out any](a *API, h func(context.Context, *client.Client, *In)
 
 func (a *API) dial(ctx context.Context) (*client.Client, error) {
 	who := callerOf(ctx)
-	return a.opts.Dial(ctx, who.token, who.remote)
+	return a.opts.Dial(ctx, who.token, who.remote, client.WithName(who.userAgent))
 }
 
 // The types below are exported because huma binds only exported embedded fields.

@@ -46,7 +46,7 @@ func TestCodeOf_LooksBehindATimeout(t *testing.T) {
 
 // stalledBackend never finishes dialing.
 func stalledBackend(t *testing.T) *backend {
-	b := newBackend(func(ctx context.Context, _, _ string) (*client.Client, error) {
+	b := newBackend(func(ctx context.Context, _, _ string, _ ...client.Option) (*client.Client, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	})

@@ -45,7 +45,7 @@ type Options struct {
 	// Addr is the host:port to listen on.
 	Addr string
 	// Dial returns a Client that acts for a token. remote is the caller's address, for logs.
-	Dial   func(ctx context.Context, token, remote string) (*client.Client, error)
+	Dial   func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
 	Access *access.Controller
 	// Usable returns an error while the feature level is too low. Calls are refused with it.
 	Usable func() error

@@ -24,9 +24,11 @@ const (
 
 var errNoLeader = refuse(pb.Code_HA_NOT_AVAILABLE, "no leader responded in time: retry later")
 
+type dialFunc func(ctx context.Context, token, remote string, opts ...client.Option) (*client.Client, error)
+
 // backend is what the pools share: the way to the brokers, and the limit on sessions.
 type backend struct {
-	dial        func(ctx context.Context, token, remote string) (*client.Client, error)
+	dial        dialFunc
 	shares      connlimit.Shares
 	limit, open atomic.Int64
 
@@ -35,17 +37,18 @@ type backend struct {
 	running sync.WaitGroup
 }
 
-func newBackend(dial func(ctx context.Context, token, remote string) (*client.Client, error)) *backend {
+func newBackend(dial dialFunc) *backend {
 	b := &backend{dial: dial}
 	b.limit.Store(maxSessions)
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	return b
 }
 
-// connect dials until a node accepts or refuses the token.
+// connect dials until a node accepts or refuses the token. A session that callers share keeps the name and the address
+// of the first.
 func (b *backend) connect(ctx context.Context, who *caller) (*client.Client, error) {
 	for {
-		c, err := b.dial(ctx, who.token, who.conn.remote)
+		c, err := b.dial(ctx, who.token, who.conn.remote, client.WithName(who.clientID))
 		if err == nil || errors.Is(err, client.ErrAuthFailed) || errors.Is(err, client.ErrBackpressure) ||
 			!sleep(ctx, redialPause) {
 			return c, err

@@ -61,7 +61,7 @@ func (co *Coordinator) join(c *api.Call, req *kmsg.JoinGroupRequest) membership.
 	}
 	j := membership.Join{
 		Identity: identity(req.MemberID, req.InstanceID), RequireID: req.Version >= 4, CanSkipAssignment: req.Version >= 9,
-		ClientID: c.ClientID, Host: c.Host, ProtocolType: req.ProtocolType,
+		ClientID: c.ClientID, Host: c.Host, User: c.Session.User(), ProtocolType: req.ProtocolType,
 		SessionTimeout: time.Duration(req.SessionTimeoutMillis) * time.Millisecond, RebalanceTimeout: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,
 	}
 	if req.Version == 0 {

@@ -97,7 +97,9 @@ func (r *report) stats(topics map[string]*coord.TopicStats) stat.KafkaGroup {
 	default:
 	}
 	for _, m := range r.members {
-		g.Members = append(g.Members, stat.KafkaMember{ID: m.MemberID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host})
+		g.Members = append(g.Members, stat.KafkaMember{
+			ID: m.MemberID, InstanceID: m.InstanceID, ClientID: m.ClientID, Host: m.Host, User: m.User,
+		})
 	}
 	owners := r.owners(topics)
 	for _, name := range r.topics {

@@ -97,6 +97,7 @@ type Join struct {
 	CanSkipAssignment bool
 
 	ClientID, Host string
+	User           string // for statistics; it is not stored
 	ProtocolType   string
 	// Protocols are in the member's order of preference.
 	Protocols []Protocol
@@ -136,6 +137,6 @@ type Reply struct {
 // Member describes a member. Metadata is that of the group's protocol.
 type Member struct {
 	Identity
-	ClientID, Host       string
+	ClientID, Host, User string
 	Metadata, Assignment []byte
 }

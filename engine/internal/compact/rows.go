@@ -1,0 +1,31 @@
+package compact
+
+import (
+	"iter"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// Row summarizes a parcel for statistics.
+type Row struct {
+	Topic, Partition uint16
+	Incarnation      uint64
+	// Last is its last message. The parcel is in use once the partition starts after that.
+	Last            wal.Sequence
+	Messages, Bytes int
+}
+
+// RowCount returns the number of parcels in a journal.
+func RowCount(l Ledger) int { return l.Table(table).Len() }
+
+// Rows yields the parcels of a journal. It reads only the ledger, so it also works on a follower.
+func Rows(l Ledger) iter.Seq[Row] {
+	return func(yield func(Row) bool) {
+		for key, value := range l.Table(table).All() {
+			pc, ok := decodeParcel([]byte(key), value)
+			if ok && !yield(Row{pc.topic, pc.partition, pc.incarnation, pc.last, pc.messages, pc.bytes}) {
+				return
+			}
+		}
+	}
+}

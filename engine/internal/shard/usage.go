@@ -1,0 +1,121 @@
+package shard
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/mortarmq/mortarmq/wal"
+)
+
+// usageWait bounds how long statistics wait for a store and its disk. They are needed most when the disk stalls.
+const usageWait = 500 * time.Millisecond
+
+// diskUsage asks a store for the sizes of topics, and measures the files that the store knows only by name.
+type diskUsage struct {
+	measuring atomic.Bool
+
+	mu     sync.Mutex
+	latest map[uint16]int64 // by topic; without the empty ones
+}
+
+// TopicBytes returns wal.Store.TopicBytes for each of the topics. If the store does not respond in time, it returns
+// the latest known sizes. Any goroutine may call it, unless the engine is stepped.
+func (s *Shard) TopicBytes(ctx context.Context, topics []uint16) []int64 {
+	ctx, cancel := context.WithTimeout(ctx, usageWait)
+	defer cancel()
+	u := &s.store.usage
+	if files := u.refresh(ctx, s.store, topics); len(files) > 0 && u.measure(ctx, files, s.store.done) {
+		u.refresh(ctx, s.store, topics)
+	}
+	sizes := make([]int64, len(topics))
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for i, topic := range topics {
+		sizes[i] = u.latest[topic]
+	}
+	return sizes
+}
+
+// refresh updates the latest sizes, and returns the files whose size the store has guessed.
+func (u *diskUsage) refresh(ctx context.Context, l *storeLoop, topics []uint16) []wal.Unmeasured {
+	var files []wal.Unmeasured
+	sizes, done := make([]int64, len(topics)), make(chan struct{})
+	l.do(func() {
+		for i, topic := range topics {
+			sizes[i] = l.store.TopicBytes(topic, &files)
+		}
+		close(done)
+	})
+	select {
+	case <-done:
+	case <-l.done:
+		return nil
+	case <-ctx.Done():
+		return nil
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.latest == nil {
+		u.latest = map[uint16]int64{}
+	}
+	for i, topic := range topics {
+		if sizes[i] == 0 {
+			delete(u.latest, topic)
+		} else {
+			u.latest[topic] = sizes[i]
+		}
+	}
+	return files
+}
+
+// measure reports whether it has measured the files before ctx ended. Otherwise it continues in the background until
+// stop is closed. One measurement runs at a time.
+func (u *diskUsage) measure(ctx context.Context, files []wal.Unmeasured, stop <-chan struct{}) bool {
+	if !u.measuring.CompareAndSwap(false, true) {
+		return false
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer u.measuring.Store(false)
+		for _, f := range files {
+			select {
+			case <-stop:
+				return
+			default:
+			}
+			if size, err := sizeOf(f.Path()); err == nil || errors.Is(err, fs.ErrNotExist) {
+				f.Set(size)
+			}
+		}
+	}()
+	select {
+	case <-done:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// sizeOf returns the length of a file, or the sum of those in a directory.
+func sizeOf(path string) (bytes int64, err error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0, err
+	}
+	if !info.IsDir() {
+		return info.Size(), nil
+	}
+	entries, err := os.ReadDir(path)
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil { // else it was just removed
+			bytes += info.Size()
+		}
+	}
+	return bytes, err
+}

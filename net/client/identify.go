@@ -1,0 +1,28 @@
+package client
+
+import (
+	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// identify notes the client's name. IDENTIFY has no response, and follows a successful CONNECT.
+func (c *conn) identify(payload []byte) {
+	var m protocol.Identify
+	if err := m.Decode(payload); err != nil {
+		c.refuse(protocol.CodeMalformedPayload, protocol.OpIdentify, errorText(err, protocol.CodeMalformedPayload))
+		return
+	}
+	named := *c.login.Load()
+	named.client = protocol.CleanClientName(m.Name)
+	c.login.Store(&named)
+}
+
+var _ coord.NamedClient = (*conn)(nil)
+
+// Names implements coord.NamedClient.
+func (c *conn) Names() (client, user string) {
+	if l := c.login.Load(); l != nil {
+		return l.client, l.user
+	}
+	return "", ""
+}

@@ -1,0 +1,65 @@
+package kafka
+
+import (
+	"cmp"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Connection describes an open connection.
+type Connection struct {
+	// ID is unique among this listener's connections.
+	ID   uint64
+	Addr string
+	// User is empty before the login. Client is the client id of the latest request, made printable and cut to
+	// protocol.MaxClientName bytes.
+	User, Client string
+	Age          time.Duration
+	// BytesIn and BytesOut are the system's counts, which include the overhead of TLS.
+	BytesIn, BytesOut uint64
+}
+
+// listing is what Connections reads of a conn. The id is set under Server.mu.
+type listing struct {
+	id     uint64
+	opened time.Time
+	client atomic.Pointer[string]
+}
+
+// Connections lists the open connections, oldest first.
+func (s *Server) Connections() []Connection {
+	var conns []*conn
+	s.eachConn(func(c *conn) { conns = append(conns, c) })
+	list := make([]Connection, len(conns))
+	for i, c := range conns {
+		v := &list[i]
+		v.ID, v.Addr, v.Age = c.listing.id, c.tcp.RemoteAddr().String(), time.Since(c.listing.opened)
+		v.BytesIn, v.BytesOut = transferred(c.tcp)
+		if session := c.login.session.Load(); session != nil {
+			v.User = session.User()
+		}
+		if name := c.listing.client.Load(); name != nil {
+			v.Client = *name
+		}
+	}
+	slices.SortFunc(list, func(a, b Connection) int { return cmp.Compare(a.ID, b.ID) })
+	return list
+}
+
+// transferred asks the system, so that requests count nothing. It returns zeros for a closed connection.
+func transferred(tcp *net.TCPConn) (in, out uint64) {
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return 0, 0
+	}
+	_ = raw.Control(func(fd uintptr) {
+		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			in, out = info.Bytes_received, info.Bytes_acked
+		}
+	})
+	return in, out
+}
