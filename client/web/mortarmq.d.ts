@@ -4,6 +4,11 @@ export type Data = string | ArrayBuffer | ArrayBufferView;
 export interface ConnectOptions {
   /** The access token, if the broker requires one. */
   token?: Data | undefined;
+  /**
+   * The name under which operators see the connection and its members of consumer groups: at most 128 bytes, or "" for
+   * none. The default is "script@host" under Node.js, and "browser@site" in a page.
+   */
+  name?: string | undefined;
   /** A class that implements the standard WebSocket API. The default is the global one. */
   WebSocket?: (new (url: string, protocol: string) => object) | undefined;
   /**

@@ -19,12 +19,14 @@ var Op = {
   PUB_BATCH: 16,
   MSG_BATCH: 17,
   LEASE: 35,
-  PARTITIONS: 37
+  PARTITIONS: 37,
+  IDENTIFY: 38
 };
 var DELIVERS_BATCHES = 2;
 var TELLS_LEASES = 512;
 var NACK_DETAILS = 1 << 16;
 var GROWS_TOPICS = 4096;
+var TAKES_NAMES = 1 << 18;
 var UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 var ANY_PARTITION = 65535;
 var LOOKUP = 2;
@@ -41,6 +43,7 @@ var NackReason = { LATER: 0, NOW: 1 };
 var Credit = { SET: 0, ADD: 1, RESIZE: 2 };
 var REVOKE = 1;
 var PROGRESS = 1;
+var MAX_NAME = 128;
 var MAX_KEY = 255;
 var MAX_VALUE = 16 * 1024 * 1024 - 1024;
 var MAX_DELAY = 40 * 24 * 3600 * 1e3;
@@ -1026,9 +1029,9 @@ var Connection = class {
 };
 
 // src/dial.js
-async function dial(urls, token, Socket, patience = FIND) {
+async function dial(urls, login, Socket, patience = FIND) {
   if (typeof urls === "string" || urls instanceof URL) {
-    return Object.assign(await open(urls, token, Socket), { otherLeader: finder([urls], token, Socket, FIND), oneURL: true });
+    return Object.assign(await open(urls, login, Socket), { otherLeader: finder([urls], login, Socket, FIND), oneURL: true });
   }
   if (urls.length === 0) throw new RangeError("the list of URLs is empty");
   const each = Math.max(FIND / urls.length, BEAT);
@@ -1036,8 +1039,8 @@ async function dial(urls, token, Socket, patience = FIND) {
   for (const until = performance.now() + patience; ; await sleep(RETRY)) {
     for (const url of urls) {
       try {
-        const c = await open(url, token, Socket, true, each);
-        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), token, Socket, each);
+        const c = await open(url, login, Socket, true, each);
+        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), login, Socket, each);
         c.oneURL = urls.length === 1;
         return c;
       } catch (e) {
@@ -1048,18 +1051,18 @@ async function dial(urls, token, Socket, patience = FIND) {
     if (performance.now() + RETRY >= until) throw err;
   }
 }
-function finder(urls, token, Socket, limit) {
+function finder(urls, login, Socket, limit) {
   return async () => {
     for (const url of urls) {
-      const c = await open(url, token, Socket, true, limit).catch(() => {
+      const c = await open(url, login, Socket, true, limit).catch(() => {
       });
       c?.close();
       if (c) return url;
     }
   };
 }
-async function open(url, token, Socket, leads = false, limit = FIND, version = 2) {
-  const t = bytes("token", token, 65535);
+async function open(url, login, Socket, leads = false, limit = FIND, version = 2) {
+  const { token, name } = login;
   const socket = new Socket(url, "mortarmq");
   socket.binaryType = "arraybuffer";
   let c;
@@ -1075,8 +1078,9 @@ async function open(url, token, Socket, leads = false, limit = FIND, version = 2
       }, limit);
     });
     c = new Connection(socket);
-    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, t.length], t, [4, 0]));
+    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
     if (version > 1) [c.version, c.features] = [version, result.u32()];
+    if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name));
     c.recount({ id: 0, partitions: 0 });
     if (leads) await c.leads();
     return c;
@@ -1086,10 +1090,31 @@ async function open(url, token, Socket, leads = false, limit = FIND, version = 2
       /** @type {Error} */
       e
     );
-    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, token, Socket, leads, limit, 1);
+    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, login, Socket, leads, limit, 1);
     throw e;
   } finally {
     clearTimeout(late);
+  }
+}
+
+// src/name.js
+function encodeName(name) {
+  if (name !== void 0) return bytes("name", name, MAX_NAME);
+  const encoded = new Uint8Array(MAX_NAME);
+  return encoded.subarray(0, new TextEncoder().encodeInto(defaultName(), encoded).written);
+}
+function defaultName() {
+  const { location, process } = (
+    /** @type {Runtime} */
+    globalThis
+  );
+  if (location?.host) return `browser@${location.host}`;
+  const script = process?.argv?.[1]?.split(/[/\\]/).pop() || "javascript";
+  try {
+    const host = process?.getBuiltinModule?.("node:os").hostname();
+    return host ? `${script}@${host}` : script;
+  } catch {
+    return script;
   }
 }
 
@@ -1361,17 +1386,23 @@ var Session = class {
 };
 
 // src/index.js
-async function connect(urls, { token = "", WebSocket: socketClass = globalThis.WebSocket, reconnect = false, retryTimeout = 12e4 } = {}) {
+async function connect(urls, {
+  token = "",
+  name,
+  WebSocket: socketClass = globalThis.WebSocket,
+  reconnect = false,
+  retryTimeout = 12e4
+} = {}) {
   if (!socketClass) throw new TypeError("WebSocket is not available: use Node.js 22 or newer, or pass a class as options.WebSocket");
   const Socket = (
     /** @type {typeof WebSocket} */
     socketClass
   );
-  if (!reconnect) return dial(urls, token, Socket);
+  const login = { token: bytes("token", token, 65535), name: encodeName(name) };
+  if (!reconnect) return dial(urls, login, Socket);
   within("retryTimeout in ms", retryTimeout, 1, 2 ** 31 - 1);
   const list = typeof urls === "string" || urls instanceof URL ? [urls] : [...urls];
-  const secret = bytes("token", token, 65535);
-  return new Session(await dial(list, secret, Socket), () => dial(list, secret, Socket, 0), retryTimeout);
+  return new Session(await dial(list, login, Socket), () => dial(list, login, Socket, 0), retryTimeout);
 }
 export {
   BrokerError,

@@ -2,19 +2,20 @@
 
 import { Connection } from "./connection.js";
 import { BEAT, FIND, RETRY, sleep } from "./timers.js";
-import { AUTH_FAILED, BrokerError, ConnectionError, Op, UNSUPPORTED_VERSION, bytes, codeOf, frame } from "./wire.js";
-/** @import { Data } from "../mortarmq.js" */
+import { AUTH_FAILED, BrokerError, ConnectionError, Op, TAKES_NAMES, UNSUPPORTED_VERSION, codeOf, frame } from "./wire.js";
+
+/** @typedef {{ token: Uint8Array, name: Uint8Array }} Login */
 
 /**
  * Connects to one URL, or to the leader among a list of them.
  * @param {string | URL | ReadonlyArray<string | URL>} urls
- * @param {Data} token
+ * @param {Login} login
  * @param {typeof WebSocket} Socket
  * @param {number} patience milliseconds after which no further pass over the list begins
  */
-export async function dial(urls, token, Socket, patience = FIND) {
+export async function dial(urls, login, Socket, patience = FIND) {
   if (typeof urls === "string" || urls instanceof URL) {
-    return Object.assign(await open(urls, token, Socket), { otherLeader: finder([urls], token, Socket, FIND), oneURL: true });
+    return Object.assign(await open(urls, login, Socket), { otherLeader: finder([urls], login, Socket, FIND), oneURL: true });
   }
   if (urls.length === 0) throw new RangeError("the list of URLs is empty");
   const each = Math.max(FIND / urls.length, BEAT); // a node that hangs leaves time for the others
@@ -22,8 +23,8 @@ export async function dial(urls, token, Socket, patience = FIND) {
   for (const until = performance.now() + patience; ; await sleep(RETRY)) {
     for (const url of urls) {
       try {
-        const c = await open(url, token, Socket, true, each);
-        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), token, Socket, each);
+        const c = await open(url, login, Socket, true, each);
+        c.otherLeader = finder(urls.length === 1 ? urls : urls.filter((other) => other !== url), login, Socket, each);
         c.oneURL = urls.length === 1;
         return c;
       } catch (e) {
@@ -38,15 +39,15 @@ export async function dial(urls, token, Socket, patience = FIND) {
 /**
  * finder returns a function that looks for a URL at which a new connection reaches a leader.
  * @param {ReadonlyArray<string | URL>} urls
- * @param {string | ArrayBuffer | ArrayBufferView} token
+ * @param {Login} login
  * @param {typeof WebSocket} Socket
  * @param {number} limit milliseconds for each URL
  * @returns {() => Promise<string | URL | undefined>}
  */
-function finder(urls, token, Socket, limit) {
+function finder(urls, login, Socket, limit) {
   return async () => {
     for (const url of urls) {
-      const c = await open(url, token, Socket, true, limit).catch(() => {});
+      const c = await open(url, login, Socket, true, limit).catch(() => {});
       c?.close();
       if (c) return url;
     }
@@ -56,15 +57,15 @@ function finder(urls, token, Socket, limit) {
 /**
  * open connects to one node; if it has to lead, others are refused.
  * @param {string | URL} url
- * @param {Data} token
+ * @param {Login} login
  * @param {typeof WebSocket} Socket
  * @param {boolean} leads
  * @param {number} limit
  * @param {number} version
  * @returns {Promise<Connection>}
  */
-async function open(url, token, Socket, leads = false, limit = FIND, version = 2) {
-  const t = bytes("token", token, 0xffff);
+async function open(url, login, Socket, leads = false, limit = FIND, version = 2) {
+  const { token, name } = login;
   const socket = new Socket(url, "mortarmq");
   socket.binaryType = "arraybuffer";
   /** @type {Connection | undefined} */
@@ -81,15 +82,16 @@ async function open(url, token, Socket, leads = false, limit = FIND, version = 2
       }, limit);
     });
     c = new Connection(socket);
-    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, t.length], t, [4, 0]));
+    const result = await c.request(Op.CONNECT, frame(Op.CONNECT, [1, version], [2, 0], [2, token.length], token, [4, 0]));
     if (version > 1) [c.version, c.features] = [version, result.u32()];
+    if (c.features & TAKES_NAMES && name.length > 0) socket.send(frame(Op.IDENTIFY, [1, name.length], name)); // no response
     c.recount({ id: 0, partitions: 0 });
     if (leads) await c.leads();
     return c;
   } catch (e) {
     socket.close();
     c?.end(/** @type {Error} */ (e));
-    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, token, Socket, leads, limit, 1);
+    if (version > 1 && codeOf(e) === UNSUPPORTED_VERSION) return open(url, login, Socket, leads, limit, 1);
     throw e;
   } finally {
     clearTimeout(late);

@@ -2,12 +2,13 @@
 
 export const Op = {
   CONNECT: 1, DECLARE: 2, PUB: 3, SUB: 4, ACK: 5, NACK: 6, PING: 7, ERR: 8, OK: 9, MSG: 10, HEARTBEAT: 12, NOTICE: 13, CONTROL_ACK: 14, CREDIT: 15,
-  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37,
+  PUB_BATCH: 16, MSG_BATCH: 17, LEASE: 35, PARTITIONS: 37, IDENTIFY: 38,
 };
 export const DELIVERS_BATCHES = 2; // feature bit in the result of CONNECT
 export const TELLS_LEASES = 512; // feature bit: LEASE, RELEASE and Credit.RESIZE
 export const NACK_DETAILS = 1 << 16; // feature bit: the flags in Nack
 export const GROWS_TOPICS = 4096; // feature bit: PARTITIONS
+export const TAKES_NAMES = 1 << 18; // feature bit: IDENTIFY
 // Topics are looked up on the connection that uses them, so the broker detects a reused id without the incarnation.
 export const UNKNOWN_INCARNATION = 2n ** 64n - 1n;
 export const ANY_PARTITION = 0xffff;
@@ -25,6 +26,7 @@ export const NackReason = { LATER: 0, NOW: 1 };
 export const Credit = { SET: 0, ADD: 1, RESIZE: 2 }; // modes of CREDIT
 export const REVOKE = 1; // kind of NOTICE
 export const PROGRESS = 1; // flag of ACK: the message is being worked on
+export const MAX_NAME = 128;
 export const MAX_KEY = 255;
 export const MAX_VALUE = 16 * 1024 * 1024 - 1024;
 export const MAX_DELAY = 40 * 24 * 3600 * 1000;

@@ -1,0 +1,32 @@
+// The name under which operators see a connection.
+
+import { MAX_NAME, bytes } from "./wire.js";
+
+/**
+ * @typedef {object} Runtime What a browser or Node.js may offer.
+ * @property {{ host: string }} [location]
+ * @property {{ argv?: string[], getBuiltinModule?: (id: string) => { hostname(): string } }} [process]
+ */
+
+/**
+ * Returns a name as it is sent.
+ * @param {string | undefined} name undefined for the default
+ */
+export function encodeName(name) {
+  if (name !== undefined) return bytes("name", name, MAX_NAME);
+  const encoded = new Uint8Array(MAX_NAME);
+  return encoded.subarray(0, new TextEncoder().encodeInto(defaultName(), encoded).written);
+}
+
+/** Returns "script@host" under Node.js, and "browser@site" in a page. */
+function defaultName() {
+  const { location, process } = /** @type {Runtime} */ (globalThis);
+  if (location?.host) return `browser@${location.host}`;
+  const script = process?.argv?.[1]?.split(/[/\\]/).pop() || "javascript";
+  try {
+    const host = process?.getBuiltinModule?.("node:os").hostname();
+    return host ? `${script}@${host}` : script;
+  } catch { // a sandbox may deny the host name
+    return script;
+  }
+}

@@ -1,0 +1,9 @@
+package web
+
+import "testing"
+
+func TestNames_TheBrokerListsTheDefaultAndAGivenName(t *testing.T) {
+	t.Parallel()
+	d := startBroker(t)
+	runScript(t, "names.mjs", wsURL(t, d), "http://"+d.AdminAddr)
+}
