@@ -124,6 +124,8 @@ func addTopic(sum, t *stat.Topic) {
 	sum.Delivered += t.Delivered
 	sum.Dropped += t.Dropped
 	sum.DLQ += t.DLQ
+	sum.Messages += t.Messages
+	sum.DiskBytes += t.DiskBytes
 	for _, h := range t.RetentionHolds {
 		i := slices.IndexFunc(sum.RetentionHolds, func(known stat.RetentionHold) bool { return known.Group == h.Group })
 		if i < 0 {
