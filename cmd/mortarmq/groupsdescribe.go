@@ -28,6 +28,10 @@ type memberRow struct {
 	OwnershipEpoch  uint64 `json:"ownership_epoch"`
 	Lag             uint64 `json:"lag"`
 	ReplicaGroup    string `json:"replica_group,omitempty" column:"-"`
+
+	Client string `json:"client,omitempty" column:"terminal"`
+	User   string `json:"user,omitempty" column:"terminal"`
+	Addr   string `json:"-" column:"terminal" header:"ADDR"`
 }
 
 func (memberRow) WhenEmpty() string {
@@ -54,7 +58,8 @@ func groupsDescribe(inv *invocation.Invocation) *cobra.Command {
 		Long: `List a consumer group's members; a group without members prints none. A summary and a table of the
 partitions go to standard error, except with --json.
 
-Columns: member, assignment_epoch, ownership_epoch, lag.
+Columns: member, assignment_epoch, ownership_epoch, lag. A terminal and --json also show a connected member's
+client name and user.
 
 Columns with --partitions: partition, ack_floor (all messages up to it are finished), last_seq, lag,
 member (0 if unassigned, as always in a shared group).
@@ -199,7 +204,9 @@ func partitionRows(g *admin.Group) []groupPartition {
 func memberRows(g *admin.Group) []memberRow {
 	var rows []memberRow
 	for _, m := range g.Members {
-		rows = append(rows, memberRow{m.Member, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.ReplicaGroup})
+		rows = append(rows, memberRow{
+			m.Member, m.AssignmentEpoch, m.OwnershipEpoch, m.Lag, m.ReplicaGroup, m.Client, m.User, m.Addr,
+		})
 	}
 	return rows
 }

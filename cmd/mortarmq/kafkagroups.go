@@ -11,6 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // kafkaPartitionRow is a line of groups describe for a Kafka group.
@@ -22,6 +23,8 @@ type kafkaPartitionRow struct {
 	Lag       uint64 `json:"lag"`
 	Member    string `json:"member"`
 	Host      string `json:"host"`
+	Client    string `json:"client,omitempty" column:"terminal"`
+	User      string `json:"user,omitempty" column:"terminal"`
 }
 
 // kafkaOnly is the error of findGroup for a name that only a Kafka group has.
@@ -45,16 +48,19 @@ func describeKafkaGroup(ctx context.Context, inv *invocation.Invocation, name, t
 }
 
 func printKafkaGroup(inv *invocation.Invocation, g *stat.KafkaGroup) error {
-	hosts := map[string]string{}
+	members := map[string]stat.KafkaMember{}
 	for _, m := range g.Members {
-		hosts[m.ID] = m.Host
+		members[m.ID] = m
 	}
 	var rows []kafkaPartitionRow
 	var lag uint64
 	for _, t := range g.Topics {
 		for _, p := range t.Partitions {
-			rows = append(rows,
-				kafkaPartitionRow{t.Topic, p.Partition, p.Committed, p.End, p.Lag, p.Member, hosts[p.Member]})
+			m := members[p.Member]
+			rows = append(rows, kafkaPartitionRow{
+				t.Topic, p.Partition, p.Committed, p.End, p.Lag, p.Member, m.Host,
+				protocol.CleanClientName(m.ClientID), m.User,
+			})
 			lag += p.Lag
 		}
 	}

@@ -15,7 +15,8 @@ import (
 )
 
 func TestReferenceCLI(t *testing.T) {
-	for _, name := range []string{invocation.EnvServer, invocation.EnvAdmin, invocation.EnvTLSCA, invocation.EnvContext} {
+	for _, name := range []string{invocation.EnvServer, invocation.EnvAdmin, invocation.EnvTLSCA, invocation.EnvContext,
+		invocation.EnvClientName} {
 		t.Setenv(name, "") // they would show up as defaults
 	}
 	commands := clitest.Documented(rootCommand(new(invocation.Invocation)))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -41,6 +42,9 @@ type topicRow struct {
 	CreatedEpoch uint32 `json:"created_epoch"`
 	// Placement is set for a spread topic.
 	Placement []stat.Share `json:"placement,omitempty" column:"-"`
+
+	Messages  figure     `json:"messages,omitzero" column:"terminal"`
+	DiskBytes byteFigure `json:"disk_bytes,omitzero" column:"terminal" header:"SIZE"`
 }
 
 func (topicRow) WhenEmpty() string { return "no topics; create one with 'mortarmq topics create NAME'" }
@@ -160,19 +164,29 @@ func topicsList(inv *invocation.Invocation) *cobra.Command {
 		Long: `List all topics. A spread topic has the partitions of all its replica groups, and --json has its placement.
 If a replica group is unreachable, it is named on standard error and the exit code is 3.
 
-Columns: name, partitions, state, created_epoch.`,
+Columns: name, partitions, state, created_epoch. A terminal and --json also show how many messages are stored,
+and the size of one copy on disk (disk_bytes).`,
 		Example: `  mortarmq topics list
+  mortarmq topics list --sort size
   mortarmq topics list --json`,
 		Args: cobra.NoArgs,
 	}
+	sortBy := c.Flags().String("sort", "name", "`order` of the list: name, or size or messages with the largest first")
+	cli.Keywords(c, "sort", "name", "size", "messages")
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {
+		order, err := topicOrder(*sortBy)
+		if err != nil {
+			return err
+		}
 		list, err := admin.New(inv).Topics(ctx)
 		if err != nil {
 			return err
 		}
+		slices.SortStableFunc(list.Rows, order)
 		return admin.PrintListing(inv, list, func(t *stat.Topic) topicRow {
+			messages, size := sizeOf(t, !list.Unsized)
 			return topicRow{Name: t.Name, Partitions: t.Partitions, State: t.State, CreatedEpoch: t.CreatedEpoch,
-				Placement: t.Placement}
+				Placement: t.Placement, Messages: messages, DiskBytes: size}
 		})
 	})
 	return c

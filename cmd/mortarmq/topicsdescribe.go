@@ -43,6 +43,9 @@ type topicDetail struct {
 	Unreachable []stat.Unreachable `json:"unreachable,omitempty"`
 	Lagging     []stat.Lagging     `json:"lagging,omitempty"`
 	Groups      []topicGroup       `json:"groups"`
+
+	Messages  figure     `json:"messages,omitzero"`
+	DiskBytes byteFigure `json:"disk_bytes,omitzero"`
 }
 
 func newTopicDetail(t *stat.Topic, groups []admin.Group) topicDetail {
@@ -53,6 +56,7 @@ func newTopicDetail(t *stat.Topic, groups []admin.Group) topicDetail {
 		Produced: t.Produced, Bytes: t.Bytes, RetentionHolds: t.RetentionHolds, Compaction: t.Compaction,
 		Placement: t.Placement, Unreachable: t.Unreachable, Lagging: t.Lagging, Groups: []topicGroup{},
 	}
+	d.Messages, d.DiskBytes = sizeOf(t, true)
 	for _, p := range t.PartitionStats {
 		d.Partitions = append(d.Partitions, partitionStats(p))
 	}
@@ -96,6 +100,8 @@ func topicsDescribe(inv *invocation.Invocation) *cobra.Command {
   replica_group   name, first partition, number of partitions; only for a spread topic
   partition   number, first_seq, last_seq (0 before the first message), depth (backlog of the slowest group)
   group       name, state, lag, connected members
+
+A terminal and --json also show how many messages are stored, and the size of one copy on disk (disk_bytes).
 
 Groups that keep retention from removing messages are named on standard error. With --json the result
 is one object, which lists them under retention_holds.
@@ -167,6 +173,7 @@ func describeTopic(inv *invocation.Invocation, t topicDetail) error {
 		fmt.Fprintf(&b, "kafka_config\t%s=%s\n", name, t.Kafka[name])
 	}
 	if inv.Tabular() {
+		fmt.Fprintf(&b, "messages\t%v\nsize\t%v\n", t.Messages, t.DiskBytes)
 		return showTopic(inv, b.Bytes(), t)
 	}
 	for _, s := range t.Placement {

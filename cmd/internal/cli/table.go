@@ -25,13 +25,15 @@ type Table struct {
 // NewTable returns an empty table with this header.
 func NewTable(header ...string) *Table { return &Table{header: header} }
 
-// TableOf returns an empty table for rows of the struct type T, with the JSON names as its header. A single column has no header.
+// TableOf returns an empty table for rows of the struct type T, with the JSON names as its header, unless a field
+// has the tag header:"NAME". A single column has no header.
 func TableOf[T any]() *Table {
 	t := new(Table)
 	for field := range reflect.TypeFor[T]().Fields() {
 		if field.Tag.Get("column") != "-" {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			t.header = append(t.header, strings.ToUpper(strings.ReplaceAll(name, "_", " ")))
+			name = strings.ToUpper(strings.ReplaceAll(name, "_", " "))
+			t.header = append(t.header, cmp.Or(field.Tag.Get("header"), name))
 		}
 	}
 	if len(t.header) == 1 {
@@ -41,7 +43,7 @@ func TableOf[T any]() *Table {
 }
 
 var (
-	numberCell = regexp.MustCompile(`^-?[0-9.]*$`)
+	numberCell = regexp.MustCompile(`^-?[0-9.]*( ([KMGTP]i)?B)?$`)
 	cellBreaks = strings.NewReplacer("\t", `\t`, "\n", `\n`)
 )
 
@@ -57,8 +59,8 @@ func (t *Table) Add(values ...any) {
 	t.rows = append(t.rows, row)
 }
 
-// AddStruct appends the columns of a struct.
-func (t *Table) AddStruct(row any) { t.Add(Columns(row)...) }
+// AddStruct appends the columns of a struct, including those with the tag column:"terminal".
+func (t *Table) AddStruct(row any) { t.Add(fieldsExcept(row, "-")...) }
 
 // Render returns the rows that were added since the last call.
 func (t *Table) Render() []byte {
@@ -120,11 +122,13 @@ func displayWidth(s string) (n int) {
 	return n
 }
 
-// Columns returns the fields of a row, except those with the tag column:"-".
-func Columns(of any) (values []any) {
+// Columns returns the fields of a row for piped output: all except those with the tag column:"-" or column:"terminal".
+func Columns(of any) []any { return fieldsExcept(of, "-", "terminal") }
+
+func fieldsExcept(of any, tags ...string) (values []any) {
 	row := reflect.ValueOf(of)
 	for i := range row.NumField() {
-		if row.Type().Field(i).Tag.Get("column") != "-" {
+		if !slices.Contains(tags, row.Type().Field(i).Tag.Get("column")) {
 			values = append(values, row.Field(i).Interface())
 		}
 	}

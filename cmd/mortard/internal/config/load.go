@@ -137,7 +137,9 @@ const (
 )
 
 // otherVariables are not settings. All but configVariable belong to the command-line client.
-var otherVariables = []string{configVariable, "MORTAR_SERVER", "MORTAR_ADMIN", "MORTAR_TOKEN", "MORTAR_TLS_CA"}
+var otherVariables = []string{
+	configVariable, "MORTAR_SERVER", "MORTAR_ADMIN", "MORTAR_TOKEN", "MORTAR_TLS_CA", "MORTAR_CLIENT_NAME",
+}
 
 // lookup returns the last value of a variable.
 func lookup(environ []string, name string) (value string, ok bool) {

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -15,11 +16,17 @@ import (
 type Listing[T any] struct {
 	Scope
 	Rows []T
+	// Unsized means that the broker is too old to report the sizes of its topics.
+	Unsized bool
 	// stale says why the rows come from a follower; see FetchNewest.
 	stale string
 }
 
-func (l *Listing[T]) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, &l.Rows) }
+func (l *Listing[T]) UnmarshalJSON(text []byte) error {
+	err := json.Unmarshal(text, &l.Rows)
+	l.Unsized = len(l.Rows) > 0 && !bytes.Contains(text, []byte(`"disk_bytes":`))
+	return err
+}
 
 // PrintListing prints each element of l as a row, and reports what l lacks.
 func PrintListing[T, Row any](inv *invocation.Invocation, l Listing[T], row func(*T) Row) error {

@@ -46,6 +46,9 @@ func (inv *Invocation) Dial(ctx context.Context) (*client.Client, error) {
 	opts := []client.Option{client.WithLogger(logger), client.WithDialTimeout(min(inv.Timeout, 5*time.Second)),
 		client.WithReadPreference(inv.readFrom.value)}
 	opts = append(opts, client.WithDialer(inv.dialTCP))
+	if inv.clientName != "" {
+		opts = append(opts, client.WithName(inv.clientName))
+	}
 	if secure, err := inv.TLSConfig(); err != nil {
 		return nil, err
 	} else if secure != nil {

@@ -29,6 +29,7 @@ type Invocation struct {
 
 	flags            *pflag.FlagSet
 	token, tokenFile string
+	clientName       string
 	tls              tlsFlags
 	context          contextChoice
 	readFrom         readFromFlag // only some commands have this flag
@@ -49,6 +50,8 @@ const (
 	EnvToken   = "MORTAR_TOKEN"
 	EnvContext = "MORTAR_CONTEXT"
 	EnvTLSCA   = "MORTAR_TLS_CA"
+
+	EnvClientName = "MORTAR_CLIENT_NAME"
 )
 
 // AddFlags declares the global flags on the root command.
@@ -62,6 +65,8 @@ func (inv *Invocation) AddFlags(root *cobra.Command) {
 	f.StringVar(&inv.token, "token", "",
 		"authentication token; prefer --token-file, which other users cannot see (env "+EnvToken+")")
 	f.StringVar(&inv.tokenFile, "token-file", "", "read the token from this `file`")
+	f.StringVar(&inv.clientName, "client-name", os.Getenv(EnvClientName),
+		"the `name` that operators see for this client (env "+EnvClientName+"; default: mortarmq@HOST)")
 	inv.tls.add(f)
 	f.StringVar(&inv.context.name, "context", os.Getenv(EnvContext),
 		"use the connection settings saved under this `name` (env "+EnvContext+")")
