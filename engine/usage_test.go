@@ -131,7 +131,8 @@ func TestNode_TopicSizesIncludeTheHiddenTopicsOnEveryNode(t *testing.T) {
 		}
 	}
 	const count, size = 16, 200 << 10
-	large, small, delayed := c.declare("large", 1).TopicID, c.declare("small", 1).TopicID, c.declare("delayed", 1).TopicID
+	large, small := c.declare("large", 1).TopicID, c.declare("small", 1).TopicID
+	delayed := c.declare("delayed", 1).TopicID
 	for topic, settings := range map[string]string{
 		"large": `{"compact":true}`, "small": `{"compact":true}`, "delayed": `{"retention_bytes":1}`,
 	} {

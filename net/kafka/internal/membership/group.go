@@ -86,7 +86,9 @@ func (g *Group) Protocol() (protocolType, name string) { return g.protocolType, 
 func (g *Group) Members() []Member {
 	list := make([]Member, len(g.members))
 	for i, m := range g.members {
-		list[i] = Member{Identity: m.Identity, ClientID: m.ClientID, Host: m.Host, User: m.User, Assignment: m.assignment}
+		list[i] = Member{
+			Identity: m.Identity, ClientID: m.ClientID, Host: m.Host, User: m.User, Assignment: m.assignment,
+		}
 		list[i].Metadata, _ = m.metadata(g.protocol)
 	}
 	return list
