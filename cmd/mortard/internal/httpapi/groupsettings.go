@@ -29,7 +29,7 @@ func readSettings(text json.RawMessage) (requestedSettings, error) {
 	if json.Unmarshal(text, &fields) != nil {
 		return s, nil //nolint:nilerr // the broker's message is the better one
 	}
-	before := len(fields)
+	before, hasDelays := len(fields), fields["retry_delays_ms"] != nil
 	if start, ok := fields["start"]; ok {
 		if json.Unmarshal(start, &s.start) != nil || s.start != "" && s.start != "earliest" && s.start != "latest" {
 			return s, invalid("start is %.32s: use earliest or latest", start)
@@ -43,7 +43,7 @@ func readSettings(text json.RawMessage) (requestedSettings, error) {
 	if implied {
 		fields["max_attempts"] = json.RawMessage("null")
 	}
-	if err := mergeRetry(fields, ordered); err != nil || len(fields) == before && !implied {
+	if err := mergeRetry(fields, ordered); err != nil || len(fields) == before && !implied && !hasDelays {
 		return s, err
 	}
 	var err error
