@@ -59,6 +59,7 @@ type API struct {
 func New(opts Options) *API {
 	config := huma.DefaultConfig("MortarMQ HTTP API", "1")
 	config.CreateHooks, config.DocsPath, config.SchemasPath = nil, "", "" // the default documentation page loads from a CDN
+	config.OpenAPIPath = ""                                               // see serveDocument
 	config.Info.Description = "Topics, groups, messages and dead letters. Requests need the same tokens and grants as on the client port."
 	config.Transformers = []huma.Transformer{trimErrors}
 	config.Servers = []*huma.Server{{URL: Prefix}}
@@ -67,6 +68,7 @@ func New(opts Options) *API {
 	a := &API{opts: opts, mux: http.NewServeMux(), waiting: make(chan struct{}, maxWaiting)}
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
 	a.mux.HandleFunc("/", a.notFound)
+	serveDocument(a.mux, a.spec.OpenAPI())
 	a.addRoutes()
 	return a
 }
@@ -132,6 +134,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *API) notFound(w http.ResponseWriter, r *http.Request) {
+	if refuseMethod(a.mux, w, r) {
+		return
+	}
 	writeProblem(w, problem(http.StatusNotFound, "there is no operation %.16s %.200q: see %s/openapi.json", r.Method, r.URL.Path, Prefix))
 }
 

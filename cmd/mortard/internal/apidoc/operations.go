@@ -1,0 +1,247 @@
+package apidoc
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+// The tags, in the order of the document.
+const (
+	tagTopics    = "topics"
+	tagMessages  = "messages"
+	tagGroups    = "groups"
+	tagConsuming = "consuming"
+	tagLetters   = "dead-letters"
+	tagCluster   = "cluster"
+)
+
+var tags = []object{
+	doc("Topics, their settings and their partitions").with("name", tagTopics),
+	doc("Publishing, and reading without a consumer group").with("name", tagMessages),
+	doc("Consumer groups, their settings and their positions").with("name", tagGroups),
+	doc("Receiving messages as a member of a consumer group").with("name", tagConsuming),
+	doc("Messages that a consumer group rejected or failed too often").with("name", tagLetters),
+	doc("Health, history and connections").with("name", tagCluster),
+}
+
+// usage is what the document says of an operation besides its summary.
+type usage struct{ tag, text string }
+
+const (
+	anyGrant     = "Needs any grant, and covers what the token may see."
+	needsAdmin   = "Needs `admin` on the topic."
+	needsConsume = "Needs `consume` on the topic."
+	needsEither  = "Needs `consume` or `admin` on the topic."
+	settles      = needsConsume + " If a receipt is not valid the status is 409, but the valid ones take effect."
+	mismatch     = " If it exists with other settings, the status is 409."
+)
+
+// usages has every operation, by id.
+var usages = map[string]usage{
+	"get-cluster":      {tagCluster, anyGrant + " `time` says how old the totals are."},
+	"get-history":      {tagCluster, anyGrant + " Each node keeps its own samples, in memory."},
+	"list-connections": {tagCluster, "Needs `admin` on `*`."},
+
+	"list-topics":     {tagTopics, anyGrant},
+	"get-topic":       {tagTopics, "Needs any grant on the topic."},
+	"create-topic":    {tagTopics, needsAdmin + mismatch},
+	"update-topic":    {tagTopics, needsAdmin + " A shorter retention removes messages permanently."},
+	"delete-topic":    {tagTopics, needsAdmin},
+	"add-partitions":  {tagTopics, needsAdmin + " A key's later messages may then overtake its earlier ones."},
+	"purge-partition": {tagTopics, needsAdmin},
+
+	"publish": {tagMessages, "Needs `publish` on the topic. If one message is invalid, none is stored. " +
+		"After a status of 429, 503 or 504, some may be stored. A repeated request stores them again."},
+	"list-messages": {tagMessages, needsConsume + " A search is bounded: repeat it with `before` to go further back."},
+	"browse":        {tagMessages, needsConsume + " A page ends early at 4 MiB."},
+	"trace":         {tagMessages, needsEither},
+	"find":          {tagMessages, needsConsume + " A search returns after 3 s, with `continue` if it is incomplete."},
+
+	"list-groups":       {tagGroups, anyGrant},
+	"list-kafka-groups": {tagGroups, anyGrant},
+	"get-group":         {tagGroups, needsEither},
+	"create-group":      {tagGroups, needsEither + mismatch},
+	"update-group":      {tagGroups, needsAdmin + " Members stay connected."},
+	"delete-group":      {tagGroups, needsAdmin},
+	"reset-group":       {tagGroups, needsAdmin + " The group's deliveries in flight and its retries are discarded."},
+
+	"receive": {tagConsuming, needsConsume + " It creates the group if necessary. " +
+		"All requests with one token share one member, which holds up to 100 messages."},
+	"acknowledge": {tagConsuming, settles},
+	"fail":        {tagConsuming, settles},
+	"extend":      {tagConsuming, settles},
+
+	"list-dead-letters": {tagLetters, "Needs `consume` on the topic `$dlq.{group}`."},
+	"redrive": {tagLetters, "Needs `consume` on the topic `$dlq.{group}`, and `publish` on the messages' topics. " +
+		"A redrive runs for up to 2 minutes; repeat it to continue."},
+}
+
+// namePattern leaves out the rules for a leading $ and for spaces beyond Latin-1.
+const namePattern = `^[^.*>#\x00-\x20\x7f-\xa0]+(\.[^.*>#\x00-\x20\x7f-\xa0]+)*$`
+
+const nameRules = " bytes of UTF-8 in dot-separated parts, without `*`, `>`, `#`, spaces or control characters."
+
+// parameters are keyed by "location name" for all operations, or by "operation name" for one. A doc tag takes
+// precedence over the description of the first kind.
+var parameters = map[string]object{
+	"path topic": doc(fmt.Sprint("The topic's name: up to ", protocol.MaxTopicLen, nameRules,
+		" Only the broker's own topics start with `$`.")).
+		and(object{"minLength": 1, "pattern": namePattern}).example("orders"),
+	"path group": doc(fmt.Sprint("The consumer group's name: up to ", protocol.MaxGroupNameLen, nameRules,
+		" It must not start with `$`.")).
+		and(object{"minLength": 1, "maxLength": protocol.MaxGroupNameLen, "pattern": namePattern}).example("billing"),
+	"path partition": doc("The partition's number, from 0").example(0),
+	"path sequence":  doc("The message's position in the partition, from 1").example(1),
+	"query offset":   doc("How many entries to skip").with("default", 0),
+	"query limit":    doc("The most entries to return"),
+	"query reason":   object{}.enum(letterReasons...),
+
+	"list-connections contains": doc("Only connections whose address, name or user contains this text"),
+	"find key":                  doc("The key to find").example("order-7"),
+	"find since":                doc("Only messages stored at or after an RFC 3339 time, or an age such as 90m"),
+	"find until":                doc("Only messages stored before such a time or age"),
+	"list-dead-letters reason":  doc("Only dead letters with this reason"),
+	"list-dead-letters state":   doc("Only dead letters in this state. Default: both"),
+	"redrive reason":            doc("Only this reason. Undecided transactions need it, or `sequence`"),
+	"redrive limit":             doc("The most messages to republish; 0 is all").with("default", 0),
+}
+
+// patches are the request bodies that share a Go type but not a schema.
+var patches = map[string]string{"update-topic": "TopicPatch", "update-group": "GroupPatch"}
+
+// refusal is an error response, and the operations that can return it; nil is all.
+type refusal struct {
+	status  int
+	applies func(operation) bool
+	text    string
+}
+
+var refusals = []refusal{
+	{http.StatusBadRequest, nil, "The body is missing or not valid JSON, or the operation takes none."},
+	{http.StatusUnauthorized, nil, "The token is missing or not valid."},
+	{http.StatusForbidden, nil, "The token lacks a grant, or the request's Host, Origin or address is not allowed."},
+	{http.StatusNotFound, operation.namesResource, "The topic, group, partition or message does not exist."},
+	{http.StatusConflict, operation.namesResource, "The request conflicts with the current state: the topic or group " +
+		"exists with other settings, a receipt has expired, or the cluster or a client lacks a feature."},
+	{http.StatusRequestEntityTooLarge, operation.takesBody, "The body has 4 MiB or more, or over 50,000 JSON values."},
+	{http.StatusUnsupportedMediaType, operation.takesBody, "The Content-Type is not application/json."},
+	{http.StatusUnprocessableEntity, nil, "A parameter or a field is unknown or invalid. Nothing was changed."},
+	{http.StatusTooManyRequests, nil, "A quota or a rate limit is exceeded."},
+	{http.StatusInternalServerError, nil, "The broker has failed; see its log."},
+	{http.StatusServiceUnavailable, nil, "The broker is busy, starting, stopping or without a quorum. Retry."},
+	{http.StatusGatewayTimeout, nil, "There was no result in time. A change may still take effect."},
+}
+
+func (r *refusal) name() string { return strings.ReplaceAll(http.StatusText(r.status), " ", "") }
+
+func (r *refusal) response() object {
+	response := doc(r.text).with("content", object{"application/problem+json": object{"schema": ref("ErrorModel")}})
+	if r.status == http.StatusUnauthorized {
+		challenge := doc("The scheme to use, which is Bearer").and(object{"required": true, "schema": typed("string")})
+		response["headers"] = object{"WWW-Authenticate": challenge}
+	}
+	return response
+}
+
+// operation is an Operation Object of the document.
+type operation struct {
+	object
+	path string
+}
+
+func operationsOf(document object) iter.Seq[operation] {
+	return func(yield func(operation) bool) {
+		for path := range document.at("paths") {
+			for method := range document.at("paths", path) {
+				if !yield(operation{document.at("paths", path, method), path}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (op operation) id() string { return op.object["operationId"].(string) }
+
+func (op operation) namesResource() bool { return strings.Contains(op.path, "{") }
+
+func (op operation) takesBody() bool { return op.at("requestBody") != nil }
+
+// result returns the schema of a successful response.
+func (op operation) result() object {
+	return op.at("responses", "200", "content", "application/json", "schema")
+}
+
+func describeOperations(document object) (mismatches []string) {
+	document["tags"] = tags
+	shared := object{}
+	for _, r := range refusals {
+		shared[r.name()] = r.response()
+	}
+	document.at("components")["responses"] = shared
+	document.at("components", "securitySchemes", "token")["description"] =
+		"A token of the client port. A broker without tokens needs none, and responds on loopback only."
+
+	unusedUsages, unusedParameters := maps.Clone(usages), maps.Clone(parameters)
+	for op := range operationsOf(document) {
+		if u, ok := usages[op.id()]; ok {
+			op.object["tags"], op.object["description"] = []string{u.tag}, u.text
+			delete(unusedUsages, op.id())
+		}
+		if name, ok := patches[op.id()]; ok {
+			op.at("requestBody", "content", "application/json")["schema"] = ref(name)
+		}
+		list, _ := op.object["parameters"].([]any)
+		for _, p := range list {
+			for _, key := range describeParameter(op.id(), asObject(p)) {
+				delete(unusedParameters, key)
+			}
+		}
+		op.describeResponses(document.at("components", "schemas"))
+	}
+	for id := range unusedUsages {
+		mismatches = append(mismatches, "there is no operation "+id)
+	}
+	for key := range unusedParameters {
+		mismatches = append(mismatches, "there is no parameter "+key)
+	}
+	return mismatches
+}
+
+// describeParameter returns the keys of parameters that it has looked up.
+func describeParameter(id string, p object) []string {
+	general, specific := fmt.Sprint(p["in"], " ", p["name"]), fmt.Sprint(id, " ", p["name"])
+	schema := p.at("schema")
+	tagged, described := schema["description"]
+	maps.Copy(schema, parameters[general])
+	if described {
+		schema["description"] = tagged
+	}
+	maps.Copy(schema, parameters[specific])
+	if text, ok := schema["description"]; ok {
+		p["description"] = text
+	}
+	return []string{general, specific}
+}
+
+// describeResponses describes success by the schema of the result, and lists the errors.
+func (op operation) describeResponses(schemas object) {
+	responses := op.at("responses")
+	if name, ok := op.result()["$ref"].(string); ok {
+		if text, ok := schemas.at(strings.TrimPrefix(name, schemaPrefix))["description"]; ok {
+			responses.at("200")["description"] = text
+		}
+	}
+	delete(responses, "default")
+	for _, r := range refusals {
+		if r.applies == nil || r.applies(op) {
+			responses[strconv.Itoa(r.status)] = object{"$ref": "#/components/responses/" + r.name()}
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package apidoc
+
+import "maps"
+
+// goType is what the document says of a Go struct besides its tags.
+type goType struct {
+	about  string
+	fields fields
+}
+
+// fields are additions to the schemas of a struct's fields, by JSON name.
+type fields = map[string]object
+
+// types has the structs of requests and responses, by the name that reflect gives them.
+var types = merged(clusterTypes, topicTypes, groupTypes, messageTypes, problemTypes)
+
+func merged[V any](parts ...map[string]V) map[string]V {
+	all := map[string]V{}
+	for _, part := range parts {
+		maps.Copy(all, part)
+	}
+	return all
+}
+
+var (
+	total     = doc("The number of matching entries on all pages")
+	partition = doc("The partition's number, from 0")
+	holder    = doc("With a spread topic: the replica group that holds it")
+	timestamp = object{"format": "date-time"}
+	// unsigned is for ids that can exceed the int64 that huma declares.
+	unsigned = object{"format": "uint64"}
+)
+
+var clusterTypes = map[string]goType{
+	"httpapi.cluster": {"The state of the cluster as the responding node sees it", fields{
+		"time":         timestamp,
+		"user":         doc("The user that the token belongs to"),
+		"version":      doc("This node's version of MortarMQ"),
+		"uptime_s":     doc("Seconds since this node started"),
+		"io_backend":   doc("How this node does disk I/O; empty during recovery").enum("io_uring", "pread", ""),
+		"healthy":      doc("Whether this node's /healthz succeeds"),
+		"state":        doc("This node's health in words, for people"),
+		"leader_id":    doc("The leader's node id, or -1 if no leader is known"),
+		"leader_epoch": doc("A number that rises with each new leader"),
+		"quorum_state": doc("`soft`: a follower is down or lagging, so another failure stops writes. " +
+			"`read_only`: nothing can be committed"),
+		"feature_level": doc("The set of storage formats that the cluster may write"),
+		"connections":   doc("The connections to this node's client port"),
+		"nodes":         doc("The nodes of the cluster; empty on a standalone broker"),
+	}},
+	"httpapi.nodeState": {"A node of the cluster", fields{
+		"node_id":     doc("The node's id"),
+		"client_addr": doc("Where clients connect to it, as host:port"),
+		"reachable":   doc("Whether the responding node is connected to it"),
+		"disk_full":   doc("Whether it is out of disk space"),
+		"lag_bytes": doc("How far it lags the leader's journal, in its slowest shard. " +
+			"The leader reports all nodes, a follower only itself"),
+		"flush_ms":      doc("The running median of the time until a write is durable on it"),
+		"round_trip_ms": doc("The network round trip from the responding node"),
+	}},
+	"httpapi.totals": {"Sums over topics and consumer groups", fields{
+		"topics":        doc("The number of topics"),
+		"groups":        doc("The number of consumer groups"),
+		"published":     doc("Messages published since this node started"),
+		"bytes":         doc("The size of their keys and values"),
+		"acknowledged":  doc("Acknowledgements of all groups since this node started"),
+		"dead_lettered": doc("Messages dead-lettered since this node started"),
+	}},
+	"httpapi.latency": {"The time from publish to acknowledgement", fields{
+		"p50_ms": doc("The median"),
+		"p99_ms": doc("The 99th percentile"),
+	}},
+	"httpapi.history":        {about: "Recent samples of rates and backlog"},
+	"httpapi.sample":         {"The figures of one interval", fields{"time": timestamp}},
+	"httpapi.connectionList": {"A page of this node's client connections", fields{"total": total}},
+	"httpapi.connection": {"A client's connection to this node", fields{
+		"id":   doc("The connection's number, which is unique on this node's client port or Kafka port"),
+		"addr": doc("The client's address, as host:port"),
+		"user": doc("The user; empty until the client has authenticated"),
+		"transport": doc("How the client is connected. `http` and `rocketmq` act for callers of those listeners").
+			enum("tcp", "tls", "ws", "wss", "http", "rocketmq", "kafka"),
+		"protocol_version": doc("The version of the native protocol; 0 before the handshake, and for Kafka"),
+		"age_s":            doc("Seconds since it was opened"),
+		"bytes_in":         doc("Bytes received from the client"),
+		"bytes_out":        doc("Bytes sent to the client"),
+	}},
+	"httpapi.Outcome": {"The change is committed", fields{
+		"result": doc("What happened. `existed` means that there was nothing to create"),
+	}},
+	"stat.Unreachable": {"A replica group that did not respond", fields{
+		"replica_group": doc("Its name"),
+		"error":         doc("Why the request to it failed"),
+	}},
+}
+
+var problemTypes = map[string]goType{
+	"huma.ErrorModel": {"An RFC 9457 problem document", fields{
+		"title": doc("The name of the broker's error code, or else the text of the status").example("UNKNOWN_TOPIC"),
+		"detail": doc("What is wrong and what to do, for people. The wording can change").
+			example(`there is no topic "orders"`),
+		"status": doc("The HTTP status").between(400, 599).example(404),
+		"errors": doc("The parameters and fields that failed validation").with("maxItems", 10),
+	}},
+	"huma.ErrorDetail": {"A parameter or field that failed validation", fields{
+		"value": anyJSON.doc("Never set: a response does not echo the request"),
+	}},
+}

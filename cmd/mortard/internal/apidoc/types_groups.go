@@ -1,0 +1,105 @@
+package apidoc
+
+import "github.com/mortarmq/mortarmq/internal/stat"
+
+var (
+	groupName   = doc("The consumer group's name")
+	groupTopic  = doc("The topic that it reads")
+	memberCount = doc("The number of members")
+)
+
+var groupTypes = map[string]goType{
+	"httpapi.groupList": {"A page of consumer groups", fields{
+		"groups": doc("The groups by name and topic, without `members` and `partitions`"),
+		"total":  total,
+	}},
+	"httpapi.groupState":  {"A consumer group in a list", fields{"member_count": memberCount}},
+	"httpapi.groupDetail": {about: "A consumer group with its settings, members and positions"},
+	"stat.Group": {fields: fields{
+		"group": groupName,
+		"topic": groupTopic,
+		"state": doc("`empty` has no members, and `rebalancing` has an assignment that is not yet confirmed").
+			enum("empty", "rebalancing", "stable", "paused", "deleting"),
+		"lag": doc("The largest number of messages after the ack floor in any partition. " +
+			"One delayed message holds the floor, so alert on `due`"),
+		"due": doc("Messages that are due and not acknowledged, including those in flight"),
+
+		"published": doc("Messages after the position where the group began or was last reset. " +
+			"It equals `acknowledged` + `dropped` + `skipped` + `in_flight` + `waiting`"),
+		"acknowledged": doc("Messages that the group has acknowledged"),
+		"dropped":      doc("Messages that were rejected or used up their attempts"),
+		"dlq":          doc("Those of `dropped` that reached the dead-letter topic"),
+		"skipped": doc("Messages passed over for their tag or age, " +
+			"or because they were compacted, aborted or redriven for another group"),
+		"in_flight": doc("Messages that are delivered and await acknowledgement"),
+		"waiting":   doc("Messages that await their first delivery, a retry or dead-lettering"),
+		"delayed":   doc("Those of `waiting` whose delay has not expired"),
+		"retries":   doc("Redeliveries since this node started"),
+
+		"membership_epoch":  doc("A number that rises when the members change"),
+		"assignment_epoch":  doc("A number that rises when partitions are reassigned"),
+		"handover_timeouts": doc("Partitions that moved before their owner had finished, under the current leader"),
+		"idle_ms":           doc("How long the current leader has seen the group without members"),
+		"settings":          doc("The settings that apply"),
+		"members":           doc("The members; absent if there are none"),
+		"partitions":        doc("The group's position in each partition"),
+		"unreachable":       unreachable,
+		"lagging":           lagging,
+	}},
+	"stat.GroupSettings": {"The settings that apply to a consumer group, its own or the broker's. " +
+		"They can be sent back to create or update a group", merged(shown(groupSettings), fields{
+		"max_attempts":    doc("The failed attempts after which a message is dead-lettered; 0 is no limit"),
+		"retry":           doc("The retry schedule; absent with `broadcast`").enum("exponential", "rocketmq", "list"),
+		"retry_delays_ms": doc("The delays before the second and later attempts. The last one repeats"),
+		"start":           doc("Where the group began").enum("earliest", "latest"),
+	})},
+	"stat.Member": {"A member of a consumer group", fields{
+		"member":           unsigned.doc("The member's id"),
+		"assignment_epoch": doc("The epoch of the assignment that the member should have"),
+		"installed_epoch":  doc("The epoch of the assignment that it has confirmed"),
+		"ownership_epoch":  unsigned.doc("The highest ownership epoch of its partitions, or 0 if it has none"),
+		"lag":              doc("The largest lag of its partitions"),
+		"connected":        doc("False while the member may still reconnect"),
+		"addr":             doc("Where it is connected from, as host:port"),
+		"in_flight":        doc("In a work queue: the messages that it holds"),
+		"replica_group":    doc("With a spread topic: the replica group of this membership"),
+	}},
+	"stat.GroupPartition": {"A consumer group's position in one partition", fields{
+		"partition":       partition,
+		"member":          unsigned.doc("The member that owns the partition, or 0"),
+		"ownership_epoch": unsigned.doc("A number that rises with each new owner"),
+		"installed":       doc("Whether the owner has confirmed the assignment"),
+		"ack_floor":       doc("The sequence up to which every message is finished"),
+		"last_seq":        doc("The partition's last committed sequence"),
+		"lag":             doc("The number of messages after the ack floor"),
+		"in_flight":       doc("Messages that are delivered and await acknowledgement"),
+		"unsettled":       doc("The unfinished messages. Only the admin port's /stats lists them"),
+		"replica_group":   holder,
+	}},
+	"stat.Range": {"Consecutive messages", fields{
+		"first": doc("The first sequence"),
+		"last":  doc("The last sequence, inclusive"),
+	}},
+	"httpapi.kafkaGroupList": {"A page of Kafka consumer groups", fields{"total": total}},
+	"httpapi.kafkaGroup": {"A Kafka consumer group in one topic", fields{
+		"group": groupName,
+		"topic": doc("A topic in which it has offsets or assignments"),
+		"state": doc("The group's state, which only the leader knows").
+			enum("empty", "rebalancing", "stable", stat.KafkaStateUnknown),
+		"member_count": memberCount,
+	}},
+
+	"httpapi.newGroup": {"A consumer group to create", fields{
+		"start":    doc("Whether the group begins with the oldest message or after the newest. Default: earliest"),
+		"settings": ref("NewGroupSettings").doc("The group's settings"),
+	}},
+	"httpapi.resetRequest": {"Where to move a consumer group", fields{
+		"to":        object{"minLength": 1}.example("earliest"),
+		"partition": doc("The one partition to move. Default: all"),
+		"dry_run":   doc("Report the moves without making them"),
+	}},
+	"httpapi.resetResult": {"The group is moved, unless this was a dry run", fields{
+		"moves": doc("The move in each partition"),
+	}},
+	"httpapi.cursorMove": {"How a reset moves a consumer group in one partition", fields{"partition": partition}},
+}

@@ -1,0 +1,148 @@
+package apidoc
+
+import (
+	"fmt"
+
+	"github.com/mortarmq/mortarmq/internal/batch"
+	"github.com/mortarmq/mortarmq/protocol"
+)
+
+var (
+	failureReasons = []any{"nack", "expired", "connection", "rejected"}
+	letterReasons  = []any{"nack", "expired", "connection", "rejected", "undecided"}
+
+	letterReason = doc("How the last attempt ended: the consumer failed it, its lease expired, its connection was " +
+		"lost, or the consumer rejected it. `undecided` is a transaction that nobody decided").enum(letterReasons...)
+	receipts = doc("Receipts from `receive`, on the same node and with the same token").
+			example([]any{"J5ZPXQ4M2KT7RB3HWD6NYCAVLE"})
+
+	base64  = object{"contentEncoding": "base64"}
+	anyJSON = ref("JSONValue")
+	// shortText is a tag or an id.
+	shortText = anyOf(typed("string").with("maxLength", batch.MaxTagLen), typed("number"))
+)
+
+func traceStates() (names []any) {
+	for s := protocol.TraceWaiting; s <= protocol.TraceAborted; s++ {
+		names = append(names, s.String())
+	}
+	return names
+}
+
+var messageTypes = map[string]goType{
+	"msgjson.Content": {fields: fields{
+		"key":          doc("The key, if it is UTF-8; empty if the message has none"),
+		"key_base64":   base64.doc("The key, if it is not UTF-8"),
+		"value":        doc("The value, if it is UTF-8"),
+		"value_base64": base64.doc("The value, if it is not UTF-8"),
+	}},
+	"msgjson.Properties": {fields: fields{
+		"headers":     doc("The headers, in order. Names may repeat"),
+		"tag":         doc("The tag, by which consumer groups can filter"),
+		"id":          doc("The id that the publisher gave the message"),
+		"produced_at": doc("The publisher's time in RFC 3339, or Unix milliseconds for a year that it cannot express"),
+		"null_value":  doc("The value is null, not empty. In a compacted topic it is a tombstone"),
+		"empty_key":   doc("The key is empty, not absent"),
+	}},
+	"msgjson.Header": {"A header. It has neither kind of value if its value is null", fields{
+		"name":         typed("string").doc("The header's name"),
+		"value":        doc("Its value, if that is UTF-8"),
+		"value_base64": base64.doc("Its value, if that is not UTF-8"),
+	}},
+
+	"httpapi.publishRequest": {"Messages to publish", fields{
+		"messages": doc("The messages, in order").
+			example([]any{object{"key": "order-7", "value": `{"total":42}`, "tag": "created"}}),
+		"partition": doc("The partition for all of them. Default: by key, or in turn for messages without one"),
+	}},
+	"msgjson.NewMessage": {"A message to publish. It needs `value`, `value_base64` or `null_value`. " +
+		"Null counts as absent except in `value`, and unknown fields cause a warning", fields{
+		"key": anyJSON.doc(fmt.Sprintf("The key, which chooses the partition: up to %d bytes. "+
+			"JSON other than a string stands for its own text", protocol.MaxKeyLen)),
+		"key_base64":   base64.and(typed("string")).doc("A binary key, instead of `key`"),
+		"value":        anyJSON.doc("The value. Null is a null value; other JSON but strings stands for its own text"),
+		"value_base64": base64.and(typed("string")).doc("A binary value, instead of `value`"),
+		"headers": headerForms().doc("Up to 1,024 headers and 64 KiB, including tag and id: " +
+			"an object, a list of [name, value] pairs, or a list of objects"),
+		"tag": shortText.doc(fmt.Sprintf("A tag of up to %d bytes, for the filters of groups", batch.MaxTagLen)),
+		"id":  shortText.doc("An id of up to 255 bytes, by which the message can be found. It does not deduplicate"),
+		"produced_at": anyOf(typed("string"), typed("number")).
+			doc("The publisher's time: RFC 3339, or Unix seconds (10 digits) or milliseconds (13 digits)"),
+		"delay_ms": typed("number").between(0, protocol.MaxDelayMs).
+			doc("Consumer groups get the message this long after it is stored; up to 40 days"),
+		"null_value": typed("boolean").doc("The value is null, not empty"),
+		"empty_key":  typed("boolean").doc("The key is empty, not absent"),
+	}},
+	"httpapi.publishResult": {"The messages are stored with the topic's durability", fields{
+		"messages": doc("Where each message is stored, in the order of the request"),
+	}},
+	"httpapi.position": {"Where a message is stored", fields{
+		"partition": partition,
+		"sequence":  doc("The position in the partition, from 1"),
+	}},
+
+	"httpapi.storedMessage":   {"A message as it is stored", fields{"stored_at": timestamp}},
+	"httpapi.originalMessage": {"The message in a dead letter", fields{"reason": letterReason}},
+	"httpapi.messagePage": {"A page of a partition's messages", fields{
+		"messages": doc("The messages, oldest first"),
+	}},
+	"httpapi.recentPage":    {"A page of the messages of several partitions", fields{"scanned_to": timestamp}},
+	"httpapi.listedMessage": {about: "A stored message whose value may be cut"},
+	"httpapi.findResult": {"The messages that a search has found so far", fields{
+		"messages": doc("The matching messages"),
+		"indexed":  doc("Whether the topic has an index"),
+	}},
+	"httpapi.messageTrace": {"What has happened to a message", fields{
+		"stored_at": timestamp.doc("When the message was stored; absent if it is removed"),
+		"due_at":    timestamp.doc("For a delayed message: when consumer groups get it"),
+		"groups":    doc("Its state in each consumer group"),
+	}},
+	"httpapi.groupTrace": {"A message's state in one consumer group", fields{
+		"state": doc("`filtered`: passed over for its tag, its age or its redrive. " +
+			"`skipped`: the group began after it, or was reset past it. `dropped`: it ended without a dead letter. " +
+			"`finished`: it will not be delivered again, and the broker no longer knows why").enum(traceStates()...),
+		"member":       unsigned,
+		"last_failure": doc("How the last failed attempt ended").enum(failureReasons...),
+		"at":           timestamp,
+	}},
+
+	"httpapi.receiveResult":   {about: "The messages that the caller now holds"},
+	"httpapi.receivedMessage": {"A message that awaits acknowledgement", fields{"stored_at": timestamp}},
+	"httpapi.ackRequest":      {"Received messages", fields{"receipts": receipts}},
+	"httpapi.nackRequest":     {"Received messages that have failed", fields{"receipts": receipts}},
+	"httpapi.settled":         {about: "Every receipt is confirmed"},
+
+	"httpapi.letterPage": {"A page of dead letters", fields{"dead_letters": doc("The dead letters, oldest first")}},
+	"httpapi.deadLetter": {about: "A dead letter"},
+	"msgjson.DeadLetter": {fields: fields{
+		"reason":      letterReason,
+		"published":   timestamp,
+		"ended":       timestamp,
+		"producer_id": unsigned,
+		"state":       doc("Whether it has been redriven").enum("open", "redriven"),
+	}},
+	"httpapi.redriveResult": {about: "What the redrive did, or would do in a dry run"},
+}
+
+func headerForms() object {
+	pair := listOf(anyJSON).and(object{"minItems": 2, "maxItems": 2})
+	return anyOf(
+		typed("object").with("additionalProperties", typed("string").orNull()),
+		listOf(anyOf(ref("Header"), pair)).with("maxItems", batch.MaxHeaders),
+	)
+}
+
+// inputSchemas have no Go type of their own.
+var inputSchemas = object{
+	"JSONValue": anyOf(typed("string"), typed("number"), typed("boolean"), typed("object"), listOf(object{})).orNull().
+		doc("Any JSON value"),
+	"TopicPatch": patchOf("TopicSettingsPatch", object{"retention_ms": 604800000}).doc("A change to a topic"),
+	"GroupPatch": patchOf("GroupSettingsPatch", object{"max_attempts": 10}).doc("A change to a consumer group"),
+}
+
+func patchOf(settings string, example object) object {
+	return object{
+		"type": "object", "required": []string{"settings"}, "additionalProperties": false,
+		"properties": object{"settings": ref(settings).doc("The settings to change")},
+	}.example(object{"settings": example})
+}
