@@ -217,6 +217,7 @@ interop-kafka: build interop-deps
 
 lint-js: console-deps ## lint and type-check the JavaScript client, the console and the scripts for RocketMQ's clients
 	tools/rocketmq-clients lint
+	tools/schemathesis lint
 	npm --prefix client/web ci
 	npm --prefix client/web run lint
 	npm --prefix client/web run typecheck
@@ -243,6 +244,7 @@ soak-frameworks: build ## run Flink and Spring exactly once through kills; needs
 soak-interop: build interop-deps ## run fresh seeds of the history test with every client, and of the comparison with Kafka: make soak-interop [SEEDS=200]
 	PATH="$(CURDIR)/$(TOOLS):$$PATH" go run ./tests/history/cmd/history --seeds $(or $(SEEDS),200)
 	go test -C $(KAFKA_TESTS) -tags=uring,interop -count=1 -timeout 0 -run '^TestInterop' ./differential -seed 0 -seeds $(or $(SEEDS),200)
+	go test -v -tags=uring,interop -count=1 -timeout 0 -run '^TestInteropSchemathesis$$' ./tests/httpapi -schemathesis.seed 0 -schemathesis.examples $(or $(SEEDS),200)
 
 SIM := go run ./sim/cmd/sim
 
