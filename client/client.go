@@ -34,8 +34,8 @@ type DeclareOptions struct {
 	// Partitions is the partition count of a new topic, which only GrowTopic changes. 0 accepts the count of an
 	// existing topic, and gives a new one the broker's default.
 	Partitions uint16
-	// Settings is an optional JSON object of settings for a new topic, such as {"retention_ms":86400000}; see package
-	// protocol.
+	// Settings is an optional JSON object of settings for a new topic, such as {"retention_ms":86400000}. Package
+	// client/admin has typed settings.
 	Settings []byte
 }
 
@@ -136,7 +136,7 @@ func (c *Client) Lookup(ctx context.Context, name string) (Topic, error) {
 // DeleteTopic deletes a topic and all its data. It is idempotent, except that a missing topic may be ErrUnknownTopic.
 //
 // A dead-letter topic, $dlq.<group>, is recreated when the next message needs it. While a message is being moved there,
-// deletion fails with protocol.CodeBackpressure. A spread topic fails with protocol.CodeSpreadTopic: delete it with
+// deletion fails with ErrBackpressure. A spread topic fails with ErrSpreadTopic: delete it with
 // mortarctl.
 func (c *Client) DeleteTopic(ctx context.Context, name string) error {
 	if err := protocol.ValidateDelete([]byte(name)); err != nil {

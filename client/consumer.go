@@ -35,7 +35,7 @@ type Consumer struct {
 // The error is ErrUnknownTopic if the topic does not exist, and ErrGroupMemberLimit if the group is full.
 //
 // On a spread topic it returns once all replica groups have accepted the member, or after 2 s if at least one has. Only
-// creating a group with protocol.StartLatest needs them all.
+// creating a group with StartLatest needs them all.
 func (c *Client) NewConsumer(ctx context.Context, topic, group string, opts ConsumerOptions) (*Consumer, error) {
 	widens := opts.CreditCount == 0
 	if err := opts.setDefaults(); err != nil {

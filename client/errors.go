@@ -7,12 +7,10 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Error is the broker's refusal of a request. errors.Is matches it by its code:
-//
-//	if errors.Is(err, client.ErrUnknownTopic) { ... }
+// Error is an error that the broker returned. errors.Is matches it by its code, such as ErrUnknownTopic.
 type Error = protocol.Error
 
-// The refusals that applications meet most often; any protocol.Code... constant works with errors.Is as well.
+// The most common error codes of the broker, for errors.Is. Package protocol has all of them.
 const (
 	ErrUnknownTopic        = protocol.CodeUnknownTopic
 	ErrInvalidTopic        = protocol.CodeInvalidTopic
@@ -24,21 +22,25 @@ const (
 	ErrUnknownGroup        = protocol.CodeUnknownGroup
 	ErrGroupMemberLimit    = protocol.CodeGroupMemberLimit
 	ErrUnknownDelivery     = protocol.CodeUnknownDelivery
+	ErrUnknownPartition    = protocol.CodeUnknownPartition
+	ErrGroupExistsMismatch = protocol.CodeGroupExistsMismatch
+	ErrFeatureNotEnabled   = protocol.CodeFeatureNotEnabled
+	ErrSpreadTopic         = protocol.CodeSpreadTopic
 )
 
-// ErrInvalidGroupSettings matches the refusal of settings that no group can have. Such an error also matches
-// protocol.CodeGroupExistsMismatch, which without it means that the group exists with other settings.
+// ErrInvalidGroupSettings reports settings that no group can have. Such an error also matches ErrGroupExistsMismatch,
+// which alone means that the group exists with other settings.
 var ErrInvalidGroupSettings = protocol.ErrInvalidGroupSettings
 
 // Errors that arise in the library itself.
 var (
 	// ErrClosed is returned after Close, and is the result of requests that were still in flight then.
 	ErrClosed = link.ErrClosed
-	// ErrKeyTooLarge refuses a key of more than protocol.MaxKeyLen bytes before anything is sent.
+	// ErrKeyTooLarge refuses a key of more than MaxKeyLen bytes before anything is sent.
 	ErrKeyTooLarge = errors.New("client: the key is longer than 255 bytes")
 	// ErrDelay refuses a delay before anything is sent.
 	ErrDelay = errors.New("client: a message can be delayed by 0 to 40 days")
-	// ErrValueTooLarge refuses a value of more than protocol.MaxValueLen bytes before anything is sent.
+	// ErrValueTooLarge refuses a value of more than MaxValueLen bytes before anything is sent.
 	ErrValueTooLarge = errors.New("client: the value is longer than 16776192 bytes")
 	// ErrNoTLS reports that WithTLS was given, but the broker does not use TLS.
 	ErrNoTLS = link.ErrNoTLS

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
 )
 
@@ -71,7 +70,7 @@ func Example() {
 	// received order 2 of customer-7
 }
 
-// The nodes of a cluster are named in any order; which of them leads, now and later, the Client finds out.
+// List the nodes of a cluster in any order. The Client finds the leader, now and after a failover.
 func ExampleDial() {
 	cluster, err := fakebroker.NewCluster(3)
 	if err != nil {
@@ -150,7 +149,7 @@ func ExampleProducer_SendFunc() {
 	if _, err := c.Declare(ctx, "measurements", client.DeclareOptions{Partitions: 1}); err != nil {
 		log.Fatal(err)
 	}
-	p, err := c.NewProducer(ctx, "measurements", client.ProducerOptions{Durability: protocol.DurabilityLocal})
+	p, err := c.NewProducer(ctx, "measurements", client.ProducerOptions{Durability: client.DurabilityLocal})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func (c *Client) Features(ctx context.Context) (features protocol.Features, err 
 // Finalize raises the broker or cluster to the newest feature level that it supports and returns that level. It cannot be undone: older
 // binaries refuse the data afterwards. Calling it again is harmless.
 //
-// Every node must be running and upgraded; otherwise the error matches protocol.CodeFeatureNotEnabled.
+// Every node must be running and upgraded; otherwise the error matches ErrFeatureNotEnabled.
 func (c *Client) Finalize(ctx context.Context) (level uint16, err error) {
 	request := protocol.Declare{Flags: protocol.DeclareFlagFinalize}
 	payload, err := c.link.Call(ctx, request.AppendFrame(nil))

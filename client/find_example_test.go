@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Print the last day's messages about one order.
@@ -50,7 +49,7 @@ func ExampleClient_Trace() {
 	}
 	for _, g := range trace.Groups {
 		fmt.Println(g.Group, g.State)
-		if g.State == protocol.TraceInFlight {
+		if g.State == client.TraceInFlight {
 			fmt.Printf("  with member %d at %s until %v\n", g.Member, g.Addr, g.At)
 		}
 	}

@@ -6,25 +6,24 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// Record is a message to publish. Key and Value are borrowed for the duration of the call only.
+// Record is a message to publish. The Producer copies it, so its slices may be reused after the call.
 type Record struct {
-	// Key decides the partition: messages with the same key stay in order. Messages with an empty key are spread over
-	// the partitions. At most protocol.MaxKeyLen bytes.
+	// Key chooses the partition, so messages with the same key stay in order. Messages with an empty key are
+	// distributed over the partitions. It has at most MaxKeyLen bytes.
 	Key []byte
-	// Value is at most protocol.MaxValueLen bytes.
+	// Value is at most MaxValueLen bytes.
 	Value []byte
-	// Redriven marks a message that is put back from a dead-letter topic; see Message.Redriven.
+	// Redriven marks a message that is republished from a dead-letter topic; see Message.Redriven.
 	Redriven bool
-	// Delay is for how long after the message was stored groups don't get it: at most protocol.MaxDelayMs milliseconds (40 days). It is rounded up,
-	// to a millisecond and from 17 minutes on by up to two millionths. Those behind the message don't wait, but in ordered groups.
+	// Delay withholds the message from consumer groups for this long after it is stored, at most 40 days. It is rounded
+	// up to a millisecond, and beyond 17 minutes by up to two millionths. Later messages overtake it, except in ordered
+	// groups.
 	Delay time.Duration
-	// DeliverAt, if set, takes the place of Delay. Messages of a partition with the same DeliverAt are delivered in order. A time in
-	// the past means no delay. Below feature level 3, or if this host's clock is minutes off, it becomes a delay by this host's clock: each
-	// message is then later by the time that it takes to be stored.
+	// DeliverAt, if set, replaces Delay. Messages of a partition with the same DeliverAt are delivered in order. A time
+	// in the past means no delay. Below feature level 3, or if this host's clock is minutes off, it is converted to a
+	// delay by this host's clock. Each message is then late by the time that it takes to store.
 	DeliverAt time.Time
 	// Tag is not sent; it comes back in Result.Tag.
 	Tag uint64
@@ -35,13 +34,13 @@ type Record struct {
 // Result tells where a message was stored.
 type Result struct {
 	Partition uint16
-	// Sequence is the message's number in the partition. It is 0 in the one case in which the broker knows that it
-	// stored the message but not where any more: a repeated publish that fell out of its deduplication window.
+	// Sequence is the message's number in the partition. It is 0 for a duplicate that has left the deduplication
+	// window: the broker knows that it stored the message, but no longer where.
 	Sequence    uint64
-	Durability  protocol.Durability // what was reached
+	Durability  Durability // the level that was reached
 	LeaderEpoch uint64
 	CommitSeq   uint64 // below quorum durability, Sequence is provisional until this passes it
-	// Deduplicated says that this publish had been stored by an earlier attempt already.
+	// Deduplicated reports that an earlier attempt had already stored the message.
 	Deduplicated bool
 	Tag          uint64 // of the Record
 }
@@ -118,7 +117,7 @@ var closedChan = func() chan struct{} {
 	return ch
 }()
 
-// Done returns a channel that is closed when the result is there.
+// Done returns a channel that is closed when the result is available.
 func (f *Future) Done() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -131,7 +130,7 @@ func (f *Future) Done() <-chan struct{} {
 	return f.ch
 }
 
-// Wait waits for the result or the end of ctx. After ctx's end the message is still on its way: wait again, or use Done.
+// Wait waits for the result, or until ctx ends. That does not cancel the publish: call Wait again, or use Done.
 func (f *Future) Wait(ctx context.Context) (Result, error) {
 	f.mu.Lock()
 	f.waiting++

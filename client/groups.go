@@ -11,13 +11,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// ResetTarget says where a consumer group is to go on reading; see Earliest, Latest, AtSequence and AtTime.
+// ResetTarget is a position in a topic, for ResetGroup and ReaderOptions. See Earliest, Latest, AtSequence and AtTime.
 type ResetTarget struct {
 	to    protocol.ResetTo
 	value uint64
 }
 
-// Sequence returns the sequence of an AtSequence; ok is false for all others.
+// Sequence returns the sequence of a target from AtSequence. For other targets ok is false.
 func (t ResetTarget) Sequence() (seq uint64, ok bool) {
 	return t.value, t.to == protocol.ResetSequence
 }
@@ -25,7 +25,7 @@ func (t ResetTarget) Sequence() (seq uint64, ok bool) {
 // Earliest is the oldest message of each partition.
 func Earliest() ResetTarget { return ResetTarget{to: protocol.ResetEarliest} }
 
-// Latest is behind the newest message of each partition: what was not read is skipped.
+// Latest is the position after the newest message of each partition. Unread messages are skipped.
 func Latest() ResetTarget { return ResetTarget{to: protocol.ResetLatest} }
 
 // AtSequence is the message with that sequence, or the nearest that a partition has.
@@ -36,13 +36,13 @@ func AtTime(t time.Time) ResetTarget {
 	return ResetTarget{protocol.ResetTime, uint64(max(t.UnixMilli(), 0))}
 }
 
-// ResetOptions are ResetGroup's.
+// ResetOptions are the options of ResetGroup.
 type ResetOptions struct {
 	// OnePartition limits the reset to Partition.
 	OnePartition bool
 	Partition    uint16
-	// Force allows it while the group has members. They get the messages from the new position on; what they have at hand
-	// and acknowledge later is delivered again where it lies behind that.
+	// Force allows the reset while the group has members. They continue from the new position. An unacknowledged
+	// message after that position is delivered again, even if its member acknowledges it later.
 	Force bool
 	// DryRun changes nothing.
 	DryRun bool
@@ -51,8 +51,8 @@ type ResetOptions struct {
 	DropDelayed bool
 }
 
-// CursorMove is what a reset does to a partition: From and To are the highest sequences up to which everything is done for
-// the group, before and after. Kept delayed messages are the exception.
+// CursorMove describes the reset of one partition. From and To are the sequences up to which the group has finished
+// every message, before and after the reset. Delayed messages that are kept are an exception.
 type CursorMove struct {
 	Partition uint16
 	From, To  uint64
@@ -65,14 +65,16 @@ type ResetReport struct {
 	// KeptDelayed counts the delayed messages up to To that the group will still get, and DroppedDelayed those that it was
 	// waiting for and will not get.
 	KeptDelayed, DroppedDelayed uint64
-	// Uncounted says that more may be dropped: the backlog was too long to search, or the broker is too old to keep or count any.
+	// Uncounted reports that more may be dropped: the backlog was too long to search, or the broker is too old to keep
+	// or count delayed messages.
 	Uncounted bool
 }
 
-// ResetGroup moves the cursors of a consumer group. While the group has members it is refused with
-// protocol.CodeGroupExistsMismatch, unless Force is set. Once it returns without an error the new positions are durable.
+// ResetGroup moves a consumer group to another position. While the group has members it fails with
+// ErrGroupExistsMismatch, unless Force is set. When it returns without an error, the new positions are durable.
 //
-// On a spread topic it returns the moves in the replica groups that succeeded, and a *ShareError for each of the others.
+// On a spread topic it returns the moves in the replica groups that succeeded, and a *ShareError for each of the
+// others.
 func (c *Client) ResetGroup(ctx context.Context, topic, group string, target ResetTarget, opts ResetOptions) ([]CursorMove, error) {
 	reports, err := c.ResetGroupReport(ctx, topic, group, target, opts)
 	var moves []CursorMove
@@ -138,12 +140,12 @@ func (c *Client) resetLocal(ctx context.Context, topic, group string, target Res
 	return moves, nil
 }
 
-// GroupOptions are DeclareGroup's.
+// GroupOptions are the options of DeclareGroup.
 type GroupOptions struct {
-	// Start is where a new group begins: protocol.StartEarliest (the zero value) or protocol.StartLatest.
-	Start protocol.StartPolicy
-	// Settings is a JSON object, such as {"strategy":"circle","ordered":true}; see package protocol. Empty: the defaults for
-	// a new group, any for one that exists.
+	// Start is where a new group begins: StartEarliest (the zero value) or StartLatest.
+	Start StartPolicy
+	// Settings is a JSON object such as {"strategy":"circle","ordered":true}. Package client/admin has typed settings.
+	// If it is empty, a new group gets the defaults and an existing group is accepted as it is.
 	Settings []byte
 
 	// These fields add to Settings, and need feature level 2. Their zero values match any group that exists.
@@ -151,8 +153,8 @@ type GroupOptions struct {
 	// Shared makes the group a work queue: any number of members take single messages from all partitions, in no order
 	// unless Ordered is set. It cannot be changed later.
 	Shared bool
-	// MaxMembers limits the members, up to 65 535. The default is the partition count but at least 10; 1 000 in a broadcast group; and
-	// 10 000 in a shared group.
+	// MaxMembers limits the members, up to 65,535. The default is the partition count but at least 10, or 1,000 in a
+	// broadcast group and 10,000 in a shared group.
 	MaxMembers int
 	// Tags has the broker skip every message whose Properties.Tag is not one of them, including those without a tag.
 	Tags []string
@@ -198,9 +200,8 @@ func (o *GroupOptions) settings() ([]byte, error) {
 	return json.Marshal(all)
 }
 
-// DeclareGroup creates a consumer group on a topic, or finds it if it exists, and reports whether it created it. It is not
-// needed before NewConsumer, which creates a missing group as well. A group with other settings is
-// protocol.CodeGroupExistsMismatch.
+// DeclareGroup creates a consumer group unless it exists, and reports whether it did. NewConsumer also creates a
+// missing group. The error is ErrGroupExistsMismatch if the group exists with other settings.
 func (c *Client) DeclareGroup(ctx context.Context, topic, group string, opts GroupOptions) (created bool, err error) {
 	m := protocol.Declare{StartPolicy: opts.Start}
 	if m.Settings, err = opts.settings(); err != nil {
@@ -222,10 +223,11 @@ func (c *Client) HasGroup(ctx context.Context, topic, group string) (bool, error
 	return err == nil, err
 }
 
-// SetGroup gives an existing group (else protocol.CodeUnknownGroup) other settings, as in GroupOptions; what settings leave
-// out gets its default, except those of feature level 2 (such as tags and paused), which change only when named.
-// UpdateGroup changes single settings.
-// Members go on: the new settings count from the next attempt on, another strategy moves partitions.
+// SetGroup replaces a consumer group's settings, given as in GroupOptions. Omitted settings return to their defaults,
+// except handover_ms, idle_expiry_ms, max_age_ms, max_members, paused, shared (with its ordered) and tags. To change
+// single settings, use UpdateGroup. The error is ErrUnknownGroup if the group does not exist.
+//
+// Members stay connected. New settings apply from the next attempt, and a new strategy causes a rebalance.
 func (c *Client) SetGroup(ctx context.Context, topic, group string, settings []byte) error {
 	_, err := c.declareGroup(ctx, "set", topic, group, &protocol.Declare{
 		Flags: protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate, Settings: settings,
@@ -252,8 +254,8 @@ func (c *Client) setPaused(ctx context.Context, what, topic, group string, pause
 	return err
 }
 
-// DeleteGroup deletes a consumer group with its cursors and ends its members. It reports whether the group existed; after
-// a lost connection false may mean that the first attempt has deleted it.
+// DeleteGroup deletes a consumer group with its position, and ends its members. It reports whether the group existed.
+// After a lost connection, false may mean that the first attempt deleted it.
 func (c *Client) DeleteGroup(ctx context.Context, topic, group string) (existed bool, err error) {
 	t, err := c.declareGroup(ctx, "delete", topic, group, &protocol.Declare{Flags: protocol.DeclareFlagDelete})
 	return err == nil && !t.Created, err

@@ -36,7 +36,7 @@ type GrowOptions struct {
 // delivered before its earlier ones. Existing groups read the new partitions from their first message. Open Producers,
 // Consumers and Readers follow within about ten seconds.
 //
-// A spread topic is refused with protocol.CodeSpreadTopic: it grows by shares, which mortarctl adds.
+// A spread topic is refused with ErrSpreadTopic: it grows by shares, which mortarctl adds.
 func (c *Client) GrowTopic(ctx context.Context, topic string, partitions uint16, opts GrowOptions) (int, error) {
 	request := protocol.Declare{Topic: []byte(topic), Partitions: partitions, Flags: protocol.DeclareFlagGrow}
 	if opts.Force {

@@ -84,9 +84,9 @@ func (m *Message) AckSync(ctx context.Context) error {
 	}
 }
 
-// Nack reports that the message failed, without waiting for the broker. protocol.NackRetryLater has it redelivered
-// after a pause and protocol.NackRetryNow at once. protocol.NackReject moves it to the group's dead-letter topic.
-func (m *Message) Nack(reason protocol.NackReason) error {
+// Nack reports that the message failed, without waiting for the broker. NackRetryLater has it redelivered
+// after a pause and NackRetryNow at once. NackReject moves it to the group's dead-letter topic.
+func (m *Message) Nack(reason NackReason) error {
 	return m.NackWith(NackOptions{Reason: reason})
 }
 

@@ -14,10 +14,10 @@ const MaxNackDelay = protocol.MaxNackDelayMs * time.Millisecond
 
 // NackOptions say what becomes of a message that failed, and why it failed.
 type NackOptions struct {
-	// Reason is as for Message.Nack. The zero value is protocol.NackRetryLater.
-	Reason protocol.NackReason
+	// Reason is as for Message.Nack. The zero value is NackRetryLater.
+	Reason NackReason
 	// Delay replaces the group's retry delay for this failure, which still uses up an attempt. It is at most
-	// MaxNackDelay, and needs protocol.NackRetryLater. With 0 the group's delay applies.
+	// MaxNackDelay, and needs NackRetryLater. With 0 the group's delay applies.
 	Delay time.Duration
 	// Error says what went wrong. The first KiB of a message's last one is shown by Trace and stored with its dead
 	// letter. Brokers below feature level 3 discard it.

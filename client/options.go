@@ -96,7 +96,7 @@ func WithDialer(dial func(ctx context.Context, network, addr string) (net.Conn, 
 // ProducerOptions are a Producer's settings. The zero value is ready to use.
 type ProducerOptions struct {
 	// Durability is requested for every publish. The zero value uses the topic's setting, whose default is quorum.
-	Durability protocol.Durability
+	Durability Durability
 	// MaxInFlight is how many messages per partition may be in flight before Send blocks, at most
 	// protocol.ProducerWindow (1,024). By default that is the limit, but while the broker accepts batches a partition
 	// may have more, up to 2 MiB. All partitions together may have 32,768. SendBatch waits until its partitions are
@@ -119,7 +119,7 @@ type ProducerOptions struct {
 	// message twice, or out of order.
 	Plain bool
 	// Compression compresses each batch; one that would not shrink is sent uncompressed. It needs feature level 2:
-	// below that, publishes fail with protocol.CodeFeatureNotEnabled.
+	// below that, publishes fail with ErrFeatureNotEnabled.
 	Compression Compression
 	// BatchWindow replaces MaxInFlight while the broker accepts batches. It ranges from MaxInFlight to 32,768. Setting
 	// either option replaces the default window of 2 MiB with a number of messages.
@@ -165,8 +165,8 @@ func (o *ProducerOptions) setDefaults() error {
 
 // ConsumerOptions are a Consumer's settings. The zero value is ready to use.
 type ConsumerOptions struct {
-	// Start is where a new group begins: protocol.StartEarliest (the zero value) or protocol.StartLatest.
-	Start protocol.StartPolicy
+	// Start is where a new group begins: StartEarliest (the zero value) or StartLatest.
+	Start StartPolicy
 	// CreditCount and CreditBytes are the flow-control window, which bounds the consumer's memory: how many messages,
 	// and how many bytes of keys and values, may be delivered but unfinished. The defaults are 256 and 2 MiB, and the
 	// maximums 65,535 and 64 MiB. A message from a batch counts with its headers and framing. A message larger than
@@ -189,14 +189,14 @@ type ConsumerOptions struct {
 	// Pull requests messages with one PULL at a time, instead of letting the broker push them while there is credit. It
 	// costs a round trip per batch. Use it only if pushed delivery causes problems for your broker or network.
 	Pull bool
-	// GroupSettings is a JSON object of settings for a new group, such as {"retry":"rocketmq"}; see package protocol.
-	// Joining an existing group with other settings fails with protocol.CodeGroupExistsMismatch. If it is empty, the
-	// consumer accepts the group as it is.
+	// GroupSettings is a JSON object of settings for a new group, such as {"retry":"rocketmq"} or a marshaled
+	// admin.GroupSettings. Joining an existing group with other settings fails with ErrGroupExistsMismatch. If it is
+	// empty, the consumer accepts the group as it is.
 	GroupSettings []byte
 	// Broadcast delivers every partition to every member of the group. Each member has its own position, which begins
 	// at Start and survives lost connections and broker restarts for as long as the membership lasts. A failed message
 	// is dropped: it is neither retried nor dead-lettered. All members of a group must agree on Broadcast, or joining
-	// fails with protocol.CodeGroupExistsMismatch.
+	// fails with ErrGroupExistsMismatch.
 	Broadcast bool
 	// ContinueWithoutLeader keeps the Consumer reading from the last node when a cluster has lost its majority. That
 	// gives up exclusive ownership: a member keeps its partitions, a Consumer that was not a member reads them all, and

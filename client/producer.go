@@ -19,15 +19,16 @@ import (
 // 65 536 of them, and closes it at twice as many: with more than 64 partitions their windows alone would not prevent that.
 const maxPublishes = 32 << 10
 
-// Producer publishes to one topic over a connection of its own. It may be used by several goroutines; messages of one
-// goroutine to one partition are stored in the order of the calls.
+// Producer publishes to one topic over its own connection. It is safe for concurrent use. The messages that one
+// goroutine sends to one partition are stored in the order of the calls.
 //
-// Every message is sent with a producer id and a sequence number, and kept until it is answered: after a lost
-// connection the unanswered ones are sent again, in order, and the broker recognises those that it had stored.
+// Each message has a producer id and a sequence number, and is kept until the broker responds. After a lost connection
+// the Producer resends the messages in flight, in order, and the broker drops those that it has already stored.
 //
-// On a spread topic it has a connection to each replica group with a share, and partition numbers are global. A message with a key waits for
-// its group; one without avoids groups that are down or slow. Once accepted, a message stays with its group, so that it is never stored twice.
-// The limits on unanswered messages apply to each group separately.
+// On a spread topic it has a connection to each replica group, and partition numbers are global. A message with a key
+// waits for its replica group. One without a key avoids those that are down or slow. An accepted message never moves to
+// another replica group, so it is never stored twice. The limits on messages in flight apply to each replica group
+// separately.
 type Producer struct {
 	opts   ProducerOptions
 	topic  Topic
@@ -60,8 +61,8 @@ type Producer struct {
 	widened int                      // how many times it has found that: the limits are wider until they are told
 }
 
-// NewProducer returns a Producer for an existing topic; ErrUnknownTopic if Declare never created it. When the topic is deleted, publishes fail
-// with that error as well; once there is one of its name again it takes a new Producer.
+// NewProducer returns a Producer for an existing topic. The error is ErrUnknownTopic if there is none. If the topic is
+// deleted later, publishes fail with the same error, and a recreated topic needs a new Producer.
 func (c *Client) NewProducer(ctx context.Context, topic string, opts ProducerOptions) (*Producer, error) {
 	if err := opts.setDefaults(); err != nil {
 		return nil, fmt.Errorf("producer for %q: %w", topic, err)
@@ -105,7 +106,7 @@ func (p *Producer) newProducerID() uint64 {
 	}
 }
 
-// Topic returns what the broker said about the topic. The partition count rises when the topic grows.
+// Topic describes the Producer's topic. The partition count rises when the topic grows.
 func (p *Producer) Topic() Topic {
 	if p.spread != nil {
 		return spreadTopic(p.spread.route.Load())
@@ -134,7 +135,7 @@ func getWaiter() *waiter {
 	return w
 }
 
-// Send publishes a message and waits for the broker's answer. If ctx ends first the message may be stored all the same.
+// Send publishes a message and waits for the result. If ctx ends first, the message may still be stored.
 func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 	w := getWaiter()
 	if err := p.enqueue(ctx, &m, nil, w.wake); err != nil {
@@ -162,9 +163,9 @@ func (p *Producer) Send(ctx context.Context, m Record) (Result, error) {
 	}
 }
 
-// SendAsync publishes a message without waiting for the answer. It blocks, at most until ctx ends, while
-// MaxInFlight or MaxBufferedBytes is used up. Errors of the call itself are in the Future too. Whoever doesn't look at Futures hears
-// from Flush and Close whether something has failed.
+// SendAsync publishes a message without waiting for the result. It blocks while MaxInFlight or MaxBufferedBytes is
+// reached, at most until ctx ends. The Future reports every error, including those of the call itself. Flush and Close
+// report failures that were not read from a Future.
 func (p *Producer) SendAsync(ctx context.Context, m Record) *Future {
 	f := new(Future)
 	if err := p.enqueue(ctx, &m, f, nil); err != nil {
@@ -176,13 +177,15 @@ func (p *Producer) SendAsync(ctx context.Context, m Record) *Future {
 	return f
 }
 
-// SendFunc is SendAsync with a function in place of a Future: the cheapest way to publish much. done is called exactly
-// once if SendFunc returns nil, else never. It runs on a goroutine that reads the broker's answers, one call at a time, in the order of
-// the messages of each partition, and must not block: calling Send, Flush or Close from it deadlocks. It may publish more with SendFunc
-// or SendAsync, the same message again for example.
+// SendFunc is SendAsync with a callback instead of a Future, which costs less. If it returns nil, done is called
+// exactly once; otherwise never.
 //
-// Until it has returned from a failure nothing else is sent, so that it can end the context of what would follow: messages that are
-// accepted meanwhile wait, and those of Send and SendFunc whose context has ended then fail with its error.
+// Callbacks run one at a time, in the order of each partition's messages, on the goroutine that reads the broker's
+// responses. So done must not block, and calling Send, Flush or Close from it deadlocks. It may call SendFunc or
+// SendAsync, for example to retry.
+//
+// After a failure nothing more is sent until done returns, so done can cancel the context of later messages. Messages
+// of Send and SendFunc that were accepted meanwhile then fail with that context's error.
 func (p *Producer) SendFunc(ctx context.Context, m Record, done func(Result, error)) error {
 	return p.enqueue(ctx, &m, nil, done)
 }
@@ -493,9 +496,11 @@ func (p *Producer) closedError() error {
 	return fmt.Errorf("publish to %q: %w", p.topic.Name, ErrClosed)
 }
 
-// Flush waits until nothing is unanswered and the functions given to SendFunc have returned: one that calls it deadlocks. Messages that
-// others send meanwhile make it wait longer. It returns an error if messages of SendAsync have failed since the last Flush and nobody has
-// got that from their Futures; errors.Is matches the reason of one of them.
+// Flush waits until no message is in flight and all SendFunc callbacks have returned. Messages that other goroutines
+// send meanwhile extend the wait. Calling it from a callback deadlocks.
+//
+// It returns an error if messages of SendAsync have failed since the last Flush and their errors were not read from
+// their Futures. errors.Is matches the cause of one of them.
 func (p *Producer) Flush(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -513,8 +518,8 @@ func (p *Producer) Flush(ctx context.Context) error {
 	return nil
 }
 
-// Close refuses further messages, waits for the answers to the earlier ones until ctx ends, and closes the connection.
-// What is unanswered then fails with ErrClosed, and may be stored all the same. It returns Flush's error.
+// Close rejects new messages, waits for those in flight until ctx ends, and closes the connection. Messages that are
+// still in flight then fail with ErrClosed, but may have been stored. It returns the error of Flush.
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
 	p.closed = true

@@ -29,8 +29,8 @@ type PurgeBeforeResult struct {
 //
 // A bound at or below the start of its partition removes nothing, so the call can be repeated. A bound inside a batch
 // of delayed messages keeps that whole batch, and up to 256 KiB of them if they have outlived the topic's retention.
-// If any bound is refused, with ErrBeyondEnd or protocol.CodeUnknownPartition, nothing is removed. A spread topic is
-// refused with protocol.CodeSpreadTopic.
+// If any bound is refused, with ErrBeyondEnd or ErrUnknownPartition, nothing is removed. A spread topic is
+// refused with ErrSpreadTopic.
 func (c *Client) PurgeBefore(
 	ctx context.Context, topic string, before map[uint16]uint64, opts PurgeOptions,
 ) (PurgeBeforeResult, error) {

@@ -9,13 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TraceState is where a message stands in a group: one of protocol.TraceWaiting, protocol.TraceInFlight and so on.
+// TraceState is where a message stands in a group: one of TraceWaiting, TraceInFlight and so on.
 type TraceState = protocol.TraceState
 
 // ErrNoSuchMessage reports that a partition has never had a message with the sequence.
 var ErrNoSuchMessage = errors.New("no such message")
 
-// TraceOptions are Trace's.
+// TraceOptions are the options of Trace.
 type TraceOptions struct {
 	// Group is the only group to report. Empty means all groups of the topic.
 	Group string

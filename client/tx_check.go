@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-// TxDecision is a TxChecker's answer.
+// TxDecision is the result of a TxChecker.
 type TxDecision = protocol.TxDecision
 
 // The decisions.

@@ -14,11 +14,12 @@ var ErrBrokerTooOld = errors.New("the broker is too old for this request")
 
 const mergeFlags = protocol.DeclareFlagSettings | protocol.DeclareFlagUpdate | protocol.DeclareFlagMerge
 
-// UpdateTopic changes the settings that patch names and keeps all others. patch is a JSON object with the keys listed in package protocol,
-// such as {"retention_ms":86400000}; null restores a setting's default. The broker merges atomically, so concurrent updates of different
-// settings all take effect.
+// UpdateTopic changes the settings that patch names and keeps all others. patch is a JSON object such as
+// {"retention_ms":86400000}, in which null restores a default. Package client/admin has typed settings. The broker
+// merges atomically, so concurrent updates of different settings all take effect.
 //
-// A missing topic is ErrUnknownTopic, invalid settings are ErrInvalidTopic, and a broker that cannot merge is ErrBrokerTooOld.
+// The error is ErrUnknownTopic for a missing topic, ErrInvalidTopic for invalid settings, and ErrBrokerTooOld if the
+// broker cannot merge.
 func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) error {
 	err := protocol.ValidateDelete([]byte(name))
 	if err == nil && len(patch) > math.MaxUint16 {
@@ -31,9 +32,10 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 	return explainMerge(err, fmt.Sprintf("topic %q", name), `SetTopic or "mortarmq topics set"`)
 }
 
-// UpdateGroup is UpdateTopic for a consumer group, with a patch such as {"lease_ms":60000}. Members keep running, as with SetGroup.
+// UpdateGroup is UpdateTopic for a consumer group, with a patch such as {"lease_ms":60000}. Members keep running, as
+// with SetGroup.
 //
-// A missing group is ErrUnknownGroup, and invalid settings are protocol.CodeGroupExistsMismatch.
+// The error is ErrUnknownGroup for a missing group, and ErrInvalidGroupSettings for invalid settings.
 func (c *Client) UpdateGroup(ctx context.Context, topic, group string, patch []byte) error {
 	_, err := c.declareGroup(ctx, "update", topic, group, &protocol.Declare{Flags: mergeFlags, Settings: patch})
 	return explainMerge(err, fmt.Sprintf("group %q of topic %q", group, topic), `SetGroup or "mortarmq groups set"`)
