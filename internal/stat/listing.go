@@ -9,6 +9,8 @@ type Listing struct {
 	Groups []GroupSummary `json:"groups,omitempty"`
 	// More says that another page follows.
 	More bool `json:"more,omitempty"`
+	// Spread says that other replica groups may hold parts of the topics in the request.
+	Spread bool `json:"spread,omitempty"`
 }
 
 // TopicSummary is a Topic without its settings and partitions.

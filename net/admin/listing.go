@@ -27,7 +27,7 @@ func listPage(
 	if err != nil {
 		return nil, err
 	}
-	var page stat.Listing
+	page := stat.Listing{Spread: snap.Placement.Spans(q.Topic)}
 	for _, t := range snap.Topics() {
 		if t.State != "deleting" {
 			page.Topics = append(page.Topics, t.Summary())

@@ -76,6 +76,14 @@ type Filter struct {
 	Since, Until time.Time // when the message was dead-lettered; Until is exclusive
 }
 
+// SetReason selects the reason with a name, unless that is empty.
+func (f *Filter) SetReason(name string) (err error) {
+	if name != "" {
+		f.Reason, err = deadletter.ParseReason(name)
+	}
+	return err
+}
+
 // Match reports whether l passes every condition.
 func (f *Filter) Match(l *Letter) bool {
 	ended := time.UnixMilli(int64(l.Envelope.EndedMs))

@@ -134,8 +134,8 @@ func (s *Store) Each(ctx context.Context, from uint64, timeout time.Duration, vi
 		if err != nil {
 			return err
 		}
-		first, inShare := s.firstPartitions[l.Envelope.TopicID]
-		l.Redriven, l.ReplicaGroup, l.Spread, l.firstPartition = s.redriven(l.Sequence), s.ReplicaGroup, inShare || s.remote, uint16(first)
+		s.place(l)
+		l.Redriven = s.redriven(l.Sequence)
 		stop = visit(l)
 		return stop
 	})
@@ -143,6 +143,12 @@ func (s *Store) Each(ctx context.Context, from uint64, timeout time.Duration, vi
 		return Stop
 	}
 	return s.named(err)
+}
+
+// place tells l where it is among the replica groups.
+func (s *Store) place(l *Letter) {
+	first, inShare := s.firstPartitions[l.Envelope.TopicID]
+	l.ReplicaGroup, l.Spread, l.firstPartition = s.ReplicaGroup, inShare || s.remote, uint16(first)
 }
 
 func (s *Store) redriven(seq uint64) bool {
@@ -165,6 +171,10 @@ func (d *Redrive) RunEach(ctx context.Context, stores []*Store) (sum Result, err
 		if one.Limit -= min(d.Limit, sum.Redriven+sum.Failed); d.Limit > 0 && one.Limit == 0 {
 			sum.Left += s.Open
 			continue
+		}
+		one.Match = func(l *Letter) bool {
+			s.place(l)
+			return d.Match(l)
 		}
 		one.Backlog = func(ctx context.Context) (last, open uint64, err error) {
 			ctx, cancel := context.WithTimeout(ctx, d.Timeout)
