@@ -53,7 +53,8 @@ consume_bytes_per_second. An empty list is "-", and a rate of 0 means no quota.`
 		Args:              cli.Names(1),
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 	}
-	check.Flags().StringVar(&topic, "topic", "", "show only the users and patterns that give access to this topic")
+	check.Flags().StringVarP(&topic, "topic", "t", "",
+		"show only the users and patterns that give access to this topic")
 	check.RunE = cli.Action(func(_ context.Context, args []string) error {
 		if err := protocol.ValidateLookup([]byte(topic)); err != nil && check.Flags().Changed("topic") {
 			return exit.Usagef("--topic: %w", err)

@@ -81,8 +81,8 @@ type letterFilter struct {
 
 func (f *letterFilter) flags(fs *pflag.FlagSet) {
 	fs.Uint64Var(&f.Sequence, "sequence", 0, "only the dead letter with this sequence, the first column of 'dlq list'")
-	fs.StringVar(&f.Topic, "topic", "", "only messages from this topic")
-	fs.StringVar(&f.key, "key", "", "only messages with this key")
+	fs.StringVarP(&f.Topic, "topic", "t", "", "only messages from this topic")
+	fs.StringVarP(&f.key, "key", "k", "", "only messages with this key")
 	fs.StringVar(&f.reason, "reason", "", "only this reason: nack, expired, connection, rejected or undecided")
 	fs.StringVar(&f.since, "since", "", "only messages dead-lettered at or after this `time`")
 	fs.StringVar(&f.until, "until", "", "only messages dead-lettered before this `time`")

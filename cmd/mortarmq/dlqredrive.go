@@ -56,7 +56,7 @@ or recreated; exit code 4). With --dry-run the columns are those of 'dlq list'.`
 	f.flags(c.Flags())
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "list what would be redriven without changing anything")
 	c.Flags().BoolVar(&onlyThisGroup, "only-this-group", false, "deliver the messages to GROUP alone")
-	c.Flags().Uint64Var(&limit, "limit", 0, "redrive at most this many messages (default: all)")
+	c.Flags().Uint64VarP(&limit, "limit", "n", 0, "redrive at most this many messages (default: all)")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if err := f.parse(inv, c.Flags()); err != nil {
 			return err

@@ -63,7 +63,7 @@ Columns: group, topic, lag, state.`,
   mortarmq groups list --topic orders --json`,
 		Args: cobra.NoArgs,
 	}
-	list.Flags().StringVar(&topic, "topic", "", "list only the groups of this topic")
+	list.Flags().StringVarP(&topic, "topic", "t", "", "list only the groups of this topic")
 	cli.CompleteFlag(list, "topic", admin.New(inv).TopicNames)
 	list.RunE = cli.Action(func(ctx context.Context, _ []string) error {
 		list, err := admin.New(inv).Groups(ctx, topic)

@@ -9,9 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -34,10 +32,6 @@ type memberRow struct {
 	Addr   string `json:"-" column:"terminal" header:"ADDR"`
 }
 
-func (memberRow) WhenEmpty() string {
-	return "the group has no members; 'mortarmq sub TOPIC --group NAME' joins it"
-}
-
 // groupPartition is a line of groups describe --partitions.
 type groupPartition struct {
 	Partition int    `json:"partition"`
@@ -55,8 +49,8 @@ func groupsDescribe(inv *invocation.Invocation) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "describe GROUP",
 		Short: "Show a group's members, progress or settings",
-		Long: `List a consumer group's members; a group without members prints none. A summary and a table of the
-partitions go to standard error, except with --json.
+		Long: `Show a consumer group's summary, partitions and members. In a pipe only the members are printed, with
+the columns below, and the rest goes to standard error. --json prints only the members.
 
 Columns: member, assignment_epoch, ownership_epoch, lag. A terminal and --json also show a connected member's
 client name and user.
@@ -76,9 +70,9 @@ group is left out and named on standard error, and the exit code is 3.`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
-	c.Flags().StringVar(&topic, "topic", "",
+	c.Flags().StringVarP(&topic, "topic", "t", "",
 		"topic that the group reads; required if several topics have a group of this name")
-	c.Flags().BoolVar(&partitions, "partitions", false, "list the partitions instead of the members")
+	c.Flags().BoolVarP(&partitions, "partitions", "p", false, "list the partitions instead of the members")
 	c.Flags().BoolVar(&settings, "settings", false, "list the settings instead of the members")
 	c.Flags().BoolVar(&kafka, "kafka", false,
 		"describe the Kafka group of this name, even if there is also a native one")
@@ -104,28 +98,7 @@ group is left out and named on standard error, and the exit code is 3.`,
 		if settings {
 			return printSettings(inv, g)
 		}
-		if !inv.JSON {
-			more := ""
-			if g.Delayed > 0 {
-				more = fmt.Sprintf(", %d of them delayed", g.Delayed)
-			}
-			if g.Skipped > 0 {
-				more += fmt.Sprintf(", %d skipped", g.Skipped)
-				if s := settingsOf(g); s["tags"] != nil && s["max_age_ms"] == nil {
-					more += " by the tag filter"
-				}
-			}
-			inv.Note("group %q of topic %q is %s: %s, total lag %d, at most %d in a partition, %d in flight, "+
-				"%d waiting%s%s", g.Group, g.Topic, g.State, cli.Count(g.Connected(), "connected member"),
-				totalLag(g), g.Lag, g.InFlight, g.Waiting, more, settingsText(g))
-		}
-		if partitions {
-			return cmp.Or(invocation.PrintRows(inv, partitionRows(g)), admin.Incomplete(g.Unreachable))
-		}
-		if !inv.JSON {
-			showPartitions(inv, g)
-		}
-		return cmp.Or(invocation.PrintRows(inv, memberRows(g)), admin.Incomplete(g.Unreachable))
+		return cmp.Or(printGroup(inv, g, partitions), admin.Incomplete(g.Unreachable))
 	})
 	return c
 }
@@ -148,41 +121,6 @@ func findGroup(ctx context.Context, inv *invocation.Invocation, name, topic stri
 		return nil, exit.Usagef("several topics have a group %q: choose one with --topic", name)
 	}
 	return &s.Groups[0], nil
-}
-
-// showPartitions draws a table for people; --partitions is for programs.
-func showPartitions(inv *invocation.Invocation, g *admin.Group) {
-	type memberKey struct {
-		replicaGroup string
-		id           uint64
-	}
-	addrs := make(map[memberKey]string, len(g.Members))
-	for _, m := range g.Members {
-		addrs[memberKey{m.ReplicaGroup, m.Member}] = m.Addr
-	}
-	nobody := "-"
-	if plain(settingsOf(g)["shared"]) == "true" {
-		nobody = "shared"
-	}
-	w := tabwriter.NewWriter(inv.Stderr, 0, 0, 2, ' ', 0)
-	header := "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM"
-	if len(g.Partitions) > 0 && g.Partitions[0].ReplicaGroup != "" {
-		header += "\tREPLICA GROUP"
-	}
-	fmt.Fprintln(w, header)
-	for _, p := range g.Partitions {
-		member := nobody
-		if p.Member != 0 {
-			member = strconv.FormatUint(p.Member, 10)
-		}
-		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s", p.Partition, p.AckFloor, p.LastSeq, p.Lag, member,
-			cmp.Or(addrs[memberKey{p.ReplicaGroup, p.Member}], "-"))
-		if p.ReplicaGroup != "" {
-			fmt.Fprint(w, "\t", p.ReplicaGroup)
-		}
-		fmt.Fprintln(w)
-	}
-	_ = w.Flush() // write errors on standard error are ignored
 }
 
 // totalLag is the lag of all partitions together; Lag is the largest one.
@@ -216,24 +154,6 @@ func settingsOf(g *admin.Group) map[string]json.RawMessage {
 	var settings map[string]json.RawMessage
 	_ = json.Unmarshal(g.Settings, &settings) // anything but an object means none
 	return settings
-}
-
-// settingsText is the end of a sentence about the group.
-func settingsText(g *admin.Group) string {
-	settings := settingsOf(g)
-	if settings == nil {
-		return ""
-	}
-	var list []string
-	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		if value := plain(settings[name]); value != "false" {
-			list = append(list, name+" "+value)
-		}
-	}
-	if len(list) == 0 {
-		return "; settings: the defaults"
-	}
-	return "; settings: " + strings.Join(list, ", ")
 }
 
 // plain is a JSON value as a column: a string without its quotes, a list with commas only.

@@ -39,7 +39,7 @@ Columns: result (resumed).`,
 func pauseCommand(inv *invocation.Invocation, result string,
 	change func(*client.Client, context.Context, string, string) error, c *cobra.Command) *cobra.Command {
 	c.Args, c.ValidArgsFunction = cli.Names(1), cli.CompleteArg(admin.New(inv).GroupNames)
-	topic := c.Flags().String("topic", "", "topic that the group reads (required)")
+	topic := c.Flags().StringP("topic", "t", "", "topic that the group reads (required)")
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if *topic == "" {

@@ -53,9 +53,9 @@ apart from kept ones). JSON adds kept_delayed and dropped_delayed where they are
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
 	f := c.Flags()
-	f.StringVar(&topic, "topic", "", "topic that the group reads (required)")
+	f.StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	f.StringVar(&to, "to", "", "new position: earliest, latest, a sequence or a time (required)")
-	f.IntVar(&partition, "partition", -1, "move only this partition")
+	f.IntVarP(&partition, "partition", "p", -1, "move only this partition")
 	f.BoolVar(&force, "force", false, "move the group even if it has members")
 	f.BoolVar(&dryRun, "dry-run", false, "show the result without changing anything")
 	f.BoolVar(&dropDelayed, "drop-delayed", false, "also skip the delayed messages before the new position")
@@ -152,7 +152,7 @@ Columns: result (deleted or not_found; both exit with 0).`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
+	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	c.Flags().BoolVar(&force, "force", false, "delete the group even if it has members, ending their subscriptions")
 	cli.CompleteFlag(c, "topic", admin.New(inv).TopicNames)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
@@ -77,7 +78,7 @@ func (s *groupSettingsFlags) json(f *pflag.FlagSet) ([]byte, error) {
 		return nil, err
 	}
 	for key, value := range settings {
-		if on, isBool := value.(bool); isBool && !on {
+		if string(value) == "false" {
 			delete(settings, key) // --ordered=false alone must not make create compare settings
 		}
 	}
@@ -86,70 +87,46 @@ func (s *groupSettingsFlags) json(f *pflag.FlagSet) ([]byte, error) {
 
 // named returns the settings that were given. The broker checks them.
 func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
-	settings := namedSettings{}
-	if f.Changed("strategy") {
-		if !slices.Contains(strategies, s.strategy) {
-			return nil, exit.Usagef("--strategy is %q: use %s", s.strategy, strings.Join(strategies, ", "))
+	if f.Changed("strategy") && !slices.Contains(strategies, s.strategy) {
+		return nil, exit.Usagef("--strategy is %q: use %s", s.strategy, strings.Join(strategies, ", "))
+	}
+	if f.Changed("tags") && len(s.tags) == 0 {
+		return nil, exit.Usagef(
+			"--tags is empty: is a shell variable unset? To remove a filter, use 'groups update --unset tags'")
+	}
+	for _, tag := range s.tags {
+		if strings.TrimSpace(tag) != tag {
+			return nil, exit.Usagef("--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
 		}
-		settings["strategy"] = s.strategy
 	}
-	if f.Changed("max-attempts") {
-		settings["max_attempts"] = s.maxAttempts
+	settings := clientadmin.GroupSettings{
+		Strategy:    clientadmin.Strategy(s.strategy),
+		MaxAttempts: ifGiven(f, "max-attempts", int(s.maxAttempts)),
+		Ordered:     ifGiven(f, "ordered", s.ordered),
+		Broadcast:   ifGiven(f, "broadcast", s.broadcast),
+		Shared:      ifGiven(f, "shared", s.shared),
+		MaxMembers:  ifGiven(f, "max-members", int(s.maxMembers)),
+		Tags:        s.tags,
+		Handover:    ifGiven(f, "handover", s.handover.Truncate(time.Millisecond)),
+		IdleExpiry:  ifGiven(f, "idle-expiry", s.idleExpiry.Truncate(time.Millisecond)),
+		MaxAge:      ifGiven(f, "max-age", s.maxAge),
+		Lease:       ifGiven(f, "lease", s.lease.Truncate(time.Millisecond)),
 	}
-	if f.Changed("ordered") {
-		settings["ordered"] = s.ordered
-	}
-	if f.Changed("broadcast") {
-		settings["broadcast"] = s.broadcast
-	}
-	if f.Changed("shared") {
-		settings["shared"] = s.shared
-	}
-	if f.Changed("max-members") {
-		settings["max_members"] = s.maxMembers
-	}
-	if f.Changed("tags") {
-		if len(s.tags) == 0 {
-			return nil, exit.Usagef(
-				"--tags is empty: is a shell variable unset? To remove a filter, use 'groups update --unset tags'")
-		}
-		for _, tag := range s.tags {
-			if strings.TrimSpace(tag) != tag {
-				return nil, exit.Usagef(
-					"--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
-			}
-		}
-		settings["tags"] = s.tags
-	}
-	if f.Changed("handover") {
-		settings["handover_ms"] = s.handover.Milliseconds()
-	}
-	if f.Changed("idle-expiry") {
-		settings["idle_expiry_ms"] = s.idleExpiry.Milliseconds()
-	}
-	if f.Changed("max-age") {
-		settings["max_age_ms"] = (s.maxAge + time.Millisecond - 1).Milliseconds()
-	}
-	if f.Changed("lease") {
-		settings["lease_ms"] = s.lease.Milliseconds()
-	}
-	switch {
+	switch retry := clientadmin.Retry(s.retry); {
 	case !f.Changed("retry"):
-	case s.retry == "exponential" || s.retry == "rocketmq":
-		settings["retry"] = s.retry
+	case retry == clientadmin.RetryExponential || retry == clientadmin.RetryRocketMQ:
+		settings.Retry = retry
 	default:
-		var delays []int64
-		for _, text := range strings.Split(s.retry, ",") {
+		for text := range strings.SplitSeq(s.retry, ",") {
 			d, err := parse.Duration(text)
 			if err != nil {
 				return nil, exit.Usagef(
 					"--retry is %q: use exponential, rocketmq, or a list of durations such as 1s,10s,1m", s.retry)
 			}
-			delays = append(delays, d.Milliseconds())
+			settings.RetryDelays = append(settings.RetryDelays, d.Truncate(time.Millisecond))
 		}
-		settings["retry"] = delays
 	}
-	return settings, nil
+	return nameSettings(settings)
 }
 
 func groupsCreate(inv *invocation.Invocation) *cobra.Command {
@@ -181,7 +158,7 @@ Columns: result (created, existed or mismatch).`,
   mortarmq groups create refunds --topic orders --tags returned,cancelled`,
 		Args: cli.Names(1),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
+	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	c.Flags().StringVar(&from, "from", "earliest", "where the group starts: earliest or latest")
 	settings.add(c.Flags())
 	settings.complete(inv, c)
@@ -315,7 +292,7 @@ Columns: result (set).`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
+	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	settings.add(c.Flags())
 	settings.complete(inv, c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {

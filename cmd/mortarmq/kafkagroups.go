@@ -64,9 +64,10 @@ func printKafkaGroup(inv *invocation.Invocation, g *stat.KafkaGroup) error {
 			lag += p.Lag
 		}
 	}
-	if !inv.JSON {
-		inv.Note("Kafka group %q is %s: %s, assignor %s, total lag %d",
-			g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), lag)
+	summary := fmt.Sprintf("Kafka group %q is %s: %s, assignor %s, total lag %d\n",
+		g.Group, g.State, cli.Count(len(g.Members), "member"), cmp.Or(g.Protocol, "none"), lag)
+	if err := printOverview(inv, summary); err != nil {
+		return err
 	}
 	return invocation.PrintRows(inv, rows)
 }

@@ -34,12 +34,11 @@ func main() {
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	inv := &invocation.Invocation{Stdin: stdin, Stdout: stdout, Stderr: stderr, Terminal: cli.IsTerminal(stdout)}
 	root := rootCommand(inv)
-	root.SetArgs(args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	cli.InitBuiltins(root)
-	cmd, err := root.ExecuteContextC(ctx)
+	cmd, err := execute(ctx, root, args)
 	if err == nil {
 		return exit.OK
 	}
@@ -55,6 +54,17 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	return exit.Usage
 }
 
+// execute runs the command that args name, and returns it.
+func execute(ctx context.Context, root *cobra.Command, args []string) (*cobra.Command, error) {
+	if cmd, rest, err := root.Find(args); err == nil {
+		if err := cli.CheckShortFlags(cmd, rest); err != nil {
+			return cmd, err
+		}
+	}
+	root.SetArgs(args)
+	return root.ExecuteContextC(ctx)
+}
+
 func rootCommand(inv *invocation.Invocation) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "mortarmq",
@@ -67,6 +77,8 @@ as JSON with --json. Warnings and errors go to standard error.
 Messages and changes use the client port (--server); status queries use the admin port (--admin).
 For a cluster, list all nodes in both. Set --admin if ports are forwarded or remapped: the default,
 the client port plus 2, may then belong to another broker.
+
+Commands have aliases, such as 'topic ls' and 'group rm', which their help lists.
 
 Flag values:
 
@@ -97,6 +109,7 @@ saved, it is tried again without byte order mark, surrounding white space and # 
 		contextCommand(inv), doctorCommand(inv), restoreCommand(inv), dump.Command(inv), authCommand(inv),
 		hashTokenCommand(inv), versionCommand(inv), connectionsCommand(inv),
 	)
+	cli.AddAliases(root)
 	return root
 }
 

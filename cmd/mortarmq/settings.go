@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
@@ -20,35 +21,36 @@ import (
 
 // setting is a changeable setting of a topic or a group.
 type setting struct {
-	flag, key string
+	flag      string
+	key       clientadmin.Setting
 	keptBySet bool // set leaves it alone when it is omitted
 }
 
 var (
 	topicSettings = []setting{
-		{flag: "compact", key: "compact", keptBySet: true},
-		{flag: "compact-max-lag", key: "compact_max_lag_ms", keptBySet: true},
-		{flag: "compact-min-lag", key: "compact_min_lag_ms", keptBySet: true},
-		{flag: "compact-tombstone", key: "compact_tombstone_ms", keptBySet: true},
-		{flag: "durability", key: "durability"},
-		{flag: "index", key: "index", keptBySet: true},
-		{flag: "kafka-config", key: "kafka", keptBySet: true},
-		{flag: "max-key-bytes", key: "max_key_bytes", keptBySet: true},
-		{flag: "retention", key: "retention_ms"},
-		{flag: "retention-bytes", key: "retention_bytes"},
-		{flag: "retention-unread", key: "retention_unread"},
+		{flag: "compact", key: clientadmin.TopicCompact, keptBySet: true},
+		{flag: "compact-max-lag", key: clientadmin.TopicCompactMaxLag, keptBySet: true},
+		{flag: "compact-min-lag", key: clientadmin.TopicCompactMinLag, keptBySet: true},
+		{flag: "compact-tombstone", key: clientadmin.TopicCompactTombstone, keptBySet: true},
+		{flag: "durability", key: clientadmin.TopicDurability},
+		{flag: "index", key: clientadmin.TopicIndex, keptBySet: true},
+		{flag: "kafka-config", key: clientadmin.TopicKafka, keptBySet: true},
+		{flag: "max-key-bytes", key: clientadmin.TopicMaxKeyBytes, keptBySet: true},
+		{flag: "retention", key: clientadmin.TopicRetention},
+		{flag: "retention-bytes", key: clientadmin.TopicRetentionBytes},
+		{flag: "retention-unread", key: clientadmin.TopicRetentionUnread},
 	}
 	groupSettings = []setting{
-		{flag: "handover", key: "handover_ms", keptBySet: true},
-		{flag: "idle-expiry", key: "idle_expiry_ms", keptBySet: true},
-		{flag: "lease", key: "lease_ms"},
-		{flag: "max-age", key: "max_age_ms", keptBySet: true},
-		{flag: "max-attempts", key: "max_attempts"},
-		{flag: "max-members", key: "max_members", keptBySet: true},
-		{flag: "ordered", key: "ordered"},
-		{flag: "retry", key: "retry"},
-		{flag: "strategy", key: "strategy"},
-		{flag: "tags", key: "tags", keptBySet: true},
+		{flag: "handover", key: clientadmin.GroupHandover, keptBySet: true},
+		{flag: "idle-expiry", key: clientadmin.GroupIdleExpiry, keptBySet: true},
+		{flag: "lease", key: clientadmin.GroupLease},
+		{flag: "max-age", key: clientadmin.GroupMaxAge, keptBySet: true},
+		{flag: "max-attempts", key: clientadmin.GroupMaxAttempts},
+		{flag: "max-members", key: clientadmin.GroupMaxMembers, keptBySet: true},
+		{flag: "ordered", key: clientadmin.GroupOrdered},
+		{flag: "retry", key: clientadmin.GroupRetry},
+		{flag: "strategy", key: clientadmin.GroupStrategy},
+		{flag: "tags", key: clientadmin.GroupTags, keptBySet: true},
 	}
 )
 
@@ -60,7 +62,24 @@ func flagNames(settings []setting) (names []string) {
 }
 
 // namedSettings are the settings given on a command line, by key.
-type namedSettings map[string]any
+type namedSettings map[clientadmin.Setting]json.RawMessage
+
+// nameSettings returns the settings that are set in a clientadmin.TopicSettings or GroupSettings.
+func nameSettings(settings json.Marshaler) (named namedSettings, err error) {
+	text, err := settings.MarshalJSON()
+	if err == nil {
+		err = json.Unmarshal(text, &named)
+	}
+	return named, err
+}
+
+// ifGiven returns a pointer to the value of a flag, or nil if the flag was not given.
+func ifGiven[T any](f *pflag.FlagSet, flag string, value T) *T {
+	if !f.Changed(flag) {
+		return nil
+	}
+	return &value
+}
 
 // json returns nil if there are none.
 func (s namedSettings) json() ([]byte, error) {
@@ -79,7 +98,7 @@ type settingRow struct {
 // configuration, so it compares the values before and after. group is empty for a topic.
 func replaceSettings(ctx context.Context, inv *invocation.Invocation, f *pflag.FlagSet, all []setting,
 	topic, group string, set func(context.Context, *client.Client) error) error {
-	var before, after map[string]string
+	var before, after map[clientadmin.Setting]string
 	if admin.New(inv).CheckSameBroker(ctx, topic, group) == nil {
 		before = currentSettings(ctx, inv, topic, group)
 	}
@@ -105,7 +124,8 @@ func replaceSettings(ctx context.Context, inv *invocation.Invocation, f *pflag.F
 
 // currentSettings returns the settings in effect by key, written as flag values, or nil if the admin port does not
 // report them.
-func currentSettings(ctx context.Context, inv *invocation.Invocation, topic, group string) map[string]string {
+func currentSettings(ctx context.Context, inv *invocation.Invocation,
+	topic, group string) map[clientadmin.Setting]string {
 	s, err := admin.New(inv).QuickStats(ctx, topic, group)
 	if err != nil {
 		return nil
@@ -119,8 +139,8 @@ func currentSettings(ctx context.Context, inv *invocation.Invocation, topic, gro
 	return nil
 }
 
-func topicFlagValues(t *stat.Topic) map[string]string {
-	values := map[string]string{
+func topicFlagValues(t *stat.Topic) map[clientadmin.Setting]string {
+	values := map[clientadmin.Setting]string{
 		"durability": t.Durability, "retention_unread": cmp.Or(t.RetentionUnread, "keep"),
 		"retention_ms": "0 (forever)", "retention_bytes": "0 (no limit)",
 	}
@@ -133,7 +153,7 @@ func topicFlagValues(t *stat.Topic) map[string]string {
 	return values
 }
 
-func groupFlagValues(g *admin.Group) map[string]string {
+func groupFlagValues(g *admin.Group) map[clientadmin.Setting]string {
 	var durations struct {
 		Lease  uint64   `json:"lease_ms"`
 		Delays []uint64 `json:"retry_delays_ms"`
@@ -141,9 +161,9 @@ func groupFlagValues(g *admin.Group) map[string]string {
 	if json.Unmarshal(g.Settings, &durations) != nil {
 		return nil
 	}
-	values := map[string]string{}
+	values := map[clientadmin.Setting]string{}
 	for key, raw := range settingsOf(g) {
-		values[key] = plain(raw)
+		values[clientadmin.Setting(key)] = plain(raw)
 	}
 	values["lease_ms"] = formatMs(durations.Lease)
 	if values["retry"] != "exponential" && values["retry"] != "rocketmq" {

@@ -73,7 +73,7 @@ Columns: result (created, existed or mismatch), topic_id.`,
   mortarmq topics create metrics --partitions 4 --durability local --retention-bytes 1GiB --retention-unread delete`,
 		Args: cli.Names(1),
 	}
-	c.Flags().IntVar(&partitions, "partitions", 0,
+	c.Flags().IntVarP(&partitions, "partitions", "p", 0,
 		"number of partitions, which cannot be changed later (default: the broker's setting)")
 	settings.add(c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {

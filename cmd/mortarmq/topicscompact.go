@@ -3,35 +3,36 @@ package main
 import (
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/pflag"
 
+	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
 
-// compactionTimes are the settings of compaction that are durations.
-var compactionTimes = []struct{ flag, key, help string }{
-	{"compact-min-lag", "compact_min_lag_ms", "keep every message for at least this `duration` before compacting it"},
-	{"compact-max-lag", "compact_max_lag_ms", "compact a partition once a message has waited this `duration`; at most 1d"},
-	{"compact-tombstone", "compact_tombstone_ms", "keep the tombstone of a deleted key for this `duration`; default 1d"},
-}
-
 func addCompactionFlags(f *pflag.FlagSet) {
 	f.Bool("compact", false, "keep only the newest message of each key")
-	for _, t := range compactionTimes {
-		f.String(t.flag, "", t.help)
-	}
+	f.String("compact-min-lag", "", "keep every message for at least this `duration` before compacting it")
+	f.String("compact-max-lag", "", "compact a partition once a message has waited this `duration`; at most 1d")
+	f.String("compact-tombstone", "", "keep the tombstone of a deleted key for this `duration`; default 1d")
 }
 
-// addCompaction adds the settings of compaction that were given.
-func (s namedSettings) addCompaction(f *pflag.FlagSet) error {
-	if f.Changed("compact") {
-		s["compact"], _ = f.GetBool("compact") // addCompactionFlags has defined it
-	}
-	for _, t := range compactionTimes {
+// readCompactionFlags sets the settings of compaction that were given.
+func readCompactionFlags(f *pflag.FlagSet, s *clientadmin.TopicSettings) error {
+	compact, _ := f.GetBool("compact") // addCompactionFlags has defined it
+	s.Compact = ifGiven(f, "compact", compact)
+	for _, t := range []struct {
+		flag    string
+		setting **time.Duration
+	}{
+		{"compact-min-lag", &s.CompactMinLag},
+		{"compact-max-lag", &s.CompactMaxLag},
+		{"compact-tombstone", &s.CompactTombstone},
+	} {
 		if !f.Changed(t.flag) {
 			continue
 		}
@@ -40,7 +41,7 @@ func (s namedSettings) addCompaction(f *pflag.FlagSet) error {
 		if err != nil {
 			return exit.Usagef("--%s is %q: use a duration such as 10m or 1d", t.flag, text)
 		}
-		s[t.key] = d.Milliseconds()
+		*t.setting = new(d.Truncate(time.Millisecond))
 	}
 	return nil
 }

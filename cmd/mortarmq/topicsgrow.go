@@ -18,7 +18,7 @@ type growFlags struct {
 }
 
 func (g *growFlags) add(f *pflag.FlagSet) {
-	f.Uint16Var(&g.partitions, "partitions", 0, "raise the partition count to this `number`")
+	f.Uint16VarP(&g.partitions, "partitions", "p", 0, "raise the partition count to this `number`")
 	f.BoolVar(&g.force, "force", false, "with --partitions: proceed although older clients use the topic")
 	f.BoolVarP(&g.yes, "yes", "y", false, "with --partitions: do not ask for confirmation")
 }

@@ -43,7 +43,7 @@ Columns: result (purged or dry_run), messages.`,
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
 	f := c.Flags()
-	partition := f.Uint16("partition", 0, "purge only this partition")
+	partition := f.Uint16P("partition", "p", 0, "purge only this partition")
 	before := f.Uint64("before", 0, "with --partition: keep the messages from this `sequence` on")
 	dryRun := f.Bool("dry-run", false, "count the messages without removing them")
 	yes := f.BoolP("yes", "y", false, "do not ask for confirmation")

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	clientadmin "github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/internal/parse"
@@ -48,21 +49,20 @@ func (s *topicSettingsFlags) add(c *cobra.Command) {
 
 // named returns the settings that were given. The broker checks them.
 func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSettings, error) {
-	settings := namedSettings{}
+	settings := clientadmin.TopicSettings{
+		Index:           ifGiven(f, "index", s.index),
+		MaxKeyBytes:     ifGiven(f, "max-key-bytes", int(s.maxKey)),
+		RetentionBytes:  ifGiven(f, "retention-bytes", s.bytes),
+		RetentionUnread: clientadmin.Unread(s.unread),
+	}
 	if s.durability != "" {
-		if _, err := messages.ParseDurability(s.durability); err != nil {
+		var err error
+		if settings.Durability, err = messages.ParseDurability(s.durability); err != nil {
 			return nil, err
 		}
-		settings["durability"] = s.durability
-	}
-	if f.Changed("index") {
-		settings["index"] = s.index
-	}
-	if f.Changed("max-key-bytes") {
-		settings["max_key_bytes"] = s.maxKey
 	}
 	if len(s.kafka) > 0 {
-		settings["kafka"] = s.kafka.applyTo(nil)
+		settings.Kafka = s.kafka.applyTo(nil)
 	}
 	if f.Changed("retention") {
 		d, err := parse.Duration(s.retention)
@@ -73,18 +73,15 @@ func (s *topicSettingsFlags) named(f *pflag.FlagSet, topic string) (namedSetting
 		if d == 0 && strings.HasPrefix(topic, protocol.DLQPrefix) {
 			d = forever // 0 is the broker's default there
 		}
-		settings["retention_ms"] = d.Milliseconds()
+		settings.Retention = new(d.Truncate(time.Millisecond))
 	}
-	if f.Changed("retention-bytes") {
-		settings["retention_bytes"] = s.bytes
+	if f.Changed("retention-unread") && s.unread != "keep" && s.unread != "delete" {
+		return nil, exit.Usagef("--retention-unread is %q: use keep or delete", s.unread)
 	}
-	if f.Changed("retention-unread") {
-		if s.unread != "keep" && s.unread != "delete" {
-			return nil, exit.Usagef("--retention-unread is %q: use keep or delete", s.unread)
-		}
-		settings["retention_unread"] = s.unread
+	if err := readCompactionFlags(f, &settings); err != nil {
+		return nil, err
 	}
-	return settings, settings.addCompaction(f)
+	return nameSettings(settings)
 }
 
 // json returns the settings for create and set, nil if none was given.

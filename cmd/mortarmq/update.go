@@ -82,7 +82,7 @@ Columns: result (updated).`,
 		Args:              cli.Names(1),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).GroupNames),
 	}
-	c.Flags().StringVar(&topic, "topic", "", "topic that the group reads (required)")
+	c.Flags().StringVarP(&topic, "topic", "t", "", "topic that the group reads (required)")
 	settings.addChangeable(c.Flags())
 	settings.complete(inv, c)
 	unset := unsetFlag(c, groupSettings)

@@ -36,6 +36,9 @@ func markdown(text string) string {
 // WriteReference writes the section of the reference page for c. It omits footer from the end of the description.
 func WriteReference(b *strings.Builder, c *cobra.Command, footer string) {
 	fmt.Fprintf(b, "\n## %s\n\n`%s`\n", c.CommandPath(), c.UseLine())
+	if others := aliasesOf(c); len(others) > 0 {
+		fmt.Fprintf(b, "\nAliases: %s.\n", strings.Join(others, "; "))
+	}
 	for paragraph := range strings.SplitSeq(strings.TrimSuffix(c.Long, footer), "\n\n") {
 		if strings.HasPrefix(paragraph, " ") {
 			fmt.Fprintf(b, "\n```text\n%s\n```\n", paragraph)
@@ -51,9 +54,24 @@ func WriteReference(b *strings.Builder, c *cobra.Command, footer string) {
 		if !slices.Contains([]string{"", "0", "-1", "false", "[]"}, f.DefValue) {
 			usage += " (default: '" + f.DefValue + "')"
 		}
-		b.WriteString(doctest.Row("`"+strings.TrimSpace("--"+f.Name+" "+kind)+"`", markdown(usage)))
+		name := "`" + strings.TrimSpace("--"+f.Name+" "+kind) + "`"
+		if f.Shorthand != "" {
+			name += ", `-" + f.Shorthand + "`"
+		}
+		b.WriteString(doctest.Row(name, markdown(usage)))
 	})
 	fmt.Fprintf(b, "\n```sh%s\n```\n", strings.ReplaceAll("\n"+c.Example, "\n  ", "\n"))
+}
+
+// aliasesOf describes the aliases of each word in the path of c.
+func aliasesOf(c *cobra.Command) (list []string) {
+	if c.HasParent() {
+		list = aliasesOf(c.Parent())
+	}
+	if len(c.Aliases) > 0 {
+		list = append(list, "`"+strings.Join(c.Aliases, "` or `")+"` for `"+c.Name()+"`")
+	}
+	return list
 }
 
 // CheckExamples fails the test unless every command has a description and examples that parse.

@@ -120,6 +120,7 @@ func run(ctx context.Context, inv *invocation.Invocation, o options) (err error)
 		defer d.control.startRegistering(ctx)()
 	}
 	inv.Note("started %s with data and logs in %s (%s); press Ctrl-C to stop", started, d.dir, kept)
+	inv.Note("the console is at http://%s/ui/", d.nodes[0].admin)
 	if d.nodes[0].kafka != "" {
 		inv.Note("Kafka clients connect to %s,%s,%s", d.nodes[0].kafka, d.nodes[1].kafka, d.nodes[2].kafka)
 	}

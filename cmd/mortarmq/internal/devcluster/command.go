@@ -33,6 +33,7 @@ func Command(inv *invocation.Invocation) *cobra.Command {
 
 The first two lines set MORTAR_SERVER and MORTAR_ADMIN; paste them into another terminal. The state of
 the nodes follows, as a live table on a terminal and otherwise as one line per change.
+The console's address goes to standard error.
 
 To see a failover, kill a node (kill -9 PID) or pause it (kill -STOP PID). A node that exits is
 restarted after 5 seconds. Kafka clients use ports 9092 to 9094 or, with another --port, each node's

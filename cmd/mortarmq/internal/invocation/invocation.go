@@ -58,7 +58,7 @@ const (
 func (inv *Invocation) AddFlags(root *cobra.Command) {
 	f := root.PersistentFlags()
 	inv.flags = f
-	f.StringVar(&inv.Server, "server", cmp.Or(os.Getenv(EnvServer), defaultServer),
+	f.StringVarP(&inv.Server, "server", "s", cmp.Or(os.Getenv(EnvServer), defaultServer),
 		"broker `address` as host[:port], comma-separated for a cluster (env "+EnvServer+")")
 	f.StringVar(&inv.Admin, "admin", os.Getenv(EnvAdmin), "admin `address` as host[:port], comma-separated for a "+
 		"cluster (env "+EnvAdmin+"; default: the --server port plus 2, usually "+DefaultAdminPort+")")

@@ -45,8 +45,9 @@ Columns: phase, messages, seconds, messages_per_s, mb_per_s.`,
 		Example: `  mortarmq bench --messages 100000 --size 1KiB`,
 		Args:    cobra.NoArgs,
 	}
-	c.Flags().StringVar(&o.topic, "topic", "", "name of the temporary topic, which must not exist (default: generated)")
-	c.Flags().IntVar(&o.messages, "messages", 200_000, "number of messages")
+	c.Flags().StringVarP(&o.topic, "topic", "t", "",
+		"name of the temporary topic, which must not exist (default: generated)")
+	c.Flags().IntVarP(&o.messages, "messages", "n", 200_000, "number of messages")
 	c.Flags().IntVar(&o.size, "size", 100, "size of each message")
 	cli.AcceptSize(c.Flags(), "size")
 	c.RunE = cli.Action(func(ctx context.Context, _ []string) error {

@@ -115,8 +115,8 @@ func (d *dueReader) dueTime(m *client.StoredMessage) time.Time {
 	return m.StoredAt.Add(m.Delay)
 }
 
-// withhold copies m's bytes, which would otherwise keep a whole response in memory.
-func (d *dueReader) withhold(m client.StoredMessage) {
+// detach copies m's bytes, which would otherwise keep a whole response in memory, and returns the memory that m takes.
+func detach(m *client.StoredMessage) int {
 	const messageOverhead, headerOverhead = 256, 48
 	m.Key, m.Value = bytes.Clone(m.Key), bytes.Clone(m.Value)
 	size := messageOverhead + len(m.Key) + len(m.Value) + len(m.Properties.Tag) + len(m.Properties.ID)
@@ -124,7 +124,11 @@ func (d *dueReader) withhold(m client.StoredMessage) {
 		m.Properties.Headers[i].Value = bytes.Clone(h.Value)
 		size += headerOverhead + len(h.Name) + len(h.Value)
 	}
-	due := d.dueTime(&m)
+	return size
+}
+
+func (d *dueReader) withhold(m client.StoredMessage) {
+	size, due := detach(&m), d.dueTime(&m)
 	d.withheld.Push(&withheldMessage{m, due, size})
 	d.bytes += size
 	if !d.toldDelay && due.After(d.source.BrokerTime()) {

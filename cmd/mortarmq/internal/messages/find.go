@@ -45,13 +45,13 @@ Finding nothing is not an error.`,
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
 	f := c.Flags()
-	f.StringVar(&o.key, "key", "", "find messages with exactly this key")
+	f.StringVarP(&o.key, "key", "k", "", "find messages with exactly this key")
 	f.StringVar(&o.id, "id", "", "find messages with exactly this id")
 	f.StringVar(&o.since, "since", "", "only messages stored at or after this `time`")
 	f.StringVar(&o.until, "until", "", "only messages stored before this `time`")
-	f.IntVar(&o.partition, "partition", -1, "search only this partition; -1 is all")
-	f.IntVar(&o.limit, "limit", 1000, "stop after this many messages; 0 is no limit")
-	f.StringVar(&o.format, "format", "", "value, json, or a template")
+	f.IntVarP(&o.partition, "partition", "p", -1, "search only this partition; -1 is all")
+	f.IntVarP(&o.limit, "limit", "n", 1000, "stop after this many messages; 0 is no limit")
+	f.StringVarP(&o.format, "format", "f", "", "value, json, or a template")
 	inv.AddReadFrom(c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		opts, err := findOptions(inv, c, &o)

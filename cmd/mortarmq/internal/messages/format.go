@@ -125,6 +125,30 @@ var fields = map[byte]formatter{
 	'q': func(dst []byte, m *received) []byte { return strconv.AppendUint(dst, m.ProducerSeq, 10) },
 	't': func(dst []byte, _ *received) []byte { return now().AppendFormat(dst, time.RFC3339Nano) },
 	'T': func(dst []byte, _ *received) []byte { return strconv.AppendInt(dst, now().UnixMilli(), 10) },
+	'g': func(dst []byte, m *received) []byte { return append(dst, m.Properties.Tag...) },
+	'I': func(dst []byte, m *received) []byte { return append(dst, m.Properties.ID...) },
+	'h': formatHeaders,
+}
+
+// formatHeaders appends name=value for each header, with commas between them. A null value has no equals sign.
+func formatHeaders(dst []byte, m *received) []byte {
+	for i, h := range m.Properties.Headers {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		if dst = append(dst, h.Name...); h.Value != nil {
+			dst = append(append(dst, '='), h.Value...)
+		}
+	}
+	return dst
+}
+
+// formatHeader returns a formatter for the value of the last header with a name.
+func formatHeader(name string) formatter {
+	return func(dst []byte, m *received) []byte {
+		value, _ := m.Properties.Header(name)
+		return append(dst, value...)
+	}
 }
 
 var backslashes = map[byte]byte{'n': '\n', 't': '\t', 'r': '\r', '0': 0, '\\': '\\'}
@@ -154,6 +178,13 @@ func parseTemplate(s string, terminal bool) (formatter, error) {
 			literal, known = '%', s[i] == '%'
 		}
 		field, isField := fields[s[i]]
+		if c == '%' && s[i] == '{' {
+			name, _, closed := strings.Cut(s[i+1:], "}")
+			if !closed || name == "" {
+				return nil, exit.Usagef("--format: %%{ needs a header's name and a closing brace, as in %%{trace-id}")
+			}
+			field, isField, i = formatHeader(name), true, i+1+len(name)
+		}
 		switch {
 		case known:
 			text = append(text, literal)

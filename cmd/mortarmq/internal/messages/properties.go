@@ -18,7 +18,7 @@ type PropertyFlags struct {
 
 // Add declares the flags.
 func (p *PropertyFlags) Add(f *pflag.FlagSet) {
-	f.Func("header", "add this `name=value` header to every message; may be repeated", func(s string) error {
+	f.FuncP("header", "H", "add this `name=value` header to every message; may be repeated", func(s string) error {
 		name, value, found := strings.Cut(s, "=")
 		if !found || name == "" {
 			return errors.New("use name=value")

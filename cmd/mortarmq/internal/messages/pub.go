@@ -68,7 +68,7 @@ func PubCommand(inv *invocation.Invocation) *cobra.Command {
 	var o pubOptions
 	c := &cobra.Command{
 		Use:        "pub TOPIC [VALUE...]",
-		SuggestFor: []string{"publish", "produce", "send"},
+		SuggestFor: []string{"send"},
 		Short:      "Publish messages",
 		Long: `Publish each VALUE, or else each line of --file or standard input, as one message. Messages with the
 same key keep their order; messages without a key are spread over the partitions.
@@ -114,14 +114,14 @@ Columns: acknowledged, bytes (of keys and values), seconds.`,
 	}
 	f := c.Flags()
 	f.StringVar(&o.file, "file", "", "publish the lines of this `file`; - is standard input")
-	f.StringVar(&o.key, "key", "", "key for every message")
+	f.StringVarP(&o.key, "key", "k", "", "key for every message")
 	f.StringVar(&o.keySeparator, "key-separator", "",
 		"split each line into key and value at the first occurrence of this string")
 	f.StringVar(&o.format, "format", "value",
 		"what a line holds: value, or json as written by 'sub --json' and 'dlq export'")
 	f.BoolVar(&o.text, "text", false,
 		"decode UTF-16 and drop byte order marks, trailing carriage returns and blank lines")
-	f.IntVar(&o.partition, "partition", -1, "publish to this partition regardless of the key")
+	f.IntVarP(&o.partition, "partition", "p", -1, "publish to this partition regardless of the key")
 	f.Float64Var(&o.rate, "rate", 0, "maximum messages per second (default: no limit)")
 	f.StringVar(&o.durability, "durability", "",
 		"durability required for an acknowledgement: memory, local or quorum (default: the topic's)")

@@ -19,7 +19,7 @@ import (
 // subOptions are the flags of sub.
 type subOptions struct {
 	topic, group string
-	count        uint64
+	count, last  uint64
 	partition    int // -1: all
 	exitEmpty    bool
 	broadcast    bool
@@ -53,6 +53,9 @@ const subHelp = `Read messages until interrupted, as a member of a consumer grou
 Without --group, sub changes nothing on the broker. It holds delayed messages in memory until they are
 due, and pauses when they take 256 MiB. With --exec, or on a broker of the first release, it uses a temporary
 group. If sub is killed, that group (mortarmq.look.*) remains; remove it with 'groups delete'.
+
+--last N starts with the N messages that were stored last, over all partitions or in --partition, oldest
+first. They may take 256 MiB. New messages follow, unless you add --exit-empty.
 
 In a group, a message is acknowledged as soon as it is written to standard output. In 'sub | worker',
 messages still in the pipe when the worker dies are already acknowledged and are not redelivered.
@@ -96,6 +99,8 @@ characters are escaped on a terminal only. Any other format is a template, with 
   %k key           %v value          %n topic         %p partition      %s sequence    %a attempt
   %K key length    %V value length   %i producer id   %q producer sequence             %% percent
   %t time received (RFC 3339)        %T time received (Unix milliseconds)
+  %h headers, as name=value,name=value                 %{NAME} the value of one header
+  %g tag           %I id
   \n newline       \t tab            \r carriage return                 \0 NUL         \\ backslash`
 
 // SubCommand returns the command sub.
@@ -103,10 +108,11 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 	var o subOptions
 	c := &cobra.Command{
 		Use:        "sub TOPIC [--group GROUP]",
-		SuggestFor: []string{"subscribe", "consume", "receive", "read"},
+		SuggestFor: []string{"receive", "read", "tail"},
 		Short:      "Print a topic's messages, or run a command for each",
 		Long:       subHelp,
 		Example: `  mortarmq sub orders --from 5m
+  mortarmq sub orders --last 10 --exit-empty --format '%{trace-id} %v\n'
   mortarmq sub orders --partition 3 --from 1200 --count 1 --json
   mortarmq sub jobs --group workers --exec ./process.sh --concurrency 4
   mortarmq sub lines --group copy --exit-empty > words.txt
@@ -116,16 +122,17 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
 	f := c.Flags()
-	f.StringVar(&o.group, "group", "", "consumer group to join, created if needed")
-	f.Uint64Var(&o.count, "count", 0, "exit after this many messages; with --exec, after this many successes")
-	f.BoolVar(&o.exitEmpty, "exit-empty", false,
+	f.StringVarP(&o.group, "group", "g", "", "consumer group to join, created if needed")
+	f.Uint64VarP(&o.count, "count", "n", 0, "exit after this many messages; with --exec, after this many successes")
+	f.Uint64VarP(&o.last, "last", "l", 0, "start with this many of the newest messages; not with --group or --exec")
+	f.BoolVarP(&o.exitEmpty, "exit-empty", "e", false,
 		"exit after the messages present at the start; with a group, this uses the admin port")
 	f.StringVar(&o.from, "from", "earliest",
 		"where to start, unless the group exists: earliest, latest or, without --broadcast, a sequence or a time")
 	f.BoolVar(&o.broadcast, "broadcast", false,
 		"join or create a broadcast group, in which every member gets every message")
-	f.StringVar(&o.format, "format", "value", "output format: value, json or a template")
-	f.IntVar(&o.partition, "partition", -1, "read only this partition; not with --group or --exec")
+	f.StringVarP(&o.format, "format", "f", "value", "output format: value, json or a template")
+	f.IntVarP(&o.partition, "partition", "p", -1, "read only this partition; not with --group or --exec")
 	o.exec.add(f)
 	inv.AddReadFrom(c)
 	f.BoolVar(&o.leaderless, "continue-without-leader", false,
@@ -141,6 +148,13 @@ func SubCommand(inv *invocation.Invocation) *cobra.Command {
 			return exit.Usagef("--partition is %d: use 0 to %d", o.partition, protocol.AnyPartition-1)
 		case o.group != "" || o.exec.command != "":
 			return exit.Usagef("--partition cannot be used with --group or --exec, where the broker assigns partitions")
+		}
+		switch {
+		case !f.Changed("last"):
+		case o.group != "" || o.exec.command != "" || o.fromGiven:
+			return exit.Usagef("--last cannot be used with --group, --exec or --from")
+		default:
+			o.from = "latest"
 		}
 		if err := o.exec.check(f); err != nil {
 			return err
@@ -208,9 +222,11 @@ func sub(ctx context.Context, inv *invocation.Invocation, o *subOptions) error {
 		switch r, err := openReader(ctx, inv, c, o); {
 		case err == nil:
 			defer r.Close()
-			return peek(ctx, inv, r, o, newPrinter(inv.Stdout, format))
+			return peek(ctx, inv, c, r, o, newPrinter(inv.Stdout, format))
 		case !errors.Is(err, client.ErrBrokerTooOld):
 			return err
+		case o.last > 0:
+			return exit.Refusedf("the broker is too old for --last: upgrade it, or use --from")
 		}
 	}
 	return subAsMember(ctx, inv, c, o, opts, format)

@@ -33,7 +33,8 @@ func openReader(ctx context.Context, inv *invocation.Invocation, c *client.Clien
 }
 
 // peek prints messages without a group. Like a group, it withholds a delayed message until it is due.
-func peek(ctx context.Context, inv *invocation.Invocation, r *client.Reader, o *subOptions, out *printer) error {
+func peek(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *client.Reader, o *subOptions,
+	out *printer) error {
 	if seq, ok := o.start.Sequence(); ok &&
 		!slices.ContainsFunc(r.Ranges(), func(p client.PartitionRange) bool { return p.Last+1 >= seq }) {
 		return beyondEnd("from", seq)
@@ -42,6 +43,12 @@ func peek(ctx context.Context, inv *invocation.Invocation, r *client.Reader, o *
 		inv.Hint("reading topic %q without a group; press Ctrl-C to stop", o.topic)
 	}
 	due := dueReader{source: r, limit: maxWithheld, beforeWait: out.flush, note: inv.Note}
+	if o.last > 0 {
+		var err error
+		if due.source, err = withLast(ctx, inv, c, r, o); err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
 	for n := uint64(0); o.count == 0 || n < o.count; n++ {
 		m, err := due.next(ctx)
 		if errors.Is(err, io.EOF) || ctx.Err() != nil {

@@ -68,7 +68,7 @@ Columns: group, state, detail. The detail is for people; --json has its parts as
 		Args:              cli.Names(3),
 		ValidArgsFunction: cli.CompleteArg(admin.New(inv).TopicNames),
 	}
-	c.Flags().StringVar(&opts.Group, "group", "", "show only this group")
+	c.Flags().StringVarP(&opts.Group, "group", "g", "", "show only this group")
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		partition, err := strconv.ParseUint(args[1], 10, 16)
 		if err != nil {

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
+	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
+)
+
+// printGroup prints a group's members, or its partitions, after an overview.
+func printGroup(inv *invocation.Invocation, g *admin.Group, partitions bool) error {
+	overview := groupSummary(g)
+	if !partitions || inv.Tabular() {
+		overview += "\n" + partitionTable(g)
+	}
+	switch {
+	case inv.Tabular() && (partitions || len(g.Members) == 0):
+		return printOverview(inv, overview)
+	case inv.Tabular():
+		overview += "\n"
+	}
+	if err := printOverview(inv, overview); err != nil {
+		return err
+	}
+	if partitions {
+		return invocation.PrintRows(inv, partitionRows(g))
+	}
+	return invocation.PrintRows(inv, memberRows(g))
+}
+
+// printOverview prints text for people: as part of the result on a terminal, to standard error beside rows for a
+// program, and not at all with --json.
+func printOverview(inv *invocation.Invocation, text string) error {
+	if inv.Tabular() {
+		return inv.Write([]byte(text))
+	}
+	if !inv.JSON {
+		fmt.Fprint(inv.Stderr, cli.EscapeFor(inv.Stderr, text))
+	}
+	return nil
+}
+
+func groupSummary(g *admin.Group) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "Group %q of topic %q is %s: %s, total lag %d, at most %d in a partition\n",
+		g.Group, g.Topic, g.State, cli.Count(g.Connected(), "connected member"), totalLag(g), g.Lag)
+	fmt.Fprintf(&b, "Messages: %d in flight, %d waiting", g.InFlight, g.Waiting)
+	if g.Delayed > 0 {
+		fmt.Fprintf(&b, ", %d of them delayed", g.Delayed)
+	}
+	settings := settingsOf(g)
+	if g.Skipped > 0 {
+		fmt.Fprintf(&b, ", %d skipped", g.Skipped)
+		if settings["tags"] != nil && settings["max_age_ms"] == nil {
+			b.WriteString(" by the tag filter")
+		}
+	}
+	b.WriteByte('\n')
+	if settings == nil {
+		return b.String()
+	}
+	var list []string
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if value := plain(settings[name]); value != "false" {
+			list = append(list, name+" "+value)
+		}
+	}
+	fmt.Fprintf(&b, "Settings: %s\n", cmp.Or(strings.Join(list, ", "), "the defaults"))
+	return b.String()
+}
+
+// partitionTable draws the partitions for people. Programs get partitionRows.
+func partitionTable(g *admin.Group) string {
+	type memberKey struct {
+		replicaGroup string
+		id           uint64
+	}
+	members := make(map[memberKey]stat.Member, len(g.Members))
+	for _, m := range g.Members {
+		members[memberKey{m.ReplicaGroup, m.Member}] = m
+	}
+	nobody := "-"
+	if plain(settingsOf(g)["shared"]) == "true" {
+		nobody = "shared"
+	}
+	var b bytes.Buffer
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	header := "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM"
+	if len(g.Partitions) > 0 && g.Partitions[0].ReplicaGroup != "" {
+		header += "\tREPLICA GROUP"
+	}
+	fmt.Fprintln(w, header)
+	for _, p := range g.Partitions {
+		owner, m := nobody, members[memberKey{p.ReplicaGroup, p.Member}]
+		if p.Member != 0 {
+			owner = strconv.FormatUint(p.Member, 10)
+		}
+		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s", p.Partition, p.AckFloor, p.LastSeq, p.Lag, owner, cmp.Or(m.Addr, "-"))
+		if p.ReplicaGroup != "" {
+			fmt.Fprint(w, "\t", p.ReplicaGroup)
+		}
+		fmt.Fprintln(w)
+	}
+	_ = w.Flush() // to memory
+	return b.String()
+}
