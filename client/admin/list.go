@@ -24,6 +24,8 @@ type Topic struct {
 	Partitions uint16
 	// Messages counts the messages that are stored now.
 	Messages uint64
+	// DiskBytes is the space that one copy of its messages and indexes takes.
+	DiskBytes uint64
 }
 
 // Group describes a consumer group in a list.

@@ -89,12 +89,16 @@ func partitionTable(g *admin.Group) string {
 		members[memberKey{m.ReplicaGroup, m.Member}] = m
 	}
 	nobody := "-"
+	named := slices.ContainsFunc(g.Members, func(m stat.Member) bool { return m.Client != "" || m.User != "" })
 	if plain(settingsOf(g)["shared"]) == "true" {
-		nobody = "shared"
+		nobody, named = "shared", false
 	}
 	var b bytes.Buffer
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	header := "PARTITION\tACKNOWLEDGED UP TO\tEND\tLAG\tMEMBER\tCONNECTED FROM"
+	if named {
+		header += "\tCLIENT\tUSER"
+	}
 	if len(g.Partitions) > 0 && g.Partitions[0].ReplicaGroup != "" {
 		header += "\tREPLICA GROUP"
 	}
@@ -105,6 +109,9 @@ func partitionTable(g *admin.Group) string {
 			owner = strconv.FormatUint(p.Member, 10)
 		}
 		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%s\t%s", p.Partition, p.AckFloor, p.LastSeq, p.Lag, owner, cmp.Or(m.Addr, "-"))
+		if named {
+			fmt.Fprint(w, "\t", cmp.Or(m.Client, "-"), "\t", cmp.Or(m.User, "-"))
+		}
 		if p.ReplicaGroup != "" {
 			fmt.Fprint(w, "\t", p.ReplicaGroup)
 		}

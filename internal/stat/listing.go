@@ -18,15 +18,12 @@ type TopicSummary struct {
 	Name       string `json:"name"`
 	Partitions uint16 `json:"partitions"`
 	Messages   uint64 `json:"messages"`
+	DiskBytes  uint64 `json:"disk_bytes"`
 }
 
-// Summary adds up the topic's partitions.
+// Summary returns the topic's entry in a Listing.
 func (t *Topic) Summary() TopicSummary {
-	s := TopicSummary{Name: t.Name, Partitions: t.Partitions}
-	for _, p := range t.PartitionStats {
-		s.Messages += p.Stored()
-	}
-	return s
+	return TopicSummary{Name: t.Name, Partitions: t.Partitions, Messages: t.Messages, DiskBytes: t.DiskBytes}
 }
 
 // GroupSummary is a Group without its settings, members and partitions.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -192,6 +193,9 @@ func TestClusterDev_RunsACluster(t *testing.T) {
 	wantOutput(t, d.run("", "sub", "t", "--group", "g", "--count", "3"), "a\nb\nc\n")
 	d.until("it says who leads as leader get does", func() bool { return strings.HasPrefix(d.run("", "leader", "get"), d.leader()+"\t") })
 	d.end()
+	if !regexp.MustCompile(`the console is at http://127\.0\.0\.1:\d+/ui/\n`).Match(d.stderr.Bytes()) {
+		t.Errorf("standard error lacks the console's address: %s", d.stderr.String())
+	}
 	if left, err := os.ReadDir(temp); err != nil || len(left) > 0 {
 		t.Errorf("%v is left, %v", left, err)
 	}

@@ -38,6 +38,38 @@ func TestFormat_ValueAndTemplates(t *testing.T) {
 	}
 }
 
+func TestFormat_Properties(t *testing.T) {
+	m := &received{StoredMessage: client.StoredMessage{Properties: client.Properties{
+		Tag: "paid", ID: "id-1", Headers: []client.Header{
+			{Name: "trace-id", Value: []byte("old")}, {Name: "null"}, {Name: "empty", Value: []byte{}},
+			{Name: "trace-id", Value: []byte("\x1bnew")},
+		},
+	}}}
+	for _, c := range []struct {
+		format   string
+		terminal bool
+		want     string
+	}{
+		{"%h", false, "trace-id=old,null,empty=,trace-id=\x1bnew"},
+		{"<%{trace-id}><%{null}><%{missing}>{}", false, "<\x1bnew><><>{}"},
+		{"%{trace-id}", true, `\x1bnew`},
+		{"%g %I", false, "paid id-1"},
+	} {
+		f, err := parseFormat(c.format, c.terminal)
+		if err != nil {
+			t.Fatalf("%s: %v", c.format, err)
+		}
+		if got := string(f(nil, m)); got != c.want {
+			t.Errorf("%s prints %q, want %q", c.format, got, c.want)
+		}
+	}
+	for _, format := range []string{"%{", "%{}", "%{name", `\{name}`} {
+		if _, err := parseFormat(format, false); err == nil {
+			t.Errorf("%s was accepted", format)
+		}
+	}
+}
+
 func TestFormat_JSONKeepsEveryByte(t *testing.T) {
 	f, err := parseFormat("json", false)
 	if err != nil {

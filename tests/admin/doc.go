@@ -1,0 +1,2 @@
+// Package admin tests package client/admin against real mortard processes.
+package admin
