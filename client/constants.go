@@ -42,7 +42,7 @@ const (
 	TraceAcknowledged  = protocol.TraceAcknowledged  // a member has acknowledged it
 	TraceDeadLettered  = protocol.TraceDeadLettered  // it is in the dead-letter topic
 	TraceDropped       = protocol.TraceDropped       // it failed without a dead letter, or retention removed it first
-	TraceFiltered      = protocol.TraceFiltered      // it has another tag, is too old, or was redriven for another group
+	TraceFiltered      = protocol.TraceFiltered      // skipped by tag or age, or redriven for another group
 	TraceSkipped       = protocol.TraceSkipped       // the group started after it, or was reset past it
 	TraceFinished      = protocol.TraceFinished      // it will not be delivered again; the broker no longer knows why
 	TraceCompacted     = protocol.TraceCompacted     // a later message with its key has replaced it

@@ -9,6 +9,8 @@
 //	c, err := client.Dial(ctx, "10.0.0.1:7188,10.0.0.2:7188,10.0.0.3:7188", client.WithToken(token))
 //	topic, err := c.Declare(ctx, "orders", client.DeclareOptions{Partitions: 12})
 //
+// Operators see the client as program@host, unless you pass [WithName].
+//
 // To shut down gracefully, close each Producer and Consumer, and then the Client.
 //
 // # Publish

@@ -22,8 +22,8 @@ type Header struct {
 
 // Properties are the optional parts of a message. They survive retries and dead-lettering.
 //
-// They need feature level 2. Below it, a publish that has any fails with ErrFeatureNotEnabled: they are never dropped. A message
-// may have 1,024 headers and 64 KiB of them, Tag and ID included, and they count toward MaxValueLen.
+// They need feature level 2. Below it, a publish that has any fails with ErrFeatureNotEnabled: they are never dropped.
+// A message may have 1,024 headers and 64 KiB of them, Tag and ID included, and they count toward MaxValueLen.
 type Properties struct {
 	// Headers keep their order, and names may repeat.
 	Headers []Header

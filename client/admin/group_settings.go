@@ -34,8 +34,8 @@ type GroupSettings struct {
 	Strategy Strategy
 	// Handover is how long a rebalance waits for running handlers, 1 s to 12 h. The default, 0, waits 3 to 4 s.
 	Handover *time.Duration
-	// MaxMembers limits the members, up to 65,535. The default, 0, is the partition count but at least 10, or 1,000 with
-	// Broadcast and 10,000 with Shared.
+	// MaxMembers limits the members, up to 65,535. The default, 0, is the partition count but at least 10, or 1,000
+	// with Broadcast and 10,000 with Shared.
 	MaxMembers *int
 	// Tags skips every message without one of these tags, of which there may be 64. An empty slice that is not nil
 	// removes the filter.

@@ -36,8 +36,8 @@ type Group struct {
 	// Lag counts the messages after each partition's ack floor, the sequence up to which everything is finished. It is
 	// the sum over the partitions.
 	Lag uint64
-	// InFlight counts the messages that are delivered and unacknowledged, and Waiting those that are yet to be delivered
-	// or retried. Delayed counts the waiting messages that were published with a delay and are not due.
+	// InFlight counts the messages that are delivered and unacknowledged, and Waiting those that are yet to be
+	// delivered or retried. Delayed counts the waiting messages that were published with a delay and are not due.
 	InFlight, Waiting, Delayed uint64
 }
 

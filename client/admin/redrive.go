@@ -30,7 +30,8 @@ type RedriveResult struct {
 	Left uint64
 	// Failed counts those that could not be republished, for example because their topic was deleted. They are kept.
 	Failed uint64
-	// Unknown counts the failed ones that timed out and may have been republished. Another redrive could duplicate them.
+	// Unknown counts the failed ones that timed out and may have been republished. Another redrive could duplicate
+	// them.
 	Unknown uint64
 }
 
@@ -45,7 +46,8 @@ type RedriveResult struct {
 func (a *Client) Redrive(ctx context.Context, group string, opts RedriveOptions) (RedriveResult, error) {
 	r, err := a.redrive(ctx, group, &opts)
 	if r.Failed > 0 {
-		err = errors.Join(err, fmt.Errorf("%d dead letters failed and are kept; first error: %w", r.Failed, r.FirstFailure))
+		err = errors.Join(err,
+			fmt.Errorf("%d dead letters failed and are kept; first error: %w", r.Failed, r.FirstFailure))
 	}
 	if err != nil {
 		err = fmt.Errorf("redrive group %q: %w", group, err)

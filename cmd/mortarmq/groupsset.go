@@ -96,7 +96,8 @@ func (s *groupSettingsFlags) named(f *pflag.FlagSet) (namedSettings, error) {
 	}
 	for _, tag := range s.tags {
 		if strings.TrimSpace(tag) != tag {
-			return nil, exit.Usagef("--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
+			return nil, exit.Usagef(
+				"--tags has %q, which begins or ends with a space: separate tags with commas only", tag)
 		}
 	}
 	settings := clientadmin.GroupSettings{

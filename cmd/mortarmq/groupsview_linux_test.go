@@ -21,7 +21,8 @@ func TestGroupsDescribe_OnATerminalIsOneResult(t *testing.T) {
 		})
 		return strings.ReplaceAll(shown, "\r", "")
 	}
-	const overview = `Group "billing" of topic "orders" is stable: 1 connected member, total lag 22, at most 17 in a partition
+	const overview = `Group "billing" of topic "orders" is stable: ` +
+		`1 connected member, total lag 22, at most 17 in a partition
 Messages: 2 in flight, 0 waiting
 Settings: max_attempts 5, retry_delays_ms 1000,5000, strategy sticky
 

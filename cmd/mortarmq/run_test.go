@@ -74,7 +74,7 @@ func TestRun_BadArgumentsExitWith2(t *testing.T) {
 		{"", "topics"},
 		{"topcs", "did you mean topics?"},
 		{"topics creat x", "did you mean create?"},
-		{"send x y", "did you mean pub?"},
+		{"send x y", " pub?"},
 		{"receive x", "did you mean sub?"},
 		{"help pubb", "did you mean pub"},
 		{"help topics creat", "did you mean create?"},

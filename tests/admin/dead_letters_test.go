@@ -59,7 +59,8 @@ func TestDeadLetters_AreListedAndRedrivenThroughAFollower(t *testing.T) {
 	r.wantRedrive("g", admin.RedriveOptions{OnlyThisGroup: true, Filter: admin.Filter{Key: []byte("k2")}},
 		admin.RedriveResult{Redriven: 1, Left: 2})
 	r.wantKeys("g", admin.Filter{NotRedriven: true}, "k0k1")
-	r.wantRedrive("g", admin.RedriveOptions{Filter: admin.Filter{Sequence: 1}}, admin.RedriveResult{Redriven: 1, Left: 1})
+	r.wantRedrive("g", admin.RedriveOptions{Filter: admin.Filter{Sequence: 1}},
+		admin.RedriveResult{Redriven: 1, Left: 1})
 	for group, want := range map[string][]string{"g": {"k2", "k0"}, "other": {"k0"}} {
 		k := r.join("t", group)
 		for _, key := range want {

@@ -31,7 +31,8 @@ func TestLists_HaveEveryPage(t *testing.T) {
 	wantTopics, wantGroups := make([]admin.Topic, n), []admin.Group{{Topic: name(0), Name: "a"}}
 	for i := range wantTopics {
 		if wantTopics[i] = (admin.Topic{Name: name(i), Partitions: 1}); i > 0 && i <= n/2 {
-			wantGroups = append(wantGroups, admin.Group{Topic: name(i), Name: "a"}, admin.Group{Topic: name(i), Name: "b"})
+			wantGroups = append(wantGroups,
+				admin.Group{Topic: name(i), Name: "a"}, admin.Group{Topic: name(i), Name: "b"})
 		}
 	}
 	for _, create := range []func(c *client.Client, i int) error{

@@ -102,7 +102,8 @@ func (r *rig) deadLetter(topic, group string, partitions ...uint16) {
 	k := r.join(topic, group)
 	for i, partition := range partitions {
 		r.publish(topic, partition, fmt.Sprint("k", i))
-		r.ok(r.receive(k).NackSync(r.ctx, client.NackOptions{Reason: client.NackReject, Error: fmt.Sprint("error ", i)}))
+		reject := client.NackOptions{Reason: client.NackReject, Error: fmt.Sprint("error ", i)}
+		r.ok(r.receive(k).NackSync(r.ctx, reject))
 	}
 	r.ok(k.Close(r.ctx))
 }

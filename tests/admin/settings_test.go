@@ -51,7 +51,8 @@ func TestTopicSettings_AreCreatedReadUpdatedAndReset(t *testing.T) {
 	_, unknown := r.adm.TopicSettings(r.ctx, "missing")
 	r.wantError(mismatch, client.ErrTopicExistsMismatch)
 	r.wantError(unknown, client.ErrUnknownTopic)
-	r.wantError(r.adm.UpdateTopic(r.ctx, "t", admin.TopicSettings{Retention: new(time.Nanosecond)}), client.ErrInvalidTopic)
+	r.wantError(r.adm.UpdateTopic(r.ctx, "t", admin.TopicSettings{Retention: new(time.Nanosecond)}),
+		client.ErrInvalidTopic)
 	r.wantError(r.adm.UpdateTopic(r.ctx, "t", admin.TopicSettings{}, admin.TopicMaxKeyBytes), client.ErrInvalidTopic)
 	r.wantEveryKey(want, r.adm.UpdateTopic(r.ctx, "t", admin.TopicSettings{}, admin.GroupLease))
 	check("after refusals")
@@ -61,8 +62,9 @@ func TestGroupSettings_AreCreatedReadUpdatedAndReset(t *testing.T) {
 	r := start(t, nil)
 	r.createTopic("t", 2)
 	want := admin.GroupSettings{
-		MaxAttempts: new(7), RetryDelays: []time.Duration{10 * time.Millisecond, 30 * time.Second}, Lease: new(time.Minute),
-		Ordered: new(true), Strategy: admin.StrategyCircle, Handover: new(2 * time.Minute), MaxMembers: new(3),
+		MaxAttempts: new(7), RetryDelays: []time.Duration{10 * time.Millisecond, 30 * time.Second},
+		Lease: new(time.Minute), Ordered: new(true), Strategy: admin.StrategyCircle,
+		Handover: new(2 * time.Minute), MaxMembers: new(3),
 		Tags: []string{"a", "b"}, MaxAge: new(time.Hour), IdleExpiry: new(48 * time.Hour), Paused: new(true),
 	}
 	check := func(group string) {
@@ -96,8 +98,10 @@ func TestGroupSettings_AreCreatedReadUpdatedAndReset(t *testing.T) {
 
 	_, mismatch := r.adm.CreateGroup(r.ctx, "t", "g", client.StartEarliest, admin.GroupSettings{MaxAttempts: new(2)})
 	r.wantError(mismatch, client.ErrGroupExistsMismatch)
-	r.wantError(r.adm.UpdateGroup(r.ctx, "t", "g", admin.GroupSettings{MaxAttempts: new(0)}), client.ErrInvalidGroupSettings)
-	r.wantError(r.adm.UpdateGroup(r.ctx, "t", "missing", admin.GroupSettings{Paused: new(true)}), client.ErrUnknownGroup)
+	r.wantError(r.adm.UpdateGroup(r.ctx, "t", "g", admin.GroupSettings{MaxAttempts: new(0)}),
+		client.ErrInvalidGroupSettings)
+	r.wantError(r.adm.UpdateGroup(r.ctx, "t", "missing", admin.GroupSettings{Paused: new(true)}),
+		client.ErrUnknownGroup)
 	r.wantEveryKey(want, r.adm.UpdateGroup(r.ctx, "t", "g", admin.GroupSettings{}, admin.TopicIndex))
 }
 

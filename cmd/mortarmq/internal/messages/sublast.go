@@ -57,8 +57,10 @@ func (k *newest) add(m client.StoredMessage) (kept bool, err error) {
 	return true, nil
 }
 
+type visitor func(client.StoredMessage) error
+
 // rangeReader reads the messages in some ranges, and returns those ranges as far as they still exist.
-type rangeReader func(want []client.PartitionRange, visit func(client.StoredMessage) error) ([]client.PartitionRange, error)
+type rangeReader func(want []client.PartitionRange, visit visitor) ([]client.PartitionRange, error)
 
 // collect reads backwards from the end of each partition until it has the newest messages. One step is enough unless
 // sequences have gaps, as in a compacted topic.
@@ -106,7 +108,7 @@ type lastSource struct {
 // withLast puts the o.last newest messages in front of r, which must start at the end of the topic.
 func withLast(ctx context.Context, inv *invocation.Invocation, c *client.Client, r *client.Reader,
 	o *subOptions) (*lastSource, error) {
-	read := func(want []client.PartitionRange, visit func(client.StoredMessage) error) ([]client.PartitionRange, error) {
+	read := func(want []client.PartitionRange, visit visitor) ([]client.PartitionRange, error) {
 		opening, cancel := inv.RequestContext(ctx)
 		defer cancel()
 		back, err := c.NewReader(opening, o.topic, client.ReaderOptions{Ranges: want})

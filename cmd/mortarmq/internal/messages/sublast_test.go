@@ -22,7 +22,8 @@ func newGappyTopic(r *rand.Rand, keep float64) *gappyTopic {
 	g := new(gappyTopic)
 	for p := range uint16(1 + r.IntN(4)) {
 		last, at := r.Uint64N(200), int64(0)
-		g.oldest, g.ends = append(g.oldest, 1+r.Uint64N(last+1)), append(g.ends, client.PartitionRange{Partition: p, Last: last})
+		g.oldest = append(g.oldest, 1+r.Uint64N(last+1))
+		g.ends = append(g.ends, client.PartitionRange{Partition: p, Last: last})
 		for seq := g.oldest[p]; seq <= last; seq++ {
 			if at += r.Int64N(3); r.Float64() < keep {
 				m := client.StoredMessage{Partition: p, Sequence: seq, StoredAt: time.UnixMilli(at)}
@@ -33,7 +34,7 @@ func newGappyTopic(r *rand.Rand, keep float64) *gappyTopic {
 	return g
 }
 
-func (g *gappyTopic) read(want []client.PartitionRange, visit func(client.StoredMessage) error) ([]client.PartitionRange, error) {
+func (g *gappyTopic) read(want []client.PartitionRange, visit visitor) ([]client.PartitionRange, error) {
 	g.reads++
 	for i := range want {
 		p := &want[i]
