@@ -44,6 +44,7 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 	dialer := &apiDialer{config: c, source: b.source, secure: secure, local: (*client.Server).LocalDialer}
 	api := httpapi.New(httpapi.Options{
 		Source: b.source, Gate: gate, Nodes: nodes, Dial: dialer.dial, Connections: b.source.connections,
+		Peers: b.source.apiPeers(secure != nil && !c.PeerTLS),
 	})
 	o := admin.Options{Addr: c.ListenAdmin, Source: b.source, Metrics: c.MetricsEnabled, Logger: b.log, API: api, Console: console.Handler()}
 	o.Connections = gate.Slots.Connections
@@ -59,6 +60,8 @@ func (b *broker) startAdmin(ctx context.Context, secure *tls.Config) error {
 	if err := server.Start(ctx); err != nil {
 		return fmt.Errorf("%w (%sthe address is listen_admin, --listen-admin)", err, taken(err))
 	}
+	api.Start()
+	b.source.api.Store(api)
 	b.admin = &adminPort{server, api}
 	return nil
 }

@@ -47,7 +47,7 @@ func openNode(ctx context.Context, c *config.Config, s *source, log *slog.Logger
 	t, err := peer.New(peer.Options{
 		Self: config.ReplicaID(c.NodeID), Addr: c.ListenPeer, Peers: c.Others(), ClientAddrs: c.ClientAddrs(),
 		Name: config.NodeName, Secret: secret, TLS: c.PeerTLS,
-		Identity: in.identity, Healthy: healthy, Serve: s.serveForwarded, Handler: in, Logger: log,
+		Identity: in.identity, Healthy: healthy, Serve: s.serveCall, Handler: in, Logger: log,
 	})
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/config"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/httpapi"
 	"github.com/mortarmq/mortarmq/cmd/mortard/internal/rocketmq"
 	"github.com/mortarmq/mortarmq/engine"
 	"github.com/mortarmq/mortarmq/engine/coord"
@@ -31,6 +32,7 @@ type source struct {
 	client   atomic.Pointer[client.Server]
 	kafka    atomic.Pointer[kafka.Server]
 	rocketMQ atomic.Pointer[rocketmq.Server]
+	api      atomic.Pointer[httpapi.API]
 	peers    atomic.Pointer[[]config.Peer]
 	stopping atomic.Bool
 }

@@ -39,6 +39,9 @@ const (
 var operations = []struct{ route, body, allowed string }{
 	{"GET openapi.json", "", everyone},
 	{"GET cluster", "", everyone},
+	{"GET history", "", everyone},
+	{"GET history?topic={topic}", "", describers},
+	{"GET history?topic={topic}&group={group}", "", members + " " + admins},
 	{"GET connections", "", "operator"},
 	{"GET topics", "", everyone},
 	{"GET topics/{topic}", "", describers},
@@ -47,6 +50,7 @@ var operations = []struct{ route, body, allowed string }{
 	{"POST topics/{topic}/partitions", `{"count":2,"dry_run":true}`, admins},
 	{"POST topics/{topic}/partitions/{partition}/purge", `{"before":1}`, admins},
 	{"POST topics/{topic}/messages", `{"messages":[{"value":"x"}]}`, "publisher"},
+	{"GET topics/{topic}/messages", "", readers},
 	{"GET topics/{topic}/partitions/{partition}/messages", "", readers},
 	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace", "", members + " " + admins},
 	{"GET topics/{topic}/partitions/{partition}/messages/{sequence}/trace?group={group}", "", members + " " + admins},

@@ -86,8 +86,7 @@ var messageTypes = map[string]goType{
 	"httpapi.messagePage": {"A page of a partition's messages", fields{
 		"messages": doc("The messages, oldest first"),
 	}},
-	"httpapi.recentPage":    {"A page of the messages of several partitions", fields{"scanned_to": timestamp}},
-	"httpapi.listedMessage": {about: "A stored message whose value may be cut"},
+	"httpapi.recentPage": {"A page of the messages of several partitions", fields{"scanned_to": timestamp}},
 	"httpapi.findResult": {"The messages that a search has found so far", fields{
 		"messages": doc("The matching messages"),
 		"indexed":  doc("Whether the topic has an index"),

@@ -13,6 +13,7 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
 	"github.com/mortarmq/mortarmq/internal/access"
 	"github.com/mortarmq/mortarmq/net/admin"
 	netclient "github.com/mortarmq/mortarmq/net/client"
@@ -43,6 +44,7 @@ type Options struct {
 	Connections func() []netclient.Connection
 	// Nodes returns the client address of each node of a cluster, by id.
 	Nodes func() map[int]string
+	Peers Peers
 }
 
 // API is the handler for Prefix.
@@ -52,7 +54,11 @@ type API struct {
 	spec      huma.API
 	waiting   chan struct{}
 	receivers receivers
-	overview  overviewCache
+	relay     relay
+	scans     chan struct{}
+
+	monitor     *monitor.Monitor
+	stopMonitor func()
 }
 
 // New returns the API. Close it before the broker stops.
@@ -66,10 +72,13 @@ func New(opts Options) *API {
 	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}
 	config.Security = []map[string][]string{{"token": {}}}
 	a := &API{opts: opts, mux: http.NewServeMux(), waiting: make(chan struct{}, maxWaiting)}
+	a.relay = relay{opts.Peers, opts.Nodes, make(chan struct{}, maxRelays)}
+	a.scans, a.monitor, a.stopMonitor = make(chan struct{}, maxScans), monitor.New(a.stats), func() {}
 	a.spec = humago.NewWithPrefix(a.mux, Prefix, config)
 	a.mux.HandleFunc("/", a.notFound)
 	serveDocument(a.mux, a.spec.OpenAPI())
 	a.addRoutes()
+	describeNodeParam(a.spec.OpenAPI())
 	return a
 }
 
@@ -79,6 +88,8 @@ func (a *API) addRoutes() {
 		group = topic + "/groups/{group}"
 	)
 	handle(a, "GET /cluster", "get-cluster", anyGrant, "Show health, replication and totals", a.getCluster)
+	handle(a, "GET /history", "get-history", anyGrant, "Show the rates and due messages of the last 15 minutes",
+		a.getHistory)
 	handle(a, "GET /connections", "list-connections", needs(access.ManageCluster), "List this node's client connections", a.listConnections)
 
 	handle(a, "GET /topics", "list-topics", anyGrant, "List topics", a.listTopics)
@@ -92,6 +103,8 @@ func (a *API) addRoutes() {
 		"Remove a partition's oldest messages, or preview that", connected(a, purgePartition))
 
 	handle(a, "POST "+topic+"/messages", "publish", needs(access.Publish), "Publish messages and wait until they are stored", connected(a, publish))
+	handle(a, "GET "+topic+"/messages", "list-messages", needs(access.Read),
+		"List, search or follow the messages of all partitions, newest first", connected(a, a.listRecent))
 	handle(a, "GET "+topic+"/partitions/{partition}/messages", "browse", needs(access.Read), "Read stored messages without a group", connected(a, browse))
 	handle(a, "GET "+topic+"/partitions/{partition}/messages/{sequence}/trace", "trace", needs(access.Describe), "Show a message's state in each group", connected(a, trace))
 	handle(a, "GET "+topic+"/find", "find", needs(access.Read), "Find messages by key or id", connected(a, find))
@@ -113,8 +126,11 @@ func (a *API) addRoutes() {
 	handle(a, "POST /dead-letters/{group}/redrive", "redrive", redrivesLetters, "Republish dead letters, or preview that", a.redrive)
 }
 
-// Close ends the group memberships of HTTP receivers.
-func (a *API) Close() { a.receivers.close() }
+// Close ends the history, and the group memberships of HTTP receivers.
+func (a *API) Close() {
+	a.stopMonitor()
+	a.receivers.close()
+}
 
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
@@ -130,6 +146,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
+	if a.relay.serve(w, r, who) {
+		return
+	}
 	a.mux.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))
 }
 

@@ -6,35 +6,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/cmd/internal/msgjson"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/admin"
 	netclient "github.com/mortarmq/mortarmq/net/client"
 )
-
-// overviewAge is how long requests share the statistics of all topics and groups, so that open consoles do not multiply their cost.
-const overviewAge = time.Second
-
-type overviewCache struct {
-	mu    sync.Mutex
-	taken time.Time
-	snap  *admin.Snapshot
-	err   error
-}
-
-func (a *API) sharedSnapshot(ctx context.Context) (*admin.Snapshot, time.Time, error) {
-	c := &a.overview
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if time.Since(c.taken) >= overviewAge {
-		c.snap, c.err = a.snapshot(context.WithoutCancel(ctx), coord.Everything)
-		c.taken = time.Now()
-	}
-	return c.snap, c.taken, c.err
-}
 
 type cluster struct {
 	Time         string      `json:"time" doc:"When the figures were taken"`
@@ -84,19 +63,23 @@ type latency struct {
 }
 
 func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
-	snap, taken, err := a.sharedSnapshot(ctx)
+	snap, err := a.snapshot(ctx, coord.Query{})
 	if snap == nil {
 		return cluster{}, err
 	}
 	who := callerOf(ctx)
 	out := cluster{
-		Time: msgjson.Time(taken), User: who.User(), NodeID: snap.NodeID, Version: snap.Version, UptimeS: int64(snap.Uptime.Seconds()), IOBackend: snap.IOBackend,
+		Time: msgjson.Time(time.Now()), User: who.User(), NodeID: snap.NodeID, Version: snap.Version, UptimeS: int64(snap.Uptime.Seconds()), IOBackend: snap.IOBackend,
 		LeaderID: -1, QuorumState: snap.Quorum.String(), Connections: snap.Connections, Nodes: a.nodes(snap), View: View{true},
 	}
 	out.Healthy, out.State = a.opts.Source.Healthy()
 	if s := snap.Coord; s != nil { // nil while the node recovers its data
 		out.LeaderID, out.LeaderEpoch, out.FeatureLevel, out.Stale = snap.LeaderID, s.Epoch, s.FeatureLevel, stale(snap)
-		out.Totals = totalsOf(who, s)
+		census, err := a.monitor.Census(ctx)
+		if err != nil {
+			return out, err
+		}
+		out.Time, out.Totals = msgjson.Time(census.Taken), totalsOf(who, census)
 		if s.E2E.Count > 0 {
 			out.Latency = &latency{s.E2E.P50Ms, s.E2E.P99Ms}
 		}
@@ -104,20 +87,21 @@ func (a *API) getCluster(ctx context.Context, _ *struct{}) (cluster, error) {
 	return out, nil
 }
 
-func totalsOf(who *caller, s *coord.Stats) (sum totals) {
-	for i := range s.Topics {
-		if t := &s.Topics[i]; who.sees(t.Name, "") {
+func totalsOf(who *caller, c *monitor.Census) (sum totals) {
+	all := who.sees("*", "*")
+	for name, t := range c.Topics {
+		if all || who.sees(name, "") {
 			sum.Topics++
 			sum.Published += t.Produced
 			sum.Bytes += t.ProducedBytes
 			sum.Acknowledged += t.Delivered
-			sum.DeadLettered += t.DLQ
+			sum.DeadLettered += t.DeadLettered
 			sum.Messages += t.Messages
 			sum.DiskBytes += t.DiskBytes
 		}
 	}
-	for i := range s.Groups {
-		if g := &s.Groups[i]; who.sees(g.Topic, g.Name) {
+	for name, g := range c.Groups {
+		if all || who.sees(name.Topic, name.Group) {
 			sum.Groups++
 			sum.Due += g.Due
 		}

@@ -33,8 +33,14 @@ type groupState struct {
 	MemberCount int `json:"member_count"`
 }
 
-func (a *API) listGroups(ctx context.Context, in *listGroupsInput) (groupList, error) {
-	p, err := a.snapshotPage(ctx, coord.Query{Groups: true, Topic: in.Topic}, in.Paging)
+type sortedGroupsInput struct {
+	Paging
+	Topic string `query:"topic" maxLength:"255" doc:"Only the groups of this topic"`
+	Sort  string `query:"sort" enum:"name,due" default:"name" doc:"A figure sorts largest first, as of the last 1 to 10 s"`
+}
+
+func (a *API) listGroups(ctx context.Context, in *sortedGroupsInput) (groupList, error) {
+	p, err := a.snapshotPage(ctx, coord.Query{Groups: true, Topic: in.Topic}, in.Paging, order(in.Sort))
 	if err != nil {
 		return groupList{}, err
 	}

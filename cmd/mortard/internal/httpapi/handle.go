@@ -60,6 +60,9 @@ func connected[In, Out any](a *API, h func(context.Context, *client.Client, *In)
 }
 
 func (a *API) dial(ctx context.Context) (*client.Client, error) {
+	if err := needToken(ctx); err != nil {
+		return nil, err
+	}
 	who := callerOf(ctx)
 	return a.opts.Dial(ctx, who.token, who.remote, client.WithName(who.userAgent))
 }

@@ -17,12 +17,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
-const (
-	// maxLettersScanned bounds the work of one list request whose filter matches little.
-	maxLettersScanned = 100_000
-	// redriveTimeout bounds one redrive. Its progress is kept, so it can be repeated.
-	redriveTimeout = 2 * time.Minute
-)
+// redriveTimeout bounds one redrive. Its progress is kept, so it can be repeated.
+const redriveTimeout = 2 * time.Minute
 
 func readsLetters(_, group string) (access.Need, bool) {
 	return access.Need{Action: access.Read, Topic: letterTopic(group)}, true
@@ -38,14 +34,27 @@ type LetterQuery struct {
 	Sequence     uint64 `query:"sequence" doc:"Only the dead letter with this sequence"`
 	Topic        string `query:"topic" doc:"Only messages from this topic"`
 	Key          string `query:"key" doc:"Only messages with this key"`
+	Contains     string `query:"contains" maxLength:"255" doc:"Only messages with this text in the key, the value or the error. Case is ignored"`
 	Reason       string `query:"reason" doc:"nack, expired, connection, rejected or undecided"`
 	Since        string `query:"since" doc:"Dead-lettered at or after an RFC 3339 time, or an age such as 90m"`
 	Until        string `query:"until" doc:"Dead-lettered before such a time or age"`
 	ReplicaGroup string `query:"replica_group" maxLength:"255" doc:"With spread topics: only this replica group. Each numbers its own dead letters"`
 }
 
-func (q *LetterQuery) filter(state string) (f dlq.Filter, err error) {
-	f = dlq.Filter{Sequence: q.Sequence, Topic: q.Topic, State: state}
+// letterFilter adds a search text to a dlq.Filter.
+type letterFilter struct {
+	dlq.Filter
+	text foldedText
+}
+
+func (f *letterFilter) Match(l *dlq.Letter) bool { return f.Filter.Match(l) && f.found(l) }
+func (f *letterFilter) MatchRedrive(l *dlq.Letter) bool {
+	return f.Filter.MatchRedrive(l) && f.found(l)
+}
+func (f *letterFilter) found(l *dlq.Letter) bool { return f.text.in(l.Key, l.Value, []byte(l.Error)) }
+
+func (q *LetterQuery) filter(state string) (f letterFilter, err error) {
+	f = letterFilter{dlq.Filter{Sequence: q.Sequence, Topic: q.Topic, State: state}, searchText(q.Contains)}
 	if q.Key != "" {
 		f.Key = &q.Key
 	}
@@ -99,6 +108,8 @@ type letterPage struct {
 	Next      uint64       `json:"next,omitempty" doc:"Present while there may be more: the value of from for the next page"`
 	NextGroup string       `json:"next_replica_group,omitempty" doc:"With spread topics: the value of from_replica_group for the next page"`
 	Open      uint64       `json:"open" doc:"Dead letters that have not been redriven, whatever the filter"`
+	Scanned   uint64       `json:"scanned" doc:"How many dead letters were examined"`
+	ScannedTo string       `json:"scanned_to,omitempty" doc:"When the last of them was dead-lettered, in RFC 3339"`
 	Coverage
 }
 
@@ -119,16 +130,19 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 	if start < 0 {
 		return out, out.missing(invalid("from_replica_group is %q: use the value of next_replica_group", in.FromGroup))
 	}
-	scanned, size, from := 0, 0, in.From
+	size, from, deadline := 0, in.From, time.Now().Add(scanTime)
+	var ended time.Time
 	for _, s := range stores.List[start:] {
 		err = s.Each(ctx, max(from, f.Sequence, 1), requestTimeout, func(l *dlq.Letter) error {
 			if f.Sequence != 0 && l.Sequence > f.Sequence {
 				return dlq.Stop
 			}
-			if scanned++; scanned > maxLettersScanned || size >= maxPageBytes || len(out.Letters) == in.Limit {
+			spent := out.Scanned == maxScanned || out.Scanned > 0 && time.Now().After(deadline)
+			if spent || size >= maxPageBytes || len(out.Letters) == in.Limit {
 				out.Next, out.NextGroup = l.Sequence, s.ReplicaGroup
 				return dlq.Stop
 			}
+			out.Scanned, ended = out.Scanned+1, time.UnixMilli(int64(l.Envelope.EndedMs))
 			if f.Match(l) {
 				out.Letters = append(out.Letters, deadLetter{msgjson.DeadLetterOf(l), stat.IDString(l.Envelope.ProducerID)})
 				size += sizeOf(l.Key, l.Value, l.Properties) + len(l.Error)
@@ -142,6 +156,7 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 			break
 		}
 	}
+	out.ScannedTo = msgjson.Time(ended)
 	return out, nil
 }
 

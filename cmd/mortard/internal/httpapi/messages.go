@@ -26,6 +26,9 @@ type storedMessage struct {
 	Redriven  bool   `json:"redriven,omitempty" doc:"It was republished from a dead-letter topic"`
 	msgjson.Content
 	DeadLetter *originalMessage `json:"dead_letter,omitempty" doc:"In a dead-letter topic: the original message, without its envelope"`
+
+	Truncated  bool `json:"truncated,omitempty" doc:"The value was cut to the parameter value_bytes. The partition's route returns all of it"`
+	ValueBytes int  `json:"value_bytes,omitempty" doc:"If it was cut: the length of the whole value, or of a dead letter's original one"`
 }
 
 // originalMessage is the message in a dead letter.

@@ -24,7 +24,7 @@ func (a *API) snapshot(ctx context.Context, q coord.Query) (*admin.Snapshot, err
 // entry names a topic, or a group of it.
 type entry struct{ topic, group string }
 
-// listPage is one page of topics or groups, sorted as entries are.
+// listPage is one page of topics or groups.
 type listPage struct {
 	topics []admin.Topic
 	groups []admin.Group
@@ -39,7 +39,7 @@ func (e entry) compare(o entry) int {
 
 // snapshotPage returns one page of the topics or groups that q asks for and the caller may see. Collecting statistics pauses delivery, so a
 // first pass gets only the names.
-func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging) (out listPage, err error) {
+func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging, by order) (out listPage, err error) {
 	var all []entry
 	q.Filter = &coord.Filter{Keep: func(topic, group string) bool {
 		all = append(all, entry{topic, group})
@@ -69,7 +69,9 @@ func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging) (out li
 	all = slices.DeleteFunc(all, func(e entry) bool {
 		return !strings.Contains(e.topic, p.Contains) && !strings.Contains(e.group, p.Contains) || !who.sees(e.topic, e.group)
 	})
-	slices.SortFunc(all, entry.compare)
+	if err := by.sortEntries(ctx, a.monitor, all, out); err != nil {
+		return out, err
+	}
 	wanted := map[entry]bool{}
 	for _, e := range page(all, p) {
 		wanted[e] = true
@@ -81,8 +83,7 @@ func (a *API) snapshotPage(ctx context.Context, q coord.Query, p Paging) (out li
 	}
 	out.topics = append(slices.DeleteFunc(out.topics, func(t admin.Topic) bool { return !wanted[entry{t.Name, ""}] }), snap.Topics()...)
 	out.groups = append(slices.DeleteFunc(out.groups, func(g admin.Group) bool { return !wanted[entry{g.Topic, g.Group}] }), snap.Groups()...)
-	slices.SortStableFunc(out.topics, func(x, y admin.Topic) int { return strings.Compare(x.Name, y.Name) })
-	slices.SortStableFunc(out.groups, func(x, y admin.Group) int { return entry{x.Topic, x.Group}.compare(entry{y.Topic, y.Group}) })
+	by.sortPage(out)
 	out.total, out.View, out.Coverage = len(all), View{stale(snap)}, whole.Coverage
 	return out, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/mortard/internal/monitor"
 	"github.com/mortarmq/mortarmq/engine/coord"
 	"github.com/mortarmq/mortarmq/net/admin"
 	"github.com/mortarmq/mortarmq/protocol"
@@ -22,10 +23,17 @@ type topicList struct {
 type topicState struct {
 	admin.Topic
 	Stored uint64 `json:"stored" doc:"Sequences that retention has not removed, including those of compacted and aborted messages"`
+
+	PublishRate *float64 `json:"published_per_s,omitempty" doc:"In a list: from the newest sample of /history, if it covers the topic"`
 }
 
-func (a *API) listTopics(ctx context.Context, in *Paging) (topicList, error) {
-	p, err := a.snapshotPage(ctx, coord.Query{Topics: true}, *in)
+type listTopicsInput struct {
+	Paging
+	Sort string `query:"sort" enum:"name,disk_bytes,messages" default:"name" doc:"A figure sorts largest first, as of the last 1 to 10 s"`
+}
+
+func (a *API) listTopics(ctx context.Context, in *listTopicsInput) (topicList, error) {
+	p, err := a.snapshotPage(ctx, coord.Query{Topics: true}, in.Paging, order(in.Sort))
 	if err != nil {
 		return topicList{}, err
 	}
@@ -33,6 +41,9 @@ func (a *API) listTopics(ctx context.Context, in *Paging) (topicList, error) {
 	for _, t := range p.topics {
 		state := stateOf(callerOf(ctx), t)
 		state.PartitionStats = nil
+		if f, ok := a.monitor.Latest(monitor.Selection{Name: monitor.Name{Topic: t.Name}}); ok && t.Placement == nil {
+			state.PublishRate = new(rounded(f.Published))
+		}
 		list.Topics = append(list.Topics, state)
 	}
 	return list, nil

@@ -1,0 +1,44 @@
+package httpapi
+
+import (
+	"encoding/base64"
+	"encoding/binary"
+	"math"
+
+	"github.com/mortarmq/mortarmq/client"
+)
+
+// A cursor holds the Last of some ranges, which are sorted by partition. Each has two varints: how many partitions were
+// left out before it, and its Last. A cursor grants nothing, so it needs no signature.
+
+func encodeCursor(ranges []client.PartitionRange) string {
+	var b []byte
+	next := uint64(0)
+	for _, r := range ranges {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(r.Partition)-next), r.Last)
+		next = uint64(r.Partition) + 1
+	}
+	return base64.RawURLEncoding.EncodeToString(b)
+}
+
+// decodeCursor returns ranges that start at 1. name is the parameter that had the text.
+func decodeCursor(name, text string) (ranges []client.PartitionRange, err error) {
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	valid := err == nil
+	take := func(most uint64) uint64 {
+		v, n := binary.Uvarint(b)
+		if valid = valid && n > 0 && v <= most; valid {
+			b = b[n:]
+		}
+		return v
+	}
+	for next := uint64(0); valid && len(b) > 0; next++ {
+		next += take(math.MaxUint16)
+		ranges = append(ranges, client.PartitionRange{Partition: uint16(next), Start: 1, Last: take(math.MaxInt64 / maxMerged)})
+		valid = valid && next < math.MaxUint16 && len(ranges) <= maxMerged
+	}
+	if !valid {
+		return nil, invalid("%s is not a cursor: use the value of %[1]s from an earlier response", name)
+	}
+	return ranges, nil
+}

@@ -1,0 +1,213 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/mortarmq/mortarmq/internal/access"
+)
+
+// A GET with the parameter node is served by that node. The request travels over the peer connections, because the
+// nodes need not be able to reach each other's admin ports.
+
+const (
+	nodeParam  = "node"
+	leaderNode = "leader"
+	// viaHeader has the id of the node that relayed a request.
+	viaHeader = "Mortarmq-Via"
+	// RelayPrefix starts a relayed request. It is as long as the token digest that starts a forwarded Kafka request.
+	RelayPrefix = "mortarmq http api relay, form 1\n"
+
+	// maxRelays bounds a node's relayed requests in progress. Others wait.
+	maxRelays    = 16
+	relayTimeout = requestTimeout + time.Second
+	// leaderPoll is how often a request to the leader checks that the node still leads.
+	leaderPoll = 250 * time.Millisecond
+)
+
+// Peers connects the API to the other nodes of a cluster.
+type Peers struct {
+	Self int
+	// Leader returns the leader's id, or -1 if none is known.
+	Leader func() int
+	// Call passes a request to another node's API.ServeRelayed.
+	Call func(ctx context.Context, node int, request []byte) ([]byte, error)
+	// Exposed means that Call does not encrypt although the client port does, so it must not carry tokens.
+	Exposed bool
+}
+
+// relayedRequest follows RelayPrefix. The response is a status of two bytes and the body.
+type relayedRequest struct {
+	URI       string
+	Identity  access.Identity
+	UserAgent string
+	// Token is withheld from exposed connections. A request that turns out to need it is declined.
+	Token    []byte
+	Withheld bool
+}
+
+// relay sends requests to other nodes.
+type relay struct {
+	Peers
+	nodes func() map[int]string
+	slots chan struct{}
+}
+
+// describeNodeParam adds the parameter to every GET. The handlers never see it.
+func describeNodeParam(doc *huma.OpenAPI) {
+	param := &huma.Param{
+		Name: nodeParam, In: "query", Schema: &huma.Schema{Type: huma.TypeString, Pattern: "^(leader|[0-9]{1,5})$"},
+		Description: "The node that is to respond: its id, or leader. If the leader cannot be asked, the node that " +
+			"got the request responds itself, as it does by default",
+	}
+	for _, path := range doc.Paths {
+		if path.Get != nil {
+			path.Get.Parameters = append(path.Get.Parameters, param)
+		}
+	}
+}
+
+// serve takes the parameter node off a GET, and reports whether it has responded. Otherwise this node must.
+func (y *relay) serve(w http.ResponseWriter, r *http.Request, who *caller) bool {
+	query := r.URL.Query()
+	if r.Method != http.MethodGet || !query.Has(nodeParam) {
+		return false
+	}
+	asked := query.Get(nodeParam)
+	query.Del(nodeParam)
+	r.URL.RawQuery = query.Encode()
+	node, refusal := y.resolve(asked)
+	if refusal != nil {
+		writeProblem(w, refusal)
+		return true
+	}
+	if node == y.Self || node < 0 {
+		return false
+	}
+	response, err := y.call(r, who, node, asked == leaderNode)
+	if err != nil {
+		if asked != leaderNode {
+			writeProblem(w, problem(http.StatusServiceUnavailable, "asking node %d: %v", node, err))
+		}
+		return asked != leaderNode
+	}
+	status, contentType := int(binary.BigEndian.Uint16(response)), problemType
+	if status == http.StatusOK {
+		contentType = "application/json"
+	}
+	w.Header().Set("Content-Type", contentType)
+	w.Header().Set(viaHeader, strconv.Itoa(y.Self))
+	w.WriteHeader(status)
+	_, _ = w.Write(response[2:]) // fails only if the client has gone
+	return true
+}
+
+func (y *relay) resolve(asked string) (int, *huma.ErrorModel) {
+	if asked == leaderNode {
+		return y.Leader(), nil
+	}
+	id, err := strconv.ParseUint(asked, 10, 16)
+	if _, known := y.nodes()[int(id)]; err != nil || !known && int(id) != y.Self {
+		return 0, problem(http.StatusUnprocessableEntity, "node is %.32q: use leader, or an id from %s/cluster", asked, Prefix)
+	}
+	return int(id), nil
+}
+
+func (y *relay) call(r *http.Request, who *caller, node int, whileLeader bool) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(r.Context(), relayTimeout)
+	defer cancel()
+	if whileLeader {
+		go func() {
+			defer cancel()
+			for ctx.Err() == nil && y.Leader() == node {
+				time.Sleep(leaderPoll)
+			}
+		}()
+	}
+	select {
+	case y.slots <- struct{}{}:
+		defer func() { <-y.slots }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	request := relayedRequest{URI: r.URL.RequestURI(), Identity: who.Identity(), UserAgent: who.userAgent}
+	if request.Withheld = y.Exposed && who.token != ""; !request.Withheld {
+		request.Token = []byte(who.token)
+	}
+	text, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+	response, err := y.Call(ctx, node, append([]byte(RelayPrefix), text...))
+	if err == nil && (len(response) < 2 || http.StatusText(int(binary.BigEndian.Uint16(response))) == "") {
+		err = errors.New("the response has no status")
+	}
+	return response, err
+}
+
+// withheldKey holds an *atomic.Bool in the context of a request that came without its token. A handler that needs the
+// token sets it.
+type withheldKey struct{}
+
+// needToken returns an error if the request's token was withheld.
+func needToken(ctx context.Context) error {
+	if needed, ok := ctx.Value(withheldKey{}).(*atomic.Bool); ok {
+		needed.Store(true)
+		return errors.New("the request was relayed without its token")
+	}
+	return nil
+}
+
+// ServeRelayed serves a request from another node, which has checked where it came from. This node's grants apply.
+// It reports false if the request cannot be read, its user is unknown here, or it needs a token that was withheld.
+func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, served bool) {
+	// As under net/http, a handler's panic must not end the process. It recurs, and is logged, on the other node.
+	defer func() { served = recover() == nil && served }()
+	var request relayedRequest
+	if json.Unmarshal(bytes.TrimPrefix(text, []byte(RelayPrefix)), &request) != nil || !strings.HasPrefix(request.URI, Prefix) {
+		return nil, false
+	}
+	session, known := a.opts.Gate.Access.Resume(request.Identity, "http")
+	if !known || !session.HasGrants() {
+		return nil, false
+	}
+	who := &caller{Session: session, token: string(request.Token), remote: request.Identity.Addr, userAgent: request.UserAgent}
+	ctx = context.WithValue(ctx, callerKey{}, who)
+	var needed atomic.Bool
+	if request.Withheld {
+		ctx = context.WithValue(ctx, withheldKey{}, &needed)
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, request.URI, http.NoBody)
+	if err != nil {
+		return nil, false
+	}
+	w := &relayedResponse{header: http.Header{}, bytes: binary.BigEndian.AppendUint16(nil, http.StatusOK)}
+	a.mux.ServeHTTP(w, r)
+	return w.bytes, !needed.Load() && w.header.Get("Location") == ""
+}
+
+// relayedResponse is a ResponseWriter that encodes a response for the other node.
+type relayedResponse struct {
+	header http.Header
+	bytes  []byte
+}
+
+func (w *relayedResponse) Header() http.Header { return w.header }
+func (w *relayedResponse) WriteHeader(status int) {
+	binary.BigEndian.PutUint16(w.bytes, uint16(status))
+}
+
+func (w *relayedResponse) Write(b []byte) (int, error) {
+	w.bytes = append(w.bytes, b...)
+	return len(b), nil
+}
