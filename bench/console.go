@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,23 +17,33 @@ const (
 	consoleName = "console"
 	unwatched   = "unwatched"
 	watched     = "watched"
+	tailed      = "live tail"
 	// consoleTopicsPer is the number of Config.CatchupMessages for each topic: 10 000 topics by default.
 	consoleTopicsPer = 100
 	// scrapeInterval is the length of a run, which has one scrape. A Config.Duration below a fifth of it shortens the run.
 	scrapeInterval = 15 * time.Second
+	// These are the intervals of the console's pages.
 	consoleRefresh = 2 * time.Second
+	tailRefresh    = time.Second
 )
 
 func (l *caseList) consoleCases(w string) {
-	for _, variant := range []string{unwatched, watched} {
+	for _, variant := range []string{unwatched, watched, tailed} {
 		l.list = append(l.list, benchCase{workload: w, variant: variant, system: mortardName, durable: true, size: kib, alone: publishAmongTopics})
 	}
 }
 
 func consoleGoals() []goal {
-	return []goal{{what: "publish p99 with a console and scrapes / without", bound: 1.2, most: true, value: func(m *medians) (float64, bool) {
-		return m.of(consoleName, watched, mortardName, kib, p99) / m.of(consoleName, unwatched, mortardName, kib, p99), !m.bad
-	}}}
+	over := func(variant string) func(*medians) (float64, bool) {
+		return func(m *medians) (float64, bool) {
+			tail := func(variant string) float64 { return m.of(consoleName, variant, mortardName, kib, p99) }
+			return tail(variant) / tail(unwatched), !m.bad
+		}
+	}
+	return []goal{
+		{what: "publish p99 with a console and scrapes / without", bound: 1.2, most: true, value: over(watched)},
+		{what: "publish p99 with a live tail / without", bound: 1.2, most: true, value: over(tailed)},
+	}
 }
 
 func publishAmongTopics(ctx context.Context, r *runner, s *Sample) error {
@@ -52,9 +63,12 @@ func publishAmongTopics(ctx context.Context, r *runner, s *Sample) error {
 		running, stop := context.WithTimeout(ctx, min(scrapeInterval, 5*r.cfg.Duration))
 		defer stop()
 		watcher := make(chan error, 1)
-		if s.Variant == watched {
-			go func() { watcher <- watchAsOperator(ctx, running.Done(), "http://"+m.nodes[0].AdminAddr) }()
-		} else {
+		switch base := "http://" + m.nodes[0].AdminAddr; s.Variant {
+		case watched:
+			go func() { watcher <- watchAsOperator(ctx, running.Done(), base) }()
+		case tailed:
+			go func() { watcher <- tailAsOperator(ctx, running.Done(), base) }()
+		default:
 			watcher <- nil
 		}
 		latencies := newHist()
@@ -85,9 +99,10 @@ func declareMany(addr string, topics int) error {
 func watchAsOperator(ctx context.Context, done <-chan struct{}, base string) error {
 	refresh := time.NewTicker(consoleRefresh)
 	defer refresh.Stop()
-	err := drain(ctx, base+"/metrics")
+	err := fetchAdmin(ctx, base+"/metrics", nil)
 	for err == nil {
-		err = errors.Join(drain(ctx, base+"/api/v1/cluster"), drain(ctx, base+"/api/v1/topics?limit=50"))
+		err = errors.Join(fetchAdmin(ctx, base+"/api/v1/cluster?node=leader", nil),
+			fetchAdmin(ctx, base+"/api/v1/topics?node=leader&offset=0&limit=50&sort=disk_bytes", nil))
 		select {
 		case <-done:
 			return err
@@ -97,13 +112,44 @@ func watchAsOperator(ctx context.Context, done <-chan struct{}, base string) err
 	return err
 }
 
-// drain reads a response without decompressing it, which a scraper would do on another host.
-func drain(ctx context.Context, url string) error {
+// tailAsOperator sends, until done, the requests of a console that tails the topic which is being published to.
+func tailAsOperator(ctx context.Context, done <-chan struct{}, base string) error {
+	refresh := time.NewTicker(tailRefresh)
+	defer refresh.Stop()
+	messages := base + "/api/v1/topics/" + topicName + "/messages?node=leader&limit=50&after="
+	var page struct {
+		After   string
+		Scanned int
+	}
+	for turn, shown := time.Duration(0), 0; ; turn += tailRefresh {
+		err := fetchAdmin(ctx, messages+page.After, &page)
+		if shown += page.Scanned; err == nil && turn%consoleRefresh == 0 {
+			err = fetchAdmin(ctx, base+"/api/v1/cluster?node=leader", nil)
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case <-done:
+			if shown == 0 && turn > 0 {
+				return errors.New("the live tail showed no message")
+			}
+			return nil
+		case <-refresh.C:
+		}
+	}
+}
+
+// fetchAdmin decodes a response into out. If that is nil, it reads the response without decompressing it, which a scraper
+// would do on another host.
+func fetchAdmin(ctx context.Context, url string, out any) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
-	req.Header.Set("Accept-Encoding", "gzip")
+	if out == nil {
+		req.Header.Set("Accept-Encoding", "gzip")
+	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return err
@@ -111,6 +157,9 @@ func drain(ctx context.Context, url string) error {
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s", url, resp.Status)
+	}
+	if out != nil {
+		return json.NewDecoder(resp.Body).Decode(out)
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	return err
