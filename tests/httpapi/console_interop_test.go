@@ -21,7 +21,7 @@ import (
 const markup = `<img/src=x/onerror=alert(1)&"'`
 
 // TestInteropConsole drives the console in Chromium; cmd/mortard/internal/console/test/tour.js has the steps.
-// MORTARMQ_SCREENSHOTS names a directory for a picture of each page.
+// MORTARMQ_SCREENSHOTS names a directory for pictures of each page, at desktop and phone widths.
 func TestInteropConsole(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -30,7 +30,7 @@ func TestInteropConsole(t *testing.T) {
 	cluster := startCluster(t, map[string]any{"auth_file": authFile(t, map[string]grants{"ops": allGrants})})
 	leader, err := cluster.Leader(ctx, 0, 1, 2)
 	check(t, err)
-	c, err := client.Dial(ctx, cluster.Addrs(), client.WithToken("ops"), client.WithLogger(nil))
+	c, err := client.Dial(ctx, cluster.Addrs(), client.WithToken("ops"), client.WithName("shop@test"), client.WithLogger(nil))
 	check(t, err)
 	defer c.Close()
 	runShop(ctx, t, c)
@@ -38,7 +38,7 @@ func TestInteropConsole(t *testing.T) {
 	tour := exec.CommandContext(ctx, "node", "test/tour.js")
 	tour.Dir = "../../cmd/mortard/internal/console"
 	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=ops", "LEADER_ID="+strconv.Itoa(leader),
-		"LEADER_PID="+strconv.Itoa(cluster.Node(leader).PID()), "LEADER="+cluster.Node(leader).AdminAddr, "FOLLOWER="+cluster.Node((leader+1)%3).AdminAddr)
+		"LEADER_PID="+strconv.Itoa(cluster.Node(leader).PID()), "FOLLOWER="+cluster.Node((leader+1)%3).AdminAddr)
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -74,8 +74,13 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 	n := 1000
 	order := func() *client.Future {
 		n++
+		note := ""
+		if n == 1042 {
+			note = `,"customer":9007199254740993,"gift":{"wrap":true,"note":"fragile"}`
+		}
+		value := fmt.Appendf(nil, `{"order":%d,"items":%d,"total_cents":%d%s}`, n, n%5+1, n*37%9000+500, note)
 		return producers["orders"].SendAsync(ctx, client.Record{
-			Key: fmt.Appendf(nil, "order-%d", n), Value: fmt.Appendf(nil, `{"order":%d,"items":%d,"total_cents":%d}`, n, n%5+1, n*37%9000+500),
+			Key: fmt.Appendf(nil, "order-%d", n), Value: value,
 			Properties: client.Properties{Tag: "created", Headers: []client.Header{{Name: "content-type", Value: []byte("application/json")}}},
 		})
 	}

@@ -35,6 +35,9 @@ export function search(query) {
  */
 const exactMembers = (name, value, context) => (name === "member" && value ? (context?.source ?? String(value)) : value);
 
+/** The node that serves this console, if it passed the last request for /cluster to the leader. @type {number | undefined} */
+export let via;
+
 /**
  * Calls the API. A 401 response also fires "unauthorized" on the window.
  * @template T
@@ -50,6 +53,7 @@ export async function request(method, route, { query = {}, body, signal } = {}) 
   const response = await fetch("../api/v1" + route + search(query), { method, headers, signal, body: JSON.stringify(body) }).catch((cause) => {
     throw new Error("This node is not responding. In a cluster, the console of any other node works too.", { cause });
   });
+  if (route === "/cluster") via = response.headers.has("Mortarmq-Via") ? Number(response.headers.get("Mortarmq-Via")) : undefined;
   if (response.ok) return JSON.parse(await response.text(), exactMembers);
   if (response.status === 401) dispatchEvent(new Event("unauthorized"));
   /** @type {{detail?: string, errors?: {message: string, location: string}[]}} */
@@ -59,10 +63,11 @@ export async function request(method, route, { query = {}, body, signal } = {}) 
 }
 
 /**
+ * Asks the leader unless the query names a node, so that every node's console shows the same.
  * @template T
  * @param {string} route
  * @param {AbortSignal} [signal]
  * @param {Query} [query]
  * @returns {Promise<T>}
  */
-export const get = (route, signal, query) => request("GET", route, { signal, query });
+export const get = (route, signal, query) => request("GET", route, { signal, query: { node: "leader", ...query } });

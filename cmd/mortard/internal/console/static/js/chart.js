@@ -1,10 +1,12 @@
-// Live line charts of the last five minutes.
+// Line charts of a History.
 
 import uPlot from "../vendor/uplot.js";
 import { card, h } from "./dom.js";
 import { compact } from "./format.js";
 
-const spanSeconds = 300;
+/** @import { History } from "./history.js" */
+/** @import { Sample } from "./types.js" */
+
 const minSpanSeconds = 60;
 const height = 170;
 
@@ -13,48 +15,6 @@ const colors = ["#e0693a", "#3d8be0"];
 const ink = "#858b94";
 const grid = { stroke: "#858b9430", width: 1 };
 
-/** Samples of a few series. It can outlive the charts that show it. */
-export class History extends EventTarget {
-  /** @param {string[]} labels */
-  constructor(...labels) {
-    super();
-    this.labels = labels;
-    /** @type {[number[], ...(number | null)[][]]} */
-    this.data = [[], ...labels.map(() => [])];
-    /** @type {{at: number, counters: number[]} | undefined} */
-    this.previous = undefined;
-  }
-
-  /**
-   * @param {number} at Unix milliseconds
-   * @param {...(number | null)} values
-   */
-  add(at, ...values) {
-    const [times, ...series] = this.data;
-    if (at / 1000 <= (times.at(-1) ?? 0)) return;
-    times.push(at / 1000);
-    series.forEach((samples, i) => samples.push(values[i]));
-    while (times[0] < at / 1000 - spanSeconds) this.data.forEach((samples) => samples.shift());
-    this.dispatchEvent(new Event("change"));
-  }
-
-  /**
-   * Adds the rates per second of counters. A counter that fell was reset, which leaves a gap.
-   * @param {number} at Unix milliseconds
-   * @param {...number} counters
-   */
-  addCounters(at, ...counters) {
-    const before = this.previous;
-    this.previous = { at, counters };
-    if (before) this.add(at, ...counters.map((n, i) => (n < before.counters[i] ? null : ((n - before.counters[i]) * 1000) / (at - before.at))));
-  }
-
-  /** @param {number} series */
-  latest(series) {
-    return this.data[series + 1].at(-1);
-  }
-}
-
 /** @param {number} seconds */
 const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString("sv-SE");
 
@@ -62,8 +22,15 @@ const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString("sv-SE");
  * @param {AbortSignal} signal
  * @param {string} title
  * @param {History} history
+ * @param {Record<string, (sample: Sample) => number | undefined>} series by label
  */
-export function chart(signal, title, history) {
+function chart(signal, title, history, series) {
+  /** @returns {[number[], ...(number | null)[][]]} */
+  const read = () => [
+    history.samples.map((s) => Date.parse(s.time) / 1000),
+    ...Object.values(series).map((value) => history.samples.map((s) => (s.partial && history.of.topic ? null : value(s) ?? null))),
+  ];
+  let data = read();
   const holder = h("div", { role: "img", ariaLabel: `Chart: ${title}` });
   const plot = new uPlot({
     width: 280,
@@ -71,24 +38,24 @@ export function chart(signal, title, history) {
     padding: [8, 24, 0, 0],
     cursor: { y: false, drag: { x: false } },
     scales: {
-      x: { range: () => timeRange(history.data[0]) },
+      x: { range: () => timeRange(data[0]) },
       y: { range: (_, __, max) => [0, max > 0 ? max * 1.15 : 1] },
     },
     axes: [
       { stroke: ink, grid: { show: false }, ticks: grid, size: 30, space: 80, values: (_, ticks) => ticks.map(clock) },
       { stroke: ink, grid, ticks: { show: false }, size: 46, values: (_, ticks) => ticks.map(compact) },
     ],
-    series: [{}, ...history.labels.map((label, i) => ({
+    series: [{}, ...Object.keys(series).map((label, i) => ({
       label, stroke: colors[i], fill: colors[i] + "1a", width: 1.75, points: { show: false },
       /** @type {uPlot.Series.Value} */
       value: (_, value, __, hovered) => {
-        const shown = hovered === null ? history.latest(i) : value;
+        const shown = hovered === null ? data[i + 1].at(-1) : value;
         return shown == null ? "–" : compact(shown);
       },
     }))],
-  }, history.data, holder);
+  }, data, holder);
   history.addEventListener("change", () => {
-    plot.setData(history.data);
+    plot.setData((data = read()));
     plot.setLegend({ idx: plot.legend.idx ?? undefined });
   }, { signal });
   const resize = new ResizeObserver(() => holder.clientWidth && plot.setSize({ width: holder.clientWidth, height }));
@@ -99,6 +66,19 @@ export function chart(signal, title, history) {
   });
   return card(title, holder);
 }
+
+/** @typedef {(signal: AbortSignal, history: History) => HTMLElement} Chart */
+
+/** @type {Chart} */
+export const rateChart = (signal, history) =>
+  chart(signal, "Messages per second", history, { Published: (s) => s.published_per_s, Acknowledged: (s) => s.acknowledged_per_s });
+
+/** @type {Chart} */
+export const dueChart = (signal, history) => chart(signal, "Due messages", history, { Due: (s) => s.due });
+
+/** @type {Chart} */
+export const latencyChart = (signal, history) =>
+  chart(signal, "Publish to acknowledgement, ms", history, { p99: (s) => s.latency?.p99_ms, p50: (s) => s.latency?.p50_ms });
 
 /**
  * @param {number[]} times

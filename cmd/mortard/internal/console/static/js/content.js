@@ -1,12 +1,16 @@
 // Shows messages' keys, values and properties.
 
 import { path } from "./api.js";
-import { facts, h, link, muted, table } from "./dom.js";
-import { count, time } from "./format.js";
+import { button, facts, h, link, muted, render, row, table } from "./dom.js";
+import { bytes, count, plural, time } from "./format.js";
+import { dialog } from "./forms.js";
+import { formatJSON } from "./json.js";
 
 /** @import { Content, Message } from "./types.js" */
 
 const previewLength = 120;
+/** How many characters precede a search hit in a preview. */
+const markContext = 12;
 const valueLength = 200_000;
 
 /** Why a delivery failed, by the broker's name for it. @type {Record<string, string>} */
@@ -21,18 +25,34 @@ const reasons = {
 /** @param {string} reason */
 export const explain = (reason) => reasons[reason] ?? reason;
 
+/** @param {string} text */
+const escaped = (text) => text.replace(/[\p{Cc}\p{Bidi_Control}]/gu, (c) => (c === "\n" ? "\\n" : `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`));
+
 /**
  * Returns one line of text or binary data. Control and direction characters are shown as escapes.
  * @param {string | undefined} text
  * @param {string | undefined} base64
- * @param {number} [length]
+ * @param {{length?: number, mark?: string}} [options] the line shows and marks the first place that has the text mark
  */
-export function preview(text, base64, length = previewLength) {
-  const shown = text ?? base64;
-  if (!shown) return muted("–");
-  const visible = shown.slice(0, length).replace(/[\p{Cc}\p{Bidi_Control}]/gu, (c) => (c === "\n" ? "\\n" : `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`));
-  return h("code", {}, base64 && muted("base64 "), visible, shown.length > length && "…");
+export function preview(text, base64, { length = previewLength, mark = "" } = {}) {
+  const whole = text ?? base64;
+  if (!whole) return muted("–");
+  const found = mark && text ? new RegExp(mark.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"), "iu").exec(text) : null;
+  const [from, to] = found ? [found.index, found.index + found[0].length] : [0, 0];
+  const start = length < Infinity && from > 2 * markContext ? from - markContext : 0;
+  const end = Math.max(start + length, to);
+  return h("code", {}, base64 && muted("base64 "), start > 0 && "…", escaped(whole.slice(start, from)),
+    found && h("mark", {}, escaped(found[0])), escaped(whole.slice(to, end)), whole.length > end && "…");
 }
+
+/**
+ * Returns a preview of a value that opens all of it.
+ * @param {Content} m
+ * @param {string | undefined} mark
+ * @param {() => unknown} onclick
+ */
+export const valueButton = (m, mark, onclick) =>
+  h("button", { type: "button", className: "value", title: "Show the message", onclick }, preview(m.value, m.value_base64, { mark }));
 
 /**
  * @param {string} topic
@@ -45,15 +65,32 @@ export const messageRoute = (topic, partition, sequence) => path`/topics/${topic
  * @param {string} topic
  * @param {Message[]} messages
  * @param {Node} ifEmpty
+ * @param {string} [mark] the text that was searched for
  */
-export const messageTable = (topic, messages, ifEmpty) => table(messages, {
-  "#Partition": (m) => m.partition,
-  "#Sequence": (m) => link(messageRoute(topic, m.partition, m.sequence), m.sequence),
+export const messageTable = (topic, messages, ifEmpty, mark) => table(messages, {
+  Message: (m) => Object.assign(link(messageRoute(topic, m.partition, m.sequence), `${m.partition}/${m.sequence}`), { title: "Partition/sequence" }),
   Stored: (m) => time(m.stored_at),
-  Key: (m) => preview(m.key, m.key_base64),
-  Tag: (m) => preview(m.tag, undefined),
-  Value: (m) => preview(original(m).value, original(m).value_base64),
-}, ifEmpty);
+  Key: (m) => preview(m.key, m.key_base64, { mark }),
+  ...(messages.some((m) => m.tag) && { Tag: (/** @type {Message} */ m) => preview(m.tag, undefined) }),
+  Value: (m) => valueButton(original(m), mark, () => dialog({
+    title: `Message ${m.partition}/${m.sequence}`,
+    body: [
+      ...letterOrigin(m),
+      ...contentView(original(m)),
+      m.truncated && muted(`This is only the start of ${bytes(m.value_bytes ?? 0)}.`),
+      link(messageRoute(topic, m.partition, m.sequence), m.truncated ? "Open the whole message and its trace" : "Trace it through every group"),
+    ],
+  })),
+}, ifEmpty, "cards messages");
+
+/**
+ * Says where a dead letter came from, and why.
+ * @param {Message} m
+ */
+export const letterOrigin = ({ dead_letter: l }) => (l ? [
+  h("p", {}, "A dead letter from ", link(path`/topics/${l.topic}`, l.topic), ` after ${plural(l.attempts, "attempt")}; ${explain(l.reason)}.`),
+  errorView(l.error),
+] : []);
 
 /**
  * Returns the content of a message; for a dead letter, that of the message in it.
@@ -65,18 +102,37 @@ export const original = (m) => m.dead_letter ?? m;
 /**
  * Shows the reason that a consumer gave for a failure.
  * @param {string | undefined} error
- * @param {number} [length]
+ * @param {{length?: number, mark?: string}} [options]
  */
-export const errorView = (error, length = Infinity) => !!error && h("div", { className: "wrap" }, preview(error, undefined, length));
+export const errorView = (error, options = { length: Infinity }) => !!error && h("div", { className: "wrap bad" }, preview(error, undefined, options));
+
+/**
+ * Shows a value, formatted if it is JSON.
+ * @param {string} value
+ */
+function valueView(value) {
+  const text = h("pre", { tabIndex: 0, ariaLabel: "Value" });
+  const json = value.length <= valueLength && formatJSON(value);
+  let raw = true;
+  const flip = () => {
+    raw = !json || !raw;
+    render(text, raw || !json ? value.slice(0, valueLength) : json.cloneNode(true));
+    toggle.textContent = raw ? "Show formatted" : "Show raw";
+  };
+  const toggle = button("", flip);
+  flip();
+  const copy = button("Copy", () => navigator.clipboard.writeText(value).then(() => (copy.textContent = "Copied")));
+  return h("div", { className: "stack tight" }, Object.assign(row(muted("Value"), json && toggle, !!navigator.clipboard && copy), { className: "row tools" }), text);
+}
 
 /** @param {Content} m */
 export function contentView(m) {
   const value = m.value ?? m.value_base64 ?? "";
   return [
-    facts("facts", { Key: preview(m.key, m.key_base64, Infinity), Id: m.id, Tag: m.tag, "Producer time": m.produced_at && time(m.produced_at) }),
-    m.headers && table(m.headers, { Header: (header) => header.name, Value: (header) => h("span", { className: "wrap" }, preview(header.value, header.value_base64, Infinity)) }),
+    facts("facts", { Key: preview(m.key, m.key_base64, { length: Infinity }), Id: m.id, Tag: m.tag, "Producer time": m.produced_at && time(m.produced_at) }),
+    m.headers && table(m.headers, { Header: (header) => header.name, Value: (header) => h("span", { className: "wrap" }, preview(header.value, header.value_base64, { length: Infinity })) }, undefined, "grid"),
     m.value_base64 && muted("The value is not text, so it is shown in base64."),
-    value ? h("pre", { tabIndex: 0, ariaLabel: "Value" }, value.slice(0, valueLength)) : muted(m.null_value ? "The value is null." : "The value is empty."),
+    value ? valueView(value) : muted(m.null_value ? "The value is null." : "The value is empty."),
     value.length > valueLength && muted(`Only the first ${count(valueLength)} characters are shown.`),
   ];
 }

@@ -53,6 +53,16 @@ export const muted = (...children) => h("span", { className: "muted" }, ...child
 export const link = (route, label) => h("a", { href: "#" + route }, label);
 
 /**
+ * Opens a page, or loads it again if it is the current one.
+ * @param {string} route
+ */
+export function visit(route) {
+  const before = location.hash;
+  location.hash = route;
+  if (location.hash === before) dispatchEvent(new Event("hashchange"));
+}
+
+/**
  * @param {string} label
  * @param {() => unknown} onclick
  * @param {string} [className]
@@ -99,6 +109,14 @@ export function heading(title, context, ...actions) {
   return h("header", {}, h("div", {}, h("h1", {}, title), muted(context)), row(...actions));
 }
 
+/** Explains the labels that are easy to confuse. */
+export const terms = new Map([
+  ["Due", "Unacknowledged messages whose delay, if any, has passed."],
+  ["Lag", "Messages after the ack floor, in the partition that has the most. One unfinished message keeps it high."],
+  ["Ack floor", "The sequence up to which everything is finished."],
+  ["In flight", "Delivered, and not yet acknowledged."],
+]);
+
 /**
  * Lists names with values, leaving out those that have none.
  * @param {"facts" | "tiles"} className
@@ -106,19 +124,27 @@ export function heading(title, context, ...actions) {
  */
 export function facts(className, entries) {
   const given = Object.entries(entries).filter(([, value]) => nodes([value]).length);
-  return h("dl", { className }, ...given.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))));
+  return h("dl", { className }, ...given.map(([name, value]) => h("div", {}, h("dt", { title: terms.get(name) ?? "" }, name), h("dd", {}, value))));
 }
 
 /**
+ * Returns a table whose rows become cards on a narrow screen, each headed by its first cell.
  * @template T
  * @param {T[]} rows
  * @param {Record<string, (row: T) => Child>} cells by column title; a title that starts with "#" is a numeric column
  * @param {Node} [ifEmpty]
+ * @param {"cards" | "grid" | "cards messages"} [layout] a grid stays a table
  */
-export function table(rows, cells, ifEmpty) {
+export function table(rows, cells, ifEmpty, layout = "cards") {
   if (!rows.length && ifEmpty) return ifEmpty;
-  const layout = Object.entries(cells).map(([title, cell]) => ({ title: title.replace("#", ""), className: title[0] === "#" ? "number" : "", cell }));
-  return h("div", { className: "scroll" }, h("table", {},
-    h("thead", {}, h("tr", {}, ...layout.map(({ title, className }) => h("th", { scope: "col", className }, title)))),
-    h("tbody", {}, ...rows.map((r) => h("tr", {}, ...layout.map(({ className, cell }) => h("td", { className }, cell(r))))))));
+  const list = Object.entries(cells).map(([title, cell]) => ({ title: title.replace("#", ""), className: title[0] === "#" ? "number" : "", cell }));
+  /** @param {T} r */
+  const rowOf = (r) => h("tr", {}, ...list.map(({ title, className, cell }) => {
+    const td = h("td", { className }, cell(r));
+    td.dataset.label = title;
+    return td;
+  }));
+  return h("div", { className: "scroll " + layout }, h("table", {},
+    h("thead", {}, h("tr", {}, ...list.map(({ title, className }) => h("th", { scope: "col", className, title: terms.get(title) ?? "" }, title)))),
+    h("tbody", {}, ...rows.map(rowOf))));
 }

@@ -35,8 +35,11 @@ export function form(className, submit, ...children) {
   return element;
 }
 
-/** @param {string} label */
-export const submitButton = (label) => h("button", { type: "submit", className: "primary" }, label);
+/**
+ * @param {string} label
+ * @param {string} [className]
+ */
+export const submitButton = (label, className = "primary") => h("button", { type: "submit", className }, label);
 
 /** @type {number | undefined} */
 let toastTimer;

@@ -1,9 +1,9 @@
 // Parts of a page that load from the API and refresh themselves.
 
 import { get } from "./api.js";
-import { button, card, empty, failure, h, muted, notice, render, stack } from "./dom.js";
+import { button, card, empty, failure, h, muted, notice, render, row, stack } from "./dom.js";
 import { count } from "./format.js";
-import { input } from "./forms.js";
+import { input, select } from "./forms.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Query } from "./api.js" */
@@ -16,9 +16,10 @@ const pageSize = 50;
  * Returns an element that shows what load returns. After an error it keeps the last content under the message.
  * @param {AbortSignal} signal
  * @param {() => Promise<Child[]>} load
- * @param {{once?: boolean}} [options] once: load again only when refresh is called
+ * @param {{once?: boolean, every?: () => number | undefined}} [options] once: load again only when refresh is called.
+ *   every returns the milliseconds until the next load, if there is to be one.
  */
-export function live(signal, load, { once } = {}) {
+export function live(signal, load, { once, every = () => (once ? undefined : refreshMs) } = {}) {
   const problem = stack();
   const content = stack(muted("Loading…"));
   let loaded = false;
@@ -29,7 +30,7 @@ export function live(signal, load, { once } = {}) {
     const turn = ++latest;
     clearTimeout(timer);
     try {
-      if (signal.aborted || (loaded && !once && document.hidden)) return;
+      if (signal.aborted || (loaded && every() && document.hidden)) return;
       const children = await load();
       if (turn !== latest) return;
       render(content, ...children);
@@ -40,7 +41,7 @@ export function live(signal, load, { once } = {}) {
       render(problem, failure(error));
       if (!loaded) render(content);
     } finally {
-      if (turn === latest && !once && !signal.aborted) timer = setTimeout(refresh, refreshMs);
+      if (turn === latest && every() && !signal.aborted) timer = setTimeout(refresh, every());
     }
   }
   refresh();
@@ -48,8 +49,8 @@ export function live(signal, load, { once } = {}) {
 }
 
 /** @param {boolean | undefined} stale */
-export const followerNotice = (stale) =>
-  stale && notice("", "This node is not the leader. Its figures may lag slightly, and it does not know which members are connected.");
+export const leaderlessNotice = (stale) =>
+  stale && notice("warn", "No leader responded, so these are this node's own figures. They may be out of date.");
 
 /** @param {{unreachable?: Unreachable[], skipped_replica_groups?: Unreachable[]}} response */
 export const unreachableNotices = ({ unreachable = [], skipped_replica_groups: skipped = [] }) => [
@@ -69,12 +70,18 @@ export const replicaGroupColumn = (rows) => (rows?.[0]?.replica_group ? { "Repli
  * Returns a live, paged list with a filter.
  * @template {{total: number, stale?: boolean, unreachable?: Unreachable[]}} T
  * @param {AbortSignal} signal
- * @param {{route: string, query?: Query, title?: string, filter?: string}} source filter labels the filter field; without it there is none
- * @param {(page: T) => Child} show
+ * @param {object} source
+ * @param {string} source.route
+ * @param {Query} [source.query]
+ * @param {string} [source.title]
+ * @param {string} [source.filter] labels the filter field; without it there is none
+ * @param {{name: string, label: string, options: Record<string, string>, value?: string | null}} [source.choice] a menu for a query parameter
+ * @param {(page: T) => Child | Promise<Child>} show
  */
-export function pagedList(signal, { route, query, title = "", filter }, show) {
+export function pagedList(signal, { route, query, title = "", filter, choice }, show) {
   let offset = 0;
   const text = input({ type: "search", placeholder: filter, ariaLabel: filter });
+  const menu = Object.assign(select(choice?.options ?? {}, choice?.value), { ariaLabel: choice?.label });
   /** @param {number} to */
   const turnTo = (to) => {
     offset = to;
@@ -82,15 +89,15 @@ export function pagedList(signal, { route, query, title = "", filter }, show) {
   };
   const list = live(signal, async () => {
     /** @type {T} */
-    const page = await get(route, signal, { contains: text.value, offset, limit: pageSize, ...query });
+    const page = await get(route, signal, { contains: text.value, offset, limit: pageSize, ...query, ...(choice && { [choice.name]: menu.value }) });
     const end = Math.min(offset + pageSize, page.total);
     const pager = h("div", { className: "row pager" },
       muted(`${count(Math.min(offset + 1, end))}–${count(end)} of ${count(page.total)}`),
       Object.assign(button("Previous", () => turnTo(Math.max(offset - pageSize, 0))), { disabled: offset === 0 }),
       Object.assign(button("Next", () => turnTo(offset + pageSize)), { disabled: end >= page.total }));
     const unmatched = text.value && !page.total && empty("Nothing matches", "The filter is case-sensitive.");
-    return [!title && followerNotice(page.stale), ...(title ? [] : unreachableNotices(page)), unmatched || show(page), (offset > 0 || page.total > pageSize) && pager];
+    return [!title && leaderlessNotice(page.stale), ...(title ? [] : unreachableNotices(page)), unmatched || await show(page), (offset > 0 || page.total > pageSize) && pager];
   });
-  text.oninput = () => turnTo(0);
-  return Object.assign(card(title, filter && text, list), { refresh: list.refresh });
+  text.oninput = menu.onchange = () => turnTo(0);
+  return Object.assign(card(title, filter && Object.assign(row(text, choice && menu), { className: "row filters" }), list), { refresh: list.refresh });
 }

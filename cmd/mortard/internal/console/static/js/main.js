@@ -1,16 +1,17 @@
 // The router, the sign-in page and the sidebar.
 
-import { session } from "./api.js";
+import { session, via } from "./api.js";
 import { badge, card, empty, h, heading, link, muted, notice, render, row, stack } from "./dom.js";
 import { field, form, input, submitButton } from "./forms.js";
 import { refreshMs } from "./live.js";
 import { cluster, health } from "./monitor.js";
+import { browsePage } from "./pages/browse.js";
 import { connectionsPage } from "./pages/connections.js";
 import { findPage } from "./pages/find.js";
 import { groupPage } from "./pages/group.js";
 import { groupsPage } from "./pages/groups.js";
 import { letterTopicsPage, lettersPage } from "./pages/letters.js";
-import { browsePage, messagePage } from "./pages/messages.js";
+import { messagePage } from "./pages/message.js";
 import { overviewPage } from "./pages/overview.js";
 import { topicPage } from "./pages/topic.js";
 import { topicsPage } from "./pages/topics.js";
@@ -96,7 +97,7 @@ async function watchStatus() {
   try {
     if (!document.hidden) {
       const c = await cluster();
-      render(status, row(badge(...health(c)), c.nodes.length > 0 && muted(`node ${c.node_id}`)), session.token() && muted(`Signed in as ${c.user}`));
+      render(status, row(badge(...health(c)), c.nodes.length > 0 && muted(`node ${via ?? c.node_id}`)), session.token() && muted(`Signed in as ${c.user}`));
     }
   } catch {
     render(status, !signingIn && badge("Unavailable", "bad"));

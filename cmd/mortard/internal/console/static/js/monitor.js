@@ -1,16 +1,11 @@
-// Follows the cluster on every page, so that the overview has a history when it is opened.
+// Follows the cluster on every page, for the status in the sidebar and the list of recent changes.
 
 import { get } from "./api.js";
-import { History } from "./chart.js";
 
 /** @import { Cluster } from "./types.js" */
 /** @import { Tone } from "./dom.js" */
 
 const maxEvents = 8;
-
-export const rates = new History("Published", "Acknowledged");
-export const latency = new History("p99", "p50");
-export const lag = new History("Due");
 
 /** Changes seen since the console was opened, newest first. @type {{time: string, text: string}[]} */
 export const events = [];
@@ -32,10 +27,6 @@ export function cluster() {
 
 /** @param {Cluster} now */
 function record(now) {
-  const at = Date.parse(now.time);
-  rates.addCounters(at, now.totals.published, now.totals.acknowledged);
-  latency.add(at, now.latency?.p99_ms ?? null, now.latency?.p50_ms ?? null);
-  lag.add(at, now.totals.due);
   for (const text of last ? changes(last, now) : []) events.unshift({ time: now.time, text });
   events.splice(maxEvents);
   return (last = now);

@@ -15,9 +15,18 @@ export interface Cluster {
   feature_level: number;
   connections: number;
   nodes: ClusterNode[];
-  totals: { topics: number; groups: number; published: number; bytes: number; acknowledged: number; dead_lettered: number; due: number };
+  totals: { topics: number; groups: number; published: number; bytes: number; acknowledged: number; dead_lettered: number; due: number; disk_bytes: number };
   latency?: { p50_ms: number; p99_ms: number };
   stale: boolean;
+}
+
+export interface Sample {
+  time: string;
+  published_per_s: number;
+  acknowledged_per_s: number;
+  due: number;
+  latency?: { p50_ms: number; p99_ms: number };
+  partial?: boolean;
 }
 
 export interface ClusterNode {
@@ -43,14 +52,53 @@ export interface Topic {
   index?: boolean;
   retention_ms?: number;
   retention_bytes?: number;
-  stored: number;
-  produced: number;
-  delivered: number;
-  bytes: number;
+  retention_unread?: "keep" | "delete";
+  max_key_bytes?: number;
+  kafka?: Record<string, string>;
+  compaction?: { active: boolean; min_lag_ms: number; max_lag_ms: number; tombstone_ms: number; stalled?: string };
+  messages: number;
+  disk_bytes: number;
+  published_per_s?: number;
   partition_stats?: { partition: number; first_seq: number; last_seq: number; depth: number; replica_group?: string }[];
   placement?: { replica_group: string; first_partition: number; partitions: number }[];
   unreachable?: Unreachable[];
   retention_holds?: { group: string; messages: number; bytes: number }[];
+}
+
+/** The settings of a PATCH. null restores a default. */
+export interface TopicPatch {
+  retention_ms?: number | null;
+  retention_bytes?: number | null;
+  retention_unread?: string;
+  durability?: string;
+  index?: boolean;
+  compact?: boolean;
+  compact_min_lag_ms?: number | null;
+  compact_max_lag_ms?: number | null;
+  compact_tombstone_ms?: number | null;
+  max_key_bytes?: number | null;
+}
+
+export interface GroupPatch {
+  max_attempts?: number | null;
+  retry?: string | number[] | null;
+  lease_ms?: number | null;
+  tags?: string[] | null;
+  max_age_ms?: number | null;
+  idle_expiry_ms?: number | null;
+  strategy?: string;
+  handover_ms?: number | null;
+  max_members?: number | null;
+}
+
+export interface Member {
+  member: string;
+  client?: string;
+  user?: string;
+  addr?: string;
+  connected: boolean;
+  lag: number;
+  replica_group?: string;
 }
 
 export interface Group {
@@ -58,15 +106,20 @@ export interface Group {
   topic: string;
   state: string;
   due: number;
+  lag: number;
   in_flight: number;
+  waiting: number;
   delayed: number;
   published: number;
   acknowledged: number;
   dlq: number;
   retries: number;
   member_count?: number;
-  settings: { paused?: boolean; shared?: boolean; ordered: boolean; broadcast: boolean; tags?: string[]; lease_ms: number; max_attempts: number; retry?: string; max_age_ms?: number };
-  members?: { member: string; addr?: string; connected: boolean; lag: number; replica_group?: string }[];
+  settings: {
+    paused?: boolean; shared?: boolean; ordered: boolean; broadcast: boolean; tags?: string[]; lease_ms: number; max_attempts: number; retry?: string;
+    retry_delays_ms?: number[]; max_age_ms?: number; idle_expiry_ms?: number; strategy?: string; handover_ms?: number; max_members?: number;
+  };
+  members?: Member[];
   partitions?: { partition: number; member: string | 0; ack_floor: number; last_seq: number; lag: number; in_flight: number; replica_group?: string }[];
   unreachable?: Unreachable[];
   stale?: boolean;
@@ -98,6 +151,8 @@ export interface Message extends Content {
   stored_at: string;
   delay_ms?: number;
   redriven?: boolean;
+  value_bytes?: number;
+  truncated?: boolean;
   dead_letter?: Content & { topic: string; reason: string; attempts: number; error?: string };
 }
 
@@ -105,6 +160,16 @@ export interface MessagePage {
   messages: Message[];
   next: number;
   last: number;
+}
+
+export interface RecentPage {
+  messages: Message[];
+  before?: string;
+  after?: string;
+  skipped?: number;
+  scanned: number;
+  scanned_to?: string;
+  stale: boolean;
 }
 
 export interface GroupTrace {
@@ -137,6 +202,16 @@ export interface DeadLetter extends Content {
   replica_group?: string;
 }
 
+export interface LetterPage {
+  dead_letters: DeadLetter[];
+  next?: number;
+  next_replica_group?: string;
+  open: number;
+  scanned: number;
+  scanned_to?: string;
+  unreachable?: Unreachable[];
+}
+
 export interface Redrive {
   redriven: number;
   left: number;
@@ -149,8 +224,8 @@ export interface Connection {
   id: number;
   addr: string;
   user: string;
+  client: string;
   transport: string;
-  protocol_version: number;
   age_s: number;
   bytes_in: number;
   bytes_out: number;

@@ -1,6 +1,6 @@
 import { get, path, search } from "../api.js";
 import { messageTable } from "../content.js";
-import { button, card, empty, h, heading, muted, notice, row } from "../dom.js";
+import { button, card, empty, h, heading, link, muted, notice, row, visit } from "../dom.js";
 import { plural } from "../format.js";
 import { field, form, input, select, submitButton } from "../forms.js";
 import { live } from "../live.js";
@@ -10,7 +10,7 @@ import { live } from "../live.js";
 /** @param {Visit} visit */
 export function findPage({ query, signal }) {
   const topic = input({ required: true, value: query.get("topic") ?? "", autofocus: !query.has("topic") });
-  const by = select({ key: "Key", id: "Message id" }, query.get("by"));
+  const by = select({ key: "Exact key", id: "Message id", text: "Text in the value" }, query.get("by"));
   const term = input({ required: true, value: query.get("term") ?? "", autofocus: query.has("topic") && !query.has("term") });
   const since = select({ "": "Any time", "15m": "Last 15 minutes", "1h": "Last hour", "24h": "Last 24 hours", "7d": "Last 7 days" }, query.get("since"));
 
@@ -20,13 +20,14 @@ export function findPage({ query, signal }) {
     ({ topics }) => names.replaceChildren(...topics.map((t) => h("option", { value: t.name }))),
     () => {}, // suggestions are optional
   );
-  const submit = () => {
-    const hash = "#/find" + search({ topic: topic.value, by: by.value, term: term.value, since: since.value });
-    return hash === location.hash ? dispatchEvent(new Event("hashchange")) : (location.hash = hash);
-  };
+  const submit = () => visit(by.value === "text"
+    ? path`/topics/${topic.value}/messages` + search({ contains: term.value })
+    : "/find" + search({ topic: topic.value, by: by.value, term: term.value, since: since.value }));
+  const sinceField = field("Stored", since);
+  by.onchange = () => (sinceField.hidden = by.value === "text");
   return [
-    heading("Find", "Look a message up by its key or id, then trace it through every group."),
-    card("", form("row", submit, field("Topic", topic), field("By", by), field("Exact value", term), field("Stored", since), submitButton("Find"), names)),
+    heading("Find", "Look a message up by its key, its id or a word in its value, then trace it through every group."),
+    card("", form("row filters", submit, field("Topic", topic), field("By", by), field("Look for", term), sinceField, submitButton("Find"), names)),
     query.has("term") && card("Results", results(signal, topic.value, { [by.value]: term.value, since: since.value })),
   ];
 }
@@ -51,8 +52,8 @@ function results(signal, topic, query) {
       timerStore ||= page.timer_store ?? false;
     }
     return [
-      !page.indexed && notice("", "This topic has no index, so it is scanned. To add one, run ", h("code", {}, "mortarmq topics update TOPIC --index"), "."),
-      page.stale && notice("warn", "No leader answered, so the newest messages may be missing."),
+      !page.indexed && notice("", "This topic has no index, so it is scanned. You can add one in ", link(path`/topics/${topic}`, "its settings"), "."),
+      page.stale && notice("warn", "No leader responded, so the newest messages may be missing."),
       timerStore && notice("warn", "Delayed messages that retention has moved to the timer store are not searched. Groups still get them."),
       messageTable(topic, found, token ? empty("Nothing so far", "The search is not complete.") : empty("No message matches", "Keys and ids must match exactly.")),
       token ? row(button("Continue searching", list.refresh), muted(`${plural(found.length, "message")} so far; there may be more.`)) : found.length > 0 && muted(plural(found.length, "message")),

@@ -1,53 +1,58 @@
 import { get, path, request } from "../api.js";
-import { chart, History } from "../chart.js";
-import { badge, button, card, columns, empty, facts, h, heading, link, muted, notice, render, row, stack, table } from "../dom.js";
-import { count, duration, plural } from "../format.js";
+import { dueChart, rateChart } from "../chart.js";
+import { badge, button, card, columns, empty, facts, h, heading, link, muted, notice, render, row, stack, table, terms } from "../dom.js";
+import { count, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input, select } from "../forms.js";
-import { followerNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
+import { History } from "../history.js";
+import { leaderlessNotice, live, replicaGroupColumn, unreachableNotices } from "../live.js";
+import { editGroup, groupSettings } from "./group-settings.js";
 import { groupState, lettersLink } from "./groups.js";
-import { maxPartitions, partitionsOmitted } from "./topic.js";
+import { localCharts, maxPartitions, partitionsOmitted } from "./topic.js";
 
-/** @import { Group, Visit } from "../types.js" */
+/** @import { Group, Member, Visit } from "../types.js" */
 
 /** @param {Visit} visit */
 export function groupPage({ path: { topic, group }, signal }) {
   const route = path`/topics/${topic}/groups/${group}`;
-  const rates = new History("Published", "Acknowledged");
-  const lag = new History("Due");
+  const history = new History(signal, { topic, group });
   const actions = row();
   const details = stack();
-  const rest = stack(columns(chart(signal, "Messages per second", rates), chart(signal, "Lag, messages", lag)), details);
+  const rest = stack(columns(rateChart(signal, history), dueChart(signal, history)), details);
   rest.hidden = true;
   /** @type {Group} */
   let g;
   const remove = () => confirmDeletion("group", group, `This disconnects its members and forgets its position, with ${plural(g.due, "message")} still due. The messages stay in the topic.`,
     () => request("DELETE", route).then(() => (location.hash = "/groups")));
   const summary = live(signal, async () => {
-    g = await get(route, signal);
-    if (!g.unreachable) {
-      rates.addCounters(Date.now(), g.published, g.acknowledged);
-      lag.add(Date.now(), g.due);
-    }
+    [g] = await Promise.all([/** @type {Promise<Group>} */ (get(route, signal)), history.refresh()]);
     rest.hidden = false;
     render(actions,
       button(g.settings.paused ? "Resume" : "Pause", () => setPaused(route, g, summary.refresh)),
       button("Reset", () => reset(route, g, summary.refresh)),
+      button("Settings", () => editGroup(g, summary.refresh)),
       button("Delete", remove, "danger"));
-    render(details, columns(members(g), settings(g)), partitions(g));
+    render(details, members(g), columns(card("Settings", groupSettings(g)), partitions(g)));
     return [
-      followerNotice(g.stale),
+      leaderlessNotice(g.stale),
       ...unreachableNotices(g),
       facts("tiles", {
-        State: groupState(g), Due: count(g.due), "In flight": count(g.in_flight), Delayed: count(g.delayed), Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
+        State: groupState(g), Due: count(g.due), Lag: count(g.lag), "In flight": count(g.in_flight), Delayed: g.delayed > 0 && count(g.delayed),
+        Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
+      muted(`Due: ${terms.get("Due")} Lag: ${terms.get("Lag")}`),
+      g.partitions?.[0]?.replica_group && localCharts(),
     ];
   });
   return [heading(group, h("span", {}, "Consumer group of ", link(path`/topics/${topic}`, topic)), actions), summary, rest];
 }
 
+/** @param {Member} m */
+const memberName = (m) => h("span", { title: `Member ${m.member}` }, m.client || `member ${m.member}`);
+
 /** @param {Group} g */
 const members = (g) => card("Members", table(g.members ?? [], {
-  Member: (m) => m.member,
+  Client: memberName,
+  User: (m) => m.user ?? muted("–"),
   ...replicaGroupColumn(g.members),
   Address: (m) => m.addr ?? (g.stale ? muted("–") : badge("disconnected", "warn")),
   "#Partitions": (m) => (g.settings.shared || g.settings.broadcast ? "all" : g.partitions?.filter((p) => p.member === m.member && p.replica_group === m.replica_group).length),
@@ -55,23 +60,22 @@ const members = (g) => card("Members", table(g.members ?? [], {
 }, empty("No members", "Messages wait until a consumer joins.")));
 
 /** @param {Group} g */
-const settings = ({ settings: s }) => card("Settings", facts("facts", {
-  Delivery: s.shared ? `shared: any member, ${s.ordered ? "each key in order" : "any partition"}`
-    : s.broadcast ? "broadcast: every member" : s.ordered ? "ordered: one message at a time" : "one member per partition",
-  Tags: s.tags?.join(", "), Lease: duration(s.lease_ms), Attempts: s.max_attempts || "unlimited", "Retry schedule": s.retry,
-  "Maximum age": s.max_age_ms ? duration(s.max_age_ms) : undefined,
-}));
-
-/** @param {Group} g */
-const partitions = (g) => card("Partitions", table(g.partitions?.slice(0, maxPartitions) ?? [], {
-  Partition: (p) => p.partition,
-  ...replicaGroupColumn(g.partitions),
-  Owner: (p) => (p.member ? `member ${p.member}` : muted("–")),
-  "#Ack floor": (p) => count(p.ack_floor),
-  "#Last": (p) => count(p.last_seq),
-  "#In flight": (p) => count(p.in_flight),
-  "#Lag": (p) => count(p.lag),
-}), partitionsOmitted(g.partitions?.length ?? 0));
+function partitions(g) {
+  /** @param {NonNullable<Group["partitions"]>[number]} p */
+  function owner(p) {
+    const member = g.members?.find((m) => m.member === p.member && m.replica_group === p.replica_group);
+    return member ? memberName(member) : muted("–");
+  }
+  return card("Partitions", table(g.partitions?.slice(0, maxPartitions) ?? [], {
+    Partition: (p) => p.partition,
+    ...replicaGroupColumn(g.partitions),
+    "#Ack floor": (p) => count(p.ack_floor),
+    "#Last": (p) => count(p.last_seq),
+    "#Lag": (p) => count(p.lag),
+    "#In flight": (p) => count(p.in_flight),
+    ...(!g.settings.shared && !g.settings.broadcast && { Owner: owner }),
+  }, undefined, "grid"), partitionsOmitted(g.partitions?.length ?? 0));
+}
 
 /**
  * @param {string} route
@@ -139,7 +143,7 @@ function reset(route, g, done) {
     return [
       notice("warn", `The group will ${effects.filter(Boolean).join(" and ") || "stay where it is"}.`, active > 0 && ` It has ${plural(active, "member")}, which will continue from there.`),
       delayedNotice(moves),
-      table(moves.slice(0, maxPartitions), { Partition: (m) => m.partition, "#Ack floor now": (m) => count(m.from), "#After the reset": (m) => count(m.to) }),
+      table(moves.slice(0, maxPartitions), { Partition: (m) => m.partition, "#Ack floor now": (m) => count(m.from), "#After the reset": (m) => count(m.to) }, undefined, "grid"),
     ];
   }, { once: true });
   kind.onchange = when.onchange = preview.refresh;

@@ -19,15 +19,18 @@ export const groupTable = (page) => table(page.groups, {
   State: groupState,
   "#Members": (g) => count(g.member_count ?? 0),
   "#Due": (g) => count(g.due),
+  "#Lag": (g) => count(g.lag),
   "#In flight": (g) => count(g.in_flight),
   "#Acknowledged": (g) => count(g.acknowledged),
   "#Dead-lettered": lettersLink,
 }, empty("No consumer groups", "The first consumer creates its group: ", h("code", {}, "mortarmq sub TOPIC --group NAME")));
 
+const orders = { name: "By name", due: "Most due first" };
+
 /** @param {Visit} visit */
-export const groupsPage = ({ signal }) => [
-  heading("Groups", ""),
-  pagedList(signal, { route: "/groups", filter: "Filter by group or topic" }, groupTable),
+export const groupsPage = ({ query, signal }) => [
+  heading("Consumer groups", ""),
+  pagedList(signal, { route: "/groups", filter: "Filter by group or topic", choice: { name: "sort", label: "Order", options: orders, value: query.get("sort") } }, groupTable),
   pagedList(signal, { route: "/kafka-groups", title: "Kafka groups" }, (/** @type {{groups: KafkaGroup[], total: number}} */ page) => table(page.groups, {
     Group: (g) => g.group,
     Topic: (g) => link(path`/topics/${g.topic}`, g.topic),

@@ -1,66 +1,82 @@
 import { get, path, request, search } from "../api.js";
-import { contentView, errorView, explain, messageRoute, preview } from "../content.js";
-import { badge, button, card, empty, h, heading, link, muted, notice, row, table } from "../dom.js";
-import { count, plural, time } from "../format.js";
+import { contentView, errorView, explain, messageRoute, preview, valueButton } from "../content.js";
+import { badge, button, card, empty, h, heading, link, muted, notice, row, table, visit } from "../dom.js";
+import { bytes, count, plural, time } from "../format.js";
 import { dialog, field, form, input, select, submitButton } from "../forms.js";
 import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
-import { retention } from "./topics.js";
+import { retention } from "./topic-settings.js";
 
-/** @import { DeadLetter, Redrive, Topic, Unreachable, Visit } from "../types.js" */
+/** @import { DeadLetter, Group, LetterPage, Redrive, Topic, Visit } from "../types.js" */
 /** @import { Query } from "../api.js" */
 
 const prefix = "$dlq.";
 
+/** The group whose position in a dead-letter topic records what has been redriven. */
+const redriveGroup = "mortarmq.redrive";
+
 /** @param {Visit} visit */
 export const letterTopicsPage = ({ signal }) => [
   heading("Dead letters", "Messages that a group rejected, or that used up their attempts."),
-  pagedList(signal, { route: "/topics", query: { contains: prefix } }, (/** @type {{topics: Topic[], total: number}} */ page) => table(page.topics.filter((t) => t.name.startsWith(prefix)), {
-    Group: (t) => link(path`/dead-letters/${t.name.slice(prefix.length)}`, t.name.slice(prefix.length)),
-    Retention: retention,
-    "#Stored, including redriven": (t) => count(t.stored),
-  }, empty("No dead letters", "No group that you may see has given up on a message."))),
+  pagedList(signal, { route: "/topics", query: { contains: prefix } }, async (/** @type {{topics: Topic[], total: number}} */ page) => {
+    /** @type {{groups: Group[]}} */
+    const { groups } = await get("/groups", signal, { contains: redriveGroup, limit: 1000 });
+    const unfinished = new Map(groups.filter((g) => g.group === redriveGroup).map((g) => [g.topic, g.in_flight + g.waiting]));
+    return table(page.topics.filter((t) => t.name.startsWith(prefix)), {
+      Group: (t) => link(path`/dead-letters/${t.name.slice(prefix.length)}`, t.name.slice(prefix.length)),
+      "#Open": (t) => count(Math.min(unfinished.get(t.name) ?? Infinity, t.messages)),
+      "#Stored": (t) => count(t.messages),
+      "#Size": (t) => bytes(t.disk_bytes),
+      Retention: retention,
+    }, empty("No dead letters", "No group that you may see has dead-lettered a message."));
+  }),
 ];
 
 /** @param {Visit} visit */
 export function lettersPage({ path: { group }, query, signal }) {
   const route = path`/dead-letters/${group}`;
-  const filter = { sequence: query.get("sequence"), topic: query.get("topic"), key: query.get("key") };
-  const topic = input({ value: filter.topic ?? "" });
-  const key = input({ value: filter.key ?? "" });
+  const mark = query.get("contains") ?? "";
+  const filter = { sequence: query.get("sequence"), contains: mark, topic: query.get("topic"), key: query.get("key") };
+  const contains = input({ type: "search", maxLength: 255, value: mark, placeholder: "Text in the key, value or error" });
+  const topic = input({ className: "short", value: filter.topic ?? "" });
+  const key = input({ className: "short", value: filter.key ?? "" });
   const state = select({ "": "Any", open: "Open", redriven: "Redriven" }, query.get("state"));
   const shown = { ...filter, state: query.get("state") };
   const list = live(signal, async () => {
-    /** @type {{dead_letters: DeadLetter[], next?: number, next_replica_group?: string, open: number, unreachable?: Unreachable[]}} */
+    /** @type {LetterPage} */
     const page = await get(route, signal, { ...shown, from: query.get("from"), from_replica_group: query.get("from_replica_group"), limit: 50 });
+    const searching = !filter.sequence && Object.values(shown).some(Boolean);
+    const reach = searching && page.scanned_to && `Searched ${plural(page.scanned, "dead letter")}, up to ${page.next ? time(page.scanned_to) : "the newest"}. `;
     return [
       ...unreachableNotices(page),
       table(page.dead_letters, {
-        "#No.": (l) => l.sequence,
+        Message: (l) => h("span", { className: "lines" },
+          l.source_sequence ? link(messageRoute(l.topic, l.partition, l.source_sequence), `${l.topic} ${l.partition}/${l.source_sequence}`) : l.topic,
+          muted(time(l.ended))),
         ...replicaGroupColumn(page.dead_letters),
-        Message: (l) => (l.source_sequence ? link(messageRoute(l.topic, l.partition, l.source_sequence), `${l.topic} ${l.partition}/${l.source_sequence}`) : l.topic),
-        Key: (l) => preview(l.key, l.key_base64),
-        Cause: (l) => h("span", { className: "wrap" }, `${plural(l.attempts, "attempt")}; ${explain(l.reason)}`, errorView(l.error, 120)),
-        "Dead-lettered": (l) => time(l.ended),
-        State: (l) => badge(l.state, l.state === "open" ? "bad" : "good"),
-        Actions: (l) => row(
-          button("View", () => dialog({ title: `Dead letter ${l.sequence}`, body: [errorView(l.error), ...contentView(l)] })),
+        Cause: (l) => h("span", { className: "wrap" }, errorView(l.error, { mark }), muted(`${plural(l.attempts, "attempt")}; ${explain(l.reason)}`)),
+        Value: (l) => h("span", { className: "lines" }, valueButton(l, mark, () => showLetter(l)), !!(l.key || l.key_base64) && muted("key ", preview(l.key, l.key_base64, { mark }))),
+        State: (l) => row(badge(l.state, l.state === "open" ? "bad" : "good"),
           l.state === "open" && button("Redrive", () => redrive(group, { sequence: l.sequence, replica_group: l.replica_group }, list.refresh))),
-      }, empty("No dead letters match", page.next ? "There are more to search." : "")),
+      }, empty(page.next ? "Nothing so far" : "No dead letters match", page.next ? "There are more to search." : ""), "cards messages"),
       h("div", { className: "row pager" },
-        muted(`${count(page.open)} open in all`),
+        muted(reach, `${count(page.open)} open in all.`),
         (filter.sequence || query.has("from")) && link(route, "Show all"),
-        !!page.next && button("Next", () => (location.hash = route + search({ ...shown, from: page.next, from_replica_group: page.next_replica_group })))),
+        !!page.next && button(searching ? "Search further" : "Next", () => visit(route + search({ ...shown, from: page.next, from_replica_group: page.next_replica_group })))),
     ];
   }, { once: true });
-  const apply = () => {
-    const hash = "#" + route + search({ topic: topic.value, key: key.value, state: state.value });
-    return hash === location.hash ? list.refresh() : (location.hash = hash);
-  };
+  const apply = () => visit(route + search({ contains: contains.value, topic: topic.value, key: key.value, state: state.value }));
   return [
-    heading(`Dead letters of ${group}`, "", button(Object.values(filter).some(Boolean) ? "Redrive matching" : "Redrive all", () => redrive(group, filter, list.refresh), "primary")),
-    card("", form("row", apply, field("Source topic", topic), field("Key", key), field("State", state), Object.assign(submitButton("Filter"), { className: "" })), list),
+    heading(`Dead letters of ${group}`, h("span", {}, "Oldest first. ", link(path`/topics/${prefix + group}/messages`, "Show the newest")),
+      button(Object.values(filter).some(Boolean) ? "Redrive matching" : "Redrive all", () => redrive(group, filter, list.refresh), "primary")),
+    card("", form("row filters", apply, field("Search", contains), field("Source topic", topic), field("Exact key", key), field("State", state), submitButton("Show", "")), list),
   ];
 }
+
+/** @param {DeadLetter} l */
+const showLetter = (l) => dialog({
+  title: `Dead letter ${l.sequence}`,
+  body: [h("p", {}, `Dead-lettered at ${time(l.ended)} after ${plural(l.attempts, "attempt")}; ${explain(l.reason)}.`), errorView(l.error), ...contentView(l)],
+});
 
 /**
  * @param {string} group

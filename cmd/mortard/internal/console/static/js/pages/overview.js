@@ -1,36 +1,63 @@
-import { chart } from "../chart.js";
-import { badge, card, columns, empty, facts, heading, muted, notice, row, table } from "../dom.js";
+import { get, path, via } from "../api.js";
+import { dueChart, latencyChart, rateChart } from "../chart.js";
+import { badge, card, columns, empty, facts, h, heading, link, muted, notice, row, table } from "../dom.js";
 import { bytes, count, duration, time } from "../format.js";
-import { live } from "../live.js";
-import { cluster, events, health, lag, latency, rates } from "../monitor.js";
+import { History } from "../history.js";
+import { leaderlessNotice, live } from "../live.js";
+import { cluster, events, health } from "../monitor.js";
 
-/** @import { Cluster, Visit } from "../types.js" */
+/** @import { Cluster, Group, Topic, Visit } from "../types.js" */
+
+const rankingSize = 5;
+const rankingMs = 10_000;
 
 /** @param {Visit} visit */
 export function overviewPage({ signal }) {
+  const history = new History(signal);
   const summary = live(signal, async () => {
-    const c = await cluster();
+    const [c] = await Promise.all([cluster(), history.refresh()]);
     const [, tone] = health(c);
-    /** @param {number} series */
-    const rate = (series) => count(rates.latest(series) ?? 0);
     return [
-      tone !== "good" && notice(tone, ...c.nodes.map((n) => !n.reachable && `Node ${n.node_id} is unreachable. `), `This node: ${c.state}.`),
+      tone !== "good" && notice(tone, ...c.nodes.map((n) => !n.reachable && `Node ${n.node_id} is unreachable. `), `Node ${c.node_id}: ${c.state}.`),
+      leaderlessNotice(c.stale),
       facts("tiles", {
-        "Published/s": rate(0), "Acknowledged/s": rate(1), "Due messages": count(c.totals.due),
-        Topics: count(c.totals.topics), Groups: count(c.totals.groups), Connections: count(c.connections),
+        "Published/s": history.rate("published_per_s"), "Acknowledged/s": history.rate("acknowledged_per_s"), Due: count(c.totals.due),
+        Size: bytes(c.totals.disk_bytes), Topics: count(c.totals.topics), Groups: count(c.totals.groups),
       }),
     ];
   });
   const details = live(signal, () => cluster().then(
-    (c) => [c.nodes.length > 0 && replication(c), columns(thisNode(c), c.nodes.length > 0 && recentChanges())],
+    (c) => [c.nodes.length > 0 && replication(c), columns(nodeFacts(c), c.nodes.length > 0 && recentChanges())],
     () => [], // the summary shows the error
   ));
   return [
     heading("Overview", ""),
     summary,
-    columns(chart(signal, "Messages per second", rates), chart(signal, "Publish to acknowledgement, ms", latency), chart(signal, "Lag, messages", lag)),
+    columns(rateChart(signal, history), latencyChart(signal, history), dueChart(signal, history)),
+    live(signal, () => rankings(signal).catch(() => []), { every: () => rankingMs }),
     details,
   ];
+}
+
+/** @param {AbortSignal} signal */
+async function rankings(signal) {
+  /** @type {[{topics: Topic[]}, {groups: Group[]}]} */
+  const [{ topics }, { groups }] = await Promise.all([
+    get("/topics", signal, { sort: "disk_bytes", limit: rankingSize }), get("/groups", signal, { sort: "due", limit: rankingSize })]);
+  /**
+   * @param {string} title
+   * @param {string} route
+   * @param {Node} content
+   */
+  const ranking = (title, route, content) => card("", h("header", {}, h("h2", {}, title), link(route, "Show all")), content);
+  return [columns(
+    ranking("Largest topics", "/topics?sort=disk_bytes", table(topics, {
+      Topic: (t) => link(path`/topics/${t.name}`, t.name), "#Messages": (t) => count(t.messages), "#Size": (t) => bytes(t.disk_bytes),
+    }, empty("No topics yet", ""), "grid")),
+    ranking("Groups with the most due", "/groups?sort=due", table(groups.filter((g) => g.due > 0), {
+      Group: (g) => link(path`/groups/${g.topic}/${g.group}`, g.group), Topic: (g) => g.topic, "#Due": (g) => count(g.due),
+    }, empty("Nothing is due", "Every consumer group has caught up."), "grid")),
+  )];
 }
 
 /** @param {Cluster} c */
@@ -41,19 +68,20 @@ function replication(c) {
    */
   const known = (value, format) => (value === undefined ? muted("–") : format(value));
   return card("Replication", table(c.nodes, {
-    Node: (n) => row(`Node ${n.node_id}`, n.node_id === c.node_id && muted("(this one)")),
+    Node: (n) => row(`Node ${n.node_id}`, n.node_id === (via ?? c.node_id) && muted("(this console)")),
     Role: (n) => (!n.reachable ? badge("unreachable", "bad") : n.node_id === c.leader_id ? badge("leader", "good") : badge("follower")),
     "Client address": (n) => n.client_addr,
     Disk: (n) => (n.disk_full ? badge("full", "bad") : n.reachable ? "ok" : muted("–")),
     "#Behind": (n) => known(n.lag_bytes, bytes),
     "#Flush": (n) => known(n.reachable ? n.flush_ms : undefined, duration),
     "#Round trip": (n) => known(n.reachable ? n.round_trip_ms : undefined, duration),
-  }), c.stale && muted("Only the leader knows the latency and the other nodes' progress."));
+  }));
 }
 
 /** @param {Cluster} c */
-const thisNode = (c) => card("This node", facts("facts", {
-  State: c.state, Version: c.version, Uptime: duration(c.uptime_s * 1000), "Disk I/O": c.io_backend, "Feature level": c.feature_level,
+const nodeFacts = (c) => card(c.nodes.length ? `Node ${c.node_id}` : "Broker", facts("facts", {
+  State: c.state, Version: c.version, Uptime: duration(c.uptime_s * 1000), Connections: link("/connections", count(c.connections)),
+  "Disk I/O": c.io_backend, "Feature level": c.feature_level,
 }));
 
 const recentChanges = () => card("Recent changes", table(events, { Time: (e) => time(e.time), Change: (e) => e.text },

@@ -1,11 +1,12 @@
 import { get, path, request, search } from "../api.js";
-import { chart, History } from "../chart.js";
-import { button, card, columns, facts, h, heading, link, muted, notice, render, stack, table } from "../dom.js";
+import { dueChart, rateChart } from "../chart.js";
+import { button, card, columns, facts, h, heading, link, muted, notice, render, stack, table, visit } from "../dom.js";
 import { bytes, count, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input } from "../forms.js";
+import { History } from "../history.js";
 import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live.js";
 import { groupTable } from "./groups.js";
-import { retention } from "./topics.js";
+import { editTopic, topicSettings } from "./topic-settings.js";
 
 /** @import { Topic, Visit } from "../types.js" */
 
@@ -15,46 +16,52 @@ export const maxPartitions = 256;
 /** @param {number} total */
 export const partitionsOmitted = (total) => total > maxPartitions && muted(`The first ${maxPartitions} of ${count(total)} partitions are shown.`);
 
+export const localCharts = () => muted("The charts cover only this replica group's partitions.");
+
 /** @param {Visit} visit */
 export function topicPage({ path: { topic }, signal }) {
   const route = path`/topics/${topic}`;
-  const rates = new History("Published", "Acknowledged");
-  const partitions = stack();
+  const history = new History(signal, { topic });
+  const details = columns();
   const rest = stack(
-    columns(chart(signal, "Messages per second", rates), partitions),
-    pagedList(signal, { route: "/groups", query: { topic }, title: "Groups" }, groupTable));
+    columns(rateChart(signal, history), dueChart(signal, history)),
+    pagedList(signal, { route: "/groups", query: { topic }, title: "Groups" }, groupTable),
+    details);
   rest.hidden = true;
+  const edit = Object.assign(button("Settings", () => editTopic(t, summary.refresh)), { disabled: true });
+  /** @type {Topic} */
+  let t;
   const summary = live(signal, async () => {
-    /** @type {Topic} */
-    const t = await get(route, signal);
-    if (!t.unreachable) rates.addCounters(Date.now(), t.produced, t.delivered);
-    rest.hidden = false;
-    render(partitions, card("Partitions", table(t.partition_stats?.slice(0, maxPartitions) ?? [], {
+    [t] = await Promise.all([/** @type {Promise<Topic>} */ (get(route, signal)), history.refresh()]);
+    rest.hidden = edit.disabled = false;
+    render(details, card("Settings", topicSettings(t)), card("Partitions", table(t.partition_stats?.slice(0, maxPartitions) ?? [], {
       Partition: (p) => link(route + "/messages" + search({ partition: p.partition }), p.partition),
       ...replicaGroupColumn(t.partition_stats),
       "#First": (p) => count(p.first_seq),
       "#Last": (p) => count(p.last_seq),
       "#Largest lag": (p) => count(p.depth),
-    }), partitionsOmitted(t.partitions)));
+    }, undefined, "grid"), partitionsOmitted(t.partitions)));
     return [
       ...unreachableNotices(t),
       ...(t.retention_holds ?? []).map((hold) => notice("warn", `Group ${hold.group} keeps ${bytes(hold.bytes)} past the retention limit.`)),
+      t.compaction?.stalled && notice("warn", `Compaction is stalled: ${t.compaction.stalled}`),
       facts("tiles", {
-        "Stored messages": count(t.stored), Partitions: count(t.partitions), "Replica groups": t.placement && count(t.placement.length),
-        Durability: t.durability, Retention: retention(t), "Key index": t.index ? "on" : "off",
+        Size: bytes(t.disk_bytes), Messages: count(t.messages), "Published/s": !t.placement && history.rate("published_per_s"), Partitions: count(t.partitions),
       }),
+      t.placement && localCharts(),
     ];
   });
   const remove = async () => {
-    const stored = await /** @type {Promise<Topic>} */ (get(route)).then((t) => plural(t.stored, "message"), () => "all messages");
+    const stored = await /** @type {Promise<Topic>} */ (get(route)).then((t) => plural(t.messages, "message"), () => "all messages");
     confirmDeletion("topic", topic, `This deletes ${stored} and every consumer group of the topic.`,
       () => request("DELETE", route).then(() => (location.hash = "/topics")));
   };
   return [
     heading(topic, "Topic",
-      button("Browse", () => (location.hash = route + "/messages")),
-      button("Find", () => (location.hash = "/find" + search({ topic }))),
-      !topic.startsWith("$") && button("Publish", () => publish(topic, summary.refresh), "primary"),
+      button("Messages", () => visit(route + "/messages"), "primary"),
+      button("Find", () => visit("/find" + search({ topic }))),
+      !topic.startsWith("$") && button("Publish", () => publish(topic, summary.refresh)),
+      edit,
       button("Delete", remove, "danger")),
     summary,
     rest,

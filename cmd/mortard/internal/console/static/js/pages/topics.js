@@ -1,27 +1,30 @@
 import { path, request } from "../api.js";
-import { badge, button, empty, h, heading, link, row, table } from "../dom.js";
-import { bytes, count, duration } from "../format.js";
+import { badge, button, empty, h, heading, link, muted, row, table } from "../dom.js";
+import { bytes, count } from "../format.js";
 import { dialog, field, input, select } from "../forms.js";
 import { pagedList } from "../live.js";
+import { retention } from "./topic-settings.js";
 
 /** @import { Topic, Visit } from "../types.js" */
 
-/** @param {Topic} t */
-export const retention = (t) =>
-  [t.retention_ms && duration(t.retention_ms), t.retention_bytes && `${bytes(t.retention_bytes)} per partition`].filter(Boolean).join(", ") || "unlimited";
+const orders = { name: "By name", disk_bytes: "Largest first", messages: "Most messages first" };
 
 /** @param {Visit} visit */
-export const topicsPage = ({ signal }) => [
+export const topicsPage = ({ query, signal }) => [
   heading("Topics", "", button("Create topic", createTopic, "primary")),
-  pagedList(signal, { route: "/topics", filter: "Filter by name" }, (/** @type {{topics: Topic[], total: number}} */ page) => table(page.topics, {
-    Name: (t) => row(link(path`/topics/${t.name}`, t.name), t.placement && badge("spread"), t.index && badge("indexed"),
-      t.unreachable && badge("incomplete", "warn"), t.state !== "active" && badge(t.state, "warn")),
-    Durability: (t) => t.durability,
-    Retention: retention,
-    "#Partitions": (t) => count(t.partitions),
-    "#Stored messages": (t) => count(t.stored),
-  }, empty("No topics yet", "Create one here, or run ", h("code", {}, "mortarmq topics create NAME"), "."))),
+  pagedList(signal, { route: "/topics", filter: "Filter by name", choice: { name: "sort", label: "Order", options: orders, value: query.get("sort") } }, topicTable),
 ];
+
+/** @param {{topics: Topic[], total: number}} page */
+const topicTable = (page) => table(page.topics, {
+  Name: (t) => row(link(path`/topics/${t.name}`, t.name), t.placement && badge("spread"), t.index && badge("indexed"), t.compaction?.active && badge("compacted"),
+    t.durability !== "quorum" && badge(t.durability, "warn"), t.unreachable && badge("incomplete", "warn"), t.state !== "active" && badge(t.state, "warn")),
+  "#Size": (t) => bytes(t.disk_bytes),
+  "#Messages": (t) => count(t.messages),
+  "#Published/s": (t) => (t.published_per_s === undefined ? muted("–") : count(t.published_per_s)),
+  "#Partitions": (t) => count(t.partitions),
+  Retention: retention,
+}, empty("No topics yet", "Create one here, or run ", h("code", {}, "mortarmq topics create NAME"), "."));
 
 function createTopic() {
   const name = input({ required: true });

@@ -1,0 +1,71 @@
+import { path } from "../api.js";
+import { facts } from "../dom.js";
+import { duration, exactDuration, parseDuration } from "../format.js";
+import { choiceEditor, durationEditor, editSettings, numberEditor, textEditor, tightens } from "../settings.js";
+
+/** @import { Group, GroupPatch } from "../types.js" */
+
+/**
+ * Lists the delays between the attempts that a message can get.
+ * @param {Group["settings"]} s
+ */
+function retryDelays({ retry_delays_ms: all = [], max_attempts: attempts, retry }) {
+  const retries = attempts ? attempts - 1 : Infinity;
+  const delays = all.slice(0, retries).map(duration);
+  if (!delays.length) return undefined;
+  const repeated = retries > all.length && delays.pop();
+  const text = repeated ? [...delays, `${delays.length ? "then " : ""}${repeated} each`].join(", ") : delays.join(", ");
+  return retry === "list" ? text : `${text} (${retry})`;
+}
+
+/** @param {Group} g */
+export const groupSettings = ({ settings: s }) => facts("facts", {
+  Delivery: s.shared ? `work queue${s.ordered ? ", each key in order" : ""}`
+    : s.broadcast ? "broadcast: every member" : s.ordered ? "ordered: one message at a time" : "one member per partition",
+  Tags: s.tags?.join(", "),
+  Lease: duration(s.lease_ms),
+  Attempts: s.max_attempts || "unlimited",
+  "Retry delays": retryDelays(s),
+  "Maximum age": s.max_age_ms && duration(s.max_age_ms),
+  "Idle expiry": s.idle_expiry_ms && duration(s.idle_expiry_ms),
+  Handover: s.handover_ms && duration(s.handover_ms),
+  "Member limit": s.max_members,
+});
+
+/** @param {string} text */
+const list = (text) => text.split(",").map((item) => item.trim()).filter(Boolean);
+
+/** @param {string} text */
+const parseRetry = (text) => (text === "exponential" || text === "rocketmq" ? text : list(text).map(parseDuration));
+
+/**
+ * @param {Group} g
+ * @param {() => unknown} done
+ */
+export function editGroup(g, done) {
+  const s = g.settings;
+  const assigns = !s.shared && !s.broadcast;
+  const retry = s.retry === "list" ? s.retry_delays_ms?.map(exactDuration).join(", ") : s.retry;
+  editSettings({
+    title: `Settings of ${g.group}`,
+    route: path`/topics/${g.topic}/groups/${g.group}`,
+    settings: [
+      !s.broadcast && { key: "max_attempts", label: "Attempts", editor: numberEditor(s.max_attempts, "The default"), hint: "Then it is dead-lettered." },
+      !s.broadcast && { key: "retry", label: "Retry delays", editor: textEditor(retry ?? "", "exponential", parseRetry), hint: "exponential, rocketmq or 1s, 5m" },
+      { key: "lease_ms", label: "Lease", editor: durationEditor(s.lease_ms, "The default"), hint: "The time to acknowledge." },
+      // A tag with a comma or an outer space would not survive the text field.
+      !s.tags?.some((tag) => list(tag)[0] !== tag) && { key: "tags", label: "Tags", editor: textEditor(s.tags?.join(", ") ?? "", "All messages", list), hint: "Separated by commas." },
+      { key: "max_age_ms", label: "Maximum age", editor: durationEditor(s.max_age_ms, "Unlimited"), hint: "Older messages are skipped." },
+      { key: "idle_expiry_ms", label: "Idle expiry", editor: durationEditor(s.idle_expiry_ms, "Never"), hint: "Deletes an unused group." },
+      assigns && { key: "strategy", label: "Assignment", editor: choiceEditor({ sticky: "sticky", averagely: "averagely", circle: "circle" }, s.strategy ?? "sticky") },
+      assigns && { key: "handover_ms", label: "Handover time", editor: durationEditor(s.handover_ms, "None") },
+      { key: "max_members", label: "Member limit", editor: numberEditor(s.max_members, "The default") },
+    ],
+    losses: (/** @type {GroupPatch} */ p) => [
+      tightens(p.max_age_ms, s.max_age_ms) && `The group will skip messages older than ${exactDuration(p.max_age_ms)}, including those that are due now.`,
+      !!p.tags?.length && (!s.tags || s.tags.some((tag) => !p.tags?.includes(tag))) && "The group will skip messages without one of these tags, including those that are due now.",
+      tightens(p.idle_expiry_ms, s.idle_expiry_ms) && `After ${exactDuration(p.idle_expiry_ms)} without members, the group and its position will be deleted, even with messages due.`,
+    ],
+    done,
+  });
+}
