@@ -30,6 +30,7 @@ contents:
   - {src: prometheus, dst: /usr/share/mortarmq/prometheus, type: tree}
   - {src: LICENSE, dst: /usr/share/doc/mortarmq/copyright, packager: deb}
   - {src: LICENSE, dst: /usr/share/licenses/mortarmq/LICENSE, type: license, packager: rpm}
+  - {src: CHANGELOG.md, dst: /usr/share/doc/mortarmq/CHANGELOG.md}
   - {src: THIRD_PARTY_LICENSES, dst: /usr/share/doc/mortarmq/THIRD_PARTY_LICENSES}
 
 scripts:

@@ -1,24 +1,49 @@
-// Package version tells what was built.
+// Package version names the running build.
 package version
 
-import "runtime/debug"
+import (
+	"regexp"
+	"runtime/debug"
+)
 
-// release is set by release builds: -ldflags='-X github.com/mortarmq/mortarmq/internal/version.release=v0.9.0'.
+// Next is the release that this source leads to: the first one in CHANGELOG.md. tools/dist reads this line.
+const Next = "v0.3.0"
+
+// release is set by release builds: -ldflags='-X github.com/mortarmq/mortarmq/internal/version.release=v0.3.0'.
 var release = ""
 
-// Name returns the release; of other builds, what Go recorded about the module, or "devel".
+// Name returns the release or tag that was built. Any other build is a prerelease of Next, with the time and hash of
+// its commit if Go recorded them: v0.3.0-dev.20261227120000+0123456789ab.
 func Name() string {
 	if release != "" {
 		return release
 	}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-		return info.Main.Version
+	var module string
+	if info, ok := debug.ReadBuildInfo(); ok {
+		module = info.Main.Version
 	}
-	return "devel"
+	return nameOf(module)
 }
 
-// Commit returns the commit that was built, with "+changes" behind it if the working tree had any, or "unknown" for builds
-// outside a repository.
+// nameOf turns the version that Go recorded for the module into a name. A pseudo-version starts with the newest tag
+// that the clone happens to have, or with v0.0.0, so only its time and hash are kept.
+func nameOf(module string) string {
+	if module == "" || module == "(devel)" {
+		return Next + "-dev"
+	}
+	pseudo := regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+dirty)?$`).FindStringSubmatch(module)
+	if pseudo == nil {
+		return module
+	}
+	name := Next + "-dev." + pseudo[1] + "+" + pseudo[2]
+	if pseudo[3] != "" {
+		name += ".dirty"
+	}
+	return name
+}
+
+// Commit returns the commit that was built, followed by "+changes" if the working tree had any, or "unknown" for
+// builds outside a repository.
 func Commit() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -16,6 +16,22 @@ func TestName_PrefersTheRelease(t *testing.T) {
 	}
 }
 
+func TestNameOf_KeepsTagsAndNamesOtherBuildsAfterTheNextRelease(t *testing.T) {
+	for module, want := range map[string]string{
+		"":                                     Next + "-dev",
+		"(devel)":                              Next + "-dev",
+		"v0.2.0":                               "v0.2.0",
+		"v0.3.0-rc.1+dirty":                    "v0.3.0-rc.1+dirty",
+		"v0.0.0-20261226044919-9e03f8e1e8b3":   Next + "-dev.20261226044919+9e03f8e1e8b3",
+		"v0.2.1-0.20261226044919-9e03f8e1e8b3": Next + "-dev.20261226044919+9e03f8e1e8b3",
+		"v0.0.0-20261226044919-9e03f8e1e8b3+dirty": Next + "-dev.20261226044919+9e03f8e1e8b3.dirty",
+	} {
+		if got := nameOf(module); got != want {
+			t.Errorf("nameOf(%q) = %q, want %q", module, got, want)
+		}
+	}
+}
+
 func TestCommit_TellsOfChanges(t *testing.T) {
 	for want, settings := range map[string][]debug.BuildSetting{
 		"unknown":         nil,

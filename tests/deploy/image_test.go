@@ -59,7 +59,7 @@ func stageImage(t *testing.T) *image {
 	for line := range strings.Lines(build) {
 		if script, ok := strings.CutPrefix(line, "RUN "); ok {
 			cmd := exec.Command("sh", "-c", script)
-			cmd.Dir, cmd.Env = repo, append(os.Environ(), "GOFLAGS=", "GOGC=400", "VERSION=devel")
+			cmd.Dir, cmd.Env = repo, append(os.Environ(), "GOFLAGS=", "GOGC=400", "VERSION=")
 			mustRun(t, cmd)
 		}
 	}
