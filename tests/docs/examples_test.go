@@ -19,6 +19,9 @@ import (
 // needNamespace are the guides that run Apache's RocketMQ clients. An interop test follows them.
 var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/rocketmq-python.md"}
 
+// needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
+var needKafkaTools = []string{"docs/guides/from-kafka.md", "docs/guides/kafka-transactions.md"}
+
 func TestExamples_RunAsWritten(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts brokers")
@@ -53,7 +56,7 @@ func TestExamples_RunAsWritten(t *testing.T) {
 	// The guides share a broker, as they do for a reader.
 	shared := withBroker(t, bin)
 	for name, p := range pages {
-		if path.Dir(name) != "docs/guides" || slices.Contains(needNamespace, name) {
+		if path.Dir(name) != "docs/guides" || slices.Contains(needNamespace, name) || slices.Contains(needKafkaTools, name) {
 			continue
 		}
 		t.Run(path.Base(name), func(t *testing.T) {

@@ -94,12 +94,13 @@ func readFiles(t *testing.T, dir string, wanted func(name string) bool) map[stri
 	return files
 }
 
-// manual returns the README and the pages under docs.
+// manual returns the README, the changelog and the pages under docs.
 func manual(t *testing.T) map[string]page {
 	t.Helper()
 	markdown := func(name string) bool { return path.Ext(name) == ".md" }
 	files := readFiles(t, "docs", markdown)
 	maps.Copy(files, readFiles(t, "README.md", markdown))
+	maps.Copy(files, readFiles(t, "CHANGELOG.md", markdown))
 	pages := map[string]page{}
 	for name, text := range files {
 		pages[name] = parsePage(text)

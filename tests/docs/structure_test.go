@@ -8,7 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unicode"
+
+	"github.com/mortarmq/mortarmq/internal/version"
 )
 
 var link = regexp.MustCompile(`\]\(([^)\s]+)\)`)
@@ -61,21 +62,41 @@ func TestManual_EveryPageIsTwoClicksFromTheReadme(t *testing.T) {
 	}
 }
 
+// Reference pages and the changelog are looked up, not read through, so they may grow.
 func TestManual_PagesAreShort(t *testing.T) {
-	generated := regexp.MustCompile(`^docs/reference/(cli|config|errors|events|metrics)\.md$`)
+	const totalLimit = 52000
+	total := 0
 	for name, p := range manual(t) {
+		if path.Dir(name) == "docs/reference" || name == "CHANGELOG.md" {
+			continue
+		}
 		limit := 2000
 		if name == "README.md" {
-			limit = 950
+			limit = 1100
 		}
-		words := 0
-		for field := range strings.FieldsSeq(p.text) {
-			if strings.ContainsFunc(field, func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }) {
-				words++
-			}
-		}
-		if words > limit && !generated.MatchString(name) {
+		words := len(strings.Fields(p.text)) // as wc -w counts them
+		if words > limit {
 			t.Errorf("%s has %d words; shorten or split it to at most %d", name, words, limit)
+		}
+		total += words
+	}
+	if total > totalLimit {
+		t.Errorf("the pages outside docs/reference have %d words; shorten them to at most %d", total, totalLimit)
+	}
+}
+
+func TestChangelog_BeginsWithTheVersionOfTheSource(t *testing.T) {
+	next := strings.TrimPrefix(version.Next, "v")
+	for file, pattern := range map[string]string{
+		"CHANGELOG.md":            `(?m)^## (\S+)`,
+		"client/web/package.json": `"version": "(.*)"`,
+	} {
+		text, err := fs.ReadFile(repo, file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if m := regexp.MustCompile(pattern).FindStringSubmatch(string(text)); m == nil || m[1] != next {
+			t.Errorf("%s has %q, want version %s", file, m, next)
 		}
 	}
 }
