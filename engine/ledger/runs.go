@@ -111,16 +111,17 @@ func (c *Cursor) ackLeading(first Sequence, count int, delivery DeliveryID) (n i
 	return n
 }
 
-// finishAcked removes the acknowledged messages from first to last at the front of the window, and returns their number.
+// finishAcked removes the acknowledged messages from first to last at the front of the window, and returns their
+// number. It leaves to its caller those with more to clean up: a place in a key's order, or the text of a failure.
 func (c *Cursor) finishAcked(first, last Sequence) int {
 	w, start := &c.win, c.win.head
-	if start == w.tail || w.at(start).seq < first {
+	if start == w.tail || w.at(start).seq < first || c.keys != nil {
 		return 0
 	}
 	for w.head < w.tail {
 		entries, _, _ := w.underMark(w.head, w.tail)
 		i := 0
-		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last {
+		for i < len(entries) && entries[i].state == acking && entries[i].seq <= last && entries[i].failures == 0 {
 			i++
 		}
 		if w.head += uint64(i); i < len(entries) {
