@@ -174,10 +174,16 @@ func (c *conn) describeTopic(t *coord.Topic, where placement) kmsg.MetadataRespo
 	return out
 }
 
+// The key types of FindCoordinator.
+const groupCoordinator, transactionCoordinator = 0, 1
+
 // findCoordinator needs no grant: it names the leader whatever the group, and the group's own requests are checked.
 func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 	if len(req.CoordinatorKeys) > maxRequestTopics {
 		return nil
+	}
+	if req.CoordinatorType == transactionCoordinator {
+		c.AwaitLeader()
 	}
 	resp := kmsg.NewPtrFindCoordinatorResponse()
 	if req.Version < 4 {
@@ -191,12 +197,11 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 }
 
 func (c *conn) coordinator(kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
-	const group, transaction = 0, 1
 	out := kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1}
 	switch n := c.leader(); {
-	case kind == transaction && c.TransactionsEnabled() != nil:
+	case kind == transactionCoordinator && c.TransactionsEnabled() != nil:
 		out.ErrorCode, out.ErrorMessage = api.ErrTransactionalIDAuthorizationFailed, new(c.TransactionsEnabled().Error())
-	case kind != group && kind != transaction:
+	case kind != groupCoordinator && kind != transactionCoordinator:
 		out.ErrorCode = api.ErrInvalidRequest
 	case n.id < 0:
 		out.ErrorCode = api.ErrCoordinatorNotAvailable

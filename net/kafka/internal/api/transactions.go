@@ -11,6 +11,8 @@ import (
 const (
 	// transactionWait bounds a request for a transactional id. It is below the clients' usual request timeout.
 	transactionWait = 25 * time.Second
+	// electionWait outlasts a failover, and soon lets a client move on from a node that is cut off.
+	electionWait = 3 * time.Second
 	// leadershipPoll is how often a waiting request checks that this node still leads.
 	leadershipPoll = 100 * time.Millisecond
 )
@@ -22,6 +24,17 @@ func (c *Call) TransactionsEnabled() error {
 		return nil
 	}
 	return feature.Level(c.View.Registry.FeatureLevel()).Require(feature.KafkaTransactions)
+}
+
+// AwaitLeader gives an election time to end. franz-go fails a transaction if a single search for the coordinator does.
+func (c *Call) AwaitLeader() {
+	for deadline := time.Now().Add(electionWait); c.View.Leader < 0 && time.Now().Before(deadline); c.Refresh() {
+		select {
+		case <-time.After(leadershipPoll):
+		case <-c.Context.Done():
+			return
+		}
+	}
 }
 
 // Transactor identifies the caller to the transaction coordinator.
