@@ -93,6 +93,25 @@ func TestDLQ_TheReasonIsKeptAndARedriveCanSpareOtherGroups(t *testing.T) {
 	wantSums(t, d)
 }
 
+// The producer batches consecutive messages of a partition, but the broker honors the group only in a batch of one.
+func TestDLQ_SeveralLettersOfAPartitionAreRedrivenToTheirGroupAlone(t *testing.T) {
+	t.Parallel()
+	const count = 40
+	var jobs strings.Builder
+	for i := range count {
+		fmt.Fprintln(&jobs, i)
+	}
+	d := startQueue(t, jobs.String(), "--max-attempts", "1")
+	run(t, d, 0, "", "groups", "create", "audit", "--topic", "t")
+	run(t, d, 0, "", worker("exit 1", "--exit-empty")...)
+	waitDLQ(t, d, "t", "w", count)
+
+	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "w", "--only-this-group"), fmt.Sprintf("%d\t%[1]d\t0\n", count))
+	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "w", "--exit-empty"), jobs.String())
+	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty"), jobs.String())
+	wantSums(t, d)
+}
+
 func TestGroups_MaxAgeSkipsOnlyOldMessages(t *testing.T) {
 	t.Parallel()
 	d := startQueue(t, "old\nolder\n", "--max-age", "1s")
