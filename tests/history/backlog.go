@@ -20,7 +20,6 @@ const (
 	kafkaSendfileMetric  = "mortarmq_kafka_sendfile_bytes_total"
 )
 
-// addBacklog comes last, so that it changes no other draw of the seed.
 func (p *Plan) addBacklog(d dice) {
 	if p.backlog = !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(30); !p.backlog {
 		return
@@ -48,9 +47,9 @@ func (p *Plan) addBacklogProducer(d dice, driver *driver, wave int) {
 	}
 	for i := range backlogMessages {
 		producer.count++
-		value := messageID(producer.name, producer.count) + ":" + oversizedFiller()[i*1000:][:backlogValueBytes]
+		content := check.Content{Key: "backlog", Value: messageID(producer.name, producer.count) + ":"}
 		b := &producer.waves[wave][i*burstsPerWave/backlogMessages]
-		*b = append(*b, check.Message{Content: check.Content{Key: "backlog", Value: value}})
+		*b = append(*b, draft{check.Message{Content: content}, noise()[i*1000:][:backlogValueBytes]})
 	}
 }
 

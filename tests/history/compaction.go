@@ -9,12 +9,12 @@ import (
 )
 
 // A compacted topic is due as soon as the brokers allow. Where no group holds it back until the end, the run waits
-// for a pass, and then starts two groups among the survivors: one through the Go client and one through franz-go.
+// for a pass, kills the leader, and then starts two groups among the survivors: one through the Go client and one
+// through franz-go.
 
-// addSurvivorGroups comes last, so that it changes no other draw of the seed.
 func (p *Plan) addSurvivorGroups(d dice) {
 	holdsBack := func(g *groupPlan) bool { return g.native() && (g.late || g.has(hogs)) }
-	if p.survivors = p.compacted && !slices.ContainsFunc(p.groups, holdsBack); !p.survivors {
+	if !p.compacted || slices.ContainsFunc(p.groups, holdsBack) {
 		return
 	}
 	franz := drivers[slices.IndexFunc(drivers, func(d *driver) bool { return d.name == "franz-go" })]
@@ -22,6 +22,7 @@ func (p *Plan) addSurvivorGroups(d dice) {
 		g := p.addGroup(d, driver)
 		g.late, g.midway, g.workers = true, true, g.workers[:1]
 		if g.workers[0].viaFollower = p.nodes > 1; g.native() {
+			p.survivors = g
 			p.addFailures(d, g)
 		}
 	}
@@ -35,7 +36,10 @@ func (r *run) readSurvivors(ctx context.Context) error {
 				return err
 			}
 		}
-		return r.admin.createGroup(ctx, r.plan.groups[len(r.plan.groups)-2])
+		if err := r.killLeaders(ctx, "kill the leader after a compaction"); err != nil {
+			return err
+		}
+		return r.admin.createGroup(ctx, r.plan.survivors)
 	})
 	if err != nil {
 		return err

@@ -5,38 +5,63 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync"
 	"testing"
 )
 
 var commit = flag.String("commit", "", "test the programs and clients of this commit instead of the working tree")
 
-// runSeeds runs each seed as a parallel subtest.
-func runSeeds(t *testing.T, basic bool, seeds ...uint64) {
-	t.Parallel()
-	programs, err := Build(t.Context(), *commit)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(programs.Close)
-	for _, seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			r, err := programs.Run(t.Context(), NewPlan(seed, basic), 0)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if t.Log(r); len(r.Violations) > 0 {
-				t.Fail()
-			}
-		})
+// built are the programs that all tests share.
+var built struct {
+	once     sync.Once
+	programs *Programs
+	err      error
+}
+
+func TestMain(m *testing.M) {
+	m.Run()
+	if built.programs != nil {
+		built.programs.Close()
 	}
 }
 
-// firstSeed returns the first seed whose plan is wanted. Unlike a number, that survives changes to the tables.
+// runSeed runs a seed, which must keep every promise and make each of the events happen.
+func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
+	t.Parallel()
+	built.once.Do(func() { built.programs, built.err = Build(t.Context(), *commit) })
+	if built.err != nil {
+		t.Fatal(built.err)
+	}
+	r, err := built.programs.Run(t.Context(), built.programs.NewPlan(seed, basic), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(r.Violations) > 0 {
+		t.Fatal(r)
+	}
+	t.Log(r)
+	for _, e := range events {
+		if r.tally[e] == 0 && *commit == "" {
+			t.Errorf("the run had no %s:\n%s", e, r.Plan)
+		}
+	}
+}
+
+// runSeeds runs each seed as a parallel subtest.
+func runSeeds(t *testing.T, basic bool, seeds ...uint64) {
+	t.Parallel()
+	for _, seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, basic, seed) })
+	}
+}
+
+// firstSeed returns the first seed whose plan is wanted. Unlike a number, that survives changes to the tables. A basic
+// plan must also do without costly drivers.
 func firstSeed(t *testing.T, basic bool, wanted func(*Plan) bool) uint64 {
 	t.Helper()
-	for seed := range uint64(5000) {
-		if wanted(NewPlan(seed, basic)) {
+	costs := func(c clientPlan) bool { return c.driver.has(costly) }
+	for seed := range uint64(50_000) {
+		if p := NewPlan(seed, basic); wanted(p) && (!basic || !slices.ContainsFunc(p.clients(), costs)) {
 			return seed
 		}
 	}
@@ -49,6 +74,8 @@ func (p *Plan) failsOverInASurge() bool {
 		return s.fault.name == "kill the leader" && s.surge
 	})
 }
+
+func (p *Plan) killsTheLeaderOfThree() bool { return p.nodes > 1 && p.suffers("kill the leader") }
 
 func (p *Plan) producesWith(driver string) bool {
 	return slices.ContainsFunc(p.producers, func(c *producerPlan) bool { return c.driver.name == driver })

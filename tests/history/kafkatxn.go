@@ -11,7 +11,8 @@ import (
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
-// Some plans have producers that send each burst as a Kafka transaction. Their Kafka groups use read_committed.
+// Some plans have producers that send each burst as a Kafka transaction. Their Kafka groups use read_committed,
+// and some of those commit their offsets in transactions.
 var kafkaTransactor = &driver{
 	name: "franz-go-tx", port: kafkaPort, promises: idempotent,
 	produce: choices{"compression": kafkaProduce["compression"]}, command: goDriver,
@@ -20,7 +21,7 @@ var kafkaTransactor = &driver{
 // addKafkaTransactions has dice of its own, so that it changes no other draw of the seed.
 func (p *Plan) addKafkaTransactions() {
 	d := dice{rand.New(rand.NewPCG(p.Seed, 4))}
-	if p.spread() || p.backlog || p.compacted || !d.chance(35) {
+	if p.spread() || p.backlog || !d.chance(35) {
 		return
 	}
 	for range d.between(1, 2) {
@@ -40,21 +41,26 @@ func (p *Plan) addKafkaTransactions() {
 		}
 	}
 	for _, g := range filter(p.groups, func(g *groupPlan) bool { return g.kind == offsetGroup }) {
-		for _, w := range g.workers {
-			w.options["isolation"] = "read_committed" // librdkafka's default
+		w := g.workers[0]                         // all have the same options
+		w.options["isolation"] = "read_committed" // librdkafka's default
+		if w.driver.name == "franz-go" && d.chance(50) {
+			w.options["commit"], w.options["assignor"] = "transaction", "range"
 		}
 	}
 }
 
+func (g *groupPlan) commitsInTransactions() bool {
+	return g.kind == offsetGroup && g.workers[0].options["commit"] == "transaction"
+}
+
 func (c *producerPlan) usesKafkaTransactions() bool { return c.driver == kafkaTransactor }
+
+func (p *Plan) hasKafkaGroups() bool {
+	return slices.ContainsFunc(p.groups, func(g *groupPlan) bool { return g.kind == offsetGroup })
+}
 
 func (p *Plan) hasKafkaTransactions() bool {
 	return slices.ContainsFunc(p.producers, (*producerPlan).usesKafkaTransactions)
-}
-
-// withoutKafkaTransactions is for the brokers of an earlier commit.
-func (p *Plan) withoutKafkaTransactions() {
-	p.producers = slices.DeleteFunc(p.producers, (*producerPlan).usesKafkaTransactions)
 }
 
 // allowForAborts lowers each partition's end to its last visible message, which is as far as a Kafka group commits.
@@ -73,6 +79,9 @@ func (a *auditor) allowForAborts(ctx context.Context, s *status) error {
 	}
 	for _, open := range resp.TransactionStates {
 		s.missing = append(s.missing, open.TransactionalID+" has an open Kafka transaction")
+	}
+	if len(s.missing) > 0 || !a.plan.hasKafkaGroups() {
+		return nil
 	}
 	final, err := a.read(ctx)
 	clear(s.last)

@@ -37,8 +37,8 @@ type Plan struct {
 	compacted, limited bool
 	// backlog is set if late groups read a backlog that leaves by sendfile; see backlog.go.
 	backlog bool
-	// survivors is set if late groups start after a compaction; see compaction.go.
-	survivors bool
+	// survivors is the native group that starts after a compaction, if any; see compaction.go.
+	survivors *groupPlan
 	// redriven is the group whose dead letters are redriven at the end, if any; see queues.go.
 	redriven *groupPlan
 
@@ -125,8 +125,15 @@ func filter[T any](list []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(list), func(v T) bool { return !keep(v) })
 }
 
-// NewPlan returns the plan of a seed.
-func NewPlan(seed uint64, basic bool) *Plan {
+// NewPlan returns the plan of a seed for the working tree.
+func NewPlan(seed uint64, basic bool) *Plan { return newPlan(seed, basic, false) }
+
+// NewPlan returns the plan of a seed for these programs. For an earlier commit it leaves out what 9e03f8e lacks.
+func (p *Programs) NewPlan(seed uint64, basic bool) *Plan {
+	return newPlan(seed, basic, p.commit != "")
+}
+
+func newPlan(seed uint64, basic, released bool) *Plan {
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
 	p := &Plan{Seed: seed, Basic: basic, topology: topologies[seed%uint64(len(topologies))]}
 	if basic {
@@ -150,6 +157,9 @@ func NewPlan(seed uint64, basic bool) *Plan {
 	p.addTraffic(d)
 	p.addBacklog(d)
 	p.addSurvivorGroups(d)
+	if released {
+		return p
+	}
 	p.addQueueFeatures(d)
 	p.addResizes()
 	p.addRocketMQ(d)

@@ -2,6 +2,7 @@ package history
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 
@@ -59,7 +60,9 @@ func (p *producer) replace() {
 func (p *producer) send(b burst) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, m := range b {
+	for _, planned := range b {
+		m := planned.Message
+		m.Value += planned.filler
 		m.Producer, m.Sent, p.open[m.ID()] = p.life, p.rec.now(), &m
 		p.rec.update(func(h *check.History) { h.Messages = append(h.Messages, &m) })
 		decision := string(m.Decision)
@@ -85,7 +88,7 @@ func (p *producer) answered(open map[string]*check.Message, fields []string) (er
 		case fields[0] == "ok" && len(fields) == 4:
 			m.Outcome = check.Confirmed
 			m.At, err = parsePosition(fields[2], fields[3])
-		case fields[0] == string(check.Refused), fields[0] == string(check.Failed):
+		case slices.Contains([]check.Outcome{check.Refused, check.Failed, check.Leaderless}, check.Outcome(fields[0])):
 			m.Outcome, m.Error = check.Outcome(fields[0]), strings.Join(fields[2:], " ")
 		default:
 			err = errors.New("unknown outcome")

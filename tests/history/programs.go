@@ -107,7 +107,7 @@ func (p *Programs) checkOut(ctx context.Context) (string, error) {
 	if _, missing := os.Stat(filepath.Join(tree, "client", "batch.go")); err == nil && missing != nil {
 		err = os.Remove(filepath.Join(driver, "batches.go")) // that client has no SendBatch and RunBatch
 	}
-	return tree, errors.Join(err, os.Remove(filepath.Join(driver, "rocketmq.go"))) // see Plan.withoutRocketMQ
+	return tree, errors.Join(err, os.Remove(filepath.Join(driver, "rocketmq.go"))) // see Programs.NewPlan
 }
 
 // Close removes what Build made, except the cached tree of a commit.

@@ -11,8 +11,7 @@ import (
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
-// addQueueFeatures gives some work queues order per key, and has some plans end with a redrive to one group. It comes
-// last, so that it changes no other draw of the seed.
+// addQueueFeatures gives some work queues order per key, and has some plans end with a redrive to one group.
 func (p *Plan) addQueueFeatures(d dice) {
 	for _, g := range p.groups {
 		g.byKey = g.kind == sharedGroup && !g.has(hogs) && d.chance(60) // a hog would hold its key's other jobs back
@@ -21,14 +20,6 @@ func (p *Plan) addQueueFeatures(d dice) {
 	if len(failing) > 0 && !p.spread() && !p.mayTrim() && !p.compacted && !p.limited && d.chance(50) {
 		p.redriven = oneOf(d, failing...)
 	}
-}
-
-// withoutQueueFeatures undoes addQueueFeatures, for the programs of an earlier commit.
-func (p *Plan) withoutQueueFeatures() {
-	for _, g := range p.groups {
-		g.byKey = false
-	}
-	p.redriven = nil
 }
 
 // redrive repairs the handlers of a group, and redrives its dead letters to it alone while the leader is killed. It
@@ -72,10 +63,10 @@ func (r *run) redrive(ctx context.Context, g *groupPlan) error {
 	return err
 }
 
-// redriveInAFailover repeats the command until it succeeds. In a cluster it is given only a follower's client address.
+// redriveInAFailover repeats the command until it succeeds.
 func (r *run) redriveInAFailover(ctx context.Context, g *groupPlan) error {
 	replicas := r.site.groups[0]
-	leader, servers := replicas.lastLeader(), replicas.addrs(clientPort)
+	leader := replicas.lastLeader()
 	var killing sync.WaitGroup
 	var relaunch error
 	killing.Go(func() {
@@ -84,9 +75,7 @@ func (r *run) redriveInAFailover(ctx context.Context, g *groupPlan) error {
 		relaunch = replicas.nodes[leader].launch()
 	})
 	err := retry(ctx, fmt.Sprint("redriving ", g.name), func() error {
-		_, err := r.site.run(ctx, "mortarmq", []string{"dlq", "redrive", g.name, "--only-this-group"},
-			"--server", servers[(leader+1)%len(servers)], "--admin", replicas.list(adminPort))
-		return err
+		return r.site.viaFollower(ctx, "dlq", "redrive", g.name, "--only-this-group")
 	})
 	killing.Wait()
 	return errors.Join(err, relaunch, r.site.awaitHealthy(ctx))

@@ -8,12 +8,12 @@ import (
 func TestHistory_OrderPerKeyAndARedriveToOneGroupSurviveLeaderKills(t *testing.T) {
 	seed := firstSeed(t, true, func(p *Plan) bool {
 		g := p.redriven
-		if g == nil || !g.byKey || g.late || p.nodes == 1 || p.backlog {
+		if g == nil || !g.byKey || g.late || p.backlog {
 			return false
 		}
 		another := slices.ContainsFunc(p.groups, func(o *groupPlan) bool { return o != g && o.native() })
 		viaFollower := slices.ContainsFunc(g.workers, func(w clientPlan) bool { return w.viaFollower })
-		return another && viaFollower && p.suffers("kill the leader")
+		return another && viaFollower && p.killsTheLeaderOfThree()
 	})
-	runSeeds(t, true, seed)
+	runSeed(t, true, seed, keyedJobs, keyedRetry, redriven)
 }

@@ -55,41 +55,44 @@ func (p *Plan) grows() bool {
 	return slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(growths, s.change) })
 }
 
+// grow and purge repeat their request until it is confirmed, which both allow.
 func grow(request func(*admin, context.Context, int) error) func(context.Context, *run, *step) error {
 	return func(ctx context.Context, r *run, s *step) error {
 		g := check.Growth{Partitions: r.plan.partitions + 1 + s.pick%2, Sent: r.rec.now()}
-		err := request(r.admin, ctx, g.Partitions)
+		err := retry(ctx, "adding partitions", func() error { return request(r.admin, ctx, g.Partitions) })
 		r.rec.log.Printf("growing to %d partitions: %v", g.Partitions, err)
 		g.Told = when(err == nil, r.rec.now())
 		r.rec.update(func(h *check.History) { h.Growths = append(h.Growths, g) })
-		return nil
+		return err
 	}
 }
 
 // purge deletes what precedes one of the latest confirmed messages, so that some of it is still being handled.
 func purge(request func(*admin, context.Context, check.Position) error) func(context.Context, *run, *step) error {
 	return func(ctx context.Context, r *run, s *step) error {
-		var confirmed []*check.Message
+		var bounds []check.Position
 		r.rec.update(func(h *check.History) {
-			confirmed = filter(h.Messages, func(m *check.Message) bool {
-				return m.Outcome == check.Confirmed && m.At.Partition >= 0 && m.At.Sequence > 1 && m.Delay == 0
-			})
+			for _, m := range h.Messages {
+				restored := slices.ContainsFunc(h.Rollbacks, func(b check.Rollback) bool { return m.Sent < b.To })
+				if m.At.Partition >= 0 && m.At.Sequence > 1 && m.Delay == 0 && !restored {
+					bounds = append(bounds, m.At)
+				}
+			}
 		})
-		if len(confirmed) == 0 {
+		if len(bounds) == 0 {
 			return nil
 		}
-		p := check.Purge{Before: confirmed[max(len(confirmed)-1-3*s.pick, 0)].At, Sent: r.rec.now()}
-		err := request(r.admin, ctx, p.Before)
+		p := check.Purge{Before: bounds[max(len(bounds)-1-3*s.pick, 0)], Sent: r.rec.now()}
+		err := retry(ctx, "purging", func() error { return request(r.admin, ctx, p.Before) })
 		r.rec.log.Printf("purging before %s: %v", p.Before, err)
 		p.Told = when(err == nil, r.rec.now())
 		r.rec.update(func(h *check.History) { h.Purges = append(h.Purges, p) })
-		return nil
+		return err
 	}
 }
 
 func (a *admin) command(ctx context.Context, args ...string) error {
-	_, err := a.site.mortarmq(ctx, a.site.groups[0], append(args, "--yes", "--timeout="+requestTimeout.String())...)
-	return err
+	return a.site.viaFollower(ctx, append(args, "--yes", "--timeout="+requestTimeout.String())...)
 }
 
 func (a *admin) growByCommand(ctx context.Context, partitions int) error {
@@ -105,7 +108,7 @@ func (a *admin) growByKafka(ctx context.Context, partitions int) error {
 	req := kmsg.NewPtrCreatePartitionsRequest()
 	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: int32(partitions)}}
 	resp, err := kafka[*kmsg.CreatePartitionsResponse](ctx, a.site, req)
-	if err != nil {
+	if err != nil || resp.Topics[0].ErrorCode == kerr.InvalidPartitions.Code { // an earlier request has added them
 		return err
 	}
 	return kerr.ErrorForCode(resp.Topics[0].ErrorCode)

@@ -5,20 +5,14 @@ import (
 	"testing"
 )
 
-// resizesInATransfer reports whether the plan makes one of the changes while the leader moves, and has another step
-// after that.
-func (p *Plan) resizesInATransfer(changes []*change) bool {
-	return slices.ContainsFunc(p.steps[:len(p.steps)-1], func(s *step) bool {
-		return slices.Contains(changes, s.change) && s.fault.name == "transfer leadership"
-	})
-}
-
 func TestHistory_GrowthAndPurgesThroughAFollowerKeepEveryPromise(t *testing.T) {
-	runSeeds(t, true, firstSeed(t, true, func(p *Plan) bool {
-		purged := slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(purges, s.change) })
-		return len(p.steps) <= 3 && p.resizesInATransfer(growths) && purged && p.groups[0].kind == offsetGroup &&
-			slices.ContainsFunc(p.clients(), func(c clientPlan) bool { return c.viaFollower })
-	}))
+	seed := firstSeed(t, true, func(p *Plan) bool {
+		grows := p.steps[0].change == growths[0] // early, so that the producers have time to use the partitions
+		purges := slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(purges, s.change) })
+		return grows && purges && p.killsTheLeaderOfThree() && p.groups[0].kind == offsetGroup && !p.mayTrim() &&
+			!p.suffers("restore an older backup")
+	})
+	runSeed(t, true, seed, inAddedPartition, purged)
 }
 
 func TestPlan_AHundredSeedsResizeInEveryWay(t *testing.T) {

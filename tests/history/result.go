@@ -26,28 +26,18 @@ type Result struct {
 	Violations []check.Violation
 	// Dir has the logs, the data and the history of a run with violations.
 	Dir string
-	// Sendfile is check.History.Sendfile.
-	Sendfile struct{ Native, Kafka uint64 }
-	// WrittenOnce is check.History.WrittenOnce.
-	WrittenOnce uint64
 
+	tally          tally
 	commit, totals string
 }
 
 // Run carries out a plan and checks its history. patience may be 0 for DefaultPatience. An error says that there is no
 // verdict.
 func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) (*Result, error) {
-	if p.commit != "" {
-		plan.withoutQueueFeatures()
-		plan.withoutRocketMQ()
-	}
 	for _, c := range plan.clients() { // compiling must not use up the run's patience
 		if _, err := c.driver.command(ctx, p, c.driver.name); err != nil {
 			return nil, err
 		}
-	}
-	if p.commit != "" {
-		plan.withoutKafkaTransactions()
 	}
 	dir, err := os.MkdirTemp("", fmt.Sprintf("mortarmq-history-%d-", plan.Seed))
 	if err != nil {
@@ -59,17 +49,8 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
-	if r.Sendfile = h.Sendfile; plan.backlog {
-		r.totals += fmt.Sprintf("; by sendfile %d bytes native, %d Kafka", r.Sendfile.Native, r.Sendfile.Kafka)
-	}
-	if h.Redrive != nil {
-		r.totals += fmt.Sprintf("; %d redriven", len(h.Redrive.Copies))
-	}
-	if r.WrittenOnce = h.WrittenOnce; plan.writesOnce() {
-		r.totals += fmt.Sprintf("; %d bytes written once", r.WrittenOnce)
-	}
 	if complete {
-		r.Violations = check.Check(h)
+		r.Violations, r.tally = check.Check(h), newTally(plan, h)
 	}
 	if len(r.Violations) == 0 {
 		return r, os.RemoveAll(dir)
@@ -87,7 +68,7 @@ func totals(h *check.History, took time.Duration) string {
 	for _, n := range h.Removed {
 		removed += n
 	}
-	return fmt.Sprintf("%d of %d confirmed, %d expired, %d jobs, %d dead letters, %d disturbances, %.0f s",
+	return fmt.Sprintf("%d of %d confirmed, %d removed, %d jobs, %d dead letters, %d disturbances, %.0f s",
 		confirmed, len(h.Messages), removed, len(h.Jobs), len(h.Letters), len(h.Disturbances), took.Seconds())
 }
 
@@ -95,7 +76,7 @@ func totals(h *check.History, took time.Duration) string {
 func (r *Result) String() string {
 	var b strings.Builder
 	verdict := cmp.Or(when(len(r.Violations) > 0, "FAILED"), "ok")
-	fmt.Fprintf(&b, "seed %d: %s (%s; %s)", r.Plan.Seed, verdict, r.Plan.Summary(), r.totals)
+	fmt.Fprintf(&b, "seed %d: %s (%s; %s%s)", r.Plan.Seed, verdict, r.Plan.Summary(), r.totals, r.tally)
 	if len(r.Violations) == 0 {
 		return b.String()
 	}

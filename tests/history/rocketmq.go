@@ -17,8 +17,7 @@ var (
 	}
 )
 
-// addRocketMQ gives some plans a further producer and work queue that use the RocketMQ listener. It comes last, so that
-// it changes no other draw of the seed.
+// addRocketMQ gives some plans a further producer and work queue that use the RocketMQ listener.
 func (p *Plan) addRocketMQ(d dice) {
 	if p.backlog || !d.chance(35) {
 		return
@@ -43,11 +42,4 @@ func (p *Plan) addRocketMQ(d dice) {
 
 func (p *Plan) usesRocketMQ() bool {
 	return slices.ContainsFunc(p.producers, func(c *producerPlan) bool { return c.driver == rocketProducer })
-}
-
-// withoutRocketMQ undoes addRocketMQ, for the programs of an earlier commit.
-func (p *Plan) withoutRocketMQ() {
-	if p.usesRocketMQ() {
-		p.producers, p.groups = p.producers[:len(p.producers)-1], p.groups[:len(p.groups)-1]
-	}
 }

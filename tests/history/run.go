@@ -109,7 +109,7 @@ func (r *run) perform(ctx context.Context) error {
 	startLate := r.startLate
 	if r.plan.backlog {
 		startLate = r.readBacklog
-	} else if r.plan.survivors {
+	} else if r.plan.survivors != nil {
 		startLate = r.readSurvivors
 	}
 	if err := startLate(ctx); err != nil {
@@ -227,8 +227,14 @@ func (r *run) suspendClients(p port) (resume func()) {
 // once and then only every 30 s.
 func (r *run) provokeRetention(ctx context.Context) error {
 	sleep(ctx, shortRetention+settlePause)
-	r.rec.log.Print("killing the leaders to provoke retention")
-	defer r.rec.disturbed(check.Disturbance{What: "provoke retention", From: r.rec.now(), Attempts: 1})
+	defer sleep(ctx, 2*settlePause)
+	return r.killLeaders(ctx, "kill the leaders to provoke retention")
+}
+
+// killLeaders kills and restarts the leader of each replica group.
+func (r *run) killLeaders(ctx context.Context, what string) error {
+	r.rec.log.Print(what)
+	defer r.rec.disturbed(check.Disturbance{What: what, From: r.rec.now(), Attempts: 1})
 	for _, g := range r.site.groups {
 		n := g.nodes[g.lastLeader()]
 		n.daemon().Kill()
@@ -236,7 +242,6 @@ func (r *run) provokeRetention(ctx context.Context) error {
 			return err
 		}
 	}
-	defer sleep(ctx, 2*settlePause)
 	return r.site.awaitHealthy(ctx)
 }
 

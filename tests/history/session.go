@@ -64,7 +64,7 @@ func (ss *sessions) start(name, role, group string, c clientPlan, listen listene
 	g := ss.site.groups[0]
 	servers := g.addrs(c.driver.port)
 	if c.viaFollower {
-		servers = []string{servers[(g.lastLeader()+1)%len(servers)]}
+		servers = []string{g.follower(c.driver.port)}
 	}
 	args := slices.Concat([]string{
 		role, "server=" + strings.Join(servers, ","), "topic=" + topic, "group=" + group,

@@ -147,6 +147,13 @@ func (s *site) mortarmq(ctx context.Context, g *replicaGroup, args ...string) (s
 	return s.run(ctx, "mortarmq", args, "--server", g.list(clientPort), "--admin", g.list(adminPort))
 }
 
+// viaFollower runs mortarmq. In a cluster it gets only the client address of a node that followed at the last probe.
+func (s *site) viaFollower(ctx context.Context, args ...string) error {
+	g := s.groups[0]
+	_, err := s.run(ctx, "mortarmq", args, "--server", g.follower(clientPort), "--admin", g.list(adminPort))
+	return err
+}
+
 func (s *site) run(ctx context.Context, program string, args []string, addresses ...string) (string, error) {
 	out, err := output(ctx, s.dir, s.programs.path(program), slices.Concat(args, addresses)...)
 	s.log.Printf("%s %s: %.300q, %v", program, strings.Join(args, " "), strings.Join(strings.Fields(out), " "), err)
@@ -223,6 +230,9 @@ func (g *replicaGroup) addrs(p port) (addrs []string) {
 }
 
 func (g *replicaGroup) list(p port) string { return strings.Join(g.addrs(p), ",") }
+
+// follower returns the address of a node that followed at the last probe, or of the only node.
+func (g *replicaGroup) follower(p port) string { return g.addrs(p)[(g.lastLeader()+1)%len(g.nodes)] }
 
 // probe returns an error unless all nodes are healthy and one leads.
 func (g *replicaGroup) probe() error {

@@ -1,8 +1,8 @@
 package history
 
 import (
-	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 
 	"github.com/mortarmq/mortarmq/tests/history/check"
@@ -29,7 +29,13 @@ type producerPlan struct {
 }
 
 // burst are messages that are sent at once.
-type burst []check.Message
+type burst []draft
+
+// draft is a message whose value still lacks its filler. That keeps a search through thousands of plans cheap.
+type draft struct {
+	check.Message
+	filler string
+}
 
 // behavior is what a group's handlers do with a message.
 type behavior string
@@ -46,7 +52,7 @@ const (
 	crashes behavior = "kills its worker"
 )
 
-func messageID(producer string, n int) string { return fmt.Sprintf("%s-%d", producer, n) }
+func messageID(producer string, n int) string { return producer + "-" + strconv.Itoa(n) }
 
 func (p *Plan) addTraffic(d dice) {
 	for _, producer := range p.producers {
@@ -71,7 +77,7 @@ func (p *Plan) addWaves(d dice, producer *producerPlan) {
 			case silent >= 0:
 			case producer.oversizes && (producer.count == 0 || d.chance(2)):
 				b = p.newBurst(d, producer, d.between(60, 100), true)
-				b[0].Oversized, b[0].Value = true, b[0].ID()+":"+oversizedFiller()
+				b[0].Oversized, b[0].filler = true, noise()
 			case d.chance(2), w%2 == 1 && i == 0 && p.steps[w/2].surge:
 				b = p.newBurst(d, producer, d.between(50, 90), d.chance(50))
 			default:
@@ -86,10 +92,11 @@ func (p *Plan) addWaves(d dice, producer *producerPlan) {
 func (p *Plan) newBurst(d dice, producer *producerPlan, count int, oneKey bool) (b burst) {
 	delay := when(producer.driver.has(delays) && d.chance(8) && !p.compacted, d.millis(100, 1500))
 	abandoned, key := d.chance(50), ""
+	b = make(burst, 0, count)
 	for i := range count {
 		producer.count++
 		if i == 0 || !oneKey {
-			key = when(oneKey || p.compacted || d.chance(70), fmt.Sprint("k", d.IntN(12)))
+			key = when(oneKey || p.compacted || d.chance(70), "k"+strconv.Itoa(d.IntN(12)))
 		}
 		size := oneOf(d, 0, 20, 200, 1000)
 		if p.mayTrim() || oneKey { // to fill segments, which retention removes whole, or several batches of a partition
@@ -97,7 +104,7 @@ func (p *Plan) newBurst(d dice, producer *producerPlan, count int, oneKey bool) 
 		}
 		m := check.Message{Delay: delay, Content: check.Content{
 			Key: key, Header: when(d.chance(50), filler(d, 8)),
-			Value: messageID(producer.name, producer.count) + ":" + filler(d, size),
+			Value: messageID(producer.name, producer.count) + ":",
 		}}
 		if producer.driver.has(transactions) {
 			m.Decision, m.Abandoned = oneOf(d, check.Commit, check.Commit, check.Commit, check.Abort), abandoned
@@ -105,25 +112,22 @@ func (p *Plan) newBurst(d dice, producer *producerPlan, count int, oneKey bool) 
 				m.Decision = check.Undecided
 			}
 		}
-		b = append(b, m)
+		b = append(b, draft{m, filler(d, size)})
 	}
 	return b
 }
 
-var oversizedFiller = sync.OnceValue(func() string { return filler(dice{rand.New(rand.NewPCG(0, 0))}, oversizedBytes) })
-
-// filler is text that hardly compresses.
-func filler(d dice, size int) string {
+// noise is text that hardly compresses, and that makes a message oversized.
+var noise = sync.OnceValue(func() string {
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-	text, bits := make([]byte, size), uint64(0)
+	text, d := make([]byte, oversizedBytes), rand.New(rand.NewPCG(0, 0))
 	for i := range text {
-		if i%10 == 0 {
-			bits = d.Uint64()
-		}
-		text[i], bits = alphabet[bits%64], bits/64
+		text[i] = alphabet[d.IntN(len(alphabet))]
 	}
 	return string(text)
-}
+})
+
+func filler(d dice, size int) string { return noise()[d.IntN(oversizedBytes-size):][:size] }
 
 // addFailures picks the messages that a group's handlers have trouble with.
 func (p *Plan) addFailures(d dice, g *groupPlan) {

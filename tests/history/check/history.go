@@ -89,6 +89,8 @@ const (
 	Confirmed Outcome = "confirmed"
 	Refused   Outcome = "refused" // as too large
 	Failed    Outcome = "failed"
+	// Leaderless is a failure that the library does not retry because it found no leader.
+	Leaderless Outcome = "leaderless"
 )
 
 // Decision is the fate of a transactional message. Its producer and its checker always agree on it.

@@ -17,6 +17,11 @@ func TestCheck_KafkaTransactions(t *testing.T) {
 	hideM2 := func(h *History) { h.Log = slices.Delete(h.Log, 1, 2) }
 	skipM2 := func(h *History) { h.Jobs = slices.Delete(h.Jobs, 1, 2) }
 	moveM3 := func(h *History) { h.Log[1].At.Sequence, h.Jobs[1].At.Sequence, h.Messages[2].At.Sequence = 4, 4, 4 }
+	answered := func(at Time) edit {
+		return func(h *History) { h.Messages[1].Answered = at }
+	}
+	intact := func(h *History) { h.Removed[0] = 0 }
+	lostOne := func(h *History) { h.Log, h.Removed[0] = h.Log[1:], 1 }
 	for name, c := range map[string]struct {
 		edits []edit
 		want  []Rule
@@ -28,6 +33,12 @@ func TestCheck_KafkaTransactions(t *testing.T) {
 		"its end is missing":            {[]edit{inDoubt, unstored, unhandled}, []Rule{Partial}},
 		"a gap exceeds what is aborted": {[]edit{aborted, hideM2, skipM2, moveM3}, []Rule{Misplaced}},
 		"a group gets what is aborted":  {[]edit{aborted, hideM2}, []Rule{Phantom}},
+		"a purge cuts it":               {[]edit{inDoubt, purge(3, 5*s), lostTwo}, nil},
+		"compaction cuts it":            {[]edit{inDoubt, compacted, intact, hideM2}, nil},
+		"a purge ends before its gap":   {[]edit{inDoubt, hideM2, skipM2, purge(2, 5*s), lostOne}, []Rule{Partial}},
+		"it stops a purge while open":   {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s), lostOne}, nil},
+		"it stops a purge once ended":   {[]edit{aborted, hideM2, skipM2, purge(3, 5*s), lostOne}, []Rule{Resized}},
+		"it stops a purge too early":    {[]edit{aborted, answered(6 * s), hideM2, skipM2, purge(3, 5*s)}, []Rule{Resized}},
 	} {
 		if rules, violations := rulesBroken(c.edits); !slices.Equal(rules, c.want) {
 			t.Errorf("%s: got %v, want %v", name, violations, c.want)

@@ -74,6 +74,17 @@ func (c *checker) trimmed(at Position) bool {
 	return false
 }
 
+// reached returns the highest sequence of a partition that was confirmed before t and has lasted. Whatever is sent from
+// t on lies beyond it.
+func (c *checker) reached(partition int, t Time) (sequence uint64) {
+	for _, m := range c.Messages {
+		if m.Outcome == Confirmed && m.Answered < t && m.At.Partition == partition && !c.rolledBack(m) {
+			sequence = max(sequence, m.At.Sequence)
+		}
+	}
+	return sequence
+}
+
 // longRetention outlasts any run.
 const longRetention = 24 * time.Hour
 
@@ -110,7 +121,7 @@ func (c *checker) checkProducerOrder() {
 		if before := previous[l]; before != nil && c.copies[before.ID()][0].Sequence > at.Sequence {
 			c.report(Reordered, "%s is at %s, but the earlier %s is at %v", m, at, before.ID(), c.copies[before.ID()])
 		}
-		if home, ok := homes[k]; ok && m.Key != "" && home != at.Partition {
+		if home, ok := homes[k]; ok && m.Key != "" && home != at.Partition && !c.mayBeRehashed(m) {
 			c.report(Reordered, "%s is at %s, but its key was in partition %d", m, at, home)
 		}
 		previous[l], homes[k] = m, at.Partition

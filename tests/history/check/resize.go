@@ -25,6 +25,7 @@ func (c *checker) checkResizes() {
 		if !c.lasts(p.Sent, p.Told) {
 			continue
 		}
+		p.Before = c.stableBound(p)
 		if first := c.Removed[p.Before.Partition] + 1; first < p.Before.Sequence {
 			c.report(Resized, "a purge before %s was confirmed, but the partition begins at %d", p.Before, first)
 		}

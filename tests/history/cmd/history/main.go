@@ -88,7 +88,7 @@ func run(ctx context.Context, o *options, out io.Writer) error {
 	total := len(o.seeds) * o.repeat
 	for i := 0; i < total && running.Err() == nil; i++ {
 		runs.Go(func() error {
-			r, err := programs.Run(running, history.NewPlan(o.seeds[i/o.repeat], o.basic), o.patience)
+			r, err := programs.Run(running, programs.NewPlan(o.seeds[i/o.repeat], o.basic), o.patience)
 			if err != nil {
 				return err
 			}

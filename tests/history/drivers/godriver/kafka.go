@@ -92,6 +92,10 @@ func consumeKafka(s *session) error {
 		return err
 	}
 	defer c.CloseAllowingRebalance()
+	commit := c.CommitRecords
+	if s.options["commit"] == "transaction" {
+		commit = s.newOffsetCommitter(c).commit
+	}
 	s.say("ready")
 	for ; s.running.Err() == nil; c.AllowRebalance() {
 		fetches := c.PollRecords(s.running, 50)
@@ -107,7 +111,7 @@ func consumeKafka(s *session) error {
 			token, _ := s.handle(j)
 			tokens = append(tokens, token)
 		}
-		if err := c.CommitRecords(context.Background(), fetches.Records()...); err != nil {
+		if err := commit(context.Background(), fetches.Records()...); err != nil {
 			log.Print(err)
 			continue
 		}

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"log"
+	"strings"
 	"syscall"
 	"time"
 
@@ -16,39 +18,59 @@ const transactionPause = 40 * time.Millisecond
 
 // produceKafkaTransactions collects messages until one has a decision, and sends them as a transaction.
 func produceKafkaTransactions(s *session) error {
-	c, err := s.kafkaProducer(kgo.TransactionalID(s.options["group"]), kgo.TransactionTimeout(patience),
-		kgo.RequestRetries(1<<20), kgo.RetryTimeout(patience))
-	if err != nil {
-		return err
-	}
 	s.say("ready")
-	ctx := context.Background()
-	persist(func(ctx context.Context) (int64, error) {
-		id, _, err := c.ProducerID(ctx) // aborts the transaction of a killed predecessor
-		return id, err
-	})
-	var ids []string
-	var records []*kgo.Record
-	for m := range s.messages {
-		if ids, records = append(ids, m.id), append(records, kafkaRecord(m)); m.decision == "more" {
-			continue
-		}
-		if err := c.BeginTransaction(); err != nil {
+	for {
+		c, err := s.kafkaProducer(kgo.TransactionalID(s.options["group"]), kgo.TransactionTimeout(patience),
+			kgo.RequestRetries(1<<20), kgo.RetryTimeout(patience))
+		if err != nil {
 			return err
 		}
-		err := c.ProduceSync(ctx, records...).FirstErr()
-		time.Sleep(transactionPause)
-		err = errors.Join(err, endTransaction(ctx, c, s.options["group"], err == nil && m.decision == "commit"))
-		for i, id := range ids {
-			if err != nil {
-				s.fail("failed", id, err)
-			} else {
-				s.say("ok", id, records[i].Partition, records[i].Offset+1)
-			}
+		// This aborts what a predecessor has left open. A failure is lasting, and needs a new client.
+		for _, _, err = c.ProducerID(context.Background()); err == nil; {
+			err = s.transact(c)
 		}
-		ids, records = nil, nil
+		log.Print(err)
+		c.Close()
+		time.Sleep(retryPause)
 	}
-	return nil
+}
+
+// transact runs the next transaction, and reports its outcome.
+func (s *session) transact(c *kgo.Client) error {
+	if err := c.BeginTransaction(); err != nil {
+		return err
+	}
+	var ids []string
+	var records []*kgo.Record
+	m := message{decision: "more"}
+	for m.decision == "more" {
+		m = <-s.messages
+		ids, records = append(ids, m.id), append(records, kafkaRecord(m))
+	}
+	ctx := context.Background()
+	err := c.ProduceSync(ctx, records...).FirstErr()
+	if err == nil {
+		time.Sleep(transactionPause)
+		err = endTransaction(ctx, c, s.options["group"], m.decision == "commit")
+	}
+	for i, id := range ids {
+		switch {
+		case err == nil:
+			s.say("ok", id, records[i].Partition, records[i].Offset+1)
+		case lostCoordinator(err):
+			s.fail("leaderless", id, err)
+		default:
+			s.fail("failed", id, err)
+		}
+	}
+	return err
+}
+
+// lostCoordinator recognizes the failures of a coordinator lookup that franz-go does not retry: an election outlasts
+// the broker's wait, or new metadata leaves out the dead node that the lookup has returned.
+func lostCoordinator(err error) bool {
+	return errors.Is(err, kerr.CoordinatorNotAvailable) || err.Error() == "unknown broker" ||
+		strings.Contains(err.Error(), "but did not reply with that broker in the broker list")
 }
 
 // endTransaction repeats the request itself where franz-go gives up, which is when it happens to ask a dead node for

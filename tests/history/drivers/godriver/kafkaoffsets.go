@@ -1,0 +1,103 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"log"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// offsetTimeoutMs is short, because a killed worker's transaction keeps its successor from fetching the offsets.
+const offsetTimeoutMs = 4000
+
+// offsetCommitter commits a group's offsets in transactions, as an exactly-once application does.
+type offsetCommitter struct {
+	client             *kgo.Client
+	name, group, topic string
+	// producer is nil at first, and after a failure.
+	producer *kmsg.InitProducerIDResponse
+}
+
+func (s *session) newOffsetCommitter(c *kgo.Client) *offsetCommitter {
+	return &offsetCommitter{client: c, name: rand.Text(), group: s.options["group"], topic: s.options["topic"]}
+}
+
+// commit repeats the transaction until it commits or the group rebalances, which rewinds a consumer whose assignor is
+// not cooperative.
+func (o *offsetCommitter) commit(ctx context.Context, records ...*kgo.Record) error {
+	next := map[int32]int64{}
+	for _, r := range records {
+		next[r.Partition] = r.Offset + 1
+	}
+	for ; len(next) > 0; time.Sleep(retryPause) {
+		err := o.transact(ctx, next)
+		if err == nil {
+			break
+		}
+		o.producer = nil
+		if errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID) ||
+			errors.Is(err, kerr.RebalanceInProgress) {
+			return err
+		}
+		log.Print(err)
+	}
+	return nil
+}
+
+func (o *offsetCommitter) transact(ctx context.Context, next map[int32]int64) error {
+	if o.producer == nil {
+		req := kmsg.NewPtrInitProducerIDRequest()
+		req.TransactionalID, req.TransactionTimeoutMillis = &o.name, offsetTimeoutMs
+		resp, err := req.RequestWith(ctx, o.client)
+		if err != nil {
+			return err
+		} else if resp.ErrorCode != 0 {
+			return kerr.ErrorForCode(resp.ErrorCode)
+		}
+		o.producer = resp
+	}
+	id, epoch := o.producer.ProducerID, o.producer.ProducerEpoch
+	add := &kmsg.AddOffsetsToTxnRequest{TransactionalID: o.name, ProducerID: id, ProducerEpoch: epoch, Group: o.group}
+	if resp, err := add.RequestWith(ctx, o.client); err != nil {
+		return err
+	} else if resp.ErrorCode != 0 {
+		return kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err := o.stage(ctx, next); err != nil {
+		return err
+	}
+	end := &kmsg.EndTxnRequest{TransactionalID: o.name, ProducerID: id, ProducerEpoch: epoch, Commit: true}
+	resp, err := end.RequestWith(ctx, o.client)
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.ErrorCode)
+}
+
+func (o *offsetCommitter) stage(ctx context.Context, next map[int32]int64) error {
+	offsets := kmsg.TxnOffsetCommitRequestTopic{Topic: o.topic}
+	for partition, offset := range next {
+		p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
+		p.Partition, p.Offset = partition, offset
+		offsets.Partitions = append(offsets.Partitions, p)
+	}
+	req := &kmsg.TxnOffsetCommitRequest{
+		TransactionalID: o.name, ProducerID: o.producer.ProducerID, ProducerEpoch: o.producer.ProducerEpoch,
+		Group: o.group, Topics: []kmsg.TxnOffsetCommitRequestTopic{offsets},
+	}
+	req.MemberID, req.Generation = o.client.GroupMetadata()
+	resp, err := req.RequestWith(ctx, o.client)
+	if err != nil {
+		return err
+	}
+	for _, p := range resp.Topics[0].Partitions {
+		err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
+	}
+	return err
+}

@@ -1,0 +1,86 @@
+package history
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/mortarmq/mortarmq/tests/history/check"
+)
+
+// event is something that happens only if a run exercises a feature.
+type event string
+
+const (
+	sendfileNative event = "native bytes by sendfile"
+	sendfileKafka  event = "Kafka bytes by sendfile"
+	writtenOnce    event = "bytes written once"
+
+	kafkaCommitted     event = "Kafka transactions committed"
+	kafkaAborted       event = "Kafka transactions aborted"
+	kafkaInDoubt       event = "Kafka transactions in doubt"
+	ackedInTransaction event = "jobs committed in transactions"
+
+	inAddedPartition event = "messages in added partitions"
+	purged           event = "sequences purged"
+	compactedAway    event = "messages compacted away"
+	survivorJobs     event = "jobs after a compaction"
+
+	keyedJobs   event = "jobs in order per key"
+	keyedRetry  event = "retries in order per key"
+	redriven    event = "dead letters redriven"
+	rocketSends event = "RocketMQ sends"
+	rocketJobs  event = "RocketMQ jobs"
+)
+
+// tally counts the events of a run, so that a test can tell a feature that worked from one that was never reached.
+type tally map[event]uint64
+
+func newTally(p *Plan, h *check.History) tally {
+	t := tally{sendfileNative: h.Sendfile.Native, sendfileKafka: h.Sendfile.Kafka, writtenOnce: h.WrittenOnce}
+	stored := map[string]bool{}
+	for _, e := range h.Log {
+		stored[e.ID()] = true
+		t.count(inAddedPartition, e.At.Partition >= p.partitions)
+	}
+	for _, m := range h.Messages {
+		confirmed, endsTransaction := m.Outcome == check.Confirmed, m.Transaction == m.ID()
+		t.count(kafkaCommitted, endsTransaction && confirmed && m.Decision == check.Commit)
+		t.count(kafkaAborted, endsTransaction && confirmed && m.Decision == check.Abort)
+		t.count(kafkaInDoubt, endsTransaction && !confirmed)
+		t.count(rocketSends, confirmed && strings.HasSuffix(m.Producer.Name, rocketProducer.name))
+		published := confirmed && (m.Decision == check.NoTransaction || m.Decision == check.Commit)
+		t.count(compactedAway, p.compacted && !p.mayTrim() && len(h.Rollbacks) == 0 && published && !stored[m.ID()])
+	}
+	for _, j := range h.Jobs {
+		g := p.groups[slices.IndexFunc(p.groups, func(g *groupPlan) bool { return g.name == j.Group })]
+		t.count(ackedInTransaction, g.commitsInTransactions() && j.Acknowledged != 0)
+		t.count(survivorJobs, g == p.survivors)
+		t.count(keyedJobs, g.byKey && j.Key != "")
+		t.count(keyedRetry, g.byKey && j.Key != "" && j.Attempt > 1)
+		t.count(rocketJobs, strings.Contains(j.Worker, rocketProducer.name))
+	}
+	for partition, removed := range h.Removed {
+		if slices.ContainsFunc(h.Purges, func(p check.Purge) bool { return p.Before.Partition == partition }) {
+			t[purged] += when(!p.mayTrim(), removed)
+		}
+	}
+	if h.Redrive != nil {
+		t[redriven] = uint64(len(h.Redrive.Copies))
+	}
+	return t
+}
+
+func (t tally) count(e event, happened bool) { t[e] += when(happened, uint64(1)) }
+
+// String has a semicolon before each event that happened.
+func (t tally) String() string {
+	var b strings.Builder
+	for _, e := range slices.Sorted(maps.Keys(t)) {
+		if t[e] > 0 {
+			fmt.Fprintf(&b, "; %d %s", t[e], e)
+		}
+	}
+	return b.String()
+}
