@@ -1,6 +1,7 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Random;
 import java.util.concurrent.CountDownLatch;
@@ -16,8 +17,8 @@ import org.apache.rocketmq.client.apis.message.Message;
 import org.apache.rocketmq.client.apis.producer.Producer;
 
 /**
- * Loads a broker through Apache's Java client for RocketMQ 5. The arguments are ENDPOINT SIZE IN_FLIGHT. It reads
- * "send TOPIC MILLISECONDS" or "receive TOPIC COUNT", and replies with "ok MESSAGES NANOSECONDS" or exits.
+ * Loads brokers through Apache's Java client for RocketMQ 5. The arguments are SIZE IN_FLIGHT. It reads "send ENDPOINT
+ * TOPIC MILLISECONDS" or "receive ENDPOINT TOPIC COUNT", and replies with "ok MESSAGES NANOSECONDS" or exits.
  */
 public class GrpcLoad {
     static final ClientServiceProvider PROVIDER = ClientServiceProvider.loadService();
@@ -32,24 +33,28 @@ public class GrpcLoad {
     }
 
     static void serve(String[] args) throws Exception {
-        // The default of 3 s would fail the run at the first pause of a JVM that is still warming up.
-        ClientConfiguration configuration = ClientConfiguration.newBuilder()
-                .setEndpoints(args[0])
-                .setRequestTimeout(Duration.ofSeconds(30))
-                .build();
-        Producer producer = PROVIDER.newProducerBuilder().setClientConfiguration(configuration).build();
-        byte[] body = new byte[Integer.parseInt(args[1])];
+        byte[] body = new byte[Integer.parseInt(args[0])];
         new Random(1).nextBytes(body);
+        Map<String, Producer> producers = new HashMap<>();
         BufferedReader requests = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = requests.readLine()) != null; ) {
             String[] f = line.split(" ");
-            int number = Integer.parseInt(f[2]);
-            if (f[0].equals("send")) {
-                Message message = PROVIDER.newMessageBuilder().setTopic(f[1]).setBody(body).build();
-                send(producer, message, Integer.parseInt(args[2]), number);
-            } else {
-                receive(configuration, f[1], number);
+            String endpoint = f[1], topic = f[2];
+            int number = Integer.parseInt(f[3]);
+            // The default of 3 s would fail the run at the first pause of a JVM that is still warming up.
+            ClientConfiguration configuration = ClientConfiguration.newBuilder()
+                    .setEndpoints(endpoint)
+                    .setRequestTimeout(Duration.ofSeconds(30))
+                    .build();
+            if (f[0].equals("receive")) {
+                receive(configuration, topic, number);
+                continue;
             }
+            if (!producers.containsKey(endpoint)) {
+                producers.put(endpoint, PROVIDER.newProducerBuilder().setClientConfiguration(configuration).build());
+            }
+            Message message = PROVIDER.newMessageBuilder().setTopic(topic).setBody(body).build();
+            send(producers.get(endpoint), message, Integer.parseInt(args[1]), number);
         }
     }
 

@@ -32,7 +32,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.mortard, "mortard", "bin/mortard", "the broker to measure")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "where the brokers store their data")
-	flag.StringVar(&o.systems, "systems", "mortarmq,rocketmq", "the brokers to time, in this order")
+	flag.StringVar(&o.systems, "systems", "mortarmq,rocketmq", "the brokers to time")
 	flag.StringVar(&o.languages, "languages", strings.Join(rocketclients.Languages, ","), "the clients for behavior")
 	flag.IntVar(&o.size, "size", 1024, "bytes of a message's body")
 	flag.IntVar(&o.inFlight, "in-flight", 256, "sends in flight")

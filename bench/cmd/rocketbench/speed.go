@@ -32,6 +32,8 @@ type broker struct {
 	endpoint string
 	pid      int
 	kill     func()
+	// compiling returns the CPU time of its just-in-time compilers.
+	compiling func() time.Duration
 }
 
 var systems = map[string]func(ctx context.Context, o *options, topics []string) (broker, error){
@@ -48,7 +50,7 @@ func startMortarMQ(ctx context.Context, o *options, topics []string) (broker, er
 		return broker{}, err
 	}
 	fmt.Println("mortarmq: profiles are at", d.AdminAddr, "in the network namespace of process", d.PID())
-	b := broker{endpoint, d.PID(), d.Kill}
+	b := broker{endpoint, d.PID(), d.Kill, func() time.Duration { return 0 }}
 	c, err := client.Dial(ctx, d.ClientAddr)
 	if err != nil {
 		return b, err
@@ -71,77 +73,118 @@ func startRocketMQ(ctx context.Context, o *options, topics []string) (broker, er
 	for _, topic := range topics {
 		things = append(things, jvmpeer.RocketTopic(topic, "NORMAL", o.partitions))
 	}
-	return broker{jvmpeer.RocketProxyAddr, r.PID, r.Kill}, r.Create(things...)
+	return broker{jvmpeer.RocketProxyAddr, r.PID, r.Kill, r.CompileTime}, r.Create(things...)
 }
 
 var phases = []string{"send", "receive"}
 
-// rates are messages per second, by phase and round.
-type rates map[string][]float64
-
-func compareSpeed(ctx context.Context, o *options) error {
-	results := map[string]rates{}
-	for name := range strings.SplitSeq(o.systems, ",") {
-		if systems[name] == nil {
-			return fmt.Errorf("--systems has %q: use mortarmq and rocketmq", name)
-		}
-		var err error
-		if results[name], err = measure(ctx, o, name); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-	}
-	for _, phase := range phases {
-		medians := map[string]float64{}
-		for name := range strings.SplitSeq(o.systems, ",") {
-			sorted := slices.Sorted(slices.Values(results[name][phase]))
-			medians[name] = (sorted[len(sorted)/2] + sorted[(len(sorted)-1)/2]) / 2
-			fmt.Printf("%-7s %s: %.0f msg/s (%.0f to %.0f)\n", phase, name, medians[name], sorted[0],
-				sorted[len(sorted)-1])
-		}
-		if len(medians) == len(systems) {
-			fmt.Printf("%-7s ratio: %.2f (target %.1f)\n", phase, medians["mortarmq"]/medians["rocketmq"], target)
-		}
-	}
-	return nil
+// trial is the brokers and the one client that loads them in turn.
+type trial struct {
+	*options
+	brokers map[string]broker
+	load    *load
+	// rates are messages per second, by phase and system, in the order of the rounds.
+	rates map[[2]string][]float64
 }
 
-// measure runs all rounds against one system, each on a topic of its own.
-func measure(ctx context.Context, o *options, name string) (rates, error) {
+// compareSpeed lets the systems take turns, and reverses their order in every round. Each round has its own topic.
+func compareSpeed(ctx context.Context, o *options) (err error) {
 	var topics []string
 	for round := range o.warmUp + o.rounds {
 		topics = append(topics, fmt.Sprint("round-", round))
 	}
-	b, err := systems[name](ctx, o, topics)
-	if b.kill != nil {
-		defer b.kill()
-	}
-	if err != nil {
-		return nil, err
-	}
-	l, err := startLoad(ctx, o, name, b.endpoint)
-	if err != nil {
-		return nil, err
-	}
-	defer l.kill()
-	result := rates{}
-	for round, topic := range topics {
-		amount := o.duration.Milliseconds() // for the receive, the messages that were sent
-		for _, phase := range phases {
-			brokerCPU, clientCPU := cpuTime(b.pid), cpuTime(l.cmd.Process.Pid)
-			var took time.Duration
-			if amount, took, err = l.run(phase, topic, amount); err != nil {
-				return nil, err
-			}
-			brokerCPU, clientCPU = cpuTime(b.pid)-brokerCPU, cpuTime(l.cmd.Process.Pid)-clientCPU
-			rate, kind := float64(amount)/took.Seconds(), "warm-up"
-			if round >= o.warmUp {
-				result[phase], kind = append(result[phase], rate), "round"
-			}
-			fmt.Printf("%s %s %d %-7s %7.0f msg/s; CPU time per message: broker %v, client %v\n", name, kind, round+1,
-				phase, rate, brokerCPU/time.Duration(amount), clientCPU/time.Duration(amount))
+	t := &trial{options: o, brokers: map[string]broker{}, rates: map[[2]string][]float64{}}
+	names := strings.Split(o.systems, ",")
+	for _, name := range names {
+		if systems[name] == nil {
+			return fmt.Errorf("--systems has %q: use mortarmq and rocketmq", name)
+		}
+		b, err := systems[name](ctx, o, topics)
+		if t.brokers[name] = b; b.kill != nil {
+			defer b.kill()
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	return result, nil
+	if t.load, err = startLoad(ctx, o); err != nil {
+		return err
+	}
+	defer t.load.kill()
+	for round, topic := range topics {
+		for _, name := range names {
+			if err := t.measure(name, topic, round); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+		slices.Reverse(names)
+	}
+	t.report()
+	return nil
+}
+
+// measure sends to a topic, and then receives those messages.
+func (t *trial) measure(name, topic string, round int) (err error) {
+	b, amount := t.brokers[name], t.duration.Milliseconds() // for the receive, the messages that were sent
+	for _, phase := range phases {
+		if round >= t.warmUp {
+			t.settle()
+		}
+		brokerCPU, clientCPU, compiling := cpuTime(b.pid), cpuTime(t.load.cmd.Process.Pid), b.compiling()
+		var took time.Duration
+		if amount, took, err = t.load.run(phase, b.endpoint, topic, amount); err != nil {
+			return err
+		}
+		brokerCPU, clientCPU = cpuTime(b.pid)-brokerCPU, cpuTime(t.load.cmd.Process.Pid)-clientCPU
+		rate, kind, n := float64(amount)/took.Seconds(), "warm-up", time.Duration(amount)
+		if key := [2]string{phase, name}; round >= t.warmUp {
+			t.rates[key], kind = append(t.rates[key], rate), "round"
+		}
+		fmt.Printf("%s %s %d %-7s %7.0f msg/s; CPU time per message: broker %v (compiling %v), client %v\n", name, kind,
+			round+1, phase, rate, brokerCPU/n, max(b.compiling()-compiling, 0)/n, clientCPU/n)
+	}
+	return nil
+}
+
+// settle waits up to 5 s for the brokers to be nearly idle, so that none is timed during another's background work.
+func (t *trial) settle() {
+	const interval = 200 * time.Millisecond
+	used := func() (sum time.Duration) {
+		for _, b := range t.brokers {
+			sum += cpuTime(b.pid)
+		}
+		return sum
+	}
+	for range 25 {
+		before := used()
+		if time.Sleep(interval); used()-before <= interval/10 {
+			return
+		}
+	}
+}
+
+// report prints medians and ranges. A ratio is that of the two rates of one round.
+func (t *trial) report() {
+	for _, phase := range phases {
+		for name := range strings.SplitSeq(t.systems, ",") {
+			median, least, most := spread(t.rates[[2]string{phase, name}])
+			fmt.Printf("%-7s %s: %.0f msg/s (%.0f to %.0f)\n", phase, name, median, least, most)
+		}
+		if len(t.brokers) < len(systems) {
+			continue
+		}
+		ratios := slices.Clone(t.rates[[2]string{phase, "mortarmq"}])
+		for i, rate := range t.rates[[2]string{phase, "rocketmq"}] {
+			ratios[i] /= rate
+		}
+		median, least, most := spread(ratios)
+		fmt.Printf("%-7s ratio: %.2f (%.2f to %.2f; target %.1f)\n", phase, median, least, most, target)
+	}
+}
+
+func spread(values []float64) (median, least, most float64) {
+	sorted, n := slices.Sorted(slices.Values(values)), len(values)
+	return (sorted[n/2] + sorted[(n-1)/2]) / 2, sorted[0], sorted[n-1]
 }
 
 func cpuTime(pid int) time.Duration {
@@ -156,8 +199,8 @@ type load struct {
 	replies  *bufio.Scanner
 }
 
-func startLoad(ctx context.Context, o *options, system, endpoint string) (*load, error) {
-	dir, err := o.subdir(system + "-client")
+func startLoad(ctx context.Context, o *options) (*load, error) {
+	dir, err := o.subdir("client")
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "GrpcLoad.java"), loadSource, 0o600)
 	}
@@ -166,7 +209,7 @@ func startLoad(ctx context.Context, o *options, system, endpoint string) (*load,
 	}
 	cmd := exec.CommandContext(ctx, "java", "-Xms1g", "-Xmx1g", "-XX:+UseParallelGC", "-Duser.home="+dir,
 		"-cp", filepath.Join(rocketclients.Installed().Dir, "jars", "*"), "GrpcLoad.java",
-		endpoint, strconv.Itoa(o.size), strconv.Itoa(o.inFlight))
+		strconv.Itoa(o.size), strconv.Itoa(o.inFlight))
 	cmd.Dir, cmd.Stderr, cmd.SysProcAttr = dir, os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	requests, err := cmd.StdinPipe()
 	if err != nil {
@@ -179,8 +222,8 @@ func startLoad(ctx context.Context, o *options, system, endpoint string) (*load,
 	return &load{cmd, requests, bufio.NewScanner(replies)}, cmd.Start()
 }
 
-func (l *load) run(phase, topic string, amount int64) (messages int64, took time.Duration, err error) {
-	if _, err := fmt.Fprintln(l.requests, phase, topic, amount); err != nil {
+func (l *load) run(phase, endpoint, topic string, amount int64) (messages int64, took time.Duration, err error) {
+	if _, err := fmt.Fprintln(l.requests, phase, endpoint, topic, amount); err != nil {
 		return 0, 0, err
 	}
 	for l.replies.Scan() {
