@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -160,6 +161,40 @@ func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 	harness.Await(t, patience, "the memory is free", func() bool {
 		return p.trySend(p.message("m")).Status.Code == pb.Code_OK
 	})
+}
+
+func TestInput_UnreadResponsesAreBounded(t *testing.T) {
+	b, _ := startWithUsers(t)
+	declareGroup(t, native(t, b.ClientAddr, "root", "jobs"), "jobs", "workers", `{"shared":true,"max_attempts":100}`)
+	body := strings.Repeat("x", 4<<20)
+	p := dial(t, b.addr, "root")
+	p.send(body)
+
+	// Each receipt expires at once, so the one message fills response after response.
+	stalled := dial(t, b.addr, "root", grpc.WithStaticStreamWindowSize(64<<10))
+	request := stalled.receiveRequest(1)
+	request.InvisibleDuration = durationpb.New(time.Millisecond)
+	unread := 0
+	for status := new(pb.Status); status.Code != pb.Code_TOO_MANY_REQUESTS; {
+		stream, err := stalled.ReceiveMessage(stalled.ctx, request)
+		check(t, err)
+		if status = stalled.status(stream.Recv()); status.Code == pb.Code_OK {
+			unread++
+		}
+		if unread > 32 { // half of 256 MiB
+			t.Fatalf("the node holds %d unread responses", unread)
+		}
+	}
+
+	check(t, stalled.conn.Close())
+	var got []*pb.Message
+	harness.Await(t, patience, "the memory is free", func() bool {
+		_, got = p.poll(p.receiveRequest(1))
+		return len(got) > 0
+	})
+	if attempt := int(got[0].SystemProperties.GetDeliveryAttempt()); string(got[0].Body) != body || attempt > unread+1 {
+		t.Errorf("after %d responses and a refusal, %d bytes arrive on attempt %d", unread, len(got[0].Body), attempt)
+	}
 }
 
 func TestInput_ConnectionsWithoutATokenAreBounded(t *testing.T) {

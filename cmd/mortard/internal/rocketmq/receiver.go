@@ -7,16 +7,21 @@ import (
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
 const (
 	maxBatchSize      = 1024
 	maxAttemptIDBytes = 256
 	maxInvisibleTime  = 12 * time.Hour
+	// maxResponseMemory bounds the messages that a node is writing to consumers. One user gets half. The limits of a
+	// consumer do not suffice, because its receipts may expire while its responses are still unread.
+	maxResponseMemory = 256 << 20
 	// maxPushTime is how long a push consumer may keep a message, as in RocketMQ.
 	maxPushTime = 3 * time.Hour
 	// minPollTime allows for the round trip to the leader, since nothing is fetched ahead of a receive.
@@ -35,6 +40,7 @@ type receiver struct {
 	stopping  context.Context
 	consumers *pool[*consumer]
 	byID      sync.Map // of the open consumers
+	responses connlimit.Shares
 	counters  *counters
 }
 
@@ -160,9 +166,14 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *session[*consumer], 
 		s.end(err)
 		return explainTopic(p.key.topic, err)
 	}
-	out, invisible := make([]*pb.Message, len(messages)), durationpb.New(p.invisible)
+	out, reserved := r.convert(c.User(), p.topic, messages)
+	defer r.responses.ReleaseN(c.User(), reserved)
+	if releaseAll(messages[len(out):]); len(out) == 0 && len(messages) > 0 {
+		return refuse(pb.Code_TOO_MANY_REQUESTS, "the consumers of user %q have yet to read its share of this node's "+
+			"%d bytes of responses: retry later", c.User(), maxResponseMemory)
+	}
+	messages, invisible := messages[:len(out)], durationpb.New(p.invisible)
 	for i, m := range messages {
-		out[i] = deliveryOf(p.topic, m)
 		sys := out[i].SystemProperties
 		sys.ReceiptHandle, sys.InvisibleDuration = new(k.issue(m, p.invisible, p.attemptID)), invisible
 	}
@@ -175,6 +186,21 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *session[*consumer], 
 	}
 	r.counters.delivered.Add(uint64(len(out)))
 	return nil
+}
+
+// convert returns as many of the leading messages as fit in the user's share of the memory for responses, and the bytes
+// that it has reserved for them.
+func (r *receiver) convert(user string, topic *pb.Resource, messages []*client.Message) (_ []*pb.Message, total int) {
+	out := make([]*pb.Message, 0, len(messages))
+	for _, m := range messages {
+		converted := deliveryOf(topic, m)
+		size := proto.Size(converted)
+		if _, ok := r.responses.AcquireN(user, size, maxResponseMemory); !ok {
+			break
+		}
+		out, total = append(out, converted), total+size
+	}
+	return out, total
 }
 
 // respond sends the messages of a receive. The Python client drops them unless the time of delivery follows.
