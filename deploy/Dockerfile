@@ -8,7 +8,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -tags=uring \
+RUN CGO_ENABLED=0 go build -trimpath -tags=uring,grpcnotrace \
     -ldflags="-checklinkname=0 -s -w -X github.com/mortarmq/mortarmq/internal/version.release=${VERSION}" \
     -o /out/ ./cmd/mortard ./cmd/mortarmq ./cmd/mortarctl
 RUN mkdir /out/empty
