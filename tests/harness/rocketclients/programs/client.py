@@ -80,17 +80,17 @@ class Client:
         return None
 
     def send(self, topic: str, body: str, tag: str, key: str, group: str, due_ms: str, decision: str) -> str:
-        m = Message()
-        m.topic, m.body = topic, body.encode()
+        m = Message()  # mypy overlooks its setters, because they do not follow their getters
+        m.topic, m.body = topic, body.encode()  # type: ignore[misc]
         m.add_property("p", body)
         if tag != NONE:
-            m.tag = tag
+            m.tag = tag  # type: ignore[misc]
         if key != NONE:
-            m.keys = key
+            m.keys = key  # type: ignore[misc]
         if group != NONE:
-            m.message_group = group
+            m.message_group = group  # type: ignore[misc]
         if due_ms != NONE:
-            m.delivery_timestamp = int(due_ms) // 1000
+            m.delivery_timestamp = int(due_ms) // 1000  # type: ignore[misc]
         if decision == NONE:
             return str(self.producer.send(m).message_id)
         transaction = self.producer.begin_transaction()
