@@ -37,7 +37,7 @@ func metrics() []metric {
 		{"Publish 1 KiB, three nodes, k/s", clusterRow, rate, higher},
 		{"Publish 1 KiB, 256 partitions, k/s", partitionsRow, rate, higher},
 		{"Publish 1 KiB, 2 ms away, k/s", farPublishRow, rate, higher},
-		{"Publish 1 KiB in transactions of 100, k/s", transactionsRow, rate, higher},
+		{"Transactions of 100 x 1 KiB, k/s", transactionsRow, rate, higher},
 		{"Backlog 100 B, MB/s", smallBacklogRow, mbPerSec, higher},
 		{"Backlog 1 KiB, MB/s", largeBacklogRow, mbPerSec, higher},
 		{"Backlog 1 KiB, first read, MB/s", firstReadRow, mbPerSec, higher},
