@@ -19,7 +19,10 @@ import (
 )
 
 // flags make a JVM start quickly and stay small. They cost peak speed, so they are not for benchmarks.
-var flags = []string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-XX:-UsePerfData", "-Xmx512m"}
+var flags = []string{
+	"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-XX:-UsePerfData", "-Xmx512m", "-Xmn128m",
+	"-XX:MetaspaceSize=256m", "-XX:-PrintWarnings", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote",
+}
 
 var jars = sync.OnceValues(func() (string, error) { return Jars("tests/harness/jvm/pom.xml") })
 
