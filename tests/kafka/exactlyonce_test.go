@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -34,6 +33,8 @@ type pipeline struct {
 	feed func(key, value string)
 	// beforeKill, if set, runs before each kill of the application.
 	beforeKill func()
+	// logPath is the file with the output of a Java application.
+	logPath string
 
 	fed, seen atomic.Int64
 }
@@ -41,7 +42,7 @@ type pipeline struct {
 // newPipeline starts three nodes with two shards.
 func newPipeline(t *testing.T) *pipeline {
 	p := &pipeline{t: t}
-	p.ctx, p.fail = context.WithCancelCause(patiently(t, 3*hangTimeout)) // a JVM starts very slowly on a busy machine
+	p.ctx, p.fail = failable(t, 3*hangTimeout) // a JVM starts very slowly on a busy machine
 	p.cluster = startCluster(p.ctx, t)
 	c := p.client()
 	p.admin = kadm.NewClient(c)
@@ -61,9 +62,7 @@ func newPipeline(t *testing.T) *pipeline {
 }
 
 func (p *pipeline) options(opts ...kgo.Opt) []kgo.Opt {
-	return append(opts, kgo.AlwaysRetryEOF(), kgo.MetadataMinAge(50*time.Millisecond), kgo.RetryTimeout(hangTimeout),
-		kgo.RequestRetries(1<<20), kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
-		kgo.UnknownTopicRetries(-1), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	return append(persistent(opts...), kgo.UnknownTopicRetries(-1), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.FetchMaxWait(500*time.Millisecond))
 }
 
@@ -154,12 +153,7 @@ func (p *pipeline) run(rounds int, start func() (kill func())) {
 	var feeder, watcher sync.WaitGroup
 	defer watcher.Wait()
 	defer feeder.Wait()
-	defer func() {
-		if p.t.Failed() && p.ctx.Err() != nil {
-			p.t.Log("the cause:", context.Cause(p.ctx))
-		}
-		p.fail(nil)
-	}()
+	defer p.fail(nil)
 	feeding, stop := context.WithCancel(p.ctx)
 	defer stop()
 	consumer := p.client(kgo.ConsumeTopics("out"))
@@ -218,7 +212,7 @@ func (p *pipeline) verifyNatively() {
 func (p *pipeline) startCopier() (kill func()) {
 	alive, die := context.WithCancel(p.ctx)
 	dial := func(_ context.Context, network, addr string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(alive, network, addr)
+		conn, err := dialNode(alive, network, addr)
 		if err == nil {
 			context.AfterFunc(alive, func() { _ = conn.Close() })
 		}
@@ -230,11 +224,8 @@ func (p *pipeline) startCopier() (kill func()) {
 		kgo.InstanceID("only"), kgo.ConsumeTopics("in"), kgo.HeartbeatInterval(200*time.Millisecond))
 	var running sync.WaitGroup
 	running.Go(func() {
-		for alive.Err() == nil {
-			// franz-go gives up if it happens to ask a dead node for the coordinator twice in a row.
-			if err := copyMessages(alive, options); alive.Err() == nil && !errors.Is(err, syscall.ECONNREFUSED) {
-				p.fail(fmt.Errorf("the copier failed: %w", err))
-			}
+		if err := copyMessages(alive, options); alive.Err() == nil {
+			p.fail(fmt.Errorf("the copier failed: %w", err))
 		}
 	})
 	return func() {

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -56,9 +58,38 @@ func (f *failover) now() progress {
 }
 
 func (f *failover) client(opts ...kgo.Opt) *kgo.Client {
-	// Shorter pauses than the defaults put more requests in flight at each kill.
-	return newClient(f.t, f.addrs, append(opts, kgo.MetadataMinAge(50*time.Millisecond), kgo.RetryTimeout(hangTimeout), kgo.RequestRetries(1<<20),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }))...)
+	return newClient(f.t, f.addrs, persistent(opts...)...)
+}
+
+// persistent returns opts, after the options that make franz-go retry through any kill. Shorter pauses than the
+// defaults put more requests in flight at each kill.
+func persistent(opts ...kgo.Opt) []kgo.Opt {
+	return append([]kgo.Opt{
+		kgo.Dialer(dialNode), kgo.AlwaysRetryEOF(), kgo.RetryTimeout(hangTimeout), kgo.RequestRetries(1 << 20),
+		kgo.MetadataMinAge(50 * time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
+	}, opts...)
+}
+
+// dialNode reports a killed node like a dead machine, with a timeout. franz-go gives up a request if two lookups of the
+// coordinator in a row are refused, but it retries after timeouts.
+func dialNode(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) {
+		err = &net.OpError{Op: "dial", Net: network, Err: syscall.ETIMEDOUT}
+	}
+	return conn, err
+}
+
+// failable returns a context that any goroutine can end with an error. A failed test logs that error.
+func failable(t *testing.T, limit time.Duration) (context.Context, context.CancelCauseFunc) {
+	ctx, fail := context.WithCancelCause(patiently(t, limit))
+	t.Cleanup(func() {
+		if cause := context.Cause(ctx); t.Failed() && !errors.Is(cause, context.Canceled) {
+			t.Log("the cause:", cause)
+		}
+	})
+	return ctx, fail
 }
 
 // produce publishes until stop is closed and returns how much, once all of it is acknowledged.
@@ -154,7 +185,7 @@ func startCluster(ctx context.Context, t *testing.T) *harness.Cluster {
 }
 
 func surviveLeaderKills(t *testing.T, kills int) {
-	ctx, fail := context.WithCancelCause(patiently(t, hangTimeout+time.Duration(kills)*30*time.Second))
+	ctx, fail := failable(t, hangTimeout+time.Duration(kills)*30*time.Second)
 	cluster := startCluster(ctx, t)
 	f := &failover{t: t, addrs: cluster.KafkaAddrs(), fail: fail}
 	admin := kadm.NewClient(f.client())

@@ -25,7 +25,8 @@ const connectPOM = "tests/kafka/testdata/connect.pom.xml"
 
 // launcher returns a function that starts a Java application for pipeline.run. The test fails if it ends by itself.
 func (p *pipeline) launcher(app jvm.Program, args ...string) func() (kill func()) {
-	log, err := os.Create(filepath.Join(p.t.TempDir(), "application.log"))
+	p.logPath = filepath.Join(p.t.ArtifactDir(), "application.log")
+	log, err := os.Create(p.logPath)
 	check(p.t, err)
 	p.t.Cleanup(func() {
 		if text, _ := os.ReadFile(log.Name()); p.t.Failed() {
@@ -59,13 +60,20 @@ func TestInteropStreams_CountsExactlyOnceThroughKills(t *testing.T) {
 	app, err := jvm.Compile(p.ctx, "testdata/ExactCount.java")
 	check(t, err)
 	p.beforeKill = func() {
-		eventually(p.ctx, t, "the changelog is compacted", func() (compacted bool) {
-			starts, _ := p.admin.ListStartOffsets(p.ctx, "count-counts-changelog")
-			starts.Each(func(o kadm.ListedOffset) { compacted = compacted || o.Offset > 0 })
-			return compacted
-		})
+		for _, topic := range []string{"count-counts-changelog", "count-counts-repartition"} {
+			eventually(p.ctx, t, topic+" has lost its oldest messages", func() (shrunk bool) {
+				starts, _ := p.admin.ListStartOffsets(p.ctx, topic)
+				starts.Each(func(o kadm.ListedOffset) { shrunk = shrunk || o.Offset > 0 })
+				return shrunk
+			})
+		}
 	}
 	p.run(1, p.launcher(app, p.cluster.KafkaAddrs(), t.TempDir()))
+	log, err := os.ReadFile(p.logPath)
+	check(t, err)
+	if refusal := regexp.MustCompile(`.*ERROR.*DeleteRecords.*`).Find(log); refusal != nil {
+		t.Errorf("a purge was refused: %s", refusal)
+	}
 }
 
 func TestInteropConnect_CopiesAFileExactlyOnceThroughKills(t *testing.T) {

@@ -27,7 +27,7 @@ type steadyGroup struct {
 
 func startSteadyGroup(t *testing.T, limit time.Duration) (context.Context, *steadyGroup) {
 	t.Helper()
-	ctx, fail := context.WithCancelCause(patiently(t, limit))
+	ctx, fail := failable(t, limit)
 	g := &steadyGroup{Cluster: startCluster(ctx, t)}
 	g.t, g.addrs, g.fail = t, g.KafkaAddrs(), fail
 	g.admin = kadm.NewClient(g.client())
