@@ -18,6 +18,7 @@ import (
 // When a pass runs differs between the brokers, but not what it leaves. This test has its own Kafka, because that of
 // the seeds has its cleaner stopped.
 func TestInteropSameSurvivorsAsKafka(t *testing.T) {
+	t.Parallel()
 	config := maps.Clone(kafkaConfig)
 	config["log.cleaner.backoff.ms"], config["log.cleaner.dedupe.buffer.size"] = "100", "2097152"
 	k, err := jvm.StartKafka(t.Context(), t.TempDir(), config)
@@ -75,13 +76,19 @@ func TestInteropSameSurvivorsAsKafka(t *testing.T) {
 		Topic: to.topic.name, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: 1}},
 	}}
 	r.ask(deletion)
-	for _, timestamp := range []int64{-1, baseTime, baseTime + 2005, baseTime + 3900} {
+	const earliest = -2
+	for _, timestamp := range []int64{earliest, -1, baseTime, baseTime + 2005, baseTime + 3900} {
 		req := anyVersion(r, kmsg.NewPtrListOffsetsRequest())
 		req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: to.topic.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{
 			{CurrentLeaderEpoch: -1, Timestamp: timestamp},
 		}}}
-		r.ask(req)
+		if timestamp == earliest {
+			r.askIn(afterCompaction, req)
+		} else {
+			r.ask(req)
+		}
 	}
+	s.checkListed(t, func(p *pattern) bool { return p.situation == afterCompaction })
 }
 
 // readRecords reads a partition of one broker from offset 0 up to end, as a consumer does.

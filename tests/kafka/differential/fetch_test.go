@@ -3,6 +3,7 @@
 package differential
 
 import (
+	"cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -96,6 +97,7 @@ func listOffsets(r *run) {
 	const latest, earliest, largestTimestamp = -1, -2, -3
 	req := anyVersion(r, kmsg.NewPtrListOffsetsRequest())
 	req.IsolationLevel, req.TimeoutMillis = int8(r.IntN(2)), timeoutMs
+	situation := ""
 	for _, in := range r.somePartitions() {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.CurrentLeaderEpoch = in.index, r.currentEpoch()
@@ -105,6 +107,9 @@ func listOffsets(r *run) {
 		if p.Timestamp == largestTimestamp && in.topic.stamped {
 			p.Timestamp = latest // it would depend on which batches arrived in the same millisecond
 		}
+		if p.Timestamp == largestTimestamp && r.findsDeleted(in, p.Timestamp) {
+			situation = deletedLargestTimestamp
+		}
 		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != in.topic.name {
 			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: in.topic.name})
 		}
@@ -113,10 +118,20 @@ func listOffsets(r *run) {
 	}
 	if t := &req.Topics[0]; r.chance(3) {
 		t.Partitions = append(t.Partitions, t.Partitions[0])
-		r.askIn(partitionTwice, req)
-		return
+		situation = cmp.Or(situation, partitionTwice)
 	}
-	r.ask(req)
+	r.askIn(situation, req)
+}
+
+// findsDeleted reports whether Kafka answers a lookup with an offset before the partition's start.
+func (r *run) findsDeleted(in partition, timestamp int64) bool {
+	req := &kmsg.ListOffsetsRequest{Version: 7, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{
+		Topic: in.topic.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{
+			{Partition: in.index, CurrentLeaderEpoch: -1, Timestamp: timestamp},
+		},
+	}}}
+	offset := r.look(r.kafka, req).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset
+	return offset >= 0 && offset < in.topic.starts[in.index]
 }
 
 func offsetForLeaderEpoch(r *run) {

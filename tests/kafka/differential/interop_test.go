@@ -129,6 +129,7 @@ type suite struct {
 }
 
 func TestInteropSameResponsesAsKafka(t *testing.T) {
+	t.Parallel()
 	s := &suite{sent: map[[2]int16]int{}, excused: map[*pattern]bool{}}
 	if *bothKafkaFlag {
 		s.ours = startKafka(t, "")
@@ -204,9 +205,14 @@ func (s *suite) checkCoverage(t *testing.T) {
 			}
 		}
 	}
+	s.checkListed(t, func(p *pattern) bool { return p.situation != afterCompaction })
+}
+
+// checkListed requires the listed differences that a test can reach to have occurred.
+func (s *suite) checkListed(t *testing.T, reachable func(*pattern) bool) {
 	for _, k := range known {
 		for i := range k.patterns {
-			if p := &k.patterns[i]; !s.excused[p] {
+			if p := &k.patterns[i]; reachable(p) && !s.excused[p] {
 				t.Errorf("a listed difference no longer occurs; remove it from known_test.go: %s: %+v", k.what, *p)
 			}
 		}

@@ -4,7 +4,10 @@ package differential
 const (
 	aboveKafkasDefaultLimit = "batch above 1 MiB"
 	autoCreation            = "automatic creation"
+	afterCompaction         = "after compaction"
+	compactAndDelete        = "compact and delete"
 	brokerConfig            = "broker config"
+	deletedLargestTimestamp = "largest timestamp deleted"
 	emptyGroupID            = "empty group id"
 	futureTimestamp         = "timestamp a day ahead"
 	groupNamedTwice         = "group named twice"
@@ -29,6 +32,7 @@ const (
 	initWhileOpen          = "open transaction"
 	inTransaction          = "in a transaction"
 	longTransactionTimeout = "long transaction timeout"
+	otherTransactionalID   = "another transactional id"
 )
 
 // Parts of patterns.
@@ -179,6 +183,16 @@ var known = []knownDifference{
 			{api: "Fetch", situation: hugeHeader, field: batchesField + ".Attributes", kafka: "[1-4]", ours: "0"},
 		},
 	},
+	{
+		what:   "ListOffsets for the largest timestamp, after DeleteRecords has removed that record",
+		kafka:  "the deleted record, until its segment is removed",
+		ours:   "the largest among the remaining records",
+		reason: "The offset can be fetched.",
+		patterns: []pattern{{
+			api: "ListOffsets", situation: deletedLargestTimestamp,
+			field: "Topics.Partitions.(Offset|Timestamp|LeaderEpoch)", kafka: number, ours: "-1|" + number,
+		}},
+	},
 
 	// Topics and configs.
 	{
@@ -281,6 +295,29 @@ var known = []knownDifference{
 		},
 	},
 
+	// Compaction.
+	{
+		what:   "DeleteRecords with `cleanup.policy=compact,delete`",
+		kafka:  "deletes",
+		ours:   "POLICY_VIOLATION",
+		reason: "A compacted topic can only be purged whole. Its retention limits apply as in Kafka.",
+		patterns: []pattern{
+			{api: "DeleteRecords", situation: compactAndDelete, field: partitionCode, kafka: "0|1", ours: "44"},
+		},
+	},
+	{
+		what:   "The earliest offset after compaction",
+		kafka:  "unchanged",
+		ours:   "that of the oldest remaining record",
+		reason: "A fetch from a lower offset gets the same records as in Kafka.",
+		patterns: []pattern{
+			{
+				api: "ListOffsets", situation: afterCompaction, field: "Topics.Partitions.Offset",
+				kafka: "0", ours: number,
+			},
+		},
+	},
+
 	// Groups.
 	{
 		what:   "A static member restarts with other topics",
@@ -351,6 +388,15 @@ var known = []knownDifference{
 				api: "Produce", situation: inTransaction, field: "Topics.Partitions.BaseOffset",
 				kafka: number, ours: number,
 			},
+		},
+	},
+	{
+		what:   "A transactional batch in a request with another transactional id",
+		kafka:  "stored, unless it is the transaction's first in the partition",
+		ours:   "INVALID_PRODUCER_ID_MAPPING",
+		reason: "Grants are checked for the id in the request, so it must be the producer's.",
+		patterns: []pattern{
+			{api: "Produce", situation: otherTransactionalID, field: partitionCode, kafka: "0", ours: "49"},
 		},
 	},
 	{

@@ -53,6 +53,9 @@ func deleteRecords(r *run) {
 		policy := map[string]string{"cleanup.policy": "compact"}
 		list, situation = []partition{{r.scratchTopic(policy), 0}}, "compacted topic"
 	} else if r.chance(8) {
+		policy := map[string]string{"cleanup.policy": "compact,delete"}
+		list, situation = []partition{{r.scratchTopic(policy), 0}}, compactAndDelete
+	} else if r.chance(8) {
 		list, situation = slices.Repeat(list[:1], 2), partitionTwice
 	}
 	for i, in := range list {

@@ -200,10 +200,14 @@ func (r *run) write(t, as *transactor, to partition) {
 	addBatch(req, to, d.encode())
 	situation := inTransaction
 	if as.id != t.id {
-		situation = "another transactional id"
+		situation = otherTransactionalID
 	}
 	if r.askIn(situation, req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode == 0 {
 		t.sequences[to] += d.NumRecords
+		if as.id != t.id { // only Kafka has stored the batch
+			req.TransactionID = &t.id
+			r.look(r.ours, req)
+		}
 	}
 }
 
