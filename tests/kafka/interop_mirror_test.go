@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -56,9 +57,11 @@ func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 	}
 	publish(0, kgo.TryAbort)
 	publish(0, kgo.TryCommit)
+	began := time.Now()
 	stop := p.launcher(mirrorMaker, mirrorProperties(t, kafka.Addr, p.cluster.KafkaAddrs()))()
 	defer stop()
 	eventually(p.ctx, t, "the group is at the end of the copy", copied)
+	t.Log("the first partition and its position are copied after", time.Since(began))
 	_, err = admin.CreatePartitions(p.ctx, 1, "orders")
 	check(t, err)
 	eventually(p.ctx, t, "the producer knows the new partition", func() bool {
@@ -68,6 +71,7 @@ func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 	})
 	publish(1, kgo.TryCommit)
 	eventually(p.ctx, t, "the group is at the end of the new partition", copied)
+	t.Log("the added partition and its position are copied after", time.Since(began))
 	stop()
 
 	after := []string{"after 0", "after 1"}
@@ -95,6 +99,7 @@ func mirrorProperties(t *testing.T, from, to string) string {
 	for _, topic := range []string{"config", "offset", "status"} { // this Kafka has one broker
 		text += "kafka." + topic + ".storage.replication.factor = 1\n"
 	}
+	text += "kafka.plugin.discovery = service_load\nmortarmq.plugin.discovery = service_load\n" // a faster start
 	path := filepath.Join(t.TempDir(), "mm2.properties")
 	check(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
