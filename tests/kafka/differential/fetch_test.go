@@ -68,6 +68,37 @@ func fetch(r *run) {
 	r.askIn(situation, req)
 }
 
+// fetchAtLimits asks for exactly two batches, and for less than a partition has while another waits for its turn. Random
+// limits seldom do either.
+func (r *run) fetchAtLimits() {
+	first, second := partition{r.scratchTopic(nil), 0}, partition{r.scratchTopic(nil), 0}
+	store := func(to partition, valueBytes int) int32 {
+		d := &draft{records: []kmsg.Record{{Value: make([]byte, valueBytes)}}, RecordBatch: kmsg.RecordBatch{
+			Magic: 2, Attributes: int16(r.IntN(len(compressors))), ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
+			FirstTimestamp: baseTime, MaxTimestamp: baseTime, NumRecords: 1,
+		}}
+		for i := range valueBytes {
+			d.records[0].Value[i] = byte(r.Uint32())
+		}
+		req, batch := since(r, zstdProduce, r.produceRequest()), d.encode()
+		addBatch(req, to, batch)
+		r.ask(req)
+		return int32(len(batch))
+	}
+	sizes := []int32{store(first, 1), store(first, 2000), store(first, 500), store(first, 1)}
+	store(second, 1)
+	for i := range len(sizes) - 1 {
+		req := since(r, zstdFetch, r.fetchRequest())
+		addFetch(req, first, int64(i)).PartitionMaxBytes = sizes[i] + sizes[i+1]
+		r.askIn(smallFetchLimit, req)
+	}
+	req := since(r, zstdFetch, r.fetchRequest())
+	req.MaxBytes = 1000
+	addFetch(req, first, 0)
+	addFetch(req, second, 0)
+	r.askIn(sharedFetchLimit, req)
+}
+
 // fetchWaiting waits at the end of a partition for a batch, which arrives before or after the request.
 func fetchWaiting(r *run) {
 	at := r.partition()

@@ -195,6 +195,9 @@ func (s *suite) runSeed(t *testing.T, seed uint64) {
 	}
 	r.fetchEverything()
 	r.compareConsumers()
+	if seed%5 == 0 {
+		r.fetchAtLimits()
+	}
 }
 
 func (s *suite) checkCoverage(t *testing.T) {
