@@ -16,6 +16,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/coord"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/net/kafka/internal/api"
 	"github.com/mortarmq/mortarmq/protocol"
 )
@@ -226,6 +227,22 @@ func TestCompaction_TombstonesGoOnlyAfterTheirTime(t *testing.T) {
 	l.want("Kafka", l.fetchOffsets(0), []int64{1, 4}) // the last message stays, so that there is no gap at the end
 	l.put("none", "d", "1")
 	l.until("the last tombstone is gone", func() bool { return slices.Equal(l.fetchOffsets(0), []int64{1, 5}) })
+}
+
+func TestCompaction_ARedriveToOneGroupReplacesNothing(t *testing.T) {
+	l := startCompacted(t)
+	l.put("none", "a", "old", "b", "old", "a", "new", "b", "-")
+	p := must(l.native.NewProducer(l.ctx(), "t", client.ProducerOptions{}))
+	for _, key := range []string{"a", "b"} {
+		again := client.Record{Key: []byte(key), Value: []byte("old"), Redriven: true}
+		again.Properties = client.Properties{Headers: []client.Header{{Name: batch.GroupHeader, Value: []byte("w")}}}
+		must(p.Send(l.ctx(), again))
+		l.published = append(l.published, message{key: again.Key, value: again.Value})
+	}
+	l.awaitSurvivors(2)
+	l.want("the reader", l.read(client.Earliest()), []int64{2, 3})
+	l.want("Kafka", l.fetchOffsets(0), []int64{2, 3})
+	l.want("a new group", l.consume("audit", 2), []int64{2, 3})
 }
 
 func TestCompaction_WaitsForGroupsAndSaysSo(t *testing.T) {

@@ -131,7 +131,8 @@ func (ps *pass) findSurvivors() {
 			return nil
 		}
 		ps.next, ps.bytes = rec.Last()+1, ps.bytes+uint64(wal.RecordSize(len(rec.Key), len(rec.Value)))
-		if p.log.Hides(rec) {
+		// A copy that was redriven for one group, which has finished it, must not replace what the others read.
+		if p.log.Hides(rec) || len(logread.OnlyGroup(rec)) > 0 {
 			return nil
 		}
 		if err := ps.packer.open(rec); err != nil {

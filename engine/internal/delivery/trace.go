@@ -75,7 +75,7 @@ func (s *Service) Trace(r *Request, payload []byte, later func(func())) {
 		Partition: &t.part.Partition, Stream: t.part.stream(), From: seq, To: seq, Budget: traceBudget,
 		Visit: func(rec *wal.Record, _ wal.Sequence, m *batch.Message) bool {
 			t.result.StoredAtMs, t.result.DelayMs, t.tag = rec.TimestampMs, rec.DelayMs, bytes.Clone(m.Headers.Get(batch.TagHeader))
-			t.onlyGroup = bytes.Clone(onlyGroup(rec))
+			t.onlyGroup = bytes.Clone(logread.OnlyGroup(rec))
 			return true
 		},
 		Done: func(err error) {

@@ -3,8 +3,8 @@ package delivery
 import (
 	"math"
 
+	"github.com/mortarmq/mortarmq/engine/internal/logread"
 	"github.com/mortarmq/mortarmq/engine/ledger"
-	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/mutant"
 	"github.com/mortarmq/mortarmq/wal"
@@ -16,15 +16,7 @@ import (
 // beginsRow reports whether sendFrom has to look at a record itself, so that it may not follow others in a frame.
 func beginsRow(rec *wal.Record) bool { return rec.DelayMs > 0 || rec.Flags&wal.FlagRedriven != 0 }
 
-// onlyGroup returns the group that a record was redriven for, or nothing if it is for all.
-func onlyGroup(rec *wal.Record) []byte {
-	if both := wal.FlagRedriven | wal.FlagBatch; rec.Flags&both != both {
-		return nil
-	}
-	return batch.OnlyGroup(rec.Value)
-}
-
-// forOthers reports whether a message with that result of onlyGroup is not for g.
+// forOthers reports whether a message with that result of logread.OnlyGroup is not for g.
 func (g *groupDelivery) forOthers(only []byte) bool {
 	return len(only) > 0 && string(only) != g.name && !mutant.Is("redrive-reaches-all")
 }
@@ -53,7 +45,7 @@ func (d *Loop) skipUnwanted(rd *reader, seq ledger.Sequence) int {
 	if mutant.Is("age-ignores-delay") {
 		since = rec.TimestampMs
 	}
-	if !g.tooOld(since, d.wallMs) && !g.forOthers(onlyGroup(rec)) {
+	if !g.tooOld(since, d.wallMs) && !g.forOthers(logread.OnlyGroup(rec)) {
 		return 0
 	}
 	n := min(rd.cur.FilterRoom(seq), int(sequence(rec.Last())-seq+1))
@@ -70,7 +62,7 @@ func (d *Loop) mayRefer(con *consumer, g *groupDelivery) bool {
 // skipOnArrival has the groups that have reached a newly committed record skip it if it was redriven for another. A
 // group without members would otherwise show it as lag.
 func (d *Loop) skipOnArrival(p *partition, rec *wal.Record) {
-	only, seq := onlyGroup(rec), sequence(rec.Sequence)
+	only, seq := logread.OnlyGroup(rec), sequence(rec.Sequence)
 	if rec.DelayMs > 0 || !d.s.state.serving() || d.ledger.err != nil {
 		return
 	}

@@ -160,3 +160,11 @@ func Describe(rec *wal.Record) batch.Header {
 	}
 	return h
 }
+
+// OnlyGroup returns the group that a record was redriven for, or nothing if it is for all.
+func OnlyGroup(rec *wal.Record) []byte {
+	if both := wal.FlagRedriven | wal.FlagBatch; rec.Flags&both != both {
+		return nil
+	}
+	return batch.OnlyGroup(rec.Value)
+}
