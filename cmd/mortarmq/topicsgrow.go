@@ -53,7 +53,8 @@ func (g *growFlags) run(ctx context.Context, inv *invocation.Invocation, topic s
 		return updated(inv, err)
 	}
 	inv.Note("topic %q on %s will go from %d to %d partitions, which cannot be undone; keys are hashed over the new "+
-		"count, so a key's later messages may overtake its earlier ones",
+		"count, so a key's later messages may overtake its earlier ones; in a compacted topic they may also fail "+
+		"to replace or delete them",
 		topic, inv.Server, int(g.partitions)-added, g.partitions)
 	switch {
 	case g.yes:

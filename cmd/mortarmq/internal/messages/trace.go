@@ -96,7 +96,7 @@ func printTrace(inv *invocation.Invocation, t *client.MessageTrace) error {
 	case t.Aborted:
 		inv.Note("the message's transaction was aborted")
 	case t.Removed:
-		inv.Note("retention has removed the message from its partition")
+		inv.Note("retention or a purge has removed the message from its partition")
 	}
 	if len(t.Groups) == 0 {
 		inv.Note("no consumer group reads the message's partition; Kafka groups are not traced")
