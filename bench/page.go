@@ -30,7 +30,7 @@ func UpdatePage(path string, env *Environment, samples []Sample) error {
 	list, name := groups(samples), filepath.Base(path)
 	if name != "perf.md" && name != "README.md" {
 		return replaceSections(path, pageSection{"machine", machineSection(env)},
-			pageSection{"features", measuredGoals(list, featureGoals()).markdown()})
+			pageSection{"features", measuredGoals(list, featureGoals()).withoutVerdicts().markdown()})
 	}
 	c := &comparison{env: env, list: list}
 	if err := c.check(); err != nil {
@@ -111,6 +111,15 @@ func (s sheet) markdown() string {
 		fmt.Fprintf(&b, "| %s |\n", strings.Join(row, " | "))
 	}
 	return b.String()
+}
+
+// withoutVerdicts leaves only the figures of measuredGoals. Targets belong in the benchmark's own output.
+func (s sheet) withoutVerdicts() sheet {
+	figures := sheet{columns: []string{"Comparison", "Median (range)"}}
+	for _, row := range s.rows {
+		figures.rows = append(figures.rows, row[:len(figures.columns)])
+	}
+	return figures
 }
 
 // measuredGoals has those of the goals that were measured.

@@ -113,7 +113,7 @@ func TestUpdatePage_FillsThePageAboutFeatures(t *testing.T) {
 			Round: 1, MsgsPerSec: 10},
 	}
 	wantAll(t, updated(t, "perf-features.md", readText(t, "../docs/perf-features.md"), samples),
-		"Commit `abc`", "| publish 100B, franz-go / Go client | 0.90 | >= 0.8 | met |")
+		"Commit `abc`", "| publish 100B, franz-go / Go client | 0.90 |\n")
 }
 
 func TestUpdatePage_ChangesNothingWhenItFails(t *testing.T) {
