@@ -723,6 +723,9 @@ func (c *Cursor) backoff(pos uint64) time.Duration {
 
 // fail queues a failed attempt. The retry waits until it is on record.
 func (c *Cursor) fail(pos uint64, reason Reason, delay, now time.Duration) {
+	if c.opts.MaxAge > 0 {
+		delay = min(delay, c.opts.MaxAge+time.Millisecond)
+	}
 	c.set(pos, failing)
 	e := c.win.at(pos)
 	e.at = roundUp(now + delay)

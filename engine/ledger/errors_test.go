@@ -85,3 +85,17 @@ func TestNackAfter_TheDelayUsesAnAttemptAndSurvivesARestart(t *testing.T) {
 		t.Fatalf("attempt %d", d.attempt)
 	}
 }
+
+func TestNackAfter_NoRetryWaitsBeyondTheMaximumAge(t *testing.T) {
+	b := newBench(t, func(o *Options) { o.MaxAge = time.Minute })
+	b.c.Committed(1)
+	d := b.take()
+	b.c.NackAfter(d.seq, d.id, owner.Epoch, time.Hour, b.now)
+	b.commit()
+	b.pass(time.Minute)
+	b.wantNothing()
+	b.pass(second)
+	if seq, _, ok := b.c.Peek(b.now); !ok || seq != 1 {
+		t.Fatal("the message is not offered to be skipped, so it would hold back those after it")
+	}
+}

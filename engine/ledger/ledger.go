@@ -113,6 +113,9 @@ type Options struct {
 	// JitterPercent of a delay, at most, are added to it; MaxDelay caps the sum.
 	JitterPercent int
 	MaxDelay      time.Duration
+	// MaxAge, unless 0, is the age at which the host skips a message. No retry waits for longer, whoever chose its delay,
+	// since a message that will be skipped must not hold back younger ones.
+	MaxAge time.Duration
 	// Ordered holds a message back until the one before it is done.
 	Ordered bool
 	// Shared lets several members hold leases at once; see Cursor.Select.

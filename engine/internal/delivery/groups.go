@@ -202,7 +202,7 @@ func (s *Service) closeSet(set *readerSet) {
 func (s *Service) ledgerOptions(gs *metadata.GroupSettings) ledger.Options {
 	o := ledger.DefaultOptions()
 	o.Lease, o.MaxAttempts = s.cfg.Lease, min(gs.Attempts(s.cfg.MaxAttempts), ledger.MaxAttempts)
-	o.Shared, o.Ordered, o.ByKey = gs.Shared, gs.ByPartition(), gs.ByKey()
+	o.Shared, o.Ordered, o.ByKey, o.MaxAge = gs.Shared, gs.ByPartition(), gs.ByKey(), gs.MaxAge
 	if gs.Lease > 0 {
 		o.Lease = gs.Lease
 	}
