@@ -89,7 +89,10 @@ func TestDLQ_TheReasonIsKeptAndARedriveCanSpareOtherGroups(t *testing.T) {
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty"), "worse\n")
 
 	run(t, d, 0, "", "groups", "delete", "w", "--topic", "t")
-	wantError(t, d, 4, `has no group "w"`, "dlq", "redrive", "w", "--only-this-group")
+	row, complaint := runBoth(t, d, 4, "", "dlq", "redrive", "w", "--only-this-group")
+	if row != "0\t0\t1\n" || !strings.Contains(complaint, `has no group "w"`) {
+		t.Errorf("a redrive to a deleted group prints %q and says %q", row, complaint)
+	}
 	wantSums(t, d)
 }
 
@@ -106,7 +109,7 @@ func TestDLQ_SeveralLettersOfAPartitionAreRedrivenToTheirGroupAlone(t *testing.T
 	run(t, d, 0, "", worker("exit 1", "--exit-empty")...)
 	waitDLQ(t, d, "t", "w", count)
 
-	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "w", "--only-this-group"), fmt.Sprintf("%d\t%[1]d\t0\n", count))
+	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "w", "--only-this-group"), fmt.Sprintf("%d\t0\t0\n", count))
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "w", "--exit-empty"), jobs.String())
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--group", "audit", "--exit-empty"), jobs.String())
 	wantSums(t, d)
