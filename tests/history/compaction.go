@@ -12,6 +12,8 @@ import (
 // for a pass, kills the leader, and then starts two groups among the survivors: one through the Go client and one
 // through franz-go.
 
+const compactedMetric = "mortarmq_topic_compaction_removed_total"
+
 func (p *Plan) addSurvivorGroups(d dice) {
 	holdsBack := func(g *groupPlan) bool { return g.native() && (g.late || g.has(hogs)) }
 	if !p.compacted || slices.ContainsFunc(p.groups, holdsBack) {
@@ -32,7 +34,10 @@ func (p *Plan) addSurvivorGroups(d dice) {
 func (r *run) readSurvivors(ctx context.Context) error {
 	err := r.within(ctx, func(ctx context.Context) error {
 		if r.site.programs.commit == "" { // earlier brokers remove nothing
-			if err := retry(ctx, "waiting for compaction", r.compacted); err != nil {
+			if err := retry(ctx, "waiting for compaction", func() error {
+				sleep(ctx, settlePause) // it takes seconds, and metrics are costly
+				return r.compacted()
+			}); err != nil {
 				return err
 			}
 		}
@@ -47,7 +52,7 @@ func (r *run) readSurvivors(ctx context.Context) error {
 	return r.startLate(ctx)
 }
 
-// compacted returns an error unless a pass has been committed.
+// compacted returns an error unless a pass has removed a message, or none is left to compact.
 func (r *run) compacted() error {
 	g := r.site.groups[0]
 	if err := g.probe(); err != nil {
@@ -57,6 +62,12 @@ func (r *run) compacted() error {
 	if err := g.nodes[g.lastLeader()].daemon().FetchJSON("/stats?leader=required&topic="+topic, &report); err != nil {
 		return err
 	}
-	done := func(t stat.Topic) bool { return t.Compaction != nil && t.Compaction.Survivors > 0 }
-	return when(!slices.ContainsFunc(report.Topics, done), errors.New("no pass has ended"))
+	done := func(t stat.Topic) bool {
+		c := t.Compaction
+		return c != nil && c.UncompactedBytes == 0 && (c.Survivors > 0 || r.plan.mayTrim())
+	}
+	if slices.ContainsFunc(report.Topics, done) || r.site.sum(compactedMetric) > 0 {
+		return nil
+	}
+	return errors.New("no pass has removed a message")
 }

@@ -30,11 +30,19 @@ func (c *checker) checkResizes() {
 			c.report(Resized, "a purge before %s was confirmed, but the partition begins at %d", p.Before, first)
 		}
 		for _, j := range c.Jobs {
-			if j.WorkerStarted > p.Told && j.At.Partition >= 0 && j.At.Sequence > 0 && p.covers(j.At) {
+			if j.WorkerStarted > p.Told && j.At.Partition >= 0 && j.At.Sequence > 0 && p.covers(j.At) &&
+				!c.mayBeBundled(j.ID()) {
 				c.report(Resized, "%s got %s after a purge before %s was confirmed", j.Worker, j.At, p.Before)
 			}
 		}
 	}
+}
+
+// mayBeBundled reports whether a delayed message may have outlived the retention. A purge keeps a bundle of such
+// messages if its bound lies among them.
+func (c *checker) mayBeBundled(id string) bool {
+	m := c.sent[id]
+	return m != nil && m.Delay > 0 && c.mayExpire(m)
 }
 
 // lasts reports whether a request was confirmed, and no restore has discarded it.

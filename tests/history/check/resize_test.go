@@ -19,6 +19,8 @@ func handledOnlyM3(h *History) { h.Jobs = h.Jobs[2:] }
 
 func workerStartedLate(h *History) { h.Jobs[0].WorkerStarted = 10 * s }
 
+func m1Delayed(h *History) { h.Messages[0].Delay = s }
+
 // m3Elsewhere stores m3 in a second partition.
 func m3Elsewhere(h *History) {
 	at := Position{1, 1}
@@ -37,10 +39,16 @@ func TestCheck_GrowthAndPurges(t *testing.T) {
 		"a confirmed purge has no effect":     {[]edit{purge(3, 5*s)}, []Rule{Resized}},
 		"a purge removes too much":            {[]edit{purge(2, 5*s), lostTwo}, []Rule{Lost}},
 		"a new worker gets a purged message":  {[]edit{purge(3, 5*s), lostTwo, workerStartedLate}, []Rule{Resized}},
-		"a key moves after growth":            {[]edit{growth(2*s, 3*s), m3Elsewhere}, nil},
-		"a key moves before growth":           {[]edit{growth(5*s, 6*s), m3Elsewhere}, []Rule{Reordered}},
-		"confirmed partitions are missing":    {[]edit{growth(2*s, 3*s)}, []Rule{Resized}},
-		"a group skips a new partition":       {[]edit{growth(2*s, 3*s), m3Elsewhere, unhandled}, []Rule{Unfinished}},
+		"a purge misses a delayed message": {
+			[]edit{purge(3, 5*s), lostTwo, workerStartedLate, m1Delayed}, []Rule{Resized},
+		},
+		"a purge keeps a bundle": {
+			[]edit{purge(3, 5*s), lostTwo, workerStartedLate, m1Delayed, retention("1000", 2)}, nil,
+		},
+		"a key moves after growth":         {[]edit{growth(2*s, 3*s), m3Elsewhere}, nil},
+		"a key moves before growth":        {[]edit{growth(5*s, 6*s), m3Elsewhere}, []Rule{Reordered}},
+		"confirmed partitions are missing": {[]edit{growth(2*s, 3*s)}, []Rule{Resized}},
+		"a group skips a new partition":    {[]edit{growth(2*s, 3*s), m3Elsewhere, unhandled}, []Rule{Unfinished}},
 	} {
 		if got, violations := rulesBroken(c.edits); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, violations, c.want)
