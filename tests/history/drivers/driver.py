@@ -20,8 +20,6 @@ stopped = threading.Event()
 # Shorter pauses and timeouts than the defaults, so that the client reacts within a fault.
 COMMON = {
     "bootstrap.servers": options["server"],
-    "topic.metadata.refresh.interval.ms": options.get("metadata_ms", "300000"),
-    "metadata.max.age.ms": 900000,
     "reconnect.backoff.max.ms": 400,
     "topic.metadata.refresh.interval.ms": 1000,
 }
