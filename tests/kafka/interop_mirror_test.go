@@ -99,7 +99,7 @@ func mirrorProperties(t *testing.T, from, to string) string {
 	for _, topic := range []string{"config", "offset", "status"} { // this Kafka has one broker
 		text += "kafka." + topic + ".storage.replication.factor = 1\n"
 	}
-	text += "kafka.plugin.discovery = service_load\nmortarmq.plugin.discovery = service_load\n" // a faster start
+	text += "plugin.discovery = service_load\nmortarmq.plugin.discovery = service_load\n" // a faster start
 	path := filepath.Join(t.TempDir(), "mm2.properties")
 	check(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
