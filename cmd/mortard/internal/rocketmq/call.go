@@ -2,6 +2,7 @@ package rocketmq
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
@@ -22,6 +23,9 @@ const (
 	maxCallTime = 30 * time.Second
 	// responseTime is how long before the client's deadline a call gives up, so that the client learns why.
 	responseTime = 200 * time.Millisecond
+	// A call leaves about 10 KiB of garbage, and the broker's live heap is only a few MiB, so the collector would run
+	// every few hundred calls. ballastBytes of memory that is never touched let that much more garbage gather first.
+	ballastBytes = 32 << 20
 )
 
 // handler serves a call. An error becomes the Status of a response, unless it is a gRPC status.
@@ -71,6 +75,8 @@ type dispatcher struct {
 	counters      *counters
 	log           *warnings
 	calls, memory connlimit.Shares
+	ballast       []byte // nil until a client has logged in
+	firstCall     sync.Once
 }
 
 // service describes every call of the protocol as a stream. On the wire that makes no difference, but gRPC would read
@@ -112,6 +118,7 @@ func (d *dispatcher) admit(stream grpc.ServerStream, serve handler) error {
 			"node's %d: retry later", who.User(), held, maxCalls)
 	}
 	defer d.calls.Release(who.User())
+	d.firstCall.Do(func() { d.ballast = make([]byte, ballastBytes) })
 	return serve(&call{who, stream, newRequestReader(stream.Context(), who, &d.memory, d.counters, d.log)})
 }
 

@@ -146,7 +146,7 @@ func (r *requestReader) interrupted(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return r.bad(pb.Code_BAD_REQUEST, "the request is shorter than its length says")
 	}
-	return status.Error(codes.Canceled, err.Error())
+	return status.Errorf(codes.Canceled, "reading the request: %v", err)
 }
 
 func (r *requestReader) bad(code pb.Code, format string, args ...any) error {

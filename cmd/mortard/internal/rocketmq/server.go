@@ -35,6 +35,8 @@ const (
 
 	maxStreams     = 1024 // per connection; a client queues further calls
 	maxHeaderBytes = 16 << 10
+	// callWorkers are goroutines that keep their stacks between calls. Further calls get a new one, and must grow it.
+	callWorkers = 512
 	// streamWindow is what a client may send on a call that nobody reads. connWindow reserves no memory.
 	streamWindow = 64 << 10
 	connWindow   = 16 << 20
@@ -85,6 +87,7 @@ func Listen(o Options) (*Server, error) {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minClientPing, PermitWithoutStream: true}),
 		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.NumStreamWorkers(callWorkers),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(connWindow),

@@ -71,7 +71,7 @@ func (t *telemetry) serve(c *call) error {
 		case <-reloaded:
 			continue
 		case <-t.stopping.Done():
-			return status.Error(codes.Unavailable, errStopping.Error())
+			return status.Errorf(codes.Unavailable, "%v", errStopping)
 		case <-ctx.Done():
 			if err := context.Cause(ctx); c.stream.Context().Err() == nil && !errors.Is(err, errNoRequest) {
 				return err
