@@ -18,7 +18,7 @@ import org.apache.rocketmq.client.apis.producer.Producer;
 
 /**
  * Loads brokers through Apache's Java client for RocketMQ 5. The arguments are SIZE IN_FLIGHT. It reads "send ENDPOINT
- * TOPIC MILLISECONDS" or "receive ENDPOINT TOPIC COUNT", and replies with "ok MESSAGES NANOSECONDS" or exits.
+ * TOPIC MILLISECONDS" or "fill|receive ENDPOINT TOPIC COUNT", and replies with "ok MESSAGES NANOSECONDS" or exits.
  */
 public class GrpcLoad {
     static final ClientServiceProvider PROVIDER = ClientServiceProvider.loadService();
@@ -54,17 +54,19 @@ public class GrpcLoad {
                 producers.put(endpoint, PROVIDER.newProducerBuilder().setClientConfiguration(configuration).build());
             }
             Message message = PROVIDER.newMessageBuilder().setTopic(topic).setBody(body).build();
-            send(producers.get(endpoint), message, Integer.parseInt(args[1]), number);
+            boolean fill = f[0].equals("fill");
+            send(producers.get(endpoint), message, Integer.parseInt(args[1]), fill ? Integer.MAX_VALUE : number,
+                    fill ? number : Long.MAX_VALUE);
         }
     }
 
-    static void send(Producer producer, Message message, int inFlight, int millis) throws Exception {
+    static void send(Producer producer, Message message, int inFlight, int millis, long most) throws Exception {
         producer.send(message); // fetches the route
         Semaphore permits = new Semaphore(inFlight);
         AtomicReference<Throwable> failure = new AtomicReference<>();
         long began = System.nanoTime();
         long count = 0;
-        for (; System.nanoTime() - began < millis * 1_000_000L && failure.get() == null; count++) {
+        for (; System.nanoTime() - began < millis * 1_000_000L && count < most && failure.get() == null; count++) {
             permits.acquire();
             producer.sendAsync(message).whenComplete((receipt, e) -> {
                 failure.compareAndSet(null, e);

@@ -13,7 +13,7 @@ import (
 )
 
 // scenarioTimeout is how long the scenario waits for what RocketMQ may never do.
-const scenarioTimeout = 100 * time.Second
+const scenarioTimeout = 2 * time.Minute
 
 // compareBehavior prints what each client observes with RocketMQ, where that is not what it observes with MortarMQ.
 func compareBehavior(ctx context.Context, o *options) error {
@@ -35,8 +35,6 @@ func compareBehavior(ctx context.Context, o *options) error {
 	if err := r.Create(things...); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, scenarioTimeout)
-	defer cancel()
 	problems := make([]error, len(languages))
 	var running sync.WaitGroup
 	for i, language := range languages {
@@ -56,6 +54,13 @@ func observe(ctx context.Context, o *options, language string) error {
 		return err
 	}
 	defer p.Kill()
+	for range 10 { // a proxy that has just started misses the clients' deadline; the scenario reports a lasting failure
+		if _, err := p.Do(ctx, "producer", p.Name("normal")); err == nil {
+			break
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, scenarioTimeout)
+	defer cancel()
 	seen, err := p.Observe(ctx)
 	if err != nil {
 		return fmt.Errorf("%s: %w", language, err)

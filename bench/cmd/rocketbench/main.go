@@ -24,6 +24,7 @@ import (
 type options struct {
 	mortard, dir, systems, languages                    string
 	size, inFlight, partitions, warmUp, rounds, heapMiB int
+	backlog                                             int64
 	duration                                            time.Duration
 	keep                                                bool
 }
@@ -37,13 +38,14 @@ func main() {
 	flag.IntVar(&o.size, "size", 1024, "bytes of a message's body")
 	flag.IntVar(&o.inFlight, "in-flight", 256, "sends in flight")
 	flag.IntVar(&o.partitions, "partitions", 8, "partitions or queues of a topic")
-	flag.IntVar(&o.warmUp, "warm-up", 3, "rounds that let the JVMs compile, and do not count")
-	flag.IntVar(&o.rounds, "rounds", 3, "rounds that count")
+	flag.IntVar(&o.warmUp, "warm-up", 15, "rounds that let the JVMs compile, and do not count")
+	flag.IntVar(&o.rounds, "rounds", 5, "rounds that count")
 	flag.IntVar(&o.heapMiB, "heap", 2048, "RocketMQ's heap in MiB")
-	flag.DurationVar(&o.duration, "duration", 8*time.Second, "how long a round sends; it then receives those messages")
+	flag.DurationVar(&o.duration, "duration", 8*time.Second, "how long a round sends")
+	flag.Int64Var(&o.backlog, "backlog", 20000, "how many messages a round receives")
 	flag.BoolVar(&o.keep, "keep", false, "keep the data and logs")
 	flag.Parse()
-	if flag.NArg() > 1 || flag.NArg() == 1 && flag.Arg(0) != "behavior" || o.rounds < 1 || o.warmUp < 0 {
+	if flag.NArg() > 1 || flag.NArg() == 1 && flag.Arg(0) != "behavior" || o.rounds < 1 || o.warmUp < 0 || o.backlog < 1 {
 		flag.Usage()
 		os.Exit(2)
 	}

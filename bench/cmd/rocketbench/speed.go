@@ -78,6 +78,9 @@ func startRocketMQ(ctx context.Context, o *options, topics []string) (broker, er
 
 var phases = []string{"send", "receive"}
 
+// sendTopic takes the timed sends. Nobody consumes it.
+const sendTopic = "sends"
+
 // trial is the brokers and the one client that loads them in turn.
 type trial struct {
 	*options
@@ -87,9 +90,9 @@ type trial struct {
 	rates map[[2]string][]float64
 }
 
-// compareSpeed lets the systems take turns, and reverses their order in every round. Each round has its own topic.
+// compareSpeed lets the systems take turns, and reverses their order in every round. Each round has its own backlog.
 func compareSpeed(ctx context.Context, o *options) (err error) {
-	var topics []string
+	topics := []string{sendTopic}
 	for round := range o.warmUp + o.rounds {
 		topics = append(topics, fmt.Sprint("round-", round))
 	}
@@ -111,8 +114,11 @@ func compareSpeed(ctx context.Context, o *options) (err error) {
 		return err
 	}
 	defer t.load.kill()
-	for round, topic := range topics {
+	for round, topic := range topics[1:] {
 		for _, name := range names {
+			if name == "mortarmq" && round < o.warmUp-1 && len(names) > 1 {
+				continue // it compiles nothing at run time, and RocketMQ's rounds warm up the client
+			}
 			if err := t.measure(name, topic, round); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
@@ -123,10 +129,17 @@ func compareSpeed(ctx context.Context, o *options) (err error) {
 	return nil
 }
 
-// measure sends to a topic, and then receives those messages.
-func (t *trial) measure(name, topic string, round int) (err error) {
-	b, amount := t.brokers[name], t.duration.Milliseconds() // for the receive, the messages that were sent
+// measure times sends, and then the receives of a backlog that it puts in a topic.
+func (t *trial) measure(name, backlogTopic string, round int) (err error) {
+	b := t.brokers[name]
 	for _, phase := range phases {
+		topic, amount := sendTopic, t.duration.Milliseconds()
+		if phase == "receive" {
+			topic, amount = backlogTopic, t.backlog
+			if _, _, err := t.load.run("fill", b.endpoint, topic, amount); err != nil {
+				return err
+			}
+		}
 		if round >= t.warmUp {
 			t.settle()
 		}
