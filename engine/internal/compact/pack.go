@@ -160,7 +160,7 @@ func (k *packer) put(rec *wal.Record, tombstone bool) {
 	d.records = slices.Grow(d.records, size)[:d.bytes+size]
 	wal.PutRecord(d.records[d.bytes:], rec)
 	d.last, d.newestMs = rec.Last(), rec.TimestampMs
-	d.messages, d.bytes, d.weight = d.messages+int(rec.Count()), d.bytes+size, d.weight+weight
+	d.messages, d.bytes, d.weight = d.messages+rec.Count(), d.bytes+size, d.weight+weight
 	if tombstone {
 		d.tombstonesMs = k.tombstonesMs
 	}
