@@ -2,6 +2,7 @@ package rocketmq
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -195,6 +196,45 @@ func TestInput_UnreadResponsesAreBounded(t *testing.T) {
 	if attempt := int(got[0].SystemProperties.GetDeliveryAttempt()); string(got[0].Body) != body || attempt > unread+1 {
 		t.Errorf("after %d responses and a refusal, %d bytes arrive on attempt %d", unread, len(got[0].Body), attempt)
 	}
+}
+
+func TestInput_ConnectionsThatReadNothingAreClosed(t *testing.T) {
+	b, _ := startWithUsers(t)
+	native(t, b.ClientAddr, "root", "jobs")
+	p := dial(t, b.addr, "root")
+	echoed := &pb.QueryRouteRequest{Topic: p.topic, Endpoints: &pb.Endpoints{
+		Addresses: []*pb.Address{{Host: strings.Repeat("x", 1<<20)}},
+	}}
+	for range 150 { // more than a user's share, which does not matter if it is read
+		want(t, p.status(p.QueryRoute(p.ctx, echoed)), pb.Code_OK)
+	}
+
+	// leaveUnread makes calls that echo 1 MiB, and reports whether their connection survives.
+	leaveUnread := func(q *peer, calls int) bool {
+		var first grpc.ClientStream
+		for range calls {
+			stream, err := q.conn.NewStream(q.ctx, &grpc.StreamDesc{ServerStreams: true},
+				"/apache.rocketmq.v2.MessagingService/QueryRoute")
+			check(t, err)
+			_ = stream.SendMsg(echoed) // it fails if the connection is closed
+			if header, _ := stream.Header(); header == nil {
+				return false
+			}
+			first = cmp.Or(first, stream)
+		}
+		return first.Context().Err() == nil
+	}
+	stalled := func() *peer { return dial(t, b.addr, "root", grpc.WithStaticStreamWindowSize(64<<10)) }
+	if leaveUnread(stalled(), 70) {
+		t.Error("one connection holds 70 MiB")
+	}
+	if !leaveUnread(stalled(), 60) || !leaveUnread(stalled(), 60) {
+		t.Error("a closed connection still counts, or one was closed within the limits")
+	}
+	if leaveUnread(stalled(), 20) {
+		t.Error("one user holds 140 MiB")
+	}
+	p.send("still served")
 }
 
 func TestInput_ConnectionsWithoutATokenAreBounded(t *testing.T) {

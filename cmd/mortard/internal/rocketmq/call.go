@@ -55,7 +55,7 @@ func unary[T any, Request interface {
 		if err != nil {
 			return err
 		}
-		return c.stream.SendMsg(response)
+		return c.send(response, 0)
 	}
 }
 
@@ -100,9 +100,11 @@ func (d *dispatcher) service(handlers map[string]handler) *grpc.ServiceDesc {
 	return desc
 }
 
+func callerOf(stream grpc.ServerStream) *caller { return stream.Context().Value(callerKey{}).(*caller) }
+
 func (d *dispatcher) admit(stream grpc.ServerStream, serve handler) error {
 	d.counters.requests.Add(1)
-	who := stream.Context().Value(callerKey{}).(*caller)
+	who := callerOf(stream)
 	if who.Session == nil {
 		sleep(stream.Context(), wrongTokenDelay)
 		return errUnauthorized
@@ -130,7 +132,10 @@ func (d *dispatcher) report(stream grpc.ServerStream, responseType protoreflect.
 	d.counters.refused.Add(1)
 	response := dynamicpb.NewMessage(responseType)
 	response.Set(responseType.Fields().ByName("status"), protoreflect.ValueOfMessage(statusOf(err).ProtoReflect()))
-	return stream.SendMsg(response)
+	if who := callerOf(stream); who.Session != nil {
+		return (&call{caller: who, stream: stream}).send(response, 0)
+	}
+	return stream.SendMsg(response) // a connection gets only maxWrongTokens of these
 }
 
 // heartbeat has nothing to keep alive: a consumer asks for messages only during a receive, and gRPC's pings find dead

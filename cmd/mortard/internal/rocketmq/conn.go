@@ -32,6 +32,7 @@ type listener struct {
 	log             *warnings
 	limit, open     atomic.Int64
 	unauthenticated connlimit.Evictable
+	unread          connlimit.Shares
 }
 
 func newListener(tcp net.Listener, n *counters, log *warnings) *listener {
@@ -63,6 +64,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			continue
 		}
 		c := &conn{Conn: tcp, listener: l, remote: tcp.RemoteAddr().String()}
+		c.unread = &unread{shares: &l.unread, byUser: map[string]int{}}
 		c.alive, c.closed = context.WithCancel(context.Background())
 		l.counters.accepted.Add(1)
 		l.open.Add(1)
@@ -81,6 +83,7 @@ type conn struct {
 	alive    context.Context // ends with Close
 	closed   context.CancelFunc
 	closing  sync.Once
+	unread   *unread
 
 	// The rest belongs to the goroutine that reads the connection.
 	peeked        []byte // read by the handshaker and not yet by gRPC or TLS
@@ -121,6 +124,7 @@ func (c *conn) loggedIn(session *access.Session, token string) {
 func (c *conn) Close() error {
 	c.closing.Do(func() {
 		c.closed()
+		c.unread.close()
 		c.listener.unauthenticated.Remove(c)
 		c.listener.open.Add(-1)
 	})

@@ -18,12 +18,16 @@ const (
 	maxWrongTokens  = 8
 )
 
+// headerFieldBytes is what HTTP/2 counts for a header besides its name and value.
+const headerFieldBytes = 32
+
 // caller is the sender of a call.
 type caller struct {
 	*access.Session // nil if the token is not valid
 
 	conn                                 *conn
 	token, clientID, language, namespace string
+	headerBytes                          int // about what its headers take in memory
 }
 
 type callerKey struct{}
@@ -42,6 +46,11 @@ func (g *gate) identify(ctx context.Context, info *tap.Info) (context.Context, e
 	who := &caller{
 		conn: c, token: tokenOf(header(h, "authorization")), clientID: header(h, "x-mq-client-id"),
 		language: header(h, "x-mq-language"), namespace: header(h, "x-mq-namespace"),
+	}
+	for name, values := range h {
+		for _, value := range values {
+			who.headerBytes += len(name) + len(value) + headerFieldBytes
+		}
 	}
 	who.Session = g.authenticate(c, who.token)
 	return context.WithValue(ctx, callerKey{}, who), nil

@@ -122,7 +122,7 @@ func (r *receiver) receive(c *call) error {
 	s, err := r.consumers.get(ctx, c.caller, p.key, open)
 	if errors.Is(err, client.ErrUnknownTopic) && isDeadLetters(p.key.topic) {
 		sleep(ctx, min(time.Until(p.until), deadLetterPollTime))
-		return respond(c, nil)
+		return respond(c, nil, 0)
 	}
 	if err != nil {
 		return explainTopic(p.key.topic, err)
@@ -177,7 +177,7 @@ func (r *receiver) deliver(ctx context.Context, c *call, s *session[*consumer], 
 		sys := out[i].SystemProperties
 		sys.ReceiptHandle, sys.InvisibleDuration = new(k.issue(m, p.invisible, p.attemptID)), invisible
 	}
-	if err := respond(c, out); err != nil { // clients discard an incomplete response
+	if err := respond(c, out, reserved); err != nil { // clients discard an incomplete response
 		for i, m := range out {
 			messages[i] = k.take(m.SystemProperties.GetReceiptHandle())
 		}
@@ -203,8 +203,9 @@ func (r *receiver) convert(user string, topic *pb.Resource, messages []*client.M
 	return out, total
 }
 
-// respond sends the messages of a receive. The Python client drops them unless the time of delivery follows.
-func respond(c *call, messages []*pb.Message) error {
+// respond sends the messages of a receive, which have size bytes. The Python client drops them unless the time of
+// delivery follows.
+func respond(c *call, messages []*pb.Message, size int) error {
 	status := &pb.ReceiveMessageResponse_Status{Status: statusOK}
 	if len(messages) == 0 {
 		status.Status = statusEmpty
@@ -219,7 +220,8 @@ func respond(c *call, messages []*pb.Message) error {
 		}
 	}
 	now := &pb.ReceiveMessageResponse_DeliveryTimestamp{DeliveryTimestamp: timestamppb.Now()}
-	return c.stream.SendMsg(&pb.ReceiveMessageResponse{Content: now})
+	// gRPC takes this once at most a stream window of the messages is left, and writes it after them.
+	return c.send(&pb.ReceiveMessageResponse{Content: now}, min(size, streamWindow))
 }
 
 // terminate ends a client's consumers. A simple consumer's messages stay invisible for the time that it asked for.

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	protocodec "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -83,6 +85,7 @@ func Listen(o Options) (*Server, error) {
 	s.grpc = grpc.NewServer(
 		grpc.Creds(newHandshaker(o.TLS, o.TLSOptional, &s.counters, log)),
 		grpc.InTapHandle((&gate{o.Access, &s.counters}).identify),
+		grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(protocodec.Name)}),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minClientPing, PermitWithoutStream: true}),

@@ -78,7 +78,8 @@ func (t *telemetry) serve(c *call) error {
 			}
 			return nil
 		}
-		if err := c.stream.SendMsg(command); err != nil {
+		decoded := min(proto.Size(command)/2, maxFields) * fieldBytes // at most; it is kept while the send waits
+		if err := c.send(command, decoded); err != nil {
 			return err
 		}
 		language := command.GetSettings().GetUserAgent().GetLanguage()
