@@ -56,11 +56,6 @@ func observe(ctx context.Context, o *options, language string) error {
 	defer p.Kill()
 	ctx, cancel := context.WithTimeout(ctx, scenarioTimeout)
 	defer cancel()
-	for range 10 { // a proxy that has just started misses the clients' deadline; the scenario reports a lasting failure
-		if _, err := p.Do(ctx, "producer", p.Name("normal")); err == nil {
-			break
-		}
-	}
 	seen, err := p.Observe(ctx)
 	if err != nil {
 		return fmt.Errorf("%s: %w", language, err)

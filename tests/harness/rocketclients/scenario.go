@@ -102,7 +102,11 @@ func (p *Program) Observe(ctx context.Context) (Observations, error) {
 	for topic := range Topics {
 		producer = append(producer, p.Name(topic))
 	}
-	_, s.err = p.Do(ctx, producer...)
+	for range 5 { // on a busy machine, the first TLS handshake of a JVM can outlast the clients' deadline
+		if _, s.err = p.Do(ctx, producer...); s.err == nil || ctx.Err() != nil {
+			break
+		}
+	}
 	s.send(Message{Topic: "normal", Body: "early"})
 	s.consume("push", "normal", "push", "*")
 	s.consume("simple", "normal", "simple", "*")

@@ -122,7 +122,7 @@ public class Client {
                         consumer.changeInvisibleDuration(m, Duration.ofSeconds(1));
                     }
                 }
-            } catch (ClientException e) {
+            } catch (ClientException | RuntimeException e) { // a lost connection is gRPC's unchecked exception
                 System.err.println(e);
                 LockSupport.parkNanos(200_000_000);
             }
