@@ -148,6 +148,25 @@ func TestInput_BadRequestsAreRefusedWithoutWaitingForTheirBytes(t *testing.T) {
 	p.send("still served")
 }
 
+func TestInput_ConcurrentBombsTakeNoMemory(t *testing.T) {
+	b := start(t, nil)
+	native(t, b.ClientAddr, "", "jobs")
+	p := dial(t, b.addr, "")
+	p.send("first")
+	defer watchMemory(t, b, 64<<20)()
+	bomb := zipped(t, p.message(strings.Repeat("x", 5<<20)))
+	var calls sync.WaitGroup
+	for range 64 {
+		calls.Go(func() {
+			r, err := p.SendMessage(p.ctx, &pb.SendMessageRequest{Messages: []*pb.Message{bomb}})
+			if r.GetStatus().GetCode() != pb.Code_MESSAGE_BODY_TOO_LARGE {
+				t.Errorf("got %v, %v", r, err)
+			}
+		})
+	}
+	calls.Wait()
+}
+
 func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 	b, _ := startWithUsers(t)
 	native(t, b.ClientAddr, "root", "jobs")
@@ -157,7 +176,12 @@ func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 	}
 	want(t, c.status(), pb.Code_TOO_MANY_REQUESTS)
 	dial(t, b.addr, "root").send("another user")
-	check(t, c.Close())
+	// The client is alive until its uploads time out.
+	for frame, err := c.frames.ReadFrame(); err == nil; frame, err = c.frames.ReadFrame() {
+		if ping, ok := frame.(*http2.PingFrame); ok {
+			_ = c.frames.WritePing(true, ping.Data)
+		}
+	}
 	p := dial(t, b.addr, "publisher")
 	harness.Await(t, patience, "the memory is free", func() bool {
 		return p.trySend(p.message("m")).Status.Code == pb.Code_OK
@@ -202,19 +226,21 @@ func TestInput_ConnectionsThatReadNothingAreClosed(t *testing.T) {
 	b, _ := startWithUsers(t)
 	native(t, b.ClientAddr, "root", "jobs")
 	p := dial(t, b.addr, "root")
-	echoed := &pb.QueryRouteRequest{Topic: p.topic, Endpoints: &pb.Endpoints{
-		Addresses: []*pb.Address{{Host: strings.Repeat("x", 1<<20)}},
-	}}
+	long := strings.Repeat("x", 520<<10) // its buffer has 1 MiB
+	want(t, p.status(p.QueryRoute(p.ctx, &pb.QueryRouteRequest{
+		Topic: p.topic, Endpoints: &pb.Endpoints{Addresses: []*pb.Address{{Host: long}}},
+	})), pb.Code_ILLEGAL_ACCESS_POINT)
+	echoed := &pb.ChangeInvisibleDurationRequest{Topic: p.topic, Group: p.group, ReceiptHandle: long}
 	for range 150 { // more than a user's share, which does not matter if it is read
-		want(t, p.status(p.QueryRoute(p.ctx, echoed)), pb.Code_OK)
+		want(t, p.status(p.ChangeInvisibleDuration(p.ctx, echoed)), pb.Code_INVALID_RECEIPT_HANDLE)
 	}
 
-	// leaveUnread makes calls that echo 1 MiB, and reports whether their connection survives.
+	// leaveUnread makes calls that take 1 MiB each, and reports whether their connection survives.
 	leaveUnread := func(q *peer, calls int) bool {
 		var first grpc.ClientStream
 		for range calls {
 			stream, err := q.conn.NewStream(q.ctx, &grpc.StreamDesc{ServerStreams: true},
-				"/apache.rocketmq.v2.MessagingService/QueryRoute")
+				"/apache.rocketmq.v2.MessagingService/ChangeInvisibleDuration")
 			check(t, err)
 			_ = stream.SendMsg(echoed) // it fails if the connection is closed
 			if header, _ := stream.Header(); header == nil {

@@ -103,15 +103,22 @@ func (c *conn) Read(b []byte) (int, error) {
 		return n, nil
 	}
 	if !c.authenticated && c.received > maxUnauthenticatedBytes {
-		c.listener.counters.badRequests.Add(1)
-		c.listener.log.warn(logevent.RocketMQBadRequest, "closing a RocketMQ connection", "remote", c.remote,
-			"error", errTooMuchBeforeLogin)
-		_ = c.Close()
+		c.drop(errTooMuchBeforeLogin)
 		return 0, errTooMuchBeforeLogin
 	}
 	n, err := c.Conn.Read(b)
 	c.received += n
 	return n, err
+}
+
+// drop closes the connection of a client that has exceeded a limit.
+func (c *conn) drop(cause error) {
+	if c.alive.Err() == nil {
+		c.listener.counters.badRequests.Add(1)
+		c.listener.log.warn(logevent.RocketMQBadRequest, "closing a RocketMQ connection", "remote", c.remote,
+			"error", cause)
+		_ = c.Close()
+	}
 }
 
 // loggedIn lifts the limits on an unauthenticated connection.

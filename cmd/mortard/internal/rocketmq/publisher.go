@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -18,6 +17,9 @@ import (
 
 // maxEntries bounds the messages or receipts of one request.
 const maxEntries = 1024
+
+var errBodyTooLarge = refuse(pb.Code_MESSAGE_BODY_TOO_LARGE, "the bodies of a request may have %d bytes, uncompressed",
+	maxBodyBytes)
 
 // producerOptions bound what a Producer keeps for calls that have given up.
 var producerOptions = client.ProducerOptions{MaxBufferedBytes: 16 << 20, DeliveryTimeout: 30 * time.Second}
@@ -111,38 +113,39 @@ func decodeBody(m *pb.Message, space int, memory *requestReader) error {
 	case pb.Encoding_IDENTITY, pb.Encoding_ENCODING_UNSPECIFIED:
 	case pb.Encoding_GZIP:
 		var err error
-		if m.Body, err = gunzip(m.Body, space+1, memory); err != nil {
+		if m.Body, err = gunzip(m.Body, space, memory); err != nil {
 			return err
 		}
 	default:
 		return refuse(pb.Code_UNSUPPORTED, "the body encoding %v is not supported: use IDENTITY or GZIP", encoding)
 	}
 	if len(m.Body) > space {
-		return refuse(pb.Code_MESSAGE_BODY_TOO_LARGE, "the bodies of a request may have %d bytes, uncompressed",
-			maxBodyBytes)
+		return errBodyTooLarge
 	}
 	return nil
 }
 
-// gunzip decompresses at most limit bytes, and reserves the memory as it goes.
-func gunzip(compressed []byte, limit int, memory *requestReader) ([]byte, error) {
-	const corrupt = "the body is not valid gzip: %v"
+// gunzip decompresses a body of at most space bytes. It measures it first, so one that is too large takes no memory.
+func gunzip(compressed []byte, space int, memory *requestReader) ([]byte, error) {
+	var size int64
 	r, err := gzip.NewReader(bytes.NewReader(compressed))
-	if err != nil {
-		return nil, refuse(pb.Code_MESSAGE_CORRUPTED, corrupt, err)
+	if err == nil {
+		size, err = io.Copy(io.Discard, io.LimitReader(r, int64(space)+1))
 	}
-	var body bytes.Buffer
-	for step := 4 << 10; err == nil && body.Len() < limit; step *= 2 {
-		n := min(step, limit-body.Len())
-		if err := memory.reserve(n); err != nil {
-			return nil, err
-		}
-		_, err = io.CopyN(&body, r, int64(n))
+	switch {
+	case err != nil:
+		return nil, refuse(pb.Code_MESSAGE_CORRUPTED, "the body is not valid gzip: %v", err)
+	case size > int64(space):
+		return nil, errBodyTooLarge
 	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, refuse(pb.Code_MESSAGE_CORRUPTED, corrupt, err)
+	if err := memory.reserve(int(size)); err != nil {
+		return nil, err
 	}
-	return body.Bytes(), nil
+	body := make([]byte, size)
+	if err = r.Reset(bytes.NewReader(compressed)); err == nil {
+		_, err = io.ReadFull(r, body)
+	}
+	return body, err
 }
 
 // publish stores the records in order. It returns an error only if it stored none, as far as it knows.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"time"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 	"google.golang.org/grpc"
@@ -29,9 +30,14 @@ const (
 	fieldBytes = 128
 	// smallRequestBytes is the size up to which the fields are not worth counting.
 	smallRequestBytes = 2 << 10
+	// maxUploadTime is how long a larger request may take to arrive.
+	maxUploadTime = 30 * time.Second
 )
 
-var errNoRequest = refuse(pb.Code_BAD_REQUEST, "the call ended without a request")
+var (
+	errNoRequest  = refuse(pb.Code_BAD_REQUEST, "the call ended without a request")
+	errSlowUpload = errors.New("a request took too long to arrive")
+)
 
 // frameReader is the part of grpc-go's transport stream that reads length-prefixed messages. The public RecvMsg would
 // buffer a whole message before its length is known here, so the memory of concurrent calls could not be bounded.
@@ -76,14 +82,22 @@ func (r *requestReader) read(request proto.Message) error {
 	if err := r.reserve(int(length)); err != nil {
 		return err
 	}
-	pieces, err := r.frames.Read(int(length))
+	pieces, err := r.readBody(int(length))
 	if err != nil {
 		return r.interrupted(err)
 	}
-	whole := pieces.MaterializeToBuffer(mem.DefaultBufferPool())
+	whole := pieces.MaterializeToBuffer(buffers)
 	pieces.Free()
 	defer whole.Free()
 	return r.decode(whole.ReadOnlyData(), request)
+}
+
+// readBody closes the connection if a large request stalls. Nothing else interrupts the read and frees its reservation.
+func (r *requestReader) readBody(length int) (mem.BufferSlice, error) {
+	if length > smallRequestBytes {
+		defer time.AfterFunc(maxUploadTime, func() { r.who.conn.drop(errSlowUpload) }).Stop()
+	}
+	return r.frames.Read(length)
 }
 
 func (r *requestReader) decode(b []byte, request proto.Message) error {

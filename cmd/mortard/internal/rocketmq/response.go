@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/mortarmq/mortarmq/internal/connlimit"
-	"github.com/mortarmq/mortarmq/internal/logevent"
 )
 
 // A handler returns as soon as gRPC has queued its last response. The response and the call's state then stay in memory
@@ -28,6 +27,15 @@ const (
 	// minResponseBuffer is above the size up to which gRPC does not give a buffer back.
 	minResponseBuffer = 2 << 10
 )
+
+// buffers wastes at most half of a buffer. gRPC's own pool has no size between 32 KiB and 1 MiB.
+var buffers = func() mem.BufferPool {
+	var sizes []int
+	for size := minResponseBuffer; size <= 2*maxBodyBytes; size *= 2 {
+		sizes = append(sizes, size)
+	}
+	return mem.NewTieredBufferPool(sizes...)
+}()
 
 var errUnread = errors.New("the client leaves too many responses unread")
 
@@ -67,7 +75,7 @@ func (u *unread) add(user string, n int) *charge {
 		return nil
 	}
 	u.total += n
-	return &charge{mem.DefaultBufferPool(), u, user, n, !shared}
+	return &charge{buffers, u, user, n, !shared}
 }
 
 // close ends all charges, because gRPC does not free every buffer of a connection that has ended.
@@ -99,34 +107,37 @@ func (c *charge) Put(b *[]byte) {
 // send queues a response, and charges it and extra bytes until it is written. At a limit it closes the connection,
 // since a refusal would be one more unread response.
 func (c *call) send(response proto.Message, extra int) error {
-	size := proto.Size(response)
-	capacity := max(size, minResponseBuffer)
-	paid := c.conn.unread.add(c.User(), capacity+extra+callBytes+c.headerBytes)
-	if paid == nil {
-		if c.conn.alive.Err() == nil {
-			c.conn.listener.log.warn(logevent.RocketMQBadRequest, "closing a RocketMQ connection",
-				"remote", c.conn.remote, "error", errUnread)
-			_ = c.conn.Close()
-		}
-		return status.Errorf(codes.ResourceExhausted, "%v", errUnread)
-	}
-	b := paid.Get(capacity)
-	encoded, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*b)[:0], response)
+	b, err := encode(response)
 	if err != nil {
-		paid.Put(b)
 		return status.Errorf(codes.Internal, "encoding the response: %v", err)
 	}
-	*b = encoded
+	paid := c.conn.unread.add(c.User(), cap(*b)+extra+callBytes+c.headerBytes)
+	if paid == nil {
+		buffers.Put(b)
+		c.conn.drop(errUnread)
+		return status.Errorf(codes.ResourceExhausted, "%v", errUnread)
+	}
 	return c.stream.SendMsg(mem.NewBuffer(b, paid))
 }
 
-// codec is gRPC's for protobuf, and also takes over a buffer that is encoded already.
+// encode returns m in one of buffers.
+func encode(m proto.Message) (b *[]byte, err error) {
+	b = buffers.Get(proto.Size(m))
+	*b, err = proto.MarshalOptions{UseCachedSize: true}.MarshalAppend((*b)[:0], m)
+	return b, err
+}
+
+// codec is gRPC's for protobuf, but it uses buffers, and takes over a buffer that is encoded already.
 type codec struct{ encoding.CodecV2 }
 
 // Marshal implements encoding.CodecV2.
 func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if encoded, ok := v.(mem.Buffer); ok {
 		return mem.BufferSlice{encoded}, nil
+	}
+	if m, ok := v.(proto.Message); ok && proto.Size(m) >= minResponseBuffer {
+		b, err := encode(m)
+		return mem.BufferSlice{mem.NewBuffer(b, buffers)}, err
 	}
 	return c.CodecV2.Marshal(v)
 }

@@ -5,10 +5,14 @@ import (
 	"errors"
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/access"
 )
+
+// maxEndpointsBytes bounds what a route repeats of its request.
+const maxEndpointsBytes = 16 << 10
 
 // routes describes every topic as one queue, at the addresses that the client already uses. Partitions and leaders stay
 // hidden. A route that listed each node would keep Java and Go clients from starting while one is down.
@@ -67,6 +71,9 @@ func checkEndpoints(language string, e *pb.Endpoints) error {
 	switch n := len(e.GetAddresses()); {
 	case n == 0:
 		return refuse(pb.Code_ILLEGAL_ACCESS_POINT, "the request names no endpoint")
+	case proto.Size(e) > maxEndpointsBytes:
+		return refuse(pb.Code_ILLEGAL_ACCESS_POINT, "the endpoints have %d bytes: the limit is %d", proto.Size(e),
+			maxEndpointsBytes)
 	case n > 1 && language == "RUST":
 		return refuse(pb.Code_ILLEGAL_ACCESS_POINT, "with several addresses the Rust client %s: give it one", reason)
 	case n > 1 && language == "GO" && e.Scheme == pb.AddressScheme_DOMAIN_NAME:
