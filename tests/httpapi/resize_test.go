@@ -16,8 +16,10 @@ func TestAPI_AddsPartitionsAndPurgesOne(t *testing.T) {
 	api.ok("POST topics/orders/messages", `{"messages":[{"value":"old"}]}`)
 	r := api.eventually("POST topics/orders/groups/billing/receive", "messages.0.value=old")
 	api.ok("POST topics/orders/groups/billing/ack", r.receipt())
-	api.refused(purge, `{}`, http.StatusNotFound, "partitions 0 to 0")
+	api.refused(purge, `{"all":true}`, http.StatusNotFound, "partitions 0 to 0")
 
+	api.refused(grow, `{"count":null}`, http.StatusUnprocessableEntity, "count")
+	api.refused(grow, `{"count":3,"dry_run":null}`, http.StatusUnprocessableEntity, "dry_run is null")
 	api.ok(grow, `{"count":3,"dry_run":true}`, "added=2")
 	api.ok(grow, `{"count":3}`, "added=2")
 	api.ok(grow, `{"count":3}`, "added=0")
@@ -25,10 +27,18 @@ func TestAPI_AddsPartitionsAndPurgesOne(t *testing.T) {
 	api.ok("POST topics/orders/messages", `{"partition":2,"messages":[{"value":"a"},{"value":"b"},{"value":"c"}]}`)
 
 	api.refused(purge, `{"before":5}`, http.StatusUnprocessableEntity, "beyond its end")
-	api.ok(purge, `{"dry_run":true}`, "messages=3", "start=4")
+	api.refused(purge, `{"before":18446744073709551615}`, http.StatusUnprocessableEntity, "beyond its end")
+	for _, body := range []string{`{}`, `{"before":null}`, `{"all":null}`, `{"all":false}`, `{"all":true,"before":2}`} {
+		api.refused(purge, body, http.StatusUnprocessableEntity, "give either before")
+	}
+	api.refused(purge, "", http.StatusBadRequest, "body")
+	api.refused(purge, "null", http.StatusUnprocessableEntity, "body")
+	api.refused(purge, `{"all":true,"dry_run":null}`, http.StatusUnprocessableEntity, "dry_run is null")
+	api.ok(purge, `{"all":true,"dry_run":true}`, "messages=3", "start=4")
 	api.ok(purge, `{"before":3}`, "messages=2", "start=3")
 	api.ok("GET topics/orders/partitions/2/messages", "", "messages.#=1", "messages.0.value=c")
 	api.eventually("POST topics/orders/groups/billing/receive", "messages.0.partition=2")
+	api.ok(purge, `{"all":true}`, "messages=1", "start=4")
 }
 
 func TestAPI_SpreadTopicsRefuseGrowthAndBounds(t *testing.T) {
@@ -36,6 +46,6 @@ func TestAPI_SpreadTopicsRefuseGrowthAndBounds(t *testing.T) {
 	for _, g := range startSpread(t) {
 		api := callerOf(t, g.Broker, "root")
 		api.refused("POST topics/orders/partitions", `{"count":9}`, http.StatusUnprocessableEntity, "mortarctl")
-		api.refused("POST topics/orders/partitions/0/purge", `{}`, http.StatusUnprocessableEntity, "purged whole")
+		api.refused("POST topics/orders/partitions/0/purge", `{"all":true}`, http.StatusUnprocessableEntity, "purged whole")
 	}
 }

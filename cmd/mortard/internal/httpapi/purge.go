@@ -7,8 +7,9 @@ import (
 )
 
 type purgeRequest struct {
-	Before *uint64 `json:"before,omitempty" doc:"The sequence of the first message to keep. Default: keep none"`
-	DryRun bool    `json:"dry_run,omitempty" doc:"Count the messages without removing them"`
+	Before *uint64 `json:"before,omitempty" doc:"The sequence of the first message to keep. Required without all"`
+	All    bool    `json:"all,omitempty" doc:"Keep no message, instead of before"`
+	DryRun dryRun  `json:"dry_run,omitempty" doc:"Count the messages without removing them"`
 }
 
 type purgeInput struct {
@@ -24,9 +25,12 @@ type purgeResult struct {
 
 func purgePartition(ctx context.Context, c *client.Client, in *purgeInput) (purgeResult, error) {
 	before := map[uint16]uint64{in.Partition: client.PurgeAll}
-	if in.Body.Before != nil {
-		before[in.Partition] = *in.Body.Before
+	switch bound := in.Body.Before; {
+	case in.Body.All == (bound != nil):
+		return purgeResult{}, invalid(`give either before, the sequence of the first message to keep, or "all": true`)
+	case bound != nil:
+		before[in.Partition] = min(*bound, client.PurgeAll-1) // only all means everything
 	}
-	r, err := c.PurgeBefore(ctx, in.Topic, before, client.PurgeOptions{DryRun: in.Body.DryRun})
+	r, err := c.PurgeBefore(ctx, in.Topic, before, client.PurgeOptions{DryRun: bool(in.Body.DryRun)})
 	return purgeResult{r.Messages, r.Starts[in.Partition]}, err
 }
