@@ -99,6 +99,9 @@ group is left out and named on standard error, and the exit code is 3.`,
 		if settings {
 			return printSettings(inv, g)
 		}
+		if n := g.HeldBack(); n > 0 {
+			inv.Note("an open Kafka transaction holds back %s, which the lag omits", cli.Count(int(n), "message"))
+		}
 		if !inv.JSON {
 			more := ""
 			if g.Delayed > 0 {

@@ -12,6 +12,8 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/admin"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
+	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // purgeRow is the result of topics purge.
@@ -27,6 +29,7 @@ func topicsPurge(inv *invocation.Invocation) *cobra.Command {
 		Long: `Permanently remove all messages of a topic, including delayed and unacknowledged ones. The topic keeps
 its settings, its groups and its sequence numbers. Dead letters are in their own topic, which you can
 purge too. Messages that a consumer has already received are not recalled, and are not retried.
+In each partition the purge stops at the first open Kafka transaction, and says so on standard error.
 
 With --partition, only that partition is purged, and with --before only its messages below that
 sequence. A batch of delayed messages is removed whole or not at all. Spread topics refuse both flags.
@@ -68,13 +71,19 @@ Columns: result (purged or dry_run), messages.`,
 		if err != nil {
 			return err
 		}
-		inv.Note("purging permanently removes %s of topic %q on %s (now %d); "+
-			"its groups and sequence numbers stay", scope.text, scope.topic, inv.Server, n)
+		stays := scope.whatStays(ctx, inv, broker)
+		inv.Note("purging permanently removes %s of topic %q on %s (now %d)%s; "+
+			"its groups and sequence numbers stay", scope.text, scope.topic, inv.Server, n, stays)
 		if *dryRun {
 			return invocation.PrintRow(inv, purgeRow{"dry_run", n})
 		}
-		if !*yes && inv.Interactive() && !inv.Confirm(ctx, "Purge the topic?") {
-			return errors.New("canceled; nothing was removed")
+		if !*yes && inv.Interactive() {
+			if !inv.Confirm(ctx, "Purge the topic?") {
+				return errors.New("canceled; nothing was removed")
+			}
+			if now := scope.whatStays(ctx, inv, broker); now != "" && now != stays {
+				inv.Note("purging %s%s", scope.text, now)
+			}
 		}
 		if n, err = scope.purge(ctx, inv, broker, client.PurgeOptions{}); err != nil {
 			return err
@@ -102,4 +111,71 @@ func (s purgeScope) purge(ctx context.Context, inv *invocation.Invocation, c *cl
 	}
 	result, err := c.PurgeBefore(ctx, s.topic, s.before, opts)
 	return result.Messages, inv.TopicError(s.topic, err)
+}
+
+// whatStays returns a clause about the messages in the scope that open Kafka transactions keep, or "" if none do.
+func (s purgeScope) whatStays(ctx context.Context, inv *invocation.Invocation, c *client.Client) string {
+	switch n, err := s.heldBack(ctx, inv, c); {
+	case err != nil:
+		return ", except any that an open Kafka transaction holds back"
+	case n > 0:
+		return fmt.Sprintf(", except %s that an open Kafka transaction holds back (purge again once it has ended)",
+			cli.Count(int(n), "message"))
+	}
+	return ""
+}
+
+// heldBack counts the messages in the scope beyond the stable ends. It reads the partitions' ends first, so that
+// messages published meanwhile do not count.
+func (s purgeScope) heldBack(ctx context.Context, inv *invocation.Invocation, c *client.Client) (n uint64, err error) {
+	if err := admin.New(inv).CheckSameBroker(ctx, s.topic, ""); err != nil {
+		return 0, err
+	}
+	report, err := admin.New(inv).QuickStats(ctx, s.topic, "")
+	if err != nil {
+		return 0, err
+	}
+	t, ok := report.Topic(s.topic)
+	if !ok {
+		return 0, admin.ErrNotFound
+	}
+	ctx, cancel := inv.RequestContext(ctx)
+	defer cancel()
+	limits, err := purgeLimits(ctx, c, t)
+	if errors.Is(err, client.ErrBrokerTooOld) || errors.Is(err, protocol.CodeSpreadTopic) {
+		return 0, nil // neither has Kafka transactions
+	}
+	for p, limit := range limits {
+		if int(p) >= len(t.PartitionStats) {
+			continue // added meanwhile
+		}
+		end := t.PartitionStats[p].LastSeq + 1
+		if s.before != nil {
+			end = min(end, s.before[p])
+		}
+		n += end - min(end, limit)
+	}
+	return n, err
+}
+
+// purgeLimits returns, by partition, the first sequence that no purge can remove at the moment.
+func purgeLimits(ctx context.Context, c *client.Client, t *stat.Topic) (map[uint16]uint64, error) {
+	limits := make(map[uint16]uint64, t.Partitions)
+	if t.Compaction == nil {
+		for p := range t.Partitions {
+			limits[p] = client.PurgeAll
+		}
+		result, err := c.PurgeBefore(ctx, t.Name, limits, client.PurgeOptions{DryRun: true})
+		return result.Starts, err
+	}
+	// A compacted topic refuses bounds. A reader stops at the same place, but needs the consume grant.
+	r, err := c.NewReader(ctx, t.Name, client.ReaderOptions{From: client.Latest(), StopAtEnd: true})
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	for _, part := range r.Ranges() {
+		limits[part.Partition] = part.Last + 1
+	}
+	return limits, nil
 }

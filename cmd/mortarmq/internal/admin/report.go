@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/protocol"
 )
 
 // Report is the response of /stats.
@@ -68,3 +69,17 @@ func Settled(p *stat.GroupPartition, seq uint64) bool {
 
 // IsKafka reports whether an element of /groups is a Kafka group.
 func (g *Group) IsKafka() bool { return strings.HasPrefix(g.State, stat.KafkaStatePrefix) }
+
+// HeldBack counts the messages that the group cannot get yet because of open Kafka transactions. The leader's lag ends
+// at a partition's stable end, so they are what remains up to the last sequence.
+func (g *Group) HeldBack() (n uint64) {
+	var settings struct{ Broadcast bool }
+	noPositions := json.Unmarshal(g.Settings, &settings) == nil && settings.Broadcast && len(g.Members) == 0
+	if noPositions || g.State == "deleting" || protocol.TracksRedrive(g.Topic, g.Group) {
+		return 0 // such a group reports no lag at all
+	}
+	for _, p := range g.Partitions {
+		n += p.LastSeq - min(p.LastSeq, p.AckFloor+p.Lag)
+	}
+	return n
+}

@@ -76,28 +76,28 @@ func (w *endWatch) stop() {
 	w.wg.Wait()
 }
 
-// explainWait notes that the group is paused or has only delayed messages left, and reports whether it did.
-func (w *endWatch) explainWait(s *admin.Report) bool {
+// explainWait notes, once each, that the group is paused or has only delayed or held-back messages left.
+func (w *endWatch) explainWait(s *admin.Report) {
 	g, ok := s.Group(w.topic, w.group)
 	if !ok {
-		return false
+		return
 	}
 	var settings struct{ Paused bool }
 	switch {
 	case json.Unmarshal(g.Settings, &settings) == nil && settings.Paused:
-		w.inv.Note("group %q is paused; waiting until it is resumed", w.group)
+		w.inv.NoteOnce("paused", "group %q is paused; waiting until it is resumed", w.group)
 	case g.Delayed > 0 && g.Delayed == g.Waiting && g.InFlight == 0:
-		w.inv.Note("waiting for %s", cli.Count(int(g.Delayed), "delayed message"))
-	default:
-		return false
+		w.inv.NoteOnce("delayed", "waiting for %s", cli.Count(int(g.Delayed), "delayed message"))
+	case g.Waiting == 0 && g.InFlight == 0 && g.HeldBack() > 0:
+		w.inv.NoteOnce("held back", "waiting for an open Kafka transaction, which holds back %s",
+			cli.Count(int(g.HeldBack()), "message"))
 	}
-	return true
 }
 
 func (w *endWatch) watch(ctx context.Context) {
 	poll := time.NewTimer(endPollMin)
 	defer poll.Stop()
-	failing, explained := time.Time{}, false
+	var failing time.Time
 	for {
 		select {
 		case <-poll.C:
@@ -115,7 +115,7 @@ func (w *endWatch) watch(ctx context.Context) {
 			return
 		case err == nil:
 			failing = time.Time{}
-			explained = explained || w.explainWait(s)
+			w.explainWait(s)
 		case failing.IsZero():
 			failing = asked
 		}
