@@ -70,7 +70,7 @@ Columns: result (created, existed or mismatch), topic_id.`,
 		Args: cli.Names(1),
 	}
 	c.Flags().IntVar(&partitions, "partitions", 0,
-		"number of partitions, which cannot be changed later (default: the broker's setting)")
+		"number of partitions, which can only be raised later (default: the broker's setting)")
 	settings.add(c)
 	c.RunE = cli.Action(func(ctx context.Context, args []string) error {
 		if partitions < 0 || partitions > invocation.MaxPartitions {
@@ -116,7 +116,7 @@ func declareTopic(ctx context.Context, inv *invocation.Invocation, c *client.Cli
 		row.Result = "created"
 		var asked cleanupSettings
 		if json.Unmarshal(opts.Settings, &asked) == nil {
-			noteDormant(inv, name, asked)
+			notePolicy(inv, name, asked)
 		}
 	}
 	return invocation.PrintRow(inv, row)

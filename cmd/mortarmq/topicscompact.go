@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -11,6 +12,9 @@ import (
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 	"github.com/mortarmq/mortarmq/internal/stat"
 )
+
+// maxCompactionLag is the longest maximum lag that the broker honors.
+const maxCompactionLag = 24 * time.Hour
 
 // compactionTimes are the settings of compaction that are durations.
 var compactionTimes = []struct{ flag, key, help string }{
@@ -39,6 +43,9 @@ func (s namedSettings) addCompaction(f *pflag.FlagSet) error {
 		d, err := parse.Duration(text)
 		if err != nil {
 			return exit.Usagef("--%s is %q: use a duration such as 10m or 1d", t.flag, text)
+		}
+		if t.flag == "compact-max-lag" && d > maxCompactionLag {
+			return exit.Usagef("--%s is %q: use at most 1d, after which a partition is always compacted", t.flag, text)
 		}
 		s[t.key] = d.Milliseconds()
 	}

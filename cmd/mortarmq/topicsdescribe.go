@@ -143,7 +143,11 @@ func describeTopic(inv *invocation.Invocation, t topicDetail) error {
 			h.Group, cli.Count(h.Members, "member"), cli.Count(int(h.Messages), "message"),
 			cli.Bytes(h.Bytes), h.Group, t.Name)
 	}
-	noteDormant(inv, t.Name, cleanupSettings{t.RetentionMs, t.RetentionBytes, t.Kafka})
+	cleanup := cleanupSettings{t.RetentionMs, t.RetentionBytes, t.Kafka, nil, len(t.Placement) > 0}
+	if t.Compaction != nil {
+		cleanup.Compact = &t.Compaction.Active
+	}
+	notePolicy(inv, t.Name, cleanup)
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "name\t%s\nid\t%d\nstate\t%s\npartitions\t%d\ndurability\t%s\ncreated_epoch\t%d\n",
 		t.Name, t.ID, t.State, t.PartitionNum, t.Durability, t.CreatedEpoch)

@@ -98,7 +98,7 @@ func (m *merger) topic(r stat.Route) stat.Topic {
 		if t := m.of(r, s).topic; t != nil {
 			sum = stat.Topic{
 				CreatedEpoch: t.CreatedEpoch, Durability: t.Durability, RetentionMs: t.RetentionMs, RetentionBytes: t.RetentionBytes,
-				RetentionUnread: t.RetentionUnread, Index: t.Index, MaxKeyBytes: t.MaxKeyBytes,
+				RetentionUnread: t.RetentionUnread, Index: t.Index, MaxKeyBytes: t.MaxKeyBytes, Kafka: t.Kafka,
 			}
 			break
 		}
