@@ -71,6 +71,10 @@ func leaderMetrics(t *testing.T) (text string) {
 		_, err := c.DeclareGroup(ctx, "t", "g", client.GroupOptions{})
 		return err
 	})
+	r.declare(c, "compacted")
+	r.do("compact a topic", func(ctx context.Context) error {
+		return c.UpdateTopic(ctx, "compacted", []byte(`{"compact":true}`))
+	})
 	r.do("create a spread topic", func(ctx context.Context) error {
 		share := protocol.Share{Group: "a", ClusterID: c.ClusterID(), Addrs: strings.Split(r.Addrs(), ","), Partitions: 1}
 		return c.SetRoute(ctx, protocol.TopicRoute{
