@@ -9,12 +9,14 @@ import (
 )
 
 // A compacted topic is due as soon as the brokers allow. Where no group holds it back until the end, the run waits
-// for a pass, and then starts two groups among the survivors: one through the Go client and one through franz-go.
+// for a pass, kills the leader, and then starts two groups among the survivors: one through the Go client and one
+// through franz-go.
 
-// addSurvivorGroups comes last, so that it changes no other draw of the seed.
+const compactedMetric = "mortarmq_topic_compaction_removed_total"
+
 func (p *Plan) addSurvivorGroups(d dice) {
 	holdsBack := func(g *groupPlan) bool { return g.native() && (g.late || g.has(hogs)) }
-	if p.survivors = p.compacted && !slices.ContainsFunc(p.groups, holdsBack); !p.survivors {
+	if !p.compacted || slices.ContainsFunc(p.groups, holdsBack) {
 		return
 	}
 	franz := drivers[slices.IndexFunc(drivers, func(d *driver) bool { return d.name == "franz-go" })]
@@ -22,6 +24,7 @@ func (p *Plan) addSurvivorGroups(d dice) {
 		g := p.addGroup(d, driver)
 		g.late, g.midway, g.workers = true, true, g.workers[:1]
 		if g.workers[0].viaFollower = p.nodes > 1; g.native() {
+			p.survivors = g
 			p.addFailures(d, g)
 		}
 	}
@@ -31,11 +34,17 @@ func (p *Plan) addSurvivorGroups(d dice) {
 func (r *run) readSurvivors(ctx context.Context) error {
 	err := r.within(ctx, func(ctx context.Context) error {
 		if r.site.programs.commit == "" { // earlier brokers remove nothing
-			if err := retry(ctx, "waiting for compaction", r.compacted); err != nil {
+			if err := retry(ctx, "waiting for compaction", func() error {
+				sleep(ctx, settlePause) // it takes seconds, and metrics are costly
+				return r.compacted()
+			}); err != nil {
 				return err
 			}
 		}
-		return r.admin.createGroup(ctx, r.plan.groups[len(r.plan.groups)-2])
+		if err := r.killLeaders(ctx, "kill the leader after a compaction"); err != nil {
+			return err
+		}
+		return r.admin.createGroup(ctx, r.plan.survivors)
 	})
 	if err != nil {
 		return err
@@ -43,7 +52,7 @@ func (r *run) readSurvivors(ctx context.Context) error {
 	return r.startLate(ctx)
 }
 
-// compacted returns an error unless a pass has been committed.
+// compacted returns an error unless a pass has removed a message, or none is left to compact.
 func (r *run) compacted() error {
 	g := r.site.groups[0]
 	if err := g.probe(); err != nil {
@@ -53,6 +62,12 @@ func (r *run) compacted() error {
 	if err := g.nodes[g.lastLeader()].daemon().FetchJSON("/stats?leader=required&topic="+topic, &report); err != nil {
 		return err
 	}
-	done := func(t stat.Topic) bool { return t.Compaction != nil && t.Compaction.Survivors > 0 }
-	return when(!slices.ContainsFunc(report.Topics, done), errors.New("no pass has ended"))
+	done := func(t stat.Topic) bool {
+		c := t.Compaction
+		return c != nil && c.UncompactedBytes == 0 && (c.Survivors > 0 || r.plan.mayTrim())
+	}
+	if slices.ContainsFunc(report.Topics, done) || r.site.sum(compactedMetric) > 0 {
+		return nil
+	}
+	return errors.New("no pass has removed a message")
 }

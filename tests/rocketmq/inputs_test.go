@@ -2,6 +2,7 @@ package rocketmq
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -146,6 +148,25 @@ func TestInput_BadRequestsAreRefusedWithoutWaitingForTheirBytes(t *testing.T) {
 	p.send("still served")
 }
 
+func TestInput_ConcurrentBombsTakeNoMemory(t *testing.T) {
+	b := start(t, nil)
+	native(t, b.ClientAddr, "", "jobs")
+	p := dial(t, b.addr, "")
+	p.send("first")
+	defer watchMemory(t, b, 64<<20)()
+	bomb := zipped(t, p.message(strings.Repeat("x", 5<<20)))
+	var calls sync.WaitGroup
+	for range 64 {
+		calls.Go(func() {
+			r, err := p.SendMessage(p.ctx, &pb.SendMessageRequest{Messages: []*pb.Message{bomb}})
+			if r.GetStatus().GetCode() != pb.Code_MESSAGE_BODY_TOO_LARGE {
+				t.Errorf("got %v, %v", r, err)
+			}
+		})
+	}
+	calls.Wait()
+}
+
 func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 	b, _ := startWithUsers(t)
 	native(t, b.ClientAddr, "root", "jobs")
@@ -155,11 +176,91 @@ func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 	}
 	want(t, c.status(), pb.Code_TOO_MANY_REQUESTS)
 	dial(t, b.addr, "root").send("another user")
-	check(t, c.Close())
+	// The client is alive until its uploads time out.
+	for frame, err := c.frames.ReadFrame(); err == nil; frame, err = c.frames.ReadFrame() {
+		if ping, ok := frame.(*http2.PingFrame); ok {
+			_ = c.frames.WritePing(true, ping.Data)
+		}
+	}
 	p := dial(t, b.addr, "publisher")
 	harness.Await(t, patience, "the memory is free", func() bool {
 		return p.trySend(p.message("m")).Status.Code == pb.Code_OK
 	})
+}
+
+func TestInput_UnreadResponsesAreBounded(t *testing.T) {
+	b, _ := startWithUsers(t)
+	declareGroup(t, native(t, b.ClientAddr, "root", "jobs"), "jobs", "workers", `{"shared":true,"max_attempts":100}`)
+	body := strings.Repeat("x", 4<<20)
+	p := dial(t, b.addr, "root")
+	p.send(body)
+
+	// Each receipt expires at once, so the one message fills response after response.
+	stalled := dial(t, b.addr, "root", grpc.WithStaticStreamWindowSize(64<<10))
+	request := stalled.receiveRequest(1)
+	request.InvisibleDuration = durationpb.New(time.Millisecond)
+	unread := 0
+	for status := new(pb.Status); status.Code != pb.Code_TOO_MANY_REQUESTS; {
+		stream, err := stalled.ReceiveMessage(stalled.ctx, request)
+		check(t, err)
+		if status = stalled.status(stream.Recv()); status.Code == pb.Code_OK {
+			unread++
+		}
+		if unread > 32 { // half of 256 MiB
+			t.Fatalf("the node holds %d unread responses", unread)
+		}
+	}
+
+	check(t, stalled.conn.Close())
+	var got []*pb.Message
+	harness.Await(t, patience, "the memory is free", func() bool {
+		_, got = p.poll(p.receiveRequest(1))
+		return len(got) > 0
+	})
+	if attempt := int(got[0].SystemProperties.GetDeliveryAttempt()); string(got[0].Body) != body || attempt > unread+1 {
+		t.Errorf("after %d responses and a refusal, %d bytes arrive on attempt %d", unread, len(got[0].Body), attempt)
+	}
+}
+
+func TestInput_ConnectionsThatReadNothingAreClosed(t *testing.T) {
+	b, _ := startWithUsers(t)
+	native(t, b.ClientAddr, "root", "jobs")
+	p := dial(t, b.addr, "root")
+	long := strings.Repeat("x", 520<<10) // its buffer has 1 MiB
+	want(t, p.status(p.QueryRoute(p.ctx, &pb.QueryRouteRequest{
+		Topic: p.topic, Endpoints: &pb.Endpoints{Addresses: []*pb.Address{{Host: long}}},
+	})), pb.Code_ILLEGAL_ACCESS_POINT)
+	echoed := &pb.ChangeInvisibleDurationRequest{Topic: p.topic, Group: p.group, ReceiptHandle: long}
+	for range 150 { // more than a user's share, which does not matter if it is read
+		want(t, p.status(p.ChangeInvisibleDuration(p.ctx, echoed)), pb.Code_INVALID_RECEIPT_HANDLE)
+	}
+
+	// leaveUnread makes calls that take 1 MiB each, and reports whether their connection survives.
+	leaveUnread := func(q *peer, calls int) bool {
+		var first grpc.ClientStream
+		for range calls {
+			stream, err := q.conn.NewStream(q.ctx, &grpc.StreamDesc{ServerStreams: true},
+				"/apache.rocketmq.v2.MessagingService/ChangeInvisibleDuration")
+			check(t, err)
+			_ = stream.SendMsg(echoed) // it fails if the connection is closed
+			if header, _ := stream.Header(); header == nil {
+				return false
+			}
+			first = cmp.Or(first, stream)
+		}
+		return first.Context().Err() == nil
+	}
+	stalled := func() *peer { return dial(t, b.addr, "root", grpc.WithStaticStreamWindowSize(64<<10)) }
+	if leaveUnread(stalled(), 70) {
+		t.Error("one connection holds 70 MiB")
+	}
+	if !leaveUnread(stalled(), 60) || !leaveUnread(stalled(), 60) {
+		t.Error("a closed connection still counts, or one was closed within the limits")
+	}
+	if leaveUnread(stalled(), 20) {
+		t.Error("one user holds 140 MiB")
+	}
+	p.send("still served")
 }
 
 func TestInput_ConnectionsWithoutATokenAreBounded(t *testing.T) {

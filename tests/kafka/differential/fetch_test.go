@@ -3,6 +3,7 @@
 package differential
 
 import (
+	"cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -67,6 +68,37 @@ func fetch(r *run) {
 	r.askIn(situation, req)
 }
 
+// fetchAtLimits asks for exactly two batches, and for less than a partition has while another waits for its turn. Random
+// limits seldom do either.
+func (r *run) fetchAtLimits() {
+	first, second := partition{r.scratchTopic(nil), 0}, partition{r.scratchTopic(nil), 0}
+	store := func(to partition, valueBytes int) int32 {
+		d := &draft{records: []kmsg.Record{{Value: make([]byte, valueBytes)}}, RecordBatch: kmsg.RecordBatch{
+			Magic: 2, Attributes: int16(r.IntN(len(compressors))), ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
+			FirstTimestamp: baseTime, MaxTimestamp: baseTime, NumRecords: 1,
+		}}
+		for i := range valueBytes {
+			d.records[0].Value[i] = byte(r.Uint32())
+		}
+		req, batch := since(r, zstdProduce, r.produceRequest()), d.encode()
+		addBatch(req, to, batch)
+		r.ask(req)
+		return int32(len(batch))
+	}
+	sizes := []int32{store(first, 1), store(first, 2000), store(first, 500), store(first, 1)}
+	store(second, 1)
+	for i := range len(sizes) - 1 {
+		req := since(r, zstdFetch, r.fetchRequest())
+		addFetch(req, first, int64(i)).PartitionMaxBytes = sizes[i] + sizes[i+1]
+		r.askIn(smallFetchLimit, req)
+	}
+	req := since(r, zstdFetch, r.fetchRequest())
+	req.MaxBytes = 1000
+	addFetch(req, first, 0)
+	addFetch(req, second, 0)
+	r.askIn(sharedFetchLimit, req)
+}
+
 // fetchWaiting waits at the end of a partition for a batch, which arrives before or after the request.
 func fetchWaiting(r *run) {
 	at := r.partition()
@@ -96,6 +128,7 @@ func listOffsets(r *run) {
 	const latest, earliest, largestTimestamp = -1, -2, -3
 	req := anyVersion(r, kmsg.NewPtrListOffsetsRequest())
 	req.IsolationLevel, req.TimeoutMillis = int8(r.IntN(2)), timeoutMs
+	situation := ""
 	for _, in := range r.somePartitions() {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.CurrentLeaderEpoch = in.index, r.currentEpoch()
@@ -105,6 +138,9 @@ func listOffsets(r *run) {
 		if p.Timestamp == largestTimestamp && in.topic.stamped {
 			p.Timestamp = latest // it would depend on which batches arrived in the same millisecond
 		}
+		if p.Timestamp == largestTimestamp && r.findsDeleted(in, p.Timestamp) {
+			situation = deletedLargestTimestamp
+		}
 		if n := len(req.Topics); n == 0 || req.Topics[n-1].Topic != in.topic.name {
 			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: in.topic.name})
 		}
@@ -113,10 +149,20 @@ func listOffsets(r *run) {
 	}
 	if t := &req.Topics[0]; r.chance(3) {
 		t.Partitions = append(t.Partitions, t.Partitions[0])
-		r.askIn(partitionTwice, req)
-		return
+		situation = cmp.Or(situation, partitionTwice)
 	}
-	r.ask(req)
+	r.askIn(situation, req)
+}
+
+// findsDeleted reports whether Kafka answers a lookup with an offset before the partition's start.
+func (r *run) findsDeleted(in partition, timestamp int64) bool {
+	req := &kmsg.ListOffsetsRequest{Version: 7, ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{{
+		Topic: in.topic.name, Partitions: []kmsg.ListOffsetsRequestTopicPartition{
+			{Partition: in.index, CurrentLeaderEpoch: -1, Timestamp: timestamp},
+		},
+	}}}
+	offset := r.look(r.kafka, req).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset
+	return offset >= 0 && offset < in.topic.starts[in.index]
 }
 
 func offsetForLeaderEpoch(r *run) {

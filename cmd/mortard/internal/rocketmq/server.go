@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	protocodec "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -35,6 +37,8 @@ const (
 
 	maxStreams     = 1024 // per connection; a client queues further calls
 	maxHeaderBytes = 16 << 10
+	// callWorkers are goroutines that keep their stacks between calls. Further calls get a new one, and must grow it.
+	callWorkers = 512
 	// streamWindow is what a client may send on a call that nobody reads. connWindow reserves no memory.
 	streamWindow = 64 << 10
 	connWindow   = 16 << 20
@@ -81,10 +85,12 @@ func Listen(o Options) (*Server, error) {
 	s.grpc = grpc.NewServer(
 		grpc.Creds(newHandshaker(o.TLS, o.TLSOptional, &s.counters, log)),
 		grpc.InTapHandle((&gate{o.Access, &s.counters}).identify),
+		grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(protocodec.Name)}),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minClientPing, PermitWithoutStream: true}),
 		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.NumStreamWorkers(callWorkers),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(connWindow),

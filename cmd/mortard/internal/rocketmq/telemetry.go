@@ -71,14 +71,15 @@ func (t *telemetry) serve(c *call) error {
 		case <-reloaded:
 			continue
 		case <-t.stopping.Done():
-			return status.Error(codes.Unavailable, errStopping.Error())
+			return status.Errorf(codes.Unavailable, "%v", errStopping)
 		case <-ctx.Done():
 			if err := context.Cause(ctx); c.stream.Context().Err() == nil && !errors.Is(err, errNoRequest) {
 				return err
 			}
 			return nil
 		}
-		if err := c.stream.SendMsg(command); err != nil {
+		decoded := min(proto.Size(command)/2, maxFields) * fieldBytes // at most; it is kept while the send waits
+		if err := c.send(command, decoded); err != nil {
 			return err
 		}
 		language := command.GetSettings().GetUserAgent().GetLanguage()
