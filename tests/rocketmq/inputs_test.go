@@ -254,8 +254,10 @@ func TestInput_ConnectionsThatReadNothingAreClosed(t *testing.T) {
 	if leaveUnread(stalled(), 70) {
 		t.Error("one connection holds 70 MiB")
 	}
-	if !leaveUnread(stalled(), 60) || !leaveUnread(stalled(), 60) {
-		t.Error("a closed connection still counts, or one was closed within the limits")
+	for range 2 {
+		if !leaveUnread(stalled(), 60) {
+			t.Error("a closed connection still counts, or one was closed within the limits")
+		}
 	}
 	if leaveUnread(stalled(), 20) {
 		t.Error("one user holds 140 MiB")
