@@ -169,9 +169,10 @@ smoke: build ## run a selection of the process tests, and one Kafka round trip
 crash: build ## test real broker processes: kill -9, restarts, corrupt data, the CLI and the manual
 	$(GOTEST) -count=1 $(SKIP_SMOKE) $$(go list $(PROCESSES) | grep -v /tests/compat)
 
+# The history test builds its own programs, without the race detector, so repeating it here would show nothing new.
 crash-race: PARALLEL := -parallel 6 -p 2
 crash-race: build build-race ## repeat the process tests with the race detector
-	$(GOTEST) -race -count=1 -short $$(go list $(PROCESSES) | grep -vE '/tests/(compat|docs)')
+	$(GOTEST) -race -count=1 -short $$(go list $(PROCESSES) | grep -vE '/tests/(compat|docs|history)')
 
 kafka: build ## run franz-go, sarama and kafka-go against real brokers
 	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 $(SKIP_SMOKE) ./...
