@@ -120,6 +120,7 @@ func (s *producerSession) addPartitions() {
 	for id := uint16(len(s.owned)); id < s.grown.of(s.local).Partitions && s.share == nil; id++ {
 		part := &partition{session: s, id: id, global: id, producerID: s.newProducerID(), next: 1}
 		s.owned, s.parts = append(s.owned, part), append(s.parts, part)
+		s.usable.raise(id + 1)
 	}
 }
 

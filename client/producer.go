@@ -34,6 +34,7 @@ type Producer struct {
 	flags  uint16
 	spread *spreadProducer // nil on a plain topic
 	grown  partitionCount  // of a plain topic
+	usable partitionCount  // follows grown, once messages are routed to the added partitions
 
 	mu       sync.Mutex
 	closed   bool  // no more Sends
@@ -110,7 +111,7 @@ func (p *Producer) Topic() Topic {
 	if p.spread != nil {
 		return spreadTopic(p.spread.route.Load())
 	}
-	return p.grown.of(p.topic)
+	return p.usable.of(p.topic)
 }
 
 // waiters are the futures of Send, reused because nobody else sees them.
