@@ -2,6 +2,7 @@ package groups
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -145,7 +146,8 @@ func (a *audience) doneTimes(groups []string, partitions, perPartition, times in
 	want := uint64(partitions * perPartition)
 	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
 		sums, err := a.d.Groups()
-		if err != nil {
+		// A busy broker on an overloaded machine may not gather its statistics within the admin port's timeout.
+		if err != nil && (!strings.Contains(err.Error(), "503 Service Unavailable") || time.Now().After(end)) {
 			a.t.Fatal(err)
 		}
 		left := len(groups)
