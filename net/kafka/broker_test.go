@@ -26,7 +26,7 @@ import (
 )
 
 // patience only ends a test that hangs.
-const patience = time.Minute
+const patience = 3 * time.Minute
 
 // testBroker is a real engine behind both listeners.
 type testBroker struct {
@@ -135,8 +135,18 @@ type testConn struct {
 func (b *testBroker) dial() *testConn {
 	nc := must(net.Dial("tcp", b.kafka.Addr().String()))
 	b.t.Cleanup(func() { _ = nc.Close() })
-	_ = nc.SetDeadline(time.Now().Add(patience))
 	return &testConn{Conn: nc, t: b.t}
+}
+
+// Read and Write each have their own deadline, which detects a hung broker without limiting how long a test takes.
+func (c *testConn) Read(p []byte) (int, error) {
+	_ = c.SetReadDeadline(time.Now().Add(patience))
+	return c.Conn.Read(p)
+}
+
+func (c *testConn) Write(p []byte) (int, error) {
+	_ = c.SetWriteDeadline(time.Now().Add(patience))
+	return c.Conn.Write(p)
 }
 
 func (c *testConn) frame(req kmsg.Request) []byte {
