@@ -198,7 +198,8 @@ examples: build ## vet and test the example programs (needs a C compiler)
 	cd examples/orders && export GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
 		go vet . && MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) go test -count=1 .
 
-interop: interop-go interop-kafka examples lint-js cross crash-race ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
+interop: ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
+	$(BESIDE) cross interop-go interop-kafka examples lint-js crash-race
 	@echo "make interop: everything passed"
 
 interop-deps:
