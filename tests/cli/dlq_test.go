@@ -44,10 +44,13 @@ func reject(t *testing.T, d *harness.Daemon, topic, group string, n int) []strin
 			}
 			got = append(got, v)
 			var err error
-			if strings.HasPrefix(v, "bad") {
-				err = m.Nack(protocol.NackReject)
-			} else {
+			switch {
+			case !strings.HasPrefix(v, "bad"):
 				err = m.AckSync(t.Context())
+			case len(got) == n: // Close waits only 2 s for confirmations
+				err = m.NackSync(t.Context(), client.NackOptions{Reason: client.NackReject})
+			default:
+				err = m.Nack(protocol.NackReject)
 			}
 			if err != nil {
 				t.Fatal(err)
