@@ -15,5 +15,6 @@ func TestIdentify_NeedsALoginHasNoResponseAndIsMadePrintable(t *testing.T) {
 			t.Errorf("%q: got %+v", name, c)
 		}
 	}
-	r.want(dial(t, r.srv), wire(&protocol.Identify{Name: "early"}), protocol.CodeNotAuthenticated)
+	// Before CONNECT, no operation of version 2 is known.
+	r.want(dial(t, r.srv), wire(&protocol.Identify{Name: "early"}), protocol.CodeUnknownOp)
 }

@@ -7,8 +7,10 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/admin"
 )
 
 // A load is a running testdata/load, built with one version's Go client.
@@ -87,6 +89,24 @@ func TestClients_NewRequestsFailClearlyOnTheReleasedBroker(t *testing.T) {
 	}
 	if err := c.UpdateGroup(bounded(t), "jobs", "workers", []byte(`{"lease_ms":60000}`)); !errors.Is(err, client.ErrBrokerTooOld) {
 		t.Errorf("UpdateGroup: got %v, want ErrBrokerTooOld", err)
+	}
+}
+
+func TestAdminClient_HasTypedSettingsButNoListsOnTheReleasedBroker(t *testing.T) {
+	release := releases[1]
+	needRelease(t, release)
+	adm := admin.New(release.deploy(t, standalone, release).dial())
+	_, err := adm.CreateTopic(bounded(t), "jobs", 1, admin.TopicSettings{Retention: new(time.Hour)})
+	check(t, err)
+	if _, err := adm.Topics(bounded(t)); !errors.Is(err, client.ErrBrokerTooOld) {
+		t.Errorf("Topics: got %v, want ErrBrokerTooOld", err)
+	}
+	if _, err := adm.Groups(bounded(t), "jobs"); !errors.Is(err, client.ErrBrokerTooOld) {
+		t.Errorf("Groups: got %v, want ErrBrokerTooOld", err)
+	}
+	settings, err := adm.TopicSettings(bounded(t), "jobs")
+	if check(t, err); settings.Retention == nil || *settings.Retention != time.Hour {
+		t.Errorf("TopicSettings: got %+v, want a retention of an hour", settings)
 	}
 }
 
