@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strconv"
 
@@ -16,7 +17,7 @@ type figure struct {
 	known bool
 }
 
-func (f figure) MarshalJSON() ([]byte, error) { return strconv.AppendUint(nil, f.n, 10), nil }
+func (f figure) MarshalJSON() ([]byte, error) { return json.Marshal(f.n) }
 
 func (f figure) String() string {
 	if !f.known {
