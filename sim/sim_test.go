@@ -61,10 +61,11 @@ func TestSim_SeveralLogs(t *testing.T) {
 // These seeds lie outside the range of make sim. A change to the simulator's random draws gives them other runs.
 func TestSim_RareFailuresStayFixed(t *testing.T) {
 	for seed, what := range map[uint64]string{
-		9260:  "a leader whose clock is behind stamps a dead letter too early for TRACE to find it",
-		10554: "the end of a transfer that a reopened engine ignores delays the next catch-up request",
-		14544: "the same, after a purge of reused topic ids",
-		16867: "recovery replays rounds that were given up before a catch-up purged their topic",
+		9260:    "a leader whose clock is behind stamps a dead letter too early for TRACE to find it",
+		10554:   "the end of a transfer that a reopened engine ignores delays the next catch-up request",
+		14544:   "the same, after a purge of reused topic ids",
+		16867:   "recovery replays rounds that were given up before a catch-up purged their topic",
+		7118081: "at feature level 1, a leader with a hung disk says that a committed sequence is beyond the end",
 	} {
 		if r := Run(Options{Seed: seed, Logs: -1}); r.Failure != "" {
 			t.Errorf("seed %d, %s: %s", seed, what, r.Failure)

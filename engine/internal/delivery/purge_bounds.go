@@ -30,7 +30,9 @@ func (s *Service) AlignBounds(topic uint16, bounds []protocol.PurgeBound, done f
 		barrier.Changes.Delete(parcelTable, make([]byte, parcelKeyLen))
 		d.parcels.writeThen(barrier, func(err error) {
 			switch {
-			case err != nil && !errors.Is(err, protocol.CodeFeatureNotEnabled): // the first level has no tables
+			case errors.Is(err, protocol.CodeFeatureNotEnabled):
+				finish(errEndUnconfirmed(p, b.Before))
+			case err != nil:
 				finish(err)
 			case b.Before > uint64(p.Last)+1:
 				finish(errBeyondEnd(p, b.Before))
@@ -69,6 +71,14 @@ func alignBound(scans *scanner, p *partition, b *protocol.PurgeBound, done func(
 func errBeyondEnd(p *partition, before uint64) error {
 	return fmt.Errorf("the next sequence of partition %d is %d, so %d is beyond its end, and nothing was removed: %w",
 		p.id, p.Last+1, before, protocol.CodeBeyondEnd)
+}
+
+// errEndUnconfirmed replaces errBeyondEnd at feature level 1, which has no tables for the barrier. The bound may be
+// valid there, if the leader's own disk lags behind its followers.
+func errEndUnconfirmed(p *partition, before uint64) error {
+	return fmt.Errorf("this node has partition %d only up to sequence %d, so nothing before %d was removed. "+
+		"Check the bound and try again. Only a finalized cluster can confirm where a partition ends: %w",
+		p.id, p.Last, before, protocol.CodeFeatureNotEnabled)
 }
 
 // afterAll returns a function whose n-th call, from any goroutine, calls done with the first error.
