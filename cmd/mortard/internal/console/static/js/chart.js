@@ -8,6 +8,8 @@ import { compact } from "./format.js";
 /** @import { Sample } from "./types.js" */
 
 const minSpanSeconds = 60;
+/** The least that the vertical axis reaches, so that an idle chart has no fractions of a message. */
+const minTop = 4;
 const height = 170;
 
 // These read well on both themes.
@@ -15,8 +17,14 @@ const colors = ["#e0693a", "#3d8be0"];
 const ink = "#858b94";
 const grid = { stroke: "#858b9430", width: 1 };
 
-/** @param {number} seconds */
-const clock = (seconds) => new Date(seconds * 1000).toLocaleTimeString("sv-SE");
+/**
+ * Labels the time axis, with seconds only if they are needed.
+ * @param {number[]} ticks in seconds
+ */
+function clock(ticks) {
+  const timeStyle = ticks.some((t) => t % 60) ? "medium" : "short";
+  return ticks.map((t) => new Date(t * 1000).toLocaleTimeString("sv-SE", { timeStyle }));
+}
 
 /**
  * @param {AbortSignal} signal
@@ -35,18 +43,20 @@ function chart(signal, title, history, series) {
   const plot = new uPlot({
     width: 280,
     height,
-    padding: [8, 24, 0, 0],
+    padding: [8, 20, 0, 0],
     cursor: { y: false, drag: { x: false } },
     scales: {
       x: { range: () => timeRange(data[0]) },
-      y: { range: (_, __, max) => [0, max > 0 ? max * 1.15 : 1] },
+      y: { range: (_, __, max) => [0, Math.max((max ?? 0) * 1.15, minTop)] },
     },
     axes: [
-      { stroke: ink, grid: { show: false }, ticks: grid, size: 30, space: 80, values: (_, ticks) => ticks.map(clock) },
-      { stroke: ink, grid, ticks: { show: false }, size: 46, values: (_, ticks) => ticks.map(compact) },
+      { stroke: ink, grid: { show: false }, ticks: grid, size: 30, space: 70, values: (_, ticks) => clock(ticks) },
+      { stroke: ink, grid, ticks: { show: false }, size: 42, values: (_, ticks) => ticks.map(compact) },
     ],
     series: [{}, ...Object.keys(series).map((label, i) => ({
-      label, stroke: colors[i], fill: colors[i] + "1a", width: 1.75, points: { show: false },
+      // The first line is wider, so that it still shows where the second one has the same values.
+      label, stroke: colors[i], fill: i ? undefined : colors[i] + "1a", width: i ? 1.5 : 2.5,
+      points: { show: () => data[0].length === 1 },
       /** @type {uPlot.Series.Value} */
       value: (_, value, __, hovered) => {
         const shown = hovered === null ? data[i + 1].at(-1) : value;

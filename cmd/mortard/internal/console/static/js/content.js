@@ -1,8 +1,8 @@
 // Shows messages' keys, values and properties.
 
 import { path } from "./api.js";
-import { button, facts, h, link, muted, render, row, table } from "./dom.js";
-import { bytes, count, plural, time } from "./format.js";
+import { badge, button, facts, h, link, muted, row, table } from "./dom.js";
+import { bytes, count, plural, preciseTime } from "./format.js";
 import { dialog } from "./forms.js";
 import { formatJSON } from "./json.js";
 
@@ -10,7 +10,7 @@ import { formatJSON } from "./json.js";
 
 const previewLength = 120;
 /** How many characters precede a search hit in a preview. */
-const markContext = 12;
+const markContext = 60;
 const valueLength = 200_000;
 
 /** Why a delivery failed, by the broker's name for it. @type {Record<string, string>} */
@@ -39,10 +39,12 @@ export function preview(text, base64, { length = previewLength, mark = "" } = {}
   if (!whole) return muted("–");
   const found = mark && text ? new RegExp(mark.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"), "iu").exec(text) : null;
   const [from, to] = found ? [found.index, found.index + found[0].length] : [0, 0];
-  const start = length < Infinity && from > 2 * markContext ? from - markContext : 0;
+  const start = length < Infinity && from > markContext ? from - markContext : 0;
   const end = Math.max(start + length, to);
-  return h("code", {}, base64 && muted("base64 "), start > 0 && "…", escaped(whole.slice(start, from)),
-    found && h("mark", {}, escaped(found[0])), escaped(whole.slice(to, end)), whole.length > end && "…");
+  const rest = escaped(whole.slice(to, end)) + (whole.length > end ? "…" : "");
+  if (!found) return h("code", {}, base64 && muted("base64 "), rest);
+  return h("code", { className: "hit" },
+    h("span", {}, h("bdi", {}, start > 0 && "…", escaped(whole.slice(start, from)))), h("mark", {}, escaped(found[0])), h("span", {}, rest));
 }
 
 /**
@@ -68,15 +70,17 @@ export const messageRoute = (topic, partition, sequence) => path`/topics/${topic
  * @param {string} [mark] the text that was searched for
  */
 export const messageTable = (topic, messages, ifEmpty, mark) => table(messages, {
-  Message: (m) => Object.assign(link(messageRoute(topic, m.partition, m.sequence), `${m.partition}/${m.sequence}`), { title: "Partition/sequence" }),
-  Stored: (m) => time(m.stored_at),
+  Message: (m) => row(
+    Object.assign(link(messageRoute(topic, m.partition, m.sequence), `${m.partition}/${m.sequence}`), { title: "Partition/sequence" }),
+    m.redriven && badge("redriven", "warn")),
+  Stored: (m) => preciseTime(m.stored_at),
   Key: (m) => preview(m.key, m.key_base64, { mark }),
   ...(messages.some((m) => m.tag) && { Tag: (/** @type {Message} */ m) => preview(m.tag, undefined) }),
   Value: (m) => valueButton(original(m), mark, () => dialog({
     title: `Message ${m.partition}/${m.sequence}`,
     body: [
       ...letterOrigin(m),
-      ...contentView(original(m)),
+      ...contentView(original(m), { Stored: preciseTime(m.stored_at) }),
       m.truncated && muted(`This is only the start of ${bytes(m.value_bytes ?? 0)}.`),
       link(messageRoute(topic, m.partition, m.sequence), m.truncated ? "Open the whole message and its trace" : "Trace it through every group"),
     ],
@@ -116,7 +120,7 @@ function valueView(value) {
   let raw = true;
   const flip = () => {
     raw = !json || !raw;
-    render(text, raw || !json ? value.slice(0, valueLength) : json.cloneNode(true));
+    text.replaceChildren(raw || !json ? value.slice(0, valueLength) : json.cloneNode(true));
     toggle.textContent = raw ? "Show formatted" : "Show raw";
   };
   const toggle = button("", flip);
@@ -125,11 +129,16 @@ function valueView(value) {
   return h("div", { className: "stack tight" }, Object.assign(row(muted("Value"), json && toggle, !!navigator.clipboard && copy), { className: "row tools" }), text);
 }
 
-/** @param {Content} m */
-export function contentView(m) {
+/**
+ * @param {Content} m
+ * @param {Record<string, import("./dom.js").Child>} [more] facts to list first
+ */
+export function contentView(m, more) {
   const value = m.value ?? m.value_base64 ?? "";
   return [
-    facts("facts", { Key: preview(m.key, m.key_base64, { length: Infinity }), Id: m.id, Tag: m.tag, "Producer time": m.produced_at && time(m.produced_at) }),
+    facts("facts", {
+      ...more, Key: preview(m.key, m.key_base64, { length: Infinity }), Id: m.id, Tag: m.tag, "Producer time": m.produced_at && preciseTime(m.produced_at),
+    }),
     m.headers && table(m.headers, { Header: (header) => header.name, Value: (header) => h("span", { className: "wrap" }, preview(header.value, header.value_base64, { length: Infinity })) }, undefined, "grid"),
     m.value_base64 && muted("The value is not text, so it is shown in base64."),
     value ? valueView(value) : muted(m.null_value ? "The value is null." : "The value is empty."),

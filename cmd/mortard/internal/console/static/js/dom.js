@@ -1,5 +1,7 @@
 // Building blocks of the pages. Strings only ever become text nodes or attribute values, so users' data cannot turn into markup.
 
+import { search } from "./api.js";
+
 /** @typedef {Node | string | number | false | null | undefined} Child */
 
 /**
@@ -18,12 +20,37 @@ export function h(tag, properties, ...children) {
 /** @param {Child[]} children */
 const nodes = (children) => children.flatMap((child) => (child === false || child == null || child === "" ? [] : [typeof child === "number" ? String(child) : child]));
 
+/** The longest that a pressed button or selected text delays an update. */
+const holdMs = 5000;
+let pressedAt = 0;
+let selectedAt = 0;
+addEventListener("pointerdown", () => (pressedAt = Date.now()));
+document.addEventListener("selectionchange", () => (selectedAt = Date.now()));
+
+/**
+ * Reports whether replacing the element's children now would lose a click, or text that is about to be copied.
+ * @param {HTMLElement} element
+ */
+function inUse(element) {
+  const selection = getSelection();
+  return (Date.now() - pressedAt < holdMs && element.matches(":active"))
+    || (Date.now() - selectedAt < holdMs && selection?.type === "Range" && element.contains(selection.anchorNode));
+}
+
+/** The timers of delayed updates. @type {WeakMap<HTMLElement, number>} */
+const delayed = new WeakMap();
+
 /**
  * Replaces an element's children unless they are unchanged, and keeps the keyboard focus and the scroll positions.
  * @param {HTMLElement} element
  * @param {...Child} children
  */
 export function render(element, ...children) {
+  clearTimeout(delayed.get(element));
+  if (inUse(element)) {
+    delayed.set(element, setTimeout(() => render(element, ...children), 100));
+    return;
+  }
   const next = h("div", {}, ...children);
   if (next.innerHTML === element.innerHTML) return;
   const controls = () => [.../** @type {NodeListOf<HTMLElement>} */ (element.querySelectorAll("a, button, input, select"))];
@@ -60,6 +87,15 @@ export function visit(route) {
   const before = location.hash;
   location.hash = route;
   if (location.hash === before) dispatchEvent(new Event("hashchange"));
+}
+
+/**
+ * Changes the address without loading the page again, so that Back and Reload return to what is shown.
+ * @param {Record<string, string>} changes query parameters; an empty one is removed
+ */
+export function remember(changes) {
+  const [route, query] = location.hash.split("?");
+  history.replaceState(null, "", route + search({ ...Object.fromEntries(new URLSearchParams(query)), ...changes }));
 }
 
 /**
@@ -109,23 +145,44 @@ export function heading(title, context, ...actions) {
   return h("header", {}, h("div", {}, h("h1", {}, title), muted(context)), row(...actions));
 }
 
+/**
+ * @param {Record<string, string>} routes by label
+ * @param {string} current
+ */
+export const tabs = (routes, current) => h("div", { className: "tabs" },
+  ...Object.entries(routes).map(([label, route]) => Object.assign(link(route, label), { ariaCurrent: label === current ? "page" : null })));
+
+/**
+ * Returns a figure with a bar that shows it as a part of the largest one.
+ * @param {string} text
+ * @param {number} fraction
+ */
+export function share(text, fraction) {
+  const element = h("span", { className: "share" }, text);
+  element.style.setProperty("--share", `${Math.round((fraction || 0) * 100)}%`);
+  return element;
+}
+
 /** Explains the labels that are easy to confuse. */
 export const terms = new Map([
-  ["Due", "Unacknowledged messages whose delay, if any, has passed."],
-  ["Lag", "Messages after the ack floor, in the partition that has the most. One unfinished message keeps it high."],
+  ["Due", "The work that is waiting: unacknowledged messages whose delay, if any, has passed."],
+  ["Lag", "The distance from the ack floor to the end, in the partition where it is largest. One unfinished message keeps it high."],
   ["Ack floor", "The sequence up to which everything is finished."],
   ["In flight", "Delivered, and not yet acknowledged."],
 ]);
 
 /**
  * Lists names with values, leaving out those that have none.
- * @param {"facts" | "tiles"} className
+ * @param {"facts" | "facts terms" | "tiles"} className
  * @param {Record<string, Child>} entries
  */
 export function facts(className, entries) {
   const given = Object.entries(entries).filter(([, value]) => nodes([value]).length);
-  return h("dl", { className }, ...given.map(([name, value]) => h("div", {}, h("dt", { title: terms.get(name) ?? "" }, name), h("dd", {}, value))));
+  return h("dl", { className }, ...given.map(([name, value]) => h("div", {}, h("dt", { title: (className === "tiles" && terms.get(name)) || "" }, name), h("dd", {}, value))));
 }
+
+/** Columns of names that users chose. They wrap, so that a long one does not push the figures out of view. */
+const nameColumns = new Set(["Name", "Topic", "Group", "Client", "Header"]);
 
 /**
  * Returns a table whose rows become cards on a narrow screen, each headed by its first cell.
@@ -137,7 +194,7 @@ export function facts(className, entries) {
  */
 export function table(rows, cells, ifEmpty, layout = "cards") {
   if (!rows.length && ifEmpty) return ifEmpty;
-  const list = Object.entries(cells).map(([title, cell]) => ({ title: title.replace("#", ""), className: title[0] === "#" ? "number" : "", cell }));
+  const list = Object.entries(cells).map(([title, cell]) => ({ title: title.replace("#", ""), className: title[0] === "#" ? "number" : nameColumns.has(title) ? "name" : "", cell }));
   /** @param {T} r */
   const rowOf = (r) => h("tr", {}, ...list.map(({ title, className, cell }) => {
     const td = h("td", { className }, cell(r));

@@ -37,6 +37,12 @@ export function time(text) {
 }
 
 /**
+ * Is like time, with milliseconds.
+ * @param {string} text
+ */
+export const preciseTime = (text) => `${time(text)}.${String(new Date(text).getMilliseconds()).padStart(3, "0")}`;
+
+/**
  * Writes an amount in the largest unit that divides it, so that it can be read back exactly.
  * @param {number} n
  * @param {Record<string, number>} sizes largest first

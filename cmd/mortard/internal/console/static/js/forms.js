@@ -1,6 +1,6 @@
 // Form fields, dialogs and confirmations.
 
-import { button, failure, h, muted, render, stack } from "./dom.js";
+import { button, failure, h, muted, stack } from "./dom.js";
 
 /** @import { Child } from "./dom.js" */
 
@@ -60,9 +60,10 @@ export function toast(text) {
  * @param {string} [options.confirm] the label of the button that runs the action
  * @param {boolean} [options.destructive]
  * @param {() => Promise<string>} [options.action]
+ * @param {Child} [options.extra] another button
  * @returns {HTMLButtonElement} the confirming button
  */
-export function dialog({ title, body, confirm = "", destructive, action }) {
+export function dialog({ title, body, confirm = "", destructive, action, extra }) {
   const problem = stack();
   const submit = Object.assign(submitButton(confirm), { hidden: !action });
   submit.classList.toggle("danger", !!destructive);
@@ -73,14 +74,17 @@ export function dialog({ title, body, confirm = "", destructive, action }) {
       toast(await action());
       element.close();
     } catch (error) {
-      render(problem, failure(error));
+      problem.replaceChildren(failure(error));
+      problem.scrollIntoView({ block: "nearest" });
       submit.disabled = false;
     }
   };
-  const buttons = h("div", { className: "row pager" }, button(action ? "Cancel" : "Close", () => element.close()), submit);
+  const buttons = h("footer", { className: "row pager" }, button(action ? "Cancel" : "Close", () => element.close()), extra, submit);
   /** @type {HTMLDialogElement} */
   const element = h("dialog", { ariaLabel: title }, form("stack", run, h("h2", {}, title), ...body, problem, buttons));
   element.onclose = () => element.remove();
+  element.oninput = () => problem.replaceChildren();
+  document.querySelector("dialog")?.close();
   document.body.append(element);
   element.showModal();
   return submit;

@@ -1,7 +1,7 @@
 // Parts of a page that load from the API and refresh themselves.
 
 import { get } from "./api.js";
-import { button, card, empty, failure, h, muted, notice, render, row, stack } from "./dom.js";
+import { button, card, empty, failure, h, muted, notice, remember, render, row, stack } from "./dom.js";
 import { count } from "./format.js";
 import { input, select } from "./forms.js";
 
@@ -75,13 +75,14 @@ export const replicaGroupColumn = (rows) => (rows?.[0]?.replica_group ? { "Repli
  * @param {Query} [source.query]
  * @param {string} [source.title]
  * @param {string} [source.filter] labels the filter field; without it there is none
- * @param {{name: string, label: string, options: Record<string, string>, value?: string | null}} [source.choice] a menu for a query parameter
+ * @param {{name: string, label: string, options: Record<string, string>}} [source.choice] a menu for a query parameter
  * @param {(page: T) => Child | Promise<Child>} show
  */
 export function pagedList(signal, { route, query, title = "", filter, choice }, show) {
   let offset = 0;
-  const text = input({ type: "search", placeholder: filter, ariaLabel: filter });
-  const menu = Object.assign(select(choice?.options ?? {}, choice?.value), { ariaLabel: choice?.label });
+  const remembered = new URLSearchParams(filter && location.hash.split("?")[1]);
+  const text = input({ type: "search", maxLength: 255, placeholder: filter, ariaLabel: filter, value: remembered.get("filter") ?? "" });
+  const menu = Object.assign(select(choice?.options ?? {}, choice && remembered.get(choice.name)), { ariaLabel: choice?.label });
   /** @param {number} to */
   const turnTo = (to) => {
     offset = to;
@@ -98,6 +99,9 @@ export function pagedList(signal, { route, query, title = "", filter, choice }, 
     const unmatched = text.value && !page.total && empty("Nothing matches", "The filter is case-sensitive.");
     return [!title && leaderlessNotice(page.stale), ...(title ? [] : unreachableNotices(page)), unmatched || await show(page), (offset > 0 || page.total > pageSize) && pager];
   });
-  text.oninput = menu.onchange = () => turnTo(0);
+  text.oninput = menu.onchange = () => {
+    turnTo(0);
+    remember({ filter: text.value, ...(choice && { [choice.name]: menu.value }) });
+  };
   return Object.assign(card(title, filter && Object.assign(row(text, choice && menu), { className: "row filters" }), list), { refresh: list.refresh });
 }

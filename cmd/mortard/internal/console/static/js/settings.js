@@ -85,11 +85,11 @@ export function editSettings({ title, route, settings, losses, done }) {
   })));
   const warnings = stack();
   const accepted = input({ type: "checkbox" });
-  const consent = h("label", { hidden: true }, accepted, "I understand that this cannot be undone");
+  const consent = h("div", { className: "stack losses", hidden: true }, warnings, h("label", {}, accepted, "I understand that this cannot be undone"));
   const fields = h("div", { className: "fields" }, ...shown.map((s) => field(s.label, s.editor.control, s.hint)));
   const submit = dialog({
     title,
-    body: [fields, warnings, consent],
+    body: [fields, consent],
     confirm: "Save",
     async action() {
       await request("PATCH", route, { body: { settings: patch(true) } });

@@ -2,10 +2,11 @@
 
 import { get, path, search } from "../api.js";
 import { messageRoute, messageTable } from "../content.js";
-import { badge, button, card, empty, h, heading, link, muted, notice, row, visit } from "../dom.js";
+import { badge, button, card, empty, h, heading, muted, notice, remember, row, visit } from "../dom.js";
 import { count, plural, time } from "../format.js";
 import { dialog, field, form, input, submitButton } from "../forms.js";
 import { live } from "../live.js";
+import { topicTabs } from "./topic.js";
 
 /** @import { Message, RecentPage, Visit } from "../types.js" */
 /** @import { Query } from "../api.js" */
@@ -71,7 +72,7 @@ class Listing {
 /** @param {Visit} visit */
 export function browsePage({ path: { topic }, query, signal }) {
   const route = path`/topics/${topic}/messages`;
-  const contains = input({ type: "search", maxLength: 255, value: query.get("contains") ?? "", placeholder: "Text in the key or value" });
+  const contains = input({ type: "search", maxLength: 255, value: query.get("contains") ?? "", placeholder: "Text in key or value" });
   const partition = input({ type: "number", min: "0", className: "short", value: query.get("partition") ?? "", placeholder: "All" });
   const until = input({ type: "datetime-local", step: "1", value: query.get("until") ?? "" });
   const filter = { contains: contains.value, partitions: partition.value, until: until.value && new Date(until.value).toISOString() };
@@ -95,14 +96,15 @@ export function browsePage({ path: { topic }, query, signal }) {
   const tail = button("", () => {
     if (!following) return go({ until: "", tail: 1 });
     following = false;
+    remember({ tail: "" });
     label();
     list.refresh();
   }, "primary");
   const label = () => (tail.textContent = following ? "Stop tail" : "Live tail");
   label();
   return [
-    heading("Messages", h("span", {}, "Of ", link(path`/topics/${topic}`, topic), ", newest first. Reading them here does not affect any group."),
-      button("Go to message", () => goToMessage(topic, partition.value)), tail),
+    heading(topic, "Topic", button("Go to message", () => goToMessage(topic, partition.value)), tail),
+    topicTabs(topic, "Messages"),
     card("", form("row filters", () => go({ tail: following && !until.value ? 1 : "" }),
       field("Search", contains), field("Partition", partition), field("Stored before", until), submitButton("Show", "")), list),
   ];
@@ -121,11 +123,11 @@ function view(topic, { messages, oldest, scanned, skipped, stale }, text, follow
     : more ? empty("Nothing so far", "There are older messages to search.")
       : empty(text ? "No message matches" : "No messages", "");
   const reach = oldest?.scanned_to && (more ? `Searched ${plural(scanned, "message")}, back to ${time(oldest.scanned_to)}.` : `Searched all ${plural(scanned, "message")}.`);
-  const extent = !following && row(muted(text ? reach : messages.length > 0 && plural(messages.length, "message")), more && button(text ? "Search further" : "Load older", loadOlder));
+  const extent = !following && row(muted(text ? reach : messages.length > 0 && `${plural(messages.length, "message")}, newest first. Reading them here does not affect any group.`), more && button(text ? "Search further" : "Load older", loadOlder));
   return [
     stale && notice("warn", "No leader responded, so the newest messages may be missing."),
     (following || skipped > 0) && row(following && badge("live", "good"),
-      skipped > 0 && muted(`Messages arrive faster than they can be shown: up to ${count(skipped)} were passed over.`)),
+      skipped > 0 && muted(`Too many to show them all: up to ${count(skipped)} skipped.`)),
     !!text && extent,
     messageTable(topic, messages, ifEmpty, text),
     !text && extent,

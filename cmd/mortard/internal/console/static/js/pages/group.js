@@ -31,7 +31,7 @@ export function groupPage({ path: { topic, group }, signal }) {
       button("Reset", () => reset(route, g, summary.refresh)),
       button("Settings", () => editGroup(g, summary.refresh)),
       button("Delete", remove, "danger"));
-    render(details, members(g), columns(card("Settings", groupSettings(g)), partitions(g)));
+    render(details, members(g), card("Settings", groupSettings(g)), partitions(g));
     return [
       leaderlessNotice(g.stale),
       ...unreachableNotices(g),
@@ -39,7 +39,7 @@ export function groupPage({ path: { topic, group }, signal }) {
         State: groupState(g), Due: count(g.due), Lag: count(g.lag), "In flight": count(g.in_flight), Delayed: g.delayed > 0 && count(g.delayed),
         Acknowledged: count(g.acknowledged), "Dead-lettered": lettersLink(g),
       }),
-      muted(`Due: ${terms.get("Due")} Lag: ${terms.get("Lag")}`),
+      facts("facts terms", { Due: terms.get("Due"), Lag: terms.get("Lag") }),
       g.partitions?.[0]?.replica_group && localCharts(),
     ];
   });

@@ -12,10 +12,13 @@ export const groupState = (g) =>
 /** @param {Group} g */
 export const lettersLink = (g) => (g.dlq ? link(path`/dead-letters/${g.group}`, count(g.dlq)) : "0");
 
-/** @param {{groups: Group[], total: number}} page */
-export const groupTable = (page) => table(page.groups, {
+/**
+ * @param {{groups: Group[], total: number}} page
+ * @param {boolean} [oneTopic] leaves out the topic's column
+ */
+export const groupTable = (page, oneTopic) => table(page.groups, {
   Group: (g) => link(path`/groups/${g.topic}/${g.group}`, g.group),
-  Topic: (g) => link(path`/topics/${g.topic}`, g.topic),
+  ...(!oneTopic && { Topic: (/** @type {Group} */ g) => link(path`/topics/${g.topic}`, g.topic) }),
   State: groupState,
   "#Members": (g) => count(g.member_count ?? 0),
   "#Due": (g) => count(g.due),
@@ -25,12 +28,12 @@ export const groupTable = (page) => table(page.groups, {
   "#Dead-lettered": lettersLink,
 }, empty("No consumer groups", "The first consumer creates its group: ", h("code", {}, "mortarmq sub TOPIC --group NAME")));
 
-const orders = { name: "By name", due: "Most due first" };
+const orders = { name: "By name", due: "By due" };
 
 /** @param {Visit} visit */
-export const groupsPage = ({ query, signal }) => [
+export const groupsPage = ({ signal }) => [
   heading("Consumer groups", ""),
-  pagedList(signal, { route: "/groups", filter: "Filter by group or topic", choice: { name: "sort", label: "Order", options: orders, value: query.get("sort") } }, groupTable),
+  pagedList(signal, { route: "/groups", filter: "Group or topic", choice: { name: "sort", label: "Order", options: orders } }, groupTable),
   pagedList(signal, { route: "/kafka-groups", title: "Kafka groups" }, (/** @type {{groups: KafkaGroup[], total: number}} */ page) => table(page.groups, {
     Group: (g) => g.group,
     Topic: (g) => link(path`/topics/${g.topic}`, g.topic),

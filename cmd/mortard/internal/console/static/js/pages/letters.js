@@ -36,11 +36,15 @@ export function lettersPage({ path: { group }, query, signal }) {
   const route = path`/dead-letters/${group}`;
   const mark = query.get("contains") ?? "";
   const filter = { sequence: query.get("sequence"), contains: mark, topic: query.get("topic"), key: query.get("key") };
-  const contains = input({ type: "search", maxLength: 255, value: mark, placeholder: "Text in the key, value or error" });
-  const topic = input({ className: "short", value: filter.topic ?? "" });
-  const key = input({ className: "short", value: filter.key ?? "" });
+  const contains = input({ type: "search", maxLength: 255, value: mark, placeholder: "Text in key, value or error" });
+  const topic = input({ className: "short", placeholder: "Any", value: filter.topic ?? "" });
+  const key = input({ className: "short", placeholder: "Any", value: filter.key ?? "" });
   const state = select({ "": "Any", open: "Open", redriven: "Redriven" }, query.get("state"));
   const shown = { ...filter, state: query.get("state") };
+  /** @param {DeadLetter} l */
+  const redriveButton = (l, className = "") =>
+    l.state === "open" && button("Redrive", () => redrive(group, { sequence: l.sequence, replica_group: l.replica_group }, list.refresh), className);
+  /** @type {ReturnType<typeof live>} */
   const list = live(signal, async () => {
     /** @type {LetterPage} */
     const page = await get(route, signal, { ...shown, from: query.get("from"), from_replica_group: query.get("from_replica_group"), limit: 50 });
@@ -54,9 +58,8 @@ export function lettersPage({ path: { group }, query, signal }) {
           muted(time(l.ended))),
         ...replicaGroupColumn(page.dead_letters),
         Cause: (l) => h("span", { className: "wrap" }, errorView(l.error, { mark }), muted(`${plural(l.attempts, "attempt")}; ${explain(l.reason)}`)),
-        Value: (l) => h("span", { className: "lines" }, valueButton(l, mark, () => showLetter(l)), !!(l.key || l.key_base64) && muted("key ", preview(l.key, l.key_base64, { mark }))),
-        State: (l) => row(badge(l.state, l.state === "open" ? "bad" : "good"),
-          l.state === "open" && button("Redrive", () => redrive(group, { sequence: l.sequence, replica_group: l.replica_group }, list.refresh))),
+        Value: (l) => h("span", { className: "lines" }, valueButton(l, mark, () => showLetter(l, redriveButton(l, "primary"))), !!(l.key || l.key_base64) && muted("key ", preview(l.key, l.key_base64, { mark }))),
+        State: (l) => row(badge(l.state, l.state === "open" ? "bad" : "good"), redriveButton(l)),
       }, empty(page.next ? "Nothing so far" : "No dead letters match", page.next ? "There are more to search." : ""), "cards messages"),
       h("div", { className: "row pager" },
         muted(reach, `${count(page.open)} open in all.`),
@@ -68,12 +71,16 @@ export function lettersPage({ path: { group }, query, signal }) {
   return [
     heading(`Dead letters of ${group}`, h("span", {}, "Oldest first. ", link(path`/topics/${prefix + group}/messages`, "Show the newest")),
       button(Object.values(filter).some(Boolean) ? "Redrive matching" : "Redrive all", () => redrive(group, filter, list.refresh), "primary")),
-    card("", form("row filters", apply, field("Search", contains), field("Source topic", topic), field("Exact key", key), field("State", state), submitButton("Show", "")), list),
+    card("", form("row filters", apply, field("Search", contains), field("Topic", topic), field("Exact key", key), field("State", state), submitButton("Show", "")), list),
   ];
 }
 
-/** @param {DeadLetter} l */
-const showLetter = (l) => dialog({
+/**
+ * @param {DeadLetter} l
+ * @param {HTMLElement | false} extra
+ */
+const showLetter = (l, extra) => dialog({
+  extra,
   title: `Dead letter ${l.sequence}`,
   body: [h("p", {}, `Dead-lettered at ${time(l.ended)} after ${plural(l.attempts, "attempt")}; ${explain(l.reason)}.`), errorView(l.error), ...contentView(l)],
 });

@@ -1,28 +1,40 @@
 import { get, path, search } from "../api.js";
 import { contentView, errorView, explain, letterOrigin, original } from "../content.js";
 import { badge, card, empty, h, heading, link, notice, row, table } from "../dom.js";
-import { duration, plural, time } from "../format.js";
+import { duration, plural, preciseTime, time } from "../format.js";
 import { live } from "../live.js";
 
-/** @import { GroupTrace, MessagePage, Visit } from "../types.js" */
+/** @import { Group, GroupTrace, MessagePage, Visit } from "../types.js" */
 /** @import { Tone } from "../dom.js" */
 
 /** @type {Record<string, Tone>} */
 const tones = { acknowledged: "good", retrying: "warn", "dead-lettering": "bad", "dead-lettered": "bad", dropped: "bad" };
 
-/** @param {GroupTrace} g */
+/**
+ * Names the member that holds the message. Its client's name needs a request of its own, which may be refused.
+ * @param {string} topic
+ * @param {GroupTrace} g
+ * @param {AbortSignal} signal
+ */
+async function holder(topic, g, signal) {
+  if (!g.member) return "";
+  const group = await /** @type {Promise<Group>} */ (get(path`/topics/${topic}/groups/${g.group}`, signal)).catch(() => undefined);
+  const name = group?.members?.find((m) => m.member === g.member)?.client;
+  return g.addr ? `With ${name || "the member"} at ${g.addr}.` : `With ${name || `member ${g.member}`}.`;
+}
+
+/** @param {GroupTrace & {holder: string}} g */
 function story(g) {
   const parts = [
-    g.member && (g.addr ? `With the member at ${g.addr}.` : `With member ${g.member}.`),
+    g.holder,
     g.failures && `Failed ${plural(g.failures, "time")}${g.last_failure ? `: ${explain(g.last_failure)}` : ""}.`,
     g.at && `${{ "in-flight": "The lease ends", retrying: "The next attempt is", delayed: "Due" }[g.state] ?? "Ended"} at ${time(g.at)}.`,
     g.behind && "An earlier message of its key is unfinished.",
     g.for_others && "It was redriven for another group only.",
     g.too_old && g.state !== "acknowledged" && "It is now beyond the group's maximum age.",
   ];
-  return h("span", { className: "wrap" }, parts.filter(Boolean).join(" "), " ",
-    !!g.dead_letter && link(path`/dead-letters/${g.group}` + search({ sequence: g.dead_letter }), "Open the dead letter"),
-    errorView(g.error));
+  return h("span", { className: "wrap" }, errorView(g.error), parts.filter(Boolean).join(" "),
+    !!g.dead_letter && h("div", {}, link(path`/dead-letters/${g.group}` + search({ sequence: g.dead_letter }), "Open the dead letter")));
 }
 
 /** @param {Visit} visit */
@@ -33,16 +45,18 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
     const { messages: [m] } = await get(route, signal, { from: sequence, limit: 1 });
     if (m?.sequence !== Number(sequence)) return [empty("This message is not stored", "Retention or compaction has removed it, or it has not been published yet.")];
     return [
-      row(`Stored at ${time(m.stored_at)}`, !!m.delay_ms && badge(`delayed by ${duration(m.delay_ms)}`), m.redriven && badge("redriven", "warn")),
       ...letterOrigin(m),
-      ...contentView(original(m)),
+      ...contentView(original(m), {
+        Stored: row(preciseTime(m.stored_at), !!m.delay_ms && badge(`delayed by ${duration(m.delay_ms)}`), m.redriven && badge("redriven", "warn")),
+      }),
     ];
   }, { once: true });
   const trace = live(signal, async () => {
     /** @type {{groups: GroupTrace[], omitted?: number}} */
     const { groups, omitted } = await get(route + path`/${sequence}/trace`, signal);
+    const rows = await Promise.all(groups.map(async (g) => ({ ...g, holder: await holder(topic, g, signal) })));
     return [
-      table(groups, {
+      table(rows, {
         Group: (g) => link(path`/groups/${topic}/${g.group}`, g.group),
         State: (g) => row(badge(g.state, tones[g.state]), g.paused && badge("paused", "warn"), g.redriven && badge("redriven", "good")),
         Details: story,
@@ -51,7 +65,7 @@ export function messagePage({ path: { topic, partition, sequence }, signal }) {
     ];
   });
   return [
-    heading(`Message ${sequence}`, h("span", {}, `Partition ${partition} of `, link(path`/topics/${topic}`, topic))),
+    heading(`Message ${partition}/${sequence}`, h("span", {}, `Sequence ${sequence} in partition ${partition} of `, link(path`/topics/${topic}/messages`, topic))),
     card("Trace", trace),
     card("Content", content),
   ];

@@ -5,6 +5,7 @@ import { bytes, count, duration, time } from "../format.js";
 import { History } from "../history.js";
 import { leaderlessNotice, live } from "../live.js";
 import { cluster, events, health } from "../monitor.js";
+import { sizeColumn } from "./topics.js";
 
 /** @import { Cluster, Group, Topic, Visit } from "../types.js" */
 
@@ -22,7 +23,7 @@ export function overviewPage({ signal }) {
       leaderlessNotice(c.stale),
       facts("tiles", {
         "Published/s": history.rate("published_per_s"), "Acknowledged/s": history.rate("acknowledged_per_s"), Due: count(c.totals.due),
-        Size: bytes(c.totals.disk_bytes), Topics: count(c.totals.topics), Groups: count(c.totals.groups),
+        "Size on disk": bytes(c.totals.disk_bytes), Topics: count(c.totals.topics), Groups: count(c.totals.groups),
       }),
     ];
   });
@@ -52,7 +53,7 @@ async function rankings(signal) {
   const ranking = (title, route, content) => card("", h("header", {}, h("h2", {}, title), link(route, "Show all")), content);
   return [columns(
     ranking("Largest topics", "/topics?sort=disk_bytes", table(topics, {
-      Topic: (t) => link(path`/topics/${t.name}`, t.name), "#Messages": (t) => count(t.messages), "#Size": (t) => bytes(t.disk_bytes),
+      Topic: (t) => link(path`/topics/${t.name}`, t.name), "#Messages": (t) => count(t.messages), "#Size": sizeColumn(topics),
     }, empty("No topics yet", ""), "grid")),
     ranking("Groups with the most due", "/groups?sort=due", table(groups.filter((g) => g.due > 0), {
       Group: (g) => link(path`/groups/${g.topic}/${g.group}`, g.group), Topic: (g) => g.topic, "#Due": (g) => count(g.due),

@@ -1,6 +1,6 @@
 import { get, path, request, search } from "../api.js";
 import { dueChart, rateChart } from "../chart.js";
-import { button, card, columns, facts, h, heading, link, muted, notice, render, stack, table, visit } from "../dom.js";
+import { button, card, columns, facts, h, heading, link, muted, notice, render, stack, table, tabs } from "../dom.js";
 import { bytes, count, plural } from "../format.js";
 import { confirmDeletion, dialog, field, input } from "../forms.js";
 import { History } from "../history.js";
@@ -8,7 +8,7 @@ import { live, pagedList, replicaGroupColumn, unreachableNotices } from "../live
 import { groupTable } from "./groups.js";
 import { editTopic, topicSettings } from "./topic-settings.js";
 
-/** @import { Topic, Visit } from "../types.js" */
+/** @import { Group, Topic, Visit } from "../types.js" */
 
 /** Tables of partitions show at most this many. */
 export const maxPartitions = 256;
@@ -18,6 +18,13 @@ export const partitionsOmitted = (total) => total > maxPartitions && muted(`The 
 
 export const localCharts = () => muted("The charts cover only this replica group's partitions.");
 
+/**
+ * @param {string} topic
+ * @param {"Summary" | "Messages"} current
+ */
+export const topicTabs = (topic, current) =>
+  tabs({ Summary: path`/topics/${topic}`, Messages: path`/topics/${topic}/messages`, "Find by key": "/find" + search({ topic }) }, current);
+
 /** @param {Visit} visit */
 export function topicPage({ path: { topic }, signal }) {
   const route = path`/topics/${topic}`;
@@ -25,7 +32,7 @@ export function topicPage({ path: { topic }, signal }) {
   const details = columns();
   const rest = stack(
     columns(rateChart(signal, history), dueChart(signal, history)),
-    pagedList(signal, { route: "/groups", query: { topic }, title: "Groups" }, groupTable),
+    pagedList(signal, { route: "/groups", query: { topic }, title: "Groups" }, (/** @type {{groups: Group[], total: number}} */ page) => groupTable(page, true)),
     details);
   rest.hidden = true;
   const edit = Object.assign(button("Settings", () => editTopic(t, summary.refresh)), { disabled: true });
@@ -46,7 +53,7 @@ export function topicPage({ path: { topic }, signal }) {
       ...(t.retention_holds ?? []).map((hold) => notice("warn", `Group ${hold.group} keeps ${bytes(hold.bytes)} past the retention limit.`)),
       t.compaction?.stalled && notice("warn", `Compaction is stalled: ${t.compaction.stalled}`),
       facts("tiles", {
-        Size: bytes(t.disk_bytes), Messages: count(t.messages), "Published/s": !t.placement && history.rate("published_per_s"), Partitions: count(t.partitions),
+        "Size on disk": bytes(t.disk_bytes), Messages: count(t.messages), "Published/s": !t.placement && history.rate("published_per_s"), Partitions: count(t.partitions),
       }),
       t.placement && localCharts(),
     ];
@@ -58,11 +65,10 @@ export function topicPage({ path: { topic }, signal }) {
   };
   return [
     heading(topic, "Topic",
-      button("Messages", () => visit(route + "/messages"), "primary"),
-      button("Find", () => visit("/find" + search({ topic }))),
       !topic.startsWith("$") && button("Publish", () => publish(topic, summary.refresh)),
       edit,
       button("Delete", remove, "danger")),
+    topicTabs(topic, "Summary"),
     summary,
     rest,
   ];

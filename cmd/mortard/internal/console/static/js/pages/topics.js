@@ -1,5 +1,5 @@
 import { path, request } from "../api.js";
-import { badge, button, empty, h, heading, link, muted, row, table } from "../dom.js";
+import { badge, button, empty, h, heading, link, muted, row, share, table } from "../dom.js";
 import { bytes, count } from "../format.js";
 import { dialog, field, input, select } from "../forms.js";
 import { pagedList } from "../live.js";
@@ -7,19 +7,25 @@ import { retention } from "./topic-settings.js";
 
 /** @import { Topic, Visit } from "../types.js" */
 
-const orders = { name: "By name", disk_bytes: "Largest first", messages: "Most messages first" };
+const orders = { name: "By name", disk_bytes: "By size", messages: "By messages" };
 
 /** @param {Visit} visit */
-export const topicsPage = ({ query, signal }) => [
+export const topicsPage = ({ signal }) => [
   heading("Topics", "", button("Create topic", createTopic, "primary")),
-  pagedList(signal, { route: "/topics", filter: "Filter by name", choice: { name: "sort", label: "Order", options: orders, value: query.get("sort") } }, topicTable),
+  pagedList(signal, { route: "/topics", filter: "Filter by name", choice: { name: "sort", label: "Order", options: orders } }, topicTable),
 ];
+
+/** @param {Topic[]} topics */
+export function sizeColumn(topics) {
+  const largest = Math.max(...topics.map((t) => t.disk_bytes));
+  return (/** @type {Topic} */ t) => share(bytes(t.disk_bytes), t.disk_bytes / largest);
+}
 
 /** @param {{topics: Topic[], total: number}} page */
 const topicTable = (page) => table(page.topics, {
   Name: (t) => row(link(path`/topics/${t.name}`, t.name), t.placement && badge("spread"), t.index && badge("indexed"), t.compaction?.active && badge("compacted"),
     t.durability !== "quorum" && badge(t.durability, "warn"), t.unreachable && badge("incomplete", "warn"), t.state !== "active" && badge(t.state, "warn")),
-  "#Size": (t) => bytes(t.disk_bytes),
+  "#Size": sizeColumn(page.topics),
   "#Messages": (t) => count(t.messages),
   "#Published/s": (t) => (t.published_per_s === undefined ? muted("–") : count(t.published_per_s)),
   "#Partitions": (t) => count(t.partitions),
