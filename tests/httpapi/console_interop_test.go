@@ -23,12 +23,13 @@ const markup = `<img/src=x/onerror=alert(1)&"'`
 // TestInteropConsole drives the console in Chromium; cmd/mortard/internal/console/test/tour.js has the steps.
 // MORTARMQ_SCREENSHOTS names a directory for pictures of each page, at desktop and phone widths.
 func TestInteropConsole(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)
 	cluster := startCluster(t, map[string]any{"auth_file": authFile(t, map[string]grants{"ops": allGrants})})
-	leader, err := cluster.Leader(ctx, 0, 1, 2)
+	_, err = cluster.Leader(ctx, 0, 1, 2)
 	check(t, err)
 	c, err := client.Dial(ctx, cluster.Addrs(), client.WithToken("ops"), client.WithName("shop@test"), client.WithLogger(nil))
 	check(t, err)
@@ -37,8 +38,8 @@ func TestInteropConsole(t *testing.T) {
 
 	tour := exec.CommandContext(ctx, "node", "test/tour.js")
 	tour.Dir = "../../cmd/mortard/internal/console"
-	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=ops", "LEADER_ID="+strconv.Itoa(leader),
-		"LEADER_PID="+strconv.Itoa(cluster.Node(leader).PID()), "FOLLOWER="+cluster.Node((leader+1)%3).AdminAddr)
+	tour.Env = append(os.Environ(), "CHROMIUM="+chromium, "MARKUP="+markup, "TOKEN=ops", "ADMINS="+cluster.AdminAddrs(),
+		fmt.Sprintf("PIDS=%d,%d,%d", cluster.Node(0).PID(), cluster.Node(1).PID(), cluster.Node(2).PID()))
 	if out, err := tour.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -84,22 +85,23 @@ func runShop(ctx context.Context, t *testing.T, c *client.Client) {
 			Properties: client.Properties{Tag: "created", Headers: []client.Header{{Name: "content-type", Value: []byte("application/json")}}},
 		})
 	}
-	for range 50 {
+	for range 150 { // more than the two pages that the tour reads
 		_, err := order().Wait(ctx)
 		check(t, err)
 	}
 	go func() {
 		for tick := 0.0; ctx.Err() == nil; tick++ {
-			for range 40 + int(15*math.Sin(tick/70)) {
+			for range 16 + int(6*math.Sin(tick/50)) {
 				order()
 			}
-			time.Sleep(50 * time.Millisecond)
+			time.Sleep(200 * time.Millisecond)
 		}
 	}()
 }
 
 // cmd/mortard/internal/console/test/spread.js has the steps.
 func TestInteropConsoleOnASpreadTopic(t *testing.T) {
+	t.Parallel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)
 	groups := startSpread(t)

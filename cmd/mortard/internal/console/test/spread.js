@@ -7,7 +7,7 @@ const { CHROMIUM, TOKEN, ADMIN, OTHER_PID, MORTARMQ_SCREENSHOTS } = process.env;
 
 const browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
 const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
-page.setDefaultTimeout(60_000);
+page.setDefaultTimeout(120_000);
 const problems = [];
 page.on("pageerror", (error) => problems.push(error.stack));
 

@@ -1,31 +1,69 @@
 // An operator's tour of a follower's console. TestInteropConsole starts the cluster and its traffic, and sets the environment.
 
 import assert from "node:assert/strict";
+import { setTimeout as delay } from "node:timers/promises";
 import { chromium } from "playwright-core";
 
-const { CHROMIUM, MARKUP, TOKEN, LEADER_ID, LEADER_PID, FOLLOWER, MORTARMQ_SCREENSHOTS } = process.env;
+const { CHROMIUM, MARKUP, TOKEN, ADMINS, PIDS, MORTARMQ_SCREENSHOTS } = process.env;
+/** The nodes' admin addresses and process ids, by node id. */
+const [admins, pids] = [ADMINS.split(","), PIDS.split(",").map(Number)];
+const patienceMs = 120_000;
 
 const browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--disable-gpu", "--disable-quic"] });
 const desktop = { width: 1280, height: 800 };
 const phone = { width: 390, height: 844 };
 const page = await browser.newPage({ viewport: desktop });
-page.setDefaultTimeout(60_000);
+page.setDefaultTimeout(patienceMs);
 
+/** The node whose console is open. */
+let node = 0;
+const signedIn = new Set();
 const problems = [];
 page.on("pageerror", (error) => problems.push(`script error: ${error.stack}`));
 page.on("dialog", (dialog) => problems.push("markup was executed") && dialog.dismiss());
 page.on("console", (message) => /Content Security Policy|Trusted/.test(message.text()) && problems.push(message.text()));
-page.on("request", (request) => new URL(request.url()).host === FOLLOWER || problems.push(`outside request: ${request.url()}`));
+page.on("request", (request) => new URL(request.url()).host === admins[node] || problems.push(`outside request: ${request.url()}`));
 
 const main = page.getByRole("main");
 const modal = page.getByRole("dialog");
 const see = (text, within = main) => within.getByText(text).first().waitFor();
 const follow = (name, within = main) => within.getByRole("link", { name, exact: true }).first().click();
 const press = (name, within = main) => within.getByRole("button", { name, exact: true }).first().click();
-const open = (name) => follow(name, page.getByRole("navigation"));
+const titled = (name) => main.getByRole("heading", { level: 1, name, exact: true }).waitFor();
 const rowOf = (text) => main.getByRole("row").filter({ hasText: text }).first();
 
 const firstRow = () => main.getByRole("row").nth(1);
+
+async function open(name, title = name) {
+  await follow(name, page.getByRole("navigation"));
+  await titled(title);
+}
+
+/** Confirms the open dialog, which closes once its action has succeeded. */
+async function confirm(name) {
+  await press(name, modal);
+  await modal.waitFor({ state: "hidden" });
+}
+
+/** Asks the API until its response is accepted. */
+async function eventually(route, accept) {
+  for (const deadline = Date.now() + patienceMs; ;) {
+    const response = await fetch(`http://${admins[node]}/api/v1${route}`, { headers: { Authorization: `Bearer ${TOKEN}` } });
+    const body = await response.json();
+    if (response.ok && accept(body)) return body;
+    assert.ok(Date.now() < deadline, `${route}: ${JSON.stringify(body)}`);
+    await delay(200);
+  }
+}
+
+/** A loaded machine can cause an election, so the leader is looked up whenever it matters. */
+const leader = async () => (await eventually("/cluster?node=leader", (c) => !c.stale)).node_id;
+
+/** Opens a node's console. Each node is an origin of its own, with its own session. */
+async function goTo(id) {
+  await page.goto("about:blank");
+  await page.goto(`http://${admins[(node = id)]}/ui/`);
+}
 
 /** Checks the current page at both widths. */
 async function look(name) {
@@ -38,7 +76,7 @@ async function look(name) {
       return document.documentElement.scrollWidth;
     });
     if (width > viewport.width) problems.push(`${name}${suffix}: the page is ${width} pixels wide`);
-    if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path: `${MORTARMQ_SCREENSHOTS}/${name}${suffix}.png`, fullPage: viewport === phone && !await modal.count() });
+    if (MORTARMQ_SCREENSHOTS) await page.screenshot({ path: `${MORTARMQ_SCREENSHOTS}/${name}${suffix}.png`, fullPage: !await modal.count() });
   }
 }
 
@@ -54,7 +92,6 @@ async function signIn(token) {
 
 async function findKey(topic, key) {
   await open("Find");
-  await main.getByRole("heading", { name: "Find" }).waitFor();
   await main.getByLabel("Topic").fill(topic);
   await page.keyboard.press("Tab");
   await page.keyboard.press("Tab");
@@ -75,20 +112,23 @@ async function limitTheLargestTopic() {
   await see("Retention time: use a time with a unit", modal);
   await modal.getByLabel("Retention time").fill("3d");
   await see("Messages older than 3d will be deleted", modal);
+  assert.equal(await modal.getByRole("alert").count(), 0, "the error outlasts its correction");
   assert.ok(await modal.getByRole("button", { name: "Save" }).isDisabled());
   await modal.getByLabel("I understand").check();
   await look("topic-settings");
-  await press("Save", modal);
+  await confirm("Save");
   await main.getByText("3 d", { exact: true }).waitFor();
   await rowOf("billing").waitFor();
   await look("topic");
 }
 
 async function tailTheTopic() {
-  await press("Messages");
+  await follow("Messages");
   await see("50 messages");
   await press("Load older");
   await see("100 messages");
+  const times = await main.locator("td[data-label=Stored]").allInnerTexts();
+  assert.deepEqual(times, times.toSorted().reverse(), "the newest message is not the first");
   await look("messages");
   await press("Live tail");
   await main.getByText("live", { exact: true }).waitFor();
@@ -128,11 +168,14 @@ async function rescueAnOrder() {
   await see("Searched 1 dead letter");
   await see("card declined", rowOf("order-1042"));
   await look("dead-letters");
-  await press("Redrive");
+  await main.locator("mark").click();
+  await see("card declined", modal);
+  await look("dead-letter");
+  await press("Redrive", modal);
   await see("1 message will be published again", modal);
   await see("Other groups will skip the copy", modal);
   await look("redrive");
-  await press("Redrive", modal);
+  await confirm("Redrive");
   await see("redriven", rowOf("order-1042"));
   await findKey("orders", "order-1042");
   await see("2 messages");
@@ -142,25 +185,25 @@ async function rescueAnOrder() {
 }
 
 async function manageAGroup() {
-  await open("Groups");
+  await open("Groups", "Consumer groups");
   await look("groups");
   await follow("shipping");
   await press("Pause");
-  await press("Pause", modal);
+  await confirm("Pause");
   await see("paused");
   await press("Reset");
   await see(/will receive [\d,]+ messages again/, modal);
   await look("reset");
   await page.keyboard.press("Escape");
   await press("Resume");
-  await press("Resume", modal);
+  await confirm("Resume");
   await see("stable");
   await see("ops", rowOf("shop@test"));
   await press("Settings");
   await modal.getByLabel("Retry delays").fill("5s, 1m");
   await modal.getByLabel("Attempts").fill("5");
   await look("group-settings");
-  await press("Save", modal);
+  await confirm("Save");
   await see("5 s, then 1 min each");
   await look("group");
 }
@@ -178,18 +221,18 @@ async function manageATopic() {
   await press("Publish");
   await modal.getByLabel("Value", { exact: true }).fill("a test message");
   await look("publish");
-  await press("Publish", modal);
-  await see("as sequence 1", page);
-  await press("Messages");
-  await see("a test message");
-  await follow("scratch");
+  await confirm("Publish");
+  await follow("Messages");
+  await see("a test message", rowOf("0/1"));
+  await follow("Summary");
   await press("Delete");
   await see("This deletes 1 message", modal);
   assert.ok(await modal.getByRole("button", { name: "Delete topic" }).isDisabled());
   await page.keyboard.type("scratch");
   await page.keyboard.press("Enter");
-  await see("Deleted topic scratch", page);
-  await main.getByRole("heading", { name: "Topics" }).waitFor();
+  await titled("Topics");
+  await rowOf("orders").waitFor();
+  await rowOf("scratch").waitFor({ state: "detached" });
 }
 
 async function showMarkup() {
@@ -213,22 +256,42 @@ async function showMarkup() {
   await page.keyboard.press("Escape");
 }
 
-async function checkTheOverview() {
-  if (MORTARMQ_SCREENSHOTS) await page.waitForTimeout(30_000); // fills the charts
-  const history = page.waitForResponse((response) => response.url().endsWith("/history?node=leader"));
-  await open("Overview");
-  const { samples } = await (await history).json();
-  assert.ok(samples.some((s) => s.published_per_s > 0 && s.acknowledged_per_s > 0 && s.latency), "the charts open without the leader's history");
-  await see("leader", rowOf(`Node ${LEADER_ID}`));
-  await see("follower", rowOf("this console"));
-  await see("Largest topics");
-  assert.equal(await main.getByRole("note").count(), 0, "a healthy cluster has a warning");
-  await look("overview");
+/** Opens a node's console, which must start with the leader's history and no warning. Returns an idle topic's figures. */
+async function figuresOn(id) {
+  const busy = ({ samples = [] }) => samples.some((s) => s.published_per_s > 0 && s.acknowledged_per_s > 0 && s.latency);
+  await eventually("/history?node=leader", busy);
+  await Promise.all([
+    page.waitForResponse((r) => r.url() === `http://${admins[id]}/api/v1/history?node=leader` && r.json().then(busy, () => false)),
+    goTo(id).then(() => signedIn.has(id) || signIn(TOKEN)),
+  ]);
+  signedIn.add(id);
+  await see(`Node ${id}`, rowOf("this console"));
+  await see("Healthy", page);
+  await main.getByRole("note").first().waitFor({ state: "detached" });
+  await follow(MARKUP);
+  await see("stable", rowOf(MARKUP));
+  return `${await main.locator(".tiles").innerText()} ${await rowOf(MARKUP).innerText()}`;
+}
+
+/** An idle topic's size can still change once, when it is flushed, so a difference has to last to count. */
+async function compareTheNodes() {
+  for (const deadline = Date.now() + patienceMs; ;) {
+    const figures = new Set();
+    for (const id of admins.keys()) figures.add(await figuresOn(id));
+    if (figures.size === 1) return;
+    assert.ok(Date.now() < deadline, `the nodes differ: ${[...figures].join(" and ")}`);
+  }
 }
 
 async function watchAFailover() {
-  process.kill(Number(LEADER_PID), "SIGKILL");
-  await see("unreachable", rowOf(`Node ${LEADER_ID}`));
+  const old = await leader();
+  await goTo((old + 1) % admins.length);
+  await see("leader", rowOf(`Node ${old}`));
+  await see("follower", rowOf("this console"));
+  await see("Largest topics");
+  await look("overview");
+  process.kill(pids[old], "SIGKILL");
+  await see("unreachable", rowOf(`Node ${old}`));
   await see(/Node \d became the leader/);
   await see("Degraded", page);
   await press("Theme", page);
@@ -237,11 +300,13 @@ async function watchAFailover() {
 }
 
 try {
-  await page.goto(`http://${FOLLOWER}/ui/`);
+  const follower = (await leader() + 1) % admins.length;
+  await goTo(follower);
   await signIn("wrong");
   await see("The token is not valid");
   await look("sign-in");
   await signIn(TOKEN);
+  signedIn.add(follower);
   await see("Healthy", page);
   await limitTheLargestTopic();
   await tailTheTopic();
@@ -252,7 +317,7 @@ try {
   await open("Connections");
   await see("ops", rowOf("shop@test"));
   await look("connections");
-  await checkTheOverview();
+  await compareTheNodes();
   await watchAFailover();
   assert.deepEqual(problems, []);
 } catch (error) {
