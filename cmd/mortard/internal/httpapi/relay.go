@@ -3,18 +3,20 @@ package httpapi
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/mortarmq/mortarmq/internal/access"
+	"github.com/mortarmq/mortarmq/internal/connlimit"
 )
 
 // A GET with the parameter node is served by that node. The request travels over the peer connections, because the
@@ -28,11 +30,14 @@ const (
 	// RelayPrefix starts a relayed request. It is as long as the token digest that starts a forwarded Kafka request.
 	RelayPrefix = "mortarmq http api relay, form 1\n"
 
-	// maxRelays bounds a node's relayed requests in progress. Others wait.
-	maxRelays    = 16
+	// maxRelays bounds the requests in progress from this node to one other. A user gets half, and others wait.
+	maxRelays = 16
+	// maxServed bounds the requests that this node serves for others, which go on when their client has left. A user
+	// gets half, and others are declined. It leaves half of a peer connection's calls to forwarded Kafka requests.
+	maxServed    = 32
 	relayTimeout = requestTimeout + time.Second
-	// leaderPoll is how often a request to the leader checks that the node still leads.
-	leaderPoll = 250 * time.Millisecond
+	// relayPoll is how often a request checks for a free slot, and that the leader that it asks still leads.
+	relayPoll = 50 * time.Millisecond
 )
 
 // Peers connects the API to the other nodes of a cluster.
@@ -46,21 +51,24 @@ type Peers struct {
 	Exposed bool
 }
 
-// relayedRequest follows RelayPrefix. The response is a status of two bytes and the body.
+// relayedRequest follows RelayPrefix. The response is the status, a space, the content type, a newline and the body.
 type relayedRequest struct {
 	URI       string
 	Identity  access.Identity
+	User      string
 	UserAgent string
 	// Token is withheld from exposed connections. A request that turns out to need it is declined.
 	Token    []byte
 	Withheld bool
 }
 
-// relay sends requests to other nodes.
+// relay sends requests to other nodes, and counts those from them.
 type relay struct {
 	Peers
 	nodes func() map[int]string
-	slots chan struct{}
+	// sent has a *connlimit.Shares for each node id, so that a node that hangs delays no request to another.
+	sent   sync.Map
+	served connlimit.Shares
 }
 
 // describeNodeParam adds the parameter to every GET. The handlers never see it.
@@ -101,14 +109,10 @@ func (y *relay) serve(w http.ResponseWriter, r *http.Request, who *caller) bool 
 		}
 		return asked != leaderNode
 	}
-	status, contentType := int(binary.BigEndian.Uint16(response)), problemType
-	if status == http.StatusOK {
-		contentType = "application/json"
-	}
-	w.Header().Set("Content-Type", contentType)
+	w.Header().Set("Content-Type", response.header.Get("Content-Type"))
 	w.Header().Set(viaHeader, strconv.Itoa(y.Self))
-	w.WriteHeader(status)
-	_, _ = w.Write(response[2:]) // fails only if the client has gone
+	w.WriteHeader(response.status)
+	_, _ = w.Write(response.body) // fails only if the client has gone
 	return true
 }
 
@@ -118,29 +122,30 @@ func (y *relay) resolve(asked string) (int, *huma.ErrorModel) {
 	}
 	id, err := strconv.ParseUint(asked, 10, 16)
 	if _, known := y.nodes()[int(id)]; err != nil || !known && int(id) != y.Self {
-		return 0, problem(http.StatusUnprocessableEntity, "node is %.32q: use leader, or an id from %s/cluster", asked, Prefix)
+		return 0, problem(http.StatusUnprocessableEntity,
+			"node is %.32q: use leader, or an id from %s/cluster", asked, Prefix)
 	}
 	return int(id), nil
 }
 
-func (y *relay) call(r *http.Request, who *caller, node int, whileLeader bool) ([]byte, error) {
+func (y *relay) call(r *http.Request, who *caller, node int, whileLeader bool) (*relayedResponse, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), relayTimeout)
 	defer cancel()
 	if whileLeader {
 		go func() {
 			defer cancel()
 			for ctx.Err() == nil && y.Leader() == node {
-				time.Sleep(leaderPoll)
+				time.Sleep(relayPoll)
 			}
 		}()
 	}
-	select {
-	case y.slots <- struct{}{}:
-		defer func() { <-y.slots }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	user := who.User()
+	release, err := y.reserve(ctx, node, user)
+	if err != nil {
+		return nil, err
 	}
-	request := relayedRequest{URI: r.URL.RequestURI(), Identity: who.Identity(), UserAgent: who.userAgent}
+	defer release()
+	request := relayedRequest{URI: r.URL.RequestURI(), Identity: who.Identity(), User: user, UserAgent: who.userAgent}
 	if request.Withheld = y.Exposed && who.token != ""; !request.Withheld {
 		request.Token = []byte(who.token)
 	}
@@ -149,10 +154,25 @@ func (y *relay) call(r *http.Request, who *caller, node int, whileLeader bool) (
 		return nil, err
 	}
 	response, err := y.Call(ctx, node, append([]byte(RelayPrefix), text...))
-	if err == nil && (len(response) < 2 || http.StatusText(int(binary.BigEndian.Uint16(response))) == "") {
-		err = errors.New("the response has no status")
+	if err != nil {
+		return nil, err
 	}
-	return response, err
+	return decodeResponse(response)
+}
+
+// reserve waits until user may send another request to node.
+func (y *relay) reserve(ctx context.Context, node int, user string) (release func(), err error) {
+	entry, _ := y.sent.LoadOrStore(node, new(connlimit.Shares))
+	for slots := entry.(*connlimit.Shares); ; {
+		if _, ok := slots.Acquire(user, maxRelays); ok {
+			return func() { slots.Release(user) }, nil
+		}
+		select {
+		case <-time.After(relayPoll):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 }
 
 // withheldKey holds an *atomic.Bool in the context of a request that came without its token. A handler that needs the
@@ -169,19 +189,28 @@ func needToken(ctx context.Context) error {
 }
 
 // ServeRelayed serves a request from another node, which has checked where it came from. This node's grants apply.
-// It reports false if the request cannot be read, its user is unknown here, or it needs a token that was withheld.
+// It reports false if the request cannot be read, its token is not the same user's here, that user has too many in
+// progress, or it needs a token that was withheld.
 func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, served bool) {
 	// As under net/http, a handler's panic must not end the process. It recurs, and is logged, on the other node.
 	defer func() { served = recover() == nil && served }()
 	var request relayedRequest
-	if json.Unmarshal(bytes.TrimPrefix(text, []byte(RelayPrefix)), &request) != nil || !strings.HasPrefix(request.URI, Prefix) {
+	text = bytes.TrimPrefix(text, []byte(RelayPrefix))
+	if json.Unmarshal(text, &request) != nil || !strings.HasPrefix(request.URI, Prefix) {
 		return nil, false
 	}
+	// A node without tokens, as in the rolling restart that introduces them, would give every user all grants.
 	session, known := a.opts.Gate.Access.Resume(request.Identity, "http")
-	if !known || !session.HasGrants() {
+	if !known || session.User() != request.User || !session.HasGrants() {
 		return nil, false
 	}
-	who := &caller{Session: session, token: string(request.Token), remote: request.Identity.Addr, userAgent: request.UserAgent}
+	if _, ok := a.relay.served.Acquire(request.User, maxServed); !ok {
+		return nil, false
+	}
+	defer a.relay.served.Release(request.User)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	who := &caller{session, string(request.Token), request.Identity.Addr, request.UserAgent}
 	ctx = context.WithValue(ctx, callerKey{}, who)
 	var needed atomic.Bool
 	if request.Withheld {
@@ -191,23 +220,36 @@ func (a *API) ServeRelayed(ctx context.Context, text []byte) (response []byte, s
 	if err != nil {
 		return nil, false
 	}
-	w := &relayedResponse{header: http.Header{}, bytes: binary.BigEndian.AppendUint16(nil, http.StatusOK)}
+	w := &relayedResponse{header: http.Header{}, status: http.StatusOK}
 	a.mux.ServeHTTP(w, r)
-	return w.bytes, !needed.Load() && w.header.Get("Location") == ""
+	return w.encode(), !needed.Load() && w.header.Get("Location") == ""
 }
 
-// relayedResponse is a ResponseWriter that encodes a response for the other node.
+// relayedResponse is a ResponseWriter that keeps a response for the other node.
 type relayedResponse struct {
 	header http.Header
-	bytes  []byte
+	status int
+	body   []byte
 }
 
-func (w *relayedResponse) Header() http.Header { return w.header }
-func (w *relayedResponse) WriteHeader(status int) {
-	binary.BigEndian.PutUint16(w.bytes, uint16(status))
-}
+func (w *relayedResponse) Header() http.Header    { return w.header }
+func (w *relayedResponse) WriteHeader(status int) { w.status = status }
 
 func (w *relayedResponse) Write(b []byte) (int, error) {
-	w.bytes = append(w.bytes, b...)
+	w.body = append(w.body, b...)
 	return len(b), nil
+}
+
+func (w *relayedResponse) encode() []byte {
+	return append(fmt.Appendf(nil, "%d %s\n", w.status, w.header.Get("Content-Type")), w.body...)
+}
+
+func decodeResponse(b []byte) (*relayedResponse, error) {
+	head, body, complete := bytes.Cut(b, []byte("\n"))
+	code, contentType, _ := strings.Cut(string(head), " ")
+	status, _ := strconv.Atoi(code)
+	if !complete || status < http.StatusOK || http.StatusText(status) == "" {
+		return nil, errors.New("the response has no status")
+	}
+	return &relayedResponse{http.Header{"Content-Type": {contentType}}, status, body}, nil
 }
