@@ -50,7 +50,7 @@ export function live(signal, load, { once, every = () => (once ? undefined : ref
 
 /** @param {boolean | undefined} stale */
 export const leaderlessNotice = (stale) =>
-  stale && notice("warn", "No leader responded, so these are this node's own figures. They may be out of date.");
+  stale && notice("warn", "These are this node's own figures, not the leader's. They may be out of date.");
 
 /** @param {{unreachable?: Unreachable[], skipped_replica_groups?: Unreachable[]}} response */
 export const unreachableNotices = ({ unreachable = [], skipped_replica_groups: skipped = [] }) => [
