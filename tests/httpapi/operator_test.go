@@ -71,6 +71,12 @@ func TestMessages_AreListedNewestFirstAndFollowed(t *testing.T) {
 	c.refused(list+"after=_w", "", http.StatusUnprocessableEntity, "not a cursor")
 	c.refused(list+"partitions=4", "", http.StatusNotFound, "UNKNOWN_PARTITION")
 	c.refused("GET topics/missing/messages", "", http.StatusNotFound, "UNKNOWN_TOPIC")
+
+	c.ok("DELETE topics/t", "")
+	c.ok("PUT topics/t", `{"partitions":3}`)
+	for _, name := range []string{"after", "before"} {
+		c.refused(list+name+"="+first.get(name), "", http.StatusUnprocessableEntity, "a deleted one")
+	}
 }
 
 func TestMessages_OfASpreadTopicAreMerged(t *testing.T) {
@@ -128,6 +134,11 @@ func TestSearch_CoversDeadLettersAndTheirErrors(t *testing.T) {
 	c.ok("GET dead-letters/g?contains=timeout", "", "dead_letters.#=1", "dead_letters.0.value=resize cat.png")
 	c.ok("GET topics/$dlq.g/messages?contains=timeout&value_bytes=10", "",
 		"messages.#=1", "messages.0.dead_letter.value=resize cat", "messages.0.value_bytes=14")
+	// A filter that cannot be parsed must not select everything.
+	for _, filter := range []string{"contains=100%", "key=%zz", "topic=t%"} {
+		c.refused("POST dead-letters/g/redrive?"+filter, "", http.StatusUnprocessableEntity, "%25")
+	}
+	c.ok("GET dead-letters/g?contains=a;b&node=leader", "", "dead_letters.#=0", "scanned=2")
 	c.ok("POST dead-letters/g/redrive?contains=dog", "", "redriven=1", "left=1")
 }
 
@@ -178,6 +189,8 @@ func TestNode_AFollowerRelaysToTheLeaderWithTheCallersGrants(t *testing.T) {
 			t.Errorf("the sample of %s was repeated", seen)
 		}
 	}
+	root.ok("GET history?topic=missing", "", "samples.#=0")
+	root.ok("GET history?topic=secret&group=missing", "", "samples.#=0")
 	outsider.eventually("GET history?after=5s&node=leader", "samples.0.due=0")
 	outsider.ok("GET topics?node=leader", "", "total=0", "stale=false")
 	outsider.refused("GET "+group+"?node=leader", "", http.StatusForbidden, "ACCESS_DENIED")

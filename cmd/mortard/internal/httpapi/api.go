@@ -146,6 +146,10 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
+	if refusal := normalizeQuery(r.URL); refusal != nil {
+		writeProblem(w, refusal)
+		return
+	}
 	if a.relay.serve(w, r, who) {
 		return
 	}

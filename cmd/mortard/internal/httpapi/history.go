@@ -40,7 +40,7 @@ type historyInput struct {
 }
 
 type history struct {
-	Samples []sample `json:"samples" doc:"Oldest first; 5 s apart, or up to 50 s on a broker with many partitions"`
+	Samples []sample `json:"samples" doc:"Oldest first; 5 s apart, or up to 50 s on a broker with many partitions. Empty for an unknown topic or group"`
 }
 
 type sample struct {
@@ -73,11 +73,14 @@ func (a *API) getHistory(ctx context.Context, in *historyInput) (history, error)
 	if !who.sees("*", "*") {
 		sel.Visible = who.sees
 	}
-	_, _ = a.monitor.Census(ctx) // it may add a sample; without one, the earlier ones are still of use
+	out := history{Samples: []sample{}}
+	// The census may add a sample. If it fails, the earlier ones are still of use.
+	if census, err := a.monitor.Census(ctx); err == nil && in.Topic != "" && !census.Has(sel.Name) {
+		return out, nil
+	}
 	if !after.IsZero() {
 		after = after.Add(time.Millisecond - 1) // the caller knows a sample's time to the millisecond
 	}
-	out := history{Samples: []sample{}}
 	for _, p := range a.monitor.Points(sel, after) {
 		s := sample{msgjson.Time(p.Time), rounded(p.Published), rounded(p.Acknowledged), p.Due, nil, p.Partial}
 		if p.Latency.Count > 0 && in.Topic == "" {

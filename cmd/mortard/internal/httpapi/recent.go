@@ -65,7 +65,11 @@ func (a *API) listRecent(ctx context.Context, c *client.Client, in *recentInput)
 		return out, err
 	}
 	out.Messages = []storedMessage{}
-	ranges, err := in.ranges(ctx, c, until, &out)
+	ends, err := in.ends(ctx, c, until)
+	if err != nil {
+		return out, err
+	}
+	ranges, err := in.ranges(ends, &out)
 	if err != nil {
 		return out, err
 	}
@@ -103,7 +107,7 @@ func (a *API) listRecent(ctx context.Context, c *client.Client, in *recentInput)
 		return out, nil
 	}
 	remaining := scanner.Remaining()
-	if out.Before = encodeCursor(remaining); in.After != "" {
+	if out.Before = encodeCursor(ends.Topic().ID, remaining); in.After != "" {
 		for _, r := range remaining {
 			out.Skipped += r.Last - r.Start + 1
 		}
@@ -111,32 +115,38 @@ func (a *API) listRecent(ctx context.Context, c *client.Client, in *recentInput)
 	return out, nil
 }
 
-// ranges returns what the request covers. If it has to look up where the partitions end, it notes that in out.
-func (in *recentInput) ranges(ctx context.Context, c *client.Client, until time.Time, out *recentPage) (
-	[]client.PartitionRange, error,
-) {
-	seen, err := decodeCursor("after", in.After)
+// ends returns a closed reader, which knows the topic and where its partitions end. It needs no leader.
+func (in *recentInput) ends(ctx context.Context, c *client.Client, until time.Time) (*client.Reader, error) {
+	opts := client.ReaderOptions{From: client.Latest(), Partitions: in.Partitions, StopAtEnd: true}
+	switch {
+	case in.Before != "": // only the topic is needed
+		opts.Partitions = []uint16{0}
+	case !until.IsZero():
+		opts.From = client.AtTime(until)
+	}
+	r, err := c.NewReader(ctx, in.Topic, opts)
+	if err == nil {
+		r.Close()
+	}
+	return r, err
+}
+
+// ranges returns what the request covers. If that reaches to the partitions' ends, it notes them in out.
+func (in *recentInput) ranges(ends *client.Reader, out *recentPage) ([]client.PartitionRange, error) {
+	topic := ends.Topic().ID
+	seen, err := decodeCursor(topic, "after", in.After)
 	if err != nil {
 		return nil, err
 	}
-	ranges, err := decodeCursor("before", in.Before)
+	ranges, err := decodeCursor(topic, "before", in.Before)
 	if err != nil {
 		return nil, err
 	}
 	if in.Before == "" {
-		opts := client.ReaderOptions{From: client.Latest(), Partitions: in.Partitions, StopAtEnd: true}
-		if !until.IsZero() {
-			opts.From = client.AtTime(until)
-		}
-		r, err := c.NewReader(ctx, in.Topic, opts)
-		if err != nil {
-			return nil, err
-		}
-		r.Close()
-		if ranges, out.Stale = r.Ranges(), r.Stale(); len(ranges) > maxMerged {
+		if ranges, out.Stale = ends.Ranges(), ends.Stale(); len(ranges) > maxMerged {
 			return nil, invalid("the topic has %d partitions: choose at most %d of them", len(ranges), maxMerged)
 		}
-		out.After = encodeCursor(ranges)
+		out.After = encodeCursor(topic, ranges)
 		for i, r := range ranges {
 			ranges[i].Start, ranges[i].Last = 1, min(max(r.Start, 1)-1, r.Last)
 		}

@@ -44,6 +44,13 @@ type Census struct {
 	topicPartitions, groupPartitions int
 }
 
+// Has reports whether the topic or group existed.
+func (c *Census) Has(name Name) bool {
+	_, topic := c.Topics[name.Topic]
+	_, group := c.Groups[name]
+	return topic && name.Group == "" || group
+}
+
 // lifetime is how long requests share c.
 func (c *Census) lifetime() time.Duration {
 	return min(time.Duration(1+(c.topicPartitions+c.groupPartitions)/partitionsPerSecond)*time.Second, maxAge)
