@@ -115,7 +115,7 @@ func TestCluster_ALeaderOutOfReachIsNamed(t *testing.T) {
 	for _, c := range []struct{ admin, args, says string }{
 		{harness.LastingAddr() + "," + follower, "topics list", "node 0 (mq0.example:7188) is the leader, but its admin port is unreachable"},
 		{harness.LastingAddr() + "," + follower, "topics describe orders", "node 0 (mq0.example:7188) is the leader, but its admin port is unreachable"},
-		{follower, "topics describe orders", "node 0 (mq0.example:7188) is the leader: run this command on its host"},
+		{follower, "topics describe orders", "node 0 (mq0.example:7188) is the leader: add its admin address to --admin"},
 	} {
 		r := mortarmq(t, "", append(strings.Fields(c.args), "--admin", c.admin)...)
 		if r.code != exit.OK || !strings.Contains(r.stderr, c.says) {

@@ -141,6 +141,7 @@ func TestRun_BadArgumentsExitWith2(t *testing.T) {
 		{"topics update t --retention 1us", "--retention"},
 		{"topics update t --unset lease", "unknown setting"},
 		{"groups update g --topic t --lease 1m --unset lease", "cannot be used together"},
+		{"groups update g --topic t --lease 1m --unset lease_ms", "cannot be used together"},
 		{"pub t v --header trace", "use name=value"},
 		{"pub t v --compression rar", "zstd"},
 		{"sub t --partition 0 --group g", "cannot be used with --group"},

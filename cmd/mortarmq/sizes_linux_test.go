@@ -54,6 +54,8 @@ func TestSizesAndNames_AppearOnATerminalAndInJSONButNotInPipes(t *testing.T) {
 		}
 	}
 	mortarmq(t, "", "topics", "list", "--sort", "age").want(t, exit.Usage, "")
+	old := adminServing(t, func(*http.Request) string { return `[{` + a + `}]` })
+	mortarmq(t, "", "topics", "list", "--sort", "size", "--admin", old).want(t, exit.Refused, "")
 }
 
 func TestConnections_ListsAllPagesAndOutlastsAnUnreachableNode(t *testing.T) {
@@ -69,13 +71,13 @@ func TestConnections_ListsAllPagesAndOutlastsAnUnreachableNode(t *testing.T) {
 		return `{"connections":[` + strings.Join(rows, ",") + `]}`
 	})
 	starting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, "starting", http.StatusServiceUnavailable)
+		http.Error(w, `{"status":503,"detail":"starting"}`, http.StatusServiceUnavailable)
 	}))
 	defer starting.Close()
 	r := mortarmq(t, "", "connections", "app", "--admin", starting.Listener.Addr().String()+","+node)
 	last := regexp.MustCompile(regexp.QuoteMeta(node) + "\tapp1000\tann\t\ttcp\t0\t0\t0\n$")
 	if r.code != exit.Unreachable || strings.Count(r.stdout, "\n") != total || !last.MatchString(r.stdout) ||
-		!strings.Contains(r.stderr, "starting") {
+		!strings.Contains(r.stderr, "Unavailable: starting") {
 		t.Errorf("exit code %d, %d lines, %s", r.code, strings.Count(r.stdout, "\n"), r.stderr)
 	}
 }

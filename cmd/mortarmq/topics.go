@@ -182,6 +182,12 @@ and the size of one copy on disk (disk_bytes).`,
 		if err != nil {
 			return err
 		}
+		if *sortBy != "name" && slices.ContainsFunc(list.Rows, func(t stat.Topic) bool {
+			messages, _ := sizeOf(&t, !list.Unsized)
+			return !messages.known
+		}) {
+			return exit.Refusedf("the broker does not report sizes: upgrade it, or leave out --sort")
+		}
 		slices.SortStableFunc(list.Rows, order)
 		return admin.PrintListing(inv, list, func(t *stat.Topic) topicRow {
 			messages, size := sizeOf(t, !list.Unsized)

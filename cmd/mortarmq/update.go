@@ -117,6 +117,9 @@ func (s namedSettings) patch(all []setting, unset []string) ([]byte, error) {
 	patch, flags := maps.Clone(s), flagNames(all)
 	for _, name := range unset {
 		i := slices.Index(flags, strings.TrimSpace(name))
+		if i < 0 { // the name that describe prints
+			i = slices.IndexFunc(all, func(s setting) bool { return string(s.key) == strings.TrimSpace(name) })
+		}
 		switch {
 		case i < 0:
 			return nil, exit.Usagef("--unset: unknown setting %q: use %s", name, strings.Join(flags, ", "))

@@ -183,6 +183,6 @@ func (c Client) whyNoLeader(err error) string {
 	if hosts, err := c.inv.AdminHosts(); err == nil && len(hosts) > 1 {
 		leader += ", but its admin port is unreachable"
 	}
-	return leader + ": run this command on its host, or forward its admin port with ssh -L and set --admin or " +
-		invocation.EnvAdmin
+	return leader + ": add its admin address to --admin or " + invocation.EnvAdmin +
+		". If that port is private, forward it with ssh -L, or run this command on its host"
 }

@@ -28,7 +28,7 @@ type Connection struct {
 }
 
 // WhenEmpty explains an empty table.
-func (Connection) WhenEmpty() string { return "no connections" }
+func (Connection) WhenEmpty() string { return "no connections to the nodes in --admin" }
 
 // Connections lists the connections of every node in --admin whose client, user or address contains a text. If some
 // nodes fail, it returns those of the others with the error.

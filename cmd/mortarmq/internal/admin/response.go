@@ -3,6 +3,7 @@ package admin
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/cmd/internal/cli"
 	"github.com/mortarmq/mortarmq/cmd/internal/exit"
 	"github.com/mortarmq/mortarmq/cmd/mortarmq/internal/invocation"
 )
@@ -97,6 +99,10 @@ func (t *transport) get(ctx context.Context, target string) (r response, err err
 
 // errorMessage returns the status and, if it is short text, the body of an error response.
 func errorMessage(body []byte, status string) string {
+	var problem struct{ Detail string } // the HTTP API's errors
+	if json.Unmarshal(body, &problem) == nil && problem.Detail != "" {
+		body = []byte(cli.EscapeControls(problem.Detail))
+	}
 	if text := strings.TrimSpace(string(body)); text != "" && len(text) <= maxErrorText && utf8.ValidString(text) {
 		return fmt.Sprintf("%s: %s", status, text)
 	}
