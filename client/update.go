@@ -38,6 +38,9 @@ func (c *Client) UpdateTopic(ctx context.Context, name string, patch []byte) err
 // The error is ErrUnknownGroup for a missing group, and ErrInvalidGroupSettings for invalid settings.
 func (c *Client) UpdateGroup(ctx context.Context, topic, group string, patch []byte) error {
 	_, err := c.declareGroup(ctx, "update", topic, group, &protocol.Declare{Flags: mergeFlags, Settings: patch})
+	if validateGroup(topic, group) != nil { // an invalid name has the code of an old broker's refusal
+		return err
+	}
 	return explainMerge(err, fmt.Sprintf("group %q of topic %q", group, topic), `SetGroup or "mortarmq groups set"`)
 }
 

@@ -21,3 +21,12 @@ func TestUpdate_SaysThatTheBrokerIsTooOld(t *testing.T) {
 		t.Errorf("the next request: %v", err)
 	}
 }
+
+func TestUpdate_BlamesAnInvalidGroupNameNotTheBroker(t *testing.T) {
+	c, ctx := dialFake(t, newFakeBroker(t)), testContext(t)
+	for _, err := range []error{c.UpdateGroup(ctx, "orders", "a b", []byte(`{}`)), c.PauseGroup(ctx, "orders", "a b")} {
+		if !errors.Is(err, protocol.CodeMalformedPayload) || errors.Is(err, ErrBrokerTooOld) {
+			t.Errorf("got %v", err)
+		}
+	}
+}
