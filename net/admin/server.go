@@ -68,7 +68,7 @@ func New(opts Options) *Server {
 		ConnContext:    connlimit.ConnContext,
 		ReadTimeout:    10 * time.Second,
 		IdleTimeout:    time.Minute,
-		MaxHeaderBytes: 16 << 10,
+		MaxHeaderBytes: 64 << 10, // a list of messages takes two cursors of up to 16 KiB each
 		ErrorLog:       slog.NewLogLogger(opts.Logger.Handler(), slog.LevelDebug),
 	}
 	return s

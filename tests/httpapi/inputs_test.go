@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -76,4 +77,13 @@ func TestAPI_LargeIDsAreAlsoStrings(t *testing.T) {
 	if got := c.eventually("GET dead-letters/g32", "open=1").get("dead_letters.0.producer_id_str"); got == "" || got[0] < '1' || got[0] > '9' {
 		t.Errorf("producer_id_str is %q", got)
 	}
+}
+
+func TestAPI_InvalidNamesAndLongURLsAreTheCallersFault(t *testing.T) {
+	t.Parallel()
+	c := callerOf(t, start(t, map[string]any{}), "")
+	c.ok("PUT topics/t", `{"partitions":1}`)
+	c.refused("PATCH topics/t/groups/a%20b", `{"settings":{}}`, http.StatusUnprocessableEntity, "group name")
+	long := strings.Repeat("0", 16<<10)
+	c.refused("GET topics/t/messages?before="+long+"&after="+long, "", http.StatusUnprocessableEntity, "not a cursor")
 }
