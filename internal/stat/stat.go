@@ -101,22 +101,22 @@ type Group struct {
 // for them. MaxAttempts is 0 where there is no maximum; RetryDelaysMs are the times before the second, third, ... attempt,
 // the last of which repeats. A broadcast group has neither strategy nor retries.
 type GroupSettings struct {
-	Broadcast     bool    `json:"broadcast" doc:"Every member gets every message, without retries"`
-	LeaseMs       int64   `json:"lease_ms" doc:"How long a delivery may stay unacknowledged"`
-	MaxAttempts   int     `json:"max_attempts" doc:"Attempts before a dead letter; 0 is unlimited"`
-	Ordered       bool    `json:"ordered" doc:"One message at a time per partition, or with shared per key"`
-	Retry         string  `json:"retry,omitempty" doc:"exponential, rocketmq or list"`
-	RetryDelaysMs []int64 `json:"retry_delays_ms,omitempty" doc:"Before the second and later attempts; the last repeats"`
-	Start         string  `json:"start" doc:"Where the group began: earliest or latest"`
-	Strategy      string  `json:"strategy,omitempty" doc:"How partitions are assigned: sticky, averagely or circle"`
-	HandoverMs    int64   `json:"handover_ms,omitempty" doc:"How long a rebalance waits for running handlers"`
-	IdleExpiryMs  int64   `json:"idle_expiry_ms,omitempty" doc:"The group is deleted after this long without members"`
+	Broadcast     bool    `json:"broadcast"`
+	LeaseMs       int64   `json:"lease_ms"`
+	MaxAttempts   int     `json:"max_attempts"`
+	Ordered       bool    `json:"ordered"`
+	Retry         string  `json:"retry,omitempty"`
+	RetryDelaysMs []int64 `json:"retry_delays_ms,omitempty"`
+	Start         string  `json:"start"`
+	Strategy      string  `json:"strategy,omitempty"`
+	HandoverMs    int64   `json:"handover_ms,omitempty"`
+	IdleExpiryMs  int64   `json:"idle_expiry_ms,omitempty"`
 
-	Shared     bool     `json:"shared,omitempty" doc:"A work queue: members take single messages of all partitions"`
-	MaxMembers int      `json:"max_members,omitempty" doc:"The member limit, if it is not the default"`
-	Tags       []string `json:"tags,omitempty" doc:"Messages without one of these tags are skipped"`
-	Paused     bool     `json:"paused,omitempty" doc:"Nothing is delivered"`
-	MaxAgeMs   int64    `json:"max_age_ms,omitempty" doc:"Messages older than this are skipped"`
+	Shared     bool     `json:"shared,omitempty"`
+	MaxMembers int      `json:"max_members,omitempty"`
+	Tags       []string `json:"tags,omitempty"`
+	Paused     bool     `json:"paused,omitempty"`
+	MaxAgeMs   int64    `json:"max_age_ms,omitempty"`
 }
 
 // Member is a member of a Group, and an element of /groups/NAME.

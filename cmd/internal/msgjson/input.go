@@ -22,17 +22,17 @@ import (
 type NewMessage struct {
 	_ struct{} `additionalProperties:"true"`
 
-	Key         json.RawMessage `json:"key,omitempty" doc:"A string; any other JSON stands for its own text"`
-	KeyBase64   json.RawMessage `json:"key_base64,omitempty" doc:"A string: a binary key"`
-	Value       json.RawMessage `json:"value,omitempty" doc:"A string; null for a null value; any other JSON stands for its own text"`
-	ValueBase64 json.RawMessage `json:"value_base64,omitempty" doc:"A string: a binary value"`
-	Headers     json.RawMessage `json:"headers,omitempty" doc:"An object, a list of [name, value] pairs, or a list of objects with name and value or value_base64"`
-	Tag         json.RawMessage `json:"tag,omitempty" doc:"A string or a number"`
-	ID          json.RawMessage `json:"id,omitempty" doc:"A string or a number; it does not deduplicate"`
-	ProducedAt  json.RawMessage `json:"produced_at,omitempty" doc:"A time with a zone, or Unix seconds (10 digits) or milliseconds (13 digits)"`
-	DelayMs     json.RawMessage `json:"delay_ms,omitempty" doc:"A number up to 3456000000: groups get the message this long after it is stored"`
-	NullValue   json.RawMessage `json:"null_value,omitempty" doc:"true: the value is null, not empty"`
-	EmptyKey    json.RawMessage `json:"empty_key,omitempty" doc:"true: the key is empty, not absent"`
+	Key         json.RawMessage `json:"key,omitempty"`
+	KeyBase64   json.RawMessage `json:"key_base64,omitempty"`
+	Value       json.RawMessage `json:"value,omitempty"`
+	ValueBase64 json.RawMessage `json:"value_base64,omitempty"`
+	Headers     json.RawMessage `json:"headers,omitempty"`
+	Tag         json.RawMessage `json:"tag,omitempty"`
+	ID          json.RawMessage `json:"id,omitempty"`
+	ProducedAt  json.RawMessage `json:"produced_at,omitempty"`
+	DelayMs     json.RawMessage `json:"delay_ms,omitempty"`
+	NullValue   json.RawMessage `json:"null_value,omitempty"`
+	EmptyKey    json.RawMessage `json:"empty_key,omitempty"`
 }
 
 var (

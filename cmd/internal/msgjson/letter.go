@@ -8,14 +8,14 @@ type DeadLetter struct {
 	Topic        string `json:"topic" doc:"Where the message was published"`
 	TopicID      uint16 `json:"topic_id" doc:"The id that this topic had"`
 	Partition    uint16 `json:"partition" doc:"The message's partition"`
-	Source       uint64 `json:"source_sequence" doc:"Its position there; 0 for an undecided transaction"`
-	Reason       string `json:"reason" doc:"nack, expired, connection, rejected or undecided"`
+	Source       uint64 `json:"source_sequence" doc:"The message's sequence; 0 for an undecided transaction"`
+	Reason       string `json:"reason"`
 	Attempts     uint16 `json:"attempts" doc:"Failed deliveries, or checks of a transaction"`
 	Published    string `json:"published" doc:"When the message was stored, in RFC 3339"`
 	Ended        string `json:"ended" doc:"When it was dead-lettered"`
 	ProducerID   uint64 `json:"producer_id" doc:"0 unless its producer was idempotent"`
-	ProducerSeq  uint64 `json:"producer_seq" doc:"That producer's number for the message"`
-	State        string `json:"state" doc:"open or redriven"`
+	ProducerSeq  uint64 `json:"producer_seq" doc:"The producer's number for the message"`
+	State        string `json:"state"`
 	ReplicaGroup string `json:"replica_group,omitempty" doc:"With spread topics: where the dead letter is"`
 	Error        string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure"`
 	Content

@@ -21,7 +21,7 @@ import (
 const schemaPrefix = "#/components/schemas/"
 
 // Complete returns the document to publish. mismatches, which tests check, name what this package describes and derived
-// lacks.
+// lacks, and what both describe.
 func Complete(derived *huma.OpenAPI) (published *huma.OpenAPI, mismatches []string, err error) {
 	text, err := json.Marshal(derived)
 	if err != nil {
@@ -56,6 +56,7 @@ func describeTypes(schemas object, registry huma.Registry) (mismatches []string)
 		mismatches = append(mismatches, addUnexported(schema, t, schemas)...)
 		for _, part := range withEmbedded(t) {
 			delete(unused, part.String())
+			mismatches = append(mismatches, describedTwice(part)...)
 			for field, addition := range types[part.String()].fields {
 				if property := schema.at("properties", field); property != nil {
 					maps.Copy(property, addition)
@@ -67,6 +68,20 @@ func describeTypes(schemas object, registry huma.Registry) (mismatches []string)
 	}
 	for name := range unused {
 		mismatches = append(mismatches, "no operation uses the type "+name)
+	}
+	return mismatches
+}
+
+// describedTwice names the fields of t whose doc tag this package replaces. Only those of huma's own types may be.
+func describedTwice(t reflect.Type) (mismatches []string) {
+	if t.PkgPath() == reflect.TypeFor[huma.ErrorModel]().PkgPath() {
+		return nil
+	}
+	for field := range t.Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if field.Tag.Get("doc") != "" && types[t.String()].fields[name]["description"] != nil {
+			mismatches = append(mismatches, fmt.Sprintf("%s.%s is described twice: remove its doc tag", t, field.Name))
+		}
 	}
 	return mismatches
 }

@@ -54,7 +54,7 @@ var usages = map[string]usage{
 	"update-topic":    {tagTopics, needsAdmin + " A shorter retention removes messages permanently."},
 	"delete-topic":    {tagTopics, needsAdmin},
 	"add-partitions":  {tagTopics, needsAdmin + " A key's later messages may then overtake its earlier ones."},
-	"purge-partition": {tagTopics, needsAdmin},
+	"purge-partition": {tagTopics, needsAdmin + " The body needs either `before` or `\"all\": true`."},
 
 	"publish": {tagMessages, "Needs `publish` on the topic. If one message is invalid, none is stored. " +
 		"After a status of 429, 503 or 504, some may be stored. A repeated request stores them again."},
@@ -87,6 +87,8 @@ const namePattern = `^[^.*>#\x00-\x20\x7f-\xa0]+(\.[^.*>#\x00-\x20\x7f-\xa0]+)*$
 
 const nameRules = " bytes of UTF-8 in dot-separated parts, without `*`, `>`, `#`, spaces or control characters."
 
+var cursor = object{"pattern": "^[A-Za-z0-9_-]*$"}
+
 // parameters are keyed by "location name" for all operations, or by "operation name" for one. A doc tag takes
 // precedence over the description of the first kind.
 var parameters = map[string]object{
@@ -105,11 +107,14 @@ var parameters = map[string]object{
 	"list-connections contains": doc("Only connections whose address, name or user contains this text"),
 	"find key":                  doc("The key to find").example("order-7"),
 	"find since":                doc("Only messages stored at or after an RFC 3339 time, or an age such as 90m"),
-	"find until":                doc("Only messages stored before such a time or age"),
+	"find until":                doc("Only messages stored before an RFC 3339 time, or an age such as 90m"),
+	"list-messages before":      cursor,
+	"list-messages after":       cursor,
 	"list-dead-letters reason":  doc("Only dead letters with this reason"),
 	"list-dead-letters state":   doc("Only dead letters in this state. Default: both"),
-	"redrive reason":            doc("Only this reason. Undecided transactions need it, or `sequence`"),
-	"redrive limit":             doc("The most messages to republish; 0 is all").with("default", 0),
+	"redrive reason": doc("Only dead letters with this reason. " +
+		"Undecided transactions are redriven only if it or `sequence` selects them"),
+	"redrive limit": doc("The most messages to republish; 0 is all").with("default", 0),
 }
 
 // patches are the request bodies that share a Go type but not a schema.

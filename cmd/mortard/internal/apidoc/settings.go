@@ -70,7 +70,7 @@ var topicSettings = []setting{{
 }, {
 	name: "compact_max_lag_ms", flag: "compact-max-lag", kafka: metadata.ConfigMaxCompactionLag, change: changeable,
 	values: integers(1, math.MaxInt64), fallback: metadata.MaxCompactionLagMs,
-	meaning: "An uncompacted message of this age starts a pass; more than 1 day counts as 1 day.",
+	meaning: "An uncompacted message of this age starts compaction; more than 1 day counts as 1 day.",
 }, {
 	name: "compact_tombstone_ms", flag: "compact-tombstone", kafka: metadata.ConfigDeleteRetention, change: changeable,
 	values: integers(0, math.MaxInt64), fallback: metadata.MaxCompactionLagMs,
@@ -78,7 +78,7 @@ var topicSettings = []setting{{
 }, {
 	name: "max_key_bytes", flag: "max-key-bytes", change: raiseOnly,
 	values: zeroOr(protocol.MaxKeyLen, math.MaxUint16), fallback: protocol.MaxKeyLen,
-	meaning: "The longest key from a Kafka producer; 0 is the default. " +
+	meaning: "The longest key from a Kafka producer; 0 means 255. " +
 		"Above 255, consumers of protocol version 1 are refused.",
 }, {
 	name: "kafka", flag: "kafka-config", change: changeable,
@@ -195,7 +195,7 @@ func retrySchedules(names ...string) values {
 func tagFilters() values {
 	tag := typed("string").and(object{"minLength": 1, "maxLength": batch.MaxTagLen})
 	schema := listOf(tag).and(object{"maxItems": metadata.MaxFilterTags, "x-max-bytes": metadata.MaxFilterBytes})
-	return values{schema, "list of strings", fmt.Sprintf("%d tags of 1 to %d bytes, and %d bytes in all; "+
+	return values{schema, "list of strings", fmt.Sprintf("up to %d tags of 1 to %d bytes, and %d bytes in all; "+
 		"no control characters, `||` or lone `*`", metadata.MaxFilterTags, batch.MaxTagLen, metadata.MaxFilterBytes)}
 }
 
@@ -203,5 +203,5 @@ func kafkaConfigs() values {
 	const most = 2048
 	schema := typed("object").and(object{"additionalProperties": typed("string"), "x-max-bytes": most})
 	return values{schema.example(object{metadata.ConfigMaxMessageBytes: "1048576"}), "object",
-		fmt.Sprintf("%d bytes, as lines of `name=value`", most)}
+		fmt.Sprintf("up to %d bytes, counted as lines of `name=value`", most)}
 }

@@ -27,8 +27,9 @@ var (
 	partition = doc("The partition's number, from 0")
 	holder    = doc("With a spread topic: the replica group that holds it")
 	timestamp = object{"format": "date-time"}
-	// unsigned is for ids that can exceed the int64 that huma declares.
-	unsigned = object{"format": "uint64"}
+	// unsigned is for random ids, half of which exceed the int64 that huma declares. Client generators read an integer
+	// of this format into 32 bits, and a number into a type that can hold it.
+	unsigned = object{"type": "number", "format": "uint64"}
 )
 
 var clusterTypes = map[string]goType{
@@ -62,7 +63,7 @@ var clusterTypes = map[string]goType{
 		"topics":        doc("The number of topics"),
 		"groups":        doc("The number of consumer groups"),
 		"published":     doc("Messages published since this node started"),
-		"bytes":         doc("The size of their keys and values"),
+		"bytes":         doc("The size of the keys and values of `published`"),
 		"acknowledged":  doc("Acknowledgements of all groups since this node started"),
 		"dead_lettered": doc("Messages dead-lettered since this node started"),
 	}},

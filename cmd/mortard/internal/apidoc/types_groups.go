@@ -10,7 +10,7 @@ var (
 
 var groupTypes = map[string]goType{
 	"httpapi.groupList": {"A page of consumer groups", fields{
-		"groups": doc("The groups by name and topic, without `members` and `partitions`"),
+		"groups": doc("The groups in the order of `sort`, without `members` and `partitions`"),
 		"total":  total,
 	}},
 	"httpapi.groupState":  {"A consumer group in a list", fields{"member_count": memberCount}},
@@ -54,10 +54,10 @@ var groupTypes = map[string]goType{
 		"start":           doc("Where the group began").enum("earliest", "latest"),
 	})},
 	"stat.Member": {"A member of a consumer group", fields{
-		"member":           unsigned.doc("The member's id"),
+		"member":           doc("The member's id"),
 		"assignment_epoch": doc("The epoch of the assignment that the member should have"),
 		"installed_epoch":  doc("The epoch of the assignment that it has confirmed"),
-		"ownership_epoch":  unsigned.doc("The highest ownership epoch of its partitions, or 0 if it has none"),
+		"ownership_epoch":  doc("The highest ownership epoch of its partitions, or 0 if it has none"),
 		"lag":              doc("The largest lag of its partitions"),
 		"connected":        doc("False while the member may still reconnect"),
 		"addr":             doc("Where it is connected from, as host:port"),
@@ -66,8 +66,8 @@ var groupTypes = map[string]goType{
 	}},
 	"stat.GroupPartition": {"A consumer group's position in one partition", fields{
 		"partition":       partition,
-		"member":          unsigned.doc("The member that owns the partition, or 0"),
-		"ownership_epoch": unsigned.doc("A number that rises with each new owner"),
+		"member":          doc("The member that owns the partition, or 0"),
+		"ownership_epoch": doc("A number that rises with each new owner"),
 		"installed":       doc("Whether the owner has confirmed the assignment"),
 		"ack_floor":       doc("The sequence up to which every message is finished"),
 		"last_seq":        doc("The partition's last committed sequence"),

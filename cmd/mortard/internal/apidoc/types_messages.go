@@ -100,7 +100,6 @@ var messageTypes = map[string]goType{
 		"state": doc("`filtered`: passed over for its tag, its age or its redrive. " +
 			"`skipped`: the group began after it, or was reset past it. `dropped`: it ended without a dead letter. " +
 			"`finished`: it will not be delivered again, and the broker no longer knows why").enum(traceStates()...),
-		"member":       unsigned,
 		"last_failure": doc("How the last failed attempt ended").enum(failureReasons...),
 		"at":           timestamp,
 	}},

@@ -10,7 +10,7 @@ var (
 
 var topicTypes = map[string]goType{
 	"httpapi.topicList": {"A page of topics", fields{
-		"topics": doc("The topics by name, without `partition_stats`"),
+		"topics": doc("The topics in the order of `sort`, without `partition_stats`"),
 		"total":  total,
 	}},
 	"httpapi.topicState": {about: "A topic with its settings and counters. A setting that is absent has its default"},
@@ -32,7 +32,7 @@ var topicTypes = map[string]goType{
 		"compaction": doc("Present if the topic is or was compacted"),
 
 		"produced":  doc("Messages published since this node started, without duplicates"),
-		"bytes":     doc("The size of their keys and values"),
+		"bytes":     doc("The size of the keys and values of `produced`"),
 		"delivered": doc("Acknowledgements of all consumer groups since this node started"),
 		"dropped":   doc("Messages that were rejected or used up their attempts since this node started"),
 		"dlq":       doc("Those of `dropped` that reached a dead-letter topic"),
@@ -60,7 +60,7 @@ var topicTypes = map[string]goType{
 	"stat.RetentionHold": {"A consumer group whose unfinished messages are kept beyond the retention limits", fields{
 		"group":    doc("The consumer group"),
 		"messages": doc("The messages that are kept for it"),
-		"bytes":    doc("Their size"),
+		"bytes":    doc("The size of the messages that are kept for it"),
 		"members":  doc("The number of its members"),
 	}},
 	"stat.Share": {"The partitions of a spread topic that one replica group holds", fields{
@@ -95,6 +95,6 @@ var topicTypes = map[string]goType{
 	}},
 	"httpapi.growRequest":  {"A new partition count", fields{"count": object{}.example(8)}},
 	"httpapi.growResult":   {about: "The partitions are added, unless this was a dry run"},
-	"httpapi.purgeRequest": {about: "Which messages to remove"},
+	"httpapi.purgeRequest": {"Which messages to remove", fields{"before": object{}.example(2)}},
 	"httpapi.purgeResult":  {about: "The messages are removed, unless this was a dry run"},
 }

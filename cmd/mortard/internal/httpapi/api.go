@@ -66,7 +66,9 @@ func New(opts Options) *API {
 	config := huma.DefaultConfig("MortarMQ HTTP API", "1")
 	config.CreateHooks, config.DocsPath, config.SchemasPath = nil, "", "" // the default documentation page loads from a CDN
 	config.OpenAPIPath = ""                                               // see serveDocument
-	config.Info.Description = "Topics, groups, messages and dead letters. Requests need the same tokens and grants as on the client port."
+	config.Info.Description = "Topics, groups, messages and dead letters. " +
+		"Requests need the same tokens and grants as on the client port. " +
+		"The URL and the headers may have 64 KiB together; beyond that the status is 431, in plain text."
 	config.Transformers = []huma.Transformer{trimErrors}
 	config.Servers = []*huma.Server{{URL: Prefix}}
 	config.Components.SecuritySchemes = map[string]*huma.SecurityScheme{"token": {Type: "http", Scheme: "bearer"}}

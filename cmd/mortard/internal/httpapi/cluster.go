@@ -24,12 +24,12 @@ type cluster struct {
 	IOBackend    string      `json:"io_backend"`
 	Healthy      bool        `json:"healthy"`
 	State        string      `json:"state"`
-	LeaderID     int         `json:"leader_id" doc:"-1 if no leader is known"`
+	LeaderID     int         `json:"leader_id"`
 	LeaderEpoch  uint32      `json:"leader_epoch"`
 	QuorumState  string      `json:"quorum_state" enum:"healthy,soft,read_only"`
 	FeatureLevel uint16      `json:"feature_level"`
 	Connections  int64       `json:"connections"`
-	Nodes        []nodeState `json:"nodes" doc:"Empty on a standalone broker"`
+	Nodes        []nodeState `json:"nodes"`
 	Totals       totals      `json:"totals" doc:"Over the topics and groups that the caller may see"`
 	Latency      *latency    `json:"latency,omitempty" doc:"From publish to acknowledgement over the last minute; only the leader has it"`
 	View
@@ -38,9 +38,9 @@ type cluster struct {
 type nodeState struct {
 	NodeID      int      `json:"node_id"`
 	ClientAddr  string   `json:"client_addr"`
-	Reachable   bool     `json:"reachable" doc:"From the node that responded"`
+	Reachable   bool     `json:"reachable"`
 	DiskFull    bool     `json:"disk_full"`
-	LagBytes    *float64 `json:"lag_bytes,omitempty" doc:"The leader reports all nodes, a follower only itself"`
+	LagBytes    *float64 `json:"lag_bytes,omitempty"`
 	FlushMs     *float64 `json:"flush_ms,omitempty"`
 	RoundTripMs *float64 `json:"round_trip_ms,omitempty"`
 }
@@ -48,7 +48,7 @@ type nodeState struct {
 type totals struct {
 	Topics       int    `json:"topics"`
 	Groups       int    `json:"groups"`
-	Published    uint64 `json:"published" doc:"Since this node started, like bytes, acknowledged and dead_lettered"`
+	Published    uint64 `json:"published"`
 	Bytes        uint64 `json:"bytes"`
 	Acknowledged uint64 `json:"acknowledged"`
 	DeadLettered uint64 `json:"dead_lettered"`
@@ -139,7 +139,7 @@ type connectionList struct {
 type connection struct {
 	ID        uint64 `json:"id"`
 	Addr      string `json:"addr"`
-	User      string `json:"user" doc:"Empty until the client has authenticated"`
+	User      string `json:"user"`
 	Client    string `json:"client" maxLength:"128" doc:"The client's own name, Kafka or RocketMQ client id, or User-Agent"`
 	Transport string `json:"transport"`
 	Version   uint8  `json:"protocol_version"`

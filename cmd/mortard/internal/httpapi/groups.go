@@ -83,8 +83,8 @@ func noGroup(in *GroupPath) error {
 }
 
 type newGroup struct {
-	Start    string          `json:"start,omitempty" enum:"earliest,latest" doc:"Default: earliest"`
-	Settings json.RawMessage `json:"settings,omitempty" doc:"An object of group settings, such as shared, tags or max_attempts. The settings that a GET returns are accepted"`
+	Start    string          `json:"start,omitempty" enum:"earliest,latest"`
+	Settings json.RawMessage `json:"settings,omitempty"`
 }
 
 type createGroupInput struct {
@@ -147,7 +147,7 @@ func deleteGroup(ctx context.Context, c *client.Client, in *GroupPath) (Outcome,
 
 type resetRequest struct {
 	To        string  `json:"to" maxLength:"64" doc:"earliest, latest, a sequence, an RFC 3339 time, or an age such as 90m"`
-	Partition *uint16 `json:"partition,omitempty" maximum:"65534" doc:"Default: all partitions"`
+	Partition *uint16 `json:"partition,omitempty" maximum:"65534"`
 	Force     bool    `json:"force,omitempty" doc:"Reset even if the group has members"`
 	DryRun    bool    `json:"dry_run,omitempty"`
 

@@ -35,7 +35,7 @@ type LetterQuery struct {
 	Topic        string `query:"topic" doc:"Only messages from this topic"`
 	Key          string `query:"key" doc:"Only messages with this key"`
 	Contains     string `query:"contains" maxLength:"255" doc:"Only messages with this text in the key, the value or the error. Case is ignored"`
-	Reason       string `query:"reason" doc:"nack, expired, connection, rejected or undecided"`
+	Reason       string `query:"reason"`
 	Since        string `query:"since" doc:"Dead-lettered at or after an RFC 3339 time, or an age such as 90m"`
 	Until        string `query:"until" doc:"Dead-lettered before such a time or age"`
 	ReplicaGroup string `query:"replica_group" maxLength:"255" doc:"With spread topics: only this replica group. Each numbers its own dead letters"`
@@ -92,7 +92,7 @@ func (a *API) letterStores(ctx context.Context, c *client.Client, group string, 
 type listLettersInput struct {
 	Group string `path:"group" maxLength:"255"`
 	LetterQuery
-	State     string `query:"state" enum:"open,redriven" doc:"Default: both"`
+	State     string `query:"state" enum:"open,redriven"`
 	From      uint64 `query:"from" doc:"The sequence to start at"`
 	FromGroup string `query:"from_replica_group" maxLength:"255" doc:"With spread topics: the replica group to start in"`
 	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
@@ -163,7 +163,7 @@ func (a *API) listLetters(ctx context.Context, c *client.Client, in *listLetters
 type redriveInput struct {
 	Group string `path:"group" maxLength:"255"`
 	LetterQuery
-	Limit         uint64 `query:"limit" doc:"Default: all"`
+	Limit         uint64 `query:"limit"`
 	DryRun        bool   `query:"dry_run" doc:"Count what would happen, and change nothing"`
 	OnlyThisGroup bool   `query:"only_this_group" doc:"The topic's other groups skip the messages. Kafka consumers and readers still see them"`
 }

@@ -34,7 +34,7 @@ type storedMessage struct {
 // originalMessage is the message in a dead letter.
 type originalMessage struct {
 	Topic    string `json:"topic" doc:"Where the message was published"`
-	Reason   string `json:"reason" doc:"nack, expired, connection, rejected or undecided"`
+	Reason   string `json:"reason"`
 	Attempts uint16 `json:"attempts" doc:"Failed deliveries"`
 	Error    string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure"`
 	msgjson.Content
@@ -109,12 +109,12 @@ func browse(ctx context.Context, c *client.Client, in *browseInput) (messagePage
 type findInput struct {
 	TopicPath
 	Key       string `query:"key"`
-	KeyBase64 string `query:"key_base64" doc:"For a key that is not text"`
+	KeyBase64 string `query:"key_base64" doc:"The key to find in base64, if it is not text"`
 	ID        string `query:"id" doc:"The message id. Give either a key or an id"`
-	Since     string `query:"since" doc:"An RFC 3339 time, or an age such as 90m"`
+	Since     string `query:"since"`
 	Until     string `query:"until"`
 	Limit     int    `query:"limit" minimum:"1" maximum:"1000" default:"100"`
-	Continue  string `query:"continue" doc:"From the previous response"`
+	Continue  string `query:"continue" doc:"From the previous response: continue that search"`
 }
 
 type findResult struct {
@@ -156,7 +156,7 @@ type traceInput struct {
 	TopicPath
 	Partition uint16 `path:"partition" maximum:"65534"`
 	Sequence  uint64 `path:"sequence" minimum:"1"`
-	Group     string `query:"group" maxLength:"255" doc:"Default: all groups, which needs a grant for all of them"`
+	Group     string `query:"group" maxLength:"255" doc:"Only this consumer group. Default: all groups, which needs a grant for all of them"`
 }
 
 type messageTrace struct {
@@ -171,13 +171,13 @@ type messageTrace struct {
 
 type groupTrace struct {
 	Group       string `json:"group" doc:"The consumer group"`
-	State       string `json:"state" doc:"Such as waiting, in-flight, retrying, acknowledged or dead-lettered"`
+	State       string `json:"state"`
 	Paused      bool   `json:"paused,omitempty" doc:"The group is paused"`
 	Member      uint64 `json:"member,omitempty" doc:"The member that holds the message"`
 	MemberStr   string `json:"member_str,omitempty" doc:"member in decimal; the number may exceed 2^53"`
 	Addr        string `json:"addr,omitempty" doc:"Where that member is connected from"`
 	Failures    int    `json:"failures,omitempty" doc:"Failed attempts"`
-	LastFailure string `json:"last_failure,omitempty" doc:"nack, expired, connection or rejected"`
+	LastFailure string `json:"last_failure,omitempty"`
 	At          string `json:"at,omitempty" doc:"When the state will change, or when the message was dead-lettered"`
 	DeadLetter  uint64 `json:"dead_letter,omitempty" doc:"The sequence in the group's dead-letter topic"`
 	Error       string `json:"error,omitempty" doc:"The last reason that a consumer gave for a failure. It needs a consume grant"`

@@ -28,7 +28,7 @@ func (newMessage) Schema(r huma.Registry) *huma.Schema {
 
 type publishRequest struct {
 	Messages  []newMessage `json:"messages" minItems:"1" maxItems:"1000" nullable:"false"`
-	Partition *uint16      `json:"partition,omitempty" maximum:"65534" doc:"Default: by key, or in turn"`
+	Partition *uint16      `json:"partition,omitempty" maximum:"65534"`
 }
 
 type publishInput struct {
@@ -37,7 +37,7 @@ type publishInput struct {
 }
 
 type publishResult struct {
-	Messages []position `json:"messages" doc:"In the order of the request"`
+	Messages []position `json:"messages"`
 	Warnings []string   `json:"warnings,omitempty" doc:"About fields that were ignored; the messages are stored all the same"`
 }
 

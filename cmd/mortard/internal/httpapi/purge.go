@@ -14,7 +14,7 @@ type purgeRequest struct {
 
 type purgeInput struct {
 	TopicPath
-	Partition uint16 `path:"partition" maximum:"65534" doc:"The partition's number, from 0"`
+	Partition uint16 `path:"partition" maximum:"65534"`
 	Body      purgeRequest
 }
 

@@ -134,11 +134,11 @@ func (a *API) maxAttempts(ctx context.Context, p *GroupPath) int {
 }
 
 type ackRequest struct {
-	Receipts []string `json:"receipts" maxItems:"100" nullable:"false" doc:"From receive"`
+	Receipts []string `json:"receipts" maxItems:"100" nullable:"false"`
 }
 
 type nackRequest struct {
-	Receipts []string `json:"receipts" maxItems:"100" nullable:"false" doc:"From receive"`
+	Receipts []string `json:"receipts" maxItems:"100" nullable:"false"`
 	Error    string   `json:"error,omitempty" doc:"Why the messages failed. Its first KiB is shown by trace and stored with a dead letter"`
 }
 
@@ -149,7 +149,7 @@ type ackInput struct {
 
 type nackInput struct {
 	GroupPath
-	Then    string `query:"then" enum:"retry,retry-now,dead-letter" default:"retry" doc:"retry follows the group's schedule"`
+	Then    string `query:"then" enum:"retry,retry-now,dead-letter" default:"retry" doc:"What happens to the messages next. retry follows the group's schedule"`
 	DelayMs int    `query:"delay_ms" minimum:"0" maximum:"86400000" doc:"With retry: the time until the next attempt. 0 follows the group's schedule"`
 	Body    nackRequest
 }

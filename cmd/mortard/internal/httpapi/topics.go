@@ -83,8 +83,8 @@ func (a *API) getTopic(ctx context.Context, in *TopicPath) (topicState, error) {
 }
 
 type newTopic struct {
-	Partitions uint16          `json:"partitions,omitempty" maximum:"65534" doc:"It can only be raised later. Default: the broker's partition_default_count"`
-	Settings   json.RawMessage `json:"settings,omitempty" doc:"An object of topic settings, such as retention_ms or index"`
+	Partitions uint16          `json:"partitions,omitempty" maximum:"65534"`
+	Settings   json.RawMessage `json:"settings,omitempty"`
 }
 
 type createTopicInput struct {
@@ -115,7 +115,7 @@ func createTopic(ctx context.Context, c *client.Client, in *createTopicInput) (O
 }
 
 type settingsPatch struct {
-	Settings json.RawMessage `json:"settings" doc:"An object of the settings to change; null restores a default"`
+	Settings json.RawMessage `json:"settings"`
 }
 
 type updateTopicInput struct {
