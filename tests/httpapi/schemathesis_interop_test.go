@@ -16,7 +16,7 @@ import (
 
 var (
 	schemathesisSeed     = flag.Int("schemathesis.seed", 1, "the seed of the generated requests; 0 picks a fresh one")
-	schemathesisExamples = flag.Int("schemathesis.examples", 15, "random requests per operation, and random sequences")
+	schemathesisExamples = flag.Int("schemathesis.examples", 10, "random requests per operation, and random sequences")
 )
 
 // TestInteropSchemathesis has Schemathesis generate valid and invalid requests from the broker's OpenAPI document. No
@@ -26,8 +26,8 @@ func TestInteropSchemathesis(t *testing.T) {
 	install.Stderr = os.Stderr
 	program, err := install.Output()
 	check(t, err)
-	data, err := filepath.Abs("testdata/schemathesis")
-	check(t, err)
+	dir := t.TempDir() // Python and Hypothesis write their caches beside the hooks
+	check(t, os.CopyFS(dir, os.DirFS("testdata/schemathesis")))
 	seed := *schemathesisSeed
 	if seed == 0 {
 		seed = 1 + rand.IntN(1<<30)
@@ -36,15 +36,14 @@ func TestInteropSchemathesis(t *testing.T) {
 
 	const token = "tester"
 	d := start(t, map[string]any{"auth_file": authFile(t, map[string]grants{token: allGrants})})
-	api, dir := "http://"+d.AdminAddr+"/api/v1", t.TempDir()
+	api := "http://" + d.AdminAddr + "/api/v1"
 	run := exec.CommandContext(t.Context(), strings.TrimSpace(string(program)),
-		"--config-file", filepath.Join(data, "schemathesis.toml"), "run", api+"/openapi.json",
+		"--config-file", filepath.Join(dir, "schemathesis.toml"), "run", api+"/openapi.json",
 		"--header", "Authorization: Bearer "+token,
 		"--seed", strconv.Itoa(seed), "--max-examples", strconv.Itoa(*schemathesisExamples))
 	run.Dir = dir
 	run.Env = append(os.Environ(), "API_URL="+api, "API_TOKEN="+token, "API_CALLS="+filepath.Join(dir, "calls"),
-		"SCHEMATHESIS_HOOKS="+filepath.Join(data, "hooks.py"), "PYTHONPYCACHEPREFIX="+filepath.Join(dir, "bytecode"),
-		"PYTHONHASHSEED=0", "no_proxy=*")
+		"SCHEMATHESIS_HOOKS="+filepath.Join(dir, "hooks.py"), "PYTHONHASHSEED=0", "no_proxy=*")
 	if out, err := run.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

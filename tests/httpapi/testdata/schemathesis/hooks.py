@@ -3,6 +3,7 @@
 import os
 import time
 from typing import Any
+from urllib.parse import quote
 
 import requests
 import schemathesis
@@ -12,6 +13,11 @@ from schemathesis import Case, HookContext, Response
 CHANGING = {"update-topic", "add-partitions", "purge-partition", "update-group", "reset-group", "redrive"}
 DELETING = {"delete-topic", "delete-group"}
 SETTLING = {"acknowledge", "fail", "extend"}
+# The body field with which an operation sets a partition count.
+WIDENING = {"create-topic": "partitions", "add-partitions": "count"}
+MAX_PARTITIONS = 16
+# A longer query value could take the URL beyond the 64 KiB that the document allows.
+MAX_QUERY_BYTES = 18_000
 MAX_WAIT_MS = 30_000
 PATIENCE_S = 60
 
@@ -28,6 +34,7 @@ class Broker:
 
     def __init__(self) -> None:
         self.session = requests.Session()
+        self.session.trust_env = False
         self.session.headers["Authorization"] = "Bearer " + os.environ["API_TOKEN"]
         # The operation that last changed the data, or None while it is intact.
         self.changed_by: str | None = "start"
@@ -87,6 +94,9 @@ def before_call(_context: HookContext, case: Case, _kwargs: dict[str, Any]) -> N
     # An operation sees its own changes, so that they add up.
     if broker.changed_by not in (None, operation) or broker.changed_by in DELETING:
         broker.seed()
+    for name, value in (case.query or {}).items():
+        if isinstance(value, str) and len(quote(value, safe="", errors="replace")) > MAX_QUERY_BYTES:
+            case.query[name] = value[: MAX_QUERY_BYTES // 12]  # an encoded character takes up to 12 bytes
     if operation == "receive":
         broker.publish()
         # A long wait would only use up the test's time.
@@ -111,7 +121,12 @@ def after_call(_context: HookContext, case: Case, response: Response) -> None:
         broker.receipts = []
     if response.status_code != 200:
         return
-    if operation in CHANGING | DELETING:
+    partitions = case.body.get(WIDENING[operation]) if operation in WIDENING and isinstance(case.body, dict) else None
+    if partitions and partitions > MAX_PARTITIONS:
+        # On a busy machine, later requests that visit tens of thousands of partitions could time out.
+        broker.must("DELETE", "/".join(case.formatted_path.split("/")[:3]))
+        broker.changed_by = "delete-topic"
+    elif operation in CHANGING | DELETING:
         broker.changed_by = operation
     elif operation == "receive":  # a member that holds messages stays, and their number is limited
         receipts = [message["receipt"] for message in response.json()["messages"]]
