@@ -217,8 +217,12 @@ func (m *TraceResult) Decode(result []byte) error {
 		})
 	}
 	if r.err == nil && r.off < len(result)-1 {
+		start := r.off
 		for i := range m.Groups {
 			m.Groups[i].Error = r.bytes("error", int(r.u16("error_len")), 0, MaxNackError, 2)
+		}
+		if r.err == nil && len(m.Groups) > 0 && r.off-start == 2*len(m.Groups) {
+			r.fail("error_len", start, "is 0 for every group, so the errors must be left out")
 		}
 	}
 	if r.err == nil && r.off == len(result)-1 && TraceState(result[r.off]) >= TraceCompacted {
