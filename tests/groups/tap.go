@@ -100,6 +100,8 @@ func frames(b []byte, do func(op protocol.Op, payload []byte) error) (rest []byt
 func (t *tap) sending(op protocol.Op, payload []byte, list *[]event) error {
 	r := request{op: op}
 	switch op {
+	case protocol.OpIdentify: // it has no response
+		return nil
 	case protocol.OpAck:
 		var a protocol.Ack
 		if err := a.Decode(payload); err != nil {
