@@ -112,7 +112,7 @@ UNIT = $$(go list ./... | grep -v /tests/)
 PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
 # Tests that need programs take those that were just built.
-unit unit-short unit-long race smoke crash crash-race kafka soak-interop docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+unit unit-short unit-long race smoke crash crash-race kafka soak-interop soak-long docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
 # Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
 # test keep the default, so this isn't for `crash`.
@@ -177,7 +177,7 @@ crash-race: build build-race ## repeat the process tests with the race detector
 kafka: build ## run franz-go, sarama and kafka-go against real brokers
 	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 $(SKIP_SMOKE) ./...
 
-compat compat-api interop-go: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+compat compat-api interop-go soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
 
 # -v shows what was skipped, and why.
 compat: $(APIDIFF) ## check APIs, data, clients and upgrades against every release: make compat [ARGS='-run Data']
@@ -237,9 +237,12 @@ dist: $(NFPM) ## build packages, archives and checksums in dist/: make dist [VER
 soak: ## stress-test failover, crashes, groups and histories with random seeds (report in bin/failover.json): make soak [DURATION=30m] [SEED=n] [ARGS='--race --only groups']
 	@mkdir -p $(BIN)
 	go run ./tests/crash/cmd/soak --duration $(or $(DURATION),10m) --report $(BIN)/failover.json $(ARGS)
-	$(if $(ARGS),,$(MAKE) soak-frameworks)
+	$(if $(ARGS),,$(MAKE) soak-long soak-frameworks)
 
-.PHONY: soak-frameworks
+.PHONY: soak-long soak-frameworks
+soak-long: build $(APIDIFF) ## plant breaks for the release guard, use up all topic ids and cut more connections (make soak without ARGS includes it)
+	go test -vet=off -v -tags=uring,interop -count=1 -timeout 1h -run '^TestSoak' $(call packages-with,TestSoak)
+
 soak-frameworks: build ## run Flink and Spring exactly once through kills; needs a JDK and Maven (make soak without ARGS includes it)
 	go test -C $(KAFKA_TESTS) -vet=off -v -tags=uring,interop -count=1 -timeout 1h -run '^TestSoak' .
 

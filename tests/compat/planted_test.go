@@ -49,7 +49,7 @@ var plantings = []struct {
 }
 
 // The guard runs in a child process, whose go commands see the planted breaks through an overlay. The working tree is not changed.
-func TestInteropGuard_ReportsPlantedBreaks(t *testing.T) {
+func TestSoakGuard_ReportsPlantedBreaks(t *testing.T) {
 	needSource(t, oldest)
 	for _, p := range plantings {
 		t.Run(p.name, func(t *testing.T) {

@@ -4,7 +4,7 @@ package compat
 
 import "testing"
 
-func TestInteropTopicIDReuse_AfterEveryIDWasTaken(t *testing.T) {
+func TestSoakTopicIDReuse_AfterEveryIDWasTaken(t *testing.T) {
 	needRelease(t, oldest)
 	reuseTopicID(oldest.deploy(t, threeNodes, current), current, 128)
 }

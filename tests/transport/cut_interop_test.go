@@ -4,7 +4,7 @@ package transport
 
 import "testing"
 
-func TestInteropCutConnections_MoreSeeds(t *testing.T) {
+func TestSoakCutConnections_MoreSeeds(t *testing.T) {
 	for i := range uint64(3) {
 		cutEveryTransport(t, *seed+i, 30_000)
 	}
