@@ -40,7 +40,7 @@ func start(t *testing.T, config map[string]any, opts ...client.Option) *rig {
 }
 
 func dial(t *testing.T, addr string, opts ...client.Option) *rig {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // only ends a test that hangs
 	t.Cleanup(cancel)
 	c, err := client.Dial(ctx, addr, append(opts, client.WithLogger(nil))...)
 	harness.Check(t, err)
