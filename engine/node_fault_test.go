@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/internal/shard"
 	"github.com/mortarmq/mortarmq/engine/replica"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/ring"
 )
@@ -448,7 +449,7 @@ func (c *trio) kill(id replica.NodeID) {
 // What a leader keeps in memory for followers gives way when it needs the memory itself.
 func TestNode_RoundsKeptForOthersLeaveRoomForNewOnes(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
+	if testsize.Short(t) {
 		t.Skip("writes 800 MB")
 	}
 	c := newTrio(t, func(o *NodeOptions) { o.Engine.MemoryBytes, o.HistoryBytes = minMemoryBytes, 4*minMemoryBytes })

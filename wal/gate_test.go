@@ -130,7 +130,7 @@ func TestGate_Rules(t *testing.T) {
 // a model.
 func TestGate_AgreesWithANaiveOne(t *testing.T) {
 	pool := waltest.Pool(t)
-	for seed := range waltest.Seeds(300) {
+	for seed := range waltest.Seeds(t, 300) {
 		rng := rand.New(rand.NewPCG(seed, 23))
 		g := newGateRun(LogPoint{})
 		var written []logRound

@@ -3,6 +3,7 @@ package wal
 import (
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
@@ -11,7 +12,7 @@ import (
 // of a topic in mid-window, and then a kill and a power cut that leave a linked segment which no checkpoint names.
 func TestRuns_SurvivePowerCutsAtEveryStep(t *testing.T) {
 	t.Parallel()
-	p := &storePower{t: t, o: runStore(ring.NewPool(512 << 20)), every: everyStep(3, 5), seen: map[uint64]bool{}}
+	p := &storePower{t: t, o: runStore(ring.NewPool(512 << 20)), every: testsize.Pick(t, 20, 3), seen: map[uint64]bool{}}
 	p.o.Deleted = func(topic uint16) bool {
 		_, _, dropped := p.sets()
 		return dropped[topic]
@@ -53,7 +54,7 @@ func TestRuns_OfAReplicaSurvivePowerCutsAtEveryStep(t *testing.T) {
 	pool := ring.NewPool(512 << 20)
 	o := runStore(pool)
 	o.Replicated = true
-	p := &replicaPower{t: t, o: o, pool: pool, every: everyStep(3, 5), seen: map[uint64]bool{}}
+	p := &replicaPower{t: t, o: o, pool: pool, every: testsize.Pick(t, 20, 3), seen: map[uint64]bool{}}
 	p.start(simdisk.New(simdisk.Options{SectorBytes: 4096}))
 	f := p.f
 	write := func(pos LogPosition, streams ...StreamID) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
@@ -68,6 +69,7 @@ func TestOpen_AnewJournalGoesOnWithTheEpoch(t *testing.T) {
 // TestOpen_AnewJournalPowerCuts ends the start that finds no journal, and what it takes from publishers then, at any time:
 // nothing of the files is missing, and nothing that was acknowledged since.
 func TestOpen_AnewJournalPowerCuts(t *testing.T) {
+	cutEvery := testsize.Pick(t, 12, 1)
 	o := smallStore(waltest.Pool(t))
 	n, last := withoutJournal(t, o)
 	d := n.d
@@ -77,7 +79,7 @@ func TestOpen_AnewJournalPowerCuts(t *testing.T) {
 		if op.Kind == ring.Read || op.Kind == ring.Stat || op.Kind == ring.Close {
 			return // leaves nothing behind
 		}
-		if step++; step%everyStep(1, 3) != 0 {
+		if step++; step%cutEvery != 0 {
 			return
 		}
 		from := n

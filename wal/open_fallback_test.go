@@ -2,10 +2,12 @@ package wal
 
 import (
 	"errors"
+	"io"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/diskio"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
@@ -128,6 +130,7 @@ func TestOpen_WithoutTheNewerHalfATornLedgerFile(t *testing.T) {
 // TestOpen_WithoutTheNewerHalfPowerCuts cuts the power while the files are read, cut and swept, keeping nothing that wasn't
 // flushed, or all of it.
 func TestOpen_WithoutTheNewerHalfPowerCuts(t *testing.T) {
+	cutEvery := testsize.Pick(t, 12, 1)
 	n, o := recycled(t)
 	d := n.d
 	step := 0
@@ -135,7 +138,7 @@ func TestOpen_WithoutTheNewerHalfPowerCuts(t *testing.T) {
 		if op.Kind == ring.Read || op.Kind == ring.Stat || op.Kind == ring.Close {
 			return // leaves nothing behind
 		}
-		if step++; step%everyStep(1, 3) != 0 {
+		if step++; step%cutEvery != 0 {
 			return
 		}
 		for _, fate := range []simdisk.Fate{simdisk.Drop, simdisk.Keep} {

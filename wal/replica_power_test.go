@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
 )
@@ -53,15 +54,6 @@ func (p *replicaPower) cut() {
 	}
 	p.check(p.d.Crash(func(int, simdisk.Item) simdisk.Fate { return simdisk.Torn }), fmt.Sprintf("step %d, all torn", p.steps))
 	p.check(p.d.Clone(), fmt.Sprintf("step %d, killed", p.steps))
-}
-
-// everyStep returns how many steps lie between two power cuts of a test: n, or four times short in a short run, which is one under the
-// race detector: there is only one goroutine here.
-func everyStep(n, short int) int {
-	if testing.Short() {
-		return 4 * short
-	}
-	return n
 }
 
 // state is what the node has done so far.
@@ -232,7 +224,7 @@ func TestReplica_SurvivesPowerCutsAtEveryStep(t *testing.T) {
 	o.Replicated = true
 	o.Store.SegmentMaxBytes, o.Store.LogRollBytes = 12<<10, 5000
 	o.Journal.FileBytes, o.Journal.MaxFiles, o.Journal.MaxRoundBytes = 48<<10, 3, 16<<10
-	p := &replicaPower{t: t, o: o, pool: pool, every: everyStep(11, 55), seen: map[uint64]bool{}}
+	p := &replicaPower{t: t, o: o, pool: pool, every: testsize.Pick(t, 220, 11), seen: map[uint64]bool{}}
 	p.start(simdisk.New(simdisk.Options{SectorBytes: 4096}))
 	f := p.f
 	f.write(opening(position(1, 1, 0, 0)), 100, false, md)

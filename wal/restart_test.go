@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -100,7 +101,7 @@ func newRestartPower(t *testing.T) *restartPower {
 	o := smallStore(pool)
 	o.Replicated = true
 	o.Store.SegmentMaxBytes, o.Store.LogRollBytes = 12<<10, 5000
-	p := &restartPower{t: t, o: o, pool: pool, may: map[StreamID][]contents{}, next: map[StreamID]Sequence{}, every: everyStep(1, 35),
+	p := &restartPower{t: t, o: o, pool: pool, may: map[StreamID][]contents{}, next: map[StreamID]Sequence{}, every: testsize.Pick(t, 140, 1),
 		seen: map[uint64]bool{}}
 	t.Cleanup(func() {
 		if n := pool.InUse(); n != 0 && !t.Failed() {
@@ -488,7 +489,7 @@ func TestStore_InstallBringsMetadataBack(t *testing.T) {
 	if p.f.rec.Metadata == nil {
 		t.Fatal("the metadata was not quarantined")
 	}
-	p.every = everyStep(3, 35)
+	p.every = testsize.Pick(t, 140, 3)
 	p.may[md] = []contents{{quarantined: true}}
 	// More comes than the journal has room for, and a partition begins anew.
 	p.f.s.GiveUpMetadata()

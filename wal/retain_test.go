@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 	"github.com/mortarmq/mortarmq/wal/simdisk"
@@ -240,6 +241,7 @@ func TestStore_ExpireFindsWhatIsBeyondTheLimits(t *testing.T) {
 // TestStore_TrimSurvivesPowerCuts cuts the power before every completion while partitions are trimmed, in part and as a whole, and go on.
 func TestStore_TrimSurvivesPowerCuts(t *testing.T) {
 	t.Parallel()
+	cutEvery := testsize.Pick(t, 64, 8)
 	s := newShelf(t)
 	s.o.Store.SegmentMaxBytes = 12 << 10
 	s.again(true)
@@ -278,7 +280,7 @@ func TestStore_TrimSurvivesPowerCuts(t *testing.T) {
 			return
 		default:
 		}
-		if steps++; steps%everyStep(8, 16) != 0 {
+		if steps++; steps%cutEvery != 0 {
 			return
 		}
 		pending := s.d.Pending()

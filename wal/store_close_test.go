@@ -146,7 +146,7 @@ func (n *node) reopenAfterClose(o OpenOptions, what string) {
 // TestStore_ClosesAfterRandomWork does the same with random work, topics that come and go, reads on their way and
 // completions in random order.
 func TestStore_ClosesAfterRandomWork(t *testing.T) {
-	for seed := range waltest.Seeds(60) {
+	for seed := range waltest.Seeds(t, 60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 99))
 			o := smallStore(waltest.Pool(t))
@@ -375,7 +375,7 @@ func TestStore_CloseLeavesOutWhatIsRedundantWhereItTakesLong(t *testing.T) {
 // TestStore_ShortagesAmidRandomWorkPass lets space and descriptors run short for a while, anywhere in random work with
 // topics that come and go, also during a shutdown. Afterwards everything is written, and nothing is missing.
 func TestStore_ShortagesAmidRandomWorkPass(t *testing.T) {
-	for seed := range waltest.Seeds(30) {
+	for seed := range waltest.Seeds(t, 30) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 101))
 			o := smallStore(waltest.Pool(t))

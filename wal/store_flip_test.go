@@ -23,7 +23,7 @@ func TestOpen_AnyDamageIsHarmless(t *testing.T) {
 	n.kill()
 	killed := n.d.Clone()
 	opened, refused := 0, 0
-	for seed := range waltest.Seeds(400) {
+	for seed := range waltest.Seeds(t, 400) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		d := clean.Clone()
 		if rng.IntN(2) == 0 {
@@ -127,7 +127,7 @@ func TestStoreRead_SalvagesWhatABitHasFlippedIn(t *testing.T) {
 	n.closeJournal()
 	closed, all := n.d, n.acked[p0]
 	given, refused := map[string]int{}, map[string]int{}
-	for seed := range waltest.Seeds(300) {
+	for seed := range waltest.Seeds(t, 300) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		name, d := "closed", closed.Clone()
 		if seed%2 == 0 {
@@ -217,7 +217,7 @@ func TestStoreRead_SalvagesRecordsOfAnySize(t *testing.T) {
 		at += k
 		ends = append(ends, at)
 	}
-	for seed := range waltest.Seeds(60) {
+	for seed := range waltest.Seeds(t, 60) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		d := n.d.Clone()
 		i := rng.IntN(len(ends) - 1)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/journal"
 	"github.com/mortarmq/mortarmq/wal/internal/waltest"
@@ -153,6 +154,7 @@ func (v *vouched) suspect(t *testing.T, d *simdisk.Disk, what string, damaged in
 // TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep cuts the power while a node with a damaged end starts: the next start is
 // told of it once more, or finds what this one has made of it.
 func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
+	cutEvery := testsize.Pick(t, 8, 2)
 	pool := waltest.Pool(t)
 	tried := 0
 	defer func() {
@@ -188,7 +190,7 @@ func TestOpen_SuspectEndSurvivesPowerCutsAtEveryStep(t *testing.T) {
 				if op.Kind == ring.Read || op.Kind == ring.Stat || op.Kind == ring.ReadDir {
 					return
 				}
-				if steps++; steps%everyStep(2, 2) != 0 {
+				if steps++; steps%cutEvery != 0 {
 					return
 				}
 				pending := d.Pending()

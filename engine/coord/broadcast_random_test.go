@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -233,10 +234,7 @@ func (r *radio) end() {
 }
 
 func TestBroadcast_RandomLivesHearEverythingOnce(t *testing.T) {
-	seeds := 300
-	if testing.Short() {
-		seeds = 30
-	}
+	seeds := testsize.Pick(t, 30, 300)
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
 			r := &radio{airwave: newAirwave(t), rnd: rand.New(rand.NewPCG(uint64(seed), 11))}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -202,7 +203,7 @@ func TestGroup_StrategiesAreAppliedAndChanged(t *testing.T) {
 // test ends soon, or takes minutes if each of them is queued again.
 func TestDeclare_PipelinedChangesOfOneNameDoNotQueueAgainAndAgain(t *testing.T) {
 	n := 1 << 15
-	if testing.Short() {
+	if testsize.Short(t) {
 		n >>= 5
 	}
 	b, c := withTopic(t, 1)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -737,7 +738,7 @@ var (
 
 func TestMachine_ModelHoldsUnderFaults(t *testing.T) {
 	n := *seeds
-	if testing.Short() {
+	if testsize.Short(t) {
 		n /= 10
 	}
 	for seed := *first; seed < *first+n; seed++ {

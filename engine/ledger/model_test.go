@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
 var (
@@ -774,7 +776,7 @@ func TestLedger_RandomRunsAgreeWithTheOracle(t *testing.T) {
 		return
 	}
 	n := *modelSeeds
-	if testing.Short() || raceBuild {
+	if testsize.Short(t) || raceBuild {
 		n /= 10
 	}
 	for seed := range n {

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
 // simulate runs one seed: faults, then rest.
@@ -67,10 +69,7 @@ func TestSim_RandomFaults(t *testing.T) {
 		}
 		return
 	}
-	seeds := uint64(2000)
-	if testing.Short() {
-		seeds = 200
-	}
+	seeds := testsize.Pick(t, 200, uint64(2000))
 	seeds = envInt("REPLICA_SEEDS", seeds)
 	first := envInt("REPLICA_FIRST", 1)
 	seen := map[string]uint64{}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/engine/ledger"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/wal"
 )
@@ -13,7 +14,7 @@ import (
 func TestDelivery_LedgerIsBoundedByWhatIsOpen(t *testing.T) {
 	const batch = 1000
 	batches, leaveOpen, checkpoints := 3000, 20_000, 2
-	if testing.Short() {
+	if testsize.Short(t) {
 		batches, leaveOpen, checkpoints = 100, 2000, 0
 	}
 	r := newRig(t, 1, func(o *Config) { o.TailBytes = 4 << 20 })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/engine/metadata"
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -344,7 +345,7 @@ func TestLetters_RandomLivesEndWithEachMessageAcknowledgedOrInOneLetter(t *testi
 		return
 	}
 	n := *letterSeeds
-	if testing.Short() {
+	if testsize.Short(t) {
 		n /= 20
 	}
 	for seed := range n {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -16,7 +17,7 @@ import (
 func TestDelivery_PullsWithoutEnoughCreditAreCheapHoweverManyPartitionsWait(t *testing.T) {
 	const partitions = 4096
 	pulls := 1 << 15
-	if testing.Short() {
+	if testsize.Short(t) {
 		pulls >>= 5
 	}
 	r := newRig(t, partitions, nil)

@@ -16,7 +16,7 @@ import (
 // a random part of what was in flight, or by a kill, with completions in random order.
 func TestJournal_SurvivesRandomCrashes(t *testing.T) {
 	pool := ring.NewPool(256 << 20)
-	for seed := range waltest.Seeds(60) {
+	for seed := range waltest.Seeds(t, 60) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		opts := smallJournal(pool)
 		opts.FileBytes = int64(4+rng.IntN(6)) * 4096

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/testsize"
 	"github.com/mortarmq/mortarmq/ring"
 	"github.com/mortarmq/mortarmq/wal/internal/format"
 )
@@ -32,9 +33,6 @@ func Value(epoch format.Epoch, s format.StreamID, seq format.Sequence, n int) []
 }
 
 // Seeds returns how many random runs a test makes: n, fewer in a short run.
-func Seeds(n uint64) uint64 {
-	if testing.Short() {
-		return n / 5
-	}
-	return n
+func Seeds(t testing.TB, n uint64) uint64 {
+	return testsize.Pick(t, n/5, n)
 }

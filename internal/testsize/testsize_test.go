@@ -1,0 +1,30 @@
+package testsize
+
+import (
+	"flag"
+	"testing"
+)
+
+type recorder struct {
+	testing.TB
+	attrs string
+}
+
+func (r *recorder) Attr(key, value string) { r.attrs += key + "=" + value }
+
+func TestPick_MarksOnlyShortenedTests(t *testing.T) {
+	short := flag.Lookup("test.short").Value
+	defer short.Set(short.String())
+	for _, tt := range []struct{ short, size, attrs string }{
+		{"true", "small", "shortened=true"},
+		{"false", "large", ""},
+	} {
+		if err := short.Set(tt.short); err != nil {
+			t.Fatal(err)
+		}
+		r := &recorder{TB: t}
+		if size := Pick(r, "small", "large"); size != tt.size || r.attrs != tt.attrs {
+			t.Errorf("-short=%s: got %q with attributes %q, want %q with %q", tt.short, size, r.attrs, tt.size, tt.attrs)
+		}
+	}
+}
