@@ -2,7 +2,6 @@ package harness
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,18 +9,21 @@ import (
 )
 
 // RepoRoot returns the directory of the module's go.mod, searched upwards from the working directory.
-func RepoRoot() (string, error) {
+func RepoRoot() (string, error) { return findAbove("go.mod") }
+
+// findAbove returns the nearest directory that contains name, from the working directory upwards.
+func findAbove(name string) (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
 		return "", err
 	}
 	for {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+		if exists(filepath.Join(dir, name)) {
 			return dir, nil
 		}
 		parent := filepath.Dir(dir)
 		if parent == dir {
-			return "", errors.New("no go.mod above the working directory: run this inside the repository")
+			return "", fmt.Errorf("no %s above the working directory: run this inside the repository", name)
 		}
 		dir = parent
 	}
@@ -34,11 +36,11 @@ const BinariesVariable = "MORTARMQ_TEST_BINARIES"
 // BuildMortard builds mortard from the working tree into dir and returns its path, or that of the one in the directory that
 // BinariesVariable names. GOFLAGS of the environment chooses the backend (see the Makefile); race adds the race detector.
 func BuildMortard(dir string, race bool) (string, error) {
-	return build(dir, "./cmd/mortard", "mortard", race)
+	return build(dir, "mortard", race)
 }
 
-func build(dir, pkg, name string, race bool) (string, error) {
-	root, err := RepoRoot()
+func build(dir, name string, race bool) (string, error) {
+	root, err := findAbove("cmd/mortard") // tests/kafka has a go.mod of its own
 	if err != nil {
 		return "", err
 	}
@@ -50,7 +52,7 @@ func build(dir, pkg, name string, race bool) (string, error) {
 			return built, nil
 		}
 	}
-	path := filepath.Join(dir, name)
+	pkg, path := "./cmd/"+name, filepath.Join(dir, name)
 	args := []string{"build", "-o", path}
 	if race {
 		args = append(args, "-race")

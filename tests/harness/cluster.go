@@ -5,13 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"time"
 )
 
 // ClusterSize is the number of nodes of a Cluster.
@@ -38,111 +35,46 @@ type ClusterOptions struct {
 // Cluster is three mortard processes that form a cluster. Each keeps its addresses and its data directory over any number
 // of lives. Its methods are for one goroutine at a time, but for those that say otherwise.
 type Cluster struct {
-	opts   ClusterOptions
-	client [ClusterSize]string
-	admin  [ClusterSize]string
-	peer   [ClusterSize]string
-	kafka  [ClusterSize]string
-	nodes  [ClusterSize]*Daemon // the newest life of each
+	opts  ClusterOptions
+	nodes Nodes
 }
-
-// ports of a cluster are below those that the kernel gives to outgoing connections.
-const (
-	firstPort = 10_000
-	ports     = 20_000
-)
 
 // NewCluster draws addresses for a cluster, and checks that they are free; nothing runs yet.
 func NewCluster(o ClusterOptions) (*Cluster, error) {
 	c := &Cluster{opts: o}
+	for i := range ClusterSize {
+		n := &Node{ID: i, Name: fmt.Sprint("node ", i)}
+		n.Options = Options{
+			Binary: o.Binary, DataDir: filepath.Join(o.Dir, fmt.Sprint("node-", i)), Config: map[string]any{}, Kafka: o.Kafka,
+		}
+		if len(o.Binaries) > 0 {
+			n.Binary = o.Binaries[i]
+		}
+		c.nodes = append(c.nodes, n)
+	}
 	if len(o.Hosts) > 0 {
 		for i, host := range o.Hosts {
-			c.client[i], c.admin[i], c.peer[i] = net.JoinHostPort(host, "7188"), net.JoinHostPort(host, "7190"), net.JoinHostPort(host, "7189")
-			c.kafka[i] = net.JoinHostPort(host, "9092")
+			n := c.nodes[i]
+			n.ClientAddr, n.PeerAddr = net.JoinHostPort(host, "7188"), net.JoinHostPort(host, "7189")
+			n.AdminAddr, n.KafkaAddr = net.JoinHostPort(host, "7190"), net.JoinHostPort(host, "9092")
 		}
 		return c, nil
 	}
-	var err error
-	for range portAttempts {
-		if err = c.draw(); err == nil {
-			return c, nil
-		}
+	if err := DrawAddrs(c.nodes...); err != nil {
+		return nil, err
 	}
-	return nil, err
-}
-
-// draw gives the nodes ports of an address that nobody else uses, see LastingAddr.
-func (c *Cluster) draw() error {
-	host, _, err := net.SplitHostPort(LastingAddr())
-	if err != nil {
-		return err
-	}
-	kinds := []*[ClusterSize]string{&c.client, &c.peer, &c.admin, &c.kafka}
-	first := firstPort + rand.N(ports-len(kinds)*ClusterSize)
-	var free []net.Listener
-	defer func() {
-		for _, l := range free {
-			l.Close()
-		}
-	}()
-	for i := range len(kinds) * ClusterSize {
-		addr := net.JoinHostPort(host, strconv.Itoa(first+i))
-		l, err := net.Listen("tcp", addr)
-		if err != nil {
-			return err
-		}
-		free = append(free, l)
-		kinds[i%len(kinds)][i/len(kinds)] = addr
-	}
-	return nil
+	return c, nil
 }
 
 // Launch starts a node and doesn't wait for it. It is an error if the node's last life ended by itself.
 func (c *Cluster) Launch(i int) error {
-	if d := c.nodes[i]; d != nil {
-		if err := d.Crashed(); err != nil {
-			return fmt.Errorf("node %d: %w", i, err)
-		}
-	}
-	dir := c.DataDir(i)
-	if err := os.MkdirAll(dir, 0o750); err != nil {
-		return err
-	}
-	type peer struct {
-		NodeID     int    `json:"node_id"`
-		Addr       string `json:"addr"`
-		ClientAddr string `json:"client_addr"`
-		KafkaAddr  string `json:"kafka_addr,omitempty"`
-	}
-	var peers []peer
-	for to := range ClusterSize {
-		addr := c.peer[to]
-		if c.opts.Via != nil && to != i {
-			addr = c.opts.Via(i, to, addr)
-		}
-		peers = append(peers, peer{NodeID: to, Addr: addr, ClientAddr: c.client[to]})
-		if c.opts.Kafka {
-			peers[to].KafkaAddr = c.kafka[to]
-		}
-	}
-	config := map[string]any{"node_id": i, "peers": peers, "listen_peer": c.peer[i]}
-	maps.Copy(config, c.opts.Config)
-	binary := c.opts.Binary
-	if len(c.opts.Binaries) > 0 {
-		binary = c.opts.Binaries[i]
-	}
-	var env []string
+	n := c.nodes[i]
+	c.nodes.Join(i, c.opts.Via)
+	maps.Copy(n.Config, c.opts.Config)
 	if c.opts.Env != nil {
-		env = c.opts.Env(i)
+		n.Env = c.opts.Env(i)
 	}
-	d, err := Launch(Options{
-		Binary: binary, DataDir: dir, Config: config, ClientAddr: c.client[i], AdminAddr: c.admin[i], Kafka: c.opts.Kafka, KafkaAddr: c.kafka[i],
-		Env: env,
-	})
-	if err == nil {
-		c.nodes[i] = d
-	}
-	return err
+	return n.Launch()
 }
 
 // Start starts all nodes, which have no data yet, and waits until one of them leads and the others follow.
@@ -153,13 +85,13 @@ func (c *Cluster) Start(ctx context.Context) error {
 			return err
 		}
 		c.Close() // another process took a port between our look and the broker's bind
-		clear(c.nodes[:])
-		for i := range c.nodes {
+		for i, n := range c.nodes {
+			n.life.Store(nil)
 			if err := os.RemoveAll(c.DataDir(i)); err != nil {
 				return err
 			}
 		}
-		if err := c.draw(); err != nil {
+		if err := DrawAddrs(c.nodes...); err != nil {
 			return err
 		}
 	}
@@ -175,121 +107,51 @@ func (c *Cluster) start(ctx context.Context) error {
 }
 
 // Node returns a node's newest life, nil before the first.
-func (c *Cluster) Node(i int) *Daemon { return c.nodes[i] }
+func (c *Cluster) Node(i int) *Daemon { return c.nodes[i].Daemon() }
 
 // DataDir returns a node's data directory.
-func (c *Cluster) DataDir(i int) string { return filepath.Join(c.opts.Dir, "node-"+strconv.Itoa(i)) }
+func (c *Cluster) DataDir(i int) string { return c.nodes[i].DataDir }
 
 // ClientAddr returns the address of a node's client port. Any goroutine.
-func (c *Cluster) ClientAddr(i int) string { return c.client[i] }
+func (c *Cluster) ClientAddr(i int) string { return c.nodes[i].ClientAddr }
 
 // Addrs returns the client addresses of all nodes, separated by commas. Any goroutine.
-func (c *Cluster) Addrs() string { return strings.Join(c.client[:], ",") }
+func (c *Cluster) Addrs() string { return c.nodes.Addrs() }
 
 // KafkaAddrs returns the Kafka addresses of all nodes, separated by commas. Any goroutine.
-func (c *Cluster) KafkaAddrs() string { return strings.Join(c.kafka[:], ",") }
+func (c *Cluster) KafkaAddrs() string { return c.nodes.KafkaAddrs() }
 
 // AdminAddrs returns the admin addresses of all nodes, separated by commas. Any goroutine.
-func (c *Cluster) AdminAddrs() string { return strings.Join(c.admin[:], ",") }
+func (c *Cluster) AdminAddrs() string { return c.nodes.AdminAddrs() }
 
 // Await polls a node's /healthz until it says what is wanted; an error quotes the last answer and the node's log.
 func (c *Cluster) Await(ctx context.Context, i int, what string, wanted func(ok bool, state string) bool) error {
-	last := "nothing"
-	for {
-		ok, state, err := c.nodes[i].Health()
-		if err == nil {
-			last = fmt.Sprintf("healthy %v, %s", ok, state)
-			if wanted(ok, state) {
-				return nil
-			}
-		}
-		if err := c.nodes[i].Crashed(); err != nil {
-			return fmt.Errorf("node %d: %w", i, err)
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("node %d is not %s: it says %s: %w\n%s", i, what, last, ctx.Err(), c.nodes[i].Log())
-		case <-time.After(clusterPoll):
-		}
-	}
+	return c.withLogs(c.nodes[i].Await(ctx, what, wanted))
 }
 
-const clusterPoll = 20 * time.Millisecond
+func (c *Cluster) withLogs(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w\n%s", err, c.nodes.Logs())
+}
 
 // AwaitHealthy waits until /healthz of these nodes, or of all, is 200.
 func (c *Cluster) AwaitHealthy(ctx context.Context, nodes ...int) error {
-	if len(nodes) == 0 {
-		nodes = []int{0, 1, 2}
-	}
-	for _, i := range nodes {
-		if err := c.Await(ctx, i, "healthy", func(ok bool, _ string) bool { return ok }); err != nil {
-			return err
-		}
-	}
-	return nil
+	return c.withLogs(c.nodes.AwaitHealthy(ctx, nodes...))
 }
-
-// Leads reports whether a state of /healthz is that of a leader that serves writes, Follows whether it is that of a follower
-// that counts.
-func Leads(ok bool, state string) bool { return ok && strings.HasPrefix(state, "leader of epoch ") }
-
-// Follows is described at Leads.
-func Follows(ok bool, state string) bool { return ok && strings.HasPrefix(state, "follows node ") }
 
 // Leader waits until one of the nodes, or of all, serves as the leader.
 func (c *Cluster) Leader(ctx context.Context, nodes ...int) (int, error) {
-	if len(nodes) == 0 {
-		nodes = []int{0, 1, 2}
-	}
-	for {
-		for _, i := range nodes {
-			if ok, state, err := c.nodes[i].Health(); err == nil && Leads(ok, state) {
-				return i, nil
-			}
-		}
-		select {
-		case <-ctx.Done():
-			var errs []error
-			for i, d := range c.nodes {
-				errs = append(errs, fmt.Errorf("node %d:\n%s", i, d.Log()))
-			}
-			return 0, fmt.Errorf("no node leads: %w", errors.Join(append(errs, ctx.Err())...))
-		case <-time.After(clusterPoll):
-		}
-	}
+	leader, err := c.nodes.Leader(ctx, nodes...)
+	return leader, c.withLogs(err)
 }
 
 // Crashed returns an error if a node has ended by itself.
-func (c *Cluster) Crashed() error {
-	var errs []error
-	for i, d := range c.nodes {
-		if d == nil {
-			continue
-		}
-		if err := d.Crashed(); err != nil {
-			errs = append(errs, fmt.Errorf("node %d: %w", i, err))
-		}
-	}
-	return errors.Join(errs...)
-}
+func (c *Cluster) Crashed() error { return c.nodes.Crashed() }
 
 // CheckSums is Daemon.CheckSums for the node that leads. It is nil where none does, or leads no more when it is asked again.
-func (c *Cluster) CheckSums() error {
-	for i, d := range c.nodes {
-		if d == nil {
-			continue
-		}
-		ok, before, err := d.Health()
-		if err != nil || !Leads(ok, before) {
-			continue
-		}
-		_, err = d.CheckSums()
-		if ok, now, healthErr := d.Health(); err != nil && healthErr == nil && ok && now == before {
-			return fmt.Errorf("node %d, %s: %w", i, now, err)
-		}
-	}
-	return nil
-}
+func (c *Cluster) CheckSums() error { return c.nodes.CheckSums() }
 
 // EndScenario is for the end of a test: the groups' numbers must add up (see Daemon.CheckSums) on the node that leads, if one
 // does. Then all are killed.
@@ -305,10 +167,4 @@ func (c *Cluster) EndScenario(t Failer) {
 }
 
 // Close kills what runs.
-func (c *Cluster) Close() {
-	for _, d := range c.nodes {
-		if d != nil {
-			d.Kill()
-		}
-	}
-}
+func (c *Cluster) Close() { c.nodes.Kill() }

@@ -7,13 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -52,6 +49,8 @@ type Options struct {
 	// Kafka turns the Kafka listener on, at KafkaAddr or else at a free port.
 	Kafka     bool
 	KafkaAddr string
+	// Admin is needed for an admin port with TLS or tokens.
+	Admin AdminAccess
 }
 
 // Daemon is a running mortard process. Its methods may be called from any goroutine.
@@ -67,10 +66,12 @@ type Daemon struct {
 	ReadyIn time.Duration
 
 	cmd     *exec.Cmd
+	admin   adminClient
 	logPath string
 	logFrom int64
 	exited  chan struct{}
 	exitErr error // valid once exited is closed
+	race    error // likewise
 	ended   atomic.Bool
 }
 
@@ -137,14 +138,15 @@ func start(ctx context.Context, o Options) (*Daemon, error) {
 
 // Launch is Start without waiting: the process may not serve yet, or end at once. The data directory must exist.
 func Launch(o Options) (*Daemon, error) {
-	addrs, err := freeAddrs(3)
-	if err != nil {
+	var addrs [3]string
+	if err := drawAddrs(&addrs[0], &addrs[1], &addrs[2]); err != nil {
 		return nil, err
 	}
 	d := &Daemon{ClientAddr: cmp.Or(o.ClientAddr, addrs[0]), AdminAddr: cmp.Or(o.AdminAddr, addrs[1]), DataDir: o.DataDir, exited: make(chan struct{})}
 	if o.Kafka {
 		d.KafkaAddr = cmp.Or(o.KafkaAddr, addrs[2])
 	}
+	d.admin = newAdminClient(d.AdminAddr, o.Admin)
 	config, err := d.writeConfig(&o)
 	if err != nil {
 		return nil, err
@@ -170,6 +172,8 @@ func Launch(o Options) (*Daemon, error) {
 	}
 	go func() {
 		d.exitErr = d.cmd.Wait()
+		d.race = d.raceReport()
+		d.admin.transport.CloseIdleConnections()
 		close(d.exited)
 	}()
 	return d, nil
@@ -201,7 +205,8 @@ func (d *Daemon) writeConfig(o *Options) (path string, err error) {
 }
 
 func (d *Daemon) awaitReady(ctx context.Context, timeout time.Duration) error {
-	deadline := time.Now().Add(timeout)
+	began := time.Now()
+	deadline := began.Add(timeout)
 	state := "no answer on " + d.AdminAddr
 	for time.Now().Before(deadline) {
 		select {
@@ -209,7 +214,7 @@ func (d *Daemon) awaitReady(ctx context.Context, timeout time.Duration) error {
 			return errors.New("the process ended")
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(readyPoll):
+		case <-time.After(max(readyPoll, time.Since(began)/20)): // ReadyIn is within 5%
 		}
 		switch ok, text, err := d.Health(); {
 		case err != nil:
@@ -222,12 +227,9 @@ func (d *Daemon) awaitReady(ctx context.Context, timeout time.Duration) error {
 	return fmt.Errorf("not ready after %v: %s", timeout, state)
 }
 
-// healthClient gives up on a process that doesn't answer, such as a stopped one.
-var healthClient = &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-
 // Health asks /healthz, for 2 s at most. An error is no answer.
 func (d *Daemon) Health() (ok bool, state string, err error) {
-	resp, err := healthClient.Get("http://" + d.AdminAddr + "/healthz")
+	resp, err := d.admin.get("/healthz", healthTimeout)
 	if err != nil {
 		return false, "", err
 	}
@@ -269,7 +271,7 @@ func (d *Daemon) Stop(timeout time.Duration) error {
 		return fmt.Errorf("mortard still ran %v after SIGTERM\n%s", timeout, d.Log())
 	}
 	if d.exitErr != nil {
-		return fmt.Errorf("mortard after SIGTERM: %w\n%s", d.exitErr, d.Log())
+		return fmt.Errorf("mortard after SIGTERM: %w\n%s", errors.Join(d.exitErr, d.race), d.Log())
 	}
 	return nil
 }
@@ -277,10 +279,8 @@ func (d *Daemon) Stop(timeout time.Duration) error {
 // Kill ends the process with SIGKILL, as kill -9 does, and waits until it is gone. Killing a process that has ended is a
 // no-op: if it did so by itself, Crashed goes on saying so.
 func (d *Daemon) Kill() {
-	select {
-	case <-d.exited:
+	if !d.running() {
 		return
-	default:
 	}
 	d.ended.Store(true)
 	_ = d.cmd.Process.Kill() // an error means that it has ended already
@@ -300,21 +300,32 @@ func (d *Daemon) AwaitExit(timeout time.Duration) error {
 
 var errExitedZero = errors.New("exit status 0")
 
-// Crashed returns an error if the process ended though neither Stop nor Kill was called, with the end of its log.
+// Crashed returns an error, with the end of the log, if the process ended though neither Stop nor Kill was called.
+// Under Main it also returns the race that a process reported, however that process ended.
 func (d *Daemon) Crashed() error {
+	if d.running() {
+		return nil
+	}
+	if d.ended.Load() {
+		return d.race
+	}
+	return fmt.Errorf("mortard ended by itself: %w\n%s", cmp.Or(d.race, d.exitErr, errExitedZero), d.Log())
+}
+
+func (d *Daemon) running() bool {
 	select {
 	case <-d.exited:
-		if !d.ended.Load() {
-			return fmt.Errorf("mortard ended by itself: %w\n%s", cmp.Or(d.exitErr, errExitedZero), d.Log())
-		}
+		return false
 	default:
+		return true
 	}
-	return nil
 }
 
 // Log returns the end of what this process wrote to its log.
-func (d *Daemon) Log() string {
-	f, err := os.Open(d.logPath)
+func (d *Daemon) Log() string { return logTail(d.logPath, d.logFrom) }
+
+func logTail(path string, from int64) string {
+	f, err := os.Open(path)
 	if err != nil {
 		return err.Error()
 	}
@@ -323,35 +334,8 @@ func (d *Daemon) Log() string {
 	if err != nil {
 		return err.Error()
 	}
-	from := max(d.logFrom, end-logTailBytes)
+	from = max(from, end-logTailBytes)
 	text := make([]byte, end-from)
 	n, _ := f.ReadAt(text, from)
 	return string(text[:n])
-}
-
-// freeAddrs returns n addresses of a loopback host that nobody else uses, see LastingAddr, with different ports.
-func freeAddrs(n int) ([]string, error) {
-	host, _, err := net.SplitHostPort(LastingAddr())
-	if err != nil {
-		return nil, err
-	}
-	addrs := make([]string, n)
-	for i := range addrs {
-		l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
-		if err != nil {
-			return nil, err
-		}
-		defer l.Close() // keeps the ports of one call apart
-		addrs[i] = l.Addr().String()
-	}
-	return addrs, nil
-}
-
-// LastingAddr returns a loopback address at which a broker can be started again and again. The port of an ordinary one,
-// 127.0.0.1, may be gone in the meantime: to somebody else's outgoing connection, even to one that a client opens to the
-// broker that is not there, which the kernel may connect to itself. An address of 127.0.0.0/8 that is drawn at random is
-// nobody else's.
-func LastingAddr() string {
-	host := net.IPv4(127, byte(1+rand.N(254)), byte(rand.N(256)), byte(1+rand.N(254)))
-	return net.JoinHostPort(host.String(), strconv.Itoa(10_000+rand.N(20_000)))
 }

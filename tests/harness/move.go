@@ -3,15 +3,20 @@ package harness
 import (
 	"encoding/json"
 	"os"
+	"path/filepath"
 )
 
 // Move gives a stopped node new client and peer addresses for its next Launch, and writes them into the configuration files of the other nodes.
-func (c *Cluster) Move(i int) error {
-	c.client[i], c.peer[i] = LastingAddr(), LastingAddr()
-	for other := range ClusterSize {
-		err := c.EditConfig(other, func(config map[string]any) {
+func (c *Cluster) Move(i int) error { return c.nodes.Move(i) }
+
+// Move is Cluster.Move.
+func (ns Nodes) Move(i int) error {
+	ns[i].ClientAddr, ns[i].PeerAddr = LastingAddr(), LastingAddr()
+	for other := range ns {
+		ns.Join(other, nil)
+		err := ns[other].EditConfig(func(config map[string]any) {
 			peer := config["peers"].([]any)[i].(map[string]any)
-			peer["addr"], peer["client_addr"] = c.peer[i], c.client[i]
+			peer["addr"], peer["client_addr"] = ns[i].PeerAddr, ns[i].ClientAddr
 		})
 		if err != nil {
 			return err
@@ -22,7 +27,12 @@ func (c *Cluster) Move(i int) error {
 
 // EditConfig replaces the configuration file of a node that has been launched. The next Launch overwrites it.
 func (c *Cluster) EditConfig(i int, edit func(config map[string]any)) error {
-	path := c.DataDir(i) + ".json"
+	return c.nodes[i].EditConfig(edit)
+}
+
+// EditConfig is Cluster.EditConfig for one node.
+func (n *Node) EditConfig(edit func(config map[string]any)) error {
+	path := filepath.Clean(n.DataDir) + ".json"
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err

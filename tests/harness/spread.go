@@ -13,6 +13,8 @@ import (
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
+const retryPause = 20 * time.Millisecond
+
 // GroupsOptions say how to start replica groups.
 type GroupsOptions struct {
 	// Binary is the path of mortard; Dir holds the data directories and logs.
@@ -40,7 +42,7 @@ type ReplicaGroup struct {
 	Cluster *Cluster
 
 	token      string
-	standalone Options
+	standalone *Node
 }
 
 // Groups are replica groups whose routes the caller sets, in place of a controller.
@@ -73,12 +75,30 @@ func (g *ReplicaGroup) start(ctx context.Context, o *GroupsOptions) (err error) 
 		}
 		g.Addrs = strings.Split(g.Cluster.Addrs(), ",")
 	} else {
-		g.standalone = Options{Binary: o.Binary, DataDir: dir, Config: o.Config, ClientAddr: LastingAddr(), AdminAddr: LastingAddr(), Kafka: o.Kafka}
+		g.standalone = &Node{Name: g.Name, Options: Options{Binary: o.Binary, DataDir: dir, Config: o.Config, Kafka: o.Kafka}}
+		if err := DrawAddrs(g.standalone); err != nil {
+			return err
+		}
 		if err := g.Restart(ctx); err != nil {
 			return err
 		}
 		g.Addrs = []string{g.Broker.ClientAddr}
 	}
+	return g.learnID(ctx)
+}
+
+// ReplicaGroup returns a view of running nodes through which to set routes. For token, see GroupsOptions.
+func (ns Nodes) ReplicaGroup(ctx context.Context, name, token string) (*ReplicaGroup, error) {
+	g := &ReplicaGroup{Name: name, Addrs: strings.Split(ns.Addrs(), ","), token: token}
+	if len(ns) == 1 {
+		g.standalone, g.Broker = ns[0], ns[0].Daemon()
+	} else {
+		g.Cluster = &Cluster{nodes: ns}
+	}
+	return g, g.learnID(ctx)
+}
+
+func (g *ReplicaGroup) learnID(ctx context.Context) error {
 	return g.Do(ctx, func(c *Conn) error {
 		if g.ClusterID = c.Broker.ClusterID; g.ClusterID == [16]byte{} {
 			return fmt.Errorf("no cluster id yet: %w", protocol.CodeBackpressure)
@@ -99,6 +119,8 @@ func (g *ReplicaGroup) Share(partitions int) protocol.Share {
 func (g *ReplicaGroup) Kill() {
 	if g.Cluster != nil {
 		g.Cluster.Close()
+	} else if g.standalone != nil {
+		g.standalone.Kill()
 	} else if g.Broker != nil {
 		g.Broker.Kill()
 	}
@@ -109,11 +131,11 @@ func (g *ReplicaGroup) Restart(ctx context.Context) error {
 	if g.Cluster != nil {
 		return g.Cluster.start(ctx)
 	}
-	d, err := Start(ctx, g.standalone)
-	if err == nil {
-		g.Broker = d
+	if err := g.standalone.Launch(); err != nil {
+		return err
 	}
-	return err
+	g.Broker = g.standalone.Daemon()
+	return g.standalone.Await(ctx, "healthy", Healthy)
 }
 
 // Do calls f with a new connection that follows routes. It tries one node after another for as long as the error is one of the network, of
@@ -131,7 +153,7 @@ func (g *ReplicaGroup) Do(ctx context.Context, f func(*Conn) error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("replica group %s: %w: %w", g.Name, ctx.Err(), err)
-		case <-time.After(clusterPoll):
+		case <-time.After(retryPause):
 		}
 	}
 }

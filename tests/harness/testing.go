@@ -1,10 +1,13 @@
 package harness
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -13,12 +16,12 @@ import (
 type Programs struct {
 	Mortard *string
 	CLI     *string // nil if mortarmq is not needed
-	// Race builds mortard with the race detector.
+	// Race builds mortard with the race detector, as RaceVariable does.
 	Race bool
 }
 
 // Main builds programs from the working tree, or finds them through BinariesVariable, and runs the tests. It is the
-// body of a TestMain.
+// body of a TestMain. With the race detector, a race in any process that the tests started fails the run.
 func Main(m *testing.M, programs Programs) {
 	code, err := buildAndRun(m, programs)
 	if err != nil {
@@ -34,9 +37,11 @@ func buildAndRun(m *testing.M, programs Programs) (code int, err error) {
 		return 0, err
 	}
 	defer os.RemoveAll(dir)
+	programDir = dir
+	races := filepath.Join(dir, "race")
+	programs.Race = programs.Race || os.Getenv(RaceVariable) == "1"
 	if programs.Race {
-		// Exit at the first race. Many brokers are killed, and would never report it through their exit status.
-		if err := os.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0"); err != nil {
+		if err := os.Setenv("GORACE", raceOptions(races)); err != nil {
 			return 0, err
 		}
 	}
@@ -44,11 +49,29 @@ func buildAndRun(m *testing.M, programs Programs) (code int, err error) {
 		return 0, err
 	}
 	if programs.CLI != nil {
-		if *programs.CLI, err = build(dir, "./cmd/mortarmq", "mortarmq", false); err != nil {
+		if *programs.CLI, err = Program("mortarmq"); err != nil {
 			return 0, err
 		}
 	}
-	return m.Run(), nil
+	code = m.Run()
+	return code, raceReports(races + ".*")
+}
+
+var (
+	programDir string   // Main's temporary directory
+	builds     sync.Map // program name to func() (string, error)
+)
+
+// Program returns the path of a program of cmd/, without the race detector. It builds the program on first use, unless
+// BinariesVariable provides it. The tests must run under Main.
+func Program(name string) (string, error) {
+	if programDir == "" {
+		return "", errors.New("harness.Program needs harness.Main")
+	}
+	once, _ := builds.LoadOrStore(name, sync.OnceValues(func() (string, error) {
+		return build(filepath.Join(programDir, "plain"), name, false)
+	}))
+	return once.(func() (string, error))()
 }
 
 // Check ends the test if err is not nil.

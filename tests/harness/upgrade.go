@@ -58,12 +58,4 @@ func BuildSuccessor(dir string, race bool, changes ...Change) (string, error) {
 }
 
 // Install has a node's next lives run another binary.
-func (c *Cluster) Install(i int, binary string) {
-	if len(c.opts.Binaries) == 0 {
-		c.opts.Binaries = make([]string, ClusterSize)
-		for k := range c.opts.Binaries {
-			c.opts.Binaries[k] = c.opts.Binary
-		}
-	}
-	c.opts.Binaries[i] = binary
-}
+func (c *Cluster) Install(i int, binary string) { c.nodes[i].Binary = binary }

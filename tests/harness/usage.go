@@ -93,7 +93,7 @@ func statusBytes(status []byte, name string) int64 {
 
 // Fetch gets a path of the admin listener, such as "/metrics", into w.
 func (d *Daemon) Fetch(path string, w io.Writer) error {
-	resp, err := http.Get("http://" + d.AdminAddr + path)
+	resp, err := d.admin.get(path, 0)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,26 @@
+package site
+
+import (
+	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
+)
+
+var mortard string
+
+// Main is the body of a TestMain. It provides the programs and runs the tests. A race in any broker fails the run.
+func Main(m *testing.M) { harness.Main(m, harness.Programs{Mortard: &mortard, Race: Race()}) }
+
+// Race reports whether the broker has the race detector: under go test -race, or with MORTARMQ_TEST_RACE=1.
+func Race() bool { return harness.RaceWanted() }
+
+// Mortard returns the path of the broker.
+func Mortard() string { return mortard }
+
+// Program returns the path of "mortarmq", "mortarctl" or "mortard", without the race detector.
+func Program(t testing.TB, name string) string {
+	t.Helper()
+	path, err := harness.Program(name)
+	harness.Check(t, err)
+	return path
+}
