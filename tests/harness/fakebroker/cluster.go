@@ -2,6 +2,7 @@ package fakebroker
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -34,7 +35,9 @@ type node struct {
 func NewCluster(n int) (*Cluster, error) {
 	c := &Cluster{Broker: New()}
 	for i := range n {
-		c.nodes = append(c.nodes, &node{cluster: c, id: i, addr: "127.0.0.1:0"})
+		// A host of its own keeps other tests from taking the port while the node is down.
+		addr := fmt.Sprintf("127.%d.%d.%d:0", 1+rand.N(254), rand.N(256), 1+rand.N(254))
+		c.nodes = append(c.nodes, &node{cluster: c, id: i, addr: addr})
 		if err := c.Revive(i); err != nil {
 			c.Close()
 			return nil, err

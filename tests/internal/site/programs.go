@@ -1,8 +1,12 @@
 package site
 
 import (
+	"errors"
+	"os/exec"
+	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -23,4 +27,16 @@ func Program(t testing.TB, name string) string {
 	path, err := harness.Program(name)
 	harness.Check(t, err)
 	return path
+}
+
+// Run runs a program to its end, and returns what it printed and its exit code.
+func Run(t testing.TB, stdin, program string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	var out, errs strings.Builder
+	cmd := exec.CommandContext(Context(t), program, args...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = strings.NewReader(stdin), &out, &errs, await.Limit
+	if err := cmd.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {
+		t.Fatalf("%s: %v\n%s", cmd, err, &errs)
+	}
+	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }
