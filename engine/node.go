@@ -76,6 +76,10 @@ const (
 	burstFor    = 300 * time.Millisecond
 )
 
+// recentBeats is how many intervals ago a follower may have heard its last heartbeat when it becomes healthy. The rest
+// of silentBeats is the margin for the next one: a new leader's first heartbeat has no commit indexes.
+const recentBeats = 2
+
 // frozenAfter is how long the control loop may go without a turn before the node's status counts as stale.
 const frozenAfter = time.Second
 
@@ -156,7 +160,7 @@ type NodeStatus struct {
 	// Stalled: a flush has taken too long. The node does not lead, and acknowledges nothing.
 	Stalled bool
 	// Behind: a follower has yet to get what was committed without it, since it started or fell behind the leader's
-	// memory. It still counts with what it has.
+	// memory. It still counts with what it has. After a silence it is behind until heartbeats show otherwise.
 	Behind bool
 	// Refilling: the node's data is incomplete. It is not a voter yet, or is catching up in bulk.
 	Refilling bool
@@ -349,6 +353,7 @@ func (n *Node) look() {
 	}
 	stalled := false
 	for i, s := range e.shards {
+		n.logs.at(i).doubting = s.Doubting()
 		changed, since := s.Progress(&n.progress)
 		if changed {
 			n.machine.Progress(n.now(), i, &n.progress)
@@ -544,6 +549,18 @@ func (n *Node) hear(o *replica.LeaderCommits) {
 	}
 }
 
+// doubtAhead reports whether a follower that is about to become healthy may yet be found behind by hear. It then counts
+// as behind already, so that its health does not flap.
+func (n *Node) doubtAhead(was *NodeStatus) bool {
+	leader, epoch := n.machine.Leader()
+	if leader == 0 || leader == n.opts.Self {
+		return false
+	}
+	recovering := was.LeaderName == "" || was.Epoch != epoch || was.Behind || was.Refilling || was.Stalled || n.frozen()
+	silent := n.now()-n.heardAt > recentBeats*cmp.Or(n.opts.Heartbeat, replica.DefaultHeartbeat)
+	return recovering && (silent || n.logs.any((*logState).isDoubting))
+}
+
 // shards returns the engine's shards, or none while there is no engine. Any goroutine may call it.
 func (n *Node) shards() shard.Set {
 	if e := n.engine.Load(); e != nil {
@@ -578,6 +595,7 @@ func (n *Node) publish() {
 	st.Refilling = !st.Serving && (st.Standing != replica.Voter || n.logs.any((*logState).isInFlux))
 	n.publishReads(&st)
 	was := n.status.Load()
+	st.Behind = st.Behind || n.doubtAhead(was) // after publishReads: reads need not stop any sooner
 	if st == *was {
 		return
 	}

@@ -12,6 +12,8 @@ type logState struct {
 	last replica.Point
 	// lacking: the log is not replica.Progress.Complete.
 	lacking bool
+	// doubting: lacking may be outdated; see shard.Shard.Doubting.
+	doubting bool
 	// fetch is set while a newly elected node fetches missing rounds.
 	fetch *fetch
 
@@ -28,6 +30,7 @@ type logState struct {
 }
 
 func (l *logState) isLacking() bool    { return l.lacking }
+func (l *logState) isDoubting() bool   { return l.doubting }
 func (l *logState) isUnfinished() bool { return l.unfinished }
 func (l *logState) isDamaged() bool    { return l.damaged }
 func (l *logState) isRepairing() bool  { return l.repairing }

@@ -66,6 +66,16 @@ func formed(t *testing.T) *scenario {
 func formedFrom(t *testing.T, seed uint64) *scenario {
 	t.Helper()
 	w := &world{seed: seed, logs: 1, rng: rand.New(rand.NewPCG(1, 1)), seen: map[string]int{}}
+	s := started(t, w)
+	if !s.declare() {
+		t.Fatal(w.failed)
+	}
+	return s
+}
+
+// started starts three nodes in an empty world.
+func started(t *testing.T, w *world) *scenario {
+	t.Helper()
 	for id := replica.NodeID(1); id <= 3; id++ {
 		w.hosts = append(w.hosts, newHost(w, id, nil))
 	}
@@ -79,9 +89,6 @@ func formedFrom(t *testing.T, seed uint64) *scenario {
 	s := &scenario{w: w, r: newRecord(w)}
 	for _, h := range w.hosts {
 		h.start()
-	}
-	if !s.declare() {
-		t.Fatal(w.failed)
 	}
 	return s
 }

@@ -19,7 +19,13 @@ type progress struct {
 	stalled time.Duration
 	// gathering: accepted records are not in a sealed round yet. It is set without mu, and cleared under it.
 	gathering atomic.Bool
+	// doubts counts the doubted heartbeats that log does not reflect yet.
+	doubts atomic.Int32
 }
+
+// Doubting reports whether a doubted heartbeat is still queued, which may make the log incomplete. Call it before
+// Progress.
+func (s *Shard) Doubting() bool { return s.repl.progress.doubts.Load() > 0 }
 
 // Progress copies the log's progress to p, reusing its slice, if it has changed since the last call. stalled is when
 // the oldest round that is not flushed here was submitted, or 0.

@@ -81,12 +81,19 @@ func (s *Shard) PeerLeft(peer replica.NodeID) { s.do(func() { s.repl.log.Left(pe
 // LeaderCommit takes the commit index from a heartbeat. With doubt the heartbeat may be old, so the log does not count
 // as complete.
 func (s *Shard) LeaderCommit(epoch replica.Epoch, index replica.Index, doubt bool) {
+	if doubt {
+		s.repl.progress.doubts.Add(1)
+	}
 	s.do(func() {
 		if doubt {
 			s.repl.log.Doubt()
 		}
 		s.repl.log.LeaderCommit(epoch, index)
 		s.repl.advance()
+		if doubt {
+			s.repl.report()
+			s.repl.progress.doubts.Add(-1)
+		}
 	})
 }
 
