@@ -16,6 +16,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.header.Header;
+import org.apache.kafka.common.security.plain.PlainLoginModule;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -40,6 +41,23 @@ public final class Driver {
         config.put("request.timeout.ms", 1500);
         config.put("reconnect.backoff.max.ms", 400);
         config.put("retry.backoff.max.ms", 400);
+        config.put("metric.reporters", ""); // registering JMX beans only slows the start
+        configureLogin();
+    }
+
+    private void configureLogin() {
+        String ca = options.getOrDefault("ca", "");
+        String token = options.getOrDefault("token", "");
+        config.put("security.protocol", (token.isEmpty() ? "" : "SASL_") + (ca.isEmpty() ? "PLAINTEXT" : "SSL"));
+        if (!ca.isEmpty()) {
+            config.put("ssl.truststore.type", "PEM");
+            config.put("ssl.truststore.location", ca);
+        }
+        if (!token.isEmpty()) {
+            config.put("sasl.mechanism", "PLAIN");
+            config.put("sasl.jaas.config", "%s required username=\"%s\" password=\"%s\";"
+                    .formatted(PlainLoginModule.class.getName(), options.get("user"), token));
+        }
     }
 
     public static void main(String[] args) throws InterruptedException {

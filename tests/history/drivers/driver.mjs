@@ -1,14 +1,16 @@
 // The history test's driver for the JavaScript client. docs/internals/history-test.md describes its line protocol.
 // Arguments: the client's module, produce or consume, and NAME=VALUE options.
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import tls from "node:tls";
 import { pathToFileURL } from "node:url";
 
 const [module, role, ...args] = process.argv.slice(2);
 /** @type {typeof import("../../../client/web/mortarmq.js")} */
 const { connect } = await import(pathToFileURL(module).href);
 /** @type {Record<string, string>} */
-const options = Object.fromEntries(args.map((arg) => arg.split("=")));
+const options = Object.fromEntries(args.map((arg) => arg.split(/=(.*)/)));
 
 /** @param {...unknown} fields */
 const say = (...fields) => process.stdout.write(fields.join(" ") + "\n");
@@ -32,8 +34,20 @@ async function persist(open) {
   }
 }
 
+/**
+ * Makes all TLS connections trust only the CA in a file. The WebSocket of Node.js 20 has no option for that.
+ * @param {string} file
+ */
+function trust(file) {
+  const secureContext = tls.createSecureContext({ ca: readFileSync(file) });
+  const original = tls.connect;
+  Object.assign(tls, { connect: (/** @type {tls.ConnectionOptions} */ to) => original({ ...to, secureContext }) });
+}
+
+if (options.ca) trust(options.ca);
+const servers = options.server.split(",").map((url) => (options.ca ? url.replace(/^ws:/, "wss:") : url));
 setInterval(() => say("alive"), 200);
-const mq = await persist(() => connect(options.server.split(","), { reconnect: true, retryTimeout: 600_000 }));
+const mq = await persist(() => connect(servers, { token: options.token, reconnect: true, retryTimeout: 600_000 }));
 void mq.closed.then((cause) => {
   console.error(`the connection ended: ${cause}`);
   process.exit(1);

@@ -22,7 +22,12 @@ COMMON = {
     "bootstrap.servers": options["server"],
     "reconnect.backoff.max.ms": 400,
     "topic.metadata.refresh.interval.ms": 1000,
+    "security.protocol": ("sasl_" if options.get("token") else "") + ("ssl" if options.get("ca") else "plaintext"),
 }
+if options.get("ca"):
+    COMMON["ssl.ca.location"] = options["ca"]
+if options.get("token"):
+    COMMON |= {"sasl.mechanism": "PLAIN", "sasl.username": options["user"], "sasl.password": options["token"]}
 
 
 def say(*fields: object) -> None:

@@ -21,6 +21,7 @@ const exitUnreachable = 3
 
 func (s *session) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, s.options["mortarmq"], append(args, "--server", s.options["server"])...)
+	cmd.Env = append(os.Environ(), "MORTAR_TLS_CA="+s.options["ca"], "MORTAR_TOKEN="+s.login.token)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
@@ -85,7 +86,7 @@ func consumeCLI(s *session) error {
 	for ; s.running.Err() == nil; time.Sleep(retryPause) {
 		cmd := s.command(s.running, "sub", s.options["topic"], "--group", s.options["group"],
 			"--concurrency", s.options["concurrency"], "--exec", `exec "$HISTORY_DRIVER" job `+l.Addr().String())
-		cmd.Env, cmd.Stderr = append(os.Environ(), "HISTORY_DRIVER="+self), os.Stderr
+		cmd.Env, cmd.Stderr = append(cmd.Env, "HISTORY_DRIVER="+self), os.Stderr
 		if err := cmd.Run(); s.running.Err() == nil && cmd.ProcessState.ExitCode() != exitUnreachable {
 			return errors.Join(errors.New("sub ended"), err)
 		}

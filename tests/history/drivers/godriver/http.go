@@ -43,13 +43,22 @@ func headerOf(headers []jsonHeader) string {
 
 // api posts to one node, and turns to the next after a failure.
 type api struct {
-	nodes []string
-	topic string
+	client               *http.Client
+	nodes                []string
+	scheme, topic, token string
 }
 
 func newAPI(s *session) *api {
+	a := &api{
+		client: &http.Client{Transport: &http.Transport{TLSClientConfig: s.login.tls, ForceAttemptHTTP2: true}},
+		nodes:  strings.Split(s.options["server"], ","),
+		scheme: "http://", topic: s.options["topic"], token: s.login.token,
+	}
+	if s.login.tls != nil {
+		a.scheme = "https://"
+	}
 	s.say("ready")
-	return &api{strings.Split(s.options["server"], ","), s.options["topic"]}
+	return a
 }
 
 func (a *api) post(path string, request, response any) (err error) {
@@ -66,8 +75,16 @@ func (a *api) post(path string, request, response any) (err error) {
 			return err
 		}
 	}
-	url := "http://" + a.nodes[0] + "/api/v1/topics/" + a.topic + path
-	resp, err := http.Post(url, "application/json", bytes.NewReader(body))
+	url := a.scheme + a.nodes[0] + "/api/v1/topics/" + a.topic + path
+	req, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	if a.token != "" {
+		req.Header.Set("Authorization", "Bearer "+a.token)
+	}
+	resp, err := a.client.Do(req)
 	if err != nil {
 		return err
 	}

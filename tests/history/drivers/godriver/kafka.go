@@ -10,12 +10,19 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
 // kafkaClient has shorter pauses and timeouts than the defaults, so that it reacts within a fault.
 func (s *session) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	if age, err := time.ParseDuration(s.options["metadata_ms"] + "ms"); err == nil {
 		opts = append(opts, kgo.MetadataMaxAge(age))
+	}
+	if s.login.tls != nil {
+		opts = append(opts, kgo.DialTLSConfig(s.login.tls))
+	}
+	if s.login.token != "" {
+		opts = append(opts, kgo.SASL(plain.Auth{User: s.login.user, Pass: s.login.token}.AsMechanism()))
 	}
 	return kgo.NewClient(append(opts,
 		kgo.SeedBrokers(strings.Split(s.options["server"], ",")...),

@@ -25,7 +25,8 @@ type offsetCommitter struct {
 }
 
 func (s *session) newOffsetCommitter(c *kgo.Client) *offsetCommitter {
-	return &offsetCommitter{client: c, name: rand.Text(), group: s.options["group"], topic: s.options["topic"]}
+	group := s.options["group"] // as a prefix, it lets one grant cover the group and its transactional ids
+	return &offsetCommitter{client: c, name: group + "." + rand.Text(), group: group, topic: s.options["topic"]}
 }
 
 // commit repeats the transaction until it commits or the group rebalances, which rewinds a consumer whose assignor is

@@ -62,6 +62,7 @@ type message struct {
 // session is the connection to the test.
 type session struct {
 	options  map[string]string
+	login    login
 	messages chan message
 	// running ends with a "stop" line.
 	running context.Context
@@ -77,6 +78,7 @@ func newSession(args []string) *session {
 		name, value, _ := strings.Cut(arg, "=")
 		s.options[name] = value
 	}
+	s.login = newLogin(s.options)
 	go s.read(stop)
 	go func() {
 		for range time.Tick(200 * time.Millisecond) {

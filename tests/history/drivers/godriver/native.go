@@ -15,8 +15,14 @@ var (
 )
 
 func (s *session) dial() *client.Client {
+	opts := []client.Option{
+		client.WithBackoff(50*time.Millisecond, 400*time.Millisecond), client.WithToken(s.login.token),
+	}
+	if s.login.tls != nil {
+		opts = append(opts, client.WithTLS(s.login.tls))
+	}
 	return persist(func(ctx context.Context) (*client.Client, error) {
-		return client.Dial(ctx, s.options["server"], client.WithBackoff(50*time.Millisecond, 400*time.Millisecond))
+		return client.Dial(ctx, s.options["server"], opts...)
 	})
 }
 

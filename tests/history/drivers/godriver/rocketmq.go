@@ -14,6 +14,7 @@ import (
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
@@ -39,19 +40,28 @@ type rocketClient struct {
 func dialRocketMQ(s *session) (*rocketClient, error) {
 	var state resolver.State
 	for addr := range strings.SplitSeq(s.options["server"], ",") {
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: addr})
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: addr, ServerName: addr})
 	}
 	nodes := manual.NewBuilderWithScheme("nodes")
 	nodes.InitialState(state)
+	transport := insecure.NewCredentials()
+	if s.login.tls != nil {
+		transport = credentials.NewTLS(s.login.tls)
+	}
+	headers := metadata.Pairs("x-mq-client-id", rand.Text())
+	if s.login.token != "" { // the broker ignores the signature
+		headers.Set("authorization",
+			"MQv2-HMAC-SHA1 Credential="+s.login.token+", SignedHeaders=x-mq-date-time, Signature=0")
+	}
 	conn, err := grpc.NewClient("nodes:///", grpc.WithResolvers(nodes), grpc.WithNoProxy(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithAuthority("localhost"))
+		grpc.WithTransportCredentials(transport))
 	if err != nil {
 		return nil, err
 	}
 	s.say("ready")
 	return &rocketClient{
 		pb.NewMessagingServiceClient(conn),
-		metadata.AppendToOutgoingContext(context.Background(), "x-mq-client-id", rand.Text()),
+		metadata.NewOutgoingContext(context.Background(), headers),
 		&pb.Resource{Name: s.options["topic"]}, &pb.Resource{Name: s.options["group"]},
 	}, nil
 }
