@@ -32,7 +32,7 @@ const (
 
 // admin makes an administrator's requests, by the command line or Kafka's protocol, and records what it is told.
 type admin struct {
-	site *site
+	site *deployment
 	rec  *recorder
 }
 
@@ -48,7 +48,7 @@ func (a *admin) record(group string, values map[string]string, told bool) {
 
 func (a *admin) createTopic(ctx context.Context, p *Plan) error {
 	values, configs := map[string]string{check.RetentionMs: millis(p.retention)}, map[string]string{}
-	if p.compacted {
+	if p.compacted && !p.has(compaction) {
 		configs[check.CleanupPolicy] = "compact" // not among the values: a native retention may add "delete"
 		configs["max.compaction.lag.ms"] = "1000"
 	}
@@ -61,7 +61,7 @@ func (a *admin) createTopic(ctx context.Context, p *Plan) error {
 		switch {
 		case p.spread():
 			settings := "{" + when(p.retention > 0, `"retention_ms":`+millis(p.retention)) + "}"
-			err = a.site.mortarctl(ctx, append(create, "--groups", "g0,g1", "--settings", settings)...)
+			_, err = a.site.Controller.Run(ctx, append(create, "--groups", "g0,g1", "--settings", settings)...)
 		case len(configs) > 0:
 			if p.retention > 0 {
 				configs["retention.ms"] = millis(p.retention)
@@ -145,10 +145,11 @@ func groupSettings(s *stat.GroupSettings) map[string]string {
 }
 
 // kafka sends a request on a new connection, to which no earlier fault matters.
-func kafka[Response kmsg.Response](ctx context.Context, s *site, req kmsg.Request) (resp Response, err error) {
+func kafka[Response kmsg.Response](ctx context.Context, s *deployment, req kmsg.Request) (resp Response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
-	c, err := kgo.NewClient(kgo.SeedBrokers(s.groups[0].addrs(kafkaPort)...), kgo.MetadataMinAge(pollPause))
+	c, err := kgo.NewClient(append(s.security.kafkaOptions(operatorUser),
+		kgo.SeedBrokers(s.groups[0].addrs(kafkaPort)...), kgo.MetadataMinAge(pollPause))...)
 	if err != nil {
 		return resp, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/tests/history/check"
 )
@@ -18,7 +19,7 @@ import (
 // auditor reads the state of the brokers, with the working tree's Go client.
 type auditor struct {
 	plan  *Plan
-	site  *site
+	site  *deployment
 	admin *admin
 	rec   *recorder
 }
@@ -71,16 +72,20 @@ func (a *auditor) status(ctx context.Context) (*status, error) {
 	return s, nil
 }
 
-func (a *auditor) addShare(s *status, g *replicaGroup) error {
+func leaderStats(g *replicaGroup, report *stat.Report) error {
 	if err := g.probe(); err != nil {
 		return err
 	}
+	return g.Nodes[g.lastLeader()].Daemon().FetchJSON("/stats?leader=required&topic="+topic, report)
+}
+
+func (a *auditor) addShare(s *status, g *replicaGroup) error {
 	var report stat.Report
-	if err := g.nodes[g.lastLeader()].daemon().FetchJSON("/stats?leader=required&topic="+topic, &report); err != nil {
+	if err := leaderStats(g, &report); err != nil {
 		return err
 	}
 	for _, t := range report.Topics {
-		s.addViews(g.name, "", topicSettings(&t))
+		s.addViews(g.Name, "", topicSettings(&t))
 		for _, p := range t.PartitionStats {
 			if p.FirstSeq > 0 && p.FirstSeq <= p.LastSeq { // nobody commits in an empty partition
 				s.last[p.Partition] = p.LastSeq
@@ -92,18 +97,18 @@ func (a *auditor) addShare(s *status, g *replicaGroup) error {
 			return g.Group == planned.name && g.Settings != nil
 		})
 		if i < 0 {
-			s.missing = append(s.missing, fmt.Sprintf("%s lacks %s", g.name, planned.name))
+			s.missing = append(s.missing, fmt.Sprintf("%s lacks %s", g.Name, planned.name))
 			continue
 		}
 		group := report.Groups[i]
-		s.addViews(g.name, planned.name, groupSettings(group.Settings))
+		s.addViews(g.Name, planned.name, groupSettings(group.Settings))
 		s.unfinished[planned.name] += max(group.InFlight+group.Waiting, min(group.Lag, 1))
 	}
 	return nil
 }
 
 func (a *auditor) dial(ctx context.Context) (*client.Client, error) {
-	return client.Dial(ctx, a.site.groups[0].list(clientPort), client.WithLogger(nil),
+	return a.site.dial(ctx, a.site.groups[0].Addrs(), client.WithLogger(nil),
 		client.WithReadPreference(client.ReadLeader), client.WithBackoff(pollPause, time.Second))
 }
 
@@ -132,31 +137,43 @@ func (a *auditor) read(ctx context.Context) (final check.Final, err error) {
 	}
 	defer c.Close()
 	for _, g := range filter(a.plan.groups, func(g *groupPlan) bool { return g.kind != offsetGroup }) {
-		name := "$dlq." + g.name
-		_, err := readAll(ctx, c, name, func(m client.StoredMessage) error {
-			var e deadletter.Envelope
-			value, err := e.Decode(m.Value)
-			if err == nil {
-				final.Letters = append(final.Letters, check.Letter{
-					Content: contentOf(m.Key, value, m.Properties), Group: g.name, Reason: e.Reason.String(),
-					Sequence: e.Sequence, Attempts: int(e.Attempts),
-					Written: m.StoredAt.Sub(a.rec.start),
-				})
-			}
-			return err
-		})
-		if err != nil && !errors.Is(err, client.ErrUnknownTopic) {
+		letters, err := a.readLetters(ctx, c, g.name)
+		if err != nil {
 			return final, err
 		}
+		final.Letters = append(final.Letters, letters...)
 	}
 	final.Removed, err = readAll(ctx, c, topic, func(m client.StoredMessage) error {
-		final.Log = append(final.Log, check.Entry{
-			Content: contentOf(m.Key, m.Value, m.Properties),
-			At:      check.Position{Partition: int(m.Partition), Sequence: m.Sequence},
-		})
+		final.Log = append(final.Log, entryOf(m))
 		return nil
 	})
 	return final, err
+}
+
+// noteLetters counts the dead letters of a group. Any later redrive must find those that it has read.
+func (a *auditor) noteLetters(ctx context.Context, group string) (int, error) {
+	c, err := a.dial(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	letters, err := a.readLetters(ctx, c, group)
+	return len(letters), err
+}
+
+func (a *auditor) readLetters(ctx context.Context, c *client.Client, group string) (letters []check.Letter, err error) {
+	_, err = readAll(ctx, c, client.DeadLetterTopic(group), func(m client.StoredMessage) error {
+		var e deadletter.Envelope
+		value, err := e.Decode(m.Value)
+		if err == nil {
+			letters = append(letters, a.rec.sawLetter(check.Letter{
+				Content: contentOf(m.Key, value, m.Properties), Group: group, Reason: e.Reason.String(),
+				Sequence: e.Sequence, Attempts: int(e.Attempts), Written: m.StoredAt.Sub(a.rec.start),
+			}))
+		}
+		return err
+	})
+	return letters, when(!errors.Is(err, client.ErrUnknownTopic), err)
 }
 
 // readAll reads a topic to its end, and returns how many messages each partition has lost to retention.
@@ -181,6 +198,15 @@ func readAll(
 	return removed, when(!errors.Is(err, io.EOF), err)
 }
 
+func entryOf(m client.StoredMessage) check.Entry {
+	group, _ := m.Properties.Header(batch.GroupHeader)
+	return check.Entry{
+		Content:    contentOf(m.Key, m.Value, m.Properties),
+		At:         check.Position{Partition: int(m.Partition), Sequence: m.Sequence},
+		RedrivenTo: when(m.Redriven, string(group)),
+	}
+}
+
 func contentOf(key, value []byte, p client.Properties) check.Content {
 	header, _ := p.Header("h")
 	return check.Content{Key: string(key), Header: string(header), Value: string(value)}
@@ -192,7 +218,7 @@ func (a *auditor) checkSums() error {
 		if err := g.probe(); err != nil {
 			return err
 		}
-		if _, err := g.nodes[g.lastLeader()].daemon().CheckSums(); err != nil {
+		if _, err := g.Nodes[g.lastLeader()].Daemon().CheckSums(); err != nil {
 			return err
 		}
 	}

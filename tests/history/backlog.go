@@ -89,15 +89,21 @@ func (r *run) readBacklog(ctx context.Context) error {
 }
 
 // sum adds up a counter over its labels and the nodes that report it.
-func (s *site) sum(metric string) (total uint64) {
-	for _, n := range s.nodes() {
-		var text strings.Builder
-		_ = n.daemon().Fetch("/metrics", &text)
-		for line := range strings.Lines(text.String()) {
-			if strings.HasPrefix(line, metric+" ") || strings.HasPrefix(line, metric+"{") {
-				v, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
-				total += uint64(v)
-			}
+func (s *deployment) sum(metric string) (total uint64) {
+	for _, n := range s.AllNodes() {
+		total += readMetric(n, metric)
+	}
+	return total
+}
+
+// readMetric adds up a metric over its labels. It is 0 if the node does not respond.
+func readMetric(n *node, metric string) (total uint64) {
+	var text strings.Builder
+	_ = n.Daemon().Fetch("/metrics", &text)
+	for line := range strings.Lines(text.String()) {
+		if strings.HasPrefix(line, metric+" ") || strings.HasPrefix(line, metric+"{") {
+			v, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
+			total += uint64(v)
 		}
 	}
 	return total

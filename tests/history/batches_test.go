@@ -9,15 +9,18 @@ func (c *clientPlan) batchesViaFollower() bool {
 	return c.driver == goClient && c.options["batches"] == "true" && c.viaFollower
 }
 
-func TestHistory_SendBatchAndRunBatchThroughAFollowerKeepEveryPromise(t *testing.T) {
-	sends := firstSeed(t, true, func(p *Plan) bool {
+var (
+	batchSends = inProduction(func(p *Plan) bool {
 		batches := func(c *producerPlan) bool { return c.batchesViaFollower() && c.options["idempotent"] == "true" }
 		return len(p.steps) <= 3 && p.failsOverInASurge() && slices.ContainsFunc(p.producers, batches)
 	})
-	runs := firstSeed(t, true, func(p *Plan) bool {
+	batchRuns = newScenario(func(p *Plan) bool {
 		return len(p.steps) == 2 && p.failsOverInASurge() && slices.ContainsFunc(p.groups, func(g *groupPlan) bool {
 			return g.kind == plainGroup && g.workers[0].batchesViaFollower()
 		})
 	})
-	runSeeds(t, true, slices.Compact([]uint64{sends, runs})...)
+)
+
+func TestHistory_SendBatchAndRunBatchThroughAFollowerKeepEveryPromise(t *testing.T) {
+	runScenarios(t, batchSends, batchRuns)
 }

@@ -19,6 +19,10 @@ type change struct {
 	plan func(p *Plan, d dice, s *step)
 	// retention marks a change of the retention, and trims one to a short time.
 	retention, trims bool
+	// prepare, if set, runs before the fault and waits until the change has something to work on.
+	prepare func(ctx context.Context, r *run, s *step)
+	// prolongs makes a fault that the cluster tolerates last until apply returns, or for maxWait.
+	prolongs bool
 	// apply may outlast the fault. Its error ends the run.
 	apply func(ctx context.Context, r *run, s *step) error
 }
@@ -31,8 +35,12 @@ const (
 	tuningConfig = "segment.ms"
 )
 
+var noChange = &change{
+	name: "no change", weight: always(1), apply: func(context.Context, *run, *step) error { return nil },
+}
+
 var changes = []*change{
-	{name: "no change", weight: always(1), apply: func(context.Context, *run, *step) error { return nil }},
+	noChange,
 	{name: "create a group", plan: planNewGroup, apply: createGroup, weight: func(p *Plan) int {
 		return when(len(p.groups) < maxGroups, 3)
 	}},

@@ -2,17 +2,24 @@ package history
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/mortarmq/mortarmq/internal/stat"
+	"github.com/mortarmq/mortarmq/tests/history/check"
 )
 
 // A compacted topic is due as soon as the brokers allow. Where no group holds it back until the end, the run waits
 // for a pass, kills the leader, and then starts two groups among the survivors: one through the Go client and one
 // through franz-go.
 
-const compactedMetric = "mortarmq_topic_compaction_removed_total"
+const (
+	compactedMetric = "mortarmq_topic_compaction_removed_total"
+	// minCompactionLag is the age below which the broker compacts no message.
+	minCompactionLag = 10 * time.Second
+)
 
 func (p *Plan) addSurvivorGroups(d dice) {
 	holdsBack := func(g *groupPlan) bool { return g.native() && (g.late || g.has(hogs)) }
@@ -30,11 +37,41 @@ func (p *Plan) addSurvivorGroups(d dice) {
 	}
 }
 
+// ageMessages waits until the first messages are old enough for a pass.
+func ageMessages(ctx context.Context, r *run, _ *step) {
+	var due check.Time
+	r.rec.update(func(h *check.History) {
+		if len(h.Messages) > 0 {
+			due = h.Messages[len(h.Messages)/2].Sent + minCompactionLag
+		}
+	})
+	sleep(ctx, due-r.rec.now())
+}
+
+// compact turns compaction on, and watches for a pass while the fault lasts.
+func compact(ctx context.Context, r *run, _ *step) error {
+	r.rec.update(func(h *check.History) { h.Compacted = true })
+	g, timeout := r.site.groups[0], "--timeout="+requestTimeout.String()
+	err := retry(ctx, "turning compaction on", func() error {
+		_, err := r.site.mortarmq(ctx, g, "topics", "update", topic, "--compact", "--compact-max-lag=1s", timeout)
+		return err
+	})
+	for err == nil && r.inFault.Load() && sleep(ctx, time.Second) {
+		var t stat.Topic
+		out, _ := r.site.mortarmq(ctx, g, "topics", "describe", topic, "--json", timeout) // the fault may prevent it
+		if json.Unmarshal([]byte(out), &t) == nil && t.Compaction != nil && t.Compaction.Survivors > 0 {
+			r.count(compactedInAFault, when(r.inFault.Load(), 1))
+			break
+		}
+	}
+	return err
+}
+
 // readSurvivors is startLate for a plan with such groups.
 func (r *run) readSurvivors(ctx context.Context) error {
 	err := r.within(ctx, func(ctx context.Context) error {
 		if r.site.programs.commit == "" { // earlier brokers remove nothing
-			if err := retry(ctx, "waiting for compaction", func() error {
+			if err := retry(ctx, "a compaction pass", func() error {
 				sleep(ctx, settlePause) // it takes seconds, and metrics are costly
 				return r.compacted()
 			}); err != nil {
@@ -59,7 +96,7 @@ func (r *run) compacted() error {
 		return err
 	}
 	var report stat.Report
-	if err := g.nodes[g.lastLeader()].daemon().FetchJSON("/stats?leader=required&topic="+topic, &report); err != nil {
+	if err := g.Nodes[g.lastLeader()].Daemon().FetchJSON("/stats?leader=required&topic="+topic, &report); err != nil {
 		return err
 	}
 	done := func(t stat.Topic) bool {

@@ -2,10 +2,11 @@ package history
 
 import "testing"
 
+var compactedTopic = inProduction(func(p *Plan) bool {
+	return p.survivors != nil && p.hasKafkaTransactions() && p.killsTheLeaderOfThree() && len(p.steps) <= 3 &&
+		!p.mayTrim() && !p.suffers("restore an older backup") && !p.has(compaction)
+}, compactedAway, survivorJobs, kafkaAborted)
+
 func TestHistory_ACompactedTopicKeepsItsPromisesOnThreeNodes(t *testing.T) {
-	seed := firstSeed(t, true, func(p *Plan) bool {
-		return p.survivors != nil && p.hasKafkaTransactions() && p.killsTheLeaderOfThree() && len(p.steps) == 2 &&
-			!p.mayTrim() && !p.suffers("restore an older backup")
-	})
-	runSeed(t, true, seed, compactedAway, survivorJobs, kafkaAborted)
+	compactedTopic.run(t)
 }

@@ -2,9 +2,10 @@
 // handler saw, and has package check hold that against the log. docs/internals/history-test.md says how to run and
 // extend it.
 //
-// A seed becomes a Plan (plan.go, traffic.go), drawn from three tables: drivers.go, faults.go and changes.go. A run
-// starts a site, and a driver process for each producer and worker. Drivers only translate a line protocol into calls
-// of their client library: every decision is made and recorded here, on one clock.
+// A seed becomes a Plan (plan.go, traffic.go), drawn from the tables in drivers.go, faults.go, changes.go and
+// operations.go, without the combinations in exclusions.go. A run starts a deployment, and a driver process for each
+// producer and worker. Drivers only translate a line protocol into calls of their client library: every decision is
+// made and recorded here, on one clock.
 //
 // A seed reproduces the plan, not the interleaving, so a failure may take several replays.
 package history

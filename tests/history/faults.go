@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/history/check"
@@ -23,6 +24,12 @@ type fault struct {
 	harmless bool
 	// alone rules out a change in the same step.
 	alone bool
+	// tolerated faults hit one node, so a cluster keeps serving.
+	tolerated bool
+	// disk faults need the nodes of their replica group on disks of their own.
+	disk bool
+	// longer is added to the time for which the fault lasts.
+	longer time.Duration
 	// inject calls hold while the fault lasts, and then repairs it. The run waits until all brokers are healthy.
 	inject func(ctx context.Context, r *run, s *step, hold func()) error
 }
@@ -37,13 +44,18 @@ func whenSpread(weight int) func(*Plan) int {
 	return func(p *Plan) int { return when(p.spread(), weight) }
 }
 
+var (
+	noFault      = &fault{name: "nothing", weight: always(1), harmless: true, inject: nothing}
+	producerKill = &fault{name: "kill a producer", weight: always(1), inject: killProducer}
+)
+
 var faults = []*fault{
-	{name: "nothing", weight: always(1), harmless: true, inject: nothing},
-	{name: "kill the leader", weight: always(4), inject: onNodes(leader, kill)},
-	{name: "restart the leader", weight: always(1), inject: onNodes(leader, restart)},
-	{name: "freeze the leader", weight: always(3), inject: onNodes(leader, freeze)},
-	{name: "kill a follower", weight: inCluster(1), inject: onNodes(aFollower, kill)},
-	{name: "freeze a follower", weight: inCluster(1), inject: onNodes(aFollower, freeze)},
+	noFault,
+	{name: "kill the leader", weight: always(4), tolerated: true, inject: onNodes(leader, kill)},
+	{name: "restart the leader", weight: always(1), tolerated: true, inject: onNodes(leader, restart)},
+	{name: "freeze the leader", weight: always(3), tolerated: true, inject: onNodes(leader, freeze)},
+	{name: "kill a follower", weight: inCluster(1), tolerated: true, inject: onNodes(aFollower, kill)},
+	{name: "freeze a follower", weight: inCluster(1), tolerated: true, inject: onNodes(aFollower, freeze)},
 	{name: "kill both followers", weight: inCluster(1), inject: onNodes(followers, kill)},
 	{name: "transfer leadership", weight: inCluster(3), inject: transfer},
 	{name: "kill the replica group", inject: onNodes(allNodes, kill), weight: func(p *Plan) int {
@@ -54,12 +66,15 @@ var faults = []*fault{
 	workerFault("kill a worker", 3, (*workers).kill, hogs),
 	workerFault("freeze a worker", 2, (*workers).freeze, hogs),
 	workerFault("stop a worker", 3, (*workers).stop),
-	{name: "kill a producer", weight: always(1), inject: killProducer},
+	producerKill,
+	slowLeader, slowFollower, hungLeader, hungFollower, fullLeader, fullFollower,
 	{name: "move by a final backup", weight: always(2), alone: true, inject: move},
 	{name: "restore an older backup", weight: always(2), alone: true, inject: rollBack},
 }
 
-// The selectors of onNodes.
+// selector chooses the nodes that a fault hits.
+type selector func(nodes []*node, leader, pick int) []*node
+
 func leader(nodes []*node, leader, _ int) []*node { return nodes[leader : leader+1] }
 
 func allNodes(nodes []*node, _, _ int) []*node { return nodes }
@@ -75,24 +90,24 @@ func aFollower(nodes []*node, leader, pick int) []*node {
 
 // The actions of onNodes.
 func kill(n *node) (undo func() error, err error) {
-	n.daemon().Kill()
-	return n.launch, nil
+	n.Daemon().Kill()
+	return n.Launch, nil
 }
 
 func restart(n *node) (undo func() error, err error) {
-	return n.launch, n.daemon().Stop(harness.DefaultStopTimeout)
+	return n.Launch, n.Daemon().Stop(harness.DefaultStopTimeout)
 }
 
 func freeze(n *node) (undo func() error, err error) {
-	return func() error { return n.daemon().Signal(syscall.SIGCONT) }, n.daemon().Signal(syscall.SIGSTOP)
+	return func() error { return n.Daemon().Signal(syscall.SIGCONT) }, n.Daemon().Signal(syscall.SIGSTOP)
 }
 
 func onNodes(
-	selector func(nodes []*node, leader, pick int) []*node, action func(*node) (undo func() error, err error),
+	choose selector, action func(*node) (undo func() error, err error),
 ) func(context.Context, *run, *step, func()) error {
 	return func(_ context.Context, r *run, s *step, hold func()) (err error) {
 		g := r.site.groups[s.replicaGroup]
-		for _, n := range selector(g.nodes, g.lastLeader(), s.pick) {
+		for _, n := range choose(g.Nodes, g.lastLeader(), s.pick) {
 			undo, failure := action(n)
 			if failure != nil {
 				return failure
@@ -111,22 +126,22 @@ func nothing(_ context.Context, _ *run, _ *step, hold func()) error {
 
 func transfer(ctx context.Context, r *run, s *step, hold func()) error {
 	g := r.site.groups[s.replicaGroup]
-	target := aFollower(g.nodes, g.lastLeader(), s.pick)[0]
-	_, _ = r.site.mortarmq(ctx, g, "leader", "transfer", fmt.Sprint(target.id)) // a follower that lags may be refused
+	target := aFollower(g.Nodes, g.lastLeader(), s.pick)[0]
+	_, _ = r.site.mortarmq(ctx, g, "leader", "transfer", fmt.Sprint(target.ID)) // a follower that lags may be refused
 	hold()
 	return nil
 }
 
 func killEtcd(_ context.Context, r *run, _ *step, hold func()) error {
-	r.site.etcd.kill()
+	r.site.Etcd.Kill()
 	hold()
-	return r.site.startEtcd()
+	return r.site.Etcd.Launch()
 }
 
 func killController(_ context.Context, r *run, _ *step, hold func()) error {
-	r.site.controller.kill()
+	r.site.Controller.Kill()
 	hold()
-	return r.site.startController()
+	return r.site.Controller.Launch()
 }
 
 // workerFault hits a worker of a group that runs from the start and has no job with one of these behaviors.
@@ -153,28 +168,29 @@ func killProducer(_ context.Context, r *run, s *step, hold func()) error {
 
 // move replaces a replica group by a copy at the same addresses. Nothing may be lost.
 func move(ctx context.Context, r *run, s *step, hold func()) error {
-	g, dir := r.site.groups[s.replicaGroup], filepath.Join(r.site.dir, fmt.Sprint("backup-", r.rec.now()))
+	g, dir := r.site.groups[s.replicaGroup], filepath.Join(r.site.Dir, fmt.Sprint("backup-", r.rec.now()))
 	if err := r.site.backUp(ctx, g, dir, "--final"); err != nil {
 		return err
 	}
 	hold()
-	g.kill()
+	g.Kill()
 	return r.site.restore(ctx, g, dir)
 }
 
 // rollBack restores a backup after the replica group has gone on for a while.
 func rollBack(ctx context.Context, r *run, s *step, hold func()) error {
 	from := r.rec.now()
-	g, dir := r.site.groups[s.replicaGroup], filepath.Join(r.site.dir, fmt.Sprint("backup-", from))
+	g, dir := r.site.groups[s.replicaGroup], filepath.Join(r.site.Dir, fmt.Sprint("backup-", from))
 	if err := r.site.backUp(ctx, g, dir); err != nil {
 		return err
 	}
 	hold()
-	g.kill()
+	g.Kill()
+	stopped := r.rec.now()
 	// The manual has Kafka's clients restarted, since offsets are reused.
 	resume := r.suspendClients(kafkaPort)
 	err := r.site.restore(ctx, g, dir)
-	rollback := check.Rollback{From: from, To: r.rec.now()}
+	rollback := check.Rollback{From: from, Stopped: stopped, To: r.rec.now(), ReplicaGroup: g.Name}
 	r.rec.update(func(h *check.History) { h.Rollbacks = append(h.Rollbacks, rollback) })
 	resume()
 	return err

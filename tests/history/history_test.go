@@ -2,7 +2,6 @@ package history
 
 import (
 	"flag"
-	"fmt"
 	"reflect"
 	"slices"
 	"sync"
@@ -27,7 +26,7 @@ func TestMain(m *testing.M) {
 
 // runSeed runs a seed, which must keep every promise and make each of the events happen.
 func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
-	t.Parallel()
+	t.Attr("report", "true")
 	built.once.Do(func() { built.programs, built.err = Build(t.Context(), *commit) })
 	if built.err != nil {
 		t.Fatal(built.err)
@@ -40,33 +39,17 @@ func runSeed(t *testing.T, basic bool, seed uint64, events ...event) {
 		t.Fatal(r)
 	}
 	t.Log(r)
+	if r.Plan.noDisks != nil {
+		t.Skipf("the seed passed without its disk faults: %v", r.Plan.noDisks)
+	}
+	if r.Plan.production {
+		events = append(slices.Clone(events), securedPorts)
+	}
 	for _, e := range events {
 		if r.tally[e] == 0 && *commit == "" {
 			t.Errorf("the run had no %s:\n%s", e, r.Plan)
 		}
 	}
-}
-
-// runSeeds runs each seed as a parallel subtest.
-func runSeeds(t *testing.T, basic bool, seeds ...uint64) {
-	t.Parallel()
-	for _, seed := range seeds {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { runSeed(t, basic, seed) })
-	}
-}
-
-// firstSeed returns the first seed whose plan is wanted. Unlike a number, that survives changes to the tables. A basic
-// plan must also do without costly drivers.
-func firstSeed(t *testing.T, basic bool, wanted func(*Plan) bool) uint64 {
-	t.Helper()
-	costs := func(c clientPlan) bool { return c.driver.has(costly) }
-	for seed := range uint64(50_000) {
-		if p := NewPlan(seed, basic); wanted(p) && (!basic || !slices.ContainsFunc(p.clients(), costs)) {
-			return seed
-		}
-	}
-	t.Fatal("no seed has such a plan")
-	return 0
 }
 
 func (p *Plan) failsOverInASurge() bool {
@@ -81,15 +64,18 @@ func (p *Plan) producesWith(driver string) bool {
 	return slices.ContainsFunc(p.producers, func(c *producerPlan) bool { return c.driver.name == driver })
 }
 
-func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) {
-	transactionsInAFailover := firstSeed(t, true, func(p *Plan) bool {
+var (
+	transactionsInAFailover = inProduction(func(p *Plan) bool {
 		return len(p.steps) == 2 && p.failsOverInASurge() && p.producesWith("go-tx")
 	})
-	kafkaInAMove := firstSeed(t, true, func(p *Plan) bool {
+	kafkaInAMove = inProduction(func(p *Plan) bool {
 		return p.nodes == 1 && len(p.steps) == 2 && p.suffers("move by a final backup") &&
 			p.groups[0].kind == offsetGroup
 	})
-	runSeeds(t, true, transactionsInAFailover, kafkaInAMove)
+)
+
+func TestHistory_BasicSeedsKeepEveryPromise(t *testing.T) {
+	runScenarios(t, transactionsInAFailover, kafkaInAMove)
 }
 
 func TestPlan_DependsOnlyOnTheSeed(t *testing.T) {
@@ -141,7 +127,7 @@ func TestPlan_AHundredSeedsUseEveryTableEntry(t *testing.T) {
 	for _, f := range faults {
 		want[f.name] = f
 	}
-	for _, c := range changes {
+	for _, c := range append([]*change{compaction, redrive, rotation}, changes...) {
 		want[c.name] = c
 	}
 	for _, b := range []behavior{failsOnce, poisoned, rejected, slow, hogs, crashes} {

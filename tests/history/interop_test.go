@@ -2,18 +2,17 @@
 
 package history
 
-import "testing"
+import (
+	"fmt"
+	"testing"
+)
 
-// Any lap of seeds features every driver on every kind of topic. This one also has JavaScript publish and consume
-// through a failover.
 func TestInteropHistory_EveryDriverKeepsEveryPromise(t *testing.T) {
-	lap := uint64(len(topologies))
-	seed := firstSeed(t, false, func(p *Plan) bool {
-		return p.featuredDriver().name == "js" && p.failsOverInASurge()
-	})
-	var seeds []uint64
-	for i := range lap {
-		seeds = append(seeds, seed-seed%lap+i)
+	t.Parallel()
+	for _, p := range interopLap(t) {
+		t.Run(fmt.Sprint(p.Seed), func(t *testing.T) {
+			t.Parallel()
+			runSeed(t, false, p.Seed)
+		})
 	}
-	runSeeds(t, false, seeds...)
 }

@@ -11,20 +11,22 @@ func (p *Plan) transactsAcrossShards() bool {
 		!p.compacted && p.hasKafkaGroups()
 }
 
-func TestHistory_KafkaTransactionsAreAtomicThroughALeaderKill(t *testing.T) {
+var transactionsInALeaderKill = inProduction(func(p *Plan) bool {
 	viaFollower := func(c *producerPlan) bool { return c.usesKafkaTransactions() && c.viaFollower }
-	seed := firstSeed(t, true, func(p *Plan) bool {
-		return p.transactsAcrossShards() && p.killsTheLeaderOfThree() && slices.ContainsFunc(p.producers, viaFollower) &&
-			slices.ContainsFunc(p.groups, (*groupPlan).commitsInTransactions)
-	})
-	runSeed(t, true, seed, kafkaCommitted, kafkaAborted, ackedInTransaction)
+	return p.transactsAcrossShards() && p.killsTheLeaderOfThree() && slices.ContainsFunc(p.producers, viaFollower) &&
+		slices.ContainsFunc(p.groups, (*groupPlan).commitsInTransactions)
+}, kafkaCommitted, kafkaAborted, ackedInTransaction)
+
+func TestHistory_KafkaTransactionsAreAtomicThroughALeaderKill(t *testing.T) {
+	transactionsInALeaderKill.run(t)
 }
 
-func TestHistory_KafkaTransactionsAreAtomicThroughAProducerKill(t *testing.T) {
-	seed := firstSeed(t, true, func(p *Plan) bool {
-		return p.transactsAcrossShards() && slices.ContainsFunc(p.steps, func(s *step) bool {
-			return s.fault.name == "kill a producer" && p.producers[s.pick%len(p.producers)].usesKafkaTransactions()
-		})
+var transactionsInAProducerKill = newScenario(func(p *Plan) bool {
+	return p.transactsAcrossShards() && slices.ContainsFunc(p.steps, func(s *step) bool {
+		return s.fault.name == "kill a producer" && p.producers[s.pick%len(p.producers)].usesKafkaTransactions()
 	})
-	runSeed(t, true, seed, kafkaCommitted, kafkaAborted, kafkaInDoubt)
+}, kafkaCommitted, kafkaAborted, kafkaInDoubt)
+
+func TestHistory_KafkaTransactionsAreAtomicThroughAProducerKill(t *testing.T) {
+	transactionsInAProducerKill.run(t)
 }

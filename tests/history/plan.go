@@ -30,6 +30,13 @@ type Plan struct {
 	Seed uint64
 	// Basic plans need nothing but Go: no external drivers, and no etcd.
 	Basic bool
+	// released plans leave out what 9e03f8e lacks.
+	released bool
+	// production plans have TLS on every port, users with grants, and several shards. With leafOnly, the certificate
+	// files do not include the CA.
+	production, leafOnly bool
+	// noDisks says why this machine leaves out the plan's disk faults.
+	noDisks error
 	topology
 	shards, partitions int
 	// The topic's initial settings. limited sets max.message.bytes.
@@ -65,6 +72,8 @@ const (
 	// checkerGroup is the producer group of transactions.
 	checkerGroup groupKind = "checker"
 )
+
+const checkersName = "checkers"
 
 type groupPlan struct {
 	name        string
@@ -102,6 +111,8 @@ type step struct {
 // dice draws from a seed.
 type dice struct{ *rand.Rand }
 
+func newDice(seed uint64) dice { return dice{rand.New(rand.NewPCG(seed, 0))} }
+
 func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
 
 func (d dice) between(least, most int) int { return least + d.IntN(most-least+1) }
@@ -128,18 +139,32 @@ func filter[T any](list []T, keep func(T) bool) []T {
 // NewPlan returns the plan of a seed for the working tree.
 func NewPlan(seed uint64, basic bool) *Plan { return newPlan(seed, basic, false) }
 
-// NewPlan returns the plan of a seed for these programs. For an earlier commit it leaves out what 9e03f8e lacks.
+// NewPlan returns the plan of a seed for these programs. For an earlier commit it leaves out what 9e03f8e lacks, and
+// it leaves out disk faults if this machine cannot inject them.
 func (p *Programs) NewPlan(seed uint64, basic bool) *Plan {
-	return newPlan(seed, basic, p.commit != "")
+	plan := newPlan(seed, basic, p.commit != "")
+	plan.dropUnsupportedFaults()
+	return plan
 }
 
 func newPlan(seed uint64, basic, released bool) *Plan {
-	d := dice{rand.New(rand.NewPCG(seed, 0))}
-	p := &Plan{Seed: seed, Basic: basic, topology: topologies[seed%uint64(len(topologies))]}
+	for d := newDice(seed); ; {
+		if p := drawPlan(d, seed, basic, released); !p.excluded() {
+			return p
+		}
+	}
+}
+
+func drawPlan(d dice, seed uint64, basic, released bool) *Plan {
+	p := &Plan{Seed: seed, Basic: basic, released: released, topology: topologies[seed%uint64(len(topologies))]}
 	if basic {
 		p.replicaGroups = 1
 	}
 	p.shards, p.partitions = oneOf(d, 1, 1, 2), p.replicaGroups*d.between(1, 4/p.replicaGroups)
+	// This is not left to chance, so that it holds for at least half of any range of two or more seeds.
+	if p.production = seed%3 != 0 && !released; p.production {
+		p.shards, p.leafOnly = oneOf(d, 2, 2, 3), d.chance(50)
+	}
 	if p.compacted = !p.spread() && d.chance(15); !p.compacted && d.chance(20*p.replicaGroups) {
 		p.retention = shortRetention
 	}
@@ -161,8 +186,9 @@ func newPlan(seed uint64, basic, released bool) *Plan {
 		return p
 	}
 	p.addQueueFeatures(d)
-	p.addResizes()
 	p.addRocketMQ(d)
+	p.addOperations(d)
+	p.addResizes()
 	p.addKafkaTransactions()
 	return p
 }
@@ -203,7 +229,7 @@ func (p *Plan) addProducer(d dice, driver *driver) {
 	name := fmt.Sprint("p", len(p.producers))
 	p.producers = append(p.producers, &producerPlan{name: name, clientPlan: p.newClient(d, driver, driver.produce)})
 	if driver.has(transactions) && p.checkers() == nil {
-		p.groups = append(p.groups, &groupPlan{name: "checkers", kind: checkerGroup, jobTime: d.millis(0, 500)})
+		p.groups = append(p.groups, &groupPlan{name: checkersName, kind: checkerGroup, jobTime: d.millis(0, 500)})
 	}
 }
 
@@ -265,16 +291,22 @@ func (p *Plan) addStep(d dice) {
 		s.replicaGroup = 1 // commands go to the first, and can only half succeed while another is away
 	}
 	s.fault = weighted(d, faults, func(f *fault) int { return f.weight(p) })
+	s.hold += s.fault.longer
 	if s.fault.victims != nil {
 		s.victims = oneOf(d, s.fault.victims(p)...)
 	}
-	if !s.fault.alone && d.chance(30+30*p.replicaGroups) {
+	// Operations and resizes fill most of the remaining steps.
+	if !s.fault.alone && d.chance(40*p.replicaGroups+when(p.released, 15)) {
 		s.change = weighted(d, changes, func(c *change) int { return c.weight(p) })
 		if s.change.plan != nil {
 			s.change.plan(p, d, s)
 		}
 	}
 	p.steps = append(p.steps, s)
+}
+
+func (p *Plan) has(c *change) bool {
+	return slices.ContainsFunc(p.steps, func(s *step) bool { return s.change == c })
 }
 
 // mayTrim reports whether the topic has a short retention at any time.
@@ -291,7 +323,8 @@ func (p *Plan) Summary() string {
 		names = append(names, c.driver.name)
 	}
 	slices.Sort(names)
-	return fmt.Sprintf("%dx%d nodes, %s", p.replicaGroups, p.nodes, strings.Join(slices.Compact(names), " "))
+	return fmt.Sprintf("%dx%d nodes, %s%s%s", p.replicaGroups, p.nodes, when(p.production, "production, "),
+		when(p.noDisks != nil, "disk faults unavailable, "), strings.Join(slices.Compact(names), " "))
 }
 
 func (p *Plan) clients() (all []clientPlan) {
@@ -309,6 +342,9 @@ func (p *Plan) String() string {
 	fmt.Fprintf(&b, "%d replica groups of %d nodes, %d shards, %d partitions, retention %v%s%s%s\n",
 		p.replicaGroups, p.nodes, p.shards, p.partitions, p.retention,
 		when(p.compacted, ", compacted"), when(p.limited, ", max.message.bytes"), when(p.backlog, ", with a backlog"))
+	if p.production {
+		fmt.Fprintf(&b, "TLS and users%s\n", when(p.leafOnly, ", without the CA in the certificate files"))
+	}
 	for _, producer := range p.producers {
 		fmt.Fprintf(&b, "producer %s: %s%s%s\n", producer.name, producer.clientPlan,
 			when(producer.oversizes, ", with oversized messages"), when(producer.hesitates, ", from the first fault on"))

@@ -41,7 +41,7 @@ func (p *producer) start() {
 		}
 		return p.answered(open, fields)
 	})
-	life.Name = p.session.name
+	life.Name, life.TransactionalID = p.session.name, when(p.usesKafkaTransactions(), group)
 	p.life, p.open = &life, open
 }
 
@@ -49,7 +49,7 @@ func (p *producer) kill() {
 	p.mu.Lock()
 	s := p.session
 	p.mu.Unlock()
-	s.kill()
+	s.Kill()
 }
 
 func (p *producer) replace() {

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const goDriverPackage = "./tests/history/drivers/godriver"
@@ -119,21 +120,11 @@ func (p *Programs) path(program string) string { return filepath.Join(p.dir, pro
 func output(ctx context.Context, dir, program string, args ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Stderr, cmd.Env = dir, &stderr, environment()
+	cmd.Dir, cmd.Stderr, cmd.Env = dir, &stderr, site.Environ()
 	out, err := cmd.Output()
 	if err != nil {
 		line := filepath.Base(program) + " " + strings.Join(args, " ")
 		err = fmt.Errorf("%s: %w: %s", line, err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return string(out), err
-}
-
-// environment leaves out the developer's own connection settings.
-func environment() (env []string) {
-	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "MORTAR_") && !strings.HasPrefix(v, "MORTARCTL_") {
-			env = append(env, v)
-		}
-	}
-	return env
 }

@@ -3,7 +3,6 @@ package history
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -22,48 +21,72 @@ func (p *Plan) addQueueFeatures(d dice) {
 	}
 }
 
-// redrive repairs the handlers of a group, and redrives its dead letters to it alone while the leader is killed. It
-// follows finish, and keeps what happens apart from the history before.
-func (r *run) redrive(ctx context.Context, g *groupPlan) error {
-	w := r.workers[g]
-	w.mu.Lock()
-	w.repaired = true
-	w.mu.Unlock()
-	var earlier int
-	r.rec.update(func(h *check.History) { earlier = len(h.Jobs) })
-
-	from := r.rec.now()
-	if err := r.within(ctx, func(ctx context.Context) error { return r.redriveInAFailover(ctx, g) }); err != nil {
-		return err
-	}
-	r.rec.disturbed(check.Disturbance{What: "kill the leader in a redrive", From: from, Attempts: 1})
-	if _, stuck := r.settle(ctx); stuck {
-		return errors.New("the groups did not finish after the redrive")
-	}
-	var after check.Final
-	err := r.within(ctx, func(ctx context.Context) error {
-		return retry(ctx, "reading the log", func() (err error) {
-			after, err = r.auditor.read(ctx)
-			return errors.Join(err, r.auditor.checkSums())
-		})
-	})
-	r.rec.update(func(h *check.History) {
-		known := map[check.Position]bool{}
-		for _, e := range h.Log {
-			known[e.At] = true
+// planRedrive has a step redrive the dead letters of a group, whose handlers reject some earlier messages.
+func (p *Plan) planRedrive(d dice, step int) {
+	groups := filter(p.groups, func(g *groupPlan) bool { return g.native() && !g.midway && !g.late })
+	var earlier []string
+	for _, producer := range p.producers {
+		for _, b := range slices.Concat(producer.waves[:2*step+1]...) {
+			if len(b) > 0 && !b[0].Oversized && (b[0].Decision == check.NoTransaction || b[0].Decision == check.Commit) {
+				earlier = append(earlier, b[0].ID())
+			}
 		}
-		copied := func(j *check.Job) bool { return !known[j.At] }
-		later := slices.Clone(h.Jobs[earlier:])
-		h.Redrive = &check.Redrive{
-			Group: g.name, Copies: filter(after.Log, func(e check.Entry) bool { return !known[e.At] }),
-			Jobs: filter(later, copied),
+	}
+	if len(groups) == 0 || len(earlier) == 0 {
+		return
+	}
+	s := p.steps[step]
+	s.change, s.subject = redrive, oneOf(d, groups...)
+	for range 5 {
+		if id := oneOf(d, earlier...); s.subject.special[id] == succeeds {
+			s.subject.special[id] = rejected
 		}
-		h.Jobs = append(h.Jobs[:earlier], slices.DeleteFunc(later, copied)...)
-	})
-	return err
+	}
 }
 
-// redriveInAFailover repeats the command until it succeeds.
+// awaitDeadLetter may wait in vain, because an earlier fault or purge can have taken the messages that would fail.
+func awaitDeadLetter(ctx context.Context, r *run, s *step) {
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
+	defer cancel()
+	for letters := 0; letters == 0 && sleep(ctx, settlePause); {
+		letters, _ = r.auditor.noteLetters(ctx, s.subject.name) // the loop tries again
+	}
+}
+
+// redriveMidway repairs the handlers in half of the steps. In the others, the copies are dead-lettered again.
+func redriveMidway(ctx context.Context, r *run, s *step) error {
+	if s.pick%2 == 0 {
+		r.workers[s.subject].repair()
+	}
+	return r.redrive(ctx, s.subject)
+}
+
+// redrive repeats the command until it succeeds.
+func (r *run) redrive(ctx context.Context, g *groupPlan) error {
+	return retry(ctx, "redriving "+g.name, func() error {
+		return r.rec.redrive(g.name, func() error {
+			return r.site.viaFollower(ctx, redriveUser(g), "dlq", "redrive", g.name, "--only-this-group")
+		})
+	})
+}
+
+// redriveAtTheEnd lets all groups finish, repairs the handlers of one, and redrives its dead letters.
+func (r *run) redriveAtTheEnd(ctx context.Context, g *groupPlan) error {
+	if _, stuck := r.settle(ctx); stuck {
+		return errors.New("the groups did not finish before the redrive")
+	}
+	err := retry(ctx, "reading the dead letters", func() error {
+		_, err := r.auditor.noteLetters(ctx, g.name)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	r.workers[g].repair()
+	defer r.rec.disturbed(check.Disturbance{What: "kill the leader in a redrive", From: r.rec.now(), Attempts: 1})
+	return r.within(ctx, func(ctx context.Context) error { return r.redriveInAFailover(ctx, g) })
+}
+
 func (r *run) redriveInAFailover(ctx context.Context, g *groupPlan) error {
 	replicas := r.site.groups[0]
 	leader := replicas.lastLeader()
@@ -71,12 +94,10 @@ func (r *run) redriveInAFailover(ctx context.Context, g *groupPlan) error {
 	var relaunch error
 	killing.Go(func() {
 		sleep(ctx, time.Duration(r.plan.Seed%10)*15*time.Millisecond)
-		replicas.nodes[leader].daemon().Kill()
-		relaunch = replicas.nodes[leader].launch()
+		replicas.Nodes[leader].Daemon().Kill()
+		relaunch = replicas.Nodes[leader].Launch()
 	})
-	err := retry(ctx, fmt.Sprint("redriving ", g.name), func() error {
-		return r.site.viaFollower(ctx, "dlq", "redrive", g.name, "--only-this-group")
-	})
+	err := r.redrive(ctx, g)
 	killing.Wait()
-	return errors.Join(err, relaunch, r.site.awaitHealthy(ctx))
+	return errors.Join(err, relaunch, r.site.awaitLeaders(ctx))
 }

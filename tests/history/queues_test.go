@@ -5,15 +5,16 @@ import (
 	"testing"
 )
 
+var keyedRedrive = inProduction(func(p *Plan) bool {
+	g := p.redriven
+	if g == nil || !g.byKey || g.late || p.backlog {
+		return false
+	}
+	another := slices.ContainsFunc(p.groups, func(o *groupPlan) bool { return o != g && o.native() })
+	viaFollower := slices.ContainsFunc(g.workers, func(w clientPlan) bool { return w.viaFollower })
+	return another && viaFollower && p.killsTheLeaderOfThree()
+}, keyedJobs, keyedRetry, redriven)
+
 func TestHistory_OrderPerKeyAndARedriveToOneGroupSurviveLeaderKills(t *testing.T) {
-	seed := firstSeed(t, true, func(p *Plan) bool {
-		g := p.redriven
-		if g == nil || !g.byKey || g.late || p.backlog {
-			return false
-		}
-		another := slices.ContainsFunc(p.groups, func(o *groupPlan) bool { return o != g && o.native() })
-		viaFollower := slices.ContainsFunc(g.workers, func(w clientPlan) bool { return w.viaFollower })
-		return another && viaFollower && p.killsTheLeaderOfThree()
-	})
-	runSeed(t, true, seed, keyedJobs, keyedRetry, redriven)
+	keyedRedrive.run(t)
 }

@@ -15,6 +15,9 @@ type recorder struct {
 
 	mu      sync.Mutex
 	history check.History
+	events  tally
+	// seen is when each dead letter was first read.
+	seen map[check.Letter]check.Time
 }
 
 func (r *recorder) now() check.Time { return time.Since(r.start) }
@@ -40,6 +43,30 @@ func (r *recorder) incident(rule check.Rule, err error) {
 func (r *recorder) disturbed(d check.Disturbance) {
 	d.To = r.now()
 	r.update(func(h *check.History) { h.Disturbances = append(h.Disturbances, d) })
+}
+
+// redrive records one run of a command that redrives the dead letters of a group to it alone.
+func (r *recorder) redrive(group string, command func() error) error {
+	request := check.RedriveRequest{Group: group, Sent: r.now()}
+	err := command()
+	request.Ended = r.now()
+	request.Told = when(err == nil, request.Ended)
+	r.update(func(h *check.History) { h.Redrives = append(h.Redrives, request) })
+	return err
+}
+
+// sawLetter returns l with the time at which it was first read.
+func (r *recorder) sawLetter(l check.Letter) check.Letter {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.seen == nil {
+		r.seen = map[check.Letter]check.Time{}
+	}
+	if r.seen[l] == 0 {
+		r.seen[l] = r.now()
+	}
+	l.Seen = r.seen[l]
+	return l
 }
 
 func (r *recorder) updateGroup(name string, f func(g *check.Group)) {
@@ -68,15 +95,35 @@ const (
 type pulse struct {
 	rec         *recorder
 	name, group string
-	last        check.Time
+	// replicaGroup is set for a broker.
+	replicaGroup string
+	last         check.Time
+	// role is a broker's state at the last probe, if it was healthy then, and healthy the time of the last such probe.
+	role    string
+	healthy check.Time
 }
 
 func (p *pulse) beat() {
 	now := p.rec.now()
 	if gap := now - p.last; p.last != 0 && gap > longestGap {
 		p.rec.disturbed(check.Disturbance{
-			What: p.name + " stalled", From: p.last, Group: p.group, Attempts: 1 + int(gap/shortestLease),
+			What: p.name + " stalled", From: p.last, Group: p.group, ReplicaGroup: p.replicaGroup,
+			Attempts: 1 + int(gap/shortestLease),
 		})
 	}
 	p.last = now
+}
+
+// probed takes the result of a broker's health check, and records the elections that no fault has caused. They cost no
+// attempt, but a client may find no leader.
+func (p *pulse) probed(ok bool, state string, _ error) {
+	if ok {
+		if p.healthy != 0 && state != p.role {
+			p.rec.disturbed(check.Disturbance{
+				What: p.name + " is " + state, From: p.healthy, ReplicaGroup: p.replicaGroup,
+			})
+		}
+		p.healthy = p.rec.now()
+	}
+	p.role = when(ok, state)
 }

@@ -36,7 +36,7 @@ func (p *Plan) addResizes() {
 		// A restore that takes partitions away ends the clients that know them.
 		case d.chance(50) && !p.grows() && !p.suffers("restore an older backup"):
 			s.change = oneOf(d, growths...)
-		case !p.compacted && p.redriven == nil:
+		case !p.compacted:
 			s.change = oneOf(d, purges...)
 		}
 	}
@@ -61,6 +61,7 @@ func grow(request func(*admin, context.Context, int) error) func(context.Context
 		g := check.Growth{Partitions: r.plan.partitions + 1 + s.pick%2, Sent: r.rec.now()}
 		err := retry(ctx, "adding partitions", func() error { return request(r.admin, ctx, g.Partitions) })
 		r.rec.log.Printf("growing to %d partitions: %v", g.Partitions, err)
+		r.count(grownInAFault, when(err == nil && s.fault != noFault, g.Partitions-r.plan.partitions))
 		g.Told = when(err == nil, r.rec.now())
 		r.rec.update(func(h *check.History) { h.Growths = append(h.Growths, g) })
 		return err
@@ -92,7 +93,7 @@ func purge(request func(*admin, context.Context, check.Position) error) func(con
 }
 
 func (a *admin) command(ctx context.Context, args ...string) error {
-	return a.site.viaFollower(ctx, append(args, "--yes", "--timeout="+requestTimeout.String())...)
+	return a.site.viaFollower(ctx, operatorUser, append(args, "--yes", "--timeout="+requestTimeout.String())...)
 }
 
 func (a *admin) growByCommand(ctx context.Context, partitions int) error {

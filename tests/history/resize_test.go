@@ -5,14 +5,15 @@ import (
 	"testing"
 )
 
+var growthAndPurge = inProduction(func(p *Plan) bool {
+	grows := p.steps[0].change == growths[0] // early, so that the producers have time to use the partitions
+	purges := slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(purges, s.change) })
+	return grows && purges && p.killsTheLeaderOfThree() && p.groups[0].kind == offsetGroup && !p.mayTrim() &&
+		!p.suffers("restore an older backup") && p.steps[0].fault != noFault
+}, grownInAFault, inAddedPartition, purged)
+
 func TestHistory_GrowthAndPurgesThroughAFollowerKeepEveryPromise(t *testing.T) {
-	seed := firstSeed(t, true, func(p *Plan) bool {
-		grows := p.steps[0].change == growths[0] // early, so that the producers have time to use the partitions
-		purges := slices.ContainsFunc(p.steps, func(s *step) bool { return slices.Contains(purges, s.change) })
-		return grows && purges && p.killsTheLeaderOfThree() && p.groups[0].kind == offsetGroup && !p.mayTrim() &&
-			!p.suffers("restore an older backup")
-	})
-	runSeed(t, true, seed, inAddedPartition, purged)
+	growthAndPurge.run(t)
 }
 
 func TestPlan_AHundredSeedsResizeInEveryWay(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/tests/history/check"
+	"github.com/mortarmq/mortarmq/tests/history/internal/plant"
 )
 
 // DefaultPatience is how long a run may go without progress. It only ends a run that hangs.
@@ -19,6 +20,9 @@ const DefaultPatience = 90 * time.Second
 
 // examplesPerRule bounds a report; the run's directory has all violations.
 const examplesPerRule = 3
+
+// keepVariable names a directory that gets the history of every complete run.
+const keepVariable = "MORTARMQ_HISTORY_KEEP"
 
 // Result is the verdict on one seed.
 type Result struct {
@@ -28,6 +32,8 @@ type Result struct {
 	Dir string
 
 	tally          tally
+	excuses        check.Excuses
+	planted        plant.Counts
 	commit, totals string
 }
 
@@ -44,20 +50,31 @@ func (p *Programs) Run(ctx context.Context, plan *Plan, patience time.Duration) 
 		return nil, err
 	}
 	began := time.Now()
-	h, complete, err := record(ctx, p, plan, dir, cmp.Or(patience, DefaultPatience))
+	rec, complete, err := record(ctx, p, plan, dir, cmp.Or(patience, DefaultPatience))
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+	h := &rec.history
 	r := &Result{Plan: plan, Violations: h.Incidents, commit: p.commit, totals: totals(h, time.Since(began))}
 	if complete {
-		r.Violations, r.tally = check.Check(h), newTally(plan, h)
+		r.tally = newTally(plan, rec)
+		if r.Violations, r.excuses = check.Explain(h); len(r.Violations) == 0 {
+			r.planted, r.Violations = plant.Run(h, check.Check)
+		}
+		if keep := os.Getenv(keepVariable); keep != "" {
+			err = r.save(h, filepath.Join(keep, filepath.Base(dir)+".json"))
+		}
 	}
 	if len(r.Violations) == 0 {
-		return r, os.RemoveAll(dir)
+		return r, errors.Join(err, os.RemoveAll(dir))
 	}
 	r.Dir = dir
+	return r, errors.Join(err, r.save(h, filepath.Join(dir, "history.json")))
+}
+
+func (r *Result) save(h *check.History, path string) error {
 	text, err := json.MarshalIndent(map[string]any{"Violations": r.Violations, "History": h}, "", " ")
-	return r, errors.Join(err, os.WriteFile(filepath.Join(dir, "history.json"), text, 0o600))
+	return errors.Join(err, os.WriteFile(path, text, 0o600))
 }
 
 func totals(h *check.History, took time.Duration) string {
@@ -72,22 +89,32 @@ func totals(h *check.History, took time.Duration) string {
 		confirmed, len(h.Messages), removed, len(h.Jobs), len(h.Letters), len(h.Disturbances), took.Seconds())
 }
 
-// String is one line for a clean run. Otherwise it has the plan, examples of each rule's violations, and how to replay.
+// String has the verdict, the excuses and the planted faults. After a failure it adds the plan, examples of each rule's
+// violations, and how to replay.
 func (r *Result) String() string {
 	var b strings.Builder
 	verdict := cmp.Or(when(len(r.Violations) > 0, "FAILED"), "ok")
 	fmt.Fprintf(&b, "seed %d: %s (%s; %s%s)", r.Plan.Seed, verdict, r.Plan.Summary(), r.totals, r.tally)
-	if len(r.Violations) == 0 {
-		return b.String()
+	if r.excuses != nil {
+		fmt.Fprintf(&b, "\nexcused: %s", r.excuses)
 	}
-	fmt.Fprintf(&b, "\n%s", r.Plan)
+	if r.planted != nil {
+		fmt.Fprintf(&b, "\nplanted: %s", r.planted)
+	}
+	if len(r.Violations) > 0 {
+		r.describeFailure(&b)
+	}
+	return strings.ReplaceAll(b.String(), "\n", "\n    ")
+}
+
+func (r *Result) describeFailure(b *strings.Builder) {
+	fmt.Fprintf(b, "\n%s", r.Plan)
 	counts := map[check.Rule]int{}
 	for _, v := range r.Violations {
 		if counts[v.Rule]++; counts[v.Rule] <= examplesPerRule {
-			fmt.Fprintf(&b, "- %s\n", v)
+			fmt.Fprintf(b, "- %s\n", v)
 		}
 	}
-	fmt.Fprintf(&b, "violations: %v\nlogs: %s\nreplay: go run ./tests/history/cmd/history --repeat 5%s%s %d",
+	fmt.Fprintf(b, "violations: %v\nlogs: %s\nreplay: go run ./tests/history/cmd/history --repeat 5%s%s %d",
 		counts, r.Dir, when(r.Plan.Basic, " --basic"), when(r.commit != "", " --commit "+r.commit), r.Plan.Seed)
-	return strings.ReplaceAll(b.String(), "\n", "\n    ")
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/tests/history/check"
@@ -20,6 +21,8 @@ const (
 	burstPause = 40 * time.Millisecond
 	// changeGrace is how much longer a fault lasts if its change has not ended.
 	changeGrace = 3 * time.Second
+	// maxWait bounds the wait for something that a run should exercise, but that a correct broker need not do.
+	maxWait     = 40 * time.Second
 	settlePause = 200 * time.Millisecond
 )
 
@@ -29,52 +32,59 @@ type run struct {
 	patience time.Duration
 
 	rec       *recorder
-	site      *site
+	site      *deployment
 	admin     *admin
 	auditor   *auditor
 	sessions  *sessions
 	producers []*producer
 	workers   map[*groupPlan]*workers
+	// inFault is set while a step holds its fault.
+	inFault atomic.Bool
 }
 
 // record runs a plan with its files in dir, and returns what happened. complete is false if the run broke off before
 // the log was read; only the incidents count then.
 func record(ctx context.Context, programs *Programs, p *Plan, dir string, patience time.Duration) (
-	h *check.History, complete bool, err error,
+	rec *recorder, complete bool, err error,
 ) {
 	file, err := os.Create(filepath.Join(dir, "run.log"))
 	if err != nil {
 		return nil, false, err
 	}
 	defer file.Close()
-	rec := &recorder{start: time.Now(), log: log.New(file, "", log.Lmicroseconds)}
-	rec.history.Spread, rec.history.Compacted = p.spread(), p.compacted
+	rec = &recorder{start: time.Now(), log: log.New(file, "", log.Lmicroseconds), events: tally{}}
+	rec.history.Spread, rec.history.Compacted = p.spread(), p.compacted && !p.has(compaction)
 	rec.log.Printf("seed %d:\n%s", p.Seed, p)
 
+	r := &run{plan: p, patience: patience, rec: rec}
+	if r.site, err = newDeployment(programs, p, dir, rec.log); err != nil {
+		return nil, false, err
+	}
 	running, cancel := context.WithCancel(ctx)
-	r := &run{plan: p, patience: patience, rec: rec, site: newSite(programs, p, dir, rec.log)}
 	r.admin, r.sessions = &admin{r.site, rec}, &sessions{ctx: running, site: r.site, rec: rec}
 	r.auditor, r.workers = &auditor{p, r.site, r.admin, rec}, map[*groupPlan]*workers{}
 	var probes sync.WaitGroup
-	for _, n := range r.site.nodes() {
-		probes.Go(func() { r.watch(running, n) })
+	for _, g := range r.site.groups {
+		for _, n := range g.Nodes {
+			probes.Go(func() { r.watch(running, g, n) })
+		}
 	}
 	err = r.perform(running)
-	rec.incident(check.Broken, errors.Join(err, r.site.crashed()))
+	rec.incident(check.Broken, errors.Join(err, r.site.Crashed()))
 	// Jobs that are still running must not count as finished, so their drivers go first.
 	r.sessions.killAll()
 	cancel()
 	r.sessions.readers.Wait()
-	r.site.close()
+	rec.incident(check.Broken, r.site.close())
 	probes.Wait()
-	return &rec.history, err == nil, ctx.Err()
+	return rec, err == nil, ctx.Err()
 }
 
 // watch records the stalls of a broker.
-func (r *run) watch(ctx context.Context, n *node) {
-	for alive := (pulse{rec: r.rec, name: n.name}); sleep(ctx, pulsePeriod); alive.beat() {
-		if d := n.daemon(); d != nil {
-			_, _, _ = d.Health() // only its duration matters
+func (r *run) watch(ctx context.Context, g *replicaGroup, n *node) {
+	for alive := (pulse{rec: r.rec, name: n.Name, replicaGroup: g.Name}); sleep(ctx, pulsePeriod); alive.beat() {
+		if d := n.Daemon(); d != nil {
+			alive.probed(d.Health())
 		}
 	}
 }
@@ -116,10 +126,18 @@ func (r *run) perform(ctx context.Context) error {
 		return err
 	}
 	r.countWrittenOnce()
-	if err := r.finish(ctx); err != nil || r.plan.redriven == nil {
+	if err := r.within(ctx, r.verifySecurity); err != nil {
 		return err
 	}
-	return r.redrive(ctx, r.plan.redriven)
+	if g := r.plan.redriven; g != nil {
+		if err := r.redriveAtTheEnd(ctx, g); err != nil {
+			return err
+		}
+	}
+	if err := r.finish(ctx); err != nil {
+		return err
+	}
+	return r.within(ctx, r.auditor.readReplicas)
 }
 
 func (r *run) startLate(ctx context.Context) error {
@@ -171,10 +189,19 @@ func (r *run) sendWave(ctx context.Context, wave, from int, pause time.Duration)
 
 // step injects a fault while the first burst of a wave is in flight, and sends the others while it lasts.
 func (r *run) step(ctx context.Context, s *step, wave int) error {
+	if s.change != nil && s.change.prepare != nil {
+		s.change.prepare(ctx, r, s)
+	}
+	longest := s.hold + changeGrace
+	if s.change != nil && s.change.prolongs && s.fault.tolerated && r.plan.nodes > 1 {
+		longest = maxWait
+	}
 	var changeErr error
 	var changing sync.WaitGroup
 	hold := func() {
-		grace, changed := context.WithTimeout(ctx, s.hold+changeGrace)
+		r.inFault.Store(true)
+		defer r.inFault.Store(false)
+		grace, changed := context.WithTimeout(ctx, longest)
 		changing.Go(func() {
 			defer changed()
 			if s.change != nil {
@@ -191,11 +218,16 @@ func (r *run) step(ctx context.Context, s *step, wave int) error {
 	sleep(ctx, time.Duration(s.pick)*time.Millisecond)
 	err := s.fault.inject(ctx, r, s, hold)
 	if err == nil {
-		err = r.site.awaitHealthy(ctx)
+		err = r.site.awaitLeaders(ctx)
 	}
 	if d := (check.Disturbance{What: s.fault.name, From: from, Attempts: 1}); !s.fault.harmless {
-		if s.victims != nil {
+		switch {
+		case s.victims != nil:
 			d.Group = s.victims.name
+		case s.fault == producerKill:
+			d.Group = checkersName
+		default:
+			d.ReplicaGroup = replicaGroupName(s.replicaGroup)
 		}
 		r.rec.disturbed(d)
 	}
@@ -212,7 +244,7 @@ func (r *run) suspendClients(p port) (resume func()) {
 	}
 	for _, w := range r.workers {
 		for _, s := range w.using(p) {
-			s.kill()
+			s.Kill()
 			starts = append(starts, func() { w.replace(s) })
 		}
 	}
@@ -236,13 +268,13 @@ func (r *run) killLeaders(ctx context.Context, what string) error {
 	r.rec.log.Print(what)
 	defer r.rec.disturbed(check.Disturbance{What: what, From: r.rec.now(), Attempts: 1})
 	for _, g := range r.site.groups {
-		n := g.nodes[g.lastLeader()]
-		n.daemon().Kill()
-		if err := n.launch(); err != nil {
+		n := g.Nodes[g.lastLeader()]
+		n.Daemon().Kill()
+		if err := n.Launch(); err != nil {
 			return err
 		}
 	}
-	return r.site.awaitHealthy(ctx)
+	return r.site.awaitLeaders(ctx)
 }
 
 // finish waits until nothing is left to do, and reads the final state. A publish that failed may still be stored
@@ -290,7 +322,7 @@ func (r *run) settle(ctx context.Context) (views []check.View, stuck bool) {
 			r.rec.log.Printf("at %v: %s", r.rec.now(), state)
 			seen[state], progress = true, time.Now()
 		}
-		if time.Since(progress) > r.patience || r.site.crashed() != nil || !sleep(ctx, settlePause) {
+		if time.Since(progress) > r.patience || r.site.Crashed() != nil || !sleep(ctx, settlePause) {
 			idle := time.Since(progress).Round(time.Second)
 			r.rec.incident(check.Stuck, fmt.Errorf("no progress for %v: %s", idle, state))
 			return views, true

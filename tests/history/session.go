@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/tests/history/check"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 
 // session is one life of a driver process.
 type session struct {
-	*process
+	*site.Process
 	name    string
 	driver  *driver
 	started check.Time
@@ -41,7 +42,7 @@ type listener func(s *session, fields []string) error
 // sessions starts the driver processes of a run, and ends them.
 type sessions struct {
 	ctx  context.Context
-	site *site
+	site *deployment
 	rec  *recorder
 
 	mu      sync.Mutex
@@ -69,7 +70,7 @@ func (ss *sessions) start(name, role, group string, c clientPlan, listen listene
 	args := slices.Concat([]string{
 		role, "server=" + strings.Join(servers, ","), "topic=" + topic, "group=" + group,
 		"mortarmq=" + ss.site.programs.path("mortarmq"),
-	}, c.arguments(), options)
+	}, c.arguments(), options, ss.site.security.driverOptions(name))
 	ss.rec.log.Printf("starting %s: %s", s.name, strings.Join(args, " "))
 	if err := ss.launch(s, args, &pulse{rec: ss.rec, name: s.name, group: group}, listen); err != nil {
 		ss.rec.incident(check.Broken, fmt.Errorf("starting %s: %w", s.name, err))
@@ -93,7 +94,7 @@ func (ss *sessions) launch(s *session, args []string, alive *pulse, listen liste
 	}
 	defer childEnd.Close()
 	cmd.Args, cmd.Stdout = append(cmd.Args, args...), childEnd
-	if s.process, err = startProcess(cmd, filepath.Join(ss.site.dir, s.name+".log")); err != nil {
+	if s.Process, err = site.StartProcess(cmd, filepath.Join(ss.site.Dir, s.name+".log")); err != nil {
 		return errors.Join(err, stdout.Close())
 	}
 	go s.write(stdin)
@@ -101,8 +102,8 @@ func (ss *sessions) launch(s *session, args []string, alive *pulse, listen liste
 		defer stdout.Close()
 		err := s.read(stdout, alive, listen)
 		if err == nil {
-			<-s.exited
-			err = s.crashed()
+			<-s.Exited()
+			err = s.Crashed()
 		}
 		if err != nil {
 			ss.rec.incident(check.Broken, fmt.Errorf("%s: %w", s.name, err))
@@ -117,7 +118,7 @@ func (ss *sessions) killAll() {
 	ss.closed = true
 	ss.mu.Unlock()
 	for _, s := range ss.all {
-		s.kill()
+		s.Kill()
 	}
 }
 
@@ -135,14 +136,14 @@ func (ss *sessions) awaitReady(ctx context.Context) error {
 }
 
 func (s *session) awaitReady(ctx context.Context) error {
-	if s.process == nil {
+	if s.Process == nil {
 		return fmt.Errorf("%s did not start", s.name)
 	}
 	select {
 	case <-s.ready:
 		return nil
-	case <-s.exited:
-		return s.crashed()
+	case <-s.Exited():
+		return s.Crashed()
 	case <-ctx.Done():
 		return fmt.Errorf("waiting for %s: %w", s.name, context.Cause(ctx))
 	}
@@ -162,8 +163,8 @@ func (s *session) say(fields ...string) {
 
 // stop has a worker finish its jobs and leave.
 func (s *session) stop() {
-	if s.process != nil {
-		s.dismissed.Store(true)
+	if s.Process != nil {
+		s.Dismiss()
 		s.say("stop")
 	}
 }
@@ -173,7 +174,7 @@ func (s *session) write(w io.Writer) {
 		select {
 		case line := <-s.lines:
 			_, _ = io.WriteString(w, line) // the reader notices if the process has ended
-		case <-s.exited:
+		case <-s.Exited():
 			return
 		}
 	}

@@ -32,17 +32,34 @@ const (
 	redriven    event = "dead letters redriven"
 	rocketSends event = "RocketMQ sends"
 	rocketJobs  event = "RocketMQ jobs"
+
+	leaderDelayed   event = "flushes delayed on a leader"
+	followerDelayed event = "flushes delayed on a follower"
+	leaderHeld      event = "disk requests hung on a leader"
+	followerHeld    event = "disk requests hung on a follower"
+	leaderFilled    event = "full disks reported by a leader"
+	followerFilled  event = "full disks reported by a follower"
+
+	redrivenInAFault  event = "dead letters redriven in a fault"
+	grownInAFault     event = "partitions added in a fault"
+	compactedInAFault event = "compactions in a fault"
+	reloaded          event = "certificates reloaded without a restart"
+	securedPorts      event = "ports with TLS"
 )
 
 // tally counts the events of a run, so that a test can tell a feature that worked from one that was never reached.
 type tally map[event]uint64
 
-func newTally(p *Plan, h *check.History) tally {
+func newTally(p *Plan, rec *recorder) tally {
+	h := &rec.history
 	t := tally{sendfileNative: h.Sendfile.Native, sendfileKafka: h.Sendfile.Kafka, writtenOnce: h.WrittenOnce}
+	maps.Copy(t, rec.events)
 	stored := map[string]bool{}
 	for _, e := range h.Log {
 		stored[e.ID()] = true
 		t.count(inAddedPartition, e.At.Partition >= p.partitions)
+		t.count(redriven, e.RedrivenTo != "")
+		t.count(redrivenInAFault, e.RedrivenTo != "" && (p.redriven == nil || e.RedrivenTo != p.redriven.name))
 	}
 	for _, m := range h.Messages {
 		confirmed, endsTransaction := m.Outcome == check.Confirmed, m.Transaction == m.ID()
@@ -66,13 +83,15 @@ func newTally(p *Plan, h *check.History) tally {
 			t[purged] += when(!p.mayTrim(), removed)
 		}
 	}
-	if h.Redrive != nil {
-		t[redriven] = uint64(len(h.Redrive.Copies))
-	}
 	return t
 }
 
 func (t tally) count(e event, happened bool) { t[e] += when(happened, uint64(1)) }
+
+// count adds events that the history does not show.
+func (r *run) count(e event, n int) {
+	r.rec.update(func(*check.History) { r.rec.events[e] += uint64(n) })
+}
 
 // String has a semicolon before each event that happened.
 func (t tally) String() string {

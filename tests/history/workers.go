@@ -51,7 +51,8 @@ func newWorkers(p *Plan, g *groupPlan, ss *sessions) *workers {
 	w.rec.update(func(h *check.History) {
 		h.Groups = append(h.Groups, &check.Group{
 			Name: g.name, Checker: g.kind == checkerGroup,
-			Shared: g.kind == sharedGroup, ByOffset: g.kind == offsetGroup,
+			Shared: g.kind == sharedGroup, ByOffset: g.kind == offsetGroup, Gateway: g.gateway(),
+			Credit: when(ss.site.programs.commit == "", g.credit(p.nodes)), // earlier clients prefetch more
 		})
 	})
 	return w
@@ -84,7 +85,7 @@ func (w *workers) visit(ctx context.Context) error {
 	w.rec.groupCreated(w.name)
 	s.stop()
 	select {
-	case <-s.exited:
+	case <-s.Exited():
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -112,7 +113,7 @@ func (w *workers) choose(pick int) *session {
 
 func (w *workers) kill(pick int, hold func()) {
 	s := w.choose(pick)
-	s.kill()
+	s.Kill()
 	hold()
 	w.replace(s)
 }
@@ -126,9 +127,16 @@ func (w *workers) stop(pick int, hold func()) {
 
 func (w *workers) freeze(pick int, hold func()) {
 	s := w.choose(pick)
-	s.signal(syscall.SIGSTOP)
+	s.Signal(syscall.SIGSTOP)
 	hold()
-	s.signal(syscall.SIGCONT)
+	s.Signal(syscall.SIGCONT)
+}
+
+// repair makes the handlers succeed with every message from now on.
+func (w *workers) repair() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.repaired = true
 }
 
 // using returns the current sessions on a port.
@@ -182,7 +190,7 @@ func (w *workers) handle(s *session, token string, j *check.Job) {
 	if result == check.Rejected && w.kind != checkerGroup && !s.driver.has(rejects) {
 		result = check.Errored
 	}
-	if !s.running() {
+	if !s.Running() {
 		return
 	}
 	w.rec.update(func(*check.History) { j.Result, j.Ended = result, w.rec.now() })
@@ -190,7 +198,7 @@ func (w *workers) handle(s *session, token string, j *check.Job) {
 		s.say(string(result), token)
 		return
 	}
-	s.kill()
+	s.Kill()
 	w.rec.disturbed(check.Disturbance{
 		What: s.name + " crashed", From: j.Started, Group: w.name, Attempts: 1, Culprit: j.ID(),
 	})

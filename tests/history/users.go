@@ -1,0 +1,50 @@
+package history
+
+// Each producer and each group has a user of its own name.
+const (
+	// operatorUser administers the brokers, and can neither publish nor consume.
+	operatorUser = "operator"
+	// auditorUser reads the final state, for which it may have to transfer leadership.
+	auditorUser = "auditor"
+)
+
+func redriveUser(g *groupPlan) string { return "redrive-" + g.name }
+
+// user is an entry of the auth file.
+type user struct {
+	Name    string   `json:"name"`
+	Digests []string `json:"token_digests"`
+	Publish []string `json:"publish,omitzero"`
+	Consume []string `json:"consume,omitzero"`
+	Admin   []string `json:"admin,omitzero"`
+	Groups  []string `json:"groups,omitzero"`
+}
+
+// users gives everyone only the grants that the manual requires for their job.
+func (p *Plan) users() []*user {
+	all, theTopic := []string{"*"}, []string{topic}
+	users := []*user{
+		{Name: operatorUser, Admin: all},
+		{Name: auditorUser, Admin: all, Consume: []string{topic, "$dlq.*"}},
+	}
+	for _, producer := range p.producers {
+		u := &user{Name: producer.name, Publish: theTopic, Groups: []string{}}
+		if producer.driver.has(transactions) {
+			u.Groups = []string{checkersName}
+		} else if producer.usesKafkaTransactions() {
+			u.Groups = []string{producer.name}
+		}
+		users = append(users, u)
+	}
+	for _, g := range filter(p.groups, func(g *groupPlan) bool { return g.kind != checkerGroup }) {
+		u := &user{Name: g.name, Consume: theTopic, Groups: []string{g.name}}
+		if g.commitsInTransactions() { // a transactional id needs a publish grant, on any topic
+			u.Publish, u.Groups = []string{g.name + ".output"}, append(u.Groups, g.name+".*")
+		}
+		users = append(users, u, &user{
+			Name: redriveUser(g), Publish: theTopic, Consume: []string{"$dlq." + g.name},
+			Groups: []string{"mortarmq.redrive"},
+		})
+	}
+	return users
+}
