@@ -38,7 +38,14 @@ const (
 
 // Check returns every violation in h.
 func Check(h *History) []Violation {
+	violations, _ := Explain(h)
+	return violations
+}
+
+// Explain is Check, and also counts the excuses that applied.
+func Explain(h *History) ([]Violation, Excuses) {
 	c := newChecker(h)
+	c.checkPositions()
 	c.checkLog()
 	c.checkPublishes()
 	c.checkTransactions()
@@ -47,32 +54,79 @@ func Check(h *History) []Violation {
 	for _, g := range h.Groups {
 		c.checkGroup(g)
 	}
-	c.checkRedrive()
-	c.violations = append(c.violations, CheckSettings(h.Changes, h.Views)...)
-	return append(c.violations, h.Incidents...)
+	c.checkCopies()
+	c.checkFinalRedrive()
+	for _, r := range h.Replicas {
+		c.checkReplica(r)
+	}
+	return slices.Concat(c.violations, CheckSettings(h.Changes, h.Views), h.Incidents), c.excused
 }
 
-// checker is a History with its indexes.
+// checker is a History with its indexes. Maps with string keys are by message id.
 type checker struct {
 	*History
-	sent       map[string]*Message
-	copies     map[string][]Position
-	entries    map[Position]Entry
+	sent     map[string]*Message
+	refusals map[*Producer][]*Message
+	// copies are where the log has a message from its producer, and redriven where it has it from a redrive.
+	copies, redriven map[string][]Position
+	entries          map[Position]Entry
+	// newest is the last stored sequence of each key. A redriven copy replaces nothing, so it does not count.
+	newest    map[lane]uint64
+	lettersOf map[string][]Letter
+	// deliveries are the jobs of all consumer groups, and ofCopy marks those of redriven copies.
+	deliveries map[string][]*Job
+	ofCopy     map[*Job]bool
+	positions  positions
+
 	violations []Violation
+	excused    Excuses
 }
 
 func newChecker(h *History) *checker {
 	c := &checker{
-		History: h, sent: map[string]*Message{}, copies: map[string][]Position{}, entries: map[Position]Entry{},
+		History: h, sent: map[string]*Message{}, refusals: map[*Producer][]*Message{},
+		copies: map[string][]Position{}, redriven: map[string][]Position{}, entries: map[Position]Entry{},
+		newest: map[lane]uint64{}, lettersOf: map[string][]Letter{},
+		deliveries: map[string][]*Job{}, ofCopy: map[*Job]bool{}, excused: Excuses{},
 	}
 	for _, m := range h.Messages {
-		c.sent[m.ID()] = m
+		if c.sent[m.ID()] = m; m.Outcome == Refused {
+			c.refusals[m.Producer] = append(c.refusals[m.Producer], m)
+		}
 	}
 	for _, e := range h.Log {
+		if c.entries[e.At] = e; e.RedrivenTo != "" {
+			c.redriven[e.ID()] = append(c.redriven[e.ID()], e.At)
+			continue
+		}
 		c.copies[e.ID()] = append(c.copies[e.ID()], e.At)
-		c.entries[e.At] = e
+		c.newest[lane{e.At.Partition, e.Key}] = e.At.Sequence
+	}
+	for _, l := range h.Letters {
+		c.lettersOf[l.ID()] = append(c.lettersOf[l.ID()], l)
+	}
+	groups := map[string]*Group{}
+	for _, g := range h.Groups {
+		groups[g.Name] = g
+	}
+	for _, j := range h.Jobs {
+		if g := groups[j.Group]; g != nil && !g.Checker {
+			c.deliveries[j.ID()] = append(c.deliveries[j.ID()], j)
+			if c.isOfCopy(j, g) {
+				c.ofCopy[j] = true
+			}
+		}
 	}
 	return c
+}
+
+func filter[T any](list []T, keep func(T) bool) (kept []T) {
+	for _, v := range list {
+		if keep(v) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
 }
 
 func (c *checker) report(rule Rule, format string, args ...any) {
@@ -90,27 +144,9 @@ func (c *checker) origin(content Content, where string) *Message {
 	return m
 }
 
-// rolledBack reports whether a restore may have discarded m, or led to its being stored at another position.
-func (c *checker) rolledBack(m *Message) bool {
-	return slices.ContainsFunc(c.Rollbacks, func(r Rollback) bool {
-		return m.Sent < r.To && (m.Outcome != Confirmed || m.Answered > r.From || m.Abandoned)
-	})
-}
-
 // publishable reports whether m may appear in the log.
 func (m *Message) publishable() bool {
 	return !m.Oversized && (m.Decision == NoTransaction || m.Decision == Commit)
-}
-
-// promised reports whether the producer may count on m being published.
-func (c *checker) promised(m *Message) bool {
-	if m.Outcome != Confirmed || c.rolledBack(m) {
-		return false
-	}
-	// Whether the broker was right to give a transaction up is for the rules about dead letters.
-	return m.Decision == NoTransaction || m.Decision == Commit && !slices.ContainsFunc(c.Letters, func(l Letter) bool {
-		return m.Abandoned && l.Reason == reasonUndecided && l.ID() == m.ID()
-	})
 }
 
 func (m *Message) String() string { return fmt.Sprintf("%s of %s", m.ID(), m.Producer.Name) }

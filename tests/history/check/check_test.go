@@ -26,7 +26,7 @@ func honest() *History {
 		h.Messages = append(h.Messages, &Message{
 			Content: c, Producer: p, Sent: (n + 1) * s, Answered: (n+1)*s + 1, Outcome: Confirmed, At: at,
 		})
-		h.Log = append(h.Log, Entry{c, at})
+		h.Log = append(h.Log, Entry{Content: c, At: at})
 		h.Jobs = append(h.Jobs, &Job{
 			Content: c, At: at, Group: "g", Worker: "w", Attempt: 1, Result: Succeeded,
 			WorkerStarted: 1, Started: (n + 11) * s, Ended: (n+11)*s + 1, Acknowledged: (n+11)*s + 2,
@@ -53,7 +53,12 @@ func decided(d Decision) edit { return func(h *History) { h.Messages[2].Decision
 
 func promising(p Producer) edit { return func(h *History) { *h.Messages[0].Producer = p } }
 
-func storedTwice(h *History) { h.Log = append(h.Log, Entry{h.Log[2].Content, Position{0, 4}}) }
+// storedTwice has the group finish a second copy at 20 s.
+func storedTwice(h *History) {
+	h.Log = append(h.Log, Entry{Content: h.Log[2].Content, At: Position{0, 4}})
+	again(1, 0)(h)
+	h.Jobs[3].At.Sequence = 4
+}
 
 // refusal adds an oversized message that was refused at the given time. m3 is in flight from 3 s to 4 s.
 func refusal(at Time) edit {
@@ -67,6 +72,8 @@ func refusal(at Time) edit {
 }
 
 func renumbers(h *History) { h.Messages[0].Producer.RenumbersAfterRefusal = true }
+
+func sharesRefusals(h *History) { h.Messages[0].Producer.SharesRefusals = true }
 
 func cautious(h *History) { h.Messages[0].Producer.FailsWhenForgotten = true }
 
@@ -97,7 +104,7 @@ func view(name, source, value string) edit {
 }
 
 func rollback(from, to Time) edit {
-	return func(h *History) { h.Rollbacks = append(h.Rollbacks, Rollback{from, to}) }
+	return func(h *History) { h.Rollbacks = append(h.Rollbacks, Rollback{From: from, To: to}) }
 }
 
 // again runs m3 once more at 20 s.
@@ -119,7 +126,7 @@ func deadLettered(reason string, results ...Result) edit {
 			j.Result, j.Acknowledged = r, 0
 			h.Jobs = append(h.Jobs, &j)
 		}
-		h.Letters = append(h.Letters, Letter{j.Content, "g", reason, 3, 3, 20 * s})
+		h.Letters = append(h.Letters, Letter{j.Content, "g", reason, 3, 3, 20 * s, 21 * s})
 	}
 }
 
@@ -131,6 +138,7 @@ func disturbed(d Disturbance) edit {
 func abandoned(h *History) {
 	unstored(h)
 	unhandled(h)
+	h.Messages[2].At.Sequence = 0
 	h.Messages[2].Abandoned, h.Groups = true, append(h.Groups, &Group{Name: "tx", Checker: true})
 }
 
@@ -139,7 +147,7 @@ func givenUp(r Result) edit {
 	return func(h *History) {
 		c := h.Messages[2].Content
 		h.Jobs = append(h.Jobs, slices.Repeat([]*Job{{Content: c, Group: "tx", Result: r}}, 3)...)
-		h.Letters = append(h.Letters, Letter{c, "tx", reasonUndecided, 0, 3, 20 * s})
+		h.Letters = append(h.Letters, Letter{c, "tx", reasonUndecided, 0, 3, 20 * s, 21 * s})
 	}
 }
 
@@ -193,7 +201,9 @@ func TestCheck_NamesEveryLie(t *testing.T) {
 			deadLettered("rejected", Rejected), func(h *History) { h.Letters[0].Header = "" },
 		}},
 		{"the confirmed sequence is another", Misplaced, []edit{func(h *History) { h.Messages[2].At.Sequence = 2 }}},
-		{"the delivered sequence is another", Misplaced, []edit{func(h *History) { h.Jobs[2].At.Sequence = 4 }}},
+		{"the delivered sequence is another", Misplaced, []edit{
+			again(1, 0), func(h *History) { h.Jobs[3].At.Sequence = 4 },
+		}},
 		{"a delivered message is missing", Misplaced, []edit{outcome(Unknown), unstored}},
 		{"the log has a hole", Misplaced, []edit{func(h *History) {
 			h.Log[2].At.Sequence, h.Messages[2].At.Sequence, h.Jobs[2].At.Sequence = 4, 4, 4
@@ -264,7 +274,7 @@ func TestCheck_AcceptsWhatIsAllowed(t *testing.T) {
 		"an unanswered message is not stored":     {outcome(Unknown), unstored, unhandled},
 		"a single-shot producer fails":            {promising(Producer{Once: true}), outcome(Failed)},
 		"an oversized message is refused":         {oversized, outcome(Refused), unstored, unhandled},
-		"a refusal hits a neighbor":               {promising(Producer{SharesRefusals: true}), outcome(Refused)},
+		"a refusal hits a neighbor":               {sharesRefusals, refusal(4 * s), outcome(Refused)},
 		"a plain producer repeats and reorders":   {promising(Producer{}), storedTwice, sentBeforeM2},
 		"a refusal renumbers a message in flight": {renumbers, refusal(3*s + 1), storedTwice},
 		"a forgotten producer fails in a fault":   {cautious, rollback(s, 2*s), failsInAFault},

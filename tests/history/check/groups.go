@@ -14,33 +14,52 @@ type groupChecker struct {
 	*Group
 	jobs    map[string][]*Job
 	letters map[string][]Letter
+	// untroubled are the jobs that show how far the group had come; see backloggedUntil.
+	untroubled []*Job
 }
 
 func (c *checker) checkGroup(group *Group) {
-	g := &groupChecker{c, group, map[string][]*Job{}, map[string][]Letter{}}
-	for _, j := range c.Jobs {
-		if j.Group == g.Name {
-			g.jobs[j.ID()] = append(g.jobs[j.ID()], j)
-		}
+	g := &groupChecker{checker: c, Group: group, jobs: map[string][]*Job{}, letters: map[string][]Letter{}}
+	jobs := filter(c.Jobs, func(j *Job) bool { return j.Group == g.Name })
+	letters := filter(c.Letters, func(l Letter) bool { return l.Group == g.Name })
+	for _, j := range jobs {
+		g.jobs[j.ID()] = append(g.jobs[j.ID()], j)
 	}
-	for _, l := range c.Letters {
-		if l.Group == g.Name {
-			g.letters[l.ID()] = append(g.letters[l.ID()], l)
-			g.checkLetter(l)
-		}
+	for _, l := range letters {
+		g.letters[l.ID()] = append(g.letters[l.ID()], l)
 	}
-	for _, j := range c.Jobs {
-		if j.Group != g.Name {
-			continue
-		}
+	g.untroubled = filter(jobs, g.isUntroubled)
+
+	for _, l := range letters {
+		g.checkLetter(l)
+	}
+	for _, j := range jobs {
 		if m := c.origin(j.Content, j.Worker); m != nil && !g.Checker {
 			g.checkDelivery(j, m)
 			g.checkRedelivery(j, m)
 			g.checkAttempt(j, m)
 		}
 	}
-	g.checkFinished()
+	for _, m := range c.Messages {
+		if !g.finished(m) {
+			g.report(Unfinished, "%s has not finished %s at %s, after %d runs", g.Name, m, m.At, len(g.jobs[m.ID()]))
+		}
+		if !g.Checker && !g.ByOffset {
+			g.checkRedrives(m)
+		}
+	}
 	g.checkOrder()
+}
+
+// jobsAt returns the group's jobs for m at a position, which need not be exact. Checks have no position.
+func (g *groupChecker) jobsAt(m *Message, at Position) []*Job {
+	return filter(g.jobs[m.ID()], func(j *Job) bool { return g.Checker || at.matches(j.At) })
+}
+
+func (g *groupChecker) lettersAt(m *Message, at Position) []Letter {
+	return filter(g.letters[m.ID()], func(l Letter) bool {
+		return at.Sequence == 0 || l.Sequence == 0 || l.Sequence == at.Sequence
+	})
 }
 
 // checkDelivery requires a handler to see only what is stored, where it is stored, and not before it is due.
@@ -48,12 +67,20 @@ func (g *groupChecker) checkDelivery(j *Job, m *Message) {
 	if !g.ByOffset && j.Started+clockSlack < m.Sent+m.Delay {
 		g.report(Early, "%s got %s after %v of its delay of %v", j.Worker, m, j.Started-m.Sent, m.Delay)
 	}
-	switch {
+	switch e, stored := g.entries[j.At]; {
 	case !m.publishable():
 		g.report(Phantom, "%s got %s, which was oversized or never committed", j.Worker, m)
-	case g.rolledBack(m), g.trimmed(j.At), g.entries[j.At].ID() == "" && g.replaced(m, j.At):
-	case g.entries[j.At].ID() != m.ID():
-		g.report(Misplaced, "%s got %s at %s, where the log has %q", j.Worker, m, j.At, g.entries[j.At].ID())
+	case e.ID() == m.ID():
+		if e.RedrivenTo != "" && e.RedrivenTo != g.Name && !g.ByOffset &&
+			!g.excuse(restoredDelivery, g.deliveryUndone(j, m)) {
+			g.report(Redelivered, "%s got %s at %s, which was redriven to %s alone", j.Worker, m, j.At, e.RedrivenTo)
+		}
+	case !stored && j.At.exact() && (g.removable(m, j.At) || g.Compacted && g.ofCopy[j]):
+	case g.excuse(restoredDelivery, g.deliveryUndone(j, m)):
+	case j.At.exact() && j.At.Sequence <= g.Removed[j.At.Partition]:
+		g.report(Lost, "%s got %s at %s, which was removed against the topic's settings", j.Worker, m, j.At)
+	default:
+		g.report(Misplaced, "%s got %s at %s, where the log has %q", j.Worker, m, j.At, e.ID())
 	}
 }
 
@@ -61,84 +88,48 @@ func (g *groupChecker) checkDelivery(j *Job, m *Message) {
 // older delivery of the message, but the broker must not confirm that one too.
 func (g *groupChecker) checkRedelivery(j *Job, m *Message) {
 	for _, done := range g.jobs[m.ID()] {
-		if done == j || done.At != j.At || !g.durable(done) {
+		if done == j || done.At != j.At || done.Acknowledged == 0 ||
+			max(j.Started, j.Acknowledged) <= done.Acknowledged {
 			continue
 		}
-		if j.WorkerStarted > done.Acknowledged || j.Acknowledged > done.Acknowledged {
+		held := max(j.WorkerStarted, j.Acknowledged) <= done.Acknowledged
+		if g.durable(done) && !g.excuse(staleDelivery, held) {
 			g.report(Redelivered, "%s got %s after the confirmed acknowledgement of %s", j.Worker, m, done.Worker)
 			return
 		}
 	}
 }
 
-// durable reports whether the broker confirmed j's acknowledgement, and no restore has discarded it.
+// durable reports whether the broker confirmed j's acknowledgement, and no restore excuses its loss.
 func (g *groupChecker) durable(j *Job) bool {
-	return j.Acknowledged != 0 && !slices.ContainsFunc(g.Rollbacks, func(r Rollback) bool {
-		return j.Acknowledged > r.From && j.Ended < r.To
-	})
+	return j.Acknowledged != 0 && !g.excuse(restoredAck, g.undone(j.At.Partition, j.Ended, j.Acknowledged))
 }
 
-// checkFinished requires a success or a dead letter for everything that the group was owed.
-func (g *groupChecker) checkFinished() {
-	for _, m := range g.Messages {
-		// Retention or compaction may have removed a message before the group existed.
-		owed := len(g.copies[m.ID()]) > 0 ||
-			g.promised(m) && !g.ByOffset && m.Sent > g.Created && (g.trimmed(m.At) || g.replaced(m, m.At)) &&
-				!g.mayBePurged(m)
-		if g.Checker {
-			owed = m.Decision == Undecided && m.Outcome == Confirmed && !g.rolledBack(m)
-		}
-		succeeded := slices.ContainsFunc(g.jobs[m.ID()], func(j *Job) bool { return j.Result == Succeeded })
-		if owed && !succeeded && len(g.letters[m.ID()]) == 0 {
-			g.report(Unfinished, "%s has not finished %s at %s, after %d runs", g.Name, m, m.At, len(g.jobs[m.ID()]))
-		}
+// finished reports whether the group has a success or a dead letter for every copy of m that it was owed.
+func (g *groupChecker) finished(m *Message) bool {
+	stored, somewhere := g.copies[m.ID()], g.finishedAt(m, Position{Partition: anyPartition})
+	switch {
+	case g.Checker:
+		return somewhere || m.Decision != Undecided || m.Outcome != Confirmed ||
+			g.excuse(restoredPublish, g.rolledBack(m))
+	case len(stored) > 0:
+		return !slices.ContainsFunc(stored, func(at Position) bool { return !g.finishedAt(m, at) })
+	case somewhere || !g.published(m):
+		return true
 	}
+	places := filter(g.positions.candidates(m), func(at Position) bool { return g.removable(m, at) })
+	if len(places) == 0 {
+		return true // it is reported as lost
+	}
+	// Retention and compaction wait only for the native groups that exist.
+	return g.excuse(purgedUnread, slices.ContainsFunc(places, func(at Position) bool { return g.purged(m, at) })) ||
+		g.excuse(removedUnread, g.ByOffset || m.Sent <= g.Created)
 }
 
-// checkOrder requires an ordered group to start a message only when the earlier ones of its partition have succeeded.
-// In a work queue that holds for each key, except for delayed messages.
-func (g *groupChecker) checkOrder() {
-	type lane struct {
-		partition int
-		key       string
-	}
-	latest := map[lane]*Job{} // of the first successes of the messages so far, the one that ended last
-	for _, e := range g.Log {
-		m := g.sent[e.ID()]
-		if m == nil || g.rolledBack(m) || !g.inOrder(m) || g.Shared && (m.Key == "" || m.Delay > 0) {
-			continue
-		}
-		in := lane{partition: e.At.Partition}
-		if g.Shared {
-			in.key = m.Key
-		}
-		var first, success *Job
-		for _, j := range g.jobs[m.ID()] {
-			if j.At == e.At && (first == nil || j.Started < first.Started) {
-				first = j
-			}
-			if j.At == e.At && j.Result == Succeeded && (success == nil || j.Ended < success.Ended) {
-				success = j
-			}
-		}
-		before := latest[in]
-		if first != nil && before != nil && first.Started < before.Ended {
-			g.report(Overtaken, "%s started %s at %s before %s was finished", first.Worker, m, e.At, before.At)
-		}
-		// The handler of a message that was given up may end at any time.
-		if success != nil && len(g.letters[m.ID()]) == 0 && (before == nil || success.Ended > before.Ended) {
-			latest[in] = success
-		}
-	}
+func (g *groupChecker) finishedAt(m *Message, at Position) bool {
+	return g.count(m, at, Succeeded) > 0 || len(g.lettersAt(m, at)) > 0
 }
 
-// inOrder reports whether the group has been ordered ever since m was sent. A share that was away keeps its old
-// settings for a moment, so on a spread topic only a group that has always been ordered counts.
-func (g *groupChecker) inOrder(m *Message) bool {
-	since := m.Sent
-	if g.Spread {
-		since = 0
-	}
-	values := valuesSince(g.Changes, Setting{g.Name, Ordered}, since)
-	return g.ByOffset || len(values) > 0 && !slices.Contains(values, "false")
+func (g *groupChecker) count(m *Message, at Position, r Result) int {
+	return len(filter(g.jobsAt(m, at), func(j *Job) bool { return j.Result == r }))
 }

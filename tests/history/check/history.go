@@ -12,6 +12,8 @@ import (
 // Time counts from the start of the run. Zero means that the event did not happen.
 type Time = time.Duration
 
+const endOfTime = Time(1<<63 - 1)
+
 // History is what the clients of one topic did and were told, and what the brokers held at the end.
 type History struct {
 	// Spread is set for a topic in several replica groups.
@@ -27,12 +29,17 @@ type History struct {
 	Purges       []Purge
 	Disturbances []Disturbance
 	Rollbacks    []Rollback
+	Redrives     []RedriveRequest
 	// Sendfile counts the bytes of a backlog that groups got from files. It is reported, not checked.
 	Sendfile struct{ Native, Kafka uint64 }
 	// WrittenOnce counts the bytes that the brokers, since their last start, wrote only once. It is not checked either.
 	WrittenOnce uint64
 	Final
-	// Redrive is nil unless the run ended with one.
+	// Homes names the replica group of each partition. A partition that is not listed may be in any.
+	Homes map[int]string
+	// Replicas are the followers' logs, read after Final.
+	Replicas []Replica
+	// Redrive is a redrive that was recorded apart from the history before it. Redrives is more general.
 	Redrive *Redrive
 	// Incidents are failures that the recorder saw for itself, such as a crashed broker or a group that stopped moving.
 	Incidents []Violation
@@ -46,6 +53,13 @@ type Final struct {
 	Removed map[int]uint64
 	Letters []Letter
 	Views   []View
+}
+
+// Replica is the log of one follower. Removed has the partitions of its replica group.
+type Replica struct {
+	Node    string
+	Log     []Entry
+	Removed map[int]uint64
 }
 
 // Content is what must arrive unchanged. Value starts with the message's id and a colon.
@@ -78,6 +92,8 @@ type Producer struct {
 	// FailsWhenForgotten fails a message that may be stored, instead of sending it under a new id, if the broker has
 	// lost the producer's earlier messages.
 	FailsWhenForgotten bool
+	// TransactionalID is shared by the lives of a producer of Kafka transactions, which has one open at a time.
+	TransactionalID string
 }
 
 // Outcome is what a producer was told.
@@ -107,7 +123,7 @@ const (
 // Message is one publish.
 type Message struct {
 	Content
-	Producer *Producer `json:"-"`
+	Producer *Producer
 	Delay    time.Duration
 	// Oversized is above the topic's limit, so it must be refused.
 	Oversized bool
@@ -135,6 +151,10 @@ type Group struct {
 	ByOffset bool
 	// Created is when a client was told that the group exists, and Started when its first worker was launched.
 	Created, Started Time
+	// Credit is the most messages of one partition that its workers can hold together, or 0 if that is unknown.
+	Credit int
+	// Gateway is the replica group through which some of its workers reach all partitions, if any.
+	Gateway string
 }
 
 // Result is how a handler ended.
@@ -165,6 +185,8 @@ type Job struct {
 type Entry struct {
 	Content
 	At Position
+	// RedrivenTo is the group for which a redrive stored this copy. It is empty for a producer's message.
+	RedrivenTo string
 }
 
 // Letter is a dead letter.
@@ -174,7 +196,8 @@ type Letter struct {
 	// Sequence is the message's in its partition.
 	Sequence uint64
 	Attempts int
-	Written  Time
+	// Written is the broker's time. Seen is when a reader first got the dead letter, which proves it committed.
+	Written, Seen Time
 }
 
 // Disturbance is a period in which deliveries could fail through no fault of a handler: a kill, a failover, or a
@@ -184,6 +207,8 @@ type Disturbance struct {
 	From, To Time
 	// Group is the only one affected; empty means all.
 	Group string
+	// ReplicaGroup is the only one affected; empty means all.
+	ReplicaGroup string
 	// Attempts is the most that it can cost a message.
 	Attempts int
 	// Culprit is the id of the message that killed its worker, if that is what happened.
@@ -191,7 +216,13 @@ type Disturbance struct {
 }
 
 // Rollback is a restore that discarded what happened after a backup began, until the restored brokers served.
-type Rollback struct{ From, To Time }
+type Rollback struct {
+	From, To Time
+	// Stopped is when the old brokers were dead. Nothing that was sent later can be discarded. Zero means To.
+	Stopped Time
+	// ReplicaGroup is the one that was restored; empty means all.
+	ReplicaGroup string
+}
 
 // Setting names a setting of a group, or of the topic if Group is empty.
 type Setting struct{ Group, Name string }

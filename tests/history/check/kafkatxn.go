@@ -1,5 +1,7 @@
 package check
 
+import "slices"
+
 // Partial is the rule that a Kafka transaction is stored whole or not at all.
 const Partial Rule = "partial"
 
@@ -12,40 +14,32 @@ func (c *checker) checkTransactions() {
 		}
 	}
 	for _, m := range c.Messages {
-		if other := stored[m.Transaction]; other != nil && len(c.copies[m.ID()]) == 0 && !c.mayBeRemoved(m) {
+		if other := stored[m.Transaction]; other != nil && len(c.copies[m.ID()]) == 0 && !c.excuseRemoval(m) {
 			c.report(Partial, "%s is stored, but not %s, which is in the same transaction", other, m)
 		}
 	}
 }
 
-// mayBeRemoved reports whether retention, a purge or compaction has reached a position that m may have had.
-func (c *checker) mayBeRemoved(m *Message) bool {
-	for partition := range c.Removed {
-		earliest := Position{partition, c.reached(partition, m.Sent) + 1}
-		if c.trimmed(earliest) || c.replaced(m, earliest) {
-			return true
-		}
-	}
-	return false
-}
-
-// stableBound lowers the bound of a purge to where a Kafka transaction that may have been open could have stopped it.
+// stableBound lowers the bound of a purge to the first message of a Kafka transaction that may have been open.
 func (c *checker) stableBound(p Purge) Position {
 	for _, m := range c.Messages {
-		if m.Transaction != "" && m.Sent < p.Told && (m.Outcome != Confirmed || m.Answered > p.Sent) {
-			p.Before.Sequence = min(p.Before.Sequence, c.reached(p.Before.Partition, m.Sent)+1)
-			break // later transactions begin later in the log
+		if m.Transaction == "" || m.Sent > p.Told || c.endedBefore(m, p.Sent) {
+			continue
+		}
+		for _, at := range c.positions.candidates(m) {
+			if p.covers(at) {
+				p.Before = at
+			}
 		}
 	}
 	return p.Before
 }
 
-// hidden returns how many sequences the log may lack: one for each missing message of a Kafka transaction.
-func (c *checker) hidden() (n uint64) {
-	for _, m := range c.Messages {
-		if m.Transaction != "" && len(c.copies[m.ID()]) == 0 {
-			n++
-		}
-	}
-	return n
+// endedBefore reports whether m's transaction, or a later one with the same transactional id, had ended for good at t.
+func (c *checker) endedBefore(m *Message, t Time) bool {
+	ended := func(o *Message) bool { return o.Outcome == Confirmed && o.Answered <= t && !c.rolledBack(o) }
+	id := m.Producer.TransactionalID
+	return ended(m) || id != "" && slices.ContainsFunc(c.Messages, func(o *Message) bool {
+		return o.Producer.TransactionalID == id && o.Sent > m.Sent && ended(o)
+	})
 }

@@ -19,71 +19,92 @@ func (g *groupChecker) checkLetter(l Letter) {
 	if m == nil {
 		return
 	}
-	single := g.promisedOnce(m) && !g.rolledBack(m)
-	if single && len(g.letters[m.ID()]) > 1 {
-		g.report(Duplicate, "%s has several dead letters for %s", g.Name, m)
-	}
-	if g.Checker && len(g.copies[m.ID()]) > 0 {
-		g.report(Duplicate, "%s is both published and dead-lettered as undecided", m)
-	}
-	if single && slices.ContainsFunc(g.jobs[m.ID()], g.durable) {
-		g.report(Redelivered, "%s has a dead letter for %s although its acknowledgement was confirmed", g.Name, m)
-	}
-	failures, excuses := g.count(m, Errored), g.excuses(m, l.Written+clockSlack)
-	switch {
-	case l.Reason == reasonRejected:
-		if g.count(m, Rejected) == 0 {
+	at, until := g.source(m, l), l.Written+clockSlack
+	g.checkSoleEnd(m, at)
+	if l.Reason == reasonRejected {
+		if g.count(m, at, Rejected) == 0 {
 			g.report(Blameless, "%s dead-lettered %s as rejected, but no handler rejected it", g.Name, m)
 		}
-	case l.Attempts > failures+attempts(excuses)+unexplainedAttempts:
+		return
+	}
+	failures, faults := g.count(m, at, Errored), g.chargeable(m, at, until)
+	if !g.excuseAttempts(l.Attempts-failures, faults) {
 		g.report(Blameless,
 			"%s dead-lettered %s as %s after %d attempts, but handlers failed %d times and faults explain %d",
-			g.Name, m, l.Reason, l.Attempts, failures, attempts(excuses))
-	case l.Reason == reasonConnection && g.Shared && !g.Spread && failures == 0 && onlyBystander(m, excuses):
-		g.report(Blameless, "%s dead-lettered %s because another job kept killing its worker", g.Name, m)
+			g.Name, m, l.Reason, l.Attempts, failures, faults)
+	} else if l.Reason == reasonConnection && failures == 0 {
+		g.checkBystander(m, at, until)
+	}
+}
+
+// source returns as much as is known of the position at which a dead letter's message was given up.
+func (g *groupChecker) source(m *Message, l Letter) Position {
+	if g.Checker {
+		return Position{Partition: m.told().Partition}
+	}
+	at := Position{anyPartition, l.Sequence}
+	if known := filter(slices.Concat(g.positions.of[m.ID()], g.redriven[m.ID()]), at.matches); len(known) == 1 {
+		return known[0]
+	}
+	return at
+}
+
+// checkSoleEnd requires the message at a position to have ended in no other way than by one dead letter.
+func (g *groupChecker) checkSoleEnd(m *Message, at Position) {
+	known := g.positions.of[m.ID()]
+	places := len(filter(known, at.matches)) // a resend may get the same sequence in another partition
+	if len(g.lettersAt(m, at)) > max(places, 1) && !g.excuse(restoredPublish, g.Checker && g.rolledBack(m)) {
+		g.report(Duplicate, "%s has several dead letters for %s", g.Name, m)
+	}
+	confirmed, inDoubt := g.redrivesSince(g.Name, 0)
+	ofCopy := confirmed+inDoubt > 0 && g.letteredBefore(g.Name, m.ID(), at.Sequence)
+	switch {
+	case g.Checker:
+		if len(known) > 0 {
+			g.report(Duplicate, "%s is both published and dead-lettered as undecided", m)
+		}
+	case !m.publishable():
+		g.report(Phantom, "%s has a dead letter for %s, which was oversized or never committed", g.Name, m)
+	case places == 0 && len(known) > 0 && g.promisedOnce(m) && !ofCopy:
+		g.report(Misplaced, "%s gave up %s at sequence %d, but it was stored at %v", g.Name, m, at.Sequence, known)
+	case places <= 1 && slices.ContainsFunc(g.jobsAt(m, at), g.durable):
+		g.report(Redelivered, "%s has a dead letter for %s although its acknowledgement was confirmed", g.Name, m)
 	}
 }
 
 // checkAttempt requires the attempts before j to have been real failures.
 func (g *groupChecker) checkAttempt(j *Job, m *Message) {
-	if j.Attempt-1 <= unexplainedAttempts {
+	if j.Attempt <= 1 {
 		return
 	}
-	failures, excused := g.count(m, Errored)+g.count(m, Rejected), attempts(g.excuses(m, j.Started))
-	if j.Attempt-1 > failures+excused+unexplainedAttempts {
+	failures, faults := g.count(m, j.At, Errored)+g.count(m, j.At, Rejected), g.chargeable(m, j.At, j.Started)
+	if !g.excuseAttempts(j.Attempt-1-failures, faults) {
 		g.report(Blameless, "%s got attempt %d of %s, but handlers failed %d times and faults explain %d",
-			j.Worker, j.Attempt, m, failures, excused)
+			j.Worker, j.Attempt, m, failures, faults)
 	}
 }
 
-func (g *groupChecker) count(m *Message, r Result) (n int) {
-	for _, j := range g.jobs[m.ID()] {
-		if j.Result == r {
-			n++
+// excuseAttempts reports whether n attempts may have been used without a failed handler.
+func (g *groupChecker) excuseAttempts(n, faults int) bool {
+	return n <= 0 || g.excuse(faultAttempt, n <= faults) ||
+		g.excuse(unexplainedAttempt, n <= faults+unexplainedAttempts)
+}
+
+// checkBystander requires more to have happened to m than the crashes of other jobs. A work queue runs a suspect alone
+// before it gives it up, but cannot keep the messages of another replica group away.
+func (g *groupChecker) checkBystander(m *Message, at Position, until Time) {
+	elsewhere := func(j *Job) bool {
+		home, known := g.Homes[at.Partition]
+		return g.Spread && (!known || home != g.Homes[j.At.Partition])
+	}
+	exposed := !g.Shared
+	for _, d := range g.disturbances(m, at.Partition, until) {
+		if d.Culprit == "" || d.Culprit == m.ID() {
+			return
 		}
+		exposed = exposed || slices.ContainsFunc(g.jobs[d.Culprit], elsewhere)
 	}
-	return n
-}
-
-// excuses returns the disturbances during which a worker may have held m, started or not.
-func (g *groupChecker) excuses(m *Message, until Time) (found []Disturbance) {
-	for _, d := range g.Disturbances {
-		if (d.Group == "" || d.Group == g.Name) && d.From <= until && d.To >= max(m.Sent, g.Started) {
-			found = append(found, d)
-		}
+	if !g.excuse(bystander, exposed) {
+		g.report(Blameless, "%s dead-lettered %s because another job kept killing its worker", g.Name, m)
 	}
-	return found
-}
-
-func attempts(excuses []Disturbance) (n int) {
-	for _, d := range excuses {
-		n += d.Attempts
-	}
-	return n
-}
-
-// onlyBystander reports whether nothing happened to m but the crashes of other jobs. A work queue runs a suspect alone
-// before it gives it up.
-func onlyBystander(m *Message, excuses []Disturbance) bool {
-	return !slices.ContainsFunc(excuses, func(d Disturbance) bool { return d.Culprit == "" || d.Culprit == m.ID() })
 }

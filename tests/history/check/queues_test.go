@@ -21,7 +21,7 @@ func redriven(h *History) {
 	m3.Result, m3.Acknowledged = Rejected, 0
 	h.Letters = []Letter{{Content: m3.Content, Group: "g", Reason: reasonRejected, Attempts: 1, Written: 20 * s}}
 	h.Redrive = &Redrive{
-		Group: "g", Copies: []Entry{{m3.Content, at}},
+		Group: "g", Copies: []Entry{{Content: m3.Content, At: at}},
 		Jobs: []*Job{{Content: m3.Content, At: at, Group: "g", Result: Succeeded}},
 	}
 }

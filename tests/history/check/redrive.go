@@ -1,44 +1,126 @@
 package check
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
-// Redrive is what happened after the rest of a History, when the dead letters of Group were redriven to it alone.
-type Redrive struct {
+// RedriveRequest is one run of the command that redrives all dead letters of Group to it alone. Without Told its
+// outcome is unknown.
+type RedriveRequest struct {
 	Group string
-	// Copies are the messages that the log has gained, and Jobs those that any group ran for them.
-	Copies []Entry
-	Jobs   []*Job
+	// Ended is when the command exited, with or without success.
+	Sent, Told, Ended Time
 }
 
-// checkRedrive requires each dead letter to come back to its group, and to no other native one. An interrupted redrive
-// may copy a message twice.
-func (c *checker) checkRedrive() {
-	r := c.Redrive
-	if r == nil {
-		return
+// isOfCopy reports whether j ran a redriven copy. If the log no longer tells, a redrive must have preceded it, with a
+// dead letter of an earlier position, unless a restore may have discarded that.
+func (c *checker) isOfCopy(j *Job, g *Group) bool {
+	if e := c.entries[j.At]; e.ID() == j.ID() {
+		return e.RedrivenTo != ""
 	}
-	lettered := map[string]bool{}
-	for _, l := range c.Letters {
-		if l.Group != r.Group {
+	return slices.ContainsFunc(c.Redrives, func(r RedriveRequest) bool {
+		if r.Sent > j.Started || r.Group != g.Name && !g.ByOffset {
+			return false
+		}
+		original := func(o *Job) bool { return o.At.Sequence < j.At.Sequence }
+		return c.letteredBefore(r.Group, j.ID(), j.At.Sequence) ||
+			c.undone(j.At.Partition, r.Sent, r.Told) && slices.ContainsFunc(c.deliveries[j.ID()], original)
+	})
+}
+
+func (c *checker) letteredBefore(group, id string, sequence uint64) bool {
+	return slices.ContainsFunc(c.lettersOf[id], func(l Letter) bool {
+		return l.Group == group && l.Sequence < sequence
+	})
+}
+
+// redrivesSince counts the redrives of a group that had not ended at t, by whether their progress is sure to be kept.
+func (c *checker) redrivesSince(group string, t Time) (confirmed, inDoubt int) {
+	for _, r := range c.Redrives {
+		switch {
+		case r.Group != group || cmp.Or(r.Ended, r.Told, endOfTime) < t:
+		case c.lasts(anyPartition, r.Sent, r.Told):
+			confirmed++
+		default:
+			inDoubt++
+		}
+	}
+	return confirmed, inDoubt
+}
+
+// checkCopies requires each stored copy to follow a dead letter and a request, in the partition of its message.
+func (c *checker) checkCopies() {
+	for _, e := range c.Log {
+		m := c.sent[e.ID()]
+		if e.RedrivenTo == "" || m == nil {
 			continue
 		}
-		if lettered[l.ID()] = true; !slices.ContainsFunc(r.Copies, func(e Entry) bool { return e.ID() == l.ID() }) {
-			c.report(Lost, "the dead letter of %s for %s was not redriven", r.Group, l.ID())
+		asked := slices.ContainsFunc(c.Redrives, func(r RedriveRequest) bool {
+			return r.Group == e.RedrivenTo && c.positions.reached(e.At.Partition, r.Sent) < e.At.Sequence
+		})
+		if !asked || !c.letteredBefore(e.RedrivenTo, m.ID(), e.At.Sequence) {
+			c.report(Phantom, "%s was redriven to %s without a dead letter or a request", m, e.At)
+		}
+		if from := c.positions.of[m.ID()]; c.promisedOnce(m) && len(from) > 0 && from[0].Partition != e.At.Partition {
+			c.report(Misplaced, "%s was redriven from %s to %s", m, from[0], e.At)
 		}
 	}
-	for _, e := range r.Copies {
-		if c.origin(e.Content, "a redriven copy") != nil && !lettered[e.ID()] {
-			c.report(Phantom, "%s was redriven to %s without a dead letter", e.ID(), e.At)
-		}
-		done := func(j *Job) bool { return j.Group == r.Group && j.At == e.At && j.Result == Succeeded }
-		if !slices.ContainsFunc(r.Jobs, done) {
-			c.report(Unfinished, "%s has not finished the redriven %s at %s", r.Group, e.ID(), e.At)
+}
+
+// checkRedrives requires each dead letter that a confirmed redrive found to come back once, and to be finished. Each
+// redrive with an unknown outcome may add a copy.
+func (g *groupChecker) checkRedrives(m *Message) {
+	copies, expected, spare := g.redrivenCopies(m), 0, 0
+	for _, l := range g.letters[m.ID()] {
+		confirmed, inDoubt := g.redrivesSince(g.Name, l.Written-clockSlack)
+		first := min(confirmed+inDoubt, 1)
+		expected, spare = expected+first, spare+min(confirmed, 1)+inDoubt-first
+		g.checkRedriven(m, l, copies)
+	}
+	if n := len(copies); n > expected && len(g.letters[m.ID()]) > 0 && !g.excuse(redrivenAgain, n <= expected+spare) {
+		g.report(Duplicate, "%s was redriven for %s to %v, but redrives explain %d", m, g.Name, copies, expected+spare)
+	}
+	for _, at := range copies {
+		if !g.finishedAt(m, at) && !g.excuse(purgedUnread, g.purged(m, at)) {
+			g.report(Unfinished, "%s has not finished the redriven %s at %s", g.Name, m, at)
 		}
 	}
-	for _, j := range r.Jobs {
-		sees := func(g *Group) bool { return g.Name == j.Group && (g.ByOffset || g.Name == r.Group) }
-		if !slices.ContainsFunc(c.Groups, sees) {
-			c.report(Redelivered, "%s got %s at %s, which was redriven to %s alone", j.Worker, j.ID(), j.At, r.Group)
+}
+
+// redrivenCopies returns where m has certainly been stored for this group alone.
+func (g *groupChecker) redrivenCopies(m *Message) []Position {
+	found := filter(g.redriven[m.ID()], func(at Position) bool { return g.entries[at].RedrivenTo == g.Name })
+	for _, j := range g.jobs[m.ID()] {
+		_, stored := g.entries[j.At]
+		if !stored && g.ofCopy[j] && g.promisedOnce(m) && !g.deliveryUndone(j, m) && !slices.Contains(found, j.At) {
+			found = append(found, j.At)
 		}
+	}
+	return found
+}
+
+// checkRedriven requires a trace of l's copy. Only a purge may remove that before the group has got it.
+func (g *groupChecker) checkRedriven(m *Message, l Letter, copies []Position) {
+	partition := g.source(m, l).Partition
+	found := func(r RedriveRequest) bool {
+		return r.Group == g.Name && l.Seen != 0 && l.Seen <= r.Sent && g.lasts(partition, r.Sent, r.Told)
+	}
+	later := func(at Position) bool { return at.Sequence > l.Sequence }
+	ran := func(j *Job) bool { return later(j.At) && g.ofCopy[j] && (g.Compacted || g.removable(m, j.At)) }
+	failedAgain := func(o Letter) bool {
+		return o.Sequence > l.Sequence && !slices.ContainsFunc(g.copies[m.ID()], g.source(m, o).matches)
+	}
+	if !slices.ContainsFunc(g.Redrives, found) || slices.ContainsFunc(copies, later) ||
+		slices.ContainsFunc(g.jobs[m.ID()], ran) || slices.ContainsFunc(g.letters[m.ID()], failedAgain) {
+		return
+	}
+	purged := slices.ContainsFunc(g.Redrives, func(r RedriveRequest) bool {
+		unseen := &Message{Sent: max(r.Sent, l.Written-clockSlack), Outcome: Confirmed, At: Position{partition, 0}}
+		return r.Group == g.Name &&
+			slices.ContainsFunc(g.positions.candidates(unseen), func(at Position) bool { return g.purged(unseen, at) })
+	})
+	if !g.excuse(purgedUnread, purged) {
+		g.report(Lost, "the dead letter of %s for %s was not redriven", g.Name, m)
 	}
 }

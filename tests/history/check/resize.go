@@ -1,7 +1,5 @@
 package check
 
-import "slices"
-
 // Growth is a request to raise the partition count. Without Told its outcome is unknown.
 type Growth struct {
 	Partitions int
@@ -14,26 +12,34 @@ type Purge struct {
 	Sent, Told Time
 }
 
-// checkResizes requires confirmed growth and purges to last, and purged messages to reach no worker that started later.
+// checkResizes requires confirmed growth and purges to last.
 func (c *checker) checkResizes() {
 	for _, g := range c.Growths {
-		if c.lasts(g.Sent, g.Told) && len(c.Removed) < g.Partitions {
+		if g.Told != 0 && len(c.Removed) < g.Partitions &&
+			!c.excuse(restoredResize, c.undone(anyPartition, g.Sent, g.Told)) {
 			c.report(Resized, "the topic has %d partitions, but %d were confirmed", len(c.Removed), g.Partitions)
 		}
 	}
 	for _, p := range c.Purges {
-		if !c.lasts(p.Sent, p.Told) {
-			continue
+		if p.Told != 0 {
+			c.checkPurge(p)
 		}
-		p.Before = c.stableBound(p)
-		if first := c.Removed[p.Before.Partition] + 1; first < p.Before.Sequence {
-			c.report(Resized, "a purge before %s was confirmed, but the partition begins at %d", p.Before, first)
-		}
-		for _, j := range c.Jobs {
-			if j.WorkerStarted > p.Told && j.At.Partition >= 0 && j.At.Sequence > 0 && p.covers(j.At) &&
-				!c.mayBeBundled(j.ID()) {
-				c.report(Resized, "%s got %s after a purge before %s was confirmed", j.Worker, j.At, p.Before)
-			}
+	}
+}
+
+// checkPurge requires purged messages to be gone, and to reach no worker that started later.
+func (c *checker) checkPurge(p Purge) {
+	undone, stable := c.undone(p.Before.Partition, p.Sent, p.Told), c.stableBound(p)
+	mayRemain := func(at Position) bool {
+		return !p.covers(at) || c.excuse(restoredResize, undone) ||
+			c.excuse(openTransaction, at.Sequence >= stable.Sequence)
+	}
+	if first := c.Removed[p.Before.Partition] + 1; !mayRemain(Position{p.Before.Partition, first}) {
+		c.report(Resized, "a purge before %s was confirmed, but the partition begins at %d", p.Before, first)
+	}
+	for _, j := range c.Jobs {
+		if j.WorkerStarted > p.Told && j.At.exact() && !mayRemain(j.At) && !c.excuse(bundled, c.mayBeBundled(j.ID())) {
+			c.report(Resized, "%s got %s after a purge before %s was confirmed", j.Worker, j.At, p.Before)
 		}
 	}
 }
@@ -45,22 +51,11 @@ func (c *checker) mayBeBundled(id string) bool {
 	return m != nil && m.Delay > 0 && c.mayExpire(m)
 }
 
-// lasts reports whether a request was confirmed, and no restore has discarded it.
-func (c *checker) lasts(sent, told Time) bool {
-	return told != 0 && !slices.ContainsFunc(c.Rollbacks, func(r Rollback) bool { return told > r.From && sent < r.To })
-}
-
-// covers reports whether the purge may apply to a message that a client knows by this position.
 func (p Purge) covers(at Position) bool {
-	return (at.Partition < 0 || at.Partition == p.Before.Partition) && at.Sequence < p.Before.Sequence
+	return at.Partition == p.Before.Partition && at.Sequence < p.Before.Sequence
 }
 
-// mayBePurged reports whether somebody has asked to remove m.
-func (c *checker) mayBePurged(m *Message) bool {
-	return slices.ContainsFunc(c.Purges, func(p Purge) bool { return p.covers(m.At) })
-}
-
-// mayBeRehashed reports whether m's producer may have known a higher partition count than for its earlier messages.
-func (c *checker) mayBeRehashed(m *Message) bool {
-	return slices.ContainsFunc(c.Growths, func(g Growth) bool { return g.Sent < m.Answered })
+// growthsBefore counts the requests for more partitions that were sent before t.
+func (c *checker) growthsBefore(t Time) int {
+	return len(filter(c.Growths, func(g Growth) bool { return g.Sent < t }))
 }

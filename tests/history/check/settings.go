@@ -24,7 +24,6 @@ func valuesSince(changes []Change, s Setting, t Time) (values []string) {
 // CheckSettings requires all views of a setting to agree, on a value that the changes allow. Replica groups converge
 // in the background, so a recorder calls it until it finds nothing.
 func CheckSettings(changes []Change, views []View) (violations []Violation) {
-	const end = Time(1<<63 - 1)
 	first := map[Setting]View{}
 	for _, v := range views {
 		other, seen := first[v.Setting]
@@ -32,7 +31,8 @@ func CheckSettings(changes []Change, views []View) (violations []Violation) {
 			first[v.Setting] = v
 		}
 		text := fmt.Sprintf("%s reports %s = %s", v.Source, v.Setting, v.Value)
-		if allowed := valuesSince(changes, v.Setting, end); len(allowed) > 0 && !slices.Contains(allowed, v.Value) {
+		allowed := valuesSince(changes, v.Setting, endOfTime)
+		if len(allowed) > 0 && !slices.Contains(allowed, v.Value) {
 			text += fmt.Sprintf(", but clients were told %v", allowed)
 		} else if seen && other.Value != v.Value {
 			text += fmt.Sprintf(", and %s %s", other.Source, other.Value)

@@ -1,0 +1,67 @@
+package check
+
+import "slices"
+
+// creditWindows is how many windows of messages can be delivered and not started at once: the one that workers hold,
+// and one that a leaving worker or a former leader has released.
+const creditWindows = 2
+
+// disturbances returns those that hit the group and the partition after m was due, and began before until.
+func (g *groupChecker) disturbances(m *Message, partition int, until Time) []Disturbance {
+	since := max(m.Sent, g.Started)
+	if !g.Checker {
+		since = max(since, m.Sent+m.Delay-clockSlack)
+	}
+	return filter(g.Disturbances, func(d Disturbance) bool {
+		return d.Attempts > 0 && (d.Group == "" || d.Group == g.Name) && d.From <= until && d.To >= since &&
+			(g.hosts(d.ReplicaGroup, partition) || d.ReplicaGroup == g.Gateway)
+	})
+}
+
+// chargeable returns how many attempts disturbances can have cost the message at a position.
+func (g *groupChecker) chargeable(m *Message, at Position, until Time) (attempts int) {
+	waited := g.backloggedUntil(m, at)
+	for _, d := range g.disturbances(m, at.Partition, until) {
+		if d.To >= waited {
+			attempts += d.Attempts
+		}
+	}
+	return attempts
+}
+
+// backloggedUntil returns a time before which no worker can have held the message at a position. A partition's first
+// deliveries are in order, so it was out of reach while the messages before it that had yet to start filled all credit.
+func (g *groupChecker) backloggedUntil(m *Message, at Position) Time {
+	if m.Delay > 0 {
+		return 0
+	}
+	byKey := g.Shared && slices.Contains(valuesSince(g.Changes, Setting{g.Name, Ordered}, 0), "true")
+	var ahead, sameKey []Time
+	for _, j := range g.untroubled {
+		switch {
+		case j.At.Partition != at.Partition || j.At.Sequence >= at.Sequence:
+		case !byKey || j.Key == "":
+			ahead = append(ahead, j.Started)
+		case j.Key == m.Key: // messages that wait for other keys can be overtaken
+			sameKey = append(sameKey, j.Started)
+		}
+	}
+	return max(nthLatest(ahead, creditWindows*g.Credit), nthLatest(sameKey, creditWindows))
+}
+
+// isUntroubled reports whether j is the only delivery of its message, which thus never waited for a retry or a delay.
+func (g *groupChecker) isUntroubled(j *Job) bool {
+	id := j.ID()
+	m := g.sent[id]
+	return m != nil && m.Delay == 0 && j.Attempt == 1 && j.Result == Succeeded &&
+		len(g.jobs[id]) == 1 && len(g.letters[id]) == 0 && g.positions.owner[j.At] == id
+}
+
+// nthLatest sorts times, and returns the nth from the end, or zero.
+func nthLatest(times []Time, n int) Time {
+	if n == 0 || n > len(times) {
+		return 0
+	}
+	slices.Sort(times)
+	return times[len(times)-n]
+}

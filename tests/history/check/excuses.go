@@ -1,0 +1,72 @@
+package check
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Excuse names a reason to accept what would otherwise be a violation. docs/internals/history-checker.md has the
+// bounds of each.
+type Excuse string
+
+const (
+	noExcuse Excuse = ""
+
+	byPurge      Excuse = "purged"
+	byRetention  Excuse = "expired"
+	byCompaction Excuse = "compacted"
+
+	restoredPublish  Excuse = "publish undone"
+	restoredDelivery Excuse = "delivery undone"
+	restoredAck      Excuse = "acknowledgement undone"
+	restoredResize   Excuse = "resize undone"
+
+	failedInRestore Excuse = "failed in a restore"
+	forgotten       Excuse = "producer forgotten"
+	noLeader        Excuse = "no leader"
+	sharedRefusal   Excuse = "shared refusal"
+	renumbered      Excuse = "renumbered"
+	rehashed        Excuse = "key moved"
+	undecided       Excuse = "transaction given up"
+
+	knownGap        Excuse = "gap of a known message"
+	unknownGap      Excuse = "gap of a message in doubt"
+	openTransaction Excuse = "purge shortened"
+	bundled         Excuse = "delayed past a purge"
+
+	purgedUnread  Excuse = "purged unread"
+	removedUnread Excuse = "removed unread"
+	staleDelivery Excuse = "stale delivery"
+	notYetOrdered Excuse = "not yet ordered"
+
+	faultAttempt       Excuse = "attempt lost in a fault"
+	unexplainedAttempt Excuse = "unexplained attempt"
+	bystander          Excuse = "bystander"
+
+	redrivenAgain Excuse = "redriven again"
+	readLater     Excuse = "follower read later"
+)
+
+// Excuses counts how often each excuse prevented a violation.
+type Excuses map[Excuse]int
+
+func (e Excuses) String() string {
+	if len(e) == 0 {
+		return "none"
+	}
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(e)) {
+		parts = append(parts, fmt.Sprintf("%s %d", name, e[name]))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// excuse counts e if it applies, and returns applies. Rules call it last, when nothing else can prevent a violation.
+func (c *checker) excuse(e Excuse, applies bool) bool {
+	if applies {
+		c.excused[e]++
+	}
+	return applies
+}
