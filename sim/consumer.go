@@ -20,7 +20,7 @@ type consumer struct {
 	owns  map[uint16]uint64 // ownership epochs by partition
 	timer int
 	got   int
-	// reader: it only looks, into seen.
+	// reader: it records each message in seen and acknowledges it.
 	reader  bool
 	seen    map[place][2]uint64
 	stopped bool
@@ -307,6 +307,7 @@ func (c *consumer) message(m *protocol.Msg, sent sending, acknowledge func(*prot
 	c.seen[p] = id
 	c.got++
 	if c.reader {
+		acknowledge(m, &delivered{}) // retries of expired leases would hold back messages that it has yet to see
 		return
 	}
 	if _, ok := c.owns[p.partition]; !ok && !c.unconfirmed[p.partition] && !c.g.isShared() {

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strconv"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/testsize"
 )
 
 // seedsHere is how many seeds the package's own tests run; make sim runs more.
@@ -24,7 +26,7 @@ func TestSim_NothingAcknowledgedIsLost(t *testing.T) {
 		return
 	}
 	o := ManyOptions{First: 1, Count: seedsHere}
-	if testing.Short() {
+	if testsize.Short(t) {
 		o.Count /= 4
 	}
 	s := RunMany(o)
@@ -43,10 +45,18 @@ func TestSim_AFollowerRepeatsAFlushedThatTheLeaderMissed(t *testing.T) {
 	}
 }
 
+// In this run a leader's clock is 15 s behind, so the final reader has to wait for three delayed messages. Unless it
+// acknowledges the others, their last attempts go out one at a time and hold those three back.
+func TestSim_TheFinalReaderDoesNotHoldBackDelayedMessages(t *testing.T) {
+	if r := Run(Options{Seed: 7125412, Logs: -1}); r.Failure != "" {
+		t.Error(r.Trace)
+	}
+}
+
 // TestSim_SeveralLogs has two journals on each node.
 func TestSim_SeveralLogs(t *testing.T) {
 	o := ManyOptions{First: 1, Count: seedsHere / 2, Run: Options{Logs: 2}}
-	if testing.Short() {
+	if testsize.Short(t) {
 		o.Count /= 4
 	}
 	s := RunMany(o)

@@ -191,7 +191,7 @@ func (s *scenario) stopGroups() {
 	}
 }
 
-// readers is how the groups are called that only read: what they leave without an answer becomes dead letters.
+// readers is the prefix of the final readers' group names.
 const readers = "check-"
 
 // verify has every node lead in turn and read everything back.
@@ -276,7 +276,7 @@ func (s *scenario) leader(bound time.Duration) *host {
 }
 
 // readAll reads every partition from its start. It returns nil if h is the victim and steps down meanwhile, as a leader
-// with damaged files does. The reader acknowledges nothing, so the next leader would only retry what it has seen.
+// with damaged files does. The next leader is then read from the start, by a new group.
 func (s *scenario) readAll(h *host, name string, bound time.Duration) map[place][2]uint64 {
 	w := s.w
 	steppedDown := func() bool { return h.victim && (h.node == nil || !h.node.Status().Serving) }
