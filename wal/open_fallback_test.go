@@ -2,7 +2,6 @@ package wal
 
 import (
 	"errors"
-	"io"
 	"path/filepath"
 	"strings"
 	"testing"
