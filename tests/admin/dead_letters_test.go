@@ -10,19 +10,14 @@ import (
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/spreadtest"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestDeadLetters_AreListedAndRedrivenThroughAFollower(t *testing.T) {
 	t.Parallel()
-	cluster, err := harness.NewCluster(harness.ClusterOptions{
-		Binary: mortard, Dir: t.TempDir(), Config: map[string]any{"journal_file_bytes": 4 << 20},
-	})
-	harness.Check(t, err)
-	t.Cleanup(cluster.Close)
-	harness.Check(t, cluster.Start(t.Context()))
-	leader, err := cluster.Leader(t.Context(), 0, 1, 2)
-	harness.Check(t, err)
-	r := dial(t, cluster.ClientAddr((leader+1)%3))
+	cluster := site.Start(t, site.Options{Nodes: 3})
+	leader := cluster.Leader()
+	r := dial(t, cluster.Nodes[(leader+1)%3].ClientAddr)
 	r.createTopic("t", 2)
 	r.wantKeys("g", admin.Filter{}, "")
 	r.wantRedrive("g", admin.RedriveOptions{}, admin.RedriveResult{})
@@ -53,7 +48,7 @@ func TestDeadLetters_AreListedAndRedrivenThroughAFollower(t *testing.T) {
 		}
 	}
 
-	_, err = r.adm.CreateGroup(r.ctx, "t", "other", client.StartLatest, admin.GroupSettings{})
+	_, err := r.adm.CreateGroup(r.ctx, "t", "other", client.StartLatest, admin.GroupSettings{})
 	r.ok(err)
 	r.wantRedrive("g", admin.RedriveOptions{DryRun: true, Limit: 2}, admin.RedriveResult{Redriven: 2, Left: 1})
 	r.wantRedrive("g", admin.RedriveOptions{OnlyThisGroup: true, Filter: admin.Filter{Key: []byte("k2")}},
@@ -83,7 +78,7 @@ func TestDeadLetters_AreListedAndRedrivenThroughAFollower(t *testing.T) {
 
 func TestAdmin_CoversEveryReplicaGroupOfASpreadTopic(t *testing.T) {
 	const topic = spreadtest.Topic
-	spread := spreadtest.New(t, harness.GroupsOptions{Binary: mortard}, 2, 1)
+	spread := spreadtest.New(t, harness.GroupsOptions{Binary: site.Mortard()}, 2, 1)
 	r := dial(t, spread.Groups[0].Addr())
 	r.createTopic("plain", 1)
 	r.ok(r.adm.UpdateTopic(r.ctx, topic, admin.TopicSettings{Retention: new(time.Hour)}))

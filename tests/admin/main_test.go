@@ -3,21 +3,16 @@ package admin
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"reflect"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-var mortard string
-
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
-}
+func TestMain(m *testing.M) { site.Main(m) }
 
 // rig is a client of some brokers.
 type rig struct {
@@ -31,21 +26,12 @@ type rig struct {
 // start marks the test as parallel and starts a standalone broker.
 func start(t *testing.T, config map[string]any, opts ...client.Option) *rig {
 	t.Parallel()
-	d, err := harness.Start(t.Context(), harness.Options{
-		Binary: mortard, DataDir: filepath.Join(t.TempDir(), "data"), Config: config,
-	})
-	harness.Check(t, err)
-	t.Cleanup(func() { d.EndScenario(t) })
-	return dial(t, d.ClientAddr, opts...)
+	return dial(t, site.Start(t, site.Options{Config: config}).Addrs(), opts...)
 }
 
 func dial(t *testing.T, addr string, opts ...client.Option) *rig {
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // only ends a test that hangs
-	t.Cleanup(cancel)
-	c, err := client.Dial(ctx, addr, append(opts, client.WithLogger(nil))...)
-	harness.Check(t, err)
-	t.Cleanup(func() { c.Close() })
-	return &rig{t, ctx, addr, c, admin.New(c)}
+	c := site.Dial(t, addr, opts...)
+	return &rig{t, site.Context(t), addr, c, admin.New(c)}
 }
 
 func (r *rig) ok(err error) {

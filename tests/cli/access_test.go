@@ -9,10 +9,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // authFile is a path. Each of its users has its name as its token.
@@ -44,11 +45,7 @@ func (f authFile) config() map[string]any {
 
 func (f authFile) start(t *testing.T) *harness.Daemon {
 	t.Helper()
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: f.config()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
+	d := site.Start(t, site.Options{Config: f.config()}).Broker()
 	run(t, d, 0, "", as("root", "topics create orders.eu --partitions 1")...)
 	return d
 }
@@ -57,11 +54,7 @@ func as(user, command string) []string { return append(strings.Fields(command), 
 
 func awaitLog(t *testing.T, d *harness.Daemon, text string) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !strings.Contains(d.Log(), text); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the log lacks %q:\n%s", text, d.Log())
-		}
-	}
+	await.True(t, "the broker logs "+text, func() bool { return strings.Contains(d.Log(), text) })
 }
 
 func TestAccess_CommandsWorkWithTheirGrantAndNameAMissingOne(t *testing.T) {
@@ -157,14 +150,7 @@ func TestAccess_QuotasDelayMessagesButLoseNone(t *testing.T) {
 func TestAccess_AClusterAppliesGrantsAfterAFailover(t *testing.T) {
 	t.Parallel()
 	f := newAuthFile(t, map[string]string{"shop": `"publish": ["orders"], "admin": ["orders"]`})
-	cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: f.config()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { cluster.EndScenario(t) })
-	if err := cluster.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	cluster := site.Start(t, site.Options{Nodes: 3, Config: f.config()})
 	c, err := client.Dial(t.Context(), cluster.Addrs(), client.WithToken("shop"))
 	if err != nil {
 		t.Fatal(err)
@@ -173,10 +159,7 @@ func TestAccess_AClusterAppliesGrantsAfterAFailover(t *testing.T) {
 	if _, err := c.Declare(t.Context(), "orders", client.DeclareOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	leader, err := cluster.Leader(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	leader := cluster.Leader()
 	cluster.Node(leader).Kill()
 	p, err := c.NewProducer(t.Context(), "orders", client.ProducerOptions{})
 	if err != nil {

@@ -1,27 +1,21 @@
 package cli
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testca"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestBackup_OverTLSNeedsTheAdminGrantAndIsAudited(t *testing.T) {
 	t.Parallel()
-	ca, addr := testca.New(t), harness.LastingAddr()
-	host, _, _ := net.SplitHostPort(addr)
 	config := newAuthFile(t, map[string]string{"ops": `"admin": ["*"]`, "team": `"admin": ["orders*"], "publish": ["*"], "consume": ["*"]`}).config()
-	config["tls_cert_file"], config["tls_key_file"] = ca.Issue("broker", host)
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), ClientAddr: addr, Config: config})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
+	ca, f := testca.New(t), site.Prepare(t, site.Options{Config: config})
+	f.Nodes[0].Config["tls_cert_file"], f.Nodes[0].Config["tls_key_file"] = ca.Issue("broker", f.Site.Host)
+	d := f.Start().Broker()
 	dir := filepath.Join(t.TempDir(), "backup")
 	by := func(user string, args ...string) []string {
 		return append(args, "--token", user, "--tls-ca", ca.File, "--timeout=2m")

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -13,23 +11,22 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// mortard and mortarmq are the binaries, built once.
-var mortard, mortarmq string
+func TestMain(m *testing.M) { site.Main(m) }
 
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq})
+func start(t *testing.T) *harness.Daemon {
+	t.Helper()
+	return site.Start(t, site.Options{}).Broker()
 }
 
-func start(t *testing.T, dataDir string) *harness.Daemon {
+// startIn starts a broker on a data directory that may be another broker's or a restored one.
+func startIn(t *testing.T, dataDir string) *harness.Daemon {
 	t.Helper()
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: dataDir})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
-	return d
+	f := site.Prepare(t, site.Options{})
+	f.Nodes[0].DataDir = dataDir
+	return f.Start().Broker()
 }
 
 // run runs mortarmq against d and returns its output; the exit code must be want.
@@ -52,15 +49,8 @@ func runBoth(t *testing.T, d *harness.Daemon, want int, stdin string, args ...st
 // runAny is runBoth that accepts any exit code, and returns it.
 func runAny(t *testing.T, d *harness.Daemon, stdin string, args ...string) (string, string, int) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), mortarmq, append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &stdout, &stderr
-	err := cmd.Run()
-	var exit *exec.ExitError
-	if err != nil && !errors.As(err, &exit) {
-		t.Fatal(err)
-	}
-	return stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()
+	args = append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)
+	return site.Run(t, stdin, site.Program(t, "mortarmq"), args...)
 }
 
 // wantError checks that a command ends with an exit code and names something on standard error.
@@ -97,7 +87,7 @@ func wantOutput(t *testing.T, got, want string) {
 func TestCLI_FileComesBackByteForByteAfterKill(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
-	d := start(t, dir)
+	d := startIn(t, dir)
 	text := hostileText(20_000)
 	file := filepath.Join(t.TempDir(), "text")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -108,7 +98,7 @@ func TestCLI_FileComesBackByteForByteAfterKill(t *testing.T) {
 	half := run(t, d, 0, "", "sub", "lines", "--group", "g", "--count", "7000")
 
 	d.Kill()
-	d = start(t, dir)
+	d = startIn(t, dir)
 	wantOutput(t, run(t, d, 0, "", "topics", "list"), "lines\t1\tactive\t1\n")
 	rest := run(t, d, 0, "", "sub", "lines", "--group", "g", "--exit-empty")
 	if half+rest != text {
@@ -128,7 +118,7 @@ func TestCLI_FileComesBackByteForByteAfterKill(t *testing.T) {
 // Messages with one key stay in order, whatever else is in the topic.
 func TestCLI_OrderPerKey(t *testing.T) {
 	t.Parallel()
-	d := start(t, filepath.Join(t.TempDir(), "data"))
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "events", "--partitions", "8")
 	var input strings.Builder
 	want := map[string][]string{}
@@ -154,7 +144,7 @@ func TestCLI_OrderPerKey(t *testing.T) {
 
 func TestCLI_MissingThingsExitWith4(t *testing.T) {
 	t.Parallel()
-	d := start(t, filepath.Join(t.TempDir(), "data"))
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "gone")
 	run(t, d, 0, "", "pub", "gone", "a")
 	wantOutput(t, run(t, d, 0, "", "topics", "delete", "gone"), "deleted\n")
@@ -171,18 +161,18 @@ func TestCLI_MissingThingsExitWith4(t *testing.T) {
 func TestCLI_DumpReadsWhatTheBrokerWrites(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "lines", "--partitions", "2")
 	run(t, d, 0, hostileText(5_000), "pub", "lines")
 	run(t, d, 0, "", "sub", "lines", "--group", "g", "--exit-empty")
 	d.Kill()
-	damaged, err := exec.CommandContext(t.Context(), mortarmq, "dump", "--check", dir).Output()
+	damaged, err := exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), "dump", "--check", dir).Output()
 	for line := range strings.Lines(string(damaged)) {
 		if !strings.Contains(line, "the file ends inside a record") && !strings.Contains(line, "the file is empty") {
 			t.Errorf("after a kill (%v): %s", err, line)
 		}
 	}
-	d = start(t, dir)
+	d = startIn(t, dir)
 	if err := d.Stop(harness.DefaultStopTimeout); err != nil {
 		t.Fatal(err)
 	}

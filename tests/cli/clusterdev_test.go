@@ -15,9 +15,10 @@ import (
 	"syscall"
 	"testing"
 	"time"
-)
 
-const patience = time.Minute
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
 
 // dev is a running `mortarmq cluster dev`.
 type dev struct {
@@ -57,11 +58,11 @@ func devPort(t *testing.T) string {
 
 func startDev(t *testing.T, dir, temp string) *dev {
 	t.Helper()
-	args := []string{"cluster", "dev", "--port", devPort(t), "--mortard", mortard}
+	args := []string{"cluster", "dev", "--port", devPort(t), "--mortard", site.Mortard()}
 	if dir != "" {
 		args = append(args, "--dir", dir)
 	}
-	d := &dev{t: t, cmd: exec.Command(mortarmq, args...), lines: make(chan []string, 1000), states: map[string]string{}, pids: map[string]int{}}
+	d := &dev{t: t, cmd: exec.Command(site.Program(t, "mortarmq"), args...), lines: make(chan []string, 1000), states: map[string]string{}, pids: map[string]int{}}
 	d.cmd.Env = append(os.Environ(), "TMPDIR="+temp)
 	d.cmd.Stderr = &d.stderr
 	out, err := d.cmd.StdoutPipe()
@@ -89,7 +90,7 @@ func (d *dev) read(out io.Reader) {
 // until takes lines until done.
 func (d *dev) until(what string, done func() bool) {
 	d.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(await.Limit)
 	for !done() {
 		select {
 		case f, ok := <-d.lines:
@@ -129,7 +130,7 @@ func (d *dev) leader() string {
 // run runs mortarmq as in another terminal.
 func (d *dev) run(stdin string, args ...string) string {
 	d.t.Helper()
-	cmd := exec.CommandContext(d.t.Context(), mortarmq, args...)
+	cmd := exec.CommandContext(d.t.Context(), site.Program(d.t, "mortarmq"), args...)
 	cmd.Env = append(os.Environ(), d.env...)
 	cmd.Stdin = strings.NewReader(stdin)
 	var stderr bytes.Buffer
@@ -147,7 +148,7 @@ func (d *dev) end() {
 	if err := d.cmd.Process.Signal(syscall.SIGINT); err != nil {
 		d.t.Fatal(err)
 	}
-	for deadline, open := time.After(2*patience), true; open; { // what it says while it ends
+	for deadline, open := time.After(await.Limit), true; open; { // what it says while it ends
 		select {
 		case _, open = <-d.lines:
 		case <-deadline:

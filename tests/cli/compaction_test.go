@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // wantNoNote checks that a command succeeds and writes nothing to standard error.
@@ -17,7 +18,7 @@ func wantNoNote(t *testing.T, d *harness.Daemon, args ...string) {
 
 func TestCLI_WarnsThatCleanupPolicyDoesNotSwitchCompaction(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	const policy, advice = "--kafka-config=cleanup.policy=compact", "topics update 't' --compact\n"
 	wantNote(t, d, advice, "topics", "create", "t", policy)
 	wantNote(t, d, advice, "topics", "set", "t", policy+",delete")
@@ -32,13 +33,7 @@ func TestCLI_WarnsThatCleanupPolicyDoesNotSwitchCompaction(t *testing.T) {
 
 func TestCLI_ChangesKafkaConfigsOfASpreadTopic(t *testing.T) {
 	t.Parallel()
-	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
-		Binary: mortard, Dir: t.TempDir(), Count: 3, Config: map[string]any{"journal_file_bytes": 4 << 20},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(groups.Close)
+	groups := site.Start(t, site.Options{Groups: 3}).Routes()
 	if _, err := groups.Spread(t.Context(), "t", 1, 1); err != nil {
 		t.Fatal(err)
 	}

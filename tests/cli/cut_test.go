@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // lossy returns an address that leads to target. The first connections are each cut off when so many bytes have come from there.
@@ -74,7 +75,7 @@ func deadLetters(t *testing.T, d *harness.Daemon, n int) {
 func stopRedrive(t *testing.T, d *harness.Daemon, server string, letters uint64, sig syscall.Signal, stop bool) int {
 	t.Helper()
 	enough := published(t, d, "orders") + letters/10
-	cmd := exec.Command(mortarmq, "dlq", "redrive", "billing", "--server", server, "--admin", d.AdminAddr)
+	cmd := exec.Command(site.Program(t, "mortarmq"), "dlq", "redrive", "billing", "--server", server, "--admin", d.AdminAddr)
 	var said strings.Builder
 	cmd.Stderr = &said
 	if err := cmd.Start(); err != nil {
@@ -100,9 +101,9 @@ func stopRedrive(t *testing.T, d *harness.Daemon, server string, letters uint64,
 func TestDLQ_ListIsWholeAlthoughConnectionsAreLost(t *testing.T) {
 	t.Parallel()
 	const letters = 3000
-	d := start(t, t.TempDir())
+	d := start(t)
 	deadLetters(t, d, letters)
-	out, err := exec.Command(mortarmq, "dlq", "list", "billing", "--server", lossy(t, d.ClientAddr, 4, 80<<10), "--admin", d.AdminAddr).Output()
+	out, err := exec.Command(site.Program(t, "mortarmq"), "dlq", "list", "billing", "--server", lossy(t, d.ClientAddr, 4, 80<<10), "--admin", d.AdminAddr).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +119,7 @@ func TestDLQ_ListIsWholeAlthoughConnectionsAreLost(t *testing.T) {
 func TestDLQ_RedriveDoublesNothingUnlessItIsKilled(t *testing.T) {
 	t.Parallel()
 	const letters = 3000
-	d := start(t, t.TempDir())
+	d := start(t)
 	deadLetters(t, d, letters)
 	server := lossy(t, d.ClientAddr, 6, 40<<10)
 	for interrupts := 0; stopRedrive(t, d, server, letters, syscall.SIGINT, interrupts < 4) != 0; {

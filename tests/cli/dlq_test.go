@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -55,7 +56,7 @@ func reject(t *testing.T, d *harness.Daemon, topic, group string, n int) []strin
 			if err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(time.Minute):
+		case <-time.After(await.Limit):
 			t.Fatalf("%d messages of %d came: %q", len(got), n, got)
 		}
 	}
@@ -75,20 +76,18 @@ func wantSums(t *testing.T, d *harness.Daemon) {
 // waitDLQ waits until a group has so many dead letters.
 func waitDLQ(t *testing.T, d *harness.Daemon, topic, group string, n uint64) {
 	t.Helper()
-	for range 6000 {
+	await.Until(t, fmt.Sprint(group, " has ", n, " dead letters"), func() error {
 		g, err := d.GroupStats(topic, group)
-		if err == nil && g.DLQ == n {
-			return
+		if err == nil && g.DLQ != n {
+			err = fmt.Errorf("%+v", g)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	g, err := d.GroupStats(topic, group)
-	t.Fatalf("%+v, %v, want %d dead letters", g, err, n)
+		return err
+	})
 }
 
 func TestDLQ_ListShowExportRedrive(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "3")
 	run(t, d, 0, "", "groups", "create", "billing", "--topic", "orders")
 	if out := run(t, d, 0, "", "dlq", "list", "billing"); out != "" {
@@ -222,7 +221,7 @@ func lastSequences(t *testing.T, d *harness.Daemon, topic string) (list []uint64
 func TestDLQ_RedriveIsResumable(t *testing.T) {
 	t.Parallel()
 	const letters, window = 3000, 256
-	d := start(t, t.TempDir())
+	d := start(t)
 	deadLetters(t, d, letters)
 	kills := 0
 	for stopRedrive(t, d, d.ClientAddr, letters, syscall.SIGKILL, kills < 4) != 0 {
@@ -245,7 +244,7 @@ func TestDLQ_RedriveIsResumable(t *testing.T) {
 			if err := m.Ack(); err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(time.Minute):
+		case <-time.After(await.Limit):
 			t.Fatalf("%d of %d messages are back after %d kills", len(back), letters, kills)
 		}
 	}
@@ -264,7 +263,7 @@ func TestDLQ_RedriveIsResumable(t *testing.T) {
 func TestDLQ_TwoRedrivesAtOncePutBackOnce(t *testing.T) {
 	t.Parallel()
 	const letters = 10
-	d := start(t, t.TempDir())
+	d := start(t)
 	deadLetters(t, d, letters)
 	var both [2]*started
 	for i := range both {
@@ -284,7 +283,7 @@ func TestDLQ_TwoRedrivesAtOncePutBackOnce(t *testing.T) {
 func TestDLQ_TopicIsDeletedAndMadeAnew(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "2")
 	run(t, d, 0, "bad 1\nbad 2\n", "pub", "orders", "--file", "-")
 	reject(t, d, "orders", "billing", 2)
@@ -308,7 +307,7 @@ func TestDLQ_TopicIsDeletedAndMadeAnew(t *testing.T) {
 			t.Fatalf("life %d: %s", life, exported)
 		}
 		d.Kill()
-		d = start(t, dir)
+		d = startIn(t, dir)
 	}
 	if got := run(t, d, 0, "", "dlq", "redrive", "billing"); got != "2\t0\t0\n" {
 		t.Fatalf("redriven, left, failed: %q", got)
@@ -318,7 +317,7 @@ func TestDLQ_TopicIsDeletedAndMadeAnew(t *testing.T) {
 
 func TestGroups_ResetAndDelete(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", "pub", "t", "1", "2", "3", "4")
 	if out := run(t, d, 0, "", "sub", "t", "--group", "g", "--exit-empty"); out != "1\n2\n3\n4\n" {
@@ -366,7 +365,7 @@ func TestGroups_ResetAndDelete(t *testing.T) {
 
 func TestGroups_CreateAndSet(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	create := []string{"groups", "create", "g", "--topic", "t", "--retry", "10ms", "--max-attempts", "2", "--lease", "20s"}
 	for _, want := range []string{"created\n", "existed\n"} {

@@ -15,7 +15,7 @@ import (
 // startQueue starts a broker with a topic t of one partition that holds the lines, and a group w with these settings.
 func startQueue(t *testing.T, lines string, settings ...string) *harness.Daemon {
 	t.Helper()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", append([]string{"groups", "create", "w", "--topic", "t", "--retry", "10ms"}, settings...)...)
 	run(t, d, 0, lines, "pub", "t")

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // orders returns lines for pub --key-separator: message n has the key order-(n mod keys).
@@ -33,32 +35,18 @@ func orderValues(n, keys, key int) string {
 	return b.String()
 }
 
-func dialForSearch(t *testing.T, addr string) *client.Client {
-	t.Helper()
-	c, err := client.Dial(t.Context(), addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
-}
-
-// pollUntil waits for a condition; only the test's own timeout bounds it.
-func pollUntil(holds func() bool) {
-	for !holds() {
-		time.Sleep(20 * time.Millisecond)
-	}
-}
-
 // awaitIndex waits until a search of topic t scans nothing. Every answer on the way must have all matches.
 func awaitIndex(t *testing.T, c *client.Client, key string, matches int) {
 	t.Helper()
-	pollUntil(func() bool {
+	await.Until(t, "the index covers the topic", func() error {
 		res, err := c.Find(t.Context(), "t", client.FindOptions{Key: []byte(key)})
 		if err != nil || len(res.Messages) != matches || res.Continue != "" {
 			t.Fatalf("found %d of %d messages, continuation %q: %v", len(res.Messages), matches, res.Continue, err)
 		}
-		return res.Indexed && res.Scanned == 0
+		if !res.Indexed || res.Scanned > 0 {
+			return fmt.Errorf("indexed: %v, scanned: %d", res.Indexed, res.Scanned)
+		}
+		return nil
 	})
 }
 
@@ -66,7 +54,7 @@ func TestFind_GivesTheSameAnswerByScanIndexAndDamagedIndex(t *testing.T) {
 	t.Parallel()
 	const n, keys = 20_000, 1000
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "3")
 	run(t, d, 0, orders(n, keys), "pub", "t", "--key-separator", ":", "--compression", "zstd")
 	run(t, d, 0, "", "pub", "t", "with an id", "--id", "order-7", "--partition", "1")
@@ -83,13 +71,13 @@ func TestFind_GivesTheSameAnswerByScanIndexAndDamagedIndex(t *testing.T) {
 
 	run(t, d, 0, "", "topics", "update", "t", "--index")
 	run(t, d, 0, "", "topics", "set", "t", "--retention", "7d") // keeps the index
-	awaitIndex(t, dialForSearch(t, d.ClientAddr), "order-7", n/keys)
+	awaitIndex(t, site.Dial(t, d.ClientAddr), "order-7", n/keys)
 	check("")
 	if out := run(t, d, 0, "", "topics", "describe", "t"); !strings.Contains(out, "index\ttrue\n") {
 		t.Errorf("describe prints %q", out)
 	}
 
-	if err := d.Stop(time.Minute); err != nil {
+	if err := d.Stop(await.Limit); err != nil {
 		t.Fatal(err)
 	}
 	indexFiles := func() []string {
@@ -107,9 +95,9 @@ func TestFind_GivesTheSameAnswerByScanIndexAndDamagedIndex(t *testing.T) {
 		}
 	}
 	run(t, d, 1, "", "dump", files[0])
-	d = start(t, dir)
+	d = startIn(t, dir)
 	check("")
-	awaitIndex(t, dialForSearch(t, d.ClientAddr), "order-7", n/keys)
+	awaitIndex(t, site.Dial(t, d.ClientAddr), "order-7", n/keys)
 	var metrics bytes.Buffer
 	if err := d.Fetch("/metrics", &metrics); err != nil || !strings.Contains(metrics.String(), `mortarmq_key_index_rebuilds_total{shard="0"} 3`) {
 		t.Errorf("three rebuilds are not in the metrics: %v", err)
@@ -117,15 +105,15 @@ func TestFind_GivesTheSameAnswerByScanIndexAndDamagedIndex(t *testing.T) {
 
 	run(t, d, 0, "", "topics", "update", "t", "--index=false")
 	check("has no index")
-	pollUntil(func() bool { return len(indexFiles()) == 0 })
+	await.Equal(t, "the index files are gone", 0, func() int { return len(indexFiles()) })
 }
 
 func TestFind_LimitsTimesAndContinuations(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "2", "--index")
 	run(t, d, 0, "", "topics", "create", "other")
-	c := dialForSearch(t, d.ClientAddr)
+	c := site.Dial(t, d.ClientAddr)
 	for _, partition := range []string{"0", "1"} {
 		run(t, d, 0, orders(3000, 2), "pub", "t", "--key-separator", ":", "--partition", partition)
 	}
@@ -169,12 +157,12 @@ func TestFind_LimitsTimesAndContinuations(t *testing.T) {
 // The messages decompress to more than one QUERY may examine, and each is larger than a response.
 func TestFind_ContinuesPastTheLimitsOfOneQuery(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	value := strings.Repeat("x", 2<<20)
 	input := strings.Repeat("other:"+value+"\n", 34) + strings.Repeat("wanted:"+value+"\n", 2)
 	run(t, d, 0, input, "pub", "t", "--key-separator", ":", "--compression", "zstd")
-	c, opts := dialForSearch(t, d.ClientAddr), client.FindOptions{Key: []byte("wanted"), MaxTime: time.Nanosecond}
+	c, opts := site.Dial(t, d.ClientAddr), client.FindOptions{Key: []byte("wanted"), MaxTime: time.Nanosecond}
 	var pages []int
 	for more := true; more; more = opts.Continue != "" {
 		page, err := c.Find(t.Context(), "t", opts)
@@ -191,14 +179,7 @@ func TestFind_ContinuesPastTheLimitsOfOneQuery(t *testing.T) {
 func TestFind_WorksOnEveryNodeAndOnTheLastOneLeft(t *testing.T) {
 	t.Parallel()
 	const n, keys = 2000, 100
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: map[string]any{"shards": 2}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	if err := c.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	c := site.Start(t, site.Options{Nodes: 3, Config: site.Config{"shards": 2}})
 	all := &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}
 	run(t, all, 0, "", "topics", "create", "t", "--partitions", "3", "--index", "--timeout", "1m")
 	run(t, all, 0, "", "groups", "create", "g", "--topic", "t", "--timeout", "1m")
@@ -206,19 +187,16 @@ func TestFind_WorksOnEveryNodeAndOnTheLastOneLeft(t *testing.T) {
 	find := []string{"find", "t", "--key", "order-7", "--format", "value", "--timeout", "1m"}
 	want := orderValues(n, keys, 7)
 	wantOutput(t, run(t, all, 0, "", find...), want)
-	pollUntil(func() bool { // a follower learns of the last commit a moment later
+	await.Equal(t, "a follower knows of the last commit", want, func() string {
 		out, notes := runBoth(t, all, 0, "", append(find, "--read-from", "follower")...)
 		if !strings.HasPrefix(want, out) || !strings.Contains(notes, "newest messages may be missing") {
 			t.Fatalf("a follower prints %q and %q", out, notes)
 		}
-		return out == want
+		return out
 	})
 
 	kill := func(nodes ...int) []int {
-		leader, err := c.Leader(t.Context(), nodes...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		leader := c.Leader(nodes...)
 		c.Node(leader).Kill()
 		return slices.DeleteFunc(nodes, func(i int) bool { return i == leader })
 	}
@@ -229,5 +207,5 @@ func TestFind_WorksOnEveryNodeAndOnTheLastOneLeft(t *testing.T) {
 	if wantOutput(t, out, want); !strings.Contains(notes, "newest messages may be missing") {
 		t.Errorf("standard error is %q", notes)
 	}
-	awaitIndex(t, dialForSearch(t, c.ClientAddr(left[0])), "order-7", n/keys)
+	awaitIndex(t, site.Dial(t, c.Nodes[left[0]].ClientAddr), "order-7", n/keys)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // forwardPorts forwards a free port to clientAddr and the port two above it to adminAddr, and returns the first.
@@ -48,14 +49,14 @@ func forward(ln net.Listener, target string) {
 
 func TestAdmin_GuessedPortOfAnotherBrokerIsNotActedOn(t *testing.T) {
 	t.Parallel()
-	d, other := startQueue(t, "bad\n"), start(t, t.TempDir())
+	d, other := startQueue(t, "bad\n"), start(t)
 	reject(t, d, "t", "w", 1)
 	waitDLQ(t, d, "t", "w", 1)
 	run(t, other, 0, "", "topics", "create", "t", "--partitions", "1")
 	right, crossed := forwardPorts(t, d.ClientAddr, d.AdminAddr), forwardPorts(t, d.ClientAddr, other.AdminAddr)
 	for _, args := range []string{"dlq redrive w", "sub t --group w --exit-empty", "groups delete w --topic t"} {
 		through := func(server string) ([]byte, error) {
-			return exec.CommandContext(t.Context(), mortarmq, strings.Fields(args+" --timeout 1m --server "+server)...).CombinedOutput()
+			return exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), strings.Fields(args+" --timeout 1m --server "+server)...).CombinedOutput()
 		}
 		if out, err := through(crossed); err == nil || !bytes.Contains(out, []byte("different broker")) {
 			t.Fatalf("%s with crossed ports: %v: %s", args, err, out)
@@ -94,7 +95,7 @@ func (l version1Listener) Accept() (net.Conn, error) {
 
 func TestVersion1_ReadsFallBackAndPropertiesAreRefused(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -4,7 +4,7 @@ import "testing"
 
 func TestCLI_SaysHowToResetAndDeleteAKafkaGroup(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	for _, to := range []string{"earliest", "1"} {
 		wantError(t, d, 4, "kafka-consumer-groups.sh --reset-offsets", "groups", "reset", "g", "--topic", "t", "--to", to)

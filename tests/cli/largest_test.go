@@ -4,8 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -14,7 +14,7 @@ func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
 	dir, key := t.TempDir(), strings.Repeat("k", protocol.MaxKeyLen)
 	value := "bad" + strings.Repeat("x", protocol.MaxValueLen-3) // reject dead-letters it
 	lines := strings.Repeat(value+"\n", 2)
-	d := start(t, filepath.Join(dir, "data"))
+	d := startIn(t, filepath.Join(dir, "data"))
 	do := func(stdin string, args ...string) string {
 		t.Helper()
 		return run(t, d, 0, stdin, append(args, "--timeout=2m")...)
@@ -30,11 +30,9 @@ func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
 	prints("sub", "t", "--exit-empty")
 	prints("find", "t", "--key", key)
 	reject(t, d, "t", "g", 2)
-	for deadline := time.Now().Add(time.Minute); strings.Count(do("", "dlq", "list", "g"), "\n") < 2; {
-		if time.Now().After(deadline) {
-			t.Fatal("the dead letters were not written")
-		}
-	}
+	await.Equal(t, "the dead letters are listed", 2, func() int {
+		return strings.Count(do("", "dlq", "list", "g"), "\n")
+	})
 	prints("dlq", "export", "g")
 	if out := do("", "trace", "t", "0", "2"); !strings.Contains(out, "dead-letter") {
 		t.Errorf("trace prints %q", out)
@@ -45,6 +43,6 @@ func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
 	do("", "backup", backup)
 	do("", "restore", backup, "--data-dir", restored)
 	do("", "dump", "--check", restored)
-	d = start(t, restored)
+	d = startIn(t, restored)
 	prints("sub", "t", "--group", "g", "--count", "2")
 }

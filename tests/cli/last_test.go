@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestCLI_LastPrintsTheNewestMessagesOfAllPartitions(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	do := func(args string) string {
 		t.Helper()
 		return run(t, d, 0, "", strings.Fields(args)...)
@@ -31,7 +32,7 @@ func TestCLI_LastPrintsTheNewestMessagesOfAllPartitions(t *testing.T) {
 	do("topics purge t -p 0")
 	wantOutput(t, do("sub t -l 3 -e"), "m1\nm2\nm5\n")
 
-	follow := exec.CommandContext(t.Context(), mortarmq, "sub", "t", "-l", "1", "-n", "2", "-s", d.ClientAddr)
+	follow := exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), "sub", "t", "-l", "1", "-n", "2", "-s", d.ClientAddr)
 	out, err := follow.StdoutPipe()
 	harness.Check(t, err)
 	harness.Check(t, follow.Start())

@@ -10,15 +10,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // What is wrong is said, and what to do about it.
 func TestCLI_MistakesAreExplained(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "2")
 	run(t, d, 0, "", "groups", "create", "billing", "--topic", "orders")
 	wantError(t, d, 4, "topics create", "pub", "missing", "v")
@@ -43,7 +43,7 @@ func TestCLI_MistakesAreExplained(t *testing.T) {
 // The two ports are easily mistaken for one another.
 func TestCLI_TheWrongPortIsNamed(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	swapped := &harness.Daemon{ClientAddr: d.AdminAddr, AdminAddr: d.ClientAddr}
 	wantError(t, swapped, 4, "admin port", "topics", "create", "t")
 	wantError(t, swapped, 3, "client port", "topics", "list")
@@ -51,7 +51,7 @@ func TestCLI_TheWrongPortIsNamed(t *testing.T) {
 
 func TestCLI_TopicsDescribe(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "2", "--durability", "local")
 	run(t, d, 0, "", "pub", "orders", "a", "b", "c", "--partition", "1")
 	run(t, d, 0, "", "groups", "create", "billing", "--topic", "orders")
@@ -66,7 +66,7 @@ func TestCLI_TopicsDescribe(t *testing.T) {
 
 func TestCLI_GroupsWithMembersAreDeletedByForceOnly(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	k := consume(t, d, "orders", "billing")
 	wantError(t, d, 4, "--force", "groups", "delete", "billing", "--topic", "orders")
@@ -96,7 +96,7 @@ type started struct {
 
 func launch(t *testing.T, d *harness.Daemon, args ...string) *started {
 	t.Helper()
-	s := &started{Cmd: exec.CommandContext(t.Context(), mortarmq, append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)}
+	s := &started{Cmd: exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)}
 	stderr, err := s.StderrPipe()
 	if err == nil {
 		s.stderr = bufio.NewReader(stderr)
@@ -129,7 +129,7 @@ func (s *started) end(t *testing.T) (code int, said string) {
 // A member for which there is no partition says so, and gets one when it is free.
 func TestSub_ASpareMemberSaysThatItWaits(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	run(t, d, 0, "", "pub", "orders", "a", "b")
 	first := launch(t, d, "sub", "orders", "--group", "billing")
@@ -162,7 +162,7 @@ func TestSub_ASpareMemberSaysThatItWaits(t *testing.T) {
 // A group that is moved back gets its messages again, also in a member that has printed them already.
 func TestSub_PrintsAgainWhatTheGroupIsMovedBackTo(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	run(t, d, 0, "", "pub", "orders", "a", "b")
 	s := launch(t, d, "sub", "orders", "--group", "billing", "--count", "4")
@@ -172,11 +172,7 @@ func TestSub_PrintsAgainWhatTheGroupIsMovedBackTo(t *testing.T) {
 			t.Fatalf("%q, %v", line, err)
 		}
 	}
-	for end := time.Now().Add(time.Minute); !strings.Contains(run(t, d, 0, "", "groups", "list"), "orders\t0\t"); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the messages are not acknowledged")
-		}
-	}
+	awaitOutput(t, d, "orders\t0\t", "groups", "list")
 	wantOutput(t, run(t, d, 0, "", "groups", "reset", "billing", "--topic", "orders", "--to", "earliest", "--force"), "0\t2\t0\n")
 	if rest, err := io.ReadAll(out); err != nil || string(rest) != "a\nb\n" {
 		t.Errorf("%q, %v", rest, err)
@@ -189,7 +185,7 @@ func TestSub_PrintsAgainWhatTheGroupIsMovedBackTo(t *testing.T) {
 // Who only looks at a topic moves nobody's position and leaves no group, however it ends.
 func TestSub_WithoutAGroupLeavesNothingBehind(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	run(t, d, 0, "", "pub", "orders", "a", "b", "c")
 	wantOutput(t, run(t, d, 0, "", "sub", "orders", "--group", "billing", "--count", "1"), "a\n")
@@ -215,7 +211,7 @@ func TestSub_WithoutAGroupLeavesNothingBehind(t *testing.T) {
 // --from is for new groups: one that exists goes on, and says why.
 func TestSub_FromIsForNewGroups(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	run(t, d, 0, "", "pub", "orders", "a", "b", "c", "d")
 	sub := []string{"sub", "orders", "--group", "billing", "--count", "1", "--from", "2"}
@@ -233,7 +229,7 @@ func TestSub_FromIsForNewGroups(t *testing.T) {
 // As in `mortarmq sub ... | head -1`: no complaint, no member left behind, and what was not read comes again.
 func TestSub_AReaderThatHasSeenEnoughEndsIt(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "lines", "--partitions", "1")
 	run(t, d, 0, hostileText(20_000), "pub", "lines")
 	s := launch(t, d, "sub", "lines", "--group", "g")
@@ -246,18 +242,14 @@ func TestSub_AReaderThatHasSeenEnoughEndsIt(t *testing.T) {
 	if code, said := s.end(t); code != 1 || said != "" {
 		t.Errorf("exit code %d, it says %q", code, said)
 	}
-	for end := time.Now().Add(time.Minute); run(t, d, 0, "", "groups", "describe", "g") != ""; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("its member is still there")
-		}
-	}
+	awaitNoOutput(t, d, "groups", "describe", "g")
 }
 
 // What can't be delivered is said, and the rest is delivered.
 func TestSub_ADamagedPartitionIsNamed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "2")
 	run(t, d, 0, "", "pub", "orders", "--partition", "0", "a")
 	if err := d.Stop(harness.DefaultStopTimeout); err != nil {
@@ -270,7 +262,7 @@ func TestSub_ADamagedPartitionIsNamed(t *testing.T) {
 	if err := os.Truncate(segments[0], 4096); err != nil {
 		t.Fatal(err)
 	}
-	d = start(t, dir)
+	d = startIn(t, dir)
 	s := launch(t, d, "sub", "orders", "--group", "billing", "--count", "1")
 	if said, err := s.stderr.ReadString('\n'); err != nil || !strings.Contains(said, "partition 0 can't be read from sequence 1 on: its files are damaged") {
 		t.Fatalf("it says %q, %v", said, err)
@@ -287,7 +279,7 @@ func TestSub_ADamagedPartitionIsNamed(t *testing.T) {
 // A topic's settings can be changed, and dead letters have a retention of their own.
 func TestCLI_TopicsSet(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1", "--retention", "7d")
 	if stdout, stderr := runBoth(t, d, 4, "", "topics", "create", "orders", "--retention", "8d"); stdout != "mismatch\t1\n" || !strings.Contains(stderr, "topics update") {
 		t.Errorf("another retention: %q, %s", stdout, stderr)

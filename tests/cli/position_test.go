@@ -19,7 +19,7 @@ func wantNote(t *testing.T, d *harness.Daemon, text string, args ...string) stri
 
 func TestPosition_NeverSkipsTheBacklogSilently(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", "pub", "t", "a", "b")
 	wantError(t, d, 4, "--from latest", "sub", "t", "--group", "g", "--from", "1766570400", "--exit-empty")

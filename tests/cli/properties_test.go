@@ -39,7 +39,7 @@ func TestProperties_SurviveRetryExportImportAndRedrive(t *testing.T) {
 
 func TestSub_WithoutAGroupCreatesNoneAndWithholdsDelayedMessages(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "2")
 	run(t, d, 0, "", "pub", "t", "elsewhere", "--partition", "0")
 	run(t, d, 0, "", "pub", "t", "later", "--partition", "1", "--delay", "7d")

@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestCLI_PurgedMessagesAreGoneForGroupsAndReaders(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, numberedLines(100), "pub", "t", "--key", "old")
 	run(t, d, 0, numberedLines(3000), "pub", "t", "--delay", "7d") // more than a group keeps in memory
@@ -37,7 +38,7 @@ func TestCLI_PurgedMessagesAreGoneForGroupsAndReaders(t *testing.T) {
 	onlyNew("--group", "ahead")
 	onlyNew("--group", "fresh")
 	d.Kill()
-	d = start(t, dir)
+	d = startIn(t, dir)
 	onlyNew()
 	onlyNew("--group", "behind")
 	run(t, d, 0, "", "groups", "reset", "fresh", "--topic", "t", "--to", "earliest")
@@ -46,14 +47,7 @@ func TestCLI_PurgedMessagesAreGoneForGroupsAndReaders(t *testing.T) {
 
 func TestCLI_ClusterStatusAndPurgeAcrossAFailover(t *testing.T) {
 	t.Parallel()
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: map[string]any{"shards": 2}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	if err := c.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	c := site.Start(t, site.Options{Nodes: 3, Config: site.Config{"shards": 2}})
 	all := &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}
 	type node struct {
 		Node                         int
@@ -73,10 +67,7 @@ func TestCLI_ClusterStatusAndPurgeAcrossAFailover(t *testing.T) {
 	run(t, all, 0, "", "groups", "create", "g", "--topic", "t")
 	run(t, all, 0, "", "topics", "purge", "t")
 
-	leader, err := c.Leader(t.Context(), 0, 1, 2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	leader := c.Leader()
 	for i, n := range status(all) {
 		if n.Node != i || (n.Role == "leader") != (i == leader) || n.Version == "" || n.Lag == nil {
 			t.Errorf("node %d with leader %d: %+v", i, leader, n)
@@ -88,9 +79,7 @@ func TestCLI_ClusterStatusAndPurgeAcrossAFailover(t *testing.T) {
 	}
 
 	c.Node(leader).Kill()
-	if _, err := c.Leader(t.Context(), others...); err != nil {
-		t.Fatal(err)
-	}
+	c.Leader(others...)
 	if n := status(all)[leader]; n.Health != "unreachable" || n.Admin != c.Node(leader).AdminAddr {
 		t.Errorf("the killed node: %+v", n)
 	}

@@ -7,27 +7,32 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // awaitOutput repeats a command until its output has want, and returns that output.
-func awaitOutput(t *testing.T, d *harness.Daemon, want string, args ...string) string {
+func awaitOutput(t *testing.T, d *harness.Daemon, want string, args ...string) (out string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		out := run(t, d, 0, "", args...)
-		if strings.Contains(out, want) {
-			return out
+	await.Until(t, fmt.Sprintf("%v prints %q", args, want), func() error {
+		if out = run(t, d, 0, "", args...); !strings.Contains(out, want) {
+			return fmt.Errorf("it prints %q", out)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%v prints %q, without %q", args, out, want)
-		}
-	}
+		return nil
+	})
+	return out
+}
+
+// awaitNoOutput repeats a command until it prints nothing.
+func awaitNoOutput(t *testing.T, d *harness.Daemon, args ...string) {
+	t.Helper()
+	await.Equal(t, fmt.Sprint(args, " prints nothing"), "", func() string { return run(t, d, 0, "", args...) })
 }
 
 func TestKeyOrder_AFailingJobBlocksOnlyItsKeyEvenAfterAKill(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", "groups", "create", "w", "--topic", "t", "--shared", "--ordered", "--retry", "rocketmq")
 	for _, job := range []string{"a1", "b1", "a2", "b2", "b3"} {
@@ -38,7 +43,7 @@ func TestKeyOrder_AFailingJobBlocksOnlyItsKeyEvenAfterAKill(t *testing.T) {
 	awaitOutput(t, d, "retrying", "trace", "t", "0", "1")
 
 	d.Kill()
-	d = start(t, dir)
+	d = startIn(t, dir)
 	run(t, d, 0, "", "groups", "set", "w", "--topic", "t")
 	run(t, d, 0, "", "pub", "t", "a3", "--key", "a")
 	run(t, d, 0, "", "pub", "t", "b4", "--key", "b")
@@ -133,7 +138,7 @@ func TestGroups_MaxAgeSkipsOnlyOldMessages(t *testing.T) {
 func TestKeyOrder_ABacklogOnDiskKeepsEachKeyInOrder(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", "groups", "create", "w", "--topic", "t", "--shared", "--ordered")
 	const count, keys = 20_000, 211
@@ -142,10 +147,10 @@ func TestKeyOrder_ABacklogOnDiskKeepsEachKeyInOrder(t *testing.T) {
 		fmt.Fprintf(&input, `{"key":"%d","value":"%[1]d %d %0200d"}`+"\n", i*i/5%keys, i, 0)
 	}
 	run(t, d, 0, input.String(), "pub", "t", "--format", "json")
-	if err := d.Stop(time.Minute); err != nil {
+	if err := d.Stop(await.Limit); err != nil {
 		t.Fatal(err)
 	}
-	d = start(t, dir)
+	d = startIn(t, dir)
 	seen, total := map[int][]int{}, 0
 	for line := range strings.Lines(run(t, d, 0, "", "sub", "t", "--group", "w", "--exit-empty")) {
 		var key, i int

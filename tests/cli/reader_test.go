@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func openReader(t *testing.T, addr string, opts client.ReaderOptions) *client.Reader {
@@ -72,7 +74,7 @@ func TestReader_StartsAndEndsWhereItIsTold(t *testing.T) {
 func TestReader_CutConnectionsCauseNoGapsOrRepeats(t *testing.T) {
 	t.Parallel()
 	const n = 20_000
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "260")
 	run(t, d, 0, strings.ReplaceAll(numberedLines(n), "\n", ":value\n"), "pub", "t", "--key-separator", ":", "--compression", "snappy")
 	r := openReader(t, lossy(t, d.ClientAddr, 8, 30_011), client.ReaderOptions{StopAtEnd: true})
@@ -89,14 +91,7 @@ func TestReader_CutConnectionsCauseNoGapsOrRepeats(t *testing.T) {
 
 func TestCLI_ReadsFromAFollowerAndFromTheLastNode(t *testing.T) {
 	t.Parallel()
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: map[string]any{"journal_file_bytes": 4 << 20}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	if err := c.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	c := site.Start(t, site.Options{Nodes: 3})
 	cli := func(want int, args ...string) (stdout, stderr string) {
 		t.Helper()
 		return runBoth(t, &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}, want, "", append(args, "--timeout", "1m")...)
@@ -113,18 +108,13 @@ func TestCLI_ReadsFromAFollowerAndFromTheLastNode(t *testing.T) {
 	got, _ := cli(0, "sub", "t", "--read-from", "follower", "--exit-empty")
 	wantOutput(t, got, "one\ntwo\n")
 	for i := range harness.ClusterSize {
-		if err := c.Await(t.Context(), i, "current", func(bool, string) bool { n, _ := c.Node(i).Stored("t"); return n == 2 }); err != nil {
-			t.Fatal(err)
-		}
+		await.Equal(t, "the node has the messages", 2, func() uint64 { n, _ := c.Node(i).Stored("t"); return n })
 	}
 	wantFound("--read-from", "follower")
 	cli(2, "sub", "t", "--read-from", "nearest")
 	cli(2, "sub", "t", "--continue-without-leader")
 
-	leader, err := c.Leader(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	leader := c.Leader()
 	c.Node(leader).Kill()
 	c.Node((leader + 1) % harness.ClusterSize).Kill()
 	got, warnings := cli(0, "sub", "t", "--exit-empty")
@@ -138,23 +128,13 @@ func TestCLI_ReadsFromAFollowerAndFromTheLastNode(t *testing.T) {
 
 func TestReader_FollowsAFailover(t *testing.T) {
 	t.Parallel()
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	if err := c.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	c := site.Start(t, site.Options{Nodes: 3})
 	all := &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}
 	run(t, all, 0, "", "topics", "create", "t", "--partitions", "3", "--timeout", "1m")
 	r := openReader(t, c.Addrs(), client.ReaderOptions{})
 	run(t, all, 0, "", "pub", "t", "before", "--partition", "2", "--timeout", "1m")
 	wantNext(t, r, "before", nil)
-	leader, err := c.Leader(t.Context(), 0, 1, 2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	leader := c.Leader()
 	c.Node(leader).Kill()
 	run(t, all, 0, "", "pub", "t", "after", "--partition", "2", "--timeout", "1m")
 	wantNext(t, r, "after", nil)

@@ -8,7 +8,7 @@ import (
 func TestCLI_PurgeOfOnePartitionKeepsTheRest(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "2")
 	run(t, d, 0, "a\nb\nc\nd\n", "pub", "t", "--partition", "0")
 	run(t, d, 0, "", "pub", "t", "--partition", "1", "other")
@@ -23,14 +23,14 @@ func TestCLI_PurgeOfOnePartitionKeepsTheRest(t *testing.T) {
 	wantOutput(t, run(t, d, 0, "", purge("--partition 1")...), "purged\t1\n")
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--exit-empty"), "c\nd\n")
 	d.Kill()
-	d = start(t, dir)
+	d = startIn(t, dir)
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--exit-empty", "--group", "g"), "c\nd\n")
 }
 
 func TestCLI_AddedPartitionsAreReadByEarlierGroups(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "2")
 	run(t, d, 0, "", "groups", "create", "g", "--topic", "t", "--from", "latest")
 	update := func(flags string) []string { return strings.Fields("topics update t " + flags) }
@@ -47,6 +47,6 @@ func TestCLI_AddedPartitionsAreReadByEarlierGroups(t *testing.T) {
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "2") // as a deployment script would
 	run(t, d, 0, "", "pub", "t", "--partition", "3", "new")
 	d.Kill()
-	d = start(t, dir)
+	d = startIn(t, dir)
 	wantOutput(t, run(t, d, 0, "", "sub", "t", "--exit-empty", "--group", "g"), "new\n")
 }

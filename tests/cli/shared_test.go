@@ -48,6 +48,7 @@ func TestGroups_FilterAndPauseAreKeptBySet(t *testing.T) {
 }
 
 func TestShared_AWorkerThatIsFinishingTakesNoMoreJobs(t *testing.T) {
+	t.Parallel()
 	for name, flags := range map[string][]string{"signal": nil, "count": {"--count", "1"}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -71,7 +72,7 @@ func TestShared_AWorkerThatIsFinishingTakesNoMoreJobs(t *testing.T) {
 
 func TestShared_OnlyTheJobThatKillsItsWorkerIsDeadLettered(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "4")
 	run(t, d, 0, "", "groups", "create", "w", "--topic", "t", "--shared", "--retry", "10ms", "--max-attempts", "2")
 	for partition, job := range []string{"a", "poison", "b", "c"} {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // The user clerk has no grant on salaries, and the user half has its grants in g0 only.
@@ -22,19 +23,14 @@ func TestCLI_GrantsNeverMakeAShareLookLikeTheWholeTopic(t *testing.T) {
 	user := func(name, grants string) string {
 		return fmt.Sprintf(`{"name":%q,"token_digests":["%x"],%s}`, name, sha256.Sum256([]byte(name)), grants)
 	}
-	var groups harness.Groups
+	f := site.Prepare(t, site.Options{Groups: 2, Admin: harness.AdminAccess{Token: "root"}})
 	for i, half := range []string{`"consume":["*"]`, `"consume":["other"]`} {
 		file := filepath.Join(t.TempDir(), "users.json")
 		must(os.WriteFile(file, fmt.Appendf(nil, `{"users":[%s,%s,%s]}`,
 			user("root", `"admin":["*"]`), user("clerk", `"publish":["orders"]`), user("half", half)), 0o600))
-		one, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
-			Binary: mortard, Dir: t.TempDir(), Count: 1, Token: "root", Config: map[string]any{"journal_file_bytes": 4 << 20, "auth_file": file},
-		})
-		must(err)
-		t.Cleanup(one.Close)
-		one[0].Name = fmt.Sprint("g", i)
-		groups = append(groups, one...)
+		f.Group(i).Nodes[0].Config["auth_file"] = file
 	}
+	groups := f.Start().Routes()
 	for _, topic := range []string{"orders", "salaries"} {
 		_, err := groups.Spread(t.Context(), topic, 1, 1)
 		must(err)

@@ -5,19 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // The consumer group "local" reads only a plain topic in g0, and "both" also the spread topic.
 func TestCLI_DeadLettersOfAPlainTopicNeedNoUnrelatedGroup(t *testing.T) {
 	t.Parallel()
-	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
-		Binary: mortard, Dir: t.TempDir(), Count: 2, Config: map[string]any{"journal_file_bytes": 4 << 20},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(groups.Close)
+	groups := site.Start(t, site.Options{Groups: 2}).Routes()
 	if _, err := groups.Spread(t.Context(), "orders", 1, 1); err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // pickColumns returns the given columns of each line.
@@ -27,13 +27,7 @@ func pickColumns(output string, which ...int) string {
 // Partitions 0 and 1 are in g0 and partition 2 in g1. The commands start from g2, which holds no share.
 func TestCLI_CoversASpreadTopicAndNamesAnUnreachableGroup(t *testing.T) {
 	t.Parallel()
-	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
-		Binary: mortard, Dir: t.TempDir(), Count: 3, Config: map[string]any{"journal_file_bytes": 4 << 20},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(groups.Close)
+	groups := site.Start(t, site.Options{Groups: 3}).Routes()
 	if _, err := groups.Spread(t.Context(), "orders", 2, 1); err != nil {
 		t.Fatal(err)
 	}

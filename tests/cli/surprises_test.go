@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestGroupsReset_SaysWhatHappensToDelayedMessages(t *testing.T) {
@@ -54,11 +55,7 @@ func TestDLQ_ReadersSeeWhatOthersHaveRedriven(t *testing.T) {
 	t.Parallel()
 	config := newAuthFile(t, map[string]string{"billing": `"consume": ["t", "$dlq.billing"], "groups": ["billing"]`}).config()
 	config["admin_auth"] = true
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: config})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.Kill() }) // the usual end reads the metrics without a token
+	d := site.Start(t, site.Options{Config: config, Admin: harness.AdminAccess{Token: "root"}}).Broker()
 	for _, command := range []string{
 		"topics create t --partitions 1", "groups create billing --topic t --max-attempts 1", "pub t a b",
 		"sub t --group billing --exec false --exit-empty", "dlq redrive billing --limit 1",

@@ -9,7 +9,7 @@ import (
 func TestCLI_HalfAMillionDelayedMessagesDoNotStopAPartition(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", "groups", "create", "workers", "--topic", "t", "--shared")
 	run(t, d, 0, "", "groups", "create", "caches", "--topic", "t", "--broadcast")
@@ -24,7 +24,7 @@ func TestCLI_HalfAMillionDelayedMessagesDoNotStopAPartition(t *testing.T) {
 		t.Errorf("trace: %s", out)
 	}
 	d.Kill()
-	d = start(t, dir)
+	d = startIn(t, dir)
 	if out, notes := runBoth(t, d, 0, "", "groups", "describe", "g"); !strings.Contains(notes, "530000 waiting, 530000 of them delayed") {
 		t.Errorf("%s%s", out, notes)
 	}
@@ -32,7 +32,7 @@ func TestCLI_HalfAMillionDelayedMessagesDoNotStopAPartition(t *testing.T) {
 
 func TestCLI_PubAtDeliversAtThatTime(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	due := time.Now().Add(3 * time.Second).Truncate(time.Second)
 	const count = 40_000 // more than a group keeps in memory

@@ -1,34 +1,24 @@
 package cli
 
 import (
-	"net"
+	"crypto/tls"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // The client port speaks TLS, knows clients by their certificates, and takes a renewed certificate without a restart.
 func TestTLS_ClientsShowCertificatesAndTheBrokersIsRenewed(t *testing.T) {
 	t.Parallel()
 	ca := testca.New(t)
-	addr := harness.LastingAddr()
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, key := ca.Issue("broker", host)
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), ClientAddr: addr, Config: map[string]any{
-		"tls_cert_file": cert, "tls_key_file": key, "tls_client_ca_file": ca.File,
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
+	f := site.Prepare(t, site.Options{Config: site.Config{"tls_client_ca_file": ca.File}})
+	cert, key := ca.Issue("broker", f.Site.Host)
+	f.Nodes[0].Config["tls_cert_file"], f.Nodes[0].Config["tls_key_file"] = cert, key
+	d := f.Start().Broker()
 	own, ownKey := ca.Issue("client")
 	known := []string{"--tls-ca", ca.File, "--tls-cert", own, "--tls-key", ownKey}
 	with := func(args ...string) []string { return append(args, known...) }
@@ -43,23 +33,29 @@ func TestTLS_ClientsShowCertificatesAndTheBrokersIsRenewed(t *testing.T) {
 	wantError(t, d, 3, "--tls-cert and --tls-key", "topics", "create", "x", "--tls-ca", ca.File)
 
 	other := testca.New(t)
-	newCert, newKey := other.Issue("broker", host)
+	newCert, newKey := other.Issue("broker", f.Site.Host)
 	replace(t, newKey, key)
 	replace(t, newCert, cert)
 	known[1] = other.File
-	for end := time.Now().Add(time.Minute); ; time.Sleep(500 * time.Millisecond) {
-		cmd := exec.CommandContext(t.Context(), mortarmq, with("topics", "create", "renewed", "--server", d.ClientAddr)...)
-		if cmd.Run() == nil {
-			break
-		} else if time.Now().After(end) {
-			t.Fatal("the new certificate is not used")
+	await.Until(t, "the new certificate is used", func() error {
+		certificate, err := tls.LoadX509KeyPair(own, ownKey)
+		if err != nil {
+			return await.Permanent(err)
 		}
-	}
+		config := &tls.Config{RootCAs: other.Pool, Certificates: []tls.Certificate{certificate}}
+		conn, err := tls.Dial("tcp", d.ClientAddr, config)
+		if err != nil {
+			return err
+		}
+		_ = conn.Close()
+		return nil
+	})
+	run(t, d, 0, "", with("topics", "create", "renewed")...)
 }
 
 func TestTLS_ABrokerWithoutIsNamed(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	wantError(t, d, 3, "does not speak TLS", "topics", "create", "x", "--tls")
 }
 

@@ -7,8 +7,10 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // traced is a line of trace --json.
@@ -76,15 +78,17 @@ func settle(t *testing.T, messages []*client.Message, actions string) {
 func TestTrace_TellsEachStateAlsoAfterAKill(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", "groups", "create", "work", "--topic", "t", "--retry", "1h", "--lease", "10m")
 	run(t, d, 0, "", "groups", "create", "idle", "--topic", "t")
 	run(t, d, 0, numberedLines(4), "pub", "t")
 	run(t, d, 0, "", "pub", "t", "later", "--delay", "1h")
 	run(t, d, 0, "", "groups", "create", "late", "--topic", "t", "--from", "latest")
-	settle(t, take(t, dialForSearch(t, d.ClientAddr), "work", client.ConsumerOptions{}, 4), "-nra")
-	pollUntil(func() bool { return traceOf(t, d, "work", 3).State != "dead-lettering" })
+	settle(t, take(t, site.Dial(t, d.ClientAddr), "work", client.ConsumerOptions{}, 4), "-nra")
+	await.Equal(t, "the dead letter is stored", "dead-lettered", func() string {
+		return traceOf(t, d, "work", 3).State
+	})
 
 	wantStates(t, d, "work", "in-flight", "retrying", "dead-lettered", "acknowledged", "delayed")
 	if got := traceOf(t, d, "work", 1); got.Member == 0 || !strings.HasPrefix(got.Addr, "127.0.0.1:") || !strings.Contains(got.Detail, "lease until") {
@@ -100,14 +104,14 @@ func TestTrace_TellsEachStateAlsoAfterAKill(t *testing.T) {
 	wantStates(t, d, "idle", "waiting", "waiting", "waiting", "waiting", "delayed")
 
 	d.Kill()
-	d = start(t, dir)
+	d = startIn(t, dir)
 	wantStates(t, d, "work", "waiting", "retrying", "dead-lettered", "acknowledged", "delayed")
 	// Without its dead letters, the broker cannot tell the two finished messages apart, and must not guess.
 	run(t, d, 0, "", "topics", "delete", "$dlq.work")
 	wantStates(t, d, "work", "waiting", "retrying", "finished", "finished")
 	// The dead letter of an undecided transaction does not stand in for the deleted one.
 	run(t, d, 0, "", "tx", "prepare", "t", "undecided", "--producer-group", "work", "--decide-within", "100ms")
-	pollUntil(func() bool { return run(t, d, 0, "", "tx", "list") == "" })
+	awaitNoOutput(t, d, "tx", "list")
 	wantStates(t, d, "work", "waiting", "retrying", "finished", "finished")
 
 	wantError(t, d, 4, "ends at sequence 5", "trace", "t", "0", "6")
@@ -119,7 +123,7 @@ func TestTrace_TellsEachStateAlsoAfterAKill(t *testing.T) {
 func TestTrace_BroadcastGroupHasALinePerMember(t *testing.T) {
 	t.Parallel()
 	d := startQueue(t, numberedLines(2))
-	c := dialForSearch(t, d.ClientAddr)
+	c := site.Dial(t, d.ClientAddr)
 	states := func() (states []string) {
 		trace, err := c.Trace(t.Context(), "t", 0, 1, client.TraceOptions{Group: "caches"})
 		if err != nil {
@@ -134,19 +138,19 @@ func TestTrace_BroadcastGroupHasALinePerMember(t *testing.T) {
 		settle(t, take(t, c, "caches", client.ConsumerOptions{Broadcast: true, Start: protocol.StartEarliest}, 2), actions)
 	}
 	// The second member has acknowledged one message and dropped one, and nothing records which.
-	pollUntil(func() bool { return states()[1] == "finished" })
+	await.Equal(t, "the message is settled", "finished", func() string { return states()[1] })
 	wantOutput(t, strings.Join(states(), " "), "acknowledged finished in-flight")
 }
 
 func TestTrace_MessageRemovedByRetention(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1", "--index", "--retention", "1s", "--retention-unread", "delete")
 	run(t, d, 0, "", "groups", "create", "idle", "--topic", "t")
 	run(t, d, 0, "", "pub", "t", "old", "--key", "k")
-	pollUntil(func() bool {
+	await.Equal(t, "retention removes the message", "dropped", func() string {
 		run(t, d, 0, "", "topics", "update", "t", "--retention", "1s") // makes retention look at once
-		return traceOf(t, d, "idle", 1).State != "waiting"
+		return traceOf(t, d, "idle", 1).State
 	})
 	out, notes := runBoth(t, d, 0, "", "trace", "t", "0", "1")
 	if wantOutput(t, out, "idle\tdropped\t-\n"); !strings.Contains(notes, "retention or a purge has removed") {
@@ -157,13 +161,13 @@ func TestTrace_MessageRemovedByRetention(t *testing.T) {
 
 func TestTrace_MessageRemovedBeforeTheGroupStartedAtAnOlderDelayedOne(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1", "--retention", "1s")
 	run(t, d, 0, "", "pub", "t", "later", "--delay", "1d")
 	run(t, d, 0, "", "pub", "t", "old", "--key", "k")
-	pollUntil(func() bool {
+	await.Equal(t, "retention removes the message", "", func() string {
 		run(t, d, 0, "", "topics", "update", "t", "--retention", "1s") // makes retention look at once
-		return run(t, d, 0, "", "find", "t", "--key", "k") == ""
+		return run(t, d, 0, "", "find", "t", "--key", "k")
 	})
 	run(t, d, 0, "", "topics", "update", "t", "--retention", "1d")
 	for since, want := range map[string]bool{"1d": true, "2099-01-01T00:00:00Z": false} {
@@ -173,7 +177,7 @@ func TestTrace_MessageRemovedBeforeTheGroupStartedAtAnOlderDelayedOne(t *testing
 	}
 	run(t, d, 0, "", "groups", "create", "late", "--topic", "t", "--lease", "10m")
 	run(t, d, 0, "", "pub", "t", "new")
-	messages := take(t, dialForSearch(t, d.ClientAddr), "late", client.ConsumerOptions{}, 1)
+	messages := take(t, site.Dial(t, d.ClientAddr), "late", client.ConsumerOptions{}, 1)
 	wantStates(t, d, "late", "delayed", "skipped", "in-flight")
 	settle(t, messages, "a")
 	wantStates(t, d, "late", "delayed", "finished", "acknowledged")
@@ -181,7 +185,7 @@ func TestTrace_MessageRemovedBeforeTheGroupStartedAtAnOlderDelayedOne(t *testing
 
 func TestTrace_FilteredSharedAndPausedGroups(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "t", "--partitions", "1")
 	run(t, d, 0, "", "groups", "create", "paid", "--topic", "t", "--tags", "paid")
 	run(t, d, 0, "", "groups", "create", "pool", "--topic", "t", "--shared", "--lease", "10m")
@@ -192,7 +196,7 @@ func TestTrace_FilteredSharedAndPausedGroups(t *testing.T) {
 		t.Errorf("before the group has reached it: %+v", got)
 	}
 	run(t, d, 0, "", "groups", "resume", "paid", "--topic", "t")
-	c := dialForSearch(t, d.ClientAddr)
+	c := site.Dial(t, d.ClientAddr)
 	settle(t, take(t, c, "paid", client.ConsumerOptions{}, 1), "a")
 	wantStates(t, d, "paid", "filtered", "acknowledged")
 	if got := traceOf(t, d, "paid", 1); !got.Inferred || got.Paused {

@@ -1,36 +1,24 @@
 package cli
 
 import (
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestCLI_LeaderTransfer(t *testing.T) {
 	t.Parallel()
-	wantError(t, start(t, filepath.Join(t.TempDir(), "data")), 4, "standalone broker", "leader", "transfer", "0")
+	wantError(t, start(t), 4, "standalone broker", "leader", "transfer", "0")
 
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: map[string]any{"journal_file_bytes": 4 << 20}})
-	if err != nil {
-		t.Fatal(err)
+	c := site.Start(t, site.Options{Nodes: 3})
+	c.AwaitFeatures()
+	node := strconv.Itoa((c.Leader() + 1) % harness.ClusterSize)
+	all := &harness.Daemon{ClientAddr: c.Addrs(), AdminAddr: c.AdminAddrs()}
+	out := run(t, all, 0, "", "leader", "transfer", node, "--timeout", "1m")
+	if !strings.HasPrefix(out, node+"\t") || !strings.HasSuffix(out, "\ttrue\n") {
+		t.Errorf("a transfer to node %s prints %q", node, out)
 	}
-	t.Cleanup(c.Close)
-	if err := c.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	// On a busy machine a node may be refused for a while, or win an election by itself.
-	var out []byte
-	for attempt := range 30 {
-		node := strconv.Itoa(attempt % harness.ClusterSize)
-		out, err = exec.CommandContext(t.Context(), mortarmq, "leader", "transfer", node, "--server", c.Addrs(), "--timeout", "1m").Output()
-		if err == nil && strings.HasSuffix(string(out), "\ttrue\n") {
-			wantOutput(t, pickColumns(string(out), 0), node+"\n")
-			return
-		}
-	}
-	t.Fatalf("the leadership never moved; the last attempt printed %q: %v", out, err)
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -16,13 +15,13 @@ func prepare(t *testing.T, d *harness.Daemon, value string, flags ...string) str
 func TestCLI_TransactionsSurviveAKillAndEndOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := start(t, dir)
+	d := startIn(t, dir)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	kept, dropped := prepare(t, d, "kept", "--key", "k", "--tag", "paid"), prepare(t, d, "dropped")
 	wantOutput(t, run(t, d, 0, "", "sub", "orders", "--group", "g", "--exit-empty"), "")
 	d.Kill()
 
-	d = start(t, dir)
+	d = startIn(t, dir)
 	if list := run(t, d, 0, "", "tx", "list"); strings.Count(list, "\n") != 2 || !strings.Contains(list, kept+"\torders\t0\tcheckout\t") {
 		t.Errorf("tx list prints %q", list)
 	}
@@ -42,7 +41,7 @@ func TestCLI_TransactionsSurviveAKillAndEndOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	d = start(t, dir)
+	d = startIn(t, dir)
 	wantOutput(t, run(t, d, 0, "", "tx", "commit", kept), "orders\t0\t1\n")
 	wantError(t, d, 4, "TX_COMMITTED", "tx", "rollback", kept)
 	wantError(t, d, 4, "TX_ROLLED_BACK", "tx", "commit", dropped)
@@ -55,12 +54,10 @@ func TestCLI_TransactionsSurviveAKillAndEndOnce(t *testing.T) {
 
 func TestCLI_UndecidedTransactionsCanBeRedriven(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders")
 	handle := prepare(t, d, "forgotten", "--decide-within", "100ms")
-	for run(t, d, 0, "", "tx", "list") != "" {
-		time.Sleep(20 * time.Millisecond)
-	}
+	awaitNoOutput(t, d, "tx", "list")
 	wantError(t, d, 4, "TX_DEAD_LETTERED", "tx", "commit", handle)
 	if list := run(t, d, 0, "", "dlq", "list", "checkout", "--reason", "undecided"); strings.Count(list, "\tundecided\t0\t") != 1 {
 		t.Errorf("dlq list prints %q", list)
@@ -75,7 +72,7 @@ func TestCLI_UndecidedTransactionsCanBeRedriven(t *testing.T) {
 
 func TestCLI_TransactionMistakesAreExplained(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders")
 	wantError(t, d, 2, "--producer-group is required", "tx", "prepare", "orders", "v")
 	wantError(t, d, 2, "VALUE is missing", "tx", "prepare", "orders", "--producer-group", "g")
@@ -94,13 +91,11 @@ func TestCLI_TransactionMistakesAreExplained(t *testing.T) {
 
 func TestCLI_RedrivenTransactionKeepsItsDelay(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := start(t)
 	run(t, d, 0, "", "topics", "create", "orders", "--partitions", "1")
 	run(t, d, 0, "", "groups", "create", "g", "--topic", "orders")
 	run(t, d, 0, "", "tx", "prepare", "orders", "v", "--producer-group", "shop", "--delay", "1h", "--decide-within", "100ms")
-	for run(t, d, 0, "", "tx", "list", "orders") != "" {
-		time.Sleep(50 * time.Millisecond)
-	}
+	awaitNoOutput(t, d, "tx", "list", "orders")
 	wantOutput(t, run(t, d, 0, "", "dlq", "redrive", "shop", "--reason", "undecided"), "1\t0\t0\n")
 	if trace := run(t, d, 0, "", "trace", "orders", "0", "1"); !strings.Contains(trace, "delayed") {
 		t.Errorf("the redriven message is not delayed: %s", trace)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // client/web works against a real broker, and together with clients over TCP. It takes Node.js.
@@ -24,13 +25,9 @@ func TestWebSocket_AClientInJavaScriptPublishesAndConsumes(t *testing.T) {
 	} else if err != nil {
 		t.Fatal(err)
 	}
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{
+	d := site.Start(t, site.Options{Config: site.Config{
 		"listen_ws": addr, "auth_token_digests": []string{hex.EncodeToString(digest[:])},
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
+	}}).Broker()
 	run(t, d, 0, "", "topics", "create", "chores", "--partitions", "1", "--token", token)
 	run(t, d, 0, "", "groups", "create", "slow", "--topic", "chores", "--lease", "4s", "--token", token)
 	out, err := cmd.CombinedOutput()

@@ -16,11 +16,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/internal/doctest"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // image is the final stage of the Dockerfile, staged in a directory. This machine stands in for the build stage.
@@ -59,7 +59,7 @@ func stageImage(t *testing.T) *image {
 	for line := range strings.Lines(build) {
 		if script, ok := strings.CutPrefix(line, "RUN "); ok {
 			cmd := exec.Command("sh", "-c", script)
-			cmd.Dir, cmd.Env = repo, append(os.Environ(), "GOFLAGS=", "GOGC=400", "VERSION=")
+			cmd.Dir, cmd.Env = repo, append(os.Environ(), "GOFLAGS="+releaseFlags, "GOGC=400", "VERSION=")
 			mustRun(t, cmd)
 		}
 	}
@@ -134,8 +134,7 @@ func TestInteropImage_ServesAsItsUser(t *testing.T) {
 	}
 	mustRun(t, img.command(t.Context(), "/usr/local/bin/mortarctl", "--version"))
 	isolateNetwork(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
+	ctx := site.Context(t)
 	for _, args := range [][]string{nil, {"--data-dir", "/var/lib/mortarmq"}} {
 		var log strings.Builder
 		broker := img.command(ctx, slices.Concat(img.entryPoint, args)...)

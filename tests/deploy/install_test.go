@@ -14,10 +14,14 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/doctest"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const testVersion = "v1.2.3"
+
+// releaseFlags are the GOFLAGS of tools/dist. With them, -trimpath and no cgo, the three ways to install share compiled
+// packages. Their tests are serial so that each finds those of the last in the build cache.
+const releaseFlags = "-gcflags=all=-dwarf=false"
 
 // shell runs a script in dir, with further environment variables, and returns its standard output.
 func shell(t *testing.T, dir, script string, env ...string) string {
@@ -47,7 +51,8 @@ func readFile(t *testing.T, path ...string) string {
 // The package is unpacked into a temporary directory. Nothing is installed on the host.
 func TestInteropInstall_FromThePackage(t *testing.T) {
 	dist, root := t.TempDir(), t.TempDir()
-	mustRun(t, exec.Command("make", "-C", doctest.Root(t), "dist", "VERSION="+testVersion, "DIST="+dist, "DIST_TARGETS=linux/"+runtime.GOARCH))
+	mustRun(t, exec.Command("make", "-C", doctest.Root(t), "dist", "GOGC=400", "VERSION="+testVersion,
+		"DIST="+dist, "DIST_TARGETS=linux/"+runtime.GOARCH))
 	name := "mortarmq_" + testVersion[1:] + "_linux_" + runtime.GOARCH
 	if got, want := shell(t, dist, "sha256sum --check SHA256SUMS", "LC_ALL=C"), name+".deb: OK\n"+name+".rpm: OK\n"+name+".tar.gz: OK\n"; got != want {
 		t.Errorf("checksums:\n%swant:\n%s", got, want)
@@ -131,7 +136,7 @@ func TestInteropInstall_FromAGitURL(t *testing.T) {
 		"GOMODCACHE="+filepath.Join(dir, "modules"), "GOPROXY="+proxy, "GOSUMDB=off", "GONOPROXY=github.com/mortarmq",
 		"GIT_ALLOW_PROTOCOL=file", "GIT_CONFIG_COUNT=1",
 		"GIT_CONFIG_KEY_0=url.file://"+origin+".insteadOf", "GIT_CONFIG_VALUE_0=https://github.com/mortarmq/mortarmq",
-		"CGO_ENABLED=0", "GOFLAGS=-trimpath -modcacherw") // shares compiled dependencies with the release build
+		"CGO_ENABLED=0", "GOGC=400", "GOFLAGS=-trimpath -modcacherw "+releaseFlags)
 	runMainJob(t, bin)
 }
 
@@ -144,9 +149,9 @@ func runMainJob(t *testing.T, bin string) {
 
 	mortard := filepath.Join(bin, "mortard")
 	mustMatch(t, "the version", mustRun(t, exec.Command(mortard, "--version")), `^mortard `+testVersion+`\n`)
-	broker, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: filepath.Join(dir, "data")})
-	check(t, err)
-	defer broker.Kill()
+	f := site.Start(t, site.Options{Mortard: mortard, Config: site.Config{"journal_file_bytes": nil, "tail_bytes": nil}})
+	f.CleanStop = true
+	broker := f.Broker()
 	out := shell(t, dir, job, "PATH="+bin+":"+os.Getenv("PATH"), "MORTAR_SERVER="+broker.ClientAddr, "MORTAR_ADMIN="+broker.AdminAddr)
 	mustMatch(t, "the job's output", out, `(?m)^identical$`)
 
@@ -154,7 +159,6 @@ func runMainJob(t *testing.T, bin string) {
 	t.Log(mustMatch(t, "/metrics", metrics, `(?m)^mortarmq_topic_messages_produced_total\S* [1-9].*`))
 	t.Log(mustMatch(t, "/metrics", metrics, `(?m)^mortarmq_commit_ring_sqes_total\S* [1-9].*`))
 	mustMatch(t, "the console", get(t, "http://"+broker.AdminAddr+"/ui/"), `<html`)
-	check(t, broker.Stop(harness.DefaultStopTimeout))
 }
 
 func get(t *testing.T, url string) string {

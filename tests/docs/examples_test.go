@@ -2,7 +2,6 @@ package docs
 
 import (
 	"bufio"
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // needNamespace are the guides that run Apache's RocketMQ clients. An interop test follows them.
@@ -22,11 +21,14 @@ var needNamespace = []string{"docs/guides/rocketmq-java.md", "docs/guides/rocket
 // needKafkaTools are the guides whose only examples run Apache Kafka's tools. See the interop tests in tests/kafka.
 var needKafkaTools = []string{"docs/guides/from-kafka.md", "docs/guides/kafka-transactions.md"}
 
+func TestMain(m *testing.M) { site.Main(m) }
+
 func TestExamples_RunAsWritten(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("starts brokers")
 	}
-	bin, pages := binaries(t), manual(t)
+	pages := manual(t)
 
 	var tour, failover []block
 	for _, b := range pages["README.md"].blocks {
@@ -39,7 +41,7 @@ func TestExamples_RunAsWritten(t *testing.T) {
 	t.Run("tour", func(t *testing.T) {
 		t.Parallel()
 		replace(t, tour, `"$(go env GOROOT)/src" "$(go env GOROOT)/test"`, `"$(go env GOROOT)/src/net"`)
-		s := withBroker(t, bin)
+		s := withBroker(t)
 		s.run(t, tour)
 		if info, err := os.Stat(filepath.Join(s.dir, "copy.txt")); err != nil || info.Size() < 1<<20 {
 			t.Errorf("the tour copied less than 1 MiB: %v", err)
@@ -47,14 +49,14 @@ func TestExamples_RunAsWritten(t *testing.T) {
 	})
 	t.Run("failover", func(t *testing.T) {
 		t.Parallel()
-		s, leaderPID := withCluster(t, bin)
+		s, leaderPID := withCluster(t)
 		replace(t, failover, "seq 1000000", "seq 50000")
 		replace(t, failover, "kill -9 LEADER_PID", "mortarmq sub payments --group started --count 1; kill -9 "+leaderPID)
 		s.run(t, failover)
 	})
 
 	// The guides share a broker, as they do for a reader.
-	shared := withBroker(t, bin)
+	shared := withBroker(t)
 	for name, p := range pages {
 		if path.Dir(name) != "docs/guides" || slices.Contains(needNamespace, name) || slices.Contains(needKafkaTools, name) {
 			continue
@@ -63,7 +65,7 @@ func TestExamples_RunAsWritten(t *testing.T) {
 			t.Parallel()
 			s := &shell{dir: t.TempDir(), env: slices.Clone(shared.env), addrs: shared.addrs}
 			if strings.HasPrefix(path.Base(name), "spread-") {
-				s = withSpreadTopic(t, bin)
+				s = withSpreadTopic(t)
 			}
 			if slices.ContainsFunc(p.blocks, func(b block) bool { return b.lang == "js" }) {
 				if _, err := exec.LookPath("npm"); err != nil {
@@ -89,51 +91,30 @@ func replace(t *testing.T, blocks []block, old, with string) {
 	}
 }
 
-// binaries returns a directory with mortard and mortarmq.
-func binaries(t *testing.T) string {
-	t.Helper()
-	if dir := os.Getenv(harness.BinariesVariable); dir != "" {
-		return dir
-	}
-	dir := t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-C", root, "-o", dir, "./cmd/...").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return dir
-}
-
 // withBroker stands in for `make run`.
-func withBroker(t *testing.T, bin string) *shell {
+func withBroker(t *testing.T) *shell {
 	t.Helper()
-	s, ws, rocketMQ := newShell(t, bin), harness.LastingAddr(), harness.LastingAddr()
-	d, err := harness.Start(t.Context(), harness.Options{
-		Binary:  filepath.Join(bin, "mortard"),
-		DataDir: filepath.Join(s.dir, "data"),
-		Kafka:   true,
-		Args:    []string{"--listen-rocketmq", rocketMQ},
-		Config:  map[string]any{"listen_ws": ws, "journal_file_bytes": 8 << 20, "shards": 2}, // examples must not assume one shard
+	s := newShell(t)
+	f := site.Prepare(t, site.Options{
+		Kafka: true, WebSocket: true, RocketMQ: true,
+		Config: site.Config{"shards": 2}, // examples must not assume one shard
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
+	d := f.Nodes[0]
+	d.DataDir = filepath.Join(s.dir, "data")
+	f.Start()
 	s.env = append(s.env, "MORTAR_SERVER="+d.ClientAddr, "MORTAR_ADMIN="+d.AdminAddr)
-	s.addrs = map[string]string{"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": ws, "127.0.0.1:9092": d.KafkaAddr}
-	s.addrs["127.0.0.1:8081"] = rocketMQ
+	s.addrs = map[string]string{
+		"127.0.0.1:7188": d.ClientAddr, "127.0.0.1:7190": d.AdminAddr, "127.0.0.1:7191": d.WebSocketAddr,
+		"127.0.0.1:9092": d.KafkaAddr, "127.0.0.1:8081": d.RocketMQAddr,
+	}
 	return s
 }
 
 // withSpreadTopic stands in for `mortarmq cluster dev --groups 2` and `mortarctl topics create orders --partitions 8`, without etcd.
-func withSpreadTopic(t *testing.T, bin string) *shell {
+func withSpreadTopic(t *testing.T) *shell {
 	t.Helper()
-	s := newShell(t, bin)
-	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
-		Binary: filepath.Join(bin, "mortard"), Dir: t.TempDir(), Count: 2, Config: map[string]any{"journal_file_bytes": 8 << 20},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(groups.Close)
+	s := newShell(t)
+	groups := site.Start(t, site.Options{Groups: 2}).Routes()
 	if _, err := groups.Spread(t.Context(), "orders", 4, 4); err != nil {
 		t.Fatal(err)
 	}
@@ -142,12 +123,11 @@ func withSpreadTopic(t *testing.T, bin string) *shell {
 }
 
 // withCluster stands in for `mortarmq cluster dev --port 17188`. It returns once there are a leader and two voters.
-func withCluster(t *testing.T, bin string) (s *shell, leaderPID string) {
+func withCluster(t *testing.T) (s *shell, leaderPID string) {
 	t.Helper()
-	s = newShell(t, bin)
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	t.Cleanup(cancel)
-	cmd := exec.CommandContext(ctx, filepath.Join(bin, "mortarmq"), "cluster", "dev", "--port", "0", "--dir", t.TempDir())
+	s = newShell(t)
+	cmd := exec.CommandContext(site.Context(t), site.Program(t, "mortarmq"),
+		"cluster", "dev", "--port", "0", "--dir", t.TempDir(), "--mortard", site.Mortard())
 	cmd.Env, cmd.Stderr = s.env, t.Output()
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -16,8 +16,7 @@ import (
 
 // The installation is the only step that is not run, since there is no network. It must name what is installed instead.
 func TestInteropQuickStarts_WorkersRunAsWritten(t *testing.T) {
-	bin := binaries(t)
-	clients := rocketclients.InNamespace(t, harness.BinariesVariable+"="+bin)
+	clients := rocketclients.InNamespace(t)
 	if clients == nil {
 		return
 	}
@@ -30,7 +29,7 @@ func TestInteropQuickStarts_WorkersRunAsWritten(t *testing.T) {
 		}
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			t.Parallel()
-			s, blocks := withBroker(t, bin), manual(t)[name].blocks
+			s, blocks := withBroker(t), manual(t)[name].blocks
 			version := regexp.MustCompile(`\d+\.\d+\.\d+`).FindString(blocks[0].code)
 			pattern := filepath.Join(clients.Dir, strings.Replace(installed, "VERSION", version, 1))
 			if found, _ := filepath.Glob(pattern); len(found) != 1 {
@@ -38,7 +37,8 @@ func TestInteropQuickStarts_WorkersRunAsWritten(t *testing.T) {
 			}
 			top, _, _ := strings.Cut(installed, "/")
 			harness.Check(t, os.Symlink(filepath.Join(clients.Dir, top), filepath.Join(s.dir, top)))
-			s.env = append(s.env, "HOME="+s.dir, "JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1 -Duser.home="+s.dir)
+			s.env = append(s.env, "HOME="+s.dir,
+				"JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Duser.home="+s.dir)
 			s.run(t, blocks)
 		})
 	}

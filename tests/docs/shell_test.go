@@ -1,21 +1,17 @@
 package docs
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
-)
 
-// hangTimeout ends an example that never finishes, so that the failure shows its output.
-const hangTimeout = 5 * time.Minute
+	"github.com/mortarmq/mortarmq/tests/internal/site"
+)
 
 // shell is a reader's terminal.
 type shell struct {
@@ -24,10 +20,10 @@ type shell struct {
 	addrs map[string]string // from an address in the manual to the one that the test listens on
 }
 
-func newShell(t *testing.T, bin string) *shell {
+func newShell(t *testing.T) *shell {
 	t.Helper()
-	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MORTAR_") })
-	return &shell{dir: t.TempDir(), addrs: map[string]string{}, env: append(env,
+	bin := filepath.Dir(site.Program(t, "mortarmq"))
+	return &shell{dir: t.TempDir(), addrs: map[string]string{}, env: append(site.Environ(),
 		"PATH="+bin+":"+os.Getenv("PATH"),
 		"no_proxy=*", "GOPROXY=off", "GOSUMDB=off", "GOWORK=off", "npm_config_offline=true", "npm_config_update_notifier=false",
 	)}
@@ -62,10 +58,8 @@ func (s *shell) run(t *testing.T, blocks []block) {
 		t.Fatal(`no example states its output with "# =>"`)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	defer cancel()
 	var stdout, stderr strings.Builder
-	cmd := exec.CommandContext(ctx, "bash", "-ex", "-c", script.String())
+	cmd := exec.CommandContext(site.Context(t), "bash", "-ex", "-c", script.String())
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, s.env, &stdout, &stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -4,14 +4,13 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 var users = map[string]grants{
@@ -179,15 +178,12 @@ func TestAccess_TLS(t *testing.T) {
 	t.Parallel()
 	ca := testca.New(t)
 	cert, key := ca.Issue("broker", "127.0.0.1")
-	d, err := harness.Launch(harness.Options{Binary: mortard, DataDir: filepath.Join(t.TempDir(), "data"), Config: map[string]any{
-		"tls_cert_file": cert, "tls_key_file": key, "admin_tls": true, "admin_auth": true, "auth_file": authFile(t, users), "journal_file_bytes": 8 << 20,
-	}})
-	check(t, err)
-	defer d.Kill()
-	for deadline := time.Now().Add(patience); !strings.Contains(d.Log(), "mortard ready") && time.Now().Before(deadline); {
-		time.Sleep(10 * time.Millisecond)
-	}
-	secure := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool, ServerName: "127.0.0.1"}}
+	trust := &tls.Config{RootCAs: ca.Pool, ServerName: "127.0.0.1"}
+	d := site.Start(t, site.Options{Admin: harness.AdminAccess{TLS: trust, Token: "root"}, Config: site.Config{
+		"tls_cert_file": cert, "tls_key_file": key, "admin_tls": true, "admin_auth": true,
+		"auth_file": authFile(t, users),
+	}}).Broker()
+	secure := &http.Transport{TLSClientConfig: trust}
 	c := caller{t: t, base: "https://" + d.AdminAddr, token: "root", client: &http.Client{Transport: secure}}
 	c.ok("PUT topics/t", `{"settings":{"index":true}}`, "result=created")
 	callerOf(t, d, "").refused("GET topics", "", http.StatusBadRequest, "HTTPS")

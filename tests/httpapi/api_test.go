@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // messageLife takes one message from its publish through a failure and a redrive to its acknowledgement.
@@ -57,16 +59,15 @@ func TestAPI_MessageLife(t *testing.T) {
 
 func TestAPI_FollowerForwardsAndSurvivesFailover(t *testing.T) {
 	t.Parallel()
-	cluster := startCluster(t, map[string]any{"auth_file": authFile(t, map[string]grants{"root": allGrants})})
-	leader, err := cluster.Leader(t.Context(), 0, 1, 2)
-	check(t, err)
+	config := site.Config{"auth_file": authFile(t, map[string]grants{"root": allGrants})}
+	cluster := site.Start(t, site.Options{Nodes: 3, Config: config})
+	leader := cluster.Leader()
 	c := callerOf(t, cluster.Node((leader+1)%3), "root")
 	c.eventually("GET cluster", "stale=true", "leader_id="+strconv.Itoa(leader), "nodes.#=3")
 	messageLife(c)
 
 	cluster.Node(leader).Kill()
-	_, err = cluster.Leader(t.Context(), (leader+1)%3, (leader+2)%3)
-	check(t, err)
+	cluster.Leader((leader+1)%3, (leader+2)%3)
 	c.ok("PUT topics/after", `{"partitions":1}`)
 	c.ok("POST topics/after/messages", `{"messages":[{"value":"x"}]}`, "messages.0.sequence=1")
 	c.eventually("GET cluster", fmt.Sprintf("nodes.%d.reachable=false", leader))

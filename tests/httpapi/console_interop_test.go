@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // markup must stay text wherever the console shows it. It is also a valid name.
@@ -24,13 +26,12 @@ const markup = `<img/src=x/onerror=alert(1)&"'`
 // MORTARMQ_SCREENSHOTS names a directory for pictures of each page, at desktop and phone widths.
 func TestInteropConsole(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*await.Limit) // the tour has many steps
 	defer cancel()
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM"), "chromium"))
 	check(t, err)
-	cluster := startCluster(t, map[string]any{"auth_file": authFile(t, map[string]grants{"ops": allGrants})})
-	_, err = cluster.Leader(ctx, 0, 1, 2)
-	check(t, err)
+	config := site.Config{"auth_file": authFile(t, map[string]grants{"ops": allGrants})}
+	cluster := site.Start(t, site.Options{Nodes: 3, Config: config})
 	c, err := client.Dial(ctx, cluster.Addrs(), client.WithToken("ops"), client.WithName("shop@test"), client.WithLogger(nil))
 	check(t, err)
 	defer c.Close()

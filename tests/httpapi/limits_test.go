@@ -9,20 +9,20 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestLimits_IdleConnectionsAndLongPollsLockNobodyOut(t *testing.T) {
 	// With 512 descriptors the admin port has 64 connections and 36 receives.
 	const files, share = 512, 18
 	dir := t.TempDir()
-	script := fmt.Appendf(nil, "#!/bin/sh\nulimit -n %d && exec '%s' \"$@\"\n", files, mortard)
+	script := fmt.Appendf(nil, "#!/bin/sh\nulimit -n %d && exec '%s' \"$@\"\n", files, site.Mortard())
 	check(t, os.WriteFile(dir+"/mortard", script, 0o700))
 	t.Parallel() // not before: a concurrent fork would keep the script open for writing
 	users := authFile(t, map[string]grants{"greedy": allGrants, "other": allGrants})
-	d, err := harness.Start(t.Context(), harness.Options{Binary: dir + "/mortard", DataDir: dir + "/data",
-		Config: map[string]any{"auth_file": users, "journal_file_bytes": 8 << 20}})
-	check(t, err)
-	t.Cleanup(func() { check(t, d.Stop(patience)) })
+	f := site.Start(t, site.Options{Mortard: dir + "/mortard", Config: site.Config{"auth_file": users}})
+	f.CleanStop = true
+	d := f.Broker()
 	other := callerOf(t, d, "other")
 	other.client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	other.ok("PUT topics/t", `{"partitions":1}`)

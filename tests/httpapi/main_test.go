@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -12,45 +13,25 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// patience ends a test that hangs.
-const patience = 2 * time.Minute
+func TestMain(m *testing.M) { site.Main(m) }
 
-var mortard string
+var check = harness.Check
 
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard})
-}
-
-func check(t *testing.T, err error) {
+// start starts a standalone broker, which must stop cleanly after the test.
+func start(t *testing.T, config site.Config) *harness.Daemon {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := site.Start(t, site.Options{Config: config, Admin: asRoot})
+	f.CleanStop = true
+	return f.Broker()
 }
 
-func start(t *testing.T, config map[string]any) *harness.Daemon {
-	t.Helper()
-	config["journal_file_bytes"] = 8 << 20
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: filepath.Join(t.TempDir(), "data"), Config: config})
-	check(t, err)
-	t.Cleanup(func() { check(t, d.Stop(patience)) })
-	return d
-}
-
-func startCluster(t *testing.T, config map[string]any) *harness.Cluster {
-	t.Helper()
-	config["journal_file_bytes"] = 8 << 20
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: config})
-	check(t, err)
-	t.Cleanup(c.Close)
-	check(t, c.Start(t.Context()))
-	return c
-}
+var asRoot = harness.AdminAccess{Token: "root"}
 
 type grants = map[string][]string
 
@@ -131,12 +112,14 @@ func (c caller) ok(request, body string, want ...string) reply {
 // eventually repeats a request until its response has the given values.
 func (c caller) eventually(request string, want ...string) reply {
 	c.t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if r := c.send(request, ""); r.status == http.StatusOK && r.has(want...) {
-			return r
+	var r reply
+	await.Until(c.t, fmt.Sprintf("%s returns %q", request, want), func() error {
+		if r = c.send(request, ""); r.status != http.StatusOK || !r.has(want...) {
+			return fmt.Errorf("%d %.2000s", r.status, r.body)
 		}
-	}
-	return c.ok(request, "", want...)
+		return nil
+	})
+	return r
 }
 
 func (c caller) refused(request, body string, status int, text string) {

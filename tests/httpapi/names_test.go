@@ -14,13 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestSizes_EveryNodeReportsThemWithinTheCallersGrants(t *testing.T) {
 	t.Parallel()
 	users := authFile(t, map[string]grants{"root": allGrants, "clerk": {"publish": {"small"}}})
-	c := startCluster(t, map[string]any{"auth_file": users})
+	c := site.Start(t, site.Options{Nodes: 3, Config: map[string]any{"auth_file": users}})
 	api := callerOf(t, c.Node(0), "root")
 	const size, group = 100_000, "topics/large/groups/g"
 	for topic, value := range map[string]string{"large": strings.Repeat("x", size), "small": "x"} {
@@ -68,13 +69,10 @@ func TestSizes_OfASpreadTopicAreSummed(t *testing.T) {
 
 func TestNames_ConnectionsAndMembersShowTheClientAndTheUser(t *testing.T) {
 	t.Parallel()
-	config := map[string]any{
-		"auth_file": authFile(t, map[string]grants{"root": allGrants, "ann": allGrants}), "journal_file_bytes": 8 << 20,
-	}
-	d, err := harness.Start(t.Context(),
-		harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: config, Kafka: true})
-	check(t, err)
-	t.Cleanup(func() { check(t, d.Stop(patience)) })
+	config := site.Config{"auth_file": authFile(t, map[string]grants{"root": allGrants, "ann": allGrants})}
+	f := site.Start(t, site.Options{Config: config, Kafka: true})
+	f.CleanStop = true
+	d := f.Broker()
 	api := callerOf(t, d, "root")
 	api.ok("PUT topics/jobs", "")
 
@@ -108,7 +106,7 @@ func TestNames_ConnectionsAndMembersShowTheClientAndTheUser(t *testing.T) {
 	kafka, err := net.Dial("tcp", d.KafkaAddr)
 	check(t, err)
 	defer kafka.Close()
-	check(t, kafka.SetDeadline(time.Now().Add(patience)))
+	check(t, kafka.SetDeadline(time.Now().Add(await.Limit)))
 	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID("stream\napp"))
 	for _, request := range []kmsg.Request{
 		&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testca"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // values returns the values of a response's messages, separated by spaces.
@@ -162,9 +163,8 @@ func TestNode_AFollowerRelaysToTheLeaderWithTheCallersGrants(t *testing.T) {
 	t.Parallel()
 	config := map[string]any{"tls_optional": true, "auth_file": authFile(t, users)}
 	config["tls_cert_file"], config["tls_key_file"] = testca.New(t).Issue("broker", "127.0.0.1")
-	cluster := startCluster(t, config)
-	id, err := cluster.Leader(t.Context(), 0, 1, 2)
-	check(t, err)
+	cluster := site.Start(t, site.Options{Nodes: 3, Config: config, Admin: asRoot})
+	id := cluster.Leader()
 	leader, follower := callerOf(t, cluster.Node(id), "root"), cluster.Node((id+1)%3)
 	root, outsider := callerOf(t, follower, "root"), callerOf(t, follower, "elsewhere")
 	const group = "topics/secret/groups/hidden"

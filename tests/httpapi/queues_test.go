@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func withError(r reply, text string) string {
@@ -75,8 +76,7 @@ func TestAPI_ReasonsAndTargetedRedrivesNeedTheirGrants(t *testing.T) {
 	root.ok("PUT topics/t/groups/g", `{"settings":{"max_attempts":2,"retry":[86400000]}}`)
 	root.ok("POST topics/t/messages", jobs(1))
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := site.Context(t)
 	dial := func(token string) *client.Client {
 		c, err := client.Dial(ctx, d.ClientAddr, client.WithToken(token), client.WithLogger(nil))
 		check(t, err)

@@ -22,6 +22,7 @@ var (
 // TestInteropSchemathesis has Schemathesis generate valid and invalid requests from the broker's OpenAPI document. No
 // response may be a server error or differ from the document. testdata/schemathesis has the checks and the data.
 func TestInteropSchemathesis(t *testing.T) {
+	t.Parallel()
 	install := exec.CommandContext(t.Context(), "../../tools/schemathesis")
 	install.Stderr = os.Stderr
 	program, err := install.Output()

@@ -7,18 +7,15 @@ import (
 
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // startSpread starts two replica groups with the topic orders, whose partitions 0 and 1 are in g0 and partition 2 in g1.
 func startSpread(t *testing.T) harness.Groups {
 	t.Helper()
 	users := authFile(t, map[string]grants{"root": allGrants, "clerk": {"publish": {"orders"}}, "guest": {"publish": {"other"}}})
-	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
-		Binary: mortard, Dir: t.TempDir(), Count: 2, Token: "root", Config: map[string]any{"journal_file_bytes": 4 << 20, "auth_file": users},
-	})
-	check(t, err)
-	t.Cleanup(groups.Close)
-	_, err = groups.Spread(t.Context(), "orders", 2, 1)
+	groups := site.Start(t, site.Options{Groups: 2, Admin: asRoot, Config: site.Config{"auth_file": users}}).Routes()
+	_, err := groups.Spread(t.Context(), "orders", 2, 1)
 	check(t, err)
 	return groups
 }

@@ -1,11 +1,11 @@
 package httpapi
 
 import (
-	"context"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func jobs(n int) string {
@@ -21,8 +21,7 @@ func TestAPI_ReceiveLeavesOtherJobsToOtherWorkers(t *testing.T) {
 	c.ok("POST topics/t/messages", jobs(50))
 	got := c.ok("POST topics/t/groups/g/receive?max=1&wait_ms=30000&lease_ms=600000", "", "messages.#=1")
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := site.Context(t)
 	native, err := client.Dial(ctx, d.ClientAddr)
 	check(t, err)
 	defer native.Close()

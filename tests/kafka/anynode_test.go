@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,39 +18,34 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // securedCluster has TLS on every port, and the users "admin" and "reader", whose tokens are their names.
 type securedCluster struct {
-	*harness.Cluster
+	*site.Fixture
 	t     *testing.T
 	roots *x509.CertPool
 }
 
-func startSecuredCluster(ctx context.Context, t *testing.T) *securedCluster {
+func startSecuredCluster(t *testing.T) *securedCluster {
 	t.Helper()
 	authFile, ca := filepath.Join(t.TempDir(), "auth.json"), testca.New(t)
 	check(t, os.WriteFile(authFile, fmt.Appendf(nil, `{"users":[
 		{"name":"admin","token_digests":["%x"],"admin":["*"],"publish":["*"]},
 		{"name":"reader","token_digests":["%x"],"consume":["*"]}]}`,
 		sha256.Sum256([]byte("admin")), sha256.Sum256([]byte("reader"))), 0o600))
-	config := map[string]any{"journal_file_bytes": 8 << 20, "auth_file": authFile, "peer_tls": true, "kafka_auto_create": true}
-	cluster, err := harness.NewCluster(harness.ClusterOptions{
-		Binary: filepath.Join(binaries, "mortard"), Dir: t.TempDir(), Kafka: true, Config: config,
+	f := site.Prepare(t, site.Options{
+		Nodes: 3, Kafka: true, Config: site.Config{"auth_file": authFile, "peer_tls": true, "kafka_auto_create": true},
 	})
-	check(t, err)
-	host, _, err := net.SplitHostPort(cluster.ClientAddr(0))
-	check(t, err)
-	config["tls_cert_file"], config["tls_key_file"] = ca.Issue("broker", host)
-	t.Cleanup(func() { cluster.EndScenario(t) })
-	check(t, cluster.Start(ctx))
-	pem, err := os.ReadFile(ca.File)
-	check(t, err)
-	c := &securedCluster{cluster, t, x509.NewCertPool()}
-	c.roots.AppendCertsFromPEM(pem)
-	return c
+	cert, key := ca.Issue("broker", f.Site.Host)
+	for _, n := range f.Nodes {
+		n.Config["tls_cert_file"], n.Config["tls_key_file"] = cert, key
+	}
+	return &securedCluster{f.Start(), t, ca.Pool}
 }
 
 // at returns a connection that sends every request to one node.
@@ -70,22 +64,28 @@ func topicAt(ctx context.Context, node kmsg.Requestor, topic string, create bool
 func awaitInSync(ctx context.Context, t *testing.T, node kmsg.Requestor, topic string, want ...int32) {
 	t.Helper()
 	slices.Sort(want)
-	eventually(ctx, t, fmt.Sprint("the nodes in sync are ", want), func() bool {
+	check(t, await.Poll(ctx, fmt.Sprint("the nodes in sync are ", want), func() error {
 		m, err := topicAt(ctx, node, topic, false)
-		if err != nil || m.Topics[0].ErrorCode != 0 {
-			return false
+		if err == nil {
+			err = kerr.ErrorForCode(m.Topics[0].ErrorCode)
+		}
+		if err != nil {
+			return err
 		}
 		p := m.Topics[0].Partitions[0]
-		return len(m.Brokers) == len(want) && slices.Equal(p.ISR, want) && len(p.OfflineReplicas) == harness.ClusterSize-len(want)
-	})
+		if len(m.Brokers) != len(want) || !slices.Equal(p.ISR, want) ||
+			len(p.OfflineReplicas) != harness.ClusterSize-len(want) {
+			return fmt.Errorf("%d brokers, %v in sync, %v offline", len(m.Brokers), p.ISR, p.OfflineReplicas)
+		}
+		return nil
+	}))
 }
 
 func TestFollower_IsABrokerOverTLSAndWithLogins(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, hangTimeout)
-	cluster := startSecuredCluster(ctx, t)
-	leader, err := cluster.Leader(ctx)
-	check(t, err)
+	ctx := site.Context(t)
+	cluster := startSecuredCluster(t)
+	leader := cluster.Leader()
 	follower, victim := (leader+1)%harness.ClusterSize, (leader+2)%harness.ClusterSize
 	admin, reader := cluster.at(follower, "admin"), cluster.at(follower, "reader")
 
@@ -105,7 +105,7 @@ func TestFollower_IsABrokerOverTLSAndWithLogins(t *testing.T) {
 	deleted, err := remove.RequestWith(ctx, reader)
 	check(t, err)
 	expect("deletion without the grant", deleted.Topics[0].ErrorCode, kerr.TopicAuthorizationFailed)
-	eventually(ctx, t, "the leader audits the refusal", func() bool {
+	await.True(t, "the leader audits the refusal", func() bool {
 		return strings.Contains(cluster.Node(leader).Log(), "DeleteTopics")
 	})
 
@@ -114,13 +114,13 @@ func TestFollower_IsABrokerOverTLSAndWithLogins(t *testing.T) {
 	awaitInSync(ctx, t, reader, "orders", int32(leader), int32(follower))
 
 	// A replaced node says nothing until it knows the topics.
-	check(t, os.RemoveAll(cluster.DataDir(victim)))
-	check(t, cluster.Launch(victim))
+	check(t, os.RemoveAll(cluster.Nodes[victim].DataDir))
+	cluster.Launch(victim)
 	replaced := cluster.at(victim, "reader")
-	eventually(ctx, t, "the replaced node responds", func() bool {
+	check(t, await.Poll(ctx, "the replaced node responds", func() error {
 		m, err = new(kmsg.MetadataRequest).RequestWith(ctx, replaced)
-		return err == nil
-	})
+		return err
+	}))
 	if len(m.Topics) != 1 {
 		t.Fatalf("the replaced node lists %d topics", len(m.Topics))
 	}

@@ -56,7 +56,7 @@ func TestClients_ProduceConsumeCommitAndResume(t *testing.T) {
 				sent := numbered(round*n, n)
 				lib.produce(b.ctx, t, b.addr, "orders", sent)
 				sameByKey(t, lib.consume(b.ctx, t, b.addr, "orders", "billing", n), sent)
-				b.crash()
+				b.Restart()
 				if got, want := b.committed("billing"), int64((round+1)*n); got != want {
 					t.Fatalf("after a crash the group has committed %d messages, want %d", got, want)
 				}

@@ -16,7 +16,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const pipelineKeys = 12
@@ -27,7 +29,7 @@ type pipeline struct {
 	t       *testing.T
 	ctx     context.Context
 	fail    context.CancelCauseFunc
-	cluster *harness.Cluster
+	cluster *site.Fixture
 	admin   *kadm.Client
 	// feed gives the application an input. By default it goes to the topic "in".
 	feed func(key, value string)
@@ -42,13 +44,12 @@ type pipeline struct {
 // newPipeline starts three nodes with two shards.
 func newPipeline(t *testing.T) *pipeline {
 	p := &pipeline{t: t}
-	p.ctx, p.fail = failable(t, 3*hangTimeout) // a JVM starts very slowly on a busy machine
-	p.cluster = startCluster(p.ctx, t)
+	p.ctx, p.fail = failable(t)
+	p.cluster = startFailoverCluster(t)
 	c := p.client()
 	p.admin = kadm.NewClient(c)
 	for _, topic := range []string{"in", "out"} {
-		_, err := p.admin.CreateTopic(p.ctx, 4, -1, nil, topic)
-		check(t, err)
+		createTopic(p.ctx, t, p.admin, topic, 4)
 	}
 	p.feed = func(key, value string) {
 		r := &kgo.Record{Topic: "in", Key: []byte(key), Value: []byte(value)}
@@ -117,34 +118,41 @@ func (p *pipeline) feedUntil(ctx context.Context) {
 func (p *pipeline) catchUp(when string) {
 	p.t.Helper()
 	fed := max(p.fed.Load(), 1)
-	eventually(p.ctx, p.t, "the application catches up "+when, func() bool { return p.seen.Load() >= fed })
+	check(p.t, await.Poll(p.ctx, "the application catches up "+when, func() error {
+		if seen := p.seen.Load(); seen < fed {
+			return fmt.Errorf("%d outputs for %d inputs", seen, fed)
+		}
+		return nil
+	}))
 	p.t.Logf("%d outputs %s", p.seen.Load(), when)
 }
 
 // awaitTransaction waits until the topic "out" has messages of an open transaction.
 func (p *pipeline) awaitTransaction() {
 	p.t.Helper()
-	eventually(p.ctx, p.t, "a transaction is open", func() (open bool) {
+	check(p.t, await.Poll(p.ctx, "a transaction is open", func() error {
+		open := false
 		ends, _ := p.admin.ListEndOffsets(p.ctx, "out")
 		stable, _ := p.admin.ListCommittedOffsets(p.ctx, "out")
 		stable.Each(func(o kadm.ListedOffset) {
 			end, _ := ends.Lookup("out", o.Partition)
 			open = open || o.Err == nil && o.Offset < end.Offset
 		})
-		return open
-	})
+		if !open {
+			return fmt.Errorf("the stable offsets are %v, the ends %v", stable, ends)
+		}
+		return nil
+	}))
 }
 
 func (p *pipeline) killLeader() {
 	p.t.Helper()
-	leader, err := p.cluster.Leader(p.ctx)
-	check(p.t, err)
+	leader := p.cluster.Leader()
 	p.awaitTransaction()
 	p.cluster.Node(leader).Kill()
-	_, err = p.cluster.Leader(p.ctx, (leader+1)%harness.ClusterSize, (leader+2)%harness.ClusterSize)
-	check(p.t, err)
-	check(p.t, p.cluster.Launch(leader))
-	check(p.t, p.cluster.AwaitHealthy(p.ctx))
+	p.cluster.Leader((leader+1)%harness.ClusterSize, (leader+2)%harness.ClusterSize)
+	p.cluster.Launch(leader)
+	p.cluster.AwaitHealthy()
 }
 
 // run feeds the application. In each round it kills the leader, then the application, and the leader again while the
@@ -220,7 +228,7 @@ func (p *pipeline) startCopier() (kill func()) {
 	}
 	options := p.options(
 		kgo.SeedBrokers(strings.Split(p.cluster.KafkaAddrs(), ",")...), kgo.Dialer(dial), kgo.WithContext(alive),
-		kgo.TransactionalID("copier"), kgo.TransactionTimeout(hangTimeout), kgo.ConsumerGroup("copier"),
+		kgo.TransactionalID("copier"), kgo.TransactionTimeout(await.Limit), kgo.ConsumerGroup("copier"),
 		kgo.InstanceID("only"), kgo.ConsumeTopics("in"), kgo.HeartbeatInterval(200*time.Millisecond))
 	var running sync.WaitGroup
 	running.Go(func() {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,7 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const failoverPartitions = 4
@@ -65,7 +65,7 @@ func (f *failover) client(opts ...kgo.Opt) *kgo.Client {
 // defaults put more requests in flight at each kill.
 func persistent(opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
-		kgo.Dialer(dialNode), kgo.AlwaysRetryEOF(), kgo.RetryTimeout(hangTimeout), kgo.RequestRetries(1 << 20),
+		kgo.Dialer(dialNode), kgo.AlwaysRetryEOF(), kgo.RetryTimeout(await.Limit), kgo.RequestRetries(1 << 20),
 		kgo.MetadataMinAge(50 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
 	}, opts...)
@@ -82,8 +82,8 @@ func dialNode(ctx context.Context, network, addr string) (net.Conn, error) {
 }
 
 // failable returns a context that any goroutine can end with an error. A failed test logs that error.
-func failable(t *testing.T, limit time.Duration) (context.Context, context.CancelCauseFunc) {
-	ctx, fail := context.WithCancelCause(patiently(t, limit))
+func failable(t *testing.T) (context.Context, context.CancelCauseFunc) {
+	ctx, fail := context.WithCancelCause(longContext(t))
 	t.Cleanup(func() {
 		if cause := context.Cause(ctx); t.Failed() && !errors.Is(cause, context.Canceled) {
 			t.Log("the cause:", cause)
@@ -166,33 +166,29 @@ func (f *failover) observe(ctx context.Context, admin *kadm.Client) {
 	}
 }
 
-func startCluster(ctx context.Context, t *testing.T) *harness.Cluster {
+// startFailoverCluster keeps the broker's default lease. Its clients must survive any number of elections.
+func startFailoverCluster(t *testing.T) *site.Fixture {
 	t.Helper()
-	cluster, err := harness.NewCluster(harness.ClusterOptions{
-		Binary: filepath.Join(binaries, "mortard"), Dir: t.TempDir(), Kafka: true, Config: map[string]any{"journal_file_bytes": 8 << 20, "shards": 2},
-	})
-	check(t, err)
-	t.Cleanup(func() {
-		for i := range harness.ClusterSize {
-			if d := cluster.Node(i); d != nil && t.Failed() {
-				t.Logf("node %d:\n%s", i, d.Log())
-			}
+	return site.Start(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"shards": 2, "lease_ms": nil}})
+}
+
+// createTopic creates a topic even if an election interrupts the request.
+func createTopic(ctx context.Context, t *testing.T, admin *kadm.Client, name string, partitions int32) {
+	t.Helper()
+	check(t, await.Poll(ctx, "the topic exists", func() error {
+		if _, err := admin.CreateTopic(ctx, partitions, -1, nil, name); !errors.Is(err, kerr.TopicAlreadyExists) {
+			return err
 		}
-		cluster.EndScenario(t)
-	})
-	check(t, cluster.Start(ctx))
-	return cluster
+		return nil
+	}))
 }
 
 func surviveLeaderKills(t *testing.T, kills int) {
-	ctx, fail := failable(t, hangTimeout+time.Duration(kills)*30*time.Second)
-	cluster := startCluster(ctx, t)
+	ctx, fail := failable(t)
+	cluster := startFailoverCluster(t)
 	f := &failover{t: t, addrs: cluster.KafkaAddrs(), fail: fail}
 	admin := kadm.NewClient(f.client())
-	eventually(ctx, t, "the topic exists", func() bool {
-		_, err := admin.CreateTopic(ctx, failoverPartitions, -1, nil, "orders")
-		return err == nil || errors.Is(err, kerr.TopicAlreadyExists)
-	})
+	createTopic(ctx, t, admin, "orders", failoverPartitions)
 
 	var workers sync.WaitGroup
 	defer workers.Wait()
@@ -210,29 +206,38 @@ func surviveLeaderKills(t *testing.T, kills int) {
 
 	for kill := range kills {
 		before := f.now()
-		eventually(ctx, t, fmt.Sprintf("the group commits new messages after %d kills", kill), func() bool {
-			return f.now().committed.allAbove(before.acknowledged)
-		})
-		leader, err := cluster.Leader(ctx)
-		check(t, err)
+		check(t, await.Poll(ctx, fmt.Sprintf("the group commits new messages after %d kills", kill), func() error {
+			if now := f.now(); !now.committed.allAbove(before.acknowledged) {
+				return fmt.Errorf("%+v, after %+v", now, before)
+			}
+			return nil
+		}))
+		leader := cluster.Leader()
 		cluster.Node(leader).Kill()
-		_, err = cluster.Leader(ctx, (leader+1)%3, (leader+2)%3)
-		check(t, err)
-		check(t, cluster.Launch(leader))
-		check(t, cluster.AwaitHealthy(ctx))
+		cluster.Leader((leader+1)%3, (leader+2)%3)
+		cluster.Launch(leader)
+		cluster.AwaitHealthy()
 	}
 	stop()
 	sent := <-total
-	eventually(ctx, t, "the group has committed everything", func() bool { return f.now() == progress{sent, sent, sent} })
+	check(t, await.Poll(ctx, "the group has committed everything", func() error {
+		if now := f.now(); now != (progress{sent, sent, sent}) {
+			return fmt.Errorf("%+v of %v", now, sent)
+		}
+		return nil
+	}))
 	verifyLog(ctx, t, f.client(kgo.ConsumeTopics("orders")), sent)
 
 	// A follower reports the replicated offsets.
-	leader, err := cluster.Leader(ctx)
-	check(t, err)
+	leader := cluster.Leader()
 	want := fmt.Sprintf("orders\t0\t%d\t%[1]d\t0\t", sent[0])
-	eventually(ctx, t, "a follower has the offsets", func() bool {
-		return strings.HasPrefix(runCLI(ctx, t, cluster.Node((leader+1)%3), "groups", "describe", "billing"), want)
-	})
+	check(t, await.Poll(ctx, "a follower has the offsets", func() error {
+		out := runCLI(ctx, t, cluster.Node((leader+1)%3), "groups", "describe", "billing")
+		if !strings.HasPrefix(out, want) {
+			return fmt.Errorf("it reports %q", out)
+		}
+		return nil
+	}))
 	check(t, context.Cause(ctx))
 	t.Logf("%d kills, %v messages per partition", kills, sent)
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestGroups_EveryVersionServesAGroupsLife(t *testing.T) {
@@ -93,7 +94,7 @@ func TestOffsets_ChangesSurviveRestartsAndEndWithTheirTopic(t *testing.T) {
 	w.code(w.deleteOffset("billing", "refunds", 0), nil)
 	w.code(w.deleteGroup(2, "deleted"), nil)
 
-	for _, restart := range []func(){b.crash, func() { check(t, b.Stop(harness.DefaultStopTimeout)); b.start() }} {
+	for _, restart := range []func(){func() { b.Restart() }, func() { b.Stop(0); b.Start() }} {
 		restart() // from the ledger's records, then from its checkpoint
 		w = b.dial(t)
 		w.code(w.heartbeat(4, "billing", m), nil)
@@ -116,23 +117,26 @@ func TestGroups_WaitingJoinDoesNotDelayShutdown(t *testing.T) {
 	w := b.dial(t)
 	w.lead(3, "billing", "orders")
 	b.dial(t).send(joinRequest(3, "billing", "", "orders"))
-	eventually(b.ctx, t, "the join waits", func() bool { return w.describe(5, "billing").State == "PreparingRebalance" })
-	check(t, b.Stop(harness.DefaultStopTimeout))
-	if log := b.Log(); strings.Contains(log, "did not close cleanly") {
+	await.Equal(t, "the join waits", "PreparingRebalance", func() string {
+		return w.describe(5, "billing").State
+	})
+	b.Stop(0)
+	if log := b.Broker().Log(); strings.Contains(log, "did not close cleanly") {
 		t.Errorf("the shutdown waited for the join:\n%s", log)
 	}
 }
 
 func TestGroups_FollowerAndLoneLeaderNeverReportAMissingOffset(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, hangTimeout)
-	cluster := startCluster(ctx, t)
+	ctx := site.Context(t)
+	cluster := startCluster(t)
 	addrs := strings.Split(cluster.KafkaAddrs(), ",")
-	leader, err := cluster.Leader(ctx)
-	check(t, err)
+	leader := cluster.Leader()
 	runCLI(ctx, t, cluster.Node(leader), "topics", "create", "orders")
 	w, follower := dial(ctx, t, addrs[leader]), dial(ctx, t, addrs[(leader+1)%3])
-	eventually(ctx, t, "the leader coordinates", func() bool { return w.commit(8, "billing", outsider, "orders", 0, 5, "") == 0 })
+	await.Equal(t, "the leader coordinates", 0, func() int16 {
+		return w.commit(8, "billing", outsider, "orders", 0, 5, "")
+	})
 
 	follower.code(follower.fetch(1, "billing", "orders", 0).ErrorCode, kerr.NotCoordinator)
 	follower.code(follower.commit(8, "billing", outsider, "orders", 0, 6, ""), kerr.NotCoordinator)
@@ -168,7 +172,7 @@ func TestGroups_LagShowsInTheCLIAndInMetrics(t *testing.T) {
 	w.equal(b.cli("groups", "describe", "billing"), "")
 	w.equal(b.cli("groups", "describe", "billing", "--kafka"), partitions)
 
-	resp, err := http.Get("http://" + b.AdminAddr + "/metrics")
+	resp, err := http.Get("http://" + b.AdminAddrs() + "/metrics")
 	check(t, err)
 	defer resp.Body.Close()
 	metrics, err := io.ReadAll(resp.Body)

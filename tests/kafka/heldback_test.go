@@ -4,19 +4,20 @@ import (
 	"bufio"
 	"io"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestOpenTransaction_CommandsSayWhatItHoldsBack(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, nil)
 	command := func(line string) *exec.Cmd {
-		args := append(strings.Fields(line), "--server", b.ClientAddr, "--admin", b.AdminAddr)
-		return exec.CommandContext(b.ctx, filepath.Join(binaries, "mortarmq"), args...)
+		args := append(strings.Fields(line), "--server", b.Addrs(), "--admin", b.AdminAddrs())
+		return exec.CommandContext(b.ctx, site.Program(t, "mortarmq"), args...)
 	}
 	// want checks the output, and the note about a transaction; an empty note means that there is none.
 	want := func(line, stdout, note string) {

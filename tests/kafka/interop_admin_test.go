@@ -20,10 +20,10 @@ import (
 // Each client begins at the surviving follower, and must report the same as the others.
 func TestInteropAdminClients_WorkWithOneNodeDead(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, 3*hangTimeout) // a JVM starts very slowly on a busy machine
+	ctx := longContext(t)
 	java, err := jvm.Compile(ctx, "testdata/AdminTour.java")
 	check(t, err)
-	cluster := startCluster(ctx, t)
+	cluster := startCluster(t)
 	admin := kadm.NewClient(newClient(t, cluster.KafkaAddrs()))
 	_, err = admin.CreateTopic(ctx, 1, -1, nil, "orders")
 	check(t, err)
@@ -32,12 +32,10 @@ func TestInteropAdminClients_WorkWithOneNodeDead(t *testing.T) {
 	check(t, admin.CommitAllOffsets(ctx, "billing", offsets))
 
 	// The dead node is the one that led, so the survivors have also been through an election.
-	dead, err := cluster.Leader(ctx)
-	check(t, err)
+	dead := cluster.Leader()
 	cluster.Node(dead).Kill()
 	a, b := (dead+1)%harness.ClusterSize, (dead+2)%harness.ClusterSize
-	leader, err := cluster.Leader(ctx, a, b)
-	check(t, err)
+	leader := cluster.Leader(a, b)
 	follower := strings.Split(cluster.KafkaAddrs(), ",")[a+b-leader]
 	awaitInSync(ctx, t, newClient(t, follower).SeedBrokers()[0], "orders", int32(a), int32(b))
 

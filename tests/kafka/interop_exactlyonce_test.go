@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 )
@@ -61,11 +62,15 @@ func TestInteropStreams_CountsExactlyOnceThroughKills(t *testing.T) {
 	check(t, err)
 	p.beforeKill = func() {
 		for _, topic := range []string{"count-counts-changelog", "count-counts-repartition"} {
-			eventually(p.ctx, t, topic+" has lost its oldest messages", func() (shrunk bool) {
+			check(t, await.Poll(p.ctx, topic+" has lost its oldest messages", func() error {
+				shrunk := false
 				starts, _ := p.admin.ListStartOffsets(p.ctx, topic)
 				starts.Each(func(o kadm.ListedOffset) { shrunk = shrunk || o.Offset > 0 })
-				return shrunk
-			})
+				if !shrunk {
+					return fmt.Errorf("it starts at %v", starts)
+				}
+				return nil
+			}))
 		}
 	}
 	p.run(1, p.launcher(app, p.cluster.KafkaAddrs(), t.TempDir()))
@@ -96,7 +101,7 @@ func TestInteropTransactionsTool_ListsDescribesAndAborts(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, nil)
 	b.createTopic("orders", 1)
-	c := newClient(t, b.addr, kgo.TransactionalID("stuck"), kgo.TransactionTimeout(hangTimeout))
+	c := newClient(t, b.addr, kgo.TransactionalID("stuck"), kgo.TransactionTimeout(await.Limit))
 	check(t, c.BeginTransaction())
 	check(t, c.ProduceSync(b.ctx, &kgo.Record{Topic: "orders"}).FirstErr())
 	producer, _, err := c.ProducerID(b.ctx)
@@ -141,7 +146,7 @@ func TestSoakSpring_CopiesExactlyOnceThroughKills(t *testing.T) {
 
 func TestSoakFranzGo_OwnTxnETL(t *testing.T) {
 	b := startBroker(t, nil)
-	cmd := exec.CommandContext(patiently(t, 3*hangTimeout), "go", "test", "-count=1", "-vet=off", "-v",
+	cmd := exec.CommandContext(longContext(t), "go", "test", "-count=1", "-vet=off", "-v",
 		"-run", "^TestTxnEtl$", "github.com/twmb/franz-go/pkg/kgo")
 	cmd.Env = append(os.Environ(), "KGO_SEEDS="+b.addr, "KGO_TEST_RF=1", "KGO_TEST_RECORDS=20000", "KGO_LOG_LEVEL=none")
 	out := output(t, cmd)

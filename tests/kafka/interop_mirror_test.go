@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
 )
 
@@ -49,28 +50,34 @@ func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 		check(t, source.EndTransaction(p.ctx, commit))
 		check(t, admin.CommitAllOffsets(p.ctx, "billing", positions))
 	}
-	copied := func() bool {
+	copied := func() error {
 		positions, _ := p.admin.FetchOffsets(p.ctx, "billing")
 		sum := 0
 		positions.Each(func(o kadm.OffsetResponse) { sum += int(o.At) })
-		return sum == len(want)
+		if sum != len(want) {
+			return fmt.Errorf("at %d of %d", sum, len(want))
+		}
+		return nil
 	}
 	publish(0, kgo.TryAbort)
 	publish(0, kgo.TryCommit)
 	began := time.Now()
 	stop := p.launcher(mirrorMaker, mirrorProperties(t, kafka.Addr, p.cluster.KafkaAddrs()))()
 	defer stop()
-	eventually(p.ctx, t, "the group is at the end of the copy", copied)
+	check(t, await.Poll(p.ctx, "the group is at the end of the copy", copied))
 	t.Log("the first partition and its position are copied after", time.Since(began))
 	_, err = admin.CreatePartitions(p.ctx, 1, "orders")
 	check(t, err)
-	eventually(p.ctx, t, "the producer knows the new partition", func() bool {
+	check(t, await.Poll(p.ctx, "the producer knows the new partition", func() error {
 		source.ForceMetadataRefresh()
 		leader, _, _ := source.PartitionLeader("orders", 1)
-		return leader >= 0
-	})
+		if leader < 0 {
+			return fmt.Errorf("its leader is %d", leader)
+		}
+		return nil
+	}))
 	publish(1, kgo.TryCommit)
-	eventually(p.ctx, t, "the group is at the end of the new partition", copied)
+	check(t, await.Poll(p.ctx, "the group is at the end of the new partition", copied))
 	t.Log("the added partition and its position are copied after", time.Since(began))
 	stop()
 
@@ -82,8 +89,7 @@ func TestInteropMirrorMaker_MovesATopicAndItsGroup(t *testing.T) {
 	}
 	expectValues(p.ctx, t, p.client(kgo.ConsumeTopics("orders"), kgo.ConsumerGroup("billing")), after)
 	expectValues(p.ctx, t, p.client(kgo.ConsumeTopics("orders")), append(want, after...))
-	leader, err := p.cluster.Leader(p.ctx)
-	check(t, err)
+	leader := p.cluster.Leader()
 	out := runCLI(p.ctx, t, p.cluster.Node(leader), "topics", "describe", "orders")
 	if !strings.Contains(out, "86400000") {
 		t.Errorf("the retention was not copied:\n%s", out)

@@ -21,12 +21,11 @@ import (
 // has to restore its counts from the changelog.
 func TestInteropStreams_CountsWordsOnThreeNodes(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, 3*hangTimeout) // a JVM starts very slowly on a busy machine
+	ctx := longContext(t)
 	app, err := jvm.Compile(ctx, "testdata/WordCount.java")
 	check(t, err)
-	cluster := startCluster(ctx, t)
-	leader, err := cluster.Leader(ctx)
-	check(t, err)
+	cluster := startCluster(t)
+	leader := cluster.Leader()
 	c := newClient(t, cluster.KafkaAddrs(), kgo.ConsumeTopics("counts"))
 	admin := kadm.NewClient(c)
 	for _, topic := range []string{"lines", "counts"} {

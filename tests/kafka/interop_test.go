@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // python is the interpreter that sees Debian's packages.
@@ -52,7 +54,9 @@ func TestInteropGuide_QuickStarts(t *testing.T) {
 			}
 			cmd := exec.CommandContext(b.ctx, "bash", "-euo", "pipefail", "-c", script)
 			cmd.Dir = dir
-			cmd.Env = append(os.Environ(), "PATH="+dir+":"+binaries+":"+os.Getenv("PATH"), "MORTAR_SERVER="+b.ClientAddr, "MORTAR_ADMIN="+b.AdminAddr)
+			bin := filepath.Dir(site.Program(t, "mortarmq"))
+			cmd.Env = append(os.Environ(), "PATH="+dir+":"+bin+":"+os.Getenv("PATH"),
+				"MORTAR_SERVER="+b.Addrs(), "MORTAR_ADMIN="+b.AdminAddrs())
 			if got := output(t, cmd); want == "" || !slices.Equal(strings.Fields(got), strings.Fields(want)) {
 				t.Errorf("the quick start printed\n%s\nwant\n%s", got, want)
 			}
@@ -102,7 +106,7 @@ func TestInteropKafkaPython_ProduceConsumeCommitAndResume(t *testing.T) {
 func TestInteropFranzGo_OwnGroupETL(t *testing.T) {
 	t.Parallel()
 	b := startBroker(t, nil)
-	cmd := exec.CommandContext(patiently(t, 3*hangTimeout), "go", "test", "-count=1", "-vet=off", "-v", "-run", "^TestGroupETL$", "github.com/twmb/franz-go/pkg/kgo")
+	cmd := exec.CommandContext(longContext(t), "go", "test", "-count=1", "-vet=off", "-v", "-run", "^TestGroupETL$", "github.com/twmb/franz-go/pkg/kgo")
 	cmd.Env = append(os.Environ(), "KGO_SEEDS="+b.addr, "KGO_TEST_RF=1", "KGO_TEST_RECORDS=20000", "KGO_LOG_LEVEL=none")
 	out := output(t, cmd)
 	if !strings.Contains(out, "--- PASS: TestGroupETL/") {

@@ -2,11 +2,8 @@ package kafka
 
 import (
 	"context"
-	"fmt"
 	"maps"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,110 +12,56 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-const (
-	root = "../.."
-	// hangTimeout ends a test that makes no progress, so that the failure shows the broker's log.
-	hangTimeout = 4 * time.Minute
-)
+const root = "../.."
 
-// binaries is the directory with mortard and mortarmq.
-var binaries = os.Getenv(harness.BinariesVariable)
+func TestMain(m *testing.M) { site.Main(m) }
 
-func TestMain(m *testing.M) {
-	if binaries == "" {
-		dir, err := os.MkdirTemp("", "mortarmq-kafka")
-		if err != nil {
-			panic(err)
-		}
-		defer os.RemoveAll(dir)
-		if out, err := exec.Command("go", "build", "-C", root, "-o", dir, "./cmd/...").CombinedOutput(); err != nil {
-			panic(fmt.Sprintf("go build: %v\n%s", err, out))
-		}
-		binaries = dir
-	}
-	m.Run()
-}
+var check = harness.Check
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func patiently(t *testing.T, limit time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+// longContext is site.Context for a scenario with many failovers, a JVM or a compiler run.
+func longContext(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 4*await.Limit)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// eventually polls until done returns true.
-func eventually(ctx context.Context, t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for !done() {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("waiting until %s: %v", what, context.Cause(ctx))
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
-}
-
 // broker is a standalone mortard with the Kafka listener at addr.
 type broker struct {
-	*harness.Daemon
-	t       *testing.T
-	ctx     context.Context
-	addr    string
-	options harness.Options
+	*site.Fixture
+	t    *testing.T
+	ctx  context.Context
+	addr string
 }
 
 func startBroker(t *testing.T, config map[string]any) *broker {
 	t.Helper()
-	b := &broker{t: t, ctx: patiently(t, hangTimeout), addr: harness.LastingAddr()}
-	b.options = harness.Options{
-		Binary: filepath.Join(binaries, "mortard"), DataDir: filepath.Join(t.TempDir(), "data"),
-		Kafka: true, KafkaAddr: b.addr, Config: map[string]any{"journal_file_bytes": 8 << 20, "shards": 2},
-	}
-	maps.Copy(b.options.Config, config)
-	b.start()
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Log(b.Log())
-		}
-		b.EndScenario(t)
-	})
-	// Until then a new broker returns retriable errors, and tests on the wire do not retry.
-	eventually(b.ctx, t, "the feature level is committed", func() bool { return strings.Contains(b.Log(), "feature.finalized") })
-	return b
+	f := site.Prepare(t, site.Options{Kafka: true, Config: site.Config{"shards": 2}})
+	maps.Copy(f.Nodes[0].Config, config)
+	f.Start().AwaitFeatures() // tests on the wire do not retry
+	return &broker{f, t, site.Context(t), f.KafkaAddrs()}
 }
 
-func (b *broker) start() {
-	b.t.Helper()
-	var err error
-	b.Daemon, err = harness.Start(b.ctx, b.options)
-	check(b.t, err)
-}
-
-// crash kills the broker and starts it again.
-func (b *broker) crash() {
-	b.t.Helper()
-	b.Kill()
-	b.start()
+func startCluster(t *testing.T) *site.Fixture {
+	t.Helper()
+	f := site.Start(t, site.Options{Nodes: 3, Kafka: true, Config: site.Config{"shards": 2}})
+	f.AwaitFeatures()
+	return f
 }
 
 // cli runs mortarmq and returns its standard output.
 func (b *broker) cli(args ...string) string {
 	b.t.Helper()
-	return runCLI(b.ctx, b.t, b.Daemon, args...)
+	return runCLI(b.ctx, b.t, b.Broker(), args...)
 }
 
 func runCLI(ctx context.Context, t *testing.T, d *harness.Daemon, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(ctx, filepath.Join(binaries, "mortarmq"), append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)
+	cmd := exec.CommandContext(ctx, site.Program(t, "mortarmq"), append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)
 	return output(t, cmd)
 }
 

@@ -14,7 +14,7 @@ func TestInteropJavaConsumer_CommitsThroughChangesOfLeader(t *testing.T) {
 	t.Parallel()
 	program, err := jvm.Compile(t.Context(), "testdata/SteadyConsumers.java")
 	check(t, err)
-	ctx, g := startSteadyGroup(t, 2*hangTimeout)
+	ctx, g := startSteadyGroup(t)
 	whileRunning(ctx, t, program, []string{g.addrs}, func(ctx context.Context) {
 		g.awaitMembers(ctx, 2)
 		g.awaitCommits(ctx, "at first")

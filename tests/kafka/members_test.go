@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,25 +14,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // steadyGroup is a cluster on which the topic orders gets messages all the time, for the group billing to consume.
 type steadyGroup struct {
-	*harness.Cluster
+	*site.Fixture
 	failover
 	admin *kadm.Client
 }
 
-func startSteadyGroup(t *testing.T, limit time.Duration) (context.Context, *steadyGroup) {
+func startSteadyGroup(t *testing.T) (context.Context, *steadyGroup) {
 	t.Helper()
-	ctx, fail := failable(t, limit)
-	g := &steadyGroup{Cluster: startCluster(ctx, t)}
+	ctx, fail := failable(t)
+	g := &steadyGroup{Fixture: startCluster(t)}
 	g.t, g.addrs, g.fail = t, g.KafkaAddrs(), fail
 	g.admin = kadm.NewClient(g.client())
-	eventually(ctx, t, "the feature level is committed", func() bool {
-		return strings.Contains(g.Node(g.leader(ctx)).Log(), "feature.finalized")
-	})
 	_, err := g.admin.CreateTopic(ctx, failoverPartitions, -1, nil, "orders")
 	check(t, err)
 	var producing sync.WaitGroup
@@ -43,29 +41,25 @@ func startSteadyGroup(t *testing.T, limit time.Duration) (context.Context, *stea
 	return ctx, g
 }
 
-func (g *steadyGroup) leader(ctx context.Context) int {
-	g.t.Helper()
-	leader, err := g.Leader(ctx)
-	check(g.t, err)
-	return leader
-}
-
 // awaitCommits waits until the group has committed, in every partition, a message that was published after the call.
 func (g *steadyGroup) awaitCommits(ctx context.Context, when string) {
 	g.t.Helper()
 	before := g.now().acknowledged
-	eventually(ctx, g.t, "the group commits "+when, func() bool {
+	check(g.t, await.Poll(ctx, "the group commits "+when, func() error {
 		var committed counts
 		offsets, _ := g.admin.FetchOffsets(ctx, "billing") // empty after an error
 		offsets.Each(func(o kadm.OffsetResponse) { committed[o.Partition] = o.At })
-		return committed.allAbove(before)
-	})
+		if !committed.allAbove(before) {
+			return fmt.Errorf("committed %v, want more than %v", committed, before)
+		}
+		return nil
+	}))
 }
 
 // awaitMembers waits until n members have partitions, and returns their ids and assignments.
 func (g *steadyGroup) awaitMembers(ctx context.Context, n int) (members string) {
 	g.t.Helper()
-	eventually(ctx, g.t, "the group is stable", func() bool {
+	check(g.t, await.Poll(ctx, "the group is stable", func() error {
 		groups, _ := g.admin.DescribeGroups(ctx, "billing") // empty after an error
 		owners, assigned := 0, 0
 		members = ""
@@ -75,8 +69,11 @@ func (g *steadyGroup) awaitMembers(ctx context.Context, n int) (members string) 
 				members += fmt.Sprintln(m.MemberID, a.Topics[0].Partitions)
 			}
 		}
-		return groups["billing"].State == "Stable" && owners == n && assigned == failoverPartitions
-	})
+		if state := groups["billing"].State; state != "Stable" || owners != n || assigned != failoverPartitions {
+			return fmt.Errorf("%s with the members %q", state, members)
+		}
+		return nil
+	}))
 	return members
 }
 
@@ -85,17 +82,16 @@ func (g *steadyGroup) changeLeaders(ctx context.Context, n int) {
 	g.t.Helper()
 	members := g.awaitMembers(ctx, n)
 	for _, change := range []string{"transfer", "kill", "kill", "transfer"} {
-		leader := g.leader(ctx)
+		leader := g.Leader()
 		next := (leader + 1) % harness.ClusterSize
 		if change == "transfer" {
 			runCLI(ctx, g.t, g.Node(leader), "leader", "transfer", strconv.Itoa(next))
 		} else {
 			g.Node(leader).Kill()
-			_, err := g.Leader(ctx, next, (next+1)%harness.ClusterSize)
-			check(g.t, err)
-			check(g.t, g.Launch(leader))
+			g.Leader(next, (next+1)%harness.ClusterSize)
+			g.Launch(leader)
 		}
-		check(g.t, g.AwaitHealthy(ctx))
+		g.AwaitHealthy()
 		g.awaitCommits(ctx, "after a "+change)
 		if now := g.awaitMembers(ctx, n); now != members {
 			g.t.Fatalf("after a %s the members are\n%sbut they were\n%s", change, now, members)
@@ -105,7 +101,7 @@ func (g *steadyGroup) changeLeaders(ctx context.Context, n int) {
 
 func TestMembers_ChangesOfLeaderCauseNoRebalanceAndFailNoCommit(t *testing.T) {
 	t.Parallel()
-	ctx, g := startSteadyGroup(t, hangTimeout)
+	ctx, g := startSteadyGroup(t)
 	var consuming sync.WaitGroup
 	defer consuming.Wait()
 	defer g.fail(nil)
@@ -119,7 +115,7 @@ func TestMembers_ChangesOfLeaderCauseNoRebalanceAndFailNoCommit(t *testing.T) {
 	for _, opts := range [][]kgo.Opt{nil, nil, {kgo.InstanceID("static")}} {
 		c := g.client(append(opts, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit(),
 			kgo.Balancers(kgo.RangeBalancer()), kgo.OnPartitionsRevoked(revoked), kgo.OnPartitionsLost(revoked),
-			kgo.HeartbeatInterval(200*time.Millisecond), kgo.SessionTimeout(hangTimeout))...)
+			kgo.HeartbeatInterval(200*time.Millisecond), kgo.SessionTimeout(await.Limit))...)
 		consuming.Go(func() {
 			for ctx.Err() == nil {
 				counts := steady.Load() // a commit of the first generations may fail late
@@ -145,7 +141,7 @@ func TestMembers_ThoseWhoLeftStayGoneAfterARestart(t *testing.T) {
 	w.code(w.leave(4, "audit", leaves), nil)
 	described := w.describe(5, "billing")
 
-	b.crash()
+	b.Restart()
 	w = b.dial(t)
 	w.equal(w.describe(5, "billing"), described)
 	w.code(w.heartbeat(4, "audit", leaves), kerr.UnknownMemberID)
@@ -182,7 +178,7 @@ func TestMembers_AStaticMembersOldProcessStaysFencedAfterARestart(t *testing.T) 
 	}).(*kmsg.SyncGroupResponse).ErrorCode, nil)
 	current := join()
 
-	b.crash()
+	b.Restart()
 	w = b.dial(t)
 	w.code(heartbeat(old), kerr.FencedInstanceID)
 	w.code(heartbeat(current), nil)

@@ -1,12 +1,16 @@
 package kafka
 
 import (
-	"os/exec"
+	"fmt"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // move backs the broker up, and restarts it at the same address from the restored data.
@@ -15,9 +19,9 @@ func (b *broker) move(backupFlags ...string) {
 	backup := filepath.Join(b.t.TempDir(), "backup")
 	b.cli(append([]string{"backup", backup}, backupFlags...)...)
 	b.Kill()
-	b.options.DataDir = filepath.Join(b.t.TempDir(), "data")
-	output(b.t, exec.CommandContext(b.ctx, filepath.Join(binaries, "mortarmq"), "restore", backup, "--data-dir", b.options.DataDir))
-	b.start()
+	b.Nodes[0].DataDir = filepath.Join(b.t.TempDir(), "data")
+	harness.Run(b.t, site.Program(b.t, "mortarmq"), "restore", backup, "--data-dir", b.Nodes[0].DataDir)
+	b.Start()
 }
 
 func TestTopicIDs_SurviveFinalMovesOnly(t *testing.T) {
@@ -26,13 +30,16 @@ func TestTopicIDs_SurviveFinalMovesOnly(t *testing.T) {
 	b.createTopic("orders", 1)
 	c := newClient(t, b.addr, kgo.MetadataMinAge(50*time.Millisecond))
 	topicID := func() (id [16]byte) {
-		eventually(b.ctx, t, "the broker responds", func() bool {
+		check(t, await.Poll(b.ctx, "the broker responds", func() error {
 			m, err := topicAt(b.ctx, c, "orders", false)
-			if err == nil {
-				id = m.Topics[0].TopicID
+			if err != nil {
+				return err
 			}
-			return id != [16]byte{}
-		})
+			if id = m.Topics[0].TopicID; id == [16]byte{} {
+				return fmt.Errorf("no topic id, error code %d", m.Topics[0].ErrorCode)
+			}
+			return nil
+		}))
 		return id
 	}
 	first := topicID()
@@ -48,7 +55,7 @@ func TestTopicIDs_SurviveFinalMovesOnly(t *testing.T) {
 			t.Fatalf("the running producer stored offset %d, want %d", r.Offset, offset)
 		}
 	}
-	b.crash()
+	b.Restart()
 	if topicID() != first {
 		t.Error("the topic id changed with a restart")
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // ownership records which member believes that it owns each partition.
@@ -46,9 +48,9 @@ func (o *ownership) join(b *broker, name string, opts ...kgo.Opt) *kgo.Client {
 }
 
 // await waits until a member owns n partitions, and returns how many it has given up.
-func (o *ownership) await(ctx context.Context, name string, n int) (revoked int) {
+func (o *ownership) await(name string, n int) (revoked int) {
 	o.t.Helper()
-	eventually(ctx, o.t, name+" has its share of the partitions", func() bool {
+	await.Equal(o.t, name+" has its share of the partitions", n, func() int {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		owned := 0
@@ -58,7 +60,7 @@ func (o *ownership) await(ctx context.Context, name string, n int) (revoked int)
 			}
 		}
 		revoked = o.revoked[name]
-		return owned == n
+		return owned
 	})
 	return revoked
 }
@@ -74,14 +76,14 @@ func TestRebalance_MovesPartitionsWithoutOverlap(t *testing.T) {
 			b, o := startBroker(t, nil), newOwnership(t)
 			b.createTopic("orders", 6)
 			o.join(b, "first", kgo.Balancers(c.balancer))
-			o.await(b.ctx, "first", 6)
+			o.await("first", 6)
 			second := o.join(b, "second", kgo.Balancers(c.balancer))
-			o.await(b.ctx, "second", 3)
-			if revoked := o.await(b.ctx, "first", 3); revoked != c.revoked {
+			o.await("second", 3)
+			if revoked := o.await("first", 3); revoked != c.revoked {
 				t.Errorf("the first member gave up %d partitions, want %d", revoked, c.revoked)
 			}
 			second.Close()
-			o.await(b.ctx, "first", 6)
+			o.await("first", 6)
 		})
 	}
 }
@@ -91,18 +93,18 @@ func TestRebalance_StaticMemberRestartsWithoutOne(t *testing.T) {
 	b, o := startBroker(t, nil), newOwnership(t)
 	b.createTopic("orders", 6)
 	join := func(name string) *kgo.Client {
-		return o.join(b, name, kgo.InstanceID(name), kgo.Balancers(kgo.RangeBalancer()), kgo.SessionTimeout(hangTimeout))
+		return o.join(b, name, kgo.InstanceID(name), kgo.Balancers(kgo.RangeBalancer()), kgo.SessionTimeout(await.Limit))
 	}
 	join("first")
-	o.await(b.ctx, "first", 6)
+	o.await("first", 6)
 	second := join("second")
-	o.await(b.ctx, "second", 3)
-	before := o.await(b.ctx, "first", 3)
+	o.await("second", 3)
+	before := o.await("first", 3)
 
 	second.Close()
 	second = join("second")
-	o.await(b.ctx, "second", 3)
-	if after := o.await(b.ctx, "first", 3); after != before {
+	o.await("second", 3)
+	if after := o.await("first", 3); after != before {
 		t.Errorf("the restart took %d partitions from the other member", after-before)
 	}
 
@@ -110,5 +112,5 @@ func TestRebalance_StaticMemberRestartsWithoutOne(t *testing.T) {
 	left, err := kadm.NewClient(newClient(t, b.addr)).LeaveGroup(b.ctx, kadm.LeaveGroup("billing").InstanceIDs("second"))
 	check(t, err)
 	check(t, left.Error())
-	o.await(b.ctx, "first", 6)
+	o.await("first", 6)
 }

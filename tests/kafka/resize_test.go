@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func (w *wire) deleteRecords(topic string, partition int32, offset int64) (start int64, code int16) {
@@ -84,7 +85,7 @@ func TestDeleteRecords_MovesTheStartIntoABatchForGood(t *testing.T) {
 	for range 2 {
 		wantOldest(b.ctx, t, b.addr, 0, 4)
 		wantOldest(b.ctx, t, b.addr, 1, 0)
-		b.crash()
+		b.Restart()
 	}
 	b.move()
 	wantOldest(b.ctx, t, b.addr, 0, 4)
@@ -105,7 +106,7 @@ func TestCreatePartitions_ARunningGroupReadsTheNewOnes(t *testing.T) {
 	b, o := startBroker(t, nil), newOwnership(t)
 	b.createTopic("orders", 2)
 	c := o.join(b, "first", kgo.MetadataMinAge(50*time.Millisecond), kgo.MetadataMaxAge(100*time.Millisecond))
-	o.await(b.ctx, "first", 2)
+	o.await("first", 2)
 	w := b.dial(t)
 	w.code(w.createPartitions("orders", 9, true), nil)
 	w.code(w.createPartitions("orders", 2, false), kerr.InvalidPartitions)
@@ -113,12 +114,12 @@ func TestCreatePartitions_ARunningGroupReadsTheNewOnes(t *testing.T) {
 	w.code(w.createPartitions("missing", 3, false), kerr.UnknownTopicOrPartition)
 	w.code(w.createPartitions("orders", 5, false), nil)
 	produceBatch(b.ctx, t, b.addr, 4, 1)
-	o.await(b.ctx, "first", 5)
+	o.await("first", 5)
 	records := c.PollRecords(b.ctx, 1).Records()
 	w.equal(records[0].Partition, int32(4))
 	check(t, c.CommitRecords(b.ctx, records...))
 
-	for _, restart := range []func(){b.crash, func() { b.move() }} {
+	for _, restart := range []func(){func() { b.Restart() }, func() { b.move() }} {
 		restart()
 		wantOldest(b.ctx, t, b.addr, 4, 0)
 		w = b.dial(t)
@@ -128,15 +129,11 @@ func TestCreatePartitions_ARunningGroupReadsTheNewOnes(t *testing.T) {
 
 func TestResize_ThroughAFollowerSurvivesTheLeader(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, hangTimeout)
-	cluster := startCluster(ctx, t)
-	leader, err := cluster.Leader(ctx)
-	check(t, err)
-	eventually(ctx, t, "the feature level is committed", func() bool {
-		return strings.Contains(cluster.Node(leader).Log(), "feature.finalized")
-	})
+	ctx := site.Context(t)
+	cluster := startCluster(t)
+	leader := cluster.Leader()
 	addrs, follower := cluster.KafkaAddrs(), (leader+1)%harness.ClusterSize
-	_, err = kadm.NewClient(newClient(t, addrs)).CreateTopic(ctx, 1, -1, nil, "orders")
+	_, err := kadm.NewClient(newClient(t, addrs)).CreateTopic(ctx, 1, -1, nil, "orders")
 	check(t, err)
 	w := dial(ctx, t, strings.Split(addrs, ",")[follower])
 	w.code(w.createPartitions("orders", 3, false), nil)
@@ -146,7 +143,6 @@ func TestResize_ThroughAFollowerSurvivesTheLeader(t *testing.T) {
 	w.equal(start, int64(7))
 
 	cluster.Node(leader).Kill()
-	_, err = cluster.Leader(ctx, follower, (leader+2)%harness.ClusterSize)
-	check(t, err)
+	cluster.Leader(follower, (leader+2)%harness.ClusterSize)
 	wantOldest(ctx, t, strings.Split(addrs, ",")[follower], 2, 7)
 }

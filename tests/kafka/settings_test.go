@@ -2,11 +2,12 @@ package kafka
 
 import (
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestTopicSettings_AreTheSameForKafkaAndTheCommandLine(t *testing.T) {
@@ -15,8 +16,8 @@ func TestTopicSettings_AreTheSameForKafkaAndTheCommandLine(t *testing.T) {
 	admin := kadm.NewClient(newClient(t, b.addr))
 	_, err := admin.CreateTopic(b.ctx, 1, -1, map[string]*string{"cleanup.policy": new("compact"), "retention.ms": new("-1")}, "t")
 	check(t, err)
-	update := exec.CommandContext(b.ctx, filepath.Join(binaries, "mortarmq"),
-		"topics", "update", "t", "--retention", "7d", "--kafka-config", "segment.ms=5", "--server", b.ClientAddr)
+	update := exec.CommandContext(b.ctx, site.Program(t, "mortarmq"),
+		"topics", "update", "t", "--retention", "7d", "--kafka-config", "segment.ms=5", "--server", b.Addrs())
 	if out, err := update.CombinedOutput(); err != nil || !strings.Contains(string(out), "retention removes nothing") {
 		t.Errorf("update: %v\n%s", err, out)
 	}

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"errors"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -10,18 +9,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestSpreadTopic_IsInvalidAndOtherTopicsWork(t *testing.T) {
 	t.Parallel()
-	ctx := patiently(t, hangTimeout)
-	groups, err := harness.StartGroups(ctx, harness.GroupsOptions{
-		Binary: filepath.Join(binaries, "mortard"), Dir: t.TempDir(), Count: 2, Kafka: true, Config: map[string]any{"journal_file_bytes": 8 << 20},
-	})
-	check(t, err)
-	defer groups.Close()
-	_, err = groups.Spread(ctx, "spread", 2) // the second group has only the route
+	ctx := site.Context(t)
+	groups := site.Start(t, site.Options{Groups: 2, Kafka: true}).Routes()
+	_, err := groups.Spread(ctx, "spread", 2) // the second group has only the route
 	check(t, err)
 	for _, g := range groups {
 		c := newClient(t, g.Broker.KafkaAddr)

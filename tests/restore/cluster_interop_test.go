@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // The timer store takes only messages that wait for longer than one retention check, hence the long delay.
@@ -18,12 +19,12 @@ func TestInteropRestoredCluster_DeliversFromTheTimerStore(t *testing.T) {
 	due := time.Now().Add(delay)
 	one.parkInTimerStore(delay)
 	one.cli("backup %s", backup)
-	one.stop()
+	one.Stop(0)
 	for node := range harness.ClusterSize {
 		three.restore(backup, node)
 	}
 	three.start(0, 1, 2)
-	k, err := dial(t, three.server).NewConsumer(bounded(t), "parked", "g", client.ConsumerOptions{})
+	k, err := dial(t, three.Addrs()).NewConsumer(site.Context(t), "parked", "g", client.ConsumerOptions{})
 	check(t, err)
 	for m := receive(t, k); string(m.Value) != "parked"; m = receive(t, k) {
 		_ = m.Ack() // it comes again if this fails
@@ -39,10 +40,10 @@ func TestInteropRestoredCluster_ContinuesOpenWork(t *testing.T) {
 	one, three, backup := newStandalone(t).start(), newCluster(t), t.TempDir()
 	st := writeState(one)
 	one.cli("backup %s", backup)
-	one.stop()
+	one.Stop(0)
 	for node := range harness.ClusterSize {
 		three.restore(backup, node)
 	}
 	three.start(0, 1, 2)
-	st.finish(&three.site)
+	st.finish(three)
 }

@@ -14,25 +14,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // A write stores a value in the topic "mixed". It returns nil if the broker has acknowledged that.
 type write func(ctx context.Context, value []byte) error
 
 // writers returns every way to store a message.
-func writers(t *testing.T, s *site, c *client.Client) map[string]write {
+func writers(t *testing.T, s *deployment, c *client.Client) map[string]write {
 	all := map[string]write{}
 	for _, d := range []protocol.Durability{protocol.DurabilityMemory, protocol.DurabilityLocal, protocol.DurabilityQuorum} {
-		p, err := c.NewProducer(bounded(t), "mixed", client.ProducerOptions{Durability: d})
+		p, err := c.NewProducer(site.Context(t), "mixed", client.ProducerOptions{Durability: d})
 		check(t, err)
 		all[fmt.Sprint(d)] = func(ctx context.Context, value []byte) error {
 			_, err := p.Send(ctx, client.Record{Value: value})
 			return err
 		}
 	}
-	tx, err := c.NewTxProducer(bounded(t), "mixed", "checkout", client.TxProducerOptions{CheckAfter: time.Hour})
+	tx, err := c.NewTxProducer(site.Context(t), "mixed", "checkout", client.TxProducerOptions{CheckAfter: time.Hour})
 	check(t, err)
 	all["transaction"] = func(ctx context.Context, value []byte) error {
 		h, err := tx.Prepare(ctx, client.Record{Value: value})
@@ -42,7 +44,7 @@ func writers(t *testing.T, s *site, c *client.Client) map[string]write {
 		return err
 	}
 	for name, options := range map[string][]kgo.Opt{"kafka-all": nil, "kafka-1": {kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck())}} {
-		k, err := kgo.NewClient(append(options, kgo.SeedBrokers(s.nodes()[0].KafkaAddr), kgo.ProducerLinger(0))...)
+		k, err := kgo.NewClient(append(options, kgo.SeedBrokers(s.Nodes[0].KafkaAddr), kgo.ProducerLinger(0))...)
 		check(t, err)
 		t.Cleanup(k.Close)
 		all[name] = func(ctx context.Context, value []byte) error {
@@ -68,10 +70,10 @@ func commitOffset(d *harness.Daemon, offset int64) bool {
 }
 
 // testFinalBackup writes in every way while the fence is set and the source is disturbed. The backup must have all that was acknowledged.
-func testFinalBackup(t *testing.T, s *site, disturb func()) {
+func testFinalBackup(t *testing.T, s *deployment, disturb func()) {
 	tr := startTraffic(t, s)
 	s.cli("topics create mixed --partitions 3")
-	c := dial(t, s.server)
+	c := dial(t, s.Addrs())
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var (
@@ -92,16 +94,16 @@ func testFinalBackup(t *testing.T, s *site, disturb func()) {
 			})
 		}
 	}
-	nodes := s.nodes()
+	nodes := s.Nodes
 	wg.Go(func() {
 		for n := int64(1); ctx.Err() == nil; n++ {
-			if commitOffset(nodes[int(n)%len(nodes)], n) {
+			if commitOffset(nodes[int(n)%len(nodes)].Daemon(), n) {
 				offset.Store(n)
 			}
 			time.Sleep(time.Millisecond)
 		}
 	})
-	harness.Eventually(t, patience, func() error {
+	await.Until(t, "every writer is acknowledged", func() error {
 		for kind := range kinds {
 			if _, ok := acknowledged.Load(kind); !ok || offset.Load() == 0 {
 				return fmt.Errorf("no acknowledgement for %s, or for a Kafka offset", kind)
@@ -122,8 +124,8 @@ func testFinalBackup(t *testing.T, s *site, disturb func()) {
 
 	verifyRestored(t, backup, tr.snapshot(), tr.snapshot())
 	target := newStandalone(t)
-	restore(t, backup, target.options.DataDir)
-	for _, m := range readAll(t, dial(t, target.start().server), "mixed") {
+	restore(t, backup, target.Nodes[0].DataDir)
+	for _, m := range readAll(t, dial(t, target.start().Addrs()), "mixed") {
 		acknowledged.Delete(string(m.Value))
 	}
 	for value, isMessage := range acknowledged.Range {
@@ -131,7 +133,7 @@ func testFinalBackup(t *testing.T, s *site, disturb func()) {
 			t.Errorf("%q was acknowledged, but is not in the final backup", value)
 		}
 	}
-	resp, err := kafkaRequest(target.daemon, &kmsg.OffsetFetchRequest{Version: 1, Group: "kafka", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "mixed", Partitions: []int32{0}}}})
+	resp, err := kafkaRequest(target.Broker(), &kmsg.OffsetFetchRequest{Version: 1, Group: "kafka", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "mixed", Partitions: []int32{0}}}})
 	check(t, err)
 	if got := resp.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got < offset.Load() {
 		t.Errorf("the Kafka offset %d was acknowledged, but the final backup has %d", offset.Load(), got)
@@ -139,21 +141,22 @@ func testFinalBackup(t *testing.T, s *site, disturb func()) {
 }
 
 func TestInteropFinalBackup_HasAllThatAStandaloneBrokerAcknowledged(t *testing.T) {
+	t.Parallel()
 	s := newStandalone(t).start()
-	testFinalBackup(t, &s.site, func() {
+	testFinalBackup(t, s, func() {
 		time.Sleep(200 * time.Millisecond) // lets late acknowledgements arrive
-		s.daemon.Kill()
+		s.Kill()
 		s.start()
 	})
 }
 
 func TestInteropFinalBackup_HasAllThatAClusterAcknowledged(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
-	check(t, c.Start(bounded(t)))
-	testFinalBackup(t, &c.site, func() {
+	c.Start()
+	testFinalBackup(t, c, func() {
 		time.Sleep(200 * time.Millisecond) // lets late acknowledgements arrive
-		leader, err := c.Leader(bounded(t))
-		check(t, err)
+		leader := c.Leader()
 		c.Node(leader).Kill()
 		c.start(leader)
 	})

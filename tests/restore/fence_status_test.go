@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 func TestFence_ShowsInStatusWhileTheBrokerStaysHealthy(t *testing.T) {
@@ -15,13 +15,13 @@ func TestFence_ShowsInStatusWhileTheBrokerStaysHealthy(t *testing.T) {
 	want := func(fenced bool) {
 		t.Helper()
 		for _, command := range []string{"broker", "cluster"} {
-			_, stderr := run(t, 0, command, "status", "--server", s.server, "--admin", s.admin, "--timeout", "1m")
+			_, stderr := run(t, 0, command, "status", "--server", s.Addrs(), "--admin", s.AdminAddrs(), "--timeout", "1m")
 			if strings.Contains(stderr, "mortarmq backup unfence") != fenced {
 				t.Errorf("fenced: %v, but %s status warns %q", fenced, command, stderr)
 			}
 		}
-		harness.Eventually(t, patience, func() error {
-			if ok, state, err := s.daemon.Health(); err != nil {
+		await.Until(t, "/healthz shows the fence", func() error {
+			if ok, state, err := s.Broker().Health(); err != nil {
 				return err
 			} else if !ok || strings.Contains(state, "fenced") != fenced {
 				return fmt.Errorf("fenced: %v, but /healthz reports %v, %q", fenced, ok, state)

@@ -1,55 +1,32 @@
 package restore
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// mortard and mortarmq are the binaries, built once.
-var mortard, mortarmq string
+func TestMain(m *testing.M) { site.Main(m) }
 
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq, Race: harness.Race})
-}
-
-// patience turns a hang into a failure. No test asserts on speed.
-const patience = 3 * time.Minute
-
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = harness.Check
 
 // run runs mortarmq and returns what it wrote; the exit code must be code.
 func run(t *testing.T, code int, args ...string) (stdout, stderr string) {
 	t.Helper()
-	var out, errs strings.Builder
-	cmd := exec.CommandContext(bounded(t), mortarmq, append([]string{"--timeout=2m"}, args...)...)
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	if err := cmd.Run(); cmd.ProcessState.ExitCode() != code {
-		t.Fatalf("%s: %v, want exit code %d\n%s%s", cmd, err, code, &out, &errs)
+	stdout, stderr, got := site.Run(t, "", site.Program(t, "mortarmq"), append([]string{"--timeout=2m"}, args...)...)
+	if got != code {
+		t.Fatalf("mortarmq %q: exit code %d, want %d\n%s%s", args, got, code, stdout, stderr)
 	}
-	return out.String(), errs.String()
+	return stdout, stderr
 }
 
 func wantText(t *testing.T, got string, want ...string) {
@@ -88,81 +65,47 @@ func refused(t *testing.T, backup, dataDir string, flags ...string) string {
 
 // config has small files that roll over during a test.
 func config() map[string]any {
-	return map[string]any{"shards": 2, "journal_file_bytes": 4 << 20, "segment_max_bytes": 64 << 10}
+	return map[string]any{"shards": 2, "segment_max_bytes": 64 << 10}
 }
 
-// site is a standalone broker or a cluster.
-type site struct {
-	t             *testing.T
-	server, admin string
-	nodes         func() []*harness.Daemon
+// deployment is a standalone broker or a cluster. It is created stopped, so that a test can restore into it.
+type deployment struct {
+	*site.Fixture
+	t *testing.T
 }
 
-// standalone is a broker that keeps its addresses when it restarts.
-type standalone struct {
-	site
-	options harness.Options
-	daemon  *harness.Daemon
+func prepare(t *testing.T, nodes int) *deployment {
+	return &deployment{site.Prepare(t, site.Options{Nodes: nodes, Config: config(), Kafka: true}), t}
 }
 
-func newStandalone(t *testing.T) *standalone {
-	s := &standalone{site: site{t: t, server: harness.LastingAddr(), admin: harness.LastingAddr()}}
-	s.nodes = func() []*harness.Daemon { return []*harness.Daemon{s.daemon} }
-	s.options = harness.Options{
-		Binary: mortard, DataDir: filepath.Join(t.TempDir(), "data"), Config: config(), ClientAddr: s.server, AdminAddr: s.admin, Kafka: true,
-	}
-	return s
-}
+func newStandalone(t *testing.T) *deployment { return prepare(t, 1) }
 
-func (s *standalone) start() *standalone {
+func newCluster(t *testing.T) *deployment { return prepare(t, harness.ClusterSize) }
+
+func (s *deployment) restore(backup string, node int, flags ...string) restored {
 	s.t.Helper()
-	d, err := harness.Start(bounded(s.t), s.options)
-	check(s.t, err)
-	s.t.Cleanup(d.Kill)
-	s.daemon = d
+	return restore(s.t, backup, s.Nodes[node].DataDir, append(flags, "--node-id", strconv.Itoa(node))...)
+}
+
+// start launches these nodes, or all, and waits until every node is healthy.
+func (s *deployment) start(nodes ...int) *deployment {
+	s.t.Helper()
+	s.Launch(nodes...)
+	s.AwaitHealthy()
 	return s
-}
-
-func (s *standalone) stop() { check(s.t, s.daemon.Stop(harness.DefaultStopTimeout)) }
-
-type cluster struct {
-	site
-	*harness.Cluster
-}
-
-func newCluster(t *testing.T) *cluster {
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: config(), Kafka: true})
-	check(t, err)
-	t.Cleanup(func() { c.EndScenario(t) })
-	nodes := func() []*harness.Daemon { return []*harness.Daemon{c.Node(0), c.Node(1), c.Node(2)} }
-	return &cluster{site{t, c.Addrs(), c.AdminAddrs(), nodes}, c}
-}
-
-func (c *cluster) restore(backup string, node int, flags ...string) restored {
-	c.t.Helper()
-	return restore(c.t, backup, c.DataDir(node), append(flags, "--node-id", strconv.Itoa(node))...)
-}
-
-// start launches these nodes and waits until all three are healthy.
-func (c *cluster) start(nodes ...int) {
-	c.t.Helper()
-	for _, i := range nodes {
-		check(c.t, c.Launch(i))
-	}
-	check(c.t, c.AwaitHealthy(bounded(c.t)))
 }
 
 // log returns everything that a node has logged in all its lives.
-func (c *cluster) log(node int) string {
-	text, err := os.ReadFile(c.DataDir(node) + ".log")
-	check(c.t, err)
+func (s *deployment) log(node int) string {
+	text, err := os.ReadFile(s.Nodes[node].DataDir + ".log")
+	check(s.t, err)
 	return string(text)
 }
 
-func (c *cluster) awaitLog(node int, text string) {
-	c.t.Helper()
-	harness.Eventually(c.t, patience, func() error {
-		if log := c.log(node); !strings.Contains(log, text) {
+func (s *deployment) awaitLog(node int, text string) {
+	s.t.Helper()
+	await.Until(s.t, "the line is logged", func() error {
+		if log := s.log(node); !strings.Contains(log, text) {
 			return fmt.Errorf("node %d has not logged %q:\n%s", node, text, log)
 		}
 		return nil
@@ -170,25 +113,23 @@ func (c *cluster) awaitLog(node int, text string) {
 }
 
 // cli runs a command, which is split at spaces, and returns its output.
-func (s *site) cli(format string, args ...any) string {
+func (s *deployment) cli(format string, args ...any) string {
 	s.t.Helper()
-	out, _ := run(s.t, 0, append(strings.Fields(fmt.Sprintf(format, args...)), "--server", s.server, "--admin", s.admin)...)
+	out, _ := run(s.t, 0, append(strings.Fields(fmt.Sprintf(format, args...)), "--server", s.Addrs(), "--admin", s.AdminAddrs())...)
 	return out
 }
 
 func dial(t *testing.T, addrs string) *client.Client {
 	t.Helper()
-	c, err := client.Dial(bounded(t), addrs, client.WithLogger(slog.New(slog.DiscardHandler)), client.WithBackoff(20*time.Millisecond, 200*time.Millisecond))
-	check(t, err)
-	t.Cleanup(func() { c.Close() })
-	return c
+	return site.Dial(t, addrs, client.WithBackoff(20*time.Millisecond, 200*time.Millisecond))
 }
 
 // onAnyNode retries attempt on every node until it succeeds on one.
-func (s *site) onAnyNode(attempt func(*harness.Daemon) error) {
+func (s *deployment) onAnyNode(attempt func(*harness.Daemon) error) {
 	s.t.Helper()
-	harness.Eventually(s.t, patience, func() (err error) {
-		for _, d := range s.nodes() {
+	await.Until(s.t, "one node passes", func() (err error) {
+		for id := range s.Nodes {
+			d := s.Node(id)
 			if err = attempt(d); err == nil {
 				break
 			}

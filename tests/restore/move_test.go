@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // load is an idempotent producer that publishes numbered messages to one topic until it is stopped.
@@ -25,7 +27,7 @@ type load struct {
 func startLoad(t *testing.T, addrs string) *load {
 	l := &load{t: t, done: make(chan error, 1)}
 	ctx := t.Context()
-	p, err := dial(t, addrs).NewProducer(bounded(t), "orders", client.ProducerOptions{DeliveryTimeout: patience})
+	p, err := dial(t, addrs).NewProducer(site.Context(t), "orders", client.ProducerOptions{DeliveryTimeout: await.Limit})
 	check(t, err)
 	go func() {
 		for n := 0; !l.stopped.Load(); time.Sleep(2 * time.Millisecond) {
@@ -50,7 +52,7 @@ func startLoad(t *testing.T, addrs string) *load {
 func (l *load) awaitProgress() {
 	l.t.Helper()
 	want := l.acked.Load() + 64
-	harness.Eventually(l.t, patience, func() error {
+	await.Until(l.t, "the producer makes progress", func() error {
 		select {
 		case err := <-l.done:
 			l.t.Fatalf("the producer failed: %v", err)
@@ -70,9 +72,9 @@ func (l *load) stop() {
 }
 
 // verify checks that the site has each message once, in order per key, and all under one producer id.
-func (l *load) verify(s *site) {
+func (l *load) verify(s *deployment) {
 	l.t.Helper()
-	all := readAll(l.t, dial(l.t, s.server), "orders")
+	all := readAll(l.t, dial(l.t, s.Addrs()), "orders")
 	if int64(len(all)) != l.acked.Load() {
 		l.t.Fatalf("%d messages are stored, but %d were acknowledged", len(all), l.acked.Load())
 	}
@@ -91,8 +93,8 @@ func TestMove_FromOneNodeToThreeAndBack(t *testing.T) {
 	one, three, backup := newStandalone(t).start(), newCluster(t), t.TempDir()
 	one.cli("topics create orders --partitions 4")
 	st := writeState(one)
-	check(t, st.worker.Close(bounded(t))) // or finish would wait for its session to expire
-	producer := startLoad(t, one.server+","+three.server)
+	check(t, st.worker.Close(site.Context(t))) // or finish would wait for its session to expire
+	producer := startLoad(t, one.Addrs()+","+three.Addrs())
 	producer.awaitProgress()
 
 	one.cli("backup %s", backup)
@@ -112,27 +114,26 @@ func TestMove_FromOneNodeToThreeAndBack(t *testing.T) {
 	if len(ids) != 1 {
 		t.Fatalf("got the cluster ids %v, want one", ids)
 	}
-	run(t, 0, "dump", "--check", three.DataDir(0))
+	run(t, 0, "dump", "--check", three.Nodes[0].DataDir)
 	three.start(0, 1, 2)
 	producer.awaitProgress() // it has left the fenced broker by itself
-	one.stop()
-	st.verify(&three.site)
+	one.Stop(0)
+	st.verify(three)
 	wantText(t, three.log(0)+three.log(1)+three.log(2), "event=cluster.restored")
 
 	// The leader fails and is replaced by an empty node. Then a second node is replaced, so that most copies come from a catch-up.
-	leader, err := three.Leader(bounded(t))
-	check(t, err)
+	leader := three.Leader()
 	for _, node := range []int{leader, (leader + 1) % harness.ClusterSize} {
 		three.Node(node).Kill()
 		producer.awaitProgress()
-		check(t, os.RemoveAll(three.DataDir(node)))
+		check(t, os.RemoveAll(three.Nodes[node].DataDir))
 		three.start(node)
 	}
 	three.Node((leader + 2) % harness.ClusterSize).Kill()
 	producer.awaitProgress()
 	producer.stop()
-	producer.verify(&three.site)
-	st.verify(&three.site)
+	producer.verify(three)
+	st.verify(three)
 	for node := range harness.ClusterSize {
 		if log := three.log(node); strings.Contains(log, "quarantine") {
 			t.Errorf("node %d took its data for damaged:\n%s", node, log)
@@ -141,11 +142,11 @@ func TestMove_FromOneNodeToThreeAndBack(t *testing.T) {
 
 	back, backup := newStandalone(t), t.TempDir()
 	three.cli("backup %s --final", backup)
-	restore(t, backup, back.options.DataDir)
-	back.start().daemon.Kill() // the second start recovers what the first one has added
-	producer.verify(&back.start().site)
-	st.verify(&back.site)
-	st.finish(&back.site)
-	back.stop()
-	run(t, 0, "dump", "--check", back.options.DataDir)
+	restore(t, backup, back.Nodes[0].DataDir)
+	back.start().Kill() // the second start recovers what the first one has added
+	producer.verify(back.start())
+	st.verify(back)
+	st.finish(back)
+	back.Stop(0)
+	run(t, 0, "dump", "--check", back.Nodes[0].DataDir)
 }

@@ -6,28 +6,30 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // replace stops the broker and starts a restored copy at its addresses. Clients get there only after it has stored values.
-func (s *standalone) replace(backup string, values ...string) {
-	s.stop()
+func (s *deployment) replace(backup string, values ...string) {
+	s.Stop(0)
 	aside := newStandalone(s.t)
-	restore(s.t, backup, aside.options.DataDir)
+	restore(s.t, backup, aside.Nodes[0].DataDir)
 	aside.start()
 	for _, value := range values {
 		aside.cli("pub orders %s", value)
 	}
-	aside.stop()
-	s.options.DataDir = aside.options.DataDir
+	aside.Stop(0)
+	s.Nodes[0].DataDir = aside.Nodes[0].DataDir
 	s.start()
 }
 
 func TestRestore_EndsOnlyReadersThatWouldSkipMessages(t *testing.T) {
 	t.Parallel()
 	s, backup := newStandalone(t).start(), filepath.Join(t.TempDir(), "backup")
-	c := dial(t, s.server)
+	c := dial(t, s.Addrs())
 	open := func(topic string, from client.ResetTarget) *client.Reader {
-		r, err := c.NewReader(bounded(t), topic, client.ReaderOptions{From: from})
+		r, err := c.NewReader(site.Context(t), topic, client.ReaderOptions{From: from})
 		check(t, err)
 		t.Cleanup(func() { r.Close() })
 		return r
@@ -35,7 +37,7 @@ func TestRestore_EndsOnlyReadersThatWouldSkipMessages(t *testing.T) {
 	expect := func(r *client.Reader, values ...string) {
 		t.Helper()
 		for _, want := range values {
-			if m, err := r.Next(bounded(t)); err != nil || string(m.Value) != want {
+			if m, err := r.Next(site.Context(t)); err != nil || string(m.Value) != want {
 				t.Fatalf("read %q and %v, want %q", m.Value, err, want)
 			}
 		}
@@ -46,14 +48,14 @@ func TestRestore_EndsOnlyReadersThatWouldSkipMessages(t *testing.T) {
 	}
 	s.cli("groups create billing --topic orders")
 	s.cli("backup %s", backup)
-	producer, err := c.NewProducer(bounded(t), "orders", client.ProducerOptions{DeliveryTimeout: patience})
+	producer, err := c.NewProducer(site.Context(t), "orders", client.ProducerOptions{DeliveryTimeout: await.Limit})
 	check(t, err)
 	send := func(value string) {
-		_, err := producer.SendAsync(bounded(t), client.Record{Value: []byte(value)}).Wait(bounded(t))
+		_, err := producer.SendAsync(site.Context(t), client.Record{Value: []byte(value)}).Wait(site.Context(t))
 		check(t, err)
 	}
 	send("lost")
-	consumer, err := c.NewConsumer(bounded(t), "orders", "billing", client.ConsumerOptions{})
+	consumer, err := c.NewConsumer(site.Context(t), "orders", "billing", client.ConsumerOptions{})
 	check(t, err)
 	// consume acknowledges messages until it has seen all of values. After a reconnect any may come again.
 	consume := func(values ...string) {
@@ -64,7 +66,7 @@ func TestRestore_EndsOnlyReadersThatWouldSkipMessages(t *testing.T) {
 		for len(missing) > 0 {
 			m := receive(t, consumer)
 			delete(missing, string(m.Value))
-			_ = m.AckSync(bounded(t))
+			_ = m.AckSync(site.Context(t))
 		}
 	}
 	consume("kept", "lost")
@@ -74,7 +76,7 @@ func TestRestore_EndsOnlyReadersThatWouldSkipMessages(t *testing.T) {
 
 	s.replace(backup, "reused", "next")
 	for name, r := range map[string]*client.Reader{"passed": passed, "idle": idle} {
-		if m, err := r.Next(bounded(t)); !errors.Is(err, client.ErrRestored) {
+		if m, err := r.Next(site.Context(t)); !errors.Is(err, client.ErrRestored) {
 			t.Errorf("%s: got %q and %v, want ErrRestored", name, m.Value, err)
 		}
 	}

@@ -13,11 +13,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // smallBackup returns a running broker with one message in each of two topics, and a backup of it.
-func smallBackup(t *testing.T) (*standalone, string) {
+func smallBackup(t *testing.T) (*deployment, string) {
 	s, backup := newStandalone(t).start(), t.TempDir()
 	for _, topic := range []string{"a", "b"} {
 		s.cli("topics create %s --partitions 1", topic)
@@ -56,10 +58,10 @@ func wantUntouched(t *testing.T, backup, dataDir, message string) {
 	}
 }
 
-func (s *site) wantValues(topic string, want ...string) {
+func (s *deployment) wantValues(topic string, want ...string) {
 	s.t.Helper()
 	var got []string
-	for _, m := range readAll(s.t, dial(s.t, s.server), topic) {
+	for _, m := range readAll(s.t, dial(s.t, s.Addrs()), topic) {
 		got = append(got, string(m.Value))
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
@@ -73,10 +75,10 @@ func TestRestore_NeverOverwritesData(t *testing.T) {
 	older := copyOf(t, backup)
 	source.cli("pub a second")
 	source.cli("backup %s", backup)
-	wantText(t, refused(t, backup, source.options.DataDir), "is in use")
-	source.stop()
-	wantUntouched(t, backup, source.options.DataDir, "is not empty")
-	link := filepath.Join(filepath.Dir(source.options.DataDir), "link")
+	wantText(t, refused(t, backup, source.Nodes[0].DataDir), "is in use")
+	source.Stop(0)
+	wantUntouched(t, backup, source.Nodes[0].DataDir, "is not empty")
+	link := filepath.Join(filepath.Dir(source.Nodes[0].DataDir), "link")
 	elsewhere := filepath.Join(t.TempDir(), "elsewhere")
 	check(t, errors.Join(os.Mkdir(elsewhere, 0o750), os.Mkdir(filepath.Join(elsewhere, "../data"), 0o750), os.Symlink(elsewhere, link)))
 	wantText(t, refused(t, backup, link+"/../data"), "is not empty") // empty for the kernel, but the source for filepath.Join
@@ -86,13 +88,13 @@ func TestRestore_NeverOverwritesData(t *testing.T) {
 	}
 
 	target := newStandalone(t)
-	dir := target.options.DataDir
+	dir := target.Nodes[0].DataDir
 	check(t, os.MkdirAll(filepath.Join(dir, "shard-1", "lost+found"), 0o750)) // as on a mounted device
 	restore(t, backup, dir)
 	wantUntouched(t, older, dir, "from a newer backup")
 	_, foreign := smallBackup(t)
 	wantUntouched(t, foreign, dir, "another broker")
-	target.start().daemon.Kill()
+	target.start().Kill()
 	wantUntouched(t, backup, dir, "a broker has run")
 	target.start().wantValues("a", "first", "second")
 }
@@ -104,7 +106,7 @@ func TestRestore_ExtendsItsOwnDirectory(t *testing.T) {
 	source.cli("pub c purged")
 	source.cli("backup %s", backup)
 	target := newStandalone(t)
-	dir := target.options.DataDir
+	dir := target.Nodes[0].DataDir
 	restore(t, backup, dir, "--node-id=1") // the mode may still change
 	for _, command := range []string{"pub a second", "topics delete b", "topics create b --partitions 1", "pub b new", "topics purge c --yes"} {
 		source.cli("%s", command)
@@ -132,7 +134,7 @@ func TestRestore_NamesADamagedFileAndCanBeRepeated(t *testing.T) {
 	files, _ := filepath.Glob(filepath.Join(backup, "topics/2-*/0/*.rec"))
 	snapshots, _ := filepath.Glob(filepath.Join(backup, "state/*.bin"))
 	target := newStandalone(t)
-	dir := target.options.DataDir
+	dir := target.Nodes[0].DataDir
 	for _, path := range []string{filepath.Join(backup, "manifest.json"), snapshots[0], files[0]} {
 		intact, err := os.ReadFile(path)
 		check(t, err)
@@ -148,16 +150,16 @@ func TestRestore_NamesADamagedFileAndCanBeRepeated(t *testing.T) {
 	}
 
 	const interrupted = "a restore into the data directory was interrupted"
-	_, err := harness.Start(bounded(t), target.options)
+	_, err := harness.Start(site.Context(t), target.Nodes[0].Options)
 	if failure := (*harness.StartError)(nil); !errors.As(err, &failure) || !strings.Contains(failure.Log, interrupted) {
 		t.Errorf("a standalone broker on the incomplete directory: %v", err)
 	}
 	c := newCluster(t)
-	check(t, os.Rename(dir, c.DataDir(0)))
-	check(t, c.Launch(0))
-	check(t, c.Node(0).AwaitExit(patience))
+	check(t, os.Rename(dir, c.Nodes[0].DataDir))
+	c.Launch(0)
+	check(t, c.Node(0).AwaitExit(await.Limit))
 	wantText(t, c.log(0), interrupted)
-	check(t, os.Rename(c.DataDir(0), dir))
+	check(t, os.Rename(c.Nodes[0].DataDir, dir))
 
 	restore(t, backup, dir)
 	target.start().wantValues("b", "first")
@@ -168,11 +170,11 @@ func TestRestore_SurvivesBeingKilled(t *testing.T) {
 	_, backup := smallBackup(t)
 	// Each run is killed as soon as it has created a file of a later step, unless it finishes first.
 	target := newStandalone(t)
-	dir := target.options.DataDir
+	dir := target.Nodes[0].DataDir
 	for _, step := range []string{"LOCK", "layout.json", "restore.json", "topics/2/0", "journal/0/mark", "journal/0/partitions.mmck", "shard-1/ledger"} {
-		cmd := exec.CommandContext(bounded(t), mortarmq, restoreArgs(backup, dir)...)
+		cmd := exec.CommandContext(site.Context(t), site.Program(t, "mortarmq"), restoreArgs(backup, dir)...)
 		check(t, cmd.Start())
-		for ctx := bounded(t); ctx.Err() == nil; time.Sleep(100 * time.Microsecond) {
+		for ctx := site.Context(t); ctx.Err() == nil; time.Sleep(100 * time.Microsecond) {
 			if _, err := os.Stat(filepath.Join(dir, step)); err == nil {
 				break
 			}
@@ -217,15 +219,15 @@ func TestRestoredNodes_RefuseOtherIncrementsAndTheirSource(t *testing.T) {
 	c.restore(backup, 0)
 	c.restore(backup, 1)
 	for node := range harness.ClusterSize {
-		check(t, c.Launch(node))
+		c.Launch(node)
 	}
 	c.awaitLog(0, refusal)
 	c.awaitLog(2, refusal)
 	replace := func(node int, backup string) {
 		c.Node(node).Kill()
-		check(t, errors.Join(os.RemoveAll(c.DataDir(node)), os.Remove(c.DataDir(node)+".log")))
+		check(t, errors.Join(os.RemoveAll(c.Nodes[node].DataDir), os.Remove(c.Nodes[node].DataDir+".log")))
 		c.restore(backup, node)
-		check(t, c.Launch(node))
+		c.Launch(node)
 	}
 	replace(2, backup)
 	c.start()

@@ -10,7 +10,7 @@ func TestRestore_KeepsItsSegmentsWhenALaterStepFails(t *testing.T) {
 	t.Parallel()
 	_, backup := smallBackup(t)
 	target := newStandalone(t)
-	dir := target.options.DataDir
+	dir := target.Nodes[0].DataDir
 	obstacle := filepath.Join(dir, "journal/0/partitions.mmck")
 	check(t, os.MkdirAll(obstacle, 0o750))
 	wantText(t, refused(t, backup, dir), obstacle, "incomplete")

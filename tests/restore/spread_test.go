@@ -9,21 +9,20 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestRestoredGroup_ServesItsShareOnceTheRouteNamesIt(t *testing.T) {
 	t.Parallel()
-	groups, err := harness.StartGroups(bounded(t), harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 2, Config: config()})
-	check(t, err)
-	t.Cleanup(groups.Close)
-	route, err := groups.Spread(bounded(t), "spread", 1, 1)
+	groups := site.Start(t, site.Options{Groups: 2, Config: config()}).Routes()
+	route, err := groups.Spread(site.Context(t), "spread", 1, 1)
 	check(t, err)
 	g := groups[1]
 	var topic protocol.DeclareResult
 	pub := func(c *harness.Conn, producerSeq uint64) (protocol.PubResult, error) {
 		return c.Publish(&protocol.Pub{TopicID: topic.TopicID, ProducerID: 7, ProducerSeq: producerSeq, Value: []byte("x")})
 	}
-	check(t, g.Do(bounded(t), func(c *harness.Conn) (err error) {
+	check(t, g.Do(site.Context(t), func(c *harness.Conn) (err error) {
 		if topic, err = c.Declare("spread", 1); err == nil {
 			_, err = pub(c, 1)
 		}
@@ -33,22 +32,22 @@ func TestRestoredGroup_ServesItsShareOnceTheRouteNamesIt(t *testing.T) {
 	backup, target := t.TempDir(), newStandalone(t)
 	run(t, 0, "backup", backup, "--final", "--server", g.Addr())
 	g.Kill()
-	id := restore(t, backup, target.options.DataDir).ClusterID
+	id := restore(t, backup, target.Nodes[0].DataDir).ClusterID
 	target.start()
-	conn, err := harness.DialRoutes(target.server, "restore")
+	conn, err := harness.DialRoutes(target.Addrs(), "restore")
 	check(t, err)
 	defer conn.Close()
 	_, err = pub(conn, 2)
 	wantText(t, fmt.Sprint(err), "restored from a backup")
-	_, err = dial(t, target.server).PurgeTopic(bounded(t), "spread", client.PurgeOptions{})
+	_, err = dial(t, target.Addrs()).PurgeTopic(site.Context(t), "spread", client.PurgeOptions{})
 	wantText(t, fmt.Sprint(err), "lead to the original deployment")
 
 	_, err = hex.Decode(g.ClusterID[:], []byte(id))
 	check(t, err)
-	g.Addrs = []string{target.server}
+	g.Addrs = []string{target.Addrs()}
 	route.Epoch, route.Shares[1] = route.Epoch+1, g.Share(1)
-	check(t, groups.SetRoute(bounded(t), route, nil))
-	check(t, g.Do(bounded(t), func(c *harness.Conn) error {
+	check(t, groups.SetRoute(site.Context(t), route, nil))
+	check(t, g.Do(site.Context(t), func(c *harness.Conn) error {
 		r, err := pub(c, 2)
 		if err == nil && r.Sequence != 2 {
 			t.Errorf("the share continues with %+v, want sequence 2", r)
@@ -59,10 +58,8 @@ func TestRestoredGroup_ServesItsShareOnceTheRouteNamesIt(t *testing.T) {
 
 func TestRestoredGroup_EndsReaders(t *testing.T) {
 	t.Parallel()
-	groups, err := harness.StartGroups(bounded(t), harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 2, Config: config()})
-	check(t, err)
-	t.Cleanup(groups.Close)
-	route, err := groups.Spread(bounded(t), "spread", 1, 1)
+	groups := site.Start(t, site.Options{Groups: 2, Config: config()}).Routes()
+	route, err := groups.Spread(site.Context(t), "spread", 1, 1)
 	check(t, err)
 	g, backup, target := groups[1], t.TempDir(), newStandalone(t)
 	publish := func(value string) {
@@ -70,25 +67,25 @@ func TestRestoredGroup_EndsReaders(t *testing.T) {
 	}
 	run(t, 0, "backup", backup, "--server", g.Addr())
 	publish("after the backup")
-	reader, err := dial(t, groups[0].Addr()).NewReader(bounded(t), "spread", client.ReaderOptions{})
+	reader, err := dial(t, groups[0].Addr()).NewReader(site.Context(t), "spread", client.ReaderOptions{})
 	check(t, err)
 	defer reader.Close()
-	_, err = reader.Next(bounded(t))
+	_, err = reader.Next(site.Context(t))
 	check(t, err)
 
 	g.Kill()
-	id := restore(t, backup, target.options.DataDir).ClusterID
+	id := restore(t, backup, target.Nodes[0].DataDir).ClusterID
 	target.start()
-	g.Addrs = []string{target.server}
+	g.Addrs = []string{target.Addrs()}
 	_, err = hex.Decode(g.ClusterID[:], []byte(id))
 	check(t, err)
 
 	route.Epoch, route.Shares[1] = route.Epoch+1, g.Share(1)
-	check(t, groups.SetRoute(bounded(t), route, nil))
+	check(t, groups.SetRoute(site.Context(t), route, nil))
 	publish("reuses sequence 1")
 	publish("sequence 2")
 	var share *client.ShareError
-	if m, err := reader.Next(bounded(t)); !errors.Is(err, client.ErrRestored) || !errors.As(err, &share) || share.Group != "g1" {
+	if m, err := reader.Next(site.Context(t)); !errors.Is(err, client.ErrRestored) || !errors.As(err, &share) || share.Group != "g1" {
 		t.Errorf("got %q and %v, want ErrRestored from g1", m.Value, err)
 	}
 }

@@ -17,8 +17,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const (
@@ -39,8 +41,8 @@ type state struct {
 	described          string
 }
 
-func writeState(source *standalone) *state {
-	s, t := &source.site, source.t
+func writeState(source *deployment) *state {
+	s, t := source, source.t
 	st := &state{t: t}
 	source.parkInTimerStore(time.Hour)
 	for _, command := range []string{
@@ -50,34 +52,34 @@ func writeState(source *standalone) *state {
 	} {
 		s.cli("%s", command)
 	}
-	c := dial(t, s.server)
+	c := dial(t, s.Addrs())
 	var err error
-	st.jobs, err = c.Lookup(bounded(t), "jobs")
+	st.jobs, err = c.Lookup(site.Context(t), "jobs")
 	check(t, err)
 	st.publishJobs(s, false)
-	k, err := c.NewConsumer(bounded(t), "jobs", "workers", client.ConsumerOptions{})
+	k, err := c.NewConsumer(site.Context(t), "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)
 	st.worker = k
 	acked := receive(t, k)
 	for m := receive(t, k); m.Attempt < 3; m = receive(t, k) {
 		check(t, m.Nack(map[uint64]protocol.NackReason{rejectedJob: protocol.NackReject, retriedJob: protocol.NackRetryLater}[m.Sequence]))
 	}
-	check(t, acked.AckSync(bounded(t))) // last, because it shows that the NACKs are durable
+	check(t, acked.AckSync(site.Context(t))) // last, because it shows that the NACKs are durable
 	s.awaitGroup("jobs", "workers", 1, 1)
 
 	publish(t, c, "later", manyDelayed, client.Record{Value: []byte("later"), Delay: time.Hour})
 	publish(t, c, "later", 1, client.Record{Value: []byte("now")})
 	wantText(t, s.cli("sub later --group timers --count 1"), "now")
 	publish(t, c, "purged", purged, client.Record{Value: []byte("gone")})
-	_, err = c.PurgeTopic(bounded(t), "purged", client.PurgeOptions{})
+	_, err = c.PurgeTopic(site.Context(t), "purged", client.PurgeOptions{})
 	check(t, err)
 
 	tx := txProducer(t, c)
-	st.committed, err = tx.Prepare(bounded(t), client.Record{Value: []byte("committed")})
+	st.committed, err = tx.Prepare(site.Context(t), client.Record{Value: []byte("committed")})
 	check(t, err)
-	_, err = tx.Commit(bounded(t), st.committed)
+	_, err = tx.Commit(site.Context(t), st.committed)
 	check(t, err)
-	st.pending, err = tx.Prepare(bounded(t), client.Record{Value: []byte("pending")})
+	st.pending, err = tx.Prepare(site.Context(t), client.Record{Value: []byte("pending")})
 	check(t, err)
 
 	s.onAnyNode(func(d *harness.Daemon) error {
@@ -94,15 +96,15 @@ func writeState(source *standalone) *state {
 }
 
 // parkInTimerStore publishes a delayed message to a new topic and has retention remove its segment.
-func (s *standalone) parkInTimerStore(delay time.Duration) {
+func (s *deployment) parkInTimerStore(delay time.Duration) {
 	s.cli("topics create parked --partitions 1")
-	c := dial(s.t, s.server)
+	c := dial(s.t, s.Addrs())
 	publish(s.t, c, "parked", 1, client.Record{Value: []byte("parked"), Delay: delay})
 	for range 8 {
 		publish(s.t, c, "parked", 1, client.Record{Value: make([]byte, 256<<10)})
 	}
 	c.Close()
-	s.stop() // writes the segments
+	s.Stop(0) // writes the segments
 	s.start()
 	s.cli("topics update parked --retention-bytes 1MiB")
 	s.awaitTimerStore()
@@ -111,9 +113,9 @@ func (s *standalone) parkInTimerStore(delay time.Duration) {
 var parkedMetric = regexp.MustCompile(`(?m)^mortarmq_topic_timer_store_messages\{.*"parked".*\} 1$`)
 
 // awaitTimerStore waits until the parked message is in the timer store and nowhere else.
-func (s *site) awaitTimerStore() {
+func (s *deployment) awaitTimerStore() {
 	s.t.Helper()
-	c := dial(s.t, s.server)
+	c := dial(s.t, s.Addrs())
 	s.onAnyNode(func(d *harness.Daemon) error {
 		if text, err := metrics(d); !parkedMetric.Match(text) {
 			return errors.Join(err, errors.New("the timer store does not hold the parked message"))
@@ -135,7 +137,7 @@ func metrics(d *harness.Daemon) ([]byte, error) {
 }
 
 // publishJobs publishes the jobs under a fixed producer id, and checks whether the broker takes them for duplicates.
-func (st *state) publishJobs(s *site, duplicates bool) {
+func (st *state) publishJobs(s *deployment, duplicates bool) {
 	st.t.Helper()
 	for job := uint64(ackedJob); job <= delayedJob; job++ {
 		pub := protocol.Pub{TopicID: st.jobs.ID, ProducerID: 7, ProducerSeq: job, Key: fmt.Append(nil, "key", job), Value: fmt.Append(nil, "job", job)}
@@ -159,7 +161,7 @@ func (st *state) publishJobs(s *site, duplicates bool) {
 }
 
 // describe returns the topics, a group's settings and the dead letters.
-func (s *site) describe() string {
+func (s *deployment) describe() string {
 	var topics []string
 	for line := range strings.Lines(s.cli("topics list")) {
 		topics = append(topics, strings.Fields(line)[0])
@@ -168,10 +170,10 @@ func (s *site) describe() string {
 }
 
 // verify checks everything without changing it.
-func (st *state) verify(s *site) {
+func (st *state) verify(s *deployment) {
 	t := st.t
 	t.Helper()
-	c := dial(t, s.server)
+	c := dial(t, s.Addrs())
 	defer c.Close()
 	st.publishJobs(s, true)
 	s.awaitGroup("jobs", "workers", 1, 1)
@@ -186,7 +188,7 @@ func (st *state) verify(s *site) {
 		t.Errorf("the purged topic has %d messages", n)
 	}
 	var pending []client.TxHandle
-	for tx, err := range c.PendingTxs(bounded(t), client.TxFilter{Topic: "payments"}) {
+	for tx, err := range c.PendingTxs(site.Context(t), client.TxFilter{Topic: "payments"}) {
 		check(t, err)
 		pending = append(pending, tx.Handle)
 	}
@@ -206,17 +208,17 @@ func (st *state) verify(s *site) {
 }
 
 // finish continues the work that was open. It can run only once.
-func (st *state) finish(s *site) {
+func (st *state) finish(s *deployment) {
 	t := st.t
 	t.Helper()
-	c := dial(t, s.server)
+	c := dial(t, s.Addrs())
 	defer c.Close()
 	if got := publish(t, c, "purged", 1, client.Record{Value: []byte("next")}); got != purged+1 {
 		t.Errorf("the purged topic continues with sequence %d, want %d", got, purged+1)
 	}
 	tx := txProducer(t, c)
 	for i, h := range []client.TxHandle{st.committed, st.pending} {
-		if sequence, err := tx.Commit(bounded(t), h); err != nil || sequence != uint64(i+1) {
+		if sequence, err := tx.Commit(site.Context(t), h); err != nil || sequence != uint64(i+1) {
 			t.Errorf("commit %d: got sequence %d, %v", i+1, sequence, err)
 		}
 	}
@@ -225,21 +227,21 @@ func (st *state) finish(s *site) {
 	}
 	// A marker at the end shows that the group has passed over everything that it must not get.
 	marker := publish(t, c, "jobs", 1, client.Record{Value: []byte("marker")})
-	k, err := c.NewConsumer(bounded(t), "jobs", "workers", client.ConsumerOptions{})
+	k, err := c.NewConsumer(site.Context(t), "jobs", "workers", client.ConsumerOptions{})
 	check(t, err)
 	for open := map[uint64]bool{retriedJob: true, marker: true}; len(open) > 0; {
 		m := receive(t, k)
 		if m.Sequence != marker && (m.Sequence != retriedJob || m.Attempt < 3) {
 			t.Fatalf("unexpected delivery of job %d, attempt %d", m.Sequence, m.Attempt)
 		}
-		if m.AckSync(bounded(t)) == nil { // after an election the message comes again
+		if m.AckSync(site.Context(t)) == nil { // after an election the message comes again
 			delete(open, m.Sequence)
 		}
 	}
 	s.awaitGroup("jobs", "workers", 3, 1)
 }
 
-func (s *site) awaitGroup(topic, group string, acknowledged, dead uint64) {
+func (s *deployment) awaitGroup(topic, group string, acknowledged, dead uint64) {
 	s.t.Helper()
 	s.onAnyNode(func(d *harness.Daemon) error {
 		g, err := d.GroupStats(topic, group)
@@ -252,7 +254,7 @@ func (s *site) awaitGroup(topic, group string, acknowledged, dead uint64) {
 
 func txProducer(t *testing.T, c *client.Client) *client.TxProducer {
 	t.Helper()
-	p, err := c.NewTxProducer(bounded(t), "payments", "checkout", client.TxProducerOptions{CheckAfter: time.Hour})
+	p, err := c.NewTxProducer(site.Context(t), "payments", "checkout", client.TxProducerOptions{CheckAfter: time.Hour})
 	check(t, err)
 	return p
 }
@@ -260,7 +262,7 @@ func txProducer(t *testing.T, c *client.Client) *client.TxProducer {
 // publish sends a record n times and returns the last one's sequence.
 func publish(t *testing.T, c *client.Client, topic string, n int, m client.Record) (last uint64) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := site.Context(t)
 	p, err := c.NewProducer(ctx, topic, client.ProducerOptions{})
 	check(t, err)
 	var sent []*client.Future
@@ -283,7 +285,7 @@ func receive(t *testing.T, k *client.Consumer) *client.Message {
 		if m != nil {
 			return m
 		}
-	case <-bounded(t).Done():
+	case <-site.Context(t).Done():
 	}
 	t.Fatalf("no message: %v", k.Err())
 	return nil
@@ -291,7 +293,7 @@ func receive(t *testing.T, k *client.Consumer) *client.Message {
 
 func readAll(t *testing.T, c *client.Client, topic string) (all []client.StoredMessage) {
 	t.Helper()
-	ctx := bounded(t)
+	ctx := site.Context(t)
 	r, err := c.NewReader(ctx, topic, client.ReaderOptions{StopAtEnd: true})
 	check(t, err)
 	defer r.Close()
@@ -307,12 +309,12 @@ func readAll(t *testing.T, c *client.Client, topic string) (all []client.StoredM
 }
 
 func kafkaRequest(d *harness.Daemon, req kmsg.Request) (kmsg.Response, error) {
-	conn, err := net.DialTimeout("tcp", d.KafkaAddr, patience)
+	conn, err := net.DialTimeout("tcp", d.KafkaAddr, await.Limit)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(await.Limit))
 	var size uint32
 	if _, err := conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 1)); err != nil {
 		return nil, err

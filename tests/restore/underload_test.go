@@ -13,8 +13,10 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // position names a message of the topic "orders".
@@ -44,12 +46,12 @@ type traffic struct {
 	stop func()
 }
 
-func startTraffic(t *testing.T, s *site) *traffic {
+func startTraffic(t *testing.T, s *deployment) *traffic {
 	s.cli("topics create orders --partitions 4")
-	tr, c := &traffic{history: history{map[position]string{}, map[position]bool{}}}, dial(t, s.server)
-	consumer, err := c.NewConsumer(bounded(t), "orders", "billing", sharedGroup)
+	tr, c := &traffic{history: history{map[position]string{}, map[position]bool{}}}, dial(t, s.Addrs())
+	consumer, err := c.NewConsumer(site.Context(t), "orders", "billing", sharedGroup)
 	check(t, err)
-	producer, err := c.NewProducer(bounded(t), "orders", client.ProducerOptions{DeliveryTimeout: patience})
+	producer, err := c.NewProducer(site.Context(t), "orders", client.ProducerOptions{DeliveryTimeout: await.Limit})
 	check(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
@@ -121,7 +123,7 @@ func (tr *traffic) snapshot() history {
 func (tr *traffic) awaitProgress(t *testing.T) (h history) {
 	t.Helper()
 	want := len(tr.snapshot().handled) + 100
-	harness.Eventually(t, patience, func() error {
+	await.Until(t, "the consumer makes progress", func() error {
 		if h = tr.snapshot(); len(h.handled) < want {
 			return fmt.Errorf("the consumer is stuck after %d messages", len(h.handled))
 		}
@@ -135,9 +137,9 @@ func verifyRestored(t *testing.T, backup string, before, whole history) {
 	t.Helper()
 	run(t, 0, "backup", "verify", backup)
 	s := newStandalone(t)
-	delete(s.options.Config, "shards") // the backup decides
-	restore(t, backup, s.options.DataDir)
-	c := dial(t, s.start().server)
+	delete(s.Nodes[0].Config, "shards") // the backup decides
+	restore(t, backup, s.Nodes[0].DataDir)
+	c := dial(t, s.start().Addrs())
 
 	stored, counts := map[position]string{}, map[string]int{}
 	for _, m := range readAll(t, c, "orders") {
@@ -181,16 +183,16 @@ func verifyRestored(t *testing.T, backup string, before, whole history) {
 }
 
 // drain lets the group finish the topic, and returns the messages that it received.
-func drain(t *testing.T, s *standalone, c *client.Client) map[position]bool {
+func drain(t *testing.T, s *deployment, c *client.Client) map[position]bool {
 	t.Helper()
 	rest := &traffic{history: history{handled: map[position]bool{}}}
-	consumer, err := c.NewConsumer(bounded(t), "orders", "billing", sharedGroup)
+	consumer, err := c.NewConsumer(site.Context(t), "orders", "billing", sharedGroup)
 	check(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go consumer.Run(ctx, rest.handle)
-	harness.Eventually(t, patience, func() error {
-		sums, err := s.daemon.GroupStats("orders", "billing")
+	await.Until(t, "the group finishes", func() error {
+		sums, err := s.Broker().GroupStats("orders", "billing")
 		if err == nil && sums.Lag+sums.InFlight+sums.Waiting > 0 {
 			err = fmt.Errorf("the group has not finished: %+v", sums)
 		}
@@ -206,8 +208,8 @@ func drain(t *testing.T, s *standalone, c *client.Client) map[position]bool {
 func TestBackupUnderLoad_Standalone(t *testing.T) {
 	t.Parallel()
 	source, backup := newStandalone(t), t.TempDir()
-	source.options.Config["shards"] = 3
-	tr := startTraffic(t, &source.start().site)
+	source.Nodes[0].Config["shards"] = 3
+	tr := startTraffic(t, source.start())
 	var before history
 	for range 3 {
 		before = tr.awaitProgress(t)
@@ -220,18 +222,19 @@ func TestBackupUnderLoad_Standalone(t *testing.T) {
 func TestBackupUnderLoad_ClusterWithAFailoverWhileFenced(t *testing.T) {
 	t.Parallel()
 	source, backup := newCluster(t), t.TempDir()
-	check(t, source.Start(bounded(t)))
-	tr := startTraffic(t, &source.site)
+	source.Start()
+	tr := startTraffic(t, source)
 	tr.awaitProgress(t)
 	source.awaitMetric("mortarmq_writes_fenced", 0)
 	source.cli("backup %s --final", backup)
 	fenced := source.cli("backup verify %s", backup)
 	source.awaitMetric("mortarmq_writes_fenced", 1)
 
-	leader, err := source.Leader(bounded(t))
-	check(t, err)
+	leader := source.Leader()
 	source.Node(leader).Kill()
-	harness.Eventually(t, patience, func() error { return wantFenced(source.ClientAddr((leader+1)%3), source.ClientAddr((leader+2)%3)) })
+	await.Until(t, "the next leader is fenced", func() error {
+		return wantFenced(source.Nodes[(leader+1)%3].ClientAddr, source.Nodes[(leader+2)%3].ClientAddr)
+	})
 	source.cli("backup %s", backup)
 	if again := source.cli("backup verify %s", backup); strings.Fields(again)[2] != "true" || strings.Fields(fenced)[2] != "true" {
 		t.Errorf("want two final backups, got:\n%s%s", fenced, again)
@@ -245,11 +248,12 @@ func TestBackupUnderLoad_ClusterWithAFailoverWhileFenced(t *testing.T) {
 }
 
 // awaitMetric waits until every node reports the value.
-func (s *site) awaitMetric(name string, value int) {
+func (s *deployment) awaitMetric(name string, value int) {
 	s.t.Helper()
 	line := regexp.MustCompile(fmt.Sprintf(`(?m)^%s(\{.*\})? %d$`, name, value))
-	for _, d := range s.nodes() {
-		harness.Eventually(s.t, patience, func() error {
+	for id := range s.Nodes {
+		d := s.Node(id)
+		await.Until(s.t, "the metric has its value", func() error {
 			if text, err := metrics(d); !line.Match(text) {
 				return errors.Join(err, fmt.Errorf("%s does not report %s %d", d.AdminAddr, name, value))
 			}

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/testca"
-	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 type grants = map[string][]string
@@ -128,7 +128,7 @@ var calls = []struct {
 
 func TestGrants_EveryCallNeedsItsOwn(t *testing.T) {
 	b, _ := startWithUsers(t)
-	native(t, b.ClientAddr, "root", "jobs")
+	native(t, b.Addrs(), "root", "jobs")
 	tested := map[string]bool{}
 	for _, c := range calls {
 		tested[c.name] = true
@@ -153,14 +153,14 @@ func TestGrants_EveryCallNeedsItsOwn(t *testing.T) {
 	want(t, dial(t, b.addr, "root//Rocketmq").route(), pb.Code_OK) // as the Go client sends it
 	want(t, dial(t, b.addr, "wrong").route(), pb.Code_UNAUTHORIZED)
 	want(t, dial(t, b.addr, "nothing").route(), pb.Code_FORBIDDEN)
-	if log := b.Log(); !strings.Contains(log, `transport=rocketmq op="RocketMQ QueryRoute" topic=jobs`) {
+	if log := b.Broker().Log(); !strings.Contains(log, `transport=rocketmq op="RocketMQ QueryRoute" topic=jobs`) {
 		t.Errorf("the audit log lacks the denial:\n%s", log)
 	}
 }
 
 func TestGrants_CoverReceiptsSettingsAndChecks(t *testing.T) {
 	b, _ := startWithUsers(t)
-	declareGroup(t, native(t, b.ClientAddr, "root", "jobs"), "jobs", "workers", quickRetries)
+	declareGroup(t, native(t, b.Addrs(), "root", "jobs"), "jobs", "workers", quickRetries)
 	narrow, plain := dial(t, b.addr, "narrow"), dial(t, b.addr, "plain")
 	_, command := narrow.telemetry(narrow.consumerSettings(pb.ClientType_PUSH_CONSUMER))
 	plain.telemetry(plain.producerSettings())
@@ -178,7 +178,7 @@ func TestGrants_CoverReceiptsSettingsAndChecks(t *testing.T) {
 
 func TestGrants_FollowTheAuthFile(t *testing.T) {
 	b, file := startWithUsers(t)
-	native(t, b.ClientAddr, "root", "jobs")
+	native(t, b.Addrs(), "root", "jobs")
 	publisher, consumer := dial(t, b.addr, "publisher"), dial(t, b.addr, "consumer")
 	stream, _ := publisher.telemetry(publisher.producerSettings())
 	publisher.send("before")
@@ -190,12 +190,12 @@ func TestGrants_FollowTheAuthFile(t *testing.T) {
 	want(t, consumer.pollStatus(), pb.Code_FORBIDDEN)
 
 	writeAuthFile(t, file, users)
-	harness.Await(t, patience, "the publisher may send again", func() bool {
+	await.Equal(t, "the publisher may send again", pb.Code_OK, func() pb.Code {
 		p := dial(t, b.addr, "publisher")
-		return p.trySend(p.message("after")).Status.Code == pb.Code_OK
+		return p.trySend(p.message("after")).Status.Code
 	})
-	harness.Await(t, patience, "the consumer may receive again", func() bool {
-		return consumer.pollStatus().Code == pb.Code_OK
+	await.Equal(t, "the consumer may receive again", pb.Code_OK, func() pb.Code {
+		return consumer.pollStatus().Code
 	})
 }
 

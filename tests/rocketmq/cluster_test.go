@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -14,21 +13,17 @@ import (
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // startCluster returns three nodes and the addresses of their listeners.
-func startCluster(t *testing.T, config map[string]any) (*harness.Cluster, []string) {
+func startCluster(t *testing.T, config site.Config) (c *site.Fixture, addrs []string) {
 	t.Helper()
-	addrs := []string{harness.LastingAddr(), harness.LastingAddr(), harness.LastingAddr()}
-	config["journal_file_bytes"], config["tail_bytes"] = "8MiB", "8MiB"
-	c, err := harness.NewCluster(harness.ClusterOptions{
-		Binary: mortard, Dir: t.TempDir(), Config: config,
-		Env: func(node int) []string { return []string{"MORTAR_LISTEN_ROCKETMQ=" + addrs[node]} },
-	})
-	check(t, err)
-	t.Cleanup(c.Close)
-	check(t, c.Start(t.Context()))
+	c = site.Start(t, site.Options{Nodes: 3, RocketMQ: true, Config: config})
+	for _, n := range c.Nodes {
+		addrs = append(addrs, n.RocketMQAddr)
+	}
 	return c, addrs
 }
 
@@ -36,8 +31,7 @@ func TestCluster_AFollowerRelaysAndHoldsSendsThroughAnElection(t *testing.T) {
 	t.Parallel()
 	c, addrs := startCluster(t, map[string]any{})
 	native(t, c.Addrs(), "", "jobs")
-	leader, err := c.Leader(t.Context())
-	check(t, err)
+	leader := c.Leader()
 	one, two := dial(t, addrs[(leader+1)%3], ""), dial(t, addrs[(leader+2)%3], "")
 	one.send("before", inGroup("k"))
 	transaction := dial(t, addrs[leader], "").send("prepared", inGroup("k"), transactional).TransactionId
@@ -55,7 +49,7 @@ func TestCluster_AFollowerRelaysAndHoldsSendsThroughAnElection(t *testing.T) {
 	}
 
 	c.Node((leader + 2) % 3).Kill()
-	harness.Eventually(t, patience, func() error { // an overloaded machine may miss a deadline
+	await.Until(t, "a send is refused in time", func() error { // an overloaded machine may miss a deadline
 		ctx, cancel := context.WithTimeout(one.ctx, 2*time.Second)
 		defer cancel()
 		r, err := one.SendMessage(ctx, &pb.SendMessageRequest{Messages: []*pb.Message{one.message("no quorum")}})
@@ -68,20 +62,11 @@ func TestCluster_AFollowerRelaysAndHoldsSendsThroughAnElection(t *testing.T) {
 
 func TestSpreadTopic_IsServedWholeByOneNode(t *testing.T) {
 	t.Parallel()
-	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{
-		Binary: mortard, Dir: t.TempDir(), Count: 2,
-		Config: map[string]any{"journal_file_bytes": "8MiB", "tail_bytes": "8MiB", "listen_rocketmq": "127.0.0.1:0"},
-	})
+	f := site.Start(t, site.Options{Groups: 2, RocketMQ: true})
+	_, err := f.Routes().Spread(t.Context(), "jobs", 1, 1)
 	check(t, err)
-	t.Cleanup(groups.Close)
-	_, err = groups.Spread(t.Context(), "jobs", 1, 1)
-	check(t, err)
-	var addr []string
-	harness.Await(t, patience, "the broker names its port", func() bool {
-		addr = regexp.MustCompile(` rocketmq=(\S+)`).FindStringSubmatch(groups[0].Broker.Log())
-		return addr != nil
-	})
-	p, partitions := dial(t, addr[1], ""), map[int32]bool{}
+	addr := f.Nodes[0].RocketMQAddr
+	p, partitions := dial(t, addr, ""), map[int32]bool{}
 	want(t, p.route(), pb.Code_OK)
 	for i := range 8 {
 		key := fmt.Sprint("key-", i)
@@ -97,19 +82,19 @@ func TestSpreadTopic_IsServedWholeByOneNode(t *testing.T) {
 	if len(partitions) != 2 {
 		t.Errorf("the messages came from the partitions %v", partitions)
 	}
-	other := dial(t, addr[1], "")
+	other := dial(t, addr, "")
 	other.filter = "tag"
 	want(t, other.pollStatus(), pb.Code_ILLEGAL_FILTER_EXPRESSION)
 }
 
 func TestClusterDev_TurnsTheListenerOn(t *testing.T) {
 	t.Parallel()
-	cmd := exec.Command(mortarmq, "cluster", "dev", "--port", "0", "--mortard", mortard, "--dir", t.TempDir())
+	cmd := exec.Command(site.Program(t, "mortarmq"), "cluster", "dev", "--port", "0", "--mortard", site.Mortard(), "--dir", t.TempDir())
 	stderr, err := cmd.StderrPipe()
 	check(t, err)
 	check(t, cmd.Start())
 	defer func() { check(t, errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait())) }()
-	defer time.AfterFunc(patience, func() { _ = stderr.Close() }).Stop()
+	defer time.AfterFunc(await.Limit, func() { _ = stderr.Close() }).Stop()
 	var endpoints string
 	for lines := bufio.NewScanner(stderr); endpoints == "" && lines.Scan(); {
 		_, endpoints, _ = strings.Cut(lines.Text(), "RocketMQ clients connect to ")
@@ -119,9 +104,9 @@ func TestClusterDev_TurnsTheListenerOn(t *testing.T) {
 	}
 	for addr := range strings.SplitSeq(endpoints, ";") {
 		p := dial(t, addr, "")
-		harness.Await(t, patience, addr+" reaches the leader", func() bool {
+		await.Equal(t, addr+" reaches the leader", pb.Code_TOPIC_NOT_FOUND, func() pb.Code {
 			r, _ := p.QueryAssignment(p.ctx, p.assignmentRequest())
-			return r.GetStatus().GetCode() == pb.Code_TOPIC_NOT_FOUND
+			return r.GetStatus().GetCode()
 		})
 	}
 }

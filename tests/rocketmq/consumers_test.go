@@ -11,7 +11,7 @@ import (
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // quickRetries are the settings of a group whose messages fail quickly.
@@ -19,7 +19,7 @@ const quickRetries = `{"shared":true,"ordered":true,"retry":[10],"max_attempts":
 
 func TestInvisibleDuration_EndsInARetryUnlessItIsExtended(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p := dial(t, b.addr, "")
 	p.send("job")
 	request := p.receiveRequest(1)
@@ -47,7 +47,7 @@ func TestInvisibleDuration_EndsInARetryUnlessItIsExtended(t *testing.T) {
 
 func TestReceive_KeepsTheOrderOfAKeyAndBlocksNoOther(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	one, two := dial(t, b.addr, "").pushing(), dial(t, b.addr, "")
 	want(t, one.trySend(one.message("a1", inGroup("a")), one.message("a2", inGroup("a"))).Status, pb.Code_OK)
 	a1 := one.await(one.receiveRequest(32))
@@ -71,7 +71,7 @@ func TestReceive_KeepsTheOrderOfAKeyAndBlocksNoOther(t *testing.T) {
 
 func TestPush_ANackWithoutADelayFollowsTheGroupsSchedule(t *testing.T) {
 	b := start(t, nil)
-	declareGroup(t, native(t, b.ClientAddr, "", "jobs"), "jobs", "workers", `{"shared":true,"retry":[3600000]}`)
+	declareGroup(t, native(t, b.Addrs(), "", "jobs"), "jobs", "workers", `{"shared":true,"retry":[3600000]}`)
 	p := dial(t, b.addr, "")
 	p.send("job")
 	want(t, p.hide(p.expect("job", 1), 0), pb.Code_OK) // a simple consumer means it
@@ -82,7 +82,7 @@ func TestPush_ANackWithoutADelayFollowsTheGroupsSchedule(t *testing.T) {
 
 func TestReceive_HoldsNothingBackBetweenCalls(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	idle, busy := dial(t, b.addr, ""), dial(t, b.addr, "")
 	status, _ := idle.poll(idle.receiveRequest(32))
 	want(t, status, pb.Code_MESSAGE_NOT_FOUND)
@@ -94,7 +94,7 @@ func TestReceive_HoldsNothingBackBetweenCalls(t *testing.T) {
 
 func TestReceive_EndsBeforeTheDeadlineWithoutAPollingTime(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p := dial(t, b.addr, "")
 	p.expectNothing()
 	request := p.receiveRequest(1)
@@ -108,7 +108,7 @@ func TestReceive_EndsBeforeTheDeadlineWithoutAPollingTime(t *testing.T) {
 
 func TestDeadLetters_AreServedAsTheOriginalMessages(t *testing.T) {
 	b := start(t, nil)
-	declareGroup(t, native(t, b.ClientAddr, "", "jobs"), "jobs", "workers", quickRetries)
+	declareGroup(t, native(t, b.Addrs(), "", "jobs"), "jobs", "workers", quickRetries)
 	p := dial(t, b.addr, "").pushing()
 	letters := p.on("%DLQ%workers", "auditors")
 	want(t, letters.route(), pb.Code_OK)
@@ -137,7 +137,7 @@ func TestDeadLetters_AreServedAsTheOriginalMessages(t *testing.T) {
 
 func TestPush_OnlyALostConnectionUsesAnAttempt(t *testing.T) {
 	b := start(t, nil)
-	declareGroup(t, native(t, b.ClientAddr, "", "jobs"), "jobs", "workers", quickRetries)
+	declareGroup(t, native(t, b.Addrs(), "", "jobs"), "jobs", "workers", quickRetries)
 	consumer := func() *peer { return dial(t, b.addr, "").pushing() }
 	p := consumer()
 	p.send("job")
@@ -154,19 +154,19 @@ func TestPush_OnlyALostConnectionUsesAnAttempt(t *testing.T) {
 	check(t, p.conn.Close())
 	consumer().expect("job", 1)
 
-	check(t, b.Stop(patience))
-	b.launch()
+	b.Stop(0)
+	b.Start()
 	p = consumer()
 	p.expect("job", 1)
 
 	check(t, p.conn.Close())
 	consumer().expect("job", 2)
-	harness.Await(t, patience, "one receipt is left", func() bool { return b.metric("receipts") == 1 })
+	await.Equal(t, "one receipt is left", 1, func() int { return b.metric("receipts") })
 }
 
 func TestPush_AMessageThatKillsItsConsumersDiesAlone(t *testing.T) {
 	b := start(t, nil)
-	declareGroup(t, native(t, b.ClientAddr, "", "jobs"), "jobs", "workers", quickRetries)
+	declareGroup(t, native(t, b.Addrs(), "", "jobs"), "jobs", "workers", quickRetries)
 	sender := dial(t, b.addr, "")
 	for _, body := range []string{"a", "b", "killer", "c", "d"} {
 		sender.send(body)
@@ -186,7 +186,7 @@ func TestPush_AMessageThatKillsItsConsumersDiesAlone(t *testing.T) {
 
 func TestFilter_BelongsToTheGroup(t *testing.T) {
 	b := start(t, nil)
-	c, p := native(t, b.ClientAddr, "", "jobs"), dial(t, b.addr, "")
+	c, p := native(t, b.Addrs(), "", "jobs"), dial(t, b.addr, "")
 	p.send("skipped", tagged("c"))
 	p.send("untagged")
 	p.send("wanted", tagged("b"))
@@ -207,7 +207,7 @@ func TestFilter_BelongsToTheGroup(t *testing.T) {
 
 func TestReceive_Refusals(t *testing.T) {
 	b := start(t, nil)
-	declareGroup(t, native(t, b.ClientAddr, "", "jobs"), "jobs", "plain", "{}")
+	declareGroup(t, native(t, b.Addrs(), "", "jobs"), "jobs", "plain", "{}")
 	p := dial(t, b.addr, "")
 	type request = pb.ReceiveMessageRequest
 	filter := func(text string) func(*request) { return func(r *request) { r.FilterExpression.Expression = text } }
@@ -241,14 +241,14 @@ func TestReceive_Refusals(t *testing.T) {
 			}
 		}
 	}
-	if groups, err := b.Groups(); err != nil || len(groups) != 1 {
+	if groups, err := b.Broker().Groups(); err != nil || len(groups) != 1 {
 		t.Errorf("the groups are %v: %v", groups, err)
 	}
 }
 
 func TestReceive_StopsAtTheLimitOfReceipts(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p := dial(t, b.addr, "")
 	for range 5 {
 		want(t, p.trySend(slices.Repeat([]*pb.Message{p.message("m")}, 1000)...).Status, pb.Code_OK)
@@ -268,7 +268,7 @@ func TestReceive_StopsAtTheLimitOfReceipts(t *testing.T) {
 
 func TestTelemetry_CompletesTheSettings(t *testing.T) {
 	b := start(t, nil)
-	declareGroup(t, native(t, b.ClientAddr, "", "jobs"), "jobs", "quick", quickRetries)
+	declareGroup(t, native(t, b.Addrs(), "", "jobs"), "jobs", "quick", quickRetries)
 	p := dial(t, b.addr, "")
 	_, command := p.telemetry(p.producerSettings())
 	if s := command.GetSettings(); s.GetPublishing().GetMaxBodySize() != 4<<20 || s.BackoffPolicy.MaxAttempts != 7 ||

@@ -23,7 +23,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // rawConn writes HTTP/2 frames that no gRPC client would.
@@ -39,7 +40,7 @@ func dialRaw(t *testing.T, addr string) *rawConn {
 	conn, err := net.Dial("tcp", addr)
 	check(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	check(t, conn.SetDeadline(time.Now().Add(patience)))
+	check(t, conn.SetDeadline(time.Now().Add(await.Limit)))
 	c := &rawConn{Conn: conn, t: t, frames: http2.NewFramer(conn, conn)}
 	_, _ = io.WriteString(conn, http2.ClientPreface) // the next read reports a failure
 	_ = c.frames.WriteSettings()
@@ -91,14 +92,14 @@ func awaitClose(t *testing.T, conn net.Conn) {
 
 // watchMemory returns a function that fails the test if the broker's peak has grown by more than limit.
 func watchMemory(t *testing.T, b *broker, limit int64) func() {
-	before, err := b.Usage()
+	before, err := b.Broker().Usage()
 	check(t, err)
 	return func() {
 		t.Helper()
-		after, err := b.Usage()
+		after, err := b.Broker().Usage()
 		check(t, err)
 		grown := after.PeakRSS - before.PeakRSS
-		if t.Logf("the broker grew by %d MiB", grown>>20); grown > limit && !harness.Race {
+		if t.Logf("the broker grew by %d MiB", grown>>20); grown > limit && !site.Race() {
 			t.Errorf("that is more than %d MiB", limit>>20)
 		}
 	}
@@ -106,7 +107,7 @@ func watchMemory(t *testing.T, b *broker, limit int64) func() {
 
 func TestInput_BadRequestsAreRefusedWithoutWaitingForTheirBytes(t *testing.T) {
 	b, _ := startWithUsers(t)
-	native(t, b.ClientAddr, "root", "jobs")
+	native(t, b.Addrs(), "root", "jobs")
 	defer watchMemory(t, b, 96<<20)()
 	c := dialRaw(t, b.addr)
 	for _, tc := range []struct {
@@ -150,7 +151,7 @@ func TestInput_BadRequestsAreRefusedWithoutWaitingForTheirBytes(t *testing.T) {
 
 func TestInput_ConcurrentBombsTakeNoMemory(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p := dial(t, b.addr, "")
 	p.send("first")
 	defer watchMemory(t, b, 64<<20)()
@@ -169,7 +170,7 @@ func TestInput_ConcurrentBombsTakeNoMemory(t *testing.T) {
 
 func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 	b, _ := startWithUsers(t)
-	native(t, b.ClientAddr, "root", "jobs")
+	native(t, b.Addrs(), "root", "jobs")
 	c := dialRaw(t, b.addr)
 	for range 33 { // half of 256 MiB, and one more
 		check(t, c.send("publisher", 0, 4<<20, nil, false))
@@ -183,14 +184,14 @@ func TestInput_AUserCannotTakeAllRequestMemory(t *testing.T) {
 		}
 	}
 	p := dial(t, b.addr, "publisher")
-	harness.Await(t, patience, "the memory is free", func() bool {
-		return p.trySend(p.message("m")).Status.Code == pb.Code_OK
+	await.Equal(t, "the memory is free", pb.Code_OK, func() pb.Code {
+		return p.trySend(p.message("m")).Status.Code
 	})
 }
 
 func TestInput_UnreadResponsesAreBounded(t *testing.T) {
 	b, _ := startWithUsers(t)
-	declareGroup(t, native(t, b.ClientAddr, "root", "jobs"), "jobs", "workers", `{"shared":true,"max_attempts":100}`)
+	declareGroup(t, native(t, b.Addrs(), "root", "jobs"), "jobs", "workers", `{"shared":true,"max_attempts":100}`)
 	body := strings.Repeat("x", 4<<20)
 	p := dial(t, b.addr, "root")
 	p.send(body)
@@ -213,9 +214,10 @@ func TestInput_UnreadResponsesAreBounded(t *testing.T) {
 
 	check(t, stalled.conn.Close())
 	var got []*pb.Message
-	harness.Await(t, patience, "the memory is free", func() bool {
-		_, got = p.poll(p.receiveRequest(1))
-		return len(got) > 0
+	await.Equal(t, "the memory is free", pb.Code_OK, func() pb.Code {
+		var status *pb.Status
+		status, got = p.poll(p.receiveRequest(1))
+		return status.GetCode()
 	})
 	if attempt := int(got[0].SystemProperties.GetDeliveryAttempt()); string(got[0].Body) != body || attempt > unread+1 {
 		t.Errorf("after %d responses and a refusal, %d bytes arrive on attempt %d", unread, len(got[0].Body), attempt)
@@ -224,7 +226,7 @@ func TestInput_UnreadResponsesAreBounded(t *testing.T) {
 
 func TestInput_ConnectionsThatReadNothingAreClosed(t *testing.T) {
 	b, _ := startWithUsers(t)
-	native(t, b.ClientAddr, "root", "jobs")
+	native(t, b.Addrs(), "root", "jobs")
 	p := dial(t, b.addr, "root")
 	long := strings.Repeat("x", 520<<10) // its buffer has 1 MiB
 	want(t, p.status(p.QueryRoute(p.ctx, &pb.QueryRouteRequest{
@@ -267,7 +269,7 @@ func TestInput_ConnectionsThatReadNothingAreClosed(t *testing.T) {
 
 func TestInput_ConnectionsWithoutATokenAreBounded(t *testing.T) {
 	b, _ := startWithUsers(t)
-	native(t, b.ClientAddr, "root", "jobs")
+	native(t, b.Addrs(), "root", "jobs")
 	member := dial(t, b.addr, "root")
 	member.send("before")
 	defer watchMemory(t, b, 192<<20)()
@@ -308,10 +310,10 @@ func TestInput_ARemotingClientIsNamedInTheLog(t *testing.T) {
 	conn, err := net.Dial("tcp", b.addr)
 	check(t, err)
 	defer conn.Close()
-	check(t, conn.SetDeadline(time.Now().Add(patience)))
+	check(t, conn.SetDeadline(time.Now().Add(await.Limit)))
 	_, err = conn.Write([]byte("\x00\x00\x00\x10\x00\x00\x00\x0c{\"code\":105}"))
 	check(t, err)
-	if awaitClose(t, conn); !strings.Contains(b.Log(), "remoting protocol") {
-		t.Errorf("the log says:\n%s", b.Log())
+	if awaitClose(t, conn); !strings.Contains(b.Broker().Log(), "remoting protocol") {
+		t.Errorf("the log says:\n%s", b.Broker().Log())
 	}
 }

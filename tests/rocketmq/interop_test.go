@@ -14,15 +14,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/rocketclients"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// inNamespace is rocketclients.InNamespace with the programs that this process has built.
+// inNamespace marks the test as parallel and calls rocketclients.InNamespace.
 func inNamespace(t *testing.T) (context.Context, *rocketclients.Clients) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	t.Cleanup(cancel)
-	return ctx, rocketclients.InNamespace(t, harness.BinariesVariable+"="+filepath.Dir(mortard))
+	t.Parallel()
+	return site.Context(t), rocketclients.InNamespace(t)
 }
 
 func startClient(t *testing.T, clients *rocketclients.Clients, language, endpoints,
@@ -49,10 +50,8 @@ func TestInteropClients_DoEverythingAndSurviveAFailover(t *testing.T) {
 	}
 	c, addrs := startCluster(t, map[string]any{
 		"auth_file": writeAuthFile(t, filepath.Join(t.TempDir(), "auth.json"), users),
-		"lease_ms":  4000, // four runtimes starting at once must not cause an election
 	})
-	leader, err := c.Leader(ctx)
-	check(t, err)
+	leader := c.Leader()
 	var programs []*rocketclients.Program
 	for _, language := range rocketclients.Languages {
 		endpoints := strings.Join([]string{addrs[leader], addrs[(leader+1)%3], addrs[(leader+2)%3]}, ";")
@@ -104,7 +103,7 @@ func TestInteropClients_PythonRetriesAKafkaMessageThatIsRedrivenToItsGroupAlone(
 	kafka := harness.LastingAddr()
 	b := startAnother(t, map[string]any{"listen_kafka": kafka})
 	cli := func(args ...string) string {
-		return harness.Run(t, mortarmq, append(args, "--server", b.ClientAddr, "--admin", b.AdminAddr)...)
+		return harness.Run(t, site.Program(t, "mortarmq"), append(args, "--server", b.Addrs(), "--admin", b.AdminAddrs())...)
 	}
 	cli("topics", "create", "jobs", "--partitions", "1")
 	cli("groups", "create", "workers", "--topic", "jobs", "--shared", "--ordered", "--max-attempts", "3", "--retry",
@@ -126,7 +125,7 @@ func TestInteropClients_PythonRetriesAKafkaMessageThatIsRedrivenToItsGroupAlone(
 		for _, d := range worker.Await(ctx, "workers", until, 1) {
 			seen += fmt.Sprintf("%s:%s:%s:%s ", d.Body, d.Attempt, d.MessageGroup, d.Property)
 		}
-		harness.Await(t, patience, "the worker has acknowledged", func() bool { return b.metric("receipts") == 0 })
+		await.Equal(t, "the worker has acknowledged", 0, func() int { return b.metric("receipts") })
 		return seen
 	}
 

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -20,26 +19,20 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// patience ends a test that hangs.
-const patience = 2 * time.Minute
-
-var mortard, mortarmq string
-
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, CLI: &mortarmq, Race: harness.Race})
-}
+func TestMain(m *testing.M) { site.Main(m) }
 
 var check = harness.Check
 
 // broker is a standalone mortard with the listener.
 type broker struct {
-	*harness.Daemon
-	t       *testing.T
-	addr    string
-	options harness.Options
+	*site.Fixture
+	t    *testing.T
+	addr string
 }
 
 func start(t *testing.T, config map[string]any) *broker {
@@ -51,28 +44,16 @@ func start(t *testing.T, config map[string]any) *broker {
 // startAnother is start for a test that is parallel already.
 func startAnother(t *testing.T, config map[string]any) *broker {
 	t.Helper()
-	if config == nil {
-		config = map[string]any{}
-	}
-	b := &broker{t: t, addr: harness.LastingAddr()}
-	config["listen_rocketmq"], config["journal_file_bytes"], config["tail_bytes"] = b.addr, "8MiB", "8MiB"
-	b.options = harness.Options{Binary: mortard, DataDir: filepath.Join(t.TempDir(), "data"), Config: config}
-	b.launch()
-	t.Cleanup(func() { check(t, b.Stop(patience)) })
-	return b
-}
-
-func (b *broker) launch() {
-	var err error
-	b.Daemon, err = harness.Start(b.t.Context(), b.options)
-	check(b.t, err)
+	f := site.Start(t, site.Options{RocketMQ: true, Config: config})
+	f.CleanStop = true
+	return &broker{f, t, f.Nodes[0].RocketMQAddr}
 }
 
 // metric returns the value of mortarmq_rocketmq_NAME.
 func (b *broker) metric(name string) int {
 	b.t.Helper()
 	var text strings.Builder
-	check(b.t, b.Fetch("/metrics", &text))
+	check(b.t, b.Broker().Fetch("/metrics", &text))
 	found := regexp.MustCompile(`(?m)^mortarmq_rocketmq_` + name + ` (\d+)$`).FindStringSubmatch(text.String())
 	if found == nil {
 		b.t.Fatalf("there is no metric %s", name)
@@ -84,9 +65,7 @@ func (b *broker) metric(name string) int {
 // native returns a Go client, after creating topics with two partitions.
 func native(t *testing.T, addr, token string, topics ...string) *client.Client {
 	t.Helper()
-	c, err := client.Dial(t.Context(), addr, client.WithToken(token), client.WithLogger(nil))
-	check(t, err)
-	t.Cleanup(func() { _ = c.Close() })
+	c := site.Dial(t, addr, client.WithToken(token))
 	for _, topic := range topics {
 		_, err := c.Declare(t.Context(), topic, client.DeclareOptions{Partitions: 2})
 		check(t, err)
@@ -118,7 +97,7 @@ func dial(t *testing.T, addr, token string, options ...grpc.DialOption) *peer {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(32 << 20)),
 	}, options...)...)
 	check(t, err)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	t.Cleanup(func() { cancel(); _ = conn.Close() })
 	p := &peer{MessagingServiceClient: pb.NewMessagingServiceClient(conn), t: t, conn: conn, ctx: ctx}
 	p.topic, p.group = named("jobs"), named("workers")

@@ -19,7 +19,7 @@ import (
 
 func TestRoute_IsOneQueueAtTheClientsOwnEndpoints(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p := dial(t, b.addr, "")
 	r, err := p.QueryRoute(p.ctx, &pb.QueryRouteRequest{Topic: p.topic, Endpoints: endpoints})
 	want(t, p.status(r, err), pb.Code_OK)
@@ -59,7 +59,7 @@ func TestRoute_IsOneQueueAtTheClientsOwnEndpoints(t *testing.T) {
 
 func TestMessage_ArrivesWholeThroughBothProtocols(t *testing.T) {
 	b := start(t, nil)
-	c, p := native(t, b.ClientAddr, "", "jobs"), dial(t, b.addr, "")
+	c, p := native(t, b.Addrs(), "", "jobs"), dial(t, b.addr, "")
 	born := time.UnixMilli(1_700_000_000_123)
 	sent := p.message("hello", inGroup("order-7"), tagged("paid"), func(s *pb.SystemProperties) {
 		s.Keys, s.BornTimestamp, s.TraceContext = []string{"a", "b"}, timestamppb.New(born), new("00-trace")
@@ -110,7 +110,7 @@ func TestMessage_ArrivesWholeThroughBothProtocols(t *testing.T) {
 
 func TestMessage_FromANativeProducerIsValidProtobuf(t *testing.T) {
 	b := start(t, nil)
-	producer, err := native(t, b.ClientAddr, "", "jobs").NewProducer(t.Context(), "jobs", client.ProducerOptions{})
+	producer, err := native(t, b.Addrs(), "", "jobs").NewProducer(t.Context(), "jobs", client.ProducerOptions{})
 	check(t, err)
 	r, err := producer.Send(t.Context(), client.Record{Key: []byte{0xFF, 0}, Value: []byte{0xFE},
 		Properties: client.Properties{
@@ -137,7 +137,7 @@ func zipped(t *testing.T, m *pb.Message) *pb.Message {
 
 func TestSend_TakesTheLargestBodyPlainOrCompressed(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p, body := dial(t, b.addr, ""), strings.Repeat("x", 4<<20)
 	for _, m := range []*pb.Message{p.message(body), zipped(t, p.message(body))} {
 		want(t, p.trySend(m).Status, pb.Code_OK)
@@ -147,7 +147,7 @@ func TestSend_TakesTheLargestBodyPlainOrCompressed(t *testing.T) {
 
 func TestSend_RefusesAndStoresNothing(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs", "other")
+	native(t, b.Addrs(), "", "jobs", "other")
 	p, long := dial(t, b.addr, ""), strings.Repeat("x", 256)
 	type sys = pb.SystemProperties
 	one := func(changes ...func(*sys)) []*pb.Message { return []*pb.Message{p.message("m", changes...)} }
@@ -206,28 +206,28 @@ func TestSend_RefusesAndStoresNothing(t *testing.T) {
 	}
 	want(t, p.with("x-mq-namespace", "n").route(), pb.Code_UNSUPPORTED)
 	p.send("only")
-	if n, err := b.Stored("jobs"); err != nil || n != 1 {
+	if n, err := b.Broker().Stored("jobs"); err != nil || n != 1 {
 		t.Errorf("%d messages are stored: %v", n, err)
 	}
 }
 
 func TestSend_FollowsATopicThatIsCreatedAgain(t *testing.T) {
 	b := start(t, nil)
-	c, p := native(t, b.ClientAddr, "", "jobs"), dial(t, b.addr, "")
+	c, p := native(t, b.Addrs(), "", "jobs"), dial(t, b.addr, "")
 	p.send("old")
 	want(t, p.ack(p.expect("old", 1)), pb.Code_OK)
 	check(t, c.DeleteTopic(t.Context(), "jobs"))
 	want(t, p.trySend(p.message("lost")).Status, pb.Code_TOPIC_NOT_FOUND)
 	for p.pollStatus().Code != pb.Code_TOPIC_NOT_FOUND { // until the consumer has heard of it
 	}
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p.send("new")
 	p.expect("new", 1)
 }
 
 func TestDelay_IsNotCutShort(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs")
+	native(t, b.Addrs(), "", "jobs")
 	p, due := dial(t, b.addr, ""), time.Now().Add(700*time.Millisecond).Truncate(time.Millisecond)
 	p.send("later", func(s *pb.SystemProperties) { s.DeliveryTimestamp = timestamppb.New(due) })
 	sys := p.expect("later", 1).SystemProperties

@@ -12,7 +12,7 @@ import (
 
 func TestMembers_AreNamedByTheirClientID(t *testing.T) {
 	b := start(t, nil)
-	c := native(t, b.ClientAddr, "", "jobs")
+	c := native(t, b.Addrs(), "", "jobs")
 	p := dial(t, b.addr, "")
 	p.send("job")
 	p.expect("job", 1)

@@ -6,7 +6,7 @@ import (
 
 	pb "github.com/apache/rocketmq-clients/golang/v5/protocol/v2"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 const (
@@ -16,7 +16,7 @@ const (
 
 func TestTransaction_IsDeliveredOnlyAfterItsCommit(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs", "other")
+	native(t, b.Addrs(), "", "jobs", "other")
 	p := dial(t, b.addr, "")
 	kept, dropped := p.send("kept", transactional).TransactionId, p.send("dropped", transactional).TransactionId
 	want(t, p.end(kept, pb.TransactionResolution_TRANSACTION_RESOLUTION_UNSPECIFIED), pb.Code_OK)
@@ -36,12 +36,12 @@ func TestTransaction_IsDeliveredOnlyAfterItsCommit(t *testing.T) {
 
 func TestTransaction_IsCheckedOnTheStreamOfAProducerOfItsTopic(t *testing.T) {
 	b := start(t, nil)
-	native(t, b.ClientAddr, "", "jobs", "unlisted")
+	native(t, b.Addrs(), "", "jobs", "unlisted")
 	gone, heir := dial(t, b.addr, ""), dial(t, b.addr, "")
 	gone.telemetry(gone.producerSettings())
 	gone.send("orphan", transactional, tagged("t"))
 	check(t, gone.conn.Close())
-	harness.Await(t, patience, "nothing listens for checks", func() bool { return b.metric("sessions") == 1 })
+	await.Equal(t, "nothing listens for checks", 1, func() int { return b.metric("sessions") })
 
 	stream, _ := heir.telemetry(heir.producerSettings())
 	heir.on("unlisted", "g").send("own", transactional, tagged("t"))

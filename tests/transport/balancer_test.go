@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"testing"
 	"time"
 
@@ -13,38 +12,31 @@ import (
 	"github.com/mortarmq/mortarmq/tests/cluster"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/fakebroker"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // Clients know one address, as with a Kubernetes Service, and it led them to the leader. Then the leader loses its peers but keeps its clients.
 func TestLoadBalancer_ClientsLeaveALeaderThatIsCutOff(t *testing.T) {
 	t.Parallel()
-	ctx := testContext(t)
+	ctx := site.Context(t)
 	network := cluster.NewNetwork()
 	t.Cleanup(func() { check(t, network.Close()) })
-	nodes, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Via: network.Via, Config: map[string]any{"listen_ws": "127.0.0.1:0"}})
-	check(t, err)
-	t.Cleanup(nodes.Close)
-	check(t, nodes.Start(ctx))
+	nodes := site.Start(t, site.Options{Nodes: 3, Via: network.Via, WebSocket: true})
 	var tcpAddrs, wsAddrs []string
-	for i := range harness.ClusterSize {
-		ws := regexp.MustCompile(` ws=(\S+)`).FindStringSubmatch(nodes.Node(i).Log())
-		if ws == nil {
-			t.Fatalf("node %d did not log its WebSocket address", i)
-		}
-		tcpAddrs, wsAddrs = append(tcpAddrs, nodes.ClientAddr(i)), append(wsAddrs, ws[1])
+	for _, n := range nodes.Nodes {
+		tcpAddrs, wsAddrs = append(tcpAddrs, n.ClientAddr), append(wsAddrs, n.WebSocketAddr)
 	}
-	old, err := nodes.Leader(ctx)
-	check(t, err)
+	old := nodes.Leader()
 	tcp, ws := forward(t, tcpAddrs[old]), forward(t, wsAddrs...)
 
-	c := dial(t, tcp.Addr())
-	_, err = c.Declare(ctx, "t", client.DeclareOptions{Partitions: 1})
+	c := site.Dial(t, tcp.Addr())
+	_, err := c.Declare(ctx, "t", client.DeclareOptions{Partitions: 1})
 	check(t, err)
 	p, err := c.NewProducer(ctx, "t", client.ProducerOptions{})
 	check(t, err)
 	_, err = p.Send(ctx, client.Record{Value: []byte("before")})
 	check(t, err)
-	idle, err := dial(t, tcp.Addr()).NewConsumer(ctx, "t", "g", client.ConsumerOptions{})
+	idle, err := site.Dial(t, tcp.Addr()).NewConsumer(ctx, "t", "g", client.ConsumerOptions{})
 	check(t, err)
 	awaitValue(t, idle, "before")
 	awaitScript := consumeInJavaScript(t, "ws://"+ws.Addr(), "after")
@@ -58,7 +50,6 @@ func TestLoadBalancer_ClientsLeaveALeaderThatIsCutOff(t *testing.T) {
 	awaitValue(t, idle, "after")
 	awaitScript()
 	t.Logf("the consumers recovered after %v", time.Since(began))
-	check(t, nodes.Crashed())
 }
 
 func forward(t *testing.T, targets ...string) *fakebroker.Forwarder {
@@ -72,7 +63,7 @@ func forward(t *testing.T, targets ...string) *fakebroker.Forwarder {
 // awaitValue acknowledges messages until one has the value.
 func awaitValue(t *testing.T, k *client.Consumer, value string) {
 	t.Helper()
-	for ctx := testContext(t); ; {
+	for ctx := site.Context(t); ; {
 		select {
 		case m, open := <-k.Messages():
 			if !open {
@@ -91,7 +82,7 @@ func awaitValue(t *testing.T, k *client.Consumer, value string) {
 // consumeInJavaScript subscribes to topic t with the JavaScript client. wait returns when it has received the value.
 func consumeInJavaScript(t *testing.T, url, value string) (wait func()) {
 	t.Helper()
-	cmd, err := harness.JavaScript(testContext(t), filepath.Join("..", "cluster", "testdata", "follow.mjs"), url, value)
+	cmd, err := harness.JavaScript(site.Context(t), filepath.Join("..", "cluster", "testdata", "follow.mjs"), url, value)
 	if errors.Is(err, exec.ErrNotFound) {
 		return func() { t.Log("Node.js is not installed; the JavaScript client was not tested") }
 	}

@@ -20,9 +20,11 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // batchRig is a broker with a topic t of one partition, and a raw version 2 connection to it.
@@ -33,10 +35,10 @@ type batchRig struct {
 }
 
 func startBatchRig(t *testing.T) *batchRig {
-	d := startBroker(t, map[string]any{
-		"journal_file_bytes": 4 << 20, "segment_max_bytes": 1 << 20, "tail_bytes": 1 << 20, "delivery_lease_ms": "1h",
+	d := site.Start(t, site.Options{Config: site.Config{
+		"segment_max_bytes": 1 << 20, "tail_bytes": 1 << 20, "delivery_lease_ms": "1h",
 		"scrub_bytes_per_second": 0, // damage is to be found by reads
-	})
+	}}).Broker()
 	conn, err := harness.DialV2(d.ClientAddr, "")
 	check(t, err)
 	t.Cleanup(func() { conn.Close() })
@@ -78,7 +80,7 @@ func receive(t *testing.T, k *client.Consumer) *client.Message {
 		if m != nil {
 			return m
 		}
-	case <-time.After(patience):
+	case <-time.After(await.Limit):
 	}
 	t.Fatalf("no message arrived (error: %v)", k.Err())
 	return nil
@@ -119,8 +121,8 @@ func TestBatch_ABadOneIsRefusedAndNothingIsStored(t *testing.T) {
 
 func TestBatch_OneNackInAThousandRedeliversOneMessage(t *testing.T) {
 	t.Parallel()
-	r, ctx := startBatchRig(t), testContext(t)
-	k, err := dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", client.ConsumerOptions{CreditCount: 2000, GroupSettings: []byte(`{"retry":[10]}`)})
+	r, ctx := startBatchRig(t), site.Context(t)
+	k, err := site.Dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", client.ConsumerOptions{CreditCount: 2000, GroupSettings: []byte(`{"retry":[10]}`)})
 	check(t, err)
 	for i, codec := range []batch.Codec{batch.None, batch.Snappy, batch.Zstd} {
 		first := uint64(1 + 1000*i)
@@ -167,8 +169,8 @@ func (r *batchRig) metric(t *testing.T, prefix string) float64 {
 
 func TestBatch_PropertiesSurviveRetryAndDeadLetter(t *testing.T) {
 	t.Parallel()
-	r, ctx := startBatchRig(t), testContext(t)
-	c := dial(t, r.ClientAddr)
+	r, ctx := startBatchRig(t), site.Context(t)
+	c := site.Dial(t, r.ClientAddr)
 	records := []client.Record{
 		{Key: []byte("k"), Value: valueOf(1), Properties: client.Properties{
 			Tag: "paid", ID: "order-1", Time: time.UnixMilli(1_700_000_000_123),
@@ -191,10 +193,9 @@ func TestBatch_PropertiesSurviveRetryAndDeadLetter(t *testing.T) {
 		require(m, m.Sequence, m.Value)
 		check(t, m.Nack(protocol.NackRetryNow))
 	}
-	for r.metric(t, "mortarmq_group_dlq_total") < float64(len(records)) {
-		check(t, ctx.Err())
-		time.Sleep(10 * time.Millisecond)
-	}
+	await.Equal(t, "all messages are dead-lettered", float64(len(records)), func() float64 {
+		return r.metric(t, "mortarmq_group_dlq_total")
+	})
 	dead, err := c.NewConsumer(ctx, protocol.DLQPrefix+"g", "inspect", client.ConsumerOptions{})
 	check(t, err)
 	for range records {
@@ -211,7 +212,7 @@ func TestBatch_PropertiesSurviveRetryAndDeadLetter(t *testing.T) {
 func TestBatch_AWarmBacklogLeavesBySendfile(t *testing.T) {
 	t.Parallel()
 	const count = 80_000
-	r, ctx := startBatchRig(t), testContext(t)
+	r, ctx := startBatchRig(t), site.Context(t)
 	for first := uint64(1); first < count; first += 1000 {
 		check(t, r.publish(thousand(first, batch.None)))
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testca"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 var seed = flag.Uint64("seed", 1, "seed of the messages and of the offsets at which connections are cut")
@@ -34,6 +35,7 @@ func cutEveryTransport(t *testing.T, seed uint64, count int) {
 		tls, ws bool
 	}{{"tcp", false, false}, {"tls", true, false}, {"ws", false, true}, {"wss", true, true}} {
 		t.Run(fmt.Sprintf("%s/seed=%d", transport.name, seed), func(t *testing.T) {
+			t.Parallel()
 			wsAddr := harness.LastingAddr()
 			config := map[string]any{"listen_ws": wsAddr}
 			var secure *tls.Config
@@ -44,18 +46,18 @@ func cutEveryTransport(t *testing.T, seed uint64, count int) {
 				secure = &tls.Config{RootCAs: ca.Pool, ServerName: "localhost"}
 				direct = append(direct, client.WithTLS(secure))
 			}
-			d := startBroker(t, config)
-			reader := dial(t, d.ClientAddr, direct...)
-			_, err := reader.Declare(testContext(t), "t", client.DeclareOptions{Partitions: 1})
+			d := site.Start(t, site.Options{Config: config}).Broker()
+			reader := site.Dial(t, d.ClientAddr, direct...)
+			_, err := reader.Declare(site.Context(t), "t", client.DeclareOptions{Partitions: 1})
 			check(t, err)
 
 			wire := &cutter{rnd: rand.New(rand.NewPCG(seed, 1))}
 			quick := client.WithBackoff(time.Millisecond, 5*time.Millisecond)
 			var writer *client.Client
 			if transport.ws {
-				writer = dial(t, wsAddr, quick, withWebSocket(transport.name, &http.Transport{DialContext: wire.dial, TLSClientConfig: secure}))
+				writer = site.Dial(t, wsAddr, quick, withWebSocket(transport.name, &http.Transport{DialContext: wire.dial, TLSClientConfig: secure}))
 			} else {
-				writer = dial(t, d.ClientAddr, append(direct, quick, client.WithDialer(wire.dial))...)
+				writer = site.Dial(t, d.ClientAddr, append(direct, quick, client.WithDialer(wire.dial))...)
 			}
 			wire.armed.Store(true) // not earlier: Dial makes only one attempt
 			deduplicated := 0
@@ -111,7 +113,7 @@ func randomRecords(seed uint64, count int) []client.Record {
 // publishAll pipelines the records to topic t and returns how many the broker recognized as resends.
 func publishAll(t *testing.T, c *client.Client, records []client.Record, compression client.Compression) (deduplicated int) {
 	t.Helper()
-	ctx := testContext(t)
+	ctx := site.Context(t)
 	// The window is smaller than what most connections carry, so responses arrive between cuts.
 	p, err := c.NewProducer(ctx, "t", client.ProducerOptions{MaxBufferedBytes: 128 << 10, Compression: compression})
 	check(t, err)
@@ -135,7 +137,7 @@ func publishAll(t *testing.T, c *client.Client, records []client.Record, compres
 // requireStored checks that topic t begins with the records, in order.
 func requireStored(t *testing.T, c *client.Client, records []client.Record) {
 	t.Helper()
-	ctx := testContext(t)
+	ctx := site.Context(t)
 	k, err := c.NewConsumer(ctx, "t", "verify", client.ConsumerOptions{})
 	check(t, err)
 	var wrong []int

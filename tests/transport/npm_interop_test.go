@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // It needs Node.js, and npm with access to a registry for the TypeScript compiler.
@@ -21,7 +22,7 @@ func TestInteropNPM_ThePackageInstallsTypeChecksAndRuns(t *testing.T) {
 	run := func(name string, args ...string) string {
 		t.Helper()
 		var stderr strings.Builder
-		cmd := exec.CommandContext(testContext(t), name, args...)
+		cmd := exec.CommandContext(site.Context(t), name, args...)
 		cmd.Dir, cmd.Stderr = project, &stderr
 		out, err := cmd.Output()
 		if err != nil {
@@ -38,12 +39,12 @@ func TestInteropNPM_ThePackageInstallsTypeChecksAndRuns(t *testing.T) {
 
 	run("npm", "init", "-y")
 	tarball := run("npm", "pack", web)
-	run("npm", "install", "--no-audit", "./"+tarball, "typescript@"+lock.Packages["node_modules/typescript"].Version)
+	run("npm", "install", "--no-audit", "--prefer-offline", "./"+tarball,
+		"typescript@"+lock.Packages["node_modules/typescript"].Version)
 	check(t, os.CopyFS(project, os.DirFS(filepath.Join(web, "testdata"))))
 	run("node", "node_modules/typescript/bin/tsc", "--strict", "--module", "nodenext", "--target", "es2022", "sample.mts")
 
-	addr := harness.LastingAddr()
-	startBroker(t, map[string]any{"listen_ws": addr})
+	addr := site.Start(t, site.Options{WebSocket: true}).Nodes[0].WebSocketAddr
 	const main = `import("./sample.mjs").then((sample) => sample.run(process.argv[1])).then(console.log)`
 	if got := run("node", "--experimental-websocket", "-e", main, "ws://"+addr); got != "42" {
 		t.Errorf("the sample printed %q, want 42", got)

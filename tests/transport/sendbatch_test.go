@@ -10,6 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // damagingConn flips a bit of target the first time that it is written.
@@ -30,9 +31,9 @@ func (c damagingConn) Write(b []byte) (int, error) {
 func TestSendBatch_DamageInTransitFailsOneFrameWhichCanBeRetriedAlone(t *testing.T) {
 	t.Parallel()
 	const count, damaged = 2000, 900
-	r, ctx := startBatchRig(t), testContext(t)
+	r, ctx := startBatchRig(t), site.Context(t)
 	var done atomic.Bool
-	c := dial(t, r.ClientAddr, client.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+	c := site.Dial(t, r.ClientAddr, client.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		nc, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return damagingConn{nc, valueOf(damaged), &done}, err
 	}))

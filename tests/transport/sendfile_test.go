@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/batch"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const (
@@ -21,8 +23,8 @@ const (
 func (r *batchRig) consumeBacklog(t *testing.T, group string, o client.ConsumerOptions) float64 {
 	t.Helper()
 	const failing = 12_345
-	ctx, before := testContext(t), r.metric(t, sendfileBytes)
-	k, err := dial(t, r.ClientAddr).NewConsumer(ctx, "t", group, o)
+	ctx, before := site.Context(t), r.metric(t, sendfileBytes)
+	k, err := site.Dial(t, r.ClientAddr).NewConsumer(ctx, "t", group, o)
 	check(t, err)
 	for next, retried := uint64(1), false; next <= warmCount || !retried; {
 		m := receive(t, k)
@@ -48,7 +50,7 @@ func (r *batchRig) consumeBacklog(t *testing.T, group string, o client.ConsumerO
 
 // startWarmBacklog returns a broker that has begun to send its backlog to groups from the files.
 func startWarmBacklog(t *testing.T) *batchRig {
-	r, ctx := startBatchRig(t), testContext(t)
+	r, ctx := startBatchRig(t), site.Context(t)
 	for first := uint64(1); first < warmCount; first += 1000 {
 		check(t, r.publish(thousand(first, batch.None)))
 	}
@@ -95,11 +97,11 @@ func (r *batchRig) quarantined() bool {
 func TestSendfile_DamageAfterVerificationIsFoundAndNotDelivered(t *testing.T) {
 	t.Parallel()
 	const damaged = 2500
-	r, ctx := startWarmBacklog(t), testContext(t)
+	r, ctx := startWarmBacklog(t), site.Context(t)
 	r.damage(t, damaged)
 	before := r.metric(t, sendfileBytes)
 	options := client.ConsumerOptions{GroupSettings: []byte(`{"retry":[10]}`)}
-	k, err := dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", options)
+	k, err := site.Dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", options)
 	check(t, err)
 	for {
 		select {
@@ -124,9 +126,9 @@ func TestSendfile_DamageAfterVerificationIsFoundAndNotDelivered(t *testing.T) {
 func TestSendfile_AReaderThatFindsDamageHasTheBrokerFindIt(t *testing.T) {
 	t.Parallel()
 	const damaged = 12_500
-	r, ctx := startWarmBacklog(t), testContext(t)
+	r, ctx := startWarmBacklog(t), site.Context(t)
 	r.damage(t, damaged)
-	reader, err := dial(t, r.ClientAddr).NewReader(ctx, "t", client.ReaderOptions{From: client.Earliest()})
+	reader, err := site.Dial(t, r.ClientAddr).NewReader(ctx, "t", client.ReaderOptions{From: client.Earliest()})
 	check(t, err)
 	defer reader.Close()
 	for err == nil {
@@ -135,7 +137,6 @@ func TestSendfile_AReaderThatFindsDamageHasTheBrokerFindIt(t *testing.T) {
 			t.Fatalf("message %d is %q", m.Sequence, m.Value)
 		}
 	}
-	for t.Log(err); !r.quarantined(); time.Sleep(10 * time.Millisecond) {
-		check(t, ctx.Err())
-	}
+	t.Log(err)
+	await.True(t, "the segment is quarantined", r.quarantined)
 }

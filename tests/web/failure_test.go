@@ -18,7 +18,7 @@ func TestFailure_AJavaScriptHandlerChoosesItsDelayAndGivesAReason(t *testing.T) 
 	settings := []byte(`{"max_attempts":3,"retry":[86400000]}`)
 	_, err = c.DeclareGroup(t.Context(), "jobs", "workers", client.GroupOptions{Settings: settings})
 	check(t, err)
-	runScript(t, "failure.mjs", wsURL(t, d))
+	runScript(t, "failure.mjs", wsURL(d))
 	trace, err := c.Trace(t.Context(), "jobs", 0, 1, client.TraceOptions{})
 	check(t, err)
 	if g := trace.Groups[0]; g.Failures != 3 || g.Error != "Error: "+strings.Repeat("€", 339) {

@@ -28,5 +28,5 @@ func TestGrowth_AnOpenConnectionUsesTheNewPartition(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	runScript(t, "growth.mjs", wsURL(t, d))
+	runScript(t, "growth.mjs", wsURL(d))
 }

@@ -17,7 +17,7 @@ func TestSharedGroup_JavaScriptWorkersShareAPartition(t *testing.T) {
 	check(t, err)
 	_, err = c.DeclareGroup(t.Context(), "jobs", "workers", client.GroupOptions{Shared: true})
 	check(t, err)
-	runScript(t, "shared.mjs", wsURL(t, d))
+	runScript(t, "shared.mjs", wsURL(d))
 }
 
 func TestSharedGroup_AJavaScriptWorkerFollowsTheLeaseAndHoldsOnlyWhatItRuns(t *testing.T) {
@@ -36,7 +36,7 @@ func TestSharedGroup_AJavaScriptWorkerFollowsTheLeaseAndHoldsOnlyWhatItRuns(t *t
 		_, err = c.DeclareGroup(t.Context(), topic, "workers", client.GroupOptions{Settings: []byte(settings)})
 		check(t, err)
 	}
-	runScript(t, "workers.mjs", wsURL(t, d))
+	runScript(t, "workers.mjs", wsURL(d))
 	if _, err := c.Lookup(t.Context(), "$dlq.workers"); !errors.Is(err, client.ErrUnknownTopic) {
 		t.Errorf("there is a dead-letter topic: %v", err)
 	}

@@ -3,15 +3,13 @@ package web
 import (
 	"testing"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestSpreadTopic_JavaScriptGetsAClearError(t *testing.T) {
 	t.Parallel()
-	groups, err := harness.StartGroups(t.Context(), harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 1, Config: config()})
+	f := site.Start(t, site.Options{WebSocket: true})
+	_, err := f.Routes().Spread(t.Context(), "spread", 2)
 	check(t, err)
-	defer groups.Close()
-	_, err = groups.Spread(t.Context(), "spread", 2)
-	check(t, err)
-	runScript(t, "spread.mjs", wsURL(t, groups[0].Broker))
+	runScript(t, "spread.mjs", wsURL(f.Nodes[0]))
 }

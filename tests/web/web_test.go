@@ -2,13 +2,11 @@ package web
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"strconv"
 	"testing"
 	"time"
@@ -16,52 +14,24 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// patience ends a test that hangs.
-const patience = 150 * time.Second
+func TestMain(m *testing.M) { site.Main(m) }
 
-var mortard string
+var check = harness.Check
 
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard})
-}
-
-func check(t *testing.T, err error) {
+func startBroker(t *testing.T) *site.Node {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	return site.Start(t, site.Options{WebSocket: true}).Nodes[0]
 }
 
-func config() map[string]any {
-	return map[string]any{"listen_ws": "127.0.0.1:0", "journal_file_bytes": 8 << 20}
-}
-
-func wsURL(t *testing.T, d *harness.Daemon) string {
-	t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		if m := regexp.MustCompile(` ws=(\S+)\s`).FindStringSubmatch(d.Log()); m != nil {
-			return "ws://" + m[1]
-		}
-	}
-	t.Fatalf("the broker did not log its WebSocket address:\n%s", d.Log())
-	return ""
-}
-
-func startBroker(t *testing.T) *harness.Daemon {
-	t.Helper()
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: config()})
-	check(t, err)
-	t.Cleanup(func() { d.EndScenario(t) })
-	return d
-}
+func wsURL(n *site.Node) string { return "ws://" + n.WebSocketAddr }
 
 // runScript waits for Node.js to exit by itself, so a leaked timer or socket fails the test.
 func runScript(t *testing.T, name string, args ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := site.Context(t)
 	cmd, err := harness.JavaScript(ctx, filepath.Join("testdata", name), args...)
 	if errors.Is(err, exec.ErrNotFound) {
 		t.Skip("Node.js is not installed")
@@ -74,8 +44,7 @@ func runScript(t *testing.T, name string, args ...string) {
 
 func TestProperties_SurviveARoundTripFromGoThroughJavaScript(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
+	ctx := site.Context(t)
 	d := startBroker(t)
 	c, err := client.Dial(ctx, d.ClientAddr)
 	check(t, err)
@@ -97,7 +66,7 @@ func TestProperties_SurviveARoundTripFromGoThroughJavaScript(t *testing.T) {
 		}
 		check(t, p.Close(ctx))
 	}
-	runScript(t, "relay.mjs", wsURL(t, d), strconv.Itoa(len(sent)))
+	runScript(t, "relay.mjs", wsURL(d), strconv.Itoa(len(sent)))
 
 	k, err := c.NewConsumer(ctx, "out", "verify", client.ConsumerOptions{})
 	check(t, err)
@@ -142,10 +111,10 @@ func variedRecord(i int) client.Record {
 
 func TestProperties_LimitsRetriesAndChecksums(t *testing.T) {
 	t.Parallel()
-	runScript(t, "properties.mjs", wsURL(t, startBroker(t)))
+	runScript(t, "properties.mjs", wsURL(startBroker(t)))
 }
 
 func TestReconnect_CutsRefusalsAndTimeouts(t *testing.T) {
 	t.Parallel()
-	runScript(t, "reconnect.mjs", wsURL(t, startBroker(t)))
+	runScript(t, "reconnect.mjs", wsURL(startBroker(t)))
 }

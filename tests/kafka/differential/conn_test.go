@@ -12,10 +12,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
-)
 
-// patience is how long anything may take that should happen at once.
-const patience = time.Minute
+	"github.com/mortarmq/mortarmq/internal/await"
+)
 
 var (
 	errClosed     = errors.New("connection closed")
@@ -43,7 +42,7 @@ func (c *call) wait() (kmsg.Response, error) {
 	select {
 	case <-c.done:
 		return c.resp, c.err
-	case <-time.After(patience):
+	case <-time.After(await.Limit):
 		return nil, errNoResponse
 	}
 }
@@ -56,7 +55,7 @@ type conn struct {
 }
 
 func dial(addr, clientID string) (*conn, error) {
-	c, err := net.DialTimeout("tcp", addr, patience)
+	c, err := net.DialTimeout("tcp", addr, await.Limit)
 	if err != nil {
 		return nil, err
 	}

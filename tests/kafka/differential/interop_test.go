@@ -6,21 +6,17 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness/jvm"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const (
@@ -28,7 +24,7 @@ const (
 	fullSeeds     = 50
 	stepsPerSeed  = 300
 	parallelSeeds = 8
-	timeoutMs     = int32(patience / time.Millisecond)
+	timeoutMs     = int32(60_000)
 )
 
 var (
@@ -127,6 +123,8 @@ type suite struct {
 	sent    map[[2]int16]int // by API key and version
 	excused map[*pattern]bool
 }
+
+func TestMain(m *testing.M) { site.Main(m) }
 
 func TestInteropSameResponsesAsKafka(t *testing.T) {
 	t.Parallel()
@@ -269,26 +267,9 @@ func startKafka(t *testing.T, addr string) *broker {
 }
 
 func startMortard(t *testing.T) *broker {
-	binaries := os.Getenv(harness.BinariesVariable)
-	if binaries == "" {
-		binaries = t.TempDir()
-		build := exec.Command("go", "build", "-C", "../../..", "-o", binaries, "./cmd/mortard")
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("go build: %v\n%s", err, out)
-		}
-	}
-	d, err := harness.Start(t.Context(), harness.Options{
-		Binary: filepath.Join(binaries, "mortard"), DataDir: filepath.Join(t.TempDir(), "data"), Kafka: true,
-		Config: map[string]any{"journal_file_bytes": 8 << 20, "shards": 2, "kafka_auto_create": true},
-	})
-	must(t, err)
-	t.Cleanup(func() { d.EndScenario(t) })
-	for deadline := time.Now().Add(patience); !strings.Contains(d.Log(), "feature.finalized"); {
-		if time.Sleep(10 * time.Millisecond); time.Now().After(deadline) {
-			t.Fatalf("mortard has not committed its feature level\n%s", d.Log())
-		}
-	}
-	return meet(t, &broker{addr: d.KafkaAddr})
+	f := site.Start(t, site.Options{Kafka: true, Config: site.Config{"shards": 2, "kafka_auto_create": true}})
+	f.AwaitFeatures()
+	return meet(t, &broker{addr: f.KafkaAddrs()})
 }
 
 // meet learns a broker's versions, node id and leader epoch, and waits until its coordinators are ready.
@@ -308,7 +289,7 @@ func meet(t *testing.T, b *broker) *broker {
 	create := &kmsg.MetadataRequest{
 		Version: 9, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: new("first")}},
 	}
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
+	await.Until(t, b.addr+" has a leader and coordinators", func() error {
 		ask(&kmsg.FindCoordinatorRequest{CoordinatorKey: "first"}) // Kafka creates its offsets topic
 		partitions := ask(create).(*kmsg.MetadataResponse).Topics[0].Partitions
 		offsets := ask(&kmsg.OffsetFetchRequest{Version: 2, Group: "first"}).(*kmsg.OffsetFetchResponse)
@@ -317,9 +298,10 @@ func meet(t *testing.T, b *broker) *broker {
 		starting := ask(find).(*kmsg.FindCoordinatorResponse).ErrorCode == kerr.CoordinatorNotAvailable.Code
 		if len(partitions) > 0 && offsets.ErrorCode == 0 && producer.ErrorCode == 0 && !starting {
 			b.node, b.epoch = partitions[0].Leader, partitions[0].LeaderEpoch
-			return b
+			return nil
 		}
-	}
-	t.Fatalf("the broker at %s has no leader for a topic or no group coordinator", b.addr)
-	return nil
+		return fmt.Errorf("%d partitions, OffsetFetch code %d, InitProducerID code %d, transactions starting: %v",
+			len(partitions), offsets.ErrorCode, producer.ErrorCode, starting)
+	})
+	return b
 }

@@ -3,6 +3,8 @@
 package differential
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -10,9 +12,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // admin is the client that sends whatever needs no connection of its own.
@@ -170,15 +173,14 @@ func (r *run) look(s *side, req kmsg.Request) kmsg.Response {
 	return resp
 }
 
-// await polls until done returns true.
+// await is await.True with the failure report of a run.
 func (r *run) await(what string, done func() bool) {
-	deadline := time.Now().Add(patience)
-	for pause := time.Millisecond; !done(); pause = min(2*pause, 100*time.Millisecond) {
-		if time.Now().After(deadline) {
-			r.check(fmt.Errorf("timed out waiting until %s", what))
+	r.check(await.Poll(context.Background(), what, func() error {
+		if !done() {
+			return errors.New("not yet")
 		}
-		time.Sleep(pause)
-	}
+		return nil
+	}))
 }
 
 // awaitMetadata waits until Kafka's broker has applied the changes that its controller has confirmed, which it does
