@@ -6,9 +6,10 @@ import (
 	"maps"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // routes covers every route and query parameter of the admin server, by the feature level of the release that added it.
@@ -24,6 +25,10 @@ var routes = [][]string{1: {
 	"/api/v1/topics/jobs/partitions/0/messages", "/api/v1/topics/jobs/partitions/0/messages/1/trace",
 	"/api/v1/topics/jobs/find?key=k", "/api/v1/groups", "/api/v1/kafka-groups", "/api/v1/topics/jobs/groups/workers",
 	"/api/v1/dead-letters/workers",
+}, 3: {
+	"/api/v1/history?after=2200-01-01T00:00:00Z", "/api/v1/topics?sort=disk_bytes&contains=job", "/api/v1/groups?sort=due",
+	"/api/v1/topics/jobs/messages?limit=2", "/api/v1/topics/jobs/messages?partitions=0&contains=b&value_bytes=1",
+	"/api/v1/topics/jobs/find?key_base64=aw%3D%3D", "/api/v1/dead-letters/workers?contains=a",
 }}
 
 // samplingRoutes take a second each, so only the standalone broker is asked.
@@ -35,11 +40,12 @@ var (
 	// Which node has which role differs between runs.
 	nodeLabel = regexp.MustCompile(`\b(node|peer|follower)="\d+"`)
 	// The list of features grows, and measurements come and go with time and with a node's role.
-	unstableFact = regexp.MustCompile(`/features #0\.features$|(/nodes #0|\.nodes)\[\d\]\.(flush_ms|lag_bytes|round_trip_ms)$|/cluster #0\.latency`)
+	unstableFact = regexp.MustCompile(`/features #0\.features$|(/nodes #0|\.nodes)\[\d\]\.(flush_ms|lag_bytes|round_trip_ms)$|/cluster #0\.latency|` +
+		`_per_s$`)
 )
 
 func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, compared(), func(t *testing.T, release *version) {
 		for _, top := range []topology{standalone, threeNodes} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
@@ -53,22 +59,22 @@ func adminSurface(t *testing.T, release *version, top topology, v *version) surf
 	s, d := surface{}, release.deploy(t, top, v)
 	defer d.killAll()
 	seedDeadLetters(d)
-	routes := slices.Concat(routes[:release.level+1]...)
-	s.addRoutes(t, "leader", d.nodes[d.leader()].AdminAddr, routes)
+	routes := upTo(release, routes)
+	s.addRoutes(t, "leader", d.Node(d.leader()).AdminAddr, routes)
 	if top == standalone {
-		s.addRoutes(t, "leader", d.admin, samplingRoutes)
+		s.addRoutes(t, "leader", d.AdminAddrs(), samplingRoutes)
 		return s
 	}
 	follower := d.leaderLast()[0]
 	d.awaitStored(follower, "$dlq.workers", 2)
-	s.addRoutes(t, "follower", d.nodes[follower].AdminAddr, routes)
+	s.addRoutes(t, "follower", d.Node(follower).AdminAddr, routes)
 	return s
 }
 
 // addRoutes records each route's status and content type, the types of its JSON fields, and the types and labels of the metrics.
 func (s surface) addRoutes(t *testing.T, role, addr string, routes []string) {
 	for _, route := range routes {
-		resp, err := (&http.Client{Timeout: patience}).Get("http://" + addr + route)
+		resp, err := (&http.Client{Timeout: await.Limit}).Get("http://" + addr + route)
 		check(t, err)
 		body, err := io.ReadAll(resp.Body)
 		resp.Body.Close()

@@ -23,7 +23,7 @@ func needAPIDiff(t *testing.T) string {
 func TestGoAPI_HasNoIncompatibleChanges(t *testing.T) {
 	t.Parallel()
 	apidiff := needAPIDiff(t)
-	for _, release := range releases {
+	for _, release := range compared() {
 		t.Run(release.name, func(t *testing.T) {
 			needSource(t, release)
 			facts := releasedFacts(t, release)
@@ -80,6 +80,7 @@ func releasedFacts(t *testing.T, release *version) (facts map[string][]string) {
 }
 
 func TestGoAPI_FindsBreaksInMovedTypes(t *testing.T) {
+	t.Parallel()
 	// Each type moves behind an alias. All but Same change on the way.
 	moves := map[string][2]string{
 		"Same":       {"int; func (Same) M(a int) {}", "int; func (Same) M(b int) {}; func (Same) N() {}"},

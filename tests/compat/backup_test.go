@@ -10,7 +10,7 @@ import (
 )
 
 func TestBackup_OfAReleaseIsRestoredAndExtended(t *testing.T) {
-	forReleasesWith(t, feature.WriteFence, func(t *testing.T, release *version) {
+	forReleases(t, with(feature.WriteFence, releases), func(t *testing.T, release *version) {
 		source, backup := release.deploy(t, standalone, release), t.TempDir()
 		before := writeDataset(source, "before")
 		source.cli(release, "backup "+backup).output(t)
@@ -38,6 +38,7 @@ func TestBackup_OfAReleaseIsRestoredAndExtended(t *testing.T) {
 		source.cli(current, "backup "+backup).output(t)
 		source.restore(current, backup)
 		source.startAll(current)
+		before.rewind()
 		before.verify()
 		if got := source.cli(release, "sub increment --group g --exit-empty").output(t); len(strings.Fields(got)) != 2 {
 			t.Errorf("the increments hold %q, want the two confirmed messages", got)
@@ -47,12 +48,13 @@ func TestBackup_OfAReleaseIsRestoredAndExtended(t *testing.T) {
 
 // A backup job keeps its binary when the brokers are upgraded.
 func TestBackup_TheReleasesToolWorksWithAnUpgradedBroker(t *testing.T) {
-	forReleasesWith(t, feature.WriteFence, func(t *testing.T, release *version) {
+	forReleases(t, with(feature.WriteFence, releases), func(t *testing.T, release *version) {
 		d, backup := release.deploy(t, standalone, current), t.TempDir()
 		ds := writeDataset(d, "before")
 		d.cli(release, "backup "+backup).output(t)
 		d.restore(current, backup)
 		d.startAll(current)
+		ds.rewind()
 		ds.verify()
 	})
 }
@@ -61,10 +63,10 @@ func TestBackup_TheReleasesToolWorksWithAnUpgradedBroker(t *testing.T) {
 func (d *deployment) restore(v *version, backup string) {
 	d.t.Helper()
 	d.killAll()
-	for i, n := range d.nodes {
+	for i, n := range d.Nodes {
 		check(d.t, os.RemoveAll(n.DataDir))
 		command := "restore " + backup + " --journal-file-bytes 4MiB --data-dir " + n.DataDir
-		if d.cluster != nil {
+		if len(d.Nodes) > 1 {
 			command += " --node-id " + strconv.Itoa(i)
 		}
 		d.cli(v, command).output(d.t)

@@ -13,21 +13,25 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
-// releases lists every release, oldest first. Add a row after each release.
+// releases lists every release, oldest first. Add a row after each release. One with a new feature level also needs
+// that level's entry in stateWriters, scripts, routes and httpScripts.
 var releases = []*version{
 	{name: "009a351", commit: "009a351e1f996e103895dd90eda58b42b26aa4ff", level: 1},
 	{name: "9e03f8e", commit: "9e03f8e1e8b3ed4a62a7fe9659199b67050716d2", level: 2},
+	{name: "29e8dd9", commit: "29e8dd95ec4eee9f5988a72694ec5a1bf99aeb96", level: 3},
 }
 
 var (
 	// oldest is the release that knows no feature levels and only version 1 of the protocol.
 	oldest = releases[0]
+	newest = releases[len(releases)-1]
 	// current is the working tree.
 	current = &version{name: "current", level: feature.Newest}
 )
@@ -106,21 +110,41 @@ func (v *version) extract(out string) error {
 	return os.Remove(archive)
 }
 
-// forEachRelease runs a parallel subtest for each release, with its programs and the working tree's built.
-func forEachRelease(t *testing.T, test func(t *testing.T, release *version)) {
-	forReleasesWith(t, feature.Feature{Level: feature.Base}, test)
+// compared returns the releases whose surfaces are compared with the working tree. The newest is enough for CI, because
+// it passed the same comparison with the older ones.
+func compared() []*version {
+	if os.Getenv("MORTARMQ_ALL_RELEASES") == "1" {
+		return releases
+	}
+	return []*version{newest}
 }
 
-// forReleasesWith is forEachRelease for the releases that have a feature.
-func forReleasesWith(t *testing.T, f feature.Feature, test func(t *testing.T, release *version)) {
+// with returns the releases in list that have a feature.
+func with(f feature.Feature, list []*version) []*version {
+	return slices.DeleteFunc(slices.Clone(list), func(v *version) bool { return v.level < f.Level })
+}
+
+// below returns the releases that do not support a level.
+func below(level feature.Level) []*version {
+	return slices.DeleteFunc(slices.Clone(releases), func(v *version) bool { return v.level >= level })
+}
+
+// upTo joins the entries of a table, indexed by feature level, that a release supports.
+func upTo[T any](release *version, table [][]T) []T {
+	return slices.Concat(table[:release.level+1]...)
+}
+
+// forReleases runs a parallel subtest for each release in list, with its programs and the working tree's built.
+func forReleases(t *testing.T, list []*version, test func(t *testing.T, release *version)) {
 	t.Parallel()
-	for _, release := range releases {
-		if release.level >= f.Level {
-			t.Run(release.name, func(t *testing.T) {
-				needRelease(t, release)
-				test(t, release)
-			})
-		}
+	if len(list) == 0 {
+		t.Fatal("the test applies to no release")
+	}
+	for _, release := range slices.Backward(list) { // the newest takes longest
+		t.Run(release.name, func(t *testing.T) {
+			needRelease(t, release)
+			test(t, release)
+		})
 	}
 }
 
@@ -135,10 +159,27 @@ func needRelease(t *testing.T, release *version) {
 // needSource skips the test if the release is unavailable, and otherwise marks it as parallel.
 func needSource(t *testing.T, release *version) {
 	t.Helper()
-	if release.source == "" {
-		t.Skipf("release %s is not in this tree's git history", release.name)
-	}
+	release.skipIfMissing(t)
 	t.Parallel()
+}
+
+func (v *version) skipIfMissing(t *testing.T) {
+	t.Helper()
+	if v.source == "" {
+		t.Skipf("release %s is not in this tree's git history", v.name)
+	}
+}
+
+// CI runs this test alone and early, so that the other tests find the releases built.
+func TestReleases_Build(t *testing.T) {
+	t.Parallel()
+	for _, release := range slices.Backward(releases) {
+		t.Run(release.name, func(t *testing.T) {
+			release.skipIfMissing(t)
+			release.needPrograms(t)
+			execute(t, nil, "", release.mortard, "--version").output(t)
+		})
+	}
 }
 
 func (v *version) needPrograms(t *testing.T) {
@@ -159,13 +200,7 @@ func (v *version) needPrograms(t *testing.T) {
 }
 
 func (v *version) compile(out string) error {
-	if v != current {
-		pkg := filepath.Join(v.source, loadPackage)
-		if err := errors.Join(os.MkdirAll(pkg, 0o750), os.WriteFile(pkg+"/main.go", loadSource, 0o600)); err != nil {
-			return err
-		}
-	}
-	if _, err := tool(v.source, "go", "build", "-buildvcs=false", "-o", out+"/", "./cmd/...", loadPackage); err != nil {
+	if err := v.compileGo(out); err != nil {
 		return err
 	}
 	js, err := os.ReadFile(filepath.Join(v.source, "client/web/mortarmq.js"))
@@ -173,6 +208,32 @@ func (v *version) compile(out string) error {
 		return err
 	}
 	return os.WriteFile(filepath.Join(out, "client.mjs"), js, 0o600)
+}
+
+func (v *version) compileGo(out string) (err error) {
+	if v != current {
+		pkg := filepath.Join(v.source, loadPackage)
+		if err := errors.Join(os.MkdirAll(pkg, 0o750), os.WriteFile(pkg+"/main.go", loadSource, 0o600)); err != nil {
+			return err
+		}
+		return v.goBuild(out, "./cmd/...", loadPackage)
+	}
+	built := os.Getenv(harness.BinariesVariable)
+	if built == "" {
+		return v.goBuild(out, "./cmd/...")
+	}
+	for _, name := range []string{"mortard", "mortarmq", "mortarctl"} {
+		err = errors.Join(err, os.Symlink(filepath.Join(built, name), filepath.Join(out, name)))
+	}
+	return err
+}
+
+// buildCurrentLoad is separate from needPrograms, so that only the tests that run the load wait for it.
+var buildCurrentLoad = sync.OnceValue(func() error { return current.goBuild(scratch, loadPackage) })
+
+func (v *version) goBuild(out string, packages ...string) error {
+	_, err := tool(v.source, "go", append([]string{"build", "-buildvcs=false", "-o", out + "/"}, packages...)...)
+	return err
 }
 
 // product returns a directory with what build made from a release. It is cached by key, toolchain and build flags.
@@ -184,14 +245,23 @@ func (v *version) product(key string, build func(out string) error) (string, err
 	return cached(fmt.Sprintf("release-%s-%x", v.name, sum[:4]), build)
 }
 
-// cached returns a directory under .bin, which fill fills if it does not exist yet.
+// cached returns a directory under .bin, which fill fills if it does not exist yet. Concurrent runs wait for
+// the one that fills it.
 func cached(name string, fill func(out string) error) (string, error) {
 	dir := filepath.Join(root, ".bin", name)
-	if _, err := os.Stat(dir); err == nil {
-		return dir, nil
-	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o750); err != nil {
 		return "", err
+	}
+	lock, err := os.Create(dir + ".lock")
+	if err != nil {
+		return "", err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return "", err
+	}
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
 	}
 	out, err := os.MkdirTemp(filepath.Dir(dir), "building-")
 	if err != nil {
@@ -201,11 +271,8 @@ func cached(name string, fill func(out string) error) (string, error) {
 	if err := fill(out); err != nil {
 		return "", err
 	}
-	// The rename keeps an interrupted build out of the cache. Losing to a concurrent run is harmless.
-	if err := os.Rename(out, dir); err != nil && !errors.Is(err, os.ErrExist) {
-		return "", err
-	}
-	return dir, nil
+	// The rename keeps an interrupted build out of the cache.
+	return dir, os.Rename(out, dir)
 }
 
 // tool runs a development tool in dir and returns its standard output.

@@ -20,8 +20,8 @@ type step struct {
 	volatile []int
 }
 
-// script runs against a broker prepared by seedDeadLetters.
-var script = []step{
+// scripts has the commands that came with each feature level. They run in turn, after seedDeadLetters.
+var scripts = [][]step{1: {
 	{command: "version", volatile: []int{0, 1, 2}},
 	{command: "hash-token example"},
 	{command: "broker status", volatile: []int{1, 2, 3}},
@@ -72,10 +72,7 @@ var script = []step{
 	{command: "sub missing --group g", code: 4},
 	{command: "topics describe missing", code: 4},
 	{command: "groups describe missing", code: 4},
-}
-
-// scriptOfLevel2 continues script with the commands that came with feature level 2.
-var scriptOfLevel2 = []step{
+}, 2: {
 	{command: "topics create events --partitions 1 --index"},
 	{command: "topics update events --retention 7d"},
 	{command: "groups create paid --topic events --tags paid,sent --shared --max-members 5 --idle-expiry 7d"},
@@ -100,7 +97,27 @@ var scriptOfLevel2 = []step{
 	{command: "topics purge events --yes"},
 	{command: "backup unfence"},
 	{command: "backup verify testdata/missing", code: 2},
-}
+}, 3: {
+	{command: "topics create tickets -p 1"},
+	{command: "group create support -t tickets --shared --ordered --max-age 7d"},
+	{command: "groups show support --settings"},
+	{command: "topics update tickets --partitions 3", code: 2},
+	{command: "topics update tickets --partitions 3 --yes"},
+	{command: "produce tickets one two three -p 2 -k k -H trace=7f --tag paid", volatile: []int{2}},
+	{command: `consume tickets --last 2 -e --format %h/%{trace}/%g/%v\n`},
+	{command: "topics purge tickets --partition 2 --before 3 --dry-run"},
+	{command: "topics purge tickets --partition 2 --before 3 --yes"},
+	{command: "sub tickets -g support -n 1"},
+	{command: "groups reset support -t tickets --to latest --drop-delayed --dry-run"},
+	{command: "dlq redrive workers --only-this-group"},
+	{command: "connections nobody"},
+	{command: "topic rm tickets"},
+	// From here on, compaction's hidden topic may take the next topic id at any time.
+	{command: "topic create prices -p 1 --compact --compact-min-lag 1h --compact-tombstone 2d"},
+	{command: "topics update prices --kafka-config segment.ms=600000"},
+	{command: "topics info prices"},
+	{command: "pub prices x --delay 1h", code: 4, volatile: []int{2}},
+}}
 
 // scriptAfterStop runs once the broker has stopped.
 var scriptAfterStop = []step{
@@ -114,18 +131,20 @@ var (
 )
 
 func volatileField(name string) bool {
-	return slices.Contains([]string{"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s", "member", "handle"}, name)
+	return slices.Contains([]string{"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s", "member", "handle",
+		"disk_bytes"}, name)
 }
 
 func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, compared(), func(t *testing.T, release *version) {
 		for _, format := range []string{"text", "json"} {
 			t.Run(format, func(t *testing.T) {
 				t.Parallel()
 				released := runScript(t, release, release, release, format)
 				for _, pair := range [][2]*version{{current, current}, {release, current}, {current, release}} {
 					t.Run(pair[0].name+" CLI with "+pair[1].name+" broker", func(t *testing.T) {
-						compare(t, released, runScript(t, release, pair[0], pair[1], format), len(script))
+						t.Parallel()
+						compare(t, released, runScript(t, release, pair[0], pair[1], format), len(upTo(release, scripts)))
 					})
 				}
 			})
@@ -136,10 +155,7 @@ func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
 func runScript(t *testing.T, release, cli, broker *version, format string) surface {
 	s, d := surface{}, release.deploy(t, standalone, broker)
 	seedDeadLetters(d)
-	steps := script
-	if release.level >= 2 {
-		steps = slices.Concat(script, scriptOfLevel2)
-	}
+	steps := upTo(release, scripts)
 	for i, st := range slices.Concat(steps, scriptAfterStop) {
 		if i == len(steps) {
 			d.stopAll()
@@ -195,14 +211,14 @@ func seedDeadLetters(d *deployment) {
 }
 
 func TestCLI_DumpPrintsReleasedDataAsTheReleaseDoes(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, releases, func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		seedDeadLetters(d)
 		d.stopAll()
 		dump := func(v *version) surface {
 			s := surface{}
 			for _, flag := range []string{"--max-value=-1", "--json", "--check"} {
-				out := execute(t, nil, "", v.mortarmq, "dump", flag, d.options.DataDir).output(t)
+				out := execute(t, nil, "", v.mortarmq, "dump", flag, d.Broker().DataDir).output(t)
 				for i, line := range strings.Split(out, "\n") {
 					s.addOutput("dump "+flag+", line "+strconv.Itoa(i+1), line, nil)
 				}
@@ -211,9 +227,9 @@ func TestCLI_DumpPrintsReleasedDataAsTheReleaseDoes(t *testing.T) {
 		}
 		compare(t, dump(release), dump(current), 200)
 
-		check(t, os.WriteFile(filepath.Join(d.options.DataDir, "topics/1/0/checkpoint.mqc"), []byte("corrupt"), 0o600))
+		check(t, os.WriteFile(filepath.Join(d.Broker().DataDir, "topics/1/0/checkpoint.mqc"), []byte("corrupt"), 0o600))
 		for _, v := range []*version{release, current} {
-			if r := execute(t, nil, "", v.mortarmq, "dump", "--check", d.options.DataDir); r.code != 1 {
+			if r := execute(t, nil, "", v.mortarmq, "dump", "--check", d.Broker().DataDir); r.code != 1 {
 				t.Errorf("%s dump of a corrupt file: exit code %d, want 1", v.name, r.code)
 			}
 		}

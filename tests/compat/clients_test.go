@@ -25,7 +25,10 @@ type load struct {
 
 func startLoad(d *deployment, v *version) *load {
 	t := d.t
-	l := &load{t: t, name: v.name, cmd: exec.CommandContext(t.Context(), v.load, d.server, "load-"+v.name)}
+	if v == current {
+		check(t, buildCurrentLoad())
+	}
+	l := &load{t: t, name: v.name, cmd: exec.CommandContext(t.Context(), v.load, d.Addrs(), "load-"+v.name)}
 	l.cmd.Stderr = &l.stderr
 	var err error
 	l.stdin, err = l.cmd.StdinPipe()
@@ -58,12 +61,14 @@ func (l *load) finish() {
 }
 
 func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, releases, func(t *testing.T, release *version) {
 		for v, broker := range map[*version]*version{release: current, current: release} {
 			t.Run(v.name+" Go client", func(t *testing.T) {
+				t.Parallel()
 				startLoad(release.deploy(t, standalone, broker), v).finish()
 			})
 			t.Run(v.name+" JavaScript client", func(t *testing.T) {
+				t.Parallel()
 				node, err := exec.LookPath("node")
 				if err != nil {
 					t.Skip("Node.js is not installed")
@@ -71,7 +76,7 @@ func TestClients_WorkWithTheOtherVersionsBroker(t *testing.T) {
 				d := release.deploy(t, standalone, broker)
 				d.cli(release, "topics create events --partitions 1").output(t)
 				d.cli(release, "groups create web --topic events --retry 10ms").output(t)
-				execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient, "ws://"+d.ws[0]).output(t)
+				execute(t, nil, "", node, "--experimental-websocket", "testdata/roundtrip.mjs", v.jsClient, "ws://"+d.Nodes[0].WebSocketAddr).output(t)
 				d.awaitGroup("events", "web", 3, 0)
 			})
 		}

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -43,8 +45,22 @@ type dataset struct {
 	// day, and acknowledges all others.
 	gaps, backoff string
 	described     surface
-	// level2 is the state that needs feature level 2, or nil if the release lacks that level.
-	level2 *level2State
+	states        []state
+}
+
+// A state is stored data that came with a later feature level. It has topics and groups of its own.
+type state interface {
+	// verify checks the data against what the test wrote, before or after finish, and changes nothing.
+	verify(d *deployment)
+	// finish uses the data and completes the work that was open. It can run only once.
+	finish(d *deployment)
+}
+
+// stateWriters lists the states by feature level. Run files and spread definitions need special deployments, so they
+// have their own tests.
+var stateWriters = [][]func(d *deployment, prefix string) state{
+	2: {writeLevel2},
+	3: {writeGrown, writeKeyedQueue, writeTransactions, writeCompacted},
 }
 
 func writeDataset(d *deployment, topic string) *dataset {
@@ -58,6 +74,13 @@ func writeDataset(d *deployment, topic string) *dataset {
 		"topics create %[1]s-soon --partitions 1",
 	} {
 		d.cli(d.release, fmt.Sprintf(command, topic)).output(t)
+	}
+	// Deleting a topic causes a checkpoint, and so may the wait for compaction. Both come early, so that a killed broker
+	// leaves the rest in its journal.
+	for _, write := range slices.Backward(upTo(d.release, stateWriters)) {
+		s := write(d, topic)
+		s.verify(d)
+		ds.states = append(ds.states, s)
 	}
 	c := d.dial()
 	defer c.Close() // without leaving the groups, so that members and leases are stored too
@@ -89,9 +112,6 @@ func writeDataset(d *deployment, topic string) *dataset {
 	}
 	d.awaitGroup(topic, ds.gaps, perFate, perFate)
 	ds.described = ds.describe()
-	if d.release.level >= 2 {
-		ds.level2 = writeLevel2(d, topic)
-	}
 	d.cli(d.release, "pub "+topic+"-soon due --delay 3s").output(t)
 	return ds
 }
@@ -100,6 +120,9 @@ func writeDataset(d *deployment, topic string) *dataset {
 func (ds *dataset) verify() {
 	t := ds.t
 	ds.verifyMessages()
+	for _, s := range ds.states {
+		s.finish(ds.deployment)
+	}
 	ds.awaitGroup(ds.topic, ds.gaps, perFate, perFate)
 
 	// A marker at the end of each partition shows that the broker has passed over everything that it must not deliver.
@@ -124,8 +147,21 @@ func (ds *dataset) verify() {
 	if got := ds.cli(ds.release, "sub "+ds.topic+"-soon --group g --count 1").output(t); got != "due\n" {
 		t.Errorf("the message with a short delay is %q", got)
 	}
-	if ds.level2 != nil {
-		ds.level2.finish(ds.deployment)
+	ds.verifyStates()
+}
+
+func (ds *dataset) verifyStates() {
+	for _, s := range slices.Backward(ds.states) {
+		s.verify(ds.deployment)
+	}
+}
+
+// rewind makes the dataset expect what restoring a backup that is not final does to it.
+func (ds *dataset) rewind() {
+	for _, s := range ds.states {
+		if s, ok := s.(interface{ rewind() }); ok {
+			s.rewind()
+		}
 	}
 }
 
@@ -134,12 +170,10 @@ func (ds *dataset) verifyMessages() {
 	t := ds.t
 	ds.publish(1, perPartition, true)
 	compare(t, ds.described, ds.describe(), perFate)
-	if ds.level2 != nil {
-		ds.level2.verify(ds.deployment)
-	}
+	ds.verifyStates()
 	c := ds.dial()
 	defer c.Close()
-	stored, err := ds.nodes[ds.leader()].Stored(ds.topic)
+	stored, err := ds.Node(ds.leader()).Stored(ds.topic)
 	check(t, err)
 	ds.consume(c, fmt.Sprint("audit-", rand.Uint64()), int(stored)-perFate, func(m *client.Message) error {
 		if fateOf(m.Sequence) == delayed {
@@ -176,21 +210,27 @@ func (ds *dataset) message(partition uint16, sequence uint64) *protocol.Pub {
 // publish sends a range of sequences to every partition, and checks whether the broker treats them as duplicates.
 func (ds *dataset) publish(first, last uint64, duplicates bool) {
 	t := ds.t
-	conn, err := harness.Dial(ds.nodes[ds.leader()].ClientAddr, "compat")
+	conn, err := harness.Dial(ds.Node(ds.leader()).ClientAddr, "compat")
 	check(t, err)
 	defer conn.Close()
 	for sequence := first; sequence <= last; sequence++ {
 		for partition := range uint16(partitions) {
-			var r protocol.PubResult
-			harness.Eventually(t, patience, func() (err error) { // a small journal on a busy disk applies backpressure
-				r, err = conn.Publish(ds.message(partition, sequence))
-				return err
-			})
+			r := publishThroughBackpressure(t, conn, ds.message(partition, sequence))
 			if r.Sequence != sequence || (r.Flags&protocol.ResultFlagDeduplicated != 0) != duplicates {
 				t.Fatalf("publish %d/%d of %s: got %+v, want deduplicated = %t", partition, sequence, ds.topic, r, duplicates)
 			}
 		}
 	}
+}
+
+// publishThroughBackpressure repeats a publish that a small journal on a busy disk refuses.
+func publishThroughBackpressure(t *testing.T, conn *harness.Conn, p *protocol.Pub) (r protocol.PubResult) {
+	t.Helper()
+	await.Until(t, "the broker accepts a publish", func() (err error) {
+		r, err = conn.Publish(p)
+		return err
+	})
+	return r
 }
 
 // consume joins a group and passes n deliveries to handle, after checking their bytes.

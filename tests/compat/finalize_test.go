@@ -12,13 +12,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, below(feature.Newest), func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()
@@ -46,7 +46,7 @@ func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
 				l.finish()
 				check(t, errors.Join(d.useNewFeatures(ds.topic)...))
 				d.killAll()
-				for i := range d.nodes {
+				for i := range d.Nodes {
 					d.wantReleaseRefused(i)
 				}
 
@@ -59,12 +59,12 @@ func TestFinalize_EnablesFeaturesAndEndsRollback(t *testing.T) {
 }
 
 func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, below(feature.Newest), func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		d.stopAll()
 		d.startAll(current)
 		follower := d.leaderLast()[0]
-		d.stop(follower)
+		d.Stop(follower)
 		d.wantFinalizeRefused(fmt.Sprintf("node %d is unreachable", follower))
 		d.launch(follower, release)
 		d.awaitHealthy()
@@ -77,15 +77,16 @@ func TestFinalize_IsRefusedWhileANodeIsOldOrDown(t *testing.T) {
 }
 
 func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, below(feature.Newest), func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
+				t.Parallel()
 				d := release.deploy(t, top, current)
 				d.cli(current, "topics create jobs").output(t)
 				check(t, errors.Join(d.useNewFeatures("jobs")...))
 				d.awaitLevel(feature.Newest)
 				d.stopAll()
-				for i := range d.nodes {
+				for i := range d.Nodes {
 					d.wantReleaseRefused(i)
 				}
 			})
@@ -94,15 +95,15 @@ func TestNewData_StartsAtTheNewestLevel(t *testing.T) {
 }
 
 func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, releases, func(t *testing.T, release *version) {
 		d := release.deploy(t, threeNodes, release)
 		ds := writeDataset(d, "before")
 		d.stopAll()
 		d.startAll(current)
 		i := d.leaderLast()[0]
 		replaceWith := func(v *version) {
-			d.nodes[i].Kill()
-			check(t, os.RemoveAll(d.nodes[i].DataDir))
+			d.Node(i).Kill()
+			check(t, os.RemoveAll(d.Node(i).DataDir))
 			d.launch(i, v)
 		}
 		awaitResync := func() {
@@ -121,24 +122,29 @@ func TestEmptyNode_TakesItsClustersLevel(t *testing.T) {
 		d.restart(i, current)
 
 		d.cli(current, "cluster finalize").output(t)
+		if release.level == feature.Newest { // finalizing changed nothing, so rollback is still possible
+			d.restart(i, release)
+			awaitResync()
+			return
+		}
 		replaceWith(release)
-		harness.Eventually(t, patience, func() error {
-			if !strings.Contains(d.nodes[d.leader()].Log()+d.nodes[i].Log(), "does not support feature level") {
+		await.Until(t, "the release is refused", func() error {
+			if !strings.Contains(d.Node(d.leader()).Log()+d.Node(i).Log(), "does not support feature level") {
 				return errors.New("no node has logged that the release was refused")
 			}
 			return nil
 		})
-		if healthy, state, _ := d.nodes[i].Health(); healthy {
+		if healthy, state, _ := d.Node(i).Health(); healthy {
 			t.Errorf("the release joined a finalized cluster: %s", state)
 		}
-		if _, err := os.Stat(d.nodes[i].DataDir + "/journal"); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(d.Node(i).DataDir + "/journal"); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("the refused node has a journal (stat: %v)", err)
 		}
 
 		replaceWith(current)
 		awaitResync()
 		d.awaitLevel(feature.Newest)
-		d.stop(i)
+		d.Stop(i)
 		d.wantReleaseRefused(i)
 	})
 }
@@ -156,7 +162,7 @@ func (d *deployment) useNewFeatures(topic string) (errs []error) {
 // awaitLevel waits until `cluster features` shows the level as finalized, and as persisted on every node.
 func (d *deployment) awaitLevel(want feature.Level) {
 	d.t.Helper()
-	harness.Eventually(d.t, patience, func() error {
+	await.Until(d.t, "every node has the level", func() error {
 		var status feature.Status
 		check(d.t, json.Unmarshal([]byte(d.cli(current, "cluster features --json").output(d.t)), &status))
 		persisted := 0
@@ -165,7 +171,7 @@ func (d *deployment) awaitLevel(want feature.Level) {
 				persisted++
 			}
 		}
-		if status.Level != want || persisted != len(d.nodes) {
+		if status.Level != want || persisted != len(d.Nodes) {
 			return fmt.Errorf("got %+v, want level %d everywhere", status, want)
 		}
 		return nil
@@ -183,17 +189,17 @@ func (d *deployment) wantFinalizeRefused(reason string) {
 func (d *deployment) wantReleaseRefused(i int) {
 	t := d.t
 	t.Helper()
-	before := checksums(t, d.nodes[i].DataDir)
+	before := checksums(t, d.Node(i).DataDir)
 	d.launch(i, d.release)
-	check(t, d.nodes[i].AwaitExit(patience))
+	check(t, d.Node(i).AwaitExit(await.Limit))
 	refusal := regexp.MustCompile(`layout.json has format 2|replica.mmrs has format version 2`)
 	if d.release != oldest {
 		refusal = regexp.MustCompile(fmt.Sprintf(`(layout.json|replica.mmrs) is at feature level %d`, feature.Newest))
 	}
-	if log := d.nodes[i].Log(); !refusal.MatchString(log) {
+	if log := d.Node(i).Log(); !refusal.MatchString(log) {
 		t.Errorf("the release did not name the newer format:\n%s", log)
 	}
-	compare(t, before, checksums(t, d.nodes[i].DataDir), 3)
+	compare(t, before, checksums(t, d.Node(i).DataDir), 3)
 }
 
 // checksums describes a data directory, except for the content of LOCK, which is a process id.

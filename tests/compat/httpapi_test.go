@@ -12,8 +12,9 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 )
 
-// httpScript calls every operation that changes something, as "METHOD path body". RECEIPT is the last receipt received.
-var httpScript = []string{
+// httpScripts calls every operation that changes something, by the feature level of the release that added it. A line
+// is "METHOD path body". RECEIPT is the last receipt received.
+var httpScripts = [][]string{2: {
 	`PUT /topics/mail {"partitions":1,"settings":{"retention_ms":86400000}}`,
 	`PUT /topics/mail {"partitions":2}`,
 	`PATCH /topics/mail {"settings":{"index":true}}`,
@@ -32,13 +33,31 @@ var httpScript = []string{
 	`DELETE /topics/mail/groups/idle`,
 	`DELETE /topics/mail`,
 	`POST /topics/mail/messages {"messages":[{"value":"lost"}]}`,
-}
+}, 3: {
+	`PUT /topics/prices {"partitions":1,"settings":{"compact":true,"compact_min_lag_ms":3600000}}`,
+	`GET /topics/prices`,
+	`PUT /topics/tasks {"partitions":1}`,
+	`POST /topics/tasks/partitions {"count":2,"dry_run":true}`,
+	`POST /topics/tasks/partitions {"count":2}`,
+	`PUT /topics/tasks/groups/q {"settings":{"shared":true,"ordered":true,"max_age_ms":86400000}}`,
+	`POST /topics/tasks/messages {"messages":[{"key":"k","value":"one"}],"partition":1}`,
+	`POST /topics/tasks/groups/q/receive?wait_ms=20000&lease_ms=300000`,
+	`POST /topics/tasks/groups/q/extend?lease_ms=600000 {"receipts":[RECEIPT]}`,
+	`POST /topics/tasks/groups/q/nack?delay_ms=10 {"receipts":[RECEIPT],"error":"out of stock"}`,
+	`POST /topics/tasks/groups/q/receive?wait_ms=20000`,
+	`POST /topics/tasks/groups/q/ack {"receipts":[RECEIPT]}`,
+	`POST /topics/tasks/groups/q/extend {"receipts":[RECEIPT]}`,
+	`POST /dead-letters/workers/redrive?only_this_group=true`,
+	`POST /topics/tasks/partitions/1/purge {"before":2,"dry_run":true}`,
+	`POST /topics/tasks/partitions/1/purge {"all":true}`,
+	`DELETE /topics`,
+}}
 
 var receipt = regexp.MustCompile(`"receipt":("[^"]*")`)
 
 func TestHTTPAPI_KeepsItsOperationsAndFields(t *testing.T) {
 	// The HTTP API came in the same release as the Kafka listener.
-	forReleasesWith(t, feature.Kafka, func(t *testing.T, release *version) {
+	forReleases(t, with(feature.Kafka, compared()), func(t *testing.T, release *version) {
 		released := httpSurface(release.deploy(t, standalone, release))
 		compare(t, released, httpSurface(release.deploy(t, standalone, current)), 150)
 	})
@@ -47,7 +66,7 @@ func TestHTTPAPI_KeepsItsOperationsAndFields(t *testing.T) {
 func httpSurface(d *deployment) surface {
 	s, lastReceipt := surface{}, ""
 	seedDeadLetters(d)
-	for i, line := range httpScript {
+	for i, line := range upTo(d.release, httpScripts) {
 		status, body := d.callAPI(strings.ReplaceAll(line, "RECEIPT", lastReceipt))
 		if status == http.StatusUnprocessableEntity {
 			d.t.Errorf("%s: %s", line, body)
@@ -62,11 +81,14 @@ func httpSurface(d *deployment) surface {
 
 	// Generated clients name their methods after the operation ids.
 	var document struct {
+		Components struct {
+			Schemas map[string]struct{ Properties map[string]schema }
+		}
 		Paths map[string]map[string]struct {
 			OperationID string
 			Parameters  []struct {
 				Name, In string
-				Schema   struct{ Type any }
+				Schema   schema
 			}
 		}
 	}
@@ -77,11 +99,39 @@ func httpSurface(d *deployment) surface {
 			name := "OpenAPI " + method + " " + path
 			s[name] = op.OperationID
 			for _, p := range op.Parameters {
-				s[name+" "+p.In+" parameter "+p.Name] = fmt.Sprint(p.Schema.Type)
+				s.addSchema(name+" "+p.In+" parameter "+p.Name, p.Schema)
+			}
+		}
+	}
+	if d.release.level >= 3 { // from then on the document types every field
+		for name, object := range document.Components.Schemas {
+			for field, property := range object.Properties {
+				s.addSchema("OpenAPI "+name+"."+field, property)
 			}
 		}
 	}
 	return s
+}
+
+// A schema is what a generated client knows of a parameter or field.
+type schema struct {
+	Ref           string `json:"$ref"`
+	Type, Default any
+	Enum          []any
+	Items         *schema
+}
+
+func (s surface) addSchema(name string, of schema) {
+	s[name] = fmt.Sprint(of.Type, of.Ref)
+	if of.Default != nil {
+		s[name+" default"] = fmt.Sprint(of.Default)
+	}
+	for _, value := range of.Enum {
+		s[fmt.Sprint(name, " value ", value)] = "allowed"
+	}
+	if of.Items != nil {
+		s.addSchema(name+"[]", *of.Items)
+	}
 }
 
 func (d *deployment) callAPI(line string) (status int, body string) {
@@ -89,7 +139,8 @@ func (d *deployment) callAPI(line string) (status int, body string) {
 	t.Helper()
 	method, rest, _ := strings.Cut(line, " ")
 	path, body, _ := strings.Cut(rest, " ")
-	req, err := http.NewRequestWithContext(bounded(t), method, "http://"+d.admin+"/api/v1"+path, strings.NewReader(body))
+	url := "http://" + d.Node(d.leader()).AdminAddr + "/api/v1" + path
+	req, err := http.NewRequestWithContext(bounded(t), method, url, strings.NewReader(body))
 	check(t, err)
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := http.DefaultClient.Do(req)

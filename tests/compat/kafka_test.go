@@ -1,18 +1,12 @@
 package compat
 
 import (
-	"encoding/binary"
 	"fmt"
-	"hash/crc32"
-	"io"
-	"net"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/mortarmq/mortarmq/internal/feature"
-	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 const (
@@ -47,9 +41,7 @@ func writeKafka(d *deployment, topic string) *kafkaState {
 	commit := &kmsg.OffsetCommitRequest{Version: 7, Group: topic, Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{
 		Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5, Metadata: new("note")}},
 	}}}
-	harness.Eventually(d.t, patience, func() error {
-		return kafkaError(askKafka[*kmsg.OffsetCommitResponse](d, commit).Topics[0].Partitions[0].ErrorCode)
-	})
+	callKafka(d, commit, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	s.described = s.describe(d)
 	return s
 }
@@ -58,28 +50,10 @@ func writeKafka(d *deployment, topic string) *kafkaState {
 func (s *kafkaState) produce(d *deployment, n int32) {
 	d.t.Helper()
 	first := n * recordsPerBatch
-	b := kmsg.RecordBatch{
-		Magic: 2, LastOffsetDelta: recordsPerBatch - 1, FirstTimestamp: 1000, MaxTimestamp: 1000,
-		ProducerID: kafkaProducer, ProducerEpoch: kafkaEpoch, FirstSequence: first, NumRecords: recordsPerBatch,
-	}
-	for i := range int32(recordsPerBatch) {
-		r := kmsg.Record{OffsetDelta: i, Key: []byte("k"), Value: fmt.Append(nil, first+i), Headers: []kmsg.Header{{Key: "h"}}}
-		r.Length = int32(len(r.AppendTo(nil)) - 1)
-		b.Records = r.AppendTo(b.Records)
-	}
-	const lengthEnd, crcEnd = 12, 21
-	b.Length = int32(len(b.AppendTo(nil)) - lengthEnd)
-	b.CRC = int32(crc32.Checksum(b.AppendTo(nil)[crcEnd:], crc32.MakeTable(crc32.Castagnoli)))
-	req := &kmsg.ProduceRequest{Version: 8, Acks: -1, TimeoutMillis: 60_000, Topics: []kmsg.ProduceRequestTopic{{
-		Topic: s.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b.AppendTo(nil)}},
-	}}}
-	var r kmsg.ProduceResponseTopicPartition
-	harness.Eventually(d.t, patience, func() error {
-		r = askKafka[*kmsg.ProduceResponse](d, req).Topics[0].Partitions[0]
-		return kafkaError(r.ErrorCode)
-	})
-	if r.BaseOffset != int64(first) {
-		d.t.Fatalf("Kafka batch %d of %s got offset %d, want %d", n, s.topic, r.BaseOffset, first)
+	header := kmsg.RecordBatch{ProducerID: kafkaProducer, ProducerEpoch: kafkaEpoch, FirstSequence: first}
+	batch := encodeBatch(header, fmt.Sprint(first), fmt.Sprint(first+1))
+	if got := produceKafka(d, nil, s.topic, 0, batch); got != int64(first) {
+		d.t.Fatalf("Kafka batch %d of %s got offset %d, want %d", n, s.topic, got, first)
 	}
 }
 
@@ -94,22 +68,13 @@ func (s *kafkaState) describe(d *deployment) surface {
 		facts["config "+c.Name] = *c.Value
 	}
 	offsets := &kmsg.OffsetFetchRequest{Version: 5, Group: s.topic}
-	harness.Eventually(d.t, patience, func() error {
-		r := askKafka[*kmsg.OffsetFetchResponse](d, offsets)
-		for _, topic := range r.Topics {
-			p := topic.Partitions[0]
-			facts["offset in "+topic.Topic] = fmt.Sprint(p.Offset, " ", *p.Metadata)
-		}
-		return kafkaError(r.ErrorCode)
-	})
+	for _, topic := range callKafka(d, offsets, func(r *kmsg.OffsetFetchResponse) int16 { return r.ErrorCode }).Topics {
+		p := topic.Partitions[0]
+		facts["offset in "+topic.Topic] = fmt.Sprint(p.Offset, " ", *p.Metadata)
+	}
 	for n := range int64(kafkaBatches) {
-		fetch := &kmsg.FetchRequest{Version: 4, ReplicaID: -1, MaxBytes: 1 << 20, Topics: []kmsg.FetchRequestTopic{{
-			Topic: s.topic, Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: n * recordsPerBatch, PartitionMaxBytes: 1 << 20}},
-		}}}
 		var b kmsg.RecordBatch
-		harness.Eventually(d.t, patience, func() error {
-			return b.ReadFrom(askKafka[*kmsg.FetchResponse](d, fetch).Topics[0].Partitions[0].RecordBatches)
-		})
+		check(d.t, b.ReadFrom(fetchKafka(d, s.topic, 0, n*recordsPerBatch).RecordBatches))
 		facts[fmt.Sprint("batch at ", b.FirstOffset)] = fmt.Sprintf("%d %q", b.FirstTimestamp, b.Records)
 	}
 	return facts
@@ -130,38 +95,8 @@ func (s *kafkaState) finish(d *deployment) {
 	s.batches++
 }
 
-func kafkaError(code int16) error {
-	if code != 0 {
-		return fmt.Errorf("got Kafka error code %d", code)
-	}
-	return nil
-}
-
-// askKafka sends a request to the leader.
-func askKafka[R kmsg.Response](d *deployment, req kmsg.Request) R {
-	t := d.t
-	t.Helper()
-	conn, err := net.DialTimeout("tcp", d.kafka[d.leader()], patience)
-	check(t, err)
-	defer conn.Close()
-	check(t, conn.SetDeadline(time.Now().Add(patience)))
-	_, err = conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 1))
-	check(t, err)
-	var header struct{ Size, CorrelationID int32 }
-	check(t, binary.Read(conn, binary.BigEndian, &header))
-	body := make([]byte, header.Size-4)
-	_, err = io.ReadFull(conn, body)
-	check(t, err)
-	if req.IsFlexible() {
-		body = body[1:] // the header's empty list of tagged fields
-	}
-	resp := req.ResponseKind()
-	check(t, resp.ReadFrom(body))
-	return resp.(R)
-}
-
 func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
-	forReleasesWith(t, feature.Kafka, func(t *testing.T, release *version) {
+	forReleases(t, with(feature.Kafka, compared()), func(t *testing.T, release *version) {
 		versions := func(v *version) surface {
 			s, d := surface{}, release.deploy(t, standalone, v)
 			for _, key := range askKafka[*kmsg.ApiVersionsResponse](d, &kmsg.ApiVersionsRequest{}).ApiKeys {
@@ -177,7 +112,7 @@ func TestKafkaAPI_KeepsItsRequestVersions(t *testing.T) {
 
 // Clients stop at a topic whose id changes under them.
 func TestKafkaTopicIDs_SurviveAnUpgrade(t *testing.T) {
-	forReleasesWith(t, feature.Kafka, func(t *testing.T, release *version) {
+	forReleases(t, with(feature.Kafka, releases), func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.cli(release, "topics create events").output(t)
 		topicID := func() [16]byte {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 const (
@@ -17,22 +17,17 @@ const (
 // A level2State is the stored state that came with feature level 2: batches, the key index, filtered, paused and shared
 // groups, transactions, the timer store and what Kafka clients store. Its topics and groups begin with prefix.
 type level2State struct {
-	prefix, tag        string
+	shell
+	tag                string
 	batches            []string
 	committed, pending string // transaction handles
 	kafka              *kafkaState
 	described          surface
 }
 
-// run runs a command of the release's command line in which each @ stands for the prefix.
-func (s *level2State) run(d *deployment, command string) string {
-	d.t.Helper()
-	return d.cli(d.release, strings.ReplaceAll(command, "@", s.prefix)).output(d.t)
-}
-
-func writeLevel2(d *deployment, prefix string) *level2State {
-	s := &level2State{prefix: prefix, tag: "sent"}
-	if d.launched == d.release {
+func writeLevel2(d *deployment, prefix string) state {
+	s := &level2State{shell: shell{prefix}, tag: "sent"}
+	if d.launched == d.release && d.release.level == 2 {
 		s.tag = "*" // later versions refuse this filter, but a stored one keeps its literal meaning
 	}
 	s.batches = publishBatches(d, prefix+"-batches")
@@ -75,7 +70,7 @@ func (s *level2State) awaitCounts(d *deployment) {
 	d.t.Helper()
 	d.awaitGroup(s.prefix+"-jobs", s.prefix+"-shared", 2, 0)
 	d.awaitGroup(s.prefix+"-later", s.prefix+"-timers", 1, 0)
-	harness.Eventually(d.t, patience, func() error {
+	await.Until(d.t, "the timer store has the message", func() error {
 		metrics := d.get("/metrics")
 		series := fmt.Sprintf("mortarmq_topic_timer_store_messages{topic=%q} 1\n", s.prefix+"-parked")
 		if !strings.Contains(metrics, series) {
@@ -116,12 +111,6 @@ func (s *level2State) verify(d *deployment) {
 // finish completes the work that was open. It can run only once.
 func (s *level2State) finish(d *deployment) {
 	t := d.t
-	want := func(command, want string) {
-		t.Helper()
-		if got := s.run(d, command); got != want {
-			t.Errorf("%s: got %q, want %q", command, got, want)
-		}
-	}
 	s.awaitCounts(d)
 	if got := s.run(d, "sub @-jobs --group @-shared --exit-empty"); strings.Count(got, "\n") != sharedJobs-2 {
 		t.Errorf("the shared group got %q, want the %d jobs that it had not finished", got, sharedJobs-2)
@@ -130,7 +119,7 @@ func (s *level2State) finish(d *deployment) {
 
 	s.run(d, "pub @-jobs 7 --tag "+s.tag)
 	s.run(d, "groups resume @-tagged --topic @-jobs")
-	want("sub @-jobs --group @-tagged --exit-empty", "1\n2\n3\n7\n")
+	s.want(d, "sub @-jobs --group @-tagged --exit-empty", "1\n2\n3\n7\n")
 	s.run(d, "groups pause @-tagged --topic @-jobs")
 
 	if got := s.run(d, "tx list @-payments"); strings.Count(got, "\n") != 1 || !strings.Contains(got, s.pending) {
@@ -138,6 +127,6 @@ func (s *level2State) finish(d *deployment) {
 	}
 	s.run(d, "tx commit "+s.committed)
 	s.run(d, "tx commit "+s.pending)
-	want("sub @-payments --exit-empty", "committed\npending\n")
+	s.want(d, "sub @-payments --exit-empty", "committed\npending\n")
 	s.kafka.finish(d)
 }

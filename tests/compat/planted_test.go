@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // A plant replaces text in the source of a package. The guard's output must then match report.
@@ -22,8 +24,8 @@ var plantings = []struct {
 	name, tests string
 	plants      []plant
 }{
-	{"surfaces", "(GoAPI|Flags|Settings_|CLI_Dump|HTTPAPI)/9e03f8e|Admin/9e03f8e/standalone|" +
-		"CLI_Output/9e03f8e/text/current_CLI_with_current", []plant{
+	{"surfaces", "(GoAPI|Flags|Settings_|CLI_Dump|HTTPAPI|RocketMQ)/NEWEST|Admin/NEWEST/standalone|" +
+		"CLI_Output/NEWEST/text/current_CLI_with_current", []plant{
 		{"client", `DefaultPort = "7188"`, `DefaultPort = "7187"`, `incompatible change .*client.DefaultPort`},
 		{"cmd/mortarmq", `"force"`, `"forced"`, `mortarmq groups reset --force: missing`},
 		{"cmd/internal/exit", `With(Usage,`, `With(Local,`, `exit code 1, want 2`},
@@ -34,6 +36,8 @@ var plantings = []struct {
 		{"cmd/mortard", `"mortarmq_disk_full"`, `"mortarmq_full"`, `metric mortarmq_disk_full: missing`},
 		{"cmd/mortarctl", `"etcd-prefix"`, `"etcd-root"`, `mortarctl status --etcd-prefix: missing`},
 		{"cmd/mortard/internal/httpapi", `"GET /connections"`, `"GET /clients"`, `OpenAPI get /connections: missing`},
+		{"cmd/mortard/internal/httpapi", `json:"kept_delayed,`, `json:"kept,`, `OpenAPI .*kept_delayed: missing`},
+		{"cmd/mortard/internal/rocketmq", `"rocketmq-key"`, `"rocketmq-keys"`, `RocketMQ read .*keys: is "array of 0"`},
 		{"net/admin", `state("/leader"`, `state("/primary"`, `GET /leader: is "404`},
 		{"net/admin", `json:"uptime_s"`, `json:"uptime"`, `GET /broker #0.uptime_s: missing`},
 	}},
@@ -53,8 +57,10 @@ func TestSoakGuard_ReportsPlantedBreaks(t *testing.T) {
 	needSource(t, oldest)
 	for _, p := range plantings {
 		t.Run(p.name, func(t *testing.T) {
-			guard := exec.CommandContext(t.Context(), os.Args[0], "-test.parallel=8", "-test.run="+p.tests)
-			guard.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+writeOverlay(t, p.plants))
+			tests := strings.ReplaceAll(p.tests, "NEWEST", newest.name)
+			guard := exec.CommandContext(t.Context(), os.Args[0], "-test.parallel=8", "-test.run="+tests)
+			guard.Env = append(os.Environ(), harness.BinariesVariable+"=",
+				"GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+writeOverlay(t, p.plants))
 			out, err := guard.CombinedOutput()
 			if err == nil {
 				t.Error("the guard passed")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
@@ -27,7 +28,7 @@ func (d *deployment) failOnce(letters uint64) {
 }
 
 func TestQueues_NewFeaturesWaitForFinalizeAndOldToolsReadTheDeadLetters(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, below(feature.ErrorTexts.Level), func(t *testing.T, release *version) {
 		d := release.deploy(t, standalone, release)
 		d.cli(release, "topics create jobs --partitions 1").output(t)
 		d.cli(release, "groups create workers --topic jobs --max-attempts 2 --retry 10ms").output(t)

@@ -38,9 +38,9 @@ func TestTopicIDReuse_KeepsOldAndNewTopicsApart(t *testing.T) {
 func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 	t := d.t
 	seedDeadLetters(d)
-	publishers := []*publisher{startPublisher(t, d.release.mortarmq, "--server", d.server, "pub", "jobs")}
+	publishers := []*publisher{startPublisher(t, d.release.mortarmq, "--server", d.Addrs(), "pub", "jobs")}
 	if node, err := exec.LookPath("node"); err == nil {
-		publishers = append(publishers, startPublisher(t, node, "--experimental-websocket", "testdata/publish.mjs", d.release.jsClient, "ws://"+d.ws[d.leader()], "jobs"))
+		publishers = append(publishers, startPublisher(t, node, "--experimental-websocket", "testdata/publish.mjs", d.release.jsClient, "ws://"+d.Nodes[d.leader()].WebSocketAddr, "jobs"))
 	} else {
 		t.Log("Node.js is not installed; leaving out the JavaScript client")
 	}
@@ -49,7 +49,7 @@ func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 	}
 	absent := d.leaderLast()[0]
 	d.awaitStored(absent, "jobs", 3+uint64(len(publishers)))
-	d.stop(absent)
+	d.Stop(absent)
 
 	old, err := d.dial().Lookup(bounded(t), "jobs")
 	check(t, err)
@@ -70,9 +70,9 @@ func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 	d.launch(absent, v)
 	d.awaitHealthy()
 	d.awaitStored(absent, heir.Name, 1)
-	d.stop(absent)
+	d.Stop(absent)
 	var records []string
-	for line := range strings.Lines(execute(t, nil, "", v.mortarmq, "dump", d.nodes[absent].DataDir).output(t)) {
+	for line := range strings.Lines(execute(t, nil, "", v.mortarmq, "dump", d.Node(absent).DataDir).output(t)) {
 		if strings.Contains(line, ".mqs\t") && strings.Contains(line, fmt.Sprintf("\trecord\ttopic_id=%d ", heir.ID)) {
 			records = append(records, line)
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestSendBatchAndRunBatch_WorkWithEveryReleasedBroker(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, releases, func(t *testing.T, release *version) {
 		c := release.deploy(t, standalone, release).dial()
 		sendNumbers(t, c, 3000)
 		runNumbers(t, c, 3000, "plain", "", client.ConsumerOptions{})

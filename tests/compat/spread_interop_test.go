@@ -10,8 +10,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/feature"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // A fleet is standalone replica groups with their etcd and controller.
@@ -19,13 +20,13 @@ type fleet struct {
 	t          *testing.T
 	groups     []*deployment
 	etcd       string
-	controller *exec.Cmd
+	controller *site.Process
 	published  int
 }
 
 func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
-	forReleasesWith(t, feature.SpreadTopics, func(t *testing.T, release *version) {
-		f := startFleet(t, release)
+	forReleases(t, with(feature.SpreadTopics, releases), func(t *testing.T, release *version) {
+		f := startFleet(t, release, standalone, standalone)
 		f.ctl(release, `topics create orders --partitions 4 --settings {"retention_ms":2592000000}`)
 		first := f.groups[0]
 		first.cli(release, "groups create billing --topic orders --ordered --max-attempts 7").output(t)
@@ -36,7 +37,7 @@ func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
 		// Each version finds the messages that the one before it left, and nothing else.
 		verify := func(cli *version) {
 			t.Helper()
-			harness.Eventually(t, patience, func() error {
+			await.Until(t, "the replica groups are in order", func() error {
 				if r := f.tryCtl(cli, "status"); r.code != 0 {
 					return fmt.Errorf("mortarctl status: %+v", r)
 				}
@@ -61,10 +62,10 @@ func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
 		first.cli(release, "topics update orders --retention 40d").output(t)
 		first.cli(release, "groups update billing --topic orders --max-attempts 9").output(t)
 		added := release.deploy(t, standalone, current)
-		f.ctl(release, "groups add g2 --server "+added.server)
+		f.ctl(release, "groups add g2 --server "+added.Addrs())
 		f.ctl(release, "topics extend orders g2")
 		for _, g := range append(f.groups, added) {
-			harness.Eventually(t, patience, func() error {
+			await.Until(t, "the settings have spread", func() error {
 				stats := strings.ReplaceAll(g.get("/stats?topic=orders"), " ", "")
 				if !strings.Contains(stats, `"retention_ms":3456000000`) || !strings.Contains(stats, `"max_attempts":9`) {
 					return fmt.Errorf("a share lacks the new settings: %s", stats)
@@ -77,26 +78,27 @@ func TestInteropSpreadTopics_SurviveUpgradeRollbackAndFinalize(t *testing.T) {
 	})
 }
 
-func startFleet(t *testing.T, release *version) *fleet {
-	f := &fleet{t: t, etcd: harness.LastingAddr()}
-	url, peer := "http://"+f.etcd, "http://"+harness.LastingAddr()
-	f.background("etcd", "--data-dir", t.TempDir(), "--listen-client-urls", url, "--advertise-client-urls", url,
-		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "default="+peer)
-	f.controller = f.background(release.mortarctl, "run", "--etcd", f.etcd)
-	for i := range 2 {
-		f.groups = append(f.groups, release.deploy(t, standalone, release))
-		f.ctl(release, fmt.Sprintf("groups add g%d --server %s", i, f.groups[i].server))
+func startFleet(t *testing.T, release *version, groups ...topology) *fleet {
+	etcd := site.NewEtcd(t.TempDir(), "etcd")
+	check(t, etcd.Launch())
+	f := &fleet{t: t, etcd: etcd.URL}
+	f.own(etcd.Process)
+	f.startController(release)
+	for i, top := range groups {
+		f.groups = append(f.groups, release.deploy(t, top, release))
+		f.ctl(release, fmt.Sprintf("groups add g%d --server %s", i, f.groups[i].Addrs()))
 	}
 	return f
 }
 
-// background starts a program that ends with the test.
-func (f *fleet) background(program string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(f.t.Context(), program, args...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	check(f.t, cmd.Start())
-	f.t.Cleanup(func() { cmd.Wait() })
-	return cmd
+// own ends a process with the test.
+func (f *fleet) own(p *site.Process) {
+	f.t.Cleanup(func() {
+		p.Kill()
+		if check(f.t, p.Crashed()); f.t.Failed() {
+			f.t.Log(p.Tail())
+		}
+	})
 }
 
 // install restarts the brokers and then the controller as version v.
@@ -104,9 +106,24 @@ func (f *fleet) install(v *version) {
 	for _, g := range f.groups {
 		g.restart(0, v)
 	}
-	check(f.t, f.controller.Process.Signal(syscall.SIGTERM))
-	check(f.t, f.controller.Wait())
-	f.controller = f.background(v.mortarctl, "run", "--etcd", f.etcd)
+	f.stopController()
+	f.startController(v)
+}
+
+func (f *fleet) stopController() {
+	f.controller.Dismiss()
+	f.controller.Signal(syscall.SIGTERM)
+	await.Equal(f.t, "the controller has stopped running", false, f.controller.Running)
+	if state := f.controller.Cmd.ProcessState; !state.Success() {
+		f.t.Fatalf("the controller ended with %v", state)
+	}
+}
+
+func (f *fleet) startController(v *version) {
+	p, err := site.StartProcess(exec.Command(v.mortarctl, "run", "--etcd", f.etcd), f.t.TempDir()+"/controller.log")
+	check(f.t, err)
+	f.own(p)
+	f.controller = p
 }
 
 func (f *fleet) tryCtl(v *version, command string) result {

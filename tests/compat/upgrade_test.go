@@ -3,9 +3,9 @@ package compat
 import "testing"
 
 func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
-		for _, top := range []topology{threeNodes, standalone, fourShards} {
-			for how, end := range map[string]func(*deployment){"stopped": (*deployment).stopAll, "killed": (*deployment).killAll} {
+	forReleases(t, releases, func(t *testing.T, release *version) {
+		for _, top := range topologies {
+			for how, end := range endings {
 				t.Run(top.name+" "+how, func(t *testing.T) {
 					t.Parallel()
 					d := release.deploy(t, top, release)
@@ -29,7 +29,7 @@ func TestData_SurvivesUpgradeAndRollback(t *testing.T) {
 // Both versions' Go clients run throughout. With the leader last, the release leads upgraded followers on the way up, and this version leads
 // released followers on the way back.
 func TestRollingUpgradeAndRollback_LoseNothingUnderLoad(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, release *version) {
+	forReleases(t, releases, func(t *testing.T, release *version) {
 		for _, top := range []topology{threeNodes, standalone} {
 			t.Run(top.name, func(t *testing.T) {
 				t.Parallel()

@@ -1,0 +1,91 @@
+package compat
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"net"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/internal/await"
+)
+
+// askKafka sends a request to the leader.
+func askKafka[R kmsg.Response](d *deployment, req kmsg.Request) R {
+	t := d.t
+	t.Helper()
+	conn, err := net.DialTimeout("tcp", d.Nodes[d.leader()].KafkaAddr, await.Limit)
+	check(t, err)
+	defer conn.Close()
+	check(t, conn.SetDeadline(time.Now().Add(await.Limit)))
+	_, err = conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, 1))
+	check(t, err)
+	var header struct{ Size, CorrelationID int32 }
+	check(t, binary.Read(conn, binary.BigEndian, &header))
+	body := make([]byte, header.Size-4)
+	_, err = io.ReadFull(conn, body)
+	check(t, err)
+	if req.IsFlexible() {
+		body = body[1:] // the header's empty list of tagged fields
+	}
+	resp := req.ResponseKind()
+	check(t, resp.ReadFrom(body))
+	return resp.(R)
+}
+
+// callKafka is askKafka for a request that must succeed. Like a Kafka client, it repeats it after a retriable error.
+func callKafka[R kmsg.Response](d *deployment, req kmsg.Request, code func(R) int16) (r R) {
+	d.t.Helper()
+	await.Until(d.t, kmsg.NameForKey(req.Key())+" succeeds", func() error {
+		r = askKafka[R](d, req)
+		err := kerr.ErrorForCode(code(r))
+		if kerr.IsRetriable(err) || errors.Is(err, kerr.ConcurrentTransactions) {
+			return err
+		}
+		return await.Permanent(err)
+	})
+	return r
+}
+
+// encodeBatch completes b, which names the producer, with a record for each value.
+func encodeBatch(b kmsg.RecordBatch, values ...string) []byte {
+	b.Magic, b.FirstTimestamp, b.MaxTimestamp = 2, 1000, 1000
+	b.NumRecords, b.LastOffsetDelta = int32(len(values)), int32(len(values)-1)
+	for i, value := range values {
+		r := kmsg.Record{OffsetDelta: int32(i), Key: []byte("k"), Value: []byte(value), Headers: []kmsg.Header{{Key: "h"}}}
+		r.Length = int32(len(r.AppendTo(nil)) - 1)
+		b.Records = r.AppendTo(b.Records)
+	}
+	const lengthEnd, crcEnd = 12, 21
+	b.Length = int32(len(b.AppendTo(nil)) - lengthEnd)
+	b.CRC = int32(crc32.Checksum(b.AppendTo(nil)[crcEnd:], crc32.MakeTable(crc32.Castagnoli)))
+	return b.AppendTo(nil)
+}
+
+// produceKafka sends a batch and returns its offset.
+func produceKafka(d *deployment, transactionalID *string, topic string, partition int32, batch []byte) int64 {
+	d.t.Helper()
+	r := callKafka(d, &kmsg.ProduceRequest{
+		Version: 8, TransactionID: transactionalID, Acks: -1, TimeoutMillis: 60_000,
+		Topics: []kmsg.ProduceRequestTopic{{
+			Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: batch}},
+		}},
+	}, func(r *kmsg.ProduceResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+	return r.Topics[0].Partitions[0].BaseOffset
+}
+
+// fetchKafka reads from an offset that has a record, committed or not.
+func fetchKafka(d *deployment, topic string, partition int32, offset int64) kmsg.FetchResponseTopicPartition {
+	d.t.Helper()
+	r := callKafka(d, &kmsg.FetchRequest{
+		Version: 4, ReplicaID: -1, MinBytes: 1, MaxBytes: 1 << 20, MaxWaitMillis: 60_000,
+		Topics: []kmsg.FetchRequestTopic{{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{
+			{Partition: partition, FetchOffset: offset, PartitionMaxBytes: 1 << 20},
+		}}},
+	}, func(r *kmsg.FetchResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+	return r.Topics[0].Partitions[0]
+}
