@@ -273,7 +273,7 @@ func (b *Broker) ack(c *conn, payload []byte) error {
 		}
 	} else if id, ok := cur.inFlight[req.Sequence]; !ok || id != req.DeliveryID {
 		return protocol.CodeUnknownDelivery
-	} else {
+	} else if req.Flags&protocol.AckFlagProgress == 0 {
 		cur.finish(req.Sequence)
 	}
 	c.send(protocol.AppendOKEmpty(nil, protocol.OpAck))
