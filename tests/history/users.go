@@ -4,7 +4,7 @@ package history
 const (
 	// operatorUser administers the brokers, and can neither publish nor consume.
 	operatorUser = "operator"
-	// auditorUser reads the final state, for which it may have to transfer leadership.
+	// auditorUser reads the final state. It may have to transfer leadership, and listing transactions needs publish.
 	auditorUser = "auditor"
 )
 
@@ -25,7 +25,7 @@ func (p *Plan) users() []*user {
 	all, theTopic := []string{"*"}, []string{topic}
 	users := []*user{
 		{Name: operatorUser, Admin: all},
-		{Name: auditorUser, Admin: all, Consume: []string{topic, "$dlq.*"}},
+		{Name: auditorUser, Admin: all, Publish: []string{topic}, Consume: []string{topic, "$dlq.*"}},
 	}
 	for _, producer := range p.producers {
 		u := &user{Name: producer.name, Publish: theTopic, Groups: []string{}}
