@@ -78,6 +78,8 @@ type checker struct {
 	ofCopy     map[*Job]bool
 	positions  positions
 
+	// removed are the messages whose absence has been excused.
+	removed    map[*Message]bool
 	violations []Violation
 	excused    Excuses
 }
@@ -87,7 +89,7 @@ func newChecker(h *History) *checker {
 		History: h, sent: map[string]*Message{}, refusals: map[*Producer][]*Message{},
 		copies: map[string][]Position{}, redriven: map[string][]Position{}, entries: map[Position]Entry{},
 		newest: map[lane]uint64{}, lettersOf: map[string][]Letter{},
-		deliveries: map[string][]*Job{}, ofCopy: map[*Job]bool{}, excused: Excuses{},
+		deliveries: map[string][]*Job{}, ofCopy: map[*Job]bool{}, removed: map[*Message]bool{}, excused: Excuses{},
 	}
 	for _, m := range h.Messages {
 		if c.sent[m.ID()] = m; m.Outcome == Refused {

@@ -66,8 +66,13 @@ func TestExcuses_RemovalIsBoundedByTimeAndPartition(t *testing.T) {
 	movedDelivery := func(h *History) { h.Jobs[3].At.Sequence, h.Removed[0] = 4, 4 }
 	expired := all(retention("1000", 1), trimmed)
 	requireVerdicts(t, []verdict{
-		{"an unknown position may precede a purge", "purged", []edit{untold, unread, purgedTwo}},
-		{"it was sent after the purge", "lost", []edit{untold, unread, purgedTwo, sentAt(6 * s)}},
+		{"an unknown position may precede a purge", "purged", []edit{untold, unread, purge(4, 5*s), trimmed}},
+		{"more are missing than were purged", "lost", []edit{untold, unread, purgedTwo}},
+		{"two are confirmed at a purged sequence", "misplaced", []edit{
+			untold, unread, purge(3, 5*s), lostTwo,
+			func(h *History) { h.Messages[0].At.Sequence, h.Messages[1].At.Sequence = 1, 1 },
+		}},
+		{"it was sent after the purge", "lost", []edit{untold, unread, purge(4, 5*s), trimmed, sentAt(6 * s)}},
 		{"it was delivered beyond the purge", "lost misplaced", []edit{untold, purgedTwo}},
 		{"all purged positions belong to others", "lost", []edit{untold, unhandled, purgedTwo}},
 		{"it was delivered from another partition", "lost misplaced", []edit{untold, unstored, otherPartition}},

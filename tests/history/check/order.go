@@ -16,7 +16,8 @@ func (g *groupChecker) checkOrder() {
 		}
 		first, success := firstJobs(g.jobsAt(m, at))
 		// Retention and compaction wait for native groups, so their order also holds among removed messages.
-		if _, stored := g.entries[at]; first == nil || !stored && (g.ByOffset || m.Delay > 0 || g.purged(m, at)) {
+		_, stored := g.entries[at]
+		if first == nil || !stored && (g.ByOffset || m.Sent <= g.Created || m.Delay > 0 || g.purged(m, at)) {
 			continue
 		}
 		in := lane{partition: at.Partition}

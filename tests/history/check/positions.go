@@ -17,6 +17,8 @@ type positions struct {
 	of map[string][]Position
 	// sightings has every partition.
 	sightings map[int][]sighting
+	// vacant counts the positions that were used by an unknown message.
+	vacant int
 }
 
 // sighting says that a sequence was in use at a time.
@@ -37,7 +39,7 @@ func (p Position) exact() bool { return p.Partition >= 0 && p.Sequence > 0 }
 
 // checkPositions fills c.positions, and requires each position to have one message, even if that was removed later.
 func (c *checker) checkPositions() {
-	c.positions = positions{map[Position]string{}, map[string][]Position{}, map[int][]sighting{}}
+	c.positions = positions{owner: map[Position]string{}, of: map[string][]Position{}, sightings: map[int][]sighting{}}
 	for partition := range c.Removed {
 		c.positions.sightings[partition] = nil
 	}
@@ -56,6 +58,36 @@ func (c *checker) checkPositions() {
 			}
 		}
 	}
+	c.positions.countVacant(c.Removed)
+	c.checkSequences()
+}
+
+// checkSequences covers the clients that are told no partition: a sequence is confirmed at most once for each.
+func (c *checker) checkSequences() {
+	uses := map[uint64]int{}
+	for _, m := range c.Messages {
+		if sequence := m.told().Sequence; sequence > 0 && !c.rolledBack(m) {
+			if uses[sequence]++; uses[sequence] > len(c.positions.sightings) {
+				c.report(Misplaced, "%s was confirmed at sequence %d, which is taken in every partition", m, sequence)
+			}
+		}
+	}
+}
+
+func (p *positions) countVacant(removed map[int]uint64) {
+	p.vacant = -len(p.owner)
+	for partition, sightings := range p.sightings {
+		end := removed[partition]
+		for _, s := range sightings {
+			end = max(end, s.sequence)
+		}
+		p.vacant += int(end)
+	}
+}
+
+func (p *positions) takeVacant() bool {
+	p.vacant--
+	return p.vacant >= 0
 }
 
 func (c *checker) claim(witness, id string, at Position, t Time, redriven bool) {

@@ -34,12 +34,19 @@ func (c *checker) removable(m *Message, at Position) bool {
 	return c.removal(m, at, c.Removed) != noExcuse
 }
 
-// excuseRemoval reports whether m may be missing from the log.
+// excuseRemoval reports whether m may be missing from the log. If nobody saw its position, it uses up a vacant one.
 func (c *checker) excuseRemoval(m *Message) bool {
-	return slices.ContainsFunc(c.positions.candidates(m), func(at Position) bool {
+	if c.removed[m] {
+		return true
+	}
+	for _, at := range c.positions.candidates(m) {
 		e := c.removal(m, at, c.Removed)
-		return c.excuse(e, e != noExcuse)
-	})
+		if c.excuse(e, e != noExcuse && (c.positions.owner[at] != "" || c.positions.takeVacant())) {
+			c.removed[m] = true
+			return true
+		}
+	}
+	return false
 }
 
 // purged reports whether a position is gone, and within a purge that had not ended when m was sent.
