@@ -26,7 +26,8 @@ var routes = [][]string{1: {
 	"/api/v1/topics/jobs/find?key=k", "/api/v1/groups", "/api/v1/kafka-groups", "/api/v1/topics/jobs/groups/workers",
 	"/api/v1/dead-letters/workers",
 }, 3: {
-	"/api/v1/history?after=2200-01-01T00:00:00Z", "/api/v1/topics?sort=disk_bytes&contains=job", "/api/v1/groups?sort=due",
+	"/api/v1/history?after=2200-01-01T00:00:00Z", "/api/v1/topics?sort=disk_bytes&contains=job",
+	"/api/v1/groups?sort=due",
 	"/api/v1/topics/jobs/messages?limit=2", "/api/v1/topics/jobs/messages?partitions=0&contains=b&value_bytes=1",
 	"/api/v1/topics/jobs/find?key_base64=aw%3D%3D", "/api/v1/dead-letters/workers?contains=a",
 }}
@@ -40,8 +41,8 @@ var (
 	// Which node has which role differs between runs.
 	nodeLabel = regexp.MustCompile(`\b(node|peer|follower)="\d+"`)
 	// The list of features grows, and measurements come and go with time and with a node's role.
-	unstableFact = regexp.MustCompile(`/features #0\.features$|(/nodes #0|\.nodes)\[\d\]\.(flush_ms|lag_bytes|round_trip_ms)$|/cluster #0\.latency|` +
-		`_per_s$`)
+	unstableFact = regexp.MustCompile(`/features #0\.features$|` +
+		`(/nodes #0|\.nodes)\[\d\]\.(flush_ms|lag_bytes|round_trip_ms)$|/cluster #0\.latency|_per_s$`)
 )
 
 func TestAdmin_KeepsItsRoutesFieldsAndMetrics(t *testing.T) {

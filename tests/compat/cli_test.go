@@ -131,8 +131,10 @@ var (
 )
 
 func volatileField(name string) bool {
-	return slices.Contains([]string{"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s", "member", "handle",
-		"disk_bytes"}, name)
+	return slices.Contains([]string{
+		"version", "commit", "go", "uptime_s", "connections", "io_reason", "seconds", "messages_per_s", "mb_per_s",
+		"member", "handle", "disk_bytes",
+	}, name)
 }
 
 func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
@@ -144,7 +146,8 @@ func TestCLI_OutputAndExitCodesMatchInEveryPairing(t *testing.T) {
 				for _, pair := range [][2]*version{{current, current}, {release, current}, {current, release}} {
 					t.Run(pair[0].name+" CLI with "+pair[1].name+" broker", func(t *testing.T) {
 						t.Parallel()
-						compare(t, released, runScript(t, release, pair[0], pair[1], format), len(upTo(release, scripts)))
+						next := runScript(t, release, pair[0], pair[1], format)
+						compare(t, released, next, len(upTo(release, scripts)))
 					})
 				}
 			})

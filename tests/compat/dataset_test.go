@@ -75,8 +75,8 @@ func writeDataset(d *deployment, topic string) *dataset {
 	} {
 		d.cli(d.release, fmt.Sprintf(command, topic)).output(t)
 	}
-	// Deleting a topic causes a checkpoint, and so may the wait for compaction. Both come early, so that a killed broker
-	// leaves the rest in its journal.
+	// Deleting a topic causes a checkpoint, and so may the wait for compaction. Both come early, so that a killed
+	// broker leaves the rest in its journal.
 	for _, write := range slices.Backward(upTo(d.release, stateWriters)) {
 		s := write(d, topic)
 		s.verify(d)

@@ -35,7 +35,7 @@ func TestInteropSpreadDefinitions_SurviveUpgradeAndRollback(t *testing.T) {
 					}
 					f.startController(next)
 					f.wantMessages(next, "billing", f.published-fleetBatch)
-					f.groups[0].cli(next, fmt.Sprint("groups update billing --topic orders --max-attempts ", 8+i)).output(t)
+					f.groups[0].cli(next, fmt.Sprint("groups update billing -t orders --max-attempts ", 8+i)).output(t)
 					want = f.awaitDefinition(8 + i)
 				}
 			})

@@ -56,7 +56,8 @@ func encodeBatch(b kmsg.RecordBatch, values ...string) []byte {
 	b.Magic, b.FirstTimestamp, b.MaxTimestamp = 2, 1000, 1000
 	b.NumRecords, b.LastOffsetDelta = int32(len(values)), int32(len(values)-1)
 	for i, value := range values {
-		r := kmsg.Record{OffsetDelta: int32(i), Key: []byte("k"), Value: []byte(value), Headers: []kmsg.Header{{Key: "h"}}}
+		r := kmsg.Record{OffsetDelta: int32(i), Key: []byte("k"), Value: []byte(value)}
+		r.Headers = []kmsg.Header{{Key: "h"}}
 		r.Length = int32(len(r.AppendTo(nil)) - 1)
 		b.Records = r.AppendTo(b.Records)
 	}

@@ -49,8 +49,9 @@ func writeTransactions(d *deployment, prefix string) state {
 func (s *kafkaTransactions) begin(d *deployment, name string) *transaction {
 	x := &transaction{id: s.prefix + "-" + name, topic: s.prefix + "-txn", state: txnOpen, offset: int64(len(s.all))}
 	s.all = append(s.all, x)
-	r := callKafka(d, &kmsg.InitProducerIDRequest{Version: 1, TransactionalID: &x.id, TransactionTimeoutMillis: 3_600_000},
-		func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode })
+	r := callKafka(d, &kmsg.InitProducerIDRequest{
+		Version: 1, TransactionalID: &x.id, TransactionTimeoutMillis: 3_600_000,
+	}, func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode })
 	x.producer, x.epoch = r.ProducerID, r.ProducerEpoch
 	callKafka(d, &kmsg.AddPartitionsToTxnRequest{
 		Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch,
@@ -82,7 +83,8 @@ func (x *transaction) produce(d *deployment) {
 
 func (x *transaction) endRequest(outcome string) kmsg.Request {
 	return &kmsg.EndTxnRequest{
-		Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch, Commit: outcome == txnCommitted,
+		Version: 2, TransactionalID: x.id, ProducerID: x.producer, ProducerEpoch: x.epoch,
+		Commit: outcome == txnCommitted,
 	}
 }
 

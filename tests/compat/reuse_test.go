@@ -40,7 +40,8 @@ func reuseTopicID(d *deployment, v *version, workers int) client.Topic {
 	seedDeadLetters(d)
 	publishers := []*publisher{startPublisher(t, d.release.mortarmq, "--server", d.Addrs(), "pub", "jobs")}
 	if node, err := exec.LookPath("node"); err == nil {
-		publishers = append(publishers, startPublisher(t, node, "--experimental-websocket", "testdata/publish.mjs", d.release.jsClient, "ws://"+d.Nodes[d.leader()].WebSocketAddr, "jobs"))
+		publishers = append(publishers, startPublisher(t, node, "--experimental-websocket", "testdata/publish.mjs",
+			d.release.jsClient, "ws://"+d.Nodes[d.leader()].WebSocketAddr, "jobs"))
 	} else {
 		t.Log("Node.js is not installed; leaving out the JavaScript client")
 	}

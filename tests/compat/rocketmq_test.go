@@ -37,12 +37,14 @@ const (
 
 func rocketSend(status, properties string) rocketCall {
 	return rocketCall{"SendMessage", status, `"messages":[{` + rocketTopic + `,"body":"Ym9keQ==",
-		"userProperties":{"trace":"7f"},"systemProperties":{"bornTimestamp":"2026-01-01T00:00:00Z",` + properties + `}}]`}
+		"userProperties":{"trace":"7f"},
+		"systemProperties":{"bornTimestamp":"2026-01-01T00:00:00Z",` + properties + `}}]`}
 }
 
 func rocketReceive(status, filter string) rocketCall {
 	return rocketCall{"ReceiveMessage", status, rocketGroup + `,"messageQueue":{` + rocketTopic + `},"batchSize":1,
-		"invisibleDuration":"3600s","longPollingTimeout":"60s","filterExpression":{"expression":"*","type":"` + filter + `"}`}
+		"invisibleDuration":"3600s","longPollingTimeout":"60s",
+		"filterExpression":{"expression":"*","type":"` + filter + `"}`}
 }
 
 // rocketWrites leaves a group with one message acknowledged and two waiting, and a prepared transaction.
@@ -55,7 +57,8 @@ var rocketWrites = []rocketCall{
 	{"AckMessage", "OK", rocketAck},
 	rocketSend("OK", `"messageId":"full","messageType":"NORMAL","tag":"paid","keys":["a","b"],"traceContext":"00-7f"`),
 	rocketSend("OK", `"messageId":"fifo","messageType":"FIFO","messageGroup":"alice"`),
-	rocketSend("ILLEGAL_DELIVERY_TIME", `"messageId":"x","messageType":"DELAY","deliveryTimestamp":"2200-01-01T00:00:00Z"`),
+	rocketSend("ILLEGAL_DELIVERY_TIME",
+		`"messageId":"x","messageType":"DELAY","deliveryTimestamp":"2200-01-01T00:00:00Z"`),
 	rocketSend("OK", `"messageId":"prepared","messageType":"TRANSACTION"`),
 }
 

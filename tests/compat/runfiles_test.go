@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	runMessageBytes = 1 << 20
-	// maxRunMessages bounds the data of a broker that never uses a run file. About 35 messages are enough.
-	maxRunMessages = 400
+	// runMessageBytes is near the largest round that is split, so that few round trips make a partition busy.
+	runMessageBytes = 3 << 20
+	// maxRunMessages bounds the data of a broker that never uses a run file. About 15 messages are enough.
+	maxRunMessages = 150
 )
 
 var writtenOnce = regexp.MustCompile(`(?m)^mortarmq_shard_written_once_bytes_total\S* [1-9]`)
@@ -79,10 +80,11 @@ func (b *busyPartition) fill(leader *harness.Daemon) {
 	for range maxRunMessages {
 		b.last++
 		p := &protocol.Pub{
-			TopicID: topic.TopicID, Partition: partitions - 1, ProducerID: 7, ProducerSeq: b.last, Value: runMessage(b.last),
+			TopicID: topic.TopicID, Partition: partitions - 1, ProducerID: 7, ProducerSeq: b.last,
+			Value: runMessage(b.last),
 		}
 		publishThroughBackpressure(t, conn, p)
-		if b.last%4 == 0 && writtenOnce.MatchString(b.get("/metrics")) && b.endsInRunFile(leader) {
+		if writtenOnce.MatchString(b.get("/metrics")) && b.endsInRunFile(leader) {
 			t.Logf("%s has written run files by message %d", b.launched.name, b.last)
 			return
 		}
@@ -112,7 +114,8 @@ func (b *busyPartition) verify() {
 	}
 	c := b.dial()
 	defer c.Close()
-	k, err := c.NewConsumer(bounded(t), "runs", fmt.Sprint("audit-", b.last), client.ConsumerOptions{CreditBytes: 16 << 20})
+	group := fmt.Sprint("audit-", b.last)
+	k, err := c.NewConsumer(bounded(t), "runs", group, client.ConsumerOptions{CreditBytes: 16 << 20})
 	check(t, err)
 	for sequence := uint64(1); sequence <= b.last; sequence++ {
 		m := receive(t, k)
