@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func broadcast(s *protocol.Sub) { s.Flags |= protocol.SubFlagBroadcast }
@@ -18,8 +20,7 @@ func broadcast(s *protocol.Sub) { s.Flags |= protocol.SubFlagBroadcast }
 // Each member of a broadcast group has a position of its own, which outlives the broker; what one gives up is its own affair.
 func TestBroadcast_PositionsBelongToTheMembersAndSurviveAKill(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	d := start(t, dir)
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	one, two := join(t, d, "g", topic, "", broadcast), join(t, d, "g", topic, "", broadcast)
 	publish(t, d, topic, "1", "2", "3", "4", "5", "6")
@@ -36,15 +37,14 @@ func TestBroadcast_PositionsBelongToTheMembersAndSurviveAKill(t *testing.T) {
 		}
 	}
 	two.silent(100 * time.Millisecond) // 4 is not tried again
-	eventually(t, d, "t", "g", "all is answered", func(g harness.GroupSums) bool {
+	awaitSums(t, d, "t", "g", "all is answered", func(g harness.GroupSums) bool {
 		return g.Published == 12 && g.Acknowledged == 9 && g.Dropped == 1 && g.DLQ == 0 && g.InFlight == 2
 	})
 	shared := protocol.Sub{Group: []byte("g"), TopicID: topic, Partition: protocol.AnyPartition}
 	if _, err := dial(t, d).Subscribe(&shared); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 		t.Fatalf("a SUB without BROADCAST: %v", err)
 	}
-	d.Kill()
-	d = start(t, dir)
+	d.Restart()
 	before := [2]uint64{one.sub.MemberID, two.sub.MemberID}
 	one, two = join(t, d, "g", topic, "", broadcast, one.rejoin), join(t, d, "g", topic, "", broadcast, two.rejoin)
 	if before != [2]uint64{one.sub.MemberID, two.sub.MemberID} {
@@ -57,7 +57,7 @@ func TestBroadcast_PositionsBelongToTheMembersAndSurviveAKill(t *testing.T) {
 		two.mustAck(two.want(seq, 1))
 	}
 	one.leave()
-	eventually(t, d, "t", "g", "its position went with the first member", func(g harness.GroupSums) bool {
+	awaitSums(t, d, "t", "g", "its position went with the first member", func(g harness.GroupSums) bool {
 		return g.Published == 7 && g.Acknowledged == 6 && g.Dropped == 1
 	})
 	late := join(t, d, "g", topic, "", broadcast, func(s *protocol.Sub) { s.StartPolicy = protocol.StartLatest })
@@ -70,18 +70,9 @@ func TestBroadcast_PositionsBelongToTheMembersAndSurviveAKill(t *testing.T) {
 func TestBroadcast_ClientsHearEverythingThoughTheBrokerDies(t *testing.T) {
 	t.Parallel()
 	const partitions, half = 4, 200
-	options := harness.Options{Binary: mortard, DataDir: t.TempDir(), ClientAddr: harness.LastingAddr()}
-	boot := func() *harness.Daemon {
-		d, err := harness.Start(t.Context(), options)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { d.EndScenario(t) })
-		return d
-	}
-	d := boot()
+	d := site.Start(t, longLeases)
 	declare(t, d, "t", partitions)
-	c := library(t, d, client.WithBackoff(10*time.Millisecond, 100*time.Millisecond))
+	c := site.Dial(t, d.Addrs(), client.WithBackoff(10*time.Millisecond, 100*time.Millisecond))
 	var mu sync.Mutex
 	heard := [2]map[string]bool{{}, {}}
 	for i := range heard {
@@ -104,17 +95,11 @@ func TestBroadcast_ClientsHearEverythingThoughTheBrokerDies(t *testing.T) {
 	}
 	hear := func(n int) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+		await.Equal(t, "both members have all messages", [2]int{n, n}, func() [2]int {
 			mu.Lock()
-			a, b := len(heard[0]), len(heard[1])
-			mu.Unlock()
-			if a == n && b == n {
-				return
-			}
-			if time.Now().After(end) {
-				t.Fatalf("%d and %d messages were heard, want %d", a, b, n)
-			}
-		}
+			defer mu.Unlock()
+			return [2]int{len(heard[0]), len(heard[1])}
+		})
 	}
 	send := func(from int) {
 		t.Helper()
@@ -126,8 +111,7 @@ func TestBroadcast_ClientsHearEverythingThoughTheBrokerDies(t *testing.T) {
 	}
 	send(0)
 	hear(half)
-	d.Kill()
-	boot()
+	d.Restart()
 	send(half)
 	hear(2 * half)
 }

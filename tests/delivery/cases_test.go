@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // letters reads a group's dead letters with a group of its own: "value attempts reason", in order.
-func letters(t *testing.T, d *harness.Daemon, group string, n int) []string {
+func letters(t *testing.T, d *site.Fixture, group string, n int) []string {
 	t.Helper()
 	m := join(t, d, fmt.Sprintf("look.%d", time.Now().UnixNano()), topicOf(t, d, protocol.DLQPrefix+group), "")
 	defer m.leave()
@@ -33,7 +35,7 @@ func letters(t *testing.T, d *harness.Daemon, group string, n int) []string {
 	return all
 }
 
-func wantLetters(t *testing.T, d *harness.Daemon, group string, want ...string) {
+func wantLetters(t *testing.T, d *site.Fixture, group string, want ...string) {
 	t.Helper()
 	if got := letters(t, d, group, len(want)); strings.Join(got, "|") != strings.Join(want, "|") {
 		t.Fatalf("dead letters %q, want %q", got, want)
@@ -43,7 +45,7 @@ func wantLetters(t *testing.T, d *harness.Daemon, group string, want ...string) 
 // g1: a gap holds the floor back, and it moves over everything at once when the gap is filled.
 func TestCase_FloorMovesOverAFilledGap(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "1", "2", "3", "4", "5")
 	m := join(t, d, "g", topic, quick)
@@ -67,8 +69,7 @@ func TestCase_FloorMovesOverAFilledGap(t *testing.T) {
 // g2: five consumers die in turn with the same message in flight; the broker dies with them once: attempts survive that.
 func TestCase_MessageThatKillsItsConsumersIsADeadLetter(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	d := start(t, dir)
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "poison")
 	for attempt := uint16(1); attempt <= 5; attempt++ {
@@ -80,11 +81,10 @@ func TestCase_MessageThatKillsItsConsumersIsADeadLetter(t *testing.T) {
 			next := join(t, d, "g", topic, quick)
 			next.want(1, 4)
 			next.leave()
-			d.Kill()
-			d = start(t, dir)
+			d.Restart()
 		}
 	}
-	eventually(t, d, "t", "g", "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Dropped == 1 && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Dropped == 1 && g.Lag == 0 })
 	wantLetters(t, d, "g", "poison 5 connection")
 	join(t, d, "g", topic, quick).silent(300 * time.Millisecond)
 }
@@ -93,7 +93,7 @@ func TestCase_MessageThatKillsItsConsumersIsADeadLetter(t *testing.T) {
 func TestCase_MessageThatKillsItsConsumersGoesAlone(t *testing.T) {
 	t.Parallel()
 	const messages, poison = 30, 12
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	values := make([]string, messages)
 	for i := range values {
@@ -114,31 +114,30 @@ func TestCase_MessageThatKillsItsConsumersGoesAlone(t *testing.T) {
 		}
 		m.conn.Close()
 	}
-	eventually(t, d, "t", "g", "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Dropped == 1 })
+	awaitSums(t, d, "t", "g", "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Dropped == 1 })
 	wantLetters(t, d, "g", strconv.Itoa(poison)+" 5 connection")
 	m := join(t, d, "g", topic, quick)
 	for left := messages - 1 - int(stats(t, d, "t", "g").Acknowledged); left > 0; left-- {
-		msg, ok := m.next(30 * time.Second)
+		msg, ok := m.next(await.Limit)
 		if !ok {
 			t.Fatalf("%d messages don't come", left)
 		}
 		m.mustAck(msg)
 	}
-	eventually(t, d, "t", "g", "everything else is acknowledged", func(g harness.GroupSums) bool { return g.Acknowledged == messages-1 && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "everything else is acknowledged", func(g harness.GroupSums) bool { return g.Acknowledged == messages-1 && g.Lag == 0 })
 }
 
 // A message that failed before the broker was killed gets the rest of its attempts afterwards, and no others.
 func TestCase_AttemptsSurviveARestart(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	d := start(t, dir)
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "1", "2", "3", "4")
 	m := join(t, d, "g", topic, quick)
 	// Message n fails n times and is in flight once more when the broker is killed, which does not count.
 	failed := map[uint64]int{}
 	for inFlight := 0; inFlight < 4; {
-		msg, ok := m.next(30 * time.Second)
+		msg, ok := m.next(await.Limit)
 		switch {
 		case !ok:
 			t.Fatalf("nothing came, failed so far: %v", failed)
@@ -153,11 +152,10 @@ func TestCase_AttemptsSurviveARestart(t *testing.T) {
 		}
 		failed[msg.Sequence]++
 	}
-	d.Kill()
-	d = start(t, dir)
+	d.Restart()
 	m = join(t, d, "g", topic, quick, m.rejoin)
 	for left := (5 - 1) + (5 - 2) + (5 - 3) + (5 - 4); left > 0; left-- {
-		msg, ok := m.next(30 * time.Second)
+		msg, ok := m.next(await.Limit)
 		if !ok || int(msg.Attempt) != failed[msg.Sequence]+1 {
 			t.Fatalf("message %d came (%t) as attempt %d after %d failures", msg.Sequence, ok, msg.Attempt, failed[msg.Sequence])
 		}
@@ -166,7 +164,7 @@ func TestCase_AttemptsSurviveARestart(t *testing.T) {
 		}
 		failed[msg.Sequence]++
 	}
-	eventually(t, d, "t", "g", "four dead letters", func(g harness.GroupSums) bool { return g.DLQ == 4 && g.Dropped == 4 && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "four dead letters", func(g harness.GroupSums) bool { return g.DLQ == 4 && g.Dropped == 4 && g.Lag == 0 })
 	m.silent(200 * time.Millisecond)
 	for _, l := range letters(t, d, "g", 4) {
 		if !strings.HasSuffix(l, " 5 nack") {
@@ -178,7 +176,7 @@ func TestCase_AttemptsSurviveARestart(t *testing.T) {
 // g4: a maximum of attempts is obeyed, in ordered groups too; 0 is no maximum that a group could have.
 func TestCase_MaximumOfAttempts(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	for _, ordered := range []bool{false, true} {
 		for _, most := range []int{1, 5} {
 			name := fmt.Sprintf("max%d.ordered-%t", most, ordered)
@@ -187,7 +185,7 @@ func TestCase_MaximumOfAttempts(t *testing.T) {
 			m := join(t, d, name, topic, fmt.Sprintf(`{"max_attempts":%d,"ordered":%t,"retry":[10]}`, most, ordered))
 			good := false
 			for failed := 0; failed < most; {
-				msg, ok := m.next(15 * time.Second)
+				msg, ok := m.next(await.Limit)
 				if !ok {
 					t.Fatalf("%s: nothing came after %d attempts", name, failed)
 				}
@@ -209,7 +207,7 @@ func TestCase_MaximumOfAttempts(t *testing.T) {
 			if !good {
 				m.mustAck(m.want(2, 1))
 			}
-			eventually(t, d, name, name, "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Acknowledged+g.Dropped == 2 })
+			awaitSums(t, d, name, name, "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Acknowledged+g.Dropped == 2 })
 			wantLetters(t, d, name, fmt.Sprintf("poison %d nack", most))
 			m.silent(100 * time.Millisecond)
 			m.leave()
@@ -225,7 +223,7 @@ func TestCase_MaximumOfAttempts(t *testing.T) {
 // g6: a group that reads and rejects its own dead letters makes no letters of letters; they stay readable.
 func TestCase_DeadLettersDontMultiply(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "poison")
 	m := join(t, d, "g", topic, quick)
@@ -240,7 +238,7 @@ func TestCase_DeadLettersDontMultiply(t *testing.T) {
 	if err := own.nack(&letter, protocol.NackReject); !errors.Is(err, protocol.CodeDLQPathOverflow) {
 		t.Fatalf("a dead letter was rejected: %v, want 0x0030", err)
 	}
-	eventually(t, d, "$dlq.g", "g", "dropped", func(g harness.GroupSums) bool {
+	awaitSums(t, d, "$dlq.g", "g", "dropped", func(g harness.GroupSums) bool {
 		return g.Dropped == 1 && g.DLQ == 0 && g.Lag == 0 && g.Published == 1
 	})
 	wantLetters(t, d, "g", "poison 1 rejected")
@@ -254,8 +252,7 @@ func TestCase_DeadLettersDontMultiply(t *testing.T) {
 // nothing that was.
 func TestCase_KilledBrokerRedeliversTheUnacknowledgedOnly(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	d := start(t, dir)
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "1", "2", "3", "4", "5", "6")
 	m := join(t, d, "g", topic, quick)
@@ -264,8 +261,7 @@ func TestCase_KilledBrokerRedeliversTheUnacknowledgedOnly(t *testing.T) {
 		msgs = append(msgs, m.want(seq, 1))
 	}
 	m.mustAck(msgs[0], msgs[2], msgs[4])
-	d.Kill()
-	d = start(t, dir)
+	d.Restart()
 	if g := stats(t, d, "t", "g"); g.Acknowledged != 3 || g.Waiting != 3 {
 		t.Fatalf("%+v", g)
 	}
@@ -282,7 +278,7 @@ func TestCase_KilledBrokerRedeliversTheUnacknowledgedOnly(t *testing.T) {
 // g12: an ACK that comes after the lease ran out changes nothing; the new delivery stands and counts one attempt more.
 func TestCase_LateAckIsANoOp(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "slow")
 	m := join(t, d, "g", topic, `{"retry":[10],"lease_ms":3000}`)
@@ -306,14 +302,14 @@ func TestCase_LateAckIsANoOp(t *testing.T) {
 // g13: a message larger than the window is named; a larger window brings it, and what is behind it.
 func TestCase_MessageLargerThanTheWindow(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	large := strings.Repeat("x", 5000)
 	publish(t, d, topic, "small 1", large, "small 3")
 	m := join(t, d, "g", topic, quick, func(s *protocol.Sub) { s.CreditCount, s.CreditBytes = 10, 4000 })
 	m.mustAck(m.want(1, 1))
 	for len(m.errs) == 0 {
-		if msg, ok := m.next(15 * time.Second); ok {
+		if msg, ok := m.next(await.Limit); ok {
 			t.Fatalf("message %d came", msg.Sequence)
 		}
 	}
@@ -338,8 +334,7 @@ func TestCase_MessageLargerThanTheWindow(t *testing.T) {
 func TestCase_OneOfManyIsRedelivered(t *testing.T) {
 	t.Parallel()
 	const many, left = 100_000, 7_777
-	dir := t.TempDir()
-	d := start(t, dir)
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	c := dial(t, d)
 	p := protocol.Pub{TopicID: topic, Value: []byte("v")}
@@ -359,8 +354,7 @@ func TestCase_OneOfManyIsRedelivered(t *testing.T) {
 	}
 	m := join(t, d, "g", topic, "", func(s *protocol.Sub) { s.CreditCount, s.CreditBytes = window, 64<<20 })
 	acknowledgeAllBut(m, left, many)
-	d.Kill()
-	d = start(t, dir)
+	d.Restart()
 	m = join(t, d, "g", topic, "", m.rejoin)
 	m.mustAck(m.want(left, 1))
 	m.silent(200 * time.Millisecond)
@@ -374,7 +368,7 @@ func acknowledgeAllBut(m *member, left, many uint64) {
 	m.t.Helper()
 	const creditEvery = 1000
 	for got, acked := uint64(0), uint64(0); got < many || acked < many-1; {
-		f, err := m.read(30*time.Second, true)
+		f, err := m.read(await.Limit, true)
 		if err == nil {
 			err = f.Err()
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // The broker is killed again and again while messages are rejected, out of attempts or acknowledged. In the end each
@@ -17,16 +18,7 @@ import (
 func TestCrash_EachPoisonMessageIsInOneLetter(t *testing.T) {
 	t.Parallel()
 	const messages, kills = 900, 6
-	dir := t.TempDir()
-	boot := func() *harness.Daemon {
-		d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: dir, Config: map[string]any{"shards": 3}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { d.EndScenario(t) })
-		return d
-	}
-	d := boot()
+	d := site.Start(t, site.Options{Config: site.Config{"shards": 3}})
 	topic := declare(t, d, "t", 2)
 	c := dial(t, d)
 	for i := range messages {
@@ -39,7 +31,7 @@ func TestCrash_EachPoisonMessageIsInOneLetter(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for life := 0; ; life++ {
 		answers := 20 + rnd.IntN(100) // before the broker is killed in the middle of the next ones
-		victim := d
+		victim := d.Broker()
 		done := consume(t, d, topic, poison, func() {
 			if answers--; answers == 0 && life < kills {
 				go victim.Kill()
@@ -51,8 +43,7 @@ func TestCrash_EachPoisonMessageIsInOneLetter(t *testing.T) {
 			}
 			break
 		}
-		d.Kill()
-		d = boot()
+		d.Restart()
 	}
 	want := 0
 	for i := range messages {
@@ -60,7 +51,7 @@ func TestCrash_EachPoisonMessageIsInOneLetter(t *testing.T) {
 			want++
 		}
 	}
-	eventually(t, d, "t", "g", "all done", func(g harness.GroupSums) bool {
+	awaitSums(t, d, "t", "g", "all done", func(g harness.GroupSums) bool {
 		return g.DLQ == uint64(want) && g.Dropped == g.DLQ && g.Acknowledged == uint64(messages-want) && g.Lag == 0
 	})
 	seen := map[string]int{}
@@ -85,8 +76,8 @@ func TestCrash_EachPoisonMessageIsInOneLetter(t *testing.T) {
 
 // consume rejects poison, or lets it run out of attempts, until nothing is left; false: the broker was killed. It calls answered for each
 // answer that it gives.
-func consume(t *testing.T, d *harness.Daemon, topic uint16, poison func(string) bool, answered func()) (done bool) {
-	conn, err := harness.Dial(d.ClientAddr, "")
+func consume(t *testing.T, d *site.Fixture, topic uint16, poison func(string) bool, answered func()) (done bool) {
+	conn, err := harness.Dial(d.Addrs(), "")
 	if err != nil {
 		return false
 	}
@@ -102,11 +93,11 @@ func consume(t *testing.T, d *harness.Daemon, topic uint16, poison func(string) 
 	for {
 		if len(m.msgs) == 0 {
 			if _, err := m.read(time.Second, true); err != nil {
-				if g, err := d.GroupStats("t", "g"); err == nil && g.Waiting == 0 && g.InFlight == 0 {
+				if g, err := d.Broker().GroupStats("t", "g"); err == nil && g.Waiting == 0 && g.InFlight == 0 {
 					return true
 				}
 				select {
-				case <-d.Exited():
+				case <-d.Broker().Exited():
 					return false
 				default:
 				}
@@ -130,7 +121,7 @@ func consume(t *testing.T, d *harness.Daemon, topic uint16, poison func(string) 
 	}
 }
 
-func topicOf(t *testing.T, d *harness.Daemon, name string) uint16 {
+func topicOf(t *testing.T, d *site.Fixture, name string) uint16 {
 	t.Helper()
 	look := protocol.Declare{Topic: []byte(name), Flags: protocol.DeclareFlagLookup}
 	result, err := dial(t, d).Request(protocol.OpDeclare, look.AppendFrame(nil))

@@ -9,14 +9,14 @@ import (
 
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // g9: a group's position that can't be read is found by other means or refuses the start, with the file's name: it never
 // begins at the start or the end of its topic instead.
 func TestCase_UnreadableCursorsAreNeverGuessed(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	d := start(t, dir)
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "1", "2", "3", "4")
 	m := join(t, d, "g", topic, quick)
@@ -26,7 +26,7 @@ func TestCase_UnreadableCursorsAreNeverGuessed(t *testing.T) {
 	}
 	m.mustAck(msgs[0], msgs[2])
 	m.leave()
-	stop(t, d)
+	d.Stop(0)
 
 	checkpoint, ledger := filepath.Join("ledger", "0", "cursor.mqc"), filepath.Join("ledger", "0", "delivery.mql")
 	flip := func(t *testing.T, dir, name string, at func(size int) int) {
@@ -67,14 +67,16 @@ func TestCase_UnreadableCursorsAreNeverGuessed(t *testing.T) {
 		}, "ledger"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			copied := t.TempDir()
-			if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
+			t.Parallel()
+			damaged := site.Prepare(t, longLeases)
+			copied := damaged.Nodes[0].DataDir
+			if err := os.CopyFS(copied, os.DirFS(d.Broker().DataDir)); err != nil {
 				t.Fatal(err)
 			}
 			_ = os.Remove(filepath.Join(copied, "LOCK"))
 			c.damage(t, copied)
-			d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: copied, Config: map[string]any{"delivery_lease_ms": 60_000}})
 			if c.names != "" {
+				d, err := harness.Start(t.Context(), damaged.Nodes[0].Options)
 				if err == nil {
 					d.Kill()
 					t.Fatal("the broker starts")
@@ -84,11 +86,7 @@ func TestCase_UnreadableCursorsAreNeverGuessed(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { d.EndScenario(t) })
-			m := join(t, d, "g", topic, quick)
+			m := join(t, damaged.Start(), "g", topic, quick)
 			m.mustAck(m.want(2, 1), m.want(4, 1))
 			m.silent(100 * time.Millisecond)
 		})

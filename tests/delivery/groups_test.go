@@ -15,8 +15,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // g3: a window of four messages stays one of four however messages end: acknowledged, refused, rejected, with their leases,
@@ -25,9 +27,9 @@ import (
 func TestCase_CreditComesBackHoweverMessagesEnd(t *testing.T) {
 	t.Parallel()
 	const window, messages = 4, 80
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 2)
-	c := library(t, d)
+	c := site.Dial(t, d.Addrs())
 	opts := client.ConsumerOptions{CreditCount: window, GroupSettings: []byte(`{"retry":[10],"lease_ms":3000}`), Lease: 3 * time.Second, MaxProcessing: time.Second}
 	k, err := c.NewConsumer(t.Context(), "t", "g", opts)
 	if err != nil {
@@ -56,12 +58,10 @@ func TestCase_CreditComesBackHoweverMessagesEnd(t *testing.T) {
 	}()
 	for range 3 { // partitions come and go meanwhile
 		other := join(t, d, "g", topic, "")
-		for end := time.Now().Add(30 * time.Second); len(k.Partitions()) != 1 && time.Now().Before(end); {
-			time.Sleep(10 * time.Millisecond)
-		}
+		await.Equal(t, "the consumer has its partition", 1, func() int { return len(k.Partitions()) })
 		other.leave()
 	}
-	eventually(t, d, "t", "g", "all messages have ended", func(g harness.GroupSums) bool { return g.Acknowledged+g.Dropped == messages && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "all messages have ended", func(g harness.GroupSums) bool { return g.Acknowledged+g.Dropped == messages && g.Lag == 0 })
 	if err := k.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -72,9 +72,9 @@ func TestCase_CreditComesBackHoweverMessagesEnd(t *testing.T) {
 // hangs in has used up an attempt.
 func TestCase_PartitionOfAHungHandlerMovesOn(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
-	c := library(t, d)
+	c := site.Dial(t, d.Addrs())
 	opts := client.ConsumerOptions{GroupSettings: []byte(`{"retry":[10],"lease_ms":3000}`), Lease: 3 * time.Second, MaxProcessing: time.Second}
 	hung, err := c.NewConsumer(t.Context(), "t", "g", opts)
 	if err != nil {
@@ -104,7 +104,7 @@ func TestCase_PartitionOfAHungHandlerMovesOn(t *testing.T) {
 			if err := m.AckSync(t.Context()); err != nil {
 				t.Error(err)
 			}
-		case <-time.After(60 * time.Second):
+		case <-time.After(await.Limit):
 			t.Fatalf("message %d never came", i)
 		}
 	}
@@ -124,9 +124,9 @@ func TestCase_PartitionOfAHungHandlerMovesOn(t *testing.T) {
 func TestCase_SlowCloseBlamesNoMessage(t *testing.T) {
 	t.Parallel()
 	const messages = 600 // more than a window
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
-	c := library(t, d)
+	c := site.Dial(t, d.Addrs())
 	publish(t, d, topic, slices.Repeat([]string{"v"}, messages)...)
 	slow, err := c.NewConsumer(t.Context(), "t", "g", client.ConsumerOptions{})
 	if err != nil {
@@ -159,7 +159,7 @@ func TestCase_SlowCloseBlamesNoMessage(t *testing.T) {
 				t.Fatalf("message %d comes in attempt %d", m.Sequence, m.Attempt)
 			}
 			_ = m.Ack()
-		case <-time.After(60 * time.Second):
+		case <-time.After(await.Limit):
 			t.Fatalf("%d of %d messages came", i, messages-1)
 		}
 	}
@@ -172,12 +172,12 @@ func TestCase_SlowCloseBlamesNoMessage(t *testing.T) {
 func TestCase_GroupIsUsableAfterAllItsJoinersDied(t *testing.T) {
 	t.Parallel()
 	const partitions = 4
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", partitions)
 	var joiners sync.WaitGroup
 	for i := range 10 {
 		joiners.Go(func() {
-			nc, err := net.Dial("tcp", d.ClientAddr)
+			nc, err := net.Dial("tcp", d.Addrs())
 			if err != nil {
 				t.Error(err)
 				return
@@ -205,7 +205,7 @@ func TestCase_GroupIsUsableAfterAllItsJoinersDied(t *testing.T) {
 		}
 	}
 	for range partitions {
-		msg, ok := m.next(60 * time.Second)
+		msg, ok := m.next(await.Limit)
 		if !ok {
 			t.Fatal("the member did not get every partition")
 		}
@@ -216,7 +216,7 @@ func TestCase_GroupIsUsableAfterAllItsJoinersDied(t *testing.T) {
 // g11: what a member knows from before a rebalance is refused by its epochs, and the new owner doesn't notice.
 func TestCase_EpochsFromBeforeARebalanceAreRefused(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 2)
 	c := dial(t, d)
 	for p := range uint16(2) {
@@ -227,7 +227,7 @@ func TestCase_EpochsFromBeforeARebalanceAreRefused(t *testing.T) {
 	old := join(t, d, "g", topic, quick)
 	had := map[uint16]protocol.Msg{}
 	for range 2 {
-		msg, ok := old.next(30 * time.Second)
+		msg, ok := old.next(await.Limit)
 		if !ok {
 			t.Fatal("nothing came")
 		}
@@ -282,7 +282,7 @@ func TestCase_ChurnLeavesNothingBehind(t *testing.T) {
 	case testing.Short():
 		each = 100
 	}
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	c := dial(t, d)
 	res, err := c.Declare("t", 4)
 	if err != nil {
@@ -291,7 +291,7 @@ func TestCase_ChurnLeavesNothingBehind(t *testing.T) {
 	c.Close()
 	topic := res.TopicID
 	files := func() int {
-		list, err := os.ReadDir(filepath.Join("/proc", strconv.Itoa(d.PID()), "fd"))
+		list, err := os.ReadDir(filepath.Join("/proc", strconv.Itoa(d.Broker().PID()), "fd"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -299,7 +299,7 @@ func TestCase_ChurnLeavesNothingBehind(t *testing.T) {
 	}
 	goroutines := func() int {
 		var text strings.Builder
-		if err := d.Fetch("/debug/pprof/goroutine?debug=1", &text); err != nil {
+		if err := d.Broker().Fetch("/debug/pprof/goroutine?debug=1", &text); err != nil {
 			t.Fatal(err)
 		}
 		var n int
@@ -310,7 +310,7 @@ func TestCase_ChurnLeavesNothingBehind(t *testing.T) {
 	}
 	heap := func() (bytes int) { // what is in use after a garbage collection
 		var text strings.Builder
-		if err := d.Fetch("/debug/pprof/heap?gc=1&debug=1", &text); err != nil {
+		if err := d.Broker().Fetch("/debug/pprof/heap?gc=1&debug=1", &text); err != nil {
 			t.Fatal(err)
 		}
 		_, rest, _ := strings.Cut(text.String(), "\n# HeapAlloc = ")
@@ -324,7 +324,7 @@ func TestCase_ChurnLeavesNothingBehind(t *testing.T) {
 		for w := range workers {
 			all.Go(func() {
 				for i := range each {
-					if err := comeAndGo(d.ClientAddr, topic, fmt.Sprintf("g%d", (w+i)%5), i); err != nil {
+					if err := comeAndGo(d.Addrs(), topic, fmt.Sprintf("g%d", (w+i)%5), i); err != nil {
 						t.Error(err)
 						return
 					}
@@ -335,14 +335,14 @@ func TestCase_ChurnLeavesNothingBehind(t *testing.T) {
 	}
 	gone := func() bool {
 		var text strings.Builder
-		if err := d.Fetch("/metrics", &text); err != nil {
+		if err := d.Broker().Fetch("/metrics", &text); err != nil {
 			t.Fatal(err)
 		}
 		if !strings.Contains(text.String(), "\nmortarmq_connections 0\n") {
 			return false
 		}
 		for g := range 5 {
-			s, err := d.GroupState("t", fmt.Sprintf("g%d", g))
+			s, err := d.Broker().GroupState("t", fmt.Sprintf("g%d", g))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -352,23 +352,15 @@ func TestCase_ChurnLeavesNothingBehind(t *testing.T) {
 		}
 		return true
 	}
-	await := func(what string, ok func() bool) {
-		t.Helper()
-		for end := time.Now().Add(60 * time.Second); !ok(); time.Sleep(20 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("it never came true that %s", what)
-			}
-		}
-	}
 	wave() // what is allocated once and kept is there now
-	await("everybody is gone", gone)
+	await.True(t, "everybody is gone", gone)
 	filesBefore, before, heapBefore := files(), goroutines(), heap()
 	wave()
-	await("everybody is gone", gone)
+	await.True(t, "everybody is gone", gone)
 	const slack = 16 // the broker has files and workers of its own; each wave had hundreds of connections
-	await("descriptors are given back", func() bool { return files() <= filesBefore+slack })
-	await("goroutines have ended", func() bool { return goroutines() <= before+slack })
-	await("memory is given back", func() bool { return heap() <= heapBefore+4<<20 })
+	await.True(t, "descriptors are given back", func() bool { return files() <= filesBefore+slack })
+	await.True(t, "goroutines have ended", func() bool { return goroutines() <= before+slack })
+	await.True(t, "memory is given back", func() bool { return heap() <= heapBefore+4<<20 })
 }
 
 // comeAndGo is the life of one connection, which ends at another point each time. Its own address is one of many, since each has
@@ -404,7 +396,7 @@ func TestCase_ReaderThatNeverReadsHurtsNobody(t *testing.T) {
 		t.Skip("takes the 30 s that the broker waits")
 	}
 	const messages, size = 60, 1 << 20
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	values := make([]string, messages)
 	for i := range values {
@@ -448,7 +440,7 @@ func TestCase_ReaderThatNeverReadsHurtsNobody(t *testing.T) {
 	}
 	again := join(t, d, "deaf", topic, "", all)
 	for { // what was on its way has failed once, and comes after a pause
-		msg, ok := again.next(30 * time.Second)
+		msg, ok := again.next(await.Limit)
 		if !ok {
 			t.Fatal("the first message did not come again")
 		}
@@ -462,7 +454,7 @@ func TestCase_ReaderThatNeverReadsHurtsNobody(t *testing.T) {
 // g17: a topic is deleted while it is used, and created again.
 func TestCase_DeletedTopicStartsAfresh(t *testing.T) {
 	t.Parallel()
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "old 1", "old 2")
 	m := join(t, d, "g", topic, quick)

@@ -2,33 +2,22 @@ package delivery
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// mortard is the binary, built once.
-var mortard string
+func TestMain(m *testing.M) { site.Main(m) }
 
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
-}
-
-// start starts a broker whose leases don't run out while a test looks, however slow the machine is.
-func start(t *testing.T, dir string) *harness.Daemon {
-	t.Helper()
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: dir, Config: map[string]any{"delivery_lease_ms": 60_000}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
-	return d
-}
+// longLeases keeps delivery leases from running out during a test, however slow the machine is.
+var longLeases = site.Options{Config: site.Config{"delivery_lease_ms": 600_000}}
 
 // quick has failed messages come back at once, nearly.
 const quick = `{"retry":[10]}`
@@ -85,9 +74,9 @@ func (m *member) beat(op protocol.Op) bool {
 	return true
 }
 
-func dial(t *testing.T, d *harness.Daemon) *harness.Conn {
+func dial(t *testing.T, d *site.Fixture) *harness.Conn {
 	t.Helper()
-	c, err := harness.Dial(d.ClientAddr, "")
+	c, err := harness.Dial(d.Addrs(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,18 +84,7 @@ func dial(t *testing.T, d *harness.Daemon) *harness.Conn {
 	return c
 }
 
-// library returns a Client of the client library, which is closed at the test's end.
-func library(t *testing.T, d *harness.Daemon, opts ...client.Option) *client.Client {
-	t.Helper()
-	c, err := client.Dial(t.Context(), d.ClientAddr, opts...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-func declare(t *testing.T, d *harness.Daemon, topic string, partitions int) uint16 {
+func declare(t *testing.T, d *site.Fixture, topic string, partitions int) uint16 {
 	t.Helper()
 	res, err := dial(t, d).Declare(topic, partitions)
 	if err != nil {
@@ -115,7 +93,7 @@ func declare(t *testing.T, d *harness.Daemon, topic string, partitions int) uint
 	return res.TopicID
 }
 
-func publish(t *testing.T, d *harness.Daemon, topic uint16, values ...string) {
+func publish(t *testing.T, d *site.Fixture, topic uint16, values ...string) {
 	t.Helper()
 	c := dial(t, d)
 	for _, v := range values {
@@ -126,7 +104,7 @@ func publish(t *testing.T, d *harness.Daemon, topic uint16, values ...string) {
 	c.Close()
 }
 
-func join(t *testing.T, d *harness.Daemon, group string, topic uint16, settings string, adjust ...func(*protocol.Sub)) *member {
+func join(t *testing.T, d *site.Fixture, group string, topic uint16, settings string, adjust ...func(*protocol.Sub)) *member {
 	t.Helper()
 	s := protocol.Sub{Group: []byte(group), TopicID: topic, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream}
 	if settings != "" {
@@ -241,7 +219,7 @@ func (m *member) next(within time.Duration) (protocol.Msg, bool) {
 // want waits for a message and checks its sequence and attempt (0: any).
 func (m *member) want(seq uint64, attempt uint16) protocol.Msg {
 	m.t.Helper()
-	msg, ok := m.next(30 * time.Second)
+	msg, ok := m.next(await.Limit)
 	switch {
 	case !ok:
 		m.t.Fatalf("message %d did not come", seq)
@@ -268,7 +246,7 @@ func (m *member) call(frame []byte) error {
 	if err != nil {
 		return err
 	}
-	f, err := m.read(15*time.Second, false)
+	f, err := m.read(await.Limit, false)
 	if err != nil {
 		return err
 	}
@@ -309,9 +287,9 @@ func (m *member) leave() {
 }
 
 // stats returns the group's numbers after every group's sums were checked.
-func stats(t *testing.T, d *harness.Daemon, topic, group string) harness.GroupSums {
+func stats(t *testing.T, d *site.Fixture, topic, group string) harness.GroupSums {
 	t.Helper()
-	all, err := d.CheckSums()
+	all, err := d.Broker().CheckSums()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -324,14 +302,13 @@ func stats(t *testing.T, d *harness.Daemon, topic, group string) harness.GroupSu
 	return harness.GroupSums{}
 }
 
-// eventually waits until the group's numbers are as they should be.
-func eventually(t *testing.T, d *harness.Daemon, topic, group, what string, ok func(harness.GroupSums) bool) {
+// awaitSums waits until the group's numbers are as they should be.
+func awaitSums(t *testing.T, d *site.Fixture, topic, group, what string, ok func(harness.GroupSums) bool) {
 	t.Helper()
-	for range 6000 {
-		if ok(stats(t, d, topic, group)) {
-			return
+	await.Until(t, what, func() error {
+		if g := stats(t, d, topic, group); !ok(g) {
+			return fmt.Errorf("%+v", g)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	t.Fatalf("%s: %+v", what, stats(t, d, topic, group))
+		return nil
+	})
 }

@@ -10,14 +10,14 @@ import (
 
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // g5: the group's dead-letter partition is damaged and quarantined. A message that is out of attempts is kept, whoever rejects
 // it is told, and nothing else is held up; when the files are restored its letter is written, once.
 func TestCase_QuarantinedDeadLettersKeepTheMessage(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	d := start(t, dir)
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "first")
 	m := join(t, d, "g", topic, quick)
@@ -27,14 +27,14 @@ func TestCase_QuarantinedDeadLettersKeepTheMessage(t *testing.T) {
 	}
 	wantLetters(t, d, "g", "first 1 rejected")
 	m.leave()
-	files := filepath.Join(dir, "topics", fmt.Sprint(topicOf(t, d, "$dlq.g")), "0")
-	stop(t, d)
+	files := filepath.Join(d.Broker().DataDir, "topics", fmt.Sprint(topicOf(t, d, "$dlq.g")), "0")
+	d.Stop(0)
 	segment, whole := onlySegment(t, files)
 	if err := os.Truncate(segment, 4096); err != nil {
 		t.Fatal(err)
 	}
 
-	d = start(t, dir)
+	d.Restart()
 	publish(t, d, topic, "second", "third")
 	m = join(t, d, "g", topic, quick)
 	msg = m.want(2, 1)
@@ -47,7 +47,7 @@ func TestCase_QuarantinedDeadLettersKeepTheMessage(t *testing.T) {
 		t.Fatalf("the message is not kept: %+v", g)
 	}
 	m.leave()
-	stop(t, d)
+	d.Stop(0)
 
 	if err := os.WriteFile(segment, whole, 0o600); err != nil {
 		t.Fatal(err)
@@ -61,19 +61,11 @@ func TestCase_QuarantinedDeadLettersKeepTheMessage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	d = start(t, dir)
-	eventually(t, d, "t", "g", "the letter is written", func(g harness.GroupSums) bool { return g.Lag == 0 && g.DLQ == 2 && g.Dropped == 2 })
+	d.Restart()
+	awaitSums(t, d, "t", "g", "the letter is written", func(g harness.GroupSums) bool { return g.Lag == 0 && g.DLQ == 2 && g.Dropped == 2 })
 	wantLetters(t, d, "g", "first 1 rejected", "second 1 rejected")
 	m = join(t, d, "g", topic, quick)
 	m.silent(100 * time.Millisecond)
-}
-
-// stop ends a broker in order.
-func stop(t *testing.T, d *harness.Daemon) {
-	t.Helper()
-	if err := d.Stop(time.Minute); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // onlySegment returns the path and the bytes of a partition's only segment.

@@ -4,6 +4,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // A broker that was stopped for longer than sessions and leases last, with the machine it runs on, say, has not heard its
@@ -13,16 +15,16 @@ func TestStoppedBroker_BlamesNobodyForItsAbsence(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes longer than a session")
 	}
-	d := start(t, t.TempDir())
+	d := site.Start(t, longLeases)
 	topic := declare(t, d, "t", 1)
 	publish(t, d, topic, "1")
 	m := join(t, d, "g", topic, `{"retry":[10],"lease_ms":10000}`)
 	one := m.want(1, 1)
-	if err := d.Signal(syscall.SIGSTOP); err != nil {
+	if err := d.Broker().Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(12 * time.Second)
-	if err := d.Signal(syscall.SIGCONT); err != nil {
+	if err := d.Broker().Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
 	m.mustAck(one)

@@ -10,16 +10,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
-
-// bounded returns a context that ends after patience.
-func bounded(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 // hearAgain begins the count anew: everything that was published must be handled once more.
 func (w *world) hearAgain() {
@@ -43,19 +37,19 @@ func TestChanges_CursorsAndSettingsAmidMembersAndKills(t *testing.T) {
 	w.balanced(members...)
 	c := w.dial()
 	for round := range rounds {
-		if _, err := c.ResetGroup(bounded(t), topic, group, client.Latest(), client.ResetOptions{}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+		if _, err := c.ResetGroup(site.Context(t), topic, group, client.Latest(), client.ResetOptions{}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 			t.Fatalf("a reset of a group with members: %v, want 0x2002", err)
 		}
 		settings := fmt.Appendf(nil, `{"max_attempts":%d,"retry":[10]}`, 10+round)
-		if err := c.SetGroup(bounded(t), topic, group, settings); err != nil {
+		if err := c.SetGroup(site.Context(t), topic, group, settings); err != nil {
 			t.Fatal(err)
 		}
 		w.restart()
-		if created, err := c.DeclareGroup(bounded(t), topic, group, client.GroupOptions{Settings: settings}); created || err != nil {
+		if created, err := c.DeclareGroup(site.Context(t), topic, group, client.GroupOptions{Settings: settings}); created || err != nil {
 			t.Fatalf("the settings are not those that were answered: created %t, %v", created, err)
 		}
 		other := []byte(`{"max_attempts":9,"retry":[10]}`)
-		if _, err := c.DeclareGroup(bounded(t), topic, group, client.GroupOptions{Settings: other}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+		if _, err := c.DeclareGroup(site.Context(t), topic, group, client.GroupOptions{Settings: other}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 			t.Fatalf("other settings: %v, want 0x2002", err)
 		}
 
@@ -63,7 +57,7 @@ func TestChanges_CursorsAndSettingsAmidMembersAndKills(t *testing.T) {
 		w.hearAgain()
 		answered := make(chan error, 1)
 		go func() {
-			moves, err := c.ResetGroup(bounded(t), topic, group, client.Earliest(), client.ResetOptions{Force: true})
+			moves, err := c.ResetGroup(site.Context(t), topic, group, client.Earliest(), client.ResetOptions{Force: true})
 			if err == nil && (len(moves) != partitions || moves[partitions-1].To != 0) {
 				err = fmt.Errorf("the group has moved to %+v", moves)
 			}
@@ -84,7 +78,7 @@ func TestChanges_CursorsAndSettingsAmidMembersAndKills(t *testing.T) {
 	for _, m := range members {
 		m.leave()
 	}
-	if _, err := c.ResetGroup(bounded(t), topic, group, client.Latest(), client.ResetOptions{}); err != nil {
+	if _, err := c.ResetGroup(site.Context(t), topic, group, client.Latest(), client.ResetOptions{}); err != nil {
 		t.Errorf("a reset of a group without members: %v", err)
 	}
 }
@@ -95,10 +89,9 @@ func TestChanges_DeletedGroupAndTopicEndTheirMembers(t *testing.T) {
 	t.Parallel()
 	const partitions, perPartition = 12, 50
 	a := newAudience(t, partitions)
-	c := a.client()
+	c := a.dial()
 	restart := func() {
-		a.d.Kill()
-		a.start()
+		a.restart()
 	}
 	var mu sync.Mutex
 	heard := map[place]bool{}
@@ -108,7 +101,7 @@ func TestChanges_DeletedGroupAndTopicEndTheirMembers(t *testing.T) {
 		clear(heard)
 		ends = ends[:0]
 		for range n {
-			k, err := c.NewConsumer(bounded(t), topic, group, client.ConsumerOptions{})
+			k, err := c.NewConsumer(site.Context(t), topic, group, client.ConsumerOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -126,17 +119,11 @@ func TestChanges_DeletedGroupAndTopicEndTheirMembers(t *testing.T) {
 	}
 	hear := func(messages int) {
 		t.Helper()
-		for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
+		await.Equal(t, "all messages have come", messages, func() int {
 			mu.Lock()
-			n := len(heard)
-			mu.Unlock()
-			if n == messages {
-				return
-			}
-			if n > messages || time.Now().After(end) {
-				t.Fatalf("%d messages came, want %d", n, messages)
-			}
-		}
+			defer mu.Unlock()
+			return len(heard)
+		})
 	}
 	ended := func(why protocol.ErrorCode) {
 		t.Helper()
@@ -146,7 +133,7 @@ func TestChanges_DeletedGroupAndTopicEndTheirMembers(t *testing.T) {
 				if !errors.Is(err, why) {
 					t.Errorf("member %d ended with %v, want %v", i, err, why)
 				}
-			case <-time.After(patience):
+			case <-time.After(await.Limit):
 				t.Fatalf("member %d goes on", i)
 			}
 		}
@@ -155,7 +142,7 @@ func TestChanges_DeletedGroupAndTopicEndTheirMembers(t *testing.T) {
 	a.publish(partitions, perPartition)
 	join(8)
 	hear(partitions * perPartition)
-	if existed, err := c.DeleteGroup(bounded(t), topic, group); !existed || err != nil {
+	if existed, err := c.DeleteGroup(site.Context(t), topic, group); !existed || err != nil {
 		t.Fatalf("the group is deleted: existed %t, %v", existed, err)
 	}
 	restart()
@@ -166,15 +153,15 @@ func TestChanges_DeletedGroupAndTopicEndTheirMembers(t *testing.T) {
 	join(8)
 	hear(partitions * perPartition) // a new group begins at the start
 
-	if err := c.DeleteTopic(bounded(t), topic); err != nil {
+	if err := c.DeleteTopic(site.Context(t), topic); err != nil {
 		t.Fatal(err)
 	}
 	restart()
 	ended(client.ErrUnknownTopic)
-	if _, err := c.Lookup(bounded(t), topic); !errors.Is(err, client.ErrUnknownTopic) {
+	if _, err := c.Lookup(site.Context(t), topic); !errors.Is(err, client.ErrUnknownTopic) {
 		t.Fatalf("the topic after the kill: %v, want 0x0008", err)
 	}
-	again, err := c.Declare(bounded(t), topic, client.DeclareOptions{Partitions: partitions})
+	again, err := c.Declare(site.Context(t), topic, client.DeclareOptions{Partitions: partitions})
 	if err != nil || !again.Created || again.ID == a.topic {
 		t.Fatalf("%+v, %v: want a new topic, the old one's id was %d", again, err, a.topic)
 	}
@@ -185,14 +172,4 @@ func TestChanges_DeletedGroupAndTopicEndTheirMembers(t *testing.T) {
 	join(8)
 	a.publish(partitions, 2)
 	hear(2 * partitions)
-}
-
-func (a *audience) client() *client.Client {
-	a.t.Helper()
-	c, err := client.Dial(a.t.Context(), a.addr, client.WithBackoff(10*time.Millisecond, 100*time.Millisecond))
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	a.t.Cleanup(func() { _ = c.Close() })
-	return c
 }

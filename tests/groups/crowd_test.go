@@ -5,10 +5,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // groupPlace names a message as one group sees it.
@@ -20,10 +21,7 @@ type groupPlace struct {
 
 // audience is a broker and crowds of members, which note what they get.
 type audience struct {
-	t     *testing.T
-	d     *harness.Daemon
-	addr  string
-	dir   string
+	*broker
 	topic uint16
 
 	mu  sync.Mutex
@@ -32,9 +30,8 @@ type audience struct {
 
 func newAudience(t *testing.T, partitions int) *audience {
 	t.Helper()
-	a := &audience{t: t, addr: harness.LastingAddr(), dir: t.TempDir(), got: map[groupPlace]int{}}
-	a.start()
-	res, err := a.dial().Declare(topic, partitions)
+	a := &audience{broker: startBroker(t, site.Options{}), got: map[groupPlace]int{}}
+	res, err := a.conn().Declare(topic, partitions)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,17 +39,7 @@ func newAudience(t *testing.T, partitions int) *audience {
 	return a
 }
 
-func (a *audience) start() {
-	a.t.Helper()
-	d, err := harness.Start(a.t.Context(), harness.Options{Binary: mortard, DataDir: a.dir, Config: map[string]any{"listen_client": a.addr}})
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	a.t.Cleanup(func() { d.EndScenario(a.t) })
-	a.d = d
-}
-
-func (a *audience) dial() *harness.Conn {
+func (a *audience) conn() *harness.Conn {
 	a.t.Helper()
 	c, err := harness.Dial(a.addr, "")
 	if err != nil {
@@ -92,7 +79,7 @@ func (a *audience) join(c *harness.Crowd, group string, member uint64) *harness.
 // publish sends n messages to each partition.
 func (a *audience) publish(partitions, n int) {
 	a.t.Helper()
-	c := a.dial()
+	c := a.conn()
 	defer c.Close()
 	var frames []byte
 	for range n {
@@ -123,15 +110,14 @@ func (a *audience) settled(group string, members int) *harness.GroupState {
 
 func settled(t *testing.T, d *harness.Daemon, topic, group string, members int) *harness.GroupState {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		g, err := d.GroupState(topic, group)
-		if err == nil && g.Settled(members) {
-			return g
+	var g *harness.GroupState
+	await.Until(t, fmt.Sprintf("group %s has settled with %d members", group, members), func() (err error) {
+		if g, err = d.GroupState(topic, group); err == nil && !g.Settled(members) {
+			return fmt.Errorf("%+v", g)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("group %s never settled with %d members: %+v, %v", group, members, g, err)
-		}
-	}
+		return err
+	})
+	return g
 }
 
 // done waits until every group has acknowledged everything, and checks that each message came once per group.
@@ -144,10 +130,10 @@ func (a *audience) done(groups []string, partitions, perPartition int) {
 func (a *audience) doneTimes(groups []string, partitions, perPartition, times int) {
 	a.t.Helper()
 	want := uint64(partitions * perPartition)
-	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+	await.Equal(a.t, "no group has messages left", 0, func() int {
 		sums, err := a.d.Groups()
 		// A busy broker on an overloaded machine may not gather its statistics within the admin port's timeout.
-		if err != nil && (!strings.Contains(err.Error(), "503 Service Unavailable") || time.Now().After(end)) {
+		if err != nil && !strings.Contains(err.Error(), "503 Service Unavailable") {
 			a.t.Fatal(err)
 		}
 		left := len(groups)
@@ -156,13 +142,8 @@ func (a *audience) doneTimes(groups []string, partitions, perPartition, times in
 				left--
 			}
 		}
-		if left == 0 {
-			break
-		}
-		if time.Now().After(end) {
-			a.t.Fatalf("%d of %d groups have not acknowledged %d messages", left, len(groups), want)
-		}
-	}
+		return left
+	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, g := range groups {
@@ -204,7 +185,7 @@ func TestCrowd_ThousandGroupsReadOneTopic(t *testing.T) {
 	for _, c := range crowds {
 		c.Close()
 	}
-	a.start()
+	a.restart()
 	for i := range crowds {
 		crowds[i] = a.crowd()
 	}
@@ -279,7 +260,7 @@ func TestCrowd_CursorsAreSetBackWhileMembersRead(t *testing.T) {
 	a.settled(group, 3)
 	back := protocol.Declare{Topic: []byte(topic), Flags: protocol.DeclareFlagGroup | protocol.DeclareFlagReset, Group: []byte(group),
 		Reset: protocol.Reset{To: protocol.ResetEarliest, Partition: protocol.AnyPartition, Options: protocol.ResetForce}}
-	result, err := a.dial().Request(protocol.OpDeclare, back.AppendFrame(nil))
+	result, err := a.conn().Request(protocol.OpDeclare, back.AppendFrame(nil))
 	var moves protocol.ResetResult
 	if err == nil {
 		err = moves.Decode(result)

@@ -13,30 +13,52 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
-
-// mortard is the binary, built once.
-var mortard string
 
 func TestMain(m *testing.M) {
 	RunIfMember()
-	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
+	site.Main(m)
 }
 
 const (
 	topic = "orders"
 	group = "billing"
-	// patience is how long a test waits for what must happen; it is never waited out when all is well.
-	patience = 60 * time.Second
 )
+
+// broker is a site and the process that serves it now.
+type broker struct {
+	t    *testing.T
+	site *site.Fixture
+	d    *harness.Daemon
+	addr string
+}
+
+func startBroker(t *testing.T, o site.Options) *broker {
+	t.Helper()
+	s := site.Start(t, o)
+	s.AwaitFeatures()
+	return &broker{t, s, s.Node(s.Leader()), s.Addrs()}
+}
+
+// restart kills a standalone broker and starts it again.
+func (b *broker) restart() {
+	b.t.Helper()
+	b.site.Restart()
+	b.d = b.site.Broker()
+}
+
+func (b *broker) dial(opts ...client.Option) *client.Client {
+	b.t.Helper()
+	return site.Dial(b.t, b.addr, append(opts, client.WithBackoff(10*time.Millisecond, 100*time.Millisecond))...)
+}
 
 // world is a broker, a topic, a producer that never rests, and what the consumers have seen of its messages.
 type world struct {
-	t          *testing.T
-	d          *harness.Daemon
-	addr       string
+	*broker
 	partitions int
 	gentle     bool // everybody leaves in an orderly way: each message is handled once, in order
 
@@ -53,13 +75,8 @@ type world struct {
 
 func newWorld(t *testing.T, partitions int) *world {
 	t.Helper()
-	addr := harness.LastingAddr()
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": addr}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { d.EndScenario(t) })
-	w := &world{t: t, d: d, addr: addr, partitions: partitions, owners: map[uint16]*member{}, next: map[uint16]uint64{}, done: map[uint16]map[uint64]bool{},
+	w := &world{broker: startBroker(t, site.Options{}), partitions: partitions,
+		owners: map[uint16]*member{}, next: map[uint16]uint64{}, done: map[uint16]map[uint64]bool{},
 		sent: make([]atomic.Uint64, partitions), stop: make(chan struct{})}
 	c := w.dial()
 	if _, err := c.Declare(t.Context(), topic, client.DeclareOptions{Partitions: uint16(partitions)}); err != nil {
@@ -74,28 +91,6 @@ func newWorld(t *testing.T, partitions int) *world {
 		go w.produce(p, uint16(i))
 	}
 	return w
-}
-
-// restart kills the broker and starts it again at the same address.
-func (w *world) restart() {
-	w.t.Helper()
-	w.d.Kill()
-	d, err := harness.Start(w.t.Context(), harness.Options{Binary: mortard, DataDir: w.d.DataDir, Config: map[string]any{"listen_client": w.addr}})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.t.Cleanup(func() { d.EndScenario(w.t) })
-	w.d = d
-}
-
-func (w *world) dial(opts ...client.Option) *client.Client {
-	w.t.Helper()
-	c, err := client.Dial(w.t.Context(), w.addr, append([]client.Option{client.WithBackoff(10*time.Millisecond, 100*time.Millisecond)}, opts...)...)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.t.Cleanup(func() { _ = c.Close() })
-	return c
 }
 
 // produce publishes numbered messages to a partition until the world stops.
@@ -209,7 +204,7 @@ func (w *world) join(name string, opts client.ConsumerOptions) *member {
 
 func (m *member) leave() {
 	m.w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	if err := m.k.Close(ctx); err != nil {
 		m.w.t.Errorf("%s leaves: %v", m.name, err)
@@ -283,19 +278,14 @@ func (w *world) finish() {
 // await waits until ok, which runs under the lock, holds.
 func (w *world) await(what string, ok func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
+	await.Until(w.t, what, func() error {
 		w.mu.Lock()
-		is := ok()
-		w.mu.Unlock()
-		if is {
-			return
+		defer w.mu.Unlock()
+		if !ok() {
+			return fmt.Errorf("%d partitions have owners; handled %v", len(w.owners), w.next)
 		}
-		if time.Now().After(end) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			w.t.Fatalf("it never came true that %s: handled %v, beyond %v", what, w.next, w.done)
-		}
-	}
+		return nil
+	})
 }
 
 // balanced waits until the members share the partitions evenly.
@@ -325,12 +315,14 @@ func keyOf(partition, partitions uint16) []byte {
 }
 
 func TestGroup_ThreeMembersComeAndGoUnderLoad(t *testing.T) {
+	t.Parallel()
 	for name, opts := range map[string]client.ConsumerOptions{
 		"stream":     {Concurrency: 4},
 		"pull":       {Concurrency: 4, Pull: true},
 		"cumulative": {Concurrency: 2, CumulativeAcks: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			w := newWorld(t, 12)
 			w.gentle = true
 			a := w.join("a", opts)
@@ -356,6 +348,7 @@ func TestGroup_ThreeMembersComeAndGoUnderLoad(t *testing.T) {
 }
 
 func TestGroup_FourthMemberMovesThreeOfTwelve(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, 12)
 	w.gentle = true
 	members := []*member{w.join("a", client.ConsumerOptions{})}
@@ -392,6 +385,7 @@ func TestGroup_FourthMemberMovesThreeOfTwelve(t *testing.T) {
 }
 
 func TestGroup_LostConnectionsLoseNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, 6)
 	rng := rand.New(rand.NewPCG(1, 1))
 	var members []*member
@@ -407,6 +401,7 @@ func TestGroup_LostConnectionsLoseNothing(t *testing.T) {
 }
 
 func TestGroup_BrokerThatDiesLosesNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, 6)
 	var members []*member
 	for i := range 3 {

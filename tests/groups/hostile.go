@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/engine/deadletter"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
@@ -105,7 +107,7 @@ type hostileRun struct {
 // Run runs it. The error names what was found broken.
 func (s *Hostile) Run(ctx context.Context) (err error) {
 	if s.patience == 0 {
-		s.patience = defaultPatience
+		s.patience = await.Limit
 	}
 	r := &hostileRun{Hostile: s, addr: harness.LastingAddr(), stop: make(chan struct{}), topics: map[string]uint16{}, names: map[uint16]string{},
 		history: map[cast]*history{}, answers: map[string]int{}}
@@ -133,10 +135,8 @@ func (s *Hostile) Run(ctx context.Context) (err error) {
 }
 
 func (r *hostileRun) start(ctx context.Context) error {
-	config := map[string]any{"listen_client": r.addr}
-	for k, v := range r.Config {
-		config[k] = v
-	}
+	config := map[string]any{"listen_client": r.addr, "tail_bytes": 4 << 20}
+	maps.Copy(config, r.Config)
 	d, err := harness.Start(ctx, harness.Options{Binary: r.Binary, DataDir: r.DataDir, Config: config})
 	if err != nil {
 		return err

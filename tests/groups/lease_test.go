@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // A handler outlasts the group's lease while another message waits behind it. One expiry would dead-letter either.
 func TestLease_AConsumerFollowsItsGroup(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct{ settings, update string }{
 		"plain":      {settings: `{"lease_ms":3000,"max_attempts":1}`},
 		"shared":     {settings: `{"lease_ms":2000,"max_attempts":1,"shared":true}`},
@@ -20,7 +23,7 @@ func TestLease_AConsumerFollowsItsGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newStage(t, 1, tt.settings)
-			update := func() { s.must(s.c.UpdateGroup(bounded(t), topic, group, []byte(tt.update))) }
+			update := func() { s.must(s.c.UpdateGroup(site.Context(t), topic, group, []byte(tt.update))) }
 			var calls atomic.Int64
 			s.consume(s.dial(), client.ConsumerOptions{}, func(context.Context, *client.Message) error {
 				if calls.Add(1) == 1 {
@@ -33,10 +36,10 @@ func TestLease_AConsumerFollowsItsGroup(t *testing.T) {
 			}
 			s.publish(0, 0)
 			if name == "lengthened" {
-				s.until("the first job runs", func() bool { return calls.Load() > 0 })
+				await.True(s.t, "the first job runs", func() bool { return calls.Load() > 0 })
 				update()
 			}
-			s.until("both are finished", func() bool { g := s.state(); return g.Acknowledged+g.Dropped == 2 })
+			await.True(s.t, "both are finished", func() bool { g := s.state(); return g.Acknowledged+g.Dropped == 2 })
 			if g := s.state(); g.Dropped != 0 || calls.Load() != 2 {
 				t.Errorf("%d dead letters after %d calls", g.Dropped, calls.Load())
 			}

@@ -8,7 +8,9 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // Every member has partitions in several journals and little credit, so the delivery loops pass it back and forth while members come and
@@ -17,9 +19,9 @@ func TestLoops_EveryMessageEndsOnceAcrossShards(t *testing.T) {
 	t.Parallel()
 	const wide, waves, perWave, rejectEvery, retryEvery = "wide", 6, 600, 100, 7
 	s := newStage(t, 4, "")
-	_, err := s.c.Declare(bounded(t), wide, client.DeclareOptions{Partitions: 16})
+	_, err := s.c.Declare(site.Context(t), wide, client.DeclareOptions{Partitions: 16})
 	s.must(err)
-	p, err := s.c.NewProducer(bounded(t), wide, client.ProducerOptions{})
+	p, err := s.c.NewProducer(site.Context(t), wide, client.ProducerOptions{})
 	s.must(err)
 	var mu sync.Mutex
 	ended := map[int]int{}
@@ -38,19 +40,19 @@ func TestLoops_EveryMessageEndsOnceAcrossShards(t *testing.T) {
 	var members []*client.Consumer
 	for wave := range waves {
 		for n := wave * perWave; n < (wave+1)*perWave; n++ {
-			p.SendAsync(bounded(t), client.Record{Key: fmt.Append(nil, n), Value: make([]byte, n)})
+			p.SendAsync(site.Context(t), client.Record{Key: fmt.Append(nil, n), Value: make([]byte, n)})
 		}
-		k, err := s.dial(client.WithLogger(slog.New(slog.DiscardHandler))).NewConsumer(bounded(t), wide, group, client.ConsumerOptions{
+		k, err := s.dial(client.WithLogger(slog.New(slog.DiscardHandler))).NewConsumer(site.Context(t), wide, group, client.ConsumerOptions{
 			Pull: wave%2 == 1, CreditCount: 4 << wave, CreditBytes: 16 << 10, Concurrency: 2, GroupSettings: []byte(`{"retry":[10]}`),
 		})
 		s.must(err)
 		go k.Run(t.Context(), handle)
 		if members = append(members, k); wave >= 3 {
-			s.must(members[wave-3].Close(bounded(t)))
+			s.must(members[wave-3].Close(site.Context(t)))
 		}
-		s.must(p.Flush(bounded(t)))
+		s.must(p.Flush(site.Context(t)))
 	}
-	s.until("every message has ended", func() bool {
+	await.True(s.t, "every message has ended", func() bool {
 		dead, _ := s.d.Stored(protocol.DLQPrefix + group)
 		mu.Lock()
 		defer mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -58,9 +60,7 @@ const (
 	scenarioAttempts = 5
 	// maxFrozen is how many members are frozen at once, at most.
 	maxFrozen = 2
-	// defaultPatience is far beyond what a slow machine takes.
-	defaultPatience = 90 * time.Second
-	pollEvery       = 20 * time.Millisecond
+	pollEvery = 20 * time.Millisecond
 )
 
 // DefaultScenario is what the tests run: eight members on twelve partitions.
@@ -142,7 +142,7 @@ func (s *Scenario) Run(ctx context.Context) (err error) {
 
 func newRun(s *Scenario) *run {
 	if s.patience == 0 {
-		s.patience = defaultPatience
+		s.patience = await.Limit
 	}
 	return &run{Scenario: s, rng: rand.New(rand.NewPCG(s.Seed, 2)), h: newHistory(), addr: harness.LastingAddr(), stop: make(chan struct{})}
 }
@@ -193,10 +193,8 @@ func (r *run) prepare(ctx context.Context) error {
 }
 
 func (r *run) startBroker(ctx context.Context) error {
-	config := map[string]any{"listen_client": r.addr}
-	for k, v := range r.Config {
-		config[k] = v
-	}
+	config := map[string]any{"listen_client": r.addr, "tail_bytes": 4 << 20}
+	maps.Copy(config, r.Config)
 	d, err := harness.Start(ctx, harness.Options{Binary: r.Binary, DataDir: r.DataDir, Config: config})
 	if err != nil {
 		return err

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // seedOf returns the seed of a test, or SEED of the environment to repeat another.
@@ -27,7 +29,7 @@ func seedOf(t *testing.T, fixed uint64) uint64 {
 func scenario(t *testing.T, seed uint64) Scenario {
 	t.Helper()
 	s := DefaultScenario(seedOf(t, seed))
-	s.Binary, s.DataDir, s.Logf = mortard, filepath.Join(t.TempDir(), "data"), t.Logf
+	s.Binary, s.DataDir, s.Logf = site.Mortard(), filepath.Join(t.TempDir(), "data"), t.Logf
 	if testing.Short() {
 		s.Load, s.Freeze = 4*time.Second, 0 // a session alone takes longer
 	}

@@ -11,25 +11,22 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/logevent"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // stage is a broker process with a topic of two partitions and a group. Unlike a world it has only the messages that the test publishes.
 type stage struct {
-	*world
+	*broker
 	c *client.Client
 	p *client.Producer
 }
 
 func newStage(t *testing.T, shards int, settings string) *stage {
 	t.Helper()
-	s := &stage{world: &world{t: t, addr: harness.LastingAddr()}}
-	d, err := harness.Start(t.Context(), harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": s.addr, "shards": shards}})
-	s.must(err)
-	t.Cleanup(func() { d.EndScenario(t) })
-	s.d = d
+	s := &stage{broker: startBroker(t, site.Options{Config: site.Config{"shards": shards}})}
 	s.declare(settings)
 	return s
 }
@@ -39,11 +36,11 @@ func (s *stage) declare(settings string) {
 	t := s.t
 	t.Helper()
 	s.c = s.dial()
-	_, err := s.c.Declare(bounded(t), topic, client.DeclareOptions{Partitions: 2})
+	_, err := s.c.Declare(site.Context(t), topic, client.DeclareOptions{Partitions: 2})
 	s.must(err)
-	_, err = s.c.DeclareGroup(bounded(t), topic, group, client.GroupOptions{Settings: []byte(settings)})
+	_, err = s.c.DeclareGroup(site.Context(t), topic, group, client.GroupOptions{Settings: []byte(settings)})
 	s.must(err)
-	s.p, err = s.c.NewProducer(bounded(t), topic, client.ProducerOptions{})
+	s.p, err = s.c.NewProducer(site.Context(t), topic, client.ProducerOptions{})
 	s.must(err)
 }
 
@@ -57,31 +54,22 @@ func (s *stage) must(err error) {
 func (s *stage) publish(partitions ...uint16) {
 	s.t.Helper()
 	for _, p := range partitions {
-		_, err := s.p.Send(bounded(s.t), client.Record{Key: keyOf(p, 2)})
+		_, err := s.p.Send(site.Context(s.t), client.Record{Key: keyOf(p, 2)})
 		s.must(err)
 	}
 }
 
 func (s *stage) consume(c *client.Client, opts client.ConsumerOptions, h client.Handler) *client.Consumer {
 	s.t.Helper()
-	k, err := c.NewConsumer(bounded(s.t), topic, group, opts)
+	k, err := c.NewConsumer(site.Context(s.t), topic, group, opts)
 	s.must(err)
 	go k.Run(s.t.Context(), h)
 	return k
 }
 
-func (s *stage) until(what string, done func() bool) {
-	s.t.Helper()
-	for ctx := bounded(s.t); !done(); time.Sleep(20 * time.Millisecond) {
-		if ctx.Err() != nil {
-			s.t.Fatalf("timed out waiting until %s:\n%s", what, s.d.Log())
-		}
-	}
-}
-
 func (s *stage) awaitEvent(id logevent.ID) {
 	s.t.Helper()
-	s.until(string(id)+" is logged", func() bool { return strings.Contains(s.d.Log(), string(id)) })
+	await.True(s.t, string(id)+" is logged", func() bool { return strings.Contains(s.d.Log(), string(id)) })
 }
 
 // rebalance starts a worker whose two jobs run until finish is closed or they are cancelled, then adds a second worker. taken holds the
@@ -98,7 +86,7 @@ func (s *stage) rebalance(finish chan struct{}) (first *client.Consumer, taken *
 		}
 		return ctx.Err()
 	})
-	s.until("both jobs run", func() bool { return running[0].Load() && running[1].Load() })
+	await.True(s.t, "both jobs run", func() bool { return running[0].Load() && running[1].Load() })
 	s.publish(0, 1)
 	taken = new(atomic.Pointer[client.Message])
 	s.consume(s.dial(), client.ConsumerOptions{}, func(_ context.Context, m *client.Message) error {
@@ -108,18 +96,18 @@ func (s *stage) rebalance(finish chan struct{}) (first *client.Consumer, taken *
 		taken.CompareAndSwap(nil, m)
 		return nil
 	})
-	s.until("a partition is revoked", func() bool { return len(first.Partitions()) == 1 })
+	await.True(s.t, "a partition is revoked", func() bool { return len(first.Partitions()) == 1 })
 	return first, taken
 }
 
 func TestHandover_ALongJobRunsOnce(t *testing.T) {
 	t.Parallel()
 	s, finish := newStage(t, 1, ""), make(chan struct{})
-	s.must(s.c.UpdateGroup(bounded(t), topic, group, []byte(`{"handover_ms":600000}`)))
+	s.must(s.c.UpdateGroup(site.Context(t), topic, group, []byte(`{"handover_ms":600000}`)))
 	first, taken := s.rebalance(finish)
 	time.Sleep(5500 * time.Millisecond) // past the default timeouts of both client and broker
 	close(finish)
-	s.until("the second worker has a job", func() bool { return taken.Load() != nil })
+	await.True(s.t, "the second worker has a job", func() bool { return taken.Load() != nil })
 	if m := taken.Load(); m.Sequence != 2 || m.Attempt != 1 || first.Stats() != (client.ConsumerStats{}) {
 		t.Errorf("the second worker began with message %d, attempt %d; the first has %+v", m.Sequence, m.Attempt, first.Stats())
 	}
@@ -129,7 +117,7 @@ func TestHandover_AJobPastTheLimitIsCancelledFirst(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, 1, `{"handover_ms":1000}`)
 	first, taken := s.rebalance(nil)
-	s.until("the second worker has a job", func() bool { return taken.Load() != nil })
+	await.True(s.t, "the second worker has a job", func() bool { return taken.Load() != nil })
 	if m := taken.Load(); m.Sequence != 1 || m.Attempt != 1 || first.Stats() != (client.ConsumerStats{HandoverTimeouts: 1, HandlersCancelled: 1}) {
 		t.Errorf("the second worker began with message %d, attempt %d; the first has %+v", m.Sequence, m.Attempt, first.Stats())
 	}
@@ -140,13 +128,13 @@ func TestForgottenGroup_IsNamedAndExpires(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, 1, "")
 	s.publish(0, 0, 0)
-	s.until("the group is named", func() bool { // each update triggers a retention check
-		s.must(s.c.UpdateTopic(bounded(t), topic, []byte(`{"retention_ms":1000}`)))
+	await.True(s.t, "the group is named", func() bool { // each update triggers a retention check
+		s.must(s.c.UpdateTopic(site.Context(t), topic, []byte(`{"retention_ms":1000}`)))
 		return strings.Contains(s.d.Log(), string(logevent.RetentionHeld))
 	})
-	s.must(s.c.UpdateGroup(bounded(t), topic, group, []byte(`{"idle_expiry_ms":1000}`)))
+	s.must(s.c.UpdateGroup(site.Context(t), topic, group, []byte(`{"idle_expiry_ms":1000}`)))
 	s.awaitEvent(logevent.GroupExpired)
-	if err := s.c.UpdateGroup(bounded(t), topic, group, []byte(`{}`)); !errors.Is(err, client.ErrUnknownGroup) {
+	if err := s.c.UpdateGroup(site.Context(t), topic, group, []byte(`{}`)); !errors.Is(err, client.ErrUnknownGroup) {
 		t.Errorf("after the expiry: %v", err)
 	}
 }
@@ -194,7 +182,7 @@ func TestCumulativeAcks_ResumeAfterAMessageExhaustsItsAttempts(t *testing.T) {
 		}
 		return nil
 	})
-	s.until("a cumulative ACK is sent", func() bool { s.publish(0); return seen.Load() })
+	await.True(s.t, "a cumulative ACK is sent", func() bool { s.publish(0); return seen.Load() })
 	if n, err := s.d.Stored(protocol.DLQPrefix + group); n != 1 || err != nil {
 		t.Errorf("%d dead-letter messages, %v", n, err)
 	}

@@ -10,17 +10,19 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // publishTagged publishes n messages in batches, with the tags t0, t1 and t2 in turn.
 func (s *stage) publishTagged(n int) {
 	s.t.Helper()
 	for i := range n {
-		s.p.SendAsync(bounded(s.t), client.Record{Value: fmt.Append(nil, i), Properties: client.Properties{Tag: fmt.Sprint("t", i%3)}})
+		s.p.SendAsync(site.Context(s.t), client.Record{Value: fmt.Append(nil, i), Properties: client.Properties{Tag: fmt.Sprint("t", i%3)}})
 	}
-	s.must(s.p.Flush(bounded(s.t)))
+	s.must(s.p.Flush(site.Context(s.t)))
 }
 
 func (s *stage) state() *harness.GroupState {
@@ -74,12 +76,12 @@ func TestShared_EveryHandlerWorksAndNobodyHoards(t *testing.T) {
 			return handled.handle(ctx, m)
 		})
 	}
-	s.until("every handler has a job", func() bool { return running.Load() == workers*concurrency })
+	await.True(s.t, "every handler has a job", func() bool { return running.Load() == workers*concurrency })
 	if g := s.state(); g.InFlight != workers*concurrency || g.State != "stable" {
 		t.Errorf("%d messages are in flight for %d handlers; the group is %s", g.InFlight, workers*concurrency, g.State)
 	}
 	close(finish)
-	s.until("all jobs are acknowledged", func() bool { return s.state().Acknowledged == jobs })
+	await.True(s.t, "all jobs are acknowledged", func() bool { return s.state().Acknowledged == jobs })
 	if distinct, total := handled.counts(); distinct != jobs || total != jobs {
 		t.Errorf("%d jobs were handled in %d calls", distinct, total)
 	}
@@ -96,20 +98,20 @@ func TestShared_RefusalsSayWhatToDo(t *testing.T) {
 		t.Errorf("a version 1 SUB: %v", err)
 	}
 	for _, patch := range []string{`{"shared":false}`, `{"ordered":true}`} {
-		if err := s.c.UpdateGroup(bounded(t), topic, group, []byte(patch)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+		if err := s.c.UpdateGroup(site.Context(t), topic, group, []byte(patch)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 			t.Errorf("update with %s: %v", patch, err)
 		}
 	}
-	if err := s.c.SetGroup(bounded(t), topic, group, []byte(`{"ordered":true}`)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+	if err := s.c.SetGroup(site.Context(t), topic, group, []byte(`{"ordered":true}`)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 		t.Errorf("making a shared group ordered: %v", err)
 	}
 
 	var handled tally
 	s.consume(s.c, client.ConsumerOptions{}, handled.handle)
-	if _, err := s.c.NewConsumer(bounded(t), topic, group, client.ConsumerOptions{}); !errors.Is(err, client.ErrGroupMemberLimit) {
+	if _, err := s.c.NewConsumer(site.Context(t), topic, group, client.ConsumerOptions{}); !errors.Is(err, client.ErrGroupMemberLimit) {
 		t.Errorf("a member beyond max_members: %v", err)
 	}
-	s.must(s.c.UpdateGroup(bounded(t), topic, group, []byte(`{"max_members":2}`)))
+	s.must(s.c.UpdateGroup(site.Context(t), topic, group, []byte(`{"max_members":2}`)))
 	s.consume(s.c, client.ConsumerOptions{}, handled.handle)
 }
 
@@ -156,11 +158,11 @@ func (s *stage) filterAndPause(crash func()) {
 		s.consume(s.c, client.ConsumerOptions{SharedCreditCount: 300}, handled.handle)
 	}
 	s.publishTagged(900)
-	s.until("the first messages are done", func() bool { g := s.state(); return g.Acknowledged == 600 && g.Skipped == 300 })
-	s.must(s.c.PauseGroup(bounded(s.t), topic, group))
+	await.True(s.t, "the first messages are done", func() bool { g := s.state(); return g.Acknowledged == 600 && g.Skipped == 300 })
+	s.must(s.c.PauseGroup(site.Context(s.t), topic, group))
 	s.publishTagged(900)
 	crash()
-	s.until("the members are back", func() bool {
+	await.True(s.t, "the members are back", func() bool {
 		g, err := s.d.GroupState(topic, group)
 		connected := 0
 		for i := 0; err == nil && i < len(g.Members); i++ {
@@ -174,8 +176,8 @@ func (s *stage) filterAndPause(crash func()) {
 	if g := s.state(); g.State != "paused" || g.Acknowledged != 600 || g.Skipped != 300 || g.Waiting != 903 {
 		s.t.Errorf("after the crash: %s, %+v", g.State, g.GroupSums)
 	}
-	s.must(s.c.ResumeGroup(bounded(s.t), topic, group))
-	s.until("all messages are done", func() bool { return s.state().Lag == 0 })
+	s.must(s.c.ResumeGroup(site.Context(s.t), topic, group))
+	await.True(s.t, "all messages are done", func() bool { return s.state().Lag == 0 })
 	distinct, total := handled.counts()
 	if g := s.state(); distinct != 600 || total != 1202 || g.Skipped != 601 || g.Dropped != 0 {
 		s.t.Errorf("%d values in %d calls; %+v", distinct, total, g.GroupSums)
@@ -186,42 +188,16 @@ const sharedAndFiltered = `{"shared":true,"tags":["t0","t1"]}`
 
 func TestFilterAndPause_SurviveAKill(t *testing.T) {
 	t.Parallel()
-	s := &stage{world: &world{t: t, addr: harness.LastingAddr()}}
-	options := harness.Options{Binary: mortard, DataDir: t.TempDir(), Config: map[string]any{"listen_client": s.addr}}
-	start := func() {
-		d, err := harness.Start(t.Context(), options)
-		s.must(err)
-		t.Cleanup(d.Kill)
-		s.d = d
-	}
-	start()
-	s.declare(sharedAndFiltered)
-	s.filterAndPause(func() {
-		s.d.Kill()
-		start()
-	})
-	s.d.EndScenario(t)
+	s := newStage(t, 1, sharedAndFiltered)
+	s.filterAndPause(s.restart)
 }
 
 func TestFilterAndPause_SurviveAFailover(t *testing.T) {
 	t.Parallel()
-	cluster, err := harness.NewCluster(harness.ClusterOptions{Binary: mortard, Dir: t.TempDir(), Config: map[string]any{"journal_file_bytes": 8 << 20}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer cluster.Close()
-	s := &stage{world: &world{t: t, addr: cluster.Addrs()}}
-	s.must(cluster.Start(bounded(t)))
-	s.must(cluster.AwaitHealthy(bounded(t), 0, 1, 2))
-	leader, err := cluster.Leader(bounded(t), 0, 1, 2)
-	s.must(err)
-	s.d = cluster.Node(leader)
+	s := &stage{broker: startBroker(t, site.Options{Nodes: 3})}
 	s.declare(sharedAndFiltered)
 	s.filterAndPause(func() {
 		s.d.Kill()
-		next, err := cluster.Leader(bounded(t), (leader+1)%3, (leader+2)%3)
-		s.must(err)
-		s.d = cluster.Node(next)
+		s.d = s.site.Node(s.site.Leader())
 	})
-	s.d.EndScenario(t)
 }

@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // Whatever happens to the first worker while its one job runs, a second one gets all the others.
 func TestShared_AWorkerHoldsNoJobThatItCannotStart(t *testing.T) {
+	t.Parallel()
 	type scene struct {
 		*stage
 		k       *client.Consumer
@@ -25,14 +28,14 @@ func TestShared_AWorkerHoldsNoJobThatItCannotStart(t *testing.T) {
 		"limit":        {4, func(s scene) { s.k.Limit(0) }, 0},
 		"end of Run":   {4, func(s scene) { s.stopRun() }, 0},
 		"close":        {4, func(s scene) { go s.k.Close(s.t.Context()) }, 0},
-		"early ack":    {1, func(s scene) { s.must(s.job.AckSync(bounded(s.t))) }, 0},
-		"broker crash": {1, func(s scene) { s.restart(); s.until("it has rejoined", s.hasMember) }, 1},
+		"early ack":    {1, func(s scene) { s.must(s.job.AckSync(site.Context(s.t))) }, 0},
+		"broker crash": {1, func(s scene) { s.restart(); await.True(s.t, "it has rejoined", s.hasMember) }, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := scene{stage: newStage(t, 1, `{"shared":true,"max_attempts":1}`)}
 			var err error
-			s.k, err = s.dial().NewConsumer(bounded(t), topic, group, client.ConsumerOptions{Concurrency: tt.concurrency})
+			s.k, err = s.dial().NewConsumer(site.Context(t), topic, group, client.ConsumerOptions{Concurrency: tt.concurrency})
 			s.must(err)
 			running, stop := context.WithCancel(t.Context())
 			defer stop()
@@ -45,14 +48,14 @@ func TestShared_AWorkerHoldsNoJobThatItCannotStart(t *testing.T) {
 				return nil
 			})
 			s.publish(0)
-			s.until("the job runs", func() bool { return job.Load() != nil })
+			await.True(s.t, "the job runs", func() bool { return job.Load() != nil })
 			s.job, s.stopRun = job.Load(), stop
 			tt.happen(s)
 			s.publishTagged(8)
 			time.Sleep(200 * time.Millisecond) // time for the first worker to take some
 			var handled tally
 			s.consume(s.dial(), client.ConsumerOptions{}, handled.handle)
-			s.until("the second worker has done the others", func() bool { _, n := handled.counts(); return n == 8+tt.again })
+			await.True(s.t, "the second worker has done the others", func() bool { _, n := handled.counts(); return n == 8+tt.again })
 			if g := s.state(); g.Dropped != 0 {
 				t.Errorf("%d dead letters", g.Dropped)
 			}
@@ -69,11 +72,11 @@ func TestShared_AConsumerThatIsNotRunningHoldsNothing(t *testing.T) {
 	t.Parallel()
 	s := newStage(t, 1, `{"shared":true}`)
 	s.publishTagged(4)
-	_, err := s.c.NewConsumer(bounded(t), topic, group, client.ConsumerOptions{Concurrency: 4})
+	_, err := s.c.NewConsumer(site.Context(t), topic, group, client.ConsumerOptions{Concurrency: 4})
 	s.must(err)
 	var handled tally
 	s.consume(s.dial(), client.ConsumerOptions{}, handled.handle)
-	s.until("the other member has done all jobs", func() bool { _, n := handled.counts(); return n == 4 })
+	await.True(s.t, "the other member has done all jobs", func() bool { _, n := handled.counts(); return n == 4 })
 }
 
 // A checker needs longer than all checks together allow, and most transactions wait for it as well.
@@ -82,10 +85,10 @@ func TestTx_ASlowCheckerUsesUpNoChecks(t *testing.T) {
 	const n = 20
 	s := newStage(t, 2, `{}`)
 	opts := client.TxProducerOptions{CheckAfter: 100 * time.Millisecond, CheckInterval: 100 * time.Millisecond, MaxChecks: 2}
-	p, err := s.c.NewTxProducer(bounded(t), topic, "checkout", opts)
+	p, err := s.c.NewTxProducer(site.Context(t), topic, "checkout", opts)
 	s.must(err)
 	for i := range n + 1 {
-		_, err := p.Prepare(bounded(t), client.Record{Value: []byte{byte(i)}})
+		_, err := p.Prepare(site.Context(t), client.Record{Value: []byte{byte(i)}})
 		s.must(err)
 	}
 	opts.Check = func(_ context.Context, c client.TxCheck) (client.TxDecision, error) {
@@ -95,10 +98,10 @@ func TestTx_ASlowCheckerUsesUpNoChecks(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		return client.TxCommit, nil
 	}
-	_, err = s.c.NewTxProducer(bounded(t), topic, "checkout", opts)
+	_, err = s.c.NewTxProducer(site.Context(t), topic, "checkout", opts)
 	s.must(err)
-	s.until("none is pending", func() bool {
-		for _, err := range s.c.PendingTxs(bounded(t), client.TxFilter{}) {
+	await.True(s.t, "none is pending", func() bool {
+		for _, err := range s.c.PendingTxs(site.Context(t), client.TxFilter{}) {
 			s.must(err)
 			return false
 		}
