@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -79,8 +80,11 @@ func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, fir
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	warnings := slog.New(slog.NewTextHandler(cancelOnWrite(cancel), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	var asked atomic.Bool
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if addr != n.ClientAddr && addr != leader.ClientAddr {
+		if addr == n.ClientAddr {
+			asked.Store(true)
+		} else if addr != leader.ClientAddr {
 			cancel(fmt.Errorf("the client turned to %s", addr))
 			return nil, net.ErrClosed
 		}
@@ -104,6 +108,9 @@ func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, fir
 	}
 	if err := errors.Join(err, context.Cause(ctx), g.probe()); err != nil {
 		return r, err
+	}
+	if len(r.Log) > 0 && !asked.Load() {
+		return r, errors.New("the client has read from the leader")
 	}
 	return r, when(g.lastLeader() != leader.ID, errors.New("the leader has changed"))
 }
