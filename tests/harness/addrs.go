@@ -13,10 +13,8 @@ const (
 	ports     = 20_000
 )
 
-// LastingAddr returns a loopback address at which a broker can be started again and again. The port of an ordinary one,
-// 127.0.0.1, may be gone in the meantime: to somebody else's outgoing connection, even to one that a client opens to the
-// broker that is not there, which the kernel may connect to itself. An address of 127.0.0.0/8 that is drawn at random is
-// nobody else's.
+// LastingAddr returns a loopback address at which a broker can be restarted. A port of 127.0.0.1 may be taken in the
+// meantime by an outgoing connection, but nobody else uses a random host of 127.0.0.0/8.
 func LastingAddr() string {
 	host := net.IPv4(127, byte(1+rand.N(254)), byte(rand.N(256)), byte(1+rand.N(254)))
 	return net.JoinHostPort(host.String(), strconv.Itoa(firstPort+rand.N(ports)))

@@ -37,6 +37,7 @@ type ClusterOptions struct {
 type Cluster struct {
 	opts  ClusterOptions
 	nodes Nodes
+	view  bool // the nodes come from Nodes.ReplicaGroup, and keep their own options
 }
 
 // NewCluster draws addresses for a cluster, and checks that they are free; nothing runs yet.
@@ -44,12 +45,8 @@ func NewCluster(o ClusterOptions) (*Cluster, error) {
 	c := &Cluster{opts: o}
 	for i := range ClusterSize {
 		n := &Node{ID: i, Name: fmt.Sprint("node ", i)}
-		n.Options = Options{
-			Binary: o.Binary, DataDir: filepath.Join(o.Dir, fmt.Sprint("node-", i)), Config: map[string]any{}, Kafka: o.Kafka,
-		}
-		if len(o.Binaries) > 0 {
-			n.Binary = o.Binaries[i]
-		}
+		n.Binary, n.DataDir, n.Kafka = o.Binary, filepath.Join(o.Dir, fmt.Sprint("node-", i)), o.Kafka
+		n.Config = map[string]any{}
 		c.nodes = append(c.nodes, n)
 	}
 	if len(o.Hosts) > 0 {
@@ -69,6 +66,13 @@ func NewCluster(o ClusterOptions) (*Cluster, error) {
 // Launch starts a node and doesn't wait for it. It is an error if the node's last life ended by itself.
 func (c *Cluster) Launch(i int) error {
 	n := c.nodes[i]
+	if c.view {
+		return n.Launch()
+	}
+	if len(c.opts.Binaries) > 0 {
+		n.Binary = c.opts.Binaries[i]
+	}
+	clear(n.Config)
 	c.nodes.Join(i, c.opts.Via)
 	maps.Copy(n.Config, c.opts.Config)
 	if c.opts.Env != nil {

@@ -75,7 +75,8 @@ func (g *ReplicaGroup) start(ctx context.Context, o *GroupsOptions) (err error) 
 		}
 		g.Addrs = strings.Split(g.Cluster.Addrs(), ",")
 	} else {
-		g.standalone = &Node{Name: g.Name, Options: Options{Binary: o.Binary, DataDir: dir, Config: o.Config, Kafka: o.Kafka}}
+		g.standalone = &Node{Name: g.Name}
+		g.standalone.Options = Options{Binary: o.Binary, DataDir: dir, Config: o.Config, Kafka: o.Kafka}
 		if err := DrawAddrs(g.standalone); err != nil {
 			return err
 		}
@@ -93,7 +94,7 @@ func (ns Nodes) ReplicaGroup(ctx context.Context, name, token string) (*ReplicaG
 	if len(ns) == 1 {
 		g.standalone, g.Broker = ns[0], ns[0].Daemon()
 	} else {
-		g.Cluster = &Cluster{nodes: ns}
+		g.Cluster = &Cluster{nodes: ns, view: true}
 	}
 	return g, g.learnID(ctx)
 }

@@ -10,6 +10,8 @@ import (
 	"sort"
 	"strconv"
 	"strings"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 // GroupSums are a group's numbers as /stats and /metrics give them.
@@ -180,6 +182,6 @@ func splitMetric(line string) (name string, labels map[string]string, value uint
 
 func (d *Daemon) get(path string) ([]byte, error) {
 	var b bytes.Buffer
-	err := d.Fetch(path, &b)
+	err := d.fetch(path, await.Limit, &b)
 	return b.Bytes(), err
 }

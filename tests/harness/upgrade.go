@@ -58,4 +58,9 @@ func BuildSuccessor(dir string, race bool, changes ...Change) (string, error) {
 }
 
 // Install has a node's next lives run another binary.
-func (c *Cluster) Install(i int, binary string) { c.nodes[i].Binary = binary }
+func (c *Cluster) Install(i int, binary string) {
+	c.nodes[i].Binary = binary
+	if len(c.opts.Binaries) > 0 {
+		c.opts.Binaries[i] = binary
+	}
+}

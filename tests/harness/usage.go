@@ -92,8 +92,10 @@ func statusBytes(status []byte, name string) int64 {
 }
 
 // Fetch gets a path of the admin listener, such as "/metrics", into w.
-func (d *Daemon) Fetch(path string, w io.Writer) error {
-	resp, err := d.admin.get(path, 0)
+func (d *Daemon) Fetch(path string, w io.Writer) error { return d.fetch(path, 0, w) }
+
+func (d *Daemon) fetch(path string, timeout time.Duration, w io.Writer) error {
+	resp, err := d.admin.get(path, timeout)
 	if err != nil {
 		return err
 	}

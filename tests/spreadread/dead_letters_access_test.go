@@ -12,14 +12,16 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/spreadtest"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestDeadLetters_AConsumerOutlastsRefusalsByOtherReplicaGroups(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit)
 	defer cancel()
 	r, dir := &rig{&spreadtest.Rig{T: t, Ctx: ctx}}, t.TempDir()
 	digest := func(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }
@@ -30,20 +32,17 @@ func TestDeadLetters_AConsumerOutlastsRefusalsByOtherReplicaGroups(t *testing.T)
 		r.OK(errors.Join(os.WriteFile(path+".new", text, 0o600), os.Rename(path+".new", path)))
 		return path
 	}
+	s := site.Prepare(t, site.Options{
+		Groups: 2, Admin: harness.AdminAccess{Token: "root"},
+		Config: site.Config{"auth_token_digests": []string{digest("root")}},
+	})
 	for i, user := range []string{"audit", "nobody"} {
-		groups, err := harness.StartGroups(ctx, harness.GroupsOptions{Binary: mortard, Dir: t.TempDir(), Count: 1, Token: "root", Config: map[string]any{
-			"journal_file_bytes": 4 << 20, "auth_file": allow(i, user, "$dlq.g"), "auth_token_digests": []string{digest("root")},
-		}})
-		r.OK(err)
-		t.Cleanup(groups.Close)
-		groups[0].Name = fmt.Sprint("g", i)
-		r.Groups = append(r.Groups, groups[0])
+		s.Group(i).Nodes[0].Config["auth_file"] = allow(i, user, "$dlq.g")
 	}
+	r.Groups = s.Start().Routes()
 	dial := func(token string) *client.Client {
-		c, err := client.Dial(ctx, r.Groups[0].Addr(), client.WithToken(token), client.WithLogger(nil), client.WithBackoff(20*time.Millisecond, 200*time.Millisecond))
-		r.OK(err)
-		t.Cleanup(func() { c.Close() })
-		return c
+		backoff := client.WithBackoff(20*time.Millisecond, 200*time.Millisecond)
+		return site.Dial(t, s.Addrs(), client.WithToken(token), backoff)
 	}
 	var err error
 	r.Route, err = r.Groups.Spread(ctx, topic, 1, 1)

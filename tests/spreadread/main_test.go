@@ -5,19 +5,15 @@ import (
 
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/harness/spreadtest"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 const topic = spreadtest.Topic
 
-var mortard string
-
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
-}
+func TestMain(m *testing.M) { site.Main(m) }
 
 type rig struct{ *spreadtest.Rig }
 
 func newRig(t *testing.T, o harness.GroupsOptions, partitions ...int) *rig {
-	o.Binary = mortard
 	return &rig{spreadtest.New(t, o, partitions...)}
 }

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/internal/stat"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // Topic is the name of the spread topic.
@@ -31,15 +33,18 @@ type Rig struct {
 // New marks the test as parallel, starts a replica group for each element of partitions, and spreads Topic over them.
 func New(t *testing.T, o harness.GroupsOptions, partitions ...int) *Rig {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	options := site.Options{
+		Mortard: o.Binary, Groups: max(o.Count, len(partitions)), Config: o.Config, Kafka: o.Kafka,
+		Admin: harness.AdminAccess{Token: o.Token},
+	}
+	if o.Clustered {
+		options.Nodes = harness.ClusterSize
+	}
+	groups := site.Start(t, options).Routes()
+	ctx, cancel := context.WithTimeout(context.Background(), await.Limit) // cleanup functions use it too
 	t.Cleanup(cancel)
-	r := &Rig{T: t, Ctx: ctx}
-	o.Dir, o.Count = t.TempDir(), max(o.Count, len(partitions))
-	o.Config = map[string]any{"journal_file_bytes": 4 << 20}
+	r := &Rig{T: t, Ctx: ctx, Groups: groups}
 	var err error
-	r.Groups, err = harness.StartGroups(ctx, o)
-	r.OK(err)
-	t.Cleanup(r.Groups.Close)
 	r.Route, err = r.Groups.Spread(ctx, Topic, partitions...)
 	r.OK(err)
 	r.Client = r.Dial(0)
@@ -94,12 +99,7 @@ func (r *Rig) Publish(n int, shares ...int) {
 
 func (r *Rig) Await(what string, done func() bool) {
 	r.Helper()
-	for !done() {
-		if r.Ctx.Err() != nil {
-			r.Fatalf("timed out waiting until %s", what)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
+	await.True(r, what, done)
 }
 
 // RefusedBy checks that a call fails and names a replica group that is down. A short attempt may time out
@@ -164,7 +164,7 @@ func (y *Tally) Count() int {
 
 func (r *Rig) AwaitCount(y *Tally, n int) {
 	r.Helper()
-	r.Await(fmt.Sprint(n, " messages have arrived"), func() bool { return y.Count() >= n })
+	await.Equal(r, "all messages have arrived", n, func() int { return min(y.Count(), n) })
 	if y.Count() != n {
 		r.Fatalf("%d messages arrived, want %d", y.Count(), n)
 	}
@@ -190,21 +190,21 @@ func (r *Rig) Consume(group string, opts client.ConsumerOptions, h client.Handle
 		k.Close(r.Ctx)
 		running.Wait()
 	})
-	r.Await("the consumer has joined", func() bool { return fmt.Sprint(k.Unreachable()) == fmt.Sprint(down) })
+	await.Equal(r, "the consumer has joined", fmt.Sprint(down), func() string { return fmt.Sprint(k.Unreachable()) })
 	return k
 }
 
 // AwaitAcknowledged waits until a group has finished n messages in all.
 func (r *Rig) AwaitAcknowledged(group string, n uint64) {
 	r.Helper()
-	r.Await("everything is acknowledged", func() bool {
+	await.Equal(r, "everything is acknowledged", n, func() uint64 {
 		moves, err := r.Client.ResetGroup(r.Ctx, Topic, group, client.Earliest(), client.ResetOptions{DryRun: true})
 		r.OK(err)
 		var sum uint64
 		for _, m := range moves {
 			sum += m.From
 		}
-		return sum == n
+		return sum
 	})
 }
 

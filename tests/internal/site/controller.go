@@ -30,6 +30,12 @@ func NewEtcd(dir, name string) *Etcd {
 	}
 }
 
+// Addr returns the host and port of URL.
+func (e *Etcd) Addr() string {
+	_, addr, _ := strings.Cut(e.URL, "://")
+	return addr
+}
+
 // Launch starts the member without waiting for it. It fails if the last life crashed.
 func (e *Etcd) Launch() (err error) {
 	if err := e.Crashed(); err != nil {

@@ -65,6 +65,18 @@ func Dial(t testing.TB, addrs string, opts ...client.Option) *client.Client {
 	return c
 }
 
+// EndWith kills the process when a test ends. It reports a crash, and prints the log if the test has failed.
+func (p *Process) EndWith(t testing.TB) {
+	t.Cleanup(func() {
+		p.Kill()
+		if err := p.Crashed(); err != nil {
+			t.Error(err)
+		} else if t.Failed() {
+			t.Log(p.Tail())
+		}
+	})
+}
+
 func (f *Fixture) end() {
 	var err error
 	if !f.t.Failed() {

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"time"
+
+	"github.com/mortarmq/mortarmq/internal/await"
 )
 
 const logTailBytes = 4 << 10
@@ -83,6 +86,23 @@ func (p *Process) Dismiss() {
 	if p.Running() {
 		p.dismissed.Store(true)
 	}
+}
+
+// Stop sends a signal to the process, but not to its children, and waits until it exits with status 0.
+func (p *Process) Stop(s syscall.Signal) error {
+	p.Dismiss()
+	if err := p.Cmd.Process.Signal(s); err != nil {
+		return err
+	}
+	select {
+	case <-p.exited:
+	case <-time.After(await.Limit):
+		p.Kill()
+	}
+	if !p.Cmd.ProcessState.Success() {
+		return fmt.Errorf("after signal %d: %v\n%s", s, p.Cmd.ProcessState, p.Tail())
+	}
+	return nil
 }
 
 // Kill ends the process group with SIGKILL and waits for the process.
