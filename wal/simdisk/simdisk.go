@@ -665,4 +665,10 @@ func (d *Disk) Equal(o *Disk) bool {
 	return true
 }
 
-func under(dir, p string) bool { return path.Dir(p) == dir && p != dir && !strings.HasSuffix(p, "/.") }
+// under reports whether p is an entry of dir. Both paths are clean.
+func under(dir, p string) bool {
+	if dir != "." && !strings.HasPrefix(p, dir) {
+		return false // much cheaper than path.Dir
+	}
+	return path.Dir(p) == dir && p != dir && !strings.HasSuffix(p, "/.")
+}
