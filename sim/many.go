@@ -57,7 +57,10 @@ type Summary struct {
 }
 
 // RunMany runs many seeds, several at a time. Each of them is as deterministic as alone.
-func RunMany(o ManyOptions) *Summary {
+func RunMany(o ManyOptions) *Summary { return runMany(o, 1) }
+
+// runMany is RunMany for o.Count seeds that are stride apart.
+func runMany(o ManyOptions, stride uint64) *Summary {
 	if o.Workers == 0 {
 		o.Workers = runtime.GOMAXPROCS(0)
 	}
@@ -80,7 +83,7 @@ func RunMany(o ManyOptions) *Summary {
 					return
 				}
 				run := o.Run
-				run.Seed = o.First + k
+				run.Seed = o.First + k*stride
 				at := cpuTime(unix.RUSAGE_THREAD)
 				r := Run(run)
 				took := cpuTime(unix.RUSAGE_THREAD) - at

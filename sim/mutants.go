@@ -76,53 +76,95 @@ var Mutants = []Mutant{
 	{"kafka-tx-no-floor", "aborted ranges are deleted without a floor", "which is open or aborted"},
 	{"follower-serves-uncommitted", "a follower serves rounds that it has flushed, before they are committed", "later truncated|FETCH returned message .* but the log has|which is durable on only"},
 	{"detached-ignores-delay", "a consumer without a leader gets delayed messages at once", "without a leader .* although its delay"},
-	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|" + otherRecords},
+	{"record-checksum-ignored", "the checksums of records are not compared", "which was not published like that|that nobody has published|FETCH returned corrupt|has a corrupt batch|" + otherRecords},
 }
 
-// mutantBatch is how many seeds run between two looks at what they have found.
-const mutantBatch = 25
-
-// RunMutants has the runs find each of the faults named, all of them where there is none, and writes which seed did. It
-// returns those that none of the seeds has found.
+// RunMutants checks that the simulator catches the named mutants, or all if names is empty, and writes which seed did.
+// It tries a mutant's recorded seed first, and searches the seeds of o if that misses. It returns the mutants that were
+// not caught, and the names that are unknown.
 func RunMutants(o ManyOptions, names []string, w io.Writer) (missed []string) {
-	defer mutant.Choose("")
-	for _, m := range Mutants {
-		if len(names) > 0 && !slices.Contains(names, m.Name) {
-			continue
+	for _, name := range names {
+		if !slices.ContainsFunc(Mutants, func(m Mutant) bool { return m.Name == name }) {
+			fmt.Fprintf(w, "there is no mutant %q\n", name)
+			missed = append(missed, name)
 		}
-		if !m.find(o, w) {
+	}
+	h := mutantHunt{opts: o, out: w, controls: map[uint64]string{}}
+	for _, m := range Mutants {
+		if (len(names) == 0 || slices.Contains(names, m.Name)) && !h.catch(m) {
 			missed = append(missed, m.Name)
 		}
 	}
 	return missed
 }
 
-// find runs seeds until one has found the fault.
-func (m *Mutant) find(o ManyOptions, w io.Writer) bool {
-	speaks := regexp.MustCompile(m.By)
-	others := 0
-	for first, end := o.First, o.First+o.Count; first < end; first += mutantBatch {
-		batch := o
-		batch.First, batch.Count, batch.MaxFailures = first, min(mutantBatch, end-first), mutantBatch
-		mutant.Choose(m.Name)
-		s := RunMany(batch)
-		mutant.Choose("")
-		for _, f := range s.Failures {
-			if !speaks.MatchString(f.Failure) {
-				others++
-				continue
-			}
-			if r := Run(Options{Seed: f.Seed}); r.Failure != "" {
-				fmt.Fprintf(w, "seed %d fails without a mutant: %s\n", f.Seed, r.Failure)
-				return false
-			}
-			fmt.Fprintf(w, "%-26s found by seed %d: %s\n", m.Name, f.Seed, f.Failure[:min(len(f.Failure), maxShown)])
-			return true
-		}
-	}
-	fmt.Fprintf(w, "%-26s NOT FOUND in %d seeds (%d failed for other reasons)\n", m.Name, o.Count, others)
-	return false
+// mutantHunt is the state of one call of RunMutants.
+type mutantHunt struct {
+	opts ManyOptions
+	out  io.Writer
+	// controls caches how each seed fails without a mutant; empty if it passes.
+	controls map[uint64]string
 }
 
-// maxShown is how much of a failure RunMutants writes, in bytes.
+// catch reports whether a seed that otherwise passes fails with the mutant, in a check that names it.
+func (h *mutantHunt) catch(m Mutant) bool {
+	recorded := mutantSeeds[m.Name]
+	stride := max(recorded.stride, 1)
+	found, others := h.search(m, recorded.seed, 1, stride)
+	searched := found == nil
+	if searched {
+		fmt.Fprintf(h.out, "%-27s missed by seed %d; searching\n", m.Name, recorded.seed)
+		first := h.opts.First
+		for first%stride != recorded.seed%stride {
+			first++
+		}
+		end := h.opts.First + h.opts.Count
+		found, others = h.search(m, first, (end+stride-1-first)/stride, stride)
+	}
+	if found == nil {
+		fmt.Fprintf(h.out, "%-27s NOT FOUND in %d seeds (%d failed for other reasons)\n", m.Name, h.opts.Count, others)
+		return false
+	}
+	if failure := h.control(found.Seed); failure != "" {
+		fmt.Fprintf(h.out, "seed %d fails without a mutant: %s\n", found.Seed, failure)
+		return false
+	}
+	fmt.Fprintf(h.out, "%-27s found by seed %d: %.*s\n", m.Name, found.Seed, maxShown, found.Failure)
+	if searched {
+		fmt.Fprintf(h.out, "%-27s record seed %d in sim/mutant_seeds.go\n", m.Name, found.Seed)
+	}
+	return true
+}
+
+// search returns the first of the seeds whose failure names the mutant, or nil, and how many failed otherwise.
+func (h *mutantHunt) search(m Mutant, first, count, stride uint64) (found *Failed, others int) {
+	mutant.Choose(m.Name)
+	defer mutant.Choose("")
+	by := regexp.MustCompile(m.By)
+	o := h.opts
+	o.First, o.Count, o.MaxFailures = first, count, 1
+	for o.Count > 0 {
+		s := runMany(o, stride)
+		for _, f := range s.Failures {
+			if by.MatchString(f.Failure) {
+				return &f, others
+			}
+			others++
+		}
+		o.First, o.Count = o.First+s.Seeds*stride, o.Count-s.Seeds
+	}
+	return nil, others
+}
+
+// control returns the failure of a seed without a mutant, or "".
+func (h *mutantHunt) control(seed uint64) string {
+	if _, ok := h.controls[seed]; !ok {
+		o := h.opts.Run
+		o.Seed = seed
+		h.controls[seed] = Run(o).Failure
+	}
+	return h.controls[seed]
+}
+
+// maxShown is how many characters of a failure RunMutants writes.
 const maxShown = 160

@@ -29,7 +29,9 @@ const (
 )
 
 // resizes reports whether a seed has that topic. It draws nothing, so the other seeds stay as they are.
-func resizes(seed uint64) bool { return seed%6 >= 4 }
+func resizes(seed uint64) bool { return seed%resizeRuns >= resizeRuns-2 }
+
+const resizeRuns = 6
 
 // resizing is the state of that topic and what was said about it.
 type resizing struct {
