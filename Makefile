@@ -1,8 +1,9 @@
-# MortarMQ. CI runs `make test`, `make test-long` and `make interop`. `make help` lists the targets.
+# MortarMQ. CI runs `make test` and then `make ci`. `make help` lists the targets.
 #
 # The io_uring backend is behind a build tag, and the library it uses links only with -checklinkname=0; both travel in
 # GOFLAGS so that every go command below, and those that tests start, build the same thing.
 SHELL := /bin/bash
+.SHELLFLAGS := -o pipefail -c
 PLAIN_GOFLAGS := $(GOFLAGS)
 export GOFLAGS := $(strip $(GOFLAGS) -tags=uring -ldflags=-checklinkname=0)
 
@@ -14,6 +15,8 @@ APIDIFF_VERSION := v0.0.0-20261211212107-2c960c75c82f
 APIDIFF := $(TOOLS)/apidiff-$(APIDIFF_VERSION)
 NFPM_VERSION := v2.48.0
 NFPM := $(TOOLS)/nfpm-$(NFPM_VERSION)
+TESTREPORT := $(TOOLS)/testreport
+REPORTS := $(BIN)/reports
 
 DIST := dist
 DIST_TARGETS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
@@ -25,7 +28,12 @@ FUZZTIME ?= 2s
 TEST_TIMEOUT := 20m
 ARGS ?=
 
-.PHONY: all build build-race build-plain run check test test-long lint unit unit-short unit-long unit-plain ring-plain race fuzz smoke after-smoke crash crash-race kafka compat compat-api examples docs etcd interop interop-deps console-deps interop-go interop-kafka lint-js cross dist soak soak-interop sim sim-short sim-long sim-mutants model-long bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare tidy clean help
+.PHONY: all build build-race build-plain run check test test-long lint docs etcd cross dist tidy clean help
+.PHONY: unit unit-short unit-long unit-plain ring-plain race fuzz fuzz-build
+.PHONY: smoke process crash crash-race kafka bulk compat compat-api examples
+.PHONY: interop interop-deps console-deps interop-go interop-kafka interop-heavy lint-js
+.PHONY: soak soak-interop sim sim-short sim-long sim-mutants model-long
+.PHONY: bench bench-groups bench-mixed bench-rocketmq bench-peers bench-peers-test bench-compare
 
 all: build
 
@@ -67,17 +75,15 @@ check: build build-plain lint unit-short ## build, lint and run the short unit t
 # The inner make adds the io_uring flags itself.
 BESIDE = GOFLAGS='$(PLAIN_GOFLAGS)' tools/beside
 
-test: build build-plain lint ## run the quick test suite
+test: build build-plain lint $(TESTREPORT) ## run the quick test suite
 	$(BESIDE) 'sim-short compat-api' unit-short ring-plain smoke
 	@echo "make test: everything passed"
 
-# The rest: what `make test` has run already is skipped here, and only here.
-test-long: ## run the tests that `make test` leaves out or shortens
-	$(BESIDE) sim unit-long unit-plain race fuzz after-smoke compat
-	@echo "make test-long: everything passed"
+test-long: sim sim-mutants unit-long unit-plain race fuzz process compat ## run the long tests that need no Java or browser
 
-after-smoke: SKIP_SMOKE = -skip '$(SMOKE_PATTERN)'
-after-smoke: crash kafka
+$(TESTREPORT): $(wildcard tools/testreport/*.go)
+	go build -o $@ ./tools/testreport
+	@touch $@
 
 # $(call install,PACKAGE,VERSION) installs a pinned tool as the rule's target. Failed downloads are retried; finished ones stay cached.
 define install
@@ -106,85 +112,108 @@ lint: $(GOLANGCI) ## check formatting, go vet, golangci-lint and go.mod
 	go mod tidy -diff
 	cd $(KAFKA_TESTS) && GOFLAGS='$(PLAIN_GOFLAGS)' $(CURDIR)/$(GOLANGCI) run ./... && go mod tidy -diff
 
-# Tests that start mortard processes run in `crash`. They live under tests/, or under cmd/PROGRAM/tests/ if they need
-# that program's internal packages.
+# Process tests start mortard. They live under tests/, or under cmd/PROGRAM/tests/ if they need that program's internal
+# packages.
 UNIT = $$(go list ./... | grep -v /tests/)
 PROCESSES := ./tests/... ./cmd/mortarctl/tests/... ./cmd/mortarmq/tests/...
 
+# The lists tests/NAME.txt have lines of a package and a test. $(call tests-in,NAMES) is a pattern for their tests, and
+# $(call packages-in,NAMES) has their packages in this module.
+column = $(sort $(shell awk '/^[a-z]/ {print $$$(1)}' $(2:%=tests/%.txt)))
+tests-in = '^($(shell echo $(call column,2,$(1)) | tr ' ' '|'))$$'
+packages-in = $(addprefix ./,$(filter-out $(KAFKA_TESTS)%,$(call column,1,$(1))))
+
+INTEROP_TESTS := interop-go interop-kafka interop-heavy
+TESTS := unit unit-short unit-long race smoke crash crash-race kafka bulk compat compat-api examples $(INTEROP_TESTS)
+$(TESTS) unit-plain ring-plain sim-mutants: $(TESTREPORT)
+
 # Tests that need programs take those that were just built.
-unit unit-short unit-long race smoke crash crash-race kafka soak-interop soak-long docs interop-go interop-kafka: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
+$(TESTS) soak-interop soak-long docs: export MORTARMQ_TEST_BINARIES = $(CURDIR)/$(BIN)
 
-# Unit tests make much garbage beside little that lives: with Go's default goal the collector takes half of the time. Brokers under
-# test keep the default, so this isn't for `crash`.
-unit unit-short unit-long unit-plain race sim sim-short sim-long: export GOGC = 400
+# With Go's default goal, the collector takes half of the unit tests' time. Brokers in process tests keep the default.
+unit unit-short unit-long unit-plain race sim sim-short sim-long sim-mutants: export GOGC = 400
 # It also saves the compiler a fifth of its time.
-build build-race build-plain lint fuzz cross compat-api: export GOGC = 400
+build build-race build-plain lint fuzz fuzz-build cross compat-api: export GOGC = 400
 
-# Tests that run beside each other spend their time waiting: for leases, elections, retries. Those with processes are heavier.
+# Most tests wait for leases, elections and retries, so many run together.
 PARALLEL := -parallel 8 -p 2
-unit unit-long unit-plain race: PARALLEL := -parallel 16 -p 3
+unit unit-long unit-plain race compat: PARALLEL := -parallel 16 -p 3
 unit-short: PARALLEL := -parallel 16 -p 5
+crash-race interop-go: PARALLEL := -parallel 4 -p 6
+bulk: PARALLEL := -parallel 1 -p 1
+interop-heavy interop-kafka: PARALLEL := -parallel 3 -p 1
 
-# `make lint` has run vet.
-GOTEST = go test -vet=off $(PARALLEL) -timeout $(TEST_TIMEOUT)
+# `make lint` has run vet. Pipe GOTEST into $(RECORD), or into $(call record,-SUFFIX) for a target's further commands.
+GOTEST = go test -json -vet=off $(PARALLEL) -timeout $(TEST_TIMEOUT)
+record = $(abspath $(TESTREPORT)) record $(abspath $(REPORTS))/$@$(1).json
+RECORD = $(call record,)
 
 unit: build ## run the unit tests with their full seed counts
-	$(GOTEST) $(UNIT)
+	$(GOTEST) $(UNIT) | $(RECORD)
 
 unit-short: build
-	$(GOTEST) -short $(UNIT)
+	$(GOTEST) -short $(UNIT) | $(RECORD)
 
-# The packages in which -short changes something. waltest.Seeds reads the flag for its callers.
-SHORTENED = $(filter-out ./tests/%,$(sort $(dir $(shell grep -rlE --include='*_test.go' 'testing\.Short|waltest\.Seeds' ./*/))))
-
-unit-long: build
-	$(GOTEST) $(SHORTENED)
+# Repeats in full the tests that reported a reduced size; see internal/testsize.
+unit-long: build unit-short
+	shortened=$$($(TESTREPORT) shortened $(REPORTS)/unit-short.json) && \
+		$(GOTEST) -skip $(call tests-in,bulk) $$shortened | $(RECORD)
 
 # The build tag decides about package ring only, and so about those that do their disk operations with its backends.
-unit-plain: ## run the disk-related unit tests without io_uring
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... ./engine $$(go list ./cmd/... | grep -v /tests/)
+unit-plain: ring-plain ## run the disk-related unit tests without io_uring
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) -skip $(call tests-in,bulk) \
+		./engine $$(go list ./cmd/... | grep -v /tests/) | $(RECORD)
 
 ring-plain:
-	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/...
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) ./ring/... | $(RECORD)
 
 # Packages without goroutines, by rule of tools/imports, where the race detector finds nothing, and the simulator, which runs them on one and would take
 # minutes.
 ALONE := /(engine/(group|ledger|metadata|deadletter|dedupsnap|replica|peerwire)|kafka/internal/membership|internal/kafkatxn|protocol|sim|sim/cmd/sim)$$
 
+RACE_UNITS = $$(go list ./... | grep -vE '/tests/|$(ALONE)')
+
+# Package bench writes in bulk, so it runs after the others.
 race: build ## run the unit tests with the race detector
-	$(GOTEST) -race -short $$(go list ./... | grep -vE '/tests/|$(ALONE)')
+	$(GOTEST) -race -short $$(grep -v '/bench$$' <<<"$(RACE_UNITS)") | $(RECORD)
+	$(GOTEST) -race -short ./bench | $(call record,-bench)
 
-fuzz: ## run every fuzz target for FUZZTIME (default 2s)
-	tools/fuzz $(FUZZTIME)
+fuzz-build:
+	tools/fuzz build $(BIN)/fuzz $(FUZZ_COVERAGE)
 
-# The process tests that `make test` runs, as lines of a package and a test name.
-SMOKE_LIST := tests/smoke.txt
-smoke-column = $(sort $(shell awk '/^[^\#]/ {print $$$(1)}' $(SMOKE_LIST)))
-SMOKE_PATTERN = ^($(shell echo $(call smoke-column,2) | tr ' ' '|'))$$
+fuzz: fuzz-build ## run every fuzz target for FUZZTIME (default 2s)
+	tools/fuzz run $(BIN)/fuzz $(FUZZTIME)
 
-smoke: build ## run a selection of the process tests, and one Kafka round trip
-	$(GOTEST) -count=1 -run '$(SMOKE_PATTERN)' $(addprefix ./,$(filter-out $(KAFKA_TESTS),$(call smoke-column,1)))
-	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 -run '$(SMOKE_PATTERN)' .
+# Each process test is in exactly one of these targets. The release guard and the interop tests have their own.
+process: smoke crash-race kafka crash bulk ## test real broker processes
 
-crash: build ## test real broker processes: kill -9, restarts, corrupt data, the CLI and the manual
-	$(GOTEST) -count=1 $(SKIP_SMOKE) $$(go list $(PROCESSES) | grep -v /tests/compat)
+smoke: build ## run the process tests of tests/smoke.txt
+	$(GOTEST) -count=1 -run $(call tests-in,smoke) $(call packages-in,smoke) | $(RECORD)
+	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 -run $(call tests-in,smoke) . | $(call record,-kafka)
 
-# The history test builds its own programs, without the race detector, so repeating it here would show nothing new.
-crash-race: PARALLEL := -parallel 6 -p 2
-crash-race: build build-race ## repeat the process tests with the race detector
-	$(GOTEST) -race -count=1 -short $$(go list $(PROCESSES) | grep -vE '/tests/(compat|docs|history)')
+UNLISTED = -count=1 -skip $(call tests-in,smoke bulk)
+RACE_PROCESSES = $$(go list $(PROCESSES) | grep -vE '/tests/(compat|crash|history)')
 
-kafka: build ## run franz-go, sarama and kafka-go against real brokers
-	cd $(KAFKA_TESTS) && $(GOTEST) -count=1 $(SKIP_SMOKE) ./...
+crash-race: build build-race ## run most process tests, with the race detector in the broker and the Go client
+	$(GOTEST) -race $(UNLISTED) $(RACE_PROCESSES) | $(RECORD)
 
-compat compat-api interop-go soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+kafka: build build-race ## run franz-go, sarama and kafka-go against brokers with the race detector
+	cd $(KAFKA_TESTS) && MORTARMQ_TEST_RACE=1 $(GOTEST) $(UNLISTED) ./... | $(RECORD)
 
-# -v shows what was skipped, and why.
-compat: $(APIDIFF) ## check APIs, data, clients and upgrades against every release: make compat [ARGS='-run Data']
-	set -o pipefail; go test -vet=off -v -parallel 16 -count=1 -timeout $(TEST_TIMEOUT) ./tests/compat $(ARGS) | grep -v '^=== '
+crash: build ## run the crash and history tests against the normal broker
+	$(GOTEST) $(UNLISTED) ./tests/history/... ./tests/crash/... | $(RECORD)
+
+bulk: build ## run the tests of tests/bulk.txt, one at a time
+	$(GOTEST) -count=1 -run $(call tests-in,bulk) $(call packages-in,bulk) | $(RECORD)
+	GOFLAGS='$(PLAIN_GOFLAGS)' $(GOTEST) -count=1 -run $(call tests-in,bulk) ./engine | $(call record,-plain)
+
+compat compat-api soak-long: export MORTARMQ_APIDIFF = $(CURDIR)/$(APIDIFF)
+
+compat: build $(APIDIFF) ## check APIs, data, clients and upgrades against the releases: make compat [ARGS='-run Data']
+	$(GOTEST) -count=1 ./tests/compat $(ARGS) | $(RECORD)
 
 compat-api: $(APIDIFF)
-	set -o pipefail; $(GOTEST) -v -count=1 -run '^TestGoAPI' ./tests/compat | grep -v '^=== '
+	$(GOTEST) -count=1 -run '^TestGoAPI' ./tests/compat | $(RECORD)
 
 # $(call packages-with,PREFIX) lists this module's packages that have a test whose name starts with PREFIX.
 packages-with = $(filter-out ./$(KAFKA_TESTS)/%,$(sort $(dir $(shell grep -rl --include='*_test.go' --exclude-dir=node_modules '^func $(1)' ./*/))))
@@ -196,11 +225,9 @@ docs: build ## regenerate the reference pages from the code
 # Each example is a module of its own. Linking the system's SQLite, where there is one, saves compiling it.
 examples: build ## vet and test the example programs (needs a C compiler)
 	cd examples/orders && export GOFLAGS='$(PLAIN_GOFLAGS) $(if $(wildcard /usr/include/sqlite3.h),-tags=libsqlite3)' && \
-		go vet . && MORTARMQ_TEST_BINARIES=$(CURDIR)/$(BIN) go test -count=1 .
+		go vet . && $(GOTEST) -count=1 . | $(RECORD)
 
-interop: ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
-	$(BESIDE) cross interop-go interop-kafka examples lint-js crash-race
-	@echo "make interop: everything passed"
+interop: cross $(INTEROP_TESTS) examples lint-js ## run the tests that need Java, a browser or system packages (installs them; needs root or sudo)
 
 interop-deps:
 	tools/interop-deps $(TOOLS)
@@ -208,14 +235,17 @@ interop-deps:
 console-deps: interop-deps
 	npm --prefix cmd/mortard/internal/console ci
 
-# Some of these tests compile the programs from scratch, several times.
-interop-go: TEST_TIMEOUT := 40m
-interop-go: build interop-deps console-deps $(APIDIFF) $(NFPM)
-	set -o pipefail; PATH="$(CURDIR)/$(TOOLS):$$PATH:/usr/sbin:$(abspath $(BIN))" $(GOTEST) -v -tags=uring,interop -count=1 \
-		-run '^TestInterop' $(call packages-with,TestInterop) | grep -v '^=== '
+INTEROP_GOTEST = PATH="$(abspath $(TOOLS)):$$PATH:/usr/sbin:$(abspath $(BIN))" $(GOTEST) -tags=uring,interop -count=1
+
+interop-go: build build-race interop-deps $(NFPM)
+	MORTARMQ_TEST_RACE=1 $(INTEROP_GOTEST) -run '^TestInterop' -skip $(call tests-in,heavy) \
+		$(call packages-with,TestInterop) | $(RECORD)
 
 interop-kafka: build interop-deps
-	set -o pipefail; go test -C $(KAFKA_TESTS) -vet=off -v -tags=uring,interop -parallel 3 -count=1 -timeout $(TEST_TIMEOUT) -run '^TestInterop' ./... | grep -v '^=== '
+	cd $(KAFKA_TESTS) && $(INTEROP_GOTEST) -run '^TestInterop' ./... | $(RECORD)
+
+interop-heavy: build interop-deps console-deps
+	$(INTEROP_GOTEST) -run $(call tests-in,heavy) $(call packages-in,heavy) | $(RECORD)
 
 lint-js: console-deps ## lint and type-check the JavaScript client, the console and the scripts for RocketMQ's clients
 	tools/rocketmq-clients lint
@@ -240,7 +270,8 @@ soak: ## stress-test failover, crashes, groups and histories with random seeds (
 	$(if $(ARGS),,$(MAKE) soak-long soak-frameworks)
 
 .PHONY: soak-long soak-frameworks
-soak-long: build $(APIDIFF) ## plant breaks for the release guard, use up all topic ids and cut more connections (make soak without ARGS includes it)
+soak-long: build $(APIDIFF) ## compare with every release, plant breaks for the guard, use up all topic ids and cut more connections (make soak without ARGS includes it)
+	MORTARMQ_ALL_RELEASES=1 go test -vet=off -parallel 16 -count=1 -timeout 1h ./tests/compat
 	go test -vet=off -v -tags=uring,interop -count=1 -timeout 1h -run '^TestSoak' $(call packages-with,TestSoak)
 
 soak-frameworks: build ## run Flink and Spring exactly once through kills; needs a JDK and Maven (make soak without ARGS includes it)
@@ -263,7 +294,7 @@ sim-long: model-long ## run model-long, then a long simulation: make sim-long SE
 	$(SIM) --seeds $(or $(SEEDS),20000) --first $(or $(FIRST),1) $(ARGS)
 
 sim-mutants: ## check that the simulators detect injected bugs
-	go test -tags=uring,mutants -count=1 -timeout 0 -v -run Mutants ./engine/replica ./wal/...
+	$(GOTEST) -tags=uring,mutants -count=1 -timeout 0 -run Mutants ./engine/replica ./wal/... | $(RECORD)
 	go run -tags=uring,mutants ./sim/cmd/sim --mutants --seeds 2000 $(ARGS)
 
 model-long: ## run the model tests with 10000 steps per seed: make model-long [MODEL_SEEDS=5000] [FIRST=n]
@@ -304,3 +335,11 @@ tidy:
 
 clean: ## remove build output and cached tools
 	rm -rf $(BIN) $(TOOLS) dist bench/.cache
+
+include .ci/stages.mk
+
+ci: build $(TESTREPORT) ## after make test, run all other tests and print each stage's time (installs packages; needs root or sudo)
+	@[ -f $(REPORTS)/smoke.json ] || { echo "make ci needs the results of make test; run that first" >&2; exit 1; }
+	@rm -f $(STAGES:%=$(REPORTS)/%.*)
+	@$(INNER_MAKE) -j $(addprefix ci/,$(STAGES))
+	@$(TESTREPORT) summary $(REPORTS) $(if $(wildcard $(REPORTS)/test.time),test) $(STAGES)

@@ -27,16 +27,19 @@ func TestMakefile_SelectsTestsThatExist(t *testing.T) {
 		return string(text)
 	}
 
-	for line := range strings.Lines(read("tests/smoke.txt")) {
-		if !strings.HasPrefix(line, "#") {
-			dir, name, _ := strings.Cut(line, " ")
-			// The long tier skips these names in every package.
-			if pattern := strings.TrimSpace(name) + `\(`; count(dir, pattern) != 1 || count("tests/*", pattern) != 1 {
-				t.Errorf("tests/smoke.txt: %s must exist in that package and in no other", strings.Join(strings.Fields(line), " "))
+	for _, list := range []string{"tests/smoke.txt", "tests/bulk.txt", "tests/heavy.txt", "tests/skips.txt"} {
+		for line := range strings.Lines(read(list)) {
+			if fields := strings.Fields(line); len(fields) > 1 && !strings.HasPrefix(line, "#") {
+				dir, name := fields[0], fields[1]
+				// Other targets skip these names in every package.
+				if pattern := name + `\(`; count(dir, pattern) != 1 || count("*", pattern)+count("*/*", pattern) != 1 {
+					t.Errorf("%s: %s must exist in %s and in no other package", list, name, dir)
+				}
 			}
 		}
 	}
-	runs := regexp.MustCompile(`-run '?\^?(\w+)'? (\./[\w/]+)\s`).FindAllStringSubmatch(read("Makefile"), -1)
+	makefiles := read("Makefile") + read(".ci/stages.mk")
+	runs := regexp.MustCompile(`-run '?\^?(\w+)'? (\./[\w/]+)\s`).FindAllStringSubmatch(makefiles, -1)
 	if len(runs) < 5 {
 		t.Errorf("found only %d uses of -run in the Makefile", len(runs))
 	}

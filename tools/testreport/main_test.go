@@ -1,0 +1,97 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func TestRecord_ReadsWhatGoTestWrites(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{
+		"go.mod":           {Data: []byte("module " + strings.TrimSuffix(module, "/") + "\ngo 1.26\n")},
+		"broken/a_test.go": {Data: []byte("package broken\nvar _ = undeclared\n")},
+		"a/a_test.go": {Data: []byte(`package a
+			import ("os"; "testing")
+			func TestPass(t *testing.T) { t.Log("quiet") }
+			func TestReport(t *testing.T) { t.Attr("report", "true"); t.Log("the tally") }
+			func TestShort(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Attr("shortened", "true") }) }
+			func TestSkip(t *testing.T) { t.Skip("no disk") }
+			func TestFail(t *testing.T) { t.Error("wrong value") }
+			func TestExit(t *testing.T) { t.Log("last words"); os.Exit(3) }`)},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	events, _ := exec.Command("go", "test", "-C", dir, "-vet=off", "-json", "./...").Output()
+	file := filepath.Join(dir, "results.json")
+	var out strings.Builder
+	if run([]string{"record", file}, bytes.NewReader(events), &out) == nil {
+		t.Error("the failures were not reported")
+	}
+	for text, want := range map[string]bool{
+		"quiet": false, "the tally": true, "wrong value": true, "last words": true, "undeclared": true,
+	} {
+		if strings.Contains(out.String(), text) != want {
+			t.Errorf("printed %q: %v\n%s", text, !want, &out)
+		}
+	}
+	results, err := load(file)
+	if err != nil || len(results) != 7 || !strings.HasSuffix(results[4].Reason, "no disk") || results[6].Outcome != "fail" {
+		t.Errorf("%#v, %v", results, err)
+	}
+	out.Reset()
+	if err := run([]string{"shortened", file}, nil, &out); err != nil || out.String() != "-run=^(TestShort)$ ./a\n" {
+		t.Errorf("%q, %v", &out, err)
+	}
+}
+
+func TestRecord_FailsWithoutAResult(t *testing.T) {
+	for _, events := range []string{"", "go: no such package", `{"Action":"run","Package":"a","Test":"TestA"}`} {
+		if _, err := record(strings.NewReader(events), io.Discard); err == nil {
+			t.Errorf("%q passed", events)
+		}
+	}
+}
+
+func TestSummary_FailsUnlessEverythingPassed(t *testing.T) {
+	id := testID{"a", "TestA"}
+	pass, skip := result{testID: id, Outcome: "pass"}, result{testID: id, Outcome: "skip"}
+	short := result{testID: id, Outcome: "pass", Shortened: true}
+	skippedSubtest := result{testID: testID{"a", "TestA/b"}, Outcome: "skip"}
+	const passed = "3.5 2.0 1.0\npassed\n"
+	for name, c := range map[string]struct {
+		results            []result
+		skips, stage, want string
+	}{
+		"passed in one stage": {[]result{skip, short, pass}, "", passed, ""},
+		"listed skip":         {[]result{skip}, "# why\na TestA\n", passed, ""},
+		"unexpected skip":     {[]result{skip}, "b TestA", passed, "a TestA was skipped"},
+		"skipped subtest":     {[]result{pass, skippedSubtest}, "", passed, "a TestA/b was skipped"},
+		"only shortened":      {[]result{short}, "", passed, "only with -short"},
+		"not selected":        {nil, "", passed, "a TestA ran in no stage"},
+		"failed once":         {[]result{pass, {testID: id, Outcome: "fail"}}, "a TestA", passed, "a TestA failed"},
+		"failed stage":        {[]result{pass}, "", "1 1 1 failed", "did not pass: unit"},
+		"killed stage":        {[]result{pass}, "", "", "did not pass: unit"},
+		"malformed list":      {[]result{pass}, "\nTestA", passed, "skips.txt:2"},
+	} {
+		dir := t.TempDir()
+		if err := save(filepath.Join(dir, "unit.json"), c.results); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, "unit.time"), []byte(c.stage), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		err := summarize(io.Discard, fstest.MapFS{
+			skipList:      {Data: []byte(c.skips)},
+			"a/a_test.go": {Data: []byte("func TestA(t *testing.T) {}\nfunc TestSoakB(t *testing.T) {}\n")},
+		}, dir, []string{"unit"})
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %v, want %q", name, err, c.want)
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const module = "github.com/mortarmq/mortarmq/"
+
+// A testID names a test or subtest. Dir is its package's directory, relative to the repository's root.
+type testID struct{ Dir, Test string }
+
+func (id testID) String() string { return id.Dir + " " + id.Test }
+
+func (id testID) topLevel() testID {
+	id.Test, _, _ = strings.Cut(id.Test, "/")
+	return id
+}
+
+type result struct {
+	testID
+	Outcome   string // pass, fail or skip
+	Seconds   float64
+	Shortened bool   `json:",omitempty"` // see internal/testsize
+	Reason    string `json:",omitempty"` // of a skip
+}
+
+func save(path string, results []result) error {
+	text, err := json.Marshal(results)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+		return err
+	}
+	return os.WriteFile(path, text, 0o600)
+}
+
+func load(path string) (results []result, err error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(text, &results); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return results, nil
+}
+
+func printShortened(out io.Writer, path string) error {
+	results, err := load(path)
+	if err != nil {
+		return err
+	}
+	names, dirs := map[string]bool{}, map[string]bool{}
+	for _, r := range results {
+		if r.Shortened {
+			names[r.topLevel().Test], dirs["./"+r.Dir] = true, true
+		}
+	}
+	if len(names) == 0 {
+		return fmt.Errorf("%s has no shortened test; run make unit-short", path)
+	}
+	_, err = fmt.Fprintf(out, "-run=^(%s)$ %s\n",
+		strings.Join(slices.Sorted(maps.Keys(names)), "|"), strings.Join(slices.Sorted(maps.Keys(dirs)), " "))
+	return err
+}
