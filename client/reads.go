@@ -158,9 +158,10 @@ func (r *readRoute) divert(ctx context.Context, at *readLink, use func(*readLink
 		at.Close()
 		defer follower.Close()
 		defer context.AfterFunc(ctx, follower.Close)()
-		if err = use(follower); err == nil || ctx.Err() != nil {
-			return err
-		}
+		err = use(follower)
+	}
+	if err == nil || ctx.Err() != nil {
+		return err
 	}
 	r.followersFailed = time.Now()
 	r.client.cfg.Logger.Warn("reading from a follower failed; using the leader", "topic", r.topic, "error", err)
@@ -178,6 +179,9 @@ func (c *Client) openFollower(ctx context.Context, leader *readLink) (*readLink,
 			}
 			at.Close()
 			err = fmt.Errorf("%s is not a current follower", addr)
+		}
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
 		}
 		problems = append(problems, err)
 	}

@@ -85,8 +85,7 @@ func (a *auditor) readReplica(ctx context.Context, g *replicaGroup, n *node, fir
 		if addr == n.ClientAddr {
 			asked.Store(true)
 		} else if addr != leader.ClientAddr {
-			cancel(fmt.Errorf("the client turned to %s", addr))
-			return nil, net.ErrClosed
+			return nil, errors.New("not the wanted follower") // the warning says what was wrong with that one
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
