@@ -10,11 +10,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestMain(m *testing.M) { site.Main(m) }
+
+const exitUnreachable = 3
+
+// noDeadline replaces the default timeout, which would make every command an assertion about speed.
+var noDeadline = "--timeout=" + await.Limit.String()
 
 func start(t *testing.T) *harness.Daemon {
 	t.Helper()
@@ -24,7 +30,12 @@ func start(t *testing.T) *harness.Daemon {
 // startIn starts a broker on a data directory that may be another broker's or a restored one.
 func startIn(t *testing.T, dataDir string) *harness.Daemon {
 	t.Helper()
-	f := site.Prepare(t, site.Options{})
+	return startWith(t, dataDir, nil)
+}
+
+func startWith(t *testing.T, dataDir string, config site.Config) *harness.Daemon {
+	t.Helper()
+	f := site.Prepare(t, site.Options{Config: config})
 	f.Nodes[0].DataDir = dataDir
 	return f.Start().Broker()
 }
@@ -39,6 +50,9 @@ func run(t *testing.T, d *harness.Daemon, want int, stdin string, args ...string
 // runBoth is run that returns standard error too.
 func runBoth(t *testing.T, d *harness.Daemon, want int, stdin string, args ...string) (string, string) {
 	t.Helper()
+	if want != exitUnreachable { // those commands end by their timeout
+		args = append([]string{noDeadline}, args...)
+	}
 	stdout, stderr, got := runAny(t, d, stdin, args...)
 	if got != want {
 		t.Fatalf("mortarmq %s: exit code %d, want %d; errors:\n%s\nand printed:\n%.2000s", strings.Join(args, " "), got, want, stderr, stdout)

@@ -62,7 +62,10 @@ func startDev(t *testing.T, dir, temp string) *dev {
 	if dir != "" {
 		args = append(args, "--dir", dir)
 	}
-	d := &dev{t: t, cmd: exec.Command(site.Program(t, "mortarmq"), args...), lines: make(chan []string, 1000), states: map[string]string{}, pids: map[string]int{}}
+	d := &dev{
+		t: t, cmd: exec.Command(site.Program(t, "mortarmq"), args...),
+		lines: make(chan []string, 1000), states: map[string]string{}, pids: map[string]int{},
+	}
 	d.cmd.Env = append(os.Environ(), "TMPDIR="+temp)
 	d.cmd.Stderr = &d.stderr
 	out, err := d.cmd.StdoutPipe()
@@ -130,7 +133,7 @@ func (d *dev) leader() string {
 // run runs mortarmq as in another terminal.
 func (d *dev) run(stdin string, args ...string) string {
 	d.t.Helper()
-	cmd := exec.CommandContext(d.t.Context(), site.Program(d.t, "mortarmq"), args...)
+	cmd := exec.CommandContext(d.t.Context(), site.Program(d.t, "mortarmq"), append(args, noDeadline)...)
 	cmd.Env = append(os.Environ(), d.env...)
 	cmd.Stdin = strings.NewReader(stdin)
 	var stderr bytes.Buffer

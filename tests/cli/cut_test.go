@@ -75,7 +75,8 @@ func deadLetters(t *testing.T, d *harness.Daemon, n int) {
 func stopRedrive(t *testing.T, d *harness.Daemon, server string, letters uint64, sig syscall.Signal, stop bool) int {
 	t.Helper()
 	enough := published(t, d, "orders") + letters/10
-	cmd := exec.Command(site.Program(t, "mortarmq"), "dlq", "redrive", "billing", "--server", server, "--admin", d.AdminAddr)
+	cmd := exec.Command(site.Program(t, "mortarmq"), noDeadline,
+		"dlq", "redrive", "billing", "--server", server, "--admin", d.AdminAddr)
 	var said strings.Builder
 	cmd.Stderr = &said
 	if err := cmd.Start(); err != nil {
@@ -103,11 +104,9 @@ func TestDLQ_ListIsWholeAlthoughConnectionsAreLost(t *testing.T) {
 	const letters = 3000
 	d := start(t)
 	deadLetters(t, d, letters)
-	out, err := exec.Command(site.Program(t, "mortarmq"), "dlq", "list", "billing", "--server", lossy(t, d.ClientAddr, 4, 80<<10), "--admin", d.AdminAddr).Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	rows := strings.Split(strings.TrimSpace(string(out)), "\n")
+	cut := &harness.Daemon{ClientAddr: lossy(t, d.ClientAddr, 4, 80<<10), AdminAddr: d.AdminAddr}
+	out := run(t, cut, 0, "", "dlq", "list", "billing")
+	rows := strings.Split(strings.TrimSpace(out), "\n")
 	slices.Sort(rows)
 	if len(rows) != letters || len(slices.Compact(rows)) != letters {
 		t.Errorf("%d lines for %d dead letters", len(rows), letters)

@@ -56,7 +56,8 @@ func TestAdmin_GuessedPortOfAnotherBrokerIsNotActedOn(t *testing.T) {
 	right, crossed := forwardPorts(t, d.ClientAddr, d.AdminAddr), forwardPorts(t, d.ClientAddr, other.AdminAddr)
 	for _, args := range []string{"dlq redrive w", "sub t --group w --exit-empty", "groups delete w --topic t"} {
 		through := func(server string) ([]byte, error) {
-			return exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), strings.Fields(args+" --timeout 1m --server "+server)...).CombinedOutput()
+			return exec.CommandContext(t.Context(), site.Program(t, "mortarmq"),
+				strings.Fields(args+" --timeout 1m --server "+server)...).CombinedOutput()
 		}
 		if out, err := through(crossed); err == nil || !bytes.Contains(out, []byte("different broker")) {
 			t.Fatalf("%s with crossed ports: %v: %s", args, err, out)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
@@ -14,10 +15,11 @@ func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
 	dir, key := t.TempDir(), strings.Repeat("k", protocol.MaxKeyLen)
 	value := "bad" + strings.Repeat("x", protocol.MaxValueLen-3) // reject dead-letters it
 	lines := strings.Repeat(value+"\n", 2)
-	d := startIn(t, filepath.Join(dir, "data"))
+	defaults := site.Config{"journal_file_bytes": nil, "tail_bytes": nil} // one message would fill a small journal
+	d := startWith(t, filepath.Join(dir, "data"), defaults)
 	do := func(stdin string, args ...string) string {
 		t.Helper()
-		return run(t, d, 0, stdin, append(args, "--timeout=2m")...)
+		return run(t, d, 0, stdin, args...)
 	}
 	prints := func(args ...string) {
 		t.Helper()
@@ -43,6 +45,6 @@ func TestCLI_EveryToolHandlesTheLargestMessages(t *testing.T) {
 	do("", "backup", backup)
 	do("", "restore", backup, "--data-dir", restored)
 	do("", "dump", "--check", restored)
-	d = startIn(t, restored)
+	d = startWith(t, restored, defaults)
 	prints("sub", "t", "--group", "g", "--count", "2")
 }

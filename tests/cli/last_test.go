@@ -32,7 +32,8 @@ func TestCLI_LastPrintsTheNewestMessagesOfAllPartitions(t *testing.T) {
 	do("topics purge t -p 0")
 	wantOutput(t, do("sub t -l 3 -e"), "m1\nm2\nm5\n")
 
-	follow := exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), "sub", "t", "-l", "1", "-n", "2", "-s", d.ClientAddr)
+	follow := exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), "sub", "t", "-l", "1", "-n", "2",
+		"-s", d.ClientAddr)
 	out, err := follow.StdoutPipe()
 	harness.Check(t, err)
 	harness.Check(t, follow.Start())

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -96,7 +97,8 @@ type started struct {
 
 func launch(t *testing.T, d *harness.Daemon, args ...string) *started {
 	t.Helper()
-	s := &started{Cmd: exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)}
+	args = slices.Concat([]string{noDeadline}, args, []string{"--server", d.ClientAddr, "--admin", d.AdminAddr})
+	s := &started{Cmd: exec.CommandContext(t.Context(), site.Program(t, "mortarmq"), args...)}
 	stderr, err := s.StderrPipe()
 	if err == nil {
 		s.stderr = bufio.NewReader(stderr)

@@ -149,7 +149,8 @@ func runMainJob(t *testing.T, bin string) {
 
 	mortard := filepath.Join(bin, "mortard")
 	mustMatch(t, "the version", mustRun(t, exec.Command(mortard, "--version")), `^mortard `+testVersion+`\n`)
-	f := site.Start(t, site.Options{Mortard: mortard, Config: site.Config{"journal_file_bytes": nil, "tail_bytes": nil}})
+	defaults := site.Config{"journal_file_bytes": nil, "tail_bytes": nil}
+	f := site.Start(t, site.Options{Mortard: mortard, Config: defaults})
 	f.CleanStop = true
 	broker := f.Broker()
 	out := shell(t, dir, job, "PATH="+bin+":"+os.Getenv("PATH"), "MORTAR_SERVER="+broker.ClientAddr, "MORTAR_ADMIN="+broker.AdminAddr)

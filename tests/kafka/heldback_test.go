@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
@@ -36,7 +37,8 @@ func TestOpenTransaction_CommandsSayWhatItHoldsBack(t *testing.T) {
 	b.cli("topics", "create", "compacted", "--partitions", "1", "--compact")
 	b.cli("groups", "create", "g", "--topic", "t")
 	b.cli("groups", "create", "everyone", "--topic", "t", "--broadcast")
-	producer := newClient(t, b.addr, kgo.TransactionalID("tx"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	producer := newClient(t, b.addr, kgo.TransactionalID("tx"), kgo.TransactionTimeout(await.Limit),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	check(t, producer.BeginTransaction())
 	for _, topic := range []string{"t", "compacted"} {
 		b.cli("pub", topic, "before", "--partition", "0")

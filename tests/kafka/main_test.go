@@ -61,8 +61,8 @@ func (b *broker) cli(args ...string) string {
 
 func runCLI(ctx context.Context, t *testing.T, d *harness.Daemon, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(ctx, site.Program(t, "mortarmq"), append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr)...)
-	return output(t, cmd)
+	args = append(args, "--server", d.ClientAddr, "--admin", d.AdminAddr, "--timeout", await.Limit.String())
+	return output(t, exec.CommandContext(ctx, site.Program(t, "mortarmq"), args...))
 }
 
 func output(t *testing.T, cmd *exec.Cmd) string {

@@ -93,7 +93,8 @@ func TestRebalance_StaticMemberRestartsWithoutOne(t *testing.T) {
 	b, o := startBroker(t, nil), newOwnership(t)
 	b.createTopic("orders", 6)
 	join := func(name string) *kgo.Client {
-		return o.join(b, name, kgo.InstanceID(name), kgo.Balancers(kgo.RangeBalancer()), kgo.SessionTimeout(await.Limit))
+		return o.join(b, name, kgo.InstanceID(name), kgo.Balancers(kgo.RangeBalancer()),
+			kgo.SessionTimeout(await.Limit))
 	}
 	join("first")
 	o.await("first", 6)

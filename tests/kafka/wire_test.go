@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // wire sends requests exactly as given, without a client's retries and version negotiation.
@@ -18,7 +20,7 @@ type wire struct {
 	conn net.Conn
 }
 
-func (b *broker) dial(t *testing.T) *wire { return dial(b.ctx, t, b.addr) }
+func (b *broker) dial(t *testing.T) *wire { return dial(site.Context(t), t, b.addr) }
 
 func dial(ctx context.Context, t *testing.T, addr string) *wire {
 	t.Helper()

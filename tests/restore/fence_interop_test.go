@@ -133,7 +133,8 @@ func testFinalBackup(t *testing.T, s *deployment, disturb func()) {
 			t.Errorf("%q was acknowledged, but is not in the final backup", value)
 		}
 	}
-	resp, err := kafkaRequest(target.Broker(), &kmsg.OffsetFetchRequest{Version: 1, Group: "kafka", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "mixed", Partitions: []int32{0}}}})
+	resp, err := kafkaRequest(target.Broker(),
+		&kmsg.OffsetFetchRequest{Version: 1, Group: "kafka", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "mixed", Partitions: []int32{0}}}})
 	check(t, err)
 	if got := resp.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset; got < offset.Load() {
 		t.Errorf("the Kafka offset %d was acknowledged, but the final backup has %d", offset.Load(), got)

@@ -15,7 +15,8 @@ func TestFence_ShowsInStatusWhileTheBrokerStaysHealthy(t *testing.T) {
 	want := func(fenced bool) {
 		t.Helper()
 		for _, command := range []string{"broker", "cluster"} {
-			_, stderr := run(t, 0, command, "status", "--server", s.Addrs(), "--admin", s.AdminAddrs(), "--timeout", "1m")
+			_, stderr := run(t, 0, command, "status", "--server", s.Addrs(), "--admin", s.AdminAddrs(),
+				"--timeout", "1m")
 			if strings.Contains(stderr, "mortarmq backup unfence") != fenced {
 				t.Errorf("fenced: %v, but %s status warns %q", fenced, command, stderr)
 			}

@@ -115,7 +115,8 @@ func (s *deployment) awaitLog(node int, text string) {
 // cli runs a command, which is split at spaces, and returns its output.
 func (s *deployment) cli(format string, args ...any) string {
 	s.t.Helper()
-	out, _ := run(s.t, 0, append(strings.Fields(fmt.Sprintf(format, args...)), "--server", s.Addrs(), "--admin", s.AdminAddrs())...)
+	out, _ := run(s.t, 0, append(strings.Fields(fmt.Sprintf(format, args...)), "--server", s.Addrs(), "--admin",
+		s.AdminAddrs())...)
 	return out
 }
 

@@ -27,7 +27,8 @@ type load struct {
 func startLoad(t *testing.T, addrs string) *load {
 	l := &load{t: t, done: make(chan error, 1)}
 	ctx := t.Context()
-	p, err := dial(t, addrs).NewProducer(site.Context(t), "orders", client.ProducerOptions{DeliveryTimeout: await.Limit})
+	p, err := dial(t, addrs).NewProducer(site.Context(t), "orders",
+		client.ProducerOptions{DeliveryTimeout: await.Limit})
 	check(t, err)
 	go func() {
 		for n := 0; !l.stopped.Load(); time.Sleep(2 * time.Millisecond) {

@@ -85,7 +85,8 @@ func TestRestoredGroup_EndsReaders(t *testing.T) {
 	publish("reuses sequence 1")
 	publish("sequence 2")
 	var share *client.ShareError
-	if m, err := reader.Next(site.Context(t)); !errors.Is(err, client.ErrRestored) || !errors.As(err, &share) || share.Group != "g1" {
+	if m, err := reader.Next(site.Context(t)); !errors.Is(err, client.ErrRestored) || !errors.As(err, &share) ||
+		share.Group != "g1" {
 		t.Errorf("got %q and %v, want ErrRestored from g1", m.Value, err)
 	}
 }

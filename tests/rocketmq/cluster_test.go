@@ -89,7 +89,8 @@ func TestSpreadTopic_IsServedWholeByOneNode(t *testing.T) {
 
 func TestClusterDev_TurnsTheListenerOn(t *testing.T) {
 	t.Parallel()
-	cmd := exec.Command(site.Program(t, "mortarmq"), "cluster", "dev", "--port", "0", "--mortard", site.Mortard(), "--dir", t.TempDir())
+	cmd := exec.Command(site.Program(t, "mortarmq"), "cluster", "dev", "--port", "0", "--mortard", site.Mortard(),
+		"--dir", t.TempDir())
 	stderr, err := cmd.StderrPipe()
 	check(t, err)
 	check(t, cmd.Start())

@@ -103,7 +103,8 @@ func TestInteropClients_PythonRetriesAKafkaMessageThatIsRedrivenToItsGroupAlone(
 	kafka := harness.LastingAddr()
 	b := startAnother(t, map[string]any{"listen_kafka": kafka})
 	cli := func(args ...string) string {
-		return harness.Run(t, site.Program(t, "mortarmq"), append(args, "--server", b.Addrs(), "--admin", b.AdminAddrs())...)
+		return harness.Run(t, site.Program(t, "mortarmq"),
+			append(args, "--server", b.Addrs(), "--admin", b.AdminAddrs())...)
 	}
 	cli("topics", "create", "jobs", "--partitions", "1")
 	cli("groups", "create", "workers", "--topic", "jobs", "--shared", "--ordered", "--max-attempts", "3", "--retry",

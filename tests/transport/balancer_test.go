@@ -82,7 +82,8 @@ func awaitValue(t *testing.T, k *client.Consumer, value string) {
 // consumeInJavaScript subscribes to topic t with the JavaScript client. wait returns when it has received the value.
 func consumeInJavaScript(t *testing.T, url, value string) (wait func()) {
 	t.Helper()
-	cmd, err := harness.JavaScript(site.Context(t), filepath.Join("..", "cluster", "testdata", "follow.mjs"), url, value)
+	cmd, err := harness.JavaScript(site.Context(t), filepath.Join("..", "cluster", "testdata", "follow.mjs"), url,
+		value)
 	if errors.Is(err, exec.ErrNotFound) {
 		return func() { t.Log("Node.js is not installed; the JavaScript client was not tested") }
 	}

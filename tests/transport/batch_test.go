@@ -122,7 +122,8 @@ func TestBatch_ABadOneIsRefusedAndNothingIsStored(t *testing.T) {
 func TestBatch_OneNackInAThousandRedeliversOneMessage(t *testing.T) {
 	t.Parallel()
 	r, ctx := startBatchRig(t), site.Context(t)
-	k, err := site.Dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g", client.ConsumerOptions{CreditCount: 2000, GroupSettings: []byte(`{"retry":[10]}`)})
+	k, err := site.Dial(t, r.ClientAddr).NewConsumer(ctx, "t", "g",
+		client.ConsumerOptions{CreditCount: 2000, GroupSettings: []byte(`{"retry":[10]}`)})
 	check(t, err)
 	for i, codec := range []batch.Codec{batch.None, batch.Snappy, batch.Zstd} {
 		first := uint64(1 + 1000*i)

@@ -55,7 +55,8 @@ func cutEveryTransport(t *testing.T, seed uint64, count int) {
 			quick := client.WithBackoff(time.Millisecond, 5*time.Millisecond)
 			var writer *client.Client
 			if transport.ws {
-				writer = site.Dial(t, wsAddr, quick, withWebSocket(transport.name, &http.Transport{DialContext: wire.dial, TLSClientConfig: secure}))
+				writer = site.Dial(t, wsAddr, quick,
+					withWebSocket(transport.name, &http.Transport{DialContext: wire.dial, TLSClientConfig: secure}))
 			} else {
 				writer = site.Dial(t, d.ClientAddr, append(direct, quick, client.WithDialer(wire.dial))...)
 			}

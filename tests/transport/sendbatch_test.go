@@ -33,7 +33,8 @@ func TestSendBatch_DamageInTransitFailsOneFrameWhichCanBeRetriedAlone(t *testing
 	const count, damaged = 2000, 900
 	r, ctx := startBatchRig(t), site.Context(t)
 	var done atomic.Bool
-	c := site.Dial(t, r.ClientAddr, client.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+	c := site.Dial(t, r.ClientAddr, client.WithDialer(func(ctx context.Context, network, addr string) (net.Conn,
+		error) {
 		nc, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return damagingConn{nc, valueOf(damaged), &done}, err
 	}))
