@@ -347,7 +347,8 @@ func (p *Plan) String() string {
 	}
 	for _, producer := range p.producers {
 		fmt.Fprintf(&b, "producer %s: %s%s%s\n", producer.name, producer.clientPlan,
-			when(producer.oversizes, ", with oversized messages"), when(producer.hesitates, ", from the first fault on"))
+			when(producer.oversizes, ", with oversized messages"),
+			when(producer.hesitates, ", from the first fault on"))
 	}
 	for _, g := range p.groups {
 		fmt.Fprintf(&b, "group %s: %s%s%s%s%s%s, jobs of %v, %v, workers %v\n", g.name, g.kind,

@@ -30,7 +30,7 @@ func TestHistory_CertificatesRotateOnFullDisks(t *testing.T) { fullDisks.run(t) 
 func requireHalfInProduction(t *testing.T, plans []*Plan) {
 	t.Helper()
 	if n := len(filter(plans, func(p *Plan) bool { return p.production && p.shards > 1 })); 2*n < len(plans) {
-		t.Errorf("only %d of %d plans, from seed %d on, have TLS, users and several shards", n, len(plans), plans[0].Seed)
+		t.Errorf("only %d of %d plans, from seed %d on, are in production", n, len(plans), plans[0].Seed)
 	}
 }
 

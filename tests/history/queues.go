@@ -27,7 +27,8 @@ func (p *Plan) planRedrive(d dice, step int) {
 	var earlier []string
 	for _, producer := range p.producers {
 		for _, b := range slices.Concat(producer.waves[:2*step+1]...) {
-			if len(b) > 0 && !b[0].Oversized && (b[0].Decision == check.NoTransaction || b[0].Decision == check.Commit) {
+			if len(b) > 0 && !b[0].Oversized &&
+				(b[0].Decision == check.NoTransaction || b[0].Decision == check.Commit) {
 				earlier = append(earlier, b[0].ID())
 			}
 		}
