@@ -9,13 +9,13 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/engine/deadletter"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
 // Messages that failed under one leader get the rest of their attempts under the next one, and no others; the one that the
 // leader's end interrupts doesn't count. The consumer is told nothing: it rejoins by itself.
 func TestKilledLeader_AttemptsGoOnWhereTheyWere(t *testing.T) {
-	r := start(t, harness.ClusterOptions{Config: patient})
+	t.Parallel()
+	r := start(t, nil)
 	c := r.client()
 	r.declare(c, "t")
 	const most = 5
@@ -50,9 +50,9 @@ func TestKilledLeader_AttemptsGoOnWhereTheyWere(t *testing.T) {
 			fail(m)
 		}
 	}
-	old := r.leader()
+	old := r.Leader()
 	before := r.owners(old)
-	r.Node(old).Kill()
+	r.Kill(old)
 
 	left := 0
 	for _, m := range open {
@@ -66,11 +66,11 @@ func TestKilledLeader_AttemptsGoOnWhereTheyWere(t *testing.T) {
 			t.Errorf("message %d of the killed leader counts as the consumer's still", m.Sequence)
 		}
 	}
-	leader := r.leader(others(old)...)
+	leader := r.Leader(others(old)...)
 	if after := r.owners(leader); !slices.Equal(before, after) {
 		t.Errorf("the partition moved: %v, then %v", before, after)
 	}
-	r.launch(old)
+	r.Launch(old)
 	var d *client.Consumer
 	r.do("read the dead letters", func(ctx context.Context) (err error) {
 		d, err = c.NewConsumer(ctx, protocol.DLQPrefix+"g", "look", client.ConsumerOptions{})

@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func TestKilledLeader_BatchesInFlightAreStoredOnceAndInOrder(t *testing.T) {
 	t.Parallel()
 	const count = 12_000
-	r := start(t, harness.ClusterOptions{Config: with(map[string]any{"shards": 2, "event_loops": 2})})
+	r := start(t, shortLease(site.Config{"shards": 2, "event_loops": 2}))
 	c := r.client()
 	value := func(i int) string { return fmt.Sprintf("%0200d", i) }
 	var producers []*client.Producer
@@ -29,14 +29,14 @@ func TestKilledLeader_BatchesInFlightAreStoredOnceAndInOrder(t *testing.T) {
 	}
 	futures := make([][]*client.Future, len(producers))
 	for half := range 2 { // the second failover needs the first victim to have caught up
-		victim := r.leader()
+		victim := r.Leader()
 		for i := half * count / 2; i < (half+1)*count/2; i++ {
 			for topic, p := range producers {
 				record := client.Record{Value: []byte(value(i)), Properties: client.Properties{ID: strconv.Itoa(i)}}
 				futures[topic] = append(futures[topic], p.SendAsync(t.Context(), record))
 			}
 			if i%(count/2) == 5000 { // past the window: some batches are acknowledged, others in flight
-				r.Node(victim).Kill()
+				r.Kill(victim)
 			}
 		}
 		r.do("acknowledgements", func(ctx context.Context) error {
@@ -47,8 +47,8 @@ func TestKilledLeader_BatchesInFlightAreStoredOnceAndInOrder(t *testing.T) {
 			}
 			return nil
 		})
-		r.launch(victim)
-		r.healthy()
+		r.Launch(victim)
+		r.AwaitHealthy()
 	}
 	for topic := range producers {
 		r.do("read", func(ctx context.Context) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/doctest"
 	"github.com/mortarmq/mortarmq/protocol"
-	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // dashboardQuery is a query of the Grafana dashboard, with the panel or variable that it belongs to.
@@ -63,8 +63,9 @@ func dashboardQueries(t *testing.T) (queries []dashboardQuery) {
 // leaderMetrics returns /metrics of a leader that has a topic, a group and a Kafka group.
 func leaderMetrics(t *testing.T) (text string) {
 	t.Helper()
-	rocketMQ := func(int) []string { return []string{"MORTAR_LISTEN_ROCKETMQ=127.0.0.1:0"} }
-	r := start(t, harness.ClusterOptions{Config: patient, Kafka: true, Env: rocketMQ})
+	r := prepare(t, site.Options{Kafka: true, RocketMQ: true})
+	r.Start()
+	r.AwaitFeatures()
 	c := r.client()
 	r.declare(c, "t")
 	r.do("declare a group", func(ctx context.Context) error {
@@ -83,7 +84,7 @@ func leaderMetrics(t *testing.T) (text string) {
 	})
 	r.publish(c, "t", "m", 1, 100)
 	r.commitKafkaOffset("t")
-	leader := r.leader()
+	leader := r.Leader()
 	for _, late := range []string{"mortarmq_topic_retention_wait_seconds", "mortarmq_kafka_group_lag", "mortarmq_shard_free_bytes", "mortarmq_replica_lag_bytes", "mortarmq_disk_full"} {
 		text = r.awaitRoute(leader, "/metrics", 200, late)
 	}

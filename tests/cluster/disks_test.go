@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // mount gives a node a file system of its own, of so many MiB.
@@ -49,43 +50,41 @@ func free(t *testing.T, dir string) int64 {
 // One disk of three is much smaller than the others: the cluster publishes more than fits it, whoever led at first, and the small one
 // keeps some space. With a larger disk that node has everything.
 func TestSmallDisk_StopsNothingAndIsNotFilled(t *testing.T) {
+	t.Parallel()
 	const tight, smallMiB, largeMiB = 1, 120, 500
-	o := harness.ClusterOptions{Config: small, Binary: mortard, Dir: t.TempDir()}
-	c, err := harness.NewCluster(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	var disks []string // mounted first, so that they are unmounted after the brokers have ended
 	for i := range harness.ClusterSize {
 		mib := largeMiB
 		if i == tight {
 			mib = smallMiB
 		}
-		mount(t, c.DataDir(i), mib)
+		disks = append(disks, filepath.Join(t.TempDir(), "data"))
+		mount(t, disks[i], mib)
 	}
-	t.Cleanup(func() { c.EndScenario(t) })
-	r := &rig{c, t}
-	for i := range harness.ClusterSize {
-		r.launch(i)
+	r := prepare(t, site.Options{Config: shortLease(nil)})
+	for i, n := range r.Nodes {
+		n.DataDir = disks[i]
 	}
-	r.healthy()
+	r.Start()
 	client := r.client()
 	r.declare(client, "orders")
 	for i := range 8 {
 		r.publish(client, "orders", fmt.Sprint(i), 1000, 20_000) // 160 MB in all
 	}
-	r.await(tight, "full and behind", func(ok bool, state string) bool {
+	r.Await(tight, "full and behind", func(ok bool, state string) bool {
 		return !ok && strings.Contains(state, fmt.Sprintf("disks nearly full: %d", tight))
 	})
-	if leader := r.leader(); leader == tight {
+	if leader := r.Leader(); leader == tight {
 		t.Errorf("node %d leads, whose disk is full", leader)
 	}
-	if left := free(t, r.DataDir(tight)); left < 16<<20 {
+	if left := free(t, r.Nodes[tight].DataDir); left < 16<<20 {
 		t.Errorf("the small disk was filled: %d bytes are free", left)
 	}
-	if err := unix.Mount("none", r.DataDir(tight), "tmpfs", unix.MS_REMOUNT, fmt.Sprintf("size=%dm", largeMiB)); err != nil {
+	if err := unix.Mount("none", r.Nodes[tight].DataDir, "tmpfs", unix.MS_REMOUNT,
+		fmt.Sprintf("size=%dm", largeMiB)); err != nil {
 		t.Fatal(err)
 	}
-	r.healthy()
-	r.stop(others(tight)[0])
+	r.AwaitHealthy()
+	r.Stop(others(tight)[0])
 	r.publish(client, "orders", "more", 100, 100) // with what was the small one in the majority
 }

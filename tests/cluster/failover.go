@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // sessionTimeout is how long the broker waits for a member that doesn't come back.
@@ -67,14 +70,18 @@ func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 // was acknowledged may be lost or doubled, no acknowledged delivery may have come again, no partition may have moved, nor any member have
 // been told that it loses one, and no publish may have got more than one error.
 func (f *Failover) Run(ctx context.Context) (*FailoverReport, error) {
-	c, err := harness.NewCluster(harness.ClusterOptions{Binary: f.Binary, Dir: f.Dir, Config: f.Config})
+	// Failover times are those of the broker's default settings, not of the fixture's.
+	config := site.Config{"lease_ms": nil, "quorum_timeout_ms": nil, "journal_file_bytes": nil, "tail_bytes": nil}
+	maps.Copy(config, f.Config)
+	s, err := site.New(site.Options{Nodes: harness.ClusterSize, Mortard: f.Binary, Dir: f.Dir, Config: config})
 	if err != nil {
 		return nil, err
 	}
-	defer c.Close()
-	if err := bounded(ctx, c.Start); err != nil {
-		return nil, err
+	defer s.Close()
+	if err := s.Start(ctx); err != nil {
+		return nil, fmt.Errorf("%w\n%s", err, s.Logs())
 	}
+	c := s.Groups[0].Nodes
 	o := f.Load
 	o.Addrs, o.Topic = c.Addrs(), "load"
 	l, err := StartLoad(ctx, o)
@@ -94,15 +101,15 @@ func (f *Failover) Run(ctx context.Context) (*FailoverReport, error) {
 	return report, nil
 }
 
-// bounded calls f with a context that ends after patience.
+// bounded calls f with a context that ends after await.Limit.
 func bounded(ctx context.Context, f func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	return f(ctx)
 }
 
 // rounds are all kills, and what must hold over all of them.
-func (f *Failover) rounds(ctx context.Context, c *harness.Cluster, l *Load, report *FailoverReport) error {
+func (f *Failover) rounds(ctx context.Context, c harness.Nodes, l *Load, report *FailoverReport) error {
 	p, err := newPipeline(ctx, l.client, strings.Split(c.Addrs(), ","), "pipeline")
 	if err != nil {
 		return err
@@ -129,8 +136,8 @@ func (r *FailoverReport) kept(l *Load) error {
 }
 
 // round is one kill.
-func (f *Failover) round(ctx context.Context, c *harness.Cluster, l *Load, p *pipeline, report *FailoverReport) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*patience)
+func (f *Failover) round(ctx context.Context, c harness.Nodes, l *Load, p *pipeline, report *FailoverReport) error {
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	before, err := f.settled(ctx, c, l)
 	if err != nil {
@@ -143,7 +150,7 @@ func (f *Failover) round(ctx context.Context, c *harness.Cluster, l *Load, p *pi
 	var leader struct {
 		Epoch uint64 `json:"leader_epoch"`
 	}
-	if err := c.Node(old).FetchJSON("/leader", &leader); err != nil {
+	if err := c[old].Daemon().FetchJSON("/leader", &leader); err != nil {
 		return err
 	}
 	if err := l.AwaitMore(ctx, 200); err != nil {
@@ -153,7 +160,7 @@ func (f *Failover) round(ctx context.Context, c *harness.Cluster, l *Load, p *pi
 	var killed time.Time
 	if err := p.during(ctx, func() error {
 		killed = time.Now()
-		c.Node(old).Kill()
+		c[old].Daemon().Kill()
 		select {
 		case <-resumed:
 			return nil
@@ -188,14 +195,14 @@ type owner struct {
 }
 
 // settled waits until the leader says that all members are there and have their partitions, and returns these.
-func (f *Failover) settled(ctx context.Context, c *harness.Cluster, l *Load) ([]owner, error) {
+func (f *Failover) settled(ctx context.Context, c harness.Nodes, l *Load) ([]owner, error) {
 	var owners []owner
 	err := l.await(ctx, "the group is settled", func() bool {
 		i, err := c.Leader(ctx)
 		if err != nil {
 			return false
 		}
-		g, err := c.Node(i).GroupState(l.opts.Topic, group)
+		g, err := c[i].Daemon().GroupState(l.opts.Topic, group)
 		if err != nil || !g.Settled(l.opts.Members) {
 			return false
 		}
@@ -209,18 +216,18 @@ func (f *Failover) settled(ctx context.Context, c *harness.Cluster, l *Load) ([]
 }
 
 // nothingLeft tells whether, as the leader sees it, the group of a Load has acknowledged everything.
-func nothingLeft(ctx context.Context, c *harness.Cluster, topic string) func() bool {
+func nothingLeft(ctx context.Context, c harness.Nodes, topic string) func() bool {
 	return nothingLeftOf(ctx, c, topic, group)
 }
 
 // nothingLeftOf tells the same of any group; the leader is one of these nodes, or of all.
-func nothingLeftOf(ctx context.Context, c *harness.Cluster, topic, group string, nodes ...int) func() bool {
+func nothingLeftOf(ctx context.Context, c harness.Nodes, topic, group string, nodes ...int) func() bool {
 	return func() bool {
 		i, err := c.Leader(ctx, nodes...)
 		if err != nil {
 			return false
 		}
-		g, err := c.Node(i).GroupStats(topic, group)
+		g, err := c[i].Daemon().GroupStats(topic, group)
 		return err == nil && g.Published > 0 && g.Acknowledged == g.Published && g.Lag == 0
 	}
 }

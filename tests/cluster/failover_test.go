@@ -3,12 +3,18 @@ package cluster
 import (
 	"strings"
 	"testing"
+
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // The leader is killed under pipelined load: nothing that was acknowledged is lost or doubled, a publish gets one error at most, and the
 // group goes on with what it has. On a busy machine a leader with a short lease may lose it besides, which would be another error.
 func TestKilledLeader_NothingIsLostAndNoPartitionMoves(t *testing.T) {
-	f := Failover{Binary: mortard, Dir: t.TempDir(), Config: patient, Rounds: 2, Load: DefaultLoad, Logf: t.Logf}
+	t.Parallel()
+	config := site.Config{
+		"journal_file_bytes": 4 << 20, "tail_bytes": 4 << 20, "lease_ms": 5000, "quorum_timeout_ms": 10_000,
+	}
+	f := Failover{Binary: site.Mortard(), Dir: t.TempDir(), Config: config, Rounds: 2, Load: DefaultLoad, Logf: t.Logf}
 	if testing.Short() {
 		f.Rounds = 1
 	}

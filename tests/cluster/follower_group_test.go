@@ -11,25 +11,27 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // offloading has a leader keep little in memory and count as busy at once.
-var offloading = with(map[string]any{
-	"lease_ms": 5000, "quorum_timeout_ms": 10_000, "tail_bytes": 1 << 20, "follower_offload_bytes": 1, "shards": 2,
-})
+var offloading = site.Config{
+	"tail_bytes": 1 << 20, "follower_offload_bytes": 1, "shards": 2,
+}
 
 // backlogMessages of backlogBytes each are more than a consumer prefetches.
 const backlogMessages, backlogBytes = 12_000, 2000
 
 // startWithBacklog returns a cluster whose topic "t" has a backlog that the leader has on disk only, for the most part.
 func startWithBacklog(t *testing.T) (r *rig, c *client.Client, leader int) {
-	r = start(t, harness.ClusterOptions{Config: offloading})
+	r = start(t, offloading)
 	c = r.client()
 	r.declare(c, "t")
 	r.publish(c, "t", "m", backlogMessages, backlogBytes)
 	r.awaitStored("t", backlogMessages)
-	leader = r.leader()
+	leader = r.Leader()
 	r.awaitRoute(leader, "/metrics", 200, `mortarmq_shard_pending_bytes{shard="1"} 0`)
 	return r, c, leader
 }
@@ -51,8 +53,10 @@ func acknowledge(t *testing.T, k *client.Consumer, first, last uint64) {
 		if m.Sequence != want || m.Attempt != 1 || !strings.HasPrefix(string(m.Value[:10]), fmt.Sprintf("m-%d", want-1)) {
 			t.Fatalf("got sequence %d, attempt %d, value %.10q in place of sequence %d", m.Sequence, m.Attempt, m.Value, want)
 		}
-		if err := m.Ack(); err != nil {
-			t.Fatal(err)
+		if want == last && !k.Detached() {
+			harness.Check(t, m.AckSync(site.Context(t))) // Close gives outstanding ACKs only 2 s
+		} else {
+			harness.Check(t, m.Ack())
 		}
 	}
 }
@@ -88,8 +92,8 @@ func TestBacklog_MovesToAFollowerByItself(t *testing.T) {
 				acknowledge(t, k, 1, backlogMessages)
 				r.do("leave", k.Close)
 			})
-			drained := nothingLeftOf(t.Context(), r.Cluster, "t", group, leader)
-			r.do("all acknowledged", func(ctx context.Context) error { return until(ctx, drained) })
+			drained := nothingLeftOf(t.Context(), r.Nodes, "t", group, leader)
+			await.True(t, "everything is acknowledged", drained)
 			return moved >= backlogMessages/2
 		})
 	}
@@ -104,6 +108,7 @@ func TestBacklog_MovesToAFollowerByItself(t *testing.T) {
 }
 
 func TestBacklog_ReturnsToTheLeaderWhenItsFollowerFails(t *testing.T) {
+	t.Parallel()
 	for name, signal := range map[string]syscall.Signal{"dies": syscall.SIGKILL, "hangs": syscall.SIGSTOP} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -123,13 +128,13 @@ func TestBacklog_ReturnsToTheLeaderWhenItsFollowerFails(t *testing.T) {
 				used = other
 			}
 			if signal == syscall.SIGKILL {
-				r.Node(used).Kill()
+				r.Kill(used)
 			} else if err := r.Node(used).Signal(signal); err != nil {
 				t.Fatal(err)
 			}
 			acknowledge(t, k, 2001, backlogMessages)
 			r.do("leave", k.Close)
-			r.Node(used).Kill()
+			r.Kill(used)
 		})
 	}
 }
@@ -165,11 +170,12 @@ func TestBacklog_FromAFollowerHoldsDelayedMessagesBack(t *testing.T) {
 }
 
 func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
+	t.Parallel()
 	for _, last := range []string{"a follower", "the leader"} {
 		t.Run(last, func(t *testing.T) {
 			t.Parallel()
 			const acked, messages = 10, 100
-			r := start(t, harness.ClusterOptions{Config: with(map[string]any{"quorum_timeout_ms": 500})})
+			r := start(t, shortLease(site.Config{"quorum_timeout_ms": 500}))
 			c := r.client()
 			r.declare(c, "t")
 			r.publish(c, "t", "m", messages, 100)
@@ -187,7 +193,7 @@ func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
 			r.publish(c, "t", "marker", 1, 100) // every node that has it has the ACKs
 			r.awaitStored("t", messages+3)
 			left := r.leaveOne(last == "the leader")
-			r.do("detach", func(ctx context.Context) error { return until(ctx, k.Detached) })
+			await.True(t, "the consumer is detached", k.Detached)
 
 			// The member goes on after its last ACK, and a new consumer starts at the same place.
 			var assigned atomic.Int32
@@ -218,7 +224,7 @@ func TestTwoNodesGone_ConsumersThatOptInContinueFromTheThird(t *testing.T) {
 			}
 
 			// Nothing was recorded, so the next leader delivers it all again.
-			r.launch(others(left)[0])
+			r.Launch(others(left)[0])
 			for again := map[uint64]bool{}; len(again) < messages-acked+2; {
 				m := receive(t, k)
 				if m.Sequence <= acked || m.Sequence == messages+1 {

@@ -11,18 +11,15 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // dialWith returns a client of some nodes.
-func (r *rig) dialWith(addrs string, opts ...client.Option) (c *client.Client) {
+func (r *rig) dialWith(addrs string, opts ...client.Option) *client.Client {
 	r.t.Helper()
-	r.do("connect", func(ctx context.Context) (err error) {
-		c, err = client.Dial(ctx, addrs, append(opts, client.WithBackoff(100*time.Millisecond, time.Second))...)
-		return err
-	})
-	r.t.Cleanup(func() { c.Close() })
-	return c
+	return site.Dial(r.t, addrs, append(opts, client.WithBackoff(100*time.Millisecond, time.Second))...)
 }
 
 // replicaMetric sums a metric mortarmq_replica_* without labels over some nodes.
@@ -46,8 +43,9 @@ func (r *rig) replicaMetric(name string, nodes ...int) (sum float64) {
 func (r *rig) awaitStored(topic string, n uint64) {
 	r.t.Helper()
 	for i := range harness.ClusterSize {
-		r.do("replicate", func(ctx context.Context) error {
-			return until(ctx, func() bool { got, _ := r.Node(i).Stored(topic); return got == n })
+		await.Equal(r.t, fmt.Sprintf("node %d has all messages", i), n, func() uint64 {
+			got, _ := r.Node(i).Stored(topic)
+			return got
 		})
 	}
 }
@@ -80,11 +78,12 @@ func (r *rig) expect(rd *client.Reader, prefix string, n int) {
 
 func TestReader_PrefersAFollowerAndFallsBackToTheLeader(t *testing.T) {
 	t.Parallel()
-	r := start(t, harness.ClusterOptions{Config: patient})
-	c, leader := r.client(), r.leader()
+	r := start(t, nil)
+	c, leader := r.client(), r.Leader()
 	r.declare(c, "t")
 	r.publish(c, "t", "old", 100, 100)
-	rd := r.openReader(r.dialWith(r.ClientAddr(leader), client.WithReadPreference(client.ReadFollower)), client.ReaderOptions{})
+	rd := r.openReader(r.dialWith(r.Nodes[leader].ClientAddr, client.WithReadPreference(client.ReadFollower)),
+		client.ReaderOptions{})
 	if got := rd.Ranges()[0].Last; got != 100 || rd.Stale() {
 		t.Errorf("the reader sees %d of 100 acknowledged messages, stale %v", got, rd.Stale())
 	}
@@ -98,16 +97,17 @@ func TestReader_PrefersAFollowerAndFallsBackToTheLeader(t *testing.T) {
 	if sent := r.replicaMetric("read_bytes_total", used); sent < 200*100 {
 		t.Fatalf("the follower sent %v bytes", sent)
 	}
-	r.Node(used).Kill()
+	r.Kill(used)
 	r.publish(c, "t", "later", 100, 100)
 	r.expect(rd, "later", 100)
 }
 
 func TestReader_GoesOnFromTheLastNodeAndReturnsToALeader(t *testing.T) {
+	t.Parallel()
 	for _, last := range []string{"a follower", "a restarted follower", "the leader"} {
 		t.Run(last, func(t *testing.T) {
 			t.Parallel()
-			r := start(t, harness.ClusterOptions{Config: small})
+			r := start(t, shortLease(nil))
 			c := r.client()
 			r.declare(c, "t")
 			r.publish(c, "t", "m", 3000, 1000) // more than a reader reads ahead
@@ -115,9 +115,11 @@ func TestReader_GoesOnFromTheLastNodeAndReturnsToALeader(t *testing.T) {
 			running := r.openReader(c, client.ReaderOptions{})
 			left := r.leaveOne(last == "the leader")
 			if last == "a restarted follower" {
-				r.stop(left)
-				r.launch(left)
-				r.await(left, "open", func(_ bool, state string) bool { return strings.Contains(state, "no leader is known") })
+				r.Stop(left)
+				r.Launch(left)
+				r.Await(left, "open", func(_ bool, state string) bool {
+					return strings.Contains(state, "no leader is known")
+				})
 			}
 			r.expect(running, "m", 3000)
 
@@ -132,7 +134,7 @@ func TestReader_GoesOnFromTheLastNodeAndReturnsToALeader(t *testing.T) {
 				t.Errorf("a node without a leader cannot know that a topic does not exist: %v", err)
 			}
 
-			r.launch(others(left)[0])
+			r.Launch(others(left)[0])
 			r.publish(c, "t", "resumed", 10, 100)
 			r.expect(running, "resumed", 10)
 		})
@@ -145,9 +147,9 @@ func (r *rig) leaveOne(theLeader bool) int {
 	if theLeader {
 		return r.alone()
 	}
-	left := others(r.leader())[0]
+	left := others(r.Leader())[0]
 	for _, i := range others(left) {
-		r.Node(i).Kill()
+		r.Kill(i)
 	}
 	return left
 }

@@ -14,7 +14,7 @@ func (r *rig) commitKafkaOffset(topic string) {
 		Topic: topic, Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1),
 	}}}
 	r.do("commit a Kafka offset", func(ctx context.Context) error {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.Node(r.leader()).KafkaAddr)
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.Node(r.Leader()).KafkaAddr)
 		if err != nil {
 			return err
 		}

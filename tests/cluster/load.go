@@ -10,12 +10,11 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 )
 
 const (
-	// patience bounds every wait for a condition.
-	patience = time.Minute
 	// maxViolations is how many broken promises are reported.
 	maxViolations = 20
 	// handlers is how many messages a member has at work, each until its ACK is answered.
@@ -62,13 +61,14 @@ type Load struct {
 	producers []*client.Producer
 	consumers []*client.Consumer
 
-	stop     chan struct{}
-	sending  sync.WaitGroup
-	running  sync.WaitGroup
-	stopRun  context.CancelFunc
-	ending   atomic.Bool
-	revoked  atomic.Int64 // calls of OnRevoke before the load's end
-	answered atomic.Int64
+	stop      chan struct{}
+	sending   sync.WaitGroup
+	running   sync.WaitGroup
+	stopRun   context.CancelFunc
+	ending    atomic.Bool
+	ackFailed atomic.Bool
+	revoked   atomic.Int64 // calls of OnRevoke before the load's end
+	answered  atomic.Int64
 
 	mu         sync.Mutex
 	stored     map[place]string // by the answers to publishes
@@ -81,7 +81,7 @@ type Load struct {
 
 // StartLoad creates the topic, lets the members join and begins to publish.
 func StartLoad(ctx context.Context, o LoadOptions) (*Load, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	l := &Load{opts: o, stop: make(chan struct{}), stored: map[place]string{}, acked: map[place]bool{}}
 	var err error
@@ -208,6 +208,9 @@ func (l *Load) handle(ctx context.Context, m *client.Message) error {
 	l.mu.Unlock()
 	// Without an answer the message may come again, or not: the broker knows which.
 	done := m.AckSync(ctx) == nil
+	if !done {
+		l.ackFailed.Store(true)
+	}
 	l.mu.Lock()
 	l.acked[at] = done || l.acked[at]
 	l.mu.Unlock()
@@ -250,19 +253,12 @@ func (l *Load) Epoch(beyond uint64) (resumed <-chan struct{}, at func() time.Tim
 }
 
 func (l *Load) await(ctx context.Context, what string, done func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	for !done() {
-		if err := l.Err(); err != nil {
-			return err
+	return await.Poll(ctx, what, func() error {
+		if done() || l.Err() != nil {
+			return await.Permanent(l.Err())
 		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waiting until %s: %w", what, ctx.Err())
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
-	return l.Err()
+		return fmt.Errorf("%d publishes are answered", l.Answered())
+	})
 }
 
 // Finish stops publishing, waits until everything is answered, delivered and, by the broker's own account (nothing left for the
@@ -270,7 +266,7 @@ func (l *Load) await(ctx context.Context, what string, done func() bool) error {
 func (l *Load) Finish(ctx context.Context, nothingLeft func() bool) error {
 	close(l.stop)
 	l.sending.Wait()
-	bounded, cancel := context.WithTimeout(ctx, patience)
+	bounded, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	var errs []error
 	for _, p := range l.producers {
@@ -300,14 +296,18 @@ func (l *Load) Finish(ctx context.Context, nothingLeft func() bool) error {
 
 // end closes everything.
 func (l *Load) end(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	l.ending.Store(true)
 	l.stopRun()
 	l.running.Wait()
 	var errs []error
 	for _, k := range l.consumers {
-		errs = append(errs, k.Close(ctx))
+		// Close looks up the fate of ACKs whose responses a failover lost, but gives up after half a second. Finish has
+		// already checked with the broker that every message is acknowledged.
+		if err := k.Close(ctx); !errors.Is(err, client.ErrConnectionLost) || !l.ackFailed.Load() {
+			errs = append(errs, err)
+		}
 	}
 	return errors.Join(append(errs, l.client.Close(), l.Err())...)
 }
@@ -350,7 +350,7 @@ func (l *Load) readAll(ctx context.Context) (map[place]string, error) {
 
 // ReadAll reads a topic from its beginning with a group of its own: n messages, and those that come along behind them.
 func ReadAll(ctx context.Context, c *client.Client, topic string, n int) (map[place]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, await.Limit)
 	defer cancel()
 	name := fmt.Sprintf("audit-%d", audits.Add(1))
 	k, err := c.NewConsumer(ctx, topic, name, client.ConsumerOptions{Start: protocol.StartEarliest, CreditCount: 8192, CreditBytes: 16 << 20})
@@ -359,6 +359,7 @@ func ReadAll(ctx context.Context, c *client.Client, topic string, n int) (map[pl
 	}
 	found := map[place]string{}
 	messages := k.Messages()
+	var last *client.Message // not acknowledged yet
 	for done := false; !done; {
 		var quiet <-chan time.Time
 		if len(found) >= n {
@@ -374,12 +375,18 @@ func ReadAll(ctx context.Context, c *client.Client, topic string, n int) (map[pl
 				return nil, fmt.Errorf("%v was %.20s and is %.20s now", at, was, m.Value)
 			}
 			found[at] = string(m.Value)
-			_ = m.Ack() // where that fails the message comes again, which is no matter here
+			if last != nil {
+				_ = last.Ack() // where that fails the message comes again, which is no matter here
+			}
+			last = m
 		case <-quiet:
 			done = true
 		case <-ctx.Done():
 			return nil, errors.Join(fmt.Errorf("%d of %d messages of %q came: %w", len(found), n, topic, ctx.Err()), k.Close(context.WithoutCancel(ctx)))
 		}
+	}
+	if last != nil {
+		_ = last.AckSync(ctx) // Close gives outstanding ACKs only 2 s, and reports those that failed
 	}
 	return found, k.Close(ctx)
 }

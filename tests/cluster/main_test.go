@@ -3,58 +3,58 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
-// mortard is the binary, built once.
-var mortard string
+func TestMain(m *testing.M) { site.Main(m) }
 
-func TestMain(m *testing.M) {
-	harness.Main(m, harness.Programs{Mortard: &mortard, Race: harness.Race})
-}
-
-// small keeps three brokers from filling a small machine.
-var small = map[string]any{"journal_file_bytes": 4 << 20}
-
-// patient is small where the leader changes only when the test has it do so, however busy the machine is.
-var patient = with(map[string]any{"lease_ms": 5000, "quorum_timeout_ms": 10_000})
-
-// with returns small with further settings.
-func with(more map[string]any) map[string]any {
-	config := map[string]any{}
-	for _, m := range []map[string]any{small, more} {
-		for k, v := range m {
-			config[k] = v
-		}
-	}
+// shortLease restores the broker's default lease and quorum timeout, for tests that wait for them to run out.
+func shortLease(more site.Config) site.Config {
+	config := site.Config{"lease_ms": nil, "quorum_timeout_ms": nil}
+	maps.Copy(config, more)
 	return config
 }
 
-// rig is a running cluster with what tests ask of it.
+// rig adds the steps that these tests share to a cluster.
 type rig struct {
-	*harness.Cluster
+	*site.Fixture
 	t *testing.T
 }
 
-func start(t *testing.T, o harness.ClusterOptions) *rig {
+func prepare(t *testing.T, o site.Options) *rig {
 	t.Helper()
-	o.Binary, o.Dir = mortard, t.TempDir()
-	c, err := harness.NewCluster(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.EndScenario(t) })
-	r := &rig{c, t}
-	r.do("start", c.Start)
+	o.Nodes = harness.ClusterSize
+	return &rig{site.Prepare(t, o), t}
+}
+
+func start(t *testing.T, config site.Config) *rig {
+	t.Helper()
+	r := prepare(t, site.Options{Config: config})
+	r.Start()
 	return r
+}
+
+// script writes a shell script and returns its path.
+func script(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "mortard")
+	// A concurrent fork would keep the file open for writing, and running it would fail with ETXTBSY.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	harness.Check(t, os.WriteFile(path, []byte("#!/bin/sh\n"+text+"\n"), 0o700))
+	return path
 }
 
 // do fails the test where f does not succeed in time.
@@ -65,55 +65,15 @@ func (r *rig) do(what string, f func(ctx context.Context) error) {
 	}
 }
 
-// leader returns who leads, among these nodes or all.
-func (r *rig) leader(nodes ...int) (id int) {
-	r.t.Helper()
-	r.do("leader", func(ctx context.Context) (err error) {
-		id, err = r.Leader(ctx, nodes...)
-		return err
-	})
-	return id
-}
-
 // others returns the nodes that are not this one.
 func others(node int) []int {
 	return []int{(node + 1) % harness.ClusterSize, (node + 2) % harness.ClusterSize}
 }
 
-func (r *rig) await(i int, what string, wanted func(ok bool, state string) bool) {
-	r.t.Helper()
-	r.do(fmt.Sprintf("node %d", i), func(ctx context.Context) error { return r.Await(ctx, i, what, wanted) })
-}
-
-func (r *rig) launch(i int) {
-	r.t.Helper()
-	if err := r.Launch(i); err != nil {
-		r.t.Fatal(err)
-	}
-}
-
-func (r *rig) healthy(nodes ...int) {
-	r.t.Helper()
-	r.do("healthy", func(ctx context.Context) error { return r.AwaitHealthy(ctx, nodes...) })
-}
-
-func (r *rig) stop(i int) {
-	r.t.Helper()
-	if err := r.Node(i).Stop(harness.DefaultStopTimeout); err != nil {
-		r.t.Fatal(err)
-	}
-}
-
 // client returns a client of all nodes.
 func (r *rig) client() *client.Client {
 	r.t.Helper()
-	var c *client.Client
-	r.do("connect", func(ctx context.Context) (err error) {
-		c, err = client.Dial(ctx, r.Addrs(), client.WithBackoff(100*time.Millisecond, time.Second))
-		return err
-	})
-	r.t.Cleanup(func() { c.Close() })
-	return c
+	return r.dialWith(r.Addrs())
 }
 
 // declare creates a topic of one partition and returns its id.
@@ -156,7 +116,7 @@ func (r *rig) publish(c *client.Client, topic, prefix string, n, bytes int) {
 // conn returns a raw connection to a node.
 func (r *rig) conn(i int) *harness.Conn {
 	r.t.Helper()
-	c, err := harness.Dial(r.ClientAddr(i), "")
+	c, err := harness.Dial(r.Nodes[i].ClientAddr, "")
 	if err != nil {
 		r.t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -113,7 +114,7 @@ func (n *Network) accept(d *door) {
 			n.mu.Lock()
 			target := d.target
 			n.mu.Unlock()
-			out, err := (&net.Dialer{Timeout: patience}).Dial("tcp", target)
+			out, err := (&net.Dialer{Timeout: await.Limit}).Dial("tcp", target)
 			if err != nil {
 				return
 			}

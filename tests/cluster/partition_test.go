@@ -11,16 +11,18 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // connect starts a cluster whose nodes reach each other through a Network.
-func connect(t *testing.T, config map[string]any) (*rig, *Network) {
+func connect(t *testing.T, o site.Options) (*rig, *Network) {
 	t.Helper()
 	n := NewNetwork()
 	t.Cleanup(func() {
@@ -28,10 +30,14 @@ func connect(t *testing.T, config map[string]any) (*rig, *Network) {
 			t.Error(err)
 		}
 	})
-	return start(t, harness.ClusterOptions{Config: config, Via: n.Via}), n
+	o.Via = n.Via
+	r := prepare(t, o)
+	r.Start()
+	return r, n
 }
 
 func TestPartition_OldLeaderAcknowledgesNothingBeyondItsLease(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		cut  func(n *Network, leader int, cut bool)
@@ -49,11 +55,12 @@ func TestPartition_OldLeaderAcknowledgesNothingBeyondItsLease(t *testing.T) {
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r, n := connect(t, with(map[string]any{"quorum_timeout_ms": 500}))
+			t.Parallel()
+			r, n := connect(t, site.Options{Config: shortLease(site.Config{"quorum_timeout_ms": 500})})
 			c := r.client()
 			topic := r.declare(c, "t")
 			r.publish(c, "t", "before", 50, 100)
-			old := r.leader()
+			old := r.Leader()
 			conn := r.conn(old)
 			tt.cut(n, old, true)
 			r.deposed(old, conn, topic, func() { tt.cut(n, old, false) })
@@ -74,7 +81,7 @@ func TestPartition_OldLeaderAcknowledgesNothingBeyondItsLease(t *testing.T) {
 // mended, and waits until old follows.
 func (r *rig) deposed(old int, conn *harness.Conn, topic uint16, mend func()) {
 	r.t.Helper()
-	r.leader(others(old)...)
+	r.Leader(others(old)...)
 	for range 3 {
 		code, err := answer(conn, topic, "late")
 		if err != nil {
@@ -88,45 +95,58 @@ func (r *rig) deposed(old int, conn *harness.Conn, topic uint16, mend func()) {
 		}
 	}
 	mend()
-	r.await(old, "following", func(ok bool, state string) bool { return harness.Follows(ok, state) || harness.Leads(ok, state) })
-	r.healthy()
+	r.Await(old, "following", func(ok bool, state string) bool {
+		return harness.Follows(ok, state) || harness.Leads(ok, state)
+	})
+	r.AwaitHealthy()
 }
 
 // A follower that takes a while costs nothing but its own lag: the other one carries the quorum.
 func TestSlowFollower_TheOthersCarryTheQuorum(t *testing.T) {
-	r, n := connect(t, patient)
+	t.Parallel()
+	r, n := connect(t, site.Options{})
 	c := r.client()
 	r.declare(c, "t")
-	leader := r.leader()
+	leader := r.Leader()
 	slow := others(leader)[0]
 	const delay = 300 * time.Millisecond // each way
 	n.Delay(leader, slow, delay)
 	n.Delay(slow, leader, delay)
 	r.publish(c, "t", "m", 200, 1000)
+	disconnects := func() int {
+		log, err := os.ReadFile(r.Nodes[leader].DataDir + ".log")
+		harness.Check(t, err)
+		return strings.Count(string(log), "event=peer.disconnected")
+	}
 	const alone = 20
 	r.do("publish one at a time", func(ctx context.Context) error {
 		p, err := c.NewProducer(ctx, "t", client.ProducerOptions{})
 		if err != nil {
 			return err
 		}
+		// The slow follower's responses are held back during each publish. A leader that waits for them can acknowledge
+		// only after it has dropped the connection.
 		late := 0
-		for range alone {
-			sent := time.Now()
-			if _, err := p.Send(ctx, client.Record{Value: []byte("alone")}); err != nil {
+		for i := range uint64(alone) {
+			r.awaitStored("t", 200+i) // the follower is connected
+			before := disconnects()
+			n.Lose(slow, leader, true)
+			_, err := p.Send(ctx, client.Record{Value: []byte("alone")})
+			if n.Lose(slow, leader, false); err != nil {
 				return err
 			}
-			if time.Since(sent) >= 2*delay {
+			if disconnects() > before {
 				late++ // a busy machine may be the reason, but not each time
 			}
 		}
 		if late > alone/2 {
-			t.Errorf("%d of %d publishes took as long as the way to the slow follower and back: they wait for it", late, alone)
+			t.Errorf("%d of %d publishes waited until the leader dropped a follower", late, alone)
 		}
 		return p.Close(ctx)
 	})
 	n.Delay(leader, slow, 0)
 	n.Delay(slow, leader, 0)
-	r.healthy()
+	r.AwaitHealthy()
 	r.do("read", func(ctx context.Context) error {
 		found, err := ReadAll(ctx, c, "t", 200+alone)
 		if len(found) != 200+alone {
@@ -144,12 +164,16 @@ type namespaces struct {
 	subnet string
 }
 
-func newNamespaces(t *testing.T) (*namespaces, harness.ClusterOptions) {
+// networks numbers the bridges of this process, so that parallel tests get different names and subnets.
+var networks atomic.Int32
+
+func startInNamespaces(t *testing.T) (*rig, *namespaces) {
 	t.Helper()
 	if _, err := exec.LookPath("ip"); err != nil {
 		t.Skip("there is no ip command: partitions in TestPartition go through a proxy and need none")
 	}
-	n := &namespaces{t: t, prefix: "mq" + strconv.Itoa(os.Getpid()) + "n", subnet: fmt.Sprintf("10.%d.%d.", 64+os.Getpid()%128, os.Getpid()/128%256)}
+	id := os.Getpid()*4 + int(networks.Add(1))%4
+	n := &namespaces{t: t, prefix: fmt.Sprintf("mq%dn", id), subnet: fmt.Sprintf("10.%d.%d.", 64+id%128, id/128%256)}
 	bridge := n.prefix + "b"
 	t.Cleanup(func() {
 		_ = n.ip("link", "del", bridge) // those that were made
@@ -158,35 +182,36 @@ func newNamespaces(t *testing.T) (*namespaces, harness.ClusterOptions) {
 			_ = n.ip("netns", "del", n.name(i))
 		}
 	})
-	var o harness.ClusterOptions
 	steps := [][]string{{"link", "add", bridge, "type", "bridge"}, {"addr", "add", n.subnet + "1/24", "dev", bridge}, {"link", "set", bridge, "up"}}
 	for i := range harness.ClusterSize {
 		veth, ns := n.name(i)+"v", n.name(i)
 		steps = append(steps, []string{"netns", "add", ns}, []string{"link", "add", veth, "type", "veth", "peer", "name", "eth0", "netns", ns},
 			[]string{"link", "set", veth, "master", bridge, "up"}, []string{"-n", ns, "addr", "add", n.host(i) + "/24", "dev", "eth0"},
 			[]string{"-n", ns, "link", "set", "eth0", "up"}, []string{"-n", ns, "link", "set", "lo", "up"})
-		o.Hosts = append(o.Hosts, n.host(i))
 	}
 	for _, step := range steps {
 		if err := n.ip(step...); err != nil {
 			t.Skipf("network namespaces are not permitted here (%v): partitions in TestPartition go through a proxy and need none", err)
 		}
 	}
-	dir := t.TempDir()
-	secret := filepath.Join(dir, "secret")
+	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("of a test, nobody else's"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	digest := sha256.Sum256([]byte(token))
-	o.Config = with(map[string]any{"peer_secret_file": secret, "auth_token_digests": []string{hex.EncodeToString(digest[:])}, "quorum_timeout_ms": 500})
-	for i := range harness.ClusterSize {
-		wrapper := filepath.Join(dir, "mortard-"+strconv.Itoa(i))
-		if err := os.WriteFile(wrapper, fmt.Appendf(nil, "#!/bin/sh\nexec ip netns exec %s %s \"$@\"\n", n.name(i), mortard), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		o.Binaries = append(o.Binaries, wrapper)
+	r := prepare(t, site.Options{Config: shortLease(site.Config{
+		"peer_secret_file": secret, "auth_token_digests": []string{hex.EncodeToString(digest[:])},
+		"quorum_timeout_ms": 500,
+	})})
+	for i, node := range r.Nodes {
+		node.Binary = script(t, fmt.Sprintf(`exec ip netns exec %s '%s' "$@"`, n.name(i), node.Binary))
+		node.ClientAddr, node.PeerAddr, node.AdminAddr = n.host(i)+":7188", n.host(i)+":7189", n.host(i)+":7190"
 	}
-	return n, o
+	for i := range r.Nodes {
+		r.Join(i, nil)
+	}
+	r.Start()
+	return r, n
 }
 
 // token is what clients of nodes in namespaces need: their addresses are no loopback ones.
@@ -217,11 +242,13 @@ func (n *namespaces) lose(from, to int, lost bool) {
 
 // The kernel drops what the leader sends, and what the leader hears arrives: a one-way partition of real packets.
 func TestPartition_OneWayInTheKernelEndsTheLeadership(t *testing.T) {
+	t.Parallel()
 	cutInTheKernel(t, func(n *namespaces, leader, other int, cut bool) { n.lose(leader, other, cut) })
 }
 
 // The kernel drops what the leader and the others send to each other.
 func TestPartition_BothWaysInTheKernelEndsTheLeadership(t *testing.T) {
+	t.Parallel()
 	cutInTheKernel(t, func(n *namespaces, leader, other int, cut bool) {
 		n.lose(leader, other, cut)
 		n.lose(other, leader, cut)
@@ -231,10 +258,9 @@ func TestPartition_BothWaysInTheKernelEndsTheLeadership(t *testing.T) {
 // cutInTheKernel calls lose for the leader and each of the others, to cut them off and to end that.
 func cutInTheKernel(t *testing.T, lose func(n *namespaces, leader, other int, cut bool)) {
 	t.Helper()
-	n, o := newNamespaces(t)
-	r := start(t, o)
-	old := r.leader()
-	conn, err := harness.Dial(r.ClientAddr(old), token)
+	r, n := startInNamespaces(t)
+	old := r.Leader()
+	conn, err := harness.Dial(r.Nodes[old].ClientAddr, token)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // quorumState returns the metric mortarmq_quorum_state, as text; empty where it is not to be had.
@@ -33,12 +35,12 @@ func quorumState(d *harness.Daemon) string {
 func (r *rig) alone() int {
 	r.t.Helper()
 	for {
-		leader := r.leader()
+		leader := r.Leader()
 		for _, i := range others(leader) {
-			r.Node(i).Kill()
+			r.Kill(i)
 		}
 		alone := false
-		r.await(leader, "a leader without a majority, or none", func(ok bool, state string) bool {
+		r.Await(leader, "a leader without a majority, or none", func(ok bool, state string) bool {
 			alone = strings.Contains(state, "without a majority")
 			return alone || !ok && !strings.HasPrefix(state, "leader")
 		})
@@ -46,16 +48,17 @@ func (r *rig) alone() int {
 			return leader
 		}
 		for _, i := range others(leader) { // another one led by the time that it was killed
-			r.launch(i)
+			r.Launch(i)
 		}
-		r.healthy()
+		r.AwaitHealthy()
 	}
 }
 
 func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testing.T) {
-	r := start(t, harness.ClusterOptions{Config: with(map[string]any{
+	t.Parallel()
+	r := start(t, shortLease(site.Config{
 		"quorum_timeout_ms": 500, "follower_hard_gap_ms": 5000, "delivery_lease_ms": 120_000,
-	})})
+	}))
 	// A consumer goes on while a window of ACKs has been refused, so it can read nearly two windows.
 	const messages, window = 90, 64
 	c := r.client()
@@ -72,7 +75,7 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 
 	conn := r.conn(leader)
 	for _, want := range []protocol.ErrorCode{protocol.CodeReadOnlyDegraded, protocol.CodeInSyncReplicasNotEnough} {
-		r.await(leader, "refusing with "+want.Name(), func(ok bool, state string) bool {
+		r.Await(leader, "refusing with "+want.Name(), func(ok bool, state string) bool {
 			if ok {
 				t.Fatalf("the leader is alone and says %s", state)
 			}
@@ -109,8 +112,8 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 	}
 	before, again := epoch(leader), 0
 	back := others(leader)[0]
-	r.launch(back)
-	r.leader(leader, back)
+	r.Launch(back)
+	r.Leader(leader, back)
 	r.publish(c, "t", "resumed", 10, 100)
 	for resumed := 0; resumed < 10; {
 		m := receive(t, k)
@@ -123,12 +126,12 @@ func TestFollowersGone_WritesAreRefusedReadsGoOnAndOneIsEnoughToResume(t *testin
 			t.Error(err)
 		}
 	}
-	if now := epoch(r.leader(leader, back)); again > 0 && now == before {
+	if now := epoch(r.Leader(leader, back)); again > 0 && now == before {
 		t.Errorf("%d messages came again under the same leader", again)
 	}
-	drained := nothingLeftOf(t.Context(), r.Cluster, "t", "g", leader, back)
-	r.do("all acknowledged", func(ctx context.Context) error { return until(ctx, drained) })
-	if state := quorumState(r.Node(r.leader(leader, back))); state == "2" {
+	drained := nothingLeftOf(t.Context(), r.Nodes, "t", "g", leader, back)
+	await.True(t, "everything is acknowledged", drained)
+	if state := quorumState(r.Node(r.Leader(leader, back))); state == "2" {
 		t.Errorf("mortarmq_quorum_state is still %s", state)
 	}
 	r.do("leave", k.Close)
@@ -143,36 +146,25 @@ func receive(t *testing.T, k *client.Consumer) *client.Message {
 			t.Fatalf("the consumer ended: %v", k.Err())
 		}
 		return m
-	case <-time.After(patience):
+	case <-time.After(await.Limit):
 		t.Fatal("no message comes")
-	}
-	return nil
-}
-
-// until waits for a condition.
-func until(ctx context.Context, done func() bool) error {
-	for !done() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(10 * time.Millisecond):
-		}
 	}
 	return nil
 }
 
 // The leader is stopped for longer than its lease: what it finds in its sockets when it goes on is not acknowledged.
 func TestStoppedLeader_AcknowledgesNothingAndFollows(t *testing.T) {
-	r := start(t, harness.ClusterOptions{Config: small})
+	t.Parallel()
+	r := start(t, shortLease(nil))
 	c := r.client()
 	topic := r.declare(c, "t")
 	r.publish(c, "t", "before", 50, 100)
-	old := r.leader()
+	old := r.Leader()
 	conn := r.conn(old)
 	if err := r.Node(old).Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	r.leader(others(old)...)
+	r.Leader(others(old)...)
 	const late = 20
 	var frames []byte
 	for range late {
@@ -186,7 +178,7 @@ func TestStoppedLeader_AcknowledgesNothingAndFollows(t *testing.T) {
 	if err := r.Node(old).Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	if err := conn.Net().SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.Net().SetReadDeadline(time.Now().Add(await.Limit)); err != nil {
 		t.Fatal(err)
 	}
 	for range late {
@@ -198,7 +190,7 @@ func TestStoppedLeader_AcknowledgesNothingAndFollows(t *testing.T) {
 			t.Fatalf("the old leader has answered %v", f.Op)
 		}
 	}
-	r.await(old, "following", harness.Follows)
+	r.Await(old, "following", harness.Follows)
 	r.do("read", func(ctx context.Context) error {
 		found, err := ReadAll(ctx, c, "t", 100)
 		for at, value := range found {
@@ -216,12 +208,13 @@ func TestStoppedLeader_AcknowledgesNothingAndFollows(t *testing.T) {
 // A follower that was suspended for longer than connections last is healthy when it has what was published meanwhile, not before:
 // whoever restarts the nodes one by one takes the next one down then.
 func TestSuspendedFollower_IsHealthyWhenItHasEverything(t *testing.T) {
+	t.Parallel()
 	// Of 16 MiB in which it takes no part, a leader with little memory keeps less.
-	r := start(t, harness.ClusterOptions{Config: with(map[string]any{"memory_bytes": 96 << 20})})
+	r := start(t, shortLease(site.Config{"memory_bytes": 96 << 20}))
 	c := r.client()
 	r.declare(c, "t")
 	r.publish(c, "t", "before", 50, 100)
-	away := r.Node(others(r.leader())[0])
+	away := r.Node(others(r.Leader())[0])
 	if err := away.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
@@ -244,48 +237,26 @@ func TestSuspendedFollower_IsHealthyWhenItHasEverything(t *testing.T) {
 	})
 }
 
-// defaultLease is that of brokers whose configuration has none.
-const defaultLease = time.Second
-
-// takeOver has leaders stop, one after the other, until node i leads.
-func (r *rig) takeOver(i int) {
-	r.t.Helper()
-	for {
-		leader := r.leader()
-		if leader == i {
-			return
-		}
-		// A node that has just started helps nobody to leadership before the lease has run out that it may have granted before,
-		// and is itself the first afterwards.
-		time.Sleep(defaultLease + 200*time.Millisecond)
-		r.stop(leader)
-		r.leader(others(leader)...)
-		r.launch(leader)
-		r.healthy()
-	}
-}
-
 // A follower that was away while more was written than leaders keep in memory gets it in bulk, counts again, and can lead.
 func TestFarBehind_CatchesUpInBulkAndCanLead(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("writes 96 MiB to three disks")
 	}
-	r := start(t, harness.ClusterOptions{Config: map[string]any{"journal_file_bytes": 16 << 20}})
+	r := start(t, site.Config{"journal_file_bytes": 16 << 20})
 	c := r.client()
 	r.declare(c, "t")
 	r.publish(c, "t", "before", 10, 100)
-	away := others(r.leader())[0]
-	r.stop(away)
+	away := others(r.Leader())[0]
+	r.Stop(away)
 	const messages, bytes = 1536, 64 << 10
 	r.publish(c, "t", "missed", messages, bytes)
-	r.launch(away)
+	r.Launch(away)
 	// It counts with what it has until it must give some of that up.
-	r.do("a catch-up in bulk", func(ctx context.Context) error {
-		return until(ctx, func() bool { return bulkBytes(t, r.Node(away)) > 1<<20 })
-	})
-	r.await(away, "following", harness.Follows)
+	await.True(t, "the node catches up in bulk", func() bool { return bulkBytes(t, r.Node(away)) > 1<<20 })
+	r.Await(away, "following", harness.Follows)
 	r.publish(c, "t", "after", 10, 100)
-	r.takeOver(away)
+	r.transfer(c, away)
 	r.do("read", func(ctx context.Context) error {
 		found, err := ReadAll(ctx, c, "t", messages+20)
 		if len(found) != messages+20 {
@@ -312,18 +283,19 @@ func bulkBytes(t *testing.T, d *harness.Daemon) (n float64) {
 
 // A node whose data is gone comes back under its old node_id as a learner, which counts for nothing until it has everything.
 func TestWipedNode_LearnsAndThenCounts(t *testing.T) {
-	r := start(t, harness.ClusterOptions{Config: small})
+	t.Parallel()
+	r := start(t, nil)
 	c := r.client()
 	r.declare(c, "t")
 	r.publish(c, "t", "before", 400, 1000)
-	leader := r.leader()
+	leader := r.Leader()
 	wiped, other := others(leader)[0], others(leader)[1]
-	r.Node(wiped).Kill()
-	if err := os.RemoveAll(r.DataDir(wiped)); err != nil {
+	r.Kill(wiped)
+	if err := os.RemoveAll(r.Nodes[wiped].DataDir); err != nil {
 		t.Fatal(err)
 	}
-	r.launch(wiped)
-	r.await(wiped, "following", func(ok bool, state string) bool {
+	r.Launch(wiped)
+	r.Await(wiped, "following", func(ok bool, state string) bool {
 		if ok && !harness.Follows(ok, state) && !harness.Leads(ok, state) {
 			t.Errorf("a node without its data is healthy and says %s", state)
 		}
@@ -333,10 +305,10 @@ func TestWipedNode_LearnsAndThenCounts(t *testing.T) {
 		t.Errorf("nothing in its log says that it counts again:\n%s", log)
 	}
 	// With one of those that had everything gone, it is half of the majority.
-	r.stop(other)
+	r.Stop(other)
 	r.publish(c, "t", "after", 100, 1000)
-	r.stop(r.leader(leader, wiped))
-	r.launch(other)
+	r.Stop(r.Leader(leader, wiped))
+	r.Launch(other)
 	r.publish(c, "t", "last", 10, 100)
 	r.do("read", func(ctx context.Context) error {
 		found, err := ReadAll(ctx, c, "t", 510)
@@ -350,22 +322,23 @@ func TestWipedNode_LearnsAndThenCounts(t *testing.T) {
 // A leader that is told to stop hands over at once. On a machine that is busy that may take as long as the lease now and then,
 // but not each time.
 func TestStoppingLeader_HandsOverBeforeItsLeaseEnds(t *testing.T) {
+	t.Parallel()
 	const lease, attempts = 5 * time.Second, 5
-	r := start(t, harness.ClusterOptions{Config: with(map[string]any{"lease_ms": lease.Milliseconds()})})
+	r := start(t, site.Config{"lease_ms": lease.Milliseconds()})
 	c := r.client()
 	r.declare(c, "t")
 	for n := 1; ; n++ {
 		r.publish(c, "t", "before", 20, 100)
-		old := r.leader()
+		old := r.Leader()
 		asked := time.Now() // the lease was renewed a moment ago
 		stopped := make(chan error, 1)
 		go func() { stopped <- r.Node(old).Stop(harness.DefaultStopTimeout) }()
-		r.leader(others(old)...) // the old one may be taking leave of its clients still
+		r.Leader(others(old)...) // the old one may be taking leave of its clients still
 		took := time.Since(asked)
 		if err := <-stopped; err != nil {
 			t.Fatal(err)
 		}
-		r.launch(old)
+		r.Launch(old)
 		t.Logf("the next leader serves after %v", took)
 		if took < lease-time.Second {
 			break
@@ -373,7 +346,7 @@ func TestStoppingLeader_HandsOverBeforeItsLeaseEnds(t *testing.T) {
 		if n == attempts {
 			t.Fatalf("a hand-over takes as long as the lease of %v, each of %d times", lease, attempts)
 		}
-		r.healthy()
+		r.AwaitHealthy()
 	}
 	r.publish(c, "t", "after", 20, 100)
 }

@@ -1,36 +1,34 @@
 package cluster
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // awaitRoute polls a route of a node's admin port until it answers with the status and a body that contains text, and returns that answer.
 func (r *rig) awaitRoute(node int, path string, status int, text string) (last string) {
 	r.t.Helper()
-	r.do(fmt.Sprintf("node %d: waiting for %s to answer %d %q", node, path, status, text), func(ctx context.Context) error {
-		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-			resp, err := (&http.Client{Timeout: patience}).Get("http://" + r.Node(node).AdminAddr + path)
-			if err != nil {
-				last = err.Error()
-				continue
-			}
-			body, _ := io.ReadAll(resp.Body)
-			resp.Body.Close()
-			last = resp.Status + "\n" + string(body)
-			if resp.StatusCode == status && strings.Contains(string(body), text) {
-				return nil
-			}
+	await.Until(r.t, fmt.Sprintf("%s of node %d answers %d %q", path, node, status, text), func() error {
+		resp, err := (&http.Client{Timeout: await.Limit}).Get("http://" + r.Node(node).AdminAddr + path)
+		if err != nil {
+			return err
 		}
-		return fmt.Errorf("the last answer was %s", last)
+		defer resp.Body.Close()
+		body, err := io.ReadAll(resp.Body)
+		last = resp.Status + "\n" + string(body)
+		if resp.StatusCode != status || !strings.Contains(string(body), text) {
+			return errors.New(last)
+		}
+		return err
 	})
 	return last
 }
@@ -38,7 +36,7 @@ func (r *rig) awaitRoute(node int, path string, status int, text string) (last s
 func TestReadiness_WaitsForTheLinkBetweenTheFollowers(t *testing.T) {
 	t.Parallel()
 	const probe = "/readyz?scope=node" // the readiness probe of deploy/kubernetes
-	r, network := connect(t, patient)
+	r, network := connect(t, site.Options{})
 	allReady := func() {
 		t.Helper()
 		for i := range harness.ClusterSize {
@@ -47,7 +45,7 @@ func TestReadiness_WaitsForTheLinkBetweenTheFollowers(t *testing.T) {
 		}
 	}
 	allReady()
-	leader := r.leader()
+	leader := r.Leader()
 	a, b := slices.Min(others(leader)), slices.Max(others(leader))
 	text := fmt.Sprintf("link between nodes %d and %d is down", a, b)
 	metric := fmt.Sprintf(`mortarmq_cluster_link_up{link="%d-%d"} `, a, b)
@@ -64,22 +62,22 @@ func TestReadiness_WaitsForTheLinkBetweenTheFollowers(t *testing.T) {
 	r.awaitRoute(b, probe, 503, text)
 
 	// With one node down the survivors stay in service, but no rollout may begin.
-	r.Node(b).Kill()
+	r.Kill(b)
 	for _, i := range []int{leader, a} {
 		r.awaitRoute(i, "/readyz", 503, fmt.Sprintf("node %d is not connected", b))
 		r.awaitRoute(i, probe, 200, "")
 	}
 
 	// A restarted node holds the rollout until the link is back.
-	r.launch(b)
-	r.healthy(b)
+	r.Launch(b)
+	r.AwaitHealthy(b)
 	r.awaitRoute(b, probe, 503, text)
 	network.Lose(a, b, false)
 	network.Lose(b, a, false)
 	allReady()
 	r.awaitRoute(leader, "/metrics", 200, metric+"1")
 
-	r.stop(leader)
+	r.Stop(leader)
 	c := r.client()
 	r.declare(c, "t")
 	r.publish(c, "t", "after", 1, 100)

@@ -8,42 +8,32 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/protocol"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // resource returns an attribute of the log record in which a broker divides its resources.
 func resource(t *testing.T, d *harness.Daemon, name string) int {
 	t.Helper()
 	attribute := regexp.MustCompile(`event=broker\.resources.* ` + name + `=(\d+)`)
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if m := attribute.FindStringSubmatch(d.Log()); m != nil {
-			return int(number(t, m[1]))
-		}
-	}
-	t.Fatalf("the log does not report %s:\n%s", name, d.Log())
-	return 0
+	await.True(t, "the log reports "+name, func() bool { return attribute.MatchString(d.Log()) })
+	return int(number(t, attribute.FindStringSubmatch(d.Log())[1]))
 }
 
-func standalone(t *testing.T, binary, dir string, config map[string]any) *harness.Daemon {
-	t.Helper()
-	d, err := harness.Start(t.Context(), harness.Options{Binary: binary, DataDir: filepath.Join(dir, "data"), Config: config, Env: []string{"GOMAXPROCS="}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(d.Kill)
-	return d
-}
+// hostCores lets a broker choose GOMAXPROCS, whatever the test's environment says.
+var hostCores = []string{"GOMAXPROCS="}
 
 func TestResources_FollowTheShardsOnDisk(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	one := standalone(t, mortard, t.TempDir(), with(map[string]any{"shards": 1}))
-	standalone(t, mortard, dir, with(map[string]any{"shards": 4})).Kill()
-	four := standalone(t, mortard, dir, small)
+	one := site.Start(t, site.Options{Env: hostCores, Config: site.Config{"shards": 1}}).Broker()
+	s := site.Start(t, site.Options{Env: hostCores, Config: site.Config{"shards": 4}})
+	delete(s.Nodes[0].Config, "shards")
+	s.Restart()
+	four := s.Broker()
 	if got, want := resource(t, four, "gomaxprocs"), resource(t, one, "gomaxprocs")+9; got != want {
 		t.Errorf("GOMAXPROCS is %d, want %d: three more for each further shard", got, want)
 	}
@@ -54,30 +44,25 @@ func TestResources_FollowTheShardsOnDisk(t *testing.T) {
 
 func TestResources_ANewNodeFollowsTheShardsOfItsCluster(t *testing.T) {
 	t.Parallel()
-	config := with(map[string]any{"shards": 2})
-	r := start(t, harness.ClusterOptions{Config: config})
-	node := others(r.leader())[0]
+	r := start(t, site.Config{"shards": 2})
+	node := others(r.Leader())[0]
 	want := resource(t, r.Node(node), "gomaxprocs")
-	r.Node(node).Kill()
-	if err := os.RemoveAll(r.DataDir(node)); err != nil {
+	r.Kill(node)
+	if err := os.RemoveAll(r.Nodes[node].DataDir); err != nil {
 		t.Fatal(err)
 	}
-	config["shards"] = 0
-	r.launch(node)
+	r.Nodes[node].Config["shards"] = 0
+	r.Launch(node)
 	if shards, procs := resource(t, r.Node(node), "shards"), resource(t, r.Node(node), "gomaxprocs"); shards != 2 || procs != want {
 		t.Errorf("%d shards and GOMAXPROCS %d, want 2 and %d", shards, procs, want)
 	}
 }
 
 func TestResources_SegmentFilesLeaveClientsTheirDescriptors(t *testing.T) {
+	t.Parallel()
 	const limit, partitions = 384, 300
-	dir := t.TempDir()
-	limited := filepath.Join(dir, "mortard")
-	if err := os.WriteFile(limited, fmt.Appendf(nil, "#!/bin/sh\nulimit -n %d && exec '%s' \"$@\"\n", limit, mortard), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	t.Parallel() // not before: a concurrent fork would keep the script open for writing
-	d := standalone(t, limited, dir, with(map[string]any{"event_loops": 1}))
+	limited := script(t, fmt.Sprintf(`ulimit -n %d && exec '%s' "$@"`, limit, site.Mortard()))
+	d := site.Start(t, site.Options{Mortard: limited, Env: hostCores, Config: site.Config{"event_loops": 1}}).Broker()
 	allowed := resource(t, d, "max_connections")
 	r := &rig{t: t}
 	var topic uint16
@@ -101,13 +86,9 @@ func TestResources_SegmentFilesLeaveClientsTheirDescriptors(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.do("segment writeback", func(ctx context.Context) error {
-		for ; ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
-			if files, _ := filepath.Glob(filepath.Join(d.DataDir, "topics", "*", "*", "*.mqs")); len(files) >= partitions {
-				return nil
-			}
-		}
-		return ctx.Err()
+	await.Equal(t, "every partition has a segment", partitions, func() int {
+		files, _ := filepath.Glob(filepath.Join(d.DataDir, "topics", "*", "*", "*.mqs"))
+		return len(files)
 	})
 	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", d.PID()))
 	if err != nil || len(open)+allowed > limit {

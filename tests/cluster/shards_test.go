@@ -7,19 +7,23 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // GOMAXPROCS stands in for the hosts' cores. The small sizes keep memory and disk from limiting the default.
 func TestShards_ANewClusterFollowsTheCoresOfItsLowestNode(t *testing.T) {
 	t.Parallel()
 	cores := [harness.ClusterSize]int{8, 2, 12}
-	config := with(map[string]any{"shards": 0, "memory_bytes": 128 << 20, "journal_max_files": 4, "event_loops": 1})
-	r := start(t, harness.ClusterOptions{
-		Config: config, Env: func(node int) []string { return []string{fmt.Sprint("GOMAXPROCS=", cores[node])} },
-	})
+	r := prepare(t, site.Options{Config: site.Config{
+		"shards": 0, "memory_bytes": 128 << 20, "journal_max_files": 4, "event_loops": 1,
+	}})
+	for i, n := range r.Nodes {
+		n.Env = []string{fmt.Sprint("GOMAXPROCS=", cores[i])}
+	}
+	r.Start()
 	expectTwo := func(when string) {
 		t.Helper()
-		r.healthy()
+		r.AwaitHealthy()
 		for node := range cores {
 			if got := resource(t, r.Node(node), "shards"); got != 2 {
 				t.Fatalf("%s: node %d has %d shards, want 2", when, node, got)
@@ -32,20 +36,20 @@ func TestShards_ANewClusterFollowsTheCoresOfItsLowestNode(t *testing.T) {
 	r.declare(c, "t")
 	r.publish(c, "t", "before", 10, 100)
 
-	r.stop(0)
-	if err := os.RemoveAll(r.DataDir(0)); err != nil {
+	r.Stop(0)
+	if err := os.RemoveAll(r.Nodes[0].DataDir); err != nil {
 		t.Fatal(err)
 	}
-	cores[0] = 16
-	r.launch(0)
+	r.Nodes[0].Env = []string{"GOMAXPROCS=16"}
+	r.Launch(0)
 	expectTwo("after replacing the lowest node")
 	if conflict(0) || conflict(1) || conflict(2) {
 		t.Error("different hardware was reported as a conflict")
 	}
 
-	r.stop(1)
-	config["shards"] = 3
-	r.launch(1)
+	r.Stop(1)
+	r.Nodes[1].Config["shards"] = 3
+	r.Launch(1)
 	expectTwo("after a restart with another setting")
 	if !conflict(1) {
 		t.Errorf("the setting was ignored silently:\n%s", r.Node(1).Log())

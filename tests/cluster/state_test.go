@@ -2,11 +2,13 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
 )
 
@@ -57,7 +59,8 @@ func tell(d *harness.Daemon) (t told, err error) {
 }
 
 func TestState_EveryNodeTellsOfTopicsGroupsAndTheLeader(t *testing.T) {
-	r := start(t, harness.ClusterOptions{Config: patient})
+	t.Parallel()
+	r := start(t, nil)
 	c := r.client()
 	r.declare(c, "t")
 	r.publish(c, "t", "m", 20, 100)
@@ -72,28 +75,16 @@ func TestState_EveryNodeTellsOfTopicsGroupsAndTheLeader(t *testing.T) {
 	}
 	r.publish(c, "t", "more", 20, 100)
 	// Followers hear a moment later what is committed.
-	last := ""
-	r.do("all nodes tell the same", func(ctx context.Context) error {
-		err := until(ctx, func() bool {
-			leader, err := r.Leader(ctx)
-			if err != nil {
-				return false
+	await.Until(t, "all nodes report the same", func() error {
+		leader := r.Leader()
+		want, err := tell(r.Node(leader))
+		if err != nil || len(want.Groups) != 1 || want.Groups[0].Acknowledged != 5 || want.Groups[0].Published != 40 {
+			return errors.Join(err, fmt.Errorf("leader %d: %+v", leader, want))
+		}
+		for _, i := range others(leader) {
+			if got, err := tell(r.Node(i)); err != nil || !reflect.DeepEqual(got, want) {
+				return errors.Join(err, fmt.Errorf("leader %d: %+v\nnode %d: %+v", leader, want, i, got))
 			}
-			want, err := tell(r.Node(leader))
-			if err != nil || len(want.Groups) != 1 || want.Groups[0].Acknowledged != 5 || want.Groups[0].Published != 40 {
-				last = fmt.Sprintf("leader %d: %+v, %v", leader, want, err)
-				return false
-			}
-			for _, i := range others(leader) {
-				if got, err := tell(r.Node(i)); err != nil || !reflect.DeepEqual(got, want) {
-					last = fmt.Sprintf("leader %d: %+v\nnode %d: %+v, %v", leader, want, i, got, err)
-					return false
-				}
-			}
-			return true
-		})
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, last)
 		}
 		return nil
 	})

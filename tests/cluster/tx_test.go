@@ -9,10 +9,11 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 func (r *rig) txProducer(c *client.Client, opts client.TxProducerOptions) (p *client.TxProducer) {
@@ -29,15 +30,14 @@ func (r *rig) txProducer(c *client.Client, opts client.TxProducerOptions) (p *cl
 func (r *rig) wantOrders(c *client.Client, want map[string]int) {
 	r.t.Helper()
 	got := map[string]int{}
-	r.do("read", func(ctx context.Context) error {
-		for pending := true; pending; time.Sleep(20 * time.Millisecond) {
-			pending = false
-			for _, err := range c.PendingTxs(ctx, client.TxFilter{Topic: "orders"}) {
-				if pending = true; err != nil {
-					return err
-				}
-			}
+	await.Until(r.t, "no transaction is pending", func() (last error) {
+		for tx, err := range c.PendingTxs(site.Context(r.t), client.TxFilter{Topic: "orders"}) {
+			harness.Check(r.t, err)
+			last = fmt.Errorf("pending: %+v", tx)
 		}
+		return last
+	})
+	r.do("read", func(ctx context.Context) error {
 		reader, err := c.NewReader(ctx, "orders", client.ReaderOptions{StopAtEnd: true})
 		for err == nil {
 			var m client.StoredMessage
@@ -56,7 +56,7 @@ func (r *rig) wantOrders(c *client.Client, want map[string]int) {
 
 func TestReplacedNodes_KnowPendingTransactionsAndOutcomes(t *testing.T) {
 	t.Parallel()
-	r := start(t, harness.ClusterOptions{Config: small})
+	r := start(t, nil)
 	c := r.client()
 	r.declare(c, "orders")
 	p := r.txProducer(c, client.TxProducerOptions{})
@@ -71,16 +71,16 @@ func TestReplacedNodes_KnowPendingTransactionsAndOutcomes(t *testing.T) {
 		}
 		return err
 	})
-	first := r.leader()
+	first := r.Leader()
 	for _, i := range others(first) {
-		r.stop(i)
-		if err := os.RemoveAll(r.DataDir(i)); err != nil {
+		r.Stop(i)
+		if err := os.RemoveAll(r.Nodes[i].DataDir); err != nil {
 			t.Fatal(err)
 		}
-		r.launch(i)
-		r.await(i, "a voter again", harness.Follows)
+		r.Launch(i)
+		r.Await(i, "a voter again", harness.Follows)
 	}
-	r.Node(first).Kill()
+	r.Kill(first)
 	r.do("commit", func(ctx context.Context) error {
 		for i, h := range []client.TxHandle{committed, pending} {
 			if sequence, err := p.Commit(ctx, h); err != nil || sequence != uint64(i+1) {

@@ -6,7 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // nextVersion are changes that the next version may have: another version of the peer protocol, and of a file's format.
@@ -17,33 +19,34 @@ var nextVersion = []harness.Change{
 
 // All nodes restart under load, one by one, with the next version of the broker: old and new ones speak the older version of the
 // peer protocol meanwhile, and what the old ones have written is read. There is no way back once a file has the newer format: the
-// old version says so, and changes nothing. From the second node on TLS between the nodes is turned on as well. (With the race detector the restarts are of the same version.)
+// old version says so, and changes nothing. From the second node on TLS between the nodes is turned on as well.
+// With -short the restarts are of the same version.
 func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
-	next := mortard
+	t.Parallel()
+	next := site.Mortard()
 	if !testing.Short() {
 		var err error
-		if next, err = harness.BuildSuccessor(t.TempDir(), harness.Race, nextVersion...); err != nil {
+		// Most of the broker is compiled again, which takes far longer with the race detector.
+		if next, err = harness.BuildSuccessor(t.TempDir(), false, nextVersion...); err != nil {
 			t.Fatal(err)
 		}
 	}
-	config := with(nil)
-	r := start(t, harness.ClusterOptions{Config: config})
+	r := start(t, nil)
 	o := DefaultLoad
 	o.Addrs, o.Topic = r.Addrs(), "load"
 	l, err := StartLoad(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	last := r.leader()
-	for _, i := range append(others(last), last) {
+	last := r.Leader()
+	for turn, i := range append(others(last), last) {
 		if err := l.AwaitMore(t.Context(), 100); err != nil {
 			t.Fatal(err)
 		}
-		r.stop(i)
-		r.Install(i, next)
-		r.launch(i)
-		r.healthy()
-		config["peer_tls"] = true // of those that start from now on
+		r.Stop(i)
+		r.Nodes[i].Binary, r.Nodes[i].Config["peer_tls"] = next, turn > 0
+		r.Launch(i)
+		r.AwaitHealthy()
 	}
 	if err := l.AwaitMore(t.Context(), 100); err != nil {
 		t.Fatal(err)
@@ -51,7 +54,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 	if log := r.Node(last).Log(); !strings.Contains(log, "tls=true") || strings.Contains(log, "tls=false") {
 		t.Errorf("node %d, which was the last, is connected without TLS:\n%s", last, log)
 	}
-	if next != mortard {
+	if next != site.Mortard() {
 		first := others(last)[0]
 		for _, version := range []string{"version=6", "version=7"} {
 			if !logged(t, r, first, "peer connected", version) {
@@ -60,7 +63,7 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 		}
 		r.goBack(first, next)
 	}
-	if err := l.Finish(t.Context(), nothingLeft(t.Context(), r.Cluster, o.Topic)); err != nil {
+	if err := l.Finish(t.Context(), nothingLeft(t.Context(), r.Nodes, o.Topic)); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Crashed(); err != nil {
@@ -71,28 +74,28 @@ func TestRollingUpgrade_UnderLoadLosesNothing(t *testing.T) {
 // goBack installs the older version on a node, which must refuse to start, and then the newer one again.
 func (r *rig) goBack(i int, next string) {
 	r.t.Helper()
-	r.stop(i) // which writes the partitions' checkpoints
-	newer, err := filepath.Glob(filepath.Join(r.DataDir(i), "topics", "*", "*", "checkpoint.mqc"))
+	r.Stop(i) // which writes the partitions' checkpoints
+	newer, err := filepath.Glob(filepath.Join(r.Nodes[i].DataDir, "topics", "*", "*", "checkpoint.mqc"))
 	if err != nil || len(newer) == 0 {
 		r.t.Fatalf("node %d has no checkpoints: %v", i, err)
 	}
-	r.Install(i, mortard)
-	r.launch(i)
-	if err := r.Node(i).AwaitExit(patience); err != nil {
+	r.Nodes[i].Binary = site.Mortard()
+	r.Launch(i)
+	if err := r.Node(i).AwaitExit(await.Limit); err != nil {
 		r.t.Fatalf("the older version on the newer one's data: %v", err)
 	}
 	if log := r.Node(i).Log(); !strings.Contains(log, "checkpoint.mqc has format version 2, but this release reads versions up to 1") {
 		r.t.Errorf("the older version doesn't say which file is too new for it:\n%s", log)
 	}
-	r.Install(i, next)
-	r.launch(i)
-	r.healthy()
+	r.Nodes[i].Binary = next
+	r.Launch(i)
+	r.AwaitHealthy()
 }
 
 // logged tells whether a line of a node's log, of all its lives, has all of the parts.
 func logged(t *testing.T, r *rig, i int, parts ...string) bool {
 	t.Helper()
-	text, err := os.ReadFile(r.DataDir(i) + ".log")
+	text, err := os.ReadFile(r.Nodes[i].DataDir + ".log")
 	if err != nil {
 		t.Fatal(err)
 	}

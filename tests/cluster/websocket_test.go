@@ -6,28 +6,26 @@ import (
 	"errors"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/mortarmq/mortarmq/internal/await"
 	"github.com/mortarmq/mortarmq/tests/harness"
+	"github.com/mortarmq/mortarmq/tests/internal/site"
 )
 
 // A leader that is cut off still answers heartbeats: a page's consumer has to leave it by itself, as it would get nothing new there. It takes Node.js.
 func TestWebSocket_AConsumerInJavaScriptFindsTheNextLeader(t *testing.T) {
-	r, n := connect(t, with(map[string]any{"listen_ws": "127.0.0.1:0"}))
+	t.Parallel()
+	r, n := connect(t, site.Options{WebSocket: true, Config: shortLease(nil)})
 	c := r.client()
 	r.declare(c, "t")
 	urls := make([]string, harness.ClusterSize)
 	for i := range urls {
-		ws := regexp.MustCompile(` ws=(\S+)`).FindStringSubmatch(r.Node(i).Log())
-		if ws == nil {
-			t.Fatalf("node %d does not say where it listens for WebSockets:\n%s", i, r.Node(i).Log())
-		}
-		urls[i] = "ws://" + ws[1]
+		urls[i] = "ws://" + r.Nodes[i].WebSocketAddr
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), await.Limit)
 	defer cancel()
 	cmd, err := harness.JavaScript(ctx, filepath.Join("testdata", "follow.mjs"), strings.Join(urls, ","), "news-0")
 	if errors.Is(err, exec.ErrNotFound) {
@@ -47,9 +45,9 @@ func TestWebSocket_AConsumerInJavaScriptFindsTheNextLeader(t *testing.T) {
 	lines := bufio.NewScanner(out)
 	for lines.Scan() && lines.Text() != "consuming" {
 	}
-	old := r.leader()
+	old := r.Leader()
 	n.Isolate(old, true)
-	r.leader(others(old)...)
+	r.Leader(others(old)...)
 	r.publish(c, "t", "news", 1, len("news-0"))
 	for lines.Scan() {
 	}
@@ -57,5 +55,5 @@ func TestWebSocket_AConsumerInJavaScriptFindsTheNextLeader(t *testing.T) {
 		t.Errorf("the consumer has not got what was published to the next leader: %v\n%s", err, complaints.String())
 	}
 	n.Isolate(old, false)
-	r.healthy()
+	r.AwaitHealthy()
 }
