@@ -84,7 +84,9 @@ func TestCase_MessageThatKillsItsConsumersIsADeadLetter(t *testing.T) {
 			d.Restart()
 		}
 	}
-	awaitSums(t, d, "t", "g", "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Dropped == 1 && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "one dead letter", func(g harness.GroupSums) bool {
+		return g.DLQ == 1 && g.Dropped == 1 && g.Lag == 0
+	})
 	wantLetters(t, d, "g", "poison 5 connection")
 	join(t, d, "g", topic, quick).silent(300 * time.Millisecond)
 }
@@ -124,7 +126,9 @@ func TestCase_MessageThatKillsItsConsumersGoesAlone(t *testing.T) {
 		}
 		m.mustAck(msg)
 	}
-	awaitSums(t, d, "t", "g", "everything else is acknowledged", func(g harness.GroupSums) bool { return g.Acknowledged == messages-1 && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "everything else is acknowledged", func(g harness.GroupSums) bool {
+		return g.Acknowledged == messages-1 && g.Lag == 0
+	})
 }
 
 // A message that failed before the broker was killed gets the rest of its attempts afterwards, and no others.
@@ -164,7 +168,9 @@ func TestCase_AttemptsSurviveARestart(t *testing.T) {
 		}
 		failed[msg.Sequence]++
 	}
-	awaitSums(t, d, "t", "g", "four dead letters", func(g harness.GroupSums) bool { return g.DLQ == 4 && g.Dropped == 4 && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "four dead letters", func(g harness.GroupSums) bool {
+		return g.DLQ == 4 && g.Dropped == 4 && g.Lag == 0
+	})
 	m.silent(200 * time.Millisecond)
 	for _, l := range letters(t, d, "g", 4) {
 		if !strings.HasSuffix(l, " 5 nack") {
@@ -207,7 +213,9 @@ func TestCase_MaximumOfAttempts(t *testing.T) {
 			if !good {
 				m.mustAck(m.want(2, 1))
 			}
-			awaitSums(t, d, name, name, "one dead letter", func(g harness.GroupSums) bool { return g.DLQ == 1 && g.Acknowledged+g.Dropped == 2 })
+			awaitSums(t, d, name, name, "one dead letter", func(g harness.GroupSums) bool {
+				return g.DLQ == 1 && g.Acknowledged+g.Dropped == 2
+			})
 			wantLetters(t, d, name, fmt.Sprintf("poison %d nack", most))
 			m.silent(100 * time.Millisecond)
 			m.leave()

@@ -61,7 +61,9 @@ func TestCase_CreditComesBackHoweverMessagesEnd(t *testing.T) {
 		await.Equal(t, "the consumer has its partition", 1, func() int { return len(k.Partitions()) })
 		other.leave()
 	}
-	awaitSums(t, d, "t", "g", "all messages have ended", func(g harness.GroupSums) bool { return g.Acknowledged+g.Dropped == messages && g.Lag == 0 })
+	awaitSums(t, d, "t", "g", "all messages have ended", func(g harness.GroupSums) bool {
+		return g.Acknowledged+g.Dropped == messages && g.Lag == 0
+	})
 	if err := k.Close(t.Context()); err != nil {
 		t.Error(err)
 	}

@@ -104,7 +104,8 @@ func publish(t *testing.T, d *site.Fixture, topic uint16, values ...string) {
 	c.Close()
 }
 
-func join(t *testing.T, d *site.Fixture, group string, topic uint16, settings string, adjust ...func(*protocol.Sub)) *member {
+func join(t *testing.T, d *site.Fixture, group string, topic uint16, settings string,
+	adjust ...func(*protocol.Sub)) *member {
 	t.Helper()
 	s := protocol.Sub{Group: []byte(group), TopicID: topic, Partition: protocol.AnyPartition, Flags: protocol.SubFlagStream}
 	if settings != "" {

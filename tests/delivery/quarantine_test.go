@@ -62,7 +62,9 @@ func TestCase_QuarantinedDeadLettersKeepTheMessage(t *testing.T) {
 		}
 	}
 	d.Restart()
-	awaitSums(t, d, "t", "g", "the letter is written", func(g harness.GroupSums) bool { return g.Lag == 0 && g.DLQ == 2 && g.Dropped == 2 })
+	awaitSums(t, d, "t", "g", "the letter is written", func(g harness.GroupSums) bool {
+		return g.Lag == 0 && g.DLQ == 2 && g.Dropped == 2
+	})
 	wantLetters(t, d, "g", "first 1 rejected", "second 1 rejected")
 	m = join(t, d, "g", topic, quick)
 	m.silent(100 * time.Millisecond)

@@ -37,7 +37,8 @@ func TestChanges_CursorsAndSettingsAmidMembersAndKills(t *testing.T) {
 	w.balanced(members...)
 	c := w.dial()
 	for round := range rounds {
-		if _, err := c.ResetGroup(site.Context(t), topic, group, client.Latest(), client.ResetOptions{}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+		if _, err := c.ResetGroup(site.Context(t), topic, group, client.Latest(),
+			client.ResetOptions{}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 			t.Fatalf("a reset of a group with members: %v, want 0x2002", err)
 		}
 		settings := fmt.Appendf(nil, `{"max_attempts":%d,"retry":[10]}`, 10+round)
@@ -45,11 +46,13 @@ func TestChanges_CursorsAndSettingsAmidMembersAndKills(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.restart()
-		if created, err := c.DeclareGroup(site.Context(t), topic, group, client.GroupOptions{Settings: settings}); created || err != nil {
+		if created, err := c.DeclareGroup(site.Context(t), topic, group,
+			client.GroupOptions{Settings: settings}); created || err != nil {
 			t.Fatalf("the settings are not those that were answered: created %t, %v", created, err)
 		}
 		other := []byte(`{"max_attempts":9,"retry":[10]}`)
-		if _, err := c.DeclareGroup(site.Context(t), topic, group, client.GroupOptions{Settings: other}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+		if _, err := c.DeclareGroup(site.Context(t), topic, group,
+			client.GroupOptions{Settings: other}); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 			t.Fatalf("other settings: %v, want 0x2002", err)
 		}
 
@@ -57,7 +60,8 @@ func TestChanges_CursorsAndSettingsAmidMembersAndKills(t *testing.T) {
 		w.hearAgain()
 		answered := make(chan error, 1)
 		go func() {
-			moves, err := c.ResetGroup(site.Context(t), topic, group, client.Earliest(), client.ResetOptions{Force: true})
+			moves, err := c.ResetGroup(site.Context(t), topic, group, client.Earliest(),
+				client.ResetOptions{Force: true})
 			if err == nil && (len(moves) != partitions || moves[partitions-1].To != 0) {
 				err = fmt.Errorf("the group has moved to %+v", moves)
 			}

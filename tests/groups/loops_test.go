@@ -42,9 +42,10 @@ func TestLoops_EveryMessageEndsOnceAcrossShards(t *testing.T) {
 		for n := wave * perWave; n < (wave+1)*perWave; n++ {
 			p.SendAsync(site.Context(t), client.Record{Key: fmt.Append(nil, n), Value: make([]byte, n)})
 		}
-		k, err := s.dial(client.WithLogger(slog.New(slog.DiscardHandler))).NewConsumer(site.Context(t), wide, group, client.ConsumerOptions{
-			Pull: wave%2 == 1, CreditCount: 4 << wave, CreditBytes: 16 << 10, Concurrency: 2, GroupSettings: []byte(`{"retry":[10]}`),
-		})
+		k, err := s.dial(client.WithLogger(slog.New(slog.DiscardHandler))).NewConsumer(site.Context(t), wide,
+			group, client.ConsumerOptions{
+				Pull: wave%2 == 1, CreditCount: 4 << wave, CreditBytes: 16 << 10, Concurrency: 2, GroupSettings: []byte(`{"retry":[10]}`),
+			})
 		s.must(err)
 		go k.Run(t.Context(), handle)
 		if members = append(members, k); wave >= 3 {

@@ -23,7 +23,8 @@ type Scenario struct {
 	Seed       uint64
 	Members    int
 	Partitions int
-	// Load is how long messages are published and members ended, replaced and frozen.
+	// Load is how long messages are published and members ended, replaced and frozen, not counting the time
+	// that those events take.
 	Load time.Duration
 	// PublishEvery is the time between two messages of a partition.
 	PublishEvery time.Duration
@@ -291,12 +292,12 @@ func (r *run) produce(ctx context.Context, p *client.Producer, partition int) er
 // events lets things happen to members and broker, and looks that nothing happens by itself.
 func (r *run) events(ctx context.Context) error {
 	counts := map[string]int{}
-	end := time.Now().Add(r.Load)
 	if r.Freeze > 0 {
 		r.members[0].freeze(time.Now().Add(r.FreezeFor))
 		counts["member frozen"]++
 	}
-	for time.Now().Before(end) {
+	// Only the pauses count toward Load, so that a busy machine injects as many faults as an idle one.
+	for left := r.Load; left > 0; {
 		wait := r.StepMin + time.Duration(r.rng.Int64N(int64(r.StepMax-r.StepMin)+1))
 		select {
 		case <-ctx.Done():
@@ -308,7 +309,8 @@ func (r *run) events(ctx context.Context) error {
 				p.wake()
 			}
 		}
-		what, err := r.event(ctx, end)
+		left -= wait
+		what, err := r.event(ctx, time.Now().Add(left))
 		if err != nil {
 			return err
 		}

@@ -20,7 +20,8 @@ import (
 func (s *stage) publishTagged(n int) {
 	s.t.Helper()
 	for i := range n {
-		s.p.SendAsync(site.Context(s.t), client.Record{Value: fmt.Append(nil, i), Properties: client.Properties{Tag: fmt.Sprint("t", i%3)}})
+		s.p.SendAsync(site.Context(s.t), client.Record{Value: fmt.Append(nil, i),
+			Properties: client.Properties{Tag: fmt.Sprint("t", i%3)}})
 	}
 	s.must(s.p.Flush(site.Context(s.t)))
 }
@@ -98,17 +99,20 @@ func TestShared_RefusalsSayWhatToDo(t *testing.T) {
 		t.Errorf("a version 1 SUB: %v", err)
 	}
 	for _, patch := range []string{`{"shared":false}`, `{"ordered":true}`} {
-		if err := s.c.UpdateGroup(site.Context(t), topic, group, []byte(patch)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+		if err := s.c.UpdateGroup(site.Context(t), topic, group,
+			[]byte(patch)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 			t.Errorf("update with %s: %v", patch, err)
 		}
 	}
-	if err := s.c.SetGroup(site.Context(t), topic, group, []byte(`{"ordered":true}`)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
+	if err := s.c.SetGroup(site.Context(t), topic, group,
+		[]byte(`{"ordered":true}`)); !errors.Is(err, protocol.CodeGroupExistsMismatch) {
 		t.Errorf("making a shared group ordered: %v", err)
 	}
 
 	var handled tally
 	s.consume(s.c, client.ConsumerOptions{}, handled.handle)
-	if _, err := s.c.NewConsumer(site.Context(t), topic, group, client.ConsumerOptions{}); !errors.Is(err, client.ErrGroupMemberLimit) {
+	if _, err := s.c.NewConsumer(site.Context(t), topic, group,
+		client.ConsumerOptions{}); !errors.Is(err, client.ErrGroupMemberLimit) {
 		t.Errorf("a member beyond max_members: %v", err)
 	}
 	s.must(s.c.UpdateGroup(site.Context(t), topic, group, []byte(`{"max_members":2}`)))
@@ -158,7 +162,10 @@ func (s *stage) filterAndPause(crash func()) {
 		s.consume(s.c, client.ConsumerOptions{SharedCreditCount: 300}, handled.handle)
 	}
 	s.publishTagged(900)
-	await.True(s.t, "the first messages are done", func() bool { g := s.state(); return g.Acknowledged == 600 && g.Skipped == 300 })
+	await.True(s.t, "the first messages are done", func() bool {
+		g := s.state()
+		return g.Acknowledged == 600 && g.Skipped == 300
+	})
 	s.must(s.c.PauseGroup(site.Context(s.t), topic, group))
 	s.publishTagged(900)
 	crash()

@@ -35,7 +35,8 @@ func TestShared_AWorkerHoldsNoJobThatItCannotStart(t *testing.T) {
 			t.Parallel()
 			s := scene{stage: newStage(t, 1, `{"shared":true,"max_attempts":1}`)}
 			var err error
-			s.k, err = s.dial().NewConsumer(site.Context(t), topic, group, client.ConsumerOptions{Concurrency: tt.concurrency})
+			s.k, err = s.dial().NewConsumer(site.Context(t), topic, group,
+				client.ConsumerOptions{Concurrency: tt.concurrency})
 			s.must(err)
 			running, stop := context.WithCancel(t.Context())
 			defer stop()
@@ -55,7 +56,10 @@ func TestShared_AWorkerHoldsNoJobThatItCannotStart(t *testing.T) {
 			time.Sleep(200 * time.Millisecond) // time for the first worker to take some
 			var handled tally
 			s.consume(s.dial(), client.ConsumerOptions{}, handled.handle)
-			await.True(s.t, "the second worker has done the others", func() bool { _, n := handled.counts(); return n == 8+tt.again })
+			await.True(s.t, "the second worker has done the others", func() bool {
+				_, n := handled.counts()
+				return n == 8+tt.again
+			})
 			if g := s.state(); g.Dropped != 0 {
 				t.Errorf("%d dead letters", g.Dropped)
 			}
